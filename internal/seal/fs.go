@@ -7,6 +7,7 @@ import (
 	"os"
 	"path"
 	"path/filepath"
+	"slices"
 	"strings"
 	"sync"
 
@@ -159,7 +160,11 @@ func (s *FS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 	if err != nil {
 		return nil, errors.Join(err, f.Close())
 	}
-	return &readFile{inner: f, name: name, src: r, size: r.size, physical: objectOffset}, nil
+	file := &readFile{inner: f, name: name, src: r, size: r.size, physical: objectOffset}
+	if slices.Contains(opts, vfs.SequentialReadsOption) {
+		file.src = &readAhead{src: r}
+	}
+	return file, nil
 }
 
 // OpenReadWrite always fails: no sealed file is changed in place.

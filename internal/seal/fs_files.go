@@ -119,7 +119,12 @@ type readFile struct {
 var _ vfs.File = (*readFile)(nil)
 
 // Close closes the file below.
-func (f *readFile) Close() error { return f.inner.Close() }
+func (f *readFile) Close() error {
+	if ahead, ok := f.src.(*readAhead); ok {
+		ahead.release()
+	}
+	return f.inner.Close()
+}
 
 // Read continues where the last Read ended.
 func (f *readFile) Read(p []byte) (int, error) {
