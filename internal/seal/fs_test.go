@@ -318,6 +318,7 @@ func TestMarkers(t *testing.T) {
 	if err := mem.Remove(forged); err != nil {
 		t.Fatal(err)
 	}
+	writeTable(t, NewFS(mem, fs.ring, "/data"), dir+"/000010.sst", nil)
 	for i := range good {
 		for bit := range 8 {
 			b := bytes.Clone(good)
@@ -337,7 +338,6 @@ func TestMarkers(t *testing.T) {
 
 	// A store whose marker is gone is not a new store.
 	put(t, mem, dir+"/"+name, good)
-	writeTable(t, NewFS(mem, fs.ring, "/data"), dir+"/000010.sst", nil)
 	if _, err := fs.List(dir); err != nil {
 		t.Error(err)
 	}
@@ -352,6 +352,42 @@ func TestMarkers(t *testing.T) {
 	f := must(fs.Create(dir+"/marker.x.000001.y", vfs.WriteCategoryUnspecified))(t)
 	if _, err := f.Write([]byte("x")); err == nil {
 		t.Error("a marker has content")
+	}
+}
+
+// TestTornMarker: a marker that a crash has torn at any byte is left out while the one before it is there. Alone beside tables it is damage.
+func TestTornMarker(t *testing.T) {
+	t.Parallel()
+	mem, ring, fs := newFS(t)
+	const dir = "/data/state-1/"
+	older, newer := "marker.format-version.000001.013", "marker.format-version.000002.014"
+	for _, name := range []string{"marker.manifest.000001.MANIFEST-000001", older, newer} {
+		if err := must(fs.Create(dir+name, vfs.WriteCategoryUnspecified))(t).Close(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	writeTable(t, NewFS(mem, ring, "/data"), dir+"000010.sst", nil)
+	good := raw(t, mem, dir+newer)
+	for _, alone := range []bool{false, true} {
+		for n := range len(bytes.TrimRight(good, "\x00")) {
+			torn := append(bytes.Clone(good[:n]), make([]byte, markerSize-n)...)
+			put(t, mem, dir+newer, torn)
+			names, err := fs.List(dir)
+			if alone {
+				oneOf(t, err, ErrTampered)
+			} else if err != nil || slices.Contains(names, newer) {
+				t.Fatalf("torn at %d: %v, %v", n, names, err)
+			}
+			if n > preambleSize+1 { // what is left of the tag has to be right
+				torn[preambleSize] ^= 1
+				put(t, mem, dir+newer, torn)
+				_, err = fs.List(dir)
+				oneOf(t, err, ErrTampered)
+			}
+		}
+		if err := mem.RemoveAll(dir + older); err != nil {
+			t.Fatal(err)
+		}
 	}
 }
 

@@ -1,6 +1,8 @@
 package seal
 
 import (
+	"bytes"
+	"crypto/subtle"
 	"errors"
 	"strings"
 
@@ -11,13 +13,13 @@ import (
 // sealed form of such a file is a format 1 object without content, bound to that name.
 const (
 	markerSize     = preambleSize + tagSize
-	manifestMarker = "marker.manifest."
+	manifestMarker = "manifest"
 )
 
 // checkMarkers returns names without the markers that a crash left unfinished.
 func (s *FS) checkMarkers(dir string, names []string) ([]string, error) {
 	kept := names[:0:0]
-	tables, manifest := "", false
+	tables, have := "", map[string]bool{manifestMarker: false} // by NAME: whether one of its markers is whole
 	for _, name := range names {
 		if k, c := classify(name); k != kindMarker {
 			if k == kindObject && c == classTable {
@@ -32,14 +34,23 @@ func (s *FS) checkMarkers(dir string, names []string) ([]string, error) {
 		}
 		if whole {
 			kept = append(kept, name)
-			manifest = manifest || strings.HasPrefix(name, manifestMarker)
 		}
+		of, _, _ := strings.Cut(strings.TrimPrefix(name, "marker."), ".")
+		have[of] = have[of] || whole
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
-	if tables != "" && !manifest && !s.made[s.inner.PathDir(s.inner.PathJoin(dir, tables))] {
-		// Pebble makes the marker durable before its first table. Without the marker it would create a new, empty database.
+	if tables == "" || s.made[s.inner.PathDir(s.inner.PathJoin(dir, tables))] {
+		return kept, nil
+	}
+	// Pebble makes its markers durable before its first table, and removes one only when the next is durable.
+	if !have[manifestMarker] { // pebble would create a new, empty database
 		return nil, damaged(ErrTampered, dir, 0, "it holds the table %s, but the marker that names the MANIFEST is missing", tables)
+	}
+	for of, whole := range have {
+		if !whole {
+			return nil, damaged(ErrTampered, dir, 0, "it holds the table %s, but no marker.%s is whole", tables, of)
+		}
 	}
 	return kept, nil
 }
@@ -74,8 +85,19 @@ func (s *FS) checkMarker(path string) (whole bool, err error) {
 	if _, readErr := f.ReadAt(tag[:], preambleSize); readErr != nil {
 		return false, readErr
 	}
-	if info.Size() == markerSize && tag == [tagSize]byte{} && !errors.Is(err, ErrRolledBack) {
+	if info.Size() == markerSize && tornTag(r, tag) && !errors.Is(err, ErrRolledBack) {
 		return false, nil
 	}
 	return false, err
+}
+
+// tornTag reports whether tag is the beginning of a marker's right tag, with zeros behind. r is nil if the marker's key is not known.
+func tornTag(r *chunkReader, tag [tagSize]byte) bool {
+	written := bytes.TrimRight(tag[:], "\x00")
+	if len(written) == 0 || r == nil {
+		return len(written) == 0
+	}
+	var nonce [nonceSize]byte
+	r.key.nonce(&nonce, 0)
+	return subtle.ConstantTimeCompare(written, r.key.aead.Seal(nil, nonce[:], nil, nil)[:len(written)]) == 1
 }
