@@ -135,7 +135,7 @@ var selectors = []selectorRule{
 	{"encoding/pem", []string{"Decode"}, nil, false, "it passes over what it cannot read: internal/pemfile accounts for every block"},
 	{"", []string{"AppendCertsFromPEM"}, nil, false, "it passes over what it cannot read: internal/pemfile accounts for every block"},
 	{"crypto/tls", []string{"X509KeyPair", "LoadX509KeyPair"}, []string{"internal/pemfile"}, false, "they pass over blocks that cannot be read: pemfile.KeyPair does not"},
-	{"time", []string{"Sleep"}, nil, true, "wait on a condition; a sleep is a race with a date"},
+	{"time", []string{"Sleep"}, []string{"internal/storage"}, true, "wait on a condition; a sleep is a race with a date. Storage's compactions wait for nothing: they rest"},
 	{"math/rand", []string{"*"}, nil, false, "math/rand/v2 with an injected source, or crypto/rand"},
 }
 

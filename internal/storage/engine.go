@@ -117,6 +117,7 @@ type Engine struct {
 	pool       iteratorPool
 
 	scheduler *scheduler
+	applied   atomic.Int64 // bytes of all batches
 }
 
 // Open opens the directory, creating it if it does not exist.
@@ -138,7 +139,7 @@ func Open(o Options) (*Engine, error) {
 	// Pebble checks the health of the disk only for its own file system.
 	watched, watcher := vfs.WithDiskHealthChecks(o.FS, slowOperation, nil, e.slow)
 	e.watcher = watcher
-	o.FS = &directories{watched, e}
+	o.FS = &directories{&pacedTables{watched, e}, e}
 	db, err := pebble.Open(o.Dir, e.pebbleOptions(o))
 	if err != nil {
 		e.cache.Unref()
@@ -149,6 +150,7 @@ func Open(o Options) (*Engine, error) {
 	}
 	e.db = db
 	e.cache.count(int64(db.Metrics().DiskSpaceUsage()))
+	e.scheduler.opened()
 	return e, nil
 }
 
@@ -346,6 +348,7 @@ func (e *Engine) Apply(b *Batch) error {
 	if err := e.scheduler.crowded(e.db); err != nil {
 		return fmt.Errorf("storage: apply: %w", err)
 	}
+	e.applied.Add(int64(b.Bytes()))
 	err := e.db.Apply(b.b, pebble.NoSync)
 	e.generation.Add(1)
 	e.pool.drain()

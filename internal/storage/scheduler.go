@@ -17,12 +17,14 @@ const (
 	compactionPoll = 100 * time.Millisecond
 )
 
-// scheduler lets as many compactions run as pebble asks for, and none for a while after one has met a corrupt block.
+// scheduler lets as many compactions run as pebble asks for. It lets none run for a while after one has met a corrupt block, and none before
+// the engine is open: pebble.Open would wait for those that a crash has left undone, which takes seconds.
 type scheduler struct {
 	db      pebble.DBForCompaction
 	wake    chan struct{}
 	stop    chan struct{}
 	stopped chan struct{}
+	open    atomic.Bool
 	waiting atomic.Bool  // a compaction may wait for permission
 	grown   atomic.Bool  // there may be more tables since, and a corrupt block
 	pause   atomic.Int64 // no compaction begins before that time, in unix nanoseconds
@@ -39,6 +41,12 @@ func newScheduler() *scheduler {
 	s := &scheduler{wake: make(chan struct{}, 1), stop: make(chan struct{}), stopped: make(chan struct{})}
 	s.sound, s.spoil = context.WithCancelCause(context.Background())
 	return s
+}
+
+// opened lets compactions begin.
+func (s *scheduler) opened() {
+	s.open.Store(true)
+	s.poke()
 }
 
 // corrupt is told of a compaction that has met a corrupt block.
@@ -64,6 +72,9 @@ func (s *scheduler) crowded(db *pebble.DB) error {
 	s.grown.Store(true)
 	return context.Cause(s.sound)
 }
+
+// behind reports whether so much is left to compact that pebble asks for more than one compaction at a time.
+func (s *scheduler) behind() bool { return s.db.GetAllowedWithoutPermission() > 1 }
 
 // Register implements pebble.CompactionScheduler.
 func (s *scheduler) Register(_ int, db pebble.DBForCompaction) {
@@ -93,7 +104,7 @@ func (s *scheduler) TrySchedule() (bool, pebble.CompactionGrantHandle) {
 }
 
 func (s *scheduler) freeLocked() bool {
-	return time.Now().UnixNano() >= s.pause.Load() && s.db.GetAllowedWithoutPermission() > s.running
+	return s.open.Load() && time.Now().UnixNano() >= s.pause.Load() && s.db.GetAllowedWithoutPermission() > s.running
 }
 
 // UpdateGetAllowedWithoutPermission implements pebble.CompactionScheduler.

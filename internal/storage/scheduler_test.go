@@ -3,6 +3,7 @@ package storage_test
 import (
 	"context"
 	"errors"
+	"math/rand/v2"
 	"strings"
 	"sync/atomic"
 	"testing"
@@ -101,6 +102,47 @@ func TestCrowded(t *testing.T) {
 			t.Error(err)
 		}
 	})
+}
+
+// TestOpenWaitsForNoCompaction: a crash leaves compactions undone, and a member has to serve before they are.
+func TestOpenWaitsForNoCompaction(t *testing.T) {
+	synctest.Test(t, func(t *testing.T) {
+		const compaction = time.Hour
+		fs := vfs.NewCrashableMem()
+		e := open(t, slowCompactions{fs, compaction}, func(err error) { t.Error(err) })
+		for range 8 {
+			put(t, e)
+		}
+		image := fs.CrashClone(vfs.CrashCloneCfg{UnsyncedDataPercent: 100, RNG: rand.New(rand.NewPCG(1, 1))})
+		if err := e.Close(); err != nil {
+			t.Fatal(err)
+		}
+		began := time.Now()
+		e = open(t, slowCompactions{image, compaction}, func(err error) { t.Error(err) })
+		if took := time.Since(began); took >= compaction {
+			t.Errorf("Open took %v", took)
+		}
+		<-time.After(2 * compaction)
+		if e.Metrics().Compactions == 0 {
+			t.Error("the compaction was never done")
+		}
+		if err := e.Close(); err != nil {
+			t.Fatal(err)
+		}
+	})
+}
+
+// slowCompactions is a file system on which each table of a compaction takes a time.
+type slowCompactions struct {
+	vfs.FS
+	each time.Duration
+}
+
+func (s slowCompactions) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
+	if category == "pebble-compaction" {
+		<-time.After(s.each)
+	}
+	return s.FS.Create(name, category)
 }
 
 // put writes a table.
