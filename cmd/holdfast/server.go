@@ -214,6 +214,10 @@ func serve(ctx context.Context, c *config.Config, env node.Env) error {
 	defer heap.Pace()()
 	for {
 		n, err := node.Start(ctx, c, env)
+		if err != nil && ctx.Err() != nil { // if it was a fault, the next start meets it again
+			env.Log.Info("stopped during the start", "error", err)
+			return nil
+		}
 		if err != nil {
 			return err
 		}

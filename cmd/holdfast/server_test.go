@@ -1,13 +1,20 @@
 package main
 
 import (
+	"context"
+	"fmt"
+	"log/slog"
+	"path/filepath"
 	"reflect"
+	"strings"
 	"testing"
 
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
 	"holdfast.dev/holdfast/internal/config"
+	"holdfast.dev/holdfast/internal/node"
+	"holdfast.dev/holdfast/internal/testkit"
 )
 
 // TestServerFlags: each flag of `holdfast server` reaches the configuration.
@@ -43,4 +50,19 @@ func TestServerFlags(t *testing.T) {
 			t.Errorf("--%s changes nothing: finish has no line for it", f.Name)
 		}
 	})
+}
+
+// TestStopDuringTheStart: SIGTERM is no failure, also while a member still looks for its cluster.
+func TestStopDuringTheStart(t *testing.T) {
+	t.Parallel()
+	url := func() string { return fmt.Sprintf("http://127.0.0.1:%d", testkit.FreePort(t)) }
+	c, log := config.Etcd(), &testkit.Log{}
+	c.DataDir, c.Listen.Client, c.Listen.Peer = filepath.Join(t.TempDir(), "data"), config.MustURLs(url()), config.MustURLs(url())
+	c.Advertise.Client, c.Advertise.Peer = c.Listen.Client, c.Listen.Peer
+	c.Bootstrap.State, c.Bootstrap.InitialCluster = "existing", c.Name+"="+c.Listen.Peer.String()+",other="+url()
+	ctx, stop := context.WithCancel(t.Context())
+	stop()
+	if err := serve(ctx, c, node.System(slog.New(slog.NewTextHandler(log, nil)))); err != nil || !strings.Contains(log.String(), "stopped during the start") {
+		t.Errorf("%v\n%s", err, log)
+	}
 }

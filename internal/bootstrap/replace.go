@@ -19,6 +19,7 @@ func (cr *Creator) returnAnew(ctx context.Context, peers []config.Peer, own int)
 	if t := cr.Config.TLS.Peer; !t.Given() || t.TrustedCAFile == "" {
 		return nil, nil
 	}
+	stopped := ctx.Err
 	ctx, cancel := context.WithTimeout(ctx, JoinPatience)
 	defer cancel()
 	q := &returning{peers: slices.Delete(slices.Clone(peers), own, own+1), ask: func(u url.URL) (*peerapi.Replaced, error) {
@@ -32,7 +33,7 @@ func (cr *Creator) returnAnew(ctx context.Context, peers []config.Peer, own int)
 			return &Member{Info: info, Members: r.Members, Level: state.StaticLevel}, nil
 		}
 		if err == nil {
-			return nil, nil
+			return nil, stopped() // a start that was stopped has asked nobody, and must not create the member with its former id
 		}
 		cr.Env.Log.Warn("the cluster knows this member with another data directory, and does not take it in anew yet; trying again", "error", err)
 		select {

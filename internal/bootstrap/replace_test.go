@@ -1,6 +1,7 @@
 package bootstrap
 
 import (
+	"context"
 	"errors"
 	"net/url"
 	"strings"
@@ -37,5 +38,18 @@ func TestReturning(t *testing.T) {
 		if got != want {
 			t.Errorf("%s: %s, want %s", rounds, got, want)
 		}
+	}
+}
+
+// TestReturningIsStopped: that nobody has answered a start that was stopped does not say that nobody knows the member.
+func TestReturningIsStopped(t *testing.T) {
+	t.Parallel()
+	cr := &Creator{Config: config.Etcd()}
+	cr.Config.TLS.Peer.CertFile, cr.Config.TLS.Peer.TrustedCAFile = "peer.pem", "ca.pem"
+	ctx, stop := context.WithCancel(t.Context())
+	stop()
+	peers := []config.Peer{{Name: "a"}, {Name: "b", URLs: config.MustURLs("https://127.0.0.1:1")}}
+	if m, err := cr.returnAnew(ctx, peers, 0); m != nil || !errors.Is(err, context.Canceled) {
+		t.Errorf("%v, %v", m, err)
 	}
 }

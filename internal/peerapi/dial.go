@@ -77,6 +77,9 @@ func (d Dialer) Dial(ctx context.Context, member uint64, rawURL string) (net.Con
 	return d.Identity.Dial(ctx, dialer, address, authn.Target{Network: network, Host: u.Hostname(), Member: member, Protocols: []string{authn.PeerProtocol}})
 }
 
+// handshakeTime is what ask allows for TLS besides the time to connect.
+const handshakeTime = 2 * time.Second
+
 // ask asks a running member on its peer URL, which has to take the connection within connect. A body is sent as JSON.
 func (d Dialer) ask(ctx context.Context, connect time.Duration, u url.URL, method, path string, body any) (*http.Response, error) {
 	network, address := config.Socket(u)
@@ -88,6 +91,9 @@ func (d Dialer) ask(ctx context.Context, connect time.Duration, u url.URL, metho
 		if d.Identity == nil {
 			return nil, errNoTLS
 		}
+		// A proxy in front of a member that is not there takes the connection and says nothing.
+		ctx, cancel := context.WithTimeout(ctx, connect+handshakeTime)
+		defer cancel()
 		return d.Identity.Dial(ctx, dialer, address, authn.Target{Network: network, Host: u.Hostname(), Protocols: []string{"http/1.1"}})
 	}
 	client := &http.Client{Transport: &http.Transport{DialContext: dial, DialTLSContext: dial, DisableKeepAlives: true}, Timeout: 10 * time.Second}
