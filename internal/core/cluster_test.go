@@ -385,7 +385,7 @@ func TestHousekeepSweepsAfterCompaction(t *testing.T) {
 		t.Fatal("nobody was told")
 	}
 	must(t, m.housekeep(m.ctx))
-	if more, err := m.sweepStep(mvcc.SpaceEtcd); err != nil || more || m.janitor.wanted.Load() {
+	if more, err := m.sweepStep(m.ctx, mvcc.SpaceEtcd); err != nil || more || m.janitor.wanted.Load() {
 		t.Fatal("something was left", more, err)
 	}
 	if m.get("a") == "-" || before.Hash == 0 {
@@ -403,7 +403,7 @@ func TestSweepRows(t *testing.T) {
 	must(t, err)
 	steps := 1
 	for {
-		more, err := m.sweepStep(mvcc.SpaceEtcd)
+		more, err := m.sweepStep(m.ctx, mvcc.SpaceEtcd)
 		must(t, err)
 		if !more {
 			break
@@ -412,6 +412,27 @@ func TestSweepRows(t *testing.T) {
 	}
 	if steps != 3 { // 20 rows of the revision log, 7 at a time
 		t.Fatalf("%d steps, want 3", steps)
+	}
+}
+
+// TestSweepPause: a pause that was asked for holds up the sweep of a compaction, but not a defragmentation.
+func TestSweepPause(t *testing.T) {
+	t.Parallel()
+	m := start(t, func(o *Options) { o.SweepRows, o.SweepPause = 1, time.Hour })
+	for range 20 {
+		m.put("a", "x")
+	}
+	_, err := m.Compact(m.ctx, m.anon, &state.Compact{Space: mvcc.SpaceEtcd, Revision: 21}, false)
+	must(t, err)
+	space := m.current.Load().machine.Space(mvcc.SpaceEtcd)
+	ctx, cancel := context.WithTimeout(m.ctx, 200*time.Millisecond)
+	defer cancel()
+	if err := m.housekeep(ctx); err == nil || space.Swept() != 0 || !m.janitor.wanted.Load() {
+		t.Fatalf("20 steps with an hour between them: %v, swept to %d", err, space.Swept())
+	}
+	must(t, m.Defragment(m.ctx, m.anon))
+	if space.Swept() != 21 {
+		t.Fatalf("swept to %d", space.Swept())
 	}
 }
 

@@ -105,7 +105,8 @@ type Options struct {
 	CheckpointInterval time.Duration // between checkpoints of long leases; 0: none
 	CorruptInterval    time.Duration // between comparisons of hashes by the leader; 0: none
 	Compaction         AutoCompaction
-	SweepRows          int // compacted rows that one step of a sweep looks at; 2000
+	SweepRows          int           // compacted rows that one step of a sweep looks at; 128, with SweepPause 1000
+	SweepPause         time.Duration // between two steps; 0: only a short rest while others write
 	// FreeDisk returns the free bytes on the disk of the data directory. If it is nil, no alarm is raised for a full disk.
 	FreeDisk      func() (int64, error)
 	AuditPrefixes [][]byte // reads and writes of keys of SpaceEtcd with these prefixes are audited
@@ -202,9 +203,6 @@ func New(o Options) (*Core, error) {
 	if o.TokenTTL == 0 {
 		o.TokenTTL = 300 * time.Second
 	}
-	if o.SweepRows <= 0 {
-		o.SweepRows = sweepRows
-	}
 	if o.ProgressInterval == 0 {
 		o.ProgressInterval = 10 * time.Minute
 	}
@@ -218,7 +216,7 @@ func New(o Options) (*Core, error) {
 	}
 	c.leases = newLeases(c.base, o.CheckpointInterval)
 	c.sessions = newSessions(c.base)
-	passwords, err := newPasswords(o.BcryptCost, env.random)
+	passwords, err := newPasswords(o.BcryptCost)
 	if err != nil {
 		return nil, err
 	}
@@ -234,7 +232,7 @@ func New(o Options) (*Core, error) {
 	c.lookups = newLookups(c.base, c.hubs)
 	c.alarms = &alarms{base: c.base, freeDisk: o.FreeDisk}
 	c.checksums = &checksums{base: c.base, interval: o.CorruptInterval}
-	c.janitor = &janitor{base: c.base, rows: o.SweepRows, compare: c.compareInTime}
+	c.janitor = newJanitor(c.base, &o, c.compareInTime)
 	c.compactors = newCompactors(c.base, o.Compaction)
 	c.progress = progress{base: c.base}
 	c.encryptionAdmin = &encryptionAdmin{c.base}

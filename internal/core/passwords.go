@@ -3,9 +3,11 @@ package core
 import (
 	"context"
 	"errors"
-	"io"
+	"fmt"
 	"runtime"
+	"strings"
 	"sync"
+	"sync/atomic"
 	"time"
 
 	"golang.org/x/crypto/bcrypt"
@@ -22,13 +24,15 @@ const (
 	longestBackoff = 5 * time.Second
 	forgetFailures = 10 * time.Minute
 	mostFailures   = 10_000 // user names remembered
+	waitersPerSlot = 1024   // at bcrypt's default cost the last of them waits for a minute
 )
 
 // passwords hashes and compares passwords, only a few at a time: bcrypt is slow on purpose and must not use every processor.
 type passwords struct {
 	cost  int
 	slots chan struct{}
-	dummy []byte // compared with if the user does not exist, so that the answer takes as long
+	queue atomic.Int64 // callers that wait for a slot
+	dummy []byte       // compared with if the user does not exist, so that the answer takes as long
 
 	mu       sync.Mutex
 	failures map[string]failure
@@ -40,7 +44,7 @@ type failure struct {
 }
 
 // newPasswords returns an error if cost is out of bcrypt's range; 0 is bcrypt's default.
-func newPasswords(cost int, random io.Reader) (*passwords, error) {
+func newPasswords(cost int) (*passwords, error) {
 	if cost == 0 {
 		cost = bcrypt.DefaultCost
 	}
@@ -48,17 +52,17 @@ func newPasswords(cost int, random io.Reader) (*passwords, error) {
 		return nil, errors.New("core: bcrypt cost is out of range")
 	}
 	p := &passwords{cost: cost, slots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), failures: map[string]failure{}}
-	var noise [32]byte
-	if _, err := random.Read(noise[:]); err != nil {
-		return nil, err
-	}
-	var err error
-	p.dummy, err = bcrypt.GenerateFromPassword(noise[:], p.cost)
-	return p, err
+	// The form of a hash is enough, and to make a real one would delay every start.
+	p.dummy = fmt.Appendf(nil, "$2a$%02d$%s", cost, strings.Repeat(".", 53))
+	return p, nil
 }
 
-// enter waits for a free slot.
+// enter waits for a free slot, unless too many wait already: each of them holds the memory of a request.
 func (p *passwords) enter(ctx context.Context) error {
+	defer p.queue.Add(-1)
+	if p.queue.Add(1) > int64(waitersPerSlot*cap(p.slots)) {
+		return ErrTooManyRequests
+	}
 	select {
 	case p.slots <- struct{}{}:
 		return nil

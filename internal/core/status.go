@@ -52,13 +52,11 @@ func (c *Core) Examine(f func(*state.Machine) error) error {
 	return f(g.machine)
 }
 
-// Storage returns the metrics of the storage engine, the number of keys in a space, and the revision of its last compaction. It checks no
-// rights: the member calls it for its own metrics.
-func (c *Core) Storage(space mvcc.SpaceID) (engine storage.Metrics, keys, compacted int64) {
+// Storage returns the metrics of the storage engine and of a space in it. It checks no rights: the member calls it for its own metrics.
+func (c *Core) Storage(space mvcc.SpaceID) (storage.Metrics, mvcc.Metrics) {
 	g := c.acquire()
 	defer g.release()
-	s := g.machine.Space(space)
-	return g.machine.Engine().Metrics(), s.Keys(), s.CompactRevision()
+	return g.machine.Engine().Metrics(), g.machine.Space(space).Metrics()
 }
 
 // Pairs returns the number of pairs in Consul's key-value store. It checks no rights, like Storage.

@@ -1,6 +1,7 @@
 package core
 
 import (
+	"context"
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/ed25519"
@@ -15,7 +16,10 @@ import (
 	"os"
 	"strings"
 	"testing"
+	"testing/synctest"
 	"time"
+
+	"golang.org/x/crypto/bcrypt"
 
 	"holdfast.dev/holdfast/internal/mvcc"
 	"holdfast.dev/holdfast/internal/policy"
@@ -323,6 +327,45 @@ func TestGuessesAtOnceAreSlowedDown(t *testing.T) {
 	}
 	if most := freeFailures - 1 + cap(m.users.passwords.slots); tried > most {
 		t.Fatalf("%d guesses were tried, want %d at most", tried, most)
+	}
+}
+
+// TestLoginsThatWaitAreBounded: each holds the memory of a request.
+func TestLoginsThatWaitAreBounded(t *testing.T) {
+	t.Parallel()
+	synctest.Test(t, func(t *testing.T) {
+		p, err := newPasswords(0)
+		must(t, err)
+		for range cap(p.slots) {
+			must(t, p.enter(t.Context()))
+		}
+		ctx, giveUp := context.WithCancel(t.Context())
+		for range waitersPerSlot * cap(p.slots) {
+			go func() {
+				if err := p.enter(ctx); !errors.Is(err, context.Canceled) {
+					t.Errorf("a login within the bound: %v", err)
+				}
+			}()
+		}
+		synctest.Wait()
+		want(t, p.enter(t.Context()), ErrTooManyRequests)
+		giveUp()
+		synctest.Wait()
+		p.leave()
+		must(t, p.enter(t.Context()))
+	})
+}
+
+// TestUnknownUserCostsAHash: if bcrypt refused the dummy for its form, the time of an answer would tell which users exist.
+func TestUnknownUserCostsAHash(t *testing.T) {
+	t.Parallel()
+	for _, cost := range []int{bcrypt.MinCost, bcrypt.DefaultCost} {
+		p, err := newPasswords(cost)
+		must(t, err)
+		if got, err := bcrypt.Cost(p.dummy); got != cost {
+			t.Errorf("cost %d, want %d: %v", got, cost, err)
+		}
+		want(t, bcrypt.CompareHashAndPassword(p.dummy, nil), bcrypt.ErrMismatchedHashAndPassword)
 	}
 }
 

@@ -120,7 +120,7 @@ func (s *Space) readState(r storage.Reader, q Query) (Page, error) {
 		return Page{}, err
 	}
 	p := s.readers.Get().(*pageReader)
-	page, err := p.read(s.id, it, &q, published)
+	page, err := p.read(s, it, &q, published)
 	p.release()
 	s.readers.Put(p)
 	if cerr := it.Close(); err == nil {
@@ -140,7 +140,8 @@ func (p *pageReader) release() {
 	p.index.it, p.scan.it, p.scan.rec = nil, nil, record{}
 }
 
-func (p *pageReader) read(id SpaceID, it *storage.Iterator, q *Query, published int64) (Page, error) {
+func (p *pageReader) read(s *Space, it *storage.Iterator, q *Query, published int64) (Page, error) {
+	id := s.id
 	m, err := readMeta(it, id)
 	if err != nil {
 		return Page{}, err
@@ -160,6 +161,9 @@ func (p *pageReader) read(id SpaceID, it *storage.Iterator, q *Query, published 
 		return page, nil
 	}
 	count := func() (int64, error) {
+		if n, ok := s.remaining.find(q.Span, rev); ok {
+			return n, nil
+		}
 		it.SetBounds(storage.Span{})
 		return p.index.countAt(q.Span, &m, rev)
 	}
@@ -171,7 +175,9 @@ func (p *pageReader) read(id SpaceID, it *storage.Iterator, q *Query, published 
 	}
 	p.merge = merger{scan: &p.scan}
 	p.scan.start(q.Span)
-	err = collect(&page, &p.merge, q, count)
+	if err = collect(&page, &p.merge, q, count); err == nil {
+		s.remaining.note(q, rev, &page)
+	}
 	return page, err
 }
 

@@ -26,8 +26,12 @@ type Space struct {
 	newest newestCache
 	limits indexLimits
 
+	remaining     remainingCounts
+	puts, deletes atomic.Uint64
+
 	readers sync.Pool // *pageReader
 	sweepMu sync.Mutex
+	swept   atomic.Int64
 }
 
 // OpenSpace reads the space's meta row. In a fresh engine the space has revision 1 and compact revision -1.
@@ -71,6 +75,17 @@ func (s *Space) BytesInUse() int64 { return s.now.Load().bytes }
 // Keys returns the number of keys at Revision.
 func (s *Space) Keys() int64 { return s.now.Load().keys }
 
+// Metrics are a space's numbers for monitoring.
+type Metrics struct {
+	Keys, Compacted int64
+	Puts, Deletes   uint64 // operations since the space was opened; a deletion of a span is one
+}
+
+// Metrics returns the space's numbers.
+func (s *Space) Metrics() Metrics {
+	return Metrics{Keys: s.Keys(), Compacted: s.CompactRevision(), Puts: s.puts.Load(), Deletes: s.deletes.Load()}
+}
+
 // Publish makes the state that w has finished visible to readers. The batch must have been applied.
 func (s *Space) Publish(w *Writer) {
 	if w.s != s || !w.finished {
@@ -78,6 +93,8 @@ func (s *Space) Publish(w *Writer) {
 	}
 	w.finished = false
 	s.meta = w.m
+	s.puts.Add(w.puts)
+	s.deletes.Add(w.deletes)
 	s.newest.advance(&w.overlay, w.m.revision)
 	s.publish()
 }

@@ -35,8 +35,14 @@ func (s *Space) Sweep(e *storage.Engine, budget int) (more bool, err error) {
 			// gofail: var compactAfterSetFinishedCompact struct{}
 		}
 	}
+	if err == nil && !more {
+		s.swept.Store(compacted)
+	}
 	return more && err == nil, firstError(err, b.Close())
 }
+
+// Swept returns the revision of the last compaction whose sweep has ended since the space was opened; 0 if there is none.
+func (s *Space) Swept() int64 { return s.swept.Load() }
 
 // sweepTo is the limit of one call.
 type sweepTo struct {

@@ -26,6 +26,8 @@ type Writer struct {
 	dirty    bool   // the meta row has to be written
 	finished bool
 
+	puts, deletes uint64 // operations of the batch
+
 	overlay overlay
 	leases  map[int64]leaseState
 	history []revisionEnd // of the revisions made in the batch, in order: they are consecutive
@@ -51,7 +53,7 @@ func (s *Space) NewWriter(r storage.Reader, b *storage.Batch) *Writer {
 	w := &s.writer
 	w.close()
 	w.s, w.r, w.b, w.base, w.m = s, r, b, s.meta, s.meta
-	w.sub, w.dirty, w.finished = 0, false, false
+	w.sub, w.dirty, w.finished, w.puts, w.deletes = 0, false, false, 0, 0
 	w.overlay.reset()
 	clear(w.leases)
 	w.history = w.history[:0]
@@ -155,8 +157,7 @@ func (w *Writer) stored(key []byte, withValue bool) (record, error) {
 	if err != nil {
 		return rec, err
 	}
-	w.seek = appendNewestKey(w.seek[:0], w.s.id, key, w.base.revision)
-	if err := lookup(it, &rec, w.seek); err != nil {
+	if err := w.s.readKey(it, key, w.base.revision, &rec); err != nil {
 		return rec, err
 	}
 	rec.own(withValue)
@@ -325,6 +326,7 @@ func (w *Writer) Put(key, value []byte, o PutOptions) (prev *KV, err error) {
 	w.m.written += versionBytes(key, rec.valueLen)
 	w.writeVersion(key, &rec, &cur)
 	w.overlay.push(&w.overlay.entries[n], rec)
+	w.puts++
 	return prev, nil
 }
 
@@ -388,6 +390,7 @@ func (w *Writer) deleteEntry(n int32) {
 
 // DeleteSpan deletes every key in span, in key order. It returns the number of keys and, if wantPrev is set, the deleted versions.
 func (w *Writer) DeleteSpan(span storage.Span, wantPrev bool) (prev []KV, deleted int64, err error) {
+	w.deletes++
 	if span.Empty() {
 		return nil, 0, nil
 	}

@@ -34,7 +34,8 @@ func (n *Node) coreOptions(m *state.Machine, so state.Options) (core.Options, er
 		ClusterToken: n.disk.info.Token, NoStrictReconfig: !c.Raft.StrictReconfig,
 		AuthToken: c.Auth.Token, ReadFile: readFile, TokenTTL: time.Duration(c.Auth.TokenTTL) * time.Second, BcryptCost: int(c.Auth.BcryptCost),
 		ProgressInterval: c.Watch.ProgressInterval, CheckpointInterval: checkpointInterval, CorruptInterval: c.Checks.CorruptCheckInterval,
-		Compaction: core.AutoCompaction{Period: period, Revisions: revisions}, SweepRows: int(min(c.Compaction.BatchLimit, math.MaxInt32)),
+		Compaction: core.AutoCompaction{Period: period, Revisions: revisions},
+		SweepRows:  int(min(c.Compaction.BatchLimit, math.MaxInt32)), SweepPause: c.Compaction.SleepInterval,
 		OnRevoked: n.access.cutRevoked,
 	}
 	if n.tracer != nil {

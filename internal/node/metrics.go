@@ -88,14 +88,16 @@ func (m memberNumbers) Collect(out chan<- prometheus.Metric) {
 }
 
 func (m memberNumbers) collectStore(e metricWriter) {
-	engine, keys, compacted := m.core.Storage(mvcc.SpaceEtcd)
+	engine, s := m.core.Storage(mvcc.SpaceEtcd)
 	e.gauge("etcd_debugging_mvcc_db_total_size_in_bytes", "Bytes on disk, for dashboards older than etcd_mvcc_db_total_size_in_bytes.", float64(engine.DiskBytes))
 	r := m.self.replica.Status()
 	e.gauge("holdfast_state_repairing", "Whether this member's state is damaged and is being replaced by that of another member.", truth(!r.RepairSince.IsZero()))
 	e.counter("holdfast_state_repairs_total", "Damaged states that were replaced since the member was started.", r.Counters.Repairs)
 	e.counter("holdfast_slow_disk_operations_total", "How often a disk operation of the storage engine took longer than a second.", uint64(engine.SlowOperations))
-	e.gauge("etcd_debugging_mvcc_keys_total", "Keys in the store.", float64(keys))
-	e.gauge("etcd_debugging_mvcc_compact_revision", "The revision of the last compaction.", float64(compacted))
+	e.gauge("etcd_debugging_mvcc_keys_total", "Keys in the store.", float64(s.Keys))
+	e.gauge("etcd_debugging_mvcc_compact_revision", "The revision of the last compaction.", float64(s.Compacted))
+	e.counter("etcd_mvcc_put_total", "Puts that this member has applied, those in transactions too.", s.Puts)
+	e.counter("etcd_mvcc_delete_total", "Deletions of a key or a range that this member has applied, those in transactions too.", s.Deletes)
 }
 
 // collectPeers sends metrics about the other members. As in etcd, the labels are ids in hexadecimal.

@@ -55,6 +55,7 @@ var watched = []struct {
 	{`etcd_mvcc_db_total_size_in_use_in_bytes > 104857600`, false},
 	{`etcd_debugging_mvcc_db_total_size_in_bytes`, false},
 	{`etcd_debugging_mvcc_keys_total`, true},
+	{`etcd_mvcc_put_total`, true},
 	{`holdfast_needs{reason="member-silent"}`, true},
 	{`holdfast_needs{reason="cut-off"}`, true},
 	{`process_resident_memory_bytes`, false},

@@ -146,12 +146,12 @@ func TestGrowthCompaction(t *testing.T) {
 	awaitIdle(t, c.members[0])
 	cl := c.dial()
 	put := func(ctx context.Context) error { _, err := cl.Put(ctx, "steady", randomValue()); return err }
-	t.Logf("puts before: %v", steadily(t, 2*time.Millisecond, put, func() { wait(t.Context(), 10*time.Second) }))
+	t.Logf("puts before: %v", steadily(t, 10*time.Millisecond, put, func() { wait(t.Context(), 10*time.Second) }))
 
 	now, err := cl.Get(t.Context(), "steady")
 	check(t, err)
 	disk, began := diskUsage(t, c.dataDir(0)), time.Now()
-	meanwhile := steadily(t, 2*time.Millisecond, put, func() {
+	meanwhile := steadily(t, 10*time.Millisecond, put, func() {
 		_, err = c.dial().Compact(t.Context(), now.Header.Revision, clientv3.WithCompactPhysical())
 	})
 	check(t, err)

@@ -1,6 +1,7 @@
 package etcdflags
 
 import (
+	"cmp"
 	"fmt"
 	"slices"
 	"strconv"
@@ -77,6 +78,11 @@ func number[T ~int | ~int64 | ~uint | ~uint32 | ~uint64](p *T) binding {
 
 func duration(p *time.Duration) binding {
 	return field[time.Duration]{ptr: p, parse: time.ParseDuration, print: time.Duration.String, unit: time.Nanosecond}
+}
+
+// shownAs binds a duration whose default is 0, where etcd's default is shown.
+func shownAs(p *time.Duration, shown time.Duration) binding {
+	return field[time.Duration]{ptr: p, parse: time.ParseDuration, print: func(d time.Duration) string { return cmp.Or(d, shown).String() }, unit: time.Nanosecond}
 }
 
 // milliseconds binds a duration that etcd's flag has as a number of milliseconds.

@@ -1,6 +1,9 @@
 package etcdflags
 
-import "fmt"
+import (
+	"fmt"
+	"time"
+)
 
 func observeFlags() []flagSpec {
 	return []flagSpec{
@@ -40,8 +43,8 @@ func featureFlags() []flagSpec {
 	return []flagSpec{
 		{name: "corrupt-check-time", section: features, class: honoured, usage: "Duration of time between cluster corruption check passes (0: none).", bind: func(c *cfg) binding { return duration(&c.Checks.CorruptCheckInterval) }},
 		{name: "compact-hash-check-time", section: features, class: ignored, def: "1m0s", free: positiveDuration, usage: "Ignored: --corrupt-check-time compares members at any revision.", why: "--compact-hash-check-time has no effect: --corrupt-check-time compares the members at a revision that all of them have"},
-		{name: "compaction-batch-limit", section: features, class: honoured, usage: "Number of compacted rows that are processed in one batch (by default 1000 is shown, but 2000 is used).", bind: func(c *cfg) binding { return entries(&c.Compaction.BatchLimit, 1000, true) }},
-		{name: "compaction-sleep-interval", section: features, class: ignored, def: "10ms", free: flagDuration, usage: "Ignored: compacted data is removed in the background, in small steps that do not delay requests.", why: "--compaction-sleep-interval has no effect: compacted data is removed in the background, in small steps that do not delay requests"},
+		{name: "compaction-batch-limit", section: features, class: honoured, usage: "Number of compacted rows that are processed in one batch (by default 1000 is shown, but 128 is used unless --compaction-sleep-interval is given).", bind: func(c *cfg) binding { return entries(&c.Compaction.BatchLimit, 1000, true) }},
+		{name: "compaction-sleep-interval", section: features, class: honoured, usage: "Pause after each of those batches (by default 10ms is shown, but a pause is as long as its batch took, and there is none while nobody writes).", bind: func(c *cfg) binding { return shownAs(&c.Compaction.SleepInterval, 10*time.Millisecond) }},
 		{name: "watch-progress-notify-interval", section: features, class: honoured, usage: "Duration of periodical watch progress notification.", bind: func(c *cfg) binding { return duration(&c.Watch.ProgressInterval) }},
 		{name: "warning-apply-duration", section: features, class: honoured, usage: "Warning is generated if requests take more than this duration.", bind: func(c *cfg) binding { return duration(&c.Checks.WarnApply) }},
 		{name: "bootstrap-defrag-threshold-megabytes", section: features, class: ignored, def: "0", free: flagNumber, usage: "Ignored: space is given back without defragmentation.", why: "Skipping defragmentation: --bootstrap-defrag-threshold-megabytes has no effect, space is given back in the background"},
