@@ -34,9 +34,7 @@ const (
 // open opens the log of an existing member, or creates one for the new member that create returns.
 func (d *disk) open(ctx context.Context, create func(context.Context) (*bootstrap.Member, error)) error {
 	o := replica.StoreOptions{FS: d.env.FS, Dir: d.data.Root(), Ring: d.data.Ring(), Logger: d.env.Log}
-	if r := d.config.Raft; r.SnapshotCount != 0 || r.CatchUpEntries != 0 {
-		o.FlushEntries, o.KeepEntries = max(r.SnapshotCount, 1), max(r.CatchUpEntries, 1)
-	}
+	o.FlushEntries, o.KeepEntries = d.config.Raft.SnapshotCount, d.config.Raft.CatchUpEntries
 	if err := d.refuseStandby(); err != nil {
 		return err
 	}

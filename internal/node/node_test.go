@@ -14,6 +14,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/config"
 	"holdfast.dev/holdfast/internal/fault"
+	"holdfast.dev/holdfast/internal/mvcc"
 	"holdfast.dev/holdfast/internal/node"
 )
 
@@ -273,6 +274,36 @@ func TestLaggardGetsSnapshot(t *testing.T) {
 	wantKey(t, dial(t, late), "last", "v")
 	if !strings.Contains(late.log.String(), "installed a snapshot") {
 		t.Errorf("it caught up without a snapshot:\n%s", late.log)
+	}
+}
+
+// TestOneLimitOfTheLog: kubeadm sets --snapshot-count and not --snapshot-catchup-entries. The one that is not given keeps its default, so a
+// member that was down for a moment needs no snapshot, and few entries need few files.
+func TestOneLimitOfTheLog(t *testing.T) {
+	t.Parallel()
+	for name, limits := range map[string][2]uint64{"snapshot-count": {50, 0}, "snapshot-catchup-entries": {0, 5000}} {
+		t.Run(name, func(t *testing.T) {
+			t.Parallel()
+			members := etcdCluster(t, 3, func(_ int, c *config.Config) { c.Raft.SnapshotCount, c.Raft.CatchUpEntries = limits[0], limits[1] })
+			startAll(members)
+			late := members[2]
+			late.stop()
+			cl := dial(t, members[:2]...)
+			for i := range 300 {
+				put(t, cl, "k", fmt.Sprint(i))
+			}
+			late.start()
+			wantKey(t, dial(t, late), "k", "299")
+			if strings.Contains(late.log.String(), "installed a snapshot") {
+				t.Error("it needed a snapshot")
+			}
+			if engine, _ := members[0].node.Core().Storage(mvcc.SpaceEtcd); limits[0] == 0 && engine.Flushes > 2 {
+				t.Errorf("%d flushes", engine.Flushes)
+			}
+			if segments, _ := filepath.Glob(filepath.Join(members[0].config.DataDir, "log", "*.seg")); len(segments) == 0 || len(segments) > 2 {
+				t.Errorf("segments: %q", segments)
+			}
+		})
 	}
 }
 

@@ -235,7 +235,7 @@ func (l *raftLog) write(c *record) error {
 	}
 	l.fresh, l.synced = false, false
 	l.inSegment += uint64(len(c.entries))
-	if l.writer.End().EndOffset > l.limits.segment/2 {
+	if most := l.limits.rollEntries(); l.writer.End().EndOffset > l.limits.segment/2 || most > 0 && l.inSegment > most/2 {
 		l.prepare()
 	}
 	n := len(l.buf)

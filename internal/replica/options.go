@@ -24,9 +24,11 @@ type StoreOptions struct {
 	KeepBytes    int64 // log that is kept for members that lag; 128 MiB
 	CacheBytes   int64 // entries held in memory; 4 MiB
 
-	// KeepEntries, if not 0, bounds the log in entries too: that many are kept below the last durable one, and the machine is
-	// flushed after every FlushEntries. It is for clusters in which slow members should receive snapshots early.
-	KeepEntries, FlushEntries uint64
+	// KeepEntries, if not 0, bounds the log in entries too: that many are kept below the last durable one. It is for clusters in which slow
+	// members should receive snapshots early.
+	KeepEntries uint64
+	// FlushEntries, if not 0, is the number of entries after which the machine is flushed; with KeepEntries the default is 10,000.
+	FlushEntries uint64
 }
 
 // Bootstrap describes a new member.

@@ -1,6 +1,7 @@
 package replica
 
 import (
+	"cmp"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -185,6 +186,7 @@ func newStore(o StoreOptions) *Store {
 func (s *Store) newLog(o StoreOptions) *raftLog {
 	limits := logLimits{segment: o.SegmentBytes, keep: o.KeepBytes, cache: o.CacheBytes, frame: limits.SealedFrame, keepEntries: o.KeepEntries, flushEntries: o.FlushEntries}
 	if roll := limits.rollEntries(); roll > 0 {
+		limits.flushEntries = cmp.Or(limits.flushEntries, 10_000)            // etcd's --snapshot-count
 		orDefault(&limits.segment, max(1<<20, int64(min(roll, 2048))*8<<10)) // such segments are short: do not preallocate more than they use
 	}
 	orDefault(&limits.segment, 16<<20)

@@ -346,7 +346,7 @@ func (r *Replica) everyTick() {
 func (r *Replica) trim() {
 	limits := r.log.limits
 	durable, disk, cut := r.trimLog()
-	stale := limits.keepEntries > 0 && r.applied.Load() >= durable+max(limits.flushEntries, 1)
+	stale := limits.flushEntries > 0 && r.applied.Load() >= durable+limits.flushEntries
 	if (disk > 2*r.keepBytes() && cut == durable || stale) && !r.flushing { // a flush does not help where the log is held
 		r.flushing = true
 		r.peers.workers.Go(func() {
@@ -375,10 +375,14 @@ func (r *Replica) keepBytes() int64 {
 func (r *Replica) trimLog() (durable uint64, disk int64, cut uint64) {
 	disk, _, _ = r.log.size()
 	keep := r.keepBytes()
-	if disk <= keep && r.log.limits.keepEntries == 0 {
-		return 0, disk, 0
+	limits := r.log.limits
+	full := disk > keep || limits.keepEntries > 0
+	if full || limits.flushEntries > 0 {
+		durable = r.o.Machine.State().Durable
 	}
-	durable = r.o.Machine.State().Durable
+	if !full {
+		return durable, disk, 0
+	}
 	cut = r.cutTo(durable, disk)
 	r.appending++
 	r.appends.put(appendWork{do: func() error {

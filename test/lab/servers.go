@@ -192,7 +192,7 @@ func (f *foreign) command(c *cluster, m *member) (string, []string, []string) {
 	}
 	file := func(name string) string { return filepath.Join(c.dir, name) }
 	args := append(slices.Clone(f.first), "--name", m.name, "--data-dir", filepath.Join(m.mount, "data"), "--listen-client-urls", c.endpoint(m), "--advertise-client-urls", c.endpoint(m),
-		"--listen-peer-urls", peer(m), "--initial-advertise-peer-urls", peer(m), "--snapshot-count", "1000",
+		"--listen-peer-urls", peer(m), "--initial-advertise-peer-urls", peer(m), "--snapshot-count", "1000", "--snapshot-catchup-entries", "300",
 		"--cert-file", file("server.pem"), "--key-file", file("server-key.pem"), "--client-cert-auth", "--trusted-ca-file", file("ca.pem"),
 		"--peer-cert-file", file("server.pem"), "--peer-key-file", file("server-key.pem"), "--peer-client-cert-auth", "--peer-trusted-ca-file", file("ca.pem"))
 	return f.binary, append(args, join...), nil
