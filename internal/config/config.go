@@ -225,7 +225,7 @@ type Compaction struct {
 	// with revision. Default: 0, no automatic compaction.
 	Retention string `yaml:"retention"`
 	// BatchLimit, if not 0, is how many compacted rows are processed in one batch that removes them. Default: 0, which means
-	// 128, and with a SleepInterval 1000.
+	// 128, and more while clients write much; with a SleepInterval 1000.
 	BatchLimit uint64 `yaml:"batch-limit"`
 	// SleepInterval is the pause after each of those batches. Default: 0: while clients write, a pause is as long as the batch before it.
 	SleepInterval time.Duration `yaml:"sleep-interval"`

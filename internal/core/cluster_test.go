@@ -385,7 +385,7 @@ func TestHousekeepSweepsAfterCompaction(t *testing.T) {
 		t.Fatal("nobody was told")
 	}
 	must(t, m.housekeep(m.ctx))
-	if more, err := m.sweepStep(m.ctx, mvcc.SpaceEtcd); err != nil || more || m.janitor.wanted.Load() {
+	if more, err := m.sweepStep(m.ctx, mvcc.SpaceEtcd, 21, new(sweepPace)); err != nil || more || m.janitor.wanted.Load() {
 		t.Fatal("something was left", more, err)
 	}
 	if m.get("a") == "-" || before.Hash == 0 {
@@ -403,7 +403,7 @@ func TestSweepRows(t *testing.T) {
 	must(t, err)
 	steps := 1
 	for {
-		more, err := m.sweepStep(m.ctx, mvcc.SpaceEtcd)
+		more, err := m.sweepStep(m.ctx, mvcc.SpaceEtcd, 21, new(sweepPace))
 		must(t, err)
 		if !more {
 			break
@@ -433,6 +433,43 @@ func TestSweepPause(t *testing.T) {
 	must(t, m.Defragment(m.ctx, m.anon))
 	if space.Swept() != 21 {
 		t.Fatalf("swept to %d", space.Swept())
+	}
+}
+
+// TestSweepKeepsUp: between two steps others write more rows than a quiet step removes, and compact them. The first sweep ends all the same.
+func TestSweepKeepsUp(t *testing.T) {
+	t.Parallel()
+	m := start(t, nil)
+	round := func(txns int) int64 {
+		var revision int64
+		for range txns {
+			txn := &state.Txn{Space: mvcc.SpaceEtcd}
+			for i := range 100 {
+				txn.Success = append(txn.Success, state.Op{Put: &state.Put{Key: fmt.Append(nil, "k", i), Value: []byte("v")}})
+			}
+			_, err := m.Txn(m.ctx, m.anon, txn, false)
+			must(t, err)
+			revision = m.current.Load().machine.Space(mvcc.SpaceEtcd).Revision()
+		}
+		_, err := m.Compact(m.ctx, m.anon, &state.Compact{Space: mvcc.SpaceEtcd, Revision: revision}, false)
+		must(t, err)
+		return revision
+	}
+	const backlog, between = 30, 5
+	until, pace := round(backlog), new(sweepPace)
+	for steps := 0; ; steps++ {
+		more, err := m.sweepStep(m.ctx, mvcc.SpaceEtcd, until, pace)
+		must(t, err)
+		if !more {
+			break
+		}
+		if steps*between >= backlog {
+			t.Fatal("as much was written as there was to remove")
+		}
+		round(between)
+	}
+	if swept := m.current.Load().machine.Space(mvcc.SpaceEtcd).Swept(); swept != until {
+		t.Errorf("swept to %d, want %d", swept, until)
 	}
 }
 

@@ -105,7 +105,7 @@ type Options struct {
 	CheckpointInterval time.Duration // between checkpoints of long leases; 0: none
 	CorruptInterval    time.Duration // between comparisons of hashes by the leader; 0: none
 	Compaction         AutoCompaction
-	SweepRows          int           // compacted rows that one step of a sweep looks at; 128, with SweepPause 1000
+	SweepRows          int           // compacted rows that one step of a sweep looks at; 0: by what others write, with SweepPause 1000
 	SweepPause         time.Duration // between two steps; 0: only a short rest while others write
 	// FreeDisk returns the free bytes on the disk of the data directory. If it is nil, no alarm is raised for a full disk.
 	FreeDisk      func() (int64, error)

@@ -10,6 +10,13 @@ import (
 // keys of the span rarely change.
 const maxEventRows = 20_000
 
+// After quietRows rows of other keys, Events looks at the versions of the span for its next change, if it has at most quietKeys keys. After an
+// outage thousands of clients watch their few keys again from where they were, and each would read the whole log since then.
+const (
+	quietRows = 256
+	quietKeys = 256
+)
+
 // Events returns the events of the keys of span at the revisions from <= rev <= to. It returns whole revisions, and omits those without
 // such events. It stops after maxRevs revisions with events, after the revision that reaches maxBytes of keys and values (<= 0: no
 // bound), or after maxEventRows. next is the first revision that was not read: call Events again while next <= to. It returns
@@ -24,7 +31,7 @@ func (s *Space) Events(r storage.Reader, span storage.Span, from, to int64, maxR
 	if err != nil {
 		return nil, 0, firstError(err, log.Close())
 	}
-	m, err := readMeta(log, s.id)
+	m, err := readMeta(values, s.id) // the newer state of the two: what it has not compacted, both have
 	if err == nil && from < m.compacted {
 		next, err = m.compacted, ErrCompacted
 	}
@@ -69,8 +76,8 @@ func (c *catchUp) run(from, to int64) ([]RevisionEvents, int64, error) {
 		return nil, from, nil
 	}
 	c.seek = appendStampKey(c.seek[:0], c.s.id, tableLog, from, 0)
-	last, rows := from-1, 0
-	for ok := c.log.SeekGE(c.seek); ok && inTable(c.log.Key(), c.s.id, tableLog); ok = c.log.Next() {
+	last, rows, quiet, patience := from-1, 0, 0, quietRows
+	for ok := c.log.SeekGE(c.seek); ok && inTable(c.log.Key(), c.s.id, tableLog); {
 		var row logRow
 		if err := row.decode(c.log.Key(), c.log.Value()); err != nil {
 			return nil, 0, err
@@ -82,16 +89,63 @@ func (c *catchUp) run(from, to int64) ([]RevisionEvents, int64, error) {
 			if len(c.events) >= c.maxRevs || c.bytes >= c.maxBytes || rows >= maxEventRows {
 				return c.events, row.rev, nil
 			}
+			if quiet >= patience {
+				next, err := c.nextChange(row.rev)
+				if err != nil || next > to {
+					return c.events, to + 1, err
+				}
+				switch quiet = 0; {
+				case next == 0:
+					next, patience = row.rev, math.MaxInt
+				case next-row.rev < quietRows: // the log would have been the shorter way
+					patience *= 2
+				default:
+					patience = quietRows
+				}
+				ok = c.log.SeekGE(appendStampKey(c.seek[:0], c.s.id, tableLog, next, 0))
+				continue
+			}
 			last = row.rev
 		}
-		rows++
+		rows, quiet = rows+1, quiet+1
 		if c.span.Contains(row.key) {
 			if err := c.add(&row); err != nil {
 				return nil, 0, err
 			}
+			quiet = 0
 		}
+		ok = c.log.Next()
 	}
 	return c.events, to + 1, c.log.Err()
+}
+
+// nextChange returns the first revision from from on that changes a key of the span, or math.MaxInt64. from is above the compact revision, so
+// all those versions are there. If the span has too many keys, it returns 0.
+func (c *catchUp) nextChange(from int64) (int64, error) {
+	it := c.values
+	walk := scanner{id: c.s.id, it: it}
+	walk.start(c.span)
+	defer it.SetBounds(storage.Span{})
+	defer walk.stop()
+	next := int64(math.MaxInt64)
+	for ok, keys := it.First(), 0; ok; keys++ {
+		if keys == quietKeys {
+			return 0, nil
+		}
+		row := it.Key()
+		if newest, _ := versionStamp(row); newest < from {
+			ok = it.NextPrefix()
+			continue
+		}
+		key := userKey(nil, row)
+		if !it.SeekLT(appendNewestKey(c.seek[:0], c.s.id, key, from-1)) { // newer versions come first: this is the oldest from from on
+			break
+		}
+		rev, _ := versionStamp(it.Key())
+		next = min(next, rev)
+		ok = it.SeekGE(appendPrefix(c.seek[:0], c.s.id, append(key, 0)))
+	}
+	return next, it.Err()
 }
 
 func (c *catchUp) add(row *logRow) error {

@@ -148,6 +148,7 @@ func (x *indexReader) rank(key []byte) (int64, error) {
 		}
 		total++
 	}
+	x.it.Walked(x.buf, tableSpan(x.id, tableLive).End)
 	return total, x.it.Err()
 }
 

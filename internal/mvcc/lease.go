@@ -190,6 +190,7 @@ func (w *Writer) RevokeLease(id int64) (deleted int64, err error) {
 			return 0, corrupt(tableAttached, "key does not exist")
 		}
 		w.deleteEntry(n)
+		w.deletes++
 	}
 	w.remember(id, leaseState{})
 	w.b.Delete(appendLeaseKey(nil, w.s.id, id))

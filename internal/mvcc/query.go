@@ -199,6 +199,7 @@ func collect(page *Page, m *merger, q *Query, count func() (int64, error)) error
 	for m.next() {
 		if !all && c.full() {
 			walked = false
+			m.scan.stop()
 			break
 		}
 		seen++

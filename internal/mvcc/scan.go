@@ -80,8 +80,12 @@ func (sc *scanner) next() bool {
 		ok = sc.it.NextPrefix()
 	}
 	sc.err = sc.it.Err()
+	sc.stop()
 	return false
 }
+
+// stop tells the engine how far the walk has got. At the end of the span next calls it.
+func (sc *scanner) stop() { sc.it.Walked(sc.lower, sc.upper) }
 
 // lookup finds the version of key visible at rev with one seek. The iterator must be free to move over the space.
 // rec.live is false if there is none; rec.value aliases the iterator's memory.

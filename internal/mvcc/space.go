@@ -26,8 +26,8 @@ type Space struct {
 	newest newestCache
 	limits indexLimits
 
-	remaining     remainingCounts
-	puts, deletes atomic.Uint64
+	remaining              remainingCounts
+	puts, deletes, changes atomic.Uint64
 
 	readers sync.Pool // *pageReader
 	sweepMu sync.Mutex
@@ -77,13 +77,14 @@ func (s *Space) Keys() int64 { return s.now.Load().keys }
 
 // Metrics are a space's numbers for monitoring.
 type Metrics struct {
-	Keys, Compacted int64
-	Puts, Deletes   uint64 // operations since the space was opened; a deletion of a span is one
+	Keys, Bytes, Compacted int64
+	Puts, Deletes          uint64 // operations since the space was opened; a deletion of a span is one
+	Changes                uint64 // the keys that they have written or deleted
 }
 
 // Metrics returns the space's numbers.
 func (s *Space) Metrics() Metrics {
-	return Metrics{Keys: s.Keys(), Compacted: s.CompactRevision(), Puts: s.puts.Load(), Deletes: s.deletes.Load()}
+	return Metrics{Keys: s.Keys(), Bytes: s.Bytes(), Compacted: s.CompactRevision(), Puts: s.puts.Load(), Deletes: s.deletes.Load(), Changes: s.changes.Load()}
 }
 
 // Publish makes the state that w has finished visible to readers. The batch must have been applied.
@@ -95,6 +96,7 @@ func (s *Space) Publish(w *Writer) {
 	s.meta = w.m
 	s.puts.Add(w.puts)
 	s.deletes.Add(w.deletes)
+	s.changes.Add(w.changes)
 	s.newest.advance(&w.overlay, w.m.revision)
 	s.publish()
 }

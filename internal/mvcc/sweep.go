@@ -21,8 +21,12 @@ func (s *Space) Sweep(e *storage.Engine, budget int) (more bool, err error) {
 	if err != nil || mark.cut >= compacted {
 		return false, err
 	}
+	target := compacted
+	if mark.rev != 0 && mark.target > mark.cut { // a sweep that followed every new compaction might never get to remove the log's rows
+		target = mark.target
+	}
 	b := e.NewBatch()
-	more, err = s.sweepInto(e, b, &mark, sweepTo{compacted, budget})
+	more, err = s.sweepInto(e, b, &mark, sweepTo{target, budget})
 	if err == nil {
 		b.Set(markKey, mark.append(nil))
 		if more {
@@ -36,7 +40,8 @@ func (s *Space) Sweep(e *storage.Engine, budget int) (more bool, err error) {
 		}
 	}
 	if err == nil && !more {
-		s.swept.Store(compacted)
+		s.swept.Store(target)
+		more = target < compacted
 	}
 	return more && err == nil, firstError(err, b.Close())
 }
@@ -52,12 +57,9 @@ type sweepTo struct {
 
 func (s *Space) sweepInto(e *storage.Engine, b *storage.Batch, mark *sweepMark, to sweepTo) (more bool, err error) {
 	span := tableSpan(s.id, tableLog)
-	switch {
-	case mark.rev == 0: // the rows of the last compact revision are processed once more, see below
+	if mark.rev == 0 { // the rows of the last compact revision are processed once more, see below
 		span.Start = appendStampKey(nil, s.id, tableLog, mark.cut, 0)
-	case mark.rev == mark.target && mark.target < to.compacted: // and so are those of a sweep that was not finished
-		span.Start = appendStampKey(nil, s.id, tableLog, mark.rev, 0)
-	default:
+	} else {
 		span.Start = append(appendStampKey(nil, s.id, tableLog, mark.rev, mark.sub), 0)
 	}
 	mark.target = to.compacted

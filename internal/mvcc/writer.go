@@ -26,7 +26,7 @@ type Writer struct {
 	dirty    bool   // the meta row has to be written
 	finished bool
 
-	puts, deletes uint64 // operations of the batch
+	puts, deletes, changes uint64 // of the batch, for Metrics
 
 	overlay overlay
 	leases  map[int64]leaseState
@@ -53,7 +53,8 @@ func (s *Space) NewWriter(r storage.Reader, b *storage.Batch) *Writer {
 	w := &s.writer
 	w.close()
 	w.s, w.r, w.b, w.base, w.m = s, r, b, s.meta, s.meta
-	w.sub, w.dirty, w.finished, w.puts, w.deletes = 0, false, false, 0, 0
+	w.sub, w.dirty, w.finished = 0, false, false
+	w.puts, w.deletes, w.changes = 0, 0, 0
 	w.overlay.reset()
 	clear(w.leases)
 	w.history = w.history[:0]
@@ -363,6 +364,7 @@ func (w *Writer) writeVersion(key []byte, rec, cur *record) {
 	}
 	w.events = append(w.events, eventOf(key, rec, cur))
 	w.sub++
+	w.changes++
 	w.dirty = true
 }
 

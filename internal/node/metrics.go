@@ -89,7 +89,7 @@ func (m memberNumbers) Collect(out chan<- prometheus.Metric) {
 
 func (m memberNumbers) collectStore(e metricWriter) {
 	engine, s := m.core.Storage(mvcc.SpaceEtcd)
-	e.gauge("etcd_debugging_mvcc_db_total_size_in_bytes", "Bytes on disk, for dashboards older than etcd_mvcc_db_total_size_in_bytes.", float64(engine.DiskBytes))
+	e.gauge("etcd_debugging_mvcc_db_total_size_in_bytes", "Bytes on disk, for dashboards older than etcd_mvcc_db_total_size_in_bytes.", float64(max(engine.DiskBytes, s.Bytes)))
 	r := m.self.replica.Status()
 	e.gauge("holdfast_state_repairing", "Whether this member's state is damaged and is being replaced by that of another member.", truth(!r.RepairSince.IsZero()))
 	e.counter("holdfast_state_repairs_total", "Damaged states that were replaced since the member was started.", r.Counters.Repairs)

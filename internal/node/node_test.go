@@ -3,6 +3,7 @@ package node_test
 import (
 	"errors"
 	"fmt"
+	"math"
 	"os"
 	"path/filepath"
 	"strings"
@@ -281,7 +282,7 @@ func TestLaggardGetsSnapshot(t *testing.T) {
 // member that was down for a moment needs no snapshot, and few entries need few files.
 func TestOneLimitOfTheLog(t *testing.T) {
 	t.Parallel()
-	for name, limits := range map[string][2]uint64{"snapshot-count": {50, 0}, "snapshot-catchup-entries": {0, 5000}} {
+	for name, limits := range map[string][2]uint64{"snapshot-count": {50, 0}, "snapshot-catchup-entries": {0, 5000}, "never": {math.MaxUint64, math.MaxUint64}} {
 		t.Run(name, func(t *testing.T) {
 			t.Parallel()
 			members := etcdCluster(t, 3, func(_ int, c *config.Config) { c.Raft.SnapshotCount, c.Raft.CatchUpEntries = limits[0], limits[1] })
@@ -297,7 +298,7 @@ func TestOneLimitOfTheLog(t *testing.T) {
 			if strings.Contains(late.log.String(), "installed a snapshot") {
 				t.Error("it needed a snapshot")
 			}
-			if engine, _ := members[0].node.Core().Storage(mvcc.SpaceEtcd); limits[0] == 0 && engine.Flushes > 2 {
+			if engine, _ := members[0].node.Core().Storage(mvcc.SpaceEtcd); limits[0] != 50 && engine.Flushes > 2 {
 				t.Errorf("%d flushes", engine.Flushes)
 			}
 			if segments, _ := filepath.Glob(filepath.Join(members[0].config.DataDir, "log", "*.seg")); len(segments) == 0 || len(segments) > 2 {

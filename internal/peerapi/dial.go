@@ -78,7 +78,7 @@ func (d Dialer) Dial(ctx context.Context, member uint64, rawURL string) (net.Con
 }
 
 // handshakeTime is what ask allows for TLS besides the time to connect.
-const handshakeTime = 2 * time.Second
+const handshakeTime = 4 * time.Second
 
 // ask asks a running member on its peer URL, which has to take the connection within connect. A body is sent as JSON.
 func (d Dialer) ask(ctx context.Context, connect time.Duration, u url.URL, method, path string, body any) (*http.Response, error) {

@@ -184,7 +184,9 @@ func newStore(o StoreOptions) *Store {
 }
 
 func (s *Store) newLog(o StoreOptions) *raftLog {
-	limits := logLimits{segment: o.SegmentBytes, keep: o.KeepBytes, cache: o.CacheBytes, frame: limits.SealedFrame, keepEntries: o.KeepEntries, flushEntries: o.FlushEntries}
+	limits := logLimits{segment: o.SegmentBytes, keep: o.KeepBytes, cache: o.CacheBytes, frame: limits.SealedFrame}
+	const never = 1 << 62 // people write the largest number for that, which must not overflow when an index is added
+	limits.keepEntries, limits.flushEntries = min(o.KeepEntries, never), min(o.FlushEntries, never)
 	if roll := limits.rollEntries(); roll > 0 {
 		limits.flushEntries = cmp.Or(limits.flushEntries, 10_000)            // etcd's --snapshot-count
 		orDefault(&limits.segment, max(1<<20, int64(min(roll, 2048))*8<<10)) // such segments are short: do not preallocate more than they use

@@ -14,7 +14,7 @@
 // Key shape: Options.Split says how much of a key is its prefix. Filters are built on prefixes, SeekPrefixGE looks
 // inside one prefix, NextPrefix leaves it. A key without a suffix is its own prefix. See Options.Split for the rules.
 //
-// Lock order: the locks of the iterator pool and of the cache are leaves.
+// Lock order: the locks of the iterator pool, of the cache and of the waste tracker are leaves.
 package storage
 
 import (
@@ -117,6 +117,7 @@ type Engine struct {
 	pool       iteratorPool
 
 	scheduler *scheduler
+	waste     *wasteTracker
 	applied   atomic.Int64 // bytes of all batches
 }
 
@@ -148,7 +149,7 @@ func Open(o Options) (*Engine, error) {
 		}
 		return nil, errors.Join(fmt.Errorf("storage: open: %w", corruptError(err)), watcher.Close())
 	}
-	e.db = db
+	e.db, e.waste = db, newWasteTracker(e.compactWasted)
 	e.cache.count(int64(db.Metrics().DiskSpaceUsage()))
 	e.scheduler.opened()
 	return e, nil
@@ -393,6 +394,7 @@ func (e *Engine) DiskBytes() int64 { return e.Metrics().DiskBytes }
 // Close waits for background work and closes the files. Batches that were not flushed are lost. Every iterator, snapshot and batch must
 // be closed before.
 func (e *Engine) Close() error {
+	e.waste.close()
 	e.generation.Add(1)
 	e.pool.drain()
 	err := errors.Join(e.db.Close(), e.watcher.Close())
