@@ -51,8 +51,8 @@ The figures of the server come from /proc, for the processes that listen on the 
 --server-pid. Bytes to storage are those that a process has given to the kernel to write; they are 0 on a tmpfs. If the load
 generator runs on the same machine, it uses part of the processors: then CPU per request says more than throughput.
 
-All keys are written below --prefix and deleted at the end, unless --keep is given. The writes are real: on a cluster in use,
-watch its quota and its other clients.`,
+The keys are --prefix, the name of the load, a slash and digits. They are deleted at the end, unless --keep is given. The writes
+are real, and count against the quota until they are compacted: on a cluster in use, watch its quota and its other clients.`,
 	}
 	lease := &cobra.Command{Use: "lease", Short: "Leases: grant, keep alive, revoke, expire"}
 	for _, b := range []benchLoad{benchLeaseGrant, benchLeaseKeepAlive, benchLeaseRevoke, benchLeaseExpire} {
@@ -188,6 +188,7 @@ func explainBench(err error) error {
 		{"error reading server preface", "the port does not answer in plain text: if it speaks TLS, give it as https://HOST:PORT with --cacert, --cert and --key"},
 		{"certificate required", "the port wants a client certificate: --cert and --key, or the context of an admin"},
 		{"certificate signed by unknown authority", "give the CA of the servers with --cacert"},
+		{"database space exceeded", loadgen.QuotaHint},
 		{"permission denied", "an admin's certificate may read and write every key; a client's certificate has only the rights of its user"},
 	} {
 		if strings.Contains(text, h.part) {
@@ -256,6 +257,9 @@ It cannot count, list, compare or watch: "bench put", "bench range" and "bench m
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if (cert == "") != (key == "") || ca != "" && cert == "" {
 				return usageError{errors.New("--cert and --key go together, and --client-ca needs both")}
+			}
+			if _, _, err := net.SplitHostPort(listen); err != nil || strings.Contains(listen, "/") {
+				return usageError{fmt.Errorf("--listen %q: give HOST:PORT, such as 127.0.0.1:9999", listen)}
 			}
 			return runFloor(cmd, listen, size, func() (string, string, string) { return cert, key, ca })
 		},

@@ -129,12 +129,20 @@ Linked as "etcd" the binary behaves as "holdfast etcd", linked as "consul" as "h
 	}
 	root.Version = versionText()
 	root.SetVersionTemplate("{{.Version}}")
-	root.SetFlagErrorFunc(func(_ *cobra.Command, err error) error { return usageError{err} })
+	root.SetFlagErrorFunc(flagError)
 	root.AddCommand(newServer(), newEtcd(), newConsul(), newCtl(), newContext(), newStatus(), newUpgrade(), newAudit(), newToken(), newJoin(), newCA(), newCert(), newRotate(), newDocker(), newSwarm(), newProxy(), newSeal(), newBackup(), newRestore(), newFollow(), newReadOnly(), newImport(), newKMS(), newBench(), newDebug(), newDoctor(), newDemo(), newCompletion(), newVersion())
 	root.AddCommand(newManPages())
 	strictArgs(root)
 	addCompletions(root)
 	return root
+}
+
+// flagError makes a usage error of a bad flag. Behind a mistyped command all of its flags are unknown, so the command is named instead.
+func flagError(cmd *cobra.Command, err error) error {
+	if args := cmd.Flags().Args(); cmd.HasSubCommands() && len(args) > 0 && len(near(cmd, args[0])) > 0 {
+		return unknownCommand(cmd, args)
+	}
+	return usageError{err}
 }
 
 // strictArgs turns a wrong number of arguments and an unknown command into usage errors.

@@ -58,7 +58,30 @@ configuration in that format, every key with its value.`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return runServer(cmd, c, &f) },
 	}
 	f.define(cmd.Flags(), c)
+	cmd.SetFlagErrorFunc(serverFlagError)
 	return cmd
+}
+
+// keysOfEtcdFlags has the keys of the configuration file for the flags with which etcd is tuned.
+var keysOfEtcdFlags = map[string]string{
+	"auto-compaction-mode": "compaction.mode", "auto-compaction-retention": "compaction.retention",
+	"compaction-batch-limit": "compaction.batch-limit", "compaction-sleep-interval": "compaction.sleep-interval",
+	"quota-backend-bytes": "limits.quota-bytes", "disk-reserve-bytes": "limits.reserve-bytes", "max-request-bytes": "limits.max-request-bytes",
+	"max-txn-ops": "limits.max-txn-ops", "max-concurrent-streams": "limits.max-concurrent-streams",
+	"heartbeat-interval": "raft.heartbeat", "election-timeout": "raft.election", "max-learners": "raft.max-learners",
+	"snapshot-count": "raft.snapshot-count", "snapshot-catchup-entries": "raft.snapshot-catchup-entries",
+	"enable-pprof": "web.pprof", "metrics": "web.metrics-level",
+}
+
+// serverFlagError says where `holdfast server` has a setting that was given as a flag of etcd.
+func serverFlagError(_ *cobra.Command, err error) error {
+	var unknown *pflag.NotExistError
+	if errors.As(err, &unknown) {
+		if section, key, ok := strings.Cut(keysOfEtcdFlags[unknown.GetSpecifiedName()], "."); ok {
+			err = fmt.Errorf("%w: that is a flag of `holdfast etcd`; here write `%s: {%s: VALUE}` into the file of --config", err, section, key)
+		}
+	}
+	return usageError{err}
 }
 
 // define defines the flags. One that stands in c also needs a line in finish.

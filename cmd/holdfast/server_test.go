@@ -66,3 +66,13 @@ func TestStopDuringTheStart(t *testing.T) {
 		t.Errorf("%v\n%s", err, log)
 	}
 }
+
+// TestKeysOfEtcdFlags: the keys that the error names are in the configuration file.
+func TestKeysOfEtcdFlags(t *testing.T) {
+	for flag, path := range keysOfEtcdFlags {
+		section, key, _ := strings.Cut(path, ".")
+		if err := config.Server().Read(fmt.Appendf(nil, "%s: {%s: null}", section, key)); err != nil {
+			t.Errorf("--%s: %v", flag, err)
+		}
+	}
+}

@@ -136,8 +136,9 @@ func (s *session) removeKeys(ctx context.Context) error {
 	if s.Keep {
 		return nil
 	}
-	k := s.keySpace()
-	return s.conn(0).Invoke(ctx, pb.KV_DeleteRange_FullMethodName, &pb.DeleteRangeRequest{Key: []byte(k.prefix), RangeEnd: k.end()}, &pb.DeleteRangeResponse{}, s.call...)
+	// The keys of every load go on with a digit. What else lies below the prefix is somebody else's.
+	req := &pb.DeleteRangeRequest{Key: []byte(s.prefix() + "0"), RangeEnd: prefixEnd([]byte(s.prefix() + "9"))}
+	return s.conn(0).Invoke(ctx, pb.KV_DeleteRange_FullMethodName, req, &pb.DeleteRangeResponse{}, s.call...)
 }
 
 func selfPID() int { return os.Getpid() }

@@ -10,6 +10,7 @@ import (
 	"crypto/x509"
 	"crypto/x509/pkix"
 	"encoding/json"
+	"math"
 	"math/big"
 	"net"
 	"os"
@@ -201,6 +202,20 @@ func TestFailuresAreCounted(t *testing.T) {
 		if x.Kind != "Unavailable: etcdserver: leader changed" && x.Kind != "Unavailable: connection reset" || x.Count < 30 {
 			t.Errorf("%+v", x)
 		}
+	}
+}
+
+func TestFullStore(t *testing.T) {
+	t.Parallel()
+	o := short(LoadPut, startFake(t, &fake{before: func(_ context.Context, name string) error {
+		if name == "put" {
+			return status.Error(codes.ResourceExhausted, "etcdserver: mvcc: database space exceeded")
+		}
+		return nil
+	}}))
+	var text strings.Builder
+	if err := run(t, o).Table(&text); err != nil || !strings.Contains(text.String(), "alarm disarm") {
+		t.Errorf("%v\n%s", err, &text)
 	}
 }
 
@@ -403,6 +418,7 @@ func TestValidate(t *testing.T) {
 		"not both":      func(o *Options) { o.Total = 1 },
 		"or --total":    func(o *Options) { o.Length = 0 },
 		"--rate":        func(o *Options) { o.Rate = -1 },
+		"a number":      func(o *Options) { o.Rate = math.NaN() },
 		"--timeout":     func(o *Options) { o.Timeout = 0 },
 		"--value-size":  func(o *Options) { o.ValueSize = 3 },
 		"--keys":        func(o *Options) { o.Keys = 0 },

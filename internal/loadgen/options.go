@@ -4,6 +4,7 @@ import (
 	"crypto/tls"
 	"errors"
 	"fmt"
+	"math"
 	"net"
 	"net/url"
 	"slices"
@@ -79,7 +80,7 @@ func (o *Options) Validate() error {
 	}{
 		{o.Clients < 1, "--clients must be at least 1"},
 		{o.Conns < 1, "--conns must be at least 1"},
-		{o.Rate < 0, "--rate must not be negative"},
+		{o.Rate < 0 || math.IsNaN(o.Rate), "--rate must be a number that is not negative"},
 		{o.Rate > 5e6, "--rate is at most 5,000,000 a second"},
 		{o.Length < 0 || o.WarmUp < 0, "--duration and --warmup must not be negative"},
 		{o.Total < 0, "--total must not be negative"},

@@ -176,7 +176,7 @@ func (r *Report) Table(w io.Writer) error {
 	}
 	for _, s := range r.Series {
 		if s.Retries > 0 {
-			fmt.Fprintf(w, "%s: %d further attempts, %.2f a success\n", s.Name, s.Retries, float64(s.Retries)/float64(max(s.Count, 1)))
+			fmt.Fprintf(w, "%s: %d further attempts, %.2f for each success\n", s.Name, s.Retries, float64(s.Retries)/float64(max(s.Count, 1)))
 		}
 	}
 	if o := r.Open; o != nil {
@@ -190,12 +190,22 @@ func (r *Report) Table(w io.Writer) error {
 	return nil
 }
 
+// quotaExceeded is in etcd's error for a write while the NOSPACE alarm is raised.
+const quotaExceeded = "database space exceeded"
+
+// QuotaHint is the way out when a load has filled the store.
+const QuotaHint = "the store is full and refuses the writes of all clients now. Deleted keys count until they are compacted: `holdfast ctl endpoint status -w fields` " +
+	"shows the revision, then `holdfast ctl compaction REVISION` (with etcd also `defrag`) and `holdfast ctl alarm disarm`"
+
 func (r *Report) failures(w io.Writer) {
 	for _, s := range r.Series {
 		for _, f := range s.Failures {
 			fmt.Fprintf(w, "\nFAILED %s: %d times %s\n", s.Name, f.Count, f.Kind)
 			if f.Example != f.Kind {
 				fmt.Fprintf(w, "  for example: %s\n", f.Example)
+			}
+			if strings.Contains(f.Example, quotaExceeded) {
+				fmt.Fprintf(w, "  %s\n", QuotaHint)
 			}
 		}
 		if l := s.FailedLatency; l != nil {
@@ -212,7 +222,7 @@ func (r *Report) usage(w io.Writer) {
 	if c := r.Cost; c != nil {
 		fmt.Fprintf(w, "cost: %.1f us of server CPU per request", c.CPUPerRequest)
 		if c.CPUPerObserved > 0 {
-			fmt.Fprintf(w, ", %.1f us per observation", c.CPUPerObserved)
+			fmt.Fprintf(w, ", %.1f us per event or handshake", c.CPUPerObserved)
 		}
 		fmt.Fprintf(w, "; %.2f cores busy", c.Cores)
 		if c.WrittenPerPayload != nil {
