@@ -24,11 +24,11 @@ const panelWidth, panelHeight = 400, 230
 func growthChart(all []grown) string {
 	panels := []panel{
 		{"Start after kill -9, ms", 2000, []chartLine{{"", func(g grown) float64 { return float64(g.start.Milliseconds()) }}}},
-		{"Highest memory, MiB", 400e6 / (1 << 20), []chartLine{{"", func(g grown) float64 { return float64(g.memory >> 20) }}}},
+		{"Highest memory, MiB", 381, []chartLine{{"", func(g grown) float64 { return float64(g.memory >> 20) }}}},
 		{"CPU for a read, µs", 0, []chartLine{{"any key", func(g grown) float64 { return g.read }}, {"few keys", func(g grown) float64 { return g.hotRead }}}},
 		{"CPU for a put, µs", 0, []chartLine{{"any key", func(g grown) float64 { return g.put }}, {"few keys", func(g grown) float64 { return g.hotPut }}}},
 		{"CPU for a page of 500, µs", 0, []chartLine{{"", func(g grown) float64 { return g.page }}}},
-		{"Data directory, times the payload", 1.5, []chartLine{{"", func(g grown) float64 { return g.disk }}}},
+		{"Data directory, times the bytes of keys and values", 1.5, []chartLine{{"", func(g grown) float64 { return g.disk }}}},
 	}
 	var w strings.Builder
 	fmt.Fprintf(&w, `<svg xmlns="http://www.w3.org/2000/svg" width="%d" height="%d" font-family="sans-serif" font-size="12">`+"\n", 2*panelWidth, len(panels)/2*panelHeight)
@@ -63,13 +63,16 @@ func (p panel) draw(w *strings.Builder, all []grown) {
 	text(right+40, bottom+18, "start", "#555", "keys")
 	if p.aim > 0 {
 		fmt.Fprintf(w, `<path d="M%d %.0fH%d" stroke="#999" stroke-dasharray="4"/>`+"\n", left, y(p.aim), right)
-		text(right+20, y(p.aim)+4, "start", "#777", "aim")
+		text(right+20, y(p.aim)+4, "start", "#777", fmt.Sprintf("aim %.4g", p.aim))
 	}
 	for n, l := range p.lines {
-		color, shift, points := []string{"#1f5fa8", "#b35900"}[n], []float64{-8, 16}[n], ""
+		color, shift, points := []string{"#1f5fa8", "#b35900"}[n], 0.0, ""
 		for i, g := range all {
 			v := l.of(g)
 			points += fmt.Sprintf("%.0f,%.0f ", x(i), y(v))
+			if shift = -10; v < p.lines[len(p.lines)-1-n].of(g) { // the smaller number stands below
+				shift = 16
+			}
 			label := fmt.Sprintf("%.0f", v)
 			if v < 10 {
 				label = fmt.Sprintf("%.2f", v)
