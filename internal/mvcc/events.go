@@ -15,6 +15,7 @@ const maxEventRows = 20_000
 const (
 	quietRows = 256
 	quietKeys = 256
+	seekRows  = 16 // a seek costs as much as so many rows of the log
 )
 
 // Events returns the events of the keys of span at the revisions from <= rev <= to. It returns whole revisions, and omits those without
@@ -90,14 +91,15 @@ func (c *catchUp) run(from, to int64) ([]RevisionEvents, int64, error) {
 				return c.events, row.rev, nil
 			}
 			if quiet >= patience {
-				next, err := c.nextChange(row.rev)
+				next, cost, err := c.nextChange(row.rev)
 				if err != nil || next > to {
 					return c.events, to + 1, err
 				}
-				switch quiet = 0; {
+				rows, quiet = rows+cost, 0
+				switch {
 				case next == 0:
 					next, patience = row.rev, math.MaxInt
-				case next-row.rev < quietRows: // the log would have been the shorter way
+				case next-row.rev < int64(max(quietRows, cost)): // the log would have been the shorter way
 					patience *= 2
 				default:
 					patience = quietRows
@@ -120,23 +122,25 @@ func (c *catchUp) run(from, to int64) ([]RevisionEvents, int64, error) {
 }
 
 // nextChange returns the first revision from from on that changes a key of the span, or math.MaxInt64. from is above the compact revision, so
-// all those versions are there. If the span has too many keys, it returns 0.
-func (c *catchUp) nextChange(from int64) (int64, error) {
+// all those versions are there. If the span has too many keys, it returns 0. cost is in rows of the log.
+func (c *catchUp) nextChange(from int64) (next int64, cost int, err error) {
 	it := c.values
 	walk := scanner{id: c.s.id, it: it}
 	walk.start(c.span)
 	defer it.SetBounds(storage.Span{})
 	defer walk.stop()
-	next := int64(math.MaxInt64)
+	next = math.MaxInt64
 	for ok, keys := it.First(), 0; ok; keys++ {
 		if keys == quietKeys {
-			return 0, nil
+			return 0, cost, nil
 		}
+		cost++
 		row := it.Key()
 		if newest, _ := versionStamp(row); newest < from {
 			ok = it.NextPrefix()
 			continue
 		}
+		cost += 2 * seekRows
 		key := userKey(nil, row)
 		if !it.SeekLT(appendNewestKey(c.seek[:0], c.s.id, key, from-1)) { // newer versions come first: this is the oldest from from on
 			break
@@ -145,7 +149,7 @@ func (c *catchUp) nextChange(from int64) (int64, error) {
 		next = min(next, rev)
 		ok = it.SeekGE(appendPrefix(c.seek[:0], c.s.id, append(key, 0)))
 	}
-	return next, it.Err()
+	return next, cost, it.Err()
 }
 
 func (c *catchUp) add(row *logRow) error {

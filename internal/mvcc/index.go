@@ -141,6 +141,7 @@ func (x *indexReader) rank(key []byte) (int64, error) {
 	}
 	x.low = lower
 	x.buf = appendLiveKey(x.buf[:0], x.id, lower)
+	x.it.BeginWalk()
 	for ok := x.it.SeekGE(x.buf); ok; ok = x.it.NextPrefix() {
 		row := x.it.Key()
 		if !inTable(row, x.id, tableLive) || bytes.Compare(row[2:], key) >= 0 {

@@ -33,6 +33,7 @@ func (sc *scanner) start(span storage.Span) {
 		sc.upper = append(sc.upper[:0], byte(sc.id), tableVersions+1)
 	}
 	sc.it.SetBounds(storage.Span{Start: sc.lower, End: sc.upper})
+	sc.it.BeginWalk()
 	sc.started, sc.err = false, nil
 }
 

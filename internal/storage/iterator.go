@@ -25,7 +25,7 @@ type Iterator struct {
 	bounded bool
 	err     error
 
-	prefixes uint64 // calls of NextPrefix since Walked, which pebble does not count
+	valueBytes uint64 // that Value has returned since BeginWalk
 
 	// Scratch is a buffer in which the user of the iterator can build seek keys. Start with Scratch[:0]. The next user gets it too.
 	Scratch []byte
@@ -81,10 +81,7 @@ func (it *Iterator) SeekLT(key []byte) bool { return it.it.SeekLT(key) }
 func (it *Iterator) Next() bool { return it.it.Next() }
 
 // NextPrefix moves to the first key whose prefix is above the current one, however many keys share the current one.
-func (it *Iterator) NextPrefix() bool {
-	it.prefixes++
-	return it.it.NextPrefix()
-}
+func (it *Iterator) NextPrefix() bool { return it.it.NextPrefix() }
 
 // Prev moves to the key before.
 func (it *Iterator) Prev() bool { return it.it.Prev() }
@@ -102,6 +99,7 @@ func (it *Iterator) Value() []byte {
 		it.err = err
 		return nil
 	}
+	it.valueBytes += uint64(len(v))
 	return v
 }
 

@@ -2,6 +2,7 @@ package storage
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"slices"
 	"sync"
@@ -16,22 +17,26 @@ const (
 	leastWaste   = 1000      // of one walk: less is not noted
 	wasteFactor  = 8         // nor is less than so many rows for each that the walk has seen
 	compactWaste = 1_000_000 // of all walks over a span, some tenths of a second: then it is compacted
-	wasteSpans   = 8         // that are remembered
+	wasteSpans   = 64        // that are remembered
 	// After such a compaction there is none for so many times as long as it took: an open snapshot keeps the rows, however often it is done.
 	wasteRest = 10
 )
 
-// Walked says that the moves since the iterator was opened, or since the last call, have gone forward from start, at most to limit.
-// Deleted rows stay in the
-// tables until a compaction happens to meet them, which takes long in a store with few writes, and every walk steps over them meanwhile. So
-// the engine compacts a span where walks keep doing that, as those over a queue or a lock do.
+// BeginWalk says that a walk begins, which Walked ends.
+func (it *Iterator) BeginWalk() {
+	it.it.ResetStats()
+	it.valueBytes = 0
+}
+
+// Walked says that the moves since BeginWalk have gone forward from start, at most to limit. Deleted rows stay in the tables until a
+// compaction happens to meet them, which takes long in a store with few writes, and every walk steps over them meanwhile. So the engine
+// compacts a span where walks keep doing that, as those over a queue or a lock do.
 func (it *Iterator) Walked(start, limit []byte) {
 	stats := it.it.Stats()
-	seen := it.prefixes + uint64(stats.ForwardStepCount[pebble.InterfaceCall]+stats.ForwardSeekCount[pebble.InterfaceCall])
-	it.it.ResetStats()
-	it.prefixes = 0
-	rows := stats.InternalStats.PointCount
-	waste := rows + stats.InternalStats.ValueBytes/rowBytes
+	seen := uint64(stats.ForwardStepCount[pebble.InterfaceCall] + stats.ForwardSeekCount[pebble.InterfaceCall])
+	rows, values := stats.InternalStats.PointCount, stats.InternalStats.ValueBytes
+	waste := rows + (values-min(values, it.valueBytes))/rowBytes
+	it.BeginWalk()
 	if rows < wasteFactor*seen || waste < leastWaste {
 		return
 	}
@@ -83,7 +88,9 @@ func (t *wasteTracker) note(s Span, waste uint64) {
 	})
 	sum.Start, sum.End = bytes.Clone(sum.Start), bytes.Clone(sum.End)
 	if sum.waste < compactWaste {
-		t.spans = append(t.spans[max(len(t.spans)+1-wasteSpans, 0):], sum)
+		t.spans = append(t.spans, sum)
+		slices.SortStableFunc(t.spans, func(a, b wastedSpan) int { return cmp.Compare(b.waste, a.waste) })
+		t.spans = t.spans[:min(len(t.spans), wasteSpans)] // the worst stay, so that one after the other gets its turn
 		return
 	}
 	t.busy = true
@@ -112,6 +119,9 @@ func (t *wasteTracker) close() {
 
 // compactWasted compacts s. Faults of the disk are reported by the engine's own ways; otherwise walks only stay slow.
 func (e *Engine) compactWasted(ctx context.Context, s Span) {
+	if e.scheduler.sound.Err() != nil {
+		return // it would fail, but flush first, and so use up the room that is left for new tables
+	}
 	if err := e.Compact(ctx, s); err != nil && ctx.Err() == nil {
 		e.log.Warn("deleted rows that slow down reads could not be removed", "error", err)
 	}
