@@ -8,6 +8,7 @@ import (
 	"strings"
 	"sync"
 	"sync/atomic"
+	"time"
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
@@ -96,9 +97,10 @@ type trouble struct {
 // disk is one member's file system. It is in memory and tracks what was synced. Every operation passes a gate at which faults can be injected. Each run of a member has its
 // own disk with the content of the previous run.
 type disk struct {
-	mem   *vfs.MemFS
-	count atomic.Int64 // operations, all kinds
-	hook  atomic.Pointer[func(op) *trouble]
+	mem     *vfs.MemFS
+	count   atomic.Int64 // operations, all kinds
+	refused atomic.Int64 // operations since it is dead
+	hook    atomic.Pointer[func(op) *trouble]
 
 	gate  sync.RWMutex // held for reading by each operation, for writing while the power is cut
 	dead  error        // guarded by gate: what every operation returns
@@ -123,9 +125,15 @@ func (d *disk) onOp(f func(op) *trouble) {
 
 // do runs one operation through the gate. run gets how much of it to do.
 func (d *disk) do(o op, run func(part float64) error) error {
+	// The engine of a member that was abandoned tries its flush again and again, which only the end of a process stops. Some dozens of them
+	// would leave no processor for the test.
+	if d.refused.Load() > 2000 {
+		pause(time.Second)
+	}
 	d.gate.RLock()
 	defer d.gate.RUnlock()
 	if d.dead != nil {
+		d.refused.Add(1)
 		return &os.PathError{Op: string(o.kind), Path: o.path, Err: d.dead}
 	}
 	d.count.Add(1)
