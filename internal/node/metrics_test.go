@@ -17,6 +17,7 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"holdfast.dev/holdfast/internal/config"
+	"holdfast.dev/holdfast/internal/testkit"
 )
 
 // watched are queries of etcd's alert rules and of the usual dashboards, each with the expected change of its result in TestMetricsOfAlerts.
@@ -174,7 +175,12 @@ func TestMetricsOfAlerts(t *testing.T) {
 	m := members[i]
 	cl := dial(t, m)
 	put(t, cl, "before", "v")
-	before := m.scrape()
+	var before map[string]*dto.MetricFamily
+	testkit.Until(t, "the member has heard from the others", m.log, func() bool { // its first round may have come before they listened
+		before = m.scrape()
+		silent, there := question{"holdfast_needs", map[string]string{"reason": "member-silent"}}.value(before)
+		return there && silent == 0
+	})
 	resp, err := http.Get(m.config.Advertise.Client[0].String() + "/holdfast/v1/status") // it asks the others
 	check(t, err)
 	check(t, resp.Body.Close())
