@@ -3,8 +3,10 @@ package consulconf
 import (
 	"cmp"
 	"fmt"
+	"strings"
 
 	"holdfast.dev/holdfast/internal/fault"
+	"holdfast.dev/holdfast/internal/userfile"
 )
 
 // ErrACL means that the configuration asks for ACLs. Without them the agent would serve every request.
@@ -52,6 +54,17 @@ func (r *reader) unread(source string, read func(*reader) error) {
 func (r *reader) hidden(name string, o Options) {
 	r.warn("", fmt.Sprintf("%s is skipped because it is hidden: to use it, remove the dot at the beginning of its name", name))
 	r.unread(name, func(other *reader) error { return other.read(name, o) })
+}
+
+// replacedACL notes an ACL key that a JSON file has twice. The later value replaces the earlier one,
+// which may have asked for ACLs.
+func (r *reader) replacedACL(name string, data []byte) {
+	repeated, _ := userfile.CheckJSON(data) // the caller has checked the syntax
+	for _, key := range repeated {
+		if strings.HasPrefix(strings.ToLower(key.Path), "acl") && !strings.Contains(key.Path, "token") {
+			r.unreadACL = fmt.Sprintf("%s, written a second time in line %d of %s,", key.Path, key.Line, name)
+		}
+	}
 }
 
 // refuseACLs returns an error if the merged configuration asks for ACLs.

@@ -402,7 +402,7 @@ func keysPage() string {
 What ` + "`holdfast consul agent`" + ` does with each key and flag of Consul. An unknown key ends the start with its name. This page is made from the tables of internal/config/consulconf, and a test keeps them equal.
 
 - Files are JSON or HCL, by their names: ` + "`.json`, `.hcl`" + `. Several files and directories are merged in the order of the command line: later values win, lists grow, maps are merged, flags win over files.
-- If a key stands twice in one file, the last one counts, with a warning.
+- If a key stands twice in one file, the last one counts, with a warning. A repeated ACL key in JSON is refused, unless ` + "`acl.enabled` ends up `false`" + `.
 - Hidden files in a directory are skipped with a warning. If one of them, or the variable CONSUL_LOCAL_CONFIG of Consul's image, asks for ACLs, the start is refused.
 - Keys may have any letter case. A block may be written as a list of one.
 - In the place of an address there may be a [template](https://pkg.go.dev/github.com/hashicorp/go-sockaddr/template) that finds it.

@@ -63,6 +63,9 @@ func (r *reader) file(name, format string, data []byte) error {
 		r.collect("", top, name, linesOf(format, data))
 		return nil
 	}
+	if format != "hcl" {
+		r.replacedACL(name, data)
+	}
 	if line := notUTF8(data); line > 0 { // encoding/json replaces it without an error
 		notes = append(notes, fmt.Sprintf("line %d: a character is not UTF-8 and becomes \ufffd: save the file as UTF-8", line))
 	}
