@@ -156,6 +156,7 @@ func TestCompose(t *testing.T) {
 		{"merged variables", "== c.yml\nx-e: &e {ETCD_LISTEN_CLIENT_URLS: 'http://0.0.0.0:2379'}\nservices:\n  a: {" + image + "environment: {<<: *e, ETCD_NAME: a}}", plain},
 		{"a merged value is overridden", "== c.yml\nx-e: &e {" + image + "command: etcd " + openFlag + "}\nservices:\n  a: {command: etcd, <<: [*e]}", ""},
 		{"an alias that contains itself", "== c.yml\nservices: &s {a: *s}", notRead},
+		{"a post_start hook", service(image + "post_start: [{command: /hook}]"), notUnderstood},
 		{"env_file", service(image+"env_file: [{path: e.env}]") + "== e.env\n" + openVar, plain},
 		{"env_file that is missing", service(image + "env_file: e.env"), notRead},
 		{".env", service(image+"command: 'etcd --listen-client-urls=${U:-http://localhost:1}'") + "== .env\nU=http://0.0.0.0:1", plain},

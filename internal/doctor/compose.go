@@ -322,7 +322,12 @@ func (j project) service(name string, layers []composeFile) {
 			p.lacks(g.finding, g.text)
 		}
 	}
-	j.x.startContainer(p, c)
+	before := j.x.outcomes
+	if j.x.startContainer(p, c); p.related || j.x.outcomes > before {
+		for _, v := range values(layers, "post_start") {
+			j.x.doubt(notUnderstood, place{v.name, v.node.Line}, "this post_start hook may start or reconfigure "+j.x.report.System+": ask the running server with --endpoints")
+		}
+	}
 	for _, l := range layers {
 		for key, n := range pairs(l.node) {
 			if !among(key.Value, serviceKeys) {
