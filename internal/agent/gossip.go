@@ -1,6 +1,7 @@
 package agent
 
 import (
+	"bytes"
 	"context"
 	"crypto/sha256"
 	"encoding/base64"
@@ -46,7 +47,8 @@ type gossip struct {
 	keptMembers []string
 
 	keysMu   sync.Mutex
-	keptKeys string // hash of the keys that were stored last
+	keptKeys [][]byte // the keys that were stored last
+	unkept   bool     // the last attempt to store them failed
 }
 
 // keptKeyring is the stored keyring.
@@ -303,19 +305,17 @@ func (g *gossip) keepKeys() {
 	}
 	g.keysMu.Lock()
 	defer g.keysMu.Unlock()
-	kept := keptKeyring{Configured: g.configured, Keys: g.ring.GetKeys()}
-	sum := ""
-	for _, k := range kept.Keys {
-		sum += keyHash(k)
-	}
-	if sum == g.keptKeys {
+	keys := g.ring.GetKeys()
+	if slices.EqualFunc(keys, g.keptKeys, bytes.Equal) {
 		return
 	}
-	if err := g.a.save(keysName, kept); err != nil {
-		g.a.o.Log.Error("the gossip keyring could not be stored", "error", err)
-		return
+	err := g.a.save(keysName, keptKeyring{Configured: g.configured, Keys: keys})
+	if err == nil {
+		g.keptKeys = slices.Clone(keys)
+	} else if !g.unkept { // every packet brings another attempt
+		g.a.o.Log.Error("the gossip keyring could not be stored: after a restart, this agent may lack the current key", "error", err)
 	}
-	g.keptKeys = sum
+	g.unkept = err != nil
 }
 
 // keep stores keys and members if they have changed.
