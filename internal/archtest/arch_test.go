@@ -113,7 +113,7 @@ func TestImportTable(t *testing.T) {
 		for p := range s.imports() {
 			if below, ok := strings.CutPrefix(p, module); ok {
 				short := strings.TrimPrefix(below, "internal/")
-				if !slices.Contains(rule.imports, short) && below != s.pkg && short != "userfile" {
+				if !slices.Contains(rule.imports, short) && below != s.pkg && short != "userfile" && short != "wait" {
 					t.Errorf("%s imports %s; %s may import only %v (%s)", s.name, below, s.pkg, rule.imports, rule.reason)
 				}
 			}

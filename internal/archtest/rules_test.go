@@ -68,6 +68,7 @@ var house = map[string]layer{
 	"internal/policy":              {nil, "standard library only"},
 	"internal/fault":               {nil, "standard library only; every layer may use it"},
 	"internal/budget":              {nil, "memory of large answers: standard library only, so that each edge may ask for it"},
+	"internal/wait":                {nil, "a pause that a context ends: standard library only, and every package may import it"},
 	"internal/heap":                {nil, "the pace of the garbage collector: standard library only, for the programs that serve"},
 	"internal/wire":                {nil, "the one cursor over binary fields: standard library only"},
 	"internal/limits":              {nil, "sizes that must fit each other in rooms that do not know each other: constants and arithmetic only"},

@@ -22,6 +22,7 @@ import (
 	"holdfast.dev/holdfast/internal/audit"
 	"holdfast.dev/holdfast/internal/authn"
 	"holdfast.dev/holdfast/internal/config"
+	"holdfast.dev/holdfast/internal/wait"
 )
 
 const (
@@ -152,22 +153,10 @@ func (t *target) run(ctx context.Context) {
 			pause = firstPause
 		}
 		t.failed(err, pause)
-		if !sleep(ctx, pause) {
+		if !wait.For(ctx, pause) {
 			return
 		}
 		pause = min(2*pause, longPause)
-	}
-}
-
-// sleep waits, and reports whether ctx still lives.
-func sleep(ctx context.Context, d time.Duration) bool {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-timer.C:
-		return true
-	case <-ctx.Done():
-		return false
 	}
 }
 
@@ -232,7 +221,7 @@ func (t *target) deliver(ctx context.Context) error {
 			return err
 		}
 		t.arrived(!full)
-		if !full && !sleep(ctx, gather) {
+		if !full && !wait.For(ctx, gather) {
 			return ctx.Err()
 		}
 	}

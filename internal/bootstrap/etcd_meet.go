@@ -12,6 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/fault"
 	"holdfast.dev/holdfast/internal/peerapi"
 	"holdfast.dev/holdfast/internal/state"
+	"holdfast.dev/holdfast/internal/wait"
 )
 
 const (
@@ -97,7 +98,7 @@ func (cr *Creator) Meet(ctx context.Context, own peerapi.Offer) (*peerapi.Origin
 		switch {
 		case err != nil:
 			if r.othersWait() {
-				_ = pause(ctx, meetGrace) // the refusal is the result either way
+				wait.For(ctx, meetGrace) // the refusal is the result either way
 			}
 			return nil, err
 		case out.origin == nil:
@@ -111,8 +112,8 @@ func (cr *Creator) Meet(ctx context.Context, own peerapi.Offer) (*peerapi.Origin
 			last, said = out.missing, now
 			cr.Env.Log.Warn("waiting for the other members before etcd's data is imported", "waiting-for", strings.Join(out.missing, "; "), "hint", waitHint(&own))
 		}
-		if err := pause(ctx, meetPause); err != nil {
-			return nil, err
+		if !wait.For(ctx, meetPause) {
+			return nil, ctx.Err()
 		}
 	}
 }
@@ -132,15 +133,6 @@ func (r *round) othersWait() bool {
 		}
 	}
 	return false
-}
-
-func pause(ctx context.Context, d time.Duration) error {
-	select {
-	case <-ctx.Done():
-		return ctx.Err()
-	case <-time.After(d):
-		return nil
-	}
 }
 
 // alone returns the origin of a cluster of this member only.

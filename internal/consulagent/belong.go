@@ -10,6 +10,7 @@ import (
 	"holdfast.dev/holdfast/internal/node"
 	"holdfast.dev/holdfast/internal/replica"
 	"holdfast.dev/holdfast/internal/state"
+	"holdfast.dev/holdfast/internal/wait"
 )
 
 // This file is the life of a server's member. An agent may have several, one after the other: when
@@ -130,12 +131,12 @@ func (a *Agent) belong() {
 			return
 		}
 		if said.isNew(err) {
-			a.log.Warn("not done yet; trying again", "error", err, "hint", hintOf(err))
+			a.log.Warn("not done yet; trying again", "error", err, "hint", fault.From(err).Hint)
 		}
 		if err != nil && !errors.Is(err, ErrNoCluster) {
 			pause = trackEvery
 		}
-		if !sleep(a.ctx, pause) {
+		if !wait.For(a.ctx, pause) {
 			return
 		}
 	}
@@ -224,25 +225,7 @@ type repeated struct{ last string }
 func (r *repeated) isNew(err error) bool {
 	before := r.last
 	if r.last = ""; err != nil {
-		r.last = err.Error() + hintOf(err)
+		r.last = err.Error() + fault.From(err).Hint
 	}
 	return r.last != "" && r.last != before
-}
-
-// sleep reports whether ctx has outlasted d.
-func sleep(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-		return false
-	case <-time.After(d):
-		return true
-	}
-}
-
-func hintOf(err error) string {
-	var f *fault.Error
-	if errors.As(err, &f) {
-		return f.Hint
-	}
-	return ""
 }

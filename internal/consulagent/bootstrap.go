@@ -118,7 +118,7 @@ func (a *Agent) findCluster(ctx context.Context) error {
 		return a.askIn(ctx)
 	case d.why != "":
 		return ErrNoCluster.WithHint("%s", d.why)
-	case d.move == wait, !contacted: // a server of retry_join may have a cluster
+	case d.move == hold, !contacted: // a server of retry_join may have a cluster
 		return nil
 	case d.move == create:
 		return a.createPlanned(ctx, own.Plan)

@@ -11,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/fault"
 	"holdfast.dev/holdfast/internal/node"
 	"holdfast.dev/holdfast/internal/policy"
+	"holdfast.dev/holdfast/internal/wait"
 )
 
 // holdTime is how long a server without a cluster holds a request: Consul's rpc_hold_timeout.
@@ -49,7 +50,7 @@ func askAny[T any](ctx context.Context, a *Agent, write bool, call func(asked) (
 		if waited >= holdTime {
 			return result, core.ErrNoLeader
 		}
-		if !sleep(ctx, leaderPeriod) {
+		if !wait.For(ctx, leaderPeriod) {
 			return result, context.Cause(ctx)
 		}
 	}

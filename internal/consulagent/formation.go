@@ -90,11 +90,11 @@ func (p *plan) members(peerURL func(address string) string) (members []state.Mem
 type move int
 
 const (
-	wait    move = iota
-	join         // ask the existing cluster for admission
-	propose      // store a new plan for all servers
-	pledge       // store the proposer's plan
-	create       // create the member of the stored plan
+	hold    move = iota // wait for other servers
+	join                // ask the existing cluster for admission
+	propose             // store a new plan for all servers
+	pledge              // store the proposer's plan
+	create              // create the member of the stored plan
 )
 
 // decision is a move with its arguments.

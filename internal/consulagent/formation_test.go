@@ -143,7 +143,7 @@ func TestFormationAgrees(t *testing.T) {
 				*own = own.in(own.Plan.Cluster, true).holding(nil)
 			case join:
 				*own = own.in(read[i][slices.IndexFunc(read[i], standing.belongs)].Cluster, true).holding(nil)
-			case wait:
+			case hold:
 			}
 			read[i] = nil
 		}

@@ -8,6 +8,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/autopilot"
 	"holdfast.dev/holdfast/internal/replica"
+	"holdfast.dev/holdfast/internal/wait"
 )
 
 // resignTime is how long a leaving server tries to give up its vote. Gossip and closing need the
@@ -25,7 +26,7 @@ func (a *Agent) resign(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, resignTime)
 	defer cancel()
 	var err error
-	for again := true; again; again = sleep(ctx, leaderPeriod) {
+	for again := true; again; again = wait.For(ctx, leaderPeriod) {
 		select {
 		case <-n.Done():
 			return

@@ -16,6 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/fault"
 	"holdfast.dev/holdfast/internal/node"
 	"holdfast.dev/holdfast/internal/policy"
+	"holdfast.dev/holdfast/internal/wait"
 )
 
 // agentOperator answers `consul operator` for the HTTP API: with the own member if that votes, and
@@ -98,7 +99,7 @@ func settled(ctx context.Context, who policy.Principal, n *node.Node) (autopilot
 	connecting := func(s autopilot.Server) bool { return s.Voter && !s.Answered && s.Silent < 3*time.Second }
 	for {
 		c, err := n.Core().Autopilot(ctx, who, false)
-		if err != nil || !slices.ContainsFunc(c.Servers, connecting) || !sleep(ctx, leaderPeriod) {
+		if err != nil || !slices.ContainsFunc(c.Servers, connecting) || !wait.For(ctx, leaderPeriod) {
 			return c, err
 		}
 	}

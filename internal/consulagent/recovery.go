@@ -14,6 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/node"
 	"holdfast.dev/holdfast/internal/state"
 	"holdfast.dev/holdfast/internal/userfile"
+	"holdfast.dev/holdfast/internal/wait"
 )
 
 // This file recovers a cluster that has lost its majority, with raft/peers.json or
@@ -155,7 +156,7 @@ func (a *Agent) recover(ctx context.Context, m node.Survivor) (alone bool, err e
 				a.log.Warn("the recovery with raft/peers.json waits", "reason", why)
 			}
 		}
-		sleep(ctx, 500*time.Millisecond)
+		wait.For(ctx, 500*time.Millisecond)
 	}
 }
 

@@ -200,7 +200,7 @@ func (a *Agent) survey(ctx context.Context, own identity, servers []contact) []s
 		asking.Go(func() {
 			s, err := a.askStanding(ctx, own, c)
 			if err != nil {
-				a.log.Debug("a server does not answer", "server", c.Name, "address", c.Address, "error", err, "hint", hintOf(err))
+				a.log.Debug("a server does not answer", "server", c.Name, "address", c.Address, "error", err, "hint", fault.From(err).Hint)
 				return
 			}
 			s.at = c.Address

@@ -164,7 +164,7 @@ func FuzzStanding(f *testing.F) {
 			}
 			decideFormation(free(2, 2), []standing{s}, nil)
 			decideRecovery(stopped(2, 5, 100), nil, []listedServer{{ID: s.NodeID}}, []standing{s})
-			if d := decideFormation(free(2, 2).with(func(s *standing) { s.Seen = true }), []standing{s}, nil); d.move != wait && d.move != join {
+			if d := decideFormation(free(2, 2).with(func(s *standing) { s.Seen = true }), []standing{s}, nil); d.move != hold && d.move != join {
 				t.Errorf("move %d", d.move)
 			}
 		})

@@ -109,12 +109,3 @@ func Decode[T any](body []byte) (v T, err error) {
 	}
 	return v, nil
 }
-
-// pause waits for d, and reports whether ctx is still alive.
-func pause(ctx context.Context, d time.Duration) bool {
-	select {
-	case <-ctx.Done():
-	case <-time.After(d):
-	}
-	return ctx.Err() == nil
-}

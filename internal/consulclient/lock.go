@@ -11,6 +11,8 @@ import (
 	"strings"
 	"sync"
 	"time"
+
+	"holdfast.dev/holdfast/internal/wait"
 )
 
 // The flags with which Consul's client marks the entries of a lock and of a semaphore.
@@ -126,7 +128,7 @@ func (l *Lock) monitor(ctx context.Context) error {
 		if err != nil {
 			status, answered := errors.AsType[*StatusError](err)
 			temporary := answered && status.Code >= http.StatusInternalServerError || errors.Is(err, context.DeadlineExceeded)
-			if failures++; !temporary || failures > l.o.MonitorRetries || !pause(ctx, retryPause) {
+			if failures++; !temporary || failures > l.o.MonitorRetries || !wait.For(ctx, retryPause) {
 				return err
 			}
 			index = 0

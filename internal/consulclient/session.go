@@ -8,6 +8,8 @@ import (
 	"net/http"
 	"net/url"
 	"time"
+
+	"holdfast.dev/holdfast/internal/wait"
 )
 
 const sessionTTL = 15 * time.Second
@@ -33,7 +35,7 @@ func createSession(ctx context.Context, agent Agent, name string) (id string, er
 // a holder that is cut off stops its child before the lock is given to another.
 func keepSession(ctx context.Context, agent Agent, id string) error {
 	expires, next := time.Now().Add(sessionTTL), sessionTTL/3
-	for pause(ctx, next) {
+	for wait.For(ctx, next) {
 		sent := time.Now()
 		attempt, cancel := context.WithDeadline(ctx, expires)
 		a, err := agent.Do(attempt, http.MethodPut, "/v1/session/renew/"+url.PathEscape(id), nil, nil)

@@ -13,6 +13,8 @@ import (
 	"slices"
 	"strconv"
 	"time"
+
+	"holdfast.dev/holdfast/internal/wait"
 )
 
 const longestPause = 30 * time.Second
@@ -91,7 +93,7 @@ func (w *Watch) Next(ctx context.Context, agent Agent, retrying func(err error, 
 			if ctx.Err() == nil {
 				retrying(err, delay)
 			}
-			if !pause(ctx, delay) {
+			if !wait.For(ctx, delay) {
 				return nil, 0, ctx.Err()
 			}
 			w.index, delay = 0, min(2*delay, longestPause) // the agent may now belong to a restored cluster with lower indexes

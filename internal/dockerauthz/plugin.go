@@ -107,7 +107,7 @@ func (p *Plugin) decide(q request) answer {
 	}
 	if err != nil {
 		text := err.Error()
-		if hint := hintOf(err); hint != "" {
+		if hint := fault.From(err).Hint; hint != "" {
 			text += " (" + hint + ")"
 		}
 		if !ping {
@@ -120,9 +120,6 @@ func (p *Plugin) decide(q request) answer {
 	}
 	return answer{Allow: true}
 }
-
-// hintOf returns the hint of a fault; other errors have none.
-func hintOf(err error) string { return fault.From(err).Hint }
 
 // cut shortens what a client wrote.
 func cut(uri string) string {
