@@ -31,18 +31,17 @@ func TestLargeEntryPassesEveryLink(t *testing.T) {
 		}
 	}
 	large := strings.Repeat("x", 70<<20)
-	if err := follower.desk.propose(c.ctx, large); err != nil {
-		t.Fatal(err)
+	for !follower.ledger.has(large) { // an election drops a forwarded proposal, and a starved machine causes elections
+		term, answer := follower.r.Status().Term, follower.desk.start(large)
+		c.eventually("an answer or an election", func() bool { return len(answer) > 0 || follower.r.Status().Term != term })
 	}
 	c.put(lead, "behind it")
-	c.eventually("the entries everywhere", func() bool {
-		for _, n := range c.nodes {
-			if !n.ledger.has(large) || !n.ledger.has("behind it") {
-				return false
-			}
+	for id, n := range c.nodes {
+		c.eventually("the next entry everywhere", func() bool { return n.ledger.has("behind it") })
+		if !n.ledger.has(large) {
+			t.Errorf("member %d lacks the large entry", id)
 		}
-		return true
-	})
+	}
 }
 
 // TestArriving: while a large message of the leader comes, a follower neither asks for an election nor lets the leader believe
