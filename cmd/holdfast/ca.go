@@ -13,10 +13,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/acme"
 	"holdfast.dev/holdfast/internal/adminapi"
 	"holdfast.dev/holdfast/internal/authority"
 	"holdfast.dev/holdfast/internal/ca"
-	"holdfast.dev/holdfast/internal/certagent"
 	"holdfast.dev/holdfast/internal/pemfile"
 	"holdfast.dev/holdfast/internal/userfile"
 )
@@ -81,14 +81,8 @@ func printJSON(w io.Writer, v any) error {
 	return enc.Encode(v)
 }
 
-func newCAInit() *cobra.Command {
-	var t authorityTarget
-	var b adminapi.CreateBody
-	var p policyFlags
-	var life, crlLife, csrOut, pkiURL string
-	cmd := &cobra.Command{
-		Use: "init NAME", Short: "Create an authority", Args: cobra.ExactArgs(1),
-		Long: `Create an authority. Its key is created and sealed in the cluster and never leaves it unencrypted. The modes:
+func caInitHelp() string {
+	return `Create an authority. Its key is created and sealed in the cluster and never leaves it unencrypted. The modes:
 
   internal      an issuing CA under the cluster's services root, which is created with the first internal authority
   self-signed   a root of its own
@@ -112,7 +106,18 @@ The file can define more profiles, with openssl's words for usages, or OIDs:
 --permit and --exclude write name constraints into the authority's certificate: clients refuse what is outside, whoever has the
 key. They cannot be changed later. dns:example.com is for that host and all below it, ip:10.0.0.0/8 for a network,
 email:example.com and uri:example.com for the mailboxes and URIs of one host, with a dot before the name for hosts below it.
-A kind without --permit stays unlimited: for no addresses at all, --exclude ip:0.0.0.0/0,ip:::/0`,
+A kind without --permit stays unlimited: for no addresses at all, --exclude ip:0.0.0.0/0,ip:::/0`
+}
+
+func newCAInit() *cobra.Command {
+	var t authorityTarget
+	var b adminapi.CreateBody
+	var p policyFlags
+	var life, crlLife, csrOut, pkiURL, rootOut string
+	var serveACME bool
+	cmd := &cobra.Command{
+		Use: "init NAME", Short: "Create an authority", Args: cobra.ExactArgs(1),
+		Long: caInitHelp(),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			b.Name = args[0]
 			policy, err := p.policy(cmd)
@@ -132,6 +137,14 @@ A kind without --permit stays unlimited: for no addresses at all, --exclude ip:0
 			if csrOut != "" && b.Mode != authority.ModeExternal {
 				return usageError{errors.New("--csr-out is for --mode external")}
 			}
+			if rootOut != "" && !serveACME || serveACME && b.Mode == authority.ModeExternal {
+				return usageError{errors.New("--root-out needs --acme; for an external CA, run `holdfast ca acme NAME --on` after `holdfast ca accept`")}
+			}
+			roots, err := makeNewFile(rootOut, 0o644)
+			if err != nil {
+				return err
+			}
+			defer roots.discard()
 			request, err := makeNewFile(csrOut, 0o644)
 			if err != nil {
 				return err
@@ -147,10 +160,22 @@ A kind without --permit stays unlimited: for no addresses at all, --exclude ip:0
 			if err := request.write([]byte(i.CSR)); err != nil {
 				return &hinted{err, "the authority is created; its request: holdfast ca show " + i.Name + " --output csr"}
 			}
+			var served adminapi.ACMEAnswer
+			if serveACME {
+				if err = callAny(cmd.Context(), &t.target, authorityPath(i.Name, "/acme"), acme.Settings{On: true}, &served); err == nil {
+					err = writeRoots(roots, &served)
+				}
+				if err != nil {
+					return fmt.Errorf("the authority is created, but `holdfast ca acme %s --on` must be repeated: %w", i.Name, err)
+				}
+			}
 			if t.output == "json" {
 				return printJSON(cmd.OutOrStdout(), i)
 			}
-			return printFounded(cmd, &i, csrOut)
+			if err := printFounded(cmd, &i, csrOut); err != nil || !serveACME {
+				return err
+			}
+			return printACME(cmd, i.Name, &served, rootOut)
 		},
 	}
 	f := cmd.Flags()
@@ -166,6 +191,8 @@ A kind without --permit stays unlimited: for no addresses at all, --exclude ip:0
 	f.StringSliceVar(&b.Names.Permitted, "permit", nil, "name constraint: only these dns:, ip:, email: or uri: names (repeatable)")
 	f.StringSliceVar(&b.Names.Excluded, "exclude", nil, "name constraint: none of these names (repeatable)")
 	f.StringVar(&csrOut, "csr-out", "", "external: write the request into this new file instead of printing it")
+	f.BoolVar(&serveACME, "acme", false, "serve ACME, as \"holdfast ca acme NAME --on\" does")
+	f.StringVar(&rootOut, "root-out", "", rootOutHelp)
 	p.flags(cmd)
 	t.flags(cmd, "text", "json")
 	return cmd
@@ -284,7 +311,8 @@ func newCAShow() *cobra.Command {
 		Use: "show NAME", Short: "Show an authority, or print its certificate", Args: cobra.ExactArgs(1),
 		Long: `Show an authority. --output ca prints what relying parties trust, as in the file ca.pem; pem prints its own certificate; chain prints that certificate and
 those above it up to the root; csr prints the signing request of an external authority; renew prints the file renew.yaml, which says
-where certificates of the authority are renewed, for a host that does not have it; spiffe prints its SPIFFE trust bundle.`,
+where certificates of the authority are renewed, for a host that does not have it; spiffe prints its SPIFFE trust bundle.
+"holdfast ca show root --output public" prints the roots that ACME, EST and cfssl clients need for the public port.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var i authority.Info
 			if err := callAny(cmd.Context(), &t.target, authorityPath(args[0], ""), nil, &i); err != nil {
@@ -300,6 +328,12 @@ where certificates of the authority are renewed, for a host that does not have i
 				}
 				fmt.Fprint(w, i.CA)
 				return nil
+			case "public":
+				if i.Name != "root" || i.Public == "" {
+					return errors.New("--output public is for the cluster's root, and needs a member of this release: holdfast ca show root --output public")
+				}
+				fmt.Fprint(w, i.Public)
+				return nil
 			case "spiffe":
 				var bundle json.RawMessage
 				if err := callAny(cmd.Context(), &t.target, authorityPath(args[0], "/spiffe"), nil, &bundle); err != nil {
@@ -310,7 +344,7 @@ where certificates of the authority are renewed, for a host that does not have i
 				if i.Renew == nil {
 					return fmt.Errorf("%s renews no certificates for their holders, or the member that answered has no public port", i.Name)
 				}
-				text, err := certagent.EncodeOrigin(*i.Renew)
+				text, err := i.Renew.Text()
 				if err != nil {
 					return err
 				}
@@ -340,7 +374,7 @@ where certificates of the authority are renewed, for a host that does not have i
 			return printAuthority(w, &i)
 		},
 	}
-	t.flags(cmd, "text", "json", "ca", "pem", "chain", "csr", "renew", "spiffe")
+	t.flags(cmd, "text", "json", "ca", "pem", "chain", "csr", "renew", "spiffe", "public")
 	return cmd
 }
 

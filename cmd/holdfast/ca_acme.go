@@ -1,6 +1,7 @@
 package main
 
 import (
+	"cmp"
 	"errors"
 	"fmt"
 	"net/netip"
@@ -17,6 +18,7 @@ func newCAACME() *cobra.Command {
 	var t authorityTarget
 	var f acmeFlags
 	var key bool
+	var rootOut string
 	cmd := &cobra.Command{
 		Use: "acme NAME", Short: "Let programs prove host names to an authority and get certificates (ACME)", Args: cobra.ExactArgs(1),
 		Long: `Show or change how an authority serves ACME, the protocol of certbot, lego, Caddy and others. It is off until --on. Without flags the
@@ -26,14 +28,16 @@ command shows the settings and the addresses for clients.
   holdfast ca acme web --on --external                   only accounts with a key from --new-key; those that exist keep working
   holdfast ca acme web --new-key                         a key for one account, shown once
   holdfast ca acme web --on --network 10.0.0.0/8         names have to lead into this network
+  holdfast ca acme web --on --profile server,client      clients may also order client certificates; the first is the default
+  holdfast credential list --kind acme-account           list the accounts; "holdfast credential revoke" revokes one
 
 Only the settings that are given change, and --off keeps the others for the next
---on. --network replaces the stored list. To remove a setting, give
---external=false, --network none or --resolver none.`,
+--on. --network and --profile replace the stored list. To remove a setting, give
+--external=false, --network none, --profile none or --resolver none.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			path, given := authorityPath(args[0], "/acme"), cmd.Flags().Changed
-			changes := f.on || f.off || given("external") || given("network") || given("resolver")
-			if f.on && f.off || key && changes {
+			changes := f.on || f.off || given("external") || given("network") || given("resolver") || given("profile")
+			if f.on && f.off || key && (changes || rootOut != "") {
 				return usageError{errors.New("give one of --on, --off and --new-key; --new-key changes no setting")}
 			}
 			if key {
@@ -42,6 +46,11 @@ Only the settings that are given change, and --off keeps the others for the next
 			if _, err := f.apply(cmd, acme.Settings{}); err != nil {
 				return err
 			}
+			roots, err := makeNewFile(rootOut, 0o644)
+			if err != nil {
+				return err
+			}
+			defer roots.discard()
 			var now adminapi.ACMEAnswer
 			if err := callAny(cmd.Context(), &t.target, path, nil, &now); err != nil {
 				return err
@@ -58,10 +67,13 @@ Only the settings that are given change, and --off keeps the others for the next
 				}
 				printChanges(t.notes(cmd), "the ACME settings of "+args[0], settingChanges(before, acmeSettings(now.Settings)))
 			}
+			if err := writeRoots(roots, &now); err != nil {
+				return err
+			}
 			if t.output == "json" {
 				return printJSON(cmd.OutOrStdout(), now)
 			}
-			return printACME(cmd, args[0], &now)
+			return printACME(cmd, args[0], &now, rootOut)
 		},
 	}
 	fl := cmd.Flags()
@@ -70,6 +82,8 @@ Only the settings that are given change, and --off keeps the others for the next
 	fl.BoolVar(&f.external, "external", false, "new accounts need a key that an admin has made (external account binding)")
 	fl.StringArrayVar(&f.networks, "network", nil, "the network in which names have to be (repeatable; none: all but loopback, link-local and metadata addresses)")
 	fl.StringVar(&f.resolver, "resolver", "", "IP:PORT of the DNS server that members ask about names (none: their own)")
+	fl.StringSliceVar(&f.profiles, "profile", nil, "profiles that clients can order, the default first (none: only server)")
+	fl.StringVar(&rootOut, "root-out", "", rootOutHelp)
 	fl.BoolVar(&key, "new-key", false, "make a key that admits one account")
 	t.flags(cmd, "text", "json")
 	return cmd
@@ -77,9 +91,9 @@ Only the settings that are given change, and --off keeps the others for the next
 
 // acmeFlags are the flags that change the ACME settings.
 type acmeFlags struct {
-	on, off, external bool
-	networks          []string
-	resolver          string
+	on, off, external  bool
+	networks, profiles []string
+	resolver           string
 }
 
 // apply returns s with the values of the flags that were given.
@@ -92,6 +106,12 @@ func (f *acmeFlags) apply(cmd *cobra.Command, s acme.Settings) (acme.Settings, e
 	if given("resolver") {
 		if s.Resolver = f.resolver; s.Resolver == "none" {
 			s.Resolver = ""
+		}
+	}
+	if given("profile") {
+		var err error
+		if s.Profiles, err = givenList("profile", f.profiles); err != nil {
+			return s, err
 		}
 	}
 	if !given("network") {
@@ -112,7 +132,7 @@ func (f *acmeFlags) apply(cmd *cobra.Command, s acme.Settings) (acme.Settings, e
 func acmeSettings(s acme.Settings) []setting {
 	return []setting{
 		{"ACME", onOff(s.On)}, {"external", onOff(s.External)},
-		{"networks", strings.Trim(fmt.Sprint(s.Networks), "[]")}, {"resolver", s.Resolver},
+		{"networks", strings.Trim(fmt.Sprint(s.Networks), "[]")}, {"resolver", s.Resolver}, {"profiles", strings.Join(s.Profiles, ", ")},
 	}
 }
 
@@ -131,7 +151,18 @@ func newACMEKey(cmd *cobra.Command, t *authorityTarget, path string) (err error)
 	return printCredential(cmd.Context(), cmd.OutOrStdout(), "account key", text)
 }
 
-func printACME(cmd *cobra.Command, name string, now *adminapi.ACMEAnswer) error {
+const rootOutHelp = "write the roots that ACME clients need for the public port to this new `file`"
+
+// writeRoots writes what ACME clients must trust, if a file was named.
+func writeRoots(file *newFiles, served *adminapi.ACMEAnswer) error {
+	if len(file.files) > 0 && served.Roots == "" {
+		return &hinted{errors.New("the member runs an earlier release, which does not send its roots"), "run `holdfast ca show root --output ca`"}
+	}
+	return file.write([]byte(served.Roots))
+}
+
+// printACME prints the settings. rootFile has the roots for clients, unless it is empty.
+func printACME(cmd *cobra.Command, name string, now *adminapi.ACMEAnswer, rootFile string) error {
 	w := cmd.OutOrStdout()
 	if !now.On {
 		fmt.Fprintf(w, "ACME is off for %s; turn it on: holdfast ca acme %s --on\n", name, name)
@@ -152,5 +183,7 @@ func printACME(cmd *cobra.Command, name string, now *adminapi.ACMEAnswer) error 
 		resolver = now.Resolver
 	}
 	fmt.Fprintf(tw, "accounts\t%s\nnetworks\t%s\nDNS server\t%s\n", accounts, to, resolver)
+	fmt.Fprintf(tw, "profiles\t%s\n", cmp.Or(strings.Join(now.Profiles, ", "), "server"))
+	fmt.Fprintf(tw, "clients trust\t%s\n", cmp.Or(rootFile, "the output of `holdfast ca show root --output public`"))
 	return tw.Flush()
 }

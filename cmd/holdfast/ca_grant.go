@@ -20,6 +20,7 @@ func newCAGrant() *cobra.Command {
 	var t authorityTarget
 	var b adminapi.GrantBody
 	var life, maxLife string
+	var oidc oidcFlags
 	cmd := &cobra.Command{
 		Use: "grant NAME --to WHO", Short: "Let a host, a job or a team request certificates from an authority", Args: cobra.ExactArgs(1),
 		Long: `Let somebody who is no admin request certificates from one authority. The command prints a request token, once: the cluster keeps only
@@ -34,12 +35,21 @@ With --client there is no token: WHO is the common name of a client certificate 
 With --cfssl it prints a configuration for cfssl instead, with a secret auth key. Its holder may also revoke what was issued with it:
 
   holdfast ca grant web --to ci --cfssl --profile server > cfssl.json
-  holdfast ca show root --output chain > root.pem
+  holdfast ca show root --output public > root.pem
   cfssl gencert -config cfssl.json -tls-remote-ca root.pem csr.json | cfssljson -bare a
 
+With --oidc-issuer there is no secret: workloads show an OIDC token, such as that of a Kubernetes service account or a CI job. The
+command prints where the cluster is. {CLAIM} in --name and --host stands for a claim of the token:
+
+  holdfast ca grant web --to shop --profile server --oidc-issuer https://oidc.example.com --audience holdfast \
+    --claim kubernetes.io/namespace=shop --host '{kubernetes.io/serviceaccount/name}.shop.svc' > origin.yaml
+  holdfast ca issue web --oidc-token-file TOKEN --origin origin.yaml --profile server --name cart.shop.svc --host cart.shop.svc
+
 A grant can only narrow the authority's policy, as that is at each request. Without a flag it allows the hosts, profiles and lifetimes that
-the policy allows today. The common name has to be WHO or one of the certified hosts, unless --name allows others. All other fields of the
-subject are fixed: --subject sets them, and fields that have to match the authority's are filled in.
+the policy allows today. The common name has to be WHO or one of the certified hosts, unless --name allows others. In a client certificate
+the common name is a user, so there a host counts only if --host names its domain. All other fields of the subject are fixed: --subject
+sets them, and fields that have to match the authority's are filled in. --subject '/serialNumber=FOC*' lets devices keep a serial number
+that matches.
 
 The holders renew their certificates without the token, also after the grant has expired, but not once it is revoked; and not if --max-life
 is below the authority's usual life: then they request new ones.`,
@@ -52,6 +62,9 @@ is below the authority's usual life: then they request new ones.`,
 				return err
 			}
 			if b.Limits.MaxLife, err = parseLife("--max-life", maxLife); err != nil {
+				return err
+			}
+			if b.OIDC, err = oidc.read(); err != nil {
 				return err
 			}
 			var g adminapi.GrantAnswer
@@ -76,6 +89,7 @@ is below the authority's usual life: then they request new ones.`,
 	f.StringVar(&maxLife, "max-life", "", "maximum lifetime of a certificate (default: that of the policy)")
 	f.StringVar(&life, "ttl", "30d", "how long the grant is valid, at most 3650d")
 	f.IntVar(&b.Uses, "uses", 0, "how many certificates may be issued (default: any number)")
+	oidc.flags(cmd)
 	t.flags(cmd, "text", "json")
 	return cmd
 }
@@ -89,6 +103,10 @@ func printGrant(cmd *cobra.Command, t *authorityTarget, g *adminapi.GrantAnswer)
 		text, err = jsonText(g)
 	case g.CFSSL:
 		text, err = jsonText(cfsslConfig(g))
+	case g.Origin != nil:
+		var data []byte
+		data, err = g.Origin.Text()
+		text = string(data)
 	case g.Token == "":
 		return nil
 	}
@@ -129,7 +147,10 @@ func allowed(g *authority.Grant) string {
 	if l.Subject != "" {
 		text += "; subject " + l.Subject
 	}
-	return text
+	if g.OIDC != nil {
+		text += "; with " + describeIssuer(g.OIDC)
+	}
+	return cell(text)
 }
 
 func newCAGrants() *cobra.Command {
@@ -164,7 +185,7 @@ func newCAGrants() *cobra.Command {
 						all = append(all, g)
 						continue
 					}
-					to := g.To
+					to := cell(g.To)
 					if g.CFSSL {
 						to += " (cfssl)"
 					}
@@ -198,6 +219,7 @@ func newCARevokeGrant() *cobra.Command {
 	var reason string
 	cmd := &cobra.Command{
 		Use: "revoke-grant ID", Short: "Revoke the right to request certificates, and what was issued with it", Args: cobra.ExactArgs(1),
+		PostRunE: t.checkRevocation,
 		Long: `Revoke a grant: nothing is issued with it any more, and certificates that were issued with it are not renewed. They stay valid until their
 end, unless --certificates revokes them too, with all that were renewed from them.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -207,28 +229,14 @@ end, unless --certificates revokes them too, with all that were renewed from the
 			if _, err := ca.ParseReason(reason); err != nil {
 				return err
 			}
-			path := "ca/grants/" + url.PathEscape(args[0])
-			var g authority.Grant
-			if err := callAny(cmd.Context(), &t.target, path+"/revoke", struct{}{}, &g); err != nil {
-				return err
-			}
 			w, all := cmd.OutOrStdout(), []authority.Revoked{}
-			if t.output == "text" {
-				fmt.Fprintf(w, "revoked the grant %s: %s requests nothing from %s with it any more\n", g.ID, g.To, g.Authority)
+			g, err := revokeGrant(cmd.Context(), &t.target, args[0], issued, reason, func(page []authority.Revoked) { all = append(all, page...) })
+			if g != nil && t.output == "text" {
+				fmt.Fprintf(w, "revoked the grant %s: %s requests nothing from %s with it any more\n", g.ID, cell(g.To), g.Authority)
+				printRevoked(w, all)
 			}
-			for more, b := issued, (adminapi.RevokeGrantBody{Reason: reason}); more; more = b.From != "" {
-				var page authority.RevokedPage
-				if err := callAny(cmd.Context(), &t.target, path+"/certificates", b, &page); err != nil {
-					return err
-				}
-				b.From = page.Next
-				if t.output == "json" {
-					all = append(all, page.Revoked...)
-					continue
-				}
-				for _, r := range page.Revoked {
-					fmt.Fprintf(w, "revoked %s %s (%s)\n", r.Serial, r.Subject, r.Reason)
-				}
+			if err != nil {
+				return err
 			}
 			if t.output == "json" {
 				return printJSON(w, map[string]any{"grant": g, "revoked": all})
@@ -240,4 +248,22 @@ end, unless --certificates revokes them too, with all that were renewed from the
 	cmd.Flags().StringVar(&reason, "reason", "", "the reason for that (default: unspecified)")
 	t.flags(cmd, "text", "json")
 	return cmd
+}
+
+// revokeGrant revokes a grant, and with certificates what was issued with it, a page at a time. The
+// grant is nil unless it is revoked.
+func revokeGrant(ctx context.Context, t *target, id string, certificates bool, reason string, revoked func([]authority.Revoked)) (*authority.Grant, error) {
+	path, g := "ca/grants/"+url.PathEscape(id), new(authority.Grant)
+	if err := callAny(ctx, t, path+"/revoke", struct{}{}, g); err != nil {
+		return nil, err
+	}
+	for more, b := certificates, (adminapi.RevokeGrantBody{Reason: reason}); more; more = b.From != "" {
+		var page authority.RevokedPage
+		if err := callAny(ctx, t, path+"/certificates", b, &page); err != nil {
+			return g, err
+		}
+		b.From = page.Next
+		revoked(page.Revoked)
+	}
+	return g, nil
 }

@@ -12,13 +12,14 @@ import (
 	"path/filepath"
 	"slices"
 	"strings"
-	"time"
 
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/adminapi"
+	"holdfast.dev/holdfast/internal/authority"
 	"holdfast.dev/holdfast/internal/ca"
 	"holdfast.dev/holdfast/internal/certagent"
+	"holdfast.dev/holdfast/internal/idtoken"
 	"holdfast.dev/holdfast/internal/pemfile"
 	"holdfast.dev/holdfast/internal/userfile"
 )
@@ -35,9 +36,9 @@ func profileHelp() string {
 // order contains the flags of issue and sign.
 type order struct {
 	authorityTarget
-	profile, subject, life string
-	hosts                  []string
-	token                  string // a file
+	profile, subject, life   string
+	hosts                    []string
+	token, oidcToken, origin string // files
 }
 
 func (o *order) flags(cmd *cobra.Command) {
@@ -47,6 +48,8 @@ func (o *order) flags(cmd *cobra.Command) {
 	f.StringSliceVar(&o.hosts, "host", nil, "host names, addresses and SPIFFE ids, comma-separated or repeated")
 	f.StringVar(&o.life, "valid-for", "", "its lifetime, such as 90d (default: from the policy); with less than that, its holder cannot renew it")
 	f.StringVar(&o.token, "token-file", "", "file with a request token of \"holdfast ca grant\"; no client context or certificate is needed then. - is standard input")
+	f.StringVar(&o.oidcToken, "oidc-token-file", "", "file with an OIDC token that a grant trusts, such as that of a Kubernetes service account; needs --origin. - is standard input")
+	f.StringVar(&o.origin, "origin", "", "with --oidc-token-file: file that says where the cluster is, as \"holdfast ca grant\" has printed it")
 	o.authorityTarget.flags(cmd, "text", "json")
 }
 
@@ -85,7 +88,7 @@ All are new files with mode 0600; existing files are not overwritten. The profil
 			}
 			var origin []byte
 			if answer.Renew != nil {
-				if origin, err = certagent.EncodeOrigin(*answer.Renew); err != nil {
+				if origin, err = answer.Renew.Text(); err != nil {
 					return err
 				}
 			}
@@ -154,7 +157,24 @@ func (o *order) sign(cmd *cobra.Command, authority string, csr []byte, b adminap
 		return nil, err
 	}
 	b.Profile, b.CSR, b.Life = o.profile, string(csr), life
-	if o.token != "" {
+	switch {
+	case (o.oidcToken == "") != (o.origin == "") || o.oidcToken != "" && o.token != "":
+		return nil, usageError{errors.New("give --oidc-token-file and --origin together, and without --token-file")}
+	case o.oidcToken != "":
+		origin, err := certagent.ReadOrigin(o.origin)
+		if err != nil {
+			return nil, err
+		}
+		text, err := readText(cmd.InOrStdin(), o.oidcToken, userfile.MaxSecret)
+		if err != nil {
+			return nil, err
+		}
+		token := strings.TrimSpace(string(text))
+		if _, _, err := idtoken.Peek(token); err != nil {
+			return nil, fmt.Errorf("--oidc-token-file %s: %w", o.oidcToken, err)
+		}
+		return adminapi.RequestAsWorkload(cmd.Context(), hostEnv(), origin, adminapi.RequestBody{OIDCToken: token, Authority: authority, SignBody: b})
+	case o.token != "":
 		text, err := readText(cmd.InOrStdin(), o.token, userfile.MaxSecret)
 		if err != nil {
 			return nil, err
@@ -240,12 +260,16 @@ func newCARevoke() *cobra.Command {
 	var file string
 	cmd := &cobra.Command{
 		Use: "revoke NAME [SERIAL]", Short: "Revoke certificates; their connections are cut at once", Args: cobra.RangeArgs(1, 2),
+		PostRunE: t.checkRevocation,
 		Long: `Revoke certificates of an authority: by serial number, by file, or all with a common name. When the command returns, the
 revocation is in the log: requests with the certificate are refused, every member cuts its connections, and the revocation list
 is renewed. Revoking twice changes nothing. --force is needed if no admin would be left, or too few members for a majority.
 
 Reasons: unspecified, keyCompromise, CACompromise, affiliationChanged, superseded, cessationOfOperation, privilegeWithdrawn,
-AACompromise. A certificate cannot be put on hold: a revocation is permanent.`,
+AACompromise. A certificate cannot be put on hold: a revocation is permanent.
+
+The predecessors and renewals of a certificate are revoked with it, unless the reason is superseded. A key that is revoked as
+keyCompromise is never certified again. After revoking an admin, the command lists the credentials that this admin has created.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 2 {
 				b.Serial = args[1]
@@ -265,24 +289,22 @@ AACompromise. A certificate cannot be put on hold: a revocation is permanent.`,
 			if len(given) != 1 {
 				return usageError{errors.New("say what to revoke: one of SERIAL, --cert and --name")}
 			}
-			var answer adminapi.RevokeAnswer
-			if err := callAny(cmd.Context(), &t.target, authorityPath(args[0], "/revoke"), b, &answer); err != nil {
+			answer, err := revokeCertificates(cmd.Context(), &t.target, args[0], b)
+			if err != nil {
 				return err
 			}
+			remaining := createdByRevoked(cmd, &t.target, args[0], answer.Revoked)
 			if t.output == "json" {
-				return printJSON(cmd.OutOrStdout(), answer)
+				return printJSON(cmd.OutOrStdout(), struct {
+					adminapi.RevokeAnswer
+					Remaining []authority.Credential `json:"remaining,omitempty"`
+				}{answer, remaining})
 			}
-			for _, r := range answer.Revoked {
-				already := ""
-				if r.Already {
-					already = ", already at " + r.At.UTC().Format(time.DateTime)
-				}
-				fmt.Fprintf(cmd.OutOrStdout(), "revoked %s %s (%s%s)\n", r.Serial, r.Subject, r.Reason, already)
-			}
+			printRevoked(cmd.OutOrStdout(), answer.Revoked)
 			if len(answer.Revoked) == 0 {
 				fmt.Fprintln(cmd.OutOrStdout(), "nothing to revoke: every certificate of that name is revoked or has expired")
 			}
-			return nil
+			return printRemaining(cmd.OutOrStdout(), remaining)
 		},
 	}
 	f := cmd.Flags()

@@ -55,6 +55,8 @@ const indentedRules = `  users:
 type followFlags struct {
 	grace time.Duration
 	rules string
+
+	trackers []*certagent.Tracker // of follower
 }
 
 func (f *followFlags) flags(cmd *cobra.Command) {
@@ -118,10 +120,11 @@ func (f *followFlags) follower(places []string, log *slog.Logger, changed func()
 		} else if info.IsDir() {
 			place = filepath.Join(place, certagent.OriginFile)
 		}
-		if _, err := certagent.ReadOrigin(place); err != nil {
+		tracker := certagent.NewTracker(hostEnv(), place)
+		if _, err := tracker.Origin(); err != nil {
 			return nil, err
 		}
-		o.Origins = append(o.Origins, func() (authority.Origin, error) { return certagent.ReadOrigin(place) })
+		o.Origins, f.trackers = append(o.Origins, tracker.Origin), append(f.trackers, tracker)
 	}
 	return revoked.New(o), nil
 }
@@ -130,9 +133,12 @@ func (f *followFlags) follower(places []string, log *slog.Logger, changed func()
 const firstAnswer = 3 * time.Second
 
 // runFollower follows until ctx ends. It returns when the cluster has answered, or does not seem to.
-func runFollower(ctx context.Context, work *sync.WaitGroup, f *revoked.Follower) {
+func (f *followFlags) runFollower(ctx context.Context, work *sync.WaitGroup, follower *revoked.Follower, log *slog.Logger) {
+	for _, tracker := range f.trackers {
+		work.Go(func() { tracker.Run(ctx, log) })
+	}
 	ready := make(chan struct{})
-	work.Go(func() { f.Run(ctx, func() { close(ready) }) })
+	work.Go(func() { follower.Run(ctx, func() { close(ready) }) })
 	timer := time.NewTimer(firstAnswer)
 	defer timer.Stop()
 	select {
@@ -163,7 +169,8 @@ plugin cannot run, remove that line and restart docker.
 
 The signed lists are read at the public ports of the cluster, twice a second; that needs no right and no certificate. While the cluster
 does not answer for longer than --grace, TLS clients are refused. Requests on the engine's local socket pass always, and are logged.
-A request that runs already, such as "docker events", runs on: "holdfast proxy" cuts it.
+A request that runs already, such as "docker events", runs on: "holdfast proxy" cuts it. Current engines pass BuildKit's gRPC requests
+to the builder without asking any plugin: only "holdfast proxy" keeps revoked clients from building.
 
 ` + rulesHelp,
 		RunE: func(cmd *cobra.Command, args []string) error { return runDockerAuthz(cmd, &f, listen, args) },
@@ -197,9 +204,6 @@ func runDockerAuthz(cmd *cobra.Command, f *followFlags, listen string, places []
 	}
 	plugin := dockerauthz.New(dockerauthz.Options{Revoked: check, Now: time.Now, Log: log})
 	plugin.SetRules(rules)
-	if err := os.MkdirAll(filepath.Dir(address), 0o755); err != nil { // dockerd may never have run yet
-		return err
-	}
 	l, err := kmsapi.Listen(cmd.Context(), address)
 	if err != nil {
 		return err
@@ -212,9 +216,11 @@ func runDockerAuthz(cmd *cobra.Command, f *followFlags, listen string, places []
 	served := make(chan error, 1)
 	work.Go(func() { served <- server.Serve(l) })
 	work.Go(func() { f.keepRules(ctx, log, plugin.SetRules) })
-	runFollower(ctx, &work, follower)
+	f.runFollower(ctx, &work, follower, log)
 	close(asked)
 	log.Info("serving dockerd", "socket", listen, "rules", f.rules)
+	log.Warn("current Docker engines pass BuildKit's gRPC requests to the builder without asking any plugin, so a revoked client can still build",
+		"hint", "only `holdfast proxy`, in place of dockerd's TLS port, prevents that")
 	notifySystemd("READY=1")
 	select {
 	case err = <-served:

@@ -2,13 +2,9 @@ package main
 
 import (
 	"context"
-	"crypto/rand"
-	"crypto/x509"
-	"crypto/x509/pkix"
 	"errors"
 	"fmt"
 	"log/slog"
-	"os"
 	"path/filepath"
 	"strings"
 	"time"
@@ -17,10 +13,8 @@ import (
 
 	"holdfast.dev/holdfast/internal/adminapi"
 	"holdfast.dev/holdfast/internal/authority"
-	"holdfast.dev/holdfast/internal/ca"
 	"holdfast.dev/holdfast/internal/contexts"
 	"holdfast.dev/holdfast/internal/kmsapi"
-	"holdfast.dev/holdfast/internal/pemfile"
 	"holdfast.dev/holdfast/internal/userfile"
 )
 
@@ -43,7 +37,8 @@ process has none and forwards each request over mutual TLS. kube-apiserver's con
         name: holdfast
         endpoint: unix:///run/holdfast/kms.sock
 
-Before that, create an identity with an admin's client context: a certificate that may only use these keys. It renews itself.
+Before that, create an identity with an admin's client context: a certificate that may only use these keys. The plugin
+renews it, and follows new members, CA rotations and failovers. The package has the unit holdfast-kms.service.
 
   holdfast kms enroll control-plane-1 --out /etc/holdfast/kms
   holdfast kms --listen unix:///run/holdfast/kms.sock --identity /etc/holdfast/kms
@@ -75,7 +70,8 @@ func runKMS(cmd *cobra.Command, f *kmsFlags) error {
 	if len(c.Endpoints) == 0 {
 		return usageError{errors.New("no member to connect to: give --identity, a client context or --endpoints")}
 	}
-	ctx := cmd.Context()
+	ctx, stop := context.WithCancel(cmd.Context())
+	defer stop()
 	log := slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil))
 	forward := adminapi.NewKeyClient(clientOptions(c))
 	l, err := kmsapi.Listen(ctx, address)
@@ -89,7 +85,8 @@ func runKMS(cmd *cobra.Command, f *kmsFlags) error {
 	go func() {
 		defer close(renewed)
 		if f.identity != "" {
-			keepRenewed(ctx, f.identity, forward, log)
+			identity := &kmsIdentity{KeyClient: forward, dir: f.identity, fixed: f.endpoints != "", stored: c.Endpoints}
+			identity.agent(log).Run(ctx, func() {})
 		}
 	}()
 	log.Info("serving KMS v2", "socket", f.listen, "members", strings.Join(c.Endpoints, ","))
@@ -106,6 +103,7 @@ func runKMS(cmd *cobra.Command, f *kmsFlags) error {
 		plugin.GracefulStop()
 		err = <-served
 	}
+	stop()
 	<-renewed
 	return err
 }
@@ -130,116 +128,13 @@ func (f *kmsFlags) resolve() (contexts.Context, error) {
 	return c, nil
 }
 
-// The files of an identity directory. Certificate and key are one file, so that a renewal replaces both at once.
-const (
-	identityFile  = "identity.pem"
-	caFile        = "ca.pem"
-	endpointsFile = "endpoints"
-)
-
-const renewInterval = time.Minute
-
-// keepRenewed renews the certificate of an identity after two thirds of its life.
-func keepRenewed(ctx context.Context, dir string, f *adminapi.KeyClient, log *slog.Logger) {
-	tick := time.NewTicker(renewInterval)
-	defer tick.Stop()
-	for {
-		if err := renewIdentity(ctx, dir, f, time.Now()); err != nil && ctx.Err() == nil {
-			log.Warn("the certificate could not be renewed; trying again in a minute", "error", err)
-		}
-		select {
-		case <-ctx.Done():
-			return
-		case <-tick.C:
-		}
-	}
-}
-
-// renewIdentity renews the certificate if two thirds of its life are over.
-func renewIdentity(ctx context.Context, dir string, f *adminapi.KeyClient, now time.Time) error {
-	data, err := userfile.ReadFile(filepath.Join(dir, identityFile), pemfile.MaxSize)
-	if err != nil {
-		return err
-	}
-	chain, err := ca.ParseCertificates(data)
-	if err != nil {
-		return fmt.Errorf("%s: %w", identityFile, err)
-	}
-	leaf := chain[0]
-	if now.Before(leaf.NotBefore.Add(leaf.NotAfter.Sub(leaf.NotBefore) / 3 * 2)) {
-		return nil
-	}
-	if err := mustTakeFiles(dir); err != nil {
-		return err
-	}
-	key, csr, err := newRequest(leaf.Subject.CommonName)
-	if err != nil {
-		return err
-	}
-	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
-	defer cancel()
-	answer, err := f.Renew(ctx, csr)
-	if err != nil {
-		return err
-	}
-	return writeIdentity(dir, key, answer)
-}
-
-// newRequest creates a key and its signing request.
-func newRequest(name string) (key, csr []byte, err error) {
-	signer, err := ca.GenerateKey(rand.Reader)
-	if err != nil {
-		return nil, nil, err
-	}
-	if key, err = ca.EncodeKey(signer); err != nil {
-		return nil, nil, err
-	}
-	csr, err = x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{Subject: pkix.Name{CommonName: name}}, signer)
-	return key, csr, err
-}
-
-// writeIdentity replaces the files of an identity, each atomically.
-func writeIdentity(dir string, key []byte, answer authority.EnrolAnswer) error {
-	parse := func(ders [][]byte) (out []*x509.Certificate, err error) {
-		for _, der := range ders {
-			c, err := x509.ParseCertificate(der)
-			if err != nil {
-				return nil, err
-			}
-			out = append(out, c)
-		}
-		return out, nil
-	}
-	chain, err := parse(answer.Chain)
-	if err != nil {
-		return err
-	}
-	roots, err := parse(append([][]byte{answer.Root}, answer.Others...))
-	if err != nil {
-		return err
-	}
-	for name, data := range map[string][]byte{
-		identityFile: append(ca.EncodeCertificates(chain...), key...), caFile: ca.EncodeCertificates(roots...),
-		endpointsFile: []byte(strings.Join(answer.Endpoints, "\n") + "\n"),
-	} {
-		temp := filepath.Join(dir, name+".new")
-		if err := writeSynced(temp, data); err != nil {
-			return err
-		}
-		if err := os.Rename(temp, filepath.Join(dir, name)); err != nil {
-			return err
-		}
-	}
-	return syncParent(filepath.Join(dir, identityFile))
-}
-
 func newKMSEnroll() *cobra.Command {
 	var t target
 	var out string
 	cmd := &cobra.Command{
 		Use: "enroll NAME --out DIR", Short: "Create an identity for `holdfast kms`", Args: cobra.ExactArgs(1),
-		Long: `Create a key on this host, get a certificate with the role kms for it, and write identity.pem, ca.pem and endpoints to DIR (mode
-0700). The certificate may only use the key management and renew itself. Needs an admin's client context.`,
+		Long: `Create a key on this host, get a certificate with the role kms for it, and write identity.pem, ca.pem, endpoints and renew.yaml to
+DIR (mode 0700). The certificate may only use the key management and renew itself. Needs an admin's client context.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if out == "" {
 				return usageError{errors.New("--out is required")}

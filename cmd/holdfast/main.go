@@ -128,6 +128,7 @@ speaks Consul, certificate authorities, and encryption at rest with Kubernetes' 
   holdfast token create        admit another member: holdfast server --join-file FILE
   holdfast join                the same for a member that runs already, and that nobody has used yet
   holdfast ca init web         a certificate authority in the cluster; then ca issue, sign, revoke, crl, certs
+  holdfast credential list     everything that grants access; credential revoke ends it
   holdfast cert agent DIR      keep certificates on a host fresh, for programs that only read files
   holdfast docker authz DIR    have dockerd refuse revoked clients; holdfast proxy serves a local socket over mutual TLS
   holdfast backup TO           write all data of the cluster to a file; holdfast restore makes a cluster from it
@@ -145,7 +146,7 @@ Linked as "etcd" the binary behaves as "holdfast etcd", linked as "consul" as "h
 	root.Version = versionText()
 	root.SetVersionTemplate("{{.Version}}")
 	root.SetFlagErrorFunc(flagError)
-	root.AddCommand(newServer(), newEtcd(), newConsul(), newCtl(), newContext(), newStatus(), newUpgrade(), newAudit(), newToken(), newJoin(), newCA(), newCert(), newRotate(), newDocker(), newSwarm(), newProxy(), newSeal(), newBackup(), newRestore(), newFollow(), newReadOnly(), newImport(), newKMS(), newBench(), newDebug(), newDoctor(), newDemo(), newCompletion(), newVersion())
+	root.AddCommand(newServer(), newEtcd(), newConsul(), newCtl(), newContext(), newStatus(), newUpgrade(), newAudit(), newToken(), newJoin(), newCA(), newCredential(), newCert(), newRotate(), newDocker(), newSwarm(), newProxy(), newSeal(), newBackup(), newRestore(), newFollow(), newReadOnly(), newImport(), newKMS(), newBench(), newDebug(), newDoctor(), newDemo(), newCompletion(), newVersion())
 	root.AddCommand(newManPages())
 	strictArgs(root)
 	checkPathFlags(root)

@@ -16,7 +16,7 @@ type newFiles struct {
 	dirs  []string // directories that were created for them, the innermost first
 }
 
-var errNoOverwriting = errors.New("nothing is overwritten: choose another place with --out, or move it away")
+var errNoOverwriting = errors.New("nothing is overwritten: choose another name, or move it away")
 
 // makeNewFiles creates files in dir, which must not exist yet, and, if mkdir is set, dir with its parents. The caller must then call write or
 // discard.

@@ -119,7 +119,7 @@ func runProxy(cmd *cobra.Command, f *proxyFlags, dir string) error {
 	var work sync.WaitGroup
 	defer work.Wait()
 	defer stop()
-	runFollower(ctx, &work, follower)
+	f.runFollower(ctx, &work, follower, log)
 	work.Go(func() { f.keepRules(ctx, log, func(r *dockerauthz.Rules) { rules.Store(r) }) })
 	work.Go(func() {
 		tick := time.NewTicker(time.Second)

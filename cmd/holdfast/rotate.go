@@ -111,14 +111,14 @@ func printHolders(w io.Writer, r *authority.Rotation, args []string) {
 	case len(r.Swarms) > 0 && len(args) > 0:
 		fmt.Fprintln(w, args[0], swarmSteps(args[0], r.Swarms))
 	case r.Phase == authority.Staged:
-		fmt.Fprintln(w, "the cluster cannot see who has read the new ca.pem; `holdfast ca certs` lists who holds certificates")
+		fmt.Fprintln(w, "only `holdfast cert agent` and `holdfast kms` report whether they have the new ca.pem; `holdfast ca certs` lists who holds certificates")
 	case r.Phase == authority.Idle || len(r.Below) > 0:
 	case r.Unrenewed == 0:
 		fmt.Fprintln(w, "every certificate of the former one has been renewed")
 	default:
 		fmt.Fprintf(w, "not renewed yet (%d):\n", r.Unrenewed)
 		for _, c := range r.First {
-			fmt.Fprintf(w, "  %s %s %q, asked for by %s\n", c.Authority, c.Serial, c.Subject, c.By)
+			fmt.Fprintf(w, "  %s %s %q, asked for by %s\n", c.Authority, c.Serial, c.Subject, cell(c.By))
 		}
 		if more := r.Unrenewed - len(r.First); more > 0 {
 			fmt.Fprintf(w, "  and %d more\n", more)
@@ -181,6 +181,9 @@ others got before it have ended. So on a cluster whose certificates are its own,
 for the certificates of others: renew those first, or their holders are cut off; "holdfast cert agent" keeps ca.pem up to date on its hosts. A
 member that is off meanwhile finds back by itself.
 
+ACME, EST and cfssl clients have the cluster's root in a file. The public port serves them the previous root until --finish, so give them
+the output of "holdfast ca show root --output public" first.
+
 NAME "services" is the root above the internal authorities. The new one certifies those that are made or replaced from then on, and the former
 one goes when none is left below it, or with --finish.
 
@@ -201,15 +204,20 @@ the one that has founded the cluster, or has replaced the root last.`,
 			if given > 1 || given == 1 && issuers {
 				return usageError{errors.New("give one of --issuers, --apply, --finish and --cancel")}
 			}
+			var before, r authority.Rotation
 			if apply || finish {
-				if err := awaitAdoption(cmd.Context(), &t.target, pathRotation(args)); err != nil {
+				if err := awaitAdoption(cmd.Context(), &t.target, pathRotation(args), &before); err != nil {
 					return err
 				}
 			}
-			var r authority.Rotation
 			if err := callAny(cmd.Context(), &t.target, pathRotation(args), b, &r); err != nil {
 				return err
 			}
+			if finish && len(before.Clients) > 0 && (before.PreviousServed || before.NewRoot) {
+				fmt.Fprintf(cmd.ErrOrStderr(), "the public port no longer serves the previous root. These clients need the output of `holdfast ca show root --output public`: %s\n",
+					strings.Join(before.Clients, "; "))
+			}
+			r.Hosts, r.HostsBehind = before.Hosts, before.HostsBehind
 			settle(cmd.Context(), &t.target, &r, pathRotation(args), cmd.ErrOrStderr())
 			return printRotation(cmd.OutOrStdout(), &r, args, t.output)
 		},
@@ -224,17 +232,18 @@ the one that has founded the cluster, or has replaced the root last.`,
 }
 
 // awaitAdoption waits until the members that answer have adopted the current phase, for settleTime
-// at most. A step before that cuts off their certificates and the admin contexts on their hosts.
-func awaitAdoption(ctx context.Context, t *target, path string) error {
+// at most. A step before that cuts off their certificates and the admin contexts on their hosts. It
+// also gives programs on hosts time to follow, and leaves the last answer in last.
+func awaitAdoption(ctx context.Context, t *target, path string, last *authority.Rotation) error {
 	tick := time.NewTicker(200 * time.Millisecond)
 	defer tick.Stop()
-	late := time.After(settleTime)
+	begun, late := time.Now(), time.After(settleTime)
 	for {
 		var r authority.Rotation
 		if err := callAny(ctx, t, path, nil, &r); err != nil {
 			return err
 		}
-		if len(r.Waiting) == 0 {
+		if *last = r; len(r.Waiting) == 0 && (!hostsRun(&r) || time.Since(begun) > hostWait) {
 			return nil
 		}
 		select {
@@ -278,6 +287,13 @@ func printRotation(w io.Writer, r *authority.Rotation, args []string, output str
 	if output == "json" {
 		return printJSON(w, r)
 	}
+	printPhase(w, r, args)
+	printHosts(w, r)
+	printPinning(w, r)
+	return nil
+}
+
+func printPhase(w io.Writer, r *authority.Rotation, args []string) {
 	date := func(t *time.Time) string { return t.Local().Format("2006-01-02 15:04") }
 	what, command, whole := "the issuers", "holdfast rotate ca", "the cluster's own authority"
 	if r.NewRoot {
@@ -290,10 +306,10 @@ func printRotation(w io.Writer, r *authority.Rotation, args []string, output str
 	case authority.Idle:
 		if r.Since == nil {
 			fmt.Fprintf(w, "%s has never been replaced; do it with `%s`\n", whole, command)
-			return nil
+			return
 		}
 		fmt.Fprintf(w, "%s is not being replaced; nothing of the former one is accepted since %s\n", whole, date(r.Since))
-		return nil
+		return
 	case authority.Staged:
 		fmt.Fprintf(w, "staged since %s: new keys for %s, which sign nothing yet\n", date(r.Since), what)
 	case authority.Applied:
@@ -313,7 +329,7 @@ func printRotation(w io.Writer, r *authority.Rotation, args []string, output str
 		fmt.Fprintf(w, "not waited for, since they do not answer; they follow when they are back: %s\n", strings.Join(r.Silent, ", "))
 	}
 	if r.Until == nil || time.Now().After(*r.Until) {
-		return nil
+		return
 	}
 	next, need, advice := "--apply", "know the new one", "renew them, or copy the new ca.pem to whoever has the former"
 	if r.Phase == authority.Applied {
@@ -324,7 +340,6 @@ func printRotation(w io.Writer, r *authority.Rotation, args []string, output str
 		fmt.Fprintln(w, "the key that is replaced was imported: there may be more, which are on no record here")
 	}
 	fmt.Fprintf(w, "sooner: %s; then %s %s\n", advice, command, next)
-	return nil
 }
 
 func newRotateGossip() *cobra.Command {

@@ -152,6 +152,7 @@ func (p *rotationPlan) plan(ctx context.Context) error {
 	if err := p.planBackups(ctx); err != nil {
 		return err
 	}
+	p.planShared(ctx)
 	p.planAuthority(ctx, "the cluster's own CA") // last: the certificate of this command may be refused seconds later
 	return nil
 }
@@ -159,7 +160,7 @@ func (p *rotationPlan) plan(ctx context.Context) error {
 func (p *rotationPlan) planAuthority(ctx context.Context, what string, args ...string) {
 	var r authority.Rotation
 	err := callAny(ctx, p.t, pathRotation(args), nil, &r)
-	if err == nil && r.Phase != authority.Idle {
+	if p.planPinning(&r); err == nil && r.Phase != authority.Idle {
 		err = authority.ErrRotating
 	}
 	if err == nil && len(args) > 0 {
@@ -183,6 +184,11 @@ func swarmSteps(name string, swarms []string) string {
 // It returns an error if the admin does not confirm the new code.
 func (p *rotationPlan) planBackups(ctx context.Context) error {
 	const what = "keys of backups"
+	var s backup.Status
+	unread := callAny(ctx, p.t, "backup/schedule", nil, &s)
+	if s.Schedule != nil && strings.HasPrefix(s.Schedule.To, "s3:") {
+		p.leave("backup destination", "has an access key that every member knows: create a new key at the provider, run `holdfast backup schedule` with it, and delete the previous key", nil)
+	}
 	if p.codeOut != "" {
 		switch err := p.code.prepare(ctx); {
 		case errors.Is(err, errDeclined):
@@ -196,9 +202,8 @@ func (p *rotationPlan) planBackups(ctx context.Context) error {
 		})
 		return nil
 	}
-	var s backup.Status
-	if err := callAny(ctx, p.t, "backup/schedule", nil, &s); err != nil || s.Recovery.Code != "" || s.Schedule != nil {
-		p.leave(what, "need a new recovery code, which you have to keep: `holdfast rotate backup`, or --code-out FILE here", err)
+	if unread != nil || s.Recovery.Code != "" || s.Schedule != nil {
+		p.leave(what, "need a new recovery code, which you have to keep: `holdfast rotate backup`, or --code-out FILE here", unread)
 	}
 	return nil
 }

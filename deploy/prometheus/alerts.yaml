@@ -95,6 +95,14 @@ groups:
           summary: "A certificate that an authority has issued ends soon, and nobody has renewed it"
           description: "`holdfast status` says whose it is, and what to do."
           runbook: docs/operations/certificates.md#what-ends-and-who-must-act
+      - alert: HoldfastRemovedHostAccess
+        expr: max by (job) (holdfast_needs{reason="removed-host-access"}) > 0
+        labels:
+          severity: warning
+        annotations:
+          summary: "The host of a removed member is still an admin, or can pose as the public port"
+          description: "`holdfast status` says which member it is, and what to do."
+          runbook: docs/operations/alerts.md#a-removed-host-has-access
       - alert: HoldfastCommandRefused
         expr: max by (job) (holdfast_needs{reason="command-refused"}) > 0
         labels:

@@ -8,6 +8,8 @@ import (
 	"net/url"
 	"strings"
 	"time"
+
+	"holdfast.dev/holdfast/internal/authority"
 )
 
 // The states of accounts, orders and proofs.
@@ -17,6 +19,7 @@ const (
 	statusValid       = "valid"
 	statusInvalid     = "invalid"
 	statusDeactivated = "deactivated"
+	statusRevoked     = "revoked" // by an admin
 )
 
 const (
@@ -33,6 +36,8 @@ type account struct {
 	Contact  []string        `json:"contact,omitempty"`
 	Created  time.Time       `json:"created"`
 	External string          `json:"external,omitempty"` // the external account that it is bound to
+	By       string          `json:"by,omitempty"`       // the admin who has made that
+	Parent   string          `json:"parent,omitempty"`   // ISSUER/SERIAL of that admin's certificate
 	Day      string          `json:"day,omitempty"`      // when Orders were counted
 	Orders   int             `json:"orders,omitempty"`
 
@@ -93,6 +98,7 @@ func (s *Server) newAccount(c *call, _ string) error {
 		return err
 	}
 	if there != nil {
+		c.show(there)
 		if there.Status != statusValid {
 			return refusal(http.StatusUnauthorized, "unauthorized", "the account of this key is "+there.Status+": use another key")
 		}
@@ -142,13 +148,14 @@ func (s *Server) bind(c *call, text json.RawMessage, a *account, id string) (cha
 	if m.header.URL != c.message.header.URL || m.header.Nonce != "" || !validID(m.header.KID) {
 		return bad("its message needs the same url, a key id of this authority as kid, and no nonce")
 	}
+	authority.Show(c.ctx, "ACME external account key "+m.header.KID, false)
 	var e external
 	r, err := s.read(c.ctx, externalRows+c.name+"/"+m.header.KID, &e)
 	if err != nil {
 		return change{}, err
 	}
 	if r.revision == 0 || e.Account != "" {
-		return bad("its key is unknown, or has been used: an admin makes another one (holdfast ca acme NAME --new-key)")
+		return bad("its key is unknown, revoked or used: an admin makes another one (holdfast ca acme NAME --new-key)")
 	}
 	secret, err := s.o.Secrets.Open(externalPurpose, r.key, e.Secret)
 	if err != nil {
@@ -160,9 +167,13 @@ func (s *Server) bind(c *call, text json.RawMessage, a *account, id string) (cha
 	if k, err := parseKey(m.payload); err != nil || k.thumbprint() != c.key.thumbprint() {
 		return bad("it was signed for another key")
 	}
-	a.External, e.Account = m.header.KID, id
+	a.External, a.By, a.Parent, e.Account = m.header.KID, e.By, e.Parent, id
 	return change{r, e}, nil
 }
+
+// show notes the account that has signed a request, for the audit log. Anybody can create an account
+// unless it needs an external key.
+func (c *call) show(a *account) { authority.Show(c.ctx, authority.ACMEAccount+a.id, a.External != "") }
 
 // own checks that a path names the account that has signed the request.
 func (c *call) own(id string) error {

@@ -6,7 +6,6 @@ import (
 	"crypto"
 	"crypto/ecdsa"
 	"crypto/elliptic"
-	"crypto/hmac"
 	"crypto/rand"
 	"crypto/sha256"
 	"crypto/tls"
@@ -68,6 +67,8 @@ type house struct {
 	mu    sync.Mutex
 	pages map[string]string // what the host with the proofs serves
 	host  *httptest.Server
+
+	refused []authority.PublicRefusal // the audit log, under mu
 }
 
 func (h *house) now() time.Time { return onemember.Now().Add(time.Duration(h.ahead.Load())) }
@@ -86,6 +87,11 @@ func newHouse(t testing.TB) *house {
 	h.own = authority.New(authority.Options{
 		Core: c, Secrets: plainSecrets{}, System: system, Cluster: onemember.Cluster, Member: onemember.Member, Now: h.now, Rand: rand.Reader, Log: log,
 		Secret: func() []byte { return make([]byte, 32) }, Endpoints: nowhere, AllEndpoints: nowhere,
+		Credentials: CredentialRows(), Refused: func(r authority.PublicRefusal) {
+			h.mu.Lock()
+			defer h.mu.Unlock()
+			h.refused = append(h.refused, r)
+		},
 	})
 	first, err := authority.NewBootstrap(ca.Source{Now: h.now(), Rand: rand.Reader}, onemember.Cluster)
 	check(t, err)
@@ -294,7 +300,7 @@ func (s *sender) sign(path, payload string, changes map[string]any) string {
 
 // post sends a body to a member, and returns the answer and the kind of the problem in it.
 func (s *sender) post(member int, path, body string) (*httptest.ResponseRecorder, string) {
-	r := httptest.NewRequestWithContext(context.Background(), http.MethodPost, "https://m/acme/web/"+path, strings.NewReader(body))
+	r := httptest.NewRequestWithContext(authority.PublicRequest(context.Background()), http.MethodPost, "https://m/acme/web/"+path, strings.NewReader(body))
 	r.Header.Set("Content-Type", "application/jose+json")
 	w := httptest.NewRecorder()
 	s.h.members[member].ServeHTTP(w, r)
@@ -353,7 +359,7 @@ func TestMessages(t *testing.T) {
 		{"an extension", s.sign("new-order", order, map[string]any{"crit": []string{"exp"}}), "malformed"},
 		{"no identifiers", s.sign("new-order", `{}`, nil), "malformed"},
 		{"no payload", s.sign("new-order", ``, nil), "malformed"},
-		{"a date", s.sign("new-order", `{"identifiers":[{"type":"dns","value":"a.example"}],"notAfter":"2031-01-01T00:00:00Z"}`, nil), "malformed"},
+		{"a past date", s.sign("new-order", `{"identifiers":[{"type":"dns","value":"a.example"}],"notAfter":"2001-01-01T00:00:00Z"}`, nil), "malformed"},
 		{"a name that the policy does not allow", s.sign("new-order", `{"identifiers":[{"type":"dns","value":"a.example.com"}]}`, nil), "rejectedIdentifier"},
 		{"an address that the policy does not allow", s.sign("new-order", `{"identifiers":[{"type":"ip","value":"10.0.0.1"}]}`, nil), "rejectedIdentifier"},
 		{"an address as a name", s.sign("new-order", `{"identifiers":[{"type":"dns","value":"127.0.0.1"}]}`, nil), "malformed"},
@@ -415,19 +421,8 @@ func (s *sender) begin(value string) (orderPath, proofPath, token string) {
 // finish proves the only name of an order, an address of this host, and gets the certificate.
 func (s *sender) finish(order string) {
 	s.t.Helper()
-	k, err := parseKey([]byte(s.jwk()))
-	check(s.t, err)
-	path := strings.Replace(order, "order/", "authz/", 1) + "/0"
-	w, _ := s.post(0, path, s.sign(path, "", nil))
-	var z struct{ Challenges []challenge }
-	check(s.t, json.Unmarshal(w.Body.Bytes(), &z))
-	s.h.serve(wellKnown+z.Challenges[0].Token, z.Challenges[0].Token+"."+k.thumbprint())
-	path = strings.TrimPrefix(z.Challenges[0].URL, "https://m/acme/web/")
-	s.post(1, path, s.sign(path, "{}", nil))
-	csr, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)}}, newKey(s.t))
-	check(s.t, err)
-	path = order + "/finalize"
-	if w, kind := s.post(0, path, s.sign(path, fmt.Sprintf(`{"csr":%q}`, encoding.EncodeToString(csr)), nil)); kind != "" || !strings.Contains(w.Body.String(), `"status":"valid"`) {
+	s.prove(order)
+	if w, kind := s.finalize(order, newCSR(s.t, newKey(s.t), "127.0.0.1")); kind != "" || !strings.Contains(w.Body.String(), `"status":"valid"`) {
 		s.t.Fatal(w.Body)
 	}
 }
@@ -524,29 +519,20 @@ func TestExternal(t *testing.T) {
 	check(t, err)
 	secret, err := encoding.DecodeString(made.Key)
 	check(t, err)
-	bind := func(s *sender, kid string, secret []byte, jwk string) string {
-		head := encoding.EncodeToString(fmt.Appendf(nil, `{"alg":"HS256","kid":%q,"url":"https://m/acme/web/new-account"}`, kid))
-		body := encoding.EncodeToString([]byte(jwk))
-		mac := hmac.New(sha256.New, secret)
-		io.WriteString(mac, head+"."+body) //nolint:errcheck // a hash takes everything
-		payload := fmt.Sprintf(`{"externalAccountBinding":{"protected":%q,"payload":%q,"signature":%q}}`, head, body, encoding.EncodeToString(mac.Sum(nil)))
-		_, kind := s.post(1, "new-account", s.sign("new-account", payload, nil))
-		return kind
-	}
 	s, other := &sender{t: h.t, h: h, key: newKey(t)}, &sender{t: h.t, h: h, key: newKey(t)}
 	if _, kind := s.post(0, "new-account", s.sign("new-account", `{}`, nil)); kind != "externalAccountRequired" {
 		t.Errorf("without a key of an admin: %q", kind)
 	}
-	if kind := bind(s, made.ID, []byte("guess"), s.jwk()); kind != "unauthorized" {
+	if kind := s.bind(made.ID, []byte("guess"), s.jwk()); kind != "unauthorized" {
 		t.Errorf("with another secret: %q", kind)
 	}
-	if kind := bind(s, made.ID, secret, other.jwk()); kind != "unauthorized" {
+	if kind := s.bind(made.ID, secret, other.jwk()); kind != "unauthorized" {
 		t.Errorf("signed for another key: %q", kind)
 	}
-	if kind := bind(s, made.ID, secret, s.jwk()); kind != "" {
+	if kind := s.bind(made.ID, secret, s.jwk()); kind != "" {
 		t.Errorf("as it has to be: %q", kind)
 	}
-	if kind := bind(other, made.ID, secret, other.jwk()); kind != "unauthorized" {
+	if kind := other.bind(made.ID, secret, other.jwk()); kind != "unauthorized" {
 		t.Errorf("the second account with one key: %q", kind)
 	}
 }
@@ -580,9 +566,11 @@ func TestRenewalInfo(t *testing.T) {
 	s := &sender{t: h.t, h: h, key: key, kid: "https://m" + strings.TrimPrefix(account.URI, h.webs[0].URL)}
 	order := fmt.Sprintf(`{"identifiers":[{"type":"ip","value":"127.0.0.1"}],"replaces":%q}`, id)
 	other := newSender(h)
-	if _, kind := other.post(0, "new-order", other.sign("new-order", order, nil)); kind != "unauthorized" {
-		t.Errorf("another account replaces the certificate: %q", kind)
+	foreign := other.order(order)
+	if foreign.problem != "" || foreign.Replaces != "" {
+		t.Fatalf("another account names the certificate: %+v", foreign)
 	}
+	other.finish(foreign.path) // replaces nothing
 	w, kind := s.post(0, "new-order", s.sign("new-order", order, nil))
 	if kind != "" {
 		t.Fatal(w.Body)

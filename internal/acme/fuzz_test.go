@@ -37,6 +37,8 @@ func FuzzAccount(f *testing.F) {
 	authz := strings.Replace(order, "order/", "authz/", 1)
 	jwk := s.jwk()
 	f.Add("new-order", `{"identifiers":[{"type":"dns","value":"*.a.example"},{"type":"ip","value":"127.0.0.1"}],"replaces":"AA.AA"}`, "")
+	f.Add("new-order", `{"identifiers":[{"type":"dns","value":"a.example"}],"profile":"server","notBefore":"0001-01-01T00:00:00Z","notAfter":"9999-12-31T23:59:59-23:00"}`, "")
+	f.Add("new-account", `{}`, `{"kty":"OKP","crv":"Ed25519","x":"AA"}`)
 	f.Add("new-account", `{"contact":["mailto:a@b.example"],"externalAccountBinding":{"protected":"e30","payload":"e30","signature":"AA"}}`, jwk)
 	f.Add("new-account", `{}`, `{"kty":"RSA","n":"AQAB","e":"AQAB"}`)
 	f.Add("key-change", s.sign("key-change", `{"account":"`+s.kid+`","oldKey":`+jwk+`}`, map[string]any{"kid": nil, "nonce": nil, "jwk": json.RawMessage(jwk)}), "")

@@ -2,6 +2,7 @@ package acme
 
 import (
 	"bytes"
+	"cmp"
 	"crypto"
 	"crypto/x509"
 	"errors"
@@ -9,6 +10,7 @@ import (
 	"math/big"
 	"net/http"
 	"slices"
+	"strconv"
 	"strings"
 	"time"
 
@@ -35,6 +37,8 @@ func (s *Server) finalize(c *call, o *order) error {
 		return s.answerOrder(c, http.StatusOK, o) // the client did not get the first answer
 	case status != statusReady:
 		return refusal(http.StatusForbidden, "orderNotReady", "the order is "+status+": its names have to be proven first")
+	case !o.NotAfter.IsZero() && !o.NotAfter.After(s.o.Now()):
+		return malformed("the notAfter of the order has passed: create a new order")
 	}
 	var req struct {
 		CSR string `json:"csr"`
@@ -68,7 +72,13 @@ func (s *Server) finalize(c *call, o *order) error {
 	if err != nil {
 		return problemOf(err, "badCSR")
 	}
-	out, err := s.o.Authority.Enrol(c.ctx, s.o.Account(c.account.id), authority.SignRequest{Authority: c.name, Profile: profile, CSR: der, Subject: dn, Hosts: names})
+	profile := cmp.Or(o.Profile, "server")
+	if !slices.Contains(c.settings.profiles(), profile) {
+		return refusal(http.StatusBadRequest, "invalidProfile", "the profile of the order is no longer offered")
+	}
+	out, err := s.o.Authority.Enrol(c.ctx, s.o.Account(c.account.id), authority.SignRequest{
+		Authority: c.name, Profile: profile, CSR: der, Subject: dn, Hosts: names, Life: o.life(s.o.Now()),
+	})
 	if err != nil {
 		return problemOf(err, "badCSR")
 	}
@@ -232,8 +242,8 @@ func (s *Server) identified(c *call, id string) (*authority.Named, *x509.Certifi
 	return n, cert, err
 }
 
-// renewalLook is how long clients wait before they ask again.
-const renewalLook = "21600"
+// renewalLook is the longest time that clients wait before they ask again.
+const renewalLook = 6 * time.Hour
 
 // serveRenewalInfo says when a certificate is to be renewed: in its last third, or now if it is revoked or its authority has been replaced.
 func (s *Server) serveRenewalInfo(c *call, id string) error {
@@ -245,29 +255,32 @@ func (s *Server) serveRenewalInfo(c *call, id string) error {
 	if err != nil {
 		return err
 	}
-	life := cert.NotAfter.Sub(cert.NotBefore)
+	life := cert.NotAfter.Sub(ca.IssuedAt(cert))
 	start, end := cert.NotAfter.Add(-life/3), cert.NotAfter.Add(-life/4)
 	if n.Name != c.name || !standing.RevokedAt.IsZero() {
 		end = s.o.Now().Add(-time.Hour)
 		start = end.Add(-time.Hour)
 	}
-	c.w.Header().Set("Retry-After", renewalLook)
+	c.w.Header().Set("Retry-After", strconv.Itoa(int(min(renewalLook, max(life/12, time.Minute))/time.Second)))
 	return c.answer(http.StatusOK, map[string]any{"suggestedWindow": map[string]time.Time{"start": start.UTC().Truncate(time.Second), "end": end.UTC().Truncate(time.Second)}})
 }
 
-// replaceable returns the row of the certificate that an order wants to replace.
+// replaceable returns the row of the certificate that an order wants to replace. It is empty unless
+// the account has ordered that certificate here: a client with a fresh proof can always order, also
+// after its certificate has expired, after a rotation, or if another CA has issued it.
 func (s *Server) replaceable(c *call, id string) (string, error) {
 	n, cert, err := s.identified(c, id)
+	if errors.As(err, new(*problem)) {
+		return "", nil
+	}
 	if err != nil {
 		return "", err
 	}
 	by := new(ordered)
 	r, err := s.read(c.ctx, issuedKey(cert, n), by)
 	switch {
-	case err != nil:
+	case err != nil || r.revision == 0 || by.Account != c.account.id:
 		return "", err
-	case r.revision == 0 || by.Account != c.account.id:
-		return "", refusal(http.StatusForbidden, "unauthorized", "this account has not ordered the certificate that is to be replaced")
 	case by.Replaced:
 		return "", refusal(http.StatusConflict, "alreadyReplaced", "another order has replaced that certificate")
 	}

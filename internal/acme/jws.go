@@ -4,9 +4,6 @@ import (
 	"bytes"
 	"crypto"
 	"crypto/ecdsa"
-	"crypto/ed25519"
-	"crypto/elliptic"
-	"crypto/hmac"
 	"crypto/rsa"
 	"crypto/sha256"
 	"encoding/base64"
@@ -14,7 +11,8 @@ import (
 	"errors"
 	"fmt"
 	"io"
-	"math/big"
+
+	"github.com/go-jose/go-jose/v4"
 
 	"holdfast.dev/holdfast/internal/ca"
 )
@@ -90,51 +88,44 @@ func (k *key) thumbprint() string {
 
 // parseKey reads a JWK.
 func parseKey(data []byte) (*key, error) {
-	var j struct{ Kty, Crv, X, Y, N, E, D string }
-	if err := json.Unmarshal(data, &j); err != nil {
-		return nil, fmt.Errorf("the key is no JWK: %w", err)
+	var j jose.JSONWebKey
+	if err := j.UnmarshalJSON(data); err != nil {
+		return nil, fmt.Errorf("the key is no JWK of the kind EC, RSA or OKP: %w", err)
 	}
-	if j.D != "" {
+	if !j.IsPublic() {
 		return nil, errors.New("the JWK has a private key: make another one, this one is known now")
 	}
-	var parts [4][]byte
-	for i, text := range []string{j.X, j.Y, j.N, j.E} {
-		var err error
-		if parts[i], err = encoding.DecodeString(text); err != nil {
-			return nil, fmt.Errorf("the JWK: %w", err)
-		}
+	if err := ca.CheckKey(j.Key); err != nil {
+		return nil, err
 	}
-	k := new(key)
-	switch j.Kty {
-	case "EC":
-		curve := map[string]elliptic.Curve{"P-256": elliptic.P256(), "P-384": elliptic.P384(), "P-521": elliptic.P521()}[j.Crv]
-		if curve == nil {
-			return nil, fmt.Errorf("the curve %q is not one of P-256, P-384 and P-521", j.Crv)
-		}
-		size := (curve.Params().BitSize + 7) / 8
-		if len(parts[0]) != size || len(parts[1]) != size {
-			return nil, errors.New("the JWK is no point of its curve")
-		}
-		public, err := ecdsa.ParseUncompressedPublicKey(curve, append(append([]byte{4}, parts[0]...), parts[1]...))
-		if err != nil {
-			return nil, errors.New("the JWK is no point of its curve")
-		}
-		k.public, k.text = public, fmt.Sprintf(`{"crv":%q,"kty":"EC","x":%q,"y":%q}`, j.Crv, j.X, j.Y)
-	case "RSA":
-		e := new(big.Int).SetBytes(parts[3])
-		if len(parts[2]) == 0 || parts[2][0] == 0 || len(parts[3]) == 0 || parts[3][0] == 0 || e.BitLen() > 31 {
-			return nil, errors.New("the JWK is no RSA key")
-		}
-		k.public, k.text = &rsa.PublicKey{N: new(big.Int).SetBytes(parts[2]), E: int(e.Int64())}, fmt.Sprintf(`{"e":%q,"kty":"RSA","n":%q}`, j.E, j.N)
-	case "OKP":
-		if j.Crv != "Ed25519" || len(parts[0]) != ed25519.PublicKeySize {
-			return nil, errors.New("of the keys of the kind OKP only Ed25519 is supported")
-		}
-		k.public, k.text = ed25519.PublicKey(parts[0]), fmt.Sprintf(`{"crv":"Ed25519","kty":"OKP","x":%q}`, j.X)
-	default:
-		return nil, fmt.Errorf("the kind %q of key is not one of EC, RSA and OKP", j.Kty)
+	// RFC 7638 wants the required members only, in this order.
+	var required struct {
+		Crv string `json:"crv,omitempty"`
+		E   string `json:"e,omitempty"`
+		Kty string `json:"kty"`
+		N   string `json:"n,omitempty"`
+		X   string `json:"x,omitempty"`
+		Y   string `json:"y,omitempty"`
 	}
-	return k, ca.CheckKey(k.public)
+	text, err := jose.JSONWebKey{Key: j.Key}.MarshalJSON()
+	if err == nil {
+		err = json.Unmarshal(text, &required)
+	}
+	if err == nil {
+		text, err = json.Marshal(required)
+	}
+	return &key{public: j.Key, text: string(text)}, err
+}
+
+// algorithm returns the only signature algorithm that is accepted for the key.
+func (k *key) algorithm() jose.SignatureAlgorithm {
+	switch public := k.public.(type) {
+	case *ecdsa.PublicKey:
+		return map[int]jose.SignatureAlgorithm{256: jose.ES256, 384: jose.ES384, 521: jose.ES512}[public.Curve.Params().BitSize]
+	case *rsa.PublicKey:
+		return jose.RS256
+	}
+	return jose.EdDSA
 }
 
 // algorithms are those of verify, for clients that have used another one.
@@ -147,58 +138,26 @@ var (
 
 // verify checks the signature of s.
 func (s *signed) verify(k *key) error {
-	signature, err := encoding.DecodeString(s.Signature)
-	if err != nil {
-		return errSignature
+	if s.header.Alg != string(k.algorithm()) {
+		return errAlgorithm
 	}
-	text := []byte(s.Protected + "." + s.Payload)
-	ok := false
-	switch public := k.public.(type) {
-	case *ecdsa.PublicKey:
-		hash, alg := crypto.SHA256, "ES256"
-		switch public.Curve {
-		case elliptic.P384():
-			hash, alg = crypto.SHA384, "ES384"
-		case elliptic.P521():
-			hash, alg = crypto.SHA512, "ES512"
-		}
-		if s.header.Alg != alg {
-			return errAlgorithm
-		}
-		size := (public.Curve.Params().BitSize + 7) / 8
-		if len(signature) != 2*size {
-			return errSignature
-		}
-		h := hash.New()
-		h.Write(text)
-		ok = ecdsa.Verify(public, h.Sum(nil), new(big.Int).SetBytes(signature[:size]), new(big.Int).SetBytes(signature[size:]))
-	case *rsa.PublicKey:
-		if s.header.Alg != "RS256" {
-			return errAlgorithm
-		}
-		sum := sha256.Sum256(text)
-		ok = rsa.VerifyPKCS1v15(public, crypto.SHA256, sum[:], signature) == nil
-	case ed25519.PublicKey:
-		if s.header.Alg != "EdDSA" {
-			return errAlgorithm
-		}
-		ok = ed25519.Verify(public, text, signature)
-	}
-	if !ok {
-		return errSignature
-	}
-	return nil
+	return s.verifyWith(k.algorithm(), k.public)
 }
 
 // verifyShared checks a message that is signed with a secret (HS256), as those about external accounts are.
 func (s *signed) verifyShared(secret []byte) error {
-	if s.header.Alg != "HS256" {
+	if s.header.Alg != string(jose.HS256) {
 		return errors.New("the external account has to sign with HS256")
 	}
-	signature, err := encoding.DecodeString(s.Signature)
-	mac := hmac.New(sha256.New, secret)
-	io.WriteString(mac, s.Protected+"."+s.Payload) //nolint:errcheck // a hash takes everything
-	if err != nil || !hmac.Equal(signature, mac.Sum(nil)) {
+	return s.verifyWith(jose.HS256, secret)
+}
+
+func (s *signed) verifyWith(algorithm jose.SignatureAlgorithm, key any) error {
+	parsed, err := jose.ParseSignedCompact(s.Protected+"."+s.Payload+"."+s.Signature, []jose.SignatureAlgorithm{algorithm})
+	if err == nil {
+		_, err = parsed.Verify(key)
+	}
+	if err != nil {
 		return errSignature
 	}
 	return nil

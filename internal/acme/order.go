@@ -1,6 +1,7 @@
 package acme
 
 import (
+	"cmp"
 	"encoding/json"
 	"errors"
 	"net/http"
@@ -35,6 +36,9 @@ type order struct {
 	Expires   time.Time `json:"expires"`
 	Names     []*proven `json:"names"`
 	Replaces  string    `json:"replaces,omitempty"` // row of the certificate that this one replaces
+	Profile   string    `json:"profile,omitempty"`  // empty: server
+	NotAfter  time.Time `json:"notAfter,omitzero"`  // of the certificate; zero: the policy decides
+	Replaced  string    `json:"replaced,omitempty"` // how the client has named Replaces
 	Chain     string    `json:"chain,omitempty"`    // PEM: the certificate, once there is one
 
 	id  string
@@ -125,18 +129,24 @@ func (s *Server) newOrder(c *call, _ string) error {
 		Identifiers []identifier `json:"identifiers"`
 		NotBefore   string       `json:"notBefore"`
 		NotAfter    string       `json:"notAfter"`
+		Profile     string       `json:"profile"`
 		Replaces    string       `json:"replaces"`
 	}
 	if err := c.decode(&req); err != nil {
 		return err
 	}
+	offered := c.settings.profiles()
 	switch {
 	case len(req.Identifiers) == 0 || len(req.Identifiers) > maxNames:
 		return malformed("an order has 1 to 100 identifiers")
-	case req.NotBefore != "" || req.NotAfter != "":
-		return malformed("the authority decides how long certificates are valid: leave notBefore and notAfter out")
+	case req.Profile != "" && !slices.Contains(offered, req.Profile):
+		return refusal(http.StatusBadRequest, "invalidProfile", "the profiles are "+strings.Join(offered, ", ")+": an admin can offer more (holdfast ca acme NAME --profile)")
 	}
-	o := &order{Authority: c.name, Account: c.account.id, Expires: s.o.Now().Add(orderLife).UTC().Truncate(time.Second)}
+	o := &order{Authority: c.name, Account: c.account.id, Expires: s.o.Now().Add(orderLife).UTC().Truncate(time.Second), Profile: cmp.Or(req.Profile, offered[0])}
+	var err error
+	if o.NotAfter, err = requestedEnd(req.NotBefore, req.NotAfter, s.o.Now()); err != nil {
+		return err
+	}
 	for _, i := range req.Identifiers {
 		p, err := parseIdentifier(i)
 		if err != nil {
@@ -153,11 +163,11 @@ func (s *Server) newOrder(c *call, _ string) error {
 	if err := s.mayOrder(c, o); err != nil {
 		return err
 	}
-	var err error
-	if req.Replaces != "" {
-		if o.Replaces, err = s.replaceable(c, req.Replaces); err != nil {
-			return err
-		}
+	if o.Replaces, err = s.replaceable(c, req.Replaces); err != nil {
+		return err
+	}
+	if o.Replaces != "" {
+		o.Replaced = req.Replaces
 	}
 	day := o.Expires.Format(time.DateOnly)
 	if c.account.Day != day {
@@ -200,7 +210,37 @@ func (s *Server) newOrder(c *call, _ string) error {
 	return s.answerOrder(c, http.StatusCreated, o)
 }
 
+// clockSkew is how far a client's clock may be off when it asks for a notBefore.
+const clockSkew = 5 * time.Minute
+
+// requestedEnd returns the notAfter of an order; zero if it has none. The step CLI sends the zero time
+// for a date that is not set.
+func requestedEnd(notBefore, notAfter string, now time.Time) (time.Time, error) {
+	var dates [2]time.Time
+	for i, text := range []string{notBefore, notAfter} {
+		if err := dates[i].UnmarshalText([]byte(text)); err != nil && text != "" {
+			return time.Time{}, malformed("notBefore and notAfter are dates in the form of RFC 3339")
+		}
+	}
+	switch begin, end := dates[0], dates[1]; {
+	case !begin.IsZero() && (begin.After(now.Add(clockSkew)) || begin.Before(now.Add(-time.Hour-clockSkew))):
+		return time.Time{}, malformed("a certificate is valid from an hour before it is issued: omit notBefore")
+	case !end.IsZero() && !end.After(now):
+		return time.Time{}, malformed("notAfter has passed")
+	}
+	return dates[1].UTC().Truncate(time.Second), nil
+}
+
+// life returns the lifetime that an order asks for if it is finalized now; 0 leaves it to the policy.
+func (o *order) life(now time.Time) time.Duration {
+	if o.NotAfter.IsZero() {
+		return 0
+	}
+	return max(o.NotAfter.Sub(now), time.Second)
+}
+
 // mayOrder returns an error if the account may not have a certificate for these names. All rules about who may ask for what are here.
+// It sets NotAfter to the date that the certificate will have.
 func (s *Server) mayOrder(c *call, o *order) error {
 	n, err := s.o.Authority.Lookup(c.ctx, c.name)
 	if err != nil {
@@ -215,7 +255,12 @@ func (s *Server) mayOrder(c *call, o *order) error {
 	if err != nil {
 		return problemOf(err, "rejectedIdentifier")
 	}
-	return nil
+	if o.NotAfter.IsZero() || n.Certificate() == nil {
+		return nil
+	}
+	now := s.o.Now().UTC().Truncate(time.Second)
+	o.NotAfter, err = n.Policy.Expiry(now, n.Certificate(), o.Profile, o.life(now))
+	return ca.WithName(err, n.Name)
 }
 
 func (s *Server) answerOrder(c *call, status int, o *order) error {
@@ -227,7 +272,10 @@ func (s *Server) answerOrder(c *call, status int, o *order) error {
 		Finalize       string       `json:"finalize"`
 		Certificate    string       `json:"certificate,omitempty"`
 		Error          *problem     `json:"error,omitempty"`
-	}{Status: o.status(), Expires: o.Expires, Finalize: c.url("order/" + o.id + "/finalize")}
+		Profile        string       `json:"profile,omitempty"`
+		NotAfter       time.Time    `json:"notAfter,omitzero"`
+		Replaces       string       `json:"replaces,omitempty"`
+	}{Profile: o.Profile, NotAfter: o.NotAfter, Replaces: o.Replaced, Status: o.status(), Expires: o.Expires, Finalize: c.url("order/" + o.id + "/finalize")}
 	for i, p := range o.Names {
 		out.Identifiers = append(out.Identifiers, identifier{p.Kind, p.name()})
 		out.Authorizations = append(out.Authorizations, c.url("authz/"+o.id+"/"+strconv.Itoa(i)))
@@ -371,6 +419,7 @@ func (s *Server) serveChallenge(c *call, path string) error {
 		if failed != nil {
 			p.Status, p.Error, p.At = statusInvalid, failed, time.Time{}
 			s.o.Log.Info("an ACME client has not proven a name", "authority", c.name, "account", c.account.id, "proof", kind, "reason", failed.Detail)
+			s.audit(c, kind+" failed")
 		}
 		if err := s.keepProof(c, o, i); err != nil {
 			return err

@@ -113,6 +113,9 @@ func (d dialer) connect(ctx context.Context, host, port string) (net.Conn, error
 		}
 		return nil
 	}}
+	if _, err := netip.ParseAddr(host); err != nil {
+		host += "." // otherwise the member's search list could lead to another host
+	}
 	return n.DialContext(ctx, "tcp", net.JoinHostPort(host, port))
 }
 
@@ -151,7 +154,8 @@ func (d dialer) proveHTTP(ctx context.Context, host, token, want string) error {
 			},
 		},
 		CheckRedirect: func(r *http.Request, via []*http.Request) error {
-			if r.URL.Hostname() != via[0].URL.Hostname() || r.URL.Port() != "" || !strings.HasPrefix(r.URL.Path, wellKnown) || len(via) > maxHops || r.URL.User != nil {
+			usual := r.URL.Port() == "" || r.URL.Port() == map[string]string{"http": "80", "https": "443"}[r.URL.Scheme]
+			if !strings.EqualFold(r.URL.Hostname(), via[0].URL.Hostname()) || !usual || !strings.HasPrefix(r.URL.Path, wellKnown) || len(via) > maxHops || r.URL.User != nil {
 				return wrong("unauthorized", "http-01: the host redirects elsewhere: only redirects to the same host, to its ports 80 and 443 and below "+wellKnown+" are followed")
 			}
 			return nil

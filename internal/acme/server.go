@@ -120,7 +120,15 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	} else {
 		s.o.Log.Info("refused an ACME request", "authority", name, "remote-addr", r.RemoteAddr, "type", strings.TrimPrefix(p.Type, problemPrefix), "reason", p.Detail)
 	}
+	if kind := strings.TrimPrefix(p.Type, problemPrefix); kind != "badNonce" && p.Status < http.StatusInternalServerError {
+		s.audit(c, kind)
+	}
 	p.write(w)
+}
+
+// audit writes a refusal to the audit log. kind is the type of the problem.
+func (s *Server) audit(c *call, kind string) {
+	s.o.Authority.Refuse(c.ctx, "acme request", c.r.RemoteAddr, fault.New(fault.Denied, kind))
 }
 
 var errOff = refusal(http.StatusNotFound, "malformed", "there is no ACME server here: an admin turns it on for an authority (holdfast ca acme NAME --on)")
@@ -172,9 +180,18 @@ func (s *Server) serve(c *call, path string) (err error) {
 }
 
 func (s *Server) serveDirectory(c *call) error {
+	n, err := s.o.Authority.Lookup(c.ctx, c.name)
+	if err != nil {
+		return err
+	}
+	profiles := map[string]string{}
+	for _, name := range c.settings.profiles() {
+		form, _ := n.Policy.Form(name)
+		profiles[name] = "extended key usages: " + form.Usages()
+	}
 	return c.answer(http.StatusOK, map[string]any{
 		"newNonce": c.url("new-nonce"), "newAccount": c.url("new-account"), "newOrder": c.url("new-order"), "revokeCert": c.url("revoke-cert"),
-		"keyChange": c.url("key-change"), "renewalInfo": c.url("renewal-info"), "meta": map[string]any{"externalAccountRequired": c.settings.External},
+		"keyChange": c.url("key-change"), "renewalInfo": c.url("renewal-info"), "meta": map[string]any{"externalAccountRequired": c.settings.External, "profiles": profiles},
 	})
 }
 
@@ -237,6 +254,7 @@ func (s *Server) authenticate(c *call, showsKey, mayShowKey bool) error {
 		if c.key, err = parseKey(h.JWK); err != nil {
 			return badKey(err)
 		}
+		authority.Show(c.ctx, "ACME key "+c.key.thumbprint(), false)
 	default:
 		if err := s.findAccount(c, h.KID); err != nil {
 			return err
@@ -248,6 +266,14 @@ func (s *Server) authenticate(c *call, showsKey, mayShowKey bool) error {
 		return p
 	} else if err != nil {
 		return malformed(err.Error())
+	}
+	if a := c.account; a != nil {
+		if c.show(a); a.Status != statusValid {
+			return refusal(http.StatusUnauthorized, "unauthorized", "the account is "+a.Status)
+		}
+		if a.Day != "" { // an account that has never ordered is deleted later, and must leave no row
+			s.o.Authority.NoteUse(c.row.key)
+		}
 	}
 	if err := s.allow(c); err != nil {
 		return err
@@ -279,15 +305,13 @@ func (s *Server) findAccount(c *call, kid string) error {
 	if !ok || !validID(id) {
 		return missing
 	}
+	authority.Show(c.ctx, authority.ACMEAccount+id, false)
 	a := new(account)
 	if c.row, err = s.read(c.ctx, accountRows+c.name+"/"+id, a); err != nil {
 		return err
 	}
 	if c.row.revision == 0 {
 		return missing
-	}
-	if a.Status != statusValid {
-		return refusal(http.StatusUnauthorized, "unauthorized", "the account is "+a.Status)
 	}
 	c.account, a.id = a, id
 	c.key, err = parseKey(a.Key)

@@ -1,6 +1,7 @@
 package acme
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -11,6 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/ca"
 	"holdfast.dev/holdfast/internal/fault"
 	"holdfast.dev/holdfast/internal/policy"
+	"holdfast.dev/holdfast/internal/state"
 )
 
 // Settings say how an authority serves ACME. The zero value: not at all.
@@ -19,6 +21,15 @@ type Settings struct {
 	External bool           `json:"external,omitempty"` // accounts need a key that an admin has made
 	Networks []netip.Prefix `json:"networks,omitempty"` // where names may lead to; empty: everywhere but where members never connect to
 	Resolver string         `json:"resolver,omitempty"` // IP:PORT of a DNS server; empty: the member's own
+	Profiles []string       `json:"profiles,omitempty"` // that clients can choose, the default first; empty: server
+}
+
+// profiles returns the profiles that clients can choose, the default first.
+func (s *Settings) profiles() []string {
+	if len(s.Profiles) == 0 {
+		return []string{"server"}
+	}
+	return s.Profiles
 }
 
 // ErrSettings is returned for settings that cannot work.
@@ -28,7 +39,6 @@ const (
 	actionSettings  = "acme settings"
 	actionExternal  = "acme external account"
 	externalPurpose = "acme external account"
-	profile         = "server"
 )
 
 // external is the row of an external account.
@@ -36,7 +46,8 @@ type external struct {
 	Secret  []byte    `json:"secret"` // sealed
 	Created time.Time `json:"created"`
 	By      string    `json:"by"`
-	Account string    `json:"account,omitempty"` // that has used it
+	Parent  string    `json:"parent,omitempty"`  // ISSUER/SERIAL of the certificate of By
+	Account string    `json:"account,omitempty"` // that has used it; statusRevoked if an admin has revoked the key
 }
 
 func (s *Server) settings(ctx context.Context, name string) (*Settings, row, error) {
@@ -70,8 +81,15 @@ func (s *Server) Change(ctx context.Context, who policy.Principal, name string, 
 		if n.Mode == authority.ModeRole || n.Mode == authority.ModeRoot {
 			return ErrSettings.WithHint("%s is the cluster's own: whoever proves a host name must not get into the cluster; make an authority for it (holdfast ca init NAME)", name)
 		}
-		if err := ca.WithName(n.Policy.CheckProven(profile), n.Name); err != nil {
-			return err
+		for _, profile := range to.profiles() {
+			if err := ca.WithName(n.Policy.CheckProven(profile), n.Name); err != nil {
+				return err
+			}
+		}
+	}
+	if len(to.Profiles) > 0 { // a member of an earlier release would issue server certificates instead
+		if status, err := s.o.Core.Status(ctx, s.o.System); err != nil || status.FeatureLevel < state.HistoryLevel {
+			return cmp.Or[error](err, state.ErrFeatureLevel.WithHint("profiles need a finished upgrade: holdfast upgrade status"))
 		}
 	}
 	if to.Resolver != "" {
@@ -121,7 +139,7 @@ func (s *Server) NewExternalKey(ctx context.Context, who policy.Principal, name 
 	if err != nil {
 		return nil, err
 	}
-	if err := s.write(ctx, change{r, external{Secret: sealed, Created: s.o.Now().UTC(), By: who.String()}}); err != nil {
+	if err := s.write(ctx, change{r, external{Secret: sealed, Created: s.o.Now().UTC(), By: who.String(), Parent: authority.ParentOf(who)}}); err != nil {
 		return nil, err
 	}
 	return &ExternalKey{ID: id, Key: encoding.EncodeToString(secret)}, nil

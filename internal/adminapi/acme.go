@@ -6,12 +6,14 @@ import (
 
 	"holdfast.dev/holdfast/internal/acme"
 	"holdfast.dev/holdfast/internal/authority"
+	"holdfast.dev/holdfast/internal/ca"
 )
 
 // ACMEAnswer says how an authority serves ACME.
 type ACMEAnswer struct {
 	acme.Settings
 	Directories []string `json:"directories,omitempty"` // one for each member
+	Roots       string   `json:"roots,omitempty"`       // PEM: what clients must trust to reach the directories
 }
 
 // handleACME serves, below ca/authorities/NAME:
@@ -59,7 +61,7 @@ func (a *API) acmeSettings(ctx context.Context, s *acme.Server, r *http.Request)
 	if err != nil {
 		return nil, err
 	}
-	out := &ACMEAnswer{Settings: *now}
+	out := &ACMEAnswer{Settings: *now, Roots: string(ca.EncodeCertificates(a.o.Authority.PublicRoots()...))}
 	if now.On {
 		for _, member := range a.o.Authority.Members() {
 			out.Directories = append(out.Directories, "https://"+member+acme.Prefix+name+"/directory")

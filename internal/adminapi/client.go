@@ -189,6 +189,9 @@ func newClientRequest(path string, body, into any) clientRequest {
 	return q
 }
 
+// answered returns the endpoint that answered last, or the first.
+func (c *Client) answered() string { return c.o.Endpoints[c.first.Load()] }
+
 // credentials returns the TLS settings for the next request.
 func (c *Client) credentials() authn.Outbound {
 	if c.o.CurrentTLS != nil {

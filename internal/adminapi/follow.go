@@ -15,7 +15,7 @@ import (
 
 // handleStandbys serves:
 //
-//	GET  follow?standby=NAME&recipient=age1…&cluster=ID&after=INDEX&term=TERM&digest=N&origin=N   what a standby lacks, without end: see backup.Service.Follow
+//	GET  follow?standby=NAME&recipient=age1…&public=HOST:PORT&cluster=ID&after=INDEX&term=TERM&digest=N&origin=N   what a standby lacks, without end: see backup.Service.Follow
 //	POST standbys/forget                                             forgetRequest -> {}
 //	POST read-only[?force|?withdraw=NAME]                            readOnlyRequest -> readOnlyAnswer
 func (a *API) handleStandbys(mux *http.ServeMux) {
@@ -103,7 +103,7 @@ func (c *Client) SetReadOnly(ctx context.Context, r ReadOnlyChange) (index uint6
 // Follow writes to w what a standby lacks, until ctx or the connection ends: see backup.Service.Follow.
 func (c *Client) Follow(ctx context.Context, r backup.FollowRequest, w io.Writer) error {
 	return c.Copy(ctx, "follow?"+url.Values{
-		"standby": {r.Standby}, "recipient": {r.Recipient}, "cluster": {strconv.FormatUint(r.Cluster, 10)},
+		"standby": {r.Standby}, "recipient": {r.Recipient}, "public": r.Public, "cluster": {strconv.FormatUint(r.Cluster, 10)},
 		"after": {strconv.FormatUint(r.After.Index, 10)}, "term": {strconv.FormatUint(r.After.Term, 10)},
 		"digest": {strconv.FormatUint(r.After.Digest, 10)}, "origin": {strconv.FormatUint(r.After.Origin, 10)},
 	}.Encode(), func() (io.Writer, error) { return w, nil })
@@ -111,7 +111,7 @@ func (c *Client) Follow(ctx context.Context, r backup.FollowRequest, w io.Writer
 
 func (a *API) serveFollow(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
-	req := backup.FollowRequest{Standby: q.Get("standby"), Recipient: q.Get("recipient")}
+	req := backup.FollowRequest{Standby: q.Get("standby"), Recipient: q.Get("recipient"), Public: q["public"]}
 	for name, to := range map[string]*uint64{
 		"cluster": &req.Cluster, "after": &req.After.Index, "term": &req.After.Term, "digest": &req.After.Digest, "origin": &req.After.Origin,
 	} {

@@ -12,6 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/authority"
 	"holdfast.dev/holdfast/internal/ca"
 	"holdfast.dev/holdfast/internal/fault"
+	"holdfast.dev/holdfast/internal/idtoken"
 	"holdfast.dev/holdfast/internal/policy"
 )
 
@@ -20,12 +21,13 @@ const pathRequest = "/v1/sign"
 
 // GrantBody is the request for a grant of one authority.
 type GrantBody struct {
-	To     string      `json:"to"`
-	Client bool        `json:"client,omitempty"` // To is the common name of a client certificate; otherwise the answer has a token
-	CFSSL  bool        `json:"cfssl,omitempty"`  // the answer has an auth key for cfssl instead
-	Limits ca.Limits   `json:"limits"`
-	Life   ca.Duration `json:"life"`
-	Uses   int         `json:"uses,omitempty"`
+	To     string          `json:"to"`
+	Client bool            `json:"client,omitempty"` // To is the common name of a client certificate; otherwise the answer has a token
+	CFSSL  bool            `json:"cfssl,omitempty"`  // the answer has an auth key for cfssl instead
+	OIDC   *idtoken.Issuer `json:"oidc,omitempty"`   // the holders show tokens of this issuer; the answer has no secret
+	Limits ca.Limits       `json:"limits"`
+	Life   ca.Duration     `json:"life"`
+	Uses   int             `json:"uses,omitempty"`
 }
 
 // GrantAnswer is a grant with its token, which is a secret.
@@ -35,6 +37,8 @@ type GrantAnswer struct {
 
 	Key     string   `json:"authKey,omitempty"` // for cfssl, hexadecimal: a secret too
 	Remotes []string `json:"remotes,omitempty"` // where cfssl uses it
+
+	Origin *authority.Origin `json:"origin,omitempty"` // of an OIDC grant: where workloads send their requests
 }
 
 // RevokeGrantBody revokes a page of the certificates that were issued with a grant.
@@ -45,7 +49,8 @@ type RevokeGrantBody struct {
 
 // RequestBody is the request for a certificate by the holder of a token.
 type RequestBody struct {
-	Token     string `json:"token"`
+	Token     string `json:"token,omitempty"`
+	OIDCToken string `json:"oidcToken,omitempty"` // in place of Token
 	Authority string `json:"authority,omitempty"` // empty: that of the token
 	SignBody
 }
@@ -64,7 +69,7 @@ func (a *API) handleGrants(mux *http.ServeMux) {
 			return
 		}
 		g, token, err := own.Grant(r.Context(), a.o.Principal(r.Context()), authority.GrantRequest{
-			Authority: r.PathValue("name"), To: b.To, Client: b.Client, CFSSL: b.CFSSL, Limits: b.Limits, Life: time.Duration(b.Life), Uses: b.Uses,
+			Authority: r.PathValue("name"), To: b.To, Client: b.Client, CFSSL: b.CFSSL, OIDC: b.OIDC, Limits: b.Limits, Life: time.Duration(b.Life), Uses: b.Uses,
 		})
 		if err != nil {
 			writeFault(w, err)
@@ -75,6 +80,9 @@ func (a *API) handleGrants(mux *http.ServeMux) {
 			for _, member := range own.Members() {
 				answer.Remotes = append(answer.Remotes, "https://"+member)
 			}
+		}
+		if n, err := own.Lookup(r.Context(), g.Authority); err == nil && g.OIDC != nil {
+			answer.Origin = own.Origin(n)
 		}
 		answerJSON(w, answer, nil)
 	})
@@ -110,13 +118,18 @@ func (a *API) serveRequest(w http.ResponseWriter, r *http.Request) {
 	answer, err := a.requestFrom(r.Context(), b)
 	if err != nil {
 		a.o.Log.Warn("refused a certificate to somebody with a token", "remote-addr", r.RemoteAddr, "error", err)
+		a.o.Authority.Refuse(r.Context(), "certificate issue", r.RemoteAddr, err)
 	}
 	answerJSON(w, answer, err)
 }
 
 func (a *API) requestFrom(ctx context.Context, b RequestBody) (*SignAnswer, error) {
+	if b.OIDCToken != "" {
+		return a.requestFromWorkload(ctx, b)
+	}
 	token, err := ca.ParseRequestToken(b.Token)
 	if err != nil {
+		authority.Show(ctx, "malformed request token", false)
 		return nil, authority.ErrNoGrant.WithHint("%v", err)
 	}
 	g, err := a.o.Authority.GrantOfToken(ctx, token)
@@ -132,6 +145,28 @@ func (a *API) requestFrom(ctx context.Context, b RequestBody) (*SignAnswer, erro
 		return nil, err
 	}
 	return a.signAnswer(ctx, signed)
+}
+
+func (a *API) requestFromWorkload(ctx context.Context, b RequestBody) (*SignAnswer, error) {
+	request, err := b.request(b.Authority)
+	if err != nil {
+		return nil, err
+	}
+	signed, err := a.o.Authority.RequestAsWorkload(ctx, b.OIDCToken, request)
+	if err != nil {
+		return nil, err
+	}
+	return a.signAnswer(ctx, signed)
+}
+
+// RequestAsWorkload gets a certificate with an OIDC token from the cluster of an origin, or from its successor.
+func RequestAsWorkload(ctx context.Context, env authn.Env, o authority.Origin, b RequestBody) (*SignAnswer, error) {
+	_, o, err := Locate(ctx, env, o)
+	if err != nil {
+		return nil, err
+	}
+	answer := new(SignAnswer)
+	return answer, NewRenewer(env, o).members.call(ctx, clientRequest{path: pathRequest, body: b, limit: maxBody, take: func(data []byte) error { return json.Unmarshal(data, answer) }})
 }
 
 // Request gets a certificate with a request token, at the endpoints that the token names, as a Client does. A server has to authenticate with a

@@ -93,7 +93,8 @@ const (
 //	GET  /v1/spiffe/NAME    the same as a SPIFFE bundle
 //	GET  /v1/renew  {"nonce": base64}, for a renewal within half a minute
 //	POST /v1/renew  authority.RenewRequest -> SignAnswer
-//	POST /v1/sign   RequestBody -> SignAnswer: needs a request token
+//	POST /v1/check-in  authority.CheckIn -> {}
+//	POST /v1/sign   RequestBody -> SignAnswer: needs a request token or an OIDC token
 //	     /acme/NAME/directory   the ACME server of an authority
 //	     /.well-known/est/NAME/…   the EST server of an authority
 //	POST /api/v1/cfssl/…    cfssl's API for the holder of a grant: see cfsslRemote
@@ -102,7 +103,7 @@ func (a *API) PublicHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "ok\n") })
 	mux.HandleFunc("GET /v1/root", func(w http.ResponseWriter, _ *http.Request) {
-		roots := a.o.Authority.Roots()
+		roots := a.o.Authority.PublicRoots()
 		if len(roots) == 0 {
 			writeFault(w, authority.ErrNoAuthority)
 			return
@@ -121,6 +122,7 @@ func (a *API) PublicHandler() http.Handler {
 		answer, err := a.o.Authority.Admit(r.Context(), req)
 		if err != nil {
 			a.o.Log.Warn("refused a joining member", "remote-addr", r.RemoteAddr, "error", err)
+			a.o.Authority.Refuse(r.Context(), "join token use", r.RemoteAddr, err)
 		}
 		answerJSON(w, answer, err)
 	})
@@ -133,13 +135,16 @@ func (a *API) PublicHandler() http.Handler {
 	}
 	mux.Handle(est.Prefix, est.New(a.o.Authority, a.o.Log))
 	cfsslRemote{a.o.Authority, a.o.Now, a.o.Log}.register(mux)
-	return mux
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		mux.ServeHTTP(w, r.WithContext(authority.PublicRequest(r.Context())))
+	})
 }
 
 // AdminHandler serves the administration on the data listeners, under /holdfast/v1/:
 //
 //	GET  status     the status of this member
 //	GET  hashes     HashesAnswer: checksums over the whole state of this member, by space
+//	GET  trust      authority.Trust of the issuer of the caller's certificate
 //	GET  connections   Connected
 //	upgrade…        see serveUpgrades
 //	POST tokens     {"ttl": seconds} -> {"token": text, "expires": time, "silent": {id: name}}
@@ -147,6 +152,7 @@ func (a *API) PublicHandler() http.Handler {
 //	POST recovery/… the same in steps: see serveCodeSteps
 //	POST join       {"token": text} -> JoinedAnswer: this member, whose cluster nobody has used, goes over to the cluster of the token
 //	ca/…            named authorities: see handleAuthorities and handleGrants; the cluster's own: see handleRotation
+//	credentials…    see handleCredentials
 //	backup…         see backups.register
 //	audit…          see audits.register
 //	follow, standbys/…, read-only   see handleStandbys
@@ -154,6 +160,7 @@ func (a *API) AdminHandler() http.Handler {
 	mux := http.NewServeMux()
 	a.handleAuthorities(mux)
 	a.handleGrants(mux)
+	a.handleCredentials(mux)
 	a.handleLog(mux)
 	a.handleACME(mux)
 	a.handleEST(mux)
@@ -165,6 +172,7 @@ func (a *API) AdminHandler() http.Handler {
 		s, err := a.o.Status(r.Context(), a.o.Principal(r.Context()))
 		answerJSON(w, s, err)
 	})
+	mux.HandleFunc("GET "+AdminPrefix+pathOwnTrust, a.serveOwnTrust)
 	mux.HandleFunc("GET "+AdminPrefix+"connections", a.serveConnected)
 	mux.HandleFunc("GET "+AdminPrefix+"hashes", a.serveHashes)
 	serveUpgrades(mux, a.o.Principal, func() (*core.Core, error) { return a.o.Core, nil })

@@ -4,6 +4,8 @@ import (
 	"context"
 	"errors"
 	"fmt"
+	"slices"
+	"sync/atomic"
 	"time"
 
 	"holdfast.dev/holdfast/internal/authority"
@@ -11,22 +13,52 @@ import (
 )
 
 // KeyClient uses the cluster's keys through its members, as a Client does.
-type KeyClient struct{ members *Client }
+type KeyClient struct{ members atomic.Pointer[Client] }
 
 // NewKeyClient returns a KeyClient.
 func NewKeyClient(o ClientOptions) *KeyClient {
+	f := new(KeyClient)
+	f.use(o)
+	return f
+}
+
+func (f *KeyClient) use(o ClientOptions) {
 	c := NewClient(o)
 	if len(o.Endpoints) > 1 {
 		c.timeout = keyTimeout
 	}
-	return &KeyClient{members: c}
+	f.members.Store(c)
+}
+
+// Follow uses the client URLs that a cluster has reported, and returns the resulting endpoints. With
+// keep, the endpoint that answered last stays first: it may be the only one that this host can reach.
+func (f *KeyClient) Follow(reported []string, keep bool) []string {
+	c := f.members.Load()
+	o := c.o
+	if o.Endpoints = slices.Clone(reported); keep && !slices.Contains(reported, c.answered()) {
+		o.Endpoints = append(o.Endpoints, c.answered())
+	}
+	if slices.Equal(slices.Sorted(slices.Values(o.Endpoints)), slices.Sorted(slices.Values(c.o.Endpoints))) {
+		return c.o.Endpoints
+	}
+	if i := slices.Index(o.Endpoints, c.answered()); i > 0 {
+		o.Endpoints[0], o.Endpoints[i] = o.Endpoints[i], o.Endpoints[0]
+	}
+	f.use(o)
+	return o.Endpoints
+}
+
+// Trust returns what the public ports say about the issuer of this client's certificate.
+func (f *KeyClient) Trust(ctx context.Context) (answer authority.Trust, err error) {
+	err = f.call(ctx, pathOwnTrust, nil, &answer)
+	return answer, err
 }
 
 // keyTimeout is the timeout of one member if there are others: API servers wait only 3 seconds for the whole request.
 const keyTimeout = 1200 * time.Millisecond
 
 func (f *KeyClient) call(ctx context.Context, path string, body, into any) error {
-	err := f.members.call(ctx, newClientRequest(path, body, into))
+	err := f.members.Load().call(ctx, newClientRequest(path, body, into))
 	var none unanswered
 	if errors.As(err, &none) {
 		return &unreachable{none}

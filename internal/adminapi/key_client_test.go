@@ -27,7 +27,7 @@ func TestKeyClient(t *testing.T) {
 	}))
 	defer members.Close()
 	f := NewKeyClient(ClientOptions{Endpoints: []string{"http://a:1", "http://b:1", "http://c:1"}, Env: testEnv()})
-	f.members.dial = func(ctx context.Context, network, address string) (net.Conn, error) {
+	f.members.Load().dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 		name := strings.TrimSuffix(address, ":1")
 		asked = append(asked, name)
 		var f *fault.Error
@@ -66,7 +66,7 @@ func TestKeyClient(t *testing.T) {
 	}
 	answers["c"] = nil
 	answers["b"] = nil
-	f.members.first.Store(1)
+	f.members.Load().first.Store(1)
 	answers["b"] = fault.New(fault.Unavailable, "no leader")
 	if err := ask("bc"); err != nil {
 		t.Error(err)

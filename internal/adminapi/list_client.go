@@ -12,7 +12,8 @@ import (
 	"holdfast.dev/holdfast/internal/fault"
 )
 
-// headerCurrent is in the answer with a revocation list if the member has a leader. Without one it may not hear of new revocations.
+// headerCurrent is in the answer with a revocation list if the member has a leader, and no other cluster
+// has taken over. Otherwise the member may not hear of new revocations.
 const headerCurrent = "Holdfast-Current"
 
 const (
@@ -20,7 +21,7 @@ const (
 	listWhole = 30 * time.Second
 )
 
-var errNotCurrent = fault.New(fault.Unavailable, "the member has no leader, or is of an earlier release: it may not know the latest revocations")
+var errNotCurrent = fault.New(fault.Unavailable, "the member has no leader, belongs to a cluster that was taken over, or is of an earlier release: it may not know the latest revocations")
 
 // Lister reads revocation lists at the public ports of a cluster, again and again over the same connection. It needs no certificate: anybody may
 // read the lists, and they are signed. Not safe for concurrent use.

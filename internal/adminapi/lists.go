@@ -34,7 +34,7 @@ func (a *API) SendList(w http.ResponseWriter, r *http.Request, name string) {
 		writeFault(w, err)
 		return
 	}
-	if a.o.Core.Health(r.Context(), core.HealthLeader) == nil { // whoever follows revocations has to know that this member hears of new ones
+	if a.o.Core.Health(r.Context(), core.HealthLeader) == nil && !a.o.Core.TakenOver() { // whoever follows revocations has to know that this member hears of new ones
 		w.Header().Set(headerCurrent, "true")
 	}
 	a.sendList(w, r, list, a.lists)

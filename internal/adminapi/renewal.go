@@ -1,7 +1,6 @@
 package adminapi
 
 import (
-	"bytes"
 	"context"
 	"crypto"
 	"crypto/sha256"
@@ -9,6 +8,7 @@ import (
 	"encoding/hex"
 	"encoding/json"
 	"errors"
+	"net"
 	"net/http"
 	"slices"
 	"sync/atomic"
@@ -21,9 +21,13 @@ import (
 
 // pathRenew and pathTrust are the paths for renewals at PublicHandler.
 const (
-	pathRenew = "/v1/renew"
-	pathTrust = "/v1/trust/"
+	pathRenew   = "/v1/renew"
+	pathTrust   = "/v1/trust/"
+	pathCheckIn = "/v1/check-in"
 )
+
+// pathOwnTrust is below AdminPrefix.
+const pathOwnTrust = "trust"
 
 var errForeignRoot = fault.New(fault.Unavailable, "a server is there, but it is not of the cluster that the certificate is from")
 
@@ -50,12 +54,28 @@ func (a *API) handleRenewals(mux *http.ServeMux) {
 		signed, err := a.o.Authority.Renew(r.Context(), req)
 		if err != nil {
 			a.o.Log.Warn("refused to renew a certificate", "remote-addr", r.RemoteAddr, "certificate", serialOf(req.Certificate), "error", err)
+			a.o.Authority.Refuse(r.Context(), "certificate renew", r.RemoteAddr, err)
 			writeFault(w, err)
 			return
 		}
 		answer, err := a.signAnswer(r.Context(), signed)
 		answerJSON(w, answer, err)
 	})
+	mux.HandleFunc("POST "+pathCheckIn, func(w http.ResponseWriter, r *http.Request) {
+		var report authority.CheckIn
+		if readJSON(w, r, &report) {
+			host, _, _ := net.SplitHostPort(r.RemoteAddr) // empty for a unix socket
+			err := a.o.Authority.CheckIn(r.Context(), report, host)
+			a.o.Authority.Refuse(r.Context(), "host check-in", r.RemoteAddr, err)
+			answerJSON(w, struct{}{}, err)
+		}
+	})
+}
+
+// serveOwnTrust tells a client what the public port tells anybody, for hosts that cannot reach that port.
+func (a *API) serveOwnTrust(w http.ResponseWriter, r *http.Request) {
+	t, err := a.o.Authority.Trust(r.Context(), authority.Roles()[a.o.Principal(r.Context()).Role()])
+	answerJSON(w, t, err)
 }
 
 // serialOf returns the serial number in a certificate that somebody has sent, for the log.
@@ -148,11 +168,29 @@ func (r *Renewer) renewAt(ctx context.Context, member string, cert *x509.Certifi
 			return err
 		}
 		chain, err := ca.ParseCertificates([]byte(answer.Certificate))
-		if err == nil && !bytes.Equal(chain[0].RawSubject, cert.RawSubject) {
+		if err == nil && chain[0].Subject.String() != cert.Subject.String() { // the encodings can differ
 			err = authority.ErrBadRequest.WithHint("the member sent a certificate of another name")
 		}
 		return err
 	}})
+}
+
+// CheckIn reports what the host of a certificate trusts: Trust.Digest. An earlier release ignores it.
+func (r *Renewer) CheckIn(ctx context.Context, cert *x509.Certificate, key crypto.Signer, trusted []byte) error {
+	var n nonceAnswer
+	if err := r.members.call(ctx, clientRequest{path: pathRenew, limit: maxBody, take: func(data []byte) error { return json.Unmarshal(data, &n) }}); err != nil {
+		return err
+	}
+	proof, err := ca.SignRenewal(r.members.o.Env.Rand, key, cert, trusted, n.Nonce)
+	if err != nil {
+		return err
+	}
+	body := authority.CheckIn{Certificate: cert.Raw, Trusted: trusted, Nonce: n.Nonce, Proof: proof}
+	err = r.members.try(ctx, r.members.answered(), clientRequest{path: pathCheckIn, body: body, limit: maxBody, take: func([]byte) error { return nil }})
+	if errors.Is(err, ErrNoRoute) {
+		return nil
+	}
+	return err
 }
 
 // advise adds a hint to an error.

@@ -31,6 +31,9 @@ func (a *API) handleRotation(mux *http.ServeMux) {
 			if err == nil {
 				answer, err = describe(r.Context(), cmp.Or(r.PathValue("name"), "root"))
 			}
+			if err == nil {
+				err = own.AddHosts(r.Context(), cmp.Or(r.PathValue("name"), "root"), answer)
+			}
 			answerJSON(w, answer, err)
 		})
 		mux.HandleFunc("POST "+AdminPrefix+path, func(w http.ResponseWriter, r *http.Request) {

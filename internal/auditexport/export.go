@@ -11,10 +11,14 @@ package auditexport
 
 import (
 	"context"
+	"crypto/sha256"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
+	"net/url"
+	"regexp"
+	"slices"
 	"strings"
 	"sync"
 	"time"
@@ -53,16 +57,34 @@ type Exporter struct {
 func New(o Options) *Exporter {
 	e := &Exporter{o: o}
 	for _, t := range o.Targets {
-		e.targets = append(e.targets, &target{o: o, name: t.Name, sink: newSink(t, o), log: o.Env.Log.With("to", shown(t.Name)), from: o.Env.Now()})
+		label := shown(t.Name)
+		if slices.ContainsFunc(e.targets, func(other *target) bool { return other.label == label }) { // only the query differs
+			label = fmt.Sprintf("%s#%d", label, len(e.targets)+1)
+		}
+		e.targets = append(e.targets, &target{o: o, name: t.Name, label: label, sink: newSink(t, o), log: o.Env.Log.With("to", label), from: o.Env.Now()})
 	}
 	return e
 }
 
-// shown returns the name of a target without its query, which may be a secret.
+// shown returns the name of a target for logs, status and metrics. Collectors take a secret in the
+// query or in the path of a URL, so only plain words of the path remain. A hash keeps targets apart.
 func shown(name string) string {
-	name, _, _ = strings.Cut(name, "?")
-	return name
+	u, err := url.Parse(name)
+	if err != nil || !strings.HasPrefix(u.Scheme, "http") {
+		name, _, _ = strings.Cut(name, "?")
+		return name
+	}
+	parts := strings.Split(u.EscapedPath(), "/")
+	secret := slices.IndexFunc(parts, func(part string) bool { return !plainWord.MatchString(part) })
+	if secret < 0 {
+		return u.Scheme + "://" + u.Host + u.EscapedPath()
+	}
+	sum := sha256.Sum256([]byte(name))
+	return fmt.Sprintf("%s://%s%s/…%x", u.Scheme, u.Host, strings.Join(parts[:secret], "/"), sum[:2])
 }
+
+// plainWord matches the parts of a path that cannot be a token, such as "ingest" and "v1".
+var plainWord = regexp.MustCompile(`^(_?[a-z]{0,12}|v[0-9]{1,2})$`)
 
 // Run sends until ctx ends.
 func (e *Exporter) Run(ctx context.Context) {
@@ -104,11 +126,12 @@ type sink interface {
 
 // target is one place to which the record is sent.
 type target struct {
-	o    Options
-	name string
-	sink sink
-	log  *slog.Logger
-	from time.Time // when it began: what is older has not waited longer
+	o     Options
+	name  string
+	label string // the name without secrets
+	sink  sink
+	log   *slog.Logger
+	from  time.Time // when it began: what is older has not waited longer
 
 	mu       sync.Mutex
 	waiting  time.Time // since when the oldest event waits that has not arrived; zero: none waits
@@ -118,7 +141,7 @@ type target struct {
 
 func (t *target) status() Status {
 	m := t.o.Record.Mark(t.name)
-	s := Status{Target: shown(t.name), Sent: m.Seq, Missed: m.Missed}
+	s := Status{Target: t.label, Sent: m.Seq, Missed: m.Missed}
 	if last := t.o.Record.Last(); last > m.Seq {
 		s.Pending = last - m.Seq
 	}
@@ -281,7 +304,7 @@ func (t *target) begin(since time.Time) {
 // stored at once, so that it is noted once. The event about it goes to the target too.
 func (t *target) missed(segment uint64, mark *audit.Mark, n uint64) error {
 	t.log.Error("events of the audit record were removed before they could be sent", "events", n, "after", mark.Seq)
-	subject := fmt.Sprintf("%d to %d, to %s", mark.Seq+1, mark.Seq+n, shown(t.name))
+	subject := fmt.Sprintf("%d to %d, to %s", mark.Seq+1, mark.Seq+n, t.label)
 	*mark = audit.Mark{Segment: segment, Seq: mark.Seq + n, Missed: mark.Missed + n, MissedAt: t.o.Env.Now().UTC().Round(0)}
 	if err := t.o.Record.SetMark(t.name, *mark); err != nil {
 		return err

@@ -209,6 +209,37 @@ func (c *collector) got() []string {
 	return slices.Clone(c.lines)
 }
 
+// TestLabels: Status.Target is the label of the metrics. It has no secret, and differs for each target.
+func TestLabels(t *testing.T) {
+	t.Parallel()
+	targets := []struct{ url, begins string }{
+		{"https://logs.example/in?token=S3CRET", "https://logs.example/in"},
+		{"https://logs.example/in?token=S3CRET2", "https://logs.example/in#2"},
+		{"https://logs.example/v1/input/S3CRET/tag", "https://logs.example/v1/input/…"},
+		{"https://logs.example/v1/input/S3CRET2/tag", "https://logs.example/v1/input/…"},
+		{"HTTPS://logs.example/in;key=S3CRET", "https://logs.example/…"},
+		{"https://logs.example/in%3FS3CRET", "https://logs.example/…"},
+		{"https://logs.example?S3CRET", "https://logs.example"},
+		{"syslog:/run/log?S3CRET", "syslog:/run/log"},
+		{"syslog+tls://logs.example:6514", "syslog+tls://logs.example:6514"},
+	}
+	l := newLab(t)
+	for _, c := range targets {
+		l.to = append(l.to, c.url)
+	}
+	l.open() // sends nothing
+	seen := map[string]bool{}
+	for i, s := range l.exporter.Status() {
+		if strings.Contains(s.Target, "S3CRET") || !strings.HasPrefix(s.Target, targets[i].begins) || seen[s.Target] {
+			t.Errorf("%s has the label %s", targets[i].url, s.Target)
+		}
+		seen[s.Target] = true
+	}
+	if len(seen) != len(targets) {
+		t.Errorf("%d labels for %d targets", len(seen), len(targets))
+	}
+}
+
 // TestCollectorFails: whatever a collector does, every event arrives, in order, also over restarts of the member.
 func TestCollectorFails(t *testing.T) {
 	t.Parallel()

@@ -117,6 +117,9 @@ type Issued struct {
 	Cluster uint64
 	Server  Pair // for incoming connections
 	Client  Pair // for outgoing connections; may be empty
+	// Previous, if not empty, replaces Server for clients that have a root in a file: it is below the
+	// root from before a rotation. It is for PublicSide only, and never verifies a client.
+	Previous Pair
 
 	// Issuers are the only issuers that this side accepts, each with the role that its certificates give.
 	Issuers []Issuer
@@ -169,6 +172,8 @@ type Env struct {
 	// Dismissed reports whether a member was removed from the cluster. Its certificates are revoked; on the peer side its connection is
 	// handed on all the same, as nobody's (Live.Dismissed), so that it can be told. Nil: nobody is told.
 	Dismissed func(member uint64) bool
+	// Accepted, if not nil, is called for each incoming connection with a client's certificate. It must not block.
+	Accepted func(policy.Certificate)
 }
 
 // ErrConfig is in the chain of every error about an invalid Config.

@@ -366,7 +366,9 @@ func (g *Gate) welcomeTLS(ctx context.Context, c *conn) (*route, net.Conn, error
 	secured := tls.Server(c, helloConfig(id.env.Now, func(hello *tls.ClientHelloInfo) (*tls.Config, error) {
 		c.serverName, offered = hello.ServerName, hello.SupportedProtos
 		config := serverConfig(id.env.Now, id.settings, m, g.protocols(offered))
-		config.Certificates = id.stapled(m)
+		if config.Certificates = id.stapled(m); m.previous != nil && g.options.Side == PublicSide && !followsLinks(hello) {
+			config.Certificates = m.previous
+		}
 		if g.options.Asks != nil && g.options.Asks(ctx) {
 			config.ClientAuth = tls.RequestClientCert
 		}
@@ -413,7 +415,13 @@ func (g *Gate) welcomeTLS(ctx context.Context, c *conn) (*route, net.Conn, error
 	if err := id.current.Load().still(c); err != nil {
 		return nil, nil, &refusal{err: err, reason: "it was revoked or its CA removed during the handshake", cert: p.chain[0]}
 	}
-	return to, secured, id.revoked(p)
+	if err := id.revoked(p); err != nil {
+		return nil, nil, err
+	}
+	if id.env.Accepted != nil && c.live.Principal.Kind() == policy.Holder {
+		id.env.Accepted(p.names[0])
+	}
+	return to, secured, nil
 }
 
 // principal returns the principal for a proof on this gate. Its name is empty if the common name must not be used as a user name (etcd

@@ -274,7 +274,7 @@ func (i *Identity) recheck() {
 
 var errAnchorGone = errors.New("its CA is not trusted any more")
 
-// still returns an error if c's certificate would not be accepted any more. Its dates are checked only at the handshake.
+// still returns an error if c's certificate would not be accepted any more. Expiry is left to Registry.CloseExpired.
 func (m *material) still(c *conn) error {
 	if m.crls.revoked(c.chain) != nil {
 		return errRevoked

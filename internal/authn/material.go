@@ -18,6 +18,7 @@ import (
 // material is one consistent, immutable set of certificates, anchors and revocations.
 type material struct {
 	server, client []tls.Certificate // at most one each
+	previous       []tls.Certificate // see Issued.Previous
 	anchors        *x509.CertPool    // CAs of clients; nil if clients need no certificate
 	anchorCerts    []*x509.Certificate
 	roots          *x509.CertPool      // CAs of servers; nil: the system's
@@ -183,6 +184,9 @@ func issuedMaterial(i *Issued) (*material, error) {
 	}
 	if m.client, err = certificateOf(i.Client); err != nil {
 		return nil, fmt.Errorf("issued client certificate: %w", err)
+	}
+	if m.previous, err = certificateOf(i.Previous); err != nil {
+		return nil, fmt.Errorf("issued certificate of the previous root: %w", err)
 	}
 	var accepted []*x509.Certificate
 	m.memberIssuers = poolOf(i.Retired)

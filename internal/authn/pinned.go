@@ -7,6 +7,7 @@ import (
 	"errors"
 	"fmt"
 	"net"
+	"slices"
 )
 
 // The errors of a server that is not of the expected cluster.
@@ -42,6 +43,13 @@ func DialPinned(ctx context.Context, env Env, address string, pins func(root []b
 	}
 	bounded.budget = -1
 	return c, nil
+}
+
+// followsLinks reports whether a hello is that of DialPinned, in this or an earlier release. Such a
+// client finds the current root through the links, and may no longer accept the previous root.
+// General-purpose clients also offer TLS 1.2, HTTP/2, or more cipher suites.
+func followsLinks(hello *tls.ClientHelloInfo) bool {
+	return slices.Equal(hello.SupportedVersions, []uint16{tls.VersionTLS13}) && slices.Equal(hello.SupportedProtos, []string{protocolHTTP}) && len(hello.CipherSuites) <= 3
 }
 
 // verifyPinned verifies the chain that a server presented to DialPinned.

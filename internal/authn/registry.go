@@ -2,6 +2,7 @@ package authn
 
 import (
 	"crypto/x509/pkix"
+	"log/slog"
 	"net"
 	"sync"
 	"time"
@@ -15,6 +16,7 @@ type Registry struct {
 	mu     sync.Mutex
 	conns  map[*conn]struct{}
 	byCert map[policy.Certificate]map[*conn]struct{}
+	expiry time.Time // no client's certificate expires before it; zero: there is no such client
 }
 
 // Live describes one live connection.
@@ -51,6 +53,46 @@ func (r *Registry) Cut(cert policy.Certificate) int {
 // CutAll closes every live connection for which match returns true, and returns their number. match must not call the registry.
 func (r *Registry) CutAll(match func(Live) bool) int {
 	return r.cut(func(c *conn) bool { return match(c.live) })
+}
+
+// cutExpired does the work of CloseExpired, and returns the connections that it has closed.
+// Members keep theirs: a member renews its certificate over them. A call is cheap unless one is due.
+func (r *Registry) cutExpired(now time.Time) (cut []Live) {
+	var victims []*conn
+	r.mu.Lock()
+	if !r.expiry.IsZero() && now.After(r.expiry) {
+		r.expiry = time.Time{}
+		for c := range r.conns {
+			if c.live.ofClient() && now.After(c.live.Until) {
+				victims, cut = append(victims, c), append(cut, c.live)
+			} else {
+				r.noteExpiryLocked(c)
+			}
+		}
+	}
+	r.mu.Unlock()
+	closeAll(victims)
+	return cut
+}
+
+// ofClient reports whether a client has made the connection with a certificate.
+func (l *Live) ofClient() bool { return !l.Outbound && l.Principal.Kind() == policy.Holder }
+
+func (r *Registry) noteExpiryLocked(c *conn) {
+	if c.live.ofClient() && (r.expiry.IsZero() || c.live.Until.Before(r.expiry)) {
+		r.expiry = c.live.Until
+	}
+}
+
+// CloseExpired closes the connections of clients whose certificate has expired, and logs each certificate.
+func (r *Registry) CloseExpired(now time.Time, log *slog.Logger) {
+	logged := map[policy.Certificate]bool{}
+	for _, l := range r.cutExpired(now) {
+		if c := l.Certificates[0]; !logged[c] {
+			logged[c] = true
+			log.Info("closed the connections of an expired certificate", "subject", l.Subject.String(), "serial", c.Serial, "remote-addr", l.Remote.String())
+		}
+	}
 }
 
 func (r *Registry) cut(match func(*conn) bool) int {
@@ -116,6 +158,7 @@ func (r *Registry) add(c *conn) {
 		return
 	}
 	r.conns[c] = struct{}{}
+	r.noteExpiryLocked(c)
 	for _, cert := range c.live.Certificates {
 		m := r.byCert[cert]
 		if m == nil {

@@ -14,6 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/certlog"
 	"holdfast.dev/holdfast/internal/core"
 	"holdfast.dev/holdfast/internal/fault"
+	"holdfast.dev/holdfast/internal/idtoken"
 	"holdfast.dev/holdfast/internal/policy"
 )
 
@@ -43,7 +44,7 @@ type Secrets interface {
 	Open(purpose, place string, sealed []byte) ([]byte, error)
 }
 
-// Options configure an Authority; all are required.
+// Options configure an Authority. They are required unless their comment says otherwise.
 type Options struct {
 	Core    *core.Core
 	Secrets Secrets
@@ -64,6 +65,21 @@ type Options struct {
 	KeepRootKey func(pem []byte) error
 	// BackUpRootKey returns the value of a row by which backups have the key of a root; nil: they cannot have it. It is optional.
 	BackUpRootKey func(ctx context.Context, pem []byte) ([]byte, error)
+	// Tokens verifies the tokens of OIDC grants.
+	Tokens *idtoken.Verifier
+
+	// The following are optional.
+
+	// Refused writes a refusal at the public port to the audit log.
+	Refused func(PublicRefusal)
+	// Credentials are the kinds of credentials that other packages keep.
+	Credentials []CredentialRows
+	// ACMEClients describes the ACME clients of each CA that serves ACME.
+	ACMEClients func(context.Context) ([]string, error)
+	// Standbys returns HOST:PORT of the public ports that standbys open when they take over.
+	Standbys func() []string
+	// Locate completes the fields of a Trust that say where the cluster is: Partial, Endpoints and Ancestors.
+	Locate func(context.Context, *Trust) error
 }
 
 // Authority is the cluster's certificate authority on one member. It joins the parts that the package comment lists: their exported methods
@@ -92,6 +108,9 @@ type Authority struct {
 	*endings
 	*certificateLog
 	*describer
+	*uses
+	*inventory
+	*hosts
 	mover Mover
 }
 
@@ -104,23 +123,25 @@ func New(o Options) *Authority {
 	a.directory = &directory{base: b, own: a.ownIssuers}
 	a.signers = &signers{base: b, own: a.ownIssuers, opened: map[string]heldKey{}}
 	a.records = &records{base: b}
+	a.uses = &uses{base: b}
+	a.inventory = &inventory{base: b, own: a.ownIssuers, directory: a.directory, records: a.records, uses: a.uses}
 	a.revocationLists = &revocationLists{base: b, own: a.ownIssuers, directory: a.directory, signers: a.signers}
 	a.responder = &responder{base: b, directory: a.directory, signers: a.signers, records: a.records}
 	a.lifecycle = &lifecycle{
 		base: b, own: a.ownIssuers, directory: a.directory, signers: a.signers, records: a.records, lists: a.revocationLists,
 	}
 	a.grants = &grants{base: b, own: a.ownIssuers, directory: a.directory}
-	a.signing = &signing{base: b, own: a.ownIssuers, directory: a.directory, signers: a.signers, grants: a.grants}
+	a.signing = &signing{base: b, own: a.ownIssuers, directory: a.directory, signers: a.signers, records: a.records, grants: a.grants, uses: a.uses}
 	a.renewals = &renewals{
 		base: b, own: a.ownIssuers, directory: a.directory, signers: a.signers, records: a.records, grants: a.grants, signing: a.signing,
 	}
 	a.revoker = &revoker{base: b, own: a.ownIssuers, directory: a.directory, records: a.records, lists: a.revocationLists, grants: a.grants}
-	a.removals = &removals{base: b, own: a.ownIssuers, directory: a.directory}
-	a.memberCertificates = &memberCertificates{base: b, own: a.ownIssuers}
+	a.removals = &removals{base: b, own: a.ownIssuers, directory: a.directory, records: a.records, revoker: a.revoker, inventory: a.inventory}
+	a.memberCertificates = &memberCertificates{base: b, own: a.ownIssuers, records: a.records}
 	a.joining = &joining{base: b, own: a.ownIssuers, members: a.memberCertificates}
 	a.swarms = &swarms{base: b, directory: a.directory, signers: a.signers, records: a.records, signing: a.signing, revoker: a.revoker}
 	a.estEnrolment = &estEnrolment{base: b, own: a.ownIssuers, directory: a.directory, grants: a.grants, signing: a.signing, renewals: a.renewals}
-	a.ownRotation = &ownRotation{base: b, own: a.ownIssuers, records: a.records, removals: a.removals}
+	a.ownRotation = &ownRotation{base: b, own: a.ownIssuers, records: a.records, removals: a.removals, grants: a.grants, est: a.estEnrolment}
 	services := &servicesRotation{base: b, directory: a.directory, signers: a.signers, lists: a.revocationLists}
 	a.namedRotation = &namedRotation{
 		base: b, own: a.ownIssuers, directory: a.directory, signers: a.signers, records: a.records, swarms: a.swarms,
@@ -130,6 +151,7 @@ func New(o Options) *Authority {
 	a.endings = &endings{base: b, own: a.ownIssuers, directory: a.directory, records: a.records}
 	a.certificateLog = &certificateLog{base: b, own: a.ownIssuers, issuedLog: certlog.New(o.Core, o.System, o.Secrets, o.Rand)}
 	a.describer = &describer{base: b, own: a.ownIssuers, directory: a.directory, lists: a.revocationLists}
+	a.hosts = &hosts{base: b, directory: a.directory, records: a.records, renewals: a.renewals, describer: a.describer, uses: a.uses}
 	a.mover = Mover{
 		base: b, own: a.ownIssuers, directory: a.directory, signers: a.signers, records: a.records, lists: a.revocationLists, lifecycle: a.lifecycle,
 	}
@@ -209,7 +231,7 @@ func (a *Authority) Maintain(ctx context.Context) error {
 	if a.Root() == nil {
 		return nil
 	}
-	errs := []error{a.removals.revokeRemoved(ctx)}
+	errs := []error{a.removals.revokeRemoved(ctx), a.removals.endRemovedAdmins(ctx)}
 	all, err := a.directory.all(ctx, true)
 	errs = append(errs, err)
 	for _, n := range all {
@@ -220,7 +242,7 @@ func (a *Authority) Maintain(ctx context.Context) error {
 	for _, n := range all { // after their lists: a step may end one of them
 		errs = append(errs, a.lifecycle.keepAnchor(ctx, n), a.namedRotation.advanceNamed(ctx, n))
 	}
-	return errors.Join(append(errs, a.signing.forget(ctx), a.endings.tendEnding(ctx), a.ownRotation.advance(ctx))...)
+	return errors.Join(append(errs, a.signing.forget(ctx), a.revoker.noteCompromised(ctx), a.endings.tendEnding(ctx), a.ownRotation.advance(ctx))...)
 }
 
 // Mover returns the mover of authorities.

@@ -22,7 +22,7 @@ import (
 // house is the authority of a new cluster of one, without a socket, and a clock that a test can move.
 type house struct {
 	*Authority
-	t     *testing.T
+	t     testing.TB
 	now   time.Time
 	admin policy.Principal
 }
@@ -32,7 +32,7 @@ type openSecrets struct{}
 func (openSecrets) Seal(_, _ string, secret []byte) ([]byte, error) { return secret, nil }
 func (openSecrets) Open(_, _ string, sealed []byte) ([]byte, error) { return sealed, nil }
 
-func newHouse(t *testing.T) *house {
+func newHouse(t testing.TB) *house {
 	t.Helper()
 	h := &house{t: t, now: onemember.Now(), admin: policy.NewHolder("ann", policy.Certificate{Issuer: "aa", Serial: "01"}, policy.RoleAdmin, true)}
 	h.Authority = New(Options{

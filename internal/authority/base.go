@@ -91,7 +91,7 @@ func (b *base) commit(ctx context.Context, who policy.Principal, conditions []st
 			return false, err
 		}
 		if gone != nil {
-			b.o.Core.RecordRefusal(who, actionIssue, state.ErrRevoked)
+			b.refused(ctx, who, actionIssue, state.ErrRevoked)
 			return false, state.ErrRevoked
 		}
 	}

@@ -89,6 +89,7 @@ func (gs *grants) newAuthKey(ctx context.Context, g *Grant) (*state.Put, error) 
 
 // GrantOfKey returns a grant for cfssl. proven reports whether the request shows that its sender has a key.
 func (gs *grants) GrantOfKey(ctx context.Context, proven func(key []byte) bool) (g *Grant, err error) {
+	Show(ctx, "unknown cfssl auth key", false)
 	err = gs.eachAuthKey(ctx, func(_ *mvcc.KV, r authKeyRecord) error {
 		key, err := gs.o.Secrets.Open(authKeyPurpose, authKeyPrefix+r.Grant, r.Sealed)
 		if err == nil && proven(key) {
@@ -98,6 +99,9 @@ func (gs *grants) GrantOfKey(ctx context.Context, proven func(key []byte) bool) 
 	})
 	if err != nil {
 		return nil, err
+	}
+	if g != nil {
+		showGrant(ctx, g)
 	}
 	if g == nil || g.good(gs.o.Now()) != nil {
 		return nil, errAuthKey

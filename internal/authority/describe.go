@@ -36,6 +36,7 @@ type Info struct {
 	CRL       *CRLInfo    `json:"crl,omitempty"`
 	Chain     string      `json:"chain,omitempty"`  // PEM, its own certificate first
 	CA        string      `json:"ca,omitempty"`     // PEM: what relying parties trust
+	Public    string      `json:"public,omitempty"` // PEM, of the cluster's root: what clients of the public port trust
 	Above     string      `json:"above,omitempty"`  // the authority of this cluster that certified it, if that has a revocation list
 	CSR       string      `json:"csr,omitempty"`    // PEM, of an external authority
 	Former    string      `json:"former,omitempty"` // the one that it has replaced, while certificates of that are accepted
@@ -141,6 +142,9 @@ func (d *describer) Describe(ctx context.Context, n *Named) (*Info, error) {
 			return nil, err
 		}
 		i.CA = string(ca.EncodeCertificates(anchors...))
+	}
+	if n.Name == rootName {
+		i.Public = string(ca.EncodeCertificates(d.own.PublicRoots()...))
 	}
 	if i.Importing, err = d.directory.unfinishedImport(ctx, n.Name, c); err != nil {
 		return nil, err

@@ -71,7 +71,8 @@ func latestKey(issuer string, r *issuedRecord) []byte {
 // remind returns the rows by which people are told in time that a new certificate ends.
 func remind(authority string, c policy.Certificate, r *issuedRecord) ([]*state.Put, error) {
 	// A swarm renews its nodes' certificates itself, and what cannot be renewed ends as it was meant to.
-	if r.NotAfter.Sub(r.NotBefore) < shortLife || r.Profile == profileSwarmNode || r.Renewable == nil || !*r.Renewable {
+	renewed := r.Renewable != nil && *r.Renewable || r.Via == viaACME
+	if r.NotAfter.Sub(r.NotBefore) < shortLife || r.Profile == profileSwarmNode || !renewed {
 		return nil, nil
 	}
 	row, err := putJSON(endingKey(c, tellFrom(r)), endingRecord{authority, r.NotAfter})

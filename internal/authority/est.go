@@ -106,7 +106,7 @@ func (e *estEnrolment) ChangeEST(ctx context.Context, who policy.Principal, name
 
 // OnlyEST returns the only authority that serves EST, for requests that name none.
 func (e *estEnrolment) OnlyEST(ctx context.Context) (string, error) {
-	names, err := e.serveEST(ctx)
+	names, err := e.serveEST(ctx, mostEST)
 	switch {
 	case err != nil:
 		return "", err
@@ -120,12 +120,12 @@ func (e *estEnrolment) OnlyEST(ctx context.Context) (string, error) {
 
 // ServesEST reports whether an authority serves EST, as far as this member knows.
 func (e *estEnrolment) ServesEST(ctx context.Context) bool {
-	names, err := e.serveEST(ctx)
+	names, err := e.serveEST(ctx, 1)
 	return err == nil && len(names) > 0
 }
 
-// serveEST returns the first authorities that serve EST.
-func (e *estEnrolment) serveEST(ctx context.Context) (names []string, err error) {
+// serveEST returns the first authorities that serve EST; all if most is 0.
+func (e *estEnrolment) serveEST(ctx context.Context, most int) (names []string, err error) {
 	err = e.scan(ctx, storage.Span{Start: []byte(estPrefix), End: []byte("est0")}, true, func(kv *mvcc.KV) error {
 		var s ESTSettings
 		if err := json.Unmarshal(kv.Value, &s); err != nil {
@@ -134,7 +134,7 @@ func (e *estEnrolment) serveEST(ctx context.Context) (names []string, err error)
 		if s.On {
 			names = append(names, strings.TrimPrefix(string(kv.Key), estPrefix))
 		}
-		if len(names) == mostEST {
+		if most > 0 && len(names) == most {
 			return errStop
 		}
 		return nil
@@ -162,7 +162,7 @@ func (e *estEnrolment) EnrolHolder(ctx context.Context, name string, shown *x509
 	}
 	refused := ErrNoGrant.WithHint("the certificate %q is none of a client of this cluster with a grant (holdfast ca grant %s --client). To renew a certificate of %s itself, use simplereenroll", shown.Subject, name, name)
 	holder, ok := e.clientCertificate(shown)
-	if !ok {
+	if showCertificate(ctx, shown, holder); !ok {
 		return nil, refused
 	}
 	if revoked, err := e.row(ctx, state.RevokedKey(holder)); err != nil || revoked != nil {
@@ -220,6 +220,7 @@ func (e *estEnrolment) RenewShown(ctx context.Context, name string, shown *x509.
 	if err := e.own.ready(); err != nil {
 		return nil, err
 	}
+	showCertificate(ctx, shown, policy.Certificate{})
 	csr, err := ca.ParseRequest(request)
 	if err != nil {
 		return nil, err

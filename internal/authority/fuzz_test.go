@@ -124,3 +124,38 @@ func FuzzListedRows(f *testing.F) {
 		}
 	})
 }
+
+// FuzzCredentialRows: a row is a credential, gives no access, or is an error.
+func FuzzCredentialRows(f *testing.F) {
+	h := newHouse(f)
+	f.Add("0000000000000001", []byte(`{"client":true,"expires":"2040-01-01T00:00:00Z"}`))
+	f.Add("request/1", []byte(`{"oidc":{},"uses":1,"used":1}`))
+	f.Add("", []byte("{"))
+	f.Add("", h.Root().Raw)
+	f.Fuzz(func(t *testing.T, id string, value []byte) {
+		fuzztest.Bounded(t, len(id)+len(value), func() {
+			grant, _ := h.readGrant(t.Context(), id, value)
+			token, _ := h.readJoinToken(t.Context(), id, value)
+			for _, c := range []*Credential{grant, token} {
+				if c != nil && (c.Expires.Before(h.now) || !slices.Contains(CredentialKinds(), c.Kind)) {
+					t.Errorf("%+v", c)
+				}
+			}
+			if rows, err := h.compromise(t.Context(), value, value); err != nil || len(rows) > 1 {
+				t.Errorf("%d rows for one key: %v", len(rows), err)
+			}
+		})
+	})
+}
+
+// FuzzCheckIn: a report without a proof of a key that the cluster has certified is refused with a reason.
+func FuzzCheckIn(f *testing.F) {
+	h := newHouse(f)
+	r := h.report("client", newHouse(f).issue("client", "", "eve", 0))
+	f.Add(r.Certificate, r.Trusted, r.Nonce, r.Proof)
+	f.Add([]byte{0x30}, r.Trusted, r.Nonce, []byte{})
+	f.Add(r.Certificate, r.Trusted, []byte{}, r.Proof)
+	f.Fuzz(func(t *testing.T, certificate, trusted, nonce, proof []byte) {
+		fuzztest.Typed(t, h.CheckIn(PublicRequest(t.Context()), CheckIn{Certificate: certificate, Trusted: trusted, Nonce: nonce, Proof: proof}, ""))
+	})
+}

@@ -81,6 +81,7 @@ type loaded struct {
 	issuers  map[policy.Role]ca.Authority
 	former   map[policy.Role]ca.Authority // with their keys: their revocation lists go on
 	retired  []*Named                     // of generations before: what they have issued can still be renewed
+	previous *previousRoot                // nil: the public port serves the current root only
 	trust    Trusted
 	rotation rotation
 	revision int64 // of the rotation's row
@@ -163,6 +164,11 @@ func (is *ownIssuers) loadOnce(ctx context.Context) (*loaded, error) {
 			return nil, err
 		}
 		l.trust.Other = &g
+	}
+	if l.rotation.Public != nil {
+		if l.previous, err = is.loadPrevious(ctx, rows, *l.rotation.Public); err != nil {
+			return nil, err
+		}
 	}
 	for n := range l.rotation.Generation {
 		if s := numbered(n); s != other {

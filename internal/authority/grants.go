@@ -7,11 +7,13 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 	"time"
 
 	"holdfast.dev/holdfast/internal/ca"
 	"holdfast.dev/holdfast/internal/fault"
+	"holdfast.dev/holdfast/internal/idtoken"
 	"holdfast.dev/holdfast/internal/mvcc"
 	"holdfast.dev/holdfast/internal/policy"
 	"holdfast.dev/holdfast/internal/state"
@@ -34,9 +36,10 @@ const (
 // GrantRequest describes the right of somebody who is no admin to request certificates from one authority.
 type GrantRequest struct {
 	Authority string
-	To        string // who gets it: a name for people, or the common name of a certificate
-	Client    bool   // To is the common name of a certificate of the cluster's issuer client. Otherwise a token is made
-	CFSSL     bool   // an auth key for cfssl is made instead of a token
+	To        string          // who gets it: a name for people, or the common name of a certificate
+	Client    bool            // To is the common name of a certificate of the cluster's issuer client. Otherwise a token is made
+	CFSSL     bool            // an auth key for cfssl is made instead of a token
+	OIDC      *idtoken.Issuer // the holders are workloads with tokens of this issuer, and no token is made
 	Limits    ca.Limits
 	Life      time.Duration // of the grant, not of certificates
 	Uses      int           // how many certificates may be issued; 0: any number
@@ -44,19 +47,21 @@ type GrantRequest struct {
 
 // Grant is such a right.
 type Grant struct {
-	ID        string     `json:"id"`
-	Authority string     `json:"authority"`
-	To        string     `json:"to"`
-	Client    bool       `json:"client,omitempty"`
-	CFSSL     bool       `json:"cfssl,omitempty"`
-	AuthKey   []byte     `json:"-"` // for cfssl, a secret: only in a grant that was just made
-	Limits    ca.Limits  `json:"limits"`
-	Created   time.Time  `json:"created"`
-	By        string     `json:"by"`
-	Expires   time.Time  `json:"expires"`
-	Uses      int        `json:"uses,omitempty"` // 0: any number
-	Used      int        `json:"used,omitempty"` // counted only if Uses is not 0
-	Revoked   *time.Time `json:"revoked,omitempty"`
+	ID        string          `json:"id"`
+	Authority string          `json:"authority"`
+	To        string          `json:"to"`
+	Client    bool            `json:"client,omitempty"`
+	CFSSL     bool            `json:"cfssl,omitempty"`
+	AuthKey   []byte          `json:"-"` // for cfssl, a secret: only in a grant that was just made
+	OIDC      *idtoken.Issuer `json:"oidc,omitempty"`
+	Limits    ca.Limits       `json:"limits"`
+	Created   time.Time       `json:"created"`
+	By        string          `json:"by"`
+	Parent    string          `json:"parent,omitempty"` // ISSUER/SERIAL of the certificate of By
+	Expires   time.Time       `json:"expires"`
+	Uses      int             `json:"uses,omitempty"` // 0: any number
+	Used      int             `json:"used,omitempty"` // counted only if Uses is not 0
+	Revoked   *time.Time      `json:"revoked,omitempty"`
 
 	revision int64
 }
@@ -98,6 +103,11 @@ func (g *Grant) good(now time.Time) error {
 	return nil
 }
 
+// open reports whether g is good and not used up.
+func (g *Grant) open(now time.Time) bool {
+	return g.good(now) == nil && (g.Uses == 0 || g.Used < g.Uses)
+}
+
 func noGrant() error { return ErrNoGrant.WithHint("ask an admin for another one (holdfast ca grant)") }
 
 // grants keeps who may have certificates without being an admin, and finds a grant by token, client or CFSSL key.
@@ -131,8 +141,8 @@ func (gs *grants) Grant(ctx context.Context, who policy.Principal, r GrantReques
 		return nil, none, ErrBadRequest.WithHint("say who gets the right, in 1 to 64 characters")
 	case r.Life <= 0 || r.Life > maxGrantLife:
 		return nil, none, ErrBadRequest.WithHint("a grant lasts between a second and 10 years")
-	case r.Client && r.CFSSL:
-		return nil, none, ErrBadRequest.WithHint("a grant is for a client certificate or for cfssl, not both")
+	case r.Client && r.CFSSL, r.OIDC != nil && (r.Client || r.CFSSL):
+		return nil, none, ErrBadRequest.WithHint("a grant is for only one of a client certificate, cfssl and an OIDC issuer")
 	case r.Uses < 0:
 		return nil, none, ErrBadRequest.WithHint("the number of certificates cannot be negative")
 	}
@@ -142,9 +152,14 @@ func (gs *grants) Grant(ctx context.Context, who policy.Principal, r GrantReques
 	}
 	now := gs.o.Now().UTC().Truncate(time.Second)
 	record := grantRecord{Grant: Grant{
-		Authority: n.Name, To: r.To, Client: r.Client, CFSSL: r.CFSSL, Created: now, By: who.String(), Expires: now.Add(r.Life), Uses: r.Uses,
+		Authority: n.Name, To: r.To, Client: r.Client, CFSSL: r.CFSSL, OIDC: r.OIDC, Created: now, By: who.String(), Parent: ParentOf(who), Expires: now.Add(r.Life), Uses: r.Uses,
 	}}
-	if record.Limits, err = n.Policy.Limit(r.Limits, r.To, own); err != nil {
+	if r.OIDC == nil {
+		record.Limits, err = n.Policy.Limit(r.Limits, r.To, own)
+	} else if record.Limits, err = limitWorkloads(&n.Policy, r, own); err == nil {
+		err = gs.o.Tokens.Reach(ctx, r.OIDC)
+	}
+	if err != nil {
 		return nil, none, err
 	}
 	endpoints := gs.o.AllEndpoints()
@@ -153,7 +168,7 @@ func (gs *grants) Grant(ctx context.Context, who policy.Principal, r GrantReques
 		return nil, none, err
 	}
 	record.ID = fmt.Sprintf("%016x", token.ID)
-	if r.Client || r.CFSSL {
+	if r.Client || r.CFSSL || r.OIDC != nil {
 		token = none
 	}
 	return gs.keepGrant(ctx, who, &record, token)
@@ -172,6 +187,12 @@ func (gs *grants) keepGrant(ctx context.Context, who policy.Principal, r *grantR
 			return nil, token, err
 		}
 		puts = append(puts, secret)
+	case r.OIDC != nil:
+		index, err := gs.indexOIDC(ctx, &r.Grant)
+		if err != nil {
+			return nil, token, err
+		}
+		puts = append(puts, index)
 	case !r.Client:
 		hash := token.Hash()
 		secret, err := putJSON(grantTokenKey(r.ID), tokenRecord{Hash: hash[:], Expires: r.Expires, By: r.By})
@@ -190,7 +211,7 @@ func (gs *grants) keepGrant(ctx context.Context, who policy.Principal, r *grantR
 			if err != nil {
 				return nil, token, err
 			}
-			if old.good(gs.o.Now()) == nil && (old.Uses == 0 || old.Used < old.Uses) {
+			if old.open(gs.o.Now()) {
 				return nil, token, ErrGrantExists.WithHint("revoke it first: holdfast ca revoke-grant %s", old.ID)
 			}
 		}
@@ -199,6 +220,9 @@ func (gs *grants) keepGrant(ctx context.Context, who policy.Principal, r *grantR
 	limits, err := json.Marshal(r.Limits)
 	if err != nil {
 		return nil, token, err
+	}
+	if i := r.OIDC; i != nil {
+		limits = fmt.Appendf(limits, ", with OIDC tokens of %q for %q and the claims %q", i.URL, i.Audience, i.Claims)
 	}
 	if err := gs.o.Core.RecordControl(who, actionGrant, fmt.Sprintf("%s, for %s, from the authority %s until %s: %s", r.ID, r.To, r.Authority, r.Expires.Format(time.RFC3339), limits)); err != nil {
 		return nil, token, err
@@ -239,12 +263,14 @@ func parseGrant(kv *mvcc.KV) (*grantRecord, error) {
 		return nil, fmt.Errorf("the row %s: %w", kv.Key, err)
 	}
 	r.revision = kv.ModRevision
+	r.Limits.Named = r.Limits.Named || !slices.Equal(r.Limits.Names, []string{r.To}) // earlier releases do not store it
 	return r, nil
 }
 
 // GrantOfToken returns the grant of a request token.
 func (gs *grants) GrantOfToken(ctx context.Context, token ca.Token) (*Grant, error) {
 	id := fmt.Sprintf("%016x", token.ID)
+	Show(ctx, token.String(), false)
 	data, err := gs.row(ctx, grantTokenKey(id))
 	if err != nil {
 		return nil, err
@@ -263,6 +289,7 @@ func (gs *grants) GrantOfToken(ctx context.Context, token ca.Token) (*Grant, err
 	if err != nil {
 		return nil, err
 	}
+	showGrant(ctx, g)
 	return g, g.good(gs.o.Now())
 }
 
@@ -338,42 +365,45 @@ func (r *grantRecord) text() string {
 	return fmt.Sprintf(", for %s with the grant %s", r.To, r.ID)
 }
 
-// spend completes the record of a certificate that is issued with a grant, and returns what has to hold and what is to be written besides. A grant that
-// counts its certificates changes with each; others do not, so that many can use them at once.
-func (gs *grants) spend(r *grantRecord, c policy.Certificate, n *Named, record *issuedRecord) (conditions []state.Compare, puts []*state.Put, err error) {
+// spend completes a certificate that is issued with a grant. A grant that counts its certificates
+// changes with each; others do not, so that many can use them at once.
+func (gs *grants) spend(r *grantRecord, i *issuance, n *Named) error {
 	if r == nil {
-		return nil, nil, nil
+		return nil
 	}
-	record.By, record.Grant = r.To, r.ID
-	if r.Limits.MaxLife < n.Policy.For(record.Profile).Life { // the certificate is meant to end: see SignRequest.Life
-		record.Renewable = new(bool)
+	i.record.By, i.record.Grant = r.To, r.ID
+	if r.Limits.MaxLife < n.Policy.For(i.record.Profile).Life { // the certificate is meant to end: see SignRequest.Life
+		i.record.Renewable = new(bool)
 	}
-	conditions, puts = []state.Compare{unchanged(grantKey(r.ID), r.revision)}, []*state.Put{put(grantedKey(r.ID, c), nil)}
+	i.add([]state.Compare{unchanged(grantKey(r.ID), r.revision)}, put(grantedKey(r.ID, i.name), nil))
 	if r.Uses == 0 {
-		return conditions, puts, nil
+		return nil
 	}
 	if r.Used >= r.Uses {
-		return nil, nil, noGrant()
+		return noGrant()
 	}
 	r.Used++
 	row, err := putJSON(grantKey(r.ID), r)
-	return conditions, append(puts, row), err
+	i.add(nil, row)
+	return err
 }
 
-// inherit returns what has to hold and what is to be written when a certificate is renewed that was issued with a grant. The grant may have expired, but
-// not been revoked.
-func (gs *grants) inherit(ctx context.Context, id string, next policy.Certificate) (conditions []state.Compare, puts []*state.Put, err error) {
+// inherit completes the renewal of a certificate that was issued with a grant. The grant may have
+// expired, but it must not be revoked, and its limits must allow the certificate.
+func (gs *grants) inherit(ctx context.Context, i *issuance, form ca.Form) error {
+	id := i.record.Grant
 	if id == "" {
-		return nil, nil, nil
+		return nil
 	}
 	r, err := gs.grant(ctx, id)
 	if errors.Is(err, ErrNoSuchGrant) || err == nil && r.Revoked != nil {
 		err = ErrGrantRevoked.WithHint("ask an admin: holdfast ca grant")
 	}
 	if err != nil {
-		return nil, nil, err
+		return err
 	}
-	return []state.Compare{unchanged(grantKey(id), r.revision)}, []*state.Put{put(grantedKey(id, next), nil)}, nil
+	i.add([]state.Compare{unchanged(grantKey(id), r.revision)}, put(grantedKey(id, i.name), nil))
+	return r.Limits.AllowRenewal(form, i.leaf)
 }
 
 // GrantPage is a page of grants, by id. Next is the start of the next page; it is empty on the last one.

@@ -14,6 +14,7 @@ import (
 	"unicode"
 
 	"holdfast.dev/holdfast/internal/ca"
+	"holdfast.dev/holdfast/internal/mvcc"
 	"holdfast.dev/holdfast/internal/policy"
 	"holdfast.dev/holdfast/internal/state"
 )
@@ -161,6 +162,9 @@ func (b *importBatch) addIssued(ctx context.Context, c policy.Certificate, p *Po
 	if err != nil {
 		return err
 	}
+	if err := b.addCompromised(ctx, c, p, r.DER); err != nil {
+		return err
+	}
 	if fresh, err := b.create(ctx, issuedKey(c.Issuer, c.Serial), r); err != nil || !fresh {
 		return err
 	}
@@ -187,6 +191,32 @@ func (b *importBatch) addIssued(ctx context.Context, c policy.Certificate, p *Po
 	l.Live = append(l.Live, liveCertificate{c.Issuer, c.Serial, r.NotAfter})
 	row, err := putJSON(lineKey(r.Line), l)
 	b.put(row)
+	return err
+}
+
+// addCompromised notes the key of a certificate that is revoked as keyCompromise. An export has the
+// revocation in an earlier record.
+func (b *importBatch) addCompromised(ctx context.Context, c policy.Certificate, p *PortableRecord, der []byte) error {
+	reason := p.Reason
+	if p.RevokedAt.IsZero() {
+		kv, err := b.look(ctx, state.RevokedKey(c), true)
+		if row := b.rows[string(state.RevokedKey(c))]; row != nil {
+			kv = &mvcc.KV{Key: row.Key, Value: row.Value}
+		}
+		if err != nil || kv == nil {
+			return err
+		}
+		r, err := parseRevocation(kv)
+		if err != nil {
+			return err
+		}
+		reason = r.Reason
+	}
+	if reason != reasonCompromised {
+		return nil
+	}
+	rows, err := b.records.compromise(ctx, der)
+	b.put(rows...)
 	return err
 }
 

@@ -10,10 +10,12 @@ import (
 	"fmt"
 	"net/url"
 	"slices"
+	"strconv"
 	"time"
 
 	"holdfast.dev/holdfast/internal/ca"
 	"holdfast.dev/holdfast/internal/core"
+	"holdfast.dev/holdfast/internal/fault"
 	"holdfast.dev/holdfast/internal/mvcc"
 	"holdfast.dev/holdfast/internal/policy"
 	"holdfast.dev/holdfast/internal/state"
@@ -25,6 +27,9 @@ type tokenRecord struct {
 	Hash    []byte    `json:"hash"`
 	Expires time.Time `json:"expires"`
 	By      string    `json:"by"`
+	Parent  string    `json:"parent,omitempty"` // ISSUER/SERIAL of the certificate of By
+	Created time.Time `json:"created,omitzero"`
+	Used    time.Time `json:"used,omitzero"`
 	Key     []byte    `json:"key,omitempty"`    // SHA-256 of the public key that used it
 	Member  string    `json:"member,omitempty"` // the member that joined with it
 	// Silent are the members that did not answer when the token was made. Nil: an earlier version made it, which did not ask.
@@ -55,7 +60,7 @@ func (j *joining) CreateToken(ctx context.Context, who policy.Principal, life ti
 		return ca.Token{}, err
 	}
 	hash := token.Hash()
-	data, err := json.Marshal(tokenRecord{Hash: hash[:], Expires: j.o.Now().Add(life), By: who.String(), Silent: j.silent()})
+	data, err := json.Marshal(tokenRecord{Hash: hash[:], Expires: j.o.Now().Add(life), By: who.String(), Parent: ParentOf(who), Created: j.o.Now().UTC().Truncate(time.Second), Silent: j.silent()})
 	if err != nil {
 		return ca.Token{}, err
 	}
@@ -67,6 +72,35 @@ func (j *joining) CreateToken(ctx context.Context, who policy.Principal, life ti
 	}
 	j.o.Log.Info("created a join token", "token", token, "by", who.String(), "expires", j.o.Now().Add(life))
 	return token, nil
+}
+
+// ErrNoSuchToken is returned for the ID of a join token that does not exist.
+var ErrNoSuchToken = fault.New(fault.NotFound, "there is no such join token")
+
+// RevokeToken makes a join token expire now. A member that has joined with it stays.
+func (j *joining) RevokeToken(ctx context.Context, who policy.Principal, id string) error {
+	if err := j.Administer(who, "join token revoke", id); err != nil {
+		return err
+	}
+	number, err := strconv.ParseUint(id, 16, 64)
+	for err == nil {
+		kv, err := j.kv(ctx, tokenKey(number))
+		if err != nil {
+			return err
+		}
+		if kv == nil {
+			break
+		}
+		var record tokenRecord
+		if err := decodeRecord(kv, &record); err != nil {
+			return err
+		}
+		record.Expires = time.Unix(0, 0).UTC() // in the past by every member's clock
+		if done, err := j.replace(ctx, kv.Key, kv.ModRevision, record); err != nil || done {
+			return err
+		}
+	}
+	return ErrNoSuchToken.WithHint("see: holdfast credential list --kind join-token")
 }
 
 // JoinRequest is the request of a new member.
@@ -107,8 +141,10 @@ type JoinMember struct {
 func (j *joining) Admit(ctx context.Context, r JoinRequest) (*JoinAnswer, error) {
 	token, err := ca.ParseToken(r.Token)
 	if err != nil {
+		Show(ctx, "malformed join token", false)
 		return nil, ErrBadToken
 	}
+	Show(ctx, token.String(), false)
 	peer, err := ca.ParseRequest(r.PeerCSR)
 	if err != nil {
 		return nil, ErrBadRequest.WithHint("%v", err)
@@ -159,7 +195,8 @@ func (j *joining) claim(ctx context.Context, token ca.Token, key [sha256.Size]by
 		if err := json.Unmarshal(kv.Value, &record); err != nil || len(record.Hash) != sha256.Size {
 			return nil, fmt.Errorf("the row of %v: %w", token, errors.Join(err, ErrBadToken))
 		}
-		if !token.Matches([sha256.Size]byte(record.Hash)) || j.o.Now().After(record.Expires) {
+		genuine := token.Matches([sha256.Size]byte(record.Hash))
+		if Show(ctx, token.String(), genuine); !genuine || j.o.Now().After(record.Expires) {
 			return nil, ErrBadToken
 		}
 		if record.Key != nil {
@@ -168,7 +205,7 @@ func (j *joining) claim(ctx context.Context, token ca.Token, key [sha256.Size]by
 			}
 			return &record, nil
 		}
-		record.Key = key[:]
+		record.Key, record.Used = key[:], j.o.Now().UTC().Truncate(time.Second)
 		// A joining member has no certificate yet, so the audit record names the key of its future certificate.
 		if err := j.o.Core.RecordControl(policy.Principal{}, actionAdmit, fmt.Sprintf("%v for the key %x", token, key)); err != nil {
 			return nil, err

@@ -66,6 +66,7 @@ type EnrolAnswer struct {
 	Root      []byte   `json:"root"`             // DER: the CA to trust
 	Others    [][]byte `json:"others,omitempty"` // DER: to be trusted too, while the root is replaced
 	Endpoints []string `json:"endpoints"`
+	Renew     *Origin  `json:"renew,omitempty"`
 }
 
 // The errors of the key management.

@@ -6,7 +6,6 @@ import (
 	"errors"
 	"fmt"
 	"slices"
-	"strings"
 	"time"
 
 	"holdfast.dev/holdfast/internal/policy"
@@ -38,7 +37,7 @@ func lineOf(c policy.Certificate, r *issuedRecord) string {
 	if r.Line != "" {
 		return r.Line
 	}
-	return c.Issuer + "/" + c.Serial
+	return nameText(c)
 }
 
 // line reads a line. It has revision 0 if nothing of it was renewed.
@@ -54,6 +53,15 @@ func (rs *records) line(ctx context.Context, name string, serializable bool) (*l
 		}
 	}
 	return l, nil
+}
+
+// ended reports whether a certificate or its line is revoked, as far as this member has applied.
+func (rs *records) ended(ctx context.Context, c policy.Certificate, line string) (bool, error) {
+	if kv, err := rs.look(ctx, state.RevokedKey(c), true); err != nil || kv != nil {
+		return kv != nil, err
+	}
+	l, err := rs.line(ctx, line, true)
+	return err == nil && l.Ended, err
 }
 
 // forget removes the certificates that have ended.
@@ -105,8 +113,7 @@ func (rs *records) endLines(ctx context.Context, n *Named, issuer string, victim
 
 // relatives adds the valid certificates of a line that are not revoked.
 func (rs *records) relatives(ctx context.Context, l *lineRecord, victims []victim) ([]victim, error) {
-	first, serial, _ := strings.Cut(l.name, "/")
-	all := []policy.Certificate{{Issuer: first, Serial: serial}}
+	all := []policy.Certificate{parseName(l.name)}
 	for _, c := range l.Live {
 		all = append(all, policy.Certificate{Issuer: c.Issuer, Serial: c.Serial})
 	}

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/sha256"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"time"
 
@@ -18,7 +19,8 @@ import (
 // memberCertificates issues certificates to members and to programs on their hosts, and pins the keys of members.
 type memberCertificates struct {
 	*base
-	own *ownIssuers
+	own     *ownIssuers
+	records *records
 }
 
 // The profiles of members' certificates, as rows name them.
@@ -51,10 +53,41 @@ func (mc *memberCertificates) Issue(ctx context.Context, by policy.Principal, r 
 	return mc.issueTo(ctx, by, mc.o.Member, r)
 }
 
-// issueTo is Issue for the member holder.
+// Reissue is Issue for the admin certificate on this member's host. If this member has issued the
+// previous one and it is not revoked, the new one is its renewal.
+func (mc *memberCertificates) Reissue(ctx context.Context, previous policy.Certificate, r ca.Request) ([]*x509.Certificate, error) {
+	_, role := profileName(r.Profile)
+	return mc.issueBy(ctx, mc.own.current().issuers[role], mc.o.System, mc.o.Member, r, func(i *issuance) error {
+		record, err := mc.records.issued(ctx, previous, false)
+		if err == nil && record.By == mc.o.System.String() && mc.beganHere(ctx, previous, record) {
+			err = mc.records.succeed(ctx, i, previous, record)
+		}
+		if errors.Is(err, ErrNoSuchCertificate) || errors.Is(err, ErrRenewRevoked) || errors.Is(err, ErrRenewsTooOften) {
+			return nil // a new line begins
+		}
+		return err
+	})
+}
+
+// beganHere reports whether this member has issued the first certificate of a line.
+func (mc *memberCertificates) beganHere(ctx context.Context, c policy.Certificate, record *issuedRecord) bool {
+	first, err := mc.records.issued(ctx, parseName(lineOf(c, record)), true)
+	return err == nil && first.Member == memberName(mc.o.Member)
+}
+
+// issueTo is Issue for the member holder. A KMS plugin that asks for itself gets a renewal.
 func (mc *memberCertificates) issueTo(ctx context.Context, by policy.Principal, holder uint64, r ca.Request) ([]*x509.Certificate, error) {
-	name, role := profileName(r.Profile)
-	issuer := mc.own.current().issuers[role]
+	_, role := profileName(r.Profile)
+	return mc.issueBy(ctx, mc.own.current().issuers[role], by, holder, r, func(i *issuance) error {
+		if by.Role() != policy.RoleKMS {
+			return nil
+		}
+		return mc.records.succeedCaller(ctx, i, by, func(*issuedRecord) bool { return true })
+	})
+}
+
+// issueBy signs and records a certificate. link, if not nil, may make it the renewal of another one.
+func (mc *memberCertificates) issueBy(ctx context.Context, issuer ca.Authority, by policy.Principal, holder uint64, r ca.Request, link func(*issuance) error) ([]*x509.Certificate, error) {
 	if issuer.Certificate == nil {
 		return nil, ErrNoAuthority
 	}
@@ -65,17 +98,27 @@ func (mc *memberCertificates) issueTo(ctx context.Context, by policy.Principal, 
 	if err != nil {
 		return nil, err
 	}
-	record := newRecord(leaf, name, by)
-	record.Subject, record.Hosts = r.CommonName, r.Hosts
-	if err := mc.record(ctx, by, holder, leaf, issuer.Certificate, record); err != nil {
-		return nil, err
-	}
-	if r.Profile == ca.PeerProfile {
-		if err := mc.pin(ctx, r.Member, leaf); err != nil {
+	for range 5 {
+		i, err := mc.describe(leaf, issuer.Certificate, r.Profile, by, holder)
+		if i.record.Hosts = r.Hosts; err == nil && link != nil {
+			err = link(i)
+		}
+		if err != nil {
 			return nil, err
 		}
+		if done, err := mc.record(ctx, by, i); err != nil {
+			return nil, err
+		} else if !done {
+			continue
+		}
+		if r.Profile == ca.PeerProfile {
+			if err := mc.pin(ctx, r.Member, leaf); err != nil {
+				return nil, err
+			}
+		}
+		return []*x509.Certificate{leaf, issuer.Certificate}, nil
 	}
-	return []*x509.Certificate{leaf, issuer.Certificate}, nil
+	return nil, ErrMoved
 }
 
 // Issued is a certificate that the founder issued before the log existed.
@@ -87,10 +130,12 @@ type Issued struct {
 
 // Record commits the record of such a certificate and, for a peer certificate, the pin of its key.
 func (mc *memberCertificates) Record(ctx context.Context, i Issued) error {
-	name, _ := profileName(i.Profile)
-	record := newRecord(i.Leaf, name, mc.o.System)
-	record.Subject, record.Hosts = i.Leaf.Subject.CommonName, i.Leaf.DNSNames
-	if err := mc.record(ctx, mc.o.System, mc.o.Member, i.Leaf, i.Issuer, record); err != nil {
+	made, err := mc.describe(i.Leaf, i.Issuer, i.Profile, mc.o.System, mc.o.Member)
+	if err != nil {
+		return err
+	}
+	made.record.Hosts = i.Leaf.DNSNames
+	if _, err := mc.record(ctx, mc.o.System, made); err != nil { // not done: an earlier start has recorded it
 		return err
 	}
 	if i.Profile != ca.PeerProfile {
@@ -106,29 +151,23 @@ func (mc *memberCertificates) pin(ctx context.Context, member uint64, leaf *x509
 	return err
 }
 
-// record commits the record of a certificate on holder's host. A certificate that names holder as a member is revoked when the member is
-// removed.
-func (mc *memberCertificates) record(ctx context.Context, by policy.Principal, holder uint64, leaf, issuer *x509.Certificate, r issuedRecord) error {
-	n := ca.Name(leaf, issuer)
-	r.Member = memberName(holder)
+// describe returns the issuance of a certificate. Those on holder's host are revoked when that member is removed.
+func (mc *memberCertificates) describe(leaf, issuer *x509.Certificate, profile ca.Profile, by policy.Principal, holder uint64) (*issuance, error) {
+	name, role := profileName(profile)
+	i := newIssuance(leaf, issuer, name, viaAdmin, by)
+	if role != policy.RoleKMS {
+		i.record.Via, i.record.Member = viaHost, memberName(holder)
+	}
+	if role == policy.RoleMember {
+		i.add(nil, put(heldByKey(holder, i.name), nil))
+	}
 	subject, err := ca.SubjectOf(leaf)
-	if err != nil {
-		return err
-	}
-	r.DN = subject.String()
-	row, err := putJSON(issuedKey(n.Issuer, n.Serial), r)
-	if err != nil {
-		return err
-	}
-	if err := mc.o.Core.RecordControl(by, actionIssue, fmt.Sprintf("%s certificate %s/%s of %q", r.Profile, n.Issuer, n.Serial, r.Subject)); err != nil {
-		return err
-	}
-	puts := []*state.Put{row}
-	if r.Profile == profilePeer || r.Profile == profileServer {
-		puts = append(puts, put(heldByKey(holder, n), nil))
-	}
-	_, err = mc.commit(ctx, mc.o.System, nil, puts...)
-	return err
+	i.record.Subject, i.record.DN = leaf.Subject.CommonName, subject.String()
+	return i, err
+}
+
+func (mc *memberCertificates) record(ctx context.Context, by policy.Principal, i *issuance) (done bool, err error) {
+	return mc.records.keep(ctx, by, i, actionIssue, fmt.Sprintf("%s certificate %s of %q", i.record.Profile, nameText(i.name), i.record.Subject))
 }
 
 // Pinned reports whether key is the pinned key of a current member, in the state that this member has applied.

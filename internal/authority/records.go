@@ -2,7 +2,6 @@ package authority
 
 import (
 	"context"
-	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -30,16 +29,14 @@ type issuedRecord struct {
 	NotBefore time.Time `json:"notBefore"`
 	NotAfter  time.Time `json:"notAfter"`
 	By        string    `json:"by"`
+	Via       string    `json:"via,omitempty"`       // how it was obtained: see via
+	Parent    string    `json:"parent,omitempty"`    // ISSUER/SERIAL of the certificate of By
 	Line      string    `json:"line,omitempty"`      // of a renewal: the certificate that its holder began with, see lineOf
 	Grant     string    `json:"grant,omitempty"`     // the id of the grant that it was issued with
 	Swarm     string    `json:"swarm,omitempty"`     // of the next root of a swarm that moves away: the swarm's id
 	Renewable *bool     `json:"renewable,omitempty"` // nil: issued by an earlier release, or to a member
 	Imported  bool      `json:"imported,omitempty"`  // it was issued elsewhere
 	DER       []byte    `json:"der,omitempty"`
-}
-
-func newRecord(leaf *x509.Certificate, profile string, by policy.Principal) issuedRecord {
-	return issuedRecord{Profile: profile, NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter, By: by.String(), DER: leaf.Raw}
 }
 
 // issued reads the record of a certificate.

@@ -2,6 +2,7 @@ package authority
 
 import (
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"crypto/x509"
@@ -81,50 +82,57 @@ func (rn *renewals) checkNonce(nonce []byte) error {
 // authority's policy allows that today. The present certificate stays valid until its end. It may have ended already, as long ago as the policy
 // says. Once a certificate is revoked, none that was renewed from it is renewed again.
 func (rn *renewals) Renew(ctx context.Context, r RenewRequest) (*Signed, error) {
-	if err := rn.own.ready(); err != nil {
-		return nil, err
-	}
-	if err := rn.checkNonce(r.Nonce); err != nil {
-		return nil, err
-	}
-	if len(r.Certificate) > maxHeld {
-		return nil, ErrBadRequest.WithHint("the certificate has %d bytes; %d are allowed", len(r.Certificate), maxHeld)
-	}
-	old, err := x509.ParseCertificate(r.Certificate)
+	issuer, old, err := rn.holder(ctx, r.Certificate, r.CSR, r.Nonce, r.Proof)
 	if err != nil {
-		return nil, ErrBadRequest.WithHint("the certificate: %v", err)
+		return nil, err
 	}
 	csr, err := ca.ParseRequest(r.CSR)
-	if err != nil {
-		return nil, err
-	}
-	if err := ca.CheckRenewal(old, r.CSR, r.Nonce, r.Proof); err != nil {
-		return nil, err
-	}
-	issuer, err := rn.issuerOf(ctx, old)
 	if err != nil {
 		return nil, err
 	}
 	return rn.renewFor(ctx, issuer, old, csr)
 }
 
+// holder returns a certificate, given as DER, and its issuer, if its key has signed a message with a fresh nonce.
+func (rn *renewals) holder(ctx context.Context, der, message, nonce, proof []byte) (*Named, *x509.Certificate, error) {
+	if err := rn.own.ready(); err != nil {
+		return nil, nil, err
+	}
+	if len(der) > maxHeld {
+		return nil, nil, ErrBadRequest.WithHint("the certificate has %d bytes; %d are allowed", len(der), maxHeld)
+	}
+	cert, unreadable := x509.ParseCertificate(der)
+	if unreadable == nil {
+		showCertificate(ctx, cert, policy.Certificate{})
+	}
+	if err := rn.checkNonce(nonce); err != nil {
+		return nil, nil, err
+	}
+	if unreadable != nil {
+		return nil, nil, ErrBadRequest.WithHint("the certificate: %v", unreadable)
+	}
+	if err := ca.CheckRenewal(cert, message, nonce, proof); err != nil {
+		return nil, nil, err
+	}
+	issuer, err := rn.issuerOf(ctx, cert)
+	return issuer, cert, err
+}
+
 // renewFor issues a certificate that replaces old, which is in the hands of whoever asks.
 func (rn *renewals) renewFor(ctx context.Context, issuer *Named, old *x509.Certificate, csr *x509.CertificateRequest) (*Signed, error) {
+	if err := rn.servesHolders(ctx); err != nil {
+		return nil, err
+	}
 	for range 5 {
 		out, again, err := rn.replaceOnce(ctx, issuer, old, csr)
-		if err != nil {
-			// Whoever comes so far holds a certificate of ours: strangers cannot fill the audit record.
-			rn.o.Core.RecordRefusal(policy.Principal{}, actionRenew, err)
-			return nil, err
-		}
-		if !again {
-			return out, nil
+		if err != nil || !again {
+			return out, err
 		}
 	}
 	return nil, ErrMoved
 }
 
-// issuerOf returns the authority that has issued a certificate.
+// issuerOf returns the authority that has issued a certificate, whose key the caller has shown to hold.
 func (rn *renewals) issuerOf(ctx context.Context, cert *x509.Certificate) (*Named, error) {
 	all, err := rn.directory.all(ctx, true)
 	if err != nil {
@@ -136,6 +144,7 @@ func (rn *renewals) issuerOf(ctx context.Context, cert *x509.Certificate) (*Name
 	}
 	for _, n := range append(all, retired...) {
 		if c := n.Certificate(); c != nil && bytes.Equal(c.RawSubject, cert.RawIssuer) && cert.CheckSignatureFrom(c) == nil {
+			showCertificate(ctx, cert, ca.Name(cert, c))
 			return n, nil
 		}
 	}
@@ -156,35 +165,9 @@ func (rn *renewals) replaceOnce(ctx context.Context, issuer *Named, old *x509.Ce
 	if err != nil {
 		return nil, false, err
 	}
-	if record.Imported && !record.renewable(n) {
-		return nil, false, ca.ErrPolicy.WithHint("the certificate was imported as one that is not renewed: an admin can issue another one (holdfast ca issue %s)", n.Name)
-	}
-	if err := record.checkShown(old, issuer); err != nil {
-		return nil, false, err
-	}
-	form, err := n.profile(record.Profile)
-	if errors.Is(err, ErrMembersOnly) {
-		return nil, false, ErrMembersOnly.WithHint("a member renews its certificates itself")
-	}
+	form, err := rn.mayRenew(ctx, n, issuer, old, record)
 	if err != nil {
 		return nil, false, err
-	}
-	if !record.renewable(n) {
-		return nil, false, ca.ErrPolicy.WithHint("the certificate was issued for a shorter time than the authority's others, so it ends then: an admin can issue another one (holdfast ca issue %s)", n.Name)
-	}
-	if err := n.Policy.CheckRenewable(old, rn.o.Now()); err != nil {
-		return nil, false, err
-	}
-	line, err := rn.records.line(ctx, lineOf(present, record), false)
-	if err != nil {
-		return nil, false, err
-	}
-	revoked, err := rn.row(ctx, state.RevokedKey(present))
-	if err != nil {
-		return nil, false, err
-	}
-	if revoked != nil || line.Ended {
-		return nil, false, ErrRenewRevoked.WithHint("an admin can issue a new one: holdfast ca issue %s", n.Name)
 	}
 	asked := renewalKey(present, csr)
 	known, err := rn.kv(ctx, asked)
@@ -194,37 +177,74 @@ func (rn *renewals) replaceOnce(ctx context.Context, issuer *Named, old *x509.Ce
 	if out, err := rn.signing.repeated(ctx, n, known); err != nil || out != nil {
 		return out, false, err
 	}
-	if line.forget(rn.o.Now()); len(line.Live) >= maxLive {
-		return nil, false, ErrRenewsTooOften.WithHint("%d certificates that were renewed from one are valid now: does a program renew in a loop?", len(line.Live))
-	}
 	made, err := rn.certifyRenewal(ctx, n, form, old, csr)
 	if err != nil {
 		return nil, false, err
 	}
-	next := ca.Name(made.Leaf, n.Certificate())
-	line.Live = append(line.Live, liveCertificate{next.Issuer, next.Serial, made.Leaf.NotAfter})
-	conditions, inherited, err := rn.grants.inherit(ctx, record.Grant, next)
-	if err != nil {
+	i := newIssuance(made.Leaf, n.Certificate(), record.Profile, "", policy.Principal{})
+	i.record.Subject, i.record.DN, i.record.Hosts, i.record.Renewable = made.Subject.CommonName(), made.Subject.String(), made.Names, new(true)
+	i.add([]state.Compare{absent(compromisedKey(old))})
+	if err := rn.records.succeed(ctx, i, present, record); err != nil {
 		return nil, false, err
 	}
-	puts, err := rn.renewalRows(n, next, made, record, line, asked)
-	if err != nil {
+	if err := rn.grants.inherit(ctx, i, form); err != nil {
 		return nil, false, err
 	}
-	// The holder has no connection of its own here, so the record names its certificate.
-	if err := rn.o.Core.RecordControl(policy.Principal{}, actionRenew, fmt.Sprintf("%s certificate %s/%s of %v by the authority %s, for the holder of %s", form.Name, next.Issuer, next.Serial, made.Subject, n.Name, present.Serial)); err != nil {
+	if err := rn.keepsRole(ctx, n, i); err != nil {
 		return nil, false, err
 	}
-	conditions = append(conditions,
-		unchanged(asked, revisionOf(known)), absent(issuedKey(next.Issuer, next.Serial)), absent(state.RevokedKey(present)), unchanged(lineKey(line.name), line.revision))
-	if n.Mode != ModeRole {
-		conditions = append(conditions, unchanged(authorityKey(n.Name), n.revision))
+	if err := rn.signing.remember(i, n, asked, known); err != nil {
+		return nil, false, err
 	}
-	done, err := rn.commit(ctx, rn.o.System, conditions, append(puts, inherited...)...)
+	// The holder has no connection of its own here, so the audit event names its certificate.
+	done, err := rn.records.keep(ctx, policy.Principal{}, i, actionRenew,
+		fmt.Sprintf("%s certificate %s of %v by the authority %s, for the holder of %s", form.Name, nameText(i.name), made.Subject, n.Name, present.Serial))
 	if err != nil || !done {
 		return nil, !done, err
 	}
 	return &Signed{Chain: below(made.Leaf, n.Chain), Notes: made.Notes, Named: n, Renewable: true}, false, nil
+}
+
+// mayRenew returns the profile with which the CA n renews a certificate of issuer, or why it does not.
+func (rn *renewals) mayRenew(ctx context.Context, n, issuer *Named, old *x509.Certificate, record *issuedRecord) (form ca.Form, err error) {
+	if record.Imported && !record.renewable(n) {
+		return form, ca.ErrPolicy.WithHint("the certificate was imported as one that is not renewed: an admin can issue another one (holdfast ca issue %s)", n.Name)
+	}
+	if err := cmp.Or(record.checkShown(old, issuer), record.needsProof()); err != nil {
+		return form, err
+	}
+	if form, err = n.profile(record.Profile); errors.Is(err, ErrMembersOnly) {
+		return form, ErrMembersOnly.WithHint("a member renews its certificates itself")
+	} else if err != nil {
+		return form, err
+	}
+	if !record.renewable(n) {
+		return form, ca.ErrPolicy.WithHint("the certificate was issued for a shorter time than the authority's others, so it ends then: an admin can issue another one (holdfast ca issue %s)", n.Name)
+	}
+	if err := n.Policy.CheckRenewable(old, rn.o.Now()); err != nil {
+		return form, err
+	}
+	present := ca.Name(old, issuer.Certificate())
+	over, err := rn.records.ended(ctx, present, lineOf(present, record))
+	if err != nil {
+		return form, err
+	}
+	if over {
+		return form, ErrRenewRevoked.WithHint("an admin can issue a new one: holdfast ca issue %s", n.Name)
+	}
+	return form, rn.records.refuseCompromised(ctx, old)
+}
+
+// keepsRole refuses to renew the certificate of a swarm's node if the node has another role by now.
+func (rn *renewals) keepsRole(ctx context.Context, n *Named, i *issuance) error {
+	if i.record.Profile != profileSwarmNode {
+		return nil
+	}
+	_, newest, err := rn.records.newestOfNode(ctx, n, i.record.Subject, i)
+	if err == nil && newest != nil && newest.DN != i.record.DN {
+		err = ca.ErrPolicy.WithHint("the node has a newer certificate with another role, and the swarm renews that")
+	}
+	return err
 }
 
 func (rn *renewals) certifyRenewal(ctx context.Context, n *Named, form ca.Form, old *x509.Certificate, csr *x509.CertificateRequest) (*ca.Certificate, error) {
@@ -243,31 +263,11 @@ func (rn *renewals) certifyRenewal(ctx context.Context, n *Named, form ca.Form, 
 	return made, n.refusal(err)
 }
 
-// renewalRows returns the rows of a renewed certificate.
-func (rn *renewals) renewalRows(n *Named, next policy.Certificate, made *ca.Certificate, old *issuedRecord, line *lineRecord, asked []byte) ([]*state.Put, error) {
-	record := issuedRecord{
-		Profile: old.Profile, Subject: made.Subject.CommonName(), DN: made.Subject.String(), Hosts: made.Names,
-		NotBefore: made.Leaf.NotBefore, NotAfter: made.Leaf.NotAfter, By: old.By, Grant: old.Grant, Line: line.name, Renewable: new(bool), DER: made.Leaf.Raw,
-	}
-	*record.Renewable = true
-	puts, err := remind(n.Name, next, &record)
-	if err != nil {
-		return nil, err
-	}
-	for key, v := range map[string]any{
-		string(issuedKey(next.Issuer, next.Serial)): record, string(lineKey(line.name)): line, string(asked): repeatRecord{Serial: next.Serial, At: rn.o.Now()},
-	} {
-		row, err := putJSON([]byte(key), v)
-		if err != nil {
-			return nil, err
-		}
-		puts = append(puts, row)
-	}
-	return puts, nil
-}
-
 // renewable reports whether the holder of a certificate can renew it. One that was asked for with a shorter life than usual ends as it was meant to.
 func (r *issuedRecord) renewable(n *Named) bool {
+	if r.needsProof() != nil {
+		return false
+	}
 	if r.Renewable != nil {
 		return *r.Renewable
 	}

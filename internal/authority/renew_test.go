@@ -284,10 +284,10 @@ func TestRevocationEndsLine(t *testing.T) {
 		h.living("web", 30*24*time.Hour)
 		old := h.issue("web", "server", "a.example", 0, "a.example")
 		h.now = h.now.Add(31 * 24 * time.Hour)
-		for range 2 {
+		for _, want := range []int{1, 0} {
 			done, err := h.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", CommonName: "a.example"})
 			h.check(err)
-			if len(done) != 0 {
+			if len(done) != want || want == 1 && !done[0].Expired {
 				t.Errorf("%+v", done)
 			}
 		}

@@ -4,7 +4,6 @@ import (
 	"cmp"
 	"context"
 	"crypto/x509"
-	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -15,7 +14,6 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/ca"
-	"holdfast.dev/holdfast/internal/core"
 	"holdfast.dev/holdfast/internal/fault"
 	"holdfast.dev/holdfast/internal/mvcc"
 	"holdfast.dev/holdfast/internal/policy"
@@ -51,6 +49,8 @@ type Revoked struct {
 	At      time.Time `json:"at"`
 	Reason  string    `json:"reason"`
 	Already bool      `json:"already,omitempty"` // it was already revoked before
+	// Expired is true for a certificate that had expired, and could still be renewed. It is on no CRL.
+	Expired bool `json:"expired,omitempty"`
 }
 
 // revokedRecord is the row of a revocation.
@@ -91,6 +91,14 @@ type victim struct {
 	over   bool           // it has ended, and only its renewal has to be prevented
 }
 
+// lastOfLine reports whether no other victim of v's line expires later.
+func (v victim) lastOfLine(issuer string, all []victim) bool {
+	line := func(v victim) string {
+		return lineOf(policy.Certificate{Issuer: cmp.Or(v.issuer, issuer), Serial: v.serial}, &v.record)
+	}
+	return !slices.ContainsFunc(all, func(o victim) bool { return o.record.NotAfter.After(v.record.NotAfter) && line(o) == line(v) })
+}
+
 // maxVictims bounds the number of certificates that one transaction revokes. A name with more certificates needs several.
 const maxVictims = 50
 
@@ -102,6 +110,8 @@ type revoker struct {
 	records   *records
 	lists     *revocationLists
 	grants    *grants
+
+	earlier catchUp // only Maintain uses it
 }
 
 // Revoke revokes certificates. When it returns, the revocation is committed: later commands with these certificates are refused, and each
@@ -186,6 +196,17 @@ func (rv *revoker) revokeSome(ctx context.Context, who policy.Principal, n *Name
 			return nil, false, err
 		}
 	}
+	if reason == reasonCompromised {
+		var certs [][]byte
+		for _, v := range victims {
+			certs = append(certs, v.record.DER)
+		}
+		rows, err := rv.records.compromise(ctx, certs...)
+		if err != nil {
+			return nil, false, err
+		}
+		puts = append(puts, rows...)
+	}
 	now := rv.o.Now().UTC().Truncate(time.Second)
 	changed := map[string][]string{issuer: nil} // serial numbers
 	by := who.String()
@@ -196,6 +217,10 @@ func (rv *revoker) revokeSome(ctx context.Context, who policy.Principal, n *Name
 		if v.over {
 			if err := rv.o.Core.RecordControl(who, actionRevoke, fmt.Sprintf("renewal of the ended certificate %s/%s of %s, %s", issuer, v.serial, v.record.DN, ca.Reasons()[reason])); err != nil {
 				return nil, false, err
+			}
+			renewed := v.record.renewable(n) || v.record.Profile == profileSwarmNode
+			if renewed && reason != reasonSuperseded && v.lastOfLine(issuer, victims) {
+				done = append(done, Revoked{Serial: v.serial, Subject: v.record.DN, At: now, Reason: ca.Reasons()[reason], Expired: true})
 			}
 			continue
 		}
@@ -271,7 +296,7 @@ func (rv *revoker) victims(ctx context.Context, n *Named, issuer string, r Revok
 	switch {
 	case data == nil && r.Certificate != nil && !r.Certificate.IsCA:
 		// The authority has signed it, but the cluster was restored from a backup that is older than the record.
-		v.record = issuedRecord{Profile: "unrecorded", DN: r.Certificate.Subject.String()}
+		v.record = issuedRecord{Profile: "unrecorded", DN: printable(r.Certificate.Subject.String()), DER: r.Certificate.Raw}
 		v.old, err = rv.records.revocation(ctx, issuer, serial)
 		return []victim{v}, false, err
 	case data == nil:
@@ -471,108 +496,4 @@ func parseHeldBy(key []byte) (c policy.Certificate, member uint64, ok bool) {
 	}
 	member, err := strconv.ParseUint(parts[0], 16, 64)
 	return policy.Certificate{Issuer: parts[1], Serial: parts[2]}, member, err == nil
-}
-
-// RevokeOwn revokes a certificate for the holder of a grant, whom the caller has identified: one that was issued with this grant, or renewed from such a
-// one. keyID is the certificate's authority key identifier in hex, or empty.
-func (rv *revoker) RevokeOwn(ctx context.Context, g *Grant, keyID string, serial *big.Int, reason int) error {
-	n, err := rv.directory.Lookup(ctx, g.Authority)
-	if err != nil {
-		return err
-	}
-	generations, err := rv.directory.revocable(ctx, n)
-	if err != nil {
-		return err
-	}
-	for _, n := range generations {
-		if keyID != "" && !strings.EqualFold(keyID, hex.EncodeToString(n.Certificate().SubjectKeyId)) {
-			continue
-		}
-		own, err := rv.kv(ctx, grantedKey(g.ID, policy.Certificate{Issuer: ca.KeyDigest(n.Certificate()), Serial: serial.Text(16)}))
-		if err != nil {
-			return err
-		}
-		if own != nil {
-			_, err = rv.revokeAll(ctx, policy.Principal{}, n, RevokeRequest{Serial: serial.Text(16), grant: &grantRecord{Grant: *g}}, reason)
-			return err
-		}
-	}
-	err = ErrNoSuchCertificate.WithHint("none with this serial number and authority key id was issued with the grant %s; an admin revokes others: holdfast ca revoke %s", g.ID, g.Authority)
-	rv.o.Core.RecordRefusal(policy.Principal{}, actionRevoke, err)
-	return err
-}
-
-// RevokeGranted revokes the certificates that were issued with a revoked grant, and those that were renewed from them, a page at a time.
-func (rv *revoker) RevokeGranted(ctx context.Context, who policy.Principal, id, from, reason string) (*RevokedPage, error) {
-	if err := rv.mayAdminister(who, actionRevoke); err != nil {
-		return nil, err
-	}
-	grant, err := rv.grants.FindGrant(ctx, id)
-	if err != nil {
-		return nil, err
-	}
-	if grant.Revoked == nil { // more could be issued meanwhile
-		return nil, ErrBadRequest.WithHint("revoke the grant first")
-	}
-	why, err := ca.ParseReason(reason)
-	if err != nil {
-		return nil, err
-	}
-	n, err := rv.directory.Lookup(ctx, grant.Authority)
-	if err != nil {
-		return nil, err
-	}
-	out := &RevokedPage{Revoked: []Revoked{}}
-	prefix := grantedPrefix + id + "/"
-	page, err := rv.o.Core.Range(ctx, rv.o.System, core.RangeRequest{
-		Space: mvcc.SpaceCA, Query: mvcc.Query{Span: storage.Span{Start: []byte(prefix + from), End: []byte(grantedPrefix + id + "0")}, Limit: grantedPage, NoCount: true},
-	})
-	if err != nil {
-		return nil, err
-	}
-	generations, err := rv.directory.generations(ctx, n)
-	if err != nil {
-		return nil, err
-	}
-	issuers := map[string]*Named{}
-	for _, g := range generations {
-		issuers[ca.KeyDigest(g.Certificate())] = g
-	}
-	for i := range page.KVs {
-		key := strings.TrimPrefix(string(page.KVs[i].Key), prefix)
-		out.Next = key + "\x00"
-		issuer, serial, ok := strings.Cut(key, "/")
-		if !ok {
-			return nil, fmt.Errorf("the row %s: %w", page.KVs[i].Key, ErrNoSuchCertificate)
-		}
-		g := issuers[issuer]
-		if g == nil {
-			continue // of a key that was replaced, and that nobody trusts any more
-		}
-		record, err := rv.records.issued(ctx, policy.Certificate{Issuer: issuer, Serial: serial}, false)
-		if err != nil {
-			return nil, err
-		}
-		if rv.o.Now().After(record.NotAfter) {
-			continue
-		}
-		for again := true; again; {
-			var done []Revoked
-			if done, again, err = rv.revokeSome(ctx, who, g, RevokeRequest{Serial: serial}, why); err != nil {
-				return nil, err
-			}
-			for _, r := range done {
-				if !r.Already {
-					out.Revoked = append(out.Revoked, r)
-				}
-			}
-		}
-	}
-	for _, g := range generations {
-		rv.lists.tryRenewCRL(ctx, g)
-	}
-	if !page.More {
-		out.Next = ""
-	}
-	return out, nil
 }

@@ -54,6 +54,7 @@ type rotation struct {
 	Holders    int       `json:"holders,omitempty"`  // certificates in other hands that the next step would cut off
 	Until      time.Time `json:"until,omitzero"`     // when the last of them ends
 	Imported   bool      `json:"imported,omitempty"` // the key that is replaced: it may have more holders
+	Public     *int      `json:"public,omitempty"`   // the generation that the public port still serves: see previous_root.go
 }
 
 // mark is what a member writes once it has adopted a phase. After a cancelled one the same phase comes again, with other certificates.
@@ -77,6 +78,15 @@ type Rotation struct {
 	Addresses []string `json:"addresses,omitempty"` // in certificates of the new key, and not in those of the former one
 	Below     []string `json:"below,omitempty"`     // of the services root: the authorities that a former one has certified
 
+	// Of the cluster's own CA: the ACME, EST and cfssl clients, which have its root in a file, and whether
+	// the public port serves them a certificate below the previous root until the rotation is finished.
+	Clients        []string `json:"clients,omitempty"`
+	PreviousServed bool     `json:"previousServed,omitempty"`
+
+	// AddHosts sets these.
+	HostsBehind int    `json:"hostsBehind,omitempty"`
+	Hosts       []Host `json:"hosts,omitempty"` // the first of them
+
 	// Only RotationHolders sets these.
 	Unrenewed int          `json:"unrenewed,omitempty"` // valid certificates of the former one that were not renewed by the present one
 	First     []IssuedInfo `json:"first,omitempty"`     // the first of them
@@ -89,6 +99,8 @@ type ownRotation struct {
 	own      *ownIssuers
 	records  *records
 	removals *removals
+	grants   *grants
+	est      *estEnrolment
 
 	staging sync.Mutex // held by Stage
 }
@@ -124,7 +136,7 @@ func (ro *ownRotation) Stage(ctx context.Context, who policy.Principal, keepRoot
 		add(put(rootKey(name), i.Certificate.Raw))
 		add(secret)
 	}
-	r := rotation{Generation: l.rotation.Generation, Phase: Staged, Since: ro.o.Now().UTC(), By: who.String(), NewRoot: !keepRoot}
+	r := rotation{Generation: l.rotation.Generation, Phase: Staged, Since: ro.o.Now().UTC(), By: who.String(), NewRoot: !keepRoot, Public: l.rotation.Public}
 	if !keepRoot {
 		if r.Holders, r.Until, err = ro.records.holders(ctx, l.issuers); err != nil {
 			return nil, err
@@ -273,6 +285,9 @@ func (ro *ownRotation) apply(ctx context.Context) (*Rotation, error) {
 		ops = append(ops, state.Op{Put: former}, state.Op{Put: signs}, deleteRow(secretKey("issuer/"+name+nextSuffix)))
 	}
 	r := l.rotation
+	if err := ro.keepPrevious(ctx, &r); err != nil {
+		return nil, err
+	}
 	r.Generation, r.Phase, r.Since = r.Generation+1, Applied, ro.o.Now().UTC()
 	if r.NewRoot {
 		key, err := ro.row(ctx, []byte(backupNextRootRow))
@@ -287,29 +302,45 @@ func (ro *ownRotation) apply(ctx context.Context) (*Rotation, error) {
 	return ro.step(ctx, l, r, ops)
 }
 
-// Finish ends the former generation: what it has signed is refused from then on.
+// Finish ends the former generation: what it has signed is refused from then on, and the public port no longer serves its root.
 func (ro *ownRotation) Finish(ctx context.Context, who policy.Principal) (*Rotation, error) {
 	if err := ro.begin(ctx, who, "finish"); err != nil {
 		return nil, err
 	}
-	return ro.finish(ctx)
+	return ro.finish(ctx, true)
 }
 
-func (ro *ownRotation) finish(ctx context.Context) (*Rotation, error) {
+// finish ends the former generation, and with public also its certificate at the public port.
+func (ro *ownRotation) finish(ctx context.Context, public bool) (*Rotation, error) {
 	l, err := ro.own.load(ctx)
 	if err != nil {
 		return nil, err
+	}
+	if public && l.rotation.Phase == Idle && l.previous != nil {
+		return ro.endPrevious(ctx, l)
 	}
 	if l.rotation.Phase != Applied {
 		return nil, ErrNotRotating.WithHint("there is no former authority; see: holdfast rotate status")
 	}
 	kept := numbered(l.rotation.Generation - 1)
-	var ops []state.Op
+	r := rotation{Generation: l.rotation.Generation, Since: ro.o.Now().UTC(), By: l.rotation.By}
+	gone := map[string]bool{} // by the name of an issuer: whether its key is deleted
 	for _, name := range Roles() {
-		ops = append(ops, deleteRow(secretKey("issuer/"+name+kept)))
+		gone[name+kept] = true
+	}
+	if served := l.rotation.Public; served != nil {
+		if gone[previousIssuerName(*served)] = public; !public {
+			r.Public = served
+		}
+	}
+	var ops []state.Op
+	for name, deleted := range gone {
+		if deleted {
+			ops = append(ops, deleteRow(secretKey("issuer/"+name)))
+		}
 	}
 	ops = append(ops, state.Op{Delete: &state.Delete{Space: mvcc.SpaceCA, Span: adoptions()}}) // those of members that are gone too
-	return ro.step(ctx, l, rotation{Generation: l.rotation.Generation, Since: ro.o.Now().UTC(), By: l.rotation.By}, ops)
+	return ro.step(ctx, l, r, ops)
 }
 
 // Cancel forgets the next generation, which has signed nothing.
@@ -328,7 +359,7 @@ func (ro *ownRotation) Cancel(ctx context.Context, who policy.Principal) (*Rotat
 	for _, name := range Roles() {
 		ops = append(ops, deleteRow(rootKey(name+nextSuffix)), deleteRow(secretKey("issuer/"+name+nextSuffix)))
 	}
-	return ro.step(ctx, l, rotation{Generation: l.rotation.Generation, Since: ro.o.Now().UTC(), By: who.String()}, ops)
+	return ro.step(ctx, l, rotation{Generation: l.rotation.Generation, Since: ro.o.Now().UTC(), By: who.String(), Public: l.rotation.Public}, ops)
 }
 
 // Rotation describes the present phase.
@@ -341,8 +372,8 @@ func (ro *ownRotation) Rotation(ctx context.Context) (*Rotation, error) {
 		return nil, err
 	}
 	out := r.describe()
-	if r.Phase == Idle {
-		return out, nil
+	if out.Clients, err = ro.pinningClients(ctx); err != nil || r.Phase == Idle {
+		return out, err
 	}
 	waiting, silent, err := ro.behind(ctx, r)
 	for _, m := range waiting {
@@ -355,7 +386,7 @@ func (ro *ownRotation) Rotation(ctx context.Context) (*Rotation, error) {
 }
 
 func (r *rotation) describe() *Rotation {
-	out := &Rotation{Generation: r.Generation, Phase: r.Phase, By: r.By, NewRoot: r.NewRoot, Holders: r.Holders, Imported: r.Imported}
+	out := &Rotation{Generation: r.Generation, Phase: r.Phase, By: r.By, NewRoot: r.NewRoot, Holders: r.Holders, Imported: r.Imported, PreviousServed: r.Public != nil}
 	if !r.Since.IsZero() {
 		out.Since = &r.Since
 	}
@@ -446,7 +477,7 @@ func (ro *ownRotation) advance(ctx context.Context) error {
 	if ro.o.Now().Before(l.rotation.Until) { // a member that did not know of the step yet has issued one after they were counted
 		_, err = ro.step(ctx, l, l.rotation, nil)
 	} else {
-		_, err = ro.finish(ctx)
+		_, err = ro.finish(ctx, false)
 	}
 	return err
 }

@@ -30,19 +30,34 @@ type Exposure struct {
 	Member string
 	At     time.Time
 	What   []string
+	// Public is true if the member had the key of the issuer that the public port serves for the previous root.
+	Public bool
+	// Credentials are the IDs of credentials whose secret the member could read.
+	Credentials []string
 }
 
 // keyInUse is a key that every member has.
 type keyInUse struct{ id, what string }
+
+// What some keys in use are called.
+const (
+	previousKey  = "the public port's issuer from before the rotation"
+	sharedSecret = "cfssl or ACME account keys"
+)
 
 // removals revokes the certificates of removed members, and notes which keys they have known.
 type removals struct {
 	*base
 	own       *ownIssuers
 	directory *directory
+	records   *records
+	revoker   *revoker
+	inventory *inventory
+
+	admins adminLook // only Maintain uses it
 }
 
-// keysInUse lists the keys of authorities, the cluster secret and the signer of backups, in the state that this member has applied.
+// keysInUse lists the secrets that every member can read, in the state that this member has applied.
 func (rm *removals) keysInUse(ctx context.Context) ([]keyInUse, error) {
 	keys := []keyInUse{{"secret/", "the cluster secret"}}
 	secret, _, err := rm.SecretRow(ctx, true)
@@ -58,6 +73,16 @@ func (rm *removals) keysInUse(ctx context.Context) ([]keyInUse, error) {
 		if g != nil {
 			add(g.Issuers[policy.RoleMember], "the cluster's own authority")
 		}
+	}
+	if issuer := rm.own.PreviousIssuer(); issuer != nil {
+		add(issuer, previousKey)
+	}
+	shared, err := rm.inventory.shared(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, c := range shared {
+		keys = append(keys, keyInUse{c.ID, sharedSecret})
 	}
 	all, err := rm.directory.all(ctx, true)
 	if err != nil {
@@ -106,7 +131,13 @@ func (rm *removals) Exposure(ctx context.Context) (*Exposure, error) {
 	keys, err := rm.keysInUse(ctx)
 	e := &Exposure{Member: r.Member, At: r.At}
 	for _, k := range keys {
-		if slices.Contains(r.Keys, k.id) && !slices.Contains(e.What, k.what) {
+		if !slices.Contains(r.Keys, k.id) {
+			continue
+		}
+		if e.Public = e.Public || k.what == previousKey; k.what == sharedSecret {
+			e.Credentials = append(e.Credentials, k.id)
+		}
+		if !slices.Contains(e.What, k.what) {
 			e.What = append(e.What, k.what)
 		}
 	}
@@ -152,7 +183,7 @@ func (rm *removals) revokeRemovedOne(ctx context.Context, row *mvcc.KV, c policy
 	if err := rm.o.Core.RecordControl(rm.o.System, actionRevoke, fmt.Sprintf("certificate %s/%s of the removed member %016x", c.Issuer, c.Serial, member)); err != nil {
 		return err
 	}
-	revoked, err := putJSON(state.RevokedKey(c), revokedRecord{At: rm.o.Now().UTC().Truncate(time.Second), Reason: 5, By: "removal of the member"})
+	revoked, err := putJSON(state.RevokedKey(c), revokedRecord{At: rm.o.Now().UTC().Truncate(time.Second), Reason: reasonCeased, By: "removal of the member"})
 	if err != nil {
 		return err
 	}

@@ -1,6 +1,8 @@
 package authority
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"crypto/x509"
@@ -8,7 +10,6 @@ import (
 	"encoding/json"
 	"errors"
 	"fmt"
-	"slices"
 	"strings"
 	"time"
 
@@ -32,8 +33,10 @@ type SignRequest struct {
 	Hosts     []string // names and addresses; nil: the request's
 	Life      time.Duration
 
-	grant  string             // the id of the grant whose holder asks; empty: the caller may have all that the policy allows
-	holder policy.Certificate // that the request came with, if the principal does not say so: it must not be revoked
+	via      string             // how it is obtained; empty: an admin asks
+	workload *workload          // of an OIDC grant
+	grant    string             // the id of the grant whose holder asks; empty: the caller may have all that the policy allows
+	holder   policy.Certificate // that the request came with, if the principal does not say so: it must not be revoked
 }
 
 // Signed is an issued certificate whose record is committed.
@@ -52,7 +55,9 @@ type signing struct {
 	own       *ownIssuers
 	directory *directory
 	signers   *signers
+	records   *records
 	grants    *grants
+	uses      *uses
 
 	issuingCache issuingCache
 	forgetting   forgetting // only Maintain uses it
@@ -76,13 +81,16 @@ func (s *signing) Sign(ctx context.Context, who policy.Principal, r SignRequest)
 	return s.sign(ctx, who, r)
 }
 
-// Enrol does the same for an edge that has checked by its own means (a CFSSL token, a manager's certificate) that who may have this
+// Enrol does the same for an edge that has checked by its own means (an ACME order, a manager's certificate) that who may have this
 // certificate. The record names who as the issuer. It refuses principals with a revoked certificate, and never uses the cluster's own
 // issuers.
 func (s *signing) Enrol(ctx context.Context, who policy.Principal, r SignRequest) (*Signed, error) {
 	if s.own.roleNamed(r.Authority) != nil {
 		s.o.Core.RecordRefusal(who, actionIssue, errNotAdmin)
 		return nil, errNotAdmin
+	}
+	if who.Kind() == policy.System && strings.HasPrefix(who.Name(), ACMEAccount) {
+		r.via = viaACME
 	}
 	return s.sign(ctx, who, r)
 }
@@ -107,9 +115,12 @@ func issuedSpan(issuer, from string) storage.Span {
 }
 
 func (s *signing) sign(ctx context.Context, who policy.Principal, r SignRequest) (*Signed, error) {
+	if err := s.servesHolders(ctx); err != nil {
+		return nil, err
+	}
 	csr, err := ca.ParseRequest(r.CSR)
 	if err != nil {
-		s.o.Core.RecordRefusal(who, actionIssue, err)
+		s.refused(ctx, who, actionIssue, err)
 		return nil, err
 	}
 	tries := 5
@@ -119,7 +130,7 @@ func (s *signing) sign(ctx context.Context, who policy.Principal, r SignRequest)
 	for range tries {
 		out, again, err := s.signOnce(ctx, who, r, csr)
 		if err != nil {
-			s.o.Core.RecordRefusal(who, actionIssue, err)
+			s.refused(ctx, who, actionIssue, err)
 			return nil, err
 		}
 		if !again {
@@ -143,6 +154,10 @@ func (s *signing) signOnce(ctx context.Context, who policy.Principal, r SignRequ
 	if err != nil {
 		return nil, false, err
 	}
+	limits, holder := grant.limits(), grant.text()
+	if r.workload != nil {
+		limits, holder = &r.workload.limits, fmt.Sprintf("%s and the OIDC token of %q", holder, r.workload.subject)
+	}
 	key, err := s.signers.signer(ctx, n)
 	if err != nil {
 		return nil, false, err
@@ -156,50 +171,55 @@ func (s *signing) signOnce(ctx context.Context, who policy.Principal, r SignRequ
 		return out, false, err
 	}
 	made, err := n.Policy.Certify(ca.Source{Now: s.o.Now(), Rand: s.o.Rand}, ca.Authority{Certificate: n.Certificate(), Signer: key, Above: n.Chain[1:], Paths: &by.paths},
-		ca.Order{Form: form, Request: csr, Subject: r.Subject, Hosts: r.Hosts, Life: r.Life, CRLURLs: n.CRLURLs, IssuerURLs: n.IssuerURLs, OCSPURLs: n.OCSPURLs, Limits: grant.limits()})
+		ca.Order{Form: form, Request: csr, Subject: r.Subject, Hosts: r.Hosts, Life: r.Life, CRLURLs: n.CRLURLs, IssuerURLs: n.IssuerURLs, OCSPURLs: n.OCSPURLs, Limits: limits})
 	if err != nil {
 		return nil, false, n.refusal(err)
 	}
-	serial := made.Leaf.SerialNumber.Text(16)
-	record := newRecord(made.Leaf, form.Name, who)
-	record.DN, record.Subject, record.Hosts = made.Subject.String(), made.Subject.CommonName(), made.Names
-	renewable := r.Life == 0 || r.Life >= time.Duration(n.Policy.For(form.Name).Life) // who asks for less than usual wants it to end
-	record.Renewable = &renewable
-	conditions, spent, err := s.grants.spend(grant, policy.Certificate{Issuer: issuer, Serial: serial}, n, &record)
+	i, err := s.issuanceOf(ctx, who, n, form, r, made, grant)
 	if err != nil {
 		return nil, false, err
 	}
-	free, node, err := s.ofNode(ctx, n, r, made)
-	if err != nil {
+	if err := s.remember(i, n, asked, known); err != nil {
 		return nil, false, err
 	}
-	row, err := putJSON(issuedKey(issuer, serial), record)
-	if err != nil {
-		return nil, false, err
-	}
-	reminder, err := remind(n.Name, policy.Certificate{Issuer: issuer, Serial: serial}, &record)
-	if err != nil {
-		return nil, false, err
-	}
-	repeat, err := putJSON(asked, repeatRecord{Serial: serial, At: s.o.Now()})
-	if err != nil {
-		return nil, false, err
-	}
-	if err := s.o.Core.RecordControl(who, actionIssue, fmt.Sprintf("%s certificate %s/%s of %v by the authority %s%s", form.Name, issuer, serial, made.Subject, n.Name, grant.text())); err != nil {
-		return nil, false, err
-	}
-	conditions = append(append(conditions, free...), absent(row.Key), unchanged(asked, revisionOf(known)))
-	if r.holder.Serial != "" {
-		conditions = append(conditions, absent(state.RevokedKey(r.holder)))
-	}
-	if n.Mode != ModeRole {
-		conditions = append(conditions, unchanged(authorityKey(n.Name), n.revision))
-	}
-	done, err := s.commit(ctx, who, conditions, slices.Concat(spent, node, reminder, []*state.Put{row, repeat})...)
+	done, err := s.records.keep(ctx, who, i, actionIssue, fmt.Sprintf("%s certificate %s of %v by the authority %s%s", form.Name, nameText(i.name), made.Subject, n.Name, holder))
 	if err != nil || !done {
 		return nil, !done, err
 	}
-	return &Signed{Chain: append([]*x509.Certificate{made.Leaf}, by.sent...), Notes: made.Notes, Named: n, Renewable: *record.Renewable}, false, nil
+	return &Signed{Chain: append([]*x509.Certificate{made.Leaf}, by.sent...), Notes: made.Notes, Named: n, Renewable: *i.record.Renewable}, false, nil
+}
+
+// issuanceOf describes a certificate that was signed on request, with what it depends on.
+func (s *signing) issuanceOf(ctx context.Context, who policy.Principal, n *Named, form ca.Form, r SignRequest, made *ca.Certificate, grant *grantRecord) (*issuance, error) {
+	i := newIssuance(made.Leaf, n.Certificate(), form.Name, cmp.Or(r.via, viaAdmin), who)
+	i.record.DN, i.record.Subject, i.record.Hosts = made.Subject.String(), made.Subject.CommonName(), made.Names
+	shorter := r.Life != 0 && r.Life < time.Duration(n.Policy.For(form.Name).Life) // who asks for less than usual wants it to end
+	i.record.Renewable = new(!shorter && i.record.needsProof() == nil)
+	if err := s.grants.spend(grant, i, n); err != nil {
+		return nil, err
+	}
+	if r.holder.Serial != "" {
+		i.record.Parent = nameText(r.holder)
+		i.add([]state.Compare{absent(state.RevokedKey(r.holder))})
+	}
+	switch {
+	case form.Name == profileSwarmNode:
+		return i, s.ofNode(ctx, n, r, made, i)
+	case n.role == policy.RoleAdmin: // a standby renews its certificate this way if it cannot reach a public port
+		return i, s.records.succeedCaller(ctx, i, who, func(own *issuedRecord) bool { return bytes.Contains(own.DER, made.Leaf.RawSubjectPublicKeyInfo) })
+	}
+	return i, nil
+}
+
+// remember makes a certificate of n the answer to repetitions of its request. known is the row asked.
+func (s *signing) remember(i *issuance, n *Named, asked []byte, known *mvcc.KV) error {
+	repeat, err := putJSON(asked, repeatRecord{Serial: i.name.Serial, At: s.o.Now()})
+	i.authority = n.Name
+	i.add([]state.Compare{unchanged(asked, revisionOf(known))}, repeat)
+	if n.Mode != ModeRole {
+		i.add([]state.Compare{unchanged(authorityKey(n.Name), n.revision)})
+	}
+	return err
 }
 
 func revisionOf(kv *mvcc.KV) int64 {
@@ -226,6 +246,9 @@ func requestKey(issuer string, r SignRequest, csr *x509.CertificateRequest) []by
 	parts := []string{issuer, r.Profile, string(csr.Raw), r.Subject.String(), fmt.Sprint(r.Subject == nil, r.Hosts == nil), strings.Join(r.Hosts, ","), r.Life.String()}
 	if r.grant != "" {
 		parts = append(parts, r.grant)
+	}
+	if r.workload != nil {
+		parts = append(parts, r.workload.subject)
 	}
 	for _, part := range parts {
 		fmt.Fprintf(h, "%d:%s", len(part), part)
@@ -312,47 +335,14 @@ func (s *signing) Request(ctx context.Context, who policy.Principal, g *Grant, r
 	}
 	if r.Authority != "" && r.Authority != g.Authority {
 		err := ca.ErrLimits.WithHint("it is for the authority %s", g.Authority)
-		s.o.Core.RecordRefusal(who, actionIssue, err)
+		s.refused(ctx, who, actionIssue, err)
 		return nil, err
 	}
-	r.Authority, r.grant = g.Authority, g.ID
+	if r.Authority, r.grant, r.via = g.Authority, g.ID, viaGrant; g.OIDC != nil {
+		if r.via = viaOIDC; r.workload == nil {
+			return nil, noGrant()
+		}
+	}
+	s.uses.NoteUse(string(grantKey(g.ID)))
 	return s.sign(ctx, who, r)
-}
-
-// ofNode checks the certificate of a swarm's node, and returns what has to hold and what is to be written besides. A swarm reads no revocation lists, and
-// asks again and again for nodes that it knows: so a node whose certificate was revoked gets no other one.
-func (s *signing) ofNode(ctx context.Context, n *Named, r SignRequest, made *ca.Certificate) (conditions []state.Compare, puts []*state.Put, err error) {
-	if r.Profile != profileSwarmNode {
-		return nil, nil, nil
-	}
-	if r.Subject != nil {
-		if err := wholeSubject(n, r.Subject, made); err != nil {
-			return nil, nil, err
-		}
-	}
-	next, id := ca.Name(made.Leaf, n.Certificate()), made.Subject.CommonName()
-	key := swarmNodeKey(n.Name, id)
-	kv, err := s.kv(ctx, key)
-	if err != nil {
-		return nil, nil, err
-	}
-	conditions, puts = []state.Compare{unchanged(key, revisionOf(kv))}, []*state.Put{put(key, []byte(next.Issuer+"/"+next.Serial))}
-	if kv == nil {
-		return conditions, puts, nil
-	}
-	issuer, serial, _ := strings.Cut(string(kv.Value), "/")
-	gone, err := s.kv(ctx, state.RevokedKey(policy.Certificate{Issuer: issuer, Serial: serial}))
-	if err != nil {
-		return nil, nil, err
-	}
-	if gone != nil {
-		old, err := parseRevocation(gone)
-		if err != nil {
-			return nil, nil, err
-		}
-		if ca.Reasons()[old.Reason] != reasonReplaced {
-			return nil, nil, errNodeRevoked.WithHint("remove the node from the swarm (docker node rm --force %s); as a new one it can join again", id)
-		}
-	}
-	return append(conditions, unchanged(state.RevokedKey(policy.Certificate{Issuer: issuer, Serial: serial}), revisionOf(gone))), puts, nil
 }

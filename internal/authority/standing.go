@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"golang.org/x/crypto/ocsp"
+
 	"holdfast.dev/holdfast/internal/ca"
 	"holdfast.dev/holdfast/internal/policy"
 	"holdfast.dev/holdfast/internal/state"
@@ -47,8 +48,9 @@ func (re *responder) Standing(ctx context.Context, n *Named, serial *big.Int) (S
 	return Standing{Issued: kv != nil}, err
 }
 
-// SignStatus signs an OCSP answer with the authority's own key.
-func (re *responder) SignStatus(ctx context.Context, n *Named, r ocsp.Response) ([]byte, error) {
+// SignStatus signs an OCSP answer with the authority's own key. nonce, if not nil, is the value of
+// the request's nonce extension.
+func (re *responder) SignStatus(ctx context.Context, n *Named, r ocsp.Response, nonce []byte) ([]byte, error) {
 	key, err := re.signers.signer(ctx, n)
 	if err != nil {
 		return nil, err
@@ -60,7 +62,14 @@ func (re *responder) SignStatus(ctx context.Context, n *Named, r ocsp.Response) 
 		// nginx looks for the signer only in the answer and in the chain of its own certificate, which has no root.
 		r.Certificate = n.Certificate()
 	}
-	out, err := ocsp.CreateResponse(n.Certificate(), n.Certificate(), r, key)
+	signer := key
+	if nonce != nil {
+		signer = ca.Unsigned{Signer: key}
+	}
+	out, err := ocsp.CreateResponse(n.Certificate(), n.Certificate(), r, signer)
+	if err == nil && nonce != nil {
+		out, err = ca.SignWithNonce(re.o.Rand, out, nonce, key, r.SignatureAlgorithm)
+	}
 	if err != nil {
 		return nil, fmt.Errorf("sign an OCSP answer of %s: %w", n.Name, err)
 	}

@@ -6,6 +6,7 @@ import (
 	"errors"
 	"fmt"
 	"slices"
+	"strings"
 
 	"holdfast.dev/holdfast/internal/ca"
 	"holdfast.dev/holdfast/internal/policy"
@@ -31,7 +32,7 @@ func (sw *swarms) manages(ctx context.Context, n *Named, who policy.Principal, s
 		r = new(swarmRecord)
 	}
 	if shown.Issuer == ca.KeyDigest(n.Certificate()) {
-		return r, nil
+		return r, sw.refuseDemoted(ctx, n, shown, swarm)
 	}
 	roots, err := r.certificates()
 	if err != nil {
@@ -41,6 +42,29 @@ func (sw *swarms) manages(ctx context.Context, n *Named, who policy.Principal, s
 		return nil, ErrNotManager.WithHint("its certificate is of another CA, from which the swarm %s does not move here (holdfast swarm move %s)", swarm, n.Name)
 	}
 	return r, nil
+}
+
+// refuseDemoted returns an error if the node of a manager's certificate has another role by now.
+// The certificate is valid until it expires, and could otherwise request its own successor.
+func (sw *swarms) refuseDemoted(ctx context.Context, n *Named, shown policy.Certificate, swarm string) (err error) {
+	defer func() {
+		if errors.Is(err, ErrNoSuchCertificate) { // a restored cluster may lack a record
+			err = nil
+		}
+	}()
+	own, err := sw.records.issued(ctx, shown, false)
+	if err != nil {
+		return err
+	}
+	name, err := sw.row(ctx, swarmNodeKey(n.Name, own.Subject))
+	if err != nil || name == nil {
+		return err
+	}
+	newest, err := sw.records.issued(ctx, parseName(string(name)), false)
+	if err == nil && newest.DN != own.DN && strings.Contains(newest.DN, "/O="+swarm+"/") {
+		err = ErrNotManager.WithHint("the node has a newer certificate with another role; a manager can promote it again (docker node promote)")
+	}
+	return err
 }
 
 // EnrolNode issues the certificate of a node to a manager of the same swarm, as Enrol does. The caller has read swarm in the manager's certificate.
@@ -55,7 +79,7 @@ func (sw *swarms) EnrolNode(ctx context.Context, who policy.Principal, swarm str
 		}
 		return nil, err
 	}
-	r.Profile = profileSwarmNode
+	r.Profile, r.via = profileSwarmNode, viaSwarm
 	return sw.signing.Enrol(ctx, who, r)
 }
 
@@ -85,21 +109,14 @@ func (sw *swarms) CertifySwarm(ctx context.Context, who policy.Principal, name, 
 	if err != nil {
 		return nil, err
 	}
-	record := newRecord(made, profileSwarmCA, who)
 	subject, err := ca.SubjectOf(made)
 	if err != nil {
 		return nil, err
 	}
-	record.Subject, record.DN, record.Swarm, record.Renewable = subject.CommonName(), subject.String(), swarm, new(bool)
-	names := ca.Name(made, n.Certificate())
-	row, err := putJSON(issuedKey(names.Issuer, names.Serial), record)
-	if err != nil {
-		return nil, err
-	}
-	if err := sw.o.Core.RecordControl(who, actionIssue, fmt.Sprintf("%s certificate %s/%s of %v for the swarm %s by the authority %s", record.Profile, names.Issuer, names.Serial, subject, swarm, n.Name)); err != nil {
-		return nil, err
-	}
-	done, err := sw.commit(ctx, who, []state.Compare{absent(row.Key), unchanged(authorityKey(n.Name), n.revision)}, row)
+	i := newIssuance(made, n.Certificate(), profileSwarmCA, viaSwarm, who)
+	i.record.Subject, i.record.DN, i.record.Swarm, i.record.Renewable = subject.CommonName(), subject.String(), swarm, new(bool)
+	i.add([]state.Compare{unchanged(authorityKey(n.Name), n.revision)})
+	done, err := sw.records.keep(ctx, who, i, actionIssue, fmt.Sprintf("%s certificate %s of %v for the swarm %s by the authority %s", profileSwarmCA, nameText(i.name), subject, swarm, n.Name))
 	if err == nil && !done {
 		err = ErrMoved
 	}
@@ -108,3 +125,59 @@ func (sw *swarms) CertifySwarm(ctx context.Context, who policy.Principal, name, 
 
 // profileSwarmNode is the profile of certificates that a Docker swarm renews itself.
 const profileSwarmNode = "swarm-node"
+
+// ofNode makes a certificate the newest one of a swarm's node, and a successor of the one before.
+func (s *signing) ofNode(ctx context.Context, n *Named, r SignRequest, made *ca.Certificate, i *issuance) error {
+	if r.Subject != nil {
+		if err := wholeSubject(n, r.Subject, made); err != nil {
+			return err
+		}
+	}
+	id := made.Subject.CommonName()
+	i.add(nil, put(swarmNodeKey(n.Name, id), []byte(nameText(i.name))))
+	newest, record, err := s.records.newestOfNode(ctx, n, id, i)
+	if err != nil || record == nil {
+		return err
+	}
+	switch err := s.records.join(ctx, i, newest, record); {
+	case errors.Is(err, ErrRenewRevoked):
+		return nodeRevoked(id)
+	case !errors.Is(err, ErrRenewsTooOften): // then a new line begins: a swarm must not lose a node over that
+		return err
+	}
+	return nil
+}
+
+// newestOfNode returns the newest certificate of a swarm's node, and makes i depend on it. record is
+// nil if there is none. A swarm reads no CRLs, and asks again and again for nodes that it knows: so a
+// node whose certificate was revoked gets no other one.
+func (rs *records) newestOfNode(ctx context.Context, n *Named, id string, i *issuance) (newest policy.Certificate, record *issuedRecord, err error) {
+	key := swarmNodeKey(n.Name, id)
+	kv, err := rs.kv(ctx, key)
+	if i.add([]state.Compare{unchanged(key, revisionOf(kv))}); err != nil || kv == nil {
+		return newest, nil, err
+	}
+	newest = parseName(string(kv.Value))
+	gone, err := rs.kv(ctx, state.RevokedKey(newest))
+	if err != nil {
+		return newest, nil, err
+	}
+	i.add([]state.Compare{unchanged(state.RevokedKey(newest), revisionOf(gone))})
+	if gone != nil {
+		old, err := parseRevocation(gone)
+		if err != nil {
+			return newest, nil, err
+		}
+		if old.Reason != reasonSuperseded {
+			return newest, nil, nodeRevoked(id)
+		}
+	}
+	if record, err = rs.issued(ctx, newest, false); errors.Is(err, ErrNoSuchCertificate) {
+		err = nil
+	}
+	return newest, record, err
+}
+
+func nodeRevoked(id string) error {
+	return errNodeRevoked.WithHint("remove the node from the swarm (docker node rm --force %s); as a new one it can join again", id)
+}

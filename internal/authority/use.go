@@ -15,7 +15,7 @@ func ownRows() []string {
 	return []string{
 		"root/", "secret/issuer/", "secret/root/", "secret/gossip", "gossip-address/", "pin/", "crl/", "crl-floor/", "changed/", "journal/", heldByPrefix, requestPrefix, tokenPrefix,
 		"encryption/", "secret/encryption/", rotationKey, adoptedPrefix, "secret/backup/signer", "backup/signer", "backup/newest", "backup/root-key",
-		"backup/recovery-withdrawn", certlog.Rows, certlog.KeyRow,
+		"backup/recovery-withdrawn", usedPrefix, linePrefix, hostPrefix, sparedKey, certlog.Rows, certlog.KeyRow,
 	}
 }
 
@@ -63,7 +63,7 @@ func UseOf(kv *mvcc.KV, system string) (string, error) {
 		return "keys for API servers", nil
 	case "grant":
 		return "a grant of certificates", nil
-	case "grantee", "granted", "acme", "est", "secret": // each stands beside a row that was named
+	case "grantee", "granted", "oidc", "compromised", "acme", "est", "secret": // each stands beside a row that was named
 		return "", nil
 	}
 	return "data of the kind " + kind, nil

@@ -28,9 +28,10 @@ const FormerName = "former"
 
 // FollowRequest says which standby asks for the log, and how far it has come.
 type FollowRequest struct {
-	Standby   string // its name, for people
-	Recipient string // age's public key of the standby
-	Cluster   uint64 // that it follows; 0: whichever is asked
+	Standby   string   // its name, for people
+	Recipient string   // age's public key of the standby
+	Public    []string // HOST:PORT of the public ports that it opens when it takes over
+	Cluster   uint64   // that it follows; 0: whichever is asked
 	// After is the newest entry that the standby has. Index 0 asks for a full copy first.
 	After state.Position
 }
@@ -68,7 +69,7 @@ func (s *Service) Follow(ctx context.Context, who policy.Principal, r FollowRequ
 	if err := s.confirm(ctx); err != nil {
 		return err
 	}
-	f := &follower{s: s, r: r, by: who.String(), out: wire.NewPartWriter(w), flush: flush, index: r.After.Index, confirmed: confirmed}
+	f := &follower{s: s, r: r, by: who, out: wire.NewPartWriter(w), flush: flush, index: r.After.Index, confirmed: confirmed}
 	defer s.hold(f, 0) // by connection: the next one of the same standby may have begun
 	if r.After.Index == 0 {
 		if err := f.whole(ctx); err != nil {
@@ -85,7 +86,7 @@ func (s *Service) Follow(ctx context.Context, who policy.Principal, r FollowRequ
 type follower struct {
 	s         *Service
 	r         FollowRequest
-	by        string
+	by        policy.Principal
 	out       *wire.PartWriter
 	flush     func() error
 	index     uint64 // of the newest entry that was sent
@@ -203,11 +204,16 @@ const standbyPrefix = "standby/"
 
 // Standby is what the cluster knows of a standby that follows it.
 type Standby struct {
-	Name  string    `json:"name"`
-	Since time.Time `json:"since"` // the first time
-	Seen  time.Time `json:"seen"`  // the last time, to the minute
-	By    string    `json:"by"`    // the certificate or user that it comes with
+	Name        string    `json:"name"`
+	Since       time.Time `json:"since"`                 // the first time
+	Seen        time.Time `json:"seen"`                  // the last time, to the minute
+	By          string    `json:"by"`                    // the certificate or user that it comes with
+	Certificate string    `json:"certificate,omitempty"` // ISSUER/SERIAL
+	Public      []string  `json:"public,omitempty"`      // see FollowRequest
 }
+
+// maxPublic is how many public ports of a standby are noted.
+const maxPublic = 8
 
 // note writes down that the standby follows, so that status can tell on every member when one no longer does.
 func (f *follower) note(ctx context.Context, now time.Time) {
@@ -218,7 +224,10 @@ func (f *follower) note(ctx context.Context, now time.Time) {
 	row := Standby{Name: f.r.Standby, Since: now.UTC().Truncate(time.Second)}
 	_, err := f.s.readJSON(ctx, standbyPrefix+f.r.Standby, true, &row)
 	if err == nil {
-		row.By, row.Seen = f.by, now.UTC().Truncate(time.Second)
+		row.By, row.Seen, row.Public = f.by.String(), now.UTC().Truncate(time.Second), f.r.Public[:min(len(f.r.Public), maxPublic)]
+		if c, ok := f.by.Certificate(); ok {
+			row.Certificate = c.Issuer + "/" + c.Serial
+		}
 		err = f.s.writeJSON(ctx, standbyPrefix+f.r.Standby, row)
 	}
 	if err != nil && ctx.Err() == nil {

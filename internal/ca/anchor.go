@@ -20,7 +20,7 @@ func newAnchor(src Source, own *x509.Certificate, key crypto.Signer, pathLen int
 		return nil, err
 	}
 	t := &x509.Certificate{
-		SerialNumber: serial, RawSubject: own.RawSubject, NotBefore: own.NotBefore, NotAfter: own.NotAfter, SubjectKeyId: own.SubjectKeyId,
+		SerialNumber: serial, RawSubject: own.RawSubject, NotBefore: own.NotBefore, NotAfter: own.NotAfter, SubjectKeyId: own.SubjectKeyId, AuthorityKeyId: own.SubjectKeyId,
 		KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign, IsCA: true, BasicConstraintsValid: true, MaxPathLen: pathLen, MaxPathLenZero: pathLen == 0,
 	}
 	for _, e := range own.Extensions {

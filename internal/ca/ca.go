@@ -161,9 +161,10 @@ func sign(src Source, t, parent *x509.Certificate, pub crypto.PublicKey, by cryp
 	if t.NotBefore.IsZero() {
 		t.NotBefore = src.Now.Add(-Backdate)
 	}
+	// crypto/x509 omits the identifier if both have the same name. During a rotation two CAs have
+	// one name, and without the identifier OpenSSL takes one for the issuer of the other.
+	t.AuthorityKeyId = parent.SubjectKeyId
 	if t != parent {
-		// crypto/x509 omits it if both have the same name, and OpenSSL then takes the certificate for self-signed.
-		t.AuthorityKeyId = parent.SubjectKeyId
 		if parent.NotAfter.Before(t.NotAfter) {
 			t.NotAfter = parent.NotAfter
 		}

@@ -10,6 +10,7 @@ import (
 	"crypto/x509/pkix"
 	"encoding/asn1"
 	"fmt"
+	"maps"
 	"slices"
 	"strings"
 	"time"
@@ -29,6 +30,8 @@ type Order struct {
 	Limits  *Limits                  // what the requester may have; nil: all that the policy allows
 
 	IssuerURLs, OCSPURLs []string // where its certificate is served, and who answers about the status of certificates
+
+	serial string // of a renewal: the serialNumber in the subject, which stays
 }
 
 // Certificate is the result of Certify.
@@ -138,18 +141,35 @@ func (p *Policy) orderedSubject(issuer *x509.Certificate, o Order, out *Certific
 	if err != nil {
 		return nil, err
 	}
+	hosts := o.Hosts
+	if hosts == nil {
+		hosts = o.Request.DNSNames
+	}
+	serial := o.serial
 	if o.Limits != nil {
-		hosts := o.Hosts
-		if hosts == nil {
-			hosts = o.Request.DNSNames
+		if serial, err = o.Limits.serialNumber(asked); err != nil {
+			return nil, err
 		}
 		if asked, err = o.Limits.subject(p, asked, own, hosts); err != nil {
 			return nil, err
 		}
 	}
+	if p.Subject[fieldCommon] == RuleSupplied && len(hosts) > 0 && !slices.ContainsFunc(hosts, fitsCommonName) {
+		lenient := *p // no name fits into a common name, and clients check only the alternative names
+		lenient.Subject = maps.Clone(p.Subject)
+		lenient.Subject[fieldCommon] = RuleOptional
+		p = &lenient
+	}
 	dn, dropped, err := p.subject(asked, own)
 	if err != nil {
 		return nil, err
+	}
+	if serial != "" {
+		dn = append(dn, DNField{fieldSerial, serial})
+		dropped = slices.DeleteFunc(dropped, func(field string) bool { return field == fieldSerial })
+		if err := dn.check(); err != nil {
+			return nil, err
+		}
 	}
 	for _, d := range dropped {
 		out.Notes = append(out.Notes, "left out of the subject, since the policy does not name it: "+d)

@@ -26,6 +26,9 @@ const (
 	fieldEmail   = "emailAddress"
 )
 
+// fieldSerial identifies a device. No policy can name it, but a grant can allow it.
+const fieldSerial = "serialNumber"
+
 // dnAttribute is one kind of field.
 type dnAttribute struct {
 	long, short string
@@ -44,7 +47,7 @@ func dnAttributes() []dnAttribute {
 		{"organizationalUnitName", "OU", "2.5.4.11", 64, true},
 		{fieldCommon, "CN", "2.5.4.3", 64, true},
 		{fieldEmail, "emailAddress", "1.2.840.113549.1.9.1", 255, true},
-		{"serialNumber", "serialNumber", "2.5.4.5", 64, false},
+		{fieldSerial, fieldSerial, "2.5.4.5", 64, false},
 		{"streetAddress", "street", "2.5.4.9", 128, false},
 		{"postalCode", "postalCode", "2.5.4.17", 40, false},
 		{"domainComponent", "DC", "0.9.2342.19200300.100.1.25", 63, false},
@@ -252,7 +255,7 @@ func (dn DN) encode() ([]byte, error) {
 		switch {
 		case a.long == fieldCountry:
 			value = asn1.RawValue{Tag: asn1.TagPrintableString, Bytes: []byte(f.Value)}
-		case a.long == "serialNumber":
+		case a.long == fieldSerial:
 			value = f.Value // PrintableString if it can be one
 		case a.long == fieldEmail || a.short == "DC":
 			value = asn1.RawValue{Tag: asn1.TagIA5String, Bytes: []byte(f.Value)}

@@ -1,6 +1,7 @@
 package ca
 
 import (
+	"crypto/x509"
 	"net"
 	"net/netip"
 	"slices"
@@ -20,14 +21,16 @@ type Limits struct {
 	Hosts    []string `json:"hosts"`             // patterns as in Policy.SANs
 	Profiles []string `json:"profiles"`          //
 	MaxLife  Duration `json:"max-life"`          //
-	Subject  string   `json:"subject,omitempty"` // the other fields of every subject, such as /O=Example/OU=ci
+	Subject  string   `json:"subject,omitempty"` // the other fields of every subject, such as /O=Example/OU=ci; serialNumber is a pattern as in Names
+	// Named is true if an admin has chosen Names. Otherwise Names is only the name of the requester.
+	Named bool `json:"named,omitempty"`
 }
 
 // Limit completes limits for an authority with the subject own: hosts, profiles and lifetime that they do not name are those of the policy as it is
 // now, and the only common name is that of the requester.
 func (p *Policy) Limit(l Limits, requester string, own DN) (Limits, error) {
 	bad := func(format string, args ...any) (Limits, error) { return l, ErrBadPolicy.WithHint(format, args...) }
-	if len(l.Names) == 0 {
+	if l.Named = len(l.Names) > 0; !l.Named {
 		l.Names = []string{requester}
 	}
 	l.Hosts = slices.Clone(l.Hosts)
@@ -65,7 +68,7 @@ func (p *Policy) Limit(l Limits, requester string, own DN) (Limits, error) {
 	if err != nil {
 		return bad("no request could have a subject that the authority accepts: %s", fault.From(err).Hint)
 	}
-	if len(dropped) > 0 {
+	if dropped = slices.DeleteFunc(dropped, func(field string) bool { return field == fieldSerial }); len(dropped) > 0 {
 		return bad("the authority's policy has no subject field %s", strings.Join(dropped, ", "))
 	}
 	return l, nil
@@ -108,7 +111,7 @@ func (l *Limits) complete(p *Policy, own, asked, fixed DN) (dn DN) {
 			dn = append(dn, DNField{field, v})
 		}
 	}
-	for _, f := range fixed {
+	for _, f := range slices.Concat(fixed, asked) { // the policy leaves these out, with a note
 		if !slices.Contains(PolicyFields(), f.Name) {
 			dn = append(dn, f)
 		}
@@ -116,11 +119,27 @@ func (l *Limits) complete(p *Policy, own, asked, fixed DN) (dn DN) {
 	return dn
 }
 
-// subject returns the subject that a request gets. A request may name the fixed fields or leave them out; others are refused. If it has no common name
-// where the policy wants one, as those of ACME clients, that is its first host name that is not too long.
+// serialNumber returns the serial number of a device that belongs in its subject. It is empty
+// unless the limits have a pattern for it.
+func (l *Limits) serialNumber(asked DN) (string, error) {
+	fixed, err := l.fixed()
+	patterns, given := fixed.Get(fieldSerial), asked.Get(fieldSerial)
+	switch {
+	case err != nil || len(patterns) == 0:
+		return "", err
+	case len(given) == 0 && !strings.Contains(patterns[0], "*"):
+		return patterns[0], nil
+	case len(given) == 1 && MatchText(patterns[0], given[0]):
+		return given[0], nil
+	}
+	return "", ErrLimits.WithHint("the subject needs one serialNumber that matches %q", patterns[0])
+}
+
+// subject returns the subject that a request gets. A request may name the fixed fields or leave them out; other fields that a policy can name are
+// refused. If it has no common name where the policy wants one, as those of ACME clients, that is its first host name that is not too long.
 func (l *Limits) subject(p *Policy, asked, own DN, hosts []string) (DN, error) {
 	if len(asked.Get(fieldCommon)) == 0 && p.Subject[fieldCommon] == RuleSupplied {
-		if i := slices.IndexFunc(hosts, func(h string) bool { return len(h) <= 64 }); i >= 0 {
+		if i := slices.IndexFunc(hosts, fitsCommonName); i >= 0 {
 			asked = append(slices.Clone(asked), DNField{fieldCommon, hosts[i]})
 		}
 	}
@@ -147,15 +166,45 @@ func (l *Limits) allow(form Form, dn DN, names altNames) error {
 		return ErrLimits.WithHint("%s", strings.ReplaceAll(withoutRemedy(err), "this authority certifies", "it allows"))
 	}
 	name := dn.CommonName()
-	same := func(other string) bool { return strings.EqualFold(name, other) }
-	if name == "" || slices.ContainsFunc(names.all(), same) || slices.ContainsFunc(l.Names, func(pattern string) bool { return anyText(pattern, name) }) {
+	switch {
+	case name == "" || slices.ContainsFunc(l.Names, func(pattern string) bool { return MatchText(pattern, name) }):
 		return nil
+	case !slices.ContainsFunc(names.all(), func(other string) bool { return strings.EqualFold(name, other) }):
+		return ErrLimits.WithHint("the common name %q is neither among the names that the grant is for (%s) nor a host name in the request", name, strings.Join(l.Names, ", "))
+	case !l.hostMayBeUser(form, name, names):
+		return ErrLimits.WithHint("the common name of a client certificate is a user name, and the grant is for %s: for %q an admin must allow that name (--name) or its domain (--host)",
+			strings.Join(l.Names, ", "), name)
 	}
-	return ErrLimits.WithHint("the common name %q is neither among the names that the grant is for (%s) nor a host name in the request", name, strings.Join(l.Names, ", "))
+	return nil
 }
 
-// anyText compares text with a pattern in which * stands for any text.
-func anyText(pattern, text string) bool {
+// hostMayBeUser reports whether one of a certificate's alternative names may be its common name too.
+// Servers take the common name of a client for a user, and any word is a host name. So a pattern
+// that allows every host must not allow every user.
+func (l *Limits) hostMayBeUser(form Form, name string, names altNames) bool {
+	has := func(u x509.ExtKeyUsage) bool { return slices.Contains(form.usages, u) }
+	isDNS := slices.ContainsFunc(names.dns, func(host string) bool { return strings.EqualFold(name, host) })
+	if !isDNS || !has(x509.ExtKeyUsageClientAuth) && !has(x509.ExtKeyUsageAny) {
+		return true
+	}
+	narrow := Policy{Wildcards: true, SANs: slices.DeleteFunc(slices.Clone(l.Hosts), func(p string) bool { return p == "dns:*" || p == "dns:**" })}
+	return narrow.allowHost(name) == nil || !l.Named && has(x509.ExtKeyUsageServerAuth) && strings.Contains(name, ".")
+}
+
+// AllowRenewal returns an error unless the limits allow the names and the profile of a certificate.
+// Earlier releases have issued client certificates for a qualified host name, which stay renewable
+// wherever a server could have that common name.
+func (l *Limits) AllowRenewal(form Form, cert *x509.Certificate) error {
+	dn, err := SubjectOf(cert)
+	if err != nil {
+		return err
+	}
+	form.usages = append(slices.Clone(form.usages), x509.ExtKeyUsageServerAuth)
+	return l.allow(form, dn, altNames{dns: cert.DNSNames, ips: cert.IPAddresses, emails: cert.EmailAddresses, uris: cert.URIs})
+}
+
+// MatchText compares text with a pattern in which * stands for any text.
+func MatchText(pattern, text string) bool {
 	parts := strings.Split(pattern, "*")
 	if len(parts) == 1 {
 		return pattern == text

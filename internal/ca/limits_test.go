@@ -121,7 +121,7 @@ func TestAnyText(t *testing.T) {
 	} {
 		for i, want := range []bool{true, false} {
 			for _, name := range names[i] {
-				if anyText(pattern, name) != want {
+				if MatchText(pattern, name) != want {
 					t.Errorf("%q and %q: not %v", pattern, name, want)
 				}
 			}

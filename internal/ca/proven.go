@@ -3,6 +3,7 @@ package ca
 import (
 	"crypto/x509"
 	"slices"
+	"time"
 )
 
 // Some clients prove that they hold host names, as with ACME, and nothing else. Their certificates have these names, and as the subject only
@@ -12,6 +13,9 @@ import (
 func (p *Policy) CheckProven(profile string) error {
 	if !slices.Contains(p.Profiles, profile) {
 		return ErrPolicy.WithHint("the authority has no profile %s%s", profile, remedy(listFlag("--profiles", p.Profiles, profile)))
+	}
+	if form, _ := p.Form(profile); !form.forTLS() {
+		return ErrPolicy.WithHint("the profile %s grants more than a proven host name justifies: use a profile for TLS, such as server or client", profile)
 	}
 	for _, field := range PolicyFields() {
 		if field != fieldCommon && p.Subject[field] == RuleSupplied {
@@ -44,13 +48,29 @@ func (p *Policy) ProvenSubject(issuer *x509.Certificate, names []string) (DN, er
 				dn = append(dn, DNField{field, v})
 			}
 		case field == fieldCommon && rule != "":
-			// Clients look at the alternative names only; a common name has 64 characters at most.
-			if at := slices.IndexFunc(names, func(n string) bool { return len(n) <= 64 }); at >= 0 {
+			if at := slices.IndexFunc(names, fitsCommonName); at >= 0 {
 				dn = append(dn, DNField{field, names[at]})
-			} else if rule == RuleSupplied {
-				return nil, ErrPolicy.WithHint("the policy wants a common name, and each name is longer than the 64 characters that it may have: add a shorter one")
 			}
 		}
 	}
 	return dn, nil
+}
+
+// fitsCommonName reports whether a name is short enough for a common name (RFC 5280, appendix A.1).
+func fitsCommonName(name string) bool { return len(name) <= 64 }
+
+// forTLS reports whether a profile is only for TLS servers and clients that are known by a host name.
+func (f Form) forTLS() bool {
+	other := func(u x509.ExtKeyUsage) bool {
+		return u != x509.ExtKeyUsageServerAuth && u != x509.ExtKeyUsageClientAuth
+	}
+	return len(f.usages) > 0 && !slices.ContainsFunc(f.usages, other) && f.Name != spiffeForm && f.Name != "swarm-node"
+}
+
+// Expiry returns when a certificate of a profile would expire, or why it cannot have this lifetime.
+func (p *Policy) Expiry(now time.Time, issuer *x509.Certificate, profile string, life time.Duration) (time.Time, error) {
+	rules := p.For(profile)
+	life, err := rules.life(now, issuer, life)
+	_, end := rules.validity(now, life)
+	return end, err
 }

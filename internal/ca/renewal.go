@@ -86,7 +86,7 @@ func (p *Policy) Renewal(old *x509.Certificate, csr *x509.CertificateRequest, fo
 	if err != nil {
 		return Order{}, err
 	}
-	if len(asked) > 0 && !slices.Equal(asked, has) {
+	if !sameSubject(asked, has, p.Subject) {
 		return Order{}, ErrPolicy.WithHint("a renewal keeps the subject of the certificate, and the request has another one: an admin can issue another certificate (holdfast ca issue)")
 	}
 	request := &x509.CertificateRequest{
@@ -97,7 +97,28 @@ func (p *Policy) Renewal(old *x509.Certificate, csr *x509.CertificateRequest, fo
 	if life <= 0 { // the authority is younger than the backdated hour, so the certificate began with it
 		life = time.Duration(p.Life)
 	}
-	return Order{Form: form, Request: request, Life: life, CRLURLs: crlURLs}, nil
+	order := Order{Form: form, Request: request, Life: life, CRLURLs: crlURLs}
+	if serials := has.Get(fieldSerial); len(serials) > 0 {
+		order.serial = serials[0]
+	}
+	return order, nil
+}
+
+// sameSubject reports whether a renewal asks for nothing but the subject that its certificate has.
+// Devices repeat their first request, with the fields that were left out or filled in then.
+func sameSubject(asked, has DN, rules map[string]Rule) bool {
+	return !slices.ContainsFunc(asked, func(f DNField) bool {
+		leftOut := rules[f.Name] == "" && len(has.Get(f.Name)) == 0
+		return !leftOut && !slices.Contains(has, f)
+	})
+}
+
+// IssuedAt returns when a named CA has issued a certificate, which is backdated.
+func IssuedAt(cert *x509.Certificate) time.Time {
+	if at := cert.NotBefore.Add(longBackdate); at.Before(cert.NotAfter) {
+		return at
+	}
+	return cert.NotBefore
 }
 
 // CheckRenewable returns an error if a certificate ended too long ago to be renewed, or has not begun yet.

@@ -1,6 +1,8 @@
 package certagent
 
 import (
+	"bytes"
+	"cmp"
 	"context"
 	"crypto/sha256"
 	"encoding/hex"
@@ -15,14 +17,17 @@ import (
 	"sync"
 	"time"
 
+	"holdfast.dev/holdfast/internal/adminapi"
 	"holdfast.dev/holdfast/internal/authn"
+	"holdfast.dev/holdfast/internal/authority"
 	"holdfast.dev/holdfast/internal/fault"
 	"holdfast.dev/holdfast/internal/pemfile"
 	"holdfast.dev/holdfast/internal/userfile"
+	"holdfast.dev/holdfast/internal/wait"
 )
 
 const (
-	// maxRest is the longest time between two looks at a certificate and at what is trusted.
+	// maxRest is the longest time between two looks at a certificate's files while the cluster's answers stay the same.
 	maxRest = 5 * time.Minute
 	// loadedFile has the digest of the files that the program was last told to read.
 	loadedFile = ".loaded"
@@ -47,13 +52,18 @@ func New(c *Config, env authn.Env, log *slog.Logger) (*Agent, error) {
 		if err != nil {
 			return nil, fmt.Errorf("%w: %s: %w", ErrConfig, one.Dir, err)
 		}
-		k := &keeper{Certificate: one, store: In(one.Dir), agent: a, attributes: attributes, log: log.With("certificate", one.Dir), told: map[string]complaint{}}
-		if len(one.Copy.names()) == 0 {
+		k := a.newKeeper(one, In(one.Dir))
+		if k.attributes = attributes; len(one.Copy.names()) == 0 {
 			k.store.Attributes = attributes
 		}
-		a.keepers = append(a.keepers, k)
 	}
 	return a, nil
+}
+
+func (a *Agent) newKeeper(c Certificate, s Store) *keeper {
+	k := &keeper{Certificate: c, store: s, tracker: NewTracker(a.env, s.Origin), agent: a, log: a.log.With("certificate", c.Dir), told: map[string]complaint{}}
+	a.keepers = append(a.keepers, k)
+	return k
 }
 
 // Run keeps the certificates fresh until ctx ends. It calls ready when each was looked at once, and renewed if it had to be: a program that starts
@@ -78,8 +88,15 @@ type keeper struct {
 	Certificate
 	store      Store
 	attributes Attributes // of the files that the program reads
+	tracker    *Tracker
+	port       ClientPort // see NewOwn; otherwise nil
+	issuer     string     // with port
 	agent      *Agent
 	log        *slog.Logger
+
+	adopted    *authority.Trust // what the files have; nil: the last attempt failed
+	reported   string           // the certificate and the digest of the last check-in
+	reportedAt time.Time
 
 	refused string // the serial number of a certificate that must not be renewed
 	again   time.Time
@@ -110,31 +127,89 @@ func (k *keeper) keep(ctx context.Context, looked func()) {
 		if k.report(ctx, stepReload, err); err != nil {
 			rest = min(rest, reloadRest)
 		}
-		timer := time.NewTimer(rest)
-		select {
-		case <-ctx.Done():
-			timer.Stop()
+		if !k.pause(ctx, rest, err == nil) {
 			return
-		case <-timer.C:
 		}
+	}
+}
+
+// pause keeps track of the cluster until rest has passed, or the cluster reports something that the
+// files lack. loaded says whether the program has read the files. It returns false if ctx has ended.
+func (k *keeper) pause(ctx context.Context, rest time.Duration, loaded bool) bool {
+	for end := time.Now().Add(rest); ; {
+		if loaded {
+			k.checkIn(ctx)
+		}
+		if !wait.For(ctx, min(trackEvery, time.Until(end))) || !time.Now().Before(end) {
+			return ctx.Err() == nil
+		}
+		t, err := k.trust(ctx)
+		if k.report(ctx, stepRefresh, cmp.Or(err, k.learned(&t))); err == nil && (k.adopted == nil || !bytes.Equal(t.Digest(), k.adopted.Digest()) || t.Replaced != k.adopted.Replaced) {
+			return true
+		}
+	}
+}
+
+// learned passes an answer of the cluster on to the program, and returns what could not be stored.
+func (k *keeper) learned(t *authority.Trust) error {
+	if k.port == nil || t.Cluster == "" || t.Stale || t.TakenOver {
+		return k.tracker.Unsaved()
+	}
+	return errors.Join(k.port.Learned(t), k.tracker.Unsaved())
+}
+
+// refresh stores what the cluster says to trust.
+func (k *keeper) refresh(ctx context.Context, h *held) error {
+	k.adopted = nil
+	t, err := k.trust(ctx)
+	if err != nil {
+		return err
+	}
+	if err = k.store.adopt(&t, h); err == nil {
+		k.adopted = &t
+	}
+	return errors.Join(err, k.learned(&t))
+}
+
+// checkIn tells the cluster what this host trusts, so that a rotation can name the hosts that are behind.
+func (k *keeper) checkIn(ctx context.Context) {
+	if k.adopted == nil || k.told[stepWrite].text != "" {
+		return
+	}
+	h, err := k.store.loadPair()
+	origin, other := k.tracker.Origin()
+	if err != nil || other != nil {
+		return // look reports it
+	}
+	state, now := h.leaf().SerialNumber.Text(16)+string(k.adopted.Digest()), k.agent.env.Now()
+	if state == k.reported && now.Sub(k.reportedAt).Abs() < authority.CheckInEvery {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, trackEvery)
+	defer cancel()
+	k.reported, k.reportedAt = state, now
+	if err := adminapi.NewRenewer(k.agent.env, origin).CheckIn(ctx, h.leaf(), h.key, k.adopted.Digest()); err != nil && !final(err) {
+		k.reportedAt = now.Add(reloadRest - authority.CheckInEvery) // soon again
+		k.log.Debug("the cluster was not told what this host trusts", "error", err)
 	}
 }
 
 // look renews the certificate if it is time, refreshes what is trusted, and writes the copies. It returns how long to wait.
 func (k *keeper) look(ctx context.Context) time.Duration {
 	h, err := k.store.load()
+	if err == nil && k.port == nil {
+		_, err = k.tracker.Origin()
+	}
 	k.report(ctx, stepRead, err)
 	if err != nil {
 		return maxRest / 10
 	}
+	k.report(ctx, stepRefresh, k.refresh(ctx, h)) // first, so that a renewal goes to the current cluster
 	renewed, err := k.renewIfDue(ctx, h)
-	if !renewed { // a renewal refreshes the rest too
-		k.report(ctx, stepRefresh, k.store.refresh(ctx, k.agent.env, h))
-	}
-	if h.replaced && err == nil {
-		renewed, err = k.renewIfDue(ctx, h)
-	}
 	k.report(ctx, stepRenew, err)
+	if err != nil && h.replaced && !final(err) {
+		k.adopted = nil // try again at the next answer of the cluster
+	}
 	if renewed {
 		if h, err = k.store.load(); err != nil {
 			k.report(ctx, stepRead, err)
@@ -176,9 +251,7 @@ func (k *keeper) renewIfDue(ctx context.Context, h *held) (bool, error) {
 	if now.Before(k.due(h)) && !h.replaced || k.refused == serial && now.Before(k.again) {
 		return false, nil
 	}
-	ctx, cancel := context.WithTimeout(ctx, askLimit)
-	defer cancel()
-	answer, err := k.store.renew(ctx, k.agent.env, h, k.NewKey)
+	answer, err := k.renew(ctx, h)
 	if err != nil {
 		if final(err) { // another certificate in the directory is tried at once
 			k.refused, k.again = serial, now.Add(min(time.Hour, h.leaf().NotAfter.Sub(h.issued)/10))

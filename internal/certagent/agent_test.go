@@ -110,7 +110,7 @@ func (c *cluster) issue(name string) string {
 	check(c.t, err)
 	keyText, err := ca.EncodeKey(key)
 	check(c.t, err)
-	origin, err := EncodeOrigin(*c.own.Origin(s.Named))
+	origin, err := c.own.Origin(s.Named).Text()
 	check(c.t, err)
 	anchors, err := c.own.Anchors(c.t.Context(), s.Named)
 	check(c.t, err)

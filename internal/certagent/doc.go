@@ -1,6 +1,6 @@
 // Package certagent keeps certificates on a host fresh, for programs that only read files.
 //
-// Job: renew the certificate in a directory that `holdfast ca issue` has written; refresh what is trusted; copy the files to where a program wants
+// Job: keep track of the cluster, for all programs on hosts (Tracker); renew the certificate in a directory that `holdfast ca issue` has written; refresh what is trusted; copy the files to where a program wants
 // them, with owner and mode; run the command by which the program reads them again; metrics. Not its job: what may be renewed (authority), the
 // requests (adminapi), flags and signals (cmd).
 //

@@ -4,11 +4,11 @@ import (
 	"context"
 	"crypto"
 	"crypto/x509"
+	"errors"
 	"fmt"
 	"path/filepath"
 	"slices"
 
-	"holdfast.dev/holdfast/internal/adminapi"
 	"holdfast.dev/holdfast/internal/authn"
 	"holdfast.dev/holdfast/internal/authority"
 	"holdfast.dev/holdfast/internal/ca"
@@ -41,7 +41,7 @@ func (s Store) CheckWritable() error {
 // Adopt stores the roots and public ports that a member has reported for the certificate's CA.
 func (s Store) Adopt(i *authority.Info) error {
 	if i.Renew != nil {
-		if err := s.keepOrigin(*i.Renew); err != nil {
+		if err := writeOrigin(s.Origin, *i.Renew); err != nil {
 			return err
 		}
 	}
@@ -60,30 +60,23 @@ func (s Store) Put(chain []byte) error {
 	return s.keep(chain, h.keyText)
 }
 
-// Refresh stores the roots that the cluster's public ports report. It also reports whether a
-// rotation has replaced the certificate's issuer.
+// Refresh stores the members and roots that the cluster's public ports report. It also reports
+// whether a rotation has replaced the certificate's issuer.
 func (s Store) Refresh(ctx context.Context, env authn.Env) (replaced bool, err error) {
 	h, err := s.load()
 	if err != nil {
 		return false, err
 	}
-	err = s.refresh(ctx, env, h)
+	tracker := NewTracker(env, s.Origin)
+	t, err := tracker.Look(ctx)
+	if err == nil {
+		err = errors.Join(s.adopt(&t, h), tracker.Unsaved())
+	}
 	return h.replaced, err
 }
 
-func (s Store) refresh(ctx context.Context, env authn.Env, h *held) error {
-	ctx, cancel := context.WithTimeout(ctx, askLimit)
-	defer cancel()
-	t, err := adminapi.NewRenewer(env, h.origin).Trust(ctx)
-	if err != nil {
-		return err
-	}
-	if len(t.Roots) > 0 && !slices.Equal(t.Roots, h.origin.Roots) {
-		o := authority.Origin{Authority: h.origin.Authority, Members: h.origin.Members, Roots: t.Roots}
-		if err := s.keepOrigin(o); err != nil {
-			return err
-		}
-	}
+// adopt stores the CA bundle of an answer, and notes in h whether its issuer was replaced.
+func (s Store) adopt(t *authority.Trust, h *held) error {
 	if t.Replaced != "" {
 		former, err := ca.ParseCertificates([]byte(t.Replaced))
 		if err != nil {

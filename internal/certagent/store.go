@@ -16,8 +16,6 @@ import (
 	"slices"
 	"time"
 
-	"go.yaml.in/yaml/v3"
-
 	"holdfast.dev/holdfast/internal/adminapi"
 	"holdfast.dev/holdfast/internal/authn"
 	"holdfast.dev/holdfast/internal/authority"
@@ -55,8 +53,7 @@ func In(dir string) Store {
 type held struct {
 	chain   []*x509.Certificate
 	key     crypto.Signer
-	keyText []byte // PEM
-	origin  authority.Origin
+	keyText []byte    // PEM
 	issued  time.Time // when the certificate was issued, as far as one can tell
 
 	replaced bool // another authority has replaced its issuer: others will soon refuse it, or do already
@@ -90,9 +87,6 @@ func (s Store) loadPair() (*held, error) {
 func (s Store) load() (*held, error) {
 	h, err := s.loadPair()
 	if err != nil {
-		return nil, err
-	}
-	if h.origin, err = ReadOrigin(s.Origin); err != nil {
 		return nil, err
 	}
 	info, err := os.Stat(s.Cert)
@@ -158,12 +152,6 @@ func ReadOrigin(name string) (authority.Origin, error) {
 	return o, nil
 }
 
-// EncodeOrigin returns the content of such a file.
-func EncodeOrigin(o authority.Origin) ([]byte, error) {
-	text, err := yaml.Marshal(o)
-	return append([]byte("# Where this certificate is renewed: `holdfast ca renew`, or by itself with `holdfast cert agent`. Not secret.\n"), text...), err
-}
-
 // Renew replaces the certificate by a new one with the same names. With newKey it gets a new key of the same kind; otherwise the key stays, so
 // that certificate and key belong together at every moment.
 func (s Store) Renew(ctx context.Context, env authn.Env, newKey bool) (*adminapi.SignAnswer, error) {
@@ -171,39 +159,65 @@ func (s Store) Renew(ctx context.Context, env authn.Env, newKey bool) (*adminapi
 	if err != nil {
 		return nil, err
 	}
-	return s.renew(ctx, env, h, newKey)
+	t := NewTracker(env, s.Origin)
+	answer, err := s.renew(ctx, t, h, newKey)
+	if err == nil || final(err) {
+		return answer, err
+	}
+	before, _ := t.Origin()
+	if _, other := t.Look(ctx); other != nil { // there may have been a failover
+		return nil, err
+	}
+	if now, _ := t.Origin(); sameOrigin(before, now) {
+		return nil, err
+	}
+	return s.renew(ctx, t, h, newKey)
 }
 
-func (s Store) renew(ctx context.Context, env authn.Env, h *held, newKey bool) (*adminapi.SignAnswer, error) {
+// request returns the key of a renewal, as PEM, and its CSR.
+func (s Store) request(env authn.Env, h *held, newKey bool) (keyText, csr []byte, err error) {
 	for _, name := range []string{s.Cert, s.Key, s.Origin} { // before a certificate is issued that cannot be written
 		if err := mustTake(filepath.Dir(name)); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 	}
 	src := ca.Source{Now: env.Now(), Rand: env.Rand}
 	key, keyText := h.key, h.keyText
 	if newKey {
-		var err error
 		if key, err = another(src, h.key); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 		if keyText, err = ca.EncodeKey(key); err != nil {
-			return nil, err
+			return nil, nil, err
 		}
 	}
-	csr, err := ca.NewLeafRequest(src, key, nil, nil)
+	csr, err = ca.NewLeafRequest(src, key, nil, nil)
+	return keyText, csr, err
+}
+
+func (s Store) renew(ctx context.Context, t *Tracker, h *held, newKey bool) (*adminapi.SignAnswer, error) {
+	origin, err := t.Origin()
 	if err != nil {
 		return nil, err
 	}
-	answer, err := adminapi.NewRenewer(env, h.origin).Renew(ctx, h.leaf(), h.key, csr)
+	keyText, csr, err := s.request(t.env, h, newKey)
+	if err != nil {
+		return nil, err
+	}
+	answer, err := adminapi.NewRenewer(t.env, origin).Renew(ctx, h.leaf(), h.key, csr)
 	if err != nil {
 		return nil, err
 	}
 	if _, err := parse([]byte(answer.Certificate), keyText); err != nil {
 		return nil, fmt.Errorf("the member's answer: %w", err)
 	}
-	if answer.Renew != nil {
-		if err := s.keepOrigin(*answer.Renew); err != nil {
+	if o := answer.Renew; o != nil { // it does not say whether it names all members, so none is dropped
+		origin.Authority = o.Authority
+		if o.Cluster == "" { // an earlier release tells of its members only here
+			origin = *o
+		}
+		t.keep(adminapi.Learn(origin, &authority.Trust{Roots: o.Roots, Cluster: o.Cluster, Members: o.Members, Standbys: o.Standbys, Partial: true}, ""))
+		if err := t.Unsaved(); err != nil {
 			return nil, err
 		}
 	}
@@ -229,14 +243,6 @@ func another(src ca.Source, key crypto.Signer) (crypto.Signer, error) {
 		return ca.GenerateKeyOf(src, fmt.Sprintf("p%d", k.Curve.Params().BitSize))
 	}
 	return nil, errors.New("a key of an unknown kind")
-}
-
-func (s Store) keepOrigin(o authority.Origin) error {
-	text, err := EncodeOrigin(o)
-	if err == nil {
-		_, err = replace(s.Origin, text, Attributes{}, 0o600)
-	}
-	return err
 }
 
 func (s Store) keepCA(text []byte) error {

@@ -251,6 +251,8 @@ type TLS struct {
 	// StaleTrust is how long a member of `holdfast server` without a leader answers holders of certificates other than admins, although it
 	// hears of no revocation. Default: 0, which is no limit.
 	StaleTrust time.Duration `yaml:"stale-trust"`
+	// CloseExpired closes a client's connections when its certificate expires. `holdfast server` always does; etcd and Consul never do.
+	CloseExpired bool `yaml:"-"`
 	// Client and Peer are the files of the two sides.
 	Client TLSFiles `yaml:"-"`
 	Peer   TLSFiles `yaml:"-"`

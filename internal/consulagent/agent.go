@@ -420,6 +420,9 @@ func (a *Agent) keepTime() {
 }
 
 func (a *Agent) tickTLS() {
+	if a.config.TLS.CloseExpired {
+		a.registry.CloseExpired(a.env.Now(), a.log)
+	}
 	for _, i := range []*authn.Identity{a.rpc, a.web} {
 		if i != nil {
 			i.Tick(a.env.Now())

@@ -8,6 +8,7 @@
 package contexts
 
 import (
+	"bytes"
 	"crypto/sha256"
 	"encoding/hex"
 	"errors"
@@ -167,6 +168,24 @@ func prune(all string, keep ...string) error {
 		}
 	}
 	return err
+}
+
+// SaveOrigin writes renew.yaml beside the certificate of a context, so that `holdfast ca renew` works
+// on that directory, and on copies of it.
+func SaveOrigin(dir, name string, text []byte) error {
+	f, err := Load(dir)
+	if err != nil {
+		return err
+	}
+	c, err := f.Get(name)
+	if err != nil {
+		return err
+	}
+	file := filepath.Join(filepath.Dir(c.CertFile), "renew.yaml")
+	if have, err := userfile.ReadConfig(file); err == nil && bytes.Equal(have, text) {
+		return nil
+	}
+	return replace(file, text)
 }
 
 // Touch updates the endpoints of an existing context. Members of one cluster on the same host share the context, so the order in which they

@@ -136,6 +136,13 @@ func (c *Core) State() replica.State {
 	return s
 }
 
+// RemovedMembers returns the IDs of the removed members, as far as this member has applied.
+func (c *Core) RemovedMembers() []uint64 {
+	g := c.acquire()
+	defer g.release()
+	return g.machine.RemovedMembers()
+}
+
 func stateOf(m *state.Machine) replica.State {
 	members := m.Members()
 	s := replica.State{Applied: m.Applied(), Members: make([]replica.Peer, len(members)), Removed: m.RemovedMembers()}

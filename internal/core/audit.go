@@ -79,6 +79,12 @@ func (a *auditTrail) RecordRefusal(who policy.Principal, action string, err erro
 	a.refused(who, action, err)
 }
 
+// RecordRefused records a refusal of a caller that has no principal, such as the holder of a token.
+func (a *auditTrail) RecordRefused(e audit.Event) {
+	a.stats.refusals.Add(1)
+	a.audit.Note(e)
+}
+
 // RecordUse records that another package has used a key for who.
 func (a *auditTrail) RecordUse(who policy.Principal, action, subject string) {
 	a.audit.Note(a.event(who, action, subject, outcomeDone))

@@ -84,3 +84,11 @@ func (c *Core) succeeded() error {
 	}
 	return ErrSucceeded.WithHint("it is at %s. If it did not take over, or is lost: `holdfast read-only off` on the former cluster, and try again", r.Successor)
 }
+
+// TakenOver reports whether another cluster has taken over from this cluster, as far as this member has applied.
+func (c *Core) TakenOver() bool {
+	g := c.acquire()
+	defer g.release()
+	r := g.machine.ReadOnly()
+	return r != nil && r.Successor != ""
+}

@@ -8,6 +8,7 @@ import (
 	"io"
 	"log/slog"
 	"net/http"
+	"strings"
 	"sync/atomic"
 	"time"
 
@@ -121,8 +122,9 @@ func (p *Plugin) decide(q request) answer {
 	return answer{Allow: true}
 }
 
-// cut shortens what a client wrote.
+// cut shortens what a client wrote, and removes the query: it may contain secrets, such as build arguments.
 func cut(uri string) string {
+	uri, _, _ = strings.Cut(uri, "?")
 	const most = 200
 	if len(uri) > most {
 		return uri[:most] + "…"

@@ -171,6 +171,22 @@ func TestDecide(t *testing.T) {
 	}
 }
 
+// TestQueryNotLogged: a query can contain secrets, such as the values of --build-arg.
+func TestQueryNotLogged(t *testing.T) {
+	t.Parallel()
+	for _, user := range []string{"mallory", "bob", "ci", ""} { // revoked, refused, allowed, local
+		q := request{RequestMethod: "POST", RequestURI: "/v1.41/build?buildargs=%7B%22TOKEN%22%3A%22hunter2%22%7D"}
+		if user != "" {
+			q.User, q.UserAuthNMethod, q.RequestPeerCertificates = user, "TLS", [][]byte{certificate(t, user, time.Now().Add(time.Hour))}
+		}
+		var log bytes.Buffer
+		a := newPlugin(t, &log).decide(q)
+		if all := log.String() + a.Msg; strings.Contains(all, "hunter2") || !strings.Contains(log.String(), "uri=/v1.41/build") { // dockerd logs Msg
+			t.Errorf("%q: %s", user, all)
+		}
+	}
+}
+
 // FuzzQuestion: what dockerd passes on of its clients. Whatever it is, there is an answer, and nobody with a certificate passes for the local root.
 func FuzzQuestion(f *testing.F) {
 	f.Add([]byte(`{"RequestMethod":"GET","RequestUri":"/info"}`))

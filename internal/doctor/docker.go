@@ -2,6 +2,7 @@ package doctor
 
 import (
 	"bytes"
+	"cmp"
 	"path/filepath"
 	"regexp"
 	"slices"
@@ -205,6 +206,7 @@ func (e *engine) judge() {
 	if e.inFile {
 		fix = `"tlsverify": true, "tlscacert": "CA.pem", "tlscert": "SERVER.pem", "tlskey": "SERVER-key.pem"`
 	}
+	plugin := cmp.Or(e.options["authorization-plugins"], e.options["authorization-plugin"])
 	for _, h := range e.hosts {
 		a := addressOf(h.text)
 		if !verify && !e.x.decided(!unresolved(a.scheme) && (a.scheme != "" || !mayBeEmpty(h.text)), "--host", h) {
@@ -218,6 +220,8 @@ func (e *engine) judge() {
 		}
 		local := a.local() || a.host == "" && a.port == "" // releases differ on a port without a host
 		switch {
+		case verify && plugin.text != "" && !local:
+			e.x.add("docker-plugin-bypass", plugin.at, "BuildKit requests to "+a.String()+" do not pass the authorization plugin")
 		case verify:
 		case tls && !decided:
 			if !local {

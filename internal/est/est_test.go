@@ -42,10 +42,16 @@ func check(t testing.TB, err error) {
 // newServer returns a server of the authority web, and a token for it.
 func newServer(t testing.TB) (*Server, string) {
 	t.Helper()
+	return newAuditedServer(t, nil)
+}
+
+// newAuditedServer is like newServer, but passes refusals to a function.
+func newAuditedServer(t testing.TB, refused func(authority.PublicRefusal)) (*Server, string) {
+	t.Helper()
 	log, nowhere := slog.New(slog.DiscardHandler), func() []string { return nil }
 	own := authority.New(authority.Options{
 		Core: onemember.Start(t), Secrets: plainSecrets{}, System: policy.NewSystem("holdfast"), Cluster: onemember.Cluster, Member: onemember.Member, Now: onemember.Now,
-		Rand: rand.Reader, Log: log, Secret: func() []byte { return make([]byte, 32) }, Endpoints: nowhere, AllEndpoints: nowhere,
+		Rand: rand.Reader, Log: log, Secret: func() []byte { return make([]byte, 32) }, Endpoints: nowhere, AllEndpoints: nowhere, Refused: refused,
 	})
 	first, err := authority.NewBootstrap(ca.Source{Now: onemember.Now(), Rand: rand.Reader}, onemember.Cluster)
 	check(t, err)
@@ -118,6 +124,43 @@ func TestBinding(t *testing.T) {
 			check(t, resp.Body.Close())
 			if resp.StatusCode != want {
 				t.Errorf("TLS %x, its own connection %v: %s", version, good, resp.Status)
+			}
+		}
+	}
+}
+
+// TestRefusalsAudited: a refusal is one audit event that names the credential, but not its secret.
+func TestRefusalsAudited(t *testing.T) {
+	t.Parallel()
+	var events []authority.PublicRefusal
+	s, token := newAuditedServer(t, func(r authority.PublicRefusal) { events = append(events, r) })
+	_, foreign := newServer(t)
+	basic := func(password string) string {
+		return "Basic " + base64.StdEncoding.EncodeToString([]byte(":"+password))
+	}
+	for _, c := range []struct {
+		name, path, header string
+		events             int
+		proven             bool
+	}{
+		{"no token", "web/simpleenroll", basic("hunter2"), 1, false},
+		{"another scheme", "web/simpleenroll", "Bearer hunter2", 1, false},
+		{"a token of another cluster", "web/simplereenroll", basic(foreign), 1, false},
+		{"a token for another CA", "other/simpleenroll", basic(token), 1, true},
+		{"the challenge for a password", "web/simpleenroll", "", 0, false},
+		{"accepted", "web/simpleenroll", basic(token), 0, false},
+	} {
+		events = nil
+		r := httptest.NewRequestWithContext(authority.PublicRequest(t.Context()), http.MethodPost, Prefix+c.path, strings.NewReader(bound(t, "")))
+		r.Header.Set("Content-Type", typeRequest)
+		r.Header.Set("Authorization", c.header)
+		w := httptest.NewRecorder()
+		if s.ServeHTTP(w, r); len(events) != c.events || (w.Code == http.StatusOK) != (c.name == "accepted") {
+			t.Errorf("%s: %d %s, %+v", c.name, w.Code, w.Body, events)
+		}
+		for _, e := range events {
+			if all := e.Credential + e.Reason; e.Proven != c.proven || strings.Contains(all, "hunter2") || strings.Contains(all, token) || strings.Contains(all, foreign) {
+				t.Errorf("%s: %+v", c.name, e)
 			}
 		}
 	}

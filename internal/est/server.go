@@ -192,9 +192,11 @@ func tokenOf(r *http.Request) (token ca.Token, ok bool, err error) {
 	}
 	_, password, ok := r.BasicAuth()
 	if !ok {
+		authority.Show(r.Context(), "malformed Authorization header", false)
 		return token, false, authority.ErrNoHolder.WithHint("the header Authorization is not that of basic authentication")
 	}
 	if token, err = ca.ParseRequestPassword(password); err != nil {
+		authority.Show(r.Context(), "malformed request token", false)
 		return token, false, authority.ErrNoGrant.WithHint("the password: %v", err)
 	}
 	return token, true, nil
@@ -239,6 +241,7 @@ func decodeBody(body []byte) ([]byte, error) {
 // refuse answers with an error, as plain text for people.
 func (s *Server) refuse(c *call, operation string, err error) {
 	f, h := fault.From(err), c.w.Header()
+	s.authority.Refuse(c.r.Context(), "est request", c.r.RemoteAddr, err)
 	status := statusOf(f)
 	text := f.Reason
 	if f.Hint != "" {

@@ -8,6 +8,7 @@ import (
 	"net"
 	"os"
 	"path/filepath"
+	"syscall"
 	"testing"
 
 	"google.golang.org/grpc/codes"
@@ -69,6 +70,32 @@ func TestSocket(t *testing.T) {
 		t.Fatalf("after a crash: %v", err)
 	}
 	l.Close()
+}
+
+// TestSocketDirectory: Listen creates a missing directory, and leaves an existing directory as it is.
+func TestSocketDirectory(t *testing.T) {
+	t.Parallel()
+	dir := t.TempDir()
+	if err := errors.Join(os.WriteFile(filepath.Join(dir, "file"), nil, 0o600), os.Mkdir(filepath.Join(dir, "own"), 0o700)); err != nil {
+		t.Fatal(err)
+	}
+	if _, err := Listen(t.Context(), filepath.Join(dir, "file", "s")); !errors.Is(err, syscall.ENOTDIR) {
+		t.Errorf("a socket below a file: %v", err)
+	}
+	for name, forbidden := range map[string]fs.FileMode{"own": 0o077, "run/kms": 0o022} {
+		path := filepath.Join(dir, name, "s")
+		l, err := Listen(t.Context(), path)
+		if err != nil {
+			t.Fatal(err)
+		}
+		t.Cleanup(func() { l.Close() })
+		if info, err := os.Stat(filepath.Dir(path)); err != nil || info.Mode()&forbidden != 0 {
+			t.Errorf("the directory %s: %v, %v", name, info, err)
+		}
+		if info, err := os.Stat(path); err != nil || info.Mode() != fs.ModeSocket|0o600 {
+			t.Errorf("the socket in %s: %v, %v", name, info, err)
+		}
+	}
 }
 
 type backend struct{ err error }

@@ -34,7 +34,7 @@ func ParseSocket(endpoint string) (address string, err error) {
 	return rest, nil
 }
 
-// Listen opens the socket, and only its owner can connect. It replaces a socket file on which no process listens any more, but no other file.
+// Listen opens the socket, with its directory, and only its owner can connect. It replaces a socket file on which no process listens any more, but no other file.
 // Abstract names have no permissions, so there Listen accepts only connections from root and from the user of this process.
 func Listen(ctx context.Context, address string) (net.Listener, error) {
 	var config net.ListenConfig
@@ -44,6 +44,9 @@ func Listen(ctx context.Context, address string) (net.Listener, error) {
 			return nil, fmt.Errorf("%s: %w", address, inUse(err))
 		}
 		return &ownListener{Listener: l}, nil
+	}
+	if err := os.MkdirAll(filepath.Dir(address), 0o755); err != nil { // /run is empty after a boot
+		return nil, fmt.Errorf("cannot make a socket in %s: %w", filepath.Dir(address), rootCause(err))
 	}
 	if err := clearStale(ctx, address); err != nil {
 		return nil, err

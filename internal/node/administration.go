@@ -82,7 +82,11 @@ func (k kmsCertificates) issue(ctx context.Context, who policy.Principal, r auth
 	if answer.Endpoints, err = clientEndpoints(ctx, k.core, k.config, k.member); err != nil {
 		return authority.EnrolAnswer{}, err
 	}
-	return answer, nil
+	issuer, err := k.authority.Lookup(ctx, authority.Roles()[policy.RoleKMS])
+	if err == nil {
+		answer.Renew = k.authority.Origin(issuer)
+	}
+	return answer, err
 }
 
 // withKeys adds the key service to the administration.

@@ -1,6 +1,7 @@
 package node
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"strings"
@@ -53,27 +54,51 @@ func endingAuthority(a *authority.Named, now time.Time) (StatusNeed, bool) {
 	return need, true
 }
 
-// rotationAdvice asks for new keys after a member was removed. It is no need: only the operator knows where that member's disk has gone.
-func (o *overview) rotationAdvice(ctx context.Context) []StatusNeed {
+// assessRemoved reports the access that the hosts of removed members still have.
+func (o *overview) assessRemoved(ctx context.Context, s *Status) {
 	if o.authority == nil || o.authority.Root() == nil {
-		return nil
+		return
 	}
-	e, err := o.authority.Exposure(ctx)
-	if err != nil {
-		return []StatusNeed{{What: fmt.Sprintf("what removed members knew cannot be read: %v", err), Remedy: "see the log of this member"}}
+	spared, err := o.authority.SparedAdmins(ctx)
+	e, other := o.authority.Exposure(ctx)
+	if err = cmp.Or(err, other); err != nil {
+		s.Advice = append(s.Advice, StatusNeed{What: fmt.Sprintf("what removed members knew cannot be read: %v", err), Remedy: "see the log of this member"})
+	}
+	for _, a := range spared {
+		s.Needs = append(s.Needs, StatusNeed{
+			Reason: needRemovedHost,
+			What:   fmt.Sprintf("the admin certificate %s on the host of the removed member %s is not revoked, because no other admin certificate is valid", a.Serial, a.Member),
+			Remedy: "issue another one with `holdfast ca issue admin --name NAME --out DIR`; this one is then revoked automatically",
+		})
 	}
 	if e == nil {
-		return nil
+		return
 	}
+	if e.Public {
+		s.Needs = append(s.Needs, StatusNeed{
+			Reason: needRemovedHost,
+			What:   fmt.Sprintf("ACME, EST and cfssl clients still trust the previous root, so the host of the removed member %s can pose as the public port", e.Member),
+			Remedy: "run `holdfast rotate ca --finish` once these clients have the current root, and then remove the previous root from them; `holdfast rotate status` lists them",
+		})
+	}
+	s.Advice = append(s.Advice, rotationAdvice(e))
+}
+
+// rotationAdvice asks for new keys after a member was removed. It is no need: only the operator knows where that member's disk has gone.
+func rotationAdvice(e *authority.Exposure) StatusNeed {
 	const most = 6
 	what := strings.Join(e.What[:min(len(e.What), most)], ", ")
 	if len(e.What) > most {
 		what += fmt.Sprintf(" and %d more", len(e.What)-most)
 	}
-	return []StatusNeed{{
+	advice := StatusNeed{
 		What:   fmt.Sprintf("the member %s was removed on %s, and had keys that still count: %s", e.Member, e.At.Format(time.DateOnly), what),
 		Remedy: "`holdfast rotate --all`, unless nobody can have its disk or memory; `holdfast rotate status` says how far that is",
-	}}
+	}
+	if len(e.Credentials) > 0 {
+		advice.Remedy += ". Replace these keys, and revoke them with `holdfast credential revoke`: " + strings.Join(e.Credentials[:min(len(e.Credentials), most)], ", ")
+	}
+	return advice
 }
 
 // maxEndingIssued is how many certificates the status names.
@@ -110,6 +135,9 @@ func endingCertificate(e authority.Ending, now time.Time) StatusNeed {
 		names = " (" + strings.Join(e.Names[:min(len(e.Names), 3)], ", ") + ")"
 	}
 	way := "on its host: `holdfast ca renew DIR`, or `holdfast cert agent DIR`, which does it by itself"
+	if strings.HasPrefix(e.By, authority.ACMEAccount) {
+		way = "check the ACME client on its host"
+	}
 	if e.Over {
 		way = "that authority has ended: issue one of another authority"
 	}

@@ -7,6 +7,7 @@ import (
 	"holdfast.dev/holdfast/internal/adminapi"
 	"holdfast.dev/holdfast/internal/authority"
 	"holdfast.dev/holdfast/internal/bootstrap"
+	"holdfast.dev/holdfast/internal/idtoken"
 	"holdfast.dev/holdfast/internal/policy"
 )
 
@@ -16,18 +17,21 @@ func (n *Node) openAuthority(context.Context) error {
 		Core: n.core, System: system, Cluster: n.disk.store.Cluster(), Member: n.disk.store.Member(),
 		Now: n.env.Now, Rand: n.env.Rand, Log: n.log,
 		Endpoints: func() []string { return publicEndpoints(n.config) }, AllEndpoints: n.allPublicEndpoints,
+		Tokens: idtoken.NewVerifier(n.access.authnEnv()), Refused: func(r authority.PublicRefusal) { n.refusals.addPublic(r, n.core.RecordRefused) },
 		Secrets: noSecrets{}, Secret: func() []byte { return nil },
 	}
 	if n.pki != nil {
 		o.Secrets, o.Secret = n.pki.secret, n.pki.secret.Keys
 		o.RootKey, o.KeepRootKey = n.pki.rootKey, n.pki.keepRootKey
+		o.Credentials, o.Standbys, o.Locate = append(acme.CredentialRows(), standbyCredentials()), n.standbyEndpoints, n.locate
+		o.ACMEClients = func(ctx context.Context) ([]string, error) { return n.acme.Clients(ctx) }
 		o.BackUpRootKey = func(ctx context.Context, pem []byte) ([]byte, error) { return n.backups.SealNextRootKey(ctx, pem) }
 	}
 	n.authority = authority.New(o)
 	if n.pki != nil {
 		n.acme = acme.New(acme.Options{
 			Authority: n.authority, Core: n.core, System: system, Secrets: o.Secrets, Env: n.access.authnEnv(), Log: n.log,
-			Account: func(id string) policy.Principal { return policy.NewSystem("ACME account " + id) },
+			Account: func(id string) policy.Principal { return policy.NewSystem(authority.ACMEAccount + id) },
 		})
 	}
 	n.backups = n.newBackups(o)
@@ -52,6 +56,7 @@ func (n *Node) openAuthority(context.Context) error {
 	n.admin = adminapi.New(ao)
 	if n.pki != nil {
 		n.pki.authority = n.authority
+		n.access.authority.Store(n.authority)
 	}
 	return nil
 }

@@ -3,6 +3,7 @@ package node
 import (
 	"bytes"
 	"context"
+	"crypto/x509"
 	"errors"
 	"fmt"
 	"os"
@@ -10,6 +11,7 @@ import (
 	"slices"
 
 	"holdfast.dev/holdfast/internal/authn"
+	"holdfast.dev/holdfast/internal/authority"
 	"holdfast.dev/holdfast/internal/ca"
 	"holdfast.dev/holdfast/internal/contexts"
 	"holdfast.dev/holdfast/internal/datadir"
@@ -44,6 +46,9 @@ func (r *renewal) keepContext(ctx context.Context) {
 	if err == nil {
 		err = r.writeContext(ctx, dir)
 	}
+	if err == nil {
+		err = r.writeOrigin(ctx, dir)
+	}
 	if err == nil && r.left != 0 {
 		err = contexts.Replace(dir, HexID(r.left), HexID(r.pki.cluster))
 	}
@@ -68,7 +73,9 @@ func (r *renewal) writeContext(ctx context.Context, dir string) error {
 		return err
 	}
 	want := contexts.Context{Name: name, Endpoints: endpoints}
-	if have, err := file.Get(name); err == nil && r.contextValid(have) {
+	have, err := file.Get(name)
+	held := readChain(have.CertFile)
+	if err == nil && r.contextValid(ctx, have, held) {
 		for _, e := range have.Endpoints {
 			if !slices.Contains(want.Endpoints, e) {
 				want.Endpoints = append(want.Endpoints, e)
@@ -78,7 +85,7 @@ func (r *renewal) writeContext(ctx context.Context, dir string) error {
 		return contexts.Touch(dir, have)
 	}
 	if r.admin.Key == nil {
-		if r.admin, err = r.issue(ctx, ca.AdminProfile); err != nil {
+		if r.admin, err = r.issueAdmin(ctx, held); err != nil {
 			return err
 		}
 	}
@@ -99,6 +106,40 @@ func (r *renewal) writeContext(ctx context.Context, dir string) error {
 	return nil
 }
 
+// issueAdmin creates a key and an admin certificate that replaces the chain held, which may be nil.
+func (r *renewal) issueAdmin(ctx context.Context, held []*x509.Certificate) (authn.Pair, error) {
+	key, err := ca.GenerateKey(r.env.Rand)
+	if err != nil {
+		return authn.Pair{}, err
+	}
+	var previous policy.Certificate
+	if held != nil {
+		previous = ca.Name(held[0], held[1])
+	}
+	chain, err := r.authority.Reissue(ctx, previous, ca.Request{Profile: ca.AdminProfile, CommonName: "admin", Key: key.Public()})
+	if err != nil {
+		return authn.Pair{}, err
+	}
+	return authn.Pair{Chain: chain, Key: key}, nil
+}
+
+// writeOrigin says beside the context's certificate where it can be renewed.
+func (r *renewal) writeOrigin(ctx context.Context, dir string) error {
+	admin, err := r.authority.Lookup(ctx, authority.Roles()[policy.RoleAdmin])
+	if err != nil {
+		return err
+	}
+	origin := r.authority.Origin(admin)
+	if origin == nil { // there is no public port
+		return nil
+	}
+	text, err := origin.Text()
+	if err != nil {
+		return err
+	}
+	return contexts.SaveOrigin(dir, HexID(r.pki.cluster), text)
+}
+
 // logContext logs where the context is and how to use it in a shell.
 func (r *renewal) logContext(dir, name string, more ...any) {
 	attrs := append([]any{"context", name, "file", filepath.Join(dir, "holdfast", "client.yaml")}, more...)
@@ -113,14 +154,22 @@ func (r *renewal) logContext(dir, name string, more ...any) {
 	r.env.Log.Info("wrote a client context with an admin certificate: `holdfast ctl` and `holdfast status` work now", append(attrs, "use", command)...)
 }
 
-// contextValid reports whether the certificate of a context need not be renewed yet.
-func (r *renewal) contextValid(c contexts.Context) bool {
-	data, err := readFile(c.CertFile)
+// readChain returns the certificate in a file and its issuer; nil if the file does not have both.
+func readChain(file string) []*x509.Certificate {
+	data, err := readFile(file)
 	if err != nil {
-		return false
+		return nil
 	}
 	certs, err := ca.ParseCertificates(data)
 	if err != nil || len(certs) < 2 {
+		return nil
+	}
+	return certs
+}
+
+// contextValid reports whether certs, the chain of a context, need not be renewed yet.
+func (r *renewal) contextValid(ctx context.Context, c contexts.Context, certs []*x509.Certificate) bool {
+	if certs == nil || r.authority.OfRemovedHost(ctx, ca.Name(certs[0], certs[1])) { // that member shared this host
 		return false
 	}
 	admin := r.authority.Issuers()[policy.RoleAdmin]

@@ -19,6 +19,7 @@ const (
 	needCertificate   = "certificate-ends"
 	needAuthority     = "authority-ends"
 	needIssued        = "issued-certificate-ends"
+	needRemovedHost   = "removed-host-access"
 	needCommand       = "command-refused"
 	needReadOnly      = "read-only"
 	needStandby       = "standby-missing"
@@ -32,7 +33,7 @@ const (
 
 func needReasons() []string {
 	return []string{
-		needReach, needQuorum, needLeader, needMember, needNoSpace, needCorrupt, needState, needFiles, needCertificate, needAuthority, needIssued, needCommand,
+		needReach, needQuorum, needLeader, needMember, needNoSpace, needCorrupt, needState, needFiles, needCertificate, needAuthority, needIssued, needRemovedHost, needCommand,
 		needReadOnly, needStandby, needFormer, needBackup, needBackupMissing, needBackupRelease, needAuditLate, needAuditMissed,
 	}
 }

@@ -35,8 +35,9 @@ type pki struct {
 
 	rootFiles sync.Mutex // held while the key of a root moves from one file to the other
 
-	mu    sync.Mutex
-	ident bootstrap.Identity
+	mu       sync.Mutex
+	ident    bootstrap.Identity
+	previous authn.Pair // of the public port: see keepPrevious
 }
 
 // openPKI loads this member's certificates and the cluster secret, and creates the identities of all listeners.
@@ -134,7 +135,7 @@ func (p *pki) issued(side authn.Side) *authn.Issued {
 		i.Issuers = issuer(policy.RoleAdmin, policy.RoleClient)
 	case authn.PublicSide:
 		i.NoClientCert = true
-		i.Server.Chain = publicChain(id)
+		i.Server.Chain, i.Previous = publicChain(id), p.previous
 	default:
 		i.Issuers = issuer(policy.RoleAdmin, policy.RoleClient, policy.RoleKMS)
 	}

@@ -3,11 +3,14 @@ package node
 import (
 	"cmp"
 	"fmt"
+	"maps"
+	"strings"
 	"sync"
 	"time"
 
 	"holdfast.dev/holdfast/internal/audit"
 	"holdfast.dev/holdfast/internal/authn"
+	"holdfast.dev/holdfast/internal/authority"
 )
 
 // Limits for refused handshakes in the audit record. Any client can cause refusals, and the record deletes its oldest files when it is full:
@@ -26,6 +29,8 @@ type refusals struct {
 
 	mu      sync.Mutex
 	budgets [2]refusalBudget // without a certificate, with one
+	// public has the budgets of the public port: one for each proven credential, and one for all others under "".
+	public map[string]*refusalBudget
 }
 
 type refusalBudget struct {
@@ -82,6 +87,34 @@ func (r *refusals) add(f authn.Refusal) {
 	r.note(e)
 }
 
+// maxPublicBudgets bounds refusals.public. Further credentials share one budget.
+const maxPublicBudgets = 10_000
+
+// addPublic records the refusal of a request at the public port with note.
+func (r *refusals) addPublic(f authority.PublicRefusal, note func(audit.Event)) {
+	now, key := r.now(), ""
+	r.mu.Lock()
+	if r.public == nil {
+		r.public = map[string]*refusalBudget{}
+	}
+	if len(r.public) >= maxPublicBudgets {
+		maps.DeleteFunc(r.public, func(_ string, b *refusalBudget) bool {
+			return b.missed == 0 && now.Sub(b.since) > refusalBurst*refusalRefill
+		})
+	}
+	if f.Proven && (r.public[f.Credential] != nil || len(r.public) < maxPublicBudgets) {
+		key = f.Credential
+	}
+	if r.public[key] == nil {
+		r.public[key] = new(refusalBudget)
+	}
+	missed, ok := r.public[key].take(now)
+	r.mu.Unlock()
+	if ok {
+		note(audit.Event{Time: now, Action: f.Action, Who: clip(f.Credential), Certificate: f.Certificate, Outcome: clip(f.Reason), Subject: "public port, from " + f.Remote + more(missed)})
+	}
+}
+
 // flush writes an event with the number of refusals that were left out since the last one.
 func (r *refusals) flush() {
 	r.mu.Lock()
@@ -89,6 +122,12 @@ func (r *refusals) flush() {
 	for i := range r.budgets {
 		if b := &r.budgets[i]; b.missed > 0 {
 			r.note(audit.Event{Time: r.now(), Action: "handshake", Who: "nobody", Outcome: "refused", Subject: "the end" + more(b.missed)})
+			b.missed = 0
+		}
+	}
+	for credential, b := range r.public {
+		if b.missed > 0 {
+			r.note(audit.Event{Time: r.now(), Action: "public port", Who: cmp.Or(clip(credential), "nobody"), Outcome: "refused", Subject: "the end" + more(b.missed)})
 			b.missed = 0
 		}
 	}
@@ -102,4 +141,4 @@ func more(missed int) string {
 }
 
 // clip shortens a text that comes from the client.
-func clip(s string) string { return s[:min(len(s), refusalText)] }
+func clip(s string) string { return strings.ToValidUTF8(s[:min(len(s), refusalText)], "") }

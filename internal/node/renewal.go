@@ -40,6 +40,7 @@ type renewal struct {
 	tending   atomic.Bool // the authority's regular work is running
 	listing   atomic.Bool // long revocation lists are being renewed
 	looked    time.Time
+	removed   int        // how many members had been removed at that time
 	behind    bool       // the authority has been replaced, and this member does not use the new one yet
 	named     bool       // the certificates were renewed for the names of this start
 	admin     authn.Pair // issued for a client context that could not be written yet
@@ -62,6 +63,9 @@ func (r *renewal) setUp(ctx context.Context) error {
 	}
 	r.renewForNames(ctx)
 	r.keepContext(ctx)
+	if err := r.keepPrevious(ctx, r.env.Now()); err != nil {
+		r.env.Log.Warn("the public port has no certificate below the previous root yet; trying again", "error", err)
+	}
 	return nil
 }
 
@@ -131,10 +135,11 @@ func (r *renewal) follow(now time.Time) {
 			r.env.Log.Warn("the cluster's authority has been replaced, and could not be read; trying again in a second", "error", err)
 		}
 		r.behind = r.behind || moved
-		if !r.behind && now.Sub(r.looked) < renewLook {
+		removed := r.authority.Removals() // a member that shared this host takes the context's certificate with it
+		if !r.behind && now.Sub(r.looked) < renewLook && removed == r.removed {
 			return
 		}
-		r.looked = now
+		r.looked, r.removed = now, removed
 		err = r.renew(ctx, now)
 		if err == nil && r.behind {
 			err = r.listRoot(ctx)
@@ -199,6 +204,9 @@ func (r *renewal) adoptTrust() error {
 // renew replaces certificates that have passed two thirds of their life, and those of an authority that has been replaced.
 func (r *renewal) renew(ctx context.Context, now time.Time) error {
 	if err := r.adoptTrust(); err != nil {
+		return err
+	}
+	if err := r.keepPrevious(ctx, now); err != nil { // before the server certificate moves to the new root
 		return err
 	}
 	id := r.pki.current()
@@ -294,8 +302,6 @@ func (r *renewal) issue(ctx context.Context, profile ca.Profile, former ...strin
 		}
 	case ca.ServerProfile:
 		q.Hosts = hosts
-	case ca.AdminProfile:
-		q.CommonName = "admin"
 	}
 	chain, err := r.authority.Issue(ctx, system, q)
 	if err != nil {

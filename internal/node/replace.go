@@ -31,7 +31,7 @@ func (l lostMembers) Standing(ctx context.Context) (*peerapi.Standing, error) {
 	if err != nil {
 		return nil, err
 	}
-	s := &peerapi.Standing{Cluster: l.cluster, Members: members, Removed: l.core.State().Removed, Origin: l.origin}
+	s := &peerapi.Standing{Cluster: l.cluster, Members: members, Removed: l.core.RemovedMembers(), Origin: l.origin}
 	for _, p := range l.replica.Status().Peers {
 		if p.Directory != 0 || !p.HeardAt.IsZero() { // the state learns of a directory a little later
 			s.Met = append(s.Met, p.ID)

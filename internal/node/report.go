@@ -225,11 +225,16 @@ func decodeReport(data []byte) (*memberReport, error) {
 			return nil, errReport
 		}
 	}
-	r.Public = slices.DeleteFunc(r.Public[:min(len(r.Public), maxAddresses)], func(p string) bool { // hosts get them with their certificates
+	r.Public = validEndpoints(r.Public)
+	return r, nil
+}
+
+// validEndpoints keeps the first addresses that have the form HOST:PORT. Hosts get them with their certificates.
+func validEndpoints(addresses []string) []string {
+	return slices.DeleteFunc(addresses[:min(len(addresses), maxAddresses)], func(p string) bool {
 		host, port, err := net.SplitHostPort(p)
 		return err != nil || !ca.ValidHost(host) && net.ParseIP(host) == nil || !isWord(port)
 	})
-	return r, nil
 }
 
 func isWord(s string) bool {

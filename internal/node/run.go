@@ -37,6 +37,7 @@ func (n *Node) run() {
 	if n.secret != nil {
 		n.life.work.Go(n.secret.run)
 		n.life.work.Go(func() { n.life.every(slowPeriod, n.pki.staple) })
+		n.life.work.Go(func() { n.access.keepUses(n.life) })
 	}
 	if limit := n.config.TLS.StaleTrust; limit > 0 {
 		s := staleTrust{limit: limit, core: n.core, registry: n.access.registry, life: n.life}
@@ -107,6 +108,9 @@ func (n *Node) runClock() {
 		}
 		now := n.env.Now()
 		n.core.Tick(now)
+		if n.config.Mode == config.ModeServer || n.config.TLS.CloseExpired {
+			n.access.registry.CloseExpired(now, n.log)
+		}
 		if now.Sub(slow) < slowPeriod {
 			continue
 		}

@@ -170,7 +170,7 @@ func (o *overview) describe(ctx context.Context, cs core.Status) (*Status, error
 	o.assess(s, cs)
 	s.Needs = append(s.Needs, o.endingAuthorities(ctx)...)
 	s.Needs = append(s.Needs, o.endingIssued(ctx)...)
-	s.Advice = append(s.Advice, o.rotationAdvice(ctx)...)
+	o.assessRemoved(ctx, s)
 	o.assessBackups(ctx, s)
 	o.assessStandbys(ctx, s, cs.ReadOnly)
 	if s.Refused > o.defects {

@@ -22,6 +22,7 @@ import (
 	"golang.org/x/crypto/ocsp"
 
 	"holdfast.dev/holdfast/internal/authority"
+	"holdfast.dev/holdfast/internal/ca"
 )
 
 const (
@@ -57,7 +58,11 @@ const issuersLife = 2 * time.Second
 type question struct {
 	issuer issuerName
 	serial string
+	nonce  string // the value of the extension; an answer with a nonce is never kept
 }
+
+// maxNonce is the size of the largest nonce (RFC 9654).
+const maxNonce = 128
 
 type answer struct {
 	der        []byte
@@ -84,6 +89,15 @@ func (a *API) serveStatus(w http.ResponseWriter, r *http.Request) {
 		return
 	}
 	found, err := a.answer(r.Context(), q)
+	if q.nonce != "" && errors.Is(err, errBusy) { // RFC 9654 allows an answer without the nonce
+		q.nonce = ""
+		found, err = a.answer(r.Context(), q)
+	}
+	if err == nil && q.nonce != "" {
+		h.Set("Cache-Control", "no-store")
+		w.Write(found.der)
+		return
+	}
 	if err != nil {
 		h.Set("Cache-Control", "no-store")
 		w.Write(a.failure(err))
@@ -125,15 +139,15 @@ func requestOf(r *http.Request) ([]byte, error) {
 		}
 		return body, err
 	}
-	// Clients differ in what they escape: some nothing, some / and +, some also =.
-	text, err := url.PathUnescape(strings.TrimPrefix(r.URL.EscapedPath(), pathOCSP+"/"))
+	// Clients differ in what they escape: some nothing, some / and +, some also =. Some double the first slash.
+	text, err := url.PathUnescape(strings.TrimLeft(strings.TrimPrefix(r.URL.EscapedPath(), pathOCSP), "/"))
 	if err != nil || len(text) > maxRequest {
 		return nil, errors.Join(err, errors.New("the path is no request"))
 	}
 	return base64.StdEncoding.DecodeString(text)
 }
 
-// parseQuestion reads a request for one certificate. Signatures and extensions of it, such as a nonce, have no effect.
+// parseQuestion reads a request for one certificate. Its signature, and extensions other than a nonce, have no effect.
 func parseQuestion(der []byte) (question, error) {
 	r, err := ocsp.ParseRequest(der)
 	if err != nil {
@@ -145,7 +159,7 @@ func parseQuestion(der []byte) (question, error) {
 			Version int           `asn1:"explicit,tag:0,default:0,optional"`
 			Name    asn1.RawValue `asn1:"explicit,tag:1,optional"`
 			List    []asn1.RawValue
-			More    asn1.RawValue `asn1:"explicit,tag:2,optional"`
+			More    []pkix.Extension `asn1:"explicit,tag:2,optional"`
 		}
 		Signature asn1.RawValue `asn1:"explicit,tag:0,optional"`
 	}
@@ -158,7 +172,20 @@ func parseQuestion(der []byte) (question, error) {
 	if r.SerialNumber.Sign() < 0 || r.SerialNumber.BitLen() > 160 {
 		return question{}, errors.New("the serial number is none")
 	}
-	return question{issuerName{r.HashAlgorithm, string(r.IssuerNameHash), string(r.IssuerKeyHash)}, r.SerialNumber.Text(16)}, nil
+	q := question{issuer: issuerName{r.HashAlgorithm, string(r.IssuerNameHash), string(r.IssuerKeyHash)}, serial: r.SerialNumber.Text(16)}
+	for _, e := range whole.Body.More {
+		if !e.Id.Equal(ca.OCSPNonce()) {
+			continue
+		}
+		var nonce []byte
+		if rest, err := asn1.Unmarshal(e.Value, &nonce); err != nil || len(rest) > 0 {
+			nonce = e.Value // clients of RFC 2560 omit the inner OCTET STRING
+		}
+		if q.nonce = string(e.Value); len(nonce) == 0 || len(nonce) > maxNonce {
+			return question{}, errors.New("a nonce has 1 to 128 octets")
+		}
+	}
+	return q, nil
 }
 
 // answer returns the present answer to q.
@@ -185,7 +212,7 @@ func (a *API) answer(ctx context.Context, q question) (answer, error) {
 	if err != nil {
 		return answer{}, err
 	}
-	if made.revocation = last; !made.unknown { // serial numbers that nobody has issued have no end
+	if made.revocation = last; !made.unknown && q.nonce == "" { // serial numbers that nobody has issued have no end
 		a.keep(q, made)
 	}
 	return made, nil
@@ -250,7 +277,11 @@ func (a *API) sign(ctx context.Context, n *authority.Named, q question) (answer,
 	case standing.Issued:
 		r.Status = ocsp.Good
 	}
-	der, err := a.o.Authority.SignStatus(ctx, n, r)
+	var nonce []byte
+	if q.nonce != "" {
+		nonce = []byte(q.nonce)
+	}
+	der, err := a.o.Authority.SignStatus(ctx, n, r, nonce)
 	digest := sha256.Sum256(der)
 	return answer{der: der, tag: fmt.Sprintf(`"%x"`, digest[:16]), made: now, next: r.NextUpdate, unknown: !standing.Issued}, err
 }

@@ -20,6 +20,7 @@ import (
 	"os"
 	"path/filepath"
 	"strings"
+	"sync"
 	"sync/atomic"
 	"testing"
 	"time"
@@ -39,6 +40,25 @@ type stand struct {
 	serial int64
 	bad    atomic.Pointer[error] // what Check says
 	ahead  atomic.Int64          // of the clock
+	log    logBook
+}
+
+// logBook collects log lines.
+type logBook struct {
+	mu   sync.Mutex
+	text strings.Builder
+}
+
+func (b *logBook) Write(p []byte) (int, error) {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.Write(p)
+}
+
+func (b *logBook) String() string {
+	b.mu.Lock()
+	defer b.mu.Unlock()
+	return b.text.String()
 }
 
 func newStand(t *testing.T, service func(net.Conn), allow func(user, method, uri string) bool) *stand {
@@ -65,7 +85,7 @@ func newStand(t *testing.T, service func(net.Conn), allow func(user, method, uri
 	if err != nil {
 		t.Fatal(err)
 	}
-	registry, log := authn.NewRegistry(), slog.New(slog.DiscardHandler)
+	registry, log := authn.NewRegistry(), slog.New(slog.NewTextHandler(&s.log, &slog.HandlerOptions{Level: slog.LevelDebug}))
 	now := func() time.Time { return time.Now().Add(time.Duration(s.ahead.Load())) }
 	id, err := authn.New(authn.Config{
 		Side: authn.ClientSide, ClientCertAuth: true, TrustedCAFile: write("ca.pem", &pem.Block{Type: "CERTIFICATE", Bytes: s.ca.Raw}),

@@ -55,10 +55,16 @@ func (p *Proxy) newWebServer() *http.Server {
 		ErrorLog: listeners.Quiet(p.o.Log), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute,
 		ConnContext: func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
 		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-			if user, ok := p.admit(w, r); ok {
-				if r.Method != http.MethodGet && r.Method != http.MethodHead {
-					p.o.Log.Info("allowed", "user", user, "method", r.Method, "uri", r.RequestURI)
-				}
+			user, ok := p.admit(w, r)
+			if !ok {
+				return
+			}
+			if r.Method != http.MethodGet && r.Method != http.MethodHead { // a query may contain secrets, such as build arguments
+				p.o.Log.Info("allowed", "user", user, "method", r.Method, "uri", r.URL.EscapedPath())
+			}
+			if hijacks(r) {
+				p.passHijacking(w, r)
+			} else {
 				service.ServeHTTP(w, r)
 			}
 		}),
@@ -88,8 +94,8 @@ func (p *Proxy) admit(w http.ResponseWriter, r *http.Request) (user string, ok b
 		return user, false
 	}
 	if !p.o.Allow(user, r.Method, r.RequestURI) {
-		p.o.Log.Warn("refused a request", "user", user, "method", r.Method, "uri", r.RequestURI)
-		say(w, http.StatusForbidden, errRules.WithHint("%s, %s %s", user, r.Method, r.URL.Path))
+		p.o.Log.Warn("refused a request", "user", user, "method", r.Method, "uri", r.URL.EscapedPath())
+		say(w, http.StatusForbidden, errRules.WithHint("%s, %s %s", user, r.Method, r.URL.EscapedPath()))
 		return user, false
 	}
 	return user, true

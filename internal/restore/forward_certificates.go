@@ -19,6 +19,14 @@ func (c *carry) revocation(r change) error {
 	return nil
 }
 
+// compromisedKey keeps a key from being certified again.
+func (c *carry) compromisedKey(r change) error {
+	if c.have(r.key) == nil && c.revoke(topic{"compromised-key", "keys that were revoked as compromised"}, shortIssuer(r.name(1))) {
+		c.rows[r.key] = r.after
+	}
+	return nil
+}
+
 // shortIssuer returns the first digits of the issuer in ISSUER/SERIAL.
 func shortIssuer(name string) string {
 	issuer, _, _ := strings.Cut(name, "/")
@@ -91,7 +99,7 @@ func (c *carry) grant(r change) error {
 	return c.set(r.key, changed)
 }
 
-// acmeAccount keeps an account deactivated or deleted, and its previous key refused.
+// acmeAccount keeps an account deactivated, revoked or deleted, and its previous key refused.
 func (c *carry) acmeAccount(r change) error {
 	type account struct{ Status, Key json.RawMessage }
 	have, after, err := versions[account](c, r)
@@ -114,8 +122,8 @@ func (c *carry) acmeAccount(r change) error {
 		changed["key"] = after.Key
 		c.kept.add(topic{"acme-account-key", "changed keys of ACME accounts"}, r.name(2))
 	}
-	const deactivated = `"deactivated"`
-	if string(after.Status) == deactivated && string(have.Status) != deactivated && c.revoke(ended, r.name(2)) {
+	const valid = `"valid"`
+	if string(after.Status) != valid && string(have.Status) == valid && c.revoke(ended, r.name(2)) {
 		changed["status"] = after.Status
 	}
 	if len(changed) == 0 {

@@ -33,6 +33,7 @@ var rowKinds = []rowKind{
 
 	// Revocations, and credentials that were used up.
 	{prefix: "revoked/", merge: (*carry).revocation},
+	{prefix: "compromised/", merge: (*carry).compromisedKey},
 	{prefix: "line/", merge: (*carry).renewals},
 	{prefix: "grant/", merge: (*carry).grant},
 	{prefix: "acme/account/", merge: (*carry).acmeAccount, tracked: true},
@@ -70,7 +71,7 @@ var rowKinds = []rowKind{
 	// These go back with the data that they describe or encrypt.
 	{prefix: "secret/encryption/"}, {prefix: "encryption/"},
 	{prefix: "log/"}, {prefix: "secret/log"}, // later certificates are appended again
-	{prefix: "grantee/"}, {prefix: "delta-at/"}, {prefix: "delta-kept/"}, {prefix: "import/"},
+	{prefix: "grantee/"}, {prefix: "oidc/"}, {prefix: "used/"}, {prefix: "host/"}, {prefix: "rotation/spared"}, {prefix: "delta-at/"}, {prefix: "delta-kept/"}, {prefix: "import/"},
 	{prefix: "changed/"}, {prefix: "journal/"}, // a carried revocation makes the CRL stale by itself
 
 	// These expire within hours. A nonce or an order is useless without the key of its account.

@@ -250,6 +250,31 @@ func TestRowsMoveForward(t *testing.T) {
 		"later CA": {
 			later: rows{"authority/web", web, "issued/ab/1", "{}"}, want: rows{"authority/web", "-", "issued/ab/1", "-"}, commands: "ca",
 		},
+		"compromised key": {
+			later: rows{"compromised/ab", ""}, want: rows{"compromised/ab", ""}, skipped: rows{"compromised/ab", "-"},
+		},
+		"key that was compromised before": {before: rows{"compromised/ab", ""}, later: rows{"compromised/ab", ""}, want: rows{"compromised/ab", ""}},
+		"how a later certificate was obtained": {
+			later: rows{"issued/ISSUER/1", `{"via":"acme","parent":"ISSUER/2"}`}, want: rows{"issued/ISSUER/1", `{"via":"acme","parent":"ISSUER/2"}`},
+		},
+		"revoked OIDC grant": {
+			before: rows{"grant/g", `{"oidc":{"issuer":"i"}}`, "oidc/web/g", ""},
+			later:  rows{"grant/g", `{"oidc":{"issuer":"i"},"revoked":"then","revokedBy":"ann"}`, "oidc/web/g", "-"},
+			want:   rows{"grant/g", `{"oidc":{"issuer":"i"},"revoked":"then","revokedBy":"ann"}`}, skipped: rows{"grant/g", `{"oidc":{"issuer":"i"}}`, "oidc/web/g", ""},
+		},
+		"later OIDC grant": {later: rows{"grant/g", `{"to":"ci"}`, "oidc/web/g", ""}, want: rows{"grant/g", "-", "oidc/web/g", "-"}, commands: "grant"},
+		"uses, hosts and spared admins": {
+			before: rows{"used/grant/g", "a", "rotation/spared", "[1]"}, later: rows{"used/grant/g", "b", "host/ISSUER/1", "{}", "rotation/spared", "-"},
+			want: rows{"used/grant/g", "a", "host/ISSUER/1", "-", "rotation/spared", "[1]"},
+		},
+		"revoked account": {
+			before: rows{"acme/account/web/a", `{"key":1,"status":"valid"}`}, later: rows{"acme/account/web/a", `{"key":1,"status":"revoked"}`},
+			want: rows{"acme/account/web/a", `{"key":1,"status":"revoked"}`}, skipped: rows{"acme/account/web/a", `{"key":1,"status":"valid"}`},
+		},
+		"revoked EAB key": {
+			before: rows{"acme/external/web/k", `{"secret":"s"}`}, later: rows{"acme/external/web/k", `{"secret":"s","account":"revoked"}`},
+			want: rows{"acme/external/web/k", `{"account":"revoked","secret":"s"}`},
+		},
 		"ended renewals": {
 			before: rows{"line/ISSUER/1", renewed}, later: rows{"line/ISSUER/1", `{"ended":true}`},
 			want: rows{"line/ISSUER/1", `{"ended":true}`}, skipped: rows{"line/ISSUER/1", renewed},

@@ -11,6 +11,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/authority"
 	"holdfast.dev/holdfast/internal/ca"
+	"holdfast.dev/holdfast/internal/wait"
 )
 
 func (i *issuing) delta(number int64, base byte, serials ...int64) []byte {
@@ -38,7 +39,7 @@ func TestFollowDeltas(t *testing.T) {
 		run(t, f)
 		serve := func(full, delta []byte) {
 			m.set(func() { m.lists, m.sent = map[string][]byte{"docker": full, "docker.delta": delta}, 0 })
-			wait(t.Context(), 2*Limit)
+			wait.For(t.Context(), 2*Limit)
 		}
 		first := d.delta(6, 5, 2)
 		serve(d.list(4), first) // too old for it

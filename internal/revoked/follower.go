@@ -16,6 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/ca"
 	"holdfast.dev/holdfast/internal/fault"
 	"holdfast.dev/holdfast/internal/policy"
+	"holdfast.dev/holdfast/internal/wait"
 )
 
 // The reasons why a certificate does not pass.
@@ -45,7 +46,7 @@ type Source interface {
 
 // Options configure a Follower. All fields are required but Changed.
 type Options struct {
-	// Origins say where each authority is. They are called again from time to time, because members come and go.
+	// Origins say where each authority is. They are called before each look, because members come and go.
 	Origins []func() (authority.Origin, error)
 	Open    func(authority.Origin) Source
 	Limit   time.Duration
@@ -168,7 +169,7 @@ func (f *Follower) follow(ctx context.Context, at int, looked func()) {
 		if err := f.session(ctx, l, looked); err != nil {
 			f.report(ctx, at, err)
 			looked()
-			wait(ctx, pauseAfter)
+			wait.For(ctx, pauseAfter)
 		}
 	}
 	looked()
@@ -217,7 +218,10 @@ func (f *Follower) session(ctx context.Context, l *link, looked func()) error {
 	if err != nil {
 		return fmt.Errorf("the certificates of %s: %w", origin.Authority, err)
 	}
-	for end := f.o.Now().Add(trustEvery); f.o.Now().Before(end) && ctx.Err() == nil; wait(ctx, pollEvery) {
+	for end := f.o.Now().Add(trustEvery); f.o.Now().Before(end) && ctx.Err() == nil; wait.For(ctx, pollEvery) {
+		if now, err := f.o.Origins[l.at](); err == nil && !reflect.DeepEqual(now, origin) {
+			return nil // members have changed, or another cluster has taken over
+		}
 		var signers []string
 		for _, name := range trust.Lists {
 			before := l.lists[name]
@@ -375,14 +379,5 @@ func (f *Follower) keepOnly(at int, digests []string) {
 		if i.from == at && !slices.Contains(digests, d) {
 			delete(f.issuers, d)
 		}
-	}
-}
-
-func wait(ctx context.Context, d time.Duration) {
-	timer := time.NewTimer(d)
-	defer timer.Stop()
-	select {
-	case <-ctx.Done():
-	case <-timer.C:
 	}
 }

@@ -21,6 +21,7 @@ import (
 	"holdfast.dev/holdfast/internal/ca"
 	"holdfast.dev/holdfast/internal/fuzztest"
 	"holdfast.dev/holdfast/internal/policy"
+	"holdfast.dev/holdfast/internal/wait"
 )
 
 type issuing struct {
@@ -149,7 +150,7 @@ func TestFollow(t *testing.T) {
 		f, changes := follow(t, m)
 		wants(t, f, docker.leaf(8), ErrSilent) // nothing is known yet
 		run(t, f)
-		wait(t.Context(), time.Second)
+		wait.For(t.Context(), time.Second)
 		wants(t, f, docker.leaf(8), nil)
 		wants(t, f, docker.leaf(7), ErrRevoked)
 		wants(t, f, other.leaf(8), ErrForeign)
@@ -160,25 +161,25 @@ func TestFollow(t *testing.T) {
 		// A revocation is known within half a second, and told.
 		told := changes()
 		m.set(func() { m.lists["docker"] = docker.list(6, 7, 8) })
-		wait(t.Context(), 500*time.Millisecond)
+		wait.For(t.Context(), 500*time.Millisecond)
 		wants(t, f, docker.leaf(8), ErrRevoked)
 		if changes() != told+1 {
 			t.Errorf("%d changes were told", changes()-told)
 		}
-		wait(t.Context(), 5*time.Minute)
+		wait.For(t.Context(), 5*time.Minute)
 		if m.sent != 2 {
 			t.Errorf("the list was sent %d times", m.sent)
 		}
 
 		// The cluster is away: what is known counts for a while.
 		m.set(func() { m.down = errors.New("away") })
-		wait(t.Context(), Limit-time.Second)
+		wait.For(t.Context(), Limit-time.Second)
 		wants(t, f, docker.leaf(9), nil)
-		wait(t.Context(), 2*time.Second)
+		wait.For(t.Context(), 2*time.Second)
 		wants(t, f, docker.leaf(9), ErrSilent)
 		wants(t, f, docker.leaf(7), ErrRevoked)
 		m.set(func() { m.down = nil })
-		wait(t.Context(), 2*time.Second)
+		wait.For(t.Context(), 2*time.Second)
 		wants(t, f, docker.leaf(9), nil)
 	})
 }
@@ -189,14 +190,14 @@ func TestLists(t *testing.T) {
 	synctest.Test(t, func(t *testing.T) {
 		docker, other := newIssuing(t, "docker"), newIssuing(t, "docker")
 		older := docker.list(4)
-		wait(t.Context(), time.Minute)
+		wait.For(t.Context(), time.Minute)
 		m := &members{trust: authority.Trust{CA: string(ca.EncodeCertificates(docker.cert)), Lists: []string{"docker"}}, lists: map[string][]byte{"docker": docker.list(5, 7)}}
 		f, _ := follow(t, m)
 		run(t, f)
-		wait(t.Context(), time.Second)
+		wait.For(t.Context(), time.Second)
 		for what, list := range map[string][]byte{"older": older, "forged": other.list(9), "broken": []byte("x")} {
 			m.set(func() { m.lists["docker"] = list })
-			wait(t.Context(), Limit+2*time.Second)
+			wait.For(t.Context(), Limit+2*time.Second)
 			if err := f.CheckLeaf(docker.leaf(7)); !errors.Is(err, ErrRevoked) {
 				t.Errorf("%s: %v", what, err)
 			}
@@ -206,7 +207,7 @@ func TestLists(t *testing.T) {
 		}
 		// After a restore the numbers begin lower, but the list is younger.
 		m.set(func() { m.lists["docker"] = docker.list(2, 7) })
-		wait(t.Context(), 2*time.Second)
+		wait.For(t.Context(), 2*time.Second)
 		wants(t, f, docker.leaf(8), nil)
 	})
 }
@@ -219,12 +220,12 @@ func TestReplaced(t *testing.T) {
 		m := &members{trust: authority.Trust{CA: string(ca.EncodeCertificates(former.cert, next.cert)), Lists: []string{"docker"}}, lists: map[string][]byte{"docker": former.list(5, 7)}}
 		f, _ := follow(t, m)
 		run(t, f)
-		wait(t.Context(), time.Second)
+		wait.For(t.Context(), time.Second)
 		m.set(func() {
 			m.trust.Lists = []string{"docker", "docker.0"}
 			m.lists = map[string][]byte{"docker": next.list(1, 3), "docker.0": former.list(6, 7, 8)}
 		})
-		wait(t.Context(), 3*time.Second)
+		wait.For(t.Context(), 3*time.Second)
 		for _, c := range []struct {
 			of     *issuing
 			serial int64
@@ -236,7 +237,7 @@ func TestReplaced(t *testing.T) {
 			m.trust = authority.Trust{CA: string(ca.EncodeCertificates(next.cert)), Lists: []string{"docker"}}
 			delete(m.lists, "docker.0")
 		})
-		wait(t.Context(), 5*time.Second)
+		wait.For(t.Context(), 5*time.Second)
 		wants(t, f, former.leaf(9), ErrForeign)
 		wants(t, f, next.leaf(9), nil)
 	})

@@ -89,7 +89,7 @@ func (f *Follower) follow(ctx context.Context) error {
 	if err != nil {
 		return ownError{err}
 	}
-	r := backup.FollowRequest{Standby: f.o.Config.Name, Recipient: recipient, Cluster: f.followed()}
+	r := backup.FollowRequest{Standby: f.o.Config.Name, Recipient: recipient, Public: f.dir.PublicEndpoints(f.o.Config), Cluster: f.followed()}
 	if !f.anew {
 		r.After = f.dir.Position()
 	}

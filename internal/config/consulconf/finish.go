@@ -169,7 +169,7 @@ func (r *reader) formation(s *settings, c *config.Config, _ Options) error {
 	}
 	a := c.Consul
 	a.Server, a.Bootstrap, a.Expect = s.server, s.bootstrap || s.bootstrapExpect == 1, s.bootstrapExpect
-	c.Bootstrap.ForceNewCluster = s.forceNewCluster
+	c.Bootstrap.ForceNewCluster, c.TLS.CloseExpired = s.forceNewCluster, s.closeExpired
 	if a.Bootstrap {
 		a.Expect = 0
 	}

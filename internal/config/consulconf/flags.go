@@ -152,6 +152,10 @@ func ownFlags() []flagSpec {
 			r.settings.auditTo = append(r.settings.auditTo, v)
 			return nil
 		}},
+		{name: "close-expired-connections", on: true, what: "Holdfast's own: close a client's connections when its certificate expires", set: func(r *reader, v string) (err error) {
+			r.settings.closeExpired, err = strconv.ParseBool(v)
+			return err
+		}},
 		{name: "insecure-allow-plaintext", on: true, what: "Holdfast's own: serve gossip, RPC and HTTP without TLS on addresses that other hosts reach", set: func(r *reader, v string) (err error) {
 			r.settings.allowPlaintext, err = strconv.ParseBool(v)
 			return err

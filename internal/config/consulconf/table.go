@@ -41,6 +41,7 @@ type settings struct {
 	domain, altDomain                      string
 	nodeMeta, taggedAddresses              map[string]string
 	server, bootstrap, forceNewCluster     bool
+	closeExpired                           bool
 	bootstrapExpect                        int
 	bind, advertise, client                string
 	addrHTTP, addrHTTPS, addrDNS           string

@@ -74,6 +74,7 @@ func ownFlags() []flagSpec {
 		{name: "config-file", section: own, class: action, usage: "Path to the server configuration file, in etcd's form. It replaces all other flags and ETCD_* variables."},
 		{name: "version", section: own, class: action, usage: "Print the version and exit."},
 		{name: "seal-kek", section: own, class: honoured, usage: "Where the key that opens the data directory is: file:PATH, env:VARIABLE, passphrase-file:PATH or credential:NAME or recovery-file:PATH (default: file:DATA-DIR.kek).", bind: func(c *cfg) binding { return text(&c.Seal.KEK) }},
+		{name: "close-expired-connections", section: own, class: honoured, usage: "Close a client's connections when its certificate expires. etcd keeps them open.", bind: func(c *cfg) binding { return boolean(&c.TLS.CloseExpired) }},
 		{name: "skip-entry", section: own, class: honoured, usage: "INDEX:HASH of a log entry at which members crash: it is skipped. Needed for one start of every member.", bind: func(c *cfg) binding { return text(&c.SkipEntry) }},
 		{name: "audit-prefixes", section: own, class: honoured, usage: "Comma-separated prefixes of keys whose reads and writes are in the audit record, without their values.", bind: func(c *cfg) binding { return list(&c.Audit.Prefixes) }},
 		{name: "audit-to", section: own, class: honoured, usage: "Comma-separated places to which the audit record is sent as it grows: syslog:, syslog+tls://HOST:PORT, file:///PATH, https://HOST/PATH (docs/operations/audit.md).", bind: func(c *cfg) binding { return list(&c.Audit.To) }},

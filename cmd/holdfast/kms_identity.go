@@ -1,0 +1,105 @@
+package main
+
+import (
+	"crypto/rand"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/adminapi"
+	"holdfast.dev/holdfast/internal/authority"
+	"holdfast.dev/holdfast/internal/ca"
+	"holdfast.dev/holdfast/internal/certagent"
+)
+
+// The files of an identity directory. Certificate and key are one file, so that a renewal replaces both at once.
+const (
+	identityFile  = "identity.pem"
+	caFile        = "ca.pem"
+	endpointsFile = "endpoints"
+)
+
+// kmsIdentity is the directory of a KMS plugin. It implements certagent.ClientPort.
+type kmsIdentity struct {
+	*adminapi.KeyClient
+	dir     string
+	fixed   bool     // --endpoints names the members
+	cluster string   // that the endpoints belong to; empty: not known
+	stored  []string // the content of endpointsFile
+}
+
+// agent returns the agent that renews the certificate, and keeps roots and endpoints current.
+func (k *kmsIdentity) agent(log *slog.Logger) *certagent.Agent {
+	pair := filepath.Join(k.dir, identityFile)
+	store := certagent.Store{Cert: pair, Key: pair, CA: filepath.Join(k.dir, caFile), Origin: filepath.Join(k.dir, certagent.OriginFile)}
+	if o, err := certagent.ReadOrigin(store.Origin); err == nil {
+		k.cluster = o.Cluster
+	}
+	return certagent.NewOwn(store, "kms", k, hostEnv(), log)
+}
+
+// Learned implements certagent.ClientPort.
+func (k *kmsIdentity) Learned(t *authority.Trust) error {
+	if k.fixed || len(t.Endpoints) == 0 {
+		return nil
+	}
+	endpoints := k.Follow(t.Endpoints, k.cluster == t.Cluster || k.cluster == "" && len(t.Ancestors) == 0)
+	if k.cluster = t.Cluster; slices.Equal(endpoints, k.stored) {
+		return nil
+	}
+	err := replaceFiles(k.dir, map[string][]byte{endpointsFile: endpointsText(endpoints)})
+	if err == nil {
+		k.stored = endpoints
+	}
+	return err
+}
+
+func endpointsText(endpoints []string) []byte { return []byte(strings.Join(endpoints, "\n") + "\n") }
+
+// newRequest creates a key and its signing request.
+func newRequest(name string) (key, csr []byte, err error) {
+	signer, err := ca.GenerateKey(rand.Reader)
+	if err != nil {
+		return nil, nil, err
+	}
+	if key, err = ca.EncodeKey(signer); err != nil {
+		return nil, nil, err
+	}
+	csr, err = x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{Subject: pkix.Name{CommonName: name}}, signer)
+	return key, csr, err
+}
+
+// writeIdentity writes the files of a new identity.
+func writeIdentity(dir string, key []byte, answer authority.EnrolAnswer) (err error) {
+	files := map[string][]byte{endpointsFile: endpointsText(answer.Endpoints)}
+	for name, certificates := range map[string][][]byte{identityFile: answer.Chain, caFile: append([][]byte{answer.Root}, answer.Others...)} {
+		for _, der := range certificates {
+			files[name] = append(files[name], pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})...)
+		}
+	}
+	if files[identityFile] = append(files[identityFile], key...); answer.Renew != nil {
+		if files[certagent.OriginFile], err = answer.Renew.Text(); err != nil {
+			return err
+		}
+	}
+	return replaceFiles(dir, files)
+}
+
+// replaceFiles replaces files in a directory, each atomically.
+func replaceFiles(dir string, files map[string][]byte) error {
+	for name, data := range files {
+		temp := filepath.Join(dir, name+".new")
+		if err := writeSynced(temp, data); err != nil {
+			return err
+		}
+		if err := os.Rename(temp, filepath.Join(dir, name)); err != nil {
+			return err
+		}
+	}
+	return syncParent(filepath.Join(dir, identityFile))
+}
