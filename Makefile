@@ -144,12 +144,15 @@ revocation-million: build ## 1,000 connections revoked 50 times, and puts while 
 cfssl: build ## the real cfssl as a client of a grant (apt-get install golang-cfssl curl)
 	cd test && HOLDFAST_BIN=$(CURDIR)/$(BIN) HOLDFAST_CFSSL=1 $(GO) test -count=1 -v -run 'TestCFSSLClient$$' ./e2e
 
-.PHONY: rotation docker engine-tools
+.PHONY: rotation docker hosts engine-tools
 rotation: engine-tools build ## etcd, dockerd, nginx and kube-apiserver (in the PATH, or KUBE_APISERVER) through a rotation of the roots; ROUNDS rotations with kills (default 20)
 	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_ROTATION=$(or $(ROUNDS),20) $(GO) test -count=1 -v -timeout 60m -run '^Test(RootRotation|RotateAll|RotationKilled)$$' ./e2e
 
 docker: engine-tools build ## real engines: the authorization plugin, the proxy, a swarm that moves to an authority and back
 	cd test && HOLDFAST_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -timeout 30m -run '^Test(Docker|Swarm)$$' ./e2e
+
+hosts: engine-tools build ## kube-apiserver (in the PATH, or KUBE_APISERVER) with the KMS plugin and dockerd with its plugin through new members, a rotation and a failover; service account tokens
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_HOSTS=1 $(GO) test -count=1 -v -timeout 30m -run '^Test(RealHostsFollow|ServiceAccountToken)$$' ./e2e
 
 engine-tools: # without them the tests would be skipped, and the target would pass
 	@PATH=$$PATH:/usr/sbin:/sbin; dockerd --version && unshare --net --mount --pid --fork true || { echo "this needs root and dockerd: apt-get install docker.io"; exit 1; }

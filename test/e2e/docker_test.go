@@ -47,9 +47,9 @@ func dockerTools(t *testing.T) {
 	}
 }
 
-func newEngine(t *testing.T) *engine {
+func newEngine(t *testing.T, s *secured) *engine {
 	t.Helper()
-	e := &engine{secured: newSecured(t, 1), port: freePorts(t, 1)[0]}
+	e := &engine{secured: s, port: freePorts(t, 1)[0]}
 	e.must("ca", "init", "docker", "--mode", "self-signed", "--profiles", "docker-engine,docker-client")
 	e.must("ca", "issue", "docker", "--profile", "docker-engine", "--name", "engine", "--host", "127.0.0.1", "--out", e.path("engine"))
 	var trusted []byte
@@ -167,7 +167,7 @@ func (e *engine) says(refused bool, want, who string, port int, args ...string) 
 // its socket cuts `docker events` when the certificate of who watches is revoked.
 func TestDocker(t *testing.T) {
 	dockerTools(t)
-	e := newEngine(t)
+	e := newEngine(t, newSecured(t, 1))
 	for _, name := range []string{"ann", "bob", "eve", "carl"} {
 		e.client("docker", name)
 	}

@@ -1,11 +1,9 @@
 package e2e
 
 import (
-	"cmp"
 	"context"
 	"crypto/x509"
 	"os"
-	"os/exec"
 	"slices"
 	"strings"
 	"sync"
@@ -21,10 +19,7 @@ func TestRootRotation(t *testing.T) {
 		t.Skip("make rotation")
 	}
 	dockerTools(t)
-	apiserver, err := exec.LookPath(cmp.Or(os.Getenv("KUBE_APISERVER"), "kube-apiserver"))
-	if err != nil {
-		t.Fatalf("%v: name one with KUBE_APISERVER", err)
-	}
+	apiserver := kubeAPIServer(t)
 	etcd, err := realEtcd()
 	check(t, err)
 	t.Setenv("HOLDFAST_ETCD", etcd)

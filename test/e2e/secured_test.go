@@ -20,15 +20,24 @@ type secured struct {
 	public  []int
 	peer    []int
 	members []*process
+
+	operator int // the member on whose host commands run
 }
 
 // newSecured starts n members, each with more arguments: the first makes the cluster, the others join it with tokens.
 func newSecured(t *testing.T, n int, more ...func(i int) []string) *secured {
 	t.Helper()
 	s := &secured{t: t, dir: t.TempDir()}
-	ports := freePorts(t, 3*n)
-	s.client, s.public, s.peer = ports[:n], ports[n:2*n], ports[2*n:]
-	for i := range n {
+	s.grow(n, more...)
+	return s
+}
+
+// grow starts n more members.
+func (s *secured) grow(n int, more ...func(i int) []string) {
+	s.t.Helper()
+	ports := freePorts(s.t, 3*n)
+	s.client, s.public, s.peer = append(s.client, ports[:n]...), append(s.public, ports[n:2*n]...), append(s.peer, ports[2*n:]...)
+	for i := len(s.members); i < len(s.client); i++ {
 		args := []string{
 			"server", "--name", fmt.Sprintf("m%d", i), "--data-dir", filepath.Join(s.dir, fmt.Sprintf("d%d", i)), "--advertise-host", "127.0.0.1",
 			"--listen-client", s.endpoint(i), "--listen-public", fmt.Sprintf("https://127.0.0.1:%d", s.public[i]),
@@ -40,9 +49,8 @@ func newSecured(t *testing.T, n int, more ...func(i int) []string) *secured {
 		if i > 0 {
 			args = append(args, "--join", strings.TrimSpace(s.must("token", "create")))
 		}
-		s.members = append(s.members, start(t, s.env(i), args...))
+		s.members = append(s.members, start(s.t, s.env(i), args...))
 	}
-	return s
 }
 
 func (s *secured) env(i int) []string {
@@ -51,10 +59,10 @@ func (s *secured) env(i int) []string {
 
 func (s *secured) endpoint(i int) string { return fmt.Sprintf("https://127.0.0.1:%d", s.client[i]) }
 
-// run runs a command of the binary as the user who started member 0; what it says on standard error comes after its output.
+// run runs a command of the binary as the user who started the operator's member; what it says on standard error comes after its output.
 func (s *secured) run(args ...string) (string, error) {
 	cmd := exec.Command(build(s.t).holdfast, args...)
-	cmd.Env = append([]string{"PATH=" + os.Getenv("PATH")}, s.env(0)...)
+	cmd.Env = append([]string{"PATH=" + os.Getenv("PATH")}, s.env(s.operator)...)
 	cmd.Dir = s.dir
 	var out, errs strings.Builder
 	cmd.Stdout, cmd.Stderr = &out, &errs

@@ -87,7 +87,7 @@ func (w *world) encrypt() {
 	}
 }
 
-// checkLedger fails if the cluster on a host renews a revoked certificate or has lost a KMS key.
+// checkLedger fails if the cluster on a host accepts a revoked credential or has lost a KMS key.
 func (w *world) checkLedger(h *host) {
 	for _, c := range w.ledger.ciphertexts {
 		var answer struct{ Plaintext []byte }
@@ -108,12 +108,21 @@ func (w *world) checkLedger(h *host) {
 			continue
 		}
 		reason := fmt.Sprintf("%s was revoked in step %d", c.name, c.changed)
-		if r := w.refused(reason, "on desk %s", w.renewal(c, h)); strings.Contains(r.stderr, "connection refused") {
-			failf("the renewal of %s did not reach %s; %s", c.name, h, r)
+		dirs := []string{c.name}
+		if c.renewed && !h.released {
+			dirs = append(dirs, c.name+"/previous")
 		}
-		if c.authority == "admin" {
-			w.refused(reason, "on %s status --endpoints $(url %[1]s) --cert %s/cert.pem --key %[2]s/key.pem", h, c.name)
+		for _, dir := range dirs {
+			if r := w.refused(reason, "on desk %s", w.renewal(c, dir, h)); strings.Contains(r.stderr, "connection refused") {
+				failf("the renewal of %s did not reach %s; %s", dir, h, r)
+			}
+			if c.authority == "admin" {
+				w.refused(reason, "on %s status --endpoints $(url %[1]s) --cert %s/cert.pem --key %[2]s/key.pem", h, dir)
+			}
 		}
+	}
+	if !h.released {
+		w.checkCredentials(h)
 	}
 }
 

@@ -151,6 +151,16 @@ type certificate struct {
 	grant           string // shell variable with the ID of the grant that it came from, if any
 	changed         int    // the step that issued, renewed or revoked it last
 	revoked         bool
+	renewed         bool // the directory "previous" below it has the certificate before the last renewal
+}
+
+// credential is something else that grants access.
+type credential struct {
+	kind    *credentialKind
+	name    string
+	id, ref string // as `holdfast credential list` shows it, and the shell variable with that
+	changed int    // the step that created or revoked it
+	revoked bool
 }
 
 // ciphertext is a file with a value that was encrypted with a KMS key.
@@ -162,6 +172,7 @@ type ciphertext struct {
 // ledger is the state beside the keys that an operator relies on.
 type ledger struct {
 	certificates []*certificate
+	credentials  []*credential
 	ciphertexts  []ciphertext
 }
 
@@ -176,5 +187,6 @@ func (l *ledger) rollBack(step int) {
 // cutOff applies the restore of a single file from a step, which contains nothing later.
 func (l *ledger) cutOff(step int) {
 	l.certificates = slices.DeleteFunc(l.certificates, func(c *certificate) bool { return c.changed >= step })
+	l.credentials = slices.DeleteFunc(l.credentials, func(c *credential) bool { return c.changed >= step })
 	l.ciphertexts = slices.DeleteFunc(l.ciphertexts, func(c ciphertext) bool { return c.step >= step })
 }

@@ -6,7 +6,13 @@ import (
 )
 
 // issue issues a certificate: of the named CA, of the named CA through a grant, or of an admin.
-func (w *world) issue() { w.newCertificate(w.administer) }
+// It also creates a credential of another kind.
+func (w *world) issue() {
+	w.newCertificate(w.administer)
+	if !w.released() {
+		w.newCredential()
+	}
+}
 
 // newCertificate issues a certificate. run runs the admin's command.
 func (w *world) newCertificate(run func(format string, args ...any) result) *certificate {
@@ -44,22 +50,25 @@ func (w *world) validCertificate() *certificate {
 	})
 }
 
-// renewal returns the arguments that renew a certificate at the cluster on a host.
-func (w *world) renewal(c *certificate, at *host) string {
+// renewal returns the arguments that renew a certificate in a directory at the cluster on a host.
+func (w *world) renewal(c *certificate, dir string, at *host) string {
 	w.eventually("eval 'on %s ca show %s --output renew >origin'", at, c.authority)
-	return fmt.Sprintf("ca renew %s --origin origin", c.name)
+	return fmt.Sprintf("ca renew %s --origin origin", dir)
 }
 
 // renew renews a certificate as its holder.
 func (w *world) renew() {
 	c := w.validCertificate()
+	w.must("mkdir -p %s/previous", c.name)
+	w.must("cp %s/*.pem %[1]s/previous", c.name)
 	w.changes(func() {
-		w.perform(command{host: w.desk, arguments: w.renewal(c, w.admin())})
+		w.perform(command{host: w.desk, arguments: w.renewal(c, c.name, w.admin())})
 	}, fmt.Sprintf("cat %s/cert.pem", c.name))
-	c.changed = w.step
+	c.changed, c.renewed = w.step, true
 }
 
-// revoke revokes a certificate by its grant, its name or its file. The invariants show the effect.
+// revoke revokes a certificate by its grant, its name or its file, and credentials of other kinds.
+// The invariants show the effect.
 func (w *world) revoke() {
 	c := w.validCertificate()
 	switch {
@@ -71,4 +80,7 @@ func (w *world) revoke() {
 		w.administer("ca revoke %s --cert %s/cert.pem", c.authority, c.name)
 	}
 	c.changed, c.revoked = w.step, true
+	if !w.released() {
+		w.revokeCredentials()
+	}
 }

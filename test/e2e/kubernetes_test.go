@@ -1,0 +1,152 @@
+package e2e
+
+import (
+	"cmp"
+	"crypto"
+	"crypto/rand"
+	"crypto/sha256"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/ca"
+)
+
+// kubeAPIServer returns the path of the real program.
+func kubeAPIServer(t *testing.T) string {
+	t.Helper()
+	path, err := exec.LookPath(cmp.Or(os.Getenv("KUBE_APISERVER"), "kube-apiserver"))
+	if err != nil {
+		t.Fatalf("%v: name one with KUBE_APISERVER", err)
+	}
+	return path
+}
+
+// kubernetes is a real kube-apiserver on real etcd.
+type kubernetes struct {
+	t              *testing.T
+	server, client *certHost
+}
+
+func newKubernetes(s *secured, flags ...string) *kubernetes {
+	s.t.Helper()
+	etcd, err := realEtcd()
+	check(s.t, err)
+	s.must("ca", "init", "hosts")
+	etcds := etcdHosts(s, etcd)
+	k := &kubernetes{t: s.t, server: apiserverHost(s, 0, kubeAPIServer(s.t), etcds), client: newCertHost(s, "client", 0, "client")}
+	k.server.args = append(k.server.args, flags...)
+	for _, h := range append(etcds, k.server) {
+		h.start()
+	}
+	k.server.await(k.client.tls())
+	return k
+}
+
+// call returns the body of a successful response.
+func (k *kubernetes) call(method, path, body string) (string, error) {
+	req, err := http.NewRequestWithContext(k.t.Context(), method, "https://"+k.server.address+path, strings.NewReader(body))
+	check(k.t, err)
+	req.Header.Set("Content-Type", "application/json")
+	client := http.Client{Timeout: 30 * time.Second, Transport: &http.Transport{TLSClientConfig: k.client.tls(), DisableKeepAlives: true}}
+	resp, err := client.Do(req)
+	if err != nil {
+		return "", err
+	}
+	defer resp.Body.Close()
+	text, err := io.ReadAll(resp.Body)
+	if resp.StatusCode/100 != 2 {
+		return "", fmt.Errorf("%s: %s", resp.Status, text)
+	}
+	return string(text), err
+}
+
+func (k *kubernetes) create(path, object string) string {
+	k.t.Helper()
+	created, err := k.call(http.MethodPost, path, object)
+	check(k.t, err)
+	return created
+}
+
+// token returns a token of the service account "cart".
+func (k *kubernetes) token(namespace, audience string) string {
+	k.t.Helper()
+	var request struct{ Status struct{ Token string } }
+	answer := k.create("/api/v1/namespaces/"+namespace+"/serviceaccounts/cart/token", fmt.Sprintf(`{"spec":{"audiences":[%q]}}`, audience))
+	check(k.t, json.Unmarshal([]byte(answer), &request))
+	return request.Status.Token
+}
+
+// backdated returns a token as the server would have signed it earlier. The shortest lifetime that
+// the server issues is ten minutes.
+func (k *kubernetes) backdated(token string, by time.Duration) string {
+	k.t.Helper()
+	encoding, parts := base64.RawURLEncoding, strings.Split(token, ".")
+	payload, err := encoding.DecodeString(parts[1])
+	check(k.t, err)
+	var claims map[string]any
+	check(k.t, json.Unmarshal(payload, &claims))
+	for _, name := range []string{"iat", "nbf", "exp"} {
+		claims[name] = int64(claims[name].(float64) - by.Seconds())
+	}
+	payload, err = json.Marshal(claims)
+	check(k.t, err)
+	text, err := os.ReadFile(k.server.file("sa.key"))
+	check(k.t, err)
+	key, err := ca.ParseKey(text)
+	check(k.t, err)
+	signed := parts[0] + "." + encoding.EncodeToString(payload)
+	digest := sha256.Sum256([]byte(signed))
+	signature, err := key.Sign(rand.Reader, digest[:], crypto.SHA256)
+	check(k.t, err)
+	return signed + "." + encoding.EncodeToString(signature)
+}
+
+// TestServiceAccountToken: a token of kube-apiserver obtains a certificate for the name of its service
+// account, unless its audience, namespace or date is wrong.
+func TestServiceAccountToken(t *testing.T) {
+	if os.Getenv("HOLDFAST_HOSTS") == "" {
+		t.Skip("make hosts")
+	}
+	s := newSecured(t, 1)
+	k := newKubernetes(s)
+	for _, namespace := range []string{"shop", "blog"} {
+		k.create("/api/v1/namespaces", fmt.Sprintf(`{"metadata":{"name":%q}}`, namespace))
+		k.create("/api/v1/namespaces/"+namespace+"/serviceaccounts", `{"metadata":{"name":"cart"}}`)
+	}
+	keys, err := k.call(http.MethodGet, "/openid/v1/jwks", "")
+	check(t, err)
+	check(t, os.WriteFile(s.path("keys.json"), []byte(keys), 0o600))
+	s.must("ca", "init", "web")
+	origin := s.must("ca", "grant", "web", "--to", "shop", "--profile", "server", "--oidc-issuer", "https://kubernetes.default.svc", "--oidc-jwks", "keys.json",
+		"--audience", "holdfast", "--claim", "kubernetes.io/namespace=shop", "--host", "{kubernetes.io/serviceaccount/name}.shop.svc")
+	check(t, os.WriteFile(s.path("origin.yaml"), []byte(origin), 0o600))
+
+	good := k.token("shop", "holdfast")
+	for i, c := range []struct{ token, host, refusal string }{
+		{k.token("shop", "vault"), "cart.shop.svc", "token"},
+		{k.token("blog", "holdfast"), "cart.shop.svc", "token"},
+		{k.backdated(good, 2*time.Hour), "cart.shop.svc", "expired"},
+		{good, "payments.shop.svc", "payments.shop.svc"},
+		{k.backdated(good, time.Minute), "cart.shop.svc", ""},
+		{good, "cart.shop.svc", ""},
+	} {
+		out := fmt.Sprint("workload", i)
+		check(t, os.WriteFile(s.path("token"), []byte(c.token), 0o600))
+		args := []string{"ca", "issue", "web", "--oidc-token-file", "token", "--origin", "origin.yaml", "--profile", "server", "--name", c.host, "--host", c.host, "--out", out}
+		if c.refusal != "" {
+			s.refused(args, c.refusal)
+			continue
+		}
+		s.must(args...)
+		s.mustOpenssl("verify", "-CAfile", out+"/ca.pem", "-untrusted", out+"/cert.pem", "-verify_hostname", c.host, out+"/cert.pem")
+		s.refused([]string{"ca", "renew", out, "--origin", "origin.yaml"}, "token")
+	}
+}
