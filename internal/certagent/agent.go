@@ -17,7 +17,6 @@ import (
 	"sync"
 	"time"
 
-	"holdfast.dev/holdfast/internal/adminapi"
 	"holdfast.dev/holdfast/internal/authn"
 	"holdfast.dev/holdfast/internal/authority"
 	"holdfast.dev/holdfast/internal/fault"
@@ -94,9 +93,7 @@ type keeper struct {
 	agent      *Agent
 	log        *slog.Logger
 
-	adopted    *authority.Trust // what the files have; nil: the last attempt failed
-	reported   string           // the certificate and the digest of the last check-in
-	reportedAt time.Time
+	adopted *authority.Trust // what the files have; nil: the last attempt failed
 
 	refused string // the serial number of a certificate that must not be renewed
 	again   time.Time
@@ -137,8 +134,8 @@ func (k *keeper) keep(ctx context.Context, looked func()) {
 // files lack. loaded says whether the program has read the files. It returns false if ctx has ended.
 func (k *keeper) pause(ctx context.Context, rest time.Duration, loaded bool) bool {
 	for end := time.Now().Add(rest); ; {
-		if loaded {
-			k.checkIn(ctx)
+		if loaded && k.adopted != nil && k.told[stepWrite].text == "" {
+			k.tracker.CheckIn(ctx, k.store, k.log)
 		}
 		if !wait.For(ctx, min(trackEvery, time.Until(end))) || !time.Now().Before(end) {
 			return ctx.Err() == nil
@@ -169,29 +166,6 @@ func (k *keeper) refresh(ctx context.Context, h *held) error {
 		k.adopted = &t
 	}
 	return errors.Join(err, k.learned(&t))
-}
-
-// checkIn tells the cluster what this host trusts, so that a rotation can name the hosts that are behind.
-func (k *keeper) checkIn(ctx context.Context) {
-	if k.adopted == nil || k.told[stepWrite].text != "" {
-		return
-	}
-	h, err := k.store.loadPair()
-	origin, other := k.tracker.Origin()
-	if err != nil || other != nil {
-		return // look reports it
-	}
-	state, now := h.leaf().SerialNumber.Text(16)+string(k.adopted.Digest()), k.agent.env.Now()
-	if state == k.reported && now.Sub(k.reportedAt).Abs() < authority.CheckInEvery {
-		return
-	}
-	ctx, cancel := context.WithTimeout(ctx, trackEvery)
-	defer cancel()
-	k.reported, k.reportedAt = state, now
-	if err := adminapi.NewRenewer(k.agent.env, origin).CheckIn(ctx, h.leaf(), h.key, k.adopted.Digest()); err != nil && !final(err) {
-		k.reportedAt = now.Add(reloadRest - authority.CheckInEvery) // soon again
-		k.log.Debug("the cluster was not told what this host trusts", "error", err)
-	}
 }
 
 // look renews the certificate if it is time, refreshes what is trusted, and writes the copies. It returns how long to wait.

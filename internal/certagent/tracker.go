@@ -3,6 +3,7 @@ package certagent
 import (
 	"context"
 	"log/slog"
+	"path/filepath"
 	"reflect"
 	"sync"
 	"time"
@@ -10,6 +11,8 @@ import (
 	"holdfast.dev/holdfast/internal/adminapi"
 	"holdfast.dev/holdfast/internal/authn"
 	"holdfast.dev/holdfast/internal/authority"
+	"holdfast.dev/holdfast/internal/pemfile"
+	"holdfast.dev/holdfast/internal/userfile"
 	"holdfast.dev/holdfast/internal/wait"
 )
 
@@ -27,6 +30,9 @@ type Tracker struct {
 	stored  authority.Origin // as last read from the file, or written to it
 	current authority.Origin
 	unsaved error
+
+	reported   string // the certificate and the digest of the last check-in
+	reportedAt time.Time
 }
 
 // NewTracker returns a Tracker for a file with an authority.Origin.
@@ -85,13 +91,48 @@ func (t *Tracker) Unsaved() error {
 	return t.unsaved
 }
 
-// Run looks at the cluster until ctx ends. It is for programs that need nothing but Origin, and that
-// report themselves when the cluster does not answer.
+// CheckIn tells the cluster what the files of a host trust, so that a rotation can name the hosts that
+// are behind. It sends nothing while the files are unchanged and the last report is recent, or if
+// the program cannot read the key. Only one goroutine may call it.
+func (t *Tracker) CheckIn(ctx context.Context, s Store, log *slog.Logger) {
+	origin, err := t.Origin()
+	if err != nil {
+		return
+	}
+	h, err := s.loadPair()
+	if err != nil {
+		return
+	}
+	bundle, _ := userfile.ReadFile(s.CA, pemfile.MaxSize) // a host without the file is behind
+	t.mu.Lock()
+	digest := (&authority.Trust{Roots: t.stored.Roots, CA: string(bundle)}).Digest()
+	t.mu.Unlock()
+	state, now := h.leaf().SerialNumber.Text(16)+string(digest), t.env.Now()
+	if state == t.reported && now.Sub(t.reportedAt).Abs() < authority.CheckInEvery {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, trackEvery)
+	defer cancel()
+	changed := state != t.reported
+	t.reported, t.reportedAt = state, now
+	switch err := adminapi.NewRenewer(t.env, origin).CheckIn(ctx, h.leaf(), h.key, digest); {
+	case err == nil && changed:
+		log.Info("reported to the cluster what this host trusts")
+	case err != nil && !final(err):
+		t.reportedAt = now.Add(reloadRest - authority.CheckInEvery) // soon again
+		log.Debug("the cluster was not told what this host trusts", "error", err)
+	}
+}
+
+// Run looks at the cluster until ctx ends, and checks in with the certificate beside the file. It is
+// for programs that need nothing but Origin, and that report themselves when the cluster does not answer.
 func (t *Tracker) Run(ctx context.Context, log *slog.Logger) {
 	warned := false
 	for again := true; again; again = wait.For(ctx, trackEvery) {
 		if _, err := t.Look(ctx); err != nil {
 			log.Debug("the cluster cannot be located", "file", t.file, "error", err)
+		} else if own := In(filepath.Dir(t.file)); own.Origin == t.file {
+			t.CheckIn(ctx, own, log)
 		}
 		err := t.Unsaved()
 		if err != nil && !warned {

@@ -67,7 +67,8 @@ func (f *Follower) keepAccess(ctx context.Context) {
 // access maintains the files with which a standby reaches its cluster, as `holdfast cert agent`
 // does for other programs.
 type access struct {
-	env node.Env
+	env     node.Env
+	tracker *certagent.Tracker // only for check-ins: the copy shows what has changed
 
 	refused *x509.Certificate // could not be renewed
 	refusal error
@@ -102,6 +103,10 @@ func (a *access) refresh(ctx context.Context, from *node.Former) (members []stri
 	} else { // the standby was off during a rotation, or its certificate has expired
 		replaced, err = store.Refresh(ctx, a.authn())
 	}
+	if a.tracker == nil {
+		a.tracker = certagent.NewTracker(a.authn(), store.Origin)
+	}
+	defer a.tracker.CheckIn(ctx, store, a.env.Log)
 	now := a.env.Now()
 	if err != nil || !replaced && now.Before(leaf.NotBefore.Add(leaf.NotAfter.Sub(leaf.NotBefore)*2/3)) {
 		return members, err

@@ -232,6 +232,46 @@ func TestHostProgramsReturn(t *testing.T) {
 	within(t, "the proxy refuses a client that the cluster has revoked", proxy.refuses)
 }
 
+// TestHostsBehindAreListed: rotate status names the programs that are off when a new root is staged,
+// until they run again.
+func TestHostsBehindAreListed(t *testing.T) {
+	t.Parallel()
+	s := newSecured(t, 1)
+	b := newStandby(t, s)
+	s.must("kms", "enroll", "control-plane", "--out", "kms")
+	s.must("ca", "init", "site", "--mode", "self-signed")
+	s.must("ca", "issue", "site", "--profile", "server", "--name", "front", "--host", "127.0.0.1", "--out", "site")
+	ports := freePorts(t, 2)
+	startAll := func() []*process {
+		return []*process{
+			spawn(t, nil, "kms", "--listen", "unix://"+s.path("kms.sock"), "--identity", s.path("kms")),
+			spawn(t, nil, "proxy", s.path("site"), "--listen", fmt.Sprint("127.0.0.1:", ports[0]), "--to", fmt.Sprint("127.0.0.1:", ports[1])),
+		}
+	}
+	behind := func() (subjects []string) {
+		var status struct{ Hosts []struct{ Subject string } }
+		check(t, json.Unmarshal([]byte(s.must("rotate", "status", "--output", "json")), &status))
+		for _, h := range status.Hosts {
+			subjects = append(subjects, h.Subject)
+		}
+		slices.Sort(subjects)
+		return subjects
+	}
+	for _, p := range append(startAll(), b.process) {
+		if !p.log.wait("reported to the cluster", time.Minute) {
+			t.Fatalf("%v does not check in:\n%s", p.cmd.Args, tail(p.log.String()))
+		}
+		check(t, p.stop())
+	}
+	s.must("rotate", "ca")
+	if got, want := behind(), []string{"/CN=control-plane", "/CN=front", "/CN=standby"}; !slices.Equal(got, want) {
+		t.Errorf("behind are %q, want %q", got, want)
+	}
+	startAll()
+	b.start(t)
+	within(t, "all have caught up", func() bool { return behind() == nil })
+}
+
 // TestRealHostsFollow: kube-apiserver reads its Secrets, and dockerd tells valid clients from revoked
 // ones, without a manual step on their hosts.
 func TestRealHostsFollow(t *testing.T) {
