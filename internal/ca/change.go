@@ -58,7 +58,7 @@ func (p *Policy) Refuses(now time.Time, issuer, leaf *x509.Certificate, form For
 	var refusal *fault.Error
 	switch {
 	case errors.As(err, &refusal) && refusal.Hint != "":
-		return refusal.Hint
+		return withoutRemedy(err)
 	case err != nil:
 		return err.Error()
 	}
