@@ -204,18 +204,8 @@ func TestNamedAuthorities(t *testing.T) {
 	}
 }
 
-// leafKeys are the keys of all certificates that are no authority's: an RSA key takes long.
-var leafKeys = sync.OnceValue(func() map[string]crypto.Signer {
-	keys := map[string]crypto.Signer{}
-	for _, kind := range []string{"p256", "rsa2048"} {
-		key, err := ca.GenerateKeyOf(ca.Source{Rand: rand.Reader}, kind)
-		if err != nil {
-			panic(err)
-		}
-		keys[kind] = key
-	}
-	return keys
-})
+// rsaLeafKey is the key of all RSA certificates that are no authority's: an RSA key takes long.
+var rsaLeafKey = sync.OnceValues(func() (crypto.Signer, error) { return ca.GenerateKeyOf(ca.Source{Rand: rand.Reader}, "rsa2048") })
 
 func (c *cluster) named(mode authority.Mode, kind string) {
 	t, ctx := c.t, c.t.Context()
@@ -257,7 +247,12 @@ func (c *cluster) named(mode authority.Mode, kind string) {
 			if form.Name == "mail" {
 				q.EmailAddresses = []string{"ann@example.com"}
 			}
-			csr, err := x509.CreateCertificateRequest(rand.Reader, &q, leafKeys()[of])
+			key, err := rsaLeafKey()
+			check(t, err)
+			if of != "rsa2048" {
+				key = c.key(of)
+			}
+			csr, err := x509.CreateCertificateRequest(rand.Reader, &q, key)
 			check(t, err)
 			out, err := c.own.Sign(ctx, c.admin, authority.SignRequest{Authority: "web", Profile: form.Name, CSR: csr})
 			check(t, err)
@@ -271,6 +266,9 @@ func (c *cluster) named(mode authority.Mode, kind string) {
 					}
 				}
 			})
+			if of == "rsa2048" { // a compromised key is not certified again
+				reasons = slices.DeleteFunc(reasons, func(word string) bool { return word == "keyCompromise" })
+			}
 			reason := reasons[int(leaf.SerialNumber.Int64()&0xff)%len(reasons)]
 			_, err = c.own.Revoke(ctx, c.admin, authority.RevokeRequest{Authority: "web", Certificate: leaf, Reason: reason})
 			check(t, err)

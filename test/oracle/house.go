@@ -27,7 +27,7 @@ type holder struct{ file, role, name string }
 var holders = []holder{
 	{"none", "none", ""}, {"stranger", "stranger", "admin"}, {"services", "services", "web"},
 	{"admin", "admin", "admin"}, {"client", "client", "alice"}, {"kms", "kms", "kube"}, {"agent-m0", "agent", "m0"}, {"agent-web", "agent", "web"},
-	{"manager", "manager", swarmNode}, {"worker", "worker", swarmNode},
+	{"manager", "manager", swarmNode}, {"worker", "worker", swarmWorker},
 }
 
 // port is a listener with the roles of the certificates that it accepts.

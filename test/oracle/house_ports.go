@@ -21,9 +21,10 @@ import (
 var cfsslPort = port{"cfssl", 6, "", []string{"manager", "worker"}}
 
 const (
-	swarm      = "5x1n0c1wq7q0tbyl3o2e9q4ka"
-	otherSwarm = "8p1n0c1wq7q0tbyl3o2e9q4kz"
-	swarmNode  = "0b8v0c1wq7q0tbyl3o2e9q4k1"
+	swarm       = "5x1n0c1wq7q0tbyl3o2e9q4ka"
+	otherSwarm  = "8p1n0c1wq7q0tbyl3o2e9q4kz"
+	swarmNode   = "0b8v0c1wq7q0tbyl3o2e9q4k1"
+	swarmWorker = "0b8v0c1wq7q0tbyl3o2e9q4k2" // a worker's certificate for swarmNode would demote the manager
 )
 
 // swarmSetup makes the authority of a swarm and certificates of its nodes.
@@ -33,7 +34,8 @@ func (h *houseRunner) swarmSetup() error {
 		return err
 	}
 	for _, role := range []string{"manager", "worker"} {
-		_, err := s.holdfast("ca", "issue", "swarm", "--profile", "swarm-node", "--subject", "/O="+swarm+"/OU=swarm-"+role+"/CN="+swarmNode, "--host", swarmNode, "--out", s.path(role))
+		node := map[string]string{"manager": swarmNode, "worker": swarmWorker}[role]
+		_, err := s.holdfast("ca", "issue", "swarm", "--profile", "swarm-node", "--subject", "/O="+swarm+"/OU=swarm-"+role+"/CN="+node, "--host", node, "--out", s.path(role))
 		if err == nil {
 			s.pairs[role], err = tls.LoadX509KeyPair(s.path(role, "cert.pem"), s.path(role, "key.pem"))
 		}
