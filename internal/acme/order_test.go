@@ -64,7 +64,7 @@ func TestRedirectPorts(t *testing.T) {
 	s := newSender(h)
 	h.resolve("a.example")
 	h.secureHost(httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		io.WriteString(w, r.URL.Query().Get("text")) //nolint:errcheck // the member sees it
+		io.WriteString(w, r.URL.Query().Get("text")) // the member sees it
 	})))
 	for _, c := range []struct{ to, want string }{
 		{"https://a.example:8443", statusInvalid}, {"https://a.example:80", statusInvalid}, {"http://a.example:443", statusInvalid},

@@ -176,9 +176,9 @@ func (h *house) resolve(known string) (asked func() []string) {
 		} else if q.Qtype == dns.TypeA {
 			out.Answer = []dns.RR{&dns.A{Hdr: dns.RR_Header{Name: q.Name, Rrtype: dns.TypeA, Class: dns.ClassINET}, A: net.IPv4(127, 0, 0, 1)}}
 		}
-		w.WriteMsg(out) //nolint:errcheck // the member sees it
+		w.WriteMsg(out) // the member sees it
 	})}
-	go server.ActivateAndServe() //nolint:errcheck // it ends with the test
+	go server.ActivateAndServe() // it ends with the test
 	<-started
 	h.t.Cleanup(func() { check(h.t, server.Shutdown()) })
 	check(h.t, h.members[0].Change(h.t.Context(), h.admin, "web", Settings{On: true, Resolver: socket.LocalAddr().String()}))
