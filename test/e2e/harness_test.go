@@ -425,8 +425,19 @@ func (c *cluster) dial(members ...int) *clientv3.Client {
 	}
 	cl, err := clientv3.New(c.config(endpoints))
 	check(c.t, err)
-	c.t.Cleanup(func() { cl.Close() })
+	c.t.Cleanup(func() { closeClient(cl) })
 	return cl
+}
+
+// closeClient closes a client. In etcd's client v3.7.3, Close can deadlock with a watch that ends at
+// the same moment, so this does not wait for it without a limit.
+func closeClient(cl *clientv3.Client) {
+	closed := make(chan struct{})
+	go func() { cl.Close(); close(closed) }()
+	select {
+	case <-closed:
+	case <-time.After(10 * time.Second):
+	}
 }
 
 // etcdctl runs the real etcdctl with the cluster's client certificate.

@@ -154,7 +154,7 @@ func (s *secured) dialAt(t *testing.T, endpoints ...string) *clientv3.Client {
 	conf.RootCAs.AppendCertsFromPEM(root)
 	cl, err := clientv3.New(clientv3.Config{Endpoints: endpoints, TLS: conf, Logger: zap.NewNop(), DialTimeout: 10 * time.Second})
 	check(t, err)
-	t.Cleanup(func() { cl.Close() })
+	t.Cleanup(func() { closeClient(cl) })
 	return cl
 }
 
