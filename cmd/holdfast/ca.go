@@ -1,6 +1,7 @@
 package main
 
 import (
+	"crypto/x509"
 	"encoding/json"
 	"errors"
 	"fmt"
@@ -79,6 +80,19 @@ func printJSON(w io.Writer, v any) error {
 	enc.SetIndent("", "  ")
 	enc.SetEscapeHTML(false)
 	return enc.Encode(v)
+}
+
+// readCertificates reads the certificates in the file that a flag names.
+func readCertificates(flag, file string) ([]*x509.Certificate, error) {
+	data, err := userfile.ReadFile(file, pemfile.MaxSize)
+	if err != nil {
+		return nil, err
+	}
+	certs, err := ca.ParseCertificates(data)
+	if err != nil {
+		return nil, fmt.Errorf("%s %s: %w", flag, file, err)
+	}
+	return certs, nil
 }
 
 func caInitHelp() string {
@@ -242,13 +256,9 @@ certificate for the same key and subject is installed the same way, if certifica
 			if file == "" {
 				return usageError{errors.New("--cert FILE is missing")}
 			}
-			data, err := userfile.ReadFile(file, pemfile.MaxSize)
+			chain, err := readCertificates("--cert", file)
 			if err != nil {
 				return err
-			}
-			chain, err := ca.ParseCertificates(data)
-			if err != nil {
-				return fmt.Errorf("--cert %s: %w", file, err)
 			}
 			var i authority.Info
 			if err := callAny(cmd.Context(), &t.target, authorityPath(args[0], "/accept"), adminapi.AcceptBody{Chain: string(ca.EncodeCertificates(chain...))}, &i); err != nil {

@@ -229,8 +229,8 @@ end, unless --certificates revokes them too, with all that were renewed from the
 			if _, err := ca.ParseReason(reason); err != nil {
 				return err
 			}
-			w, all := cmd.OutOrStdout(), []authority.Revoked{}
-			g, err := revokeGrant(cmd.Context(), &t.target, args[0], issued, reason, func(page []authority.Revoked) { all = append(all, page...) })
+			w := cmd.OutOrStdout()
+			g, all, err := revokeGrant(cmd.Context(), &t.target, args[0], issued, reason)
 			if g != nil && t.output == "text" {
 				fmt.Fprintf(w, "revoked the grant %s: %s requests nothing from %s with it any more\n", g.ID, cell(g.To), g.Authority)
 				printRevoked(w, all)
@@ -250,20 +250,19 @@ end, unless --certificates revokes them too, with all that were renewed from the
 	return cmd
 }
 
-// revokeGrant revokes a grant, and with certificates what was issued with it, a page at a time. The
-// grant is nil unless it is revoked.
-func revokeGrant(ctx context.Context, t *target, id string, certificates bool, reason string, revoked func([]authority.Revoked)) (*authority.Grant, error) {
-	path, g := "ca/grants/"+url.PathEscape(id), new(authority.Grant)
+// revokeGrant revokes a grant, and with certificates what was issued with it, a page at a time.
+// After an error it returns what it has revoked until then.
+func revokeGrant(ctx context.Context, t *target, id string, certificates bool, reason string) (*authority.Grant, []authority.Revoked, error) {
+	path, g, all := "ca/grants/"+url.PathEscape(id), new(authority.Grant), []authority.Revoked{}
 	if err := callAny(ctx, t, path+"/revoke", struct{}{}, g); err != nil {
-		return nil, err
+		return nil, nil, err
 	}
 	for more, b := certificates, (adminapi.RevokeGrantBody{Reason: reason}); more; more = b.From != "" {
 		var page authority.RevokedPage
 		if err := callAny(ctx, t, path+"/certificates", b, &page); err != nil {
-			return g, err
+			return g, all, err
 		}
-		b.From = page.Next
-		revoked(page.Revoked)
+		b.From, all = page.Next, append(all, page.Revoked...)
 	}
-	return g, nil
+	return g, all, nil
 }

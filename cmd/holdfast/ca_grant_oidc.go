@@ -11,7 +11,6 @@ import (
 
 	"holdfast.dev/holdfast/internal/ca"
 	"holdfast.dev/holdfast/internal/idtoken"
-	"holdfast.dev/holdfast/internal/pemfile"
 	"holdfast.dev/holdfast/internal/userfile"
 )
 
@@ -48,13 +47,9 @@ func (f *oidcFlags) read() (*idtoken.Issuer, error) {
 		i.Claims[name] = pattern
 	}
 	if f.caFile != "" {
-		data, err := userfile.ReadFile(f.caFile, pemfile.MaxSize)
+		certs, err := readCertificates("--oidc-ca", f.caFile)
 		if err != nil {
 			return nil, err
-		}
-		certs, err := ca.ParseCertificates(data)
-		if err != nil {
-			return nil, fmt.Errorf("--oidc-ca %s: %w", f.caFile, err)
 		}
 		i.CA = string(ca.EncodeCertificates(certs...))
 	}

@@ -275,13 +275,9 @@ keyCompromise is never certified again. After revoking an admin, the command lis
 				b.Serial = args[1]
 			}
 			if file != "" {
-				data, err := userfile.ReadFile(file, pemfile.MaxSize)
+				certs, err := readCertificates("--cert", file)
 				if err != nil {
 					return err
-				}
-				certs, err := ca.ParseCertificates(data)
-				if err != nil {
-					return fmt.Errorf("--cert %s: %w", file, err)
 				}
 				b.Certificate = string(ca.EncodeCertificates(certs[0]))
 			}

@@ -1,18 +1,17 @@
 package main
 
 import (
+	"cmp"
 	"context"
 	"errors"
 	"fmt"
 	"io"
 	"net/url"
 	"slices"
-	"strconv"
 	"strings"
 	"syscall"
 	"text/tabwriter"
 	"time"
-	"unicode"
 
 	"github.com/spf13/cobra"
 
@@ -106,15 +105,7 @@ func printCredentials(w io.Writer, list []authority.Credential) error {
 }
 
 // cell returns a name for a table in a terminal. A name with unprintable characters is quoted.
-func cell(name string) string {
-	switch {
-	case name == "":
-		return "-"
-	case strings.ContainsFunc(name, func(r rune) bool { return !unicode.IsPrint(r) }):
-		return strconv.Quote(name)
-	}
-	return name
-}
+func cell(name string) string { return cmp.Or(plainText(name), "-") }
 
 // revocation is `holdfast credential revoke`, and its result.
 type revocation struct {
@@ -198,7 +189,7 @@ func (r *revocation) run(cmd *cobra.Command) (effect string, err error) {
 	case "standby":
 		return "it no longer follows the cluster; its copy of the data remains on its host", r.standby(cmd, rest)
 	case "grant":
-		_, err := revokeGrant(ctx, t, rest, r.certificates, r.reason, func(page []authority.Revoked) { r.Revoked = append(r.Revoked, page...) })
+		_, r.Revoked, err = revokeGrant(ctx, t, rest, r.certificates, r.reason)
 		return effect, err
 	}
 	b := adminapi.RevokeCredentialBody{ID: r.ID, Certificates: r.certificates, RevokeGrantBody: adminapi.RevokeGrantBody{Reason: r.reason}}

@@ -4,7 +4,6 @@ import (
 	"crypto/rand"
 	"crypto/x509"
 	"crypto/x509/pkix"
-	"encoding/pem"
 	"log/slog"
 	"os"
 	"path/filepath"
@@ -75,14 +74,13 @@ func newRequest(name string) (key, csr []byte, err error) {
 }
 
 // writeIdentity writes the files of a new identity.
-func writeIdentity(dir string, key []byte, answer authority.EnrolAnswer) (err error) {
-	files := map[string][]byte{endpointsFile: endpointsText(answer.Endpoints)}
-	for name, certificates := range map[string][][]byte{identityFile: answer.Chain, caFile: append([][]byte{answer.Root}, answer.Others...)} {
-		for _, der := range certificates {
-			files[name] = append(files[name], pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})...)
-		}
+func writeIdentity(dir string, key []byte, answer authority.EnrolAnswer) error {
+	chain, roots, err := answer.PEM()
+	if err != nil {
+		return err
 	}
-	if files[identityFile] = append(files[identityFile], key...); answer.Renew != nil {
+	files := map[string][]byte{identityFile: append(chain, key...), caFile: roots, endpointsFile: endpointsText(answer.Endpoints)}
+	if answer.Renew != nil {
 		if files[certagent.OriginFile], err = answer.Renew.Text(); err != nil {
 			return err
 		}

@@ -161,14 +161,15 @@ func (s *Server) Clients(ctx context.Context) (clients []string, err error) {
 		if err := json.Unmarshal(kv.Value, &settings); err != nil {
 			return nil, fmt.Errorf("the row %s: %w", kv.Key, err)
 		}
+		if !settings.On {
+			continue
+		}
 		name := string(kv.Key[len(settingsRows):])
 		accounts, err := s.count(ctx, accountRows+name+"/")
 		if err != nil {
 			return nil, err
 		}
-		if settings.On {
-			clients = append(clients, fmt.Sprintf("ACME clients of %s (accounts: %d)", name, accounts))
-		}
+		clients = append(clients, fmt.Sprintf("ACME clients of %s (accounts: %d)", name, accounts))
 	}
 	return clients, nil
 }

@@ -189,6 +189,11 @@ func newClientRequest(path string, body, into any) clientRequest {
 	return q
 }
 
+// publicRequest returns a request to a public port. Its answer is JSON.
+func publicRequest(path string, body, into any) clientRequest {
+	return clientRequest{path: path, body: body, limit: maxBody, take: func(answer []byte) error { return json.Unmarshal(answer, into) }}
+}
+
 // answered returns the endpoint that answered last, or the first.
 func (c *Client) answered() string { return c.o.Endpoints[c.first.Load()] }
 

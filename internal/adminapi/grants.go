@@ -3,7 +3,6 @@ package adminapi
 import (
 	"context"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"net/http"
 	"time"
@@ -166,7 +165,7 @@ func RequestAsWorkload(ctx context.Context, env authn.Env, o authority.Origin, b
 		return nil, err
 	}
 	answer := new(SignAnswer)
-	return answer, NewRenewer(env, o).members.call(ctx, clientRequest{path: pathRequest, body: b, limit: maxBody, take: func(data []byte) error { return json.Unmarshal(data, answer) }})
+	return answer, NewRenewer(env, o).members.call(ctx, publicRequest(pathRequest, b, answer))
 }
 
 // Request gets a certificate with a request token, at the endpoints that the token names, as a Client does. A server has to authenticate with a
@@ -175,7 +174,7 @@ func Request(ctx context.Context, env authn.Env, token ca.Token, b RequestBody) 
 	c := NewClient(ClientOptions{Endpoints: token.Endpoints, Env: env})
 	c.pins, b.Token = token.PinsRoot, token.Text()
 	answer := new(SignAnswer)
-	err := c.call(ctx, clientRequest{path: pathRequest, body: b, limit: maxBody, take: func(data []byte) error { return json.Unmarshal(data, answer) }})
+	err := c.call(ctx, publicRequest(pathRequest, b, answer))
 	var none unanswered
 	if errors.As(err, &none) {
 		err = fault.Advise(err, errNoAnswer.WithHint("the token names the members' public ports, and the root of the cluster when it was made: does one run, can this host reach it, and was that root replaced since (holdfast rotate ca)? Then an admin has to make another token"))

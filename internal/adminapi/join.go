@@ -21,7 +21,7 @@ func Join(ctx context.Context, env authn.Env, token ca.Token, r authority.JoinRe
 	c := NewClient(ClientOptions{Endpoints: token.Endpoints, Env: env})
 	c.timeout, c.pins = joinTimeout, token.PinsRoot
 	answer := new(authority.JoinAnswer)
-	err := c.call(ctx, clientRequest{path: pathJoin, body: r, limit: maxBody, take: func(data []byte) error { return json.Unmarshal(data, answer) }})
+	err := c.call(ctx, publicRequest(pathJoin, r, answer))
 	if err != nil {
 		return nil, err
 	}
@@ -38,7 +38,7 @@ type clusterAnswer struct {
 func (c *Client) Cluster(ctx context.Context, token ca.Token) (uint64, error) {
 	c.pins = token.PinsRoot
 	var answer clusterAnswer
-	err := c.call(ctx, clientRequest{path: pathJoin, limit: maxBody, take: func(data []byte) error { return json.Unmarshal(data, &answer) }})
+	err := c.call(ctx, publicRequest(pathJoin, nil, &answer))
 	return answer.Cluster, err
 }
 

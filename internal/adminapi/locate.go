@@ -2,7 +2,6 @@ package adminapi
 
 import (
 	"context"
-	"encoding/json"
 	"slices"
 	"time"
 
@@ -135,7 +134,7 @@ func (r *Renewer) trustAt(ctx context.Context, address string) (*located, error)
 	ctx, cancel := context.WithTimeout(ctx, locateLimit)
 	defer cancel()
 	found := &located{address: address}
-	err := r.members.try(ctx, address, clientRequest{path: pathTrust + r.origin.Authority, limit: maxBody, take: func(data []byte) error { return json.Unmarshal(data, &found.trust) }})
+	err := r.members.try(ctx, address, publicRequest(pathTrust+r.origin.Authority, nil, &found.trust))
 	if err == nil && found.trust.Stale {
 		err = errNotCurrent
 	}

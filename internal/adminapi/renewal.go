@@ -130,7 +130,7 @@ func NewRenewer(env authn.Env, o authority.Origin) *Renewer {
 // Trust returns what is trusted now.
 func (r *Renewer) Trust(ctx context.Context) (authority.Trust, error) {
 	var t authority.Trust
-	err := r.members.call(ctx, clientRequest{path: pathTrust + r.origin.Authority, limit: maxBody, take: func(data []byte) error { return json.Unmarshal(data, &t) }})
+	err := r.members.call(ctx, publicRequest(pathTrust+r.origin.Authority, nil, &t))
 	return t, r.advise(err)
 }
 
@@ -154,7 +154,7 @@ func (r *Renewer) Renew(ctx context.Context, cert *x509.Certificate, key crypto.
 // renewAt gets the nonce from the member that also gets the request: so the clocks of members need not agree.
 func (r *Renewer) renewAt(ctx context.Context, member string, cert *x509.Certificate, key crypto.Signer, csr []byte, answer *SignAnswer) error {
 	var n nonceAnswer
-	err := r.members.try(ctx, member, clientRequest{path: pathRenew, limit: maxBody, take: func(data []byte) error { return json.Unmarshal(data, &n) }})
+	err := r.members.try(ctx, member, publicRequest(pathRenew, nil, &n))
 	if err != nil {
 		return err
 	}
@@ -178,7 +178,7 @@ func (r *Renewer) renewAt(ctx context.Context, member string, cert *x509.Certifi
 // CheckIn reports what the host of a certificate trusts: Trust.Digest. An earlier release ignores it.
 func (r *Renewer) CheckIn(ctx context.Context, cert *x509.Certificate, key crypto.Signer, trusted []byte) error {
 	var n nonceAnswer
-	if err := r.members.call(ctx, clientRequest{path: pathRenew, limit: maxBody, take: func(data []byte) error { return json.Unmarshal(data, &n) }}); err != nil {
+	if err := r.members.call(ctx, publicRequest(pathRenew, nil, &n)); err != nil {
 		return err
 	}
 	proof, err := ca.SignRenewal(r.members.o.Env.Rand, key, cert, trusted, n.Nonce)

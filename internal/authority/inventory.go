@@ -60,6 +60,11 @@ type CredentialRows struct {
 	Read func(ctx context.Context, name string, value []byte) (*Credential, error)
 }
 
+// span returns the keys of the rows, without those before from.
+func (r CredentialRows) span(from string) storage.Span {
+	return storage.Span{Start: []byte(max(r.Prefix, from)), End: []byte(strings.TrimSuffix(r.Prefix, "/") + "0")}
+}
+
 // CredentialQuery selects credentials. The zero value selects all but the certificates of named CAs.
 type CredentialQuery struct {
 	Kind   string
@@ -99,7 +104,7 @@ func (in *inventory) Credentials(ctx context.Context, q CredentialQuery) (*Crede
 	}
 	out, seen := &CredentialPage{Credentials: []Credential{}}, 0
 	for _, rows := range sources {
-		span := storage.Span{Start: []byte(max(rows.Prefix, q.From)), End: []byte(strings.TrimSuffix(rows.Prefix, "/") + "0")}
+		span := rows.span(q.From)
 		if string(span.Start) >= string(span.End) {
 			continue
 		}
@@ -297,8 +302,7 @@ func (in *inventory) createdBy(ctx context.Context, q CredentialQuery) (func(*Cr
 func (in *inventory) shared(ctx context.Context) (list []Credential, err error) {
 	sources, err := in.sources(ctx, CredentialQuery{Shared: true})
 	for _, rows := range sources {
-		span := storage.Span{Start: []byte(rows.Prefix), End: []byte(strings.TrimSuffix(rows.Prefix, "/") + "0")}
-		err = errors.Join(err, in.scan(ctx, span, true, func(kv *mvcc.KV) error {
+		err = errors.Join(err, in.scan(ctx, rows.span(""), true, func(kv *mvcc.KV) error {
 			c, err := rows.Read(ctx, string(kv.Key[len(rows.Prefix):]), kv.Value)
 			if c != nil && c.Shared {
 				list = append(list, *c)

@@ -2,15 +2,18 @@ package authority
 
 import (
 	"context"
+	"crypto/x509"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
+	"slices"
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/ca"
 	"holdfast.dev/holdfast/internal/core"
 	"holdfast.dev/holdfast/internal/fault"
 	"holdfast.dev/holdfast/internal/mvcc"
@@ -67,6 +70,19 @@ type EnrolAnswer struct {
 	Others    [][]byte `json:"others,omitempty"` // DER: to be trusted too, while the root is replaced
 	Endpoints []string `json:"endpoints"`
 	Renew     *Origin  `json:"renew,omitempty"`
+}
+
+// PEM returns the contents of the holder's certificate file and CA bundle.
+func (a *EnrolAnswer) PEM() (chain, roots []byte, err error) {
+	var certs []*x509.Certificate
+	for _, der := range slices.Concat(a.Chain, [][]byte{a.Root}, a.Others) {
+		cert, err := x509.ParseCertificate(der)
+		if err != nil {
+			return nil, nil, err
+		}
+		certs = append(certs, cert)
+	}
+	return ca.EncodeCertificates(certs[:len(a.Chain)]...), ca.EncodeCertificates(certs[len(a.Chain):]...), nil
 }
 
 // The errors of the key management.

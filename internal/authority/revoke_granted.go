@@ -38,8 +38,7 @@ func (rv *revoker) RevokeOwn(ctx context.Context, g *Grant, keyID string, serial
 			return err
 		}
 	}
-	err = ErrNoSuchCertificate.WithHint("none with this serial number and authority key id was issued with the grant %s; an admin revokes others: holdfast ca revoke %s", g.ID, g.Authority)
-	return err
+	return ErrNoSuchCertificate.WithHint("none with this serial number and authority key id was issued with the grant %s; an admin revokes others: holdfast ca revoke %s", g.ID, g.Authority)
 }
 
 // RevokeGranted revokes the certificates that were issued with a revoked grant, and those that were renewed from them, a page at a time.

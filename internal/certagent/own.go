@@ -2,7 +2,6 @@ package certagent
 
 import (
 	"context"
-	"encoding/pem"
 	"errors"
 	"log/slog"
 	"path/filepath"
@@ -20,7 +19,7 @@ type ClientPort interface {
 	Trust(ctx context.Context) (authority.Trust, error)
 	// Renew returns a certificate for a CSR, which is DER.
 	Renew(ctx context.Context, csr []byte) (authority.EnrolAnswer, error)
-	// Learned is called with each current answer of the cluster, after the CA bundle is stored.
+	// Learned is called with each current answer of the cluster.
 	Learned(t *authority.Trust) error
 }
 
@@ -73,25 +72,21 @@ func (k *keeper) renew(ctx context.Context, h *held) (*adminapi.SignAnswer, erro
 	if err != nil {
 		return nil, err
 	}
-	chain := encode(enrolled.Chain)
+	chain, roots, err := enrolled.PEM()
+	if err != nil {
+		return nil, err
+	}
 	renewed, err := parse(chain, keyText)
 	if err != nil {
 		return nil, err
 	}
 	subject, err := ca.SubjectOf(renewed.leaf())
 	if err == nil {
-		err = k.store.keepCA(encode(append([][]byte{enrolled.Root}, enrolled.Others...)))
+		err = k.store.keepCA(roots)
 	}
 	if err != nil {
 		return nil, err
 	}
 	answer = &adminapi.SignAnswer{Subject: subject.String(), Serial: renewed.leaf().SerialNumber.Text(16), NotAfter: renewed.leaf().NotAfter}
 	return answer, k.store.keep(chain, keyText)
-}
-
-func encode(certificates [][]byte) (text []byte) {
-	for _, der := range certificates {
-		text = append(text, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})...)
-	}
-	return text
 }

@@ -55,6 +55,8 @@ func (c *cluster) identity() (*keeper, *clientPort) {
 	csr, err := ca.NewLeafRequest(ca.Source{Now: c.clock(), Rand: rand.Reader}, key, ca.DN{{Name: "commonName", Value: "cp"}}, nil)
 	check(c.t, err)
 	answer := c.enroll(csr)
+	chain, roots, err := answer.PEM()
+	check(c.t, err)
 	keyText, err := ca.EncodeKey(key)
 	check(c.t, err)
 	issuer, err := c.own.Lookup(c.t.Context(), "kms")
@@ -62,7 +64,7 @@ func (c *cluster) identity() (*keeper, *clientPort) {
 	pair := filepath.Join(dir, "identity.pem")
 	s := Store{Cert: pair, Key: pair, CA: filepath.Join(dir, CAFile), Origin: filepath.Join(dir, OriginFile)}
 	check(c.t, errors.Join(
-		os.WriteFile(pair, append(encode(answer.Chain), keyText...), 0o600), os.WriteFile(s.CA, encode([][]byte{answer.Root}), 0o600),
+		os.WriteFile(pair, append(chain, keyText...), 0o600), os.WriteFile(s.CA, roots, 0o600),
 		writeOrigin(s.Origin, *c.own.Origin(issuer)),
 	))
 	return NewOwn(s, "kms", port, c.env(), slog.New(slog.DiscardHandler)).keepers[0], port
