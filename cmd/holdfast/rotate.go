@@ -111,7 +111,7 @@ func printHolders(w io.Writer, r *authority.Rotation, args []string) {
 	case len(r.Swarms) > 0 && len(args) > 0:
 		fmt.Fprintln(w, args[0], swarmSteps(args[0], r.Swarms))
 	case r.Phase == authority.Staged:
-		fmt.Fprintln(w, "only `holdfast cert agent` and `holdfast kms` report whether they have the new ca.pem; `holdfast ca certs` lists who holds certificates")
+		fmt.Fprintln(w, "only hosts that run a Holdfast program report whether they have the new ca.pem; `holdfast ca certs` lists who holds certificates")
 	case r.Phase == authority.Idle || len(r.Below) > 0:
 	case r.Unrenewed == 0:
 		fmt.Fprintln(w, "every certificate of the former one has been renewed")

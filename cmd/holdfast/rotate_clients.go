@@ -67,10 +67,10 @@ func (p *rotationPlan) planShared(ctx context.Context) {
 		p.leave("cfssl and ACME keys", "could not be listed, and are not replaced: see `holdfast ca grants`", nil)
 	}
 	for _, c := range list {
-		what, create := "ACME account key", "holdfast ca acme "+c.Authority+" --new-key"
+		what, create := "ACME account key", "a new key (`holdfast ca acme "+c.Authority+" --new-key`)"
 		if c.Kind == "cfssl-key" {
-			what, create = "cfssl key of "+cell(c.Subject), "holdfast ca grant "+c.Authority+" --cfssl"
+			what, create = "cfssl key of "+cell(c.Subject), "a new cfssl grant with the same limits (`holdfast ca grants "+c.Authority+"` shows them)"
 		}
-		p.leave(what, fmt.Sprintf("is known to every member: give its holder a new key (`%s`), and then run `holdfast credential revoke %s`", create, c.ID), nil)
+		p.leave(what, fmt.Sprintf("is known to every member: give its holder %s, and then run `holdfast credential revoke %s`", create, c.ID), nil)
 	}
 }

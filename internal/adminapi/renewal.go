@@ -175,7 +175,7 @@ func (r *Renewer) renewAt(ctx context.Context, member string, cert *x509.Certifi
 	}})
 }
 
-// CheckIn reports what the host of a certificate trusts: Trust.Digest. An earlier release ignores it.
+// CheckIn reports what the host of a certificate trusts: Trust.Digest. An earlier release answers with ErrNoRoute.
 func (r *Renewer) CheckIn(ctx context.Context, cert *x509.Certificate, key crypto.Signer, trusted []byte) error {
 	var n nonceAnswer
 	if err := r.members.call(ctx, publicRequest(pathRenew, nil, &n)); err != nil {
@@ -186,11 +186,7 @@ func (r *Renewer) CheckIn(ctx context.Context, cert *x509.Certificate, key crypt
 		return err
 	}
 	body := authority.CheckIn{Certificate: cert.Raw, Trusted: trusted, Nonce: n.Nonce, Proof: proof}
-	err = r.members.try(ctx, r.members.answered(), clientRequest{path: pathCheckIn, body: body, limit: maxBody, take: func([]byte) error { return nil }})
-	if errors.Is(err, ErrNoRoute) {
-		return nil
-	}
-	return err
+	return r.members.try(ctx, r.members.answered(), publicRequest(pathCheckIn, body, new(struct{})))
 }
 
 // advise adds a hint to an error.

@@ -2,6 +2,7 @@ package certagent
 
 import (
 	"context"
+	"errors"
 	"log/slog"
 	"path/filepath"
 	"reflect"
@@ -118,7 +119,7 @@ func (t *Tracker) CheckIn(ctx context.Context, s Store, log *slog.Logger) {
 	switch err := adminapi.NewRenewer(t.env, origin).CheckIn(ctx, h.leaf(), h.key, digest); {
 	case err == nil && changed:
 		log.Info("reported to the cluster what this host trusts")
-	case err != nil && !final(err):
+	case err != nil && !final(err) && !errors.Is(err, adminapi.ErrNoRoute):
 		t.reportedAt = now.Add(reloadRest - authority.CheckInEvery) // soon again
 		log.Debug("the cluster was not told what this host trusts", "error", err)
 	}
