@@ -4,7 +4,12 @@ import (
 	"errors"
 	"net"
 	"sync"
+	"sync/atomic"
+	"time"
 )
+
+// alertWait limits how long a connection whose first writes failed is read for the server's alert.
+const alertWait = time.Second
 
 // conns are the open connections of a client.
 type conns struct {
@@ -19,11 +24,16 @@ type openConn struct {
 	net.Conn
 	of      *conns
 	address string
+	// answered is set once the server has sent data, which shows that it accepted the connection.
+	answered atomic.Bool
 }
 
 // Read reads from the connection, and records the reason if the server refuses this agent.
 func (c *openConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
+	if n > 0 {
+		c.answered.Store(true)
+	}
 	var alert *net.OpError
 	if errors.As(err, &alert) && alert.Op == "remote error" { // crypto/tls uses this name for alerts from the other end
 		c.of.mu.Lock()
@@ -32,6 +42,17 @@ func (c *openConn) Read(b []byte) (int, error) {
 			c.of.refused = map[string]error{}
 		}
 		c.of.refused[c.address] = alert.Err
+	}
+	return n, err
+}
+
+// Write writes to the connection. A server that rejects this agent sends an alert and closes, so a
+// write can fail before any read has seen the alert. Write then reads it, because net/http closes
+// the connection as soon as a write fails.
+func (c *openConn) Write(b []byte) (int, error) {
+	n, err := c.Conn.Write(b)
+	if err != nil && !c.answered.Load() && c.SetReadDeadline(time.Now().Add(alertWait)) == nil {
+		_, _ = c.Read(make([]byte, 1)) // Read records the alert, if there is one.
 	}
 	return n, err
 }
@@ -68,7 +89,7 @@ func (s *conns) add(conn net.Conn, address string) (net.Conn, error) {
 	if s.open == nil {
 		s.open = map[*openConn]struct{}{}
 	}
-	c := &openConn{conn, s, address}
+	c := &openConn{Conn: conn, of: s, address: address}
 	s.open[c] = struct{}{}
 	return c, nil
 }
