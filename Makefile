@@ -24,8 +24,8 @@ help: ## this list
 run: build ## a secured server on an empty directory, shown at work; stays up until Ctrl-C
 	$(BIN) demo
 
-test-quick: ## the short tests of all packages of the product but internal/node, for use between edits
-	$(GOTEST) -short $$($(GO) list ./... | grep -v '/internal/node$$')
+test-quick: ## the short tests of all packages of the product but internal/server/node, for use between edits
+	$(GOTEST) -short $$($(GO) list ./... | grep -v '/internal/server/node$$')
 
 # The results in the directory test depend on the binary, which Go's test cache does not see: -count=1.
 test: vet build ## vet, the tests of all packages and the short end-to-end tests
@@ -51,8 +51,8 @@ race: ## the tests of the product's packages under the race detector
 
 generate: ## the Go code of .proto files; needs protoc (apt-get install protobuf-compiler)
 	GOBIN=$(CURDIR)/bin $(GO) -C tools install tool
-	cd internal/etcdapi/lockpb && $(GO) run imports.go > $(CURDIR)/bin/imports.pb
-	cd internal/etcdapi/lockpb && PATH=$(CURDIR)/bin:$$PATH protoc -I. --descriptor_set_in=$(CURDIR)/bin/imports.pb \
+	cd internal/etcd/etcdapi/lockpb && $(GO) run imports.go > $(CURDIR)/bin/imports.pb
+	cd internal/etcd/etcdapi/lockpb && PATH=$(CURDIR)/bin:$$PATH protoc -I. --descriptor_set_in=$(CURDIR)/bin/imports.pb \
 		--go_out=paths=source_relative:. --go-grpc_out=paths=source_relative:. --grpc-gateway_out=paths=source_relative:. *.proto
 
 lint: vet ## vet, gofmt and staticcheck

@@ -39,7 +39,7 @@ type options struct {
 func main() {
 	var o options
 	flag.DurationVar(&o.time, "time", or("FUZZTIME", 30*time.Second, time.ParseDuration), "how long to run each target (FUZZTIME)")
-	flag.StringVar(&o.pattern, "run", os.Getenv("FUZZ"), "only targets that this regular expression matches, as internal/ca.FuzzKey (FUZZ)")
+	flag.StringVar(&o.pattern, "run", os.Getenv("FUZZ"), "only targets that this regular expression matches, as internal/security/ca.FuzzKey (FUZZ)")
 	flag.IntVar(&o.jobs, "jobs", or("FUZZJOBS", 2, func(s string) (n int, err error) { _, err = fmt.Sscan(s, &n); return n, err }), "how many targets at once, each on one processor (FUZZJOBS)")
 	flag.StringVar(&o.file, "state", "bin/fuzz.json", "where to write down what was run")
 	flag.BoolVar(&o.resume, "resume", os.Getenv("RESUME") != "", "go on with what the state says: each target runs for what is left of -time (RESUME=1)")
@@ -109,7 +109,7 @@ func find(pattern string) (all []target, err error) {
 	function := regexp.MustCompile(`(?m)^func (Fuzz[A-Za-z0-9_]*)\(`)
 	for _, root := range []string{"internal", "cmd"} {
 		err := filepath.WalkDir(root, func(path string, d os.DirEntry, err error) error {
-			if err != nil || d.IsDir() || !strings.HasSuffix(path, "_test.go") || strings.Contains(filepath.ToSlash(path), "internal/archtest/") {
+			if err != nil || d.IsDir() || !strings.HasSuffix(path, "_test.go") || strings.Contains(filepath.ToSlash(path), "internal/testutil/archtest/") {
 				return err // archtest has some in its examples
 			}
 			text, err := os.ReadFile(path)
@@ -174,7 +174,7 @@ func seeds(ctx context.Context, targets []target, all bool) error {
 		fmt.Println("all pass")
 		return nil
 	}
-	out, err := gocmd(ctx, []string{"HOLDFAST_FUZZ_COVERAGE=" + profile}, "test", "-count=1", "-v", "-run", "TestEveryDecoderIsFuzzed", "./internal/archtest")
+	out, err := gocmd(ctx, []string{"HOLDFAST_FUZZ_COVERAGE=" + profile}, "test", "-count=1", "-v", "-run", "TestEveryDecoderIsFuzzed", "./internal/testutil/archtest")
 	if err != nil {
 		return err
 	}

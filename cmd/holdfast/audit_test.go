@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast.dev/holdfast/internal/audit"
+	"holdfast.dev/holdfast/internal/security/audit"
 )
 
 func TestPrintEvent(t *testing.T) {

@@ -14,9 +14,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/adminapi"
-	"holdfast.dev/holdfast/internal/backupplan"
-	"holdfast.dev/holdfast/internal/objects"
+	"holdfast.dev/holdfast/internal/backup/backupplan"
+	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 func newBackupList() *cobra.Command {

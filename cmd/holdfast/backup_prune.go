@@ -10,9 +10,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/backup"
-	"holdfast.dev/holdfast/internal/backupplan"
-	"holdfast.dev/holdfast/internal/node"
-	"holdfast.dev/holdfast/internal/objects"
+	"holdfast.dev/holdfast/internal/backup/backupplan"
+	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/server/node"
 )
 
 // pruning is one run of `holdfast backup prune`.

@@ -13,9 +13,9 @@ import (
 
 	"filippo.io/age"
 
-	"holdfast.dev/holdfast/internal/backupfile"
-	"holdfast.dev/holdfast/internal/backupplan"
-	"holdfast.dev/holdfast/internal/objects"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/backupplan"
+	"holdfast.dev/holdfast/internal/backup/objects"
 )
 
 // TestPruneRefusesNeededFiles prunes the first history of cluster 1.

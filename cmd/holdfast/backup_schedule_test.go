@@ -8,8 +8,8 @@ import (
 	"sync"
 	"testing"
 
-	"holdfast.dev/holdfast/internal/adminapi"
 	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 // TestScheduleOnEarlierRelease talks to a member that can only replace the whole schedule.

@@ -7,9 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/backupfile"
-	"holdfast.dev/holdfast/internal/node"
-	"holdfast.dev/holdfast/internal/restore"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/restore"
+	"holdfast.dev/holdfast/internal/server/node"
 )
 
 func newBackupVerify() *cobra.Command {

@@ -13,8 +13,8 @@ import (
 	"strings"
 	"time"
 
-	"holdfast.dev/holdfast/internal/backupfile"
-	"holdfast.dev/holdfast/internal/objects"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/objects"
 )
 
 // A copier fetches a backup from a member. When the member starts to answer, it calls begin and

@@ -16,9 +16,9 @@ import (
 
 	"filippo.io/age"
 
-	"holdfast.dev/holdfast/internal/backupfile"
-	"holdfast.dev/holdfast/internal/objects"
-	"holdfast.dev/holdfast/internal/objects/objectstest"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/backup/objects/objectstest"
 )
 
 // emptyBackup returns a copier of a backup without content.

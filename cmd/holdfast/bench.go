@@ -16,9 +16,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"holdfast.dev/holdfast/internal/authn"
-	"holdfast.dev/holdfast/internal/heap"
-	"holdfast.dev/holdfast/internal/loadgen"
+	"holdfast.dev/holdfast/internal/clients/loadgen"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/server/heap"
 )
 
 func newBench() *cobra.Command {

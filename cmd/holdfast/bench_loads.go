@@ -3,7 +3,7 @@ package main
 import (
 	"github.com/spf13/pflag"
 
-	"holdfast.dev/holdfast/internal/loadgen"
+	"holdfast.dev/holdfast/internal/clients/loadgen"
 )
 
 // benchLoad is the command of one load.

@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/acme"
-	"holdfast.dev/holdfast/internal/adminapi"
+	"holdfast.dev/holdfast/internal/pki/acme"
+	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 func newCAACME() *cobra.Command {

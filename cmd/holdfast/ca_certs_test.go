@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"testing"
 
-	"holdfast.dev/holdfast/internal/authority"
+	"holdfast.dev/holdfast/internal/pki/authority"
 )
 
 // TestCertsJSON: certificates that are printed one by one are the same text as a whole array.

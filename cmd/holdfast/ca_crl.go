@@ -14,9 +14,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/authority"
-	"holdfast.dev/holdfast/internal/pemfile"
-	"holdfast.dev/holdfast/internal/userfile"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/pemfile"
 )
 
 func newCACRL() *cobra.Command {

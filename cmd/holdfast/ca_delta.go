@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/authority"
+	"holdfast.dev/holdfast/internal/pki/authority"
 )
 
 func newCADelta() *cobra.Command {

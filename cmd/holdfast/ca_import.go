@@ -11,11 +11,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/adminapi"
-	"holdfast.dev/holdfast/internal/authority"
-	"holdfast.dev/holdfast/internal/backupfile"
-	"holdfast.dev/holdfast/internal/ca"
-	"holdfast.dev/holdfast/internal/caimport"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/clients/caimport"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 // caImport contains the flags of `holdfast ca import`.

@@ -15,13 +15,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/adminapi"
-	"holdfast.dev/holdfast/internal/authority"
-	"holdfast.dev/holdfast/internal/ca"
-	"holdfast.dev/holdfast/internal/certagent"
-	"holdfast.dev/holdfast/internal/idtoken"
-	"holdfast.dev/holdfast/internal/pemfile"
-	"holdfast.dev/holdfast/internal/userfile"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/clients/certagent"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/idtoken"
+	"holdfast.dev/holdfast/internal/security/pemfile"
+	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 // profileHelp lists the profiles.

@@ -11,8 +11,8 @@ import (
 	"github.com/spf13/cobra"
 	"golang.org/x/term"
 
-	"holdfast.dev/holdfast/internal/certagent"
-	"holdfast.dev/holdfast/internal/userfile"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/clients/certagent"
 )
 
 // password returns the first line of file, or asks on the terminal: with each prompt, and the answers have to be the same.

@@ -11,8 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/authn"
-	"holdfast.dev/holdfast/internal/certagent"
+	"holdfast.dev/holdfast/internal/clients/certagent"
+	"holdfast.dev/holdfast/internal/security/authn"
 )
 
 func hostEnv() authn.Env { return authn.Env{Now: wallClock, Rand: rand.Reader} }

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/ca"
+	"holdfast.dev/holdfast/internal/security/ca"
 )
 
 // TestPolicyFile: the policy in the help text is the default. Missing keys in a file have its values; unknown keys are refused.

@@ -7,8 +7,8 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/ca"
-	"holdfast.dev/holdfast/internal/certagent"
+	"holdfast.dev/holdfast/internal/clients/certagent"
+	"holdfast.dev/holdfast/internal/security/ca"
 )
 
 // TestAgentExample: the configuration that the help shows is one, and says what the help says.

@@ -11,10 +11,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/adminapi"
-	"holdfast.dev/holdfast/internal/authn"
-	"holdfast.dev/holdfast/internal/contexts"
-	"holdfast.dev/holdfast/internal/lab"
+	"holdfast.dev/holdfast/internal/base/contexts"
+	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 // target contains the flags that select the members for a command, and its credentials.

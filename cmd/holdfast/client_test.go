@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast.dev/holdfast/internal/adminapi"
-	"holdfast.dev/holdfast/internal/contexts"
-	"holdfast.dev/holdfast/internal/fault"
+	"holdfast.dev/holdfast/internal/base/contexts"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 // TestUserFlag: --user logs in once, as etcd's clients do. Later requests contain the token and never the password.

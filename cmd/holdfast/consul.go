@@ -16,14 +16,14 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/config"
-	"holdfast.dev/holdfast/internal/config/consulconf"
-	"holdfast.dev/holdfast/internal/consulagent"
-	"holdfast.dev/holdfast/internal/discovery"
-	"holdfast.dev/holdfast/internal/fault"
-	"holdfast.dev/holdfast/internal/heap"
-	"holdfast.dev/holdfast/internal/logs"
-	"holdfast.dev/holdfast/internal/node"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/consul/consulconf"
+	"holdfast.dev/holdfast/internal/server/consulagent"
+	"holdfast.dev/holdfast/internal/server/discovery"
+	"holdfast.dev/holdfast/internal/server/heap"
+	"holdfast.dev/holdfast/internal/server/logs"
+	"holdfast.dev/holdfast/internal/server/node"
 )
 
 func newConsul() *cobra.Command {

@@ -14,8 +14,8 @@ import (
 	"strconv"
 	"text/tabwriter"
 
-	"holdfast.dev/holdfast/internal/consulclient"
-	"holdfast.dev/holdfast/internal/userfile"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/clients/consulclient"
 )
 
 const autopilotPath = "/v1/operator/autopilot/"

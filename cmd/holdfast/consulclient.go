@@ -24,15 +24,15 @@ import (
 	"syscall"
 	"time"
 
-	"holdfast.dev/holdfast/internal/adminapi"
-	"holdfast.dev/holdfast/internal/authn"
-	"holdfast.dev/holdfast/internal/config/consulconf"
-	"holdfast.dev/holdfast/internal/consulagent"
-	"holdfast.dev/holdfast/internal/consulclient"
-	"holdfast.dev/holdfast/internal/discovery"
-	"holdfast.dev/holdfast/internal/logs"
-	"holdfast.dev/holdfast/internal/node"
-	"holdfast.dev/holdfast/internal/userfile"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/clients/consulclient"
+	"holdfast.dev/holdfast/internal/consul/consulconf"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/server/consulagent"
+	"holdfast.dev/holdfast/internal/server/discovery"
+	"holdfast.dev/holdfast/internal/server/logs"
+	"holdfast.dev/holdfast/internal/server/node"
 )
 
 // consulClient calls an agent over its HTTP API.

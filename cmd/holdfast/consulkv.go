@@ -13,8 +13,8 @@ import (
 	"strconv"
 	"strings"
 
-	"holdfast.dev/holdfast/internal/consulclient"
-	"holdfast.dev/holdfast/internal/userfile"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/clients/consulclient"
 )
 
 const kvHelp = `Usage: holdfast consul kv COMMAND [flags] [arguments]

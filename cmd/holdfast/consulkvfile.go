@@ -10,8 +10,8 @@ import (
 	"strconv"
 	"strings"
 
-	"holdfast.dev/holdfast/internal/consulclient"
-	"holdfast.dev/holdfast/internal/userfile"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/clients/consulclient"
 )
 
 // filedPair is a pair in the files of `consul kv export`. Namespace and Partition come from Consul Enterprise.

@@ -13,8 +13,8 @@ import (
 	"syscall"
 	"time"
 
-	"holdfast.dev/holdfast/internal/consulclient"
-	"holdfast.dev/holdfast/internal/userfile"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/clients/consulclient"
 )
 
 // childGrace is the time between SIGTERM and SIGKILL for the child of lock and watch.

@@ -9,7 +9,7 @@ import (
 	"slices"
 	"text/tabwriter"
 
-	"holdfast.dev/holdfast/internal/consulclient"
+	"holdfast.dev/holdfast/internal/clients/consulclient"
 )
 
 func consulOperator(args []string, std streams) error {

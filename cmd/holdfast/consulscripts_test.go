@@ -20,10 +20,10 @@ import (
 	"syscall"
 	"testing"
 
-	"holdfast.dev/holdfast/internal/config/consulconf"
-	"holdfast.dev/holdfast/internal/consulagent"
-	"holdfast.dev/holdfast/internal/node"
-	"holdfast.dev/holdfast/internal/testkit"
+	"holdfast.dev/holdfast/internal/consul/consulconf"
+	"holdfast.dev/holdfast/internal/server/consulagent"
+	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // scriptAgent is the address of an agent for the commands of a test.

@@ -13,10 +13,10 @@ import (
 	"strconv"
 	"strings"
 
-	"holdfast.dev/holdfast/internal/agent"
-	"holdfast.dev/holdfast/internal/catalog"
-	"holdfast.dev/holdfast/internal/config/consulconf"
-	"holdfast.dev/holdfast/internal/consulclient"
+	"holdfast.dev/holdfast/internal/clients/consulclient"
+	"holdfast.dev/holdfast/internal/consul/agent"
+	"holdfast.dev/holdfast/internal/consul/consulconf"
+	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
 func consulServices(args []string, std streams) error {

@@ -15,10 +15,10 @@ import (
 	"slices"
 	"text/tabwriter"
 
-	"holdfast.dev/holdfast/internal/catalog"
-	"holdfast.dev/holdfast/internal/consulclient"
-	"holdfast.dev/holdfast/internal/consulfile"
-	"holdfast.dev/holdfast/internal/userfile"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/clients/consulclient"
+	"holdfast.dev/holdfast/internal/consul/consulfile"
+	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
 const snapshotUsage = `snapshot save|restore|inspect [flags] FILE`

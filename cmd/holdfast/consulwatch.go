@@ -10,7 +10,7 @@ import (
 	"regexp"
 	"time"
 
-	"holdfast.dev/holdfast/internal/consulclient"
+	"holdfast.dev/holdfast/internal/clients/consulclient"
 )
 
 // consulWatch prints a view of the data once, or runs a handler at each change of it.

@@ -10,10 +10,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/ca"
-	"holdfast.dev/holdfast/internal/contexts"
-	"holdfast.dev/holdfast/internal/pemfile"
-	"holdfast.dev/holdfast/internal/userfile"
+	"holdfast.dev/holdfast/internal/base/contexts"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/pemfile"
 )
 
 func newContext() *cobra.Command {

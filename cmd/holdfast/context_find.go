@@ -4,7 +4,7 @@ import (
 	"fmt"
 	"os"
 
-	"holdfast.dev/holdfast/internal/contexts"
+	"holdfast.dev/holdfast/internal/base/contexts"
 )
 
 // contextDirs returns the directories that commands search for client contexts, the user's own first. Root also has those of the service

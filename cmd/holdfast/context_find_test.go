@@ -5,7 +5,7 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast.dev/holdfast/internal/contexts"
+	"holdfast.dev/holdfast/internal/base/contexts"
 )
 
 // TestServiceContext: root administers the service that a package has installed, until root has a context of its own.

@@ -12,8 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/authn"
-	"holdfast.dev/holdfast/internal/contexts"
+	"holdfast.dev/holdfast/internal/base/contexts"
+	"holdfast.dev/holdfast/internal/security/authn"
 )
 
 func newCtl() *cobra.Command {

@@ -13,9 +13,9 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/ca"
-	"holdfast.dev/holdfast/internal/contexts"
-	"holdfast.dev/holdfast/internal/testkit"
+	"holdfast.dev/holdfast/internal/base/contexts"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // TestGiven: flags win over variables, in both spellings.

@@ -9,10 +9,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/audit"
-	"holdfast.dev/holdfast/internal/datadir"
-	"holdfast.dev/holdfast/internal/seal"
-	"holdfast.dev/holdfast/internal/storage"
+	"holdfast.dev/holdfast/internal/security/audit"
+	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 func newDebug() *cobra.Command {

@@ -12,12 +12,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/config"
-	"holdfast.dev/holdfast/internal/datadir"
-	"holdfast.dev/holdfast/internal/etcdapi"
-	"holdfast.dev/holdfast/internal/logs"
-	"holdfast.dev/holdfast/internal/replica"
-	"holdfast.dev/holdfast/internal/state"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/etcd/etcdapi"
+	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/server/logs"
+	"holdfast.dev/holdfast/internal/store/replica"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // logLine is one request in the log, or an entry without requests.

@@ -7,9 +7,9 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast.dev/holdfast/internal/mvcc"
-	"holdfast.dev/holdfast/internal/replica"
-	"holdfast.dev/holdfast/internal/state"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/replica"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // TestLogShowsWhatIsRefused: requests that are in the log but not applied must be marked. etcd's robustness suite replays the log: one additional

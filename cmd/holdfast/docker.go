@@ -17,13 +17,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/adminapi"
-	"holdfast.dev/holdfast/internal/authority"
-	"holdfast.dev/holdfast/internal/certagent"
-	"holdfast.dev/holdfast/internal/dockerauthz"
-	"holdfast.dev/holdfast/internal/kmsapi"
-	"holdfast.dev/holdfast/internal/revoked"
-	"holdfast.dev/holdfast/internal/userfile"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/clients/certagent"
+	"holdfast.dev/holdfast/internal/clients/dockerauthz"
+	"holdfast.dev/holdfast/internal/clients/kmsapi"
+	"holdfast.dev/holdfast/internal/clients/revoked"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 func newDocker() *cobra.Command {

@@ -4,7 +4,7 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast.dev/holdfast/internal/dockerauthz"
+	"holdfast.dev/holdfast/internal/clients/dockerauthz"
 )
 
 // TestRulesExample: the rules that the help shows are some, and mean what the help says.

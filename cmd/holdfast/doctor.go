@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/doctor"
+	"holdfast.dev/holdfast/internal/clients/doctor"
 )
 
 func newDoctor() *cobra.Command {

@@ -6,8 +6,8 @@ import (
 
 	"github.com/spf13/pflag"
 
-	"holdfast.dev/holdfast/internal/ca"
-	"holdfast.dev/holdfast/internal/userfile"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/security/ca"
 )
 
 // duration is a flag value such as 90d, 36h or 1m30s.

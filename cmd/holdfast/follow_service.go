@@ -16,13 +16,13 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/config"
-	"holdfast.dev/holdfast/internal/logs"
-	"holdfast.dev/holdfast/internal/node"
-	"holdfast.dev/holdfast/internal/pemfile"
-	"holdfast.dev/holdfast/internal/service"
-	"holdfast.dev/holdfast/internal/standby"
-	"holdfast.dev/holdfast/internal/userfile"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/security/pemfile"
+	"holdfast.dev/holdfast/internal/server/logs"
+	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/service"
+	"holdfast.dev/holdfast/internal/server/standby"
 )
 
 // followService runs `holdfast follow --service`.

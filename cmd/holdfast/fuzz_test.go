@@ -9,10 +9,10 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"holdfast.dev/holdfast/internal/adminapi"
-	"holdfast.dev/holdfast/internal/audit"
-	"holdfast.dev/holdfast/internal/ca"
-	"holdfast.dev/holdfast/internal/fuzztest"
+	"holdfast.dev/holdfast/internal/security/audit"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 // FuzzPolicyFile: a policy file is accepted or refused, and writing and reading an accepted one gives the same policy.

@@ -10,10 +10,10 @@ import (
 	"slices"
 	"strings"
 
-	"holdfast.dev/holdfast/internal/adminapi"
-	"holdfast.dev/holdfast/internal/authority"
-	"holdfast.dev/holdfast/internal/ca"
-	"holdfast.dev/holdfast/internal/certagent"
+	"holdfast.dev/holdfast/internal/clients/certagent"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 // The files of an identity directory. Certificate and key are one file, so that a renewal replaces both at once.

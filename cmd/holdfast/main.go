@@ -1,7 +1,7 @@
 // Command holdfast gives a cluster its secure control plane: a store that speaks etcd v3, service discovery that speaks
 // Consul, certificate authorities, encryption at rest with Kubernetes' KMS v2.
 //
-// Job: flags, help, exit codes; the help texts are documentation. Not its job: everything else; a member is in internal/node. Linked as etcd
+// Job: flags, help, exit codes; the help texts are documentation. Not its job: everything else; a member is in internal/server/node. Linked as etcd
 // the binary behaves as `holdfast etcd`, linked as consul as `holdfast consul`, linked as etcdctl as etcdctl.
 //
 // Invariants: an error is printed once, with a hint where there is one. Exit codes: 0 done, 1 failed, 2 wrong usage.
@@ -25,10 +25,10 @@ import (
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3"
 
-	"holdfast.dev/holdfast/internal/adminapi"
-	"holdfast.dev/holdfast/internal/config/etcdflags"
-	"holdfast.dev/holdfast/internal/fault"
-	"holdfast.dev/holdfast/internal/node"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/etcd/etcdflags"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/server/node"
 )
 
 func main() { os.Exit(run()) }

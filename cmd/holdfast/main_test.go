@@ -13,7 +13,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"holdfast.dev/holdfast/internal/testkit"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 func TestMain(m *testing.M) {

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"holdfast.dev/holdfast/internal/node"
+	"holdfast.dev/holdfast/internal/server/node"
 )
 
 // newManPages is for whoever makes packages. The pages are written here and not by cobra's generator: that takes help texts for Markdown and

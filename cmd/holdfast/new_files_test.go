@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/ca"
+	"holdfast.dev/holdfast/internal/security/ca"
 )
 
 // recorder is a server that acts as a member: it records requests and refuses them.

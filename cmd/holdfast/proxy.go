@@ -15,12 +15,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/authn"
-	"holdfast.dev/holdfast/internal/certagent"
-	"holdfast.dev/holdfast/internal/dockerauthz"
-	"holdfast.dev/holdfast/internal/policy"
-	"holdfast.dev/holdfast/internal/proxy"
-	"holdfast.dev/holdfast/internal/revoked"
+	"holdfast.dev/holdfast/internal/clients/certagent"
+	"holdfast.dev/holdfast/internal/clients/dockerauthz"
+	"holdfast.dev/holdfast/internal/clients/proxy"
+	"holdfast.dev/holdfast/internal/clients/revoked"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/policy"
 )
 
 // proxyFlags are the flags of `holdfast proxy`.

@@ -12,9 +12,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/adminapi"
-	"holdfast.dev/holdfast/internal/lab"
-	"holdfast.dev/holdfast/internal/seal"
+	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 // The routes that create recovery codes.

@@ -10,11 +10,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/config"
-	"holdfast.dev/holdfast/internal/node"
-	"holdfast.dev/holdfast/internal/pemfile"
-	"holdfast.dev/holdfast/internal/restore"
-	"holdfast.dev/holdfast/internal/userfile"
+	"holdfast.dev/holdfast/internal/backup/restore"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/security/pemfile"
+	"holdfast.dev/holdfast/internal/server/node"
 )
 
 // restoreFlags say what a restore carries over, and how it reports.

@@ -14,9 +14,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/backup"
-	"holdfast.dev/holdfast/internal/config"
-	"holdfast.dev/holdfast/internal/node"
-	"holdfast.dev/holdfast/internal/restore"
+	"holdfast.dev/holdfast/internal/backup/restore"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/server/node"
 )
 
 func TestRestoreReport(t *testing.T) {

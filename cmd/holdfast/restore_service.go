@@ -7,9 +7,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/config"
-	"holdfast.dev/holdfast/internal/node"
-	"holdfast.dev/holdfast/internal/service"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/service"
 )
 
 // serviceRestore is a restore for holdfast.service.

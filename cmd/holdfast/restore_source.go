@@ -12,11 +12,11 @@ import (
 	"filippo.io/age"
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/backupfile"
-	"holdfast.dev/holdfast/internal/lab"
-	"holdfast.dev/holdfast/internal/restore"
-	"holdfast.dev/holdfast/internal/seal"
-	"holdfast.dev/holdfast/internal/userfile"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/restore"
+	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/security/seal"
 )
 
 // keyFlags contains the flags for decrypting a backup.

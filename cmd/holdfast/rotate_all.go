@@ -8,10 +8,10 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/adminapi"
-	"holdfast.dev/holdfast/internal/authority"
 	"holdfast.dev/holdfast/internal/backup"
-	"holdfast.dev/holdfast/internal/fault"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 // What becomes of a secret in `holdfast rotate --all`.

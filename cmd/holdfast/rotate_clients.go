@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"holdfast.dev/holdfast/internal/authority"
+	"holdfast.dev/holdfast/internal/pki/authority"
 )
 
 // This file tells an admin which hosts and clients a rotation concerns.

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/adminapi"
+	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 const secretPath = "cluster-secret"

@@ -10,11 +10,11 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/adminapi"
-	"holdfast.dev/holdfast/internal/config"
-	"holdfast.dev/holdfast/internal/datadir"
-	"holdfast.dev/holdfast/internal/logs"
-	"holdfast.dev/holdfast/internal/node"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/server/logs"
+	"holdfast.dev/holdfast/internal/server/node"
 )
 
 // offline contains the flags for opening the data directory of a stopped member.

@@ -9,8 +9,8 @@ import (
 	"path/filepath"
 	"strconv"
 
-	"holdfast.dev/holdfast/internal/config"
-	"holdfast.dev/holdfast/internal/datadir"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/server/datadir"
 )
 
 // sayKey says where the sealing key of a new data directory is. People restore as root and give the directory to the user of a service

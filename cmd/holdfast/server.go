@@ -16,13 +16,13 @@ import (
 	"github.com/spf13/pflag"
 	"golang.org/x/term"
 
-	"holdfast.dev/holdfast/internal/config"
-	"holdfast.dev/holdfast/internal/config/etcdflags"
-	"holdfast.dev/holdfast/internal/fault"
-	"holdfast.dev/holdfast/internal/heap"
-	"holdfast.dev/holdfast/internal/logs"
-	"holdfast.dev/holdfast/internal/node"
-	"holdfast.dev/holdfast/internal/userfile"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/etcd/etcdflags"
+	"holdfast.dev/holdfast/internal/server/heap"
+	"holdfast.dev/holdfast/internal/server/logs"
+	"holdfast.dev/holdfast/internal/server/node"
 )
 
 // serverFlags are the few flags of `holdfast server`; everything else is in the configuration file.

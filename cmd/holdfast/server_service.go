@@ -8,11 +8,11 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"holdfast.dev/holdfast/internal/ca"
-	"holdfast.dev/holdfast/internal/config"
-	"holdfast.dev/holdfast/internal/datadir"
-	"holdfast.dev/holdfast/internal/node"
-	"holdfast.dev/holdfast/internal/service"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/service"
 )
 
 // serviceFlags are the flags of `holdfast server` that concern holdfast.service.

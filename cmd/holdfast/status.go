@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/node"
+	"holdfast.dev/holdfast/internal/server/node"
 )
 
 func newStatus() *cobra.Command {

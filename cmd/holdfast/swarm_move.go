@@ -15,12 +15,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/adminapi"
-	"holdfast.dev/holdfast/internal/authn"
-	"holdfast.dev/holdfast/internal/authority"
-	"holdfast.dev/holdfast/internal/ca"
-	"holdfast.dev/holdfast/internal/fault"
-	"holdfast.dev/holdfast/internal/swarm"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/clients/swarm"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 const cfsslSign = "/api/v1/cfssl/sign"

@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/adminapi"
+	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 func newUpgrade() *cobra.Command {

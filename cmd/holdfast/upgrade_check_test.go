@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/node"
+	"holdfast.dev/holdfast/internal/server/node"
 )
 
 func TestSpare(t *testing.T) {

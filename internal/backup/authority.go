@@ -6,8 +6,8 @@ import (
 	"io"
 	"time"
 
-	"holdfast.dev/holdfast/internal/backupfile"
-	"holdfast.dev/holdfast/internal/policy"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/security/policy"
 )
 
 const actionAuthority = "authority export"

@@ -5,9 +5,9 @@ import (
 	"errors"
 	"time"
 
-	"holdfast.dev/holdfast/internal/backupfile"
-	"holdfast.dev/holdfast/internal/objects"
-	"holdfast.dev/holdfast/internal/state"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // chain is the leader's work on a schedule. Only Tend uses it.

@@ -8,8 +8,8 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/mvcc"
-	"holdfast.dev/holdfast/internal/seal"
+	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
 // TestStatesThatFail: copies of the log that succeed do not hide that no whole state does.

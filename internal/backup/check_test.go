@@ -6,10 +6,10 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/backupfile"
-	"holdfast.dev/holdfast/internal/backupplan"
-	"holdfast.dev/holdfast/internal/objects"
-	"holdfast.dev/holdfast/internal/state"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/backupplan"
+	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 func scheduledLeader(t *testing.T) *leader {

@@ -3,8 +3,8 @@ package backup
 import (
 	"context"
 
-	"holdfast.dev/holdfast/internal/fault"
-	"holdfast.dev/holdfast/internal/state"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 var (

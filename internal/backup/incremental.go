@@ -5,9 +5,9 @@ import (
 	"context"
 	"time"
 
-	"holdfast.dev/holdfast/internal/backupfile"
-	"holdfast.dev/holdfast/internal/replica"
-	"holdfast.dev/holdfast/internal/state"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/store/replica"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // logBytes is about how much of the log goes into one file.

@@ -12,11 +12,11 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/backupplan"
-	"holdfast.dev/holdfast/internal/fuzztest/onemember"
-	"holdfast.dev/holdfast/internal/objects"
-	"holdfast.dev/holdfast/internal/policy"
-	"holdfast.dev/holdfast/internal/replica"
+	"holdfast.dev/holdfast/internal/backup/backupplan"
+	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/replica"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest/onemember"
 )
 
 type openSecrets struct{}

@@ -5,9 +5,9 @@ import (
 	"slices"
 	"time"
 
-	"holdfast.dev/holdfast/internal/backupfile"
-	"holdfast.dev/holdfast/internal/backupplan"
-	"holdfast.dev/holdfast/internal/objects"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/backupplan"
+	"holdfast.dev/holdfast/internal/backup/objects"
 )
 
 // A destination that has lost all its files looks like a new one. So the cluster keeps the name of

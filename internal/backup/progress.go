@@ -3,8 +3,8 @@ package backup
 import (
 	"time"
 
-	"holdfast.dev/holdfast/internal/backupfile"
-	"holdfast.dev/holdfast/internal/backupplan"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/backupplan"
 )
 
 // Progress says what the schedule has achieved. Only the leader knows it.

@@ -8,12 +8,12 @@ import (
 	"slices"
 	"time"
 
-	"holdfast.dev/holdfast/internal/backupfile"
-	"holdfast.dev/holdfast/internal/fault"
-	"holdfast.dev/holdfast/internal/mvcc"
-	"holdfast.dev/holdfast/internal/policy"
-	"holdfast.dev/holdfast/internal/seal"
-	"holdfast.dev/holdfast/internal/state"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // Recovery is what the cluster keeps of its recovery code.

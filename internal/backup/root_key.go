@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"time"
 
-	"holdfast.dev/holdfast/internal/state"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // rootKeyWait is how long a new recovery code waits for the member that has the root's key, so that the next backup has it.

@@ -5,9 +5,9 @@ import (
 	"crypto/ed25519"
 	"encoding/json"
 
-	"holdfast.dev/holdfast/internal/backupfile"
-	"holdfast.dev/holdfast/internal/policy"
-	"holdfast.dev/holdfast/internal/state"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 const (

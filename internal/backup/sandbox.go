@@ -9,8 +9,8 @@ import (
 	"strconv"
 	"strings"
 
-	"holdfast.dev/holdfast/internal/fault"
-	"holdfast.dev/holdfast/internal/objects"
+	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/base/fault"
 )
 
 // A systemd unit has its own view of the file system. A directory that an admin sees in a shell can

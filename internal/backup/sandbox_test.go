@@ -7,7 +7,7 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast.dev/holdfast/internal/fault"
+	"holdfast.dev/holdfast/internal/base/fault"
 )
 
 // unitMounts is the mount table of a service with ProtectSystem=strict, ProtectHome=yes,

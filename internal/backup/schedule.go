@@ -6,13 +6,13 @@ import (
 	"fmt"
 	"time"
 
-	"holdfast.dev/holdfast/internal/ca"
-	"holdfast.dev/holdfast/internal/fault"
-	"holdfast.dev/holdfast/internal/mvcc"
-	"holdfast.dev/holdfast/internal/objects"
-	"holdfast.dev/holdfast/internal/policy"
-	"holdfast.dev/holdfast/internal/state"
-	"holdfast.dev/holdfast/internal/storage"
+	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // Schedule says where backups go by themselves, and how often.

@@ -11,11 +11,11 @@ import (
 	"strings"
 	"time"
 
-	"holdfast.dev/holdfast/internal/backupfile"
-	"holdfast.dev/holdfast/internal/ca"
-	"holdfast.dev/holdfast/internal/fault"
-	"holdfast.dev/holdfast/internal/objects"
-	"holdfast.dev/holdfast/internal/policy"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
 )
 
 // ScheduleChange creates a schedule, or changes the settings that it gives. Times are in seconds.

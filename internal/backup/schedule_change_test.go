@@ -9,9 +9,9 @@ import (
 
 	"filippo.io/age"
 
-	"holdfast.dev/holdfast/internal/backupfile"
-	"holdfast.dev/holdfast/internal/fault"
-	"holdfast.dev/holdfast/internal/objects"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/base/fault"
 )
 
 func days(n int64) *int64 { return new(n * 24 * 3600) }

@@ -6,8 +6,8 @@ import (
 	"io"
 	"testing"
 
-	"holdfast.dev/holdfast/internal/fault"
-	"holdfast.dev/holdfast/internal/objects"
+	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/base/fault"
 )
 
 // TestChangeWithinASecond: a schedule that changes twice in one second goes by the second change.

@@ -13,15 +13,15 @@ import (
 
 	"filippo.io/age"
 
-	"holdfast.dev/holdfast/internal/backupfile"
-	"holdfast.dev/holdfast/internal/core"
-	"holdfast.dev/holdfast/internal/fault"
-	"holdfast.dev/holdfast/internal/mvcc"
-	"holdfast.dev/holdfast/internal/objects"
-	"holdfast.dev/holdfast/internal/policy"
-	"holdfast.dev/holdfast/internal/replica"
-	"holdfast.dev/holdfast/internal/state"
-	"holdfast.dev/holdfast/internal/storage"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/replica"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // Secrets seals secrets that are kept in replicated rows. *seal.Box is one.

@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"holdfast.dev/holdfast/internal/objects"
+	"holdfast.dev/holdfast/internal/backup/objects"
 )
 
 // A place may stop to answer: a server of NFS that is gone, a bucket behind a firewall that drops everything. Then the schedule has to go on

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/objects"
+	"holdfast.dev/holdfast/internal/backup/objects"
 )
 
 // TestPlaceThatNeverAnswers: a schedule leaves a place that has been silent for long, and tries it again later. It goes to another place at

@@ -6,8 +6,8 @@ import (
 	"fmt"
 	"time"
 
-	"holdfast.dev/holdfast/internal/backupfile"
-	"holdfast.dev/holdfast/internal/policy"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/security/policy"
 )
 
 // RecoveryStatus says whether there is a recovery code, and who signs backups. It holds no secret.

@@ -25,7 +25,7 @@ import (
 	"github.com/miekg/dns"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"holdfast.dev/holdfast/internal/ca"
+	"holdfast.dev/holdfast/internal/security/ca"
 )
 
 // orderer is an account of lego, and its way to prove a name: it publishes a record on a DNS server of its own. Its requests go to one member, as

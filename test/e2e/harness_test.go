@@ -29,7 +29,7 @@ import (
 	"go.uber.org/zap"
 	"google.golang.org/grpc"
 
-	"holdfast.dev/holdfast/internal/testkit"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // programs are the binaries under test and the real clients, built once for the package.

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/ca"
+	"holdfast.dev/holdfast/internal/security/ca"
 )
 
 // kubeAPIServer returns the path of the real program.

@@ -21,7 +21,7 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"holdfast.dev/holdfast/internal/agentapi"
+	"holdfast.dev/holdfast/internal/consul/agentapi"
 )
 
 // longList is a cluster of three whose authority big has revoked very many certificates.

@@ -17,10 +17,10 @@ import (
 	"syscall"
 	"time"
 
-	"holdfast.dev/holdfast/internal/agentapi"
-	"holdfast.dev/holdfast/internal/catalog"
-	"holdfast.dev/holdfast/internal/core"
-	"holdfast.dev/holdfast/internal/policy"
+	"holdfast.dev/holdfast/internal/consul/agentapi"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/store/core"
 )
 
 // openRPC opens n connections of an agent, spread over the members' peer ports, each with a blocking query.

@@ -15,7 +15,7 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
-	"holdfast.dev/holdfast/internal/objects"
+	"holdfast.dev/holdfast/internal/backup/objects"
 )
 
 // TestS3 keeps backups in a real store that speaks S3: by hand, by a schedule, and back again; and meets one that refuses.

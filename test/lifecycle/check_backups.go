@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"holdfast.dev/holdfast/internal/seal"
+	"holdfast.dev/holdfast/internal/security/seal"
 )
 
 // backups is what the model knows about backups.

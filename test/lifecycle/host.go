@@ -18,7 +18,7 @@ import (
 	"syscall"
 	"time"
 
-	"holdfast.dev/holdfast/internal/contexts"
+	"holdfast.dev/holdfast/internal/base/contexts"
 )
 
 // host is a machine: a home directory, a binary, ports and at most one long-running process.

@@ -10,7 +10,7 @@ import (
 	"sync"
 	"testing"
 
-	"holdfast.dev/holdfast/internal/lab"
+	"holdfast.dev/holdfast/internal/base/lab"
 )
 
 // planted lists the bugs that revert one fix each.

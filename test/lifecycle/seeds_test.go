@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/testkit"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // seedsPerProcessor seeds share a processor, because a seed mostly waits.

@@ -28,12 +28,12 @@ import (
 	"github.com/zmap/zlint/v3/lint"
 	"golang.org/x/crypto/ocsp"
 
-	"holdfast.dev/holdfast/internal/authority"
-	"holdfast.dev/holdfast/internal/ca"
-	"holdfast.dev/holdfast/internal/fault"
-	"holdfast.dev/holdfast/internal/fuzztest/onemember"
-	"holdfast.dev/holdfast/internal/pkiapi"
-	"holdfast.dev/holdfast/internal/policy"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/pki/pkiapi"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest/onemember"
 )
 
 type plainSecrets struct{}

@@ -21,11 +21,11 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"holdfast.dev/holdfast/internal/audit"
-	"holdfast.dev/holdfast/internal/mvcc"
-	"holdfast.dev/holdfast/internal/replica"
-	"holdfast.dev/holdfast/internal/seal"
-	"holdfast.dev/holdfast/internal/storage"
+	"holdfast.dev/holdfast/internal/security/audit"
+	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/replica"
+	"holdfast.dev/holdfast/internal/store/storage"
 	"holdfast.dev/holdfast/test/scorecard/record"
 )
 

@@ -13,7 +13,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"holdfast.dev/holdfast/internal/seal"
+	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/test/scorecard/record"
 )
 

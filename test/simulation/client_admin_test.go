@@ -7,8 +7,8 @@ import (
 	"strings"
 	"time"
 
-	"holdfast.dev/holdfast/internal/core"
-	"holdfast.dev/holdfast/internal/state"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // admin keeps the size of the cluster. It replaces damaged members and, now and then, healthy ones. It also adds and removes learners, transfers leadership, and

@@ -6,11 +6,11 @@ import (
 	"fmt"
 	"time"
 
-	"holdfast.dev/holdfast/internal/catalog"
-	"holdfast.dev/holdfast/internal/core"
-	"holdfast.dev/holdfast/internal/mvcc"
-	"holdfast.dev/holdfast/internal/policy"
-	"holdfast.dev/holdfast/internal/state"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/test/history"
 )
 

@@ -6,8 +6,8 @@ import (
 	"math/rand/v2"
 	"time"
 
-	"holdfast.dev/holdfast/internal/core"
-	"holdfast.dev/holdfast/internal/policy"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/test/history"
 )
 

@@ -5,11 +5,11 @@ import (
 	"fmt"
 	"time"
 
-	"holdfast.dev/holdfast/internal/core"
-	"holdfast.dev/holdfast/internal/fault"
-	"holdfast.dev/holdfast/internal/policy"
-	"holdfast.dev/holdfast/internal/state"
-	"holdfast.dev/holdfast/internal/storage"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
 	"holdfast.dev/holdfast/test/history"
 )
 

@@ -7,8 +7,8 @@ import (
 	"slices"
 	"time"
 
-	"holdfast.dev/holdfast/internal/mvcc"
-	"holdfast.dev/holdfast/internal/watch"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/watch"
 	"holdfast.dev/holdfast/test/history"
 )
 

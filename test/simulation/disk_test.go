@@ -330,7 +330,7 @@ func classOf(name string) opClass {
 }
 
 // standsStill reports whether the storage engine stands still, holding its locks, after it has told of an error of this file:
-// the process ends then, which is what happens here at once. internal/storage has the tests of the telling.
+// the process ends then, which is what happens here at once. internal/store/storage has the tests of the telling.
 func standsStill(name string) bool {
 	dir, base := split(name)
 	return classOf(name) == opState && (strings.HasPrefix(base, "MANIFEST") || strings.HasPrefix(base, "marker.") || dir == dataDir)

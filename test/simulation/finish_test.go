@@ -7,9 +7,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"holdfast.dev/holdfast/internal/core"
-	"holdfast.dev/holdfast/internal/fault"
-	"holdfast.dev/holdfast/internal/replica"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/replica"
 )
 
 // elected notes who leads: one member, in one of its runs, for each term.

@@ -18,15 +18,15 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"holdfast.dev/holdfast/internal/audit"
-	"holdfast.dev/holdfast/internal/core"
-	"holdfast.dev/holdfast/internal/mvcc"
-	"holdfast.dev/holdfast/internal/policy"
-	"holdfast.dev/holdfast/internal/repair"
-	"holdfast.dev/holdfast/internal/replica"
-	"holdfast.dev/holdfast/internal/seal"
-	"holdfast.dev/holdfast/internal/state"
-	"holdfast.dev/holdfast/internal/storage"
+	"holdfast.dev/holdfast/internal/security/audit"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/repair"
+	"holdfast.dev/holdfast/internal/store/replica"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 const (

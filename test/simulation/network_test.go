@@ -11,7 +11,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"holdfast.dev/holdfast/internal/replica"
+	"holdfast.dev/holdfast/internal/store/replica"
 )
 
 // network connects the members. There is a link for each direction of dialing, and separate connections for snapshots.

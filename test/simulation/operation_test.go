@@ -10,9 +10,9 @@ import (
 	"strings"
 	"time"
 
-	"holdfast.dev/holdfast/internal/core"
-	"holdfast.dev/holdfast/internal/fault"
-	"holdfast.dev/holdfast/internal/policy"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/test/history"
 )
 

@@ -5,7 +5,7 @@ import (
 	"os"
 	"time"
 
-	"holdfast.dev/holdfast/internal/state"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // plan has all parameters of a simulation. It comes from a seed, or from a schedule to which a seed was reduced.

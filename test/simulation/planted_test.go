@@ -8,7 +8,7 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast.dev/holdfast/internal/lab"
+	"holdfast.dev/holdfast/internal/base/lab"
 )
 
 // seedsThatFind are, for each bug that a laboratory build can plant, a seed whose simulation finds it.

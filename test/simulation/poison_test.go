@@ -8,11 +8,11 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/catalog"
-	"holdfast.dev/holdfast/internal/core"
-	"holdfast.dev/holdfast/internal/mvcc"
-	"holdfast.dev/holdfast/internal/state"
-	"holdfast.dev/holdfast/internal/storage"
+	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
 )
 
 // TestPoison: some command panics while it is applied. From feature level 3 on only that command fails. Below that, the operator starts every member with the option

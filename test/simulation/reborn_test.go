@@ -8,9 +8,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"holdfast.dev/holdfast/internal/lab"
-	"holdfast.dev/holdfast/internal/replica"
-	"holdfast.dev/holdfast/internal/state"
+	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/store/replica"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // This file has faults of disks other than damage. A disk is emptied and its member is set up again with the old options; a disk is restored from an older copy; a

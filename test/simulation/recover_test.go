@@ -6,9 +6,9 @@ import (
 	"slices"
 	"time"
 
-	"holdfast.dev/holdfast/internal/core"
-	"holdfast.dev/holdfast/internal/mvcc"
-	"holdfast.dev/holdfast/internal/state"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/test/history"
 )
 

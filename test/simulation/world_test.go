@@ -13,9 +13,9 @@ import (
 	"testing/synctest"
 	"time"
 
-	"holdfast.dev/holdfast/internal/policy"
-	"holdfast.dev/holdfast/internal/replica"
-	"holdfast.dev/holdfast/internal/state"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/replica"
+	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/test/history"
 )
 

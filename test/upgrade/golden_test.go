@@ -21,7 +21,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/state"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 func check(t testing.TB, err error) {

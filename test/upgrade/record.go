@@ -15,7 +15,7 @@ import (
 	"strings"
 	"time"
 
-	"holdfast.dev/holdfast/internal/state"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // Record has the answers of a release about the data that it wrote.

@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/state"
+	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // release is a released version, with which today's members have to form a cluster.

@@ -18,8 +18,8 @@ import (
 	"syscall"
 	"time"
 
-	"holdfast.dev/holdfast/internal/contexts"
-	"holdfast.dev/holdfast/internal/testkit"
+	"holdfast.dev/holdfast/internal/base/contexts"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // Server is one process of a holdfast binary and what its user has around it.

@@ -12,7 +12,7 @@ import (
 	"k8s.io/apiserver/pkg/server/options/encryptionconfig"
 	"k8s.io/apiserver/pkg/storage/value"
 
-	"holdfast.dev/holdfast/internal/transform"
+	"holdfast.dev/holdfast/internal/store/transform"
 )
 
 // written is a file as the documentation has it, with a name for its key and a secret.

@@ -15,7 +15,7 @@ import (
 	"k8s.io/apiserver/pkg/server/options/encryptionconfig"
 	"k8s.io/apiserver/pkg/storage/value"
 
-	"holdfast.dev/holdfast/internal/transform"
+	"holdfast.dev/holdfast/internal/store/transform"
 )
 
 const path = "/registry/secrets/one/s1"

@@ -1,0 +1,77 @@
+package backupfile
+
+import (
+	"bytes"
+	"context"
+	"crypto/ed25519"
+	"errors"
+	"testing"
+
+	"filippo.io/age"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+)
+
+// FuzzHeader: whatever stands in the place of a backup is read without a key, or refused with a reason.
+func FuzzHeader(f *testing.F) {
+	public, signer, err := ed25519.GenerateKey(nil)
+	if err != nil {
+		f.Fatal(err)
+	}
+	r, code, err := NewRecovery(context.Background(), public)
+	if err != nil {
+		f.Fatal(err)
+	}
+	var file bytes.Buffer
+	w, err := NewWriter(&file, Options{Info: Info{Kind: KindState, Cluster: 1}, Recovery: &r, Signer: signer})
+	if err != nil || w.Close() != nil {
+		f.Fatal(err)
+	}
+	f.Add(file.Bytes(), "0000000000000001-0000000000000002-20261222T140000.000Z.state.age")
+	f.Add([]byte(`{"info":{"kind":"state","cluster":"1"}}`), SignerText(public))
+	f.Add([]byte("age-encryption.org/v1\n"), "0000000000000001-0000000000000003-0000000000000002-20261222T140000.000Z.log.age")
+	f.Add(append([]byte{0, 0, 0, 2}, "{}"...), "")
+	f.Fuzz(func(t *testing.T, data []byte, text string) {
+		refused := func(what string, err error) {
+			var reason *fault.Error
+			if err != nil && !errors.As(err, &reason) {
+				t.Errorf("%s: %v has no reason", what, err)
+			}
+		}
+		_, err := ReadInfo(bytes.NewReader(data))
+		refused("a file", err)
+		h, _, err := findHeader([]*age.Stanza{{Type: stanzaType, Args: []string{stanzaVersion}, Body: data}})
+		refused("a header", err)
+		if err == nil && h.Recovery != nil {
+			_, err = h.Recovery.open(code)
+			refused("a key in a header", err)
+		}
+		_, err = (&Recovery{Recipient: text, Code: r.Code, Wrapped: data}).open(code)
+		refused("a wrapped key", err)
+		_, err = readSecrets(bytes.NewReader(data))
+		refused("secrets", err)
+		if n, ok := ParseName(text); ok && n.String() != text {
+			t.Errorf("%q is written as %q", text, n)
+		}
+		if key, err := ParseSigner(text); err == nil && SignerText(key) != text {
+			t.Errorf("%q is written as %q", text, SignerText(key))
+		}
+	})
+}
+
+// FuzzEntries: what Next accepts is what AppendEntry writes.
+func FuzzEntries(f *testing.F) {
+	f.Add(AppendEntry(AppendEntry(nil, Entry{Index: 1, Term: 1, Data: []byte("x")}), Entry{Index: 2, Term: 1, Conf: []byte("y")}))
+	f.Fuzz(func(t *testing.T, data []byte) {
+		in := NewEntries(bytes.NewReader(data), 0)
+		for last := uint64(0); ; last++ {
+			e, err := in.Next()
+			if err != nil {
+				return
+			}
+			if e.Index != last+1 {
+				t.Fatalf("entry %d follows %d", e.Index, last)
+			}
+		}
+	})
+}

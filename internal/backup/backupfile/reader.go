@@ -1,0 +1,288 @@
+package backupfile
+
+import (
+	"bufio"
+	"bytes"
+	"crypto/ed25519"
+	"crypto/sha512"
+	"encoding/base64"
+	"encoding/binary"
+	"encoding/json"
+	"errors"
+	"hash"
+	"io"
+
+	"filippo.io/age"
+	"github.com/klauspost/compress/zstd"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/seal"
+)
+
+// Keys open files. The recovery code alone is enough. Who opens one with an identity of his own has to say whose signature he
+// takes, or that he takes any.
+type Keys struct {
+	Code       *seal.Secret
+	MoreCodes  []seal.Secret
+	Identities []age.Identity
+	Signer     ed25519.PublicKey
+	AnySigner  bool
+	Successors bool // a key that has replaced Signer counts too
+}
+
+// Reader reads one file. What it has returned counts only once it returns io.EOF.
+type Reader struct {
+	Info    Info
+	Secrets Secrets
+
+	body     *zstd.Decoder
+	signed   *signedReader
+	identity age.Identity // that opened it
+}
+
+// Open begins to read a file.
+func Open(r io.Reader, k Keys) (*Reader, error) {
+	src := &source{r: r}
+	o := &opener{keys: k}
+	plain, err := age.Decrypt(src, o)
+	switch {
+	case src.err != nil:
+		return nil, src.err
+	case o.err != nil:
+		return nil, o.err
+	case o.head == nil:
+		return nil, src.notAge()
+	case err != nil:
+		return nil, ErrDamaged.WithHint("its header was changed")
+	}
+	if err := o.checkSigner(); err != nil {
+		return nil, err
+	}
+	s := &signedReader{src: bufio.NewReaderSize(plain, 128<<10), raw: src, digest: sha512.New(), signer: o.header.Info.Signer}
+	s.digest.Write(o.head)
+	out := &Reader{Info: o.header.Info, signed: s, identity: o.identity}
+	if out.Secrets, err = readSecrets(s); err != nil {
+		return nil, err
+	}
+	out.body, err = zstd.NewReader(s, zstd.WithDecoderMaxWindow(2*windowBytes), zstd.WithDecoderLowmem(true))
+	return out, err
+}
+
+// Read implements io.Reader.
+func (r *Reader) Read(p []byte) (int, error) {
+	n, err := r.body.Read(p)
+	if err == nil || err == io.EOF && r.signed.good { //nolint:errorlint // io.Reader's contract
+		return n, err
+	}
+	if err == io.EOF { //nolint:errorlint // likewise
+		return n, ErrDamaged.WithHint("it ends early")
+	}
+	if r.signed.err != nil {
+		err = r.signed.err
+	}
+	var f *fault.Error
+	if errors.As(err, &f) || r.signed.raw.err != nil {
+		return n, err
+	}
+	return n, ErrDamaged.WithHint("it does not decompress: %v", err)
+}
+
+// Finish reads what is left and returns nil if the file is whole and the cluster's own.
+func (r *Reader) Finish() error {
+	_, err := io.Copy(io.Discard, r)
+	return err
+}
+
+// Close releases what reading took.
+func (r *Reader) Close() { r.body.Close() }
+
+// Decrypt opens a small secret that Recovery.Encrypt has made for the same code.
+func (r *Reader) Decrypt(sealed []byte) ([]byte, error) {
+	plain, err := age.Decrypt(bytes.NewReader(sealed), r.identity)
+	if err != nil {
+		return nil, ErrWrongCode
+	}
+	return io.ReadAll(io.LimitReader(plain, 1<<20))
+}
+
+const maxSecrets = 1 << 20
+
+func readSecrets(r io.Reader) (Secrets, error) {
+	var s Secrets
+	var size [4]byte
+	_, err := io.ReadFull(r, size[:])
+	n := binary.BigEndian.Uint32(size[:])
+	if err == nil && n > maxSecrets {
+		return s, ErrDamaged.WithHint("it begins with %d bytes of secrets", n)
+	}
+	data := make([]byte, n)
+	if err == nil {
+		_, err = io.ReadFull(r, data)
+	}
+	if err == nil {
+		err = json.Unmarshal(data, &s)
+		clear(data)
+	}
+	var f *fault.Error
+	if err != nil && !errors.As(err, &f) {
+		err = ErrDamaged.WithHint("it ends within its first bytes")
+	}
+	return s, err
+}
+
+// source remembers an error of the file or connection below, so that it is not taken for damage.
+type source struct {
+	r    io.Reader
+	err  error
+	head []byte // the first bytes
+}
+
+// Read implements io.Reader.
+func (s *source) Read(p []byte) (int, error) {
+	n, err := s.r.Read(p)
+	if err != nil && err != io.EOF { //nolint:errorlint // io.Reader's contract
+		s.err = err
+	}
+	if missing := headBytes - len(s.head); missing > 0 {
+		s.head = append(s.head, p[:min(n, missing)]...)
+	}
+	return n, err
+}
+
+// opener is the identity that finds the key of a file.
+type opener struct {
+	keys     Keys
+	header   header
+	head     []byte // as it stands in the file
+	identity age.Identity
+	signer   ed25519.PublicKey // that the recovery code vouches for
+	err      error
+}
+
+// Unwrap implements age.Identity.
+func (o *opener) Unwrap(stanzas []*age.Stanza) ([]byte, error) {
+	key, err := o.unwrap(stanzas)
+	if err != nil {
+		o.err = err
+	}
+	return key, err
+}
+
+func (o *opener) unwrap(stanzas []*age.Stanza) ([]byte, error) {
+	var err error
+	if o.header, o.head, err = findHeader(stanzas); err != nil {
+		return nil, err
+	}
+	if o.keys.Code != nil {
+		key, err := o.byCode(stanzas)
+		if !errors.Is(err, ErrWrongCode) || len(o.keys.Identities) == 0 {
+			return key, err
+		}
+	}
+	for _, id := range o.keys.Identities {
+		key, err := id.Unwrap(stanzas)
+		if err == nil {
+			o.identity = id
+			return key, nil
+		}
+		if !errors.Is(err, age.ErrIncorrectIdentity) {
+			return nil, ErrDamaged.WithHint("its header: %v", err)
+		}
+	}
+	if len(o.keys.Identities) > 0 {
+		return nil, fault.New(fault.Denied, "the backup was not made for any of these identities")
+	}
+	return nil, errNoKey
+}
+
+func (o *opener) byCode(stanzas []*age.Stanza) ([]byte, error) {
+	if o.header.Recovery == nil {
+		return nil, ErrWrongCode.WithHint("it was made for offline recipients only: open it with the identity of one (--identity FILE)")
+	}
+	v, err := o.header.Recovery.openAny(append([]seal.Secret{*o.keys.Code}, o.keys.MoreCodes...))
+	if err != nil {
+		return nil, err
+	}
+	id, err := age.ParseHybridIdentity(v.Identity)
+	if err != nil {
+		return nil, ErrDamaged.WithHint("the key in its header is malformed")
+	}
+	key, err := id.Unwrap(stanzas)
+	if err != nil {
+		return nil, ErrDamaged.WithHint("its header: %v", err)
+	}
+	o.identity, o.signer = id, v.Signer
+	return key, nil
+}
+
+// checkSigner decides whether the key that the file names may have signed it.
+func (o *opener) checkSigner() error {
+	named := o.header.Info.Signer
+	want := o.signer
+	if want == nil {
+		want = o.keys.Signer
+	}
+	switch {
+	case want.Equal(named):
+		return nil
+	case o.keys.Successors && o.header.Info.Succession.last(want).Equal(named):
+		return nil
+	case want != nil:
+		return errForeign.WithHint("its signer is %s, expected was %s", SignerText(named), SignerText(want))
+	case o.keys.AnySigner:
+		return nil
+	}
+	return errForeign.WithHint("whoever knows a recipient's public key can make a file that its identity opens. The file names its signer as %s: "+
+		"if that is what `holdfast backup recovery show` printed, give it with --signed-by; --any-signer takes whatever is there", SignerText(named))
+}
+
+// SignerText is a signer's public key as people see it.
+func SignerText(key ed25519.PublicKey) string { return base64.RawURLEncoding.EncodeToString(key) }
+
+// ParseSigner reads what SignerText wrote.
+func ParseSigner(text string) (ed25519.PublicKey, error) {
+	key, err := base64.RawURLEncoding.DecodeString(text)
+	if err != nil || len(key) != ed25519.PublicKeySize {
+		return nil, fault.New(fault.Invalid, "this is no signer of backups").WithHint("`holdfast backup recovery show` prints it: 43 letters")
+	}
+	return key, nil
+}
+
+// signedReader returns what stands before the signature, and io.EOF only if that is good.
+type signedReader struct {
+	src    *bufio.Reader
+	raw    *source
+	digest hash.Hash
+	signer ed25519.PublicKey
+	good   bool
+	err    error
+}
+
+// Read implements io.Reader.
+func (s *signedReader) Read(p []byte) (int, error) {
+	if s.err != nil || len(p) == 0 {
+		return 0, s.err
+	}
+	buf, err := s.src.Peek(min(len(p), s.src.Size()-ed25519.SignatureSize) + ed25519.SignatureSize)
+	if n := len(buf) - ed25519.SignatureSize; n > 0 {
+		copy(p, buf[:n])
+		s.digest.Write(buf[:n])
+		_, err := s.src.Discard(n)
+		return n, err
+	}
+	s.err = s.end(buf, err)
+	return 0, s.err
+}
+
+func (s *signedReader) end(signature []byte, err error) error {
+	switch {
+	case s.raw.err != nil:
+		return s.raw.err
+	case err != io.EOF || len(signature) != ed25519.SignatureSize: //nolint:errorlint // io.Reader's contract
+		return ErrDamaged.WithHint("it was changed, or it ends early: %v", err)
+	case ed25519.VerifyWithOptions(s.signer, s.digest.Sum(nil), signature, signOptions()) != nil:
+		return errForeign.WithHint("its signature does not fit")
+	}
+	s.good = true
+	return io.EOF
+}

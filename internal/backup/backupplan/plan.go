@@ -1,0 +1,268 @@
+// Package backupplan computes what can be restored from the files at a backup destination.
+//
+// It is the only place that decides this. Restore, verify, the listing of backups, the status of a
+// schedule, and retention all start from a Plan. A plan needs no key: it rests on names, sizes and
+// headers, so it shows that a chain of files is unbroken, but not that their content is intact.
+// A caller that finds a file corrupt sets its Problem, and the plan then routes around it.
+//
+// Reading the content of files is the job of package restore, and writing them that of backup.
+package backupplan
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/url"
+	"slices"
+	"strings"
+	"sync"
+
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/base/fault"
+)
+
+// Plan describes the files at a destination.
+type Plan struct {
+	Clusters []*Cluster       // by the time of their newest file, oldest first
+	Others   []objects.Object // files that no schedule has written
+}
+
+// Cluster is the set of files that one cluster has written.
+type Cluster struct {
+	ID        uint64
+	Histories []*History // oldest first; never empty
+}
+
+// File is a file of a schedule.
+type File struct {
+	backupfile.Name
+	Size int64
+	// Header is set for full backups and for the last file of each span, unless there is a Problem.
+	// It is not authenticated.
+	Header *backupfile.Info
+	// Problem says why the file cannot be used. It is nil if nothing is known against the file.
+	Problem error
+}
+
+// Full reports whether f is a full backup.
+func (f *File) Full() bool { return f.Kind == backupfile.KindState }
+
+// Matches returns an error unless a header describes the file that the name promises.
+func (f *File) Matches(i backupfile.Info) error {
+	if i.Kind != f.Kind || i.Cluster != f.Cluster || i.Index != f.Index || i.From != f.From || i.History != f.History || !i.Time.Equal(f.Time) {
+		return backupfile.ErrDamaged.WithHint("its header does not match its name")
+	}
+	return nil
+}
+
+// Read lists a destination and reads the headers that the plan needs. after is empty to select all
+// files, or a backupfile.NamePrefix to select those of one cluster from an index on. The name of a
+// full backup does not contain its size, so a caller that knows the size passes the file as written.
+func Read(ctx context.Context, store objects.Store, after string, written ...objects.Object) (*Plan, error) {
+	cluster, _, _ := strings.Cut(after, "-")
+	list, err := objects.ListAfter(ctx, store, cluster, after)
+	if err != nil {
+		return nil, err
+	}
+	p := New(list, written...)
+	// A span whose last file turns out to be unusable ends earlier. Each round looks twice as far back.
+	var read []*File
+	for depth := 1; ; depth *= 2 {
+		files := p.withoutHeader(depth)
+		if len(files) == 0 {
+			return p, inaccessible(read)
+		}
+		if err := parallel(files, func(f *File) error { return f.readHeader(ctx, store) }); err != nil {
+			return nil, err
+		}
+		read = append(read, files...)
+	}
+}
+
+// inaccessible returns an error if none of the files could even be opened. That is a fault of the
+// destination or of the credentials, and not of the files.
+func inaccessible(files []*File) error {
+	if len(files) == 0 || slices.ContainsFunc(files, func(f *File) bool { return f.Problem == nil || corruptOrGone(f.Problem) }) {
+		return nil
+	}
+	return fmt.Errorf("%s: %w", files[0], files[0].Problem)
+}
+
+// New returns the plan for a listing, without any header. written is as for Read.
+func New(list []objects.Object, written ...objects.Object) *Plan {
+	p := &Plan{}
+	clusters := map[uint64]map[backupfile.History]*History{}
+	for _, o := range list {
+		n, ok := backupfile.ParseName(o.Name)
+		if !ok {
+			p.Others = append(p.Others, o)
+			continue
+		}
+		if clusters[n.Cluster] == nil {
+			clusters[n.Cluster] = map[backupfile.History]*History{}
+		}
+		h := clusters[n.Cluster][n.History]
+		if h == nil {
+			h = &History{ID: n.History}
+			clusters[n.Cluster][n.History] = h
+		}
+		want := n.Bytes
+		if i := slices.IndexFunc(written, func(w objects.Object) bool { return w.Name == o.Name }); i >= 0 {
+			want = uint64(written[i].Bytes)
+		}
+		h.Files = append(h.Files, &File{Name: n, Size: o.Bytes, Problem: sizeProblem(o.Bytes, want)})
+	}
+	for _, id := range slices.Sorted(maps.Keys(clusters)) {
+		p.Clusters = append(p.Clusters, newCluster(id, slices.Collect(maps.Values(clusters[id]))))
+	}
+	slices.SortStableFunc(p.Clusters, func(a, b *Cluster) int { return a.Newest().Last().Time.Compare(b.Newest().Last().Time) })
+	return p
+}
+
+// sizeProblem checks the size of a file. want is 0 if it is unknown.
+func sizeProblem(size int64, want uint64) error {
+	switch {
+	case size == 0:
+		return backupfile.ErrDamaged.WithHint("it is empty")
+	case want != 0 && uint64(size) != want:
+		return backupfile.ErrDamaged.WithHint("it has %d bytes instead of %d", size, want)
+	}
+	return nil
+}
+
+func newCluster(id uint64, histories []*History) *Cluster {
+	for _, h := range histories {
+		h.sort()
+	}
+	slices.SortFunc(histories, func(a, b *History) int { return cmp.Compare(a.ID, b.ID) })
+	// An earlier release knows no histories. If it led last, after a downgrade or during an upgrade,
+	// its files are the newest.
+	if old, last := histories[0], histories[len(histories)-1]; old.ID == 0 && old.Last().Index > last.Last().Index && old.Until().After(last.Until()) {
+		histories = append(histories[1:], old)
+	}
+	return &Cluster{ID: id, Histories: histories}
+}
+
+// Cluster returns the files of a cluster, or nil if there are none.
+func (p *Plan) Cluster(id uint64) *Cluster {
+	if i := slices.IndexFunc(p.Clusters, func(c *Cluster) bool { return c.ID == id }); i >= 0 {
+		return p.Clusters[i]
+	}
+	return nil
+}
+
+// Newest returns the history that was begun last.
+func (c *Cluster) Newest() *History { return c.Histories[len(c.Histories)-1] }
+
+// History returns a history by its ID, or nil if there is none. c may be nil.
+func (c *Cluster) History(id backupfile.History) *History {
+	if c == nil {
+		return nil
+	}
+	if i := slices.IndexFunc(c.Histories, func(h *History) bool { return h.ID == id }); i >= 0 {
+		return c.Histories[i]
+	}
+	return nil
+}
+
+// withoutHeader returns the files whose header is needed and has not been read: the full backups,
+// and the end of each span that is not confirmed, with up to depth-1 files before it. These need
+// not be in its chain, because any of them may replace an unusable end.
+func (p *Plan) withoutHeader(depth int) (files []*File) {
+	for _, c := range p.Clusters {
+		for _, h := range c.Histories {
+			rest := h.Files
+			for _, s := range h.Spans() {
+				n := 0
+				for n < len(rest) && rest[n].Index <= s.End.Index {
+					n++
+				}
+				files = append(files, s.Full...)
+				if !s.End.Full() && s.End.Header == nil {
+					before := slices.DeleteFunc(slices.Clone(rest[:n]), func(f *File) bool { return f.Full() || f.Problem != nil || f == s.End })
+					files = append(append(files, s.End), before[max(0, len(before)-depth+1):]...)
+				}
+				rest = rest[n:]
+			}
+		}
+	}
+	return slices.DeleteFunc(files, func(f *File) bool { return f.Header != nil })
+}
+
+// readHeader sets Header or Problem, unless the destination is unavailable.
+func (f *File) readHeader(ctx context.Context, store objects.Store) error {
+	info, err := ReadHeader(ctx, store, f.String())
+	if err == nil {
+		err = f.Matches(info)
+	}
+	switch {
+	case err == nil:
+		f.Header = &info
+	case Unavailable(ctx, err):
+		return fmt.Errorf("%s: %w", f, err)
+	default:
+		f.Problem = err
+	}
+	return nil
+}
+
+// Unavailable reports whether an error in reading a file says nothing about that file, because the
+// destination did not respond or the caller gave up.
+func Unavailable(ctx context.Context, err error) bool {
+	return ctx.Err() != nil || fault.From(err).Kind == fault.Unavailable || errors.As(err, new(*url.Error))
+}
+
+func corruptOrGone(err error) bool {
+	return errors.Is(err, backupfile.ErrDamaged) || errors.Is(err, backupfile.ErrNoBackup) || errors.Is(err, objects.ErrNotThere)
+}
+
+// ReadHeader reads the header of a backup file. It is not authenticated.
+func ReadHeader(ctx context.Context, store objects.Store, name string) (backupfile.Info, error) {
+	r, err := store.Open(ctx, name)
+	if err != nil {
+		return backupfile.Info{}, err
+	}
+	defer r.Close() // it was only read
+	return backupfile.ReadInfo(r)
+}
+
+// Reason returns an error together with its hint, on one line.
+func Reason(err error) string {
+	if hint := fault.From(err).Hint; hint != "" {
+		return err.Error() + ": " + hint
+	}
+	return err.Error()
+}
+
+// requests is how many requests a destination gets at a time.
+const requests = 16
+
+// parallel calls do for each item, and starts no further call after the first error.
+func parallel[T any](items []T, do func(T) error) error {
+	var (
+		mu      sync.Mutex
+		first   error
+		workers sync.WaitGroup
+	)
+	next := func(err error) (item T, ok bool) {
+		mu.Lock()
+		defer mu.Unlock()
+		if first = cmp.Or(first, err); first != nil || len(items) == 0 {
+			return item, false
+		}
+		item, items = items[0], items[1:]
+		return item, true
+	}
+	for range min(requests, len(items)) {
+		workers.Go(func() {
+			for item, ok := next(nil); ok; {
+				item, ok = next(do(item))
+			}
+		})
+	}
+	workers.Wait()
+	return first
+}

@@ -1,0 +1,373 @@
+package restore
+
+import (
+	"bytes"
+	"errors"
+	"io"
+	"log/slog"
+	"time"
+
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// Interval is a time after the restored moment whose backups could not be read.
+type Interval struct {
+	From, Until time.Time
+	Reason      string
+	Covered     bool // a later full backup was read, which has the outcome of the interval
+}
+
+// Later collects the forward-only state from the backups after the restored moment.
+//
+// The log contains requests, not their results. So Later replays it on a copy of the control state
+// in memory (the shadow), and compares the outcome with the restored state. A later full backup
+// replaces the shadow. Between a gap and the next full backup no condition can be decided: there
+// every write counts as a change that is not certain. rowKinds says what becomes of each change.
+type Later struct {
+	loaded   *Loaded
+	restored *storage.Engine
+
+	last   uint64         // the newest entry of the current history that was seen
+	other  bool           // the current history is not the restored one
+	gap    bool           // entries up to last are missing
+	shadow *state.Machine // the control state at last; nil before it is needed, and in a gap
+	copied int64          // the revision of SpaceCA at which shadow was copied from restored, or 0
+
+	// What the current history is known to have had, to tell changes and deletions.
+	rows  map[string][]byte // the rows of the tracked kinds; nil until they are needed
+	users *state.AuthView
+
+	found   []changes // oldest first
+	assumed changes   // of the current gap
+	failed  error     // of NextHistory, for finish
+}
+
+// changes is what one part of a history has changed.
+type changes struct {
+	certain bool // the cluster is known to have made them
+	rows    []change
+	users   []state.AuthChange // those that take access away
+}
+
+// change is one changed row of SpaceCA. Nil stands for a row that does not exist.
+type change struct {
+	key           string
+	before, after []byte // before is set for tracked kinds only
+}
+
+// newLater returns the collector for the state that l describes, which is being restored into e.
+// The engine must hold the restored moment by the first call of AddEntry, AddState or NextHistory.
+func newLater(e *storage.Engine, l *Loaded) *Later {
+	return &Later{loaded: l, restored: e, last: l.Info.Index}
+}
+
+// applied notes that the restored state contains all of the entry with this index.
+func (l *Later) applied(index uint64) { l.last = index }
+
+// AddEntry reads a log entry after the restored moment. Entries may overlap and may have gaps.
+func (l *Later) AddEntry(e backupfile.Entry) error {
+	if e.Index <= l.last {
+		return nil
+	}
+	var batch state.Batch
+	if len(e.Data) > 0 {
+		var err error
+		if batch, err = state.DecodeBatch(e.Data); err != nil {
+			return err // the next entry finds the gap
+		}
+	}
+	if e.Index != l.last+1 {
+		if err := l.beginGap(); err != nil {
+			return err
+		}
+	}
+	l.last = e.Index
+	calls := batch.ControlCalls()
+	if len(calls) == 0 && e.Conf == nil {
+		return nil
+	}
+	if !l.gap {
+		done, err := l.replay(e, batch, calls)
+		if done {
+			return nil
+		}
+		if err := errors.Join(err, l.beginGap()); err != nil {
+			return err
+		}
+	}
+	return l.assume(calls)
+}
+
+// replay applies an entry to the shadow. It reports false, and applies nothing, if the entry was
+// made for another state.
+func (l *Later) replay(e backupfile.Entry, batch state.Batch, calls []state.Call) (bool, error) {
+	if l.shadow == nil {
+		m, err := l.openShadow(func(to *storage.Engine) error { return state.CopyControl(l.restored, to) })
+		if err != nil {
+			return false, err
+		}
+		l.shadow, l.copied = m, m.Space(mvcc.SpaceCA).Revision()
+		if err := l.startFrom(m.Engine()); err != nil {
+			return false, err
+		}
+	}
+	next := state.Entry{Index: l.shadow.Applied() + 1, Term: e.Term, Conf: e.Conf}
+	if len(calls) > 0 {
+		if fits, err := l.fits(calls); !fits || err != nil {
+			return false, err
+		}
+		var err error
+		if next.Data, err = state.EncodeBatch(batch.Proposal, calls); err != nil {
+			return false, err
+		}
+		state.StampBatch(next.Data, batch.Time)
+	}
+	_, err := l.shadow.Apply([]state.Entry{next})
+	return err == nil, err
+}
+
+// fits reports whether the shadow has had every row version that the conditions of calls name.
+// Otherwise it has left the cluster's history, as in files of releases without a history digest,
+// and would refuse transactions that succeeded.
+func (l *Later) fits(calls []state.Call) (bool, error) {
+	for _, call := range calls {
+		txn, ok := call.Request.(*state.Txn)
+		if !ok || txn.Space != mvcc.SpaceCA {
+			continue
+		}
+		for _, c := range txn.Compare {
+			if c.Target != state.CompareMod || c.Result != state.CompareEqual || c.Number <= 0 {
+				continue
+			}
+			q := mvcc.Query{Span: c.Span, Revision: c.Number, Limit: 1, KeysOnly: true, NoCount: true}
+			page, err := l.shadow.Space(mvcc.SpaceCA).Read(l.shadow.Engine(), q)
+			switch {
+			case errors.Is(err, mvcc.ErrCompacted):
+			case errors.Is(err, mvcc.ErrFutureRevision):
+				return false, nil
+			case err != nil || len(page.KVs) == 0 || page.KVs[0].ModRevision != c.Number:
+				return false, err
+			}
+		}
+	}
+	return true, nil
+}
+
+// AddState reads a later full backup. It takes nothing from a stream that does not end with io.EOF.
+func (l *Later) AddState(r io.Reader) error {
+	m, err := l.openShadow(func(to *storage.Engine) error {
+		if _, err := state.ReadControl(r, to); err != nil {
+			return err
+		}
+		_, err := io.Copy(io.Discard, r)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if !l.gap && m.Applied() < l.last { // the log has told the same, and more
+		return closeShadow(m)
+	}
+	if m.Applied() < l.last || l.rows == nil {
+		l.keepAssumed()
+	}
+	l.assumed = changes{} // m shows which of them were made
+	err = closeShadow(l.shadow)
+	l.shadow, l.copied, l.last, l.gap = m, 0, m.Applied(), false
+	if l.other { // what it lacks may have been made after the histories parted
+		return errors.Join(err, l.startFrom(m.Engine()))
+	}
+	return errors.Join(err, l.startFrom(l.restored))
+}
+
+// NextHistory announces that the files that follow belong to another history of the cluster.
+func (l *Later) NextHistory() {
+	l.failed = errors.Join(l.failed, l.beginGap())
+	l.keepAssumed()
+	l.last, l.other, l.rows, l.users = 0, true, nil, nil
+}
+
+// finish releases what reading needed. No file can be added afterwards.
+func (l *Later) finish() error {
+	l.NextHistory()
+	return l.failed
+}
+
+func (l *Later) keepAssumed() { l.found, l.assumed = append(l.found, l.assumed), changes{} }
+
+func (l *Later) openShadow(fill func(*storage.Engine) error) (*state.Machine, error) {
+	o, err := l.loaded.Options()
+	if err != nil {
+		return nil, err
+	}
+	e, err := storage.OpenInMemory(storage.Options{Split: mvcc.Split, Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		return nil, err
+	}
+	var m *state.Machine
+	if err = fill(e); err == nil {
+		m, err = state.Open(e, o)
+	}
+	if err != nil {
+		return nil, errors.Join(err, e.Close())
+	}
+	return m, nil
+}
+
+func closeShadow(m *state.Machine) error {
+	if m == nil {
+		return nil
+	}
+	return errors.Join(m.Close(), m.Engine().Close())
+}
+
+// startFrom takes the state in e as the beginning of the current history, unless that has one.
+func (l *Later) startFrom(e *storage.Engine) error {
+	if l.rows != nil {
+		return nil
+	}
+	m, err := state.Open(e, state.Options{})
+	if err != nil {
+		return err
+	}
+	l.rows, l.users = map[string][]byte{}, m.Auth()
+	for _, kind := range rowKinds {
+		if kind.tracked && err == nil {
+			err = scan(m, kind.span(), func(kv *mvcc.KV) error {
+				l.rows[string(kv.Key)] = present(kv.Value)
+				return nil
+			})
+		}
+	}
+	return errors.Join(err, m.Close())
+}
+
+// beginGap notes what the shadow has changed, and discards the shadow.
+func (l *Later) beginGap() error {
+	m := l.shadow
+	if l.shadow, l.gap = nil, true; m == nil {
+		return nil
+	}
+	return errors.Join(l.compare(m), closeShadow(m))
+}
+
+// compare notes how m differs from what was known.
+func (l *Later) compare(m *state.Machine) error {
+	restored, err := mvcc.OpenSpace(l.restored, mvcc.SpaceCA)
+	if err != nil {
+		return err
+	}
+	found, rows := changes{certain: true, users: accessRemoved(l.users, m.Auth())}, map[string][]byte{}
+	err = scan(m, storage.Span{Start: []byte{0}}, func(kv *mvcc.KV) error {
+		key := string(kv.Key)
+		switch kind := kindOf(key); {
+		case kind.merge == nil:
+		case kind.tracked:
+			rows[key] = present(kv.Value)
+			found.rows = append(found.rows, change{key, l.rows[key], rows[key]})
+		case kv.ModRevision > l.copied:
+			have, err := readRow(restored, l.restored, key)
+			if err == nil && (have == nil || !bytes.Equal(have, kv.Value)) {
+				found.rows = append(found.rows, change{key: key, after: present(kv.Value)})
+			}
+			return err
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	for key, before := range l.rows {
+		if rows[key] == nil {
+			found.rows = append(found.rows, change{key: key, before: before})
+		}
+	}
+	l.found, l.rows, l.users = append(l.found, found), rows, m.Auth()
+	return nil
+}
+
+// assume notes what calls change if they succeed.
+func (l *Later) assume(calls []state.Call) error {
+	if !l.other {
+		if err := l.startFrom(l.restored); err != nil {
+			return err
+		}
+	}
+	found := &l.assumed
+	for _, c := range calls {
+		var ops []state.Op
+		switch r := c.Request.(type) {
+		case *state.AuthChange:
+			own := *r // without references to the entry
+			own.Hash, own.Permission.Span = bytes.Clone(r.Hash), cloneSpan(r.Permission.Span)
+			found.users = append(found.users, own)
+		case *state.Put:
+			if r.Space == mvcc.SpaceCA {
+				ops = []state.Op{{Put: r}}
+			}
+		case *state.Delete:
+			ops = []state.Op{{Delete: r}}
+		case *state.Txn:
+			if r.Space == mvcc.SpaceCA {
+				ops = r.Success
+			}
+		}
+		for _, op := range ops {
+			l.assumeOp(found, op)
+		}
+	}
+	return nil
+}
+
+func (l *Later) assumeOp(found *changes, op state.Op) {
+	switch {
+	case op.Put != nil:
+		key := string(op.Put.Key)
+		if kindOf(key).merge != nil {
+			found.rows = append(found.rows, change{key, l.rows[key], present(op.Put.Value)})
+		}
+	case op.Delete != nil && op.Delete.Span.SingleKey(): // no tracked kind is deleted by range
+		key := string(op.Delete.Span.Start)
+		if kindOf(key).tracked {
+			found.rows = append(found.rows, change{key: key, before: l.rows[key]})
+		}
+	}
+}
+
+func cloneSpan(s storage.Span) storage.Span {
+	return storage.Span{Start: bytes.Clone(s.Start), End: bytes.Clone(s.End)}
+}
+
+// present returns a copy of a value that is not nil, even if it is empty.
+func present(value []byte) []byte { return append([]byte{}, value...) }
+
+// readRow returns the value of a row; nil if there is none.
+func readRow(space *mvcc.Space, e *storage.Engine, key string) ([]byte, error) {
+	page, err := space.Read(e, mvcc.Query{Span: storage.KeySpan([]byte(key)), Limit: 1, NoCount: true})
+	if err != nil || len(page.KVs) == 0 {
+		return nil, err
+	}
+	return present(page.KVs[0].Value), nil
+}
+
+// scan calls each with the rows of SpaceCA in a span, a page at a time.
+func scan(m *state.Machine, span storage.Span, each func(*mvcc.KV) error) error {
+	for {
+		page, err := m.Space(mvcc.SpaceCA).Read(m.Engine(), mvcc.Query{Span: span, Limit: 1000, NoCount: true})
+		if err != nil {
+			return err
+		}
+		for i := range page.KVs {
+			if err := each(&page.KVs[i]); err != nil {
+				return err
+			}
+		}
+		if !page.More || len(page.KVs) == 0 {
+			return nil
+		}
+		span.Start = append(present(page.KVs[len(page.KVs)-1].Key), 0)
+	}
+}

@@ -1,0 +1,301 @@
+package restore
+
+import (
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"math"
+	"slices"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// Carried says what a restore did with the changes after the restored moment.
+type Carried struct {
+	Kept    []Tally  `json:"carriedOver"`
+	Skipped []Tally  `json:"skipped"` // revocations that were left out on request
+	Undone  []Undone `json:"undone"`
+
+	Schedule []byte   `json:"-"` // the row of the last backup schedule, if it was changed later
+	Standbys []string `json:"-"` // that followed the cluster later
+}
+
+// Tally counts the changes of one kind.
+type Tally struct {
+	Kind  string   `json:"kind"`
+	Text  string   `json:"text"`
+	Count int      `json:"count"`
+	Names []string `json:"names"` // the first maxNames, sorted
+}
+
+// Undone is a later change that the restored cluster lacks, and that an admin may have to repeat.
+type Undone struct {
+	Kind     string   `json:"kind"`
+	Name     string   `json:"name,omitempty"`
+	Text     string   `json:"text"`
+	Commands []string `json:"commands,omitempty"`
+}
+
+const maxNames = 100
+
+// topic is a kind of change in the report.
+type topic struct{ kind, text string }
+
+type tallies map[topic]map[string]bool
+
+func (t tallies) add(what topic, name string) {
+	if t[what] == nil {
+		t[what] = map[string]bool{}
+	}
+	t[what][name] = true
+}
+
+func (t tallies) list() []Tally {
+	out := []Tally{}
+	for what, set := range t {
+		names := slices.Sorted(maps.Keys(set))
+		out = append(out, Tally{what.kind, what.text, len(names), slices.Clone(names[:min(len(names), maxNames)])})
+	}
+	slices.SortFunc(out, func(a, b Tally) int { return strings.Compare(a.Kind, b.Kind) })
+	return out
+}
+
+// carry merges later changes into a restored state.
+type carry struct {
+	m       *state.Machine
+	who     policy.Principal
+	keys    *seal.Boxes     // nil: the cluster has no secrets
+	issuers map[string]bool // of the restored state
+	skip    bool            // leave out revocations
+
+	batch      []change // the changes that are being merged
+	certain    bool     // the cluster is known to have made them
+	nextCode   bool     // their recovery code was taken
+	kmsCurrent []change // the versions of the row that names the current KMS key
+
+	rows          map[string][]byte // to be written; nil deletes
+	kept, skipped tallies
+	undone        map[[2]string]Undone
+	report        Carried
+	failed        error // of reading the restored state
+}
+
+// CarryOver writes the forward-only state into m, the restored state before it becomes a new
+// cluster. who is the cluster itself. With skipRevocations it takes keys and records only.
+func (l *Later) CarryOver(m *state.Machine, who policy.Principal, skipRevocations bool) (*Carried, error) {
+	c := &carry{
+		m: m, who: who, skip: skipRevocations, issuers: map[string]bool{}, rows: map[string][]byte{},
+		kept: tallies{}, skipped: tallies{}, undone: map[[2]string]Undone{},
+	}
+	var err error
+	if c.keys, err = l.loaded.Keys(); err != nil {
+		return nil, err
+	}
+	issuers, err := authority.IssuersIn(RowsOf(m))
+	if err != nil {
+		return nil, err
+	}
+	for _, cert := range issuers {
+		c.issuers[ca.KeyDigest(cert)] = true
+	}
+	if lab.RollBackKeys.Planted() {
+		l.found = nil
+	}
+	for _, found := range l.found {
+		c.batch, c.certain, c.nextCode = found.rows, found.certain, false
+		for _, row := range found.rows {
+			c.merge(kindOf(row.key).merge, row)
+		}
+		if err := c.removeAccess(found.users); err != nil {
+			return nil, err
+		}
+	}
+	for _, row := range c.kmsCurrent {
+		c.merge((*carry).chooseKMSKey, row)
+	}
+	if l.found = nil; c.failed != nil {
+		return nil, c.failed
+	}
+	if err := c.writeRows(); err != nil {
+		return nil, err
+	}
+	if c.keys != nil {
+		l.loaded.Secrets.Cluster = c.keys.Keys() // another one may seal now
+	}
+	undone := slices.AppendSeq([]Undone{}, maps.Values(c.undone))
+	slices.SortFunc(undone, func(a, b Undone) int { return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name)) })
+	report := c.report
+	report.Kept, report.Skipped, report.Undone = c.kept.list(), c.skipped.list(), undone
+	return &report, nil
+}
+
+// merge reports a row that cannot be merged: it must not cost the restore.
+func (c *carry) merge(how func(*carry, change) error, r change) {
+	if err := how(c, r); err != nil {
+		c.undo("unreadable-row", r.key, fmt.Sprintf("the later row %q could not be carried over: %v", r.key, err))
+	}
+}
+
+func (c *carry) writeRows() error {
+	var requests []state.Request
+	var revoked []*state.Put
+	for _, key := range slices.Sorted(maps.Keys(c.rows)) {
+		if c.rows[key] == nil {
+			requests = append(requests, &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan([]byte(key))})
+			continue
+		}
+		put := &state.Put{Space: mvcc.SpaceCA, Key: []byte(key), Value: c.rows[key]}
+		if requests = append(requests, put); strings.HasPrefix(key, "revoked/") {
+			revoked = append(revoked, put)
+		}
+	}
+	for _, put := range authority.StaleLists(revoked) {
+		requests = append(requests, put)
+	}
+	return Commit(c.m, c.who, requests...)
+}
+
+// entryBytes bounds the entries of Commit.
+const entryBytes = 1 << 20
+
+// Commit applies any number of requests to a restored state before it becomes a new cluster, which
+// forgets these entries. It returns an error if a request is refused.
+func Commit[R state.Request](m *state.Machine, who policy.Principal, requests ...R) error {
+	for len(requests) > 0 {
+		var calls []state.Call
+		for size := 0; len(requests) > 0 && size < entryBytes; requests = requests[1:] {
+			size += state.Size(requests[0])
+			calls = append(calls, state.Call{Who: who, Request: requests[0]})
+		}
+		index := m.Applied() + 1
+		data, err := state.EncodeBatch(state.Proposal{Member: math.MaxUint64, Boot: 1, Seq: index}, calls)
+		if err != nil {
+			return err
+		}
+		out, err := m.Apply([]state.Entry{{Index: index, Term: 1, Data: data}})
+		if err != nil {
+			return err
+		}
+		if len(out.Batches) == 0 {
+			return errors.New("the restored state has dropped an entry")
+		}
+		for _, result := range out.Batches[0].Results {
+			if result.Err != nil {
+				return result.Err
+			}
+		}
+	}
+	return nil
+}
+
+// RowsOf returns a function that reads SpaceCA of a state whose member does not run.
+func RowsOf(m *state.Machine) func(storage.Span) ([]mvcc.KV, error) {
+	return func(span storage.Span) ([]mvcc.KV, error) {
+		page, err := m.Space(mvcc.SpaceCA).Read(m.Engine(), mvcc.Query{Span: span, NoCount: true})
+		return page.KVs, err
+	}
+}
+
+// have returns a row with the changes so far; nil if there is none.
+func (c *carry) have(key string) []byte {
+	if value, ok := c.rows[key]; ok {
+		return value
+	}
+	value, err := readRow(c.m.Space(mvcc.SpaceCA), c.m.Engine(), key)
+	c.failed = cmp.Or(c.failed, err)
+	return value
+}
+
+// revoke counts a revocation, and reports whether to carry it over.
+func (c *carry) revoke(what topic, name string) bool {
+	if c.skip {
+		c.skipped.add(what, name)
+		return false
+	}
+	c.kept.add(what, name)
+	return true
+}
+
+// undo reports a later change that is not carried over. It replaces an earlier report of the same.
+func (c *carry) undo(kind, name, text string, commands ...string) {
+	c.undone[[2]string{kind, name}] = Undone{kind, name, text, commands}
+}
+
+// fields is a row of JSON whose fields are kept as they are.
+type fields map[string]json.RawMessage
+
+// set changes fields of a row that exists. A nil value removes the field.
+func (c *carry) set(key string, changed fields) error {
+	var row fields
+	if err := json.Unmarshal(c.have(key), &row); err != nil {
+		return err
+	}
+	if row == nil {
+		return errors.New("the row is not an object")
+	}
+	for name, value := range changed {
+		if row[name] = value; value == nil {
+			delete(row, name)
+		}
+	}
+	value, err := json.Marshal(row)
+	if err == nil {
+		c.rows[key] = value
+	}
+	return err
+}
+
+// versions decodes the merged and the later version of a row. A missing one is the zero value.
+func versions[T any](c *carry, r change) (have, after T, err error) {
+	err = errors.Join(decode(c.have(r.key), &have), decode(r.after, &after))
+	return have, after, err
+}
+
+func decode(value []byte, into any) error {
+	if value == nil {
+		return nil
+	}
+	return json.Unmarshal(value, into)
+}
+
+// changed reports whether the history has changed the row.
+func (r change) changed() bool {
+	return r.after == nil || r.before == nil || !bytes.Equal(r.before, r.after)
+}
+
+// name returns the key without its first n parts.
+func (r change) name(n int) string {
+	parts := strings.SplitN(r.key, "/", n+1)
+	return parts[len(parts)-1]
+}
+
+func (c *carry) schedule(r change) error {
+	if r.after != nil && r.changed() {
+		c.report.Schedule = r.after
+	}
+	return nil
+}
+
+func (c *carry) standby(r change) error {
+	if r.after != nil && !slices.Contains(c.report.Standbys, r.name(1)) {
+		c.report.Standbys = append(c.report.Standbys, r.name(1))
+	}
+	return nil
+}
+
+func (c *carry) unknownRow(r change) error {
+	kind, _, _ := strings.Cut(r.key, "/")
+	c.undo("unknown-row", kind, fmt.Sprintf("later rows of the kind %q are unknown to this release and were not carried over: restore with the release that wrote the backups", kind))
+	return nil
+}

@@ -1,0 +1,125 @@
+package restore
+
+import (
+	"bytes"
+	"slices"
+
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// Users and roles go back to the restored moment, except that access which was taken away later
+// stays away: deleted users and roles, revoked roles and permissions, and previous passwords.
+
+// accessRemoved returns the changes that take from before what after lacks. A RoleGrant stands for
+// what is left of a permission.
+func accessRemoved(before, after *state.AuthView) []state.AuthChange {
+	var out []state.AuthChange
+	if after.Enabled() && !before.Enabled() {
+		out = append(out, state.AuthChange{Op: state.AuthEnable})
+	}
+	for _, name := range before.Roles() {
+		had, _ := before.Role(name)
+		has, ok := after.Role(name)
+		if !ok {
+			out = append(out, state.AuthChange{Op: state.RoleDelete, Role: name})
+			continue
+		}
+		var read, write []policy.Span
+		for _, p := range has {
+			if p.Read {
+				read = append(read, policy.Span(p.Span))
+			}
+			if p.Write {
+				write = append(write, policy.Span(p.Span))
+			}
+		}
+		reads, writes := policy.NewPermissionSet(read...), policy.NewPermissionSet(write...)
+		for _, p := range had {
+			left := p
+			left.Read, left.Write = p.Read && reads.Contains(policy.Span(p.Span)), p.Write && writes.Contains(policy.Span(p.Span))
+			if left.Read != p.Read || left.Write != p.Write {
+				out = append(out, state.AuthChange{Op: state.RoleGrant, Role: name, Permission: left})
+			}
+		}
+	}
+	for _, name := range before.Users() {
+		had, _ := before.User(name)
+		has, ok := after.User(name)
+		if !ok || has.NoPassword && !had.NoPassword {
+			out = append(out, state.AuthChange{Op: state.UserDelete, User: name})
+			continue
+		}
+		if !bytes.Equal(had.PasswordHash(), has.PasswordHash()) {
+			out = append(out, state.AuthChange{Op: state.UserChangePassword, User: name, Hash: has.PasswordHash()})
+		}
+		for _, role := range had.Roles {
+			if !after.HasRole(name, role) {
+				out = append(out, state.AuthChange{Op: state.UserRevokeRole, User: name, Role: role})
+			}
+		}
+	}
+	return out
+}
+
+// removeAccess makes those of the changes that take access away from the restored users and roles.
+func (c *carry) removeAccess(list []state.AuthChange) error {
+	for _, change := range list {
+		what, name, ok := c.removes(&change)
+		if !ok || !c.revoke(what, name) {
+			continue
+		}
+		if c.m.ReadOnly() != nil { // the new cluster is writable in any case
+			if err := Commit(c.m, c.who, &state.SetReadOnly{}); err != nil {
+				return err
+			}
+		}
+		if err := Commit(c.m, c.who, &change); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// removes reports whether a change takes access away and can be made. It reduces a RoleGrant to
+// what the role has already.
+func (c *carry) removes(change *state.AuthChange) (what topic, name string, ok bool) {
+	v := c.m.Auth()
+	user, isUser := v.User(change.User)
+	permissions, isRole := v.Role(change.Role)
+	// While authentication is on, the user root and its role must exist.
+	rootUser, rootRole := v.Enabled() && change.User == state.RootName, v.Enabled() && change.Role == state.RootName
+	switch change.Op {
+	case state.AuthEnable:
+		if !v.Enabled() { // the users that it was meant for may be missing
+			c.undo("authentication", "", "user authentication was turned on later, and is off again", "holdfast ctl auth enable")
+		}
+	case state.UserDelete:
+		return topic{"user", "deleted users"}, change.User, isUser && !rootUser
+	case state.UserChangePassword:
+		ok = isUser && !user.NoPassword && len(change.Hash) > 0 && !bytes.Equal(change.Hash, user.PasswordHash())
+		return topic{"password", "changed passwords"}, change.User, ok
+	case state.UserRevokeRole:
+		return topic{"user-role", "users that lost a role"}, change.User, v.HasRole(change.User, change.Role) && !(rootUser && rootRole)
+	case state.RoleDelete:
+		return topic{"role", "deleted roles"}, change.Role, isRole && !rootRole
+	case state.RoleGrant, state.RoleRevoke:
+		left := &change.Permission
+		at := slices.IndexFunc(permissions, func(p state.Permission) bool { return sameSpan(p.Span, left.Span) })
+		if at < 0 || change.Role == state.RootName {
+			break
+		}
+		has, keeps := permissions[at], change.Op == state.RoleGrant
+		if left.Read, left.Write = keeps && left.Read && has.Read, keeps && left.Write && has.Write; !left.Read && !left.Write {
+			change.Op = state.RoleRevoke
+		}
+		return topic{"permission", "roles that lost a permission"}, change.Role, left.Read != has.Read || left.Write != has.Write
+	case state.AuthDisable, state.UserAdd, state.UserGrantRole, state.RoleAdd:
+	}
+	return topic{}, "", false
+}
+
+func sameSpan(a, b storage.Span) bool {
+	return bytes.Equal(a.Start, b.Start) && bytes.Equal(a.End, b.End) && (a.End == nil) == (b.End == nil)
+}

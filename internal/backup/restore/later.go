@@ -1,0 +1,207 @@
+package restore
+
+import (
+	"cmp"
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/backupplan"
+)
+
+// readLater passes everything after the restored point in time to l.Later: the rest of the restored
+// history from an index on, the histories that follow it, and a manual backup that is later still.
+// What cannot be read goes to l.Unreadable.
+func (s *Source) readLater(ctx context.Context, l *Loaded, after uint64) error {
+	keys := s.o.Keys
+	keys.Successors = true // `holdfast rotate backup` may have replaced the signer since
+	clusters := []uint64{s.cluster.ID}
+	for i, h := range append([]*backupplan.History{s.history}, s.plan.After(s.cluster, s.history)...) {
+		if id := h.Last().Cluster; !slices.Contains(clusters, id) {
+			clusters = append(clusters, id)
+			s.o.Note(fmt.Sprintf("also reading the backups of cluster %016x, which continued this cluster, for later keys and revocations", id))
+		}
+		w := laterWalk{s: s, l: l, keys: keys, at: after, first: len(l.Unreadable)}
+		if i > 0 {
+			l.Later.NextHistory()
+			w.at, w.fresh = 0, true
+		}
+		if err := w.run(ctx, h); err != nil {
+			return err
+		}
+	}
+	return s.readLaterManual(ctx, l, clusters, keys)
+}
+
+// readLaterManual reads the newest manual backup of some clusters, if it is later than all
+// scheduled files that could be read.
+func (s *Source) readLaterManual(ctx context.Context, l *Loaded, clusters []uint64, keys backupfile.Keys) error {
+	manual, _, err := s.plan.Manual(ctx, s.store)
+	if err != nil {
+		return err
+	}
+	for _, f := range slices.Backward(manual) {
+		if !f.Time.After(l.Known) || !slices.ContainsFunc(clusters, func(id uint64) bool { return fmt.Sprintf("%016x", id) == f.Cluster }) {
+			continue
+		}
+		l.Later.NextHistory() // its name does not say which history it belongs to
+		file, fileErr := s.store.Open(ctx, f.File)
+		if fileErr == nil {
+			fileErr, err = s.readFull(ctx, file, keys, l.addState)
+		}
+		if err = cmp.Or(err, ctx.Err()); err != nil {
+			return err
+		}
+		if fileErr != nil && backupplan.Unavailable(ctx, fileErr) {
+			return fmt.Errorf("%q: %w", f.File, fileErr)
+		}
+		if fileErr == nil {
+			l.Known = f.Time
+			break
+		}
+		l.Unreadable = append(l.Unreadable, Interval{From: l.Known, Until: f.Time, Reason: fmt.Sprintf("%q: %s", f.File, backupplan.Reason(fileErr))})
+	}
+	return nil
+}
+
+// addState passes a later full backup to l.Later.
+func (l *Loaded) addState(r *backupfile.Reader) error {
+	return l.learnIf(r.Secrets, func() error { return l.Later.AddState(r) })
+}
+
+// laterWalk reads the later files of one history. It prefers incremental backups, and reads a full
+// backup only to make up for entries that it could not read.
+type laterWalk struct {
+	s    *Source
+	l    *Loaded
+	keys backupfile.Keys
+
+	at    uint64             // the newest entry that was read
+	full  []*backupplan.File // full backups that have not been passed yet
+	first int                // the first of l.Unreadable that belongs to this history
+	fresh bool               // nothing of this history has been read yet
+	lacks bool               // entries were skipped since the last full backup that was read
+	cause error              // of the first file that failed since at
+}
+
+func (w *laterWalk) run(ctx context.Context, h *backupplan.History) error {
+	var logs []*backupplan.File
+	for _, f := range h.Files {
+		switch {
+		case f.Index <= w.at:
+		case f.Full():
+			w.full = append(w.full, f)
+		default:
+			logs = append(logs, f)
+		}
+	}
+	for f, in := range w.s.increments(ctx, logs, w.keys) {
+		if in.err != nil {
+			if err := blame(ctx, f, in.err); err != nil {
+				return err
+			}
+			w.failed(f)
+			continue
+		}
+		if err := w.catchUp(ctx, f.From, f.Index-1); err != nil {
+			return err
+		}
+		if f.From > w.at {
+			w.skipped(f.Time)
+		}
+		if err := w.add(in); err != nil {
+			return err
+		}
+	}
+	last := h.Last()
+	if err := w.catchUp(ctx, last.Index, last.Index); err != nil {
+		return err
+	}
+	if last.Index > w.at {
+		w.skipped(last.Time)
+	}
+	return nil
+}
+
+func (w *laterWalk) add(in increment) error {
+	if _, err := w.l.Learn(in.secrets); err != nil {
+		return err
+	}
+	for _, e := range in.entries {
+		if err := w.l.Later.AddEntry(e); err != nil {
+			w.cause = err
+			w.skipped(in.info.Time)
+			break
+		}
+	}
+	w.reached(in.info)
+	return nil
+}
+
+func (w *laterWalk) reached(i backupfile.Info) {
+	w.at, w.fresh, w.cause = max(w.at, i.Index), false, nil
+	if i.Time.After(w.l.Known) {
+		w.l.Known = i.Time
+	}
+}
+
+// catchUp passes the full backups up to the index limit. If entries up to the index need are
+// lacking, it reads the newest of them that it can.
+func (w *laterWalk) catchUp(ctx context.Context, need, limit uint64) error {
+	n := 0
+	for n < len(w.full) && w.full[n].Index <= limit {
+		n++
+	}
+	passed := w.full[:n]
+	w.full = w.full[n:]
+	if !w.lacks && w.at >= need {
+		return nil
+	}
+	for _, f := range slices.Backward(passed) {
+		if f.Index < w.at || f.Index == w.at && !w.lacks {
+			break
+		}
+		var info backupfile.Info
+		if f.Problem == nil {
+			err := w.s.readScheduled(ctx, f, w.keys, func(r *backupfile.Reader) error {
+				info = r.Info
+				return w.l.addState(r)
+			})
+			if err != nil {
+				return err
+			}
+		}
+		if f.Problem != nil {
+			w.failed(f)
+			continue
+		}
+		if f.Index > w.at && (!w.fresh || w.cause != nil) {
+			w.skipped(f.Time)
+		}
+		for i := w.first; i < len(w.l.Unreadable); i++ {
+			w.l.Unreadable[i].Covered = true
+		}
+		w.lacks = false
+		w.reached(info)
+		break
+	}
+	return nil
+}
+
+func (w *laterWalk) failed(f *backupplan.File) {
+	if w.cause == nil {
+		w.cause = fileError(f, "")
+	}
+}
+
+// skipped records that the entries from the newest file that was read until a time are lacking.
+func (w *laterWalk) skipped(until time.Time) {
+	reason := "files are missing"
+	if w.cause != nil {
+		reason = backupplan.Reason(w.cause)
+	}
+	w.l.Unreadable = append(w.l.Unreadable, Interval{From: w.l.Known, Until: until, Reason: reason})
+	w.lacks = true
+}

@@ -1,0 +1,76 @@
+package restore
+
+import (
+	"bytes"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// notes returns what Find tells the operator.
+func (s *scheduled) notes(o Options) string {
+	s.t.Helper()
+	var notes strings.Builder
+	o.From, o.Now, o.Note = s.dir, s.now, func(text string) { notes.WriteString(text) }
+	_, err := Find(s.t.Context(), o)
+	check(s.t, err)
+	return notes.String()
+}
+
+func TestNewerManualBackupIsNamed(t *testing.T) {
+	t.Parallel()
+	s := newScheduled(t)
+	manual := func(name string) {
+		s.elapsed.Add(int64(time.Hour))
+		var file bytes.Buffer
+		_, err := s.service.Write(t.Context(), testSystem(), backup.Request{}, &file)
+		check(t, err)
+		check(t, os.WriteFile(filepath.Join(s.dir, name), file.Bytes(), 0o600))
+	}
+	manual("older")
+	a := s.write("a")
+	manual("equal")
+	if got := s.notes(Options{}); got != "" {
+		t.Errorf("the schedule has all writes: %s", got)
+	}
+	_, err := s.core.Put(t.Context(), testSystem(), &state.Put{Space: mvcc.SpaceEtcd, Key: []byte("b")})
+	check(t, err)
+	manual("ahead")
+	if got := s.notes(Options{}); !strings.Contains(got, `"ahead"`) {
+		t.Errorf("for the newest state: %q", got)
+	}
+	if got := s.notes(Options{Time: a.time}); got != "" {
+		t.Errorf("for an earlier time: %s", got)
+	}
+}
+
+func TestSuccessorIsNamed(t *testing.T) {
+	t.Parallel()
+	s := newScheduled(t)
+	s.write("a")
+	former := *s
+	entries, _, _ := s.log.AppliedAfter(0, 0)
+	s.cluster++
+	s.start(entries)
+	s.write("b")
+	former.nextDay() // the former cluster now has the newest file
+
+	if got := s.notes(Options{Cluster: former.cluster}); !strings.Contains(got, fmt.Sprintf("--cluster %016x", s.cluster)) {
+		t.Errorf("for the former cluster: %q", got)
+	}
+	if got := s.notes(Options{Cluster: s.cluster}); got != "" {
+		t.Errorf("for the successor: %s", got)
+	}
+	_, err := Find(t.Context(), Options{From: s.dir})
+	if hint := fault.From(err).Hint; !strings.Contains(hint, fmt.Sprintf("(continued by %016x)", s.cluster)) {
+		t.Errorf("without --cluster: %v: %s", err, hint)
+	}
+}

@@ -1,0 +1,163 @@
+package restore
+
+import (
+	"time"
+
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// player applies log entries up to the target, and passes the rest of that file to Loaded.Later.
+// Without a machine it only decodes them, and takes revisions from the headers of the files.
+type player struct {
+	o *Options
+	l *Loaded
+	m *state.Machine // nil: nothing is applied
+
+	at   state.Position // the end of the last file that was played
+	past bool           // the target has been passed
+	seq  uint64
+}
+
+func newPlayer(o *Options, l *Loaded, m *state.Machine) *player {
+	return &player{o: o, l: l, m: m, at: positionOf(l.Info)}
+}
+
+func positionOf(i backupfile.Info) state.Position {
+	return state.Position{Index: i.Index, Term: i.Term, Digest: i.Digest, Origin: i.Origin}
+}
+
+// continues returns an error unless a file continues the entries that have been played.
+func (p *player) continues(in increment) error {
+	end := p.at
+	for _, e := range in.entries[p.at.Index-in.info.From:] {
+		end = end.Next(state.Entry(e))
+	}
+	// A file from the backlog of an upgrade may lack the digest that a full backup before it has.
+	if end.Digest != 0 && in.info.Digest != 0 && end.Digest != in.info.Digest {
+		return backupfile.ErrDamaged.WithHint("it belongs to another history of the cluster than the files before it")
+	}
+	return nil
+}
+
+func (p *player) playFile(in increment) error {
+	if _, err := p.l.Learn(in.secrets); err != nil {
+		return err
+	}
+	for _, e := range in.entries[p.at.Index-in.info.From:] {
+		if err := p.play(e); err != nil {
+			return err
+		}
+	}
+	p.at = positionOf(in.info)
+	p.l.Files++
+	if in.info.Time.After(p.l.Known) {
+		p.l.Known = in.info.Time
+	}
+	switch revision := in.info.Revision; {
+	case p.m != nil:
+		p.l.Revision = p.revision()
+	case p.o.Revision != 0 && max(revision, p.l.Revision) >= p.o.Revision:
+		p.l.Revision, p.l.RevisionUnknown, p.past = p.o.Revision, false, true
+	case p.past: // the target lies within the file
+		p.l.RevisionUnknown = revision != p.l.Revision
+	default:
+		p.l.Revision, p.l.RevisionUnknown = max(revision, p.l.Revision), revision == 0
+	}
+	return nil
+}
+
+func (p *player) play(e backupfile.Entry) error {
+	if !p.past {
+		var batch state.Batch
+		if len(e.Data) > 0 {
+			var err error
+			if batch, err = state.DecodeBatch(e.Data); err != nil {
+				return err
+			}
+		}
+		switch {
+		case !p.o.Time.IsZero() && batch.Time > p.o.Time.UnixMilli():
+			p.past = true
+		case p.m != nil && p.o.Revision != 0 && p.revision()+revisions(batch) > p.o.Revision:
+			return p.singly(e, batch)
+		default:
+			if batch.Time != 0 {
+				p.l.Time = time.UnixMilli(batch.Time).UTC()
+			}
+			if p.m == nil {
+				return nil
+			}
+			p.l.Later.applied(e.Index)
+			return p.apply(e.Data, e.Conf, e.Term)
+		}
+	}
+	if p.m == nil {
+		return nil
+	}
+	return p.l.Later.AddEntry(e)
+}
+
+func (p *player) revision() int64 { return p.m.Space(mvcc.SpaceEtcd).Revision() }
+
+// revisions is how many a batch can take at most.
+func revisions(b state.Batch) int64 {
+	n := int64(len(b.Calls))
+	for _, c := range b.Calls {
+		if r, ok := c.Request.(*state.LeaseRevoke); ok {
+			n += int64(len(r.IDs))
+		}
+	}
+	return n
+}
+
+func (p *player) apply(data, conf []byte, term uint64) error {
+	_, err := p.m.Apply([]state.Entry{{Index: p.m.Applied() + 1, Term: term, Data: data, Conf: conf}})
+	return err
+}
+
+// singly does the requests of an entry one after the other, up to the revision that is wanted.
+func (p *player) singly(e backupfile.Entry, batch state.Batch) error {
+	for i, c := range batch.Calls {
+		if p.revision() >= p.o.Revision {
+			p.past = true
+			rest, err := p.encode(batch, batch.Calls[i:])
+			if err != nil {
+				return err
+			}
+			return p.l.Later.AddEntry(backupfile.Entry{Index: e.Index, Term: e.Term, Data: rest})
+		}
+		one, err := p.encode(batch, []state.BatchCall{c})
+		if err != nil {
+			return err
+		}
+		if err := p.apply(one, nil, e.Term); err != nil {
+			return err
+		}
+		p.l.Time = time.UnixMilli(batch.Time).UTC()
+	}
+	if p.revision() > p.o.Revision {
+		return fault.New(fault.Invalid, "leases that ended together were removed at that revision and the next ones").WithHint("restore revision %d", p.revision())
+	}
+	p.l.Later.applied(e.Index)
+	return nil
+}
+
+// encode makes a batch of its own of some requests of another.
+func (p *player) encode(of state.Batch, calls []state.BatchCall) ([]byte, error) {
+	p.seq++
+	list := make([]state.Call, len(calls))
+	for i, c := range calls {
+		list[i] = state.Call{Who: principal(of, c), Request: c.Request}
+	}
+	data, err := state.EncodeBatch(state.Proposal{Member: of.Proposal.Member, Boot: ^of.Proposal.Boot, Seq: p.seq}, list)
+	if err == nil {
+		state.StampBatch(data, of.Time)
+	}
+	return data, err
+}
+
+func principal(b state.Batch, c state.BatchCall) policy.Principal { return b.Principals[c.Who] }

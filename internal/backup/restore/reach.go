@@ -1,0 +1,143 @@
+package restore
+
+import (
+	"fmt"
+	"slices"
+	"time"
+
+	"holdfast.dev/holdfast/internal/backup/backupplan"
+	"holdfast.dev/holdfast/internal/base/fault"
+)
+
+// This file decides whether the files reach the point in time that was asked for, and explains why not.
+
+// ErrGap means that later files exist, but cannot be reached.
+var ErrGap = fault.New(fault.Conflict, "the backups have a gap")
+
+// checkPlan refuses a restore that the plan already shows to fail, before anything is read.
+func (s *Source) checkPlan() error {
+	t := s.o.target()
+	base := s.history.Base(t)
+	if base == nil {
+		return s.noBase()
+	}
+	if span, _ := s.history.SpanAt(base.Index); t.Latest() && !s.o.StopAtGap && span.End.Index < s.history.Last().Index {
+		return s.gapAfter(span)
+	}
+	if n := len(s.cluster.Histories); n > 1 {
+		s.o.Note(fmt.Sprintf("using history %s, one of %d of this cluster; `holdfast backup list FROM` shows them, and --history selects another", s.history.ID, n))
+	}
+	return nil
+}
+
+// noBase explains why no full backup leads to the target.
+func (s *Source) noBase() error {
+	h, t := s.history, s.o.target()
+	other := ""
+	if len(s.cluster.Histories) > 1 {
+		other = ". `holdfast backup list FROM` shows the other histories of this cluster, and --history selects one"
+	}
+	for _, f := range slices.Backward(h.Files) {
+		if f.Full() && f.Problem != nil && (t.Time.IsZero() || !f.Time.After(t.Time)) {
+			return fileError(f, other)
+		}
+	}
+	switch full := h.Full(); {
+	case len(full) == 0:
+		return ErrGap.WithHint("history %s has incremental backups until %s, but its full backup is missing%s", h.ID, backupplan.Moment(h.Until()), other)
+	case t.Revision != 0:
+		return ErrNothing.WithHint("the oldest is of revision %d%s", full[0].Header.Revision, other)
+	default:
+		return ErrNothing.WithHint("the oldest is of %s%s", backupplan.Moment(full[0].Time), other)
+	}
+}
+
+// fileError returns the problem of a file, with its name and with more advice after its own hint.
+func fileError(f *backupplan.File, more string) error {
+	err := fmt.Errorf("%s: %w", f, f.Problem)
+	cause := fault.From(f.Problem)
+	if cause.Hint == "" {
+		return fault.Advise(err, cause.WithHint("the file cannot be used%s", more))
+	}
+	return fault.Advise(err, cause.WithHint("%s%s", cause.Hint, more))
+}
+
+// gapAfter refuses to stop at the end of a span, and names the choices.
+func (s *Source) gapAfter(span backupplan.Span) error {
+	h := s.history
+	choices := fmt.Sprintf(". The backups are unbroken until %s, but later files reach %s. ", backupplan.Moment(span.Until), backupplan.Moment(h.Until()))
+	choices += "Either put the original files back, or add --stop-at-gap to accept the state before the gap"
+	if spans := h.Spans(); spans[len(spans)-1].End.Index > span.End.Index {
+		next := spans[slices.IndexFunc(spans, func(x backupplan.Span) bool { return x.End.Index > span.End.Index })]
+		choices += fmt.Sprintf(", or restore the first state after it with --at %s", backupplan.Moment(next.Full[0].Time))
+	}
+	next := h.Files[slices.IndexFunc(h.Files, func(f *backupplan.File) bool { return f.Index > span.End.Index })]
+	if next.Problem != nil && (next.Full() || next.From <= span.End.Index) {
+		return fileError(next, choices)
+	}
+	return ErrGap.WithHint("files are missing between %s and %s%s", span.End, next, choices)
+}
+
+// checkReached decides whether a replay has reached the target.
+func (s *Source) checkReached(p *player) error {
+	l, t := p.l, s.o.target()
+	var span backupplan.Span
+	if s.history != nil {
+		span, _ = s.history.SpanAt(p.at.Index)
+	}
+	reached := p.past
+	switch {
+	case s.history == nil:
+		reached = true
+	case t.Latest():
+		reached = p.at.Index >= s.history.Last().Index
+	case t.Revision != 0:
+		reached = l.Revision >= t.Revision
+	default:
+		reached = reached || !span.Until.Before(t.Time)
+	}
+	gap := !reached && p.at.Index < s.history.Last().Index
+	switch {
+	case gap && !s.o.StopAtGap:
+		return s.gapAfter(span)
+	case l.RevisionUnknown && l.Revision < max(s.o.Least, t.Revision):
+		return fault.New(fault.Unsupported, "only a restore tells at which revision the log ends").
+			WithHint("these files record no revision after %d: restore them into a scratch directory instead", l.Revision)
+	case gap:
+		s.o.Note(fmt.Sprintf("stopping at a gap: the writes after %s are not restored, although later files reach %s",
+			backupplan.Moment(span.Until), backupplan.Moment(s.history.Until())))
+	case !reached && t.Revision != 0:
+		return ErrNothing.WithHint("it ends at revision %d", l.Revision)
+	case !reached:
+		return ErrNothing.WithHint("what is there ends at %s. A cluster without writes adds no files, so that may be its newest state: to restore it, %s",
+			backupplan.Moment(span.Until), s.howToGetTheEnd())
+	}
+	if l.Revision < s.o.Least {
+		return ErrNothing.WithHint("it ends at revision %d, and --min-revision wants %d", l.Revision, s.o.Least)
+	}
+	s.noteClockChange(p)
+	return nil
+}
+
+// noteClockChange says so if the time that was asked for occurs again after the restored state.
+// Either the clock was ahead before, or it was behind afterwards, and the files do not tell which.
+func (s *Source) noteClockChange(p *player) {
+	if s.o.Time.IsZero() || !p.past {
+		return
+	}
+	before := s.o.Time.Add(-time.Minute) // the clocks of two leaders may differ a little
+	for _, f := range slices.Backward(s.history.Files) {
+		if f.Index > p.at.Index && f.Time.Before(before) {
+			s.o.Note(fmt.Sprintf("WARNING: the cluster's clock was turned back, so that time occurred twice. Using the first occurrence, "+
+				"without the writes in later files such as %s. To select an exact state, give --at a revision", f))
+			return
+		}
+	}
+}
+
+func (s *Source) howToGetTheEnd() string {
+	if s.history == s.cluster.Newest() {
+		return "leave out --at"
+	}
+	return "replace --at by --history " + s.history.ID.String()
+}

@@ -1,0 +1,162 @@
+package restore
+
+import (
+	"context"
+	"errors"
+	"io"
+	"iter"
+	"sync"
+
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/backupplan"
+)
+
+// readFull decrypts a full backup and passes its state to load. It closes the file. If the file
+// is at fault, the error is returned as fileErr.
+func (s *Source) readFull(ctx context.Context, file io.ReadCloser, keys backupfile.Keys, load func(*backupfile.Reader) error) (fileErr, err error) {
+	defer file.Close() // it was only read
+	r, err := backupfile.Open(&counted{r: file, ctx: ctx, tell: s.o.Progress}, keys)
+	if err != nil {
+		return err, nil
+	}
+	defer r.Close()
+	switch r.Info.Kind {
+	case backupfile.KindState:
+	case backupfile.KindAuthority:
+		return backupfile.ErrNoBackup.WithHint("it is the copy of one authority: holdfast ca import NAME FILE takes it, and checks it with --dry-run"), nil
+	default:
+		return backupfile.ErrNoBackup.WithHint("it holds a part of the log: name the directory or prefix that it is in"), nil
+	}
+	err = load(r)
+	if fileErr := r.Finish(); fileErr != nil { // it explains an error of load
+		return fileErr, nil
+	}
+	return nil, err
+}
+
+// readScheduled is readFull for a file of a schedule. If the file is at fault, it sets the file's
+// Problem and returns no error.
+func (s *Source) readScheduled(ctx context.Context, f *backupplan.File, keys backupfile.Keys, load func(*backupfile.Reader) error) error {
+	var err, mismatch error
+	file, fileErr := s.store.Open(ctx, f.String())
+	if fileErr == nil {
+		fileErr, err = s.readFull(ctx, file, keys, func(r *backupfile.Reader) error {
+			if mismatch = f.Matches(r.Info); mismatch != nil {
+				return nil
+			}
+			return load(r)
+		})
+	}
+	if fileErr == nil {
+		fileErr = mismatch
+	}
+	if fileErr != nil {
+		return blame(ctx, f, fileErr)
+	}
+	return err
+}
+
+// blame records an error as the problem of a file. If the destination is at fault, it returns the
+// error instead.
+func blame(ctx context.Context, f *backupplan.File, err error) error {
+	if ctx.Err() != nil {
+		return context.Cause(ctx)
+	}
+	if f.Problem = err; backupplan.Unavailable(ctx, err) {
+		return fileError(f, "")
+	}
+	return nil
+}
+
+// increment is an incremental backup that has been read and authenticated, or has failed to be.
+type increment struct {
+	info    backupfile.Info
+	secrets backupfile.Secrets
+	entries []backupfile.Entry
+	err     error
+}
+
+// readAhead is how many incremental backups are fetched and decrypted at a time. Each holds about
+// 8 MiB at most.
+const readAhead = 32
+
+// increments reads files in parallel and yields them in order.
+func (s *Source) increments(ctx context.Context, files []*backupplan.File, keys backupfile.Keys) iter.Seq2[*backupplan.File, increment] {
+	return func(yield func(*backupplan.File, increment) bool) {
+		// Reads in progress are not canceled: a directory takes an abandoned call for a hung mount.
+		var readers sync.WaitGroup
+		defer readers.Wait()
+		var slots [readAhead]chan increment
+		start := func(i int) {
+			slot := make(chan increment, 1)
+			slots[i%readAhead] = slot
+			readers.Go(func() {
+				var in increment
+				in.err = s.readIncrement(ctx, files[i], keys, &in)
+				slot <- in
+			})
+		}
+		for i := range min(readAhead, len(files)) {
+			start(i)
+		}
+		for i, f := range files {
+			in := <-slots[i%readAhead]
+			if i+readAhead < len(files) {
+				start(i + readAhead)
+			}
+			s.o.Files(i+1, len(files))
+			s.o.Progress(f.Size)
+			if !yield(f, in) {
+				return
+			}
+		}
+	}
+}
+
+func (s *Source) readIncrement(ctx context.Context, f *backupplan.File, keys backupfile.Keys, into *increment) error {
+	file, err := s.store.Open(ctx, f.String())
+	if err != nil {
+		return err
+	}
+	defer file.Close() // it was only read
+	r, err := backupfile.Open(file, keys)
+	if err != nil {
+		return err
+	}
+	defer r.Close()
+	if err := f.Matches(r.Info); err != nil {
+		return err
+	}
+	into.info, into.secrets = r.Info, r.Secrets
+	for entries := backupfile.NewEntries(r, f.From); ; {
+		e, err := entries.Next()
+		if errors.Is(err, io.EOF) {
+			break
+		}
+		if err != nil {
+			return err
+		}
+		into.entries = append(into.entries, e)
+	}
+	if f.From+uint64(len(into.entries)) != f.Index {
+		return backupfile.ErrDamaged.WithHint("it does not contain the log entries that its header names")
+	}
+	return nil
+}
+
+// counted reports how much has been read, and stops when its context ends.
+type counted struct {
+	r    io.Reader
+	ctx  context.Context //nolint:containedctx // of one call
+	tell func(int64)
+}
+
+// Read implements io.Reader.
+func (c *counted) Read(p []byte) (int, error) {
+	if err := c.ctx.Err(); err != nil {
+		return 0, err
+	}
+	n, err := c.r.Read(p)
+	c.tell(int64(n))
+	return n, err
+}

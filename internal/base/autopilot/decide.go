@@ -1,0 +1,156 @@
+package autopilot
+
+import (
+	"cmp"
+	"slices"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+)
+
+// Change is one change of the membership. Changes are applied one at a time, in order.
+type Change struct {
+	Server  Server
+	Promote bool   // otherwise the server is removed
+	Reason  string // of a removal, for the log
+}
+
+// ErrUnknownServer means that the Raft configuration has no such server.
+var ErrUnknownServer = fault.New(fault.NotFound, "the server was not found in the Raft configuration")
+
+var (
+	errNotYet   = fault.New(fault.Conflict, "this server does not get its vote yet")
+	errQuorum   = fault.New(fault.Conflict, "removing this server would cost the quorum")
+	errTransfer = fault.New(fault.Conflict, "leadership cannot be transferred")
+)
+
+// smallestSize is the smallest number of voters that tolerates a failure.
+const smallestSize = 3
+
+// Promotion returns the changes that give a learner its vote, or why it has to wait. If the learner
+// takes the place of a dead voter, that voter is removed first, because a promotion could raise the
+// quorum. Only min_quorum reverses the order.
+func (c *Cluster) Promotion(id uint64) ([]Change, error) {
+	learner, ok := c.find(id)
+	if !ok {
+		return nil, ErrUnknownServer
+	}
+	voters := c.voters()
+	switch wait := c.Config.ServerStabilizationTime; {
+	case !c.answers(learner) || !learner.Healthy:
+		return nil, errNotYet.WithHint("it is not healthy: it must answer the leader within last_contact_threshold (%s) and be at most max_trailing_logs (%d) entries behind",
+			c.Config.LastContactThreshold, c.Config.MaxTrailingLogs)
+	case c.Now.Sub(learner.StableSince) < wait:
+		return nil, errNotYet.WithHint("no action is needed: it must first be healthy for server_stabilization_time (%s)", wait)
+	case c.countVoters(c.answers) < quorum(voters):
+		return nil, errNotYet.WithHint("too few voters answer the leader: start the servers that are down")
+	}
+	promote := Change{Server: learner, Promote: true}
+	old, ok := c.predecessor(learner)
+	if !ok || uint64(voters) < c.Config.MinQuorum {
+		return []Change{promote}, nil
+	}
+	if !c.dead(old) {
+		return nil, errNotYet.WithHint("no action is needed: the server %q is silent, and the leader waits to see whether it returns", old.Name)
+	}
+	remove := Change{Server: old, Reason: "it is dead, and a new server takes its place"}
+	if uint64(voters) == c.Config.MinQuorum {
+		return []Change{promote, remove}, nil
+	}
+	return []Change{remove, promote}, nil
+}
+
+// predecessor returns the silent voter whose place a learner would take: the one with its name,
+// which is the same server without its data, or else the one that has been silent longest.
+func (c *Cluster) predecessor(learner Server) (Server, bool) {
+	silent := c.silent()
+	if i := slices.IndexFunc(silent, func(s Server) bool { return s.Voter && sameName(s, learner) }); i >= 0 {
+		return silent[i], true
+	}
+	if i := slices.IndexFunc(silent, func(s Server) bool { return s.Voter }); i >= 0 && c.Config.CleanupDeadServers {
+		return silent[i], true
+	}
+	return Server{}, false
+}
+
+// silent returns the servers that do not answer, the longest silence first.
+func (c *Cluster) silent() []Server {
+	silent := slices.DeleteFunc(slices.Clone(c.Servers), c.answers)
+	slices.SortStableFunc(silent, func(a, b Server) int { return cmp.Compare(b.Silent, a.Silent) })
+	return silent
+}
+
+func sameName(a, b Server) bool { return a.ID != b.ID && a.Name != "" && a.Name == b.Name }
+
+// Cleanup returns the next removal that needs no learner; ok is false if there is none.
+func (c *Cluster) Cleanup() (change Change, ok bool) {
+	if c.countVoters(c.answers) < quorum(c.voters()) {
+		return Change{}, false
+	}
+	for _, s := range c.silent() {
+		if reason := c.whyRemove(s); reason != "" {
+			return Change{Server: s, Reason: reason}, true
+		}
+	}
+	return Change{}, false
+}
+
+// whyRemove returns why a silent server is removed; empty if it stays.
+func (c *Cluster) whyRemove(s Server) string {
+	voters := c.voters()
+	switch {
+	case s.Left && s.Silent > c.Election:
+		return "it has left"
+	case !c.dead(s):
+	case !s.Voter && c.Config.CleanupDeadServers:
+		return "it is dead, and has no vote"
+	case !s.Voter || uint64(voters) <= c.Config.MinQuorum:
+	case c.countVoters(func(other Server) bool { return sameName(s, other) && c.answers(other) }) > 0:
+		return "it is dead, and another voter has its name"
+	case c.Config.CleanupDeadServers && voters > max(smallestSize, c.Expect):
+		return "it is dead, and enough voters remain"
+	}
+	return ""
+}
+
+// Removal returns the change that removes a server on request, or why that is unsafe.
+func (c *Cluster) Removal(id uint64) (Change, error) {
+	s, ok := c.find(id)
+	if !ok {
+		return Change{}, ErrUnknownServer
+	}
+	if s.Voter {
+		remaining := c.voters() - 1
+		answering := c.countVoters(func(other Server) bool { return other.ID != id && c.answers(other) })
+		if remaining == 0 {
+			return Change{}, errQuorum.WithHint("it is the only voter")
+		}
+		if answering < quorum(remaining) {
+			return Change{}, errQuorum.WithHint("only %d of the other %d voters answer the leader: start or remove the silent ones first", answering, remaining)
+		}
+	}
+	return Change{Server: s, Reason: "its removal was requested"}, nil
+}
+
+// Successor returns the voter that should become the leader: id, or with 0 the most up-to-date
+// follower.
+func (c *Cluster) Successor(id uint64) (Server, error) {
+	if id != 0 {
+		switch s, ok := c.find(id); {
+		case !ok:
+			return Server{}, ErrUnknownServer
+		case !s.Voter:
+			return Server{}, errTransfer.WithHint("the server %q has no vote yet", s.Name)
+		case !c.answers(s):
+			return Server{}, errTransfer.WithHint("the server %q does not answer the leader", s.Name)
+		default:
+			return s, nil
+		}
+	}
+	followers := slices.DeleteFunc(slices.Clone(c.Servers), func(s Server) bool { return s.Leader || !s.Voter || !c.answers(s) })
+	if len(followers) == 0 {
+		return Server{}, errTransfer.WithHint("no other voter answers the leader")
+	}
+	return slices.MinFunc(followers, func(a, b Server) int {
+		return cmp.Or(cmp.Compare(a.Silent, b.Silent), cmp.Compare(b.Index, a.Index))
+	}), nil
+}

@@ -1,0 +1,307 @@
+// Package contexts keeps the client contexts of one user: the addresses of a cluster and the certificate for it. So `holdfast ctl` works
+// without flags for the user who started the server.
+//
+// Job: the file client.yaml under the user's configuration directory and the PEM files beside it, all 0600. Not its job:
+// issuing the certificates (authority), connecting (cmd).
+//
+// Invariants: the name of a context is its cluster's id. Files are replaced atomically. An unknown key is an error.
+package contexts
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"os/user"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"holdfast.dev/holdfast/internal/base/userfile"
+)
+
+// Context is what one user needs to connect to one cluster.
+type Context struct {
+	// Name is the cluster's id, 16 hex digits.
+	Name string `yaml:"name"`
+	// Endpoints are client URLs.
+	Endpoints []string `yaml:"endpoints"`
+	// CAFile, CertFile and KeyFile are PEM files: the cluster's root, the certificate chain, its key.
+	CAFile   string `yaml:"ca-file"`
+	CertFile string `yaml:"cert-file"`
+	KeyFile  string `yaml:"key-file"`
+}
+
+// File is the content of client.yaml.
+type File struct {
+	// Current is the name of the context that is used without --context.
+	Current  string    `yaml:"current"`
+	Contexts []Context `yaml:"contexts"`
+}
+
+// ErrNone means that there is no context yet.
+var ErrNone = errors.New("no client context: run this as the user who started `holdfast server` on this host (root, if a package's service runs it), or give --endpoints, --cacert, a client certificate and its key; a service without a home directory logs where its context is")
+
+const fileName = "client.yaml"
+
+// ServiceDir is the configuration directory of the user that the packages create for the service. Root's commands look there for contexts too.
+const ServiceDir = "/var/lib/holdfast/.config"
+
+// UserDir returns the configuration directory of the user who runs this process. It uses the environment or, because a service may have no
+// HOME, the home directory in the system's user database.
+func UserDir() (string, error) {
+	dir, err := os.UserConfigDir()
+	if err == nil {
+		return dir, nil
+	}
+	u, userErr := user.Current()
+	if userErr != nil || !filepath.IsAbs(u.HomeDir) {
+		return "", err
+	}
+	return filepath.Join(u.HomeDir, ".config"), nil
+}
+
+// Load reads the contexts below dir, the user's configuration directory. A missing file is an empty one.
+func Load(dir string) (File, error) {
+	var f File
+	data, err := userfile.ReadConfig(filepath.Join(dir, "holdfast", fileName))
+	if errors.Is(err, fs.ErrNotExist) {
+		return f, nil
+	}
+	if err != nil {
+		return f, err
+	}
+	if err := userfile.DecodeYAML(data, &f); err != nil {
+		return f, fmt.Errorf("%s: %w", filepath.Join(dir, "holdfast", fileName), err)
+	}
+	return f, nil
+}
+
+// Get returns the context of that name. The beginning of a name is enough if it is unique. An empty name means the current context.
+func (f File) Get(name string) (Context, error) {
+	if name == "" {
+		name = f.Current
+	}
+	var found []Context
+	have := make([]string, len(f.Contexts))
+	for i, c := range f.Contexts {
+		if c.Name == name {
+			return c, nil
+		}
+		if name != "" && strings.HasPrefix(c.Name, name) {
+			found = append(found, c)
+		}
+		have[i] = c.Name
+	}
+	switch {
+	case len(found) == 1:
+		return found[0], nil
+	case len(have) == 0 && name == "":
+		return Context{}, ErrNone
+	case len(have) == 0:
+		have = []string{"none"}
+	case name == "":
+		return Context{}, fmt.Errorf("there is no current client context: choose one with `holdfast context use NAME`; there are: %s", strings.Join(have, ", "))
+	}
+	return Context{}, fmt.Errorf("no client context %q; there are: %s", name, strings.Join(have, ", "))
+}
+
+// Credentials are the PEM texts of a context.
+type Credentials struct{ CA, Cert, Key []byte }
+
+// Prepare creates the directories below dir and checks that contexts can be written there.
+func Prepare(dir string) error {
+	own := filepath.Join(dir, "holdfast")
+	if err := os.MkdirAll(own, 0o700); err != nil {
+		return err
+	}
+	f, err := os.CreateTemp(own, ".try-*")
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Close(), os.Remove(f.Name()))
+}
+
+// Save writes c with its credentials. It sets the file names of c. Each set of credentials has a directory of its own, so that certificate
+// and key always match, even for a program that is reading them at that moment.
+func Save(dir string, c Context, p Credentials) error {
+	f, err := Load(dir)
+	if err != nil {
+		return err
+	}
+	before, _ := f.Get(c.Name) //nolint:errcheck // there may be none yet
+	sum := sha256.Sum256(p.Cert)
+	all := filepath.Join(dir, "holdfast", "contexts", c.Name)
+	base := filepath.Join(all, hex.EncodeToString(sum[:6]))
+	if err := os.MkdirAll(base, 0o700); err != nil {
+		return err
+	}
+	c.CAFile, c.CertFile, c.KeyFile = filepath.Join(base, "ca.pem"), filepath.Join(base, "cert.pem"), filepath.Join(base, "key.pem")
+	for _, w := range []struct {
+		name string
+		data []byte
+	}{{c.CAFile, p.CA}, {c.KeyFile, p.Key}, {c.CertFile, p.Cert}} {
+		if err := replace(w.name, w.data); err != nil {
+			return err
+		}
+	}
+	if err := f.put(dir, c); err != nil {
+		return err
+	}
+	return prune(all, base, filepath.Dir(before.CertFile))
+}
+
+// prune removes all sets of credentials except the newest and the previous one, which a program may still be reading.
+func prune(all string, keep ...string) error {
+	entries, err := os.ReadDir(all)
+	if err != nil {
+		return err
+	}
+	for _, e := range entries {
+		if set := filepath.Join(all, e.Name()); !slices.Contains(keep, set) {
+			err = errors.Join(err, os.RemoveAll(set))
+		}
+	}
+	return err
+}
+
+// SaveOrigin writes renew.yaml beside the certificate of a context, so that `holdfast ca renew` works
+// on that directory, and on copies of it.
+func SaveOrigin(dir, name string, text []byte) error {
+	f, err := Load(dir)
+	if err != nil {
+		return err
+	}
+	c, err := f.Get(name)
+	if err != nil {
+		return err
+	}
+	file := filepath.Join(filepath.Dir(c.CertFile), "renew.yaml")
+	if have, err := userfile.ReadConfig(file); err == nil && bytes.Equal(have, text) {
+		return nil
+	}
+	return replace(file, text)
+}
+
+// Touch updates the endpoints of an existing context. Members of one cluster on the same host share the context, so the order in which they
+// start does not matter.
+func Touch(dir string, c Context) error {
+	f, err := Load(dir)
+	if err != nil {
+		return err
+	}
+	if have, err := f.Get(c.Name); err == nil && !f.yields(c) && len(have.Endpoints) == len(c.Endpoints) &&
+		!slices.ContainsFunc(c.Endpoints, func(e string) bool { return !slices.Contains(have.Endpoints, e) }) {
+		return nil
+	}
+	return f.put(dir, c)
+}
+
+func (f File) put(dir string, c Context) error {
+	yields := f.yields(c)
+	f.Contexts = slices.DeleteFunc(slices.Clone(f.Contexts), func(o Context) bool { return o.Name == c.Name })
+	f.Contexts = append(f.Contexts, c)
+	if yields {
+		f.Current = c.Name
+	}
+	return f.write(dir)
+}
+
+// yields reports whether c should become the current context. That is so if there is none, or if c has the address of the current one, whose
+// member no longer exists then. A second server on the host does not change the current context.
+func (f File) yields(c Context) bool {
+	i := slices.IndexFunc(f.Contexts, func(o Context) bool { return o.Name == f.Current })
+	if i < 0 {
+		return true
+	}
+	now := f.Contexts[i].Endpoints
+	return f.Current != c.Name && (len(now) == 0 || len(c.Endpoints) > 0 && now[0] == c.Endpoints[0])
+}
+
+// Use makes the context of that name the current one. The beginning of a name is enough if it is unique.
+func Use(dir, name string) (Context, error) {
+	f, err := Load(dir)
+	if err != nil {
+		return Context{}, err
+	}
+	c, err := f.Get(name)
+	if err != nil {
+		return c, err
+	}
+	f.Current = c.Name
+	return c, f.write(dir)
+}
+
+// Remove removes a context with its certificates. If it was the current one and only one other is left, that becomes the current one.
+func Remove(dir, name string) (Context, error) {
+	f, err := Load(dir)
+	if err != nil {
+		return Context{}, err
+	}
+	c, err := f.Get(name)
+	if err != nil {
+		return c, err
+	}
+	f.Contexts = slices.DeleteFunc(f.Contexts, func(o Context) bool { return o.Name == c.Name })
+	if f.Current == c.Name {
+		f.Current = ""
+	}
+	if f.Current == "" && len(f.Contexts) == 1 {
+		f.Current = f.Contexts[0].Name
+	}
+	if err := f.write(dir); err != nil {
+		return c, err
+	}
+	if c.Name == "" || c.Name == "." || c.Name == ".." || filepath.Base(c.Name) != c.Name {
+		return c, nil // a name written by hand: the server uses only cluster ids
+	}
+	return c, os.RemoveAll(filepath.Join(dir, "holdfast", "contexts", c.Name))
+}
+
+// Replace removes the context of a cluster that has ended. If it was the current one, that of the successor becomes it.
+func Replace(dir, gone, successor string) error {
+	f, err := Load(dir)
+	if err != nil || !slices.ContainsFunc(f.Contexts, func(c Context) bool { return c.Name == gone }) {
+		return err
+	}
+	if f.Current == gone {
+		if _, err := Use(dir, successor); err != nil {
+			return err
+		}
+	}
+	_, err = Remove(dir, gone)
+	return err
+}
+
+func (f File) write(dir string) error {
+	data, err := yaml.Marshal(f)
+	if err != nil {
+		return err
+	}
+	return replace(filepath.Join(dir, "holdfast", fileName), data)
+}
+
+// replace replaces a private file atomically.
+func replace(path string, data []byte) (err error) {
+	tmp, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+"-*")
+	if err != nil {
+		return err
+	}
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, os.Remove(tmp.Name()))
+		}
+	}()
+	if _, err := tmp.Write(data); err != nil {
+		return errors.Join(err, tmp.Close())
+	}
+	if err := errors.Join(tmp.Sync(), tmp.Close()); err != nil {
+		return err
+	}
+	return os.Rename(tmp.Name(), path)
+}

@@ -1,0 +1,108 @@
+package caimport
+
+import (
+	"bufio"
+	"bytes"
+	"cmp"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"time"
+
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/ca"
+)
+
+// listsSince returns more than the number of revocation lists that an authority is likely to have made since its copy.
+func listsSince(copied, now time.Time) int64 {
+	return 1_000_000 + max(0, int64(now.Sub(copied)/time.Second))
+}
+
+func isAge(name string) bool {
+	f, err := userfile.Open(name)
+	if err != nil {
+		return false
+	}
+	defer f.Close()
+	const begin = "age-encryption.org/"
+	head := make([]byte, len(begin))
+	_, err = io.ReadFull(f, head)
+	return err == nil && string(head) == begin
+}
+
+// openCopy reads a file of `holdfast ca export`, all of it: nothing in it counts before its signature.
+func (s *Source) openCopy(name string) error {
+	if s.o.Cert != "" || s.o.Key != "" || s.o.Chain != "" || s.o.Renewable && len(s.o.Issued) == 0 {
+		return fmt.Errorf("%s is a copy of an authority, which says all that itself: leave out --cert, --key, --chain and --renewable", name)
+	}
+	keys, err := s.o.Keys()
+	if err != nil {
+		return err
+	}
+	pass := func(head *authority.Portable, each func(authority.PortableRecord) error) error {
+		f, err := userfile.Open(name)
+		if err != nil {
+			return err
+		}
+		defer f.Close()
+		r, err := backupfile.Open(f, keys)
+		if err != nil {
+			return err
+		}
+		defer r.Close()
+		if r.Info.Kind != backupfile.KindAuthority {
+			return fmt.Errorf("%s is a backup of a whole cluster: holdfast restore takes it", name)
+		}
+		if s.Copied = cmp.Or(s.Copied, r.Info.Time); !s.Copied.Equal(r.Info.Time) {
+			return fmt.Errorf("%s has changed meanwhile", name)
+		}
+		return decodeCopy(r, head, each)
+	}
+	s.Authority = authority.Portable{}
+	if err := pass(&s.Authority, nil); err != nil {
+		return err
+	}
+	chain, err := ca.ParseCertificates([]byte(s.Authority.Chain))
+	if err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	s.Certificate, s.Known, s.copiedList, s.Files = chain[0], s.Copied, s.Authority.ListNumber, []string{name}
+	s.records = append(s.records, func(each func(authority.PortableRecord) error) error { return pass(new(authority.Portable), each) })
+	return nil
+}
+
+// decodeCopy reads the lines of a copy. With a nil each, records are passed over.
+func decodeCopy(r io.Reader, head *authority.Portable, each func(authority.PortableRecord) error) error {
+	lines := bufio.NewScanner(r)
+	lines.Buffer(nil, maxFile)
+	take := func(into any) error {
+		dec := json.NewDecoder(bytes.NewReader(lines.Bytes()))
+		dec.DisallowUnknownFields()
+		if err := dec.Decode(into); err != nil {
+			return cmp.Or(lines.Err(), fmt.Errorf("the copy is damaged, or of a later release: %w", err))
+		}
+		return nil
+	}
+	if !lines.Scan() {
+		return cmp.Or(lines.Err(), errors.New("the copy is empty"))
+	}
+	if err := take(head); err != nil {
+		return err
+	}
+	for lines.Scan() {
+		if each == nil {
+			continue
+		}
+		var record authority.PortableRecord
+		if err := take(&record); err != nil {
+			return err
+		}
+		if err := each(record); err != nil {
+			return err
+		}
+	}
+	return lines.Err()
+}

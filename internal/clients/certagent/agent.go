@@ -1,0 +1,348 @@
+package certagent
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io/fs"
+	"log/slog"
+	"os/exec"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/base/wait"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/pemfile"
+)
+
+const (
+	// maxRest is the longest time between two looks at a certificate's files while the cluster's answers stay the same.
+	maxRest = 5 * time.Minute
+	// loadedFile has the digest of the files that the program was last told to read.
+	loadedFile = ".loaded"
+	reloadRest = 20 * time.Second // after a reload that failed
+	askLimit   = 30 * time.Second
+	maxOutput  = 2 << 10 // bytes of a reload command's output in the log
+)
+
+// Agent keeps certificates fresh.
+type Agent struct {
+	env     authn.Env
+	log     *slog.Logger
+	keepers []*keeper
+	metrics *metrics
+}
+
+// New returns an agent for a configuration that Check has accepted.
+func New(c *Config, env authn.Env, log *slog.Logger) (*Agent, error) {
+	a := &Agent{env: env, log: log, metrics: newMetrics()}
+	for _, one := range c.Certificates {
+		attributes, err := one.attributes()
+		if err != nil {
+			return nil, fmt.Errorf("%w: %s: %w", ErrConfig, one.Dir, err)
+		}
+		k := a.newKeeper(one, In(one.Dir))
+		if k.attributes = attributes; len(one.Copy.names()) == 0 {
+			k.store.Attributes = attributes
+		}
+	}
+	return a, nil
+}
+
+func (a *Agent) newKeeper(c Certificate, s Store) *keeper {
+	k := &keeper{Certificate: c, store: s, tracker: NewTracker(a.env, s.Origin), agent: a, log: a.log.With("certificate", c.Dir), told: map[string]complaint{}}
+	a.keepers = append(a.keepers, k)
+	return k
+}
+
+// Run keeps the certificates fresh until ctx ends. It calls ready when each was looked at once, and renewed if it had to be: a program that starts
+// after that finds files that are as good as they can be.
+func (a *Agent) Run(ctx context.Context, ready func()) {
+	var first, work sync.WaitGroup
+	first.Add(len(a.keepers))
+	for _, k := range a.keepers {
+		work.Go(func() { k.keep(ctx, sync.OnceFunc(first.Done)) })
+	}
+	work.Go(func() {
+		first.Wait()
+		if ctx.Err() == nil {
+			ready()
+		}
+	})
+	work.Wait()
+}
+
+// keeper keeps one certificate fresh.
+type keeper struct {
+	Certificate
+	store      Store
+	attributes Attributes // of the files that the program reads
+	tracker    *Tracker
+	port       ClientPort // see NewOwn; otherwise nil
+	issuer     string     // with port
+	agent      *Agent
+	log        *slog.Logger
+
+	adopted *authority.Trust // what the files have; nil: the last attempt failed
+
+	refused string // the serial number of a certificate that must not be renewed
+	again   time.Time
+	told    map[string]complaint // by step
+}
+
+// complaint is an error that is in the log.
+type complaint struct {
+	text string
+	at   time.Time
+}
+
+// The steps that can fail, as they are in metrics.
+const (
+	stepRead    = "read"
+	stepRenew   = "renew"
+	stepRefresh = "refresh"
+	stepWrite   = "write"
+	stepReload  = "reload"
+)
+
+func (k *keeper) keep(ctx context.Context, looked func()) {
+	defer looked()
+	for {
+		rest := k.look(ctx)
+		looked()
+		err := k.reload(ctx)
+		if k.report(ctx, stepReload, err); err != nil {
+			rest = min(rest, reloadRest)
+		}
+		if !k.pause(ctx, rest, err == nil) {
+			return
+		}
+	}
+}
+
+// pause keeps track of the cluster until rest has passed, or the cluster reports something that the
+// files lack. loaded says whether the program has read the files. It returns false if ctx has ended.
+func (k *keeper) pause(ctx context.Context, rest time.Duration, loaded bool) bool {
+	for end := time.Now().Add(rest); ; {
+		if loaded && k.adopted != nil && k.told[stepWrite].text == "" {
+			k.tracker.CheckIn(ctx, k.store, k.log)
+		}
+		if !wait.For(ctx, min(trackEvery, time.Until(end))) || !time.Now().Before(end) {
+			return ctx.Err() == nil
+		}
+		t, err := k.trust(ctx)
+		if k.report(ctx, stepRefresh, cmp.Or(err, k.learned(&t))); err == nil && (k.adopted == nil || !bytes.Equal(t.Digest(), k.adopted.Digest()) || t.Replaced != k.adopted.Replaced) {
+			return true
+		}
+	}
+}
+
+// learned passes an answer of the cluster on to the program, and returns what could not be stored.
+func (k *keeper) learned(t *authority.Trust) error {
+	if k.port == nil || t.Cluster == "" || t.Stale || t.TakenOver {
+		return k.tracker.Unsaved()
+	}
+	return errors.Join(k.port.Learned(t), k.tracker.Unsaved())
+}
+
+// refresh stores what the cluster says to trust.
+func (k *keeper) refresh(ctx context.Context, h *held) error {
+	k.adopted = nil
+	t, err := k.trust(ctx)
+	if err != nil {
+		return err
+	}
+	if err = k.store.adopt(&t, h); err == nil {
+		k.adopted = &t
+	}
+	return errors.Join(err, k.learned(&t))
+}
+
+// look renews the certificate if it is time, refreshes what is trusted, and writes the copies. It returns how long to wait.
+func (k *keeper) look(ctx context.Context) time.Duration {
+	h, err := k.store.load()
+	if err == nil && k.port == nil {
+		_, err = k.tracker.Origin()
+	}
+	k.report(ctx, stepRead, err)
+	if err != nil {
+		return maxRest / 10
+	}
+	k.report(ctx, stepRefresh, k.refresh(ctx, h)) // first, so that a renewal goes to the current cluster
+	renewed, err := k.renewIfDue(ctx, h)
+	k.report(ctx, stepRenew, err)
+	if err != nil && h.replaced && !final(err) {
+		k.adopted = nil // try again at the next answer of the cluster
+	}
+	if renewed {
+		if h, err = k.store.load(); err != nil {
+			k.report(ctx, stepRead, err)
+			return maxRest / 10
+		}
+	}
+	k.agent.metrics.expiry.WithLabelValues(k.Dir).Set(float64(h.leaf().NotAfter.Unix()))
+	k.report(ctx, stepWrite, k.copy(h))
+	return k.rest(h)
+}
+
+// rest returns the time until the next look: short for certificates that live for minutes. Agents that were started together drift apart.
+func (k *keeper) rest(h *held) time.Duration {
+	rest := min(max(h.leaf().NotAfter.Sub(h.issued)/30, time.Second), maxRest)
+	var b [1]byte
+	if _, err := k.agent.env.Rand.Read(b[:]); err != nil {
+		return rest
+	}
+	return rest - rest*time.Duration(b[0])/1024
+}
+
+// due returns when to renew: after two thirds of the life or a little earlier, so that certificates of one day do not come back at one moment.
+func (k *keeper) due(h *held) time.Time {
+	leaf := h.leaf()
+	life := leaf.NotAfter.Sub(h.issued)
+	serial := append([]byte{0}, leaf.SerialNumber.Bytes()...) // that of an imported certificate can be 0
+	at := h.issued.Add(life/3*2 - life/15*time.Duration(serial[len(serial)-1])/256)
+	if early := leaf.NotAfter.Add(-time.Duration(k.RenewBefore)); k.RenewBefore != 0 && early.Before(at) {
+		if early.Before(h.issued.Add(life / 10)) { // it would be renewed at every look
+			early = h.issued.Add(life / 10)
+		}
+		return early
+	}
+	return at
+}
+
+func (k *keeper) renewIfDue(ctx context.Context, h *held) (bool, error) {
+	now, serial := k.agent.env.Now(), h.leaf().SerialNumber.Text(16)
+	if now.Before(k.due(h)) && !h.replaced || k.refused == serial && now.Before(k.again) {
+		return false, nil
+	}
+	answer, err := k.renew(ctx, h)
+	if err != nil {
+		if final(err) { // another certificate in the directory is tried at once
+			k.refused, k.again = serial, now.Add(min(time.Hour, h.leaf().NotAfter.Sub(h.issued)/10))
+		}
+		return false, err
+	}
+	k.log.Info("renewed", "subject", answer.Subject, "serial", answer.Serial, "until", answer.NotAfter)
+	return true, nil
+}
+
+// final reports whether the cluster has refused the certificate.
+func final(err error) bool {
+	var refusal *fault.Error
+	return errors.As(err, &refusal) && (refusal.Kind == fault.Denied || refusal.Kind == fault.NotFound || refusal.Kind == fault.Exhausted)
+}
+
+// copy gives the copies the content of the store. The key comes before the certificate: where the key stays the same, they fit at every moment.
+func (k *keeper) copy(h *held) error {
+	chain, err := userfile.ReadFile(k.store.Cert, pemfile.MaxSize)
+	if err != nil {
+		return err
+	}
+	bundle, err := userfile.ReadFile(k.store.CA, pemfile.MaxSize)
+	if err != nil && k.Copy.CA != "" {
+		return err
+	}
+	for _, f := range []struct {
+		name  string
+		data  []byte
+		fresh fs.FileMode
+	}{{k.Copy.CA, bundle, 0o644}, {k.Copy.Combined, slices.Concat(chain, h.keyText), 0o600}, {k.Copy.Key, h.keyText, 0o600}, {k.Copy.Cert, chain, 0o644}} {
+		if f.name == "" {
+			continue
+		}
+		if _, err := replace(f.name, f.data, k.attributes, f.fresh); err != nil {
+			return err
+		}
+	}
+	return k.copyPKCS12(h)
+}
+
+// digest is over all files that a program may read.
+func (k *keeper) digest() (string, error) {
+	h := sha256.New()
+	names := []string{k.store.Cert, k.store.Key, k.store.CA}
+	if k.PasswordFile != "" { // these change with the password too
+		names = append(names, k.Copy.PKCS12, k.Copy.TrustStore)
+	}
+	for _, name := range names {
+		data, err := userfile.ReadFile(name, pemfile.MaxSize)
+		if err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return "", err
+		}
+		sum := sha256.Sum256(data)
+		h.Write(sum[:])
+	}
+	return hex.EncodeToString(h.Sum(nil)), nil
+}
+
+// reload runs the command if the program has not been told about the present files. It tries again at each look until the command succeeds, also
+// after a restart of the agent.
+func (k *keeper) reload(ctx context.Context) error {
+	command := k.Reload
+	if k.ReloadShell != "" {
+		command = []string{"/bin/sh", "-c", k.ReloadShell}
+	}
+	if len(command) == 0 || k.told[stepRead].text != "" || k.told[stepWrite].text != "" {
+		return nil
+	}
+	now, err := k.digest()
+	if err != nil {
+		return err
+	}
+	mark := filepath.Join(k.Dir, loadedFile)
+	if last, err := userfile.ReadFile(mark, userfile.MaxSecret); err == nil && string(last) == now {
+		return nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, k.reloadLimit())
+	defer cancel()
+	c := exec.CommandContext(ctx, command[0], command[1:]...) //nolint:gosec // the operator's own command
+	ownGroup(c)
+	c.WaitDelay = time.Second
+	output, err := c.CombinedOutput()
+	if err != nil {
+		if ctx.Err() != nil {
+			err = fmt.Errorf("it took longer than %s: %w", k.reloadLimit(), err)
+		}
+		text := strings.TrimSpace(string(output[max(0, len(output)-maxOutput):]))
+		return fmt.Errorf("%s: %w: %s", command[0], err, text)
+	}
+	k.log.Info("the program was told to read its files again", "command", command[0])
+	_, err = replace(mark, []byte(now), Attributes{}, 0o600)
+	return err
+}
+
+// report counts a step, and logs its error: a lasting one once an hour.
+func (k *keeper) report(ctx context.Context, step string, err error) {
+	if ctx.Err() != nil {
+		return
+	}
+	now, last := k.agent.env.Now(), k.told[step]
+	if err == nil {
+		k.agent.metrics.success.WithLabelValues(k.Dir, step).Set(float64(now.Unix()))
+		if last.text != "" {
+			k.log.Info("it works again", "step", step)
+		}
+		delete(k.told, step)
+		return
+	}
+	k.agent.metrics.failures.WithLabelValues(k.Dir, step).Inc()
+	if err.Error() == last.text && now.Sub(last.at) < time.Hour {
+		return
+	}
+	k.told[step] = complaint{err.Error(), now}
+	args := []any{"step", step, "error", err}
+	if hint := fault.From(err).Hint; hint != "" {
+		args = append(args, "hint", hint)
+	}
+	k.log.Warn("a certificate is not kept fresh", args...)
+}

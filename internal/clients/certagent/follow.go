@@ -1,0 +1,88 @@
+package certagent
+
+import (
+	"context"
+	"crypto"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/ca"
+)
+
+// The methods in this file serve programs that keep their own certificate, such as a standby.
+
+// Pair returns the certificate and its key.
+func (s Store) Pair() (*x509.Certificate, crypto.Signer, error) {
+	h, err := s.loadPair()
+	if err != nil {
+		return nil, nil, err
+	}
+	return h.leaf(), h.key, nil
+}
+
+// CheckWritable returns an error if a renewal or a root rotation could not be written.
+func (s Store) CheckWritable() error {
+	for _, name := range []string{s.Cert, s.CA, s.Origin} {
+		if name == "" {
+			continue
+		}
+		if err := mustTake(filepath.Dir(name)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Adopt stores the roots and public ports that a member has reported for the certificate's CA.
+func (s Store) Adopt(i *authority.Info) error {
+	if i.Renew != nil {
+		if err := writeOrigin(s.Origin, *i.Renew); err != nil {
+			return err
+		}
+	}
+	return s.keepCA([]byte(i.CA))
+}
+
+// Put stores a new certificate chain for the current key.
+func (s Store) Put(chain []byte) error {
+	h, err := s.loadPair()
+	if err != nil {
+		return err
+	}
+	if _, err := parse(chain, h.keyText); err != nil {
+		return fmt.Errorf("the member's answer: %w", err)
+	}
+	return s.keep(chain, h.keyText)
+}
+
+// Refresh stores the members and roots that the cluster's public ports report. It also reports
+// whether a rotation has replaced the certificate's issuer.
+func (s Store) Refresh(ctx context.Context, env authn.Env) (replaced bool, err error) {
+	h, err := s.load()
+	if err != nil {
+		return false, err
+	}
+	tracker := NewTracker(env, s.Origin)
+	t, err := tracker.Look(ctx)
+	if err == nil {
+		err = errors.Join(s.adopt(&t, h), tracker.Unsaved())
+	}
+	return h.replaced, err
+}
+
+// adopt stores the CA bundle of an answer, and notes in h whether its issuer was replaced.
+func (s Store) adopt(t *authority.Trust, h *held) error {
+	if t.Replaced != "" {
+		former, err := ca.ParseCertificates([]byte(t.Replaced))
+		if err != nil {
+			return fmt.Errorf("the member's answer: the former authorities: %w", err)
+		}
+		h.replaced = slices.ContainsFunc(former, func(c *x509.Certificate) bool { return h.leaf().CheckSignatureFrom(c) == nil })
+	}
+	return s.keepCA([]byte(t.CA))
+}

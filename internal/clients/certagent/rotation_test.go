@@ -1,0 +1,39 @@
+package certagent
+
+import (
+	"testing"
+
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/ca"
+)
+
+// TestAgentFollowsRotation: a young certificate is renewed, once, when another authority signs; also on a host that was off for all of it.
+func TestAgentFollowsRotation(t *testing.T) {
+	t.Parallel()
+	c := newCluster(t)
+	awake, asleep := c.issue("web"), c.issue("web")
+	look := func(dir string, renewed bool, trusted int) {
+		t.Helper()
+		before := read(t, dir, CertFile)
+		k, log := c.keeper(Certificate{Dir: dir})
+		k.look(t.Context())
+		anchors, err := ca.ParseCertificates([]byte(read(t, dir, CAFile)))
+		check(t, err)
+		if got := read(t, dir, CertFile) != before; got != renewed || len(anchors) != trusted {
+			t.Fatalf("renewed: %v, %d are trusted\n%s", got, len(anchors), log)
+		}
+	}
+	step := func(to authority.Phase) {
+		t.Helper()
+		_, err := c.own.Replace(t.Context(), admin(), authority.ReplaceStep{Name: "web", To: to})
+		check(t, err)
+	}
+	step(authority.Staged)
+	look(awake, false, 2)
+	step(authority.Applied)
+	look(awake, true, 2)
+	look(awake, false, 2)
+	step(authority.Idle)
+	look(awake, false, 1)
+	look(asleep, true, 1)
+}

@@ -1,0 +1,59 @@
+package consulclient
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/wait"
+)
+
+const sessionTTL = 15 * time.Second
+
+var errSessionEnded = errors.New("the session has ended")
+
+func createSession(ctx context.Context, agent Agent, name string) (id string, err error) {
+	body, err := json.Marshal(struct{ Name, TTL string }{name, sessionTTL.String()})
+	if err != nil {
+		return "", err
+	}
+	created, err := write[struct{ ID string }](ctx, agent, http.MethodPut, "/v1/session/create", nil, body)
+	if err == nil && created.ID == "" {
+		err = errors.New("the answer has no ID")
+	}
+	if err != nil {
+		return "", fmt.Errorf("failed to create session: %w", err)
+	}
+	return created.ID, nil
+}
+
+// keepSession renews a session until ctx ends, the session has ended, or its TTL has passed without a renewal. Servers wait twice the TTL, so
+// a holder that is cut off stops its child before the lock is given to another.
+func keepSession(ctx context.Context, agent Agent, id string) error {
+	expires, next := time.Now().Add(sessionTTL), sessionTTL/3
+	for wait.For(ctx, next) {
+		sent := time.Now()
+		attempt, cancel := context.WithDeadline(ctx, expires)
+		a, err := agent.Do(attempt, http.MethodPut, "/v1/session/renew/"+url.PathEscape(id), nil, nil)
+		cancel()
+		switch {
+		case err != nil:
+		case a.Status == http.StatusOK:
+			expires, next = sent.Add(sessionTTL), sessionTTL/3
+			continue
+		case a.Status == http.StatusNotFound:
+			return errSessionEnded
+		default:
+			err = &StatusError{a.Status, string(a.Body)}
+		}
+		if !time.Now().Before(expires) {
+			return fmt.Errorf("the session was not renewed for %s: %w", sessionTTL, err)
+		}
+		next = retryPause
+	}
+	return ctx.Err()
+}

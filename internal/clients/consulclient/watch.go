@@ -1,0 +1,152 @@
+package consulclient
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/wait"
+)
+
+const longestPause = 30 * time.Second
+
+// Watch follows one view of an agent's data. It is not safe for concurrent use.
+type Watch struct {
+	kind, path string
+	query      url.Values
+
+	index     uint64
+	last      []byte // the previous view; nil before the first
+	lastEvent string
+}
+
+// NewWatch returns a watch of one of Consul's types. params has Consul's parameters: key, prefix, service, tag, passingonly, state, name and
+// filter. A parameter that the type does not take is an error.
+func NewWatch(kind string, params url.Values) (*Watch, error) {
+	w := &Watch{kind: kind, query: url.Values{}}
+	required, optional := "", []string{"filter"}
+	switch kind {
+	case "key":
+		required, optional, w.path = "key", nil, KVPath(params.Get("key"))
+	case "keyprefix":
+		required, optional, w.path = "prefix", nil, KVPath(params.Get("prefix"))
+		w.query.Set("recurse", "")
+	case "services", "nodes":
+		w.path = "/v1/catalog/" + kind
+	case "service":
+		required, optional, w.path = "service", []string{"filter", "tag", "passingonly"}, "/v1/health/service/"+url.PathEscape(params.Get("service"))
+	case "checks":
+		optional, w.path = []string{"filter", "service", "state"}, "/v1/health/state/"+url.PathEscape(cmp.Or(params.Get("state"), "any"))
+		if params.Has("service") {
+			w.path = "/v1/health/checks/" + url.PathEscape(params.Get("service"))
+		}
+	case "event":
+		optional, w.path = []string{"name"}, "/v1/event/list"
+	default:
+		return nil, consulText("Unsupported watch type: " + kind)
+	}
+	invalid := slices.DeleteFunc(slices.Sorted(maps.Keys(params)), func(name string) bool { return name == required || slices.Contains(optional, name) })
+	passing, err := strconv.ParseBool(cmp.Or(params.Get("passingonly"), "false"))
+	switch {
+	case err != nil:
+		return nil, consulText("Failed to parse passingonly flag: expected true or false")
+	case required != "" && !params.Has(required):
+		return nil, consulText("Must specify a single " + required + " to watch")
+	case len(invalid) > 0:
+		return nil, consulText(fmt.Sprintf("Invalid parameters: %v", invalid))
+	case params.Has("service") && params.Has("state"):
+		return nil, consulText("Cannot specify service and state")
+	case passing:
+		w.query.Set("passing", "1")
+	}
+	for _, name := range []string{"filter", "tag", "name"} {
+		if params.Has(name) {
+			w.query[name] = params[name]
+		}
+	}
+	return w, nil
+}
+
+// consulText is an error with Consul's text.
+type consulText string
+
+func (t consulText) Error() string { return string(t) }
+
+// Next returns the view as compact JSON, and its index: at once the first time, afterwards when the view has changed. It reports temporary
+// errors to retrying and tries again.
+func (w *Watch) Next(ctx context.Context, agent Agent, retrying func(err error, after time.Duration)) (view []byte, index uint64, err error) {
+	for delay := retryPause; ; {
+		a, err := get(ctx, agent, w.path, w.query, w.index, longWait)
+		if status, ok := errors.AsType[*StatusError](err); ok && status.Code < http.StatusInternalServerError && status.Code != http.StatusTooManyRequests {
+			return nil, 0, err
+		}
+		if err != nil {
+			if ctx.Err() == nil {
+				retrying(err, delay)
+			}
+			if !wait.For(ctx, delay) {
+				return nil, 0, ctx.Err()
+			}
+			w.index, delay = 0, min(2*delay, longestPause) // the agent may now belong to a restored cluster with lower indexes
+			continue
+		}
+		w.index, delay = a.Index, retryPause
+		if view, err = w.view(a.Body); err != nil {
+			return nil, 0, err
+		}
+		if view != nil && !bytes.Equal(view, w.last) {
+			w.last = view
+			return view, a.Index, nil
+		}
+	}
+}
+
+// view converts an answer to the JSON that Consul gives to a handler; nil if there is no new event.
+func (w *Watch) view(body []byte) ([]byte, error) {
+	switch w.kind {
+	case "key", "keyprefix":
+		pairs, err := Decode[[]Pair](body)
+		if err != nil {
+			return nil, err
+		}
+		if w.kind == "key" && len(pairs) > 0 {
+			return json.Marshal(pairs[0])
+		}
+		return json.Marshal(pairs)
+	case "event":
+		return w.newEvents(body)
+	}
+	view, err := Decode[json.RawMessage](body)
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(view)
+}
+
+// newEvents returns the events that follow the last one that was returned.
+func (w *Watch) newEvents(body []byte) ([]byte, error) {
+	ids, err := Decode[[]struct{ ID string }](body)
+	if err != nil {
+		return nil, err
+	}
+	events, err := Decode[[]json.RawMessage](body)
+	if err != nil {
+		return nil, err
+	}
+	events = events[1+slices.Index(ids, struct{ ID string }{w.lastEvent}):]
+	if len(events) > 0 {
+		w.lastEvent = ids[len(ids)-1].ID
+	} else if w.last != nil {
+		return nil, nil
+	}
+	return json.Marshal(events)
+}

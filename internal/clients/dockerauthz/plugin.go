@@ -1,0 +1,155 @@
+package dockerauthz
+
+import (
+	"cmp"
+	"crypto/x509"
+	"encoding/json"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/ca"
+)
+
+// Options are what a Plugin asks. All fields are required.
+type Options struct {
+	Revoked func(leaf *x509.Certificate) error // nil: it is not revoked
+	Now     func() time.Time
+	Log     *slog.Logger
+}
+
+// Plugin decides about the requests to an engine. Safe for concurrent use.
+type Plugin struct {
+	o     Options
+	rules atomic.Pointer[Rules]
+}
+
+// New returns a plugin that has no rules yet.
+func New(o Options) *Plugin { return &Plugin{o: o} }
+
+// SetRules replaces the rules; nil: every client with a good certificate may do everything.
+func (p *Plugin) SetRules(r *Rules) { p.rules.Store(r) }
+
+// request is the part of dockerd's question that counts.
+type request struct {
+	User                    string // common name
+	UserAuthNMethod         string // "TLS" or empty
+	RequestMethod           string
+	RequestURI              string   `json:"RequestUri"`
+	RequestPeerCertificates [][]byte // PEM, leaf first
+}
+
+type answer struct {
+	Allow bool
+	Msg   string `json:",omitempty"`
+}
+
+const (
+	mediaType = "application/vnd.docker.plugins.v1.2+json"
+	// maxQuestion bounds a question: dockerd sends bodies of up to 1 MiB along, in base64.
+	maxQuestion = 8 << 20
+)
+
+// Handler serves dockerd's protocol for authorization plugins.
+func (p *Plugin) Handler() http.Handler {
+	mux := http.NewServeMux()
+	mux.HandleFunc("POST /Plugin.Activate", func(w http.ResponseWriter, _ *http.Request) {
+		reply(w, map[string][]string{"Implements": {"authz"}})
+	})
+	mux.HandleFunc("POST /AuthZPlugin.AuthZReq", func(w http.ResponseWriter, r *http.Request) {
+		var q request
+		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxQuestion)).Decode(&q); err != nil {
+			p.o.Log.Error("dockerd's question cannot be read", "error", err)
+			reply(w, answer{Msg: "dockerd's question to the plugin cannot be read: " + err.Error()})
+			return
+		}
+		reply(w, p.decide(q))
+	})
+	mux.HandleFunc("POST /AuthZPlugin.AuthZRes", func(w http.ResponseWriter, r *http.Request) { // the request was allowed before
+		io.Copy(io.Discard, r.Body) //nolint:errcheck // dockerd waits for its question to be read
+		reply(w, answer{Allow: true})
+	})
+	return mux
+}
+
+func reply(w http.ResponseWriter, v any) {
+	w.Header().Set("Content-Type", mediaType)
+	json.NewEncoder(w).Encode(v) //nolint:errcheck // dockerd refuses a request without an answer
+}
+
+// decide answers one question, and logs it unless a known user only looks.
+func (p *Plugin) decide(q request) answer {
+	log := p.o.Log.With("method", q.RequestMethod, "uri", cut(q.RequestURI))
+	at, _ := routed(q.RequestURI)
+	ping := at == "/_ping" // docker's client sends several before each command
+	if len(q.RequestPeerCertificates) == 0 && q.User == "" && q.UserAuthNMethod == "" {
+		if !ping {
+			log.Info("allowed", "from", "local socket")
+		}
+		return answer{Allow: true}
+	}
+	leaf, err := leafOf(q)
+	if err == nil {
+		err = p.check(leaf)
+	}
+	who := q.User
+	if leaf != nil {
+		who = leaf.Subject.CommonName
+		log = log.With("serial", leaf.SerialNumber.Text(16))
+	}
+	log = log.With("user", who)
+	if err == nil && !p.rules.Load().Allow(who, q.RequestMethod, q.RequestURI) {
+		err = fmt.Errorf("the rules of this engine do not let %s do this (%s %s)", cmp.Or(who, "a client without a common name"), q.RequestMethod, cut(q.RequestURI))
+	}
+	if err != nil {
+		text := err.Error()
+		if hint := fault.From(err).Hint; hint != "" {
+			text += " (" + hint + ")"
+		}
+		if !ping {
+			log.Warn("refused", "error", text)
+		}
+		return answer{Msg: text}
+	}
+	if q.RequestMethod != http.MethodGet && q.RequestMethod != http.MethodHead {
+		log.Info("allowed")
+	}
+	return answer{Allow: true}
+}
+
+// cut shortens what a client wrote, and removes the query: it may contain secrets, such as build arguments.
+func cut(uri string) string {
+	uri, _, _ = strings.Cut(uri, "?")
+	const most = 200
+	if len(uri) > most {
+		return uri[:most] + "…"
+	}
+	return uri
+}
+
+// leafOf returns the client's certificate, whose chain dockerd has verified at the handshake.
+func leafOf(q request) (*x509.Certificate, error) {
+	if len(q.RequestPeerCertificates) == 0 {
+		return nil, errNoCertificate
+	}
+	certs, err := ca.ParseCertificates(q.RequestPeerCertificates[0])
+	if err != nil {
+		return nil, fmt.Errorf("the client's certificate: %w", err)
+	}
+	return certs[0], nil
+}
+
+var errNoCertificate = fault.New(fault.Denied, "dockerd does not show the client's certificate").WithHint("it is too old for this plugin")
+
+// check refuses a certificate that is not good any more. dockerd verifies dates only when a connection begins.
+func (p *Plugin) check(leaf *x509.Certificate) error {
+	if now := p.o.Now(); now.After(leaf.NotAfter) {
+		return fault.New(fault.Denied, "the certificate has expired").WithHint("at %s; its holder renews it: holdfast ca renew DIR", leaf.NotAfter.UTC().Format(time.RFC3339))
+	}
+	return p.o.Revoked(leaf)
+}

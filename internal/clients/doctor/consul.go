@@ -1,0 +1,361 @@
+package doctor
+
+import (
+	"cmp"
+	"encoding/base64"
+	"encoding/json"
+	"fmt"
+	"path"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+	"holdfast.dev/holdfast/internal/consul/consulconf"
+)
+
+// consul examines agents of Consul, and Holdfast in their place.
+type consul struct{}
+
+var consulSigns = signs{
+	program: regexp.MustCompile(`^consul(\.exe)?$`),
+	name:    regexp.MustCompile(`(?i)consul\b|consul[-_\d]`),
+	setting: regexp.MustCompile(`consul["',\s]+agent["',\s]+-|\bagent["',\s]+-(server|dev|client|bind|join|retry-join)\b|-bootstrap-expect|CONSUL_LOCAL_CONFIG|\b(client_addr|bootstrap_expect|enable_script_checks|verify_incoming)\\?"?\s*[:=]`),
+}
+
+func (consul) signs() signs { return consulSigns }
+
+func (c consul) host(x *exam) {
+	before := x.outcomes
+	x.hostUnits()
+	if len(x.entriesIn(x.onHost("/etc/consul.d"))) > 0 && x.outcomes == before {
+		p := x.hostProcess(place{x.onHost("/etc/consul.d"), 0})
+		p.args, p.partial = wordsAt(p.at, "agent", "-config-dir=/etc/consul.d"), true
+		c.judge(x, p)
+	}
+}
+
+func (c consul) variables(x *exam, p *process) {
+	if options := p.options(); x.signs.setting.MatchString("agent " + joined(options)) {
+		p.args, p.partial = options, true
+		p.lacks(notRead, "the unit or the container that uses these variables")
+		c.judge(x, p)
+	}
+}
+
+func (consul) owns(*exam, string, *yaml.Node) (func(), bool) { return nil, false }
+
+// agent is the configuration of one agent.
+type agent struct {
+	x        *exam
+	p        *process
+	settings map[string]consulconf.Setting
+	whole    bool // it is the configuration of an agent, not a part of one: then a missing key has its default
+}
+
+func (c consul) judge(x *exam, p *process) {
+	if len(p.args) > 0 && p.args[0].text == "agent" {
+		p.args = p.args[1:]
+	} else if p.program != "" && (len(p.args) == 0 || !unresolved(p.args[0].text)) {
+		return // another command of consul
+	}
+	p.resolveArguments()
+	settings, ok := c.settings(x, p)
+	if ok && p.partial && len(p.missing) == 0 && foreign(settings) == "" && !slices.ContainsFunc(sortedKeys(settings), decisiveKey.MatchString) {
+		return // services, checks and the like
+	}
+	x.outcomes++
+	defer x.reportGaps(p, "this agent")
+	if !ok {
+		return
+	}
+	if key := foreign(settings); key != "" {
+		s := settings[key]
+		x.doubt(notUnderstood, place{cmp.Or(s.File, p.at.file), s.Line}, "Consul does not know the key "+key+": is this a file of another program?")
+		return
+	}
+	a := &agent{x: x, p: p, settings: settings}
+	if p.partial && len(p.missing) == 0 && !a.has("data_dir") && !(a.has("server") && (a.has("retry_join") || a.has("bootstrap_expect") || a.has("start_join"))) {
+		p.lacks(notRead, "its other files or its command (there is no data_dir here)")
+	}
+	a.whole = len(p.missing) == 0
+	for _, key := range sortedKeys(settings) {
+		value := word{a.text(key), a.place(key)}
+		if switchKey.MatchString(key) {
+			_, err := strconv.ParseBool(value.text)
+			a.whole = x.decided(err == nil, key, value) && a.whole
+		} else if among(key, "encrypt acl.default_policy acl_default_policy acl_datacenter") {
+			a.whole = x.decided(!mayBeEmpty(value.text), key, value) && a.whole
+		}
+	}
+	if nested, flat := a.text("acl.default_policy"), a.text("acl_default_policy"); nested == "deny" && flat != "" && flat != nested {
+		x.doubt(notUnderstood, a.place("acl_default_policy"), "acl_default_policy contradicts acl.default_policy, and may override it: remove acl_default_policy")
+	}
+	a.gossip()
+	a.rpc()
+	a.api()
+	a.files()
+}
+
+// switchKey matches the keys that are true or false and decide a finding.
+var switchKey = regexp.MustCompile(`^(server|acl\.enabled|enable_script_checks|auto_encrypt\.tls)$|verify_`)
+
+func (a *agent) has(key string) bool { return a.text(key) != "" }
+
+// text returns the first of the keys that is set, as text.
+func (a *agent) text(keys ...string) string {
+	for _, key := range keys {
+		if s, ok := a.settings[key]; ok {
+			switch v := s.Value.(type) {
+			case string:
+				return v
+			case bool:
+				return strconv.FormatBool(v)
+			case json.Number:
+				return v.String()
+			case []any:
+				return fmt.Sprint(v...)
+			}
+		}
+	}
+	return ""
+}
+
+func (a *agent) on(keys ...string) bool {
+	b, _ := strconv.ParseBool(a.text(keys...))
+	return b
+}
+
+// place returns where the first of the keys that is set is, or where the agent is configured.
+func (a *agent) place(keys ...string) place {
+	for _, key := range keys {
+		switch s, ok := a.settings[key]; {
+		case !ok:
+		case s.File != "" && s.File != "-hcl":
+			return place{s.File, s.Line}
+		default:
+			return a.p.at
+		}
+	}
+	return a.p.at
+}
+
+// write returns lines that set keys, in the language of the agent's files. Keys of TLS are written as the agent has them: in blocks, or flat as
+// before Consul 1.12.
+func (a *agent) write(pairs ...string) func(*Finding) {
+	blocks := true
+	for _, key := range []string{"ca_file", "cert_file", "verify_incoming", "verify_outgoing"} {
+		blocks = blocks && !a.has(key)
+	}
+	assign, group, between := "%s = %s", "%s { %s }", " "
+	if strings.HasSuffix(a.p.at.file, ".json") {
+		assign, group, between = `"%s": %s`, `"%s": {%s}`, ", "
+	}
+	var flat, defaults, rpc, tls []string
+	for i := 0; i+1 < len(pairs); i += 2 {
+		key := pairs[i]
+		into := &flat
+		switch {
+		case !blocks:
+		case key == "verify_server_hostname": // Consul does not start with it among the defaults
+			into = &rpc
+		case strings.HasSuffix(key, "_file") || strings.HasPrefix(key, "verify_"):
+			into = &defaults
+		}
+		*into = append(*into, fmt.Sprintf(assign, key, pairs[i+1]))
+	}
+	if len(defaults) > 0 {
+		tls = append(tls, fmt.Sprintf(group, "defaults", strings.Join(defaults, between)))
+	}
+	if len(rpc) > 0 {
+		tls = append(tls, fmt.Sprintf(group, "internal_rpc", strings.Join(rpc, between)))
+	}
+	if len(tls) > 0 { // one block: Consul does not start with two
+		flat = append(flat, fmt.Sprintf(group, "tls", strings.Join(tls, between)))
+	}
+	return change(strings.Join(flat, "  "))
+}
+
+// reachable reports whether other hosts reach the ports of gossip and RPC.
+func (a *agent) reachable() bool {
+	for _, key := range []string{"serf_lan", "serf_wan"} {
+		if a.has(key) && !addressOf(a.text(key)).local() {
+			return true
+		}
+	}
+	if bind := a.text("bind_addr"); bind != "" {
+		return !addressOf(bind).local()
+	}
+	return !a.on("dev")
+}
+
+// publishedKeys are gossip keys that stand in manuals and guides: everybody has them.
+var publishedKeys = []string{"cg8StVXbQJ0gPvMd9o7yrg==", "X4SYOinf2pTAcAHRhpj7dA==", "pUqJrVyVRj5jsiYEkM/tFQYfWyJIv4s3XkvDwy7Cu5s="}
+
+func (a *agent) gossip() {
+	key := a.text("encrypt")
+	if key == "" {
+		if a.whole && a.reachable() && !a.keyring() {
+			a.x.add("consul-gossip-plaintext", a.p.at, "gossip has no key (encrypt)", a.write("encrypt", `"KEY"`))
+		}
+		return
+	}
+	if slices.Contains(publishedKeys, key) {
+		a.x.add("known-key", a.place("encrypt"), "the gossip key is one that is printed in public manuals")
+	} else if typed(key) {
+		a.x.add("known-key", a.place("encrypt"), "the gossip key is a text in base64, not random bytes")
+	}
+	for _, k := range []string{"encrypt_verify_incoming", "encrypt_verify_outgoing"} {
+		if a.has(k) && !a.on(k) {
+			a.x.add("consul-gossip-verify-off", a.place(k), k+" is false: gossip in plain text is still possible", a.write(k, "true"))
+		}
+	}
+	if s := a.settings["encrypt"]; s.File == "" && !a.p.view.inside || s.File == "" && !unresolved(key) {
+		a.x.add("secret-in-arguments", a.p.at, "the gossip key is an argument of the command", a.write("encrypt", `"KEY"`))
+	} else if s.File != "" && s.File != "-hcl" {
+		a.x.readable(place{s.File, s.Line}, "the gossip key")
+	}
+}
+
+// keyring reports whether the agent has stored a key at an earlier start.
+func (a *agent) keyring() bool {
+	ref := word{path.Join(a.text("data_dir"), "serf", "local.keyring"), a.p.at}
+	name, ok := a.x.locate(a.p, ref)
+	return ok && a.has("data_dir") && !a.on("disable_keyring_file") && a.x.installed(a.x.onDisk(a.p.at).file) && a.x.regular(name)
+}
+
+// typed reports whether a key in base64 is a text that somebody has typed. Of random keys of 16 bytes one in ten millions looks like that.
+func typed(key string) bool {
+	data, err := base64.StdEncoding.DecodeString(strings.TrimSpace(key))
+	return err == nil && len(data) >= 16 && !slices.ContainsFunc(data, func(b byte) bool { return (b < ' ' || b > '~') && b != '\n' && b != '\r' })
+}
+
+func rpcKeys(name string) []string {
+	return []string{"tls.internal_rpc." + name, "tls.defaults." + name, name}
+}
+
+// incomingKeys returns the keys that decide whether a port asks for a certificate. The first one
+// that is set wins, as in Consul 1.12 and later. Holdfast ignores a flat key that is false.
+func (a *agent) incomingKeys(block, flat string) []string {
+	keys := []string{"tls." + block + ".verify_incoming", flat, "tls.defaults.verify_incoming", "verify_incoming"}
+	if a.x.own && !a.on(flat) {
+		return slices.Delete(keys, 1, 2)
+	}
+	return keys
+}
+
+// requireCertificates returns the change that turns verify_incoming on for the port of these keys.
+func (a *agent) requireCertificates(keys []string) func(*Finding) {
+	if i := slices.IndexFunc(keys, a.has); i >= 0 && a.on(keys[i+1:]...) {
+		return change("remove " + keys[i] + ", which overrides verify_incoming")
+	}
+	return a.write("verify_incoming", "true")
+}
+
+func (a *agent) rpc() {
+	if !a.reachable() {
+		return
+	}
+	verify := a.incomingKeys("internal_rpc", "verify_incoming_rpc")
+	incoming := a.on(verify...)
+	byName := a.on(rpcKeys("verify_server_hostname")...)
+	automatic := !a.on("server") && (a.on("auto_encrypt.tls") || a.on("auto_config.enabled"))
+	outgoing := a.on(rpcKeys("verify_outgoing")...) || byName || automatic
+	given := a.text(append(rpcKeys("ca_file"), rpcKeys("ca_path")...)...) != "" || a.text(rpcKeys("cert_file")...) != ""
+	off := func(name string) bool { return a.whole || a.text(rpcKeys(name)...) == "false" }
+	if !given && !automatic && !incoming && !outgoing {
+		if a.whole {
+			a.x.add("consul-rpc-plaintext", a.p.at, "RPC between agents and servers has no TLS",
+				a.write("ca_file", `"CA.crt"`, "cert_file", `"AGENT.crt"`, "key_file", `"AGENT.key"`, "verify_incoming", "true", "verify_outgoing", "true", "verify_server_hostname", "true"))
+		}
+		return
+	}
+	if a.on("server") && !incoming && off("verify_incoming") {
+		a.x.add("consul-verify-incoming-off", a.place(verify...), "this server takes RPC without a certificate (verify_incoming is off)", a.requireCertificates(verify))
+	}
+	if !outgoing && off("verify_outgoing") {
+		a.x.add("consul-verify-outgoing-off", a.place(rpcKeys("verify_outgoing")...), "this agent asks servers without TLS (verify_outgoing is off)", a.write("verify_outgoing", "true"))
+	} else if outgoing && !byName && off("verify_server_hostname") {
+		a.x.add("consul-verify-hostname-off", a.place(append(rpcKeys("verify_server_hostname"), rpcKeys("verify_outgoing")...)...), "every certificate of the CA passes for a server's (verify_server_hostname is off)", a.write("verify_server_hostname", "true"))
+	}
+}
+
+// open reports whether callers without a token may do everything.
+func (a *agent) open() bool {
+	if a.on("acl.enabled") || a.has("acl_datacenter") && !a.has("acl.enabled") {
+		return a.text("acl.default_policy", "acl_default_policy") != "deny"
+	}
+	return true
+}
+
+// served returns the first address that other hosts reach of a port of the agent.
+func (a *agent) served(name, port string) (address, bool) {
+	if p := a.text("ports." + name); p != "" {
+		port = p
+	}
+	if n, err := strconv.Atoi(port); err == nil && n <= 0 {
+		return address{}, false
+	}
+	list := a.text("addresses."+name, "client_addr")
+	if strings.Contains(list, "{{") {
+		return address{host: list, port: port}, true
+	}
+	for _, host := range strings.Fields(list) {
+		if at := addressOf(host); !at.local() {
+			at.port = port
+			return at, true
+		}
+	}
+	return address{}, false
+}
+
+func (a *agent) api() {
+	plain, reached := a.served("http", "8500")
+	at := a.place("addresses.http", "client_addr")
+	if reached && a.whole {
+		if a.open() {
+			a.x.add("consul-api-plaintext", at, fmt.Sprintf("the HTTP API is served in plain text at %s, and nobody needs a token", plain))
+		} else {
+			a.x.add("consul-api-plaintext", at, fmt.Sprintf("the HTTP API is served in plain text at %s: tokens can be read on the way", plain), severity(Medium))
+		}
+	}
+	https := a.incomingKeys("https", "verify_incoming_https")
+	if tls, ok := a.served("https", "-1"); ok && a.whole && a.open() && !a.on(https...) {
+		a.x.add("consul-api-no-auth", a.place("addresses.https", "ports.https"), fmt.Sprintf("the HTTPS API at %s asks nobody for a certificate or a token", tls), a.requireCertificates(https))
+	}
+	if a.whole && a.on("server") && a.open() && a.reachable() {
+		what := "ACLs are off"
+		if a.on("acl.enabled") {
+			what = "ACLs allow what no rule forbids (default_policy)"
+		}
+		a.x.add("consul-acl-off", a.place("acl.default_policy", "acl.enabled"), what)
+	}
+	if policy := []string{"acl.default_policy", "acl_default_policy"}; a.whole && a.open() && a.text(policy...) == "deny" && !a.x.own {
+		a.x.add("setting-ignored", a.place(policy...), "the default policy deny has no effect, because ACLs are not enabled", change("acl { enabled = true }"))
+	}
+	implicit := []string{"acl.tokens.default", "acl_token"}
+	if token := a.text(implicit...); token != "" && !a.open() && token == a.text("acl.tokens.initial_management", "acl.tokens.master", "acl_master_token") {
+		a.x.add("consul-acl-off", a.place(implicit...), "the default token is the management token: a request without a token may do everything", change("a default token with few permissions, or none"))
+	}
+	writers := a.text("http_config.allow_write_http_from")
+	if a.on("enable_script_checks") && a.open() && (writers == "" || strings.Contains(writers, "/0")) {
+		s := Medium
+		if reached {
+			s = High
+		}
+		a.x.add("consul-script-checks", a.place("enable_script_checks"), "whoever reaches the HTTP API can make this agent run any program", severity(s))
+	}
+}
+
+func (a *agent) files() {
+	u := forClient
+	if a.on("server") {
+		u = forServer
+	}
+	for _, prefix := range []string{"", "tls.defaults.", "tls.internal_rpc.", "tls.https.", "tls.grpc."} {
+		file := func(name string) word { return word{a.text(prefix + name), a.place(prefix + name)} }
+		a.x.pair(a.p, file("cert_file"), file("key_file"), u)
+		a.x.pair(a.p, file("ca_file"), word{}, forTrust)
+	}
+}

@@ -1,0 +1,60 @@
+package doctor
+
+import (
+	"flag"
+	"fmt"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+)
+
+var rewrite = flag.Bool("rewrite", false, "write the table of findings into docs/operations/doctor.md instead of comparing it")
+
+// TestPage: the page has the table of findings as the code has it.
+func TestPage(t *testing.T) {
+	t.Parallel()
+	page := filepath.Join("..", "..", "..", "docs", "operations", "doctor.md")
+	data, err := os.ReadFile(page)
+	if err != nil {
+		t.Fatal(err)
+	}
+	const heading = "## Findings\n\n"
+	before, _, ok := strings.Cut(string(data), heading)
+	if !ok {
+		t.Fatal("the page has no section Findings at its end")
+	}
+	want := before + heading + findingsTable()
+	if *rewrite {
+		if err := os.WriteFile(page, []byte(want), 0o644); err != nil {
+			t.Fatal(err)
+		}
+	} else if string(data) != want {
+		t.Error("docs/operations/doctor.md does not have the table of the code; run: go test ./internal/clients/doctor -run TestPage -rewrite")
+	}
+}
+
+func findingsTable() string {
+	var b strings.Builder
+	cell := func(text string) string { return strings.ReplaceAll(text, "|", `\|`) }
+	b.WriteString("| name | in | | what | why it matters | change there | with Holdfast |\n|---|---|---|---|---|---|---|\n")
+	for _, r := range rules() {
+		fmt.Fprintf(&b, "| `%s` | %s | %s | %s | %s | %s | %s |\n", r.name, r.systems, r.severity, cell(r.what), cell(r.why), cell(r.change), cell(r.holdfast))
+	}
+	return b.String()
+}
+
+// TestRules: each finding has a name of its own and says everything.
+func TestRules(t *testing.T) {
+	t.Parallel()
+	seen := map[string]bool{}
+	for _, r := range rules() {
+		if seen[r.name] || r.name == "" {
+			t.Errorf("%q is there twice", r.name)
+		}
+		seen[r.name] = true
+		if r.systems == "" || r.severity == "" || r.what == "" || r.why == "" || r.change == "" || r.holdfast == "" {
+			t.Errorf("%s does not say everything", r.name)
+		}
+	}
+}

@@ -1,0 +1,384 @@
+package doctor
+
+import (
+	"cmp"
+	"io/fs"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+
+	"holdfast.dev/holdfast/internal/etcd/etcdflags"
+)
+
+// etcd examines members of etcd, and Holdfast in etcd's place.
+type etcd struct{}
+
+var (
+	etcdSigns = signs{
+		program: regexp.MustCompile(`^etcd[23]?(-wrapper|-v?\d[\d.]*|\.exe)?$`),
+		name:    regexp.MustCompile(`(?i)etcd`),
+		setting: regexp.MustCompile(`(?i)listen[-_](client|peer)[-_](http[-_])?urls|ETCD_CONFIG_FILE|ALLOW_NONE_AUTHENTICATION`),
+	}
+	memberVariable = regexp.MustCompile(`^ETCD_(LISTEN_|ADVERTISE_|INITIAL_|CONFIG_FILE$|DATA_DIR$|NAME$|PEER_|CLIENT_CERT_AUTH$)`)
+)
+
+func (etcd) signs() signs { return etcdSigns }
+
+func (etcd) host(x *exam) {
+	before := x.outcomes
+	x.hostUnits()
+	x.hostDirectory("/etc/kubernetes/manifests")
+	if x.finish(); x.outcomes > before {
+		return // they have said which files count
+	}
+	for _, path := range []string{"/etc/default/etcd", "/etc/etcd/etcd.conf", "/etc/etcd.env", "/etc/etcd/etcd.conf.yml", "/etc/etcd/etcd.conf.yaml", "/etc/etcd/etcd.yml", "/etc/etcd/etcd.yaml"} {
+		x.hostFile(path)
+	}
+}
+
+func (e etcd) variables(x *exam, p *process) {
+	if options := p.options(); strings.Contains(joined(options), "-urls") {
+		p.args = options
+	} else if !slices.ContainsFunc(sortedKeys(p.env), memberVariable.MatchString) {
+		return
+	}
+	p.partial = true
+	e.judge(x, p)
+}
+
+// owns recognizes etcd's configuration file, and the etcd that kubeadm starts.
+func (e etcd) owns(x *exam, name string, doc *yaml.Node) (func(), bool) {
+	if extra := in(doc, "etcd", "local", "extraArgs"); extra != nil {
+		own := []string{"--listen-client-urls=https://0.0.0.0:2379", "--listen-peer-urls=https://0.0.0.0:2380"}
+		for _, prefix := range []string{"--", "--peer-"} {
+			own = append(own, prefix+"client-cert-auth", prefix+"trusted-ca-file="+supplied("kubeadm"), prefix+"cert-file="+supplied("kubeadm"))
+		}
+		return func() { e.judge(x, x.flagsProcess(name, extra, own...)) }, true
+	}
+	for key := range pairs(doc) {
+		if among(strings.ToLower(key.Value), "listen-client-urls listen-client-http-urls listen-peer-urls advertise-client-urls client-transport-security peer-transport-security initial-cluster initial-advertise-peer-urls") {
+			return func() {
+				if x.parsed[name][0] != doc {
+					x.doubt(notUnderstood, place{name, doc.Line}, "etcd reads only the first document of its configuration file")
+					return
+				}
+				p := newProcess(place{name, 1}, &view{mounts: []mount{{inside: "/etcd.yaml", outside: name}}})
+				p.args = wordsAt(p.at, "--config-file=/etcd.yaml")
+				e.judge(x, p)
+			}, true
+		}
+	}
+	return nil, false
+}
+
+// member is one configuration of etcd.
+type member struct {
+	x        *exam
+	p        *process
+	settings *etcdflags.Settings
+	file     string // its configuration file
+	ignored  []ignored
+}
+
+// ignored is a setting that looks like protection and has no effect.
+type ignored struct {
+	name string // of the flag
+	at   place
+	why  string
+}
+
+func (e etcd) judge(x *exam, p *process) {
+	if len(p.args) > 0 && among(p.args[0].text, "--version -version --help -help -h") {
+		return
+	}
+	x.outcomes++
+	defer x.reportGaps(p, "this etcd")
+	p.resolveArguments()
+	if len(p.args) > 0 && among(p.args[0].text, "gateway grpc-proxy") {
+		e.proxy(x, p)
+		return
+	}
+	for i, w := range p.args {
+		if !strings.HasPrefix(w.text, "-") && !isValue(p.args, i) && len(p.missing) == 0 {
+			x.doubt(notUnderstood, w.at, "etcd does not start with an argument that is no flag: write --flag=true, and fill in placeholders")
+		}
+	}
+	m := &member{x: x, p: p}
+	if !m.read() {
+		return
+	}
+	for _, name := range []string{"addr", "bind-addr", "peer-addr", "peer-bind-addr"} {
+		if w, set := m.get(name); set {
+			x.doubt(notUnderstood, w.at, "--"+name+" is a flag of etcd 2.0 and earlier, which doctor does not judge")
+		}
+	}
+	if _, set := m.get("listen-client-urls"); !set && m.settings.File == "" && p.guessed {
+		p.lacks(notUnderstood, "the defaults of the image (set --listen-client-urls)")
+	} else if !set && m.settings.File == "" && p.partial && len(p.missing) == 0 && !x.installed(p.at.file) {
+		p.lacks(notRead, "the unit or the container that uses these variables")
+	}
+	m.side("", "client", "clients are served", "SERVER", "listen-client-urls", "listen-client-http-urls")
+	m.side("peer-", "peer", "members talk", "PEER", "listen-peer-urls")
+	m.files()
+}
+
+// proxy judges `etcd grpc-proxy`, which uses its own certificate for its clients' requests. A
+// gateway only passes connections on.
+func (etcd) proxy(x *exam, p *process) {
+	flags := flagsOf(p.args)
+	listen := last(flags["listen-addr"])
+	switch a := addressOf(listen.text); {
+	case p.args[0].text == "gateway" || listen.text == "" || a.local():
+	case flags["cert-file"] == nil && flags["auto-tls"] == nil:
+		x.add("etcd-client-plaintext", listen.at, "the gRPC proxy serves clients in plain text at "+a.String(), change("--cert-file=SERVER.crt  --key-file=SERVER.key  --trusted-ca-file=CA.crt"))
+	case flags["cert-file"] == nil || last(flags["trusted-ca-file"]).text == "":
+		x.add("etcd-client-no-auth", listen.at, "the gRPC proxy has TLS, but asks nobody for a certificate", change("--trusted-ca-file=CA.crt"))
+	}
+}
+
+// read finds the member's settings, and reports whether they are known.
+func (m *member) read() bool {
+	x, p := m.x, m.p
+	var data []byte
+	read := func(ref string) (_ []byte, err error) {
+		var ok bool
+		if m.file, data, ok = x.needed(p, word{ref, p.at}); !ok {
+			return nil, fs.ErrNotExist
+		}
+		return data, nil
+	}
+	var err error
+	m.settings, err = etcdflags.Inspect(textsOf(p.args), etcdflags.Options{Environ: p.environ(), ReadFile: read})
+	if m.settings.File == "" || flagsOf(p.args)["config-file"] == nil {
+		p.readsEnvironment()
+	}
+	if m.settings.File == "" {
+		for _, name := range sortedKeys(p.env) {
+			if strings.HasPrefix(name, "ETCD_") && isTemplate(p.env[name].text) {
+				p.lacks(notResolved, "a template")
+			}
+		}
+		return true
+	}
+	if m.file == "" || !x.rendered(m.file, data) {
+		return false
+	}
+	docs, ok := x.documentsOf(m.file, data)
+	if ok && err != nil {
+		x.doubt(notRead, place{file: m.file}, strings.TrimPrefix(err.Error(), m.settings.File+": "))
+	}
+	if !ok || err != nil {
+		return false
+	}
+	m.sections(cmp.Or(append(docs, nil)...))
+	return true
+}
+
+// sections takes the TLS settings of a configuration file from where etcd reads them, and notes
+// those that are somewhere else.
+func (m *member) sections(doc *yaml.Node) {
+	const keys = "cert-file key-file client-cert-auth trusted-ca-file ca-file auto-tls"
+	flags := flagsOf(m.p.args)
+	for prefix, section := range map[string]string{"": "client-transport-security", "peer-": "peer-transport-security"} {
+		for key := range strings.FieldsSeq(keys) {
+			delete(m.settings.Set, prefix+key)
+		}
+		for k, v := range pairs(doc) {
+			name := strings.ToLower(k.Value)
+			if key, ok := strings.CutPrefix(name, prefix); ok && among(key, keys) {
+				m.ignored = append(m.ignored, ignored{name, place{m.file, k.Line}, "etcd reads " + key + " only below " + section})
+			}
+			for k, v := range pairs(v) {
+				key := strings.ToLower(k.Value)
+				if name == section && among(key, keys) {
+					m.settings.Set[prefix+key] = etcdflags.Setting{Value: textOf(v), Line: k.Line}
+				} else if name == section && among(strings.TrimPrefix(strings.ReplaceAll(key, "_", "-"), "peer-"), keys) {
+					m.ignored = append(m.ignored, ignored{prefix + strings.TrimPrefix(key, "peer-"), place{m.file, k.Line}, "etcd does not know the key " + key + " below " + section})
+				}
+			}
+		}
+		name := prefix + "client-cert-auth"
+		if w := cmp.Or(last(flags[name]), m.p.env[variableOf(name)]); w.text != "" {
+			m.ignored = append(m.ignored, ignored{name, w.at, "with a configuration file etcd ignores all flags and variables, also --" + name})
+		}
+	}
+}
+
+func variableOf(flag string) string {
+	return "ETCD_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
+}
+
+// get returns a setting with its place. If it is not set, its value is empty: every default that
+// is judged is off, or a loopback address.
+func (m *member) get(name string) (w word, set bool) {
+	s, ok := m.settings.Set[name]
+	switch {
+	case !ok || s.Value == "":
+		return word{"", m.p.at}, false
+	case s.Line > 0:
+		return word{s.Value, place{m.file, s.Line}}, true
+	case s.Variable != "":
+		return word{s.Value, m.p.env[s.Variable].at}, true
+	}
+	return word{s.Value, m.p.args[s.Arg].at}, true
+}
+
+// on returns the value of a switch, and whether it is known.
+func (m *member) on(name string) (on, known bool) {
+	w, set := m.get(name)
+	if text := strings.ToLower(w.text); m.file != "" && among(text, "yes y on no n off") {
+		return among(text, "yes y on"), true
+	}
+	on, err := strconv.ParseBool(w.text)
+	return on, m.x.decided(!set || err == nil, "--"+name, w)
+}
+
+// write returns lines that set flags, in the way in which this member is configured.
+func (m *member) write(pairs ...string) func(*Finding) {
+	var out []string
+	for i := 0; i+1 < len(pairs); i += 2 {
+		name, value := pairs[i], pairs[i+1]
+		switch {
+		case m.settings.File != "":
+			section := ""
+			if k, ok := strings.CutPrefix(name, "peer-"); ok {
+				section, name = "peer-transport-security.", k
+			} else if !strings.HasSuffix(name, "-urls") {
+				section = "client-transport-security."
+			}
+			out = append(out, section+name+": "+value)
+		case m.asVariable(name):
+			out = append(out, variableOf(name)+"="+value)
+		default:
+			out = append(out, "--"+name+"="+value)
+		}
+	}
+	return change(strings.Join(out, "  "))
+}
+
+// asVariable reports whether a flag is to be set by its variable: if it is now, or if it is not set, but the addresses that it belongs to are.
+// etcd does not start with a flag that is in its command line and in a variable.
+func (m *member) asVariable(name string) bool {
+	s, ok := m.settings.Set[name]
+	if !ok {
+		addresses := "listen-client-urls"
+		if strings.HasPrefix(name, "peer-") {
+			addresses = "listen-peer-urls"
+		}
+		s, ok = m.settings.Set[addresses]
+	}
+	if !ok {
+		return len(m.p.args) == 0
+	}
+	return s.Variable != ""
+}
+
+// withTLS returns a list of addresses with https in place of http, and without passwords.
+func withTLS(list string) string {
+	var out []string
+	for _, a := range addressesOf(list) {
+		if a.scheme == "http" {
+			a.scheme = "https"
+		}
+		out = append(out, a.String())
+	}
+	return strings.Join(out, ",")
+}
+
+// exposed returns the addresses of a flag that other hosts reach and that have no TLS, and whether
+// there are others with TLS.
+func (m *member) exposed(flag string, urls word) (plain []string, tls bool) {
+	for _, a := range addressesOf(urls.text) {
+		switch {
+		case !m.x.decided(among(a.scheme, "http https unix unixs"), "--"+flag, urls):
+		case a.local():
+		case a.scheme == "http":
+			plain = append(plain, a.String())
+		default:
+			tls = true
+		}
+	}
+	return plain, tls
+}
+
+// side judges the port for clients or the port for peers.
+func (m *member) side(prefix, side, who, file string, flags ...string) {
+	open, secured := false, place{}
+	for _, flag := range flags {
+		urls, _ := m.get(flag)
+		plain, tls := m.exposed(flag, urls)
+		if len(plain) > 0 {
+			open = true
+			m.x.add("etcd-"+side+"-plaintext", urls.at, who+" in plain text at "+strings.Join(plain, " and "),
+				m.write(flag, withTLS(urls.text), prefix+"cert-file", file+".crt", prefix+"key-file", file+".key", prefix+"client-cert-auth", "true", prefix+"trusted-ca-file", "CA.crt"))
+		}
+		if tls {
+			secured = urls.at
+		}
+	}
+	if cert, set := m.get("cert-file"); set && side == "client" && secured != (place{}) {
+		secured = cert.at
+	}
+	if secured != (place{}) && !m.authenticated(prefix, side, secured) || open {
+		for _, s := range m.ignored {
+			if strings.HasPrefix(s.name, "peer-") == (prefix != "") {
+				m.x.add("setting-ignored", s.at, s.why, m.write(prefix+"client-cert-auth", "true", prefix+"trusted-ca-file", "CA.crt"))
+			}
+		}
+	}
+}
+
+// authenticated judges who may connect to a side with TLS, and reports whether nothing is wrong.
+func (m *member) authenticated(prefix, side string, at place) bool {
+	trusted, ca := m.get(prefix + "trusted-ca-file")
+	removed, oldCA := m.get(prefix + "ca-file")
+	_, cert := m.get(prefix + "cert-file")
+	auto, autoKnown := m.on(prefix + "auto-tls")
+	auth, authKnown := m.on(prefix + "client-cert-auth")
+	set := m.write(prefix+"client-cert-auth", "true", prefix+"trusted-ca-file", "CA.crt")
+	oldRelease := m.p.program == "etcd2" || m.p.image.known && m.p.image.before(3, 4)
+	if oldCA && !oldRelease {
+		m.ignored = append(m.ignored, ignored{prefix + "ca-file", removed.at, prefix + "ca-file was removed in etcd 3.4: as a variable or in a file it is ignored, and with the flag etcd does not start"})
+	}
+	switch {
+	case !authKnown || !cert && !autoKnown || !m.x.decided(!mayBeEmpty(trusted.text), "--"+prefix+"trusted-ca-file", trusted):
+	case !cert && !auto: // etcd does not start like this: its certificate is named elsewhere
+		if len(m.p.missing) == 0 {
+			m.p.lacks(notRead, "another file (there is no --"+prefix+"cert-file here)")
+		}
+	case auth && ca && (cert || m.x.own), cert && oldCA && oldRelease:
+		return true
+	case len(m.p.missing) > 0:
+	case !cert:
+		if auth {
+			m.ignored = append(m.ignored, ignored{prefix + "client-cert-auth", m.place(prefix + "client-cert-auth"), "with --" + prefix + "auto-tls etcd discards --" + prefix + "client-cert-auth and the CA"})
+		}
+		m.x.add("etcd-"+side+"-auto-tls", m.place(prefix+"auto-tls"), "--"+prefix+"auto-tls encrypts with a certificate that nobody can verify, and lets everybody in")
+	case auth:
+		m.x.add("etcd-auth-public-cas", m.place(prefix+"client-cert-auth"), "--"+prefix+"client-cert-auth is set, but not --"+prefix+"trusted-ca-file", m.write(prefix+"trusted-ca-file", "CA.crt"))
+	case ca:
+		m.x.add("etcd-auth-implied", trusted.at, "--"+prefix+"trusted-ca-file is set, but not --"+prefix+"client-cert-auth", m.write(prefix+"client-cert-auth", "true"))
+	default:
+		m.x.add("etcd-"+side+"-no-auth", at, "the "+side+" port has TLS, but asks nobody for a certificate", set)
+	}
+	return false
+}
+
+func (m *member) place(name string) place {
+	w, _ := m.get(name)
+	return w.at
+}
+
+// files examines the certificates and keys that are at hand.
+func (m *member) files() {
+	for _, prefix := range []string{"", "peer-"} {
+		cert, _ := m.get(prefix + "cert-file")
+		key, _ := m.get(prefix + "key-file")
+		m.x.pair(m.p, cert, key, forServer)
+		bundle, _ := m.get(prefix + "trusted-ca-file")
+		m.x.pair(m.p, bundle, word{}, forTrust)
+	}
+}

@@ -1,0 +1,382 @@
+package doctor
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io/fs"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+	"holdfast.dev/holdfast/internal/base/userfile"
+)
+
+// rank orders the work: a file that names others is examined before them, so that they are judged
+// as a part of its process and not alone.
+type rank int
+
+const (
+	rankManifest rank = iota // also units
+	rankDockerfile
+	rankScript
+	rankEmbedded
+	rankSettings
+	rankLast
+	ranks
+)
+
+// later has a file examined in its turn, unless something has used it by then.
+func (x *exam) later(r rank, name string, examine func()) {
+	x.waiting[r] = append(x.waiting[r], func() {
+		if !x.used[name] {
+			examine()
+		}
+	})
+}
+
+// finish does the work that waits, and the work that this adds.
+func (x *exam) finish() {
+	for r := rank(0); r < ranks; r++ {
+		if len(x.waiting[r]) > 0 {
+			next := x.waiting[r][0]
+			x.waiting[r] = x.waiting[r][1:]
+			next()
+			r = -1
+		}
+	}
+}
+
+// maxFiles is the number of files and directories that are read below the named directories.
+const maxFiles = 20_000
+
+// files examines the named files, and all files below the named directories.
+func (x *exam) files() {
+	var all []string
+	asked, left := map[string]bool{}, maxFiles
+	for _, name := range x.o.Files {
+		name = filepath.Clean(name)
+		if info, err := x.stat(name); err != nil || !info.IsDir() {
+			all, asked[name] = append(all, name), true
+			continue
+		}
+		found := x.filesBelow(name, &left)
+		if len(found) == 0 {
+			x.doubt(nothingFound, place{file: name}, "this directory has no files")
+		}
+		all = append(all, found...)
+		x.give(name)
+	}
+	all = slices.DeleteFunc(all, func(name string) bool { return !x.give(name) })
+	for _, name := range all {
+		read := x.optional
+		if asked[name] {
+			read = x.open
+		} else if x.passedOver(name) {
+			continue
+		}
+		if data, ok := read(name); ok {
+			x.file(name, data, asked[name])
+		}
+	}
+	x.finish()
+}
+
+// give adds a name to those of the command line, and reports whether it is new.
+func (x *exam) give(name string) bool {
+	base := filepath.Base(name)
+	if slices.Contains(x.given[base], name) {
+		return false
+	}
+	x.given[base] = append(x.given[base], name)
+	return true
+}
+
+// filesBelow returns the regular files below a directory, and reports everything that it skips.
+func (x *exam) filesBelow(dir string, left *int) (names []string) {
+	for _, e := range x.entriesIn(dir) {
+		name := filepath.Join(dir, e.Name())
+		if *left--; *left < 0 {
+			if *left == -1 {
+				x.doubt(notRead, place{file: name}, fmt.Sprintf("more than %d files: this one and the following ones were skipped; name smaller directories", maxFiles))
+			}
+			return names
+		}
+		info, err := x.stat(name)
+		switch {
+		case among(e.Name(), ".git .hg .svn"):
+		case err != nil:
+			x.doubt(notRead, place{file: name}, reason(name, err))
+		case e.IsDir():
+			names = append(names, x.filesBelow(name, left)...)
+		case info.IsDir():
+			x.doubt(notRead, place{file: name}, "a link to a directory is not followed: name it too")
+		case info.Mode().IsRegular():
+			names = append(names, name)
+		case info.Mode()&fs.ModeNamedPipe != 0:
+			x.doubt(notRead, place{file: name}, "a pipe in a directory is not read: name it too")
+		}
+	}
+	return names
+}
+
+// passedOver reports whether a file of a directory is not examined, because of its name.
+// Documentation and pictures configure nothing. An archive may, and is reported.
+func (x *exam) passedOver(name string) bool {
+	ext := strings.ToLower(filepath.Ext(name))
+	if among(filepath.Base(name), "README LICENSE NOTICE CHANGELOG") {
+		return true
+	}
+	if among(ext, ".tgz .gz .tar .zip .xz .bz2 .zst") {
+		x.doubt(notRead, place{file: name}, "an archive is not read: unpack it")
+		return true
+	}
+	return among(ext, ".md .rst .adoc .html .pdf .png .jpg .jpeg .gif .svg .ico .webp .woff .woff2 .ttf .css .p12 .jks")
+}
+
+// entriesIn lists a directory if it exists, and reports any other error.
+func (x *exam) entriesIn(dir string) []fs.DirEntry {
+	entries, err := x.list(dir)
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		x.doubt(notRead, place{file: dir}, reason(dir, err))
+	}
+	return entries
+}
+
+// file examines a file in its turn. If that has no outcome, a file that the user has asked for or
+// that contains a setting of the system is reported.
+func (x *exam) file(name string, data []byte, asked bool) {
+	r, examine := x.readerOf(name, data, asked)
+	x.later(r, name, func() {
+		before := x.outcomes
+		examine()
+		if x.outcomes > before {
+			x.credit(name)
+		}
+		x.later(rankLast, name, func() {
+			if x.fruitful[name] {
+				return
+			}
+			if line := x.settingLine(data); line > 0 && x.parsed[name] == nil {
+				x.doubt(notUnderstood, place{name, line}, x.straySetting())
+			} else if asked && !x.isKubernetes(name) {
+				x.doubt(nothingFound, place{file: name}, "nothing of "+x.report.System+" in it: expected a unit, a manifest, a script, a configuration file or a certificate")
+			}
+		})
+	})
+}
+
+func (x *exam) straySetting() string {
+	return "this looks like a setting of " + x.report.System + ", but doctor found no command that uses it"
+}
+
+// isKubernetes reports whether a file has manifests. Those of a cluster are named together, also
+// if only some of them concern the system.
+func (x *exam) isKubernetes(name string) bool {
+	return slices.ContainsFunc(x.parsed[name], func(doc *yaml.Node) bool { return in(doc, "kind") != nil })
+}
+
+// settingLine returns the first line with a setting of the system that is no comment, or 0.
+func (x *exam) settingLine(data []byte) int {
+	number := 0
+	for line := range bytes.Lines(data) {
+		number++
+		if line = bytes.TrimSpace(line); !isComment(line) && x.signs.setting.Match(line) {
+			return number
+		}
+	}
+	return 0
+}
+
+func isComment(line []byte) bool {
+	return len(line) == 0 || line[0] == '#' || line[0] == ';' || bytes.HasPrefix(line, []byte("//"))
+}
+
+// firstLine returns the first line that is neither empty nor a comment.
+func firstLine(data []byte) string {
+	for line := range bytes.Lines(data) {
+		if line = bytes.TrimSpace(line); !isComment(line) {
+			return string(line)
+		}
+	}
+	return ""
+}
+
+var (
+	shebang   = regexp.MustCompile(`^#![^\n]*\b((ba|da|a|k|z)?sh|openrc-run)\b`)
+	fromLine  = regexp.MustCompile(`^(?i:FROM|ARG)[ \t]`)
+	yamlStart = regexp.MustCompile(`^(---|%YAML|- |-$|\{|\[|["']?[\w./<-]+["']?[ \t]*:([ \t]|$))`)
+	pemStart  = regexp.MustCompile(`(?m)^-----BEGIN `)
+)
+
+// readerOf chooses the reader of a file by its content, and by its name where that is ambiguous.
+func (x *exam) readerOf(name string, data []byte, asked bool) (rank, func()) {
+	ext, first := strings.ToLower(filepath.Ext(name)), firstLine(data)
+	_, inside := x.embedded[name]
+	structured := among(ext, ".yaml .yml .json")
+	script := shebang.Match(data) || among(ext, ".sh .bash")
+	switch c, isConsul := x.system.(consul); {
+	case isDER(data), isPEM(data) && !script && !isUnit(data) && x.settingLine(data) == 0 &&
+		(strings.HasPrefix(first, "-----BEGIN ") || !structured && pemStart.Match(data)):
+		return rankSettings, func() {
+			if asked || !inside && isCertificate(data) {
+				x.certificates(name, data, forItself)
+			}
+		}
+	case isUnit(data) && ext == ".conf":
+		return rankScript, func() { x.unit(name, data) } // a drop-in: its unit comes first
+	case isUnit(data):
+		return rankManifest, func() { x.unit(name, data) }
+	case fromLine.MatchString(first):
+		return rankDockerfile, func() { x.dockerfile(name, data) }
+	case isConsul && !script && c.isSettings(x, name, data, asked):
+		x.loose = append(x.loose, name)
+		return rankSettings, func() { c.together(x) }
+	case !shebang.Match(data) && isVariables(data):
+		return rankSettings, func() { x.variablesFile(name, data) }
+	case script:
+	case structured || yamlStart.MatchString(first) && !sectionLine.MatchString(first):
+		return x.yamlFile(name, data, asked || structured && !inside || x.settingLine(data) > 0)
+	case bytes.HasPrefix(data, []byte("#!")), inside && x.settingLine(data) == 0, !inside && (!asked || ext != "" && ext != ".txt"):
+		return rankLast, func() {}
+	}
+	return rankScript, func() { x.scriptFile(name, data, asked) }
+}
+
+func isCertificate(data []byte) bool {
+	return isDER(data) || bytes.Contains(data, []byte("CERTIFICATE-----"))
+}
+
+// runsCommand matches a line that begins with an assignment and continues with a command.
+var runsCommand = regexp.MustCompile(`(?m)^(export +)?\w+=("[^"\n]*"|'[^'\n]*'|[^\s"']*)[ \t]*(;|&&|[ \t][^\s#])|\$\(|` + "`")
+
+// isVariables reports whether a file consists of NAME=VALUE.
+func isVariables(data []byte) bool {
+	if !strings.Contains(firstLine(data), "=") && !sectionLine.MatchString(firstLine(data)) {
+		return false
+	}
+	all, other := definitionsOf("", data)
+	return other == 0 && len(all) > 0 && !slices.ContainsFunc(all, func(d definition) bool { return d.bare }) && !runsCommand.Match(data)
+}
+
+// variablesFile examines a file of variables that nothing at hand refers to.
+func (x *exam) variablesFile(name string, data []byte) {
+	if x.settingLine(data) > 0 && !x.rendered(name, data) {
+		return
+	}
+	p := x.hostProcess(place{name, 1})
+	all, _ := definitionsOf(name, data)
+	for _, d := range all {
+		p.set(d.name, word{interpolate(d.value.text, true, p.lookup), d.value.at})
+	}
+	x.system.variables(x, p)
+}
+
+// open reads a file that must be there and must not be empty.
+func (x *exam) open(name string) ([]byte, bool) {
+	data, err := x.content(name)
+	if err != nil {
+		x.doubt(notRead, place{file: name}, reason(name, err))
+		return nil, false
+	}
+	if len(bytes.TrimSpace(data)) == 0 {
+		x.later(rankLast, name, func() { x.doubt(notRead, place{file: name}, "the file is empty") })
+		return nil, false
+	}
+	return data, true
+}
+
+// optional reads a file if it exists and contains text. A masked unit is a link to /dev/null.
+func (x *exam) optional(name string) ([]byte, bool) {
+	_, read := x.contents[name]
+	if info, err := x.stat(name); !read && (errors.Is(err, fs.ErrNotExist) || err == nil && info.Mode()&fs.ModeDevice != 0) {
+		return nil, false
+	}
+	data, err := x.content(name)
+	if binary, ok := errors.AsType[*notText](err); ok && binary.foreign {
+		return nil, false
+	}
+	if err != nil {
+		x.doubt(notRead, place{file: name}, reason(name, err))
+	}
+	return data, err == nil && len(bytes.TrimSpace(data)) > 0
+}
+
+// hostFile examines a file of the host if it exists.
+func (x *exam) hostFile(path string) {
+	name := x.onHost(path)
+	if x.used[name] {
+		return
+	}
+	if data, ok := x.optional(name); ok {
+		x.file(name, data, false)
+	}
+}
+
+// hostDirectory examines the files of a directory of the host, as a kubelet reads its manifests.
+func (x *exam) hostDirectory(dir string) {
+	for _, f := range x.entriesIn(x.onHost(dir)) {
+		if !f.IsDir() && !strings.HasPrefix(f.Name(), ".") {
+			x.hostFile(filepath.Join(dir, f.Name()))
+		}
+	}
+}
+
+// reason returns an error's text without the name of the file, which stands beside it.
+func reason(name string, err error) string {
+	if p, ok := errors.AsType[*fs.PathError](err); ok {
+		return p.Err.Error()
+	}
+	return strings.Replace(err.Error(), name+" is", "the file is", 1)
+}
+
+// notText is the error about a file that cannot be converted to text.
+type notText struct {
+	error
+	foreign bool // neither its name nor its content suggests a configuration
+}
+
+func (x *exam) regular(name string) bool {
+	info, err := x.stat(name)
+	return err == nil && info.Mode().IsRegular()
+}
+
+// content reads a file as text, unless it is a certificate in DER. Only a file of the command line
+// may be a pipe: opening one that another file names could wait forever.
+func (x *exam) content(name string) ([]byte, error) {
+	if data, ok := x.contents[name]; ok {
+		return data, nil
+	}
+	if info, err := x.stat(name); err == nil && !info.Mode().IsRegular() && (info.Mode()&fs.ModeNamedPipe == 0 || !slices.Contains(x.o.Files, name)) {
+		return nil, errors.New("not a regular file")
+	}
+	raw, err := x.read(name)
+	if err != nil {
+		return nil, err
+	}
+	data := raw
+	if !isDER(raw) {
+		if data, err = userfile.Text(raw); err != nil {
+			configuration := among(strings.ToLower(filepath.Ext(name)), ".yaml .yml .json .hcl .conf .env .sh .service .socket .container") ||
+				!bytes.HasPrefix(raw, []byte("\x7fELF")) && x.signs.setting.Match(bytes.ReplaceAll(raw, []byte{0}, nil))
+			return nil, &notText{err, !configuration}
+		}
+	}
+	x.contents[name] = data
+	x.report.LookedAt = append(x.report.LookedAt, name)
+	return data, nil
+}
+
+// inner examines an embedded file in its turn, if it has to do with the system.
+func (x *exam) inner(name string) {
+	data := x.contents[name]
+	if x.signs.setting.Match(data) || x.signs.name.Match(data) || x.mentions(filepath.Base(name)) {
+		x.later(rankEmbedded, name, func() {
+			if x.spend(len(data), place{name, 1}) {
+				x.file(name, data, false)
+			}
+		})
+	}
+}

@@ -1,0 +1,167 @@
+package doctor
+
+import (
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"go.yaml.in/yaml/v3"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/contexts"
+)
+
+// holdfast examines members and agents of Holdfast. What a running member knows of itself is in `holdfast status`.
+type holdfast struct{}
+
+var holdfastSigns = signs{
+	program: regexp.MustCompile(`^holdfast$`),
+	name:    regexp.MustCompile(`(?i)holdfast`),
+	setting: regexp.MustCompile(`holdfast["',\s]+(server|etcd|consul["',\s]+agent)["',\s]+-|-insecure-allow-plaintext`),
+}
+
+func (holdfast) signs() signs { return holdfastSigns }
+
+func (holdfast) variables(*exam, *process) {}
+
+// owns recognizes the configuration file of `holdfast server`: by its name, or as a named file that
+// is in no other format.
+func (h holdfast) owns(x *exam, name string, doc *yaml.Node) (func(), bool) {
+	own := (slices.Contains(x.o.Files, name) || strings.HasPrefix(filepath.Base(name), "holdfast.")) && in(doc, "kind") == nil && !isCompose(doc)
+	return func() { h.settings(x, x.hostProcess(place{name, 1}), name, x.contents[name]) }, own
+}
+
+func (h holdfast) host(x *exam) {
+	x.hostUnits()
+	if name := x.onHost("/etc/holdfast/holdfast.yaml"); !x.used[name] {
+		if data, ok := x.optional(name); ok {
+			h.settings(x, x.hostProcess(place{name, 1}), name, data)
+		}
+	}
+	dirs := []string{x.onHost("/etc/holdfast"), x.onHost("/root/.config/holdfast"), x.onHost("/var/lib/holdfast/.config/holdfast")}
+	if dir, err := contexts.UserDir(); err == nil && x.o.Root == "" {
+		dirs = append(dirs, filepath.Join(dir, "holdfast"))
+	}
+	for _, dir := range dirs {
+		x.keysBelow(dir, 4)
+	}
+}
+
+// keysBelow examines who may read the keys in a directory.
+func (x *exam) keysBelow(dir string, depth int) {
+	if depth == 0 {
+		return
+	}
+	for _, f := range x.entriesIn(dir) {
+		name := filepath.Join(dir, f.Name())
+		if strings.Contains(f.Name(), "key") || strings.HasSuffix(name, ".kek") {
+			x.outcomes++
+		}
+		switch {
+		case f.IsDir():
+			x.keysBelow(name, depth-1)
+		case strings.HasSuffix(name, ".kek") || f.Name() == "sealing.key": // the latter is that of the packages
+			x.readable(place{file: name}, "the key that opens the data directory")
+		case strings.Contains(f.Name(), "key"):
+			x.readable(place{file: name}, "a client's private key")
+		}
+	}
+}
+
+// notInHoldfast are findings about settings that Holdfast refuses, does not have, or makes up for.
+var notInHoldfast = []string{"consul-acl-off", "consul-gossip-verify-off", "consul-verify-outgoing-off", "etcd-auth-implied", "etcd-auth-public-cas"}
+
+// judge examines a command of holdfast.
+func (h holdfast) judge(x *exam, p *process) {
+	x.own = true
+	defer func() { x.own = false }()
+	if len(p.args) == 0 {
+		return
+	}
+	command, reported := p.args[0].text, 0
+	switch p.program, p.args = command, p.args[1:]; {
+	case command == "etcd":
+		etcd{}.judge(x, p)
+		reported = len(p.missing)
+	case command == "consul":
+		consul{}.judge(x, p)
+		reported = len(p.missing)
+	case unresolved(command):
+		p.lacks(notResolved, variableName(command))
+		fallthrough
+	default:
+		x.outcomes++
+		p.resolveArguments()
+		p.readsEnvironment()
+	}
+	p.missing = p.missing[reported:]
+	defer x.reportGaps(p, "this command")
+	for i, w := range p.args {
+		name, value, hasValue := strings.Cut(strings.TrimLeft(w.text, "-"), "=")
+		if !strings.HasPrefix(w.text, "-") {
+			continue
+		}
+		if !hasValue && i+1 < len(p.args) {
+			value = p.args[i+1].text
+		}
+		switch name {
+		case "join":
+			if value != "" && !unresolved(value) {
+				x.add("secret-in-arguments", w.at, "a join token is an argument of the command", change("--join-file=FILE"))
+			}
+		case "insecure-allow-plaintext":
+			x.add("holdfast-plaintext-allowed", w.at, "this agent may speak in plain text to other hosts")
+		case "seal-kek":
+			h.sealingKey(x, p, word{value, w.at})
+		case "encryption-provider-config":
+			if file, doc := x.referenced(p, word{value, w.at}); doc != nil {
+				kubernetes{}.encryption(x, file, doc)
+			}
+		case "config":
+			if command != "server" {
+				continue
+			}
+			if file, data, ok := x.needed(p, word{value, w.at}); ok {
+				h.settings(x, p, file, data)
+			}
+		}
+	}
+	if w, ok := p.env["HOLDFAST_JOIN"]; ok && w.text != "" && !p.view.inside {
+		x.add("secret-in-arguments", w.at, "a join token is in the unit's environment, which every account can read", change("--join-file=FILE"))
+	}
+}
+
+// sealingKey examines the place of the key that opens the data directory.
+func (h holdfast) sealingKey(x *exam, p *process, w word) {
+	kind, at, _ := strings.Cut(w.text, ":")
+	switch kind {
+	case "file", "passphrase-file", "recovery-file":
+		x.secret(p, word{at, w.at}, "the key that opens the data directory")
+	case "env":
+		if v, ok := p.env[at]; ok && !p.view.inside {
+			x.add("secret-in-arguments", v.at, "the sealing key is in the unit's environment, which every account can read", change("LoadCredentialEncrypted=holdfast:FILE  and  --seal-kek=credential:holdfast"))
+		}
+	}
+}
+
+// quotedValue finds values in errors of the YAML parser. They may be secrets.
+var quotedValue = regexp.MustCompile("`[^`]*`")
+
+// settings examines the configuration file of `holdfast server`.
+func (h holdfast) settings(x *exam, p *process, name string, data []byte) {
+	x.outcomes++
+	c := config.Server()
+	if err := c.Read(data); err != nil {
+		x.doubt(notRead, place{file: name}, quotedValue.ReplaceAllString(err.Error(), "a value"))
+		return
+	}
+	if _, err := c.Validate(); err != nil {
+		x.doubt(notRead, place{file: name}, err.Error()+": `holdfast server` does not start with this file")
+	}
+	if c.Join != "" {
+		x.readable(place{file: name}, "the join token")
+	}
+	if c.Seal.KEK != "" {
+		h.sealingKey(x, p, word{c.Seal.KEK, place{file: name}})
+	}
+}

@@ -1,0 +1,105 @@
+package kmsapi
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/status"
+	kms "k8s.io/kms/apis/v2"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/pki/authority"
+)
+
+// Backend is the client of the members, to which the plugin forwards requests.
+type Backend interface {
+	Status(ctx context.Context) (authority.KeyStatus, error)
+	Encrypt(ctx context.Context, plain []byte) (authority.Sealed, error)
+	Decrypt(ctx context.Context, sealed authority.Sealed) ([]byte, error)
+}
+
+// NewPlugin returns a gRPC server that serves Kubernetes' KMS v2 with b. It stores nothing.
+func NewPlugin(b Backend, log *slog.Logger) *grpc.Server {
+	s := grpc.NewServer(grpc.MaxRecvMsgSize(maxMessage), grpc.MaxConcurrentStreams(1000))
+	kms.RegisterKeyManagementServiceServer(s, &plugin{backend: b, log: log})
+	return s
+}
+
+type plugin struct {
+	kms.UnsafeKeyManagementServiceServer
+	backend Backend
+	log     *slog.Logger
+}
+
+// maxMessage is much larger than any message that the protocol allows.
+const maxMessage = 64 << 10
+
+// protocolVersion is KMS v2's own.
+const protocolVersion = "v2"
+
+// Status returns the current key. While the cluster cannot be reached, it returns the reason as an error.
+func (p *plugin) Status(ctx context.Context, _ *kms.StatusRequest) (*kms.StatusResponse, error) {
+	s, err := p.backend.Status(ctx)
+	if err != nil {
+		return nil, p.outward("status", "", err)
+	}
+	return &kms.StatusResponse{Version: protocolVersion, Healthz: "ok", KeyId: s.KeyID}, nil
+}
+
+// Encrypt encrypts with the current key.
+func (p *plugin) Encrypt(ctx context.Context, r *kms.EncryptRequest) (*kms.EncryptResponse, error) {
+	sealed, err := p.backend.Encrypt(ctx, r.GetPlaintext())
+	if err != nil {
+		return nil, p.outward("encrypt", r.GetUid(), err)
+	}
+	return &kms.EncryptResponse{Ciphertext: sealed.Ciphertext, KeyId: sealed.KeyID}, nil
+}
+
+// Decrypt decrypts with any key that the cluster has had.
+func (p *plugin) Decrypt(ctx context.Context, r *kms.DecryptRequest) (*kms.DecryptResponse, error) {
+	if len(r.GetAnnotations()) > 0 {
+		return nil, p.outward("decrypt", r.GetUid(), authority.ErrCiphertext.WithHint("it has annotations, but this cluster never adds any"))
+	}
+	plain, err := p.backend.Decrypt(ctx, authority.Sealed{KeyID: r.GetKeyId(), Ciphertext: r.GetCiphertext()})
+	if err != nil {
+		return nil, p.outward("decrypt", r.GetUid(), err)
+	}
+	return &kms.DecryptResponse{Plaintext: plain}, nil
+}
+
+// outward logs an error with the uid that Kubernetes gave the request, and converts it to a gRPC status.
+func (p *plugin) outward(what, uid string, err error) error {
+	f := fault.From(err)
+	p.log.Warn("a request of the API server failed", "request", what, "uid", uid, "error", err)
+	text := err.Error()
+	if f.Hint != "" {
+		text = fmt.Sprintf("%s (%s)", text, f.Hint)
+	}
+	return status.Error(codeOf(f.Kind), text)
+}
+
+func codeOf(k fault.Kind) codes.Code {
+	switch k {
+	case fault.Invalid, fault.OutOfRange:
+		return codes.InvalidArgument
+	case fault.NotFound:
+		return codes.NotFound
+	case fault.Conflict:
+		return codes.FailedPrecondition
+	case fault.Denied:
+		return codes.PermissionDenied
+	case fault.Unauthenticated:
+		return codes.Unauthenticated
+	case fault.Exhausted:
+		return codes.ResourceExhausted
+	case fault.Unavailable:
+		return codes.Unavailable
+	case fault.Unsupported:
+		return codes.Unimplemented
+	case fault.Internal, fault.Corrupt:
+	}
+	return codes.Internal
+}

@@ -1,0 +1,148 @@
+package kmsapi
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"syscall"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+)
+
+// ErrSocketInUse is returned for a socket on which another process listens.
+var ErrSocketInUse = fault.New(fault.Conflict, "somebody listens on the socket already")
+
+// ParseSocket parses the address of a KMS plugin in the syntax of an encryption configuration: unix:///PATH, or unix:///@NAME for a socket in
+// Linux' abstract namespace. The result is an address for package net.
+func ParseSocket(endpoint string) (address string, err error) {
+	rest, ok := strings.CutPrefix(endpoint, "unix://")
+	if !ok || rest == "" {
+		return "", fmt.Errorf("%q: expected unix:///PATH or unix:///@NAME", endpoint)
+	}
+	if name, ok := strings.CutPrefix(rest, "/@"); ok {
+		rest = "@" + name
+	}
+	if rest == "@" || rest == "/" || rest[0] != '/' && rest[0] != '@' {
+		return "", fmt.Errorf("%q: expected unix:///PATH or unix:///@NAME", endpoint)
+	}
+	return rest, nil
+}
+
+// Listen opens the socket, with its directory, and only its owner can connect. It replaces a socket file on which no process listens any more, but no other file.
+// Abstract names have no permissions, so there Listen accepts only connections from root and from the user of this process.
+func Listen(ctx context.Context, address string) (net.Listener, error) {
+	var config net.ListenConfig
+	if address[0] == '@' {
+		l, err := config.Listen(ctx, "unix", address)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", address, inUse(err))
+		}
+		return &ownListener{Listener: l}, nil
+	}
+	if err := os.MkdirAll(filepath.Dir(address), 0o755); err != nil { // /run is empty after a boot
+		return nil, fmt.Errorf("cannot make a socket in %s: %w", filepath.Dir(address), rootCause(err))
+	}
+	if err := clearStale(ctx, address); err != nil {
+		return nil, err
+	}
+	// Create the socket under another name, restrict its permissions, and then rename it, so that other users can never connect.
+	own := fmt.Sprintf("%s.%d", address, os.Getpid())
+	if err := os.Remove(own); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return nil, err
+	}
+	l, err := config.Listen(ctx, "unix", own)
+	if err != nil {
+		return nil, fmt.Errorf("cannot make a socket in %s: %w", filepath.Dir(address), rootCause(err))
+	}
+	l.(*net.UnixListener).SetUnlinkOnClose(false)
+	if err := errors.Join(os.Chmod(own, 0o600), os.Rename(own, address)); err != nil {
+		return nil, errors.Join(err, l.Close(), os.Remove(own))
+	}
+	return &pathListener{Listener: l, path: address}, nil
+}
+
+// rootCause returns the system's error without the temporary name of the socket.
+func rootCause(err error) error {
+	var errno syscall.Errno
+	if errors.As(err, &errno) {
+		return errno
+	}
+	return err
+}
+
+// inUse replaces the system's error for an address in use by ErrSocketInUse.
+func inUse(err error) error {
+	if strings.Contains(err.Error(), "address already in use") {
+		return ErrSocketInUse
+	}
+	return err
+}
+
+// clearStale returns an error unless path is free or has a socket file on which no process listens.
+func clearStale(ctx context.Context, path string) error {
+	info, err := os.Lstat(path)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil
+	case err != nil:
+		return err
+	case info.Mode().Type() != fs.ModeSocket:
+		return fault.New(fault.Conflict, "what is there is not a socket").WithHint("%s is not changed", path)
+	}
+	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
+	defer cancel()
+	var d net.Dialer
+	conn, err := d.DialContext(ctx, "unix", path)
+	if err == nil {
+		return errors.Join(ErrSocketInUse.WithHint("%s: another `holdfast kms` or plugin serves it; stop that first", path), conn.Close())
+	}
+	if !strings.Contains(err.Error(), "connection refused") {
+		return fmt.Errorf("%s exists, and it is unknown whether another process serves it: %w", path, err)
+	}
+	return nil // the rename replaces it
+}
+
+// pathListener removes its socket file when it is closed, unless another process has replaced the file.
+type pathListener struct {
+	net.Listener
+	path string
+}
+
+// Close implements net.Listener.
+func (l *pathListener) Close() error {
+	err := l.Listener.Close()
+	var d net.Dialer
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	if conn, dialErr := d.DialContext(ctx, "unix", l.path); dialErr == nil {
+		return errors.Join(err, conn.Close()) // the file belongs to another process now
+	}
+	if rmErr := os.Remove(l.path); rmErr != nil && !errors.Is(rmErr, fs.ErrNotExist) {
+		return errors.Join(err, rmErr)
+	}
+	return err
+}
+
+// ownListener accepts only connections from root and from the user of this process.
+type ownListener struct{ net.Listener }
+
+// Accept implements net.Listener.
+func (l *ownListener) Accept() (net.Conn, error) {
+	for {
+		conn, err := l.Listener.Accept()
+		if err != nil {
+			return nil, err
+		}
+		uid, err := peerUser(conn)
+		if err == nil && (uid == 0 || int(uid) == os.Getuid()) {
+			return conn, nil
+		}
+		conn.Close() //nolint:errcheck // the connection is refused
+	}
+}

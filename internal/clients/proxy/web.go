@@ -1,0 +1,137 @@
+package proxy
+
+import (
+	"context"
+	"crypto/tls"
+	"encoding/json"
+	"fmt"
+	"net"
+	"net/http"
+	"net/http/httputil"
+	"net/url"
+	"slices"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/listeners"
+)
+
+// handOver has the requests of a connection read: to tell a client why it is refused, or to decide about each. Clients of other protocols than
+// HTTP/1.1 are only disconnected: there is no word that all of them know. docker's client negotiates none.
+func (p *Proxy) handOver(ctx context.Context, c net.Conn) {
+	if t, ok := c.(*tls.Conn); ok && slices.Contains([]string{"http/1.1", ""}, t.ConnectionState().NegotiatedProtocol) {
+		select {
+		case p.web <- c:
+			return
+		case <-ctx.Done():
+		}
+	}
+	c.Close()
+}
+
+type connKey struct{}
+
+func (p *Proxy) newWebServer() *http.Server {
+	transport := &http.Transport{
+		DisableCompression: true,
+		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return (&net.Dialer{Timeout: dialLimit}).DialContext(ctx, p.o.Network, p.o.Address)
+		},
+	}
+	service := &httputil.ReverseProxy{
+		Rewrite:       func(r *httputil.ProxyRequest) { r.SetURL(&url.URL{Scheme: "http", Host: "localhost"}) },
+		Transport:     transport,
+		FlushInterval: -1, // events and logs are to be seen when they come
+		ErrorLog:      listeners.Quiet(p.o.Log),
+		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {
+			if r.Context().Err() == nil {
+				p.o.Log.Warn("the service behind the proxy does not answer", "error", err)
+			}
+			say(w, http.StatusBadGateway, errService)
+		},
+	}
+	return &http.Server{
+		ErrorLog: listeners.Quiet(p.o.Log), ReadHeaderTimeout: 10 * time.Second, IdleTimeout: 2 * time.Minute,
+		ConnContext: func(ctx context.Context, c net.Conn) context.Context { return context.WithValue(ctx, connKey{}, c) },
+		Handler: http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+			user, ok := p.admit(w, r)
+			if !ok {
+				return
+			}
+			if r.Method != http.MethodGet && r.Method != http.MethodHead { // a query may contain secrets, such as build arguments
+				p.o.Log.Info("allowed", "user", user, "method", r.Method, "uri", r.URL.EscapedPath())
+			}
+			if hijacks(r) {
+				p.passHijacking(w, r)
+			} else {
+				service.ServeHTTP(w, r)
+			}
+		}),
+	}
+}
+
+var (
+	errService = fault.New(fault.Unavailable, "the service behind the proxy does not answer")
+	errRules   = fault.New(fault.Denied, "the rules of the proxy do not allow this")
+)
+
+// admit decides about a request, and answers those that it refuses.
+func (p *Proxy) admit(w http.ResponseWriter, r *http.Request) (user string, ok bool) {
+	c, _ := r.Context().Value(connKey{}).(net.Conn)
+	live, ok := authn.Inspect(c)
+	if !ok {
+		say(w, http.StatusForbidden, errRules)
+		return "", false
+	}
+	user = live.Subject.CommonName
+	if err := p.good(live); err != nil {
+		say(w, http.StatusServiceUnavailable, err)
+		return user, false
+	}
+	if p.o.Allow == nil { // the connection came here because it was refused, for a reason that is over
+		say(w, http.StatusServiceUnavailable, errService.WithHint("try again"))
+		return user, false
+	}
+	if !p.o.Allow(user, r.Method, r.RequestURI) {
+		p.o.Log.Warn("refused a request", "user", user, "method", r.Method, "uri", r.URL.EscapedPath())
+		say(w, http.StatusForbidden, errRules.WithHint("%s, %s %s", user, r.Method, r.URL.EscapedPath()))
+		return user, false
+	}
+	return user, true
+}
+
+// say refuses a request with the reason, as JSON that docker's client shows.
+func say(w http.ResponseWriter, status int, err error) {
+	reason := err.Error()
+	if hint := fault.From(err).Hint; hint != "" {
+		reason = fmt.Sprintf("%s (%s)", reason, hint)
+	}
+	w.Header().Set("Content-Type", "application/json")
+	w.Header().Set("Connection", "close")
+	w.WriteHeader(status)
+	json.NewEncoder(w).Encode(map[string]string{"message": "holdfast proxy: " + reason}) //nolint:errcheck // the client is gone
+}
+
+// handed is a listener for connections that were accepted before.
+type handed struct {
+	conns chan net.Conn
+	ctx   context.Context //nolint:containedctx // ends with Serve
+	addr  net.Addr
+}
+
+// Accept implements net.Listener.
+func (h handed) Accept() (net.Conn, error) {
+	select {
+	case c := <-h.conns:
+		return c, nil
+	case <-h.ctx.Done():
+		return nil, net.ErrClosed
+	}
+}
+
+// Close implements net.Listener.
+func (h handed) Close() error { return nil }
+
+// Addr implements net.Listener.
+func (h handed) Addr() net.Addr { return h.addr }

@@ -1,0 +1,269 @@
+package agent
+
+import (
+	"context"
+	"fmt"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/store/catalog"
+)
+
+// check is one local check. Its definition never changes; the other fields are guarded by Agent.mu.
+type check struct {
+	def   *CheckDefinition
+	local bool // from the configuration
+	c     catalog.Check
+
+	seen      bool        // the status is a result of the check; otherwise it is only the initial one
+	kept      observation // the stored result
+	dead      time.Time   // since when all results were critical; zero: the last was not, or there is none since the registration or the start
+	lateUntil time.Time   // when a changed output has to be written to the catalog; zero: there is none
+	expires   time.Time   // of a TTL check
+	synced    bool
+	rev       uint64 // counts changes of c, so that a write can tell whether it wrote the newest
+
+	successes, failures int // in a row
+
+	cancel context.CancelFunc // ends the check's goroutine; nil: there is none
+	beat   chan struct{}      // TTL: an update came; holds at most one
+}
+
+func (c *check) touch() {
+	c.synced = false
+	c.rev++
+}
+
+// probe does a check once.
+type probe func(ctx context.Context) (status, output string)
+
+// startLocked starts the goroutine of a check if the agent is running and the check has none yet.
+func (a *Agent) startLocked(c *check) {
+	if a.mu.running == nil || c.cancel != nil || c.c.Type == typeMaintenance {
+		return
+	}
+	ctx, cancel := context.WithCancel(a.mu.running)
+	c.cancel = cancel
+	switch c.c.Type {
+	case typeTTL:
+		c.beat = make(chan struct{}, 1)
+		if c.expires.IsZero() {
+			c.expires = a.o.Now().Add(time.Duration(c.def.TTL))
+		}
+		a.runners.Go(func() { a.runTTL(ctx, c) })
+	case typeAlias:
+		a.runners.Go(func() { a.runAlias(ctx, c) })
+	default:
+		p := a.probe(c.def)
+		a.runners.Go(func() { a.runProbe(ctx, c, p) })
+	}
+}
+
+func (a *Agent) stopLocked(c *check) {
+	if c.cancel != nil {
+		c.cancel()
+		c.cancel = nil
+	}
+}
+
+// runProbe calls the probe once per interval. It begins after a random part of the first interval, so that checks that were registered
+// together do not run together.
+func (a *Agent) runProbe(ctx context.Context, c *check, p probe) {
+	interval := max(time.Duration(c.def.Interval), minInterval)
+	t := time.NewTimer(a.stagger(interval))
+	defer t.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-t.C:
+		}
+		status, output := p(ctx)
+		if ctx.Err() != nil {
+			return
+		}
+		a.judge(c, status, output)
+		t.Reset(interval)
+	}
+}
+
+// judge counts a result, and changes the status after enough equal results in a row.
+func (a *Agent) judge(c *check, status, output string) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	enough := true
+	if status == Passing || status == Warning {
+		c.successes++
+		c.failures = 0
+		if c.successes < c.def.SuccessBeforePassing && c.c.Status != status {
+			status, enough = c.c.Status, false
+		}
+	} else {
+		c.failures++
+		c.successes = 0
+		warn := c.def.FailuresBeforeWarning
+		if warn == 0 {
+			warn = c.def.FailuresBeforeCritical
+		}
+		if c.failures < c.def.FailuresBeforeCritical {
+			status, enough = c.c.Status, false
+			if c.failures >= warn && status != Critical {
+				status, enough = Warning, true
+			}
+		}
+	}
+	a.reportLocked(c, status, output, enough)
+}
+
+// reportLocked sets the result of a check. A changed status is written to the catalog at once, and a changed output after UpdateInterval. If
+// enough is false, there were not enough results in a row yet, and status is the former one.
+func (a *Agent) reportLocked(c *check, status, output string, enough bool) {
+	if a.mu.checks[c.def.ID] != c {
+		return
+	}
+	if a.noteLocked(c, status, cut(output, c.def.OutputMaxSize)) {
+		a.wake()
+	}
+	if enough {
+		a.seeLocked(c)
+		a.mu.unkept.say(a.o.Log, a.keepSeen(c, false), true, "the results of checks cannot be stored; after a restart they begin with older results",
+			"the results of checks are stored again")
+	}
+}
+
+// noteLocked stores the result in c and reports whether the sync loop has something to write.
+func (a *Agent) noteLocked(c *check, status, output string) bool {
+	if c.c.Status == status && c.c.Output == output {
+		return false
+	}
+	now := a.o.Now()
+	same := c.c.Status == status
+	c.c.Status, c.c.Output = status, output
+	c.rev++
+	a.changedLocked()
+	if same {
+		if a.o.UpdateInterval == 0 || !c.seen && status != Passing { // write the reason at once why a new service does not become healthy
+			c.synced = false
+		} else if c.synced && c.lateUntil.IsZero() {
+			c.lateUntil = now.Add(a.o.UpdateInterval/2 + a.stagger(a.o.UpdateInterval))
+		}
+		return true
+	}
+	c.lateUntil, c.synced = time.Time{}, false
+	a.o.Log.Info("a check changed", "check", c.def.ID, "service", c.def.ServiceID, "status", status)
+	return true
+}
+
+// cut returns the beginning of an output that is too long, with a note about its size.
+func cut(output string, size int) string {
+	size = keptOutput(size)
+	if len(output) <= size {
+		return output
+	}
+	return fmt.Sprintf("%s ... (captured %d of %d bytes)", output[:size], size, len(output))
+}
+
+// UpdateTTL reports the status of a TTL check, which also starts its TTL again. status is passing, warning or critical.
+func (a *Agent) UpdateTTL(ctx context.Context, id, status, output string) error {
+	if !validStatus(status) {
+		return invalid("Invalid check status: '%s'", status)
+	}
+	a.mu.Lock()
+	c, ok := a.mu.checks[id]
+	if !ok {
+		a.mu.Unlock()
+		return unknownCheck(id)
+	}
+	if c.c.Type != typeTTL {
+		a.mu.Unlock()
+		return &Error{Kind: fault.NotFound, Text: fmt.Sprintf("CheckID %q does not have associated TTL", id)}
+	}
+	before := c.c.Status
+	a.noteLocked(c, status, cut(output, c.def.OutputMaxSize))
+	c.expires = a.o.Now().Add(time.Duration(c.def.TTL))
+	select {
+	case c.beat <- struct{}{}:
+	default:
+	}
+	a.seeLocked(c)
+	err := a.keepSeen(c, false)
+	a.mu.Unlock()
+	if err != nil {
+		a.wake() // the result is used although it could not be stored
+		return err
+	}
+	if before != status {
+		a.syncNow(ctx)
+	} else {
+		a.wake()
+	}
+	return nil
+}
+
+// runTTL makes a TTL check critical if no update comes in time.
+func (a *Agent) runTTL(ctx context.Context, c *check) {
+	a.mu.Lock()
+	left := c.expires.Sub(a.o.Now())
+	a.mu.Unlock()
+	t := time.NewTimer(max(left, 0))
+	defer t.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-c.beat:
+		case <-t.C:
+		}
+		a.mu.Lock()
+		left, output := c.expires.Sub(a.o.Now()), c.c.Output
+		expired := left <= 0 && a.mu.checks[c.def.ID] == c
+		if expired {
+			c.expires = a.o.Now().Add(time.Duration(c.def.TTL)) // only so that the timer does not fire again at once
+			left = time.Duration(c.def.TTL)
+			if c.c.Status != Critical {
+				a.noteLocked(c, Critical, cut(ttlExpired(output), c.def.OutputMaxSize))
+				a.wake()
+			}
+			a.seeLocked(c) // not stored: after a restart the stored expiry time has the same effect
+		}
+		a.mu.Unlock()
+		t.Reset(max(left, 0))
+	}
+}
+
+func ttlExpired(output string) string {
+	if output == "" {
+		return "TTL expired"
+	}
+	return "TTL expired (last output before timeout follows): " + output
+}
+
+// reapCritical deregisters services whose checks have been critical for longer than they allow. The initial status does not count, so that a
+// service is not removed before it was checked.
+func (a *Agent) reapCritical(ctx context.Context) {
+	t := time.NewTicker(a.o.ReapInterval)
+	defer t.Stop()
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-t.C:
+		}
+		a.mu.Lock()
+		doomed := map[string]string{}
+		for id, c := range a.mu.checks {
+			after := max(time.Duration(c.def.DeregisterCriticalServiceAfter), minDeregisterAfter)
+			if c.def.DeregisterCriticalServiceAfter != 0 && c.def.ServiceID != "" && !c.dead.IsZero() && a.o.Now().Sub(c.dead) > after {
+				doomed[c.def.ServiceID] = id
+			}
+		}
+		for id, check := range doomed {
+			err := a.dropServiceLocked(id)
+			a.o.Log.Info("a service is deregistered because its check stayed critical", "service", id, "check", check, "error", err)
+		}
+		a.mu.Unlock()
+		if len(doomed) > 0 {
+			a.wake()
+		}
+	}
+}

@@ -1,0 +1,253 @@
+package agent
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+)
+
+// index lists the stored definitions, so that Store needs no method to list documents.
+type index struct {
+	Services   []string
+	Checks     []string
+	Configured []string // checks of the configuration: only their results are stored
+}
+
+const indexName = "agent-index"
+
+func keptName(kind, id string) string {
+	sum := sha256.Sum256([]byte(id))
+	return "agent-" + kind + "-" + hex.EncodeToString(sum[:16])
+}
+
+func (a *Agent) save(name string, v any) error {
+	data, err := json.Marshal(v)
+	if err == nil {
+		err = a.o.Store.Save(name, data)
+	}
+	if err != nil {
+		return notKept(err)
+	}
+	return nil
+}
+
+func notKept(err error) error {
+	return fmt.Errorf("storing the registration: %w", errors.Join(err, fault.New(fault.Unavailable, "the agent cannot store registrations").
+		WithHint("see the agent's log, and check its data directory")))
+}
+
+// restored decodes a document; ok is false if there is none.
+func (a *Agent) restored(name string, into any) (ok bool, err error) {
+	data, ok, err := a.o.Store.Load(name)
+	if err != nil || !ok {
+		return false, err
+	}
+	if err := json.Unmarshal(data, into); err != nil {
+		return false, fmt.Errorf("document %s: %w", name, err)
+	}
+	return true, nil
+}
+
+// keepService stores a service. It is called before the service is used.
+func (a *Agent) keepService(s *service) error {
+	old := a.mu.services[s.s.ID]
+	if err := a.save(keptName("service", s.s.ID), s.def); err != nil {
+		return err
+	}
+	if old != nil && !old.local {
+		return nil
+	}
+	return a.saveIndex(func(i *index) { i.Services = append(i.Services, s.s.ID) })
+}
+
+func (a *Agent) keepCheck(c *check) error {
+	old := a.mu.checks[c.def.ID]
+	if err := a.save(keptName("check", c.def.ID), c.def); err != nil {
+		return err
+	}
+	if old != nil && !old.local {
+		return nil
+	}
+	return a.saveIndex(func(i *index) { i.Checks = append(i.Checks, c.def.ID) })
+}
+
+// saveIndex stores the index with a change.
+func (a *Agent) saveIndex(change func(*index)) error {
+	var i index
+	for id, s := range a.mu.services {
+		if !s.local {
+			i.Services = append(i.Services, id)
+		}
+	}
+	for id, c := range a.mu.checks {
+		if c.local {
+			i.Configured = append(i.Configured, id)
+		} else {
+			i.Checks = append(i.Checks, id)
+		}
+	}
+	i.Services = append(i.Services, a.dormant.Services...)
+	i.Checks = slices.Concat(i.Checks, a.dormant.Checks, a.orphans)
+	change(&i)
+	for _, list := range []*[]string{&i.Services, &i.Checks, &i.Configured} {
+		slices.Sort(*list)
+		*list = slices.Compact(*list)
+	}
+	return a.save(indexName, i)
+}
+
+// forgetService removes the stored definition of a service, if there is one.
+func (a *Agent) forgetService(id string) error {
+	if s := a.mu.services[id]; s == nil || s.local {
+		return nil
+	}
+	if err := a.saveIndex(func(i *index) { i.Services = slices.DeleteFunc(i.Services, func(s string) bool { return s == id }) }); err != nil {
+		return err
+	}
+	return a.forget("service", id)
+}
+
+// forgetCheck removes the stored definition and result of a check.
+func (a *Agent) forgetCheck(id string) error {
+	if err := a.forgetDefinition(id); err != nil {
+		return err
+	}
+	return a.forget(seenKind, id)
+}
+
+// forgetDefinition removes the stored definition of a check, but not its result.
+func (a *Agent) forgetDefinition(id string) error {
+	if c := a.mu.checks[id]; c == nil || c.local {
+		return nil
+	}
+	if err := a.saveIndex(func(i *index) { i.Checks = slices.DeleteFunc(i.Checks, func(s string) bool { return s == id }) }); err != nil {
+		return err
+	}
+	return a.forget("check", id)
+}
+
+func (a *Agent) forget(kind, id string) error {
+	if err := a.o.Store.Delete(keptName(kind, id)); err != nil {
+		return notKept(err)
+	}
+	return nil
+}
+
+// restoreAll loads the services and checks that were registered at run time before the last stop, and those of the configuration.
+func (a *Agent) restoreAll() error {
+	var before index
+	if _, err := a.restored(indexName, &before); err != nil {
+		return fmt.Errorf("loading the registrations of this agent: %w", err)
+	}
+	if err := a.load(before); err != nil {
+		return err
+	}
+	if err := a.configure(a.o.Services, a.o.Checks); err != nil {
+		return err
+	}
+	for _, id := range a.orphans {
+		a.o.Log.Warn("a check that was registered before is left out: its service is not there", "check", id)
+	}
+	changed := false
+	for _, id := range before.Configured {
+		if a.mu.checks[id] == nil {
+			changed = true
+			if err := a.forget(seenKind, id); err != nil {
+				return err
+			}
+		}
+	}
+	for id, c := range a.mu.checks {
+		changed = changed || c.local && !slices.Contains(before.Configured, id)
+	}
+	if !changed {
+		return nil
+	}
+	return a.saveIndex(func(*index) {})
+}
+
+// load loads the services and checks that were registered at run time before the last stop. Those that the options no longer allow (scripts)
+// are skipped with a warning, but remain stored.
+func (a *Agent) load(i index) error {
+	for _, id := range i.Services {
+		var def ServiceDefinition
+		ok, err := a.restored(keptName("service", id), &def)
+		if err != nil {
+			return fmt.Errorf("loading the registrations of this agent: %w", err)
+		}
+		if !ok {
+			continue
+		}
+		s, _, err := a.service(def, false)
+		if err != nil {
+			a.o.Log.Warn("a service that was registered before is left out", "service", id, "error", err)
+			a.dormant.Services = append(a.dormant.Services, id)
+			continue
+		}
+		a.mu.services[id] = &service{def: def, s: *s}
+	}
+	for _, id := range i.Checks {
+		if err := a.loadCheck(id); err != nil {
+			return fmt.Errorf("loading the registrations of this agent: %w", err)
+		}
+	}
+	return nil
+}
+
+// loadCheck loads a check that was registered at run time. If it cannot be used now, it remains stored.
+func (a *Agent) loadCheck(id string) error {
+	var def CheckDefinition
+	if ok, err := a.restored(keptName("check", id), &def); err != nil || !ok {
+		return err
+	}
+	if def.kind() != "" {
+		if err := a.check(&def, false); err != nil {
+			a.o.Log.Warn("a check that was registered before is left out", "check", id, "error", err)
+			a.dormant.Checks = append(a.dormant.Checks, id)
+			return nil
+		}
+	}
+	if def.ServiceID != "" && a.mu.services[def.ServiceID] == nil {
+		a.orphans = append(a.orphans, id) // its service may be defined in the configuration
+		return nil
+	}
+	c := a.newCheck(&def, false)
+	if c.kept.Status == "" {
+		c.c.Status = Critical // the initial status from the registration applied only to that moment
+	}
+	a.mu.checks[id] = c
+	return nil
+}
+
+// adoptLocked loads the orphans, whose service may exist now.
+func (a *Agent) adoptLocked() error {
+	orphans := a.orphans
+	a.orphans = nil
+	for i, id := range orphans {
+		var err error
+		switch c := a.mu.checks[id]; {
+		case c == nil:
+			err = a.loadCheck(id)
+		case c.local: // the configuration has a check with that id now
+			err = a.forget("check", id)
+		}
+		if err != nil {
+			a.orphans = append(a.orphans, orphans[i:]...)
+			return err
+		}
+		if c := a.mu.checks[id]; c != nil {
+			delete(a.mu.goneChecks, id)
+			a.startLocked(c)
+		}
+	}
+	return nil
+}
+
+// known returns the sorted keys of a map.
+func known[V any](m map[string]V) []string { return slices.Sorted(maps.Keys(m)) }

@@ -1,0 +1,342 @@
+package agent
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/hashicorp/serf/serf"
+
+	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/store/core"
+)
+
+const (
+	reconcileEvery  = time.Minute            // between full rounds, while the server of this agent is the leader
+	reconcileRetry  = 5 * time.Second        // after a failure
+	leadershipEvery = 250 * time.Millisecond // how soon the agent of a new leader notices
+	strayDoubt      = time.Minute            // how long a node may be missing from gossip before it becomes critical
+	strayGrace      = 10 * time.Minute       // how long it may be missing before it is deregistered
+	reconcileBatch  = 32                     // members per proposal
+
+	outputAlive  = "Agent alive and reachable"
+	outputFailed = "Agent not live or unreachable"
+)
+
+// reconciler writes the state of gossip members to the catalog. It works only while its server is the leader.
+type reconciler struct {
+	g      *gossip
+	strays map[string]time.Time // nodes with serfHealth that gossip does not know -> since when
+	behind complaint            // logs that the catalog cannot be written
+	soon   bool                 // gossip and Raft do not agree about a server yet: check again soon
+}
+
+// reconcile runs until ctx ends. It handles changed members at once, and all members when leadership begins and then every minute.
+func (g *gossip) reconcile(ctx context.Context) {
+	if g.a.o.IsLeader == nil {
+		g.drain(ctx)
+		return
+	}
+	r := &reconciler{g: g}
+	leads := time.NewTicker(leadershipEvery)
+	defer leads.Stop()
+	var due time.Time // time of the next full round; zero: this agent's server is not the leader
+	for {
+		var moved []string
+		select {
+		case <-ctx.Done():
+			return
+		case moved = <-g.moved:
+			moved = g.moreMoved(moved)
+		case <-leads.C:
+		}
+		if !g.a.o.IsLeader() {
+			due, r.strays = time.Time{}, nil
+			continue
+		}
+		now := g.a.o.Now()
+		whole := due.IsZero() || !now.Before(due)
+		var err error
+		switch {
+		case whole:
+			r.begin()
+			r.soon = false
+			err = r.all(ctx)
+			due = now.Add(reconcileEvery)
+		case moved != nil:
+			err = r.some(ctx, moved)
+		}
+		if r.soon && due.Sub(now) > reconcileRetry {
+			due = now.Add(reconcileRetry)
+		}
+		if err != nil {
+			due = now.Add(reconcileRetry)
+		}
+		if ctx.Err() == nil {
+			r.behind.say(g.a.o.Log, err, whole, "what gossip knows is not in the catalog yet; trying again", "what gossip knows is in the catalog again")
+		}
+	}
+}
+
+func (g *gossip) drain(ctx context.Context) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-g.moved:
+		}
+	}
+}
+
+// moreMoved adds the other waiting names, so that a burst of changes needs only one round.
+func (g *gossip) moreMoved(names []string) []string {
+	for {
+		select {
+		case more := <-g.moved:
+			names = append(names, more...)
+		default:
+			slices.Sort(names)
+			return slices.Compact(names)
+		}
+	}
+}
+
+func (r *reconciler) begin() {
+	if r.strays == nil {
+		r.strays = map[string]time.Time{}
+	}
+}
+
+// some reconciles the named members.
+func (r *reconciler) some(ctx context.Context, names []string) error {
+	servers, err := r.servers(ctx)
+	if err != nil {
+		return err
+	}
+	var members []serf.Member
+	for _, m := range r.g.serf.Members() {
+		if _, named := slices.BinarySearch(names, m.Name); named {
+			members = append(members, m)
+		}
+	}
+	return r.members(ctx, members, servers)
+}
+
+// all reconciles every member, and the nodes that were members before.
+func (r *reconciler) all(ctx context.Context) error {
+	servers, err := r.servers(ctx)
+	if err != nil {
+		return err
+	}
+	members := r.g.serf.Members()
+	if err := r.members(ctx, members, servers); err != nil {
+		return err
+	}
+	return r.reap(ctx, members, servers)
+}
+
+// servers returns the names of the nodes that have a vote or will soon have one.
+func (r *reconciler) servers(ctx context.Context) (map[string]bool, error) {
+	servers := map[string]bool{r.g.a.o.Node.Name: true} // it is the leader, even if its name is not published yet
+	if r.g.a.o.RaftMembers == nil {
+		return servers, nil
+	}
+	names, err := r.g.a.o.RaftMembers(ctx)
+	for _, n := range names {
+		servers[n] = true
+	}
+	return servers, err
+}
+
+// members proposes the changes that the catalog needs for these members. If the catalog refuses one member, the others are still written.
+func (r *reconciler) members(ctx context.Context, members []serf.Member, servers map[string]bool) error {
+	type change struct {
+		name string
+		ops  []catalog.Op
+	}
+	for batch := range slices.Chunk(members, reconcileBatch) {
+		var changes []change
+		var all []catalog.Op
+		for _, m := range batch {
+			if m.Tags["role"] == "consul" && (m.Status == serf.StatusAlive && !servers[m.Name] || m.Status == serf.StatusLeft && servers[m.Name]) {
+				r.soon = true
+			}
+			ops, err := r.ops(ctx, m, servers[m.Name])
+			if err != nil {
+				return err
+			}
+			if len(ops) > 0 {
+				changes = append(changes, change{m.Name, ops})
+				all = append(all, ops...)
+			}
+		}
+		if len(all) == 0 {
+			continue
+		}
+		outcome, err := r.g.a.o.Directory.Discover(ctx, r.g.a.o.Who, all)
+		if err != nil {
+			return err
+		}
+		if len(outcome.Failures) == 0 {
+			continue
+		}
+		for _, c := range changes {
+			outcome, err := r.g.a.o.Directory.Discover(ctx, r.g.a.o.Who, c.ops)
+			if err != nil {
+				return err
+			}
+			for _, f := range outcome.Failures {
+				r.g.a.o.Log.Error("the catalog refuses a member of the gossip", "member", c.name, "reason", f.What)
+			}
+		}
+	}
+	return nil
+}
+
+func (r *reconciler) look(ctx context.Context, kind catalog.Kind, name string) (core.Answer, error) {
+	return r.g.a.o.Directory.Lookup(ctx, r.g.a.o.Who, core.LookupRequest{Query: catalog.Query{Kind: kind, Name: name}})
+}
+
+// ops returns the operations that make the catalog agree with gossip about one member.
+func (r *reconciler) ops(ctx context.Context, m serf.Member, server bool) ([]catalog.Op, error) {
+	found, err := r.look(ctx, catalog.QueryNode, m.Name)
+	if err != nil {
+		return nil, err
+	}
+	checks, err := r.look(ctx, catalog.QueryNodeChecks, m.Name)
+	if err != nil {
+		return nil, err
+	}
+	there := len(found.Nodes) > 0
+	switch m.Status {
+	case serf.StatusAlive:
+		var ops []catalog.Op
+		vouched := checks.Checks
+		set := catalog.Op{Verb: catalog.NodeSet, Node: &catalog.Node{ID: m.Tags["id"], Name: m.Name, Address: m.Addr.String(), Datacenter: m.Tags["dc"]}}
+		switch {
+		case !there:
+			set.SkipNodeUpdate = true // if the node has registered itself meanwhile, its own data is more complete and stays
+			ops = append(ops, set)
+		case succeeds(set.Node, &found.Nodes[0], vouched):
+			// The check becomes critical first: that frees the name, and ends the sessions of the former node.
+			ops = append(health(m.Name, Critical, outputFailed, vouched), set)
+			vouched = nil
+		}
+		ops = append(ops, consulService(m, server, found.Services)...)
+		return append(ops, health(m.Name, Passing, outputAlive, vouched)...), nil
+	case serf.StatusFailed:
+		if !there {
+			return nil, nil
+		}
+		return health(m.Name, Critical, outputFailed, checks.Checks), nil
+	case serf.StatusLeft:
+		if !there {
+			return nil, nil
+		}
+		if server {
+			r.g.a.o.Log.Warn("a server has left gossip but still has its vote; its node stays in the catalog as critical", "member", m.Name)
+			return health(m.Name, Critical, outputFailed, checks.Checks), nil
+		}
+		r.g.a.o.Log.Info("a member left; its node is deregistered", "member", m.Name)
+		return []catalog.Op{{Verb: catalog.NodeDelete, Node: &catalog.Node{Name: m.Name}}}, nil
+	}
+	return nil, nil
+}
+
+// succeeds reports whether member may replace node, which has the same name but another id: an agent that has lost its data directory comes
+// back with a new id. That is so if node is not alive. If both are alive, the one at the node's address has the name.
+func succeeds(member, node *catalog.Node, checks []catalog.Check) bool {
+	if member.ID == "" || node.ID == "" || strings.EqualFold(member.ID, node.ID) {
+		return false
+	}
+	return member.Address == node.Address ||
+		slices.ContainsFunc(checks, func(c catalog.Check) bool { return c.ID == SerfHealth && c.Status == Critical })
+}
+
+// consulService returns the operations for the service "consul", which every server has. Raft decides who is a server, not the gossip tag.
+func consulService(m serf.Member, server bool, there []catalog.Service) []catalog.Op {
+	i := slices.IndexFunc(there, func(s catalog.Service) bool { return s.ID == ConsulService })
+	port, err := strconv.Atoi(m.Tags["port"])
+	if !server || m.Tags["role"] != "consul" || err != nil || port < 1 || port > 65535 {
+		if i < 0 || there[i].Name != ConsulService {
+			return nil
+		}
+		return []catalog.Op{{Verb: catalog.ServiceDelete, Service: &catalog.Service{Node: m.Name, ID: ConsulService}}}
+	}
+	version, _, _ := strings.Cut(m.Tags["build"], ":")
+	s := &catalog.Service{
+		Node: m.Name, ID: ConsulService, Name: ConsulService, Port: port, Weights: catalog.Weights{Passing: 1, Warning: 1},
+		Meta: map[string]string{
+			"raft_version": m.Tags["raft_vsn"], "version": version, "serf_protocol_current": fmt.Sprint(m.ProtocolCur),
+			"serf_protocol_min": fmt.Sprint(m.ProtocolMin), "serf_protocol_max": fmt.Sprint(m.ProtocolMax),
+		},
+	}
+	if i >= 0 && sameService(s, &there[i]) {
+		return nil
+	}
+	return []catalog.Op{{Verb: catalog.ServiceSet, Service: s}}
+}
+
+// health returns the operations that set the leader's check of a node; none if the catalog has it already.
+func health(node, status, output string, there []catalog.Check) []catalog.Op {
+	for _, c := range there {
+		if c.ID == SerfHealth && c.Status == status && c.Output == output {
+			return nil
+		}
+	}
+	return []catalog.Op{{Verb: catalog.CheckSet, Check: &catalog.Check{Node: node, ID: SerfHealth, Name: serfHealthName, Status: status, Output: output}}}
+}
+
+// reap marks nodes as critical that were gossip members and have been missing for a while, and deregisters them later. They may have died
+// while no server was running. The delay is needed because a leader that has just started does not know all members yet. Servers with a vote
+// stay.
+func (r *reconciler) reap(ctx context.Context, members []serf.Member, servers map[string]bool) error {
+	member := map[string]bool{}
+	for _, m := range members {
+		member[m.Name] = true
+	}
+	nodes, err := r.look(ctx, catalog.QueryNodes, "")
+	if err != nil {
+		return err
+	}
+	now := r.g.a.o.Now()
+	seen := map[string]bool{}
+	for _, n := range nodes.Nodes {
+		if member[n.Name] {
+			continue
+		}
+		checks, err := r.look(ctx, catalog.QueryNodeChecks, n.Name)
+		if err != nil {
+			return err
+		}
+		if !slices.ContainsFunc(checks.Checks, func(c catalog.Check) bool { return c.ID == SerfHealth && c.ServiceID == "" }) {
+			continue // registered by hand, so gossip does not decide about it
+		}
+		seen[n.Name] = true
+		since, ok := r.strays[n.Name]
+		var ops []catalog.Op
+		switch {
+		case !ok:
+			r.strays[n.Name] = now
+		case now.Sub(since) >= strayGrace && !servers[n.Name]:
+			r.g.a.o.Log.Info("a node that is no longer a gossip member is deregistered", "node", n.Name)
+			ops = []catalog.Op{{Verb: catalog.NodeDelete, Node: &catalog.Node{Name: n.Name}}}
+		case now.Sub(since) >= strayDoubt:
+			ops = health(n.Name, Critical, outputFailed, checks.Checks)
+		}
+		if len(ops) > 0 {
+			if _, err := r.g.a.o.Directory.Discover(ctx, r.g.a.o.Who, ops); err != nil {
+				return err
+			}
+		}
+	}
+	for name := range r.strays {
+		if !seen[name] {
+			delete(r.strays, name)
+		}
+	}
+	return nil
+}

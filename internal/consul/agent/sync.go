@@ -1,0 +1,395 @@
+package agent
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"maps"
+	"math/bits"
+	"slices"
+	"time"
+
+	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/store/core"
+)
+
+const (
+	syncSoon   = time.Second      // pause after the first failure, plus up to as much at random
+	syncRetry  = 15 * time.Second // the longest pause after a failure
+	syncBatch  = 64               // units in one proposal
+	scaleAbove = 128              // number of nodes above which the interval is longer
+)
+
+// unit is the change of one service or check that has to be written to the catalog.
+type unit struct {
+	what    string
+	op      catalog.Op
+	written func() // called under mu after it was written
+	follows bool   // it must be in the same proposal as the previous unit
+}
+
+// keepSynced is the loop of anti-entropy. It writes changes at once, compares everything from time to time, and retries soon after a failure.
+func (a *Agent) keepSynced(ctx context.Context) {
+	full := time.NewTimer(0)
+	defer full.Stop()
+	late := time.NewTimer(time.Hour)
+	defer late.Stop()
+	failed := 0 // in a row
+	var behind complaint
+	for {
+		var err error
+		whole := false
+		select {
+		case <-ctx.Done():
+			return
+		case <-full.C:
+			whole = true
+			err = a.syncFull(ctx)
+			if err == nil {
+				if a.gossip != nil {
+					a.gossip.taken.Store(false)
+				}
+				d := a.o.SyncInterval * time.Duration(stretch(len(a.Members())))
+				full.Reset(d + a.stagger(d/16))
+			}
+		case <-a.kick:
+			err = a.syncChanges(ctx)
+		case <-late.C:
+			err = a.syncChanges(ctx)
+		}
+		if ctx.Err() == nil {
+			behind.say(a.o.Log, err, whole, "the catalog does not know everything of this agent yet; trying again", "the catalog knows everything of this agent again")
+		}
+		if err != nil && ctx.Err() == nil {
+			d := min(syncSoon<<min(failed, 8), syncRetry)
+			full.Reset(d + a.stagger(d))
+			failed++
+		} else {
+			failed = 0
+		}
+		late.Reset(a.nextLate())
+	}
+}
+
+// stretch returns the factor for the interval in a cluster of that many nodes: it grows by one with every doubling above 128.
+func stretch(nodes int) int {
+	if nodes <= scaleAbove {
+		return 1
+	}
+	return 1 + bits.Len(uint((nodes-1)/scaleAbove))
+}
+
+// nextLate returns the time until the next waiting output has to be written.
+func (a *Agent) nextLate() time.Duration {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	next := time.Hour
+	for _, c := range a.mu.checks {
+		if !c.lateUntil.IsZero() {
+			next = min(next, c.lateUntil.Sub(a.o.Now()))
+		}
+	}
+	return max(next, 0)
+}
+
+// syncNow writes changes before a registration is answered. If that fails, the sync loop does it later.
+func (a *Agent) syncNow(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, syncPatience)
+	defer cancel()
+	if err := a.syncChanges(ctx); err != nil {
+		a.o.Log.Warn("a registration is not in the catalog yet", "error", err)
+		a.wake()
+	}
+}
+
+// lockSync acquires the lock for writing this node to the catalog.
+func (a *Agent) lockSync(ctx context.Context) error {
+	select {
+	case a.syncing <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return context.Cause(ctx)
+	}
+}
+
+// syncChanges writes the known differences to the catalog. Before the first comparison it does nothing: the tags of a service may have been
+// changed in the catalog, and the agent's old tags would overwrite them.
+func (a *Agent) syncChanges(ctx context.Context) error {
+	if err := a.lockSync(ctx); err != nil {
+		return err
+	}
+	defer func() { <-a.syncing }()
+	if !a.compared {
+		return a.compareAndWrite(ctx)
+	}
+	return a.write(ctx, a.units(), false)
+}
+
+// units collects the changes to write. The checks of the node come first, and those of a service are in the same proposal as the service.
+// Otherwise a service could seem healthy because its checks are not written yet.
+func (a *Agent) units() []unit {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if a.mu.left {
+		return nil
+	}
+	var units []unit
+	node := a.o.Node.Name
+	for _, id := range known(a.mu.goneServices) {
+		units = append(units, unit{what: "service " + id, op: catalog.Op{Verb: catalog.ServiceDelete, Service: &catalog.Service{Node: node, ID: id}},
+			written: func() { delete(a.mu.goneServices, id) }})
+	}
+	for _, id := range known(a.mu.goneChecks) {
+		units = append(units, unit{what: "check " + id, op: catalog.Op{Verb: catalog.CheckDelete, Check: &catalog.Check{Node: node, ID: id}},
+			written: func() { delete(a.mu.goneChecks, id) }})
+	}
+	now := a.o.Now()
+	late := map[string][]unit{} // checks by service
+	for _, id := range known(a.mu.checks) {
+		if c := a.mu.checks[id]; !c.synced || !c.lateUntil.IsZero() && !c.lateUntil.After(now) {
+			late[c.c.ServiceID] = append(late[c.c.ServiceID], a.checkUnit(c))
+		}
+	}
+	units = append(units, late[""]...)
+	for _, id := range known(a.mu.services) {
+		first := len(units)
+		if s := a.mu.services[id]; !s.synced {
+			copied := s.s
+			units = append(units, unit{what: "service " + id, op: catalog.Op{Verb: catalog.ServiceSet, Service: &copied}, written: func() { s.synced, s.tagged = true, false }})
+		}
+		units = append(units, late[id]...)
+		for i := first + 1; i < len(units); i++ {
+			units[i].follows = true
+		}
+	}
+	return units
+}
+
+// checkUnit returns the unit that writes the present state of a check.
+func (a *Agent) checkUnit(c *check) unit {
+	copied, rev := c.c, c.rev
+	return unit{what: "check " + c.def.ID, op: catalog.Op{Verb: catalog.CheckSet, Check: &copied}, written: func() {
+		c.synced = c.rev == rev || sameCheck(&c.c, &copied, true)
+		c.lateUntil = time.Time{}
+		if c.synced && c.c.Output != copied.Output { // it changed while the write was under way
+			c.lateUntil = a.o.Now().Add(a.o.UpdateInterval)
+		}
+	}}
+}
+
+// nextBatch returns the number of units in the next proposal. It may exceed syncBatch, because units that follow others must be in the same
+// proposal.
+func nextBatch(units []unit) int {
+	n := min(syncBatch, len(units))
+	for n < len(units) && units[n].follows {
+		n++
+	}
+	return n
+}
+
+// write proposes units, and before them the node, which may have been removed. If the catalog refuses a unit, the others are still written.
+// With node, the node is written even if there are no units.
+func (a *Agent) write(ctx context.Context, units []unit, node bool) error {
+	if len(units) == 0 && node {
+		return a.propose(ctx, nil)
+	}
+	var first error
+	for len(units) > 0 {
+		n := nextBatch(units)
+		batch := units[:n]
+		units = units[n:]
+		err := a.propose(ctx, batch)
+		if refused, ok := err.(*refusal); ok && len(batch) > 1 && !refused.node {
+			err = a.writeEach(ctx, batch)
+		}
+		if _, ok := err.(*refusal); err != nil && !ok {
+			return err
+		}
+		if first == nil {
+			first = err
+		}
+	}
+	return first
+}
+
+// writeEach proposes the units of a batch that was refused one by one.
+func (a *Agent) writeEach(ctx context.Context, batch []unit) error {
+	var first error
+	for _, u := range batch {
+		err := a.propose(ctx, []unit{u})
+		if _, ok := err.(*refusal); err != nil && !ok {
+			return err
+		}
+		if first == nil {
+			first = err
+		}
+	}
+	return first
+}
+
+// refusal is the error for a batch that the catalog has refused.
+type refusal struct {
+	what string // the service, check or node that was refused
+	text string // the catalog's reason
+	node bool   // the node itself was refused, so its services need not be tried
+}
+
+func (r *refusal) Error() string { return fmt.Sprintf("the catalog refuses %s: %s", r.what, r.text) }
+
+func (a *Agent) propose(ctx context.Context, batch []unit) error {
+	node := a.o.Node
+	ops := make([]catalog.Op, 0, len(batch)+1)
+	ops = append(ops, catalog.Op{Verb: catalog.NodeSet, Node: &node})
+	for _, u := range batch {
+		ops = append(ops, u.op)
+	}
+	outcome, err := a.o.Directory.Discover(ctx, a.o.Who, ops)
+	if err != nil {
+		return err
+	}
+	if len(outcome.Failures) > 0 && outcome.Failures[0].Op == 0 && len(a.o.FormerIDs) > 0 {
+		if err := a.changeID(ctx); err != nil {
+			return err
+		}
+		if outcome, err = a.o.Directory.Discover(ctx, a.o.Who, ops); err != nil {
+			return err
+		}
+	}
+	if len(outcome.Failures) > 0 {
+		f := outcome.Failures[0]
+		r := &refusal{what: "node " + node.Name, text: f.What, node: f.Op == 0}
+		if f.Op > 0 && f.Op <= len(batch) {
+			r.what = batch[f.Op-1].what
+		}
+		return r
+	}
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	for _, u := range batch {
+		u.written()
+	}
+	return nil
+}
+
+// changeID changes this node's id in the catalog, if it has a former one there. The catalog gives a name to another id only if the check of
+// its node is critical. So the batch makes it critical first, which also ends the sessions of the node.
+func (a *Agent) changeID(ctx context.Context) error {
+	node := a.o.Node
+	found, err := a.o.Directory.Lookup(ctx, a.o.Who, core.LookupRequest{Query: catalog.Query{Kind: catalog.QueryNode, Name: node.Name}})
+	if err != nil || len(found.Nodes) == 0 || !slices.Contains(a.o.FormerIDs, found.Nodes[0].ID) {
+		return err
+	}
+	ops := health(node.Name, Critical, "the node gets another id", nil)
+	ops = append(ops, catalog.Op{Verb: catalog.NodeSet, Node: &node})
+	ops = append(ops, health(node.Name, Passing, outputAlive, nil)...)
+	outcome, err := a.o.Directory.Discover(ctx, a.o.Who, ops)
+	if err == nil && len(outcome.Failures) == 0 {
+		a.o.Log.Info("the catalog has this node under its new id", "node", node.Name, "old", found.Nodes[0].ID, "new", node.ID)
+	}
+	return err
+}
+
+// syncFull compares everything with the catalog and writes the differences.
+func (a *Agent) syncFull(ctx context.Context) error {
+	if err := a.lockSync(ctx); err != nil {
+		return err
+	}
+	defer func() { <-a.syncing }()
+	return a.compareAndWrite(ctx)
+}
+
+func (a *Agent) compareAndWrite(ctx context.Context) error {
+	node, err := a.o.Directory.Lookup(ctx, a.o.Who, core.LookupRequest{Query: catalog.Query{Kind: catalog.QueryNode, Name: a.o.Node.Name}})
+	if err != nil {
+		return err
+	}
+	checks, err := a.o.Directory.Lookup(ctx, a.o.Who, core.LookupRequest{Query: catalog.Query{Kind: catalog.QueryNodeChecks, Name: a.o.Node.Name}})
+	if err != nil {
+		return err
+	}
+	a.mu.Lock()
+	left := a.mu.left
+	a.compareServicesLocked(node.Services)
+	a.compareChecksLocked(checks.Checks)
+	a.mu.Unlock()
+	a.compared = true
+	if left {
+		return nil
+	}
+	wrong := len(node.Nodes) == 0 || !sameNode(&node.Nodes[0], &a.o.Node)
+	return a.write(ctx, a.units(), wrong)
+}
+
+func (a *Agent) compareServicesLocked(there []catalog.Service) {
+	seen := map[string]bool{}
+	for i := range there {
+		remote := &there[i]
+		seen[remote.ID] = true
+		local, ok := a.mu.services[remote.ID]
+		switch {
+		case ok:
+			if local.s.EnableTagOverride && !local.tagged && !slices.Equal(local.s.Tags, remote.Tags) {
+				local.s.Tags = slices.Clone(remote.Tags)
+				for _, c := range a.mu.checks {
+					if c.c.ServiceID == remote.ID {
+						c.c.ServiceTags = local.s.Tags
+					}
+				}
+				a.changedLocked()
+			}
+			local.synced = sameService(&local.s, remote)
+		case remote.ID != ConsulService: // the leader manages that one
+			a.mu.goneServices[remote.ID] = true
+		}
+	}
+	for id, s := range a.mu.services {
+		if !seen[id] {
+			s.synced = false
+		}
+	}
+	for id := range a.mu.goneServices {
+		if !seen[id] {
+			delete(a.mu.goneServices, id)
+		}
+	}
+}
+
+func (a *Agent) compareChecksLocked(there []catalog.Check) {
+	seen := map[string]bool{}
+	for i := range there {
+		remote := &there[i]
+		seen[remote.ID] = true
+		if local, ok := a.mu.checks[remote.ID]; ok {
+			local.synced = sameCheck(&local.c, remote, !local.lateUntil.IsZero())
+		} else if remote.ID != SerfHealth && remote.ServiceID != ConsulService {
+			a.mu.goneChecks[remote.ID] = true
+		}
+	}
+	for id, c := range a.mu.checks {
+		if !seen[id] {
+			c.synced = false
+		}
+	}
+	for id := range a.mu.goneChecks {
+		if !seen[id] {
+			delete(a.mu.goneChecks, id)
+		}
+	}
+}
+
+func sameNode(x, y *catalog.Node) bool {
+	return x.ID == y.ID && x.Name == y.Name && x.Address == y.Address && x.Datacenter == y.Datacenter &&
+		maps.Equal(x.TaggedAddresses, y.TaggedAddresses) && maps.Equal(x.Meta, y.Meta) && bytes.Equal(x.Extra, y.Extra)
+}
+
+func sameService(x, y *catalog.Service) bool {
+	return x.ID == y.ID && x.Name == y.Name && x.Kind == y.Kind && slices.Equal(x.Tags, y.Tags) && x.Address == y.Address &&
+		x.SocketPath == y.SocketPath && x.Port == y.Port && maps.Equal(x.TaggedAddresses, y.TaggedAddresses) &&
+		maps.Equal(x.Meta, y.Meta) && x.Weights == y.Weights && x.EnableTagOverride == y.EnableTagOverride && bytes.Equal(x.Extra, y.Extra)
+}
+
+// sameCheck compares the fields of a check that the agent decides. The catalog itself fills in the name and tags of the service.
+func sameCheck(x, y *catalog.Check, butOutput bool) bool {
+	return x.ID == y.ID && x.Name == y.Name && x.Status == y.Status && x.Notes == y.Notes && (butOutput || x.Output == y.Output) &&
+		x.ServiceID == y.ServiceID && x.Type == y.Type && x.Interval == y.Interval && x.Timeout == y.Timeout
+}

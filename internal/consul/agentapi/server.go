@@ -1,0 +1,399 @@
+package agentapi
+
+import (
+	"context"
+	"errors"
+	"io"
+	"log/slog"
+	"net"
+	"net/http"
+	"strconv"
+	"sync"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wire"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/store/core"
+)
+
+// Directory is the catalog from which a server answers. Core implements it.
+type Directory interface {
+	Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error)
+	Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (core.Answer, error)
+	RenewSession(ctx context.Context, who policy.Principal, id string) (catalog.Session, error)
+	Servers(ctx context.Context, who policy.Principal) ([]core.Server, error)
+}
+
+// The timeouts of a server.
+const (
+	bodyTime     = 15 * time.Second // for reading a request's body
+	answerTime   = time.Minute      // for writing an answer
+	callTime     = 30 * time.Second // for a call, in addition to the wait time of a blocking query
+	drainTime    = 2 * time.Second  // for calls under way when the server stops
+	idleTime     = 10 * time.Minute // until an idle connection is closed
+	silenceTime  = 30 * time.Second // until a silent connection gets a ping
+	verdictTime  = 15 * time.Second // for the answer to the ping
+	streamsLimit = 1 << 10          // concurrent calls on one connection
+
+	// Bodies are read before rights are checked. Any number of bodies up to smallBody are read at the same time, but only
+	// largeBodies longer ones. So a client that sends many bodies slowly cannot fill the memory.
+	smallBody   = 64 << 10
+	largeBodies = 32
+)
+
+// ServerOptions configure a Server.
+type ServerOptions struct {
+	Directory Directory
+	// Principal returns the principal of an accepted connection. If it is nil, every connection is Nobody.
+	Principal func(net.Conn) policy.Principal
+	// Join admits a new member, if who may become one. If it is nil, every request is refused.
+	Join func(ctx context.Context, who policy.Principal, j JoinRequest) (JoinAnswer, error)
+	// Standing answers another server that asks whether this one belongs to a cluster. If it is nil, the call is unknown.
+	Standing func(who policy.Principal, question []byte) ([]byte, error)
+	// Snapshots saves and restores everything at once. If it is nil, every request is refused.
+	Snapshots Snapshots
+	// Operator answers `consul operator`. If it is nil, every request is refused.
+	Operator Operator
+	Log      *slog.Logger
+
+	MaxActive   int // concurrent calls on all connections; 0: 1,024
+	MaxBlocking int // blocking queries on all connections; 0: 16,384
+}
+
+// Server serves the RPC.
+type Server struct {
+	o                       ServerOptions
+	active, blocking, large chan struct{} // one token for each call
+}
+
+// NewServer returns a server. Serve runs it.
+func NewServer(o ServerOptions) *Server {
+	if o.MaxActive == 0 {
+		o.MaxActive = 1 << 10
+	}
+	if o.MaxBlocking == 0 {
+		o.MaxBlocking = 1 << 14
+	}
+	if o.Log == nil {
+		o.Log = slog.New(slog.DiscardHandler)
+	}
+	return &Server{o: o, active: make(chan struct{}, o.MaxActive), blocking: make(chan struct{}, o.MaxBlocking), large: make(chan struct{}, largeBodies)}
+}
+
+type callerKey struct{}
+
+// caller holds the values that all calls of one connection share.
+type caller struct {
+	who      policy.Principal
+	stopping context.Context
+}
+
+// Serve answers on the connections of l until ctx ends or l fails. It closes l, and returns once every call has ended.
+// It may run for several listeners.
+func (s *Server) Serve(ctx context.Context, l net.Listener) error {
+	stopping, stop := context.WithCancel(ctx) // ends blocking queries
+	defer stop()
+	work, abandon := context.WithCancel(context.WithoutCancel(ctx)) // ends the other calls, a little later
+	defer abandon()
+	var calls sync.RWMutex // held for reading by every call
+	handler := s.handler()
+	hs := s.httpServer()
+	hs.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		calls.RLock()
+		defer calls.RUnlock()
+		handler.ServeHTTP(w, r)
+	})
+	hs.BaseContext = func(net.Listener) context.Context { return work }
+	hs.ConnContext = func(ctx context.Context, c net.Conn) context.Context {
+		from := caller{stopping: stopping}
+		if p, ok := c.(plainConn); ok && s.o.Principal != nil {
+			from.who = s.o.Principal(p.Conn)
+		}
+		return context.WithValue(ctx, callerKey{}, from)
+	}
+	drained := make(chan struct{})
+	go func() {
+		defer close(drained)
+		<-stopping.Done()
+		limit, done := context.WithTimeout(work, drainTime)
+		defer done()
+		if err := hs.Shutdown(limit); err != nil {
+			_ = hs.Close() // abort the remaining calls
+		}
+		abandon()
+	}()
+	err := hs.Serve(plainListener{l})
+	stop()
+	<-drained
+	calls.Lock() // waits for the last call
+	defer calls.Unlock()
+	if errors.Is(err, http.ErrServerClosed) || errors.Is(err, net.ErrClosed) {
+		return nil
+	}
+	return err
+}
+
+func (s *Server) httpServer() *http.Server {
+	var protocols http.Protocols
+	protocols.SetUnencryptedHTTP2(true) // "unencrypted" only for net/http: the listener does TLS
+	return &http.Server{
+		ReadHeaderTimeout: bodyTime,
+		IdleTimeout:       idleTime,
+		MaxHeaderBytes:    16 << 10,
+		Protocols:         &protocols,
+		HTTP2: &http.HTTP2Config{
+			MaxConcurrentStreams: streamsLimit, SendPingTimeout: silenceTime, PingTimeout: verdictTime, WriteByteTimeout: answerTime,
+		},
+		ErrorLog: slog.NewLogLogger(s.o.Log.Handler(), slog.LevelDebug),
+	}
+}
+
+// plainListener hides from net/http that a connection uses TLS: the handshake is already done, and the client is identified.
+type plainListener struct{ net.Listener }
+
+func (l plainListener) Accept() (net.Conn, error) {
+	c, err := l.Listener.Accept()
+	if err != nil {
+		return nil, err
+	}
+	return plainConn{c}, nil
+}
+
+type plainConn struct{ net.Conn }
+
+// call handles one kind of call: it gets the body of a request and returns the body of the answer.
+type call func(ctx context.Context, from caller, body []byte) ([]byte, error)
+
+func (s *Server) handler() http.Handler {
+	mux := http.NewServeMux()
+	for path, c := range map[string]call{
+		pathDiscover: s.discover, pathRenew: s.renew, pathServers: s.servers, pathJoin: s.join, pathLookup: s.lookup, pathOperate: s.operate,
+	} {
+		mux.HandleFunc("POST "+path, func(w http.ResponseWriter, r *http.Request) { s.serve(w, r, c) })
+	}
+	if s.o.Standing != nil {
+		mux.HandleFunc("POST "+pathStanding, func(w http.ResponseWriter, r *http.Request) { s.serve(w, r, s.standing) })
+	}
+	mux.HandleFunc("POST "+pathSave, s.saveSnapshot)
+	mux.HandleFunc("POST "+pathRestore, s.restoreSnapshot)
+	return mux
+}
+
+// refusal is the error of a call that the server has not started to process.
+type refusal struct{ err error }
+
+func (r refusal) Error() string { return r.err.Error() }
+func (r refusal) Unwrap() error { return r.err }
+
+// serve does the common work of all calls.
+func (s *Server) serve(w http.ResponseWriter, r *http.Request, c call) {
+	from, _ := r.Context().Value(callerKey{}).(caller)
+	if from.who.Kind() == policy.Nobody {
+		s.answer(w, nil, refusal{ErrNobody})
+		return
+	}
+	body, err := s.admit(w, r)
+	if err == nil && from.stopping.Err() != nil {
+		err = refusal{ErrStopping}
+	}
+	if err != nil {
+		s.answer(w, nil, err)
+		return
+	}
+	result, err := c(r.Context(), from, body)
+	switch {
+	case err != nil && from.stopping.Err() != nil:
+		err = ErrStopping.WithHint("the requested write may or may not have happened")
+	case errors.Is(err, ErrNotMember):
+		err = refusal{ErrNotMember}
+	case errors.Is(err, context.DeadlineExceeded):
+		err = core.ErrTimeout
+	case err == nil && len(result) >= maxAnswer:
+		result, err = nil, ErrTooLarge.WithHint("an answer holds at most %d MiB: ask for a longer prefix", maxAnswer>>20)
+	}
+	s.answer(w, result, err)
+}
+
+// admit reads the body of a request, unless too many calls are running.
+func (s *Server) admit(w http.ResponseWriter, r *http.Request) ([]byte, error) {
+	release, err := s.begin(s.active, "are at work")
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	body, err := s.readRequest(w, r)
+	if err != nil {
+		return nil, refusal{err}
+	}
+	return body, nil
+}
+
+// begin takes a token; release returns it.
+func (s *Server) begin(tokens chan struct{}, do string) (release func(), err error) {
+	select {
+	case tokens <- struct{}{}:
+		return func() { <-tokens }, nil
+	default:
+		return nil, refusal{ErrBusy.WithHint("%d calls of agents %s at this server; another server may have room", cap(tokens), do)}
+	}
+}
+
+// work calls f while holding a token of s.active.
+func (s *Server) work(ctx context.Context, f func(context.Context) error) error {
+	release, err := s.begin(s.active, "are at work")
+	if err != nil {
+		return err
+	}
+	defer release()
+	ctx, cancel := context.WithTimeout(ctx, callTime)
+	defer cancel()
+	return f(ctx)
+}
+
+func (s *Server) readRequest(w http.ResponseWriter, r *http.Request) ([]byte, error) {
+	if r.Header.Get("Content-Type") != contentType {
+		return nil, ErrMalformed.WithHint("this port speaks %s between agents; Consul's HTTP API is on the http and https ports", Protocol)
+	}
+	control := http.NewResponseController(w)
+	if err := control.SetReadDeadline(time.Now().Add(bodyTime)); err != nil {
+		return nil, err
+	}
+	bounded := http.MaxBytesReader(w, r.Body, maxRequest)
+	body, err := io.ReadAll(io.LimitReader(bounded, smallBody))
+	if err == nil && len(body) == smallBody {
+		release, busy := s.begin(s.large, "bring more than 64 KiB")
+		if busy != nil {
+			return nil, busy
+		}
+		defer release()
+		var rest []byte
+		rest, err = io.ReadAll(bounded)
+		body = append(body, rest...)
+	}
+	var large *http.MaxBytesError
+	switch {
+	case errors.As(err, &large):
+		return nil, ErrTooLarge.WithHint("a request holds at most %d MiB", maxRequest>>20)
+	case err != nil:
+		return nil, ErrMalformed.WithHint("its body is incomplete")
+	}
+	return body, control.SetReadDeadline(time.Time{})
+}
+
+func (s *Server) answer(w http.ResponseWriter, result []byte, err error) {
+	head := []byte{answerDone}
+	var unstarted refusal
+	switch {
+	case errors.As(err, &unstarted):
+		head = appendFault([]byte{answerRefused}, unstarted.err)
+	case err != nil:
+		if fault.From(err).Kind == fault.Internal {
+			s.o.Log.Error("a call of an agent failed", "error", err)
+		}
+		head = appendFault([]byte{answerFault}, err)
+	}
+	w.Header().Set("Content-Type", contentType)
+	w.Header().Set("Content-Length", strconv.Itoa(len(head)+len(result)))
+	if err := http.NewResponseController(w).SetWriteDeadline(time.Now().Add(answerTime)); err != nil {
+		return
+	}
+	if _, err := w.Write(head); err != nil {
+		return // the caller has disconnected
+	}
+	if _, err := w.Write(result); err != nil {
+		return
+	}
+}
+
+func (s *Server) discover(ctx context.Context, from caller, body []byte) (result []byte, err error) {
+	ops, err := catalog.DecodeOps(body)
+	if err != nil {
+		return nil, refusal{ErrMalformed}
+	}
+	err = s.work(ctx, func(ctx context.Context) error {
+		outcome, err := s.o.Directory.Discover(ctx, from.who, ops)
+		if err == nil {
+			result = catalog.AppendOutcome(nil, &outcome)
+		}
+		return err
+	})
+	return result, err
+}
+
+func (s *Server) lookup(ctx context.Context, from caller, body []byte) (result []byte, err error) {
+	q, err := decodeLookup(body)
+	if err != nil {
+		return nil, refusal{err}
+	}
+	look := func(ctx context.Context) error {
+		found, err := s.o.Directory.Lookup(ctx, from.who, q)
+		if err == nil {
+			result = appendFound(nil, &found)
+		}
+		return err
+	}
+	if q.Wait == 0 || q.MinIndex == 0 {
+		err = s.work(ctx, look)
+		return result, err
+	}
+	release, err := s.begin(s.blocking, "wait for a change")
+	if err != nil {
+		return nil, err
+	}
+	defer release()
+	ctx, cancel := context.WithTimeout(ctx, q.Wait+callTime)
+	defer cancel()
+	defer context.AfterFunc(from.stopping, cancel)()
+	err = look(ctx)
+	return result, err
+}
+
+func (s *Server) renew(ctx context.Context, from caller, body []byte) (result []byte, err error) {
+	r := reader{wire.Reader{B: body}}
+	id := r.text()
+	if !r.Done() {
+		return nil, refusal{ErrMalformed}
+	}
+	err = s.work(ctx, func(ctx context.Context) error {
+		session, err := s.o.Directory.RenewSession(ctx, from.who, id)
+		if err == nil {
+			result = catalog.AppendAnswer(nil, &catalog.Answer{Sessions: []catalog.Session{session}})
+		}
+		return err
+	})
+	return result, err
+}
+
+func (s *Server) servers(ctx context.Context, from caller, body []byte) (result []byte, err error) {
+	if len(body) != 0 {
+		return nil, refusal{ErrMalformed}
+	}
+	err = s.work(ctx, func(ctx context.Context) error {
+		servers, err := s.o.Directory.Servers(ctx, from.who)
+		if err == nil {
+			result = appendServers(nil, servers)
+		}
+		return err
+	})
+	return result, err
+}
+
+func (s *Server) join(ctx context.Context, from caller, body []byte) (result []byte, err error) {
+	j, err := decodeJoin(body)
+	if err != nil {
+		return nil, refusal{err}
+	}
+	if s.o.Join == nil {
+		return nil, refusal{ErrNoJoin}
+	}
+	err = s.work(ctx, func(ctx context.Context) error {
+		answer, err := s.o.Join(ctx, from.who, j)
+		if err == nil {
+			result = appendJoinAnswer(nil, &answer)
+		}
+		return err
+	})
+	return result, err
+}

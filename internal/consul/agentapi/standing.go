@@ -1,0 +1,73 @@
+package agentapi
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"holdfast.dev/holdfast/internal/store/core"
+)
+
+// This file has the calls that a server answers from memory, also without a cluster or a leader. They are not retried.
+
+const (
+	pathStanding = "/agent/1/standing"
+
+	// quickTime is how long one server may take for such a call.
+	quickTime = 3 * time.Second
+)
+
+func (s *Server) standing(ctx context.Context, from caller, body []byte) (result []byte, err error) {
+	err = s.work(ctx, func(context.Context) (err error) {
+		result, err = s.o.Standing(from.who, body)
+		return err
+	})
+	return result, err
+}
+
+// Standing passes a question to ServerOptions.Standing of the server at address. known is false if the server answers, but runs a version
+// without this call.
+func (c *Client) Standing(ctx context.Context, address string, body []byte) (answer []byte, known bool, err error) {
+	ctx, cancel := context.WithTimeout(ctx, quickTime)
+	defer cancel()
+	answer, err = c.attempt(ctx, address, question{path: pathStanding, body: body})
+	if errors.Is(err, errNoCall) {
+		return nil, false, nil
+	}
+	return answer, err == nil, err
+}
+
+// ServersAt returns the members of the cluster as the server at address knows them, or ErrNotMember.
+func (c *Client) ServersAt(ctx context.Context, address string) ([]core.Server, error) {
+	ctx, cancel := context.WithTimeout(ctx, quickTime)
+	defer cancel()
+	body, err := c.attempt(ctx, address, question{path: pathServers})
+	if err != nil {
+		return nil, err
+	}
+	return decodeServers(body)
+}
+
+// ServersNow is like Servers, but asks each server at most once and never pauses. The list is empty if servers answer and none of them
+// belongs to a cluster.
+func (c *Client) ServersNow(ctx context.Context) ([]core.Server, error) {
+	last, answered := error(ErrNoServers), false
+	for _, address := range c.choice.order(c.o.Servers()) {
+		servers, err := c.ServersAt(ctx, address)
+		switch {
+		case err == nil:
+			return servers, nil
+		case ctx.Err() != nil:
+			return nil, context.Cause(ctx)
+		case errors.Is(err, ErrNotMember), errors.Is(err, core.ErrNoLeader):
+			answered = true
+		default:
+			last = passOn(ctx, err)
+			c.choice.failed(address)
+		}
+	}
+	if answered {
+		return nil, nil
+	}
+	return nil, last
+}

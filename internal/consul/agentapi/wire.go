@@ -1,0 +1,230 @@
+package agentapi
+
+import (
+	"encoding/binary"
+	"math"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wire"
+	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/store/core"
+)
+
+// The calls, as paths. Every call is a POST.
+const (
+	pathDiscover = "/agent/1/discover"
+	pathLookup   = "/agent/1/lookup"
+	pathRenew    = "/agent/1/renew"
+	pathServers  = "/agent/1/servers"
+	pathJoin     = "/agent/1/join"
+	pathOperate  = "/agent/1/operate"
+	pathSave     = "/agent/1/snapshot/save"
+	pathRestore  = "/agent/1/snapshot/restore"
+
+	contentType = "application/x-holdfast-agent"
+)
+
+// The values of the first byte of an answer.
+const (
+	answerDone    = 0 // the call's result follows
+	answerFault   = 1 // a fault follows; a write may have happened
+	answerRefused = 2 // a fault follows; the server has not started to process the call
+)
+
+// The size limits of messages.
+const (
+	maxRequest = 4 << 20   // bytes of a request's body
+	maxAnswer  = 128 << 20 // bytes of an answer's body
+	maxText    = 4 << 10   // bytes of a name, an address, a reason
+	maxMembers = 1 << 10   // members or servers in one answer
+	maxWait    = 11 * time.Minute
+)
+
+// JoinRequest is the request of a server to become a member.
+type JoinRequest struct {
+	Name    string // of the node
+	NodeID  string // UUID; another request with the same one changes nothing
+	Address string // host:port of its RPC for the members
+}
+
+// JoinAnswer has the information that a new member needs.
+type JoinAnswer struct {
+	Cluster uint64
+	Member  uint64 // its own id
+	Level   uint32 // the cluster's feature level
+	Members []JoinMember
+}
+
+// JoinMember is one member of the cluster.
+type JoinMember struct {
+	ID      uint64
+	Name    string
+	Address string // host:port of its RPC
+	Learner bool
+}
+
+func appendText(b []byte, s string) []byte {
+	b = binary.AppendUvarint(b, uint64(len(s)))
+	return append(b, s...)
+}
+
+// reader decodes a body.
+type reader struct{ wire.Reader }
+
+func (r *reader) text() string {
+	n := r.Uvarint()
+	if n > maxText {
+		r.Fail()
+	}
+	return string(r.Take(n))
+}
+
+func (r *reader) duration() time.Duration {
+	n := r.Uvarint()
+	if n > math.MaxInt64 {
+		r.Fail()
+		return 0
+	}
+	return time.Duration(n)
+}
+
+func (r *reader) flag() bool {
+	c := r.Byte()
+	r.Bad = r.Bad || c > 1
+	return c == 1
+}
+
+// count reads the number of following elements, of which each takes at least size bytes.
+func (r *reader) count(size int) int {
+	n := r.Uvarint()
+	if n > maxMembers || n*uint64(size) > uint64(len(r.B)) {
+		r.Fail()
+		return 0
+	}
+	return int(n)
+}
+
+func flagByte(f bool) byte {
+	if f {
+		return 1
+	}
+	return 0
+}
+
+func appendLookup(b []byte, q core.LookupRequest) []byte {
+	b = append(b, flagByte(q.Serializable))
+	b = binary.AppendUvarint(b, q.MinIndex)
+	b = binary.AppendUvarint(b, uint64(max(q.Wait, 0)))
+	return catalog.AppendQuery(b, q.Query)
+}
+
+func decodeLookup(b []byte) (core.LookupRequest, error) {
+	r := reader{wire.Reader{B: b}}
+	q := core.LookupRequest{Serializable: r.flag(), MinIndex: r.Uvarint(), Wait: r.duration()}
+	if r.Bad || q.Wait > maxWait {
+		return core.LookupRequest{}, ErrMalformed
+	}
+	var err error
+	if q.Query, err = catalog.DecodeQuery(r.B); err != nil {
+		return core.LookupRequest{}, ErrMalformed
+	}
+	return q, nil
+}
+
+func appendFound(b []byte, f *core.Answer) []byte {
+	b = append(b, flagByte(f.KnownLeader))
+	b = binary.AppendUvarint(b, uint64(max(f.LastContact, 0)))
+	return catalog.AppendAnswer(b, &f.Answer)
+}
+
+func decodeFound(b []byte) (core.Answer, error) {
+	r := reader{wire.Reader{B: b}}
+	f := core.Answer{KnownLeader: r.flag(), LastContact: r.duration()}
+	if r.Bad {
+		return core.Answer{}, ErrBadAnswer
+	}
+	var err error
+	if f.Answer, err = catalog.DecodeAnswer(r.B); err != nil {
+		return core.Answer{}, ErrBadAnswer
+	}
+	return f, nil
+}
+
+func appendServers(b []byte, servers []core.Server) []byte {
+	b = binary.AppendUvarint(b, uint64(len(servers)))
+	for _, s := range servers {
+		b = binary.BigEndian.AppendUint64(b, s.ID)
+		b = appendText(appendText(b, s.Name), s.Address)
+		b = append(b, flagByte(s.Leader), flagByte(s.Voter))
+	}
+	return b
+}
+
+func decodeServers(b []byte) ([]core.Server, error) {
+	r := reader{wire.Reader{B: b}}
+	servers := make([]core.Server, r.count(12))
+	for i := range servers {
+		servers[i] = core.Server{ID: r.Fixed64(), Name: r.text(), Address: r.text(), Leader: r.flag(), Voter: r.flag()}
+	}
+	if !r.Done() {
+		return nil, ErrBadAnswer
+	}
+	return servers, nil
+}
+
+func appendJoin(b []byte, j JoinRequest) []byte {
+	return appendText(appendText(appendText(b, j.Name), j.NodeID), j.Address)
+}
+
+func decodeJoin(b []byte) (JoinRequest, error) {
+	r := reader{wire.Reader{B: b}}
+	j := JoinRequest{Name: r.text(), NodeID: r.text(), Address: r.text()}
+	if !r.Done() {
+		return JoinRequest{}, ErrMalformed
+	}
+	return j, nil
+}
+
+func appendJoinAnswer(b []byte, a *JoinAnswer) []byte {
+	b = binary.BigEndian.AppendUint64(b, a.Cluster)
+	b = binary.BigEndian.AppendUint64(b, a.Member)
+	b = binary.BigEndian.AppendUint32(b, a.Level)
+	b = binary.AppendUvarint(b, uint64(len(a.Members)))
+	for _, m := range a.Members {
+		b = binary.BigEndian.AppendUint64(b, m.ID)
+		b = appendText(appendText(b, m.Name), m.Address)
+		b = append(b, flagByte(m.Learner))
+	}
+	return b
+}
+
+func decodeJoinAnswer(b []byte) (JoinAnswer, error) {
+	r := reader{wire.Reader{B: b}}
+	a := JoinAnswer{Cluster: r.Fixed64(), Member: r.Fixed64(), Level: r.Fixed32()}
+	a.Members = make([]JoinMember, r.count(11))
+	for i := range a.Members {
+		a.Members[i] = JoinMember{ID: r.Fixed64(), Name: r.text(), Address: r.text(), Learner: r.flag()}
+	}
+	if !r.Done() {
+		return JoinAnswer{}, ErrBadAnswer
+	}
+	return a, nil
+}
+
+// appendFault appends the encoding of a fault. It shortens texts that are too long.
+func appendFault(b []byte, err error) []byte {
+	f := fault.From(err)
+	b = append(b, byte(f.Kind))
+	return appendText(appendText(b, f.Reason[:min(len(f.Reason), maxText)]), f.Hint[:min(len(f.Hint), maxText)])
+}
+
+// decodeFault decodes a fault.
+func decodeFault(b []byte) (*fault.Error, error) {
+	r := reader{wire.Reader{B: b}}
+	f := &fault.Error{Kind: fault.Kind(r.Byte()), Reason: r.text(), Hint: r.text()}
+	if !r.Done() || f.Reason == "" || int(f.Kind) >= len(fault.Kinds()) {
+		return nil, ErrBadAnswer
+	}
+	return f, nil
+}

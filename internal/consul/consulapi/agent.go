@@ -1,0 +1,363 @@
+package consulapi
+
+import (
+	"context"
+	"errors"
+	"net/http"
+	"runtime/debug"
+	"slices"
+	"strconv"
+
+	"holdfast.dev/holdfast/internal/consul/agent"
+)
+
+// agentMetrics answers with the metrics of this agent, as JSON or for Prometheus.
+func (c *call) agentMetrics() error {
+	m := c.api.o.Metrics
+	if m == nil {
+		return refuse(http.StatusNotImplemented, "metrics in Consul's form: a member of `holdfast server` does not serve them; it has its own at --listen-metrics (docs/operations/alerts.md)")
+	}
+	if c.query.Get("format") != "prometheus" {
+		summary, err := m.Summary()
+		if err != nil {
+			return err
+		}
+		return c.ok(summary)
+	}
+	text := m.Text()
+	if text == nil {
+		return refuse(http.StatusUnsupportedMediaType, "Prometheus is not enabled since its retention time is not positive: set telemetry.prometheus_retention_time")
+	}
+	text.ServeHTTP(c.w, c.r)
+	return nil
+}
+
+// agentSelf answers with a description of this agent. Of the configuration it shows only the result of Options.Debug.
+func (c *call) agentSelf() error {
+	a := c.api
+	shown := map[string]any{}
+	if a.o.Debug != nil {
+		shown = a.o.Debug()
+	}
+	n := a.o.Agent.Node()
+	type config struct {
+		Datacenter, PrimaryDatacenter, NodeName, NodeID string
+		Server                                          bool
+		Version                                         string
+	}
+	return c.ok(struct {
+		Config      config
+		DebugConfig map[string]any
+		Member      member
+		Stats       map[string]map[string]string
+		Meta        map[string]string
+	}{
+		config{a.o.Datacenter, a.o.Datacenter, a.o.Node, a.o.NodeID, a.o.Server, a.o.Version},
+		shown,
+		wireMember(a.o.Agent.Self()),
+		c.stats(),
+		n.Meta,
+	})
+}
+
+// agentVersion answers with the version of Consul's API and the commit from which the program was built.
+func (c *call) agentVersion() error {
+	out := struct{ SHA, BuildDate, HumanVersion, FIPS string }{HumanVersion: c.api.o.Version}
+	if info, ok := debug.ReadBuildInfo(); ok {
+		for _, s := range info.Settings {
+			switch s.Key {
+			case "vcs.revision":
+				out.SHA = s.Value
+			case "vcs.time":
+				out.BuildDate = s.Value
+			}
+		}
+	}
+	return c.ok(out)
+}
+
+// lanOnly refuses requests for the WAN pool, which spans datacenters.
+func (c *call) lanOnly() error {
+	wan, err := c.flag("wan")
+	if err == nil && wan {
+		err = refuse(http.StatusBadRequest, "there is no WAN pool: this build knows one datacenter")
+	}
+	return err
+}
+
+// agentMembers lists the members of gossip. With one datacenter, the WAN pool consists of its servers, and only servers know it.
+func (c *call) agentMembers() error {
+	wan, err := c.flag("wan")
+	if err != nil {
+		return err
+	}
+	if s := c.query.Get("segment"); s != "" && s != "_all" {
+		return refuse(http.StatusBadRequest, "Invalid query parameter: \"segment\" - network segments are an Enterprise feature")
+	}
+	out := []member{}
+	for _, m := range c.api.o.Agent.Members() {
+		if wan {
+			if !c.api.o.Server || m.Tags["role"] != "consul" {
+				continue
+			}
+			m.Name += "." + c.api.o.Datacenter
+		}
+		out = append(out, wireMember(m))
+	}
+	out, err = kept(c.query.Get("filter"), out)
+	if err != nil {
+		return err
+	}
+	return c.ok(out)
+}
+
+func (c *call) agentJoin() error {
+	if err := c.needName("Missing address to join"); err != nil {
+		return err
+	}
+	if err := c.lanOnly(); err != nil {
+		return err
+	}
+	if _, err := c.api.o.Agent.Join([]string{c.name}); err != nil {
+		return c.gossipFailed(err)
+	}
+	return c.done()
+}
+
+// gossipFailed answers with the text of an error of gossip, because it says what could not be reached.
+func (c *call) gossipFailed(err error) error {
+	var own *agent.Error
+	if errors.As(err, &own) {
+		return err
+	}
+	return refuse(http.StatusInternalServerError, "%v", err)
+}
+
+func (c *call) agentLeave() error {
+	if err := c.api.o.Agent.Leave(c.r.Context()); err != nil {
+		return c.gossipFailed(err)
+	}
+	if err := c.done(); err != nil {
+		return err
+	}
+	_ = http.NewResponseController(c.w).Flush() // the client should get the answer before the listener is closed
+	if c.api.o.Left != nil {
+		c.api.o.Left()
+	}
+	return nil
+}
+
+func (c *call) agentForceLeave() error {
+	if err := c.needName("Missing node name"); err != nil {
+		return err
+	}
+	if err := c.lanOnly(); err != nil {
+		return err
+	}
+	prune, err := c.flag("prune")
+	if err != nil {
+		return err
+	}
+	if err := c.api.o.Agent.ForceLeave(c.name, prune); err != nil {
+		return c.gossipFailed(err)
+	}
+	return c.done()
+}
+
+func (c *call) agentReload() error {
+	if c.api.o.Reload == nil {
+		return refuse(http.StatusNotImplemented, "this agent was not started from configuration files: there is nothing to reload")
+	}
+	if err := c.api.o.Reload(c.r.Context()); err != nil {
+		return c.gossipFailed(err)
+	}
+	return c.done()
+}
+
+// enabled parses ?enable, which the maintenance endpoints require.
+func (c *call) enabled() (bool, error) {
+	v := c.query.Get("enable")
+	if v == "" {
+		return false, refuse(http.StatusBadRequest, "Missing value for enable")
+	}
+	on, err := strconv.ParseBool(v)
+	if err != nil {
+		return false, refuse(http.StatusBadRequest, "Invalid value for enable: %q", v)
+	}
+	return on, nil
+}
+
+func (c *call) agentMaintenance() error {
+	on, err := c.enabled()
+	if err != nil {
+		return err
+	}
+	if err := c.api.o.Agent.NodeMaintenance(c.r.Context(), on, c.query.Get("reason")); err != nil {
+		return err
+	}
+	return c.done()
+}
+
+func (c *call) agentServiceMaintenance() error {
+	if err := c.needName("Missing service ID"); err != nil {
+		return err
+	}
+	on, err := c.enabled()
+	if err != nil {
+		return err
+	}
+	if err := c.api.o.Agent.ServiceMaintenance(c.r.Context(), c.name, on, c.query.Get("reason")); err != nil {
+		return err
+	}
+	return c.done()
+}
+
+func (c *call) agentServices() error {
+	f, err := compile(c.query.Get("filter"), agentService{})
+	if err != nil {
+		return err
+	}
+	out := map[string]agentService{}
+	for _, s := range c.api.o.Agent.Services() {
+		w := c.api.wireOwnService(&s.Service)
+		ok, err := f.keeps(w)
+		if err != nil {
+			return err
+		}
+		if ok {
+			out[w.ID] = w
+		}
+	}
+	return c.ok(out)
+}
+
+// agentService answers with one service. With ?hash it waits until the service has changed.
+func (c *call) agentService() error {
+	if err := c.parseWaiting(); err != nil {
+		return err
+	}
+	known := c.query.Get("hash")
+	ctx := c.r.Context()
+	if known != "" {
+		release, err := c.api.waiters.enter(c.client(), c.api.o.MaxWaiting, c.api.o.MaxWaitingAll)
+		if err != nil {
+			return err
+		}
+		defer release()
+		var cancel context.CancelFunc
+		ctx, cancel = context.WithTimeout(ctx, c.api.jittered(c.read.wait))
+		defer cancel()
+	}
+	for {
+		changed := c.api.o.Agent.Changed() // before reading, so that no change is missed
+		s, ok := c.api.o.Agent.Service(c.name)
+		if !ok {
+			return refuse(http.StatusNotFound, "unknown service ID: %s", c.name)
+		}
+		w := c.api.wireOwnService(&s.Service)
+		w.ContentHash = w.contentHash()
+		if w.ContentHash != known || ctx.Err() != nil {
+			c.w.Header().Set("X-Consul-Contenthash", w.ContentHash)
+			return c.ok(w)
+		}
+		select {
+		case <-changed:
+		case <-ctx.Done():
+		}
+	}
+}
+
+func (c *call) agentServiceRegister() error {
+	replace, err := c.flag("replace-existing-checks")
+	if err != nil {
+		return err
+	}
+	var def agent.ServiceDefinition
+	if err := c.decode(&def, false); err != nil {
+		return err
+	}
+	if isUnspecified(def.Address) {
+		return refuse(http.StatusBadRequest, unspecifiedAddress, def.Address)
+	}
+	if err := c.api.o.Agent.RegisterService(c.r.Context(), def, replace); err != nil {
+		return err
+	}
+	return c.done()
+}
+
+func (c *call) agentServiceDeregister() error {
+	if err := c.needName("Missing service ID"); err != nil {
+		return err
+	}
+	if err := c.api.o.Agent.DeregisterService(c.r.Context(), c.name); err != nil {
+		return err
+	}
+	return c.done()
+}
+
+// ownChecks returns the agent's checks, by id.
+func (c *call) ownChecks() []check {
+	var out []check
+	for _, k := range c.api.o.Agent.Checks() {
+		out = append(out, wireCheck(&k.Check))
+	}
+	return out
+}
+
+func (c *call) agentChecks() error {
+	checks, err := kept(c.query.Get("filter"), c.ownChecks())
+	if err != nil {
+		return err
+	}
+	out := make(map[string]check, len(checks))
+	for _, k := range checks {
+		out[k.CheckID] = k
+	}
+	return c.ok(out)
+}
+
+func (c *call) agentCheckRegister() error {
+	var def agent.CheckDefinition
+	if err := c.decode(&def, false); err != nil {
+		return err
+	}
+	if err := c.api.o.Agent.RegisterCheck(c.r.Context(), def); err != nil {
+		return err
+	}
+	return c.done()
+}
+
+func (c *call) agentCheckDeregister() error {
+	if err := c.needName("Missing check ID"); err != nil {
+		return err
+	}
+	if err := c.api.o.Agent.DeregisterCheck(c.r.Context(), c.name); err != nil {
+		return err
+	}
+	return c.done()
+}
+
+func (c *call) agentCheckPass() error { return c.ttl("passing", c.query.Get("note")) }
+func (c *call) agentCheckWarn() error { return c.ttl("warning", c.query.Get("note")) }
+func (c *call) agentCheckFail() error { return c.ttl("critical", c.query.Get("note")) }
+
+func (c *call) agentCheckUpdate() error {
+	var update struct{ Status, Output string }
+	if err := c.decode(&update, false); err != nil {
+		return err
+	}
+	if !slices.Contains([]string{"passing", "warning", "critical"}, update.Status) {
+		return refuse(http.StatusBadRequest, "Invalid check status: '%s'", update.Status)
+	}
+	return c.ttl(update.Status, update.Output)
+}
+
+func (c *call) ttl(status, output string) error {
+	if err := c.needName("Missing check ID"); err != nil {
+		return err
+	}
+	if err := c.api.o.Agent.UpdateTTL(c.r.Context(), c.name, status, output); err != nil {
+		return err
+	}
+	return c.done()
+}

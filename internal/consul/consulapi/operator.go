@@ -1,0 +1,101 @@
+package consulapi
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"net/http"
+
+	"holdfast.dev/holdfast/internal/base/autopilot"
+	"holdfast.dev/holdfast/internal/security/policy"
+)
+
+// Operator shows and changes the servers of the cluster.
+type Operator interface {
+	Operate(ctx context.Context, who policy.Principal, r autopilot.Request) (autopilot.Answer, error)
+}
+
+// operatorRoutes adds the endpoints of `consul operator`. Changes need the rights of force-leave.
+func (a *API) operatorRoutes() {
+	if a.o.Operator == nil {
+		return
+	}
+	const raft, pilot = "/v1/operator/raft/", "/v1/operator/autopilot/"
+	a.on(http.MethodGet, raft+"configuration", reads((*call).raftConfiguration))
+	a.on(http.MethodDelete, raft+"peer", changesAll((*call).raftRemovePeer))
+	a.on(http.MethodPost, raft+"transfer-leader", changesAll((*call).raftTransferLeader))
+	a.on(http.MethodGet, pilot+"configuration", reads((*call).autopilotGet))
+	a.on(http.MethodPut, pilot+"configuration", changesAll((*call).autopilotSet))
+	a.on(http.MethodGet, pilot+"health", reads((*call).autopilotHealth))
+	a.on(http.MethodGet, pilot+"state", reads((*call).autopilotState))
+}
+
+// operate passes a request to the servers. An unknown server gets Consul's status and text.
+func (c *call) operate(r autopilot.Request) (autopilot.Answer, error) {
+	const maxName = 512
+	answer, err := autopilot.Answer{}, error(autopilot.ErrUnknownServer)
+	if len(r.ID)+len(r.Address) <= maxName {
+		answer, err = c.api.o.Operator.Operate(c.r.Context(), c.who, r)
+	}
+	switch {
+	case !errors.Is(err, autopilot.ErrUnknownServer):
+		return answer, err
+	case r.ID != "":
+		return answer, refuse(http.StatusInternalServerError, "id %q was not found in the Raft configuration", r.ID)
+	}
+	return answer, refuse(http.StatusInternalServerError, "address %q was not found in the Raft configuration", r.Address)
+}
+
+// operatorRead passes on a read. Only the leader knows the health, so ?stale does not apply to it.
+func (c *call) operatorRead(verb autopilot.Verb) (autopilot.Answer, error) {
+	if err := c.parsePlainReading(); err != nil {
+		return autopilot.Answer{}, err
+	}
+	return c.operate(autopilot.Request{Verb: verb, Stale: c.read.stale && verb != autopilot.ReadHealth})
+}
+
+// nameOf returns the name of a server, or Consul's text for one that has not published its name.
+func nameOf(s autopilot.Server) string { return cmp.Or(s.Name, "(unknown)") }
+
+func (c *call) raftConfiguration() error {
+	answer, err := c.operatorRead(autopilot.ListPeers)
+	if err != nil {
+		return err
+	}
+	type server struct {
+		ID, Node, Address string
+		Leader            bool
+		ProtocolVersion   string
+		Voter             bool
+		LastIndex         uint64
+	}
+	servers := []server{}
+	for _, s := range answer.Cluster.Servers {
+		servers = append(servers, server{answer.Nodes[s.ID].ID, nameOf(s), s.Address, s.Leader, "3", s.Voter, s.Index})
+	}
+	return c.ok(struct {
+		Servers []server
+		Index   uint64 // 0, as in Consul
+	}{Servers: servers})
+}
+
+func (c *call) raftRemovePeer() error {
+	r := autopilot.Request{Verb: autopilot.RemovePeer, ID: c.query.Get("id"), Address: c.query.Get("address")}
+	switch {
+	case r.ID == "" && r.Address == "":
+		return refuse(http.StatusBadRequest, "Must specify either ?id with the server's ID or ?address with IP:port of peer to remove")
+	case r.ID != "" && r.Address != "":
+		return refuse(http.StatusBadRequest, "Must specify only one of ?id or ?address")
+	}
+	if _, err := c.operate(r); err != nil {
+		return err
+	}
+	return c.done()
+}
+
+func (c *call) raftTransferLeader() error {
+	if _, err := c.operate(autopilot.Request{Verb: autopilot.TransferLeader, ID: c.query.Get("id")}); err != nil {
+		return err
+	}
+	return c.ok(struct{ Success bool }{true})
+}

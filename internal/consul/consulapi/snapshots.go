@@ -1,0 +1,93 @@
+package consulapi
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"log/slog"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/limits"
+	"holdfast.dev/holdfast/internal/consul/consulfile"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// Store reads and replaces everything at once. *core.Core implements it.
+type Store interface {
+	CopyConsul(ctx context.Context, who policy.Principal, stale bool, read func(context.Context, *state.ConsulCopy) error) error
+	MayRestoreConsul(ctx context.Context, who policy.Principal) error
+	RestoreConsul(ctx context.Context, who policy.Principal, ops []catalog.Op) error
+}
+
+// errRestoring answers a second restore at the same time: each takes as much memory as its snapshot.
+var errRestoring = fault.New(fault.Exhausted, "another snapshot is being restored")
+
+// LocalSnapshots implements Snapshots on a server, for its HTTP API and for agents that ask it.
+type LocalSnapshots struct {
+	store    func() (Store, error)
+	log      *slog.Logger
+	restores chan struct{} // has a token while a snapshot is restored
+}
+
+// NewLocalSnapshots returns the snapshots of a server. store returns its state, or why there is none yet.
+func NewLocalSnapshots(store func() (Store, error), log *slog.Logger) *LocalSnapshots {
+	return &LocalSnapshots{store, log, make(chan struct{}, 1)}
+}
+
+// SaveSnapshot implements Snapshots.
+func (l *LocalSnapshots) SaveSnapshot(ctx context.Context, who policy.Principal, stale bool, begin func(index uint64) io.Writer) error {
+	from, err := l.store()
+	if err != nil {
+		return err
+	}
+	return from.CopyConsul(ctx, who, stale, func(ctx context.Context, s *state.ConsulCopy) error {
+		return consulfile.Write(begin(s.Modified), consulfile.Source{Index: s.Modified, Term: s.Term, Time: time.UnixMilli(s.Time), Each: func(f func(*catalog.Op) error) error {
+			return s.Each(func(op *catalog.Op) error {
+				if ctx.Err() != nil {
+					return context.Cause(ctx)
+				}
+				return f(op)
+			})
+		}})
+	})
+}
+
+// RestoreSnapshot implements Snapshots.
+func (l *LocalSnapshots) RestoreSnapshot(ctx context.Context, who policy.Principal, file io.ReadCloser) (leftOut string, err error) {
+	into, err := l.store()
+	if err != nil {
+		return "", err
+	}
+	if err := into.MayRestoreConsul(ctx, who); err != nil {
+		return "", err
+	}
+	select {
+	case l.restores <- struct{}{}:
+		defer func() { <-l.restores }()
+	default:
+		return "", errRestoring
+	}
+	s, err := consulfile.Read(file, limits.FirstMaxRequest)
+	if err != nil {
+		return "", err
+	}
+	if err := file.Close(); err != nil {
+		return "", err
+	}
+	if err := into.RestoreConsul(ctx, who, s.Ops); err != nil {
+		return "", err
+	}
+	var left []string
+	for _, what := range slices.Sorted(maps.Keys(s.LeftOut)) {
+		left = append(left, fmt.Sprintf("%s (%d)", what, s.LeftOut[what]))
+	}
+	leftOut = strings.Join(left, ", ")
+	l.log.Info("restored a snapshot of Consul", "id", s.Meta.ID, "entries", len(s.Ops), "left-out", leftOut)
+	return leftOut, nil
+}

@@ -1,0 +1,53 @@
+package consulconf
+
+import (
+	"fmt"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/autopilot"
+	"holdfast.dev/holdfast/internal/base/config"
+)
+
+// autopilotSettings holds the keys of the autopilot block.
+type autopilotSettings struct {
+	cleanup                bool
+	contact, stabilization time.Duration
+	trailing, minQuorum    int
+}
+
+func autopilotDefaults() autopilotSettings {
+	d := autopilot.Defaults()
+	return autopilotSettings{d.CleanupDeadServers, d.LastContactThreshold, d.ServerStabilizationTime, int(d.MaxTrailingLogs), int(d.MinQuorum)}
+}
+
+func autopilotKeys() []key {
+	const initial = ". Only the initial value: `consul operator autopilot set-config` changes it"
+	return []key{
+		{name: "autopilot.cleanup_dead_servers", class: obeyed, what: "a dead server is removed when another one takes its place; default true" + initial, bind: func(s *settings) any { return &s.autopilot.cleanup }},
+		{name: "autopilot.last_contact_threshold", class: obeyed, what: "how long a healthy server may leave heartbeats unanswered; default 200ms" + initial, bind: func(s *settings) any { return &s.autopilot.contact }},
+		{name: "autopilot.max_trailing_logs", class: obeyed, what: "how many entries a healthy server may be behind; default 250" + initial, bind: func(s *settings) any { return &s.autopilot.trailing }},
+		{name: "autopilot.min_quorum", class: obeyed, what: "the number of voters below which no dead server is removed; default 0" + initial, bind: func(s *settings) any { return &s.autopilot.minQuorum }},
+		{name: "autopilot.server_stabilization_time", class: obeyed, what: "how long a new server must be healthy before it votes; default 10s" + initial, bind: func(s *settings) any { return &s.autopilot.stabilization }},
+		{name: "autopilot.*", class: idle, what: "redundancy zones and upgrade migrations are features of Consul Enterprise"},
+	}
+}
+
+// autopilot validates the autopilot block and takes it over.
+func (r *reader) autopilot(s *settings, c *config.Config, _ Options) error {
+	a := s.autopilot
+	switch {
+	case a.trailing < 0:
+		return fmt.Errorf("autopilot.max_trailing_logs cannot be %d: write a number of entries, such as 250", a.trailing)
+	case a.minQuorum < 0:
+		return fmt.Errorf("autopilot.min_quorum cannot be %d: write a number of servers, such as 3", a.minQuorum)
+	case a.contact < 0:
+		return fmt.Errorf(`autopilot.last_contact_threshold cannot be %s: write a duration such as "200ms"`, a.contact)
+	case a.stabilization < 0:
+		return fmt.Errorf(`autopilot.server_stabilization_time cannot be %s: write a duration such as "10s"`, a.stabilization)
+	}
+	c.Consul.Autopilot = autopilot.Config{
+		CleanupDeadServers: a.cleanup, LastContactThreshold: a.contact, ServerStabilizationTime: a.stabilization,
+		MaxTrailingLogs: uint64(a.trailing), MinQuorum: uint64(a.minQuorum),
+	}
+	return nil
+}

@@ -1,0 +1,153 @@
+package consulconf
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	"net"
+	"reflect"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/consul/agent"
+)
+
+// definitions reads services and checks, and lets an agent validate them.
+func (r *reader) definitions(s *settings, c *config.Config, _ Options) error {
+	all := agent.Options{
+		Directory: struct{ agent.Directory }{}, Store: forgetful{}, Log: slog.New(slog.DiscardHandler), Now: time.Now, Rand: rand.Reader,
+		Scripts: s.scripts, LocalScripts: s.scripts || s.localScripts,
+		Secure: func(context.Context, net.Conn, agent.TLSTarget) (net.Conn, error) {
+			return nil, errors.New("no check runs here")
+		},
+	}
+	all.Node.Name = c.Name
+	for i, m := range s.services {
+		def, err := serviceOf(i, m)
+		if err != nil {
+			return err
+		}
+		id := cmp.Or(def.ID, def.Name)
+		if slices.ContainsFunc(all.Services, func(d agent.ServiceDefinition) bool { return cmp.Or(d.ID, d.Name) == id }) {
+			r.warn("", fmt.Sprintf("two services have the id %q: the last one counts; several instances on one node need an id each", id))
+		}
+		all.Services = append(all.Services, def)
+	}
+	for i, m := range s.checks {
+		var def agent.CheckDefinition
+		if err := define(m, &def); err != nil {
+			return fmt.Errorf("check %s: %w", whichOf(i, m), err)
+		}
+		id := cmp.Or(def.ID, def.CheckID, def.Name)
+		if slices.ContainsFunc(all.Checks, func(d agent.CheckDefinition) bool { return cmp.Or(d.ID, d.CheckID, d.Name) == id }) {
+			r.warn("", fmt.Sprintf("two checks have the id %q: the last one counts", id))
+		}
+		all.Checks = append(all.Checks, def)
+	}
+	if err := r.adapt(&all, c.Consul); err != nil {
+		return err
+	}
+	_, err := agent.New(all) // only validates: this agent never runs and stores nothing
+	return err
+}
+
+// whichOf identifies an invalid definition: by its number among those of all files and, if it has one, its name.
+func whichOf(i int, m map[string]any) string {
+	for key, value := range m {
+		if name, ok := value.(string); ok && strings.EqualFold(key, "name") {
+			return fmt.Sprintf("%d (%q)", i+1, name)
+		}
+	}
+	return strconv.Itoa(i + 1)
+}
+
+// forgetful is an agent's Store that stores nothing.
+type forgetful struct{}
+
+func (forgetful) Load(string) ([]byte, bool, error) { return nil, false, nil }
+func (forgetful) Save(string, []byte) error         { return nil }
+func (forgetful) Delete(string) error               { return nil }
+
+func define(m map[string]any, into any) error {
+	data, err := json.Marshal(fit(m, reflect.TypeOf(into).Elem()))
+	if err == nil {
+		err = json.Unmarshal(data, into)
+	}
+	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && wrong.Field != "" {
+		err = fmt.Errorf("%s: wrong type: a %s, expected %s", wrong.Field, wrong.Value, userfile.Expected(wrong.Type))
+	}
+	return err
+}
+
+// completeWeights sets a missing weight to its default. In the HTTP API a missing weight means 0.
+func completeWeights(service map[string]any) {
+	for key, v := range service {
+		weights, ok := v.(map[string]any)
+		if !ok || !strings.EqualFold(key, "weights") {
+			continue
+		}
+		for _, name := range []string{"passing", "warning"} {
+			if !slices.ContainsFunc(slices.Collect(maps.Keys(weights)), func(k string) bool { return strings.EqualFold(k, name) && weights[k] != nil }) {
+				weights[name] = 1
+			}
+		}
+	}
+}
+
+// fit converts between a single value and a list of one, as the type needs. In HCL both look the same, and tools that convert HCL to JSON write
+// each block as a list.
+func fit(v any, t reflect.Type) any {
+	for t.Kind() == reflect.Pointer {
+		t = t.Elem()
+	}
+	list, isList := v.([]any)
+	switch t.Kind() {
+	case reflect.Struct, reflect.Map:
+		if isList && len(list) == 1 {
+			v = list[0]
+		}
+		m, ok := v.(map[string]any)
+		if !ok {
+			return v
+		}
+		out := make(map[string]any, len(m))
+		for k, e := range m {
+			out[k] = fit(e, place(t, k))
+		}
+		return out
+	case reflect.Slice:
+		if t.Elem().Kind() == reflect.Uint8 || v == nil { // keep values that are refused later
+			return v
+		}
+		if !isList {
+			list = []any{v}
+		}
+		out := make([]any, 0, len(list))
+		for _, e := range list {
+			out = append(out, fit(e, t.Elem()))
+		}
+		return out
+	}
+	return v
+}
+
+// place returns the type of a key's value; nil if it is unknown.
+func place(t reflect.Type, key string) reflect.Type {
+	if t.Kind() == reflect.Map {
+		return t.Elem()
+	}
+	bare := strings.ReplaceAll(key, "_", "")
+	if f, ok := t.FieldByNameFunc(func(name string) bool { return strings.EqualFold(name, bare) }); ok {
+		return f.Type
+	}
+	return reflect.TypeFor[any]()
+}

@@ -1,0 +1,34 @@
+package consulconf
+
+import (
+	"cmp"
+	"fmt"
+	"slices"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/base/config"
+)
+
+// federation refuses a server that would join another data center. Keys of federation that reach no other data center only cause a warning.
+func (r *reader) federation(s *settings, c *config.Config, _ Options) error {
+	const why = "data centers are not federated in this build"
+	a := c.Consul
+	if primary := cmp.Or(s.primaryDatacenter, value(s.acl.datacenter)); primary != "" && !strings.EqualFold(primary, a.Datacenter) {
+		r.warn("primary_datacenter", fmt.Sprintf("primary_datacenter %q has no effect: %s", primary, why))
+	}
+	for _, l := range []struct {
+		key       string
+		addresses []string
+	}{{"retry_join_wan", s.retryJoinWAN}, {"start_join_wan", s.startJoinWAN}} {
+		for _, address := range l.addresses {
+			switch {
+			case address == "":
+			case !s.server, address == a.Host, slices.Contains(s.retryJoin, address):
+				r.warn(l.key, fmt.Sprintf("%s has no effect: %s", l.key, why))
+			default:
+				return fmt.Errorf("%s is refused: %s; remove the key to run this data center alone", l.key, why)
+			}
+		}
+	}
+	return nil
+}

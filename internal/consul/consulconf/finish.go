@@ -1,0 +1,277 @@
+package consulconf
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net"
+	"net/netip"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
+)
+
+// Errors with advice.
+var (
+	// ErrPlaintext means that others on the network could read and change the traffic between agents.
+	ErrPlaintext = fault.New(fault.Invalid, "this agent would speak in the clear to other hosts")
+	// ErrNoDataDir means that data_dir is missing.
+	ErrNoDataDir = fault.New(fault.Invalid, "data_dir cannot be empty")
+)
+
+// finish derives the configuration from the settings and validates it.
+func (r *reader) finish(o Options) (*Result, error) {
+	if err := r.refuseACLs(o); err != nil {
+		return nil, err
+	}
+	s := r.settings
+	scratch := ""
+	if s.dev {
+		scratch = o.Scratch
+		r.develop(s, scratch)
+	}
+	c := config.ConsulAgent()
+	c.Name = cmp.Or(s.nodeName, c.Name)
+	c.DataDir = s.dataDir
+	c.Seal.KEK, c.SkipEntry, c.Audit.To = s.sealKEK, s.skipEntry, s.auditTo
+	a := c.Consul
+	if len(s.auditTo) > 0 && !s.server {
+		return nil, errors.New("-audit-to: only servers have an audit record")
+	}
+	if _, err := c.Audit.Targets(); err != nil {
+		return nil, err
+	}
+	if s.udpAnswers < 1 {
+		return nil, fmt.Errorf("dns_config.udp_answer_limit must be > 0, not %d", s.udpAnswers)
+	}
+	for _, step := range []func(*settings, *config.Config, Options) error{
+		r.names, r.formation, r.addresses, r.federation, r.join, r.tls, r.logging, r.raft, r.autopilot, r.definitions, r.plaintext, r.telemetry, r.idleAlone,
+	} {
+		if err := step(s, c, o); err != nil {
+			return nil, err
+		}
+	}
+	a.Scripts, a.LocalScripts, a.ChecksWithTLS = s.scripts, s.scripts || s.localScripts, s.checksWithTLS
+	a.PidFile, a.OnlyPassing, a.NodeTTL, a.ServiceTTL = s.pidFile, s.onlyPassing, s.nodeTTL, s.serviceTTL
+	a.RecursorTime, a.AddressLimit, a.WithoutTexts, a.SOA = s.recursorTime, s.addressLimit, !s.nodeTexts, s.soa
+	a.UDPAnswers, a.TaggedAddresses = s.udpAnswers, s.taggedAddresses
+	a.MaxStale, a.Truncate, a.UpdateInterval, a.Connect, a.ConnectID = s.maxStale, s.truncate, s.updateInterval, s.connect, s.connectID
+	a.LeaveOnTerm, a.LeaveOnInt, a.Rejoin = !s.server, !s.server, s.rejoin
+	if s.leaveOnTerm != nil {
+		a.LeaveOnTerm = *s.leaveOnTerm
+	}
+	if s.skipLeaveOnInt != nil {
+		a.LeaveOnInt = !*s.skipLeaveOnInt
+	}
+	return &Result{Config: c, Warnings: r.warnings, Scratch: scratch}, nil
+}
+
+// develop changes the settings to those of a server for experiments (-dev).
+func (r *reader) develop(s *settings, scratch string) {
+	if s.dataDir != "" {
+		r.warn("", "data_dir has no effect with -dev: all data is removed when the agent ends")
+	}
+	s.dataDir = filepath.Join(scratch, "data")
+	s.server, s.bootstrap, s.bootstrapExpect = true, true, 0
+	if !r.written["bind_addr"] {
+		s.bind = "127.0.0.1"
+	}
+}
+
+// idleAlone logs warnings about keys that have an effect only with other keys, if those are missing.
+func (r *reader) idleAlone(s *settings, c *config.Config, _ Options) error {
+	for _, k := range []struct {
+		name, needs string
+		has         bool
+	}{
+		{"log_rotate_bytes", "log_file", s.logFile != ""},
+		{"log_rotate_max_files", "log_file and log_rotate_bytes", s.logFile != "" && s.logRotateBytes > 0},
+		{"syslog_facility", "enable_syslog", s.syslog},
+		{"enable_agent_tls_for_checks", "tls.https.cert_file or tls.https.ca_file", !s.checksWithTLS || c.Consul.HTTPSFiles.Given()},
+	} {
+		if r.written[k.name] && !k.has {
+			r.warn(k.name, fmt.Sprintf("%s has no effect without %s", k.name, k.needs))
+		}
+	}
+	return nil
+}
+
+// telemetry takes over which metrics are kept.
+func (r *reader) telemetry(s *settings, c *config.Config, _ Options) error {
+	m := s.metrics
+	if m.retention < 0 {
+		return fmt.Errorf("telemetry.prometheus_retention_time cannot be negative: %s", m.retention)
+	}
+	t := config.Telemetry{Prefix: m.prefix, DisableHostname: m.disableHostname, OnlyAllowed: !m.others, Retention: m.retention}
+	for _, rule := range m.filter {
+		if name, ok := strings.CutPrefix(rule, "+"); ok {
+			t.Allowed = append(t.Allowed, name)
+		} else if name, ok := strings.CutPrefix(rule, "-"); ok {
+			t.Blocked = append(t.Blocked, name)
+		} else {
+			r.warn("telemetry.prefix_filter", fmt.Sprintf("telemetry.prefix_filter: the rule %q has no effect: it must begin with + or -", rule))
+		}
+	}
+	c.Consul.Telemetry = t
+	return nil
+}
+
+func (r *reader) names(s *settings, c *config.Config, _ Options) error {
+	word := regexp.MustCompile(`^[a-zA-Z0-9_-]+$`)
+	host := regexp.MustCompile(`^[A-Za-z0-9_-]+(\.[A-Za-z0-9_-]+)*$`)
+	id := regexp.MustCompile(`^[0-9a-fA-F]{8}-([0-9a-fA-F]{4}-){3}[0-9a-fA-F]{12}$`)
+	a := c.Consul
+	a.Datacenter = strings.ToLower(s.datacenter)
+	switch {
+	case s.dataDir == "" && len(r.skipped) > 0:
+		return ErrNoDataDir.WithHint("set data_dir in a file, or -data-dir PATH. In a directory, only names that end in .json or .hcl are read; these were skipped: %q", r.skipped)
+	case s.dataDir == "":
+		return ErrNoDataDir.WithHint("set data_dir in the file, or -data-dir PATH")
+	case !word.MatchString(a.Datacenter):
+		return fmt.Errorf("datacenter can only contain lowercase alphanumeric, - or _ characters: %q", s.datacenter)
+	case s.nodeID != "" && !id.MatchString(s.nodeID):
+		return fmt.Errorf("node_id %q is no UUID", s.nodeID)
+	case strings.TrimSpace(c.Name) == "":
+		return errors.New("node_name cannot be empty")
+	}
+	if !host.MatchString(c.Name) {
+		r.warn("", fmt.Sprintf("node name %q is no host name: it will not be discoverable via DNS", c.Name))
+	}
+	for k, v := range s.nodeMeta {
+		if k == "" || len(k) > 128 || len(v) > 512 || strings.HasPrefix(k, "consul-") || !word.MatchString(k) {
+			return fmt.Errorf("node_meta %q: keys are at most 128 letters, digits, - and _, do not begin with consul-, and values have at most 512 bytes", k)
+		}
+	}
+	a.NodeID, a.NodeMeta = strings.ToLower(s.nodeID), s.nodeMeta
+	a.Domain, a.AltDomain = strings.Trim(s.domain, "."), strings.Trim(s.altDomain, ".")
+	return nil
+}
+
+func (r *reader) formation(s *settings, c *config.Config, _ Options) error {
+	switch {
+	case s.bootstrap && !s.server:
+		return errors.New("bootstrap requires server")
+	case s.forceNewCluster && !s.server:
+		return errors.New("-force-new-cluster requires server")
+	case s.bootstrapExpect != 0 && !s.server:
+		return errors.New("bootstrap_expect requires server")
+	case s.bootstrap && s.bootstrapExpect > 1:
+		return errors.New("bootstrap and bootstrap_expect cannot be used together")
+	case s.bootstrapExpect < 0:
+		return fmt.Errorf("bootstrap_expect cannot be %d", s.bootstrapExpect)
+	}
+	a := c.Consul
+	a.Server, a.Bootstrap, a.Expect = s.server, s.bootstrap || s.bootstrapExpect == 1, s.bootstrapExpect
+	c.Bootstrap.ForceNewCluster, c.TLS.CloseExpired = s.forceNewCluster, s.closeExpired
+	if a.Bootstrap {
+		a.Expect = 0
+	}
+	if s.bootstrapExpect == 2 {
+		r.warn("", "bootstrap_expect=2: a cluster of two servers does not survive the loss of one")
+	}
+	return nil
+}
+
+func (r *reader) logging(s *settings, c *config.Config, _ Options) error {
+	switch l := strings.ToLower(s.logLevel); l {
+	case "trace", "debug":
+		c.Log.Level = "debug"
+	case "info", "warn":
+		c.Log.Level = l
+	case "err", "error":
+		c.Log.Level = "error"
+	default:
+		return fmt.Errorf("log_level %q: expected trace, debug, info, warn or err", s.logLevel)
+	}
+	if s.logJSON {
+		c.Log.Format = "json"
+	}
+	if s.logFile != "" {
+		name := s.logFile
+		if strings.HasSuffix(name, "/") {
+			name += "holdfast.log"
+		}
+		c.Log.Outputs = append(c.Log.Outputs, name)
+		if s.logRotateBytes > 0 {
+			c.Log.Rotate = true
+			c.Log.Rotation = fmt.Sprintf(`{"maxsize": %d, "maxage": 0, "maxbackups": %d, "localtime": false, "compress": false}`,
+				(s.logRotateBytes+1<<20-1)>>20, max(s.logRotateMax, 0))
+		}
+	}
+	if s.syslog {
+		c.Log.Syslog = strings.ToUpper(s.syslogFacility)
+	}
+	return nil
+}
+
+func (r *reader) raft(s *settings, c *config.Config, _ Options) error {
+	if s.raftMultiplier < 0 || s.raftMultiplier > 10 {
+		return fmt.Errorf("performance.raft_multiplier cannot be %d: 1 to 10, or 0 for the default", s.raftMultiplier)
+	}
+	c.Raft.Heartbeat *= time.Duration(max(s.raftMultiplier, 1))
+	c.Raft.Election *= time.Duration(max(s.raftMultiplier, 1))
+	c.Raft.MaxLearners = 8 // so many servers can join at the same time
+	a := c.Consul
+	if !a.Server {
+		return nil
+	}
+	scheme := "http"
+	if a.RPCFiles.Given() {
+		scheme = "https"
+	}
+	var err error
+	if c.Listen.Peer, err = config.ParseURLs(scheme + "://" + a.RPC); err != nil {
+		return err
+	}
+	c.Advertise.Host = a.Host
+	c.Advertise.Peer, err = config.ParseURLs(scheme + "://" + net.JoinHostPort(a.Host, strconv.Itoa(a.RPCPort)))
+	return err
+}
+
+// plaintext returns an error if others on the network could read and change the agent's traffic.
+func (r *reader) plaintext(s *settings, c *config.Config, o Options) error {
+	a := c.Consul
+	a.AllowPlaintext = s.allowPlaintext
+	if s.allowPlaintext {
+		return nil
+	}
+	reachable := func(host string) bool {
+		ip, err := netip.ParseAddr(host)
+		return err != nil || !ip.IsLoopback()
+	}
+	var clear []string
+	gossip, _, _ := net.SplitHostPort(a.Gossip)
+	if reachable(a.Bind) || reachable(a.Host) || reachable(gossip) {
+		a.GossipSealed = true
+		if a.GossipKey == "" && !lived(s.dataDir, o) {
+			clear = append(clear, "gossip on "+a.Gossip+" (set encrypt to a key of `holdfast consul keygen`)")
+		}
+		if !a.RPCFiles.Given() || a.Server && a.RPCFiles.CertFile == "" {
+			clear = append(clear, "RPC (set ca_file, cert_file, key_file, verify_incoming and verify_outgoing)")
+		}
+	}
+	for _, u := range a.HTTP {
+		if addr, ok := strings.CutPrefix(u, "http://"); ok {
+			if host, _, err := net.SplitHostPort(addr); err != nil || reachable(host) {
+				clear = append(clear, "the HTTP API on "+addr+" (keep it on 127.0.0.1 and serve others with ports.https)")
+			}
+		}
+	}
+	if len(clear) == 0 {
+		return nil
+	}
+	return ErrPlaintext.WithHint("in the clear would be %s. Or bind everything to 127.0.0.1, or insist with -insecure-allow-plaintext", strings.Join(clear, "; "))
+}
+
+// lived reports whether an agent has already run in a data directory. It may have stored a gossip key there, which only the agent can read.
+func lived(dataDir string, o Options) bool {
+	entries, err := o.ReadDir(dataDir)
+	return err == nil && slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == "KEYRING" })
+}

@@ -1,0 +1,159 @@
+package consulconf
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strconv"
+
+	"github.com/hashicorp/hcl"
+	"github.com/hashicorp/hcl/hcl/ast"
+	"github.com/hashicorp/hcl/hcl/parser"
+	"github.com/hashicorp/hcl/hcl/scanner"
+	"github.com/hashicorp/hcl/hcl/token"
+
+	"holdfast.dev/holdfast/internal/base/userfile"
+)
+
+// fromHCL parses a file in HCL version 1. The result has the same types as the result of
+// encoding/json. notes has warnings, each with its line.
+func fromHCL(data []byte) (top map[string]any, notes []string, err error) {
+	defer func() {
+		// The library panics at some invalid values that its parser accepts, such as a number with too many digits.
+		if r := recover(); r != nil {
+			top, notes, err = nil, nil, fmt.Errorf("a value cannot be read: %v", r)
+		}
+	}()
+	if err := checkHCLNesting(data); err != nil {
+		return nil, nil, err
+	}
+	file, err := hcl.ParseBytes(data)
+	if at, ok := errors.AsType[*parser.PosError](err); ok {
+		return nil, nil, fmt.Errorf("line %d: %w%s", at.Pos.Line, at.Err, hclAdvice(at.Err))
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	list, ok := file.Node.(*ast.ObjectList)
+	if !ok {
+		return nil, nil, errors.New("expected keys and values")
+	}
+	top, err = hclObject(list, &notes)
+	return top, notes, err
+}
+
+// hclAdvice returns the usual cause of an error of the scanner, whose text does not name the character.
+func hclAdvice(err error) string {
+	switch err.Error() {
+	case "illegal char escape":
+		return ` (write each backslash twice, as in "C:\\data")`
+	case "illegal char":
+		return ` (write key = "text", with straight double quotes and ordinary spaces)`
+	}
+	return ""
+}
+
+// checkHCLNesting applies the limits before the parser runs, which needs stack for each level.
+func checkHCLNesting(data []byte) error {
+	s := scanner.New(data)
+	s.Error = func(token.Pos, string) {} // the parser reports it
+	var size userfile.Nesting
+	depth, labels := 0, 0
+	for t := s.Scan(); t.Type != token.EOF; t = s.Scan() {
+		switch t.Type {
+		case token.COMMENT:
+		case token.IDENT, token.STRING: // a "b" "c" { } has three levels
+			labels++
+		case token.LBRACE, token.LBRACK:
+			depth, labels = depth+1, 0
+		case token.RBRACE, token.RBRACK:
+			depth, labels = max(depth-1, 0), 0
+			continue
+		case token.ASSIGN, token.COMMA:
+			labels = 0
+			continue
+		}
+		if err := size.Add(t.Pos.Line, depth+labels); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func hclObject(list *ast.ObjectList, notes *[]string) (map[string]any, error) {
+	object := map[string]any{}
+	for _, item := range list.Items {
+		v, err := hclValue(item.Val, notes)
+		if err != nil {
+			return nil, err
+		}
+		for i := len(item.Keys) - 1; i > 0; i-- { // sink "name" { … } means sink = { "name" = { … } }
+			v = map[string]any{hclKey(item.Keys[i]): v}
+		}
+		key := hclKey(item.Keys[0])
+		before, known := object[key]
+		if !known {
+			object[key] = v
+			continue
+		}
+		older, several := elements(before)
+		newer, more := elements(v)
+		if several || more {
+			object[key] = append(older, newer...)
+			continue
+		}
+		object[key] = v
+		*notes = append(*notes, writtenTwice(item.Pos().Line, key))
+	}
+	return object, nil
+}
+
+// elements returns the elements of a value for merging. If a key occurs several times, blocks and lists are joined, but a single value replaces
+// the former one; gathers is false then.
+func elements(v any) (all []any, gathers bool) {
+	switch v := v.(type) {
+	case []any:
+		return v, true
+	case map[string]any:
+		return []any{v}, true
+	}
+	return []any{v}, false
+}
+
+func hclKey(k *ast.ObjectKey) string {
+	text, _ := k.Token.Value().(string) // an identifier or a string
+	return text
+}
+
+func hclValue(n ast.Node, notes *[]string) (any, error) {
+	switch n := n.(type) {
+	case *ast.ObjectType:
+		return hclObject(n.List, notes)
+	case *ast.ListType:
+		list := make([]any, 0, len(n.List))
+		for _, e := range n.List {
+			v, err := hclValue(e, notes)
+			if err != nil {
+				return nil, err
+			}
+			list = append(list, v)
+		}
+		return list, nil
+	case *ast.LiteralType:
+		switch n.Token.Type {
+		case token.NUMBER:
+			i, err := strconv.ParseInt(n.Token.Text, 0, 64) // 0x10 is a number too
+			if err != nil {
+				return nil, fmt.Errorf("line %d: %s is no number in range", n.Pos().Line, n.Token.Text)
+			}
+			if decimal, err := strconv.ParseInt(n.Token.Text, 10, 64); err == nil && decimal != i {
+				*notes = append(*notes, fmt.Sprintf("line %d: %s has a leading zero, so it is the octal number for %d, as in Consul: write it without the zero", n.Pos().Line, n.Token.Text, i))
+			}
+			return json.Number(strconv.FormatInt(i, 10)), nil
+		case token.FLOAT:
+			return json.Number(n.Token.Text), nil
+		}
+		return n.Token.Value(), nil
+	}
+	return nil, fmt.Errorf("line %d: expected a value", n.Pos().Line)
+}

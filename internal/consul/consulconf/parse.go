@@ -1,0 +1,225 @@
+package consulconf
+
+import (
+	"bytes"
+	"crypto/rand"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"github.com/hashicorp/go-sockaddr/template"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/userfile"
+)
+
+// Result is a parsed configuration.
+type Result struct {
+	Config   *config.Config
+	Warnings []string // in the order for the log
+	// Scratch is a temporary directory for the agent, which is removed at the end (-dev); empty: none.
+	Scratch string
+}
+
+// Options are the environment of Parse.
+type Options struct {
+	Stderr   io.Writer
+	ReadFile func(string) ([]byte, error)
+	ReadDir  func(string) ([]fs.DirEntry, error)
+	// Getenv returns a variable of the environment; nil: there are none.
+	Getenv func(string) string
+	// DefaultHost returns the address of this host on its default route.
+	DefaultHost func() (host string, ok bool)
+	// Template returns the addresses for a template of go-sockaddr.
+	Template func(string) (string, error)
+	// Format is the format of all files, json or hcl; empty: their names decide.
+	Format string
+	// AllowPlaintext does the same for ParseFiles as the flag -insecure-allow-plaintext.
+	AllowPlaintext bool
+	// Scratch is the temporary directory for an agent with -dev.
+	Scratch string
+}
+
+// System returns the Options of this process. The caller has to set DefaultHost.
+func System() Options {
+	return Options{
+		Stderr: os.Stderr, ReadFile: userfile.ReadConfig, ReadDir: os.ReadDir, Template: template.Parse, Getenv: os.Getenv,
+		Scratch: filepath.Join(os.TempDir(), "holdfast-dev-"+rand.Text()),
+	}
+}
+
+// ErrHelp is returned after the help text was printed on request.
+var ErrHelp = flag.ErrHelp
+
+// Parse parses the arguments of `consul agent`. It reads the named files in order, then the values of -hcl, and then the other flags.
+func Parse(args []string, o Options) (*Result, error) {
+	r := newReader()
+	var paths, fragments []string
+	var later []func() error
+	set := flag.NewFlagSet("agent", flag.ContinueOnError)
+	set.SetOutput(io.Discard)
+	set.Usage = func() {}
+	set.Func("config-file", "", func(text string) error { paths = append(paths, text); return nil })
+	set.Func("config-dir", "", func(text string) error { paths = append(paths, text); return nil })
+	set.Func("hcl", "", func(text string) error { fragments = append(fragments, text); return nil })
+	set.Func("config-format", "", func(text string) error { o.Format = text; return nil })
+	for _, f := range flags() {
+		switch {
+		case f.set == nil:
+		case f.on:
+			set.BoolFunc(f.name, f.what, func(text string) error { later = append(later, func() error { return f.set(r, text) }); return nil })
+		default:
+			set.Func(f.name, f.what, func(text string) error { later = append(later, func() error { return f.set(r, text) }); return nil })
+		}
+	}
+	if err := set.Parse(args); err != nil {
+		if errors.Is(err, flag.ErrHelp) {
+			fmt.Fprint(o.Stderr, Help())
+		}
+		return nil, err
+	}
+	if set.NArg() > 0 {
+		return nil, fmt.Errorf("unexpected argument %q", set.Arg(0))
+	}
+	if err := r.paths(paths, o); err != nil {
+		return nil, err
+	}
+	for _, text := range fragments {
+		if err := r.file("-hcl", "hcl", []byte(text)); err != nil {
+			return nil, err
+		}
+	}
+	for _, f := range later {
+		if err := f(); err != nil {
+			return nil, err
+		}
+	}
+	return r.result(o)
+}
+
+// ParseFiles reads only files and directories, for `consul validate`.
+func ParseFiles(paths []string, o Options) (*Result, error) {
+	r := newReader()
+	r.settings.allowPlaintext = o.AllowPlaintext
+	if err := r.paths(paths, o); err != nil {
+		return nil, err
+	}
+	return r.result(o)
+}
+
+// result returns the configuration of all settings that were read.
+func (r *reader) result(o Options) (*Result, error) {
+	s := r.settings
+	for _, key := range []struct {
+		name      string
+		addresses []string
+	}{{"retry_join", s.retryJoin}, {"recursors", s.recursors}} {
+		if err := userfile.CheckHost(strings.Join(key.addresses, ",")); err != nil {
+			return nil, r.locate(fmt.Errorf("%s: %w", key.name, err))
+		}
+	}
+	result, err := r.finish(o)
+	if err != nil {
+		return nil, r.locate(err)
+	}
+	literal, err := result.Config.ExpandPaths()
+	if err != nil {
+		return nil, err
+	}
+	result.Warnings = append(result.Warnings, literal...)
+	return result, nil
+}
+
+// paths reads files. In directories it reads the files in the order of their names.
+func (r *reader) paths(names []string, o Options) error {
+	if o.Format != "" && o.Format != "json" && o.Format != "hcl" {
+		return fmt.Errorf("-config-format %s: expected json or hcl", o.Format)
+	}
+	for _, name := range names {
+		name, literal, err := userfile.Path(name)
+		if err != nil {
+			return err
+		}
+		if literal != "" {
+			r.warn("", literal)
+		}
+		entries, err := o.ReadDir(name)
+		if err != nil {
+			if err := r.read(name, o); err != nil {
+				return err
+			}
+			continue
+		}
+		for _, e := range entries {
+			ext := filepath.Ext(e.Name())
+			if e.IsDir() {
+				continue
+			}
+			if ext != ".json" && ext != ".hcl" && o.Format == "" {
+				r.skipped = append(r.skipped, filepath.Join(name, e.Name()))
+				continue
+			}
+			if strings.HasPrefix(e.Name(), ".") {
+				r.hidden(filepath.Join(name, e.Name()), o)
+				continue
+			}
+			if err := r.read(filepath.Join(name, e.Name()), o); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (r *reader) read(name string, o Options) error {
+	data, err := o.ReadFile(name)
+	if err != nil {
+		return err
+	}
+	if data, err = userfile.Text(data); err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	format := o.Format
+	switch {
+	case bytes.HasPrefix(bytes.TrimSpace(data), []byte("{")): // HCL never begins like this, so the file is JSON regardless of its name
+		format = "json"
+	case format == "" && filepath.Ext(name) != ".json":
+		format = "hcl"
+	}
+	return r.file(name, format, data)
+}
+
+// Help returns the help text with all flags.
+func Help() string {
+	var b strings.Builder
+	b.WriteString("Usage: holdfast consul agent [flags]\n\nA Consul agent: Consul's own flags and keys (docs/compat/consul-config.md lists every key).\n\n")
+	for _, f := range describedFlags() {
+		fmt.Fprintf(&b, "  -%s\n      %s\n", f.name, f.what)
+	}
+	return b.String()
+}
+
+// describedFlags returns all flags by name. Flags without a help text get that of their key.
+func describedFlags() []flagSpec {
+	all, keys := flags(), newReader().keys
+	for i, f := range all {
+		k, ok := keys[f.key]
+		if !ok {
+			k = keys[strings.SplitN(f.key, ".", 2)[0]+".*"]
+		}
+		if f.what == "" {
+			all[i].what = k.what
+			if k.class == idle || k.class == refused {
+				all[i].what = k.class.word() + ": " + k.what
+			}
+		}
+	}
+	slices.SortFunc(all, func(a, b flagSpec) int { return strings.Compare(a.name, b.name) })
+	return all
+}

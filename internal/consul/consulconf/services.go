@@ -1,0 +1,45 @@
+package consulconf
+
+import (
+	"fmt"
+	"reflect"
+	"slices"
+
+	"holdfast.dev/holdfast/internal/consul/agent"
+)
+
+// Services returns the services that files and directories define, for `consul services`. The agent that receives them validates them.
+func Services(paths []string, o Options) (services []agent.ServiceDefinition, warnings []string, err error) {
+	r := newReader()
+	if err := r.paths(paths, o); err != nil {
+		return nil, nil, err
+	}
+	for i, m := range r.settings.services {
+		def, err := serviceOf(i, m)
+		if err != nil {
+			return nil, nil, err
+		}
+		services = append(services, def)
+	}
+	seen := map[string]bool{}
+	for i := range slices.Backward(services) {
+		r.adaptService(&services[i], seen)
+	}
+	if len(services) == 0 {
+		r.warn("", "the files define no service")
+	}
+	if len(r.settings.checks) > 0 {
+		r.warn("", "checks outside a service are skipped: move them into the definition of their service")
+	}
+	return services, r.warnings, nil
+}
+
+// serviceOf decodes the definition with the index i.
+func serviceOf(i int, m map[string]any) (def agent.ServiceDefinition, err error) {
+	m, _ = fit(m, reflect.TypeOf(def)).(map[string]any)
+	completeWeights(m)
+	if err := define(m, &def); err != nil {
+		return def, fmt.Errorf("service %s: %w", whichOf(i, m), err)
+	}
+	return def, nil
+}

@@ -1,0 +1,184 @@
+package consulconf
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"reflect"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+	"unicode/utf8"
+
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/consul/agent"
+)
+
+// source is a file, or a value of -hcl.
+type source struct {
+	name  string
+	lines func() map[string]int // by key, as linesOf returns them
+}
+
+// placedError is an error that names its file and line.
+type placedError struct{ error }
+
+func (e placedError) Unwrap() error { return e.error }
+
+// at adds the file and the line of a key to err, unless err has them already or s is nil.
+func (s *source) at(key string, err error) error {
+	if _, placed := errors.AsType[placedError](err); placed || s == nil {
+		return err
+	}
+	if line := s.lines()[key]; line > 0 {
+		return placedError{fmt.Errorf("%s: line %d: %w", s.name, line, err)}
+	}
+	return placedError{fmt.Errorf("%s: %w", s.name, err)}
+}
+
+// locate adds file and line to an error about the merged settings, if it begins with a key.
+func (r *reader) locate(err error) error {
+	if err == nil {
+		return nil
+	}
+	key, _, _ := strings.Cut(err.Error(), " ")
+	key = strings.TrimSuffix(key, ":")
+	return r.sources[key].at(key, err)
+}
+
+// file adds the settings of one file to the earlier ones: later values win, lists are joined, maps are merged.
+func (r *reader) file(name, format string, data []byte) error {
+	read := fromJSON
+	if format == "hcl" {
+		read = fromHCL
+	}
+	top, notes, err := read(data)
+	if err != nil {
+		return fmt.Errorf("%s: %w", name, err)
+	}
+	if r.inspected != nil {
+		r.collect("", top, name, linesOf(format, data))
+		return nil
+	}
+	if format != "hcl" {
+		r.replacedACL(name, data)
+	}
+	if line := notUTF8(data); line > 0 { // encoding/json replaces it without an error
+		notes = append(notes, fmt.Sprintf("line %d: a character is not UTF-8 and becomes \ufffd: save the file as UTF-8", line))
+	}
+	for _, note := range notes[:min(len(notes), maxNotes)] {
+		r.warn("", name+": "+note)
+	}
+	if len(notes) > maxNotes {
+		r.warn("", fmt.Sprintf("%s: %d more warnings are not shown", name, len(notes)-maxNotes))
+	}
+	r.source = &source{name, sync.OnceValue(func() map[string]int { return linesOf(format, data) })}
+	defer func() { r.source = nil }()
+	return errors.Join(slices.Concat(r.checkDefinitions(top), r.each("", top))...)
+}
+
+const maxNotes = 100
+
+func writtenTwice(line int, key string) string {
+	return fmt.Sprintf("line %d: the key %s is written twice: the last one counts", line, key)
+}
+
+// notUTF8 returns the number of the first line that is not UTF-8; 0 if there is none.
+func notUTF8(data []byte) int {
+	n := 0
+	for line := range bytes.Lines(data) {
+		if n++; !utf8.Valid(line) {
+			return n
+		}
+	}
+	return 0
+}
+
+func fromJSON(data []byte) (top map[string]any, notes []string, err error) {
+	if len(bytes.TrimSpace(data)) == 0 {
+		return nil, nil, nil // an empty file has no settings
+	}
+	repeated, err := userfile.CheckJSON(data)
+	if err != nil {
+		return nil, nil, err
+	}
+	for _, key := range repeated {
+		notes = append(notes, writtenTwice(key.Line, key.Path))
+	}
+	dec := json.NewDecoder(bytes.NewReader(data))
+	dec.UseNumber()
+	if dec.Decode(&top) != nil {
+		return nil, nil, errors.New(`line 1: expected one object, such as {"datacenter": "dc1"}`)
+	}
+	return top, notes, nil
+}
+
+// checkDefinitions checks the types of the values in a file's services and checks, while their
+// lines are known.
+func (r *reader) checkDefinitions(top map[string]any) (errs []error) {
+	for _, key := range slices.Sorted(maps.Keys(top)) {
+		name := strings.ToLower(key)
+		t := map[string]reflect.Type{"service": reflect.TypeFor[agent.ServiceDefinition](), "check": reflect.TypeFor[agent.CheckDefinition]()}[strings.TrimSuffix(name, "s")]
+		if t == nil {
+			continue
+		}
+		blocks, _ := objects(top[key])
+		for i, m := range blocks {
+			_, err := r.durations(m, t, "")
+			if err == nil {
+				err = define(m, reflect.New(t).Interface())
+			}
+			if err != nil {
+				errs = append(errs, r.source.at(nthObject(name+".", i), fmt.Errorf("%s %s: %w", strings.TrimSuffix(name, "s"), whichOf(i, m), err)))
+			}
+		}
+	}
+	return errs
+}
+
+// nthObject is the key in the result of linesOf for the line of an object, counted from 0 among the
+// objects with the same prefix.
+func nthObject(prefix string, n int) string { return fmt.Sprintf("%s#%d", prefix, n) }
+
+// noteObject notes the line at which an object begins.
+func noteObject(lines map[string]int, prefix string, line int) {
+	count := prefix + "#"
+	lines[nthObject(prefix, lines[count])] = line
+	lines[count]++
+}
+
+// durations rewrites the durations in a definition in the syntax of the HTTP API, which has no days.
+func (r *reader) durations(v any, t reflect.Type, key string) (_ any, err error) {
+	for t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice {
+		t = t.Elem()
+	}
+	isDuration := t == reflect.TypeFor[agent.Duration]()
+	switch v := v.(type) {
+	case []any:
+		for i := 0; i < len(v) && err == nil; i++ {
+			v[i], err = r.durations(v[i], t, key)
+		}
+	case map[string]any:
+		for _, k := range slices.Sorted(maps.Keys(v)) {
+			if t.Kind() == reflect.Struct && err == nil {
+				v[k], err = r.durations(v[k], place(t, k), k)
+			}
+		}
+	case string:
+		if isDuration && v != "" {
+			d, err := userfile.ParseDuration(v)
+			if err != nil {
+				return v, fmt.Errorf("%s: %w", key, err)
+			}
+			return d.String(), nil
+		}
+	case json.Number:
+		if n, _ := v.Float64(); isDuration && n > 0 && n < float64(time.Millisecond) {
+			r.warn("", fmt.Sprintf(`%s: %s: a number without a unit means nanoseconds: write "%ss" for seconds`, r.source.name, key, v))
+		}
+	}
+	return v, err
+}

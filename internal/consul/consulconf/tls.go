@@ -1,0 +1,125 @@
+package consulconf
+
+import (
+	"cmp"
+	"crypto/tls"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/base/config"
+)
+
+// block merges blocks of TLS keys. Earlier blocks have precedence.
+func block(blocks ...tlsBlock) (out tlsBlock) {
+	for _, b := range blocks {
+		out.caFile = cmp.Or(out.caFile, b.caFile)
+		out.caPath = cmp.Or(out.caPath, b.caPath)
+		out.certFile = cmp.Or(out.certFile, b.certFile)
+		out.keyFile = cmp.Or(out.keyFile, b.keyFile)
+		out.minVersion = cmp.Or(out.minVersion, b.minVersion)
+		out.suites = cmp.Or(out.suites, b.suites)
+		out.verifyIncoming = cmp.Or(out.verifyIncoming, b.verifyIncoming)
+		out.verifyOutgoing = cmp.Or(out.verifyOutgoing, b.verifyOutgoing)
+		out.verifyName = cmp.Or(out.verifyName, b.verifyName)
+	}
+	return out
+}
+
+func value[T any](p *T) (v T) {
+	if p != nil {
+		v = *p
+	}
+	return v
+}
+
+func (r *reader) tls(s *settings, c *config.Config, _ Options) error {
+	a, yes := c.Consul, true
+	rpc, https := s.rpc, s.https
+	if s.flatVerifyRPC {
+		rpc.verifyIncoming = cmp.Or(rpc.verifyIncoming, &yes)
+	}
+	if s.flatVerifyHTTPS {
+		https.verifyIncoming = cmp.Or(https.verifyIncoming, &yes)
+	}
+	for _, side := range []struct {
+		name string
+		b    tlsBlock
+		to   *config.ConsulTLS
+	}{{"tls.internal_rpc", block(rpc, s.defaults, s.flat), &a.RPCFiles}, {"tls.https", block(https, s.defaults, s.flat), &a.HTTPSFiles}} {
+		t := config.ConsulTLS{
+			CAFile: value(side.b.caFile), CertFile: value(side.b.certFile), KeyFile: value(side.b.keyFile),
+			VerifyIncoming: value(side.b.verifyIncoming), VerifyOutgoing: value(side.b.verifyOutgoing), MinVersion: "TLS1.2",
+		}
+		if dir := value(side.b.caPath); t.CAFile == "" && dir != "" {
+			t.CAFile = filepath.Join(dir, "*") // package authn reads this as all files of dir
+		}
+		switch v := value(side.b.minVersion); v {
+		case "", "tls12", "TLSv1_2", "TLS_AUTO":
+		case "tls13", "TLSv1_3":
+			t.MinVersion = "TLS1.3"
+		case "tls10", "tls11", "TLSv1_0", "TLSv1_1":
+			r.warn("", fmt.Sprintf("tls_min_version %s is insecure: TLSv1_2 is used", v))
+		default:
+			return fmt.Errorf("%s.tls_min_version %q: expected TLSv1_2 or TLSv1_3", side.name, v)
+		}
+		switch suites := value(side.b.suites); {
+		case suites == "":
+		case t.MinVersion == "TLS1.2":
+			t.CipherSuites = r.secureSuites(suites)
+		default:
+			r.warn("", "tls_cipher_suites has no effect with tls_min_version TLSv1_3: its suites are all secure and cannot be chosen")
+		}
+		switch {
+		case (t.CertFile == "") != (t.KeyFile == ""):
+			return fmt.Errorf("%s: cert_file and key_file belong together", side.name)
+		case t.VerifyIncoming && t.CAFile == "":
+			return fmt.Errorf("VerifyIncoming set but no CA certificates were provided (%s.ca_file)", side.name)
+		case t.VerifyIncoming && t.CertFile == "" && c.Consul.Server:
+			return fmt.Errorf("VerifyIncoming set, and no Cert/Key pair provided (%s.cert_file, %s.key_file)", side.name, side.name)
+		case t.VerifyOutgoing && t.CAFile == "":
+			return fmt.Errorf("VerifyOutgoing set, and no CA certificate provided (%s.ca_file)", side.name)
+		}
+		if value(side.b.verifyName) {
+			if t.CAFile == "" {
+				return fmt.Errorf("%s.verify_server_hostname needs %s.ca_file", side.name, side.name)
+			}
+			t.ServerName = "server." + a.Datacenter + "." + a.Domain
+		}
+		switch {
+		case side.to != &a.RPCFiles:
+		case plainRPC(t, a.Server):
+			r.warn("", "RPC is in plain text: for TLS it needs ca_file, and on a server also cert_file and key_file")
+			t = config.ConsulTLS{}
+		case a.Server && t.Given() && t.CertFile == "":
+			return fmt.Errorf("%s: a server needs cert_file and key_file for TLS", side.name)
+		case t.CAFile != "" && !t.VerifyOutgoing:
+			r.warn("", "verify_outgoing is off, but servers are verified nevertheless: with ca_file Holdfast never falls back to plain text")
+		}
+		*side.to = t
+	}
+	if len(a.HTTPS) > 0 && a.HTTPSFiles.CertFile == "" {
+		r.warn("", "ports.https is set but there is no certificate for it (tls.https.cert_file): the HTTPS port is not opened")
+		a.HTTPS = nil
+	}
+	return nil
+}
+
+// secureSuites returns the suites of a list that are not known to be insecure; nil means the default suites.
+func (r *reader) secureSuites(list string) (secure []string) {
+	for name := range strings.SplitSeq(strings.ReplaceAll(list, " ", ""), ",") {
+		if slices.ContainsFunc(tls.InsecureCipherSuites(), func(s *tls.CipherSuite) bool { return s.Name == name }) {
+			r.warn("", fmt.Sprintf("tls_cipher_suites: %s is insecure and is not used", name))
+		} else {
+			secure = append(secure, name)
+		}
+	}
+	return secure
+}
+
+// plainRPC reports whether the files of t cannot protect RPC, and no key asks them to. Such files are meant for HTTPS; Consul's RPC is in plain
+// text with them too.
+func plainRPC(t config.ConsulTLS, server bool) bool {
+	return t.Given() && !t.VerifyIncoming && !t.VerifyOutgoing && t.ServerName == "" && (t.CAFile == "" || server && t.CertFile == "")
+}

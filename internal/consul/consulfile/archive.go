@@ -1,0 +1,269 @@
+package consulfile
+
+import (
+	"archive/tar"
+	"bufio"
+	"compress/gzip"
+	"crypto/sha256"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"hash"
+	"io"
+	"math"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/store/catalog"
+)
+
+// The files of the archive.
+const (
+	metaName  = "meta.json"
+	stateName = "state.bin"
+	sumsName  = "SHA256SUMS"
+)
+
+// Errors of Read.
+var (
+	ErrFormat = fault.New(fault.Invalid, "this is no snapshot of Consul, or it is damaged")
+	ErrLarge  = fault.New(fault.Exhausted, "the snapshot is too large")
+)
+
+func damaged(format string, args ...any) error { return ErrFormat.WithHint(format, args...) }
+
+// Meta is the metadata of a snapshot.
+type Meta struct {
+	Version int
+	ID      string
+	Index   uint64
+	Term    uint64
+	Size    int64 // of the state
+}
+
+// meta is Meta with the fields that only Consul's log needs.
+type meta struct {
+	Meta
+	Peers              []byte
+	Configuration      struct{ Servers []struct{} }
+	ConfigurationIndex uint64
+}
+
+// Source is what Write writes.
+type Source struct {
+	Index, Term uint64
+	Time        time.Time
+	// Each calls its argument with all operations, as catalog.Copy does. Write calls it twice: the size of the state comes before it.
+	Each func(func(*catalog.Op) error) error
+}
+
+// Write writes a snapshot.
+func Write(w io.Writer, s Source) error {
+	size, err := s.state(io.Discard)
+	if err != nil {
+		return err
+	}
+	m := meta{Meta: Meta{Version: 1, ID: fmt.Sprintf("%d-%d-%d", s.Term, s.Index, s.Time.UnixMilli()), Index: s.Index, Term: s.Term, Size: size}}
+	about, err := json.Marshal(m)
+	if err != nil {
+		return err
+	}
+	zip := gzip.NewWriter(w)
+	archive := tar.NewWriter(zip)
+	file := func(name string, size int64, write func(io.Writer) error) (sum string, err error) {
+		h := sha256.New()
+		if err = archive.WriteHeader(&tar.Header{Name: name, Mode: 0o600, Size: size, ModTime: s.Time}); err == nil {
+			err = write(io.MultiWriter(archive, h))
+		}
+		return fmt.Sprintf("%x  %s\n", h.Sum(nil), name), err
+	}
+	plain := func(data []byte) func(io.Writer) error {
+		return func(w io.Writer) error { _, err := w.Write(data); return err }
+	}
+	sums, err := file(metaName, int64(len(about)), plain(about))
+	if err != nil {
+		return err
+	}
+	sum, err := file(stateName, size, func(w io.Writer) error { _, err := s.state(w); return err })
+	if err != nil {
+		return err
+	}
+	sums += sum
+	if _, err := file(sumsName, int64(len(sums)), plain([]byte(sums))); err != nil {
+		return err
+	}
+	return errors.Join(archive.Close(), zip.Close())
+}
+
+// state writes the records, and returns their size.
+func (s Source) state(w io.Writer) (size int64, err error) {
+	b := appendUint(appendRaw(appendMap(nil, 1), "LastIndex"), s.Index)
+	var r records
+	flush := func(least int) error {
+		if len(b) < least {
+			return nil
+		}
+		n, err := w.Write(b)
+		size, b = size+int64(n), b[:0]
+		return err
+	}
+	err = s.Each(func(op *catalog.Op) error {
+		b = r.append(b, op)
+		return flush(64 << 10)
+	})
+	if err == nil {
+		err = flush(0)
+	}
+	return size, err
+}
+
+// Snapshot is what Read returns.
+type Snapshot struct {
+	Meta Meta
+	Ops  []catalog.Op // as Replace of package catalog takes them
+	// LeftOut counts what Holdfast has no place for, by its name.
+	LeftOut map[string]int
+}
+
+// Limits of the parts that are small in every snapshot, and of what may be read past.
+const (
+	maxSmall = 1 << 20
+	maxState = 64 << 30
+)
+
+// backupMagic is how a file of `holdfast backup` begins.
+const backupMagic = "age-encryption.org/"
+
+// Read reads a whole snapshot and checks it. limit bounds the size of Ops in bytes, about.
+func Read(from io.Reader, limit int64) (*Snapshot, error) {
+	buffered := bufio.NewReader(from)
+	if head, _ := buffered.Peek(len(backupMagic)); string(head) == backupMagic {
+		return nil, damaged("it is a file of `holdfast backup`; `holdfast restore` makes a new cluster of it")
+	}
+	zip, err := gzip.NewReader(buffered)
+	if err != nil {
+		return nil, damaged("gzip: %v", err)
+	}
+	zip.Multistream(false)
+	archive := tar.NewReader(zip)
+	c := &collector{leftOut: map[string]int{}, left: limit}
+	out := &Snapshot{}
+	sums, said := map[string]hash.Hash{}, []byte(nil)
+	for {
+		h, err := archive.Next()
+		if err == io.EOF {
+			break
+		}
+		if err != nil {
+			return nil, damaged("tar: %v", err)
+		}
+		sum := sha256.New()
+		body := io.TeeReader(archive, sum)
+		if sums[h.Name] != nil || h.Name == sumsName && said != nil {
+			return nil, damaged("it has %s twice", h.Name)
+		}
+		switch h.Name {
+		case metaName:
+			var data []byte
+			if data, err = small(body); err == nil {
+				err = json.Unmarshal(data, &out.Meta)
+			}
+		case stateName:
+			err = c.read(io.LimitReader(body, maxState))
+		case sumsName:
+			if said, err = small(body); err != nil {
+				return nil, damaged("%s: %v", h.Name, err)
+			}
+			continue
+		default:
+			return nil, damaged("it has a file %q", h.Name)
+		}
+		if errors.Is(err, ErrLarge) {
+			return nil, ErrLarge
+		}
+		if err != nil {
+			return nil, damaged("%s: %v", h.Name, err)
+		}
+		sums[h.Name] = sum
+	}
+	// The rest of the stream holds gzip's checksum.
+	if _, err := io.Copy(io.Discard, io.LimitReader(zip, maxSmall)); err != nil {
+		return nil, damaged("gzip: %v", err)
+	}
+	if err := checkSums(sums, said); err != nil {
+		return nil, err
+	}
+	out.Ops, out.LeftOut = c.ops, c.leftOut
+	return out, nil
+}
+
+func small(r io.Reader) ([]byte, error) {
+	data, err := io.ReadAll(io.LimitReader(r, maxSmall+1))
+	if err == nil && len(data) > maxSmall {
+		err = errors.New("it is too large")
+	}
+	return data, err
+}
+
+// checkSums compares the sums of the files with those in SHA256SUMS.
+func checkSums(sums map[string]hash.Hash, said []byte) error {
+	want := map[string]string{}
+	for line := range strings.Lines(string(said)) {
+		if sum, name, ok := strings.Cut(strings.TrimSpace(line), "  "); ok {
+			want[name] = sum
+		}
+	}
+	for _, name := range []string{metaName, stateName} {
+		switch {
+		case sums[name] == nil:
+			return damaged("it has no %s", name)
+		case want[name] != fmt.Sprintf("%x", sums[name].Sum(nil)):
+			return damaged("the sum of %s is wrong", name)
+		}
+	}
+	return nil
+}
+
+// read reads the state.
+func (c *collector) read(from io.Reader) error {
+	r := &reader{r: bufio.NewReaderSize(from, 64<<10), left: maxRecord}
+	head, err := r.value(0, true)
+	if _, ok := head.(map[string]any); err != nil || !ok {
+		return errors.Join(errors.New("it has no header"), err)
+	}
+	for {
+		table, err := r.r.ReadByte()
+		if err == io.EOF {
+			return nil
+		}
+		if err != nil {
+			return err
+		}
+		ours := table == tableRegister || table == tablePairs || table == tableSessions
+		if r.left = maxRecord; !ours {
+			r.left = math.MaxInt64
+		}
+		v, err := r.value(0, ours)
+		if err == io.EOF {
+			err = io.ErrUnexpectedEOF
+		}
+		if err != nil {
+			return err
+		}
+		if !ours {
+			if name := leftOut[table]; name != "" {
+				c.skip(name)
+			}
+			continue
+		}
+		bad := false
+		of, ok := v.(map[string]any)
+		if err := c.record(table, fields{of, &bad}); err != nil {
+			return err
+		}
+		if bad || !ok {
+			return fmt.Errorf("a record of table %d is malformed", table)
+		}
+	}
+}

@@ -1,0 +1,229 @@
+package etcdapi
+
+import (
+	"bytes"
+	"context"
+	"encoding/binary"
+	"encoding/json"
+	"math"
+	"slices"
+	"strconv"
+
+	"google.golang.org/protobuf/proto"
+
+	"go.etcd.io/etcd/api/v3/authpb"
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"holdfast.dev/holdfast/internal/etcd/etcdfile"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// This file says what is in each bucket of etcd's file, as etcd 3.7 writes them (docs/formats/etcd-file.md).
+
+// storeBuckets returns the buckets of the store, in ascending order of their names.
+func storeBuckets(ctx context.Context, s *state.StoreCopy) ([]etcdfile.Bucket, error) {
+	alarms, err := alarmRows(s.Alarms)
+	if err != nil {
+		return nil, err
+	}
+	users, roles, err := authRows(s.Auth)
+	if err != nil {
+		return nil, err
+	}
+	members, removed, err := memberRows(s)
+	if err != nil {
+		return nil, err
+	}
+	meta, err := metaRows(s)
+	if err != nil {
+		return nil, err
+	}
+	enabled := []byte{0}
+	if s.Auth.Enabled() {
+		enabled[0] = 1
+	}
+	return []etcdfile.Bucket{
+		rowBucket("alarm", alarms),
+		rowBucket("auth", []etcdfile.Row{textRow("authEnabled", enabled), textRow("authRevision", fixed64(s.Auth.Revision()))}),
+		rowBucket("authRoles", roles),
+		rowBucket("authUsers", users),
+		rowBucket("cluster", []etcdfile.Row{textRow("clusterVersion", []byte(ClusterVersion))}),
+		keyBucket(ctx, s),
+		leaseBucket(s),
+		rowBucket("members", members),
+		rowBucket("members_removed", removed),
+		rowBucket("meta", meta),
+	}, nil
+}
+
+func rowBucket(name string, rows []etcdfile.Row) etcdfile.Bucket {
+	slices.SortFunc(rows, func(a, b etcdfile.Row) int { return bytes.Compare(a.Key, b.Key) })
+	return etcdfile.NewBucket(name, rows)
+}
+
+func textRow(key string, value []byte) etcdfile.Row {
+	return etcdfile.Row{Key: []byte(key), Value: value}
+}
+
+func fixed64(v uint64) []byte { return binary.BigEndian.AppendUint64(nil, v) }
+
+// appendRevision appends the key of a change: revision and place within it, and a mark on deletions.
+func appendRevision(b []byte, revision int64, sub uint32, deleted bool) []byte {
+	b = binary.BigEndian.AppendUint64(b, uint64(revision))
+	b = binary.BigEndian.AppendUint64(append(b, '_'), uint64(sub))
+	if deleted {
+		b = append(b, 't')
+	}
+	return b
+}
+
+// keyBucket holds every change that can still be read.
+func keyBucket(ctx context.Context, s *state.StoreCopy) etcdfile.Bucket {
+	stored := func(v *mvcc.Change) *mvcc.KV {
+		if v.Deleted {
+			return &mvcc.KV{Key: v.Key}
+		}
+		return &v.KV
+	}
+	var key, value []byte
+	return etcdfile.Bucket{
+		Name: "key",
+		Sizes: func(add func(key []byte, valueBytes int) error) error {
+			return s.Sizes(ctx, func(v *mvcc.Change) int { return sizeKV(stored(v)) }, func(v *mvcc.Change, size int) error {
+				key = appendRevision(key[:0], v.ModRevision, v.Sub, v.Deleted)
+				return add(key, size)
+			})
+		},
+		Rows: func(add func(key, value []byte) error) error {
+			return s.Changes(ctx, func(v *mvcc.Change) error {
+				key = appendRevision(key[:0], v.ModRevision, v.Sub, v.Deleted)
+				value = appendKVFields(value[:0], stored(v))
+				return add(key, value)
+			})
+		},
+	}
+}
+
+// leasePage is how many leases are read at a time.
+const leasePage = 1000
+
+// leaseBucket holds the leases by their ids as unsigned numbers: negative ones come last.
+func leaseBucket(s *state.StoreCopy) etcdfile.Bucket {
+	rows := func(add func(key, value []byte) error) error {
+		for _, ids := range [...]struct{ from, to int64 }{{0, math.MaxInt64}, {math.MinInt64, -1}} {
+			for from, more := ids.from, true; more; {
+				leases, err := s.Leases(from, leasePage)
+				if err != nil {
+					return err
+				}
+				more = len(leases) == leasePage
+				for _, l := range leases {
+					if l.ID > ids.to {
+						more = false
+						break
+					}
+					// leasepb.Lease
+					value := appendInt(appendInt(appendInt(nil, 1, l.ID), 2, l.TTL), 3, l.Remaining)
+					if err := add(fixed64(uint64(l.ID)), value); err != nil {
+						return err
+					}
+					more = more && l.ID != ids.to
+					from = l.ID + 1
+				}
+			}
+		}
+		return nil
+	}
+	return etcdfile.Bucket{Name: "lease", Rows: rows, Sizes: func(add func(key []byte, valueBytes int) error) error {
+		return rows(func(key, value []byte) error { return add(key, len(value)) })
+	}}
+}
+
+func alarmRows(alarms []state.Alarm) ([]etcdfile.Row, error) {
+	rows := make([]etcdfile.Row, len(alarms))
+	for i, a := range alarms {
+		key, err := proto.Marshal(&pb.AlarmMember{MemberID: a.Member, Alarm: alarmType(a.Kind)})
+		if err != nil {
+			return nil, err
+		}
+		rows[i].Key = key
+	}
+	return rows, nil
+}
+
+func authRows(v *state.AuthView) (users, roles []etcdfile.Row, err error) {
+	for _, name := range v.Users() {
+		u, _ := v.User(name)
+		value, err := proto.Marshal(&authpb.User{
+			Name: []byte(name), Password: u.PasswordHash(), Roles: u.Roles, Options: &authpb.UserAddOptions{NoPassword: u.NoPassword},
+		})
+		if err != nil {
+			return nil, nil, err
+		}
+		users = append(users, textRow(name, value))
+	}
+	for _, name := range v.Roles() {
+		role := &authpb.Role{Name: []byte(name)}
+		if name != state.RootName { // it may do everything without saying so
+			perms, _ := v.Role(name)
+			for _, p := range perms {
+				role.KeyPermission = append(role.KeyPermission, permissionProto(p))
+			}
+		}
+		value, err := proto.Marshal(role)
+		if err != nil {
+			return nil, nil, err
+		}
+		roles = append(roles, textRow(name, value))
+	}
+	return users, roles, nil
+}
+
+// storedMember is a member as etcd stores it.
+type storedMember struct {
+	ID         uint64   `json:"id"`
+	PeerURLs   []string `json:"peerURLs"`
+	IsLearner  bool     `json:"isLearner,omitempty"`
+	Name       string   `json:"name,omitempty"`
+	ClientURLs []string `json:"clientURLs,omitempty"`
+}
+
+func memberRows(s *state.StoreCopy) (members, removed []etcdfile.Row, err error) {
+	for _, m := range s.Members {
+		value, err := json.Marshal(storedMember{m.ID, m.PeerURLs, m.Learner, m.Name, m.ClientURLs})
+		if err != nil {
+			return nil, nil, err
+		}
+		members = append(members, textRow(strconv.FormatUint(m.ID, 16), value))
+	}
+	for _, id := range s.Removed {
+		removed = append(removed, textRow(strconv.FormatUint(id, 16), []byte("removed")))
+	}
+	return members, removed, nil
+}
+
+// storedVoters is raft's configuration as etcd stores it.
+type storedVoters struct {
+	Voters    []uint64 `json:"voters,omitempty"`
+	Learners  []uint64 `json:"learners,omitempty"`
+	AutoLeave bool     `json:"auto_leave"`
+}
+
+func metaRows(s *state.StoreCopy) ([]etcdfile.Row, error) {
+	voters, err := json.Marshal(storedVoters{Voters: s.Voters, Learners: s.Learners})
+	if err != nil {
+		return nil, err
+	}
+	rows := []etcdfile.Row{
+		textRow("confState", voters),
+		textRow("consistent_index", fixed64(s.Index)),
+		textRow("term", fixed64(s.Term)),
+		textRow("storageVersion", []byte(StorageVersion)),
+	}
+	if s.CompactRevision >= 0 {
+		at := appendRevision(nil, s.CompactRevision, 0, false)
+		rows = append(rows, textRow("scheduledCompactRev", at), textRow("finishedCompactRev", at))
+	}
+	return rows, nil
+}

@@ -1,0 +1,281 @@
+package etcdapi
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"runtime/debug"
+	"strings"
+	"time"
+	"unicode/utf8"
+
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/codes"
+	"google.golang.org/grpc/metadata"
+	"google.golang.org/grpc/peer"
+	"google.golang.org/grpc/status"
+
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/core"
+)
+
+// This file handles what all calls have in common: metadata, the caller's identity, counters, panics and errors.
+
+// firstValue returns the first value of a key of the metadata that came with a call.
+func firstValue(ctx context.Context, key string) (string, bool) {
+	v := metadata.ValueFromIncomingContext(ctx, key)
+	if len(v) == 0 {
+		return "", false
+	}
+	return v[0], true
+}
+
+// identify returns the caller: the connection's principal, with the user from its token or certificate.
+func (a *API) identify(ctx context.Context) (policy.Principal, error) {
+	token, ok := firstValue(ctx, rpctypes.TokenFieldNameGRPC)
+	if !ok {
+		token, _ = firstValue(ctx, rpctypes.TokenFieldNameSwagger)
+	}
+	return a.core.Identify(a.o.Principal(ctx), strings.TrimPrefix(token, "Bearer "))
+}
+
+// admit checks a call's metadata before its request is handled.
+func (a *API) admit(ctx context.Context, stream bool) error {
+	ver, ok := firstValue(ctx, rpctypes.MetadataClientAPIVersionKey)
+	if !ok {
+		ver = "unknown"
+	}
+	if !utf8.ValidString(ver) {
+		return rpctypes.ErrGRPCInvalidClientAPIVersion
+	}
+	a.metrics.clients.count(stream, ver)
+	if requiresLeader(ctx) {
+		if _, lost := a.core.NoLeaderSince(); lost {
+			return rpctypes.ErrGRPCNoLeader
+		}
+	}
+	return nil
+}
+
+func requiresLeader(ctx context.Context) bool {
+	v, ok := firstValue(ctx, rpctypes.MetadataRequireLeaderKey)
+	return ok && v == rpctypes.MetadataHasLeader
+}
+
+// leaderLost returns a channel that is closed when a stream that requires a leader has to end; nil if the stream does not require one.
+func (a *API) leaderLost(ctx context.Context) <-chan struct{} {
+	if !requiresLeader(ctx) {
+		return nil
+	}
+	return a.core.LeaderLost()
+}
+
+// waitOpen waits until the member is ready to serve.
+func (a *API) waitOpen(ctx context.Context) error {
+	if a.open.Load() {
+		return nil
+	}
+	select {
+	case <-a.o.Opened:
+		a.open.Store(true)
+		return nil
+	case <-ctx.Done():
+		return streamEnd(ctx)
+	}
+}
+
+// serves reports whether the member is ready to serve.
+func (a *API) serves() bool {
+	select {
+	case <-a.o.Opened:
+		return true
+	default:
+		return a.open.Load()
+	}
+}
+
+// Methods that a learner answers. It answers only serializable ranges; core checks that.
+const (
+	rangeMethod    = "/etcdserverpb.KV/Range"
+	statusMethod   = "/etcdserverpb.Maintenance/Status"
+	snapshotMethod = "/etcdserverpb.Maintenance/Snapshot"
+)
+
+// learnerRefuses returns etcd's error if this member is a learner and the method is only for voting members.
+func (a *API) learnerRefuses(method string) error {
+	if !a.core.Learner() || method == rangeMethod || method == statusMethod || method == snapshotMethod {
+		return nil
+	}
+	return core.ErrLearner
+}
+
+// serve runs one unary call.
+func (a *API) serve(ctx context.Context, m *method, req any, h grpc.UnaryHandler) (resp any, err error) {
+	if err := a.waitOpen(ctx); err != nil {
+		return nil, grpcError(err)
+	}
+	start := a.o.Now()
+	m.started.Add(1)
+	m.received.Add(1)
+	var end func(error)
+	if a.o.Tracer != nil {
+		ctx, end = a.trace(ctx, m)
+	}
+	defer func() {
+		if p := recover(); p != nil {
+			err = a.panicked(m.name, p)
+		}
+		if err != nil {
+			resp, err = nil, a.clientError(m.name, err)
+		} else {
+			m.sent.Add(1)
+		}
+		if end != nil {
+			end(err)
+		}
+		a.finish(ctx, m, start, err)
+	}()
+	if err = a.learnerRefuses(m.name); err != nil {
+		return nil, err
+	}
+	if err = a.admit(ctx, false); err != nil {
+		return nil, err
+	}
+	return h(ctx, req)
+}
+
+// trace begins the span of a call. It is a function of its own so that a call that is not traced allocates nothing for it.
+func (a *API) trace(ctx context.Context, m *method) (context.Context, func(error)) {
+	return a.o.Tracer.Begin(ctx, m.name[1:], func(key string) string {
+		v, _ := firstValue(ctx, key)
+		return v
+	})
+}
+
+// clientError returns the error for the client. It logs errors that the client must not see.
+func (a *API) clientError(name string, err error) error {
+	out := grpcError(err)
+	if status.Code(out) == codes.Internal {
+		a.log.Error("internal error", "method", name, "error", err)
+	}
+	return out
+}
+
+// panicked logs a panic and returns an error for it.
+func (a *API) panicked(name string, p any) error {
+	if lab.Failpoint(p) {
+		panic(p)
+	}
+	a.metrics.panics.Add(1)
+	a.log.Error("a request panicked", "method", name, "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
+	return fault.New(fault.Internal, "panic")
+}
+
+// finish counts a finished call and logs it if it was slow. It logs no data of users.
+func (a *API) finish(ctx context.Context, m *method, start time.Time, err error) {
+	code := status.Code(err)
+	m.handled[min(int(code), len(m.handled)-1)].Add(1)
+	took := a.o.Now().Sub(start)
+	if m.latency != nil {
+		m.latency.Observe(took.Seconds())
+	}
+	if a.o.WarnAfter < 0 || took <= a.o.WarnAfter || m.kind != "unary" {
+		return
+	}
+	remote := ""
+	if p, ok := peer.FromContext(ctx); ok && p.Addr != nil {
+		remote = p.Addr.String()
+	}
+	a.log.LogAttrs(ctx, slog.LevelWarn, "request stats", slog.Time("start time", start), slog.Duration("time spent", took),
+		slog.String("remote", remote), slog.String("response type", m.name), slog.String("code", code.String()))
+}
+
+// interceptUnary serves the calls whose handlers are generated.
+func (a *API) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, h grpc.UnaryHandler) (any, error) {
+	m := a.methods[info.FullMethod]
+	if m == nil {
+		return nil, status.Error(codes.Unimplemented, "unknown method")
+	}
+	return a.serve(ctx, m, req, h)
+}
+
+// interceptStream serves every stream.
+func (a *API) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, h grpc.StreamHandler) (err error) {
+	m := a.methods[info.FullMethod]
+	if m == nil {
+		return status.Error(codes.Unimplemented, "unknown method")
+	}
+	if err := a.waitOpen(ss.Context()); err != nil {
+		return grpcError(err)
+	}
+	start := a.o.Now()
+	m.started.Add(1)
+	defer func() {
+		if p := recover(); p != nil {
+			err = a.panicked(m.name, p)
+		}
+		if err != nil {
+			err = a.clientError(m.name, err)
+		}
+		a.finish(ss.Context(), m, start, err)
+	}()
+	if err := a.learnerRefuses(m.name); err != nil {
+		return err
+	}
+	if err := a.admit(ss.Context(), true); err != nil {
+		return err
+	}
+	return h(srv, countedStream{ServerStream: ss, m: m})
+}
+
+// countedStream counts the messages of a stream.
+type countedStream struct {
+	grpc.ServerStream
+	m *method
+}
+
+func (s countedStream) SendMsg(m any) error {
+	err := s.ServerStream.SendMsg(m)
+	if err == nil {
+		s.m.sent.Add(1)
+	}
+	return err
+}
+
+func (s countedStream) RecvMsg(m any) error {
+	err := s.ServerStream.RecvMsg(m)
+	if err == nil {
+		s.m.received.Add(1)
+	}
+	return err
+}
+
+// receive runs loop, which reads from a stream or from the store, in its own goroutine. A blocked RecvMsg returns only after the handler has returned, so the
+// handler cannot wait for this goroutine. API.Wait does.
+func (a *API) receive(name string, loop func() error) <-chan error {
+	ended := make(chan error, 1)
+	a.goroutines.Go(func() {
+		var err error
+		defer func() {
+			if p := recover(); p != nil {
+				err = a.panicked(name, p)
+			}
+			ended <- err
+		}()
+		err = loop()
+	})
+	return ended
+}
+
+// streamEnd returns the error of a stream whose context has ended.
+func streamEnd(ctx context.Context) error {
+	if errors.Is(ctx.Err(), context.Canceled) {
+		return context.Canceled
+	}
+	return ctx.Err()
+}

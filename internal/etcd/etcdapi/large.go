@@ -1,0 +1,215 @@
+package etcdapi
+
+import (
+	"context"
+	"runtime"
+
+	"google.golang.org/grpc/mem"
+
+	"holdfast.dev/holdfast/internal/base/budget"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+)
+
+// This file encodes large answers that are one message. Their memory counts against the member's budget: it is reserved before it is
+// used, and released piece by piece while the client reads the answer. Small answers do not use this code.
+
+// largeBytes is the size from which an answer counts as large, and the size of its pieces.
+const largeBytes = budget.PieceBytes
+
+// largeAnswer is a response that is encoded already.
+type largeAnswer struct {
+	ctx    context.Context //nolint:containedctx // of the call: encoding may have to wait for memory
+	share  *budget.Answer
+	credit int64 // bytes that are reserved for further pieces
+	pieces mem.BufferSlice
+	open   *[]byte // the piece that is being filled
+	piece  *budget.Piece
+	size   int
+	lost   runtime.Cleanup // releases the memory if the call ends with a panic
+}
+
+func (a *API) newLarge(ctx context.Context) *largeAnswer {
+	share := budget.OfRequest(ctx) // the gateway's share, if the call comes from there
+	if share == nil {
+		var reader budget.Reader
+		if a.o.Reader != nil {
+			reader = a.o.Reader(ctx)
+		}
+		share = a.o.Budget.Begin(reader)
+	}
+	l := &largeAnswer{ctx: ctx, share: share}
+	l.lost = runtime.AddCleanup(l, (*budget.Answer).End, share)
+	return l
+}
+
+// room returns a buffer with room for n more bytes.
+func (l *largeAnswer) room(n int) (*[]byte, error) {
+	if l.open != nil && cap(*l.open)-len(*l.open) >= n {
+		return l.open, nil
+	}
+	l.finish()
+	size := max(n, largeBytes)
+	if l.credit >= int64(size) {
+		l.credit -= int64(size)
+	} else if err := l.share.Grow(l.ctx, int64(size)); err != nil {
+		return nil, err
+	}
+	l.open, l.piece = l.share.NewPiece(size)
+	return l.open, nil
+}
+
+// finish closes the piece that is being filled and adds it to the pieces.
+func (l *largeAnswer) finish() {
+	if l.open != nil {
+		l.size += len(*l.open)
+		l.pieces = append(l.pieces, mem.NewBuffer(l.open, l.piece)) // a piece is never small: NewBuffer would not keep the pool of a small one
+		l.open, l.piece = nil, nil
+	}
+}
+
+// take returns the buffers to be sent.
+func (l *largeAnswer) take() mem.BufferSlice {
+	l.lost.Stop()
+	l.finish()
+	pieces := l.pieces
+	l.pieces = nil
+	l.share.Release(l.credit)
+	l.credit = 0
+	l.share.Made()
+	return pieces
+}
+
+// drop releases all memory of an answer that will not be sent.
+func (l *largeAnswer) drop() {
+	l.lost.Stop()
+	l.finish()
+	l.pieces.Free()
+	l.pieces = nil
+	l.share.End()
+}
+
+// jsonFactor is how much memory an answer needs while the gateway turns it into JSON, as a multiple of its size: for the encoded form, the
+// message, and the values in base64.
+const jsonFactor = 5
+
+// forJSON returns the whole answer for the gateway, and reserves the memory for turning it into JSON. The gateway releases that when its
+// request ends.
+func (l *largeAnswer) forJSON() ([]byte, error) {
+	l.lost.Stop()
+	l.finish()
+	defer func() {
+		l.pieces.Free()
+		l.pieces = nil
+		if budget.OfRequest(l.ctx) != l.share { // no gateway will end it
+			l.share.End()
+		}
+	}()
+	l.share.Release(l.credit)
+	l.credit = 0
+	if err := l.share.Grow(l.ctx, jsonFactor*int64(l.size)); err != nil {
+		return nil, err
+	}
+	return l.appendWire(make([]byte, 0, l.size)), nil
+}
+
+// refused releases the memory that was reserved for a failed call, and returns err.
+func (l *largeAnswer) refused(err error) error {
+	if l != nil {
+		l.drop()
+	}
+	return err
+}
+
+func (l *largeAnswer) wireSize() int {
+	l.finish()
+	return l.size
+}
+
+func (l *largeAnswer) appendWire(b []byte) []byte {
+	l.finish()
+	for _, p := range l.pieces {
+		b = append(b, p.ReadOnlyData()...)
+	}
+	return b
+}
+
+// raw appends the n bytes that write writes.
+func (l *largeAnswer) raw(n int, write func([]byte) []byte) error {
+	if n == 0 {
+		return nil
+	}
+	b, err := l.room(n)
+	if err == nil {
+		*b = write(*b)
+	}
+	return err
+}
+
+func (l *largeAnswer) kvs(field byte, kvs []mvcc.KV) error {
+	for i := range kvs {
+		b, err := l.room(sizeMessage(sizeKV(&kvs[i])))
+		if err != nil {
+			return err
+		}
+		*b = appendKV(*b, field, &kvs[i])
+	}
+	return nil
+}
+
+// add appends the encoding of m, with the same bytes as m.appendWire.
+func (l *largeAnswer) add(m wireMessage) error {
+	switch m := m.(type) {
+	case *rangeResponse:
+		return l.addRange(m)
+	case *rangeStreamResponse:
+		n := m.rangeResponse.wireSize()
+		if err := l.raw(sizeMessage(n)-n, func(b []byte) []byte { return appendMessageHead(b, 1, n) }); err != nil {
+			return err
+		}
+		return l.addRange(&m.rangeResponse)
+	case *deleteResponse:
+		head := deleteResponse{header: m.header, deleted: m.deleted}
+		if err := l.raw(head.wireSize(), head.appendWire); err != nil {
+			return err
+		}
+		return l.kvs(3, m.prev)
+	case *txnResponse:
+		head := txnResponse{header: m.header, succeeded: m.succeeded}
+		if err := l.raw(head.wireSize(), head.appendWire); err != nil {
+			return err
+		}
+		for i := range m.responses {
+			if err := l.addOp(&m.responses[i]); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	return l.raw(m.wireSize(), m.appendWire)
+}
+
+func (l *largeAnswer) addRange(m *rangeResponse) error {
+	if !m.noHeader {
+		n := m.header.size()
+		if err := l.raw(sizeMessage(n), func(b []byte) []byte { return m.header.appendField(b, n) }); err != nil {
+			return err
+		}
+	}
+	if err := l.kvs(2, m.kvs); err != nil {
+		return err
+	}
+	tail := rangeResponse{noHeader: true, more: m.more, count: m.count}
+	return l.raw(tail.wireSize(), tail.appendWire)
+}
+
+func (l *largeAnswer) addOp(w *wireOp) error {
+	n := w.messageSize()
+	head := appendMessageHead(make([]byte, 0, 16), 3, n)
+	if w.field != 0 {
+		head = appendMessageHead(head, w.field, w.size)
+	}
+	if err := l.raw(len(head), func(b []byte) []byte { return append(b, head...) }); err != nil || w.field == 0 {
+		return err
+	}
+	return l.add(w.wireMessage)
+}

@@ -1,0 +1,256 @@
+package etcdapi
+
+import (
+	"context"
+	"errors"
+
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// This file reads the data of large answers. A call that waits for the budget keeps at most one piece of that data in memory.
+
+// restarts limits how often an answer is started again because its revision was compacted while it was built.
+const restarts = 5
+
+// wholeRange answers a range with one message.
+func (a *API) wholeRange(ctx context.Context, who policy.Principal, r core.RangeRequest) (wireMessage, error) {
+	pieces, limit := r.InPieces(), r.Query.Limit
+	if !pieces && !r.Query.CountOnly && !r.Query.Span.SingleKey() && (limit <= 0 || limit > fewKeys) {
+		return a.sorted(ctx, who, r, func(page mvcc.Page) wireMessage {
+			return &rangeResponse{header: a.headerAt(page.Revision), kvs: page.KVs, more: page.More, count: page.Count}
+		})
+	}
+	first := r
+	if pieces {
+		first.Query.MaxBytes = largeBytes
+	}
+	borrowing := first
+	borrowing.Query.Borrow = true
+	page, err := a.core.Range(ctx, who, borrowing)
+	if err != nil {
+		return nil, err
+	}
+	cut := pieces && page.More && (limit <= 0 || int64(len(page.KVs)) < limit)
+	if !cut && !largeValues(page.KVs, pieces) {
+		return &pageResponse{rangeResponse{header: a.headerAt(page.Revision), kvs: page.KVs, more: page.More, count: page.Count}, page}, nil
+	}
+	return a.largeRange(ctx, who, first, page)
+}
+
+// pageResponse is a response whose page is released when the codec has encoded it.
+type pageResponse struct {
+	rangeResponse
+	page mvcc.Page
+}
+
+// fewKeys is the limit of a query up to which a sorted answer is built without measuring it first: locks and elections read one key.
+const fewKeys = 64
+
+// largeValues reports whether kvs are a large answer. If bounded is set, reading stopped at largeBytes, so only the last value can make it
+// large.
+func largeValues(kvs []mvcc.KV, bounded bool) bool {
+	if bounded && len(kvs) > 0 {
+		kvs = kvs[len(kvs)-1:]
+	}
+	sum := 0
+	for i := range kvs {
+		sum += len(kvs[i].Value)
+	}
+	return sum >= largeBytes
+}
+
+// largeRange reads r in pieces, all at one revision, and encodes them into one answer. page is the first piece.
+func (a *API) largeRange(ctx context.Context, who policy.Principal, r core.RangeRequest, page mvcc.Page) (wireMessage, error) {
+	l := a.newLarge(ctx)
+	r.Continues, r.Serializable = true, true // the first piece is in the audit record, and later reads on this member are never older
+	for begun := 1; ; begun++ {
+		if l.share.TryGrow(largeBytes) {
+			l.credit = largeBytes
+		} else { // drop the page while waiting, and read it again afterwards
+			page = mvcc.Page{}
+			if err := l.share.Grow(ctx, largeBytes); err != nil {
+				l.drop()
+				return nil, err
+			}
+			l.credit = largeBytes
+			var err error
+			if page, err = a.core.Range(ctx, who, r); err != nil {
+				l.drop()
+				return nil, err
+			}
+		}
+		err := a.fillRange(ctx, who, r, page, l)
+		if err == nil {
+			return l, nil
+		}
+		l.drop()
+		if r.Query.Revision > 0 || !errors.Is(err, mvcc.ErrCompacted) {
+			return nil, err
+		}
+		if begun == restarts {
+			return nil, core.ErrTimeout
+		}
+		// The client wants the newest revision and did not name one, so it must not get an error about a compacted revision: start again.
+		l = a.newLarge(ctx)
+		if page, err = a.core.Range(ctx, who, r); err != nil {
+			l.drop()
+			return nil, err
+		}
+	}
+}
+
+// fillRange encodes the page and the rest of the range.
+func (a *API) fillRange(ctx context.Context, who policy.Principal, r core.RangeRequest, page mvcc.Page, l *largeAnswer) error {
+	count, n := page.Count, int64(len(page.KVs))
+	head := &rangeResponse{header: a.headerAt(page.Revision), kvs: page.KVs}
+	q := r.Query
+	if !page.More || q.Limit > 0 && n >= q.Limit {
+		head.more, head.count = page.More, count
+		return l.add(head)
+	}
+	if err := l.add(head); err != nil {
+		return err
+	}
+	rest := mvcc.Query{
+		Span: storage.Span{Start: append(append([]byte{}, page.KVs[n-1].Key...), 0), End: q.Span.End}, Revision: q.Revision, KeysOnly: q.KeysOnly, NoCount: true,
+	}
+	if rest.Revision <= 0 {
+		rest.Revision = page.Revision
+	}
+	if q.Limit > 0 {
+		rest.Limit = q.Limit - n
+	}
+	page = mvcc.Page{}
+	return a.core.RangeStream(ctx, who, core.RangeRequest{Space: r.Space, Query: rest, Serializable: true, Continues: true}, largeBytes,
+		func(page mvcc.Page, last bool) error {
+			m := &rangeResponse{noHeader: true, kvs: page.KVs}
+			if last {
+				m.more, m.count = page.More, count
+			}
+			return l.add(m)
+		})
+}
+
+// sorted answers a range that is sorted or filtered. This needs all keys in memory at once.
+func (a *API) sorted(ctx context.Context, who policy.Principal, r core.RangeRequest, respond func(mvcc.Page) wireMessage) (wireMessage, error) {
+	bytes, err := a.measure(ctx, who, r, []*mvcc.Query{&r.Query})
+	for begun := 1; err != nil; begun++ {
+		switch {
+		case r.Query.Revision > 0 || !errors.Is(err, mvcc.ErrCompacted):
+			return nil, err
+		case begun == restarts:
+			return nil, core.ErrTimeout
+		}
+		bytes, err = a.measure(ctx, who, r, []*mvcc.Query{&r.Query})
+	}
+	l, err := a.reserve(ctx, bytes)
+	if err != nil {
+		return nil, err
+	}
+	r.Serializable = true // measure has already made this member catch up; a call must not wait for a quorum while it has memory reserved
+	page, err := a.core.Range(ctx, who, r)
+	if err != nil {
+		return nil, l.refused(err)
+	}
+	return a.encoded(l, respond(page))
+}
+
+// measure returns the number of bytes that the queries read now, but at least largeBytes. Unless r is serializable, this member first
+// catches up with all writes before the call.
+func (a *API) measure(ctx context.Context, who policy.Principal, r core.RangeRequest, queries []*mvcc.Query) (sum int64, err error) {
+	r.Continues = true // the read after this one is recorded
+	for _, q := range queries {
+		r.Query = mvcc.Query{Span: q.Span, Revision: q.Revision, KeysOnly: q.KeysOnly && q.Target != mvcc.SortByValue, NoCount: true, MaxBytes: largeBytes}
+		page, err := a.core.Range(ctx, who, r)
+		r.Serializable = true
+		add := func(page mvcc.Page, _ bool) error {
+			for i := range page.KVs {
+				sum += int64(sizeMessage(sizeKV(&page.KVs[i])))
+			}
+			return nil
+		}
+		if err == nil {
+			err = add(page, false)
+		}
+		if err == nil && page.More {
+			r.Query.Span.Start = append(append([]byte{}, page.KVs[len(page.KVs)-1].Key...), 0)
+			err = a.core.RangeStream(ctx, who, r, largeBytes, add)
+		}
+		if err != nil {
+			return 0, err
+		}
+	}
+	return max(sum, largeBytes), nil
+}
+
+// reserve reserves memory for an answer of that many bytes: for the data that is read and for its encoding. It returns nil for a small
+// answer.
+func (a *API) reserve(ctx context.Context, bytes int64) (*largeAnswer, error) {
+	if bytes <= largeBytes {
+		return nil, nil
+	}
+	l := a.newLarge(ctx)
+	l.credit = 2*bytes + largeBytes
+	if err := l.share.Grow(ctx, l.credit); err != nil {
+		l.drop()
+		return nil, err
+	}
+	return l, nil
+}
+
+// encoded encodes m into the reserved memory. If none was reserved, it returns m itself.
+func (a *API) encoded(l *largeAnswer, m wireMessage) (wireMessage, error) {
+	if l == nil {
+		return m, nil
+	}
+	if err := l.add(m); err != nil {
+		l.drop()
+		return nil, err
+	}
+	return l, nil
+}
+
+// answering returns queries for everything that a transaction may return: its ranges, and the previous versions of puts and deletes.
+func answering(t *state.Txn, into []*mvcc.Query) []*mvcc.Query {
+	for _, ops := range [...][]state.Op{t.Success, t.Failure} {
+		for i := range ops {
+			switch op := &ops[i]; {
+			case op.Range != nil && !op.Range.CountOnly:
+				into = append(into, op.Range)
+			case op.Delete != nil && op.Delete.PrevKV:
+				into = append(into, &mvcc.Query{Span: op.Delete.Span})
+			case op.Put != nil && op.Put.PrevKV:
+				into = append(into, &mvcc.Query{Span: storage.KeySpan(op.Put.Key)})
+			case op.Txn != nil:
+				into = answering(op.Txn, into)
+			}
+		}
+	}
+	return into
+}
+
+// reserveTxn reserves memory for the answer of a transaction. An answer with a few single keys counts as small.
+func (a *API) reserveTxn(ctx context.Context, who policy.Principal, t *state.Txn) (*largeAnswer, error) {
+	queries := answering(t, nil)
+	spans := 0
+	for _, q := range queries {
+		if !q.Span.SingleKey() {
+			spans++
+		}
+	}
+	if spans == 0 && len(queries) <= fewAnswers {
+		return nil, nil
+	}
+	bytes, err := a.measure(ctx, who, core.RangeRequest{Space: t.Space, Serializable: true}, queries)
+	if err != nil {
+		return nil, nil // ignore the error: the transaction itself returns the right one
+	}
+	return a.reserve(ctx, bytes)
+}
+
+// fewAnswers is how many single keys a transaction may return without being measured.
+const fewAnswers = 8

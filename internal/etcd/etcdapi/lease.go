@@ -1,0 +1,129 @@
+package etcdapi
+
+import (
+	"context"
+	"errors"
+	"io"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+)
+
+// leaseServer is etcd's Lease service.
+type leaseServer struct {
+	*API
+	pb.UnsafeLeaseServer
+}
+
+func (s leaseServer) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*pb.LeaseGrantResponse, error) {
+	who, err := s.identify(ctx)
+	if err != nil {
+		return nil, err
+	}
+	id, ttl, err := s.core.LeaseGrant(ctx, who, r.ID, r.TTL)
+	if err != nil {
+		return nil, err
+	}
+	return &pb.LeaseGrantResponse{Header: s.header().proto(), ID: id, TTL: ttl}, nil
+}
+
+func (s leaseServer) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) (*pb.LeaseRevokeResponse, error) {
+	who, err := s.identify(ctx)
+	if err != nil {
+		return nil, err
+	}
+	revision, err := s.core.LeaseRevoke(ctx, who, r.ID)
+	if err != nil {
+		return nil, err
+	}
+	return &pb.LeaseRevokeResponse{Header: s.headerAt(revision).proto()}, nil
+}
+
+// LeaseKeepAlive renews the leases whose ids the client sends, one after the other, until the client closes the stream.
+func (s leaseServer) LeaseKeepAlive(ss pb.Lease_LeaseKeepAliveServer) error {
+	ctx, cancel := context.WithCancel(ss.Context())
+	defer cancel()
+	ended := s.receive("/etcdserverpb.Lease/LeaseKeepAlive", func() error { return s.renewals(ctx, ss) })
+	select {
+	case err := <-ended:
+		return err
+	case <-s.leaderLost(ctx):
+		return rpctypes.ErrGRPCNoLeader
+	case <-ctx.Done():
+		return streamEnd(ctx)
+	}
+}
+
+func (s leaseServer) renewals(ctx context.Context, ss pb.Lease_LeaseKeepAliveServer) error {
+	for {
+		r, err := ss.Recv()
+		if err != nil {
+			if errors.Is(err, io.EOF) {
+				return nil
+			}
+			return err
+		}
+		who, err := s.identify(ctx)
+		if err != nil {
+			return err
+		}
+		// The header is created before the renewal: at a later revision the lease may be deleted already.
+		h := s.header()
+		ttl, err := s.core.LeaseRenew(ctx, who, r.ID)
+		if errors.Is(err, mvcc.ErrLeaseNotFound) {
+			ttl, err = 0, nil
+		}
+		if err != nil {
+			return s.leaderless(err)
+		}
+		if err := ss.Send(&pb.LeaseKeepAliveResponse{Header: h.proto(), ID: r.ID, TTL: ttl}); err != nil {
+			return err
+		}
+	}
+}
+
+// leaderless returns etcd's error for a call that only the leader answers: if it has timed out for lack of a leader, the error says so.
+func (s leaseServer) leaderless(err error) error {
+	if _, lost := s.core.NoLeaderSince(); lost && errors.Is(err, core.ErrTimeout) {
+		return core.ErrNoLeader
+	}
+	return err
+}
+
+func (s leaseServer) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveRequest) (*pb.LeaseTimeToLiveResponse, error) {
+	who, err := s.identify(ctx)
+	if err != nil {
+		return nil, err
+	}
+	info, err := s.core.LeaseInfo(ctx, who, r.ID, r.Keys)
+	if errors.Is(err, mvcc.ErrLeaseNotFound) {
+		info, err = core.LeaseInfo{TTL: -1}, nil
+	}
+	if err != nil {
+		return nil, s.leaderless(err)
+	}
+	resp := &pb.LeaseTimeToLiveResponse{Header: s.header().proto(), ID: r.ID, TTL: info.TTL}
+	if info.TTL >= 0 {
+		resp.GrantedTTL, resp.Keys = info.Granted, info.Keys
+	}
+	return resp, nil
+}
+
+func (s leaseServer) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest) (*pb.LeaseLeasesResponse, error) {
+	who, err := s.identify(ctx)
+	if err != nil {
+		return nil, err
+	}
+	ids, err := s.core.Leases(ctx, who)
+	if err != nil {
+		return nil, err
+	}
+	resp := &pb.LeaseLeasesResponse{Header: s.header().proto(), Leases: make([]*pb.LeaseStatus, len(ids))}
+	for i, id := range ids {
+		resp.Leases[i] = &pb.LeaseStatus{ID: id}
+	}
+	return resp, nil
+}

@@ -1,0 +1,107 @@
+package etcdapi
+
+import (
+	"context"
+	"crypto/sha256"
+	"hash"
+	"time"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/etcd/etcdfile"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// blobBytes is how much of the file one message of a snapshot holds, as in etcd.
+const blobBytes = 32 << 10
+
+var errSnapshotUnread = fault.New(fault.Unavailable, "the reader of a snapshot has taken nothing for too long")
+
+// Snapshot streams the store as a file of etcd, and the SHA-256 of it after that.
+func (s maintenanceServer) Snapshot(_ *pb.SnapshotRequest, ss pb.Maintenance_SnapshotServer) error {
+	ctx, cancel := context.WithCancel(ss.Context())
+	defer cancel()
+	who, err := s.identify(ctx)
+	if err != nil {
+		return err
+	}
+	// Another goroutine reads the store: it has to let go of it when the state is replaced, even if the client does not read.
+	messages := make(chan *pb.SnapshotResponse)
+	ended := s.receive(snapshotMethod, func() error {
+		defer close(messages)
+		return s.core.CopyStore(ctx, who, func(ctx context.Context, store *state.StoreCopy) error {
+			w := &blobWriter{ctx: ctx, out: messages, patience: s.o.SnapshotPatience, digest: sha256.New()}
+			return s.writeStore(ctx, store, w)
+		})
+	})
+	for m := range messages {
+		if err := ss.Send(m); err != nil {
+			return err
+		}
+	}
+	return <-ended
+}
+
+func (s maintenanceServer) writeStore(ctx context.Context, store *state.StoreCopy, w *blobWriter) error {
+	buckets, err := storeBuckets(ctx, store)
+	if err != nil {
+		return err
+	}
+	file, err := etcdfile.New(buckets)
+	if err != nil {
+		return err
+	}
+	w.left = file.Size()
+	s.log.Info("sending a snapshot in etcd's format", "revision", store.Revision, "bytes", w.left)
+	if err := file.Write(w); err != nil {
+		return err
+	}
+	return w.finish()
+}
+
+// blobWriter cuts the file into messages.
+type blobWriter struct {
+	ctx      context.Context //nolint:containedctx // of one call
+	out      chan<- *pb.SnapshotResponse
+	patience time.Duration
+	digest   hash.Hash
+	left     int64 // bytes of the file that were not sent
+	blob     []byte
+}
+
+// Write implements io.Writer.
+func (w *blobWriter) Write(p []byte) (int, error) {
+	for rest := p; len(rest) > 0; {
+		if w.blob == nil {
+			w.blob = make([]byte, 0, min(blobBytes, w.left)) // a new one each time: who sends the message may still be at it
+		}
+		n := min(len(rest), cap(w.blob)-len(w.blob))
+		w.blob, rest = append(w.blob, rest[:n]...), rest[n:]
+		if len(w.blob) == cap(w.blob) {
+			w.digest.Write(w.blob)
+			w.left -= int64(len(w.blob))
+			if err := w.send(w.blob); err != nil {
+				return 0, err
+			}
+			w.blob = nil
+		}
+	}
+	return len(p), nil
+}
+
+// finish sends the digest.
+func (w *blobWriter) finish() error { return w.send(w.digest.Sum(nil)) }
+
+func (w *blobWriter) send(blob []byte) error {
+	unread := time.NewTimer(w.patience)
+	defer unread.Stop()
+	select {
+	case w.out <- &pb.SnapshotResponse{RemainingBytes: uint64(w.left), Blob: blob, Version: StorageVersion}:
+		return nil
+	case <-w.ctx.Done():
+		return context.Cause(w.ctx)
+	case <-unread.C:
+		return errSnapshotUnread
+	}
+}

@@ -1,0 +1,376 @@
+package etcdapi
+
+import (
+	"context"
+	"errors"
+	"io"
+	"sync"
+
+	"google.golang.org/grpc"
+
+	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+
+	"holdfast.dev/holdfast/internal/base/limits"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/watch"
+)
+
+const watchService = "etcdserverpb.Watch"
+
+// everyWatch is the id in responses that are not about one watch: a refused creation, or the progress of the whole stream.
+const everyWatch = -1
+
+// Reasons for refusing a watch that etcd sends as plain text.
+const (
+	reasonDuplicateID = "mvcc: duplicate watch ID provided on the WatchStream"
+	reasonEmptyRange  = "mvcc: watcher range is empty"
+)
+
+func (a *API) watchServiceDesc() *grpc.ServiceDesc {
+	return &grpc.ServiceDesc{
+		ServiceName: watchService,
+		HandlerType: (*any)(nil),
+		Metadata:    pb.Watch_ServiceDesc.Metadata,
+		Streams: []grpc.StreamDesc{{
+			StreamName: "Watch", ServerStreams: true, ClientStreams: true,
+			Handler: func(_ any, ss grpc.ServerStream) error { return a.watch(ss) },
+		}},
+	}
+}
+
+// watchSession is one Watch call. mu is held while responses are written, and while anything happens that decides their order. A watch is
+// created and answered under one lock of mu, so its events cannot come before the answer.
+type watchSession struct {
+	a    *API
+	ss   grpc.ServerStream
+	name string
+
+	mu     sync.Mutex
+	stream *watch.Stream // opened for who; nil until the first watch is created
+	who    policy.Principal
+	byID   map[int64]*clientWatch // by the id that the client knows
+	// The session gives core other ids than the client's, and never reuses them. So a late event of a canceled watch cannot be mistaken
+	// for one of a new watch with the same client id.
+	byInner   map[int64]*clientWatch
+	nextID    int64
+	nextInner int64
+	failed    chan error // capacity 1: the error that ended core's stream
+}
+
+// clientWatch is one watch of a session.
+type clientWatch struct {
+	id, inner        int64
+	prevKV, fragment bool
+}
+
+func (a *API) watch(ss grpc.ServerStream) error {
+	ctx, cancel := context.WithCancel(ss.Context())
+	defer cancel()
+	s := &watchSession{
+		a: a, ss: ss, name: "/" + watchService + "/Watch", byID: map[int64]*clientWatch{}, byInner: map[int64]*clientWatch{},
+		failed: make(chan error, 1),
+	}
+	defer s.close()
+	requests := a.receive(s.name, func() error { return s.requests(ctx) })
+	for {
+		select {
+		case err := <-requests:
+			if err == nil {
+				requests = nil // the client sends no more requests; events go on
+				continue
+			}
+			return watchEnd(err)
+		case err := <-s.failed:
+			return watchEnd(err)
+		case <-a.leaderLost(ctx):
+			return rpctypes.ErrGRPCNoLeader
+		case <-ctx.Done():
+			return watchEnd(streamEnd(ctx))
+		}
+	}
+}
+
+func watchEnd(err error) error {
+	if errors.Is(err, context.Canceled) {
+		return rpctypes.ErrGRPCWatchCanceled
+	}
+	return err
+}
+
+func (s *watchSession) close() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.stream != nil {
+		s.stream.Close()
+	}
+}
+
+// fail ends the session with the error of stream, unless another stream has replaced it.
+func (s *watchSession) fail(stream *watch.Stream, err error) {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.stream != stream {
+		return
+	}
+	select {
+	case s.failed <- err:
+	default:
+	}
+}
+
+// requests handles the client's requests until the client closes its side of the stream.
+func (s *watchSession) requests(ctx context.Context) error {
+	for {
+		var r pb.WatchRequest
+		if err := s.ss.RecvMsg(&r); err != nil {
+			if errors.Is(err, io.EOF) {
+				return nil
+			}
+			return err
+		}
+		var err error
+		switch u := r.RequestUnion.(type) {
+		case *pb.WatchRequest_CreateRequest:
+			if u.CreateRequest != nil {
+				err = s.create(ctx, u.CreateRequest)
+			}
+		case *pb.WatchRequest_CancelRequest:
+			if u.CancelRequest != nil {
+				err = s.cancel(u.CancelRequest.WatchId)
+			}
+		case *pb.WatchRequest_ProgressRequest:
+			s.progress()
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// create starts a watch and answers the client. It returns only errors of the stream; errors of the request are in the answer.
+func (s *watchSession) create(ctx context.Context, r *pb.WatchCreateRequest) error {
+	key := r.Key
+	if len(key) == 0 {
+		key = []byte{0} // the smallest key
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	h := s.a.header()
+	w, reason := s.startLocked(ctx, r, key, h.revision)
+	if reason != "" {
+		return s.ss.SendMsg(&watchResponse{header: h, id: everyWatch, created: true, canceled: true, cancelReason: reason})
+	}
+	return s.ss.SendMsg(&watchResponse{header: h, id: w.id, created: true})
+}
+
+// startLocked starts a watch. Unless the request has a start revision, the watch begins after revision now. If the watch is refused,
+// startLocked returns the reason for the client.
+func (s *watchSession) startLocked(ctx context.Context, r *pb.WatchCreateRequest, key []byte, now int64) (*clientWatch, string) {
+	if r.StartRevision < 0 {
+		return nil, rpctypes.ErrCompacted.Error()
+	}
+	if err := s.openLocked(ctx); err != nil {
+		return nil, s.a.clientError(s.name, err).Error()
+	}
+	req := watch.Request{Span: spanOf(key, r.RangeEnd), StartRevision: r.StartRevision, PrevKV: r.PrevKv, ProgressNotify: r.ProgressNotify}
+	if req.StartRevision == 0 {
+		// A client that reconnects continues from the revision in the answer, so the watch has to begin right after it.
+		req.StartRevision = now + 1
+	}
+	if req.Span.Empty() {
+		return nil, reasonEmptyRange
+	}
+	for _, f := range r.Filters {
+		switch f {
+		case pb.WatchCreateRequest_NOPUT:
+			req.NoPut = true
+		case pb.WatchCreateRequest_NODELETE:
+			req.NoDelete = true
+		}
+	}
+	id := r.WatchId
+	if id == 0 {
+		for s.byID[s.nextID] != nil {
+			s.nextID++
+		}
+		id = s.nextID
+	} else if s.byID[id] != nil {
+		return nil, reasonDuplicateID
+	}
+	s.nextInner++
+	req.ID = s.nextInner
+	inner, err := s.stream.Watch(req)
+	if err != nil {
+		return nil, s.a.clientError(s.name, err).Error()
+	}
+	if r.WatchId == 0 {
+		s.nextID++
+	}
+	w := &clientWatch{id: id, inner: inner, prevKV: r.PrevKv, fragment: r.Fragment}
+	s.byID[id], s.byInner[inner] = w, w
+	return w, ""
+}
+
+// openLocked makes sure that core's stream belongs to the present caller. It identifies the caller again for each watch, because the user
+// may have been created or deleted since the stream was opened.
+func (s *watchSession) openLocked(ctx context.Context) error {
+	who, err := s.a.identify(ctx)
+	if err != nil {
+		return err
+	}
+	if s.stream != nil {
+		if sameCaller(who, s.who) {
+			return nil
+		}
+		if len(s.byID) > 0 {
+			return rpctypes.ErrGRPCInvalidAuthToken // the stream belongs to another user
+		}
+		s.stream.Close()
+	}
+	stream := s.a.core.NewWatchStream(who, mvcc.SpaceEtcd)
+	s.stream, s.who = stream, who
+	s.a.receive(s.name, func() error {
+		err := s.events(ctx, stream)
+		s.fail(stream, err)
+		return err
+	})
+	return nil
+}
+
+// sameCaller reports whether a and b are the same principal with the same user, at any revisions of the user store.
+func sameCaller(a, b policy.Principal) bool {
+	return a.User() == b.User() && a.WithUser("", 0, false) == b.WithUser("", 0, false)
+}
+
+// cancel ends a watch. It does not answer if the id is unknown.
+func (s *watchSession) cancel(id int64) error {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	w := s.byID[id]
+	if w == nil {
+		return nil
+	}
+	s.stream.Cancel(w.inner)
+	s.forgetLocked(w)
+	return s.ss.SendMsg(&watchResponse{header: s.a.header(), id: id, canceled: true})
+}
+
+func (s *watchSession) forgetLocked(w *clientWatch) {
+	delete(s.byID, w.id)
+	delete(s.byInner, w.inner)
+}
+
+func (s *watchSession) progress() {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.stream != nil {
+		s.stream.RequestProgress()
+	}
+}
+
+// events writes the messages of stream to the client until stream or ctx ends.
+func (s *watchSession) events(ctx context.Context, stream *watch.Stream) (err error) {
+	defer func() {
+		if p := recover(); p != nil {
+			err = s.a.panicked(s.name, p)
+		}
+	}()
+	for {
+		s.mu.Lock()
+		created := s.nextInner
+		s.mu.Unlock()
+		m, err := stream.Recv(ctx)
+		if err == nil {
+			err = s.deliver(stream, m, created)
+		}
+		if err != nil {
+			return err
+		}
+	}
+}
+
+// deliver writes one message of stream, unless another stream has replaced it. created is the number of watches when the message was
+// received. A progress message does not cover watches that were created later. But the client would apply it to all watches, and after
+// reconnecting it would miss events of the new ones. So in this case deliver drops the message and requests progress again.
+func (s *watchSession) deliver(stream *watch.Stream, m *watch.Message, created int64) error {
+	// Encode before taking the lock for writing: it may read a replaced version from disk.
+	s.mu.Lock()
+	w := s.byInner[m.ID]
+	s.mu.Unlock()
+	if w == nil && m.ID != everyWatch {
+		return nil // the watch was canceled
+	}
+	resp := &watchResponse{header: s.a.headerAt(m.Revision), id: everyWatch}
+	if w != nil {
+		resp.id = w.id
+		var err error
+		if resp.events, err = encodeEvents(m.Events, w.prevKV); err != nil {
+			return err
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.stream != stream || w != nil && s.byInner[m.ID] != w {
+		return nil
+	}
+	if m.Kind == watch.Progress && m.ID == everyWatch && s.nextInner != created {
+		stream.RequestProgress()
+		return nil
+	}
+	if m.Kind == watch.Canceled {
+		resp.canceled, resp.compactRevision = true, m.CompactRevision
+		if m.CompactRevision == 0 && m.Reason != nil {
+			resp.cancelReason = s.a.clientError(s.name, m.Reason).Error()
+		}
+		s.forgetLocked(w)
+	}
+	// gofail: var beforeSendWatchResponse struct{}
+	if w != nil && w.fragment {
+		return sendFragments(s.ss, resp, limits.Message(s.a.o.MaxRequestBytes))
+	}
+	return s.ss.SendMsg(resp)
+}
+
+func encodeEvents(events []*watch.Event, prevKV bool) ([][]byte, error) {
+	if len(events) == 0 {
+		return nil, nil
+	}
+	out := make([][]byte, len(events))
+	for i, e := range events {
+		wire, err := e.Encoded(prevKV, encodeShared)
+		if err != nil {
+			return nil, err
+		}
+		out[i] = wire
+	}
+	return out, nil
+}
+
+func encodeShared(e *watch.Event, prev *mvcc.KV) []byte { return encodeEvent(&e.Event, prev) }
+
+// sendFragments sends resp in parts smaller than limit, unless a single event is larger. All parts but the last are marked as fragments.
+func sendFragments(ss grpc.ServerStream, resp *watchResponse, limit int) error {
+	events := resp.events
+	if len(events) < 2 || resp.wireSize() < limit {
+		return ss.SendMsg(resp)
+	}
+	for {
+		part := *resp
+		part.fragment = true
+		size, n := part.headSize()+len(events[0]), 1
+		for n < len(events) && size+len(events[n]) < limit {
+			size += len(events[n])
+			n++
+		}
+		part.events, events = events[:n], events[n:]
+		part.fragment = len(events) > 0
+		if err := ss.SendMsg(&part); err != nil {
+			return err
+		}
+		if len(events) == 0 {
+			return nil
+		}
+	}
+}

@@ -1,0 +1,153 @@
+package etcdimport
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+const (
+	compareBytes = 4 << 20 // of keys and values in one question
+	compareKeys  = 10_000
+	nearby       = 20_000 // revisions: a copy that is further behind does not compare keys yet
+	compareOps   = 100    // reads in one transaction: etcd takes 128
+)
+
+// compare holds the copy against etcd as of the newest revision here: every key the first time, later those that have changed, and how
+// many there are. It is not done if etcd has compacted that revision meanwhile.
+func (m *Mirror) compare(ctx context.Context) (done bool, err error) {
+	rev := m.f.l.Revision()
+	if m.compared == 0 {
+		err = m.compareAll(ctx, rev)
+	} else {
+		err = m.compareChanged(ctx, rev)
+	}
+	if err == nil {
+		err = m.compareCount(ctx, rev)
+	}
+	switch {
+	case errors.Is(err, rpctypes.ErrCompacted):
+		return false, nil
+	case err != nil:
+		return false, err
+	}
+	m.compared = rev
+	return true, nil
+}
+
+func (m *Mirror) compareCount(ctx context.Context, rev int64) error {
+	got, err := m.Client.Get(ctx, "", clientv3.WithPrefix(), clientv3.WithCountOnly(), clientv3.WithRev(rev))
+	if err != nil {
+		return fmt.Errorf("counting etcd's keys: %w", err)
+	}
+	if n := m.f.l.Space().Keys(); got.Count != n {
+		return ErrDifferent.WithHint("%d keys at revision %d, etcd has %d. %s", n, rev, got.Count, again)
+	}
+	return nil
+}
+
+func (m *Mirror) compareAll(ctx context.Context, rev int64) error {
+	start := []byte{0}
+	for {
+		page, err := m.f.l.Space().Read(m.f.e, mvcc.Query{Span: storage.Span{Start: start}, Revision: rev, Limit: compareKeys, MaxBytes: compareBytes, NoCount: true})
+		if err != nil {
+			return err
+		}
+		end := "\x00" // all that is left: etcd must have no more either
+		if page.More {
+			end = string(page.KVs[len(page.KVs)-1].Key) + "\x00"
+		}
+		got, err := m.Client.Get(ctx, string(start), clientv3.WithRange(end), clientv3.WithRev(rev), clientv3.WithLimit(int64(len(page.KVs))+1))
+		if err != nil {
+			return fmt.Errorf("comparing with etcd: %w", err)
+		}
+		if len(got.Kvs) != len(page.KVs) {
+			return ErrDifferent.WithHint("etcd has another number of keys at revision %d. %s", rev, again)
+		}
+		for i := range page.KVs {
+			if !same(&page.KVs[i], got.Kvs[i]) {
+				return different(&page.KVs[i], rev)
+			}
+		}
+		if !page.More {
+			return nil
+		}
+		start = []byte(end)
+	}
+}
+
+func same(kv *mvcc.KV, other *mvccpb.KeyValue) bool {
+	return bytes.Equal(kv.Key, other.Key) && bytes.Equal(kv.Value, other.Value) && kv.CreateRevision == other.CreateRevision &&
+		kv.ModRevision == other.ModRevision && kv.Version == other.Version && kv.Lease == other.Lease
+}
+
+func different(kv *mvcc.KV, rev int64) error {
+	return ErrDifferent.WithHint("the key that revision %d has written is another one there at revision %d. %s", kv.ModRevision, rev, again)
+}
+
+// compareChanged compares the keys that have changed since the last time. That happens again and again, so that few are left for the
+// cut-over.
+func (m *Mirror) compareChanged(ctx context.Context, rev int64) error {
+	changed := map[string]bool{}
+	for next := m.compared + 1; next <= rev; {
+		events, n, err := m.f.l.Space().Events(m.f.e, storage.Span{}, next, rev, 0, compareBytes)
+		if err != nil {
+			return err
+		}
+		for _, r := range events {
+			for i := range r.Events {
+				changed[string(r.Events[i].KV.Key)] = true
+			}
+		}
+		next = n
+	}
+	var ops []clientv3.Op
+	var keys []string
+	ask := func() error {
+		got, err := m.Client.Txn(ctx).Then(ops...).Commit()
+		if err != nil {
+			return fmt.Errorf("comparing with etcd: %w", err)
+		}
+		for i, r := range got.Responses {
+			if err := m.compareKey(keys[i], r.GetResponseRange().Kvs, rev); err != nil {
+				return err
+			}
+		}
+		ops, keys = ops[:0], keys[:0]
+		return nil
+	}
+	for key := range changed {
+		ops, keys = append(ops, clientv3.OpGet(key, clientv3.WithRev(rev))), append(keys, key)
+		if len(ops) == compareOps {
+			if err := ask(); err != nil {
+				return err
+			}
+		}
+	}
+	if len(ops) == 0 {
+		return nil
+	}
+	return ask()
+}
+
+func (m *Mirror) compareKey(key string, there []*mvccpb.KeyValue, rev int64) error {
+	page, err := m.f.l.Space().Read(m.f.e, mvcc.Query{Span: storage.KeySpan([]byte(key)), Revision: rev})
+	if err != nil {
+		return err
+	}
+	switch {
+	case len(page.KVs) != len(there):
+		return ErrDifferent.WithHint("a key is on one side only at revision %d. %s", rev, again)
+	case len(there) == 1 && !same(&page.KVs[0], there[0]):
+		return different(&page.KVs[0], rev)
+	}
+	return nil
+}

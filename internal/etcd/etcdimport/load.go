@@ -1,0 +1,247 @@
+package etcdimport
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime/debug"
+
+	bolt "go.etcd.io/bbolt"
+
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// The buckets that are read.
+var (
+	bucketKeys   = []byte("key")
+	bucketMeta   = []byte("meta")
+	bucketLeases = []byte("lease")
+	bucketAuth   = []byte("auth")
+	bucketUsers  = []byte("authUsers")
+	bucketRoles  = []byte("authRoles")
+
+	bucketMembers = []byte("members")
+)
+
+// Imported says what a state was made of.
+type Imported struct {
+	Revision, Compacted int64 // Compacted is -1 if etcd has never compacted
+	Keys, Bytes         int64 // Bytes is the logical size, which the quota counts
+	Leases              int
+	Users, Roles        int
+	Authentication      bool // is on
+	Members             int  // of the cluster whose member was stopped and read: the others may have newer writes. 0: it was no directory
+}
+
+// view runs f over the database. A damaged page makes bbolt panic, or read where no memory is.
+func (d *Database) view(f func(tx *bolt.Tx) error) error {
+	return d.db.View(func(tx *bolt.Tx) error { return guard(func() error { return f(tx) }) })
+}
+
+func guard(f func() error) (err error) {
+	defer debug.SetPanicOnFault(debug.SetPanicOnFault(true))
+	defer func() {
+		if r := recover(); r != nil {
+			err = ErrDamaged.WithHint("%v", r)
+		}
+	}()
+	return f()
+}
+
+// rows calls f with each row of a bucket, which may be missing. What f gets is good during the call only. A panic of f's own is not
+// taken for damage.
+func rows(tx *bolt.Tx, name []byte, decode func(k, v []byte) error, f func() error) error {
+	b := tx.Bucket(name)
+	if b == nil {
+		return nil
+	}
+	c := b.Cursor()
+	move := c.First
+	for {
+		more := false
+		err := guard(func() error {
+			k, v := move()
+			if more = k != nil; !more {
+				return nil
+			}
+			if err := decode(k, v); err != nil {
+				return ErrDamaged.WithHint("bucket %s: %v", name, err)
+			}
+			return nil
+		})
+		if err != nil || !more {
+			return err
+		}
+		if err := f(); err != nil {
+			return err
+		}
+		move = c.Next
+	}
+}
+
+// number reads a row that is one; ok is false if there is no such row.
+func number(tx *bolt.Tx, bucket []byte, key string) (n uint64, ok bool) {
+	b := tx.Bucket(bucket)
+	if b == nil {
+		return 0, false
+	}
+	return decodeNumber(b.Get([]byte(key)))
+}
+
+// applied is the newest entry of etcd's log that the database has.
+func (d *Database) applied() (index uint64, err error) {
+	err = d.view(func(tx *bolt.Tx) error {
+		index, _ = number(tx, bucketMeta, "consistent_index")
+		return nil
+	})
+	return index, err
+}
+
+// compactRevision is the revision below which nothing is kept. etcd writes it down before it removes the rows, and once more afterwards.
+func compactRevision(tx *bolt.Tx) int64 {
+	rev := int64(-1)
+	for _, key := range []string{"scheduledCompactRev", "finishedCompactRev"} {
+		if n, ok := number(tx, bucketMeta, key); ok {
+			rev = max(rev, int64(n))
+		}
+	}
+	return rev
+}
+
+// Load puts everything into e, whose state has just been made by state.Bootstrap. progress is told of the bytes that were read.
+func (d *Database) Load(ctx context.Context, e *storage.Engine, progress func(int64)) (*Imported, error) {
+	f, err := d.begin(ctx, e, progress)
+	if err != nil {
+		return nil, err
+	}
+	if d.dir {
+		err = d.view(func(tx *bolt.Tx) error {
+			return rows(tx, bucketMembers, func(_, _ []byte) error { return nil }, func() error { f.Members++; return nil })
+		})
+		if err != nil {
+			return nil, errors.Join(err, f.abandon())
+		}
+	}
+	return f.finish()
+}
+
+// filling is a state that is being filled.
+type filling struct {
+	e *storage.Engine
+	l *mvcc.Loader
+	Imported
+	authRevision uint64 // etcd's, of users and roles
+}
+
+// finish ends the filling and says what is there.
+func (f *filling) finish() (*Imported, error) {
+	if err := f.l.Close(); err != nil {
+		return nil, err
+	}
+	s := f.l.Space()
+	leases, err := s.Leases(f.e, -1<<63, 0)
+	f.Revision, f.Compacted, f.Keys, f.Bytes, f.Leases = s.Revision(), s.CompactRevision(), s.Keys(), s.Bytes(), len(leases)
+	return &f.Imported, err
+}
+
+// begin puts everything into e and leaves the space of keys open for more.
+func (d *Database) begin(ctx context.Context, e *storage.Engine, progress func(int64)) (*filling, error) {
+	f := &filling{e: e}
+	err := d.db.View(func(tx *bolt.Tx) error {
+		if err := f.users(tx); err != nil {
+			return err
+		}
+		compacted := int64(-1)
+		err := guard(func() error {
+			compacted = compactRevision(tx)
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+		if f.l, err = mvcc.NewLoader(e, mvcc.SpaceEtcd, compacted); err != nil {
+			return err
+		}
+		var lease mvcc.Lease
+		err = rows(tx, bucketLeases, func(_, v []byte) (err error) {
+			lease, err = decodeLease(v)
+			return err
+		}, func() error {
+			f.l.Lease(lease)
+			return nil
+		})
+		if err != nil {
+			return err
+		}
+		return f.keys(ctx, tx, compacted, progress)
+	})
+	if errors.Is(err, mvcc.ErrHistory) {
+		err = ErrDamaged.WithHint("%v", err)
+	}
+	if err != nil {
+		return nil, errors.Join(err, f.abandon())
+	}
+	return f, nil
+}
+
+// abandon ends the filling after an error.
+func (f *filling) abandon() error {
+	if f.l == nil {
+		return nil
+	}
+	return f.l.Abandon()
+}
+
+func (f *filling) keys(ctx context.Context, tx *bolt.Tx, compacted int64, progress func(int64)) error {
+	var v mvcc.Version
+	return rows(tx, bucketKeys, func(k, value []byte) (err error) {
+		v, err = decodeVersion(k, value)
+		return err
+	}, func() error {
+		progress(int64(len(v.Key) + len(v.Value)))
+		if len(v.Key) == 0 && v.ModRevision <= compacted { // `etcdutl snapshot restore --bump-revision` writes one, for its revision only
+			return nil
+		}
+		return errors.Join(ctx.Err(), f.l.Add(v))
+	})
+}
+
+func (f *filling) users(tx *bolt.Tx) error {
+	s := state.UserStore{Roles: map[string][]state.Permission{}}
+	err := guard(func() error {
+		if b := tx.Bucket(bucketAuth); b != nil {
+			on := b.Get([]byte("authEnabled"))
+			s.Enabled = len(on) == 1 && on[0] == 1
+			s.Revision, _ = number(tx, bucketAuth, "authRevision")
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	add := func() error { return nil }
+	err = rows(tx, bucketUsers, func(_, v []byte) error {
+		u, err := decodeUser(v)
+		s.Users = append(s.Users, u)
+		return err
+	}, add)
+	if err != nil {
+		return err
+	}
+	err = rows(tx, bucketRoles, func(_, v []byte) error {
+		name, permissions, err := decodeRole(v)
+		s.Roles[name] = permissions
+		return err
+	}, add)
+	if err != nil {
+		return err
+	}
+	f.authRevision = s.Revision
+	f.Users, f.Roles, f.Authentication = len(s.Users), len(s.Roles), s.Enabled
+	if err := s.Load(f.e); err != nil {
+		return fmt.Errorf("users and roles: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,145 @@
+package etcdimport
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+
+	"go.etcd.io/etcd/api/v3/authpb"
+	"go.etcd.io/etcd/api/v3/mvccpb"
+	"google.golang.org/protobuf/encoding/protowire"
+	"google.golang.org/protobuf/proto"
+
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+var errRow = errors.New("a row has another form than etcd's")
+
+// revisionLen is the length of a revision: eight bytes, '_', eight bytes. A deletion has a 't' behind it.
+const revisionLen = 17
+
+// decodeVersion reads a row of the bucket of keys.
+func decodeVersion(key, value []byte) (mvcc.Version, error) {
+	deleted := len(key) == revisionLen+1 && key[revisionLen] == 't'
+	if len(key) != revisionLen && !deleted || key[8] != '_' {
+		return mvcc.Version{}, errRow
+	}
+	rev, sub := int64(binary.BigEndian.Uint64(key)), binary.BigEndian.Uint64(key[9:])
+	if rev < 1 || sub >= 1<<32 {
+		return mvcc.Version{}, errRow
+	}
+	var kv mvccpb.KeyValue
+	if err := proto.Unmarshal(value, &kv); err != nil {
+		return mvcc.Version{}, fmt.Errorf("%w: %w", errRow, err)
+	}
+	v := versionOf(&kv, deleted)
+	if v.Sub = uint32(sub); !deleted && len(kv.Key) > 0 && v.ModRevision != rev {
+		return mvcc.Version{}, errRow
+	}
+	v.ModRevision = rev // deletions have none in the value
+	return v, nil
+}
+
+func versionOf(kv *mvccpb.KeyValue, deleted bool) mvcc.Version {
+	v := mvcc.Version{Deleted: deleted}
+	v.Key, v.ModRevision = kv.Key, kv.ModRevision
+	if !deleted {
+		v.Value, v.CreateRevision, v.Version, v.Lease = kv.Value, kv.CreateRevision, kv.Version, kv.Lease
+	}
+	return v
+}
+
+// decodeLease reads a row of the bucket of leases: id, TTL, and what a checkpoint has left of it.
+func decodeLease(value []byte) (mvcc.Lease, error) {
+	var l mvcc.Lease
+	err := fields(value, func(n protowire.Number, v uint64, _ []byte) {
+		switch n {
+		case 1:
+			l.ID = int64(v)
+		case 2:
+			l.TTL = int64(v)
+		case 3:
+			l.Remaining = int64(v)
+		}
+	})
+	if err == nil && (l.ID == 0 || l.TTL < 1 || l.Remaining < 0) {
+		err = errRow
+	}
+	if l.Remaining > l.TTL {
+		l.Remaining = 0
+	}
+	return l, err
+}
+
+func decodeUser(value []byte) (state.StoredUser, error) {
+	var u authpb.User
+	if err := proto.Unmarshal(value, &u); err != nil {
+		return state.StoredUser{}, fmt.Errorf("%w: a user", errRow) // the bytes hold a hash
+	}
+	return state.StoredUser{Name: string(u.Name), Hash: u.Password, NoPassword: u.Options.GetNoPassword(), Roles: u.Roles}, nil
+}
+
+func decodeRole(value []byte) (name string, out []state.Permission, err error) {
+	var r authpb.Role
+	if err := proto.Unmarshal(value, &r); err != nil {
+		return "", nil, fmt.Errorf("%w: %w", errRow, err)
+	}
+	for _, p := range r.KeyPermission {
+		t := p.PermType
+		if t != authpb.Permission_READ && t != authpb.Permission_WRITE && t != authpb.Permission_READWRITE {
+			return "", nil, errRow
+		}
+		out = append(out, state.Permission{
+			Span: spanOf(p.Key, p.RangeEnd), Read: t != authpb.Permission_WRITE, Write: t != authpb.Permission_READ,
+		})
+	}
+	return string(r.Name), out, nil
+}
+
+// decodeNumber reads a number, or the first one of a revision.
+func decodeNumber(value []byte) (n uint64, ok bool) {
+	if len(value) < 8 {
+		return 0, false
+	}
+	return binary.BigEndian.Uint64(value), true
+}
+
+// spanOf translates etcd's range: no end is one key, a zero byte is no end.
+func spanOf(key, end []byte) storage.Span {
+	switch {
+	case len(end) == 0:
+		return storage.KeySpan(key)
+	case len(end) == 1 && end[0] == 0:
+		return storage.Span{Start: key}
+	}
+	return storage.Span{Start: key, End: end}
+}
+
+// fields calls f with each field of a protobuf message: v is that of a number, b that of bytes.
+func fields(message []byte, f func(n protowire.Number, v uint64, b []byte)) error {
+	for len(message) > 0 {
+		number, kind, n := protowire.ConsumeTag(message)
+		if n < 0 {
+			return errRow
+		}
+		message = message[n:]
+		var v uint64
+		var b []byte
+		switch kind {
+		case protowire.VarintType:
+			v, n = protowire.ConsumeVarint(message)
+		case protowire.BytesType:
+			b, n = protowire.ConsumeBytes(message)
+		default:
+			n = protowire.ConsumeFieldValue(number, kind, message)
+		}
+		if n < 0 {
+			return errRow
+		}
+		message = message[n:]
+		f(number, v, b)
+	}
+	return nil
+}

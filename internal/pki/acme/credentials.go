@@ -1,0 +1,175 @@
+package acme
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+)
+
+// This file lists and revokes accounts and external account keys, for admins.
+
+const (
+	kindAccount = "acme-account"
+	kindKey     = "acme-key"
+)
+
+var (
+	errNoAccount = fault.New(fault.NotFound, "there is no such ACME account").WithHint("see: holdfast credential list --kind " + kindAccount)
+	errNoKey     = fault.New(fault.NotFound, "there is no such ACME external account key").WithHint("see: holdfast credential list --kind " + kindKey)
+	errKeyUsed   = fault.New(fault.Conflict, "the external account key has already admitted its account")
+)
+
+// CredentialRows returns the rows of accounts and external account keys.
+func CredentialRows() []authority.CredentialRows {
+	return []authority.CredentialRows{
+		{Prefix: accountRows, Kinds: []string{kindAccount}, Read: readAccount},
+		{Prefix: externalRows, Kinds: []string{kindKey}, Shared: true, Read: readExternal},
+	}
+}
+
+func readAccount(_ context.Context, name string, value []byte) (*authority.Credential, error) {
+	var a account
+	if err := json.Unmarshal(value, &a); err != nil || a.Status != statusValid {
+		return nil, err
+	}
+	served, _, _ := strings.Cut(name, "/")
+	return &authority.Credential{
+		ID: kindAccount + "/" + name, Kind: kindAccount, Subject: strings.Join(a.Contact, ","), Authority: served, Created: a.Created, By: a.By, Parent: a.Parent,
+	}, nil
+}
+
+func readExternal(_ context.Context, name string, value []byte) (*authority.Credential, error) {
+	var e external
+	if err := json.Unmarshal(value, &e); err != nil || e.Account != "" {
+		return nil, err
+	}
+	served, _, _ := strings.Cut(name, "/")
+	return &authority.Credential{ID: kindKey + "/" + name, Kind: kindKey, Authority: served, Created: e.Created, By: e.By, Parent: e.Parent, Shared: true}, nil
+}
+
+// change reads a row into v, and writes it again after edit. It returns missing if there is no such row.
+func (s *Server) change(ctx context.Context, key string, v any, missing error, edit func() error) error {
+	for range 20 {
+		r, err := s.read(ctx, key, v)
+		if err == nil && r.revision == 0 {
+			err = missing
+		}
+		if err == nil {
+			err = edit()
+		}
+		if err == nil {
+			err = s.write(ctx, change{r, v})
+		}
+		if !errors.Is(err, errMeanwhile) {
+			return err
+		}
+	}
+	return errMeanwhile
+}
+
+// RevokeKey revokes an external account key that has not been used.
+func (s *Server) RevokeKey(ctx context.Context, who policy.Principal, name, id string) error {
+	if err := s.o.Authority.Administer(who, "acme external account revoke", name+", "+id); err != nil {
+		return err
+	}
+	var e external
+	return s.change(ctx, externalRows+name+"/"+id, &e, errNoKey, func() error {
+		if e.Account != "" && e.Account != statusRevoked {
+			return errKeyUsed.WithHint("revoke the account: holdfast credential revoke %s/%s/%s", kindAccount, name, e.Account)
+		}
+		e.Account = statusRevoked // earlier releases and restores take it for used
+		return nil
+	})
+}
+
+// RevokeAccount refuses all further requests of an account. Its certificates stay valid.
+func (s *Server) RevokeAccount(ctx context.Context, who policy.Principal, name, id string) error {
+	if err := s.o.Authority.Administer(who, "acme account revoke", name+", "+id); err != nil {
+		return err
+	}
+	var a account
+	return s.change(ctx, accountRows+name+"/"+id, &a, errNoAccount, func() error {
+		a.Status = statusRevoked
+		return nil
+	})
+}
+
+// revokedPage and searchedPage bound one call of RevokeOrdered: each revocation is a write of its own.
+const revokedPage, searchedPage = 100, 5_000
+
+// RevokeOrdered revokes the valid certificates that a revoked account has ordered, a page at a time.
+func (s *Server) RevokeOrdered(ctx context.Context, who policy.Principal, name, id, from, reason string) (*authority.RevokedPage, error) {
+	if _, err := ca.ParseReason(reason); err != nil {
+		return nil, err
+	}
+	if err := s.RevokeAccount(ctx, who, name, id); err != nil { // otherwise it could order more meanwhile
+		return nil, err
+	}
+	rest := span(issuedRows)
+	rest.Start = []byte(issuedRows + max(from, moment(s.o.Now())))
+	page, err := s.o.Core.Range(ctx, s.o.System, core.RangeRequest{Space: mvcc.SpaceCA, Query: mvcc.Query{Span: rest, Limit: searchedPage, NoCount: true}})
+	if err != nil {
+		return nil, err
+	}
+	out := &authority.RevokedPage{Revoked: []authority.Revoked{}}
+	for _, kv := range page.KVs {
+		key := string(kv.Key[len(issuedRows):])
+		if len(out.Revoked) >= revokedPage {
+			return out, nil
+		}
+		out.Next = key + "\x00"
+		var o ordered
+		if err := json.Unmarshal(kv.Value, &o); err != nil {
+			return nil, fmt.Errorf("the row %s: %w", kv.Key, err)
+		}
+		if o.Account != id {
+			continue
+		}
+		done, err := s.o.Authority.Revoke(ctx, who, authority.RevokeRequest{Authority: name, Serial: key[strings.LastIndexByte(key, '/')+1:], Reason: reason})
+		if err != nil && !errors.Is(err, authority.ErrNoSuchCertificate) {
+			return nil, err
+		}
+		for _, r := range done {
+			if !r.Already {
+				out.Revoked = append(out.Revoked, r)
+			}
+		}
+	}
+	if !page.More {
+		out.Next = ""
+	}
+	return out, nil
+}
+
+// Clients describes the clients of each CA that serves ACME, as far as this member has applied.
+func (s *Server) Clients(ctx context.Context) (clients []string, err error) {
+	page, err := s.o.Core.Range(ctx, s.o.System, core.RangeRequest{Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: span(settingsRows), NoCount: true}})
+	if err != nil {
+		return nil, err
+	}
+	for _, kv := range page.KVs {
+		var settings Settings
+		if err := json.Unmarshal(kv.Value, &settings); err != nil {
+			return nil, fmt.Errorf("the row %s: %w", kv.Key, err)
+		}
+		if !settings.On {
+			continue
+		}
+		name := string(kv.Key[len(settingsRows):])
+		accounts, err := s.count(ctx, accountRows+name+"/")
+		if err != nil {
+			return nil, err
+		}
+		clients = append(clients, fmt.Sprintf("ACME clients of %s (accounts: %d)", name, accounts))
+	}
+	return clients, nil
+}

@@ -1,0 +1,288 @@
+package acme
+
+import (
+	"bytes"
+	"cmp"
+	"crypto"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"math/big"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/ca"
+)
+
+// ordered is the row of a certificate that was ordered.
+type ordered struct {
+	Account  string `json:"account"`
+	Replaced bool   `json:"replaced,omitempty"` // another order has replaced it
+}
+
+func issuedKey(cert *x509.Certificate, n *authority.Named) string {
+	return issuedRows + moment(cert.NotAfter) + "/" + ca.KeyDigest(n.Certificate()) + "/" + cert.SerialNumber.Text(16)
+}
+
+func badCSR(detail string) error { return refusal(http.StatusBadRequest, "badCSR", detail) }
+
+// finalize issues the certificate of an order whose names are all proven.
+func (s *Server) finalize(c *call, o *order) error {
+	switch status := o.status(); {
+	case status == statusValid:
+		return s.answerOrder(c, http.StatusOK, o) // the client did not get the first answer
+	case status != statusReady:
+		return refusal(http.StatusForbidden, "orderNotReady", "the order is "+status+": its names have to be proven first")
+	case !o.NotAfter.IsZero() && !o.NotAfter.After(s.o.Now()):
+		return malformed("the notAfter of the order has passed: create a new order")
+	}
+	var req struct {
+		CSR string `json:"csr"`
+	}
+	if err := c.decode(&req); err != nil {
+		return err
+	}
+	der, err := encoding.DecodeString(req.CSR)
+	if err != nil || bytes.HasPrefix(der, []byte("-----")) {
+		return badCSR("csr is not DER in base64url")
+	}
+	csr, err := ca.ParseRequest(der)
+	if err != nil {
+		return problemOf(err, "badCSR")
+	}
+	names := o.names()
+	if err := checkNames(csr, names); err != nil {
+		return err
+	}
+	if k, ok := csr.PublicKey.(interface{ Equal(crypto.PublicKey) bool }); ok && k.Equal(c.key.public) {
+		return badCSR("the key of the certificate must not be that of the account")
+	}
+	n, err := s.o.Authority.Lookup(c.ctx, c.name)
+	if err != nil {
+		return err
+	}
+	if n.Certificate() == nil {
+		return authority.ErrWaiting
+	}
+	dn, err := n.Policy.ProvenSubject(n.Certificate(), names)
+	if err != nil {
+		return problemOf(err, "badCSR")
+	}
+	profile := cmp.Or(o.Profile, "server")
+	if !slices.Contains(c.settings.profiles(), profile) {
+		return refusal(http.StatusBadRequest, "invalidProfile", "the profile of the order is no longer offered")
+	}
+	out, err := s.o.Authority.Enrol(c.ctx, s.o.Account(c.account.id), authority.SignRequest{
+		Authority: c.name, Profile: profile, CSR: der, Subject: dn, Hosts: names, Life: o.life(s.o.Now()),
+	})
+	if err != nil {
+		return problemOf(err, "badCSR")
+	}
+	chain := out.Chain
+	if len(chain) == 1 { // certbot and curl want the issuer too, also if it is a root
+		chain = append(slices.Clone(chain), out.Named.Certificate())
+	}
+	o.Chain = string(ca.EncodeCertificates(chain...))
+	made := row{key: issuedKey(chain[0], out.Named)}
+	changes := []change{{o.row, o}}
+	if there, err := s.read(c.ctx, made.key, new(ordered)); err != nil {
+		return err
+	} else if there.revision == 0 { // a repeated request gets the same certificate
+		changes = append(changes, change{made, ordered{Account: c.account.id}})
+	}
+	if o.Replaces != "" {
+		was := new(ordered)
+		r, err := s.read(c.ctx, o.Replaces, was)
+		if err != nil {
+			return err
+		}
+		if was.Replaced = true; r.revision != 0 && r.key != made.key {
+			changes = append(changes, change{r, was})
+		}
+	}
+	if err := s.write(c.ctx, changes...); errors.Is(err, errMeanwhile) { // the client has sent it twice
+		if o, err = s.findOrder(c, o.id); err != nil || o.Chain == "" {
+			return errors.Join(err, errMeanwhile)
+		}
+	} else if err != nil {
+		return err
+	}
+	return s.answerOrder(c, http.StatusOK, o)
+}
+
+// checkNames checks that a request has the names of the order, all of them and no others.
+func checkNames(csr *x509.CertificateRequest, want []string) error {
+	var has []string
+	for _, h := range csr.DNSNames {
+		has = append(has, strings.ToLower(h))
+	}
+	for _, ip := range csr.IPAddresses {
+		has = append(has, ip.String())
+	}
+	if len(csr.EmailAddresses)+len(csr.URIs) > 0 {
+		return badCSR("the request has names that are no hosts")
+	}
+	if cn := strings.ToLower(csr.Subject.CommonName); cn != "" && !slices.Contains(has, cn) {
+		has = append(has, cn)
+	}
+	slices.Sort(has)
+	want = slices.Sorted(slices.Values(want))
+	if has = slices.Compact(has); !slices.Equal(has, want) {
+		return badCSR(fmt.Sprintf("the request is for %q, the order for %q", has, want))
+	}
+	return nil
+}
+
+func (s *Server) serveCertificate(c *call, id string) error {
+	o, err := s.findOrder(c, id)
+	if err != nil {
+		return err
+	}
+	if o.Chain == "" || !c.read() {
+		return refusal(http.StatusNotFound, "malformed", "the order has no certificate yet")
+	}
+	c.w.Header().Set("Content-Type", "application/pem-certificate-chain")
+	_, err = c.w.Write([]byte(o.Chain))
+	return err
+}
+
+// revoke revokes a certificate for the account that ordered it, or for who has its key.
+func (s *Server) revoke(c *call, _ string) error {
+	var req struct {
+		Certificate string `json:"certificate"`
+		Reason      int    `json:"reason"`
+	}
+	if err := c.decode(&req); err != nil {
+		return err
+	}
+	der, err := encoding.DecodeString(req.Certificate)
+	if err != nil {
+		return malformed("the certificate is not DER in base64url")
+	}
+	cert, err := x509.ParseCertificate(der)
+	if err != nil {
+		return malformed("the certificate: " + err.Error())
+	}
+	reason, ok := ca.Reasons()[req.Reason]
+	if !ok {
+		return refusal(http.StatusBadRequest, "badRevocationReason", "the reason is not one of those that revoke for good")
+	}
+	n, err := s.issuerOf(c, cert.AuthorityKeyId)
+	if err != nil {
+		return err
+	}
+	there, err := s.o.Authority.IssuedCertificate(c.ctx, n, cert.SerialNumber)
+	if err != nil {
+		return err
+	}
+	if there == nil || !there.Equal(cert) {
+		return refusal(http.StatusNotFound, "malformed", "the authority has not issued that certificate")
+	}
+	if c.account != nil {
+		by := new(ordered)
+		if _, err := s.read(c.ctx, issuedKey(cert, n), by); err != nil {
+			return err
+		}
+		if by.Account != c.account.id {
+			return refusal(http.StatusForbidden, "unauthorized", "another account has ordered the certificate: use that one, or the key of the certificate")
+		}
+	} else if k, ok := cert.PublicKey.(interface{ Equal(crypto.PublicKey) bool }); !ok || !k.Equal(c.key.public) {
+		return refusal(http.StatusForbidden, "unauthorized", "the request is not signed by the key of the certificate")
+	}
+	who := s.o.Account("by the key of the certificate")
+	if c.account != nil {
+		who = s.o.Account(c.account.id)
+	}
+	done, err := s.o.Authority.Revoke(c.ctx, who, authority.RevokeRequest{Authority: n.Name, Certificate: cert, Reason: reason})
+	if err != nil {
+		return err
+	}
+	if len(done) > 0 && done[0].Already {
+		return refusal(http.StatusBadRequest, "alreadyRevoked", "the certificate was revoked at "+done[0].At.UTC().Format(time.RFC3339))
+	}
+	c.w.WriteHeader(http.StatusOK)
+	return nil
+}
+
+// issuerOf returns the generation of the authority that has this key identifier.
+func (s *Server) issuerOf(c *call, id []byte) (*authority.Named, error) {
+	all, err := s.o.Authority.AllApplied(c.ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, n := range all {
+		name, _, _ := strings.Cut(n.Name, ".") // a former one is NAME.0 and so on
+		if name == c.name && n.Certificate() != nil && len(id) > 0 && bytes.Equal(n.Certificate().SubjectKeyId, id) {
+			return n, nil
+		}
+	}
+	return nil, refusal(http.StatusNotFound, "malformed", "another authority has issued that certificate")
+}
+
+// identified finds the certificate that an identifier of RFC 9773 names: key identifier of the issuer and serial number.
+func (s *Server) identified(c *call, id string) (*authority.Named, *x509.Certificate, error) {
+	issuer, serial, ok := strings.Cut(id, ".")
+	keyID, err := encoding.DecodeString(issuer)
+	number, err2 := encoding.DecodeString(serial)
+	if !ok || err != nil || err2 != nil || len(keyID) == 0 || len(number) == 0 || len(number) > 21 {
+		return nil, nil, malformed("the identifier of a certificate is the key identifier of its issuer and its serial number, both in base64url, with a dot between")
+	}
+	n, err := s.issuerOf(c, keyID)
+	if err != nil {
+		return nil, nil, err
+	}
+	cert, err := s.o.Authority.IssuedCertificate(c.ctx, n, new(big.Int).SetBytes(number))
+	if err == nil && cert == nil {
+		err = refusal(http.StatusNotFound, "malformed", "the authority has not issued that certificate")
+	}
+	return n, cert, err
+}
+
+// renewalLook is the longest time that clients wait before they ask again.
+const renewalLook = 6 * time.Hour
+
+// serveRenewalInfo says when a certificate is to be renewed: in its last third, or now if it is revoked or its authority has been replaced.
+func (s *Server) serveRenewalInfo(c *call, id string) error {
+	n, cert, err := s.identified(c, id)
+	if err != nil {
+		return err
+	}
+	standing, err := s.o.Authority.Standing(c.ctx, n, cert.SerialNumber)
+	if err != nil {
+		return err
+	}
+	life := cert.NotAfter.Sub(ca.IssuedAt(cert))
+	start, end := cert.NotAfter.Add(-life/3), cert.NotAfter.Add(-life/4)
+	if n.Name != c.name || !standing.RevokedAt.IsZero() {
+		end = s.o.Now().Add(-time.Hour)
+		start = end.Add(-time.Hour)
+	}
+	c.w.Header().Set("Retry-After", strconv.Itoa(int(min(renewalLook, max(life/12, time.Minute))/time.Second)))
+	return c.answer(http.StatusOK, map[string]any{"suggestedWindow": map[string]time.Time{"start": start.UTC().Truncate(time.Second), "end": end.UTC().Truncate(time.Second)}})
+}
+
+// replaceable returns the row of the certificate that an order wants to replace. It is empty unless
+// the account has ordered that certificate here: a client with a fresh proof can always order, also
+// after its certificate has expired, after a rotation, or if another CA has issued it.
+func (s *Server) replaceable(c *call, id string) (string, error) {
+	n, cert, err := s.identified(c, id)
+	if errors.As(err, new(*problem)) {
+		return "", nil
+	}
+	if err != nil {
+		return "", err
+	}
+	by := new(ordered)
+	r, err := s.read(c.ctx, issuedKey(cert, n), by)
+	switch {
+	case err != nil || r.revision == 0 || by.Account != c.account.id:
+		return "", err
+	case by.Replaced:
+		return "", refusal(http.StatusConflict, "alreadyReplaced", "another order has replaced that certificate")
+	}
+	return r.key, nil
+}

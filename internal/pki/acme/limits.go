@@ -1,0 +1,105 @@
+package acme
+
+import (
+	"context"
+	"encoding/json"
+	"net"
+	"net/http"
+	"net/netip"
+	"sync"
+	"time"
+
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// Each request writes a row, so strangers must not send any number of them. A certificate takes about 10 requests.
+const (
+	maxPerMinute        = 12_000 // of all
+	maxPerAccountMinute = 3_000
+	maxPerAddressMinute = 120 // without an account, such as registrations
+)
+
+// rates counts the requests of the present minute.
+type rates struct {
+	mu     sync.Mutex
+	minute int64
+	all    int
+	by     map[string]int
+}
+
+func (r *rates) allow(now time.Time, who string, limit int) bool {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if minute := now.Unix() / 60; minute != r.minute || r.by == nil {
+		r.minute, r.all, r.by = minute, 0, map[string]int{}
+	}
+	if r.by[who] >= limit || r.all >= maxPerMinute {
+		return false
+	}
+	r.all++
+	r.by[who]++
+	return true
+}
+
+// allow counts a request of an account, or of an address without one.
+func (s *Server) allow(c *call) error {
+	who, limit := "", maxPerAddressMinute
+	if c.account != nil {
+		who, limit = c.account.id, maxPerAccountMinute
+	} else if host, _, err := net.SplitHostPort(c.r.RemoteAddr); err == nil {
+		who = host
+		if at, err := netip.ParseAddr(host); err == nil && at.Is6() && !at.Is4In6() { // one host has as many as it likes
+			who = netip.PrefixFrom(at, 64).Masked().String()
+		}
+	}
+	if !s.rates.allow(s.o.Now(), who, limit) {
+		return refusal(http.StatusTooManyRequests, "rateLimited", "too many requests in a minute")
+	}
+	return nil
+}
+
+const (
+	idleLook = time.Hour
+	// idleLife is how long an account is kept that has never ordered anything.
+	idleLife = 30 * 24 * time.Hour
+)
+
+// forgetIdle deletes accounts that were made and never used.
+func (s *Server) forgetIdle(ctx context.Context) error {
+	for all := span(accountRows); ; {
+		page, err := s.o.Core.Range(ctx, s.o.System, core.RangeRequest{Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: all, Limit: 500, NoCount: true}})
+		if err != nil {
+			return err
+		}
+		for _, kv := range page.KVs {
+			var a account
+			if err := json.Unmarshal(kv.Value, &a); err != nil {
+				return err
+			}
+			if a.Day != "" || s.o.Now().Sub(a.Created) < idleLife {
+				continue
+			}
+			k, err := parseKey(a.Key)
+			if err != nil {
+				return err
+			}
+			name := string(kv.Key[len(accountRows) : len(kv.Key)-len("/")-32])
+			txn := &state.Txn{Space: mvcc.SpaceCA, Compare: []state.Compare{
+				{Span: storage.KeySpan(kv.Key), Target: state.CompareMod, Result: state.CompareEqual, Number: kv.ModRevision},
+			}}
+			for _, gone := range []string{string(kv.Key), keyRows + name + "/" + k.thumbprint()} {
+				txn.Success = append(txn.Success, state.Op{Delete: &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan([]byte(gone))}})
+			}
+			if _, err := s.o.Core.Txn(ctx, s.o.System, txn, false); err != nil {
+				return err
+			}
+		}
+		if !page.More || len(page.KVs) == 0 {
+			return nil
+		}
+		all.Start = append(append([]byte{}, page.KVs[len(page.KVs)-1].Key...), 0)
+	}
+}

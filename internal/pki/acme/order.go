@@ -1,0 +1,452 @@
+package acme
+
+import (
+	"cmp"
+	"encoding/json"
+	"errors"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/ca"
+)
+
+const (
+	orderLife = 24 * time.Hour
+	maxNames  = 100
+	// maxLive is how many orders of all authorities may be there at once.
+	maxLive = 50_000
+)
+
+// The kinds of proofs.
+const (
+	proofHTTP = "http-01"
+	proofDNS  = "dns-01"
+	proofTLS  = "tls-alpn-01"
+)
+
+// order is the row of an order. It has its authorizations too, so one write changes it as a whole.
+type order struct {
+	Authority string    `json:"authority"`
+	Account   string    `json:"account"`
+	Expires   time.Time `json:"expires"`
+	Names     []*proven `json:"names"`
+	Replaces  string    `json:"replaces,omitempty"` // row of the certificate that this one replaces
+	Profile   string    `json:"profile,omitempty"`  // empty: server
+	NotAfter  time.Time `json:"notAfter,omitzero"`  // of the certificate; zero: the policy decides
+	Replaced  string    `json:"replaced,omitempty"` // how the client has named Replaces
+	Chain     string    `json:"chain,omitempty"`    // PEM: the certificate, once there is one
+
+	id  string
+	row row
+}
+
+// proven is one name of an order: an authorization.
+type proven struct {
+	Kind     string    `json:"type"`  // dns or ip
+	Value    string    `json:"value"` // without *.
+	Wildcard bool      `json:"wildcard,omitempty"`
+	Status   string    `json:"status"`
+	Token    string    `json:"token"`
+	Proof    string    `json:"proof,omitempty"` // the kind of the one that was tried
+	At       time.Time `json:"at,omitzero"`     // when it was valid
+	Error    *problem  `json:"error,omitempty"`
+}
+
+type identifier struct {
+	Type  string `json:"type"`
+	Value string `json:"value"`
+}
+
+// name is the name as it stands in the certificate.
+func (p *proven) name() string {
+	if p.Wildcard {
+		return "*." + p.Value
+	}
+	return p.Value
+}
+
+// proofs are the kinds of proofs that are possible.
+func (p *proven) proofs() []string {
+	switch {
+	case p.Wildcard:
+		return []string{proofDNS}
+	case p.Kind == "ip":
+		return []string{proofHTTP, proofTLS}
+	}
+	return []string{proofHTTP, proofDNS, proofTLS}
+}
+
+func (o *order) names() (out []string) {
+	for _, p := range o.Names {
+		out = append(out, p.name())
+	}
+	return out
+}
+
+func (o *order) status() string {
+	has := func(status string) bool {
+		return slices.ContainsFunc(o.Names, func(p *proven) bool { return p.Status == status })
+	}
+	switch {
+	case o.Chain != "":
+		return statusValid
+	case has(statusInvalid) || has(statusDeactivated):
+		return statusInvalid
+	case has(statusPending):
+		return statusPending
+	}
+	return statusReady
+}
+
+// parseIdentifier reads what a client wants a certificate for, and returns it in its only spelling.
+func parseIdentifier(i identifier) (*proven, error) {
+	p := &proven{Kind: i.Type, Status: statusPending}
+	switch i.Type {
+	case "dns":
+		p.Value, p.Wildcard = strings.CutPrefix(strings.ToLower(i.Value), "*.")
+		if _, err := netip.ParseAddr(p.Value); err == nil || strings.Contains(p.Value, "*") || strings.HasSuffix(p.Value, ".") {
+			return nil, malformed("a value of the type dns is no host name")
+		}
+	case "ip":
+		at, err := netip.ParseAddr(i.Value)
+		if err != nil || at.Zone() != "" || at.Is4In6() {
+			return nil, malformed("a value of the type ip is no address")
+		}
+		p.Value = at.String()
+	default:
+		return nil, refusal(http.StatusBadRequest, "unsupportedIdentifier", "identifiers are of the type dns or ip")
+	}
+	return p, nil
+}
+
+func (s *Server) newOrder(c *call, _ string) error {
+	var req struct {
+		Identifiers []identifier `json:"identifiers"`
+		NotBefore   string       `json:"notBefore"`
+		NotAfter    string       `json:"notAfter"`
+		Profile     string       `json:"profile"`
+		Replaces    string       `json:"replaces"`
+	}
+	if err := c.decode(&req); err != nil {
+		return err
+	}
+	offered := c.settings.profiles()
+	switch {
+	case len(req.Identifiers) == 0 || len(req.Identifiers) > maxNames:
+		return malformed("an order has 1 to 100 identifiers")
+	case req.Profile != "" && !slices.Contains(offered, req.Profile):
+		return refusal(http.StatusBadRequest, "invalidProfile", "the profiles are "+strings.Join(offered, ", ")+": an admin can offer more (holdfast ca acme NAME --profile)")
+	}
+	o := &order{Authority: c.name, Account: c.account.id, Expires: s.o.Now().Add(orderLife).UTC().Truncate(time.Second), Profile: cmp.Or(req.Profile, offered[0])}
+	var err error
+	if o.NotAfter, err = requestedEnd(req.NotBefore, req.NotAfter, s.o.Now()); err != nil {
+		return err
+	}
+	for _, i := range req.Identifiers {
+		p, err := parseIdentifier(i)
+		if err != nil {
+			return err
+		}
+		if slices.Contains(o.names(), p.name()) {
+			continue
+		}
+		if p.Token, err = s.newID(); err != nil {
+			return err
+		}
+		o.Names = append(o.Names, p)
+	}
+	if err := s.mayOrder(c, o); err != nil {
+		return err
+	}
+	if o.Replaces, err = s.replaceable(c, req.Replaces); err != nil {
+		return err
+	}
+	if o.Replaces != "" {
+		o.Replaced = req.Replaces
+	}
+	day := o.Expires.Format(time.DateOnly)
+	if c.account.Day != day {
+		c.account.Day, c.account.Orders = day, 0
+	}
+	live, err := s.count(c.ctx, orderRows)
+	if err != nil {
+		return err
+	}
+	if c.account.Orders++; c.account.Orders > maxOrders || live >= maxLive {
+		return refusal(http.StatusTooManyRequests, "rateLimited", "too many orders in a day: does a program order in a loop?")
+	}
+	random, err := s.newID()
+	if err != nil {
+		return err
+	}
+	o.id = moment(o.Expires) + "-" + random
+	o.row = row{key: orderRows + o.id}
+	// Orders of one account at the same time meet in its row: who comes second counts again.
+	for range 20 {
+		if err = s.write(c.ctx, change{o.row, o}, change{c.row, c.account}); !errors.Is(err, errMeanwhile) {
+			break
+		}
+		now := new(account)
+		if c.row, err = s.read(c.ctx, c.row.key, now); err != nil {
+			return err
+		}
+		if now.Status != statusValid {
+			return refusal(http.StatusUnauthorized, "unauthorized", "the account is "+now.Status)
+		}
+		if now.Day != day {
+			now.Day, now.Orders = day, 0
+		}
+		now.Orders, now.id = now.Orders+1, c.account.id
+		c.account, err = now, errMeanwhile
+	}
+	if err != nil {
+		return err
+	}
+	return s.answerOrder(c, http.StatusCreated, o)
+}
+
+// clockSkew is how far a client's clock may be off when it asks for a notBefore.
+const clockSkew = 5 * time.Minute
+
+// requestedEnd returns the notAfter of an order; zero if it has none. The step CLI sends the zero time
+// for a date that is not set.
+func requestedEnd(notBefore, notAfter string, now time.Time) (time.Time, error) {
+	var dates [2]time.Time
+	for i, text := range []string{notBefore, notAfter} {
+		if err := dates[i].UnmarshalText([]byte(text)); err != nil && text != "" {
+			return time.Time{}, malformed("notBefore and notAfter are dates in the form of RFC 3339")
+		}
+	}
+	switch begin, end := dates[0], dates[1]; {
+	case !begin.IsZero() && (begin.After(now.Add(clockSkew)) || begin.Before(now.Add(-time.Hour-clockSkew))):
+		return time.Time{}, malformed("a certificate is valid from an hour before it is issued: omit notBefore")
+	case !end.IsZero() && !end.After(now):
+		return time.Time{}, malformed("notAfter has passed")
+	}
+	return dates[1].UTC().Truncate(time.Second), nil
+}
+
+// life returns the lifetime that an order asks for if it is finalized now; 0 leaves it to the policy.
+func (o *order) life(now time.Time) time.Duration {
+	if o.NotAfter.IsZero() {
+		return 0
+	}
+	return max(o.NotAfter.Sub(now), time.Second)
+}
+
+// mayOrder returns an error if the account may not have a certificate for these names. All rules about who may ask for what are here.
+// It sets NotAfter to the date that the certificate will have.
+func (s *Server) mayOrder(c *call, o *order) error {
+	n, err := s.o.Authority.Lookup(c.ctx, c.name)
+	if err != nil {
+		return err
+	}
+	if n.Ended != nil {
+		return authority.ErrEnded
+	}
+	if err = ca.WithName(n.Policy.AllowHosts(o.names()), n.Name); err == nil {
+		err = ca.AllowNames(n.Chain, o.names())
+	}
+	if err != nil {
+		return problemOf(err, "rejectedIdentifier")
+	}
+	if o.NotAfter.IsZero() || n.Certificate() == nil {
+		return nil
+	}
+	now := s.o.Now().UTC().Truncate(time.Second)
+	o.NotAfter, err = n.Policy.Expiry(now, n.Certificate(), o.Profile, o.life(now))
+	return ca.WithName(err, n.Name)
+}
+
+func (s *Server) answerOrder(c *call, status int, o *order) error {
+	out := struct {
+		Status         string       `json:"status"`
+		Expires        time.Time    `json:"expires"`
+		Identifiers    []identifier `json:"identifiers"`
+		Authorizations []string     `json:"authorizations"`
+		Finalize       string       `json:"finalize"`
+		Certificate    string       `json:"certificate,omitempty"`
+		Error          *problem     `json:"error,omitempty"`
+		Profile        string       `json:"profile,omitempty"`
+		NotAfter       time.Time    `json:"notAfter,omitzero"`
+		Replaces       string       `json:"replaces,omitempty"`
+	}{Profile: o.Profile, NotAfter: o.NotAfter, Replaces: o.Replaced, Status: o.status(), Expires: o.Expires, Finalize: c.url("order/" + o.id + "/finalize")}
+	for i, p := range o.Names {
+		out.Identifiers = append(out.Identifiers, identifier{p.Kind, p.name()})
+		out.Authorizations = append(out.Authorizations, c.url("authz/"+o.id+"/"+strconv.Itoa(i)))
+		if out.Error == nil {
+			out.Error = p.Error
+		}
+	}
+	if o.Chain != "" {
+		out.Certificate = c.url("certificate/" + o.id)
+	}
+	c.w.Header().Set("Location", c.url("order/"+o.id))
+	return c.answer(status, out)
+}
+
+// findOrder reads an order of the account.
+func (s *Server) findOrder(c *call, id string) (*order, error) {
+	missing := refusal(http.StatusNotFound, "malformed", "there is no such order: it has ended, or was never there")
+	when, random, ok := strings.Cut(id, "-")
+	if _, err := strconv.ParseUint(when, 16, 64); err != nil || !ok || len(when) != 10 || !validID(random) {
+		return nil, missing
+	}
+	o := new(order)
+	r, err := s.read(c.ctx, orderRows+id, o)
+	if err != nil {
+		return nil, err
+	}
+	if r.revision == 0 || o.Authority != c.name || !s.o.Now().Before(o.Expires) {
+		return nil, missing
+	}
+	o.id, o.row = id, r
+	return o, c.own(o.Account)
+}
+
+func (s *Server) serveOrder(c *call, path string) error {
+	id, rest, _ := strings.Cut(path, "/")
+	o, err := s.findOrder(c, id)
+	switch {
+	case err != nil:
+		return err
+	case rest == "finalize":
+		return s.finalize(c, o)
+	case rest != "" || !c.read():
+		return malformed("an order is only to be read, and finalized")
+	}
+	return s.answerOrder(c, http.StatusOK, o)
+}
+
+// findName reads the authorization that a path names: ORDER/NUMBER.
+func (s *Server) findName(c *call, path string) (*order, int, error) {
+	id, number, _ := strings.Cut(path, "/")
+	o, err := s.findOrder(c, id)
+	if err != nil {
+		return nil, 0, err
+	}
+	i, err := strconv.Atoi(number)
+	if err != nil || i < 0 || i >= len(o.Names) || strconv.Itoa(i) != number {
+		return nil, 0, refusal(http.StatusNotFound, "malformed", "the order has no such authorization")
+	}
+	return o, i, nil
+}
+
+type challenge struct {
+	Type      string     `json:"type"`
+	URL       string     `json:"url"`
+	Status    string     `json:"status"`
+	Token     string     `json:"token"`
+	Validated *time.Time `json:"validated,omitempty"`
+	Error     *problem   `json:"error,omitempty"`
+}
+
+func (c *call) challenge(o *order, i int, kind string) challenge {
+	p := o.Names[i]
+	out := challenge{Type: kind, URL: c.url("challenge/" + o.id + "/" + strconv.Itoa(i) + "/" + kind), Status: statusPending, Token: p.Token}
+	if p.Proof == kind {
+		if out.Status, out.Error = p.Status, p.Error; p.Status == statusValid {
+			out.Validated = &p.At
+		}
+	}
+	return out
+}
+
+func (s *Server) serveAuthorization(c *call, path string) error {
+	o, i, err := s.findName(c, path)
+	if err != nil {
+		return err
+	}
+	p := o.Names[i]
+	if !c.read() {
+		var req struct {
+			Status string `json:"status"`
+		}
+		if err := c.decode(&req); err != nil {
+			return err
+		}
+		if req.Status != statusDeactivated {
+			return malformed("an authorization can only become deactivated")
+		}
+		p.Status = req.Status
+		if err := s.write(c.ctx, change{o.row, o}); err != nil {
+			return err
+		}
+	}
+	out := struct {
+		Identifier identifier  `json:"identifier"`
+		Status     string      `json:"status"`
+		Expires    time.Time   `json:"expires"`
+		Challenges []challenge `json:"challenges"`
+		Wildcard   bool        `json:"wildcard,omitempty"`
+	}{Identifier: identifier{p.Kind, p.Value}, Status: p.Status, Expires: o.Expires, Wildcard: p.Wildcard}
+	for _, kind := range p.proofs() {
+		if p.Proof == "" || p.Proof == kind {
+			out.Challenges = append(out.Challenges, c.challenge(o, i, kind))
+		}
+	}
+	return c.answer(http.StatusOK, out)
+}
+
+// serveChallenge looks the proof up at once: so no member has to remember that it wanted to, and the client gets the result with the answer.
+func (s *Server) serveChallenge(c *call, path string) error {
+	at := strings.LastIndexByte(path, '/')
+	if at < 0 {
+		return malformed("the path names no proof")
+	}
+	o, i, err := s.findName(c, path[:at])
+	if err != nil {
+		return err
+	}
+	kind, p := path[at+1:], o.Names[i]
+	if !slices.Contains(p.proofs(), kind) {
+		return refusal(http.StatusNotFound, "malformed", "that name cannot be proven that way")
+	}
+	if !c.read() && p.Status == statusPending {
+		if !json.Valid(c.message.payload) {
+			return malformed("the payload is no JSON")
+		}
+		failed, err := s.prove(c, p, kind)
+		if err != nil {
+			return err
+		}
+		p.Proof, p.Status, p.At = kind, statusValid, s.o.Now().UTC().Truncate(time.Second)
+		if failed != nil {
+			p.Status, p.Error, p.At = statusInvalid, failed, time.Time{}
+			s.o.Log.Info("an ACME client has not proven a name", "authority", c.name, "account", c.account.id, "proof", kind, "reason", failed.Detail)
+			s.audit(c, kind+" failed")
+		}
+		if err := s.keepProof(c, o, i); err != nil {
+			return err
+		}
+	}
+	c.w.Header().Add("Link", "<"+c.url("authz/"+o.id+"/"+strconv.Itoa(i))+`>;rel="up"`)
+	return c.answer(http.StatusOK, c.challenge(o, i, kind))
+}
+
+// keepProof writes the result for one name. Clients prove the names of an order at the same time, and each result is a change of the order.
+func (s *Server) keepProof(c *call, o *order, i int) error {
+	result := o.Names[i]
+	for range 2 * maxNames {
+		err := s.write(c.ctx, change{o.row, o})
+		if !errors.Is(err, errMeanwhile) {
+			return err
+		}
+		now, err := s.findOrder(c, o.id)
+		if err != nil {
+			return err
+		}
+		if now.Names[i].Status != statusPending { // the same proof was looked up twice: the first result counts
+			*o = *now
+			return nil
+		}
+		now.Names[i] = result
+		*o = *now
+	}
+	return errMeanwhile
+}

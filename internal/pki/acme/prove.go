@@ -1,0 +1,276 @@
+package acme
+
+import (
+	"context"
+	"crypto/sha256"
+	"crypto/subtle"
+	"crypto/x509"
+	"encoding/asn1"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"holdfast.dev/holdfast/internal/security/authn"
+)
+
+const (
+	maxProofs  = 32
+	proofLimit = 10 * time.Second // clients wait for the answer meanwhile
+	wellKnown  = "/.well-known/acme-challenge/"
+	maxHops    = 5
+)
+
+// prove looks a proof up. failed says why the name is not proven; err that nothing can be said now.
+func (s *Server) prove(c *call, p *proven, kind string) (failed *problem, err error) {
+	select {
+	case s.proofs <- struct{}{}:
+		defer func() { <-s.proofs }()
+	default:
+		return nil, refusal(http.StatusServiceUnavailable, "rateLimited", "too many proofs are being looked up")
+	}
+	ctx, cancel := context.WithTimeout(c.ctx, proofLimit)
+	defer cancel()
+	d := s.dial.with(c.settings)
+	want := p.Token + "." + c.key.thumbprint()
+	switch kind {
+	case proofHTTP:
+		err = d.proveHTTP(ctx, p.Value, p.Token, want)
+	case proofDNS:
+		err = d.proveDNS(ctx, p.Value, want)
+	default:
+		err = d.proveTLS(ctx, p.Value, want)
+	}
+	if err == nil || c.ctx.Err() != nil {
+		return nil, c.ctx.Err()
+	}
+	var f *problem
+	if !errors.As(err, &f) {
+		f = refusal(http.StatusBadRequest, "connection", kind+": "+plain(err))
+	}
+	return f, nil
+}
+
+// plain describes an error of the network without what the other end has sent.
+func plain(err error) string {
+	var dns *net.DNSError
+	var op *net.OpError
+	switch {
+	case errors.Is(err, errNever):
+		return errNever.Error()
+	case errors.Is(err, context.DeadlineExceeded):
+		return "no answer within 10 seconds"
+	case errors.As(err, &dns) && dns.IsNotFound:
+		return "the name is unknown to the DNS server of the member"
+	case errors.As(err, &dns):
+		return "the DNS server of the member does not answer"
+	case errors.As(err, &op) && op.Op == "dial":
+		return "the host cannot be reached: " + op.Err.Error()
+	}
+	return "the host did not answer as the protocol wants"
+}
+
+func wrong(kind, detail string) error { return refusal(http.StatusForbidden, kind, detail) }
+
+// dialer connects to what orders name.
+type dialer struct {
+	env         authn.Env
+	http, https string // ports
+	allowed     func(netip.Addr) bool
+	networks    []netip.Prefix
+	resolver    *net.Resolver
+}
+
+func (d dialer) with(s *Settings) dialer {
+	d.networks, d.resolver = s.Networks, &net.Resolver{PreferGo: true}
+	if s.Resolver != "" {
+		d.resolver.Dial = func(ctx context.Context, network, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, network, s.Resolver)
+		}
+	}
+	return d
+}
+
+var errNever = errors.New("the name leads to an address that members do not connect to")
+
+// connect connects to a host. The address is checked when the socket is about to connect, after every look-up: a name that leads elsewhere the
+// second time gains nothing.
+func (d dialer) connect(ctx context.Context, host, port string) (net.Conn, error) {
+	n := net.Dialer{Resolver: d.resolver, ControlContext: func(_ context.Context, _, address string, _ syscall.RawConn) error {
+		at, err := netip.ParseAddrPort(address)
+		if err != nil {
+			return err
+		}
+		to := at.Addr().Unmap()
+		if !d.allowed(to) || len(d.networks) > 0 && !slices.ContainsFunc(d.networks, func(p netip.Prefix) bool { return p.Contains(to) }) {
+			return errNever
+		}
+		return nil
+	}}
+	if _, err := netip.ParseAddr(host); err != nil {
+		host += "." // otherwise the member's search list could lead to another host
+	}
+	return n.DialContext(ctx, "tcp", net.JoinHostPort(host, port))
+}
+
+// reachable reports whether a member may ever connect to an address for a stranger. Private networks are what a private authority is for. But
+// the member's own host, and addresses at which a cloud serves secrets to a single host, trust whoever connects from there.
+func reachable(to netip.Addr) bool {
+	for _, p := range never() {
+		if p.Contains(to) {
+			return false
+		}
+	}
+	return to.IsGlobalUnicast()
+}
+
+// never lists such networks beside what is no global unicast address (loopback, link-local with 169.254.169.254, multicast).
+func never() []netip.Prefix {
+	var out []netip.Prefix
+	for _, text := range []string{
+		"0.0.0.0/8", "240.0.0.0/4", // this host; reserved
+		"100.100.100.200/32", "168.63.129.16/32", "192.0.0.192/32", "fd00:ec2::/32", "fd20:ce::254/128", // metadata of clouds
+		"64:ff9b::/96", "64:ff9b:1::/48", "2002::/16", "2001::/32", "::/96", // other ways to write an IPv4 address
+	} {
+		out = append(out, netip.MustParsePrefix(text))
+	}
+	return out
+}
+
+func (d dialer) proveHTTP(ctx context.Context, host, token, want string) error {
+	client := &http.Client{
+		Transport: &http.Transport{
+			DisableKeepAlives: true, MaxResponseHeaderBytes: 16 << 10, DisableCompression: true,
+			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return d.connect(ctx, host, d.http) },
+			DialTLSContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
+				secured, err := d.secure(ctx, host, host, "http/1.1") // who has no certificate yet has a bad one
+				return secured, err
+			},
+		},
+		CheckRedirect: func(r *http.Request, via []*http.Request) error {
+			usual := r.URL.Port() == "" || r.URL.Port() == map[string]string{"http": "80", "https": "443"}[r.URL.Scheme]
+			if !strings.EqualFold(r.URL.Hostname(), via[0].URL.Hostname()) || !usual || !strings.HasPrefix(r.URL.Path, wellKnown) || len(via) > maxHops || r.URL.User != nil {
+				return wrong("unauthorized", "http-01: the host redirects elsewhere: only redirects to the same host, to its ports 80 and 443 and below "+wellKnown+" are followed")
+			}
+			return nil
+		},
+	}
+	at := host
+	if strings.Contains(host, ":") {
+		at = "[" + host + "]"
+	}
+	req, err := http.NewRequestWithContext(ctx, http.MethodGet, "http://"+at+wellKnown+token, nil)
+	if err != nil {
+		return err
+	}
+	req.Header.Set("User-Agent", "holdfast-acme")
+	resp, err := client.Do(req)
+	if err != nil {
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode != http.StatusOK {
+		return wrong("unauthorized", fmt.Sprintf("http-01: the host answered with the status %d at port 80, path %s…", resp.StatusCode, wellKnown))
+	}
+	body, err := io.ReadAll(io.LimitReader(resp.Body, 1<<10))
+	if err != nil {
+		return err
+	}
+	if !same(strings.TrimRight(string(body), " \t\r\n"), want) {
+		return wrong("unauthorized", "http-01: the host did not answer with the token and the thumbprint of the account's key")
+	}
+	return nil
+}
+
+func same(a, b string) bool { return subtle.ConstantTimeCompare([]byte(a), []byte(b)) == 1 }
+
+func (d dialer) proveDNS(ctx context.Context, host, want string) error {
+	texts, err := d.resolver.LookupTXT(ctx, "_acme-challenge."+host+".")
+	if err != nil {
+		return refusal(http.StatusBadRequest, "dns", "dns-01: TXT records of _acme-challenge below the name: "+plain(err))
+	}
+	sum := sha256.Sum256([]byte(want))
+	if !slices.ContainsFunc(texts, func(t string) bool { return same(t, encoding.EncodeToString(sum[:])) }) {
+		return wrong("unauthorized", fmt.Sprintf("dns-01: none of the %d TXT records of _acme-challenge below the name is the right one", len(texts)))
+	}
+	return nil
+}
+
+const protocolACME = "acme-tls/1"
+
+// proveTLS is RFC 8737.
+func (d dialer) proveTLS(ctx context.Context, host, want string) error {
+	name := host
+	if at, err := netip.ParseAddr(host); err == nil {
+		name = reverse(at)
+	}
+	c, err := d.secure(ctx, host, name, protocolACME)
+	if err != nil {
+		return err
+	}
+	defer c.Close()
+	leaf, protocol := authn.Shown(c)
+	if leaf == nil || protocol != protocolACME {
+		return wrong("unauthorized", "tls-alpn-01: the server at port 443 does not speak acme-tls/1")
+	}
+	sum := sha256.Sum256([]byte(want))
+	digest, err := asn1.Marshal(sum[:])
+	if err != nil {
+		return err
+	}
+	return checkShown(leaf, host, digest)
+}
+
+// checkShown checks the certificate of a proof. digest is the value of its extension.
+func checkShown(leaf *x509.Certificate, host string, digest []byte) error {
+	names := len(leaf.DNSNames) + len(leaf.IPAddresses)
+	at, isIP := netip.ParseAddr(host)
+	if isIP == nil && (names != 1 || len(leaf.IPAddresses) != 1 || !leaf.IPAddresses[0].Equal(at.AsSlice())) ||
+		isIP != nil && (names != 1 || len(leaf.DNSNames) != 1 || !strings.EqualFold(leaf.DNSNames[0], host)) {
+		return wrong("unauthorized", "tls-alpn-01: the certificate is not for this one name")
+	}
+	for _, e := range leaf.Extensions {
+		if e.Critical && e.Id.Equal(asn1.ObjectIdentifier{1, 3, 6, 1, 5, 5, 7, 1, 31}) && same(string(e.Value), string(digest)) {
+			return nil
+		}
+	}
+	return wrong("unauthorized", "tls-alpn-01: the certificate lacks the right acmeIdentifier")
+}
+
+// reverse returns the name of an address in the reverse DNS, which stands for it in a handshake (RFC 8738).
+func reverse(at netip.Addr) string {
+	var b strings.Builder
+	bytes := at.AsSlice()
+	slices.Reverse(bytes)
+	for _, x := range bytes {
+		if at.Is4() {
+			fmt.Fprintf(&b, "%d.", x)
+		} else {
+			fmt.Fprintf(&b, "%x.%x.", x&15, x>>4)
+		}
+	}
+	if at.Is4() {
+		return b.String() + "in-addr.arpa"
+	}
+	return b.String() + "ip6.arpa"
+}
+
+// secure connects to a host with TLS, whatever its certificate.
+func (d dialer) secure(ctx context.Context, host, name, protocol string) (net.Conn, error) {
+	c, err := d.connect(ctx, host, d.https)
+	if err != nil {
+		return nil, err
+	}
+	secured, err := authn.SecureForeign(ctx, c, authn.Outbound{SkipVerify: true}, authn.Target{Host: name, Protocols: []string{protocol}}, d.env)
+	if err != nil {
+		c.Close()
+		return nil, err
+	}
+	return secured, nil
+}

@@ -1,0 +1,249 @@
+package authority
+
+import (
+	"context"
+	"crypto"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/pki/certlog"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/idtoken"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/core"
+)
+
+// The errors of the authority.
+var (
+	ErrNoAuthority = fault.New(fault.Unsupported, "this cluster has no certificate authority of its own")
+	ErrBadToken    = fault.New(fault.Denied, "the join token is unknown, used up or expired")
+	ErrBadRequest  = fault.New(fault.Invalid, "malformed request")
+)
+
+// errNotAdmin has etcd's text for a missing right.
+var errNotAdmin = fault.New(fault.Denied, "permission denied")
+
+const issuerKeyPurpose = "issuer key"
+
+// Lifetimes of certificates and tokens.
+const (
+	LeafLife   = 30 * 24 * time.Hour       // certificates of members and of the admin; their holders renew them
+	IssuerLife = 5 * 365 * 24 * time.Hour  // issuers
+	RootLife   = 15 * 365 * 24 * time.Hour // the root
+	TokenLife  = time.Hour                 // default of a join token
+)
+
+// Secrets seals secrets for replicated rows, under a key that every voter has. *seal.Box implements it.
+type Secrets interface {
+	Seal(purpose, place string, secret []byte) ([]byte, error)
+	Open(purpose, place string, sealed []byte) ([]byte, error)
+}
+
+// Options configure an Authority. They are required unless their comment says otherwise.
+type Options struct {
+	Core    *core.Core
+	Secrets Secrets
+	System  policy.Principal // the cluster itself, which writes the rows
+	Cluster uint64
+	Member  uint64
+	Now     func() time.Time
+	Rand    io.Reader
+	Log     *slog.Logger
+	// Secret returns the cluster secret, which a new member gets.
+	Secret func() []byte
+	// Endpoints returns the HOST:PORT of public listeners, for tokens.
+	Endpoints func() []string
+	// AllEndpoints returns those of the other members too, as far as they are known: for certificates that are renewed for years.
+	AllEndpoints func() []string
+	// RootKey returns the key of the cluster's root, PEM, if this member has it. KeepRootKey keeps that of the next root.
+	RootKey     func() (pem []byte, ok bool, err error)
+	KeepRootKey func(pem []byte) error
+	// BackUpRootKey returns the value of a row by which backups have the key of a root; nil: they cannot have it. It is optional.
+	BackUpRootKey func(ctx context.Context, pem []byte) ([]byte, error)
+	// Tokens verifies the tokens of OIDC grants.
+	Tokens *idtoken.Verifier
+
+	// The following are optional.
+
+	// Refused writes a refusal at the public port to the audit log.
+	Refused func(PublicRefusal)
+	// Credentials are the kinds of credentials that other packages keep.
+	Credentials []CredentialRows
+	// ACMEClients describes the ACME clients of each CA that serves ACME.
+	ACMEClients func(context.Context) ([]string, error)
+	// Standbys returns HOST:PORT of the public ports that standbys open when they take over.
+	Standbys func() []string
+	// Locate completes the fields of a Trust that say where the cluster is: Partial, Endpoints and Ancestors.
+	Locate func(context.Context, *Trust) error
+}
+
+// Authority is the cluster's certificate authority on one member. It joins the parts that the package comment lists: their exported methods
+// are its own. It is safe for concurrent use.
+type Authority struct {
+	*base
+	*ownIssuers
+	*directory
+	*signers
+	*records
+	*revocationLists
+	*responder
+	*lifecycle
+	*grants
+	*signing
+	*renewals
+	*revoker
+	*removals
+	*memberCertificates
+	*joining
+	*swarms
+	*estEnrolment
+	*ownRotation
+	*namedRotation
+	*sharedSecrets
+	*endings
+	*certificateLog
+	*describer
+	*uses
+	*inventory
+	*hosts
+	mover Mover
+}
+
+// New returns an authority. Load reads its rows.
+func New(o Options) *Authority {
+	b := &base{o: o}
+	a := &Authority{base: b}
+	// A part gets only parts that were made before it, so there is no cycle.
+	a.ownIssuers = &ownIssuers{base: b}
+	a.directory = &directory{base: b, own: a.ownIssuers}
+	a.signers = &signers{base: b, own: a.ownIssuers, opened: map[string]heldKey{}}
+	a.records = &records{base: b}
+	a.uses = &uses{base: b}
+	a.inventory = &inventory{base: b, own: a.ownIssuers, directory: a.directory, records: a.records, uses: a.uses}
+	a.revocationLists = &revocationLists{base: b, own: a.ownIssuers, directory: a.directory, signers: a.signers}
+	a.responder = &responder{base: b, directory: a.directory, signers: a.signers, records: a.records}
+	a.lifecycle = &lifecycle{
+		base: b, own: a.ownIssuers, directory: a.directory, signers: a.signers, records: a.records, lists: a.revocationLists,
+	}
+	a.grants = &grants{base: b, own: a.ownIssuers, directory: a.directory}
+	a.signing = &signing{base: b, own: a.ownIssuers, directory: a.directory, signers: a.signers, records: a.records, grants: a.grants, uses: a.uses}
+	a.renewals = &renewals{
+		base: b, own: a.ownIssuers, directory: a.directory, signers: a.signers, records: a.records, grants: a.grants, signing: a.signing,
+	}
+	a.revoker = &revoker{base: b, own: a.ownIssuers, directory: a.directory, records: a.records, lists: a.revocationLists, grants: a.grants}
+	a.removals = &removals{base: b, own: a.ownIssuers, directory: a.directory, records: a.records, revoker: a.revoker, inventory: a.inventory}
+	a.memberCertificates = &memberCertificates{base: b, own: a.ownIssuers, records: a.records}
+	a.joining = &joining{base: b, own: a.ownIssuers, members: a.memberCertificates}
+	a.swarms = &swarms{base: b, directory: a.directory, signers: a.signers, records: a.records, signing: a.signing, revoker: a.revoker}
+	a.estEnrolment = &estEnrolment{base: b, own: a.ownIssuers, directory: a.directory, grants: a.grants, signing: a.signing, renewals: a.renewals}
+	a.ownRotation = &ownRotation{base: b, own: a.ownIssuers, records: a.records, removals: a.removals, grants: a.grants, est: a.estEnrolment}
+	services := &servicesRotation{base: b, directory: a.directory, signers: a.signers, lists: a.revocationLists}
+	a.namedRotation = &namedRotation{
+		base: b, own: a.ownIssuers, directory: a.directory, signers: a.signers, records: a.records, swarms: a.swarms,
+		ownRotation: a.ownRotation, services: services,
+	}
+	a.sharedSecrets = &sharedSecrets{base: b, removals: a.removals}
+	a.endings = &endings{base: b, own: a.ownIssuers, directory: a.directory, records: a.records}
+	a.certificateLog = &certificateLog{base: b, own: a.ownIssuers, issuedLog: certlog.New(o.Core, o.System, o.Secrets, o.Rand)}
+	a.describer = &describer{base: b, own: a.ownIssuers, directory: a.directory, lists: a.revocationLists}
+	a.hosts = &hosts{base: b, directory: a.directory, records: a.records, renewals: a.renewals, describer: a.describer, uses: a.uses}
+	a.mover = Mover{
+		base: b, own: a.ownIssuers, directory: a.directory, signers: a.signers, records: a.records, lists: a.revocationLists, lifecycle: a.lifecycle,
+	}
+	return a
+}
+
+// Roles returns the roles that have an issuer of their own, with their names in rows and messages.
+func Roles() map[policy.Role]string {
+	return map[policy.Role]string{
+		policy.RoleMember: "member", policy.RoleAdmin: "admin", policy.RoleClient: "client", policy.RoleAgent: "agent",
+		policy.RoleKMS: "kms",
+	}
+}
+
+// Bootstrap holds the cluster's own authority until its rows exist.
+type Bootstrap struct {
+	Root    *x509.Certificate
+	RootKey crypto.Signer
+	Issuers []ca.Authority
+}
+
+// NewBootstrap makes a root and one issuer for each role.
+func NewBootstrap(src ca.Source, cluster uint64) (Bootstrap, error) {
+	var s Bootstrap
+	key, err := ca.GenerateKey(src.Rand)
+	if err != nil {
+		return s, err
+	}
+	s.RootKey = key
+	if s.Root, err = ca.NewRoot(src, key, cluster, RootLife); err != nil {
+		return s, err
+	}
+	return s, s.newIssuers(src)
+}
+
+// newIssuers makes one issuer for each role, below the root.
+func (s *Bootstrap) newIssuers(src ca.Source) error {
+	root := ca.Authority{Certificate: s.Root, Signer: s.RootKey}
+	for _, role := range []policy.Role{policy.RoleMember, policy.RoleAdmin, policy.RoleClient, policy.RoleAgent, policy.RoleKMS} {
+		key, err := ca.GenerateKey(src.Rand)
+		if err != nil {
+			return err
+		}
+		cert, err := ca.NewIssuer(src, root, role, key.Public(), IssuerLife)
+		if err != nil {
+			return err
+		}
+		s.Issuers = append(s.Issuers, ca.Authority{Certificate: cert, Signer: key, Role: role})
+	}
+	return nil
+}
+
+// Issuer returns the issuer for role.
+func (s Bootstrap) Issuer(role policy.Role) ca.Authority {
+	for _, i := range s.Issuers {
+		if i.Role == role {
+			return i
+		}
+	}
+	return ca.Authority{}
+}
+
+func rootKey(name string) []byte   { return []byte("root/" + name) }
+func secretKey(name string) []byte { return []byte("secret/" + name) }
+func pinKey(member uint64) []byte  { return fmt.Appendf(nil, "pin/%016x", member) }
+func tokenKey(id uint64) []byte    { return fmt.Appendf(nil, tokenPrefix+"%016x", id) }
+
+const (
+	tokenPrefix = "token/"
+	tokenEnd    = "token0"
+)
+
+// Maintain does the periodic work of the authority, every second on the leader. It renews short revocation lists that are due, revokes the
+// certificates of removed members, and removes rows that are no longer needed, those of ending certificates too. If one task fails, it goes on with the others: when a list
+// expires, hosts refuse all certificates of that authority, and the other authorities must not be affected.
+func (a *Authority) Maintain(ctx context.Context) error {
+	if a.Root() == nil {
+		return nil
+	}
+	errs := []error{a.removals.revokeRemoved(ctx), a.removals.endRemovedAdmins(ctx)}
+	all, err := a.directory.all(ctx, true)
+	errs = append(errs, err)
+	for _, n := range all {
+		if err := a.revocationLists.renewShort(ctx, n); err != nil {
+			errs = append(errs, fmt.Errorf("the revocation list of %s: %w", n.Name, err))
+		}
+	}
+	for _, n := range all { // after their lists: a step may end one of them
+		errs = append(errs, a.lifecycle.keepAnchor(ctx, n), a.namedRotation.advanceNamed(ctx, n))
+	}
+	return errors.Join(append(errs, a.signing.forget(ctx), a.revoker.noteCompromised(ctx), a.endings.tendEnding(ctx), a.ownRotation.advance(ctx))...)
+}
+
+// Mover returns the mover of authorities.
+func (a *Authority) Mover() Mover { return a.mover }

@@ -1,0 +1,198 @@
+package authority
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"slices"
+
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// base is what the parts are built on: it reads and commits rows of SpaceCA, and checks rights. A part embeds it. base knows none of the parts.
+type base struct {
+	o Options
+}
+
+// row returns the value of one row, with a linearizable read; nil if there is none.
+func (b *base) row(ctx context.Context, key []byte) ([]byte, error) {
+	kv, err := b.kv(ctx, key)
+	if err != nil || kv == nil {
+		return nil, err
+	}
+	return kv.Value, nil
+}
+
+func (b *base) kv(ctx context.Context, key []byte) (*mvcc.KV, error) {
+	return b.look(ctx, key, false)
+}
+
+// look reads one row; nil if there is none.
+func (b *base) look(ctx context.Context, key []byte, serializable bool) (*mvcc.KV, error) {
+	page, err := b.page(ctx, key, serializable)
+	if err != nil || len(page.KVs) == 0 {
+		return nil, err
+	}
+	return &page.KVs[0], nil
+}
+
+// page reads one row.
+func (b *base) page(ctx context.Context, key []byte, serializable bool) (mvcc.Page, error) {
+	return b.o.Core.Range(ctx, b.o.System, core.RangeRequest{
+		Space: mvcc.SpaceCA, Serializable: serializable, Query: mvcc.Query{Span: storage.KeySpan(key), Limit: 1, NoCount: true},
+	})
+}
+
+const scanPage = 500
+
+// scan calls each with the rows of a span, in order, a page at a time.
+func (b *base) scan(ctx context.Context, span storage.Span, serializable bool, each func(*mvcc.KV) error) error {
+	for {
+		page, err := b.o.Core.Range(ctx, b.o.System, core.RangeRequest{
+			Space: mvcc.SpaceCA, Serializable: serializable, Query: mvcc.Query{Span: span, Limit: scanPage, NoCount: true},
+		})
+		if err != nil {
+			return err
+		}
+		for i := range page.KVs {
+			if err := each(&page.KVs[i]); err != nil {
+				return err
+			}
+		}
+		if !page.More || len(page.KVs) == 0 {
+			return nil
+		}
+		span.Start, serializable = append(bytes.Clone(page.KVs[len(page.KVs)-1].Key), 0), true
+	}
+}
+
+// commit writes rows in the name of who if the conditions hold. If the certificate of who was revoked meanwhile, nothing is written.
+func (b *base) commit(ctx context.Context, who policy.Principal, conditions []state.Compare, puts ...*state.Put) (bool, error) {
+	txn := &state.Txn{Space: mvcc.SpaceCA, Compare: conditions}
+	cert, holds := who.Certificate()
+	if holds {
+		txn.Compare = append(slices.Clone(conditions), absent(state.RevokedKey(cert)))
+	}
+	for _, p := range puts {
+		txn.Success = append(txn.Success, state.Op{Put: p})
+	}
+	res, err := b.o.Core.Txn(ctx, b.o.System, txn, false)
+	if err != nil || res.Succeeded {
+		return err == nil, err
+	}
+	if holds {
+		gone, err := b.row(ctx, state.RevokedKey(cert))
+		if err != nil {
+			return false, err
+		}
+		if gone != nil {
+			b.refused(ctx, who, actionIssue, state.ErrRevoked)
+			return false, state.ErrRevoked
+		}
+	}
+	return false, nil
+}
+
+// remove deletes those of the rows that have not changed since they were read.
+func (b *base) remove(ctx context.Context, rows []*mvcc.KV) error {
+	for some := range slices.Chunk(rows, scanPage) {
+		txn := &state.Txn{Space: mvcc.SpaceCA}
+		for _, kv := range some {
+			txn.Success = append(txn.Success, state.Op{Txn: &state.Txn{
+				Space: mvcc.SpaceCA, Compare: []state.Compare{unchanged(kv.Key, kv.ModRevision)},
+				Success: []state.Op{{Delete: &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan(kv.Key)}}},
+			}})
+		}
+		if _, err := b.o.Core.Txn(ctx, b.o.System, txn, false); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func absent(key []byte) state.Compare {
+	return state.Compare{Span: storage.KeySpan(key), Target: state.CompareCreate, Result: state.CompareEqual, Number: 0}
+}
+
+// unchanged returns the condition that a row has not changed since revision. Revision 0 means that there is no such row.
+func unchanged(key []byte, revision int64) state.Compare {
+	c := absent(key)
+	if revision != 0 {
+		c.Target, c.Number = state.CompareMod, revision
+	}
+	return c
+}
+
+func put(key, value []byte) *state.Put {
+	return &state.Put{Space: mvcc.SpaceCA, Key: key, Value: value}
+}
+
+func putJSON(key []byte, v any) (*state.Put, error) {
+	data, err := json.Marshal(v)
+	return put(key, data), err
+}
+
+func decodeRecord(kv *mvcc.KV, r any) error {
+	if err := json.Unmarshal(kv.Value, r); err != nil {
+		return fmt.Errorf("the row %s: %w", kv.Key, err)
+	}
+	return nil
+}
+
+// SecretRow returns the row of the cluster secret and its revision; nil if there is none. A serializable read is of what this member has applied.
+func (b *base) SecretRow(ctx context.Context, serializable bool) (*SecretRow, int64, error) {
+	kv, err := b.look(ctx, []byte(secretRowName), serializable)
+	if err != nil || kv == nil {
+		return nil, 0, err
+	}
+	var r SecretRow
+	if err := json.Unmarshal(kv.Value, &r); err != nil {
+		return nil, 0, fmt.Errorf("the row %s: %w", secretRowName, err)
+	}
+	return &r, kv.ModRevision, nil
+}
+
+// Cluster returns the id of the cluster.
+func (b *base) Cluster() uint64 { return b.o.Cluster }
+
+func (b *base) needLevel(ctx context.Context, level uint32) error {
+	s, err := b.o.Core.Status(ctx, b.o.System)
+	if err == nil && s.FeatureLevel < level {
+		err = state.ErrFeatureLevel.WithHint("every member has to run this release, and the upgrade has to be finished: holdfast upgrade status")
+	}
+	return err
+}
+
+// Actions in the audit record.
+const (
+	actionIssue = "certificate issue"
+	actionLook  = "authority read"
+	actionToken = "join token create"
+	actionAdmit = "join token use"
+)
+
+// Administer returns an error unless who is an admin, and records the action in the audit record before it happens. subject is the object
+// of the action.
+func (b *base) Administer(who policy.Principal, action, subject string) error {
+	if err := b.mayAdminister(who, action); err != nil {
+		return err
+	}
+	return b.o.Core.RecordControl(who, action, subject)
+}
+
+// mayAdminister returns an error unless who is an admin, and records the refusal.
+func (b *base) mayAdminister(who policy.Principal, action string) error {
+	if !who.IsAdmin() {
+		b.o.Core.RecordRefusal(who, action, errNotAdmin)
+		return errNotAdmin
+	}
+	return nil
+}
+
+// MayRead returns an error unless who may read authorities and the certificates that they have issued.
+func (b *base) MayRead(who policy.Principal) error { return b.mayAdminister(who, actionLook) }

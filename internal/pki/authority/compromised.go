@@ -1,0 +1,112 @@
+package authority
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"slices"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// This file keeps the keys that were revoked as keyCompromise from being certified again, by any CA.
+
+// ErrKeyCompromised is returned for a request that has, or is signed with, a compromised key.
+var ErrKeyCompromised = fault.New(fault.Denied, "the key was revoked as compromised")
+
+const (
+	compromisedPrefix = "compromised/"
+	// reasonCompromised is keyCompromise in RFC 5280.
+	reasonCompromised = 1
+)
+
+func compromisedKey(cert *x509.Certificate) []byte {
+	return []byte(compromisedPrefix + ca.KeyDigest(cert))
+}
+
+// refuseCompromised returns an error if the key of a certificate is compromised. It reads what this
+// member has applied, so a commit must compare the row too.
+func (rs *records) refuseCompromised(ctx context.Context, cert *x509.Certificate) error {
+	kv, err := rs.look(ctx, compromisedKey(cert), true)
+	if err == nil && kv != nil {
+		err = ErrKeyCompromised.WithHint("create a new key, and request a new certificate for it")
+	}
+	return err
+}
+
+// compromise returns the rows that are missing for the keys of certificates, each given as DER.
+func (rs *records) compromise(ctx context.Context, certs ...[]byte) (rows []*state.Put, err error) {
+	for _, der := range certs {
+		cert, err := x509.ParseCertificate(der)
+		if err != nil { // an old or imported record lacks the certificate
+			continue
+		}
+		key := compromisedKey(cert)
+		kv, err := rs.look(ctx, key, true)
+		if err != nil {
+			return nil, err
+		}
+		if kv == nil && !slices.ContainsFunc(rows, func(p *state.Put) bool { return string(p.Key) == string(key) }) {
+			rows = append(rows, put(key, nil))
+		}
+	}
+	return rows, nil
+}
+
+// catchUp is how far noteCompromised has come.
+type catchUp struct {
+	next []byte
+	done bool
+}
+
+// catchUpPage is how many revocations one call of noteCompromised reads.
+const catchUpPage = 5_000
+
+// noteCompromised adds the keys of revocations that an earlier release has made. A leader reads all
+// revocations once, a page in each call.
+func (rv *revoker) noteCompromised(ctx context.Context) error {
+	if rv.earlier.done || rv.needLevel(ctx, credentialLevel) != nil {
+		return nil // a member of an earlier release may still revoke
+	}
+	const prefix = "revoked/"
+	span := storage.Span{Start: []byte(prefix), End: []byte("revoked0")}
+	if rv.earlier.next != nil {
+		span.Start = rv.earlier.next
+	}
+	var certs [][]byte
+	var next []byte
+	seen := 0
+	err := rv.scan(ctx, span, false, func(kv *mvcc.KV) error {
+		if seen++; seen > catchUpPage || len(certs) == scanPage {
+			next = slices.Clone(kv.Key)
+			return errStop
+		}
+		r, err := parseRevocation(kv)
+		if err != nil || r.Reason != reasonCompromised {
+			return err
+		}
+		record, err := rv.records.issued(ctx, parseName(strings.TrimPrefix(string(kv.Key), prefix)), true)
+		if err == nil {
+			certs = append(certs, record.DER)
+		} else if !errors.Is(err, ErrNoSuchCertificate) {
+			return err
+		}
+		return nil
+	})
+	if err != nil && !errors.Is(err, errStop) {
+		return err
+	}
+	rows, err := rv.records.compromise(ctx, certs...)
+	if err == nil && len(rows) > 0 {
+		_, err = rv.commit(ctx, rv.o.System, nil, rows...)
+	}
+	if err == nil {
+		rv.earlier = catchUp{next: next, done: next == nil}
+	}
+	return err
+}

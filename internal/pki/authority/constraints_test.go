@@ -1,0 +1,110 @@
+package authority
+
+import (
+	"crypto/rand"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"errors"
+	"reflect"
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/ca"
+)
+
+// TestNameConstraints: an authority's constraints are in its certificate, in what relying parties trust, and in the certificates that replace it.
+func TestNameConstraints(t *testing.T) {
+	t.Parallel()
+	h := newHouse(t)
+	limits := ca.Constraints{Permitted: []string{"dns:corp.example"}, Excluded: []string{"ip:0.0.0.0/0", "ip:::/0"}}
+	has := func(what string, certs ...*x509.Certificate) {
+		t.Helper()
+		for _, c := range certs {
+			if got, err := ca.ConstraintsOf(c); err != nil || !reflect.DeepEqual(got, limits) {
+				t.Errorf("%s: %v (%v)", what, got, err)
+			}
+		}
+	}
+	for _, mode := range []Mode{ModeInternal, ModeSelfSigned} {
+		name := string(mode)
+		n, err := h.Create(t.Context(), h.admin, CreateRequest{Name: name, Mode: mode, Names: limits})
+		h.check(err)
+		h.sign(name, "a.corp.example")
+		_, err = h.Sign(t.Context(), h.admin, SignRequest{Authority: name, Profile: "server", CSR: h.request("a.other.example")})
+		if !errors.Is(err, ca.ErrPolicy) || !strings.Contains(fault.From(err).Hint, "dns:corp.example") {
+			t.Errorf("%s: another domain: %v", name, err)
+		}
+		for _, to := range []Phase{Staged, Applied} {
+			_, err := h.Replace(t.Context(), h.admin, ReplaceStep{Name: name, To: to})
+			h.check(err)
+			h.check(h.Maintain(t.Context()))
+			n, err = h.Lookup(t.Context(), name)
+			h.check(err)
+			anchors, err := h.Anchors(t.Context(), n)
+			h.check(err)
+			has(name+" "+string(to), append(anchors, n.Certificate())...)
+		}
+		info, err := h.Describe(t.Context(), n)
+		if h.check(err); !reflect.DeepEqual(info.Names, limits) {
+			t.Errorf("%s is described with %v", name, info.Names)
+		}
+	}
+}
+
+// TestRequestedConstraints: an external authority asks the CA above it for its constraints, and a certificate without them is refused.
+func TestRequestedConstraints(t *testing.T) {
+	t.Parallel()
+	h := newHouse(t)
+	limits := ca.Constraints{Permitted: []string{"dns:corp.example"}}
+	n, err := h.Create(t.Context(), h.admin, CreateRequest{Name: "ext", Mode: ModeExternal, Names: limits})
+	h.check(err)
+	info, err := h.Describe(t.Context(), n)
+	if h.check(err); !reflect.DeepEqual(info.Names, limits) {
+		t.Errorf("it asks for %v", info.Names)
+	}
+	request, err := x509.ParseCertificateRequest(n.Request)
+	h.check(err)
+	above, err := ca.GenerateKey(rand.Reader)
+	h.check(err)
+	src := ca.Source{Now: h.now, Rand: rand.Reader}
+	house, err := ca.NewServicesRoot(src, above, 7, 1000*time.Hour)
+	h.check(err)
+	signed := func(names ca.Constraints) []*x509.Certificate {
+		own, err := ca.NewInternal(src, ca.Authority{Certificate: house, Signer: above}, request.PublicKey, ca.DN{{Name: "commonName", Value: "ext"}}, 500*time.Hour, names)
+		h.check(err)
+		return []*x509.Certificate{own, house}
+	}
+	_, err = h.Accept(t.Context(), h.admin, "ext", signed(ca.Constraints{}))
+	if !errors.Is(err, ca.ErrBadChain) || !strings.Contains(fault.From(err).Hint, "nameConstraints=critical,permitted;DNS:corp.example") {
+		t.Errorf("a certificate without constraints: %v (%s)", err, fault.From(err).Hint)
+	}
+	n, err = h.Accept(t.Context(), h.admin, "ext", signed(limits))
+	h.check(err)
+	if got, err := ca.ConstraintsOf(n.trusted()); err != nil || !reflect.DeepEqual(got, limits) {
+		t.Errorf("its anchor has %v (%v)", got, err)
+	}
+}
+
+// TestForeignConstraintsReplaced: an imported authority may have constraints that cannot be asked for here. The next one has the same.
+func TestForeignConstraintsReplaced(t *testing.T) {
+	t.Parallel()
+	h := newHouse(t)
+	key, err := ca.GenerateKey(rand.Reader)
+	h.check(err)
+	own := &x509.Certificate{
+		Subject: pkix.Name{CommonName: "corp"}, NotBefore: h.now.Add(-time.Hour), NotAfter: h.now.Add(yearOff),
+		IsCA: true, BasicConstraintsValid: true, PermittedDNSDomains: []string{".corp.example"},
+	}
+	own.Raw, err = x509.CreateCertificate(rand.Reader, own, own, key.Public(), key)
+	h.check(err)
+	secret, err := ca.EncodeKey(key)
+	h.check(err)
+	h.moveIn("corp", &Portable{Chain: string(ca.EncodeCertificates(own)), Key: string(secret), Policy: ca.DefaultPolicy()}, nil)
+	h.replace("corp", Staged, Applied)
+	n, err := h.Lookup(t.Context(), "corp")
+	if h.check(err); !reflect.DeepEqual(n.Certificate().PermittedDNSDomains, own.PermittedDNSDomains) {
+		t.Errorf("the next one permits %q", n.Certificate().PermittedDNSDomains)
+	}
+}

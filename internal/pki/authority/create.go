@@ -1,0 +1,291 @@
+package authority
+
+import (
+	"bytes"
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net/url"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// Lifetimes of the certificates of named authorities.
+const (
+	InternalLife   = 5 * 365 * 24 * time.Hour
+	SelfSignedLife = 10 * 365 * 24 * time.Hour
+)
+
+const (
+	actionCreate = "authority create"
+	actionAccept = "authority accept certificate"
+)
+
+// CreateRequest describes a new authority.
+type CreateRequest struct {
+	Name    string
+	Mode    Mode
+	Subject ca.DN         // nil: /CN=NAME
+	KeyKind string        // among ca.KeyKinds; empty: p256
+	Life    time.Duration // of its certificate; 0: InternalLife or SelfSignedLife; not for ModeExternal
+	Policy  *ca.Policy    // nil: ca.DefaultPolicy
+	CRLURLs []string      // the addresses of the revocation list, for clients
+	CRLLife time.Duration // 0: 7 days
+
+	IssuerURLs, OCSPURLs []string // the addresses of its certificate and of its OCSP answers, for clients
+
+	Names ca.Constraints // the name constraints in its certificate
+}
+
+func (r *CreateRequest) check() error {
+	switch {
+	case !validName(r.Name):
+		return ErrBadRequest.WithHint("a name has 1 to 63 characters: a-z, 0-9, and - between them")
+	case r.Name == rootName || r.Name == servicesName || r.Name == "kms":
+		return ErrBadRequest.WithHint("the name %s is the cluster's own", r.Name)
+	case r.Mode != ModeInternal && r.Mode != ModeSelfSigned && r.Mode != ModeExternal:
+		return ErrBadRequest.WithHint("the mode %q is not one of internal, self-signed and external", r.Mode)
+	case r.Mode == ModeExternal && r.Life != 0:
+		return ErrBadRequest.WithHint("the CA that signs an external authority's certificate decides about its lifetime")
+	case r.Life < 0 || r.CRLLife < 0 || r.CRLLife != 0 && r.CRLLife < time.Hour:
+		return ErrBadRequest.WithHint("lifetimes must be positive, and that of a revocation list at least an hour")
+	}
+	for _, word := range Roles() {
+		if r.Name == word {
+			return ErrAuthorityExists.WithHint("%s is one of the cluster's own issuers", r.Name)
+		}
+	}
+	return errors.Join(r.Names.Check(), checkURLs("CRL", r.CRLURLs), checkURLs("issuer", r.IssuerURLs), checkURLs("OCSP", r.OCSPURLs))
+}
+
+// checkURLs checks addresses that become part of every certificate.
+func checkURLs(kind string, urls []string) error {
+	for _, text := range urls {
+		if u, err := url.Parse(text); err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || strings.ContainsAny(text, " \t\n") {
+			return ErrBadRequest.WithHint("the %s URL %q is not http://… or https://…", kind, text)
+		}
+	}
+	if len(urls) > 4 {
+		return ErrBadRequest.WithHint("there may be at most 4 %s URLs", kind)
+	}
+	return nil
+}
+
+// lifecycle creates named authorities, changes their policies and ends them.
+type lifecycle struct {
+	*base
+	own       *ownIssuers
+	directory *directory
+	signers   *signers
+	records   *records
+	lists     *revocationLists
+}
+
+// Create makes a new authority. It generates the key and seals it under the cluster secret; the key leaves the cluster only encrypted, as in a backup.
+func (l *lifecycle) Create(ctx context.Context, who policy.Principal, r CreateRequest) (*Named, error) {
+	if err := l.own.ready(); err != nil {
+		return nil, err
+	}
+	if err := l.mayAdminister(who, actionCreate); err != nil {
+		return nil, err
+	}
+	if err := r.check(); err != nil {
+		return nil, err
+	}
+	if r.Policy == nil {
+		p := ca.DefaultPolicy()
+		r.Policy = &p
+	}
+	if err := l.checkPolicy(ctx, r.Policy); err != nil {
+		return nil, err
+	}
+	if r.Subject == nil {
+		r.Subject = ca.DN{{Name: "commonName", Value: r.Name}}
+	}
+	if r.KeyKind == "" {
+		r.KeyKind = "p256"
+	}
+	if r.CRLLife == 0 {
+		r.CRLLife = defaultCRLLife
+	}
+	if there, err := l.row(ctx, authorityKey(r.Name)); err != nil || there != nil {
+		if err == nil {
+			err = ErrAuthorityExists.WithHint("see: holdfast ca show %s", r.Name)
+		}
+		return nil, err
+	}
+	if err := l.o.Core.RecordControl(who, actionCreate, fmt.Sprintf("%s, %s, %v", r.Name, r.Mode, r.Subject)); err != nil {
+		return nil, err
+	}
+	return l.create(ctx, who, r)
+}
+
+func (l *lifecycle) create(ctx context.Context, who policy.Principal, r CreateRequest) (*Named, error) {
+	src := ca.Source{Now: l.o.Now(), Rand: l.o.Rand}
+	key, err := ca.GenerateKeyOf(src, r.KeyKind)
+	if err != nil {
+		return nil, err
+	}
+	record := authorityRecord{Mode: r.Mode, Created: src.Now, By: who.String(), Policy: *r.Policy, CRLURLs: r.CRLURLs, CRLLife: ca.Duration(r.CRLLife), IssuerURLs: r.IssuerURLs, OCSPURLs: r.OCSPURLs}
+	var chain []*x509.Certificate
+	switch r.Mode {
+	case ModeExternal:
+		if record.Request, err = ca.NewRequest(src, key, r.Subject, r.Names); err != nil {
+			return nil, err
+		}
+	case ModeSelfSigned:
+		cert, err := ca.NewSelfSigned(src, key, r.Subject, orLife(r.Life, SelfSignedLife), r.Names)
+		if err != nil {
+			return nil, err
+		}
+		chain = []*x509.Certificate{cert}
+	case ModeInternal:
+		root, err := l.signers.servicesRoot(ctx, who)
+		if err != nil {
+			return nil, err
+		}
+		cert, err := ca.NewInternal(src, root, key.Public(), r.Subject, orLife(r.Life, InternalLife), r.Names)
+		if err != nil {
+			return nil, err
+		}
+		chain = []*x509.Certificate{cert, root.Certificate}
+	}
+	record.Chain = ders(chain)
+	row, err := putJSON(authorityKey(r.Name), record)
+	if err != nil {
+		return nil, err
+	}
+	secret, err := l.signers.sealKey("authority/"+r.Name, key)
+	if err != nil {
+		return nil, err
+	}
+	done, err := l.commit(ctx, who, []state.Compare{absent(row.Key)}, row, secret)
+	if err != nil {
+		return nil, err
+	}
+	if !done {
+		return nil, ErrAuthorityExists
+	}
+	l.o.Log.Info("created an authority", "name", r.Name, "mode", string(r.Mode), "by", who.String())
+	n, err := l.anchored(ctx, r.Name)
+	if err != nil {
+		return nil, err
+	}
+	l.lists.tryRenewCRL(ctx, n)
+	if r.Mode == ModeInternal {
+		l.lists.tryRenewCRL(ctx, rootNamed(servicesName, chain[1]))
+	}
+	return n, nil
+}
+
+func orLife(asked, usual time.Duration) time.Duration {
+	if asked == 0 {
+		return usual
+	}
+	return asked
+}
+
+// Accept installs the certificate that another CA has issued for an external authority. chain begins with that certificate; those above
+// it follow. It can be replaced later by another one for the same key and subject.
+func (l *lifecycle) Accept(ctx context.Context, who policy.Principal, name string, chain []*x509.Certificate) (*Named, error) {
+	if err := l.own.ready(); err != nil {
+		return nil, err
+	}
+	if err := l.mayAdminister(who, actionAccept); err != nil {
+		return nil, err
+	}
+	n, err := l.directory.Lookup(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	if n.Mode != ModeExternal {
+		return nil, ca.ErrBadChain.WithHint("%s is not an external authority: its mode is %s", name, n.Mode)
+	}
+	request, err := x509.ParseCertificateRequest(n.Request)
+	if err != nil {
+		return nil, fmt.Errorf("the request of the authority %s: %w", name, err)
+	}
+	if err := ca.CheckChain(l.o.Now(), chain, request.PublicKey); err != nil {
+		return nil, err
+	}
+	if err := keepsConstraints(request, chain); err != nil {
+		return nil, err
+	}
+	if own := n.Certificate(); own != nil && string(own.RawSubject) != string(chain[0].RawSubject) {
+		return nil, ca.ErrBadChain.WithHint("the certificate is for %q, but the present one is for %q: what was issued would lose its issuer", chain[0].Subject, own.Subject)
+	}
+	if err := l.keepIssued(ctx, n, chain); err != nil {
+		return nil, err
+	}
+	if err := l.o.Core.RecordControl(who, actionAccept, fmt.Sprintf("%s, issued by %v, until %s", name, chain[0].Issuer, chain[0].NotAfter.UTC().Format(time.RFC3339))); err != nil {
+		return nil, err
+	}
+	record := n.record
+	record.By, record.Chain = who.String(), ders(chain)
+	row, err := putJSON(authorityKey(name), record)
+	if err != nil {
+		return nil, err
+	}
+	// The present revocation list may name the issuer by another key identifier, so a new one has to be made.
+	done, err := l.commit(ctx, who, []state.Compare{unchanged(row.Key, n.revision)}, row, put(changedKey(ca.KeyDigest(chain[0])), nil))
+	if err != nil {
+		return nil, err
+	}
+	if !done {
+		return nil, ErrMoved
+	}
+	l.o.Log.Info("installed the certificate of an authority", "name", name, "issuer", chain[0].Issuer.String(), "by", who.String())
+	if n, err = l.anchored(ctx, name); err != nil {
+		return nil, err
+	}
+	l.lists.tryRenewCRL(ctx, n)
+	return n, nil
+}
+
+// keepsConstraints returns an error if name constraints were requested for an authority, and neither its certificate nor one above it has any.
+func keepsConstraints(request *x509.CertificateRequest, chain []*x509.Certificate) error {
+	asked, err := ca.RequestedConstraints(request)
+	if err != nil || asked.Empty() {
+		return err
+	}
+	for _, c := range chain {
+		if has, err := ca.ConstraintsOf(c); err != nil || !has.Empty() {
+			return err
+		}
+	}
+	return ca.ErrBadChain.WithHint("the request asks for name constraints, and the certificate has none: have it signed with nameConstraints=critical,%s", asked.OpenSSL())
+}
+
+// keepIssued returns an error if a certificate that is valid today would not be valid below the new chain.
+func (l *lifecycle) keepIssued(ctx context.Context, n *Named, chain []*x509.Certificate) error {
+	if n.Certificate() == nil {
+		return nil
+	}
+	issuer, now := ca.KeyDigest(n.Certificate()), l.o.Now()
+	return l.records.eachIssued(ctx, issuer, func(serial string, r *issuedRecord) (bool, error) {
+		if now.After(r.NotAfter) || r.DER == nil {
+			return true, nil
+		}
+		leaf, err := x509.ParseCertificate(r.DER)
+		if err != nil {
+			return false, fmt.Errorf("the row of the certificate %s: %w", serial, err)
+		}
+		lost := ca.CheckPath(now, leaf, chain)
+		if lost == nil || ca.CheckPath(now, leaf, n.Chain) != nil {
+			return true, nil
+		}
+		if old, err := l.records.revocation(ctx, issuer, serial); err != nil || old != nil {
+			return true, err
+		}
+		way := "have the request signed as before, or revoke those that are not needed"
+		if id := n.Certificate().SubjectKeyId; !bytes.Equal(id, chain[0].SubjectKeyId) {
+			way = fmt.Sprintf("have the request signed with the key identifier of the present certificate (openssl: subjectKeyIdentifier=%X)", id)
+		}
+		return false, ca.ErrBadChain.WithHint("clients would refuse certificates that were already issued, such as %s with the serial number %s (%v): %s", r.DN, serial, lost, way)
+	})
+}

@@ -1,0 +1,150 @@
+package authority
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/policy"
+)
+
+const actionDelta = "authority delta lists"
+
+// DeltaSettings say whether an authority makes delta lists, and where its full lists say that they are.
+type DeltaSettings struct {
+	On      bool     `json:"on"`
+	PKIURLs []string `json:"pkiURLs,omitempty"` // http://HOST:PORT at which members serve signed objects; empty: as before, at first as in the authority's CRL URLs
+	// Default discards the stored addresses in favour of those in the authority's CRL URLs.
+	Default bool `json:"default,omitempty"`
+}
+
+// deltaPlacesKey returns the key of the row with the directories in which the delta lists of all keys of an authority are served.
+func deltaPlacesKey(n *Named) []byte { return []byte("delta-at/" + n.successor()) }
+
+// deltaKeptKey returns the key of the row that keeps those directories while delta CRLs are off.
+func deltaKeptKey(n *Named) []byte { return []byte("delta-kept/" + n.successor()) }
+
+// addresses returns those that the issuer's full list has to name.
+func (d deltas) addresses(ctx context.Context) (urls []string, err error) {
+	kv, err := d.look(ctx, deltaPlacesKey(d.n), true)
+	if err != nil || kv == nil {
+		return nil, err
+	}
+	if err := json.Unmarshal(kv.Value, &urls); err != nil {
+		return nil, fmt.Errorf("the row %s: %w", kv.Key, err)
+	}
+	for i := range urls {
+		urls[i] += d.n.keyedName() + DeltaSuffix + ".crl"
+	}
+	return urls, nil
+}
+
+// describe adds the delta lists to the description of the authority.
+func (d deltas) describe(ctx context.Context, i *Info) error {
+	r, err := d.served(ctx)
+	if err != nil {
+		return err
+	}
+	if r != nil {
+		i.Delta = &CRLInfo{Number: r.Number, ThisUpdate: r.This, NextUpdate: r.Next, Revoked: r.Count, Base: r.Base.Number}
+	}
+	i.DeltaURLs, err = d.addresses(ctx)
+	return err
+}
+
+func (s DeltaSettings) places(n *Named, stored []string) (dirs []string, err error) {
+	if !s.On {
+		if len(s.PKIURLs) > 0 {
+			err = ErrBadRequest.WithHint("addresses are for turning delta lists on")
+		}
+		return nil, err
+	}
+	if len(s.PKIURLs) == 0 && !s.Default && len(stored) > 0 {
+		return stored, nil
+	}
+	for _, u := range s.PKIURLs {
+		if len(u) > 1000 || strings.ContainsFunc(u, func(c rune) bool { return c > '~' || c == '?' || c == '#' }) {
+			return nil, ErrBadRequest.WithHint("a PKI URL is http://HOST:PORT, perhaps with a path, in at most 1000 characters of ASCII")
+		}
+		dirs = append(dirs, strings.TrimRight(u, "/")+"/crl/")
+	}
+	for _, u := range n.CRLURLs {
+		if dir, own := ownDirectory(u, n.Name); own && len(s.PKIURLs) == 0 {
+			dirs = append(dirs, dir)
+		}
+	}
+	if len(dirs) == 0 {
+		return nil, ErrBadRequest.WithHint("the full list has to say where delta lists are served (holdfast server --listen-pki): give --pki-url http://HOST:PORT")
+	}
+	return dirs, checkURLs("PKI", s.PKIURLs)
+}
+
+// SetDelta changes the settings, for an admin.
+func (rl *revocationLists) SetDelta(ctx context.Context, who policy.Principal, name string, s DeltaSettings) (*Named, error) {
+	if err := rl.mayAdminister(who, actionDelta); err != nil {
+		return nil, err
+	}
+	n, err := rl.directory.Lookup(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	status, err := rl.o.Core.Status(ctx, rl.o.System)
+	switch {
+	case err != nil:
+		return nil, err
+	case n.Mode == ModeRole || n.Mode == ModeRoot:
+		return nil, ErrBadRequest.WithHint("%s is the cluster's own: delta lists are for authorities of `holdfast ca init`", n.Name)
+	case !n.certify:
+		return nil, ErrBadRequest.WithHint("%s is replaced, or replaces another one: name %s", n.Name, n.successor())
+	case n.Certificate() == nil:
+		return nil, ErrWaiting
+	case status.FeatureLevel < deltaLevel:
+		return nil, fault.New(fault.Conflict, "members of earlier releases cannot serve delta lists").WithHint("finish the upgrade first; see: holdfast upgrade")
+	}
+	stored, err := rl.storedDeltaPlaces(ctx, n)
+	if err != nil {
+		return nil, err
+	}
+	kept, err := putJSON(deltaKeptKey(n), stored)
+	if err != nil {
+		return nil, err
+	}
+	dirs, err := s.places(n, stored)
+	if err != nil {
+		return nil, err
+	}
+	row, err := putJSON(deltaPlacesKey(n), dirs)
+	if err != nil {
+		return nil, err
+	}
+	if err := rl.o.Core.RecordControl(who, actionDelta, fmt.Sprintf("%s, at %q", n.Name, dirs)); err != nil {
+		return nil, err
+	}
+	if _, err := rl.commit(ctx, who, nil, row, kept); err != nil {
+		return nil, err
+	}
+	rl.tryRenewCRL(ctx, n)
+	return n, nil
+}
+
+// storedDeltaPlaces returns the directories of the delta CRLs; while those are off, the last ones.
+func (rl *revocationLists) storedDeltaPlaces(ctx context.Context, n *Named) (dirs []string, err error) {
+	for _, key := range [][]byte{deltaPlacesKey(n), deltaKeptKey(n)} {
+		data, err := rl.row(ctx, key)
+		if err != nil {
+			return nil, err
+		}
+		if data == nil {
+			continue
+		}
+		if err := json.Unmarshal(data, &dirs); err != nil {
+			return nil, fmt.Errorf("the row %s: %w", key, err)
+		}
+		if len(dirs) > 0 {
+			break
+		}
+	}
+	return dirs, nil
+}

@@ -1,0 +1,277 @@
+package authority
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"encoding/json"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+)
+
+// Info describes an authority.
+type Info struct {
+	Name      string      `json:"name"`
+	Mode      Mode        `json:"mode"`
+	Waiting   bool        `json:"waiting,omitempty"` // it has no certificate yet
+	Subject   string      `json:"subject,omitempty"`
+	Issuer    string      `json:"issuer,omitempty"`
+	Serial    string      `json:"serial,omitempty"`
+	NotBefore *time.Time  `json:"notBefore,omitempty"`
+	NotAfter  *time.Time  `json:"notAfter,omitempty"`
+	Created   time.Time   `json:"created"`
+	Ended     *time.Time  `json:"ended,omitempty"`    // since then it signs only revocation lists
+	Issues    bool        `json:"issues"`             // certificates on request
+	Revision  int64       `json:"revision,omitempty"` // changes with each change of the authority; 0: one of the cluster's own
+	Policy    ca.Policy   `json:"policy"`
+	CRLURLs   []string    `json:"crlURLs,omitempty"`
+	CRLLife   ca.Duration `json:"crlLife"`
+	CRL       *CRLInfo    `json:"crl,omitempty"`
+	Chain     string      `json:"chain,omitempty"`  // PEM, its own certificate first
+	CA        string      `json:"ca,omitempty"`     // PEM: what relying parties trust
+	Public    string      `json:"public,omitempty"` // PEM, of the cluster's root: what clients of the public port trust
+	Above     string      `json:"above,omitempty"`  // the authority of this cluster that certified it, if that has a revocation list
+	CSR       string      `json:"csr,omitempty"`    // PEM, of an external authority
+	Former    string      `json:"former,omitempty"` // the one that it has replaced, while certificates of that are accepted
+	Renew     *Origin     `json:"renew,omitempty"`  // where holders renew its certificates
+
+	Generation int `json:"generation,omitempty"` // how many it has replaced: NAME.0 and so on, whose certificates can still be renewed
+
+	IssuerURLs []string `json:"issuerURLs,omitempty"`
+	OCSPURLs   []string `json:"ocspURLs,omitempty"`
+	DeltaURLs  []string `json:"deltaURLs,omitempty"` // in its full list
+	Delta      *CRLInfo `json:"delta,omitempty"`
+
+	Importing *Import `json:"importing,omitempty"` // an import that adds to it, and is not finished
+
+	Names ca.Constraints `json:"names,omitzero"` // the name constraints in its certificate; while it waits for one, those that it has requested
+}
+
+// CRLInfo describes a revocation list.
+type CRLInfo struct {
+	Number     int64     `json:"number"`
+	ThisUpdate time.Time `json:"thisUpdate"`
+	NextUpdate time.Time `json:"nextUpdate"`
+	Revoked    int64     `json:"revoked"`
+	Base       int64     `json:"base,omitempty"` // of a delta list: the number of the oldest full list that it completes
+}
+
+// IssuedInfo is one certificate of an authority's index.
+type IssuedInfo struct {
+	Authority string     `json:"authority,omitempty"` // in lists of several
+	Serial    string     `json:"serial"`
+	Status    string     `json:"status"` // valid, expired or revoked
+	Subject   string     `json:"subject"`
+	Names     []string   `json:"names,omitempty"`
+	Profile   string     `json:"profile"`
+	Member    string     `json:"member,omitempty"` // the member that has it, or on whose host it is
+	NotBefore time.Time  `json:"notBefore"`
+	NotAfter  time.Time  `json:"notAfter"`
+	By        string     `json:"by"`
+	Grant     string     `json:"grant,omitempty"` // the id of the grant that it was issued with
+	RevokedAt *time.Time `json:"revokedAt,omitempty"`
+	Reason    string     `json:"reason,omitempty"`
+	RevokedBy string     `json:"revokedBy,omitempty"`
+	PEM       string     `json:"pem,omitempty"`
+
+	Connections []Connections `json:"connections,omitempty"` // in lists of those that are in use
+}
+
+// Connections are the live connections that one host has made to a port of a member with one certificate.
+type Connections struct {
+	Member string `json:"member"`
+	Port   string `json:"port"` // client, peer, metrics, discovery or signing
+	From   string `json:"from"`
+	Count  int    `json:"count"`
+}
+
+// IssuedPage is a page of an authority's index, by serial number. Next is the start of the next page; it is empty on the last page.
+type IssuedPage struct {
+	Certificates []IssuedInfo `json:"certificates"`
+	Next         string       `json:"next,omitempty"`
+}
+
+// describer tells admins and hosts about authorities: their state, their index, and what to trust.
+type describer struct {
+	*base
+	own       *ownIssuers
+	directory *directory
+	lists     *revocationLists
+}
+
+// Describe returns the description of an authority.
+func (d *describer) Describe(ctx context.Context, n *Named) (*Info, error) {
+	i := &Info{
+		Name: n.Name, Mode: n.Mode, Created: n.Created, Ended: n.Ended, Issues: n.certify && n.Ended == nil, Revision: n.revision, Policy: n.Policy, CRLURLs: n.CRLURLs, CRLLife: ca.Duration(n.CRLLife),
+		IssuerURLs: n.IssuerURLs, OCSPURLs: n.OCSPURLs, Waiting: n.Certificate() == nil,
+	}
+	if n.Request != nil {
+		i.CSR = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: n.Request}))
+	}
+	c := n.Certificate()
+	if c == nil {
+		csr, err := x509.ParseCertificateRequest(n.Request)
+		if err != nil {
+			return nil, err
+		}
+		dn, err := ca.SubjectOf(&x509.Certificate{RawSubject: csr.RawSubject})
+		if i.Subject = dn.String(); err == nil {
+			i.Names, err = ca.RequestedConstraints(csr)
+		}
+		return i, err
+	}
+	subject, err := ca.SubjectOf(c)
+	if err != nil {
+		return nil, err
+	}
+	i.Subject, i.Issuer, i.Serial, i.NotBefore, i.NotAfter = subject.String(), c.Issuer.String(), c.SerialNumber.Text(16), &c.NotBefore, &c.NotAfter
+	if i.Names, err = ca.ConstraintsOf(c); err != nil {
+		return nil, err
+	}
+	i.Chain, i.Renew = string(ca.EncodeCertificates(n.Chain...)), d.Origin(n)
+	if n.Mode != ModeRoot || n.Name == servicesName || n.Name == rootName {
+		anchors, err := d.directory.Anchors(ctx, n)
+		if err != nil {
+			return nil, err
+		}
+		i.CA = string(ca.EncodeCertificates(anchors...))
+	}
+	if n.Name == rootName {
+		i.Public = string(ca.EncodeCertificates(d.own.PublicRoots()...))
+	}
+	if i.Importing, err = d.directory.unfinishedImport(ctx, n.Name, c); err != nil {
+		return nil, err
+	}
+	if i.Above, err = d.lists.listedAbove(ctx, n); err != nil {
+		return nil, err
+	}
+	generations, err := d.directory.generations(ctx, n)
+	if err != nil {
+		return nil, err
+	}
+	switch {
+	case n.Name != n.successor() || n.Mode == ModeRoot:
+	case n.Mode == ModeRole:
+		i.Generation = d.own.current().rotation.Generation
+	default:
+		i.Generation = n.rotation.Generation
+	}
+	if len(generations) > 1 {
+		i.Former = generations[1].Name
+	}
+	if err := d.lists.deltas(n).describe(ctx, i); err != nil {
+		return nil, err
+	}
+	list, _, err := d.lists.list(ctx, ca.KeyDigest(c), false)
+	if err == nil && list != nil {
+		i.CRL = &CRLInfo{Number: list.Number, ThisUpdate: list.This, NextUpdate: list.Next, Revoked: list.Count}
+	}
+	return i, err
+}
+
+// Search selects certificates. The zero value selects all.
+type Search struct {
+	Before time.Time // those that are valid now and end before this time
+	Name   string    // those with this common name, host name, address, mail address or URI
+	By     string    // those that this one has asked for, or the holder of the grant with this id
+
+	page int // how many certificates one call looks at; 0: searchPage
+}
+
+func (s *Search) selects(r *issuedRecord, now time.Time) bool {
+	named := func(name string) bool { return strings.EqualFold(name, s.Name) }
+	return (s.Before.IsZero() || now.Before(r.NotAfter) && r.NotAfter.Before(s.Before)) &&
+		(s.Name == "" || named(r.Subject) || slices.ContainsFunc(r.Hosts, named)) &&
+		(s.By == "" || r.By == s.By || strings.HasPrefix(r.By, s.By+" (") || r.Grant == s.By)
+}
+
+// searchPage is how many certificates one call looks at. So no call takes long, however few are selected among a million.
+const searchPage = 20_000
+
+// Index returns a page of the certificates that an authority has issued, from a serial number on. A page can be empty although others follow.
+func (d *describer) Index(ctx context.Context, name, from string, withPEM bool, s Search) (*IssuedPage, error) {
+	n, err := d.directory.lookupRetired(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	if n.Certificate() == nil {
+		return &IssuedPage{Certificates: []IssuedInfo{}}, nil
+	}
+	if from != "" {
+		if from, err = cleanSerial(from); err != nil {
+			return nil, err
+		}
+	}
+	return d.issuedPage(ctx, ca.KeyDigest(n.Certificate()), from, withPEM, &s)
+}
+
+// issuedPage reads a page of the index, with its revocations.
+func (d *describer) issuedPage(ctx context.Context, issuer, from string, withPEM bool, s *Search) (*IssuedPage, error) {
+	out, seen := &IssuedPage{Certificates: []IssuedInfo{}}, 0
+	prefix := string(issuedKey(issuer, ""))
+	err := d.scan(ctx, issuedSpan(issuer, from), false, func(kv *mvcc.KV) error {
+		serial := strings.TrimPrefix(string(kv.Key), prefix)
+		if seen++; len(out.Certificates) == scanPage || seen > cmp.Or(s.page, searchPage) {
+			out.Next = serial
+			return errStop
+		}
+		var r issuedRecord
+		if err := json.Unmarshal(kv.Value, &r); err != nil {
+			return fmt.Errorf("the row %s: %w", kv.Key, err)
+		}
+		if !s.selects(&r, d.o.Now()) {
+			return nil
+		}
+		i := IssuedInfo{
+			Serial: serial, Status: "valid", Subject: r.DN, Names: r.Hosts, Profile: r.Profile, Member: r.Member, NotBefore: r.NotBefore, NotAfter: r.NotAfter, By: r.By, Grant: r.Grant,
+		}
+		if d.o.Now().After(r.NotAfter) {
+			i.Status = "expired"
+		}
+		if withPEM && r.DER != nil {
+			i.PEM = string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: r.DER}))
+		}
+		out.Certificates = append(out.Certificates, i)
+		return nil
+	})
+	if errors.Is(err, errStop) {
+		err = nil
+	}
+	if err != nil || len(out.Certificates) == 0 {
+		return out, err
+	}
+	err = d.markRevoked(ctx, issuer, out.Certificates)
+	if !s.Before.IsZero() {
+		out.Certificates = slices.DeleteFunc(out.Certificates, func(i IssuedInfo) bool { return i.RevokedAt != nil })
+	}
+	return out, err
+}
+
+// markRevoked adds the revocations to a page of the index. Both are sorted by serial number.
+func (d *describer) markRevoked(ctx context.Context, issuer string, page []IssuedInfo) error {
+	at := map[string]int{}
+	for k := range page {
+		at[page[k].Serial] = k
+	}
+	span := revokedSpan(issuer, page[0].Serial)
+	span.End = append(revokedSpan(issuer, page[len(page)-1].Serial).Start, 0)
+	prefix := string(revokedSpan(issuer, "").Start)
+	return d.scan(ctx, span, true, func(kv *mvcc.KV) error {
+		k, ok := at[strings.TrimPrefix(string(kv.Key), prefix)]
+		if !ok {
+			return nil
+		}
+		r, err := parseRevocation(kv)
+		if err == nil {
+			page[k].Status, page[k].RevokedAt, page[k].Reason, page[k].RevokedBy = "revoked", &r.At, ca.Reasons()[r.Reason], r.By
+		}
+		return err
+	})
+}

@@ -1,0 +1,203 @@
+package authority
+
+import (
+	"bytes"
+	"context"
+	"crypto/x509"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// directory finds authorities of all modes and generations by their names. It only reads.
+type directory struct {
+	*base
+	own *ownIssuers
+}
+
+// Lookup returns the authority of that name. The result is public.
+func (d *directory) Lookup(ctx context.Context, name string) (*Named, error) {
+	return d.lookup(ctx, name, false)
+}
+
+func (d *directory) lookup(ctx context.Context, name string, serializable bool) (*Named, error) {
+	if err := d.own.ready(); err != nil {
+		return nil, err
+	}
+	if n := d.own.roleNamed(name); n != nil {
+		return n, nil
+	}
+	if name == rootName {
+		return rootNamed(name, d.own.Root()), nil
+	}
+	if name == servicesName || strings.HasPrefix(name, servicesName+".") {
+		return d.lookupServices(ctx, name, serializable)
+	}
+	if base, generation, replaced := strings.Cut(name, "."); !validName(base) || replaced && generation != nextSuffix[1:] && strings.Trim(generation, "0123456789") != "" {
+		return nil, ErrNoSuchAuthority.WithHint("see: holdfast ca list")
+	}
+	kv, err := d.look(ctx, authorityKey(name), serializable)
+	if err != nil {
+		return nil, err
+	}
+	if kv == nil {
+		if i, err := d.unfinishedImport(ctx, name, nil); err == nil && i != nil {
+			return nil, ErrNoSuchAuthority.WithHint("its import is not finished: if that was interrupted, run holdfast ca import again")
+		}
+		return nil, ErrNoSuchAuthority.WithHint("see: holdfast ca list; make one: holdfast ca init NAME")
+	}
+	return parseNamed(kv)
+}
+
+// generations returns n, and the one before it while its certificates are accepted.
+func (d *directory) generations(ctx context.Context, n *Named) ([]*Named, error) {
+	if n.former {
+		return []*Named{n}, nil
+	}
+	if n.Mode == ModeRole {
+		number := d.own.current().rotation.Generation - 1
+		if former := d.own.roleNamed(n.Name + numbered(number)); former != nil {
+			return []*Named{n, former}, nil
+		}
+		return []*Named{n}, nil
+	}
+	if n.rotation.Phase != Applied {
+		return []*Named{n}, nil
+	}
+	former, err := d.lookup(ctx, n.Name+numbered(n.rotation.Generation-1), true)
+	return []*Named{n, former}, err
+}
+
+// All returns every authority, those of the cluster first. The result is public.
+func (d *directory) All(ctx context.Context) ([]*Named, error) { return d.all(ctx, false) }
+
+// AllApplied does the same in the state that this member has applied, so it needs no quorum.
+func (d *directory) AllApplied(ctx context.Context) ([]*Named, error) { return d.all(ctx, true) }
+
+func (d *directory) all(ctx context.Context, serializable bool) ([]*Named, error) {
+	if err := d.own.ready(); err != nil {
+		return nil, err
+	}
+	var list []*Named
+	for _, name := range slices.Sorted(maps.Values(Roles())) {
+		if n := d.own.roleNamed(name); n != nil {
+			own, err := d.generations(ctx, n)
+			if err != nil {
+				return nil, err
+			}
+			list = append(list, own...)
+		}
+	}
+	roots, err := d.servicesRoots(ctx, serializable)
+	if err != nil {
+		return nil, err
+	}
+	list = append(list, roots...)
+	err = d.scan(ctx, storage.Span{Start: []byte(authorityPrefix), End: []byte(authorityEnd)}, serializable, func(kv *mvcc.KV) error {
+		n, err := parseNamed(kv)
+		if err == nil && !n.keyless {
+			list = append(list, n)
+		}
+		return err
+	})
+	return list, err
+}
+
+// Anchors returns the CA certificates that the holder of a certificate of n should trust: the authority's own, self-signed, so that only its certificates
+// are accepted, and while it is replaced the other one too. For the cluster's own issuers it is the cluster's root, which verifies the members.
+func (d *directory) Anchors(ctx context.Context, n *Named) ([]*x509.Certificate, error) {
+	if n.Mode == ModeRole || n.Name == rootName {
+		return d.own.Roots(), nil
+	}
+	if n.Name == servicesName {
+		return d.servicesAnchors(ctx)
+	}
+	other := ""
+	switch n.rotation.Phase {
+	case Staged:
+		other = nextSuffix
+	case Applied:
+		other = numbered(n.rotation.Generation - 1)
+	case Idle:
+		return []*x509.Certificate{n.trusted()}, nil
+	}
+	o, err := d.lookup(ctx, n.Name+other, true)
+	if err != nil {
+		return nil, err
+	}
+	return []*x509.Certificate{n.trusted(), o.trusted()}, nil
+}
+
+// servicesRoots returns the services root that signs, then the former ones; none before the first internal authority.
+func (d *directory) servicesRoots(ctx context.Context, serializable bool) (list []*Named, err error) {
+	err = d.scan(ctx, storage.Span{Start: rootKey(servicesName), End: rootKey(servicesName + "/")}, serializable, func(kv *mvcc.KV) error {
+		cert, err := certificateOf(kv)
+		if err != nil {
+			return err
+		}
+		n := rootNamed(strings.TrimPrefix(string(kv.Key), "root/"), cert)
+		n.former = n.Name != servicesName
+		list = append(list, n)
+		return nil
+	})
+	return list, err
+}
+
+func (d *directory) lookupServices(ctx context.Context, name string, serializable bool) (*Named, error) {
+	roots, err := d.servicesRoots(ctx, serializable)
+	if err != nil {
+		return nil, err
+	}
+	if i := slices.IndexFunc(roots, func(n *Named) bool { return n.Name == name }); i >= 0 {
+		return roots[i], nil
+	}
+	if name != servicesName {
+		return nil, ErrNoSuchAuthority.WithHint("see: holdfast rotate status %s", servicesName)
+	}
+	return nil, ErrNoSuchAuthority.WithHint("it is created with the first internal authority: holdfast ca init NAME")
+}
+
+// servicesAnchors returns what they need who trust all internal authorities as one.
+func (d *directory) servicesAnchors(ctx context.Context) (certs []*x509.Certificate, err error) {
+	roots, err := d.servicesRoots(ctx, true)
+	for _, root := range roots {
+		certs = append(certs, root.Certificate())
+	}
+	return certs, err
+}
+
+// servicesAbove returns the name of the services root that has certified n; empty if that is gone.
+func (d *directory) servicesAbove(ctx context.Context, n *Named) (string, error) {
+	roots, err := d.servicesRoots(ctx, true)
+	if i := slices.IndexFunc(roots, n.isBelow); i >= 0 {
+		return roots[i].Name, err
+	}
+	return "", err
+}
+
+// importOf reads the row of the last import under a name; nil if there was none.
+func (d *directory) importOf(ctx context.Context, name string, serializable bool) (*importRow, error) {
+	kv, err := d.look(ctx, importKey(name), serializable)
+	if err != nil || kv == nil {
+		return nil, err
+	}
+	r := &importRow{revision: kv.ModRevision}
+	if err := json.Unmarshal(kv.Value, r); err != nil {
+		return nil, fmt.Errorf("the row %s: %w", kv.Key, err)
+	}
+	return r, nil
+}
+
+// unfinishedImport returns the import that has begun for a name, and not ended; nil if there is none. With own, only one for that key counts.
+func (d *directory) unfinishedImport(ctx context.Context, name string, own *x509.Certificate) (*Import, error) {
+	r, err := d.importOf(ctx, name, true)
+	if err != nil || r == nil || r.Finished || own != nil && !bytes.Contains(r.Certificate, own.RawSubjectPublicKeyInfo) {
+		return nil, err
+	}
+	return &r.Import, nil
+}

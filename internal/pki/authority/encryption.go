@@ -1,0 +1,105 @@
+package authority
+
+import (
+	"context"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// errStillUsed is returned by ForgetEncryption while the configuration is needed.
+var errStillUsed = fault.New(fault.Conflict, "the encryption configuration is still needed")
+
+// ForgetEncryption removes the encryption configuration from the cluster's state. It works only when no member declares one and no value is
+// encrypted by the store any more. Afterwards values that clients have encrypted themselves are stored and returned unchanged.
+func (s *Keys) ForgetEncryption(ctx context.Context, who policy.Principal) error {
+	if err := s.mayAdminister(who, "encryption forget"); err != nil {
+		return err
+	}
+	e, err := s.o.Core.Encryption(ctx, who)
+	if err != nil {
+		return err
+	}
+	switch {
+	case e == nil:
+		return core.ErrNoEncryption
+	case e.Epoch != 0:
+		return errStillUsed.WithHint("%d members declare one: start them without --encryption-provider-config", e.Declared)
+	}
+	mark, err := s.row(ctx, state.EncryptionPrefixKey(), false)
+	if err != nil || mark == nil {
+		return err
+	}
+	for from, revision := []byte(nil), int64(0); ; {
+		step, err := s.o.Core.AuditEncryption(ctx, who, from, revision)
+		if err != nil {
+			return err
+		}
+		for _, c := range step.Counts {
+			if c.Stored != "identity" && !c.Foreign {
+				return errStillUsed.WithHint("values of %s are stored as %s: put `identity: {}` first in the configuration, run `holdfast seal reencrypt`, then remove the configuration. "+
+					"If kube-apiserver encrypted them, and not the store: holdfast seal encryption forget --unknown-keys", c.Resource, c.Stored)
+			}
+		}
+		if from, revision = step.Next, step.Revision; from == nil {
+			break
+		}
+	}
+	if err := s.o.Core.RecordControl(who, "encryption forget", ""); err != nil {
+		return err
+	}
+	rows := storage.Span{Start: []byte("secret/encryption/"), End: []byte("secret/encryption0")}
+	res, err := s.o.Core.Txn(ctx, s.o.System, &state.Txn{
+		Space: mvcc.SpaceCA,
+		Compare: []state.Compare{
+			{Span: storage.KeySpan(mark.Key), Target: state.CompareMod, Number: mark.ModRevision}, // each declaration writes it
+			{Span: rows, Target: state.CompareCreate},
+		},
+		Success: []state.Op{{Delete: &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan(mark.Key)}}},
+	}, false)
+	if err == nil && !res.Succeeded {
+		return errStillUsed.WithHint("a member declared one at the same time")
+	}
+	return err
+}
+
+// ForgetEncryptionKeys makes the store forget the names of all keys that are not in the
+// configuration in force. Values that name other keys then count as encrypted by a client, and are
+// served unchanged. No value is changed, so declaring the keys again reverses this.
+func (s *Keys) ForgetEncryptionKeys(ctx context.Context, who policy.Principal) error {
+	const action = "encryption forget keys"
+	if err := s.mayAdminister(who, action); err != nil {
+		return err
+	}
+	mark, err := s.row(ctx, state.EncryptionPrefixKey(), false)
+	if err != nil {
+		return err
+	}
+	e, err := s.o.Core.Encryption(ctx, who)
+	switch {
+	case err != nil:
+		return err
+	case e == nil || mark == nil:
+		return core.ErrNoEncryption
+	case e.Set == nil:
+		return state.ErrEncryptionUnreadable
+	case e.Same < e.Declared:
+		return errStillUsed.WithHint("members declare different configurations: start all with the same file, or all without one")
+	}
+	if err := s.o.Core.RecordControl(who, action, ""); err != nil {
+		return err
+	}
+	res, err := s.o.Core.Txn(ctx, s.o.System, &state.Txn{
+		Space:   mvcc.SpaceCA,
+		Compare: []state.Compare{{Span: storage.KeySpan(mark.Key), Target: state.CompareMod, Number: mark.ModRevision}},
+		Success: state.EncryptionRecord(e.At(state.EncryptionLevel)), // that Set has no previous keys
+	}, false)
+	if err == nil && !res.Succeeded {
+		return errStillUsed.WithHint("a member declared one at the same time")
+	}
+	return err
+}

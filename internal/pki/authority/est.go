@@ -1,0 +1,266 @@
+package authority
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// ESTSettings say how an authority serves EST. The zero value: not at all.
+type ESTSettings struct {
+	On      bool   `json:"on"`
+	Profile string `json:"profile,omitempty"` // of first certificates, since requests do not say what they are for
+}
+
+// The errors of EST.
+var (
+	ErrESTOff   = fault.New(fault.NotFound, "there is no EST server here")
+	ErrNoHolder = fault.New(fault.Unauthenticated, "the request shows neither a request token nor a client certificate")
+)
+
+const (
+	actionEST = "est settings"
+	estPrefix = "est/"
+	// mostEST is how many authorities are looked at when a request names none.
+	mostEST = 2
+)
+
+func errESTOff(name string) error {
+	return ErrESTOff.WithHint("an admin turns it on for an authority: holdfast ca est %s --on", name)
+}
+
+// estEnrolment keeps the EST settings of authorities, and enrols and renews by them.
+type estEnrolment struct {
+	*base
+	own       *ownIssuers
+	directory *directory
+	grants    *grants
+	signing   *signing
+	renewals  *renewals
+}
+
+// EST returns the settings of an authority.
+func (e *estEnrolment) EST(ctx context.Context, name string) (ESTSettings, error) {
+	var s ESTSettings
+	if !validName(name) {
+		return s, nil
+	}
+	data, err := e.row(ctx, []byte(estPrefix+name))
+	if err == nil && data != nil {
+		if err = json.Unmarshal(data, &s); err != nil {
+			err = fmt.Errorf("the row of EST for %s: %w", name, err)
+		}
+	}
+	return s, err
+}
+
+// ChangeEST changes the settings of an authority. An empty profile keeps the stored one.
+func (e *estEnrolment) ChangeEST(ctx context.Context, who policy.Principal, name string, to ESTSettings) error {
+	if err := e.mayAdminister(who, actionEST); err != nil {
+		return err
+	}
+	n, err := e.directory.Lookup(ctx, name)
+	if err != nil {
+		return err
+	}
+	stored, err := e.EST(ctx, name)
+	if err != nil {
+		return err
+	}
+	to.Profile = cmp.Or(to.Profile, stored.Profile)
+	switch {
+	case n.Mode == ModeRole || n.Mode == ModeRoot:
+		return ErrBadRequest.WithHint("%s is the cluster's own, whose certificates give rights in it: make an authority for EST (holdfast ca init NAME)", n.Name)
+	case !n.certify:
+		return ErrBadRequest.WithHint("%s is replaced, or replaces another one: name %s", n.Name, n.successor())
+	case !to.On && to.Profile == stored.Profile: // the policy may no longer have that profile
+	case to.Profile == "":
+		if to.Profile = "server"; !slices.Contains(n.Policy.Profiles, to.Profile) {
+			return ErrBadRequest.WithHint("say what the certificates are for, with --profile: %s", strings.Join(n.Policy.Profiles, ", "))
+		}
+	case !slices.Contains(n.Policy.Profiles, to.Profile):
+		return ErrBadRequest.WithHint("the authority has no profile %q, but %s", to.Profile, strings.Join(n.Policy.Profiles, ", "))
+	}
+	if err := e.o.Core.RecordControl(who, actionEST, fmt.Sprintf("%s: %+v", name, to)); err != nil {
+		return err
+	}
+	row, err := putJSON([]byte(estPrefix+name), to)
+	if err != nil {
+		return err
+	}
+	_, err = e.commit(ctx, who, nil, row)
+	return err
+}
+
+// OnlyEST returns the only authority that serves EST, for requests that name none.
+func (e *estEnrolment) OnlyEST(ctx context.Context) (string, error) {
+	names, err := e.serveEST(ctx, mostEST)
+	switch {
+	case err != nil:
+		return "", err
+	case len(names) == 0:
+		return "", errESTOff("NAME")
+	case len(names) > 1:
+		return "", ErrESTOff.WithHint("several authorities serve EST: name one in the address, /.well-known/est/NAME/…")
+	}
+	return names[0], nil
+}
+
+// ServesEST reports whether an authority serves EST, as far as this member knows.
+func (e *estEnrolment) ServesEST(ctx context.Context) bool {
+	names, err := e.serveEST(ctx, 1)
+	return err == nil && len(names) > 0
+}
+
+// serveEST returns the first authorities that serve EST; all if most is 0.
+func (e *estEnrolment) serveEST(ctx context.Context, most int) (names []string, err error) {
+	err = e.scan(ctx, storage.Span{Start: []byte(estPrefix), End: []byte("est0")}, true, func(kv *mvcc.KV) error {
+		var s ESTSettings
+		if err := json.Unmarshal(kv.Value, &s); err != nil {
+			return fmt.Errorf("the row %s: %w", kv.Key, err)
+		}
+		if s.On {
+			names = append(names, strings.TrimPrefix(string(kv.Key), estPrefix))
+		}
+		if most > 0 && len(names) == most {
+			return errStop
+		}
+		return nil
+	})
+	if errors.Is(err, errStop) {
+		err = nil
+	}
+	return names, err
+}
+
+// EnrolWithToken issues a certificate over EST to the holder of a request token. name may be empty: the authority is that of the token.
+func (e *estEnrolment) EnrolWithToken(ctx context.Context, name string, token ca.Token, csr []byte) (*Signed, error) {
+	g, err := e.grants.GrantOfToken(ctx, token)
+	if err != nil {
+		return nil, err
+	}
+	return e.enrol(ctx, name, g, SignRequest{CSR: csr})
+}
+
+// EnrolHolder does the same for the holder of a client certificate of the cluster that has a grant. The caller has checked that shown is in the hands of
+// whoever asks, and nothing else.
+func (e *estEnrolment) EnrolHolder(ctx context.Context, name string, shown *x509.Certificate, csr []byte) (*Signed, error) {
+	if err := e.own.ready(); err != nil {
+		return nil, err
+	}
+	refused := ErrNoGrant.WithHint("the certificate %q is none of a client of this cluster with a grant (holdfast ca grant %s --client). To renew a certificate of %s itself, use simplereenroll", shown.Subject, name, name)
+	holder, ok := e.clientCertificate(shown)
+	if showCertificate(ctx, shown, holder); !ok {
+		return nil, refused
+	}
+	if revoked, err := e.row(ctx, state.RevokedKey(holder)); err != nil || revoked != nil {
+		if err == nil {
+			err = refused
+		}
+		return nil, err
+	}
+	g, err := e.grants.grantOfName(ctx, shown.Subject.CommonName, name)
+	if err != nil {
+		return nil, err
+	}
+	if g == nil {
+		return nil, refused
+	}
+	return e.enrol(ctx, name, g, SignRequest{CSR: csr, holder: holder})
+}
+
+// enrol requests a certificate with a grant. EST has no way to say what the certificate is for: it gets the profile of the settings, or, where the grant
+// does not allow that, the first that it allows.
+func (e *estEnrolment) enrol(ctx context.Context, name string, g *Grant, r SignRequest) (*Signed, error) {
+	s, err := e.EST(ctx, g.Authority)
+	if err != nil {
+		return nil, err
+	}
+	if !s.On {
+		return nil, errESTOff(g.Authority)
+	}
+	if r.Profile = s.Profile; !slices.Contains(g.Limits.Profiles, r.Profile) && len(g.Limits.Profiles) > 0 {
+		r.Profile = g.Limits.Profiles[0]
+	}
+	r.Authority = name
+	return e.signing.Request(ctx, policy.Principal{}, g, r)
+}
+
+// clientCertificate returns the name of a certificate if the cluster's issuer of clients has issued it and it is valid now.
+func (e *estEnrolment) clientCertificate(cert *x509.Certificate) (policy.Certificate, bool) {
+	trust, now := e.own.Trusted(), e.o.Now()
+	generations := []*Generation{&trust.Signs}
+	if trust.Other != nil {
+		generations = append(generations, trust.Other)
+	}
+	for _, g := range generations {
+		issuer := g.Issuers[policy.RoleClient]
+		if issuer != nil && cert.CheckSignatureFrom(issuer) == nil && !now.Before(cert.NotBefore) && !now.After(cert.NotAfter) {
+			return ca.Name(cert, issuer), true
+		}
+	}
+	return policy.Certificate{}, false
+}
+
+// RenewShown issues a certificate that replaces one that its holder has shown in a TLS handshake, as Renew does. name may be empty: the authority is that
+// of the certificate.
+func (e *estEnrolment) RenewShown(ctx context.Context, name string, shown *x509.Certificate, request []byte) (*Signed, error) {
+	if err := e.own.ready(); err != nil {
+		return nil, err
+	}
+	showCertificate(ctx, shown, policy.Certificate{})
+	csr, err := ca.ParseRequest(request)
+	if err != nil {
+		return nil, err
+	}
+	if len(shown.Raw) > maxHeld {
+		return nil, ErrBadRequest.WithHint("the certificate has %d bytes; %d are allowed", len(shown.Raw), maxHeld)
+	}
+	issuer, err := e.renewals.issuerOf(ctx, shown)
+	if err != nil {
+		return nil, err
+	}
+	own := issuer.Name
+	if issuer.former {
+		own = issuer.successor()
+	}
+	if name != "" && name != own {
+		return nil, ErrForeign.WithHint("%s has not issued it, but %s: renew it there", name, own)
+	}
+	s, err := e.EST(ctx, own)
+	if err != nil {
+		return nil, err
+	}
+	if !s.On {
+		return nil, errESTOff(own)
+	}
+	return e.renewals.renewFor(ctx, issuer, shown, csr)
+}
+
+// ServedByEST returns an authority if it serves EST.
+func (e *estEnrolment) ServedByEST(ctx context.Context, name string) (*Named, error) {
+	s, err := e.EST(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	if !s.On {
+		return nil, errESTOff(name)
+	}
+	n, err := e.directory.Lookup(ctx, name)
+	if err == nil && n.Certificate() == nil {
+		err = ErrWaiting
+	}
+	return n, err
+}

@@ -1,0 +1,91 @@
+package authority
+
+import (
+	"context"
+	"encoding/json"
+	"io"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+)
+
+const actionExport = "authority export"
+
+// Export writes an authority of yours as lines of JSON: a Portable, then its revocations, then its certificates. It has all that was committed
+// before the call. The key is in it, so the writer that begin returns has to encrypt; begin is not called for a refusal.
+func (m Mover) Export(ctx context.Context, who policy.Principal, name string, begin func() (io.Writer, error)) error {
+	if err := m.mayAdminister(who, actionExport); err != nil {
+		return err
+	}
+	n, err := m.directory.Lookup(ctx, name)
+	if err != nil {
+		return err
+	}
+	p, err := m.portable(ctx, n)
+	if err != nil {
+		m.o.Core.RecordRefusal(who, actionExport, err)
+		return err
+	}
+	w, err := begin()
+	if err != nil {
+		return err
+	}
+	enc, issuer := json.NewEncoder(w), ca.KeyDigest(n.Certificate())
+	if err := enc.Encode(p); err != nil {
+		return err
+	}
+	// Revocations first: an import into an authority that is at work must not make a revoked certificate good for a moment.
+	span := revokedSpan(issuer, "")
+	err = m.scan(ctx, span, false, func(kv *mvcc.KV) error {
+		r, err := parseRevocation(kv)
+		if err != nil {
+			return err
+		}
+		return enc.Encode(PortableRecord{Serial: strings.TrimPrefix(string(kv.Key), string(span.Start)), RevokedAt: r.At, Reason: r.Reason, RevokedBy: r.By})
+	})
+	if err != nil {
+		return err
+	}
+	return m.records.eachIssued(ctx, issuer, func(serial string, r *issuedRecord) (bool, error) {
+		out := PortableRecord{Serial: serial, DER: r.DER, Profile: r.Profile, By: r.By, Line: r.Line, Grant: r.Grant, Renewable: r.renewable(n)}
+		if r.DER == nil {
+			out.DN, out.CommonName, out.NotAfter = r.DN, r.Subject, r.NotAfter
+		}
+		return true, enc.Encode(out)
+	})
+}
+
+func (m Mover) portable(ctx context.Context, n *Named) (*Portable, error) {
+	switch {
+	case n.Mode == ModeRole || n.Mode == ModeRoot:
+		return nil, ErrBadRequest.WithHint("%s is the cluster's own, and is copied only with the cluster: holdfast backup", n.Name)
+	case n.keyless:
+		return nil, ErrBadRequest.WithHint("%s has been replaced, and its key is gone: name %s", n.Name, n.successor())
+	}
+	key, err := m.signers.signer(ctx, n)
+	if err != nil {
+		return nil, err
+	}
+	text, err := ca.EncodeKey(key)
+	if err != nil {
+		return nil, err
+	}
+	floor := n.record.Lists
+	list, _, err := m.lists.list(ctx, ca.KeyDigest(n.Certificate()), false)
+	if err != nil {
+		return nil, err
+	}
+	if list != nil {
+		floor = floor.raise(list.Number, list.This)
+	}
+	p := &Portable{
+		Chain: string(ca.EncodeCertificates(n.Chain...)), Key: string(text), Policy: n.Policy, Ended: n.Ended, ListNumber: floor.Number, ListDate: floor.This,
+		CRLURLs: n.CRLURLs, IssuerURLs: n.IssuerURLs, OCSPURLs: n.OCSPURLs, CRLLife: ca.Duration(n.CRLLife),
+	}
+	if n.anchor != nil {
+		p.Anchor = n.anchor.Raw
+	}
+	return p, nil
+}

@@ -1,0 +1,394 @@
+package authority
+
+import (
+	"context"
+	"crypto"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// The cluster's own authority is a root and one issuer for each role. It is replaced as a whole, and for a while members accept the
+// certificates of two such generations: the one that signs, and the next or the former one.
+
+// Generation has the certificates of one generation.
+type Generation struct {
+	Root    *x509.Certificate
+	Issuers map[policy.Role]*x509.Certificate
+}
+
+// Trusted says whose certificates a member accepts.
+type Trusted struct {
+	Signs Generation
+	Other *Generation // the next or the former one; nil: there is none
+
+	// Retired are roots and issuers of members that sign nothing any more. A member that was off since comes back with a certificate of theirs, and
+	// an old join token names such a root.
+	Retired []*x509.Certificate
+	// Links lead from the issuer of members of each generation to the next, oldest first: a member that was off meanwhile finds the present one.
+	Links []*x509.Certificate
+}
+
+// Roots returns the roots of both generations, the one that signs first.
+func (t *Trusted) Roots() []*x509.Certificate {
+	if t.Signs.Root == nil {
+		return nil
+	}
+	roots := []*x509.Certificate{t.Signs.Root}
+	if t.Other != nil && !t.Other.Root.Equal(t.Signs.Root) {
+		roots = append(roots, t.Other.Root)
+	}
+	return roots
+}
+
+// Equal reports whether both accept the same.
+func (t *Trusted) Equal(o *Trusted) bool {
+	return slices.EqualFunc(t.all(), o.all(), (*x509.Certificate).Equal)
+}
+
+// all lists every certificate in a fixed order.
+func (t *Trusted) all() (out []*x509.Certificate) {
+	generations := []*Generation{&t.Signs}
+	if t.Other != nil {
+		generations = append(generations, t.Other)
+	}
+	for _, g := range generations {
+		out = append(out, g.Root)
+		for _, role := range slices.Sorted(maps.Keys(g.Issuers)) {
+			out = append(out, g.Issuers[role])
+		}
+	}
+	return slices.Concat(out, t.Retired, t.Links)
+}
+
+// mostLinks bounds what members add to their chains. One that was off while the authority was replaced more often does not find back.
+const mostLinks = 5
+
+// loaded is the cluster's own authority as its rows had it.
+type loaded struct {
+	issuers  map[policy.Role]ca.Authority
+	former   map[policy.Role]ca.Authority // with their keys: their revocation lists go on
+	retired  []*Named                     // of generations before: what they have issued can still be renewed
+	previous *previousRoot                // nil: the public port serves the current root only
+	trust    Trusted
+	rotation rotation
+	revision int64 // of the rotation's row
+}
+
+// The suffixes of the names in rows: those of the generation that signs have none, those of a former one have its number.
+const nextSuffix = ".next"
+
+func numbered(n int) string { return "." + strconv.Itoa(n) }
+
+// rootRows are the certificates below root/, by the rest of their keys.
+type rootRows map[string]*x509.Certificate
+
+// ownIssuers has the cluster's own authority in memory, with the keys of its issuers.
+type ownIssuers struct {
+	*base
+
+	mu sync.Mutex
+	loaded
+}
+
+// Load reads the authority from its rows. It returns ErrNoAuthority if there are none.
+func (is *ownIssuers) Load(ctx context.Context) error {
+	l, err := is.load(ctx)
+	if err != nil {
+		return err
+	}
+	is.mu.Lock()
+	defer is.mu.Unlock()
+	is.loaded = *l
+	return nil
+}
+
+// load reads until the keys are those of the certificates: they are replaced together, but cannot be read together.
+func (is *ownIssuers) load(ctx context.Context) (l *loaded, err error) {
+	for range 5 {
+		if l, err = is.loadOnce(ctx); !errors.Is(err, ErrMoved) {
+			break
+		}
+	}
+	return l, err
+}
+
+func (is *ownIssuers) loadOnce(ctx context.Context) (*loaded, error) {
+	l := &loaded{}
+	kv, err := is.kv(ctx, []byte(rotationKey)) // before the others: Refresh notices a later change
+	if err == nil && kv != nil {
+		l.revision, err = kv.ModRevision, json.Unmarshal(kv.Value, &l.rotation)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("the row %s: %w", rotationKey, err)
+	}
+	rows, err := is.rootRows(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if rows[rootName] == nil {
+		return nil, ErrNoAuthority
+	}
+	if l.issuers, err = is.issuersOf(ctx, rows, ""); err != nil {
+		return nil, err
+	}
+	if l.trust.Signs, err = rows.generation(""); err != nil {
+		return nil, err
+	}
+	other := ""
+	switch l.rotation.Phase {
+	case Staged:
+		other = nextSuffix
+	case Applied:
+		other = numbered(l.rotation.Generation - 1)
+		if l.former, err = is.issuersOf(ctx, rows, other); err != nil {
+			return nil, err
+		}
+	case Idle:
+	}
+	if other != "" {
+		g, err := rows.generation(other)
+		if err != nil {
+			return nil, err
+		}
+		l.trust.Other = &g
+	}
+	if l.rotation.Public != nil {
+		if l.previous, err = is.loadPrevious(ctx, rows, *l.rotation.Public); err != nil {
+			return nil, err
+		}
+	}
+	for n := range l.rotation.Generation {
+		if s := numbered(n); s != other {
+			l.trust.Retired = append(l.trust.Retired, rows[rootName+s], rows[Roles()[policy.RoleMember]+s])
+			l.retired = append(l.retired, rows.retired(s)...)
+		}
+		l.trust.Links = append(l.trust.Links, rows[linkName+numbered(n)])
+	}
+	if slices.Contains(l.trust.Retired, nil) || slices.Contains(l.trust.Links, nil) {
+		return nil, ErrMoved
+	}
+	l.trust.Links = l.trust.Links[max(0, len(l.trust.Links)-mostLinks):]
+	return l, nil
+}
+
+func (is *ownIssuers) rootRows(ctx context.Context) (rootRows, error) {
+	rows := rootRows{}
+	err := is.scan(ctx, storage.Span{Start: rootKey(""), End: []byte("root0")}, false, func(kv *mvcc.KV) error {
+		cert, err := x509.ParseCertificate(kv.Value)
+		if err != nil {
+			return fmt.Errorf("the certificate %s in the cluster's state: %w", kv.Key, err)
+		}
+		rows[strings.TrimPrefix(string(kv.Key), "root/")] = cert
+		return nil
+	})
+	return rows, err
+}
+
+func (rows rootRows) generation(suffix string) (Generation, error) {
+	g := Generation{Root: rows[rootName+suffix], Issuers: map[policy.Role]*x509.Certificate{}}
+	for role, name := range Roles() {
+		if g.Issuers[role] = rows[name+suffix]; g.Issuers[role] == nil {
+			return g, ErrMoved
+		}
+	}
+	if g.Root == nil {
+		return g, ErrMoved
+	}
+	return g, nil
+}
+
+// retired describes the issuers of a generation whose keys are gone.
+func (rows rootRows) retired(suffix string) (list []*Named) {
+	for role, name := range Roles() {
+		if cert := rows[name+suffix]; cert != nil {
+			list = append(list, &Named{Name: name + suffix, Mode: ModeRole, Chain: []*x509.Certificate{cert}, role: role, former: true})
+		}
+	}
+	return list
+}
+
+// issuersOf returns the issuers of a generation with their keys.
+func (is *ownIssuers) issuersOf(ctx context.Context, rows rootRows, suffix string) (map[policy.Role]ca.Authority, error) {
+	issuers := map[policy.Role]ca.Authority{}
+	for role, name := range Roles() {
+		name += suffix
+		wrapped, err := is.row(ctx, secretKey("issuer/"+name))
+		if err != nil {
+			return nil, err
+		}
+		if wrapped == nil || rows[name] == nil {
+			return nil, ErrMoved
+		}
+		key, err := openIssuer(is.o.Secrets, name, wrapped)
+		if err != nil {
+			return nil, err
+		}
+		if !ca.Fits(key, rows[name]) {
+			return nil, ErrMoved
+		}
+		issuers[role] = ca.Authority{Certificate: rows[name], Signer: key, Role: role}
+	}
+	return issuers, nil
+}
+
+// Refresh loads the authority again if its rows have changed, in the state that this member has applied.
+func (is *ownIssuers) Refresh(ctx context.Context) (changed bool, err error) {
+	kv, err := is.look(ctx, []byte(rotationKey), true)
+	if err != nil {
+		return false, err
+	}
+	is.mu.Lock()
+	revision, root := is.revision, is.trust.Signs.Root
+	is.mu.Unlock()
+	if root == nil || revisionOf(kv) == revision {
+		return false, nil
+	}
+	return true, is.Load(ctx)
+}
+
+// AppliedRoot returns the root that signs in the state that this member has applied: Root may be a moment behind.
+func (is *ownIssuers) AppliedRoot(ctx context.Context) (*x509.Certificate, error) {
+	root, err := is.appliedCertificate(ctx, rootName)
+	if err == nil && root == nil {
+		err = ErrNoAuthority
+	}
+	return root, err
+}
+
+// StagedRoot returns the root of the next generation in that state; nil if none is staged.
+func (is *ownIssuers) StagedRoot(ctx context.Context) (*x509.Certificate, error) {
+	return is.appliedCertificate(ctx, rootName+nextSuffix)
+}
+
+func (is *ownIssuers) appliedCertificate(ctx context.Context, name string) (*x509.Certificate, error) {
+	kv, err := is.look(ctx, rootKey(name), true)
+	if err != nil || kv == nil {
+		return nil, err
+	}
+	return certificateOf(kv)
+}
+
+// certificateOf reads a row below root/.
+func certificateOf(kv *mvcc.KV) (*x509.Certificate, error) {
+	return certificateIn(func([]byte) ([]byte, error) { return kv.Value, nil }, strings.TrimPrefix(string(kv.Key), "root/"))
+}
+
+// current returns what was loaded last. Load replaces it as a whole, so its maps and slices are read without the lock.
+func (is *ownIssuers) current() loaded {
+	is.mu.Lock()
+	defer is.mu.Unlock()
+	return is.loaded
+}
+
+// roleSigner returns the key of a role's issuer.
+func (is *ownIssuers) roleSigner(n *Named) (crypto.Signer, error) {
+	is.mu.Lock()
+	defer is.mu.Unlock()
+	issuers := is.issuers
+	if n.former {
+		issuers = is.former
+	}
+	if i := issuers[n.role]; i.Certificate != nil && i.Certificate.Equal(n.Certificate()) {
+		return i.Signer, nil
+	}
+	return nil, ErrMoved // replaced since
+}
+
+// Trusted returns whose certificates members accept now.
+func (is *ownIssuers) Trusted() Trusted {
+	is.mu.Lock()
+	defer is.mu.Unlock()
+	return is.trust
+}
+
+// Root returns the cluster's root that signs; nil before Load.
+func (is *ownIssuers) Root() *x509.Certificate {
+	is.mu.Lock()
+	defer is.mu.Unlock()
+	return is.trust.Signs.Root
+}
+
+// Roots returns what clients should trust: the root, and while it is replaced the other one too.
+func (is *ownIssuers) Roots() []*x509.Certificate {
+	t := is.Trusted()
+	return t.Roots()
+}
+
+// Issuers returns the issuing certificates by role.
+func (is *ownIssuers) Issuers() map[policy.Role]*x509.Certificate { return is.Trusted().Signs.Issuers }
+
+// Establish writes the rows of a new authority. If the cluster already has one, it does nothing.
+func (is *ownIssuers) Establish(ctx context.Context, s Bootstrap) error {
+	txn := &state.Txn{Space: mvcc.SpaceCA, Compare: []state.Compare{absent(rootKey("root"))}}
+	add := func(p *state.Put) { txn.Success = append(txn.Success, state.Op{Put: p}) }
+	add(put(rootKey("root"), s.Root.Raw))
+	for _, i := range s.Issuers {
+		name := Roles()[i.Role]
+		key, err := is.sealIssuer(name, i)
+		if err != nil {
+			return err
+		}
+		add(put(rootKey(name), i.Certificate.Raw))
+		add(key)
+	}
+	_, err := is.o.Core.Txn(ctx, is.o.System, txn, false)
+	return err
+}
+
+func (is *ownIssuers) sealIssuer(name string, i ca.Authority) (*state.Put, error) {
+	key, err := ca.EncodeKey(i.Signer)
+	if err != nil {
+		return nil, err
+	}
+	wrapped, err := is.o.Secrets.Seal(issuerKeyPurpose, "issuer/"+name, key)
+	return put(secretKey("issuer/"+name), wrapped), err
+}
+
+// ready returns an error if the cluster has no authority of its own.
+func (is *ownIssuers) ready() error {
+	if is.Root() == nil {
+		return ErrNoAuthority.WithHint("only a cluster that `holdfast server` has created has one")
+	}
+	return nil
+}
+
+// roleNamed describes one of the role issuers; nil if there is none with that name. While the authority is replaced, the former issuer of the
+// role client has the name client.0, or another number.
+func (is *ownIssuers) roleNamed(name string) *Named {
+	word, _, former := strings.Cut(name, ".")
+	is.mu.Lock()
+	defer is.mu.Unlock()
+	g, issuers := &is.trust.Signs, is.issuers
+	if former {
+		if g, issuers = is.trust.Other, is.former; issuers == nil || name != word+numbered(is.rotation.Generation-1) {
+			return nil
+		}
+	}
+	for role, r := range Roles() {
+		issuer := issuers[role]
+		if r != word || issuer.Certificate == nil {
+			continue
+		}
+		n := &Named{
+			Name: name, Mode: ModeRole, Chain: []*x509.Certificate{issuer.Certificate, g.Root}, CRLLife: defaultCRLLife,
+			Created: issuer.Certificate.NotBefore.Add(ca.Backdate), role: role, former: former,
+		}
+		n.Policy, n.form, n.certify = ca.RolePolicy(role, word)
+		n.certify = n.certify && !former
+		return n
+	}
+	return nil
+}

@@ -1,0 +1,154 @@
+package authority
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"regexp"
+	"slices"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/idtoken"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// An OIDC grant has no secret. Its holders are the workloads whose tokens an issuer has signed.
+
+const (
+	oidcPrefix = "oidc/"
+	// maxOIDCGrants bounds the work for one request: all OIDC grants of a CA are read.
+	maxOIDCGrants = 200
+)
+
+var errNoOIDCGrant = fault.New(fault.Denied, "no grant of this CA accepts the OIDC token")
+
+// workload is the verified holder of an OIDC grant.
+type workload struct {
+	subject string
+	limits  ca.Limits // with the token's claims in place of the placeholders
+}
+
+// limitWorkloads completes the limits of an OIDC grant. Its names and hosts may contain {CLAIM}.
+func limitWorkloads(p *ca.Policy, r GrantRequest, own ca.DN) (ca.Limits, error) {
+	if err := r.OIDC.Check(); err != nil {
+		return ca.Limits{}, err
+	}
+	sample, err := expand(r.Limits, func(string) (string, bool) { return "x", true })
+	if err != nil {
+		return sample, ca.ErrBadPolicy.WithHint("%s", fault.From(err).Hint)
+	}
+	limits, err := p.Limit(sample, r.To, own)
+	if err != nil {
+		return limits, err
+	}
+	for i, host := range r.Limits.Hosts { // Limit has added the kind of each pattern
+		limits.Hosts[i] = strings.TrimSuffix(limits.Hosts[i], sample.Hosts[i]) + host
+	}
+	copy(limits.Names, r.Limits.Names)
+	return limits, nil
+}
+
+// expand replaces the placeholders in limits. A value can never widen a pattern: it contains no star,
+// and in a host name it stands for at most one label.
+func expand(l ca.Limits, claim func(name string) (string, bool)) (_ ca.Limits, err error) {
+	l.Names, l.Hosts = slices.Clone(l.Names), slices.Clone(l.Hosts)
+	for i := 0; i < len(l.Names) && err == nil; i++ {
+		l.Names[i], err = idtoken.Expand(l.Names[i], "._:/@+", claim)
+	}
+	for i := 0; i < len(l.Hosts) && err == nil; i++ {
+		host, path := l.Hosts[i], ""
+		if before := beforePath.FindString(host); before != "" {
+			host, path = before, host[len(before):]
+		}
+		if host, err = idtoken.Expand(host, "", claim); err == nil {
+			path, err = idtoken.Expand(path, "._/", claim)
+		}
+		l.Hosts[i] = host + path
+	}
+	return l, err
+}
+
+// beforePath matches the scheme and the host of a URI. The name of a claim may contain a slash.
+var beforePath = regexp.MustCompile(`^[^{]*://(\{[^}]*\}|[^/{])*`)
+
+// oidcGrants returns the OIDC grants of a CA that are in force, and the index rows of the others.
+func (gs *grants) oidcGrants(ctx context.Context, authority string) (list []*Grant, over []*mvcc.KV, err error) {
+	prefix := oidcPrefix + authority + "/"
+	err = gs.scan(ctx, storage.Span{Start: []byte(prefix), End: []byte(oidcPrefix + authority + "0")}, false, func(index *mvcc.KV) error {
+		kv, err := gs.look(ctx, grantKey(string(index.Key[len(prefix):])), true)
+		if err != nil || kv == nil {
+			return err
+		}
+		r, err := parseGrant(kv)
+		if err == nil && r.OIDC != nil && r.open(gs.o.Now()) {
+			list = append(list, &r.Grant)
+		} else {
+			over = append(over, index)
+		}
+		return err
+	})
+	return list, over, err
+}
+
+// indexOIDC returns the row by which a new OIDC grant is found, and deletes those of grants that are over.
+func (gs *grants) indexOIDC(ctx context.Context, g *Grant) (*state.Put, error) {
+	if err := gs.needLevel(ctx, credentialLevel); err != nil {
+		return nil, err
+	}
+	list, over, err := gs.oidcGrants(ctx, g.Authority)
+	if err != nil {
+		return nil, err
+	}
+	if len(list) >= maxOIDCGrants {
+		return nil, fault.New(fault.Conflict, "the CA has too many OIDC grants").WithHint("it may have %d: serve several workloads with one grant, with {CLAIM} in its names", maxOIDCGrants)
+	}
+	return put([]byte(oidcPrefix+g.Authority+"/"+g.ID), nil), gs.remove(ctx, over)
+}
+
+// RequestAsWorkload issues a certificate to the holder of an OIDC token, with the first grant of the
+// CA that accepts the token and allows the request.
+func (s *signing) RequestAsWorkload(ctx context.Context, token string, r SignRequest) (*Signed, error) {
+	issuer, subject, err := idtoken.Peek(token)
+	Show(ctx, fmt.Sprintf("OIDC token of %.256q from %.256q", subject, issuer), false)
+	if err != nil {
+		return nil, err
+	}
+	if !validName(r.Authority) {
+		return nil, ErrBadRequest.WithHint("a request with an OIDC token must name its CA")
+	}
+	list, _, err := s.grants.oidcGrants(ctx, r.Authority)
+	if err != nil {
+		return nil, err
+	}
+	var refusal error = errNoOIDCGrant.WithHint("no grant trusts the issuer %.256q: see `holdfast ca grants %s`", issuer, r.Authority)
+	accepted := false
+	for _, g := range list {
+		if g.OIDC.URL != issuer {
+			continue
+		}
+		claims, err := s.o.Tokens.Verify(ctx, g.OIDC, token)
+		if err != nil {
+			if !accepted {
+				refusal = err
+			}
+			continue
+		}
+		accepted = true
+		Show(ctx, fmt.Sprintf("OIDC token of %q with grant %s to %q", subject, g.ID, g.To), true)
+		r.workload = &workload{subject: subject}
+		if r.workload.limits, refusal = expand(g.Limits, claims.Text); refusal != nil {
+			continue
+		}
+		signed, err := s.Request(ctx, policy.Principal{}, g, r)
+		if !errors.Is(err, ca.ErrLimits) {
+			return signed, err
+		}
+		refusal = err
+	}
+	return nil, refusal
+}

@@ -1,0 +1,169 @@
+package authority
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// Programs on hosts report what they trust, so that a rotation can name the hosts that are behind.
+
+const (
+	hostPrefix = "host/"
+	// CheckInEvery is how often a host reports while nothing changes.
+	CheckInEvery = time.Hour
+	// hostGone is the time without a report after which a host is no longer listed.
+	hostGone = 30 * 24 * time.Hour
+)
+
+// CheckIn is the report of a host. It is proven like a renewal, with Trusted in place of the CSR.
+type CheckIn struct {
+	Certificate []byte `json:"certificate"` // DER
+	Trusted     []byte `json:"trusted"`     // Trust.Digest of what the host has stored
+	Nonce       []byte `json:"nonce"`
+	Proof       []byte `json:"proof"`
+}
+
+// Digest returns the SHA-256 of the roots, followed by the SHA-256 of the CA bundle.
+func (t *Trust) Digest() []byte {
+	roots, bundle := sha256.Sum256([]byte(strings.Join(t.Roots, ","))), sha256.Sum256([]byte(t.CA))
+	return append(roots[:], bundle[:]...)
+}
+
+// hostRecord is the row of the last report for a line of certificates.
+type hostRecord struct {
+	Host
+	Issuer  string `json:"issuer"`
+	Trusted []byte `json:"trusted"`
+}
+
+// Host is a host that has not caught up with a rotation.
+type Host struct {
+	Authority string    `json:"authority"`
+	Subject   string    `json:"subject"`
+	Serial    string    `json:"serial"`
+	Address   string    `json:"address"`
+	Seen      time.Time `json:"seen"`
+	Lacks     string    `json:"lacks,omitempty"`
+}
+
+// hosts keeps the reports of hosts.
+type hosts struct {
+	*base
+	directory *directory
+	records   *records
+	renewals  *renewals
+	describer *describer
+	uses      *uses
+}
+
+// CheckIn stores the report of a host that has connected from an address.
+func (h *hosts) CheckIn(ctx context.Context, c CheckIn, address string) error {
+	if len(c.Trusted) != 2*sha256.Size {
+		return ErrBadRequest.WithHint("trusted has %d bytes", 2*sha256.Size)
+	}
+	issuer, cert, err := h.renewals.holder(ctx, c.Certificate, c.Trusted, c.Nonce, c.Proof)
+	if err != nil {
+		return err
+	}
+	name := ca.Name(cert, issuer.Certificate())
+	record, err := h.records.issued(ctx, name, false)
+	if err == nil {
+		err = record.checkShown(cert, issuer)
+	}
+	if err != nil {
+		return err
+	}
+	line := lineOf(name, record)
+	if over, err := h.records.ended(ctx, name, line); err != nil || over {
+		return cmp.Or[error](err, ErrRenewRevoked)
+	}
+	h.uses.NoteCertificateUse(name)
+	if h.needLevel(ctx, credentialLevel) != nil {
+		return nil // the host reports again
+	}
+	return h.keepReport(ctx, []byte(hostPrefix+line), hostRecord{
+		Host:   Host{Authority: issuer.successor(), Subject: record.DN, Serial: name.Serial, Address: address, Seen: h.o.Now().UTC().Truncate(time.Second)},
+		Issuer: name.Issuer, Trusted: c.Trusted,
+	})
+}
+
+// keepReport stores a report, unless it repeats one of the last minute.
+func (h *hosts) keepReport(ctx context.Context, key []byte, report hostRecord) error {
+	var last hostRecord
+	kv, err := h.look(ctx, key, true)
+	if err == nil && kv != nil {
+		err = decodeRecord(kv, &last)
+	}
+	if err != nil || last.Serial == report.Serial && bytes.Equal(last.Trusted, report.Trusted) && report.Seen.Sub(last.Seen).Abs() < time.Minute {
+		return err
+	}
+	row, err := putJSON(key, report)
+	if err == nil {
+		_, err = h.commit(ctx, h.o.System, nil, row)
+	}
+	return err
+}
+
+// AddHosts adds the hosts that are behind to the description of a CA's rotation. The root of the
+// cluster concerns all hosts, because they know the members by it.
+func (h *hosts) AddHosts(ctx context.Context, name string, r *Rotation) error {
+	rotated, err := h.directory.lookup(ctx, name, true)
+	if err != nil {
+		return err
+	}
+	own := rotated.Mode == ModeRole || rotated.Name == rootName
+	type wanted struct {
+		digest []byte
+		issuer string
+		role   bool
+	}
+	known := map[string]*wanted{}
+	return h.scan(ctx, storage.Span{Start: []byte(hostPrefix), End: []byte("host0")}, true, func(kv *mvcc.KV) error {
+		var host hostRecord
+		if err := decodeRecord(kv, &host); err != nil || !own && host.Authority != name || h.o.Now().Sub(host.Seen) > hostGone {
+			return err
+		}
+		want := known[host.Authority]
+		if want == nil {
+			n, err := h.directory.lookup(ctx, host.Authority, true)
+			if err != nil {
+				return err
+			}
+			t, err := h.describer.trustIn(ctx, n)
+			if err != nil {
+				return err
+			}
+			want = &wanted{t.Digest(), ca.KeyDigest(n.Certificate()), n.Mode == ModeRole}
+			known[host.Authority] = want
+		}
+		switch {
+		case own && !bytes.HasPrefix(host.Trusted, want.digest[:sha256.Size]):
+			host.Lacks = "the cluster's current roots"
+		case own && !want.role:
+			return nil
+		case !bytes.HasSuffix(host.Trusted, want.digest[sha256.Size:]):
+			host.Lacks = "the current ca.pem"
+		case host.Issuer != want.issuer:
+			host.Lacks = "a certificate of the current key"
+		default:
+			return nil
+		}
+		over, err := h.records.ended(ctx, policy.Certificate{Issuer: host.Issuer, Serial: host.Serial}, string(kv.Key[len(hostPrefix):]))
+		if err != nil || over {
+			return err
+		}
+		if r.HostsBehind++; len(r.Hosts) < mostNamed {
+			r.Hosts = append(r.Hosts, host.Host)
+		}
+		return nil
+	})
+}

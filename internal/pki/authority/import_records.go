@@ -1,0 +1,272 @@
+package authority
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"maps"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+	"unicode"
+
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// PortableRecord is what an authority knows of one serial number: that it was issued, that it is revoked, or both.
+type PortableRecord struct {
+	Serial string `json:"serial"` // hex
+
+	DER        []byte    `json:"der,omitempty"`
+	DN         string    `json:"dn,omitempty"`         // without DER
+	CommonName string    `json:"commonName,omitempty"` // without DER
+	NotAfter   time.Time `json:"notAfter,omitzero"`    // without DER; zero: only the revocation is known
+	Profile    string    `json:"profile,omitempty"`    // empty: the one that has its usages
+	By         string    `json:"by,omitempty"`
+	Line       string    `json:"line,omitempty"`
+	Grant      string    `json:"grant,omitempty"`
+	Renewable  bool      `json:"renewable,omitempty"`
+
+	RevokedAt time.Time `json:"revokedAt,omitzero"`
+	Reason    int       `json:"reason,omitempty"`
+	RevokedBy string    `json:"revokedBy,omitempty"`
+}
+
+// profileImported stands for the profile of a certificate from elsewhere that fits none.
+const profileImported = "imported"
+
+// Add writes records of an import. from is how many came before them.
+func (m Mover) Add(ctx context.Context, who policy.Principal, name, id string, from int64, records []PortableRecord) (*Import, error) {
+	return m.step(ctx, who, name, id, func(r *importRow) ([]state.Compare, []*state.Put, error) {
+		switch end := from + int64(len(records)); {
+		case len(records) > MaxBatch:
+			return nil, nil, ErrBadRequest.WithHint("send at most %d records at once", MaxBatch)
+		case end == r.Done:
+			return nil, nil, errStop
+		case from != r.Done || end > r.Records:
+			return nil, nil, errImport.WithHint("%d of %d records have come, and these are %d after %d: import again", r.Done, r.Records, len(records), from)
+		}
+		own, err := x509.ParseCertificate(r.Certificate)
+		if err != nil {
+			return nil, nil, fmt.Errorf("the row of the import of %s: %w", name, err)
+		}
+		b := &importBatch{base: m.base, records: m.records, name: name, own: own, issuer: ca.KeyDigest(own), count: &r.Import, rows: map[string]*state.Put{}, lines: map[string]*lineRecord{}}
+		revoked := r.Revoked
+		for i := range records {
+			if err := b.add(ctx, &records[i]); err != nil {
+				return nil, nil, err
+			}
+		}
+		if err := b.endLines(ctx); err != nil {
+			return nil, nil, err
+		}
+		if r.Done += int64(len(records)); r.Revoked > revoked {
+			err = m.o.Core.RecordControl(who, actionImport, fmt.Sprintf("%s: %d new revocations among the records up to %d", name, r.Revoked-revoked, r.Done))
+		}
+		return b.conditions, slices.Collect(maps.Values(b.rows)), err
+	})
+}
+
+// importBatch collects one transaction of an import.
+type importBatch struct {
+	*base
+	records *records
+
+	name, issuer string
+	own          *x509.Certificate
+	count        *Import
+
+	conditions []state.Compare
+	rows       map[string]*state.Put // by key: a transaction writes none twice
+	lines      map[string]*lineRecord
+	victims    []victim // revoked now, and on record before: they may have been renewed here
+}
+
+func (b *importBatch) put(rows ...*state.Put) {
+	for _, row := range rows {
+		b.rows[string(row.Key)] = row
+	}
+}
+
+// create writes a row unless it is there.
+func (b *importBatch) create(ctx context.Context, key []byte, v any) (bool, error) {
+	there, err := b.look(ctx, key, true)
+	if err != nil || there != nil || b.rows[string(key)] != nil {
+		return false, err
+	}
+	row, err := putJSON(key, v)
+	if err != nil {
+		return false, ErrBadRequest.WithHint("the record %s: %v", key, err)
+	}
+	b.put(row)
+	b.conditions = append(b.conditions, absent(key))
+	return true, nil
+}
+
+func (b *importBatch) add(ctx context.Context, p *PortableRecord) error {
+	serial, err := cleanSerial(p.Serial)
+	if err != nil {
+		return err
+	}
+	c := policy.Certificate{Issuer: b.issuer, Serial: serial}
+	issued, revoked := p.DER != nil || !p.NotAfter.IsZero(), !p.RevokedAt.IsZero()
+	if !issued && !revoked || ca.Reasons()[p.Reason] == "" || revoked && (p.RevokedAt.Year() < 1970 || p.RevokedAt.Year() > 9000) || !revoked && p.Reason != 0 {
+		return ErrBadRequest.WithHint("the record %s is empty, or time or reason of its revocation are not valid", serial)
+	}
+	if revoked {
+		if err := b.addRevocation(ctx, c, p); err != nil {
+			return err
+		}
+	}
+	if !issued {
+		return nil
+	}
+	return b.addIssued(ctx, c, p)
+}
+
+func (b *importBatch) addRevocation(ctx context.Context, c policy.Certificate, p *PortableRecord) error {
+	fresh, err := b.revoke(ctx, c, revokedRecord{At: p.RevokedAt, Reason: p.Reason, By: p.RevokedBy})
+	if err != nil || !fresh || p.Reason == reasonSuperseded {
+		return err
+	}
+	r, err := b.records.issued(ctx, c, true)
+	if err == nil {
+		b.victims = append(b.victims, victim{serial: c.Serial, record: *r})
+	} else if !errors.Is(err, ErrNoSuchCertificate) {
+		return err
+	}
+	return nil
+}
+
+func (b *importBatch) revoke(ctx context.Context, c policy.Certificate, r revokedRecord) (bool, error) {
+	r.At, r.By = r.At.UTC().Truncate(time.Second), printable(cmp.Or(r.By, b.by()))
+	fresh, err := b.create(ctx, state.RevokedKey(c), r)
+	if fresh {
+		b.count.Revoked++
+		b.put(put(changedKey(c.Issuer), nil))
+	}
+	return fresh, err
+}
+
+// by stands for whoever has issued or revoked elsewhere. `holdfast ca certs --by import` finds it.
+func (b *importBatch) by() string { return "import (" + b.count.By + ")" }
+
+func (b *importBatch) addIssued(ctx context.Context, c policy.Certificate, p *PortableRecord) error {
+	r, err := b.record(c, p)
+	if err != nil {
+		return err
+	}
+	if err := b.addCompromised(ctx, c, p, r.DER); err != nil {
+		return err
+	}
+	if fresh, err := b.create(ctx, issuedKey(c.Issuer, c.Serial), r); err != nil || !fresh {
+		return err
+	}
+	b.count.Issued++
+	reminder, err := remind(b.name, c, r)
+	if err != nil {
+		return err
+	}
+	b.put(reminder[:min(1, len(reminder))]...) // not the row of the latest: records come in any order
+	if r.Line == "" || b.o.Now().After(r.NotAfter) {
+		return nil
+	}
+	l := b.lines[r.Line]
+	if l == nil {
+		if l, err = b.records.line(ctx, r.Line, true); err != nil {
+			return err
+		}
+		b.lines[r.Line], b.conditions = l, append(b.conditions, unchanged(lineKey(r.Line), l.revision))
+	}
+	if l.Ended { // by a revocation here, which did not know of this one
+		_, err := b.revoke(ctx, c, revokedRecord{At: b.o.Now()})
+		return err
+	}
+	l.Live = append(l.Live, liveCertificate{c.Issuer, c.Serial, r.NotAfter})
+	row, err := putJSON(lineKey(r.Line), l)
+	b.put(row)
+	return err
+}
+
+// addCompromised notes the key of a certificate that is revoked as keyCompromise. An export has the
+// revocation in an earlier record.
+func (b *importBatch) addCompromised(ctx context.Context, c policy.Certificate, p *PortableRecord, der []byte) error {
+	reason := p.Reason
+	if p.RevokedAt.IsZero() {
+		kv, err := b.look(ctx, state.RevokedKey(c), true)
+		if row := b.rows[string(state.RevokedKey(c))]; row != nil {
+			kv = &mvcc.KV{Key: row.Key, Value: row.Value}
+		}
+		if err != nil || kv == nil {
+			return err
+		}
+		r, err := parseRevocation(kv)
+		if err != nil {
+			return err
+		}
+		reason = r.Reason
+	}
+	if reason != reasonCompromised {
+		return nil
+	}
+	rows, err := b.records.compromise(ctx, der)
+	b.put(rows...)
+	return err
+}
+
+// record returns the row of a certificate. What the certificate says itself is taken from it.
+func (b *importBatch) record(c policy.Certificate, p *PortableRecord) (*issuedRecord, error) {
+	r := &issuedRecord{
+		Profile: p.Profile, DN: p.DN, Subject: p.CommonName, NotAfter: p.NotAfter, By: cmp.Or(p.By, b.by()), Line: p.Line, Grant: p.Grant, Renewable: new(bool), Imported: true, DER: p.DER,
+	}
+	if p.DER != nil {
+		leaf, err := x509.ParseCertificate(p.DER)
+		if err != nil || len(p.DER) > maxHeld || leaf.SerialNumber.Text(16) != c.Serial || !ca.SignedBy(leaf, b.own) {
+			return nil, ErrBadRequest.WithHint("the record %s has no certificate of this authority with that serial number", c.Serial)
+		}
+		profile, names := ca.Classify(leaf)
+		r.Profile, r.Hosts, r.NotBefore, r.NotAfter = cmp.Or(p.Profile, profile), names, leaf.NotBefore, leaf.NotAfter
+		r.DN, r.Subject = leaf.Subject.String(), leaf.Subject.CommonName
+		if dn, err := ca.SubjectOf(leaf); err == nil {
+			r.DN, r.Subject = dn.String(), dn.CommonName()
+		}
+		// One that has ended is on no revocation list, even if its holder has lost the right to renew it since.
+		*r.Renewable = p.Renewable && r.Profile != "" && !leaf.IsCA && b.o.Now().Before(leaf.NotAfter)
+	}
+	r.Profile, r.DN, r.By = printable(cmp.Or(r.Profile, profileImported)), printable(r.DN), printable(r.By)
+	for i := range r.Hosts {
+		r.Hosts[i] = printable(r.Hosts[i])
+	}
+	return r, nil
+}
+
+// printable escapes control characters: no policy has checked these names, and lists print them.
+func printable(s string) string {
+	if !strings.ContainsFunc(s, unicode.IsControl) {
+		return s
+	}
+	s = strconv.Quote(s)
+	return s[1 : len(s)-1]
+}
+
+// endLines revokes what this cluster has renewed from the certificates that the batch revokes, as any revocation does.
+func (b *importBatch) endLines(ctx context.Context) error {
+	all, conditions, rows, err := b.records.endLines(ctx, &Named{certify: true}, b.issuer, b.victims, 0)
+	if err != nil {
+		return err
+	}
+	b.conditions = append(b.conditions, conditions...)
+	b.put(rows...)
+	for _, v := range all[len(b.victims):] {
+		if _, err := b.revoke(ctx, policy.Certificate{Issuer: v.issuer, Serial: v.serial}, revokedRecord{At: b.o.Now()}); err != nil {
+			return err
+		}
+	}
+	return nil
+}

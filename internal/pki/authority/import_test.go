@@ -1,0 +1,216 @@
+package authority
+
+import (
+	"bytes"
+	"crypto/rand"
+	"encoding/json"
+	"errors"
+	"io"
+	"math/big"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+)
+
+func (h *house) export(name string) (p *Portable, records []PortableRecord) {
+	h.t.Helper()
+	var b bytes.Buffer
+	h.check(h.Mover().Export(h.t.Context(), h.admin, name, func() (io.Writer, error) { return &b, nil }))
+	dec := json.NewDecoder(&b)
+	h.check(dec.Decode(&p))
+	for dec.More() {
+		records = append(records, PortableRecord{})
+		h.check(dec.Decode(&records[len(records)-1]))
+	}
+	return p, records
+}
+
+func (h *house) moveIn(name string, p *Portable, records []PortableRecord) *Named {
+	h.t.Helper()
+	ctx, m := h.t.Context(), h.Mover()
+	i, err := m.Begin(ctx, h.admin, name, p, int64(len(records)))
+	h.check(err)
+	_, err = m.Add(ctx, h.admin, name, i.ID, 0, records)
+	h.check(err)
+	_, err = m.Finish(ctx, h.admin, name, i.ID, p)
+	h.check(err)
+	n, err := h.Lookup(ctx, name)
+	h.check(err)
+	return n
+}
+
+// TestMovesRefused: nobody but an admin moves authorities, the cluster's own do not move, and no import writes under a key that it does not have.
+func TestMovesRefused(t *testing.T) {
+	t.Parallel()
+	h, ctx := newHouse(t), t.Context()
+	m := h.Mover()
+	h.create("web")
+	_, err := h.Create(ctx, h.admin, CreateRequest{Name: "other", Mode: ModeInternal})
+	h.check(err)
+	web, _ := h.export("web")
+	other, _ := h.export("other")
+	i, err := m.Begin(ctx, h.admin, "web", web, 1)
+	h.check(err)
+	refused := func(what string, want error) func(*Import, error) {
+		return func(_ *Import, err error) {
+			t.Helper()
+			if !errors.Is(err, want) {
+				t.Errorf("%s: %v, want %v", what, err, want)
+			}
+		}
+	}
+	never := func() (io.Writer, error) { t.Error("a file was begun"); return io.Discard, nil }
+	one := []PortableRecord{{Serial: "1", RevokedAt: h.now}}
+	for _, who := range []policy.Principal{{}, policy.NewHolder("bob", policy.Certificate{Issuer: "aa", Serial: "02"}, policy.RoleClient, true)} {
+		refused("begin", errNotAdmin)(m.Begin(ctx, who, "web", web, 0))
+		refused("add", errNotAdmin)(m.Add(ctx, who, "web", i.ID, 0, one))
+		refused("finish", errNotAdmin)(m.Finish(ctx, who, "web", i.ID, web))
+		refused("export", errNotAdmin)(nil, m.Export(ctx, who, "web", never))
+	}
+	for _, name := range []string{"admin", "member", "root", "services"} {
+		refused(name, ErrBadRequest)(nil, m.Export(ctx, h.admin, name, never))
+	}
+	mixed, admins := *web, *web
+	key, err := ca.EncodeKey(h.issuers[policy.RoleAdmin].Signer)
+	h.check(err)
+	mixed.Key, admins.Key, admins.Chain = other.Key, string(key), string(ca.EncodeCertificates(h.issuers[policy.RoleAdmin].Certificate))
+	refused("another's key", ca.ErrBadChain)(m.Begin(ctx, h.admin, "new", &mixed, 0))
+	refused("the issuer of admins", ErrBadRequest)(m.Begin(ctx, h.admin, "new", &admins, 0))
+	refused("one key, two names", errImport)(m.Begin(ctx, h.admin, "new", web, 0))
+	refused("the name of a role", ErrAuthorityExists)(m.Begin(ctx, h.admin, "admin", web, 0))
+	refused("another id", errImport)(m.Add(ctx, h.admin, "web", "x", 0, one))
+	refused("a gap", errImport)(m.Add(ctx, h.admin, "web", i.ID, 1, one))
+	foreign, own := h.sign("other", "a.example"), h.sign("web", "a.example")
+	for what, r := range map[string]PortableRecord{
+		"foreign": {Serial: foreign.SerialNumber.Text(16), DER: foreign.Raw}, "another serial": {Serial: "1", DER: own.Raw}, "empty": {Serial: "1"},
+		"a path": {Serial: "../1", RevokedAt: h.now}, "removeFromCRL": {Serial: "1", RevokedAt: h.now, Reason: 8},
+	} {
+		refused(what, ErrBadRequest)(m.Add(ctx, h.admin, "web", i.ID, 0, []PortableRecord{r}))
+	}
+	_, err = m.Add(ctx, h.admin, "web", i.ID, 0, one)
+	h.check(err)
+	refused("another authority at the end", errImport)(m.Finish(ctx, h.admin, "web", i.ID, other))
+	h.issue("web", "client", "x", 0)
+	for _, to := range []Phase{Staged, Applied, Idle} {
+		_, err = h.Replace(ctx, h.admin, ReplaceStep{Name: "web", To: to})
+		h.check(err)
+	}
+	refused("a key that was replaced", errImport)(m.Begin(ctx, h.admin, "new", web, 0))
+	elsewhere := newHouse(t)
+	elsewhere.create("web")
+	refused("a name in use", ErrAuthorityExists)(elsewhere.Mover().Begin(ctx, h.admin, "web", web, 0))
+}
+
+// TestImportInterrupted: until the last record has come there is no authority and no list, and steps that are repeated count once.
+func TestImportInterrupted(t *testing.T) {
+	t.Parallel()
+	from, h, ctx := newHouse(t), newHouse(t), t.Context()
+	from.create("web")
+	p, _ := from.export("web")
+	p.ListNumber = 4095
+	records := []PortableRecord{{Serial: "00", RevokedAt: h.now}, {Serial: "0A", NotAfter: h.now}, {Serial: "0b", NotAfter: h.now}, {Serial: "B", NotAfter: h.now, RevokedAt: h.now}}
+	m := h.Mover()
+	i, err := m.Begin(ctx, h.admin, "web", p, 4)
+	h.check(err)
+	for range 2 {
+		_, err = m.Add(ctx, h.admin, "web", i.ID, 0, records[:2])
+		h.check(err)
+	}
+	if _, err := m.Finish(ctx, h.admin, "web", i.ID, p); !errors.Is(err, errImport) {
+		t.Errorf("half of an import ends: %v", err)
+	}
+	h.check(h.Maintain(ctx))
+	if _, err := h.RenewedList(ctx, "web"); !errors.Is(err, ErrNoSuchAuthority) || !strings.Contains(fault.From(err).Hint, "import") {
+		t.Errorf("the list of half an authority: %v", err)
+	}
+	n := h.moveIn("web", p, records)
+	if number, serials := h.revoked(n); number != 4096 || !slices.Equal(serials, []string{"0", "b"}) {
+		t.Errorf("list %d: %v", number, serials)
+	}
+	if _, err := h.Revoke(ctx, h.admin, RevokeRequest{Authority: "web", Serial: "10"}); !errors.Is(err, ErrNoSuchCertificate) {
+		t.Errorf("10 was taken for 0A: %v", err)
+	}
+	_, err = m.Begin(ctx, h.admin, "web", p, 1)
+	h.check(err)
+	if info, err := h.Describe(ctx, n); err != nil || info.Importing == nil {
+		t.Errorf("an import that adds is not shown: %v", err)
+	}
+}
+
+// TestCopyRevivesNothing: a copy takes back no revocation, keeps renewed certificates together, and does not let ended ones come back.
+func TestCopyRevivesNothing(t *testing.T) {
+	t.Parallel()
+	from, h, ctx := newHouse(t), newHouse(t), t.Context()
+	inner, err := from.Create(ctx, from.admin, CreateRequest{Name: "web", Mode: ModeInternal})
+	from.check(err)
+	ended := from.issue("web", "client", "ended", 0)
+	from.now = from.now.Add(100 * 24 * time.Hour)
+	h.now = from.now
+	first := from.issue("web", "client", "a", 0)
+	second := from.renew(first)
+	p, records := from.export("web")
+	n := h.moveIn("web", p, records)
+	if n.Mode != ModeExternal || !n.trusted().Equal(inner.trusted()) {
+		t.Errorf("its mode is %s, or its ca.pem has changed", n.Mode)
+	}
+	h.refuses("ended", h.renewal(ended, ended.key), ca.ErrPolicy)
+	third := h.renew(second)
+	h.moveIn("web", p, []PortableRecord{{Serial: first.SerialNumber.Text(16), RevokedAt: h.now, Reason: 1}})
+	h.moveIn("web", p, records)
+	for i, c := range []held{first, second, third} {
+		if s, err := h.Standing(ctx, n, c.SerialNumber); err != nil || s.RevokedAt.IsZero() {
+			t.Errorf("certificate %d of the line is good: %v", i, err)
+		}
+	}
+	_, err = h.End(ctx, h.admin, "web", false)
+	h.check(err)
+	p, records = h.export("web")
+	last := newHouse(t)
+	last.now = h.now
+	n = last.moveIn("web", p, records)
+	if _, serials := last.revoked(n); n.Ended == nil || len(serials) != 3 {
+		t.Errorf("ended at %v, revoked %v", n.Ended, serials)
+	}
+}
+
+// FuzzImportedRecord: a record is refused with a reason, or has nothing in it that would break a list.
+func FuzzImportedRecord(f *testing.F) {
+	src := ca.Source{Now: time.Unix(1e9, 0), Rand: rand.Reader}
+	own, err := NewBootstrap(src, 1)
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Add(own.Issuers[0].Certificate.Raw, own.Issuers[0].Certificate.SerialNumber.Bytes(), "")
+	f.Add([]byte{}, []byte{1}, "/CN=a\nb")
+	b := &importBatch{base: &base{o: Options{Now: func() time.Time { return src.Now }}}, own: own.Root, count: new(Import)}
+	f.Fuzz(func(t *testing.T, der, serial []byte, dn string) {
+		r, err := b.record(policy.Certificate{Serial: new(big.Int).SetBytes(serial).Text(16)}, &PortableRecord{DER: append([]byte(nil), der...), DN: dn, Renewable: true})
+		if err != nil && !errors.Is(err, ErrBadRequest) || err == nil && (*r.Renewable || strings.ContainsAny(r.DN, "\t\n\x1b")) {
+			t.Errorf("%+v, %v", r, err)
+		}
+	})
+}
+
+// TestImportedKeyIsKept: no records do not mean no holders, so an imported key goes only when an admin says so. Its successor is like any other.
+func TestImportedKeyIsKept(t *testing.T) {
+	t.Parallel()
+	from, h, ctx := newHouse(t), newHouse(t), t.Context()
+	from.create("web")
+	p, _ := from.export("web")
+	h.moveIn("web", p, nil)
+	for _, step := range []struct{ to, want Phase }{{Staged, Staged}, {Applied, Applied}, {Idle, Idle}, {Staged, Applied}} {
+		_, err := h.Replace(ctx, h.admin, ReplaceStep{Name: "web", To: step.to})
+		h.check(err)
+		n, err := h.Lookup(ctx, "web")
+		h.check(err)
+		h.check(h.advanceNamed(ctx, n))
+		if r, err := h.RotationOf(ctx, "web"); err != nil || r.Phase != step.want {
+			t.Fatalf("after the step to %q: %+v, %v, want %q", step.to, r, err, step.want)
+		}
+	}
+}

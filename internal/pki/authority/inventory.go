@@ -1,0 +1,314 @@
+package authority
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"slices"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// Credential is something that gives its holder access now. It contains no secret.
+type Credential struct {
+	ID        string    `json:"id"` // the argument of `holdfast credential revoke`
+	Kind      string    `json:"kind"`
+	Subject   string    `json:"subject,omitempty"`
+	Authority string    `json:"authority,omitempty"`
+	Via       string    `json:"obtained,omitempty"` // of a certificate: admin, host, grant, oidc, acme or swarm
+	Created   time.Time `json:"created,omitzero"`
+	By        string    `json:"by,omitempty"`
+	Parent    string    `json:"parent,omitempty"` // ISSUER/SERIAL of the certificate that has created it
+	Expires   time.Time `json:"expires,omitzero"`
+	LastUsed  time.Time `json:"lastUsed,omitzero"`
+	Renewable bool      `json:"renewable,omitempty"`
+	Member    string    `json:"member,omitempty"` // on whose host it is
+	Serial    string    `json:"serial,omitempty"` // of the admin certificate of a standby
+	Shared    bool      `json:"shared,omitempty"` // every member can read its secret
+}
+
+// CredentialKinds lists the kinds of credentials. Certificates of the cluster's own issuers have the
+// name of their issuer as their kind.
+func CredentialKinds() []string {
+	return []string{
+		"admin", "client", "agent", "kms", kindCertificate, kindJoinToken, kindRequestToken, kindClientGrant, kindCFSSLKey, kindOIDCGrant,
+		"acme-account", "acme-key", "standby",
+	}
+}
+
+const (
+	kindCertificate  = "certificate" // of a named CA
+	kindJoinToken    = "join-token"
+	kindRequestToken = "request-token"
+	kindClientGrant  = "client-grant"
+	kindCFSSLKey     = "cfssl-key"
+	kindOIDCGrant    = "oidc-grant"
+)
+
+// CredentialRows are the rows of SpaceCA with credentials of some kinds.
+type CredentialRows struct {
+	Prefix string // ends with a slash
+	Kinds  []string
+	Shared bool // some of them are Credential.Shared
+	// Read describes the row whose key ends with name. It returns nil if the row gives no access.
+	Read func(ctx context.Context, name string, value []byte) (*Credential, error)
+}
+
+// span returns the keys of the rows, without those before from.
+func (r CredentialRows) span(from string) storage.Span {
+	return storage.Span{Start: []byte(max(r.Prefix, from)), End: []byte(strings.TrimSuffix(r.Prefix, "/") + "0")}
+}
+
+// CredentialQuery selects credentials. The zero value selects all but the certificates of named CAs.
+type CredentialQuery struct {
+	Kind   string
+	By     string   // the name of the creator
+	Admins []string // serial numbers of admin certificates: one of them, or a renewal, is the creator
+	Shared bool     // only those that are Credential.Shared
+	From   string   // CredentialPage.Next
+}
+
+// CredentialPage is a page of credentials. It can be empty although Next is not.
+type CredentialPage struct {
+	Credentials []Credential `json:"credentials"`
+	Next        string       `json:"next,omitempty"`
+}
+
+// inventory lists everything that gives access.
+type inventory struct {
+	*base
+	own       *ownIssuers
+	directory *directory
+	records   *records
+	uses      *uses
+}
+
+// Credentials returns a page of credentials.
+func (in *inventory) Credentials(ctx context.Context, q CredentialQuery) (*CredentialPage, error) {
+	if q.Kind != "" && !slices.Contains(CredentialKinds(), q.Kind) {
+		return nil, ErrBadRequest.WithHint("the kinds of credentials are %s", strings.Join(CredentialKinds(), ", "))
+	}
+	sources, err := in.sources(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	created, err := in.createdBy(ctx, q)
+	if err != nil {
+		return nil, err
+	}
+	out, seen := &CredentialPage{Credentials: []Credential{}}, 0
+	for _, rows := range sources {
+		span := rows.span(q.From)
+		if string(span.Start) >= string(span.End) {
+			continue
+		}
+		err := in.scan(ctx, span, seen > 0, func(kv *mvcc.KV) error {
+			if seen++; seen > searchPage || len(out.Credentials) == scanPage {
+				out.Next = string(kv.Key)
+				return errStop
+			}
+			c, err := rows.Read(ctx, string(kv.Key[len(rows.Prefix):]), kv.Value)
+			if err != nil || c == nil || q.Kind != "" && c.Kind != q.Kind || q.Shared && !c.Shared {
+				return err
+			}
+			if ok, err := created(c); err != nil || !ok {
+				return err
+			}
+			used, err := in.uses.lastUse(ctx, string(kv.Key))
+			if used.After(c.LastUsed) {
+				c.LastUsed = used
+			}
+			out.Credentials = append(out.Credentials, *c)
+			return err
+		})
+		if errors.Is(err, errStop) {
+			break
+		}
+		if err != nil {
+			return nil, err
+		}
+	}
+	return out, nil
+}
+
+// sources returns the rows that can have what a query selects, in the order of their keys.
+func (in *inventory) sources(ctx context.Context, q CredentialQuery) ([]CredentialRows, error) {
+	all := append(slices.Clone(in.o.Credentials),
+		CredentialRows{Prefix: grantPrefix, Kinds: []string{kindRequestToken, kindClientGrant, kindCFSSLKey, kindOIDCGrant}, Shared: true, Read: in.readGrant},
+		CredentialRows{Prefix: tokenPrefix, Kinds: []string{kindJoinToken}, Read: in.readJoinToken},
+	)
+	current, err := in.directory.all(ctx, true)
+	if err != nil {
+		return nil, err
+	}
+	for _, n := range current {
+		unasked := n.Mode != ModeRole && q.Kind == "" && q.By == "" && len(q.Admins) == 0
+		if q.Shared || unasked || n.Name != n.successor() || n.Mode == ModeRoot || n.role == policy.RoleMember || n.Certificate() == nil {
+			continue
+		}
+		generations, err := in.directory.revocable(ctx, n)
+		if err != nil {
+			return nil, err
+		}
+		for _, g := range generations {
+			all = append(all, in.certificates(n, g))
+		}
+	}
+	all = slices.DeleteFunc(all, func(r CredentialRows) bool {
+		return q.Kind != "" && !slices.Contains(r.Kinds, q.Kind) || q.Shared && !r.Shared
+	})
+	slices.SortStableFunc(all, func(a, b CredentialRows) int { return cmp.Compare(a.Prefix, b.Prefix) })
+	return slices.CompactFunc(all, func(a, b CredentialRows) bool { return a.Prefix == b.Prefix }), nil
+}
+
+// certificates returns the rows of what one generation of the CA n has issued.
+func (in *inventory) certificates(n, generation *Named) CredentialRows {
+	issuer, kind := ca.KeyDigest(generation.Certificate()), kindCertificate
+	if n.Mode == ModeRole {
+		kind = n.Name
+	}
+	read := func(ctx context.Context, serial string, value []byte) (*Credential, error) {
+		name, r := policy.Certificate{Issuer: issuer, Serial: serial}, new(issuedRecord)
+		if err := decodeRecord(&mvcc.KV{Key: issuedKey(issuer, serial), Value: value}, r); err != nil {
+			return nil, err
+		}
+		renewable := n.certify && n.Ended == nil && r.renewable(n) && !in.o.Now().After(n.Policy.RenewableUntil(r.NotAfter))
+		if renewable && r.Grant != "" {
+			var err error
+			if renewable, err = in.grantRenews(ctx, r.Grant); err != nil {
+				return nil, err
+			}
+		}
+		if in.o.Now().After(r.NotAfter) || generation.keyless { // it counts only if it is the one that its holder would renew
+			if !renewable {
+				return nil, nil
+			}
+			line, err := in.records.line(ctx, lineOf(name, r), true)
+			if err != nil || line.Ended || len(line.Live) > 0 && line.Live[len(line.Live)-1].Serial != serial {
+				return nil, err
+			}
+		}
+		if revoked, err := in.look(ctx, state.RevokedKey(name), true); err != nil || revoked != nil {
+			return nil, err
+		}
+		c := &Credential{
+			ID: kindCertificate + "/" + n.Name + "/" + serial, Kind: kind, Subject: cmp.Or(r.Subject, strings.Join(r.Hosts, ",")), Authority: n.Name, Via: r.via(),
+			Created: r.NotBefore, By: r.By, Parent: r.Parent, Expires: r.NotAfter, Renewable: renewable,
+		}
+		if r.By == in.o.System.String() {
+			c.Via, c.Member = viaHost, r.Member
+		}
+		return c, nil
+	}
+	return CredentialRows{Prefix: string(issuedKey(issuer, "")), Kinds: []string{kind}, Read: read}
+}
+
+// grantRenews reports whether the certificates that were issued with a grant are still renewed.
+func (in *inventory) grantRenews(ctx context.Context, id string) (bool, error) {
+	kv, err := in.look(ctx, grantKey(id), true)
+	if err != nil || kv == nil {
+		return false, err
+	}
+	g, err := parseGrant(kv)
+	return err == nil && g.Revoked == nil, err
+}
+
+func (in *inventory) readGrant(ctx context.Context, id string, value []byte) (*Credential, error) {
+	g, err := parseGrant(&mvcc.KV{Key: grantKey(id), Value: value})
+	if err != nil || !g.open(in.o.Now()) {
+		return nil, err
+	}
+	c := &Credential{
+		ID: "grant/" + id, Kind: kindRequestToken, Subject: g.To, Authority: g.Authority, Created: g.Created, By: g.By, Parent: g.Parent, Expires: g.Expires,
+	}
+	secret := grantTokenKey(id)
+	switch {
+	case g.Client:
+		c.Kind = kindClientGrant
+		return c, nil
+	case g.OIDC != nil:
+		c.Kind = kindOIDCGrant
+		return c, nil
+	case g.CFSSL:
+		c.Kind, c.Shared, secret = kindCFSSLKey, true, []byte(authKeyPrefix+id)
+	}
+	if kv, err := in.look(ctx, secret, true); err != nil || kv == nil { // a restore deletes it
+		return nil, err
+	}
+	return c, nil
+}
+
+func (in *inventory) readJoinToken(_ context.Context, id string, value []byte) (*Credential, error) {
+	if strings.Contains(id, "/") { // the secret of a grant
+		return nil, nil
+	}
+	var r tokenRecord
+	if err := decodeRecord(&mvcc.KV{Key: []byte(tokenPrefix + id), Value: value}, &r); err != nil || in.o.Now().After(r.Expires) {
+		return nil, err
+	}
+	return &Credential{
+		ID: kindJoinToken + "/" + id, Kind: kindJoinToken, Created: r.Created, By: r.By, Parent: r.Parent, Expires: r.Expires, LastUsed: r.Used, Member: r.Member,
+	}, nil
+}
+
+// createdBy returns the test for the creator that a query names.
+func (in *inventory) createdBy(ctx context.Context, q CredentialQuery) (func(*Credential) (bool, error), error) {
+	if len(q.Admins) == 0 {
+		return func(c *Credential) (bool, error) { return q.By == "" || c.By == q.By, nil }, nil
+	}
+	issuers, err := in.directory.revocable(ctx, in.own.roleNamed(Roles()[policy.RoleAdmin]))
+	if err != nil {
+		return nil, err
+	}
+	lines, names := map[string]bool{}, map[string]bool{}
+	for _, n := range issuers {
+		for _, serial := range q.Admins {
+			c := policy.Certificate{Issuer: ca.KeyDigest(n.Certificate()), Serial: serial}
+			r, err := in.records.issued(ctx, c, true)
+			if err == nil {
+				lines[lineOf(c, r)], names[r.Subject] = true, true
+			} else if !errors.Is(err, ErrNoSuchCertificate) {
+				return nil, err
+			}
+		}
+	}
+	parents := map[string]bool{}
+	return func(c *Credential) (bool, error) {
+		if c.Parent == "" { // an earlier release has recorded only the name
+			return names[c.By] && c.Via != viaGrant && c.Via != viaOIDC, nil
+		}
+		if is, known := parents[c.Parent]; known {
+			return is, nil
+		}
+		r, err := in.records.issued(ctx, parseName(c.Parent), true)
+		if errors.Is(err, ErrNoSuchCertificate) {
+			r, err = new(issuedRecord), nil
+		}
+		if err != nil {
+			return false, err
+		}
+		parents[c.Parent] = lines[lineOf(parseName(c.Parent), r)]
+		return parents[c.Parent], nil
+	}, nil
+}
+
+// shared lists the credentials whose secret every member can read, as far as this member has applied.
+func (in *inventory) shared(ctx context.Context) (list []Credential, err error) {
+	sources, err := in.sources(ctx, CredentialQuery{Shared: true})
+	for _, rows := range sources {
+		err = errors.Join(err, in.scan(ctx, rows.span(""), true, func(kv *mvcc.KV) error {
+			c, err := rows.Read(ctx, string(kv.Key[len(rows.Prefix):]), kv.Value)
+			if c != nil && c.Shared {
+				list = append(list, *c)
+			}
+			return err
+		}))
+	}
+	return list, err
+}

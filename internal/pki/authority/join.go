@@ -1,0 +1,404 @@
+package authority
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strconv"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// tokenRecord is the row of one join token.
+type tokenRecord struct {
+	Hash    []byte    `json:"hash"`
+	Expires time.Time `json:"expires"`
+	By      string    `json:"by"`
+	Parent  string    `json:"parent,omitempty"` // ISSUER/SERIAL of the certificate of By
+	Created time.Time `json:"created,omitzero"`
+	Used    time.Time `json:"used,omitzero"`
+	Key     []byte    `json:"key,omitempty"`    // SHA-256 of the public key that used it
+	Member  string    `json:"member,omitempty"` // the member that joined with it
+	// Silent are the members that did not answer when the token was made. Nil: an earlier version made it, which did not ask.
+	Silent []string `json:"silent"`
+}
+
+// joining makes join tokens, and admits the members that come with one.
+type joining struct {
+	*base
+	own     *ownIssuers
+	members *memberCertificates
+}
+
+// CreateToken makes a join token that is valid for life. The cluster stores only its hash.
+func (j *joining) CreateToken(ctx context.Context, who policy.Principal, life time.Duration) (ca.Token, error) {
+	if err := j.mayAdminister(who, actionToken); err != nil {
+		return ca.Token{}, err
+	}
+	root := j.own.Root()
+	if root == nil {
+		return ca.Token{}, ErrNoAuthority
+	}
+	if life <= 0 || life > 30*24*time.Hour {
+		return ca.Token{}, ErrBadRequest.WithHint("the lifetime of a token is between a second and 30 days")
+	}
+	token, err := ca.NewToken(j.o.Rand, ca.RootDigest(root), j.o.Endpoints())
+	if err != nil {
+		return ca.Token{}, err
+	}
+	hash := token.Hash()
+	data, err := json.Marshal(tokenRecord{Hash: hash[:], Expires: j.o.Now().Add(life), By: who.String(), Parent: ParentOf(who), Created: j.o.Now().UTC().Truncate(time.Second), Silent: j.silent()})
+	if err != nil {
+		return ca.Token{}, err
+	}
+	if err := j.o.Core.RecordControl(who, actionToken, token.String()); err != nil {
+		return ca.Token{}, err
+	}
+	if _, err := j.o.Core.Put(ctx, j.o.System, &state.Put{Space: mvcc.SpaceCA, Key: tokenKey(token.ID), Value: data}); err != nil {
+		return ca.Token{}, err
+	}
+	j.o.Log.Info("created a join token", "token", token, "by", who.String(), "expires", j.o.Now().Add(life))
+	return token, nil
+}
+
+// ErrNoSuchToken is returned for the ID of a join token that does not exist.
+var ErrNoSuchToken = fault.New(fault.NotFound, "there is no such join token")
+
+// RevokeToken makes a join token expire now. A member that has joined with it stays.
+func (j *joining) RevokeToken(ctx context.Context, who policy.Principal, id string) error {
+	if err := j.Administer(who, "join token revoke", id); err != nil {
+		return err
+	}
+	number, err := strconv.ParseUint(id, 16, 64)
+	for err == nil {
+		kv, err := j.kv(ctx, tokenKey(number))
+		if err != nil {
+			return err
+		}
+		if kv == nil {
+			break
+		}
+		var record tokenRecord
+		if err := decodeRecord(kv, &record); err != nil {
+			return err
+		}
+		record.Expires = time.Unix(0, 0).UTC() // in the past by every member's clock
+		if done, err := j.replace(ctx, kv.Key, kv.ModRevision, record); err != nil || done {
+			return err
+		}
+	}
+	return ErrNoSuchToken.WithHint("see: holdfast credential list --kind join-token")
+}
+
+// JoinRequest is the request of a new member.
+type JoinRequest struct {
+	Token    string   `json:"token"`
+	Name     string   `json:"name"`
+	PeerURLs []string `json:"peerURLs"`
+	Hosts    []string `json:"hosts"`   // names and addresses for its certificate
+	PeerCSR  []byte   `json:"peerCSR"` // DER
+	ServeCSR []byte   `json:"serveCSR"`
+}
+
+// JoinAnswer is the answer to a JoinRequest.
+type JoinAnswer struct {
+	Cluster uint64            `json:"cluster,string"`
+	Member  uint64            `json:"member,string"`
+	Members []JoinMember      `json:"members"`
+	Root    []byte            `json:"root"`    // DER
+	Issuers map[string][]byte `json:"issuers"` // DER by role
+	Peer    [][]byte          `json:"peer"`    // DER chain, leaf first
+	Serve   [][]byte          `json:"serve"`
+	Secret  []byte            `json:"secret"` // the cluster secret
+	Level   uint32            `json:"level"`
+	Retired [][]byte          `json:"retired,omitempty"` // DER: roots that were replaced, and issuers below them
+}
+
+// JoinMember is one member in a JoinAnswer.
+type JoinMember struct {
+	ID         uint64   `json:"id,string"`
+	Name       string   `json:"name"`
+	PeerURLs   []string `json:"peerURLs"`
+	ClientURLs []string `json:"clientURLs"`
+	Learner    bool     `json:"learner"`
+}
+
+// Admit admits a new member. It binds the token to the request's key, adds the member as a learner, issues its certificates and returns
+// the cluster secret. A request with the same key can be repeated, for example after a lost answer.
+func (j *joining) Admit(ctx context.Context, r JoinRequest) (*JoinAnswer, error) {
+	token, err := ca.ParseToken(r.Token)
+	if err != nil {
+		Show(ctx, "malformed join token", false)
+		return nil, ErrBadToken
+	}
+	Show(ctx, token.String(), false)
+	peer, err := ca.ParseRequest(r.PeerCSR)
+	if err != nil {
+		return nil, ErrBadRequest.WithHint("%v", err)
+	}
+	serve, err := ca.ParseRequest(r.ServeCSR)
+	if err != nil {
+		return nil, ErrBadRequest.WithHint("%v", err)
+	}
+	if err := checkJoin(r); err != nil {
+		return nil, err
+	}
+	sum := sha256.Sum256(peer.RawSubjectPublicKeyInfo)
+	record, err := j.claim(ctx, token, sum)
+	if err != nil {
+		return nil, err
+	}
+	member, members, err := j.addOnce(ctx, r, token, record)
+	if err != nil {
+		return nil, err
+	}
+	return j.answerJoin(ctx, r, member, members, peer, serve)
+}
+
+func checkJoin(r JoinRequest) error {
+	if len(r.PeerURLs) == 0 || len(r.PeerURLs) > 8 || len(r.Hosts) > 32 || r.Name == "" || len(r.Name) > 255 {
+		return ErrBadRequest.WithHint("a joining member needs a name, 1 to 8 peer URLs and at most 32 host names")
+	}
+	for _, p := range r.PeerURLs {
+		u, err := url.Parse(p)
+		if err != nil || u.Scheme != "https" || u.Host == "" || u.Path != "" || u.User != nil {
+			return ErrBadRequest.WithHint("peer URL %q: expected https://HOST:PORT", p)
+		}
+	}
+	return nil
+}
+
+// claim binds the token to a key, unless it is already bound to that key.
+func (j *joining) claim(ctx context.Context, token ca.Token, key [sha256.Size]byte) (*tokenRecord, error) {
+	for {
+		kv, err := j.kv(ctx, tokenKey(token.ID))
+		if err != nil {
+			return nil, err
+		}
+		if kv == nil {
+			return nil, ErrBadToken
+		}
+		var record tokenRecord
+		if err := json.Unmarshal(kv.Value, &record); err != nil || len(record.Hash) != sha256.Size {
+			return nil, fmt.Errorf("the row of %v: %w", token, errors.Join(err, ErrBadToken))
+		}
+		genuine := token.Matches([sha256.Size]byte(record.Hash))
+		if Show(ctx, token.String(), genuine); !genuine || j.o.Now().After(record.Expires) {
+			return nil, ErrBadToken
+		}
+		if record.Key != nil {
+			if !bytes.Equal(record.Key, key[:]) {
+				return nil, ErrBadToken
+			}
+			return &record, nil
+		}
+		record.Key, record.Used = key[:], j.o.Now().UTC().Truncate(time.Second)
+		// A joining member has no certificate yet, so the audit record names the key of its future certificate.
+		if err := j.o.Core.RecordControl(policy.Principal{}, actionAdmit, fmt.Sprintf("%v for the key %x", token, key)); err != nil {
+			return nil, err
+		}
+		done, err := j.replace(ctx, tokenKey(token.ID), kv.ModRevision, record)
+		if err != nil {
+			return nil, err
+		}
+		if done {
+			return &record, nil
+		}
+	}
+}
+
+// replace writes a row if it has not changed since it was read.
+func (j *joining) replace(ctx context.Context, key []byte, revision int64, v any) (bool, error) {
+	data, err := json.Marshal(v)
+	if err != nil {
+		return false, err
+	}
+	same := absent(key)
+	same.Target, same.Number = state.CompareMod, revision
+	res, err := j.o.Core.Txn(ctx, j.o.System, &state.Txn{
+		Space: mvcc.SpaceCA, Compare: []state.Compare{same},
+		Success: []state.Op{{Put: &state.Put{Space: mvcc.SpaceCA, Key: key, Value: data}}},
+	}, false)
+	if err != nil {
+		return false, err
+	}
+	return res.Succeeded, nil
+}
+
+// addOnce adds the member, or returns the one that was added before with this token. A token adds only one member, even if its holder sends
+// several requests at the same time.
+func (j *joining) addOnce(ctx context.Context, r JoinRequest, token ca.Token, record *tokenRecord) (state.Member, []state.Member, error) {
+	members, err := j.o.Core.Members(ctx, j.o.System, true)
+	if err != nil {
+		return state.Member{}, nil, err
+	}
+	if record.Member != "" {
+		return madeBy(record, members)
+	}
+	added, found, err := j.orphan(ctx, r, members)
+	if err != nil {
+		return state.Member{}, nil, err
+	}
+	if !found {
+		var replaces bool
+		added, members, replaces, err = j.o.Core.ReplaceMember(ctx, j.o.System, record.nameToReplace(r.Name, members), r.PeerURLs)
+		if err == nil && !replaces {
+			added, members, err = j.o.Core.MemberAdd(ctx, j.o.System, r.PeerURLs, true)
+		}
+		if err != nil {
+			return state.Member{}, nil, adviseSilent(adviseTaken(err, r, members), r, j.o.Core.Silent())
+		}
+	}
+	first, err := j.recordMember(ctx, token, record, added.ID)
+	if err != nil {
+		return state.Member{}, nil, err
+	}
+	if !first {
+		if !found && record.Member != memberName(added.ID) {
+			if _, err := j.o.Core.MemberRemove(ctx, j.o.System, added.ID); err != nil {
+				return state.Member{}, nil, err
+			}
+		}
+		if members, err = j.o.Core.Members(ctx, j.o.System, true); err != nil {
+			return state.Member{}, nil, err
+		}
+		return madeBy(record, members)
+	}
+	j.o.Log.Info("admitted a member for a join token", "token", token, "member", record.Member, "peer-urls", r.PeerURLs)
+	return added, members, nil
+}
+
+// adviseTaken adds advice if another member already has the addresses of the new one. Usually that is the same host, which has lost its
+// disk.
+func adviseTaken(err error, r JoinRequest, members []state.Member) error {
+	if !errors.Is(err, state.ErrPeerURLExists) {
+		return err
+	}
+	i := slices.IndexFunc(members, func(m state.Member) bool {
+		return slices.ContainsFunc(m.PeerURLs, func(u string) bool { return slices.Contains(r.PeerURLs, u) })
+	})
+	if i < 0 {
+		return err // it was removed meanwhile
+	}
+	return state.ErrPeerURLExists.WithHint("member %x is listed with this peer URL, and answers or has never started. If it is lost for good, remove it with "+
+		"`holdfast ctl member remove %x` and start again; otherwise this member needs another address", members[i].ID, members[i].ID)
+}
+
+func memberName(id uint64) string { return fmt.Sprintf("%016x", id) }
+
+// madeBy returns the member that was added with a token.
+func madeBy(record *tokenRecord, members []state.Member) (state.Member, []state.Member, error) {
+	for _, m := range members {
+		if memberName(m.ID) == record.Member {
+			return m, members, nil
+		}
+	}
+	return state.Member{}, nil, ErrBadToken.WithHint("the member that joined with this token has been removed; create another token")
+}
+
+// orphan finds a member with the same addresses that an earlier, interrupted attempt has added. A member that has a name, or that is
+// recorded in a token's row, is not an orphan.
+func (j *joining) orphan(ctx context.Context, r JoinRequest, members []state.Member) (state.Member, bool, error) {
+	i := slices.IndexFunc(members, func(m state.Member) bool { return m.Name == "" && sameURLs(m.PeerURLs, r.PeerURLs) })
+	if i < 0 {
+		return state.Member{}, false, nil
+	}
+	page, err := j.o.Core.Range(ctx, j.o.System, core.RangeRequest{
+		Space: mvcc.SpaceCA, Query: mvcc.Query{Span: storage.Span{Start: []byte(tokenPrefix), End: []byte(tokenEnd)}, NoCount: true},
+	})
+	if err != nil {
+		return state.Member{}, false, err
+	}
+	for _, kv := range page.KVs {
+		var other tokenRecord
+		if err := json.Unmarshal(kv.Value, &other); err != nil {
+			return state.Member{}, false, fmt.Errorf("the row %s: %w", kv.Key, err)
+		}
+		if other.Member == memberName(members[i].ID) {
+			return state.Member{}, false, ErrBadToken.WithHint("member %s has these peer URLs, was added with another token and has never started. Remove it first (`holdfast ctl member remove %s`), or join with that token", other.Member, other.Member)
+		}
+	}
+	return members[i], true, nil
+}
+
+// recordMember stores member in the token's row. If the row already has a member, first is false and record is the present row.
+func (j *joining) recordMember(ctx context.Context, token ca.Token, record *tokenRecord, member uint64) (first bool, err error) {
+	for {
+		kv, err := j.kv(ctx, tokenKey(token.ID))
+		if err != nil {
+			return false, err
+		}
+		if kv == nil {
+			return false, ErrBadToken
+		}
+		var now tokenRecord
+		if err := json.Unmarshal(kv.Value, &now); err != nil {
+			return false, fmt.Errorf("the row of %v: %w", token, err)
+		}
+		if *record = now; now.Member != "" {
+			return false, nil
+		}
+		record.Member = memberName(member)
+		if done, err := j.replace(ctx, tokenKey(token.ID), kv.ModRevision, record); done || err != nil {
+			return done, err
+		}
+	}
+}
+
+func sameURLs(a, b []string) bool {
+	x, y := slices.Sorted(slices.Values(a)), slices.Sorted(slices.Values(b))
+	return slices.Equal(x, y)
+}
+
+// answerJoin issues the member's certificates and builds the answer.
+func (j *joining) answerJoin(ctx context.Context, r JoinRequest, m state.Member, members []state.Member, peer, serve *x509.CertificateRequest) (*JoinAnswer, error) {
+	answer := &JoinAnswer{Cluster: j.o.Cluster, Member: m.ID, Secret: j.o.Secret(), Issuers: map[string][]byte{}}
+	chain, err := j.members.issueTo(ctx, j.o.System, m.ID, ca.Request{Profile: ca.PeerProfile, CommonName: r.Name, Hosts: r.Hosts, Cluster: j.o.Cluster, Member: m.ID, Key: peer.PublicKey})
+	if err != nil {
+		return nil, err
+	}
+	answer.Peer = ders(chain)
+	if chain, err = j.members.issueTo(ctx, j.o.System, m.ID, ca.Request{Profile: ca.ServerProfile, CommonName: r.Name, Hosts: r.Hosts, Key: serve.PublicKey}); err != nil {
+		return nil, err
+	}
+	answer.Serve = ders(chain)
+	t := j.own.Trusted()
+	answer.Root, answer.Retired = t.Signs.Root.Raw, ders(t.Retired)
+	for _, root := range t.Roots()[1:] { // the token may name it
+		answer.Retired = append(answer.Retired, root.Raw)
+	}
+	names := Roles()
+	for role, cert := range j.own.Issuers() {
+		answer.Issuers[names[role]] = cert.Raw
+	}
+	for _, o := range members {
+		answer.Members = append(answer.Members, JoinMember{ID: o.ID, Name: o.Name, PeerURLs: o.PeerURLs, ClientURLs: o.ClientURLs, Learner: o.Learner})
+	}
+	status, err := j.o.Core.Status(ctx, j.o.System)
+	if err != nil {
+		return nil, err
+	}
+	answer.Level = status.FeatureLevel
+	return answer, nil
+}
+
+func ders(chain []*x509.Certificate) [][]byte {
+	var out [][]byte
+	for _, c := range chain {
+		out = append(out, c.Raw)
+	}
+	return out
+}

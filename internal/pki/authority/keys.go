@@ -1,0 +1,344 @@
+package authority
+
+import (
+	"context"
+	"crypto/x509"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"slices"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// KeysOptions configure Keys; all but Secrets are required.
+type KeysOptions struct {
+	Core    *core.Core
+	Secrets Secrets          // nil: the cluster has no cluster secret, and Keys refuses everything
+	System  policy.Principal // the cluster itself, which reads and writes the rows
+	Cluster uint64
+	Now     func() time.Time
+	Rand    io.Reader
+	Log     *slog.Logger
+	// Certify issues a certificate of the role kms.
+	Certify func(ctx context.Context, who policy.Principal, r EnrolRequest) (EnrolAnswer, error)
+}
+
+// Keys encrypts and decrypts for clients that never get the key; `holdfast kms` uses it for Kubernetes' KMS v2. A key encryption key never
+// leaves the members; it is replicated in sealed form. Keys are never removed and their ids never reused, so every ciphertext can be
+// decrypted as long as the cluster exists. The current key changes only through the log. A client with the role kms may use keys and renew
+// its own certificate, and nothing else. docs/formats/kms.md describes the rows and the ciphertext. Keys is safe for concurrent use.
+type Keys struct{ o KeysOptions }
+
+// NewKeys returns the key service of one member.
+func NewKeys(o KeysOptions) *Keys { return &Keys{o: o} }
+
+// KeyStatus describes the current key.
+type KeyStatus struct {
+	KeyID   string    `json:"keyID"`
+	Number  int       `json:"number"`
+	Created time.Time `json:"created"`
+}
+
+// Sealed is a ciphertext and the id of its key.
+type Sealed struct {
+	KeyID      string `json:"keyID"`
+	Ciphertext []byte `json:"ciphertext"`
+}
+
+// EnrolRequest asks for a certificate of the role kms. The CSR is DER; only its key is used.
+type EnrolRequest struct {
+	Name string `json:"name,omitempty"`
+	CSR  []byte `json:"csr"`
+}
+
+// EnrolAnswer is the answer to an EnrolRequest.
+type EnrolAnswer struct {
+	Chain     [][]byte `json:"chain"`            // DER, leaf first
+	Root      []byte   `json:"root"`             // DER: the CA to trust
+	Others    [][]byte `json:"others,omitempty"` // DER: to be trusted too, while the root is replaced
+	Endpoints []string `json:"endpoints"`
+	Renew     *Origin  `json:"renew,omitempty"`
+}
+
+// PEM returns the contents of the holder's certificate file and CA bundle.
+func (a *EnrolAnswer) PEM() (chain, roots []byte, err error) {
+	var certs []*x509.Certificate
+	for _, der := range slices.Concat(a.Chain, [][]byte{a.Root}, a.Others) {
+		cert, err := x509.ParseCertificate(der)
+		if err != nil {
+			return nil, nil, err
+		}
+		certs = append(certs, cert)
+	}
+	return ca.EncodeCertificates(certs[:len(a.Chain)]...), ca.EncodeCertificates(certs[len(a.Chain):]...), nil
+}
+
+// The errors of the key management.
+var (
+	errNoKeys     = fault.New(fault.Unsupported, "this cluster keeps no keys for others").WithHint("start it with `holdfast server`: under `holdfast etcd` members do not prove who they are")
+	errUnknownKey = fault.New(fault.NotFound, "the key id is not one of this cluster")
+	errNotAllowed = fault.New(fault.Denied, "permission denied")
+	errRevoked    = fault.New(fault.Denied, "certificate is revoked")
+)
+
+const (
+	keyPurpose  = "kms key"
+	keyPrefix   = "secret/kms/"
+	currentRow  = "kms/current"
+	rotateTries = 5
+)
+
+// Actions in the audit record.
+const (
+	actionStatus  = "kms status"
+	actionEncrypt = "kms encrypt"
+	actionDecrypt = "kms decrypt"
+	actionRotate  = "kms key rotate"
+	actionEnrol   = "kms certificate issue"
+)
+
+// currentKey is the row that names the current key.
+type currentKey struct {
+	ID      string    `json:"id"`
+	Number  int       `json:"number"` // 1, 2, 3 …: it only grows, so that ids are never reused
+	Created time.Time `json:"created"`
+}
+
+func keyRow(id string) []byte { return []byte(keyPrefix + id) }
+
+// mayUse returns an error unless who may use keys: the role kms and admins may, but not with a revoked certificate.
+func (s *Keys) mayUse(who policy.Principal, action string) error {
+	err := error(nil)
+	switch cert, ok := who.Certificate(); {
+	case !who.IsAdmin() && (who.Kind() != policy.Holder || who.Role() != policy.RoleKMS):
+		err = errNotAllowed.WithHint("the key management answers certificates of the role kms: `holdfast kms enroll`")
+	case ok:
+		if err := s.o.Core.CheckTrust(who); err != nil {
+			return err
+		}
+		revoked, failure := s.o.Core.Revoked(cert)
+		if failure != nil {
+			return failure
+		}
+		if revoked {
+			err = errRevoked
+		}
+	}
+	if err != nil {
+		s.o.Core.RecordRefusal(who, action, err)
+		return err
+	}
+	if s.o.Secrets == nil {
+		return errNoKeys
+	}
+	return nil
+}
+
+// mayAdminister returns an error unless who is an admin.
+func (s *Keys) mayAdminister(who policy.Principal, action string) error {
+	if !who.IsAdmin() {
+		s.o.Core.RecordRefusal(who, action, errNotAllowed)
+		return errNotAllowed
+	}
+	return s.mayUse(who, action)
+}
+
+// row reads one row of SpaceCA; nil if there is none.
+func (s *Keys) row(ctx context.Context, key []byte, serializable bool) (*mvcc.KV, error) {
+	page, err := s.o.Core.Range(ctx, s.o.System, core.RangeRequest{
+		Space: mvcc.SpaceCA, Serializable: serializable, Query: mvcc.Query{Span: storage.KeySpan(key), Limit: 1, NoCount: true},
+	})
+	if err != nil || len(page.KVs) == 0 {
+		return nil, err
+	}
+	return &page.KVs[0], nil
+}
+
+// current returns the current key and its row, with a linearizable read. It creates the first key.
+func (s *Keys) current(ctx context.Context) (currentKey, *mvcc.KV, error) {
+	for {
+		kv, err := s.row(ctx, []byte(currentRow), false)
+		if err != nil {
+			return currentKey{}, nil, err
+		}
+		if kv == nil {
+			if _, err := s.replace(ctx, currentKey{}, nil); err != nil {
+				return currentKey{}, nil, err
+			}
+			continue // read the new key: it is ours, or another member was faster
+		}
+		var c currentKey
+		if err := json.Unmarshal(kv.Value, &c); err != nil {
+			return currentKey{}, nil, fmt.Errorf("the row %s: %w", currentRow, err)
+		}
+		return c, kv, nil
+	}
+}
+
+// replace creates a new current key if former is still the current one. Otherwise done is false.
+func (s *Keys) replace(ctx context.Context, former currentKey, row *mvcc.KV) (done bool, err error) {
+	var random [keySize + 8]byte
+	if _, err := io.ReadFull(s.o.Rand, random[:]); err != nil {
+		return false, err
+	}
+	next := currentKey{Number: former.Number + 1, Created: s.o.Now().UTC().Truncate(time.Second)}
+	next.ID = fmt.Sprintf("holdfast-%016x-%d-%s", s.o.Cluster, next.Number, hex.EncodeToString(random[keySize:]))
+	sealed, err := s.o.Secrets.Seal(keyPurpose, string(keyRow(next.ID)), random[:keySize])
+	clear(random[:keySize])
+	if err != nil {
+		return false, err
+	}
+	value, err := json.Marshal(next)
+	if err != nil {
+		return false, err
+	}
+	same := state.Compare{Span: storage.KeySpan([]byte(currentRow)), Target: state.CompareMod}
+	if row != nil {
+		same.Number = row.ModRevision
+	}
+	res, err := s.o.Core.Txn(ctx, s.o.System, &state.Txn{
+		Space:   mvcc.SpaceCA,
+		Compare: []state.Compare{same, {Span: storage.KeySpan(keyRow(next.ID)), Target: state.CompareCreate}},
+		Success: []state.Op{
+			{Put: &state.Put{Space: mvcc.SpaceCA, Key: keyRow(next.ID), Value: sealed}},
+			{Put: &state.Put{Space: mvcc.SpaceCA, Key: []byte(currentRow), Value: value}},
+		},
+	}, false)
+	return err == nil && res.Succeeded, err
+}
+
+// key returns a key by its id. Keys never change, so it reads the state that this member has applied, and only if the key is not there it
+// uses a linearizable read.
+func (s *Keys) key(ctx context.Context, id string) ([]byte, error) {
+	if id == "" || len(id) > ciphertextLimit || strings.ContainsAny(id, "/\x00") {
+		return nil, errUnknownKey
+	}
+	for _, serializable := range []bool{true, false} {
+		kv, err := s.row(ctx, keyRow(id), serializable)
+		if err != nil {
+			return nil, err
+		}
+		if kv == nil {
+			continue
+		}
+		kek, err := s.o.Secrets.Open(keyPurpose, string(kv.Key), kv.Value)
+		if err == nil && len(kek) != keySize {
+			err = errors.New("it is not a key")
+		}
+		if err != nil {
+			return nil, fmt.Errorf("the key %s: %w", id, err)
+		}
+		return kek, nil
+	}
+	return nil, errUnknownKey
+}
+
+// Status returns the current key, with a linearizable read.
+func (s *Keys) Status(ctx context.Context, who policy.Principal) (KeyStatus, error) {
+	if err := s.mayUse(who, actionStatus); err != nil {
+		return KeyStatus{}, err
+	}
+	c, _, err := s.current(ctx)
+	if err != nil {
+		return KeyStatus{}, err
+	}
+	if _, err := s.key(ctx, c.ID); err != nil { // report a member that cannot open the key as failing
+		return KeyStatus{}, err
+	}
+	return KeyStatus{KeyID: c.ID, Number: c.Number, Created: c.Created}, nil
+}
+
+// Encrypt encrypts plain with the current key.
+func (s *Keys) Encrypt(ctx context.Context, who policy.Principal, plain []byte) (Sealed, error) {
+	if err := s.mayUse(who, actionEncrypt); err != nil {
+		return Sealed{}, err
+	}
+	c, _, err := s.current(ctx)
+	if err != nil {
+		return Sealed{}, err
+	}
+	kek, err := s.key(ctx, c.ID)
+	if err != nil {
+		return Sealed{}, err
+	}
+	ciphertext, err := sealCiphertext(s.o.Rand, kek, c.ID, plain)
+	if err != nil {
+		return Sealed{}, err
+	}
+	s.o.Core.RecordUse(who, actionEncrypt, c.ID)
+	return Sealed{KeyID: c.ID, Ciphertext: ciphertext}, nil
+}
+
+// Decrypt decrypts a ciphertext of Encrypt, with the current key or a former one.
+func (s *Keys) Decrypt(ctx context.Context, who policy.Principal, sealed Sealed) ([]byte, error) {
+	if err := s.mayUse(who, actionDecrypt); err != nil {
+		return nil, err
+	}
+	kek, err := s.key(ctx, sealed.KeyID)
+	if err != nil {
+		return nil, err
+	}
+	plain, err := openCiphertext(kek, sealed.KeyID, sealed.Ciphertext)
+	if err != nil {
+		s.o.Log.Warn("a key management ciphertext does not verify", "by", who.String(), "key", sealed.KeyID)
+		return nil, err
+	}
+	s.o.Core.RecordUse(who, actionDecrypt, sealed.KeyID)
+	return plain, nil
+}
+
+// Rotate creates a new current key. Former keys stay available for Decrypt.
+func (s *Keys) Rotate(ctx context.Context, who policy.Principal) (KeyStatus, error) {
+	if err := s.mayAdminister(who, actionRotate); err != nil {
+		return KeyStatus{}, err
+	}
+	if err := s.o.Core.RecordControl(who, actionRotate, ""); err != nil {
+		return KeyStatus{}, err
+	}
+	for range rotateTries {
+		c, row, err := s.current(ctx)
+		if err != nil {
+			return KeyStatus{}, err
+		}
+		done, err := s.replace(ctx, c, row)
+		if err != nil {
+			return KeyStatus{}, err
+		}
+		if done {
+			return s.Status(ctx, who)
+		}
+	}
+	return KeyStatus{}, fault.New(fault.Conflict, "another request rotated the key at the same time")
+}
+
+// Enrol issues a certificate of the role kms. An admin may request any name; the holder of such a certificate may renew it for the same
+// name.
+func (s *Keys) Enrol(ctx context.Context, who policy.Principal, r EnrolRequest) (EnrolAnswer, error) {
+	if err := s.mayUse(who, actionEnrol); err != nil {
+		return EnrolAnswer{}, err
+	}
+	if !who.IsAdmin() {
+		if r.Name != "" && r.Name != who.Name() {
+			err := errNotAllowed.WithHint("a certificate of the role kms is renewed for its own name only")
+			s.o.Core.RecordRefusal(who, actionEnrol, err)
+			return EnrolAnswer{}, err
+		}
+		r.Name = who.Name()
+	}
+	if r.Name == "" || len(r.Name) > 64 {
+		return EnrolAnswer{}, fault.New(fault.Invalid, "malformed request").WithHint("a name of 1 to 64 bytes is needed")
+	}
+	return s.o.Certify(ctx, who, r)
+}

@@ -1,0 +1,32 @@
+package authority
+
+import (
+	"context"
+
+	"holdfast.dev/holdfast/internal/pki/certlog"
+	"holdfast.dev/holdfast/internal/security/policy"
+)
+
+// certificateLog appends what is issued to the log of certificates, and hands that log to who may read it.
+type certificateLog struct {
+	*base
+	own *ownIssuers
+
+	issuedLog *certlog.Log
+}
+
+// CertificateLog returns the log of all certificates, if who may read them.
+func (c *certificateLog) CertificateLog(who policy.Principal) (*certlog.Log, error) {
+	if err := c.MayRead(who); err != nil {
+		return nil, err
+	}
+	return c.issuedLog, c.own.ready()
+}
+
+// AppendLog appends new certificates to that log. The leader calls it regularly.
+func (c *certificateLog) AppendLog(ctx context.Context) error {
+	if c.own.Root() == nil {
+		return nil
+	}
+	return c.issuedLog.Append(ctx)
+}

@@ -1,0 +1,193 @@
+package authority
+
+import (
+	"context"
+	"crypto/sha256"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"time"
+
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// memberCertificates issues certificates to members and to programs on their hosts, and pins the keys of members.
+type memberCertificates struct {
+	*base
+	own     *ownIssuers
+	records *records
+}
+
+// The profiles of members' certificates, as rows name them.
+const (
+	profileServer = "server"
+	profilePeer   = "peer"
+)
+
+func profileName(p ca.Profile) (string, policy.Role) {
+	switch p {
+	case ca.ServerProfile:
+		return profileServer, policy.RoleMember
+	case ca.PeerProfile:
+		return profilePeer, policy.RoleMember
+	case ca.AdminProfile:
+		return "admin", policy.RoleAdmin
+	case ca.ClientProfile:
+		return "client", policy.RoleClient
+	case ca.AgentProfile:
+		return "agent", policy.RoleAgent
+	case ca.KMSProfile:
+		return "kms", policy.RoleKMS
+	}
+	return "", policy.RoleNone
+}
+
+// Issue signs a certificate for this member or for a program on its host. It commits the record of the certificate first and then returns
+// the chain, leaf first.
+func (mc *memberCertificates) Issue(ctx context.Context, by policy.Principal, r ca.Request) ([]*x509.Certificate, error) {
+	return mc.issueTo(ctx, by, mc.o.Member, r)
+}
+
+// Reissue is Issue for the admin certificate on this member's host. If this member has issued the
+// previous one and it is not revoked, the new one is its renewal.
+func (mc *memberCertificates) Reissue(ctx context.Context, previous policy.Certificate, r ca.Request) ([]*x509.Certificate, error) {
+	_, role := profileName(r.Profile)
+	return mc.issueBy(ctx, mc.own.current().issuers[role], mc.o.System, mc.o.Member, r, func(i *issuance) error {
+		record, err := mc.records.issued(ctx, previous, false)
+		if err == nil && record.By == mc.o.System.String() && mc.beganHere(ctx, previous, record) {
+			err = mc.records.succeed(ctx, i, previous, record)
+		}
+		if errors.Is(err, ErrNoSuchCertificate) || errors.Is(err, ErrRenewRevoked) || errors.Is(err, ErrRenewsTooOften) {
+			return nil // a new line begins
+		}
+		return err
+	})
+}
+
+// beganHere reports whether this member has issued the first certificate of a line.
+func (mc *memberCertificates) beganHere(ctx context.Context, c policy.Certificate, record *issuedRecord) bool {
+	first, err := mc.records.issued(ctx, parseName(lineOf(c, record)), true)
+	return err == nil && first.Member == memberName(mc.o.Member)
+}
+
+// issueTo is Issue for the member holder. A KMS plugin that asks for itself gets a renewal.
+func (mc *memberCertificates) issueTo(ctx context.Context, by policy.Principal, holder uint64, r ca.Request) ([]*x509.Certificate, error) {
+	_, role := profileName(r.Profile)
+	return mc.issueBy(ctx, mc.own.current().issuers[role], by, holder, r, func(i *issuance) error {
+		if by.Role() != policy.RoleKMS {
+			return nil
+		}
+		return mc.records.succeedCaller(ctx, i, by, func(*issuedRecord) bool { return true })
+	})
+}
+
+// issueBy signs and records a certificate. link, if not nil, may make it the renewal of another one.
+func (mc *memberCertificates) issueBy(ctx context.Context, issuer ca.Authority, by policy.Principal, holder uint64, r ca.Request, link func(*issuance) error) ([]*x509.Certificate, error) {
+	if issuer.Certificate == nil {
+		return nil, ErrNoAuthority
+	}
+	if r.Life == 0 {
+		r.Life = LeafLife
+	}
+	leaf, err := ca.Issue(ca.Source{Now: mc.o.Now(), Rand: mc.o.Rand}, issuer, r)
+	if err != nil {
+		return nil, err
+	}
+	for range 5 {
+		i, err := mc.describe(leaf, issuer.Certificate, r.Profile, by, holder)
+		if i.record.Hosts = r.Hosts; err == nil && link != nil {
+			err = link(i)
+		}
+		if err != nil {
+			return nil, err
+		}
+		if done, err := mc.record(ctx, by, i); err != nil {
+			return nil, err
+		} else if !done {
+			continue
+		}
+		if r.Profile == ca.PeerProfile {
+			if err := mc.pin(ctx, r.Member, leaf); err != nil {
+				return nil, err
+			}
+		}
+		return []*x509.Certificate{leaf, issuer.Certificate}, nil
+	}
+	return nil, ErrMoved
+}
+
+// Issued is a certificate that the founder issued before the log existed.
+type Issued struct {
+	Leaf, Issuer *x509.Certificate
+	Profile      ca.Profile
+	Member       uint64 // the member, if it is a peer certificate
+}
+
+// Record commits the record of such a certificate and, for a peer certificate, the pin of its key.
+func (mc *memberCertificates) Record(ctx context.Context, i Issued) error {
+	made, err := mc.describe(i.Leaf, i.Issuer, i.Profile, mc.o.System, mc.o.Member)
+	if err != nil {
+		return err
+	}
+	made.record.Hosts = i.Leaf.DNSNames
+	if _, err := mc.record(ctx, mc.o.System, made); err != nil { // not done: an earlier start has recorded it
+		return err
+	}
+	if i.Profile != ca.PeerProfile {
+		return nil
+	}
+	return mc.pin(ctx, i.Member, i.Leaf)
+}
+
+// pin keeps the digest of a member's public key.
+func (mc *memberCertificates) pin(ctx context.Context, member uint64, leaf *x509.Certificate) error {
+	sum := sha256.Sum256(leaf.RawSubjectPublicKeyInfo)
+	_, err := mc.o.Core.Put(ctx, mc.o.System, &state.Put{Space: mvcc.SpaceCA, Key: pinKey(member), Value: sum[:]})
+	return err
+}
+
+// describe returns the issuance of a certificate. Those on holder's host are revoked when that member is removed.
+func (mc *memberCertificates) describe(leaf, issuer *x509.Certificate, profile ca.Profile, by policy.Principal, holder uint64) (*issuance, error) {
+	name, role := profileName(profile)
+	i := newIssuance(leaf, issuer, name, viaAdmin, by)
+	if role != policy.RoleKMS {
+		i.record.Via, i.record.Member = viaHost, memberName(holder)
+	}
+	if role == policy.RoleMember {
+		i.add(nil, put(heldByKey(holder, i.name), nil))
+	}
+	subject, err := ca.SubjectOf(leaf)
+	i.record.Subject, i.record.DN = leaf.Subject.CommonName, subject.String()
+	return i, err
+}
+
+func (mc *memberCertificates) record(ctx context.Context, by policy.Principal, i *issuance) (done bool, err error) {
+	return mc.records.keep(ctx, by, i, actionIssue, fmt.Sprintf("%s certificate %s of %q", i.record.Profile, nameText(i.name), i.record.Subject))
+}
+
+// Pinned reports whether key is the pinned key of a current member, in the state that this member has applied.
+func (mc *memberCertificates) Pinned(member uint64, key [sha256.Size]byte) bool {
+	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
+	defer cancel()
+	page, err := mc.o.Core.Range(ctx, mc.o.System, core.RangeRequest{
+		Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: storage.KeySpan(pinKey(member)), Limit: 1, NoCount: true},
+	})
+	if err != nil || len(page.KVs) == 0 || len(page.KVs[0].Value) != sha256.Size {
+		return false
+	}
+	members, err := mc.o.Core.Members(ctx, mc.o.System, false)
+	if err != nil {
+		return false
+	}
+	for _, m := range members {
+		if m.ID == member {
+			return [sha256.Size]byte(page.KVs[0].Value) == key || mc.pinHeld(ctx, member, key)
+		}
+	}
+	return false
+}

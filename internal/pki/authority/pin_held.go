@@ -1,0 +1,40 @@
+package authority
+
+import (
+	"bytes"
+	"context"
+	"crypto/sha256"
+	"crypto/x509"
+
+	"holdfast.dev/holdfast/internal/store/mvcc"
+)
+
+// A member's next key is pinned in the log before it is on the member's disk. One that is killed in between comes back with the key before, so
+// that one stays pinned until the member has stored the next.
+
+func heldPinKey(member uint64) []byte { return append(pinKey(member), ".held"...) }
+
+// HoldPin keeps the key of this member's stored peer certificate pinned while the member gets another one.
+func (mc *memberCertificates) HoldPin(ctx context.Context, stored *x509.Certificate) error {
+	sum := sha256.Sum256(stored.RawSubjectPublicKeyInfo)
+	_, err := mc.o.Core.Put(ctx, mc.o.System, put(heldPinKey(mc.o.Member), sum[:]))
+	return err
+}
+
+// ReleasePin ends HoldPin, if the stored peer certificate is the one that was issued last.
+func (mc *memberCertificates) ReleasePin(ctx context.Context, stored *x509.Certificate) error {
+	held, err := mc.look(ctx, heldPinKey(mc.o.Member), true)
+	if err != nil || held == nil {
+		return err
+	}
+	last, err := mc.row(ctx, pinKey(mc.o.Member))
+	if sum := sha256.Sum256(stored.RawSubjectPublicKeyInfo); err != nil || !bytes.Equal(last, sum[:]) {
+		return err
+	}
+	return mc.remove(ctx, []*mvcc.KV{held})
+}
+
+func (mc *memberCertificates) pinHeld(ctx context.Context, member uint64, key [sha256.Size]byte) bool {
+	held, err := mc.look(ctx, heldPinKey(member), true)
+	return err == nil && held != nil && bytes.Equal(held.Value, key[:])
+}

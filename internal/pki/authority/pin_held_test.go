@@ -1,0 +1,34 @@
+package authority
+
+import (
+	"crypto/rand"
+	"crypto/sha256"
+	"crypto/x509"
+	"testing"
+
+	"holdfast.dev/holdfast/internal/security/ca"
+)
+
+func TestHeldPin(t *testing.T) {
+	t.Parallel()
+	h, ctx := newHouse(t), t.Context()
+	issue := func() *x509.Certificate {
+		key, err := ca.GenerateKey(rand.Reader)
+		h.check(err)
+		chain, err := h.Issue(ctx, h.o.System, ca.Request{Profile: ca.PeerProfile, CommonName: "m", Hosts: []string{"m"}, Cluster: h.o.Cluster, Member: h.o.Member, Key: key.Public()})
+		h.check(err)
+		return chain[0]
+	}
+	pinned := func(c *x509.Certificate) bool { return h.Pinned(h.o.Member, sha256.Sum256(c.RawSubjectPublicKeyInfo)) }
+	stored := issue()
+	h.check(h.HoldPin(ctx, stored))
+	lost, next := issue(), issue()
+	h.check(h.ReleasePin(ctx, stored))
+	if !pinned(stored) || pinned(lost) || !pinned(next) {
+		t.Errorf("stored %v, lost %v, next %v", pinned(stored), pinned(lost), pinned(next))
+	}
+	h.check(h.ReleasePin(ctx, next))
+	if pinned(stored) || !pinned(next) {
+		t.Errorf("after the next one is stored: former %v, next %v", pinned(stored), pinned(next))
+	}
+}

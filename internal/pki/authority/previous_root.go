@@ -1,0 +1,119 @@
+package authority
+
+import (
+	"context"
+	"crypto/x509"
+	"fmt"
+	"slices"
+
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// ACME, EST and cfssl clients have the cluster's root in a file, and nothing tells them of a new
+// root. So the public port keeps a certificate below the previous root until an admin finishes the
+// rotation. That root verifies no client for longer than it otherwise would.
+
+// previousRoot is the generation of the cluster's CA that the public port still serves.
+type previousRoot struct {
+	root   *x509.Certificate
+	issuer ca.Authority // of members
+}
+
+func previousIssuerName(generation int) string {
+	return Roles()[policy.RoleMember] + numbered(generation)
+}
+
+// loadPrevious reads the generation that the public port still serves.
+func (is *ownIssuers) loadPrevious(ctx context.Context, rows rootRows, generation int) (*previousRoot, error) {
+	name := previousIssuerName(generation)
+	wrapped, err := is.row(ctx, secretKey("issuer/"+name))
+	if err != nil {
+		return nil, err
+	}
+	p := &previousRoot{root: rows[rootName+numbered(generation)], issuer: ca.Authority{Certificate: rows[name], Role: policy.RoleMember}}
+	if wrapped == nil || p.root == nil || p.issuer.Certificate == nil {
+		return nil, ErrMoved
+	}
+	p.issuer.Signer, err = openIssuer(is.o.Secrets, name, wrapped)
+	return p, err
+}
+
+// PreviousIssuer returns the issuer of the public port's certificate for clients that have the
+// previous root; nil if there is no such certificate.
+func (is *ownIssuers) PreviousIssuer() *x509.Certificate {
+	if p := is.current().previous; p != nil && is.o.Now().Before(p.issuer.Certificate.NotAfter) {
+		return p.issuer.Certificate
+	}
+	return nil
+}
+
+// PublicRoots returns what ACME, EST and cfssl clients must trust, now and after the next step of a rotation.
+func (is *ownIssuers) PublicRoots() []*x509.Certificate {
+	l := is.current()
+	roots := l.trust.Roots()
+	if l.previous != nil && !slices.ContainsFunc(roots, l.previous.root.Equal) {
+		roots = append(roots, l.previous.root)
+	}
+	return roots
+}
+
+// IssuePrevious issues this member's server certificate below PreviousIssuer.
+func (mc *memberCertificates) IssuePrevious(ctx context.Context, r ca.Request) ([]*x509.Certificate, error) {
+	p := mc.own.current().previous
+	if p == nil {
+		return nil, ErrMoved
+	}
+	r.Profile = ca.ServerProfile
+	return mc.issueBy(ctx, p.issuer, mc.o.System, mc.o.Member, r, nil)
+}
+
+// pinningClients describes the clients of the public port that have the cluster's root in a file.
+func (ro *ownRotation) pinningClients(ctx context.Context) (clients []string, err error) {
+	if ro.o.ACMEClients != nil {
+		if clients, err = ro.o.ACMEClients(ctx); err != nil {
+			return nil, err
+		}
+	}
+	names, err := ro.est.serveEST(ctx, 0)
+	if err != nil {
+		return nil, err
+	}
+	for _, name := range names {
+		clients = append(clients, "EST clients of "+name)
+	}
+	return clients, ro.grants.eachAuthKey(ctx, func(_ *mvcc.KV, r authKeyRecord) error {
+		g, err := ro.grants.FindGrant(ctx, r.Grant)
+		if err == nil && g.good(ro.o.Now()) == nil {
+			clients = append(clients, fmt.Sprintf("cfssl clients of %s with the grant %s to %q", g.Authority, g.ID, g.To))
+		}
+		return err
+	})
+}
+
+// keepPrevious decides, when the root of a generation stops signing, whether the public port keeps
+// serving it. An earlier generation that is still served stays: clients have not replaced it yet.
+func (ro *ownRotation) keepPrevious(ctx context.Context, r *rotation) error {
+	if !r.NewRoot || r.Public != nil {
+		return nil
+	}
+	clients, err := ro.pinningClients(ctx)
+	if err != nil || len(clients) == 0 {
+		return err
+	}
+	r.Public = new(r.Generation)
+	if err := ro.needLevel(ctx, credentialLevel); err != nil {
+		return fmt.Errorf("a member of an earlier release would cut off ACME, EST and cfssl clients: %w", err)
+	}
+	return nil
+}
+
+// endPrevious stops serving the previous root, between rotations.
+func (ro *ownRotation) endPrevious(ctx context.Context, l *loaded) (*Rotation, error) {
+	r := l.rotation
+	key := secretKey("issuer/" + previousIssuerName(*r.Public))
+	r.Public = nil
+	return ro.step(ctx, l, r, []state.Op{deleteRow(key)})
+}

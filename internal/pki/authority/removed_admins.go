@@ -1,0 +1,156 @@
+package authority
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"slices"
+	"time"
+
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+)
+
+// This file ends the admin certificates that removed members have written on their hosts.
+
+const (
+	sparedKey = "rotation/spared"
+	// sparedRest is the time between two looks at certificates that were spared.
+	sparedRest = 5 * time.Second
+	// reasonCeased is cessationOfOperation in RFC 5280.
+	reasonCeased = 5
+)
+
+// SparedAdmin is the admin certificate on the host of a removed member. It is not revoked, because no
+// other admin certificate is valid.
+type SparedAdmin struct {
+	Member string `json:"member"`
+	Serial string `json:"serial"`
+}
+
+// adminLook is what endRemovedAdmins has seen last.
+type adminLook struct {
+	at      time.Time
+	removed int // members
+	spared  bool
+}
+
+// hostAdmin is an admin certificate that a member has written on its host.
+type hostAdmin struct {
+	issuer *Named
+	SparedAdmin
+}
+
+// SparedAdmins reads the state that this member has applied.
+func (rm *removals) SparedAdmins(ctx context.Context) ([]SparedAdmin, error) {
+	_, list, err := rm.spared(ctx)
+	return list, err
+}
+
+func (rm *removals) spared(ctx context.Context) (kv *mvcc.KV, list []SparedAdmin, err error) {
+	if kv, err = rm.look(ctx, []byte(sparedKey), true); err == nil && kv != nil {
+		err = decodeRecord(kv, &list)
+	}
+	return kv, list, err
+}
+
+// OfRemovedHost reports whether a removed member has written a certificate on its host.
+func (rm *removals) OfRemovedHost(ctx context.Context, c policy.Certificate) bool {
+	r, err := rm.records.issued(ctx, c, true)
+	return err == nil && slices.ContainsFunc(rm.o.Core.RemovedMembers(), func(id uint64) bool { return memberName(id) == r.Member })
+}
+
+// endRemovedAdmins revokes the admin certificates of removed members' hosts, with their renewals.
+// The members of a cluster that this one was restored from, or has taken over from, do not count as
+// removed: a failback needs their certificates.
+func (rm *removals) endRemovedAdmins(ctx context.Context) error {
+	ids, now := rm.o.Core.RemovedMembers(), rm.o.Now()
+	row, before, err := rm.spared(ctx)
+	last := rm.admins
+	if err != nil || len(ids) == last.removed && (row == nil || last.spared && now.Sub(last.at).Abs() < sparedRest) {
+		return err
+	}
+	removed := map[string]bool{}
+	for _, id := range ids {
+		removed[memberName(id)] = true
+	}
+	for _, s := range before { // a restore forgets which members were removed
+		removed[s.Member] = true
+	}
+	ending, others, err := rm.adminsOf(ctx, removed)
+	if err != nil {
+		return err
+	}
+	var spared []SparedAdmin
+	for _, a := range ending {
+		if !others {
+			spared = append(spared, a.SparedAdmin)
+		} else if _, err := rm.revoker.revokeAll(ctx, rm.o.System, a.issuer, RevokeRequest{Serial: a.Serial, Force: true}, reasonCeased); err != nil {
+			return err
+		}
+	}
+	switch {
+	case slices.Equal(spared, before):
+	case spared == nil:
+		err = rm.remove(ctx, []*mvcc.KV{row})
+	default:
+		var data []byte
+		if data, err = json.Marshal(spared); err == nil {
+			_, err = rm.commit(ctx, rm.o.System, nil, put([]byte(sparedKey), data))
+		}
+	}
+	if err == nil {
+		rm.admins = adminLook{at: now, removed: len(ids), spared: spared != nil}
+	}
+	return err
+}
+
+// adminsOf returns one certificate for each line of admin certificates that began on the host of
+// one of the members and still gives access. others is true if another admin certificate is valid.
+func (rm *removals) adminsOf(ctx context.Context, members map[string]bool) (list []hostAdmin, others bool, err error) {
+	current := rm.own.roleNamed(Roles()[policy.RoleAdmin])
+	if current == nil {
+		return nil, false, nil
+	}
+	issuers, err := rm.directory.revocable(ctx, current)
+	if err != nil {
+		return nil, false, err
+	}
+	type usable struct {
+		hostAdmin
+		line string
+	}
+	var all []usable
+	hostOf := map[string]string{} // the member on whose host a line began
+	for _, n := range issuers {
+		issuer := ca.KeyDigest(n.Certificate())
+		err = errors.Join(err, rm.records.eachIssued(ctx, issuer, func(serial string, r *issuedRecord) (bool, error) {
+			line := lineOf(policy.Certificate{Issuer: issuer, Serial: serial}, r)
+			if members[r.Member] && r.By == rm.o.System.String() {
+				hostOf[line] = r.Member
+			}
+			if rm.o.Now().After(r.NotAfter) { // an expired admin certificate is never renewed
+				return true, nil
+			}
+			old, err := rm.records.revocation(ctx, issuer, serial)
+			if err == nil && old == nil {
+				all = append(all, usable{hostAdmin{n, SparedAdmin{Serial: serial}}, line})
+			}
+			return true, err
+		}))
+	}
+	listed := map[string]bool{}
+	for _, u := range all {
+		u.Member = hostOf[u.line]
+		if u.Member == "" {
+			others = others || !u.issuer.keyless // the certificate of a retired issuer only renews
+		} else if !listed[u.line] {
+			listed[u.line], list = true, append(list, u.hostAdmin)
+		}
+	}
+	return list, others, err
+}
+
+// Removals returns how many members have been removed.
+func (rm *removals) Removals() int { return len(rm.o.Core.RemovedMembers()) }

@@ -1,0 +1,284 @@
+package authority
+
+import (
+	"bytes"
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/binary"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// The errors of renewals.
+var (
+	ErrForeign        = fault.New(fault.Denied, "no authority of this cluster has issued that certificate")
+	ErrRenewRevoked   = fault.New(fault.Denied, "the certificate is revoked, or one that it was renewed from or to")
+	ErrStaleNonce     = fault.New(fault.Denied, "the renewal does not have a fresh nonce of a member")
+	ErrRenewsTooOften = fault.New(fault.Exhausted, "the certificate is renewed too often")
+)
+
+const (
+	actionRenew  = "certificate renew"
+	noncePurpose = "renewal nonce"
+	noncePlace   = "public port"
+	// nonceLife is how far the clock of a member may be from the one in a nonce. It is half of RepeatWindow: a request that is sent again as
+	// long as its nonce is fresh gets the certificate of the first time.
+	nonceLife = RepeatWindow / 2
+	// maxHeld is the size of the largest certificate that is read: anybody may send one. Ours have at most 100 names.
+	maxHeld = 64 << 10
+	// maxLive is how many certificates of one line may be valid at the same time. Anybody who has a certificate can renew it, and each
+	// renewal stays on record: so a program that does it in a loop must not fill the store.
+	maxLive = 100
+)
+
+// RenewRequest is the request of a holder for a certificate that replaces the present one. The holder needs no other right than the key.
+type RenewRequest struct {
+	Certificate []byte `json:"certificate"` // the present one, DER
+	CSR         []byte `json:"csr"`         // DER, for the same key or another one; it needs no names
+	Nonce       []byte `json:"nonce"`       // of RenewalNonce
+	Proof       []byte `json:"proof"`       // ca.SignRenewal with the key of the present certificate
+}
+
+// renewals gives the holder of a certificate the next one.
+type renewals struct {
+	*base
+	own       *ownIssuers
+	directory *directory
+	signers   *signers
+	records   *records
+	grants    *grants
+	signing   *signing
+}
+
+// RenewalNonce returns a nonce for a renewal: this member's time, sealed. So no member has to remember nonces, and all accept them.
+func (rn *renewals) RenewalNonce() ([]byte, error) {
+	if err := rn.own.ready(); err != nil {
+		return nil, err
+	}
+	return rn.o.Secrets.Seal(noncePurpose, noncePlace, binary.BigEndian.AppendUint64(nil, uint64(rn.o.Now().UnixMilli())))
+}
+
+func (rn *renewals) checkNonce(nonce []byte) error {
+	at, err := rn.o.Secrets.Open(noncePurpose, noncePlace, nonce)
+	if err != nil || len(at) != 8 {
+		return ErrStaleNonce
+	}
+	if off := rn.o.Now().Sub(time.UnixMilli(int64(binary.BigEndian.Uint64(at)))); off.Abs() > nonceLife {
+		return ErrStaleNonce.WithHint("it is %s old: send a new request; if that happens again, compare the clocks of the members", off.Round(time.Second))
+	}
+	return nil
+}
+
+// Renew issues a certificate that replaces the one that the sender holds: with the same names and profile, and for as long, as far as the
+// authority's policy allows that today. The present certificate stays valid until its end. It may have ended already, as long ago as the policy
+// says. Once a certificate is revoked, none that was renewed from it is renewed again.
+func (rn *renewals) Renew(ctx context.Context, r RenewRequest) (*Signed, error) {
+	issuer, old, err := rn.holder(ctx, r.Certificate, r.CSR, r.Nonce, r.Proof)
+	if err != nil {
+		return nil, err
+	}
+	csr, err := ca.ParseRequest(r.CSR)
+	if err != nil {
+		return nil, err
+	}
+	return rn.renewFor(ctx, issuer, old, csr)
+}
+
+// holder returns a certificate, given as DER, and its issuer, if its key has signed a message with a fresh nonce.
+func (rn *renewals) holder(ctx context.Context, der, message, nonce, proof []byte) (*Named, *x509.Certificate, error) {
+	if err := rn.own.ready(); err != nil {
+		return nil, nil, err
+	}
+	if len(der) > maxHeld {
+		return nil, nil, ErrBadRequest.WithHint("the certificate has %d bytes; %d are allowed", len(der), maxHeld)
+	}
+	cert, unreadable := x509.ParseCertificate(der)
+	if unreadable == nil {
+		showCertificate(ctx, cert, policy.Certificate{})
+	}
+	if err := rn.checkNonce(nonce); err != nil {
+		return nil, nil, err
+	}
+	if unreadable != nil {
+		return nil, nil, ErrBadRequest.WithHint("the certificate: %v", unreadable)
+	}
+	if err := ca.CheckRenewal(cert, message, nonce, proof); err != nil {
+		return nil, nil, err
+	}
+	issuer, err := rn.issuerOf(ctx, cert)
+	return issuer, cert, err
+}
+
+// renewFor issues a certificate that replaces old, which is in the hands of whoever asks.
+func (rn *renewals) renewFor(ctx context.Context, issuer *Named, old *x509.Certificate, csr *x509.CertificateRequest) (*Signed, error) {
+	if err := rn.servesHolders(ctx); err != nil {
+		return nil, err
+	}
+	for range 5 {
+		out, again, err := rn.replaceOnce(ctx, issuer, old, csr)
+		if err != nil || !again {
+			return out, err
+		}
+	}
+	return nil, ErrMoved
+}
+
+// issuerOf returns the authority that has issued a certificate, whose key the caller has shown to hold.
+func (rn *renewals) issuerOf(ctx context.Context, cert *x509.Certificate) (*Named, error) {
+	all, err := rn.directory.all(ctx, true)
+	if err != nil {
+		return nil, err
+	}
+	retired, err := rn.directory.retiredIssuers(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, n := range append(all, retired...) {
+		if c := n.Certificate(); c != nil && bytes.Equal(c.RawSubject, cert.RawIssuer) && cert.CheckSignatureFrom(c) == nil {
+			showCertificate(ctx, cert, ca.Name(cert, c))
+			return n, nil
+		}
+	}
+	return nil, ErrForeign.WithHint("it was issued by %q: renew it where it comes from", cert.Issuer)
+}
+
+func (rn *renewals) replaceOnce(ctx context.Context, issuer *Named, old *x509.Certificate, csr *x509.CertificateRequest) (out *Signed, again bool, err error) {
+	name := issuer.Name
+	if issuer.former { // the one that has replaced it goes on
+		name = issuer.successor()
+	}
+	n, err := rn.directory.Lookup(ctx, name)
+	if err != nil {
+		return nil, false, err
+	}
+	present := ca.Name(old, issuer.Certificate())
+	record, err := rn.records.issued(ctx, present, false)
+	if err != nil {
+		return nil, false, err
+	}
+	form, err := rn.mayRenew(ctx, n, issuer, old, record)
+	if err != nil {
+		return nil, false, err
+	}
+	asked := renewalKey(present, csr)
+	known, err := rn.kv(ctx, asked)
+	if err != nil {
+		return nil, false, err
+	}
+	if out, err := rn.signing.repeated(ctx, n, known); err != nil || out != nil {
+		return out, false, err
+	}
+	made, err := rn.certifyRenewal(ctx, n, form, old, csr)
+	if err != nil {
+		return nil, false, err
+	}
+	i := newIssuance(made.Leaf, n.Certificate(), record.Profile, "", policy.Principal{})
+	i.record.Subject, i.record.DN, i.record.Hosts, i.record.Renewable = made.Subject.CommonName(), made.Subject.String(), made.Names, new(true)
+	i.add([]state.Compare{absent(compromisedKey(old))})
+	if err := rn.records.succeed(ctx, i, present, record); err != nil {
+		return nil, false, err
+	}
+	if err := rn.grants.inherit(ctx, i, form); err != nil {
+		return nil, false, err
+	}
+	if err := rn.keepsRole(ctx, n, i); err != nil {
+		return nil, false, err
+	}
+	if err := rn.signing.remember(i, n, asked, known); err != nil {
+		return nil, false, err
+	}
+	// The holder has no connection of its own here, so the audit event names its certificate.
+	done, err := rn.records.keep(ctx, policy.Principal{}, i, actionRenew,
+		fmt.Sprintf("%s certificate %s of %v by the authority %s, for the holder of %s", form.Name, nameText(i.name), made.Subject, n.Name, present.Serial))
+	if err != nil || !done {
+		return nil, !done, err
+	}
+	return &Signed{Chain: below(made.Leaf, n.Chain), Notes: made.Notes, Named: n, Renewable: true}, false, nil
+}
+
+// mayRenew returns the profile with which the CA n renews a certificate of issuer, or why it does not.
+func (rn *renewals) mayRenew(ctx context.Context, n, issuer *Named, old *x509.Certificate, record *issuedRecord) (form ca.Form, err error) {
+	if record.Imported && !record.renewable(n) {
+		return form, ca.ErrPolicy.WithHint("the certificate was imported as one that is not renewed: an admin can issue another one (holdfast ca issue %s)", n.Name)
+	}
+	if err := cmp.Or(record.checkShown(old, issuer), record.needsProof()); err != nil {
+		return form, err
+	}
+	if form, err = n.profile(record.Profile); errors.Is(err, ErrMembersOnly) {
+		return form, ErrMembersOnly.WithHint("a member renews its certificates itself")
+	} else if err != nil {
+		return form, err
+	}
+	if !record.renewable(n) {
+		return form, ca.ErrPolicy.WithHint("the certificate was issued for a shorter time than the authority's others, so it ends then: an admin can issue another one (holdfast ca issue %s)", n.Name)
+	}
+	if err := n.Policy.CheckRenewable(old, rn.o.Now()); err != nil {
+		return form, err
+	}
+	present := ca.Name(old, issuer.Certificate())
+	over, err := rn.records.ended(ctx, present, lineOf(present, record))
+	if err != nil {
+		return form, err
+	}
+	if over {
+		return form, ErrRenewRevoked.WithHint("an admin can issue a new one: holdfast ca issue %s", n.Name)
+	}
+	return form, rn.records.refuseCompromised(ctx, old)
+}
+
+// keepsRole refuses to renew the certificate of a swarm's node if the node has another role by now.
+func (rn *renewals) keepsRole(ctx context.Context, n *Named, i *issuance) error {
+	if i.record.Profile != profileSwarmNode {
+		return nil
+	}
+	_, newest, err := rn.records.newestOfNode(ctx, n, i.record.Subject, i)
+	if err == nil && newest != nil && newest.DN != i.record.DN {
+		err = ca.ErrPolicy.WithHint("the node has a newer certificate with another role, and the swarm renews that")
+	}
+	return err
+}
+
+func (rn *renewals) certifyRenewal(ctx context.Context, n *Named, form ca.Form, old *x509.Certificate, csr *x509.CertificateRequest) (*ca.Certificate, error) {
+	order, err := n.Policy.Renewal(old, csr, form, n.CRLURLs)
+	if err != nil {
+		return nil, err
+	}
+	order.IssuerURLs, order.OCSPURLs = n.IssuerURLs, n.OCSPURLs
+	now := rn.o.Now()
+	order.Life = min(order.Life, n.Certificate().NotAfter.Sub(now)) // Certify refuses what an authority cannot give, and says so if it has ended
+	key, err := rn.signers.signer(ctx, n)
+	if err != nil {
+		return nil, err
+	}
+	made, err := n.Policy.Certify(ca.Source{Now: now, Rand: rn.o.Rand}, ca.Authority{Certificate: n.Certificate(), Signer: key, Above: n.Chain[1:]}, order)
+	return made, n.refusal(err)
+}
+
+// renewable reports whether the holder of a certificate can renew it. One that was asked for with a shorter life than usual ends as it was meant to.
+func (r *issuedRecord) renewable(n *Named) bool {
+	if r.needsProof() != nil {
+		return false
+	}
+	if r.Renewable != nil {
+		return *r.Renewable
+	}
+	return r.NotAfter.Sub(r.NotBefore) >= time.Duration(n.Policy.Life)-time.Second
+}
+
+// renewalKey returns the key of the row by which a repeated renewal gets the same certificate.
+func renewalKey(present policy.Certificate, csr *x509.CertificateRequest) []byte {
+	h := sha256.New()
+	for _, part := range []string{actionRenew, present.Issuer, present.Serial, string(csr.Raw)} {
+		fmt.Fprintf(h, "%d:%s", len(part), part)
+	}
+	return []byte(requestPrefix + hex.EncodeToString(h.Sum(nil)))
+}

@@ -1,0 +1,84 @@
+package authority
+
+import (
+	"crypto/rand"
+	"crypto/x509"
+	"testing"
+
+	"holdfast.dev/holdfast/internal/security/ca"
+)
+
+// replaceAll replaces the authority web and the cluster's own, to the end.
+func (h *house) replaceAll() {
+	h.t.Helper()
+	ctx := h.t.Context()
+	h.o.KeepRootKey = func([]byte) error { return nil }
+	h.replace("web", Staged, Applied, Idle)
+	_, err := h.Stage(ctx, h.admin, false)
+	h.check(err)
+	h.follow()
+	_, err = h.Apply(ctx, h.admin)
+	h.check(err)
+	h.follow()
+	_, err = h.Finish(ctx, h.admin)
+	h.check(err)
+	h.follow()
+}
+
+// TestRenewalNeedsRecordedCertificate: a replaced key and a known serial number get nothing from the new key.
+func TestRenewalNeedsRecordedCertificate(t *testing.T) {
+	t.Parallel()
+	h, ctx := newHouse(t), t.Context()
+	h.create("web")
+	key, err := ca.GenerateKey(rand.Reader)
+	h.check(err)
+	issued, copied := map[string]held{}, map[string]held{}
+	for name, profile := range map[string]string{"web": "client", "admin": ""} {
+		issued[name] = h.issue(name, profile, "ann", 0)
+		n, err := h.Lookup(ctx, name)
+		h.check(err)
+		signer, err := h.signer(ctx, n)
+		h.check(err)
+		der, err := x509.CreateCertificate(rand.Reader, issued[name].Certificate, n.Certificate(), key.Public(), signer)
+		h.check(err)
+		cert, err := x509.ParseCertificate(der)
+		h.check(err)
+		copied[name] = held{cert, key}
+	}
+	h.replaceAll()
+	for name := range issued {
+		h.refuses(name, h.renewal(copied[name], key), ErrForeign)
+		h.renew(issued[name])
+	}
+}
+
+// TestRevokeAfterReplacement: what can still be renewed can be revoked, also when the key of its issuer has gone.
+func TestRevokeAfterReplacement(t *testing.T) {
+	t.Parallel()
+	h := newHouse(t)
+	h.create("web")
+	requests := map[held]RevokeRequest{}
+	for name, profile := range map[string]string{"web": "client", "client": "", "admin": ""} {
+		ann, bob, eve := h.issue(name, profile, "ann", 0), h.issue(name, profile, "bob", 0), h.issue(name, profile, "eve", 0)
+		requests[ann] = RevokeRequest{Authority: name, CommonName: "ann"}
+		requests[bob] = RevokeRequest{Authority: name, Serial: bob.SerialNumber.Text(16)}
+		requests[eve] = RevokeRequest{Authority: name, Certificate: eve.Certificate}
+	}
+	ended := h.issue("client", "", "ended", 0)
+	h.replaceAll()
+	h.issue("admin", "", "stays", 0)
+	h.issue("web", "client", "ann", 0) // so the revocation finds one with the present key
+	revoke := func(c held, r RevokeRequest) {
+		t.Helper()
+		what := c.Subject.CommonName + " of " + r.Authority
+		if _, err := h.Revoke(t.Context(), h.admin, r); err != nil {
+			t.Errorf("%s: %v", what, err)
+		}
+		h.refuses(what, h.renewal(c, c.key), ErrRenewRevoked)
+	}
+	for c, r := range requests {
+		revoke(c, r)
+	}
+	h.now = h.now.Add(yearOff)
+	revoke(ended, RevokeRequest{Authority: "client", CommonName: "ended"})
+}

@@ -1,0 +1,499 @@
+package authority
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"math/big"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// The errors of revocations.
+var (
+	ErrNoSuchCertificate = fault.New(fault.NotFound, "the authority issued no such certificate")
+	ErrLastAdmin         = fault.New(fault.Conflict, "no admin would be left")
+	ErrMajority          = fault.New(fault.Conflict, "too few members would be left to agree on anything")
+)
+
+const actionRevoke = "certificate revoke"
+
+// RevokeRequest names what an admin revokes: exactly one of Serial, Certificate and CommonName is set.
+type RevokeRequest struct {
+	Authority   string
+	Serial      string            // hex
+	Certificate *x509.Certificate //
+	CommonName  string            // every certificate of that name that is not revoked and has not expired
+	Reason      string            // RFC 5280's word, such as keyCompromise; empty: unspecified
+	Force       bool              // revoke even the last admin, and members that are needed for a majority
+
+	grant *grantRecord // whose holder asks; nil: an admin does
+}
+
+// Revoked is one certificate of a RevokeRequest, which is revoked now.
+type Revoked struct {
+	Serial  string    `json:"serial"`
+	Subject string    `json:"subject"`
+	At      time.Time `json:"at"`
+	Reason  string    `json:"reason"`
+	Already bool      `json:"already,omitempty"` // it was already revoked before
+	// Expired is true for a certificate that had expired, and could still be renewed. It is on no CRL.
+	Expired bool `json:"expired,omitempty"`
+}
+
+// revokedRecord is the row of a revocation.
+type revokedRecord struct {
+	At     time.Time `json:"at"`
+	Reason int       `json:"reason"` // RFC 5280 section 5.3.1
+	By     string    `json:"by"`
+}
+
+// changedKey is the key of a row that every revocation of an issuer writes. A revocation list that is older than this row is stale. The row
+// also makes two revocations at the same time conflict, so that each sees the other.
+func changedKey(issuer string) []byte { return []byte("changed/" + issuer) }
+
+const (
+	heldByPrefix = "of/"
+	heldByEnd    = "of0"
+)
+
+// heldByKey returns the key of a row that assigns a certificate to a member. When the member is removed, its certificates are revoked.
+func heldByKey(member uint64, c policy.Certificate) []byte {
+	return fmt.Appendf(nil, heldByPrefix+"%016x/%s/%s", member, c.Issuer, c.Serial)
+}
+
+// revokedSpan returns the span of an issuer's revocations, from a serial number on.
+func revokedSpan(issuer, from string) storage.Span {
+	return storage.Span{
+		Start: state.RevokedKey(policy.Certificate{Issuer: issuer, Serial: from}),
+		End:   append(state.RevokedKey(policy.Certificate{Issuer: issuer})[:len("revoked/")+len(issuer)], '0'),
+	}
+}
+
+// victim is one certificate to be revoked.
+type victim struct {
+	serial string
+	record issuedRecord
+	old    *revokedRecord // not nil: it is already revoked
+	issuer string         // empty: the one whose certificates are revoked
+	over   bool           // it has ended, and only its renewal has to be prevented
+}
+
+// lastOfLine reports whether no other victim of v's line expires later.
+func (v victim) lastOfLine(issuer string, all []victim) bool {
+	line := func(v victim) string {
+		return lineOf(policy.Certificate{Issuer: cmp.Or(v.issuer, issuer), Serial: v.serial}, &v.record)
+	}
+	return !slices.ContainsFunc(all, func(o victim) bool { return o.record.NotAfter.After(v.record.NotAfter) && line(o) == line(v) })
+}
+
+// maxVictims bounds the number of certificates that one transaction revokes. A name with more certificates needs several.
+const maxVictims = 50
+
+// revoker revokes certificates, but spares the last admin and a majority of the members.
+type revoker struct {
+	*base
+	own       *ownIssuers
+	directory *directory
+	records   *records
+	lists     *revocationLists
+	grants    *grants
+
+	earlier catchUp // only Maintain uses it
+}
+
+// Revoke revokes certificates. When it returns, the revocation is committed: later commands with these certificates are refused, and each
+// member closes their connections when it applies the entry. Revoking a certificate again changes nothing.
+func (rv *revoker) Revoke(ctx context.Context, who policy.Principal, r RevokeRequest) ([]Revoked, error) {
+	if err := rv.own.ready(); err != nil {
+		return nil, err
+	}
+	if err := rv.mayAdminister(who, actionRevoke); err != nil {
+		return nil, err
+	}
+	reason, err := ca.ParseReason(r.Reason)
+	if err != nil {
+		return nil, err
+	}
+	n, err := rv.directory.Lookup(ctx, r.Authority)
+	if err != nil {
+		return nil, err
+	}
+	if n.Certificate() == nil {
+		return nil, ErrNoSuchCertificate.WithHint("%s has no certificate yet, so it issued none", n.Name)
+	}
+	var all []Revoked
+	var none error // what the first generation says, if it has issued no such certificate
+	found := false
+	generations, err := rv.directory.revocable(ctx, n)
+	if err != nil {
+		return nil, err
+	}
+	for _, g := range generations {
+		done, err := rv.revokeAll(ctx, who, g, r, reason)
+		all = append(all, done...)
+		switch {
+		case err == nil:
+			if found = true; r.CommonName == "" {
+				return all, nil
+			}
+		case !errors.Is(err, ErrNoSuchCertificate):
+			return all, err
+		case none == nil:
+			none = err
+		}
+	}
+	if found {
+		none = nil
+	}
+	return all, none
+}
+
+// revokeAll revokes what a request names among the certificates of one issuer.
+func (rv *revoker) revokeAll(ctx context.Context, who policy.Principal, n *Named, r RevokeRequest, reason int) (all []Revoked, err error) {
+	for range 1000 {
+		done, again, err := rv.revokeSome(ctx, who, n, r, reason)
+		if err != nil {
+			return all, err
+		}
+		if all = append(all, done...); !again {
+			rv.lists.tryRenewCRL(ctx, n)
+			return all, nil
+		}
+	}
+	return all, ErrMoved
+}
+
+// revokeSome revokes up to maxVictims certificates. again is true if there are more, or if another revocation interfered.
+func (rv *revoker) revokeSome(ctx context.Context, who policy.Principal, n *Named, r RevokeRequest, reason int) (done []Revoked, again bool, err error) {
+	issuer := ca.KeyDigest(n.Certificate())
+	before, err := rv.kv(ctx, changedKey(issuer)) // must be read first, so that every later revocation is noticed
+	if err != nil {
+		return nil, false, err
+	}
+	victims, more, err := rv.victims(ctx, n, issuer, r)
+	if err != nil {
+		return nil, false, err
+	}
+	victims, conditions, puts, err := rv.records.endLines(ctx, n, issuer, victims, reason)
+	if err != nil {
+		return nil, false, err
+	}
+	if !r.Force {
+		if err := rv.checkEssential(ctx, n, victims); err != nil {
+			return nil, false, err
+		}
+	}
+	if reason == reasonCompromised {
+		var certs [][]byte
+		for _, v := range victims {
+			certs = append(certs, v.record.DER)
+		}
+		rows, err := rv.records.compromise(ctx, certs...)
+		if err != nil {
+			return nil, false, err
+		}
+		puts = append(puts, rows...)
+	}
+	now := rv.o.Now().UTC().Truncate(time.Second)
+	changed := map[string][]string{issuer: nil} // serial numbers
+	by := who.String()
+	if r.grant != nil {
+		by = r.grant.To
+	}
+	for _, v := range victims {
+		if v.over {
+			if err := rv.o.Core.RecordControl(who, actionRevoke, fmt.Sprintf("renewal of the ended certificate %s/%s of %s, %s", issuer, v.serial, v.record.DN, ca.Reasons()[reason])); err != nil {
+				return nil, false, err
+			}
+			renewed := v.record.renewable(n) || v.record.Profile == profileSwarmNode
+			if renewed && reason != reasonSuperseded && v.lastOfLine(issuer, victims) {
+				done = append(done, Revoked{Serial: v.serial, Subject: v.record.DN, At: now, Reason: ca.Reasons()[reason], Expired: true})
+			}
+			continue
+		}
+		out := Revoked{Serial: v.serial, Subject: v.record.DN, At: now, Reason: ca.Reasons()[reason]}
+		if v.old != nil {
+			out.At, out.Reason, out.Already = v.old.At, ca.Reasons()[v.old.Reason], true
+			done = append(done, out)
+			continue
+		}
+		from := cmp.Or(v.issuer, issuer)
+		changed[from] = append(changed[from], v.serial)
+		if err := rv.o.Core.RecordControl(who, actionRevoke, fmt.Sprintf("%s certificate %s/%s of %s, %s", v.record.Profile, from, v.serial, v.record.DN, out.Reason)+r.grant.text()); err != nil {
+			return nil, false, err
+		}
+		row, err := putJSON(state.RevokedKey(policy.Certificate{Issuer: from, Serial: v.serial}), revokedRecord{At: now, Reason: reason, By: by})
+		if err != nil {
+			return nil, false, err
+		}
+		puts, done = append(puts, row), append(done, out)
+	}
+	if len(puts) == 0 {
+		return done, false, nil
+	}
+	for from, serials := range changed {
+		condition, rows, err := rv.lists.noteChange(ctx, from, journalRecord{Serials: serials, At: now, Reason: reason})
+		if err != nil {
+			return nil, false, err
+		}
+		conditions, puts = append(conditions, condition), append(puts, rows...)
+	}
+	ok, err := rv.commit(ctx, who, append(conditions, unchanged(changedKey(issuer), revisionOf(before))), puts...)
+	if err != nil || !ok {
+		return nil, !ok, err
+	}
+	rv.o.Log.Info("revoked certificates", "authority", n.Name, "count", len(done), "reason", ca.Reasons()[reason], "by", by)
+	return done, more, nil
+}
+
+// victims finds the certificates that a request names.
+func (rv *revoker) victims(ctx context.Context, n *Named, issuer string, r RevokeRequest) (list []victim, more bool, err error) {
+	given := 0
+	for _, is := range []bool{r.Serial != "", r.Certificate != nil, r.CommonName != ""} {
+		if is {
+			given++
+		}
+	}
+	if given != 1 {
+		return nil, false, ErrBadRequest.WithHint("say what to revoke: a serial number, a certificate, or a common name")
+	}
+	if r.CommonName != "" {
+		return rv.victimsNamed(ctx, n, issuer, r.CommonName)
+	}
+	serial := ""
+	if r.Certificate != nil {
+		if err := r.Certificate.CheckSignatureFrom(n.Certificate()); err != nil {
+			return nil, false, ErrNoSuchCertificate.WithHint("that certificate was issued by %q, not by the authority %s", r.Certificate.Issuer, n.Name)
+		}
+		serial = r.Certificate.SerialNumber.Text(16)
+	} else if serial, err = cleanSerial(r.Serial); err != nil {
+		return nil, false, err
+	}
+	data, err := rv.row(ctx, issuedKey(issuer, serial))
+	// cfssl, step and Go print decimal serial numbers. Short ones were counted up by openssl: read as decimal, they are those of other certificates.
+	if decimal, ok := new(big.Int).SetString(serial, 10); err == nil && data == nil && ok && !decimal.IsInt64() {
+		if data, err = rv.row(ctx, issuedKey(issuer, decimal.Text(16))); data != nil {
+			serial = decimal.Text(16)
+		}
+	}
+	if err != nil {
+		return nil, false, err
+	}
+	v := victim{serial: serial}
+	switch {
+	case data == nil && r.Certificate != nil && !r.Certificate.IsCA:
+		// The authority has signed it, but the cluster was restored from a backup that is older than the record.
+		v.record = issuedRecord{Profile: "unrecorded", DN: printable(r.Certificate.Subject.String()), DER: r.Certificate.Raw}
+		v.old, err = rv.records.revocation(ctx, issuer, serial)
+		return []victim{v}, false, err
+	case data == nil:
+		return nil, false, rv.otherIssuer(ctx, n, serial)
+	}
+	if err := json.Unmarshal(data, &v.record); err != nil {
+		return nil, false, fmt.Errorf("the row of the certificate %s: %w", serial, err)
+	}
+	v.old, err = rv.records.revocation(ctx, issuer, serial)
+	return []victim{v}, false, err
+}
+
+// cleanSerial returns the normal form of a serial number in hex. It accepts colons, 0x, leading zeros and openssl's serial=.
+func cleanSerial(s string) (string, error) {
+	clean := strings.ToLower(strings.NewReplacer(":", "", " ", "").Replace(s))
+	if clean = strings.TrimPrefix(strings.TrimPrefix(clean, "serial="), "0x"); clean != "" {
+		clean = cmp.Or(strings.TrimLeft(clean, "0"), "0") // openssl ca can begin with 00
+	}
+	if len(clean) == 0 || len(clean) > 40 || strings.Trim(clean, "0123456789abcdef") != "" {
+		return "", ErrBadRequest.WithHint("the serial number %q is not hexadecimal; `openssl x509 -noout -serial` and `holdfast ca certs` print it. A common name is given with --name, a file with --cert", s)
+	}
+	return clean, nil
+}
+
+// otherIssuer returns the error for a serial number that n has not issued. The hint names the authority that has.
+func (rv *revoker) otherIssuer(ctx context.Context, n *Named, serial string) error {
+	all, err := rv.directory.all(ctx, true)
+	if err != nil {
+		return err
+	}
+	for _, other := range all {
+		if other.Name == n.Name || other.Certificate() == nil {
+			continue
+		}
+		if data, err := rv.row(ctx, issuedKey(ca.KeyDigest(other.Certificate()), serial)); err != nil || data != nil {
+			if err == nil {
+				err = ErrNoSuchCertificate.WithHint("the serial number is of the authority %s: holdfast ca revoke %s", other.Name, other.Name)
+			}
+			return err
+		}
+	}
+	return ErrNoSuchCertificate.WithHint("see: holdfast ca certs %s", n.Name)
+}
+
+func parseRevocation(kv *mvcc.KV) (*revokedRecord, error) {
+	var r revokedRecord
+	if err := json.Unmarshal(kv.Value, &r); err != nil {
+		return nil, fmt.Errorf("the row %s: %w", kv.Key, err)
+	}
+	return &r, nil
+}
+
+// victimsNamed finds the certificates with a common name that are not revoked, and have not ended or can still be renewed.
+func (rv *revoker) victimsNamed(ctx context.Context, n *Named, issuer, name string) (list []victim, more bool, err error) {
+	known := false
+	err = rv.records.eachIssued(ctx, issuer, func(serial string, r *issuedRecord) (bool, error) {
+		if r.Subject != name {
+			return true, nil
+		}
+		known = true
+		over := rv.o.Now().After(r.NotAfter)
+		if over {
+			if !n.renewed() || rv.o.Now().After(n.Policy.RenewableUntil(r.NotAfter)) {
+				return true, nil
+			}
+			l, err := rv.records.line(ctx, lineOf(policy.Certificate{Issuer: issuer, Serial: serial}, r), false)
+			if err != nil || l.Ended {
+				return true, err
+			}
+		}
+		old, err := rv.records.revocation(ctx, issuer, serial)
+		if err != nil || old != nil {
+			return true, err
+		}
+		if len(list) == maxVictims {
+			more = true
+			return false, nil
+		}
+		list = append(list, victim{serial: serial, record: *r, over: over})
+		return true, nil
+	})
+	if err == nil && !known {
+		err = ErrNoSuchCertificate.WithHint("%s issued none with the common name %q; see: holdfast ca certs %s", n.Name, name, n.Name)
+	}
+	return list, more, err
+}
+
+// errStop ends a scan early.
+var errStop = fault.New(fault.Internal, "stop")
+
+// valid reports whether a certificate is good, also after those of a request are revoked.
+type valid func(issuer, serial string, r *issuedRecord) (bool, error)
+
+// checkEssential returns an error if the cluster would lose its last admin or its majority.
+func (rv *revoker) checkEssential(ctx context.Context, n *Named, victims []victim) error {
+	gone := map[string]bool{}
+	for _, v := range victims {
+		gone[v.serial] = gone[v.serial] || v.old == nil
+	}
+	if len(gone) == 0 || n.Mode != ModeRole {
+		return nil
+	}
+	good := func(issuer, serial string, r *issuedRecord) (bool, error) {
+		if gone[serial] || rv.o.Now().After(r.NotAfter) {
+			return false, nil
+		}
+		old, err := rv.records.revocation(ctx, issuer, serial)
+		return err == nil && old == nil, err
+	}
+	var issuers []string
+	own, err := rv.directory.generations(ctx, rv.own.roleNamed(Roles()[n.role]))
+	if err != nil {
+		return err
+	}
+	for _, g := range own {
+		issuers = append(issuers, ca.KeyDigest(g.Certificate()))
+	}
+	switch n.role { //nolint:exhaustive // nothing depends on the others
+	case policy.RoleAdmin:
+		return rv.checkLastAdmin(ctx, issuers, good)
+	case policy.RoleMember:
+		return rv.checkMajority(ctx, issuers, good)
+	}
+	return nil
+}
+
+func (rv *revoker) checkLastAdmin(ctx context.Context, issuers []string, good valid) error {
+	left := false
+	for _, issuer := range issuers {
+		err := rv.records.eachIssued(ctx, issuer, func(serial string, r *issuedRecord) (bool, error) {
+			var err error
+			left, err = good(issuer, serial, r)
+			return !left, err
+		})
+		if err != nil || left {
+			return err
+		}
+	}
+	return ErrLastAdmin.WithHint("issue another admin certificate first (holdfast ca issue admin --name NAME), or insist with --force; a member's own host gets a new one within a minute")
+}
+
+func (rv *revoker) checkMajority(ctx context.Context, issuers []string, good valid) error {
+	members, err := rv.o.Core.Members(ctx, rv.o.System, true)
+	if err != nil {
+		return err
+	}
+	voters, left := 0, 0
+	for _, m := range members {
+		if m.Learner {
+			continue
+		}
+		voters++
+		ok, err := rv.hasPeer(ctx, m.ID, issuers, good)
+		if err != nil {
+			return err
+		}
+		if ok {
+			left++
+		}
+	}
+	if left < voters/2+1 {
+		return ErrMajority.WithHint("%d of %d voting members would still have a certificate, but %d are needed; with --force they are revoked anyway, and the cluster may stop for good", left, voters, voters/2+1)
+	}
+	return nil
+}
+
+// hasPeer reports whether a member has a valid peer certificate.
+func (rv *revoker) hasPeer(ctx context.Context, member uint64, issuers []string, good valid) (bool, error) {
+	found := false
+	err := rv.scan(ctx, heldBySpan(member), false, func(kv *mvcc.KV) error {
+		c, _, ok := parseHeldBy(kv.Key)
+		if !ok || !slices.Contains(issuers, c.Issuer) || found {
+			return nil
+		}
+		data, err := rv.row(ctx, issuedKey(c.Issuer, c.Serial))
+		if err != nil || data == nil {
+			return err
+		}
+		var r issuedRecord
+		if err := json.Unmarshal(data, &r); err != nil || r.Profile != profilePeer {
+			return err
+		}
+		found, err = good(c.Issuer, c.Serial, &r)
+		return err
+	})
+	return found, err
+}
+
+func heldBySpan(member uint64) storage.Span {
+	return storage.Span{Start: fmt.Appendf(nil, heldByPrefix+"%016x/", member), End: fmt.Appendf(nil, heldByPrefix+"%016x0", member)}
+}
+
+func parseHeldBy(key []byte) (c policy.Certificate, member uint64, ok bool) {
+	parts := strings.Split(strings.TrimPrefix(string(key), heldByPrefix), "/")
+	if len(parts) != 3 {
+		return c, 0, false
+	}
+	member, err := strconv.ParseUint(parts[0], 16, 64)
+	return policy.Certificate{Issuer: parts[1], Serial: parts[2]}, member, err == nil
+}

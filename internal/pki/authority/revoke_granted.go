@@ -1,0 +1,117 @@
+package authority
+
+import (
+	"context"
+	"encoding/hex"
+	"fmt"
+	"math/big"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// RevokeOwn revokes a certificate for the holder of a grant, whom the caller has identified: one that was issued with this grant, or renewed from such a
+// one. keyID is the certificate's authority key identifier in hex, or empty.
+func (rv *revoker) RevokeOwn(ctx context.Context, g *Grant, keyID string, serial *big.Int, reason int) error {
+	n, err := rv.directory.Lookup(ctx, g.Authority)
+	if err != nil {
+		return err
+	}
+	generations, err := rv.directory.revocable(ctx, n)
+	if err != nil {
+		return err
+	}
+	for _, n := range generations {
+		if keyID != "" && !strings.EqualFold(keyID, hex.EncodeToString(n.Certificate().SubjectKeyId)) {
+			continue
+		}
+		own, err := rv.kv(ctx, grantedKey(g.ID, policy.Certificate{Issuer: ca.KeyDigest(n.Certificate()), Serial: serial.Text(16)}))
+		if err != nil {
+			return err
+		}
+		if own != nil {
+			_, err = rv.revokeAll(ctx, policy.Principal{}, n, RevokeRequest{Serial: serial.Text(16), grant: &grantRecord{Grant: *g}}, reason)
+			return err
+		}
+	}
+	return ErrNoSuchCertificate.WithHint("none with this serial number and authority key id was issued with the grant %s; an admin revokes others: holdfast ca revoke %s", g.ID, g.Authority)
+}
+
+// RevokeGranted revokes the certificates that were issued with a revoked grant, and those that were renewed from them, a page at a time.
+func (rv *revoker) RevokeGranted(ctx context.Context, who policy.Principal, id, from, reason string) (*RevokedPage, error) {
+	if err := rv.mayAdminister(who, actionRevoke); err != nil {
+		return nil, err
+	}
+	grant, err := rv.grants.FindGrant(ctx, id)
+	if err != nil {
+		return nil, err
+	}
+	if grant.Revoked == nil { // more could be issued meanwhile
+		return nil, ErrBadRequest.WithHint("revoke the grant first")
+	}
+	why, err := ca.ParseReason(reason)
+	if err != nil {
+		return nil, err
+	}
+	n, err := rv.directory.Lookup(ctx, grant.Authority)
+	if err != nil {
+		return nil, err
+	}
+	out := &RevokedPage{Revoked: []Revoked{}}
+	prefix := grantedPrefix + id + "/"
+	page, err := rv.o.Core.Range(ctx, rv.o.System, core.RangeRequest{
+		Space: mvcc.SpaceCA, Query: mvcc.Query{Span: storage.Span{Start: []byte(prefix + from), End: []byte(grantedPrefix + id + "0")}, Limit: grantedPage, NoCount: true},
+	})
+	if err != nil {
+		return nil, err
+	}
+	generations, err := rv.directory.generations(ctx, n)
+	if err != nil {
+		return nil, err
+	}
+	issuers := map[string]*Named{}
+	for _, g := range generations {
+		issuers[ca.KeyDigest(g.Certificate())] = g
+	}
+	for i := range page.KVs {
+		key := strings.TrimPrefix(string(page.KVs[i].Key), prefix)
+		out.Next = key + "\x00"
+		issuer, serial, ok := strings.Cut(key, "/")
+		if !ok {
+			return nil, fmt.Errorf("the row %s: %w", page.KVs[i].Key, ErrNoSuchCertificate)
+		}
+		g := issuers[issuer]
+		if g == nil {
+			continue // of a key that was replaced, and that nobody trusts any more
+		}
+		record, err := rv.records.issued(ctx, policy.Certificate{Issuer: issuer, Serial: serial}, false)
+		if err != nil {
+			return nil, err
+		}
+		if rv.o.Now().After(record.NotAfter) {
+			continue
+		}
+		for again := true; again; {
+			var done []Revoked
+			if done, again, err = rv.revokeSome(ctx, who, g, RevokeRequest{Serial: serial}, why); err != nil {
+				return nil, err
+			}
+			for _, r := range done {
+				if !r.Already {
+					out.Revoked = append(out.Revoked, r)
+				}
+			}
+		}
+	}
+	for _, g := range generations {
+		rv.lists.tryRenewCRL(ctx, g)
+	}
+	if !page.More {
+		out.Next = ""
+	}
+	return out, nil
+}

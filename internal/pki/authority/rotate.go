@@ -1,0 +1,483 @@
+package authority
+
+import (
+	"cmp"
+	"context"
+	"crypto"
+	"encoding/json"
+	"fmt"
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// Phase says how far the cluster's authority is replaced.
+type Phase string
+
+// The phases, in their order. Each step is one transaction, and the leader takes it by itself once nobody is cut off by it.
+const (
+	Idle    Phase = ""        // one generation
+	Staged  Phase = "staged"  // the next one exists and is accepted; it signs nothing yet
+	Applied Phase = "applied" // it signs; what the former one has signed is still accepted
+)
+
+// The errors of replacing the authority.
+var (
+	ErrRotating    = fault.New(fault.Conflict, "the authority is being replaced already")
+	ErrNotRotating = fault.New(fault.Conflict, "this step does not come now")
+	ErrNoRootKey   = fault.New(fault.Conflict, "this member does not have the root's key")
+)
+
+const (
+	rotationKey   = "rotation/ca"
+	adoptedPrefix = "adopted/"
+	linkName      = "link"
+
+	actionReplace = "authority replace"
+)
+
+// rotation is the row of replacing the authority. It stays after the first time.
+type rotation struct {
+	Generation int       `json:"generation"` // of the authority that signs; the cluster began with 0
+	Phase      Phase     `json:"phase,omitempty"`
+	Since      time.Time `json:"since,omitzero"` // of the phase
+	By         string    `json:"by,omitempty"`
+	NewRoot    bool      `json:"newRoot,omitempty"`
+	Holders    int       `json:"holders,omitempty"`  // certificates in other hands that the next step would cut off
+	Until      time.Time `json:"until,omitzero"`     // when the last of them ends
+	Imported   bool      `json:"imported,omitempty"` // the key that is replaced: it may have more holders
+	Public     *int      `json:"public,omitempty"`   // the generation that the public port still serves: see previous_root.go
+}
+
+// mark is what a member writes once it has adopted a phase. After a cancelled one the same phase comes again, with other certificates.
+func (r *rotation) mark() string {
+	return fmt.Sprintf("%d %s %d", r.Generation, r.Phase, r.Since.UnixMilli())
+}
+
+// Rotation describes how far the cluster's authority is replaced.
+type Rotation struct {
+	Generation int        `json:"generation"`
+	Phase      Phase      `json:"phase"` // empty: nothing is under way
+	Since      *time.Time `json:"since,omitempty"`
+	By         string     `json:"by,omitempty"`
+	NewRoot    bool       `json:"newRoot,omitempty"`
+	Holders    int        `json:"holders,omitempty"`
+	Until      *time.Time `json:"until,omitempty"`
+	Waiting    []string   `json:"waiting,omitempty"` // members that have not adopted the phase yet
+	Silent     []string   `json:"silent,omitempty"`  // members that do not answer: they catch up when they are back
+
+	Imported  bool     `json:"imported,omitempty"`  // the key that is replaced: it may have more holders than are on record
+	Addresses []string `json:"addresses,omitempty"` // in certificates of the new key, and not in those of the former one
+	Below     []string `json:"below,omitempty"`     // of the services root: the authorities that a former one has certified
+
+	// Of the cluster's own CA: the ACME, EST and cfssl clients, which have its root in a file, and whether
+	// the public port serves them a certificate below the previous root until the rotation is finished.
+	Clients        []string `json:"clients,omitempty"`
+	PreviousServed bool     `json:"previousServed,omitempty"`
+
+	// AddHosts sets these.
+	HostsBehind int    `json:"hostsBehind,omitempty"`
+	Hosts       []Host `json:"hosts,omitempty"` // the first of them
+
+	// Only RotationHolders sets these.
+	Unrenewed int          `json:"unrenewed,omitempty"` // valid certificates of the former one that were not renewed by the present one
+	First     []IssuedInfo `json:"first,omitempty"`     // the first of them
+	Swarms    []string     `json:"swarms,omitempty"`    // the first of the Docker swarms that have to leave before it is replaced
+}
+
+// ownRotation replaces the cluster's own authority, step by step.
+type ownRotation struct {
+	*base
+	own      *ownIssuers
+	records  *records
+	removals *removals
+	grants   *grants
+	est      *estEnrolment
+
+	staging sync.Mutex // held by Stage
+}
+
+// Stage makes the next generation of the cluster's authority, and has it accepted. With keepRoot the root stays, and only the issuers are new;
+// this member needs the root's key for that.
+func (ro *ownRotation) Stage(ctx context.Context, who policy.Principal, keepRoot bool) (*Rotation, error) {
+	if err := ro.begin(ctx, who, "stage"); err != nil {
+		return nil, err
+	}
+	ro.staging.Lock() // of two at the same time one loses, and must not leave the key of its root in place of the other's
+	defer ro.staging.Unlock()
+	l, err := ro.own.load(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if l.rotation.Phase != Idle {
+		return nil, ErrRotating.WithHint("see: holdfast rotate status")
+	}
+	next, err := ro.nextGeneration(l, keepRoot)
+	if err != nil {
+		return nil, err
+	}
+	var ops []state.Op
+	add := func(p *state.Put) { ops = append(ops, state.Op{Put: p}) }
+	add(put(rootKey(rootName+nextSuffix), next.Root.Raw))
+	for _, i := range next.Issuers {
+		name := Roles()[i.Role] + nextSuffix
+		secret, err := ro.own.sealIssuer(name, i)
+		if err != nil {
+			return nil, err
+		}
+		add(put(rootKey(name), i.Certificate.Raw))
+		add(secret)
+	}
+	r := rotation{Generation: l.rotation.Generation, Phase: Staged, Since: ro.o.Now().UTC(), By: who.String(), NewRoot: !keepRoot, Public: l.rotation.Public}
+	if !keepRoot {
+		if r.Holders, r.Until, err = ro.records.holders(ctx, l.issuers); err != nil {
+			return nil, err
+		}
+		r.handOver(l.issuers[policy.RoleMember].Certificate.NotAfter)
+		backup, err := ro.backUpNextRoot(ctx, next.RootKey)
+		if err != nil {
+			return nil, err
+		}
+		ops = append(ops, backup)
+	}
+	return ro.step(ctx, l, r, ops)
+}
+
+// lastWeek is the time before the end of an authority in which the next one signs already.
+const lastWeek = 7 * 24 * time.Hour
+
+// handOver has a staged authority sign before the present one ends, whoever holds certificates. All of them end with that at the latest, in one
+// moment, and whoever renews in time must get one that lives longer.
+func (r *rotation) handOver(end time.Time) {
+	if latest := end.Add(-min(lastWeek, end.Sub(r.Since)/2)).UTC(); r.Until.After(latest) {
+		r.Until = latest
+	}
+}
+
+// begin returns an error unless who may replace the authority now, and records it.
+func (ro *ownRotation) begin(ctx context.Context, who policy.Principal, what string) error {
+	if err := ro.own.ready(); err != nil {
+		return err
+	}
+	if err := ro.Administer(who, actionReplace, what); err != nil {
+		return err
+	}
+	if err := ro.needLevel(ctx, state.RotationLevel); err != nil {
+		return err
+	}
+	return ro.removals.revokeRemoved(ctx) // a member that was removed this moment must not count as one that knows the new keys
+}
+
+func (ro *ownRotation) nextGeneration(l *loaded, keepRoot bool) (next Bootstrap, err error) {
+	src := ca.Source{Now: ro.o.Now(), Rand: ro.o.Rand}
+	if !keepRoot {
+		if next, err = NewBootstrap(src, ro.o.Cluster); err != nil {
+			return next, err
+		}
+		key, err := ca.EncodeKey(next.RootKey)
+		if err != nil {
+			return next, err
+		}
+		return next, ro.o.KeepRootKey(key)
+	}
+	pem, ok, err := ro.o.RootKey()
+	if err != nil {
+		return next, err
+	}
+	if ok {
+		if next.RootKey, err = ca.ParseKey(pem); err != nil {
+			return next, err
+		}
+	}
+	if next.Root = l.trust.Signs.Root; !ok || !ca.Fits(next.RootKey, next.Root) {
+		return next, ErrNoRootKey.WithHint("ask the member that has founded the cluster, with --endpoints; or replace the root too, without --issuers")
+	}
+	return next, next.newIssuers(src)
+}
+
+// openIssuer opens what sealIssuer has sealed.
+func openIssuer(secrets Secrets, name string, wrapped []byte) (crypto.Signer, error) {
+	pem, err := secrets.Open(issuerKeyPurpose, "issuer/"+name, wrapped)
+	if err != nil {
+		return nil, fmt.Errorf("the key of the %s issuer: %w", name, err)
+	}
+	key, err := ca.ParseKey(pem)
+	if err != nil {
+		return nil, fmt.Errorf("the key of the %s issuer: %w", name, err)
+	}
+	return key, nil
+}
+
+// step takes one step, unless somebody else has taken one since l was read.
+func (ro *ownRotation) step(ctx context.Context, l *loaded, r rotation, ops []state.Op) (*Rotation, error) {
+	row, err := putJSON([]byte(rotationKey), r)
+	if err != nil {
+		return nil, err
+	}
+	res, err := ro.o.Core.Txn(ctx, ro.o.System, &state.Txn{
+		Space: mvcc.SpaceCA, Compare: []state.Compare{unchanged([]byte(rotationKey), l.revision)}, Success: append(ops, state.Op{Put: row}),
+	}, false)
+	if err != nil {
+		return nil, err
+	}
+	if !res.Succeeded {
+		return nil, ErrMoved
+	}
+	ro.o.Log.Info("the cluster's authority is being replaced", "phase", cmp.Or(r.Phase, "over"), "generation", r.Generation, "by", r.By)
+	return ro.Rotation(ctx)
+}
+
+func deleteRow(key []byte) state.Op {
+	return state.Op{Delete: &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan(key)}}
+}
+
+// Apply has the next generation sign.
+func (ro *ownRotation) Apply(ctx context.Context, who policy.Principal) (*Rotation, error) {
+	if err := ro.begin(ctx, who, "apply"); err != nil {
+		return nil, err
+	}
+	return ro.apply(ctx)
+}
+
+func (ro *ownRotation) apply(ctx context.Context) (*Rotation, error) {
+	l, err := ro.own.load(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if l.rotation.Phase != Staged {
+		return nil, ErrNotRotating.WithHint("there is no authority that waits to sign; see: holdfast rotate status")
+	}
+	rows, err := ro.own.rootRows(ctx)
+	if err != nil {
+		return nil, err
+	}
+	next, err := ro.own.issuersOf(ctx, rows, nextSuffix)
+	if err != nil {
+		return nil, err
+	}
+	kept := numbered(l.rotation.Generation)
+	member := Roles()[policy.RoleMember]
+	link, err := ca.NewLink(ca.Source{Now: ro.o.Now(), Rand: ro.o.Rand}, l.issuers[policy.RoleMember], rows[member+nextSuffix])
+	if err != nil {
+		return nil, err
+	}
+	ops := []state.Op{{Put: put(rootKey(linkName+kept), link.Raw)}}
+	for _, name := range append([]string{rootName}, slices.Sorted(maps.Values(Roles()))...) {
+		ops = append(ops, state.Op{Put: put(rootKey(name+kept), rows[name].Raw)}, state.Op{Put: put(rootKey(name), rows[name+nextSuffix].Raw)}, deleteRow(rootKey(name+nextSuffix)))
+	}
+	for role, name := range Roles() {
+		former, err := ro.own.sealIssuer(name+kept, l.issuers[role])
+		if err != nil {
+			return nil, err
+		}
+		signs, err := ro.own.sealIssuer(name, next[role])
+		if err != nil {
+			return nil, err
+		}
+		ops = append(ops, state.Op{Put: former}, state.Op{Put: signs}, deleteRow(secretKey("issuer/"+name+nextSuffix)))
+	}
+	r := l.rotation
+	if err := ro.keepPrevious(ctx, &r); err != nil {
+		return nil, err
+	}
+	r.Generation, r.Phase, r.Since = r.Generation+1, Applied, ro.o.Now().UTC()
+	if r.NewRoot {
+		key, err := ro.row(ctx, []byte(backupNextRootRow))
+		if err != nil {
+			return nil, err
+		}
+		ops = append(ops, putOrDelete(backupRootRow, key), deleteRow([]byte(backupNextRootRow))) // if there is none, the member that has the key writes it
+	}
+	if r.Holders, r.Until, err = ro.records.holders(ctx, l.issuers); err != nil {
+		return nil, err
+	}
+	return ro.step(ctx, l, r, ops)
+}
+
+// Finish ends the former generation: what it has signed is refused from then on, and the public port no longer serves its root.
+func (ro *ownRotation) Finish(ctx context.Context, who policy.Principal) (*Rotation, error) {
+	if err := ro.begin(ctx, who, "finish"); err != nil {
+		return nil, err
+	}
+	return ro.finish(ctx, true)
+}
+
+// finish ends the former generation, and with public also its certificate at the public port.
+func (ro *ownRotation) finish(ctx context.Context, public bool) (*Rotation, error) {
+	l, err := ro.own.load(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if public && l.rotation.Phase == Idle && l.previous != nil {
+		return ro.endPrevious(ctx, l)
+	}
+	if l.rotation.Phase != Applied {
+		return nil, ErrNotRotating.WithHint("there is no former authority; see: holdfast rotate status")
+	}
+	kept := numbered(l.rotation.Generation - 1)
+	r := rotation{Generation: l.rotation.Generation, Since: ro.o.Now().UTC(), By: l.rotation.By}
+	gone := map[string]bool{} // by the name of an issuer: whether its key is deleted
+	for _, name := range Roles() {
+		gone[name+kept] = true
+	}
+	if served := l.rotation.Public; served != nil {
+		if gone[previousIssuerName(*served)] = public; !public {
+			r.Public = served
+		}
+	}
+	var ops []state.Op
+	for name, deleted := range gone {
+		if deleted {
+			ops = append(ops, deleteRow(secretKey("issuer/"+name)))
+		}
+	}
+	ops = append(ops, state.Op{Delete: &state.Delete{Space: mvcc.SpaceCA, Span: adoptions()}}) // those of members that are gone too
+	return ro.step(ctx, l, r, ops)
+}
+
+// Cancel forgets the next generation, which has signed nothing.
+func (ro *ownRotation) Cancel(ctx context.Context, who policy.Principal) (*Rotation, error) {
+	if err := ro.begin(ctx, who, "cancel"); err != nil {
+		return nil, err
+	}
+	l, err := ro.own.load(ctx)
+	if err != nil {
+		return nil, err
+	}
+	if l.rotation.Phase != Staged {
+		return nil, ErrNotRotating.WithHint("only an authority that signs nothing yet can be forgotten; see: holdfast rotate status")
+	}
+	ops := []state.Op{deleteRow(rootKey(rootName + nextSuffix)), deleteRow([]byte(backupNextRootRow))}
+	for _, name := range Roles() {
+		ops = append(ops, deleteRow(rootKey(name+nextSuffix)), deleteRow(secretKey("issuer/"+name+nextSuffix)))
+	}
+	return ro.step(ctx, l, rotation{Generation: l.rotation.Generation, Since: ro.o.Now().UTC(), By: who.String(), Public: l.rotation.Public}, ops)
+}
+
+// Rotation describes the present phase.
+func (ro *ownRotation) Rotation(ctx context.Context) (*Rotation, error) {
+	if err := ro.own.ready(); err != nil {
+		return nil, err
+	}
+	r, err := ro.phase(ctx, false)
+	if err != nil {
+		return nil, err
+	}
+	out := r.describe()
+	if out.Clients, err = ro.pinningClients(ctx); err != nil || r.Phase == Idle {
+		return out, err
+	}
+	waiting, silent, err := ro.behind(ctx, r)
+	for _, m := range waiting {
+		out.Waiting = append(out.Waiting, nameOf(m))
+	}
+	for _, m := range silent {
+		out.Silent = append(out.Silent, nameOf(m))
+	}
+	return out, err
+}
+
+func (r *rotation) describe() *Rotation {
+	out := &Rotation{Generation: r.Generation, Phase: r.Phase, By: r.By, NewRoot: r.NewRoot, Holders: r.Holders, Imported: r.Imported, PreviousServed: r.Public != nil}
+	if !r.Since.IsZero() {
+		out.Since = &r.Since
+	}
+	if !r.Until.IsZero() {
+		out.Until = &r.Until
+	}
+	return out
+}
+
+func nameOf(m state.Member) string {
+	if m.Name == "" {
+		return memberName(m.ID)
+	}
+	return m.Name
+}
+
+func (ro *ownRotation) phase(ctx context.Context, serializable bool) (*rotation, error) {
+	r := &rotation{}
+	kv, err := ro.look(ctx, []byte(rotationKey), serializable)
+	if err == nil && kv != nil {
+		err = json.Unmarshal(kv.Value, r)
+	}
+	return r, err
+}
+
+// behind lists the members that have not adopted a phase: those that answer, and those that do not.
+func (ro *ownRotation) behind(ctx context.Context, r *rotation) (waiting, silent []state.Member, err error) {
+	members, err := ro.o.Core.Members(ctx, ro.o.System, false)
+	if err != nil {
+		return nil, nil, err
+	}
+	adopted := map[string]bool{}
+	err = ro.scan(ctx, adoptions(), true, func(kv *mvcc.KV) error {
+		adopted[string(kv.Key[len(adoptedPrefix):])] = string(kv.Value) == r.mark()
+		return nil
+	})
+	off := ro.o.Core.Silent()
+	for _, m := range members {
+		switch {
+		case adopted[memberName(m.ID)]:
+		case m.Name == "" || slices.ContainsFunc(off, func(o state.Member) bool { return o.ID == m.ID }):
+			silent = append(silent, m)
+		default:
+			waiting = append(waiting, m)
+		}
+	}
+	return waiting, silent, err
+}
+
+func adoptions() storage.Span {
+	return storage.Span{Start: []byte(adoptedPrefix), End: []byte("adopted0")}
+}
+
+// Adopted records that this member accepts what the present phase says, and has certificates of the generation that signs.
+func (ro *ownRotation) Adopted(ctx context.Context) error {
+	r := ro.own.current().rotation
+	key := []byte(adoptedPrefix + memberName(ro.o.Member))
+	kv, err := ro.look(ctx, key, true)
+	if err != nil || r.Generation == 0 && r.Phase == Idle || kv != nil && string(kv.Value) == r.mark() {
+		return err
+	}
+	_, err = ro.o.Core.Put(ctx, ro.o.System, put(key, []byte(r.mark())))
+	return err
+}
+
+// advance takes the next step once it cuts nobody off: every member that answers has adopted the present phase, and the last certificate that
+// others hold has ended.
+func (ro *ownRotation) advance(ctx context.Context) error {
+	r, err := ro.phase(ctx, true)
+	if err != nil || r.Phase == Idle || ro.o.Now().Before(r.Until) {
+		return err
+	}
+	waiting, _, err := ro.behind(ctx, r)
+	if err != nil || len(waiting) > 0 {
+		return err
+	}
+	if r.Phase == Staged {
+		_, err = ro.apply(ctx)
+		return err
+	}
+	l, err := ro.own.load(ctx)
+	if err != nil || l.rotation.Phase != Applied {
+		return err
+	}
+	if l.rotation.Holders, l.rotation.Until, err = ro.records.holders(ctx, l.former); err != nil {
+		return err
+	}
+	if ro.o.Now().Before(l.rotation.Until) { // a member that did not know of the step yet has issued one after they were counted
+		_, err = ro.step(ctx, l, l.rotation, nil)
+	} else {
+		_, err = ro.finish(ctx, false)
+	}
+	return err
+}

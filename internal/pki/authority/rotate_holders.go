@@ -1,0 +1,79 @@
+package authority
+
+import (
+	"context"
+	"slices"
+
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+)
+
+// mostNamed is how many certificates and swarms RotationHolders names.
+const mostNamed = 100
+
+// RotationHolders is RotationOf with those who stand in the way of the next step. It reads everything that the authority has issued.
+func (nr *namedRotation) RotationHolders(ctx context.Context, name string) (*Rotation, error) {
+	r, err := nr.RotationOf(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	n, err := nr.directory.Lookup(ctx, name)
+	if err != nil || n.Certificate() == nil {
+		return r, err
+	}
+	if r.Phase == Idle {
+		return r, nr.swarms.swarmsOf(ctx, n, func(_, swarm string) bool {
+			if !slices.Contains(r.Swarms, swarm) {
+				r.Swarms = append(r.Swarms, swarm)
+			}
+			return len(r.Swarms) < mostNamed
+		})
+	}
+	if r.Phase != Applied || n.Name == servicesName {
+		return r, nil
+	}
+	kept := numbered(r.Generation - 1)
+	if n.Mode != ModeRole && n.Mode != ModeRoot {
+		former, err := nr.directory.Lookup(ctx, n.Name+kept)
+		if err != nil {
+			return nil, err
+		}
+		return r, nr.unrenewed(ctx, former, r)
+	}
+	rows, err := nr.own.rootRows(ctx) // this member may not have loaded the step yet
+	if err != nil {
+		return nil, err
+	}
+	for _, former := range rows.retired(kept) {
+		if former.role == policy.RoleMember {
+			continue
+		}
+		if err := nr.unrenewed(ctx, former, r); err != nil {
+			return nil, err
+		}
+	}
+	return r, nil
+}
+
+// unrenewed adds those to r whose newest certificate is a valid one of former.
+func (nr *namedRotation) unrenewed(ctx context.Context, former *Named, r *Rotation) error {
+	issuer := ca.KeyDigest(former.Certificate())
+	return nr.records.eachIssued(ctx, issuer, func(serial string, c *issuedRecord) (bool, error) {
+		if c.By == nr.o.System.String() || nr.o.Now().After(c.NotAfter) {
+			return true, nil
+		}
+		line, err := nr.records.line(ctx, lineOf(policy.Certificate{Issuer: issuer, Serial: serial}, c), true)
+		if err != nil || len(line.Live) > 0 && line.Live[len(line.Live)-1].Serial != serial {
+			return true, err
+		}
+		if old, err := nr.records.revocation(ctx, issuer, serial); err != nil || old != nil {
+			return true, err
+		}
+		if r.Unrenewed++; len(r.First) < mostNamed {
+			r.First = append(r.First, IssuedInfo{
+				Authority: former.Name, Serial: serial, Status: "valid", Subject: c.DN, Names: c.Hosts, Profile: c.Profile, NotBefore: c.NotBefore, NotAfter: c.NotAfter, By: c.By,
+			})
+		}
+		return true, nil
+	})
+}

@@ -1,0 +1,276 @@
+package authority
+
+import (
+	"cmp"
+	"context"
+	"crypto/x509"
+	"slices"
+
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// An authority of yours is replaced in the same steps as the cluster's own. The next and the former one have rows of their own beside it: NAME.next, and
+// NAME.0, NAME.1 and so on.
+
+// ReplaceStep is one step for an authority of that name.
+type ReplaceStep struct {
+	Name   string
+	To     Phase // Staged, Applied, or Idle: what was replaced is refused
+	Cancel bool  // with Idle: forget the next one, which signs nothing yet
+}
+
+// String describes the step for the audit record.
+func (s ReplaceStep) String() string {
+	if s.Cancel {
+		return s.Name + " cancelled"
+	}
+	return s.Name + " " + string(cmp.Or(s.To, "over"))
+}
+
+// namedRotation replaces named authorities. Asked about the services root or the cluster's own, it hands over to their parts.
+type namedRotation struct {
+	*base
+	own         *ownIssuers
+	directory   *directory
+	signers     *signers
+	records     *records
+	swarms      *swarms
+	ownRotation *ownRotation
+	services    *servicesRotation
+}
+
+// Replace takes a step.
+func (nr *namedRotation) Replace(ctx context.Context, who policy.Principal, s ReplaceStep) (*Rotation, error) {
+	if err := nr.ownRotation.begin(ctx, who, s.String()); err != nil {
+		return nil, err
+	}
+	n, err := nr.directory.Lookup(ctx, s.Name)
+	if err != nil {
+		return nil, err
+	}
+	switch {
+	case n.Name == servicesName:
+		return nr.services.step(ctx, who, s)
+	case n.Mode == ModeRole || n.Name == rootName:
+		return nil, ErrBadRequest.WithHint("%s is the cluster's own: holdfast rotate ca, without a name", n.Name)
+	case n.former || !n.certify:
+		return nil, ErrBadRequest.WithHint("%s is replaced, or replaces another one: name %s", n.Name, n.successor())
+	case n.Ended != nil:
+		return nil, ErrEnded.WithHint("have it issue again first: holdfast ca end %s --undo", n.Name)
+	case n.Mode == ModeExternal:
+		return nil, ErrBadRequest.WithHint("your CA certifies %s: make another external authority beside it (holdfast ca init), have both trusted, and issue anew from that", n.Name)
+	}
+	if err := nr.replaceNamed(ctx, who, n, s); err != nil {
+		return nil, err
+	}
+	return nr.RotationOf(ctx, s.Name)
+}
+
+func (nr *namedRotation) replaceNamed(ctx context.Context, who policy.Principal, n *Named, s ReplaceStep) error {
+	switch phase, to := n.rotation.Phase, s.To; {
+	case to == Staged && phase == Idle:
+		return nr.stageNamed(ctx, who, n)
+	case to == Staged:
+		return ErrRotating.WithHint("see: holdfast rotate status %s", n.Name)
+	case to == Applied && phase == Staged:
+		return nr.applyNamed(ctx, n)
+	case to == Idle && s.Cancel && phase == Staged, to == Idle && !s.Cancel && phase == Applied:
+		return nr.endNamed(ctx, n)
+	}
+	return ErrNotRotating.WithHint("see: holdfast rotate status %s", n.Name)
+}
+
+// RotationOf describes how far an authority is replaced.
+func (nr *namedRotation) RotationOf(ctx context.Context, name string) (*Rotation, error) {
+	n, err := nr.directory.Lookup(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	if n.successor() == servicesName {
+		return nr.services.describe(ctx)
+	}
+	if n.Mode == ModeRole || n.Mode == ModeRoot {
+		return nr.ownRotation.Rotation(ctx)
+	}
+	r := n.rotation.describe()
+	r.Addresses, err = nr.directory.newAddresses(ctx, n)
+	return r, err
+}
+
+// recordOf returns the row of an authority as it is now.
+func (nr *namedRotation) recordOf(ctx context.Context, name string) (r authorityRecord, revision int64, err error) {
+	kv, err := nr.kv(ctx, authorityKey(name))
+	if err == nil && kv == nil {
+		err = ErrNoSuchAuthority
+	}
+	if err != nil {
+		return r, 0, err
+	}
+	return r, kv.ModRevision, decodeRecord(kv, &r)
+}
+
+// holdersOf counts the valid certificates of an authority.
+func (nr *namedRotation) holdersOf(ctx context.Context, n *Named, r *rotation) (err error) {
+	r.Holders, r.Until, err = nr.records.holders(ctx, map[policy.Role]ca.Authority{policy.RoleNone: {Certificate: n.Certificate()}})
+	if r.Imported = n.record.Imported; r.Imported { // what is on no record can be good for as long as its issuer
+		r.Until = n.Certificate().NotAfter.UTC()
+	}
+	return err
+}
+
+func (nr *namedRotation) stageNamed(ctx context.Context, who policy.Principal, n *Named) error {
+	record, revision, err := nr.recordOf(ctx, n.Name)
+	if err != nil {
+		return err
+	}
+	if err := nr.swarms.checkNoSwarm(ctx, n); err != nil {
+		return err
+	}
+	own := n.Certificate()
+	if len(own.ExtKeyUsage)+len(own.UnknownExtKeyUsage) > 0 && !slices.Contains(own.ExtKeyUsage, x509.ExtKeyUsageAny) && n.record.Imported {
+		return ErrBadRequest.WithHint("the certificate of %s is limited to some extended key usages, and a new one would be trusted for all. Make the next one as you made this, and import it beside it", n.Name)
+	}
+	subject, err := ca.SubjectOf(own)
+	if err != nil {
+		return err
+	}
+	src := ca.Source{Now: nr.o.Now(), Rand: nr.o.Rand}
+	key, err := ca.GenerateKeyOf(src, ca.KindOf(own.PublicKey))
+	if err != nil {
+		return err
+	}
+	next, life := record, own.NotAfter.Sub(own.NotBefore)
+	var chain []*x509.Certificate
+	if n.Mode == ModeInternal {
+		root, err := nr.signers.servicesRoot(ctx, who)
+		if err != nil {
+			return err
+		}
+		cert, err := ca.NewInternal(src, root, key.Public(), subject, life, ca.SameConstraints(own))
+		if err != nil {
+			return err
+		}
+		chain = []*x509.Certificate{cert, root.Certificate}
+		anchor, err := ca.NewAnchor(src, cert, key) // at once: hosts restart programs for each change of ca.pem
+		if err != nil {
+			return err
+		}
+		next.Anchor = anchor.Raw
+	} else {
+		cert, err := ca.NewSelfSigned(src, key, subject, life, ca.SameConstraints(own))
+		if err != nil {
+			return err
+		}
+		chain = []*x509.Certificate{cert}
+	}
+	next.Chain, next.Created, next.By, next.Rotation, next.Imported = ders(chain), src.Now, who.String(), nil, false
+	r := rotation{Generation: n.rotation.Generation, Phase: Staged, Since: src.Now.UTC(), By: who.String(), NewRoot: true}
+	if err := nr.holdersOf(ctx, n, &r); err != nil {
+		return err
+	}
+	r.handOver(own.NotAfter)
+	record.Rotation = &r
+	secret, err := nr.signers.sealKey("authority/"+n.Name+nextSuffix, key)
+	if err != nil {
+		return err
+	}
+	return nr.putNamed(ctx, n, revision, []state.Op{{Put: secret}}, map[string]authorityRecord{n.Name: record, n.Name + nextSuffix: next})
+}
+
+func (nr *namedRotation) applyNamed(ctx context.Context, n *Named) error {
+	former, revision, err := nr.recordOf(ctx, n.Name)
+	if err != nil {
+		return err
+	}
+	record, _, err := nr.recordOf(ctx, n.Name+nextSuffix)
+	if err != nil {
+		return err
+	}
+	kept := n.Name + numbered(n.rotation.Generation)
+	var ops []state.Op
+	for from, to := range map[string]string{n.Name: kept, n.Name + nextSuffix: n.Name} {
+		key, err := nr.signers.openKey(ctx, "authority/"+from)
+		if err != nil {
+			return err
+		}
+		secret, err := nr.signers.sealKey("authority/"+to, key)
+		if err != nil {
+			return err
+		}
+		ops = append(ops, state.Op{Put: secret})
+	}
+	r := n.rotation
+	r.Generation, r.Phase, r.Since = r.Generation+1, Applied, nr.o.Now().UTC()
+	if err := nr.holdersOf(ctx, n, &r); err != nil {
+		return err
+	}
+	// The policy may have changed since the next one was made.
+	record.Policy, record.OCSPURLs, record.CRLLife, record.Rotation = former.Policy, former.OCSPURLs, former.CRLLife, &r
+	if record.CRLURLs, record.IssuerURLs, err = nr.directory.nextAddresses(ctx, n); err != nil {
+		return err
+	}
+	former.Rotation = nil
+	ops = append(ops, deleteRow(secretKey("authority/"+n.Name+nextSuffix)), deleteRow(authorityKey(n.Name+nextSuffix)))
+	return nr.putNamed(ctx, n, revision, ops, map[string]authorityRecord{n.Name: record, kept: former})
+}
+
+// endNamed ends what was begun: the next one is forgotten, or the former one signs no lists any more.
+func (nr *namedRotation) endNamed(ctx context.Context, n *Named) error {
+	record, revision, err := nr.recordOf(ctx, n.Name)
+	if err != nil {
+		return err
+	}
+	rows := map[string]authorityRecord{}
+	other := n.Name + nextSuffix
+	var ops []state.Op
+	if n.rotation.Phase == Staged {
+		ops = append(ops, deleteRow(authorityKey(other)))
+	} else {
+		other = n.Name + numbered(n.rotation.Generation-1)
+		former, _, err := nr.recordOf(ctx, other)
+		if err != nil {
+			return err
+		}
+		former.Keyless = true // what it has issued can still be renewed
+		rows[other] = former
+	}
+	record.Rotation = &rotation{Generation: n.rotation.Generation, Since: nr.o.Now().UTC(), By: n.rotation.By}
+	rows[n.Name] = record
+	return nr.putNamed(ctx, n, revision, append(ops, deleteRow(secretKey("authority/"+other))), rows)
+}
+
+// putNamed writes rows unless that of n has changed since revision.
+func (nr *namedRotation) putNamed(ctx context.Context, n *Named, revision int64, ops []state.Op, rows map[string]authorityRecord) error {
+	for name, record := range rows {
+		row, err := putJSON(authorityKey(name), record)
+		if err != nil {
+			return err
+		}
+		ops = append(ops, state.Op{Put: row})
+	}
+	res, err := nr.o.Core.Txn(ctx, nr.o.System, &state.Txn{Space: mvcc.SpaceCA, Compare: []state.Compare{unchanged(authorityKey(n.Name), revision)}, Success: ops}, false)
+	if err == nil && !res.Succeeded {
+		err = ErrMoved
+	}
+	if err == nil {
+		nr.o.Log.Info("an authority is being replaced", "name", n.Name, "after", string(n.rotation.Phase))
+	}
+	return err
+}
+
+// advanceNamed takes the next step for an authority once the last certificate that it would cut off has ended.
+func (nr *namedRotation) advanceNamed(ctx context.Context, n *Named) error {
+	r := &n.rotation
+	switch {
+	case n.Mode == ModeRoot && n.former:
+		return nr.services.retire(ctx, false)
+	case r.Phase == Idle || nr.o.Now().Before(r.Until):
+		return nil
+	case r.Phase == Staged:
+		return nr.applyNamed(ctx, n)
+	}
+	return nr.endNamed(ctx, n)
+}

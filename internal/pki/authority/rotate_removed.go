@@ -1,0 +1,197 @@
+package authority
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"time"
+
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+const removalKey = "rotation/removed"
+
+// removal is the row of the member that was removed last. It names the keys of that moment, so no clock decides whether one was replaced since.
+type removal struct {
+	Member string    `json:"member"`
+	At     time.Time `json:"at"`
+	Keys   []string  `json:"keys"`
+}
+
+// Exposure says what a removed member knew, and the cluster still relies on.
+type Exposure struct {
+	Member string
+	At     time.Time
+	What   []string
+	// Public is true if the member had the key of the issuer that the public port serves for the previous root.
+	Public bool
+	// Credentials are the IDs of credentials whose secret the member could read.
+	Credentials []string
+}
+
+// keyInUse is a key that every member has.
+type keyInUse struct{ id, what string }
+
+// What some keys in use are called.
+const (
+	previousKey  = "the public port's issuer from before the rotation"
+	sharedSecret = "cfssl or ACME account keys"
+)
+
+// removals revokes the certificates of removed members, and notes which keys they have known.
+type removals struct {
+	*base
+	own       *ownIssuers
+	directory *directory
+	records   *records
+	revoker   *revoker
+	inventory *inventory
+
+	admins adminLook // only Maintain uses it
+}
+
+// keysInUse lists the secrets that every member can read, in the state that this member has applied.
+func (rm *removals) keysInUse(ctx context.Context) ([]keyInUse, error) {
+	keys := []keyInUse{{"secret/", "the cluster secret"}}
+	secret, _, err := rm.SecretRow(ctx, true)
+	if err != nil {
+		return nil, err
+	}
+	if secret != nil {
+		keys[0].id += secret.Key
+	}
+	add := func(c *x509.Certificate, what string) { keys = append(keys, keyInUse{ca.KeyDigest(c)[:16], what}) }
+	t := rm.own.Trusted()
+	for _, g := range []*Generation{&t.Signs, t.Other} {
+		if g != nil {
+			add(g.Issuers[policy.RoleMember], "the cluster's own authority")
+		}
+	}
+	if issuer := rm.own.PreviousIssuer(); issuer != nil {
+		add(issuer, previousKey)
+	}
+	shared, err := rm.inventory.shared(ctx)
+	if err != nil {
+		return nil, err
+	}
+	for _, c := range shared {
+		keys = append(keys, keyInUse{c.ID, sharedSecret})
+	}
+	all, err := rm.directory.all(ctx, true)
+	if err != nil {
+		return nil, err
+	}
+	for _, n := range all {
+		if n.Mode != ModeRole && n.Certificate() != nil && n.Ended == nil {
+			add(n.Certificate(), "the authority "+n.successor())
+		}
+	}
+	signer, err := rm.look(ctx, []byte(backupSignerRow), true)
+	if err != nil || signer == nil {
+		return keys, err
+	}
+	succession, err := rm.look(ctx, []byte(backupSuccessionRow), true)
+	return append(keys, keyInUse{"backup/" + strconv.FormatInt(revisionOf(succession), 10), "the key that signs backups"}), err
+}
+
+// noteRemoval writes down what a removed member knew. held is the row of one of its certificates: once that is gone, somebody else has done it.
+func (rm *removals) noteRemoval(ctx context.Context, held *mvcc.KV, member uint64) error {
+	keys, err := rm.keysInUse(ctx)
+	if err != nil {
+		return err
+	}
+	r := removal{Member: memberName(member), At: rm.o.Now().UTC()}
+	for _, k := range keys {
+		r.Keys = append(r.Keys, k.id)
+	}
+	row, err := putJSON([]byte(removalKey), r)
+	if err == nil {
+		_, err = rm.commit(ctx, rm.o.System, []state.Compare{unchanged(held.Key, held.ModRevision)}, row)
+	}
+	return err
+}
+
+// Exposure reads the state that this member has applied. It returns nil if everything was replaced since the last removal.
+func (rm *removals) Exposure(ctx context.Context) (*Exposure, error) {
+	kv, err := rm.look(ctx, []byte(removalKey), true)
+	if err != nil || kv == nil {
+		return nil, err
+	}
+	var r removal
+	if err := decodeRecord(kv, &r); err != nil {
+		return nil, err
+	}
+	keys, err := rm.keysInUse(ctx)
+	e := &Exposure{Member: r.Member, At: r.At}
+	for _, k := range keys {
+		if !slices.Contains(r.Keys, k.id) {
+			continue
+		}
+		if e.Public = e.Public || k.what == previousKey; k.what == sharedSecret {
+			e.Credentials = append(e.Credentials, k.id)
+		}
+		if !slices.Contains(e.What, k.what) {
+			e.What = append(e.What, k.what)
+		}
+	}
+	if err != nil || len(e.What) == 0 {
+		return nil, err
+	}
+	return e, nil
+}
+
+// revokeRemoved revokes the certificates of removed members. Maintain repeats it until it succeeds.
+func (rm *removals) revokeRemoved(ctx context.Context) error {
+	var rows []*mvcc.KV
+	err := rm.scan(ctx, storage.Span{Start: []byte(heldByPrefix), End: []byte(heldByEnd)}, true, func(kv *mvcc.KV) error {
+		rows = append(rows, kv)
+		return nil
+	})
+	if err != nil || len(rows) == 0 {
+		return err
+	}
+	// Read the members after the rows: a member is added before its certificates are recorded.
+	members, err := rm.o.Core.Members(ctx, rm.o.System, true)
+	if err != nil {
+		return err
+	}
+	current := map[uint64]bool{}
+	for _, m := range members {
+		current[m.ID] = true
+	}
+	for _, kv := range rows {
+		c, member, ok := parseHeldBy(kv.Key)
+		if !ok || current[member] {
+			continue
+		}
+		if err := errors.Join(rm.noteRemoval(ctx, kv, member), rm.revokeRemovedOne(ctx, kv, c, member)); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// revokeRemovedOne revokes one certificate of a removed member and deletes its heldByKey row, in one transaction.
+func (rm *removals) revokeRemovedOne(ctx context.Context, row *mvcc.KV, c policy.Certificate, member uint64) error {
+	if err := rm.o.Core.RecordControl(rm.o.System, actionRevoke, fmt.Sprintf("certificate %s/%s of the removed member %016x", c.Issuer, c.Serial, member)); err != nil {
+		return err
+	}
+	revoked, err := putJSON(state.RevokedKey(c), revokedRecord{At: rm.o.Now().UTC().Truncate(time.Second), Reason: reasonCeased, By: "removal of the member"})
+	if err != nil {
+		return err
+	}
+	forget := state.Op{Delete: &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan(row.Key)}}
+	_, err = rm.o.Core.Txn(ctx, rm.o.System, &state.Txn{
+		Space: mvcc.SpaceCA, Compare: []state.Compare{absent(revoked.Key)},
+		Success: []state.Op{{Put: revoked}, {Put: put(changedKey(c.Issuer), nil)}, forget},
+		Failure: []state.Op{forget},
+	}, false)
+	return err
+}

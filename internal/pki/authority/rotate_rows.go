@@ -1,0 +1,38 @@
+package authority
+
+import (
+	"crypto/x509"
+	"encoding/json"
+
+	"holdfast.dev/holdfast/internal/security/policy"
+)
+
+// AcceptedIssuers returns the issuers whose certificates members accept for a role, from the rows
+// of a state whose member does not run. During a rotation there are two.
+func AcceptedIssuers(row func(key []byte) ([]byte, error), role policy.Role) ([]*x509.Certificate, error) {
+	var r rotation
+	value, err := row([]byte(rotationKey))
+	if err == nil && value != nil {
+		err = json.Unmarshal(value, &r)
+	}
+	if err != nil {
+		return nil, err
+	}
+	suffixes := []string{""}
+	switch r.Phase {
+	case Staged:
+		suffixes = append(suffixes, nextSuffix)
+	case Applied:
+		suffixes = append(suffixes, numbered(r.Generation-1))
+	case Idle:
+	}
+	var issuers []*x509.Certificate
+	for _, suffix := range suffixes {
+		cert, err := certificateIn(row, Roles()[role]+suffix)
+		if err != nil {
+			return nil, err
+		}
+		issuers = append(issuers, cert)
+	}
+	return issuers, nil
+}

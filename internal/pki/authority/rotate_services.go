@@ -1,0 +1,159 @@
+package authority
+
+import (
+	"context"
+	"slices"
+
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// servicesRotation replaces the root above the internal authorities. The new root certifies new keys only: whoever had the key of the former root had
+// those below it too. So nothing that is issued changes until each authority takes its own steps. A former root is called services.0 and so on,
+// and signs its revocation list until no authority is below it.
+type servicesRotation struct {
+	*base
+	directory *directory
+	signers   *signers
+	lists     *revocationLists
+}
+
+const servicesRotationKey = "rotation/services"
+
+func (n *Named) isBelow(root *Named) bool {
+	return n.Mode == ModeInternal && len(n.Chain) > 1 && n.Chain[1].Equal(root.Certificate())
+}
+
+func formerRoots(all []*Named) []*Named {
+	return slices.DeleteFunc(slices.Clone(all), func(n *Named) bool { return n.Mode != ModeRoot || !n.former })
+}
+
+// below returns those of all that one of roots has certified, and whose certificates have not ended.
+func (s *servicesRotation) below(all []*Named, roots ...*Named) []*Named {
+	return slices.DeleteFunc(slices.Clone(all), func(n *Named) bool {
+		return !slices.ContainsFunc(roots, n.isBelow) || s.o.Now().After(n.Certificate().NotAfter)
+	})
+}
+
+// read returns the row of the replacement with its revision, and all authorities.
+func (s *servicesRotation) read(ctx context.Context) (r rotation, revision int64, all []*Named, err error) {
+	kv, err := s.kv(ctx, []byte(servicesRotationKey))
+	if err == nil && kv != nil {
+		err = decodeRecord(kv, &r)
+	}
+	if err == nil {
+		all, err = s.directory.all(ctx, true)
+	}
+	return r, revisionOf(kv), all, err
+}
+
+func (s *servicesRotation) write(ctx context.Context, r rotation, revision int64, ops []state.Op) error {
+	row, err := putJSON([]byte(servicesRotationKey), r)
+	if err != nil {
+		return err
+	}
+	res, err := s.o.Core.Txn(ctx, s.o.System, &state.Txn{
+		Space: mvcc.SpaceCA, Compare: []state.Compare{unchanged(row.Key, revision)}, Success: append(ops, state.Op{Put: row}),
+	}, false)
+	if err == nil && !res.Succeeded {
+		err = ErrMoved
+	}
+	return err
+}
+
+func (s *servicesRotation) describe(ctx context.Context) (*Rotation, error) {
+	r, _, all, err := s.read(ctx)
+	if err != nil {
+		return nil, err
+	}
+	out := r.describe()
+	for _, n := range s.below(all, formerRoots(all)...) {
+		if !slices.Contains(out.Below, n.successor()) {
+			out.Below = append(out.Below, n.successor())
+		}
+	}
+	return out, nil
+}
+
+func (s *servicesRotation) step(ctx context.Context, who policy.Principal, step ReplaceStep) (*Rotation, error) {
+	err := s.needLevel(ctx, state.SecretLevel) // earlier releases renew no list of a former root
+	switch {
+	case err != nil:
+	case step.To == Staged:
+		err = s.replace(ctx, who)
+	case step.To == Idle && !step.Cancel:
+		err = s.retire(ctx, true)
+	default:
+		err = ErrNotRotating.WithHint("the authorities below the services root take that step, each by its name; see: holdfast rotate status")
+	}
+	if err != nil {
+		return nil, err
+	}
+	return s.describe(ctx)
+}
+
+func (s *servicesRotation) replace(ctx context.Context, who policy.Principal) error {
+	r, revision, all, err := s.read(ctx)
+	if err != nil {
+		return err
+	}
+	if slices.ContainsFunc(s.below(all, formerRoots(all)...), func(n *Named) bool { return n.Ended == nil }) { // one that has ended never moves
+		return ErrRotating.WithHint("see: holdfast rotate status %s", servicesName)
+	}
+	former, err := s.signers.servicesRoot(ctx, who)
+	if err != nil {
+		return err
+	}
+	src := ca.Source{Now: s.o.Now(), Rand: s.o.Rand}
+	var next ca.Authority
+	if next.Signer, err = ca.GenerateKeyOf(src, "p256"); err != nil {
+		return err
+	}
+	if next.Certificate, err = ca.NewServicesRoot(src, next.Signer, s.o.Cluster, RootLife); err != nil {
+		return err
+	}
+	var ops []state.Op
+	for name, root := range map[string]ca.Authority{servicesName: next, servicesName + numbered(r.Generation): former} {
+		secret, err := s.signers.sealKey("root/"+name, root.Signer)
+		if err != nil {
+			return err
+		}
+		ops = append(ops, state.Op{Put: put(rootKey(name), root.Certificate.Raw)}, state.Op{Put: secret})
+	}
+	r = rotation{Generation: r.Generation + 1, Phase: Applied, Since: src.Now.UTC(), By: who.String(), NewRoot: true}
+	if err := s.write(ctx, r, revision, ops); err != nil {
+		return err
+	}
+	s.o.Log.Info("the services root was replaced", "generation", r.Generation, "by", r.By)
+	s.lists.tryRenewCRL(ctx, rootNamed(servicesName, next.Certificate))
+	return nil
+}
+
+// retire deletes the former roots that no authority is below, or with force all of them.
+func (s *servicesRotation) retire(ctx context.Context, force bool) error {
+	r, revision, all, err := s.read(ctx)
+	if err != nil {
+		return err
+	}
+	if force && r.Phase == Idle {
+		return ErrNotRotating.WithHint("there is no former services root")
+	}
+	var ops []state.Op
+	over := true
+	for _, root := range formerRoots(all) {
+		if !force && len(s.below(all, root)) > 0 {
+			over = false
+			continue
+		}
+		ops = append(ops, deleteRow(rootKey(root.Name)), deleteRow(secretKey("root/"+root.Name)))
+	}
+	if len(ops) == 0 {
+		return nil
+	}
+	if over {
+		r = rotation{Generation: r.Generation, Since: s.o.Now().UTC(), By: r.By}
+	}
+	return s.write(ctx, r, revision, ops)
+}

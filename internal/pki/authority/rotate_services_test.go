@@ -1,0 +1,79 @@
+package authority
+
+import (
+	"errors"
+	"slices"
+	"testing"
+
+	"holdfast.dev/holdfast/internal/security/policy"
+)
+
+func (h *house) replace(name string, steps ...Phase) (r *Rotation) {
+	h.t.Helper()
+	for _, to := range steps {
+		var err error
+		r, err = h.Replace(h.t.Context(), h.admin, ReplaceStep{Name: name, To: to})
+		h.check(err)
+	}
+	return r
+}
+
+func TestServicesRootReplaced(t *testing.T) {
+	t.Parallel()
+	h, ctx := newHouse(t), t.Context()
+	for _, name := range []string{"db", "web"} {
+		_, err := h.Create(ctx, h.admin, CreateRequest{Name: name, Mode: ModeInternal})
+		h.check(err)
+	}
+	lookup := func(name string) *Named {
+		t.Helper()
+		n, err := h.Lookup(ctx, name)
+		h.check(err)
+		return n
+	}
+	// want checks how many roots are trusted, and whose list belongs to which authority.
+	want := func(roots int, above map[string]string) {
+		t.Helper()
+		h.check(h.Maintain(ctx))
+		if list, err := h.Anchors(ctx, lookup("services")); err != nil || len(list) != roots {
+			t.Fatalf("%d roots, want %d: %v", len(list), roots, err)
+		}
+		for name, root := range above {
+			if i, err := h.Describe(ctx, lookup(name)); err != nil || i.Above != root {
+				t.Fatalf("%s is not below %q: %+v, %v", name, root, i, err)
+			}
+			if root != "" {
+				h.check(lookup(name).Certificate().CheckSignatureFrom(lookup(root).Certificate()))
+				h.revoked(lookup(root))
+			}
+		}
+	}
+	if _, err := h.Replace(ctx, policy.Principal{}, ReplaceStep{Name: "services", To: Staged}); !errors.Is(err, errNotAdmin) {
+		t.Errorf("by nobody: %v", err)
+	}
+	if r := h.replace("services", Staged); !slices.Equal(r.Below, []string{"db", "web"}) {
+		t.Errorf("%+v", r)
+	}
+	for step, refusal := range map[ReplaceStep]error{
+		{Name: "services", To: Staged}: ErrRotating, {Name: "services", To: Applied}: ErrNotRotating, {Name: "services", Cancel: true}: ErrNotRotating,
+		{Name: "services.0", To: Staged}: ErrBadRequest,
+	} {
+		if _, err := h.Replace(ctx, h.admin, step); !errors.Is(err, refusal) {
+			t.Errorf("%v: %v", step, err)
+		}
+	}
+	h.now = h.now.Add(2 * defaultCRLLife)
+	h.sign("web", "a.example.com")
+	h.replace("db", Staged, Applied, Idle)
+	h.replace("web", Staged, Applied)
+	want(2, map[string]string{"db": "services", "web": "services", "web.0": "services.0"})
+	h.replace("web", Idle)
+	want(1, map[string]string{"web": "services"})
+	if key, err := h.row(ctx, secretKey("root/services.0")); err != nil || key != nil {
+		t.Errorf("the former key is still there: %v", err)
+	}
+	if r := h.replace("services", Staged, Idle); r.Phase != Idle || r.Generation != 2 {
+		t.Errorf("%+v", r)
+	}
+	want(1, map[string]string{"web": ""})
+}

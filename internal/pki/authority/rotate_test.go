@@ -1,0 +1,334 @@
+package authority
+
+import (
+	"bytes"
+	"crypto/x509"
+	"errors"
+	"slices"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+)
+
+// client is a certificate of the client issuer for somebody who is not the cluster.
+func (h *house) client(name string) *Signed {
+	h.t.Helper()
+	s, err := h.Sign(h.t.Context(), h.admin, SignRequest{Authority: "client", CSR: h.requestFor(name, nil)})
+	h.check(err)
+	return s
+}
+
+func (h *house) phase(want Phase) *Rotation {
+	h.t.Helper()
+	r, err := h.Rotation(h.t.Context())
+	h.check(err)
+	if r.Phase != want {
+		h.t.Fatalf("%+v, want the phase %q", r, want)
+	}
+	return r
+}
+
+// follow does what a member does once a second.
+func (h *house) follow() {
+	h.t.Helper()
+	_, err := h.Refresh(h.t.Context())
+	h.check(errors.Join(err, h.Adopted(h.t.Context()), h.Maintain(h.t.Context())))
+}
+
+// TestRotation replaces the authority of a cluster whose client holds a certificate.
+func TestRotation(t *testing.T) {
+	t.Parallel()
+	h := newHouse(t)
+	ctx := t.Context()
+	var rootKey []byte
+	h.o.KeepRootKey = func(pem []byte) error { rootKey = pem; return nil }
+	h.o.RootKey = func() ([]byte, bool, error) { return rootKey, rootKey != nil, nil }
+	first, before := h.Trusted(), h.client("before")
+
+	if _, err := h.Stage(ctx, policy.NewHolder("eve", policy.Certificate{}, policy.RoleClient, true), false); !errors.Is(err, errNotAdmin) {
+		t.Errorf("a client may replace the authority: %v", err)
+	}
+	if _, err := h.Stage(ctx, h.admin, true); !errors.Is(err, ErrNoRootKey) {
+		t.Errorf("new issuers without the root's key: %v", err)
+	}
+	if _, err := h.Apply(ctx, h.admin); !errors.Is(err, ErrNotRotating) {
+		t.Errorf("nothing is staged: %v", err)
+	}
+	staged, err := h.Stage(ctx, h.admin, false)
+	h.check(err)
+	if staged.Holders != 1 || !staged.Until.Equal(before.Chain[0].NotAfter) {
+		t.Errorf("it waits for %d until %v, not for %v", staged.Holders, staged.Until, before.Chain[0].NotAfter)
+	}
+	if _, err := h.Stage(ctx, h.admin, false); !errors.Is(err, ErrRotating) {
+		t.Errorf("twice at once: %v", err)
+	}
+	h.follow()
+	h.phase(Staged) // the client does not know the new root
+	if roots := h.Roots(); len(roots) != 2 || !roots[0].Equal(first.Signs.Root) {
+		t.Fatalf("%d roots are given to clients", len(roots))
+	}
+	h.now = h.now.Add(24 * time.Hour)
+	aware := h.client("aware")
+	if !aware.Chain[1].Equal(first.Signs.Issuers[policy.RoleClient]) {
+		t.Error("an issuer signs that is only staged")
+	}
+
+	kept := h.issue("client", "", "kept", 0)
+
+	h.now = before.Chain[0].NotAfter.Add(time.Second)
+	h.follow()
+	h.phase(Applied)
+	h.follow()
+	applied := h.Trusted()
+	if applied.Signs.Root.Equal(first.Signs.Root) || !applied.Other.Root.Equal(first.Signs.Root) {
+		t.Error("the new root does not sign, or the former one is forgotten")
+	}
+	after := h.client("after")
+	if after.Chain[0].CheckSignatureFrom(applied.Signs.Issuers[policy.RoleClient]) != nil {
+		t.Error("the new issuer does not sign")
+	}
+	if key, err := ca.ParseKey(rootKey); err != nil || !ca.Fits(key, applied.Signs.Root) {
+		t.Errorf("the new root's key was not kept: %v", err)
+	}
+	if l := applied.Links; len(l) != 1 || l[0].CheckSignatureFrom(first.Signs.Issuers[policy.RoleMember]) != nil || after.Chain[0].CheckSignatureFrom(l[0]) == nil {
+		t.Error("no link leads from the former issuer of members to the new one")
+	}
+
+	revoked, err := h.Revoke(ctx, h.admin, RevokeRequest{Authority: "client", Certificate: aware.Chain[0]})
+	if err != nil || len(revoked) != 1 {
+		t.Errorf("a certificate of the former issuer cannot be revoked: %v", err)
+	}
+	old, err := h.Lookup(ctx, "client.0")
+	h.check(err)
+	if _, serials := h.revoked(old); len(serials) != 1 {
+		t.Errorf("the former issuer's list has %v", serials)
+	}
+	if _, err := h.Sign(ctx, h.admin, SignRequest{Authority: "client.0", CSR: h.requestFor("x", nil)}); err == nil {
+		t.Error("a former issuer signs")
+	}
+
+	_, err = h.Finish(ctx, h.admin)
+	h.check(err)
+	h.follow()
+	if end := h.Trusted(); end.Other != nil || len(end.Retired) != 2 {
+		t.Errorf("after the end: %d retired, and %v", len(end.Retired), end.Other)
+	}
+	if _, err := h.Lookup(ctx, "client.0"); err == nil {
+		t.Error("the former issuer is still there")
+	}
+	if again := h.renew(kept); again.CheckSignatureFrom(applied.Signs.Issuers[policy.RoleClient]) != nil {
+		t.Error("a certificate of the former issuer is not renewed by the new one")
+	}
+
+	// The second time the root stays: nobody has to be waited for.
+	_, err = h.Stage(ctx, h.admin, true)
+	h.check(err)
+	h.follow()
+	h.follow()
+	if r := h.phase(Applied); r.Generation != 2 || r.Holders != 2 {
+		t.Errorf("%+v", r)
+	}
+	if now := h.Trusted(); !now.Signs.Root.Equal(applied.Signs.Root) || len(now.Roots()) != 1 {
+		t.Error("the root has changed")
+	}
+}
+
+// TestCancelRotation forgets a generation that signs nothing yet.
+func TestCancelRotation(t *testing.T) {
+	t.Parallel()
+	h := newHouse(t)
+	h.o.KeepRootKey = func([]byte) error { return nil }
+	h.client("somebody")
+	before := h.Trusted()
+	_, err := h.Stage(t.Context(), h.admin, false)
+	h.check(err)
+	h.follow()
+	_, err = h.Cancel(t.Context(), h.admin)
+	h.check(err)
+	h.follow()
+	if now := h.Trusted(); !now.Equal(&before) {
+		t.Error("something of it is left")
+	}
+	_, err = h.Stage(t.Context(), h.admin, false)
+	h.check(err)
+}
+
+// TestReplaceNamed replaces an authority that hosts use.
+func TestReplaceNamed(t *testing.T) {
+	t.Parallel()
+	for _, mode := range []Mode{ModeSelfSigned, ModeInternal} {
+		h := newHouse(t)
+		ctx := t.Context()
+		step := func(to Phase) (*Rotation, error) { return h.Replace(ctx, h.admin, ReplaceStep{Name: "web", To: to}) }
+		cancel := func() (*Rotation, error) {
+			return h.Replace(ctx, h.admin, ReplaceStep{Name: "web", Cancel: true})
+		}
+		lookup := func(name string) *Named {
+			t.Helper()
+			n, err := h.Lookup(ctx, name)
+			h.check(err)
+			return n
+		}
+		anchors := func() []*x509.Certificate {
+			t.Helper()
+			list, err := h.Anchors(ctx, lookup("web"))
+			h.check(err)
+			return list
+		}
+		first, err := h.Create(ctx, h.admin, CreateRequest{Name: "web", Mode: mode, KeyKind: "p384"})
+		h.check(err)
+		held := h.issue("web", "server", "db", 0, "db.example.com")
+		for _, wrong := range []Phase{Applied, Idle} {
+			if _, err := step(wrong); !errors.Is(err, ErrNotRotating) {
+				t.Errorf("%q at first: %v", wrong, err)
+			}
+		}
+		if _, err := h.Replace(ctx, h.admin, ReplaceStep{Name: "member", To: Staged}); err == nil {
+			t.Error("the cluster's own is replaced like others")
+		}
+
+		r, err := step(Staged)
+		h.check(err)
+		if r.Holders != 1 || !r.Until.Equal(held.NotAfter) {
+			t.Errorf("it waits for %d until %v", r.Holders, r.Until)
+		}
+		if _, err := step(Idle); !errors.Is(err, ErrNotRotating) {
+			t.Errorf("to finish what does not sign yet: %v", err)
+		}
+		if list := anchors(); len(list) != 2 || !sameKey(list[0], first) || ca.KindOf(list[1].PublicKey) != "p384" {
+			t.Errorf("hosts trust %d", len(list))
+		}
+		if _, err := h.Sign(ctx, h.admin, SignRequest{Authority: "web.next", Profile: "server", CSR: h.request("x.example.com")}); err == nil {
+			t.Error("the next one signs already")
+		}
+		_, err = cancel()
+		h.check(err)
+		if list := anchors(); len(list) != 1 || !sameKey(list[0], first) {
+			t.Error("something of a cancelled one is left")
+		}
+		_, err = step(Staged)
+		h.check(err)
+		_, err = step(Applied)
+		h.check(err)
+		if _, err := cancel(); !errors.Is(err, ErrNotRotating) {
+			t.Errorf("to cancel what signs already: %v", err)
+		}
+		next := lookup("web")
+		if second := h.sign("web", "two.example.com"); second.CheckSignatureFrom(next.Certificate()) != nil || next.Certificate().Equal(first.Certificate()) {
+			t.Error("the new key does not sign")
+		}
+		if list := anchors(); len(list) != 2 || !sameKey(list[1], first) {
+			t.Error("hosts do not trust the former one any more")
+		}
+		renewed := h.renew(held)
+		if _, err := h.Revoke(ctx, h.admin, RevokeRequest{Authority: "web", Certificate: held.Certificate}); err != nil {
+			t.Errorf("a certificate of the former one cannot be revoked: %v", err)
+		}
+		h.refuses("renewed from a revoked one", h.renewal(renewed, renewed.key), ErrRenewRevoked)
+		if _, serials := h.revoked(lookup("web.0")); len(serials) != 1 {
+			t.Errorf("its list has %v", serials)
+		}
+		kept := h.issue("web", "server", "kept", 0, "kept.example.com")
+		_, err = step(Idle)
+		h.check(err)
+		h.check(h.Maintain(ctx))
+		if list := anchors(); len(list) != 1 || !sameKey(list[0], next) {
+			t.Error("hosts still trust the former one")
+		}
+		all, err := h.All(ctx)
+		h.check(err)
+		if slices.ContainsFunc(all, func(n *Named) bool { return n.Name == "web.0" }) {
+			t.Error("the former one is listed")
+		}
+
+		_, err = step(Staged) // once more, by itself when everything has ended
+		h.check(err)
+		h.now = kept.NotAfter.Add(time.Second)
+		h.check(h.Maintain(ctx))
+		h.check(h.Maintain(ctx))
+		if now := lookup("web"); now.rotation.Generation != 2 || now.rotation.Phase != Idle {
+			t.Errorf("%+v", now.rotation)
+		}
+		if again := h.renew(kept); again.CheckSignatureFrom(lookup("web").Certificate()) != nil {
+			t.Error("a certificate of a former one is not renewed by the present one")
+		}
+	}
+}
+
+// sameKey reports whether a relying party that trusts c accepts what n has issued.
+func sameKey(c *x509.Certificate, n *Named) bool {
+	return bytes.Equal(c.RawSubjectPublicKeyInfo, n.Certificate().RawSubjectPublicKeyInfo)
+}
+
+// TestRotationAtTheEnd begins to replace an authority late, when what others hold ends together with it.
+func TestRotationAtTheEnd(t *testing.T) {
+	t.Parallel()
+	h := newHouse(t)
+	h.o.KeepRootKey = func([]byte) error { return nil }
+	first := h.Trusted()
+	end := first.Signs.Issuers[policy.RoleMember].NotAfter
+	h.now = end.Add(-20 * 24 * time.Hour)
+	held := h.issue("client", "", "late", 0)
+	r, err := h.Stage(t.Context(), h.admin, false)
+	h.check(err)
+	if !held.NotAfter.Equal(end) || r.Until == nil || r.Until.After(end.Add(-lastWeek)) {
+		t.Fatalf("a certificate ends on %v, its issuer on %v, and the next one signs from %v on", held.NotAfter, end, r.Until)
+	}
+	h.follow()
+	h.phase(Staged)
+
+	h.now = end.Add(time.Hour) // nobody was there to take the step in time
+	h.follow()
+	h.phase(Applied)
+	h.follow()
+	applied := h.Trusted()
+	if l := applied.Links; len(l) != 1 || !l[0].NotAfter.Equal(applied.Signs.Issuers[policy.RoleMember].NotAfter) {
+		t.Error("a member that knows only the former issuer does not find back after its end")
+	}
+}
+
+// TestStageAgain: who has adopted a cancelled authority has not adopted the one after it.
+func TestStageAgain(t *testing.T) {
+	t.Parallel()
+	h := newHouse(t)
+	h.o.KeepRootKey = func([]byte) error { return nil }
+	h.client("somebody")
+	for range 2 {
+		r, err := h.Stage(t.Context(), h.admin, false)
+		h.check(err)
+		if len(r.Waiting) != 1 {
+			t.Errorf("nobody can have adopted it yet: %+v", r)
+		}
+		h.follow()
+		if r := h.phase(Staged); len(r.Waiting) != 0 {
+			t.Errorf("it was adopted: %+v", r)
+		}
+		_, err = h.Cancel(t.Context(), h.admin)
+		h.check(err)
+		h.now = h.now.Add(time.Minute)
+	}
+}
+
+// TestIssuedMeanwhile: a certificate that a member has issued by the former issuer in the moment of the step is waited for too.
+func TestIssuedMeanwhile(t *testing.T) {
+	t.Parallel()
+	h := newHouse(t)
+	h.o.KeepRootKey = func([]byte) error { return nil }
+	_, err := h.Stage(t.Context(), h.admin, false)
+	h.check(err)
+	h.follow()
+	if r := h.phase(Applied); r.Holders != 0 {
+		t.Fatalf("%+v", r)
+	}
+	late := h.client("late") // this member has not looked since
+	h.follow()
+	h.follow()
+	if r := h.phase(Applied); r.Holders != 1 || !r.Until.Equal(late.Chain[0].NotAfter) {
+		t.Errorf("%+v", r)
+	}
+	h.now = late.Chain[0].NotAfter.Add(time.Second)
+	h.follow()
+	h.phase(Idle)
+}

@@ -1,0 +1,181 @@
+package authority
+
+import (
+	"crypto/x509"
+	"encoding/json"
+	"fmt"
+	"slices"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/pemfile"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// FromRows reads the cluster's own authority out of a state that nobody runs on, as it was put back from a backup. row returns the
+// value of a key of SpaceCA, nil if there is none. The key of the root is not among them.
+func FromRows(row func(key []byte) ([]byte, error), secrets Secrets) (Bootstrap, error) {
+	var s Bootstrap
+	var err error
+	if s.Root, err = certificateIn(row, rootName); err != nil {
+		return s, err
+	}
+	for _, role := range []policy.Role{policy.RoleMember, policy.RoleAdmin, policy.RoleClient, policy.RoleAgent, policy.RoleKMS} {
+		name := Roles()[role]
+		i := ca.Authority{Role: role}
+		if i.Certificate, err = certificateIn(row, name); err != nil {
+			return s, err
+		}
+		wrapped, err := row(secretKey("issuer/" + name))
+		if err != nil {
+			return s, err
+		}
+		if i.Signer, err = openIssuer(secrets, name, wrapped); err != nil {
+			return s, err
+		}
+		s.Issuers = append(s.Issuers, i)
+	}
+	return s, nil
+}
+
+func certificateIn(row func(key []byte) ([]byte, error), name string) (*x509.Certificate, error) {
+	der, err := row(rootKey(name))
+	if err != nil {
+		return nil, err
+	}
+	cert, err := x509.ParseCertificate(der)
+	if err != nil {
+		return nil, fmt.Errorf("the certificate of %s in the state: %w", name, err)
+	}
+	return cert, nil
+}
+
+// ListedRows returns the rows that revoke what revocation lists name, of issuers that the state knows: for a state that was put back
+// from a backup and lacks the newest revocations. text is a file with lists, PEM or DER. rows returns what SpaceCA holds in a span.
+func ListedRows(text []byte, rows func(storage.Span) ([]mvcc.KV, error)) ([]*state.Put, error) {
+	blocks, err := pemfile.Find(text, pemfile.RevocationList, pemfile.Known)
+	if err != nil {
+		return nil, err
+	}
+	issuers, err := IssuersIn(rows)
+	if err != nil {
+		return nil, err
+	}
+	var out []*state.Put
+	for _, b := range blocks {
+		list, err := x509.ParseRevocationList(b.Bytes)
+		if err != nil {
+			return nil, fmt.Errorf("the list in line %d: %w", b.Line, err)
+		}
+		at := slices.IndexFunc(issuers, func(c *x509.Certificate) bool { return list.CheckSignatureFrom(c) == nil })
+		if at < 0 {
+			return nil, ErrBadRequest.WithHint("no authority of the cluster has signed the revocation list of %s", list.Issuer)
+		}
+		issuer := ca.KeyDigest(issuers[at])
+		for _, e := range list.RevokedCertificateEntries {
+			key := state.RevokedKey(policy.Certificate{Issuer: issuer, Serial: fmt.Sprintf("%x", e.SerialNumber)})
+			known, err := rows(storage.KeySpan(key))
+			if err != nil {
+				return nil, err
+			}
+			if len(known) > 0 { // its row says who has revoked it
+				continue
+			}
+			row, err := putJSON(key, revokedRecord{At: e.RevocationTime.UTC(), Reason: e.ReasonCode, By: "a revocation list, when the cluster was restored"})
+			if err != nil {
+				return nil, err
+			}
+			out = append(out, row)
+		}
+	}
+	return out, nil
+}
+
+// IssuersIn lists the certificates of all authorities of a state.
+func IssuersIn(rows func(storage.Span) ([]mvcc.KV, error)) (out []*x509.Certificate, err error) {
+	own, err := rows(storage.Span{Start: rootKey(""), End: []byte("root0")})
+	if err != nil {
+		return nil, err
+	}
+	named, err := rows(storage.Span{Start: authorityKey(""), End: []byte("authority0")})
+	if err != nil {
+		return nil, err
+	}
+	var ders [][]byte
+	for _, kv := range own {
+		ders = append(ders, kv.Value)
+	}
+	for _, kv := range named {
+		var r authorityRecord
+		if err := json.Unmarshal(kv.Value, &r); err != nil {
+			return nil, fmt.Errorf("the row %s: %w", kv.Key, err)
+		}
+		if len(r.Chain) > 0 {
+			ders = append(ders, r.Chain[0])
+		}
+	}
+	for _, der := range ders {
+		c, err := x509.ParseCertificate(der)
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, c)
+	}
+	return out, nil
+}
+
+// StaleLists returns the rows by which the lists of the issuers of some revocations are made anew.
+func StaleLists(revoked []*state.Put) (out []*state.Put) {
+	seen := map[string]bool{}
+	for _, p := range revoked {
+		if _, rest, ok := strings.Cut(string(p.Key), "/"); ok {
+			issuer, _, _ := strings.Cut(rest, "/")
+			if !seen[issuer] {
+				seen[issuer] = true
+				out = append(out, put(changedKey(issuer), nil))
+			}
+		}
+	}
+	return out
+}
+
+// listGap is how many numbers of revocation lists a restored cluster leaves out.
+const listGap = 1_000_000
+
+func listFloorKey(issuer string) []byte { return []byte("crl-floor/" + issuer) }
+
+// SkipListNumbers returns the rows by which the lists of a restored cluster get higher numbers than those that the former one has made since the
+// backup: readers keep the list with the highest number.
+func SkipListNumbers(rows func(storage.Span) ([]mvcc.KV, error)) (out []*state.Put, err error) {
+	lists, err := rows(storage.Span{Start: listKey(""), End: []byte("crl0")})
+	if err != nil {
+		return nil, err
+	}
+	for _, list := range lists {
+		key := listFloorKey(string(list.Key[len(listKey("")):]))
+		earlier, err := rows(storage.KeySpan(key))
+		if err != nil {
+			return nil, err
+		}
+		var floor listFloor
+		for _, kv := range append(earlier, list) {
+			var r listFloor
+			if err := decodeRecord(&kv, &r); err != nil {
+				return nil, err
+			}
+			floor.Number = max(floor.Number, r.Number+listGap)
+		}
+		row, err := putJSON(key, floor)
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, row)
+	}
+	return out, nil
+}
+
+// TokenSpan returns where join tokens are kept in SpaceCA.
+func TokenSpan() storage.Span { return storage.Span{Start: []byte(tokenPrefix), End: []byte(tokenEnd)} }

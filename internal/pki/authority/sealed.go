@@ -1,0 +1,189 @@
+package authority
+
+import (
+	"bytes"
+	"context"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/pki/certlog"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// SealedRows are rows of SpaceCA that hold a secret which is sealed under the cluster secret.
+type SealedRows struct {
+	Prefix  string
+	Purpose string
+	Short   bool // the secret's place is the key without "secret/"; otherwise it is the key
+	// Change seals the secret anew within a row that holds more than that; nil: the row is nothing else.
+	Change func(row []byte, reseal func(sealed []byte) ([]byte, error)) ([]byte, error)
+}
+
+// OwnSealedRows lists the rows that the authority and the keys for API servers have.
+func OwnSealedRows() []SealedRows {
+	return []SealedRows{
+		{Prefix: "secret/issuer/", Purpose: issuerKeyPurpose, Short: true},
+		{Prefix: "secret/authority/", Purpose: authorityKeyPurpose, Short: true},
+		{Prefix: "secret/root/", Purpose: authorityKeyPurpose, Short: true},
+		{Prefix: "secret/" + gossipPlace, Purpose: gossipPurpose, Short: true},
+		{Prefix: keyPrefix, Purpose: keyPurpose},
+		{Prefix: certlog.KeyRow, Purpose: certlog.KeyPurpose},
+		{Prefix: authKeyPrefix, Purpose: authKeyPurpose, Change: resealAuthKey},
+	}
+}
+
+// ErrSecretMoves is returned while the state has secrets that are sealed under a former cluster secret.
+var ErrSecretMoves = fault.New(fault.Conflict, "the cluster secret is being replaced already")
+
+const (
+	secretRows    = "secret/"
+	secretRowName = "rotation/secret"
+)
+
+// SecretRow is the row of the cluster secret, once that was replaced.
+type SecretRow struct {
+	Key   string    `json:"key"` // the name of the one that seals; see seal.Box
+	Since time.Time `json:"since"`
+	By    string    `json:"by"`
+	Done  bool      `json:"done,omitempty"` // nothing is sealed under a former one any more
+}
+
+// sharedSecrets keeps the gossip key and the row of the cluster secret, and seals rows anew when that secret is replaced.
+type sharedSecrets struct {
+	*base
+	removals *removals
+}
+
+// PutSecretRow writes the row unless it has changed since revision.
+func (s *sharedSecrets) PutSecretRow(ctx context.Context, revision int64, r SecretRow) error {
+	if err := s.removals.revokeRemoved(ctx); err != nil { // as in begin
+		return err
+	}
+	row, err := putJSON([]byte(secretRowName), r)
+	if err != nil {
+		return err
+	}
+	done, err := s.commit(ctx, s.o.System, []state.Compare{unchanged(row.Key, revision)}, row)
+	if err == nil && !done {
+		err = ErrMoved
+	}
+	return err
+}
+
+// Resealer seals secrets anew. *seal.Boxes is one.
+type Resealer interface {
+	Reseal(purpose, place string, sealed []byte) (out []byte, changed bool, err error)
+}
+
+// Reseal seals every secret of the state anew that is not sealed under the present cluster secret. known lists where they are. It returns how
+// many it has changed; after a pass that returns 0 and no error, nothing is sealed under a former one.
+func (s *sharedSecrets) Reseal(ctx context.Context, keys Resealer, known []SealedRows) (changed int, err error) {
+	n, err := s.resealEncryption(ctx, keys)
+	changed += n
+	if err != nil {
+		return changed, err
+	}
+	each := func(kv *mvcc.KV) error {
+		key := string(kv.Key)
+		if strings.HasPrefix(key, state.EncryptionRows) {
+			return nil
+		}
+		for _, rows := range known {
+			if !strings.HasPrefix(key, rows.Prefix) {
+				continue
+			}
+			done, err := s.resealRow(ctx, keys, rows, kv)
+			if done {
+				changed++
+			}
+			return err
+		}
+		return fmt.Errorf("the row %s holds a secret of a kind that this release does not know", key)
+	}
+	if err := s.scan(ctx, storage.Span{Start: []byte(secretRows), End: []byte("secret0")}, false, each); err != nil {
+		return changed, err
+	}
+	for _, rows := range known {
+		if strings.HasPrefix(rows.Prefix, secretRows) {
+			continue
+		}
+		end := []byte(rows.Prefix)
+		end[len(end)-1]++
+		if err := s.scan(ctx, storage.Span{Start: []byte(rows.Prefix), End: end}, false, each); err != nil {
+			return changed, err
+		}
+	}
+	return changed, nil
+}
+
+func (s *sharedSecrets) resealRow(ctx context.Context, keys Resealer, rows SealedRows, kv *mvcc.KV) (changed bool, err error) {
+	place := string(kv.Key)
+	if rows.Short {
+		place = strings.TrimPrefix(place, secretRows)
+	}
+	reseal := func(sealed []byte) (out []byte, err error) {
+		out, changed, err = keys.Reseal(rows.Purpose, place, sealed)
+		return out, err
+	}
+	change := rows.Change
+	if change == nil {
+		change = func(row []byte, reseal func([]byte) ([]byte, error)) ([]byte, error) { return reseal(row) }
+	}
+	value, err := change(kv.Value, reseal)
+	if err != nil || !changed {
+		return false, err
+	}
+	// If somebody else writes the row at the same time, the next pass finds what he has left.
+	_, err = s.commit(ctx, s.o.System, []state.Compare{unchanged(kv.Key, kv.ModRevision)}, put(kv.Key, value))
+	return err == nil, err
+}
+
+// resealEncryption seals the members' encryption configurations anew. The newest row is in force, so their order must not matter: it waits until
+// all members declare the same.
+func (s *sharedSecrets) resealEncryption(ctx context.Context, keys Resealer) (changed int, err error) {
+	members, err := s.o.Core.Members(ctx, s.o.System, false)
+	if err != nil {
+		return 0, err
+	}
+	var rows, plain [][]byte
+	var at []int64
+	err = s.scan(ctx, storage.Span{Start: []byte(state.EncryptionRows), End: append([]byte(state.EncryptionRows), 0xff)}, false, func(kv *mvcc.KV) error {
+		config, err := s.o.Secrets.Open(state.EncryptionPurpose(), string(kv.Key), kv.Value)
+		if err != nil {
+			return err
+		}
+		sealed, stale, err := keys.Reseal(state.EncryptionPurpose(), string(kv.Key), kv.Value)
+		if err != nil {
+			return err
+		}
+		counts := func(m state.Member) bool { return string(state.EncryptionKey(m.ID)) == string(kv.Key) }
+		if slices.ContainsFunc(members, counts) { // rows of removed members do not
+			plain = append(plain, config)
+		}
+		if stale {
+			rows, at = append(rows, bytes.Clone(kv.Key), sealed), append(at, kv.ModRevision)
+		}
+		return nil
+	})
+	if err != nil || len(rows) == 0 {
+		return 0, err
+	}
+	for _, p := range plain {
+		if !bytes.Equal(p, plain[0]) {
+			return 0, errStillUsed.WithHint("members declare different encryption configurations: start all of them with the same one")
+		}
+	}
+	for i, revision := range at {
+		key := rows[2*i]
+		if _, err := s.commit(ctx, s.o.System, []state.Compare{unchanged(key, revision)}, put(key, rows[2*i+1])); err != nil {
+			return changed, err
+		}
+		changed++
+	}
+	return changed, nil
+}

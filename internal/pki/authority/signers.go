@@ -1,0 +1,122 @@
+package authority
+
+import (
+	"bytes"
+	"context"
+	"crypto"
+	"crypto/x509"
+	"fmt"
+	"sync"
+
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// signers opens and seals the keys of authorities, and keeps those that it has opened.
+type signers struct {
+	*base
+	own *ownIssuers
+
+	mu     sync.Mutex
+	opened map[string]heldKey // by the name of the authority
+}
+
+// heldKey is the opened key of a named authority.
+type heldKey struct {
+	certificate []byte // the public key, DER
+	signer      crypto.Signer
+}
+
+// signer opens the key of an authority.
+func (s *signers) signer(ctx context.Context, n *Named) (crypto.Signer, error) {
+	cert := n.Certificate()
+	if cert == nil {
+		return nil, ErrWaiting.WithHint("have its request signed (holdfast ca show %s --output csr), then: holdfast ca accept %s --cert chain.pem", n.Name, n.Name)
+	}
+	if n.Mode == ModeRole {
+		return s.own.roleSigner(n)
+	}
+	s.mu.Lock()
+	held, ok := s.opened[n.Name]
+	s.mu.Unlock()
+	if ok && bytes.Equal(held.certificate, cert.RawSubjectPublicKeyInfo) {
+		return held.signer, nil
+	}
+	place := "authority/" + n.Name
+	if n.Mode == ModeRoot {
+		place = "root/" + n.Name
+	}
+	key, err := s.openKey(ctx, place)
+	if err != nil {
+		return nil, err
+	}
+	if !ca.Fits(key, cert) {
+		return nil, ErrMoved // replaced since
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	s.opened[n.Name] = heldKey{cert.RawSubjectPublicKeyInfo, key}
+	return key, nil
+}
+
+// openKey opens a key whose row is below secret/.
+func (s *signers) openKey(ctx context.Context, place string) (crypto.Signer, error) {
+	wrapped, err := s.row(ctx, secretKey(place))
+	if err != nil {
+		return nil, err
+	}
+	pem, err := s.o.Secrets.Open(authorityKeyPurpose, place, wrapped)
+	if err != nil {
+		return nil, fmt.Errorf("the key of %s: %w", place, err)
+	}
+	return ca.ParseKey(pem)
+}
+
+// sealKey returns the row for openKey.
+func (s *signers) sealKey(place string, key crypto.Signer) (*state.Put, error) {
+	pem, err := ca.EncodeKey(key)
+	if err != nil {
+		return nil, err
+	}
+	wrapped, err := s.o.Secrets.Seal(authorityKeyPurpose, place, pem)
+	if err != nil {
+		return nil, err
+	}
+	return put(secretKey(place), wrapped), nil
+}
+
+// servicesRoot returns the root above the internal authorities. It creates the root for the first of them.
+func (s *signers) servicesRoot(ctx context.Context, who policy.Principal) (ca.Authority, error) {
+	place := "root/" + servicesName
+	for {
+		der, err := s.row(ctx, rootKey(servicesName))
+		if err != nil {
+			return ca.Authority{}, err
+		}
+		if der != nil {
+			cert, err := x509.ParseCertificate(der)
+			if err != nil {
+				return ca.Authority{}, fmt.Errorf("the services root in the cluster's state: %w", err)
+			}
+			key, err := s.openKey(ctx, place)
+			return ca.Authority{Certificate: cert, Signer: key}, err
+		}
+		src := ca.Source{Now: s.o.Now(), Rand: s.o.Rand}
+		var key crypto.Signer
+		if key, err = ca.GenerateKeyOf(src, "p256"); err != nil {
+			return ca.Authority{}, err
+		}
+		cert, err := ca.NewServicesRoot(src, key, s.o.Cluster, RootLife)
+		if err != nil {
+			return ca.Authority{}, err
+		}
+		secret, err := s.sealKey(place, key)
+		if err != nil {
+			return ca.Authority{}, err
+		}
+		if _, err := s.commit(ctx, who, []state.Compare{absent(rootKey(servicesName))}, put(rootKey(servicesName), cert.Raw), secret); err != nil {
+			return ca.Authority{}, err
+		}
+	}
+}

@@ -1,0 +1,27 @@
+package authority
+
+import (
+	"context"
+	"encoding/json"
+
+	"holdfast.dev/holdfast/internal/security/ca"
+)
+
+// SPIFFEBundle returns what relying parties of an authority trust, in SPIFFE's format. Like Trust it is public, and reads the state that this
+// member has applied.
+func (d *describer) SPIFFEBundle(ctx context.Context, name string) (json.RawMessage, error) {
+	n, err := d.directory.lookup(ctx, name, true)
+	switch {
+	case err != nil:
+		return nil, err
+	case n.Mode == ModeRole || !n.certify: // a root would vouch for other authorities too
+		return nil, ErrBadRequest.WithHint("%s issues no SPIFFE ids: name an authority that holdfast ca init has made", n.Name)
+	case n.Certificate() == nil:
+		return nil, ErrWaiting.WithHint("have its request signed, then: holdfast ca accept %s", n.Name)
+	}
+	anchors, err := d.directory.Anchors(ctx, n)
+	if err != nil {
+		return nil, err
+	}
+	return ca.SPIFFEBundle(anchors, n.revision) // each step of a replacement writes the row
+}

@@ -1,0 +1,183 @@
+package authority
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// manages returns an error unless a manager of a swarm, which has said so by its certificate, may ask the authority: it has that certificate from the
+// authority, or from the CA from which the same swarm moves in.
+func (sw *swarms) manages(ctx context.Context, n *Named, who policy.Principal, swarm string) (*swarmRecord, error) {
+	shown, ok := who.Certificate()
+	if !ok || n.Certificate() == nil {
+		return nil, ErrNotManager
+	}
+	r := new(swarmRecord)
+	kv, err := sw.kv(ctx, swarmKey(n.Name, swarm))
+	if err == nil && kv != nil {
+		r, err = parseSwarm(kv)
+	}
+	if err != nil {
+		return nil, err
+	}
+	if !sw.o.Now().Before(r.Until) {
+		r = new(swarmRecord)
+	}
+	if shown.Issuer == ca.KeyDigest(n.Certificate()) {
+		return r, sw.refuseDemoted(ctx, n, shown, swarm)
+	}
+	roots, err := r.certificates()
+	if err != nil {
+		return nil, err
+	}
+	if !slices.ContainsFunc(roots, func(c *x509.Certificate) bool { return ca.KeyDigest(c) == shown.Issuer }) {
+		return nil, ErrNotManager.WithHint("its certificate is of another CA, from which the swarm %s does not move here (holdfast swarm move %s)", swarm, n.Name)
+	}
+	return r, nil
+}
+
+// refuseDemoted returns an error if the node of a manager's certificate has another role by now.
+// The certificate is valid until it expires, and could otherwise request its own successor.
+func (sw *swarms) refuseDemoted(ctx context.Context, n *Named, shown policy.Certificate, swarm string) (err error) {
+	defer func() {
+		if errors.Is(err, ErrNoSuchCertificate) { // a restored cluster may lack a record
+			err = nil
+		}
+	}()
+	own, err := sw.records.issued(ctx, shown, false)
+	if err != nil {
+		return err
+	}
+	name, err := sw.row(ctx, swarmNodeKey(n.Name, own.Subject))
+	if err != nil || name == nil {
+		return err
+	}
+	newest, err := sw.records.issued(ctx, parseName(string(name)), false)
+	if err == nil && newest.DN != own.DN && strings.Contains(newest.DN, "/O="+swarm+"/") {
+		err = ErrNotManager.WithHint("the node has a newer certificate with another role; a manager can promote it again (docker node promote)")
+	}
+	return err
+}
+
+// EnrolNode issues the certificate of a node to a manager of the same swarm, as Enrol does. The caller has read swarm in the manager's certificate.
+func (sw *swarms) EnrolNode(ctx context.Context, who policy.Principal, swarm string, r SignRequest) (*Signed, error) {
+	n, err := sw.directory.Lookup(ctx, r.Authority)
+	if err != nil {
+		return nil, err
+	}
+	if _, err := sw.manages(ctx, n, who, swarm); err != nil {
+		if errors.Is(err, ErrNotManager) {
+			sw.o.Core.RecordRefusal(who, actionIssue, err)
+		}
+		return nil, err
+	}
+	r.Profile, r.via = profileSwarmNode, viaSwarm
+	return sw.signing.Enrol(ctx, who, r)
+}
+
+// CertifySwarm certifies the next root of a swarm that may move away, on the request of one of its managers.
+func (sw *swarms) CertifySwarm(ctx context.Context, who policy.Principal, name, swarm string, request []byte) (*x509.Certificate, error) {
+	n, err := sw.directory.Lookup(ctx, name)
+	if err != nil {
+		return nil, err
+	}
+	r, err := sw.manages(ctx, n, who, swarm)
+	if err == nil && !r.Away {
+		err = errStays.WithHint("an admin does that on a manager: holdfast swarm leave %s", n.Name)
+	}
+	if err != nil {
+		sw.o.Core.RecordRefusal(who, actionIssue, err)
+		return nil, err
+	}
+	csr, err := ca.ParseRequest(request)
+	if err != nil {
+		return nil, err
+	}
+	key, err := sw.signers.signer(ctx, n)
+	if err != nil {
+		return nil, err
+	}
+	made, err := ca.NewSwarmCA(ca.Source{Now: sw.o.Now(), Rand: sw.o.Rand}, ca.Authority{Certificate: n.Certificate(), Signer: key}, csr)
+	if err != nil {
+		return nil, err
+	}
+	subject, err := ca.SubjectOf(made)
+	if err != nil {
+		return nil, err
+	}
+	i := newIssuance(made, n.Certificate(), profileSwarmCA, viaSwarm, who)
+	i.record.Subject, i.record.DN, i.record.Swarm, i.record.Renewable = subject.CommonName(), subject.String(), swarm, new(bool)
+	i.add([]state.Compare{unchanged(authorityKey(n.Name), n.revision)})
+	done, err := sw.records.keep(ctx, who, i, actionIssue, fmt.Sprintf("%s certificate %s of %v for the swarm %s by the authority %s", profileSwarmCA, nameText(i.name), subject, swarm, n.Name))
+	if err == nil && !done {
+		err = ErrMoved
+	}
+	return made, err
+}
+
+// profileSwarmNode is the profile of certificates that a Docker swarm renews itself.
+const profileSwarmNode = "swarm-node"
+
+// ofNode makes a certificate the newest one of a swarm's node, and a successor of the one before.
+func (s *signing) ofNode(ctx context.Context, n *Named, r SignRequest, made *ca.Certificate, i *issuance) error {
+	if r.Subject != nil {
+		if err := wholeSubject(n, r.Subject, made); err != nil {
+			return err
+		}
+	}
+	id := made.Subject.CommonName()
+	i.add(nil, put(swarmNodeKey(n.Name, id), []byte(nameText(i.name))))
+	newest, record, err := s.records.newestOfNode(ctx, n, id, i)
+	if err != nil || record == nil {
+		return err
+	}
+	switch err := s.records.join(ctx, i, newest, record); {
+	case errors.Is(err, ErrRenewRevoked):
+		return nodeRevoked(id)
+	case !errors.Is(err, ErrRenewsTooOften): // then a new line begins: a swarm must not lose a node over that
+		return err
+	}
+	return nil
+}
+
+// newestOfNode returns the newest certificate of a swarm's node, and makes i depend on it. record is
+// nil if there is none. A swarm reads no CRLs, and asks again and again for nodes that it knows: so a
+// node whose certificate was revoked gets no other one.
+func (rs *records) newestOfNode(ctx context.Context, n *Named, id string, i *issuance) (newest policy.Certificate, record *issuedRecord, err error) {
+	key := swarmNodeKey(n.Name, id)
+	kv, err := rs.kv(ctx, key)
+	if i.add([]state.Compare{unchanged(key, revisionOf(kv))}); err != nil || kv == nil {
+		return newest, nil, err
+	}
+	newest = parseName(string(kv.Value))
+	gone, err := rs.kv(ctx, state.RevokedKey(newest))
+	if err != nil {
+		return newest, nil, err
+	}
+	i.add([]state.Compare{unchanged(state.RevokedKey(newest), revisionOf(gone))})
+	if gone != nil {
+		old, err := parseRevocation(gone)
+		if err != nil {
+			return newest, nil, err
+		}
+		if old.Reason != reasonSuperseded {
+			return newest, nil, nodeRevoked(id)
+		}
+	}
+	if record, err = rs.issued(ctx, newest, false); errors.Is(err, ErrNoSuchCertificate) {
+		err = nil
+	}
+	return newest, record, err
+}
+
+func nodeRevoked(id string) error {
+	return errNodeRevoked.WithHint("remove the node from the swarm (docker node rm --force %s); as a new one it can join again", id)
+}

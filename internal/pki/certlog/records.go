@@ -1,0 +1,74 @@
+package certlog
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"slices"
+
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// gap is the search for records whose history is gone, as after a restore: those that were written after head.Through and up to Until.
+type gap struct {
+	Until int64  `json:"until"`
+	From  string `json:"from"` // the name of the next record to look at
+}
+
+// gapPage is how many keys one step of that search looks at.
+const gapPage = 4096
+
+// next returns the next records for the log, ordered by ModRevision and key, and moves h past them. It reads no history after the revision goal.
+func (r rows) next(ctx context.Context, h *head, goal int64) (records []mvcc.KV, err error) {
+	if h.Gap != nil {
+		return r.nextInGap(ctx, h)
+	}
+	changes, next, err := r.core.AuthorityHistory(ctx, r.system, recordSpan(), h.Through+1, goal, stepBytes)
+	if errors.Is(err, mvcc.ErrCompacted) {
+		h.Gap = &gap{Until: next}
+		return r.nextInGap(ctx, h)
+	}
+	if err != nil {
+		return nil, err
+	}
+	for _, change := range changes {
+		slices.SortFunc(change.Events, func(a, b mvcc.Event) int { return bytes.Compare(a.KV.Key, b.KV.Key) })
+		for _, e := range change.Events {
+			if e.Type == mvcc.EventPut {
+				records = append(records, e.KV)
+			}
+		}
+	}
+	h.Through = next - 1
+	return records, nil
+}
+
+// nextInGap returns records as if all of them had been written at the end of the gap.
+func (r rows) nextInGap(ctx context.Context, h *head) (records []mvcc.KV, err error) {
+	span := storage.Span{Start: []byte(recordPrefix + h.Gap.From), End: []byte(recordEnd)}
+	page, err := r.page(ctx, mvcc.Query{Span: span, Limit: gapPage + 1, KeysOnly: true})
+	if err != nil {
+		return nil, err
+	}
+	room := stepBytes
+	for i, key := range page {
+		if i == gapPage || room <= 0 {
+			h.Gap.From = nameOf(&key)
+			return records, nil
+		}
+		if key.ModRevision <= h.Through || key.ModRevision > h.Gap.Until {
+			continue
+		}
+		record, err := r.first(ctx, mvcc.Query{Span: storage.KeySpan(key.Key)})
+		if err != nil {
+			return nil, err
+		}
+		if record != nil && record.ModRevision == key.ModRevision { // otherwise the history has it
+			record.ModRevision = h.Gap.Until
+			records, room = append(records, *record), room-len(record.Key)-len(record.Value)
+		}
+	}
+	h.Through, h.Gap = h.Gap.Until, nil
+	return records, nil
+}

@@ -1,0 +1,109 @@
+package certlog
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// The log's rows in SpaceCA.
+const (
+	Rows       = "log/"       // all but KeyRow begin so
+	KeyRow     = "secret/log" // its key, sealed for this place and KeyPurpose
+	KeyPurpose = "certificate log key"
+
+	headRow = Rows + "head"
+
+	// The records of certificates, which authority writes: issued/ISSUER/SERIAL.
+	recordPrefix = "issued/"
+	recordEnd    = "issued0"
+)
+
+func recordSpan() storage.Span {
+	return storage.Span{Start: []byte(recordPrefix), End: []byte(recordEnd)}
+}
+
+func nameOf(record *mvcc.KV) string { return string(record.Key[len(recordPrefix):]) }
+
+// leafOf returns what the tree has of a record. One that cannot be read counts as one without a certificate: it must not stop the log for good.
+func leafOf(record *mvcc.KV) []byte {
+	var r struct {
+		DER []byte `json:"der"`
+	}
+	if err := json.Unmarshal(record.Value, &r); err != nil || len(r.DER) == 0 {
+		return []byte(recordLeaf + nameOf(record))
+	}
+	return r.DER
+}
+
+// head is the row that says how far the log is.
+type head struct {
+	Checkpoint string `json:"checkpoint"`
+	Size       int64  `json:"size"`
+	Through    int64  `json:"through"` // the records up to this revision are in the log
+	Gap        *gap   `json:"gap,omitempty"`
+
+	written int64 // the revision of the row; 0: the log has not begun
+}
+
+// rows reads and writes SpaceCA.
+type rows struct {
+	core   *core.Core
+	system policy.Principal
+}
+
+// page reads the state that this member has applied.
+func (r rows) page(ctx context.Context, q mvcc.Query) ([]mvcc.KV, error) {
+	q.NoCount = true
+	page, err := r.core.Range(ctx, r.system, core.RangeRequest{Space: mvcc.SpaceCA, Serializable: true, Query: q})
+	return page.KVs, err
+}
+
+// first returns the first row of a page; nil if there is none.
+func (r rows) first(ctx context.Context, q mvcc.Query) (*mvcc.KV, error) {
+	q.Limit = 1
+	kvs, err := r.page(ctx, q)
+	if err != nil || len(kvs) == 0 {
+		return nil, err
+	}
+	return &kvs[0], nil
+}
+
+// head returns the head, and the revision at which it was read.
+func (r rows) head(ctx context.Context, serializable bool) (h head, revision int64, err error) {
+	page, err := r.core.Range(ctx, r.system, core.RangeRequest{
+		Space: mvcc.SpaceCA, Serializable: serializable, Query: mvcc.Query{Span: storage.KeySpan([]byte(headRow)), Limit: 1, NoCount: true},
+	})
+	if err != nil || len(page.KVs) == 0 {
+		return h, page.Revision, err
+	}
+	if err := json.Unmarshal(page.KVs[0].Value, &h); err != nil {
+		return h, 0, fmt.Errorf("the row %s: %w", headRow, err)
+	}
+	h.written = page.KVs[0].ModRevision
+	return h, page.Revision, nil
+}
+
+// commit writes the head and other rows. If somebody else has written the head since it was read, it does nothing.
+func (r rows) commit(ctx context.Context, h head, others ...state.Op) error {
+	value, err := json.Marshal(h)
+	if err != nil {
+		return err
+	}
+	_, err = r.core.Txn(ctx, r.system, &state.Txn{
+		Space:   mvcc.SpaceCA,
+		Compare: []state.Compare{{Span: storage.KeySpan([]byte(headRow)), Target: state.CompareMod, Result: state.CompareEqual, Number: h.written}},
+		Success: append(others, put([]byte(headRow), value)),
+	}, false)
+	return err
+}
+
+func put(key, value []byte) state.Op {
+	return state.Op{Put: &state.Put{Space: mvcc.SpaceCA, Key: key, Value: value}}
+}

@@ -1,0 +1,293 @@
+package est
+
+import (
+	"encoding/base64"
+	"errors"
+	"io"
+	"log/slog"
+	"mime"
+	"net/http"
+	"strconv"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/ca"
+)
+
+// Prefix is the path below which a Server serves: /.well-known/est/AUTHORITY/OPERATION. AUTHORITY and its slash may be missing.
+const Prefix = "/.well-known/est/"
+
+const maxBody = 64 << 10
+
+const (
+	typeRequest      = "application/pkcs10"
+	typeCertificates = "application/pkcs7-mime; smime-type=certs-only"
+	typeAttributes   = "application/csrattrs"
+)
+
+// Server is the EST server of one member. It is safe for concurrent use.
+type Server struct {
+	authority *authority.Authority
+	log       *slog.Logger
+}
+
+// New returns a server.
+func New(a *authority.Authority, log *slog.Logger) *Server { return &Server{a, log} }
+
+// The errors of requests.
+var (
+	errOperation = fault.New(fault.NotFound, "there is no such EST operation here")
+	errType      = fault.New(fault.Unsupported, "the type of the body has to be "+typeRequest)
+	errBody      = fault.New(fault.Invalid, "the body is not a PKCS #10 request in DER, in base64")
+	errMethod    = fault.New(fault.Unsupported, "the operation wants another HTTP method")
+	errLarge     = fault.New(fault.OutOfRange, "the request is too large")
+)
+
+// call is one request.
+type call struct {
+	w    http.ResponseWriter
+	r    *http.Request
+	name string // of the authority; empty: the request does not name it
+}
+
+// ServeHTTP answers EST clients.
+func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
+	c := &call{w: w, r: r}
+	operation := strings.TrimPrefix(r.URL.Path, Prefix)
+	if name, rest, ok := strings.Cut(operation, "/"); ok {
+		c.name, operation = name, rest
+	}
+	w.Header().Set("Cache-Control", "no-store")
+	kind, data, err := s.serve(c, operation)
+	if err != nil {
+		s.refuse(c, operation, err)
+		return
+	}
+	// RFC 8951 does without the second header, and older clients want it.
+	body := base64.StdEncoding.EncodeToString(data)
+	w.Header().Set("Content-Type", kind)
+	w.Header().Set("Content-Transfer-Encoding", "base64")
+	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
+	io.WriteString(w, body) //nolint:errcheck // the client sees it
+}
+
+func (s *Server) serve(c *call, operation string) (kind string, data []byte, err error) {
+	method, answer := http.MethodGet, s.certificates
+	switch operation {
+	case "cacerts":
+	case "csrattrs":
+		answer = s.attributes
+	case "simpleenroll":
+		method, answer = http.MethodPost, s.enrol
+	case "simplereenroll":
+		method, answer = http.MethodPost, s.renew
+	case "serverkeygen", "fullcmc":
+		return "", nil, errOperation.WithHint("%s is not offered: make the key on the device, and send a request to simpleenroll", operation)
+	default:
+		return "", nil, errOperation.WithHint("the address is %sNAME/ and one of cacerts, csrattrs, simpleenroll and simplereenroll", Prefix)
+	}
+	if c.r.Method != method && (method != http.MethodGet || c.r.Method != http.MethodHead) {
+		c.w.Header().Set("Allow", method)
+		return "", nil, errMethod.WithHint("use %s", method)
+	}
+	return answer(c)
+}
+
+// served returns the authority of a request that needs no right.
+func (s *Server) served(c *call) (n *authority.Named, err error) {
+	if c.name == "" {
+		if c.name, err = s.authority.OnlyEST(c.r.Context()); err != nil {
+			return nil, err
+		}
+	}
+	return s.authority.ServedByEST(c.r.Context(), c.name)
+}
+
+func (s *Server) certificates(c *call) (string, []byte, error) {
+	n, err := s.served(c)
+	if err != nil {
+		return "", nil, err
+	}
+	trusted, err := s.authority.Anchors(c.r.Context(), n)
+	if err != nil {
+		return "", nil, err
+	}
+	data, err := encodeCertificates(trusted)
+	return typeCertificates, data, err
+}
+
+func (s *Server) attributes(c *call) (string, []byte, error) {
+	n, err := s.served(c)
+	if err != nil {
+		return "", nil, err
+	}
+	data, err := encodeAttributes(&n.Policy)
+	return typeAttributes, data, err
+}
+
+// enrol issues a first certificate.
+func (s *Server) enrol(c *call) (string, []byte, error) {
+	csr, err := readRequest(c)
+	if err != nil {
+		return "", nil, err
+	}
+	if token, ok, err := tokenOf(c.r); ok || err != nil {
+		return s.withToken(c, token, csr, err)
+	}
+	shown := authn.ShownFromContext(c.r.Context())
+	if shown == nil {
+		return "", nil, errNoRight()
+	}
+	if c.name == "" {
+		if c.name, err = s.authority.OnlyEST(c.r.Context()); err != nil {
+			return "", nil, err
+		}
+	}
+	return issued(s.authority.EnrolHolder(c.r.Context(), c.name, shown, csr))
+}
+
+// renew issues a certificate that replaces the one that the client shows. A client that has none any more can come with a token, as to enrol.
+func (s *Server) renew(c *call) (string, []byte, error) {
+	csr, err := readRequest(c)
+	if err != nil {
+		return "", nil, err
+	}
+	if shown := authn.ShownFromContext(c.r.Context()); shown != nil {
+		return issued(s.authority.RenewShown(c.r.Context(), c.name, shown, csr))
+	}
+	token, ok, err := tokenOf(c.r)
+	if !ok && err == nil {
+		err = errNoRight()
+	}
+	return s.withToken(c, token, csr, err)
+}
+
+func (s *Server) withToken(c *call, token ca.Token, csr []byte, err error) (string, []byte, error) {
+	if err != nil {
+		return "", nil, err
+	}
+	return issued(s.authority.EnrolWithToken(c.r.Context(), c.name, token, csr))
+}
+
+// issued returns the answer with a certificate: that alone, as RFC 7030 wants. Its issuers are among those of cacerts.
+func issued(signed *authority.Signed, err error) (string, []byte, error) {
+	if err != nil {
+		return "", nil, err
+	}
+	data, err := encodeCertificates(signed.Chain[:1])
+	return typeCertificates, data, err
+}
+
+func errNoRight() error {
+	return authority.ErrNoHolder.WithHint("send a token of `holdfast ca grant` as the password (HTTP basic authentication; the user name does not matter), or show a client certificate")
+}
+
+// tokenOf returns the request token in the password of a request. ok is false if there is no password.
+func tokenOf(r *http.Request) (token ca.Token, ok bool, err error) {
+	header := r.Header.Get("Authorization")
+	if header == "" {
+		return token, false, nil
+	}
+	_, password, ok := r.BasicAuth()
+	if !ok {
+		authority.Show(r.Context(), "malformed Authorization header", false)
+		return token, false, authority.ErrNoHolder.WithHint("the header Authorization is not that of basic authentication")
+	}
+	if token, err = ca.ParseRequestPassword(password); err != nil {
+		authority.Show(r.Context(), "malformed request token", false)
+		return token, false, authority.ErrNoGrant.WithHint("the password: %v", err)
+	}
+	return token, true, nil
+}
+
+// readRequest returns the PKCS #10 request in a body, DER, after it has checked that it is meant for this connection.
+func readRequest(c *call) ([]byte, error) {
+	if kind, _, err := mime.ParseMediaType(c.r.Header.Get("Content-Type")); err != nil || kind != typeRequest {
+		return nil, errType
+	}
+	body, err := io.ReadAll(http.MaxBytesReader(c.w, c.r.Body, maxBody))
+	if large := new(http.MaxBytesError); errors.As(err, &large) {
+		return nil, errLarge.WithHint("%d bytes are allowed", maxBody)
+	} else if err != nil {
+		return nil, errBody.WithHint("%v", err)
+	}
+	der, err := decodeBody(body)
+	if err == nil {
+		err = checkBinding(der, c.r.TLS)
+	}
+	return der, err
+}
+
+// decodeBody decodes base64 with any white space in it, as RFC 8951 wants.
+func decodeBody(body []byte) ([]byte, error) {
+	text := string(body)
+	if strings.HasPrefix(text, "-----BEGIN") {
+		return nil, errBody.WithHint("it is PEM: openssl req -in FILE -outform DER | openssl base64")
+	}
+	der, err := base64.StdEncoding.DecodeString(strings.Map(func(r rune) rune {
+		if strings.ContainsRune(" \t\r\n", r) {
+			return -1
+		}
+		return r
+	}, text))
+	if err != nil || len(der) == 0 {
+		return nil, errBody.WithHint("openssl req -in FILE -outform DER | openssl base64")
+	}
+	return der, nil
+}
+
+// refuse answers with an error, as plain text for people.
+func (s *Server) refuse(c *call, operation string, err error) {
+	f, h := fault.From(err), c.w.Header()
+	s.authority.Refuse(c.r.Context(), "est request", c.r.RemoteAddr, err)
+	status := statusOf(f)
+	text := f.Reason
+	if f.Hint != "" {
+		text += ": " + f.Hint
+	}
+	switch status {
+	case http.StatusInternalServerError:
+		s.log.Warn("an EST request failed", "authority", c.name, "operation", operation, "remote-addr", c.r.RemoteAddr, "error", err)
+	case http.StatusUnauthorized:
+		h.Set("WWW-Authenticate", `Basic realm="holdfast"`)
+	case http.StatusServiceUnavailable, http.StatusTooManyRequests:
+		h.Set("Retry-After", "5")
+	}
+	if status != http.StatusInternalServerError {
+		s.log.Info("refused an EST request", "authority", c.name, "operation", operation, "remote-addr", c.r.RemoteAddr, "status", status, "reason", text)
+	}
+	h.Set("Content-Type", "text/plain; charset=utf-8")
+	c.w.WriteHeader(status)
+	io.WriteString(c.w, text+"\n") //nolint:errcheck // the client sees it
+}
+
+func statusOf(f *fault.Error) int {
+	switch {
+	case errors.Is(f, errType):
+		return http.StatusUnsupportedMediaType
+	case errors.Is(f, errMethod):
+		return http.StatusMethodNotAllowed
+	case errors.Is(f, errLarge):
+		return http.StatusRequestEntityTooLarge
+	case errors.Is(f, authority.ErrNoGrant):
+		return http.StatusUnauthorized
+	}
+	switch f.Kind {
+	case fault.Invalid, fault.OutOfRange, fault.Conflict, fault.Unsupported:
+		return http.StatusBadRequest
+	case fault.NotFound:
+		return http.StatusNotFound
+	case fault.Denied:
+		return http.StatusForbidden
+	case fault.Unauthenticated:
+		return http.StatusUnauthorized
+	case fault.Exhausted:
+		return http.StatusTooManyRequests
+	case fault.Unavailable:
+		return http.StatusServiceUnavailable
+	case fault.Internal, fault.Corrupt:
+	}
+	return http.StatusInternalServerError
+}

@@ -1,0 +1,340 @@
+package pkiapi
+
+import (
+	"bytes"
+	"context"
+	"crypto"
+	_ "crypto/sha1" // names in requests: most clients hash them with it
+	"crypto/sha256"
+	_ "crypto/sha512"
+	"crypto/x509/pkix"
+	"encoding/asn1"
+	"encoding/base64"
+	"errors"
+	"fmt"
+	"io"
+	"math/big"
+	"net/http"
+	"net/url"
+	"strings"
+	"time"
+
+	"golang.org/x/crypto/ocsp"
+
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/ca"
+)
+
+const (
+	// answerLife is how long a client may go by an answer: long enough that web servers which staple it get over a night without a member. Who
+	// keeps an old answer can show it that long for a certificate that is revoked meanwhile.
+	answerLife = 24 * time.Hour
+	// backdate is how far the beginning of an answer lies back: clients whose clock is behind refuse an answer from the future.
+	backdate = time.Hour
+	// maxRequest is the size of the largest request. One for a certificate has about 100 bytes.
+	maxRequest = 4 << 10
+	// answersKept is how many answers are in memory; each has 300 bytes to 2 KiB.
+	answersKept = 20_000
+	// turnWait is how long a request waits for its turn.
+	turnWait = 2 * time.Second
+)
+
+// issuerName is how a request names an issuer.
+type issuerName struct {
+	hash      crypto.Hash
+	name, key string
+}
+
+// issuers are the authorities of the cluster by the names that requests may give them.
+type issuers struct {
+	at time.Time
+	by map[issuerName]*authority.Named
+}
+
+// issuersLife is how long issuers are used before they are read again.
+const issuersLife = 2 * time.Second
+
+// question is what an answer depends on.
+type question struct {
+	issuer issuerName
+	serial string
+	nonce  string // the value of the extension; an answer with a nonce is never kept
+}
+
+// maxNonce is the size of the largest nonce (RFC 9654).
+const maxNonce = 128
+
+type answer struct {
+	der        []byte
+	tag        string
+	unknown    bool  // nothing was issued with that serial number
+	revocation int64 // authority.LastRevocation before the standing was read
+	made       time.Time
+	next       time.Time
+}
+
+// serveStatus answers an OCSP request. OCSP has its own errors, which HTTP sees as success.
+func (a *API) serveStatus(w http.ResponseWriter, r *http.Request) {
+	h := w.Header()
+	h.Set("Content-Type", "application/ocsp-response")
+	body, err := requestOf(r)
+	var q question
+	if err == nil {
+		q, err = parseQuestion(body)
+	}
+	if err != nil {
+		h.Set("Cache-Control", "no-store")
+		a.o.Log.Debug("a malformed OCSP request", "remote-addr", r.RemoteAddr, "error", err)
+		w.Write(ocsp.MalformedRequestErrorResponse)
+		return
+	}
+	found, err := a.answer(r.Context(), q)
+	if q.nonce != "" && errors.Is(err, errBusy) { // RFC 9654 allows an answer without the nonce
+		q.nonce = ""
+		found, err = a.answer(r.Context(), q)
+	}
+	if err == nil && q.nonce != "" {
+		h.Set("Cache-Control", "no-store")
+		w.Write(found.der)
+		return
+	}
+	if err != nil {
+		h.Set("Cache-Control", "no-store")
+		w.Write(a.failure(err))
+		return
+	}
+	// As revocation lists: a proxy in between must not hide a revocation for longer than a minute.
+	h.Set("Cache-Control", "max-age=60, public, no-transform, must-revalidate")
+	h.Set("Expires", a.o.Now().Add(time.Minute).UTC().Format(http.TimeFormat))
+	if r.Method == http.MethodPost {
+		w.Write(found.der)
+		return
+	}
+	h.Set("ETag", found.tag)
+	http.ServeContent(w, r, "", found.made, bytes.NewReader(found.der))
+}
+
+var (
+	errNotOurs = errors.New("no authority of this cluster is the issuer")
+	errBusy    = errors.New("too many requests wait for a signature")
+)
+
+func (a *API) failure(err error) []byte {
+	switch {
+	case errors.Is(err, errNotOurs):
+		return ocsp.UnauthorizedErrorResponse
+	case errors.Is(err, errBusy), errors.Is(err, context.Canceled):
+		return ocsp.TryLaterErrorResponse
+	}
+	a.o.Log.Warn("an OCSP request is not answered", "error", err)
+	return ocsp.InternalErrorErrorResponse
+}
+
+// requestOf returns the bytes of a request by GET or POST.
+func requestOf(r *http.Request) ([]byte, error) {
+	if r.Method == http.MethodPost {
+		body, err := io.ReadAll(io.LimitReader(r.Body, maxRequest+1))
+		if err == nil && len(body) > maxRequest {
+			err = errors.New("it is too long")
+		}
+		return body, err
+	}
+	// Clients differ in what they escape: some nothing, some / and +, some also =. Some double the first slash.
+	text, err := url.PathUnescape(strings.TrimLeft(strings.TrimPrefix(r.URL.EscapedPath(), pathOCSP), "/"))
+	if err != nil || len(text) > maxRequest {
+		return nil, errors.Join(err, errors.New("the path is no request"))
+	}
+	return base64.StdEncoding.DecodeString(text)
+}
+
+// parseQuestion reads a request for one certificate. Its signature, and extensions other than a nonce, have no effect.
+func parseQuestion(der []byte) (question, error) {
+	r, err := ocsp.ParseRequest(der)
+	if err != nil {
+		return question{}, err
+	}
+	// The library returns the first certificate of a request and ignores the others: an answer without them could be taken for theirs.
+	var whole struct {
+		Body struct {
+			Version int           `asn1:"explicit,tag:0,default:0,optional"`
+			Name    asn1.RawValue `asn1:"explicit,tag:1,optional"`
+			List    []asn1.RawValue
+			More    []pkix.Extension `asn1:"explicit,tag:2,optional"`
+		}
+		Signature asn1.RawValue `asn1:"explicit,tag:0,optional"`
+	}
+	if _, err := asn1.Unmarshal(der, &whole); err != nil {
+		return question{}, err
+	}
+	if len(whole.Body.List) != 1 {
+		return question{}, errors.New("it asks for several certificates: ask for one at a time")
+	}
+	if r.SerialNumber.Sign() < 0 || r.SerialNumber.BitLen() > 160 {
+		return question{}, errors.New("the serial number is none")
+	}
+	q := question{issuer: issuerName{r.HashAlgorithm, string(r.IssuerNameHash), string(r.IssuerKeyHash)}, serial: r.SerialNumber.Text(16)}
+	for _, e := range whole.Body.More {
+		if !e.Id.Equal(ca.OCSPNonce()) {
+			continue
+		}
+		var nonce []byte
+		if rest, err := asn1.Unmarshal(e.Value, &nonce); err != nil || len(rest) > 0 {
+			nonce = e.Value // clients of RFC 2560 omit the inner OCTET STRING
+		}
+		if q.nonce = string(e.Value); len(nonce) == 0 || len(nonce) > maxNonce {
+			return question{}, errors.New("a nonce has 1 to 128 octets")
+		}
+	}
+	return q, nil
+}
+
+// answer returns the present answer to q.
+func (a *API) answer(ctx context.Context, q question) (answer, error) {
+	n, err := a.issuer(ctx, q.issuer)
+	if err != nil {
+		return answer{}, err
+	}
+	last, err := a.o.Authority.LastRevocation(ctx, n) // first, so that an answer is never taken for newer than it is
+	if err != nil {
+		return answer{}, err
+	}
+	if old, ok := a.kept(q, last); ok {
+		return old, nil
+	}
+	if err := a.takeTurn(ctx); err != nil {
+		return answer{}, err
+	}
+	defer a.endTurn()
+	if old, ok := a.kept(q, last); ok { // the one before asked the same
+		return old, nil
+	}
+	made, err := a.sign(ctx, n, q)
+	if err != nil {
+		return answer{}, err
+	}
+	if made.revocation = last; !made.unknown && q.nonce == "" { // serial numbers that nobody has issued have no end
+		a.keep(q, made)
+	}
+	return made, nil
+}
+
+// takeTurn waits until nobody else signs or reads the issuers.
+func (a *API) takeTurn(ctx context.Context) error {
+	wait := time.NewTimer(turnWait)
+	defer wait.Stop()
+	select {
+	case a.turns <- struct{}{}:
+		return nil
+	case <-wait.C:
+		return errBusy
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (a *API) endTurn() { <-a.turns }
+
+func (a *API) kept(q question, last int64) (answer, bool) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	old, ok := a.answers[q]
+	now := a.o.Now()
+	return old, ok && old.revocation == last && !now.Before(old.made) && now.Before(old.made.Add(old.next.Sub(old.made)/2))
+}
+
+func (a *API) keep(q question, made answer) {
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	if len(a.answers) >= answersKept {
+		drop := answersKept / 10
+		for old := range a.answers { // in no order
+			if delete(a.answers, old); drop == 0 {
+				break
+			}
+			drop--
+		}
+	}
+	a.answers[q] = made
+}
+
+func (a *API) sign(ctx context.Context, n *authority.Named, q question) (answer, error) {
+	serial, ok := new(big.Int).SetString(q.serial, 16)
+	if !ok {
+		return answer{}, errNotOurs
+	}
+	standing, err := a.o.Authority.Standing(ctx, n, serial)
+	if err != nil {
+		return answer{}, err
+	}
+	now := a.o.Now().UTC().Truncate(time.Second)
+	r := ocsp.Response{Status: ocsp.Unknown, SerialNumber: serial, IssuerHash: q.issuer.hash, ThisUpdate: now.Add(-backdate), NextUpdate: now.Add(answerLife)}
+	if end := n.Certificate().NotAfter; r.NextUpdate.After(end) {
+		r.NextUpdate = end
+	}
+	switch {
+	case !standing.RevokedAt.IsZero():
+		r.Status, r.RevokedAt, r.RevocationReason = ocsp.Revoked, standing.RevokedAt, standing.Reason
+	case standing.Issued:
+		r.Status = ocsp.Good
+	}
+	var nonce []byte
+	if q.nonce != "" {
+		nonce = []byte(q.nonce)
+	}
+	der, err := a.o.Authority.SignStatus(ctx, n, r, nonce)
+	digest := sha256.Sum256(der)
+	return answer{der: der, tag: fmt.Sprintf(`"%x"`, digest[:16]), made: now, next: r.NextUpdate, unknown: !standing.Issued}, err
+}
+
+// namesOf returns the names that requests may give an authority.
+func namesOf(n *authority.Named) (out []issuerName) {
+	var info struct {
+		Algorithm pkix.AlgorithmIdentifier
+		Key       asn1.BitString
+	}
+	if _, err := asn1.Unmarshal(n.Certificate().RawSubjectPublicKeyInfo, &info); err != nil { // a parsed certificate has one
+		return nil
+	}
+	for _, hash := range []crypto.Hash{crypto.SHA1, crypto.SHA256, crypto.SHA384, crypto.SHA512} {
+		name, key := hash.New(), hash.New()
+		name.Write(n.Certificate().RawSubject)
+		key.Write(info.Key.RightAlign())
+		out = append(out, issuerName{hash, string(name.Sum(nil)), string(key.Sum(nil))})
+	}
+	return out
+}
+
+// issuer returns the authority that a request names.
+func (a *API) issuer(ctx context.Context, name issuerName) (*authority.Named, error) {
+	a.mu.Lock()
+	known := a.issuers
+	a.mu.Unlock()
+	if n := known.by[name]; n != nil && a.o.Now().Sub(known.at).Abs() < issuersLife {
+		return n, nil
+	}
+	// An authority that is a moment old must be found: a web server that is refused does not ask again for minutes.
+	if err := a.takeTurn(ctx); err != nil {
+		return nil, err
+	}
+	defer a.endTurn()
+	all, err := a.o.Authority.AllApplied(ctx)
+	if err != nil {
+		return nil, err
+	}
+	known = issuers{a.o.Now(), map[issuerName]*authority.Named{}}
+	for _, n := range all {
+		if n.Certificate() != nil && n.Mode != authority.ModeRoot {
+			for _, name := range namesOf(n) {
+				known.by[name] = n
+			}
+		}
+	}
+	a.mu.Lock()
+	a.issuers = known
+	a.mu.Unlock()
+	n := known.by[name]
+	if n == nil {
+		return nil, errNotOurs
+	}
+	return n, nil
+}

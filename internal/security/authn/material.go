@@ -1,0 +1,231 @@
+package authn
+
+import (
+	"crypto"
+	"crypto/tls"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"os"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/pemfile"
+	"holdfast.dev/holdfast/internal/security/policy"
+)
+
+// material is one consistent, immutable set of certificates, anchors and revocations.
+type material struct {
+	server, client []tls.Certificate // at most one each
+	previous       []tls.Certificate // see Issued.Previous
+	anchors        *x509.CertPool    // CAs of clients; nil if clients need no certificate
+	anchorCerts    []*x509.Certificate
+	roots          *x509.CertPool      // CAs of servers; nil: the system's
+	rootCerts      []*x509.Certificate // those of RootsFile
+	roles          map[string]policy.Role
+	crls           *revocations
+	issued         *Issued
+	memberIssuers  *x509.CertPool // present and retired ones, for pinned keys
+}
+
+// part is a group of files that are read together. It remembers their size and time at the last successful read, so that a part that
+// failed is read again at every check.
+type part struct {
+	what  string // for messages: "certificate and key", …
+	files []string
+	load  func(into *material) error
+
+	seen   []fileMark
+	stable bool   // the files were not new when they were read, so equal marks mean equal content
+	wrong  string // the last failure that was logged
+}
+
+type fileMark struct {
+	modified time.Time
+	size     int64
+	id       os.FileInfo
+}
+
+// look returns the marks of p's files, and whether they have changed since the last successful read.
+func (p *part) look() (marks []fileMark, changed bool, err error) {
+	var names []string
+	for _, name := range p.files {
+		files, err := filesOf(name)
+		if err != nil {
+			return nil, true, err
+		}
+		names = append(names, files...)
+	}
+	for _, name := range names {
+		info, err := os.Stat(name)
+		if err != nil {
+			return nil, true, err
+		}
+		marks = append(marks, fileMark{info.ModTime(), info.Size(), info})
+	}
+	if len(p.seen) != len(marks) || !p.stable {
+		return marks, true, nil
+	}
+	for i, m := range marks {
+		s := p.seen[i]
+		if !m.modified.Equal(s.modified) || m.size != s.size || !os.SameFile(m.id, s.id) {
+			return marks, true, nil
+		}
+	}
+	return marks, false, nil
+}
+
+// read loads p's files into m if they have changed. After an error m is unchanged.
+func (p *part) read(m *material, now time.Time) (changed bool, err error) {
+	marks, changed, err := p.look()
+	if err != nil || !changed {
+		return false, err
+	}
+	next := *m
+	if err := p.load(&next); err != nil {
+		return false, fmt.Errorf("%s: %w", p.what, err)
+	}
+	*m, p.seen, p.stable = next, marks, true
+	for _, f := range marks {
+		if d := now.Sub(f.modified); d < 2*time.Second && d > -2*time.Second {
+			p.stable = false // a second write within one tick of the file system's clock would have the same time
+		}
+	}
+	return true, nil
+}
+
+// loadPair reads a certificate chain and its key.
+func loadPair(certFile, keyFile string) (tls.Certificate, error) {
+	cert, err := userfile.ReadFile(certFile, pemfile.MaxSize)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	key, err := userfile.ReadFile(keyFile, pemfile.MaxSize)
+	if err != nil {
+		return tls.Certificate{}, err
+	}
+	pair, err := pemfile.KeyPair(cert, key)
+	if err != nil {
+		return tls.Certificate{}, fmt.Errorf("%s with %s: %w", certFile, keyFile, err)
+	}
+	return pair, nil
+}
+
+// loadAnchors reads the CA bundles.
+func loadAnchors(files []string, m *material) error {
+	var all []*x509.Certificate
+	for _, file := range files {
+		certs, err := readCAs(file)
+		if err != nil {
+			return err
+		}
+		all = append(all, certs...)
+	}
+	m.setAnchors(all)
+	m.roots = m.anchors
+	return nil
+}
+
+func readAnchors(file string) ([]*x509.Certificate, error) {
+	data, err := userfile.ReadFile(file, pemfile.MaxSize)
+	if err != nil {
+		return nil, err
+	}
+	certs, err := ca.ParseCertificates(data)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", file, err)
+	}
+	return certs, nil
+}
+
+func poolOf(certs []*x509.Certificate) *x509.CertPool {
+	pool := x509.NewCertPool()
+	for _, c := range certs {
+		pool.AddCert(c)
+	}
+	return pool
+}
+
+// chainOf parses a pair's chain again, because tls.X509KeyPair keeps only the parsed leaf.
+func chainOf(pair tls.Certificate) (out []*x509.Certificate) {
+	for _, der := range pair.Certificate {
+		if c, err := x509.ParseCertificate(der); err == nil {
+			out = append(out, c)
+		}
+	}
+	return out
+}
+
+func (m *material) setAnchors(certs []*x509.Certificate) {
+	m.anchorCerts, m.anchors = certs, poolOf(certs)
+}
+
+// loadRevocations reads the CRL file. Lists that are older than those in use do not replace them.
+func loadRevocations(file string, m *material) (notes []string, err error) {
+	data, err := userfile.ReadFile(file, pemfile.MaxSize)
+	if err != nil {
+		return nil, err
+	}
+	next, err := parseRevocations(data)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", file, err)
+	}
+	m.crls, notes = mergeNewer(m.crls, next, m.anchorCerts)
+	return notes, nil
+}
+
+// issuedMaterial builds the material of an issued identity.
+func issuedMaterial(i *Issued) (*material, error) {
+	m := &material{issued: i, roles: map[string]policy.Role{}}
+	var err error
+	if m.server, err = certificateOf(i.Server); err != nil {
+		return nil, fmt.Errorf("issued server certificate: %w", err)
+	}
+	if m.client, err = certificateOf(i.Client); err != nil {
+		return nil, fmt.Errorf("issued client certificate: %w", err)
+	}
+	if m.previous, err = certificateOf(i.Previous); err != nil {
+		return nil, fmt.Errorf("issued certificate of the previous root: %w", err)
+	}
+	var accepted []*x509.Certificate
+	m.memberIssuers = poolOf(i.Retired)
+	roots := i.Roots
+	for _, iss := range i.Issuers {
+		key := ca.KeyDigest(iss.Certificate)
+		if r, known := m.roles[key]; known && r != iss.Role {
+			return nil, errors.New("one issuer key has two roles")
+		}
+		m.roles[key] = iss.Role
+		accepted = append(accepted, iss.Certificate)
+		if iss.Role == policy.RoleMember {
+			m.memberIssuers.AddCert(iss.Certificate)
+		}
+		if len(i.Roots) == 0 && iss.Role == policy.RoleMember {
+			roots = append(roots, iss.Certificate)
+		}
+	}
+	if !i.NoClientCert {
+		m.setAnchors(accepted)
+	}
+	m.roots = x509.NewCertPool() // never the system's
+	for _, c := range roots {
+		m.roots.AddCert(c)
+	}
+	return m, nil
+}
+
+func certificateOf(p Pair) ([]tls.Certificate, error) {
+	if len(p.Chain) == 0 {
+		return nil, nil
+	}
+	pub, ok := p.Chain[0].PublicKey.(interface{ Equal(crypto.PublicKey) bool })
+	if !ok || p.Key == nil || !pub.Equal(p.Key.Public()) {
+		return nil, errors.New("the key does not belong to the certificate")
+	}
+	c := tls.Certificate{PrivateKey: p.Key, Leaf: p.Chain[0]}
+	for _, cert := range p.Chain {
+		c.Certificate = append(c.Certificate, cert.Raw)
+	}
+	return []tls.Certificate{c}, nil
+}

@@ -1,0 +1,193 @@
+package idtoken
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"sync"
+	"time"
+
+	"github.com/coreos/go-oidc/v3/oidc"
+	"github.com/go-jose/go-jose/v4"
+
+	"holdfast.dev/holdfast/internal/security/authn"
+)
+
+const (
+	keysLife   = 10 * time.Minute // then they are fetched again, so that a withdrawn key stops counting
+	keysStale  = time.Hour        // how long they count while the issuer does not answer
+	fetchPause = 10 * time.Second // between two fetches: anybody can send a token with an unknown key
+	fetchLimit = 5 * time.Second
+)
+
+// keySet implements oidc.KeySet for one token.
+type keySet struct {
+	verifier *Verifier
+	issuer   *Issuer
+	failure  error // of VerifySignature; the library keeps only the text of an error
+}
+
+// VerifySignature implements oidc.KeySet.
+func (k *keySet) VerifySignature(ctx context.Context, token string) (payload []byte, err error) {
+	defer func() { k.failure = err }()
+	for _, renew := range []bool{false, true} { // the issuer may have a new key
+		keys, err := k.verifier.keys(ctx, k.issuer, renew)
+		if err != nil {
+			return nil, err
+		}
+		if payload, err = keys.VerifySignature(ctx, token); err == nil {
+			return payload, nil
+		}
+	}
+	return nil, ErrToken.WithHint("it is not signed with a key of its issuer")
+}
+
+// remoteKeys are the keys that an issuer has published.
+type remoteKeys struct {
+	fetching sync.Mutex // held during a fetch, and before mu
+	tried    time.Time
+	failure  error
+
+	mu      sync.Mutex
+	keys    *oidc.StaticKeySet
+	fetched time.Time
+}
+
+func (v *Verifier) keys(ctx context.Context, i *Issuer, renew bool) (*oidc.StaticKeySet, error) {
+	if i.Keys != "" {
+		return parseKeys([]byte(i.Keys))
+	}
+	v.mu.Lock()
+	r := v.issuers[[2]string{i.URL, i.CA}]
+	if r == nil {
+		r = new(remoteKeys)
+		v.issuers[[2]string{i.URL, i.CA}] = r
+	}
+	v.mu.Unlock()
+	if keys := r.younger(v.env.Now(), keysLife); keys != nil && !renew {
+		return keys, nil // even while a token with an unknown key waits for a slow issuer
+	}
+	r.fetching.Lock()
+	defer r.fetching.Unlock()
+	now := v.env.Now()
+	if (renew || r.younger(now, keysLife) == nil) && now.Sub(r.tried).Abs() > fetchPause {
+		keys, err := v.fetch(context.WithoutCancel(ctx), i) // the result serves other requests too
+		if r.tried, r.failure = v.env.Now(), err; err == nil {
+			r.mu.Lock()
+			r.keys, r.fetched = keys, now
+			r.mu.Unlock()
+		}
+	}
+	if keys := r.younger(now, keysStale); keys != nil {
+		return keys, nil
+	}
+	return nil, ErrKeys.WithHint("%v; if members cannot reach the issuer without credentials, give the grant its keys (--oidc-jwks)", r.failure)
+}
+
+// younger returns the keys, or nil if they were fetched too long ago.
+func (r *remoteKeys) younger(now time.Time, age time.Duration) *oidc.StaticKeySet {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if now.Sub(r.fetched).Abs() > age {
+		return nil
+	}
+	return r.keys
+}
+
+// Reach returns an error unless the issuer's signing keys can be read.
+func (v *Verifier) Reach(ctx context.Context, i *Issuer) error {
+	if i.Keys != "" {
+		return nil
+	}
+	if _, err := v.fetch(ctx, i); err != nil {
+		return ErrIssuer.WithHint("its signing keys cannot be fetched: %v. Give its CA (--oidc-ca) if that is private, or its keys (--oidc-jwks) if members cannot read them without credentials", err)
+	}
+	return nil
+}
+
+// fetch reads the issuer's discovery document, and then its keys.
+func (v *Verifier) fetch(ctx context.Context, i *Issuer) (*oidc.StaticKeySet, error) {
+	ctx, cancel := context.WithTimeout(ctx, fetchLimit)
+	defer cancel()
+	var trust authn.Outbound
+	if i.CA != "" {
+		trust.CAs = []byte(i.CA)
+	}
+	config, err := authn.OutboundConfig(trust, v.env)
+	if err != nil {
+		return nil, err
+	}
+	client := &http.Client{Transport: bounded{&http.Transport{Proxy: http.ProxyFromEnvironment, TLSClientConfig: config, DisableKeepAlives: true}}}
+	provider, err := oidc.NewProvider(oidc.ClientContext(ctx, client), i.URL)
+	if err != nil {
+		return nil, err
+	}
+	var discovered struct {
+		Keys string `json:"jwks_uri"`
+	}
+	if err := provider.Claims(&discovered); err != nil {
+		return nil, err
+	}
+	request, err := http.NewRequestWithContext(ctx, http.MethodGet, discovered.Keys, nil)
+	if err != nil {
+		return nil, err
+	}
+	response, err := client.Do(request)
+	if err != nil {
+		return nil, err
+	}
+	defer response.Body.Close()
+	data, err := io.ReadAll(response.Body)
+	if err != nil {
+		return nil, err
+	}
+	return parseKeys(data)
+}
+
+// bounded is a transport for HTTPS only. It limits answers, and keeps the body of an error from callers.
+type bounded struct{ next http.RoundTripper }
+
+// RoundTrip implements http.RoundTripper.
+func (b bounded) RoundTrip(r *http.Request) (*http.Response, error) {
+	if r.URL.Scheme != "https" {
+		return nil, errors.New("the address is not https")
+	}
+	response, err := b.next.RoundTrip(r)
+	if err != nil {
+		return nil, err
+	}
+	if response.StatusCode >= http.StatusBadRequest {
+		return nil, errors.Join(fmt.Errorf("the server answered with status %d", response.StatusCode), response.Body.Close())
+	}
+	response.Body = http.MaxBytesReader(nil, response.Body, maxDocument)
+	return response, nil
+}
+
+// parseKeys reads the public signing keys of a JSON Web Key Set. As RFC 7517 asks, it skips keys of
+// kinds that it does not know.
+func parseKeys(data []byte) (*oidc.StaticKeySet, error) {
+	var set struct {
+		Keys []json.RawMessage `json:"keys"`
+	}
+	if err := json.Unmarshal(data, &set); err != nil || len(set.Keys) > maxKeys {
+		return nil, fmt.Errorf(`the key set must be JSON with at most %d keys, as in {"keys": [...]}`, maxKeys)
+	}
+	keys := new(oidc.StaticKeySet)
+	for _, text := range set.Keys {
+		var k jose.JSONWebKey
+		if k.UnmarshalJSON(text) != nil || k.Use == "enc" {
+			continue
+		}
+		if !k.IsPublic() {
+			return nil, errors.New("the key set contains a private or shared key: publish only public keys")
+		}
+		keys.PublicKeys = append(keys.PublicKeys, k.Key)
+	}
+	if len(keys.PublicKeys) == 0 {
+		return nil, errors.New("the key set contains no public signing key")
+	}
+	return keys, nil
+}

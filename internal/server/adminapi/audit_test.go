@@ -1,0 +1,60 @@
+package adminapi
+
+import (
+	"net/url"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
+)
+
+func TestAuditQuery(t *testing.T) {
+	t.Parallel()
+	at := time.Date(2026, 1, 2, 3, 4, 5, 6, time.UTC)
+	for _, q := range []AuditQuery{{}, {From: 7}, {Since: at, Signed: true}, {Last: 10, Follow: true}, {Verify: true}} {
+		v, err := url.ParseQuery(q.encode())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, err := parseAuditQuery(v); err != nil || got != q {
+			t.Errorf("%+v became %+v, %v", q, got, err)
+		}
+	}
+	for _, bad := range []string{"from=-1", "since=yesterday", "form=1", "verify=true&from=2", "verify=true&follow=true", "follow=x"} {
+		v, err := url.ParseQuery(bad)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if q, err := parseAuditQuery(v); err == nil {
+			t.Errorf("%s is %+v", bad, q)
+		}
+	}
+}
+
+// FuzzAuditAnswer reads any bytes as a query and as an answer, in pieces.
+func FuzzAuditAnswer(f *testing.F) {
+	f.Add("from=3&follow=true", []byte("\n{\"record\":\"a\"}\n{\"report\":{\"member\":\"1\",\"first\":1}}\n"), 7)
+	f.Add("since=2026-01-02T03:04:05Z", []byte("{\"kind\":3,\"error\":\"x\",\"hint\":\"y\"}\n"), 1)
+	f.Add("", []byte("{\"report\":null}\n"), 3)
+	f.Fuzz(func(t *testing.T, query string, answer []byte, piece int) {
+		fuzztest.Bounded(t, len(query)+len(answer), func() {
+			if v, err := url.ParseQuery(query); err == nil {
+				if _, err := parseAuditQuery(v); err != nil {
+					fuzztest.Typed(t, err)
+				}
+			}
+			lines := &auditLines{f: func(line []byte) error {
+				if len(line) == 0 {
+					t.Error("an empty line is an event")
+				}
+				return nil
+			}}
+			piece = max(piece, len(answer)/100, 1)
+			for at := 0; at < len(answer); at += piece {
+				if _, err := lines.Write(answer[at:min(at+piece, len(answer))]); err != nil {
+					return
+				}
+			}
+		})
+	})
+}

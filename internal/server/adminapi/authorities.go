@@ -1,0 +1,311 @@
+package adminapi
+
+import (
+	"context"
+	"net/http"
+	"time"
+
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/ca"
+)
+
+// CreateBody is the request for a new authority.
+type CreateBody struct {
+	Name    string         `json:"name"`
+	Mode    authority.Mode `json:"mode"`
+	Subject string         `json:"subject,omitempty"` // /C=DE/O=Example/CN=name
+	Key     string         `json:"key,omitempty"`
+	Life    ca.Duration    `json:"life,omitempty"`
+	Policy  *ca.Policy     `json:"policy,omitempty"`
+	CRLURLs []string       `json:"crlURLs,omitempty"`
+	CRLLife ca.Duration    `json:"crlLife,omitempty"`
+
+	IssuerURLs []string `json:"issuerURLs,omitempty"`
+	OCSPURLs   []string `json:"ocspURLs,omitempty"`
+
+	Names ca.Constraints `json:"names,omitzero"`
+}
+
+// AcceptBody contains the certificate that an external CA has issued for an authority.
+type AcceptBody struct {
+	Chain string `json:"chain"` // PEM
+}
+
+// PolicyBody is a policy that replaces an authority's, or that is only tried.
+type PolicyBody struct {
+	Policy   ca.Policy `json:"policy"`
+	Revision int64     `json:"revision,omitempty"` // of the Info that the policy was made from; 0: any
+	From     string    `json:"from,omitempty"`     // for a trial: the serial number where the page starts
+}
+
+// EndBody ends an authority, or undoes that.
+type EndBody struct {
+	Undo bool `json:"undo,omitempty"`
+}
+
+// SignBody is the request for a certificate.
+type SignBody struct {
+	Profile string      `json:"profile"`
+	CSR     string      `json:"csr"`               // PEM
+	Subject string      `json:"subject,omitempty"` // empty: the one in the CSR
+	Hosts   []string    `json:"hosts,omitempty"`   // empty: those in the CSR
+	Life    ca.Duration `json:"life,omitempty"`
+}
+
+// SignAnswer contains the certificate.
+type SignAnswer struct {
+	Certificate string    `json:"certificate"` // PEM, leaf first, then the issuers below the root
+	CA          string    `json:"ca"`          // PEM: the authority's own certificate, for relying parties
+	Subject     string    `json:"subject"`
+	Serial      string    `json:"serial"`
+	NotBefore   time.Time `json:"notBefore"`
+	NotAfter    time.Time `json:"notAfter"`
+	Notes       []string  `json:"notes,omitempty"`
+	Repeated    bool      `json:"repeated,omitempty"`
+	// Renew says where the holder renews the certificate; nil: nowhere.
+	Renew *authority.Origin `json:"renew,omitempty"`
+}
+
+// RevokeBody selects the certificates to revoke, with one of Serial, Certificate and CommonName.
+type RevokeBody struct {
+	Serial      string `json:"serial,omitempty"`
+	Certificate string `json:"certificate,omitempty"` // PEM
+	CommonName  string `json:"commonName,omitempty"`
+	Reason      string `json:"reason,omitempty"`
+	Force       bool   `json:"force,omitempty"`
+}
+
+// RevokeAnswer lists the revoked certificates.
+type RevokeAnswer struct {
+	Revoked []authority.Revoked `json:"revoked"`
+}
+
+// handleAuthorities serves, to admins:
+//
+//	GET  ca/authorities                    {"authorities": [authority.Info]}
+//	POST ca/authorities                    CreateBody -> authority.Info
+//	GET  ca/authorities/NAME               authority.Info
+//	POST ca/authorities/NAME/accept        AcceptBody -> authority.Info
+//	POST ca/authorities/NAME/policy        PolicyBody -> authority.Info
+//	POST ca/authorities/NAME/policy/try    PolicyBody -> authority.Trial: what the policy would refuse; it changes nothing
+//	POST ca/authorities/NAME/end           EndBody -> authority.Info
+//	POST ca/authorities/NAME/delta         authority.DeltaSettings -> authority.Info
+//	POST ca/authorities/NAME/sign          SignBody -> SignAnswer; also to clients with a grant
+//	POST ca/authorities/NAME/revoke        RevokeBody -> RevokeAnswer
+//	GET  ca/authorities/NAME/crl           the revocation list, DER, renewed first if it is due; with NAME.delta the delta list
+//	GET  ca/authorities/NAME/spiffe        its SPIFFE bundle
+//	GET  ca/authorities/NAME/certs?from=SERIAL   authority.IssuedPage
+//	GET  ca/authorities/NAME/certs/search?from=SERIAL&within=30d&name=X&by=WHO   the same, for some of them
+func (a *API) handleAuthorities(mux *http.ServeMux) {
+	base := AdminPrefix + "ca/authorities"
+	get := func(path string, f func(*http.Request) (any, error)) {
+		mux.HandleFunc("GET "+base+path, func(w http.ResponseWriter, r *http.Request) {
+			err := a.o.Authority.MayRead(a.o.Principal(r.Context()))
+			var v any
+			if err == nil {
+				v, err = f(r)
+			}
+			answerJSON(w, v, err)
+		})
+	}
+	get("", a.serveAll)
+	get("/{name}", func(r *http.Request) (any, error) {
+		n, err := a.o.Authority.Lookup(r.Context(), r.PathValue("name"))
+		return a.info(r.Context(), n, err)
+	})
+	get("/{name}/spiffe", func(r *http.Request) (any, error) {
+		return a.o.Authority.SPIFFEBundle(r.Context(), r.PathValue("name"))
+	})
+	get("/{name}/certs", func(r *http.Request) (any, error) {
+		q := r.URL.Query()
+		return a.o.Authority.Index(r.Context(), r.PathValue("name"), q.Get("from"), q.Has("pem"), authority.Search{})
+	})
+	get("/{name}/certs/search", func(r *http.Request) (any, error) { // a path of its own: members that do not know it must not answer with all
+		q := r.URL.Query()
+		s := authority.Search{Name: q.Get("name"), By: q.Get("by")}
+		if text := q.Get("within"); text != "" {
+			var d ca.Duration
+			if err := d.UnmarshalText([]byte(text)); err != nil || d <= 0 {
+				return nil, authority.ErrBadRequest.WithHint("within is a duration such as 30d")
+			}
+			s.Before = a.o.Now().Add(time.Duration(d))
+		}
+		return a.o.Authority.Index(r.Context(), r.PathValue("name"), q.Get("from"), q.Has("pem"), s)
+	})
+	mux.HandleFunc("POST "+base, func(w http.ResponseWriter, r *http.Request) {
+		var b CreateBody
+		if readJSON(w, r, &b) {
+			v, err := a.createFrom(r.Context(), b)
+			answerJSON(w, v, err)
+		}
+	})
+	mux.HandleFunc("POST "+base+"/{name}/accept", func(w http.ResponseWriter, r *http.Request) {
+		var b AcceptBody
+		if !readJSON(w, r, &b) {
+			return
+		}
+		chain, err := ca.ParseCertificates([]byte(b.Chain))
+		if err != nil {
+			writeFault(w, authority.ErrBadRequest.WithHint("the chain: %v", err))
+			return
+		}
+		n, err := a.o.Authority.Accept(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"), chain)
+		v, err := a.info(r.Context(), n, err)
+		answerJSON(w, v, err)
+	})
+	a.handleChanges(mux, base)
+	mux.HandleFunc("POST "+base+"/{name}/sign", func(w http.ResponseWriter, r *http.Request) {
+		var b SignBody
+		if readJSON(w, r, &b) {
+			v, err := a.signFrom(r.Context(), r.PathValue("name"), b)
+			answerJSON(w, v, err)
+		}
+	})
+	mux.HandleFunc("POST "+base+"/{name}/revoke", func(w http.ResponseWriter, r *http.Request) {
+		var b RevokeBody
+		if readJSON(w, r, &b) {
+			v, err := a.revokeFrom(r.Context(), r.PathValue("name"), b)
+			answerJSON(w, v, err)
+		}
+	})
+	mux.HandleFunc("GET "+base+"/{name}/crl", func(w http.ResponseWriter, r *http.Request) {
+		err := a.o.Authority.MayRead(a.o.Principal(r.Context()))
+		var list *authority.List
+		if err == nil {
+			list, err = a.o.Authority.RenewedList(r.Context(), r.PathValue("name"))
+		}
+		if err != nil {
+			writeFault(w, err)
+			return
+		}
+		a.sendList(w, r, list, nil)
+	})
+}
+
+// handleChanges serves what changes an authority.
+func (a *API) handleChanges(mux *http.ServeMux, base string) {
+	mux.HandleFunc("POST "+base+"/{name}/policy", func(w http.ResponseWriter, r *http.Request) {
+		var b PolicyBody
+		if readJSON(w, r, &b) {
+			n, err := a.o.Authority.ChangePolicy(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"), b.Policy, b.Revision)
+			v, err := a.info(r.Context(), n, err)
+			answerJSON(w, v, err)
+		}
+	})
+	mux.HandleFunc("POST "+base+"/{name}/policy/try", func(w http.ResponseWriter, r *http.Request) {
+		var b PolicyBody
+		if err := a.o.Authority.MayRead(a.o.Principal(r.Context())); err != nil {
+			writeFault(w, err)
+			return
+		}
+		if readJSON(w, r, &b) {
+			v, err := a.o.Authority.TryPolicy(r.Context(), r.PathValue("name"), b.Policy, b.From)
+			answerJSON(w, v, err)
+		}
+	})
+	mux.HandleFunc("POST "+base+"/{name}/delta", func(w http.ResponseWriter, r *http.Request) {
+		var b authority.DeltaSettings
+		if readJSON(w, r, &b) {
+			n, err := a.o.Authority.SetDelta(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"), b)
+			v, err := a.info(r.Context(), n, err)
+			answerJSON(w, v, err)
+		}
+	})
+	mux.HandleFunc("POST "+base+"/{name}/end", func(w http.ResponseWriter, r *http.Request) {
+		var b EndBody
+		if readJSON(w, r, &b) {
+			n, err := a.o.Authority.End(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"), b.Undo)
+			v, err := a.info(r.Context(), n, err)
+			answerJSON(w, v, err)
+		}
+	})
+}
+
+func (a *API) serveAll(r *http.Request) (any, error) {
+	all, err := a.o.Authority.All(r.Context())
+	if err != nil {
+		return nil, err
+	}
+	var out struct {
+		Authorities []authority.Info `json:"authorities"`
+	}
+	for _, n := range all {
+		if n.Mode == authority.ModeRoot { // not listed: scripts expect that every listed authority can issue
+			continue
+		}
+		i, err := a.o.Authority.Describe(r.Context(), n)
+		if err != nil {
+			return nil, err
+		}
+		out.Authorities = append(out.Authorities, *i)
+	}
+	return out, nil
+}
+
+// info describes n. If err is set, it only returns err.
+func (a *API) info(ctx context.Context, n *authority.Named, err error) (*authority.Info, error) {
+	if err != nil {
+		return nil, err
+	}
+	return a.o.Authority.Describe(ctx, n)
+}
+
+func (a *API) createFrom(ctx context.Context, b CreateBody) (*authority.Info, error) {
+	r := authority.CreateRequest{
+		Name: b.Name, Mode: b.Mode, KeyKind: b.Key, Life: time.Duration(b.Life), Policy: b.Policy, CRLURLs: b.CRLURLs, CRLLife: time.Duration(b.CRLLife),
+		IssuerURLs: b.IssuerURLs, OCSPURLs: b.OCSPURLs, Names: b.Names,
+	}
+	var err error
+	if b.Subject != "" {
+		if r.Subject, err = ca.ParseDN(b.Subject); err != nil {
+			return nil, err
+		}
+	}
+	n, err := a.o.Authority.Create(ctx, a.o.Principal(ctx), r)
+	return a.info(ctx, n, err)
+}
+
+// request returns the request to an authority.
+func (b *SignBody) request(name string) (r authority.SignRequest, err error) {
+	r = authority.SignRequest{Authority: name, Profile: b.Profile, CSR: []byte(b.CSR), Life: time.Duration(b.Life)}
+	if b.Subject != "" {
+		if r.Subject, err = ca.ParseDN(b.Subject); err != nil {
+			return r, err
+		}
+	}
+	if len(b.Hosts) > 0 {
+		r.Hosts = b.Hosts
+	}
+	return r, nil
+}
+
+func (a *API) signFrom(ctx context.Context, name string, b SignBody) (*SignAnswer, error) {
+	r, err := b.request(name)
+	if err != nil {
+		return nil, err
+	}
+	out, err := a.o.Authority.Sign(ctx, a.o.Principal(ctx), r)
+	if err != nil {
+		return nil, err
+	}
+	return a.signAnswer(ctx, out)
+}
+
+func (a *API) revokeFrom(ctx context.Context, name string, b RevokeBody) (*RevokeAnswer, error) {
+	r := authority.RevokeRequest{Authority: name, Serial: b.Serial, CommonName: b.CommonName, Reason: b.Reason, Force: b.Force}
+	if b.Certificate != "" {
+		certs, err := ca.ParseCertificates([]byte(b.Certificate))
+		if err != nil {
+			return nil, authority.ErrBadRequest.WithHint("the certificate: %v", err)
+		}
+		r.Certificate = certs[0]
+	}
+	done, err := a.o.Authority.Revoke(ctx, a.o.Principal(ctx), r)
+	if err != nil {
+		return nil, err
+	}
+	if done == nil {
+		done = []authority.Revoked{}
+	}
+	return &RevokeAnswer{Revoked: done}, nil
+}

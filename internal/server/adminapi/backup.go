@@ -1,0 +1,151 @@
+package adminapi
+
+import (
+	"context"
+	"log/slog"
+	"net"
+	"net/http"
+	"time"
+
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/policy"
+)
+
+// backups serves the backups of a member.
+type backups struct {
+	principal func(context.Context) policy.Principal
+	service   func() (*backup.Service, error)
+	log       *slog.Logger
+}
+
+// register adds:
+//
+//	GET  backup?recipient=age1…&local=true   a backup, as a file
+//	GET  backup/recovery                     -> backup.RecoveryStatus
+//	POST backup/recovery                     -> RecoveryAnswer: the recovery code of the cluster's backups, shown once
+//	POST backup/rotate                       -> RecoveryAnswer: the same, and another key signs them
+//	GET  backup/schedule                     -> backup.Status
+//	GET  backup/check                        -> backup.Checked
+//	GET  backup/list                         -> backupplan.Listing
+//	POST backup/schedule                     backup.ScheduleRequest -> backup.Status
+//	POST backup/recovery/…, backup/rotate/…  the same two changes in steps: see serveCodeSteps
+//	POST backup/schedule/change              backup.ScheduleChange -> backup.ScheduleResult
+func (b backups) register(mux *http.ServeMux) {
+	mux.HandleFunc("GET "+AdminPrefix+"backup", b.serveBackup)
+	b.serveCodes(mux)
+	serve := func(pattern string, do func(*http.Request, *backup.Service, policy.Principal) (any, error)) {
+		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
+			s, err := b.service()
+			var answer any
+			if err == nil {
+				answer, err = do(r, s, b.principal(r.Context()))
+			}
+			answerJSON(w, answer, err)
+		})
+	}
+	serve("GET "+AdminPrefix+"backup/recovery", func(r *http.Request, s *backup.Service, who policy.Principal) (any, error) {
+		return s.Recovery(r.Context(), who)
+	})
+	serve("POST "+AdminPrefix+"backup/recovery", func(r *http.Request, s *backup.Service, who policy.Principal) (any, error) {
+		code, err := s.CreateRecovery(r.Context(), who)
+		return RecoveryAnswer{Code: code}, err
+	})
+	serve("POST "+AdminPrefix+"backup/rotate", func(r *http.Request, s *backup.Service, who policy.Principal) (any, error) {
+		code, err := s.Rotate(r.Context(), who)
+		return RecoveryAnswer{Code: code}, err
+	})
+	serve("GET "+AdminPrefix+"backup/schedule", func(r *http.Request, s *backup.Service, who policy.Principal) (any, error) {
+		return s.Status(r.Context(), who)
+	})
+	serve("GET "+AdminPrefix+"backup/check", func(r *http.Request, s *backup.Service, who policy.Principal) (any, error) {
+		return s.Check(r.Context(), who)
+	})
+	serve("GET "+AdminPrefix+"backup/list", func(r *http.Request, s *backup.Service, who policy.Principal) (any, error) {
+		return s.List(r.Context(), who)
+	})
+	mux.HandleFunc("POST "+AdminPrefix+"backup/schedule", func(w http.ResponseWriter, r *http.Request) {
+		req := backup.ScheduleRequest{}
+		if !readJSON(w, r, &req) {
+			return
+		}
+		req.OverSocket = overSocket(r.Context())
+		s, err := b.service()
+		var answer *backup.Status
+		if err == nil {
+			answer, err = s.SetSchedule(r.Context(), b.principal(r.Context()), req)
+		}
+		answerJSON(w, answer, err)
+	})
+	mux.HandleFunc("POST "+AdminPrefix+"backup/schedule/change", func(w http.ResponseWriter, r *http.Request) {
+		var change backup.ScheduleChange
+		if !readJSON(w, r, &change) {
+			return
+		}
+		change.OverSocket = overSocket(r.Context())
+		s, err := b.service()
+		var answer *backup.ScheduleResult
+		if err == nil {
+			answer, err = s.ChangeSchedule(r.Context(), b.principal(r.Context()), change)
+		}
+		answerJSON(w, answer, err)
+	})
+}
+
+// overSocket reports whether a request came over a unix socket.
+func overSocket(ctx context.Context) bool {
+	at, ok := ctx.Value(http.LocalAddrContextKey).(net.Addr)
+	return ok && at.Network() == "unix"
+}
+
+// serveBackup writes a backup. If an error occurs after the first bytes were sent, it cuts the connection, so that the client does not take
+// an incomplete backup for a complete one.
+func (b backups) serveBackup(w http.ResponseWriter, r *http.Request) {
+	q := r.URL.Query()
+	request := backup.Request{Recipients: q["recipient"], Local: q.Get("local") == "true"}
+	for name := range q {
+		if name != "recipient" && name != "local" {
+			writeFault(w, authority.ErrBadRequest.WithHint("there is no parameter %q", name))
+			return
+		}
+	}
+	s, err := b.service()
+	if err != nil {
+		writeFault(w, err)
+		return
+	}
+	out := &deadlineWriter{w: w, control: http.NewResponseController(w)}
+	info, err := s.Write(r.Context(), b.principal(r.Context()), request, out)
+	switch {
+	case err == nil:
+		b.log.Info("wrote a backup", "remote-addr", r.RemoteAddr, "revision", info.Revision, "bytes", out.written)
+	case out.written == 0:
+		writeFault(w, err)
+	default:
+		b.log.Warn("a backup is incomplete: sending it failed", "remote-addr", r.RemoteAddr, "error", err)
+		panic(http.ErrAbortHandler)
+	}
+}
+
+// stuckAfter is how long a client may stop reading: during a backup, replaced files stay on the disk.
+const stuckAfter = time.Minute
+
+// deadlineWriter writes to a client until that stops reading for stuckAfter.
+type deadlineWriter struct {
+	w       http.ResponseWriter
+	control *http.ResponseController
+	written int64
+}
+
+// Write implements io.Writer.
+func (p *deadlineWriter) Write(b []byte) (int, error) {
+	if p.written == 0 {
+		p.w.Header().Set("Content-Type", "application/octet-stream")
+	}
+	if err := p.control.SetWriteDeadline(time.Now().Add(stuckAfter)); err != nil {
+		return 0, err
+	}
+	n, err := p.w.Write(b)
+	p.written += int64(n)
+	return n, err
+}

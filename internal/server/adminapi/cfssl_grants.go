@@ -1,0 +1,261 @@
+package adminapi
+
+import (
+	"cmp"
+	"crypto/hmac"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/hex"
+	"encoding/json"
+	"log/slog"
+	"math/big"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+)
+
+// maxCFSSL bounds a request, which is hashed with every key.
+const maxCFSSL = 64 << 10
+
+// cfsslRemote serves cfssl's API to the holders of grants, at the public port.
+type cfsslRemote struct {
+	authority *authority.Authority
+	now       func() time.Time
+	log       *slog.Logger
+}
+
+// register serves, below /api/v1/cfssl/:
+//
+//	POST authsign   a signing request with its HMAC under the grant's key
+//	POST revoke     with the key as the password or bearer token: cfssl's own server lets everybody revoke
+//	POST info       the authority's certificate
+func (c cfsslRemote) register(mux *http.ServeMux) {
+	handle := func(pattern string, serve func(*http.Request) (cfsslAnswer, error)) {
+		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
+			r.Body = http.MaxBytesReader(w, r.Body, maxCFSSL)
+			answer, err := serve(r)
+			if err != nil {
+				c.refuse(w, r, fault.From(err))
+				return
+			}
+			answer.Success = true
+			cfsslWrite(w, http.StatusOK, answer)
+		})
+	}
+	base := "POST " + cfsslPrefix
+	handle(base+"authsign", c.sign)
+	handle(base+"revoke", c.revoke)
+	handle(base+"info", c.info)
+	mux.HandleFunc(cfsslPrefix, func(w http.ResponseWriter, _ *http.Request) {
+		cfsslProblem(w, http.StatusNotFound, cfsslBadRequest, "here are authsign, revoke and info, by POST; `holdfast ca grant --cfssl` prints a configuration with an auth_remote")
+	})
+}
+
+func (c cfsslRemote) refuse(w http.ResponseWriter, r *http.Request, f *fault.Error) {
+	c.log.Warn("refused a request of cfssl", "remote-addr", r.RemoteAddr, "error", f)
+	c.authority.Refuse(r.Context(), "cfssl request", r.RemoteAddr, f)
+	status, code := statusOf(f.Kind), cfsslNotAllowed
+	switch {
+	case status == http.StatusUnauthorized:
+		w.Header().Set("WWW-Authenticate", `Basic realm="cfssl"`)
+	case status >= http.StatusInternalServerError:
+		code = cfsslInternal
+	}
+	cfsslProblem(w, status, code, cfsslText(f))
+}
+
+func readCFSSL(r *http.Request, into any) error {
+	if err := json.NewDecoder(r.Body).Decode(into); err != nil {
+		return authority.ErrBadRequest.WithHint("the body: %v", err)
+	}
+	return nil
+}
+
+func (c cfsslRemote) sign(r *http.Request) (answer cfsslAnswer, err error) {
+	// cfssl also sends a time and an address. The token covers neither, so they prove nothing.
+	var envelope struct{ Token, Request []byte }
+	if err := readCFSSL(r, &envelope); err != nil {
+		return answer, err
+	}
+	g, err := c.authority.GrantOfKey(r.Context(), func(key []byte) bool {
+		mac := hmac.New(sha256.New, key)
+		mac.Write(envelope.Request)
+		return hmac.Equal(mac.Sum(nil), envelope.Token)
+	})
+	if err != nil {
+		return answer, err
+	}
+	var asked cfsslRequest
+	if err := json.Unmarshal(envelope.Request, &asked); err != nil {
+		return answer, authority.ErrBadRequest.WithHint("the request in the body: %v", err)
+	}
+	request, err := asked.under(g, c.now())
+	if err != nil {
+		return answer, err
+	}
+	signed, err := c.authority.Request(r.Context(), policy.Principal{}, g, request)
+	if err != nil {
+		return answer, err
+	}
+	for _, note := range signed.Notes {
+		answer.Messages = append(answer.Messages, cfsslMessage{Message: note})
+	}
+	answer.Result = map[string]string{"certificate": string(ca.EncodeCertificates(signed.Chain[0]))} // cfssl's tools refuse a chain here
+	return answer, nil
+}
+
+// under translates the request of the holder of a grant.
+func (r *cfsslRequest) under(g *authority.Grant, now time.Time) (out authority.SignRequest, err error) {
+	if r.CRL != "" || r.Precert || asks(r.Serial) || asks(r.Extensions) || !r.NotBefore.IsZero() {
+		return out, authority.ErrBadRequest.WithHint("crl_override, ReturnPrecert, serial, extensions and NotBefore cannot be chosen in a request")
+	}
+	out = authority.SignRequest{Authority: r.Label, CSR: []byte(r.CSR)}
+	if out.Profile, err = r.profile(g.Limits.Profiles); err != nil {
+		return out, err
+	}
+	if len(r.Hosts) > 0 {
+		out.Hosts = r.Hosts
+	}
+	if !r.NotAfter.IsZero() {
+		if out.Life = r.NotAfter.Sub(now); out.Life <= 0 {
+			return out, authority.ErrBadRequest.WithHint("NotAfter has passed: it is %s here", now.UTC().Format(time.RFC3339))
+		}
+	}
+	if r.Subject != nil {
+		out.Subject, err = r.Subject.over(out.CSR)
+	}
+	return out, err
+}
+
+// profile returns the profile of a request. One that names none gets the first that is allowed, as cfssl has a default one.
+func (r *cfsslRequest) profile(allowed []string) (string, error) {
+	for _, p := range allowed {
+		if r.Profile == p || r.Profile == "" || r.Profile == "default" {
+			return p, nil
+		}
+	}
+	return "", authority.ErrBadRequest.WithHint("the profile has to be one of %s", strings.Join(allowed, ", "))
+}
+
+// over returns the subject of a signing request, in which the fields that s has are replaced.
+func (s *cfsslSubject) over(request []byte) (ca.DN, error) {
+	csr, err := ca.ParseRequest(request)
+	if err != nil {
+		return nil, err
+	}
+	dn, err := ca.SubjectOf(&x509.Certificate{RawSubject: csr.RawSubject})
+	if err != nil {
+		return nil, err
+	}
+	var given ca.DN
+	add := func(name, value string) {
+		if value != "" {
+			given = append(given, ca.DNField{Name: name, Value: value})
+			dn = slices.DeleteFunc(dn, func(f ca.DNField) bool { return f.Name == name })
+		}
+	}
+	for _, n := range s.Names {
+		add("countryName", n.C)
+		add("stateOrProvinceName", n.ST)
+		add("localityName", n.L)
+		add("organizationName", n.O)
+		add("organizationalUnitName", n.OU)
+		add("serialNumber", n.SerialNumber)
+	}
+	add("commonName", s.CN)
+	add("serialNumber", s.SerialNumber)
+	return append(dn, given...), nil
+}
+
+// maxSerialDigits is the length of the largest serial number of RFC 5280 in decimal.
+const maxSerialDigits = 49
+
+func (c cfsslRemote) revoke(r *http.Request) (answer cfsslAnswer, err error) {
+	shown, ok := strings.CutPrefix(r.Header.Get("Authorization"), "Bearer ")
+	if !ok {
+		_, shown, ok = r.BasicAuth()
+	}
+	if !ok {
+		return answer, fault.New(fault.Unauthenticated, "revoking needs the auth key of the grant").WithHint("send it as the password of any user, or as a bearer token")
+	}
+	text := []byte(strings.ToLower(shown))
+	g, err := c.authority.GrantOfKey(r.Context(), func(key []byte) bool {
+		return hmac.Equal(hex.AppendEncode(nil, key), text)
+	})
+	if err != nil {
+		return answer, err
+	}
+	var b struct {
+		Serial, Reason string
+		KeyID          string `json:"authority_key_id"`
+	}
+	if err := readCFSSL(r, &b); err != nil {
+		return answer, err
+	}
+	serial := new(big.Int)
+	if ok = len(b.Serial) <= maxSerialDigits; ok {
+		_, ok = serial.SetString(b.Serial, 10)
+	}
+	if !ok {
+		return answer, authority.ErrBadRequest.WithHint("serial is a decimal number, as `cfssl certinfo` prints it")
+	}
+	reason, err := strconv.Atoi(b.Reason)
+	if err != nil || ca.Reasons()[reason] == "" {
+		if reason, err = ca.ParseReason(b.Reason); err != nil {
+			return answer, err
+		}
+	}
+	return cfsslAnswer{Result: struct{}{}}, c.authority.RevokeOwn(r.Context(), g, plainKeyID(b.KeyID), serial, reason)
+}
+
+// plainKeyID removes the colons from a key identifier. `cfssl certinfo` of version 1.2 prints the octets between them without leading zeros.
+func plainKeyID(text string) string {
+	var b strings.Builder
+	for octet := range strings.SplitSeq(text, ":") {
+		if len(octet) == 1 {
+			b.WriteByte('0')
+		}
+		b.WriteString(octet)
+	}
+	return b.String()
+}
+
+func (c cfsslRemote) info(r *http.Request) (answer cfsslAnswer, err error) {
+	var asked cfsslRequest
+	if err := readCFSSL(r, &asked); err != nil {
+		return answer, err
+	}
+	n, err := c.authority.ServedByCFSSL(r.Context(), asked.Label) // cfssl sends no token here
+	if err != nil {
+		return answer, err
+	}
+	profile, err := asked.profile(n.Policy.Profiles)
+	if err != nil {
+		return answer, err
+	}
+	anchors, err := c.authority.Anchors(r.Context(), n) // people write it to ca.pem
+	form, _ := n.Policy.Form(profile)
+	return cfsslAnswer{Result: map[string]any{
+		"certificate": string(ca.EncodeCertificates(anchors...)), "usages": cfsslUsages(form), "expiry": time.Duration(n.Policy.For(profile).Life).String(),
+	}}, err
+}
+
+// cfsslUsages returns cfssl's words for the usages that every certificate of a profile has.
+func cfsslUsages(f ca.Form) []string {
+	words := map[string]string{
+		"serverAuth": "server auth", "clientAuth": "client auth", "codeSigning": "code signing", "emailProtection": "email protection",
+		"timeStamping": "timestamping", "OCSPSigning": "ocsp signing",
+	}
+	out := []string{"digital signature"}
+	for usage := range strings.SplitSeq(f.Usages(), ", ") {
+		out = append(out, cmp.Or(words[usage], usage))
+	}
+	return out
+}

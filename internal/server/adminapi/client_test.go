@@ -1,0 +1,237 @@
+package adminapi
+
+import (
+	"crypto/rand"
+	"crypto/tls"
+	"errors"
+	"io"
+	"log"
+	"log/slog"
+	"net"
+	"net/http"
+	"net/http/httptest"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+func testEnv() authn.Env {
+	return authn.Env{Now: time.Now, Rand: rand.Reader, Log: slog.New(slog.DiscardHandler)}
+}
+
+// testMembers are servers that act as members, by the name of their behavior.
+type testMembers struct {
+	t     *testing.T
+	urls  map[string]string
+	ca    string // a file with the certificate of the servers with TLS
+	mu    sync.Mutex
+	asked []string
+}
+
+// newTestMembers starts the servers: "up" answers, "redirects" leads to "elsewhere", and the other names say what they do.
+func newTestMembers(t *testing.T) *testMembers {
+	m := &testMembers{t: t, urls: map[string]string{}, ca: filepath.Join(t.TempDir(), "ca.pem")}
+	refuse := func(err error) http.HandlerFunc {
+		return func(w http.ResponseWriter, _ *http.Request) { writeFault(w, err) }
+	}
+	say := func(text string) http.HandlerFunc {
+		return func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, text) }
+	}
+	m.start("up", say(`{"code":"up"}`))
+	m.start("second", say(`{"code":"second"}`))
+	m.start("cut off", say(`{"code":"cut off","cutOff":true}`))
+	m.start("no leader", refuse(core.ErrNoLeader))
+	m.start("learner", refuse(core.ErrLearner))
+	m.start("busy", refuse(core.ErrTooManyRequests))
+	m.start("denies", refuse(state.ErrPermissionDenied))
+	m.start("has it", refuse(authority.ErrAuthorityExists))
+	m.start("no member", say("<html>"))
+	m.start("elsewhere", say(`{"code":"elsewhere"}`))
+	m.start("redirects", http.RedirectHandler(m.urls["elsewhere"], http.StatusTemporaryRedirect).ServeHTTP)
+	m.start("hangs", func(_ http.ResponseWriter, r *http.Request) {
+		io.Copy(io.Discard, r.Body)
+		<-r.Context().Done()
+	})
+	m.start("down", nil).Close()
+	m.start("resets", func(w http.ResponseWriter, _ *http.Request) { // as a port with TLS does that gets a long request without it
+		conn, _, err := http.NewResponseController(w).Hijack()
+		if err == nil {
+			err = errors.Join(conn.(*net.TCPConn).SetLinger(0), conn.Close())
+		}
+		if err != nil {
+			t.Error(err)
+		}
+	})
+	strict := httptest.NewUnstartedServer(say("{}"))
+	strict.TLS = &tls.Config{ClientAuth: tls.RequireAnyClientCert}
+	strict.Config.ErrorLog = log.New(io.Discard, "", 0)
+	strict.StartTLS()
+	t.Cleanup(strict.Close)
+	m.urls["wants a certificate"] = strict.URL
+	if err := os.WriteFile(m.ca, ca.EncodeCertificates(strict.Certificate()), 0o600); err != nil {
+		t.Fatal(err)
+	}
+	return m
+}
+
+func (m *testMembers) start(name string, h http.HandlerFunc) *httptest.Server {
+	s := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		m.mu.Lock()
+		m.asked = append(m.asked, name)
+		m.mu.Unlock()
+		h(w, r)
+	}))
+	m.t.Cleanup(s.Close)
+	m.urls[name] = s.URL
+	return s
+}
+
+// client returns a client of the named servers.
+func (m *testMembers) client(names ...string) *Client {
+	o := ClientOptions{TLS: authn.Outbound{CAFile: m.ca}, Env: testEnv()}
+	for _, n := range names {
+		o.Endpoints = append(o.Endpoints, m.urls[n])
+	}
+	return NewClient(o)
+}
+
+// were returns the servers that got a request since the last call of were.
+func (m *testMembers) were() []string {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	asked := m.asked
+	m.asked = nil
+	return asked
+}
+
+// TestClientTriesInTurn: the client tries the next member if one gives no answer, and only then.
+func TestClientTriesInTurn(t *testing.T) {
+	m := newTestMembers(t)
+	for _, first := range []string{"down", "no leader", "learner", "busy", "no member", "redirects", "hangs", "wants a certificate"} {
+		t.Run(first, func(t *testing.T) {
+			c := m.client(first, "up")
+			if first == "hangs" {
+				c.timeout = 200 * time.Millisecond
+			}
+			m.were()
+			for range 2 {
+				var answer RecoveryAnswer
+				if err := c.Call(t.Context(), "x", struct{}{}, &answer); err != nil || answer.Code != "up" {
+					t.Errorf("%+v, %v", answer, err)
+				}
+			}
+			asked := m.were()
+			if slices.Contains(asked, "elsewhere") {
+				t.Error("a redirect was followed")
+			}
+			if n := len(asked); n < 2 || asked[n-1] != "up" || asked[n-2] != "up" {
+				t.Errorf("asked %q: the one that has answered is not the first afterwards", asked)
+			}
+		})
+	}
+	for first, want := range map[string]error{"denies": state.ErrPermissionDenied, "has it": authority.ErrAuthorityExists} {
+		m.were()
+		err := m.client(first, "up").Call(t.Context(), "x", struct{}{}, new(RecoveryAnswer))
+		if asked := m.were(); !errors.Is(err, want) || err.Error() != want.Error() || !slices.Equal(asked, []string{first}) {
+			t.Errorf("%s: asked %q, %v", first, asked, err)
+		}
+	}
+}
+
+// TestUnansweredRequest: the error lists each endpoint with its reason, and has a hint.
+func TestUnansweredRequest(t *testing.T) {
+	m := newTestMembers(t)
+	for _, c := range []struct {
+		members []string
+		path    string
+		text    []string // what the error says of each
+		hint    string
+	}{
+		{[]string{"down"}, "x", []string{"connection refused"}, "nobody listens there"},
+		{[]string{"down", "down"}, "x", []string{"connection refused", "connection refused"}, "nobody listens there"},
+		{[]string{"down", "no leader"}, "x", []string{"connection refused", "no leader"}, "`holdfast status`"},
+		{[]string{"no leader", "down"}, "status", []string{"no leader", "connection refused"}, "nobody listens there"},
+		{[]string{"down"}, "x?recipient=" + strings.Repeat("x", 5000), []string{"/x\": dial tcp"}, "nobody listens there"},
+		{[]string{"resets"}, "x", []string{"connection reset"}, "speak TLS"},
+		{[]string{"redirects"}, "x", []string{"redirects"}, "no client port"},
+		{[]string{"learner", "busy"}, "x", []string{"not supported for learner", "too many requests"}, ""},
+		{[]string{"wants a certificate"}, "x", []string{"certificate required"}, "wants a client certificate"},
+		{[]string{"no member"}, "x", []string{"the answer of"}, ""},
+		{[]string{"hangs"}, "x", []string{"Client.Timeout exceeded"}, "`holdfast status`"},
+		{[]string{"hangs"}, "status", []string{"Client.Timeout exceeded"}, ""},
+	} {
+		client := m.client(c.members...)
+		if c.members[0] == "hangs" {
+			client.timeout = 50 * time.Millisecond
+		}
+		err := client.Call(t.Context(), c.path, nil, new(RecoveryAnswer))
+		if err == nil {
+			t.Errorf("%q: no error", c.members)
+			continue
+		}
+		lines := strings.Split(err.Error(), "\n")
+		if len(lines) != len(c.members) || (len(lines) > 1) != strings.HasPrefix(lines[0], "no endpoint answered: ") {
+			t.Errorf("%q: %v", c.members, err)
+			continue
+		}
+		for i, line := range lines {
+			if !strings.Contains(line, m.urls[c.members[i]]+": ") || !strings.Contains(line, c.text[i]) {
+				t.Errorf("%q: line %d is %q", c.members, i, line)
+			}
+		}
+		var f *fault.Error
+		if hint := errors.As(err, &f) && f.Hint != ""; hint != (c.hint != "") || hint && !strings.Contains(f.Hint, c.hint) {
+			t.Errorf("%q: %v has the hint %+v", c.members, err, f)
+		}
+		if errors.Is(err, errNoTrust) != (c.members[0] == "wants a certificate") {
+			t.Errorf("%q: %v: a question of certificates: %v", c.members, err, errors.Is(err, errNoTrust))
+		}
+	}
+	stranger := m.client("wants a certificate")
+	stranger.o.TLS.CAFile = ""
+	if err := stranger.Call(t.Context(), "x", nil, nil); !errors.Is(err, errNoTrust) {
+		t.Errorf("a server with a certificate of nobody known: %v", err)
+	}
+	if err := m.client("down").Call(t.Context(), "x?long=text", nil, nil); strings.Contains(err.Error(), "text") {
+		t.Errorf("an error shows the query: %v", err)
+	}
+	for _, endpoint := range []string{"ftp://x", "http://%"} {
+		if err := NewClient(ClientOptions{Endpoints: []string{endpoint}}).Call(t.Context(), "x", nil, nil); !errors.Is(err, ErrEndpoint) {
+			t.Errorf("%s: %v", endpoint, err)
+		}
+	}
+	if err := NewClient(ClientOptions{}).Call(t.Context(), "x", nil, nil); !errors.Is(err, ErrEndpoint) {
+		t.Errorf("without an endpoint: %v", err)
+	}
+}
+
+// TestStatusOfClusterInParts: the status of a member that is cut off is used only if no other member answers.
+func TestStatusOfClusterInParts(t *testing.T) {
+	m := newTestMembers(t)
+	for _, c := range []struct {
+		members []string
+		want    string
+	}{
+		{[]string{"up", "cut off"}, "up"},
+		{[]string{"cut off", "down", "second"}, "second"},
+		{[]string{"down", "cut off", "denies"}, "cut off"},
+		{[]string{"down"}, ""},
+		{[]string{"denies", "up"}, ""},
+	} {
+		var answer RecoveryAnswer
+		if err := m.client(c.members...).Status(t.Context(), &answer); answer.Code != c.want || (err == nil) != (c.want != "") {
+			t.Errorf("%q: %q, %v", c.members, answer.Code, err)
+		}
+	}
+}

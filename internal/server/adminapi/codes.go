@@ -1,0 +1,142 @@
+package adminapi
+
+import (
+	"context"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync"
+
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/policy"
+)
+
+// CodeStep is the request for one step of putting a recovery code in force.
+type CodeStep struct {
+	Ticket string `json:"ticket,omitempty"` // from the answer to prepare
+	Code   string `json:"code,omitempty"`   // for commit: the new recovery code, a secret
+}
+
+// CodeState is the answer to a CodeStep. It contains no secret.
+type CodeState struct {
+	Ticket  string   `json:"ticket"`
+	InForce []string `json:"inForce"` // the IDs of the recovery codes, read after the step
+}
+
+// codeKeeper puts recovery codes in force. Each method returns the state after it.
+type codeKeeper interface {
+	Prepare(ctx context.Context, who policy.Principal) (ticket string, inForce []string, err error)
+	Commit(ctx context.Context, who policy.Principal, ticket, code string) (inForce []string, err error)
+	Withdraw(ctx context.Context, who policy.Principal, ticket string) (inForce []string, err error)
+}
+
+// serveCodeSteps lets a client store a new recovery code before the code takes effect. Each route
+// takes a CodeStep and answers with a CodeState:
+//
+//	POST PATH/prepare    checks that the caller can commit, and changes nothing
+//	POST PATH/commit     puts the client's code in force; repeating the request is harmless
+//	POST PATH/withdraw   ensures that no commit with this ticket takes effect afterwards
+func serveCodeSteps(mux *http.ServeMux, path string, principal func(context.Context) policy.Principal, keeper func() (codeKeeper, error)) {
+	for _, step := range []string{"prepare", "commit", "withdraw"} {
+		mux.HandleFunc("POST "+AdminPrefix+path+"/"+step, func(w http.ResponseWriter, r *http.Request) {
+			var req CodeStep
+			if !readJSON(w, r, &req) {
+				return
+			}
+			ctx, state := r.Context(), CodeState{Ticket: req.Ticket}
+			k, err := keeper()
+			switch {
+			case err != nil:
+			case step == "prepare":
+				state.Ticket, state.InForce, err = k.Prepare(ctx, principal(ctx))
+			case step == "commit":
+				state.InForce, err = k.Commit(ctx, principal(ctx), req.Ticket, req.Code)
+			default:
+				state.InForce, err = k.Withdraw(ctx, principal(ctx), req.Ticket)
+			}
+			answerJSON(w, state, err)
+		})
+	}
+}
+
+// serveCodes adds the steps for the recovery code of backups, with and without a new signing key.
+func (b backups) serveCodes(mux *http.ServeMux) {
+	for path, rotate := range map[string]bool{"backup/recovery": false, "backup/rotate": true} {
+		serveCodeSteps(mux, path, b.principal, func() (codeKeeper, error) {
+			s, err := b.service()
+			return backup.CodeChange{Service: s, Rotate: rotate}, err
+		})
+	}
+}
+
+// keyring is the keyring of a member's data directory. *datadir.Dir is one.
+type keyring interface {
+	AddRecovery() (code string, err error)
+	AddRecoveryCode(code string) error
+	RecoveryCodes() (ids []string)
+}
+
+// keyringCodes is the codeKeeper of this member's keyring.
+type keyringCodes struct {
+	o *Options
+
+	mu        sync.Mutex
+	withdrawn int // number of withdrawals; each invalidates all earlier tickets
+}
+
+var (
+	// errOtherKeyring makes the client try its next endpoint.
+	errOtherKeyring = fault.New(fault.Unavailable, "the recovery code was prepared for another member's keyring")
+	errWithdrawn    = fault.New(fault.Conflict, "the recovery code was withdrawn")
+)
+
+func (k *keyringCodes) member() string { return fmt.Sprintf("member %x", k.o.Member) }
+
+func (k *keyringCodes) ticket() string { return fmt.Sprintf("%s/%d", k.member(), k.withdrawn) }
+
+// Prepare implements codeKeeper.
+func (k *keyringCodes) Prepare(_ context.Context, who policy.Principal) (string, []string, error) {
+	if err := k.o.Authority.Administer(who, "recovery code prepare", k.member()); err != nil {
+		return "", nil, err
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	return k.ticket(), k.o.Keyring.RecoveryCodes(), nil
+}
+
+// allow checks the caller, and that the ticket is one of this member.
+func (k *keyringCodes) allow(who policy.Principal, action, ticket string) error {
+	if who.IsAdmin() && !strings.HasPrefix(ticket, k.member()+"/") {
+		return errOtherKeyring
+	}
+	return k.o.Authority.Administer(who, action, k.member())
+}
+
+// Commit implements codeKeeper.
+func (k *keyringCodes) Commit(_ context.Context, who policy.Principal, ticket, code string) ([]string, error) {
+	if err := k.allow(who, actionRecovery, ticket); err != nil {
+		return nil, err
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	if ticket != k.ticket() {
+		return nil, errWithdrawn
+	}
+	if err := k.o.Keyring.AddRecoveryCode(code); err != nil {
+		return nil, err
+	}
+	k.o.Log.Info("created a recovery code for the keyring", "by", who.String())
+	return k.o.Keyring.RecoveryCodes(), nil
+}
+
+// Withdraw implements codeKeeper.
+func (k *keyringCodes) Withdraw(_ context.Context, who policy.Principal, ticket string) ([]string, error) {
+	if err := k.allow(who, "recovery code withdraw", ticket); err != nil {
+		return nil, err
+	}
+	k.mu.Lock()
+	defer k.mu.Unlock()
+	k.withdrawn++
+	return k.o.Keyring.RecoveryCodes(), nil
+}

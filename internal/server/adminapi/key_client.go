@@ -1,0 +1,104 @@
+package adminapi
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/pki/authority"
+)
+
+// KeyClient uses the cluster's keys through its members, as a Client does.
+type KeyClient struct{ members atomic.Pointer[Client] }
+
+// NewKeyClient returns a KeyClient.
+func NewKeyClient(o ClientOptions) *KeyClient {
+	f := new(KeyClient)
+	f.use(o)
+	return f
+}
+
+func (f *KeyClient) use(o ClientOptions) {
+	c := NewClient(o)
+	if len(o.Endpoints) > 1 {
+		c.timeout = keyTimeout
+	}
+	f.members.Store(c)
+}
+
+// Follow uses the client URLs that a cluster has reported, and returns the resulting endpoints. With
+// keep, the endpoint that answered last stays first: it may be the only one that this host can reach.
+func (f *KeyClient) Follow(reported []string, keep bool) []string {
+	c := f.members.Load()
+	o := c.o
+	if o.Endpoints = slices.Clone(reported); keep && !slices.Contains(reported, c.answered()) {
+		o.Endpoints = append(o.Endpoints, c.answered())
+	}
+	if slices.Equal(slices.Sorted(slices.Values(o.Endpoints)), slices.Sorted(slices.Values(c.o.Endpoints))) {
+		return c.o.Endpoints
+	}
+	if i := slices.Index(o.Endpoints, c.answered()); i > 0 {
+		o.Endpoints[0], o.Endpoints[i] = o.Endpoints[i], o.Endpoints[0]
+	}
+	f.use(o)
+	return o.Endpoints
+}
+
+// Trust returns what the public ports say about the issuer of this client's certificate.
+func (f *KeyClient) Trust(ctx context.Context) (answer authority.Trust, err error) {
+	err = f.call(ctx, pathOwnTrust, nil, &answer)
+	return answer, err
+}
+
+// keyTimeout is the timeout of one member if there are others: API servers wait only 3 seconds for the whole request.
+const keyTimeout = 1200 * time.Millisecond
+
+func (f *KeyClient) call(ctx context.Context, path string, body, into any) error {
+	err := f.members.Load().call(ctx, newClientRequest(path, body, into))
+	var none unanswered
+	if errors.As(err, &none) {
+		return &unreachable{none}
+	}
+	return adviseRefused(err)
+}
+
+// errUnreachable is the fault that every unreachable wraps.
+var errUnreachable = fault.New(fault.Unavailable, "no member of the cluster answers")
+
+// unreachable is the error if no member has answered. It contains each member's reason.
+type unreachable struct{ why error }
+
+// Error returns all of the reasons.
+func (u *unreachable) Error() string { return fmt.Sprintf("%v: %v", errUnreachable, u.why) }
+
+// Unwrap returns only the general fault. The reasons of the members are in the text.
+func (u *unreachable) Unwrap() error { return errUnreachable }
+
+// Status implements kmsapi.Backend.
+func (f *KeyClient) Status(ctx context.Context) (answer authority.KeyStatus, err error) {
+	err = f.call(ctx, "kms/status", nil, &answer)
+	return answer, err
+}
+
+// Encrypt implements kmsapi.Backend.
+func (f *KeyClient) Encrypt(ctx context.Context, plain []byte) (answer authority.Sealed, err error) {
+	err = f.call(ctx, "kms/encrypt", Plain{plain}, &answer)
+	return answer, err
+}
+
+// Decrypt implements kmsapi.Backend.
+func (f *KeyClient) Decrypt(ctx context.Context, sealed authority.Sealed) ([]byte, error) {
+	var answer Plain
+	err := f.call(ctx, "kms/decrypt", sealed, &answer)
+	return answer.Plaintext, err
+}
+
+// Renew requests a new certificate with the same name for another key.
+func (f *KeyClient) Renew(ctx context.Context, csr []byte) (answer authority.EnrolAnswer, err error) {
+	err = f.call(ctx, "kms/certificate", authority.EnrolRequest{CSR: csr}, &answer)
+	return answer, err
+}

@@ -1,0 +1,110 @@
+package adminapi
+
+import (
+	"context"
+	"io"
+	"net"
+	"net/http"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/authn"
+)
+
+// headerCurrent is in the answer with a revocation list if the member has a leader, and no other cluster
+// has taken over. Otherwise the member may not hear of new revocations.
+const headerCurrent = "Holdfast-Current"
+
+const (
+	listDial  = 3 * time.Second // until a member is connected, and again until it begins to answer
+	listWhole = 30 * time.Second
+)
+
+var errNotCurrent = fault.New(fault.Unavailable, "the member has no leader, belongs to a cluster that was taken over, or is of an earlier release: it may not know the latest revocations")
+
+// Lister reads revocation lists at the public ports of a cluster, again and again over the same connection. It needs no certificate: anybody may
+// read the lists, and they are signed. Not safe for concurrent use.
+type Lister struct {
+	public *Renewer
+	web    *http.Client
+	first  int // index of the member that answered last
+}
+
+// ListVersion distinguishes the lists that are served under one name.
+type ListVersion struct{ Number, Made string }
+
+// NewLister returns a Lister. Members have to prove who they are as for NewRenewer.
+func NewLister(env authn.Env, o authority.Origin) *Lister {
+	l := &Lister{public: NewRenewer(env, o)}
+	var any [1]byte // many hosts have the same list of members: each begins with another one
+	if _, err := io.ReadFull(env.Rand, any[:]); err == nil && len(o.Members) > 0 {
+		l.first = int(any[0]) % len(o.Members)
+	}
+	l.public.members.timeout = listDial
+	l.web = &http.Client{
+		CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse },
+		Transport: &http.Transport{
+			MaxIdleConnsPerHost: 1, IdleConnTimeout: 10 * time.Second, ResponseHeaderTimeout: listDial,
+			DialTLSContext: func(ctx context.Context, _, address string) (net.Conn, error) {
+				ctx, cancel := context.WithTimeout(ctx, listDial)
+				defer cancel()
+				return authn.DialPinned(ctx, env, address, l.public.members.pins)
+			},
+		},
+	}
+	return l
+}
+
+// Trust returns the certificates of the authority, and the names of the lists that count for it.
+func (l *Lister) Trust(ctx context.Context) (authority.Trust, error) { return l.public.Trust(ctx) }
+
+// List returns a revocation list, DER, of the first member that answers and has a leader. If that list is the known one, der is nil.
+func (l *Lister) List(ctx context.Context, name string, known ListVersion) (der []byte, now ListVersion, err error) {
+	var failed unanswered
+	members := l.public.origin.Members
+	for i := range members {
+		at := (l.first + i) % len(members)
+		if der, now, err = l.listOf(ctx, members[at], name, known); err == nil {
+			l.first = at
+			return der, now, nil
+		}
+		failed = append(failed, attempt{members[at], err})
+	}
+	return nil, known, l.public.advise(failed)
+}
+
+func (l *Lister) listOf(ctx context.Context, member, name string, known ListVersion) ([]byte, ListVersion, error) {
+	ctx, cancel := context.WithTimeout(ctx, listWhole)
+	defer cancel()
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+member+"/v1/crl/"+name+".crl?"+queryPresent, nil)
+	if err != nil {
+		return nil, known, err
+	}
+	if known.Number != "" {
+		r.Header.Set("If-None-Match", known.Number)
+	}
+	response, err := send(l.web, r)
+	if err != nil {
+		return nil, known, err
+	}
+	defer response.Body.Close()
+	body, err := io.ReadAll(io.LimitReader(response.Body, maxList))
+	now := ListVersion{response.Header.Get("ETag"), response.Header.Get("Last-Modified")}
+	switch {
+	case err != nil:
+		return nil, known, err
+	case response.StatusCode != http.StatusOK && response.StatusCode != http.StatusNotModified:
+		return nil, known, decodeFault(response.StatusCode, body)
+	case response.Header.Get(headerCurrent) == "":
+		return nil, known, errNotCurrent
+	case response.StatusCode == http.StatusOK:
+		return body, now, nil
+	case now != known: // another authority has this name now, and its list has the same number
+		return l.listOf(ctx, member, name, ListVersion{})
+	}
+	return nil, known, nil
+}
+
+// Close closes the connection.
+func (l *Lister) Close() { l.web.CloseIdleConnections() }

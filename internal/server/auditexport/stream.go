@@ -1,0 +1,111 @@
+package auditexport
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net"
+	"time"
+
+	"holdfast.dev/holdfast/internal/security/authn"
+)
+
+// streamSink sends syslog over TCP or TLS, each message after its length (RFC 5425, RFC 6587). Syslog has no acknowledgement. So a batch counts
+// as arrived when the other host's kernel has confirmed every byte and the connection is still open a moment later: a receiver that was
+// stopped, and a network that is gone, are noticed, and the batch is sent again.
+type streamSink struct {
+	address, host string
+	trusted       *authn.Outbound // nil: no TLS
+	format        message
+	env           authn.Env
+	settle        time.Duration // how long the connection must stay open after the last byte was confirmed
+
+	tcp    *net.TCPConn
+	conn   net.Conn      // over tcp
+	closed chan struct{} // closed when the other side has closed the connection
+}
+
+// largestMessage is what receivers are asked to take. Some close the connection at a larger one, each time that it comes, and the events behind it
+// would never arrive.
+const largestMessage = 64 << 10
+
+const settle = 100 * time.Millisecond
+
+var errStreamClosed = errors.New("the receiver has closed the connection")
+
+func (s *streamSink) open(ctx context.Context) error {
+	c, err := new(net.Dialer).DialContext(ctx, "tcp", s.address)
+	if err != nil {
+		return err
+	}
+	tcp, ok := c.(*net.TCPConn)
+	if !ok {
+		return errors.Join(fmt.Errorf("%s is no TCP connection", s.address), c.Close())
+	}
+	s.tcp, s.conn, s.closed = tcp, c, make(chan struct{})
+	if s.trusted != nil {
+		if s.conn, err = authn.SecureForeign(ctx, c, *s.trusted, authn.Target{Host: s.host}, s.env); err != nil {
+			s.conn = nil
+			return errors.Join(err, c.Close())
+		}
+	}
+	go func(c net.Conn, closed chan struct{}) { // receivers send nothing: a read ends with the connection
+		io.Copy(io.Discard, c)
+		close(closed)
+	}(s.conn, s.closed)
+	return nil
+}
+
+func (s *streamSink) send(ctx context.Context, lines [][]byte) error {
+	if s.conn == nil {
+		if err := s.open(ctx); err != nil {
+			return err
+		}
+	}
+	stop := context.AfterFunc(ctx, func() { s.tcp.SetWriteDeadline(time.Unix(1, 0)) })
+	defer stop()
+	var out []byte
+	for _, line := range lines {
+		m := s.format(line, happened(line))
+		if len(m) > largestMessage {
+			m = m[:largestCut]
+		}
+		out = append(fmt.Appendf(out, "%d ", len(m)), m...)
+	}
+	if _, err := s.conn.Write(out); err != nil {
+		return err
+	}
+	return s.confirmed(ctx)
+}
+
+// confirmed waits until the other side has everything and is still there.
+func (s *streamSink) confirmed(ctx context.Context) error {
+	look := time.NewTicker(s.settle / 4)
+	defer look.Stop()
+	for quiet := 0; quiet < 4; {
+		select {
+		case <-s.closed:
+			return errStreamClosed
+		case <-ctx.Done():
+			return fmt.Errorf("the receiver does not confirm what it gets: %w", ctx.Err())
+		case <-look.C:
+		}
+		n, err := unconfirmed(s.tcp)
+		if err != nil {
+			return err
+		}
+		if quiet++; n > 0 {
+			quiet = 0
+		}
+	}
+	return nil
+}
+
+func (s *streamSink) close() {
+	if s.conn != nil {
+		s.conn.Close() // what was not confirmed is sent again
+		<-s.closed
+		s.conn = nil
+	}
+}

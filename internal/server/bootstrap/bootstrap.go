@@ -1,0 +1,144 @@
+package bootstrap
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/server/peerapi"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// Creator makes the new member of an empty data directory.
+type Creator struct {
+	Config *config.Config
+	Data   *datadir.Dir
+	Env    authn.Env
+	Peers  peerapi.Dialer
+}
+
+// Info identifies this member. It is written once, when the member is created.
+type Info struct {
+	Mode    config.Mode `json:"mode"`
+	Cluster uint64      `json:"cluster,string"`
+	Member  uint64      `json:"member,string"`
+	Token   string      `json:"token,omitempty"` // etcd's cluster token: it goes into the ids of members added later
+	// Replaces says that this member was taken in for one that had lost its disk, and is to be a voter as that was.
+	Replaces bool `json:"replaces,omitempty"`
+	// Left is the cluster that this member's host had before, if it went over from there. 0: none.
+	Left uint64 `json:"left,omitempty,string"`
+}
+
+// Member is a new member: who it is, and what its first state holds.
+type Member struct {
+	Info
+	Voters  []uint64       // the initial configuration; empty for a joiner
+	Members []state.Member // as far as they are known
+	Level   uint32         // feature level
+	Secure  bool           // peers authenticate each other
+}
+
+// Member decides how this member begins: with a new cluster, or in one that runs. Members of Consul's servers are made by their agents.
+func (cr *Creator) Member(ctx context.Context) (*Member, error) {
+	switch cr.Config.Mode {
+	case config.ModeServer:
+		return cr.server(ctx)
+	case config.ModeConsul:
+		return nil, errors.New("a Consul agent makes its member itself")
+	case config.ModeEtcd:
+	}
+	if err := (&etcdDiscovery{cr.Config, cr.Env}).find(ctx); err != nil {
+		return nil, err
+	}
+	if cr.Config.Bootstrap.State == "existing" {
+		return cr.existing(ctx)
+	}
+	return cr.static(ctx)
+}
+
+// static makes one of the members that --initial-cluster names, unless the others have data already.
+func (cr *Creator) static(ctx context.Context) (*Member, error) {
+	f, peers, err := cr.initial(ctx)
+	if err != nil {
+		return nil, err
+	}
+	own := slices.IndexFunc(peers, func(p config.Peer) bool { return p.Name == cr.Config.Name })
+	if anew, err := cr.returnAnew(ctx, peers, own); anew != nil || err != nil {
+		return anew, err
+	}
+	answers, _ := cr.askOthers(ctx, peerURLs(slices.Delete(slices.Clone(f.Members), own, own+1)))
+	if late, err := amongImported(peers[own].URLs.Strings(), answers); late != nil || err != nil {
+		return late, err
+	}
+	const instead = "restore a snapshot into it with `etcdutl snapshot restore`, or join a running cluster with `etcdctl member add` and --initial-cluster-state=existing"
+	return f, errors.Join(ctx.Err(), cr.Data.RefuseReserved(instead))
+}
+
+// initial derives the ids of cluster and members from --initial-cluster. Every initial member gets the same result.
+func (cr *Creator) initial(ctx context.Context) (*Member, []config.Peer, error) {
+	c := cr.Config
+	peers, err := config.ParseInitialCluster(c.Bootstrap.InitialCluster)
+	if err != nil {
+		return nil, nil, err
+	}
+	f := &Member{Level: state.StaticLevel}
+	f.Token = c.Bootstrap.Token
+	for _, p := range peers {
+		m := state.Member{ID: state.MemberID(p.URLs.Strings(), f.Token), Name: p.Name, PeerURLs: p.URLs.Strings()}
+		f.Members = append(f.Members, m)
+		f.Voters = append(f.Voters, m.ID)
+		if p.Name == c.Name {
+			f.Member = m.ID
+		}
+	}
+	if f.Member == 0 {
+		return nil, nil, fmt.Errorf("couldn't find local name %q in the initial cluster configuration", c.Name)
+	}
+	f.Cluster = state.ClusterID(f.Voters)
+	own := slices.IndexFunc(peers, func(p config.Peer) bool { return p.Name == c.Name })
+	return f, peers, peerapi.CheckAdvertised(ctx, c, peers[own])
+}
+
+// NewCluster returns the first member of a new cluster whose data comes from elsewhere. Under `holdfast server` it also makes the authority.
+func (cr *Creator) NewCluster(ctx context.Context) (*Member, error) {
+	if cr.Config.Mode == config.ModeServer {
+		return cr.server(ctx)
+	}
+	return cr.First()
+}
+
+// First returns the first member of a new cluster. The ids are random, so that two clusters with the same data stay apart.
+func (cr *Creator) First() (*Member, error) {
+	f := &Member{Level: state.MaxLevel}
+	var err error
+	if f.Cluster, err = RandomID(cr.Env.Rand); err != nil {
+		return nil, err
+	}
+	if f.Member, err = RandomID(cr.Env.Rand); err != nil {
+		return nil, err
+	}
+	f.Voters = []uint64{f.Member}
+	f.Members = []state.Member{{ID: f.Member, Name: cr.Config.Name, PeerURLs: cr.Config.Advertise.Peer.Strings()}}
+	return f, nil
+}
+
+// RandomID returns a random id, which is never 0.
+func RandomID(random io.Reader) (uint64, error) {
+	var b [8]byte
+	for {
+		if _, err := io.ReadFull(random, b[:]); err != nil {
+			return 0, err
+		}
+		if id := binary.BigEndian.Uint64(b[:]); id != 0 {
+			return id, nil
+		}
+	}
+}
+
+func hexID(id uint64) string { return fmt.Sprintf("%016x", id) }

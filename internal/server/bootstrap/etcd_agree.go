@@ -1,0 +1,269 @@
+package bootstrap
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"slices"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/etcd/etcdimport"
+	"holdfast.dev/holdfast/internal/server/peerapi"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// This file decides, from one round of answers, how members with etcd's data directories become
+// one cluster. Every member computes the same Origin. See docs/decisions/0080-etcd-directory.md.
+
+var (
+	errDifferent = fault.New(fault.Conflict, "the members were not restored from the same snapshot with the same flags")
+	errOutdated  = fault.New(fault.Conflict, "the cluster has continued without the data in member/")
+	errAhead     = fault.New(fault.Conflict, "member/ may hold writes that the running cluster lacks")
+)
+
+const (
+	rejoinAnew = "To join the running cluster, `etcdctl member remove` this member if it is listed, `etcdctl member add` it, " +
+		"move member/ out of the data directory, and start with --initial-cluster-state=existing"
+	restoreAll = "Stop all members. Restore one snapshot on each, with the same --initial-cluster and --initial-cluster-token and its own --name. Nothing was changed"
+)
+
+// round is a member's own offer and the answers of its peers.
+type round struct {
+	own      peerapi.Offer
+	answers  map[string]*peerapi.Standing // by peer URL
+	failures map[string]error
+}
+
+// outcome is the result of a round that refuses nothing.
+type outcome struct {
+	origin  *peerapi.Origin // nil: wait
+	missing []string        // who is waited for, and why. With an origin: the cluster can begin without them
+}
+
+func (r *round) agree() (outcome, error) {
+	for url, s := range r.answers {
+		if s.Etcd {
+			return outcome{}, refuseEtcd(url)
+		}
+	}
+	if r.own.Restored {
+		return r.agreeRestored()
+	}
+	return r.agreeStopped()
+}
+
+// of returns the answer at a member's peer URLs; the zero value if there is none.
+func (r *round) of(m state.Member) *peerapi.Standing {
+	if m.ID == r.own.Member {
+		return &peerapi.Standing{Offer: &r.own}
+	}
+	for _, url := range m.PeerURLs {
+		if s := r.answers[url]; s != nil {
+			return s
+		}
+	}
+	return &peerapi.Standing{}
+}
+
+// absent says why a member does not take part.
+func (r *round) absent(m state.Member) string {
+	why := "no answer"
+	if s := r.of(m); s.Cluster != 0 {
+		why = "it runs with other data, as cluster " + hexID(s.Cluster)
+	} else if len(m.PeerURLs) > 0 && r.failures[m.PeerURLs[0]] != nil {
+		why = r.failures[m.PeerURLs[0]].Error()
+	}
+	return named(m) + ": " + why
+}
+
+func named(m state.Member) string {
+	return fmt.Sprintf("%s (%s)", m.Name, strings.Join(m.PeerURLs, ","))
+}
+
+func knows(s *peerapi.Standing, member uint64) bool {
+	return slices.Contains(s.Met, member) || slices.Contains(s.Removed, member)
+}
+
+func memberOf(members []state.Member, id uint64) (m state.Member, ok bool) {
+	if i := slices.IndexFunc(members, func(m state.Member) bool { return m.ID == id }); i >= 0 {
+		return members[i], true
+	}
+	return m, false
+}
+
+func voters(members []state.Member) (ids []uint64) {
+	for _, m := range members {
+		if !m.Learner {
+			ids = append(ids, m.ID)
+		}
+	}
+	return ids
+}
+
+func quorum(members []state.Member) int { return len(voters(members))/2 + 1 }
+
+// restoredCluster returns the ID of the cluster that begins with a restored snapshot. etcd's own ID
+// depends only on the flags, so members with another snapshot or with the data from before the
+// restore would be taken for members of this cluster.
+func restoredCluster(o *peerapi.Offer) uint64 {
+	h := sha256.New()
+	fmt.Fprintf(h, "%x %q", o.Cluster, o.Digest)
+	for _, m := range o.Members {
+		fmt.Fprintf(h, " %x %q %q", m.ID, m.Name, m.PeerURLs)
+	}
+	return max(binary.BigEndian.Uint64(h.Sum(nil)), 1)
+}
+
+// restoredAgain returns the ID that replaces first if the same snapshot is restored over that cluster.
+func restoredAgain(first uint64) uint64 { return max(^first, 1) }
+
+// agreeRestored needs a majority with the same snapshot, as etcd needs a majority to start.
+func (r *round) agreeRestored() (out outcome, differs error) {
+	first := restoredCluster(&r.own)
+	cluster := first
+	if slices.ContainsFunc(r.own.Members, func(m state.Member) bool { o := r.of(m).Offer; return o != nil && o.Former == first }) {
+		cluster = restoredAgain(first)
+	}
+	same, others := 0, 0
+	var running *peerapi.Origin
+	twin := false // a cluster from an earlier restore of this snapshot runs, and it has the same ID
+	for _, m := range r.own.Members {
+		switch s := r.of(m); {
+		case s.Offer != nil && s.Offer.Restored && s.Offer.Member == m.ID && restoredCluster(s.Offer) == first:
+			same++
+		case s.Offer != nil:
+			differs = errDifferent.WithHint("%s %s. %s", named(m), difference(&r.own, s.Offer), restoreAll)
+		case (s.Cluster == first || s.Cluster == restoredAgain(first)) && !knows(s, r.own.Member):
+			running = &peerapi.Origin{Cluster: s.Cluster, Seed: r.own}
+		case s.Origin != nil && s.Origin.Seed.Restored && s.Origin.Seed.Cluster == r.own.Cluster && !knows(s, r.own.Member):
+			differs = errDifferent.WithHint("%s runs already, and %s. Restore the same snapshot here. Nothing was changed", named(m), difference(&r.own, &s.Origin.Seed))
+		default:
+			out.missing = append(out.missing, r.absent(m))
+			if s.Cluster != 0 {
+				others, twin = others+1, twin || s.Cluster == cluster
+			}
+		}
+	}
+	switch {
+	case others >= quorum(r.own.Members):
+		return outcome{}, errFormerRuns.WithHint("%s. To restore, stop all members and restore the snapshot on each. %s", strings.Join(out.missing, "; "), rejoinAnew)
+	case twin:
+		return out, nil
+	case running != nil:
+		return outcome{origin: running}, nil
+	case differs != nil:
+		return outcome{}, differs
+	case same >= quorum(r.own.Members):
+		out.origin = &peerapi.Origin{Cluster: cluster, Seed: r.own}
+	}
+	return out, nil
+}
+
+// difference says how another member's directory differs from this member's.
+func difference(own, other *peerapi.Offer) string {
+	switch {
+	case own.Restored && !other.Restored:
+		return "has a data directory that etcd has used, and this member a restored snapshot"
+	case !own.Restored && other.Restored:
+		return "has a restored snapshot, and this member a data directory that etcd has used"
+	case own.Restored && own.Digest != other.Digest:
+		return fmt.Sprintf("has a different snapshot (revision %d, here %d)", other.Revision, own.Revision)
+	case own.Restored && own.Cluster != other.Cluster:
+		return "has the same snapshot, but another --initial-cluster or --initial-cluster-token"
+	case own.Cluster != other.Cluster:
+		return fmt.Sprintf("has the data of etcd's cluster %s, and this member that of %s", hexID(other.Cluster), hexID(own.Cluster))
+	}
+	return "has the data directory of another member, or other names for the members"
+}
+
+// awaited reports whether the import waits for a member. Learners acknowledge no write, and a
+// member without a name was added but has never started.
+func awaited(m state.Member) bool { return !m.Learner && m.Name != "" }
+
+// seed returns the offer with the highest applied index; nil if no voter has made one.
+func (r *round) seed() (seed *peerapi.Offer) {
+	consider := func(o *peerapi.Offer) {
+		if o == nil || o.Restored || o.Cluster != r.own.Cluster {
+			return
+		}
+		if m, _ := memberOf(o.Members, o.Member); awaited(m) && (seed == nil || o.Applied > seed.Applied || o.Applied == seed.Applied && o.Member < seed.Member) {
+			seed = o
+		}
+	}
+	consider(&r.own)
+	for _, s := range r.answers {
+		consider(s.Offer)
+	}
+	return seed
+}
+
+// agreeStopped needs all voters, because any of them may have the newest writes.
+func (r *round) agreeStopped() (out outcome, err error) {
+	if out.origin, err = r.begun(); out.origin != nil || err != nil {
+		return out, err
+	}
+	seed, members := r.seed(), r.own.Members
+	if seed != nil {
+		members = seed.Members
+	}
+	if _, ok := memberOf(members, r.own.Member); !ok {
+		return out, errOutdated.WithHint("this member was removed from etcd's cluster. %s", rejoinAnew)
+	}
+	offers, others := 0, 0
+	var unapplied error
+	for _, m := range members {
+		switch s := r.of(m); {
+		case !awaited(m):
+		case s.Offer == nil:
+			out.missing = append(out.missing, r.absent(m))
+			if s.Cluster != 0 && s.Cluster != r.own.Cluster {
+				others++
+			}
+		case s.Offer.Restored || s.Offer.Cluster != r.own.Cluster || s.Offer.Member != m.ID:
+			return out, errDifferent.WithHint("%s %s. Give each member its own data directory of one cluster. Or: %s", named(m), difference(&r.own, s.Offer), restoreAll)
+		case seed == nil:
+		case s.Offer.Applied == seed.Applied && s.Offer.Unapplied+seed.Unapplied == 0 && s.Offer.Revision != seed.Revision:
+			return out, errDifferent.WithHint("at entry %d, %s has revision %d and another member revision %d. %s", seed.Applied, named(m), s.Offer.Revision, seed.Revision, restoreAll)
+		case s.Offer.Unapplied > seed.Applied:
+			unapplied = etcdimport.ErrUnapplied.WithHint("the log of %s has writes up to entry %d, the newest database ends at entry %d. Nothing was changed. %s",
+				named(m), s.Offer.Unapplied, seed.Applied, etcdimport.StopCleanly)
+		default:
+			offers++
+		}
+	}
+	switch {
+	case others >= quorum(members):
+		return out, errOutdated.WithHint("%s. %s", strings.Join(out.missing, "; "), rejoinAnew)
+	case len(out.missing) > 0:
+		return out, nil
+	case unapplied != nil:
+		return out, unapplied
+	case offers < quorum(members):
+		return out, fault.New(fault.Conflict, "etcd's cluster has no quorum without members that have never started").
+			WithHint("to continue with this member alone, start it once with --force-new-cluster")
+	}
+	return outcome{origin: &peerapi.Origin{Cluster: r.own.Cluster, Seed: *seed}}, nil
+}
+
+// begun returns the origin of the cluster if other members have begun already.
+func (r *round) begun() (origin *peerapi.Origin, err error) {
+	for url, s := range r.answers {
+		if s.Cluster != r.own.Cluster {
+			continue
+		}
+		if _, listed := memberOf(s.Members, r.own.Member); !listed || knows(s, r.own.Member) {
+			return nil, errOutdated.WithHint("the cluster runs at %s, and this member was removed from it or has run in it before. %s", url, rejoinAnew)
+		}
+		if s.Origin != nil {
+			origin = &peerapi.Origin{Cluster: s.Cluster, Seed: s.Origin.Seed}
+		}
+	}
+	if origin == nil {
+		return nil, nil
+	}
+	if m, _ := memberOf(origin.Seed.Members, r.own.Member); awaited(m) && max(r.own.Applied, r.own.Unapplied) > origin.Seed.Applied {
+		return nil, errAhead.WithHint("etcd has run on it since the others imported entry %d. Decide which data to keep, and keep a copy of member/. %s", origin.Seed.Applied, rejoinAnew)
+	}
+	return origin, nil
+}

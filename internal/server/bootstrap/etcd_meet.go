@@ -1,0 +1,176 @@
+package bootstrap
+
+import (
+	"cmp"
+	"context"
+	"slices"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
+	"holdfast.dev/holdfast/internal/etcd/etcdimport"
+	"holdfast.dev/holdfast/internal/server/peerapi"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+const (
+	meetPause = 200 * time.Millisecond
+	// meetGrace is how long a majority waits for the other members, so that a different snapshot
+	// stops all of them, and how long a member that refuses lets the others see why.
+	meetGrace  = 3 * time.Second
+	meetRemind = 30 * time.Second
+)
+
+var (
+	errContradicts = fault.New(fault.Conflict, "the flags contradict the data directory")
+	errForcedAlone = fault.New(fault.Conflict, "--force-new-cluster is refused: another member of the cluster answers")
+)
+
+// Fit compares the offer for etcd's files with the flags. As in etcd, the members in the files
+// count. The exception is a snapshot that was restored without naming any member.
+func (cr *Creator) Fit(ctx context.Context, o *peerapi.Offer) error {
+	c := cr.Config
+	if unnamed(o) && !c.Bootstrap.ForceNewCluster {
+		if err := (&etcdDiscovery{c, cr.Env}).find(ctx); err != nil {
+			return err
+		}
+		f, _, err := cr.initial(ctx)
+		if err != nil {
+			return err
+		}
+		o.Cluster, o.Member, o.Members = f.Cluster, f.Member, f.Members
+		slices.SortFunc(o.Members, func(a, b state.Member) int { return cmp.Compare(a.ID, b.ID) })
+		return nil
+	}
+	return contradiction(c, o)
+}
+
+// unnamed reports whether etcdutl has restored with its default flags, as Kubernetes' guide does.
+func unnamed(o *peerapi.Offer) bool {
+	return o.Restored && len(o.Members) == 1 && o.Members[0].Name == config.DefaultName && slices.Equal(o.Members[0].PeerURLs, []string{"http://localhost:2380"})
+}
+
+func contradiction(c *config.Config, o *peerapi.Offer) error {
+	own, ok := memberOf(o.Members, o.Member)
+	peers, _ := config.ParseInitialCluster(c.Bootstrap.InitialCluster) // it is empty with discovery
+	other := slices.IndexFunc(o.Members, func(m state.Member) bool {
+		return m.ID != o.Member && peerapi.SameURLs(m.PeerURLs, c.Advertise.Peer.Strings())
+	})
+	switch {
+	case c.Bootstrap.ForceNewCluster:
+	case !ok && (o.Unapplied > 0 || len(o.Members) == 0):
+		return etcdimport.ErrUnapplied.WithHint("the database does not list this member yet. Nothing was changed. %s", etcdimport.StopCleanly)
+	case !ok:
+		return errOutdated.WithHint("this member was removed from etcd's cluster. %s", rejoinAnew)
+	case other >= 0:
+		return errContradicts.WithHint("the flags are those of %s, but member/ belongs to %s. Each member needs its own data directory: restore with its own --name and --initial-advertise-peer-urls",
+			named(o.Members[other]), named(own))
+	case o.Restored && len(o.Members) == 1 && len(peers) > 1:
+		return errContradicts.WithHint("--initial-cluster names %d members, but the snapshot was restored for %s alone. For one cluster, restore it on every member with --initial-cluster=%s. "+
+			"For a cluster of one member, name only this member in --initial-cluster, or start it once with --force-new-cluster", len(peers), named(own), c.Bootstrap.InitialCluster)
+	}
+	return nil
+}
+
+// Meet waits until the members with etcd's data directories agree on the origin of their cluster.
+// The caller serves own to them meanwhile.
+func (cr *Creator) Meet(ctx context.Context, own peerapi.Offer) (*peerapi.Origin, error) {
+	if cr.Config.Bootstrap.ForceNewCluster || len(own.Members) == 1 {
+		return cr.alone(ctx, own)
+	}
+	r := &round{own: own}
+	var enough, said time.Time
+	var last []string
+	for {
+		members := own.Members
+		if seed := r.seed(); seed != nil { // it may know of members that were added later
+			members = slices.Concat(members, seed.Members)
+		}
+		members = slices.DeleteFunc(slices.Clone(members), func(m state.Member) bool { return m.ID == own.Member })
+		r.answers, r.failures = cr.askOthers(ctx, peerURLs(members))
+		if ctx.Err() != nil {
+			return nil, ctx.Err()
+		}
+		out, err := r.agree()
+		now := cr.Env.Now()
+		switch {
+		case err != nil:
+			if r.othersWait() {
+				wait.For(ctx, meetGrace) // the refusal is the result either way
+			}
+			return nil, err
+		case out.origin == nil:
+			enough = time.Time{}
+		case len(out.missing) == 0 || !enough.IsZero() && now.Sub(enough) >= meetGrace:
+			return out.origin, nil
+		case enough.IsZero():
+			enough = now
+		}
+		if len(out.missing) != len(last) || now.Sub(said) >= meetRemind {
+			last, said = out.missing, now
+			cr.Env.Log.Warn("waiting for the other members before etcd's data is imported", "waiting-for", strings.Join(out.missing, "; "), "hint", waitHint(&own))
+		}
+		if !wait.For(ctx, meetPause) {
+			return nil, ctx.Err()
+		}
+	}
+}
+
+func waitHint(own *peerapi.Offer) string {
+	if own.Restored {
+		return "restore the same snapshot on the other members and start them; a majority is enough. To continue with this member alone, start it once with --force-new-cluster"
+	}
+	return "start `holdfast etcd` on every member, each on its own data directory; nothing is changed until all are there. " +
+		"If a member is lost for good, start etcd again and remove it with `etcdctl member remove` first"
+}
+
+func (r *round) othersWait() bool {
+	for _, s := range r.answers {
+		if s.Offer != nil {
+			return true
+		}
+	}
+	return false
+}
+
+// alone returns the origin of a cluster of this member only.
+func (cr *Creator) alone(ctx context.Context, own peerapi.Offer) (*peerapi.Origin, error) {
+	if own.Unapplied > 0 {
+		return nil, etcdimport.ErrUnapplied.WithHint("the log has writes up to entry %d, the database ends at entry %d. Nothing was changed. %s", own.Unapplied, own.Applied, etcdimport.StopCleanly)
+	}
+	self, ok := memberOf(own.Members, own.Member)
+	if !ok || own.Restored {
+		self = state.Member{ID: own.Member, Name: cr.Config.Name, PeerURLs: cr.Config.Advertise.Peer.Strings()}
+	}
+	self.Learner = false
+	origin := &peerapi.Origin{Cluster: own.Cluster, Seed: own}
+	origin.Seed.Members = []state.Member{self}
+	if own.Restored { // see restoredCluster; no other member has to compute the same ID
+		var err error
+		origin.Cluster, err = RandomID(cr.Env.Rand)
+		return origin, err
+	}
+	if len(own.Members) == 1 {
+		return origin, nil
+	}
+	answers, _ := cr.askOthers(ctx, peerURLs(own.Members))
+	for url, s := range answers {
+		if s.Etcd || s.Cluster == own.Cluster || s.Offer != nil && s.Offer.Cluster == own.Cluster {
+			return nil, errForcedAlone.WithHint("it is at %s. If all members have their data, start them without the flag. If the majority is lost for good, stop every member but this one first", url)
+		}
+	}
+	cr.Env.Log.Warn("forced to a new cluster of this member alone: writes that only the other members of etcd had are lost", "applied-index", own.Applied, "revision", own.Revision)
+	return origin, ctx.Err()
+}
+
+// Imported returns the member that own becomes in the cluster of origin. It has voters if it loads
+// its own database. Otherwise its data differs from the seed's, and the leader sends it a snapshot.
+func Imported(origin *peerapi.Origin, own *peerapi.Offer) *Member {
+	f := &Member{Info: Info{Cluster: origin.Cluster, Member: own.Member}, Members: origin.Seed.Members, Level: state.StaticLevel}
+	if ids := voters(f.Members); own.Digest == origin.Seed.Digest && slices.Contains(ids, own.Member) {
+		f.Voters = ids
+	}
+	return f
+}

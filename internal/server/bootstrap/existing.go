@@ -1,0 +1,103 @@
+package bootstrap
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/server/peerapi"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// existing finds this member in a running cluster to which it was added. As etcd does, it uses the peer URLs, with the identity of a peer;
+// adminapi.Client uses client ports.
+func (cr *Creator) existing(ctx context.Context) (*Member, error) {
+	peers, err := config.ParseInitialCluster(cr.Config.Bootstrap.InitialCluster)
+	if err != nil {
+		return nil, err
+	}
+	own := slices.IndexFunc(peers, func(p config.Peer) bool { return p.Name == cr.Config.Name })
+	if own < 0 {
+		return nil, fmt.Errorf("couldn't find local name %q in the initial cluster configuration", cr.Config.Name)
+	}
+	if err := peerapi.CheckAdvertised(ctx, cr.Config, peers[own]); err != nil {
+		return nil, err
+	}
+	if f, err := cr.returnAnew(ctx, peers, own); f != nil || err != nil {
+		return f, err
+	}
+	var lastErr error
+	for _, p := range peers {
+		if p.Name == cr.Config.Name {
+			continue
+		}
+		for _, u := range p.URLs {
+			cluster, members, err := cr.Peers.Members(ctx, u)
+			if errors.Is(err, peerapi.ErrEtcd) {
+				return nil, refuseEtcd(u.String())
+			}
+			if err != nil {
+				cr.Env.Log.Warn("failed to get the members from a peer", "url", u.String(), "error", err)
+				lastErr = err
+				continue
+			}
+			return cr.placeSelf(ctx, cluster, members, peers, own)
+		}
+	}
+	return nil, errors.Join(errors.New("cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs"), lastErr)
+}
+
+// placeSelf compares the running cluster with this member's --initial-cluster, as etcd does.
+func (cr *Creator) placeSelf(ctx context.Context, cluster uint64, members []state.Member, peers []config.Peer, own int) (*Member, error) {
+	refuse := func(reason string) (*Member, error) {
+		return nil, fault.New(fault.Conflict, fmt.Sprintf("error validating peerURLs %s: %s", cr.Config.Bootstrap.InitialCluster, reason)).
+			WithHint("%s", initialClusterHint(ctx, members, peers[own]))
+	}
+	if len(members) != len(peers) {
+		return refuse("member count is unequal")
+	}
+	f := &Member{Members: members, Level: state.StaticLevel} // the member receives the cluster's present level with a snapshot
+	f.Cluster, f.Token = cluster, cr.Config.Bootstrap.Token
+	for _, p := range peers {
+		i := findMember(ctx, members, p.URLs)
+		if i < 0 {
+			return refuse(fmt.Sprintf("unmatched member while checking PeerURLs %v", p.URLs.Strings()))
+		}
+		if p.Name == peers[own].Name {
+			f.Member = members[i].ID
+		}
+	}
+	return f, nil
+}
+
+// findMember returns the index of the member with these peer URLs, or -1.
+func findMember(ctx context.Context, members []state.Member, urls config.URLs) int {
+	if i := slices.IndexFunc(members, func(m state.Member) bool { return peerapi.SameURLs(m.PeerURLs, urls.Strings()) }); i >= 0 {
+		return i
+	}
+	return slices.IndexFunc(members, func(m state.Member) bool { return peerapi.SamePlaces(ctx, m.PeerURLs, urls) })
+}
+
+// initialClusterHint returns the hint for a member that cannot join a running cluster: it was not added, or its --initial-cluster is wrong.
+func initialClusterHint(ctx context.Context, members []state.Member, own config.Peer) string {
+	place := findMember(ctx, members, own.URLs)
+	if place < 0 {
+		return fmt.Sprintf("the running cluster has no member at %s: add it first, with `holdfast ctl member add %s --peer-urls=%[1]s` on one of the others", own.URLs, own.Name)
+	}
+	var parts []string
+	for i, m := range members {
+		name := cmp.Or(m.Name, hexID(m.ID))
+		if i == place {
+			name = own.Name
+		}
+		for _, u := range m.PeerURLs {
+			parts = append(parts, name+"="+u)
+		}
+	}
+	return "the running cluster has other members: start this one with --initial-cluster=" + strings.Join(parts, ",")
+}

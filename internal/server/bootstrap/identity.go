@@ -1,0 +1,236 @@
+package bootstrap
+
+import (
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/datadir"
+)
+
+// Sealed files below pki/ that only members of `holdfast server` have.
+const (
+	identityName = "identity"
+	secretName   = "secret"
+	issuersName  = "seed"
+	joiningName  = "joining"
+	// RootKeyFile contains the key of the cluster's root, on the member that has made the cluster.
+	RootKeyFile = "root-key"
+	// NextRootKeyFile contains that of the next root, on the member that has made it, until it signs.
+	NextRootKeyFile = "root-key-next"
+)
+
+// SecretSize is the number of bytes of a cluster secret.
+const SecretSize = 32
+
+// Identity contains this member's certificates, and the authority by which it knows others.
+type Identity struct {
+	authority.Trusted
+	Peer  authn.Pair // for connections between members
+	Serve authn.Pair // for clients
+}
+
+// identFile is Identity as it is stored.
+type identFile struct {
+	Root     []byte            `json:"root"`
+	Issuers  map[string][]byte `json:"issuers"`
+	Peer     [][]byte          `json:"peer"`
+	PeerKey  []byte            `json:"peerKey"`
+	Serve    [][]byte          `json:"serve"`
+	ServeKey []byte            `json:"serveKey"`
+
+	// Only once the cluster's authority has been replaced, or while it is.
+	Other   *generationFile `json:"other,omitempty"`
+	Retired [][]byte        `json:"retired,omitempty"`
+	Links   [][]byte        `json:"links,omitempty"`
+}
+
+// generationFile is a generation of the authority as it is stored.
+type generationFile struct {
+	Root    []byte            `json:"root"`
+	Issuers map[string][]byte `json:"issuers"`
+}
+
+func (f *generationFile) open() (g authority.Generation, err error) {
+	if g.Root, err = x509.ParseCertificate(f.Root); err != nil {
+		return g, err
+	}
+	g.Issuers = map[policy.Role]*x509.Certificate{}
+	for role, name := range authority.Roles() {
+		if g.Issuers[role], err = x509.ParseCertificate(f.Issuers[name]); err != nil {
+			return g, fmt.Errorf("%s issuer: %w", name, err)
+		}
+	}
+	return g, nil
+}
+
+func generationOf(g *authority.Generation) *generationFile {
+	f := &generationFile{Root: g.Root.Raw, Issuers: map[string][]byte{}}
+	for role, name := range authority.Roles() {
+		f.Issuers[name] = g.Issuers[role].Raw
+	}
+	return f
+}
+
+// issuersFile contains the keys that the first member of a new cluster stores until they are in the log.
+type issuersFile struct {
+	Keys map[string][]byte `json:"keys"` // issuers' keys by role
+}
+
+func parseAll(ders [][]byte) (out []*x509.Certificate, err error) {
+	for _, der := range ders {
+		c, err := x509.ParseCertificate(der)
+		if err != nil {
+			return nil, err
+		}
+		out = append(out, c)
+	}
+	return out, nil
+}
+
+func (f *identFile) open() (Identity, error) {
+	var id Identity
+	var err error
+	if id.Signs, err = (&generationFile{f.Root, f.Issuers}).open(); err != nil {
+		return id, err
+	}
+	if f.Other != nil {
+		other, err := f.Other.open()
+		if err != nil {
+			return id, err
+		}
+		id.Other = &other
+	}
+	if id.Retired, err = parseAll(f.Retired); err != nil {
+		return id, err
+	}
+	if id.Links, err = parseAll(f.Links); err != nil {
+		return id, err
+	}
+	pair := func(chain [][]byte, key []byte) (authn.Pair, error) {
+		if len(chain) < 2 {
+			return authn.Pair{}, errors.New("a certificate without its issuer")
+		}
+		c, err := parseAll(chain)
+		if err != nil {
+			return authn.Pair{}, err
+		}
+		k, err := ca.ParseKey(key)
+		return authn.Pair{Chain: c, Key: k}, err
+	}
+	if id.Peer, err = pair(f.Peer, f.PeerKey); err != nil {
+		return id, err
+	}
+	id.Serve, err = pair(f.Serve, f.ServeKey)
+	return id, err
+}
+
+func (id *Identity) file() (*identFile, error) {
+	signs := generationOf(&id.Signs)
+	f := &identFile{Root: signs.Root, Issuers: signs.Issuers, Peer: DER(id.Peer.Chain), Serve: DER(id.Serve.Chain), Retired: DER(id.Retired), Links: DER(id.Links)}
+	if id.Other != nil {
+		f.Other = generationOf(id.Other)
+	}
+	var err error
+	if f.PeerKey, err = ca.EncodeKey(id.Peer.Key); err != nil {
+		return nil, err
+	}
+	f.ServeKey, err = ca.EncodeKey(id.Serve.Key)
+	return f, err
+}
+
+// LoadIdentity returns the identity of an existing member.
+func LoadIdentity(d *datadir.Dir) (Identity, error) {
+	var f identFile
+	ok, err := d.LoadJSON(identityName, &f)
+	if err != nil || !ok {
+		return Identity{}, errors.Join(err, datadir.ErrDamaged.WithHint("%s has no certificates of its own (pki/identity)", d.Root()))
+	}
+	id, err := f.open()
+	if err != nil {
+		return Identity{}, fmt.Errorf("this member's certificates: %w", err)
+	}
+	return id, nil
+}
+
+// Store stores the identity in the place of the former one.
+func (id *Identity) Store(d *datadir.Dir) error {
+	f, err := id.file()
+	if err != nil {
+		return err
+	}
+	return d.StoreJSON(identityName, f)
+}
+
+// LoadSecret returns the cluster secret, with former ones before it.
+func LoadSecret(d *datadir.Dir) ([]byte, error) {
+	key, ok, err := d.Load(secretName)
+	if err != nil || !ok || len(key) == 0 || len(key)%SecretSize != 0 {
+		return nil, errors.Join(err, datadir.ErrDamaged.WithHint("%s has no cluster secret (pki/secret)", d.Root()))
+	}
+	return key, nil
+}
+
+// StoreSecret stores it, in that form.
+func StoreSecret(d *datadir.Dir, keys []byte) error { return d.Store(secretName, keys) }
+
+// LoadAuthority returns the authority of a new cluster, which its first member keeps until the log contains it; ok is false if it keeps none.
+func (id *Identity) LoadAuthority(d *datadir.Dir) (a authority.Bootstrap, ok bool, err error) {
+	var f issuersFile
+	if ok, err = d.LoadJSON(issuersName, &f); err != nil || !ok {
+		return a, false, err
+	}
+	a.Root = id.Signs.Root
+	for role, name := range authority.Roles() {
+		key, err := ca.ParseKey(f.Keys[name])
+		if err != nil {
+			return a, false, fmt.Errorf("pki/seed: %w", err)
+		}
+		a.Issuers = append(a.Issuers, ca.Authority{Certificate: id.Signs.Issuers[role], Signer: key, Role: role})
+	}
+	return a, true, nil
+}
+
+// ForgetAuthority deletes the issuers' keys, which the log contains now.
+func ForgetAuthority(d *datadir.Dir) error { return d.Remove(issuersName) }
+
+// DER returns certificates in their encoded form.
+func DER(chain []*x509.Certificate) [][]byte {
+	var out [][]byte
+	for _, c := range chain {
+		out = append(out, c.Raw)
+	}
+	return out
+}
+
+// Hosts returns the names and addresses for this member's certificates.
+func Hosts(c *config.Config) []string {
+	hosts := HostsOf(slices.Concat(c.Advertise.Client, c.Advertise.Peer))
+	for _, h := range []string{c.Advertise.Host, c.Name} {
+		if h != "" && !slices.Contains(hosts, h) {
+			hosts = append(hosts, h)
+		}
+	}
+	return slices.DeleteFunc(hosts, func(h string) bool { return net.ParseIP(h) == nil && !ca.ValidHost(h) })
+}
+
+// HostsOf lists the hosts of URLs, without ports and wildcards, for a certificate.
+func HostsOf(urls config.URLs) []string {
+	hosts := []string{"localhost", "127.0.0.1", "::1"}
+	for _, u := range urls {
+		h := u.Hostname()
+		if ip := net.ParseIP(h); h == "" || u.Scheme == "unix" || u.Scheme == "unixs" || ip != nil && ip.IsUnspecified() {
+			continue
+		}
+		hosts = append(hosts, h)
+	}
+	slices.Sort(hosts)
+	return slices.Compact(hosts)
+}

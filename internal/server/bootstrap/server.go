@@ -1,0 +1,263 @@
+package bootstrap
+
+import (
+	"context"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+var errNoToken = fault.New(fault.Invalid, "joining the cluster: there is no join token")
+
+// server creates a new cluster with one member and its own authority, or joins one with a token.
+func (cr *Creator) server(ctx context.Context) (*Member, error) {
+	if cr.Config.Joins() {
+		return cr.byToken(ctx)
+	}
+	f, err := cr.First()
+	if err != nil {
+		return nil, err
+	}
+	f.Secure = true
+	own, err := authority.NewBootstrap(ca.Source{Now: cr.Env.Now(), Rand: cr.Env.Rand}, f.Cluster)
+	if err != nil {
+		return nil, err
+	}
+	root, err := ca.EncodeKey(own.RootKey)
+	if err != nil {
+		return nil, err
+	}
+	if err := cr.Data.Store(RootKeyFile, root); err != nil { // it stays for good
+		return nil, err
+	}
+	secret := make([]byte, SecretSize)
+	if _, err := io.ReadFull(cr.Env.Rand, secret); err != nil {
+		return nil, err
+	}
+	return f, cr.Certify(own, f, secret)
+}
+
+// Certify issues the certificates of a cluster's first member from its authority, and stores them with the issuers' keys and the cluster's
+// secret.
+func (cr *Creator) Certify(own authority.Bootstrap, f *Member, secret []byte) error {
+	if err := cr.keepIssuers(own); err != nil {
+		return err
+	}
+	id := Identity{}
+	id.Signs = authority.Generation{Root: own.Root, Issuers: map[policy.Role]*x509.Certificate{}}
+	for _, i := range own.Issuers {
+		id.Signs.Issuers[i.Role] = i.Certificate
+	}
+	var err error
+	if id.Peer, err = cr.firstPair(own, ca.PeerProfile, f); err != nil {
+		return err
+	}
+	if id.Serve, err = cr.firstPair(own, ca.ServerProfile, f); err != nil {
+		return err
+	}
+	return errors.Join(id.Store(cr.Data), cr.Data.Store(secretName, secret))
+}
+
+// keepIssuers stores the issuers' keys until the log contains them, and the records of this member's first certificates.
+func (cr *Creator) keepIssuers(seed authority.Bootstrap) error {
+	names := authority.Roles()
+	f := issuersFile{Keys: map[string][]byte{}}
+	for _, i := range seed.Issuers {
+		key, err := ca.EncodeKey(i.Signer)
+		if err != nil {
+			return err
+		}
+		f.Keys[names[i.Role]] = key
+	}
+	return cr.Data.StoreJSON(issuersName, f)
+}
+
+// firstPair issues one of the first member's certificates before there is a log to record it.
+func (cr *Creator) firstPair(seed authority.Bootstrap, profile ca.Profile, f *Member) (authn.Pair, error) {
+	key, err := ca.GenerateKey(cr.Env.Rand)
+	if err != nil {
+		return authn.Pair{}, err
+	}
+	r := ca.Request{Profile: profile, CommonName: cr.Config.Name, Hosts: Hosts(cr.Config), Key: key.Public(), Life: authority.LeafLife}
+	if profile == ca.PeerProfile {
+		r.Cluster, r.Member = f.Cluster, f.Member
+	}
+	issuer := seed.Issuer(policy.RoleMember)
+	leaf, err := ca.Issue(ca.Source{Now: cr.Env.Now(), Rand: cr.Env.Rand}, issuer, r)
+	if err != nil {
+		return authn.Pair{}, err
+	}
+	return authn.Pair{Chain: []*x509.Certificate{leaf, issuer.Certificate}, Key: key}, nil
+}
+
+// joiningFile stores the keys during joining, so that a member that crashes can continue as the same member.
+type joiningFile struct {
+	PeerKey  []byte `json:"peerKey"`
+	ServeKey []byte `json:"serveKey"`
+}
+
+// joiningKeys returns the stored keys. The first call creates them.
+func (cr *Creator) joiningKeys() (f joiningFile, err error) {
+	ok, err := cr.Data.LoadJSON(joiningName, &f)
+	if err != nil || ok {
+		return f, err
+	}
+	if f, err = cr.newKeys(); err != nil {
+		return f, err
+	}
+	return f, cr.Data.StoreJSON(joiningName, f)
+}
+
+func (cr *Creator) newKeys() (f joiningFile, err error) {
+	for _, into := range []*[]byte{&f.PeerKey, &f.ServeKey} {
+		key, err := ca.GenerateKey(cr.Env.Rand)
+		if err != nil {
+			return f, err
+		}
+		if *into, err = ca.EncodeKey(key); err != nil {
+			return f, err
+		}
+	}
+	return f, nil
+}
+
+// byToken joins a running cluster with a token.
+func (cr *Creator) byToken(ctx context.Context) (*Member, error) {
+	text, err := cr.Config.JoinToken()
+	if err != nil {
+		return nil, errNoToken.WithHint("%v. Create a token on a running member (`holdfast token create`); to create a new cluster, start without --join and --join-file", err)
+	}
+	token, err := ca.ParseToken(text)
+	if err != nil {
+		return nil, fmt.Errorf("joining the cluster: %w", err)
+	}
+	keys, err := cr.joiningKeys()
+	if err != nil {
+		return nil, err
+	}
+	answer, err := cr.askWith(ctx, token, keys)
+	if err != nil {
+		return nil, err
+	}
+	return admitted(cr.Data, cr.Env.Log, answer, keys)
+}
+
+// askWith asks the cluster of the token to admit a member with these keys. It returns an answer that admitted accepts.
+func (cr *Creator) askWith(ctx context.Context, token ca.Token, keys joiningFile) (*authority.JoinAnswer, error) {
+	r := authority.JoinRequest{Token: token.Text(), Name: cr.Config.Name, PeerURLs: cr.Config.Advertise.Peer.Strings(), Hosts: Hosts(cr.Config)}
+	var err error
+	if r.PeerCSR, err = cr.signingRequest(keys.PeerKey); err != nil {
+		return nil, err
+	}
+	if r.ServeCSR, err = cr.signingRequest(keys.ServeKey); err != nil {
+		return nil, err
+	}
+	answer, err := cr.askToJoin(ctx, token, r)
+	if err != nil {
+		return nil, err
+	}
+	// The root may be another one than the token's, if it was replaced since: the connection has proved that it is the same cluster.
+	if _, err := identityIn(answer, keys).open(); err != nil {
+		return nil, fmt.Errorf("the cluster's answer: %w", err)
+	}
+	return answer, nil
+}
+
+func identityIn(answer *authority.JoinAnswer, keys joiningFile) *identFile {
+	return &identFile{Root: answer.Root, Issuers: answer.Issuers, Peer: answer.Peer, Serve: answer.Serve, PeerKey: keys.PeerKey, ServeKey: keys.ServeKey, Retired: answer.Retired}
+}
+
+// admitted stores the identity of a member that another cluster has admitted.
+func admitted(d *datadir.Dir, log *slog.Logger, answer *authority.JoinAnswer, keys joiningFile) (*Member, error) {
+	f := &Member{Level: answer.Level, Secure: true}
+	f.Cluster, f.Member = answer.Cluster, answer.Member
+	for _, m := range answer.Members {
+		f.Members = append(f.Members, state.Member{ID: m.ID, Name: m.Name, PeerURLs: m.PeerURLs, ClientURLs: m.ClientURLs, Learner: m.Learner})
+		if successor, ok := state.Successor(m.PeerURLs); ok && successor == answer.Member {
+			log.Warn("this member takes the place of one that does not answer, which is removed as soon as this one has caught up",
+				"lost", fmt.Sprintf("%016x", m.ID), "name", m.Name, "hint", "if that one is only switched off: start it now, and both stay")
+		}
+	}
+	return f, errors.Join(d.StoreJSON(identityName, identityIn(answer, keys)), d.Store(secretName, answer.Secret))
+}
+
+func (cr *Creator) signingRequest(pem []byte) ([]byte, error) {
+	key, err := ca.ParseKey(pem)
+	if err != nil {
+		return nil, err
+	}
+	return x509.CreateCertificateRequest(cr.Env.Rand, &x509.CertificateRequest{Subject: pkix.Name{CommonName: cr.Config.Name}}, key)
+}
+
+// askToJoin sends the join request to the token's endpoints until one admits this member. Errors that may be temporary (no endpoint can be
+// reached, the cluster has just lost a member) are retried for a while. Other refusals are final.
+func (cr *Creator) askToJoin(ctx context.Context, token ca.Token, r authority.JoinRequest) (*authority.JoinAnswer, error) {
+	ctx, cancel := context.WithTimeout(ctx, JoinPatience)
+	defer cancel()
+	for {
+		answer, err := adminapi.Join(ctx, cr.Env, token, r)
+		if err == nil {
+			return answer, nil
+		}
+		if errors.Is(err, state.ErrPeerURLExists) { // waiting does not help
+			return nil, fmt.Errorf("joining the cluster: %w", adviseTaken(err))
+		}
+		if final(err) {
+			return nil, fmt.Errorf("joining the cluster: %w", adviseToken(err))
+		}
+		var refusal *fault.Error
+		errors.As(err, &refusal)
+		err = fmt.Errorf("joining the cluster: %w", err)
+		args := []any{"error", err}
+		if refusal != nil && refusal.Hint != "" {
+			args = append(args, "hint", refusal.Hint)
+		}
+		cr.Env.Log.Info("not admitted yet; trying again", args...)
+		select {
+		case <-ctx.Done():
+			return nil, err
+		case <-time.After(joinPause):
+		}
+	}
+}
+
+// final reports whether a cluster has refused a joining member for good.
+func final(err error) bool {
+	var refusal *fault.Error
+	return errors.Is(err, state.ErrPeerURLExists) || errors.As(err, &refusal) && refusal.Kind != fault.Unavailable && refusal.Kind != fault.Conflict
+}
+
+// adviseTaken adds a hint if another member has this one's peer URL. Members of earlier versions send no hint.
+func adviseTaken(err error) error {
+	if f := fault.From(err); f.Hint != "" {
+		return err
+	}
+	return state.ErrPeerURLExists.WithHint("a member is listed with this peer URL. If it is the one that this host had before, find its ID with " +
+		"`holdfast ctl member list`, remove it with `holdfast ctl member remove ID` and start again; otherwise this member needs another address")
+}
+
+// adviseToken adds a hint if the cluster refuses the token. A reinstalled host often still has its old, used token.
+func adviseToken(err error) error {
+	if !errors.Is(err, authority.ErrBadToken) || fault.From(err).Hint != "" {
+		return err
+	}
+	return authority.ErrBadToken.WithHint("a token admits only one member and expires: create a new one on a running member (`holdfast token create`) and start again with it")
+}
+
+// JoinPatience is how long a member tries to join a cluster.
+const JoinPatience = time.Minute
+
+const joinPause = time.Second

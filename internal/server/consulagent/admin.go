@@ -1,0 +1,40 @@
+package consulagent
+
+import (
+	"net/http"
+
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/security/audit"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/store/core"
+)
+
+// adminHandler serves Holdfast's own administration. As with Consul's API, whoever reaches it has full rights.
+func (a *Agent) adminHandler() http.Handler {
+	return adminapi.ConsulHandler(authn.PrincipalFromContext, a.ownCore, a.ownBackups, a.ownRecord, a.log)
+}
+
+// ownCore returns the core of this server's member. A client agent has none.
+func (a *Agent) ownCore() (*core.Core, error) {
+	if n := a.member.Load(); n != nil {
+		return n.Core(), nil
+	}
+	return nil, ErrNoCluster.WithHint("ask a server: a client agent has no state")
+}
+
+// ownBackups returns the backups of this server's member. A client agent has none.
+func (a *Agent) ownBackups() (*backup.Service, error) {
+	if n := a.member.Load(); n != nil {
+		return n.Backups(), nil
+	}
+	return nil, ErrNoCluster.WithHint("ask a server: a client agent has no state")
+}
+
+// ownRecord returns the core and the audit record of this server's member. A client agent has none.
+func (a *Agent) ownRecord() (*core.Core, *audit.Record, error) {
+	if n := a.member.Load(); n != nil {
+		return n.Core(), n.Record(), nil
+	}
+	return nil, nil, ErrNoCluster.WithHint("ask a server: a client agent has no audit record")
+}

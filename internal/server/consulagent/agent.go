@@ -1,0 +1,583 @@
+package consulagent
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"maps"
+	mrand "math/rand/v2"
+	"net"
+	"os"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/consul/agent"
+	"holdfast.dev/holdfast/internal/consul/agentapi"
+	"holdfast.dev/holdfast/internal/consul/consulapi"
+	"holdfast.dev/holdfast/internal/consul/telemetry"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/listeners"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/server/discovery"
+	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/store/replica"
+)
+
+// Hooks are functions of the process that a Consul agent calls.
+type Hooks struct {
+	// Reread reads the configuration again; nil: there is nothing to read.
+	Reread func() (*config.Config, error)
+	// SetLevel changes the level of the log; nil: it never changes.
+	SetLevel func(name string) error
+}
+
+// Agent is one running agent of `holdfast consul agent`: gossip, the services and checks of its node, the HTTP API and DNS. A server also runs
+// a member of the replicated state, once it belongs to a cluster. Other agents use the RPC of servers.
+type Agent struct {
+	config *config.Config
+	hooks  Hooks
+	env    node.Env
+	log    *slog.Logger
+	system policy.Principal
+
+	metrics   *telemetry.Metrics
+	blocking  atomic.Int64 // blocking queries that this server holds
+	cutOff    atomic.Bool  // no server has answered the last question of this agent
+	data      *datadir.Dir
+	registry  *authn.Registry
+	rpc, web  *authn.Identity // nil: no TLS on that side
+	gates     []*authn.Gate   // of the port for RPC and replication; none on a client agent
+	serving   *agentapi.Server
+	client    *agentapi.Client
+	snapshots consulapi.Snapshots              // a client agent asks a server
+	discovery atomic.Pointer[discovery.Server] // set before anything runs
+	member    atomic.Pointer[node.Node]        // nil while this server belongs to no cluster, also after a removal
+	local     atomic.Bool                      // the own member answers queries; before that, other servers do
+
+	// How a server gets and keeps its member.
+	peers      *peerPort
+	past       atomic.Pointer[past]
+	claims     claims
+	contacted  chan struct{}            // closed after the first attempt to join other agents
+	leaderSeen atomic.Bool              // without a member: another server has reported a leader
+	leaving    atomic.Bool              // it does not join again
+	recovery   *recovery                // nil: none was asked for
+	opening    atomic.Bool              // a recovery has not read the member yet
+	recovering atomic.Pointer[standing] // while a recovery waits
+	belonging  sync.WaitGroup           // the goroutine that starts members
+
+	ctx    context.Context //nolint:containedctx // ends with Stop or after a fatal error
+	cancel context.CancelCauseFunc
+	owned  sync.WaitGroup
+	ready  chan struct{}
+	done   chan struct{}
+	pid    string     // path of the file with the process id, once it is written
+	admits sync.Mutex // held while a server is admitted: one at a time
+
+	mu    sync.Mutex
+	fault error
+}
+
+// errStopped is the cause of the end after Stop.
+var errStopped = errors.New("stopped")
+
+// How often the agent checks for a leader, and for changed files and certificates.
+const (
+	leaderPeriod = 100 * time.Millisecond
+	filePeriod   = time.Second
+)
+
+// errLeft is the cause of the end after a request to leave over the API.
+var errLeft = errors.New("left")
+
+// Start opens an agent and runs it. It returns when the sockets are open. Ready is closed when the agent knows a leader.
+func Start(ctx context.Context, c *config.Config, env node.Env, hooks Hooks) (*Agent, error) {
+	a := &Agent{
+		config: c, hooks: hooks, env: env, log: env.Log, system: policy.NewSystem("holdfast"), registry: authn.NewRegistry(),
+		ready: make(chan struct{}), done: make(chan struct{}), contacted: make(chan struct{}),
+	}
+	a.ctx, a.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
+	for _, step := range []func(context.Context) error{a.openDataDir, a.openTLS, a.openMetrics, a.openRPC, a.openDiscovery, a.writePlainFiles, a.openMember, a.ensureRoot, a.writePid} {
+		if err := step(ctx); err != nil {
+			a.cancel(err)
+			return nil, errors.Join(node.Advise(err), a.closeParts())
+		}
+	}
+	node.PrintWeaknesses(a.log, a.weaknesses())
+	a.sayIgnored()
+	a.run()
+	return a, nil
+}
+
+func (a *Agent) openDataDir(context.Context) (err error) {
+	a.data, err = datadir.Open(a.config, a.env.DataDir())
+	return err
+}
+
+func (a *Agent) authnEnv() authn.Env {
+	return authn.Env{Now: a.env.Now, Rand: a.env.Rand, Log: a.log, Registry: a.registry, Resolver: net.DefaultResolver}
+}
+
+// openTLS reads the files of both sides.
+func (a *Agent) openTLS(context.Context) (err error) {
+	c := a.config.Consul
+	if t := c.RPCFiles; t.Given() {
+		s := consulTLS(authn.PeerSide, "tls.internal_rpc", t)
+		s.ServerName, s.AnyServer = t.ServerName, t.ServerName == ""
+		s.DialsOnly = !c.Server
+		if a.rpc, err = authn.New(s, a.authnEnv()); err != nil {
+			return err
+		}
+	}
+	if t := c.HTTPSFiles; len(c.HTTPS) > 0 {
+		if a.web, err = authn.New(consulTLS(authn.DiscoverySide, "tls.https", t), a.authnEnv()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// consulTLS converts the TLS settings of one side.
+func consulTLS(side authn.Side, block string, t config.ConsulTLS) authn.Config {
+	s := authn.Config{
+		Side: side, CertFile: t.CertFile, KeyFile: t.KeyFile, SkipClientSANVerify: true, RefuseWeak: true,
+		MinVersion: t.MinVersion, CipherSuites: t.CipherSuites,
+		Flag: func(name string) string {
+			keys := map[string]string{"trusted-ca-file": "ca_file", "cert-file": "cert_file and key_file", "client-cert-auth": "verify_incoming"}
+			if k := keys[name]; k != "" {
+				return block + "." + k
+			}
+			return block + " (" + name + ")"
+		},
+	}
+	if t.VerifyIncoming {
+		s.TrustedCAFile, s.ClientCertAuth = t.CAFile, true
+	} else {
+		s.RootsFile = t.CAFile
+	}
+	return s
+}
+
+func (a *Agent) binder() listeners.Binder {
+	return listeners.Binder{Registry: a.registry, Log: a.log, Now: a.env.Now, Refused: func(r authn.Refusal) {
+		if n := a.member.Load(); n != nil {
+			n.NoteRefusal(r)
+		}
+	}}
+}
+
+// openRPC creates the client for the RPC of other servers. On a server it also opens the port for RPC and replication.
+func (a *Agent) openRPC(ctx context.Context) (err error) {
+	a.client = agentapi.NewClient(agentapi.ClientOptions{
+		Servers: a.otherServers, Dial: a.dialRPC, Plain: a.rpc == nil, Intn: mrand.IntN, Now: a.env.Now, After: time.After, Log: a.log,
+	})
+	if !a.config.Consul.Server {
+		a.snapshots = a.client
+		return nil
+	}
+	a.gates, err = a.binder().Bind(ctx, a.config.Listen.Peer.Strings(), authn.GateOptions{
+		Side: authn.PeerSide, Routes: authn.ServePeer | authn.ServeAgent, TLS: a.rpc, Open: true,
+	})
+	if err == nil {
+		a.peers = &peerPort{from: listeners.Join(listeners.RoutesOf(a.gates, (*authn.Gate).Peer))}
+	}
+	a.snapshots = consulapi.NewLocalSnapshots(func() (consulapi.Store, error) { return a.ownCore() }, a.log)
+	a.serving = agentapi.NewServer(agentapi.ServerOptions{
+		Directory: server{serverDirectory{a}, a.metrics, &a.blocking, true}, Principal: discovery.PrincipalOf,
+		Join: a.admit, Standing: a.serveStanding, Snapshots: a.snapshots, Operator: serverOperator{a}, Log: a.log,
+	})
+	return err
+}
+
+// dialRPC connects to the RPC of a server.
+func (a *Agent) dialRPC(ctx context.Context, address string) (net.Conn, error) {
+	dialer := &net.Dialer{Timeout: 5 * time.Second}
+	if a.rpc == nil {
+		return authn.DialPlain(ctx, dialer, authn.PlainTarget{Network: "tcp", Address: address, Registry: a.registry})
+	}
+	return a.rpc.Dial(ctx, dialer, address, authn.Target{Protocols: []string{authn.AgentProtocol}})
+}
+
+// otherServers returns the addresses of the other servers that are alive according to gossip, and
+// the new addresses that gossip has not accepted yet.
+func (a *Agent) otherServers() (out []string) {
+	f := a.discovery.Load()
+	if f == nil {
+		return nil
+	}
+	claimed := a.claims.list(a.env.Now())
+	for _, m := range f.Agent().Members() {
+		c, ok := contactOf(m)
+		if !ok || m.Name == a.config.Name || m.Status == agent.MemberLeft {
+			continue
+		}
+		if m.Status == agent.MemberAlive {
+			out = append(out, c.Address)
+		}
+		for _, newest := range slices.Backward(claimed) {
+			if newest.NodeID == c.NodeID {
+				if newest.Address != c.Address {
+					out = append(out, newest.Address)
+				}
+				break
+			}
+		}
+	}
+	return out
+}
+
+// serversSeen returns the other servers that are alive according to gossip.
+func (a *Agent) serversSeen() (out []contact) {
+	f := a.discovery.Load()
+	if f == nil {
+		return nil
+	}
+	for _, m := range f.Agent().Members() {
+		if c, ok := contactOf(m); ok && m.Status == agent.MemberAlive && m.Name != a.config.Name {
+			out = append(out, c)
+		}
+	}
+	return out
+}
+
+// openDiscovery opens gossip, HTTP and DNS.
+func (a *Agent) openDiscovery(ctx context.Context) error {
+	c := a.config.Consul
+	id, err := a.writtenNodeID()
+	if err == nil || c.NodeID != "" {
+		id, err = discovery.NodeID(a.data, a.env.Rand, cmp.Or(c.NodeID, id))
+	}
+	if err != nil {
+		return fmt.Errorf("this node's id: %w", err)
+	}
+	c.NodeID = id
+	formers, err := discovery.FormerIDs(a.data)
+	if err != nil {
+		return fmt.Errorf("the former ids of this node: %w", err)
+	}
+	gossip, err := a.gossip()
+	if err != nil {
+		return err
+	}
+	meta := map[string]string{"consul-network-segment": "", "consul-version": discovery.ConsulVersion}
+	maps.Copy(meta, c.NodeMeta)
+	o := discovery.Options{
+		Data: a.data, Log: a.log, Now: a.env.Now, Rand: a.env.Rand, Directory: a.measured(), Who: a.system, Binder: a.binder(), Server: c.Server, Gossip: gossip,
+		Node:      catalog.Node{ID: id, Name: a.config.Name, Address: c.Host, Datacenter: c.Datacenter, Meta: meta, TaggedAddresses: discovery.TaggedAddresses(c.Host, c.TaggedAddresses)},
+		FormerIDs: formers, Scripts: c.Scripts, LocalScripts: c.LocalScripts, Services: c.Services, Checks: c.Checks, UpdateInterval: c.UpdateInterval,
+		DNS: c.DNS, Failed: func(err error) { a.fail(err) }, Rules: c.Rules, Admin: a.adminHandler(),
+		DNSOptions: a.measureDNS(dnsSettings(c)),
+		API:        consulapi.Options{Version: discovery.ConsulVersion, DefaultPolicy: "allow", Debug: a.debug, Left: func() { a.cancel(errLeft) }, Snapshots: a.snapshots, Metrics: a.metrics},
+		HTTP: []discovery.HTTP{
+			{URLs: c.HTTP, Gate: authn.GateOptions{Side: authn.DiscoverySide, Routes: authn.ServeWeb, Plain: true, Open: true}, Streams: listeners.WebStreams, Opened: func(path string) error { return ownSocket(path, c.Sockets) }},
+			{URLs: c.HTTPS, Gate: authn.GateOptions{Side: authn.DiscoverySide, Routes: authn.ServeWeb, TLS: a.web, Open: true}, Streams: listeners.WebStreams},
+		},
+	}
+	o.API.Operator, o.API.Stats = agentOperator{a}, a.addStats
+	if a.hooks.Reread != nil {
+		o.API.Reload = a.Reload
+	}
+	if c.Connect {
+		o.API.Roots = a.roots
+	}
+	if c.ChecksWithTLS {
+		o.Outbound = authn.Outbound{CertFile: c.HTTPSFiles.CertFile, KeyFile: c.HTTPSFiles.KeyFile, CAFile: c.HTTPSFiles.CAFile}
+	}
+	if c.Server {
+		o.Leader = func() bool { n := a.member.Load(); return n != nil && a.local.Load() && n.Leads() }
+		o.Members = a.memberNames
+	}
+	f, err := discovery.Open(ctx, o)
+	a.discovery.Store(f)
+	return err
+}
+
+// others returns addresses without those of this agent, because joining itself would count as a success.
+func (a *Agent) others(addresses []string) []string {
+	c := a.config.Consul
+	self := []string{net.JoinHostPort(c.Host, strconv.Itoa(c.GossipPort)), c.Gossip}
+	return slices.DeleteFunc(slices.Clone(addresses), func(at string) bool {
+		if _, _, err := net.SplitHostPort(at); err != nil {
+			at = net.JoinHostPort(strings.Trim(at, "[]"), strconv.Itoa(c.GossipPort))
+		}
+		return slices.Contains(self, at)
+	})
+}
+
+// gossip returns the options of this agent's gossip.
+func (a *Agent) gossip() (*agent.GossipOptions, error) {
+	c := a.config.Consul
+	bind, _, err := net.SplitHostPort(c.Gossip)
+	if err != nil {
+		return nil, err
+	}
+	g := &agent.GossipOptions{
+		Bind: bind, Port: c.GossipPort, Advertise: c.Host, RetryJoin: a.others(c.Retry), RetryInterval: c.RetryInterval, Rejoin: c.Rejoin,
+		Plaintext: !c.GossipSealed,
+		Tags:      map[string]string{"role": "node", "dc": c.Datacenter, "id": c.NodeID, "vsn": "2", "vsn_min": "2", "vsn_max": "3", "build": discovery.ConsulVersion + ":holdfast", "segment": ""},
+	}
+	g.Heard = func(m agent.Member) { a.claims.note(m, a.env.Now()) }
+	if c.Server {
+		g.Tags["role"], g.Tags["port"], g.Tags["raft_vsn"] = "consul", strconv.Itoa(c.RPCPort), "3"
+		g.Rejoin = true // also without retry_join: a server that has left can be part of no other cluster
+		g.Contacted, g.Leaving = func() { close(a.contacted) }, a.resign
+		if c.Expect > 0 {
+			g.Tags["expect"] = strconv.Itoa(c.Expect)
+		}
+		if c.Bootstrap {
+			g.Tags["bootstrap"] = "1"
+		}
+	}
+	if c.GossipKey == "" {
+		return g, nil
+	}
+	g.Key, err = agent.ParseGossipKey(c.GossipKey)
+	return g, err
+}
+
+// run starts the goroutines of the agent.
+func (a *Agent) run() {
+	a.discovery.Load().Run()
+	for _, g := range a.gates {
+		a.owned.Go(func() { a.ended(g.Serve()) })
+	}
+	if len(a.gates) > 0 {
+		rpc := listeners.Join(listeners.RoutesOf(a.gates, (*authn.Gate).Agent))
+		a.owned.Go(func() { a.ended(a.serving.Serve(a.ctx, rpc)) })
+		a.owned.Go(a.steer)
+		a.owned.Go(func() { a.ended(a.peers.serve()) })
+		a.belonging.Go(a.belong)
+	}
+	a.owned.Go(a.awaitLeader)
+	a.owned.Go(a.keepTime)
+	a.owned.Go(a.keepMeasuring)
+	go func() {
+		defer close(a.done)
+		<-a.ctx.Done()
+		err := a.end()
+		a.mu.Lock()
+		a.fault = err
+		a.mu.Unlock()
+	}()
+}
+
+// ended ends the agent after one of its parts has failed.
+func (a *Agent) ended(err error) {
+	if err = listeners.IgnoreClosed(err); err != nil {
+		a.fail(err)
+	}
+}
+
+func (a *Agent) fail(err error) {
+	if a.ctx.Err() == nil {
+		a.log.Error("the agent ends after a fatal error", "error", err)
+		a.cancel(err)
+	}
+}
+
+// awaitLeader waits until a leader is known, logs that, and closes ready.
+func (a *Agent) awaitLeader() {
+	look := time.NewTicker(leaderPeriod)
+	defer look.Stop()
+	for {
+		servers, err := agentDirectory{a}.Servers(a.ctx, a.system)
+		if err == nil && slices.ContainsFunc(servers, isLeader) {
+			break
+		}
+		select {
+		case <-a.ctx.Done():
+			return
+		case <-look.C:
+		}
+	}
+	a.log.Info("Consul agent running!", "node", a.config.Name, "node-id", a.config.Consul.NodeID, "datacenter", a.config.Consul.Datacenter, "server", a.config.Consul.Server,
+		"http", a.config.Consul.HTTP, "https", a.config.Consul.HTTPS, "dns", a.config.Consul.DNS)
+	close(a.ready)
+}
+
+// keepTime regularly checks for changed files and certificates.
+func (a *Agent) keepTime() {
+	tick := time.NewTicker(filePeriod)
+	defer tick.Stop()
+	for {
+		select {
+		case <-a.ctx.Done():
+			return
+		case <-tick.C:
+			a.tickTLS()
+		}
+	}
+}
+
+func (a *Agent) tickTLS() {
+	if a.config.TLS.CloseExpired {
+		a.registry.CloseExpired(a.env.Now(), a.log)
+	}
+	for _, i := range []*authn.Identity{a.rpc, a.web} {
+		if i != nil {
+			i.Tick(a.env.Now())
+		}
+	}
+}
+
+// Ready is closed when the agent knows a leader.
+func (a *Agent) Ready() <-chan struct{} { return a.ready }
+
+// Ending is closed when the agent begins to end for any reason.
+func (a *Agent) Ending() <-chan struct{} { return a.ctx.Done() }
+
+// Done is closed when the agent has ended. Wait returns the reason.
+func (a *Agent) Done() <-chan struct{} { return a.done }
+
+// Wait waits until the agent has ended. It returns nil after Stop, and otherwise the fatal error.
+func (a *Agent) Wait() error {
+	<-a.done
+	a.mu.Lock()
+	defer a.mu.Unlock()
+	return a.fault
+}
+
+// Stop ends the agent. With leave it first tells the others that it leaves permanently: its node is removed from the catalog, and a server
+// loses its vote.
+func (a *Agent) Stop(ctx context.Context, leave bool) error {
+	if leave && a.ctx.Err() == nil {
+		a.log.Info("leaving the cluster", "node", a.config.Name)
+		if err := a.discovery.Load().Agent().Leave(ctx); err != nil {
+			a.log.Warn("the other agents could not be informed", "error", err)
+		}
+	}
+	a.cancel(errStopped)
+	return a.Wait()
+}
+
+// end closes everything in order, and returns the reason why the agent ended.
+func (a *Agent) end() error {
+	cause := context.Cause(a.ctx)
+	a.log.Info("closing the agent", "node", a.config.Name, "data-dir", a.data.Root())
+	a.discovery.Load().Drain()
+	if errors.Is(cause, errStopped) || errors.Is(cause, errLeft) {
+		cause = nil
+	}
+	return errors.Join(node.Advise(cause), a.closeParts())
+}
+
+// closeParts closes all open parts in reverse order.
+func (a *Agent) closeParts() error {
+	var errs []error
+	a.belonging.Wait()
+	if n := a.member.Load(); n != nil {
+		stop, cancel := node.StopContext()
+		errs = append(errs, ignoreRemoved(n.Stop(stop)))
+		cancel()
+	}
+	for _, g := range a.gates {
+		errs = append(errs, listeners.IgnoreClosed(g.Close()))
+	}
+	if a.peers != nil {
+		errs = append(errs, a.peers.from.Close())
+	}
+	if f := a.discovery.Load(); f != nil {
+		errs = append(errs, f.Close())
+	}
+	if a.client != nil {
+		a.client.Close()
+	}
+	a.owned.Wait()
+	if a.pid != "" {
+		errs = append(errs, os.Remove(a.pid))
+	}
+	if a.data != nil {
+		errs = append(errs, a.data.Close())
+	}
+	return errors.Join(errs...)
+}
+
+func ignoreRemoved(err error) error {
+	if errors.Is(err, replica.ErrRemoved) {
+		return nil
+	}
+	return err
+}
+
+// ErrNoReload means that a reload was refused.
+var ErrNoReload = fault.New(fault.Invalid, "the configuration cannot be reloaded")
+
+// Reload reads the configuration again. It applies changes to services, checks, the level of the log and TLS files. Other changes need a
+// restart.
+func (a *Agent) Reload(ctx context.Context) error {
+	if a.hooks.Reread == nil {
+		return ErrNoReload.WithHint("the agent was started without configuration files")
+	}
+	c, err := a.hooks.Reread()
+	if err != nil {
+		return fmt.Errorf("reload: %w", err)
+	}
+	if err := a.discovery.Load().Reload(ctx, c.Consul.Services, c.Consul.Checks); err != nil {
+		return fmt.Errorf("reload: %w", err)
+	}
+	if a.hooks.SetLevel != nil {
+		if err := a.hooks.SetLevel(c.Log.Level); err != nil {
+			return err
+		}
+	}
+	a.tickTLS()
+	a.log.Info("reloaded services, checks, the log's level and TLS files; anything else needs a restart")
+	return nil
+}
+
+// weaknesses lists what is weaker than Holdfast's defaults.
+func (a *Agent) weaknesses() []string {
+	out := []string{"Consul's rule holds: ACLs are off, and whoever reaches the HTTP API or the RPC may do everything"}
+	for _, i := range []*authn.Identity{a.rpc, a.web} {
+		if i != nil {
+			out = append(out, i.Weaknesses()...)
+		}
+	}
+	for _, g := range a.gates {
+		out = append(out, g.Weaknesses()...)
+	}
+	if f := a.discovery.Load(); f != nil {
+		out = append(out, f.Weaknesses()...)
+	}
+	if a.rpc == nil && !a.config.Consul.Server {
+		out = append(out, "rpc: servers are asked in plain text: anyone on the way reads and changes everything")
+	}
+	slices.Sort(out)
+	return slices.Compact(out)
+}
+
+// debug returns the parts of the configuration that agent/self shows. It contains no secrets.
+func (a *Agent) debug() map[string]any {
+	c := a.config.Consul
+	return map[string]any{
+		"AdvertiseAddrLAN": c.Host, "BindAddr": c.Bind, "Bootstrap": c.Bootstrap, "BootstrapExpect": c.Expect, "Datacenter": c.Datacenter, "DataDir": a.data.Root(),
+		"DNSDomain": c.Domain + ".", "DNSAddrs": c.DNS, "HTTPAddrs": c.HTTP, "HTTPSAddrs": c.HTTPS, "EnableRemoteScriptChecks": c.Scripts, "EnableLocalScriptChecks": c.LocalScripts,
+		"LeaveOnTerm": c.LeaveOnTerm, "SkipLeaveOnInt": !c.LeaveOnInt, "NodeID": c.NodeID, "NodeName": a.config.Name, "ServerMode": c.Server, "SerfPortLAN": c.GossipPort, "ServerPort": c.RPCPort,
+		"SerfAdvertiseAddrLAN": "tcp://" + net.JoinHostPort(c.Host, strconv.Itoa(c.GossipPort)),
+		"EncryptedGossip":      a.discovery.Load().Agent().Encrypted(), "EncryptedRPC": a.rpc != nil, "Weakenings": a.weaknesses(),
+		"ConsulConfig": "docs/compat/consul-config.md",
+	}
+}
+
+// writePid writes the process id to the configured file, for other programs.
+func (a *Agent) writePid(context.Context) error {
+	name := a.config.Consul.PidFile
+	if name == "" {
+		return nil
+	}
+	if err := os.WriteFile(name, []byte(strconv.Itoa(os.Getpid())+"\n"), 0o644); err != nil {
+		return fmt.Errorf("pid_file: %w", err)
+	}
+	a.pid = name
+	return nil
+}

@@ -1,0 +1,78 @@
+package consulagent
+
+import (
+	"context"
+	"slices"
+	"strconv"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/autopilot"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/consul/agent"
+)
+
+// How often Autopilot looks at the servers, and how long one round may take.
+const (
+	steerPeriod = time.Second
+	steerTime   = 10 * time.Second
+)
+
+// steer runs Autopilot until the agent ends: it tells this server's member what gossip knows. On the
+// leader, the member then removes a server that has left or is dead.
+func (a *Agent) steer() {
+	tick := time.NewTicker(steerPeriod)
+	defer tick.Stop()
+	var departed departures
+	said := ""
+	for {
+		gossip := departed.observe(a.discovery.Load().Agent().Members())
+		if n := a.member.Load(); n != nil {
+			ctx, cancel := context.WithTimeout(a.ctx, steerTime)
+			err := n.Core().Steer(ctx, gossip)
+			cancel()
+			switch {
+			case err == nil || a.ctx.Err() != nil || !n.Leads():
+				said = ""
+			case err.Error() != said:
+				said = err.Error()
+				a.log.Warn("Autopilot could not change the cluster; trying again", "error", err, "hint", fault.From(err).Hint)
+			}
+		}
+		select {
+		case <-a.ctx.Done():
+			return
+		case <-tick.C:
+		}
+	}
+}
+
+// departures finds the servers that have left. `force-leave -prune` makes gossip forget a server at
+// once, so a server that gossip knew and no longer knows has left too. A server that gossip has
+// never known in this run may only be down.
+type departures struct {
+	known []string // names of the servers that gossip has shown, oldest first
+}
+
+// maxKnown bounds departures.known in a cluster whose servers get ever new names.
+const maxKnown = 256
+
+func (d *departures) observe(members []agent.Member) (g autopilot.Gossip) {
+	var present []string
+	for _, m := range members {
+		if m.Tags["role"] != "consul" {
+			continue
+		}
+		if !slices.Contains(d.known, m.Name) {
+			d.known = append(d.known, m.Name)
+		}
+		if m.Status != agent.MemberLeft {
+			present = append(present, m.Name)
+		}
+		if expect, err := strconv.Atoi(m.Tags["expect"]); err == nil && m.Status != agent.MemberLeft {
+			g.Expect = max(g.Expect, expect)
+		}
+	}
+	d.known = d.known[max(len(d.known)-maxKnown, 0):]
+	g.Left = slices.DeleteFunc(slices.Clone(d.known), func(name string) bool { return slices.Contains(present, name) })
+	return g
+}

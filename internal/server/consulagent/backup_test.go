@@ -1,0 +1,153 @@
+package consulagent_test
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"fmt"
+	"io"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/restore"
+	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+)
+
+// admin sends a request to Holdfast's administration at the agent's HTTP API, over its unix socket if it is given.
+func (r *consulRun) admin(t *testing.T, socket, method, path, body string) (int, []byte) {
+	t.Helper()
+	transport := &http.Transport{DisableKeepAlives: true}
+	if socket != "" {
+		transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return new(net.Dialer).DialContext(ctx, "unix", socket)
+		}
+	}
+	req, err := http.NewRequestWithContext(t.Context(), method, r.c.Consul.HTTP[0]+"/holdfast/v1/"+path, strings.NewReader(body))
+	check(t, err)
+	resp, err := (&http.Client{Transport: transport}).Do(req)
+	check(t, err)
+	defer resp.Body.Close()
+	data, err := io.ReadAll(resp.Body)
+	check(t, err)
+	return resp.StatusCode, data
+}
+
+// TestBackupAndRestore: a cluster loses all its servers. A new server on its backup takes their place, and the client agent goes on: it keeps
+// its services and its lock, and a further server joins.
+func TestBackupAndRestore(t *testing.T) {
+	t.Parallel()
+	dir, err := os.MkdirTemp("", "holdfast") // the path of a socket has about 100 bytes at most
+	check(t, err)
+	t.Cleanup(func() { os.RemoveAll(dir) })
+	socket := filepath.Join(dir, "http.sock")
+	runs := make([]*consulRun, 3)
+	for i, name := range []string{"server1", "server2", "agent1"} {
+		c := consulServer(t, name)
+		if i == 0 {
+			c.Consul.HTTP = append(c.Consul.HTTP, "unix://"+socket)
+		} else {
+			c.Consul.Bootstrap, c.Consul.Retry = false, []string{runs[0].c.Consul.Gossip}
+		}
+		if i == 2 {
+			c.Consul.Server = false
+			c.Consul.Services = []json.RawMessage{json.RawMessage(`{"id":"web","name":"web","port":80}`)}
+		}
+		runs[i] = &consulRun{c: c}
+		runs[i].start(t)
+	}
+	one, two, agent := runs[0], runs[1], runs[2]
+	two.m.logs("promoted to a voting member")
+	var session struct{ ID string }
+	check(t, json.Unmarshal([]byte(agent.ask(t, "PUT", "session/create", `{"TTL":"60s"}`)), &session))
+	if got := agent.ask(t, "PUT", "kv/lock?acquire="+session.ID, "held"); got != "true" {
+		t.Fatalf("the lock was not given: %s", got)
+	}
+
+	if status, text := agent.admin(t, "", "GET", "backup", ""); status != http.StatusServiceUnavailable || !bytes.Contains(text, []byte("ask a server")) {
+		t.Errorf("a backup from a client agent: %d %s", status, text)
+	}
+	status, text := one.admin(t, "", "POST", "backup/recovery", "{}")
+	var answer struct{ Code string }
+	if status != http.StatusOK || json.Unmarshal(text, &answer) != nil {
+		t.Fatalf("no recovery code: %d %s", status, text)
+	}
+	code := seal.NewSecret([]byte(answer.Code))
+	place := filepath.Join(t.TempDir(), "backups")
+	schedule := fmt.Sprintf(`{"to":%q,"every":86400,"log":1,"keep":86400}`, place)
+	if status, text := one.admin(t, "", "POST", "backup/schedule", schedule); status != http.StatusForbidden || !bytes.Contains(text, []byte("unix socket")) {
+		t.Errorf("somebody whom nothing identifies sets a schedule: %d %s", status, text)
+	}
+	if status, text := one.admin(t, socket, "POST", "backup/schedule", schedule); status != http.StatusOK {
+		t.Fatalf("a schedule over the unix socket: %d %s", status, text)
+	}
+	agent.ask(t, "PUT", "kv/after", "the schedule")
+	written := time.Now()
+	for _, server := range []*consulRun{one, two} { // one of them does not lead
+		testkit.Until(t, server.c.Name+" tells of a copy", server.m.log, func() bool {
+			var s backup.Status
+			_, text := server.admin(t, "", "GET", "backup/schedule", "")
+			return json.Unmarshal(text, &s) == nil && s.Progress != nil && s.Progress.Covered.After(written)
+		})
+	}
+	one.end(false)
+	two.end(false)
+
+	former := one.c.DataDir
+	one.c.DataDir += "-restored"
+	from, err := restore.Find(t.Context(), restore.Options{From: place, Keys: backupfile.Keys{Code: &code}, Getenv: os.Getenv})
+	check(t, err)
+	own := *one.c
+	r, err := node.Restore(t.Context(), &own, (&member{t: t}).env(), from, nil)
+	check(t, err)
+	if r.BackedUpTo != place {
+		t.Errorf("backed up to %q", r.BackedUpTo)
+	}
+	one.start(t)
+	defer func() { one.end(false) }()
+	defer func() { agent.end(false) }()
+	testkit.Until(t, "the agent goes on", agent.m.log, func() bool {
+		req, err := http.NewRequestWithContext(t.Context(), "GET", agent.c.Consul.HTTP[0]+"/v1/health/service/web?passing", nil)
+		check(t, err)
+		resp, err := http.DefaultClient.Do(req)
+		check(t, err)
+		defer resp.Body.Close()
+		data, err := io.ReadAll(resp.Body)
+		check(t, err)
+		return bytes.Contains(data, []byte(`"Service":"web"`))
+	})
+	if got := agent.ask(t, "GET", "kv/lock", ""); !strings.Contains(got, session.ID) {
+		t.Errorf("the lock is %s", got)
+	}
+	if got := agent.ask(t, "PUT", "session/renew/"+session.ID, ""); !strings.Contains(got, session.ID) {
+		t.Errorf("the session is %s", got)
+	}
+	if got := agent.ask(t, "GET", "kv/after?raw", ""); got != "the schedule" {
+		t.Errorf("the newest pair is %q", got)
+	}
+	if got := agent.ask(t, "PUT", "kv/more", "x"); got != "true" {
+		t.Errorf("a write: %s", got)
+	}
+	// The other server of the former cluster is refused with its data, and taken in without.
+	two.c.DataDir += "-new"
+	two.start(t)
+	defer func() { two.end(false) }()
+	two.m.logs("promoted to a voting member")
+	if got := two.ask(t, "GET", "kv/more?raw&stale", ""); got != "x" {
+		t.Errorf("the new server has %q", got)
+	}
+	testkit.Until(t, "the catalog has the three nodes", one.m.log, func() bool {
+		return strings.Count(one.ask(t, "GET", "health/state/passing", ""), `"serfHealth"`) == 3
+	})
+	if _, err := os.Stat(former); err != nil {
+		t.Error(err)
+	}
+}

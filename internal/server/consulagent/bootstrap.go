@@ -1,0 +1,197 @@
+package consulagent
+
+import (
+	"context"
+	"fmt"
+	"slices"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/consul/agent"
+	"holdfast.dev/holdfast/internal/consul/agentapi"
+	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// This file gets a server without a member into a cluster: it carries out what formation.go decides.
+
+// ErrNoCluster is returned by a server that does not belong to a cluster yet.
+var ErrNoCluster = fault.New(fault.Unavailable, "this server belongs to no cluster yet")
+
+// pastName is the sealed file with a server's past.
+const pastName = "formation"
+
+// past is what a server must not forget about clusters. A value is never changed, only replaced.
+type past struct {
+	Seen   bool      `json:"seen,omitempty"`   // it has had a member, or a server with a member has answered
+	Plan   *plan     `json:"plan,omitempty"`   // the plan that it has proposed or is bound to
+	Silent []contact `json:"silent,omitempty"` // servers that it has seen and that have not answered since
+}
+
+func (a *Agent) loadPast() error {
+	p := new(past)
+	if _, err := a.data.LoadJSON(pastName, p); err != nil {
+		return err
+	}
+	a.past.Store(p)
+	return nil
+}
+
+// remember stores p before any other server can learn of it.
+func (a *Agent) remember(p past) error {
+	if old := a.past.Load(); old.Seen == p.Seen && old.Plan == p.Plan && slices.Equal(old.Silent, p.Silent) {
+		return nil
+	}
+	if err := a.data.StoreJSON(pastName, p); err != nil {
+		return fmt.Errorf("storing what this server knows of clusters: %w", err)
+	}
+	a.past.Store(&p)
+	return nil
+}
+
+// expected returns the other servers that must answer before this one bootstraps: those in gossip
+// that have not left, also failed ones, and those that it remembers and gossip does not know.
+func (a *Agent) expected(p *past) (out []contact) {
+	known := map[string]bool{a.config.Name: true}
+	for _, m := range a.discovery.Load().Agent().Members() {
+		if c, ok := contactOf(m); ok && !known[m.Name] && m.Status != agent.MemberLeft {
+			out = append(out, c)
+		}
+		known[m.Name] = true
+	}
+	remembered := p.Silent
+	if p.Plan != nil {
+		remembered = slices.Concat(remembered, p.Plan.contacts())
+	}
+	for _, c := range remembered {
+		if !known[c.Name] {
+			out, known[c.Name] = append(out, c), true
+		}
+	}
+	return out[:min(len(out), maxServers)]
+}
+
+// surveyAll asks the expected servers, the servers that these expect, and so on.
+func (a *Agent) surveyAll(ctx context.Context, own standing) (others []standing, silent []contact) {
+	asked := []contact{own.contact}
+	for next := own.Sees; len(next) > 0; {
+		others, asked = addAnswers(others, a.survey(ctx, identity{}, next)...), append(asked, next...)
+		next = nil
+		for _, s := range others {
+			for _, c := range s.Sees {
+				if !slices.ContainsFunc(asked, func(x contact) bool { return x.Address == c.Address }) {
+					next = append(next, c)
+				}
+			}
+		}
+		if len(asked) > maxServers*maxServers {
+			asked, next = append(asked, next...), nil // they count as silent
+		}
+	}
+	return others, unanswered(asked, append([]standing{own}, others...))
+}
+
+// findCluster takes the steps towards a cluster that are possible now.
+func (a *Agent) findCluster(ctx context.Context) error {
+	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
+	defer cancel()
+	contacted := a.hasContacted() // before the members of gossip are read
+	own := a.standing(identity{})
+	others, silent := a.surveyAll(ctx, own)
+	if err := ctx.Err(); err != nil {
+		return err
+	}
+	d := decideFormation(own, others, silent)
+	a.leaderSeen.Store(d.move == join)
+	if d.move == create && slices.ContainsFunc(others, standing.belongs) {
+		return a.createPlanned(ctx, own.Plan)
+	}
+	now := past{Seen: true}
+	if !own.Seen && !slices.ContainsFunc(others, standing.belongs) {
+		now = past{Plan: own.Plan, Silent: unanswered(own.Sees, append([]standing{own}, others...))}
+	}
+	if err := a.remember(now); err != nil {
+		return err
+	}
+	switch {
+	case d.move == join:
+		return a.askIn(ctx)
+	case d.why != "":
+		return ErrNoCluster.WithHint("%s", d.why)
+	case d.move == hold, !contacted: // a server of retry_join may have a cluster
+		return nil
+	case d.move == create:
+		return a.createPlanned(ctx, own.Plan)
+	case d.move == propose && len(others) == 0:
+		return a.bootstrapAlone(ctx)
+	case d.move == propose:
+		var err error
+		if d.plan, err = newPlan(append([]standing{own}, others...), a.env.RandomID); err != nil {
+			return err
+		}
+	}
+	return a.remember(past{Plan: d.plan})
+}
+
+// hasContacted reports whether the first attempt to join other agents has ended.
+func (a *Agent) hasContacted() bool {
+	select {
+	case <-a.contacted:
+		return true
+	default:
+		return false
+	}
+}
+
+// bootstrapAlone creates a new cluster of this server.
+func (a *Agent) bootstrapAlone(ctx context.Context) error {
+	p, err := newPlan([]standing{a.standing(identity{})}, a.env.RandomID)
+	if err != nil {
+		return err
+	}
+	return a.createPlanned(ctx, p)
+}
+
+// createPlanned creates this server's member of a plan.
+func (a *Agent) createPlanned(ctx context.Context, p *plan) error {
+	f := &node.NewMember{Cluster: p.Cluster, Level: p.Level, Members: p.members(a.peerURL)}
+	for i, m := range f.Members {
+		if !m.Learner {
+			f.Voters = append(f.Voters, m.ID)
+		}
+		if p.Servers[i].NodeID == a.config.Consul.NodeID {
+			f.Member = m.ID
+		}
+	}
+	if f.Member == 0 { // its node_id has changed: it joins as any other server does
+		return a.remember(past{Seen: true})
+	}
+	if err := a.data.RefuseReserved("let this server join its cluster, or restore a backup"); err != nil {
+		return err
+	}
+	a.log.Info("founding a new cluster", "cluster", node.HexID(f.Cluster), "server", a.config.Name, "voters", len(f.Voters))
+	return a.startMember(ctx, f)
+}
+
+// askIn asks to join the cluster, and starts the member that the answer describes.
+func (a *Agent) askIn(ctx context.Context) error {
+	own := a.contact()
+	answer, err := a.client.Join(ctx, agentapi.JoinRequest{Name: own.Name, NodeID: own.NodeID, Address: own.Address})
+	if err != nil {
+		return fmt.Errorf("joining the cluster: %w", err)
+	}
+	f := &node.NewMember{Cluster: answer.Cluster, Member: answer.Member, Level: answer.Level}
+	for _, m := range answer.Members {
+		f.Members = append(f.Members, state.Member{ID: m.ID, Name: m.Name, PeerURLs: []string{a.peerURL(m.Address)}, Learner: m.Learner})
+	}
+	a.log.Info("the cluster takes this server in", "cluster", node.HexID(f.Cluster), "member", node.HexID(f.Member))
+	return a.startMember(ctx, f)
+}
+
+// peerURL returns the peer URL for the address of a server.
+func (a *Agent) peerURL(address string) string {
+	if a.rpc == nil {
+		return "http://" + address
+	}
+	return "https://" + address
+}

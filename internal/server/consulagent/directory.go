@@ -1,0 +1,133 @@
+package consulagent
+
+import (
+	"context"
+	"errors"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
+	"holdfast.dev/holdfast/internal/consul/agentapi"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/store/core"
+)
+
+// holdTime is how long a server without a cluster holds a request: Consul's rpc_hold_timeout.
+const holdTime = 7 * time.Second
+
+// asked is the part of a directory that needs a cluster.
+type asked interface {
+	Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error)
+	Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (core.Answer, error)
+	RenewSession(ctx context.Context, who policy.Principal, id string) (catalog.Session, error)
+}
+
+// askMember calls a member. A request that has failed because there is no leader gets Consul's
+// error, on which clients retry. A write keeps its own error if a leader may have received it.
+func askMember[T any](a *Agent, n *node.Node, write bool, call func(asked) (T, error)) (T, error) {
+	began := a.env.Now()
+	result, err := call(n.Core())
+	if err != nil && fault.From(err).Kind == fault.Unavailable {
+		if s := n.Raft(); s.Leader == 0 && !(write && s.NoLeaderSince.After(began)) {
+			err = core.ErrNoLeader
+		}
+	}
+	return result, err
+}
+
+// askAny calls this server's member if it votes, and otherwise another server.
+func askAny[T any](ctx context.Context, a *Agent, write bool, call func(asked) (T, error)) (result T, err error) {
+	server := a.config.Consul.Server
+	for waited := time.Duration(0); ; waited += leaderPeriod {
+		if n := a.voter(); n != nil {
+			return askMember(a, n, write, call)
+		}
+		if !server || a.member.Load() != nil || a.leaderSeen.Load() {
+			break
+		}
+		if waited >= holdTime {
+			return result, core.ErrNoLeader
+		}
+		if !wait.For(ctx, leaderPeriod) {
+			return result, context.Cause(ctx)
+		}
+	}
+	result, err = call(a.client)
+	if errors.Is(err, agentapi.ErrNotMember) || server && errors.Is(err, agentapi.ErrNoServers) {
+		err = core.ErrNoLeader
+	}
+	return result, err
+}
+
+// askOwn calls this server's member, unless it is still a learner.
+func askOwn[T any](a *Agent, write bool, call func(asked) (T, error)) (result T, err error) {
+	if n := a.voter(); n != nil {
+		return askMember(a, n, write, call)
+	}
+	return result, agentapi.ErrNotMember
+}
+
+// agentDirectory is the directory of a Consul agent. It uses the own member if there is one that can answer, and otherwise other servers.
+type agentDirectory struct{ a *Agent }
+
+// Discover implements discovery.Directory.
+func (s agentDirectory) Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error) {
+	return askAny(ctx, s.a, true, func(d asked) (catalog.Outcome, error) { return d.Discover(ctx, who, ops) })
+}
+
+// Lookup implements discovery.Directory.
+func (s agentDirectory) Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (core.Answer, error) {
+	return askAny(ctx, s.a, false, func(d asked) (core.Answer, error) { return d.Lookup(ctx, who, r) })
+}
+
+// RenewSession implements discovery.Directory.
+func (s agentDirectory) RenewSession(ctx context.Context, who policy.Principal, id string) (catalog.Session, error) {
+	return askAny(ctx, s.a, false, func(d asked) (catalog.Session, error) { return d.RenewSession(ctx, who, id) })
+}
+
+// Servers implements discovery.Directory. It never waits for a cluster: without one the list is empty.
+func (s agentDirectory) Servers(ctx context.Context, who policy.Principal) ([]core.Server, error) {
+	if !s.a.config.Consul.Server {
+		return s.a.client.ServersNow(ctx)
+	}
+	servers, err := serverDirectory(s).Servers(ctx, who)
+	if errors.Is(err, agentapi.ErrNotMember) || errors.Is(err, core.ErrNoLeader) {
+		return nil, nil
+	}
+	return servers, err
+}
+
+// serverDirectory is the directory for queries of other agents. It uses only the own member, so that queries are never forwarded in a loop.
+type serverDirectory struct{ a *Agent }
+
+// Discover implements agentapi.Directory.
+func (o serverDirectory) Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error) {
+	return askOwn(o.a, true, func(d asked) (catalog.Outcome, error) { return d.Discover(ctx, who, ops) })
+}
+
+// Lookup implements agentapi.Directory.
+func (o serverDirectory) Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (core.Answer, error) {
+	return askOwn(o.a, false, func(d asked) (core.Answer, error) { return d.Lookup(ctx, who, r) })
+}
+
+// RenewSession implements agentapi.Directory.
+func (o serverDirectory) RenewSession(ctx context.Context, who policy.Principal, id string) (catalog.Session, error) {
+	return askOwn(o.a, false, func(d asked) (catalog.Session, error) { return d.RenewSession(ctx, who, id) })
+}
+
+// Servers implements agentapi.Directory. It also answers on a learner, because other servers use it to find out whether this one belongs to a
+// cluster. ErrNotMember lets a leader replace the member at this address, and lets a server of an earlier release bootstrap. So a server that
+// has seen a cluster returns it only while it asks a leader for admission.
+func (o serverDirectory) Servers(ctx context.Context, who policy.Principal) ([]core.Server, error) {
+	if n := o.a.member.Load(); n != nil {
+		return n.Core().Servers(ctx, who)
+	}
+	if p := o.a.past.Load(); p != nil && p.Seen && !o.a.leaderSeen.Load() {
+		return nil, core.ErrNoLeader
+	}
+	return nil, agentapi.ErrNotMember
+}
+
+func isLeader(s core.Server) bool { return s.Leader }

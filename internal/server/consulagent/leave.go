@@ -1,0 +1,47 @@
+package consulagent
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/autopilot"
+	"holdfast.dev/holdfast/internal/base/wait"
+	"holdfast.dev/holdfast/internal/store/replica"
+)
+
+// resignTime is how long a leaving server tries to give up its vote. Gossip and closing need the
+// rest of the time that a stop may take.
+const resignTime = 4 * time.Second
+
+// resign has the cluster remove this server's member before the agent leaves gossip. Afterwards the
+// other server of a pair would have no quorum to do it. The last voter keeps its member and its data.
+func (a *Agent) resign(ctx context.Context) {
+	a.leaving.Store(true)
+	n := a.member.Load()
+	if n == nil {
+		return
+	}
+	ctx, cancel := context.WithTimeout(ctx, resignTime)
+	defer cancel()
+	var err error
+	for again := true; again; again = wait.For(ctx, leaderPeriod) {
+		select {
+		case <-n.Done():
+			return
+		default:
+		}
+		if !slices.ContainsFunc(n.Raft().Peers, func(p replica.PeerStatus) bool { return !p.Learner }) {
+			a.log.Info("this server is the last voter: it keeps the cluster's data, and leads again at its next start")
+			return
+		}
+		if err = a.removeServer(ctx, a.system, n, n.MemberID()); errors.Is(err, autopilot.ErrOldLeader) {
+			_, err = n.Core().MemberRemove(ctx, a.system, n.MemberID())
+		}
+		if err == nil {
+			return
+		}
+	}
+	a.log.Warn("this server leaves without giving up its vote", "error", errors.Join(err, context.Cause(ctx)), "hint", "the leader removes it if the other servers keep a quorum; otherwise start it again")
+}

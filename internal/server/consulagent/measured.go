@@ -1,0 +1,138 @@
+package consulagent
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"holdfast.dev/holdfast/internal/consul/telemetry"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/discovery"
+	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/store/core"
+)
+
+// client counts the calls of an agent that asks servers.
+type client struct {
+	discovery.Directory
+	metrics *telemetry.Metrics
+}
+
+func (d client) asked(err error) {
+	d.metrics.Count(1, "client.rpc")
+	if err != nil && !errors.Is(err, context.Canceled) { // whoever asked has gone
+		d.metrics.Count(1, "client.rpc.failed")
+	}
+}
+
+// Discover implements discovery.Directory.
+func (d client) Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error) {
+	out, err := d.Directory.Discover(ctx, who, ops)
+	d.asked(err)
+	return out, err
+}
+
+// Lookup implements discovery.Directory.
+func (d client) Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (core.Answer, error) {
+	found, err := d.Directory.Lookup(ctx, who, r)
+	d.asked(err)
+	return found, err
+}
+
+// RenewSession implements discovery.Directory.
+func (d client) RenewSession(ctx context.Context, who policy.Principal, id string) (catalog.Session, error) {
+	s, err := d.Directory.RenewSession(ctx, who, id)
+	d.asked(err)
+	return s, err
+}
+
+// Servers implements discovery.Directory.
+func (d client) Servers(ctx context.Context, who policy.Principal) ([]core.Server, error) {
+	servers, err := d.Directory.Servers(ctx, who)
+	d.asked(err)
+	return servers, err
+}
+
+// server measures what a server does for its own clients and for other agents.
+type server struct {
+	discovery.Directory
+	metrics  *telemetry.Metrics
+	blocking *atomic.Int64 // blocking queries that wait now
+	remote   bool          // it is asked by other agents
+}
+
+func (d server) answered(err error) {
+	if !d.remote {
+		return
+	}
+	d.metrics.Count(1, "rpc.request")
+	if err != nil {
+		d.metrics.Count(1, "rpc.request_error")
+	}
+}
+
+// Discover implements discovery.Directory.
+func (d server) Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error) {
+	began := time.Now()
+	out, err := d.Directory.Discover(ctx, who, ops)
+	if name := timerOf(ops); name != "" && err == nil {
+		d.metrics.Since(began, name)
+	}
+	d.answered(err)
+	return out, err
+}
+
+// timerOf returns Consul's timer for a batch of operations, or nothing if Consul has none. A registration is several operations, of which the last
+// says what it is about.
+func timerOf(ops []catalog.Op) string {
+	if len(ops) == 0 {
+		return ""
+	}
+	switch verb := ops[len(ops)-1].Verb; {
+	case !slices.ContainsFunc(ops, func(o catalog.Op) bool { return o.Verb.Writes() }):
+		return "txn.read"
+	case verb == catalog.NodeSet, verb == catalog.ServiceSet, verb == catalog.CheckSet:
+		return "catalog.register"
+	case verb == catalog.NodeDelete, verb == catalog.ServiceDelete, verb == catalog.CheckDelete:
+		return "catalog.deregister"
+	case len(ops) > 1:
+		return "txn.apply"
+	case verb == catalog.SessionCreate, verb == catalog.SessionDestroy:
+		return "session.apply"
+	case verb <= catalog.KVDeleteTree:
+		return "kvs.apply"
+	}
+	return ""
+}
+
+// Lookup implements discovery.Directory.
+func (d server) Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (core.Answer, error) {
+	d.metrics.Count(1, "rpc.query")
+	if r.MinIndex > 0 && r.Wait > 0 {
+		d.metrics.Gauge(float64(d.blocking.Add(1)), "rpc.queries_blocking")
+		defer func() { d.metrics.Gauge(float64(d.blocking.Add(-1)), "rpc.queries_blocking") }()
+	}
+	found, err := d.Directory.Lookup(ctx, who, r)
+	d.answered(err)
+	return found, err
+}
+
+// RenewSession implements discovery.Directory.
+func (d server) RenewSession(ctx context.Context, who policy.Principal, id string) (catalog.Session, error) {
+	began := time.Now()
+	s, err := d.Directory.RenewSession(ctx, who, id)
+	if err == nil {
+		d.metrics.Since(began, "session.renew")
+	}
+	d.answered(err)
+	return s, err
+}
+
+// Servers implements discovery.Directory.
+func (d server) Servers(ctx context.Context, who policy.Principal) ([]core.Server, error) {
+	servers, err := d.Directory.Servers(ctx, who)
+	d.answered(err)
+	return servers, err
+}

@@ -1,0 +1,201 @@
+package consulagent
+
+import (
+	"context"
+	"math"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/collectors"
+
+	"holdfast.dev/holdfast/internal/consul/agent"
+	"holdfast.dev/holdfast/internal/consul/dnsapi"
+	"holdfast.dev/holdfast/internal/consul/telemetry"
+	"holdfast.dev/holdfast/internal/server/discovery"
+	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/replica"
+)
+
+// This file reports what the agent is, regularly. What it does is counted where it happens: measured.go.
+
+// How often values are reported. It is shorter than an interval of the JSON form, so that each interval has them.
+const (
+	measurePeriod = 5 * time.Second
+	countPeriod   = 2 // reports for each count of the catalog
+)
+
+// openMetrics creates the metrics. Those of the process and of Holdfast are served beside Consul's.
+func (a *Agent) openMetrics(context.Context) error {
+	own := prometheus.NewRegistry()
+	for _, c := range []prometheus.Collector{collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), needs{a}} {
+		if err := own.Register(c); err != nil {
+			return err
+		}
+	}
+	var err error
+	a.metrics, err = telemetry.New(a.config.Consul.Telemetry, a.env.Now, func() []prometheus.Gatherer {
+		if n := a.member.Load(); n != nil {
+			return []prometheus.Gatherer{own, n.Metrics()}
+		}
+		return []prometheus.Gatherer{own}
+	})
+	return err
+}
+
+// needNoServers is the reason of holdfast_needs that an agent has. Alert rules match on it.
+const needNoServers = "no-servers"
+
+// needs tells whether somebody has to look after an agent without a member of its own. A member tells it of the whole cluster.
+type needs struct{ a *Agent }
+
+// Describe implements prometheus.Collector. It sends nothing, because there is no metric while the agent has a member.
+func (needs) Describe(chan<- *prometheus.Desc) {}
+
+// Collect implements prometheus.Collector.
+func (n needs) Collect(out chan<- prometheus.Metric) {
+	if n.a.member.Load() != nil {
+		return
+	}
+	v := 0.0
+	if n.a.cutOff.Load() {
+		v = 1
+	}
+	help := "What a person is needed for, by reason, as `holdfast status` says it of the whole cluster."
+	out <- prometheus.MustNewConstMetric(prometheus.NewDesc("holdfast_needs", help, []string{"reason"}, nil), prometheus.GaugeValue, v, needNoServers)
+}
+
+// measured returns the directory of this agent, whose use is counted.
+func (a *Agent) measured() discovery.Directory {
+	if !a.config.Consul.Server {
+		return client{agentDirectory{a}, a.metrics}
+	}
+	return server{agentDirectory{a}, a.metrics, &a.blocking, false}
+}
+
+// measureDNS has answers of DNS counted.
+func (a *Agent) measureDNS(o dnsapi.Options) dnsapi.Options {
+	o.Answered = func(reverse bool, began time.Time) {
+		name := "dns.domain_query"
+		if reverse {
+			name = "dns.ptr_query"
+		}
+		a.metrics.Since(began, name, "node", a.config.Name)
+	}
+	return o
+}
+
+// keepMeasuring reports values until the agent ends.
+func (a *Agent) keepMeasuring() {
+	counters := []string{"client.rpc", "client.rpc.failed"}
+	if a.config.Consul.Server {
+		counters = []string{"rpc.request", "rpc.request_error", "rpc.query", "raft.apply", "raft.state.leader"}
+	}
+	for _, name := range counters {
+		a.metrics.Count(0, name)
+	}
+	look := time.NewTicker(measurePeriod)
+	defer look.Stop()
+	var before replica.Status
+	for i := 0; ; i++ {
+		a.metrics.Runtime()
+		if a.member.Load() == nil {
+			a.findServers()
+		}
+		if n := a.voter(); n == nil {
+			before = replica.Status{} // the next member counts from zero
+		} else {
+			before = a.measureMember(n.Raft(), before)
+			if i%countPeriod == 0 {
+				a.countCatalog(n.Core())
+			}
+		}
+		select {
+		case <-a.ctx.Done():
+			return
+		case <-look.C:
+		}
+	}
+}
+
+// findServers asks for the servers, to find out whether one answers.
+func (a *Agent) findServers() {
+	ctx, cancel := context.WithTimeout(a.ctx, measurePeriod)
+	defer cancel()
+	_, err := a.client.Servers(ctx, a.system)
+	if a.ctx.Err() == nil {
+		a.cutOff.Store(err != nil)
+	}
+}
+
+// measureMember reports the log and the cluster as this server sees them, and what was counted since the last report.
+func (a *Agent) measureMember(s, before replica.Status) replica.Status {
+	leads := 0.0
+	healthy, tolerance := math.NaN(), math.NaN() // only the leader knows
+	if s.Self {
+		leads = 1
+		healthy, tolerance = a.measureHealth()
+		if before.Term != 0 {
+			a.metrics.Count(int(appended(s)-appended(before)), "raft.apply")
+		}
+		if !before.Self || before.Term != s.Term {
+			a.metrics.Count(1, "raft.state.leader")
+		}
+	}
+	a.metrics.Gauge(leads, "server.isLeader")
+	a.metrics.Gauge(healthy, "autopilot.healthy")
+	a.metrics.Gauge(tolerance, "autopilot.failure_tolerance")
+	a.metrics.Gauge(float64(s.Applied), "raft.applied_index")
+	a.metrics.Gauge(float64(s.Last), "raft.last_index")
+	a.metrics.Gauge(float64(a.blocking.Load()), "rpc.queries_blocking")
+	servers, clients := 0, 0
+	for _, m := range a.discovery.Load().Agent().Members() {
+		switch {
+		case m.Status != agent.MemberAlive:
+		case m.Tags["role"] == "consul":
+			servers++
+		default:
+			clients++
+		}
+	}
+	dc := a.config.Consul.Datacenter
+	a.metrics.Gauge(float64(servers), "members.servers", "datacenter", dc)
+	a.metrics.Gauge(float64(clients), "members.clients", "datacenter", dc)
+	return s
+}
+
+// appended counts the proposals that a leader has appended: its own and those of other members.
+func appended(s replica.Status) uint64 { return s.Counters.Proposals + s.Counters.ForwardedIn }
+
+// measureHealth returns what Autopilot says on the leader: 1 if all servers are healthy, and how many voters can fail.
+func (a *Agent) measureHealth() (healthy, tolerance float64) {
+	own, err := a.ownCore()
+	if err != nil {
+		return math.NaN(), math.NaN()
+	}
+	c, err := own.Autopilot(a.ctx, a.system, true)
+	if err != nil {
+		return math.NaN(), math.NaN()
+	}
+	if c.Healthy() {
+		healthy = 1
+	}
+	return healthy, float64(c.FailureTolerance())
+}
+
+// countCatalog reports the size of the catalog and of the key-value store.
+func (a *Agent) countCatalog(c *core.Core) {
+	dc := a.config.Consul.Datacenter
+	look := func(k catalog.Kind) (core.Answer, bool) {
+		found, err := c.Lookup(a.ctx, a.system, core.LookupRequest{Query: catalog.Query{Kind: k}, Serializable: true})
+		return found, err == nil
+	}
+	if nodes, ok := look(catalog.QueryNodes); ok {
+		a.metrics.Gauge(float64(len(nodes.Nodes)), "state.nodes", "datacenter", dc)
+	}
+	if services, ok := look(catalog.QueryServiceNames); ok {
+		a.metrics.Gauge(float64(len(services.Names)), "state.services", "datacenter", dc)
+		a.metrics.Gauge(float64(len(services.Services)), "state.service_instances", "datacenter", dc)
+	}
+	a.metrics.Gauge(float64(c.Pairs()), "state.kv_entries", "datacenter", dc)
+}

@@ -1,0 +1,186 @@
+package consulagent
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"net/netip"
+	"os"
+	"slices"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/base/wait"
+	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// This file recovers a cluster that has lost its majority, with raft/peers.json or
+// -force-new-cluster. It asks the other servers; node forces the member.
+
+// recovery is what an operator has asked for at this start.
+type recovery struct {
+	listed  []listedServer // of raft/peers.json; nil: only the flag asks
+	refused bool           // a quorum has answered
+}
+
+var (
+	errPeersFile    = fault.New(fault.Invalid, "raft/peers.json cannot be used, and nothing was changed")
+	errOthersAnswer = fault.New(fault.Conflict, "-force-new-cluster is refused: another member of the cluster answers")
+)
+
+func (a *Agent) peersPath() string { return a.data.Path(raftName, peersName) }
+
+// openRecovery reads raft/peers.json, and sets a.recovery if the start of the member has to wait
+// for the answers of other servers.
+func (a *Agent) openRecovery() error {
+	data, err := userfile.ReadText(a.peersPath(), userfile.MaxSecret)
+	var listed []listedServer
+	if err == nil {
+		if listed, err = parsePeers(data); err == nil {
+			err = checkListed(listed, a.contact())
+		}
+		if err != nil {
+			err = fmt.Errorf("%s: %w", a.peersPath(), err)
+		}
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fault.Advise(fmt.Errorf("%w: %w", errPeersFile, err), errPeersFile.WithHint("correct or remove the file; %s beside it describes the format", peersInfoName))
+	}
+	switch {
+	case listed != nil && a.data.Fresh():
+		a.log.Warn("raft/peers.json is ignored: this server has no data to recover", "hint", "it joins the recovered cluster as a new server; if it should have data, check data_dir")
+		if listed[0].ID != "" { // only a recovery lists node IDs; old installers write addresses before the first start
+			if err := a.remember(past{Seen: true}); err != nil {
+				return err
+			}
+		}
+		return a.retirePeersFile("ignored")
+	case a.data.Fresh(), listed == nil && !a.config.Bootstrap.ForceNewCluster:
+		return nil
+	}
+	own := a.contact()
+	for _, l := range listed {
+		if l.NonVoter {
+			a.log.Warn("non_voter in raft/peers.json has no effect: every server gets a vote once it is stable", "server", l.String())
+		}
+		if l.is(own) && l.Address != own.Address {
+			a.log.Warn("raft/peers.json has another address for this server, which uses the one of its configuration", "listed", l.Address, "address", own.Address)
+		}
+	}
+	a.recovery = &recovery{listed: listed}
+	// Until the member is open, other servers must not take this one for a survivor without data.
+	a.opening.Store(true)
+	return nil
+}
+
+// startRecovered starts the existing member after the recovery is decided. The file is renamed last:
+// if a crash comes before, the next start finds nothing left to force.
+func (a *Agent) startRecovered() error {
+	err := a.startMember(a.ctx, nil)
+	if err != nil {
+		return err
+	}
+	a.recovering.Store(nil)
+	a.opening.Store(false)
+	switch {
+	case a.recovery.listed == nil:
+		return nil
+	case a.recovery.refused:
+		return a.retirePeersFile("refused")
+	}
+	return a.retirePeersFile("applied")
+}
+
+// retirePeersFile renames raft/peers.json durably, so that it is read only once.
+func (a *Agent) retirePeersFile(outcome string) error {
+	to := a.peersPath() + "." + outcome
+	err := os.Rename(a.peersPath(), to)
+	if err == nil {
+		err = a.data.Sync(raftName)
+	}
+	if err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return fault.Advise(fmt.Errorf("raft/peers.json was %s, but cannot be renamed: %w", outcome, err),
+			fault.New(fault.Denied, "raft/peers.json cannot be renamed").WithHint("remove %s, and start the server again", a.peersPath()))
+	}
+	a.log.Info("renamed raft/peers.json, which is read only once", "to", to)
+	return nil
+}
+
+// recover implements node.Borrowed.Recover.
+func (a *Agent) recover(ctx context.Context, m node.Survivor) (alone bool, err error) {
+	if a.recovery.listed == nil && !m.Flag {
+		return false, nil
+	}
+	own := standing{contact: a.contact(), Level: state.MaxLevel, identity: identity{m.Cluster, m.Member}, Epoch: m.Last.Epoch}
+	if slices.ContainsFunc(m.Members, func(x state.Member) bool { return x.ID == m.Member }) {
+		own.Term, own.Index = m.Last.Term, m.Last.Index
+	}
+	own.Recovering = []string{own.NodeID}
+	if a.recovery.listed != nil {
+		own.Recovering = keysOf(a.recovery.listed)
+	}
+	a.recovering.Store(&own)
+	a.opening.Store(false)
+	select {
+	case <-a.contacted:
+	case <-ctx.Done():
+		return false, context.Cause(ctx)
+	}
+	if a.recovery.listed == nil {
+		return true, a.refuseWhileOthersAnswer(ctx, own, m.Members)
+	}
+	listed := slices.DeleteFunc(slices.Clone(a.recovery.listed), func(l listedServer) bool { return l.is(own.contact) })
+	for said := ""; ; {
+		others := a.surveySurvivors(ctx, own, m.Members)
+		if ctx.Err() != nil { // no server was asked
+			return false, context.Cause(ctx)
+		}
+		switch v, why := decideRecovery(own, m.Members, listed, others); v {
+		case goOnAlone:
+			a.log.Warn("recovering the cluster with raft/peers.json", "reason", why)
+			return true, nil
+		case follow:
+			a.log.Info("raft/peers.json has done its work", "reason", why)
+			return false, node.ErrRemoved
+		case refuse:
+			a.log.Error("raft/peers.json is refused while a quorum answers: this server starts as usual", "reason", why, "hint",
+				"remove a lost server with `holdfast consul operator raft remove-peer`. To recover anyway, stop all servers first, and then write the file on each survivor")
+			a.recovery.refused = true
+			return false, nil
+		case undecided:
+			if why != said {
+				said = why
+				a.log.Warn("the recovery with raft/peers.json waits", "reason", why)
+			}
+		}
+		wait.For(ctx, 500*time.Millisecond)
+	}
+}
+
+// refuseWhileOthersAnswer is the rule of -force-new-cluster, as in the other modes.
+func (a *Agent) refuseWhileOthersAnswer(ctx context.Context, own standing, members []state.Member) error {
+	for _, s := range a.surveySurvivors(ctx, own, members) {
+		if memberOf(own.Cluster, members, s) != 0 {
+			return errOthersAnswer.WithHint("it is %s. While a majority of the servers is left, or another server was forced already, start this one without the flag. "+
+				"If the majority is lost for good, stop every other server first, or list the survivors in raft/peers.json", s.contact)
+		}
+	}
+	return context.Cause(ctx)
+}
+
+// surveySurvivors asks wherever a server may be: in gossip, in the list of members and in the file.
+func (a *Agent) surveySurvivors(ctx context.Context, own standing, members []state.Member) []standing {
+	servers := a.serversSeen()
+	for _, m := range members {
+		if at, err := netip.ParseAddrPort(hostOf(m.PeerURLs)); err == nil { // a member that is moving has no address
+			servers = append(servers, contact{Name: m.Name, Address: at.String()})
+		}
+	}
+	for _, l := range a.recovery.listed {
+		servers = append(servers, contact{NodeID: l.ID, Address: l.Address})
+	}
+	return a.survey(ctx, own.identity, append(servers, a.claims.list(a.env.Now())...))
+}

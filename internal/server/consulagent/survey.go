@@ -1,0 +1,247 @@
+package consulagent
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"net/netip"
+	"slices"
+	"strconv"
+	"sync"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/consul/agent"
+	"holdfast.dev/holdfast/internal/consul/agentapi"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// This file asks servers where they stand. Gossip only supplies addresses. Every decision rests on
+// answers over the RPC, which verifies the certificate of the answering server. The call changes
+// nothing on that server. Its format is in docs/formats/agent-rpc.md.
+
+// maxServers bounds the lists in an answer, and the servers that one survey asks.
+const maxServers = 64
+
+// contact is a server as gossip or another server describes it.
+type contact struct {
+	Name    string `json:"name"`
+	NodeID  string `json:"nodeID"`
+	Address string `json:"address"`          // of its RPC
+	Expect  int    `json:"expect,omitempty"` // bootstrap_expect; 1 for bootstrap
+}
+
+func (c contact) String() string { return fmt.Sprintf("%q (%s)", c.Name, c.Address) }
+
+// identity names a member of a cluster. It is the question of a survey; zero: the server has none.
+type identity struct {
+	Cluster uint64 `json:"cluster,string,omitempty"`
+	Member  uint64 `json:"member,string,omitempty"`
+}
+
+// standing is what a server says about itself. New versions only add fields.
+type standing struct {
+	contact
+	Level uint32 `json:"level"` // the highest feature level that it knows
+
+	// While it has no member.
+	Seen bool      `json:"seen,omitempty"` // it has seen a cluster, and never bootstraps one
+	Plan *plan     `json:"plan,omitempty"` // the only cluster that it agrees to bootstrap
+	Sees []contact `json:"sees,omitempty"` // the servers whose answers it waits for
+
+	// While it has one.
+	identity
+	Epoch      uint64   `json:"epoch,omitempty"`
+	Term       uint64   `json:"term,string,omitempty"`  // of its last entry
+	Index      uint64   `json:"index,string,omitempty"` // of its last entry; 0: it has no data
+	Leader     bool     `json:"leader,omitempty"`       // it knows a leader
+	Dismissed  bool     `json:"dismissed,omitempty"`    // the member of the question was removed from this cluster
+	Recovering []string `json:"recovering,omitempty"`   // its member is stopped until these servers have answered
+
+	at      string // the address at which it has answered
+	earlier bool   // it runs a release without this call: only its contact, Leader and joined are known
+	joined  bool   // that release says that it belongs to a cluster
+}
+
+func (s standing) belongs() bool { return s.Cluster != 0 || s.joined }
+
+var errBadStanding = errors.New("not the answer of a server")
+
+func decodeStanding(data []byte) (s standing, err error) {
+	if err := json.Unmarshal(data, &s); err != nil {
+		return standing{}, fmt.Errorf("%w: %w", errBadStanding, err)
+	}
+	all := append([]contact{s.contact}, s.Sees...)
+	if s.Plan != nil {
+		all = append(all, s.Plan.contacts()...)
+	}
+	invalid := func(c contact) bool {
+		_, err := netip.ParseAddrPort(c.Address)
+		return err != nil || c.Name == "" || c.Expect < 0
+	}
+	if s.NodeID == "" || s.Level < state.FirstLevel || len(all) > 2*maxServers+1 || slices.ContainsFunc(all, invalid) {
+		return standing{}, errBadStanding
+	}
+	return s, nil
+}
+
+func decodeIdentity(data []byte) (id identity, err error) {
+	if json.Unmarshal(data, &id) != nil {
+		return identity{}, agentapi.ErrMalformed
+	}
+	return id, nil
+}
+
+// serveStanding answers the survey of another server.
+func (a *Agent) serveStanding(who policy.Principal, question []byte) ([]byte, error) {
+	if !who.OpenWhenAuthOff() {
+		return nil, fault.New(fault.Denied, "only servers may ask this")
+	}
+	if a.opening.Load() {
+		return nil, fault.New(fault.Unavailable, "this server is starting")
+	}
+	asker, err := decodeIdentity(question)
+	if err != nil {
+		return nil, err
+	}
+	return json.Marshal(a.standing(asker))
+}
+
+// standing describes this server. It reads the member last: a plan or a recovery is cleared only
+// after its member has started, so no answer lacks both.
+func (a *Agent) standing(asker identity) standing {
+	if s := a.recovering.Load(); s != nil {
+		return *s
+	}
+	past := a.past.Load()
+	s := standing{contact: a.contact(), Level: state.MaxLevel}
+	n := a.member.Load()
+	if n == nil {
+		s.Seen, s.Plan, s.Sees = past.Seen, past.Plan, a.expected(past)
+		return s
+	}
+	last := n.Last()
+	s.identity, s.Epoch, s.Term, s.Index = identity{n.ClusterID(), n.MemberID()}, last.Epoch, last.Term, last.Index
+	s.Leader, s.Dismissed = n.Raft().Leader != 0, asker.Cluster == s.Cluster && n.Removed(asker.Member)
+	return s
+}
+
+// contact describes this server.
+func (a *Agent) contact() contact {
+	c := a.config.Consul
+	own := contact{Name: a.config.Name, NodeID: c.NodeID, Address: net.JoinHostPort(c.Host, strconv.Itoa(c.RPCPort)), Expect: c.Expect}
+	if c.Bootstrap {
+		own.Expect = 1
+	}
+	return own
+}
+
+// contactOf returns the contact of a gossip member; ok is false if the member is not a server.
+func contactOf(m agent.Member) (c contact, ok bool) {
+	port, err := strconv.ParseUint(m.Tags["port"], 10, 16)
+	if err != nil || m.Tags["role"] != "consul" {
+		return c, false
+	}
+	expect, _ := strconv.Atoi(m.Tags["expect"]) // without the tag: none
+	return contact{Name: m.Name, NodeID: m.Tags["id"], Address: net.JoinHostPort(m.Addr, strconv.FormatUint(port, 10)), Expect: max(expect, 0)}, true
+}
+
+// claims holds the newest addresses that servers have claimed in gossip. Gossip itself keeps the
+// previous address of a name for half a minute after that address has failed.
+type claims struct {
+	mu     sync.Mutex // a leaf
+	recent []claim    // oldest first
+}
+
+type claim struct {
+	contact
+	at time.Time
+}
+
+// claimLife is how long a claim counts. By then gossip has accepted a true one.
+const claimLife = 5 * time.Minute
+
+func (c *claims) note(m agent.Member, now time.Time) {
+	claimed, ok := contactOf(m)
+	if !ok || m.Status == agent.MemberLeft {
+		return
+	}
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	c.recent = append(slices.DeleteFunc(c.recent, func(x claim) bool { return x.Address == claimed.Address }), claim{claimed, now})
+	c.recent = c.recent[max(len(c.recent)-maxServers/4, 0):]
+}
+
+func (c *claims) list(now time.Time) (out []contact) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, x := range c.recent {
+		if now.Sub(x.at) < claimLife {
+			out = append(out, x.contact)
+		}
+	}
+	return out
+}
+
+// survey asks servers at the same time and returns one answer for each other server that answers.
+// It asks every address once, and never this server's own.
+func (a *Agent) survey(ctx context.Context, own identity, servers []contact) []standing {
+	asked := map[string]bool{a.contact().Address: true}
+	answers := make([]*standing, len(servers))
+	var asking sync.WaitGroup
+	for i, c := range servers {
+		if asked[c.Address] || len(asked) > maxServers {
+			continue
+		}
+		asked[c.Address] = true
+		asking.Go(func() {
+			s, err := a.askStanding(ctx, own, c)
+			if err != nil {
+				a.log.Debug("a server does not answer", "server", c.Name, "address", c.Address, "error", err, "hint", fault.From(err).Hint)
+				return
+			}
+			s.at = c.Address
+			answers[i] = &s
+		})
+	}
+	asking.Wait()
+	var out []standing
+	for _, s := range answers {
+		if s != nil && s.NodeID != a.config.Consul.NodeID {
+			out = addAnswers(out, *s)
+		}
+	}
+	return out
+}
+
+// addAnswers appends the answers of servers that have not answered at another address.
+func addAnswers(list []standing, more ...standing) []standing {
+	for _, s := range more {
+		if s.NodeID == "" || !slices.ContainsFunc(list, func(x standing) bool { return x.NodeID == s.NodeID }) {
+			list = append(list, s)
+		}
+	}
+	return list
+}
+
+func (a *Agent) askStanding(ctx context.Context, own identity, c contact) (standing, error) {
+	question, err := json.Marshal(own)
+	if err != nil {
+		return standing{}, err
+	}
+	answer, known, err := a.client.Standing(ctx, c.Address, question)
+	if err != nil {
+		return standing{}, err
+	}
+	if known {
+		return decodeStanding(answer)
+	}
+	servers, err := a.client.ServersAt(ctx, c.Address)
+	if err != nil && !errors.Is(err, agentapi.ErrNotMember) {
+		return standing{}, err
+	}
+	return standing{contact: c, Level: state.StaticLevel, Leader: slices.ContainsFunc(servers, isLeader), earlier: true, joined: err == nil}, nil
+}

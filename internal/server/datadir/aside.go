@@ -1,0 +1,213 @@
+package datadir
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+)
+
+const (
+	asidePrefix = "replaced-"
+	// movingName is the subdirectory into which a member's files move. Once it exists, the move is
+	// finished even after a crash: by the next Open or SetAside.
+	movingName = asidePrefix + "partly"
+	// reservedName is a file that keeps a directory without a member from becoming a new cluster.
+	reservedName = "RESERVED"
+)
+
+var errReserved = fault.New(fault.Conflict, "this data directory is reserved for existing data, so no empty cluster is created in it")
+
+// IsSetAside reports whether dir has a name that SetAside gives.
+func IsSetAside(dir string) bool {
+	name := filepath.Base(dir)
+	return strings.HasPrefix(name, asidePrefix) || strings.Contains(name, "."+asidePrefix)
+}
+
+// SetAside moves the member or standby in dir to DIR.replaced-TIME and returns that path. If dir
+// is a mount point, its parent is not writable, or it also contains other files such as the sealing
+// key, the data moves to DIR/replaced-TIME instead. Nothing is deleted. Both directories have the
+// keyring afterwards, so the same keys and recovery codes open them. dir is reserved afterwards:
+// see Dir.Reserve.
+func SetAside(dir string, now time.Time) (aside string, err error) {
+	if dir, err = filepath.Abs(dir); err != nil {
+		return "", err
+	}
+	lock, err := vfs.Default.Lock(filepath.Join(dir, lockName))
+	if errors.Is(err, fs.ErrPermission) || errors.Is(err, fs.ErrNotExist) {
+		return "", adviseAccess(fmt.Errorf("data directory: %w", err), dir)
+	}
+	if err != nil {
+		return "", ErrLocked.WithHint("a running member, a standby or `holdfast debug` has %s open: stop it first (%v)", dir, err)
+	}
+	defer func() { err = errors.Join(err, lock.Close()) }()
+	return moveAside(resolved(dir), now)
+}
+
+// SetAside is like the function SetAside, for a directory that is open. Its log and state must be
+// closed. The directory is fresh afterwards.
+func (d *Dir) SetAside(now time.Time) (aside string, err error) {
+	if aside, err = moveAside(resolved(d.dir), now); err != nil {
+		return aside, err
+	}
+	d.fresh = true
+	return aside, errors.Join(os.Mkdir(d.Path(SealedFiles), 0o700), d.sync())
+}
+
+// moveAside starts or continues the move. The caller holds the lock.
+func moveAside(dir string, now time.Time) (string, error) {
+	moving := filepath.Join(dir, movingName)
+	if err := reserve(vfs.Default, dir); err != nil {
+		return "", adviseAccess(err, dir)
+	}
+	if err := os.MkdirAll(moving, 0o700); err != nil {
+		return "", adviseAccess(err, dir)
+	}
+	names, err := vfs.Default.List(dir)
+	if err = errors.Join(err, syncDir(dir)); err != nil {
+		return "", err
+	}
+	var moved []string
+	shared := false // with files that are not Holdfast's
+	for _, name := range slices.Sorted(slices.Values(names)) {
+		switch {
+		case slices.Contains([]string{lockName, keyringName, SocketName, reservedName, movingName}, name):
+		case name == SealedFiles && keepsSealed(dir):
+			if err := forgetMember(dir); err != nil {
+				return "", err
+			}
+		case !ownName(name) || name == "lost+found":
+			shared = true
+		default:
+			if err := os.Rename(filepath.Join(dir, name), filepath.Join(moving, name)); err != nil {
+				return "", errors.Join(errUnmovable(err, dir, name), moveBack(dir, moved))
+			}
+			moved = append(moved, name)
+		}
+	}
+	if err := errors.Join(copyKeyring(dir, moving), syncDir(dir)); err != nil {
+		return "", err
+	}
+	stamp := asidePrefix + timeStamp(now)
+	aside := unusedPath(dir + "." + stamp)
+	if shared || os.Rename(moving, aside) != nil {
+		aside = unusedPath(filepath.Join(dir, stamp))
+		if err := os.Rename(moving, aside); err != nil {
+			return "", err
+		}
+	}
+	return aside, errors.Join(syncDir(filepath.Dir(aside)), syncDir(dir))
+}
+
+func errUnmovable(err error, dir, name string) error {
+	return fault.Advise(err, fault.New(fault.Conflict, "the previous data cannot be set aside").
+		WithHint("%s cannot be renamed, perhaps because it is a mount point. Use an empty directory in place of %s", filepath.Join(dir, name), dir))
+}
+
+// moveBack undoes a move that cannot be finished.
+func moveBack(dir string, names []string) error {
+	for _, name := range names {
+		if err := os.Rename(filepath.Join(dir, movingName, name), filepath.Join(dir, name)); err != nil {
+			return err
+		}
+	}
+	return errors.Join(os.Remove(filepath.Join(dir, movingName)), syncDir(dir))
+}
+
+// finishAside finishes a move that a crash has interrupted.
+func (d *Dir) finishAside() error {
+	info, err := d.env.FS.Stat(d.Path(movingName))
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	aside, err := moveAside(resolved(d.dir), info.ModTime())
+	if err == nil {
+		d.env.Log.Warn("finished setting the previous data aside, which was interrupted", "path", aside)
+	}
+	return err
+}
+
+// Reserve notes that the directory is about to receive data that exists already. From then on, and
+// after a crash too, RefuseReserved fails until the directory has a member.
+func (d *Dir) Reserve() error { return reserve(d.env.FS, d.dir) }
+
+func reserve(fsys vfs.FS, dir string) error {
+	f, err := fsys.Create(fsys.PathJoin(dir, reservedName), "")
+	if err != nil {
+		return err
+	}
+	if err := errors.Join(f.Sync(), f.Close()); err != nil {
+		return err
+	}
+	parent, err := fsys.OpenDir(dir)
+	if err != nil {
+		return err
+	}
+	return errors.Join(parent.Sync(), parent.Close())
+}
+
+// RefuseReserved returns an error if the directory is reserved. Call it before creating an empty
+// cluster. instead tells the operator how the directory gets its data.
+func (d *Dir) RefuseReserved(instead string) error {
+	if reserved, err := d.exists(reservedName); err != nil || !reserved {
+		return err
+	}
+	return errReserved.WithHint("%s. To create an empty cluster, remove the file %s", instead, d.Path(reservedName))
+}
+
+// Release ends the reservation, because the directory has a member.
+func (d *Dir) Release() error {
+	if reserved, err := d.exists(reservedName); err != nil || !reserved {
+		return err
+	}
+	return errors.Join(d.env.FS.Remove(d.Path(reservedName)), d.sync())
+}
+
+func timeStamp(t time.Time) string { return t.UTC().Format("20060102T150405Z") }
+
+func unusedPath(path string) string {
+	for i, try := 2, path; ; i++ {
+		if _, err := os.Lstat(try); err != nil {
+			return try
+		}
+		try = fmt.Sprintf("%s-%d", path, i)
+	}
+}
+
+func copyKeyring(from, to string) error { return copyFile(from, to, keyringName) }
+
+// copyFile copies a small file durably from one directory to another.
+func copyFile(from, to, name string) error {
+	data, err := os.ReadFile(filepath.Join(from, name))
+	if err != nil {
+		return err
+	}
+	f, err := os.CreateTemp(to, name+".*.tmp")
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(data)
+	if err = errors.Join(err, f.Sync(), f.Close()); err != nil {
+		return errors.Join(err, os.Remove(f.Name()))
+	}
+	return errors.Join(os.Rename(f.Name(), filepath.Join(to, name)), syncDir(to))
+}
+
+func syncDir(path string) error {
+	dir, err := vfs.Default.OpenDir(path)
+	if err != nil {
+		return err
+	}
+	return errors.Join(dir.Sync(), dir.Close())
+}

@@ -1,0 +1,97 @@
+package datadir
+
+import (
+	"errors"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/store/replica"
+)
+
+// MemberName is the file in SealedFiles that says who the directory's member is.
+const MemberName = "member"
+
+// SetAsideMember is like Dir.SetAside for a directory that outlives its member, as that of a Consul
+// agent does: the small sealed files are copied instead of moved, and stay in use. It does nothing if
+// the directory has no member.
+func (d *Dir) SetAsideMember(now time.Time) error {
+	if member, err := replica.Exists(d.env.FS, d.dir); err != nil || !member {
+		return err
+	}
+	// The move begins with the rename, so that it never finds an incomplete copy.
+	staging := d.Path(movingName + ".tmp")
+	if err := errors.Join(os.RemoveAll(staging), d.copySealed(filepath.Join(staging, SealedFiles)), syncDir(staging)); err != nil {
+		return adviseAccess(err, d.dir)
+	}
+	if err := os.Rename(staging, d.Path(movingName)); err != nil {
+		return err
+	}
+	aside, err := moveAside(resolved(d.dir), now)
+	if err != nil {
+		return err
+	}
+	d.fresh = true
+	_ = os.Remove(filepath.Join(aside, "log", "next.zero")) // only preallocated space, which may not exist
+	copies, size := setAsideBeside(aside)
+	d.env.Log.Warn("the previous data of this member was set aside, and is never deleted automatically", "path", aside, "copies", copies, "bytes", size,
+		"hint", "once the cluster is healthy, remove the copies ("+filepath.Join(filepath.Dir(aside), "*"+asidePrefix+"*")+") to free the space")
+	return nil
+}
+
+// Sync makes the names in a subdirectory durable.
+func (d *Dir) Sync(name string) error { return d.sync(name) }
+
+// keepsSealed reports whether the move in dir was begun by SetAsideMember.
+func keepsSealed(dir string) bool {
+	_, err := os.Stat(filepath.Join(dir, movingName, SealedFiles))
+	return err == nil
+}
+
+// forgetMember removes the only sealed file that belongs to the member.
+func forgetMember(dir string) error {
+	if err := os.Remove(filepath.Join(dir, SealedFiles, MemberName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	return syncDir(filepath.Join(dir, SealedFiles))
+}
+
+func (d *Dir) copySealed(to string) error {
+	if err := os.MkdirAll(to, 0o700); err != nil {
+		return err
+	}
+	names, err := ownFS{d.env.FS, d.dir}.List(d.Path(SealedFiles))
+	if err != nil {
+		return err
+	}
+	for _, name := range names {
+		// The agent may remove one of its files meanwhile.
+		if err := copyFile(d.Path(SealedFiles), to, name); err != nil && !errors.Is(err, fs.ErrNotExist) {
+			return err
+		}
+	}
+	return nil
+}
+
+// setAsideBeside counts the copies whose names differ from that of aside only in the time, and the
+// bytes of their readable files. The figures are only for the log.
+func setAsideBeside(aside string) (copies int, size int64) {
+	parent, name := filepath.Split(aside)
+	prefix := name[:strings.LastIndex(name, asidePrefix)+len(asidePrefix)]
+	entries, _ := os.ReadDir(parent)
+	for _, e := range entries {
+		if !strings.HasPrefix(e.Name(), prefix) {
+			continue
+		}
+		copies++
+		_ = filepath.Walk(filepath.Join(parent, e.Name()), func(_ string, info fs.FileInfo, err error) error {
+			if err == nil && info.Mode().IsRegular() {
+				size += info.Size()
+			}
+			return nil
+		})
+	}
+	return copies, size
+}

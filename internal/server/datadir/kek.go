@@ -1,0 +1,259 @@
+package datadir
+
+import (
+	"crypto/sha256"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/security/seal"
+)
+
+// Key is the place of the key that opens the keyring.
+type Key struct {
+	provider string // file, env, passphrase-file, recovery-file, credential
+	at       string
+	chosen   bool // the operator has configured it
+	inside   bool // it is in the data directory, which only the operator may choose
+	env      Env
+}
+
+// String returns the place in the syntax of --seal-kek.
+func (k Key) String() string { return k.provider + ":" + k.at }
+
+// Inside reports whether the key is in the data directory, which only an operator may choose.
+func (k Key) Inside() bool { return k.inside }
+
+// placeKEKs lists the possible places of the key: the configured one, or the defaults, beginning with the preferred one.
+func (d *Dir) placeKEKs(c *config.Config) ([]Key, error) {
+	if c.Seal.KEK != "" {
+		k, err := d.chosenKEK(c.Seal.KEK)
+		return []Key{k}, err
+	}
+	places := []Key{{provider: "file", at: d.dir + ".kek", env: d.env}}
+	if d.env.UserConfigDir != "" {
+		sum := sha256.Sum256([]byte(d.dir))
+		at := filepath.Join(d.env.UserConfigDir, "holdfast", "kek", filepath.Base(d.dir)+"-"+hex.EncodeToString(sum[:6])+".kek")
+		if !Within(d.dir, at) { // the home directory of a service user can be the data directory
+			places = append(places, Key{provider: "file", at: at, env: d.env})
+		}
+	}
+	if c.Mode == config.ModeServer {
+		slices.Reverse(places)
+	}
+	return places, nil
+}
+
+// chosenKEK parses --seal-kek.
+func (d *Dir) chosenKEK(text string) (Key, error) {
+	provider, at, err := config.Seal{KEK: text}.Source()
+	if err != nil {
+		return Key{}, err
+	}
+	k := Key{provider: provider, at: at, chosen: true, env: d.env}
+	if provider == "file" || provider == "passphrase-file" || provider == "recovery-file" {
+		abs, err := filepath.Abs(at)
+		if err != nil {
+			return Key{}, err
+		}
+		k.at, k.inside = abs, Within(d.dir, abs)
+	}
+	return k, nil
+}
+
+// Within reports whether path is dir or below it, after resolving symbolic links.
+func Within(dir, path string) bool {
+	for _, p := range []string{path, resolved(path)} {
+		for _, d := range []string{dir, resolved(dir)} {
+			if rel, err := filepath.Rel(d, p); err == nil && rel != ".." && !strings.HasPrefix(rel, ".."+string(filepath.Separator)) {
+				return true
+			}
+		}
+	}
+	return false
+}
+
+// resolved returns path without symbolic links, as far as it exists.
+func resolved(path string) string {
+	if r, err := filepath.EvalSymlinks(path); err == nil {
+		return r
+	}
+	if parent := filepath.Dir(path); parent != path {
+		return filepath.Join(resolved(parent), filepath.Base(path))
+	}
+	return path
+}
+
+func (k Key) exists() bool {
+	_, err := os.Stat(k.at)
+	return k.provider != "file" || err == nil
+}
+
+// makeKEK opens the key for a new keyring. If there is none, it creates one in the first place that is writable and lasts as long as the
+// data.
+func (d *Dir) makeKEK(places []Key) (seal.KEK, error) {
+	if i := slices.IndexFunc(places, Key.exists); i >= 0 {
+		d.key = places[i]
+		return d.key.open(true)
+	}
+	var tried []error
+	for _, k := range places {
+		d.key = k
+		err := k.outlives(d.dir)
+		if err == nil {
+			var kek seal.KEK
+			if kek, err = k.open(true); err == nil || k.chosen {
+				return kek, err
+			}
+		}
+		tried = append(tried, err)
+	}
+	return nil, fault.Advise(fmt.Errorf("%w: %w", ErrKeyPlace, errors.Join(tried...)), ErrKeyPlace.WithHint("choose a place for the sealing key. "+
+		"Beside other secrets of this host, in a persistent directory that this user may write: --seal-kek file:/PATH/%[2]s.kek. "+
+		"In the data directory itself, if there is no other persistent place (a copy of the directory then includes the key): --seal-kek file:%[1]s. "+
+		"Also credential:NAME (systemd), passphrase-file:PATH and env:VARIABLE", filepath.Join(d.dir, insideName), filepath.Base(d.dir)))
+}
+
+// insideName is the name that messages suggest for a key in the data directory.
+const insideName = "sealing.kek"
+
+// outlives returns an error if a new key in this place could be lost while the data remains.
+func (k Key) outlives(dir string) error {
+	if k.chosen || k.env.Mounts == nil {
+		return nil
+	}
+	_, lost, err := k.env.Mounts(dir, filepath.Dir(k.at))
+	if err != nil || !lost {
+		return err
+	}
+	return fmt.Errorf("%s is a volume of its own, but %s is lost with the container or at the next boot", dir, filepath.Dir(k.at))
+}
+
+// openRing opens the keyring with a key from one of places. If there is none, or none fits, the data directory may have been renamed. Then
+// it tries the other keys in the default places.
+func (d *Dir) openRing(places []Key) error {
+	var first error
+	for _, k := range places {
+		err := d.openWith(k)
+		if err == nil || !otherKey(err) {
+			return err
+		}
+		if first == nil || errors.Is(first, fs.ErrNotExist) && !errors.Is(err, fs.ErrNotExist) {
+			first, d.key = err, k
+		}
+	}
+	named := d.key
+	for _, k := range d.otherKeys(places) {
+		if d.openWith(k) != nil {
+			continue
+		}
+		if named.chosen {
+			d.ring, d.key = nil, named
+			return fault.Advise(first, errOtherKey.WithHint("the right key is %s: start with --seal-kek %s", k.at, k))
+		}
+		d.env.Log.Warn("the data directory was renamed or moved, but its sealing key was not: this key opens it, keep it", "key", k.at, "data-dir", d.dir, "expected-at", named.at)
+		return nil
+	}
+	d.key = named
+	return first
+}
+
+var errOtherKey = fault.New(fault.Conflict, "another key opens the data directory")
+
+// otherKey reports whether another key may solve err.
+func otherKey(err error) bool {
+	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, seal.ErrWrongKEK)
+}
+
+func (d *Dir) openWith(k Key) error {
+	kek, err := k.open(false)
+	if err != nil {
+		return fmt.Errorf("sealing key: %w", err)
+	}
+	ring, err := seal.OpenKeyring(d.env.FS, d.dir, kek)
+	if err == nil {
+		d.ring, d.key = ring, k
+	}
+	return err
+}
+
+// otherKeys lists the key files of data directories with other names, in the default places.
+func (d *Dir) otherKeys(tried []Key) (out []Key) {
+	defaults, err := d.placeKEKs(&config.Config{})
+	if err != nil {
+		return nil
+	}
+	for _, d := range defaults {
+		found, err := filepath.Glob(filepath.Join(globbed(filepath.Dir(d.at)), "*.kek"))
+		if err != nil {
+			continue
+		}
+		for _, at := range found {
+			if !slices.ContainsFunc(tried, func(k Key) bool { return k.at == at }) {
+				out = append(out, Key{provider: "file", at: at, env: d.env})
+			}
+		}
+	}
+	return out
+}
+
+// globbed returns dir with the special characters of Glob escaped.
+func globbed(dir string) string {
+	return strings.NewReplacer(`\`, `\\`, `*`, `\*`, `?`, `\?`, `[`, `\[`).Replace(dir)
+}
+
+func (k Key) open(create bool) (seal.KEK, error) {
+	switch k.provider {
+	case "file":
+		info, statErr := os.Stat(k.at)
+		kek, err := seal.FileKEK(k.at, create)
+		if now, nowErr := os.Stat(k.at); err == nil && statErr == nil && nowErr == nil && info.Mode() != now.Mode() && info.Mode()&0o070 != 0 {
+			k.env.Log.Warn("a group could use the sealing key: its file has mode 0400 again", "key", k.at, "mode", info.Mode().Perm().String())
+		}
+		if err == nil && k.inside {
+			kek = seal.KeepInside(kek)
+		}
+		return kek, err
+	case "env":
+		return seal.EnvKEK(k.at)
+	case "credential":
+		return seal.CredentialKEK(k.at)
+	}
+	data, err := userfile.ReadFile(k.at, userfile.MaxConfig) // any file may serve as a pass phrase
+	if err != nil {
+		return nil, err
+	}
+	secret := seal.NewSecret(data)
+	if k.provider == "recovery-file" {
+		return seal.RecoveryKEK(secret)
+	}
+	return seal.PassphraseKEK(secret)
+}
+
+// protects says in one sentence what sealing protects with the key in this place.
+func (k Key) protects(dir string) string {
+	switch {
+	case k.inside:
+		return "protects nothing: the key is in the data directory"
+	case k.provider == "env", k.provider == "credential":
+		return "protects copies of the data directory, and the disk itself if the service manager keeps the key elsewhere"
+	case k.provider == "passphrase-file":
+		return "protects as long as the pass phrase file is kept elsewhere"
+	case k.provider == "recovery-file":
+		return "protects as long as the file with the recovery code is kept elsewhere"
+	}
+	if k.env.Mounts != nil {
+		if apart, _, err := k.env.Mounts(dir, filepath.Dir(k.at)); err == nil && apart {
+			return "protects a stolen or discarded data disk"
+		}
+	}
+	return "protects discarded files, not a stolen disk: the key is on the same device"
+}

@@ -1,0 +1,130 @@
+package datadir
+
+import (
+	"fmt"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"holdfast.dev/holdfast/internal/base/config"
+)
+
+// SocketName is the unix socket of a standby that runs in the directory.
+const SocketName = "follow.sock"
+
+// StandbyName is the file in SealedFiles that exists while the directory belongs to a standby.
+const StandbyName = "following"
+
+// NextName is the file in SealedFiles that says which member this one becomes, in another cluster.
+const NextName = "next"
+
+// ownName reports whether a file in the data directory belongs to Holdfast, by its name.
+func ownName(name string) bool {
+	switch name {
+	case lockName, keyringName, SealedFiles, auditName, "CURRENT", "CREATING", "log", "lost+found", SocketName:
+		return true
+	}
+	return stateName.MatchString(name) || strings.HasPrefix(name, "CURRENT.") && !isCopy(name) || strings.HasSuffix(name, ".tmp")
+}
+
+// isCopy reports whether a name looks like one that a person or an editor gives to a copy.
+func isCopy(name string) bool {
+	return strings.HasPrefix(name, ".") || strings.HasSuffix(name, "~") || slices.Contains([]string{".bak", ".old", ".orig", ".save", ".copy", ".swp"}, filepath.Ext(name))
+}
+
+// stateName matches the directories that package replica creates for states.
+var stateName = regexp.MustCompile(`^state-(0|[1-9][0-9]*)$`)
+
+// ownBelow matches the names of Holdfast's files in its subdirectories. In pki there are many names, but only those of certificates have a
+// dot.
+var ownBelow = map[string]*regexp.Regexp{
+	"log":       regexp.MustCompile(`^([0-9a-f]{16}\.seg|next\.zero)$`),
+	auditName:   regexp.MustCompile(`^([0-9a-f]{16}\.audit|key|sent-[0-9a-f]{16})$`),
+	SealedFiles: regexp.MustCompile(`^[^.~]+(\.pem)?$`),
+	"state":     regexp.MustCompile(`^([0-9]+(-[0-9]+)?\.(sst|blob|log)|(MANIFEST|OPTIONS)-[0-9]+|marker\..*)$`),
+}
+
+// ownFS shows only Holdfast's files in the data directory. Other files and a standby's socket are not sealed, and must not be reported as
+// damaged.
+type ownFS struct {
+	vfs.FS
+	dir string
+}
+
+// List implements vfs.FS.
+func (f ownFS) List(dir string) ([]string, error) {
+	names, err := f.FS.List(dir)
+	own := ownName
+	if dir = filepath.Clean(dir); dir != f.dir {
+		if filepath.Dir(dir) != f.dir {
+			return names, err
+		}
+		in := filepath.Base(dir)
+		if stateName.MatchString(in) {
+			in = "state"
+		}
+		if ownBelow[in] == nil {
+			return names, err
+		}
+		own = ownBelow[in].MatchString
+	}
+	return slices.DeleteFunc(names, func(name string) bool { return !own(name) || name == SocketName }), err
+}
+
+// judgeNames checks the names in the directory before anything is written into it. If there is a member, other files do not matter. If
+// there is none, other files mean that this is probably the wrong directory, and it returns an error. It ignores files that the
+// configuration names, and hidden ones, such as those of a new home directory or a repository. Installers of etcd put files there before
+// the first start (version.txt, name), so `holdfast etcd` ignores all files, but not directories: one of them may hold the member.
+func (d *Dir) judgeNames(c *config.Config) error {
+	names, err := d.env.FS.List(d.dir)
+	if err != nil {
+		return fmt.Errorf("data directory: %w", err)
+	}
+	var foreign, parts []string
+	for _, name := range names {
+		switch {
+		case name == fillingName, name == reservedName: // no part of a member
+		case slices.Contains(names, keyringName) && (name == etcdName || strings.HasPrefix(name, retiredPrefix) || strings.HasPrefix(name, asidePrefix)):
+		case name == etcdName && importsEtcd(c):
+		case c.Consul != nil && (name == "node-id" || name == "raft"): // a Consul agent writes them for operators
+		case !ownName(name):
+			if !slices.ContainsFunc(c.Files(), func(path string) bool { return Within(d.env.FS.PathJoin(d.dir, name), path) }) {
+				foreign = append(foreign, name)
+			}
+		case name != lockName && name != "lost+found" && name != SocketName && !strings.Contains(name, ".tmp"):
+			parts = append(parts, name)
+		}
+	}
+	if c.Consul != nil {
+		if err := d.judgeConsul(c.Consul, names, foreign); err != nil {
+			return err
+		}
+	}
+	if d.hasEtcd() && !importsEtcd(c) && !slices.Contains(names, "CURRENT") {
+		return ErrForeign.WithHint("%s is etcd's data directory (it has member/). `holdfast etcd` starts on it, with etcd's flags. "+
+			"For `holdfast server`, import it into another directory: `holdfast import etcd %[1]s --as server --data-dir NEW`", d.dir)
+	}
+	if !slices.Contains(names, keyringName) {
+		seen := slices.IndexFunc(foreign, func(name string) bool {
+			return !strings.HasPrefix(name, ".") && !(c.Mode == config.ModeEtcd && d.isFile(name))
+		})
+		switch {
+		case len(parts) > 0:
+			return ErrDamaged.WithHint("%s holds a member's files but no KEYRING; without it nothing in there can be opened, and Holdfast does not start afresh over it. Put KEYRING back from a copy, or move the directory away and join as a new member", d.dir)
+		case seen >= 0 && c.Consul == nil && !d.hasEtcd():
+			return ErrForeign.WithHint("%s contains %q, which is not Holdfast's, and no member yet; use an empty directory, such as --data-dir %s", d.dir, foreign[seen], filepath.Join(d.dir, "holdfast.data"))
+		}
+	}
+	if len(foreign) > 0 {
+		d.env.Log.Warn("found files that are not Holdfast's in the data directory; they are left alone", "data-dir", d.dir, "names", foreign[:min(len(foreign), 10)], "count", len(foreign))
+	}
+	return nil
+}
+
+func (d *Dir) isFile(name string) bool {
+	info, err := d.env.FS.Stat(d.Path(name))
+	return err == nil && info.Mode().IsRegular()
+}

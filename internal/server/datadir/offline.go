@@ -1,0 +1,134 @@
+package datadir
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"math"
+	"path/filepath"
+	"slices"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/security/audit"
+	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/replica"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// OpenExisting opens the data directory of a stopped member, to inspect it or to change its keys. It creates nothing.
+func OpenExisting(c *config.Config, env Env) (*Dir, error) {
+	env.ShowRecoveryCode = nil
+	names, err := env.FS.List(c.DataDir)
+	if err != nil {
+		return nil, err
+	}
+	if len(names) == 0 {
+		return nil, ErrDamaged.WithHint("%s is empty", c.DataDir)
+	}
+	if !slices.Contains(names, keyringName) { // Open would create one
+		dir, err := filepath.Abs(c.DataDir)
+		if err == nil {
+			err = (&Dir{env: env, dir: dir}).judgeNames(c)
+		}
+		return nil, cmp.Or(err, error(ErrDamaged.WithHint("%s holds no member", c.DataDir)))
+	}
+	d, err := Open(c, env)
+	if err != nil {
+		return nil, err
+	}
+	if d.fresh {
+		return nil, errors.Join(ErrDamaged.WithHint("%s holds a keyring but no member", d.dir), d.Close())
+	}
+	return d, nil
+}
+
+// Sealing is the state of encryption at rest.
+type Sealing struct {
+	Fingerprint string   `json:"fingerprint"` // of the keyring's root key
+	Generation  uint32   `json:"generation"`
+	Key         string   `json:"key"` // place of the key that opened the keyring
+	Slots       []string `json:"slots"`
+	Protects    string   `json:"protects"`
+}
+
+// Sealing describes the keyring.
+func (d *Dir) Sealing() Sealing {
+	s := Sealing{
+		Fingerprint: d.ring.Fingerprint(), Generation: d.ring.Generation(), Key: d.key.String(), Protects: d.key.protects(d.dir), Slots: []string{},
+	}
+	for _, slot := range d.ring.Slots() {
+		s.Slots = append(s.Slots, fmt.Sprintf("%d: %s", slot.ID, slot.KEKID))
+	}
+	return s
+}
+
+// ReadAudit calls f with every event of the audit record, oldest first, and verifies the record's chain.
+func (d *Dir) ReadAudit(f func(audit.Event) error) (audit.Report, error) {
+	return audit.Read(d.env.FS, d.ring, d.AuditDir(), f)
+}
+
+// ReadLog calls f with every entry of the log in a data directory. The member may be running. ReadLog changes nothing.
+func ReadLog(c *config.Config, env Env, f func(replica.Logged) error) error {
+	dir, err := filepath.Abs(c.DataDir)
+	if err != nil {
+		return err
+	}
+	d := &Dir{env: env, dir: dir}
+	places, err := d.placeKEKs(c)
+	if err != nil {
+		return err
+	}
+	if err := d.openRing(places); err != nil {
+		return err
+	}
+	return replica.ReadLog(env.FS, dir, d.ring, f)
+}
+
+// Scrub verifies every sealed file. It reads at most bytesPerSecond and changes nothing.
+func (d *Dir) Scrub(ctx context.Context, bytesPerSecond int, report func(seal.Finding)) error {
+	return seal.Scrub(ctx, ownFS{d.env.FS, d.dir}, d.ring, d.dir, bytesPerSecond, report)
+}
+
+// Unlimited is the rate for a scrub without a limit.
+const Unlimited = math.MaxInt
+
+// OpenEngine opens the storage in one of the directory's state directories. onFatal and onCorrupt are those of storage.Options.
+func (d *Dir) OpenEngine(stateDir string, onFatal, onCorrupt func(error)) (*storage.Engine, error) {
+	return storage.Open(storage.Options{
+		FS: seal.NewFS(d.env.FS, d.ring, d.dir), Dir: stateDir, Split: mvcc.Split, Logger: d.env.Log, OnFatal: onFatal, OnCorrupt: onCorrupt,
+		MakeDurable: func(path string) error { return seal.Rewrite(d.env.FS, path) },
+	})
+}
+
+// Rows calls f with the stored rows of the state whose keys are in span, up to limit of them.
+func (d *Dir) Rows(ctx context.Context, span storage.Span, limit int, f func(key, value []byte) error) (err error) {
+	s, err := replica.Open(replica.StoreOptions{FS: d.env.FS, Dir: d.dir, Ring: d.ring, Logger: d.env.Log})
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, s.Close()) }()
+	ctx, fail := context.WithCancelCause(ctx)
+	e, err := d.OpenEngine(s.StateDir(), fail, nil)
+	if err != nil {
+		return err
+	}
+	defer func() {
+		if context.Cause(ctx) == ctx.Err() { // an engine that has failed can block forever
+			err = errors.Join(err, e.Close())
+		}
+	}()
+	it, err := e.NewIter(span)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, it.Close()) }()
+	for ok := it.First(); ok && limit > 0 && ctx.Err() == nil; ok = it.Next() {
+		if err := f(it.Key(), it.Value()); err != nil {
+			return err
+		}
+		limit--
+	}
+	return errors.Join(it.Err(), context.Cause(ctx))
+}

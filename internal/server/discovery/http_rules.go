@@ -1,0 +1,41 @@
+package discovery
+
+import (
+	"net/http"
+	"net/netip"
+	"slices"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/base/config"
+)
+
+// withRules applies the settings of http_config to Consul's HTTP API.
+func withRules(next http.Handler, rules config.HTTPRules) http.Handler {
+	if len(rules.Headers) == 0 && len(rules.Blocked) == 0 && len(rules.WritesFrom) == 0 {
+		return next
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		for name, value := range rules.Headers {
+			w.Header().Set(name, value)
+		}
+		at := r.URL.EscapedPath() // the API uses the escaped path too
+		reads := r.Method == http.MethodGet || r.Method == http.MethodHead || r.Method == http.MethodOptions
+		switch {
+		case slices.ContainsFunc(rules.Blocked, func(prefix string) bool { return strings.HasPrefix(at, prefix) }):
+			http.Error(w, "this endpoint is blocked on this agent (http_config.block_endpoints)", http.StatusForbidden)
+		case !reads && len(rules.WritesFrom) > 0 && !fromOneOf(rules.WritesFrom, r.RemoteAddr):
+			http.Error(w, "writes are not taken from this address (http_config.allow_write_http_from)", http.StatusForbidden)
+		default:
+			next.ServeHTTP(w, r)
+		}
+	})
+}
+
+// fromOneOf reports whether the address of a caller is in one of the networks. Callers over a unix socket are on this host.
+func fromOneOf(networks []netip.Prefix, remote string) bool {
+	ip := netip.AddrFrom4([4]byte{127, 0, 0, 1})
+	if at, err := netip.ParseAddrPort(remote); err == nil {
+		ip = at.Addr().Unmap().WithZone("")
+	}
+	return slices.ContainsFunc(networks, func(n netip.Prefix) bool { return n.Contains(ip) })
+}

@@ -1,0 +1,388 @@
+package discovery
+
+import (
+	"cmp"
+	"context"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"math/rand/v2"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/budget"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/consul/agent"
+	"holdfast.dev/holdfast/internal/consul/consulapi"
+	"holdfast.dev/holdfast/internal/consul/dnsapi"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/listeners"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/store/core"
+)
+
+// Directory is the replicated half of discovery: core, or agentapi's client.
+type Directory interface {
+	Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error)
+	Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (core.Answer, error)
+	RenewSession(ctx context.Context, who policy.Principal, id string) (catalog.Session, error)
+	Servers(ctx context.Context, who policy.Principal) ([]core.Server, error)
+}
+
+// Options configure a Server.
+type Options struct {
+	Data      *datadir.Dir
+	Log       *slog.Logger
+	Now       func() time.Time
+	Rand      io.Reader
+	Directory Directory
+	Who       policy.Principal // the principal with which the agent writes the catalog and DNS reads it
+	Binder    listeners.Binder
+
+	Node      catalog.Node
+	FormerIDs []string // former ids of the node
+	Server    bool
+	Gossip    *agent.GossipOptions // nil: none
+	Leader    func() bool
+	Members   func(ctx context.Context) ([]string, error)
+
+	Scripts, LocalScripts bool
+	Services, Checks      []json.RawMessage
+	Outbound              authn.Outbound // certificate and CAs of checks over TLS
+	UpdateInterval        time.Duration
+
+	HTTP       []HTTP
+	DNS        []string // host:port
+	DNSOptions dnsapi.Options
+	API        consulapi.Options // the options that are not set from the fields above
+	Rules      config.HTTPRules
+	Admin      http.Handler   // serves Holdfast's own administration on the same port; nil: none
+	Answers    *budget.Budget // budget for large answers; nil: a separate one
+	Failed     func(error)    // called when a listener or the agent has failed permanently
+}
+
+// HTTP describes sockets of the HTTP API that share the options of their gates.
+type HTTP struct {
+	URLs    []string
+	Gate    authn.GateOptions
+	Opened  func(path string) error // called after a unix socket was opened
+	Streams int
+}
+
+// Server runs this node's agent with its gossip, the HTTP API and DNS.
+type Server struct {
+	o      Options
+	agent  *agent.Agent
+	gates  []*authn.Gate
+	webs   []*http.Server
+	names  *dnsapi.Server
+	pairs  []dnsPair
+	ctx    context.Context //nolint:containedctx // ends with close
+	cancel context.CancelFunc
+	work   sync.WaitGroup
+}
+
+// dnsPair holds the two sockets of one DNS address.
+type dnsPair struct {
+	udp net.PacketConn
+	tcp net.Listener
+}
+
+// Open opens the sockets and creates the agent. Call Run to serve.
+func Open(ctx context.Context, o Options) (f *Server, err error) {
+	f = &Server{o: o}
+	f.ctx, f.cancel = context.WithCancel(context.WithoutCancel(ctx))
+	defer func() {
+		if err != nil {
+			err = errors.Join(err, f.Close())
+		}
+	}()
+	services, checks, err := definitions(o.Services, o.Checks)
+	if err != nil {
+		return f, err
+	}
+	f.agent, err = agent.New(agent.Options{
+		Node: o.Node, FormerIDs: o.FormerIDs, Directory: o.Directory, Who: o.Who, Store: agentStore{o.Data}, Log: o.Log, Now: o.Now, Rand: o.Rand,
+		Gossip: o.Gossip, Scripts: o.Scripts, LocalScripts: o.LocalScripts, Secure: f.secure, Services: services, Checks: checks,
+		UpdateInterval: o.UpdateInterval, Server: o.Server, IsLeader: o.Leader, RaftMembers: o.Members,
+	})
+	if err != nil {
+		return f, err
+	}
+	api := o.API
+	answers := cmp.Or(o.Answers, budget.New(budget.Options{}))
+	api.Directory, api.Agent, api.Principal, api.Rand, api.Log = bounded{o.Directory}, f.agent, authn.PrincipalFromContext, o.Rand, o.Log
+	api.Node, api.NodeID, api.Datacenter, api.Server = o.Node.Name, o.Node.ID, o.Node.Datacenter, o.Server
+	// A web page of another site must not act with the rights of the user who opens it.
+	handler := http.NewCrossOriginProtection().Handler(withAdmin(answers.Handler(listeners.ReaderOf, consulapi.New(api).Handler()), o.Admin))
+	handler = withRules(handler, o.Rules)
+	for _, h := range o.HTTP {
+		served := handler
+		if h.Gate.Plain { // with TLS, the browser has verified the host name
+			served = consulapi.RefusePages(handler, o.Node.Name)
+		}
+		if err := f.bindHTTP(ctx, h, served); err != nil {
+			return f, err
+		}
+	}
+	return f, f.bindDNS(ctx)
+}
+
+// withAdmin serves admin below its prefix. It does not use an http.ServeMux, because that would clean the paths, which may be keys.
+func withAdmin(api, admin http.Handler) http.Handler {
+	if admin == nil {
+		return api
+	}
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.URL.Path, adminapi.AdminPrefix) {
+			admin.ServeHTTP(w, r)
+			return
+		}
+		api.ServeHTTP(w, r)
+	})
+}
+
+// bindHTTP opens sockets of the HTTP API.
+func (f *Server) bindHTTP(ctx context.Context, h HTTP, handler http.Handler) error {
+	gates, err := f.o.Binder.Bind(ctx, h.URLs, h.Gate)
+	if err != nil {
+		return err
+	}
+	for _, g := range gates {
+		f.gates = append(f.gates, g)
+		f.webs = append(f.webs, listeners.NewWebServer(handler, h.Gate.Side, h.Streams, f.o.Log))
+	}
+	for _, u := range h.URLs {
+		if path, ok := strings.CutPrefix(u, "unix://"); ok && h.Opened != nil {
+			if err := h.Opened(path); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func (f *Server) bindDNS(ctx context.Context) error {
+	if len(f.o.DNS) == 0 {
+		return nil
+	}
+	o := f.o.DNSOptions
+	o.Directory, o.Who, o.Log, o.Now = f.o.Directory, f.o.Who, f.o.Log, f.o.Now
+	o.Datacenter, o.Intn = f.o.Node.Datacenter, rand.IntN
+	var err error
+	if f.names, err = dnsapi.New(o); err != nil {
+		return err
+	}
+	var lc net.ListenConfig
+	for _, address := range f.o.DNS {
+		udp, err := lc.ListenPacket(ctx, "udp", address)
+		if err != nil {
+			return fmt.Errorf("dns: %w", err)
+		}
+		tcp, err := lc.Listen(ctx, "tcp", address)
+		if err != nil {
+			return errors.Join(fmt.Errorf("dns: %w", err), udp.Close())
+		}
+		f.pairs = append(f.pairs, dnsPair{udp, tcp})
+	}
+	return nil
+}
+
+// Agent returns this node's agent.
+func (f *Server) Agent() *agent.Agent { return f.agent }
+
+// Run serves until Close.
+func (f *Server) Run() {
+	f.work.Go(func() { f.ended(f.agent.Run(f.ctx)) })
+	for i, g := range f.gates {
+		f.work.Go(func() {
+			if err := f.webs[i].Serve(g.Web()); !errors.Is(err, http.ErrServerClosed) {
+				f.ended(listeners.IgnoreClosed(err))
+			}
+		})
+		f.work.Go(func() { f.ended(g.Serve()) })
+	}
+	for _, p := range f.pairs {
+		f.work.Go(func() { f.ended(f.names.Serve(f.ctx, p.udp, p.tcp)) })
+	}
+	f.pairs = nil // Serve closes them
+}
+
+// ended reports the error of a part that has ended before Close.
+func (f *Server) ended(err error) {
+	if err != nil && f.ctx.Err() == nil {
+		f.o.Failed(err)
+	}
+}
+
+// Drain stops accepting connections.
+func (f *Server) Drain() {
+	for _, g := range f.gates {
+		if err := listeners.IgnoreClosed(g.Close()); err != nil {
+			f.o.Log.Debug("closing a socket", "error", err)
+		}
+	}
+}
+
+// Close stops everything.
+func (f *Server) Close() error {
+	f.cancel()
+	var errs []error
+	for _, g := range f.gates {
+		errs = append(errs, listeners.IgnoreClosed(g.Close()))
+	}
+	for _, w := range f.webs {
+		errs = append(errs, w.Close())
+	}
+	for _, p := range f.pairs {
+		errs = append(errs, listeners.IgnoreClosed(p.udp.Close()), listeners.IgnoreClosed(p.tcp.Close()))
+	}
+	f.work.Wait()
+	if f.agent != nil {
+		errs = append(errs, f.agent.Close())
+	}
+	return errors.Join(errs...)
+}
+
+// secure does the TLS handshake on the connection of a check.
+func (f *Server) secure(ctx context.Context, c net.Conn, t agent.TLSTarget) (net.Conn, error) {
+	o := f.o.Outbound
+	o.SkipVerify = t.SkipVerify
+	host := t.ServerName
+	if host == "" {
+		host, _, _ = net.SplitHostPort(c.RemoteAddr().String())
+	}
+	return authn.SecureForeign(ctx, c, o, authn.Target{Host: host, Protocols: t.Protocols}, authn.Env{Now: f.o.Now, Rand: f.o.Rand, Log: f.o.Log})
+}
+
+// Weaknesses lists what is weaker about this server than Holdfast's defaults.
+func (f *Server) Weaknesses() (out []string) {
+	for _, g := range f.gates {
+		out = append(out, g.Weaknesses()...)
+	}
+	if f.o.Gossip != nil && !f.agent.Encrypted() {
+		out = append(out, "gossip: it is plain text: anyone on the way reads it, and whoever reaches the port is a member of it")
+	}
+	if f.o.Scripts {
+		out = append(out, "checks: enable_script_checks is on: whoever may register a check runs programs as this user")
+	}
+	for _, a := range f.o.DNS {
+		if host, _, err := net.SplitHostPort(a); err == nil && !net.ParseIP(host).IsLoopback() {
+			out = append(out, "dns: "+a+" answers everybody who reaches it: DNS knows neither encryption nor rights")
+		}
+	}
+	return out
+}
+
+// definitions decodes the services and checks from configuration files.
+func definitions(services, checks []json.RawMessage) (s []agent.ServiceDefinition, c []agent.CheckDefinition, err error) {
+	s, c = make([]agent.ServiceDefinition, len(services)), make([]agent.CheckDefinition, len(checks))
+	for i, data := range services {
+		if err := json.Unmarshal(data, &s[i]); err != nil {
+			return nil, nil, fmt.Errorf("service %d: %w", i+1, err)
+		}
+	}
+	for i, data := range checks {
+		if err := json.Unmarshal(data, &c[i]); err != nil {
+			return nil, nil, fmt.Errorf("check %d: %w", i+1, err)
+		}
+	}
+	return s, c, nil
+}
+
+// agentStore stores an agent's documents as sealed files in the data directory.
+type agentStore struct{ data *datadir.Dir }
+
+// Load implements agent.Store.
+func (s agentStore) Load(name string) ([]byte, bool, error) { return s.data.Load(name) }
+
+// Save implements agent.Store.
+func (s agentStore) Save(name string, data []byte) error { return s.data.Store(name, data) }
+
+// Delete implements agent.Store.
+func (s agentStore) Delete(name string) error { return s.data.Remove(name) }
+
+// nodeIDName is the sealed file with the id that this node has in the catalog.
+const nodeIDName = "node-id"
+
+// formerIDsName is the sealed file with the former ids, one per line.
+const formerIDsName = "node-id-former"
+
+// NodeID returns the node's UUID: the configured one, the stored one, or a new random one.
+func NodeID(h *datadir.Dir, random io.Reader, configured string) (string, error) {
+	data, ok, err := h.Load(nodeIDName)
+	if err != nil {
+		return "", err
+	}
+	id := configured
+	switch {
+	case id != "" && ok && string(data) == id:
+		return id, nil
+	case id == "" && ok:
+		return string(data), nil
+	case id == "":
+		if id, err = drawUUID(random); err != nil {
+			return "", err
+		}
+	case ok: // store the former id: the agent needs it to change the id in the catalog
+		formers, err := FormerIDs(h)
+		if err == nil {
+			formers = append(slices.DeleteFunc(formers, func(f string) bool { return f == id || f == string(data) }), string(data))
+			err = h.Store(formerIDsName, []byte(strings.Join(formers, "\n")))
+		}
+		if err != nil {
+			return "", err
+		}
+	}
+	return id, h.Store(nodeIDName, []byte(id))
+}
+
+// FormerIDs returns the former ids of this node.
+func FormerIDs(h *datadir.Dir) ([]string, error) {
+	data, _, err := h.Load(formerIDsName)
+	return strings.Fields(string(data)), err
+}
+
+// drawUUID returns a random UUID.
+func drawUUID(from io.Reader) (string, error) {
+	b := make([]byte, 16)
+	if _, err := io.ReadFull(from, b); err != nil {
+		return "", err
+	}
+	b[6], b[8] = b[6]&0x0f|0x40, b[8]&0x3f|0x80
+	h := hex.EncodeToString(b)
+	return h[:8] + "-" + h[8:12] + "-" + h[12:16] + "-" + h[16:20] + "-" + h[20:], nil
+}
+
+// TaggedAddresses returns the tagged addresses that Consul gives a node.
+func TaggedAddresses(host string, more map[string]string) map[string]string {
+	out := map[string]string{"lan": host, "wan": host}
+	family := "_ipv4"
+	if ip := net.ParseIP(host); ip != nil && ip.To4() == nil {
+		family = "_ipv6"
+	}
+	out["lan"+family], out["wan"+family] = host, host
+	for k, v := range more {
+		out[k] = v
+	}
+	return out
+}
+
+// Reload replaces the definitions of the configuration.
+func (f *Server) Reload(ctx context.Context, services, checks []json.RawMessage) error {
+	s, c, err := definitions(services, checks)
+	if err != nil {
+		return err
+	}
+	return f.agent.Reload(ctx, s, c)
+}

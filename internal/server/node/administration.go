@@ -1,0 +1,101 @@
+package node
+
+import (
+	"context"
+	"net/http"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/server/bootstrap"
+	"holdfast.dev/holdfast/internal/store/core"
+)
+
+// adminHandler returns the handler of the administration for clients.
+func (n *Node) adminHandler() http.Handler {
+	admin := n.admin.AdminHandler()
+	if n.config.Mode == config.ModeEtcd {
+		admin = withUsers(n.core, admin)
+	}
+	return withKeys(n.keyService(), admin)
+}
+
+// callerKey is the context key for the etcd user of an administrative request.
+type callerKey struct{}
+
+// callerOf returns the principal of an administrative request.
+func callerOf(ctx context.Context) policy.Principal {
+	if who, ok := ctx.Value(callerKey{}).(policy.Principal); ok {
+		return who
+	}
+	return authn.PrincipalFromContext(ctx)
+}
+
+// withUsers identifies etcd users as etcd's own API does: by a login token or by the common name of a certificate. A caller with an invalid
+// token has no rights.
+func withUsers(c *core.Core, admin http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		who, err := c.Identify(authn.PrincipalFromContext(r.Context()), strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "))
+		if err != nil {
+			who = policy.Principal{}
+		}
+		admin.ServeHTTP(w, r.WithContext(context.WithValue(r.Context(), callerKey{}, who)))
+	})
+}
+
+// keyService serves /holdfast/v1/kms/ and /holdfast/v1/encryption/.
+func (n *Node) keyService() http.Handler {
+	o := authority.KeysOptions{
+		Core: n.core, System: system, Cluster: n.disk.store.Cluster(), Now: n.env.Now, Rand: n.env.Rand, Log: n.log,
+		Certify: kmsCertificates{n.authority, n.core, n.config, n.disk.store.Member()}.issue,
+	}
+	if n.pki != nil {
+		o.Secrets = n.pki.secret
+	}
+	return adminapi.NewKeyAPI(adminapi.KeyOptions{Keys: authority.NewKeys(o), Core: n.core, Principal: authn.PrincipalFromContext}).Handler()
+}
+
+// kmsCertificates issues certificates for KMS plugins.
+type kmsCertificates struct {
+	authority *authority.Authority
+	core      *core.Core
+	config    *config.Config
+	member    uint64
+}
+
+// issue issues a certificate with the role kms.
+func (k kmsCertificates) issue(ctx context.Context, who policy.Principal, r authority.EnrolRequest) (authority.EnrolAnswer, error) {
+	csr, err := ca.ParseRequest(r.CSR)
+	if err != nil {
+		return authority.EnrolAnswer{}, authority.ErrBadRequest.WithHint("%v", err)
+	}
+	chain, err := k.authority.Issue(ctx, who, ca.Request{Profile: ca.KMSProfile, CommonName: r.Name, Key: csr.PublicKey})
+	if err != nil {
+		return authority.EnrolAnswer{}, err
+	}
+	roots := k.authority.Roots()
+	answer := authority.EnrolAnswer{Chain: bootstrap.DER(chain), Root: roots[0].Raw, Others: bootstrap.DER(roots[1:])}
+	if answer.Endpoints, err = clientEndpoints(ctx, k.core, k.config, k.member); err != nil {
+		return authority.EnrolAnswer{}, err
+	}
+	issuer, err := k.authority.Lookup(ctx, authority.Roles()[policy.RoleKMS])
+	if err == nil {
+		answer.Renew = k.authority.Origin(issuer)
+	}
+	return answer, err
+}
+
+// withKeys adds the key service to the administration.
+func withKeys(keys, admin http.Handler) http.Handler {
+	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		if strings.HasPrefix(r.URL.Path, adminapi.KeyPrefix) || strings.HasPrefix(r.URL.Path, adminapi.EncryptionPrefix) {
+			keys.ServeHTTP(w, r)
+			return
+		}
+		admin.ServeHTTP(w, r)
+	})
+}

@@ -1,0 +1,60 @@
+package node
+
+import (
+	"crypto/x509"
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/pki/authority"
+)
+
+func TestEndingAuthority(t *testing.T) {
+	t.Parallel()
+	now := time.Date(2027, 1, 10, 0, 0, 0, 0, time.UTC)
+	day := 24 * time.Hour
+	for _, test := range []struct {
+		mode       authority.Mode
+		life, left time.Duration
+		what, way  string // empty: nothing to say
+	}{
+		{authority.ModeSelfSigned, 3650 * day, 91 * day, "", ""},
+		{authority.ModeSelfSigned, 3650 * day, 89 * day, "ends on 2027-04-09", "holdfast ca init"},
+		{authority.ModeInternal, 40 * day, 11 * day, "", ""}, // a short life is no reason to warn from the first day on
+		{authority.ModeInternal, 40 * day, 9 * day, "ends on 2027-01-19", "holdfast ca init"},
+		{authority.ModeExternal, 365 * day, 30 * day, "ends on 2027-02-09", "holdfast ca accept"},
+		{authority.ModeRole, 1825 * day, -day, "has ended on 2027-01-09", "holdfast rotate ca"},
+	} {
+		c := &x509.Certificate{NotAfter: now.Add(test.left), NotBefore: now.Add(test.left - test.life)}
+		need, ok := endingAuthority(&authority.Named{Name: "web", Mode: test.mode, Chain: []*x509.Certificate{c}}, now)
+		if ok != (test.what != "") || !strings.Contains(need.What, test.what) || !strings.Contains(need.Remedy, test.way) {
+			t.Errorf("%s, %s left: %v %+v, wanted %q and %q", test.mode, test.left, ok, need, test.what, test.way)
+		}
+	}
+	if _, ok := endingAuthority(&authority.Named{Chain: []*x509.Certificate{{NotAfter: now}}, Ended: &now}, now); ok {
+		t.Error("somebody has to replace an authority that issues nothing any more")
+	}
+	if _, ok := endingAuthority(&authority.Named{Mode: authority.ModeExternal}, now); ok {
+		t.Error("an authority that waits for its certificate ends")
+	}
+}
+
+func TestEndingCertificate(t *testing.T) {
+	t.Parallel()
+	now := time.Date(2027, 1, 10, 0, 0, 0, 0, time.UTC)
+	e := authority.Ending{Authority: "web", IssuedInfo: authority.IssuedInfo{Serial: "1a", Subject: "/CN=db", Names: []string{"a", "b", "c", "d"}, By: "ann", NotAfter: now.Add(24 * time.Hour)}}
+	for after, want := range map[time.Duration]string{0: "ends on 2027-01-11", 48 * time.Hour: "has ended on 2027-01-11"} {
+		need := endingCertificate(e, now.Add(after))
+		for _, part := range []string{want, "/CN=db (a, b, c) of the authority web", "ann asked"} {
+			if !strings.Contains(need.What, part) {
+				t.Errorf("%q does not say %q", need.What, part)
+			}
+		}
+		if !strings.Contains(need.Remedy, "holdfast ca revoke web 1a") || need.Reason != "issued-certificate-ends" {
+			t.Errorf("%+v", need)
+		}
+	}
+	if e.Over = true; !strings.Contains(endingCertificate(e, now).Remedy, "another authority") {
+		t.Error("an authority that has ended renews")
+	}
+}

@@ -1,0 +1,167 @@
+package node_test
+
+import (
+	"bytes"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
+	"math/big"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+)
+
+// TestListsOfChain: an internal authority and the root above it each have a list. Hosts whose clock is behind accept it, it is newer than the
+// previous one, and it has the same issuer name as the certificates.
+func TestListsOfChain(t *testing.T) {
+	t.Parallel()
+	m := server(t, "one")
+	m.start()
+	c := m.authorities()
+	if list, _ := m.list("services"); list != nil {
+		t.Error("a list of the services root before there is one")
+	}
+	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "web", Mode: authority.ModeInternal, CRLLife: ca.Duration(time.Hour)}, nil)
+	web := info(c, "web")
+	chain, err := ca.ParseCertificates([]byte(web.Chain))
+	check(t, err)
+	if web.Above != "services" || info(c, "services").Above != "" {
+		t.Errorf("above web is %q", web.Above)
+	}
+	csr, _ := signingRequest(t, "x", "x.example.com")
+	c.refused(http.StatusForbidden, "/services/sign", adminapi.SignBody{Profile: "server", CSR: csr}, "ca init")
+	_, leaf := c.certified("web", "client", "a")
+	for i, name := range []string{"web", "services"} {
+		c.must(http.MethodGet, "/"+name+"/crl", nil, new([]byte))
+		list, _ := m.list(name)
+		if list == nil {
+			t.Fatalf("no list of %s", name)
+		}
+		check(t, list.CheckSignatureFrom(chain[i]))
+		below := append(chain[:0:0], leaf, chain[0])[i]
+		if !bytes.Equal(list.AuthorityKeyId, below.AuthorityKeyId) || len(list.AuthorityKeyId) == 0 {
+			t.Errorf("the list of %s names its issuer %x, the certificates below name it %x", name, list.AuthorityKeyId, below.AuthorityKeyId)
+		}
+		if back := time.Since(list.ThisUpdate); back < 50*time.Minute {
+			t.Errorf("the list of %s begins %s ago", name, back)
+		}
+		if left := time.Until(list.NextUpdate); left < 50*time.Minute {
+			t.Errorf("the list of %s ends in %s", name, left)
+		}
+	}
+	// The role issuers have another root, whose list expires with it.
+	client := info(c, "client")
+	chain, err = ca.ParseCertificates([]byte(client.Chain))
+	check(t, err)
+	list, _ := m.list("root")
+	if list == nil || client.Above != "root" {
+		t.Fatalf("above client is %q, with the list %v", client.Above, list)
+	}
+	check(t, list.CheckSignatureFrom(chain[1]))
+	if !list.NextUpdate.Equal(chain[1].NotAfter) || time.Since(list.ThisUpdate) < 50*time.Minute {
+		t.Errorf("the root's list is good from %s to %s", list.ThisUpdate, list.NextUpdate)
+	}
+	c.must(http.MethodGet, "/root/crl", nil, new([]byte))
+	before, _ := m.list("web")
+	fetched := time.Now().Truncate(time.Second)
+	c.must(http.MethodPost, "/web/revoke", adminapi.RevokeBody{Serial: leaf.SerialNumber.Text(16)}, nil)
+	after, _ := m.list("web")
+	if after.Number.Int64() != before.Number.Int64()+1 || !after.ThisUpdate.After(before.ThisUpdate) || len(after.RevokedCertificateEntries) != 1 {
+		t.Errorf("number %v of %s after number %v of %s", after.Number, after.ThisUpdate, before.Number, before.ThisUpdate)
+	}
+	w := httptest.NewRecorder()
+	m.node.PublicHandlerForTest().ServeHTTP(w, httptest.NewRequestWithContext(timeout(t), http.MethodGet, "/v1/crl/web.crl", nil))
+	if at, err := http.ParseTime(w.Header().Get("Last-Modified")); err != nil || at.Before(fetched) {
+		t.Errorf("who has the list of before (curl -z) hears that the new one is from %s, %s earlier (%v)", at, fetched.Sub(at), err)
+	}
+}
+
+// TestListsApart: if the list of one authority cannot be created, the others still get theirs.
+func TestListsApart(t *testing.T) {
+	t.Parallel()
+	m := server(t, "one")
+	var ahead timeShift
+	m.now = ahead.now
+	m.start()
+	c := m.authorities()
+	for _, name := range []string{"broken", "web"} {
+		c.must(http.MethodPost, "", adminapi.CreateBody{Name: name, Mode: authority.ModeSelfSigned}, nil)
+	}
+	chain, err := ca.ParseCertificates([]byte(info(c, "broken").Chain))
+	check(t, err)
+	check(t, m.node.RevokeForTest(timeout(t), policy.Certificate{Issuer: ca.KeyDigest(chain[0]), Serial: "no number"}))
+	ahead.add(4 * 24 * time.Hour) // more than half of a list's life
+	eventually(t, "the list of the other is renewed", func() bool { list, _ := m.list("web"); return list.Number.Int64() == 2 })
+}
+
+// TestAcceptAnew: a renewed certificate of an external authority is accepted only if earlier certificates still verify; its revocation list is
+// always available.
+func TestAcceptAnew(t *testing.T) {
+	t.Parallel()
+	m := server(t, "one")
+	m.start()
+	c := m.authorities()
+	var ext authority.Info
+	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "ext", Mode: authority.ModeExternal, Subject: "/C=DE/ST=Bayern/O=Corp/CN=ext/emailAddress=a@corp.example"}, &ext)
+	if ext.Subject != "/C=DE/ST=Bayern/O=Corp/CN=ext/emailAddress=a@corp.example" {
+		t.Errorf("the request is for %s", ext.Subject)
+	}
+	block, _ := pem.Decode([]byte(ext.CSR))
+	request, err := x509.ParseCertificateRequest(block.Bytes)
+	check(t, err)
+	src := ca.Source{Now: time.Now(), Rand: rand.Reader}
+	key, err := ca.GenerateKey(rand.Reader)
+	check(t, err)
+	top, err := ca.NewServicesRoot(src, key, 1, 1000*time.Hour)
+	check(t, err)
+	serial := int64(0)
+	accept := func(id string, change func(*x509.Certificate)) (int, string) {
+		t.Helper()
+		serial++
+		template := &x509.Certificate{
+			SerialNumber: big.NewInt(serial), RawSubject: request.RawSubject, NotBefore: src.Now.Add(-time.Hour), NotAfter: src.Now.Add(500 * time.Hour),
+			BasicConstraintsValid: true, IsCA: true, MaxPathLenZero: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign, SubjectKeyId: []byte(id),
+		}
+		change(template)
+		der, err := x509.CreateCertificate(rand.Reader, template, top, request.PublicKey, key)
+		check(t, err)
+		own, err := x509.ParseCertificate(der)
+		check(t, err)
+		return c.do(http.MethodPost, "/ext/accept", adminapi.AcceptBody{Chain: string(ca.EncodeCertificates(own, top))}, nil)
+	}
+	same := func(*x509.Certificate) {}
+	var leaf *x509.Certificate
+	for _, step := range []struct {
+		what, id string
+		change   func(*x509.Certificate)
+		refused  string
+	}{
+		{"the first", "one", same, ""},
+		{"another before anything was issued", "two", same, ""},
+		{"another key identifier", "one", same, "subjectKeyIdentifier=74776F"},
+		{"for servers only", "two", func(c *x509.Certificate) { c.ExtKeyUsage = []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth} }, "clientAuth"},
+		{"renewed", "two", same, ""},
+		{"another after everything is revoked", "one", same, ""},
+	} {
+		if step.what == "another after everything is revoked" {
+			c.must(http.MethodPost, "/ext/revoke", adminapi.RevokeBody{Serial: leaf.SerialNumber.Text(16)}, nil)
+		}
+		code, text := accept(step.id, step.change)
+		if step.refused == "" && code != http.StatusOK || step.refused != "" && (code != http.StatusBadRequest || !strings.Contains(text, step.refused)) {
+			t.Errorf("%s: %d %s", step.what, code, text)
+		}
+		if list, answer := m.list("ext"); list == nil {
+			t.Errorf("%s: no list: %s", step.what, answer)
+		}
+		if step.id == "two" && leaf == nil {
+			_, leaf = c.certified("ext", "client", "a")
+		}
+	}
+}

@@ -1,0 +1,113 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"net"
+	"slices"
+	"sync"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/replica"
+)
+
+const (
+	methodConnections = "node/connections"
+	// maxConnected keeps the answer of a member within one frame.
+	maxConnected = 100_000
+)
+
+// connections tells an admin which certificates are in use, on all members.
+type connections struct {
+	member   uint64
+	registry *authn.Registry
+	core     *core.Core
+	replica  *replica.Replica
+}
+
+// certificateUse is what one host has open at one port with one certificate.
+type certificateUse struct {
+	Issuer string `json:"issuer"`
+	Serial string `json:"serial"`
+	Port   string `json:"port"`
+	From   string `json:"from"`
+	Count  int    `json:"count"`
+}
+
+func (c *connections) own() []certificateUse {
+	counts := map[certificateUse]int{}
+	for _, l := range c.registry.Incoming() {
+		from, _, err := net.SplitHostPort(l.Remote.String())
+		if err != nil {
+			from = l.Remote.Network()
+		}
+		counts[certificateUse{Issuer: l.Certificates[0].Issuer, Serial: l.Certificates[0].Serial, Port: l.Side.String(), From: from}]++
+	}
+	uses := make([]certificateUse, 0, len(counts))
+	for u, n := range counts {
+		u.Count = n
+		uses = append(uses, u)
+	}
+	slices.SortFunc(uses, func(a, b certificateUse) int { return cmp.Or(cmp.Compare(a.From, b.From), cmp.Compare(a.Port, b.Port)) })
+	return uses
+}
+
+var errManyUses = fault.New(fault.Exhausted, "it has too many to tell another member: ask it directly, with --endpoints")
+
+// serve answers another member.
+func (c *connections) serve(context.Context, policy.Principal, []byte) ([]byte, error) {
+	uses := c.own()
+	if len(uses) > maxConnected {
+		return nil, errManyUses
+	}
+	return json.Marshal(uses)
+}
+
+func (c *connections) of(ctx context.Context, member uint64) (uses []certificateUse, err error) {
+	if member == c.member {
+		return c.own(), nil
+	}
+	ctx, cancel := context.WithTimeout(ctx, reportLimit)
+	defer cancel()
+	answer, err := c.replica.Call(ctx, member, methodConnections, nil)
+	if err == nil {
+		err = json.Unmarshal(answer, &uses)
+	}
+	return uses, err
+}
+
+// all asks the members at the same time.
+func (c *connections) all(ctx context.Context) (*adminapi.Connected, error) {
+	members, err := c.core.Members(ctx, system, false)
+	if err != nil {
+		return nil, err
+	}
+	uses, errs := make([][]certificateUse, len(members)), make([]error, len(members))
+	var asking sync.WaitGroup
+	for i, m := range members {
+		asking.Go(func() { uses[i], errs[i] = c.of(ctx, m.ID) })
+	}
+	asking.Wait()
+	out := &adminapi.Connected{Certificates: map[string]map[string][]authority.Connections{}, Missing: map[string]string{}}
+	for i, m := range members {
+		name := cmp.Or(m.Name, HexID(m.ID))
+		if errs[i] != nil {
+			out.Missing[name] = errs[i].Error()
+		}
+		for _, u := range uses[i] {
+			serials := out.Certificates[u.Issuer]
+			if serials == nil {
+				serials = map[string][]authority.Connections{}
+				out.Certificates[u.Issuer] = serials
+			}
+			serials[u.Serial] = append(serials[u.Serial], authority.Connections{Member: name, Port: u.Port, From: u.From, Count: u.Count})
+		}
+	}
+	return out, nil
+}

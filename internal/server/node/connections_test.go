@@ -1,0 +1,45 @@
+package node_test
+
+import (
+	"net/http"
+	"slices"
+	"testing"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+)
+
+// TestConnected: admins, and nobody else, see the connections of all members, and whose are missing.
+func TestConnected(t *testing.T) {
+	t.Parallel()
+	members := servers(t, 2)
+	m, other := members[0], members[1]
+	conf, cert := m.as(ca.Request{Profile: ca.AdminProfile, CommonName: "ann"})
+	user, _ := m.as(ca.Request{Profile: ca.ClientProfile, CommonName: "app"})
+	probeOf{as: user, url: m.config.Listen.Client[0].String() + "/holdfast/v1/connections"}.answers(t, "403 Forbidden")
+
+	ask := func() (live adminapi.Connected) {
+		if status := m.admin(http.MethodGet, "connections", "", &live); status != http.StatusOK {
+			t.Fatalf("status %d", status)
+		}
+		return live
+	}
+	var clients []*clientv3.Client
+	for range 2 {
+		cl := connect(t, clientv3.Config{Endpoints: other.config.Listen.Client.Strings(), TLS: conf})
+		put(t, cl, "k", "v")
+		clients = append(clients, cl)
+	}
+	for i, cl := range clients {
+		want := []authority.Connections{{Member: other.config.Name, Port: "client", From: "127.0.0.1", Count: 2 - i}}
+		eventually(t, "the connections to another member", func() bool { return slices.Equal(ask().Certificates["admin"][cert.Serial], want) })
+		cl.Close()
+	}
+	other.stop()
+	if live := ask(); len(live.Missing) != 1 || live.Missing[other.config.Name] == "" {
+		t.Errorf("missing: %v", live.Missing)
+	}
+}

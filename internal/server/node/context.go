@@ -1,0 +1,184 @@
+package node
+
+import (
+	"bytes"
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"os"
+	"path/filepath"
+	"slices"
+
+	"holdfast.dev/holdfast/internal/base/contexts"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/datadir"
+)
+
+// contextDir returns the directory for the client contexts of this member's user: the user's configuration directory, or, for a service
+// user without a home, one beside the data directory. It checks that files can be created there, so that no certificate is issued in vain.
+func (r *renewal) contextDir() (string, error) {
+	user := r.env.UserConfigDir
+	if user != "" && datadir.Within(r.data.Root(), user) { // nothing in the data directory may be in plain text
+		user = ""
+	}
+	var tried []error
+	for _, dir := range []string{user, r.data.Root() + ".config"} {
+		if dir == "" {
+			continue
+		}
+		err := contexts.Prepare(dir)
+		if err == nil {
+			return dir, nil
+		}
+		tried = append(tried, err)
+	}
+	return "", errors.Join(tried...)
+}
+
+// keepContext writes an admin certificate for the user who started the server, or renews it. It logs the same problem only once.
+func (r *renewal) keepContext(ctx context.Context) {
+	log := r.env.Log
+	dir, err := r.contextDir()
+	if err == nil {
+		err = r.writeContext(ctx, dir)
+	}
+	if err == nil {
+		err = r.writeOrigin(ctx, dir)
+	}
+	if err == nil && r.left != 0 {
+		err = contexts.Replace(dir, HexID(r.left), HexID(r.pki.cluster))
+	}
+	if err == nil || r.life.ctx.Err() != nil {
+		return
+	}
+	if text := err.Error(); text != r.noContext {
+		r.noContext = text
+		log.Warn("no client context could be written, so nobody can administer this cluster from here", "error", err,
+			"hint", "set XDG_CONFIG_HOME to a directory that this user may write (in a unit: Environment=XDG_CONFIG_HOME=DIR) and start again; it is also tried each minute")
+	}
+}
+
+func (r *renewal) writeContext(ctx context.Context, dir string) error {
+	file, err := contexts.Load(dir)
+	if err != nil {
+		return err
+	}
+	name := fmt.Sprintf("%016x", r.pki.cluster)
+	endpoints, err := clientEndpoints(ctx, r.core, r.config, r.member)
+	if err != nil {
+		return err
+	}
+	want := contexts.Context{Name: name, Endpoints: endpoints}
+	have, err := file.Get(name)
+	held := readChain(have.CertFile)
+	if err == nil && r.contextValid(ctx, have, held) {
+		for _, e := range have.Endpoints {
+			if !slices.Contains(want.Endpoints, e) {
+				want.Endpoints = append(want.Endpoints, e)
+			}
+		}
+		have.Endpoints = want.Endpoints
+		return contexts.Touch(dir, have)
+	}
+	if r.admin.Key == nil {
+		if r.admin, err = r.issueAdmin(ctx, held); err != nil {
+			return err
+		}
+	}
+	key, err := ca.EncodeKey(r.admin.Key)
+	if err != nil {
+		return err
+	}
+	err = contexts.Save(dir, want, contexts.Credentials{
+		CA: ca.EncodeCertificates(r.authority.Roots()...), Cert: ca.EncodeCertificates(r.admin.Chain...), Key: key,
+	})
+	if err != nil {
+		return err // the next attempt uses the same certificate
+	}
+	until := r.admin.Chain[0].NotAfter
+	r.admin = authn.Pair{}
+	r.noContext = ""
+	r.logContext(dir, name, "until", until)
+	return nil
+}
+
+// issueAdmin creates a key and an admin certificate that replaces the chain held, which may be nil.
+func (r *renewal) issueAdmin(ctx context.Context, held []*x509.Certificate) (authn.Pair, error) {
+	key, err := ca.GenerateKey(r.env.Rand)
+	if err != nil {
+		return authn.Pair{}, err
+	}
+	var previous policy.Certificate
+	if held != nil {
+		previous = ca.Name(held[0], held[1])
+	}
+	chain, err := r.authority.Reissue(ctx, previous, ca.Request{Profile: ca.AdminProfile, CommonName: "admin", Key: key.Public()})
+	if err != nil {
+		return authn.Pair{}, err
+	}
+	return authn.Pair{Chain: chain, Key: key}, nil
+}
+
+// writeOrigin says beside the context's certificate where it can be renewed.
+func (r *renewal) writeOrigin(ctx context.Context, dir string) error {
+	admin, err := r.authority.Lookup(ctx, authority.Roles()[policy.RoleAdmin])
+	if err != nil {
+		return err
+	}
+	origin := r.authority.Origin(admin)
+	if origin == nil { // there is no public port
+		return nil
+	}
+	text, err := origin.Text()
+	if err != nil {
+		return err
+	}
+	return contexts.SaveOrigin(dir, HexID(r.pki.cluster), text)
+}
+
+// logContext logs where the context is and how to use it in a shell.
+func (r *renewal) logContext(dir, name string, more ...any) {
+	attrs := append([]any{"context", name, "file", filepath.Join(dir, "holdfast", "client.yaml")}, more...)
+	command := "holdfast ctl"
+	if dir != contexts.ServiceDir && (dir != r.env.UserConfigDir || os.Getuid() != 0) { // root administers servers that run as another user
+		command = "XDG_CONFIG_HOME=" + dir + " " + command
+	}
+	if file, err := contexts.Load(dir); err == nil && file.Current != name {
+		r.env.Log.Info("wrote a client context with an admin certificate; another cluster's stays the current one", append(attrs, "hint", "holdfast context use "+name)...)
+		return
+	}
+	r.env.Log.Info("wrote a client context with an admin certificate: `holdfast ctl` and `holdfast status` work now", append(attrs, "use", command)...)
+}
+
+// readChain returns the certificate in a file and its issuer; nil if the file does not have both.
+func readChain(file string) []*x509.Certificate {
+	data, err := readFile(file)
+	if err != nil {
+		return nil
+	}
+	certs, err := ca.ParseCertificates(data)
+	if err != nil || len(certs) < 2 {
+		return nil
+	}
+	return certs
+}
+
+// contextValid reports whether certs, the chain of a context, need not be renewed yet.
+func (r *renewal) contextValid(ctx context.Context, c contexts.Context, certs []*x509.Certificate) bool {
+	if certs == nil || r.authority.OfRemovedHost(ctx, ca.Name(certs[0], certs[1])) { // that member shared this host
+		return false
+	}
+	admin := r.authority.Issuers()[policy.RoleAdmin]
+	if admin == nil || !admin.Equal(certs[1]) || !r.env.Now().Before(renewAt(certs[0])) {
+		return false
+	}
+	if roots, err := readFile(c.CAFile); err != nil || !bytes.Equal(roots, ca.EncodeCertificates(r.authority.Roots()...)) {
+		return false
+	}
+	revoked, err := r.core.Revoked(ca.Name(certs[0], admin))
+	return err == nil && !revoked
+}

@@ -1,0 +1,64 @@
+package node
+
+import (
+	"math"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/server/bootstrap"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// coreOptions translates the configuration for core.
+func (n *Node) coreOptions(m *state.Machine, so state.Options) (core.Options, error) {
+	c := n.config
+	boot, err := bootstrap.RandomID(n.env.Rand)
+	if err != nil {
+		return core.Options{}, err
+	}
+	period, revisions, err := c.Compaction.Keep()
+	if err != nil {
+		return core.Options{}, err
+	}
+	o := core.Options{
+		Machine: m, NewEngine: n.disk.openEngine,
+		OpenState: func(e *storage.Engine) (*state.Machine, error) { return n.disk.openMachine(e, so) },
+		Member:    n.disk.store.Member(), Boot: boot, Clock: n.env.Now, Rand: n.env.Rand, Logger: n.log, Audit: n.record,
+		Limits: core.Limits{
+			RequestBytes: int64(c.Limits.MaxRequestBytes), TxnOps: int(c.Limits.MaxTxnOps), QuotaBytes: c.Limits.QuotaBytes,
+			ReserveBytes: c.Limits.ReserveBytes, MaxLearners: learners(c.Raft.MaxLearners),
+		},
+		FreeDisk: n.disk.free, AuditPrefixes: prefixes(c.Audit.Prefixes),
+		Election: c.Raft.Election, StaleTrust: c.TLS.StaleTrust,
+		ClusterToken: n.disk.info.Token, NoStrictReconfig: !c.Raft.StrictReconfig,
+		AuthToken: c.Auth.Token, ReadFile: readFile, TokenTTL: time.Duration(c.Auth.TokenTTL) * time.Second, BcryptCost: int(c.Auth.BcryptCost),
+		ProgressInterval: c.Watch.ProgressInterval, CheckpointInterval: checkpointInterval, CorruptInterval: c.Checks.CorruptCheckInterval,
+		Compaction: core.AutoCompaction{Period: period, Revisions: revisions},
+		SweepRows:  int(min(c.Compaction.BatchLimit, math.MaxInt32)), SweepPause: c.Compaction.SleepInterval,
+		OnRevoked: n.access.cutRevoked,
+	}
+	if c.Mode == config.ModeConsul {
+		o.Autopilot = &c.Consul.Autopilot
+	}
+	if n.tracer != nil {
+		o.Tracer = n.tracer
+	}
+	return o, nil
+}
+
+// learners translates etcd's 0, which means "no learners", into the value with that meaning in core.
+func learners(n int) int {
+	if n == 0 {
+		return -1
+	}
+	return n
+}
+
+func prefixes(list []string) (out [][]byte) {
+	for _, p := range list {
+		out = append(out, []byte(p))
+	}
+	return out
+}

@@ -1,0 +1,231 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"sync/atomic"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/budget"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/consul/agent"
+	"holdfast.dev/holdfast/internal/consul/agentapi"
+	"holdfast.dev/holdfast/internal/consul/consulapi"
+	"holdfast.dev/holdfast/internal/consul/dnsapi"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/listeners"
+	"holdfast.dev/holdfast/internal/server/discovery"
+	"holdfast.dev/holdfast/internal/server/tracing"
+	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/replica"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+
+	"holdfast.dev/holdfast/internal/store/core"
+)
+
+// Discovery under `holdfast server`: the interfaces of a Consul agent, with certificates instead of ACLs. The gossip key is a secret of the
+// cluster. Each member writes its gossip address to a row.
+
+const (
+	serverDatacenter = "dc1"
+	serverDomain     = "consul"
+	gossipRows       = "gossip-address/" // followed by the member's id; in SpaceCA
+	gossipRowsEnd    = "gossip-address0"
+	gossipEvery      = 5 * time.Second
+)
+
+// serveAgents serves the RPC of agents without state. Only callers with a certificate of the role agent can connect.
+func serveAgents(c *core.Core, rpc net.Listener, life *lifetime) {
+	s := agentapi.NewServer(agentapi.ServerOptions{Directory: c, Principal: discovery.PrincipalOf, Log: life.log})
+	life.watchGate(listeners.IgnoreClosed(s.Serve(life.ctx, rpc)))
+}
+
+// memberDiscovery serves discovery on a member of `holdfast server`.
+type memberDiscovery struct {
+	config    *config.Config
+	env       Env
+	disk      *disk
+	core      *core.Core
+	replica   *replica.Replica
+	authority *authority.Authority
+	binder    listeners.Binder
+	identity  *authn.Identity
+	answers   *budget.Budget
+	tracer    *tracing.Tracer // may be nil
+	life      *lifetime
+	opened    *atomic.Pointer[discovery.Server]
+}
+
+// run opens the configured parts of discovery once the authority is ready, and runs until the member stops.
+func (d *memberDiscovery) run() {
+	if !d.life.awaitReady() {
+		return
+	}
+	f, err := d.open(d.life.ctx)
+	if err != nil {
+		if d.life.ctx.Err() == nil {
+			d.life.fail(fmt.Errorf("discovery: %w", err))
+		}
+		return
+	}
+	f.Run()
+	d.opened.Store(f)
+	defer d.opened.Store(nil)
+	d.life.log.Info("serving discovery", "consul", d.config.Listen.Consul.String(), "dns", d.config.Listen.DNS, "gossip", d.config.Listen.Gossip)
+	look := time.NewTicker(gossipEvery)
+	defer look.Stop()
+	for d.life.ctx.Err() == nil {
+		if d.config.Listen.Gossip != "" {
+			if err := d.joinGossip(f); err != nil && d.life.ctx.Err() == nil {
+				d.life.log.Warn("gossip with the other members is not complete; trying again", "error", err)
+			}
+		}
+		select {
+		case <-d.life.ctx.Done():
+		case <-look.C:
+		}
+	}
+	if err := f.Close(); err != nil {
+		d.life.log.Warn("closing discovery", "error", err)
+	}
+}
+
+func (d *memberDiscovery) open(ctx context.Context) (*discovery.Server, error) {
+	c := d.config
+	id, err := discovery.NodeID(d.disk.data, d.env.Rand, "")
+	if err != nil {
+		return nil, err
+	}
+	host, err := addressOf(ctx, c.Advertise.Host)
+	if err != nil {
+		return nil, err
+	}
+	gossip, err := d.gossip(ctx, id, host)
+	if err != nil {
+		return nil, err
+	}
+	o := discovery.Options{
+		Data: d.disk.data, Log: d.life.log, Now: d.env.Now, Rand: d.env.Rand, Directory: d.core, Who: system, Server: true, Gossip: gossip, Answers: d.answers, UpdateInterval: 5 * time.Minute,
+		Binder: d.binder,
+		Node: catalog.Node{ID: id, Name: c.Name, Address: host, Datacenter: serverDatacenter, TaggedAddresses: discovery.TaggedAddresses(host, nil),
+			Meta: map[string]string{"consul-network-segment": "", "consul-version": discovery.ConsulVersion}},
+		Leader: func() bool { return d.replica.Status().Self }, Members: func(ctx context.Context) ([]string, error) { return memberNames(ctx, d.core) },
+		Failed: d.life.fail, DNSOptions: dnsapi.Options{Domain: serverDomain, MaxStale: dnsapi.AnyAge, SOA: dnsapi.DefaultSOA()},
+		API: consulapi.Options{Version: discovery.ConsulVersion, DefaultPolicy: "deny", Roots: d.roots, Admit: d.core.CheckTrust,
+			Snapshots: consulapi.NewLocalSnapshots(func() (consulapi.Store, error) { return d.core, nil }, d.life.log)},
+	}
+	if d.tracer != nil {
+		o.API.Tracer = d.tracer
+	}
+	if c.Listen.DNS != "" {
+		o.DNS = []string{c.Listen.DNS}
+	}
+	if len(c.Listen.Consul) > 0 {
+		o.HTTP = []discovery.HTTP{{URLs: c.Listen.Consul.Strings(), Streams: listeners.WebStreams,
+			Gate: authn.GateOptions{Side: authn.DiscoverySide, Routes: authn.ServeWeb, TLS: d.identity}}}
+	}
+	return discovery.Open(ctx, o)
+}
+
+// addressOf returns the IP address of a host, which may be given by name.
+func addressOf(ctx context.Context, host string) (string, error) {
+	if net.ParseIP(host) != nil {
+		return host, nil
+	}
+	found, err := net.DefaultResolver.LookupHost(ctx, host)
+	if err == nil && len(found) == 0 {
+		err = errors.New("it has no address")
+	}
+	if err != nil {
+		return "", fmt.Errorf("--advertise-host %s: %w", host, err)
+	}
+	return found[0], nil
+}
+
+// gossip returns the options for this member's gossip; nil if gossip is not configured.
+func (d *memberDiscovery) gossip(ctx context.Context, id, host string) (*agent.GossipOptions, error) {
+	if d.config.Listen.Gossip == "" {
+		return nil, nil
+	}
+	bind, text, err := net.SplitHostPort(d.config.Listen.Gossip)
+	if err != nil {
+		return nil, err
+	}
+	port, err := strconv.ParseUint(text, 10, 16)
+	if err != nil {
+		return nil, fmt.Errorf("--listen-gossip: %w", err)
+	}
+	if ip := net.ParseIP(bind); ip != nil && !ip.IsUnspecified() {
+		host = bind
+	} else if bind == "" {
+		bind = "0.0.0.0"
+	}
+	key, err := d.authority.GossipKey(ctx)
+	if err != nil {
+		return nil, fmt.Errorf("the cluster's gossip key: %w", err)
+	}
+	address := net.JoinHostPort(host, text)
+	if _, err := d.core.Put(ctx, system, &state.Put{Space: mvcc.SpaceCA, Key: []byte(gossipRows + HexID(d.disk.store.Member())), Value: []byte(address)}); err != nil {
+		return nil, fmt.Errorf("writing the gossip address of this member: %w", err)
+	}
+	return &agent.GossipOptions{
+		Bind: bind, Port: int(port), Advertise: host, Key: key,
+		Tags: map[string]string{
+			"role": "consul", "dc": serverDatacenter, "id": id, "port": d.config.Advertise.Peer[0].Port(), "raft_vsn": "3", "cluster": HexID(d.disk.store.Cluster()),
+			"vsn": "2", "vsn_min": "2", "vsn_max": "3", "build": discovery.ConsulVersion + ":holdfast", "segment": "",
+		},
+	}, nil
+}
+
+// joinGossip connects to members that gossip and that this member does not see yet.
+func (d *memberDiscovery) joinGossip(f *discovery.Server) error {
+	ctx, cancel := context.WithTimeout(d.life.ctx, gossipEvery)
+	defer cancel()
+	page, err := d.core.Range(ctx, system, core.RangeRequest{
+		Space: mvcc.SpaceCA, Query: mvcc.Query{Span: storage.Span{Start: []byte(gossipRows), End: []byte(gossipRowsEnd)}, NoCount: true},
+	})
+	if err != nil {
+		return err
+	}
+	seen := f.Agent().Members()
+	members, err := d.core.Members(ctx, system, false)
+	if err != nil {
+		return err
+	}
+	var errs []error
+	for _, kv := range page.KVs {
+		at := string(kv.Value)
+		known := slices.ContainsFunc(seen, func(m agent.Member) bool {
+			return m.Status == agent.MemberAlive && net.JoinHostPort(m.Addr, strconv.Itoa(int(m.Port))) == at
+		})
+		current := slices.ContainsFunc(members, func(m state.Member) bool { return gossipRows+HexID(m.ID) == string(kv.Key) })
+		if known || !current {
+			continue
+		}
+		if _, err := f.Agent().Join([]string{at}); err != nil {
+			errs = append(errs, err)
+		}
+	}
+	if len(errs) > 0 { // the key may have been replaced before this member found the others
+		key, err := d.authority.GossipKey(ctx)
+		if err == nil {
+			err = f.Agent().AdoptKey(key)
+		}
+		errs = append(errs, err)
+	}
+	return errors.Join(errs...)
+}
+
+// roots returns the cluster's root certificate, and the other one while it is replaced.
+func (d *memberDiscovery) roots(context.Context) (consulapi.Roots, error) {
+	out := consulapi.Roots{Index: 1, TrustDomain: discovery.TrustDomain("", d.disk.store.Cluster())}
+	out.Certificates = append(out.Certificates, d.authority.Roots()...)
+	return out, nil
+}

@@ -1,0 +1,76 @@
+package node
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+
+	"holdfast.dev/holdfast/internal/security/audit"
+	"holdfast.dev/holdfast/internal/server/bootstrap"
+	"holdfast.dev/holdfast/internal/store/replica"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// buildState creates the first state of a member in dir and makes it durable. An initial member has applied the first entry, which is the
+// initial configuration. A joining member has applied nothing and waits for a snapshot or the log.
+func (d *disk) buildState(dir string, f *bootstrap.Member) error {
+	return d.fillState(dir, func(e *storage.Engine) error {
+		err := state.Bootstrap(e, f.Cluster, f.Members, f.Level, f.Secure)
+		if err == nil && len(f.Voters) > 0 {
+			err = applyEmpty(e, 1)
+		}
+		return err
+	})
+}
+
+// createFilled makes the log and the state, which fill fills.
+func (d *disk) createFilled(f *bootstrap.Member, fill func(*storage.Engine) error) error {
+	var failed error // without what Create adds to it
+	o := replica.StoreOptions{FS: d.env.FS, Dir: d.data.Root(), Ring: d.data.Ring(), Logger: d.env.Log}
+	store, err := replica.Create(o, replica.Bootstrap{Cluster: f.Cluster, Member: f.Member, Voters: []uint64{f.Member}}, func(dir string) error {
+		failed = d.fillState(dir, fill)
+		return failed
+	})
+	d.store = store
+	return cmp.Or(failed, err)
+}
+
+// fillState makes a state in dir, which fill fills.
+func (d *disk) fillState(dir string, fill func(*storage.Engine) error) error {
+	e, err := d.openEngine(dir)
+	if err != nil {
+		return err
+	}
+	if err = fill(e); err == nil {
+		err = e.Flush()
+	}
+	return errors.Join(err, e.Close())
+}
+
+// applyEmpty applies the empty entries with which a new log begins.
+func applyEmpty(e *storage.Engine, count uint64) error {
+	m, err := state.Open(e, state.Options{})
+	if err != nil {
+		return err
+	}
+	var entries []state.Entry
+	for i := range count {
+		entries = append(entries, state.Entry{Index: i + 1, Term: 1})
+	}
+	_, err = m.Apply(entries)
+	return errors.Join(err, m.Close())
+}
+
+// recordOrigin creates the audit record. A member without one would look as if the record had been deleted.
+func (d *disk) recordOrigin(e audit.Event) error {
+	record, err := d.openRecord()
+	if err != nil {
+		return err
+	}
+	e.Time, e.Who, e.Outcome = d.env.Now(), system.Name(), "done"
+	if err = record.Commit(e); err != nil {
+		err = fmt.Errorf("audit record: %w", err)
+	}
+	return errors.Join(err, record.Close())
+}

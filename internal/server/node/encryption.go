@@ -1,0 +1,190 @@
+package node
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+	"holdfast.dev/holdfast/internal/store/transform"
+)
+
+// encryption is the configuration that this member was started with.
+type encryption struct {
+	log      *slog.Logger
+	file     string // which it was read from; empty: none
+	row      []byte // state.EncryptionRow as JSON, which this member declares; nil: none
+	prefix   string
+	set      *transform.Set // of row
+	warnings []string
+}
+
+// keptEncryptionName is a sealed file with a configuration that this member declares without a file.
+const keptEncryptionName = "encryption"
+
+// openEncryption reads the encryption configuration before anything else is opened, so that an invalid file prevents creating a cluster.
+func openEncryption(c config.Seal, log *slog.Logger) (*encryption, error) {
+	e := &encryption{log: log, file: c.EncryptionConfig}
+	name := c.EncryptionConfig
+	if name == "" {
+		return e, nil
+	}
+	data, err := readFile(name)
+	if err != nil {
+		return nil, fmt.Errorf("--encryption-provider-config: %w", err)
+	}
+	parsed, err := transform.Parse(data)
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", name, err)
+	}
+	e.prefix, e.set = c.EncryptionPrefix, transform.NewSet(parsed, c.EncryptionPrefix)
+	if e.row, err = json.Marshal(state.EncryptionRow{Prefix: e.prefix, Config: parsed.Canonical()}); err != nil {
+		return nil, err
+	}
+	for _, w := range parsed.Warnings() {
+		e.warnings = append(e.warnings, "encryption configuration: "+w)
+	}
+	if info, err := os.Stat(name); err == nil && info.Mode().Perm()&0o077 != 0 {
+		e.warnings = append(e.warnings, fmt.Sprintf("encryption configuration: %s holds keys and others than its owner may read it (mode %04o)", name, info.Mode().Perm()))
+	}
+	return e, nil
+}
+
+// loadKept loads the configuration that this member has stored after a restore or --force-new-cluster. If the member is started
+// with a file, it deletes the stored one.
+func (e *encryption) loadKept(d *datadir.Dir) error {
+	if e.row != nil {
+		return d.Remove(keptEncryptionName)
+	}
+	row, ok, err := d.Load(keptEncryptionName)
+	if err != nil || !ok {
+		return err
+	}
+	return e.use(row)
+}
+
+func (e *encryption) use(row []byte) error {
+	var declared state.EncryptionRow
+	if err := json.Unmarshal(row, &declared); err != nil {
+		return fmt.Errorf("the encryption configuration that this member keeps: %w", err)
+	}
+	parsed, err := transform.Parse(declared.Config)
+	if err != nil {
+		return fmt.Errorf("the encryption configuration that this member keeps: %w", err)
+	}
+	e.row, e.prefix, e.set = row, declared.Prefix, transform.NewSet(parsed, declared.Prefix)
+	return nil
+}
+
+// keepInForce stores the encryption configuration in force, and makes this member declare it. A removed member may have declared it, and
+// without it the values could not be read.
+func (e *encryption) keepInForce(d *datadir.Dir, c *core.Core) error {
+	if e.row != nil {
+		return nil
+	}
+	row, err := c.EncryptionInForce()
+	if err != nil || row == nil {
+		return err
+	}
+	return errors.Join(d.Store(keptEncryptionName, row), e.use(row))
+}
+
+// errNoLevel is the reason why a member waits before it declares a configuration.
+var errNoLevel = fault.New(fault.Unavailable, "some member does not know encryption configurations yet")
+
+// declare writes this member's configuration to the log, unless its row there is up to date. The newest configuration that any
+// member declares is in force on all members. A member that is started without a configuration withdraws its own.
+func (e *encryption) declare(ctx context.Context, c *core.Core, member uint64, box *seal.Boxes) error {
+	key := state.EncryptionKey(member)
+	page, err := c.Range(ctx, system, core.RangeRequest{
+		Space: mvcc.SpaceCA, Query: mvcc.Query{Span: storage.KeySpan(key), Limit: 1, NoCount: true},
+	})
+	if err != nil {
+		return err
+	}
+	own := state.Compare{Span: storage.KeySpan(key), Target: state.CompareMod}
+	if len(page.KVs) > 0 {
+		own.Number = page.KVs[0].ModRevision
+	}
+	txn := &state.Txn{Space: mvcc.SpaceCA, Compare: []state.Compare{own}}
+	if e.row == nil {
+		if len(page.KVs) == 0 {
+			return nil
+		}
+		txn.Success = []state.Op{{Delete: &state.Delete{Space: mvcc.SpaceCA, Span: own.Span}}}
+	} else if err := e.declaration(ctx, c, box, key, page.KVs, txn); err != nil || txn.Success == nil {
+		return err
+	}
+	res, err := c.Txn(ctx, system, txn, false)
+	if err != nil {
+		return err
+	}
+	if !res.Succeeded {
+		return errors.New("the encryption configuration was changed at the same time")
+	}
+	if e.row == nil {
+		e.log.Warn("withdrew this member's encryption configuration, because it was started without one")
+	} else {
+		from := e.file
+		if from == "" {
+			from = "none: it was in force before the cluster was restored or forced to go on"
+		}
+		e.log.Info("declared the encryption configuration: it is in force on every member", "file", from, "prefix", e.prefix)
+	}
+	return nil
+}
+
+// declaration adds the writes that declare this member's configuration to txn, unless its row is up
+// to date. It first checks that the configuration makes no value of a client unreadable.
+func (e *encryption) declaration(ctx context.Context, c *core.Core, box *seal.Boxes, key []byte, rows []mvcc.KV, txn *state.Txn) error {
+	if len(rows) > 0 {
+		have, err := box.Open(state.EncryptionPurpose(), string(key), rows[0].Value)
+		if err != nil || string(have) == string(e.row) {
+			return err
+		}
+	}
+	status, err := c.Status(ctx, system)
+	if err != nil {
+		return err
+	}
+	if status.FeatureLevel < state.EncryptionLevel {
+		return errNoLevel
+	}
+	// Every declaration writes this row: its revision shows that the recorded keys are still current.
+	mark := state.Compare{Span: storage.KeySpan(state.EncryptionPrefixKey()), Target: state.CompareMod}
+	page, err := c.Range(ctx, system, core.RangeRequest{Space: mvcc.SpaceCA, Query: mvcc.Query{Span: mark.Span, Limit: 1, NoCount: true}})
+	if err != nil {
+		return err
+	}
+	if len(page.KVs) > 0 {
+		mark.Number = page.KVs[0].ModRevision
+	}
+	set, err := c.CheckEncryption(ctx, system, e.set)
+	if err != nil {
+		return err
+	}
+	sealed, err := box.Seal(state.EncryptionPurpose(), string(key), e.row)
+	if err != nil {
+		return err
+	}
+	txn.Compare = append(txn.Compare, mark)
+	txn.Success = append([]state.Op{{Put: &state.Put{Space: mvcc.SpaceCA, Key: key, Value: sealed}}}, state.EncryptionRecord(set)...)
+	return nil
+}
+
+// StatusEncryption describes the encryption configuration in force.
+type StatusEncryption struct {
+	adminapi.EncryptionStatus
+	File string `json:"file,omitempty"` // the file of this member
+}

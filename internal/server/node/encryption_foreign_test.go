@@ -1,0 +1,99 @@
+package node_test
+
+import (
+	"errors"
+	"net/http"
+	"testing"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/store/core"
+)
+
+// TestForeignValuesStayReadable: what kube-apiserver has encrypted, before or during a start with a
+// configuration, never depends on that configuration.
+func TestForeignValuesStayReadable(t *testing.T) {
+	t.Parallel()
+	values := map[string]string{}
+	m := server(t, "one")
+	writeAndRead := func(when string) {
+		t.Helper()
+		cl := m.client()
+		for name, value := range map[string]string{
+			"secrets/kms": "k8s:enc:kms:v2:holdfast:x", "secrets/aes": "k8s:enc:aesgcm:v1:theirs:x", "configmaps/aes": "k8s:enc:aescbc:v1:key1:x",
+		} {
+			key := "/registry/" + name + "/" + when
+			values[key] = value
+			put(t, cl, key, value)
+		}
+		for key, value := range values {
+			wantKey(t, cl, key, value)
+			res, err := cl.Txn(timeout(t)).If(clientv3.Compare(clientv3.Value(key), "=", value)).Then(clientv3.OpPut("/compared", "")).Commit()
+			if err != nil || !res.Succeeded {
+				t.Errorf("%s: comparing %s failed: %v", when, key, err)
+			}
+		}
+	}
+	m.start()
+	writeAndRead("before")
+	m.stop()
+	m.encryptWith("key1")
+	m.start()
+	writeAndRead("during")
+	m.stop()
+	m.config.Seal.EncryptionConfig = ""
+	m.start()
+	writeAndRead("after")
+	if code := m.admin(http.MethodPost, "encryption/forget", "{}", nil); code != http.StatusOK {
+		t.Errorf("forget: %d", code)
+	}
+	writeAndRead("forgotten")
+}
+
+// TestKeyNameOfClientIsRefused: the store could not tell such values from its own corrupt ones.
+func TestKeyNameOfClientIsRefused(t *testing.T) {
+	t.Parallel()
+	const key, value = "/registry/secrets/one/s1", "k8s:enc:aesgcm:v1:key1:encrypted with another secret"
+	m := server(t, "one")
+	m.start()
+	put(t, m.client(), key, value)
+	m.stop()
+	m.encryptWith("key1")
+	c := *m.config
+	n, err := node.Start(t.Context(), &c, m.env())
+	if err == nil {
+		err = n.Wait()
+	}
+	if !errors.Is(err, core.ErrKeyNameTaken) {
+		t.Fatalf("got %v", err)
+	}
+	m.config.Seal.EncryptionConfig = ""
+	m.start()
+	wantKey(t, m.client(), key, value)
+}
+
+// TestForgetEncryptionKeys: a removed key is an error until an admin says that it is a client's,
+// and declaring the key again reverses that.
+func TestForgetEncryptionKeys(t *testing.T) {
+	t.Parallel()
+	const key = "/registry/secrets/one/s1"
+	m := server(t, "one")
+	m.encryptWith("key1")
+	m.start()
+	put(t, m.client(), key, "v")
+	m.stop()
+	m.encryptWith("key2")
+	m.start()
+	if _, err := m.client().Get(timeout(t), key); err == nil {
+		t.Error("the store serves its own ciphertext")
+	}
+	if code := m.admin(http.MethodPost, "encryption/forget-keys", "{}", nil); code != http.StatusOK {
+		t.Fatalf("forget-keys: %d", code)
+	}
+	wantKey(t, m.client(), key, m.storedAs(key))
+	m.stop()
+	m.encryptWith("key2", "key1")
+	m.start()
+	wantKey(t, m.client(), key, "v")
+}

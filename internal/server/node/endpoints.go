@@ -1,0 +1,94 @@
+package node
+
+import (
+	"context"
+	"net"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/store/core"
+)
+
+// publicEndpoints returns the endpoints for join tokens. A listener on a single address may not be reachable under the host's name, so its
+// address is added.
+func publicEndpoints(c *config.Config) []string {
+	var out, own []string
+	for _, u := range c.Listen.Public {
+		out = append(out, net.JoinHostPort(c.Advertise.Host, u.Port()))
+		if ip := net.ParseIP(u.Hostname()); ip != nil && !ip.IsUnspecified() && u.Hostname() != c.Advertise.Host {
+			own = append(own, u.Host)
+		}
+	}
+	return append(out, own...)
+}
+
+// allPublicEndpoints returns those of all members, as far as these have told. This member's come first.
+func (n *Node) allPublicEndpoints() []string {
+	out := publicEndpoints(n.config)
+	for _, p := range n.replica.Status().Peers {
+		if r := n.contacts.of(p.ID).report; r != nil {
+			out = append(out, r.Public...)
+		}
+	}
+	return out
+}
+
+// clientEndpoints returns the client URLs of all members for clients on this host. This member's come first; with the others the client context
+// works while this member is down.
+func clientEndpoints(ctx context.Context, c *core.Core, own *config.Config, self uint64) ([]string, error) {
+	members, err := c.Members(ctx, system, false)
+	if err != nil {
+		return nil, err
+	}
+	out := nearEndpoints(own)
+	for _, m := range members {
+		if m.ID != self {
+			out = append(out, m.ClientURLs...)
+		}
+	}
+	return out, nil
+}
+
+// nearEndpoints returns this member's client URLs for clients on this host.
+func nearEndpoints(c *config.Config) []string {
+	var out []string
+	for _, u := range c.Listen.Client {
+		if ip := net.ParseIP(u.Hostname()); ip != nil && ip.IsUnspecified() {
+			out = append(out, "https://"+net.JoinHostPort("127.0.0.1", u.Port()))
+		} else if config.Secure(u) {
+			out = append(out, u.String())
+		}
+	}
+	return out
+}
+
+// deriveServer fills in the addresses that `holdfast server` advertises.
+func deriveServer(c *config.Config) {
+	if c.Mode != config.ModeServer {
+		return
+	}
+	if c.Advertise.Host == "" {
+		host, ok := DefaultHost()
+		if !ok {
+			host, ok = lanHost()
+		}
+		if !ok {
+			host = "127.0.0.1"
+		}
+		c.Advertise.Host = host
+	}
+	derive := func(listen config.URLs) (out config.URLs) {
+		for _, u := range listen {
+			if ip := net.ParseIP(u.Hostname()); ip == nil || ip.IsUnspecified() {
+				u.Host = net.JoinHostPort(c.Advertise.Host, u.Port())
+			}
+			out = append(out, u)
+		}
+		return out
+	}
+	if len(c.Advertise.Client) == 0 {
+		c.Advertise.Client = derive(c.Listen.Client)
+	}
+	if len(c.Advertise.Peer) == 0 {
+		c.Advertise.Peer = derive(c.Listen.Peer)
+	}
+}

@@ -1,0 +1,88 @@
+package node
+
+import (
+	"crypto/rand"
+	"io"
+	"log/slog"
+	"net"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/server/datadir"
+)
+
+// Env is a member's environment: file system, clock, randomness, log.
+type Env struct {
+	FS   vfs.FS // holds the data directory
+	Log  *slog.Logger
+	Now  func() time.Time // wall clock with a monotonic reading
+	Rand io.Reader        // cryptographic
+	// UserConfigDir is the directory for the key of `holdfast server` and for client contexts; empty: there is none.
+	UserConfigDir string
+	// Mounts checks the file systems of the data directory and of a new key; nil: every place is accepted.
+	Mounts func(data, keys string) (apart, lost bool, err error)
+	// ShowRecoveryCode shows a recovery code once, on a terminal; nil: no code is created.
+	ShowRecoveryCode func(code string)
+}
+
+// System is the Env of a process.
+func System(log *slog.Logger) Env {
+	dir := datadir.System(log)
+	return Env{FS: dir.FS, Log: log, Now: now, Rand: rand.Reader, UserConfigDir: dir.UserConfigDir, Mounts: dir.Mounts}
+}
+
+// DataDir returns the environment for package datadir.
+func (e Env) DataDir() datadir.Env {
+	return datadir.Env{FS: e.FS, Log: e.Log, UserConfigDir: e.UserConfigDir, Mounts: e.Mounts, ShowRecoveryCode: e.ShowRecoveryCode}
+}
+
+// now returns the time of this host's clock. Builds for the lab tests can step it.
+func now() time.Time { return lab.Step(time.Now()) }
+
+// lanHost returns an address of this host for networks without a default route; ok is false if it has only loopback addresses.
+func lanHost() (host string, ok bool) {
+	addresses, err := net.InterfaceAddrs()
+	if err != nil {
+		return "", false
+	}
+	return firstHost(addresses)
+}
+
+// firstHost prefers IPv4, as a default route does.
+func firstHost(addresses []net.Addr) (host string, ok bool) {
+	for _, a := range addresses {
+		n, isNet := a.(*net.IPNet)
+		if !isNet || !n.IP.IsGlobalUnicast() {
+			continue
+		}
+		if n.IP.To4() != nil {
+			return n.IP.String(), true
+		}
+		if !ok {
+			host, ok = n.IP.String(), true
+		}
+	}
+	return host, ok
+}
+
+// DefaultHost returns this host's address on its default route; ok is false if there is none. It sends no packets.
+func DefaultHost() (host string, ok bool) {
+	c, err := net.Dial("udp", "192.0.2.1:9")
+	if err != nil {
+		return "", false
+	}
+	defer c.Close()
+	a, ok := c.LocalAddr().(*net.UDPAddr)
+	if !ok || a.IP.IsLoopback() || a.IP.IsUnspecified() {
+		return "", false
+	}
+	return a.IP.String(), true
+}
+
+// clock is replica.Clock over an Env.
+type clock struct{ now func() time.Time }
+
+func (c clock) Now() time.Time                         { return c.now() }
+func (c clock) After(d time.Duration) <-chan time.Time { return time.After(d) }

@@ -1,0 +1,296 @@
+package node_test
+
+import (
+	"bytes"
+	"crypto"
+	"crypto/tls"
+	"crypto/x509"
+	"encoding/base64"
+	"encoding/pem"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"os/exec"
+	"path/filepath"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+)
+
+// device is a client of EST.
+type device struct {
+	m     *member
+	token string           // its password; empty: it has none
+	own   *tls.Certificate // that it shows; nil: none
+	kind  string           // of the body; empty: the right one
+}
+
+// ask sends a request and returns the answer.
+func (d device) ask(method, path, body string) (status int, header http.Header, answer string) {
+	d.m.t.Helper()
+	conf := &tls.Config{RootCAs: d.m.clientTLS().RootCAs, Time: d.m.now}
+	if d.own != nil {
+		conf.Certificates = []tls.Certificate{*d.own}
+	}
+	h := &http.Client{Transport: &http.Transport{TLSClientConfig: conf, DisableKeepAlives: true}, Timeout: 20 * time.Second}
+	r, err := http.NewRequestWithContext(d.m.t.Context(), method, d.m.config.Listen.Public[0].String()+"/.well-known/est/"+path, strings.NewReader(body))
+	check(d.m.t, err)
+	if r.Header.Set("Content-Type", "application/pkcs10"); d.kind != "" {
+		r.Header.Set("Content-Type", d.kind)
+	}
+	if d.token != "" {
+		r.SetBasicAuth("anybody", d.token)
+	}
+	resp, err := h.Do(r)
+	check(d.m.t, err)
+	defer resp.Body.Close()
+	data, err := io.ReadAll(resp.Body)
+	check(d.m.t, err)
+	return resp.StatusCode, resp.Header, string(data)
+}
+
+// refused checks that a request for a certificate gets this status, and a reason that contains want.
+func (d device) refused(status int, path, body, want string) {
+	d.m.t.Helper()
+	got, h, text := d.ask(http.MethodPost, path, body)
+	if got != status || !strings.Contains(text, want) || !strings.HasPrefix(h.Get("Content-Type"), "text/plain") {
+		d.m.t.Errorf("%s: %d %s, want %d and %q", path, got, text, status, want)
+	}
+	if status == http.StatusUnauthorized && !strings.HasPrefix(h.Get("WWW-Authenticate"), "Basic ") {
+		d.m.t.Errorf("%s: the client is not told how to authenticate", path)
+	}
+}
+
+// gets checks that a request is answered with one certificate, and returns it.
+func (d device) gets(path, body string) *x509.Certificate {
+	d.m.t.Helper()
+	status, h, text := d.ask(http.MethodPost, path, body)
+	if status != http.StatusOK || !strings.HasPrefix(h.Get("Content-Type"), "application/pkcs7-mime") {
+		d.m.t.Fatalf("%s: %d %s", path, status, text)
+	}
+	certs := unwrapped(d.m.t, text)
+	if len(certs) != 1 {
+		d.m.t.Fatalf("%s: %d certificates", path, len(certs))
+	}
+	return certs[0]
+}
+
+// unwrapped reads the certificates in an answer with openssl, which has a reader of its own.
+func unwrapped(t *testing.T, body string) []*x509.Certificate {
+	t.Helper()
+	der, err := base64.StdEncoding.DecodeString(body)
+	check(t, err)
+	cmd := exec.CommandContext(t.Context(), "openssl", "pkcs7", "-inform", "DER", "-print_certs")
+	cmd.Stdin = bytes.NewReader(der)
+	out, err := cmd.Output()
+	if err != nil {
+		t.Fatalf("openssl does not read the answer: %v", err)
+	}
+	certs, err := ca.ParseCertificates(out)
+	check(t, err)
+	return certs
+}
+
+func needs(t *testing.T, programs ...string) {
+	t.Helper()
+	for _, p := range programs {
+		if _, err := exec.LookPath(p); err != nil {
+			t.Skipf("%s is not installed", p)
+		}
+	}
+}
+
+// estRequest returns a request as EST wants it in a body, and the key.
+func estRequest(t *testing.T, name string, hosts ...string) (string, crypto.Signer) {
+	t.Helper()
+	text, key := signingRequest(t, name, hosts...)
+	block, _ := pem.Decode([]byte(text))
+	return base64.StdEncoding.EncodeToString(block.Bytes), key
+}
+
+func (c caller) grant(name string, b adminapi.GrantBody) adminapi.GrantAnswer {
+	c.m.t.Helper()
+	var g adminapi.GrantAnswer
+	if b.Life == 0 {
+		b.Life = ca.Duration(24 * time.Hour)
+	}
+	c.must(http.MethodPost, "/"+name+"/grants", b, &g)
+	return g
+}
+
+// TestEST: who gets a first certificate over EST, who renews one, and who gets nothing.
+func TestEST(t *testing.T) {
+	t.Parallel()
+	needs(t, "openssl")
+	m := server(t, "one")
+	var ahead atomic.Int64
+	m.now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
+	m.start()
+	c, p := m.authorities(), ca.DefaultPolicy()
+	p.SANs, p.Life, p.RenewGrace = []string{"dns:**.example"}, ca.Duration(time.Hour), new(ca.Duration)
+	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "web", Mode: authority.ModeInternal, Policy: &p}, nil)
+	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "other", Mode: authority.ModeSelfSigned}, nil)
+	token := c.grant("web", adminapi.GrantBody{To: "router", Limits: ca.Limits{Hosts: []string{"*.lab.example"}}}).Token
+	csr, key := estRequest(t, "a.lab.example", "a.lab.example")
+	known, stranger := device{m: m, token: token}, device{m: m}
+
+	// Nothing is served, and nobody is asked for a certificate, until an admin says so.
+	known.refused(http.StatusNotFound, "web/simpleenroll", csr, "holdfast ca est web --on")
+	if status, _, text := stranger.ask(http.MethodGet, "web/cacerts", ""); status != http.StatusNotFound {
+		t.Errorf("the certificates of an authority without EST: %d %s", status, text)
+	}
+	client, _ := c.certified("client", "", "alice")
+	caller{m, client}.refused(http.StatusForbidden, "/web/est", authority.ESTSettings{On: true})
+	c.refused(http.StatusBadRequest, "/client/est", authority.ESTSettings{On: true}, "the cluster's own")
+	c.refused(http.StatusBadRequest, "/web/est", authority.ESTSettings{On: true, Profile: "code"}, "no profile")
+	c.refused(http.StatusNotFound, "/nobody/est", authority.ESTSettings{On: true})
+	c.must(http.MethodPost, "/web/est", authority.ESTSettings{On: true}, nil)
+
+	stranger.refused(http.StatusUnauthorized, "web/simpleenroll", csr, "holdfast ca grant")
+	stranger.refused(http.StatusUnauthorized, "web/simplereenroll", csr, "holdfast ca grant")
+	device{m: m, token: "secret"}.refused(http.StatusUnauthorized, "web/simpleenroll", csr, "HFR1-")
+	device{m: m, token: "HFR1-" + strings.Repeat("a", 98)}.refused(http.StatusUnauthorized, "web/simpleenroll", csr, "unknown")
+	device{m: m, token: m.token()}.refused(http.StatusUnauthorized, "web/simpleenroll", csr, "join token")
+	known.refused(http.StatusForbidden, "other/simpleenroll", csr, "it is for the authority web")
+	foreign, _ := estRequest(t, "a.example", "a.example") // the policy allows it, the grant does not
+	known.refused(http.StatusForbidden, "web/simpleenroll", foreign, "a.example")
+	device{m: m, token: token, kind: "application/json"}.refused(http.StatusUnsupportedMediaType, "web/simpleenroll", csr, "application/pkcs10")
+	known.refused(http.StatusRequestEntityTooLarge, "web/simpleenroll", strings.Repeat("A", 70_000), "bytes are allowed")
+	known.refused(http.StatusBadRequest, "web/simpleenroll", "-----BEGIN CERTIFICATE REQUEST-----", "it is PEM")
+	known.refused(http.StatusBadRequest, "web/simpleenroll", "MAA=", "openssl req")
+	known.refused(http.StatusNotFound, "web/serverkeygen", csr, "not offered")
+	known.refused(http.StatusNotFound, "web/a/b", csr, "simpleenroll")
+	known.refused(http.StatusMethodNotAllowed, "web/cacerts", "", "GET")
+	if status, _, _ := known.ask(http.MethodGet, "web/simpleenroll", ""); status != http.StatusMethodNotAllowed {
+		t.Errorf("GET simpleenroll: %d", status)
+	}
+
+	// The authority is that of the address or, without one, of the token.
+	first := known.gets("web/simpleenroll", csr[:40]+"\r\n\t "+csr[40:])
+	short, _, _ := strings.Cut(token, "@")
+	second := device{m: m, token: short}.gets("simpleenroll", csr)
+	if !first.Equal(second) || first.DNSNames[0] != "a.lab.example" {
+		t.Errorf("the same request within a minute got %v and %v", first.SerialNumber, second.SerialNumber)
+	}
+	status, _, text := stranger.ask(http.MethodGet, "web/cacerts", "")
+	if status != http.StatusOK {
+		t.Fatalf("cacerts: %d %s", status, text)
+	}
+	roots := x509.NewCertPool()
+	for _, anchor := range unwrapped(t, text) {
+		roots.AddCert(anchor)
+	}
+	if _, err := first.Verify(x509.VerifyOptions{Roots: roots, DNSName: "a.lab.example"}); err != nil {
+		t.Errorf("cacerts does not verify the certificate: %v", err)
+	}
+	if _, _, same := stranger.ask(http.MethodGet, "cacerts", ""); same != text {
+		t.Errorf("cacerts of the only authority: %s", same)
+	}
+	if status, h, text := stranger.ask(http.MethodGet, "web/csrattrs", ""); status != http.StatusOK || h.Get("Content-Type") != "application/csrattrs" || text != "MCEwFQYHKoZIzj0CATEKBggqhkjOPQMBBwYIKoZIzj0EAwI=" {
+		t.Errorf("csrattrs: %d %s", status, text)
+	}
+
+	// A certificate of the authority is renewed by who has its key, at that authority, with its names.
+	holder := device{m: m, own: &tls.Certificate{Certificate: [][]byte{first.Raw}, PrivateKey: key}}
+	next, nextKey := estRequest(t, "a.lab.example", "a.lab.example")
+	more, moreKey := estRequest(t, "a.lab.example", "a.lab.example", "b.lab.example")
+	holder.refused(http.StatusForbidden, "web/simplereenroll", more, "b.lab.example")
+	holder.refused(http.StatusForbidden, "other/simplereenroll", next, "renew it there")
+	holder.refused(http.StatusUnauthorized, "web/simpleenroll", next, "simplereenroll")
+	renewed := holder.gets("web/simplereenroll", next)
+	if renewed.SerialNumber.Cmp(first.SerialNumber) == 0 || !bytes.Equal(renewed.RawSubject, first.RawSubject) || !nextKey.Public().(interface{ Equal(crypto.PublicKey) bool }).Equal(renewed.PublicKey) {
+		t.Errorf("renewed: %v for %v", renewed.SerialNumber, renewed.Subject)
+	}
+	wrong, _ := c.certified("other", "client", "x")
+	device{m: m, own: &wrong.Certificates[0]}.refused(http.StatusForbidden, "web/simplereenroll", next, "not issued it")
+	device{m: m, own: &wrong.Certificates[0]}.refused(http.StatusNotFound, "simplereenroll", next, "ca est other --on")
+
+	// A client of the cluster needs a grant, and its certificate has to be good.
+	alice := device{m: m, own: &client.Certificates[0]}
+	alice.refused(http.StatusUnauthorized, "web/simpleenroll", csr, "holdfast ca grant web --client")
+	c.grant("web", adminapi.GrantBody{To: "alice", Client: true, Limits: ca.Limits{Profiles: []string{"client"}}})
+	mine, _ := estRequest(t, "alice")
+	if got := alice.gets("web/simpleenroll", mine); got.Subject.CommonName != "alice" || len(got.ExtKeyUsage) != 1 || got.ExtKeyUsage[0] != x509.ExtKeyUsageClientAuth {
+		t.Errorf("a grant for clients gave %v %v", got.Subject, got.ExtKeyUsage)
+	}
+	device{m: m, own: &wrong.Certificates[0]}.refused(http.StatusUnauthorized, "web/simpleenroll", mine, "no")
+	leaf, err := x509.ParseCertificate(client.Certificates[0].Certificate[0])
+	check(t, err)
+	c.must(http.MethodPost, "/client/revoke", adminapi.RevokeBody{Serial: leaf.SerialNumber.Text(16)}, nil)
+	another, _ := estRequest(t, "alice")
+	alice.refused(http.StatusUnauthorized, "web/simpleenroll", another, "no")
+
+	// Nothing comes of a revoked certificate, of one that was renewed from it, or of one that has ended.
+	ended := device{m: m, own: &tls.Certificate{Certificate: [][]byte{known.gets("web/simpleenroll", more).Raw}, PrivateKey: moreKey}}
+	c.must(http.MethodPost, "/web/revoke", adminapi.RevokeBody{Serial: first.SerialNumber.Text(16)}, nil)
+	again, _ := estRequest(t, "a.lab.example")
+	holder.refused(http.StatusForbidden, "web/simplereenroll", again, "revoked")
+	device{m: m, own: &tls.Certificate{Certificate: [][]byte{renewed.Raw}, PrivateKey: nextKey}}.refused(http.StatusForbidden, "web/simplereenroll", again, "revoked")
+	ahead.Store(int64(2 * time.Hour))
+	ended.refused(http.StatusForbidden, "web/simplereenroll", again, "ended")
+
+	c.must(http.MethodPost, "/web/est", authority.ESTSettings{}, nil)
+	known.refused(http.StatusNotFound, "web/simpleenroll", again, "--on")
+}
+
+// TestESTClients: programs that others wrote get a certificate and renew it.
+func TestESTClients(t *testing.T) {
+	t.Parallel()
+	m := server(t, "one")
+	m.start()
+	c, dir := m.authorities(), t.TempDir()
+	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "web", Mode: authority.ModeSelfSigned}, nil)
+	c.must(http.MethodPost, "/web/est", authority.ESTSettings{On: true}, nil)
+	at := m.config.Listen.Public[0].String()
+	run := func(t *testing.T, line string) string {
+		t.Helper()
+		cmd := exec.CommandContext(t.Context(), "sh", "-ec", line)
+		cmd.Dir = dir
+		cmd.Env = append(os.Environ(), "AT="+at, "TOKEN="+c.grant("web", adminapi.GrantBody{To: "device"}).Token, "STRONGSWAN_CONF="+filepath.Join(dir, "strongswan.conf"))
+		out, err := cmd.CombinedOutput()
+		if err != nil {
+			t.Fatalf("%s: %v\n%s", line, err, out)
+		}
+		return string(out)
+	}
+	check(t, os.WriteFile(filepath.Join(dir, "strongswan.conf"), []byte("libtls {\n  version_max = 1.3\n}\n"), 0o600))
+	const request = `curl -sSfk "$AT/v1/root" -o root.pem
+for key in %[1]s-1 %[1]s-2; do
+	openssl req -new -newkey rsa:2048 -nodes -keyout $key.key -subj /CN=%[1]s.example -addext subjectAltName=DNS:%[1]s.example -outform DER -out $key.der 2>/dev/null
+done
+`
+	t.Run("curl and openssl", func(t *testing.T) {
+		needs(t, "curl", "openssl")
+		out := run(t, fmt.Sprintf(request, "curl")+`
+post() { openssl base64 -in $1 | curl -sSf --cacert root.pem -H 'Content-Type: application/pkcs10' --data-binary @- "$AT/.well-known/est/web/$2" "$3" "$4" $5 $6 | openssl base64 -d -A | openssl pkcs7 -inform DER -print_certs; }
+curl -sSf --cacert root.pem "$AT/.well-known/est/web/cacerts" | openssl base64 -d -A | openssl pkcs7 -inform DER -print_certs -out curl-ca.pem
+post curl-1.der simpleenroll -u "x:$TOKEN" > curl-1.pem
+post curl-2.der simplereenroll --cert curl-1.pem --key curl-1.key > curl-2.pem
+openssl verify -CAfile curl-ca.pem curl-1.pem curl-2.pem
+`)
+		if out != "curl-1.pem: OK\ncurl-2.pem: OK\n" {
+			t.Errorf("%s", out)
+		}
+	})
+	t.Run("strongSwan", func(t *testing.T) {
+		needs(t, "pki", "curl", "openssl")
+		if out, _ := exec.CommandContext(t.Context(), "pki", "--help").CombinedOutput(); !strings.Contains(string(out), "--estca") { //nolint:errcheck // other programs have that name
+			t.Skip("pki is not strongSwan's, or older than 5.9.8")
+		}
+		out := run(t, fmt.Sprintf(request, "swan")+`
+pki --estca --url "$AT" --cacert root.pem --caout swan-ca.pem --outform pem 2>&1
+pki --est --url "$AT" --in swan-1.der --cacert root.pem --cacert swan-ca.pem --userpass "x:$TOKEN" --outform pem > swan-1.pem
+pki --est --url "$AT" --in swan-2.der --cacert root.pem --cacert swan-ca.pem --cert swan-1.pem --key swan-1.key --outform pem > swan-2.pem
+openssl verify -CAfile swan-ca.pem swan-1.pem swan-2.pem
+`)
+		if strings.Count(out, "Issued certificate is trusted") != 2 || !strings.HasSuffix(out, "swan-1.pem: OK\nswan-2.pem: OK\n") {
+			t.Errorf("%s", out)
+		}
+	})
+}

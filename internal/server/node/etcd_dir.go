@@ -1,0 +1,318 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+
+	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/etcd/etcdimport"
+	"holdfast.dev/holdfast/internal/security/audit"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/listeners"
+	"holdfast.dev/holdfast/internal/server/bootstrap"
+	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/server/peerapi"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/replica"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+const (
+	etcdRecordName = "etcd" // the sealed file with bootstrap.EtcdRecord
+
+	// importedIndex is the log index of an imported state. A member that bootstraps an empty state
+	// with etcd's flags can get the same IDs, and Raft would take its index 1 for the same data.
+	importedIndex = 2
+)
+
+// etcdDir carries out what package bootstrap decides about the data directory of `holdfast etcd`.
+type etcdDir struct {
+	disk    *disk
+	creator *bootstrap.Creator
+	binder  listeners.Binder
+	peerTLS *authn.Identity
+	life    *lifetime
+
+	record atomic.Pointer[bootstrap.EtcdRecord] // as it is stored
+}
+
+// open opens the member's log like disk.open, after importing or setting aside what has to be.
+func (e *etcdDir) open(ctx context.Context, create func(context.Context) (*bootstrap.Member, error)) error {
+	d := e.disk
+	f, err := e.find(ctx)
+	if err != nil {
+		return err
+	}
+	action, err := f.Decide()
+	if err != nil {
+		return err
+	}
+	var record bootstrap.EtcdRecord
+	if f.Record != nil && f.Member != nil {
+		record = bootstrap.EtcdRecord{Origin: f.Record.Origin, LogDir: f.Record.LogDir, Peers: f.Record.Peers}
+	}
+	switch action {
+	case bootstrap.Import:
+		return e.importFiles(ctx, f)
+	case bootstrap.Retire:
+		err = d.data.RetireEtcd(record.LogDir, d.env.Now())
+	case bootstrap.Rejoin:
+		var joined *bootstrap.Member
+		if joined, err = create(ctx); err == nil {
+			err = e.setAside("this member was added again after it had left its cluster")
+		}
+		create, record.Origin = func(context.Context) (*bootstrap.Member, error) { return joined, nil }, nil
+	case bootstrap.Open, bootstrap.Tolerate:
+	}
+	if err != nil {
+		return err
+	}
+	if f.Files != nil && action != bootstrap.Retire {
+		record.Tolerated = f.Files.Fingerprint
+		need := ignoredEtcdFiles(f.Files.Path)
+		d.env.Log.Warn(need.What, "hint", need.Remedy)
+	}
+	if err := d.open(ctx, create); err != nil {
+		return err
+	}
+	if action != bootstrap.Rejoin { // the stored record was set aside
+		e.record.Store(f.Record)
+	}
+	return e.keep(record)
+}
+
+// find gathers what the decision depends on.
+func (e *etcdDir) find(ctx context.Context) (f *bootstrap.Findings, err error) {
+	c, data := e.disk.config, e.disk.data
+	f = &bootstrap.Findings{Dir: data.Root(), Existing: c.Bootstrap.State == "existing", PeerURLs: c.Advertise.Peer.Strings()}
+	if f.Files, err = data.EtcdFiles(); err != nil {
+		return nil, err
+	}
+	record, info := new(bootstrap.EtcdRecord), &bootstrap.Info{}
+	hasRecord, err := data.LoadJSON(etcdRecordName, record)
+	if err != nil {
+		return nil, err
+	}
+	hasInfo, err := data.LoadJSON(memberInfoName, info)
+	if err != nil {
+		return nil, fmt.Errorf("who this member is: %w", err)
+	}
+	if hasRecord {
+		f.Record = record
+	}
+	if !hasInfo && record.Importing != "" { // a crash came before memberInfo
+		info.Mode = config.ModeEtcd
+	}
+	if !data.Fresh() || hasInfo {
+		f.Member = info
+	}
+	f.Opened, f.Wrote = data.LastRun()
+	var restored []state.Member
+	if f.Member != nil && f.Files != nil && f.Files.Fingerprint != record.Tolerated {
+		if db, m, err := etcdimport.OpenMember(f.Files.Path, e.logDir(f.Files)); err == nil { // otherwise it is not etcdutl's output
+			f.Restored, restored = m.Restored, m.Members
+			if err := db.Close(); err != nil {
+				return nil, err
+			}
+		}
+	}
+	e.creator.AskPeers(ctx, f, restored)
+	return f, ctx.Err() // a start that was stopped has asked nobody
+}
+
+// logDir returns --wal-dir, unless the snapshot was restored without that flag.
+func (e *etcdDir) logDir(files *datadir.EtcdFiles) string {
+	dir, inside := e.disk.config.Bootstrap.WALDir, filepath.Join(files.Path, "wal")
+	if dir == "" || !etcdimport.HasLog(dir) && etcdimport.HasLog(inside) {
+		return inside
+	}
+	if abs, err := filepath.Abs(dir); err == nil {
+		return abs
+	}
+	return dir
+}
+
+// keep stores the record if it has changed.
+func (e *etcdDir) keep(r bootstrap.EtcdRecord) error {
+	if old := e.record.Load(); old != nil && old.Origin == r.Origin && old.Importing == r.Importing && old.Tolerated == r.Tolerated && slices.Equal(old.Peers, r.Peers) {
+		return nil
+	}
+	if err := e.disk.data.StoreJSON(etcdRecordName, r); err != nil {
+		return err
+	}
+	e.record.Store(&r)
+	return nil
+}
+
+func (e *etcdDir) setAside(why string) error {
+	aside, err := e.disk.data.SetAside(e.disk.env.Now())
+	if err == nil {
+		e.disk.env.Log.Warn("set the previous data aside: "+why, "path", aside, "hint", "delete it when you no longer need it")
+	}
+	return err
+}
+
+// importFiles makes the member out of etcd's files. Neither they nor Holdfast's previous data change
+// before the members agree.
+func (e *etcdDir) importFiles(ctx context.Context, f *bootstrap.Findings) (err error) {
+	d := e.disk
+	if f.Member == nil {
+		if err := d.data.Reserve(); err != nil {
+			return err
+		}
+	}
+	db, m, err := etcdimport.OpenMember(f.Files.Path, e.logDir(f.Files))
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, db.Close()) }() // its lock keeps etcd away until the files are renamed
+	offer := peerapi.Offer{Cluster: m.Cluster, Member: m.ID, Members: m.Members, Restored: m.Restored, Applied: m.Applied, Unapplied: m.Unapplied}
+	if f.Member != nil {
+		offer.Former = f.Member.Cluster
+	}
+	if offer.Digest, offer.Revision, err = db.Digest(); err != nil {
+		return err
+	}
+	d.env.Log.Info("found etcd's data", "path", f.Files.Path, "restored-snapshot", m.Restored, "applied-index", m.Applied, "revision", offer.Revision, "members", len(m.Members))
+	if err := e.creator.Fit(ctx, &offer); err != nil {
+		return err
+	}
+	peers := &peerSide{life: e.life}
+	if err := peers.bindForOffer(ctx, e.binder, d.config, e.peerTLS, peerapi.NewOfferHandler(offer, d.env.Log)); err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, peers.close()) }()
+	origin, err := e.creator.Meet(ctx, offer)
+	if err != nil {
+		return err
+	}
+	if f.Member != nil {
+		origin.Replaced = f.Member.Cluster
+		if err := e.setAside("a snapshot was restored into the data directory"); err != nil {
+			return err
+		}
+		d.env.Log.Warn("the restored cluster has no backup schedule, because a snapshot contains none",
+			"hint", "if the previous cluster had a schedule, run `holdfast backup recovery create` and `holdfast backup schedule TO` again")
+	}
+	record := bootstrap.EtcdRecord{Origin: origin, Importing: f.Files.Fingerprint, LogDir: m.LogDir}
+	if err := e.keep(record); err != nil {
+		return err
+	}
+	if err := e.create(ctx, bootstrap.Imported(origin, &offer), db, f.Files.Path); err != nil {
+		return err
+	}
+	if err := d.data.RetireEtcd(m.LogDir, d.env.Now()); err != nil {
+		return err
+	}
+	need := retiredEtcdFiles(d.data.RetiredEtcd(m.LogDir))
+	d.env.Log.Warn(need.What, "hint", need.Remedy)
+	record.Importing = ""
+	return e.keep(record)
+}
+
+// bindForOffer serves web at the peer URLs, behind the same gates as a running member has.
+func (p *peerSide) bindForOffer(ctx context.Context, b listeners.Binder, c *config.Config, id *authn.Identity, web http.Handler) (err error) {
+	if p.gates, err = b.Bind(ctx, c.Listen.Peer.Strings(), authn.GateOptions{Side: authn.PeerSide, Routes: authn.ServeWeb, TLS: id, Open: true}); err == nil {
+		p.serve(web)
+	}
+	return err
+}
+
+// create creates log and state of the imported member.
+func (e *etcdDir) create(ctx context.Context, f *bootstrap.Member, db *etcdimport.Database, source string) (err error) {
+	d := e.disk
+	fill := func(engine *storage.Engine) error {
+		if err := state.Bootstrap(engine, f.Cluster, f.Members, f.Level, false); err != nil {
+			return err
+		}
+		if len(f.Voters) == 0 {
+			d.env.Log.Info("the cluster begins with another member's data, which the leader sends to this member", "cluster", HexID(f.Cluster))
+			return nil
+		}
+		r, err := db.Load(ctx, engine, func(int64) {})
+		if err != nil {
+			return err
+		}
+		d.env.Log.Info("imported etcd's data", "cluster", HexID(f.Cluster), "revision", r.Revision, "keys", r.Keys, "leases", r.Leases, "users", r.Users, "roles", r.Roles)
+		return applyEmpty(engine, importedIndex)
+	}
+	boot := replica.Bootstrap{Cluster: f.Cluster, Member: f.Member, Voters: f.Voters, Index: importedIndex}
+	if d.store, err = replica.Create(d.storeOptions(), boot, func(dir string) error { return d.fillState(dir, fill) }); err != nil {
+		return err
+	}
+	if err := d.keepInfo(); err != nil {
+		return err
+	}
+	return d.recordOrigin(audit.Event{Action: "import", Subject: source})
+}
+
+// notePeers stores the addresses of the other members. A restore asks them whether they still have a
+// quorum, even if this member's state can no longer be read.
+func (e *etcdDir) notePeers(c *core.Core) {
+	s := c.State()
+	if s.Applied == 0 { // without its state this member may know only itself
+		return
+	}
+	record := *e.record.Load()
+	record.Peers = nil
+	for _, m := range s.Members {
+		if m.ID != e.disk.store.Member() {
+			record.Peers = append(record.Peers, m.URLs...)
+		}
+	}
+	if err := e.keep(record); err != nil {
+		e.disk.env.Log.Debug("cannot store the addresses of the other members yet", "error", err)
+	}
+}
+
+// advice lists what the operator should know about etcd's files and --initial-cluster. e may be nil.
+func (e *etcdDir) advice() (advice []StatusNeed) {
+	if e == nil {
+		return nil
+	}
+	if paths := e.disk.data.RetiredEtcd(e.record.Load().LogDir); len(paths) > 0 {
+		advice = append(advice, retiredEtcdFiles(paths))
+	}
+	if files, _ := e.disk.data.EtcdFiles(); files != nil { // a start reports what cannot be read
+		advice = append(advice, ignoredEtcdFiles(files.Path))
+	}
+	return advice
+}
+
+func retiredEtcdFiles(paths []string) StatusNeed {
+	words := make([]string, len(paths))
+	for i, path := range paths {
+		words[i] = objects.Quote(path)
+	}
+	return StatusNeed{
+		What:   "etcd's files were imported and renamed, and still hold its data in plain text",
+		Remedy: "when you no longer need them to go back to etcd: `rm -rf " + strings.Join(words, " ") + "`",
+	}
+}
+
+func ignoredEtcdFiles(path string) StatusNeed {
+	return StatusNeed{
+		What: "the data directory contains etcd's member/, whose data is not served",
+		Remedy: "move " + path + " out of the data directory. To serve its data instead, stop all members and move everything else out of the data directory " +
+			"(docs/operations/from-etcd.md)",
+	}
+}
+
+// warnIfAlone logs if this member is the only one although --initial-cluster names others.
+func (e *etcdDir) warnIfAlone(c *core.Core) {
+	b := e.disk.config.Bootstrap
+	peers, _ := config.ParseInitialCluster(b.InitialCluster) // it is empty with discovery
+	if s := c.State(); len(peers) > 1 && len(s.Members) == 1 && s.Applied > 0 && !b.ForceNewCluster {
+		e.disk.env.Log.Warn("this member is a cluster of its own: the other members of --initial-cluster are not in its cluster", "initial-cluster", b.InitialCluster,
+			"hint", "the flag counts only for an empty data directory. If the others should belong to this cluster, add each with `etcdctl member add` and start it "+
+				"with an empty data directory; otherwise remove them from the flag")
+	}
+}

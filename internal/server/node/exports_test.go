@@ -1,0 +1,38 @@
+package node
+
+import (
+	"encoding/json"
+	"strings"
+	"testing"
+
+	"holdfast.dev/holdfast/internal/base/config"
+)
+
+func TestAuditNeeds(t *testing.T) {
+	t.Parallel()
+	if got := auditNeeds("a", nil); len(got) != 0 {
+		t.Errorf("%+v", got)
+	}
+	report, err := json.Marshal(memberReport{Version: "1", Audit: &auditReport{Late: 90, Pending: 12, Full: 71, Missed: 3}})
+	if err != nil {
+		t.Fatal(err)
+	}
+	r, err := decodeReport(report)
+	if err != nil {
+		t.Fatal(err)
+	}
+	got := auditNeeds("a", r.Audit)
+	if len(got) != 2 || got[0].Reason != needAuditLate || got[1].Reason != needAuditMissed ||
+		!strings.Contains(got[0].What, "12 events wait, the oldest for 1m30s; the record fills 71% of its room") || !strings.HasPrefix(got[1].What, "3 events") {
+		t.Errorf("%+v", got)
+	}
+}
+
+func TestAuditWeaknesses(t *testing.T) {
+	t.Parallel()
+	c := config.Server()
+	c.Audit.To = []string{"syslog+tcp://127.0.0.1", "syslog+tls://logs", "syslog+udp://logs#insecure-allow-plaintext"}
+	if got := auditWeaknesses(c); len(got) != 1 || !strings.Contains(got[0], "in plain text to logs") {
+		t.Errorf("%q", got)
+	}
+}

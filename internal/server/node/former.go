@@ -1,0 +1,164 @@
+package node
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/store/core"
+)
+
+// Former says how to reach another cluster with the same data: the cluster that a standby follows,
+// or a cluster that must be made read-only because this cluster has taken its place.
+type Former struct {
+	Cluster   uint64    `json:"cluster,omitempty"` // 0: not known yet
+	Endpoints []string  `json:"endpoints"`         // as an admin gave them
+	Members   []string  `json:"members,omitempty"` // client URLs that the cluster has reported
+	CAFile    string    `json:"caFile,omitempty"`
+	CertFile  string    `json:"certFile,omitempty"`
+	KeyFile   string    `json:"keyFile,omitempty"`
+	Since     time.Time `json:"since"`
+	Covered   time.Time `json:"covered,omitzero"`  // writes up to this time were taken over
+	Rival     string    `json:"rival,omitempty"`   // another cluster that also took over from it
+	Refusal   string    `json:"refusal,omitempty"` // why it answers but stays writable
+	// Dismissed marks a successor that did not answer when this cluster was made writable again.
+	Dismissed bool `json:"dismissed,omitempty"`
+
+	// During a failback, Left is the cluster of the member that the standby replaced, and
+	// Siblings are the client URLs of that cluster's members.
+	Left     uint64   `json:"left,omitempty"`
+	Siblings []string `json:"siblings,omitempty"`
+}
+
+// ErrSucceeded means that another cluster has taken over from the followed one.
+var ErrSucceeded = core.ErrSucceeded
+
+// ErrOtherCluster means that a member of another cluster answers at an address.
+var ErrOtherCluster = core.ErrOtherCluster
+
+// Addresses returns the given endpoints, followed by the members that they do not include.
+func (f *Former) Addresses() []string {
+	all := slices.Clone(f.Endpoints)
+	for _, m := range f.Members {
+		if !slices.Contains(all, m) {
+			all = append(all, m)
+		}
+	}
+	return all
+}
+
+// Client returns a client for the cluster.
+func (f *Former) Client(env Env) *adminapi.Client {
+	return adminapi.NewClient(adminapi.ClientOptions{Endpoints: f.Addresses(), TLS: f.tls(), Env: f.env(env)})
+}
+
+// At returns a copy of f that has the same credentials and leads to the given endpoints only.
+func (f *Former) At(endpoints ...string) *Former {
+	at := *f
+	at.Endpoints, at.Members = endpoints, nil
+	return &at
+}
+
+// Successor returns a copy of f that leads to the cluster that a read-only cluster names as its
+// successor. The copy has no addresses if the name is not one that a take-over writes.
+func (f *Former) Successor(name string) *Former {
+	at := f.At()
+	at.Cluster = 0
+	urls, id, _ := strings.Cut(name, " (cluster ")
+	if cluster, err := strconv.ParseUint(strings.TrimSuffix(id, ")"), 16, 64); err == nil {
+		at.Cluster, at.Endpoints = cluster, strings.Split(urls, ",")
+	}
+	return at
+}
+
+// successorName says which cluster takes over, and where. Two hosts may have the same address.
+func successorName(at string, cluster uint64) string {
+	return at + " (cluster " + HexID(cluster) + ")"
+}
+
+func ownName(c *config.Config, cluster uint64) string {
+	return successorName(c.Advertise.Client.String(), cluster)
+}
+
+// locateLimit is how long an address may take to answer Locate. A status request itself waits for
+// members that are down.
+const locateLimit = 5 * time.Second
+
+var errNotThere = fault.New(fault.Unavailable, "another cluster answers there")
+
+// Locate asks all addresses at once. It returns the first status that match accepts, and the
+// address that sent it. Its error is of the kind fault.Denied if there was none, but a server
+// answered and the certificates did not fit.
+func (f *Former) Locate(ctx context.Context, env Env, match func(*Status) bool) (*Status, string, error) {
+	ctx, cancel := context.WithTimeout(ctx, locateLimit)
+	defer cancel()
+	type answer struct {
+		status  Status
+		address string
+		err     error
+	}
+	addresses := f.Addresses()
+	answers := make(chan answer, len(addresses))
+	for _, address := range addresses {
+		go func() {
+			a := answer{address: address}
+			a.err = f.At(address).Client(env).Status(ctx, &a.status)
+			answers <- a
+		}()
+	}
+	var err error = errNotThere
+	for range addresses {
+		switch a := <-answers; {
+		case a.err == nil && match(&a.status):
+			return &a.status, a.address, nil
+		case a.err != nil && fault.From(err).Kind != fault.Denied:
+			err = a.err
+		}
+	}
+	return nil, "", err
+}
+
+// Is reports whether s comes from the cluster that f describes. Any cluster fits an unknown ID.
+func (f *Former) Is(s *Status) bool { return f.Cluster == 0 || s.Cluster == HexID(f.Cluster) }
+
+// Succeeds reports whether the cluster has taken over from another, directly or through others.
+func (s *Status) Succeeds(cluster uint64) bool {
+	return slices.Contains(s.TookOverFrom, HexID(cluster))
+}
+
+// ClientURLs returns the client URLs of all members.
+func (s *Status) ClientURLs() (urls []string) {
+	for _, m := range s.Members {
+		urls = append(urls, m.ClientURLs...)
+	}
+	return urls
+}
+
+// Refuses reports whether err shows that the cluster is running and refuses a request. A server
+// with an unknown root does not count: it may belong to any cluster.
+func (*Former) Refuses(err error) bool {
+	var refusal *fault.Error
+	return errors.As(err, &refusal) && refusal.Kind != fault.Unavailable && !errors.As(err, new(x509.UnknownAuthorityError))
+}
+
+func (f *Former) tls() authn.Outbound {
+	return authn.Outbound{CertFile: f.CertFile, KeyFile: f.KeyFile, CAFile: f.CAFile}
+}
+
+func (*Former) env(env Env) authn.Env {
+	return authn.Env{Now: env.Now, Rand: env.Rand, Log: env.Log}
+}
+
+// checkFiles returns an error if the CA, the certificate or its key cannot be used.
+func (f *Former) checkFiles(env Env) error {
+	_, err := authn.OutboundConfig(f.tls(), f.env(env))
+	return err
+}

@@ -1,0 +1,86 @@
+package node
+
+import (
+	"context"
+	"errors"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/audit"
+	"holdfast.dev/holdfast/internal/server/bootstrap"
+	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/store/repair"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// Import creates the first member of a new cluster from the data of another store: fill writes that data into the new state. Import does
+// not start the member. source names the store in the audit record.
+func Import(ctx context.Context, c *config.Config, env Env, source string, fill func(*storage.Engine) error) (cluster uint64, err error) {
+	n, err := openForFilling(c, env)
+	if err != nil {
+		return 0, err
+	}
+	defer func() { err = errors.Join(err, n.disk.data.Close()) }()
+	f, err := n.creator.NewCluster(ctx)
+	if err != nil {
+		return 0, err
+	}
+	if err := n.disk.createFilled(f, func(e *storage.Engine) error {
+		if err := state.Bootstrap(e, f.Cluster, f.Members, f.Level, f.Secure); err != nil {
+			return err
+		}
+		if err := fill(e); err != nil {
+			return err
+		}
+		return applyEmpty(e, 1)
+	}); err != nil {
+		return 0, err
+	}
+	return f.Cluster, n.finish(audit.Event{Action: "import", Subject: source})
+}
+
+// filledMember is the first member of a new cluster whose state comes from a backup or from another store. It does not run.
+type filledMember struct {
+	disk    *disk
+	creator *bootstrap.Creator
+}
+
+// openForFilling opens an empty data directory for a filledMember.
+func openForFilling(c *config.Config, env Env) (*filledMember, error) {
+	deriveServer(c)
+	c.Bootstrap.Restore = true
+	defer func() { c.Bootstrap.Restore = false }() // a member may be started with c
+	data, err := datadir.Open(c, env.DataDir())
+	if err != nil {
+		return nil, err
+	}
+	if !data.Fresh() {
+		err := fault.New(fault.Conflict, "the data directory already holds a member").WithHint("choose an empty one: %s was not changed", data.Root())
+		return nil, errors.Join(err, data.Close())
+	}
+	return newFilledMember(c, env, data), nil
+}
+
+func newFilledMember(c *config.Config, env Env, data *datadir.Dir) *filledMember {
+	return &filledMember{
+		disk: &disk{
+			config: c, env: env, data: data,
+			fail:    func(err error) { env.Log.Error("the member cannot go on", "error", err) },
+			damaged: func(repair.Damage) {}, // reading it has failed, too
+		},
+		creator: &bootstrap.Creator{Config: c, Data: data, Env: (&access{env: env}).authnEnv()},
+	}
+}
+
+// finish writes what a complete member has beside its state. Until it has ended no member starts in the directory.
+func (n *filledMember) finish(origin audit.Event) error {
+	err := n.disk.keepInfo()
+	if err == nil {
+		err = n.disk.recordOrigin(origin)
+	}
+	if err = errors.Join(err, n.disk.store.Close()); err != nil {
+		return err
+	}
+	return n.disk.data.Filled()
+}

@@ -1,0 +1,45 @@
+package node_test
+
+import (
+	"errors"
+	"testing"
+
+	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// TestImport makes a secured member of what another store has kept: it has an authority of its own, and others join it. Until it is
+// whole, the directory does not start as an empty cluster.
+func TestImport(t *testing.T) {
+	t.Parallel()
+	m := server(t, "one")
+	broken := errors.New("cut off")
+	fill := func(end error) func(*storage.Engine) error {
+		return func(e *storage.Engine) error {
+			l, err := mvcc.NewLoader(e, mvcc.SpaceEtcd, 901)
+			check(t, err)
+			check(t, l.Add(mvcc.Version{KV: mvcc.KV{Key: []byte("k"), Value: []byte("v"), CreateRevision: 5, ModRevision: 901, Version: 7}}))
+			return errors.Join(l.Close(), end)
+		}
+	}
+	if _, err := node.Import(t.Context(), m.config, m.env(), "etcd", fill(broken)); !errors.Is(err, broken) {
+		t.Fatalf("the import: %v", err)
+	}
+	m.refuses("was interrupted")
+	_, err := node.Import(t.Context(), m.config, m.env(), "etcd", fill(nil))
+	check(t, err)
+	if _, err := node.Import(t.Context(), m.config, m.env(), "etcd", fill(nil)); err == nil {
+		t.Error("imported over a member")
+	}
+	m.start()
+	got, err := m.client().Get(timeout(t), "k")
+	check(t, err)
+	if len(got.Kvs) != 1 || got.Kvs[0].ModRevision != 901 || got.Kvs[0].Version != 7 || got.Header.Revision != 901 {
+		t.Errorf("%v", got)
+	}
+	second := server(t, "two")
+	second.config.Join = m.token()
+	second.start()
+	wantKey(t, second.client(), "k", "v")
+}

@@ -1,0 +1,435 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	mrand "math/rand/v2"
+	"net"
+	"strings"
+	"sync/atomic"
+	"syscall"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/base/budget"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/etcd/etcdapi"
+	"holdfast.dev/holdfast/internal/pki/acme"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/audit"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/listeners"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/server/auditexport"
+	"holdfast.dev/holdfast/internal/server/bootstrap"
+	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/server/discovery"
+	"holdfast.dev/holdfast/internal/server/peerapi"
+	"holdfast.dev/holdfast/internal/server/tracing"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/repair"
+	"holdfast.dev/holdfast/internal/store/replica"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// system is the principal of what a member does by itself.
+var system = policy.NewSystem("holdfast")
+
+// Node is one running member: its parts. What a part needs of another one it gets from the step that makes it.
+type Node struct {
+	config   *config.Config
+	env      Env
+	log      *slog.Logger
+	life     *lifetime
+	borrowed *Borrowed // what the Consul agent that runs this member has opened for it; nil: there is no agent
+
+	// There from the beginning.
+	access   *access        // who may connect, as the state knows it
+	damages  *damages       // of the data directory
+	keeper   *repair.Keeper // of the state, which may be damaged
+	contacts *contacts      // what other members have told
+	answers  *budget.Budget // limits the memory of large answers, for all APIs together
+
+	// In the order of opening.
+	encryption *encryption
+	data       *datadir.Dir
+	ids        identities
+	disk       *disk          // what data holds: log and state
+	etcd       *etcdDir       // only under `holdfast etcd`
+	pki        *pki           // only under `holdfast server`
+	secret     *clusterSecret // the same
+	stateless  bool           // the state could not be opened at this start
+	record     *audit.Record
+	exports    *auditexport.Exporter // of record
+	refusals   *refusals             // of handshakes, for the record
+	defects    uint64                // number of commands refused because of a defect before this start
+	core       *core.Core
+	addresses  *addresses // of all members
+	authority  *authority.Authority
+	acme       *acme.Server // only under `holdfast server`
+	backups    *backup.Service
+	admin      *adminapi.API
+	peers      *peerSide
+	metrics    *memberMetrics
+	tracer     *tracing.Tracer // nil: nothing is traced
+	replica    *replica.Replica
+	self       *self       // what this member knows of itself
+	reports    *reports    // exchanged with the other members
+	overview   *overview   // for status requests
+	connected  connections // of all members
+	needs      needCounts
+	repairs    *repairs
+	renewal    *renewal // of certificates, only under `holdfast server`
+	gossiping  atomic.Pointer[discovery.Server]
+	api        *etcdapi.API
+	clients    *clientSide
+	lent       *prometheus.Registry // only in a Consul agent, which serves these metrics
+
+	done  chan struct{}
+	fault error // why the member has stopped; read it when done is closed
+}
+
+// ErrRemoved is returned by Wait if the cluster has removed this member.
+var ErrRemoved = replica.ErrRemoved
+
+// Start opens a member and runs it. It returns when the member's listeners are open; the channel of Ready is closed when the member serves. ctx
+// limits only the start.
+func Start(ctx context.Context, c *config.Config, env Env) (*Node, error) {
+	deriveServer(c)
+	return start(ctx, newNode(ctx, c, env, authn.NewRegistry()))
+}
+
+// newNode returns a member that is not open yet.
+func newNode(ctx context.Context, c *config.Config, env Env, r *authn.Registry) *Node {
+	return &Node{
+		config: c, env: env, log: env.Log, life: newLifetime(ctx, env.Log),
+		damages: newDamages(env.FS), keeper: repair.NewKeeper(), access: &access{env: env, registry: r}, encryption: &encryption{},
+		contacts: &contacts{by: map[uint64]contact{}}, answers: budget.New(budget.Options{}), done: make(chan struct{}),
+	}
+}
+
+func start(ctx context.Context, n *Node) (*Node, error) {
+	if err := n.openOrEnd(ctx); err != nil {
+		if errors.Is(err, errStuck) {
+			return nil, Advise(err)
+		}
+		n.life.cancel(err)
+		return nil, errors.Join(Advise(adviseOverlaid(n.data, err)), n.closeParts())
+	}
+	if n.borrowed == nil {
+		PrintWeaknesses(n.log, n.weaknesses())
+	}
+	n.run()
+	return n, nil
+}
+
+// errStuck says that opening the member hangs after a fault, so that nothing can be closed.
+var errStuck = errors.New("opening the data directory hangs after a fault")
+
+// openOrEnd calls open. The storage engine can hang after some faults, such as a full disk while it writes its manifest: then openOrEnd returns
+// errStuck, so that the process can end.
+func (n *Node) openOrEnd(ctx context.Context) error {
+	opened := make(chan error, 1)
+	go func() { opened <- n.open(ctx) }()
+	select {
+	case err := <-opened:
+		return err
+	case <-n.life.ctx.Done():
+	}
+	select {
+	case err := <-opened:
+		return cmp.Or(err, context.Cause(n.life.ctx))
+	case <-time.After(faultLimit):
+		return fmt.Errorf("%w: %w", errStuck, context.Cause(n.life.ctx))
+	}
+}
+
+// Advise adds a hint to errors about ports that are in use and stored data that does not verify, unless they have a hint.
+func Advise(err error) error {
+	if err != nil && strings.Contains(err.Error(), syscall.EADDRINUSE.Error()) { // memberlist does not wrap it
+		return fault.Advise(err, fault.New(fault.Unavailable, "address in use").WithHint("another program uses that port, perhaps a member or an agent that is already running; `ss -lntup` shows which. "+
+			"Stop it, or start this one with other addresses or ports"))
+	}
+	if f := fault.From(err); err != nil && f.Kind == fault.Corrupt && f.Hint == "" {
+		if errors.Is(err, seal.ErrRolledBack) {
+			return fault.Advise(err, f.WithHint("KEYRING is older than the other files: put the newest copy back; without it nothing that was written later can be decrypted"))
+		}
+		return fault.Advise(err, f.WithHint("the file that is named is damaged or was replaced, and its data is not served. In a cluster, remove this member, "+
+			"move the data directory away and join as a new member; a cluster of one member is restored from its backup: `holdfast restore`"))
+	}
+	return err
+}
+
+// open runs the steps of a start, in order. If a step fails, closeParts closes everything that was opened.
+func (n *Node) open(ctx context.Context) error {
+	if n.borrowed != nil {
+		return inOrder(ctx, n.replaceFormer, n.openStore, n.openCore, n.forceSole, n.refuseRemoved, n.openBackups, n.bindPeers, n.openReplica, n.lendMetrics)
+	}
+	var err error
+	if n.encryption, err = openEncryption(n.config.Seal, n.log); err != nil { // first, so that an invalid file leaves no new directory behind
+		return err
+	}
+	if n.data, err = datadir.Open(n.config, n.env.DataDir()); err != nil {
+		return err
+	}
+	return inOrder(ctx,
+		n.openIdentities, // etcd's certificate files and auto-tls
+		n.openStore,      // the log; a first start creates or joins a cluster here
+		n.openPKI,        // `holdfast server`: this member's own certificates
+		n.openTraces,     // the exporter, if there is one
+		n.openCore,       // audit record, state, core
+		n.forceSole,      // --force-new-cluster
+		n.openAuthority,
+		n.refuseCopy, // of a running member
+		n.bindPeers,
+		n.openReplica,
+		n.bindClients,
+	)
+}
+
+// inOrder runs steps until one fails.
+func inOrder(ctx context.Context, steps ...func(context.Context) error) error {
+	for _, step := range steps {
+		if err := step(ctx); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (n *Node) openIdentities(context.Context) (err error) {
+	if n.config.Mode == config.ModeEtcd {
+		n.ids, err = openIdentities(n.config, n.data, n.access.authnEnv())
+	}
+	return err
+}
+
+// openStore opens the log of an existing member, or creates a new member.
+func (n *Node) openStore(ctx context.Context) error {
+	n.disk = &disk{config: n.config, env: n.env, data: n.data, fail: n.life.fail, damaged: n.keeper.Notice}
+	if n.borrowed != nil {
+		return n.disk.open(ctx, func(context.Context) (*bootstrap.Member, error) { return n.borrowed.New.bootstrap(), nil })
+	}
+	creator := &bootstrap.Creator{Config: n.config, Data: n.data, Env: n.access.authnEnv(), Peers: n.dialer()}
+	create := func(ctx context.Context) (*bootstrap.Member, error) {
+		if n.config.Joins() {
+			if err := n.tryPorts(ctx); err != nil {
+				return nil, err
+			}
+		} else if n.config.Mode == config.ModeServer {
+			if err := n.data.RefuseReserved("run the interrupted command again, or join a cluster: `holdfast token create` there, " +
+				"and here `holdfast server --join-file TOKEN` (on a host with the package, add --service --replace)"); err != nil {
+				return nil, err
+			}
+		}
+		return creator.Member(ctx)
+	}
+	if n.config.Mode != config.ModeEtcd {
+		return n.disk.open(ctx, create)
+	}
+	binder := listeners.Binder{Registry: n.access.registry, Log: n.log, Now: n.env.Now, Sockets: listenConfig(n.config)} // there is no audit record yet
+	n.etcd = &etcdDir{disk: n.disk, creator: creator, binder: binder, peerTLS: n.ids.peer, life: n.life}
+	return n.etcd.open(ctx, create)
+}
+
+// tryPorts returns an error if the member could not open its ports. A new member has to know that before it joins: afterwards its token is used
+// up, and the cluster has a member that never starts.
+func (n *Node) tryPorts(ctx context.Context) error {
+	l := n.config.Listen
+	for _, urls := range []config.URLs{l.Peer, l.Client, l.HTTP, l.Metrics, l.Public, l.PKI} {
+		sockets, err := authn.PlanSockets(urls.Strings())
+		if err != nil {
+			return err
+		}
+		for _, s := range sockets {
+			if s.Network == "unix" {
+				continue // to open one replaces its file
+			}
+			opened, err := s.Listen(ctx, listenConfig(n.config))
+			if err != nil {
+				return err
+			}
+			if err := opened.Close(); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+// dialer returns what connects to other members.
+func (n *Node) dialer() peerapi.Dialer {
+	return peerapi.NewDialer(n.config, n.access.registry, n.ids.peer)
+}
+
+func (n *Node) openPKI(context.Context) (err error) {
+	if n.config.Mode != config.ModeServer {
+		return nil
+	}
+	if n.pki, err = openPKI(n.config, n.disk, n.access.authnEnv()); err != nil {
+		return err
+	}
+	n.ids = n.pki.ids
+	n.secret = &clusterSecret{keys: n.pki.secret, data: n.data, member: n.disk.store.Member(), env: n.env, life: n.life}
+	return n.encryption.loadKept(n.data)
+}
+
+// openCore opens the state, the audit record, and core over them. It writes memberInfo before the record exists. So a record without memberInfo
+// means that somebody has deleted memberInfo.
+func (n *Node) openCore(context.Context) error {
+	var o state.Options
+	if n.pki != nil {
+		o.Unseal = n.secret.unseal // rows with encryption configurations
+	}
+	machine, stateless, err := n.keeper.Open(n.disk.start(o))
+	if err != nil {
+		return err
+	}
+	n.stateless = stateless
+	if err := n.openAround(machine, o); err != nil {
+		return errors.Join(err, machine.Close(), machine.Engine().Close())
+	}
+	return nil
+}
+
+func (n *Node) openAround(machine *state.Machine, so state.Options) error {
+	if err := n.disk.keepInfo(); err != nil {
+		return fmt.Errorf("who this member is: %w", err)
+	}
+	var err error
+	if n.record, err = n.disk.openRecord(); err != nil {
+		return fmt.Errorf("audit record: %w", err)
+	}
+	if n.exports, err = n.newExports(); err != nil {
+		return err
+	}
+	n.defects = machine.Refusals().Count
+	n.refusals = &refusals{note: n.record.Note, now: n.env.Now}
+	o, err := n.coreOptions(machine, so)
+	if err != nil {
+		return err
+	}
+	if n.core, err = core.New(o); err != nil {
+		return err
+	}
+	n.access.core = n.core
+	n.addresses = &addresses{config: n.config, disk: n.disk, core: n.core, peers: n.dialer(), contacts: n.contacts, life: n.life}
+	return nil
+}
+
+// forceSole makes this member the only one of its cluster, if --force-new-cluster asks for it.
+func (n *Node) forceSole(ctx context.Context) error {
+	s := &soleStart{disk: n.disk, core: n.core, peers: n.dialer()}
+	if n.pki != nil {
+		s.encryption = n.encryption
+	}
+	if n.borrowed != nil {
+		s.recover = n.borrowed.Recover
+	}
+	return s.run(ctx)
+}
+
+func (n *Node) refuseCopy(ctx context.Context) error { return n.addresses.checkOld(ctx) }
+
+// binder returns what opens the member's sockets.
+func (n *Node) binder() listeners.Binder {
+	return listeners.Binder{Registry: n.access.registry, Log: n.log, Now: n.env.Now, Refused: n.refusals.add, Sockets: listenConfig(n.config)}
+}
+
+func (n *Node) bindPeers(ctx context.Context) error {
+	n.peers = &peerSide{cluster: n.disk.store.Cluster(), secured: n.config.Mode == config.ModeServer, life: n.life}
+	if n.borrowed != nil {
+		n.peers.joint = listeners.Join([]net.Listener{n.borrowed.Listener})
+		return nil
+	}
+	return n.peers.bind(ctx, n.binder(), n.config, n.ids.peer)
+}
+
+func (n *Node) openReplica(context.Context) error {
+	a, err := bootstrap.RandomID(n.env.Rand)
+	if err != nil {
+		return err
+	}
+	b, err := bootstrap.RandomID(n.env.Rand)
+	if err != nil {
+		return err
+	}
+	c := n.config
+	n.metrics = newMemberMetrics()
+	o := replica.Options{
+		Machine: timedMachine{n.core, c.Checks.WarnApply, n.log, n.metrics, n.tracer}, Source: n.core, Stamp: core.Stamp(n.env.Now),
+		Clock: clock{n.env.Now}, Rand: mrand.NewPCG(a, b), Logger: n.log,
+		Tick: c.Raft.Heartbeat, ElectionTicks: int(c.Raft.Election / c.Raft.Heartbeat),
+		Dial: n.addresses.reach, Listener: n.peers.joint, Identify: n.peers.identify, Permit: permitCall,
+		Repairs: true, Damaged: n.stateless, Compose: n.core.Compose,
+		OnSync: func(took time.Duration) { n.metrics.logSync.Observe(took.Seconds()) },
+	}
+	if n.tracer != nil {
+		o.Observer = n.tracer
+	}
+	if n.replica, err = replica.New(n.disk.store, o); err != nil {
+		return err
+	}
+	if n.tracer != nil {
+		n.replica.Handle(tracing.Method, n.tracer.Serve)
+	}
+	n.self = &self{
+		config: c, env: n.env, disk: n.disk, damages: n.damages, replica: n.replica, ids: n.ids, contacts: n.contacts, backups: n.backups,
+		record: n.record, exports: n.exports, etcd: n.etcd,
+	}
+	n.reports = &reports{
+		contacts: n.contacts, addresses: n.addresses, self: n.self, replica: n.replica,
+		roundTrips: n.metrics.roundTrips, life: n.life, returned: make(chan struct{}, 1),
+	}
+	n.overview = &overview{
+		self: n.self, core: n.core, registry: n.access.registry, reports: n.reports, authority: n.authority,
+		encryption: c.Seal.EncryptionConfig, weaknesses: n.weaknesses, defects: n.defects,
+	}
+	n.replica.Handle(methodReport, n.reports.serve)
+	n.connected = connections{member: n.disk.store.Member(), registry: n.access.registry, core: n.core, replica: n.replica}
+	n.replica.Handle(methodConnections, n.connected.serve)
+	n.core.Attach(n.replica, n.replica)
+	if n.secret != nil {
+		n.replica.Handle(methodSecret, n.secret.serve)
+		n.secret.replica.Store(n.replica)
+	}
+	n.repairs = &repairs{disk: n.disk, damages: n.damages, keeper: n.keeper, replica: n.replica, life: n.life}
+	if n.pki != nil {
+		n.renewal = &renewal{
+			config: c, env: n.env, data: n.data, member: n.disk.store.Member(), left: n.disk.left(), pki: n.pki,
+			core: n.core, authority: n.authority, acme: n.acme, replica: n.replica, life: n.life,
+		}
+	}
+	return nil
+}
+
+// Ready is closed when the member has joined its cluster and serves.
+func (n *Node) Ready() <-chan struct{} { return n.life.ready }
+
+// Done is closed when the member has stopped; Wait returns the reason.
+func (n *Node) Done() <-chan struct{} { return n.done }
+
+// Ending is closed when the member begins to stop, for any reason. Done follows, unless closing hangs on a bad disk.
+func (n *Node) Ending() <-chan struct{} { return n.life.ctx.Done() }
+
+// Wait waits until the member has stopped. It returns nil after Stop, ErrRemoved, or the fault that stopped the member.
+func (n *Node) Wait() error {
+	<-n.done
+	return n.fault
+}
+
+// Status returns the member's status. It needs the same right as etcd's Status.
+func (n *Node) Status(ctx context.Context, who policy.Principal) (*Status, error) {
+	return n.overview.status(ctx, who)
+}
+
+// Address returns the addresses that the member's client listeners are bound to.
+func (n *Node) Address() []string { return n.clients.addresses() }

@@ -1,0 +1,44 @@
+package node_test
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+)
+
+// TestPlainObjects: the port for signed objects serves these in plain text, nothing else, and is no weakening.
+func TestPlainObjects(t *testing.T) {
+	t.Parallel()
+	m := server(t, "one")
+	base := fmt.Sprintf("http://127.0.0.1:%d", testkit.FreePort(t))
+	m.config.Listen.PKI = config.MustURLs(base)
+	m.start()
+	c := m.authorities()
+	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "web", Mode: authority.ModeSelfSigned, OCSPURLs: []string{base + "/ocsp"}}, nil)
+	c.refused(http.StatusBadRequest, "", adminapi.CreateBody{Name: "x", Mode: authority.ModeSelfSigned, OCSPURLs: []string{"ldap://x"}}, "OCSP URL")
+	plain := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: 10 * time.Second}
+	for path, want := range map[string]int{
+		"/crl/web.crl": 200, "/ca/web.crt": 200, "/crl/root.crl": 200, "/crl/none.crl": 404, "/ocsp": 200, "/v1/root": 404, "/v1/renew": 404, "/v1/join": 404, "/livez": 404, "/holdfast/v1/status": 404, "/metrics": 404, "/v3/kv/range": 404,
+	} {
+		resp, err := plain.Get(base + path)
+		check(t, err)
+		body, err := io.ReadAll(resp.Body)
+		resp.Body.Close()
+		check(t, err)
+		if resp.StatusCode != want || len(body) == 0 {
+			t.Errorf("%s: %d %q, want %d", path, resp.StatusCode, body, want)
+		}
+	}
+	var s node.Status
+	if code := m.admin(http.MethodGet, "status", "", &s); code != http.StatusOK || len(s.Weakenings) != 0 {
+		t.Errorf("status: %d, weakenings %v", code, s.Weakenings)
+	}
+}

@@ -1,0 +1,52 @@
+package node_test
+
+import (
+	"encoding/json"
+	"net/http"
+	"slices"
+	"testing"
+
+	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+)
+
+// TestRecoveryCodeSteps: a code takes effect only with a commit, and never after a withdrawal.
+func TestRecoveryCodeSteps(t *testing.T) {
+	t.Parallel()
+	m := server(t, "one")
+	m.start()
+	for _, path := range []string{"backup/recovery", "backup/rotate", "recovery"} {
+		step := func(name, ticket, code string, want int) (s adminapi.CodeState) {
+			t.Helper()
+			body, err := json.Marshal(adminapi.CodeStep{Ticket: ticket, Code: code})
+			check(t, err)
+			if got := m.admin(http.MethodPost, path+"/"+name, string(body), &s); got != want {
+				t.Fatalf("%s/%s: status %d, want %d", path, name, got, want)
+			}
+			return s
+		}
+		secret, key, err := seal.NewRecoveryCode()
+		check(t, err)
+		code := string(secret.Reveal())
+
+		before := step("prepare", "", "", http.StatusOK)
+		step("commit", before.Ticket, "", http.StatusBadRequest)
+		step("commit", before.Ticket, "password", http.StatusBadRequest)
+		step("withdraw", before.Ticket, "", http.StatusOK)
+		step("commit", before.Ticket, code, http.StatusConflict)
+		again := step("prepare", "", "", http.StatusOK)
+		if !slices.Equal(again.InForce, before.InForce) {
+			t.Errorf("%s: changed from %q to %q without a commit", path, before.InForce, again.InForce)
+		}
+
+		first := step("commit", again.Ticket, code, http.StatusOK)
+		repeated := step("commit", again.Ticket, code, http.StatusOK)
+		late := step("withdraw", again.Ticket, "", http.StatusOK)
+		if !slices.Contains(first.InForce, key.ID()) || !slices.Equal(repeated.InForce, first.InForce) || !slices.Equal(late.InForce, first.InForce) {
+			t.Errorf("%s: want %s in force: %q, %q, %q", path, key.ID(), first.InForce, repeated.InForce, late.InForce)
+		}
+	}
+	if got := m.admin(http.MethodPost, "recovery/commit", `{"ticket":"member 1/0"}`, nil); got != http.StatusServiceUnavailable {
+		t.Errorf("another member's ticket: status %d", got)
+	}
+}

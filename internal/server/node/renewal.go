@@ -1,0 +1,311 @@
+package node
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"net"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/pki/acme"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/bootstrap"
+	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/replica"
+)
+
+// renewal keeps this member's certificates, its client context and the authority of `holdfast server` up to date.
+type renewal struct {
+	config    *config.Config
+	env       Env
+	data      *datadir.Dir
+	member    uint64
+	left      uint64 // the cluster that this host had before; 0: none
+	pki       *pki
+	core      *core.Core
+	authority *authority.Authority
+	acme      *acme.Server
+	replica   *replica.Replica
+	life      *lifetime
+
+	busy      atomic.Bool // a renewal is running
+	tending   atomic.Bool // the authority's regular work is running
+	listing   atomic.Bool // long revocation lists are being renewed
+	looked    time.Time
+	removed   int        // how many members had been removed at that time
+	behind    bool       // the authority has been replaced, and this member does not use the new one yet
+	named     bool       // the certificates were renewed for the names of this start
+	admin     authn.Pair // issued for a client context that could not be written yet
+	noContext string     // the last logged reason why there is no client context
+}
+
+// setUp creates the authority of a new cluster in the log, loads it, and writes a client context for the user who started the server.
+func (r *renewal) setUp(ctx context.Context) error {
+	if err := r.establish(ctx); err != nil {
+		return err
+	}
+	if err := r.authority.Load(ctx); err != nil {
+		return err
+	}
+	if err := r.adoptTrust(); err != nil {
+		return err
+	}
+	if err := r.listRoot(ctx); err != nil {
+		r.env.Log.Warn("the root's revocation list could not be created; the next start tries again", "error", err)
+	}
+	r.renewForNames(ctx)
+	r.keepContext(ctx)
+	if err := r.keepPrevious(ctx, r.env.Now()); err != nil {
+		r.env.Log.Warn("the public port has no certificate below the previous root yet; trying again", "error", err)
+	}
+	return nil
+}
+
+// establish writes the authority of a new cluster to the log. It does so only once.
+func (r *renewal) establish(ctx context.Context) error {
+	id := r.pki.current()
+	own, ok, err := id.LoadAuthority(r.data)
+	if err != nil || !ok {
+		return err
+	}
+	if err := r.authority.Establish(ctx, own); err != nil {
+		return err
+	}
+	issuer := id.Signs.Issuers[policy.RoleMember]
+	if err := r.authority.Record(ctx, authority.Issued{Leaf: id.Peer.Chain[0], Issuer: issuer, Profile: ca.PeerProfile, Member: r.member}); err != nil {
+		return err
+	}
+	if err := r.authority.Record(ctx, authority.Issued{Leaf: id.Serve.Chain[0], Issuer: issuer, Profile: ca.ServerProfile}); err != nil {
+		return err
+	}
+	return bootstrap.ForgetAuthority(r.data)
+}
+
+// listRoot creates the root's revocation list, on the member that has the root's key.
+func (r *renewal) listRoot(ctx context.Context) error {
+	pem, ok, err := r.pki.rootKey()
+	if err != nil || !ok {
+		return err
+	}
+	key, err := ca.ParseKey(pem)
+	if err != nil || !ca.Fits(key, r.authority.Root()) { // replaced this moment: follow comes here again
+		return err
+	}
+	return r.authority.ListRoot(ctx, key)
+}
+
+// renewAt returns when to renew a certificate: after two thirds of its life.
+func renewAt(c *x509.Certificate) time.Time {
+	return c.NotBefore.Add(c.NotAfter.Sub(c.NotBefore) / 3 * 2)
+}
+
+const renewLook = time.Minute
+
+// tick is called every second and must not block. Slow work runs in another goroutine, only one at a time.
+func (r *renewal) tick(now time.Time) {
+	select {
+	case <-r.life.ready:
+	default:
+		return
+	}
+	r.maintain()
+	r.renewLongLists()
+	r.follow(now)
+}
+
+// follow takes over what has changed in the authority, and renews what has to be. Without a quorum that waits.
+func (r *renewal) follow(now time.Time) {
+	if r.busy.Swap(true) {
+		return
+	}
+	r.life.work.Go(func() {
+		defer r.busy.Store(false)
+		ctx, cancel := context.WithTimeout(r.life.ctx, 30*time.Second)
+		defer cancel()
+		moved, err := r.authority.Refresh(ctx)
+		if err != nil && r.life.ctx.Err() == nil {
+			r.env.Log.Warn("the cluster's authority has been replaced, and could not be read; trying again in a second", "error", err)
+		}
+		r.behind = r.behind || moved
+		removed := r.authority.Removals() // a member that shared this host takes the context's certificate with it
+		if !r.behind && now.Sub(r.looked) < renewLook && removed == r.removed {
+			return
+		}
+		r.looked, r.removed = now, removed
+		err = r.renew(ctx, now)
+		if err == nil && r.behind {
+			err = r.listRoot(ctx)
+		}
+		if err == nil {
+			err = r.authority.Adopted(ctx)
+		}
+		if err == nil {
+			r.behind = false
+			return
+		}
+		again := "a minute"
+		if r.behind {
+			again = "a second"
+		}
+		if r.life.ctx.Err() == nil {
+			r.env.Log.Warn("certificates could not be renewed; trying again in "+again, "error", err)
+		}
+	})
+}
+
+// maintain runs the authority's regular work on the leader, one round at a time.
+func (r *renewal) maintain() {
+	if !r.replica.Status().Self || r.tending.Swap(true) {
+		return
+	}
+	r.life.work.Go(func() {
+		defer r.tending.Store(false)
+		ctx, cancel := context.WithTimeout(r.life.ctx, 30*time.Second)
+		defer cancel()
+		if err := errors.Join(r.authority.Maintain(ctx), r.authority.AppendLog(ctx), r.acme.Clean(ctx)); err != nil && r.life.ctx.Err() == nil {
+			r.env.Log.Warn("the authority's regular work failed; trying again in a second", "error", err)
+		}
+	})
+}
+
+// renewLongLists signs long revocation lists on the leader, so that the regular work does not wait for them.
+func (r *renewal) renewLongLists() {
+	if !r.replica.Status().Self || r.listing.Swap(true) {
+		return
+	}
+	r.life.work.Go(func() {
+		defer r.listing.Store(false)
+		ctx, cancel := context.WithTimeout(r.life.ctx, 10*time.Minute)
+		defer cancel()
+		if err := r.authority.RenewLongLists(ctx); err != nil && r.life.ctx.Err() == nil {
+			r.env.Log.Warn("a long revocation list was not renewed; trying again in a second", "error", err)
+		}
+	})
+}
+
+// adoptTrust accepts the certificates that the cluster accepts now.
+func (r *renewal) adoptTrust() error {
+	id := r.pki.current()
+	if t := r.authority.Trusted(); !t.Equal(&id.Trusted) {
+		id.Trusted = t
+		return r.pki.adopt(id)
+	}
+	return nil
+}
+
+// renew replaces certificates that have passed two thirds of their life, and those of an authority that has been replaced.
+func (r *renewal) renew(ctx context.Context, now time.Time) error {
+	if err := r.adoptTrust(); err != nil {
+		return err
+	}
+	if err := r.keepPrevious(ctx, now); err != nil { // before the server certificate moves to the new root
+		return err
+	}
+	id := r.pki.current()
+	for _, c := range []struct {
+		pair    *authn.Pair
+		profile ca.Profile
+	}{{&id.Peer, ca.PeerProfile}, {&id.Serve, ca.ServerProfile}} {
+		if now.Before(renewAt(c.pair.Chain[0])) && c.pair.Chain[1].Equal(id.Signs.Issuers[policy.RoleMember]) {
+			continue
+		}
+		pair, err := r.issue(ctx, c.profile)
+		if err != nil {
+			return err
+		}
+		*c.pair = pair
+		if err := r.pki.adopt(id); err != nil { // at once: the others know this member by the key that was issued last
+			return err
+		}
+	}
+	r.keepContext(ctx)
+	return r.authority.ReleasePin(ctx, id.Peer.Chain[0])
+}
+
+// renewForNames replaces certificates without the names and addresses that this member has since this start. The new certificates also
+// contain the former names, so that clients can use these until the next renewal.
+func (r *renewal) renewForNames(ctx context.Context) {
+	id := r.pki.current()
+	lacking := missingNames(id.Serve.Chain[0], bootstrap.Hosts(r.config))
+	if len(lacking) == 0 || r.named {
+		return
+	}
+	r.named = true
+	var err error
+	former := namesOf(id.Serve.Chain[0])
+	former = former[:min(len(former), maxFormer)] // the newest come first
+	if id.Peer, err = r.issue(ctx, ca.PeerProfile, former...); err == nil {
+		err = r.pki.adopt(id) // as in renew
+	}
+	if err == nil {
+		if id.Serve, err = r.issue(ctx, ca.ServerProfile, former...); err == nil {
+			err = r.pki.adopt(id)
+		}
+	}
+	if err != nil {
+		r.named = false
+		r.env.Log.Warn("this member's certificates do not have its new names yet", "names", lacking, "error", err)
+		return
+	}
+	r.env.Log.Info("this member's certificates have its new names", "names", lacking)
+}
+
+// maxFormer limits the number of former names, because some members get a new address at each start.
+const maxFormer = 16
+
+// namesOf lists the names and addresses in a certificate.
+func namesOf(c *x509.Certificate) []string {
+	names := slices.Clone(c.DNSNames)
+	for _, ip := range c.IPAddresses {
+		names = append(names, ip.String())
+	}
+	return names
+}
+
+// missingNames returns those of hosts that the certificate does not contain.
+func missingNames(c *x509.Certificate, hosts []string) []string {
+	have := namesOf(c)
+	return slices.DeleteFunc(slices.Clone(hosts), func(h string) bool {
+		if ip := net.ParseIP(h); ip != nil {
+			h = ip.String()
+		}
+		return slices.ContainsFunc(have, func(name string) bool { return strings.EqualFold(name, h) })
+	})
+}
+
+// issue creates a key and issues a certificate for it, with this member's present names and the given former ones.
+func (r *renewal) issue(ctx context.Context, profile ca.Profile, former ...string) (authn.Pair, error) {
+	key, err := ca.GenerateKey(r.env.Rand)
+	if err != nil {
+		return authn.Pair{}, err
+	}
+	q := ca.Request{Profile: profile, CommonName: r.config.Name, Key: key.Public()}
+	hosts := bootstrap.Hosts(r.config)
+	for _, h := range former {
+		if !slices.Contains(hosts, h) {
+			hosts = append(hosts, h)
+		}
+	}
+	switch profile {
+	case ca.PeerProfile:
+		q.Hosts, q.Cluster, q.Member = hosts, r.pki.cluster, r.member
+		if err := r.authority.HoldPin(ctx, r.pki.current().Peer.Chain[0]); err != nil {
+			return authn.Pair{}, err
+		}
+	case ca.ServerProfile:
+		q.Hosts = hosts
+	}
+	chain, err := r.authority.Issue(ctx, system, q)
+	if err != nil {
+		return authn.Pair{}, err
+	}
+	return authn.Pair{Chain: chain, Key: key}, nil
+}

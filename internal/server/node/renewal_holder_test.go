@@ -1,0 +1,142 @@
+package node_test
+
+import (
+	"bytes"
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/hex"
+	"encoding/pem"
+	"fmt"
+	"net/http"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+)
+
+// TestHolderRenews: whoever has a certificate and its key renews it at the public port, and learns whom to trust; a server that does not belong to
+// the cluster gets no request.
+func TestHolderRenews(t *testing.T) {
+	t.Parallel()
+	m := server(t, "one")
+	m.start()
+	c := m.authorities()
+	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "web", Mode: authority.ModeInternal}, nil)
+	csr, key := signingRequest(t, "a.example", "a.example")
+	var first adminapi.SignAnswer
+	c.must(http.MethodPost, "/web/sign", adminapi.SignBody{Profile: "server", CSR: csr}, &first)
+	if first.Renew == nil || first.Renew.Authority != "web" || len(first.Renew.Members) == 0 || len(first.Renew.Roots) != 1 {
+		t.Fatalf("the answer does not say where to renew: %+v", first.Renew)
+	}
+	chain, err := ca.ParseCertificates([]byte(first.Certificate))
+	check(t, err)
+	block, _ := pem.Decode([]byte(csr))
+	env := authn.Env{Now: time.Now, Rand: rand.Reader}
+	r := adminapi.NewRenewer(env, *first.Renew)
+	next, err := r.Renew(t.Context(), chain[0], key, block.Bytes)
+	check(t, err)
+	renewed, err := ca.ParseCertificates([]byte(next.Certificate))
+	check(t, err)
+	if renewed[0].Equal(chain[0]) || !bytes.Equal(renewed[0].RawSubject, chain[0].RawSubject) || next.Renew == nil {
+		t.Errorf("%+v", next)
+	}
+	trust, err := r.Trust(t.Context())
+	check(t, err)
+	if trust.CA != first.CA || len(trust.Roots) != 1 || trust.Roots[0] != first.Renew.Roots[0] {
+		t.Errorf("%+v", trust)
+	}
+	foreign := *first.Renew
+	foreign.Roots = []string{hex.EncodeToString(make([]byte, 32))}
+	if _, err := adminapi.NewRenewer(env, foreign).Renew(t.Context(), chain[0], key, block.Bytes); fault.From(err).Kind != fault.Unavailable || !strings.Contains(fault.From(err).Hint, "renew.yaml") {
+		t.Errorf("a server with another root: %v", err)
+	}
+
+	// A member's certificate does not come back this way.
+	serve := m.served()
+	if _, err := r.Renew(t.Context(), serve, key, block.Bytes); err == nil {
+		t.Error("a member's certificate was renewed with another key")
+	}
+}
+
+// TestHolderKnowsAllMembers: a certificate says where all members are, and is renewed by one of them if another one is gone.
+func TestHolderKnowsAllMembers(t *testing.T) {
+	t.Parallel()
+	one, two := server(t, "one"), server(t, "two")
+	one.start()
+	two.config.Join = one.token()
+	two.start()
+	c := one.authorities()
+	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "web", Mode: authority.ModeSelfSigned}, nil)
+	eventually(t, "the first member knows the public port of the second", func() bool {
+		var i authority.Info
+		c.must(http.MethodGet, "/web", nil, &i)
+		return i.Renew != nil && slices.Equal(i.Renew.Members, []string{one.config.Listen.Public[0].Host, two.config.Listen.Public[0].Host})
+	})
+	csr, key := signingRequest(t, "a.example")
+	var first adminapi.SignAnswer
+	c.must(http.MethodPost, "/web/sign", adminapi.SignBody{Profile: "client", CSR: csr}, &first)
+	chain, err := ca.ParseCertificates([]byte(first.Certificate))
+	check(t, err)
+	block, _ := pem.Decode([]byte(csr))
+	first.Renew.Members[0] = fmt.Sprintf("127.0.0.1:%d", testkit.FreePort(t)) // nobody
+	next, err := adminapi.NewRenewer(authn.Env{Now: time.Now, Rand: rand.Reader}, *first.Renew).Renew(t.Context(), chain[0], key, block.Bytes)
+	check(t, err)
+	if next.Serial == first.Serial || next.Renew.Members[0] != two.config.Listen.Public[0].Host {
+		t.Errorf("%+v", next)
+	}
+}
+
+// TestStatusNamesEndingCertificates: who looks at the status reads which certificate nobody has renewed, until somebody does.
+func TestStatusNamesEndingCertificates(t *testing.T) {
+	t.Parallel()
+	m := server(t, "one")
+	m.now = func() time.Time { return time.Now().Add(-7 * 24 * time.Hour) }
+	m.start()
+	c, p := m.authorities(), ca.DefaultPolicy()
+	p.Life = ca.Duration(8 * 24 * time.Hour)
+	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "web", Mode: authority.ModeSelfSigned, Policy: &p}, nil)
+	csr, key := signingRequest(t, "a.example", "a.example")
+	var first adminapi.SignAnswer
+	c.must(http.MethodPost, "/web/sign", adminapi.SignBody{Profile: "server", CSR: csr}, &first)
+	needs := func() (list []node.StatusNeed) {
+		var s node.Status
+		if code := m.admin(http.MethodGet, "status", "", &s); code != http.StatusOK {
+			t.Fatalf("status %d", code)
+		}
+		return slices.DeleteFunc(s.Needs, func(n node.StatusNeed) bool { return n.Reason != "issued-certificate-ends" })
+	}
+	if got := needs(); len(got) != 0 {
+		t.Errorf("on the first day: %+v", got)
+	}
+	m.stop()
+	m.now = nil
+	m.start()
+	if got := needs(); len(got) != 1 || !strings.Contains(got[0].What, "a.example") || !strings.Contains(got[0].Remedy, first.Serial) {
+		t.Fatalf("on the last day: %+v", got)
+	}
+	chain, err := ca.ParseCertificates([]byte(first.Certificate))
+	check(t, err)
+	block, _ := pem.Decode([]byte(csr))
+	_, err = adminapi.NewRenewer(authn.Env{Now: time.Now, Rand: rand.Reader}, *first.Renew).Renew(t.Context(), chain[0], key, block.Bytes)
+	check(t, err)
+	eventually(t, "nobody is needed", func() bool { return len(needs()) == 0 })
+}
+
+// served is the certificate that a member shows at its public port.
+func (m *member) served() *x509.Certificate {
+	m.t.Helper()
+	conf := m.clientTLS()
+	h := &http.Client{Transport: &http.Transport{TLSClientConfig: conf, DisableKeepAlives: true}, Timeout: 10 * time.Second}
+	resp, err := h.Get(m.config.Listen.Public[0].String() + "/livez")
+	check(m.t, err)
+	check(m.t, resp.Body.Close())
+	return resp.TLS.PeerCertificates[0]
+}

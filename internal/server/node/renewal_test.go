@@ -1,0 +1,144 @@
+package node
+
+import (
+	"bytes"
+	"crypto/rand"
+	"errors"
+	"log/slog"
+	"path/filepath"
+	"runtime"
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/bootstrap"
+	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest/onemember"
+)
+
+// openSecrets are not encrypted. opening is called before each is read.
+type openSecrets struct{ opening func() }
+
+func (openSecrets) Seal(_, _ string, secret []byte) ([]byte, error) { return secret, nil }
+
+func (s openSecrets) Open(_, _ string, sealed []byte) ([]byte, error) {
+	s.opening()
+	return sealed, nil
+}
+
+// smallPKI returns the authority of a new cluster of one member, on a core without a member, and the member's part of it.
+func smallPKI(t *testing.T, opening func()) *pki {
+	t.Helper()
+	c := config.Server()
+	c.DataDir = filepath.Join(t.TempDir(), "data")
+	c.Seal.KEK = "file:" + filepath.Join(t.TempDir(), "key")
+	data, err := datadir.Open(c, System(slog.New(slog.DiscardHandler)).DataDir())
+	if err != nil {
+		t.Fatal(err)
+	}
+	t.Cleanup(func() { data.Close() })
+	p := &pki{data: data, log: slog.New(slog.DiscardHandler), cluster: onemember.Cluster}
+	p.authority = authority.New(authority.Options{
+		Core: onemember.Start(t), Secrets: openSecrets{opening}, System: system, Cluster: onemember.Cluster, Member: onemember.Member,
+		Now: onemember.Now, Rand: rand.Reader, Log: p.log, RootKey: p.rootKey, KeepRootKey: p.keepRootKey,
+	})
+	first, err := authority.NewBootstrap(ca.Source{Now: onemember.Now(), Rand: rand.Reader}, onemember.Cluster)
+	if err != nil {
+		t.Fatal(err)
+	}
+	key, err := ca.EncodeKey(first.RootKey)
+	if err := errors.Join(err, data.Store(bootstrap.RootKeyFile, key), p.authority.Establish(t.Context(), first), p.authority.Load(t.Context())); err != nil {
+		t.Fatal(err)
+	}
+	p.ident.Trusted = p.authority.Trusted()
+	return p
+}
+
+// TestRootKeyFollows: from the moment on in which the next root signs, its key is the root's, also if this member still uses the former one.
+// Backups take it from there once.
+func TestRootKeyFollows(t *testing.T) {
+	t.Parallel()
+	p := smallPKI(t, func() {})
+	admin := policy.NewHolder("ann", policy.Certificate{Issuer: "aa", Serial: "01"}, policy.RoleAdmin, true)
+	_, err := p.authority.Stage(t.Context(), admin, false)
+	if err != nil {
+		t.Fatal(err)
+	}
+	fits := func() bool {
+		t.Helper()
+		root, err := p.authority.AppliedRoot(t.Context())
+		pem, ok, err2 := p.rootKey()
+		if err := errors.Join(err, err2); err != nil || !ok {
+			t.Fatalf("%v, %v", ok, err)
+		}
+		key, err := ca.ParseKey(pem)
+		return err == nil && ca.Fits(key, root)
+	}
+	if !fits() {
+		t.Error("the next root's key is taken before that signs")
+	}
+	if _, err := p.authority.Apply(t.Context(), admin); err != nil {
+		t.Fatal(err)
+	}
+	for range 2 { // the first call moves the file
+		if !fits() {
+			t.Error("the former root's key would go into the backups")
+		}
+	}
+}
+
+// TestClockDoesNotWait: reading the authority takes as long as there is no quorum. The clock, which ends requests that take too long, goes on.
+func TestClockDoesNotWait(t *testing.T) {
+	t.Parallel()
+	blocked, reading := make(chan struct{}), make(chan struct{}, 1)
+	wait := false
+	p := smallPKI(t, func() {
+		if wait {
+			reading <- struct{}{}
+			<-blocked
+			runtime.Goexit() // the rest needs a whole member
+		}
+	})
+	admin := policy.NewHolder("ann", policy.Certificate{Issuer: "aa", Serial: "01"}, policy.RoleAdmin, true)
+	if _, err := p.authority.Stage(t.Context(), admin, false); err != nil {
+		t.Fatal(err)
+	}
+	wait = true
+	r := &renewal{pki: p, authority: p.authority, life: newLifetime(t.Context(), p.log), env: Env{Log: p.log}}
+	returned := make(chan struct{})
+	go func() {
+		r.follow(time.Now())
+		close(returned)
+	}()
+	<-reading
+	select {
+	case <-returned:
+	case <-time.After(10 * time.Second):
+		t.Error("the clock waits")
+	}
+	close(blocked)
+	r.life.work.Wait()
+}
+
+// TestBehindTriesEachSecond: a member that does not use the cluster's present authority yet tries so each second until it does, however often it fails.
+func TestBehindTriesEachSecond(t *testing.T) {
+	t.Parallel()
+	p := smallPKI(t, func() {})
+	admin := policy.NewHolder("ann", policy.Certificate{Issuer: "aa", Serial: "01"}, policy.RoleAdmin, true)
+	if _, err := p.authority.Stage(t.Context(), admin, false); err != nil {
+		t.Fatal(err)
+	}
+	var log bytes.Buffer
+	r := &renewal{pki: p, authority: p.authority, life: newLifetime(t.Context(), p.log), env: Env{Log: slog.New(slog.NewTextHandler(&log, nil))}}
+	for second := range 4 { // each fails: this part of a member has no key that could be stored
+		r.follow(onemember.Now().Add(time.Duration(second) * time.Second))
+		r.life.work.Wait()
+		if n := strings.Count(log.String(), "trying again in a second"); n != second+1 {
+			t.Fatalf("%d attempts after %d seconds:\n%s", n, second, &log)
+		}
+	}
+}

@@ -1,0 +1,202 @@
+package node_test
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"math/rand/v2"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+	"time"
+
+	clientv3 "go.etcd.io/etcd/client/v3"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+)
+
+// flipBit changes one bit in the middle of the largest file of a member's state whose name has that in it.
+func flipBit(t *testing.T, m *member, name string) string { return flipBitAt(t, m, name, 0.5) }
+
+// flipBitAt does so at a place from 0 to 1 in the file.
+func flipBitAt(t *testing.T, m *member, name string, place float64) string {
+	t.Helper()
+	files, err := filepath.Glob(filepath.Join(m.config.DataDir, "state-*", "*"+name+"*"))
+	check(t, err)
+	var path string
+	var data []byte
+	for _, f := range files {
+		if d, err := os.ReadFile(f); err == nil && len(d) > len(data) {
+			path, data = f, d
+		}
+	}
+	if path == "" {
+		t.Fatalf("no file of the state is called %s", name)
+	}
+	f, err := os.OpenFile(path, os.O_RDWR, 0)
+	check(t, err)
+	at := int64(float64(len(data)) * place)
+	_, err = f.WriteAt([]byte{data[at] ^ 4}, at)
+	check(t, errors.Join(err, f.Close()))
+	return path
+}
+
+// valueOf is what fill writes: no compression makes it small.
+func valueOf(i int) string {
+	b := make([]byte, 1500)
+	rand.NewChaCha8([32]byte{byte(i), byte(i >> 8)}).Read(b)
+	return string(b)
+}
+
+// fill writes keys and has them flushed, so that tables hold them.
+func fill(t *testing.T, members []*member, keys int) {
+	t.Helper()
+	cl := dial(t, members...)
+	for i := range keys {
+		put(t, cl, fmt.Sprintf("k%05d", i), valueOf(i))
+	}
+	for _, e := range cl.Endpoints() {
+		_, err := cl.Defragment(timeout(t), e)
+		check(t, err)
+	}
+}
+
+// wantFilled reads from one member alone what fill has written, without asking the others.
+func wantFilled(t *testing.T, m *member, keys int) {
+	t.Helper()
+	resp, err := dial(t, m).Get(timeout(t), "k", clientv3.WithPrefix(), clientv3.WithSerializable())
+	check(t, err)
+	if len(resp.Kvs) != keys {
+		t.Fatalf("%d keys, want %d", len(resp.Kvs), keys)
+	}
+	for i, kv := range resp.Kvs {
+		if string(kv.Value) != valueOf(i) {
+			t.Fatalf("%s has a wrong value", kv.Key)
+		}
+	}
+}
+
+// TestDamagedStateAtStart: a member of three whose state was damaged while it did not run takes that of another one before it serves.
+func TestDamagedStateAtStart(t *testing.T) {
+	t.Parallel()
+	members := etcdCluster(t, 3)
+	startAll(members)
+	fill(t, members, 300)
+	hurt := members[1]
+	for _, name := range []string{"MANIFEST-", ".sst", "OPTIONS-", "marker."} {
+		hurt.stop()
+		path := flipBit(t, hurt, name)
+		put(t, dial(t, members[0], members[2]), "meanwhile", name)
+		hurt.start()
+		wantKey(t, dial(t, hurt), "meanwhile", name)
+		wantFilled(t, hurt, 300)
+		hurt.logs("the damaged state has been replaced")
+		if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
+			t.Errorf("%s is still there: %v", path, err)
+		}
+	}
+}
+
+// TestDamageFoundByScrub: a table is damaged where nobody reads. The member serves, and takes another state as soon as the scrub names it.
+func TestDamageFoundByScrub(t *testing.T) {
+	t.Parallel()
+	members := etcdCluster(t, 3, func(_ int, c *config.Config) { c.Seal.ScrubBytesPerSecond = 1 << 30 })
+	startAll(members)
+	fill(t, members, 300)
+	hurt := leader(t, members)
+	hurt.stop()
+	path := flipBit(t, hurt, ".sst")
+	hurt.start()
+	put(t, dial(t, hurt), "meanwhile", "v")
+	hurt.logs("the scrub found a damaged file")
+	hurt.logs("the damaged state has been replaced")
+	wantFilled(t, hurt, 300)
+	if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
+		t.Errorf("%s is still there: %v", path, err)
+	}
+	testkit.Until(t, "the metric falls", hurt.log, func() bool { return hurt.scrape()["holdfast_damaged_files"].GetMetric()[0].GetGauge().GetValue() == 0 })
+}
+
+// TestDamageIsRead: what a client reads is damaged. It gets every key, from this member or another one, and the member replaces its state.
+func TestDamageIsRead(t *testing.T) {
+	t.Parallel()
+	members := etcdCluster(t, 3, func(_ int, c *config.Config) { c.Seal.ScrubBytesPerSecond = 0 })
+	startAll(members)
+	fill(t, members, 300)
+	for _, hurt := range members {
+		hurt.stop()
+		flipBit(t, hurt, ".sst")
+		hurt.start()
+		wantFilled(t, hurt, 300)
+		hurt.logs("the damaged state has been replaced")
+	}
+}
+
+// TestDamageEverywhere: every member has a damaged table, each at another place, so none has a whole good state. They make one of what
+// they can still read.
+func TestDamageEverywhere(t *testing.T) {
+	t.Parallel()
+	members := etcdCluster(t, 3, func(_ int, c *config.Config) { c.Seal.ScrubBytesPerSecond = 1 << 30 })
+	startAll(members)
+	fill(t, members, 300)
+	for i, m := range members {
+		m.stop()
+		flipBitAt(t, m, ".sst", 0.3+0.2*float64(i))
+	}
+	startAll(members)
+	cl := dial(t, members...)
+	for i := range 50 { // the members apply meanwhile
+		put(t, cl, "meanwhile", fmt.Sprint(i))
+	}
+	composed := 0
+	for _, m := range members {
+		m.logs("the damaged state has been replaced")
+		wantFilled(t, m, 300)
+		composed += strings.Count(m.log.String(), "composing a state")
+	}
+	if composed == 0 {
+		t.Error("no state was composed: some member had a whole good one")
+	}
+	hashes := map[uint32]bool{}
+	for _, m := range members {
+		wantKey(t, dial(t, m), "meanwhile", "49")
+		h, err := cl.HashKV(timeout(t), m.config.Advertise.Client.Strings()[0], 0)
+		check(t, err)
+		hashes[h.Hash] = true
+	}
+	if len(hashes) != 1 {
+		t.Errorf("the members differ: %v", hashes)
+	}
+}
+
+// TestDamageOfSoleMember: nobody has a good copy, so the member ends with the reason.
+func TestDamageOfSoleMember(t *testing.T) {
+	t.Parallel()
+	m := etcdCluster(t, 1)[0]
+	m.start()
+	fill(t, []*member{m}, 300)
+	m.stop()
+	flipBit(t, m, "MANIFEST-")
+	m.refuses("damaged")
+	flipBit(t, m, "MANIFEST-") // and back
+	flipBit(t, m, ".sst")
+	m.start()
+	ctx, cancel := context.WithTimeout(t.Context(), 3*time.Second) // the client asks again and again
+	defer cancel()
+	resp, err := dial(t, m).Get(ctx, "k", clientv3.WithPrefix())
+	if err == nil {
+		t.Errorf("%d keys were served out of a damaged table", len(resp.Kvs))
+	}
+	select {
+	case <-m.node.Done():
+	case <-time.After(10 * time.Second):
+		t.Fatalf("the member goes on\n%s", m.log)
+	}
+	if err := m.node.Wait(); fault.From(err).Kind != fault.Corrupt {
+		t.Errorf("it ended with %v", err)
+	}
+	m.node = nil
+}

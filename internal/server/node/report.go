@@ -1,0 +1,295 @@
+package node
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+	"unicode"
+
+	"github.com/prometheus/client_golang/prometheus"
+
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/replica"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// Members request reports from each other, every few seconds and whenever a client requests the status, because one member does not know the
+// state of the whole cluster. Each request contains the sender's address. So a member that has moved is found by members with an old list of
+// members. The format is in docs/formats/peer-calls.md.
+
+const (
+	methodReport = "node/report"
+	reportEvery  = 5 * time.Second
+	reportPause  = 200 * time.Millisecond // shortest time between two rounds
+	reportLimit  = 2 * time.Second        // a member that takes longer counts as not answering
+	maxReport    = 256 << 10              // maximum bytes of a request and of an answer
+	maxAddresses = 16
+)
+
+// introduction is the request for a report. It contains the sender's address.
+type introduction struct {
+	PeerURLs []string `json:"peerURLs"`
+}
+
+// memberReport is a member's report about itself. New versions only add fields.
+type memberReport struct {
+	Version      string              `json:"version"`
+	Level        uint32              `json:"level"` // highest feature level that its build knows
+	Leader       string              `json:"leader"`
+	AppliedIndex uint64              `json:"appliedIndex"`
+	FreeDisk     int64               `json:"freeDisk"` // -1: unknown
+	Reserve      int64               `json:"reserve"`
+	Damage       int64               `json:"damagedFiles"`
+	Repair       *memberRepair       `json:"repair,omitempty"` // of a damaged state
+	Certificates []StatusCertificate `json:"certificates"`
+	Silent       map[string]int64    `json:"silent"`                 // seconds since it last heard from each other member, by id
+	Backups      *backup.Progress    `json:"backups,omitempty"`      // progress of scheduled backups; only on the leader
+	RecoveryCode bool                `json:"recoveryCode,omitempty"` // its keyring has one
+	Audit        *auditReport        `json:"audit,omitempty"`        // if it cannot send its audit record, or could not
+	Moved        map[string][]string `json:"moved,omitempty"`        // addresses that other members have sent, if they are not in the list of members
+	Public       []string            `json:"public,omitempty"`       // HOST:PORT of its public ports
+	Advice       []StatusNeed        `json:"advice,omitempty"`       // about files on its host
+}
+
+// contact is what this member has learned from another one directly.
+type contact struct {
+	asked   bool
+	answers bool          // it has answered the last request
+	report  *memberReport // its newest report; nil: none yet, or its release has no reports
+	urls    []string      // its addresses, from itself or from another member
+	found   string        // the address at which the Consul agent of this member has found it
+	dials   int           // how often this member has dialed it
+}
+
+// contacts is what this member has learned from each other one.
+type contacts struct {
+	mu sync.Mutex // a leaf
+	by map[uint64]contact
+}
+
+func (c *contacts) of(id uint64) contact {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	return c.by[id]
+}
+
+func (c *contacts) update(id uint64, f func(*contact)) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	x := c.by[id]
+	f(&x)
+	c.by[id] = x
+}
+
+// answers reports whether the member with that id has answered the last request for its report.
+func (c *contacts) answers(id string) bool {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for member, x := range c.by {
+		if HexID(member) == id {
+			return x.answers
+		}
+	}
+	return false
+}
+
+// reports exchanges reports with the other members.
+type reports struct {
+	contacts   *contacts
+	addresses  *addresses
+	self       *self
+	replica    *replica.Replica
+	roundTrips *prometheus.HistogramVec
+	life       *lifetime
+	returned   chan struct{} // a member that counts as silent has sent a request; capacity 1
+}
+
+// keep requests reports regularly until the member stops. It calls updated after each round.
+func (r *reports) keep(updated func()) {
+	paceReports(r.life.ctx, r.life.ready, r.returned, func() {
+		r.askAll(r.life.ctx)
+		updated()
+	})
+}
+
+// paceReports calls round until ctx ends: every reportEvery, and sooner after a signal on returned.
+// Until a round has begun with the member ready, it pauses only for reportPause: other members may
+// have to learn this member's address, and an earlier round may have missed members that are up.
+func paceReports(ctx context.Context, ready, returned <-chan struct{}, round func()) {
+	for {
+		var rest time.Duration
+		select {
+		case <-ready:
+			rest = reportEvery - reportPause
+		default:
+		}
+		round()
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(reportPause):
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-returned:
+		case <-time.After(rest):
+		}
+	}
+}
+
+// askAll requests reports from all other members at the same time, and returns when each has answered or timed out.
+func (r *reports) askAll(ctx context.Context) {
+	ctx, cancel := context.WithTimeout(ctx, reportLimit)
+	defer cancel()
+	question, err := json.Marshal(introduction{PeerURLs: r.addresses.own()})
+	if err != nil {
+		r.life.log.Error("the request for reports cannot be encoded", "error", err)
+		return
+	}
+	var asking sync.WaitGroup
+	for _, p := range r.replica.Status().Peers {
+		asking.Go(func() { r.ask(ctx, p.ID, question) })
+	}
+	asking.Wait()
+}
+
+func (r *reports) ask(ctx context.Context, id uint64, question []byte) {
+	begin := time.Now()
+	answer, err := r.replica.Call(ctx, id, methodReport, question)
+	answers := err == nil || fault.From(err).Kind == fault.Unsupported // an older release without reports answers with this fault
+	if answers {
+		r.roundTrips.WithLabelValues(strconv.FormatUint(id, 16)).Observe(time.Since(begin).Seconds())
+	}
+	var report *memberReport
+	if err == nil {
+		report, err = decodeReport(answer)
+		if err != nil {
+			r.life.log.Warn("a member's report cannot be read", "member", HexID(id), "error", err)
+		}
+	}
+	r.contacts.update(id, func(x *contact) {
+		x.asked, x.answers = true, answers
+		if report != nil {
+			x.report = report
+		}
+	})
+	if report != nil {
+		r.learn(report.Moved)
+	}
+}
+
+// learn stores the addresses that another member knows. Two members that have both moved find each other only through a third one.
+func (r *reports) learn(moved map[string][]string) {
+	for _, p := range r.replica.Status().Peers {
+		urls := moved[HexID(p.ID)]
+		if len(urls) > 0 && len(urls) <= maxAddresses {
+			r.contacts.update(p.ID, func(x *contact) {
+				if !x.answers { // otherwise it sends its address itself
+					x.urls = urls
+				}
+			})
+		}
+	}
+}
+
+var errReport = errors.New("not a report of a member")
+
+// decodeReport decodes a member's report.
+func decodeReport(data []byte) (*memberReport, error) {
+	r := new(memberReport)
+	if len(data) > maxReport {
+		return nil, errReport
+	}
+	if err := json.Unmarshal(data, r); err != nil {
+		return nil, fmt.Errorf("%w: %w", errReport, err)
+	}
+	// Status prints these texts, so they must be plain words: without TLS, any host could send a report.
+	if !isWord(strings.ReplaceAll(r.Version, ".", "")) {
+		return nil, errReport
+	}
+	for _, c := range r.Certificates {
+		if !isWord(c.Side) || !isWord(c.Use) {
+			return nil, errReport
+		}
+	}
+	r.Public = validEndpoints(r.Public)
+	return r, nil
+}
+
+// validEndpoints keeps the first addresses that have the form HOST:PORT. Hosts get them with their certificates.
+func validEndpoints(addresses []string) []string {
+	return slices.DeleteFunc(addresses[:min(len(addresses), maxAddresses)], func(p string) bool {
+		host, port, err := net.SplitHostPort(p)
+		return err != nil || !ca.ValidHost(host) && net.ParseIP(host) == nil || !isWord(port)
+	})
+}
+
+func isWord(s string) bool {
+	return len(s) <= 32 && !strings.ContainsFunc(s, func(r rune) bool {
+		return r > unicode.MaxASCII || !unicode.IsLetter(r) && !unicode.IsDigit(r) && r != '-'
+	})
+}
+
+// decodeIntroduction decodes a member's addresses.
+func decodeIntroduction(data []byte) ([]string, error) {
+	var i introduction
+	if len(data) > maxReport {
+		return nil, errReport
+	}
+	if err := json.Unmarshal(data, &i); err != nil || len(i.PeerURLs) > maxAddresses {
+		return nil, errReport
+	}
+	for _, u := range i.PeerURLs {
+		if _, err := config.ParseURLs(u); err != nil {
+			return nil, errReport
+		}
+	}
+	return i.PeerURLs, nil
+}
+
+// serve answers another member's request for a report.
+func (r *reports) serve(ctx context.Context, from policy.Principal, question []byte) ([]byte, error) {
+	if from.Kind() != policy.Member {
+		return nil, state.ErrPermissionDenied
+	}
+	urls, err := decodeIntroduction(question)
+	if err != nil {
+		return nil, fault.New(fault.Invalid, "not a request of a member")
+	}
+	r.contacts.update(replica.Caller(ctx), func(x *contact) { x.urls = urls })
+	if !r.contacts.of(replica.Caller(ctx)).answers {
+		select {
+		case r.returned <- struct{}{}:
+		default:
+		}
+	}
+	return json.Marshal(r.self.report())
+}
+
+// reserveOf returns the free disk space below which a member with this configuration raises NOSPACE; negative: it never does.
+func reserveOf(c *config.Config) int64 {
+	return core.Limits{ReserveBytes: c.Limits.ReserveBytes}.Reserve()
+}
+
+// backups returns the progress of scheduled backups that the leader has last reported; nil: there is none.
+func (r *reports) backups() *backup.Progress {
+	for _, p := range r.replica.Status().Peers {
+		if c := r.contacts.of(p.ID); c.answers && c.report != nil && c.report.Backups != nil {
+			return c.report.Backups
+		}
+	}
+	return nil
+}

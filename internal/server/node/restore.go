@@ -1,0 +1,261 @@
+package node
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/backup/restore"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/audit"
+	"holdfast.dev/holdfast/internal/server/bootstrap"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// revisionGap is more revisions than any cluster can have written since its backup. The restored cluster continues this far above the backup.
+const revisionGap = 1_000_000_000
+
+// Restored describes the result of a restore.
+type Restored struct {
+	*restore.Loaded
+	Cluster, Member uint64
+	RootKey         bool   // the backup contained the key of the cluster's root, and this member has it now
+	BackedUpTo      string // place of the former cluster's scheduled backups; empty: it had no schedule
+
+	// Only Restore sets the fields below.
+	Carried         *restore.Carried
+	FromCRLs        int              // revocations that only RestoreOptions.CRLs had
+	ScheduleCommand string           // sets the former cluster's last schedule again; empty: it had none
+	Standbys        []string         // of the former cluster, sorted
+	Recovery        *backup.Recovery // the recovery code in force; nil: there is none
+	WasReadOnly     bool
+}
+
+// RestoreOptions say which revocations after the restored moment a restore keeps.
+type RestoreOptions struct {
+	CRLs                 [][]byte // contents of files with CRLs, whose certificates are revoked too
+	SkipLaterRevocations bool     // leave out those in later backups
+}
+
+// Restore creates the first member of a new cluster from a backup, in an empty data directory.
+// o may be nil. Restore does not start the member.
+func Restore(ctx context.Context, c *config.Config, env Env, from *restore.Source, o *RestoreOptions) (r *Restored, err error) {
+	n, err := openForFilling(c, env)
+	if err != nil {
+		return nil, err
+	}
+	defer func() { err = errors.Join(err, n.disk.data.Close()) }()
+	f, err := n.creator.First()
+	if err != nil {
+		return nil, err
+	}
+	r = &Restored{Cluster: f.Cluster, Member: f.Member}
+	err = n.disk.createFilled(f, func(e *storage.Engine) (err error) {
+		if r.Loaded, err = from.Load(ctx, e); err != nil {
+			return err
+		}
+		if err := r.carryOver(e, cmp.Or(o, &RestoreOptions{})); err != nil {
+			return err
+		}
+		return n.convertState(e, f, r, conversion{gap: revisionGap})
+	})
+	if err != nil {
+		return nil, err
+	}
+	n.disk.info.Token = r.Info.Token
+	origin := audit.Event{Action: "restore", Subject: fmt.Sprintf("cluster %s as of %s, revision %d", HexID(r.Info.Cluster), r.Moment().UTC().Format(time.RFC3339), r.Revision)}
+	return r, n.finish(origin)
+}
+
+// conversion says how a new cluster differs from the former one.
+type conversion struct {
+	gap         int64  // how far above the former revisions the new ones begin
+	readOnlyFor string // if not empty, the new cluster is read-only and names this successor
+	successor   bool   // it takes over from the former one, which is no more; otherwise it may be a trial beside that
+}
+
+// convertState turns the state in e into that of a new cluster, and creates the files of its only member. If it was interrupted, it can be
+// called again.
+func (n *filledMember) convertState(e *storage.Engine, f *bootstrap.Member, r *Restored, how conversion) error {
+	if made := config.Mode(r.Info.Mode); made != n.disk.config.Mode {
+		return fault.New(fault.Invalid, "the backup comes from another kind of cluster").WithHint("it was made by `holdfast %s`", made)
+	}
+	member := state.Member{ID: f.Member, Name: n.disk.config.Name, PeerURLs: n.disk.config.Advertise.Peer.Strings()}
+	if err := state.NewCluster(e, f.Cluster, member, how.gap); err != nil {
+		return err
+	}
+	o, err := r.Options()
+	if err != nil {
+		return err
+	}
+	m, err := state.Open(e, o)
+	if err != nil {
+		return err
+	}
+	if m.Applied() == 0 {
+		err = n.firstEntry(m, f.Member, how)
+	}
+	if err == nil && n.disk.config.Mode == config.ModeServer {
+		err = n.createIdentity(m, f, r)
+	}
+	return errors.Join(err, m.Close())
+}
+
+// carryOver writes the forward-only state of later backups and of CRLs into the restored state in e.
+func (r *Restored) carryOver(e *storage.Engine, o *RestoreOptions) (err error) {
+	options, err := r.Options()
+	if err != nil {
+		return err
+	}
+	m, err := state.Open(e, options)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, m.Close()) }()
+	r.WasReadOnly = m.ReadOnly() != nil
+	if r.Carried, err = r.Later.CarryOver(m, system, o.SkipLaterRevocations); err != nil {
+		return err
+	}
+	for _, text := range o.CRLs {
+		listed, err := authority.ListedRows(text, restore.RowsOf(m))
+		if err != nil {
+			return err
+		}
+		r.FromCRLs += len(listed)
+		if err := restore.Commit(m, system, append(listed, authority.StaleLists(listed)...)...); err != nil {
+			return err
+		}
+	}
+	return r.describe(restore.RowsOf(m))
+}
+
+// describe notes what the former cluster had and the new one lacks, and the recovery code in force.
+func (r *Restored) describe(rows func(storage.Span) ([]mvcc.KV, error)) error {
+	schedule, err1 := rows(storage.KeySpan(backup.ScheduleRows()[0]))
+	recovery, err2 := rows(storage.KeySpan([]byte(backup.RecoveryRow)))
+	standbys, err3 := rows(backup.StandbySpan())
+	if err := errors.Join(err1, err2, err3); err != nil {
+		return err
+	}
+	r.Standbys = slices.Clone(r.Carried.Standbys)
+	for _, kv := range standbys {
+		r.Standbys = append(r.Standbys, string(kv.Key[len(backup.StandbySpan().Start):]))
+	}
+	slices.Sort(r.Standbys)
+	r.Standbys = slices.Compact(r.Standbys)
+	if len(recovery) > 0 {
+		if err := json.Unmarshal(recovery[0].Value, &r.Recovery); err != nil {
+			return fmt.Errorf("the row %s: %w", backup.RecoveryRow, err)
+		}
+	}
+	row := r.Carried.Schedule
+	if row == nil && len(schedule) > 0 {
+		row = schedule[0].Value
+	}
+	if row == nil {
+		return nil
+	}
+	r.BackedUpTo, err1 = backup.ScheduledTo(row)
+	r.ScheduleCommand, err2 = backup.ScheduleCommand(row)
+	return errors.Join(err1, err2)
+}
+
+// firstEntry applies the first entry of the new cluster. It deletes the join tokens of the former
+// cluster and what that knew of standbys, skips CRL numbers, and deletes the backup schedule unless
+// the cluster takes over.
+func (n *filledMember) firstEntry(m *state.Machine, member uint64, how conversion) error {
+	gone := []storage.Span{authority.TokenSpan(), backup.StandbySpan()}
+	if !how.successor {
+		for _, key := range backup.ScheduleRows() {
+			gone = append(gone, storage.KeySpan(key))
+		}
+	}
+	var calls []state.Call
+	for _, span := range gone {
+		calls = append(calls, state.Call{Who: system, Request: &state.Delete{Space: mvcc.SpaceCA, Span: span}})
+	}
+	floors, err := authority.SkipListNumbers(restore.RowsOf(m))
+	if err != nil {
+		return err
+	}
+	for _, p := range floors {
+		calls = append(calls, state.Call{Who: system, Request: p})
+	}
+	if how.readOnlyFor != "" {
+		calls = append(calls, state.Call{Who: system, Request: &state.SetReadOnly{On: true, Successor: how.readOnlyFor}})
+	}
+	boot, err := bootstrap.RandomID(n.disk.env.Rand)
+	if err != nil {
+		return err
+	}
+	data, err := state.EncodeBatch(state.Proposal{Member: member, Boot: boot, Seq: 1}, calls)
+	if err != nil {
+		return err
+	}
+	state.StampBatch(data, n.disk.env.Now().UnixMilli())
+	out, err := m.Apply([]state.Entry{{Index: 1, Term: 1, Data: data}})
+	if err != nil {
+		return err
+	}
+	for _, b := range out.Batches {
+		for _, result := range b.Results {
+			err = errors.Join(err, result.Err)
+		}
+	}
+	return err
+}
+
+// createIdentity issues the certificates of a `holdfast server` member from the restored authority, and stores them with the cluster's secrets.
+func (n *filledMember) createIdentity(m *state.Machine, f *bootstrap.Member, r *Restored) error {
+	row := func(key []byte) ([]byte, error) {
+		kvs, err := restore.RowsOf(m)(storage.KeySpan(key))
+		if err != nil || len(kvs) == 0 {
+			return nil, err
+		}
+		return kvs[0].Value, nil
+	}
+	keys, err := r.Keys()
+	if err != nil {
+		return err
+	}
+	own, err := authority.FromRows(row, keys)
+	if err != nil {
+		return err
+	}
+	if err := n.creator.Certify(own, f, r.Secrets.Cluster); err != nil {
+		return err
+	}
+	if r.Encryption != nil {
+		if err := n.disk.data.Store(keptEncryptionName, r.Encryption); err != nil {
+			return err
+		}
+	}
+	for name, file := range map[string]string{backup.RootKeyRow: bootstrap.RootKeyFile, backup.NextRootKeyRow: bootstrap.NextRootKeyFile} {
+		sealed, err := row([]byte(name))
+		if err != nil {
+			return err
+		}
+		if sealed == nil {
+			continue
+		}
+		key, err := backup.OpenRootKey(sealed, r.Decrypt)
+		if err != nil {
+			n.disk.env.Log.Warn("the backup has no key of the cluster's root for this recovery code; the cluster works without it until its issuers have to be renewed", "row", name, "error", err)
+			continue
+		}
+		if err := n.disk.data.Store(file, key); err != nil {
+			return err
+		}
+		r.RootKey = r.RootKey || name == backup.RootKeyRow
+	}
+	return nil
+}

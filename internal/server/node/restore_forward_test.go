@@ -1,0 +1,124 @@
+package node_test
+
+import (
+	"encoding/json"
+	"fmt"
+	"net/http"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/backup/restore"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+)
+
+// TestForwardOnlyState restores a moment at which the cluster was read-only, before rotations and
+// revocations, and uses what was carried over.
+func TestForwardOnlyState(t *testing.T) {
+	t.Parallel()
+	post := func(m *member, path, body string, into any) {
+		m.t.Helper()
+		if status := m.admin(http.MethodPost, path, body, into); status != http.StatusOK {
+			m.t.Fatalf("%s: %d", path, status)
+		}
+	}
+	m := server(t, "one")
+	m.start()
+	c := m.authorities()
+	for _, name := range []string{"web", "old"} {
+		c.must(http.MethodPost, "", adminapi.CreateBody{Name: name, Mode: authority.ModeSelfSigned}, nil)
+	}
+	grant := c.grant("web", adminapi.GrantBody{To: "ci", Limits: ca.Limits{Hosts: []string{"ci.example"}, Profiles: []string{"server"}}})
+	code, place := m.recoveryCode(), filepath.Join(t.TempDir(), "backups")
+	post(m, "backup/schedule", fmt.Sprintf(`{"to":%q,"every":86400,"log":1,"keep":7776000}`, place), nil)
+	covered := func() time.Time {
+		now := time.Now()
+		testkit.Until(t, "an incremental backup", m.log, func() bool {
+			var s backup.Status
+			m.admin(http.MethodGet, "backup/schedule", "", &s)
+			return s.Progress != nil && s.Progress.Covered.After(now)
+		})
+		return now
+	}
+	covered()
+	post(m, "read-only", `{"on":true}`, nil)
+	moment := covered()
+
+	post(m, "read-only", `{"on":false}`, nil)
+	previousSecrets := m.node.SecretsForTest()
+	m.replaceSecret()
+	post(m, "kms/rotate", "{}", nil)
+	var sealed authority.Sealed
+	post(m, "kms/encrypt", `{"plaintext":"c2VlZA=="}`, &sealed)
+	c.certified("web", "server", "revoked", "revoked.example")
+	c.certified("web", "server", "valid", "valid.example")
+	c.must(http.MethodPost, "/web/revoke", adminapi.RevokeBody{CommonName: "revoked"}, nil)
+	c.must(http.MethodPost, "/old/end", struct{}{}, nil)
+	post(m, "ca/grants/"+grant.ID+"/revoke", "{}", nil)
+	post(m, "ca/authorities/web/rotation", `{"step":"stage"}`, nil)
+	covered()
+	m.stop()
+
+	for _, skip := range []bool{false, true} {
+		t.Run(fmt.Sprint("skip=", skip), func(t *testing.T) {
+			t.Parallel()
+			x := server(t, "x")
+			o := restore.Options{From: place, Time: moment, Getenv: func(string) string { return "" }}
+			o.Keys.Code = code
+			from, err := restore.Find(t.Context(), o)
+			check(t, err)
+			r, err := node.Restore(t.Context(), x.config, x.env(), from, &node.RestoreOptions{SkipLaterRevocations: skip})
+			check(t, err)
+			if undone := r.Carried.Undone; len(undone) != 1 || !slices.Equal(undone[0].Commands, []string{"holdfast rotate ca web"}) {
+				t.Errorf("undone: %+v", undone)
+			}
+			if !r.WasReadOnly || !strings.Contains(r.ScheduleCommand, "--keep 90d") {
+				t.Errorf("read-only: %t, schedule: %s", r.WasReadOnly, r.ScheduleCommand)
+			}
+			x.start()
+			put(t, x.client(), "k", "v")
+
+			testkit.Until(t, "everything is encrypted with the later secret", x.log, func() bool {
+				var s adminapi.SecretRotation
+				x.admin(http.MethodGet, "cluster-secret", "", &s)
+				return s.Done
+			})
+			if _, opened, err := x.node.OpenedForTest(t.Context(), previousSecrets); err != nil || opened > 0 {
+				t.Errorf("the previous cluster secret opens %d rows: %v", opened, err)
+			}
+			var plain adminapi.Plain
+			post(x, "kms/decrypt", jsonText(t, sealed), &plain)
+			var again authority.Sealed
+			if post(x, "kms/encrypt", `{"plaintext":"c2VlZA=="}`, &again); string(plain.Plaintext) != "seed" || again.KeyID != sealed.KeyID {
+				t.Errorf("decrypted %q; the current key is %s, want %s", plain.Plaintext, again.KeyID, sealed.KeyID)
+			}
+
+			var grants authority.GrantPage
+			x.admin(http.MethodGet, "ca/grants", "", &grants)
+			csr, _ := signingRequest(t, "a", "a.example")
+			status, text := x.authorities().do(http.MethodPost, "/old/sign", adminapi.SignBody{Profile: "server", CSR: csr}, nil)
+			if len(grants.Grants) != 1 || (grants.Grants[0].Revoked == nil) != skip || (status == http.StatusOK) != skip {
+				t.Errorf("grants: %+v; the ended CA: %d %s", grants.Grants, status, text)
+			}
+			// A later certificate is found by its name, and the CRL has the later revocation too.
+			x.authorities().must(http.MethodPost, "/web/revoke", adminapi.RevokeBody{CommonName: "valid"}, nil)
+			if list, _ := x.list("web"); (len(list.RevokedCertificateEntries) == 1) != skip || len(list.RevokedCertificateEntries) == 0 {
+				t.Errorf("the CRL has %d certificates", len(list.RevokedCertificateEntries))
+			}
+		})
+	}
+}
+
+func jsonText(t *testing.T, v any) string {
+	t.Helper()
+	text, err := json.Marshal(v)
+	check(t, err)
+	return string(text)
+}

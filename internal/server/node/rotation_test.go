@@ -1,0 +1,89 @@
+package node_test
+
+import (
+	"crypto/rand"
+	"encoding/pem"
+	"net/http"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+)
+
+// rotate replaces the cluster's authority and waits until nothing of the former one is accepted.
+func (m *member) rotate(generation int) {
+	m.t.Helper()
+	if code, data := m.adminAnswer(http.MethodPost, "ca/rotation", `{"step":"stage"}`); code != http.StatusOK {
+		m.t.Fatalf("%d: %s", code, data)
+	}
+	limit, tick := time.NewTimer(time.Minute), time.NewTicker(100*time.Millisecond)
+	defer limit.Stop()
+	defer tick.Stop()
+	for {
+		var r authority.Rotation
+		m.admin(http.MethodGet, "ca/rotation", "", &r)
+		if r.Phase == authority.Idle && r.Generation == generation {
+			return
+		}
+		select {
+		case <-tick.C:
+		case <-limit.C:
+			m.t.Fatalf("it waits: %+v\n%s", r, m.log)
+		}
+	}
+}
+
+// TestRotation replaces root and issuers twice while one of three members is off, which then finds back. It went off in the middle of a renewal.
+func TestRotation(t *testing.T) {
+	t.Parallel()
+	one, two, three := server(t, "one"), server(t, "two"), server(t, "three")
+	one.start()
+	put(t, one.client(), "k", "v")
+	two.config.Join = one.token()
+	two.start()
+	three.config.Join = one.token()
+	three.start()
+	wantKey(t, three.client(), "k", "v")
+	check(t, three.node.LoseKeyForTest(t.Context()))
+	three.stop()
+	former, token := one.clientTLS(), one.token()
+	c := one.authorities()
+	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "web", Mode: authority.ModeSelfSigned}, nil)
+	csr, key := signingRequest(t, "a.example", "a.example")
+	var held adminapi.SignAnswer
+	c.must(http.MethodPost, "/web/sign", adminapi.SignBody{Profile: "server", CSR: csr}, &held)
+
+	one.rotate(1)
+	two.rotate(2)
+	put(t, two.client(), "k", "after")
+
+	// A host that has slept through it renews its certificate.
+	chain, err := ca.ParseCertificates([]byte(held.Certificate))
+	check(t, err)
+	block, _ := pem.Decode([]byte(csr))
+	next, err := adminapi.NewRenewer(authn.Env{Now: time.Now, Rand: rand.Reader}, *held.Renew).Renew(t.Context(), chain[0], key, block.Bytes)
+	if err != nil || next.Renew.Roots[0] == held.Renew.Roots[0] {
+		t.Errorf("a certificate from before the change of the root is not renewed: %v", err)
+	}
+
+	web := &http.Client{Transport: &http.Transport{TLSClientConfig: former, DisableKeepAlives: true}, Timeout: 10 * time.Second}
+	if resp, err := web.Get(one.config.Listen.Client[0].String() + "/health"); err == nil {
+		resp.Body.Close()
+		t.Error("a certificate of the former authority is accepted, or the member shows one")
+	}
+
+	three.start() // with the token from before
+	wantKey(t, three.client(), "k", "after")
+	one.stop()
+	put(t, three.client(), "k", "without one")
+	one.start()
+	wantKey(t, one.client(), "k", "without one")
+
+	four := server(t, "four")
+	four.config.Join = token // of two roots ago
+	four.start()
+	wantKey(t, four.client(), "k", "without one")
+}

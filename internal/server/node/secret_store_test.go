@@ -1,0 +1,43 @@
+package node
+
+import (
+	"bytes"
+	"errors"
+	"os"
+	"testing"
+
+	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/server/bootstrap"
+	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// TestSecretStoredFirst: a member confirms no secret that is not on its disk, also when it is asked again.
+func TestSecretStoredFirst(t *testing.T) {
+	t.Parallel()
+	check := func(err error) {
+		t.Helper()
+		if err != nil {
+			t.Fatal(err)
+		}
+	}
+	p := smallPKI(t, func() {})
+	keys, err := seal.NewBoxes(make([]byte, bootstrap.SecretSize))
+	check(err)
+	s := &clusterSecret{keys: keys, data: p.data, life: newLifetime(t.Context(), p.log)}
+	next, dir := bytes.Repeat([]byte{1}, bootstrap.SecretSize), p.data.Path(datadir.SealedFiles)
+	check(os.Rename(dir, dir+".away"))
+	for i := range 2 {
+		if s.learn(next) == nil {
+			t.Errorf("call %d confirms a secret that is not stored", i+1)
+		}
+	}
+	if _, err := s.unseal("purpose", "place", nil); !errors.Is(err, state.ErrSecretPending) {
+		t.Errorf("a row that it cannot open, before it can ask others: %v", err)
+	}
+	check(os.Rename(dir+".away", dir))
+	check(s.learn(next))
+	if stored, err := bootstrap.LoadSecret(p.data); err != nil || !bytes.Contains(stored, next) {
+		t.Errorf("it is not stored: %v", err)
+	}
+}

@@ -1,0 +1,68 @@
+package node
+
+import (
+	"slices"
+	"time"
+
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/security/audit"
+	"holdfast.dev/holdfast/internal/server/auditexport"
+	"holdfast.dev/holdfast/internal/store/replica"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// self is what a running member knows of itself.
+type self struct {
+	config   *config.Config
+	env      Env
+	disk     *disk
+	damages  *damages
+	replica  *replica.Replica
+	ids      identities
+	contacts *contacts
+	backups  *backup.Service // nil: it has none
+	record   *audit.Record
+	exports  *auditexport.Exporter
+	etcd     *etcdDir // only under `holdfast etcd`
+}
+
+// report returns this member's report.
+func (s *self) report() *memberReport {
+	status := s.replica.Status()
+	r := &memberReport{
+		Version: Version, Level: state.MaxLevel, AppliedIndex: status.Applied, Damage: s.damages.count(), Repair: reportRepair(status, s.env.Now()),
+		Certificates: s.ids.certificates(), Silent: map[string]int64{}, Moved: map[string][]string{}, FreeDisk: -1, Reserve: reserveOf(s.config),
+		RecoveryCode: s.disk.data.HasRecovery(), Public: publicEndpoints(s.config), Audit: s.reportAudit(), Advice: s.etcd.advice(),
+	}
+	if status.Leader != 0 {
+		r.Leader = HexID(status.Leader)
+	}
+	if free, err := s.disk.free(); err == nil {
+		r.FreeDisk = free
+	}
+	if status.Self && s.backups != nil {
+		p := s.backups.Progress()
+		r.Backups = &p
+	}
+	for _, p := range status.Peers {
+		if urls := s.contacts.of(p.ID).urls; len(urls) > 0 && !slices.Contains(p.URLs, urls[0]) {
+			r.Moved[HexID(p.ID)] = urls
+		}
+		if !p.HeardAt.IsZero() {
+			r.Silent[HexID(p.ID)] = int64(s.env.Now().Sub(p.HeardAt) / time.Second)
+		}
+	}
+	return r
+}
+
+// certificates describes the certificates of all sides.
+func (i identities) certificates() []StatusCertificate {
+	out := []StatusCertificate{}
+	for _, side := range i.all() {
+		for _, c := range side.Certificates() {
+			out = append(out, StatusCertificate{Side: c.Side.String(), Use: c.Use, Subject: c.Subject, NotBefore: c.NotBefore, NotAfter: c.NotAfter, RenewsItself: c.RenewsItself})
+		}
+	}
+	return out
+}

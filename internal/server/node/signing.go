@@ -1,0 +1,185 @@
+package node
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"fmt"
+	"net/http"
+	"strings"
+	"sync"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/listeners"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/server/bootstrap"
+)
+
+// signing serves named authorities over CFSSL, each on its own URLs, because the client (a Docker swarm) accepts only a server certificate from that
+// same authority. A URL opens as soon as its authority exists.
+type signing struct {
+	config    *config.Config
+	env       Env
+	cluster   uint64
+	authority *authority.Authority
+	admin     *adminapi.API
+	access    *access
+	binder    listeners.Binder
+	life      *lifetime
+
+	listeners []*signingListener
+	work      sync.WaitGroup
+}
+
+// signingListener is one authority's endpoint.
+type signingListener struct {
+	name     string
+	urls     config.URLs
+	identity *authn.Identity // nil until it has a certificate
+	renew    time.Time
+	server   authn.Pair
+	callers  string // the CAs whose certificates come in, the authority's own first
+	waiting  string // the last logged reason why it is not open
+	gates    []*authn.Gate
+	webs     []*http.Server
+}
+
+// signingLook is how often to check for new authorities, for certificates to renew, and for swarms that move in.
+const signingLook = 2 * time.Second
+
+// run keeps the endpoints open until the member stops.
+func (s *signing) run() {
+	for name, urls := range s.config.Listen.CFSSL {
+		s.listeners = append(s.listeners, &signingListener{name: name, urls: urls})
+	}
+	defer s.close()
+	if !s.life.awaitReady() {
+		return
+	}
+	look := time.NewTicker(signingLook)
+	defer look.Stop()
+	for {
+		for _, d := range s.listeners {
+			s.keep(d)
+		}
+		select {
+		case <-s.life.ctx.Done():
+			return
+		case <-look.C:
+		}
+	}
+}
+
+// keep opens an endpoint, renews its certificate, or lets managers in of a swarm that moves to the authority.
+func (s *signing) keep(d *signingListener) {
+	ctx, cancel := context.WithTimeout(s.life.ctx, 10*time.Second)
+	defer cancel()
+	err := s.open(ctx, d)
+	if err == nil || s.life.ctx.Err() != nil {
+		return
+	}
+	if text := err.Error(); text != d.waiting {
+		d.waiting = text
+		s.env.Log.Warn("an authority is not served over CFSSL yet", "authority", d.name, "urls", d.urls.String(), "error", err)
+	}
+}
+
+func (s *signing) open(ctx context.Context, d *signingListener) error {
+	if err := s.certify(ctx, d); err != nil || d.gates != nil {
+		return err
+	}
+	gates, err := s.binder.Bind(ctx, d.urls.Strings(), authn.GateOptions{Side: authn.SigningSide, Routes: authn.ServeWeb, TLS: d.identity})
+	if err != nil {
+		return err
+	}
+	d.gates, d.waiting = gates, ""
+	h := s.admin.CFSSLHandler(d.name, authn.SubjectFromContext)
+	for _, g := range gates {
+		web := newWebServer(h, authn.PublicSide, s.config, s.env.Log) // with the limits for clients that are not authenticated yet
+		d.webs = append(d.webs, web)
+		s.work.Go(func() { s.life.watchWeb(web.Serve(g.Web())) })
+		s.work.Go(func() { s.life.watchGate(g.Serve()) })
+	}
+	s.env.Log.Info("serving a certificate authority over CFSSL", "authority", d.name, "urls", d.urls.String())
+	return nil
+}
+
+// certify gets a certificate for d, unless it has one that is still good: so an endpoint whose port is in use does not request one each time.
+func (s *signing) certify(ctx context.Context, d *signingListener) error {
+	named, roots, err := s.authority.SwarmIssuers(ctx, d.name)
+	if err != nil {
+		if errors.Is(err, authority.ErrNoSuchAuthority) {
+			err = fmt.Errorf("%w; make it with `holdfast ca init %s`", err, d.name)
+		}
+		return err
+	}
+	own := named.Certificate()
+	if own == nil {
+		return fmt.Errorf("the authority waits for its certificate; see `holdfast ca accept %s`", d.name)
+	}
+	issuers, callers := []authn.Issuer{}, ""
+	for _, c := range append([]*x509.Certificate{own}, roots...) {
+		issuers, callers = append(issuers, authn.Issuer{Certificate: c, Role: policy.RoleNone}), callers+ca.KeyDigest(c)+" "
+	}
+	good := d.identity != nil && s.env.Now().Before(d.renew)
+	if good && callers == d.callers {
+		return nil
+	}
+	issued := &authn.Issued{Cluster: s.cluster, Server: d.server, Issuers: issuers}
+	if !good || !strings.HasPrefix(d.callers, ca.KeyDigest(own)+" ") {
+		if issued.Server, err = s.issue(ctx, d); err != nil {
+			return err
+		}
+	}
+	if d.identity != nil {
+		err = d.identity.Replace(issued)
+	} else {
+		c := s.config.TLS
+		d.identity, err = authn.New(authn.Config{Side: authn.SigningSide, Issued: issued, MinVersion: c.MinVersion, MaxVersion: c.MaxVersion}, s.access.authnEnv())
+	}
+	if err == nil {
+		d.renew, d.callers, d.server = renewAt(issued.Server.Chain[0]), callers, issued.Server
+	}
+	return err
+}
+
+// issue issues a certificate for the endpoint from its own authority, with a new key that stays in memory.
+func (s *signing) issue(ctx context.Context, d *signingListener) (pair authn.Pair, err error) {
+	key, err := ca.GenerateKey(s.env.Rand)
+	if err != nil {
+		return pair, err
+	}
+	hosts := bootstrap.HostsOf(d.urls)
+	subject := ca.DN{{Name: "commonName", Value: s.config.Name}}
+	csr, err := ca.NewLeafRequest(ca.Source{Now: s.env.Now(), Rand: s.env.Rand}, key, subject, hosts)
+	if err != nil {
+		return pair, err
+	}
+	signed, err := s.authority.Enrol(ctx, system, authority.SignRequest{Authority: d.name, Profile: "server", CSR: csr, Hosts: hosts})
+	if err != nil {
+		return pair, fmt.Errorf("its endpoint needs a certificate of the profile server: %w", err)
+	}
+	return authn.Pair{Chain: signed.Chain[:1], Key: key}, nil
+}
+
+// close closes every endpoint. It closes the gates first, so that no new connections are accepted.
+func (s *signing) close() {
+	for _, d := range s.listeners {
+		for _, g := range d.gates {
+			if err := listeners.IgnoreClosed(g.Close()); err != nil {
+				s.env.Log.Debug("closing a socket", "error", err)
+			}
+		}
+		for _, w := range d.webs {
+			if err := w.Close(); err != nil {
+				s.env.Log.Debug("closing a server", "error", err)
+			}
+		}
+	}
+	s.work.Wait()
+}

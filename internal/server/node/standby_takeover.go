@@ -1,0 +1,209 @@
+package node
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"slices"
+
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/restore"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/audit"
+	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/server/bootstrap"
+	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// The first events of an audit log.
+const (
+	actionTakeOver = "take over"
+	actionSalvage  = "salvage"
+)
+
+var (
+	errDiskFull  = fault.New(fault.Exhausted, "the disk of the data directory is nearly full")
+	errOverQuota = fault.New(fault.Exhausted, "the data exceeds the member's quota")
+)
+
+// CheckStart returns an error if the member that the standby would become could not start or
+// would refuse writes. It changes nothing.
+func (s *Standby) CheckStart(ctx context.Context) error {
+	d := s.n.disk
+	if err := s.checkPorts(ctx); err != nil {
+		return Advise(err)
+	}
+	if _, err := openEncryption(d.config.Seal, d.env.Log); err != nil {
+		return err
+	}
+	targets, err := d.config.Audit.Targets()
+	if err != nil {
+		return err
+	}
+	for _, t := range targets {
+		for _, name := range []string{t.CAFile, t.CertFile, t.KeyFile, t.TokenFile} {
+			if _, err := os.Stat(name); name != "" && err != nil {
+				return fmt.Errorf("--audit-to: %w", err)
+			}
+		}
+	}
+	if free, err := d.free(); err == nil && free < reserveOf(d.config) {
+		return errDiskFull.WithHint("%d bytes are free, and a member refuses writes below %d: make room", free, reserveOf(d.config))
+	}
+	if quota := (core.Limits{QuotaBytes: d.config.Limits.QuotaBytes}).Quota(); quota >= 0 && s.size() >= quota {
+		return errOverQuota.WithHint("the copy has %d bytes: raise limits.quota-bytes in the standby's configuration", s.size())
+	}
+	if _, err := s.serverIdentity(nil); err != nil && !errors.Is(err, ErrNothingToTake) {
+		return fmt.Errorf("cannot issue the member's certificate: %w", err)
+	}
+	return nil
+}
+
+// size returns the bytes of the copy that count against the quota.
+func (s *Standby) size() int64 {
+	s.opened.RLock()
+	defer s.opened.RUnlock()
+	if s.machine == nil {
+		return 0
+	}
+	return s.machine.Space(mvcc.SpaceEtcd).Bytes()
+}
+
+// checkPorts opens and closes every port of the member.
+func (s *Standby) checkPorts(ctx context.Context) error {
+	s.ports.Lock()
+	defer s.ports.Unlock()
+	c := *s.n.disk.config
+	if s.servesMetrics {
+		c.Listen.Metrics = nil
+	}
+	c.Listen.HTTP = slices.Concat(c.Listen.HTTP, c.Listen.Consul)
+	for _, urls := range c.Listen.CFSSL {
+		c.Listen.HTTP = append(c.Listen.HTTP, urls...)
+	}
+	if err := (&Node{config: &c}).tryPorts(ctx); err != nil {
+		return err
+	}
+	var sockets net.ListenConfig
+	for _, address := range []string{c.Listen.DNS, c.Listen.Gossip} {
+		if address == "" {
+			continue
+		}
+		tcp, err := sockets.Listen(ctx, "tcp", address)
+		if err != nil {
+			return err
+		}
+		udp, err := sockets.ListenPacket(ctx, "udp", address)
+		if err == nil {
+			err = udp.Close()
+		}
+		if err := errors.Join(err, tcp.Close()); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// Salvage makes the directory that of the only member of a separate, read-only cluster. The
+// followed cluster is not touched.
+func (s *Standby) Salvage() (*Restored, error) {
+	return s.convert(conversion{readOnlyFor: successorName(s.f.From.Endpoints[0], s.f.Info.Cluster)}, nil, nil)
+}
+
+// ErrNothingToTake means that a standby has not received a whole state yet.
+var ErrNothingToTake = fault.New(fault.Conflict, "the standby has not received the whole state of the cluster yet")
+
+// TakeOver makes the directory that of the first member of a new cluster, which `holdfast server` starts. former is kept until the former
+// cluster is known to be read-only. Nil says that it is and that the standby has everything: then revisions simply go on. With the recovery
+// code of the cluster's backups the new member also gets the key of the cluster's root. If TakeOver is interrupted, it has to be called again.
+func (s *Standby) TakeOver(former *Former, code *seal.Secret) (*Restored, error) {
+	if err := s.n.disk.data.StoreJSON(lineageName, lineage{Former: s.f.Info.Cluster, Left: s.From().Left}); err != nil {
+		return nil, err
+	}
+	return s.convert(conversion{successor: true}, former, code)
+}
+
+func (s *Standby) convert(how conversion, former *Former, code *seal.Secret) (*Restored, error) {
+	n := s.n
+	if s.machine == nil {
+		return nil, ErrNothingToTake
+	}
+	r := &Restored{Cluster: n.disk.store.Cluster(), Member: n.disk.store.Member(), Loaded: &restore.Loaded{Info: s.f.Info, Secrets: s.f.Secrets, Revision: s.Revision()}}
+	var err error
+	if r.Decrypt, err = s.rootOpener(code); err != nil {
+		return nil, err
+	}
+	if r.Encryption, err = s.machine.EncryptionInForce(); err != nil {
+		return nil, err
+	}
+	n.disk.config.Mode = config.Mode(s.f.Info.Mode)
+	if err := s.machine.Close(); err != nil {
+		return nil, err
+	}
+	switch {
+	case s.taken:
+	case former == nil:
+		err = n.disk.data.Remove(formerName)
+	default:
+		how.gap = revisionGap
+		err = n.disk.data.StoreJSON(formerName, former)
+	}
+	if err != nil {
+		return nil, err
+	}
+	s.taken = true
+	f := &bootstrap.Member{Info: bootstrap.Info{Cluster: r.Cluster, Member: r.Member}}
+	if err := errors.Join(n.convertState(s.engine, f, r, how), s.engine.Flush()); err != nil {
+		return nil, err
+	}
+	n.disk.info.Token = r.Info.Token
+	if !n.disk.data.HasAuditRecord() {
+		origin := audit.Event{Action: actionTakeOver, Subject: fmt.Sprintf("cluster %s at revision %d", HexID(r.Info.Cluster), r.Revision)}
+		if !how.successor {
+			origin.Action = actionSalvage
+		}
+		if err := errors.Join(n.disk.keepInfo(), n.disk.recordOrigin(origin)); err != nil {
+			return nil, err
+		}
+	}
+	s.machine = nil
+	if err := n.disk.data.Remove(datadir.StandbyName); err != nil {
+		return nil, err
+	}
+	return r, n.disk.data.Remove(notesName)
+}
+
+// CheckCode reports whether TakeOver would accept a recovery code.
+func (s *Standby) CheckCode(code *seal.Secret) error {
+	_, err := s.rootOpener(code)
+	return err
+}
+
+// rootOpener returns what opens the key of the cluster's root, which is encrypted for the holder of the recovery code.
+func (s *Standby) rootOpener(code *seal.Secret) (func([]byte) ([]byte, error), error) {
+	if code == nil {
+		return func([]byte) ([]byte, error) { return nil, backupfile.ErrWrongCode }, nil
+	}
+	s.opened.RLock()
+	defer s.opened.RUnlock()
+	if s.machine == nil {
+		return nil, ErrNothingToTake
+	}
+	kvs, err := restore.RowsOf(s.machine)(storage.KeySpan([]byte(backup.RecoveryRow)))
+	if err != nil {
+		return nil, err
+	}
+	if len(kvs) == 0 {
+		return nil, errNoCode
+	}
+	return backup.RootOpener(kvs[0].Value, *code)
+}
+
+var errNoCode = fault.New(fault.NotFound, "the cluster has no recovery code for its backups").WithHint("take over without one")

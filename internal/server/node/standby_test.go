@@ -1,0 +1,205 @@
+package node_test
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"errors"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/url"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/base/wire"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/server/node"
+)
+
+// TestStandbyCutOff cuts the power at every step to the disk: while a standby copies the whole state for the second time, and while it takes
+// over. Afterwards the directory is that of a standby that goes on, or that of the new member, and never something in between.
+func TestStandbyCutOff(t *testing.T) {
+	t.Parallel()
+	m := server(t, "one")
+	m.start()
+	put(t, m.client(), "k", "v")
+	next := server(t, "two")
+	disk := vfs.NewCrashableMem()
+	var log *slog.Logger
+	open := func(fs vfs.FS) (*node.Standby, error) {
+		env := next.env()
+		env.FS = fs
+		if log != nil {
+			env.Log = log
+		}
+		return node.OpenStandby(next.config, env, &node.Former{Endpoints: m.config.Listen.Client.Strings()})
+	}
+	s, err := open(disk)
+	check(t, err)
+	recipient, err := s.Recipient()
+	check(t, err)
+	status, file := m.download("backup?" + url.Values{"recipient": {recipient}}.Encode())
+	if status != http.StatusOK {
+		t.Fatalf("%d %s", status, file)
+	}
+	begin := func(s *node.Standby) error { return s.Begin(t.Context(), bytes.NewReader(file), func(int64) {}) }
+	check(t, begin(s))
+	revision := s.Revision()
+	if age := next.env().Now().Sub(s.Reached()); age > time.Hour {
+		t.Errorf("the copy says that it is %s old", age)
+	}
+	check(t, s.Close())
+
+	var said bytes.Buffer
+	log = slog.New(slog.NewTextHandler(&said, &slog.HandlerOptions{Level: slog.LevelError}))
+	s, err = open(disk)
+	check(t, err)
+	check(t, s.Close())
+	if log = nil; said.Len() > 0 {
+		t.Errorf("a standby that is started again complains: %s", &said)
+	}
+
+	lost := errors.New("the power is gone")
+	for name, step := range map[string]func(*node.Standby) error{
+		"copy": begin,
+		"take over": func(s *node.Standby) error {
+			_, err := s.TakeOver(nil, nil)
+			return err
+		},
+	} {
+		cuts, whole := 0, false
+		for ; !whole; cuts++ {
+			fs := disk.CrashClone(vfs.CrashCloneCfg{})
+			var writes, at atomic.Int64
+			at.Store(1 << 60)
+			s, err := open(errorfs.Wrap(fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
+				if changesDisk(op.Kind) && writes.Add(1) > at.Load() {
+					return lost
+				}
+				return nil
+			})))
+			check(t, err)
+			writes.Store(0)
+			at.Store(int64(cuts))
+			done := make(chan error, 1)
+			go func() { done <- step(s) }()
+			select {
+			case err := <-done:
+				whole = err == nil
+			case <-s.Broken(): // the storage engine hangs
+			}
+			after := fs.CrashClone(vfs.CrashCloneCfg{})
+			at.Store(1 << 60) // an engine that was cut off would try again and again
+			if whole {
+				check(t, s.Close())
+			}
+
+			s, err = open(after)
+			if errors.Is(err, node.ErrIsMember) {
+				if name == "copy" {
+					t.Fatalf("%s, cut at step %d: it is a member", name, cuts)
+				}
+				continue
+			}
+			if err != nil {
+				t.Fatalf("%s, cut at step %d: %v", name, cuts, err)
+			}
+			if name == "take over" && whole {
+				t.Errorf("%s, cut at step %d: it is a standby again", name, cuts)
+			}
+			if s.Revision() != revision {
+				t.Errorf("%s, cut at step %d: revision %d, want %d", name, cuts, s.Revision(), revision)
+			}
+			if _, err := s.TakeOver(nil, nil); err != nil {
+				t.Errorf("%s, cut at step %d: the next take-over: %v", name, cuts, err)
+			}
+			check(t, s.Close())
+			if _, err := open(after); !errors.Is(err, node.ErrIsMember) {
+				t.Errorf("%s, cut at step %d: after the take-over: %v", name, cuts, err)
+			}
+			if cuts == 0 {
+				startsOn(t, next, after)
+			}
+		}
+		t.Logf("%s: cut at each of %d steps", name, cuts)
+		if cuts < 10 {
+			t.Errorf("%s has only %d steps", name, cuts)
+		}
+	}
+}
+
+// TestStandbySweeps: a standby deletes what the cluster has compacted, or its disk would fill.
+func TestStandbySweeps(t *testing.T) {
+	t.Parallel()
+	m := server(t, "one")
+	m.start()
+	next := server(t, "two")
+	s, err := node.OpenStandby(next.config, next.env(), &node.Former{Endpoints: m.config.Listen.Client.Strings()})
+	check(t, err)
+	defer func() { check(t, s.Close()) }()
+	recipient, err := s.Recipient()
+	check(t, err)
+	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
+	defer cancel()
+	out, in := io.Pipe()
+	from := adminapi.NewClient(adminapi.ClientOptions{Endpoints: m.config.Listen.Client.Strings(), TLS: m.outbound(), Env: authn.Env{Now: time.Now, Rand: rand.Reader}})
+	go func() {
+		in.CloseWithError(from.Follow(ctx, backup.FollowRequest{Standby: "two", Recipient: recipient}, in))
+	}()
+	defer out.Close()
+	files := wire.NewPartReader(out)
+	check(t, files.Next())
+	check(t, s.Begin(ctx, files, func(int64) {}))
+	before, err := s.RowsForTest()
+	check(t, err)
+
+	const writes = 300
+	cl, revision := m.client(), int64(0)
+	for range writes {
+		r, err := cl.Put(ctx, "k", "v")
+		check(t, err)
+		revision = r.Header.Revision
+	}
+	_, err = cl.Compact(ctx, revision)
+	check(t, err)
+	for rows := before + writes; rows >= before+writes; {
+		check(t, files.Next())
+		_, err := s.Apply(files)
+		check(t, err)
+		if s.Revision() < revision {
+			continue
+		}
+		rows, err = s.RowsForTest()
+		check(t, err)
+	}
+}
+
+// changesDisk reports whether an operation can change what is there after a power cut.
+func changesDisk(k errorfs.OpKind) bool {
+	switch k {
+	case errorfs.OpFileSync, errorfs.OpFileSyncData, errorfs.OpFileSyncTo, errorfs.OpRename, errorfs.OpRemove, errorfs.OpRemoveAll, errorfs.OpCreate:
+		return true
+	}
+	return false
+}
+
+// startsOn starts the member on a disk and reads a key.
+func startsOn(t *testing.T, m *member, fs vfs.FS) {
+	t.Helper()
+	env := m.env()
+	env.FS = fs
+	c := *m.config
+	n, err := node.Start(t.Context(), &c, env)
+	check(t, err)
+	m.node = n
+	m.ready()
+	wantKey(t, m.client(), "k", "v")
+	m.stop()
+}

@@ -1,0 +1,390 @@
+package node
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"slices"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/contexts"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+const (
+	successionKey   = "succession" // of a successionRow, in SpaceCA
+	formerName      = "former"     // a sealed Former, until the member has added it to the row
+	lineageName     = "lineage"    // a sealed lineage
+	successionPause = 5 * time.Second
+)
+
+// lineage marks the data directory of a member that `holdfast follow` has created.
+type lineage struct {
+	Former uint64 `json:"former,omitempty"` // the cluster that it took over from; 0: it joined
+	Left   uint64 `json:"left,omitempty"`   // see Former.Left
+}
+
+// successionRow is what a cluster knows about the clusters before and after it. The row is
+// replicated, so it survives the member that took over, and a later take-over inherits it.
+type successionRow struct {
+	Cluster   uint64   `json:"cluster"`             // the owner: a restored cluster ignores the row
+	Ancestors []uint64 `json:"ancestors,omitempty"` // oldest first
+	Formers   []Former `json:"formers,omitempty"`   // clusters that may still accept writes
+	Successor *Former  `json:"successor,omitempty"` // with the members that it had last
+}
+
+// succession keeps clusters that have taken over from each other from accepting writes at the
+// same time.
+type succession struct {
+	disk *disk
+	core *core.Core
+}
+
+// load returns the row, with what a take-over has left in the data directory. It also returns the
+// stored row, which is zero if there is none.
+func (c succession) load(ctx context.Context, serializable bool) (row successionRow, stored mvcc.KV, err error) {
+	q := mvcc.Query{Span: storage.KeySpan([]byte(successionKey)), NoCount: true}
+	page, err := c.core.Range(ctx, system, core.RangeRequest{Space: mvcc.SpaceCA, Serializable: serializable, Query: q})
+	if err == nil && len(page.KVs) > 0 {
+		stored = page.KVs[0]
+		err = json.Unmarshal(stored.Value, &row)
+	}
+	if err != nil {
+		return row, stored, err
+	}
+	if own := c.disk.store.Cluster(); row.Cluster != own {
+		var l lineage
+		if _, err := c.disk.data.LoadJSON(lineageName, &l); err != nil {
+			return row, stored, err
+		}
+		if row.Cluster != l.Former {
+			row = successionRow{}
+		}
+		if l.Former != 0 {
+			row.Ancestors = append(row.Ancestors, l.Former)
+		}
+		row.Cluster, row.Successor = own, nil
+		row.drop(own)
+	}
+	var f Former
+	there, err := c.disk.data.LoadJSON(formerName, &f)
+	if there && !slices.ContainsFunc(row.Formers, func(o Former) bool { return o.Cluster == f.Cluster }) {
+		row.Formers = append(row.Formers, f)
+	}
+	return row, stored, err
+}
+
+func (r *successionRow) drop(cluster uint64) {
+	r.Formers = slices.DeleteFunc(r.Formers, func(f Former) bool { return f.Cluster == cluster })
+}
+
+// update changes the row. It writes nothing if nothing changes.
+func (c succession) update(ctx context.Context, change func(*successionRow)) error {
+	for {
+		row, stored, err := c.load(ctx, false)
+		if err != nil {
+			return err
+		}
+		change(&row)
+		value, err := json.Marshal(row)
+		if err != nil {
+			return err
+		}
+		key := []byte(successionKey)
+		if !bytes.Equal(value, stored.Value) {
+			res, err := c.core.Txn(ctx, system, &state.Txn{
+				Space:   mvcc.SpaceCA,
+				Compare: []state.Compare{{Span: storage.KeySpan(key), Target: state.CompareMod, Result: state.CompareEqual, Number: stored.ModRevision}},
+				Success: []state.Op{{Put: &state.Put{Space: mvcc.SpaceCA, Key: key, Value: value}}},
+			}, false)
+			if err != nil {
+				return err
+			}
+			if !res.Succeeded {
+				continue
+			}
+		}
+		return c.disk.data.Remove(formerName)
+	}
+}
+
+// run works until the member stops. The leader makes former clusters read-only when they return,
+// and keeps the addresses of a successor up to date.
+func (c succession) run(life *lifetime, leads func() bool) {
+	if !life.awaitReady() {
+		return
+	}
+	for stored, said := false, ""; life.ctx.Err() == nil; {
+		ctx, cancel := context.WithTimeout(life.ctx, time.Minute)
+		row, _, err := c.load(ctx, true)
+		if err == nil && !stored && len(row.Ancestors)+len(row.Formers) > 0 {
+			err = c.update(ctx, func(*successionRow) {})
+		}
+		stored = stored || err == nil
+		if err == nil && leads() {
+			err = c.watchSuccessor(ctx, &row)
+			for _, f := range row.Formers {
+				err = errors.Join(err, c.fence(ctx, &row, f))
+			}
+		}
+		cancel()
+		if err != nil && life.ctx.Err() == nil && err.Error() != said {
+			said = err.Error()
+			life.log.Warn("cannot check the clusters before and after this cluster; trying again", "error", err)
+		}
+		select {
+		case <-life.ctx.Done():
+		case <-time.After(successionPause):
+		}
+	}
+}
+
+// withCredentials returns f with the certificate of this member's own client context. The member
+// renews that certificate, and related clusters accept it because they have the same issuers.
+func (c succession) withCredentials(f Former) *Former {
+	for _, dir := range []string{c.disk.env.UserConfigDir, c.disk.data.Root() + ".config"} {
+		if dir == "" {
+			continue
+		}
+		file, err := contexts.Load(dir)
+		if err != nil {
+			continue
+		}
+		if own, err := file.Get(HexID(c.disk.store.Cluster())); err == nil {
+			f.CAFile, f.CertFile, f.KeyFile = own.CAFile, own.CertFile, own.KeyFile
+			break
+		}
+	}
+	return &f
+}
+
+// fence makes a former cluster read-only if it answers, so that its clients notice.
+func (c succession) fence(ctx context.Context, row *successionRow, f Former) error {
+	if f.Rival != "" {
+		return nil
+	}
+	if c.absorbed(ctx, &f) {
+		return c.update(ctx, func(r *successionRow) { r.drop(f.Cluster) })
+	}
+	env, at := c.disk.env, c.withCredentials(f)
+	if f.Dismissed {
+		if due, err := c.dismissalDue(ctx, at); err != nil || !due {
+			return err
+		}
+	}
+	_, err := at.Client(env).SetReadOnly(ctx, adminapi.ReadOnlyChange{Cluster: f.Cluster, On: true, Successor: ownName(c.disk.config, row.Cluster)})
+	var refusal *fault.Error
+	switch {
+	case errors.Is(err, ErrSucceeded):
+		s, _, err := at.Locate(ctx, env, at.Is)
+		if err != nil || s.ReadOnly == nil {
+			return err
+		}
+		if by := at.Successor(s.ReadOnly.Successor).Cluster; f.Dismissed || by == row.Cluster || slices.Contains(row.Ancestors, by) {
+			return c.update(ctx, func(r *successionRow) { r.drop(f.Cluster) })
+		}
+		f.Rival = s.ReadOnly.Successor
+		env.Log.Error("another cluster has taken over from the former one too: clients may write to both", "other", f.Rival)
+	case err == nil:
+		err := c.update(ctx, func(r *successionRow) { r.drop(f.Cluster) })
+		env.Log.Warn("the former cluster came back and is read-only now: what was written there since the take-over is not here",
+			"cluster", HexID(f.Cluster), "since", f.Since.UTC().Format(time.RFC3339))
+		return err
+	case errors.As(err, &refusal) && refusal.Kind != fault.Unavailable && f.Refusal != err.Error():
+		f.Refusal = err.Error()
+		env.Log.Error("the former cluster is there, but refuses to become read-only", "error", err, "hint", refusal.Hint)
+	default:
+		return nil
+	}
+	return c.update(ctx, func(r *successionRow) {
+		if i := slices.IndexFunc(r.Formers, func(o Former) bool { return o.Cluster == f.Cluster }); i >= 0 {
+			r.Formers[i] = f
+		}
+	})
+}
+
+// absorbed reports whether a failback has made all members of a former cluster members of this one.
+func (c succession) absorbed(ctx context.Context, f *Former) bool {
+	members, err := c.core.Members(ctx, system, false)
+	if err != nil || len(f.Members) == 0 || c.disk.left() != f.Cluster {
+		return false
+	}
+	return !slices.ContainsFunc(f.Members, func(url string) bool {
+		return !slices.ContainsFunc(members, func(m state.Member) bool { return slices.Contains(m.ClientURLs, url) })
+	})
+}
+
+// dismissalDue reports whether a dismissed successor has returned and must be made read-only. A
+// standby keeps its cluster ID, so it may instead have taken over properly since the dismissal.
+func (c succession) dismissalDue(ctx context.Context, f *Former) (bool, error) {
+	s, _, unanswered := f.Locate(ctx, c.disk.env, f.Is)
+	own, err := c.core.ReadOnly(ctx, system, 0) // after the answer: a take-over changes this cluster first
+	switch {
+	case err != nil:
+		return false, err
+	case own != nil && f.Successor(own.Successor).Cluster == f.Cluster:
+		return false, c.update(ctx, func(r *successionRow) { r.drop(f.Cluster) })
+	case unanswered != nil:
+		return fault.From(unanswered).Kind == fault.Denied, nil // fence records the refusal
+	}
+	return !slices.ContainsFunc(s.Needs, func(n StatusNeed) bool { return n.Reason == needFormer }), nil
+}
+
+// successorOf returns how to reach the named successor.
+func (c succession) successorOf(row *successionRow, name string) *Former {
+	f := new(Former).Successor(name)
+	if row.Successor != nil && row.Successor.Cluster == f.Cluster {
+		f.Members = row.Successor.Members
+	}
+	return f
+}
+
+// locateSuccessor asks for the successor, or for a cluster that has in turn taken over from it.
+func (c succession) locateSuccessor(ctx context.Context, f *Former) (*Status, string, error) {
+	return c.withCredentials(*f).Locate(ctx, c.disk.env, func(s *Status) bool { return f.Is(s) || s.Succeeds(c.disk.store.Cluster()) })
+}
+
+// watchSuccessor records the successor's members, so that it is found after they have changed.
+func (c succession) watchSuccessor(ctx context.Context, row *successionRow) error {
+	own, err := c.core.Status(ctx, system)
+	if err != nil || own.ReadOnly == nil || own.ReadOnly.Successor == "" {
+		return err
+	}
+	f := c.successorOf(row, own.ReadOnly.Successor)
+	s, _, _ := c.locateSuccessor(ctx, f)
+	if s == nil {
+		return nil
+	}
+	members := s.ClientURLs()
+	if s.ReadOnly != nil {
+		members = append(members, f.Successor(s.ReadOnly.Successor).Endpoints...)
+	}
+	if slices.Equal(members, f.Members) {
+		return nil
+	}
+	f.Members = members
+	return c.update(ctx, func(r *successionRow) { r.Successor = f })
+}
+
+var errSuccessorAnswers = fault.New(fault.Conflict, "the cluster that took over still answers")
+
+const forceAdvice = "To accept two writable clusters: `holdfast read-only off --force`"
+
+// setReadOnly implements adminapi.Options.SetReadOnly.
+func (c succession) setReadOnly(ctx context.Context, who policy.Principal, r adminapi.ReadOnlyChange) (uint64, error) {
+	if !r.On {
+		current, err := c.core.ReadOnly(ctx, who, r.Cluster)
+		switch {
+		case err != nil:
+			return 0, err
+		case current == nil, r.Withdraw != "" && new(Former).Successor(r.Withdraw).Cluster != new(Former).Successor(current.Successor).Cluster:
+			return 0, nil // an entry could undo a take-over that begins at this moment
+		case r.Withdraw != "": // it may come from a copy of the standby's disk
+			brief, cancel := context.WithTimeout(ctx, 2*time.Second)
+			s, address, _ := c.locateSuccessor(brief, new(Former).Successor(current.Successor))
+			cancel()
+			if s != nil {
+				return 0, errSuccessorAnswers.WithHint("cluster %s answers at %s", s.Cluster, address)
+			}
+		case current.Successor != "" && !r.Force && !lab.ReviveFormer.Planted():
+			if err := c.dismiss(ctx, current.Successor); err != nil {
+				return 0, err
+			}
+		}
+	}
+	return c.core.SetReadOnly(ctx, who, r.Cluster, &state.SetReadOnly{On: r.On, Successor: r.Successor})
+}
+
+// dismiss returns an error if the successor answers. Otherwise it arranges for the successor to be
+// made read-only when it returns.
+func (c succession) dismiss(ctx context.Context, name string) error {
+	row, _, err := c.load(ctx, false)
+	if err != nil {
+		return err
+	}
+	f := c.successorOf(&row, name)
+	s, address, err := c.locateSuccessor(ctx, f)
+	switch {
+	case s != nil:
+		return errSuccessorAnswers.WithHint("cluster %s has taken over and answers at %s; clients could write to both clusters. "+
+			"To fail back, stop this member and run `holdfast follow --replace` on its host. %s", s.Cluster, address, forceAdvice)
+	case ctx.Err() != nil:
+		return ctx.Err()
+	case fault.From(err).Kind == fault.Denied:
+		return errSuccessorAnswers.WithHint("a server answers at its address, but does not share this cluster's certificates any more (%v). "+
+			"Stop that server first. %s", err, forceAdvice)
+	case f.Cluster == 0:
+		return nil
+	}
+	f.Dismissed, f.Since = true, c.disk.env.Now().UTC().Truncate(time.Second)
+	return c.update(ctx, func(r *successionRow) {
+		r.drop(f.Cluster)
+		r.Formers, r.Successor = append(r.Formers, *f), nil
+	})
+}
+
+// assess adds the cluster's ancestors to a status, and the clusters that may still accept writes.
+func (c succession) assess(ctx context.Context, s *Status) {
+	row, _, err := c.load(ctx, true)
+	if err != nil {
+		c.disk.env.Log.Warn("cannot read which clusters this cluster has taken over from", "error", err)
+		return
+	}
+	if left := c.disk.left(); left != 0 {
+		s.ReplacedMemberOf = HexID(left)
+	}
+	for _, id := range row.Ancestors {
+		s.TookOverFrom = append(s.TookOverFrom, HexID(id))
+	}
+	for _, f := range row.Formers {
+		need, at := StatusNeed{Reason: needFormer}, strings.Join(f.Addresses(), ",")
+		switch {
+		case f.Rival != "":
+			need.What = "two clusters have taken over from the same one: this one, and one at " + f.Rival + ". Clients may write to both, and neither has what the other accepts"
+			need.Remedy = "choose one, and stop the other. On the one that stays: `holdfast follow forget former`"
+		case f.Refusal != "":
+			need.What = "the cluster that this one has taken over from is there, does not become read-only, and may accept writes: " + f.Refusal
+			need.Remedy = "`holdfast read-only on` there, or stop it; then `holdfast follow forget former` here"
+		case f.Dismissed:
+			s.Advice = append(s.Advice, StatusNeed{
+				What:   fmt.Sprintf("cluster %s (%s) had taken over from this cluster, and is made read-only if it returns", HexID(f.Cluster), at),
+				Remedy: "if it is gone for good: `holdfast follow forget former`",
+			})
+			continue
+		default:
+			need.What = "the cluster that this one has taken over from (" + at + ") has not answered since: if it comes back, clients could still write there"
+			need.Remedy = "this cluster makes it read-only as soon as it answers. If it is gone for good: `holdfast follow forget former`"
+		}
+		s.Needs = append(s.Needs, need)
+	}
+}
+
+// forget records that the former clusters never come back. It first tries once more to make them
+// read-only, because one of them may have returned a moment ago.
+func (c succession) forget(ctx context.Context) error {
+	row, _, err := c.load(ctx, false)
+	if err != nil {
+		return err
+	}
+	if len(row.Formers) == 0 {
+		return adminapi.ErrNoFormer
+	}
+	last, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	for _, f := range row.Formers {
+		if err := c.fence(last, &row, f); err != nil && last.Err() == nil {
+			return err
+		}
+	}
+	return c.update(ctx, func(r *successionRow) { r.Formers = nil })
+}

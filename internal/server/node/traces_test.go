@@ -1,0 +1,251 @@
+package node_test
+
+import (
+	"context"
+	"encoding/hex"
+	"fmt"
+	"io"
+	"maps"
+	"net"
+	"net/http"
+	"slices"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	collector "go.opentelemetry.io/proto/otlp/collector/trace/v1"
+	"google.golang.org/grpc"
+	"google.golang.org/grpc/credentials"
+	"google.golang.org/grpc/metadata"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+)
+
+// traceCollector takes traces over OTLP.
+type traceCollector struct {
+	collector.UnimplementedTraceServiceServer
+	address string
+
+	mu    sync.Mutex
+	spans []collectedSpan
+	raw   strings.Builder
+}
+
+// collectedSpan is a span and the member that it is of.
+type collectedSpan struct {
+	service, instance, name, trace, id, parent string
+	begin, end                                 uint64
+	failed                                     bool
+}
+
+func (s collectedSpan) String() string { return s.instance + ": " + s.name }
+
+func collectTraces(t *testing.T, o ...grpc.ServerOption) *traceCollector {
+	t.Helper()
+	l, err := net.Listen("tcp", "127.0.0.1:0")
+	check(t, err)
+	c := &traceCollector{address: l.Addr().String()}
+	s := grpc.NewServer(o...)
+	collector.RegisterTraceServiceServer(s, c)
+	go s.Serve(l)
+	t.Cleanup(s.Stop)
+	return c
+}
+
+func (c *traceCollector) Export(_ context.Context, r *collector.ExportTraceServiceRequest) (*collector.ExportTraceServiceResponse, error) {
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	fmt.Fprintln(&c.raw, r)
+	for _, of := range r.ResourceSpans {
+		about := map[string]string{}
+		for _, a := range of.Resource.Attributes {
+			about[a.Key] = a.Value.GetStringValue()
+		}
+		for _, scope := range of.ScopeSpans {
+			for _, s := range scope.Spans {
+				c.spans = append(c.spans, collectedSpan{about["service.name"], about["service.instance.id"], s.Name, hex.EncodeToString(s.TraceId),
+					hex.EncodeToString(s.SpanId), hex.EncodeToString(s.ParentSpanId), s.StartTimeUnixNano, s.EndTimeUnixNano, s.Status.GetCode() == 2})
+			}
+		}
+	}
+	return &collector.ExportTraceServiceResponse{}, nil
+}
+
+// wait waits until the collector has exactly these spans of a trace, and returns them by their names.
+func (c *traceCollector) wait(t *testing.T, trace string, want ...string) map[string]collectedSpan {
+	t.Helper()
+	slices.Sort(want)
+	for end := time.Now().Add(30 * time.Second); ; <-time.After(50 * time.Millisecond) {
+		found := map[string]collectedSpan{}
+		c.mu.Lock()
+		for _, s := range c.spans {
+			if s.trace == trace {
+				found[s.String()] = s
+			}
+		}
+		c.mu.Unlock()
+		got := slices.Sorted(maps.Keys(found))
+		if slices.Equal(got, want) {
+			return found
+		}
+		if time.Now().After(end) {
+			t.Fatalf("spans of trace %s:\n%s\nwant:\n%s", trace, strings.Join(got, "\n"), strings.Join(want, "\n"))
+		}
+	}
+}
+
+// traced returns a context whose calls are part of a client's trace.
+func traced(t *testing.T, trace, parent string) context.Context {
+	return metadata.AppendToOutgoingContext(timeout(t), "traceparent", "00-"+trace+"-"+parent+"-01")
+}
+
+// TestTraces: a put at a follower is one trace, from the client to every member's log. A member without traces takes part in the cluster and not in
+// the trace, as one of an earlier release does. Requests without a trace make none, and no span has a key or a value.
+func TestTraces(t *testing.T) {
+	t.Parallel()
+	c := collectTraces(t)
+	members := etcdCluster(t, 4, func(i int, config *config.Config) {
+		config.Tracing.Enabled, config.Tracing.Endpoint, config.Tracing.InstanceID = i < 3, c.address, config.Name
+	})
+	startAll(members)
+	cl := dial(t, members[0])
+	status, err := cl.Status(timeout(t), cl.Endpoints()[0])
+	check(t, err)
+	var leader, asked, other *member
+	for _, m := range members[:3] {
+		switch {
+		case m.node.MemberID() == status.Leader:
+			leader = m
+		case asked == nil:
+			asked = m
+		default:
+			other = m
+		}
+	}
+	if leader == nil {
+		_, err := dial(t, members[3]).MoveLeader(timeout(t), members[0].node.MemberID())
+		check(t, err)
+		leader, asked, other = members[0], members[1], members[2]
+	}
+	const trace, parent = "0af7651916cd43dd8448eb211c80319c", "b7ad6b7169203331"
+	cl = dial(t, asked)
+	_, err = cl.Put(timeout(t), "secret-key", "secret-value")
+	check(t, err)
+	_, err = cl.Put(traced(t, trace, parent), "secret-key", "secret-value")
+	check(t, err)
+	at := func(m *member, names ...string) (out []string) {
+		for _, name := range names {
+			out = append(out, m.config.Name+": "+name)
+		}
+		return out
+	}
+	log := []string{"sync log", "commit", "apply"}
+	const root = "etcdserverpb.KV/Put"
+	spans := c.wait(t, trace, slices.Concat(at(asked, root, "queue", "forward to leader"), at(asked, log...), at(leader, log...), at(other, log...))...)
+	of := func(m *member, name string) collectedSpan { return spans[m.config.Name+": "+name] }
+	call := of(asked, root)
+	if call.parent != parent || call.service != "etcd" {
+		t.Errorf("the call's span: %+v", call)
+	}
+	forward := of(asked, "forward to leader")
+	for _, s := range spans {
+		want := call.id
+		if s.instance == leader.config.Name {
+			want = forward.id
+		}
+		if s != call && s.parent != want {
+			t.Errorf("%s: parent %s, want %s", s, s.parent, want)
+		}
+		if s.end < s.begin || s.begin < call.begin || s.failed {
+			t.Errorf("%s: %+v, and the call began at %d", s, s, call.begin)
+		}
+	}
+	if queue := of(asked, "queue"); forward.begin < queue.end || of(leader, "commit").end < of(leader, "sync log").begin {
+		t.Errorf("out of order: %v", spans)
+	}
+
+	const readTrace = "1af7651916cd43dd8448eb211c80319c"
+	_, err = cl.Get(traced(t, readTrace, parent), "secret-key")
+	check(t, err)
+	c.wait(t, readTrace, at(asked, "etcdserverpb.KV/Range", "confirm read")...)
+
+	const failed = "2af7651916cd43dd8448eb211c80319c"
+	if _, err := cl.Put(traced(t, failed, parent), "", ""); err == nil {
+		t.Error("an empty key was written")
+	}
+	for _, s := range c.wait(t, failed, at(asked, root)...) {
+		if !s.failed {
+			t.Errorf("%+v", s)
+		}
+	}
+
+	const json = "3af7651916cd43dd8448eb211c80319c"
+	r, err := http.NewRequestWithContext(timeout(t), http.MethodPost, leader.config.Listen.Client.Strings()[0]+"/v3/kv/range", strings.NewReader(`{"key": "YQ==", "serializable": true}`))
+	check(t, err)
+	r.Header.Set("traceparent", "00-"+json+"-"+parent+"-01")
+	resp, err := http.DefaultClient.Do(r)
+	check(t, err)
+	_, err = io.Copy(io.Discard, resp.Body)
+	check(t, err)
+	check(t, resp.Body.Close())
+	c.wait(t, json, at(leader, "etcdserverpb.KV/Range")...)
+
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	for _, s := range c.spans {
+		if !slices.Contains([]string{trace, readTrace, failed, json}, s.trace) {
+			t.Errorf("nobody has asked for %+v", s)
+		}
+	}
+	if raw := c.raw.String(); strings.Contains(raw, "secret") || !strings.Contains(raw, "holdfast.index") {
+		t.Errorf("the collector got:\n%s", raw)
+	}
+}
+
+// TestSecuredTraces: `holdfast server` sends traces over TLS, to the collector that its CA file is for, and begins as many as it is told to. A
+// request of Consul's API is traced like one of etcd's.
+func TestSecuredTraces(t *testing.T) {
+	t.Parallel()
+	files := peerFiles(t)
+	credentials, err := credentials.NewServerTLSFromFile(files.CertFile, files.KeyFile)
+	check(t, err)
+	c := collectTraces(t, grpc.Creds(credentials))
+	m := server(t, "one")
+	m.config.Listen.Consul = config.MustURLs(fmt.Sprintf("https://127.0.0.1:%d", testkit.FreePort(t)))
+	m.config.Tracing.Endpoint, m.config.Tracing.SamplingRate = "https://"+c.address, config.AllRequests
+	m.start() // the collector's CA is none of the system's
+	_, err = m.client().Put(timeout(t), "secret-key", "secret-value")
+	check(t, err)
+	m.logs("traces cannot be sent to the collector")
+	m.logs("certificate signed by unknown authority")
+	m.stop()
+
+	m.config.Tracing.CAFile = files.TrustedCAFile
+	m.start()
+	m.logs("serving discovery")
+	m.consul(http.MethodPut, "/v1/kv/secret-key", "secret-value")
+	want := []string{"one: PUT /v1/kv/", "one: apply", "one: commit", "one: queue", "one: sync log"}
+	testkit.Until(t, "the request is traced", m.log, func() bool {
+		c.mu.Lock()
+		defer c.mu.Unlock()
+		i := slices.IndexFunc(c.spans, func(s collectedSpan) bool { return s.String() == want[0] })
+		if i < 0 {
+			return false
+		}
+		var got []string
+		for _, s := range c.spans {
+			if s.trace == c.spans[i].trace && s.service == "holdfast" {
+				got = append(got, s.String())
+			}
+		}
+		slices.Sort(got)
+		return slices.Equal(got, want)
+	})
+	c.mu.Lock()
+	defer c.mu.Unlock()
+	if raw := c.raw.String(); strings.Contains(raw, "secret") {
+		t.Errorf("the collector got:\n%s", raw)
+	}
+}

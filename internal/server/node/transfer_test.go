@@ -1,0 +1,288 @@
+package node_test
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/contexts"
+	"holdfast.dev/holdfast/internal/security/audit"
+	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+)
+
+// goOver has the member join the cluster of the token. It returns the answer, or the refusal with its hint.
+func (m *member) goOver(token string) (status int, text string) {
+	m.t.Helper()
+	body, err := json.Marshal(map[string]string{"token": token})
+	check(m.t, err)
+	status, data := m.adminAnswer(http.MethodPost, "join", string(body))
+	return status, string(data)
+}
+
+// consul sends a request to the member's port for Consul's API.
+func (m *member) consul(method, path, body string) {
+	m.t.Helper()
+	c := &http.Client{Transport: &http.Transport{TLSClientConfig: m.clientTLS(), DisableKeepAlives: true}, Timeout: 10 * time.Second}
+	req, err := http.NewRequestWithContext(m.t.Context(), method, m.config.Listen.Consul[0].String()+path, strings.NewReader(body))
+	check(m.t, err)
+	resp, err := c.Do(req)
+	check(m.t, err)
+	defer resp.Body.Close()
+	if text, err := io.ReadAll(resp.Body); err != nil || resp.StatusCode != http.StatusOK {
+		m.t.Fatalf("%s: %s %s %v", path, resp.Status, text, err)
+	}
+}
+
+// TestTransferRefused: a member that somebody uses, or whose token does not work, stays what it is, and says what is in the way.
+func TestTransferRefused(t *testing.T) {
+	t.Parallel()
+	one, two := server(t, "one"), server(t, "two")
+	two.config.Listen.Consul = config.MustURLs(fmt.Sprintf("https://127.0.0.1:%d", testkit.FreePort(t)))
+	two.config.Listen.Gossip = fmt.Sprintf("127.0.0.1:%d", testkit.FreePort(t))
+	one.start()
+	two.start()
+	two.logs("serving discovery")
+	cluster := two.node.ClusterID()
+	good := one.token()
+	refused := func(token, want string) {
+		t.Helper()
+		if status, text := two.goOver(token); status == http.StatusOK || !strings.Contains(text, want) {
+			t.Fatalf("got %d %s; want %q", status, text, want)
+		}
+	}
+	refused("HF1-nonsense", "this is no join token")
+	refused(two.token(), "this member's own cluster")
+	void := one.token()
+	check(t, one.node.ClaimForTest(t.Context(), void))
+	check(t, removeUnnamed(t, one))
+	refused(void, "does not take this member in")
+
+	cl := two.client()
+	put(t, cl, "k", "v")
+	refused(good, "it has a key.")
+	_, err := cl.Delete(timeout(t), "k")
+	check(t, err)
+	lease, err := cl.Grant(timeout(t), 1000)
+	check(t, err)
+	refused(good, "it has a lease.")
+	_, err = cl.Revoke(timeout(t), lease.ID)
+	check(t, err)
+	_, err = cl.RoleAdd(timeout(t), "r")
+	check(t, err)
+	refused(good, "it has a role.")
+	_, err = cl.RoleDelete(timeout(t), "r")
+	check(t, err)
+	_, err = cl.UserAdd(timeout(t), "u", "secret")
+	check(t, err)
+	refused(good, "it has a user.")
+	_, err = cl.UserDelete(timeout(t), "u")
+	check(t, err)
+	two.consul(http.MethodPut, "/v1/kv/app/a", "x")
+	refused(good, "it has a pair of Consul's store.")
+	two.consul(http.MethodDelete, "/v1/kv/app/a", "")
+	two.consul(http.MethodPut, "/v1/agent/service/register", `{"Name":"web","Port":80}`)
+	refused(good, "it has a service.")
+	two.consul(http.MethodPut, "/v1/agent/service/deregister/web", "")
+	two.consul(http.MethodPut, "/v1/catalog/register", `{"Node":"n2","Address":"127.0.0.2"}`)
+	refused(good, "it has another node in the catalog.")
+	two.consul(http.MethodPut, "/v1/catalog/deregister", `{"Node":"n2"}`)
+
+	// What is left names what follows, because none of it can be removed.
+	for _, use := range []struct{ path, body, want string }{
+		{"kms/rotate", "{}", "keys for API servers"},
+		{"backup/recovery", "{}", "a recovery code for its backups"},
+		{"backup/schedule", fmt.Sprintf(`{"to":%q,"every":86400,"log":60,"keep":86400}`, t.TempDir()), "a backup schedule"},
+		{"ca/authorities", `{"name":"web","mode":"internal"}`, "the authority web"},
+	} {
+		if status, text := two.adminAnswer(http.MethodPost, use.path, use.body); status != http.StatusOK {
+			t.Fatalf("%s: %d %s", use.path, status, text)
+		}
+		refused(good, use.want)
+	}
+	if two.node.ClusterID() != cluster {
+		t.Error("it has another cluster")
+	}
+	put(t, cl, "still", "there")
+	list, err := one.client().MemberList(timeout(t))
+	check(t, err)
+	if len(list.Members) != 1 {
+		t.Errorf("the other cluster has members of refused attempts: %v", list.Members)
+	}
+}
+
+// TestTransferAfterRefusal: a refusal of the other cluster does not use the token up. It works once the reason is gone.
+func TestTransferAfterRefusal(t *testing.T) {
+	t.Parallel()
+	one, two := server(t, "one"), server(t, "two")
+	one.start()
+	two.start()
+	token := one.token()
+	_, err := one.client().MemberAddAsLearner(timeout(t), []string{two.config.Listen.Peer[0].String(), "https://127.0.0.1:1"})
+	check(t, err)
+	if status, text := two.goOver(token); status == http.StatusOK || !strings.Contains(text, "holdfast ctl member remove") {
+		t.Fatalf("%d %s", status, text)
+	}
+	check(t, removeUnnamed(t, one))
+	if status, text := two.goOver(token); status != http.StatusOK {
+		t.Fatalf("%d %s", status, text)
+	}
+	if err := two.node.Wait(); !errors.Is(err, node.ErrStartAgain) {
+		t.Fatal(err)
+	}
+	two.start()
+}
+
+// removeUnnamed removes the members that were admitted and have never started.
+func removeUnnamed(t *testing.T, m *member) error {
+	cl := m.client()
+	list, err := cl.MemberList(timeout(t))
+	for _, x := range list.Members {
+		if x.Name == "" {
+			_, rerr := cl.MemberRemove(timeout(t), x.ID)
+			err = errors.Join(err, rerr)
+		}
+	}
+	return err
+}
+
+// TestTransferNoAnswer: the other cluster is down, or has other members than the one that is asked.
+func TestTransferNoAnswer(t *testing.T) {
+	t.Parallel()
+	one, two := server(t, "one"), server(t, "two")
+	one.start()
+	two.start()
+	token := one.token()
+	one.stop()
+	if status, text := two.goOver(token); status != http.StatusConflict || !strings.Contains(text, "does not answer") {
+		t.Errorf("%d %s", status, text)
+	}
+	put(t, two.client(), "k", "v")
+	three := server(t, "three")
+	three.config.Join = two.token()
+	three.start()
+	one.start()
+	if status, text := three.goOver(one.token()); status != http.StatusConflict || !strings.Contains(text, "another member, a key") {
+		t.Errorf("%d %s", status, text)
+	}
+
+	plain := etcdCluster(t, 1)[0]
+	plain.start()
+	resp, err := http.Post(plain.config.Listen.Client[0].String()+"/holdfast/v1/join", "application/json", strings.NewReader(`{"token":"x"}`))
+	check(t, err)
+	defer resp.Body.Close()
+	if text, err := io.ReadAll(resp.Body); err != nil || resp.StatusCode != http.StatusNotImplemented || !strings.Contains(string(text), "etcdctl member add") {
+		t.Errorf("holdfast etcd: %s %s %v", resp.Status, text, err)
+	}
+}
+
+// TestTransfer: a member that nobody uses becomes one of another cluster, with its sealing key, its recovery code and its audit record. The
+// power is cut at every step to the disk: the next start goes on.
+func TestTransfer(t *testing.T) {
+	t.Parallel()
+	one, two := server(t, "one"), server(t, "two")
+	one.start()
+	put(t, one.client(), "k", "v")
+	disk := vfs.NewCrashableMem()
+	begin := func(fs vfs.FS) (*node.Node, error) {
+		env := two.env()
+		env.FS = fs
+		c := *two.config
+		return node.Start(t.Context(), &c, env)
+	}
+	var err error
+	two.node, err = begin(disk)
+	check(t, err)
+	two.ready()
+	cl := two.client()
+	put(t, cl, "tried", "v")
+	_, err = cl.Delete(timeout(t), "tried")
+	check(t, err)
+	var recovery struct{ Code string }
+	if status := two.admin(http.MethodPost, "recovery", "{}", &recovery); status != http.StatusOK {
+		t.Fatal(status)
+	}
+	left := node.HexID(two.node.ClusterID())
+	var joined struct{ Left, Cluster, Member string }
+	status, text := two.goOver(one.token())
+	if err := json.Unmarshal([]byte(text), &joined); err != nil || status != http.StatusOK || joined.Left != left || joined.Cluster != node.HexID(one.node.ClusterID()) {
+		t.Fatalf("%d %s %v", status, text, err)
+	}
+	if err := two.node.Wait(); !errors.Is(err, node.ErrStartAgain) {
+		t.Fatalf("it ended with %v\n%s", err, two.log)
+	}
+
+	one.stop() // nobody is asked any more
+	lost := errors.New("the power is gone")
+	const done = "this host has left its own cluster"
+	var after *vfs.MemFS
+	tries := 0
+	for cuts, whole := 0, false; !whole; cuts += 1 + cuts/10 {
+		tries++
+		fs := disk.CrashClone(vfs.CrashCloneCfg{})
+		var writes atomic.Int64
+		var cut atomic.Bool
+		n, err := begin(errorfs.Wrap(fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
+			if changesDisk(op.Kind) && writes.Add(1) > int64(cuts) && (cut.Load() || !strings.Contains(two.log.String(), done)) {
+				cut.Store(true)
+				return lost
+			}
+			return nil
+		})))
+		after = fs.CrashClone(vfs.CrashCloneCfg{})
+		if whole = err == nil; whole {
+			check(t, n.Stop(t.Context()))
+		}
+		if n, err = begin(after); err != nil {
+			t.Fatalf("cut at step %d: %v\n%s", cuts, err, two.log)
+		}
+		if got := node.HexID(n.ClusterID()); got != joined.Cluster || node.HexID(n.MemberID()) != joined.Member {
+			t.Errorf("cut at step %d: it is a member of %s", cuts, got)
+		}
+		check(t, n.Stop(t.Context()))
+	}
+	if tries < 10 {
+		t.Errorf("only %d starts were cut off", tries)
+	}
+
+	one.start()
+	two.node, err = begin(after)
+	check(t, err)
+	t.Cleanup(two.stop)
+	two.ready()
+	wantKey(t, two.client(), "k", "v")
+	f, err := contexts.Load(two.user)
+	check(t, err)
+	if len(f.Contexts) != 1 || f.Current != joined.Cluster {
+		t.Errorf("contexts: %+v", f)
+	}
+	two.stop()
+	code := filepath.Join(t.TempDir(), "code")
+	check(t, os.WriteFile(code, []byte(recovery.Code), 0o600))
+	c := *two.config
+	c.Seal.KEK = "recovery-file:" + code
+	env := two.env()
+	env.FS = after
+	d, err := datadir.OpenExisting(&c, env.DataDir())
+	check(t, err)
+	var did []string
+	_, err = d.ReadAudit(func(e audit.Event) error { did = append(did, e.Action); return nil })
+	check(t, errors.Join(err, d.Close()))
+	if !slices.Contains(did, "join another cluster") || did[0] != "certificate issue" {
+		t.Errorf("the audit record begins anew: %v", did)
+	}
+}

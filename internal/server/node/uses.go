@@ -1,0 +1,109 @@
+package node
+
+import (
+	"bytes"
+	"fmt"
+	"math"
+	"slices"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// uses says what people and programs have put into the cluster of m, for messages; empty: nothing that is still there. What a cluster of one
+// member writes by itself does not count. name is that of the member.
+func uses(m *state.Machine, name string) (found []string, err error) {
+	add := func(n int, one, many string) {
+		switch {
+		case n == 1:
+			found = append(found, one)
+		case n > 1:
+			found = append(found, fmt.Sprintf(many, n))
+		}
+	}
+	add(len(m.Members())-1, "another member", "%d other members")
+	store := m.Space(mvcc.SpaceEtcd)
+	add(int(store.Keys()), "a key", "%d keys")
+	leases, err := store.Leases(m.Engine(), math.MinInt64, 0)
+	if err != nil {
+		return nil, err
+	}
+	add(len(leases), "a lease", "%d leases")
+	add(len(m.Auth().Users()), "a user", "%d users")
+	add(len(m.Auth().Roles()), "a role", "%d roles")
+	if err := catalogUses(m, name, add); err != nil {
+		return nil, err
+	}
+	return authorityUses(m, found)
+}
+
+// maxUses is how many things a message names.
+const maxUses = 10
+
+// authorityUses adds to found what the rows of the authority show, up to maxUses things. It reads a page at a time: there may be a million rows.
+func authorityUses(m *state.Machine, found []string) ([]string, error) {
+	q := mvcc.Query{Limit: 500, NoCount: true}
+	for {
+		page, err := m.Space(mvcc.SpaceCA).Read(m.Engine(), q)
+		if err != nil {
+			return nil, err
+		}
+		for i := range page.KVs {
+			use, err := authority.UseOf(&page.KVs[i], system.String())
+			switch {
+			case err != nil:
+				return nil, err
+			case use == "" || slices.Contains(found, use):
+			case len(found) == maxUses:
+				return append(found, "more"), nil
+			default:
+				found = append(found, use)
+			}
+		}
+		if !page.More || len(page.KVs) == 0 {
+			return found, nil
+		}
+		q.Span.Start = append(bytes.Clone(page.KVs[len(page.KVs)-1].Key), 0)
+	}
+}
+
+// maxLooked is how many rows catalogUses reads: what it finds is in memory at once.
+const maxLooked = 10_000
+
+// catalogUses counts what is in Consul's part. The member registers its own node there, with the service consul.
+func catalogUses(m *state.Machine, name string, add func(n int, one, many string)) error {
+	if rows := m.Space(mvcc.SpaceConsulKV).Keys() + m.Space(mvcc.SpaceCatalog).Keys(); rows > maxLooked {
+		add(int(rows), "", "%d rows in Consul's store and catalog")
+		return nil
+	}
+	look := func(k catalog.Kind, of string) (catalog.Answer, error) {
+		return catalog.Look(m.Engine(), m.Space(mvcc.SpaceConsulKV), m.Space(mvcc.SpaceCatalog), catalog.Query{Kind: k, Name: of})
+	}
+	pairs, err := look(catalog.QueryKeys, "")
+	if err != nil {
+		return err
+	}
+	add(len(pairs.Keys), "a pair of Consul's store", "%d pairs of Consul's store")
+	nodes, err := look(catalog.QueryNodes, "")
+	if err != nil {
+		return err
+	}
+	add(len(slices.DeleteFunc(nodes.Nodes, func(n catalog.Node) bool { return strings.EqualFold(n.Name, name) })), "another node in the catalog", "%d other nodes in the catalog")
+	services, err := look(catalog.QueryServiceNames, "")
+	if err != nil {
+		return err
+	}
+	delete(services.Names, "consul")
+	add(len(services.Names), "a service", "%d services")
+	checks, err := look(catalog.QueryChecksInState, "any")
+	if err != nil {
+		return err
+	}
+	add(len(slices.DeleteFunc(checks.Checks, func(c catalog.Check) bool { return c.ID == "serfHealth" })), "a health check", "%d health checks")
+	sessions, err := look(catalog.QuerySessions, "")
+	add(len(sessions.Sessions), "a session", "%d sessions")
+	return err
+}

@@ -1,0 +1,80 @@
+package node
+
+import (
+	"context"
+	"encoding/json"
+	"slices"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/pki/authority"
+)
+
+// This file tells programs on hosts where the cluster is, and where it would be after a failover.
+
+// locate implements authority.Options.Locate.
+func (n *Node) locate(ctx context.Context, t *authority.Trust) error {
+	members, err := n.core.Members(ctx, system, false)
+	if err != nil {
+		return err
+	}
+	for _, m := range members {
+		t.Endpoints = append(t.Endpoints, m.ClientURLs...)
+		if m.ID != n.disk.store.Member() && m.Name != "" && n.contacts.of(m.ID).report == nil {
+			t.Partial = true
+		}
+	}
+	row, _, err := succession{n.disk, n.core}.load(ctx, true)
+	for _, id := range row.Ancestors {
+		t.Ancestors = append(t.Ancestors, HexID(id))
+	}
+	for _, f := range row.Formers {
+		if f.Dismissed {
+			t.Dismissed = append(t.Dismissed, HexID(f.Cluster))
+		}
+	}
+	if err != nil || !t.TakenOver {
+		return err
+	}
+	own, err := n.core.Status(ctx, system)
+	if err == nil && own.ReadOnly != nil {
+		t.Successor = HexID(new(Former).Successor(own.ReadOnly.Successor).Cluster)
+	}
+	return err
+}
+
+// standbyEndpoints implements authority.Options.Standbys.
+func (n *Node) standbyEndpoints() (endpoints []string) {
+	list, err := n.backups.Standbys(n.life.ctx)
+	if err != nil {
+		n.log.Debug("the standbys cannot be read", "error", err)
+	}
+	for _, s := range list {
+		endpoints = append(endpoints, validEndpoints(s.Public)...)
+	}
+	slices.Sort(endpoints)
+	return slices.Compact(endpoints)
+}
+
+// PublicEndpoints returns HOST:PORT of the public ports that the standby opens when it takes over.
+func (*Standby) PublicEndpoints(c *config.Config) []string {
+	own := *c
+	deriveServer(&own)
+	return publicEndpoints(&own)
+}
+
+// standbyCredentials lists standbys among the credentials. A standby has the access of its admin certificate.
+func standbyCredentials() authority.CredentialRows {
+	return authority.CredentialRows{
+		Prefix: string(backup.StandbySpan().Start), Kinds: []string{"standby"},
+		Read: func(_ context.Context, name string, value []byte) (*authority.Credential, error) {
+			var s backup.Standby
+			err := json.Unmarshal(value, &s)
+			_, serial, _ := strings.Cut(s.Certificate, "/")
+			return &authority.Credential{
+				ID: "standby/" + name, Kind: "standby", Subject: name, Created: s.Since, By: s.By, Parent: s.Certificate, LastUsed: s.Seen, Serial: serial,
+			}, err
+		},
+	}
+}

@@ -1,0 +1,161 @@
+package peerapi
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/url"
+	"sync"
+	"time"
+
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+const (
+	standingPath = "/holdfast/v1/standing"
+	standingTime = 3 * time.Second
+	maxAnswer    = 1 << 20
+)
+
+// MemberList is a list of members whose JSON is that of GET /members.
+type MemberList []state.Member
+
+// MarshalJSON implements json.Marshaler.
+func (l MemberList) MarshalJSON() ([]byte, error) { return json.Marshal(peerMembers(l)) }
+
+// UnmarshalJSON implements json.Unmarshaler.
+func (l *MemberList) UnmarshalJSON(data []byte) (err error) {
+	*l, err = decodeMembers(bytes.NewReader(data))
+	return err
+}
+
+// Offer describes the etcd data directory of a member that waits for the others.
+type Offer struct {
+	Cluster   uint64     `json:"cluster,string"` // as in etcd's files
+	Member    uint64     `json:"member,string"`
+	Members   MemberList `json:"members"`
+	Restored  bool       `json:"restored,omitempty"`  // written by `etcdutl snapshot restore`, and not used since
+	Applied   uint64     `json:"applied"`             // index in etcd's log
+	Unapplied uint64     `json:"unapplied,omitempty"` // the newest write that only its log has
+	Revision  int64      `json:"revision"`
+	Digest    string     `json:"digest"` // equal digests give equal states
+	// Former is the cluster whose data the member will set aside; 0: none.
+	Former uint64 `json:"former,omitempty,string"`
+}
+
+// Origin says from which of etcd's data directories a cluster began.
+type Origin struct {
+	Cluster uint64 `json:"cluster,string"`
+	Seed    Offer  `json:"seed"`
+	// Replaced is the cluster whose data this member has set aside for the import; 0: none.
+	Replaced uint64 `json:"replaced,omitempty,string"`
+}
+
+// Standing is what is at a peer URL: a member that waits with an Offer, a running member of
+// Cluster, or etcd.
+type Standing struct {
+	Offer *Offer `json:"offer,omitempty"`
+
+	Cluster uint64     `json:"cluster,omitempty,string"`
+	Members MemberList `json:"members,omitempty"`
+	Met     []uint64   `json:"met,omitempty"`     // members that have run with a data directory
+	Removed []uint64   `json:"removed,omitempty"` // as far as this member has applied the log
+	Origin  *Origin    `json:"origin,omitempty"`
+
+	Etcd bool `json:"-"`
+}
+
+// Standings asks all URLs at once. The result has no entry for a URL that did not answer; failures
+// says why.
+func (d Dialer) Standings(ctx context.Context, urls []string) (answers map[string]*Standing, failures map[string]error) {
+	ctx, cancel := context.WithTimeout(ctx, standingTime)
+	defer cancel()
+	answers, failures = map[string]*Standing{}, map[string]error{}
+	var mu sync.Mutex
+	var asked sync.WaitGroup
+	for _, u := range urls {
+		asked.Go(func() {
+			s, err := d.standing(ctx, u)
+			mu.Lock()
+			defer mu.Unlock()
+			if err != nil {
+				failures[u] = err
+			} else {
+				answers[u] = s
+			}
+		})
+	}
+	asked.Wait()
+	return answers, failures
+}
+
+func (d Dialer) standing(ctx context.Context, rawURL string) (*Standing, error) {
+	u, err := url.Parse(rawURL)
+	if err != nil {
+		return nil, err
+	}
+	resp, err := d.ask(ctx, replaceDialTime, *u, http.MethodGet, standingPath, nil)
+	if wrapped := (*url.Error)(nil); errors.As(err, &wrapped) {
+		err = wrapped.Err // it names a URL that nobody has configured
+	}
+	if err != nil {
+		return nil, err
+	}
+	defer resp.Body.Close()
+	switch resp.StatusCode {
+	case http.StatusOK:
+		data, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
+		if err != nil {
+			return nil, err
+		}
+		return decodeStanding(data)
+	case http.StatusNotFound: // etcd, or an earlier release
+		cluster, members, err := d.Members(ctx, *u)
+		if errors.Is(err, ErrEtcd) {
+			return &Standing{Etcd: true}, nil
+		}
+		return &Standing{Cluster: cluster, Members: members}, err
+	}
+	return nil, fmt.Errorf("it answered %s", resp.Status)
+}
+
+func decodeStanding(data []byte) (*Standing, error) {
+	s := new(Standing)
+	if err := json.Unmarshal(data, s); err != nil {
+		return nil, fmt.Errorf("its answer: %w", err)
+	}
+	if (s.Offer == nil) == (s.Cluster == 0) {
+		return nil, errors.New("its answer is neither that of a waiting member nor that of a running member")
+	}
+	return s, nil
+}
+
+// NewOfferHandler returns the handler of a member that waits with etcd's data directory.
+func NewOfferHandler(o Offer, log *slog.Logger) http.Handler {
+	h := &handler{cluster: o.Cluster, log: log}
+	mux := http.NewServeMux()
+	mux.Handle("GET "+standingPath, h.serveStanding(func(context.Context) (*Standing, error) { return &Standing{Offer: &o}, nil }))
+	return mux
+}
+
+func (h *handler) serveStanding(standing func(context.Context) (*Standing, error)) http.HandlerFunc {
+	return func(w http.ResponseWriter, r *http.Request) {
+		if authn.PrincipalFromContext(r.Context()).Kind() != policy.Member {
+			http.Error(w, "only members may read this", http.StatusForbidden)
+			return
+		}
+		s, err := standing(r.Context())
+		if err != nil {
+			http.Error(w, "the members cannot be listed now", http.StatusServiceUnavailable)
+			return
+		}
+		h.answer(w, s)
+	}
+}

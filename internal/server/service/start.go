@@ -1,0 +1,147 @@
+package service
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+)
+
+// Once contains settings that apply to one start of the unit.
+type Once struct {
+	Flag     string // appended to the command line
+	Variable string // NAME=VALUE; other users cannot read it
+}
+
+// ErrStillStarting means that the context ended while the unit was starting. The unit continues.
+var ErrStillStarting = fault.New(fault.Unavailable, "interrupted while "+Name+" was starting")
+
+// Restart stops the unit, starts it, and returns when it is ready. If the start fails, a unit that
+// was running is started again without once.
+func (u *Unit) Restart(ctx context.Context, once Once) error {
+	return u.restart(ctx, once, func() error { return nil }, func() error { return nil })
+}
+
+// restart calls change while the unit is stopped, and undo if change or the start fails. The end of
+// ctx interrupts only the wait for the start.
+func (u *Unit) restart(ctx context.Context, once Once, change, undo func() error) error {
+	if err := ctx.Err(); err != nil {
+		return fmt.Errorf("interrupted before %s was changed: %w", Name, err)
+	}
+	whole := context.WithoutCancel(ctx)
+	if err := u.systemctl(whole, "stop", Name); err != nil {
+		return err
+	}
+	err := change()
+	if err == nil {
+		err = u.start(ctx, once)
+	}
+	if err == nil || errors.Is(err, ErrStillStarting) {
+		return err
+	}
+	back := u.systemctl(whole, "stop", Name)
+	if back == nil {
+		back = undo()
+	}
+	if back == nil && u.disabled { // or the next boot would start the previous data
+		back = u.systemctl(whole, "disable", Name)
+	}
+	if back == nil && u.Running { // a member without a quorum does not become ready
+		back = u.systemctl(whole, "start", "--no-block", Name)
+	}
+	if back != nil {
+		return fmt.Errorf("%w; returning to the previous state failed too: %w", err, back)
+	}
+	return fmt.Errorf("%w; the service has its previous data and settings", err)
+}
+
+func (u *Unit) start(ctx context.Context, once Once) (err error) {
+	whole := context.WithoutCancel(ctx)
+	defer func() { err = errors.Join(err, u.removeOverride(whole)) }()
+	if err := u.writeOverride(whole, once); err != nil {
+		return err
+	}
+	if u.disabled {
+		if err := u.systemctl(whole, "enable", Name); err != nil {
+			return err
+		}
+	}
+	since := u.host.Now()
+	err = u.systemctl(ctx, "start", Name)
+	switch {
+	case err == nil:
+		return nil
+	case ctx.Err() != nil: // systemd may not have received the request
+		return errors.Join(ErrStillStarting, u.systemctl(whole, "start", "--no-block", Name))
+	}
+	return u.startFailure(whole, since)
+}
+
+// startFailure returns the error and the hint with which the member has exited.
+func (u *Unit) startFailure(ctx context.Context, since time.Time) error {
+	f := &fault.Error{Kind: fault.Unavailable, Reason: Name + " did not start", Hint: "the log has the reason: journalctl -u holdfast"}
+	if _, err := u.host.Exec(ctx, "journalctl", "--sync"); err != nil {
+		return f
+	}
+	log, err := u.host.Exec(ctx, "journalctl", "--unit="+Name, "--output=cat", fmt.Sprintf("--since=@%d.%06d", since.Unix(), since.Nanosecond()/1000))
+	if err != nil {
+		return f
+	}
+	for line := range strings.Lines(string(log)) {
+		switch kind, text, _ := strings.Cut(strings.TrimSpace(line), ": "); kind {
+		case "error":
+			f.Reason = Name + " did not start: " + text
+		case "hint":
+			f.Hint = text
+		}
+	}
+	return f
+}
+
+// override returns the drop-in for Once. Its name sorts after those of an admin's drop-ins.
+func (u *Unit) override() string {
+	return filepath.Join(u.host.Runtime, "systemd", "system", Name+".d", "zz-holdfast-once.conf")
+}
+
+func (u *Unit) environmentFile() string { return filepath.Join(u.scratch(), "environment") }
+
+func (u *Unit) writeOverride(ctx context.Context, once Once) error {
+	if once == (Once{}) {
+		return nil
+	}
+	// systemd must not repeat a start that was refused: it might succeed later, unobserved.
+	text := "[Service]\nRestart=no\n"
+	if once.Flag != "" {
+		text += "ExecStart=\nExecStart=" + u.file.execStart + " " + once.Flag + "\n"
+	}
+	if once.Variable != "" {
+		if err := os.WriteFile(u.environmentFile(), []byte(once.Variable+"\n"), 0o600); err != nil {
+			return err
+		}
+		text += "EnvironmentFile=-" + u.environmentFile() + "\n"
+	}
+	if err := os.MkdirAll(filepath.Dir(u.override()), 0o755); err != nil {
+		return err
+	}
+	if err := os.WriteFile(u.override(), []byte(text), 0o644); err != nil {
+		return err
+	}
+	return u.systemctl(ctx, "daemon-reload")
+}
+
+func (u *Unit) removeOverride(ctx context.Context) error {
+	err := os.Remove(u.override())
+	if errors.Is(err, fs.ErrNotExist) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	return u.systemctl(ctx, "daemon-reload")
+}

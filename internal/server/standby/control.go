@@ -1,0 +1,196 @@
+package standby
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"net"
+	"net/http"
+	"os"
+	"path/filepath"
+	"syscall"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/server/node"
+)
+
+// A running standby is asked over a unix socket in its data directory, which only its user opens.
+
+// ErrNotRunning means that the standby of a data directory does not run.
+var ErrNotRunning = fault.New(fault.NotFound, "no standby runs there")
+
+var (
+	errNoStandby = fault.New(fault.NotFound, "there is no standby in the data directory")
+	errMember    = fault.New(fault.Conflict, "the data directory belongs to a member, not to a standby")
+	errOtherUser = fault.New(fault.Denied, "the standby belongs to another user")
+)
+
+// notRunning says why nobody answers in dir.
+func notRunning(dir string) error {
+	if abs, err := filepath.Abs(dir); err == nil {
+		dir = abs
+	}
+	standby, err := node.HoldsStandby(dir)
+	switch {
+	case errors.Is(err, fs.ErrPermission):
+		return errOtherUser.WithHint("run this as the user of the standby")
+	case err != nil:
+		return err
+	case standby:
+		return ErrNotRunning.WithHint("start it: holdfast follow --data-dir '%s'", dir)
+	}
+	if _, err := os.Stat(filepath.Join(dir, "CURRENT")); err == nil {
+		return errMember.WithHint("if this is the standby's host, it has taken over already: `holdfast status` shows its cluster. If not, run this on the standby's host; leave the member here running")
+	}
+	return errNoStandby.WithHint("%s is not the directory of a standby. Run this on the standby's host, and give the --data-dir that `holdfast follow` has there", dir)
+}
+
+func socketOf(dir string) string { return filepath.Join(dir, datadir.SocketName) }
+
+// Serve answers the commands of `holdfast follow` on this host until ctx ends.
+func (f *Follower) Serve(ctx context.Context) error {
+	path := socketOf(f.o.Config.DataDir)
+	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
+		return err
+	}
+	listener, err := new(net.ListenConfig).Listen(ctx, "unix", path)
+	if err != nil {
+		return fmt.Errorf("the socket for `holdfast follow status` and `holdfast follow take-over`: %w", err)
+	}
+	if err := os.Chmod(path, 0o600); err != nil {
+		return errors.Join(err, listener.Close())
+	}
+	mux := http.NewServeMux()
+	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) { answer(w, f.Status(), nil) })
+	mux.HandleFunc("POST /take-over", func(w http.ResponseWriter, r *http.Request) {
+		var t TakeOver
+		body, err := io.ReadAll(io.LimitReader(r.Body, 1<<20)) // only then does the server notice an interrupt
+		if err == nil {
+			err = json.Unmarshal(body, &t)
+		}
+		if err != nil {
+			answer(w, nil, err)
+			return
+		}
+		taken, err := f.TakeOver(r.Context(), t)
+		answer(w, taken, err)
+	})
+	mux.HandleFunc("POST /reseed", func(w http.ResponseWriter, r *http.Request) {
+		io.Copy(io.Discard, io.LimitReader(r.Body, 1<<20)) // only then does the server notice an interrupt
+		reseeded, err := f.Reseed(r.Context())
+		answer(w, reseeded, err)
+	})
+	s := &http.Server{Handler: mux, ReadHeaderTimeout: 10 * time.Second}
+	failed := make(chan error, 1)
+	go func() { failed <- s.Serve(listener) }()
+	select {
+	case err := <-failed:
+		return err
+	case <-ctx.Done():
+	}
+	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second) // for the answer that ended Run
+	defer cancel()
+	if s.Shutdown(last) != nil {
+		s.Close()
+	}
+	<-failed // the listener has removed its file
+	return nil
+}
+
+// reply is the JSON form of an answer.
+type reply struct {
+	Value json.RawMessage `json:"value,omitempty"`
+	Kind  fault.Kind      `json:"kind,omitempty"`
+	Error string          `json:"error,omitempty"`
+	Hint  string          `json:"hint,omitempty"`
+}
+
+func answer(w http.ResponseWriter, v any, err error) {
+	r := reply{}
+	if err == nil {
+		r.Value, err = json.Marshal(v)
+	}
+	if err != nil {
+		r = reply{Kind: fault.Internal, Error: err.Error()}
+		var f *fault.Error
+		if errors.As(err, &f) {
+			r.Kind, r.Hint = f.Kind, f.Hint
+		}
+	}
+	w.Header().Set("Content-Type", "application/json")
+	json.NewEncoder(w).Encode(r)
+}
+
+// interruptWait is how long Ask waits for the outcome of an interrupted request.
+const interruptWait = withdrawWait + 3*time.Second
+
+var (
+	errNoOutcome = fault.New(fault.Unavailable, "interrupted, and the standby has not reported the outcome").
+			WithHint("it abandons the request unless it has already converted its copy; `holdfast follow status` on this host says which")
+	errGone = fault.New(fault.Unavailable, "the standby ended before it answered").
+		WithHint("start it again: it finishes or undoes an interrupted take-over")
+	errEarlierRelease = fault.New(fault.Unsupported, "the running standby is of an earlier release").WithHint("restart it with this release")
+)
+
+// Ask asks the standby that runs in dir; a nil body makes a GET. It returns ErrNotRunning if dir
+// belongs to a standby that does not run. When ctx ends, Ask withdraws a POST by closing its half
+// of the connection, and waits for the standby to say what it has done.
+func Ask(ctx context.Context, dir, path string, body, into any) error {
+	interrupt := ctx
+	if body != nil {
+		var giveUp context.CancelCauseFunc
+		ctx, giveUp = context.WithCancelCause(context.WithoutCancel(ctx))
+		defer giveUp(nil)
+		defer context.AfterFunc(interrupt, func() { time.AfterFunc(interruptWait, func() { giveUp(errNoOutcome) }) })()
+	}
+	client := &http.Client{Transport: &http.Transport{DisableKeepAlives: true, DialContext: func(context.Context, string, string) (net.Conn, error) {
+		c, err := new(net.Dialer).DialContext(interrupt, "unix", socketOf(dir))
+		if unix, ok := c.(*net.UnixConn); ok {
+			context.AfterFunc(interrupt, func() { unix.CloseWrite() })
+		}
+		return c, err
+	}}}
+	method, payload := http.MethodGet, io.Reader(nil)
+	if body != nil {
+		data, err := json.Marshal(body)
+		if err != nil {
+			return err
+		}
+		method, payload = http.MethodPost, bytes.NewReader(data)
+	}
+	q, err := http.NewRequestWithContext(ctx, method, "http://standby/"+path, payload)
+	if err != nil {
+		return err
+	}
+	resp, err := client.Do(q)
+	switch {
+	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ECONNREFUSED):
+		return notRunning(dir)
+	case errors.Is(err, fs.ErrPermission):
+		return errOtherUser.WithHint("run this as the user of the standby")
+	case err != nil && body != nil && interrupt.Err() != nil:
+		return errNoOutcome
+	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET):
+		return errGone
+	case err != nil:
+		return err
+	}
+	defer resp.Body.Close()
+	if resp.StatusCode == http.StatusNotFound {
+		return errEarlierRelease
+	}
+	var r reply
+	if err := json.NewDecoder(resp.Body).Decode(&r); err != nil {
+		return fmt.Errorf("the answer of the standby: %w", err)
+	}
+	if r.Error != "" {
+		return &fault.Error{Kind: r.Kind, Reason: r.Error, Hint: r.Hint}
+	}
+	return json.Unmarshal(r.Value, into)
+}

@@ -1,0 +1,36 @@
+package standby
+
+import (
+	"errors"
+	"os"
+	"path/filepath"
+	"strings"
+	"testing"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+)
+
+// TestAskNobody: where no standby answers, the error says whether there is one, and never that a member has to be stopped.
+func TestAskNobody(t *testing.T) {
+	for _, c := range []struct {
+		files []string
+		want  error
+		hint  string
+	}{
+		{[]string{"KEYRING", "CURRENT", "pki/following"}, ErrNotRunning, "holdfast follow --data-dir"},
+		{[]string{"KEYRING", "CURRENT", "pki/identity"}, errMember, "taken over already"},
+		{nil, errNoStandby, "on the standby's host"},
+	} {
+		dir := t.TempDir()
+		for _, name := range c.files {
+			path := filepath.Join(dir, name)
+			if err := errors.Join(os.MkdirAll(filepath.Dir(path), 0o700), os.WriteFile(path, nil, 0o600)); err != nil {
+				t.Fatal(err)
+			}
+		}
+		err := Ask(t.Context(), dir, "status", nil, new(Status))
+		if !errors.Is(err, c.want) || !strings.Contains(fault.From(err).Hint, c.hint) {
+			t.Errorf("%q: %v, %+v", c.files, err, fault.From(err))
+		}
+	}
+}

@@ -1,0 +1,338 @@
+package standby
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"net"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"testing"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+)
+
+func wantText(t *testing.T, err error, texts ...string) {
+	t.Helper()
+	for _, text := range texts {
+		if err == nil || !strings.Contains(err.Error()+fault.From(err).Hint, text) {
+			t.Fatalf("got error %v (%+v), want %q", err, fault.From(err), text)
+		}
+	}
+}
+
+func TestTakeOverChecksFirst(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	b := standbyOf(a, "b")
+	var taken net.Listener
+	b.until("the port is free", func() bool { // the standby's own check opens it for a moment
+		taken, _ = net.Listen("tcp", b.config.Listen.Peer[0].Host)
+		return taken != nil
+	})
+	_, err := b.takeOver(false)
+	wantText(t, err, "address already in use", "The cluster was not changed")
+	if !a.writable() {
+		t.Error("the cluster is read-only")
+	}
+	must(t, taken.Close())
+	b.mustTakeOver(false)
+	if _, err := b.takeOver(false); err != nil && !errors.Is(err, errMember) || !b.writable() || a.writable() {
+		t.Errorf("the second take-over: %v", err)
+	}
+	if strings.Contains(b.log.String(), "damaged") {
+		t.Error("the member reports the standby's socket as corrupt")
+	}
+}
+
+// The checks cannot find everything: here the copy is converted, and then the member fails.
+func TestFailedTakeOverGivesClusterBack(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	b := standbyOf(a, "b", func(c *config.Config) { c.SkipEntry = "nonsense" })
+	_, err := b.takeOver(false)
+	wantText(t, err, errCannotStart.Reason, "The cluster accepts writes again")
+	if !a.writable() {
+		t.Error("the cluster is read-only")
+	}
+	b.catchUp(a)
+	b.stop()
+	must(t, b.follow(false))
+	b.catchUp(a) // a restart does not complete it either
+}
+
+func TestInterruptedTakeOver(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	b := standbyOf(a, "b")
+	a.stop()
+	b.await("it notices", func(s Status) bool { return s.State == StateWaiting })
+	silent, err := net.Listen("tcp", a.config.Listen.Client[0].Host)
+	must(t, err)
+	ctx, interrupt := context.WithCancel(t.Context())
+	go func() { // the take-over asks the former cluster, which does not answer
+		for {
+			c, err := silent.Accept()
+			if err != nil {
+				return
+			}
+			defer c.Close()
+			if strings.Contains(b.log.String(), "a take-over begins") {
+				interrupt()
+			}
+		}
+	}()
+	err = Ask(ctx, b.config.DataDir, "take-over", TakeOver{Lost: true}, new(TakenOver))
+	wantText(t, err, errCanceled.Reason, "The standby has not taken over")
+	must(t, silent.Close())
+	a.serve()
+	b.catchUp(a)
+}
+
+// A standby that was killed after it made the cluster read-only undoes that when it is back.
+func TestUnfinishedTakeOverIsUndone(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	b := standbyOf(a, "b")
+	b.stop()
+	f, err := New(Options{Config: new(*b.config), Env: b.env})
+	must(t, err)
+	must(t, f.dir.SetAsked(true))
+	must(t, a.setReadOnly(adminapi.ReadOnlyChange{On: true, Successor: f.dir.Name()}))
+	must(t, f.close())
+	must(t, a.setReadOnly(adminapi.ReadOnlyChange{Withdraw: "https://127.0.0.1:1 (cluster 01)"}))
+	if a.writable() {
+		t.Fatal("another standby has withdrawn this standby's take-over")
+	}
+	must(t, b.follow(false))
+	a.until("it is writable", a.writable)
+}
+
+func TestReadOnlyOff(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	b := standbyOf(a, "b")
+	b.mustTakeOver(false)
+	wantText(t, a.setReadOnly(adminapi.ReadOnlyChange{}), "still answers", "--force")
+	wantText(t, a.setReadOnly(adminapi.ReadOnlyChange{Withdraw: a.cluster().ReadOnly.Successor}), "still answers")
+
+	b.stop()
+	must(t, a.setReadOnly(adminapi.ReadOnlyChange{}))
+	must(t, b.follow(false)) // the same command line starts the member
+	b.until("the successor is read-only after its return", func() bool { return !b.writable() })
+	wantText(t, b.setReadOnly(adminapi.ReadOnlyChange{}), "still answers")
+	must(t, b.setReadOnly(adminapi.ReadOnlyChange{Force: true}))
+	if !a.writable() || !b.writable() {
+		t.Error("--force has no effect")
+	}
+}
+
+// a is lost, b takes over, c takes over from b, and b is switched off. Only c is left to stop a.
+func TestChainOfTakeOvers(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	b := standbyOf(a, "b")
+	a.stop()
+	first := b.mustTakeOver(true)
+	c := standbyOf(b, "c")
+	c.mustTakeOver(false)
+	b.stop()
+	if got := c.cluster().TookOverFrom; !slices.Equal(got, []string{first.Former, first.Cluster}) {
+		t.Errorf("took over from %v", got)
+	}
+	a.from = a.admin().At(c.endpoint())
+	wantError(t, a.follow(false), errFormerMember) // a's own data does not say so
+	wantError(t, b.follow(false), errFormerMember)
+	a.serve()
+	a.until("it is read-only", func() bool { return !a.writable() })
+}
+
+func TestSecondStandby(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	b, c := standbyOf(a, "b"), standbyOf(a, "c")
+	if r := c.reseed(); r.SetAside != "" {
+		t.Errorf("a healthy copy was set aside: %+v", r)
+	}
+	b.mustTakeOver(false)
+	c.await("it knows", func(s Status) bool { return hasProblem(s, "another cluster has taken over") })
+	_, err := c.takeOver(false)
+	wantError(t, err, node.ErrSucceeded)
+	if a.writable() {
+		t.Fatal("the refused take-over has made the cluster writable")
+	}
+	a.stop()
+	_, err = c.takeOver(true)
+	wantError(t, err, node.ErrSucceeded)
+	c.reseed()
+	c.catchUp(b)
+	c.stop()
+	must(t, c.follow(false)) // its command line still names a
+	c.catchUp(b)
+}
+
+func TestFailback(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	former := []*host{a, newHost(t, "a2").join(a), newHost(t, "a3").join(a)}
+	b := standbyOf(a, "b")
+	b.mustTakeOver(false)
+	for _, h := range former {
+		h.until("it is read-only", func() bool { return !h.writable() })
+	}
+	for _, h := range former {
+		h.stop()
+	}
+	for _, h := range former {
+		h.from = h.admin().At(b.endpoint())
+		wantError(t, h.follow(false), errFormerMember)
+		must(t, h.follow(true))
+		h.catchUp(b)
+		if aside, _ := filepath.Glob(h.config.DataDir + ".replaced-*/CURRENT"); len(aside) != 1 {
+			t.Errorf("the former data of %s is in %q", h.config.Name, aside)
+		}
+	}
+	back := a.mustTakeOver(false)
+	a.until("all three vote", func() bool { return a.cluster().Quorum.Voters == 3 })
+	for _, h := range former[:2] {
+		h.until("it is ready", func() bool { return strings.Count(h.log.String(), "ready to serve client requests") == 2 })
+		h.stop()
+		must(t, h.follow(true)) // the flag stays in the unit
+		if s := h.cluster(); s.Cluster != back.Cluster {
+			t.Errorf("after a restart %s belongs to cluster %s", h.config.Name, s.Cluster)
+		}
+	}
+	b.stop()
+	must(t, b.follow(true))
+	b.catchUp(a)
+}
+
+func TestFailbackWarnsLateHost(t *testing.T) {
+	t.Parallel()
+	const warning = "does not join the cluster"
+	a := newHost(t, "a").serve()
+	late := newHost(t, "late").join(a)
+	b := standbyOf(a, "b")
+	b.mustTakeOver(false)
+	late.stop()
+	a.stop()
+	a.from, late.from = a.admin().At(b.endpoint()), late.admin().At(b.endpoint())
+	must(t, a.follow(true))
+	a.catchUp(b)
+	a.mustTakeOver(false)
+	must(t, late.follow(true))
+	late.catchUp(a)
+	if strings.Contains(a.log.String(), warning) || !strings.Contains(late.log.String(), warning) {
+		t.Errorf("only the late host must log %q", warning)
+	}
+}
+
+func TestForgetSaysWhatThereIs(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	down := fmt.Sprintf("https://127.0.0.1:%d", testkit.FreePort(t))
+	members := a.admin().At(a.endpoint(), down).Client(a.env)
+	wantText(t, members.ForgetStandby(t.Context(), "c"), "has no standbys")
+	standbyOf(a, "b")
+	a.until("it names its standby", func() bool {
+		return strings.Contains(fault.From(members.ForgetStandby(t.Context(), "c")).Hint, `standbys: "b"`)
+	})
+	err := members.ForgetStandby(t.Context(), "former")
+	wantText(t, err, "nothing to do")
+	if err.Error() != adminapi.ErrNoFormer.Error() {
+		t.Errorf("the answer is reported as a failure of the cluster: %v", err)
+	}
+}
+
+// The lost cluster never answers again, because its only member is replaced.
+func TestFailbackAfterLoss(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	b := standbyOf(a, "b")
+	b.stop() // it has stored the cluster's members by now
+	must(t, b.follow(false))
+	a.stop()
+	b.mustTakeOver(true)
+	a.from = a.admin().At(b.endpoint())
+	must(t, a.follow(true))
+	a.catchUp(b)
+	a.mustTakeOver(false)
+	a.until("it has no problem", func() bool { return len(a.cluster().Needs) == 0 })
+}
+
+func TestFollowRefusesMember(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	a.from = a.admin()
+	a.stop()
+	wantError(t, a.follow(false), errOwnMember)
+	wantError(t, a.follow(true), errNoSuccessor)
+	if _, err := os.Stat(filepath.Join(a.config.DataDir, "CURRENT")); err != nil {
+		t.Errorf("the member was moved: %v", err)
+	}
+}
+
+// diverge puts a's data directory back to an earlier copy, and waits until its standby notices.
+func diverge(t *testing.T) (a, b *host, index uint64) {
+	t.Helper()
+	a = newHost(t, "a").serve()
+	b = standbyOf(a, "b")
+	a.stop()
+	earlier := filepath.Join(a.dir, "earlier")
+	must(t, os.CopyFS(earlier, os.DirFS(a.config.DataDir)))
+	a.serve()
+	b.catchUp(a)
+	b.stop()
+	a.stop()
+	must(t, errors.Join(os.RemoveAll(a.config.DataDir), os.Rename(earlier, a.config.DataDir)))
+	a.serve()
+	for range 20 { // the cluster's log becomes longer than the copy
+		a.write()
+	}
+	must(t, b.follow(false))
+	return a, b, b.await("it diverges", func(s Status) bool { return s.State == StateDiverged }).Index
+}
+
+func TestDivergedStandbyKeepsItsCopy(t *testing.T) {
+	t.Parallel()
+	a, b, index := diverge(t)
+	b.stop()
+	a.stop()
+	must(t, b.follow(false))
+	if s := b.await("it answers", func(Status) bool { return true }); s.State != StateDiverged || s.Index != index || !hasProblem(s, "diverged") {
+		t.Fatalf("after a restart: %+v", s)
+	}
+	wantText(t, Ask(t.Context(), b.config.DataDir, "reseed", struct{}{}, new(Reseeded)), "keeps its copy")
+	a.serve()
+	_, err := b.takeOver(false)
+	wantError(t, err, errDiverged)
+	r := b.reseed()
+	b.catchUp(a)
+
+	salvaged := newHost(t, "salvaged")
+	salvaged.env.UserConfigDir = b.env.UserConfigDir // for the sealing key
+	_, err = Salvage(t.Context(), Options{Config: b.config, Env: b.env})
+	wantError(t, err, errNotSetAside)
+	salvaged.config.DataDir = r.SetAside
+	_, err = Salvage(t.Context(), Options{Config: salvaged.config, Env: salvaged.env})
+	must(t, err)
+	if salvaged.serve(); salvaged.writable() || !a.writable() {
+		t.Error("the wrong cluster is writable")
+	}
+	wantText(t, salvaged.setReadOnly(adminapi.ReadOnlyChange{}), "still answers")
+	salvaged.stop()
+}
+
+func TestDivergedStandbyTakesOver(t *testing.T) {
+	t.Parallel()
+	a, b, _ := diverge(t)
+	if taken := b.mustTakeOver(true); !taken.Diverged || a.writable() {
+		t.Errorf("%+v; the former cluster is writable: %v", taken, a.writable())
+	}
+}

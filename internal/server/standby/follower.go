@@ -1,0 +1,285 @@
+package standby
+
+import (
+	"context"
+	"errors"
+	"log/slog"
+	"sync"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/server/node"
+)
+
+// Options are what a Follower needs.
+type Options struct {
+	Config *config.Config // of the member that the standby becomes
+	Env    node.Env
+	// From is the cluster to follow; nil: the one that was followed before.
+	From *node.Former
+	// Replace lets Run set a former member's data aside.
+	Replace bool
+	// KeptConfig replaces Config with the configuration of the standby's last start.
+	KeptConfig bool
+}
+
+// Follower runs one standby.
+type Follower struct {
+	o        Options
+	log      *slog.Logger
+	dir      *node.Standby
+	requests chan request
+	anew     bool // the cluster's log no longer goes on from what is here; only follow uses it
+
+	// Only the goroutine of Run uses these.
+	pause    func() error // stops all other users of dir; it may be called again
+	closed   bool         // dir is closed
+	replaced bool         // a new standby has taken the place of dir
+
+	mu       sync.Mutex
+	status   Status
+	troubles map[string]string // by background task
+	changed  chan struct{}     // closed when status has changed
+
+	ended  chan struct{} // closed when Run has ended
+	result outcome       // of Run, from then on
+}
+
+const (
+	flushEvery = 10 * time.Second // what is not durable is asked for again after a crash
+	retryPause = time.Second
+	copyPause  = 30 * time.Second
+)
+
+// New opens or creates the data directory of a standby. It returns node.ErrIsMember for a member's.
+func New(o Options) (*Follower, error) {
+	dir, err := node.OpenStandby(o.Config, o.Env, o.From)
+	if err != nil {
+		return nil, err
+	}
+	remember := dir.KeepConfig
+	if o.KeptConfig {
+		remember = dir.UseKeptConfig
+	}
+	if err := remember(o.Config); err != nil {
+		return nil, errors.Join(err, dir.Close())
+	}
+	f := &Follower{
+		o: o, log: o.Env.Log, dir: dir, requests: make(chan request), pause: func() error { return nil },
+		troubles: map[string]string{}, changed: make(chan struct{}), ended: make(chan struct{}),
+	}
+	f.status = Status{Standby: o.Config.Name, State: StateConnecting}
+	f.moved(dir.Reached())
+	if reason := dir.Diverged(); reason != "" {
+		f.sayDiverged(reason)
+	}
+	return f, nil
+}
+
+// followed returns the ID of the cluster that is followed; 0 if it is not known yet.
+func (f *Follower) followed() uint64 { return f.dir.From().Cluster }
+
+// client returns a client for the cluster's current members.
+func (f *Follower) client() *adminapi.Client {
+	from := f.dir.From()
+	return from.Client(f.o.Env)
+}
+
+// moved enters how far the directory has come.
+func (f *Follower) moved(covered time.Time) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	s := &f.status
+	if cluster := f.dir.Followed().Cluster; cluster != 0 {
+		s.Cluster = node.HexID(cluster)
+	}
+	s.Index = f.dir.Position().Index
+	s.Revision = f.dir.Revision()
+	var by string
+	s.readOnly, by = f.dir.ReadOnly()
+	if s.reserved = f.dir.IsOwn(by); s.reserved {
+		by = ""
+	}
+	if by != s.Successor && by != "" {
+		f.log.Warn("another cluster has taken over from the followed one", "cluster", by, "hint", "to follow that cluster: `holdfast follow reseed`")
+	}
+	s.Successor = by
+	if covered.After(s.Covered) {
+		s.Covered = covered
+	}
+	f.toldLocked()
+}
+
+// toldLocked wakes who waits for a change of the status.
+func (f *Follower) toldLocked() {
+	close(f.changed)
+	f.changed = make(chan struct{})
+}
+
+func (f *Follower) say(state, reason, hint string) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	f.status.State, f.status.Reason, f.status.Hint = state, reason, hint
+	f.toldLocked()
+}
+
+func (f *Follower) sayDiverged(reason string) {
+	const hint = "the copy is kept: it may contain the only copy of writes that the cluster has lost. " +
+		"`holdfast follow reseed` sets it aside, copies the cluster again, and prints the command that makes those writes readable"
+	f.log.Error("the standby has stopped following", "reason", reason, "hint", hint)
+	f.say(StateDiverged, reason, hint)
+}
+
+// request is a take-over or a reseed on its way to Run.
+type request struct {
+	ctx      context.Context // ends if the request is withdrawn
+	takeOver TakeOver
+	reseed   bool
+	answer   chan<- outcome
+}
+
+type outcome struct {
+	taken    *TakenOver
+	reseeded *Reseeded
+	member   *Member
+	err      error
+}
+
+// ask passes a request to Run and waits for the answer.
+func (f *Follower) ask(r request) outcome {
+	answer := make(chan outcome, 1)
+	r.answer = answer
+	select {
+	case f.requests <- r:
+	case <-f.ended:
+	case <-r.ctx.Done():
+		return outcome{err: errCanceled.WithHint("nothing was changed")}
+	}
+	select {
+	case o := <-answer:
+		return o
+	case <-f.ended:
+	}
+	select {
+	case o := <-answer: // it came first
+		return o
+	default:
+	}
+	if f.result.taken == nil && (f.result.err == nil || errors.Is(f.result.err, errSetAside)) {
+		return outcome{err: errStopped}
+	}
+	return f.result // Run has finished another take-over, or cannot continue
+}
+
+// errSetAside ends Run when the directory has been replaced by that of a new standby.
+var errSetAside = errors.New("the standby's copy was set aside")
+
+// Run follows the cluster until ctx ends, which returns nil, or until the data directory belongs
+// to a member. Run closes the directory.
+func (f *Follower) Run(ctx context.Context) (*Member, error) {
+	defer close(f.ended)
+	done := make(chan outcome, 1)
+	go func() {
+		o := f.run(ctx)
+		o.err = errors.Join(o.err, f.close())
+		if f.replaced {
+			o.err = errSetAside
+		}
+		done <- o
+	}()
+	select {
+	case f.result = <-done:
+	case f.result.err = <-f.dir.Broken(): // nothing can be closed: the process has to end
+	}
+	return f.result.member, f.result.err
+}
+
+func (f *Follower) run(ctx context.Context) (o outcome) {
+	if f.dir.Interrupted() {
+		return f.tookOver(f.resume(ctx))
+	}
+	failed := f.startTasks(ctx)
+	tick := time.NewTicker(retryPause)
+	defer tick.Stop()
+	for !f.closed {
+		select {
+		case <-failed:
+			return outcome{err: f.pause()}
+		case <-tick.C:
+			o.member, o.err = f.tend(ctx)
+		case r := <-f.requests:
+			asker, cancel := context.WithCancel(r.ctx)
+			release := context.AfterFunc(ctx, cancel)
+			if r.reseed {
+				o = outcome{}
+				o.reseeded, o.err = f.reseed(asker)
+			} else {
+				o = f.tookOver(f.takeOver(ctx, asker, r.takeOver))
+			}
+			release()
+			cancel()
+			r.answer <- o
+		}
+	}
+	return o
+}
+
+// tookOver returns the outcome of a take-over, and logs a failure.
+func (f *Follower) tookOver(t *TakenOver, member *node.Node, err error) outcome {
+	if err != nil {
+		f.log.Warn("the take-over failed", "error", err, "hint", fault.From(err).Hint)
+		return outcome{err: err}
+	}
+	return outcome{taken: t, member: &Member{Node: member}}
+}
+
+// tend reacts to a cluster that is read-only while no take-over runs here.
+func (f *Follower) tend(ctx context.Context) (*Member, error) {
+	switch s := f.Status(); {
+	case s.Successor != "":
+		return f.joinSibling(ctx)
+	case s.reserved && s.State == StateFollowing && f.dir.Asked():
+		// The standby was killed during a take-over, or its request arrived after it had given up.
+		err := f.withdraw(ctx)
+		if f.trouble(troubleWithdraw, err); err == nil {
+			f.log.Warn("the cluster was read-only for a take-over that did not finish; it accepts writes again")
+		}
+	default:
+		f.trouble(troubleWithdraw, nil)
+	}
+	return nil, nil
+}
+
+// startTasks starts the goroutines that use the directory, and sets f.pause. The channel is closed
+// when ctx has ended or the standby cannot continue.
+func (f *Follower) startTasks(ctx context.Context) <-chan struct{} {
+	ctx, cancel := context.WithCancel(ctx)
+	var tasks sync.WaitGroup
+	var failure error
+	tasks.Go(func() {
+		defer cancel()
+		failure = f.keepFollowing(ctx)
+	})
+	for _, task := range []func(context.Context){f.keepAccess, f.keepChecking, f.keepMetrics} {
+		tasks.Go(func() { task(ctx) })
+	}
+	f.pause = func() error {
+		cancel()
+		tasks.Wait()
+		err := failure
+		failure = nil
+		return err
+	}
+	return ctx.Done()
+}
+
+// close closes the directory, once.
+func (f *Follower) close() error {
+	if f.closed {
+		return nil
+	}
+	f.closed = true
+	return errors.Join(f.pause(), f.dir.Close())
+}

@@ -1,0 +1,258 @@
+package standby
+
+import (
+	"context"
+	"crypto/rand"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/contexts"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+)
+
+// host is a machine that runs a member or a standby in this process.
+type host struct {
+	t      *testing.T
+	dir    string
+	config *config.Config
+	env    node.Env
+	log    *testkit.Log
+	from   *node.Former // what the command line of its standby says
+	stop   func()
+}
+
+func newHost(t *testing.T, name string) *host {
+	t.Helper()
+	dir, err := os.MkdirTemp("", "standby") // short: the path of a unix socket is limited
+	must(t, err)
+	h := &host{t: t, dir: dir, config: config.Server(), log: new(testkit.Log), stop: func() {}}
+	c := h.config
+	c.Name, c.DataDir, c.Advertise.Host = name, filepath.Join(dir, "data"), "127.0.0.1"
+	for _, u := range []config.URLs{c.Listen.Client, c.Listen.Peer, c.Listen.Public} {
+		u[0].Host = fmt.Sprintf("127.0.0.1:%d", testkit.FreePort(t))
+	}
+	c.Raft.Heartbeat, c.Raft.Election = 50*time.Millisecond, 500*time.Millisecond
+	h.env = node.System(slog.New(slog.NewTextHandler(h.log, nil)))
+	h.env.UserConfigDir, h.env.Mounts = filepath.Join(dir, "user"), nil
+	t.Cleanup(func() {
+		h.stop()
+		if t.Failed() {
+			t.Logf("log of %s:\n%s", name, h.log)
+		}
+		must(t, os.RemoveAll(dir))
+	})
+	return h
+}
+
+func must(t *testing.T, err error) {
+	t.Helper()
+	if err != nil {
+		t.Fatalf("%v (hint: %s)", err, fault.From(err).Hint)
+	}
+}
+
+func wantError(t *testing.T, err, want error) {
+	t.Helper()
+	if !errors.Is(err, want) {
+		t.Fatalf("got error %v, want %v", err, want)
+	}
+}
+
+func (h *host) endpoint() string { return h.config.Listen.Client.String() }
+
+func (h *host) until(what string, holds func() bool) {
+	h.t.Helper()
+	testkit.Until(h.t, h.config.Name+": "+what, h.log, holds)
+}
+
+// serve starts the host's member and waits until it is ready.
+func (h *host) serve() *host {
+	h.t.Helper()
+	n, err := node.Start(h.t.Context(), new(*h.config), h.env)
+	must(h.t, err)
+	h.stop = sync.OnceFunc(func() { must(h.t, stop(n)) })
+	select {
+	case <-n.Ready():
+	case <-n.Done():
+		h.t.Fatal(n.Wait())
+	}
+	return h
+}
+
+// admin returns the client context that the host's member has written.
+func (h *host) admin() *node.Former {
+	h.t.Helper()
+	file, err := contexts.Load(h.env.UserConfigDir)
+	must(h.t, err)
+	c := file.Contexts[len(file.Contexts)-1]
+	return &node.Former{Endpoints: []string{h.endpoint()}, CAFile: c.CAFile, CertFile: c.CertFile, KeyFile: c.KeyFile}
+}
+
+func (h *host) call(path string, body, into any) error {
+	return h.admin().Client(h.env).Call(h.t.Context(), path, body, into)
+}
+
+func (h *host) cluster() (s node.Status) {
+	h.t.Helper()
+	must(h.t, h.admin().Client(h.env).Status(h.t.Context(), &s))
+	return s
+}
+
+func (h *host) writable() bool { return h.cluster().ReadOnly == nil }
+
+func (h *host) setReadOnly(c adminapi.ReadOnlyChange) error {
+	_, err := h.admin().Client(h.env).SetReadOnly(h.t.Context(), c)
+	return err
+}
+
+// write commits a log entry and returns the member's applied index.
+func (h *host) write() uint64 {
+	h.t.Helper()
+	must(h.t, h.call("tokens", adminapi.TokenRequest{}, new(adminapi.TokenAnswer)))
+	return h.cluster().AppliedIndex
+}
+
+// join starts the host as a new member of another host's cluster.
+func (h *host) join(member *host) *host {
+	h.t.Helper()
+	var answer adminapi.TokenAnswer
+	must(h.t, member.call("tokens", adminapi.TokenRequest{}, &answer))
+	h.config.Join = answer.Token
+	defer func() { h.config.Join = "" }()
+	return h.serve()
+}
+
+// standbyOf returns a new host whose standby follows a member's cluster.
+func standbyOf(member *host, name string, adjust ...func(*config.Config)) *host {
+	t := member.t
+	t.Helper()
+	h := newHost(t, name)
+	for _, f := range adjust {
+		f(h.config)
+	}
+	key, err := ca.GenerateKey(rand.Reader)
+	must(t, err)
+	keyText, err := ca.EncodeKey(key)
+	must(t, err)
+	csr, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{Subject: pkix.Name{CommonName: name}}, key)
+	must(t, err)
+	var answer adminapi.SignAnswer
+	must(t, member.call(adminIssuer+"/sign", adminapi.SignBody{CSR: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr}))}, &answer))
+	write := func(file, text string) string {
+		must(t, os.WriteFile(filepath.Join(h.dir, file), []byte(text), 0o600))
+		return filepath.Join(h.dir, file)
+	}
+	h.from = &node.Former{
+		Endpoints: []string{member.endpoint()},
+		CAFile:    write("ca.pem", answer.CA), CertFile: write("cert.pem", answer.Certificate), KeyFile: write("key.pem", string(keyText)),
+	}
+	must(t, h.follow(false))
+	h.catchUp(member)
+	h.until("it knows the public ports", func() bool { _, err := os.Stat(filepath.Join(h.dir, "renew.yaml")); return err == nil })
+	return h
+}
+
+// follow does what `holdfast follow` does. It returns when a standby or a member has started.
+func (h *host) follow(replace bool) error {
+	ctx, cancel := context.WithCancel(context.Background())
+	started, ended := make(chan struct{}), make(chan error, 1)
+	ready := sync.OnceFunc(func() { close(started) })
+	go func() {
+		c := *h.config
+		m, err := Run(ctx, Options{Config: &c, Env: h.env, From: h.from, Replace: replace}, ready)
+		if err == nil && m != nil && m.Node == nil {
+			c.Join = m.Join
+			m.Node, err = node.Start(ctx, &c, h.env)
+		}
+		if err == nil && m != nil {
+			select {
+			case <-m.Node.Ready():
+				ready()
+			case <-ctx.Done():
+			}
+			<-ctx.Done()
+			err = stop(m.Node)
+		}
+		ended <- err
+	}()
+	select {
+	case err := <-ended:
+		cancel()
+		return err
+	case <-started:
+	}
+	h.stop = sync.OnceFunc(func() { cancel(); must(h.t, <-ended) })
+	return nil
+}
+
+// await waits until the standby has a status that ok accepts.
+func (h *host) await(what string, ok func(Status) bool) (s Status) {
+	h.t.Helper()
+	h.until(what, func() bool {
+		s = Status{}
+		return Ask(h.t.Context(), h.config.DataDir, "status", nil, &s) == nil && ok(s)
+	})
+	return s
+}
+
+// catchUp waits until the standby has a new write of a member's cluster.
+func (h *host) catchUp(member *host) {
+	h.t.Helper()
+	index, cluster := member.write(), member.cluster().Cluster
+	h.await("it follows", func(s Status) bool { return s.State == StateFollowing && s.Cluster == cluster && s.Index >= index })
+}
+
+func (h *host) takeOver(lost bool) (t TakenOver, err error) {
+	err = Ask(h.t.Context(), h.config.DataDir, "take-over", TakeOver{Lost: lost}, &t)
+	return t, err
+}
+
+func (h *host) mustTakeOver(lost bool) TakenOver {
+	h.t.Helper()
+	t, err := h.takeOver(lost)
+	must(h.t, err)
+	if t.Complete == lost || !h.writable() {
+		h.t.Fatalf("take-over: %+v, status %+v", t, h.cluster())
+	}
+	return t
+}
+
+func (h *host) reseed() (r Reseeded) {
+	h.t.Helper()
+	must(h.t, Ask(h.t.Context(), h.config.DataDir, "reseed", struct{}{}, &r))
+	return r
+}
+
+// rotate takes one step of a rotation of the cluster's CA.
+func (h *host) rotate(step string, keepRoot bool) {
+	h.t.Helper()
+	var r struct{ Waiting []string }
+	err := h.call("ca/rotation", adminapi.RotationBody{Step: step, KeepRoot: keepRoot}, &r)
+	if !keepRoot || step != "apply" || !errors.Is(err, authority.ErrNotRotating) { // new issuers are applied automatically
+		must(h.t, err)
+	}
+	h.until("it adopts the step "+step, func() bool {
+		r.Waiting = nil
+		return h.call("ca/rotation", nil, &r) == nil && len(r.Waiting) == 0
+	})
+}
+
+func hasProblem(s Status, text string) bool {
+	return strings.Contains(strings.Join(s.Problems, "\n"), text)
+}

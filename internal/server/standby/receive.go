@@ -1,0 +1,199 @@
+package standby
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"time"
+
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wire"
+	"holdfast.dev/holdfast/internal/server/node"
+)
+
+// keepFollowing connects again and again. It returns nil when ctx has ended, or why the standby cannot go on.
+func (f *Follower) keepFollowing(ctx context.Context) error {
+	for f.dir.Diverged() == "" {
+		err := f.follow(ctx)
+		var own ownError
+		if ctx.Err() != nil {
+			return nil
+		}
+		if errors.As(err, &own) {
+			f.say(StateWaiting, own.Error(), "")
+			return own.error
+		}
+		if errors.Is(err, backup.ErrDiverged) || errors.Is(err, backup.ErrHistoryUnknown) {
+			reason := fault.From(err).Reason
+			if err := f.dir.Diverge(reason); err != nil {
+				return err
+			}
+			f.sayDiverged(reason)
+			break
+		}
+		pause := retryPause
+		if err != nil {
+			f.lost(err)
+			var copying copyError
+			if errors.As(err, &copying) {
+				pause = copyPause
+			}
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(pause):
+		}
+	}
+	<-ctx.Done()
+	return nil
+}
+
+// copyError is an error while the whole state was copied: the cluster is not asked for it again at once.
+type copyError struct{ error }
+
+func (e copyError) Unwrap() error { return e.error }
+
+// ownError is an error of the standby itself, not of the connection or the cluster: trying again does not help.
+type ownError struct{ error }
+
+func (e ownError) Unwrap() error { return e.error }
+
+// ownPort matches this side's port in the text of a network error. It is another one each time.
+var ownPort = regexp.MustCompile(`:[0-9]+->`)
+
+// lost notes why the connection has ended.
+func (f *Follower) lost(err error) {
+	before := f.Status()
+	text := oneLine(err)
+	hint := fault.From(err).Hint
+	if errors.Is(err, node.ErrOtherCluster) {
+		hint = "if the followed cluster was restored or has failed over, `holdfast follow reseed` sets this copy aside and follows the cluster that answers"
+	}
+	f.say(StateWaiting, text, hint)
+	if before.State == StateWaiting && ownPort.ReplaceAllString(before.Reason, "") == ownPort.ReplaceAllString(text, "") {
+		return
+	}
+	args := []any{"error", err}
+	if hint != "" {
+		args = append(args, "hint", hint)
+	}
+	f.log.Warn("the standby is not connected; trying again", args...)
+}
+
+// follow receives what the cluster sends over one connection.
+func (f *Follower) follow(ctx context.Context) error {
+	recipient, err := f.dir.Recipient()
+	if err != nil {
+		return ownError{err}
+	}
+	r := backup.FollowRequest{Standby: f.o.Config.Name, Recipient: recipient, Public: f.dir.PublicEndpoints(f.o.Config), Cluster: f.followed()}
+	if !f.anew {
+		r.After = f.dir.Position()
+	}
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	out, in := io.Pipe()
+	copied := make(chan struct{})
+	go func() {
+		defer close(copied)
+		err := f.client().Follow(ctx, r, in)
+		in.CloseWithError(err) // nil is the end
+	}()
+	err = f.receive(ctx, wire.NewPartReader(out), r.After.Index == 0)
+	cancel()
+	out.CloseWithError(context.Canceled)
+	<-copied
+	if errors.Is(err, backup.ErrLogCut) {
+		f.log.Warn("the cluster no longer has the log since the newest entry that is here: the whole state is copied again, and the present copy stays until then")
+		f.anew = true
+		f.say(StateCopying, "", "")
+		return nil
+	}
+	return err
+}
+
+// receive puts files into the directory: a whole state first, if there has to be one, then the log.
+func (f *Follower) receive(ctx context.Context, in *wire.PartReader, whole bool) error {
+	if whole {
+		if err := in.Next(); err != nil {
+			return err
+		}
+		if err := f.begin(ctx, in); err != nil {
+			return own(ctx, in, copyError{err})
+		}
+	}
+	flushed, dirty := f.o.Env.Now(), false
+	defer func() {
+		if dirty {
+			if err := f.dir.Flush(); err != nil {
+				f.log.Error("what was received last is not durable yet", "error", err)
+			}
+		}
+	}()
+	for {
+		if err := in.Next(); err != nil {
+			if errors.Is(err, io.EOF) {
+				return nil // the cluster wants to be asked again
+			}
+			return err
+		}
+		before := f.dir.Position()
+		covered, err := f.dir.Apply(in)
+		if err != nil {
+			return own(ctx, in, err)
+		}
+		if f.Status().State != StateFollowing {
+			f.say(StateFollowing, "", "")
+			f.log.Info("the standby follows", "cluster", node.HexID(f.dir.Followed().Cluster), "revision", f.dir.Revision())
+		}
+		f.moved(covered)
+		after := f.dir.Position()
+		dirty = dirty || after != before
+		if now := f.o.Env.Now(); dirty && now.Sub(flushed) >= flushEvery {
+			if err := f.dir.Flush(); err != nil {
+				return ownError{err}
+			}
+			flushed, dirty = now, false
+		}
+	}
+}
+
+// own marks an error that comes from this side: trying again does not help. What the connection or the cluster did wrong may be right next time.
+func own(ctx context.Context, in *wire.PartReader, err error) error {
+	var f *fault.Error
+	if ctx.Err() != nil || in.Err() != nil || errors.As(err, &f) && f.Kind != fault.Unsupported {
+		return err
+	}
+	return ownError{err}
+}
+
+// begin receives a whole state.
+func (f *Follower) begin(ctx context.Context, in io.Reader) error {
+	f.say(StateCopying, "", "")
+	f.log.Info("copying the whole state of the cluster")
+	start, total, next := f.o.Env.Now(), int64(0), int64(progressBytes)
+	err := f.dir.Begin(ctx, in, func(n int64) {
+		total += n
+		f.mu.Lock()
+		f.status.Copied = total
+		f.mu.Unlock()
+		if total >= next {
+			next += progressBytes
+			f.log.Info("copying the whole state of the cluster", "received", fmt.Sprintf("%d MiB", total>>20))
+		}
+	})
+	if err != nil {
+		return err
+	}
+	f.anew = false
+	f.moved(f.dir.Followed().Time)
+	f.log.Info("copied the whole state of the cluster", "cluster", node.HexID(f.dir.Followed().Cluster), "revision", f.dir.Revision(),
+		"received", fmt.Sprintf("%d KiB", total>>10), "took", f.o.Env.Now().Sub(start).Round(time.Millisecond))
+	return nil
+}
+
+// progressBytes is how much is copied between two lines of the log.
+const progressBytes = 512 << 20

@@ -1,0 +1,157 @@
+package standby
+
+import (
+	"context"
+	"crypto"
+	"crypto/x509"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"path/filepath"
+	"slices"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/clients/certagent"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/server/node"
+)
+
+const (
+	refreshEvery = 5 * time.Minute // while nothing changes
+	refreshRetry = 5 * time.Second // while the standby is not connected, or after a failure
+	renewRetry   = time.Minute     // after a refusal, each of which is an audit event
+	adminIssuer  = "ca/authorities/admin"
+)
+
+// keepAccess keeps the standby's certificate, the cluster's roots and the members' addresses up to
+// date until ctx ends. It asks the cluster as soon as the copy shows a change.
+func (f *Follower) keepAccess(ctx context.Context) {
+	if lab.StaleStandbyTrust.Planted() {
+		return
+	}
+	a := &access{env: f.o.Env}
+	var outline string
+	var asked time.Time
+	for failed := false; ; {
+		now, err := f.dir.Outline()
+		pause := refreshEvery
+		if failed || f.Status().State == StateWaiting {
+			pause = refreshRetry
+		}
+		if err == nil && now != outline || time.Since(asked) >= pause {
+			outline, asked = now, time.Now()
+			from := f.dir.From()
+			members, err := a.refresh(ctx, &from)
+			if len(members) > 0 && !slices.Equal(members, from.Members) {
+				err = errors.Join(err, f.dir.KeepMembers(members))
+			}
+			if ctx.Err() != nil {
+				return
+			}
+			f.trouble(troubleAccess, err)
+			failed = err != nil || members == nil
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(250 * time.Millisecond):
+		}
+	}
+}
+
+// access maintains the files with which a standby reaches its cluster, as `holdfast cert agent`
+// does for other programs.
+type access struct {
+	env     node.Env
+	tracker *certagent.Tracker // only for check-ins: the copy shows what has changed
+
+	refused *x509.Certificate // could not be renewed
+	refusal error
+	again   time.Time // when it is tried again
+}
+
+func (a *access) authn() authn.Env {
+	return authn.Env{Now: a.env.Now, Rand: a.env.Rand, Log: a.env.Log}
+}
+
+// refresh updates the files. It returns the members' client URLs if the cluster answers.
+func (a *access) refresh(ctx context.Context, from *node.Former) (members []string, err error) {
+	status, address, err := from.Locate(ctx, a.env, from.Is)
+	if status != nil {
+		members = status.ClientURLs()
+	} else if fault.From(err).Kind != fault.Denied {
+		return nil, nil // the follower reports that the cluster does not answer
+	}
+	store := certagent.Store{Cert: from.CertFile, Key: from.KeyFile, CA: from.CAFile, Origin: filepath.Join(filepath.Dir(from.CertFile), certagent.OriginFile)}
+	if err := store.CheckWritable(); err != nil {
+		return members, fmt.Errorf("the standby's user must be able to write its certificate and CA files: %w", err)
+	}
+	leaf, key, err := store.Pair()
+	if err != nil {
+		return members, err
+	}
+	var member *adminapi.Client
+	var replaced bool
+	if status != nil {
+		member = from.At(address).Client(a.env)
+		replaced, err = adopt(ctx, member, store, leaf)
+	} else { // the standby was off during a rotation, or its certificate has expired
+		replaced, err = store.Refresh(ctx, a.authn())
+	}
+	if a.tracker == nil {
+		a.tracker = certagent.NewTracker(a.authn(), store.Origin)
+	}
+	defer a.tracker.CheckIn(ctx, store, a.env.Log)
+	now := a.env.Now()
+	if err != nil || !replaced && now.Before(leaf.NotBefore.Add(leaf.NotAfter.Sub(leaf.NotBefore)*2/3)) {
+		return members, err
+	}
+	if leaf.Equal(a.refused) && now.Before(a.again) {
+		return members, a.refusal
+	}
+	answer, err := store.Renew(ctx, a.authn(), false)
+	if err != nil && member != nil && !errors.Is(err, authority.ErrRenewRevoked) {
+		answer, err = reissue(ctx, a.env, member, store, leaf, key)
+	}
+	if err != nil {
+		if fault.From(err).Kind == fault.Denied {
+			a.refused, a.refusal, a.again = leaf, err, now.Add(renewRetry)
+		}
+		return members, err
+	}
+	a.env.Log.Info("renewed the certificate for the followed cluster", "file", from.CertFile, "until", answer.NotAfter.UTC().Format(time.RFC3339))
+	return members, nil
+}
+
+// adopt stores the roots that a member reports, and reports whether leaf's issuer was replaced.
+func adopt(ctx context.Context, member *adminapi.Client, store certagent.Store, leaf *x509.Certificate) (replaced bool, err error) {
+	var info authority.Info
+	if err := member.Call(ctx, adminIssuer, nil, &info); err != nil {
+		return false, err
+	}
+	chain, err := ca.ParseCertificates([]byte(info.Chain))
+	if err != nil {
+		return false, err
+	}
+	return leaf.CheckSignatureFrom(chain[0]) != nil, store.Adopt(&info)
+}
+
+// reissue gets a certificate at a client port, with an admin's permission. It serves standbys that
+// cannot reach a public port, or whose certificate was not issued as renewable.
+func reissue(ctx context.Context, env node.Env, member *adminapi.Client, store certagent.Store, leaf *x509.Certificate, key crypto.Signer) (*adminapi.SignAnswer, error) {
+	csr, err := x509.CreateCertificateRequest(env.Rand, &x509.CertificateRequest{RawSubject: leaf.RawSubject}, key)
+	if err != nil {
+		return nil, err
+	}
+	answer := new(adminapi.SignAnswer)
+	body := adminapi.SignBody{CSR: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr}))}
+	if err := member.Call(ctx, adminIssuer+"/sign", body, answer); err != nil {
+		return nil, err
+	}
+	return answer, store.Put([]byte(answer.Certificate))
+}

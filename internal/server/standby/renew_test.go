@@ -1,0 +1,161 @@
+package standby
+
+import (
+	"crypto/tls"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"os"
+	"path/filepath"
+	"regexp"
+	"slices"
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/clients/certagent"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+)
+
+// The standby follows after a restart of the member at each step, or is off for all of them.
+func TestFollowThroughRotation(t *testing.T) {
+	t.Parallel()
+	for _, keepRoot := range []bool{false, true} {
+		t.Run(fmt.Sprint("keepRoot=", keepRoot), func(t *testing.T) {
+			t.Parallel()
+			a := newHost(t, "a").serve()
+			on, off := standbyOf(a, "on"), standbyOf(a, "off")
+			off.stop()
+			for _, step := range []string{"stage", "apply", "finish"} {
+				a.rotate(step, keepRoot)
+				a.stop()
+				a.serve()
+				on.catchUp(a)
+			}
+			must(t, off.follow(false))
+			off.catchUp(a)
+			off.mustTakeOver(false)
+		})
+	}
+}
+
+func TestTakeOverDuringRotation(t *testing.T) {
+	t.Parallel()
+	for _, steps := range [][]string{{"stage"}, {"stage", "apply"}} {
+		t.Run(steps[len(steps)-1], func(t *testing.T) {
+			t.Parallel()
+			a := newHost(t, "a").serve()
+			b := standbyOf(a, "b")
+			must(t, a.call("cluster-secret", struct{}{}, new(any)))
+			for _, step := range steps {
+				a.rotate(step, false)
+			}
+			b.mustTakeOver(false)
+			wantText(t, a.setReadOnly(adminapi.ReadOnlyChange{}), "has taken over and answers")
+			c := standbyOf(b, "c")
+			for _, step := range []string{"stage", "apply", "finish"}[len(steps):] {
+				b.rotate(step, false)
+			}
+			c.catchUp(b)
+		})
+	}
+}
+
+func TestStandbyLearnsMembers(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	b := standbyOf(a, "b")
+	a2 := newHost(t, "a2").join(a)
+	a3 := newHost(t, "a3").join(a)
+	b.await("it knows them", func(s Status) bool {
+		return slices.Contains(s.From, a2.endpoint()) && slices.Contains(s.From, a3.endpoint())
+	})
+	b.stop()
+	a.stop() // the only member on its command line
+	must(t, b.follow(false))
+	b.catchUp(a2)
+}
+
+// The certificate is renewed after two thirds of its lifetime, also without a public port.
+func TestRenew(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	b := standbyOf(a, "b")
+	b.stop()
+	a.stop()
+	for _, c := range []struct {
+		after   time.Duration
+		public  bool
+		renewed bool
+	}{{19, true, false}, {21, true, true}, {39, true, false}, {42, false, true}} {
+		a.env.Now = func() time.Time { return time.Now().Add(c.after * 24 * time.Hour) }
+		b.env.Now = a.env.Now
+		if !c.public {
+			a.config.Advertise.Host = "localhost"
+			a.config.Listen.Public = nil
+			must(t, os.Remove(filepath.Join(b.dir, certagent.OriginFile)))
+		}
+		a.serve()
+		before, _, err := certagent.In(b.dir).Pair()
+		must(t, err)
+		b.until("it reaches the member", func() bool { // which renews its own certificate first
+			members, err := (&access{env: b.env}).refresh(t.Context(), b.from)
+			return err == nil && len(members) == 1
+		})
+		after, _, err := certagent.In(b.dir).Pair()
+		must(t, err)
+		if after.Equal(before) == c.renewed || after.Subject.CommonName != "b" {
+			t.Errorf("after %d days: %v until %v, before until %v", c.after, after.Subject, after.NotAfter, before.NotAfter)
+		}
+		a.stop()
+	}
+}
+
+func TestMetrics(t *testing.T) {
+	t.Parallel()
+	a := newHost(t, "a").serve()
+	url := fmt.Sprintf("https://127.0.0.1:%d", testkit.FreePort(t))
+	b := standbyOf(a, "b", func(c *config.Config) {
+		var err error
+		c.Listen.Metrics, err = config.ParseURLs(url)
+		must(t, err)
+	})
+	own, err := authn.OutboundConfig(authn.Outbound{CAFile: b.from.CAFile, CertFile: b.from.CertFile, KeyFile: b.from.KeyFile}, authn.Env{Now: time.Now})
+	must(t, err)
+	scrape := func(c *tls.Config) (string, error) {
+		client := &http.Client{Transport: &http.Transport{TLSClientConfig: c, DisableKeepAlives: true}}
+		resp, err := client.Get(url + "/metrics")
+		if err != nil {
+			return "", err
+		}
+		text, err := io.ReadAll(resp.Body)
+		return string(text), errors.Join(err, resp.Body.Close())
+	}
+	shows := func(line string) {
+		b.until(line, func() bool { text, _ := scrape(own); return strings.Contains(text, "\n"+line+"\n") })
+	}
+	shows("holdfast_standby_connected 1")
+	shows("holdfast_standby_problems 0")
+	rules, err := os.ReadFile("../../../deploy/prometheus/alerts.yaml")
+	must(t, err)
+	served, err := scrape(own)
+	must(t, err)
+	for _, name := range regexp.MustCompile(`holdfast_standby_\w+`).FindAllString(string(rules), -1) {
+		if !strings.Contains(served, "\n"+name+" ") {
+			t.Errorf("an alert rule uses %s, which is not served", name)
+		}
+	}
+	anonymous := own.Clone()
+	anonymous.Certificates = nil
+	if text, err := scrape(anonymous); err == nil {
+		t.Errorf("served without a certificate:\n%s", text)
+	}
+	a.stop()
+	shows("holdfast_standby_connected 0")
+	b.mustTakeOver(true) // the member gets the port
+	shows("holdfast_backup_scheduled 0")
+}

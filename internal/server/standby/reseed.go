@@ -1,0 +1,115 @@
+package standby
+
+import (
+	"context"
+	"errors"
+	"slices"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/server/node"
+)
+
+// Reseeded describes a reseed.
+type Reseeded struct {
+	SetAside string `json:"setAside,omitempty"` // where the previous copy is; empty: no reseed was needed
+	Cluster  string `json:"cluster,omitempty"`  // that is followed from now on
+}
+
+// Reseed has Run set the copy aside, so that the standby copies the cluster again. It does nothing
+// while the standby follows a cluster that has no successor.
+func (f *Follower) Reseed(ctx context.Context) (*Reseeded, error) {
+	o := f.ask(request{ctx: ctx, reseed: true})
+	if o.err == nil && o.reseeded == nil {
+		return nil, errMember
+	}
+	return o.reseeded, o.err
+}
+
+var errNothingToCopy = fault.New(fault.Unavailable, "there is no cluster to copy")
+
+// reseed runs a request of Reseed.
+func (f *Follower) reseed(ctx context.Context) (*Reseeded, error) {
+	if err := f.await(ctx, connectWait, func(s *Status) bool { return s.State != StateConnecting }); ctx.Err() != nil {
+		return nil, err
+	}
+	s, from := f.Status(), f.dir.From()
+	if (s.State == StateFollowing || s.State == StateCopying) && s.Successor == "" {
+		return &Reseeded{Cluster: s.Cluster}, nil
+	}
+	from.Members = slices.Concat(from.Members, from.Successor(s.Successor).Endpoints)
+	next, status, err := current(ctx, f.o.Env, &from, 0)
+	if err != nil {
+		return nil, fault.Advise(err, errNothingToCopy.WithHint("the standby keeps its copy. To follow a cluster at another address, start `holdfast follow` with its --endpoints first"))
+	}
+	if s.Successor != "" && status.Cluster == s.Cluster && successorOf(status) != "" {
+		return nil, errNothingToCopy.WithHint("the cluster that took over does not answer at %s; the standby keeps its copy", s.Successor)
+	}
+	if err := f.close(); err != nil {
+		return nil, err
+	}
+	aside, err := setAside(f.o, next)
+	if err != nil {
+		return nil, err
+	}
+	f.replaced = true
+	return &Reseeded{SetAside: aside, Cluster: status.Cluster}, nil
+}
+
+// joinSibling continues a failback: when another host of the same former cluster has taken over,
+// the standby sets its copy aside to join that host. It returns nil until then.
+func (f *Follower) joinSibling(ctx context.Context) (*Member, error) {
+	from := f.dir.From()
+	by := from.Successor(f.Status().Successor)
+	sibling := slices.ContainsFunc(by.Endpoints, func(e string) bool { return slices.Contains(from.Siblings, e) })
+	// A member that last ran an earlier release has recorded no siblings, so the successor has to say.
+	if !sibling && (len(from.Siblings) > 0 || from.Left == 0) {
+		return nil, nil
+	}
+	s, address, _ := by.Locate(ctx, f.o.Env, by.Is)
+	if s == nil || s.ReadOnly != nil || !sibling && s.ReplacedMemberOf != node.HexID(from.Left) {
+		return nil, nil
+	}
+	var answer adminapi.TokenAnswer
+	err := by.At(address).Client(f.o.Env).Call(ctx, "tokens", adminapi.TokenRequest{TTL: int64(10 * time.Minute / time.Second)}, &answer)
+	if f.trouble(troubleJoin, err); err != nil {
+		return nil, nil
+	}
+	if err := f.close(); err != nil {
+		return nil, err
+	}
+	aside, err := datadir.SetAside(f.o.Config.DataDir, f.o.Env.Now())
+	if err != nil {
+		return nil, err
+	}
+	f.log.Warn("another former member has taken over: joining its cluster", "cluster", s.Cluster, "copy-set-aside", aside)
+	return &Member{Join: answer.Token}, node.MarkJoining(f.o.Config, f.o.Env, from.Left)
+}
+
+var errNotSetAside = fault.New(fault.Conflict, "the data directory is not a copy that was set aside")
+
+// Salvage turns a copy that was set aside into a separate, read-only cluster, which the caller
+// starts. It returns the copy's revision.
+func Salvage(ctx context.Context, o Options) (revision int64, err error) {
+	if !datadir.IsSetAside(o.Config.DataDir) {
+		return 0, errNotSetAside.WithHint("`holdfast follow reseed` sets a standby's copy aside and prints the directory")
+	}
+	dir, err := node.OpenStandby(o.Config, o.Env, nil)
+	if errors.Is(err, node.ErrIsMember) {
+		return 0, errMember.WithHint("if it was salvaged before, start it with `holdfast server` and the same flags")
+	}
+	if err != nil {
+		return 0, err
+	}
+	defer func() { err = errors.Join(err, dir.Close()) }()
+	if err := dir.CheckStart(ctx); err != nil {
+		return 0, err
+	}
+	restored, err := dir.Salvage()
+	if err != nil {
+		return 0, err
+	}
+	return restored.Revision, nil
+}

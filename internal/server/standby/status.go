@@ -1,0 +1,174 @@
+package standby
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/prometheus/client_golang/prometheus"
+	"github.com/prometheus/client_golang/prometheus/promhttp"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/server/node"
+)
+
+// Status describes a standby. The field names of its JSON form are stable.
+type Status struct {
+	Standby  string    `json:"standby"`
+	Cluster  string    `json:"cluster,omitempty"` // that is followed; empty: it has sent nothing yet
+	From     []string  `json:"from"`
+	State    string    `json:"state"`
+	Reason   string    `json:"reason,omitempty"` // why it waits or has diverged
+	Hint     string    `json:"hint,omitempty"`   // what to do about it
+	Index    uint64    `json:"index"`            // of the newest entry
+	Revision int64     `json:"revision"`
+	Covered  time.Time `json:"covered,omitzero"` // all writes up to this time are here
+	// Successor is another cluster that has taken over from the followed one, and where it is.
+	Successor string `json:"successor,omitempty"`
+	Copied    int64  `json:"copiedBytes,omitempty"`
+	// Problems lists why the standby is not ready for a failover. Earlier releases omit the field.
+	Problems []string `json:"problems"`
+
+	readOnly bool // the copy says that the cluster is read-only
+	reserved bool // for this standby
+}
+
+// The states.
+const (
+	StateConnecting = "connecting" // it was started a moment ago
+	StateCopying    = "copying"    // it receives a full copy
+	StateFollowing  = "following"  // it receives what is written
+	StateWaiting    = "waiting"    // the cluster does not answer, or refuses
+	StateDiverged   = "diverged"   // the cluster's history does not continue the copy
+)
+
+// maxLag is how old the copy of a healthy standby may be.
+const maxLag = 30 * time.Second
+
+// Lags returns the problems that follow from the standby's state and progress.
+func (s *Status) Lags(now time.Time) (problems []string) {
+	switch {
+	case s.State == StateDiverged:
+		problems = append(problems, "the standby has stopped following: its copy has diverged from the cluster")
+	case s.State == StateWaiting:
+		problems = append(problems, "the standby is not connected to the cluster")
+	case s.State != StateFollowing:
+		problems = append(problems, "the standby is still "+s.State)
+	case now.Sub(s.Covered) > maxLag:
+		problems = append(problems, fmt.Sprintf("the copy is %s behind the cluster, or the clocks differ", now.Sub(s.Covered).Round(time.Second)))
+	}
+	if s.Successor != "" {
+		problems = append(problems, "another cluster has taken over from the followed cluster")
+	}
+	return problems
+}
+
+// The background tasks that report problems.
+const (
+	troubleAccess   = "cannot keep the certificate and the roots up to date"
+	troubleStart    = "the member could not start after a take-over"
+	troubleMetrics  = "cannot serve metrics"
+	troubleWithdraw = "cannot make the cluster writable after an unfinished take-over"
+	troubleJoin     = "cannot join the cluster that took over"
+)
+
+// Status returns the standby's current status.
+func (f *Follower) Status() Status {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	s := f.status
+	from := f.dir.From()
+	s.From, s.Problems = from.Addresses(), append([]string{}, s.Lags(f.o.Env.Now())...)
+	for _, task := range slices.Sorted(maps.Keys(f.troubles)) {
+		s.Problems = append(s.Problems, task+": "+f.troubles[task])
+	}
+	return s
+}
+
+// trouble records the result of a background task, and logs a new problem.
+func (f *Follower) trouble(task string, err error) {
+	f.mu.Lock()
+	defer f.mu.Unlock()
+	if err == nil {
+		delete(f.troubles, task)
+		return
+	}
+	if _, known := f.troubles[task]; !known {
+		f.log.Warn(task, "error", err, "hint", fault.From(err).Hint)
+	}
+	f.troubles[task] = oneLine(err)
+}
+
+func oneLine(err error) string { return strings.Join(strings.Fields(err.Error()), " ") }
+
+// keepChecking finds out ahead of a failover whether the member could start.
+func (f *Follower) keepChecking(ctx context.Context) {
+	for {
+		err := f.dir.CheckStart(ctx)
+		if ctx.Err() != nil {
+			return
+		}
+		f.trouble(troubleStart, err)
+		pause := time.Minute
+		if err != nil {
+			pause = refreshRetry
+		}
+		select {
+		case <-ctx.Done():
+			return
+		case <-time.After(pause):
+		}
+	}
+}
+
+// keepMetrics serves /metrics on the member's metrics ports until ctx ends.
+func (f *Follower) keepMetrics(ctx context.Context) {
+	if len(f.o.Config.Listen.Metrics) == 0 {
+		return
+	}
+	mux := http.NewServeMux()
+	mux.Handle("GET /metrics", promhttp.HandlerFor(f.metrics(), promhttp.HandlerOpts{}))
+	for ctx.Err() == nil {
+		serving := time.AfterFunc(retryPause, func() { f.trouble(troubleMetrics, nil) })
+		err := f.dir.ServeMetrics(ctx, mux)
+		serving.Stop()
+		if !errors.Is(err, node.ErrNothingToTake) {
+			f.trouble(troubleMetrics, err)
+		}
+		select {
+		case <-ctx.Done():
+		case <-time.After(retryPause):
+		}
+	}
+}
+
+func (f *Follower) metrics() *prometheus.Registry {
+	truth := map[bool]float64{true: 1}
+	registry := prometheus.NewRegistry()
+	for _, m := range []struct {
+		name, help string
+		value      func(Status) float64
+	}{
+		{"connected", "Whether the standby receives data from its cluster.",
+			func(s Status) float64 { return truth[s.State == StateFollowing || s.State == StateCopying] }},
+		{"diverged", "Whether the standby has stopped because the cluster's history does not continue its copy.",
+			func(s Status) float64 { return truth[s.State == StateDiverged] }},
+		{"superseded", "Whether another cluster has taken over from the followed cluster.",
+			func(s Status) float64 { return truth[s.Successor != ""] }},
+		{"covered_timestamp_seconds", "The standby has all writes up to this Unix time; 0 before the first copy.",
+			func(s Status) float64 { return float64(max(s.Covered.Unix(), 0)) }},
+		{"revision", "The etcd revision of the standby's copy.",
+			func(s Status) float64 { return float64(s.Revision) }},
+		{"problems", "The number of problems that `holdfast follow status` lists.",
+			func(s Status) float64 { return float64(len(s.Problems)) }},
+	} {
+		o := prometheus.GaugeOpts{Name: "holdfast_standby_" + m.name, Help: m.help}
+		registry.MustRegister(prometheus.NewGaugeFunc(o, func() float64 { return m.value(f.Status()) }))
+	}
+	return registry
+}

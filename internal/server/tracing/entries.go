@@ -1,0 +1,278 @@
+package tracing
+
+import (
+	"context"
+	"encoding/binary"
+	"sync"
+	"time"
+
+	"go.opentelemetry.io/otel/attribute"
+	"go.opentelemetry.io/otel/trace"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wire"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/replica"
+)
+
+// stretch is what happened to entries of the log, and when.
+type stretch struct {
+	first, last uint64
+	from, to    time.Time
+}
+
+// kept is how many stretches of each kind a member remembers: those of about a second under full load.
+const kept = 4096
+
+// ring has the newest stretches of one kind.
+type ring struct {
+	all  [kept]stretch
+	next int
+}
+
+func (r *ring) add(s stretch) {
+	r.all[r.next%kept] = s
+	r.next++
+}
+
+// find returns the newest stretch with an entry: an index may have been used twice, of which only the last was committed.
+func (r *ring) find(index uint64) (stretch, bool) {
+	for i := r.next - 1; i >= max(0, r.next-kept); i-- {
+		if s := r.all[i%kept]; s.first <= index && index <= s.last {
+			return s, true
+		}
+	}
+	return stretch{}, false
+}
+
+// history is what a member remembers of its log.
+type history struct {
+	placed, synced, committed, applied ring
+	done                               uint64 // index of the last applied entry
+}
+
+// Synced implements replica.Observer.
+func (t *Tracer) Synced(first, last uint64, began, done time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.log.synced.add(stretch{first, last, began, done})
+}
+
+// Committed implements replica.Observer.
+func (t *Tracer) Committed(first, last uint64, at time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.log.committed.add(stretch{first, last, at, at})
+}
+
+// Placed implements replica.Observer.
+func (t *Tracer) Placed(index uint64, at time.Time) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	t.log.placed.add(stretch{index, index, at, at})
+}
+
+// Applied is called when the machine has applied entries.
+func (t *Tracer) Applied(first, last uint64, began, done time.Time) {
+	t.mu.Lock()
+	t.log.applied.add(stretch{first, last, began, done})
+	t.log.done = last
+	var ready []mark
+	still := t.waiting[:0]
+	for _, m := range t.waiting {
+		if m.index <= last {
+			ready = append(ready, m)
+		} else {
+			still = append(still, m)
+		}
+	}
+	t.waiting = still
+	t.mu.Unlock()
+	for _, m := range ready {
+		t.entry(m)
+	}
+}
+
+// mark is an entry of which spans are wanted, and the span that they belong to.
+type mark struct {
+	index  uint64
+	parent trace.SpanContext
+}
+
+// mostWaiting bounds the marks of entries that have not come yet: a member may be far behind.
+const mostWaiting = 1024
+
+// when makes the spans of an entry once this member has applied it.
+func (t *Tracer) when(m mark) {
+	t.mu.Lock()
+	ready := m.index <= t.log.done
+	if !ready && len(t.waiting) < mostWaiting {
+		t.waiting = append(t.waiting, m)
+	}
+	t.mu.Unlock()
+	if ready {
+		t.entry(m)
+	}
+}
+
+// entry makes the spans of an entry that this member has applied.
+func (t *Tracer) entry(m mark) {
+	t.mu.Lock()
+	synced, isSynced := t.log.synced.find(m.index)
+	committed, isCommitted := t.log.committed.find(m.index)
+	applied, isApplied := t.log.applied.find(m.index)
+	t.mu.Unlock()
+	ctx := trace.ContextWithRemoteSpanContext(context.Background(), m.parent)
+	at := trace.WithAttributes(attribute.Int64("holdfast.index", int64(m.index)))
+	if isSynced {
+		t.span(ctx, "sync log", synced.from, synced.to, at)
+	}
+	if isSynced && isCommitted {
+		t.span(ctx, "commit", synced.from, committed.to, at)
+	}
+	if isApplied {
+		t.span(ctx, "apply", applied.from, applied.to, at)
+	}
+}
+
+// Proposed implements core.Tracer.
+func (t *Tracer) Proposed(ctx context.Context, index uint64, queued, taken time.Time, log replica.Status) {
+	now := t.o.Now()
+	if taken.IsZero() { // the log has never got it
+		t.span(ctx, "queue", queued, now)
+		return
+	}
+	t.span(ctx, "queue", queued, taken)
+	own := trace.SpanContextFromContext(ctx)
+	leaders := own
+	if !log.Self && log.Leader != 0 {
+		t.mu.Lock()
+		placed, ok := t.log.placed.find(index)
+		committed, isCommitted := t.log.committed.find(index)
+		t.mu.Unlock()
+		end := now
+		if ok && !placed.to.Before(taken) {
+			end = placed.to
+		} else if isCommitted { // the entry came before the answer to the proposal
+			end = committed.to
+		}
+		leaders = t.span(ctx, "forward to leader", taken, end, trace.WithSpanKind(trace.SpanKindClient))
+	}
+	if index == 0 {
+		return // it is not known where it is, or whether it is anywhere
+	}
+	t.when(mark{index, own})
+	for _, p := range log.Peers {
+		if p.ActiveSince.IsZero() {
+			continue
+		}
+		parent := own
+		if p.ID == log.Leader {
+			parent = leaders
+		}
+		t.post(letter{p.ID, mark{index, parent}})
+	}
+}
+
+// letter asks another member for its spans of an entry.
+type letter struct {
+	to uint64
+	mark
+}
+
+// mostPosted bounds the outbox; what does not fit is dropped.
+const mostPosted = 1024
+
+func (t *Tracer) post(l letter) {
+	t.mu.Lock()
+	defer t.mu.Unlock()
+	if len(t.outbox) >= mostPosted {
+		return
+	}
+	t.outbox = append(t.outbox, l)
+	select {
+	case t.full <- struct{}{}:
+	default:
+	}
+}
+
+// Method is the call with which members ask each other for spans.
+const Method = "trace/entries"
+
+// callTime bounds such a call. Its answer is empty, and comes at once.
+const callTime = time.Second
+
+// Run sends letters with call until ctx ends.
+func (t *Tracer) Run(ctx context.Context, call func(ctx context.Context, member uint64, method string, payload []byte) ([]byte, error)) {
+	for {
+		select {
+		case <-ctx.Done():
+			return
+		case <-t.full:
+		}
+		t.mu.Lock()
+		letters := t.outbox
+		t.outbox = nil
+		t.mu.Unlock()
+		payloads := map[uint64][]byte{}
+		for _, l := range letters {
+			payloads[l.to] = appendMark(payloads[l.to], l.mark)
+		}
+		var calls sync.WaitGroup
+		for member, payload := range payloads {
+			calls.Go(func() {
+				ctx, cancel := context.WithTimeout(ctx, callTime)
+				defer cancel()
+				if _, err := call(ctx, member, Method, payload); err != nil {
+					t.o.Log.Debug("a member was not told of a trace", "error", err)
+				}
+			})
+		}
+		calls.Wait()
+	}
+}
+
+// appendMark writes a mark: docs/formats/peer-calls.md.
+func appendMark(b []byte, m mark) []byte {
+	b = binary.AppendUvarint(b, m.index)
+	id, span := m.parent.TraceID(), m.parent.SpanID()
+	return append(append(b, id[:]...), span[:]...)
+}
+
+// Serve is the handler of Method.
+func (t *Tracer) Serve(_ context.Context, from policy.Principal, payload []byte) ([]byte, error) {
+	if from.Kind() != policy.Member {
+		return nil, errStranger
+	}
+	marks, err := decodeMarks(payload)
+	for _, m := range marks {
+		t.when(m)
+	}
+	return nil, err
+}
+
+var (
+	errStranger = fault.New(fault.Denied, "permission denied")
+	errMarks    = fault.New(fault.Invalid, "not a request of a member")
+)
+
+// decodeMarks reads what appendMark wrote. Only traces that are recorded are told of.
+func decodeMarks(b []byte) ([]mark, error) {
+	r := wire.Reader{B: b}
+	var marks []mark
+	for len(r.B) > 0 && len(marks) < mostPosted {
+		m := mark{index: r.Uvarint()}
+		c := trace.SpanContextConfig{TraceFlags: trace.FlagsSampled, Remote: true}
+		copy(c.TraceID[:], r.Take(uint64(len(c.TraceID))))
+		copy(c.SpanID[:], r.Take(uint64(len(c.SpanID))))
+		m.parent = trace.NewSpanContext(c)
+		if !m.parent.IsValid() {
+			r.Fail()
+		}
+		marks = append(marks, m)
+	}
+	if !r.Done() {
+		return nil, errMarks
+	}
+	return marks, nil
+}

@@ -1,0 +1,190 @@
+package catalog
+
+import (
+	"math"
+
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// Restores reports whether op may be in a batch for Replace: it sets a node, a service, a check, a session or a pair.
+func (op *Op) Restores() bool {
+	switch op.Verb {
+	case NodeSet, ServiceSet, CheckSet, SessionCreate, KVSet:
+		return op.WellFormed()
+	}
+	return false
+}
+
+// Replace replaces all pairs and the whole catalog by what the operations of a batch set. Each has to come after those that it depends on:
+// nodes, services, checks, sessions, pairs, as Copy returns them. Unlike a batch of Apply, a pair keeps the LockIndex of the operation, and
+// its Session, if that is in the batch.
+//
+// If an operation fails, nothing changes, and Outcome.Failures has it. Pairs that are the same as before keep their indexes; everything in
+// the catalog gets new ones. Lock-delays end.
+func Replace(kv, cat *mvcc.Writer, b Batch) (Outcome, error) {
+	a := newApplication(kv, cat, b.Time, true)
+	a.level = b.Level
+	a.visits, a.rows = math.MaxInt, math.MaxInt // what was there before must not prevent a restore
+	if err := a.clearCatalog(); err != nil {
+		return Outcome{}, err
+	}
+	pairs := len(b.Ops)
+	for i := range b.Ops {
+		if b.Ops[i].Verb == KVSet {
+			pairs = i
+			break
+		}
+		var r Result
+		f, err := a.do(&b.Ops[i], &r)
+		if err != nil {
+			return Outcome{}, err
+		}
+		if f != nil {
+			f.Op = i
+			return Outcome{Failures: []Failure{*f}}, nil
+		}
+	}
+	if at, err := a.replacePairs(b.Ops[pairs:]); err != nil {
+		return Outcome{}, err
+	} else if at >= 0 {
+		f := refused("it does not belong there")
+		f.Op = pairs + at
+		return Outcome{Failures: []Failure{*f}}, nil
+	}
+	return a.finish(nil)
+}
+
+// clearCatalog stages the deletion of the whole catalog.
+func (a *application) clearCatalog() error {
+	all, err := a.cat.collect(storage.Span{Start: []byte{0}}, true)
+	if err != nil {
+		return err
+	}
+	for i := range all {
+		a.cat.remove(all[i].Key)
+	}
+	for _, t := range []byte{topicNodes, topicServices, topicSessions} {
+		a.topicAll(t)
+	}
+	for _, state := range []string{anyState, Passing, Warning, Critical} {
+		a.topics[string(topicKey(topicStates, state))] = liveness{}
+	}
+	return nil
+}
+
+// replacePairs stages the pairs of ops in place of all others. at is the place of an operation that does not set a pair; -1: there is none.
+func (a *application) replacePairs(ops []Op) (at int, err error) {
+	kept := make(map[string]bool, len(ops))
+	for i := range ops {
+		if ops[i].Verb != KVSet || ops[i].Pair.Key == "" {
+			return i, nil
+		}
+		kept[ops[i].Pair.Key] = true
+	}
+	var gone [][]byte
+	err = a.kv.each(tree(""), func(kv *mvcc.KV) bool {
+		if !kept[string(kv.Key)] {
+			gone = append(gone, kv.Key)
+		}
+		return true
+	})
+	if err != nil {
+		return -1, err
+	}
+	for _, key := range gone {
+		a.kv.remove(key)
+	}
+	for i := range ops {
+		p := *ops[i].Pair
+		if p.Session != "" {
+			held, err := a.cat.exists(rowKey(tableSession, p.Session))
+			if err != nil {
+				return -1, err
+			}
+			if !held {
+				p.Session = ""
+			} else if err := a.note(rowKey(tableLock, p.Session, p.Key)); err != nil {
+				return -1, err
+			}
+		}
+		if err := a.writePair(&p, nil); err != nil {
+			return -1, err
+		}
+	}
+	return -1, nil
+}
+
+// copied is how many rows Copy reads at once.
+const copied = 256
+
+// Copy calls f with the operations that set everything in the two spaces, in the order in which Replace takes them: each node with its services
+// and then its checks, all sessions, all pairs. It ends after an error of f. Memory is bounded by some rows.
+func Copy(r storage.Reader, kv, cat *mvcc.Space, f func(*Op) error) error {
+	err := eachRow(r, cat, rows(tableNode), func(row *mvcc.KV) error {
+		n, err := readNode(row)
+		if err != nil {
+			return err
+		}
+		if err := f(&Op{Verb: NodeSet, Node: &n}); err != nil {
+			return err
+		}
+		err = eachRow(r, cat, rows(tableService, fold(n.Name)), func(row *mvcc.KV) error {
+			s, err := readService(row)
+			if err != nil {
+				return err
+			}
+			return f(&Op{Verb: ServiceSet, Service: &s})
+		})
+		if err != nil {
+			return err
+		}
+		return eachRow(r, cat, rows(tableCheck, fold(n.Name)), func(row *mvcc.KV) error {
+			c, err := readCheck(row)
+			if err != nil {
+				return err
+			}
+			return f(&Op{Verb: CheckSet, Check: &c})
+		})
+	})
+	if err != nil {
+		return err
+	}
+	err = eachRow(r, cat, rows(tableSession), func(row *mvcc.KV) error {
+		s, err := readSession(row)
+		if err != nil {
+			return err
+		}
+		return f(&Op{Verb: SessionCreate, Session: &s})
+	})
+	if err != nil {
+		return err
+	}
+	return eachRow(r, kv, tree(""), func(row *mvcc.KV) error {
+		p, err := readPair(row)
+		if err != nil {
+			return err
+		}
+		return f(&Op{Verb: KVSet, Pair: &p})
+	})
+}
+
+// eachRow calls f for the newest rows of span, in order.
+func eachRow(r storage.Reader, s *mvcc.Space, span storage.Span, f func(*mvcc.KV) error) error {
+	for {
+		page, err := s.Read(r, mvcc.Query{Span: span, Limit: copied, MaxBytes: pageBytes, NoCount: true})
+		if err != nil {
+			return err
+		}
+		for i := range page.KVs {
+			if err := f(&page.KVs[i]); err != nil {
+				return err
+			}
+		}
+		if !page.More || len(page.KVs) == 0 {
+			return nil
+		}
+		last := page.KVs[len(page.KVs)-1].Key
+		span.Start = append(append(make([]byte, 0, len(last)+1), last...), 0)
+	}
+}

@@ -1,0 +1,355 @@
+package core
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"slices"
+	"time"
+
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/replica"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// Stamp writes the leader's time into a batch; it is for replica.Options.Stamp. It reports whether data is a batch.
+func Stamp(clock Clock) func(data []byte) bool {
+	return func(data []byte) bool {
+		if _, err := state.DecodeBatch(data); err != nil {
+			return false
+		}
+		state.StampBatch(data, clock().UnixMilli())
+		return true
+	}
+}
+
+// Apply implements replica.Machine. Only the applier calls it.
+func (c *Core) Apply(entries []replica.Entry) ([]replica.Decision, error) {
+	n := c.pins.split(entries)
+	if n == 0 {
+		return c.apply(entries)
+	}
+	decisions, err := c.apply(entries[:n])
+	if err != nil {
+		return nil, err
+	}
+	c.pins.pinHere()
+	if n == len(entries) {
+		return decisions, nil
+	}
+	more, err := c.apply(entries[n:])
+	return append(decisions, more...), err
+}
+
+func (c *Core) apply(entries []replica.Entry) ([]replica.Decision, error) {
+	machine := c.current.Load().machine
+	if n := len(entries); n > 0 && entries[n-1].Term != c.seen.Load().Term {
+		c.observe(c.clock()) // answers contain the term, also before its first tick
+	}
+	converted := make([]state.Entry, len(entries))
+	for i, e := range entries {
+		converted[i] = state.Entry(e)
+	}
+	out, err := machine.Apply(converted)
+	if err != nil {
+		return nil, fmt.Errorf("core: apply: %w", err)
+	}
+	for _, space := range mvcc.Spaces() {
+		if events := out.Events[space]; len(events) > 0 {
+			c.hubs[space].Dispatch(events, machine.Space(space).Revision())
+		}
+	}
+	c.applyEffects(machine, out.Time, &out.Effects)
+	var decisions []replica.Decision
+	for _, conf := range out.Confs {
+		c.noteConf(conf)
+		decisions = append(decisions, replica.Decision{Index: conf.Index, Err: conf.Err})
+	}
+	c.proposals.applied(out.Batches)
+	return decisions, nil
+}
+
+// applyEffects reacts to the machine's decisions, before the callers get their answers.
+func (c *Core) applyEffects(machine *state.Machine, logTime int64, e *state.Effects) {
+	c.leases.applyEffects(e.Leases)
+	c.sessions.applyEffects(e.Sessions)
+	c.logins.applyEffects(logTime, e, machine)
+	if usersChanged(e) {
+		c.rightsChanged()
+	}
+	if e.Members && c.opt.OnMembers != nil {
+		c.opt.OnMembers(machine.Members())
+	}
+	if len(e.Revoked) > 0 && c.opt.OnRevoked != nil {
+		c.opt.OnRevoked(e.Revoked)
+	}
+	if len(e.Revoked) > 0 {
+		c.lookups.recheck()
+	}
+	for _, a := range e.AlarmsSet {
+		c.log.Warn("alarm raised", "member", fmt.Sprintf("%x", a.Member), "kind", alarmName(a.Kind))
+		c.note("alarm raised", alarmName(a.Kind), a.Member)
+	}
+	for _, a := range e.AlarmsUnset {
+		c.log.Info("alarm lowered", "member", fmt.Sprintf("%x", a.Member), "kind", alarmName(a.Kind))
+		c.note("alarm lowered", alarmName(a.Kind), a.Member)
+	}
+	c.noteRevoked(e)
+	for i := range e.Refused {
+		c.noteRefusal(&e.Refused[i])
+	}
+	if e.Level != 0 {
+		c.log.Info("feature level raised", "feature-level", e.Level)
+	}
+	if len(e.Compacted) > 0 {
+		c.janitor.sweepSoon()
+	}
+}
+
+// noteRevoked writes revocations to the audit record. Those of a large import are only counted: they would push out all that is older.
+func (c *Core) noteRevoked(e *state.Effects) {
+	for _, cert := range e.Revoked {
+		if !e.Imported[cert] {
+			c.note("certificate revoked", cert.Issuer+"/"+cert.Serial, 0)
+		}
+	}
+	if len(e.Imported) > 0 {
+		c.note("revocations imported", fmt.Sprintf("%d certificates", len(e.Imported)), 0)
+	}
+}
+
+// rightsChanged makes every watch stream and every blocked lookup check its rights again.
+func (c *Core) rightsChanged() {
+	for _, space := range mvcc.Spaces() {
+		c.hubs[space].Recheck()
+	}
+	c.lookups.recheck()
+}
+
+// State implements replica.Machine.
+func (c *Core) State() replica.State {
+	g := c.acquire()
+	defer g.release()
+	s := stateOf(g.machine)
+	s.Durable = c.durable(g.machine.Engine())
+	return s
+}
+
+// RemovedMembers returns the IDs of the removed members, as far as this member has applied.
+func (c *Core) RemovedMembers() []uint64 {
+	g := c.acquire()
+	defer g.release()
+	return g.machine.RemovedMembers()
+}
+
+func stateOf(m *state.Machine) replica.State {
+	members := m.Members()
+	s := replica.State{Applied: m.Applied(), Members: make([]replica.Peer, len(members)), Removed: m.RemovedMembers()}
+	for i, member := range members {
+		p := m.Progress(member.ID)
+		s.Members[i] = replica.Peer{
+			ID: member.ID, URLs: member.PeerURLs, Learner: member.Learner, Directory: p.Directory, Acked: p.Index, AckedTerm: p.Term,
+		}
+	}
+	return s
+}
+
+// durable returns the last applied index that survives a crash. If it cannot be read, durable returns 0, and the log keeps more
+// entries than necessary.
+func (c *Core) durable(e *storage.Engine) uint64 {
+	row, ok, err := e.Durable(state.AppliedKey())
+	if err == nil && ok {
+		var index uint64
+		if index, _, err = state.DecodeApplied(row); err == nil {
+			return index
+		}
+	}
+	if err != nil {
+		c.log.Error("the durable applied index cannot be read", "error", err)
+	}
+	return 0
+}
+
+// Flush implements replica.Machine.
+func (c *Core) Flush() error {
+	g := c.acquire()
+	defer g.release()
+	return g.machine.Engine().Flush()
+}
+
+// pinned implements replica.Snapshot: the state at one applied index.
+type pinned struct {
+	g     *generation
+	snap  *state.Snapshot
+	state replica.State
+}
+
+// Snapshot implements replica.Machine.
+func (c *Core) Snapshot() (replica.Snapshot, error) {
+	s, err := c.pin()
+	if err != nil {
+		return nil, err
+	}
+	return s, nil
+}
+
+// pin returns the present state, which stays as it is until it is closed.
+func (c *currentMachine) pin() (*pinned, error) {
+	g := c.acquire()
+	snap, err := g.machine.NewSnapshot()
+	if err != nil {
+		g.release()
+		return nil, fmt.Errorf("core: snapshot: %w", err)
+	}
+	return &pinned{g: g, snap: snap, state: pinnedState(g.machine, snap.Info())}, nil
+}
+
+// pinnedState describes a snapshot of m. Its addresses are the present ones, because members are reached there now.
+func pinnedState(m *state.Machine, info state.SnapshotInfo) replica.State {
+	s := replica.State{Applied: info.Index, Durable: info.Index}
+	add := func(ids []uint64, learner bool) {
+		for _, id := range ids {
+			member, _ := m.Member(id) // removed since: without addresses
+			s.Members = append(s.Members, replica.Peer{ID: id, URLs: member.PeerURLs, Learner: learner})
+		}
+	}
+	add(info.Voters, false)
+	add(info.Learners, true)
+	slices.SortFunc(s.Members, func(a, b replica.Peer) int { return cmp.Compare(a.ID, b.ID) })
+	for _, id := range m.RemovedMembers() {
+		if !slices.Contains(info.Voters, id) && !slices.Contains(info.Learners, id) {
+			s.Removed = append(s.Removed, id)
+		}
+	}
+	return s
+}
+
+// State implements replica.Snapshot.
+func (p *pinned) State() replica.State { return p.state }
+
+// WriteTo implements replica.Snapshot.
+func (p *pinned) WriteTo(w io.Writer) (int64, error) {
+	n := counter{w: w}
+	err := p.snap.Write(&n)
+	return n.bytes, err
+}
+
+type counter struct {
+	w     io.Writer
+	bytes int64
+}
+
+// Write implements io.Writer.
+func (n *counter) Write(b []byte) (int, error) {
+	written, err := n.w.Write(b)
+	n.bytes += int64(written)
+	return written, err
+}
+
+// Close implements replica.Snapshot.
+func (p *pinned) Close() error {
+	defer p.g.release()
+	return p.snap.Close()
+}
+
+// staged implements replica.Staged: a received state that is not in use yet.
+type staged struct {
+	core    *Core
+	machine *state.Machine
+}
+
+// Stage implements replica.Machine.
+func (c *Core) Stage(dir string, r io.Reader) (replica.Staged, error) {
+	if c.opt.NewEngine == nil {
+		return nil, fmt.Errorf("core: this member cannot receive a snapshot: %w", ErrNotSupported)
+	}
+	e, err := c.opt.NewEngine(dir)
+	if err != nil {
+		return nil, fmt.Errorf("core: stage: %w", err)
+	}
+	m, err := c.fill(e, r)
+	if err != nil {
+		if cerr := e.Close(); cerr != nil {
+			c.log.Warn("a partly received state cannot be closed", "error", cerr)
+		}
+		return nil, fmt.Errorf("core: stage: %w", err)
+	}
+	return &staged{core: c, machine: m}, nil
+}
+
+func (c *Core) fill(e *storage.Engine, r io.Reader) (*state.Machine, error) {
+	if _, err := state.ReadSnapshot(r, e); err != nil {
+		return nil, err
+	}
+	if err := e.Flush(); err != nil {
+		return nil, err
+	}
+	return c.opt.OpenState(e)
+}
+
+// State implements replica.Staged.
+func (s *staged) State() replica.State {
+	st := stateOf(s.machine)
+	st.Durable = st.Applied
+	return st
+}
+
+// Apply implements replica.Staged. It ignores the effects of the entries: they were acted upon when the member applied the entries to its
+// former state.
+func (s *staged) Apply(entries []replica.Entry) error {
+	run := make([]state.Entry, 0, len(entries))
+	for i, e := range entries {
+		run = append(run, state.Entry(e))
+		if i+1 < len(entries) && e.Conf == nil && entries[i+1].Conf == nil { // a configuration change is applied alone
+			continue
+		}
+		if _, err := s.machine.Apply(run); err != nil {
+			return fmt.Errorf("core: apply to a received state: %w", err)
+		}
+		run = run[:0]
+	}
+	return nil
+}
+
+// Install implements replica.Staged. Running readers finish on the former machine. Watchers go on where they were, or are canceled
+// because that revision is compacted.
+func (s *staged) Install() error {
+	c := s.core
+	former := c.current.Swap(newGeneration(s.machine))
+	for _, space := range mvcc.Spaces() {
+		c.hubs[space].Reset(s.machine.Space(space).Revision())
+	}
+	c.logins.reload(s.machine)
+	for _, clock := range c.clocks {
+		clock.reload()
+	}
+	c.installs.Add(1)
+	c.rightsChanged()
+	c.janitor.sweepSoon()
+	if c.opt.OnMembers != nil {
+		c.opt.OnMembers(s.machine.Members())
+	}
+	if c.opt.OnRevoked != nil {
+		c.opt.OnRevoked(nil)
+	}
+	c.pins.expire(time.Time{}) // they would hold up the next line
+	former.retire()
+	<-former.drained
+	return closeMachine(former.machine)
+}
+
+// Discard implements replica.Staged.
+func (s *staged) Discard() error { return closeMachine(s.machine) }
+
+func closeMachine(m *state.Machine) error {
+	e := m.Engine()
+	err := m.Close()
+	if cerr := e.Close(); err == nil {
+		err = cerr
+	}
+	if err != nil {
+		return fmt.Errorf("core: close a state: %w", err)
+	}
+	return nil
+}

@@ -1,0 +1,239 @@
+package core
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/audit"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// Outcomes of events. A refusal has its reason as the outcome instead.
+const (
+	outcomeAsked = "asked"
+	outcomeDone  = "done"
+)
+
+// auditTrail writes to the audit record.
+type auditTrail struct {
+	*common
+	audit    Recorder
+	prefixes [][]byte // reads and writes of keys of SpaceEtcd with these prefixes are recorded
+}
+
+// longestName is how many bytes of a key or user are recorded. They have no limit of their own, and an event must fit into what collectors take:
+// otherwise a client could stop them with one long key, or push everything else out of the record.
+const longestName = 4 << 10
+
+func shortened(name string) string {
+	if len(name) <= longestName {
+		return name
+	}
+	return fmt.Sprintf("%s… (%d bytes)", strings.ToValidUTF8(name[:longestName], ""), len(name))
+}
+
+func (a *auditTrail) event(who policy.Principal, action, subject, outcome string) audit.Event {
+	e := audit.Event{Time: a.clock(), Action: action, Who: who.Name(), User: shortened(who.User()), Subject: shortened(subject), Outcome: outcome}
+	if cert, ok := who.Certificate(); ok {
+		e.Certificate = cert.Issuer + "/" + cert.Serial
+	}
+	if who.Kind() == policy.Nobody {
+		e.Who = who.String()
+	}
+	return e
+}
+
+// refused records a refusal if err says that who lacks a right. It ignores other errors.
+func (a *auditTrail) refused(who policy.Principal, action string, err error) {
+	f := fault.From(err)
+	switch {
+	case f.Kind == fault.Denied, f.Kind == fault.Unauthenticated, errors.Is(err, state.ErrUserEmpty), errors.Is(err, state.ErrAuthOldRevision):
+	default:
+		return
+	}
+	a.stats.refusals.Add(1)
+	a.audit.Note(a.event(who, action, "", f.Reason))
+}
+
+// commitAudit records an administrative operation before it is done. If this fails, the operation must not be done.
+func (a *auditTrail) commitAudit(who policy.Principal, action, subject string) error {
+	if err := a.audit.Commit(a.event(who, action, subject, outcomeAsked)); err != nil {
+		return a.unwritable(err)
+	}
+	return nil
+}
+
+// RecordControl records an administrative operation of another package. If it fails, the operation must not be done.
+func (a *auditTrail) RecordControl(who policy.Principal, action, subject string) error {
+	return a.commitAudit(who, action, subject)
+}
+
+// RecordRefusal records a refusal by another package if err says that who lacks a right. It ignores other errors.
+func (a *auditTrail) RecordRefusal(who policy.Principal, action string, err error) {
+	a.refused(who, action, err)
+}
+
+// RecordRefused records a refusal of a caller that has no principal, such as the holder of a token.
+func (a *auditTrail) RecordRefused(e audit.Event) {
+	a.stats.refusals.Add(1)
+	a.audit.Note(e)
+}
+
+// RecordUse records that another package has used a key for who.
+func (a *auditTrail) RecordUse(who policy.Principal, action, subject string) {
+	a.audit.Note(a.event(who, action, subject, outcomeDone))
+}
+
+func (a *auditTrail) unwritable(err error) error {
+	a.log.Error("an operation was denied because the audit record cannot be written", "error", err)
+	return ErrAuditUnwritable
+}
+
+// note records a decision of the cluster.
+func (a *auditTrail) note(action, subject string, member uint64) {
+	if member != 0 {
+		subject = fmt.Sprintf("%s member %x", subject, member)
+	}
+	a.audit.Note(a.event(a.system, action, subject, outcomeDone))
+}
+
+// noteRefusal records, on every member, a command that panicked or an entry that was skipped.
+func (a *auditTrail) noteRefusal(r *state.Refusal) {
+	if r.Skipped {
+		a.log.Warn("an entry of the log was skipped: it has no effect", "entry", r.Entry.String())
+		a.note("entry skipped", r.Entry.String(), 0)
+		return
+	}
+	a.log.Error("a command was refused on all members: it triggers a defect of this release, please report it",
+		"entry", r.Entry.String(), "panic", r.Panic, "at", strings.Join(r.Place, " < "))
+	a.note("command refused", r.Entry.String(), 0)
+}
+
+func (a *auditTrail) noteLogin(user string, err error) {
+	outcome := outcomeDone
+	if err != nil {
+		outcome = fault.From(err).Reason
+	}
+	a.audit.Note(audit.Event{Time: a.clock(), Action: "authenticate", User: shortened(user), Outcome: outcome})
+}
+
+func (a *auditTrail) noteConf(conf state.AppliedConf) {
+	outcome := outcomeDone
+	if conf.Err != nil {
+		outcome = fault.From(conf.Err).Reason
+	}
+	e := a.event(a.system, confName(conf.Change.Op), fmt.Sprintf("member %x", conf.Change.Member.ID), outcome)
+	a.audit.Note(e)
+}
+
+// noteData records a write of keys with an AuditPrefix. No other command writes keys of clients (TestKeysOfClients in state).
+func (a *auditTrail) noteData(who policy.Principal, r state.Request) {
+	if len(a.prefixes) == 0 {
+		return
+	}
+	switch r := r.(type) {
+	case *state.Put:
+		a.noteSpan(who, "put", r.Space, storage.KeySpan(r.Key))
+	case *state.Delete:
+		a.noteSpan(who, "delete", r.Space, r.Span)
+	case *state.Txn:
+		a.noteOps(who, r)
+	}
+}
+
+func (a *auditTrail) noteOps(who policy.Principal, t *state.Txn) {
+	for _, ops := range [...][]state.Op{t.Success, t.Failure} {
+		for i := range ops {
+			switch op := &ops[i]; {
+			case op.Range != nil:
+				a.noteSpan(who, "txn range", t.Space, op.Range.Span)
+			case op.Put != nil:
+				a.noteSpan(who, "txn put", t.Space, storage.KeySpan(op.Put.Key))
+			case op.Delete != nil:
+				a.noteSpan(who, "txn delete", t.Space, op.Delete.Span)
+			case op.Txn != nil:
+				nested := *op.Txn
+				nested.Space = t.Space
+				a.noteOps(who, &nested)
+			}
+		}
+	}
+}
+
+// noteRead records a read of keys with an AuditPrefix.
+func (a *auditTrail) noteRead(who policy.Principal, space mvcc.SpaceID, span storage.Span) {
+	if len(a.prefixes) > 0 {
+		a.noteSpan(who, "range", space, span)
+	}
+}
+
+func (a *auditTrail) noteSpan(who policy.Principal, action string, space mvcc.SpaceID, span storage.Span) {
+	if space != mvcc.SpaceEtcd {
+		return
+	}
+	for _, prefix := range a.prefixes {
+		if span.Overlaps(prefixSpan(prefix)) {
+			subject := fmt.Sprintf("%q", span.Start)
+			if !span.SingleKey() {
+				subject += fmt.Sprintf(" to %q", span.End)
+			}
+			a.audit.Note(a.event(who, action, subject, outcomeDone))
+			return
+		}
+	}
+}
+
+func prefixSpan(prefix []byte) storage.Span {
+	end := bytes.Clone(prefix)
+	for len(end) > 0 && end[len(end)-1] == 0xff {
+		end = end[:len(end)-1]
+	}
+	if len(end) == 0 {
+		return storage.Span{Start: prefix}
+	}
+	end[len(end)-1]++
+	return storage.Span{Start: prefix, End: end}
+}
+
+func alarmName(k state.AlarmKind) string {
+	switch k {
+	case state.AlarmNoSpace:
+		return "NOSPACE"
+	case state.AlarmCorrupt:
+		return "CORRUPT"
+	}
+	return "NONE"
+}
+
+func confName(op state.ConfOp) string {
+	switch op {
+	case state.ConfAdd:
+		return "member add"
+	case state.ConfRemove:
+		return "member remove"
+	case state.ConfUpdate:
+		return "member update"
+	case state.ConfPromote:
+		return "member promote"
+	}
+	return "member change"
+}
+
+// subjectOf names the user or role that a change of the user store is about.
+func subjectOf(r *state.AuthChange) string {
+	switch {
+	case r.User != "" && r.Role != "":
+		return "user " + r.User + " role " + r.Role
+	case r.User != "":
+		return "user " + r.User
+	case r.Role != "":
+		return "role " + r.Role
+	}
+	return ""
+}

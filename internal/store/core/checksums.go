@@ -1,0 +1,174 @@
+package core
+
+import (
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"fmt"
+	"time"
+
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// Hashes are a member's checksums over its whole state. Members that have applied the same entries have the same checksums.
+type Hashes struct {
+	Header  Header
+	Applied uint64            // the log index of All; 0: entries were applied in between, so All cannot be compared
+	All     [sha256.Size]byte // over the machine's own rows (users, roles, members, alarms …) and everything that can be read in every space
+	Spaces  []HashResult      // in the order of mvcc.Spaces
+}
+
+// checksums compares what members have stored.
+type checksums struct {
+	*base
+	interval  time.Duration // between comparisons by the leader; 0: none
+	compareAt time.Time     // only for compareInTime
+}
+
+// Hashes returns the checksums of every space: at the revision in at, or, for spaces that are not in at, at the newest. It asks no
+// other member, and reads everything twice.
+func (s *checksums) Hashes(ctx context.Context, who policy.Principal, at map[mvcc.SpaceID]int64) (Hashes, error) {
+	var h Hashes
+	if err := s.checkRunning(ctx); err != nil {
+		return h, err
+	}
+	if err := s.control(who, policy.HashAll, ""); err != nil {
+		return h, err
+	}
+	for space := range at {
+		if spaceUnknown(space) {
+			return h, state.ErrUnknownSpace
+		}
+	}
+	for _, space := range mvcc.Spaces() {
+		one, err := s.hashSpace(space, at[space])
+		if err != nil {
+			return h, err
+		}
+		h.Spaces = append(h.Spaces, one)
+		if space == mvcc.SpaceEtcd {
+			h.Header = one.Header
+		}
+	}
+	g := s.acquire()
+	defer g.release()
+	applied := g.machine.Applied()
+	sum, err := g.machine.Hash()
+	if err != nil {
+		return h, err
+	}
+	h.All = sum
+	if applied == g.machine.Applied() {
+		h.Applied = applied
+	}
+	return h, nil
+}
+
+// HashKV returns a hash over everything that can be read in a space at revisions up to rev (0: all).
+func (s *checksums) HashKV(ctx context.Context, who policy.Principal, space mvcc.SpaceID, rev int64) (HashResult, error) {
+	if err := s.checkRunning(ctx); err != nil {
+		return HashResult{}, err
+	}
+	if err := s.control(who, policy.HashSpace, ""); err != nil {
+		return HashResult{}, err
+	}
+	if spaceUnknown(space) {
+		return HashResult{}, state.ErrUnknownSpace
+	}
+	return s.hashSpace(space, rev)
+}
+
+func (s *checksums) hashSpace(space mvcc.SpaceID, rev int64) (HashResult, error) {
+	g := s.acquire()
+	defer g.release()
+	hash, current, compacted, err := g.machine.Space(space).Hash(g.machine.Engine(), rev)
+	if err != nil {
+		return HashResult{}, err
+	}
+	if rev <= 0 {
+		rev = current
+	}
+	head := Header{Cluster: g.machine.ClusterID(), Member: s.member, Term: s.seen.Load().Term, Revision: current}
+	return HashResult{Header: head, Hash: hash, HashRevision: rev, CompactRevision: compacted}, nil
+}
+
+// Hash returns a hash over the whole state.
+func (s *checksums) Hash(ctx context.Context, who policy.Principal) (HashResult, error) {
+	if err := s.checkRunning(ctx); err != nil {
+		return HashResult{}, err
+	}
+	if err := s.control(who, policy.HashAll, ""); err != nil {
+		return HashResult{}, err
+	}
+	g := s.acquire()
+	defer g.release()
+	sum, err := g.machine.Hash()
+	if err != nil {
+		return HashResult{}, err
+	}
+	head := Header{Cluster: g.machine.ClusterID(), Member: s.member, Term: s.seen.Load().Term, Revision: g.machine.Space(mvcc.SpaceEtcd).Revision()}
+	return HashResult{Header: head, Hash: binary.BigEndian.Uint32(sum[:]), HashRevision: head.Revision}, nil
+}
+
+// CompareHashes requests the hash of SpaceEtcd at this member's revision from every other member, and raises the CORRUPT alarm for
+// members with a different hash. It skips members that lag behind, have another compact revision or cannot be reached.
+func (s *checksums) CompareHashes(ctx context.Context) error {
+	own, err := s.hashSpace(mvcc.SpaceEtcd, 0)
+	if err != nil {
+		return err
+	}
+	ask := binary.BigEndian.AppendUint64([]byte{byte(mvcc.SpaceEtcd)}, uint64(own.HashRevision))
+	for _, m := range s.memberList() {
+		if m.ID == s.member {
+			continue
+		}
+		answer, err := s.peers.Call(ctx, m.ID, methodHash, ask)
+		if err != nil || len(answer) != 12 {
+			s.log.Info("a member's hash could not be compared", "member", fmt.Sprintf("%x", m.ID), "error", err)
+			continue
+		}
+		hash, compacted := binary.BigEndian.Uint32(answer), int64(binary.BigEndian.Uint64(answer[4:]))
+		if compacted != own.CompactRevision || hash == own.Hash {
+			continue
+		}
+		s.log.Error("a member's data differs", "member", fmt.Sprintf("%x", m.ID), "revision", own.HashRevision)
+		alarm := &state.AlarmChange{Alarm: state.Alarm{Member: m.ID, Kind: state.AlarmCorrupt}, Raise: true}
+		if _, err := s.propose(ctx, s.system, alarm); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// serveHash answers methodHash: the hash and the compact revision.
+func (s *checksums) serveHash(_ context.Context, from policy.Principal, payload []byte) ([]byte, error) {
+	if err := fromPeer(from); err != nil {
+		return nil, err
+	}
+	if len(payload) != 9 || spaceUnknown(mvcc.SpaceID(payload[0])) {
+		return nil, errMalformedCall
+	}
+	res, err := s.hashSpace(mvcc.SpaceID(payload[0]), int64(binary.BigEndian.Uint64(payload[1:])))
+	if err != nil {
+		return nil, err
+	}
+	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(nil, res.Hash), uint64(res.CompactRevision)), nil
+}
+
+// compareInTime compares hashes if this member leads and the last comparison is long enough ago.
+func (s *checksums) compareInTime(ctx context.Context) error {
+	if s.interval <= 0 {
+		return nil
+	}
+	now := s.clock()
+	if s.compareAt.IsZero() {
+		s.compareAt = now.Add(s.interval)
+	}
+	if now.Before(s.compareAt) || !s.replog.Status().Self {
+		return nil
+	}
+	s.compareAt = now.Add(s.interval)
+	return s.CompareHashes(ctx)
+}

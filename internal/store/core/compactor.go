@@ -1,0 +1,94 @@
+package core
+
+import (
+	"errors"
+	"time"
+
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+const (
+	revisionInterval = 5 * time.Minute // between compactions by number of revisions
+	samplesPerPeriod = 10
+	longestStep      = time.Hour
+	discoveryPeriod  = 15 * time.Minute // the history that Consul's spaces keep: longer than any blocking query waits
+)
+
+// newCompactors returns the compactors of SpaceEtcd, by the member's options, and of Consul's spaces, by age, because their clients
+// never read an old revision.
+func newCompactors(b *base, how AutoCompaction) []compactor {
+	byAge := AutoCompaction{Period: discoveryPeriod}
+	// Revision 1 is the revision of a space without writes.
+	return []compactor{
+		{base: b, space: mvcc.SpaceEtcd, how: how},
+		{base: b, space: mvcc.SpaceConsulKV, how: byAge, last: 1},
+		{base: b, space: mvcc.SpaceCatalog, how: byAge, last: 1},
+	}
+}
+
+// compactor compacts a space automatically, as etcd does: by age or by number of revisions. Every member records which revision
+// was current at which time; the leader proposes the compactions.
+type compactor struct {
+	*base
+	space   mvcc.SpaceID
+	how     AutoCompaction
+	samples []sampled
+	nextAt  time.Time // of the next sample, or of the next check by number
+	doAt    time.Time // of a compaction by age
+	last    int64     // revision of the last compaction
+}
+
+type sampled struct {
+	at       time.Time
+	revision int64
+}
+
+func (k *compactor) sample(now time.Time, leads bool) {
+	how := k.how
+	if how.Period <= 0 && how.Revisions <= 0 || now.Before(k.nextAt) {
+		return
+	}
+	g := k.acquire()
+	current := g.machine.Space(k.space).Revision()
+	k.last = max(k.last, g.machine.Space(k.space).CompactRevision())
+	g.release()
+	if how.Revisions > 0 {
+		if !k.nextAt.IsZero() && leads && current-how.Revisions > k.last {
+			k.compact(current - how.Revisions)
+		}
+		k.nextAt = now.Add(revisionInterval)
+		return
+	}
+	step := min(how.Period, longestStep)
+	k.nextAt = now.Add(step / samplesPerPeriod)
+	k.samples = append(k.samples, sampled{now, current})
+	if k.doAt.IsZero() {
+		k.doAt = now.Add(how.Period)
+	}
+	old := 0 // samples that are old enough; the newest of them counts
+	for old < len(k.samples) && now.Sub(k.samples[old].at) >= how.Period {
+		old++
+	}
+	if old == 0 {
+		return
+	}
+	target := k.samples[old-1].revision
+	k.samples = k.samples[old-1:]
+	if !now.Before(k.doAt) {
+		k.doAt = now.Add(step)
+		if leads && target > k.last {
+			k.compact(target)
+		}
+	}
+}
+
+func (k *compactor) compact(revision int64) {
+	k.last = revision
+	k.log.Info("scheduled compaction", "space", k.space, "revision", revision)
+	k.proposeInternal(&state.Compact{Space: k.space, Revision: revision}, func(r state.Result) {
+		if r.Err != nil && !errors.Is(r.Err, mvcc.ErrCompacted) {
+			k.log.Warn("the scheduled compaction failed; the next one will make up for it", "space", k.space, "revision", revision, "error", r.Err)
+		}
+	})
+}

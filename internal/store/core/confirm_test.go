@@ -1,0 +1,122 @@
+package core
+
+import (
+	"fmt"
+	"testing"
+
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/replica"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// behind runs f at the next ReadIndex. So the member has not applied f's change before.
+func (m *member) behind(f func()) {
+	m.loop.set(func() {
+		m.loop.onRead = func() {
+			m.loop.set(func() { m.loop.onRead = nil })
+			f()
+		}
+	})
+}
+
+// TestAskerIsAhead: the calling member has applied an acknowledged entry before the called one. The called member must not answer that the
+// lease does not exist.
+func TestAskerIsAhead(t *testing.T) {
+	t.Parallel()
+	leader, follower := pair(t)
+	renew := func(m *member, id int64) {
+		t.Helper()
+		must(t, leader.confirm(leader.ctx)) // so that the search for the lease needs another round
+		leader.behind(func() { leader.grant(id, 60) })
+		if ttl, err := m.LeaseRenew(m.ctx, m.anon, id); err != nil || ttl != 60 {
+			t.Errorf("a lease that is new to the leader: ttl %d, %v", ttl, err)
+		}
+	}
+	renew(leader, 1)
+	renew(follower, 2)
+	for i, m := range []*member{leader, follower} {
+		id := int64(10 + i)
+		leader.behind(func() { leader.grant(id, 60); leader.putLease(fmt.Sprint("k", i), id) })
+		if info, err := m.LeaseInfo(m.ctx, m.anon, id, true); err != nil || info.TTL != 60 || len(info.Keys) != 1 {
+			t.Errorf("what a lease new to the leader has left: %+v, %v", info, err)
+		}
+		leader.behind(func() { leader.putLease(fmt.Sprint("l", i), id) })
+		if info, err := m.LeaseInfo(m.ctx, m.anon, id, true); err != nil || len(info.Keys) != 2 {
+			t.Errorf("a key new to the leader: %+v, %v", info, err)
+		}
+	}
+}
+
+// TestNoRenewalAfterSteppingDown: a leader that has stepped down since the last tick renews nothing. The next leader would not know of
+// the renewal, and would end the lease early.
+func TestNoRenewalAfterSteppingDown(t *testing.T) {
+	t.Parallel()
+	m := start(t, nil)
+	m.grant(1, 60)
+	m.loop.set(func() { m.loop.status.Leader, m.loop.status.Self = 0, false })
+	_, err := m.renewLocal(m.ctx, m.anon, 1)
+	want(t, err, ErrNotLeader)
+}
+
+// TestRightsAreAhead: rights that were granted through another member are valid at once, for leases and for writes.
+func TestRightsAreAhead(t *testing.T) {
+	t.Parallel()
+	m := start(t, nil)
+	m.auth(map[string]storage.Span{"alice": span("a", "b"), "bob": span("b", "c")})
+	root, alice, bob := m.login("root", "secret"), m.login("alice", "pw-alice"), m.login("bob", "pw-bob")
+	_, _, err := m.LeaseGrant(m.ctx, alice, 1, 60)
+	must(t, err)
+	put := &state.Put{Space: mvcc.SpaceEtcd, Key: []byte("a"), Lease: 1}
+	_, err = m.Put(m.ctx, alice, put)
+	must(t, err)
+	change := func(op state.AuthOp) {
+		must(t, m.AuthChange(m.ctx, root, &state.AuthChange{Op: op, User: "bob", Role: "alice"}))
+	}
+	must(t, m.confirm(m.ctx))
+	m.behind(func() { change(state.UserGrantRole) })
+	if _, err = m.LeaseRenew(m.ctx, bob, 1); err != nil {
+		t.Errorf("a lease: %v", err)
+	}
+	change(state.UserRevokeRole)
+	m.behind(func() { change(state.UserGrantRole) })
+	if _, err = m.Put(m.ctx, bob, put); err != nil {
+		t.Errorf("a write: %v", err)
+	}
+	change(state.UserRevokeRole)
+	_, err = m.Put(m.ctx, bob, put)
+	want(t, err, state.ErrPermissionDenied)
+}
+
+// TestAlarmIsAhead: an alarm that was cleared through another member does not refuse requests on this one.
+func TestAlarmIsAhead(t *testing.T) {
+	t.Parallel()
+	m := start(t, nil)
+	alarm := state.Alarm{Member: 2, Kind: state.AlarmNoSpace}
+	change := func(raise bool) {
+		_, err := m.ChangeAlarm(m.ctx, m.anon, state.AlarmChange{Alarm: alarm, Raise: raise})
+		must(t, err)
+	}
+	change(true)
+	put := &state.Put{Space: mvcc.SpaceEtcd, Key: []byte("a")}
+	_, err := m.Put(m.ctx, m.anon, put)
+	want(t, err, state.ErrNoSpace)
+	m.behind(func() { change(false) })
+	_, err = m.Put(m.ctx, m.anon, put)
+	must(t, err)
+}
+
+// TestMembersAreAhead: this member finds a member that was added through another one.
+func TestMembersAreAhead(t *testing.T) {
+	t.Parallel()
+	m := start(t, nil)
+	added := state.Member{ID: 7, PeerURLs: []string{"http://b:1"}, Learner: true}
+	m.behind(func() {
+		data, err := state.EncodeConf(state.ConfCommand{Who: m.system, Proposal: state.Proposal{Member: 3, Boot: 1, Seq: 1}, Change: state.ConfChange{Op: state.ConfAdd, Member: added}, MaxLearners: 1})
+		must(t, err)
+		must(t, m.loop.entry(replica.Entry{Conf: data})[0].Err)
+	})
+	if _, err := m.MemberUpdate(m.ctx, m.anon, 7, []string{"http://c:1"}); err != nil {
+		t.Error(err)
+	}
+}

@@ -1,0 +1,27 @@
+package core
+
+import (
+	"context"
+
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// Head returns the newest entry that this member has applied.
+func (c *copies) Head(ctx context.Context) (state.Head, error) {
+	if err := c.checkRunning(ctx); err != nil {
+		return state.Head{}, err
+	}
+	g := c.acquire()
+	defer g.release()
+	return g.machine.Head()
+}
+
+// EndOfTerm is state.Machine.EndOfTerm for this member's state.
+func (c *copies) EndOfTerm(ctx context.Context, term uint64) (state.Position, error) {
+	if err := c.checkRunning(ctx); err != nil {
+		return state.Position{}, err
+	}
+	g := c.acquire()
+	defer g.release()
+	return g.machine.EndOfTerm(term)
+}

@@ -1,0 +1,120 @@
+package core
+
+import (
+	"context"
+	"errors"
+	"sync/atomic"
+	"time"
+
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// janitor deletes what compactions have made unreachable.
+type janitor struct {
+	*base
+	rows    int                         // that one step of a sweep looks at; 0: as many as it takes to keep up
+	pause   time.Duration               // between two steps, except in a defragmentation
+	compare func(context.Context) error // compares hashes if it is time to
+	wanted  atomic.Bool                 // a compaction left rows to delete
+	turn    chan struct{}               // held during a step and the rest after it
+}
+
+func newJanitor(b *base, o *Options, compare func(context.Context) error) *janitor {
+	j := &janitor{base: b, rows: max(o.SweepRows, 0), pause: o.SweepPause, compare: compare, turn: make(chan struct{}, 1)}
+	if j.rows == 0 && j.pause > 0 {
+		j.rows = pausedSweepRows
+	}
+	return j
+}
+
+// sweepSoon is called when a compaction has left rows to delete.
+func (j *janitor) sweepSoon() { j.wanted.Store(true) }
+
+// Compact makes revisions below r.Revision unreadable and returns the space's revision. With physical it returns after the rows have
+// been deleted.
+func (j *janitor) Compact(ctx context.Context, who policy.Principal, r *state.Compact, physical bool) (int64, error) {
+	if err := j.recordControl(who, r, ""); err != nil {
+		return 0, err
+	}
+	res, err := call[*state.CompactResult](j.base, ctx, who, r)
+	if err != nil {
+		return 0, err
+	}
+	if physical {
+		if err := j.sweepAll(ctx, r.Space, j.pause); err != nil {
+			return 0, err
+		}
+	}
+	return res.Revision, nil
+}
+
+// Defragment frees the disk space of deleted and compacted data. Reads and writes go on at the same time.
+func (j *janitor) Defragment(ctx context.Context, who policy.Principal) error {
+	if err := j.checkRunning(ctx); err != nil {
+		return err
+	}
+	if err := j.control(who, policy.Defragment, ""); err != nil {
+		return err
+	}
+	if err := j.commitAudit(who, policy.Defragment.String(), ""); err != nil {
+		return err
+	}
+	for _, space := range mvcc.Spaces() {
+		if err := j.sweepAll(ctx, space, 0); err != nil {
+			return err
+		}
+	}
+	for {
+		retired, err := j.rewrite(ctx)
+		if !retired || ctx.Err() != nil {
+			return err
+		}
+	}
+}
+
+// rewrite compacts the tables of the current machine. If the machine is replaced, it ends early, because Install waits for it.
+func (j *janitor) rewrite(ctx context.Context) (retired bool, err error) {
+	g := j.acquire()
+	defer g.release()
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	defer context.AfterFunc(g.current, cancel)()
+	if err := g.machine.Engine().Flush(); err != nil {
+		return false, err
+	}
+	// gofail: var defragBeforeCopy struct{}
+	err = g.machine.Engine().Compact(ctx, storage.Span{Start: []byte{0}})
+	return g.current.Err() != nil, err
+}
+
+// Housekeep runs until ctx ends and does the work that would block Tick for too long: it deletes compacted rows and, on the leader,
+// compares hashes. The caller runs it in a goroutine.
+func (j *janitor) Housekeep(ctx context.Context) error {
+	j.wanted.Store(true) // an earlier run may have left rows
+	for {
+		tick := j.leadership.next()
+		if err := j.housekeep(ctx); err != nil && ctx.Err() == nil && !errors.Is(err, ErrStopped) {
+			j.log.Error("housekeeping failed", "error", err)
+		}
+		select {
+		case <-tick:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+	}
+}
+
+func (j *janitor) housekeep(ctx context.Context) error {
+	if j.wanted.Swap(false) {
+		for _, space := range mvcc.Spaces() {
+			if err := j.sweepAll(ctx, space, j.pause); err != nil {
+				j.wanted.Store(true)
+				return err
+			}
+		}
+	}
+	return j.compare(ctx)
+}

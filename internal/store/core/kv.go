@@ -1,0 +1,204 @@
+package core
+
+import (
+	"bytes"
+	"context"
+
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// Put writes one key.
+func (c *Core) Put(ctx context.Context, who policy.Principal, r *state.Put) (*state.PutResult, error) {
+	return call[*state.PutResult](c.base, ctx, who, r)
+}
+
+// Delete deletes the keys of a span.
+func (c *Core) Delete(ctx context.Context, who policy.Principal, r *state.Delete) (*state.DeleteResult, error) {
+	return call[*state.DeleteResult](c.base, ctx, who, r)
+}
+
+// Txn runs a transaction. One that only reads does not enter the log; it is linearizable unless serializable is set.
+func (c *Core) Txn(ctx context.Context, who policy.Principal, r *state.Txn, serializable bool) (*state.TxnResult, error) {
+	if r.ReadOnly() {
+		return c.readTxn(ctx, who, r, serializable)
+	}
+	return call[*state.TxnResult](c.base, ctx, who, r)
+}
+
+// Range reads one space.
+func (c *Core) Range(ctx context.Context, who policy.Principal, r RangeRequest) (mvcc.Page, error) {
+	if err := c.CheckTrust(who); err != nil {
+		return mvcc.Page{}, err
+	}
+	if err := c.checkRead(ctx, r.Serializable); err != nil {
+		return mvcc.Page{}, err
+	}
+	// As read does, without a function: a read of one key allocates nothing here.
+	for attempt := 1; ; attempt++ {
+		g := c.acquire()
+		before := g.machine.Auth()
+		page, err := readPage(g.machine, who, &r)
+		moved := g.machine.Auth() != before
+		g.release()
+		if moved || err != nil {
+			var again bool
+			if who, again, err = c.judgeAgain(who, moved, attempt, err); again {
+				continue
+			}
+		}
+		if err != nil {
+			c.refused(who, "range", err)
+			return mvcc.Page{}, err
+		}
+		if !r.Continues {
+			c.noteRead(who, r.Space, r.Query.Span)
+		}
+		return page, nil
+	}
+}
+
+// InPieces reports whether the range can be read in pieces, each starting after the last key of the previous one.
+func (r *RangeRequest) InPieces() bool {
+	q := &r.Query
+	return (q.Order == mvcc.SortNone || q.Order == mvcc.SortAscend) && q.Target == mvcc.SortByKey &&
+		q.MinModRevision == 0 && q.MaxModRevision == 0 && q.MinCreateRevision == 0 && q.MaxCreateRevision == 0
+}
+
+func readPage(m *state.Machine, who policy.Principal, r *RangeRequest) (mvcc.Page, error) {
+	if err := m.AuthorizeRead(who, r.Space, r.Query.Span); err != nil {
+		return mvcc.Page{}, err
+	}
+	if err := state.ValidateQuery(r.Query); err != nil {
+		return mvcc.Page{}, err
+	}
+	space := m.Space(r.Space)
+	if space == nil {
+		return mvcc.Page{}, state.ErrUnknownSpace
+	}
+	if r.Space == mvcc.SpaceEtcd && m.Encryption() != nil {
+		return readOpened(m, space, r.Query)
+	}
+	page, err := space.Read(m.Engine(), r.Query)
+	if r.Space == mvcc.SpaceEtcd && m.Encryption() != nil { // it was declared during the read
+		return readOpened(m, space, r.Query)
+	}
+	return page, err
+}
+
+// readTxn answers a read-only transaction, all of it at one revision.
+func (c *Core) readTxn(ctx context.Context, who policy.Principal, t *state.Txn, serializable bool) (*state.TxnResult, error) {
+	if err := c.checkRead(ctx, serializable); err != nil {
+		return nil, err
+	}
+	var res *state.TxnResult
+	err := c.read(who, func(m *state.Machine, who policy.Principal) (err error) {
+		if err := m.Authorize(who, t); err != nil {
+			return err
+		}
+		if err := state.CheckOps(t, c.limits.TxnOps); err != nil {
+			return err
+		}
+		if err := state.Validate(t); err != nil {
+			return err
+		}
+		res, err = readTxnOpened(m, t)
+		return err
+	})
+	if err != nil {
+		c.refused(who, "txn", err)
+		return nil, err
+	}
+	for i := range t.Compare {
+		c.noteRead(who, t.Space, t.Compare[i].Span)
+	}
+	return res, nil
+}
+
+// firstChunk is how many keys the first message of a stream holds.
+const firstChunk = 10
+
+// RangeStream reads a span in pieces of about chunkBytes, all at one revision: the one in Query if it is set, otherwise the newest. Only
+// the last piece has More and Count, which are those of the whole range.
+func (c *Core) RangeStream(ctx context.Context, who policy.Principal, r RangeRequest, chunkBytes int64, send func(page mvcc.Page, last bool) error) error {
+	q := r.Query
+	if !r.InPieces() {
+		return errRangeStreamOptions
+	}
+	if q.CountOnly {
+		page, err := c.Range(ctx, who, r)
+		if err != nil {
+			return err
+		}
+		return send(page, true)
+	}
+	want := q.Limit // what is left of the caller's limit; 0: no limit
+	first := r
+	first.Query.Limit = chunkLimit(firstChunk, want)
+	first.Query.MaxBytes = chunkBytes
+	page, err := c.Range(ctx, who, first)
+	if err != nil {
+		return err
+	}
+	count, revision, limit := page.Count, page.Revision, int64(firstChunk)
+	pin := q.Revision
+	if pin <= 0 {
+		pin = revision
+	}
+	for {
+		got := int64(len(page.KVs))
+		if want > 0 {
+			want -= got
+		}
+		if !page.More || got == 0 || q.Limit > 0 && want == 0 {
+			page.Count, page.Revision = count, revision
+			return send(page, true)
+		}
+		next := append(bytes.Clone(page.KVs[got-1].Key), 0)
+		limit = adapt(limit, got, pageBytes(page), chunkBytes)
+		page.Count, page.More, page.Revision = 0, false, revision
+		if err := send(page, false); err != nil {
+			return err
+		}
+		rest := mvcc.Query{
+			Span: storage.Span{Start: next, End: q.Span.End}, Revision: pin, Limit: chunkLimit(limit, want),
+			MaxBytes: chunkBytes, KeysOnly: q.KeysOnly, NoCount: true,
+		}
+		if rest.Span.Empty() {
+			return send(mvcc.Page{Count: count, Revision: revision}, true)
+		}
+		if page, err = c.Range(ctx, who, RangeRequest{Space: r.Space, Query: rest, Serializable: true, Continues: true}); err != nil {
+			return err
+		}
+	}
+}
+
+// chunkLimit returns the number of keys to read next. left is what is left of the caller's limit.
+func chunkLimit(limit, left int64) int64 {
+	if left > 0 && left < limit {
+		return left
+	}
+	return limit
+}
+
+// adapt doubles the number of keys while pieces stay small and halves it when they are too large.
+func adapt(limit, got, size, chunkBytes int64) int64 {
+	switch {
+	case chunkBytes <= 0:
+		return limit * 2
+	case size*2 <= chunkBytes && got == limit:
+		return min(limit*2, 1<<20)
+	case size > chunkBytes:
+		return max(limit/2, 1)
+	}
+	return limit
+}
+
+func pageBytes(p mvcc.Page) (n int64) {
+	for i := range p.KVs {
+		n += int64(len(p.KVs[i].Key)+len(p.KVs[i].Value)) + 32
+	}
+	return n
+}

@@ -1,0 +1,380 @@
+package core
+
+import (
+	"context"
+	"encoding/binary"
+	"errors"
+	"time"
+
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// leases are the leases of etcd's clients: grants, renewals, and their end on the leader.
+type leases struct {
+	*base
+	lessor lessor
+}
+
+func newLeases(b *base, checkpoints time.Duration) *leases {
+	l := &leases{base: b}
+	l.lessor.setup(b.election, checkpoints)
+	b.clocks = append(b.clocks, &l.lessor)
+	return l
+}
+
+// minTTL returns the same minimum as in etcd: one and a half election timeouts, in whole seconds.
+func (l *leases) minTTL() int64 {
+	least := l.election * 3 / 2
+	return int64((least + time.Second - 1) / time.Second)
+}
+
+// LeaseGrant creates a lease and returns its id, which is random if id is 0, and its TTL, which is raised to minTTL.
+func (l *leases) LeaseGrant(ctx context.Context, who policy.Principal, id, ttl int64) (int64, int64, error) {
+	if ttl > state.MaxLeaseTTL {
+		return 0, 0, state.ErrLeaseTTL
+	}
+	ttl = max(ttl, l.minTTL())
+	for attempt := 1; ; attempt++ {
+		grant := &state.LeaseGrant{ID: id, TTL: ttl}
+		if id == 0 {
+			n, err := l.random.number()
+			if err != nil {
+				return 0, 0, err
+			}
+			grant.ID = int64(n&(1<<63-1) | 1)
+		}
+		res, err := call[*state.LeaseResult](l.base, ctx, who, grant)
+		if id == 0 && errors.Is(err, mvcc.ErrLeaseExists) && attempt < attempts {
+			continue
+		}
+		if err != nil {
+			return 0, 0, err
+		}
+		return res.ID, res.TTL, nil
+	}
+}
+
+// LeaseRevoke deletes a lease and its keys, and returns the revision of the deletion. The store may already have a newer revision.
+func (l *leases) LeaseRevoke(ctx context.Context, who policy.Principal, id int64) (revision int64, err error) {
+	res, err := call[*state.RevokeResult](l.base, ctx, who, &state.LeaseRevoke{IDs: []int64{id}})
+	if err != nil {
+		return 0, err
+	}
+	return res.Revision, nil
+}
+
+// leasePage is how many leases are read at once to list them.
+const leasePage = 1024
+
+// The calls of methodLease: the first byte of the payload.
+const (
+	leaseCallRenew = iota + 1
+	leaseCallInfo
+	leaseCallKeys // leaseCallInfo, with the attached keys in the answer
+)
+
+func encodeLeaseCall(op byte, id int64, who policy.Principal) []byte {
+	b := binary.BigEndian.AppendUint64([]byte{op}, uint64(id))
+	return who.AppendBinary(b)
+}
+
+// LeaseRenew renews a lease and returns its TTL; 0 if there is no such lease. Any member accepts the call; the leader decides.
+func (l *leases) LeaseRenew(ctx context.Context, who policy.Principal, id int64) (int64, error) {
+	if err := l.checkRunning(ctx); err != nil {
+		return 0, err
+	}
+	if l.Learner() {
+		return 0, ErrLearner
+	}
+	ttl, err := l.renewLocal(ctx, who, id) // the common case, without a payload
+	if retriable(err) {
+		var answer []byte
+		answer, err = l.onLeader(ctx, methodLease, encodeLeaseCall(leaseCallRenew, id, who), func() ([]byte, error) { return l.renewHere(ctx, who, id) })
+		if err == nil {
+			var n int
+			if ttl, n = binary.Varint(answer); n <= 0 {
+				err = errMalformedCall
+			}
+		}
+	}
+	if err != nil {
+		l.refused(who, policy.LeaseRenew.String(), err)
+		return 0, err
+	}
+	return ttl, nil
+}
+
+// renewLocal renews a lease if this member leads; otherwise it fails with ErrNotLeader.
+func (l *leases) renewLocal(ctx context.Context, who policy.Principal, id int64) (int64, error) {
+	if !l.seen.Load().Self {
+		return 0, ErrNotLeader
+	}
+	if err := l.confirm(ctx); err != nil {
+		return 0, err
+	}
+	for {
+		var r renewed
+		err := l.confirmRefusal(ctx, func() (err error) {
+			r, err = l.renewOnce(who, id)
+			return err
+		})
+		if errors.Is(err, mvcc.ErrLeaseNotFound) {
+			return leaseTTLNotServed, nil
+		}
+		if err != nil || r.short == 0 {
+			return r.ttl, err
+		}
+		if err := l.undoCheckpoint(ctx, id, r); err != nil {
+			return 0, err
+		}
+		if l.lessor.undone(id, r) {
+			return r.ttl, nil
+		}
+	}
+}
+
+// renewOnce renews a lease. It decides by the entries that this member has applied, also about the rights of who, which depend on the
+// keys attached to the lease.
+func (l *leases) renewOnce(who policy.Principal, id int64) (renewed, error) {
+	err := l.read(who, func(m *state.Machine, who policy.Principal) error {
+		if err := m.AuthorizeLeaseRenewal(who, id); err != nil {
+			return err
+		}
+		return m.CheckWritable() // the lease is kept in the cluster that takes over; whoever still comes here must notice
+	})
+	if err != nil {
+		return renewed{}, err
+	}
+	r, leads, err := l.lessor.renew(id, l.clock(), l.lifetime)
+	switch {
+	case err != nil:
+	case !leads:
+		err = ErrNotLeader
+	case r.ttl == leaseTTLNotServed:
+		err = mvcc.ErrLeaseNotFound
+	}
+	return r, err
+}
+
+// undoCheckpoint writes a checkpoint with the lease's full TTL to the log, and waits until it is applied.
+func (l *leases) undoCheckpoint(ctx context.Context, id int64, r renewed) error {
+	done := make(chan error, 1)
+	record := &state.LeaseCheckpoint{Remaining: map[int64]int64{id: r.ttl}}
+	l.proposeAsLeader(record, internalProposal{term: r.term, then: func(res state.Result) { done <- res.Err }})
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (l *leases) renewHere(ctx context.Context, who policy.Principal, id int64) ([]byte, error) {
+	ttl, err := l.renewLocal(ctx, who, id)
+	if err != nil {
+		return nil, err
+	}
+	return binary.AppendVarint(nil, ttl), nil
+}
+
+func (l *leases) row(id int64) (mvcc.Lease, bool, error) {
+	g := l.acquire()
+	defer g.release()
+	return g.machine.Space(mvcc.SpaceEtcd).LeaseInfo(g.machine.Engine(), id)
+}
+
+// lifetime reads the lifetime of a lease from this member's state.
+func (l *leases) lifetime(id int64) (lifetime[int64], error) {
+	row, _, err := l.row(id)
+	return leaseLifetime(row), err
+}
+
+// LeaseInfo describes a lease as its leader sees it.
+func (l *leases) LeaseInfo(ctx context.Context, who policy.Principal, id int64, keys bool) (LeaseInfo, error) {
+	if err := l.control(who, policy.LeaseRead, ""); err != nil {
+		return LeaseInfo{}, err
+	}
+	if err := l.checkRunning(ctx); err != nil {
+		return LeaseInfo{}, err
+	}
+	if l.Learner() {
+		return LeaseInfo{}, ErrLearner
+	}
+	op := byte(leaseCallInfo)
+	if keys {
+		op = leaseCallKeys
+	}
+	answer, err := l.onLeader(ctx, methodLease, encodeLeaseCall(op, id, who), func() ([]byte, error) { return l.infoHere(ctx, who, id, keys) })
+	if err != nil {
+		l.refused(who, "lease info", err)
+		return LeaseInfo{}, err
+	}
+	return decodeLeaseInfo(id, answer)
+}
+
+// infoHere returns the granted time, the remaining time, and the keys, each after its length. The caller may have created the lease
+// and attached the keys through a member that has applied more than this one.
+func (l *leases) infoHere(ctx context.Context, who policy.Principal, id int64, keys bool) ([]byte, error) {
+	if err := l.linearize(ctx); err != nil {
+		return nil, err
+	}
+	l.observe(l.clock())
+	if err := l.control(who, policy.LeaseRead, ""); err != nil {
+		return nil, err
+	}
+	granted, ttl, leads, err := l.lessor.left(id, l.clock(), l.lifetime)
+	if err != nil {
+		return nil, err
+	}
+	if !leads {
+		return nil, ErrNotLeader
+	}
+	b := binary.AppendVarint(nil, granted)
+	b = binary.AppendVarint(b, ttl)
+	if !keys || ttl == leaseTTLUnknown {
+		return b, nil
+	}
+	err = l.read(who, func(m *state.Machine, who policy.Principal) error {
+		if err := m.AuthorizeLeaseKeys(who, id); err != nil {
+			return err
+		}
+		attached, err := m.Space(mvcc.SpaceEtcd).LeaseKeys(m.Engine(), id)
+		for _, key := range attached {
+			b = binary.AppendUvarint(b, uint64(len(key)))
+			b = append(b, key...)
+		}
+		return err
+	})
+	return b, err
+}
+
+func decodeLeaseInfo(id int64, b []byte) (LeaseInfo, error) {
+	info := LeaseInfo{ID: id}
+	var n int
+	if info.Granted, n = binary.Varint(b); n <= 0 {
+		return LeaseInfo{}, errMalformedCall
+	}
+	b = b[n:]
+	if info.TTL, n = binary.Varint(b); n <= 0 {
+		return LeaseInfo{}, errMalformedCall
+	}
+	for b = b[n:]; len(b) > 0; {
+		size, n := binary.Uvarint(b)
+		if n <= 0 || size > uint64(len(b)-n) {
+			return LeaseInfo{}, errMalformedCall
+		}
+		info.Keys = append(info.Keys, b[n:n+int(size)])
+		b = b[n+int(size):]
+	}
+	return info, nil
+}
+
+// serveLease answers methodLease. The calling member has authenticated the principal.
+func (l *leases) serveLease(ctx context.Context, from policy.Principal, payload []byte) ([]byte, error) {
+	if err := fromPeer(from); err != nil {
+		return nil, err
+	}
+	if len(payload) < 9 {
+		return nil, errMalformedCall
+	}
+	op, id := payload[0], int64(binary.BigEndian.Uint64(payload[1:]))
+	who, rest, err := policy.DecodePrincipal(payload[9:])
+	if err != nil || len(rest) > 0 {
+		return nil, errMalformedCall
+	}
+	l.observe(l.clock())
+	switch op {
+	case leaseCallRenew:
+		return l.renewHere(ctx, who, id)
+	case leaseCallInfo, leaseCallKeys:
+		return l.infoHere(ctx, who, id, op == leaseCallKeys)
+	}
+	return nil, errMalformedCall
+}
+
+// Leases lists the ids of the leases that this member has applied. Like a serializable read, and as in etcd, it needs no quorum. It needs
+// the right to read every key that is attached to a lease.
+func (l *leases) Leases(ctx context.Context, who policy.Principal) ([]int64, error) {
+	if err := l.checkRunning(ctx); err != nil {
+		return nil, err
+	}
+	if l.Learner() {
+		return nil, ErrLearner
+	}
+	var ids []int64
+	err := l.read(who, func(m *state.Machine, who policy.Principal) error {
+		ids = nil
+		if err := m.AuthorizeControl(who, policy.LeaseRead); err != nil {
+			return err
+		}
+		space := m.Space(mvcc.SpaceEtcd)
+		for from := int64(minLease); ; {
+			page, err := space.Leases(m.Engine(), from, leasePage)
+			if err != nil {
+				return err
+			}
+			for _, lease := range page {
+				if err := m.AuthorizeLeaseKeys(who, lease.ID); err != nil {
+					return err
+				}
+				ids = append(ids, lease.ID)
+			}
+			if len(page) < leasePage || page[len(page)-1].ID == 1<<63-1 {
+				return nil
+			}
+			from = page[len(page)-1].ID + 1
+		}
+	})
+	if err != nil {
+		l.refused(who, "lease list", err)
+		return nil, err
+	}
+	return ids, nil
+}
+
+// applyEffects starts and ends clocks after the log has changed leases.
+func (l *leases) applyEffects(effects []state.LeaseEffect) {
+	if len(effects) > 0 {
+		now := l.clock()
+		l.observe(now) // a lease granted right after an election must not get the grace time of older leases
+		l.lessor.applyEffects(effects, now)
+	}
+}
+
+// tick revokes expired leases and checkpoints the remaining time of the others. It does nothing on a member that does not lead.
+func (l *leases) tick(now time.Time) {
+	err := l.lessor.load(func(from int64, limit int) ([]lifetime[int64], error) {
+		g := l.acquire()
+		defer g.release()
+		rows, err := g.machine.Space(mvcc.SpaceEtcd).Leases(g.machine.Engine(), from, limit)
+		page := make([]lifetime[int64], len(rows))
+		for i, row := range rows {
+			page[i] = leaseLifetime(row)
+		}
+		return page, err
+	})
+	if err != nil {
+		l.log.Error("leases cannot be read", "error", err)
+	}
+	for {
+		ids, term := l.lessor.expired(now, leasesPerRevoke)
+		if len(ids) == 0 {
+			break
+		}
+		l.proposeAsLeader(&state.LeaseRevoke{IDs: ids, Expired: true}, internalProposal{term: term, then: func(r state.Result) {
+			l.lessor.decided(ids, term, l.clock(), isRefused(r.Err))
+			if r.Err != nil {
+				l.log.Warn("expired leases were not revoked", "leases", len(ids), "error", r.Err)
+			}
+		}})
+	}
+	if record, term := l.lessor.due(now); len(record) > 0 {
+		l.proposeAsLeader(&state.LeaseCheckpoint{Remaining: record}, internalProposal{term: term, then: func(r state.Result) {
+			if r.Err != nil {
+				l.log.Warn("the remaining time of leases was not recorded", "leases", len(record), "error", r.Err)
+			}
+		}})
+	}
+}

@@ -1,0 +1,337 @@
+package core
+
+import (
+	"cmp"
+	"context"
+	"crypto/sha256"
+	"encoding/binary"
+	"errors"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// logins turns passwords into tokens, and tokens into principals that act as a user.
+type logins struct {
+	*base
+	passwords *passwords
+	tokens    tokenStore
+}
+
+func newLogins(b *base, p *passwords, o *Options) (*logins, error) {
+	l := &logins{base: b, passwords: p}
+	t := &l.tokens
+	t.ttl, t.limit, t.sessions = o.TokenTTL, b.limits.Tokens, map[tokenHash]session{}
+	t.searches, t.view = make(chan struct{}, tokenSearches), b.authView()
+	var err error
+	t.jwt, err = parseTokenOptions(o.AuthToken, o.ReadFile)
+	b.signed = t.jwt != nil
+	return l, err
+}
+
+// Authenticate returns a token for a user's password. An unknown user, a user without a password and a wrong password get the same
+// answer after the same time. Callers with a certificate that cannot act as a user get no token.
+func (l *logins) Authenticate(ctx context.Context, who policy.Principal, name, password string) (string, error) {
+	if err := l.checkRead(ctx, false); err != nil {
+		return "", err
+	}
+	if err := l.control(who, policy.Authenticate, ""); err != nil {
+		return "", err
+	}
+	if err := l.audit.Err(); err != nil {
+		return "", l.unwritable(err)
+	}
+	for range attempts {
+		view := l.authView()
+		if !view.Enabled() {
+			return "", ErrAuthNotEnabled
+		}
+		if name == "" {
+			return "", state.ErrUserEmpty
+		}
+		user, now, err := l.checkPassword(ctx, view, name, password)
+		switch {
+		case errors.Is(err, state.ErrAuthOldRevision):
+			continue
+		case errors.Is(err, ErrAuthFailed), errors.Is(err, ErrTooManyRequests):
+			l.noteLogin(name, err)
+			return "", err
+		case err != nil:
+			return "", err
+		}
+		token, err := l.issueToken(ctx, user, now)
+		if errors.Is(err, state.ErrAuthOldRevision) {
+			continue
+		}
+		l.noteLogin(name, err)
+		return token, err
+	}
+	return "", state.ErrAuthOldRevision
+}
+
+// checkPassword compares a password with the one in view, and returns the user and a user store in which it is good. It returns
+// state.ErrAuthOldRevision if the user store has changed meanwhile, so that the comparison says nothing.
+func (l *logins) checkPassword(ctx context.Context, view *state.AuthView, name, password string) (state.User, *state.AuthView, error) {
+	p := l.passwords
+	if !p.allowed(name, l.clock()) {
+		return state.User{}, nil, ErrTooManyRequests
+	}
+	if err := p.enter(ctx); err != nil {
+		return state.User{}, nil, err
+	}
+	defer p.leave()
+	// Guesses that were sent at once have all got this far before the first of them failed. So a failure is noted before its slot is free,
+	// and whoever gets the slot looks again.
+	if !p.allowed(name, l.clock()) {
+		return state.User{}, nil, ErrTooManyRequests
+	}
+	user, ok := view.User(name)
+	var hash []byte
+	if ok && !user.NoPassword {
+		hash = user.PasswordHash()
+	}
+	good := p.matches(hash, password)
+	now := l.authView()
+	if now != view && (!good || !samePassword(now, name, hash)) {
+		return state.User{}, nil, state.ErrAuthOldRevision
+	}
+	p.note(name, good, l.clock())
+	if !good {
+		return state.User{}, nil, ErrAuthFailed
+	}
+	return user, now, nil
+}
+
+// issueToken returns a new token for user, whose password was checked against view.
+func (l *logins) issueToken(ctx context.Context, user state.User, view *state.AuthView) (string, error) {
+	t := &l.tokens
+	if t.jwt != nil {
+		return t.jwt.sign(user.Name, view.Revision(), l.clock())
+	}
+	letters := make([]byte, tokenLetters)
+	if err := l.letters(letters); err != nil {
+		return "", err
+	}
+	token := string(letters) + "." + strconv.FormatUint(l.member, 16)
+	hash := sha256.Sum256([]byte(token))
+	if !t.room(l.clock()) {
+		return "", ErrTooManyRequests
+	}
+	if l.sharesLogins() {
+		_, err := l.propose(ctx, l.system, &state.Login{Tokens: []state.LoginToken{{Hash: hash, User: user.Name, Revision: view.Revision()}}})
+		return token, err
+	}
+	t.add(hash, session{user: user.Name, revision: view.Revision(), expires: l.clock().Add(t.ttl)})
+	return token, nil
+}
+
+// sharesLogins reports whether the log reports logins to every member.
+func (l *logins) sharesLogins() bool {
+	g := l.acquire()
+	defer g.release()
+	return g.machine.FeatureLevel() >= state.LoginLevel
+}
+
+// letters fills b with letters, each equally likely.
+func (l *logins) letters(b []byte) error {
+	var raw [64]byte
+	for i := 0; i < len(b); {
+		if _, err := l.random.Read(raw[:]); err != nil {
+			return err
+		}
+		for _, r := range raw {
+			if r < 208 && i < len(b) { // 208 = 4 * 52
+				b[i] = tokenAlphabet[r%52]
+				i++
+			}
+		}
+	}
+	return nil
+}
+
+// applyEffects learns and drops tokens after the log has changed logins or users. logTime is the log's own.
+func (l *logins) applyEffects(logTime int64, e *state.Effects, m *state.Machine) {
+	l.tokens.logTime.Store(logTime)
+	if e.LoggedOut {
+		l.tokens.clear()
+	}
+	l.tokens.learn(e.Logins, l.clock()) // before tokens are dropped that a later entry has ended
+	if usersChanged(e) {
+		l.tokens.dropInvalid(m.Auth())
+	}
+}
+
+// reload is called after the machine was replaced.
+func (l *logins) reload(m *state.Machine) { l.tokens.replaced(m) }
+
+// usersChanged reports whether the log has changed users, roles or their rights.
+func usersChanged(e *state.Effects) bool { return e.AuthRevision != 0 || e.AuthEnabled != nil }
+
+// tick drops expired tokens, and reports the tokens in use on this member to the others.
+func (l *logins) tick(now time.Time) {
+	t := &l.tokens
+	shares := l.sharesLogins()
+	t.mu.Lock()
+	if now.Before(t.sweepAt) {
+		t.mu.Unlock()
+		return
+	}
+	t.sweepAt = now.Add(t.ttl / 4)
+	t.sweepLocked(now)
+	var used []state.LoginToken
+	if shares {
+		used = t.usedLocked(now)
+	}
+	t.mu.Unlock()
+	for chunk := range slices.Chunk(used, tokensPerLogin) {
+		l.proposeInternal(&state.Login{Tokens: chunk}, func(state.Result) {}) // after a failure, a token is reported again when it is used again
+	}
+}
+
+// Identify returns who with the user that it acts as, which comes from the token or from the common name of the client certificate. If
+// user authentication is off, it returns who unchanged.
+func (l *logins) Identify(who policy.Principal, token string) (policy.Principal, error) {
+	g := l.acquire()
+	view := g.machine.Auth()
+	g.release()
+	if !view.Enabled() {
+		return who, nil
+	}
+	if token == "" {
+		if _, ok := who.Certificate(); ok && who.Kind() == policy.Holder && !who.IsAdmin() && who.Name() != "" {
+			return who.WithUser(who.Name(), view.Revision(), false), nil
+		}
+		return who, nil
+	}
+	if l.tokens.jwt != nil {
+		user, revision, ok := l.tokens.jwt.verify(token, l.clock())
+		if !ok {
+			return who, l.badToken(who)
+		}
+		return who.WithUser(user, revision, true), nil
+	}
+	user, ok := l.tokens.lookup(sha256.Sum256([]byte(token)), view, l.clock())
+	if !ok {
+		var err error
+		switch user, view, err = l.findToken(token); {
+		case errors.Is(err, errTokenUnknown):
+			return who, l.badToken(who)
+		case err != nil:
+			return who, err
+		}
+	}
+	return who.WithUser(user, view.Revision(), true), nil
+}
+
+func (l *logins) badToken(who policy.Principal) error {
+	l.refused(who, "token", ErrInvalidToken)
+	return ErrInvalidToken
+}
+
+var errTokenUnknown = errors.New("token is not known")
+
+// findToken searches for a token that this member does not know. The member may be behind the one that issued the token, or may have missed
+// it while it was down. findToken returns errTokenUnknown only if no member that it can reach accepts the token, because some clients do
+// not log in again after this error.
+func (l *logins) findToken(token string) (string, *state.AuthView, error) {
+	letters, end, ok := strings.Cut(token, ".")
+	home, err := strconv.ParseUint(end, 16, 64)
+	if !ok || err != nil || len(letters) != tokenLetters || len(end) > 16 {
+		return "", nil, errTokenUnknown
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), tokenAsk)
+	defer cancel()
+	select {
+	case l.tokens.searches <- struct{}{}:
+		defer func() { <-l.tokens.searches }()
+	case <-ctx.Done():
+		return "", nil, ErrTooManyRequests
+	}
+	if !l.sharesLogins() {
+		if _, known := l.memberRow(home); !known || home == l.member {
+			return "", nil, errTokenUnknown
+		}
+		user, view, err := l.askForToken(ctx, home, token, session{foreign: true, expires: l.clock().Add(tokenTrust)})
+		if err != nil {
+			err = errTokenUnknown // no other member can know it
+		}
+		return user, view, err
+	}
+	start := l.clock()
+	if err := l.linearize(ctx); err != nil {
+		if ctx.Err() != nil {
+			err = l.timeoutError(start, false)
+		}
+		return "", nil, err
+	}
+	view := l.authView()
+	if user, ok := l.tokens.lookup(sha256.Sum256([]byte(token)), view, l.clock()); ok {
+		return user, view, nil
+	}
+	others := slices.DeleteFunc(l.memberList(), func(m state.Member) bool { return m.ID == l.member })
+	slices.SortStableFunc(others, func(a, b state.Member) int { // the member that issued it comes first
+		return cmp.Compare(bit(a.ID != home), bit(b.ID != home))
+	})
+	for _, m := range others {
+		ctx, cancel := context.WithTimeout(ctx, tokenAsk1)
+		user, view, err := l.askForToken(ctx, m.ID, token, session{used: true, expires: l.clock().Add(l.tokens.ttl)})
+		cancel()
+		if err == nil {
+			return user, view, nil
+		}
+	}
+	return "", nil, errTokenUnknown
+}
+
+func bit(b bool) int {
+	if b {
+		return 1
+	}
+	return 0
+}
+
+// askForToken asks another member for the user of a token, and stores the answer, with the other fields of s.
+func (l *logins) askForToken(ctx context.Context, member uint64, token string, s session) (string, *state.AuthView, error) {
+	before := l.authView().Revision()
+	answer, err := l.peers.Call(ctx, member, methodToken, []byte(token))
+	if err != nil {
+		return "", nil, err
+	}
+	if len(answer) < 8 {
+		return "", nil, errMalformedCall
+	}
+	s.revision, s.user = binary.BigEndian.Uint64(answer), string(answer[8:])
+	if s.revision < before && !s.foreign {
+		return "", nil, errTokenUnknown // that member is behind, and a change that it has not applied may have ended the token
+	}
+	view := l.authView()
+	if view.Revision() < s.revision { // this member is behind the other one
+		if err := l.linearize(ctx); err != nil {
+			return "", nil, err
+		}
+		view = l.authView()
+	}
+	if !view.SamePassword(s.user, s.revision) {
+		return "", nil, errTokenUnknown
+	}
+	l.tokens.add(sha256.Sum256([]byte(token)), s)
+	return s.user, view, nil
+}
+
+// serveToken answers methodToken with the revision of the user store and the user of the token.
+func (l *logins) serveToken(_ context.Context, from policy.Principal, payload []byte) ([]byte, error) {
+	if err := fromPeer(from); err != nil {
+		return nil, err
+	}
+	view := l.tokens.lastView()
+	if view.Enabled() && l.tokens.jwt == nil {
+		if user, ok := l.tokens.lookup(sha256.Sum256(payload), view, l.clock()); ok {
+			return append(binary.BigEndian.AppendUint64(nil, view.Revision()), user...), nil
+		}
+	}
+	return nil, ErrInvalidToken
+}

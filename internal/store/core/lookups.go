@@ -1,0 +1,266 @@
+package core
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// maxWait is the longest that a lookup blocks: Consul's ten minutes and the sixteenth that is added at random.
+const maxWait = 10*time.Minute + 10*time.Minute/16
+
+// LookupRequest is a query on Consul's catalog or key-value pairs.
+//
+// If MinIndex and Wait are both set, the lookup blocks until the answer's index is above MinIndex or Wait is over. After Wait it returns
+// the present answer, whose index may be below MinIndex. If the history since MinIndex is compacted, so that a change cannot be ruled
+// out, it returns at once.
+type LookupRequest struct {
+	Query        catalog.Query
+	Serializable bool          // answer from what this member has applied, without asking the cluster
+	MinIndex     uint64        // 0: do not block
+	Wait         time.Duration // 0: do not block; cut to 10 minutes and 37.5 seconds
+}
+
+// Answer answers a LookupRequest. Callers with the same query may share the elements of its slices and its map: a caller may reorder and
+// shorten these, but must not change an element.
+type Answer struct {
+	catalog.Answer
+	KnownLeader bool          // this member knows a leader
+	LastContact time.Duration // since this member last heard from a leader; 0 on the leader, and if the request is not Serializable
+
+	kept *keptAnswer // nil: it is not
+}
+
+// lookups answers queries on Consul's catalog and pairs, and holds those that wait for a change.
+type lookups struct {
+	*base
+	hubs    *hubs
+	count   atomic.Int64
+	flights flights
+	kept    keptAnswers
+
+	mu      sync.Mutex
+	line    timeline[*waitingLookup]
+	changed chan struct{} // closed when rights change, a certificate is revoked, the machine is replaced or core closes
+}
+
+func newLookups(b *base, h *hubs) *lookups {
+	return &lookups{
+		base: b, hubs: h, changed: make(chan struct{}),
+		flights: flights{under: map[catalog.Query]*flight{}}, kept: keptAnswers{by: map[catalog.Query]*keptAnswer{}},
+	}
+}
+
+// Lookup answers a query. While it waits, it keeps no snapshot of the storage open, and only a change of the keys that the answer depends
+// on wakes it. It returns an error early if ctx ends, if the core is closed, if who loses the right to the answer, and, unless
+// Serializable is set, if LeaderLost is closed.
+func (l *lookups) Lookup(ctx context.Context, who policy.Principal, r LookupRequest) (Answer, error) {
+	found, err := l.lookup(ctx, who, &r)
+	if err != nil {
+		l.refused(who, "lookup", err)
+		return Answer{}, err
+	}
+	return found, nil
+}
+
+func (l *lookups) lookup(ctx context.Context, who policy.Principal, r *LookupRequest) (Answer, error) {
+	if err := l.checkRead(ctx, r.Serializable); err != nil {
+		return Answer{}, err
+	}
+	if r.MinIndex > 0 && r.Wait > 0 {
+		return l.await(ctx, who, r)
+	}
+	seen, err := l.look(who, r.Query, nil)
+	if err != nil {
+		return Answer{}, err
+	}
+	return l.answerOf(seen, r), nil
+}
+
+// datedAnswer is an answer and the compact revision of its space.
+type datedAnswer struct {
+	catalog.Answer
+	exact     bool // the answer depends on a single key, whose newest version shows whether it has changed
+	compacted uint64
+	kept      *keptAnswer
+}
+
+// index returns the index for the caller. If the answer depends on several keys, one of them may have been deleted and the deletion
+// compacted. Then the index cannot be lower than the compact revision.
+func (s *datedAnswer) index() uint64 {
+	if s.exact {
+		return s.Index
+	}
+	return max(s.Index, s.compacted)
+}
+
+// newer reports whether something has changed since index, or may have.
+func (s *datedAnswer) newer(index uint64) bool {
+	// The caller's index was a revision of this key. If the key's index is lower now, it was deleted since then, and the deletion has
+	// been compacted.
+	return s.index() > index || s.Index < index && index < s.compacted
+}
+
+// look reads the answer. With flights, callers with the same query at the same revision share one read.
+func (l *lookups) look(who policy.Principal, q catalog.Query, shared *flights) (s datedAnswer, err error) {
+	err = l.read(who, func(m *state.Machine, who policy.Principal) error {
+		if err := m.AuthorizeLookup(who, q); err != nil {
+			return err
+		}
+		switch {
+		case q.Kind == catalog.QueryInstances:
+			s, err = l.kept.look(m, q, &l.flights)
+		case shared != nil:
+			s, err = shared.look(m, q)
+		default:
+			s, err = readAnswer(m, q)
+		}
+		return err
+	})
+	return s, err
+}
+
+// restsOn returns the space that an answer depends on, and whether it depends on a single key there. It agrees with catalog.Watched but
+// does not build the keys.
+func restsOn(q catalog.Query) (space mvcc.SpaceID, exact bool) {
+	switch q.Kind {
+	case catalog.QueryPair:
+		return mvcc.SpaceConsulKV, q.Name != ""
+	case catalog.QueryPairs, catalog.QueryKeys:
+		return mvcc.SpaceConsulKV, false
+	}
+	return mvcc.SpaceCatalog, true
+}
+
+func readAnswer(m *state.Machine, q catalog.Query) (s datedAnswer, err error) {
+	id, exact := restsOn(q)
+	s.exact = exact
+	kv, cat := m.Space(mvcc.SpaceConsulKV), m.Space(mvcc.SpaceCatalog)
+	// Look reads at a fixed revision. It needs a snapshot only if that revision is compacted during the read.
+	s.Answer, err = catalog.Look(m.Engine(), kv, cat, q)
+	if errors.Is(err, mvcc.ErrCompacted) {
+		snapshot := m.Engine().NewSnapshot()
+		s.Answer, err = catalog.Look(snapshot, kv, cat, q)
+		if cerr := snapshot.Close(); err == nil {
+			err = cerr
+		}
+	}
+	// After the read, so that compacted includes every compaction that the answer may have missed.
+	s.compacted = uint64(max(m.Space(id).CompactRevision(), 0))
+	return s, err
+}
+
+// answerOf adds to an answer what this member knows about the leader.
+func (l *lookups) answerOf(s datedAnswer, r *LookupRequest) Answer {
+	f := Answer{Answer: s.Answer, KnownLeader: true, kept: s.kept}
+	f.Index = s.index()
+	if !r.Serializable {
+		return f
+	}
+	raft := l.seen.Load()
+	f.KnownLeader = raft.Leader != 0
+	if raft.Leader != l.member {
+		heard := raft.LeaderContact
+		if heard.IsZero() {
+			heard = l.began
+		}
+		f.LastContact = max(l.clock().Sub(heard), 0)
+	}
+	return f
+}
+
+// await returns when the answer is newer than r.MinIndex, or when r.Wait is over.
+func (l *lookups) await(ctx context.Context, who policy.Principal, r *LookupRequest) (Answer, error) {
+	w, err := l.enter(r)
+	if err != nil {
+		return Answer{}, err
+	}
+	defer l.leave(w)
+	var lost, tick <-chan struct{}
+	if !r.Serializable {
+		lost = l.LeaderLost()
+	}
+	// From here on every change that is not published yet wakes this lookup. So no change is missed between reading and waiting.
+	for {
+		rechecked, installs := l.rechecked(), l.installs.Load()
+		if err := l.checkRunning(ctx); err != nil { // if Close has closed the old channel already, this check finds it
+			return Answer{}, err
+		}
+		unchanged, err := l.unchanged(who, r, w)
+		if err != nil {
+			return Answer{}, err
+		}
+		if over := !l.clock().Before(w.deadline.at); over || !unchanged {
+			s, err := l.look(who, r.Query, &l.flights)
+			if err != nil {
+				return Answer{}, err
+			}
+			if over || s.newer(r.MinIndex) {
+				return l.answerOf(s, r), nil
+			}
+		}
+		for woken := false; !woken && installs == l.installs.Load(); {
+			select {
+			case <-w.changes.Woken():
+				woken = true
+			case <-rechecked:
+				rechecked = l.rechecked()
+			case <-lost:
+				if s := l.replog.Status(); !reachesLeader(&s) {
+					return Answer{}, ErrNoLeader
+				}
+				lost, tick = nil, l.leadership.next() // there is a leader again, but Tick has not seen it yet
+			case <-tick:
+				lost, tick = l.LeaderLost(), nil
+			case <-ctx.Done():
+				return Answer{}, ctx.Err()
+			}
+			if err := l.reauthorize(ctx, who, r.Query); err != nil {
+				return Answer{}, err
+			}
+		}
+	}
+}
+
+// unchanged reports whether an answer that depends on a single key has certainly not changed since r.MinIndex. It makes repeated queries
+// for things that rarely change cheap: they read one key and not the whole answer.
+func (l *lookups) unchanged(who policy.Principal, r *LookupRequest, w *waitingLookup) (unchanged bool, err error) {
+	id, exact := restsOn(r.Query)
+	err = l.read(who, func(m *state.Machine, who policy.Principal) error {
+		unchanged = false
+		if err := m.AuthorizeLookup(who, r.Query); err != nil || !exact {
+			return err
+		}
+		space := m.Space(id)
+		revision, err := space.LastModified(m.Engine(), w.spans[0])
+		s := datedAnswer{exact: true, compacted: uint64(max(space.CompactRevision(), 0))}
+		s.Index = uint64(max(revision, 1))
+		unchanged = !s.newer(r.MinIndex)
+		return err
+	})
+	return unchanged && err == nil, err
+}
+
+// reauthorize checks whether who still has the right to the answer after waiting.
+func (l *lookups) reauthorize(ctx context.Context, who policy.Principal, q catalog.Query) error {
+	if err := l.checkRunning(ctx); err != nil {
+		return err
+	}
+	if cert, ok := who.Certificate(); ok {
+		revoked, err := l.Revoked(cert)
+		if err != nil {
+			return err
+		}
+		if revoked {
+			return state.ErrRevoked
+		}
+	}
+	return l.read(who, func(m *state.Machine, who policy.Principal) error { return m.AuthorizeLookup(who, q) })
+}

@@ -1,0 +1,386 @@
+package core
+
+import (
+	"context" // etcd derives ids with it; they are names, nothing rests on them
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/replica"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// healthInterval is how long members must have been connected to count as healthy.
+const healthInterval = 5 * time.Second
+
+// confirmWait is how long a quorum may take to confirm that too few members have started. Clients wait 5 s for the answer.
+const confirmWait = time.Second
+
+// checkPeerURLs refuses URLs that cannot be a peer's address.
+func checkPeerURLs(list []string) error {
+	if len(list) == 0 {
+		return ErrBadMemberURLs
+	}
+	for _, text := range list {
+		u, err := url.Parse(text)
+		if err != nil || u.Host == "" || u.Path != "" && u.Scheme != "unix" && u.Scheme != "unixs" {
+			return ErrBadMemberURLs
+		}
+		switch u.Scheme {
+		case "http", "https":
+			if u.Port() == "" {
+				return ErrBadMemberURLs
+			}
+		case "unix", "unixs":
+		default:
+			return ErrBadMemberURLs
+		}
+	}
+	return nil
+}
+
+// membership changes who belongs to the cluster, and who leads it.
+type membership struct {
+	*base
+	turn         chan struct{} // capacity 1: one change of this member at a time
+	clusterToken string        // part of the ids of new members
+	strict       bool          // refuse changes that leave too few started or connected members
+	pilot        *pilot        // nil: the membership follows etcd's rules
+}
+
+// Members lists the members.
+func (m *membership) Members(ctx context.Context, who policy.Principal, linearizable bool) ([]state.Member, error) {
+	if err := m.checkRead(ctx, !linearizable); err != nil {
+		return nil, err
+	}
+	var members []state.Member
+	err := m.read(who, func(machine *state.Machine, who policy.Principal) error {
+		members = machine.Members()
+		return machine.AuthorizeControl(who, policy.MemberList)
+	})
+	if err != nil {
+		m.refused(who, "member list", err)
+		return nil, err
+	}
+	return members, nil
+}
+
+// MemberAdd adds a voter or a learner and returns it with all members.
+func (m *membership) MemberAdd(ctx context.Context, who policy.Principal, peerURLs []string, learner bool) (state.Member, []state.Member, error) {
+	if err := m.beginConf(who, policy.MemberAdd, strings.Join(peerURLs, ",")); err != nil {
+		return state.Member{}, nil, err
+	}
+	if err := checkPeerURLs(peerURLs); err != nil {
+		return state.Member{}, nil, err
+	}
+	added := state.Member{PeerURLs: slices.Clone(peerURLs), Learner: learner}
+	added.ID = state.MemberIDAt(peerURLs, m.clusterToken, m.clock().Unix())
+	kind := replica.AddVoter
+	if learner {
+		kind = replica.AddLearner
+	}
+	members, err := m.changeMembers(ctx, who, kind, state.ConfChange{Op: state.ConfAdd, Member: added})
+	return added, members, err
+}
+
+// MemberRemove removes a member for good.
+func (m *membership) MemberRemove(ctx context.Context, who policy.Principal, id uint64) ([]state.Member, error) {
+	if err := m.beginConf(who, policy.MemberRemove, fmt.Sprintf("member %x", id)); err != nil {
+		return nil, err
+	}
+	return m.changeMembers(ctx, who, replica.Remove, state.ConfChange{Op: state.ConfRemove, Member: state.Member{ID: id}})
+}
+
+// MemberUpdate changes a member's peer URLs.
+func (m *membership) MemberUpdate(ctx context.Context, who policy.Principal, id uint64, peerURLs []string) ([]state.Member, error) {
+	if err := m.beginConf(who, policy.MemberUpdate, fmt.Sprintf("member %x", id)); err != nil {
+		return nil, err
+	}
+	if err := checkPeerURLs(peerURLs); err != nil {
+		return nil, err
+	}
+	member := state.Member{ID: id, PeerURLs: slices.Clone(peerURLs)}
+	return m.changeMembers(ctx, who, replica.Update, state.ConfChange{Op: state.ConfUpdate, Member: member})
+}
+
+// MemberPromote makes a learner a voter, if the leader finds that it has caught up. It is forwarded to the leader.
+func (m *membership) MemberPromote(ctx context.Context, who policy.Principal, id uint64) ([]state.Member, error) {
+	if err := m.beginConf(who, policy.MemberPromote, fmt.Sprintf("member %x", id)); err != nil {
+		return nil, err
+	}
+	s := m.replog.Status()
+	switch {
+	case s.Self:
+		return m.promoteHere(ctx, who, id)
+	case s.Leader == 0:
+		return nil, ErrNoLeader
+	}
+	payload := binary.BigEndian.AppendUint64(nil, id)
+	if _, err := m.peers.Call(ctx, s.Leader, methodPromote, who.AppendBinary(payload)); err != nil {
+		return nil, err
+	}
+	if err := m.linearize(ctx); err != nil {
+		return nil, err
+	}
+	return m.memberList(), nil
+}
+
+func (m *membership) servePromote(ctx context.Context, from policy.Principal, payload []byte) ([]byte, error) {
+	who, id, err := m.forwarded(ctx, from, policy.MemberPromote, payload)
+	if err != nil {
+		return nil, err
+	}
+	_, err = m.promoteHere(ctx, who, id)
+	return nil, err
+}
+
+// forwarded reads a request about one member that another member has forwarded, and checks the rights of its caller.
+func (m *membership) forwarded(ctx context.Context, from policy.Principal, action policy.Action, payload []byte) (who policy.Principal, id uint64, err error) {
+	if err := fromPeer(from); err != nil {
+		return who, 0, err
+	}
+	if len(payload) < 8 {
+		return who, 0, errMalformedCall
+	}
+	who, rest, err := policy.DecodePrincipal(payload[8:])
+	if err != nil || len(rest) > 0 {
+		return who, 0, errMalformedCall
+	}
+	return who, binary.BigEndian.Uint64(payload), m.confirmRefusal(ctx, func() error { return m.control(who, action, "") })
+}
+
+func (m *membership) promoteHere(ctx context.Context, who policy.Principal, id uint64) ([]state.Member, error) {
+	s := m.replog.Status()
+	if !s.Self {
+		return nil, ErrNotLeader
+	}
+	change := state.ConfChange{Op: state.ConfPromote, Member: state.Member{ID: id}}
+	if err := m.checkConf(ctx, who, change); err != nil {
+		return nil, err
+	}
+	if !caughtUp(s, id) { // at the log's last tick: it may have caught up since then
+		if err := m.waitStatus(ctx, &s); err != nil {
+			return nil, err
+		}
+	}
+	switch {
+	case !s.Self:
+		return nil, ErrNotLeader
+	case !caughtUp(s, id):
+		return nil, ErrLearnerNotReady
+	case m.pilot != nil:
+		return m.promoteStable(ctx, who, id)
+	}
+	return m.exchange(ctx, who, id)
+}
+
+// waitStatus waits until the log of the leader has updated the status of the other members. It does so at each tick.
+func (m *membership) waitStatus(ctx context.Context, s *replica.Status) error {
+	for before := s.LeaderContact; s.Self && s.LeaderContact.Equal(before); {
+		tick := m.leadership.next()
+		if err := m.checkRunning(ctx); err != nil {
+			return err
+		}
+		select {
+		case <-tick:
+		case <-ctx.Done():
+			return ctx.Err()
+		}
+		*s = m.replog.Status()
+	}
+	return nil
+}
+
+// caughtUp reports whether a member has at least nine tenths of the leader's log, which is etcd's rule.
+func caughtUp(s replica.Status, id uint64) bool {
+	for _, p := range s.Peers {
+		if p.ID == id {
+			return !p.Snapshot && p.Match > 0 && float64(p.Match) >= 0.9*float64(s.Last)
+		}
+	}
+	return false
+}
+
+// beginConf comes before every change of the membership: it checks the rights, then writes to the audit record.
+func (m *membership) beginConf(who policy.Principal, action policy.Action, subject string) error {
+	if m.stopped.Load() {
+		return ErrStopped
+	}
+	if m.replog.Status().Learner && who.Kind() != policy.System { // a learner may propose its own promotion
+		return ErrLearner
+	}
+	if err := m.control(who, action, ""); err != nil {
+		return err
+	}
+	return m.commitAudit(who, action.String(), subject)
+}
+
+func (m *membership) command(who policy.Principal, change state.ConfChange) state.ConfCommand {
+	return state.ConfCommand{Who: m.refresh(who), Change: change, MaxLearners: uint32(max(m.limits.MaxLearners, 0)), Strict: m.strict}
+}
+
+// checkConf refuses early what the machine would refuse anyway, so that it does not enter the log.
+func (m *membership) checkConf(ctx context.Context, who policy.Principal, change state.ConfChange) error {
+	ask := func() error {
+		g := m.acquire()
+		defer g.release()
+		return g.machine.CheckConf(m.command(who, change))
+	}
+	err := ask()
+	if !errors.Is(err, state.ErrNotEnoughStarted) {
+		return m.confirmRefusal(ctx, ask)
+	}
+	// If too few members have started, there is often no quorum to confirm that. Then the caller gets this error unconfirmed.
+	brief, cancel := context.WithTimeout(ctx, confirmWait)
+	defer cancel()
+	if _, unconfirmed := m.replog.ReadIndex(brief); unconfirmed != nil {
+		return err
+	}
+	return ask()
+}
+
+// changeMembers proposes a change of the membership and waits for it. This member proposes one change at a time, and waits while
+// another member's change is in progress.
+func (m *membership) changeMembers(ctx context.Context, who policy.Principal, kind replica.ChangeKind, change state.ConfChange) ([]state.Member, error) {
+	return m.proposeChange(ctx, who, kind, change, m.strict)
+}
+
+// proposeChange is changeMembers, which calls checkHealthy only if checkHealth is set.
+func (m *membership) proposeChange(ctx context.Context, who policy.Principal, kind replica.ChangeKind, change state.ConfChange, checkHealth bool) ([]state.Member, error) {
+	ctx, cancel := context.WithTimeout(ctx, m.timeout)
+	defer cancel()
+	select {
+	case m.turn <- struct{}{}:
+		defer func() { <-m.turn }()
+	case <-ctx.Done():
+		return nil, m.confError(ctx, ctx.Err(), m.clock())
+	}
+	start := m.clock()
+	for {
+		err := m.changeOnce(ctx, who, kind, change, checkHealth)
+		if err == nil {
+			return m.memberList(), nil
+		}
+		if !errors.Is(err, replica.ErrBusy) && !errors.Is(err, replica.ErrDropped) {
+			return nil, m.confError(ctx, err, start)
+		}
+		select { // it is not in any log: it may be proposed again
+		case <-m.leadership.next():
+		case <-ctx.Done():
+			return nil, m.confError(ctx, ctx.Err(), start)
+		}
+	}
+}
+
+func (m *membership) changeOnce(ctx context.Context, who policy.Principal, kind replica.ChangeKind, change state.ConfChange, checkHealth bool) error {
+	if err := m.checkConf(ctx, who, change); err != nil {
+		return err
+	}
+	command := m.command(who, change)
+	if checkHealth {
+		g := m.acquire()
+		err := m.checkHealthy(g.machine, change)
+		g.release()
+		if err != nil {
+			return err
+		}
+	}
+	command.Proposal = m.proposals.next()
+	data, err := state.EncodeConf(command)
+	if err != nil {
+		return err
+	}
+	return m.replog.ProposeConf(ctx, replica.Change{Kind: kind, Member: change.Member.ID, Data: data})
+}
+
+// confError turns the failure of a change into etcd's error.
+func (m *membership) confError(ctx context.Context, err error, start time.Time) error {
+	if errors.Is(err, context.DeadlineExceeded) && errors.Is(ctx.Err(), context.DeadlineExceeded) {
+		return m.timeoutError(start, false)
+	}
+	return err
+}
+
+// checkHealthy refuses a change of the voters if too few of them have been connected for long enough.
+func (m *membership) checkHealthy(machine *state.Machine, change state.ConfChange) error {
+	voters, _ := machine.ConfState()
+	healthy := m.healthy(voters)
+	switch change.Op {
+	case state.ConfAdd:
+		if _, ok := replacedBy(machine.Members(), change.Member.ID); ok { // it makes the cluster no larger
+			return nil
+		}
+		if m.pilot != nil && change.Member.Learner { // Autopilot checks the quorum when it promotes the learner
+			return nil
+		}
+		// The new member counts as one that is away: what is here must be a majority without it.
+		if n := len(voters) + 1; n > 2 && healthy < n/2+1 {
+			return ErrUnhealthy
+		}
+	case state.ConfRemove:
+		if !slices.Contains(voters, change.Member.ID) || change.Member.ID != m.member && m.connected(change.Member.ID).IsZero() {
+			return nil // it is no part of what works now
+		}
+		if left := len(voters) - 1; left > 0 && healthy-1 < 1+left/2 {
+			return ErrUnhealthy
+		}
+	}
+	return nil
+}
+
+// healthy counts the voters that have been connected for a while.
+func (m *membership) healthy(voters []uint64) (n int) {
+	since := m.clock().Add(-healthInterval)
+	for _, id := range voters {
+		if at := m.connected(id); id == m.member || !at.IsZero() && !at.After(since) {
+			n++
+		}
+	}
+	return n
+}
+
+// connected is since when another member has been; zero: it is not.
+func (m *membership) connected(id uint64) time.Time {
+	for _, p := range m.replog.Status().Peers {
+		if p.ID == id {
+			return p.ActiveSince
+		}
+	}
+	return time.Time{}
+}
+
+// MoveLeader transfers the leadership to target. This member must be the leader.
+func (m *membership) MoveLeader(ctx context.Context, who policy.Principal, target uint64) error {
+	if err := m.beginConf(who, policy.MoveLeader, fmt.Sprintf("member %x", target)); err != nil {
+		return err
+	}
+	s := m.replog.Status()
+	if s.Leader != m.member {
+		return ErrNotLeader
+	}
+	err := m.confirmRefusal(ctx, func() error {
+		g := m.acquire()
+		defer g.release()
+		if member, ok := g.machine.Member(target); !ok || member.Learner {
+			return ErrBadTransferee
+		}
+		return nil
+	})
+	if err != nil {
+		return err
+	}
+	return m.transfer(ctx, target)
+}
+
+// transfer waits until target leads, for as long as a request may take.
+func (m *membership) transfer(ctx context.Context, target uint64) error {
+	ctx, cancel := context.WithTimeout(ctx, m.timeout)
+	defer cancel()
+	start := m.clock()
+	return m.confError(ctx, m.replog.TransferLeader(ctx, target), start)
+}

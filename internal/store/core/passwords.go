@@ -1,0 +1,134 @@
+package core
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"runtime"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"golang.org/x/crypto/bcrypt"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+)
+
+// errPasswordTooLong is bcrypt's limit.
+var errPasswordTooLong = fault.New(fault.Invalid, "password is longer than 72 bytes")
+
+const (
+	freeFailures   = 5                      // wrong passwords for one user before attempts are slowed down
+	firstBackoff   = 200 * time.Millisecond // the first delay after that; each further one is twice as long
+	longestBackoff = 5 * time.Second
+	forgetFailures = 10 * time.Minute
+	mostFailures   = 10_000 // user names remembered
+	waitersPerSlot = 1024   // at bcrypt's default cost the last of them waits for a minute
+)
+
+// passwords hashes and compares passwords, only a few at a time: bcrypt is slow on purpose and must not use every processor.
+type passwords struct {
+	cost  int
+	slots chan struct{}
+	queue atomic.Int64 // callers that wait for a slot
+	dummy []byte       // compared with if the user does not exist, so that the answer takes as long
+
+	mu       sync.Mutex
+	failures map[string]failure
+}
+
+type failure struct {
+	count int
+	last  time.Time
+}
+
+// newPasswords returns an error if cost is out of bcrypt's range; 0 is bcrypt's default.
+func newPasswords(cost int) (*passwords, error) {
+	if cost == 0 {
+		cost = bcrypt.DefaultCost
+	}
+	if cost < bcrypt.MinCost || cost > bcrypt.MaxCost {
+		return nil, errors.New("core: bcrypt cost is out of range")
+	}
+	p := &passwords{cost: cost, slots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), failures: map[string]failure{}}
+	// The form of a hash is enough, and to make a real one would delay every start.
+	p.dummy = fmt.Appendf(nil, "$2a$%02d$%s", cost, strings.Repeat(".", 53))
+	return p, nil
+}
+
+// enter waits for a free slot, unless too many wait already: each of them holds the memory of a request.
+func (p *passwords) enter(ctx context.Context) error {
+	defer p.queue.Add(-1)
+	if p.queue.Add(1) > int64(waitersPerSlot*cap(p.slots)) {
+		return ErrTooManyRequests
+	}
+	select {
+	case p.slots <- struct{}{}:
+		return nil
+	case <-ctx.Done():
+		return ctx.Err()
+	}
+}
+
+func (p *passwords) leave() { <-p.slots }
+
+func (p *passwords) hash(ctx context.Context, password string) ([]byte, error) {
+	if err := p.enter(ctx); err != nil {
+		return nil, err
+	}
+	defer p.leave()
+	hash, err := bcrypt.GenerateFromPassword([]byte(password), p.cost)
+	if errors.Is(err, bcrypt.ErrPasswordTooLong) {
+		return nil, errPasswordTooLong
+	}
+	return hash, err
+}
+
+// matches compares a password with its hash. A nil hash takes the same time and never matches. The caller holds a slot.
+func (p *passwords) matches(hash []byte, password string) bool {
+	against := hash
+	if len(against) == 0 {
+		against = p.dummy
+	}
+	return bcrypt.CompareHashAndPassword(against, []byte(password)) == nil && len(hash) > 0
+}
+
+// allowed reports whether an attempt for name may be made now.
+func (p *passwords) allowed(name string, now time.Time) bool {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	f := p.failures[name]
+	if f.count < freeFailures {
+		return true
+	}
+	wait := longestBackoff
+	if shift := f.count - freeFailures; shift < 5 {
+		wait = min(firstBackoff<<shift, longestBackoff)
+	}
+	return now.Sub(f.last) >= wait
+}
+
+func (p *passwords) note(name string, good bool, now time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if good {
+		delete(p.failures, name)
+		return
+	}
+	if len(p.failures) >= mostFailures {
+		p.forgetLocked(now)
+		if len(p.failures) >= mostFailures {
+			return
+		}
+	}
+	p.failures[name] = failure{count: p.failures[name].count + 1, last: now}
+}
+
+func (p *passwords) forgetLocked(now time.Time) {
+	for name, f := range p.failures {
+		if now.Sub(f.last) > forgetFailures {
+			delete(p.failures, name)
+		}
+	}
+}

@@ -1,0 +1,302 @@
+package core
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/replica"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// If every member's state is damaged somewhere, none can send a whole one. Then a member that needs one composes it of the rows that the
+// members can still read, itself included. All rows must be as of one index, so the members pin their states when they have applied the
+// same entry, and then send pages of rows.
+
+// The calls. Formats: docs/formats/peer-calls.md.
+const (
+	methodPin  = "core/pin"
+	methodPage = "core/page"
+)
+
+const (
+	pinWait = 2 * time.Second  // until a member has applied the entry
+	pinLife = 20 * time.Second // after the last page that was read
+)
+
+var (
+	errPassed    = fault.New(fault.Conflict, "the member has applied more than that")
+	errNotPinned = fault.New(fault.NotFound, "the state of that index is not pinned")
+	errNowhere   = fault.New(fault.Corrupt, "some rows are damaged on every member that can be reached")
+	errApart     = fault.New(fault.Unavailable, "the members could not pin their states at the same index")
+)
+
+// pins are the states of this member that are read in pages.
+type pins struct {
+	*base
+	wanted atomic.Uint64 // the applier pins the state when it has applied this entry; 0: none
+
+	mu      sync.Mutex // held while a page is read
+	held    map[uint64]*heldState
+	reached chan struct{} // closed when the applier has pinned
+}
+
+type heldState struct {
+	*pinned
+	until time.Time
+}
+
+// want has the applier pin the state at an index. The channel is closed when it has.
+func (p *pins) want(index uint64) <-chan struct{} {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	if p.wanted.Swap(index) != index || p.reached == nil {
+		p.reached = make(chan struct{})
+	}
+	return p.reached
+}
+
+// split returns how many of the entries are to be applied before the state is pinned; 0: it is not to be pinned among them.
+func (p *pins) split(entries []replica.Entry) int {
+	at := p.wanted.Load()
+	if n := len(entries); at == 0 || n == 0 || at < entries[0].Index || at > entries[n-1].Index {
+		return 0
+	}
+	return int(at-entries[0].Index) + 1
+}
+
+// pinHere pins the present state. Only the applier calls it.
+func (p *pins) pinHere() {
+	if s, err := p.pin(); err == nil {
+		p.hold(s, p.clock())
+	}
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	p.wanted.Store(0)
+	close(p.reached)
+	p.reached = nil
+}
+
+func (p *pins) hold(s *pinned, now time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	index := s.snap.Info().Index
+	if p.held[index] != nil {
+		_ = s.Close() // nothing was written
+		return
+	}
+	if p.held == nil {
+		p.held = map[uint64]*heldState{}
+	}
+	p.held[index] = &heldState{s, now.Add(pinLife)}
+}
+
+// expire releases the states that nobody has read for a while. The zero time releases all.
+func (p *pins) expire(now time.Time) {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	for index, s := range p.held {
+		if now.IsZero() || now.After(s.until) {
+			_ = s.Close() // nothing was written
+			delete(p.held, index)
+		}
+	}
+}
+
+// use calls f with a pinned state.
+func (p *pins) use(index uint64, f func(*state.Snapshot) error) error {
+	p.mu.Lock()
+	defer p.mu.Unlock()
+	s := p.held[index]
+	if s == nil {
+		return errNotPinned
+	}
+	s.until = p.clock().Add(pinLife)
+	return f(s.snap)
+}
+
+// pinAt pins the state as of an index, 0 for the present one, and waits for a moment if it has not been reached.
+func (p *pins) pinAt(ctx context.Context, index uint64) (info state.SnapshotInfo, err error) {
+	ctx, cancel := context.WithTimeout(ctx, pinWait)
+	defer cancel()
+	var reached <-chan struct{}
+	if index != 0 {
+		reached = p.want(index)
+	}
+	now, err := p.pin()
+	if err != nil {
+		return info, err
+	}
+	info = now.snap.Info()
+	if index == 0 || info.Index == index {
+		p.hold(now, p.clock())
+		return info, nil
+	}
+	if err := now.Close(); err != nil {
+		return info, err
+	}
+	if info.Index > index {
+		err := p.use(index, func(s *state.Snapshot) error { info = s.Info(); return nil })
+		if err != nil {
+			return info, errPassed
+		}
+		return info, nil
+	}
+	select {
+	case <-reached:
+	case <-ctx.Done():
+		return info, ctx.Err()
+	}
+	return info, p.use(index, func(s *state.Snapshot) error { info = s.Info(); return nil })
+}
+
+func (p *pins) servePin(ctx context.Context, from policy.Principal, payload []byte) ([]byte, error) {
+	if err := fromPeer(from); err != nil {
+		return nil, err
+	}
+	if len(payload) != 8 {
+		return nil, errMalformedCall
+	}
+	info, err := p.pinAt(ctx, binary.BigEndian.Uint64(payload))
+	if err != nil {
+		return nil, err
+	}
+	return info.Encode(), nil
+}
+
+func (p *pins) servePage(_ context.Context, from policy.Principal, payload []byte) ([]byte, error) {
+	if err := fromPeer(from); err != nil {
+		return nil, err
+	}
+	if len(payload) < 8 {
+		return nil, errMalformedCall
+	}
+	return p.pageAt(binary.BigEndian.Uint64(payload), payload[8:])
+}
+
+// pageAt returns the rows after a key in the state that is pinned at an index.
+func (p *pins) pageAt(index uint64, after []byte) (page []byte, err error) {
+	err = p.use(index, func(s *state.Snapshot) error {
+		page, err = s.Page(after)
+		return err
+	})
+	return page, err
+}
+
+// composed is a state made of rows of several members.
+type composed struct {
+	pins    *pins
+	ctx     context.Context //nolint:containedctx // WriteTo has none
+	info    state.SnapshotInfo
+	members []uint64
+}
+
+// Compose is replica.Options.Compose.
+func (p *pins) Compose(ctx context.Context, others []uint64) (replica.Snapshot, uint64, error) {
+	members := append([]uint64{p.member}, others...)
+	err := error(errApart)
+	for margin := uint64(0); margin < 1<<14; margin = max(16, 4*margin) {
+		var s *composed
+		if s, err = p.pinAll(ctx, members, margin); err == nil {
+			return s, s.info.Term, nil
+		}
+		if ctx.Err() != nil {
+			break
+		}
+	}
+	return nil, 0, err
+}
+
+// pinAll has the members pin their states at one index: that of one of them, and the margin, because the others may be ahead of it.
+func (p *pins) pinAll(ctx context.Context, members []uint64, margin uint64) (*composed, error) {
+	var now state.SnapshotInfo
+	err := error(errApart)
+	for _, id := range members {
+		if now, err = p.pinOn(ctx, id, 0); err == nil && now.Index > 0 {
+			break
+		}
+	}
+	if err != nil || now.Index == 0 {
+		return nil, cmp.Or(err, error(errApart))
+	}
+	s := &composed{pins: p, ctx: ctx}
+	var mu sync.Mutex
+	var wait sync.WaitGroup
+	for _, id := range members {
+		wait.Go(func() {
+			info, err := p.pinOn(ctx, id, now.Index+margin)
+			mu.Lock()
+			defer mu.Unlock()
+			if err == nil && info.Index > 0 {
+				s.info, s.members = info, append(s.members, id)
+			}
+		})
+	}
+	wait.Wait()
+	if len(s.members) < 2 {
+		return nil, errApart
+	}
+	return s, nil
+}
+
+func (p *pins) pinOn(ctx context.Context, member, index uint64) (info state.SnapshotInfo, err error) {
+	if member == p.member {
+		return p.pinAt(ctx, index)
+	}
+	answer, err := p.peers.Call(ctx, member, methodPin, binary.BigEndian.AppendUint64(nil, index))
+	if err != nil {
+		return info, err
+	}
+	return info, info.Decode(answer)
+}
+
+// State implements replica.Snapshot. The members have no addresses.
+func (s *composed) State() replica.State {
+	st := replica.State{Applied: s.info.Index, Durable: s.info.Index}
+	for _, id := range s.info.Voters {
+		st.Members = append(st.Members, replica.Peer{ID: id})
+	}
+	for _, id := range s.info.Learners {
+		st.Members = append(st.Members, replica.Peer{ID: id, Learner: true})
+	}
+	return st
+}
+
+// WriteTo implements replica.Snapshot.
+func (s *composed) WriteTo(w io.Writer) (int64, error) {
+	n := counter{w: w}
+	err := s.info.Compose(&n, s.page)
+	return n.bytes, err
+}
+
+// page reads from the member that had the page before, or else from the next one that can.
+func (s *composed) page(after []byte) ([]byte, error) {
+	var errs error
+	for range s.members {
+		page, err := s.pageOf(s.members[0], after)
+		if err == nil {
+			return page, nil
+		}
+		errs = errors.Join(errs, fmt.Errorf("member %x: %w", s.members[0], err))
+		s.members = append(s.members[1:], s.members[0])
+	}
+	return nil, fmt.Errorf("%w: %w", errNowhere, errs)
+}
+
+func (s *composed) pageOf(member uint64, after []byte) ([]byte, error) {
+	if member == s.pins.member {
+		return s.pins.pageAt(s.info.Index, after)
+	}
+	return s.pins.peers.Call(s.ctx, member, methodPage, append(binary.BigEndian.AppendUint64(nil, s.info.Index), after...))
+}
+
+// Close implements replica.Snapshot. The members release their states by themselves.
+func (s *composed) Close() error { return nil }

@@ -1,0 +1,35 @@
+package core
+
+import (
+	"testing"
+
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// TestReadOnlyOther: who means another cluster changes nothing here, though the address and the certificates may be the same.
+func TestReadOnlyOther(t *testing.T) {
+	t.Parallel()
+	m := start(t, nil)
+	put := func() error {
+		_, err := m.Put(m.ctx, m.anon, &state.Put{Space: mvcc.SpaceEtcd, Key: []byte("k")})
+		return err
+	}
+	_, err := m.SetReadOnly(m.ctx, policy.NewSystem("test"), testCluster+1, &state.SetReadOnly{On: true})
+	want(t, err, ErrOtherCluster)
+	must(t, put())
+	_, err = m.SetReadOnly(m.ctx, policy.NewSystem("test"), testCluster, &state.SetReadOnly{On: true})
+	must(t, err)
+	if put() == nil {
+		t.Error("a read-only cluster accepts a write")
+	}
+	_, err = m.SetReadOnly(m.ctx, policy.NewSystem("test"), testCluster+1, &state.SetReadOnly{})
+	want(t, err, ErrOtherCluster)
+	if put() == nil {
+		t.Error("writable again, though another cluster was meant")
+	}
+	_, err = m.SetReadOnly(m.ctx, policy.NewSystem("test"), 0, &state.SetReadOnly{})
+	must(t, err)
+	must(t, put())
+}

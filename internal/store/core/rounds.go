@@ -1,0 +1,187 @@
+package core
+
+import (
+	"context"
+	"errors"
+	"sync"
+	"time"
+
+	"holdfast.dev/holdfast/internal/store/replica"
+)
+
+// readRounds lets many linearizable reads share few calls of Log.ReadIndex. One caller calls the log for its whole round. Callers that
+// come in the meantime join the next round, and one of them will run it. A single reader costs one lock and no allocation.
+//
+// The caller that runs a round waits for it even if its own context ends, but not longer than the request timeout, because the others
+// depend on it.
+type readRounds struct {
+	*consensus
+	proof proof
+
+	mu      sync.Mutex
+	running bool
+	next    *readRound // the round that new callers join
+	ended   bool
+
+	// The contexts of rounds. Rounds that begin within the same second share one, so that a round needs no timer. Tick cancels
+	// contexts whose time is over.
+	fresh    sharedContext
+	older    []sharedContext
+	rotateAt time.Time
+}
+
+type sharedContext struct {
+	ctx    context.Context
+	cancel context.CancelFunc
+	until  time.Time
+}
+
+type readRound struct {
+	lead    chan struct{} // capacity 1: the caller that receives from it runs the round
+	done    chan struct{}
+	err     error
+	members int
+}
+
+// contextLocked returns the context for a round that begins now.
+func (r *readRounds) contextLocked(now time.Time, timeout time.Duration) context.Context {
+	if r.fresh.ctx == nil || !now.Before(r.rotateAt) {
+		if r.fresh.ctx != nil {
+			r.older = append(r.older, r.fresh)
+		}
+		ctx, cancel := context.WithCancel(context.Background())
+		r.fresh = sharedContext{ctx: ctx, cancel: cancel, until: now.Add(timeout + time.Second)}
+		r.rotateAt = now.Add(time.Second)
+		if r.ended {
+			cancel()
+		}
+	}
+	return r.fresh.ctx
+}
+
+// expire ends rounds that have lasted for too long.
+func (r *readRounds) expire(now time.Time) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for len(r.older) > 0 && !now.Before(r.older[0].until) {
+		r.older[0].cancel()
+		r.older = r.older[1:]
+	}
+	if r.fresh.ctx != nil && !now.Before(r.fresh.until) {
+		r.fresh.cancel()
+		r.fresh = sharedContext{}
+	}
+}
+
+func (r *readRounds) stop() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.ended = true
+	for _, s := range r.older {
+		s.cancel()
+	}
+	if r.fresh.ctx != nil {
+		r.fresh.cancel()
+	}
+}
+
+// linearize returns once this member has applied every write that any member acknowledged before the call.
+func (r *readRounds) linearize(ctx context.Context) error {
+	if err := r.checkState(); err != nil {
+		return err
+	}
+	r.mu.Lock()
+	if !r.running {
+		r.running = true
+		shared := r.contextLocked(r.clock(), r.timeout)
+		r.mu.Unlock()
+		return r.runRound(shared)
+	}
+	round := r.next
+	if round == nil {
+		round = &readRound{lead: make(chan struct{}, 1), done: make(chan struct{})}
+		r.next = round
+	}
+	round.members++
+	r.mu.Unlock()
+
+	select {
+	case <-round.done:
+		return round.err
+	case <-ctx.Done():
+		r.leaveRound(round)
+		return ctx.Err()
+	case <-round.lead:
+		r.mu.Lock()
+		r.next = nil
+		shared := r.contextLocked(r.clock(), r.timeout)
+		r.mu.Unlock()
+		round.err = r.runRound(shared)
+		close(round.done)
+		return round.err
+	}
+}
+
+// runRound calls the log and then starts the next round.
+func (r *readRounds) runRound(shared context.Context) error {
+	start := r.clock()
+	ticks := r.ticks.Load()
+	_, err := r.replog.ReadIndex(shared)
+	r.countRound(err, ticks)
+	r.mu.Lock()
+	if r.next != nil && r.next.members > 0 {
+		r.next.lead <- struct{}{}
+	} else {
+		r.next, r.running = nil, false
+	}
+	r.mu.Unlock()
+	return r.readError(err, start)
+}
+
+// slowRound is after how many ticks a round counts as slow: half a second, after which etcd retries. It counts ticks, because reading
+// the clock for each round would be expensive.
+const slowRound = 5
+
+func (r *readRounds) countRound(err error, ticks int64) {
+	if err != nil {
+		r.stats.failedReads.Add(1)
+	}
+	if err != nil || r.ticks.Load()-ticks >= slowRound {
+		r.stats.slowReads.Add(1)
+	}
+}
+
+// leaveRound removes a caller that has stopped waiting from its round. If it was chosen to run the round, another caller is chosen.
+func (r *readRounds) leaveRound(round *readRound) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	if r.next != round {
+		return // the round is running already
+	}
+	round.members--
+	if round.members > 0 {
+		return // one of the others receives from lead
+	}
+	r.next = nil
+	select {
+	case <-round.lead:
+		r.running = false
+	default:
+	}
+}
+
+// readError turns a failure of the log into etcd's error.
+func (r *readRounds) readError(err error, start time.Time) error {
+	switch {
+	case err == nil:
+		return nil
+	case r.stopped.Load(), errors.Is(err, replica.ErrStopped):
+		return ErrStopped
+	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
+		r.stats.timeouts.Add(1)
+		return r.timeoutError(start, false)
+	case errors.Is(err, replica.ErrDropped):
+		return ErrLeaderChanged
+	}
+	return err
+}

@@ -1,0 +1,12 @@
+package core
+
+import (
+	"slices"
+
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// Silent returns the members that this one is not connected to.
+func (m *membership) Silent() []state.Member {
+	return slices.DeleteFunc(slices.Clone(m.memberList()), func(x state.Member) bool { return x.ID == m.member || !m.connected(x.ID).IsZero() })
+}

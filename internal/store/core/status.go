@@ -1,0 +1,150 @@
+package core
+
+import (
+	"context"
+	"fmt"
+
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// Status describes this member. It asks no other member.
+func (c *Core) Status(ctx context.Context, who policy.Principal) (Status, error) {
+	if err := c.checkRunning(ctx); err != nil {
+		return Status{}, err
+	}
+	if err := c.control(who, policy.StatusRead, ""); err != nil {
+		return Status{}, err
+	}
+	raft := c.replog.Status()
+	g := c.acquire()
+	defer g.release()
+	m := g.machine
+	space := m.Space(mvcc.SpaceEtcd)
+	s := Status{
+		Header: Header{Cluster: m.ClusterID(), Member: c.member, Term: raft.Term, Revision: space.Revision()},
+		Leader: raft.Leader, RaftIndex: max(raft.Committed, m.Applied()), AppliedIndex: m.Applied(), Learner: raft.Learner,
+		DBSizeInUse: space.BytesInUse(), Quota: max(c.limits.QuotaBytes, 0), FeatureLevel: m.FeatureLevel(), Alarms: m.Alarms(),
+		Refusals: m.Refusals(), ReadOnly: m.ReadOnly(),
+	}
+	var err error
+	if s.Upgrade, err = c.levels.planned(m); err != nil {
+		return Status{}, err
+	}
+	// Data that is only in memory counts too, because this size is compared with the quota.
+	s.DBSize = max(m.Engine().DiskBytes(), space.Bytes())
+	if raft.Leader == 0 {
+		s.Errors = append(s.Errors, "etcdserver: no leader")
+	}
+	for _, a := range s.Alarms {
+		s.Errors = append(s.Errors, fmt.Sprintf("memberID:%d alarm:%s ", a.Member, alarmName(a.Kind)))
+	}
+	return s, nil
+}
+
+// Examine lets f read this member's state. It checks no rights: the member looks at what it holds itself. After Close the state has every
+// write that was acknowledged, and gets no other one.
+func (c *Core) Examine(f func(*state.Machine) error) error {
+	g := c.acquire()
+	defer g.release()
+	return f(g.machine)
+}
+
+// Storage returns the metrics of the storage engine and of a space in it. It checks no rights: the member calls it for its own metrics.
+func (c *Core) Storage(space mvcc.SpaceID) (storage.Metrics, mvcc.Metrics) {
+	g := c.acquire()
+	defer g.release()
+	return g.machine.Engine().Metrics(), g.machine.Space(space).Metrics()
+}
+
+// Pairs returns the number of pairs in Consul's key-value store. It checks no rights, like Storage.
+func (c *Core) Pairs() int64 {
+	g := c.acquire()
+	defer g.release()
+	return g.machine.Space(mvcc.SpaceConsulKV).Keys()
+}
+
+// Downgrade answers etcd's downgrade calls: this build has no version to go back to.
+func (c *Core) Downgrade(ctx context.Context, who policy.Principal, action DowngradeAction, version string) error {
+	if err := c.checkRunning(ctx); err != nil {
+		return err
+	}
+	if err := c.control(who, policy.Downgrade, ""); err != nil {
+		return err
+	}
+	switch action {
+	case DowngradeCancel:
+		return ErrNoDowngrade
+	case DowngradeValidate, DowngradeEnable:
+		if !isVersion(version) {
+			return ErrDowngradeFormat
+		}
+		return ErrDowngradeTarget
+	}
+	return ErrNotSupported
+}
+
+// isVersion reports whether s is X.Y or X.Y.Z in decimal numbers.
+func isVersion(s string) bool {
+	dots, digits := 0, 0
+	for _, r := range s {
+		switch {
+		case r == '.' && digits > 0:
+			dots, digits = dots+1, 0
+		case r >= '0' && r <= '9':
+			digits++
+		default:
+			return false
+		}
+	}
+	return digits > 0 && (dots == 1 || dots == 2)
+}
+
+// Health runs one check; nil means that it passed.
+func (c *Core) Health(ctx context.Context, check HealthCheck) error {
+	if err := c.checkRunning(ctx); err != nil {
+		return err
+	}
+	probe := RangeRequest{Space: mvcc.SpaceEtcd, Query: mvcc.Query{
+		Span: storage.Span{Start: []byte{0}}, Limit: 1, KeysOnly: true, NoCount: true,
+	}}
+	switch check {
+	case HealthAlarms, HealthCorruption:
+		g := c.acquire()
+		defer g.release()
+		if g.machine.HasAlarm(state.AlarmCorrupt) {
+			return state.ErrCorrupt
+		}
+		if check == HealthAlarms && g.machine.HasAlarm(state.AlarmNoSpace) {
+			return state.ErrNoSpace
+		}
+		return nil
+	case HealthLeader:
+		if c.replog.Status().Leader == 0 {
+			return ErrNoLeader
+		}
+		return nil
+	case HealthNonLearner:
+		if c.replog.Status().Learner {
+			return ErrLearner
+		}
+		return nil
+	case HealthSerializable:
+		probe.Serializable = true
+		_, err := c.Range(ctx, c.system, probe)
+		return err
+	case HealthLinearizable:
+		if c.replog.Status().Leader == 0 {
+			return ErrNoLeader // linearize would wait for a leader
+		}
+		if err := c.linearize(ctx); err != nil { // called directly, because a learner refuses linearizable reads from clients but can do this
+			return err
+		}
+		probe.Serializable = true
+		_, err := c.Range(ctx, c.system, probe)
+		return err
+	}
+	return ErrNotSupported
+}

@@ -1,0 +1,41 @@
+package core
+
+import (
+	"time"
+
+	"holdfast.dev/holdfast/internal/store/mvcc"
+)
+
+// Tick moves everything that depends on time: timeouts, leases, tokens, progress notifications, the quota, compaction. It
+// is called by one clock loop, a few times in each election timeout, and does not block.
+func (c *Core) Tick(now time.Time) {
+	c.ticks.Add(1)
+	g := c.acquire()
+	c.frozen.Store(g.machine.ReadOnly() != nil)
+	g.release()
+	s := c.observe(now)
+	// Last, so that callers that wait for the tick see its results.
+	defer c.leadership.ticked(c.leadership.isLost(now, &s, c.election))
+	c.expireProposals()
+	c.readRounds.expire(now)
+	c.pins.expire(now)
+	c.logins.tick(now)
+	c.lookups.tick(now)
+	for _, space := range mvcc.Spaces() {
+		c.hubs[space].Tick(now)
+	}
+	if c.stopped.Load() {
+		return
+	}
+	c.alarms.tickQuota(now)
+	c.alarms.tickDisk(now)
+	for i := range c.compactors {
+		c.compactors[i].sample(now, s.Self)
+	}
+	if s.Self {
+		c.leases.tick(now)
+		c.sessions.tick(now)
+		c.levels.tick(now)
+		c.progress.tick(now, &s)
+	}
+}

@@ -1,0 +1,124 @@
+package core
+
+import (
+	"maps"
+	"slices"
+	"sync"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+	"holdfast.dev/holdfast/internal/store/watch"
+)
+
+// errUnknownQuery refuses a query of a kind that the catalog does not know.
+var errUnknownQuery = fault.New(fault.Invalid, "unknown query")
+
+// waitingLookup is one blocked lookup: the keys that its answer depends on, and its deadline.
+type waitingLookup struct {
+	spans    []storage.Span
+	changes  watch.Subscription // to spans
+	deadline timer[*waitingLookup]
+}
+
+// enter subscribes a lookup to the keys that its answer depends on.
+func (l *lookups) enter(r *LookupRequest) (*waitingLookup, error) {
+	id, spans := catalog.Watched(r.Query)
+	if spaceUnknown(id) || len(spans) == 0 {
+		return nil, errUnknownQuery
+	}
+	if l.count.Add(1) > int64(l.limits.Waiters) {
+		l.count.Add(-1)
+		l.stats.tooMany.Add(1)
+		return nil, errTooManyWaiters
+	}
+	w := &waitingLookup{spans: spans}
+	w.deadline.value, w.deadline.at = w, l.clock().Add(min(r.Wait, maxWait))
+	from := int64(min(r.MinIndex, 1<<62)) + 1 // an older change cannot raise the index above MinIndex
+	w.changes = l.hubs[id].Subscribe(spans, from)
+	l.mu.Lock()
+	l.line.add(&w.deadline)
+	l.mu.Unlock()
+	return w, nil
+}
+
+func (l *lookups) leave(w *waitingLookup) {
+	w.changes.Close()
+	l.mu.Lock()
+	l.line.remove(&w.deadline)
+	l.mu.Unlock()
+	l.count.Add(-1)
+}
+
+// rechecked returns a channel that the next call of recheck closes.
+func (l *lookups) rechecked() <-chan struct{} {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.changed
+}
+
+// recheck makes every blocked lookup check whether it may go on waiting.
+func (l *lookups) recheck() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	close(l.changed)
+	l.changed = make(chan struct{})
+}
+
+// tick wakes the lookups whose deadline has passed.
+func (l *lookups) tick(now time.Time) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	for t := l.line.due(now); t != nil; t = l.line.due(now) {
+		t.value.changes.Wake()
+	}
+}
+
+// flights lets lookups with the same query that the same change wakes share one read: 3,000 callers may wait for an answer that is
+// expensive to read.
+type flights struct {
+	mu    sync.Mutex
+	under map[catalog.Query]*flight // running reads
+}
+
+// flight is one read. Its answer is at least as new as revision.
+type flight struct {
+	revision int64
+	done     chan struct{}
+	answer   datedAnswer
+	err      error
+}
+
+// look reads the answer to q from m, or waits for a running read of the same query.
+func (f *flights) look(m *state.Machine, q catalog.Query) (datedAnswer, error) {
+	id, _ := restsOn(q)
+	space := m.Space(id)
+	f.mu.Lock()
+	revision := space.Revision()
+	if under := f.under[q]; under != nil && under.revision >= revision {
+		f.mu.Unlock()
+		<-under.done // a running read waits only for storage
+		return under.answer.clone(), under.err
+	}
+	own := &flight{revision: revision, done: make(chan struct{})}
+	f.under[q] = own
+	f.mu.Unlock()
+	own.answer, own.err = readAnswer(m, q)
+	f.mu.Lock()
+	if f.under[q] == own {
+		delete(f.under, q)
+	}
+	f.mu.Unlock()
+	close(own.done)
+	return own.answer.clone(), own.err
+}
+
+// clone copies the slices and the map of an answer, so that each caller may reorder and shorten its own.
+func (s datedAnswer) clone() datedAnswer {
+	s.Pairs, s.Keys, s.Nodes, s.Services = slices.Clone(s.Pairs), slices.Clone(s.Keys), slices.Clone(s.Nodes), slices.Clone(s.Services)
+	s.Instances, s.Checks, s.Sessions = slices.Clone(s.Instances), slices.Clone(s.Checks), slices.Clone(s.Sessions)
+	s.Names = maps.Clone(s.Names)
+	return s
+}

@@ -1,0 +1,29 @@
+package mvcc
+
+import (
+	"fmt"
+
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// Advance raises a space's revision without a write and compacts the space there. It is for a state that was restored from a backup
+// and is not served yet: clients may have seen revisions that the backup lacks, so the next revision must be above all of them, and
+// a watch from an older revision must fail, so that the client reads everything again.
+func Advance(r storage.Reader, b *storage.Batch, id SpaceID, revision int64) error {
+	m := freshMeta()
+	var buf [3]byte
+	key := appendMetaKey(buf[:0], id, 'r')
+	row, ok, err := r.Get(key, nil)
+	if err == nil && ok {
+		err = m.decode(row)
+	}
+	if err != nil {
+		return fmt.Errorf("mvcc: advance space %d: %w", id, err)
+	}
+	if revision <= m.revision {
+		return fmt.Errorf("mvcc: space %d is at revision %d already", id, m.revision)
+	}
+	m.revision, m.compacted, m.freed = revision, revision, m.garbage
+	b.Set(key, m.append(nil))
+	return nil
+}

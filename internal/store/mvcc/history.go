@@ -1,0 +1,244 @@
+package mvcc
+
+import (
+	"cmp"
+	"context"
+	"encoding/binary"
+	"slices"
+
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// historyRoom is how much memory one walk over a History takes, beside the largest change.
+const historyRoom = 32 << 20
+
+// Change is one change of one key.
+type Change struct {
+	KV             // of a deletion Key and ModRevision only
+	Sub     uint32 // place among the changes of the revision, from 0
+	Deleted bool
+}
+
+// History is what can still be read of a space, in the order in which it was written: each key as it was at the compact revision,
+// the deletions of that revision, and every change since.
+//
+// Below the compact revision the rows of a space are in the order of keys only, and there may be more of them than fit into
+// memory. So they are looked at as often as necessary: each time those are kept that come next, as many as there is room for.
+type History struct {
+	r         storage.Reader
+	id        SpaceID
+	revision  int64
+	compacted int64
+	room      int
+}
+
+// OpenHistory returns the history of a space in r, which must not change while it is read.
+func OpenHistory(r storage.Reader, id SpaceID) (*History, error) {
+	s, err := OpenSpace(r, id)
+	if err != nil {
+		return nil, err
+	}
+	return &History{r: r, id: id, revision: s.Revision(), compacted: s.CompactRevision(), room: historyRoom}, nil
+}
+
+// Changes calls f with each change. What it gets is valid during the call only.
+func (h *History) Changes(ctx context.Context, f func(*Change) error) error {
+	values, err := h.r.NewIter(storage.Span{})
+	if err != nil {
+		return err
+	}
+	var seek []byte
+	keep := func(c *Change, key []byte) ([]byte, error) { return append(key, c.Key...), nil }
+	err = h.walk(ctx, keep, func(c *Change, key []byte) error {
+		c.Key = key
+		if c.Deleted {
+			return f(c)
+		}
+		seek = appendVersionKey(seek[:0], h.id, key, c.ModRevision, c.Sub)
+		var rec record
+		if err := lookup(values, &rec, seek); err != nil {
+			return err
+		}
+		if rec.mod != c.ModRevision || rec.sub != c.Sub || !rec.live {
+			return corrupt(tableVersions, "version missing")
+		}
+		c.KV = rec.kv(key)
+		return f(c)
+	})
+	return firstError(err, values.Close())
+}
+
+// Sizes calls f for each change, in the same order, with what size has returned for it. size is called in any order and gets the
+// whole change; f gets its revision, its place there and whether it is a deletion.
+func (h *History) Sizes(ctx context.Context, size func(*Change) (int, error), f func(c *Change, size int) error) error {
+	measure := func(c *Change, dst []byte) ([]byte, error) {
+		n, err := size(c)
+		return binary.AppendUvarint(dst, uint64(n)), err
+	}
+	return h.walk(ctx, measure, func(c *Change, kept []byte) error {
+		n, _ := binary.Uvarint(kept)
+		return f(c, int(n))
+	})
+}
+
+// walk calls f for each change, in order, with what keep has appended for it.
+func (h *History) walk(ctx context.Context, keep func(c *Change, dst []byte) ([]byte, error), f func(c *Change, kept []byte) error) error {
+	w := window{room: h.room}
+	for {
+		if err := h.collect(ctx, &w, keep); err != nil {
+			return err
+		}
+		w.sort()
+		for _, e := range w.entries {
+			if ctx.Err() != nil {
+				return context.Cause(ctx)
+			}
+			kept, deleted := w.kept(e)
+			c := Change{KV: KV{ModRevision: e.rev}, Sub: e.sub, Deleted: deleted}
+			if err := f(&c, kept); err != nil {
+				return err
+			}
+		}
+		if !w.next() {
+			return nil
+		}
+	}
+}
+
+// stepsBetweenLooks is how many rows are read before the context is looked at.
+const stepsBetweenLooks = 4096
+
+// collect fills w with the changes that come next.
+func (h *History) collect(ctx context.Context, w *window, keep func(c *Change, dst []byte) ([]byte, error)) error {
+	it, err := h.r.NewIter(tableSpan(h.id, tableVersions))
+	if err != nil {
+		return err
+	}
+	var key []byte
+	for steps, ok := 1, it.First(); ok; steps++ {
+		if steps%stepsBetweenLooks == 0 && ctx.Err() != nil {
+			return firstError(context.Cause(ctx), it.Close())
+		}
+		row := it.Key()
+		var rec record
+		if err := decodeVersion(&rec, row, it.Value()); err != nil {
+			return firstError(err, it.Close())
+		}
+		// Of the versions up to the compact revision only the newest counts, and the log knows whether it is a deletion there.
+		if old := rec.mod <= h.compacted; w.wants(rec.mod, rec.sub) && rec.mod <= h.revision && (rec.live || !old) {
+			key = userKey(key[:0], row)
+			c := Change{KV: rec.kv(key), Sub: rec.sub, Deleted: !rec.live}
+			if err := w.add(&c, keep); err != nil {
+				return firstError(err, it.Close())
+			}
+		}
+		if rec.mod <= h.compacted {
+			ok = it.NextPrefix()
+		} else {
+			ok = it.Next()
+		}
+	}
+	if err := it.Close(); err != nil {
+		return err
+	}
+	return h.collectDeleted(w, keep)
+}
+
+// collectDeleted adds the deletions of the compact revision: a watch may start there, but their versions may have been swept.
+func (h *History) collectDeleted(w *window, keep func(c *Change, dst []byte) ([]byte, error)) error {
+	if h.compacted < 0 {
+		return nil
+	}
+	it, err := h.r.NewIter(storage.Span{
+		Start: appendStampKey(nil, h.id, tableLog, h.compacted, 0), End: appendStampKey(nil, h.id, tableLog, h.compacted+1, 0),
+	})
+	if err != nil {
+		return err
+	}
+	for ok := it.First(); ok && err == nil; ok = it.Next() {
+		var row logRow
+		if err = row.decode(it.Key(), it.Value()); err == nil && row.deleted && w.wants(row.rev, row.sub) {
+			err = w.add(&Change{KV: KV{Key: row.key, ModRevision: row.rev}, Sub: row.sub, Deleted: true}, keep)
+		}
+	}
+	return firstError(err, it.Close())
+}
+
+// window holds the changes that come next, as many as there is room for.
+type window struct {
+	room    int
+	from    windowEntry // what is below has had its turn
+	end     windowEntry // what is not below comes later; a zero one: nothing does
+	entries []windowEntry
+	data    []byte // for each entry: uv length<<1 | deleted, and what is kept of it
+	spare   []byte
+	scratch []byte
+}
+
+type windowEntry struct {
+	rev  int64
+	sub  uint32
+	data uint32 // offset
+}
+
+const windowEntryBytes = 16
+
+func (e windowEntry) compare(x windowEntry) int {
+	return cmp.Or(cmp.Compare(e.rev, x.rev), cmp.Compare(e.sub, x.sub))
+}
+
+// wants reports whether a change belongs into the window.
+func (w *window) wants(rev int64, sub uint32) bool {
+	e := windowEntry{rev: rev, sub: sub}
+	return e.compare(w.from) >= 0 && (w.end.rev == 0 || e.compare(w.end) < 0)
+}
+
+func (w *window) add(c *Change, keep func(c *Change, dst []byte) ([]byte, error)) error {
+	kept, err := keep(c, w.scratch[:0])
+	if err != nil {
+		return err
+	}
+	w.scratch = kept
+	w.entries = append(w.entries, windowEntry{rev: c.ModRevision, sub: c.Sub, data: uint32(len(w.data))})
+	head := uint64(len(kept)) << 1
+	if c.Deleted {
+		head |= 1
+	}
+	w.data = append(binary.AppendUvarint(w.data, head), kept...)
+	if len(w.entries)*windowEntryBytes+len(w.data) > w.room && len(w.entries) > 1 {
+		w.halve()
+	}
+	return nil
+}
+
+// halve leaves the later half of the entries to a later window.
+func (w *window) halve() {
+	w.sort()
+	half := len(w.entries) / 2
+	w.end = w.entries[half]
+	w.entries = w.entries[:half]
+	data := w.spare[:0]
+	for i := range w.entries {
+		e := &w.entries[i]
+		head, n := binary.Uvarint(w.data[e.data:])
+		row := w.data[e.data:][:n+int(head>>1)]
+		e.data = uint32(len(data))
+		data = append(data, row...)
+	}
+	w.data, w.spare = data, w.data
+}
+
+func (w *window) sort() { slices.SortFunc(w.entries, windowEntry.compare) }
+
+func (w *window) kept(e windowEntry) (kept []byte, deleted bool) {
+	head, n := binary.Uvarint(w.data[e.data:])
+	return w.data[int(e.data)+n:][:head>>1], head&1 != 0
+}
+
+// next empties the window for what comes after it. It is false if nothing does.
+func (w *window) next() bool {
+	more := w.end.rev != 0
+	w.from, w.end = w.end, windowEntry{}
+	w.entries, w.data = w.entries[:0], w.data[:0]
+	return more
+}

@@ -1,0 +1,165 @@
+package mvcc
+
+import (
+	"errors"
+	"fmt"
+
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// ErrHistory says that revisions or versions are missing: whoever kept them has lost some.
+var ErrHistory = errors.New("revisions or versions are missing")
+
+// Version is one change of a key from another store, with that store's revisions.
+type Version struct {
+	KV      // without CreateRevision, Version and Lease if it is a deletion
+	Sub     uint32
+	Deleted bool
+}
+
+// Loader fills a new space with the versions of another store, in the order of their revisions, before the space is served. Up to the
+// compact revision versions may be missing, after it none. Readers see what was added after Flush.
+type Loader struct {
+	e   *storage.Engine
+	s   *Space
+	b   *storage.Batch
+	w   *Writer
+	sub uint32 // of the newest version
+
+	compacted int64 // compact revision of the other store
+	started   bool  // the space's revision is that of the newest version
+}
+
+const (
+	loadBytes = 8 << 20 // a batch goes to storage when it has grown to this
+	loadRows  = 20_000  // or holds so many versions
+)
+
+// NewLoader begins to fill a fresh space. Versions up to compacted may have gaps; -1: nothing was ever compacted.
+func NewLoader(e *storage.Engine, id SpaceID, compacted int64) (*Loader, error) {
+	s, err := OpenSpace(e, id)
+	if err != nil {
+		return nil, err
+	}
+	if s.Revision() != 1 || s.Keys() != 0 {
+		return nil, fmt.Errorf("mvcc: space %d is not fresh", id)
+	}
+	l := &Loader{e: e, s: s, b: e.NewBatch(), compacted: compacted}
+	l.w = s.NewWriter(e, l.b)
+	return l, nil
+}
+
+// Space is what has been filled up to the last Flush.
+func (l *Loader) Space() *Space { return l.s }
+
+// Revision returns the revision of the newest version.
+func (l *Loader) Revision() int64 { return l.w.m.revision }
+
+// Add adds a version. Its key and value must not change before the next Flush. ErrHistory: it is not the one that follows.
+func (l *Loader) Add(v Version) error {
+	m := &l.w.m
+	if v.ModRevision > l.compacted {
+		l.reachCompacted()
+	}
+	next := v.ModRevision == m.revision+1 && v.Sub == 0 || l.started && v.ModRevision == m.revision && v.Sub == l.sub+1
+	later := v.ModRevision > m.revision || l.started && v.ModRevision == m.revision && v.Sub > l.sub
+	if !next && !(later && v.ModRevision <= l.compacted) {
+		return fmt.Errorf("%w: revision %d.%d after %d.%d", ErrHistory, v.ModRevision, v.Sub, m.revision, l.sub)
+	}
+	if l.b.Bytes() >= loadBytes || len(l.w.overlay.versions) >= loadRows {
+		if err := l.Flush(); err != nil {
+			return err
+		}
+	}
+	if err := l.w.load(&v, v.ModRevision > l.compacted); err != nil {
+		return err
+	}
+	l.w.m.revision, l.sub, l.started = v.ModRevision, v.Sub, true
+	return nil
+}
+
+// reachCompacted marks the space as compacted, after the last version up to the compact revision.
+func (l *Loader) reachCompacted() {
+	m := &l.w.m
+	if m.compacted >= l.compacted {
+		return
+	}
+	if m.revision < l.compacted {
+		m.revision, l.started = l.compacted, false
+	}
+	m.compacted, m.freed, l.w.dirty = l.compacted, m.garbage, true
+}
+
+// load writes a version with its own revisions. If whole is set, it must be the next version of its key.
+func (w *Writer) load(v *Version, whole bool) error {
+	n, err := w.touch(v.Key, false)
+	if err != nil {
+		return err
+	}
+	cur := *w.overlay.current(&w.overlay.entries[n])
+	rec := record{mod: v.ModRevision, sub: v.Sub}
+	if !v.Deleted {
+		rec.live, rec.create, rec.version, rec.lease = true, v.CreateRevision, v.Version, v.Lease
+		rec.value, rec.valueLen, rec.hasValue = v.Value, len(v.Value), true
+		if rec.create < 1 || rec.create > rec.mod || rec.version < 1 {
+			return fmt.Errorf("%w: revision %d has version %d, created at %d", ErrHistory, rec.mod, rec.version, rec.create)
+		}
+	}
+	if whole && !follows(&rec, &cur) {
+		return fmt.Errorf("%w: revision %d does not follow revision %d of the same key", ErrHistory, rec.mod, cur.mod)
+	}
+	w.m.written += versionBytes(v.Key, rec.valueLen)
+	if !rec.live {
+		w.m.garbage += versionBytes(v.Key, 0)
+	}
+	if cur.live {
+		w.m.garbage += versionBytes(v.Key, cur.valueLen)
+	}
+	w.writeVersion(v.Key, &rec, &cur)
+	w.sub, w.events = 0, w.events[:0] // nobody watches
+	w.overlay.push(&w.overlay.entries[n], rec)
+	return nil
+}
+
+// follows reports whether rec can be the next change of a key after cur.
+func follows(rec, cur *record) bool {
+	switch {
+	case !rec.live:
+		return cur.live
+	case cur.live:
+		return rec.create == cur.create && rec.version == cur.version+1
+	}
+	return rec.create == rec.mod && rec.version == 1
+}
+
+// Lease adds a lease, or gives one another remaining time.
+func (l *Loader) Lease(lease Lease) { l.w.writeLease(lease) }
+
+// DropLease removes a lease whose keys are gone.
+func (l *Loader) DropLease(id int64) {
+	l.w.remember(id, leaseState{})
+	l.b.Delete(appendLeaseKey(nil, l.s.id, id))
+}
+
+// Flush writes what was added, and shows it to readers of Space.
+func (l *Loader) Flush() error {
+	if _, err := l.w.Finish(); err != nil {
+		return err
+	}
+	if err := l.e.Apply(l.b); err != nil {
+		return err
+	}
+	l.s.Publish(l.w)
+	l.b.Reset()
+	l.w = l.s.NewWriter(l.e, l.b)
+	return nil
+}
+
+// Close ends the filling: what is there is whole up to the newest version, or up to the compact revision if that is newer.
+func (l *Loader) Close() error {
+	l.reachCompacted()
+	return firstError(l.Flush(), l.Abandon())
+}
+
+// Abandon gives back what the loader holds. What was added since the last Flush is not there.
+func (l *Loader) Abandon() error { return firstError(l.w.close(), l.b.Close()) }

@@ -1,0 +1,102 @@
+package mvcc
+
+import (
+	"fmt"
+	"sync"
+	"sync/atomic"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// ErrKeyNotFound is returned for a Put that keeps the value or lease of a key that does not exist.
+var ErrKeyNotFound = fault.New(fault.Invalid, "key not found")
+
+// published is the state of a space that readers may see. Publish replaces it as a whole.
+type published struct {
+	revision, compacted, bytes, keys int64
+}
+
+// Space is one revisioned keyspace. Reads may run at the same time as other reads, one Writer and Sweep.
+type Space struct {
+	id     SpaceID
+	now    atomic.Pointer[published]
+	meta   meta // as of the last Publish; the Writer's starting point
+	writer Writer
+	newest newestCache
+	limits indexLimits
+
+	remaining              remainingCounts
+	puts, deletes, changes atomic.Uint64
+
+	readers sync.Pool // *pageReader
+	sweepMu sync.Mutex
+	swept   atomic.Int64
+}
+
+// OpenSpace reads the space's meta row. In a fresh engine the space has revision 1 and compact revision -1.
+func OpenSpace(r storage.Reader, id SpaceID) (*Space, error) {
+	s := &Space{id: id, meta: freshMeta(), limits: indexLimits{maxLeaf, maxFanout}}
+	s.readers.New = func() any { return new(pageReader) }
+	var buf [3]byte
+	row, ok, err := r.Get(appendMetaKey(buf[:0], id, 'r'), nil)
+	if err == nil && ok {
+		err = s.meta.decode(row)
+	}
+	if err != nil {
+		return nil, fmt.Errorf("mvcc: open space %d: %w", id, err)
+	}
+	s.newest.setup(s.meta.revision)
+	s.publish()
+	return s, nil
+}
+
+func (s *Space) publish() {
+	m := &s.meta
+	s.now.Store(&published{revision: m.revision, compacted: m.compacted, bytes: m.bytes(), keys: m.root.count})
+}
+
+// ID returns the space's id.
+func (s *Space) ID() SpaceID { return s.id }
+
+// Revision returns the newest revision that readers may see.
+func (s *Space) Revision() int64 { return s.now.Load().revision }
+
+// CompactRevision returns the revision of the last compaction, which is the lowest that can be read; -1 if there was
+// none.
+func (s *Space) CompactRevision() int64 { return s.now.Load().compacted }
+
+// Bytes returns the logical size; see the package comment.
+func (s *Space) Bytes() int64 { return s.now.Load().bytes }
+
+// BytesInUse returns the same as Bytes, because there is no free space; see the package comment.
+func (s *Space) BytesInUse() int64 { return s.now.Load().bytes }
+
+// Keys returns the number of keys at Revision.
+func (s *Space) Keys() int64 { return s.now.Load().keys }
+
+// Metrics are a space's numbers for monitoring.
+type Metrics struct {
+	Keys, Bytes, Compacted int64
+	Puts, Deletes          uint64 // operations since the space was opened; a deletion of a span is one
+	Changes                uint64 // the keys that they have written or deleted
+}
+
+// Metrics returns the space's numbers.
+func (s *Space) Metrics() Metrics {
+	return Metrics{Keys: s.Keys(), Bytes: s.Bytes(), Compacted: s.CompactRevision(), Puts: s.puts.Load(), Deletes: s.deletes.Load(), Changes: s.changes.Load()}
+}
+
+// Publish makes the state that w has finished visible to readers. The batch must have been applied.
+func (s *Space) Publish(w *Writer) {
+	if w.s != s || !w.finished {
+		panic("mvcc: Publish of a writer before Finish")
+	}
+	w.finished = false
+	s.meta = w.m
+	s.puts.Add(w.puts)
+	s.deletes.Add(w.deletes)
+	s.changes.Add(w.changes)
+	s.newest.advance(&w.overlay, w.m.revision)
+	s.publish()
+}

@@ -1,0 +1,110 @@
+package mvcc
+
+import (
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// Sweep removes rows that the published compaction made unreachable. It processes at most budget rows of the revision log and reports
+// whether there is more to do. It may run at the same time as readers and a Writer. Its progress is stored in the engine and is this
+// member's own; no answer depends on it.
+func (s *Space) Sweep(e *storage.Engine, budget int) (more bool, err error) {
+	s.sweepMu.Lock()
+	defer s.sweepMu.Unlock()
+	compacted := s.CompactRevision()
+	var mark sweepMark
+	var buf [3]byte
+	markKey := appendMetaKey(buf[:0], s.id, 's')
+	row, ok, err := e.Get(markKey, nil)
+	if err == nil && ok {
+		err = mark.decode(row)
+	}
+	if err != nil || mark.cut >= compacted {
+		return false, err
+	}
+	target := compacted
+	if mark.rev != 0 && mark.target > mark.cut { // a sweep that followed every new compaction might never get to remove the log's rows
+		target = mark.target
+	}
+	b := e.NewBatch()
+	more, err = s.sweepInto(e, b, &mark, sweepTo{target, budget})
+	if err == nil {
+		b.Set(markKey, mark.append(nil))
+		if more {
+			// gofail: var compactBeforeCommitBatch struct{}
+		}
+		err = e.Apply(b)
+		if more {
+			// gofail: var compactAfterCommitBatch struct{}
+		} else {
+			// gofail: var compactAfterSetFinishedCompact struct{}
+		}
+	}
+	if err == nil && !more {
+		s.swept.Store(target)
+		more = target < compacted
+	}
+	return more && err == nil, firstError(err, b.Close())
+}
+
+// Swept returns the revision of the last compaction whose sweep has ended since the space was opened; 0 if there is none.
+func (s *Space) Swept() int64 { return s.swept.Load() }
+
+// sweepTo is the limit of one call.
+type sweepTo struct {
+	compacted int64
+	budget    int
+}
+
+func (s *Space) sweepInto(e *storage.Engine, b *storage.Batch, mark *sweepMark, to sweepTo) (more bool, err error) {
+	span := tableSpan(s.id, tableLog)
+	if mark.rev == 0 { // the rows of the last compact revision are processed once more, see below
+		span.Start = appendStampKey(nil, s.id, tableLog, mark.cut, 0)
+	} else {
+		span.Start = append(appendStampKey(nil, s.id, tableLog, mark.rev, mark.sub), 0)
+	}
+	mark.target = to.compacted
+	span.End = appendStampKey(nil, s.id, tableLog, to.compacted+1, 0)
+	it, err := e.NewIter(span)
+	if err != nil {
+		return false, err
+	}
+	var key []byte
+	for ok := it.First(); ok; ok = it.Next() {
+		if to.budget--; to.budget < 0 {
+			more = true
+			break
+		}
+		var row logRow
+		if err := row.decode(it.Key(), it.Value()); err != nil {
+			return false, firstError(err, it.Close())
+		}
+		mark.rev, mark.sub = row.rev, row.sub
+		if row.rev == to.compacted && row.hasPrev && row.prevRev == row.rev {
+			// Events of the compact revision can still be read, so its versions stay for now, and so do the versions that hide them from
+			// readers.
+			continue
+		}
+		if row.hasPrev {
+			key = appendVersionKey(key[:0], s.id, row.key, row.prevRev, row.prevSub)
+			b.Delete(key)
+		}
+		if row.deleted { // there is no older version left, so the tombstone is not needed
+			key = appendVersionKey(key[:0], s.id, row.key, row.rev, row.sub)
+			b.Delete(key)
+		}
+	}
+	if err := it.Close(); err != nil || more {
+		return more, err
+	}
+	// The rows of the compact revision itself stay: a watch may start there.
+	b.DeleteRange(storage.Span{
+		Start: appendStampKey(nil, s.id, tableLog, mark.cut, 0), End: appendStampKey(nil, s.id, tableLog, to.compacted, 0),
+	})
+	b.DeleteRange(storage.Span{
+		Start: appendStampKey(nil, s.id, tableBirths, mark.cut, 0),
+		End:   appendStampKey(nil, s.id, tableBirths, to.compacted+1, 0),
+	})
+	// gofail: var compactBeforeSetFinishedCompact struct{}
+	*mark = sweepMark{cut: to.compacted, target: to.compacted}
+	return false, nil
+}

@@ -1,0 +1,444 @@
+package mvcc
+
+import (
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// PutOptions modify a Put.
+type PutOptions struct {
+	Lease       int64 // 0: none
+	PrevKV      bool  // return the replaced version
+	IgnoreValue bool  // keep the present value; the key must exist
+	IgnoreLease bool  // keep the present lease; the key must exist
+}
+
+// Writer collects the changes that one batch of requests makes to one space. A request sees the changes of the requests before it. Keys
+// and values that are passed to it must not be modified later: its events and answers refer to them. After an error that is not one of
+// this package's (ErrKeyNotFound, ErrLeaseNotFound, …) the batch must be discarded. It is not safe for concurrent use.
+type Writer struct {
+	s    *Space
+	r    storage.Reader
+	b    *storage.Batch
+	base meta // of the engine
+	m    meta // with the changes of the batch so far
+
+	sub      uint32 // changes of the running request
+	dirty    bool   // the meta row has to be written
+	finished bool
+
+	puts, deletes, changes uint64 // of the batch, for Metrics
+
+	overlay overlay
+	leases  map[int64]leaseState
+	history []revisionEnd // of the revisions made in the batch, in order: they are consecutive
+	events  []Event
+	lastLen int // number of events in the previous batch, which is how many to allocate
+
+	point *storage.Iterator // for lookups: unbounded
+	walk  *storage.Iterator // for walks
+	scan  scanner
+	index indexReader
+	seek  []byte
+}
+
+// revisionEnd says where a revision of the batch ends.
+type revisionEnd struct {
+	events  int   // end of its events
+	garbage int64 // meta.garbage after it
+}
+
+// NewWriter returns a writer on top of the engine's newest state that writes into b. A space has one writer at a time. Call NewWriter
+// again only after Publish, or after the batch was discarded: the next writer reuses the memory.
+func (s *Space) NewWriter(r storage.Reader, b *storage.Batch) *Writer {
+	w := &s.writer
+	w.close()
+	w.s, w.r, w.b, w.base, w.m = s, r, b, s.meta, s.meta
+	w.sub, w.dirty, w.finished = 0, false, false
+	w.puts, w.deletes, w.changes = 0, 0, 0
+	w.overlay.reset()
+	clear(w.leases)
+	w.history = w.history[:0]
+	w.events = nil
+	return w
+}
+
+// close closes the iterators.
+func (w *Writer) close() error {
+	var err error
+	for _, it := range []**storage.Iterator{&w.point, &w.walk} {
+		if *it != nil {
+			if cerr := (*it).Close(); err == nil {
+				err = cerr
+			}
+			*it = nil
+		}
+	}
+	return err
+}
+
+// Revision returns the revision of the last request that ended.
+func (w *Writer) Revision() int64 { return w.m.revision }
+
+// CompactRevision returns the compact revision, with the changes of the batch so far.
+func (w *Writer) CompactRevision() int64 { return w.m.compacted }
+
+// Bytes returns the logical size, with the changes of the batch so far.
+func (w *Writer) Bytes() int64 { return w.m.bytes() }
+
+// Begin starts a request.
+func (w *Writer) Begin() { w.sub = 0 }
+
+// End ends a request and returns its revision: a new one only if something changed since Begin.
+func (w *Writer) End() (revision int64) {
+	if w.sub > 0 {
+		w.sub = 0
+		w.m.revision++
+		w.history = append(w.history, revisionEnd{len(w.events), w.m.garbage})
+	}
+	return w.m.revision
+}
+
+// current returns the revision that reads of the current request see.
+func (w *Writer) current() int64 {
+	if w.sub > 0 {
+		return w.m.revision + 1
+	}
+	return w.m.revision
+}
+
+func (w *Writer) pointIter() (*storage.Iterator, error) {
+	if w.point == nil {
+		it, err := w.r.NewIter(storage.Span{})
+		if err != nil {
+			return nil, err
+		}
+		w.point = it
+	}
+	return w.point, nil
+}
+
+func (w *Writer) walkIter() (*storage.Iterator, error) {
+	if w.walk == nil {
+		it, err := w.r.NewIter(storage.Span{})
+		if err != nil {
+			return nil, err
+		}
+		w.walk = it
+	}
+	return w.walk, nil
+}
+
+// touch returns the index of key's overlay entry. The first time it reads the key from the engine. If withValue is set, the entry has the
+// newest version's value too.
+func (w *Writer) touch(key []byte, withValue bool) (int32, error) {
+	n, hash := w.overlay.find(key)
+	if n >= 0 {
+		if t := &w.overlay.entries[n]; !withValue || t.head != 0 || t.base.hasValue || !t.base.live {
+			return n, nil
+		}
+	}
+	rec, err := w.stored(key, withValue)
+	if err != nil {
+		return 0, err
+	}
+	if n >= 0 {
+		w.overlay.entries[n].base = rec
+		return n, nil
+	}
+	return w.overlay.insert(key, hash, rec), nil
+}
+
+// stored returns the newest version of key before the batch.
+func (w *Writer) stored(key []byte, withValue bool) (record, error) {
+	rec, ok := w.s.newest.get(key, withValue)
+	if ok {
+		return rec, nil
+	}
+	it, err := w.pointIter()
+	if err != nil {
+		return rec, err
+	}
+	if err := w.s.readKey(it, key, w.base.revision, &rec); err != nil {
+		return rec, err
+	}
+	rec.own(withValue)
+	return rec, nil
+}
+
+// Get returns the newest version of key, with the changes of the batch so far; the value only if withValue is set. It is the cheapest
+// read. KV.Key is key itself, not a copy.
+func (w *Writer) Get(key []byte, withValue bool) (kv KV, ok bool, err error) {
+	n, err := w.touch(key, withValue)
+	if err != nil {
+		return KV{}, false, err
+	}
+	rec := w.overlay.current(&w.overlay.entries[n])
+	if !rec.live {
+		return KV{}, false, nil
+	}
+	kv = rec.kv(key)
+	if !withValue {
+		kv.Value = nil
+	}
+	return kv, true, nil
+}
+
+// Read answers q, with the changes of the batch so far. Page.Revision is the request's own revision if the request has changed something.
+func (w *Writer) Read(q Query) (Page, error) {
+	rev, err := readRevision(q.Revision, w.current(), w.m.compacted)
+	if err != nil {
+		return Page{}, err
+	}
+	page := Page{Revision: w.current()}
+	if q.Span.Empty() {
+		return page, nil
+	}
+	if q.Span.SingleKey() {
+		err := w.readKey(&q, rev, &page)
+		return page, err
+	}
+	count := func() (int64, error) { return w.countAt(q.Span, rev) }
+	if q.CountOnly {
+		if !q.NoCount {
+			page.Count, err = count()
+		}
+		return page, err
+	}
+	m, err := w.merged(q.Span, rev)
+	if err != nil {
+		return page, err
+	}
+	err = collect(&page, &m, &q, count)
+	return page, err
+}
+
+// readKey answers a query for one key.
+func (w *Writer) readKey(q *Query, rev int64, page *Page) error {
+	key := q.Span.Start
+	if rev == w.current() {
+		n, err := w.touch(key, !q.KeysOnly && !q.CountOnly)
+		if err != nil {
+			return err
+		}
+		page.single(q, key, w.overlay.current(&w.overlay.entries[n]))
+		return nil
+	}
+	if n, _ := w.overlay.find(key); n >= 0 {
+		if rec, found := w.overlay.visible(&w.overlay.entries[n], rev); found {
+			page.single(q, key, rec)
+			return nil
+		}
+	}
+	it, err := w.pointIter()
+	if err != nil {
+		return err
+	}
+	var rec record
+	if err := w.s.readKey(it, key, rev, &rec); err != nil {
+		return err
+	}
+	page.single(q, key, &rec)
+	return nil
+}
+
+// merged returns a merger over span at rev. It is valid until the next call.
+func (w *Writer) merged(span storage.Span, rev int64) (merger, error) {
+	it, err := w.walkIter()
+	if err != nil {
+		return merger{}, err
+	}
+	w.scan.id, w.scan.it, w.scan.rev = w.s.id, it, rev
+	w.scan.start(span)
+	m := merger{scan: &w.scan}
+	if len(w.history) > 0 || w.sub > 0 {
+		m.w, m.touched = w, w.overlay.ordered(span.Start, span.End)
+	}
+	return m, nil
+}
+
+// countAt counts the keys of span at rev.
+func (w *Writer) countAt(span storage.Span, rev int64) (int64, error) {
+	it, err := w.walkIter()
+	if err != nil {
+		return 0, err
+	}
+	it.SetBounds(storage.Span{})
+	w.index.id, w.index.it, w.index.root = w.s.id, it, w.base.root
+	count, err := w.index.countAt(span, &w.base, min(rev, w.base.revision))
+	if err != nil || rev <= w.base.revision {
+		return count, err
+	}
+	for c := w.overlay.ordered(span.Start, span.End); ; c.Next() {
+		i, ok := c.Value()
+		if !ok {
+			return count, nil
+		}
+		t := &w.overlay.entries[i]
+		if rec, found := w.overlay.visible(t, rev); found && rec.live != t.base.live {
+			if rec.live {
+				count++
+			} else {
+				count--
+			}
+		}
+	}
+}
+
+// Put writes one key. prev is the replaced version if o.PrevKV is set and there was one. After ErrKeyNotFound and ErrLeaseNotFound
+// nothing has changed.
+func (w *Writer) Put(key, value []byte, o PutOptions) (prev *KV, err error) {
+	n, err := w.touch(key, o.PrevKV || o.IgnoreValue)
+	if err != nil {
+		return nil, err
+	}
+	cur := *w.overlay.current(&w.overlay.entries[n])
+	if (o.IgnoreValue || o.IgnoreLease) && !cur.live {
+		return nil, ErrKeyNotFound
+	}
+	rec := record{
+		mod: w.m.revision + 1, sub: w.sub, version: 1, lease: o.Lease, live: true, hasValue: true, value: value,
+	}
+	rec.create = rec.mod
+	if o.IgnoreValue {
+		rec.value = cur.value
+	}
+	if o.IgnoreLease {
+		rec.lease = cur.lease
+	}
+	if rec.lease != 0 && rec.lease != cur.lease {
+		if _, ok, err := w.Lease(rec.lease); err != nil {
+			return nil, err
+		} else if !ok {
+			return nil, ErrLeaseNotFound
+		}
+	}
+	if rec.value == nil {
+		rec.value = []byte{} // nil means that the value was not read
+	}
+	rec.valueLen = len(rec.value)
+	if cur.live {
+		rec.create, rec.version = cur.create, cur.version+1
+		w.m.garbage += versionBytes(key, cur.valueLen)
+		if o.PrevKV {
+			kv := cur.kv(key)
+			prev = &kv
+		}
+	}
+	w.m.written += versionBytes(key, rec.valueLen)
+	w.writeVersion(key, &rec, &cur)
+	w.overlay.push(&w.overlay.entries[n], rec)
+	w.puts++
+	return prev, nil
+}
+
+// writeVersion adds the rows and the event of a change: rec follows cur.
+func (w *Writer) writeVersion(key []byte, rec, cur *record) {
+	id := w.s.id
+	if rec.live {
+		k, v := w.b.Reserve(versionKeyLen(key), versionValueLen(rec))
+		appendVersionKey(k[:0], id, key, rec.mod, rec.sub)
+		appendVersionValue(v[:0], rec)
+	} else {
+		k, v := w.b.Reserve(versionKeyLen(key), 1)
+		appendVersionKey(k[:0], id, key, rec.mod, rec.sub)
+		v[0] = flagTombstone
+	}
+	row := logRow{
+		rev: rec.mod, sub: rec.sub, deleted: !rec.live, hasPrev: cur.live, prevRev: cur.mod, prevSub: cur.sub,
+		garbage: w.m.garbage, key: key,
+	}
+	k, v := w.b.Reserve(2+stampLen, row.valueLen())
+	appendStampKey(k[:0], id, tableLog, rec.mod, rec.sub)
+	row.appendValue(v[:0])
+
+	if rec.live != cur.live {
+		w.m.ordinal++
+		birth := birthRow{created: rec.live, ordinal: w.m.ordinal, key: key}
+		k, v := w.b.Reserve(2+stampLen, birth.valueLen())
+		appendStampKey(k[:0], id, tableBirths, rec.mod, rec.sub)
+		birth.appendValue(v[:0])
+	}
+
+	if w.events == nil {
+		w.events = make([]Event, 0, max(w.lastLen, 4))
+	}
+	w.events = append(w.events, eventOf(key, rec, cur))
+	w.sub++
+	w.changes++
+	w.dirty = true
+}
+
+func eventOf(key []byte, rec, prev *record) Event {
+	e := Event{KV: KV{Key: key, ModRevision: rec.mod}, Type: EventDelete}
+	if rec.live {
+		e.Type, e.KV = EventPut, rec.kv(key)
+	}
+	if prev.live {
+		e.PrevRevision = prev.mod
+	}
+	return e
+}
+
+// deleteEntry deletes the key of an entry, which must be live.
+func (w *Writer) deleteEntry(n int32) {
+	t := &w.overlay.entries[n]
+	cur := *w.overlay.current(t)
+	rec := record{mod: w.m.revision + 1, sub: w.sub}
+	w.m.written += versionBytes(t.key, 0)
+	w.m.garbage += versionBytes(t.key, 0) + versionBytes(t.key, cur.valueLen)
+	w.writeVersion(t.key, &rec, &cur)
+	w.overlay.push(t, rec)
+}
+
+// DeleteSpan deletes every key in span, in key order. It returns the number of keys and, if wantPrev is set, the deleted versions.
+func (w *Writer) DeleteSpan(span storage.Span, wantPrev bool) (prev []KV, deleted int64, err error) {
+	w.deletes++
+	if span.Empty() {
+		return nil, 0, nil
+	}
+	found, err := w.liveIn(span, wantPrev)
+	if err != nil {
+		return nil, 0, err
+	}
+	for _, n := range found {
+		if wantPrev {
+			t := &w.overlay.entries[n]
+			prev = append(prev, w.overlay.current(t).kv(t.key))
+		}
+		w.deleteEntry(n)
+	}
+	return prev, int64(len(found)), nil
+}
+
+// liveIn returns the entries of all live keys of span in key order.
+func (w *Writer) liveIn(span storage.Span, withValue bool) ([]int32, error) {
+	if span.SingleKey() {
+		n, err := w.touch(span.Start, withValue)
+		if err != nil || !w.overlay.current(&w.overlay.entries[n]).live {
+			return nil, err
+		}
+		return []int32{n}, nil
+	}
+	m, err := w.merged(span, w.current())
+	if err != nil {
+		return nil, err
+	}
+	var found []int32 // entries that are added meanwhile are in order only at the next iteration
+	var keys arena
+	for m.next() {
+		n, hash := w.overlay.find(m.key)
+		if n < 0 {
+			rec := m.rec
+			if withValue {
+				rec.value = keys.copy(rec.value)
+			} else {
+				rec.value, rec.hasValue = nil, false
+			}
+			n = w.overlay.insert(keys.copy(m.key), hash, rec)
+		} else if t := &w.overlay.entries[n]; withValue && t.head == 0 && !t.base.hasValue {
+			t.base.value, t.base.hasValue = keys.copy(m.rec.value), true
+		}
+		found = append(found, n)
+	}
+	return found, m.err
+}

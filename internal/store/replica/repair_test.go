@@ -1,0 +1,235 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+	"sync"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
+
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// damage has a member's machine refuse everything from now on, as one does whose tables do not verify.
+func (m *ledger) damage() {
+	m.mu.Lock()
+	defer m.mu.Unlock()
+	m.failing = fmt.Errorf("table 7: %w", storage.ErrCorrupt)
+}
+
+// writeAlong has a member write until stop is called, which returns what was acknowledged.
+func (c *cluster) writeAlong(n *node) (stop func() []string) {
+	ctx, cancel := context.WithCancel(c.ctx)
+	var written []string
+	var wait sync.WaitGroup
+	wait.Go(func() {
+		for i := 0; ctx.Err() == nil; i++ {
+			id := fmt.Sprint("along", i)
+			if n.desk.propose(ctx, id) == nil {
+				written = append(written, id)
+			}
+		}
+	})
+	return func() []string {
+		cancel()
+		wait.Wait()
+		return written
+	}
+}
+
+// A member to whose state nothing can be applied gets a new one, leader or not, while others write. Nothing that was acknowledged is lost.
+func TestRepair(t *testing.T) {
+	for _, leads := range []bool{false, true} {
+		t.Run(fmt.Sprint("leader ", leads), func(t *testing.T) {
+			c := newCluster(t, 3)
+			hurt := c.leader(1, 2, 3)
+			for i := range 20 {
+				c.put(hurt, fmt.Sprint("first", i))
+			}
+			if !leads {
+				hurt = c.nodes[hurt.id%3+1]
+			}
+			writer := c.nodes[hurt.id%3+1]
+			stop := c.writeAlong(writer)
+			hurt.ledger.damage()
+			c.eventually("a repair", func() bool { return hurt.r.Status().Counters.Repairs == 1 })
+			written := stop()
+			if s := hurt.r.Status(); s.Stalled || !s.RepairSince.IsZero() {
+				t.Error("the repair is over, but Status does not say so")
+			}
+			c.put(hurt, "afterwards")
+			c.converge(1, 2, 3)
+			for _, id := range written {
+				if !hurt.ledger.has(id) {
+					t.Errorf("%s was acknowledged and is gone", id)
+				}
+			}
+			ctx, cancel := context.WithTimeout(c.ctx, 10*time.Second)
+			defer cancel()
+			if _, err := hurt.r.ReadIndex(ctx); err != nil {
+				t.Errorf("a read after the repair: %v", err)
+			}
+			if err := c.restartClean(hurt); err != nil {
+				t.Fatalf("the repaired member does not start again: %v", err)
+			}
+			c.put(hurt, "after a restart")
+			c.converge(1, 2, 3)
+		})
+	}
+}
+
+// A state of which a part is damaged is applied to until the new one is there, which is brought up to date from the log.
+func TestRepairWhileApplying(t *testing.T) {
+	c := newCluster(t, 3)
+	lead := c.leader(1, 2, 3)
+	hurt := c.nodes[lead.id%3+1]
+	stop := c.writeAlong(lead)
+	for i := range 5 {
+		if !hurt.r.Repair(storage.ErrCorrupt, false) {
+			t.Fatal("a member of three says that it is alone")
+		}
+		c.eventually("a repair", func() bool { return hurt.r.Status().Counters.Repairs == uint64(i+1) })
+	}
+	if n := len(stop()); n == 0 {
+		t.Error("nothing was written meanwhile")
+	}
+	c.converge(1, 2, 3)
+	if hurt.ledger.dups > 0 {
+		t.Errorf("%d batches were applied twice", hurt.ledger.dups)
+	}
+}
+
+// A member whose state does not open starts without one. It is half of a cluster of two: its vote and its log are needed.
+func TestRepairAtStart(t *testing.T) {
+	c := newCluster(t, 2)
+	hurt := c.nodes[3-c.leader(1, 2).id]
+	for i := range 30 {
+		c.put(hurt, fmt.Sprint("first", i))
+	}
+	if err := hurt.kill(); err != nil {
+		t.Fatal(err)
+	}
+	hurt.loseState = true
+	if err := c.restart(hurt, hurt.fs); err != nil {
+		t.Fatal(err)
+	}
+	if !hurt.r.Repair(storage.ErrCorrupt, true) {
+		t.Fatal("a member without a state says that it is alone")
+	}
+	c.eventually("a repair", func() bool { return hurt.r.Status().Counters.Repairs == 1 })
+	c.put(hurt, "afterwards")
+	c.converge(1, 2)
+	hurt.loseState = false
+	if err := c.restartClean(hurt); err != nil {
+		t.Fatal(err)
+	}
+	c.put(hurt, "after a restart")
+	c.converge(1, 2)
+}
+
+// Where no other member has a good state, and where there is none, the fault ends the member.
+func TestNoRepair(t *testing.T) {
+	for _, n := range []int{1, 2} {
+		t.Run(fmt.Sprint(n, " members"), func(t *testing.T) {
+			c := newCluster(t, n)
+			all := []uint64{1, 2}[:n]
+			lead := c.leader(all...)
+			for _, id := range all {
+				c.nodes[id].ledger.damage()
+			}
+			lead.desk.start("lost?")
+			for _, id := range all {
+				select {
+				case err := <-c.nodes[id].ended:
+					c.nodes[id].cancel = nil
+					if !errors.Is(err, storage.ErrCorrupt) {
+						t.Errorf("member %d ended with %v", id, err)
+					}
+				case <-c.ctx.Done():
+					t.Fatalf("member %d goes on: %+v", id, c.nodes[id].r.Status())
+				}
+			}
+		})
+	}
+}
+
+// A crash at each step of a repair: the member has the damaged state or the new one, and its log and vote in both cases.
+func TestCrashAtEachStepOfARepair(t *testing.T) {
+	c := newCluster(t, 3)
+	hurt := c.nodes[c.leader(1, 2, 3).id%3+1]
+	for i := range 40 {
+		c.put(hurt, fmt.Sprint("first", i, strings.Repeat("x", 2<<10)))
+	}
+	c.converge(1, 2, 3)
+	if err := hurt.kill(); err != nil {
+		t.Fatal(err)
+	}
+	var mu sync.Mutex
+	var clones []*vfs.MemFS
+	var steps []string
+	hurt.wrap = func(fs vfs.FS) vfs.FS {
+		mem := hurt.fs
+		return errorfs.Wrap(fs, errorfs.InjectorFunc(func(op errorfs.Op) error {
+			switch op.Kind {
+			case errorfs.OpFileSync, errorfs.OpFileSyncData, errorfs.OpRename, errorfs.OpRemove, errorfs.OpRemoveAll:
+				clone := mem.CrashClone(vfs.CrashCloneCfg{})
+				mu.Lock()
+				defer mu.Unlock()
+				clones, steps = append(clones, clone), append(steps, fmt.Sprintf("%v %s", op.Kind, op.Path))
+			}
+			return nil
+		}))
+	}
+	if err := c.restart(hurt, hurt.fs); err != nil {
+		t.Fatal(err)
+	}
+	c.put(hurt, "second")
+	mu.Lock()
+	from := len(clones)
+	mu.Unlock()
+	hurt.ledger.damage()
+	hurt.desk.start("third")
+	c.eventually("a repair", func() bool { return hurt.r.Status().Counters.Repairs == 1 })
+	c.converge(1, 2, 3)
+	if err := hurt.kill(); err != nil {
+		t.Fatal(err)
+	}
+	hurt.wrap = nil
+	mu.Lock()
+	defer mu.Unlock()
+	stages, marked := map[uint64]int{}, 0
+	others := []uint64{hurt.id%3 + 1, (hurt.id+1)%3 + 1}
+	for i, clone := range clones[from:] {
+		// The disk is an older one than the member's peers remember, unless the leader is a new one.
+		to := others[0] + others[1] - c.leader(others...).id
+		if err := c.nodes[others[0]].r.TransferLeader(c.ctx, to); err != nil {
+			t.Fatal(err)
+		}
+		if err := c.restart(hurt, clone); err != nil {
+			t.Fatalf("crash before %s: %v", steps[from+i], err)
+		}
+		stages[hurt.opened]++
+		if hurt.r.store.Damaged() {
+			marked++
+			if hurt.opened != 1 {
+				t.Errorf("crash before %s: the new state counts as damaged", steps[from+i])
+			}
+		}
+		if hurt.opened == 1 { // the damage is still there
+			hurt.ledger.damage()
+		}
+		c.put(c.nodes[hurt.id%3+1], fmt.Sprint("after crash ", i))
+		c.converge(1, 2, 3)
+		if err := hurt.kill(); err != nil {
+			t.Fatal(err)
+		}
+	}
+	if stages[1] == 0 || stages[2] == 0 || marked == 0 {
+		t.Errorf("not every stage was met: %v, %d with the damage noted", stages, marked)
+	}
+}

@@ -1,0 +1,500 @@
+package replica
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"math/rand/v2"
+	"runtime/debug"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"go.etcd.io/raft/v3"
+	pb "go.etcd.io/raft/v3/raftpb"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/lab"
+)
+
+// Replica runs one member: it drives a Member with a log, a machine and connections.
+type Replica struct {
+	o      Options
+	store  *Store
+	log    *raftLog
+	member *Member // owned by the loop
+	peers  *transport
+	logger *slog.Logger
+	rand   *rand.Rand // under randMu
+	run    uint64
+	randMu sync.Mutex
+
+	box      *mailbox
+	appends  *queue[appendWork]
+	applies  *queue[applyWork]
+	stop     chan struct{} // closed by halt
+	stopOnce sync.Once
+	done     chan struct{} // closed when Run has ended or can no longer begin
+	fatal    error         // set once, before stop is closed
+
+	started   atomic.Bool
+	receiving atomic.Bool // a snapshot is being received
+	solo      atomic.Bool // reads need no round: see updateSolo
+	applied   atomic.Uint64
+	term      atomic.Uint64
+	hold      atomic.Uint64 // entries above it are kept for who copies the log; 0: nobody does
+
+	// used only by the loop
+	events     []event // being handled
+	tickets    uint64
+	held       map[uint64][]byte // batches whose outcome is not known yet, by ticket
+	heldBytes  int
+	origins    []*link // the links on which the next Answers have to be sent, in order
+	appending  int     // appends that the appender has not finished
+	applying   int
+	staged     *received // a received snapshot that raft may accept in this turn
+	groups     map[uint64][]*readWaiter
+	confs      map[confID]*confWaiter
+	confQueue  []*confWaiter
+	confSeq    uint64
+	flushing   bool
+	sinceCut   int    // bytes
+	trimmed    uint64 // applied index at the last trim of the log
+	leadSince  time.Time
+	lostSince  time.Time
+	heardAt    time.Time // when the last message from a leader came
+	leadership Leadership
+
+	repair repair
+	disk   diskWatch
+
+	mu       sync.Mutex
+	reading  []*readWaiter // wait for the loop to take them into a group
+	indexed  []*readWaiter // wait for index to be applied
+	status   Status
+	counters Counters
+	members  []Peer
+}
+
+// New returns a replica that does not run yet. It refuses a store whose log does not match the machine's state. From now on the
+// replica owns the store.
+func New(s *Store, o Options) (*Replica, error) {
+	if o.Machine == nil || o.Source == nil || o.Stamp == nil || o.Clock == nil || o.Rand == nil {
+		return nil, fault.New(fault.Internal, "replica: Machine, Source, Stamp, Clock and Rand are required")
+	}
+	if o.Tick <= 0 {
+		o.Tick = 100 * time.Millisecond
+	}
+	orDefault(&o.ElectionTicks, 10)
+	orDefault(&o.BatchBytes, 1<<20)
+	orDefault(&o.AppendsPending, 2)
+	state := o.Machine.State()
+	if !o.Damaged {
+		if err := s.log.check(state.Applied); err != nil {
+			return nil, err
+		}
+	}
+	s.log.setConf(confState(state.Members))
+	r := &Replica{
+		o: o, store: s, log: s.log, logger: orDiscard(o.Logger), rand: rand.New(o.Rand),
+		box: newMailbox(), appends: newQueue[appendWork](), applies: newQueue[applyWork](),
+		stop: make(chan struct{}), done: make(chan struct{}),
+		held: map[uint64][]byte{}, groups: map[uint64][]*readWaiter{}, confs: map[confID]*confWaiter{},
+		members: state.Members, lostSince: o.Clock.Now(),
+	}
+	r.run = max(r.rand.Uint64(), 1)
+	if err := s.createDirectoryID(r.rand.Uint64); err != nil {
+		return nil, err
+	}
+	r.applied.Store(state.Applied)
+	var err error
+	if o.Damaged {
+		err = r.startWithoutState()
+	} else {
+		err = r.startMember(s.log, state.Applied)
+	}
+	if err != nil {
+		return nil, err
+	}
+	r.peers = newTransport(r)
+	r.peers.update(state)
+	r.handleInternal()
+	r.publish()
+	return r, nil
+}
+
+// startMember makes the member that raft runs in, as of an entry that the machine has applied.
+func (r *Replica) startMember(log raft.Storage, applied uint64) error {
+	run := r.run
+	if r.member != nil {
+		r.randMu.Lock()
+		run = max(r.rand.Uint64(), 1)
+		r.randMu.Unlock()
+	}
+	member, err := NewMember(MemberConfig{
+		ID: r.store.Member(), Storage: log, Applied: applied, ElectionTicks: r.o.ElectionTicks, Intn: r.intn, Run: run,
+		Stamp: r.o.Stamp, Logger: raftLogger{r.logger},
+	})
+	if err != nil {
+		return err
+	}
+	r.member = member
+	r.term.Store(member.term)
+	if !lab.TrustDisk.Planted() && log == raft.Storage(r.log) { // otherwise it has no entries to compare
+		member.SetAcked(r.store.acknowledged())
+	}
+	r.log.setSnapshot(applied, member.conf)
+	return nil
+}
+
+func (r *Replica) intn(n int) int {
+	r.randMu.Lock()
+	defer r.randMu.Unlock()
+	return r.rand.IntN(n)
+}
+
+// Run runs the member until it ends. It returns nil after ctx ended or Stop was called, ErrRemoved if the cluster has removed the
+// member, and otherwise the error that ended it. After such an error the process must not use the data directory any more.
+func (r *Replica) Run(ctx context.Context) error {
+	if !r.started.CompareAndSwap(false, true) {
+		return errors.New("replica: Run is called once")
+	}
+	defer close(r.done)
+	var workers sync.WaitGroup
+	workers.Go(r.runAppender)
+	workers.Go(r.runApplier)
+	r.peers.start(ctx)
+	halted := context.AfterFunc(ctx, func() { r.halt(nil) })
+	defer halted()
+
+	if err := r.loop(); err != nil {
+		r.halt(err)
+	}
+	r.box.close()
+	r.peers.close()
+	r.appends.close()
+	r.applies.close()
+	workers.Wait()
+	r.failWaiters()
+	err := r.fatal
+	if err == nil || errors.Is(err, ErrRemoved) {
+		return errors.Join(err, r.log.close())
+	}
+	return errors.Join(err, r.log.abandon())
+}
+
+// halt ends Run. If it is called several times, Run returns the first error.
+func (r *Replica) halt(err error) {
+	r.stopOnce.Do(func() {
+		r.fatal = err
+		close(r.stop)
+	})
+}
+
+// Stop transfers leadership if this member leads and another voter can take over, and then ends Run, at the latest when ctx ends.
+// It returns after Run has returned.
+func (r *Replica) Stop(ctx context.Context) error {
+	if !r.started.Load() {
+		return errors.New("replica: Stop before Run")
+	}
+	err := r.handOver(ctx)
+	r.halt(nil)
+	<-r.done
+	return err
+}
+
+// Wake tells the member that Source has new proposals. It never blocks.
+func (r *Replica) Wake() { r.box.wake() }
+
+// loop handles events until the member stops. Raft panics when its assumptions are broken. That is as fatal as other errors, but the
+// panic is turned into an error so that the other goroutines end in order.
+func (r *Replica) loop() (err error) {
+	defer recovered(&err)
+	r.begin()
+	tick, ticks := r.o.Clock.After(r.o.Tick), r.o.Clock.Now()
+	for {
+		ticked := false
+		select {
+		case <-r.stop:
+			return nil
+		case <-r.box.notify:
+		case <-tick:
+			tick, ticked = r.o.Clock.After(r.o.Tick), true
+			ticks = r.onTime(ticks)
+		}
+		if err := r.turn(ticked); err != nil {
+			return err
+		}
+	}
+}
+
+// onTime counts a tick if this member leads and the tick is so late that heartbeats are late too. It returns the time of the tick.
+func (r *Replica) onTime(last time.Time) time.Time {
+	now := r.o.Clock.Now()
+	if late := now.Sub(last) - r.o.Tick; late > r.o.Tick && r.leadership.Self && !r.member.sole() {
+		r.count(func(c *Counters) { c.LateHeartbeats++ })
+		if late > r.o.Tick*time.Duration(r.o.ElectionTicks)/2 { // others may elect another leader soon
+			r.logger.Warn("heartbeats of this leader are late: its disk or processor is overloaded", "late", late)
+		}
+	}
+	return now
+}
+
+// recovered turns a panic into an error.
+func recovered(err *error) {
+	if p := recover(); p != nil {
+		if lab.Failpoint(p) {
+			panic(p)
+		}
+		*err = fmt.Errorf("replica: %v\n%s", p, debug.Stack())
+	}
+}
+
+// begin is what the loop does first.
+func (r *Replica) begin() {
+	if r.member.sole() {
+		r.member.Campaign()
+	}
+}
+
+// turn handles all waiting events and their effects.
+func (r *Replica) turn(ticked bool) error {
+	if ticked && !r.repair.aside {
+		r.member.Tick()
+	}
+	r.events = r.box.take(r.events)
+	for i := range r.events {
+		if err := r.handle(&r.events[i]); err != nil {
+			return err
+		}
+	}
+	if r.repair.aside {
+		if ticked {
+			r.publish()
+		}
+		return nil
+	}
+	r.takeReaders()
+	if ticked {
+		r.everyTick()
+	}
+	return r.advance()
+}
+
+// inlineRounds is how often advance may append and apply before the loop checks its clock and its mailbox again.
+const inlineRounds = 32
+
+// advance carries out effects and pulls proposals until there is nothing left to do without a new event.
+func (r *Replica) advance() error {
+	for range inlineRounds {
+		more, err := r.carryOut(r.pull())
+		if err != nil {
+			return err
+		}
+		if !more && !r.member.hasWork() {
+			return nil
+		}
+	}
+	r.box.wake()
+	return nil
+}
+
+func (r *Replica) handle(e *event) error {
+	switch {
+	case r.repair.aside && e.message != nil: // it will come again
+	case r.repair.aside && e.forward != nil:
+		e.link.mustSend(answerFrame(Answer{To: e.forward.To, Ticket: e.forward.Ticket})) // in no log
+	case e.message != nil:
+		return r.member.Step(e.message)
+	case e.appended != nil:
+		r.appending--
+		r.member.Appended(e.appended)
+	case e.applied != nil:
+		r.applying--
+		return r.takeApplied(e.applied)
+	case e.forward != nil:
+		r.origins = append(r.origins, e.link)
+		ok := r.member.Forwarded(e.forward.To, e.forward.Ticket, e.forward.Data)
+		r.count(func(c *Counters) {
+			if ok {
+				c.ForwardedIn++
+			} else {
+				c.RefusedForwarders++
+			}
+		})
+	case e.answer != nil:
+		if r.o.Observer != nil && e.answer.Index != 0 {
+			r.o.Observer.Placed(e.answer.Index, r.o.Clock.Now())
+		}
+		r.member.Answered(e.answer.To, e.answer.Ticket, e.answer.Index, e.answer.Term)
+	case e.installed != nil:
+		r.appending--
+		r.takeInstalled(e.installed)
+	case e.do != nil:
+		e.do()
+	}
+	return nil
+}
+
+// maxHeld bounds the bytes of batches whose outcome is not known yet. inlineBytes is the largest batch that a sole voter appends and
+// applies on the loop.
+const (
+	maxHeld     = 64 << 20
+	inlineBytes = 16 << 10
+)
+
+// pull takes batches from Source while there is room for them, and returns their size.
+func (r *Replica) pull() (bytes int) {
+	// Source relies on Status, so a change of leadership has to be published before Source is asked.
+	for r.member.leadership() == r.leadership && r.member.Accepts() && r.reachesLeader() && r.appending+r.member.pendingBatches() < r.o.AppendsPending && r.heldBytes < maxHeld {
+		data, ok := r.o.Source.Next(r.o.BatchBytes)
+		if !ok {
+			return bytes
+		}
+		r.count(func(c *Counters) { c.Proposals++; c.ProposalBytes += uint64(len(data)) })
+		r.tickets++
+		if !r.member.Propose(r.tickets, data) {
+			r.lost(data, ErrDropped)
+			return bytes // this member does not lead any more, or has too many uncommitted entries: the next Ready will tell
+		}
+		r.held[r.tickets] = data
+		r.heldBytes += len(data)
+		bytes += len(data)
+	}
+	return bytes
+}
+
+// reachesLeader reports whether a proposal can be sent to the leader. While it cannot, requests wait in Source.
+func (r *Replica) reachesLeader() bool {
+	return r.member.Leads() || r.peers.link(r.member.lead) != nil
+}
+
+func (r *Replica) lost(data []byte, err error) {
+	r.count(func(c *Counters) { c.ProposalsLost++ })
+	r.o.Source.Lost(data, err)
+}
+
+func (r *Replica) takeHeld(ticket uint64) ([]byte, bool) {
+	data, ok := r.held[ticket]
+	delete(r.held, ticket)
+	r.heldBytes -= len(data)
+	return data, ok
+}
+
+// carryOut carries out the member's effects. It reports whether there may be more of them at once. pulled is the size of the batches
+// that were pulled just before.
+func (r *Replica) carryOut(pulled int) (more bool, err error) {
+	out := r.member.Take()
+	if out.Leadership != nil {
+		r.leadershipChanged(*out.Leadership)
+		r.box.wake() // requests that wait in Source may be proposed now
+	}
+	for _, l := range out.Lost {
+		if data, ok := r.takeHeld(l.Ticket); ok {
+			reason := ErrLeaderChanged
+			if l.Certain {
+				reason = ErrDropped
+			}
+			r.lost(data, reason)
+		}
+	}
+	for _, t := range out.Resolved {
+		r.takeHeld(t)
+	}
+	for _, d := range out.Reads {
+		r.readsDone(d)
+	}
+	for i, a := range out.Answers {
+		r.origins[i].mustSend(answerFrame(a)) // if this fails, the link is closed, and the proposer gives up by itself
+	}
+	clear(r.origins)
+	r.origins = r.origins[:0]
+	for _, f := range out.Forwards {
+		if !r.peers.forward(f) {
+			r.box.put(event{answer: &Answer{To: f.To, Ticket: f.Ticket}}) // it was never sent, so it is certainly in no log
+		}
+	}
+	if r.member.role == raft.StateLeader {
+		// gofail: var raftBeforeLeaderSend struct{}
+	} else {
+		// gofail: var raftBeforeFollowerSend struct{}
+	}
+	for _, m := range out.Messages {
+		r.send(m)
+	}
+	inline := r.member.sole() && r.appending == 0 && r.applying == 0 && pulled <= inlineBytes
+	appends, applies := out.Append, out.Apply
+	if r.o.Observer != nil && len(applies) > 0 {
+		first, last := span(applies)
+		r.o.Observer.Committed(first, last, r.o.Clock.Now())
+	}
+	if inline && (len(appends) > 0 || len(applies) > 0) && !carriesSnapshot(appends) {
+		return true, r.carryOutInline(appends, applies)
+	}
+	for _, m := range appends {
+		w := appendWork{message: m}
+		if m.GetSnapshot() != nil {
+			w.received, r.staged = r.staged, nil
+		}
+		r.appending++
+		r.appends.put(w)
+	}
+	for _, m := range applies {
+		r.applying++
+		r.applies.put(applyWork{message: m})
+	}
+	r.member.Clear()
+	r.discardStaged()
+	return false, nil
+}
+
+func carriesSnapshot(appends []*pb.Message) bool {
+	for _, m := range appends {
+		if m.GetSnapshot() != nil {
+			return true
+		}
+	}
+	return false
+}
+
+// carryOutInline appends and applies on the loop. Both workers are idle then, and only the loop gives them work.
+func (r *Replica) carryOutInline(appends, applies []*pb.Message) error {
+	work := make([]applyWork, 0, 1)
+	for _, m := range applies {
+		work = append(work, applyWork{message: m})
+	}
+	todo := append(make([]*pb.Message, 0, 1), appends...)
+	r.member.Clear()
+	r.discardStaged()
+	if len(todo) > 0 {
+		if err := r.appendAll(todo); err != nil {
+			return err
+		}
+		for _, m := range todo {
+			if len(m.GetEntries()) > 0 {
+				r.count(func(c *Counters) { c.Inline++ })
+			}
+			r.member.Appended(m)
+		}
+	}
+	if len(work) == 0 {
+		return nil
+	}
+	done, err := r.applyAll(work)
+	if err != nil {
+		return err
+	}
+	for i := range done {
+		if err := r.takeApplied(&done[i]); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+func (r *Replica) count(f func(*Counters)) {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	f(&r.counters)
+}

@@ -1,0 +1,253 @@
+package replica
+
+import (
+	"cmp"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"log/slog"
+	"slices"
+	"strconv"
+	"strings"
+	"sync/atomic"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/limits"
+	"holdfast.dev/holdfast/internal/base/wire"
+	"holdfast.dev/holdfast/internal/security/seal"
+)
+
+const (
+	markerName   = "CURRENT"
+	creatingName = "CREATING"
+	logName      = "log"
+	statePrefix  = "state-"
+)
+
+// rejoinHint says what to do with a member whose data directory cannot be trusted.
+const rejoinHint = "this member may have lost votes or entries that it has acknowledged, so it must not start again with this data: " +
+	"remove it from the cluster, move the data directory away and join as a new member; " +
+	"a cluster of one member is restored from its backup: `holdfast restore`"
+
+// marker is the content of the file that says which state is valid and where the log starts.
+type marker struct {
+	id       logID
+	state    uint64   // number of the state directory
+	start    position // the entry before the log's first one when the state was created or received
+	segment  uint64   // the newest segment when the marker was written: this one or a newer one must exist
+	voters   []uint64
+	learners []uint64
+}
+
+func (m *marker) encode() []byte {
+	b := []byte{1}
+	for _, v := range [...]uint64{m.id.cluster, m.id.member, m.state, m.start.index, m.start.term, m.segment} {
+		b = binary.BigEndian.AppendUint64(b, v)
+	}
+	return appendIDs(appendIDs(b, m.voters), m.learners)
+}
+
+func decodeMarker(b []byte) (marker, error) {
+	r := reader{wire.Reader{B: b}}
+	version := r.Byte()
+	if version != 1 {
+		return marker{}, fmt.Errorf("%s is of version %d, which this build does not know", markerName, version)
+	}
+	m := marker{id: logID{r.Fixed64(), r.Fixed64()}, state: r.Fixed64(), start: position{r.Fixed64(), r.Fixed64()}, segment: r.Fixed64()}
+	m.voters, m.learners = r.ids(), r.ids()
+	return m, r.end(markerName)
+}
+
+// Store is the durable part of one member: the marker, the log, and the directory of the state. One Replica uses it.
+type Store struct {
+	fs     vfs.FS
+	dir    string
+	ring   *seal.Keyring
+	logger *slog.Logger
+	marker marker
+	state  atomic.Uint64 // marker.state, for StateDir
+	log    *raftLog
+	ids    directories
+}
+
+// Exists reports whether dir holds a member, even an incomplete one.
+func Exists(fs vfs.FS, dir string) (bool, error) {
+	names, err := fs.List(dir)
+	if isNotExist(err) {
+		return false, nil
+	}
+	if err != nil {
+		return false, err
+	}
+	return slices.Contains(names, markerName) || slices.ContainsFunc(names, ownName) && !slices.Contains(names, creatingName), nil
+}
+
+func ownName(name string) bool {
+	return name == markerName || name == logName || isStateName(name)
+}
+
+// isStateName reports whether a Store uses name for the directory of a state. Other names, such as the copy state-1.bak that a person
+// has made, are ignored.
+func isStateName(name string) bool {
+	digits, ok := strings.CutPrefix(name, statePrefix)
+	n, err := strconv.ParseUint(digits, 10, 64)
+	return ok && err == nil && digits == strconv.FormatUint(n, 10)
+}
+
+// Create makes a new member in a directory that has none. It calls build to make the first state in stateDir, which does not exist
+// yet. That state has applied index 1 and the initial configuration; for a member that joins it is empty, with applied index 0. It
+// must be durable when build returns. After a crash in between, Create can be called again.
+func Create(o StoreOptions, boot Bootstrap, build func(stateDir string) error) (*Store, error) {
+	if boot.Cluster == 0 || boot.Member == 0 {
+		return nil, fault.New(fault.Invalid, "a member needs a cluster id and a member id")
+	}
+	if len(boot.Voters) > 0 && !slices.Contains(boot.Voters, boot.Member) {
+		return nil, fault.New(fault.Invalid, "the initial voters do not include this member")
+	}
+	s := newStore(o)
+	s.marker = marker{id: logID{boot.Cluster, boot.Member}, state: 1, segment: 1, voters: slices.Sorted(slices.Values(boot.Voters))}
+	s.state.Store(1)
+	var hard hardState
+	if len(boot.Voters) > 0 {
+		s.marker.start, hard = position{max(boot.Index, 1), 1}, hardState{term: 1, commit: max(boot.Index, 1)}
+	}
+	if err := errors.Join(s.clearForCreate(), s.forgetDirectories(), s.forgetDamage()); err != nil {
+		return nil, err
+	}
+	if err := seal.WriteFile(s.fs, s.ring, s.path(creatingName), []byte{1}); err != nil {
+		return nil, err
+	}
+	if err := build(s.StateDir()); err != nil {
+		return nil, fmt.Errorf("build the first state: %w", err)
+	}
+	logDir := s.path(logName)
+	if err := s.fs.MkdirAll(logDir, 0o700); err != nil {
+		return nil, err
+	}
+	s.log = s.newLog(o)
+	s.log.start, s.log.last, s.log.hard = s.marker.start, s.marker.start.index, hard
+	if err := s.log.startSegment(1, seal.PrevSegment{}, 0); err != nil {
+		return nil, err
+	}
+	if err := s.finishCreate(); err != nil {
+		return nil, errors.Join(err, s.log.abandon())
+	}
+	return s, nil
+}
+
+// finishCreate writes the first record and then the marker. The member exists once the marker is durable.
+func (s *Store) finishCreate() error {
+	if err := s.log.write(&record{kind: recordAppend, hasHard: true, hard: s.log.hard, prev: s.log.start}); err != nil {
+		return err
+	}
+	if err := s.log.sync(); err != nil {
+		return err
+	}
+	if err := syncDir(s.fs, s.dir); err != nil {
+		return err
+	}
+	if err := s.writeMarker(s.marker); err != nil {
+		return err
+	}
+	if err := s.fs.Remove(s.path(creatingName)); err != nil {
+		return err
+	}
+	return syncDir(s.fs, s.dir)
+}
+
+// clearForCreate removes what a crashed Create has left. It refuses a directory that holds a member.
+func (s *Store) clearForCreate() error {
+	names, err := s.fs.List(s.dir)
+	if err != nil {
+		return err
+	}
+	crashed := slices.Contains(names, creatingName) && !slices.Contains(names, markerName)
+	for _, name := range names {
+		switch {
+		case !ownName(name):
+		case !crashed:
+			return fault.New(fault.Conflict, "the data directory already holds a member").
+				WithHint("%s exists in %s; to create a new member, move the directory away", name, s.dir)
+		default:
+			if err := s.fs.RemoveAll(s.path(name)); err != nil {
+				return err
+			}
+		}
+	}
+	return nil
+}
+
+func newStore(o StoreOptions) *Store {
+	return &Store{fs: o.FS, dir: o.Dir, ring: o.Ring, logger: orDiscard(o.Logger)}
+}
+
+func (s *Store) newLog(o StoreOptions) *raftLog {
+	limits := logLimits{segment: o.SegmentBytes, keep: o.KeepBytes, cache: o.CacheBytes, frame: limits.SealedFrame}
+	const never = 1 << 62 // people write the largest number for that, which must not overflow when an index is added
+	limits.keepEntries, limits.flushEntries = min(o.KeepEntries, never), min(o.FlushEntries, never)
+	if roll := limits.rollEntries(); roll > 0 {
+		limits.flushEntries = cmp.Or(limits.flushEntries, 10_000)            // etcd's --snapshot-count
+		orDefault(&limits.segment, max(1<<20, int64(min(roll, 2048))*8<<10)) // such segments are short: do not preallocate more than they use
+	}
+	orDefault(&limits.segment, 16<<20)
+	orDefault(&limits.keep, 128<<20)
+	orDefault(&limits.cache, 4<<20)
+	return &raftLog{fs: s.fs, dir: s.path(logName), ring: s.ring, limits: limits, id: s.marker.id, logger: s.logger}
+}
+
+func orDefault[T int | int64](v *T, def T) {
+	if *v <= 0 {
+		*v = def
+	}
+}
+
+func orDiscard(l *slog.Logger) *slog.Logger {
+	if l == nil {
+		return slog.New(slog.DiscardHandler)
+	}
+	return l
+}
+
+func (s *Store) path(name string) string { return s.fs.PathJoin(s.dir, name) }
+
+func (s *Store) stateDir(number uint64) string {
+	return s.path(fmt.Sprintf("%s%d", statePrefix, number))
+}
+
+// StateDir returns the directory of the valid state. It may be called from any goroutine.
+func (s *Store) StateDir() string { return s.stateDir(s.state.Load()) }
+
+// Cluster returns the cluster's id. As Member, it may be called from any goroutine: a marker is replaced with every state, the log stays.
+func (s *Store) Cluster() uint64 { return s.log.id.cluster }
+
+// Member returns this member's id.
+func (s *Store) Member() uint64 { return s.log.id.member }
+
+// Term returns the term that this member has reached. Each start of a sole member begins a new one.
+func (s *Store) Term() uint64 {
+	s.log.mu.Lock()
+	defer s.log.mu.Unlock()
+	return s.log.hard.term
+}
+
+// Sole reports whether this member has never known another one, as far as can be told without the state.
+func (s *Store) Sole() bool {
+	s.ids.mu.Lock()
+	defer s.ids.mu.Unlock()
+	other := func(id uint64) bool { return id != s.Member() }
+	return len(s.ids.peer) == 0 && !slices.ContainsFunc(s.marker.voters, other) && !slices.ContainsFunc(s.marker.learners, other)
+}
+
+// Close releases the files of a store that was not given to New, or whose Replica never ran.
+func (s *Store) Close() error { return s.log.abandon() }
+
+func (s *Store) writeMarker(m marker) error {
+	if err := seal.WriteFile(s.fs, s.ring, s.path(markerName), m.encode()); err != nil {
+		return fmt.Errorf("write %s: %w", markerName, err)
+	}
+	s.marker = m
+	s.state.Store(m.state)
+	return nil
+}

@@ -1,0 +1,119 @@
+package state
+
+import (
+	"encoding/binary"
+	"slices"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+)
+
+const kindAlarmChange requestKind = 9
+
+// AlarmKind is a replicated alarm.
+type AlarmKind uint8
+
+const (
+	AlarmNone AlarmKind = iota // in a query: any
+	AlarmNoSpace
+	AlarmCorrupt
+)
+
+// Alarm is one member's alarm.
+type Alarm struct {
+	Member uint64
+	Kind   AlarmKind
+}
+
+// AlarmChange raises or clears an alarm. Member 0 with Raise unset clears it on every member.
+type AlarmChange struct {
+	Alarm
+	Raise bool
+}
+
+// AlarmResult answers AlarmChange: the alarms that were raised (also if they were raised already) or cleared.
+type AlarmResult struct {
+	Alarms []Alarm
+}
+
+func (*AlarmChange) kind() requestKind   { return kindAlarmChange }
+func (*AlarmChange) level() uint32       { return FirstLevel }
+func (*AlarmChange) name() string        { return "alarm change" }
+func (*AlarmChange) space() mvcc.SpaceID { return 0 }
+
+func (*AlarmChange) size() int { return 32 }
+
+func (r *AlarmChange) encode(b []byte) ([]byte, error) {
+	b = append(b, flag(r.Raise, 1), byte(r.Kind))
+	return binary.BigEndian.AppendUint64(b, r.Member), nil
+}
+
+func (r *AlarmChange) decode(d *decoder) Request {
+	r.Raise = d.Flags(1) == 1
+	r.Kind, r.Member = AlarmKind(d.Byte()), d.Fixed64()
+	return r
+}
+
+func (*AlarmChange) authorize(a authority, who policy.Principal) (*fault.Error, error) {
+	return a.auth.control(&who, policy.AlarmSet, ""), nil
+}
+
+func (r *AlarmChange) validate() *fault.Error {
+	if r.Kind > AlarmCorrupt {
+		return ErrMalformed
+	}
+	return nil
+}
+
+func (*AlarmChange) cost() int64 { return 0 }
+
+// apply raises an alarm, or clears the alarms of a kind (AlarmNone: any) on a member (0: every member).
+func (r *AlarmChange) apply(a *application) (any, *fault.Error, error) {
+	if !r.Raise {
+		return &AlarmResult{Alarms: a.lowerAlarms(func(alarm Alarm) bool {
+			return (r.Kind == AlarmNone || alarm.Kind == r.Kind) && (r.Member == 0 || alarm.Member == r.Member)
+		})}, nil, nil
+	}
+	if r.Kind == AlarmNone {
+		return &AlarmResult{}, nil, nil
+	}
+	at, found := slices.BinarySearchFunc(a.cluster.alarms, r.Alarm, compareAlarms)
+	if !found {
+		v := a.clusterEdit()
+		v.alarms = slices.Insert(v.alarms, at, r.Alarm)
+		a.batch.Set(alarmKey(r.Alarm), nil)
+		a.out.Effects.AlarmsSet = append(a.out.Effects.AlarmsSet, r.Alarm)
+		a.updateAlarmed()
+	}
+	return &AlarmResult{Alarms: []Alarm{r.Alarm}}, nil, nil
+}
+
+func (a *application) updateAlarmed() {
+	a.alarmed[AlarmNoSpace], a.alarmed[AlarmCorrupt] = a.cluster.alarmed(AlarmNoSpace), a.cluster.alarmed(AlarmCorrupt)
+}
+
+// lowerAlarms clears the alarms that match and returns them.
+func (a *application) lowerAlarms(match func(Alarm) bool) []Alarm {
+	var lowered []Alarm
+	for _, alarm := range a.cluster.alarms {
+		if match(alarm) {
+			lowered = append(lowered, alarm)
+			a.batch.Delete(alarmKey(alarm))
+		}
+	}
+	if len(lowered) > 0 {
+		v := a.clusterEdit()
+		v.alarms = slices.DeleteFunc(v.alarms, match)
+		a.out.Effects.AlarmsUnset = append(a.out.Effects.AlarmsUnset, lowered...)
+		a.updateAlarmed()
+	}
+	return lowered
+}
+
+func compareAlarms(x, y Alarm) int {
+	if x.Kind != y.Kind {
+		return int(x.Kind) - int(y.Kind)
+	}
+	return compareUint64(x.Member, y.Member)
+}

@@ -1,0 +1,405 @@
+package state
+
+import (
+	"bytes"
+	"cmp"
+	"errors"
+	"fmt"
+	"slices"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// application is one Apply: the batch being built and the machine's own rows as they will be.
+type application struct {
+	m     *Machine
+	batch *storage.Batch
+	out   *Outcome
+
+	clock   appliedRow
+	writers [mvcc.SpaceSystem + 1]*mvcc.Writer
+
+	auth         *AuthView
+	authOwned    bool
+	cluster      *clusterView
+	clusterOwned bool
+	alarmed      [AlarmCorrupt + 1]bool // alarms by kind
+
+	index   uint64
+	revoked []int8 // by place in the batch's table of principals; 0: not looked up, 1: good, -1: revoked
+	recheck bool   // a row of SpaceCA was written since revoked was filled
+	puts    []PutResult
+
+	encryption        *Encryption       // at this place of the log; out of date if encryptionChanged
+	encryptionChanged bool              // its rows, or the members, have changed
+	encryptionOwned   bool              // this Apply has made it
+	who               *policy.Principal // the caller of the request that is being decided
+	remaining         int               // requests of the batch that are not decided yet, including this one
+	read              int64             // bytes in the answers of the entry's transactions
+
+	current  *Entry          // the one that is being applied
+	at       int             // index of the command in it, or none
+	known    []*commandPanic // known panics: the commands of the entry to refuse
+	refusals Refusals
+	stored   bool // the batch was handed to storage
+}
+
+// Apply decides entries, in order. It skips entries that are applied already. An error means that this member cannot go on: the
+// storage failed, or an entry is missing, was made by a newer build, or cannot be decided (see UnappliableError). Some of the
+// entries before it may have been applied.
+func (m *Machine) Apply(entries []Entry) (*Outcome, error) {
+	if m.broken != nil {
+		return nil, m.broken
+	}
+	out := &Outcome{Batches: make([]AppliedBatch, 0, len(entries))}
+	if err := m.applyAll(entries, out); err != nil {
+		m.broken = fmt.Errorf("%w: %w", ErrBroken, err)
+		return nil, err
+	}
+	return out, nil
+}
+
+// newApplication begins a storage batch. Its results and effects are added to out.
+func (m *Machine) newApplication(out *Outcome) *application {
+	// gofail: var beforeStartDBTxn struct{}
+	m.batch.Reset()
+	// gofail: var afterStartDBTxn struct{}
+	a := &application{
+		m: m, batch: m.batch, clock: m.clock, auth: m.auth.Load(), cluster: m.cluster.Load(),
+		encryption: m.encryption.Load(), refusals: *m.refusals.Load(), out: out, at: none,
+	}
+	a.updateAlarmed()
+	return a
+}
+
+// abandon drops the changes of the writers: a new writer of a space replaces the one before.
+func (a *application) abandon() {
+	for id, w := range a.writers {
+		if w != nil {
+			a.m.spaces[id].NewWriter(a.m.engine, a.batch)
+		}
+	}
+}
+
+func (a *application) run(entries []Entry) error {
+	for i := range entries {
+		e := &entries[i]
+		if e.Index <= a.clock.Index {
+			continue
+		}
+		if e.Index != a.clock.Index+1 {
+			return fmt.Errorf("%w: %d after %d", ErrGap, e.Index, a.clock.Index)
+		}
+		a.index, a.current = e.Index, e
+		var err error
+		switch {
+		case e.Index == a.m.skip.Index:
+			err = a.skip(e)
+		case e.Conf != nil:
+			err = a.conf(e)
+		case len(e.Data) > 0:
+			err = a.entry(e)
+		}
+		if errors.Is(err, ErrDecode) {
+			return cannotApply(e.ID(), err)
+		}
+		if err != nil {
+			return fmt.Errorf("state: entry %d: %w", e.Index, err)
+		}
+		a.advance(e)
+	}
+	return a.commit()
+}
+
+// commit stores the changes of the writers and of the machine's own rows, and shows them to readers.
+func (a *application) commit() error {
+	m := a.m
+	if _, err := a.encryptionNow(); err != nil {
+		return err
+	}
+	for id, w := range a.writers {
+		if w == nil {
+			continue
+		}
+		events, err := w.Finish()
+		if err != nil {
+			return fmt.Errorf("state: space %d: %w", id, err)
+		}
+		if len(events) == 0 {
+			continue
+		}
+		if a.out.Events == nil {
+			a.out.Events = make(map[mvcc.SpaceID][]mvcc.RevisionEvents, 1)
+		}
+		a.out.Events[mvcc.SpaceID(id)] = append(a.out.Events[mvcc.SpaceID(id)], events...)
+		switch mvcc.SpaceID(id) {
+		case mvcc.SpaceCA:
+			a.revocations(events)
+		case mvcc.SpaceCatalog:
+			if err := a.sessions(events); err != nil {
+				return err
+			}
+		}
+	}
+	a.out.Applied, a.out.Time = a.clock.Index, a.clock.time
+	if a.clock == m.clock {
+		return nil
+	}
+	m.windows.write(a.batch)
+	a.stored = true
+	var row [48]byte
+	if lab.SplitBatch.Planted() {
+		if err := m.applyIndexApart(a.clock.append(row[:0])); err != nil {
+			return err
+		}
+	}
+	// gofail: var commitBeforePreCommitHook struct{}
+	a.batch.Set(appliedKey(), a.clock.append(row[:0]))
+	// gofail: var commitAfterPreCommitHook struct{}
+	if len(a.out.Effects.Compacted) > 0 {
+		// gofail: var compactBeforeCommitScheduledCompact struct{}
+	}
+	// gofail: var beforeCommit struct{}
+	if err := m.engine.Apply(a.batch); err != nil {
+		return err
+	}
+	// gofail: var afterCommit struct{}
+	if len(a.out.Effects.Compacted) > 0 {
+		// gofail: var compactAfterCommitScheduledCompact struct{}
+	}
+	if a.encryptionOwned {
+		m.encryption.Store(a.encryption) // before a reader sees a value that was stored with it
+	}
+	// gofail: var beforeWritebackBuf struct{}
+	for id, w := range a.writers {
+		if w != nil {
+			m.spaces[id].Publish(w)
+		}
+	}
+	// gofail: var afterWritebackBuf struct{}
+	m.clock = a.clock
+	if a.authOwned {
+		m.auth.Store(a.auth)
+	}
+	if a.clusterOwned {
+		m.cluster.Store(a.cluster)
+	}
+	if a.refusals != *m.refusals.Load() {
+		m.refusals.Store(&a.refusals)
+	}
+	m.applied.Store(a.clock.Index)
+	return a.finishSkip()
+}
+
+// applyIndexApart is the planted bug lab.SplitBatch: it writes the applied index before the rows that belong to it, and sometimes
+// makes the index durable in between.
+func (m *Machine) applyIndexApart(row []byte) error {
+	b := m.engine.NewBatch()
+	b.Set(appliedKey(), row)
+	if err := m.engine.Apply(b); err != nil || m.applied.Load()%8 != 0 {
+		return err
+	}
+	return m.engine.Flush()
+}
+
+const (
+	importPrefix = "import/" // of the row that each transaction of an authority's import writes
+	fewImported  = 10        // revocations in one such transaction that are reported like any other
+)
+
+// revocations reports the certificates whose revocation the events write or delete.
+func (a *application) revocations(events []mvcc.RevisionEvents) {
+	for i := range events {
+		before, imported := len(a.out.Effects.Revoked), false
+		for j := range events[i].Events {
+			e := &events[i].Events[j]
+			cert, ok := revokedCertificate(e.KV.Key)
+			switch {
+			case !ok:
+				imported = imported || bytes.HasPrefix(e.KV.Key, []byte(importPrefix))
+			case e.Type == mvcc.EventPut:
+				a.out.Effects.Revoked = append(a.out.Effects.Revoked, cert)
+			default:
+				a.out.Effects.Unrevoked = append(a.out.Effects.Unrevoked, cert)
+			}
+		}
+		if certs := a.out.Effects.Revoked[before:]; imported && len(certs) > fewImported {
+			if a.out.Effects.Imported == nil {
+				a.out.Effects.Imported = map[policy.Certificate]bool{}
+			}
+			for _, cert := range certs {
+				a.out.Effects.Imported[cert] = true
+			}
+		}
+	}
+}
+
+// writer returns the writer of a space. Validation has checked that the space exists.
+func (a *application) writer(id mvcc.SpaceID) *mvcc.Writer {
+	if a.writers[id] == nil {
+		a.writers[id] = a.m.spaces[id].NewWriter(a.m.engine, a.batch)
+	}
+	return a.writers[id]
+}
+
+// entry decides one batch.
+func (a *application) entry(e *Entry) error {
+	batch, err := DecodeBatch(e.Data)
+	if err != nil {
+		return err
+	}
+	a.clock.time = max(a.clock.time, batch.Time)
+	if !a.admit(batch.Proposal) {
+		return nil
+	}
+	results := make([]Result, len(batch.Calls))
+	a.revoked = append(a.revoked[:0], make([]int8, len(batch.Principals))...)
+	a.recheck, a.read = false, 0
+	for i := range batch.Calls {
+		c := &batch.Calls[i]
+		a.remaining, a.at = len(batch.Calls)-i, i
+		if s := a.knownPanic(); s != nil {
+			results[i].Err = a.refuse(s.why, s.place)
+			continue
+		}
+		value, f, err := a.call(&batch.Principals[c.Who], c)
+		if err != nil {
+			return err
+		}
+		if f != nil {
+			results[i].Err = f
+		} else {
+			results[i].Value = value
+		}
+	}
+	a.at = none
+	a.out.Batches = append(a.out.Batches, AppliedBatch{Index: e.Index, Proposal: batch.Proposal, Results: results})
+	return nil
+}
+
+// admit reports whether to decide a proposal: it is no duplicate, and its member was not removed.
+func (a *application) admit(p Proposal) bool {
+	if _, gone := slices.BinarySearch(a.cluster.removed, p.Member); gone {
+		return false
+	}
+	return a.m.windows.admit(p, a.index, a.batch)
+}
+
+// call decides one request. It checks the rights, the request itself and the free space, then the state.
+func (a *application) call(who *policy.Principal, c *BatchCall) (any, *fault.Error, error) {
+	if f, err := a.checkRevoked(who, c.Who); f != nil || err != nil {
+		return nil, f, err
+	}
+	if c.Request.level() > a.cluster.level {
+		return nil, ErrFeatureLevel, nil
+	}
+	rights := authority{auth: a.auth, secure: a.cluster.secure, facts: a}
+	if f, err := rights.request(who, c.Request); f != nil || err != nil {
+		return nil, f, err
+	}
+	if f := c.Request.validate(); f != nil {
+		return nil, f, nil
+	}
+	if f := cmp.Or(a.checkReadOnly(c.Request), a.checkAlarms(c.Request)); f != nil {
+		return nil, f, nil
+	}
+	if f, err := a.checkEncryption(c.Request); f != nil || err != nil {
+		return nil, f, err
+	}
+	if a.stillRefused(c.Request) {
+		return nil, a.refuse("a defect that this build has fixed", nil), nil
+	}
+	a.who = who
+	return c.Request.apply(a)
+}
+
+func (a *application) leaseKeys(id int64) ([][]byte, error) {
+	return a.writer(mvcc.SpaceEtcd).LeaseKeys(id)
+}
+
+// checkRevoked refuses a principal whose certificate was revoked earlier in the log. It costs one read for each principal of a
+// batch, as long as the batch writes no row of SpaceCA.
+func (a *application) checkRevoked(who *policy.Principal, place int) (*fault.Error, error) {
+	if !a.m.revoked {
+		return nil, nil
+	}
+	cert, ok := who.Certificate()
+	if !ok {
+		return nil, nil
+	}
+	if a.recheck {
+		clear(a.revoked)
+		a.recheck = false
+	}
+	if a.revoked[place] == 0 {
+		found, err := a.isRevoked(cert)
+		if err != nil {
+			return nil, err
+		}
+		a.revoked[place] = 1
+		if found {
+			a.revoked[place] = -1
+		}
+	}
+	if a.revoked[place] < 0 {
+		return ErrRevoked, nil
+	}
+	return nil, nil
+}
+
+func (a *application) isRevoked(cert policy.Certificate) (bool, error) {
+	if w := a.writers[mvcc.SpaceCA]; w != nil {
+		_, ok, err := w.Get(RevokedKey(cert), false)
+		return ok, err
+	}
+	return a.m.exists(RevokedKey(cert))
+}
+
+// wrote is called for each key written in a space, before the key is in the batch's events.
+func (a *application) wrote(space mvcc.SpaceID, key []byte) {
+	a.changed(key)
+	if space != mvcc.SpaceCA {
+		return
+	}
+	a.recheck = true
+	if key == nil || isEncryptionKey(key) {
+		a.encryptionChanged = true
+	}
+	if _, ok := revokedCertificate(key); ok {
+		a.m.revoked = true
+	}
+}
+
+// checkAlarms refuses requests that must not run while a NOSPACE or CORRUPT alarm is raised. The spaces of the certificate
+// authority and of the system are exempt: a revocation must succeed in a damaged cluster too.
+func (a *application) checkAlarms(r Request) *fault.Error {
+	noSpace, corrupt := a.alarmed[AlarmNoSpace], a.alarmed[AlarmCorrupt]
+	if !noSpace && !corrupt {
+		return nil
+	}
+	switch space := r.space(); {
+	case space == mvcc.SpaceCA || space == mvcc.SpaceSystem:
+		return nil
+	case corrupt && space != 0:
+		return ErrCorrupt
+	case noSpace && r.cost() > 0:
+		return ErrNoSpace
+	}
+	return nil
+}
+
+// refusal separates a deterministic refusal of mvcc from a failure of the storage.
+func refusal(err error) (*fault.Error, error) {
+	for _, f := range [...]*fault.Error{
+		mvcc.ErrCompacted, mvcc.ErrFutureRevision, mvcc.ErrLeaseNotFound, mvcc.ErrLeaseExists, mvcc.ErrKeyNotFound,
+	} {
+		if errors.Is(err, f) {
+			return f, nil
+		}
+	}
+	return nil, err
+}

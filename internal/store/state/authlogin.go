@@ -1,0 +1,115 @@
+package state
+
+import (
+	"crypto/sha256"
+	"encoding/binary"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+)
+
+const kindLogin requestKind = 15
+
+// LoginLevel is the feature level from which on the log reports every login to every member.
+const LoginLevel uint32 = 3
+
+// Login reports simple tokens to all members: one that was just issued, or those that a member has seen in use. The machine
+// decides which tokens are valid but keeps none; core keeps them.
+type Login struct {
+	Tokens []LoginToken
+}
+
+// LoginToken is one simple token, without the secret itself.
+type LoginToken struct {
+	Hash     [sha256.Size]byte // of the token, so that a reader of the log cannot use it
+	User     string
+	Revision uint64 // of the user store that the token was checked against
+	Idle     uint64 // seconds since its last use
+}
+
+// LoginEffect is a valid token, and the time of its entry in the log, in unix milliseconds.
+type LoginEffect struct {
+	LoginToken
+	Time int64
+}
+
+// LoginResult answers Login with the number of valid tokens.
+type LoginResult struct {
+	Good int
+}
+
+func (*Login) kind() requestKind   { return kindLogin }
+func (*Login) level() uint32       { return LoginLevel }
+func (*Login) name() string        { return "login" }
+func (*Login) space() mvcc.SpaceID { return 0 }
+
+func (r *Login) size() int {
+	n := 16
+	for i := range r.Tokens {
+		n += sha256.Size + 30 + len(r.Tokens[i].User)
+	}
+	return n
+}
+
+func (r *Login) encode(b []byte) ([]byte, error) {
+	b = binary.AppendUvarint(b, uint64(len(r.Tokens)))
+	for i := range r.Tokens {
+		t := &r.Tokens[i]
+		b = appendString(append(b, t.Hash[:]...), t.User)
+		b = binary.AppendUvarint(binary.AppendUvarint(b, t.Revision), t.Idle)
+	}
+	return b, nil
+}
+
+func (r *Login) decode(d *decoder) Request {
+	if n := d.Count(sha256.Size + 3); n > 0 {
+		r.Tokens = make([]LoginToken, n)
+		for i := range r.Tokens {
+			t := &r.Tokens[i]
+			copy(t.Hash[:], d.Take(sha256.Size))
+			t.User, t.Revision, t.Idle = d.Text(), d.Uvarint(), d.Uvarint()
+		}
+	}
+	return r
+}
+
+func (*Login) authorize(_ authority, who policy.Principal) (*fault.Error, error) {
+	return systemOnly(&who), nil
+}
+
+func (r *Login) validate() *fault.Error {
+	for i := range r.Tokens {
+		if r.Tokens[i].User == "" {
+			return ErrUserEmpty
+		}
+	}
+	if len(r.Tokens) == 0 {
+		return ErrMalformed
+	}
+	return nil
+}
+
+func (*Login) cost() int64 { return 0 }
+
+// apply refuses a token that was checked against an older revision of the user store: authentication may have been off in
+// between, which ends every token.
+func (r *Login) apply(a *application) (any, *fault.Error, error) {
+	good := 0
+	for _, t := range r.Tokens {
+		if t.Revision == a.auth.revision && a.auth.SamePassword(t.User, t.Revision) {
+			a.out.Effects.Logins = append(a.out.Effects.Logins, LoginEffect{t, a.clock.time})
+			good++
+		}
+	}
+	if good == 0 {
+		return nil, ErrAuthOldRevision, nil
+	}
+	return &LoginResult{Good: good}, nil, nil
+}
+
+// SamePassword reports whether the user has the same password as at an earlier revision.
+func (v *AuthView) SamePassword(name string, revision uint64) bool {
+	u := v.user(name)
+	return v.enabled && u != nil && !u.noPassword && u.since <= revision
+}

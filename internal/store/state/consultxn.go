@@ -1,0 +1,213 @@
+package state
+
+import (
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/catalog"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+const kindConsulTxn requestKind = 12
+
+// ConsulTxn is a batch of operations on Consul's catalog and key-value pairs: all of them are applied, or none. Its answer is a
+// *catalog.Outcome, also if operations failed.
+type ConsulTxn struct {
+	Ops []catalog.Op
+}
+
+// SessionEffect reports that a session was created or ended. TTL is the text that the client gave; empty: none.
+type SessionEffect struct {
+	ID    string
+	TTL   string
+	Ended bool
+}
+
+// MaxConsulOps is the number of operations that a ConsulTxn may have. The edge sets a lower limit for clients.
+const MaxConsulOps = 4096
+
+// Faults of rights in Consul's spaces.
+var (
+	ErrAgentOwnNode = ErrPermissionDenied.WithHint("an agent's certificate may register, change and remove only the node of its own name, " +
+		"with its services, checks and sessions; use an admin's certificate for others")
+	ErrNoConsulRights = ErrPermissionDenied.WithHint("this certificate's role has no rights in Consul's catalog and key-value store: " +
+		"rules for them are not part of this build; use an admin's certificate, or an agent's for the catalog")
+	errExpiryOnly = ErrPermissionDenied.WithHint("only the leader's session clock lets a session expire; destroy the session instead")
+)
+
+func (*ConsulTxn) kind() requestKind   { return kindConsulTxn }
+func (*ConsulTxn) level() uint32       { return 2 }
+func (*ConsulTxn) space() mvcc.SpaceID { return mvcc.SpaceConsulKV } // and the catalog
+
+// name is that of the first operation.
+func (r *ConsulTxn) name() string {
+	if len(r.Ops) == 0 {
+		return "discovery"
+	}
+	switch v := r.Ops[0].Verb; {
+	case v <= catalog.KVCheckNotExists:
+		return "consul kv"
+	case v <= catalog.NodeDeleteCAS:
+		return "catalog node"
+	case v <= catalog.ServiceDeleteCAS:
+		return "catalog service"
+	case v <= catalog.CheckDeleteCAS:
+		return "catalog check"
+	default:
+		return "consul session"
+	}
+}
+
+func (r *ConsulTxn) size() int { return 16 + catalog.OpsSize(r.Ops) }
+
+func (r *ConsulTxn) encode(b []byte) ([]byte, error) {
+	return appendBytes(b, catalog.AppendOps(nil, r.Ops)), nil
+}
+
+func (r *ConsulTxn) decode(d *decoder) Request {
+	var err error
+	if r.Ops, err = catalog.DecodeOps(d.Bytes()); err != nil {
+		d.Fail()
+	}
+	return r
+}
+
+func (r *ConsulTxn) validate() *fault.Error {
+	if len(r.Ops) == 0 {
+		return ErrMalformed
+	}
+	if len(r.Ops) > MaxConsulOps {
+		return ErrTooManyOps
+	}
+	for i := range r.Ops {
+		if !r.Ops[i].WellFormed() {
+			return ErrMalformed
+		}
+	}
+	return nil
+}
+
+// cost counts the written bytes, with the overhead of each row.
+func (r *ConsulTxn) cost() int64 {
+	sum := int64(0)
+	for i := range r.Ops {
+		if r.Ops[i].Verb.Grows() {
+			sum += kvOverhead + int64(catalog.OpsSize(r.Ops[i:i+1]))
+		}
+	}
+	return sum
+}
+
+func (r *ConsulTxn) apply(a *application) (any, *fault.Error, error) {
+	if f := a.checkConsulTxn(r); f != nil {
+		return nil, f, nil
+	}
+	outcome, err := catalog.Apply(a.writer(mvcc.SpaceConsulKV), a.writer(mvcc.SpaceCatalog),
+		catalog.Batch{Ops: r.Ops, Time: a.clock.time, Level: a.cluster.level}, a.who.Kind() == policy.System)
+	if err != nil {
+		return nil, nil, err
+	}
+	for i := range r.Ops {
+		if p := r.Ops[i].Pair; p != nil && (a.m.testHook != nil || lab.Poison.Planted()) {
+			a.changed([]byte(p.Key))
+		}
+	}
+	a.read += outcome.Size()
+	return &outcome, nil, nil
+}
+
+// sessions reports the sessions that events of SpaceCatalog create or end.
+func (a *application) sessions(events []mvcc.RevisionEvents) error {
+	for i := range events {
+		for j := range events[i].Events {
+			s, ended, ok, err := catalog.SessionChange(&events[i].Events[j])
+			if err != nil {
+				return err
+			}
+			if ok {
+				a.out.Effects.Sessions = append(a.out.Effects.Sessions, SessionEffect{ID: s.ID, TTL: s.TTL, Ended: ended})
+			}
+		}
+	}
+	return nil
+}
+
+func (a *application) catalogRow(key []byte) (mvcc.KV, bool, error) {
+	return a.writer(mvcc.SpaceCatalog).Get(key, true)
+}
+
+func (m *Machine) catalogRow(key []byte) (mvcc.KV, bool, error) {
+	page, err := m.spaces[mvcc.SpaceCatalog].Read(m.engine, mvcc.Query{Span: storage.KeySpan(key), NoCount: true})
+	if err != nil || len(page.KVs) == 0 {
+		return mvcc.KV{}, false, err
+	}
+	return page.KVs[0], true, nil
+}
+
+// authorize checks that every operation is allowed.
+func (r *ConsulTxn) authorize(a authority, who policy.Principal) (*fault.Error, error) {
+	for i := range r.Ops {
+		if f, err := a.consulOp(&who, &r.Ops[i]); f != nil || err != nil {
+			return f, err
+		}
+	}
+	if len(r.Ops) == 0 { // an answer without operations still shows that the caller was admitted
+		return a.consulRights(&who, policy.RoleNone), nil
+	}
+	return nil, nil
+}
+
+// consulRights allows callers that have all rights in Consul's spaces, and holders of a certificate with this role.
+func (a *authority) consulRights(who *policy.Principal, role policy.Role) *fault.Error {
+	switch {
+	case who.IsAdmin() || who.Kind() == policy.Member:
+		return nil
+	case who.OpenWhenAuthOff() && !a.auth.enabled:
+		return nil
+	case role != policy.RoleNone && who.Kind() == policy.Holder && who.Role() == role:
+		return nil
+	}
+	return ErrNoConsulRights
+}
+
+// consulOp decides about one operation. An agent may read the catalog, and write only the rows of its own node.
+func (a *authority) consulOp(who *policy.Principal, op *catalog.Op) (*fault.Error, error) {
+	if op.Verb == catalog.SessionExpire {
+		if systemOnly(who) != nil {
+			return errExpiryOnly, nil
+		}
+		return nil, nil
+	}
+	if a.consulRights(who, policy.RoleNone) == nil {
+		return nil, nil
+	}
+	if f := a.consulRights(who, policy.RoleAgent); f != nil {
+		return f, nil
+	}
+	if op.Pair != nil {
+		return ErrNoConsulRights, nil
+	}
+	if !op.Verb.Writes() {
+		return nil, nil
+	}
+	own, err := op.BelongsTo(who.Name(), a.facts.catalogRow)
+	if err != nil || own {
+		return nil, err
+	}
+	return ErrAgentOwnNode, nil
+}
+
+// AuthorizeLookup returns a fault unless who may send the query q and wait for a change of its answer.
+func (m *Machine) AuthorizeLookup(who policy.Principal, q catalog.Query) error {
+	a := authority{auth: m.auth.Load()}
+	role := policy.RoleAgent
+	switch space, _ := catalog.Watched(q); space {
+	case mvcc.SpaceCatalog:
+	case mvcc.SpaceConsulKV:
+		role = policy.RoleNone
+	default:
+		return ErrMalformed
+	}
+	return asError(a.consulRights(&who, role), nil)
+}

@@ -1,0 +1,200 @@
+package state
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+
+	"holdfast.dev/holdfast/internal/base/wire"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// ErrDecode is returned for bytes that are not a command, or are one of a version that this build does not know.
+var ErrDecode = errors.New("malformed command")
+
+// Batch is the decoded form of a batch. Its byte slices alias the entry.
+type Batch struct {
+	Proposal   Proposal
+	Time       int64              // unix milliseconds; 0: never stamped
+	Principals []policy.Principal // each once
+	Calls      []BatchCall
+}
+
+// BatchCall is one request and the place of its principal in Batch.Principals.
+type BatchCall struct {
+	Who     int
+	Request Request
+}
+
+// DecodeBatch reads what EncodeBatch wrote, and refuses all other bytes: EncodeBatch would write the same bytes again.
+// It never allocates more than a small multiple of len(data).
+func DecodeBatch(data []byte) (Batch, error) {
+	if len(data) < timeEnd {
+		return Batch{}, fmt.Errorf("%w: %d bytes", ErrDecode, len(data))
+	}
+	if data[0] != batchVersion {
+		return Batch{}, fmt.Errorf("%w: batch version %d", ErrDecode, data[0])
+	}
+	d := decoder{Reader: wire.Reader{B: data[timeEnd:]}}
+	batch := Batch{Time: int64(binary.BigEndian.Uint64(data[timeOffset:timeEnd])), Proposal: d.proposal()}
+	const smallestPrincipal, smallestCall = 8, 3
+	principals := d.Count(smallestPrincipal)
+	batch.Principals = make([]policy.Principal, principals)
+	for i := range batch.Principals {
+		batch.Principals[i] = d.principal()
+	}
+	if !distinct(batch.Principals) {
+		return Batch{}, fmt.Errorf("%w: a principal is listed twice", ErrDecode)
+	}
+	calls := d.Count(smallestCall)
+	batch.Calls = make([]BatchCall, calls)
+	next := uint64(0) // principals appear in the order of their first call
+	for i := range batch.Calls {
+		who := d.Uvarint()
+		if d.Bad || who > next || who >= uint64(principals) {
+			return Batch{}, fmt.Errorf("%w: principal of request %d", ErrDecode, i)
+		}
+		next = max(next, who+1)
+		d.remaining = calls - i
+		batch.Calls[i] = BatchCall{Who: int(who), Request: d.request()}
+		if d.Bad {
+			return Batch{}, fmt.Errorf("%w: request %d", ErrDecode, i)
+		}
+	}
+	if !d.Done() || next != uint64(principals) {
+		return Batch{}, fmt.Errorf("%w: batch of %d requests, %d bytes left", ErrDecode, calls, len(d.B))
+	}
+	return batch, nil
+}
+
+func distinct(table []policy.Principal) bool {
+	if len(table) <= fewPrincipals {
+		for i := range table {
+			if slices.Contains(table[:i], table[i]) {
+				return false
+			}
+		}
+		return true
+	}
+	seen := make(map[policy.Principal]struct{}, len(table))
+	for i := range table {
+		seen[table[i]] = struct{}{}
+	}
+	return len(seen) == len(table)
+}
+
+// decoder reads the formats that this package writes.
+type decoder struct {
+	wire.Reader
+	remaining int   // requests of the batch that are not read yet, including this one
+	puts      []Put // allocated for many at once: a batch of puts costs few allocations
+}
+
+func (d *decoder) proposal() Proposal {
+	p := Proposal{Member: d.Fixed64(), Boot: d.Fixed64(), Seq: d.Uvarint()}
+	if p.Member == 0 || p.Seq == 0 {
+		d.Fail()
+		return Proposal{}
+	}
+	return p
+}
+
+func (d *decoder) principal() policy.Principal {
+	if d.Bad {
+		return policy.Principal{}
+	}
+	p, rest, err := policy.DecodePrincipal(d.B)
+	if err != nil {
+		d.Fail()
+		return policy.Principal{}
+	}
+	d.B = rest
+	return p
+}
+
+func (d *decoder) span() storage.Span {
+	head := d.Uvarint()
+	n := head >> 2
+	switch head & 3 {
+	case spanOpen:
+		return storage.Span{Start: nonNil(d.Take(n))}
+	case spanSingle:
+		both := d.Take(n + 1)
+		if d.Bad || both[n] != 0 {
+			d.Fail()
+			return storage.Span{}
+		}
+		return storage.Span{Start: both[:n:n], End: both}
+	case spanBounded:
+		s := storage.Span{Start: nonNil(d.Take(n)), End: nonNil(d.Take(d.Uvarint()))}
+		if s.SingleKey() {
+			d.Fail()
+		}
+		return s
+	default:
+		d.Fail()
+		return storage.Span{}
+	}
+}
+
+func nonNil(b []byte) []byte {
+	if b == nil {
+		return []byte{}
+	}
+	return b
+}
+
+// request reads one request. Each command has one line here.
+func (d *decoder) request() Request {
+	switch requestKind(d.Byte()) {
+	case kindPut:
+		return d.nextPut().decode(d)
+	case kindDelete:
+		return new(Delete).decode(d)
+	case kindTxn:
+		return new(Txn).decode(d)
+	case kindCompact:
+		return new(Compact).decode(d)
+	case kindLeaseGrant:
+		return new(LeaseGrant).decode(d)
+	case kindLeaseRevoke:
+		return new(LeaseRevoke).decode(d)
+	case kindLeaseCheckpoint:
+		return new(LeaseCheckpoint).decode(d)
+	case kindAuthChange:
+		return new(AuthChange).decode(d)
+	case kindAlarmChange:
+		return new(AlarmChange).decode(d)
+	case kindMemberPublish:
+		return new(MemberPublish).decode(d)
+	case kindRaiseLevel:
+		return new(RaiseLevel).decode(d)
+	case kindConsulTxn:
+		return new(ConsulTxn).decode(d)
+	case kindEncrypted:
+		return new(Encrypted).decode(d)
+	case kindMemberProgress:
+		return new(MemberProgress).decode(d)
+	case kindLogin:
+		return new(Login).decode(d)
+	case kindConsulRestore:
+		return new(ConsulRestore).decode(d)
+	case kindSetReadOnly:
+		return new(SetReadOnly).decode(d)
+	default:
+		d.Fail()
+		return nil
+	}
+}
+
+// nextPut returns room for one more put.
+func (d *decoder) nextPut() *Put {
+	if len(d.puts) == 0 {
+		d.puts = make([]Put, min(d.remaining, 128))
+	}
+	p := &d.puts[0]
+	d.puts = d.puts[1:]
+	return p
+}

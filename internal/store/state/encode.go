@@ -1,0 +1,175 @@
+package state
+
+import (
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"slices"
+
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// The format of commands is docs/formats/command.md.
+const (
+	batchVersion = 1
+	timeOffset   = 1 // bytes [1:9] of a batch are the leader's time
+	timeEnd      = timeOffset + 8
+
+	fewPrincipals = 8 // up to this number a linear search finds a principal
+)
+
+// ErrEncode is returned for requests that cannot be encoded: nil, an operation with two fields set, a transaction nested too
+// deeply, a proposal without member or sequence. Validate refuses all such requests.
+var ErrEncode = errors.New("request has no encoding")
+
+// EncodeBatch encodes calls for the log. Bytes [1:9] are zero until StampBatch sets them.
+func EncodeBatch(p Proposal, calls []Call) ([]byte, error) {
+	if p.Member == 0 || p.Seq == 0 {
+		return nil, fmt.Errorf("%w: proposal without member or sequence", ErrEncode)
+	}
+	size := 64
+	for i := range calls {
+		size += Size(calls[i].Request)
+	}
+	table, index := principalTable(calls)
+	size += 160 * len(table)
+
+	b := make([]byte, timeEnd, size)
+	b[0] = batchVersion
+	b = appendProposal(b, p)
+	b = binary.AppendUvarint(b, uint64(len(table)))
+	for _, who := range table {
+		b = who.AppendBinary(b)
+	}
+	b = binary.AppendUvarint(b, uint64(len(calls)))
+	var err error
+	for i := range calls {
+		at := uint64(0)
+		if index != nil {
+			at = uint64(index[i])
+		}
+		b = binary.AppendUvarint(b, at)
+		if b, err = appendRequest(b, calls[i].Request); err != nil {
+			return nil, err
+		}
+	}
+	return b, nil
+}
+
+// principalTable returns the distinct principals of calls in order of appearance. Unless there is only one, it also returns the
+// index in this table for each call.
+func principalTable(calls []Call) ([]policy.Principal, []uint32) {
+	if len(calls) == 0 {
+		return nil, nil
+	}
+	table := []policy.Principal{calls[0].Who}
+	var index []uint32
+	var seen map[policy.Principal]uint32
+	last := uint32(0)
+	for i := range calls {
+		if calls[i].Who != table[last] {
+			at, ok := findPrincipal(table, seen, calls[i].Who)
+			if !ok {
+				at = uint32(len(table))
+				table = append(table, calls[i].Who)
+				if len(table) > fewPrincipals && seen == nil {
+					seen = make(map[policy.Principal]uint32, 2*len(table))
+					for j, p := range table {
+						seen[p] = uint32(j)
+					}
+				} else if seen != nil {
+					seen[calls[i].Who] = at
+				}
+			}
+			last = at
+			if index == nil {
+				index = make([]uint32, len(calls))
+			}
+		}
+		if index != nil {
+			index[i] = last
+		}
+	}
+	return table, index
+}
+
+func findPrincipal(table []policy.Principal, seen map[policy.Principal]uint32, who policy.Principal) (uint32, bool) {
+	if seen != nil {
+		at, ok := seen[who]
+		return at, ok
+	}
+	at := slices.Index(table, who)
+	return uint32(at), at >= 0
+}
+
+// appendRequest appends r's number and its encoding.
+func appendRequest(b []byte, r Request) ([]byte, error) {
+	if r == nil {
+		return nil, fmt.Errorf("%w: nil request", ErrEncode)
+	}
+	return r.encode(append(b, byte(r.kind())))
+}
+
+// StampBatch writes the leader's time into a batch, in milliseconds since 1970. It does not change data that is too short for a
+// batch.
+func StampBatch(data []byte, unixMilli int64) {
+	if len(data) >= timeEnd {
+		binary.BigEndian.PutUint64(data[timeOffset:timeEnd], uint64(unixMilli))
+	}
+}
+
+func spanSize(s storage.Span) int { return 12 + len(s.Start) + len(s.End) }
+
+func flag(on bool, bit byte) byte {
+	if on {
+		return bit
+	}
+	return 0
+}
+
+func appendProposal(b []byte, p Proposal) []byte {
+	b = binary.BigEndian.AppendUint64(b, p.Member)
+	b = binary.BigEndian.AppendUint64(b, p.Boot)
+	return binary.AppendUvarint(b, p.Seq)
+}
+
+func appendBytes(b, v []byte) []byte {
+	b = binary.AppendUvarint(b, uint64(len(v)))
+	return append(b, v...)
+}
+
+func appendString(b []byte, v string) []byte {
+	b = binary.AppendUvarint(b, uint64(len(v)))
+	return append(b, v...)
+}
+
+func appendStrings(b []byte, list []string) []byte {
+	b = binary.AppendUvarint(b, uint64(len(list)))
+	for _, s := range list {
+		b = appendString(b, s)
+	}
+	return b
+}
+
+// Encodings for the end of a span; they share a varint with the length of its start.
+const (
+	spanSingle = iota // the start is followed by a zero byte, so that start and end alias the entry
+	spanOpen
+	spanBounded
+)
+
+func appendSpan(b []byte, s storage.Span) []byte {
+	n := uint64(len(s.Start)) << 2
+	switch {
+	case s.End == nil:
+		b = binary.AppendUvarint(b, n|spanOpen)
+		return append(b, s.Start...)
+	case s.SingleKey():
+		b = binary.AppendUvarint(b, n+spanSingle)
+		return append(append(b, s.Start...), 0)
+	default:
+		b = binary.AppendUvarint(b, n|spanBounded)
+		return appendBytes(append(b, s.Start...), s.End)
+	}
+}

@@ -1,0 +1,99 @@
+package state
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"github.com/cespare/xxhash/v2"
+
+	"holdfast.dev/holdfast/internal/base/lab"
+)
+
+// Raft guarantees that two logs with the same index and term are equal only while no member loses
+// data. A sole member that is started from an older copy of its data directory wins the same term
+// again and writes other entries at the same indexes. From HistoryLevel on, the state therefore
+// keeps a digest of all entries, which backups and standbys compare before they continue a log.
+//
+// The digest detects accidents, not forgeries: files and connections are authenticated separately.
+
+// Position identifies a log entry together with the history that leads to it.
+type Position struct {
+	Index, Term uint64
+	// Digest covers every entry since the cluster reached HistoryLevel. It is 0 before that.
+	Digest uint64
+	// Origin is the Digest after the first entry of Term that has data. That entry contains a
+	// random number, so Origin tells apart two leaders that won the same term. It is 0 until then.
+	Origin uint64
+}
+
+// Next returns the position after e, which is the entry that follows p.
+func (p Position) Next(e Entry) Position {
+	if p.Digest == 0 {
+		return Position{Index: e.Index, Term: e.Term}
+	}
+	return p.extend(&e)
+}
+
+func (p Position) extend(e *Entry) Position {
+	var head [32]byte
+	binary.BigEndian.PutUint64(head[0:], p.Digest)
+	binary.BigEndian.PutUint64(head[8:], e.Term)
+	binary.BigEndian.PutUint64(head[16:], xxhash.Sum64(e.Data))
+	binary.BigEndian.PutUint64(head[24:], xxhash.Sum64(e.Conf))
+	if lab.SpliceHistories.Planted() {
+		clear(head[16:])
+	}
+	next := Position{Index: e.Index, Term: e.Term, Digest: max(xxhash.Sum64(head[:]), 1)}
+	if e.Term == p.Term {
+		next.Origin = p.Origin
+	}
+	if next.Origin == 0 && len(e.Data)+len(e.Conf) > 0 {
+		next.Origin = next.Digest
+	}
+	return next
+}
+
+// advance moves the application past e. When e starts a term, it stores where the previous term
+// ended, so that a position can still be checked after the log has been truncated.
+func (a *application) advance(e *Entry) {
+	last := a.clock.Position
+	if a.cluster.level < HistoryLevel {
+		a.clock.Position = last.Next(*e)
+		return
+	}
+	if last.Digest != 0 && last.Term != e.Term {
+		a.batch.Set(termKey(last.Term), appliedRow{Position: last, time: a.clock.time}.encode())
+	}
+	a.clock.Position = last.extend(e)
+}
+
+func termKey(term uint64) []byte { return idKey(tableTerm, term) }
+
+// Head is the newest applied entry of a machine.
+type Head struct {
+	Position
+	Revision int64 // of SpaceEtcd
+}
+
+// Head returns the newest applied entry. It may be called while Apply runs.
+func (m *Machine) Head() (Head, error) {
+	s, err := m.NewSnapshot()
+	if err != nil {
+		return Head{}, err
+	}
+	return Head{s.info.Position(), s.info.Revision}, s.Close()
+}
+
+// EndOfTerm returns the position of the last entry of a term that has ended. The result is zero if
+// this history has no such term from HistoryLevel on.
+func (m *Machine) EndOfTerm(term uint64) (Position, error) {
+	value, ok, err := m.engine.Get(termKey(term), nil)
+	if err != nil || !ok {
+		return Position{}, err
+	}
+	row, err := decodeApplied(value)
+	if err != nil {
+		return Position{}, fmt.Errorf("state: term %d: %w", term, err)
+	}
+	return row.Position, nil
+}

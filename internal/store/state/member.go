@@ -1,0 +1,322 @@
+package state
+
+import (
+	"encoding/binary"
+	"fmt"
+	"slices"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wire"
+	"holdfast.dev/holdfast/internal/security/policy"
+)
+
+// Member is one member of the cluster.
+type Member struct {
+	ID         uint64
+	Name       string // empty until it has started
+	PeerURLs   []string
+	ClientURLs []string
+	Learner    bool
+}
+
+// ConfChange is a change of the membership. It has its own entry in the log, as the context of raft's configuration change, and
+// Apply decides it again.
+type ConfChange struct {
+	Op     ConfOp
+	Member Member
+}
+
+// ConfOp is the kind of a ConfChange.
+type ConfOp uint8
+
+const (
+	ConfAdd ConfOp = iota + 1 // all fields of Member; Member.Learner adds a learner
+	ConfRemove
+	ConfUpdate // Member.PeerURLs
+	ConfPromote
+)
+
+// ConfCommand is the context of raft's configuration change. It contains the limits, so that members with different flags decide
+// alike.
+type ConfCommand struct {
+	Proposal    Proposal
+	Who         policy.Principal
+	Change      ConfChange
+	MaxLearners uint32 // 0: none may be added
+	Strict      bool   // refuse a change that would leave fewer started voters than a quorum
+}
+
+// DefaultMaxLearners is etcd's.
+const DefaultMaxLearners = 1
+
+// EncodeConf encodes a membership change for the log.
+func EncodeConf(c ConfCommand) ([]byte, error) {
+	if c.Proposal.Member == 0 || c.Proposal.Seq == 0 {
+		return nil, fmt.Errorf("%w: proposal without member or sequence", ErrEncode)
+	}
+	b := make([]byte, 0, 256)
+	b = append(b, batchVersion, flag(c.Strict, 1))
+	b = appendProposal(b, c.Proposal)
+	b = c.Who.AppendBinary(b)
+	b = binary.AppendUvarint(b, uint64(c.MaxLearners))
+	b = append(b, byte(c.Change.Op))
+	return appendMember(b, &c.Change.Member), nil
+}
+
+// DecodeConf reads what EncodeConf wrote, and refuses all other bytes.
+func DecodeConf(data []byte) (ConfCommand, error) {
+	if len(data) < 2 || data[0] != batchVersion || data[1] > 1 {
+		return ConfCommand{}, fmt.Errorf("%w: membership change", ErrDecode)
+	}
+	c := ConfCommand{Strict: data[1] == 1}
+	d := decoder{Reader: wire.Reader{B: data[2:]}}
+	c.Proposal = d.proposal()
+	c.Who = d.principal()
+	c.MaxLearners = d.Uvarint32()
+	c.Change.Op = ConfOp(d.Byte())
+	c.Change.Member = d.member()
+	if !d.Done() {
+		return ConfCommand{}, fmt.Errorf("%w: membership change, %d bytes left", ErrDecode, len(d.B))
+	}
+	return c, nil
+}
+
+func appendMember(b []byte, m *Member) []byte {
+	b = binary.BigEndian.AppendUint64(b, m.ID)
+	b = append(b, flag(m.Learner, 1))
+	return appendStrings(appendStrings(appendString(b, m.Name), m.PeerURLs), m.ClientURLs)
+}
+
+func (d *decoder) member() Member {
+	m := Member{ID: d.Fixed64(), Learner: d.Flags(1) == 1}
+	m.Name, m.PeerURLs, m.ClientURLs = d.Text(), d.Texts(), d.Texts()
+	return m
+}
+
+// clusterEdit returns a copy of the view that this Apply may change. Readers keep the published one.
+func (a *application) clusterEdit() *clusterView {
+	if !a.clusterOwned {
+		copied := *a.cluster
+		copied.members = slices.Clone(copied.members)
+		copied.removed = slices.Clone(copied.removed)
+		copied.alarms = slices.Clone(copied.alarms)
+		a.cluster, a.clusterOwned = &copied, true
+	}
+	return a.cluster
+}
+
+func (a *application) setMember(row memberRow) {
+	v := a.clusterEdit()
+	if i, ok := v.find(row.ID); ok {
+		v.members[i] = row
+	} else {
+		v.members = slices.Insert(v.members, i, row)
+	}
+	a.batch.Set(memberKey(row.ID), row.encode())
+	a.out.Effects.Members = true
+}
+
+// conf decides one membership change. Raft has to learn the result of each, so there is always an AppliedConf.
+func (a *application) conf(e *Entry) error {
+	c, err := DecodeConf(e.Conf)
+	if err != nil {
+		return err
+	}
+	applied := AppliedConf{Index: e.Index, Proposal: c.Proposal, Change: c.Change}
+	if !a.admit(c.Proposal) {
+		applied.Proposal, applied.Err = Proposal{}, ErrDuplicate
+	} else if f, err := a.decideConf(&c); err != nil {
+		return err
+	} else if f != nil {
+		applied.Err = f
+	}
+	applied.Members = a.cluster.list()
+	a.out.Confs = append(a.out.Confs, applied)
+	return nil
+}
+
+// mayChange checks the rights first, then the state, as for every request.
+func (a *application) mayChange(c *ConfCommand) (*fault.Error, error) {
+	a.revoked = append(a.revoked[:0], 0)
+	if f, err := a.checkRevoked(&c.Who, 0); f != nil || err != nil {
+		return f, err
+	}
+	if f := a.auth.control(&c.Who, c.Change.Op.action(), ""); f != nil {
+		return f, nil
+	}
+	return a.cluster.check(c), nil
+}
+
+// action returns the policy action that a change needs.
+func (op ConfOp) action() policy.Action {
+	switch op {
+	case ConfAdd:
+		return policy.MemberAdd
+	case ConfRemove:
+		return policy.MemberRemove
+	case ConfUpdate:
+		return policy.MemberUpdate
+	case ConfPromote:
+		return policy.MemberPromote
+	}
+	return policy.NoAction
+}
+
+// CheckConf returns the fault of a membership change if it were applied now. It does not check rights.
+func (m *Machine) CheckConf(c ConfCommand) error { return asError(m.cluster.Load().check(&c), nil) }
+
+func (v *clusterView) check(c *ConfCommand) *fault.Error {
+	target := &c.Change.Member
+	if _, gone := slices.BinarySearch(v.removed, target.ID); gone {
+		return ErrMemberRemoved
+	}
+	present := v.member(target.ID)
+	if c.Change.Op != ConfAdd && present == nil {
+		return ErrMemberNotFound
+	}
+	switch c.Change.Op {
+	case ConfAdd:
+		return v.checkAdd(c, present)
+	case ConfRemove:
+		return v.checkRemove(c, present)
+	case ConfUpdate:
+		return v.checkURLs(target)
+	case ConfPromote:
+		if !present.Learner {
+			return ErrNotLearner
+		}
+		if c.Strict && !v.readyToPromote() {
+			return ErrNotEnoughStarted
+		}
+		return nil
+	}
+	return ErrMalformed
+}
+
+func (v *clusterView) checkAdd(c *ConfCommand, present *memberRow) *fault.Error {
+	target := &c.Change.Member
+	if target.ID == 0 {
+		return ErrInvalidMember
+	}
+	if present != nil {
+		return ErrMemberExists
+	}
+	if f := v.checkURLs(target); f != nil {
+		return f
+	}
+	if !target.Learner {
+		if c.Strict && !v.readyToAdd() {
+			return ErrNotEnoughStarted
+		}
+		return nil
+	}
+	if _, learners := v.confState(); len(learners) >= int(c.MaxLearners) {
+		return ErrTooManyLearners
+	}
+	return nil
+}
+
+func (v *clusterView) checkRemove(c *ConfCommand, present *memberRow) *fault.Error {
+	if present.Learner {
+		return nil
+	}
+	if c.Strict && !v.readyToRemove(present.ID) {
+		return ErrNotEnoughStarted
+	}
+	if voters, _ := v.confState(); len(voters) == 1 {
+		return ErrLastVoter
+	}
+	return nil
+}
+
+// checkURLs refuses an empty list of peer URLs, and URLs that another member has.
+func (v *clusterView) checkURLs(target *Member) *fault.Error {
+	if len(target.PeerURLs) == 0 {
+		return ErrInvalidMember
+	}
+	for i := range v.members {
+		if v.members[i].ID == target.ID {
+			continue
+		}
+		for _, url := range v.members[i].PeerURLs {
+			if slices.Contains(target.PeerURLs, url) {
+				return ErrPeerURLExists
+			}
+		}
+	}
+	return nil
+}
+
+// started counts the voters other than except, and how many of them have published that they run.
+func (v *clusterView) started(except uint64) (running, voters int) {
+	for i := range v.members {
+		m := &v.members[i]
+		if m.Learner || m.ID == except {
+			continue
+		}
+		voters++
+		if m.Name != "" {
+			running++
+		}
+	}
+	return running, voters
+}
+
+func (v *clusterView) readyToAdd() bool {
+	running, voters := v.started(0)
+	if running == 1 && voters == 1 {
+		return true // a single member must be able to grow: the second one cannot run yet
+	}
+	return running >= (voters+1)/2+1
+}
+
+func (v *clusterView) readyToRemove(id uint64) bool {
+	running, voters := v.started(id)
+	return running >= voters/2+1
+}
+
+// readyToPromote counts the learner as a started voter.
+func (v *clusterView) readyToPromote() bool {
+	running, voters := v.started(0)
+	return running+1 >= (voters+1)/2+1
+}
+
+// ReadyToAdd reports whether the started voters still make a quorum after a voter is added that has not started.
+func (m *Machine) ReadyToAdd() bool { return m.cluster.Load().readyToAdd() }
+
+// ReadyToRemove reports whether the started voters make a quorum without the voter id.
+func (m *Machine) ReadyToRemove(id uint64) bool { return m.cluster.Load().readyToRemove(id) }
+
+// ReadyToPromote reports whether the started voters make a quorum after one more started voter joins them.
+func (m *Machine) ReadyToPromote() bool { return m.cluster.Load().readyToPromote() }
+
+// change applies a change that was checked.
+func (a *application) change(c *ConfChange) {
+	v := a.clusterEdit()
+	id := c.Member.ID
+	switch c.Op {
+	case ConfAdd:
+		a.setMember(memberRow{Member: c.Member})
+	case ConfRemove:
+		i, _ := v.find(id)
+		v.members = slices.Delete(v.members, i, i+1)
+		at, _ := slices.BinarySearch(v.removed, id)
+		v.removed = slices.Insert(v.removed, at, id)
+		a.batch.Delete(memberKey(id))
+		a.batch.Delete(progressKey(id))
+		a.batch.Set(removedKey(id), nil)
+		a.lowerAlarms(func(alarm Alarm) bool { return alarm.Member == id })
+		a.m.windows.forget(id, a.batch)
+		a.out.Effects.Members = true
+		a.out.Effects.Removed = append(a.out.Effects.Removed, id)
+		a.encryptionChanged = a.encryptionChanged || a.encryption != nil // the configuration that it declared does not count any more
+	case ConfUpdate:
+		row := *v.member(id)
+		row.PeerURLs = c.Member.PeerURLs
+		a.setMember(row)
+	case ConfPromote:
+		row := *v.member(id)
+		row.Learner = false
+		a.setMember(row)
+	}
+}

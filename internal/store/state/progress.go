@@ -1,0 +1,122 @@
+package state
+
+import (
+	"encoding/binary"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wire"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+const kindMemberProgress requestKind = 14
+
+// Progress is what the cluster knows about a member's disk.
+type Progress struct {
+	Member    uint64
+	Directory uint64 // random id of its data directory, chosen when the directory was created
+	Index     uint64 // the newest entry that the member is known to have made durable, and
+	Term      uint64 // that entry's term; both only grow
+}
+
+// MemberProgress is what the leader has found out about the members' disks. With it, members notice if another member comes back
+// with an empty data directory or with an older copy of its own.
+type MemberProgress struct {
+	Members []Progress
+}
+
+// ProgressLevel is the feature level from which on the log takes a MemberProgress.
+const ProgressLevel uint32 = 3
+
+func (*MemberProgress) kind() requestKind   { return kindMemberProgress }
+func (*MemberProgress) level() uint32       { return ProgressLevel }
+func (*MemberProgress) name() string        { return "member progress" }
+func (*MemberProgress) space() mvcc.SpaceID { return 0 }
+
+func (r *MemberProgress) size() int { return 16 + 40*len(r.Members) }
+
+func (r *MemberProgress) encode(b []byte) ([]byte, error) {
+	b = binary.AppendUvarint(b, uint64(len(r.Members)))
+	for _, p := range r.Members {
+		b = p.append(binary.BigEndian.AppendUint64(b, p.Member))
+	}
+	return b, nil
+}
+
+func (r *MemberProgress) decode(d *decoder) Request {
+	if n := d.Count(18); n > 0 {
+		r.Members = make([]Progress, n)
+	}
+	for i := range r.Members {
+		id := d.Fixed64()
+		r.Members[i] = d.progress()
+		r.Members[i].Member = id
+	}
+	return r
+}
+
+func (*MemberProgress) authorize(_ authority, who policy.Principal) (*fault.Error, error) {
+	return systemOnly(&who), nil
+}
+
+func (*MemberProgress) validate() *fault.Error { return nil }
+func (*MemberProgress) cost() int64            { return 0 }
+
+// apply records what is new. The first directory of a member is its only one: a member with another directory needs another id.
+func (r *MemberProgress) apply(a *application) (any, *fault.Error, error) {
+	for _, p := range r.Members {
+		row := a.cluster.member(p.Member)
+		if row == nil || p.Directory == 0 || row.progress.Directory != 0 && (row.progress.Directory != p.Directory || row.progress.Index >= p.Index) {
+			continue
+		}
+		i, _ := a.clusterEdit().find(p.Member)
+		a.cluster.members[i].progress = p
+		a.batch.Set(progressKey(p.Member), p.append([]byte{rowVersion}))
+	}
+	return nil, nil, nil
+}
+
+func (p Progress) append(b []byte) []byte {
+	b = binary.BigEndian.AppendUint64(b, p.Directory)
+	return binary.AppendUvarint(binary.AppendUvarint(b, p.Index), p.Term)
+}
+
+func (d *decoder) progress() Progress {
+	return Progress{Directory: d.Fixed64(), Index: d.Uvarint(), Term: d.Uvarint()}
+}
+
+func progressKey(member uint64) []byte { return idKey(tableProgress, member) }
+
+func decodeProgress(rest, value []byte) (Progress, error) {
+	k := decoder{Reader: wire.Reader{B: rest}}
+	id := k.Fixed64()
+	if err := k.rowErr(tableProgress); err != nil {
+		return Progress{}, err
+	}
+	d := rowDecoder(value)
+	p := d.progress()
+	p.Member = id
+	return p, d.rowErr(tableProgress)
+}
+
+func (v *clusterView) loadProgress(r storage.Reader) error {
+	return readRows(r, tableProgress, func(rest, value []byte) error {
+		p, err := decodeProgress(rest, value)
+		if err != nil {
+			return err
+		}
+		if row := v.member(p.Member); row != nil {
+			row.progress = p
+		}
+		return nil
+	})
+}
+
+// Progress returns what the cluster knows about a member's disk; the zero value if it knows nothing.
+func (m *Machine) Progress(member uint64) Progress {
+	if row := m.cluster.Load().member(member); row != nil {
+		return row.progress
+	}
+	return Progress{}
+}

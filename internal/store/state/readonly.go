@@ -1,0 +1,141 @@
+package state
+
+import (
+	"encoding/binary"
+	"fmt"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+const kindSetReadOnly requestKind = 17
+
+// readOnlyLevel is the feature level from which on a cluster can be made read-only.
+const readOnlyLevel uint32 = 4
+
+// maxSuccessor limits SetReadOnly.Successor.
+const maxSuccessor = 512
+
+// errReadOnly refuses what clients want to change in a read-only cluster.
+var errReadOnly = fault.New(fault.Conflict, "the cluster is read-only")
+
+// SetReadOnly makes the cluster read-only, because another one takes over, or ends that. Keys, leases, pairs, the catalog and users do not
+// change in a read-only cluster, whoever asks, so that their revisions mean the same in both clusters. Certificates are issued and revoked.
+// The answer is the index of its entry, a uint64: no later one changes what clients have stored. 0 is a refusal: another cluster has taken over
+// already, and clients could write to both.
+type SetReadOnly struct {
+	On        bool
+	Successor string // which cluster takes over, and where it is; empty if none does, or not On. The first one stays until the cluster is writable again
+}
+
+// ReadOnly describes a read-only cluster.
+type ReadOnly struct {
+	Since     int64 // milliseconds of Unix time
+	Successor string
+}
+
+func (*SetReadOnly) kind() requestKind   { return kindSetReadOnly }
+func (*SetReadOnly) level() uint32       { return readOnlyLevel }
+func (*SetReadOnly) name() string        { return "read-only" }
+func (*SetReadOnly) space() mvcc.SpaceID { return 0 }
+
+func (r *SetReadOnly) size() int { return 16 + len(r.Successor) }
+
+func (r *SetReadOnly) encode(b []byte) ([]byte, error) {
+	return appendString(append(b, flag(r.On, 1)), r.Successor), nil
+}
+
+func (r *SetReadOnly) decode(d *decoder) Request {
+	r.On, r.Successor = d.Flags(1) == 1, d.Text()
+	return r
+}
+
+func (*SetReadOnly) authorize(_ authority, who policy.Principal) (*fault.Error, error) {
+	return systemOnly(&who), nil
+}
+
+func (r *SetReadOnly) validate() *fault.Error {
+	if len(r.Successor) > maxSuccessor || !r.On && r.Successor != "" {
+		return ErrMalformed
+	}
+	return nil
+}
+
+func (*SetReadOnly) cost() int64 { return 0 }
+
+func (r *SetReadOnly) apply(a *application) (any, *fault.Error, error) {
+	if !r.On {
+		if a.cluster.readOnly != nil {
+			a.clusterEdit().readOnly = nil
+			a.batch.Delete(readOnlyKey())
+		}
+		return a.index, nil, nil
+	}
+	v := &ReadOnly{Since: a.clock.time, Successor: r.Successor}
+	if old := a.cluster.readOnly; old != nil {
+		v.Since = old.Since
+		if v.Successor == "" {
+			v.Successor = old.Successor
+		}
+		if old.Successor != "" && v.Successor != old.Successor {
+			return uint64(0), nil, nil
+		}
+	}
+	a.clusterEdit().readOnly = v
+	a.batch.Set(readOnlyKey(), v.encode())
+	return a.index, nil, nil
+}
+
+func (r *ReadOnly) encode() []byte {
+	return appendString(binary.AppendVarint([]byte{rowVersion}, r.Since), r.Successor)
+}
+
+// loadReadOnly reads the row of a read-only cluster; nil: it is not read-only.
+func loadReadOnly(r storage.Reader) (*ReadOnly, error) {
+	value, ok, err := r.Get(readOnlyKey(), nil)
+	if err != nil {
+		return nil, fmt.Errorf("state: open: %w", err)
+	}
+	if !ok {
+		return nil, nil
+	}
+	d := rowDecoder(value)
+	row := &ReadOnly{Since: d.Varint(), Successor: d.Text()}
+	return row, d.rowErr(tableReadOnly)
+}
+
+// ReadOnly says since when the cluster is read-only; nil: it is not.
+func (m *Machine) ReadOnly() *ReadOnly { return m.cluster.Load().readOnly }
+
+// CheckWritable returns a fault if the cluster is read-only.
+func (m *Machine) CheckWritable() error {
+	if m.ReadOnly() == nil {
+		return nil
+	}
+	return errReadOnly.WithHint("`holdfast status` says which cluster has taken over")
+}
+
+func (a *application) checkReadOnly(r Request) *fault.Error {
+	if a.cluster.readOnly == nil || !changesData(r) {
+		return nil
+	}
+	return errReadOnly
+}
+
+// changesData reports whether a request is there to change what clients have stored. Certificates and what members say of themselves are
+// something else.
+func changesData(r Request) bool {
+	switch r := r.(type) {
+	case *AuthChange, *ConsulTxn, *ConsulRestore, *LeaseGrant, *LeaseRevoke, *LeaseCheckpoint, *Encrypted:
+		return true
+	case *Put, *Delete:
+		return isClientSpace(r.space())
+	case *Txn:
+		return isClientSpace(r.Space) && !r.ReadOnly()
+	}
+	return false
+}
+
+func isClientSpace(id mvcc.SpaceID) bool { return id != mvcc.SpaceCA && id != mvcc.SpaceSystem }

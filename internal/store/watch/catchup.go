@@ -1,0 +1,90 @@
+package watch
+
+import (
+	"errors"
+
+	"holdfast.dev/holdfast/internal/store/mvcc"
+)
+
+// catchUp reads some of the revisions that w has missed into the backlog. It returns a message only if it has canceled w.
+func (s *Stream) catchUp(w *watcher) (*Message, error) {
+	published := s.hub.published.Load()
+	s.mu.Lock()
+	from := w.next
+	s.mu.Unlock()
+	var events []*Event
+	next := from
+	if from <= published {
+		var err error
+		if events, next, err = s.hub.missed(w, from, published); errors.Is(err, mvcc.ErrCompacted) {
+			return s.cancelCompacted(w, next), nil
+		} else if err != nil {
+			return nil, err
+		}
+	}
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if w.canceled {
+		return nil, nil
+	}
+	w.next = next
+	if next > published && w.missed <= published {
+		w.lagging, w.from = false, next
+		s.lag = removeWatcher(s.lag, w)
+	}
+	if len(events) > 0 {
+		s.takeLocked(w, events, next-1)
+	}
+	return nil, nil
+}
+
+// missed returns events for w from the revision from on, and next as mvcc.Space.Events does.
+func (h *Hub) missed(w *watcher, from, to int64) (events []*Event, next int64, err error) {
+	if events, next, ok := h.recent.read(w, from, to); ok {
+		if _, compacted, err := h.source.Events(w.span, from, from-1, 0, 0); err != nil { // no revision, but only the space knows of compactions
+			return nil, compacted, err
+		}
+		return events, next, nil
+	}
+	revs, next, err := h.source.Events(w.span, from, to, catchUpRevisions, catchUpBytes)
+	for _, rev := range revs {
+		for _, e := range rev.Events {
+			if w.wants(e.Type) {
+				events = append(events, newEvent(e, h.source))
+			}
+		}
+	}
+	return events, next, err
+}
+
+func (s *Stream) cancelCompacted(w *watcher, compacted int64) *Message {
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if w.canceled {
+		return nil
+	}
+	s.removeLocked(w)
+	return &Message{ID: w.id, Kind: Canceled, CompactRevision: compacted, Revision: s.hub.published.Load(), Reason: mvcc.ErrCompacted}
+}
+
+// recheck checks again whether the stream's principal may watch its keys, if rights have changed. Nothing is received between a
+// change and the check.
+func (s *Stream) recheck() error {
+	revision := s.hub.rights.Load()
+	s.mu.Lock()
+	defer s.mu.Unlock()
+	if s.rights == revision || s.closed {
+		return nil
+	}
+	for _, id := range s.idsLocked() {
+		w := s.watches[id]
+		err := s.hub.source.Authorize(s.who, w.span)
+		if err == nil {
+			continue
+		}
+		s.removeLocked(w)
+		s.ready = append(s.ready, item{msg: &Message{ID: id, Kind: Canceled, Revision: s.hub.published.Load(), Reason: err}})
+	}
+	s.rights = revision
+	return nil
+}

@@ -1,0 +1,28 @@
+package watch
+
+import "holdfast.dev/holdfast/internal/store/mvcc"
+
+// decrypt replaces the stored value with the plain text. It does so once, before any watcher receives the event.
+func (e *Event) decrypt(decrypter func(*mvcc.KV) ([]byte, error)) error {
+	e.mu.Lock()
+	defer e.mu.Unlock()
+	if e.decrypted {
+		return nil
+	}
+	if e.Type == mvcc.EventPut {
+		plain, err := decrypter(&e.KV)
+		if err != nil {
+			return err
+		}
+		if !same(plain, e.KV.Value) {
+			e.KV.Value = plain
+		}
+	}
+	e.decrypted = true
+	return nil
+}
+
+// same reports whether a and b are the same memory.
+func same(a, b []byte) bool {
+	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0])
+}

@@ -1,0 +1,80 @@
+package watch
+
+import (
+	"slices"
+
+	"holdfast.dev/holdfast/internal/store/mvcc"
+)
+
+// messageBytes limits the events of a message that joins several revisions, replaced versions included. A message with one revision has
+// no limit. gRPC clients accept 4 MiB by default and some websocket clients 1 MiB, for which JSON makes values a third larger.
+const messageBytes = 256 << 10
+
+// backlog is a run of whole revisions that Recv has taken for a watch. It is delivered before anything else of the stream.
+type backlog struct {
+	w       *watcher
+	events  []*Event
+	through int64 // the watch has no other events up to this revision
+}
+
+// deliver returns the first message of s.backlog, decrypted, and keeps the rest there. If a value cannot be decrypted, it cancels the
+// watch and returns a message with the reason.
+func (s *Stream) deliver() (*Message, error) {
+	b := s.backlog
+	s.backlog = backlog{}
+	decrypter := s.hub.source.Decrypter()
+	n, err := b.fitting(decrypter)
+	switch {
+	case err != nil && decrypter == nil:
+		return nil, err
+	case err != nil:
+		s.hub.opt.Logger.Warn("a watch was canceled because a value cannot be decrypted", "error", err)
+		s.mu.Lock()
+		defer s.mu.Unlock()
+		if !b.w.canceled {
+			s.removeLocked(b.w)
+		}
+		return &Message{ID: b.w.id, Kind: Canceled, Revision: s.hub.published.Load(), Reason: err}, nil
+	case n == len(b.events):
+		return &Message{ID: b.w.id, Kind: Events, Events: b.events, Revision: b.through}, nil
+	}
+	first := slices.Clone(b.events[:n])
+	clear(b.events[:n]) // delivered events hold their replaced versions and encodings
+	b.events = b.events[n:]
+	s.backlog = b
+	return &Message{ID: b.w.id, Kind: Events, Events: first, Revision: first[n-1].KV.ModRevision}, nil
+}
+
+// fitting returns how many events make the next message, and decrypts them if there is a decrypter. It reads replaced versions only as
+// far as it has to: those of a whole queue may not fit into memory.
+func (b *backlog) fitting(decrypter func(*mvcc.KV) ([]byte, error)) (int, error) {
+	if decrypter == nil && b.events[0].KV.ModRevision == b.events[len(b.events)-1].KV.ModRevision {
+		return len(b.events), nil
+	}
+	var size int64
+	whole := 0 // events of complete revisions
+	for i, e := range b.events {
+		if i > 0 && e.KV.ModRevision != b.events[i-1].KV.ModRevision {
+			whole = i
+		}
+		size += e.size()
+		if decrypter != nil {
+			if err := e.decrypt(decrypter); err != nil {
+				return 0, err
+			}
+		}
+		if b.w.prev {
+			prev, err := e.Prev()
+			if err != nil {
+				return 0, err
+			}
+			if prev != nil {
+				size += int64(len(prev.Key)+len(prev.Value)) + eventOverhead
+			}
+		}
+		if size > messageBytes && whole > 0 {
+			return whole, nil
+		}
+	}
+	return len(b.events), nil
+}

@@ -1,0 +1,122 @@
+package watch
+
+import "holdfast.dev/holdfast/internal/store/storage"
+
+// Subscription wakes a caller when one of some keys changes. It does not say which or how: the caller has to read the keys.
+type Subscription struct {
+	hub       *Hub
+	woken     chan struct{} // capacity 1
+	notifiers []notifier
+}
+
+// Subscribe returns a subscription to the changes of the keys in spans at revision from and later. A change that is published before
+// Subscribe returns may not wake the caller, so it has to read the keys afterwards. The caller must close the subscription.
+func (h *Hub) Subscribe(spans []storage.Span, from int64) Subscription {
+	s := Subscription{hub: h, woken: make(chan struct{}, 1), notifiers: make([]notifier, len(spans))}
+	h.subscriptions.Add(1)
+	for i, span := range spans {
+		s.notifiers[i] = notifier{span: span, from: from, woken: s.woken}
+		h.subscribe(&s.notifiers[i])
+	}
+	return s
+}
+
+// Woken returns a channel that receives a value after a change. Several changes may send only one value.
+func (s *Subscription) Woken() <-chan struct{} { return s.woken }
+
+// Wake sends to Woken, as a change does.
+func (s *Subscription) Wake() { signal(s.woken) }
+
+// Close ends the subscription.
+func (s *Subscription) Close() {
+	s.hub.subscriptions.Add(-1)
+	for i := range s.notifiers {
+		s.hub.unsubscribe(&s.notifiers[i])
+	}
+}
+
+// notifier wakes a subscription when a key of its span changes at revision from or later. Notifiers of the same span form a linked
+// list, so that adding and removing one is cheap even if thousands wait for the same key.
+type notifier struct {
+	span       storage.Span
+	from       int64
+	woken      chan struct{} // capacity 1
+	prev, next *notifier
+}
+
+// notifiers is a list with the newest notifier first.
+type notifiers struct{ head *notifier }
+
+func (l *notifiers) add(w *notifier) {
+	w.prev, w.next = nil, l.head
+	if l.head != nil {
+		l.head.prev = w
+	}
+	l.head = w
+}
+
+func (l *notifiers) remove(w *notifier) {
+	if w.prev != nil {
+		w.prev.next = w.next
+	} else {
+		l.head = w.next
+	}
+	if w.next != nil {
+		w.next.prev = w.prev
+	}
+	w.prev, w.next = nil, nil
+}
+
+// notify wakes the subscriptions that wait for revision.
+func (l *notifiers) notify(revision int64) {
+	for w := l.head; w != nil; w = w.next {
+		if revision >= w.from {
+			signal(w.woken)
+		}
+	}
+}
+
+// signal sends to woken unless it already has a value.
+func signal(woken chan struct{}) {
+	select {
+	case woken <- struct{}{}:
+	default:
+	}
+}
+
+// subscribe adds w to the notifiers that Dispatch finds.
+func (h *Hub) subscribe(w *notifier) {
+	if !w.span.SingleKey() {
+		h.spans.Lock()
+		h.spans.tree.subscribe(w)
+		h.spans.Unlock()
+		return
+	}
+	s := h.shard(w.span.Start)
+	s.Lock()
+	defer s.Unlock()
+	l := s.notifiers[string(w.span.Start)]
+	if l == nil {
+		l = new(notifiers)
+		s.notifiers[string(w.span.Start)] = l
+	}
+	l.add(w)
+}
+
+// unsubscribe removes w from the notifiers that Dispatch finds.
+func (h *Hub) unsubscribe(w *notifier) {
+	if !w.span.SingleKey() {
+		h.spans.Lock()
+		h.spans.tree.unsubscribe(w)
+		h.spans.Unlock()
+		return
+	}
+	s := h.shard(w.span.Start)
+	s.Lock()
+	defer s.Unlock()
+	if l := s.notifiers[string(w.span.Start)]; l != nil {
+		if l.remove(w); l.head == nil {
+			delete(s.notifiers, string(w.span.Start))
+		}
+	}
+}

@@ -1,0 +1,84 @@
+package watch
+
+import (
+	"sort"
+	"sync"
+
+	"holdfast.dev/holdfast/internal/store/mvcc"
+)
+
+const recentBytes = 4 << 20
+
+// recent has the events of the newest revisions while watches lag. Thousands of watches of one prefix fall behind together: if each read
+// and encoded the same events for itself, they would fall further behind the more they lag.
+//
+// It does not serve watches that want replaced versions: an event keeps what was read for it, which may be far larger than the event.
+type recent struct {
+	mu          sync.Mutex // a leaf
+	events      []*Event   // all from first to last, in order; readers keep the slice, so no element is overwritten
+	first, last int64      // revisions
+
+	// used only by the applier
+	bytes int64
+	left  int64 // bytes that are still added if no watch lags any more
+}
+
+// add takes the events of a Dispatch. lagging says whether a watch has missed one of them.
+func (r *recent) add(revs []mvcc.RevisionEvents, source Source, lagging bool) {
+	if lagging {
+		r.left = recentBytes
+	}
+	if r.left <= 0 {
+		return
+	}
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	for _, rev := range revs {
+		if rev.Revision != r.last+1 {
+			r.events, r.bytes, r.first = nil, 0, rev.Revision
+		}
+		r.last = rev.Revision
+		for _, e := range rev.Events {
+			shared := newEvent(e, source)
+			r.events, r.bytes, r.left = append(r.events, shared), r.bytes+shared.size(), r.left-shared.size()
+		}
+	}
+	for len(r.events) > 0 && (r.bytes > recentBytes || r.events[0].KV.ModRevision < r.first) {
+		r.first = r.events[0].KV.ModRevision + 1
+		r.events, r.bytes = r.events[1:], r.bytes-r.events[0].size()
+	}
+	if r.left <= 0 || len(r.events) == 0 {
+		r.events, r.bytes, r.first, r.last = nil, 0, 0, 0
+	}
+}
+
+// forget drops all events. Only the applier calls it.
+func (r *recent) forget() {
+	r.mu.Lock()
+	defer r.mu.Unlock()
+	r.events, r.bytes, r.first, r.last, r.left = nil, 0, 0, 0, 0
+}
+
+// read returns the events for w of whole revisions from from on, at most up to to, and the first revision that it has not looked at. It
+// returns false if it does not have the revision from.
+func (r *recent) read(w *watcher, from, to int64) (events []*Event, next int64, ok bool) {
+	r.mu.Lock()
+	all, first, last := r.events, r.first, r.last
+	r.mu.Unlock()
+	if w.prev || from < first || from > last {
+		return nil, 0, false
+	}
+	all = all[sort.Search(len(all), func(i int) bool { return all[i].KV.ModRevision >= from }):]
+	size, at := int64(0), from
+	for _, e := range all {
+		if e.KV.ModRevision != at {
+			if at = e.KV.ModRevision; at > to || size >= catchUpBytes || len(events) >= catchUpRevisions {
+				return events, at, true
+			}
+		}
+		if w.span.Contains(e.KV.Key) && w.wants(e.Type) {
+			events, size = append(events, e), size+e.size()
+		}
+	}
+	return events, last + 1, true
+}

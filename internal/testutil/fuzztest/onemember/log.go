@@ -1,0 +1,141 @@
+package onemember
+
+import (
+	"context"
+	"slices"
+	"sync"
+	"time"
+
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/replica"
+	"holdfast.dev/holdfast/internal/store/state"
+)
+
+// Log commits and applies every proposal at once, on the proposer's goroutine.
+type Log struct {
+	core  *core.Core
+	clock func() time.Time
+	keep  bool // entries are kept for AppliedAfter
+
+	applying sync.Mutex // held while an entry is applied; taken before mu
+
+	mu            sync.Mutex
+	index, term   uint64
+	busy, pending bool
+	deposed       bool
+	entries       []replica.Entry
+	held          uint64
+}
+
+// Wake applies the waiting proposals. If another goroutine is already doing that, it leaves them to it.
+func (l *Log) Wake() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.pending = true
+	if l.busy {
+		return
+	}
+	l.busy = true
+	for l.pending {
+		l.pending = false
+		l.mu.Unlock()
+		for {
+			data, ok := l.core.Next(1 << 20)
+			if !ok {
+				break
+			}
+			state.StampBatch(data, l.clock().UnixMilli())
+			if _, err := l.apply(replica.Entry{Data: data}); err != nil {
+				panic(err) // the machine refused what core proposed: a fuzz target has found a bug
+			}
+		}
+		l.mu.Lock()
+	}
+	l.busy = false
+}
+
+func (l *Log) apply(e replica.Entry) ([]replica.Decision, error) {
+	l.applying.Lock()
+	defer l.applying.Unlock()
+	l.mu.Lock()
+	l.index++
+	e.Index, e.Term = l.index, l.term
+	if l.keep {
+		l.entries = append(l.entries, replica.Entry{Index: e.Index, Term: e.Term, Data: slices.Clone(e.Data), Conf: slices.Clone(e.Conf)})
+	}
+	l.mu.Unlock()
+	return l.core.Apply([]replica.Entry{e})
+}
+
+// ReadIndex implements core's Log.
+func (l *Log) ReadIndex(context.Context) (uint64, error) { return l.Status().Applied, nil }
+
+// ProposeConf implements core's Log.
+func (l *Log) ProposeConf(_ context.Context, c replica.Change) error {
+	decisions, err := l.apply(replica.Entry{Conf: c.Data})
+	if err != nil {
+		return err
+	}
+	return decisions[0].Err
+}
+
+// TransferLeader implements core's Log.
+func (l *Log) TransferLeader(context.Context, uint64) error { return nil }
+
+// Status implements core's Log.
+func (l *Log) Status() replica.Status {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return replica.Status{Leadership: replica.Leadership{Leader: Member, Self: !l.deposed, Term: l.term}, Committed: l.index, Applied: l.index}
+}
+
+// Elect makes the member the leader of the next term, which begins with an empty entry.
+func (l *Log) Elect() {
+	l.mu.Lock()
+	l.term, l.deposed = l.term+1, false
+	l.mu.Unlock()
+	if _, err := l.apply(replica.Entry{}); err != nil {
+		panic(err)
+	}
+}
+
+// Depose makes Status report that the member does not lead.
+func (l *Log) Depose() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.deposed = true
+}
+
+// AppliedAfter is like the method of replica.Replica, without a limit on the size.
+func (l *Log) AppliedAfter(index, _ uint64) (entries []replica.Entry, ok bool, err error) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	if index >= l.index {
+		return nil, true, nil
+	}
+	if wanted := l.index - index; wanted <= uint64(len(l.entries)) {
+		return slices.Clone(l.entries[uint64(len(l.entries))-wanted:]), true, nil
+	}
+	return nil, false, nil
+}
+
+// Truncate discards all entries so far.
+func (l *Log) Truncate() {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.entries = nil
+}
+
+// Hold records the index for Held. Truncate ignores it.
+func (l *Log) Hold(index uint64) {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	l.held = index
+}
+
+// Held returns the index of the last call of Hold.
+func (l *Log) Held() uint64 {
+	l.mu.Lock()
+	defer l.mu.Unlock()
+	return l.held
+}

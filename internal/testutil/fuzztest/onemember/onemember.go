@@ -1,0 +1,106 @@
+// Package onemember runs a core on a log that commits at once: a member without disk, network and peers. It is fast enough for fuzz targets of
+// the edges, which send thousands of requests a second.
+//
+// Job: a Core that answers. Not its job: replication, durability and the passing of time, which have tests of their own.
+package onemember
+
+import (
+	"context"
+	"crypto/rand"
+	"encoding/binary"
+	"log/slog"
+	"testing"
+	"time"
+
+	"github.com/cockroachdb/pebble/v2/vfs"
+
+	"holdfast.dev/holdfast/internal/security/audit"
+	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/mvcc"
+	"holdfast.dev/holdfast/internal/store/replica"
+	"holdfast.dev/holdfast/internal/store/state"
+	"holdfast.dev/holdfast/internal/store/storage"
+)
+
+// The ids of the cluster and its member.
+const (
+	Cluster = 0x123
+	Member  = 0xabc
+)
+
+// Now returns the member's time, which never changes.
+func Now() time.Time { return time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC) }
+
+// Start returns the core of a new cluster of one member. It is closed at the end of the test.
+func Start(t testing.TB) *core.Core {
+	t.Helper()
+	return start(t, &Log{clock: Now, term: 2}, 1)
+}
+
+// StartAfter is like Start, but the member first applies entries, as if it ran from a copy of
+// another member's data, and then wins the next term. Its log keeps the entries, and stamps them
+// with the time of clock.
+func StartAfter(t testing.TB, entries []replica.Entry, clock func() time.Time) (*core.Core, *Log) {
+	t.Helper()
+	l := &Log{clock: clock, term: 1, keep: true}
+	var boot [8]byte
+	rand.Read(boot[:])
+	c := start(t, l, binary.BigEndian.Uint64(boot[:])|1)
+	for _, e := range entries {
+		l.term = e.Term
+		if _, err := l.apply(e); err != nil {
+			t.Fatal(err)
+		}
+	}
+	l.Elect()
+	return c, l
+}
+
+func start(t testing.TB, l *Log, boot uint64) *core.Core {
+	t.Helper()
+	engine, err := storage.Open(storage.Options{FS: vfs.NewMem(), Dir: "state", Split: mvcc.Split, Logger: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		t.Fatal(err)
+	}
+	members := []state.Member{{ID: Member, Name: "m1", PeerURLs: []string{"https://127.0.0.1:2380"}, ClientURLs: []string{"https://127.0.0.1:2379"}}}
+	if err := state.Bootstrap(engine, Cluster, members, state.MaxLevel, true); err != nil {
+		t.Fatal(err)
+	}
+	machine, err := state.Open(engine, state.Options{})
+	if err != nil {
+		t.Fatal(err)
+	}
+	c, err := core.New(core.Options{
+		Machine: machine, Member: Member, Boot: boot, Clock: Now, Rand: rand.Reader, Audit: deaf{}, Logger: slog.New(slog.DiscardHandler), BcryptCost: 4,
+		NewEngine: func(string) (*storage.Engine, error) { return nil, core.ErrStopped },
+	})
+	if err != nil {
+		t.Fatal(err)
+	}
+	l.core = c
+	c.Attach(l, alone{})
+	c.Tick(Now())
+	t.Cleanup(func() {
+		c.Close()
+		c.Release()
+		if err := engine.Close(); err != nil {
+			t.Error(err)
+		}
+	})
+	return c
+}
+
+// deaf is an audit record that stores nothing.
+type deaf struct{}
+
+func (deaf) Commit(audit.Event) error { return nil }
+func (deaf) Note(audit.Event)         {}
+func (deaf) Err() error               { return nil }
+
+// alone implements the calls to peers for a cluster of one member.
+type alone struct{}
+
+func (alone) Call(context.Context, uint64, string, []byte) ([]byte, error) {
+	return nil, core.ErrNoLeader
+}
+func (alone) Handle(string, replica.Handler) {}
