@@ -87,7 +87,7 @@ apiserver: build ## a real kube-apiserver, moved from etcd to Holdfast and back 
 	cd test/compat/apiserver && HOLDFAST_BIN=$(abspath $(BIN)) $(GO) test -count=1 -v -timeout 120m .
 
 .PHONY: conformance-e2e conformance-k8s-storage kubernetes-load
-conformance-e2e: build ## etcd's e2e suite, held against docs/compat/etcd-e2e-failures.txt; JOBS tests at once (default 4), each in namespaces of its own; needs unshare, ip and curl
+conformance-e2e: build ## etcd's e2e suite, held against test/compat/etcd/e2e-failures.txt; JOBS tests at once (default 4), each in namespaces of its own; needs unshare, ip and curl
 	$(CONFORM) -suite e2e -apart $(or $(JOBS),4)
 
 conformance-k8s-storage: build ## Kubernetes' own tests of its storage, on Holdfast and on etcd
@@ -165,7 +165,7 @@ consul-servers: build ## three Consul servers are replaced one by one, three tim
 moving-in: build ## authorities of easy-rsa and keytool, age, and an index of RECORDS lines (default 100000); needs Debian's easy-rsa, age, zstd and a JRE
 	cd test && HOLDFAST_BIN=$(CURDIR)/$(BIN) HOLDFAST_MOVING_IN=$(or $(RECORDS),100000) $(GO) test -count=1 -v -timeout 60m -run 'TestMoveIn' ./e2e
 
-scorecard: build ## the rows of docs/reliability.md that have a test of their own, in full (hours); figures are appended to SCORECARD_RESULTS (default bin/scorecard.jsonl)
+scorecard: build ## the rows of docs/reference/reliability.md that have a test of their own, in full (hours); figures are appended to SCORECARD_RESULTS (default bin/scorecard.jsonl)
 	cd test && SCORECARD=full SCORECARD_RESULTS=$${SCORECARD_RESULTS:-$(CURDIR)/bin/scorecard.jsonl} $(GO) test -count=1 -v -timeout 600m ./scorecard/...
 	cd test && SCORECARD=full SCORECARD_RESULTS=$${SCORECARD_RESULTS:-$(CURDIR)/bin/scorecard.jsonl} HOLDFAST_BIN=$(CURDIR)/$(BIN) HOLDFAST_HOUSE=1 $(GO) test -count=1 -v -timeout 300m -run 'TestHouse$$|TestRow' ./e2e
 
@@ -184,8 +184,8 @@ scale: build ## a million keys: start, memory, disk, paged lists; and what an an
 	cd test && HOLDFAST_SCALE=1 $(GO) test -count=1 -v -timeout 60m -run 'TestScale|TestCostOfDiscovery|TestLatencyUnderLoad' ./e2e
 
 .PHONY: growth
-growth: build ## start, memory, disk and CPU from 10,000 keys to KEYS (default 10 million, with 10 GB of disk), drawn into docs/growth.svg; as many versions compacted under load
-	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_GROWTH=$(or $(KEYS),10000000) HOLDFAST_CHART=$(CURDIR)/docs/growth.svg $(GO) test -count=1 -v -timeout 120m -run TestGrowth ./e2e
+growth: build ## start, memory, disk and CPU from 10,000 keys to KEYS (default 10 million, with 10 GB of disk), drawn into docs/reference/growth.svg; as many versions compacted under load
+	cd test && HOLDFAST_BIN=$(abspath $(BIN)) HOLDFAST_GROWTH=$(or $(KEYS),10000000) HOLDFAST_CHART=$(CURDIR)/docs/reference/growth.svg $(GO) test -count=1 -v -timeout 120m -run TestGrowth ./e2e
 
 simulate: ## SEEDS simulated clusters (default 5000) from FIRST on (default 1) of 30 virtual minutes each, PROCS processes (default 2), MINUTES at most; FLIPS=1: bits of the members' states flip all the time
 	cd test && $(if $(FLIPS),SIM_FLIPS=1) $(if $(MINUTES),SIM_MINUTES=$(MINUTES)) SIM_SEEDS=$(or $(SEEDS),5000) SIM_FIRST=$(or $(FIRST),1) SIM_PROCS=$(or $(PROCS),2) $(GO) test -count=1 -v -timeout 0 -run 'TestSeeds$$' ./simulation
@@ -201,8 +201,8 @@ test-lifecycle: $(if $(HOLDFAST_BIN),,build) ## MODE=server|etcd|consul: SEEDS r
 test-lifecycle-planted: ## six fixes are reverted in a laboratory build, one at a time: a seed of test-lifecycle must find each
 	cd test && LIFECYCLE_PLANTED=1 $(GO) test -count=1 -v -parallel 6 -timeout 0 -run 'TestPlanted$$' ./lifecycle
 
-bench: build ## Holdfast beside etcd 3.7.3 and an empty server, A B A B, same load, into docs/benchmarks.md (about 25 minutes; wants an idle machine)
-	cd test/bench && $(GO) run . -binary ../../$(BIN) -write ../../docs/benchmarks.md
+bench: build ## Holdfast beside etcd 3.7.3 and an empty server, A B A B, same load, into docs/reference/benchmarks.md (about 25 minutes; wants an idle machine)
+	cd test/bench && $(GO) run . -binary ../../$(BIN) -write ../../docs/reference/benchmarks.md
 
 fuzz: ## every fuzz target for FUZZTIME (default 30s), two at once, with a table; FUZZ=pattern for some, RESUME=1 to go on
 	.ci/fuzz

@@ -188,7 +188,7 @@ func verifyLines(cmd *cobra.Command, t *target, keyFile string, files []string) 
 		return fault.New(fault.NotFound, "there is no event of an audit record in the files").WithHint("members send them with --audit-to; `holdfast audit show --output json` prints them too")
 	}
 	if bad > 0 {
-		return errNotWhole.WithHint("\"Proof\" in docs/operations/audit.md says what each message means")
+		return errNotWhole.WithHint("\"Proof\" in docs/security/audit-log.md says what each message means")
 	}
 	return nil
 }

@@ -26,7 +26,7 @@ Name files that belong together in one command.
 
 Exit codes: 0 everything was understood and nothing is open, 1 something is
 open, 2 wrong usage, or something was not judged.
-docs/operations/doctor.md has the table of findings.`,
+docs/guides/doctor.md has the table of findings.`,
 		Example: `  holdfast doctor etcd                          # this host
   holdfast doctor etcd etcd.service etcd.conf   # these files
   holdfast doctor consul /etc/consul.d          # a directory

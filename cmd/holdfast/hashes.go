@@ -97,7 +97,7 @@ func printHashes(w io.Writer, all []adminapi.HashesAnswer) error {
 		differ = append(differ, "everything")
 	}
 	if len(differ) > 0 {
-		return fault.New(fault.Corrupt, "members differ in "+strings.Join(differ, ", ")).WithHint("docs/operations/failures.md says how to rejoin a member; keep its directory")
+		return fault.New(fault.Corrupt, "members differ in "+strings.Join(differ, ", ")).WithHint("docs/cluster/troubleshooting.md says how to rejoin a member; keep its directory")
 	}
 	return nil
 }

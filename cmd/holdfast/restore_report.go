@@ -108,7 +108,7 @@ func sayRestored(w io.Writer, c *config.Config, r *node.Restored) {
 		fmt.Fprintf(w, "\ncertificates revoked because of --crl: %d\n", r.FromCRLs)
 	}
 	if len(r.Carried.Undone) > 0 {
-		fmt.Fprintln(w, "\nWARNING: the restore has undone these later changes (docs/operations/restore-effects.md):")
+		fmt.Fprintln(w, "\nWARNING: the restore has undone these later changes (docs/cluster/restore.md):")
 	}
 	for _, u := range r.Carried.Undone {
 		fmt.Fprintf(w, "  - %s\n", u.Text)

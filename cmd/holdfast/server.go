@@ -322,7 +322,7 @@ func ended(n *node.Node, log *slog.Logger) error {
 	err := n.Wait()
 	if errors.Is(err, node.ErrRemoved) {
 		log.Warn("the member has been permanently removed from the cluster; to come back, move its data directory away and join as a new member",
-			"hint", "somebody has removed it, or another host has taken its place while it did not answer (\"A member was replaced that was only switched off\" in docs/operations/failures.md). "+
+			"hint", "somebody has removed it, or another host has taken its place while it did not answer (\"A member was replaced that was only switched off\" in docs/cluster/troubleshooting.md). "+
 				"Keep the directory that you move away. If the cluster was forced to go on without this member (--force-new-cluster), it may hold the last writes, which the cluster has lost")
 		return nil
 	}

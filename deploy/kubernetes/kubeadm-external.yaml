@@ -1,5 +1,5 @@
 # kubeadm's control plane stores everything in a Holdfast that runs on other hosts: kubeadm init --config kubeadm-external.yaml
-# The three files come from "holdfast ca issue" (docs/operations/containers.md). Write the names of your members.
+# The three files come from "holdfast ca issue" (docs/cluster/containers.md). Write the names of your members.
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
 etcd:

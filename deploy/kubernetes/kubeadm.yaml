@@ -1,5 +1,5 @@
 # kubeadm runs Holdfast in place of etcd on its control plane nodes: kubeadm init --config kubeadm.yaml
-# Before that, on each of these nodes (docs/operations/containers.md): load the image under the name below, and copy patches/etcd.yaml to
+# Before that, on each of these nodes (docs/cluster/containers.md): load the image under the name below, and copy patches/etcd.yaml to
 # /etc/kubernetes/patches.
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration

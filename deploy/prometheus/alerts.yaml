@@ -1,4 +1,4 @@
-# Alert rules for Prometheus. docs/operations/alerts.md says how members are scraped, and what each alert means.
+# Alert rules for Prometheus. docs/cluster/alerts.md says how members are scraped, and what each alert means.
 
 groups:
   # What `holdfast status` names, too. Every member knows it of the whole cluster, so one alert comes for each job.
@@ -11,7 +11,7 @@ groups:
         annotations:
           summary: "Nothing can be written: too few voting members answer"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/operations/failures.md#the-quorum-is-lost-for-good
+          runbook: docs/cluster/troubleshooting.md#the-quorum-is-lost-for-good
       - alert: HoldfastNoLeader
         expr: max by (job) (holdfast_needs{reason="no-leader"}) > 0
         labels:
@@ -19,7 +19,7 @@ groups:
         annotations:
           summary: "Nothing can be written: there has been no leader for 10 seconds"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/operations/alerts.md#no-leader
+          runbook: docs/cluster/alerts.md#no-leader
       - alert: HoldfastMemberCutOff
         expr: max by (job) (holdfast_needs{reason="cut-off"}) > 0
         for: 30s
@@ -28,7 +28,7 @@ groups:
         annotations:
           summary: "A member reaches none of the others"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/operations/alerts.md#cut-off
+          runbook: docs/cluster/alerts.md#cut-off
       - alert: HoldfastMemberSilent
         expr: max by (job) (holdfast_needs{reason="member-silent"}) > 0
         for: 30s
@@ -37,7 +37,7 @@ groups:
         annotations:
           summary: "A member does not answer"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/operations/failures.md#replace-a-member
+          runbook: docs/cluster/troubleshooting.md#replace-a-member
       - alert: HoldfastNoSpace
         expr: max by (job) (holdfast_needs{reason="no-space"}) > 0
         labels:
@@ -45,7 +45,7 @@ groups:
         annotations:
           summary: "Writes are refused: the quota or the disk of a member is full"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/operations/damage.md#no-space
+          runbook: docs/cluster/disk-failures.md#no-space
       - alert: HoldfastDataDiffers
         expr: max by (job) (holdfast_needs{reason="data-differs"}) > 0
         labels:
@@ -53,7 +53,7 @@ groups:
         annotations:
           summary: "The data of a member differs from that of the others"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/operations/damage.md#older-copies
+          runbook: docs/cluster/disk-failures.md#older-copies
       - alert: HoldfastStateDamaged
         expr: max by (job) (holdfast_needs{reason="state-damaged"}) > 0
         for: 1m
@@ -62,7 +62,7 @@ groups:
         annotations:
           summary: "The state of a member is damaged, and no other one has sent it a good one"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/operations/damage.md#a-damaged-state
+          runbook: docs/cluster/disk-failures.md#a-damaged-state
       - alert: HoldfastFilesDamaged
         expr: max by (job) (holdfast_needs{reason="files-damaged"}) > 0
         labels:
@@ -70,7 +70,7 @@ groups:
         annotations:
           summary: "A member has damaged files that it does not replace by itself"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/operations/damage.md#damaged-files
+          runbook: docs/cluster/disk-failures.md#damaged-files
       - alert: HoldfastCertificateEnds
         expr: max by (job) (holdfast_needs{reason="certificate-ends"}) > 0
         labels:
@@ -78,7 +78,7 @@ groups:
         annotations:
           summary: "A certificate of a member ends soon, or has ended"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/operations/alerts.md#certificates
+          runbook: docs/cluster/alerts.md#certificates
       - alert: HoldfastAuthorityEnds
         expr: max by (job) (holdfast_needs{reason="authority-ends"}) > 0
         labels:
@@ -86,7 +86,7 @@ groups:
         annotations:
           summary: "An authority ends soon: whoever trusts it needs another one"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/operations/authorities.md#what-ends-when
+          runbook: docs/certificates/managing-cas.md#what-ends-when
       - alert: HoldfastIssuedCertificateEnds
         expr: max by (job) (holdfast_needs{reason="issued-certificate-ends"}) > 0
         labels:
@@ -94,7 +94,7 @@ groups:
         annotations:
           summary: "A certificate that an authority has issued ends soon, and nobody has renewed it"
           description: "`holdfast status` says whose it is, and what to do."
-          runbook: docs/operations/certificates.md#what-ends-and-who-must-act
+          runbook: docs/certificates/issuing.md#what-ends-and-who-must-act
       - alert: HoldfastRemovedHostAccess
         expr: max by (job) (holdfast_needs{reason="removed-host-access"}) > 0
         labels:
@@ -102,7 +102,7 @@ groups:
         annotations:
           summary: "The host of a removed member is still an admin, or can pose as the public port"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/operations/alerts.md#a-removed-host-has-access
+          runbook: docs/cluster/alerts.md#a-removed-host-has-access
       - alert: HoldfastCommandRefused
         expr: max by (job) (holdfast_needs{reason="command-refused"}) > 0
         labels:
@@ -110,7 +110,7 @@ groups:
         annotations:
           summary: "A request met a defect of this release, and was refused"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/operations/failures.md#every-member-ends-at-the-same-entry
+          runbook: docs/cluster/troubleshooting.md#every-member-ends-at-the-same-entry
       - alert: HoldfastReadOnly
         expr: max by (job) (holdfast_needs{reason="read-only"}) > 0
         for: 5m
@@ -119,7 +119,7 @@ groups:
         annotations:
           summary: "The cluster is read-only"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/operations/standby.md#fail-over
+          runbook: docs/cluster/failover.md#fail-over
       - alert: HoldfastStandbyMissing
         expr: max by (job) (holdfast_needs{reason="standby-missing"}) > 0
         labels:
@@ -127,7 +127,7 @@ groups:
         annotations:
           summary: "A standby does not follow any more"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/operations/standby.md#monitor-a-standby
+          runbook: docs/cluster/failover.md#monitor-a-standby
       - alert: HoldfastFormerCluster
         expr: max by (job) (holdfast_needs{reason="former-cluster"}) > 0
         labels:
@@ -135,7 +135,7 @@ groups:
         annotations:
           summary: "Clients may still write to the cluster that this one has taken over from"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/operations/standby.md#fail-over
+          runbook: docs/cluster/failover.md#fail-over
       - alert: HoldfastBackupFails
         expr: max by (job) (holdfast_needs{reason="backup-fails"}) > 0
         labels:
@@ -143,7 +143,7 @@ groups:
         annotations:
           summary: "The schedule's backups fail: new writes are in none"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/operations/backup.md#monitoring
+          runbook: docs/cluster/backup.md#monitoring
       - alert: HoldfastBackupMissing
         expr: max by (job) (holdfast_needs{reason="backup-missing"}) > 0
         labels:
@@ -151,7 +151,7 @@ groups:
         annotations:
           summary: "Files of the schedule's backups are gone from their place"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/operations/backup.md#monitoring
+          runbook: docs/cluster/backup.md#monitoring
       - alert: HoldfastBackupEarlierRelease
         expr: max by (job) (holdfast_needs{reason="backup-earlier-release"}) > 0
         for: 10m
@@ -160,7 +160,7 @@ groups:
         annotations:
           summary: "A member runs an earlier release, which makes no backups while it leads"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/operations/upgrading.md#the-way-back
+          runbook: docs/cluster/upgrades.md#the-way-back
       - alert: HoldfastAuditLate
         expr: max by (job) (holdfast_needs{reason="audit-late"}) > 0
         for: 5m # a collector that is restarted is no reason to wake anybody
@@ -169,7 +169,7 @@ groups:
         annotations:
           summary: "A member cannot send its audit record"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/operations/audit.md#what-is-lost-when
+          runbook: docs/security/audit-log.md#what-is-lost-when
       - alert: HoldfastAuditMissed
         expr: max by (job) (holdfast_needs{reason="audit-missed"}) > 0
         labels:
@@ -177,7 +177,7 @@ groups:
         annotations:
           summary: "Events of an audit record were removed before they could be sent"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/operations/audit.md#what-is-lost-when
+          runbook: docs/security/audit-log.md#what-is-lost-when
 
       - alert: HoldfastAgentsCutOff # each agent knows it of itself only
         expr: count by (job) (holdfast_needs{reason="no-servers"} > 0)
@@ -187,7 +187,7 @@ groups:
         annotations:
           summary: "{{ $value }} Consul agents get no answer of any server"
           description: 'holdfast_needs{reason="no-servers"} says which.'
-          runbook: docs/operations/alerts.md#agents-without-servers
+          runbook: docs/cluster/alerts.md#agents-without-servers
 
   # What only the course of time shows.
   - name: holdfast-trends
@@ -200,7 +200,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} does not answer Prometheus"
-          runbook: docs/operations/failures.md#a-member-that-ran-has-ended
+          runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended
       - alert: HoldfastAllDown # no member is left that could say that there is no quorum
         expr: 'max by (job) (up and on (job, instance) (count_over_time(holdfast_needs{reason="no-quorum"}[1d]) or ALERTS{alertname="HoldfastDown"})) == 0'
         for: 30s
@@ -208,7 +208,7 @@ groups:
           severity: critical
         annotations:
           summary: "No member answers Prometheus"
-          runbook: docs/operations/failures.md#a-member-that-ran-has-ended
+          runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended
       - alert: HoldfastNoBackupSchedule
         expr: 'max by (job) (holdfast_backup_scheduled) == 0'
         for: 1h
@@ -216,7 +216,7 @@ groups:
           severity: warning
         annotations:
           summary: "The cluster has no backup schedule"
-          runbook: docs/operations/alerts.md#no-backup-schedule
+          runbook: docs/cluster/alerts.md#no-backup-schedule
       - alert: HoldfastStoreFills
         expr: 'etcd_mvcc_db_total_size_in_use_in_bytes / (etcd_server_quota_backend_bytes > 0) > 0.8'
         for: 10m
@@ -224,7 +224,7 @@ groups:
           severity: warning
         annotations:
           summary: "The store of {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its quota"
-          runbook: docs/operations/damage.md#no-space
+          runbook: docs/cluster/disk-failures.md#no-space
       - alert: HoldfastDiskSlow
         expr: 'histogram_quantile(0.99, sum by (job, instance, le) (rate(etcd_disk_wal_fsync_duration_seconds_bucket[5m]))) > 0.5'
         for: 5m
@@ -232,14 +232,14 @@ groups:
           severity: warning
         annotations:
           summary: "One in a hundred writes waits {{ $value | humanizeDuration }} for the disk of {{ $labels.instance }}"
-          runbook: docs/operations/damage.md#slow-disks
+          runbook: docs/cluster/disk-failures.md#slow-disks
       - alert: HoldfastLeaderChanges
         expr: 'max by (job) (increase(etcd_server_leader_changes_seen_total[15m])) >= 4'
         labels:
           severity: warning
         annotations:
           summary: "The leader has changed {{ $value | humanize }} times in 15 minutes: each time nobody could write for a second"
-          runbook: docs/operations/alerts.md#leader-changes
+          runbook: docs/cluster/alerts.md#leader-changes
 
   # From standbys (`holdfast follow --listen-metrics`).
   - name: holdfast-standbys
@@ -250,7 +250,7 @@ groups:
           severity: critical
         annotations:
           summary: "The standby {{ $labels.instance }} has stopped following: it may have writes that its cluster has lost"
-          runbook: docs/operations/standby.md#a-diverged-standby
+          runbook: docs/cluster/failover.md#a-diverged-standby
       - alert: HoldfastStandbyDisconnected
         expr: 'holdfast_standby_connected == 0 unless holdfast_standby_diverged == 1'
         for: 2m
@@ -258,7 +258,7 @@ groups:
           severity: warning
         annotations:
           summary: "The standby {{ $labels.instance }} is not connected to its cluster"
-          runbook: docs/operations/standby.md#monitor-a-standby
+          runbook: docs/cluster/failover.md#monitor-a-standby
       - alert: HoldfastStandbyBehind
         expr: 'time() - holdfast_standby_covered_timestamp_seconds > 60 and holdfast_standby_connected == 1'
         for: 5m
@@ -266,7 +266,7 @@ groups:
           severity: warning
         annotations:
           summary: "The standby {{ $labels.instance }} is more than a minute behind its cluster"
-          runbook: docs/operations/standby.md#monitor-a-standby
+          runbook: docs/cluster/failover.md#monitor-a-standby
       - alert: HoldfastStandbyNotReady
         expr: 'holdfast_standby_problems > 0 and holdfast_standby_connected == 1 and time() - holdfast_standby_covered_timestamp_seconds <= 60'
         for: 10m
@@ -274,7 +274,7 @@ groups:
           severity: warning
         annotations:
           summary: "The standby {{ $labels.instance }} follows, but `holdfast follow status` lists a problem"
-          runbook: docs/operations/standby.md#monitor-a-standby
+          runbook: docs/cluster/failover.md#monitor-a-standby
       - alert: HoldfastStandbyDown
         expr: 'up == 0 and on (job, instance) (count_over_time(holdfast_standby_connected[1d]) or ALERTS{alertname="HoldfastStandbyDown"}) unless on (job, instance) ALERTS{alertname="HoldfastDown"}'
         for: 2m
@@ -282,4 +282,4 @@ groups:
           severity: warning
         annotations:
           summary: "The standby {{ $labels.instance }} does not answer Prometheus"
-          runbook: docs/operations/standby.md#monitor-a-standby
+          runbook: docs/cluster/failover.md#monitor-a-standby

@@ -19,7 +19,7 @@ tests:
             exp_annotations:
               summary: A member does not answer
               description: "`holdfast status` says which member it is, and what to do."
-              runbook: docs/operations/failures.md#replace-a-member
+              runbook: docs/cluster/troubleshooting.md#replace-a-member
       - {eval_time: 40s, alertname: HoldfastNoQuorum, exp_alerts: []}
   - name: a collector of the audit record that is restarted, and one that stays away
     interval: 5s
@@ -36,7 +36,7 @@ tests:
             exp_annotations:
               summary: A member cannot send its audit record
               description: "`holdfast status` says which member it is, and what to do."
-              runbook: docs/operations/audit.md#what-is-lost-when
+              runbook: docs/security/audit-log.md#what-is-lost-when
       - {eval_time: 630s, alertname: HoldfastAuditMissed, exp_alerts: []}
       - eval_time: 870s
         alertname: HoldfastAuditMissed
@@ -45,7 +45,7 @@ tests:
             exp_annotations:
               summary: Events of an audit record were removed before they could be sent
               description: "`holdfast status` says which member it is, and what to do."
-              runbook: docs/operations/audit.md#what-is-lost-when
+              runbook: docs/security/audit-log.md#what-is-lost-when
   - name: one member that is cut off is no lost quorum
     interval: 5s
     input_series:
@@ -61,7 +61,7 @@ tests:
             exp_annotations:
               summary: "Nothing can be written: too few voting members answer"
               description: "`holdfast status` says which member it is, and what to do."
-              runbook: docs/operations/failures.md#the-quorum-is-lost-for-good
+              runbook: docs/cluster/troubleshooting.md#the-quorum-is-lost-for-good
   - name: a member that Prometheus does not reach, and another target that is no member
     interval: 5s
     input_series:
@@ -76,7 +76,7 @@ tests:
           - exp_labels: {severity: warning, job: a, instance: "1"}
             exp_annotations:
               summary: 1 does not answer Prometheus
-              runbook: docs/operations/failures.md#a-member-that-ran-has-ended
+              runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended
   - name: all members are down for days, and one of another cluster
     interval: 1m
     input_series:
@@ -94,23 +94,23 @@ tests:
         alertname: HoldfastAllDown
         exp_alerts:
           - exp_labels: {severity: critical, job: a}
-            exp_annotations: {summary: No member answers Prometheus, runbook: docs/operations/failures.md#a-member-that-ran-has-ended}
+            exp_annotations: {summary: No member answers Prometheus, runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended}
       - eval_time: 30h
         alertname: HoldfastDown
         exp_alerts:
           - exp_labels: {severity: warning, job: a, instance: "1"}
-            exp_annotations: {summary: 1 does not answer Prometheus, runbook: docs/operations/failures.md#a-member-that-ran-has-ended}
+            exp_annotations: {summary: 1 does not answer Prometheus, runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended}
           - exp_labels: {severity: warning, job: a, instance: "2"}
-            exp_annotations: {summary: 2 does not answer Prometheus, runbook: docs/operations/failures.md#a-member-that-ran-has-ended}
+            exp_annotations: {summary: 2 does not answer Prometheus, runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended}
           - exp_labels: {severity: warning, job: b, instance: "3"}
-            exp_annotations: {summary: 3 does not answer Prometheus, runbook: docs/operations/failures.md#a-member-that-ran-has-ended}
+            exp_annotations: {summary: 3 does not answer Prometheus, runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended}
       - eval_time: 40h
         alertname: HoldfastDown
         exp_alerts:
           - exp_labels: {severity: warning, job: a, instance: "1"}
-            exp_annotations: {summary: 1 does not answer Prometheus, runbook: docs/operations/failures.md#a-member-that-ran-has-ended}
+            exp_annotations: {summary: 1 does not answer Prometheus, runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended}
           - exp_labels: {severity: warning, job: a, instance: "2"}
-            exp_annotations: {summary: 2 does not answer Prometheus, runbook: docs/operations/failures.md#a-member-that-ran-has-ended}
+            exp_annotations: {summary: 2 does not answer Prometheus, runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended}
   - name: a store that fills, and one without a quota
     interval: 1m
     input_series:
@@ -125,7 +125,7 @@ tests:
           - exp_labels: {severity: warning, job: a, instance: "1"}
             exp_annotations:
               summary: The store of 1 uses 90% of its quota
-              runbook: docs/operations/damage.md#no-space
+              runbook: docs/cluster/disk-failures.md#no-space
   - name: a slow disk, and leaders that change
     interval: 30s
     input_series:
@@ -140,14 +140,14 @@ tests:
           - exp_labels: {severity: warning, job: a, instance: "1"}
             exp_annotations:
               summary: One in a hundred writes waits 972.8ms for the disk of 1
-              runbook: docs/operations/damage.md#slow-disks
+              runbook: docs/cluster/disk-failures.md#slow-disks
       - eval_time: 15m
         alertname: HoldfastLeaderChanges
         exp_alerts:
           - exp_labels: {severity: warning, job: a}
             exp_annotations:
               summary: "The leader has changed 8 times in 15 minutes: each time nobody could write for a second"
-              runbook: docs/operations/alerts.md#leader-changes
+              runbook: docs/cluster/alerts.md#leader-changes
   - name: agents that have lost their servers, among others and servers
     interval: 5s
     input_series:
@@ -165,7 +165,7 @@ tests:
             exp_annotations:
               summary: 2 Consul agents get no answer of any server
               description: 'holdfast_needs{reason="no-servers"} says which.'
-              runbook: docs/operations/alerts.md#agents-without-servers
+              runbook: docs/cluster/alerts.md#agents-without-servers
       - {eval_time: 50s, alertname: HoldfastNoQuorum, exp_alerts: []}
   - name: each fault of a standby has one alert
     interval: 1m
@@ -200,35 +200,35 @@ tests:
           - exp_labels: {severity: critical, job: s, instance: diverged}
             exp_annotations:
               summary: "The standby diverged has stopped following: it may have writes that its cluster has lost"
-              runbook: docs/operations/standby.md#a-diverged-standby
+              runbook: docs/cluster/failover.md#a-diverged-standby
       - eval_time: 15m
         alertname: HoldfastStandbyDisconnected
         exp_alerts:
           - exp_labels: {severity: warning, job: s, instance: away}
             exp_annotations:
               summary: "The standby away is not connected to its cluster"
-              runbook: docs/operations/standby.md#monitor-a-standby
+              runbook: docs/cluster/failover.md#monitor-a-standby
       - eval_time: 15m
         alertname: HoldfastStandbyBehind
         exp_alerts:
           - exp_labels: {severity: warning, job: s, instance: slow}
             exp_annotations:
               summary: "The standby slow is more than a minute behind its cluster"
-              runbook: docs/operations/standby.md#monitor-a-standby
+              runbook: docs/cluster/failover.md#monitor-a-standby
       - eval_time: 15m
         alertname: HoldfastStandbyNotReady
         exp_alerts:
           - exp_labels: {severity: warning, job: s, instance: blocked}
             exp_annotations:
               summary: "The standby blocked follows, but `holdfast follow status` lists a problem"
-              runbook: docs/operations/standby.md#monitor-a-standby
+              runbook: docs/cluster/failover.md#monitor-a-standby
       - eval_time: 15m
         alertname: HoldfastStandbyDown
         exp_alerts:
           - exp_labels: {severity: warning, job: s, instance: dead}
             exp_annotations:
               summary: "The standby dead does not answer Prometheus"
-              runbook: docs/operations/standby.md#monitor-a-standby
+              runbook: docs/cluster/failover.md#monitor-a-standby
   - name: a new cluster has an hour to get a backup schedule
     interval: 1m
     input_series:
@@ -242,5 +242,5 @@ tests:
           - exp_labels: {severity: warning, job: s}
             exp_annotations:
               summary: "The cluster has no backup schedule"
-              runbook: docs/operations/alerts.md#no-backup-schedule
+              runbook: docs/cluster/alerts.md#no-backup-schedule
       - {eval_time: 75m, alertname: HoldfastNoBackupSchedule, exp_alerts: []}

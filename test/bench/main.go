@@ -41,7 +41,7 @@ func main() {
 	var o options
 	flag.StringVar(&o.binary, "binary", "", "the holdfast binary (required unless -from is given)")
 	flag.StringVar(&o.dir, "dir", "", "where the data directories are made (default: the system's directory for temporary files); its file system is what is measured")
-	flag.StringVar(&o.write, "write", "", "write a summary into the marked section of this page, and everything as JSON beside it (default: print all tables)")
+	flag.StringVar(&o.write, "write", "", "write a summary into the marked section of this page, and all measurements into benchmarks.json (default: print all tables)")
 	flag.StringVar(&o.from, "from", "", "measure nothing: take the figures from this JSON file, which an earlier run wrote")
 	flag.StringVar(&o.generator, "generator", "holdfast", "holdfast, or etcd: etcd's own benchmark tool, for put and range in a closed loop")
 	flag.StringVar(&o.servers, "servers", strings.Join(serverNames, ","), "what to measure, in this order in each round")

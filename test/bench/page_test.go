@@ -8,8 +8,7 @@ import (
 )
 
 const (
-	pageFile    = "../../docs/benchmarks.md"
-	figuresFile = "../../docs/benchmarks.json"
+	pageFile = "../../docs/reference/benchmarks.md"
 )
 
 // TestPage keeps the page equal to what is made of the figures beside it.
@@ -27,7 +26,7 @@ func TestPage(t *testing.T) {
 		t.Fatal(err)
 	}
 	if !bytes.Equal(page, want) {
-		t.Error("docs/benchmarks.md does not show the figures of docs/benchmarks.json; run in test/bench: go run . -from ../../docs/benchmarks.json -write ../../docs/benchmarks.md")
+		t.Error("docs/reference/benchmarks.md does not show the figures of test/bench/benchmarks.json; run in test/bench: go run . -from benchmarks.json -write ../../docs/reference/benchmarks.md")
 	}
 	all := b.tables()
 	for _, s := range b.samples {

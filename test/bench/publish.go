@@ -5,7 +5,6 @@ import (
 	"encoding/json"
 	"fmt"
 	"os"
-	"path/filepath"
 	"strings"
 	"time"
 )
@@ -68,7 +67,10 @@ const (
 	endMark   = "<!-- bench: generated to here -->"
 )
 
-// publish writes the section of the page, and what was measured beside it as JSON.
+// figuresFile holds the raw measurements that the page shows. The path is relative to test/bench.
+const figuresFile = "benchmarks.json"
+
+// publish writes the section of the page, and the raw measurements to figuresFile.
 func (b *bench) publish() error {
 	old, err := os.ReadFile(b.write)
 	if err != nil {
@@ -81,7 +83,7 @@ func (b *bench) publish() error {
 	if err := os.WriteFile(b.write, page, 0o644); err != nil || b.from != "" {
 		return err
 	}
-	return b.save(strings.TrimSuffix(b.write, filepath.Ext(b.write)) + ".json")
+	return b.save(figuresFile)
 }
 
 // page returns the page with its generated section made anew.

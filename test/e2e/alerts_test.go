@@ -15,7 +15,7 @@ import (
 	"time"
 )
 
-// prometheus is a real one that scrapes a cluster as docs/operations/alerts.md has it.
+// prometheus is a real one that scrapes a cluster as docs/cluster/alerts.md has it.
 type prometheus struct {
 	t   *testing.T
 	url string

@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// TestRootRotation follows docs/operations/rotation.md with real programs under load, while a member and three hosts are down. It replaces the
+// TestRootRotation follows docs/security/key-rotation.md with real programs under load, while a member and three hosts are down. It replaces the
 // cluster's root, the services root and the authority of the hosts. Certificates live for 90 days, so none is renewed because of its age.
 func TestRootRotation(t *testing.T) {
 	if os.Getenv("HOLDFAST_ROTATION") == "" {

@@ -75,7 +75,7 @@ func (w *world) restoreIfAccepted(claim string, least bound) {
 }
 
 // copyPutBack replaces the data directory of the only member by an older copy, as
-// docs/operations/failures.md allows. The member then writes other entries under the same indexes.
+// docs/cluster/troubleshooting.md allows. The member then writes other entries under the same indexes.
 func (w *world) copyPutBack() {
 	h := w.admin()
 	kept := w.acknowledged()

@@ -6,7 +6,7 @@ import (
 	"strings"
 )
 
-// credentialKind is a row of the table in docs/operations/credentials.md. In its commands, $NAME is
+// credentialKind is a row of the table in docs/security/credentials.md. In its commands, $NAME is
 // a new name and directory, and $AT is a member.
 type credentialKind struct {
 	name   string

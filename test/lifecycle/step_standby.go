@@ -127,7 +127,7 @@ func (w *world) reseed(h *host, reason string) {
 	w.followHints(h, w.ask("%s", standbyLine(h)).text())
 }
 
-// failBack returns to the hosts of the former cluster, as docs/operations/standby.md describes.
+// failBack returns to the hosts of the former cluster, as docs/cluster/failover.md describes.
 func (w *world) failBack() {
 	hosts := w.former.members
 	w.stop(hosts...)

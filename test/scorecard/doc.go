@@ -1,4 +1,4 @@
-// Package scorecard has one test for each row of the reliability scorecard in docs/reliability.md. Each records a figure.
+// Package scorecard has one test for each row of the reliability scorecard in docs/reference/reliability.md. Each records a figure.
 //
 // Job: break things under real members, and count. The files storage_*_test.go break disks: whole members of internal/server/node,
 // in this process, on a memory file system that crashes, fails, fills up and forgets. Not its job: power loss, partitions and

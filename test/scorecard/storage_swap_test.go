@@ -25,7 +25,7 @@ type exchange struct {
 	detail    string
 }
 
-// undetected lists the exchanges that one member alone cannot detect, according to docs/formats (raft-log.md, sealed-stream.md) and docs/operations/damage.md: a missing or
+// undetected lists the exchanges that one member alone cannot detect, according to docs/formats (raft-log.md, sealed-stream.md) and docs/cluster/disk-failures.md: a missing or
 // older end of the log or of the audit record, which looks like a power failure. In a cluster the leader detects it. Everything else must be detected or do no harm.
 func undetected(x exchange) bool {
 	c := classOf(x.path)
@@ -206,7 +206,7 @@ func TestExchanges(t *testing.T) {
 	}
 	whole := m.boots(image(old.mem), old.known)
 	if whole != "" {
-		t.Errorf("the whole directory of an earlier moment: %s; docs/operations/damage.md says that a sole member serves it", whole)
+		t.Errorf("the whole directory of an earlier moment: %s; docs/cluster/disk-failures.md says that a sole member serves it", whole)
 	}
 	for _, how := range slices.Sorted(maps.Keys(counts)) {
 		t.Logf("%-26s %v", how, counts[how])

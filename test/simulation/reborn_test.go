@@ -14,7 +14,7 @@ import (
 )
 
 // This file has faults of disks other than damage. A disk is emptied and its member is set up again with the old options; a disk is restored from an older copy; a
-// disk is copied, and a second member runs on the copy. They are injected only when the remaining members can detect them. docs/operations/damage.md describes the
+// disk is copied, and a second member runs on the copy. They are injected only when the remaining members can detect them. docs/cluster/disk-failures.md describes the
 // cases that they cannot detect.
 
 // rebirths draws such faults, apart from the others.

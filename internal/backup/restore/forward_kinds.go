@@ -17,7 +17,7 @@ type rowKind struct {
 	tracked bool
 }
 
-// rowKinds defines which state only moves forward. docs/operations/restore-effects.md has the same
+// rowKinds defines which state only moves forward. docs/cluster/restore.md has the same
 // for operators, and forward_users.go has the rules for users and roles. Every row of SpaceCA needs
 // a line here: TestEveryRowIsClassified fails otherwise. The first line that matches counts.
 var rowKinds = []rowKind{

@@ -16,7 +16,7 @@ type Audit struct {
 	Prefixes []string `yaml:"prefixes"`
 	// To lists where the record is sent as it grows: syslog:, syslog+tls://HOST:PORT, syslog+tcp://, syslog+udp://, file:///PATH,
 	// https://HOST/PATH. Options follow a #, which is never sent: ca=FILE, cert=FILE, key=FILE, token-file=FILE,
-	// insecure-allow-plaintext. docs/operations/audit.md has the details. Default: none.
+	// insecure-allow-plaintext. docs/security/audit-log.md has the details. Default: none.
 	To []string `yaml:"to"`
 }
 

@@ -23,7 +23,7 @@ const (
 	agentDoes  = "`holdfast consul agent` does not start like this on an address that other hosts reach"
 )
 
-// rules returns the table of findings. docs/operations/doctor.md has the same, held by a test.
+// rules returns the table of findings. docs/guides/doctor.md has the same, held by a test.
 func rules() []rule {
 	return slices.Concat(etcdRules(), consulRules(), dockerRules(), kubernetesRules(), commonRules(), doubtRules())
 }

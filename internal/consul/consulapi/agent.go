@@ -15,7 +15,7 @@ import (
 func (c *call) agentMetrics() error {
 	m := c.api.o.Metrics
 	if m == nil {
-		return refuse(http.StatusNotImplemented, "metrics in Consul's form: a member of `holdfast server` does not serve them; it has its own at --listen-metrics (docs/operations/alerts.md)")
+		return refuse(http.StatusNotImplemented, "metrics in Consul's form: a member of `holdfast server` does not serve them; it has its own at --listen-metrics (docs/cluster/alerts.md)")
 	}
 	if c.query.Get("format") != "prometheus" {
 		summary, err := m.Summary()

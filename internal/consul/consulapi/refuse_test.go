@@ -40,7 +40,7 @@ func TestRefusals(t *testing.T) {
 		{"GET", "/v1/kv/x?dc=elsewhere&datacenter=dc1", "", 404, ""},
 		{"GET", "/v1/kv/x?a=%zz", "", 400, "Invalid query string"},
 		{"PUT", "/v1/agent/reload", "", 501, "this agent was not started from configuration files: there is nothing to reload"},
-		{"GET", "/v1/agent/metrics", "", 501, "metrics in Consul's form: a member of `holdfast server` does not serve them; it has its own at --listen-metrics (docs/operations/alerts.md)"},
+		{"GET", "/v1/agent/metrics", "", 501, "metrics in Consul's form: a member of `holdfast server` does not serve them; it has its own at --listen-metrics (docs/cluster/alerts.md)"},
 	})
 	if a := l.do("GET", "/v1/kv/x", "", "X-Consul-Namespace: team"); a.status != 400 {
 		t.Errorf("namespace by header: %d", a.status)

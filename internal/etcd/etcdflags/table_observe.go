@@ -77,7 +77,7 @@ func ownFlags() []flagSpec {
 		{name: "close-expired-connections", section: own, class: honoured, usage: "Close a client's connections when its certificate expires. etcd keeps them open.", bind: func(c *cfg) binding { return boolean(&c.TLS.CloseExpired) }},
 		{name: "skip-entry", section: own, class: honoured, usage: "INDEX:HASH of a log entry at which members crash: it is skipped. Needed for one start of every member.", bind: func(c *cfg) binding { return text(&c.SkipEntry) }},
 		{name: "audit-prefixes", section: own, class: honoured, usage: "Comma-separated prefixes of keys whose reads and writes are in the audit record, without their values.", bind: func(c *cfg) binding { return list(&c.Audit.Prefixes) }},
-		{name: "audit-to", section: own, class: honoured, usage: "Comma-separated places to which the audit record is sent as it grows: syslog:, syslog+tls://HOST:PORT, file:///PATH, https://HOST/PATH (docs/operations/audit.md).", bind: func(c *cfg) binding { return list(&c.Audit.To) }},
+		{name: "audit-to", section: own, class: honoured, usage: "Comma-separated places to which the audit record is sent as it grows: syslog:, syslog+tls://HOST:PORT, file:///PATH, https://HOST/PATH (docs/security/audit-log.md).", bind: func(c *cfg) binding { return list(&c.Audit.To) }},
 		{name: "disk-reserve-bytes", section: own, class: honoured, usage: "Free disk below which the NOSPACE alarm is raised; it is lowered again at twice that. 0: 128MiB; negative: off.", bind: func(c *cfg) binding { return size(&c.Limits.ReserveBytes) }},
 		{name: "seal-scrub-bytes-per-second", section: own, class: honoured, usage: "Pace of the background check of every sealed file; 0 turns it off.", bind: func(c *cfg) binding { return size(&c.Seal.ScrubBytesPerSecond) }},
 	}

@@ -63,7 +63,7 @@ var (
 func refuseEtcd(url string) error {
 	return errRunningEtcd.WithHint("etcd answers at %s. Stop etcd on all members, then start `holdfast etcd` on all of them with the same flags. "+
 		"Or copy the running cluster, with a short pause: `holdfast import etcd --from CLIENT-URL --data-dir NEW`. "+
-		"If you have added this member to etcd, undo that with `etcdctl member remove`. See docs/operations/from-etcd.md", url)
+		"If you have added this member to etcd, undo that with `etcdctl member remove`. See docs/guides/migrating-from-etcd.md", url)
 }
 
 // Decide returns what the start does, or why it stops.

@@ -44,7 +44,7 @@ are lost.
    A list of addresses is accepted too: ["10.0.0.1:8300", "10.0.0.2:8300"]
 3. Start them. Each server reads the file once and renames it.
 
-The manual has the details: docs/operations/consul-recovery.md.
+The manual has the details: docs/cluster/consul-recovery.md.
 `
 
 var uuid = regexp.MustCompile(`^[0-9a-f]{8}-([0-9a-f]{4}-){3}[0-9a-f]{12}$`)

@@ -24,7 +24,7 @@ func (d *Dir) judgeConsul(c *config.Consul, names, foreign []string) error {
 			if !member && (exists(name, "raft", "raft.db") || exists(name, "raft", "wal") || len(snapshots) > 0) {
 				return ErrForeign.WithHint("%s has the data of a Consul server, which Holdfast cannot read; it would start empty. "+
 					"Start Consul again and run `consul snapshot save FILE`. Then stop Consul, rename that directory, start Holdfast, "+
-					"and run `holdfast consul snapshot restore FILE` once for the cluster (docs/operations/consul.md)", d.Path(d.env.FS.PathJoin(name, "raft")))
+					"and run `holdfast consul snapshot restore FILE` once for the cluster (docs/cluster/consul-agents.md)", d.Path(d.env.FS.PathJoin(name, "raft")))
 			}
 		}
 	}

@@ -228,7 +228,7 @@ func needsOf(s *Status, reports map[string]*memberReport, now, since time.Time) 
 }
 
 // lostForGood is the hint for a lost quorum: without one no member can be removed.
-const lostForGood = "If so many are lost for good that there can be no quorum again: \"The quorum is lost for good\" in docs/operations/failures.md (--force-new-cluster)"
+const lostForGood = "If so many are lost for good that there can be no quorum again: \"The quorum is lost for good\" in docs/cluster/troubleshooting.md (--force-new-cluster)"
 
 // leaderlessAfter is how long there may be no leader before it counts as a problem. Elections are faster.
 const leaderlessAfter = 10 * time.Second

@@ -136,7 +136,7 @@ func adviseOverlaid(data *datadir.Dir, err error) error {
 	}
 	return fault.Advise(err, replica.ErrRolledBack.WithHint("the file times show that an older copy was put back over newer files in %s, so two states are mixed; the copy itself may be good. "+
 		"Move everything out of that directory, keep the sealing key, copy the copy into the empty directory, and start again. The writes since the copy are lost. "+
-		"If the cluster has other members with a quorum, remove this member and add it again instead. If nothing was copied, the data is corrupt: see docs/operations/failures.md", data.Root()))
+		"If the cluster has other members with a quorum, remove this member and add it again instead. If nothing was copied, the data is corrupt: see docs/cluster/troubleshooting.md", data.Root()))
 }
 
 // advise adds a hint if the other members refuse this data directory: it is not the one that the member had before, or another

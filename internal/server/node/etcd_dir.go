@@ -302,7 +302,7 @@ func ignoredEtcdFiles(path string) StatusNeed {
 	return StatusNeed{
 		What: "the data directory contains etcd's member/, whose data is not served",
 		Remedy: "move " + path + " out of the data directory. To serve its data instead, stop all members and move everything else out of the data directory " +
-			"(docs/operations/from-etcd.md)",
+			"(docs/guides/migrating-from-etcd.md)",
 	}
 }
 

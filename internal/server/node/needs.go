@@ -6,7 +6,7 @@ import (
 )
 
 // The reasons why a person is needed. They are in the status, and labels of the metric holdfast_needs. Alert rules match on them, so they do
-// not change; docs/operations/alerts.md lists them.
+// not change; docs/cluster/alerts.md lists them.
 const (
 	needReach         = "cut-off"
 	needQuorum        = "no-quorum"

@@ -13,7 +13,7 @@ func TestAlerts(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	page, err := os.ReadFile("../../../docs/operations/alerts.md")
+	page, err := os.ReadFile("../../../docs/cluster/alerts.md")
 	if err != nil {
 		t.Fatal(err)
 	}

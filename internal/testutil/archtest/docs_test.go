@@ -71,7 +71,7 @@ func TestRunbooks(t *testing.T) {
 	}
 }
 
-// TestDependenciesPage: docs/dependencies.md has the direct requirements of the main module and of its tests, the tools, and no others.
+// TestDependenciesPage: docs/development/dependencies.md has the direct requirements of the main module and of its tests, the tools, and no others.
 func TestDependenciesPage(t *testing.T) {
 	t.Parallel()
 	texts := repository(t)
@@ -86,17 +86,17 @@ func TestDependenciesPage(t *testing.T) {
 	for _, m := range tool.FindAllStringSubmatch(texts["tools/go.mod"], -1) {
 		direct = append(direct, m[1])
 	}
-	for _, m := range onPage.FindAllStringSubmatch(texts["docs/dependencies.md"], -1) {
+	for _, m := range onPage.FindAllStringSubmatch(texts["docs/development/dependencies.md"], -1) {
 		page = append(page, m[1])
 	}
 	for _, m := range direct {
 		if !slices.Contains(page, m) {
-			t.Errorf("docs/dependencies.md does not say what %s is for", m)
+			t.Errorf("docs/development/dependencies.md does not say what %s is for", m)
 		}
 	}
 	for _, m := range page {
 		if !slices.Contains(direct, m) {
-			t.Errorf("docs/dependencies.md has %s, which nothing imports", m)
+			t.Errorf("docs/development/dependencies.md has %s, which nothing imports", m)
 		}
 	}
 }

@@ -106,7 +106,7 @@ type pod struct {
 	}
 }
 
-// commands returns what docs/operations/containers.md has below a mark.
+// commands returns what docs/cluster/containers.md has below a mark.
 func (h *host) commands(mark string, change ...string) string {
 	h.t.Helper()
 	return documented(h.t, "containers.md", mark, change...)

@@ -148,7 +148,7 @@ func (c *cluster) importFlags(data string) []string {
 	return []string{"--data-dir", filepath.Join(c.dir, data), "--name", "infra0", "--peer-urls", c.peerURL()}
 }
 
-// TestMove moves a kube-apiserver from etcd to Holdfast as docs/operations/from-etcd.md says, and back to etcd as docs/operations/backup.md
+// TestMove moves a kube-apiserver from etcd to Holdfast as docs/guides/migrating-from-etcd.md says, and back to etcd as docs/cluster/backup.md
 // does, while clients work. OBJECTS is how many there are before it begins.
 func TestMove(t *testing.T) {
 	klog.SetLogger(logr.Discard()) // clients that find no API server say so

@@ -215,10 +215,10 @@ func run(t *testing.T, binary string, args ...string) string {
 	return string(out)
 }
 
-// documented returns the commands that a page of docs/operations has below a mark.
+// documented returns the commands that a page of docs/cluster has below a mark.
 func documented(t *testing.T, page, mark string, change ...string) string {
 	t.Helper()
-	text, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "operations", page))
+	text, err := os.ReadFile(filepath.Join("..", "..", "..", "docs", "cluster", page))
 	check(t, err)
 	_, rest, _ := strings.Cut(string(text), "<!-- "+mark+" -->\n```\n")
 	block, _, ok := strings.Cut(rest, "```")

@@ -11,7 +11,7 @@ import (
 	"testing"
 )
 
-// TestRunbooks types the commands of docs/operations/etcd-runbooks.md, which are those of Kubernetes' own documentation, on nodes that a
+// TestRunbooks types the commands of docs/cluster/etcd-runbooks.md, which are those of Kubernetes' own documentation, on nodes that a
 // real kubeadm has set up. It runs on etcd too, to show that the procedures are etcd's.
 func TestRunbooks(t *testing.T) {
 	if os.Getuid() != 0 {

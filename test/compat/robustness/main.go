@@ -29,7 +29,7 @@ type options struct {
 func main() {
 	var o options
 	flag.StringVar(&o.source, "source", "../../..", "the source tree of Holdfast to judge")
-	flag.StringVar(&o.list, "scenarios", "../../../docs/development/robustness-scenarios.txt", "the list of scenarios: a name, run or quick or out, a reason")
+	flag.StringVar(&o.list, "scenarios", "scenarios.txt", "the list of scenarios: a name, run or quick or out, a reason")
 	flag.StringVar(&o.results, "results", "", "where the reports of failed runs are kept (default: a temporary directory)")
 	flag.StringVar(&o.lazyfs, "lazyfs", "", "the lazyfs program; without it the scenarios on LazyFS are left out")
 	flag.StringVar(&o.run, "run", "", "only scenarios whose name matches this regular expression")

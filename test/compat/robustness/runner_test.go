@@ -28,7 +28,7 @@ func suiteFile(t *testing.T, name string) string {
 
 // TestListIsTheSuites: a scenario that the suite gains or loses has to be noticed.
 func TestListIsTheSuites(t *testing.T) {
-	list, err := readList("../../../docs/development/robustness-scenarios.txt")
+	list, err := readList("scenarios.txt")
 	if err != nil {
 		t.Fatal(err)
 	}

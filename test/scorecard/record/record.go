@@ -1,4 +1,4 @@
-// Package record records the figures of the scorecard's tests, which are the source of docs/reliability.md.
+// Package record records the figures of the scorecard's tests, which are the source of docs/reference/reliability.md.
 //
 // Job: one JSON line for each figure, appended to the file that SCORECARD_RESULTS names, and to the test's own log. Not its job:
 // judging; a test that misses what it demands fails by itself.

@@ -40,7 +40,7 @@ func main() {
 	flag.StringVar(&o.pattern, "run", "", "only tests whose name matches this regular expression")
 	flag.BoolVar(&o.all, "all", false, "the whole suite")
 	flag.BoolVar(&o.opentofu, "opentofu", false, "OpenTofu's consul backend")
-	flag.StringVar(&o.expect, "expect", "../../../docs/compat/consul-suite-failures.txt", "the list of expected failures: a test's name, white space, a reason")
+	flag.StringVar(&o.expect, "expect", "suite-failures.txt", "the list of expected failures: a test's name, white space, a reason")
 	flag.BoolVar(&o.keep, "keep", false, "keep the working directory and print its name")
 	flag.IntVar(&o.parallel, "parallel", 4, "tests at a time")
 	flag.DurationVar(&o.timeout, "timeout", 40*time.Minute, "bound on each suite")
