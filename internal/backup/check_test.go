@@ -168,7 +168,7 @@ func TestOlderCopyOfTheData(t *testing.T) {
 				l.restart()
 				l.append(4)
 				l.writeCovered()
-				lost, err := l.o.Core.Head(t.Context())
+				lost, err := l.o.Core.Copies.Head(t.Context())
 				if err != nil {
 					t.Fatal(err)
 				}
@@ -217,7 +217,7 @@ func TestCheckHistoryWithoutLog(t *testing.T) {
 	t.Parallel()
 	l := newLeader(t)
 	head := func() state.Position {
-		h, err := l.o.Core.Head(t.Context())
+		h, err := l.o.Core.Copies.Head(t.Context())
 		if err != nil {
 			t.Fatal(err)
 		}

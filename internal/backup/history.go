@@ -21,7 +21,7 @@ var (
 // A position without a digest was taken below state.HistoryLevel, or by an earlier release. It is
 // only rejected if its index or term is evidently wrong.
 func (s *Service) checkHistory(ctx context.Context, p state.Position) error {
-	head, err := s.o.Core.Head(ctx)
+	head, err := s.o.Core.Copies.Head(ctx)
 	switch {
 	case err != nil:
 		return err
@@ -59,7 +59,7 @@ func (s *Service) checkHistory(ctx context.Context, p state.Position) error {
 func (s *Service) checkTerm(ctx context.Context, p, head state.Position) (err error) {
 	end := head
 	if p.Term != head.Term {
-		if end, err = s.o.Core.EndOfTerm(ctx, p.Term); err != nil {
+		if end, err = s.o.Core.Copies.EndOfTerm(ctx, p.Term); err != nil {
 			return err
 		}
 	}

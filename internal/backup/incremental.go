@@ -21,7 +21,7 @@ func (s *Service) copyLog(ctx context.Context) (complete bool, err error) {
 	if err := s.catchUp(ctx); err != nil { // a deposed leader may lack writes
 		return false, err
 	}
-	head, err := s.o.Core.Head(ctx)
+	head, err := s.o.Core.Copies.Head(ctx)
 	if err != nil {
 		return false, err
 	}

@@ -262,7 +262,7 @@ func (s *Service) write(ctx context.Context, r Request, w io.Writer, named func(
 		return backupfile.Info{}, err
 	}
 	var file *backupfile.Writer
-	err = s.o.Core.CopyState(ctx, s.o.System, func(i state.SnapshotInfo) (io.Writer, error) {
+	err = s.o.Core.Copies.CopyState(ctx, s.o.System, func(i state.SnapshotInfo) (io.Writer, error) {
 		o.Info.Kind, o.Info.Level, o.Info.Index, o.Info.Term, o.Info.Revision = backupfile.KindState, i.Level, i.Index, i.Term, i.Revision
 		o.Info.Digest, o.Info.Origin, o.Info.History = i.Digest, i.Origin, r.history
 		o.Info.Time = s.o.Now().UTC().Truncate(time.Millisecond)

@@ -79,7 +79,7 @@ func newCluster(t *testing.T) *cluster {
 	check(t, err)
 	rootKey, err = ca.EncodeKey(first.RootKey)
 	check(t, err)
-	check(t, errors.Join(c.own.Establish(t.Context(), first), c.own.Load(t.Context()), c.own.ListRoot(t.Context(), first.RootKey)))
+	check(t, errors.Join(c.own.ClusterIssuers.Establish(t.Context(), first), c.own.ClusterIssuers.Load(t.Context()), c.own.CRLs.ListRoot(t.Context(), first.RootKey)))
 	return c
 }
 
@@ -123,7 +123,7 @@ func (c *cluster) certificate(what string, cert *x509.Certificate) {
 
 func (c *cluster) list(name string) {
 	c.t.Helper()
-	l, err := c.own.RenewedList(c.t.Context(), name)
+	l, err := c.own.CRLs.RenewedList(c.t.Context(), name)
 	if err != nil {
 		c.t.Fatalf("%s: %v", name, err)
 	}
@@ -145,7 +145,7 @@ func TestOwnAuthority(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
 	everything := func(when string) {
-		trusted := c.own.Trusted()
+		trusted := c.own.ClusterIssuers.Trusted()
 		for _, g := range []*authority.Generation{&trusted.Signs, trusted.Other} {
 			if g == nil {
 				continue
@@ -168,7 +168,7 @@ func TestOwnAuthority(t *testing.T) {
 			if p == ca.PeerProfile {
 				q.Cluster, q.Member = onemember.Cluster, onemember.Member
 			}
-			chain, err := c.own.Issue(t.Context(), c.admin, q)
+			chain, err := c.own.MemberCertificates.Issue(t.Context(), c.admin, q)
 			check(t, err)
 			c.certificate(when+": a certificate for "+name, chain[0])
 		}
@@ -180,10 +180,10 @@ func TestOwnAuthority(t *testing.T) {
 		}
 	}
 	everything("first")
-	_, err := c.own.Stage(t.Context(), c.admin, false)
+	_, err := c.own.ClusterRotation.Stage(t.Context(), c.admin, false)
 	check(t, err)
 	everything("staged")
-	_, err = c.own.Apply(t.Context(), c.admin)
+	_, err = c.own.ClusterRotation.Apply(t.Context(), c.admin)
 	check(t, err)
 	everything("applied")
 }
@@ -215,7 +215,7 @@ func (c *cluster) named(mode authority.Mode, kind string) {
 		"stamps": {KeyUsages: []string{"digitalSignature", "nonRepudiation"}, ExtendedUsages: []string{"timeStamping"}},
 		"vpn":    {ExtendedUsages: []string{"clientAuth", "1.3.6.1.5.5.7.3.17"}},
 	}
-	n, err := c.own.Create(ctx, c.admin, authority.CreateRequest{
+	n, err := c.own.Lifecycle.Create(ctx, c.admin, authority.CreateRequest{
 		Name: "web", Mode: mode, KeyKind: kind, Policy: &p, Subject: ca.DN{{Name: "countryName", Value: "CH"}, {Name: "organizationName", Value: "Müller & Co"}, {Name: "commonName", Value: "web"}},
 		CRLURLs: []string{"http://pki.example/crl/web.crl"}, IssuerURLs: []string{"http://pki.example/ca/web.crt"}, OCSPURLs: []string{"http://pki.example/ocsp"},
 	})
@@ -226,14 +226,14 @@ func (c *cluster) named(mode authority.Mode, kind string) {
 	for _, cert := range n.Chain {
 		c.certificate("the chain: "+cert.Subject.String(), cert)
 	}
-	anchors, err := c.own.Anchors(ctx, n)
+	anchors, err := c.own.Directory.Anchors(ctx, n)
 	check(t, err)
 	for _, cert := range anchors {
 		c.certificate("the anchor", cert)
 	}
 	api := pkiapi.New(pkiapi.Options{Authority: c.own, Now: c.now, Log: slog.New(slog.DiscardHandler)})
 	c.list("web") // an empty one
-	_, err = c.own.SetDelta(ctx, c.admin, "web", authority.DeltaSettings{On: true})
+	_, err = c.own.CRLs.SetDelta(ctx, c.admin, "web", authority.DeltaSettings{On: true})
 	check(t, err)
 	c.list("web" + authority.DeltaSuffix)
 	for _, name := range p.Profiles {
@@ -254,7 +254,7 @@ func (c *cluster) named(mode authority.Mode, kind string) {
 			}
 			csr, err := x509.CreateCertificateRequest(rand.Reader, &q, key)
 			check(t, err)
-			out, err := c.own.Sign(ctx, c.admin, authority.SignRequest{Authority: "web", Profile: form.Name, CSR: csr})
+			out, err := c.own.Signing.Sign(ctx, c.admin, authority.SignRequest{Authority: "web", Profile: form.Name, CSR: csr})
 			check(t, err)
 			leaf := out.Chain[0]
 			c.certificate(what, leaf)
@@ -270,14 +270,14 @@ func (c *cluster) named(mode authority.Mode, kind string) {
 				reasons = slices.DeleteFunc(reasons, func(word string) bool { return word == "keyCompromise" })
 			}
 			reason := reasons[int(leaf.SerialNumber.Int64()&0xff)%len(reasons)]
-			_, err = c.own.Revoke(ctx, c.admin, authority.RevokeRequest{Authority: "web", Certificate: leaf, Reason: reason})
+			_, err = c.own.Revoker.Revoke(ctx, c.admin, authority.RevokeRequest{Authority: "web", Certificate: leaf, Reason: reason})
 			check(t, err)
 			c.answer(api, leaf, n.Certificate())
 		}
 	}
 	c.list("web")
 	c.list("web" + authority.DeltaSuffix)
-	_, err = c.own.SetDelta(ctx, c.admin, "web", authority.DeltaSettings{})
+	_, err = c.own.CRLs.SetDelta(ctx, c.admin, "web", authority.DeltaSettings{})
 	check(t, err)
 	c.list("web")
 	if mode == authority.ModeInternal {
@@ -297,7 +297,7 @@ func (c *cluster) certified(n *authority.Named) *authority.Named {
 	check(t, err)
 	own, err := ca.NewInternal(c.src, ca.Authority{Certificate: root, Signer: key}, request.PublicKey, subject, 900*24*3600e9, ca.Constraints{})
 	check(t, err)
-	n, err = c.own.Accept(t.Context(), c.admin, "web", []*x509.Certificate{own, root})
+	n, err = c.own.Lifecycle.Accept(t.Context(), c.admin, "web", []*x509.Certificate{own, root})
 	check(t, err)
 	return n
 }

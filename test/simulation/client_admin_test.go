@@ -23,7 +23,7 @@ func (c *client) admin() func() {
 			return
 		}
 		w.admin(m, "member list", func(ctx context.Context, co *core.Core) (any, error) {
-			return co.Members(ctx, w.system, true)
+			return co.Membership.Members(ctx, w.system, true)
 		}, func(value any, err error) {
 			if err != nil {
 				idle()
@@ -77,7 +77,7 @@ func (c *client) manage(m *member, list []state.Member, idle func()) {
 	remove := func(x *member) {
 		w.removal = true
 		w.admin(m, "member remove "+x.name(), func(ctx context.Context, co *core.Core) (any, error) {
-			return co.MemberRemove(ctx, w.system, x.id)
+			return co.Membership.MemberRemove(ctx, w.system, x.id)
 		}, func(value any, err error) {
 			if err == nil {
 				w.adopt(value.([]state.Member))
@@ -110,7 +110,7 @@ func (c *client) manage(m *member, list []state.Member, idle func()) {
 	case len(learners) > 0 && (voters < w.plan.Members || x < 3):
 		id := learners[c.rng.IntN(len(learners))].ID
 		w.admin(m, "member promote "+w.nameOf(id), func(ctx context.Context, co *core.Core) (any, error) {
-			return co.MemberPromote(ctx, w.system, id)
+			return co.Membership.MemberPromote(ctx, w.system, id)
 		}, done)
 	case voters < w.plan.Members && len(list) < w.plan.Members+2 || x == 5 && len(list) < w.plan.Members+2 && len(w.members) < 15:
 		c.add(m, voters >= w.plan.Members || c.rng.IntN(3) > 0, idle)
@@ -131,7 +131,7 @@ func (c *client) manage(m *member, list []state.Member, idle func()) {
 		c.handOver(list, idle)
 	case x < 14 && !w.diskShort():
 		w.admin(m, "lower the alarm", func(ctx context.Context, co *core.Core) (any, error) {
-			return co.ChangeAlarm(ctx, w.system, state.AlarmChange{Alarm: state.Alarm{Kind: state.AlarmNoSpace}})
+			return co.Alarms.ChangeAlarm(ctx, w.system, state.AlarmChange{Alarm: state.Alarm{Kind: state.AlarmNoSpace}})
 		}, done)
 	default:
 		idle()
@@ -154,7 +154,7 @@ func (c *client) replace(m *member, lost state.Member, url string, learners []st
 	for _, l := range learners {
 		if strings.Contains(lost.PeerURLs[0], fmt.Sprintf("%016x", l.ID)) {
 			w.admin(m, fmt.Sprintf("exchange %s for %s", w.nameOf(lost.ID), w.nameOf(l.ID)), func(ctx context.Context, co *core.Core) (any, error) {
-				return co.MemberPromote(ctx, w.system, l.ID)
+				return co.Membership.MemberPromote(ctx, w.system, l.ID)
 			}, func(value any, err error) {
 				if err == nil {
 					w.stats.Exchanged++
@@ -166,7 +166,7 @@ func (c *client) replace(m *member, lost state.Member, url string, learners []st
 		}
 	}
 	w.admin(m, "replace "+w.nameOf(lost.ID), func(ctx context.Context, co *core.Core) (any, error) {
-		_, list, _, err := co.ReplaceMember(ctx, w.system, lost.Name, []string{url})
+		_, list, _, err := co.Membership.ReplaceMember(ctx, w.system, lost.Name, []string{url})
 		return list, err
 	}, func(value any, err error) {
 		if err == nil {
@@ -182,7 +182,7 @@ func (c *client) add(m *member, learner bool, idle func()) {
 	w.invited++
 	url := fmt.Sprintf("https://new%d:2380", w.invited)
 	w.admin(m, fmt.Sprintf("member add %s, learner %v", url, learner), func(ctx context.Context, co *core.Core) (any, error) {
-		_, list, err := co.MemberAdd(ctx, w.system, []string{url}, learner)
+		_, list, err := co.Membership.MemberAdd(ctx, w.system, []string{url}, learner)
 		return list, err
 	}, func(value any, err error) {
 		if err == nil {
@@ -203,6 +203,6 @@ func (c *client) handOver(list []state.Member, idle func()) {
 		return
 	}
 	w.admin(lead, "hand over to "+w.nameOf(target), func(ctx context.Context, co *core.Core) (any, error) {
-		return nil, co.MoveLeader(ctx, w.system, target)
+		return nil, co.Membership.MoveLeader(ctx, w.system, target)
 	}, func(any, error) { idle() })
 }

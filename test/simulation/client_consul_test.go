@@ -24,14 +24,14 @@ func performConsul(ctx context.Context, c *core.Core, who policy.Principal, o hi
 		if o.Kind == history.ConsulList {
 			q.Kind = catalog.QueryPairs
 		}
-		found, err := c.Lookup(ctx, who, core.LookupRequest{Query: q, Serializable: o.Stale, MinIndex: o.Index, Wait: wait})
+		found, err := c.Lookups.Lookup(ctx, who, core.LookupRequest{Query: q, Serializable: o.Stale, MinIndex: o.Index, Wait: wait})
 		o.ReplyIndex = found.Index
 		for _, p := range found.Pairs {
 			o.Pairs = append(o.Pairs, history.Pair{Key: p.Key, Value: string(p.Value), Create: p.CreateIndex, Modify: p.ModifyIndex, Lock: p.LockIndex, Session: p.Session, Flags: p.Flags})
 		}
 		return o, err
 	case history.SessionRenew:
-		_, err := c.RenewSession(ctx, who, o.Session)
+		_, err := c.Sessions.RenewSession(ctx, who, o.Session)
 		o.Done = err == nil
 		return o, err
 	}

@@ -92,7 +92,7 @@ func (c *client) ask(r history.Request, then func(a history.Response, o history.
 		who := who
 		if login != "" {
 			var err error
-			if who, err = co.Identify(who, ""); err != nil {
+			if who, err = co.Logins.Identify(who, ""); err != nil {
 				return nil, err
 			}
 		}

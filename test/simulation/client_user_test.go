@@ -69,7 +69,7 @@ func (c *client) change(r state.AuthChange, then func(done bool)) {
 		return
 	}
 	w.call(m, 20*time.Second, fmt.Sprintf("auth %d %s %s", r.Op, r.User, r.Role), func(ctx context.Context, co *core.Core) (any, error) {
-		return nil, co.AuthChange(ctx, w.system, &r)
+		return nil, co.Users.AuthChange(ctx, w.system, &r)
 	}, func(_ any, err error) {
 		kind := fault.From(err)
 		then(err == nil || kind.Kind == fault.Conflict || kind.Kind == fault.NotFound)
@@ -86,7 +86,7 @@ func (c *client) dismiss(user string, then func()) {
 	}
 	number := w.record.Revoke(user, int64(w.now()))
 	w.call(m, 20*time.Second, "auth take the role of "+user, func(ctx context.Context, co *core.Core) (any, error) {
-		return nil, co.AuthChange(ctx, w.system, &state.AuthChange{Op: state.UserRevokeRole, User: user, Role: "worker"})
+		return nil, co.Users.AuthChange(ctx, w.system, &state.AuthChange{Op: state.UserRevokeRole, User: user, Role: "worker"})
 	}, func(_ any, err error) {
 		o := outcome(err)
 		if fault.From(err) != nil && (fault.From(err).Kind == fault.Conflict || fault.From(err).Kind == fault.NotFound) {

@@ -29,7 +29,7 @@ func (w *world) elected(m *member, term uint64) {
 func (w *world) compare(m *member, index uint64) {
 	var h core.Hashes
 	var err error
-	if h, err = m.core.Hashes(context.Background(), w.system, nil); err != nil {
+	if h, err = m.core.Checksums.Hashes(context.Background(), w.system, nil); err != nil {
 		if !m.sound() && isDamage(err) {
 			w.log("%s finds its damage", m.name()) // and does something about it
 			return

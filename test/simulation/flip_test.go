@@ -340,7 +340,7 @@ func (w *world) readAll(m *member) {
 	if len(m.hurt) == 0 || m.mending {
 		return
 	}
-	if _, err := m.core.Hashes(context.Background(), w.system, nil); err == nil {
+	if _, err := m.core.Checksums.Hashes(context.Background(), w.system, nil); err == nil {
 		w.stats.Harmless += len(m.hurt)
 		m.hurt = nil
 	}

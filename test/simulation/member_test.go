@@ -324,7 +324,7 @@ func (m *member) start() (err error) {
 		Machine: &watched{m, m.core}, Source: m.core, Stamp: core.Stamp(func() time.Time { return time.Now().Add(m.skew) }),
 		Clock: replica.Wall{}, Rand: rand.NewPCG(seed, 78), Logger: w.logger(m), Tick: w.plan.Heartbeat,
 		ElectionTicks: int(w.plan.Election / w.plan.Heartbeat), Dial: m.dial, Identify: identify, OnLeader: m.onLeader,
-		Repairs: true, Damaged: stateless, Compose: m.core.Compose,
+		Repairs: true, Damaged: stateless, Compose: m.core.Pins.Compose,
 	})
 	if err != nil {
 		m.core.Close()
@@ -334,7 +334,7 @@ func (m *member) start() (err error) {
 	m.stepper, m.busy, m.said, m.ending, m.leads, m.stalled, m.paused = stepper, [numWork]bool{}, false, false, 0, 0, 0
 	ctx, cancel := context.WithCancel(context.Background())
 	m.cancel = cancel
-	housekeep := m.core.Housekeep               // stop may take core away before the goroutine runs
+	housekeep := m.core.Janitor.Housekeep               // stop may take core away before the goroutine runs
 	m.keepers.Go(func() { _ = housekeep(ctx) }) // it ends with ctx only
 	m.applied = stepper.Replica().Status().Applied
 	w.stateOf(m)

@@ -141,16 +141,16 @@ func perform(ctx context.Context, c *core.Core, who policy.Principal, r *history
 		}
 		return txnAnswer(res), nil
 	case history.LeaseGrant:
-		id, ttl, err := c.LeaseGrant(ctx, who, r.Lease, r.TTL)
+		id, ttl, err := c.Leases.LeaseGrant(ctx, who, r.Lease, r.TTL)
 		return history.Response{Lease: id, TTL: ttl}, err
 	case history.LeaseRevoke:
-		revision, err := c.LeaseRevoke(ctx, who, r.Lease)
+		revision, err := c.Leases.LeaseRevoke(ctx, who, r.Lease)
 		return history.Response{Lease: r.Lease, Revision: revision}, err
 	case history.KeepAlive:
-		ttl, err := c.LeaseRenew(ctx, who, r.Lease)
+		ttl, err := c.Leases.LeaseRenew(ctx, who, r.Lease)
 		return history.Response{Lease: r.Lease, TTL: ttl}, err
 	case history.Compact:
-		revision, err := c.Compact(ctx, who, &state.Compact{Space: mvcc.SpaceEtcd, Revision: r.Revision}, false)
+		revision, err := c.Janitor.Compact(ctx, who, &state.Compact{Space: mvcc.SpaceEtcd, Revision: r.Revision}, false)
 		return history.Response{Revision: revision}, err
 	}
 	return none, fmt.Errorf("nobody performs %q", r.Kind)

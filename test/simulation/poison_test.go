@@ -53,7 +53,7 @@ func (w *world) poison(rng *rand.Rand) {
 	w.call(m, 20*time.Second, "a poisonous command", func(ctx context.Context, c *core.Core) (any, error) {
 		switch kind {
 		case 0:
-			_, _, err := c.MemberAdd(ctx, w.system, []string{"https://poison:2380"}, true)
+			_, _, err := c.Membership.MemberAdd(ctx, w.system, []string{"https://poison:2380"}, true)
 			return nil, err
 		case 1:
 			found, err := c.Discover(ctx, w.system, []catalog.Op{

@@ -89,7 +89,7 @@ func (w *world) tidy() {
 		return
 	}
 	m := up[w.rng.IntN(len(up))]
-	w.admin(m, "member list", func(ctx context.Context, co *core.Core) (any, error) { return co.Members(ctx, w.system, true) }, func(value any, err error) {
+	w.admin(m, "member list", func(ctx context.Context, co *core.Core) (any, error) { return co.Membership.Members(ctx, w.system, true) }, func(value any, err error) {
 		if err != nil {
 			again(nil, err)
 			return
@@ -98,12 +98,12 @@ func (w *world) tidy() {
 		w.adopt(list)
 		for _, x := range w.members {
 			if x.spoiled && slices.ContainsFunc(list, func(l state.Member) bool { return l.ID == x.id }) {
-				w.admin(m, "member remove "+x.name(), func(ctx context.Context, co *core.Core) (any, error) { return co.MemberRemove(ctx, w.system, x.id) }, again)
+				w.admin(m, "member remove "+x.name(), func(ctx context.Context, co *core.Core) (any, error) { return co.Membership.MemberRemove(ctx, w.system, x.id) }, again)
 				return
 			}
 		}
 		w.admin(m, "lower the alarm", func(ctx context.Context, co *core.Core) (any, error) {
-			return co.ChangeAlarm(ctx, w.system, state.AlarmChange{Alarm: state.Alarm{Kind: state.AlarmNoSpace}})
+			return co.Alarms.ChangeAlarm(ctx, w.system, state.AlarmChange{Alarm: state.Alarm{Kind: state.AlarmNoSpace}})
 		}, func(_ any, err error) {
 			w.tidied = w.tidied || err == nil
 			again(nil, err)

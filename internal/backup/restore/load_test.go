@@ -93,7 +93,7 @@ func (s *scheduled) put(space mvcc.SpaceID, key string) written {
 	s.elapsed.Add(int64(time.Second))
 	_, err := s.core.Put(s.t.Context(), testSystem(), &state.Put{Space: space, Key: []byte(key), Value: []byte("{}")})
 	check(s.t, err)
-	head, err := s.core.Head(s.t.Context())
+	head, err := s.core.Copies.Head(s.t.Context())
 	check(s.t, err)
 	w := written{revision: head.Revision, time: s.now()}
 	s.cover()

@@ -67,11 +67,11 @@ func newCluster(t *testing.T) *cluster {
 	src := ca.Source{Now: c.clock(), Rand: rand.Reader}
 	first, err := authority.NewBootstrap(src, onemember.Cluster)
 	check(t, err)
-	check(t, errors.Join(c.own.Establish(t.Context(), first), c.own.Load(t.Context())))
+	check(t, errors.Join(c.own.ClusterIssuers.Establish(t.Context(), first), c.own.ClusterIssuers.Load(t.Context())))
 	for name, life := range map[string]time.Duration{"web": 90 * 24 * time.Hour, "short": time.Hour} {
 		p := ca.DefaultPolicy()
 		p.Life = ca.Duration(life)
-		_, err = c.own.Create(t.Context(), admin(), authority.CreateRequest{Name: name, Mode: authority.ModeSelfSigned, Policy: &p})
+		_, err = c.own.Lifecycle.Create(t.Context(), admin(), authority.CreateRequest{Name: name, Mode: authority.ModeSelfSigned, Policy: &p})
 		check(t, err)
 	}
 	h := adminapi.New(adminapi.Options{
@@ -106,13 +106,13 @@ func (c *cluster) issue(name string) string {
 	check(c.t, err)
 	csr, err := ca.NewLeafRequest(ca.Source{Now: c.clock(), Rand: rand.Reader}, key, ca.DN{{Name: "commonName", Value: "a.example"}}, []string{"a.example"})
 	check(c.t, err)
-	s, err := c.own.Sign(c.t.Context(), admin(), authority.SignRequest{Authority: name, Profile: "server", CSR: csr})
+	s, err := c.own.Signing.Sign(c.t.Context(), admin(), authority.SignRequest{Authority: name, Profile: "server", CSR: csr})
 	check(c.t, err)
 	keyText, err := ca.EncodeKey(key)
 	check(c.t, err)
-	origin, err := c.own.Origin(s.Named).Text()
+	origin, err := c.own.Describer.Origin(s.Named).Text()
 	check(c.t, err)
-	anchors, err := c.own.Anchors(c.t.Context(), s.Named)
+	anchors, err := c.own.Directory.Anchors(c.t.Context(), s.Named)
 	check(c.t, err)
 	for name, data := range map[string][]byte{KeyFile: keyText, CertFile: ca.EncodeCertificates(s.Chain...), CAFile: ca.EncodeCertificates(anchors...), OriginFile: origin} {
 		check(c.t, os.WriteFile(filepath.Join(dir, name), data, 0o600))
@@ -200,7 +200,7 @@ func TestAgentRefused(t *testing.T) {
 	k, log := c.keeper(Certificate{Dir: dir})
 	h, err := k.store.load()
 	check(t, err)
-	_, err = c.own.Revoke(t.Context(), admin(), authority.RevokeRequest{Authority: "web", Certificate: h.leaf()})
+	_, err = c.own.Revoker.Revoke(t.Context(), admin(), authority.RevokeRequest{Authority: "web", Certificate: h.leaf()})
 	check(t, err)
 	c.pass(65 * 24 * time.Hour)
 	k.look(t.Context())

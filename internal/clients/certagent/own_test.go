@@ -41,9 +41,9 @@ func (c *cluster) enroll(csr []byte) authority.EnrolAnswer {
 	c.t.Helper()
 	request, err := ca.ParseRequest(csr)
 	check(c.t, err)
-	chain, err := c.own.Issue(c.t.Context(), admin(), ca.Request{Profile: ca.KMSProfile, CommonName: "cp", Key: request.PublicKey})
+	chain, err := c.own.MemberCertificates.Issue(c.t.Context(), admin(), ca.Request{Profile: ca.KMSProfile, CommonName: "cp", Key: request.PublicKey})
 	check(c.t, err)
-	return authority.EnrolAnswer{Chain: [][]byte{chain[0].Raw, chain[1].Raw}, Root: c.own.Root().Raw}
+	return authority.EnrolAnswer{Chain: [][]byte{chain[0].Raw, chain[1].Raw}, Root: c.own.ClusterIssuers.Root().Raw}
 }
 
 // identity writes the directory of a KMS plugin, and returns its keeper.
@@ -59,13 +59,13 @@ func (c *cluster) identity() (*keeper, *clientPort) {
 	check(c.t, err)
 	keyText, err := ca.EncodeKey(key)
 	check(c.t, err)
-	issuer, err := c.own.Lookup(c.t.Context(), "kms")
+	issuer, err := c.own.Directory.Lookup(c.t.Context(), "kms")
 	check(c.t, err)
 	pair := filepath.Join(dir, "identity.pem")
 	s := Store{Cert: pair, Key: pair, CA: filepath.Join(dir, CAFile), Origin: filepath.Join(dir, OriginFile)}
 	check(c.t, errors.Join(
 		os.WriteFile(pair, append(chain, keyText...), 0o600), os.WriteFile(s.CA, roots, 0o600),
-		writeOrigin(s.Origin, *c.own.Origin(issuer)),
+		writeOrigin(s.Origin, *c.own.Describer.Origin(issuer)),
 	))
 	return NewOwn(s, "kms", port, c.env(), slog.New(slog.DiscardHandler)).keepers[0], port
 }
@@ -82,7 +82,7 @@ func TestOwnCertificateIsRenewed(t *testing.T) {
 		atClientPort int
 	}{
 		"revoked": {after: 25 * day, mishap: func(c *cluster, _ *keeper, _ *clientPort) {
-			_, err := c.own.Revoke(c.t.Context(), admin(), authority.RevokeRequest{Authority: "kms", CommonName: "cp"})
+			_, err := c.own.Revoker.Revoke(c.t.Context(), admin(), authority.RevokeRequest{Authority: "kms", CommonName: "cp"})
 			check(c.t, err)
 		}},
 		"no port answers": {after: 25 * day, mishap: func(c *cluster, _ *keeper, p *clientPort) { c.away.Store(true); p.away = true }},

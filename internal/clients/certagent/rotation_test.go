@@ -25,7 +25,7 @@ func TestAgentFollowsRotation(t *testing.T) {
 	}
 	step := func(to authority.Phase) {
 		t.Helper()
-		_, err := c.own.Replace(t.Context(), admin(), authority.ReplaceStep{Name: "web", To: to})
+		_, err := c.own.NamedRotation.Replace(t.Context(), admin(), authority.ReplaceStep{Name: "web", To: to})
 		check(t, err)
 	}
 	step(authority.Staged)

@@ -14,7 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// Directory gives access to the replicated catalog and key-value store. *core.Core implements it, and so does the RPC client of agents
+// Directory gives access to the replicated catalog and key-value store. core.Directory implements it, and so does the RPC client of agents
 // without state.
 type Directory interface {
 	Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error)

@@ -18,7 +18,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Store reads and replaces everything at once. *core.Core implements it.
+// Store reads and replaces everything at once. *core.Copies implements it.
 type Store interface {
 	CopyConsul(ctx context.Context, who policy.Principal, stale bool, read func(context.Context, *state.ConsulCopy) error) error
 	MayRestoreConsul(ctx context.Context, who policy.Principal) error

@@ -22,7 +22,7 @@ func (s authServer) change(ctx context.Context, c *state.AuthChange) (*pb.Respon
 	if err != nil {
 		return nil, err
 	}
-	if err := s.core.AuthChange(ctx, who, c); err != nil {
+	if err := s.core.Users.AuthChange(ctx, who, c); err != nil {
 		return nil, err
 	}
 	return s.header().proto(), nil
@@ -46,7 +46,7 @@ func (s authServer) AuthDisable(ctx context.Context, _ *pb.AuthDisableRequest) (
 
 // AuthStatus needs no token: as in etcd, every client may read whether authentication is on.
 func (s authServer) AuthStatus(ctx context.Context, _ *pb.AuthStatusRequest) (*pb.AuthStatusResponse, error) {
-	enabled, revision, err := s.core.AuthStatus(ctx, s.o.Principal(ctx))
+	enabled, revision, err := s.core.Users.AuthStatus(ctx, s.o.Principal(ctx))
 	if err != nil {
 		return nil, err
 	}
@@ -55,7 +55,7 @@ func (s authServer) AuthStatus(ctx context.Context, _ *pb.AuthStatusRequest) (*p
 
 // Authenticate needs no token: it returns one.
 func (s authServer) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
-	token, err := s.core.Authenticate(ctx, s.o.Principal(ctx), r.Name, r.Password)
+	token, err := s.core.Logins.Authenticate(ctx, s.o.Principal(ctx), r.Name, r.Password)
 	if err != nil {
 		return nil, err
 	}
@@ -67,7 +67,7 @@ func (s authServer) UserAdd(ctx context.Context, r *pb.AuthUserAddRequest) (*pb.
 	if err != nil {
 		return nil, err
 	}
-	if err := s.core.UserAdd(ctx, who, r.Name, r.Password, r.GetOptions().GetNoPassword()); err != nil {
+	if err := s.core.Users.UserAdd(ctx, who, r.Name, r.Password, r.GetOptions().GetNoPassword()); err != nil {
 		return nil, err
 	}
 	return &pb.AuthUserAddResponse{Header: s.header().proto()}, nil
@@ -78,7 +78,7 @@ func (s authServer) UserGet(ctx context.Context, r *pb.AuthUserGetRequest) (*pb.
 	if err != nil {
 		return nil, err
 	}
-	roles, err := s.core.User(ctx, who, r.Name)
+	roles, err := s.core.Users.User(ctx, who, r.Name)
 	if err != nil {
 		return nil, err
 	}
@@ -90,7 +90,7 @@ func (s authServer) UserList(ctx context.Context, _ *pb.AuthUserListRequest) (*p
 	if err != nil {
 		return nil, err
 	}
-	users, err := s.core.Users(ctx, who)
+	users, err := s.core.Users.Users(ctx, who)
 	if err != nil {
 		return nil, err
 	}
@@ -110,7 +110,7 @@ func (s authServer) UserChangePassword(ctx context.Context, r *pb.AuthUserChange
 	if err != nil {
 		return nil, err
 	}
-	if err := s.core.ChangePassword(ctx, who, r.Name, r.Password); err != nil {
+	if err := s.core.Users.ChangePassword(ctx, who, r.Name, r.Password); err != nil {
 		return nil, err
 	}
 	return &pb.AuthUserChangePasswordResponse{Header: s.header().proto()}, nil
@@ -145,7 +145,7 @@ func (s authServer) RoleGet(ctx context.Context, r *pb.AuthRoleGetRequest) (*pb.
 	if err != nil {
 		return nil, err
 	}
-	perms, err := s.core.Role(ctx, who, r.Role)
+	perms, err := s.core.Users.Role(ctx, who, r.Role)
 	if err != nil {
 		return nil, err
 	}
@@ -161,7 +161,7 @@ func (s authServer) RoleList(ctx context.Context, _ *pb.AuthRoleListRequest) (*p
 	if err != nil {
 		return nil, err
 	}
-	roles, err := s.core.Roles(ctx, who)
+	roles, err := s.core.Users.Roles(ctx, who)
 	if err != nil {
 		return nil, err
 	}

@@ -40,7 +40,7 @@ func (s clusterServer) MemberAdd(ctx context.Context, r *pb.MemberAddRequest) (*
 	if err != nil {
 		return nil, err
 	}
-	added, all, err := s.core.MemberAdd(ctx, who, urls, r.IsLearner)
+	added, all, err := s.core.Membership.MemberAdd(ctx, who, urls, r.IsLearner)
 	if err != nil {
 		return nil, err
 	}
@@ -52,7 +52,7 @@ func (s clusterServer) MemberRemove(ctx context.Context, r *pb.MemberRemoveReque
 	if err != nil {
 		return nil, err
 	}
-	all, err := s.core.MemberRemove(ctx, who, r.ID)
+	all, err := s.core.Membership.MemberRemove(ctx, who, r.ID)
 	if err != nil {
 		return nil, err
 	}
@@ -68,7 +68,7 @@ func (s clusterServer) MemberUpdate(ctx context.Context, r *pb.MemberUpdateReque
 	if err != nil {
 		return nil, err
 	}
-	all, err := s.core.MemberUpdate(ctx, who, r.ID, urls)
+	all, err := s.core.Membership.MemberUpdate(ctx, who, r.ID, urls)
 	if err != nil {
 		return nil, err
 	}
@@ -80,7 +80,7 @@ func (s clusterServer) MemberList(ctx context.Context, r *pb.MemberListRequest) 
 	if err != nil {
 		return nil, err
 	}
-	all, err := s.core.Members(ctx, who, r.Linearizable)
+	all, err := s.core.Membership.Members(ctx, who, r.Linearizable)
 	if err != nil {
 		return nil, err
 	}
@@ -92,7 +92,7 @@ func (s clusterServer) MemberPromote(ctx context.Context, r *pb.MemberPromoteReq
 	if err != nil {
 		return nil, err
 	}
-	all, err := s.core.MemberPromote(ctx, who, r.ID)
+	all, err := s.core.Membership.MemberPromote(ctx, who, r.ID)
 	if err != nil {
 		return nil, err
 	}

@@ -58,7 +58,7 @@ func prefixEnd(prefix []byte) []byte {
 // place returns the caller's key. It grants a lease if the caller has none.
 func (q queue) place(ctx context.Context, lease int64) (key []byte, id int64, err error) {
 	if lease == 0 {
-		if lease, _, err = q.a.core.LeaseGrant(ctx, q.who, 0, sessionTTL); err != nil {
+		if lease, _, err = q.a.core.Leases.LeaseGrant(ctx, q.who, 0, sessionTTL); err != nil {
 			return nil, 0, err
 		}
 	}

@@ -41,7 +41,7 @@ func (a *API) identify(ctx context.Context) (policy.Principal, error) {
 	if !ok {
 		token, _ = firstValue(ctx, rpctypes.TokenFieldNameSwagger)
 	}
-	return a.core.Identify(a.o.Principal(ctx), strings.TrimPrefix(token, "Bearer "))
+	return a.core.Logins.Identify(a.o.Principal(ctx), strings.TrimPrefix(token, "Bearer "))
 }
 
 // admit checks a call's metadata before its request is handled.

@@ -179,7 +179,7 @@ func (a *API) compact(ctx context.Context, r *pb.CompactionRequest) (*pb.Compact
 	if err != nil {
 		return nil, err
 	}
-	rev, err := a.core.Compact(ctx, who, &state.Compact{Space: mvcc.SpaceEtcd, Revision: r.Revision}, r.Physical)
+	rev, err := a.core.Janitor.Compact(ctx, who, &state.Compact{Space: mvcc.SpaceEtcd, Revision: r.Revision}, r.Physical)
 	if err != nil {
 		return nil, err
 	}

@@ -23,7 +23,7 @@ func (s leaseServer) LeaseGrant(ctx context.Context, r *pb.LeaseGrantRequest) (*
 	if err != nil {
 		return nil, err
 	}
-	id, ttl, err := s.core.LeaseGrant(ctx, who, r.ID, r.TTL)
+	id, ttl, err := s.core.Leases.LeaseGrant(ctx, who, r.ID, r.TTL)
 	if err != nil {
 		return nil, err
 	}
@@ -35,7 +35,7 @@ func (s leaseServer) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) 
 	if err != nil {
 		return nil, err
 	}
-	revision, err := s.core.LeaseRevoke(ctx, who, r.ID)
+	revision, err := s.core.Leases.LeaseRevoke(ctx, who, r.ID)
 	if err != nil {
 		return nil, err
 	}
@@ -72,7 +72,7 @@ func (s leaseServer) renewals(ctx context.Context, ss pb.Lease_LeaseKeepAliveSer
 		}
 		// The header is created before the renewal: at a later revision the lease may be deleted already.
 		h := s.header()
-		ttl, err := s.core.LeaseRenew(ctx, who, r.ID)
+		ttl, err := s.core.Leases.LeaseRenew(ctx, who, r.ID)
 		if errors.Is(err, mvcc.ErrLeaseNotFound) {
 			ttl, err = 0, nil
 		}
@@ -98,7 +98,7 @@ func (s leaseServer) LeaseTimeToLive(ctx context.Context, r *pb.LeaseTimeToLiveR
 	if err != nil {
 		return nil, err
 	}
-	info, err := s.core.LeaseInfo(ctx, who, r.ID, r.Keys)
+	info, err := s.core.Leases.LeaseInfo(ctx, who, r.ID, r.Keys)
 	if errors.Is(err, mvcc.ErrLeaseNotFound) {
 		info, err = core.LeaseInfo{TTL: -1}, nil
 	}
@@ -117,7 +117,7 @@ func (s leaseServer) LeaseLeases(ctx context.Context, _ *pb.LeaseLeasesRequest) 
 	if err != nil {
 		return nil, err
 	}
-	ids, err := s.core.Leases(ctx, who)
+	ids, err := s.core.Leases.Leases(ctx, who)
 	if err != nil {
 		return nil, err
 	}

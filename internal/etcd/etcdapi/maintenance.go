@@ -34,10 +34,10 @@ func (s maintenanceServer) Alarm(ctx context.Context, r *pb.AlarmRequest) (*pb.A
 	var alarms []state.Alarm
 	switch r.Action {
 	case pb.AlarmRequest_GET:
-		alarms, err = s.core.Alarms(ctx, who, state.Alarm{Kind: kind}) // like etcd, list the alarms of every member and ignore the member in the request
+		alarms, err = s.core.Alarms.Alarms(ctx, who, state.Alarm{Kind: kind}) // like etcd, list the alarms of every member and ignore the member in the request
 	case pb.AlarmRequest_ACTIVATE, pb.AlarmRequest_DEACTIVATE:
 		raise := r.Action == pb.AlarmRequest_ACTIVATE
-		alarms, err = s.core.ChangeAlarm(ctx, who, state.AlarmChange{Alarm: alarm, Raise: raise})
+		alarms, err = s.core.Alarms.ChangeAlarm(ctx, who, state.AlarmChange{Alarm: alarm, Raise: raise})
 	default:
 		err = status.Error(codes.InvalidArgument, "etcdserver: unknown alarm action")
 	}
@@ -110,7 +110,7 @@ func (s maintenanceServer) Defragment(ctx context.Context, _ *pb.DefragmentReque
 		s.health.SetServingStatus("", healthpb.HealthCheckResponse_NOT_SERVING)
 		defer s.health.SetServingStatus("", healthpb.HealthCheckResponse_SERVING)
 	}
-	if err := s.core.Defragment(ctx, who); err != nil {
+	if err := s.core.Janitor.Defragment(ctx, who); err != nil {
 		return nil, err
 	}
 	return &pb.DefragmentResponse{}, nil
@@ -121,7 +121,7 @@ func (s maintenanceServer) Hash(ctx context.Context, _ *pb.HashRequest) (*pb.Has
 	if err != nil {
 		return nil, err
 	}
-	h, err := s.core.Hash(ctx, who)
+	h, err := s.core.Checksums.Hash(ctx, who)
 	if err != nil {
 		return nil, err
 	}
@@ -136,7 +136,7 @@ func (s maintenanceServer) HashKV(ctx context.Context, r *pb.HashKVRequest) (*pb
 	if err != nil {
 		return nil, err
 	}
-	h, err := s.core.HashKV(ctx, who, mvcc.SpaceEtcd, r.Revision)
+	h, err := s.core.Checksums.HashKV(ctx, who, mvcc.SpaceEtcd, r.Revision)
 	if err != nil {
 		return nil, err
 	}
@@ -150,7 +150,7 @@ func (s maintenanceServer) MoveLeader(ctx context.Context, r *pb.MoveLeaderReque
 	if err != nil {
 		return nil, err
 	}
-	if err := s.core.MoveLeader(ctx, who, r.TargetID); err != nil {
+	if err := s.core.Membership.MoveLeader(ctx, who, r.TargetID); err != nil {
 		return nil, err
 	}
 	return &pb.MoveLeaderResponse{}, nil

@@ -30,7 +30,7 @@ func (s maintenanceServer) Snapshot(_ *pb.SnapshotRequest, ss pb.Maintenance_Sna
 	messages := make(chan *pb.SnapshotResponse)
 	ended := s.receive(snapshotMethod, func() error {
 		defer close(messages)
-		return s.core.CopyStore(ctx, who, func(ctx context.Context, store *state.StoreCopy) error {
+		return s.core.Copies.CopyStore(ctx, who, func(ctx context.Context, store *state.StoreCopy) error {
 			w := &blobWriter{ctx: ctx, out: messages, patience: s.o.SnapshotPatience, digest: sha256.New()}
 			return s.writeStore(ctx, store, w)
 		})

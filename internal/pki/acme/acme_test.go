@@ -95,10 +95,10 @@ func newHouse(t testing.TB) *house {
 	})
 	first, err := authority.NewBootstrap(ca.Source{Now: h.now(), Rand: rand.Reader}, onemember.Cluster)
 	check(t, err)
-	check(t, errors.Join(h.own.Establish(t.Context(), first), h.own.Load(t.Context())))
+	check(t, errors.Join(h.own.ClusterIssuers.Establish(t.Context(), first), h.own.ClusterIssuers.Load(t.Context())))
 	p := ca.DefaultPolicy()
 	p.SANs, p.Wildcards = []string{"dns:**.example", "ip:127.0.0.0/8"}, true
-	_, err = h.own.Create(t.Context(), h.admin, authority.CreateRequest{Name: "web", Mode: authority.ModeSelfSigned, Policy: &p})
+	_, err = h.own.Lifecycle.Create(t.Context(), h.admin, authority.CreateRequest{Name: "web", Mode: authority.ModeSelfSigned, Policy: &p})
 	check(t, err)
 	h.host = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h.mu.Lock()
@@ -240,9 +240,9 @@ func TestWhole(t *testing.T) {
 		t.Errorf("another key revokes the certificate: %s", kind)
 	}
 	check(t, other.RevokeCert(ctx, key, chain[0], client.CRLReasonKeyCompromise))
-	n, err := h.own.Lookup(ctx, "web")
+	n, err := h.own.Directory.Lookup(ctx, "web")
 	check(t, err)
-	if s, err := h.own.Standing(ctx, n, leaf.SerialNumber); err != nil || s.RevokedAt.IsZero() || s.Reason != 1 {
+	if s, err := h.own.Responder.Standing(ctx, n, leaf.SerialNumber); err != nil || s.RevokedAt.IsZero() || s.Reason != 1 {
 		t.Errorf("after the revocation: %+v %v", s, err)
 	}
 	c = h.client(next)
@@ -579,7 +579,7 @@ func TestRenewalInfo(t *testing.T) {
 	if _, kind := s.post(0, "new-order", s.sign("new-order", order, nil)); kind != "alreadyReplaced" {
 		t.Errorf("the second order that replaces the certificate: %q", kind)
 	}
-	_, err = h.own.Revoke(ctx, h.admin, authority.RevokeRequest{Authority: "web", Certificate: leaf})
+	_, err = h.own.Revoker.Revoke(ctx, h.admin, authority.RevokeRequest{Authority: "web", Certificate: leaf})
 	check(t, err)
 	if w := window(); w.SuggestedWindow.End.After(h.now()) {
 		t.Errorf("a revoked certificate is to be renewed in %+v", w)

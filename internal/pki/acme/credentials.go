@@ -134,7 +134,7 @@ func (s *Server) RevokeOrdered(ctx context.Context, who policy.Principal, name, 
 		if o.Account != id {
 			continue
 		}
-		done, err := s.o.Authority.Revoke(ctx, who, authority.RevokeRequest{Authority: name, Serial: key[strings.LastIndexByte(key, '/')+1:], Reason: reason})
+		done, err := s.o.Authority.Revoker.Revoke(ctx, who, authority.RevokeRequest{Authority: name, Serial: key[strings.LastIndexByte(key, '/')+1:], Reason: reason})
 		if err != nil && !errors.Is(err, authority.ErrNoSuchCertificate) {
 			return nil, err
 		}

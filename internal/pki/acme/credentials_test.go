@@ -15,7 +15,7 @@ import (
 
 func (h *house) list(kind string) []authority.Credential {
 	h.t.Helper()
-	page, err := h.own.Credentials(h.t.Context(), authority.CredentialQuery{Kind: kind})
+	page, err := h.own.Inventory.Credentials(h.t.Context(), authority.CredentialQuery{Kind: kind})
 	check(h.t, err)
 	return page.Credentials
 }
@@ -130,10 +130,10 @@ func TestRevokeOrdered(t *testing.T) {
 			t.Errorf("%+v, %v; want %d certificates", page, err, want)
 		}
 	}
-	n, err := h.own.Lookup(ctx, "web")
+	n, err := h.own.Directory.Lookup(ctx, "web")
 	check(t, err)
 	for leaf, want := range revoked {
-		if standing, err := h.own.Standing(ctx, n, leaf.SerialNumber); err != nil || standing.RevokedAt.IsZero() == want {
+		if standing, err := h.own.Responder.Standing(ctx, n, leaf.SerialNumber); err != nil || standing.RevokedAt.IsZero() == want {
 			t.Errorf("%+v, %v; want revoked: %t", standing, err, want)
 		}
 	}

@@ -61,7 +61,7 @@ func (s *Server) finalize(c *call, o *order) error {
 	if k, ok := csr.PublicKey.(interface{ Equal(crypto.PublicKey) bool }); ok && k.Equal(c.key.public) {
 		return badCSR("the key of the certificate must not be that of the account")
 	}
-	n, err := s.o.Authority.Lookup(c.ctx, c.name)
+	n, err := s.o.Authority.Directory.Lookup(c.ctx, c.name)
 	if err != nil {
 		return err
 	}
@@ -76,7 +76,7 @@ func (s *Server) finalize(c *call, o *order) error {
 	if !slices.Contains(c.settings.profiles(), profile) {
 		return refusal(http.StatusBadRequest, "invalidProfile", "the profile of the order is no longer offered")
 	}
-	out, err := s.o.Authority.Enrol(c.ctx, s.o.Account(c.account.id), authority.SignRequest{
+	out, err := s.o.Authority.Signing.Enrol(c.ctx, s.o.Account(c.account.id), authority.SignRequest{
 		Authority: c.name, Profile: profile, CSR: der, Subject: dn, Hosts: names, Life: o.life(s.o.Now()),
 	})
 	if err != nil {
@@ -175,7 +175,7 @@ func (s *Server) revoke(c *call, _ string) error {
 	if err != nil {
 		return err
 	}
-	there, err := s.o.Authority.IssuedCertificate(c.ctx, n, cert.SerialNumber)
+	there, err := s.o.Authority.Responder.IssuedCertificate(c.ctx, n, cert.SerialNumber)
 	if err != nil {
 		return err
 	}
@@ -197,7 +197,7 @@ func (s *Server) revoke(c *call, _ string) error {
 	if c.account != nil {
 		who = s.o.Account(c.account.id)
 	}
-	done, err := s.o.Authority.Revoke(c.ctx, who, authority.RevokeRequest{Authority: n.Name, Certificate: cert, Reason: reason})
+	done, err := s.o.Authority.Revoker.Revoke(c.ctx, who, authority.RevokeRequest{Authority: n.Name, Certificate: cert, Reason: reason})
 	if err != nil {
 		return err
 	}
@@ -210,7 +210,7 @@ func (s *Server) revoke(c *call, _ string) error {
 
 // issuerOf returns the generation of the authority that has this key identifier.
 func (s *Server) issuerOf(c *call, id []byte) (*authority.Named, error) {
-	all, err := s.o.Authority.AllApplied(c.ctx)
+	all, err := s.o.Authority.Directory.AllApplied(c.ctx)
 	if err != nil {
 		return nil, err
 	}
@@ -235,7 +235,7 @@ func (s *Server) identified(c *call, id string) (*authority.Named, *x509.Certifi
 	if err != nil {
 		return nil, nil, err
 	}
-	cert, err := s.o.Authority.IssuedCertificate(c.ctx, n, new(big.Int).SetBytes(number))
+	cert, err := s.o.Authority.Responder.IssuedCertificate(c.ctx, n, new(big.Int).SetBytes(number))
 	if err == nil && cert == nil {
 		err = refusal(http.StatusNotFound, "malformed", "the authority has not issued that certificate")
 	}
@@ -251,7 +251,7 @@ func (s *Server) serveRenewalInfo(c *call, id string) error {
 	if err != nil {
 		return err
 	}
-	standing, err := s.o.Authority.Standing(c.ctx, n, cert.SerialNumber)
+	standing, err := s.o.Authority.Responder.Standing(c.ctx, n, cert.SerialNumber)
 	if err != nil {
 		return err
 	}

@@ -242,7 +242,7 @@ func (o *order) life(now time.Time) time.Duration {
 // mayOrder returns an error if the account may not have a certificate for these names. All rules about who may ask for what are here.
 // It sets NotAfter to the date that the certificate will have.
 func (s *Server) mayOrder(c *call, o *order) error {
-	n, err := s.o.Authority.Lookup(c.ctx, c.name)
+	n, err := s.o.Authority.Directory.Lookup(c.ctx, c.name)
 	if err != nil {
 		return err
 	}

@@ -180,7 +180,7 @@ func (s *Server) serve(c *call, path string) (err error) {
 }
 
 func (s *Server) serveDirectory(c *call) error {
-	n, err := s.o.Authority.Lookup(c.ctx, c.name)
+	n, err := s.o.Authority.Directory.Lookup(c.ctx, c.name)
 	if err != nil {
 		return err
 	}
@@ -272,7 +272,7 @@ func (s *Server) authenticate(c *call, showsKey, mayShowKey bool) error {
 			return refusal(http.StatusUnauthorized, "unauthorized", "the account is "+a.Status)
 		}
 		if a.Day != "" { // an account that has never ordered is deleted later, and must leave no row
-			s.o.Authority.NoteUse(c.row.key)
+			s.o.Authority.Usage.NoteUse(c.row.key)
 		}
 	}
 	if err := s.allow(c); err != nil {

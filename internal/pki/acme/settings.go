@@ -61,7 +61,7 @@ func (s *Server) Settings(ctx context.Context, who policy.Principal, name string
 	if err := s.o.Authority.MayRead(who); err != nil {
 		return nil, err
 	}
-	if _, err := s.o.Authority.Lookup(ctx, name); err != nil {
+	if _, err := s.o.Authority.Directory.Lookup(ctx, name); err != nil {
 		return nil, err
 	}
 	out, _, err := s.settings(ctx, name)
@@ -73,7 +73,7 @@ func (s *Server) Change(ctx context.Context, who policy.Principal, name string, 
 	if err := s.o.Authority.Administer(who, actionSettings, fmt.Sprintf("%s: %+v", name, to)); err != nil {
 		return err
 	}
-	n, err := s.o.Authority.Lookup(ctx, name)
+	n, err := s.o.Authority.Directory.Lookup(ctx, name)
 	if err != nil {
 		return err
 	}

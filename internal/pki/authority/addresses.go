@@ -22,7 +22,7 @@ func (n *Named) keyedName() string {
 }
 
 // served is lookup for the names of signed objects, which may be keyed.
-func (d *directory) served(ctx context.Context, name string, serializable bool) (*Named, error) {
+func (d *Directory) served(ctx context.Context, name string, serializable bool) (*Named, error) {
 	base, _, keyed := strings.Cut(name, keyMark)
 	n, err := d.lookup(ctx, base, serializable)
 	if err != nil || !keyed {
@@ -46,7 +46,7 @@ func (d *directory) served(ctx context.Context, name string, serializable bool) 
 
 // NameAt returns the name of the authority whose object is served at a path with name in it: that of the former key if only certificates of that
 // have the address.
-func (d *directory) NameAt(ctx context.Context, name, at string) string {
+func (d *Directory) NameAt(ctx context.Context, name, at string) string {
 	n, err := d.lookup(ctx, name, true)
 	if err != nil || n.hasAddress(at) {
 		return name // reading the object tells the error
@@ -70,7 +70,7 @@ func ownDirectory(address, name string) (string, bool) {
 }
 
 // nextAddresses returns the addresses for certificates of the staged key of n. Those of another form stay: something else serves them.
-func (d *directory) nextAddresses(ctx context.Context, n *Named) (lists, issuers []string, err error) {
+func (d *Directory) nextAddresses(ctx context.Context, n *Named) (lists, issuers []string, err error) {
 	s, err := d.o.Core.Status(ctx, d.o.System)
 	if err != nil || s.FeatureLevel < keyedLevel {
 		return n.CRLURLs, n.IssuerURLs, err
@@ -95,7 +95,7 @@ func (d *directory) nextAddresses(ctx context.Context, n *Named) (lists, issuers
 }
 
 // newAddresses returns those that come with the new key while n is replaced.
-func (d *directory) newAddresses(ctx context.Context, n *Named) (_ []string, err error) {
+func (d *Directory) newAddresses(ctx context.Context, n *Named) (_ []string, err error) {
 	var lists, issuers []string
 	switch n.rotation.Phase {
 	case Idle:

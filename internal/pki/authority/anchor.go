@@ -38,7 +38,7 @@ func (n *Named) readAnchor(der []byte) error {
 
 // keepAnchor makes the anchor of an authority that has another CA above it, if there is none yet. If the authority changes meanwhile, Maintain makes it
 // later.
-func (l *lifecycle) keepAnchor(ctx context.Context, n *Named) error {
+func (l *Lifecycle) keepAnchor(ctx context.Context, n *Named) error {
 	own := n.Certificate()
 	if own == nil || n.anchor != nil || n.keyless || n.Mode != ModeInternal && n.Mode != ModeExternal || ca.IsRoot(own) || !l.o.Now().Before(own.NotAfter) {
 		return nil
@@ -66,7 +66,7 @@ func (l *lifecycle) keepAnchor(ctx context.Context, n *Named) error {
 }
 
 // anchored returns an authority with its anchor, before the first certificate is issued.
-func (l *lifecycle) anchored(ctx context.Context, name string) (*Named, error) {
+func (l *Lifecycle) anchored(ctx context.Context, name string) (*Named, error) {
 	n, err := l.directory.Lookup(ctx, name)
 	if err == nil {
 		err = l.keepAnchor(ctx, n)

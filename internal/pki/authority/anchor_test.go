@@ -25,13 +25,13 @@ func TestAnchor(t *testing.T) {
 	h.check(err)
 	accept := func(name string, life time.Duration) *Named {
 		t.Helper()
-		n, err := h.Lookup(t.Context(), name)
+		n, err := h.Directory.Lookup(t.Context(), name)
 		h.check(err)
 		request, err := x509.ParseCertificateRequest(n.Request)
 		h.check(err)
 		own, err := ca.NewInternal(src, ca.Authority{Certificate: house, Signer: above}, request.PublicKey, ca.DN{{Name: "commonName", Value: name}}, life, ca.Constraints{})
 		h.check(err)
-		n, err = h.Accept(t.Context(), h.admin, name, []*x509.Certificate{own, house})
+		n, err = h.Lifecycle.Accept(t.Context(), h.admin, name, []*x509.Certificate{own, house})
 		h.check(err)
 		return n
 	}
@@ -39,7 +39,7 @@ func TestAnchor(t *testing.T) {
 		var leaves [2]*x509.Certificate
 		var all [2]*Named
 		for i, name := range []string{"one-" + string(mode), "two-" + string(mode)} {
-			n, err := h.Create(t.Context(), h.admin, CreateRequest{Name: name, Mode: mode})
+			n, err := h.Lifecycle.Create(t.Context(), h.admin, CreateRequest{Name: name, Mode: mode})
 			h.check(err)
 			if mode == ModeExternal {
 				n = accept(name, 500*time.Hour)
@@ -48,7 +48,7 @@ func TestAnchor(t *testing.T) {
 		}
 		trusted := func(n *Named) *x509.Certificate {
 			t.Helper()
-			anchors, err := h.Anchors(t.Context(), n)
+			anchors, err := h.Directory.Anchors(t.Context(), n)
 			h.check(err)
 			if len(anchors) != 1 || !ca.IsRoot(anchors[0]) || !anchors[0].NotAfter.Equal(n.Certificate().NotAfter) {
 				t.Fatalf("%s: %d anchors, the first by %v", n.Name, len(anchors), anchors[0].Issuer)
@@ -73,10 +73,10 @@ func TestAnchor(t *testing.T) {
 
 		// It stays the same, or hosts would write their files again and again.
 		before := trusted(all[0])
-		_, err := h.ChangePolicy(t.Context(), h.admin, all[0].Name, *onlyP384(), 0)
+		_, err := h.Lifecycle.ChangePolicy(t.Context(), h.admin, all[0].Name, *onlyP384(), 0)
 		h.check(err)
 		h.check(h.Maintain(t.Context()))
-		now, err := h.Lookup(t.Context(), all[0].Name)
+		now, err := h.Directory.Lookup(t.Context(), all[0].Name)
 		h.check(err)
 		if !trusted(now).Equal(before) {
 			t.Error("the anchor has changed")

@@ -86,31 +86,33 @@ type Options struct {
 // are its own. It is safe for concurrent use.
 type Authority struct {
 	*base
-	*ownIssuers
-	*directory
-	*signers
-	*records
-	*revocationLists
-	*responder
-	*lifecycle
-	*grants
-	*signing
-	*renewals
-	*revoker
-	*removals
-	*memberCertificates
-	*joining
-	*swarms
-	*estEnrolment
-	*ownRotation
-	*namedRotation
-	*sharedSecrets
-	*endings
-	*certificateLog
-	*describer
-	*uses
-	*inventory
-	*hosts
+
+	ClusterIssuers     *ClusterIssuers
+	Directory          *Directory
+	signers            *signers
+	records            *records
+	CRLs               *CRLs
+	Responder          *Responder
+	Lifecycle          *Lifecycle
+	Grants             *Grants
+	Signing            *Signing
+	Renewals           *Renewals
+	Revoker            *Revoker
+	Removals           *Removals
+	MemberCertificates *MemberCertificates
+	Joining            *Joining
+	Swarms             *Swarms
+	EST                *EST
+	ClusterRotation    *ClusterRotation
+	NamedRotation      *NamedRotation
+	SharedSecrets      *SharedSecrets
+	Expirations        *Expirations
+	CertificateLog     *CertificateLog
+	Describer          *Describer
+	Usage              *Usage
+	Inventory          *Inventory
+	Hosts              *Hosts
+
 	mover Mover
 }
 
@@ -119,41 +121,41 @@ func New(o Options) *Authority {
 	b := &base{o: o}
 	a := &Authority{base: b}
 	// A part gets only parts that were made before it, so there is no cycle.
-	a.ownIssuers = &ownIssuers{base: b}
-	a.directory = &directory{base: b, own: a.ownIssuers}
-	a.signers = &signers{base: b, own: a.ownIssuers, opened: map[string]heldKey{}}
+	a.ClusterIssuers = &ClusterIssuers{base: b}
+	a.Directory = &Directory{base: b, own: a.ClusterIssuers}
+	a.signers = &signers{base: b, own: a.ClusterIssuers, opened: map[string]heldKey{}}
 	a.records = &records{base: b}
-	a.uses = &uses{base: b}
-	a.inventory = &inventory{base: b, own: a.ownIssuers, directory: a.directory, records: a.records, uses: a.uses}
-	a.revocationLists = &revocationLists{base: b, own: a.ownIssuers, directory: a.directory, signers: a.signers}
-	a.responder = &responder{base: b, directory: a.directory, signers: a.signers, records: a.records}
-	a.lifecycle = &lifecycle{
-		base: b, own: a.ownIssuers, directory: a.directory, signers: a.signers, records: a.records, lists: a.revocationLists,
+	a.Usage = &Usage{base: b}
+	a.Inventory = &Inventory{base: b, own: a.ClusterIssuers, directory: a.Directory, records: a.records, uses: a.Usage}
+	a.CRLs = &CRLs{base: b, own: a.ClusterIssuers, directory: a.Directory, signers: a.signers}
+	a.Responder = &Responder{base: b, directory: a.Directory, signers: a.signers, records: a.records}
+	a.Lifecycle = &Lifecycle{
+		base: b, own: a.ClusterIssuers, directory: a.Directory, signers: a.signers, records: a.records, lists: a.CRLs,
 	}
-	a.grants = &grants{base: b, own: a.ownIssuers, directory: a.directory}
-	a.signing = &signing{base: b, own: a.ownIssuers, directory: a.directory, signers: a.signers, records: a.records, grants: a.grants, uses: a.uses}
-	a.renewals = &renewals{
-		base: b, own: a.ownIssuers, directory: a.directory, signers: a.signers, records: a.records, grants: a.grants, signing: a.signing,
+	a.Grants = &Grants{base: b, own: a.ClusterIssuers, directory: a.Directory}
+	a.Signing = &Signing{base: b, own: a.ClusterIssuers, directory: a.Directory, signers: a.signers, records: a.records, grants: a.Grants, uses: a.Usage}
+	a.Renewals = &Renewals{
+		base: b, own: a.ClusterIssuers, directory: a.Directory, signers: a.signers, records: a.records, grants: a.Grants, signing: a.Signing,
 	}
-	a.revoker = &revoker{base: b, own: a.ownIssuers, directory: a.directory, records: a.records, lists: a.revocationLists, grants: a.grants}
-	a.removals = &removals{base: b, own: a.ownIssuers, directory: a.directory, records: a.records, revoker: a.revoker, inventory: a.inventory}
-	a.memberCertificates = &memberCertificates{base: b, own: a.ownIssuers, records: a.records}
-	a.joining = &joining{base: b, own: a.ownIssuers, members: a.memberCertificates}
-	a.swarms = &swarms{base: b, directory: a.directory, signers: a.signers, records: a.records, signing: a.signing, revoker: a.revoker}
-	a.estEnrolment = &estEnrolment{base: b, own: a.ownIssuers, directory: a.directory, grants: a.grants, signing: a.signing, renewals: a.renewals}
-	a.ownRotation = &ownRotation{base: b, own: a.ownIssuers, records: a.records, removals: a.removals, grants: a.grants, est: a.estEnrolment}
-	services := &servicesRotation{base: b, directory: a.directory, signers: a.signers, lists: a.revocationLists}
-	a.namedRotation = &namedRotation{
-		base: b, own: a.ownIssuers, directory: a.directory, signers: a.signers, records: a.records, swarms: a.swarms,
-		ownRotation: a.ownRotation, services: services,
+	a.Revoker = &Revoker{base: b, own: a.ClusterIssuers, directory: a.Directory, records: a.records, lists: a.CRLs, grants: a.Grants}
+	a.Removals = &Removals{base: b, own: a.ClusterIssuers, directory: a.Directory, records: a.records, revoker: a.Revoker, inventory: a.Inventory}
+	a.MemberCertificates = &MemberCertificates{base: b, own: a.ClusterIssuers, records: a.records}
+	a.Joining = &Joining{base: b, own: a.ClusterIssuers, members: a.MemberCertificates}
+	a.Swarms = &Swarms{base: b, directory: a.Directory, signers: a.signers, records: a.records, signing: a.Signing, revoker: a.Revoker}
+	a.EST = &EST{base: b, own: a.ClusterIssuers, directory: a.Directory, grants: a.Grants, signing: a.Signing, renewals: a.Renewals}
+	a.ClusterRotation = &ClusterRotation{base: b, own: a.ClusterIssuers, records: a.records, removals: a.Removals, grants: a.Grants, est: a.EST}
+	services := &servicesRotation{base: b, directory: a.Directory, signers: a.signers, lists: a.CRLs}
+	a.NamedRotation = &NamedRotation{
+		base: b, own: a.ClusterIssuers, directory: a.Directory, signers: a.signers, records: a.records, swarms: a.Swarms,
+		ownRotation: a.ClusterRotation, services: services,
 	}
-	a.sharedSecrets = &sharedSecrets{base: b, removals: a.removals}
-	a.endings = &endings{base: b, own: a.ownIssuers, directory: a.directory, records: a.records}
-	a.certificateLog = &certificateLog{base: b, own: a.ownIssuers, issuedLog: certlog.New(o.Core, o.System, o.Secrets, o.Rand)}
-	a.describer = &describer{base: b, own: a.ownIssuers, directory: a.directory, lists: a.revocationLists}
-	a.hosts = &hosts{base: b, directory: a.directory, records: a.records, renewals: a.renewals, describer: a.describer, uses: a.uses}
+	a.SharedSecrets = &SharedSecrets{base: b, removals: a.Removals}
+	a.Expirations = &Expirations{base: b, own: a.ClusterIssuers, directory: a.Directory, records: a.records}
+	a.CertificateLog = &CertificateLog{base: b, own: a.ClusterIssuers, issuedLog: certlog.New(o.Core, o.System, o.Secrets, o.Rand)}
+	a.Describer = &Describer{base: b, own: a.ClusterIssuers, directory: a.Directory, lists: a.CRLs}
+	a.Hosts = &Hosts{base: b, directory: a.Directory, records: a.records, renewals: a.Renewals, describer: a.Describer, uses: a.Usage}
 	a.mover = Mover{
-		base: b, own: a.ownIssuers, directory: a.directory, signers: a.signers, records: a.records, lists: a.revocationLists, lifecycle: a.lifecycle,
+		base: b, own: a.ClusterIssuers, directory: a.Directory, signers: a.signers, records: a.records, lists: a.CRLs, lifecycle: a.Lifecycle,
 	}
 	return a
 }
@@ -228,21 +230,21 @@ const (
 // certificates of removed members, and removes rows that are no longer needed, those of ending certificates too. If one task fails, it goes on with the others: when a list
 // expires, hosts refuse all certificates of that authority, and the other authorities must not be affected.
 func (a *Authority) Maintain(ctx context.Context) error {
-	if a.Root() == nil {
+	if a.ClusterIssuers.Root() == nil {
 		return nil
 	}
-	errs := []error{a.removals.revokeRemoved(ctx), a.removals.endRemovedAdmins(ctx)}
-	all, err := a.directory.all(ctx, true)
+	errs := []error{a.Removals.revokeRemoved(ctx), a.Removals.endRemovedAdmins(ctx)}
+	all, err := a.Directory.all(ctx, true)
 	errs = append(errs, err)
 	for _, n := range all {
-		if err := a.revocationLists.renewShort(ctx, n); err != nil {
+		if err := a.CRLs.renewShort(ctx, n); err != nil {
 			errs = append(errs, fmt.Errorf("the revocation list of %s: %w", n.Name, err))
 		}
 	}
 	for _, n := range all { // after their lists: a step may end one of them
-		errs = append(errs, a.lifecycle.keepAnchor(ctx, n), a.namedRotation.advanceNamed(ctx, n))
+		errs = append(errs, a.Lifecycle.keepAnchor(ctx, n), a.NamedRotation.advanceNamed(ctx, n))
 	}
-	return errors.Join(append(errs, a.signing.forget(ctx), a.revoker.noteCompromised(ctx), a.endings.tendEnding(ctx), a.ownRotation.advance(ctx))...)
+	return errors.Join(append(errs, a.Signing.forget(ctx), a.Revoker.noteCompromised(ctx), a.Expirations.tendEnding(ctx), a.ClusterRotation.advance(ctx))...)
 }
 
 // Mover returns the mover of authorities.

@@ -42,7 +42,7 @@ func newHouse(t testing.TB) *house {
 	})
 	first, err := NewBootstrap(ca.Source{Now: h.now, Rand: rand.Reader}, onemember.Cluster)
 	h.check(err)
-	h.check(errors.Join(h.Establish(t.Context(), first), h.Load(t.Context())))
+	h.check(errors.Join(h.ClusterIssuers.Establish(t.Context(), first), h.ClusterIssuers.Load(t.Context())))
 	return h
 }
 
@@ -67,14 +67,14 @@ func (h *house) requestFor(name string, hosts []string) []byte {
 
 func (h *house) create(name string) *Named {
 	h.t.Helper()
-	n, err := h.Create(h.t.Context(), h.admin, CreateRequest{Name: name, Mode: ModeSelfSigned})
+	n, err := h.Lifecycle.Create(h.t.Context(), h.admin, CreateRequest{Name: name, Mode: ModeSelfSigned})
 	h.check(err)
 	return n
 }
 
 func (h *house) sign(authority, name string) *x509.Certificate {
 	h.t.Helper()
-	s, err := h.Sign(h.t.Context(), h.admin, SignRequest{Authority: authority, Profile: "server", CSR: h.request(name)})
+	s, err := h.Signing.Sign(h.t.Context(), h.admin, SignRequest{Authority: authority, Profile: "server", CSR: h.request(name)})
 	h.check(err)
 	return s.Chain[0]
 }
@@ -82,7 +82,7 @@ func (h *house) sign(authority, name string) *x509.Certificate {
 // revoked are the serial numbers on an authority's list, which has to be signed by it and good now.
 func (h *house) revoked(n *Named) (number int64, serials []string) {
 	h.t.Helper()
-	l, err := h.RenewedList(h.t.Context(), n.Name)
+	l, err := h.CRLs.RenewedList(h.t.Context(), n.Name)
 	h.check(err)
 	list, err := x509.ParseRevocationList(l.Whole)
 	h.check(err)
@@ -106,11 +106,11 @@ func TestOnlyAdmins(t *testing.T) {
 		"nobody": {}, "a client": policy.NewHolder("bob", policy.Certificate{Issuer: "aa", Serial: "02"}, policy.RoleClient, true),
 		"an agent": policy.NewHolder("n1", policy.Certificate{Issuer: "aa", Serial: "03"}, policy.RoleAgent, true),
 	} {
-		_, create := h.Create(ctx, who, CreateRequest{Name: "own", Mode: ModeSelfSigned})
-		_, accept := h.Accept(ctx, who, "web", nil)
-		_, sign := h.Sign(ctx, who, SignRequest{Authority: "web", Profile: "server", CSR: h.request("a.example")})
-		_, revoke := h.Revoke(ctx, who, RevokeRequest{Authority: "web", Serial: "01"})
-		_, token := h.CreateToken(ctx, who, time.Hour)
+		_, create := h.Lifecycle.Create(ctx, who, CreateRequest{Name: "own", Mode: ModeSelfSigned})
+		_, accept := h.Lifecycle.Accept(ctx, who, "web", nil)
+		_, sign := h.Signing.Sign(ctx, who, SignRequest{Authority: "web", Profile: "server", CSR: h.request("a.example")})
+		_, revoke := h.Revoker.Revoke(ctx, who, RevokeRequest{Authority: "web", Serial: "01"})
+		_, token := h.Joining.CreateToken(ctx, who, time.Hour)
 		for what, err := range map[string]error{"create": create, "accept": accept, "sign": sign, "revoke": revoke, "token": token, "read": h.MayRead(who), "administer": h.Administer(who, "x", "y")} {
 			if fault.From(err) == nil || fault.From(err).Kind != fault.Denied {
 				t.Errorf("%s may %s: %v", name, what, err)
@@ -118,7 +118,7 @@ func TestOnlyAdmins(t *testing.T) {
 		}
 	}
 	for _, role := range []string{"member", "admin"} {
-		if _, err := h.Enrol(ctx, h.admin, SignRequest{Authority: role, CSR: h.request("x")}); !errors.Is(err, errNotAdmin) {
+		if _, err := h.Signing.Enrol(ctx, h.admin, SignRequest{Authority: role, CSR: h.request("x")}); !errors.Is(err, errNotAdmin) {
 			t.Errorf("a certificate of a %s for who enrols: %v", role, err)
 		}
 	}
@@ -133,14 +133,14 @@ func TestRepeatedRequest(t *testing.T) {
 	serials := map[string]bool{}
 	for i, after := range []time.Duration{0, RepeatWindow / 2, 2 * RepeatWindow} {
 		h.now = onemember.Now().Add(after)
-		s, err := h.Sign(t.Context(), h.admin, r)
+		s, err := h.Signing.Sign(t.Context(), h.admin, r)
 		h.check(err)
 		if s.Repeated != (i == 1) {
 			t.Errorf("after %v: repeated %v", after, s.Repeated)
 		}
 		serials[s.Chain[0].SerialNumber.Text(16)] = true
 	}
-	page, err := h.Index(t.Context(), "web", "", false, Search{})
+	page, err := h.Describer.Index(t.Context(), "web", "", false, Search{})
 	h.check(err)
 	if len(serials) != 2 || len(page.Certificates) != 2 {
 		t.Errorf("%d certificates, %d on record", len(serials), len(page.Certificates))
@@ -163,7 +163,7 @@ func TestRevocation(t *testing.T) {
 		t.Errorf("revoked already: %v", none)
 	}
 	for i := range 2 {
-		done, err := h.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", Certificate: bad, Reason: "keyCompromise"})
+		done, err := h.Revoker.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", Certificate: bad, Reason: "keyCompromise"})
 		h.check(err)
 		if len(done) != 1 || done[0].Already != (i == 1) || done[0].Reason != "keyCompromise" {
 			t.Errorf("%+v", done)
@@ -174,21 +174,21 @@ func TestRevocation(t *testing.T) {
 	if number <= before || len(serials) != 1 || serials[0] != bad.SerialNumber.Text(16) {
 		t.Errorf("list %d after %d has %v", number, before, serials)
 	}
-	l, err := h.List(t.Context(), "web")
+	l, err := h.CRLs.List(t.Context(), "web")
 	h.check(err)
 	var written bytes.Buffer
 	h.check(l.Write(t.Context(), &written))
 	if !bytes.Equal(written.Bytes(), l.Whole) || int64(written.Len()) != l.Size {
 		t.Errorf("%d bytes are written of a list of %d", written.Len(), l.Size)
 	}
-	page, err := h.Index(t.Context(), "web", "", false, Search{})
+	page, err := h.Describer.Index(t.Context(), "web", "", false, Search{})
 	h.check(err)
 	for _, c := range page.Certificates {
 		if want := map[bool]string{true: "revoked", false: "valid"}[c.Serial == bad.SerialNumber.Text(16)]; c.Status != want {
 			t.Errorf("%s is %s, want %s", c.Serial, c.Status, want)
 		}
 	}
-	if _, err := h.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "client", Serial: good.SerialNumber.Text(16)}); fault.From(err) == nil || fault.From(err).Kind != fault.NotFound {
+	if _, err := h.Revoker.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "client", Serial: good.SerialNumber.Text(16)}); fault.From(err) == nil || fault.From(err).Kind != fault.NotFound {
 		t.Errorf("revoked by an authority that has not issued it: %v", err)
 	}
 }
@@ -204,11 +204,11 @@ func TestRevokeUnrecorded(t *testing.T) {
 	serial := leaf.SerialNumber.Text(16)
 	_, err := h.o.Core.Delete(t.Context(), h.o.System, &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan(issuedKey(ca.KeyDigest(web.Certificate()), serial))})
 	h.check(err)
-	if _, err := h.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", Certificate: web.Certificate()}); !errors.Is(err, ErrNoSuchCertificate) {
+	if _, err := h.Revoker.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", Certificate: web.Certificate()}); !errors.Is(err, ErrNoSuchCertificate) {
 		t.Errorf("the authority's own certificate: %v", err)
 	}
 	for _, already := range []bool{false, true} {
-		done, err := h.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", Certificate: leaf})
+		done, err := h.Revoker.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", Certificate: leaf})
 		h.check(err)
 		if len(done) != 1 || done[0].Serial != serial || done[0].Already != already {
 			t.Errorf("%+v", done)
@@ -223,13 +223,13 @@ func TestTokenAdmitsOneKey(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
 	join := func(token ca.Token, peer []byte) (*JoinAnswer, error) {
-		return h.Admit(t.Context(), JoinRequest{
+		return h.Joining.Admit(t.Context(), JoinRequest{
 			Token: token.Text(), Name: "m2", PeerURLs: []string{"https://127.0.0.2:2380"}, Hosts: []string{"m2.example"}, PeerCSR: peer, ServeCSR: h.request("m2.example"),
 		})
 	}
-	token, err := h.CreateToken(t.Context(), h.admin, time.Hour)
+	token, err := h.Joining.CreateToken(t.Context(), h.admin, time.Hour)
 	h.check(err)
-	late, err := h.CreateToken(t.Context(), h.admin, time.Minute)
+	late, err := h.Joining.CreateToken(t.Context(), h.admin, time.Minute)
 	h.check(err)
 	key := h.request("m2.example")
 	first, err := join(token, key)
@@ -246,7 +246,7 @@ func TestTokenAdmitsOneKey(t *testing.T) {
 	if _, err := join(late, h.request("m3.example")); !errors.Is(err, ErrBadToken) {
 		t.Errorf("an expired token: %v", err)
 	}
-	forged, err := ca.NewToken(rand.Reader, ca.RootDigest(h.Root()), []string{"127.0.0.1:2378"})
+	forged, err := ca.NewToken(rand.Reader, ca.RootDigest(h.ClusterIssuers.Root()), []string{"127.0.0.1:2378"})
 	h.check(err)
 	if _, err := join(forged, key); !errors.Is(err, ErrBadToken) {
 		t.Errorf("a token that nobody made: %v", err)

@@ -49,7 +49,7 @@ func resealAuthKey(row []byte, reseal func([]byte) ([]byte, error)) ([]byte, err
 	return json.Marshal(r)
 }
 
-func (gs *grants) eachAuthKey(ctx context.Context, each func(*mvcc.KV, authKeyRecord) error) error {
+func (gs *Grants) eachAuthKey(ctx context.Context, each func(*mvcc.KV, authKeyRecord) error) error {
 	return gs.scan(ctx, storage.Span{Start: []byte(authKeyPrefix), End: []byte(tokenPrefix + "cfssl0")}, false, func(kv *mvcc.KV) error {
 		r, err := parseAuthKey(kv.Value)
 		if err != nil {
@@ -60,7 +60,7 @@ func (gs *grants) eachAuthKey(ctx context.Context, each func(*mvcc.KV, authKeyRe
 }
 
 // newAuthKey gives a grant its key, and returns the row of that. It removes the keys of grants that are over.
-func (gs *grants) newAuthKey(ctx context.Context, g *Grant) (*state.Put, error) {
+func (gs *Grants) newAuthKey(ctx context.Context, g *Grant) (*state.Put, error) {
 	valid := 0
 	err := gs.eachAuthKey(ctx, func(kv *mvcc.KV, r authKeyRecord) error {
 		other, err := gs.FindGrant(ctx, r.Grant)
@@ -88,7 +88,7 @@ func (gs *grants) newAuthKey(ctx context.Context, g *Grant) (*state.Put, error) 
 }
 
 // GrantOfKey returns a grant for cfssl. proven reports whether the request shows that its sender has a key.
-func (gs *grants) GrantOfKey(ctx context.Context, proven func(key []byte) bool) (g *Grant, err error) {
+func (gs *Grants) GrantOfKey(ctx context.Context, proven func(key []byte) bool) (g *Grant, err error) {
 	Show(ctx, "unknown cfssl auth key", false)
 	err = gs.eachAuthKey(ctx, func(_ *mvcc.KV, r authKeyRecord) error {
 		key, err := gs.o.Secrets.Open(authKeyPurpose, authKeyPrefix+r.Grant, r.Sealed)
@@ -110,7 +110,7 @@ func (gs *grants) GrantOfKey(ctx context.Context, proven func(key []byte) bool) 
 }
 
 // ServedByCFSSL returns the authority of a name if it has auth keys; without a name, the only one that has.
-func (gs *grants) ServedByCFSSL(ctx context.Context, name string) (*Named, error) {
+func (gs *Grants) ServedByCFSSL(ctx context.Context, name string) (*Named, error) {
 	found := ""
 	err := gs.eachAuthKey(ctx, func(_ *mvcc.KV, r authKeyRecord) error {
 		if name != "" && name != r.Authority {

@@ -69,7 +69,7 @@ const catchUpPage = 5_000
 
 // noteCompromised adds the keys of revocations that an earlier release has made. A leader reads all
 // revocations once, a page in each call.
-func (rv *revoker) noteCompromised(ctx context.Context) error {
+func (rv *Revoker) noteCompromised(ctx context.Context) error {
 	if rv.earlier.done || rv.needLevel(ctx, credentialLevel) != nil {
 		return nil // a member of an earlier release may still revoke
 	}

@@ -29,24 +29,24 @@ func TestNameConstraints(t *testing.T) {
 	}
 	for _, mode := range []Mode{ModeInternal, ModeSelfSigned} {
 		name := string(mode)
-		n, err := h.Create(t.Context(), h.admin, CreateRequest{Name: name, Mode: mode, Names: limits})
+		n, err := h.Lifecycle.Create(t.Context(), h.admin, CreateRequest{Name: name, Mode: mode, Names: limits})
 		h.check(err)
 		h.sign(name, "a.corp.example")
-		_, err = h.Sign(t.Context(), h.admin, SignRequest{Authority: name, Profile: "server", CSR: h.request("a.other.example")})
+		_, err = h.Signing.Sign(t.Context(), h.admin, SignRequest{Authority: name, Profile: "server", CSR: h.request("a.other.example")})
 		if !errors.Is(err, ca.ErrPolicy) || !strings.Contains(fault.From(err).Hint, "dns:corp.example") {
 			t.Errorf("%s: another domain: %v", name, err)
 		}
 		for _, to := range []Phase{Staged, Applied} {
-			_, err := h.Replace(t.Context(), h.admin, ReplaceStep{Name: name, To: to})
+			_, err := h.NamedRotation.Replace(t.Context(), h.admin, ReplaceStep{Name: name, To: to})
 			h.check(err)
 			h.check(h.Maintain(t.Context()))
-			n, err = h.Lookup(t.Context(), name)
+			n, err = h.Directory.Lookup(t.Context(), name)
 			h.check(err)
-			anchors, err := h.Anchors(t.Context(), n)
+			anchors, err := h.Directory.Anchors(t.Context(), n)
 			h.check(err)
 			has(name+" "+string(to), append(anchors, n.Certificate())...)
 		}
-		info, err := h.Describe(t.Context(), n)
+		info, err := h.Describer.Describe(t.Context(), n)
 		if h.check(err); !reflect.DeepEqual(info.Names, limits) {
 			t.Errorf("%s is described with %v", name, info.Names)
 		}
@@ -58,9 +58,9 @@ func TestRequestedConstraints(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
 	limits := ca.Constraints{Permitted: []string{"dns:corp.example"}}
-	n, err := h.Create(t.Context(), h.admin, CreateRequest{Name: "ext", Mode: ModeExternal, Names: limits})
+	n, err := h.Lifecycle.Create(t.Context(), h.admin, CreateRequest{Name: "ext", Mode: ModeExternal, Names: limits})
 	h.check(err)
-	info, err := h.Describe(t.Context(), n)
+	info, err := h.Describer.Describe(t.Context(), n)
 	if h.check(err); !reflect.DeepEqual(info.Names, limits) {
 		t.Errorf("it asks for %v", info.Names)
 	}
@@ -76,11 +76,11 @@ func TestRequestedConstraints(t *testing.T) {
 		h.check(err)
 		return []*x509.Certificate{own, house}
 	}
-	_, err = h.Accept(t.Context(), h.admin, "ext", signed(ca.Constraints{}))
+	_, err = h.Lifecycle.Accept(t.Context(), h.admin, "ext", signed(ca.Constraints{}))
 	if !errors.Is(err, ca.ErrBadChain) || !strings.Contains(fault.From(err).Hint, "nameConstraints=critical,permitted;DNS:corp.example") {
 		t.Errorf("a certificate without constraints: %v (%s)", err, fault.From(err).Hint)
 	}
-	n, err = h.Accept(t.Context(), h.admin, "ext", signed(limits))
+	n, err = h.Lifecycle.Accept(t.Context(), h.admin, "ext", signed(limits))
 	h.check(err)
 	if got, err := ca.ConstraintsOf(n.trusted()); err != nil || !reflect.DeepEqual(got, limits) {
 		t.Errorf("its anchor has %v (%v)", got, err)
@@ -103,7 +103,7 @@ func TestForeignConstraintsReplaced(t *testing.T) {
 	h.check(err)
 	h.moveIn("corp", &Portable{Chain: string(ca.EncodeCertificates(own)), Key: string(secret), Policy: ca.DefaultPolicy()}, nil)
 	h.replace("corp", Staged, Applied)
-	n, err := h.Lookup(t.Context(), "corp")
+	n, err := h.Directory.Lookup(t.Context(), "corp")
 	if h.check(err); !reflect.DeepEqual(n.Certificate().PermittedDNSDomains, own.PermittedDNSDomains) {
 		t.Errorf("the next one permits %q", n.Certificate().PermittedDNSDomains)
 	}

@@ -76,18 +76,18 @@ func checkURLs(kind string, urls []string) error {
 	return nil
 }
 
-// lifecycle creates named authorities, changes their policies and ends them.
-type lifecycle struct {
+// Lifecycle creates named authorities, changes their policies and ends them.
+type Lifecycle struct {
 	*base
-	own       *ownIssuers
-	directory *directory
+	own       *ClusterIssuers
+	directory *Directory
 	signers   *signers
 	records   *records
-	lists     *revocationLists
+	lists     *CRLs
 }
 
 // Create makes a new authority. It generates the key and seals it under the cluster secret; the key leaves the cluster only encrypted, as in a backup.
-func (l *lifecycle) Create(ctx context.Context, who policy.Principal, r CreateRequest) (*Named, error) {
+func (l *Lifecycle) Create(ctx context.Context, who policy.Principal, r CreateRequest) (*Named, error) {
 	if err := l.own.ready(); err != nil {
 		return nil, err
 	}
@@ -125,7 +125,7 @@ func (l *lifecycle) Create(ctx context.Context, who policy.Principal, r CreateRe
 	return l.create(ctx, who, r)
 }
 
-func (l *lifecycle) create(ctx context.Context, who policy.Principal, r CreateRequest) (*Named, error) {
+func (l *Lifecycle) create(ctx context.Context, who policy.Principal, r CreateRequest) (*Named, error) {
 	src := ca.Source{Now: l.o.Now(), Rand: l.o.Rand}
 	key, err := ca.GenerateKeyOf(src, r.KeyKind)
 	if err != nil {
@@ -192,7 +192,7 @@ func orLife(asked, usual time.Duration) time.Duration {
 
 // Accept installs the certificate that another CA has issued for an external authority. chain begins with that certificate; those above
 // it follow. It can be replaced later by another one for the same key and subject.
-func (l *lifecycle) Accept(ctx context.Context, who policy.Principal, name string, chain []*x509.Certificate) (*Named, error) {
+func (l *Lifecycle) Accept(ctx context.Context, who policy.Principal, name string, chain []*x509.Certificate) (*Named, error) {
 	if err := l.own.ready(); err != nil {
 		return nil, err
 	}
@@ -262,7 +262,7 @@ func keepsConstraints(request *x509.CertificateRequest, chain []*x509.Certificat
 }
 
 // keepIssued returns an error if a certificate that is valid today would not be valid below the new chain.
-func (l *lifecycle) keepIssued(ctx context.Context, n *Named, chain []*x509.Certificate) error {
+func (l *Lifecycle) keepIssued(ctx context.Context, n *Named, chain []*x509.Certificate) error {
 	if n.Certificate() == nil {
 		return nil
 	}

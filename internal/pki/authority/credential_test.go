@@ -46,17 +46,19 @@ func (h *house) obtain(host string, sign func(SignRequest) (*Signed, error)) hel
 }
 
 func (h *house) withGrant(g *Grant) func(SignRequest) (*Signed, error) {
-	return func(r SignRequest) (*Signed, error) { return h.Request(h.t.Context(), policy.Principal{}, g, r) }
+	return func(r SignRequest) (*Signed, error) {
+		return h.Signing.Request(h.t.Context(), policy.Principal{}, g, r)
+	}
 }
 
 func (h *house) withACME(r SignRequest) (*Signed, error) {
-	return h.Enrol(h.t.Context(), policy.NewSystem(ACMEAccount+"1"), r)
+	return h.Signing.Enrol(h.t.Context(), policy.NewSystem(ACMEAccount+"1"), r)
 }
 
 // nameOf returns how records name a certificate of the current key of a CA.
 func (h *house) nameOf(authority string, c held) policy.Certificate {
 	h.t.Helper()
-	n, err := h.Lookup(h.t.Context(), authority)
+	n, err := h.Directory.Lookup(h.t.Context(), authority)
 	h.check(err)
 	return ca.Name(c.Certificate, n.Certificate())
 }
@@ -68,7 +70,7 @@ func (h *house) as(authority string, role policy.Role, c held) policy.Principal 
 
 func (h *house) revoke(authority string, c held, reason string) []Revoked {
 	h.t.Helper()
-	done, err := h.Revoke(h.t.Context(), h.admin, RevokeRequest{Authority: authority, Certificate: c.Certificate, Reason: reason, Force: true})
+	done, err := h.Revoker.Revoke(h.t.Context(), h.admin, RevokeRequest{Authority: authority, Certificate: c.Certificate, Reason: reason, Force: true})
 	h.check(err)
 	return done
 }
@@ -76,7 +78,7 @@ func (h *house) revoke(authority string, c held, reason string) []Revoked {
 // wantRevoked checks that exactly these certificates are on the CRL of a CA.
 func (h *house) wantRevoked(authority string, certs ...held) {
 	h.t.Helper()
-	n, err := h.Lookup(h.t.Context(), authority)
+	n, err := h.Directory.Lookup(h.t.Context(), authority)
 	h.check(err)
 	_, got := h.revoked(n)
 	var want []string
@@ -121,14 +123,14 @@ func (h *house) recordAsBefore(authority string, c held) {
 func (h *house) hostAdmin(member uint64) held {
 	h.t.Helper()
 	key := h.key()
-	chain, err := h.issueTo(h.t.Context(), h.o.System, member, ca.Request{Profile: ca.AdminProfile, CommonName: "admin", Key: key.Public()})
+	chain, err := h.MemberCertificates.issueTo(h.t.Context(), h.o.System, member, ca.Request{Profile: ca.AdminProfile, CommonName: "admin", Key: key.Public()})
 	h.check(err)
 	return held{chain[0], key}
 }
 
 func (h *house) reissue(old held) (held, error) {
 	key := h.key()
-	chain, err := h.Reissue(h.t.Context(), h.nameOf("admin", old), ca.Request{Profile: ca.AdminProfile, CommonName: "admin", Key: key.Public()})
+	chain, err := h.MemberCertificates.Reissue(h.t.Context(), h.nameOf("admin", old), ca.Request{Profile: ca.AdminProfile, CommonName: "admin", Key: key.Public()})
 	if err != nil {
 		return held{}, err
 	}
@@ -138,7 +140,7 @@ func (h *house) reissue(old held) (held, error) {
 // nodeAs requests the certificate of a node of thisSwarm from the CA web.
 func (h *house) nodeAs(who policy.Principal, role string) (held, error) {
 	id, key := strings.Repeat("1", 25), h.key()
-	s, err := h.EnrolNode(h.t.Context(), who, thisSwarm, SignRequest{
+	s, err := h.Swarms.EnrolNode(h.t.Context(), who, thisSwarm, SignRequest{
 		Authority: "web", CSR: h.csr(key, id), Hosts: []string{role, id},
 		Subject: ca.DN{{Name: "organizationName", Value: thisSwarm}, {Name: "organizationalUnitName", Value: role}, {Name: "commonName", Value: id}},
 	})
@@ -165,17 +167,17 @@ func renewalPaths() map[string]renewalPath {
 	host := func(h *house) held { return h.hostAdmin(h.o.Member) }
 	renew := func(h *house, old held) (held, error) {
 		key := h.key()
-		s, err := h.Renew(h.t.Context(), h.renewal(old, key))
+		s, err := h.Renewals.Renew(h.t.Context(), h.renewal(old, key))
 		return heldOf(s, key), err
 	}
 	node := func(h *house, _ held) (held, error) {
-		n, err := h.Lookup(h.t.Context(), "web")
+		n, err := h.Directory.Lookup(h.t.Context(), "web")
 		h.check(err)
 		return h.nodeAs(manager(n.Certificate()), "swarm-worker")
 	}
 	kms := func(h *house, by policy.Principal) (held, error) {
 		key := h.key()
-		chain, err := h.Issue(h.t.Context(), by, ca.Request{Profile: ca.KMSProfile, CommonName: "plugin", Key: key.Public()})
+		chain, err := h.MemberCertificates.Issue(h.t.Context(), by, ca.Request{Profile: ca.KMSProfile, CommonName: "plugin", Key: key.Public()})
 		if err != nil {
 			return held{}, err
 		}
@@ -194,16 +196,16 @@ func renewalPaths() map[string]renewalPath {
 		"reissue":        {"admin", host, (*house).reissue, nil},
 		"swarm":          {"web", must(func(h *house) (held, error) { return node(h, held{}) }), node, errNodeRevoked},
 		"EST": {"web", server, func(h *house, old held) (held, error) {
-			h.check(h.ChangeEST(h.t.Context(), h.admin, "web", ESTSettings{On: true}))
+			h.check(h.EST.ChangeEST(h.t.Context(), h.admin, "web", ESTSettings{On: true}))
 			key := h.key()
-			s, err := h.RenewShown(h.t.Context(), "web", old.Certificate, h.csr(key, ""))
+			s, err := h.EST.RenewShown(h.t.Context(), "web", old.Certificate, h.csr(key, ""))
 			return heldOf(s, key), err
 		}, ErrRenewRevoked},
 		"KMS plugin": {"kms", must(func(h *house) (held, error) { return kms(h, h.admin) }), func(h *house, old held) (held, error) {
 			return kms(h, h.as("kms", policy.RoleKMS, old))
 		}, ErrRenewRevoked},
 		"standby": {"admin", func(h *house) held { return h.issue("admin", "", "standby", 0) }, func(h *house, old held) (held, error) {
-			s, err := h.Sign(h.t.Context(), h.as("admin", policy.RoleAdmin, old), SignRequest{Authority: "admin", CSR: h.csr(old.key, "standby")})
+			s, err := h.Signing.Sign(h.t.Context(), h.as("admin", policy.RoleAdmin, old), SignRequest{Authority: "admin", CSR: h.csr(old.key, "standby")})
 			return heldOf(s, old.key), err
 		}, ErrRenewRevoked},
 	}
@@ -236,7 +238,7 @@ func TestRevocationEndsLineOnEveryPath(t *testing.T) {
 				for _, c := range line {
 					_, err := p.next(h, c)
 					h.wantError("the next certificate", err, p.refusal)
-					if _, err := h.Renew(t.Context(), h.renewal(c, c.key)); err == nil {
+					if _, err := h.Renewals.Renew(t.Context(), h.renewal(c, c.key)); err == nil {
 						t.Error("a revoked certificate was renewed")
 					}
 				}
@@ -268,7 +270,7 @@ func TestSeparateLines(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
 	ann, other := h.issue("admin", "", "ann", 0), h.hostAdmin(h.o.Member+1)
-	_, err := h.Sign(t.Context(), h.as("admin", policy.RoleAdmin, ann), SignRequest{Authority: "admin", CSR: h.csr(h.key(), "ann")})
+	_, err := h.Signing.Sign(t.Context(), h.as("admin", policy.RoleAdmin, ann), SignRequest{Authority: "admin", CSR: h.csr(h.key(), "ann")})
 	h.check(err)
 	for _, c := range []held{ann, other} {
 		_, err := h.reissue(c)
@@ -283,7 +285,7 @@ func TestRenewalNeedsNewProof(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
 	web := h.create("web")
-	h.check(h.ChangeEST(t.Context(), h.admin, "web", ESTSettings{On: true}))
+	h.check(h.EST.ChangeEST(t.Context(), h.admin, "web", ESTSettings{On: true}))
 	node, err := h.nodeAs(manager(web.Certificate()), "swarm-worker")
 	h.check(err)
 	ordered, earlier := h.obtain("a.example", h.withACME), h.obtain("b.example", h.withACME)
@@ -295,11 +297,11 @@ func TestRenewalNeedsNewProof(t *testing.T) {
 	for what, c := range all {
 		h.refuses(what, h.renewal(c, c.key), ca.ErrPolicy)
 		imported.refuses(what+", imported", imported.renewal(c, c.key), ca.ErrPolicy)
-		_, err := h.RenewShown(t.Context(), "web", c.Certificate, h.csr(c.key, ""))
+		_, err := h.EST.RenewShown(t.Context(), "web", c.Certificate, h.csr(c.key, ""))
 		h.wantError(what+", by EST", err, ca.ErrPolicy)
 	}
 	h.now = ordered.NotAfter.Add(time.Hour)
-	done, err := h.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", CommonName: "a.example"})
+	done, err := h.Revoker.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", CommonName: "a.example"})
 	if err != nil || len(done) != 0 {
 		t.Errorf("an expired ACME certificate has no renewal to end: %+v, %v", done, err)
 	}
@@ -359,7 +361,7 @@ func TestRenewalWithinGrant(t *testing.T) {
 	h, ctx := newHouse(t), t.Context()
 	h.create("web")
 	g, _ := h.grantTo(GrantRequest{Authority: "web", To: "ci"})
-	_, err := h.Request(ctx, policy.Principal{}, g, SignRequest{Profile: "client", CSR: h.request("ann")})
+	_, err := h.Signing.Request(ctx, policy.Principal{}, g, SignRequest{Profile: "client", CSR: h.request("ann")})
 	h.wantError("another user's name", err, ca.ErrLimits)
 
 	ann := h.issue("web", "client", "ann", 0, "ann")
@@ -371,7 +373,7 @@ func TestRenewalWithinGrant(t *testing.T) {
 	h.refuses("a name that the grant does not allow", h.renewal(ann, ann.key), ca.ErrLimits)
 
 	renewed := h.renew(h.obtain("a.example", h.withGrant(g)))
-	_, err = h.RevokeGrant(ctx, h.admin, g.ID)
+	_, err = h.Grants.RevokeGrant(ctx, h.admin, g.ID)
 	h.check(err)
 	h.refuses("the renewal of a renewal", h.renewal(renewed, renewed.key), ErrGrantRevoked)
 }
@@ -383,7 +385,7 @@ func TestCompromisedKeyIsNeverCertified(t *testing.T) {
 	h.create("other")
 	g, _ := h.grantTo(GrantRequest{Authority: "web", To: "ci"})
 	bad, retired, good := h.issue("web", "client", "bad", 0), h.issue("web", "client", "retired", 0), h.issue("web", "client", "good", 0)
-	admin := func(r SignRequest) (*Signed, error) { return h.Sign(ctx, h.admin, r) }
+	admin := func(r SignRequest) (*Signed, error) { return h.Signing.Sign(ctx, h.admin, r) }
 	twin, err := admin(SignRequest{Authority: "other", Profile: "client", CSR: h.csr(bad.key, "twin")})
 	h.check(err)
 	h.revoke("web", bad, "keyCompromise")
@@ -396,7 +398,7 @@ func TestCompromisedKeyIsNeverCertified(t *testing.T) {
 	}
 	_, err = admin(SignRequest{Authority: "client", CSR: h.csr(bad.key, "bob")})
 	h.wantError("another CA", err, ErrKeyCompromised)
-	_, err = h.Issue(ctx, h.o.System, ca.Request{Profile: ca.AdminProfile, CommonName: "admin", Key: bad.key.Public()})
+	_, err = h.MemberCertificates.Issue(ctx, h.o.System, ca.Request{Profile: ca.AdminProfile, CommonName: "admin", Key: bad.key.Public()})
 	h.wantError("a member", err, ErrKeyCompromised)
 	h.refuses("a renewal to the key", h.renewal(good, bad.key), ErrKeyCompromised)
 	h.refuses("a renewal from the key", h.renewal(heldOf(twin, bad.key), h.key()), ErrKeyCompromised)
@@ -409,7 +411,7 @@ func TestCompromisedKeyIsNeverCertified(t *testing.T) {
 	imported.moveIn("web", p, records)
 	imported.refuses("after an import", imported.renewal(good, bad.key), ErrKeyCompromised)
 	for _, h := range []*house{h, imported} {
-		_, err = h.Renew(ctx, h.renewal(good, retired.key))
+		_, err = h.Renewals.Renew(ctx, h.renewal(good, retired.key))
 		h.check(err)
 	}
 }
@@ -433,23 +435,23 @@ func TestCompromisedKeysOfEarlierReleases(t *testing.T) {
 		h.check(err)
 	}
 	for _, done := range []bool{false, true} {
-		if h.check(h.Maintain(ctx)); h.revoker.earlier.done != done {
+		if h.check(h.Maintain(ctx)); h.Revoker.earlier.done != done {
 			t.Fatalf("done is %v", !done)
 		}
 	}
 	h.refuses("a compromised key", h.renewal(good, bad.key), ErrKeyCompromised)
-	_, err = h.Renew(ctx, h.renewal(good, retired.key))
+	_, err = h.Renewals.Renew(ctx, h.renewal(good, retired.key))
 	h.check(err)
 }
 
 // removeMember adds a member, calls with its ID, and removes the member.
 func (h *house) removeMember(with func(id uint64)) {
 	h.t.Helper()
-	m, _, err := h.o.Core.MemberAdd(h.t.Context(), h.o.System, []string{"https://127.0.0.2:2380"}, true)
+	m, _, err := h.o.Core.Membership.MemberAdd(h.t.Context(), h.o.System, []string{"https://127.0.0.2:2380"}, true)
 	h.check(err)
 	with(m.ID)
 	h.follow()
-	_, err = h.o.Core.MemberRemove(h.t.Context(), h.o.System, m.ID)
+	_, err = h.o.Core.Membership.MemberRemove(h.t.Context(), h.o.System, m.ID)
 	h.check(err)
 	h.follow()
 }
@@ -463,19 +465,19 @@ func TestRemovedMemberLosesAdminCertificate(t *testing.T) {
 		first = h.hostAdmin(id)
 		second = h.renew(first)
 		key := h.key()
-		s, err := h.Sign(ctx, h.as("admin", policy.RoleAdmin, second), SignRequest{Authority: "admin", CSR: h.csr(key, "bob")})
+		s, err := h.Signing.Sign(ctx, h.as("admin", policy.RoleAdmin, second), SignRequest{Authority: "admin", CSR: h.csr(key, "bob")})
 		h.check(err)
 		issued = heldOf(s, key)
 	})
 	h.wantRevoked("admin", first, second)
 	for _, c := range []held{first, second} {
 		h.refuses("on the removed host", h.renewal(c, c.key), ErrRenewRevoked)
-		if !h.OfRemovedHost(ctx, h.nameOf("admin", c)) {
+		if !h.Removals.OfRemovedHost(ctx, h.nameOf("admin", c)) {
 			t.Errorf("%x is not of the removed host", c.SerialNumber)
 		}
 	}
 	for _, c := range []held{own, issued} {
-		if h.renew(c); h.OfRemovedHost(ctx, h.nameOf("admin", c)) {
+		if h.renew(c); h.Removals.OfRemovedHost(ctx, h.nameOf("admin", c)) {
 			t.Errorf("%s is of the removed host", c.Subject)
 		}
 	}
@@ -495,7 +497,7 @@ func TestLastAdminIsSpared(t *testing.T) {
 		t.Helper()
 		h.now = h.now.Add(sparedRest)
 		h.follow()
-		list, err := h.SparedAdmins(t.Context())
+		list, err := h.Removals.SparedAdmins(t.Context())
 		if err != nil || len(list) != count || count == 1 && list[0].Member != memberName(member) {
 			t.Errorf("%+v, %v; want %d", list, err, count)
 		}

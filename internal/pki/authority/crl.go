@@ -36,7 +36,7 @@ type List struct {
 	Size      int64
 	Whole     []byte // the whole list, DER; nil if it is large: then Write makes it piece by piece
 
-	lists *revocationLists
+	lists *CRLs
 	n     *Named
 	r     *listRecord
 }
@@ -46,11 +46,11 @@ func (l *List) Write(ctx context.Context, w io.Writer) error {
 	return l.lists.writeList(ctx, l.n, l.r, w)
 }
 
-// revocationLists signs, renews and serves revocation lists, full and delta.
-type revocationLists struct {
+// CRLs signs, renews and serves revocation lists, full and delta.
+type CRLs struct {
 	*base
-	own       *ownIssuers
-	directory *directory
+	own       *ClusterIssuers
+	directory *Directory
 	signers   *signers
 
 	kept struct {
@@ -61,7 +61,7 @@ type revocationLists struct {
 
 // List returns the present list in the state that this member has applied. Anybody may call it, so it never makes a new list. With
 // DeltaSuffix after the name it is the delta list.
-func (rl *revocationLists) List(ctx context.Context, name string) (*List, error) {
+func (rl *CRLs) List(ctx context.Context, name string) (*List, error) {
 	name, delta := strings.CutSuffix(name, DeltaSuffix)
 	n, err := rl.directory.served(ctx, name, true)
 	if err != nil {
@@ -71,7 +71,7 @@ func (rl *revocationLists) List(ctx context.Context, name string) (*List, error)
 }
 
 // RenewedList does the same, but makes a new list first if one is due.
-func (rl *revocationLists) RenewedList(ctx context.Context, name string) (*List, error) {
+func (rl *CRLs) RenewedList(ctx context.Context, name string) (*List, error) {
 	name, delta := strings.CutSuffix(name, DeltaSuffix)
 	n, err := rl.directory.served(ctx, name, false)
 	if err != nil {
@@ -99,7 +99,7 @@ func (rl *revocationLists) RenewedList(ctx context.Context, name string) (*List,
 	return rl.openList(ctx, n, delta)
 }
 
-func (rl *revocationLists) openList(ctx context.Context, n *Named, delta bool) (*List, error) {
+func (rl *CRLs) openList(ctx context.Context, n *Named, delta bool) (*List, error) {
 	if n.Certificate() == nil {
 		return nil, ErrWaiting
 	}
@@ -129,7 +129,7 @@ type keptList struct {
 }
 
 // wholeList returns the bytes of a list of at most listKept bytes.
-func (rl *revocationLists) wholeList(ctx context.Context, n *Named, r *listRecord) ([]byte, error) {
+func (rl *CRLs) wholeList(ctx context.Context, n *Named, r *listRecord) ([]byte, error) {
 	issuer := ca.KeyDigest(n.Certificate())
 	if r.Base != nil {
 		issuer += DeltaSuffix
@@ -186,11 +186,11 @@ const (
 func listKey(issuer string) []byte { return []byte("crl/" + issuer) }
 
 // list reads the row of the present list; nil if there is none.
-func (rl *revocationLists) list(ctx context.Context, issuer string, serializable bool) (*listRecord, *mvcc.KV, error) {
+func (rl *CRLs) list(ctx context.Context, issuer string, serializable bool) (*listRecord, *mvcc.KV, error) {
 	return rl.listAt(ctx, listKey(issuer), serializable)
 }
 
-func (rl *revocationLists) listAt(ctx context.Context, key []byte, serializable bool) (*listRecord, *mvcc.KV, error) {
+func (rl *CRLs) listAt(ctx context.Context, key []byte, serializable bool) (*listRecord, *mvcc.KV, error) {
 	kv, err := rl.look(ctx, key, serializable)
 	if err != nil || kv == nil {
 		return nil, nil, err
@@ -211,7 +211,7 @@ func (r *listRecord) list(n *Named) *ca.List {
 }
 
 // lines reads the revocations of an issuer up to a revision, a page at a time, in the state that this member has applied.
-func (rl *revocationLists) lines(ctx context.Context, issuer string, revision int64) ca.Lines {
+func (rl *CRLs) lines(ctx context.Context, issuer string, revision int64) ca.Lines {
 	prefix := string(revokedSpan(issuer, "").Start)
 	return func(each func(ca.Revocation) error) error {
 		return rl.scan(ctx, revokedSpan(issuer, ""), true, func(kv *mvcc.KV) error {
@@ -243,7 +243,7 @@ func (r *listRecord) due() time.Time {
 
 // ListRoot makes the only revocation list of the root above the role issuers: some programs need a list of every CA in a chain. Only the
 // founder has the root's key, so the list is valid for as long as the root.
-func (rl *revocationLists) ListRoot(ctx context.Context, key crypto.Signer) error {
+func (rl *CRLs) ListRoot(ctx context.Context, key crypto.Signer) error {
 	n := rootNamed(rootName, rl.own.Root())
 	issuer := ca.KeyDigest(n.Certificate())
 	there, _, err := rl.list(ctx, issuer, false)
@@ -263,7 +263,7 @@ func (rl *revocationLists) ListRoot(ctx context.Context, key crypto.Signer) erro
 }
 
 // listedAbove returns the name of the authority of this cluster that certified n, if it has a revocation list.
-func (rl *revocationLists) listedAbove(ctx context.Context, n *Named) (string, error) {
+func (rl *CRLs) listedAbove(ctx context.Context, n *Named) (string, error) {
 	switch n.Mode {
 	case ModeInternal:
 		return rl.directory.servicesAbove(ctx, n)
@@ -276,7 +276,7 @@ func (rl *revocationLists) listedAbove(ctx context.Context, n *Named) (string, e
 	return "", nil
 }
 
-func (rl *revocationLists) writeList(ctx context.Context, n *Named, r *listRecord, w io.Writer) error {
+func (rl *CRLs) writeList(ctx context.Context, n *Named, r *listRecord, w io.Writer) error {
 	if r.Base != nil {
 		lines, err := rl.deltas(n).read(ctx, r)
 		if err != nil {

@@ -17,7 +17,7 @@ import (
 const promptLines = 10_000
 
 // long reports whether the next full list of n has more than promptLines. The present one does not tell, after a restore or an import.
-func (rl *revocationLists) long(ctx context.Context, n *Named) (bool, error) {
+func (rl *CRLs) long(ctx context.Context, n *Named) (bool, error) {
 	page, err := rl.o.Core.Range(ctx, rl.o.System, core.RangeRequest{
 		Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: revokedSpan(ca.KeyDigest(n.Certificate()), ""), CountOnly: true},
 	})
@@ -25,14 +25,14 @@ func (rl *revocationLists) long(ctx context.Context, n *Named) (bool, error) {
 }
 
 // tryRenewCRL renews the lists after a revocation was committed. If that fails, Maintain does it later.
-func (rl *revocationLists) tryRenewCRL(ctx context.Context, n *Named) {
+func (rl *CRLs) tryRenewCRL(ctx context.Context, n *Named) {
 	if err := rl.renewShort(ctx, n); err != nil {
 		rl.o.Log.Warn("the revocation list was not renewed; the next attempt is in a second", "authority", n.Name, "error", err)
 	}
 }
 
 // renewShort renews what is due and takes no time: the delta list, and the full one unless it is long.
-func (rl *revocationLists) renewShort(ctx context.Context, n *Named) error {
+func (rl *CRLs) renewShort(ctx context.Context, n *Named) error {
 	if n.Certificate() == nil || n.keyless {
 		return nil
 	}
@@ -48,7 +48,7 @@ func (rl *revocationLists) renewShort(ctx context.Context, n *Named) error {
 }
 
 // RenewLongLists renews the full lists that Maintain leaves out. They take seconds each, so the leader calls it beside Maintain.
-func (rl *revocationLists) RenewLongLists(ctx context.Context) error {
+func (rl *CRLs) RenewLongLists(ctx context.Context) error {
 	if rl.own.Root() == nil {
 		return nil
 	}
@@ -70,7 +70,7 @@ func (rl *revocationLists) RenewLongLists(ctx context.Context) error {
 }
 
 // renewCRL makes new lists if the present ones are due, or lack a revocation that this member has applied. It does not go on for later ones.
-func (rl *revocationLists) renewCRL(ctx context.Context, n *Named) error {
+func (rl *CRLs) renewCRL(ctx context.Context, n *Named) error {
 	if n.Certificate() == nil || n.Name == rootName {
 		return nil
 	}
@@ -97,7 +97,7 @@ func (r *listRecord) outdated(now time.Time) bool { return now.After(r.due()) ||
 
 // renewOnce signs and commits the next full list, unless the present one is good and has the revocations up to a revision. It returns false if another
 // member was faster.
-func (rl *revocationLists) renewOnce(ctx context.Context, n *Named, needed int64) (bool, error) {
+func (rl *CRLs) renewOnce(ctx context.Context, n *Named, needed int64) (bool, error) {
 	d, now := rl.deltas(n), rl.o.Now()
 	if !now.Before(n.Certificate().NotAfter) {
 		return true, nil // the authority's certificate has expired, so nobody needs the list any more
@@ -134,7 +134,7 @@ func (rl *revocationLists) renewOnce(ctx context.Context, n *Named, needed int64
 }
 
 // signList completes a list that has its number and dates.
-func (rl *revocationLists) signList(ctx context.Context, n *Named, r *listRecord, life time.Duration, lines ca.Lines) error {
+func (rl *CRLs) signList(ctx context.Context, n *Named, r *listRecord, life time.Duration, lines ca.Lines) error {
 	key, err := rl.signers.signer(ctx, n)
 	if err != nil {
 		return err
@@ -156,7 +156,7 @@ func (rl *revocationLists) signList(ctx context.Context, n *Named, r *listRecord
 }
 
 // LastRevocation returns a number that changes with every revocation by n, once this member has applied it.
-func (rl *revocationLists) LastRevocation(ctx context.Context, n *Named) (int64, error) {
+func (rl *CRLs) LastRevocation(ctx context.Context, n *Named) (int64, error) {
 	kv, err := rl.look(ctx, changedKey(ca.KeyDigest(n.Certificate())), true)
 	return revisionOf(kv), err
 }

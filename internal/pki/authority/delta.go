@@ -35,12 +35,12 @@ var (
 // So no delta list waits for a full one that is being signed.
 type deltas struct {
 	*base
-	lists  *revocationLists // it has the rows of full lists, and signs both kinds
+	lists  *CRLs // it has the rows of full lists, and signs both kinds
 	n      *Named
 	issuer string
 }
 
-func (rl *revocationLists) deltas(n *Named) deltas {
+func (rl *CRLs) deltas(n *Named) deltas {
 	return deltas{rl.base, rl, n, ca.KeyDigest(n.Certificate())}
 }
 
@@ -73,7 +73,7 @@ func versionOf(kv *mvcc.KV) int64 {
 }
 
 // noteChange returns what has to hold and what is to be written with revocations of an issuer.
-func (rl *revocationLists) noteChange(ctx context.Context, issuer string, r journalRecord) (state.Compare, []*state.Put, error) {
+func (rl *CRLs) noteChange(ctx context.Context, issuer string, r journalRecord) (state.Compare, []*state.Put, error) {
 	kv, err := rl.look(ctx, changedKey(issuer), true)
 	if err != nil {
 		return state.Compare{}, nil, err

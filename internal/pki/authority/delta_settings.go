@@ -82,7 +82,7 @@ func (s DeltaSettings) places(n *Named, stored []string) (dirs []string, err err
 }
 
 // SetDelta changes the settings, for an admin.
-func (rl *revocationLists) SetDelta(ctx context.Context, who policy.Principal, name string, s DeltaSettings) (*Named, error) {
+func (rl *CRLs) SetDelta(ctx context.Context, who policy.Principal, name string, s DeltaSettings) (*Named, error) {
 	if err := rl.mayAdminister(who, actionDelta); err != nil {
 		return nil, err
 	}
@@ -130,7 +130,7 @@ func (rl *revocationLists) SetDelta(ctx context.Context, who policy.Principal, n
 }
 
 // storedDeltaPlaces returns the directories of the delta CRLs; while those are off, the last ones.
-func (rl *revocationLists) storedDeltaPlaces(ctx context.Context, n *Named) (dirs []string, err error) {
+func (rl *CRLs) storedDeltaPlaces(ctx context.Context, n *Named) (dirs []string, err error) {
 	for _, key := range [][]byte{deltaPlacesKey(n), deltaKeptKey(n)} {
 		data, err := rl.row(ctx, key)
 		if err != nil {

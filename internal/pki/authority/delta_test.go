@@ -24,7 +24,7 @@ type edition struct {
 
 func (h *house) edition(n *Named, name string) edition {
 	h.t.Helper()
-	l, err := h.List(h.t.Context(), name)
+	l, err := h.CRLs.List(h.t.Context(), name)
 	h.check(err)
 	var der bytes.Buffer
 	h.check(l.Write(h.t.Context(), &der))
@@ -53,7 +53,7 @@ func (h *house) wantLists(n *Named, full, delta edition) {
 
 func (h *house) revokeNew(name string) {
 	h.t.Helper()
-	_, err := h.Revoke(h.t.Context(), h.admin, RevokeRequest{Authority: name, Certificate: h.sign(name, "a.example")})
+	_, err := h.Revoker.Revoke(h.t.Context(), h.admin, RevokeRequest{Authority: name, Certificate: h.sign(name, "a.example")})
 	h.check(err)
 }
 
@@ -75,7 +75,7 @@ func (h *house) revokeUnnoted(n *Named, count int) {
 func (h *house) withDeltas() *Named {
 	h.t.Helper()
 	h.create("web")
-	n, err := h.SetDelta(h.t.Context(), h.admin, "web", DeltaSettings{On: true, PKIURLs: []string{"http://pki.example"}})
+	n, err := h.CRLs.SetDelta(h.t.Context(), h.admin, "web", DeltaSettings{On: true, PKIURLs: []string{"http://pki.example"}})
 	h.check(err)
 	return n
 }
@@ -94,12 +94,12 @@ func TestDeltaRefused(t *testing.T) {
 		{policy.Principal{}, "web", on("http://a"), errNotAdmin}, {h.admin, "admin", on("http://a"), ErrBadRequest}, {h.admin, "web", on(), ErrBadRequest},
 		{h.admin, "web", on("ldap://a"), ErrBadRequest}, {h.admin, "web", on("http://ä"), ErrBadRequest},
 	} {
-		if _, err := h.SetDelta(t.Context(), c.who, c.name, c.s); !errors.Is(err, c.want) {
+		if _, err := h.CRLs.SetDelta(t.Context(), c.who, c.name, c.s); !errors.Is(err, c.want) {
 			t.Errorf("%s, %+v: %v", c.name, c.s, err)
 		}
 	}
 	h.revokeNew("web")
-	if _, err := h.RenewedList(t.Context(), "web"+DeltaSuffix); !errors.Is(err, errNoDelta) {
+	if _, err := h.CRLs.RenewedList(t.Context(), "web"+DeltaSuffix); !errors.Is(err, errNoDelta) {
 		t.Errorf("a delta list that nobody has asked for: %v", err)
 	}
 }
@@ -143,7 +143,7 @@ func TestDeltaAtOnce(t *testing.T) {
 	for range 12 {
 		cert := h.sign("web", "a.example")
 		work.Go(func() {
-			if _, err := h.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", Certificate: cert}); err != nil {
+			if _, err := h.Revoker.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", Certificate: cert}); err != nil {
 				t.Error(err)
 			}
 		})
@@ -166,12 +166,12 @@ func TestLongList(t *testing.T) {
 	if e := h.edition(n, "web"); e.lines != 0 {
 		t.Errorf("somebody waited for %+v", e)
 	}
-	h.check(h.RenewLongLists(t.Context()))
+	h.check(h.CRLs.RenewLongLists(t.Context()))
 	h.revokeNew("web")
 	h.wantLists(n, edition{4, 0, promptLines + 1}, edition{6, 4, 1})
-	h.check(h.RenewLongLists(t.Context()))
+	h.check(h.CRLs.RenewLongLists(t.Context()))
 	h.wantLists(n, edition{6, 0, promptLines + 2}, edition{6, 4, 1})
-	if trust, err := h.Trust(t.Context(), "web"); err != nil || !slices.Equal(trust.Deltas, []string{"web"}) {
+	if trust, err := h.Describer.Trust(t.Context(), "web"); err != nil || !slices.Equal(trust.Deltas, []string{"web"}) {
 		t.Errorf("%+v, %v", trust, err)
 	}
 }

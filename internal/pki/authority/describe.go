@@ -98,16 +98,16 @@ type IssuedPage struct {
 	Next         string       `json:"next,omitempty"`
 }
 
-// describer tells admins and hosts about authorities: their state, their index, and what to trust.
-type describer struct {
+// Describer tells admins and hosts about authorities: their state, their index, and what to trust.
+type Describer struct {
 	*base
-	own       *ownIssuers
-	directory *directory
-	lists     *revocationLists
+	own       *ClusterIssuers
+	directory *Directory
+	lists     *CRLs
 }
 
 // Describe returns the description of an authority.
-func (d *describer) Describe(ctx context.Context, n *Named) (*Info, error) {
+func (d *Describer) Describe(ctx context.Context, n *Named) (*Info, error) {
 	i := &Info{
 		Name: n.Name, Mode: n.Mode, Created: n.Created, Ended: n.Ended, Issues: n.certify && n.Ended == nil, Revision: n.revision, Policy: n.Policy, CRLURLs: n.CRLURLs, CRLLife: ca.Duration(n.CRLLife),
 		IssuerURLs: n.IssuerURLs, OCSPURLs: n.OCSPURLs, Waiting: n.Certificate() == nil,
@@ -196,7 +196,7 @@ func (s *Search) selects(r *issuedRecord, now time.Time) bool {
 const searchPage = 20_000
 
 // Index returns a page of the certificates that an authority has issued, from a serial number on. A page can be empty although others follow.
-func (d *describer) Index(ctx context.Context, name, from string, withPEM bool, s Search) (*IssuedPage, error) {
+func (d *Describer) Index(ctx context.Context, name, from string, withPEM bool, s Search) (*IssuedPage, error) {
 	n, err := d.directory.lookupRetired(ctx, name)
 	if err != nil {
 		return nil, err
@@ -213,7 +213,7 @@ func (d *describer) Index(ctx context.Context, name, from string, withPEM bool, 
 }
 
 // issuedPage reads a page of the index, with its revocations.
-func (d *describer) issuedPage(ctx context.Context, issuer, from string, withPEM bool, s *Search) (*IssuedPage, error) {
+func (d *Describer) issuedPage(ctx context.Context, issuer, from string, withPEM bool, s *Search) (*IssuedPage, error) {
 	out, seen := &IssuedPage{Certificates: []IssuedInfo{}}, 0
 	prefix := string(issuedKey(issuer, ""))
 	err := d.scan(ctx, issuedSpan(issuer, from), false, func(kv *mvcc.KV) error {
@@ -255,7 +255,7 @@ func (d *describer) issuedPage(ctx context.Context, issuer, from string, withPEM
 }
 
 // markRevoked adds the revocations to a page of the index. Both are sorted by serial number.
-func (d *describer) markRevoked(ctx context.Context, issuer string, page []IssuedInfo) error {
+func (d *Describer) markRevoked(ctx context.Context, issuer string, page []IssuedInfo) error {
 	at := map[string]int{}
 	for k := range page {
 		at[page[k].Serial] = k

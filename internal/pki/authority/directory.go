@@ -14,18 +14,18 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// directory finds authorities of all modes and generations by their names. It only reads.
-type directory struct {
+// Directory finds authorities of all modes and generations by their names. It only reads.
+type Directory struct {
 	*base
-	own *ownIssuers
+	own *ClusterIssuers
 }
 
 // Lookup returns the authority of that name. The result is public.
-func (d *directory) Lookup(ctx context.Context, name string) (*Named, error) {
+func (d *Directory) Lookup(ctx context.Context, name string) (*Named, error) {
 	return d.lookup(ctx, name, false)
 }
 
-func (d *directory) lookup(ctx context.Context, name string, serializable bool) (*Named, error) {
+func (d *Directory) lookup(ctx context.Context, name string, serializable bool) (*Named, error) {
 	if err := d.own.ready(); err != nil {
 		return nil, err
 	}
@@ -55,7 +55,7 @@ func (d *directory) lookup(ctx context.Context, name string, serializable bool) 
 }
 
 // generations returns n, and the one before it while its certificates are accepted.
-func (d *directory) generations(ctx context.Context, n *Named) ([]*Named, error) {
+func (d *Directory) generations(ctx context.Context, n *Named) ([]*Named, error) {
 	if n.former {
 		return []*Named{n}, nil
 	}
@@ -74,12 +74,12 @@ func (d *directory) generations(ctx context.Context, n *Named) ([]*Named, error)
 }
 
 // All returns every authority, those of the cluster first. The result is public.
-func (d *directory) All(ctx context.Context) ([]*Named, error) { return d.all(ctx, false) }
+func (d *Directory) All(ctx context.Context) ([]*Named, error) { return d.all(ctx, false) }
 
 // AllApplied does the same in the state that this member has applied, so it needs no quorum.
-func (d *directory) AllApplied(ctx context.Context) ([]*Named, error) { return d.all(ctx, true) }
+func (d *Directory) AllApplied(ctx context.Context) ([]*Named, error) { return d.all(ctx, true) }
 
-func (d *directory) all(ctx context.Context, serializable bool) ([]*Named, error) {
+func (d *Directory) all(ctx context.Context, serializable bool) ([]*Named, error) {
 	if err := d.own.ready(); err != nil {
 		return nil, err
 	}
@@ -110,7 +110,7 @@ func (d *directory) all(ctx context.Context, serializable bool) ([]*Named, error
 
 // Anchors returns the CA certificates that the holder of a certificate of n should trust: the authority's own, self-signed, so that only its certificates
 // are accepted, and while it is replaced the other one too. For the cluster's own issuers it is the cluster's root, which verifies the members.
-func (d *directory) Anchors(ctx context.Context, n *Named) ([]*x509.Certificate, error) {
+func (d *Directory) Anchors(ctx context.Context, n *Named) ([]*x509.Certificate, error) {
 	if n.Mode == ModeRole || n.Name == rootName {
 		return d.own.Roots(), nil
 	}
@@ -134,7 +134,7 @@ func (d *directory) Anchors(ctx context.Context, n *Named) ([]*x509.Certificate,
 }
 
 // servicesRoots returns the services root that signs, then the former ones; none before the first internal authority.
-func (d *directory) servicesRoots(ctx context.Context, serializable bool) (list []*Named, err error) {
+func (d *Directory) servicesRoots(ctx context.Context, serializable bool) (list []*Named, err error) {
 	err = d.scan(ctx, storage.Span{Start: rootKey(servicesName), End: rootKey(servicesName + "/")}, serializable, func(kv *mvcc.KV) error {
 		cert, err := certificateOf(kv)
 		if err != nil {
@@ -148,7 +148,7 @@ func (d *directory) servicesRoots(ctx context.Context, serializable bool) (list 
 	return list, err
 }
 
-func (d *directory) lookupServices(ctx context.Context, name string, serializable bool) (*Named, error) {
+func (d *Directory) lookupServices(ctx context.Context, name string, serializable bool) (*Named, error) {
 	roots, err := d.servicesRoots(ctx, serializable)
 	if err != nil {
 		return nil, err
@@ -163,7 +163,7 @@ func (d *directory) lookupServices(ctx context.Context, name string, serializabl
 }
 
 // servicesAnchors returns what they need who trust all internal authorities as one.
-func (d *directory) servicesAnchors(ctx context.Context) (certs []*x509.Certificate, err error) {
+func (d *Directory) servicesAnchors(ctx context.Context) (certs []*x509.Certificate, err error) {
 	roots, err := d.servicesRoots(ctx, true)
 	for _, root := range roots {
 		certs = append(certs, root.Certificate())
@@ -172,7 +172,7 @@ func (d *directory) servicesAnchors(ctx context.Context) (certs []*x509.Certific
 }
 
 // servicesAbove returns the name of the services root that has certified n; empty if that is gone.
-func (d *directory) servicesAbove(ctx context.Context, n *Named) (string, error) {
+func (d *Directory) servicesAbove(ctx context.Context, n *Named) (string, error) {
 	roots, err := d.servicesRoots(ctx, true)
 	if i := slices.IndexFunc(roots, n.isBelow); i >= 0 {
 		return roots[i].Name, err
@@ -181,7 +181,7 @@ func (d *directory) servicesAbove(ctx context.Context, n *Named) (string, error)
 }
 
 // importOf reads the row of the last import under a name; nil if there was none.
-func (d *directory) importOf(ctx context.Context, name string, serializable bool) (*importRow, error) {
+func (d *Directory) importOf(ctx context.Context, name string, serializable bool) (*importRow, error) {
 	kv, err := d.look(ctx, importKey(name), serializable)
 	if err != nil || kv == nil {
 		return nil, err
@@ -194,7 +194,7 @@ func (d *directory) importOf(ctx context.Context, name string, serializable bool
 }
 
 // unfinishedImport returns the import that has begun for a name, and not ended; nil if there is none. With own, only one for that key counts.
-func (d *directory) unfinishedImport(ctx context.Context, name string, own *x509.Certificate) (*Import, error) {
+func (d *Directory) unfinishedImport(ctx context.Context, name string, own *x509.Certificate) (*Import, error) {
 	r, err := d.importOf(ctx, name, true)
 	if err != nil || r == nil || r.Finished || own != nil && !bytes.Contains(r.Certificate, own.RawSubjectPublicKeyInfo) {
 		return nil, err

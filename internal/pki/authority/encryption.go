@@ -20,7 +20,7 @@ func (s *Keys) ForgetEncryption(ctx context.Context, who policy.Principal) error
 	if err := s.mayAdminister(who, "encryption forget"); err != nil {
 		return err
 	}
-	e, err := s.o.Core.Encryption(ctx, who)
+	e, err := s.o.Core.Encryption.Encryption(ctx, who)
 	if err != nil {
 		return err
 	}
@@ -35,7 +35,7 @@ func (s *Keys) ForgetEncryption(ctx context.Context, who policy.Principal) error
 		return err
 	}
 	for from, revision := []byte(nil), int64(0); ; {
-		step, err := s.o.Core.AuditEncryption(ctx, who, from, revision)
+		step, err := s.o.Core.Encryption.AuditEncryption(ctx, who, from, revision)
 		if err != nil {
 			return err
 		}
@@ -79,7 +79,7 @@ func (s *Keys) ForgetEncryptionKeys(ctx context.Context, who policy.Principal) e
 	if err != nil {
 		return err
 	}
-	e, err := s.o.Core.Encryption(ctx, who)
+	e, err := s.o.Core.Encryption.Encryption(ctx, who)
 	switch {
 	case err != nil:
 		return err

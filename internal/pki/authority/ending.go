@@ -88,11 +88,11 @@ func endingSpan(now time.Time) storage.Span {
 	return storage.Span{Start: []byte(endingPrefix), End: fmt.Appendf(nil, endingPrefix+"%012x", max(now.Unix(), 0))}
 }
 
-// endings tells which certificates end soon and need somebody to act.
-type endings struct {
+// Expirations tells which certificates end soon and need somebody to act.
+type Expirations struct {
 	*base
-	own       *ownIssuers
-	directory *directory
+	own       *ClusterIssuers
+	directory *Directory
 	records   *records
 
 	tended struct { // only Maintain uses it
@@ -102,7 +102,7 @@ type endings struct {
 }
 
 // tendEnding removes the rows of certificates that were renewed, replaced or revoked, or that ended long ago. Each call looks at one page.
-func (en *endings) tendEnding(ctx context.Context) error {
+func (en *Expirations) tendEnding(ctx context.Context) error {
 	now := en.o.Now()
 	span := endingSpan(now)
 	if en.tended.last != nil {
@@ -146,7 +146,7 @@ func parseEnding(kv *mvcc.KV) (c policy.Certificate, r endingRecord, err error) 
 }
 
 // needsSomebody reports whether a certificate that ends soon is still to be told about.
-func (en *endings) needsSomebody(ctx context.Context, kv *mvcc.KV) (bool, error) {
+func (en *Expirations) needsSomebody(ctx context.Context, kv *mvcc.KV) (bool, error) {
 	c, e, err := parseEnding(kv)
 	if err != nil || en.o.Now().After(e.NotAfter.Add(endedFor)) {
 		return false, err
@@ -192,7 +192,7 @@ type Ending struct {
 
 // EndingSoon returns the certificates that people should renew, the one that was due first at the beginning, and how many there are. It reads the
 // state that this member has applied.
-func (en *endings) EndingSoon(ctx context.Context, limit int64) (list []Ending, count int64, err error) {
+func (en *Expirations) EndingSoon(ctx context.Context, limit int64) (list []Ending, count int64, err error) {
 	if en.own.Root() == nil {
 		return nil, 0, nil
 	}

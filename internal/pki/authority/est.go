@@ -41,18 +41,18 @@ func errESTOff(name string) error {
 	return ErrESTOff.WithHint("an admin turns it on for an authority: holdfast ca est %s --on", name)
 }
 
-// estEnrolment keeps the EST settings of authorities, and enrols and renews by them.
-type estEnrolment struct {
+// EST keeps the EST settings of authorities, and enrols and renews by them.
+type EST struct {
 	*base
-	own       *ownIssuers
-	directory *directory
-	grants    *grants
-	signing   *signing
-	renewals  *renewals
+	own       *ClusterIssuers
+	directory *Directory
+	grants    *Grants
+	signing   *Signing
+	renewals  *Renewals
 }
 
 // EST returns the settings of an authority.
-func (e *estEnrolment) EST(ctx context.Context, name string) (ESTSettings, error) {
+func (e *EST) EST(ctx context.Context, name string) (ESTSettings, error) {
 	var s ESTSettings
 	if !validName(name) {
 		return s, nil
@@ -67,7 +67,7 @@ func (e *estEnrolment) EST(ctx context.Context, name string) (ESTSettings, error
 }
 
 // ChangeEST changes the settings of an authority. An empty profile keeps the stored one.
-func (e *estEnrolment) ChangeEST(ctx context.Context, who policy.Principal, name string, to ESTSettings) error {
+func (e *EST) ChangeEST(ctx context.Context, who policy.Principal, name string, to ESTSettings) error {
 	if err := e.mayAdminister(who, actionEST); err != nil {
 		return err
 	}
@@ -105,7 +105,7 @@ func (e *estEnrolment) ChangeEST(ctx context.Context, who policy.Principal, name
 }
 
 // OnlyEST returns the only authority that serves EST, for requests that name none.
-func (e *estEnrolment) OnlyEST(ctx context.Context) (string, error) {
+func (e *EST) OnlyEST(ctx context.Context) (string, error) {
 	names, err := e.serveEST(ctx, mostEST)
 	switch {
 	case err != nil:
@@ -119,13 +119,13 @@ func (e *estEnrolment) OnlyEST(ctx context.Context) (string, error) {
 }
 
 // ServesEST reports whether an authority serves EST, as far as this member knows.
-func (e *estEnrolment) ServesEST(ctx context.Context) bool {
+func (e *EST) ServesEST(ctx context.Context) bool {
 	names, err := e.serveEST(ctx, 1)
 	return err == nil && len(names) > 0
 }
 
 // serveEST returns the first authorities that serve EST; all if most is 0.
-func (e *estEnrolment) serveEST(ctx context.Context, most int) (names []string, err error) {
+func (e *EST) serveEST(ctx context.Context, most int) (names []string, err error) {
 	err = e.scan(ctx, storage.Span{Start: []byte(estPrefix), End: []byte("est0")}, true, func(kv *mvcc.KV) error {
 		var s ESTSettings
 		if err := json.Unmarshal(kv.Value, &s); err != nil {
@@ -146,7 +146,7 @@ func (e *estEnrolment) serveEST(ctx context.Context, most int) (names []string, 
 }
 
 // EnrolWithToken issues a certificate over EST to the holder of a request token. name may be empty: the authority is that of the token.
-func (e *estEnrolment) EnrolWithToken(ctx context.Context, name string, token ca.Token, csr []byte) (*Signed, error) {
+func (e *EST) EnrolWithToken(ctx context.Context, name string, token ca.Token, csr []byte) (*Signed, error) {
 	g, err := e.grants.GrantOfToken(ctx, token)
 	if err != nil {
 		return nil, err
@@ -156,7 +156,7 @@ func (e *estEnrolment) EnrolWithToken(ctx context.Context, name string, token ca
 
 // EnrolHolder does the same for the holder of a client certificate of the cluster that has a grant. The caller has checked that shown is in the hands of
 // whoever asks, and nothing else.
-func (e *estEnrolment) EnrolHolder(ctx context.Context, name string, shown *x509.Certificate, csr []byte) (*Signed, error) {
+func (e *EST) EnrolHolder(ctx context.Context, name string, shown *x509.Certificate, csr []byte) (*Signed, error) {
 	if err := e.own.ready(); err != nil {
 		return nil, err
 	}
@@ -183,7 +183,7 @@ func (e *estEnrolment) EnrolHolder(ctx context.Context, name string, shown *x509
 
 // enrol requests a certificate with a grant. EST has no way to say what the certificate is for: it gets the profile of the settings, or, where the grant
 // does not allow that, the first that it allows.
-func (e *estEnrolment) enrol(ctx context.Context, name string, g *Grant, r SignRequest) (*Signed, error) {
+func (e *EST) enrol(ctx context.Context, name string, g *Grant, r SignRequest) (*Signed, error) {
 	s, err := e.EST(ctx, g.Authority)
 	if err != nil {
 		return nil, err
@@ -199,7 +199,7 @@ func (e *estEnrolment) enrol(ctx context.Context, name string, g *Grant, r SignR
 }
 
 // clientCertificate returns the name of a certificate if the cluster's issuer of clients has issued it and it is valid now.
-func (e *estEnrolment) clientCertificate(cert *x509.Certificate) (policy.Certificate, bool) {
+func (e *EST) clientCertificate(cert *x509.Certificate) (policy.Certificate, bool) {
 	trust, now := e.own.Trusted(), e.o.Now()
 	generations := []*Generation{&trust.Signs}
 	if trust.Other != nil {
@@ -216,7 +216,7 @@ func (e *estEnrolment) clientCertificate(cert *x509.Certificate) (policy.Certifi
 
 // RenewShown issues a certificate that replaces one that its holder has shown in a TLS handshake, as Renew does. name may be empty: the authority is that
 // of the certificate.
-func (e *estEnrolment) RenewShown(ctx context.Context, name string, shown *x509.Certificate, request []byte) (*Signed, error) {
+func (e *EST) RenewShown(ctx context.Context, name string, shown *x509.Certificate, request []byte) (*Signed, error) {
 	if err := e.own.ready(); err != nil {
 		return nil, err
 	}
@@ -250,7 +250,7 @@ func (e *estEnrolment) RenewShown(ctx context.Context, name string, shown *x509.
 }
 
 // ServedByEST returns an authority if it serves EST.
-func (e *estEnrolment) ServedByEST(ctx context.Context, name string) (*Named, error) {
+func (e *EST) ServedByEST(ctx context.Context, name string) (*Named, error) {
 	s, err := e.EST(ctx, name)
 	if err != nil {
 		return nil, err

@@ -131,17 +131,17 @@ func FuzzCredentialRows(f *testing.F) {
 	f.Add("0000000000000001", []byte(`{"client":true,"expires":"2040-01-01T00:00:00Z"}`))
 	f.Add("request/1", []byte(`{"oidc":{},"uses":1,"used":1}`))
 	f.Add("", []byte("{"))
-	f.Add("", h.Root().Raw)
+	f.Add("", h.ClusterIssuers.Root().Raw)
 	f.Fuzz(func(t *testing.T, id string, value []byte) {
 		fuzztest.Bounded(t, len(id)+len(value), func() {
-			grant, _ := h.readGrant(t.Context(), id, value)
-			token, _ := h.readJoinToken(t.Context(), id, value)
+			grant, _ := h.Inventory.readGrant(t.Context(), id, value)
+			token, _ := h.Inventory.readJoinToken(t.Context(), id, value)
 			for _, c := range []*Credential{grant, token} {
 				if c != nil && (c.Expires.Before(h.now) || !slices.Contains(CredentialKinds(), c.Kind)) {
 					t.Errorf("%+v", c)
 				}
 			}
-			if rows, err := h.compromise(t.Context(), value, value); err != nil || len(rows) > 1 {
+			if rows, err := h.records.compromise(t.Context(), value, value); err != nil || len(rows) > 1 {
 				t.Errorf("%d rows for one key: %v", len(rows), err)
 			}
 		})
@@ -156,6 +156,6 @@ func FuzzCheckIn(f *testing.F) {
 	f.Add([]byte{0x30}, r.Trusted, r.Nonce, []byte{})
 	f.Add(r.Certificate, r.Trusted, []byte{}, r.Proof)
 	f.Fuzz(func(t *testing.T, certificate, trusted, nonce, proof []byte) {
-		fuzztest.Typed(t, h.CheckIn(PublicRequest(t.Context()), CheckIn{Certificate: certificate, Trusted: trusted, Nonce: nonce, Proof: proof}, ""))
+		fuzztest.Typed(t, h.Hosts.CheckIn(PublicRequest(t.Context()), CheckIn{Certificate: certificate, Trusted: trusted, Nonce: nonce, Proof: proof}, ""))
 	})
 }

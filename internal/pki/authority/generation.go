@@ -95,8 +95,8 @@ func numbered(n int) string { return "." + strconv.Itoa(n) }
 // rootRows are the certificates below root/, by the rest of their keys.
 type rootRows map[string]*x509.Certificate
 
-// ownIssuers has the cluster's own authority in memory, with the keys of its issuers.
-type ownIssuers struct {
+// ClusterIssuers has the cluster's own authority in memory, with the keys of its issuers.
+type ClusterIssuers struct {
 	*base
 
 	mu sync.Mutex
@@ -104,7 +104,7 @@ type ownIssuers struct {
 }
 
 // Load reads the authority from its rows. It returns ErrNoAuthority if there are none.
-func (is *ownIssuers) Load(ctx context.Context) error {
+func (is *ClusterIssuers) Load(ctx context.Context) error {
 	l, err := is.load(ctx)
 	if err != nil {
 		return err
@@ -116,7 +116,7 @@ func (is *ownIssuers) Load(ctx context.Context) error {
 }
 
 // load reads until the keys are those of the certificates: they are replaced together, but cannot be read together.
-func (is *ownIssuers) load(ctx context.Context) (l *loaded, err error) {
+func (is *ClusterIssuers) load(ctx context.Context) (l *loaded, err error) {
 	for range 5 {
 		if l, err = is.loadOnce(ctx); !errors.Is(err, ErrMoved) {
 			break
@@ -125,7 +125,7 @@ func (is *ownIssuers) load(ctx context.Context) (l *loaded, err error) {
 	return l, err
 }
 
-func (is *ownIssuers) loadOnce(ctx context.Context) (*loaded, error) {
+func (is *ClusterIssuers) loadOnce(ctx context.Context) (*loaded, error) {
 	l := &loaded{}
 	kv, err := is.kv(ctx, []byte(rotationKey)) // before the others: Refresh notices a later change
 	if err == nil && kv != nil {
@@ -184,7 +184,7 @@ func (is *ownIssuers) loadOnce(ctx context.Context) (*loaded, error) {
 	return l, nil
 }
 
-func (is *ownIssuers) rootRows(ctx context.Context) (rootRows, error) {
+func (is *ClusterIssuers) rootRows(ctx context.Context) (rootRows, error) {
 	rows := rootRows{}
 	err := is.scan(ctx, storage.Span{Start: rootKey(""), End: []byte("root0")}, false, func(kv *mvcc.KV) error {
 		cert, err := x509.ParseCertificate(kv.Value)
@@ -221,7 +221,7 @@ func (rows rootRows) retired(suffix string) (list []*Named) {
 }
 
 // issuersOf returns the issuers of a generation with their keys.
-func (is *ownIssuers) issuersOf(ctx context.Context, rows rootRows, suffix string) (map[policy.Role]ca.Authority, error) {
+func (is *ClusterIssuers) issuersOf(ctx context.Context, rows rootRows, suffix string) (map[policy.Role]ca.Authority, error) {
 	issuers := map[policy.Role]ca.Authority{}
 	for role, name := range Roles() {
 		name += suffix
@@ -245,7 +245,7 @@ func (is *ownIssuers) issuersOf(ctx context.Context, rows rootRows, suffix strin
 }
 
 // Refresh loads the authority again if its rows have changed, in the state that this member has applied.
-func (is *ownIssuers) Refresh(ctx context.Context) (changed bool, err error) {
+func (is *ClusterIssuers) Refresh(ctx context.Context) (changed bool, err error) {
 	kv, err := is.look(ctx, []byte(rotationKey), true)
 	if err != nil {
 		return false, err
@@ -260,7 +260,7 @@ func (is *ownIssuers) Refresh(ctx context.Context) (changed bool, err error) {
 }
 
 // AppliedRoot returns the root that signs in the state that this member has applied: Root may be a moment behind.
-func (is *ownIssuers) AppliedRoot(ctx context.Context) (*x509.Certificate, error) {
+func (is *ClusterIssuers) AppliedRoot(ctx context.Context) (*x509.Certificate, error) {
 	root, err := is.appliedCertificate(ctx, rootName)
 	if err == nil && root == nil {
 		err = ErrNoAuthority
@@ -269,11 +269,11 @@ func (is *ownIssuers) AppliedRoot(ctx context.Context) (*x509.Certificate, error
 }
 
 // StagedRoot returns the root of the next generation in that state; nil if none is staged.
-func (is *ownIssuers) StagedRoot(ctx context.Context) (*x509.Certificate, error) {
+func (is *ClusterIssuers) StagedRoot(ctx context.Context) (*x509.Certificate, error) {
 	return is.appliedCertificate(ctx, rootName+nextSuffix)
 }
 
-func (is *ownIssuers) appliedCertificate(ctx context.Context, name string) (*x509.Certificate, error) {
+func (is *ClusterIssuers) appliedCertificate(ctx context.Context, name string) (*x509.Certificate, error) {
 	kv, err := is.look(ctx, rootKey(name), true)
 	if err != nil || kv == nil {
 		return nil, err
@@ -287,14 +287,14 @@ func certificateOf(kv *mvcc.KV) (*x509.Certificate, error) {
 }
 
 // current returns what was loaded last. Load replaces it as a whole, so its maps and slices are read without the lock.
-func (is *ownIssuers) current() loaded {
+func (is *ClusterIssuers) current() loaded {
 	is.mu.Lock()
 	defer is.mu.Unlock()
 	return is.loaded
 }
 
 // roleSigner returns the key of a role's issuer.
-func (is *ownIssuers) roleSigner(n *Named) (crypto.Signer, error) {
+func (is *ClusterIssuers) roleSigner(n *Named) (crypto.Signer, error) {
 	is.mu.Lock()
 	defer is.mu.Unlock()
 	issuers := is.issuers
@@ -308,30 +308,32 @@ func (is *ownIssuers) roleSigner(n *Named) (crypto.Signer, error) {
 }
 
 // Trusted returns whose certificates members accept now.
-func (is *ownIssuers) Trusted() Trusted {
+func (is *ClusterIssuers) Trusted() Trusted {
 	is.mu.Lock()
 	defer is.mu.Unlock()
 	return is.trust
 }
 
 // Root returns the cluster's root that signs; nil before Load.
-func (is *ownIssuers) Root() *x509.Certificate {
+func (is *ClusterIssuers) Root() *x509.Certificate {
 	is.mu.Lock()
 	defer is.mu.Unlock()
 	return is.trust.Signs.Root
 }
 
 // Roots returns what clients should trust: the root, and while it is replaced the other one too.
-func (is *ownIssuers) Roots() []*x509.Certificate {
+func (is *ClusterIssuers) Roots() []*x509.Certificate {
 	t := is.Trusted()
 	return t.Roots()
 }
 
 // Issuers returns the issuing certificates by role.
-func (is *ownIssuers) Issuers() map[policy.Role]*x509.Certificate { return is.Trusted().Signs.Issuers }
+func (is *ClusterIssuers) Issuers() map[policy.Role]*x509.Certificate {
+	return is.Trusted().Signs.Issuers
+}
 
 // Establish writes the rows of a new authority. If the cluster already has one, it does nothing.
-func (is *ownIssuers) Establish(ctx context.Context, s Bootstrap) error {
+func (is *ClusterIssuers) Establish(ctx context.Context, s Bootstrap) error {
 	txn := &state.Txn{Space: mvcc.SpaceCA, Compare: []state.Compare{absent(rootKey("root"))}}
 	add := func(p *state.Put) { txn.Success = append(txn.Success, state.Op{Put: p}) }
 	add(put(rootKey("root"), s.Root.Raw))
@@ -348,7 +350,7 @@ func (is *ownIssuers) Establish(ctx context.Context, s Bootstrap) error {
 	return err
 }
 
-func (is *ownIssuers) sealIssuer(name string, i ca.Authority) (*state.Put, error) {
+func (is *ClusterIssuers) sealIssuer(name string, i ca.Authority) (*state.Put, error) {
 	key, err := ca.EncodeKey(i.Signer)
 	if err != nil {
 		return nil, err
@@ -358,7 +360,7 @@ func (is *ownIssuers) sealIssuer(name string, i ca.Authority) (*state.Put, error
 }
 
 // ready returns an error if the cluster has no authority of its own.
-func (is *ownIssuers) ready() error {
+func (is *ClusterIssuers) ready() error {
 	if is.Root() == nil {
 		return ErrNoAuthority.WithHint("only a cluster that `holdfast server` has created has one")
 	}
@@ -367,7 +369,7 @@ func (is *ownIssuers) ready() error {
 
 // roleNamed describes one of the role issuers; nil if there is none with that name. While the authority is replaced, the former issuer of the
 // role client has the name client.0, or another number.
-func (is *ownIssuers) roleNamed(name string) *Named {
+func (is *ClusterIssuers) roleNamed(name string) *Named {
 	word, _, former := strings.Cut(name, ".")
 	is.mu.Lock()
 	defer is.mu.Unlock()

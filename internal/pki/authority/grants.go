@@ -110,16 +110,16 @@ func (g *Grant) open(now time.Time) bool {
 
 func noGrant() error { return ErrNoGrant.WithHint("ask an admin for another one (holdfast ca grant)") }
 
-// grants keeps who may have certificates without being an admin, and finds a grant by token, client or CFSSL key.
-type grants struct {
+// Grants keeps who may have certificates without being an admin, and finds a grant by token, client or CFSSL key.
+type Grants struct {
 	*base
-	own       *ownIssuers
-	directory *directory
+	own       *ClusterIssuers
+	directory *Directory
 }
 
 // Grant gives somebody the right to request certificates from an authority. The token is empty for the holder of a client certificate or an auth key; of others only
 // the hash is stored. The limits can only narrow the authority's policy, which counts as it is at each request.
-func (gs *grants) Grant(ctx context.Context, who policy.Principal, r GrantRequest) (*Grant, ca.Token, error) {
+func (gs *Grants) Grant(ctx context.Context, who policy.Principal, r GrantRequest) (*Grant, ca.Token, error) {
 	none := ca.Token{}
 	if err := gs.mayAdminister(who, actionGrant); err != nil {
 		return nil, none, err
@@ -174,7 +174,7 @@ func (gs *grants) Grant(ctx context.Context, who policy.Principal, r GrantReques
 	return gs.keepGrant(ctx, who, &record, token)
 }
 
-func (gs *grants) keepGrant(ctx context.Context, who policy.Principal, r *grantRecord, token ca.Token) (*Grant, ca.Token, error) {
+func (gs *Grants) keepGrant(ctx context.Context, who policy.Principal, r *grantRecord, token ca.Token) (*Grant, ca.Token, error) {
 	row, err := putJSON(grantKey(r.ID), r)
 	if err != nil {
 		return nil, token, err
@@ -235,7 +235,7 @@ func (gs *grants) keepGrant(ctx context.Context, who policy.Principal, r *grantR
 }
 
 // FindGrant returns a grant by its id. It does not ask who wants to use it: a caller that has identified a holder by its own means may do so.
-func (gs *grants) FindGrant(ctx context.Context, id string) (*Grant, error) {
+func (gs *Grants) FindGrant(ctx context.Context, id string) (*Grant, error) {
 	r, err := gs.grant(ctx, id)
 	if err != nil {
 		return nil, err
@@ -243,7 +243,7 @@ func (gs *grants) FindGrant(ctx context.Context, id string) (*Grant, error) {
 	return &r.Grant, nil
 }
 
-func (gs *grants) grant(ctx context.Context, id string) (*grantRecord, error) {
+func (gs *Grants) grant(ctx context.Context, id string) (*grantRecord, error) {
 	if len(id) != 16 || strings.Trim(id, "0123456789abcdef") != "" {
 		return nil, ErrNoSuchGrant.WithHint("an id has 16 digits; see: holdfast ca grants")
 	}
@@ -268,7 +268,7 @@ func parseGrant(kv *mvcc.KV) (*grantRecord, error) {
 }
 
 // GrantOfToken returns the grant of a request token.
-func (gs *grants) GrantOfToken(ctx context.Context, token ca.Token) (*Grant, error) {
+func (gs *Grants) GrantOfToken(ctx context.Context, token ca.Token) (*Grant, error) {
 	id := fmt.Sprintf("%016x", token.ID)
 	Show(ctx, token.String(), false)
 	data, err := gs.row(ctx, grantTokenKey(id))
@@ -294,7 +294,7 @@ func (gs *grants) GrantOfToken(ctx context.Context, token ca.Token) (*Grant, err
 }
 
 // grantOfClient returns the grant of the holder of a client certificate; nil if it has none.
-func (gs *grants) grantOfClient(ctx context.Context, who policy.Principal, authority string) (*Grant, error) {
+func (gs *Grants) grantOfClient(ctx context.Context, who policy.Principal, authority string) (*Grant, error) {
 	if who.Kind() != policy.Holder || who.Role() != policy.RoleClient {
 		return nil, nil
 	}
@@ -302,7 +302,7 @@ func (gs *grants) grantOfClient(ctx context.Context, who policy.Principal, autho
 }
 
 // grantOfName returns the grant of the holders of client certificates with a common name; nil if there is none.
-func (gs *grants) grantOfName(ctx context.Context, name, authority string) (*Grant, error) {
+func (gs *Grants) grantOfName(ctx context.Context, name, authority string) (*Grant, error) {
 	if name == "" || !validName(authority) {
 		return nil, nil
 	}
@@ -319,7 +319,7 @@ func (gs *grants) grantOfName(ctx context.Context, name, authority string) (*Gra
 
 // MayHave returns an error unless a grant allows a certificate of a profile for host names and addresses now: before there is a key and a request.
 // Request checks everything again.
-func (gs *grants) MayHave(ctx context.Context, g *Grant, profile string, hosts []string) error {
+func (gs *Grants) MayHave(ctx context.Context, g *Grant, profile string, hosts []string) error {
 	n, form, err := gs.under(ctx, g, profile)
 	if err != nil {
 		return err
@@ -328,7 +328,7 @@ func (gs *grants) MayHave(ctx context.Context, g *Grant, profile string, hosts [
 }
 
 // under returns the authority and the profile for a request with a grant.
-func (gs *grants) under(ctx context.Context, g *Grant, profile string) (n *Named, form ca.Form, err error) {
+func (gs *Grants) under(ctx context.Context, g *Grant, profile string) (n *Named, form ca.Form, err error) {
 	if err := g.good(gs.o.Now()); err != nil {
 		return nil, form, err
 	}
@@ -339,7 +339,7 @@ func (gs *grants) under(ctx context.Context, g *Grant, profile string) (n *Named
 }
 
 // usable returns the grant with which somebody requests a certificate now; nil if the caller needs none.
-func (gs *grants) usable(ctx context.Context, id string) (*grantRecord, error) {
+func (gs *Grants) usable(ctx context.Context, id string) (*grantRecord, error) {
 	if id == "" {
 		return nil, nil
 	}
@@ -367,7 +367,7 @@ func (r *grantRecord) text() string {
 
 // spend completes a certificate that is issued with a grant. A grant that counts its certificates
 // changes with each; others do not, so that many can use them at once.
-func (gs *grants) spend(r *grantRecord, i *issuance, n *Named) error {
+func (gs *Grants) spend(r *grantRecord, i *issuance, n *Named) error {
 	if r == nil {
 		return nil
 	}
@@ -390,7 +390,7 @@ func (gs *grants) spend(r *grantRecord, i *issuance, n *Named) error {
 
 // inherit completes the renewal of a certificate that was issued with a grant. The grant may have
 // expired, but it must not be revoked, and its limits must allow the certificate.
-func (gs *grants) inherit(ctx context.Context, i *issuance, form ca.Form) error {
+func (gs *Grants) inherit(ctx context.Context, i *issuance, form ca.Form) error {
 	id := i.record.Grant
 	if id == "" {
 		return nil
@@ -413,7 +413,7 @@ type GrantPage struct {
 }
 
 // Grants lists the grants of an authority, or of all if the name is empty, from an id on.
-func (gs *grants) Grants(ctx context.Context, authority, from string) (*GrantPage, error) {
+func (gs *Grants) Grants(ctx context.Context, authority, from string) (*GrantPage, error) {
 	out, seen := &GrantPage{Grants: []Grant{}}, 0
 	err := gs.scan(ctx, storage.Span{Start: grantKey(from), End: []byte("grant0")}, false, func(kv *mvcc.KV) error {
 		r, err := parseGrant(kv)
@@ -436,7 +436,7 @@ func (gs *grants) Grants(ctx context.Context, authority, from string) (*GrantPag
 }
 
 // RevokeGrant ends a grant: nothing is requested with it any more, and what was issued with it is not renewed.
-func (gs *grants) RevokeGrant(ctx context.Context, who policy.Principal, id string) (*Grant, error) {
+func (gs *Grants) RevokeGrant(ctx context.Context, who policy.Principal, id string) (*Grant, error) {
 	if err := gs.mayAdminister(who, actionRevert); err != nil {
 		return nil, err
 	}

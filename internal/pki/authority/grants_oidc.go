@@ -77,7 +77,7 @@ func expand(l ca.Limits, claim func(name string) (string, bool)) (_ ca.Limits, e
 var beforePath = regexp.MustCompile(`^[^{]*://(\{[^}]*\}|[^/{])*`)
 
 // oidcGrants returns the OIDC grants of a CA that are in force, and the index rows of the others.
-func (gs *grants) oidcGrants(ctx context.Context, authority string) (list []*Grant, over []*mvcc.KV, err error) {
+func (gs *Grants) oidcGrants(ctx context.Context, authority string) (list []*Grant, over []*mvcc.KV, err error) {
 	prefix := oidcPrefix + authority + "/"
 	err = gs.scan(ctx, storage.Span{Start: []byte(prefix), End: []byte(oidcPrefix + authority + "0")}, false, func(index *mvcc.KV) error {
 		kv, err := gs.look(ctx, grantKey(string(index.Key[len(prefix):])), true)
@@ -96,7 +96,7 @@ func (gs *grants) oidcGrants(ctx context.Context, authority string) (list []*Gra
 }
 
 // indexOIDC returns the row by which a new OIDC grant is found, and deletes those of grants that are over.
-func (gs *grants) indexOIDC(ctx context.Context, g *Grant) (*state.Put, error) {
+func (gs *Grants) indexOIDC(ctx context.Context, g *Grant) (*state.Put, error) {
 	if err := gs.needLevel(ctx, credentialLevel); err != nil {
 		return nil, err
 	}
@@ -112,7 +112,7 @@ func (gs *grants) indexOIDC(ctx context.Context, g *Grant) (*state.Put, error) {
 
 // RequestAsWorkload issues a certificate to the holder of an OIDC token, with the first grant of the
 // CA that accepts the token and allows the request.
-func (s *signing) RequestAsWorkload(ctx context.Context, token string, r SignRequest) (*Signed, error) {
+func (s *Signing) RequestAsWorkload(ctx context.Context, token string, r SignRequest) (*Signed, error) {
 	issuer, subject, err := idtoken.Peek(token)
 	Show(ctx, fmt.Sprintf("OIDC token of %.256q from %.256q", subject, issuer), false)
 	if err != nil {

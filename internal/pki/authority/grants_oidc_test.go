@@ -52,7 +52,7 @@ func (i tokenIssuer) token(changed map[string]any) string {
 }
 
 func (h *house) asWorkload(token string) func(SignRequest) (*Signed, error) {
-	return func(r SignRequest) (*Signed, error) { return h.RequestAsWorkload(h.t.Context(), token, r) }
+	return func(r SignRequest) (*Signed, error) { return h.Signing.RequestAsWorkload(h.t.Context(), token, r) }
 }
 
 func TestOIDCGrantRefused(t *testing.T) {
@@ -70,7 +70,7 @@ func TestOIDCGrantRefused(t *testing.T) {
 		"no host pattern":      {OIDC: issuer.trust(), Limits: ca.Limits{Hosts: []string{"{app}.*.example"}}},
 	} {
 		r.Authority, r.To, r.Life = "web", "pods", time.Hour
-		_, _, err := h.Grant(t.Context(), h.admin, r)
+		_, _, err := h.Grants.Grant(t.Context(), h.admin, r)
 		h.kind(what, err, fault.Invalid)
 	}
 	h.wantCredentials(CredentialQuery{})
@@ -107,10 +107,10 @@ func TestWorkloadRequests(t *testing.T) {
 		h.wantError(what, err, c.want)
 	}
 	request := SignRequest{Authority: "other", Profile: "server", CSR: h.request(own)}
-	_, err := h.RequestAsWorkload(ctx, issuer.token(nil), request)
+	_, err := h.Signing.RequestAsWorkload(ctx, issuer.token(nil), request)
 	h.wantError("another CA", err, errNoOIDCGrant)
 	request.Authority = "web"
-	_, err = h.Request(ctx, policy.Principal{}, g, request)
+	_, err = h.Signing.Request(ctx, policy.Principal{}, g, request)
 	h.wantError("the grant without a token", err, ErrNoGrant)
 	if h.count() != 0 || secret.Text() != "" {
 		t.Errorf("%d certificates, or a request token", h.count())
@@ -121,11 +121,11 @@ func TestWorkloadRequests(t *testing.T) {
 	if list := h.credentials(CredentialQuery{Kind: kindCertificate}); len(list) != 1 || list[0].Via != viaOIDC || list[0].Renewable {
 		t.Errorf("%+v", list)
 	}
-	_, err = h.RevokeGrant(ctx, h.admin, g.ID)
+	_, err = h.Grants.RevokeGrant(ctx, h.admin, g.ID)
 	h.check(err)
-	_, err = h.RequestAsWorkload(ctx, issuer.token(nil), request)
+	_, err = h.Signing.RequestAsWorkload(ctx, issuer.token(nil), request)
 	h.wantError("a revoked grant", err, errNoOIDCGrant)
-	_, err = h.RevokeGranted(ctx, h.admin, g.ID, "", "")
+	_, err = h.Revoker.RevokeGranted(ctx, h.admin, g.ID, "", "")
 	h.check(err)
 	h.wantRevoked("web", c)
 }
@@ -147,7 +147,7 @@ func TestWorkloadWithSeveralGrants(t *testing.T) {
 	_, err := h.asWorkload(issuer.token(nil))(SignRequest{Authority: "web", Profile: "server", CSR: h.request(hosts[0])})
 	h.wantError("an expired grant", err, errNoOIDCGrant)
 	h.grantTo(GrantRequest{Authority: "web", To: "pods", OIDC: issuer.trust()})
-	if list, over, err := h.oidcGrants(t.Context(), "web"); err != nil || len(list) != 1 || len(over) != 0 {
+	if list, over, err := h.Grants.oidcGrants(t.Context(), "web"); err != nil || len(list) != 1 || len(over) != 0 {
 		t.Errorf("%d grants and %d obsolete index rows: %v", len(list), len(over), err)
 	}
 }

@@ -18,7 +18,7 @@ func (h *house) grantTo(r GrantRequest) (*Grant, ca.Token) {
 	if r.Life == 0 {
 		r.Life = time.Hour
 	}
-	g, token, err := h.Grant(h.t.Context(), h.admin, r)
+	g, token, err := h.Grants.Grant(h.t.Context(), h.admin, r)
 	h.check(err)
 	return g, token
 }
@@ -26,11 +26,11 @@ func (h *house) grantTo(r GrantRequest) (*Grant, ca.Token) {
 // ask requests a certificate for a host at the public port.
 func (h *house) ask(token ca.Token, authority, host string) (*Signed, error) {
 	h.t.Helper()
-	g, err := h.GrantOfToken(h.t.Context(), token)
+	g, err := h.Grants.GrantOfToken(h.t.Context(), token)
 	if err != nil {
 		return nil, err
 	}
-	return h.Request(h.t.Context(), policy.Principal{}, g, SignRequest{Authority: authority, Profile: "server", CSR: h.request(host)})
+	return h.Signing.Request(h.t.Context(), policy.Principal{}, g, SignRequest{Authority: authority, Profile: "server", CSR: h.request(host)})
 }
 
 // TestGrantRefused: no request is granted without a right, beyond it, after its end, or for another authority; and nobody but an admin grants anything.
@@ -48,10 +48,10 @@ func TestGrantRefused(t *testing.T) {
 		"no end":                   {Authority: "web", To: "ci"},
 		"more than the policy":     {Authority: "web", To: "ci", Life: time.Hour, Limits: ca.Limits{Profiles: []string{"root"}}},
 	} {
-		_, _, err := h.Grant(ctx, h.admin, r)
+		_, _, err := h.Grants.Grant(ctx, h.admin, r)
 		h.kind(what, err, fault.Invalid)
 	}
-	_, _, err := h.Grant(ctx, client, GrantRequest{Authority: "web", To: "bob", Life: time.Hour})
+	_, _, err := h.Grants.Grant(ctx, client, GrantRequest{Authority: "web", To: "bob", Life: time.Hour})
 	h.kind("a client that grants itself a right", err, fault.Denied)
 
 	g, token := h.grantTo(GrantRequest{Authority: "web", To: "ci", Limits: ca.Limits{Hosts: []string{"*.ci.example"}}})
@@ -69,7 +69,7 @@ func TestGrantRefused(t *testing.T) {
 	refused("another authority", err, ca.ErrLimits)
 	_, err = h.ask(token, "", "a.example")
 	refused("another host", err, ca.ErrLimits)
-	forged, err := ca.NewRequestToken(rand.Reader, ca.RootDigest(h.Root()), nil)
+	forged, err := ca.NewRequestToken(rand.Reader, ca.RootDigest(h.ClusterIssuers.Root()), nil)
 	h.check(err)
 	_, err = h.ask(forged, "", "a.ci.example")
 	refused("a token that nobody made", err, ErrNoGrant)
@@ -78,18 +78,18 @@ func TestGrantRefused(t *testing.T) {
 	refused("another secret", err, ErrNoGrant)
 	_, err = h.ask(ca.Token{ID: token.ID}, "", "a.ci.example")
 	refused("no secret", err, ErrNoGrant)
-	join, err := h.CreateToken(ctx, h.admin, time.Hour)
+	join, err := h.Joining.CreateToken(ctx, h.admin, time.Hour)
 	h.check(err)
 	_, err = h.ask(join, "", "a.ci.example")
 	refused("a join token", err, ErrNoGrant)
-	if _, err := h.Admit(ctx, JoinRequest{Token: token.Text(), Name: "x"}); !errors.Is(err, ErrBadToken) {
+	if _, err := h.Joining.Admit(ctx, JoinRequest{Token: token.Text(), Name: "x"}); !errors.Is(err, ErrBadToken) {
 		t.Errorf("a request token joins: %v", err)
 	}
-	_, err = h.Sign(ctx, client, SignRequest{Authority: "web", Profile: "server", CSR: h.request("a.ci.example")})
+	_, err = h.Signing.Sign(ctx, client, SignRequest{Authority: "web", Profile: "server", CSR: h.request("a.ci.example")})
 	refused("a client without a grant", err, errNotAdmin)
-	_, err = h.RevokeGrant(ctx, client, g.ID)
+	_, err = h.Grants.RevokeGrant(ctx, client, g.ID)
 	refused("a client that revokes it", err, errNotAdmin)
-	_, err = h.RevokeGranted(ctx, h.admin, g.ID, "", "")
+	_, err = h.Revoker.RevokeGranted(ctx, h.admin, g.ID, "", "")
 	refused("certificates of a grant that is good", err, ErrBadRequest)
 
 	h.now = h.now.Add(time.Hour)
@@ -108,7 +108,7 @@ func TestGrantUses(t *testing.T) {
 	g, token := h.grantTo(GrantRequest{Authority: "web", To: "ci", Uses: 5})
 	csr := h.request("first.example")
 	for i := range 3 {
-		s, err := h.Request(t.Context(), policy.Principal{}, g, SignRequest{Profile: "server", CSR: csr})
+		s, err := h.Signing.Request(t.Context(), policy.Principal{}, g, SignRequest{Profile: "server", CSR: csr})
 		h.check(err)
 		if s.Repeated != (i > 0) {
 			t.Errorf("request %d: %v", i, s.Repeated)
@@ -119,7 +119,7 @@ func TestGrantUses(t *testing.T) {
 	for i := range cap(results) {
 		csr := h.request(fmt.Sprintf("h%d.example", i))
 		work.Go(func() {
-			_, err := h.Request(t.Context(), policy.Principal{}, g, SignRequest{Profile: "server", CSR: csr})
+			_, err := h.Signing.Request(t.Context(), policy.Principal{}, g, SignRequest{Profile: "server", CSR: csr})
 			results <- err
 		})
 	}
@@ -140,7 +140,7 @@ func TestGrantUses(t *testing.T) {
 	if !errors.Is(err, ErrNoGrant) {
 		t.Errorf("one more: %v", err)
 	}
-	now, err := h.FindGrant(t.Context(), g.ID)
+	now, err := h.Grants.FindGrant(t.Context(), g.ID)
 	h.check(err)
 	if now.Used != 5 {
 		t.Errorf("%+v", now)
@@ -162,18 +162,18 @@ func TestGrantRevoked(t *testing.T) {
 		h.check(err)
 		csr, err := ca.NewLeafRequest(ca.Source{Now: h.now, Rand: rand.Reader}, key, nil, []string{host})
 		h.check(err)
-		grant, err := h.GrantOfToken(t.Context(), token)
+		grant, err := h.Grants.GrantOfToken(t.Context(), token)
 		h.check(err)
-		s, err := h.Request(t.Context(), policy.Principal{}, grant, SignRequest{Profile: "peer", CSR: csr})
+		s, err := h.Signing.Request(t.Context(), policy.Principal{}, grant, SignRequest{Profile: "peer", CSR: csr})
 		h.check(err)
 		all = append(all, held{s.Chain[0], key})
 	}
 	h.now = h.now.Add(2 * time.Hour)
 	all = append(all, h.renew(all[0]))
-	_, err := h.RevokeGrant(t.Context(), h.admin, g.ID)
+	_, err := h.Grants.RevokeGrant(t.Context(), h.admin, g.ID)
 	h.check(err)
 	h.refuses("a renewal after the revocation", h.renewal(all[1], all[1].key), ErrGrantRevoked)
-	page, err := h.RevokeGranted(t.Context(), h.admin, g.ID, "", "keyCompromise")
+	page, err := h.Revoker.RevokeGranted(t.Context(), h.admin, g.ID, "", "keyCompromise")
 	h.check(err)
 	if len(page.Revoked) != len(all) || page.Next != "" {
 		t.Errorf("%+v", page)
@@ -183,7 +183,7 @@ func TestGrantRevoked(t *testing.T) {
 		t.Errorf("the list has %v", serials)
 	}
 	h.renew(bystander)
-	if again, err := h.RevokeGranted(t.Context(), h.admin, g.ID, "", ""); err != nil || len(again.Revoked) != 0 {
+	if again, err := h.Revoker.RevokeGranted(t.Context(), h.admin, g.ID, "", ""); err != nil || len(again.Revoked) != 0 {
 		t.Errorf("%+v, %v", again, err)
 	}
 }
@@ -196,19 +196,19 @@ func TestGrantOverRotation(t *testing.T) {
 	g, token := h.grantTo(GrantRequest{Authority: "web", To: "ci"})
 	before, err := h.ask(token, "web", "a.example")
 	h.check(err)
-	_, err = h.Replace(t.Context(), h.admin, ReplaceStep{Name: "web", To: Staged})
+	_, err = h.NamedRotation.Replace(t.Context(), h.admin, ReplaceStep{Name: "web", To: Staged})
 	h.check(err)
-	if _, err := h.End(t.Context(), h.admin, "web", false); !errors.Is(err, ErrRotating) {
+	if _, err := h.Lifecycle.End(t.Context(), h.admin, "web", false); !errors.Is(err, ErrRotating) {
 		t.Errorf("it ends while another one is to issue in its place: %v", err)
 	}
 	for _, name := range []string{"web.next", "web.0"} {
 		if name == "web.0" {
-			_, err = h.Replace(t.Context(), h.admin, ReplaceStep{Name: "web", To: Applied})
+			_, err = h.NamedRotation.Replace(t.Context(), h.admin, ReplaceStep{Name: "web", To: Applied})
 			h.check(err)
 		}
-		_, _, err := h.Grant(t.Context(), h.admin, GrantRequest{Authority: name, To: "x", Life: time.Hour})
+		_, _, err := h.Grants.Grant(t.Context(), h.admin, GrantRequest{Authority: name, To: "x", Life: time.Hour})
 		h.kind("a grant of "+name, err, fault.Invalid)
-		_, err = h.ChangePolicy(t.Context(), h.admin, name, ca.DefaultPolicy(), 0)
+		_, err = h.Lifecycle.ChangePolicy(t.Context(), h.admin, name, ca.DefaultPolicy(), 0)
 		h.kind("a policy of "+name, err, fault.Invalid)
 	}
 	after, err := h.ask(token, "web", "b.example")
@@ -216,9 +216,9 @@ func TestGrantOverRotation(t *testing.T) {
 	if after.Named.Certificate().Equal(before.Named.Certificate()) {
 		t.Error("the authority was not replaced")
 	}
-	_, err = h.RevokeGrant(t.Context(), h.admin, g.ID)
+	_, err = h.Grants.RevokeGrant(t.Context(), h.admin, g.ID)
 	h.check(err)
-	page, err := h.RevokeGranted(t.Context(), h.admin, g.ID, "", "")
+	page, err := h.Revoker.RevokeGranted(t.Context(), h.admin, g.ID, "", "")
 	h.check(err)
 	if len(page.Revoked) != 2 {
 		t.Errorf("%+v", page)
@@ -244,35 +244,35 @@ func TestClientGrant(t *testing.T) {
 		"an agent": holder(policy.RoleAgent, "bob"), "a KMS plugin": holder(policy.RoleKMS, "bob"), "another client": holder(policy.RoleClient, "alice"),
 		"a user of that name": holder(policy.RoleClient, "alice").WithUser("bob", 1, true),
 	} {
-		if _, err := h.Sign(t.Context(), who, order("a.example")); !errors.Is(err, errNotAdmin) {
+		if _, err := h.Signing.Sign(t.Context(), who, order("a.example")); !errors.Is(err, errNotAdmin) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
 	bob := holder(policy.RoleClient, "bob")
-	s, err := h.Sign(t.Context(), bob, order("a.example"))
+	s, err := h.Signing.Sign(t.Context(), bob, order("a.example"))
 	h.check(err)
-	page, err := h.Index(t.Context(), "web", "", false, Search{})
+	page, err := h.Describer.Index(t.Context(), "web", "", false, Search{})
 	h.check(err)
 	if len(page.Certificates) != 1 || page.Certificates[0].By != "bob" || page.Certificates[0].Grant != g.ID || s.Chain[0].Subject.CommonName != "a.example" {
 		t.Errorf("%+v", page.Certificates)
 	}
-	if _, err := h.Sign(t.Context(), bob, order("a.test")); !errors.Is(err, ca.ErrLimits) {
+	if _, err := h.Signing.Sign(t.Context(), bob, order("a.test")); !errors.Is(err, ca.ErrLimits) {
 		t.Errorf("another host: %v", err)
 	}
-	if _, _, err := h.Grant(t.Context(), h.admin, GrantRequest{Authority: "web", To: "bob", Client: true, Life: time.Hour}); !errors.Is(err, ErrGrantExists) {
+	if _, _, err := h.Grants.Grant(t.Context(), h.admin, GrantRequest{Authority: "web", To: "bob", Client: true, Life: time.Hour}); !errors.Is(err, ErrGrantExists) {
 		t.Errorf("a second grant: %v", err)
 	}
-	h.check(h.MayHave(t.Context(), g, "server", []string{"b.example"}))
-	if err := h.MayHave(t.Context(), g, "server", []string{"b.test"}); !errors.Is(err, ca.ErrLimits) {
+	h.check(h.Grants.MayHave(t.Context(), g, "server", []string{"b.example"}))
+	if err := h.Grants.MayHave(t.Context(), g, "server", []string{"b.test"}); !errors.Is(err, ca.ErrLimits) {
 		t.Errorf("%v", err)
 	}
-	_, err = h.RevokeGrant(t.Context(), h.admin, g.ID)
+	_, err = h.Grants.RevokeGrant(t.Context(), h.admin, g.ID)
 	h.check(err)
-	if _, err := h.Sign(t.Context(), bob, order("a.example")); !errors.Is(err, errNotAdmin) {
+	if _, err := h.Signing.Sign(t.Context(), bob, order("a.example")); !errors.Is(err, errNotAdmin) {
 		t.Errorf("after the revocation: %v", err)
 	}
 	next, _ := h.grantTo(GrantRequest{Authority: "web", To: "bob", Client: true})
-	list, err := h.Grants(t.Context(), "web", "")
+	list, err := h.Grants.Grants(t.Context(), "web", "")
 	h.check(err)
 	if len(list.Grants) != 2 || next.ID == g.ID {
 		t.Errorf("%+v", list)

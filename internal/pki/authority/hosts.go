@@ -55,18 +55,18 @@ type Host struct {
 	Lacks     string    `json:"lacks,omitempty"`
 }
 
-// hosts keeps the reports of hosts.
-type hosts struct {
+// Hosts keeps the reports of hosts.
+type Hosts struct {
 	*base
-	directory *directory
+	directory *Directory
 	records   *records
-	renewals  *renewals
-	describer *describer
-	uses      *uses
+	renewals  *Renewals
+	describer *Describer
+	uses      *Usage
 }
 
 // CheckIn stores the report of a host that has connected from an address.
-func (h *hosts) CheckIn(ctx context.Context, c CheckIn, address string) error {
+func (h *Hosts) CheckIn(ctx context.Context, c CheckIn, address string) error {
 	if len(c.Trusted) != 2*sha256.Size {
 		return ErrBadRequest.WithHint("trusted has %d bytes", 2*sha256.Size)
 	}
@@ -97,7 +97,7 @@ func (h *hosts) CheckIn(ctx context.Context, c CheckIn, address string) error {
 }
 
 // keepReport stores a report, unless it repeats one of the last minute.
-func (h *hosts) keepReport(ctx context.Context, key []byte, report hostRecord) error {
+func (h *Hosts) keepReport(ctx context.Context, key []byte, report hostRecord) error {
 	var last hostRecord
 	kv, err := h.look(ctx, key, true)
 	if err == nil && kv != nil {
@@ -115,7 +115,7 @@ func (h *hosts) keepReport(ctx context.Context, key []byte, report hostRecord) e
 
 // AddHosts adds the hosts that are behind to the description of a CA's rotation. The root of the
 // cluster concerns all hosts, because they know the members by it.
-func (h *hosts) AddHosts(ctx context.Context, name string, r *Rotation) error {
+func (h *Hosts) AddHosts(ctx context.Context, name string, r *Rotation) error {
 	rotated, err := h.directory.lookup(ctx, name, true)
 	if err != nil {
 		return err

@@ -27,12 +27,12 @@ import (
 // adds: it changes no record and takes back no revocation.
 type Mover struct {
 	*base
-	own       *ownIssuers
-	directory *directory
+	own       *ClusterIssuers
+	directory *Directory
 	signers   *signers
 	records   *records
-	lists     *revocationLists
-	lifecycle *lifecycle
+	lists     *CRLs
+	lifecycle *Lifecycle
 }
 
 // Portable is an authority outside a cluster, without its records. It is a secret.

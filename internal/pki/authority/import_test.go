@@ -39,7 +39,7 @@ func (h *house) moveIn(name string, p *Portable, records []PortableRecord) *Name
 	h.check(err)
 	_, err = m.Finish(ctx, h.admin, name, i.ID, p)
 	h.check(err)
-	n, err := h.Lookup(ctx, name)
+	n, err := h.Directory.Lookup(ctx, name)
 	h.check(err)
 	return n
 }
@@ -50,7 +50,7 @@ func TestMovesRefused(t *testing.T) {
 	h, ctx := newHouse(t), t.Context()
 	m := h.Mover()
 	h.create("web")
-	_, err := h.Create(ctx, h.admin, CreateRequest{Name: "other", Mode: ModeInternal})
+	_, err := h.Lifecycle.Create(ctx, h.admin, CreateRequest{Name: "other", Mode: ModeInternal})
 	h.check(err)
 	web, _ := h.export("web")
 	other, _ := h.export("other")
@@ -76,9 +76,9 @@ func TestMovesRefused(t *testing.T) {
 		refused(name, ErrBadRequest)(nil, m.Export(ctx, h.admin, name, never))
 	}
 	mixed, admins := *web, *web
-	key, err := ca.EncodeKey(h.issuers[policy.RoleAdmin].Signer)
+	key, err := ca.EncodeKey(h.ClusterIssuers.issuers[policy.RoleAdmin].Signer)
 	h.check(err)
-	mixed.Key, admins.Key, admins.Chain = other.Key, string(key), string(ca.EncodeCertificates(h.issuers[policy.RoleAdmin].Certificate))
+	mixed.Key, admins.Key, admins.Chain = other.Key, string(key), string(ca.EncodeCertificates(h.ClusterIssuers.issuers[policy.RoleAdmin].Certificate))
 	refused("another's key", ca.ErrBadChain)(m.Begin(ctx, h.admin, "new", &mixed, 0))
 	refused("the issuer of admins", ErrBadRequest)(m.Begin(ctx, h.admin, "new", &admins, 0))
 	refused("one key, two names", errImport)(m.Begin(ctx, h.admin, "new", web, 0))
@@ -97,7 +97,7 @@ func TestMovesRefused(t *testing.T) {
 	refused("another authority at the end", errImport)(m.Finish(ctx, h.admin, "web", i.ID, other))
 	h.issue("web", "client", "x", 0)
 	for _, to := range []Phase{Staged, Applied, Idle} {
-		_, err = h.Replace(ctx, h.admin, ReplaceStep{Name: "web", To: to})
+		_, err = h.NamedRotation.Replace(ctx, h.admin, ReplaceStep{Name: "web", To: to})
 		h.check(err)
 	}
 	refused("a key that was replaced", errImport)(m.Begin(ctx, h.admin, "new", web, 0))
@@ -125,19 +125,19 @@ func TestImportInterrupted(t *testing.T) {
 		t.Errorf("half of an import ends: %v", err)
 	}
 	h.check(h.Maintain(ctx))
-	if _, err := h.RenewedList(ctx, "web"); !errors.Is(err, ErrNoSuchAuthority) || !strings.Contains(fault.From(err).Hint, "import") {
+	if _, err := h.CRLs.RenewedList(ctx, "web"); !errors.Is(err, ErrNoSuchAuthority) || !strings.Contains(fault.From(err).Hint, "import") {
 		t.Errorf("the list of half an authority: %v", err)
 	}
 	n := h.moveIn("web", p, records)
 	if number, serials := h.revoked(n); number != 4096 || !slices.Equal(serials, []string{"0", "b"}) {
 		t.Errorf("list %d: %v", number, serials)
 	}
-	if _, err := h.Revoke(ctx, h.admin, RevokeRequest{Authority: "web", Serial: "10"}); !errors.Is(err, ErrNoSuchCertificate) {
+	if _, err := h.Revoker.Revoke(ctx, h.admin, RevokeRequest{Authority: "web", Serial: "10"}); !errors.Is(err, ErrNoSuchCertificate) {
 		t.Errorf("10 was taken for 0A: %v", err)
 	}
 	_, err = m.Begin(ctx, h.admin, "web", p, 1)
 	h.check(err)
-	if info, err := h.Describe(ctx, n); err != nil || info.Importing == nil {
+	if info, err := h.Describer.Describe(ctx, n); err != nil || info.Importing == nil {
 		t.Errorf("an import that adds is not shown: %v", err)
 	}
 }
@@ -146,7 +146,7 @@ func TestImportInterrupted(t *testing.T) {
 func TestCopyRevivesNothing(t *testing.T) {
 	t.Parallel()
 	from, h, ctx := newHouse(t), newHouse(t), t.Context()
-	inner, err := from.Create(ctx, from.admin, CreateRequest{Name: "web", Mode: ModeInternal})
+	inner, err := from.Lifecycle.Create(ctx, from.admin, CreateRequest{Name: "web", Mode: ModeInternal})
 	from.check(err)
 	ended := from.issue("web", "client", "ended", 0)
 	from.now = from.now.Add(100 * 24 * time.Hour)
@@ -163,11 +163,11 @@ func TestCopyRevivesNothing(t *testing.T) {
 	h.moveIn("web", p, []PortableRecord{{Serial: first.SerialNumber.Text(16), RevokedAt: h.now, Reason: 1}})
 	h.moveIn("web", p, records)
 	for i, c := range []held{first, second, third} {
-		if s, err := h.Standing(ctx, n, c.SerialNumber); err != nil || s.RevokedAt.IsZero() {
+		if s, err := h.Responder.Standing(ctx, n, c.SerialNumber); err != nil || s.RevokedAt.IsZero() {
 			t.Errorf("certificate %d of the line is good: %v", i, err)
 		}
 	}
-	_, err = h.End(ctx, h.admin, "web", false)
+	_, err = h.Lifecycle.End(ctx, h.admin, "web", false)
 	h.check(err)
 	p, records = h.export("web")
 	last := newHouse(t)
@@ -204,12 +204,12 @@ func TestImportedKeyIsKept(t *testing.T) {
 	p, _ := from.export("web")
 	h.moveIn("web", p, nil)
 	for _, step := range []struct{ to, want Phase }{{Staged, Staged}, {Applied, Applied}, {Idle, Idle}, {Staged, Applied}} {
-		_, err := h.Replace(ctx, h.admin, ReplaceStep{Name: "web", To: step.to})
+		_, err := h.NamedRotation.Replace(ctx, h.admin, ReplaceStep{Name: "web", To: step.to})
 		h.check(err)
-		n, err := h.Lookup(ctx, "web")
+		n, err := h.Directory.Lookup(ctx, "web")
 		h.check(err)
-		h.check(h.advanceNamed(ctx, n))
-		if r, err := h.RotationOf(ctx, "web"); err != nil || r.Phase != step.want {
+		h.check(h.NamedRotation.advanceNamed(ctx, n))
+		if r, err := h.NamedRotation.RotationOf(ctx, "web"); err != nil || r.Phase != step.want {
 			t.Fatalf("after the step to %q: %+v, %v, want %q", step.to, r, err, step.want)
 		}
 	}

@@ -80,17 +80,17 @@ type CredentialPage struct {
 	Next        string       `json:"next,omitempty"`
 }
 
-// inventory lists everything that gives access.
-type inventory struct {
+// Inventory lists everything that gives access.
+type Inventory struct {
 	*base
-	own       *ownIssuers
-	directory *directory
+	own       *ClusterIssuers
+	directory *Directory
 	records   *records
-	uses      *uses
+	uses      *Usage
 }
 
 // Credentials returns a page of credentials.
-func (in *inventory) Credentials(ctx context.Context, q CredentialQuery) (*CredentialPage, error) {
+func (in *Inventory) Credentials(ctx context.Context, q CredentialQuery) (*CredentialPage, error) {
 	if q.Kind != "" && !slices.Contains(CredentialKinds(), q.Kind) {
 		return nil, ErrBadRequest.WithHint("the kinds of credentials are %s", strings.Join(CredentialKinds(), ", "))
 	}
@@ -138,7 +138,7 @@ func (in *inventory) Credentials(ctx context.Context, q CredentialQuery) (*Crede
 }
 
 // sources returns the rows that can have what a query selects, in the order of their keys.
-func (in *inventory) sources(ctx context.Context, q CredentialQuery) ([]CredentialRows, error) {
+func (in *Inventory) sources(ctx context.Context, q CredentialQuery) ([]CredentialRows, error) {
 	all := append(slices.Clone(in.o.Credentials),
 		CredentialRows{Prefix: grantPrefix, Kinds: []string{kindRequestToken, kindClientGrant, kindCFSSLKey, kindOIDCGrant}, Shared: true, Read: in.readGrant},
 		CredentialRows{Prefix: tokenPrefix, Kinds: []string{kindJoinToken}, Read: in.readJoinToken},
@@ -168,7 +168,7 @@ func (in *inventory) sources(ctx context.Context, q CredentialQuery) ([]Credenti
 }
 
 // certificates returns the rows of what one generation of the CA n has issued.
-func (in *inventory) certificates(n, generation *Named) CredentialRows {
+func (in *Inventory) certificates(n, generation *Named) CredentialRows {
 	issuer, kind := ca.KeyDigest(generation.Certificate()), kindCertificate
 	if n.Mode == ModeRole {
 		kind = n.Name
@@ -210,7 +210,7 @@ func (in *inventory) certificates(n, generation *Named) CredentialRows {
 }
 
 // grantRenews reports whether the certificates that were issued with a grant are still renewed.
-func (in *inventory) grantRenews(ctx context.Context, id string) (bool, error) {
+func (in *Inventory) grantRenews(ctx context.Context, id string) (bool, error) {
 	kv, err := in.look(ctx, grantKey(id), true)
 	if err != nil || kv == nil {
 		return false, err
@@ -219,7 +219,7 @@ func (in *inventory) grantRenews(ctx context.Context, id string) (bool, error) {
 	return err == nil && g.Revoked == nil, err
 }
 
-func (in *inventory) readGrant(ctx context.Context, id string, value []byte) (*Credential, error) {
+func (in *Inventory) readGrant(ctx context.Context, id string, value []byte) (*Credential, error) {
 	g, err := parseGrant(&mvcc.KV{Key: grantKey(id), Value: value})
 	if err != nil || !g.open(in.o.Now()) {
 		return nil, err
@@ -244,7 +244,7 @@ func (in *inventory) readGrant(ctx context.Context, id string, value []byte) (*C
 	return c, nil
 }
 
-func (in *inventory) readJoinToken(_ context.Context, id string, value []byte) (*Credential, error) {
+func (in *Inventory) readJoinToken(_ context.Context, id string, value []byte) (*Credential, error) {
 	if strings.Contains(id, "/") { // the secret of a grant
 		return nil, nil
 	}
@@ -258,7 +258,7 @@ func (in *inventory) readJoinToken(_ context.Context, id string, value []byte) (
 }
 
 // createdBy returns the test for the creator that a query names.
-func (in *inventory) createdBy(ctx context.Context, q CredentialQuery) (func(*Credential) (bool, error), error) {
+func (in *Inventory) createdBy(ctx context.Context, q CredentialQuery) (func(*Credential) (bool, error), error) {
 	if len(q.Admins) == 0 {
 		return func(c *Credential) (bool, error) { return q.By == "" || c.By == q.By, nil }, nil
 	}
@@ -299,7 +299,7 @@ func (in *inventory) createdBy(ctx context.Context, q CredentialQuery) (func(*Cr
 }
 
 // shared lists the credentials whose secret every member can read, as far as this member has applied.
-func (in *inventory) shared(ctx context.Context) (list []Credential, err error) {
+func (in *Inventory) shared(ctx context.Context) (list []Credential, err error) {
 	sources, err := in.sources(ctx, CredentialQuery{Shared: true})
 	for _, rows := range sources {
 		err = errors.Join(err, in.scan(ctx, rows.span(""), true, func(kv *mvcc.KV) error {

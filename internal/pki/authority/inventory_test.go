@@ -16,7 +16,7 @@ import (
 func (h *house) credentials(q CredentialQuery) (all []Credential) {
 	h.t.Helper()
 	for {
-		page, err := h.Credentials(h.t.Context(), q)
+		page, err := h.Inventory.Credentials(h.t.Context(), q)
 		h.check(err)
 		if all, q.From = append(all, page.Credentials...), page.Next; q.From == "" {
 			return all
@@ -39,14 +39,14 @@ func (h *house) wantCredentials(q CredentialQuery, want ...string) {
 func TestInventory(t *testing.T) {
 	t.Parallel()
 	h, ctx := newHouse(t), t.Context()
-	_, err := h.Credentials(ctx, CredentialQuery{Kind: "password"})
+	_, err := h.Inventory.Credentials(ctx, CredentialQuery{Kind: "password"})
 	h.wantError("an unknown kind", err, ErrBadRequest)
 	h.wantCredentials(CredentialQuery{})
 
 	h.create("web")
 	h.renew(h.hostAdmin(h.o.Member))
 	bob := h.issue("client", "", "bob", 0)
-	_, err = h.CreateToken(ctx, h.admin, time.Hour)
+	_, err = h.Joining.CreateToken(ctx, h.admin, time.Hour)
 	h.check(err)
 	issuer := newTokenIssuer(h)
 	var grants []*Grant
@@ -70,7 +70,7 @@ func TestInventory(t *testing.T) {
 
 	h.revoke("client", bob, "")
 	for _, g := range grants[1:4] {
-		_, err := h.RevokeGrant(ctx, h.admin, g.ID)
+		_, err := h.Grants.RevokeGrant(ctx, h.admin, g.ID)
 		h.check(err)
 	}
 	h.wantCredentials(CredentialQuery{}, "admin admin", "admin admin", "join-token ", "request-token token")
@@ -90,12 +90,12 @@ func TestInventoryOfExpiredCertificates(t *testing.T) {
 	q := CredentialQuery{Kind: kindCertificate}
 	h.now = last.NotAfter.Add(time.Hour)
 	h.wantCredentials(q, "certificate granted.example", "certificate renewed")
-	_, err := h.RevokeGrant(t.Context(), h.admin, g.ID)
+	_, err := h.Grants.RevokeGrant(t.Context(), h.admin, g.ID)
 	h.check(err)
 	h.wantCredentials(q, "certificate renewed")
 	h.replace("web", Staged, Applied, Idle)
 	h.wantCredentials(q, "certificate renewed")
-	_, err = h.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", CommonName: "renewed"})
+	_, err = h.Revoker.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", CommonName: "renewed"})
 	h.check(err)
 	h.wantCredentials(q)
 }
@@ -164,7 +164,7 @@ func TestLastUse(t *testing.T) {
 		return h.now
 	}
 	other := &house{Authority: New(h.o), t: t} // another member
-	h.check(other.Load(t.Context()))
+	h.check(other.ClusterIssuers.Load(t.Context()))
 	if _, err := h.ask(ca.Token{ID: token.ID}, "", "a.example"); err == nil {
 		t.Error("a token without its secret was accepted")
 	}
@@ -172,29 +172,29 @@ func TestLastUse(t *testing.T) {
 	first := use(time.Minute)
 	want(h, first)
 	want(other, time.Time{})
-	h.check(h.KeepUses(t.Context()))
+	h.check(h.Usage.KeepUses(t.Context()))
 	want(other, first)
 	use(usedPrecision / 2)
-	h.check(h.KeepUses(t.Context()))
+	h.check(h.Usage.KeepUses(t.Context()))
 	want(other, first)
 	last := use(usedPrecision / 2)
-	h.check(h.KeepUses(t.Context()))
+	h.check(h.Usage.KeepUses(t.Context()))
 	want(other, last)
 }
 
 func TestRevokeJoinToken(t *testing.T) {
 	t.Parallel()
 	h, ctx := newHouse(t), t.Context()
-	revoked, err := h.CreateToken(ctx, h.admin, time.Hour)
+	revoked, err := h.Joining.CreateToken(ctx, h.admin, time.Hour)
 	h.check(err)
-	kept, err := h.CreateToken(ctx, h.admin, time.Hour)
+	kept, err := h.Joining.CreateToken(ctx, h.admin, time.Hour)
 	h.check(err)
-	h.wantError("a client", h.RevokeToken(ctx, h.as("client", policy.RoleClient, h.issue("client", "", "bob", 0)), memberName(kept.ID)), errNotAdmin)
+	h.wantError("a client", h.Joining.RevokeToken(ctx, h.as("client", policy.RoleClient, h.issue("client", "", "bob", 0)), memberName(kept.ID)), errNotAdmin)
 	for _, id := range []string{"", "x", "0000000000000001", "request/" + memberName(kept.ID)} {
-		h.wantError("the ID "+id, h.RevokeToken(ctx, h.admin, id), ErrNoSuchToken)
+		h.wantError("the ID "+id, h.Joining.RevokeToken(ctx, h.admin, id), ErrNoSuchToken)
 	}
 	for range 2 {
-		h.check(h.RevokeToken(ctx, h.admin, memberName(revoked.ID)))
+		h.check(h.Joining.RevokeToken(ctx, h.admin, memberName(revoked.ID)))
 	}
 	h.wantError("a revoked token", h.admit(ctx, revoked.Text()), ErrBadToken)
 	h.check(h.admit(ctx, kept.Text()))

@@ -23,7 +23,7 @@ type issuingCache struct {
 }
 
 // issuing is Lookup for signing. The row is read each time, so a change counts at once.
-func (s *signing) issuing(ctx context.Context, name string) (*issuing, error) {
+func (s *Signing) issuing(ctx context.Context, name string) (*issuing, error) {
 	cache := &s.issuingCache
 	cache.Lock()
 	known := cache.byName[name]

@@ -36,15 +36,15 @@ type tokenRecord struct {
 	Silent []string `json:"silent"`
 }
 
-// joining makes join tokens, and admits the members that come with one.
-type joining struct {
+// Joining makes join tokens, and admits the members that come with one.
+type Joining struct {
 	*base
-	own     *ownIssuers
-	members *memberCertificates
+	own     *ClusterIssuers
+	members *MemberCertificates
 }
 
 // CreateToken makes a join token that is valid for life. The cluster stores only its hash.
-func (j *joining) CreateToken(ctx context.Context, who policy.Principal, life time.Duration) (ca.Token, error) {
+func (j *Joining) CreateToken(ctx context.Context, who policy.Principal, life time.Duration) (ca.Token, error) {
 	if err := j.mayAdminister(who, actionToken); err != nil {
 		return ca.Token{}, err
 	}
@@ -78,7 +78,7 @@ func (j *joining) CreateToken(ctx context.Context, who policy.Principal, life ti
 var ErrNoSuchToken = fault.New(fault.NotFound, "there is no such join token")
 
 // RevokeToken makes a join token expire now. A member that has joined with it stays.
-func (j *joining) RevokeToken(ctx context.Context, who policy.Principal, id string) error {
+func (j *Joining) RevokeToken(ctx context.Context, who policy.Principal, id string) error {
 	if err := j.Administer(who, "join token revoke", id); err != nil {
 		return err
 	}
@@ -138,7 +138,7 @@ type JoinMember struct {
 
 // Admit admits a new member. It binds the token to the request's key, adds the member as a learner, issues its certificates and returns
 // the cluster secret. A request with the same key can be repeated, for example after a lost answer.
-func (j *joining) Admit(ctx context.Context, r JoinRequest) (*JoinAnswer, error) {
+func (j *Joining) Admit(ctx context.Context, r JoinRequest) (*JoinAnswer, error) {
 	token, err := ca.ParseToken(r.Token)
 	if err != nil {
 		Show(ctx, "malformed join token", false)
@@ -182,7 +182,7 @@ func checkJoin(r JoinRequest) error {
 }
 
 // claim binds the token to a key, unless it is already bound to that key.
-func (j *joining) claim(ctx context.Context, token ca.Token, key [sha256.Size]byte) (*tokenRecord, error) {
+func (j *Joining) claim(ctx context.Context, token ca.Token, key [sha256.Size]byte) (*tokenRecord, error) {
 	for {
 		kv, err := j.kv(ctx, tokenKey(token.ID))
 		if err != nil {
@@ -221,7 +221,7 @@ func (j *joining) claim(ctx context.Context, token ca.Token, key [sha256.Size]by
 }
 
 // replace writes a row if it has not changed since it was read.
-func (j *joining) replace(ctx context.Context, key []byte, revision int64, v any) (bool, error) {
+func (j *Joining) replace(ctx context.Context, key []byte, revision int64, v any) (bool, error) {
 	data, err := json.Marshal(v)
 	if err != nil {
 		return false, err
@@ -240,8 +240,8 @@ func (j *joining) replace(ctx context.Context, key []byte, revision int64, v any
 
 // addOnce adds the member, or returns the one that was added before with this token. A token adds only one member, even if its holder sends
 // several requests at the same time.
-func (j *joining) addOnce(ctx context.Context, r JoinRequest, token ca.Token, record *tokenRecord) (state.Member, []state.Member, error) {
-	members, err := j.o.Core.Members(ctx, j.o.System, true)
+func (j *Joining) addOnce(ctx context.Context, r JoinRequest, token ca.Token, record *tokenRecord) (state.Member, []state.Member, error) {
+	members, err := j.o.Core.Membership.Members(ctx, j.o.System, true)
 	if err != nil {
 		return state.Member{}, nil, err
 	}
@@ -254,12 +254,12 @@ func (j *joining) addOnce(ctx context.Context, r JoinRequest, token ca.Token, re
 	}
 	if !found {
 		var replaces bool
-		added, members, replaces, err = j.o.Core.ReplaceMember(ctx, j.o.System, record.nameToReplace(r.Name, members), r.PeerURLs)
+		added, members, replaces, err = j.o.Core.Membership.ReplaceMember(ctx, j.o.System, record.nameToReplace(r.Name, members), r.PeerURLs)
 		if err == nil && !replaces {
-			added, members, err = j.o.Core.MemberAdd(ctx, j.o.System, r.PeerURLs, true)
+			added, members, err = j.o.Core.Membership.MemberAdd(ctx, j.o.System, r.PeerURLs, true)
 		}
 		if err != nil {
-			return state.Member{}, nil, adviseSilent(adviseTaken(err, r, members), r, j.o.Core.Silent())
+			return state.Member{}, nil, adviseSilent(adviseTaken(err, r, members), r, j.o.Core.Membership.Silent())
 		}
 	}
 	first, err := j.recordMember(ctx, token, record, added.ID)
@@ -268,11 +268,11 @@ func (j *joining) addOnce(ctx context.Context, r JoinRequest, token ca.Token, re
 	}
 	if !first {
 		if !found && record.Member != memberName(added.ID) {
-			if _, err := j.o.Core.MemberRemove(ctx, j.o.System, added.ID); err != nil {
+			if _, err := j.o.Core.Membership.MemberRemove(ctx, j.o.System, added.ID); err != nil {
 				return state.Member{}, nil, err
 			}
 		}
-		if members, err = j.o.Core.Members(ctx, j.o.System, true); err != nil {
+		if members, err = j.o.Core.Membership.Members(ctx, j.o.System, true); err != nil {
 			return state.Member{}, nil, err
 		}
 		return madeBy(record, members)
@@ -311,7 +311,7 @@ func madeBy(record *tokenRecord, members []state.Member) (state.Member, []state.
 
 // orphan finds a member with the same addresses that an earlier, interrupted attempt has added. A member that has a name, or that is
 // recorded in a token's row, is not an orphan.
-func (j *joining) orphan(ctx context.Context, r JoinRequest, members []state.Member) (state.Member, bool, error) {
+func (j *Joining) orphan(ctx context.Context, r JoinRequest, members []state.Member) (state.Member, bool, error) {
 	i := slices.IndexFunc(members, func(m state.Member) bool { return m.Name == "" && sameURLs(m.PeerURLs, r.PeerURLs) })
 	if i < 0 {
 		return state.Member{}, false, nil
@@ -335,7 +335,7 @@ func (j *joining) orphan(ctx context.Context, r JoinRequest, members []state.Mem
 }
 
 // recordMember stores member in the token's row. If the row already has a member, first is false and record is the present row.
-func (j *joining) recordMember(ctx context.Context, token ca.Token, record *tokenRecord, member uint64) (first bool, err error) {
+func (j *Joining) recordMember(ctx context.Context, token ca.Token, record *tokenRecord, member uint64) (first bool, err error) {
 	for {
 		kv, err := j.kv(ctx, tokenKey(token.ID))
 		if err != nil {
@@ -364,7 +364,7 @@ func sameURLs(a, b []string) bool {
 }
 
 // answerJoin issues the member's certificates and builds the answer.
-func (j *joining) answerJoin(ctx context.Context, r JoinRequest, m state.Member, members []state.Member, peer, serve *x509.CertificateRequest) (*JoinAnswer, error) {
+func (j *Joining) answerJoin(ctx context.Context, r JoinRequest, m state.Member, members []state.Member, peer, serve *x509.CertificateRequest) (*JoinAnswer, error) {
 	answer := &JoinAnswer{Cluster: j.o.Cluster, Member: m.ID, Secret: j.o.Secret(), Issuers: map[string][]byte{}}
 	chain, err := j.members.issueTo(ctx, j.o.System, m.ID, ca.Request{Profile: ca.PeerProfile, CommonName: r.Name, Hosts: r.Hosts, Cluster: j.o.Cluster, Member: m.ID, Key: peer.PublicKey})
 	if err != nil {

@@ -14,9 +14,9 @@ import (
 // the token does. With a token from before the loss, a name alone replaces nobody. An address does: no two hosts have the same.
 
 // silent returns the ids of the members that do not answer, as in a token's row.
-func (j *joining) silent() []string {
+func (j *Joining) silent() []string {
 	ids := []string{}
-	for _, m := range j.o.Core.Silent() {
+	for _, m := range j.o.Core.Membership.Silent() {
 		ids = append(ids, memberName(m.ID))
 	}
 	return ids

@@ -29,7 +29,7 @@ func TestSameNameByAccident(t *testing.T) {
 			t.Errorf("%s: %q, want %q", name, got, test.want)
 		}
 	}
-	if h := newHouse(t); h.silent() == nil {
+	if h := newHouse(t); h.Joining.silent() == nil {
 		t.Error("a new token looks as if an earlier version had made it")
 	}
 }

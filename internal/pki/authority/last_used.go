@@ -19,8 +19,8 @@ const (
 	maxPending = 100_000
 )
 
-// uses notes when credentials were last used. No request waits for that, and no request needs a quorum for it.
-type uses struct {
+// Usage notes when credentials were last used. No request waits for that, and no request needs a quorum for it.
+type Usage struct {
 	*base
 
 	mu      sync.Mutex
@@ -28,7 +28,7 @@ type uses struct {
 }
 
 // NoteUse notes that the credential with this row is used now.
-func (u *uses) NoteUse(row string) {
+func (u *Usage) NoteUse(row string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
 	if u.pending == nil {
@@ -40,12 +40,12 @@ func (u *uses) NoteUse(row string) {
 }
 
 // NoteCertificateUse is NoteUse for a certificate.
-func (u *uses) NoteCertificateUse(c policy.Certificate) {
+func (u *Usage) NoteCertificateUse(c policy.Certificate) {
 	u.NoteUse(string(issuedKey(c.Issuer, c.Serial)))
 }
 
 // KeepUses stores the uses that this member has noted. Each member calls it once a minute.
-func (u *uses) KeepUses(ctx context.Context) error {
+func (u *Usage) KeepUses(ctx context.Context) error {
 	if u.needLevel(ctx, credentialLevel) != nil {
 		return nil // they wait until the upgrade is finished
 	}
@@ -73,7 +73,7 @@ func (u *uses) KeepUses(ctx context.Context) error {
 	return nil
 }
 
-func (u *uses) storedUse(ctx context.Context, row string) (time.Time, error) {
+func (u *Usage) storedUse(ctx context.Context, row string) (time.Time, error) {
 	kv, err := u.look(ctx, []byte(usedPrefix+row), true)
 	if err != nil || kv == nil {
 		return time.Time{}, err
@@ -82,7 +82,7 @@ func (u *uses) storedUse(ctx context.Context, row string) (time.Time, error) {
 }
 
 // lastUse returns the latest use that is stored, or that this member has noted; zero if there is none.
-func (u *uses) lastUse(ctx context.Context, row string) (time.Time, error) {
+func (u *Usage) lastUse(ctx context.Context, row string) (time.Time, error) {
 	at, err := u.storedUse(ctx, row)
 	u.mu.Lock()
 	defer u.mu.Unlock()

@@ -7,16 +7,16 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// certificateLog appends what is issued to the log of certificates, and hands that log to who may read it.
-type certificateLog struct {
+// CertificateLog appends what is issued to the log of certificates, and hands that log to who may read it.
+type CertificateLog struct {
 	*base
-	own *ownIssuers
+	own *ClusterIssuers
 
 	issuedLog *certlog.Log
 }
 
 // CertificateLog returns the log of all certificates, if who may read them.
-func (c *certificateLog) CertificateLog(who policy.Principal) (*certlog.Log, error) {
+func (c *CertificateLog) CertificateLog(who policy.Principal) (*certlog.Log, error) {
 	if err := c.MayRead(who); err != nil {
 		return nil, err
 	}
@@ -24,7 +24,7 @@ func (c *certificateLog) CertificateLog(who policy.Principal) (*certlog.Log, err
 }
 
 // AppendLog appends new certificates to that log. The leader calls it regularly.
-func (c *certificateLog) AppendLog(ctx context.Context) error {
+func (c *CertificateLog) AppendLog(ctx context.Context) error {
 	if c.own.Root() == nil {
 		return nil
 	}

@@ -16,10 +16,10 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// memberCertificates issues certificates to members and to programs on their hosts, and pins the keys of members.
-type memberCertificates struct {
+// MemberCertificates issues certificates to members and to programs on their hosts, and pins the keys of members.
+type MemberCertificates struct {
 	*base
-	own     *ownIssuers
+	own     *ClusterIssuers
 	records *records
 }
 
@@ -49,13 +49,13 @@ func profileName(p ca.Profile) (string, policy.Role) {
 
 // Issue signs a certificate for this member or for a program on its host. It commits the record of the certificate first and then returns
 // the chain, leaf first.
-func (mc *memberCertificates) Issue(ctx context.Context, by policy.Principal, r ca.Request) ([]*x509.Certificate, error) {
+func (mc *MemberCertificates) Issue(ctx context.Context, by policy.Principal, r ca.Request) ([]*x509.Certificate, error) {
 	return mc.issueTo(ctx, by, mc.o.Member, r)
 }
 
 // Reissue is Issue for the admin certificate on this member's host. If this member has issued the
 // previous one and it is not revoked, the new one is its renewal.
-func (mc *memberCertificates) Reissue(ctx context.Context, previous policy.Certificate, r ca.Request) ([]*x509.Certificate, error) {
+func (mc *MemberCertificates) Reissue(ctx context.Context, previous policy.Certificate, r ca.Request) ([]*x509.Certificate, error) {
 	_, role := profileName(r.Profile)
 	return mc.issueBy(ctx, mc.own.current().issuers[role], mc.o.System, mc.o.Member, r, func(i *issuance) error {
 		record, err := mc.records.issued(ctx, previous, false)
@@ -70,13 +70,13 @@ func (mc *memberCertificates) Reissue(ctx context.Context, previous policy.Certi
 }
 
 // beganHere reports whether this member has issued the first certificate of a line.
-func (mc *memberCertificates) beganHere(ctx context.Context, c policy.Certificate, record *issuedRecord) bool {
+func (mc *MemberCertificates) beganHere(ctx context.Context, c policy.Certificate, record *issuedRecord) bool {
 	first, err := mc.records.issued(ctx, parseName(lineOf(c, record)), true)
 	return err == nil && first.Member == memberName(mc.o.Member)
 }
 
 // issueTo is Issue for the member holder. A KMS plugin that asks for itself gets a renewal.
-func (mc *memberCertificates) issueTo(ctx context.Context, by policy.Principal, holder uint64, r ca.Request) ([]*x509.Certificate, error) {
+func (mc *MemberCertificates) issueTo(ctx context.Context, by policy.Principal, holder uint64, r ca.Request) ([]*x509.Certificate, error) {
 	_, role := profileName(r.Profile)
 	return mc.issueBy(ctx, mc.own.current().issuers[role], by, holder, r, func(i *issuance) error {
 		if by.Role() != policy.RoleKMS {
@@ -87,7 +87,7 @@ func (mc *memberCertificates) issueTo(ctx context.Context, by policy.Principal, 
 }
 
 // issueBy signs and records a certificate. link, if not nil, may make it the renewal of another one.
-func (mc *memberCertificates) issueBy(ctx context.Context, issuer ca.Authority, by policy.Principal, holder uint64, r ca.Request, link func(*issuance) error) ([]*x509.Certificate, error) {
+func (mc *MemberCertificates) issueBy(ctx context.Context, issuer ca.Authority, by policy.Principal, holder uint64, r ca.Request, link func(*issuance) error) ([]*x509.Certificate, error) {
 	if issuer.Certificate == nil {
 		return nil, ErrNoAuthority
 	}
@@ -129,7 +129,7 @@ type Issued struct {
 }
 
 // Record commits the record of such a certificate and, for a peer certificate, the pin of its key.
-func (mc *memberCertificates) Record(ctx context.Context, i Issued) error {
+func (mc *MemberCertificates) Record(ctx context.Context, i Issued) error {
 	made, err := mc.describe(i.Leaf, i.Issuer, i.Profile, mc.o.System, mc.o.Member)
 	if err != nil {
 		return err
@@ -145,14 +145,14 @@ func (mc *memberCertificates) Record(ctx context.Context, i Issued) error {
 }
 
 // pin keeps the digest of a member's public key.
-func (mc *memberCertificates) pin(ctx context.Context, member uint64, leaf *x509.Certificate) error {
+func (mc *MemberCertificates) pin(ctx context.Context, member uint64, leaf *x509.Certificate) error {
 	sum := sha256.Sum256(leaf.RawSubjectPublicKeyInfo)
 	_, err := mc.o.Core.Put(ctx, mc.o.System, &state.Put{Space: mvcc.SpaceCA, Key: pinKey(member), Value: sum[:]})
 	return err
 }
 
 // describe returns the issuance of a certificate. Those on holder's host are revoked when that member is removed.
-func (mc *memberCertificates) describe(leaf, issuer *x509.Certificate, profile ca.Profile, by policy.Principal, holder uint64) (*issuance, error) {
+func (mc *MemberCertificates) describe(leaf, issuer *x509.Certificate, profile ca.Profile, by policy.Principal, holder uint64) (*issuance, error) {
 	name, role := profileName(profile)
 	i := newIssuance(leaf, issuer, name, viaAdmin, by)
 	if role != policy.RoleKMS {
@@ -166,12 +166,12 @@ func (mc *memberCertificates) describe(leaf, issuer *x509.Certificate, profile c
 	return i, err
 }
 
-func (mc *memberCertificates) record(ctx context.Context, by policy.Principal, i *issuance) (done bool, err error) {
+func (mc *MemberCertificates) record(ctx context.Context, by policy.Principal, i *issuance) (done bool, err error) {
 	return mc.records.keep(ctx, by, i, actionIssue, fmt.Sprintf("%s certificate %s of %q", i.record.Profile, nameText(i.name), i.record.Subject))
 }
 
 // Pinned reports whether key is the pinned key of a current member, in the state that this member has applied.
-func (mc *memberCertificates) Pinned(member uint64, key [sha256.Size]byte) bool {
+func (mc *MemberCertificates) Pinned(member uint64, key [sha256.Size]byte) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()
 	page, err := mc.o.Core.Range(ctx, mc.o.System, core.RangeRequest{
@@ -180,7 +180,7 @@ func (mc *memberCertificates) Pinned(member uint64, key [sha256.Size]byte) bool 
 	if err != nil || len(page.KVs) == 0 || len(page.KVs[0].Value) != sha256.Size {
 		return false
 	}
-	members, err := mc.o.Core.Members(ctx, mc.o.System, false)
+	members, err := mc.o.Core.Membership.Members(ctx, mc.o.System, false)
 	if err != nil {
 		return false
 	}

@@ -15,14 +15,14 @@ import (
 func heldPinKey(member uint64) []byte { return append(pinKey(member), ".held"...) }
 
 // HoldPin keeps the key of this member's stored peer certificate pinned while the member gets another one.
-func (mc *memberCertificates) HoldPin(ctx context.Context, stored *x509.Certificate) error {
+func (mc *MemberCertificates) HoldPin(ctx context.Context, stored *x509.Certificate) error {
 	sum := sha256.Sum256(stored.RawSubjectPublicKeyInfo)
 	_, err := mc.o.Core.Put(ctx, mc.o.System, put(heldPinKey(mc.o.Member), sum[:]))
 	return err
 }
 
 // ReleasePin ends HoldPin, if the stored peer certificate is the one that was issued last.
-func (mc *memberCertificates) ReleasePin(ctx context.Context, stored *x509.Certificate) error {
+func (mc *MemberCertificates) ReleasePin(ctx context.Context, stored *x509.Certificate) error {
 	held, err := mc.look(ctx, heldPinKey(mc.o.Member), true)
 	if err != nil || held == nil {
 		return err
@@ -34,7 +34,7 @@ func (mc *memberCertificates) ReleasePin(ctx context.Context, stored *x509.Certi
 	return mc.remove(ctx, []*mvcc.KV{held})
 }
 
-func (mc *memberCertificates) pinHeld(ctx context.Context, member uint64, key [sha256.Size]byte) bool {
+func (mc *MemberCertificates) pinHeld(ctx context.Context, member uint64, key [sha256.Size]byte) bool {
 	held, err := mc.look(ctx, heldPinKey(member), true)
 	return err == nil && held != nil && bytes.Equal(held.Value, key[:])
 }

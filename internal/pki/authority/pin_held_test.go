@@ -15,19 +15,21 @@ func TestHeldPin(t *testing.T) {
 	issue := func() *x509.Certificate {
 		key, err := ca.GenerateKey(rand.Reader)
 		h.check(err)
-		chain, err := h.Issue(ctx, h.o.System, ca.Request{Profile: ca.PeerProfile, CommonName: "m", Hosts: []string{"m"}, Cluster: h.o.Cluster, Member: h.o.Member, Key: key.Public()})
+		chain, err := h.MemberCertificates.Issue(ctx, h.o.System, ca.Request{Profile: ca.PeerProfile, CommonName: "m", Hosts: []string{"m"}, Cluster: h.o.Cluster, Member: h.o.Member, Key: key.Public()})
 		h.check(err)
 		return chain[0]
 	}
-	pinned := func(c *x509.Certificate) bool { return h.Pinned(h.o.Member, sha256.Sum256(c.RawSubjectPublicKeyInfo)) }
+	pinned := func(c *x509.Certificate) bool {
+		return h.MemberCertificates.Pinned(h.o.Member, sha256.Sum256(c.RawSubjectPublicKeyInfo))
+	}
 	stored := issue()
-	h.check(h.HoldPin(ctx, stored))
+	h.check(h.MemberCertificates.HoldPin(ctx, stored))
 	lost, next := issue(), issue()
-	h.check(h.ReleasePin(ctx, stored))
+	h.check(h.MemberCertificates.ReleasePin(ctx, stored))
 	if !pinned(stored) || pinned(lost) || !pinned(next) {
 		t.Errorf("stored %v, lost %v, next %v", pinned(stored), pinned(lost), pinned(next))
 	}
-	h.check(h.ReleasePin(ctx, next))
+	h.check(h.MemberCertificates.ReleasePin(ctx, next))
 	if pinned(stored) || !pinned(next) {
 		t.Errorf("after the next one is stored: former %v, next %v", pinned(stored), pinned(next))
 	}

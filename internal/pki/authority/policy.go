@@ -34,7 +34,7 @@ type endRecord struct {
 const ownProfileLevel = state.SecretLevel
 
 // checkPolicy returns an error unless a policy can be put in force.
-func (l *lifecycle) checkPolicy(ctx context.Context, p *ca.Policy) error {
+func (l *Lifecycle) checkPolicy(ctx context.Context, p *ca.Policy) error {
 	if err := p.Check(); err != nil || len(p.OwnProfiles) == 0 {
 		return err
 	}
@@ -46,7 +46,7 @@ func (l *lifecycle) checkPolicy(ctx context.Context, p *ca.Policy) error {
 }
 
 // changeable returns an authority that was created by an admin.
-func (l *lifecycle) changeable(ctx context.Context, name string) (*Named, error) {
+func (l *Lifecycle) changeable(ctx context.Context, name string) (*Named, error) {
 	n, err := l.directory.Lookup(ctx, name)
 	if err == nil && (n.Mode == ModeRole || n.Mode == ModeRoot) {
 		err = ErrBadRequest.WithHint("%s is the cluster's own, and has a fixed policy", n.Name)
@@ -58,7 +58,7 @@ func (l *lifecycle) changeable(ctx context.Context, name string) (*Named, error)
 }
 
 // change replaces the row of an authority, unless it has changed since it was read.
-func (l *lifecycle) change(ctx context.Context, who policy.Principal, n *Named, r authorityRecord) (*Named, error) {
+func (l *Lifecycle) change(ctx context.Context, who policy.Principal, n *Named, r authorityRecord) (*Named, error) {
 	row, err := putJSON(authorityKey(n.Name), r)
 	if err != nil {
 		return nil, err
@@ -75,7 +75,7 @@ func (l *lifecycle) change(ctx context.Context, who policy.Principal, n *Named, 
 
 // ChangePolicy replaces the policy of an authority. What was issued stays valid; renewals follow the new policy. If revision is not 0, the authority
 // must be the one that Info.Revision described.
-func (l *lifecycle) ChangePolicy(ctx context.Context, who policy.Principal, name string, p ca.Policy, revision int64) (*Named, error) {
+func (l *Lifecycle) ChangePolicy(ctx context.Context, who policy.Principal, name string, p ca.Policy, revision int64) (*Named, error) {
 	if err := l.mayAdminister(who, actionPolicy); err != nil {
 		return nil, err
 	}
@@ -109,7 +109,7 @@ func (l *lifecycle) ChangePolicy(ctx context.Context, who policy.Principal, name
 
 // End has an authority sign nothing any more but revocation lists, which go on until its own certificate ends: nothing that it has issued lives
 // longer. Its key stays for them. With undo it issues again.
-func (l *lifecycle) End(ctx context.Context, who policy.Principal, name string, undo bool) (*Named, error) {
+func (l *Lifecycle) End(ctx context.Context, who policy.Principal, name string, undo bool) (*Named, error) {
 	action := actionEnd
 	if undo {
 		action = actionReopen
@@ -161,7 +161,7 @@ type Refusal struct {
 const trialPage = 2000
 
 // TryPolicy says which of the certificates that an authority has issued a policy would refuse, from a serial number on. It changes nothing.
-func (l *lifecycle) TryPolicy(ctx context.Context, name string, p ca.Policy, from string) (*Trial, error) {
+func (l *Lifecycle) TryPolicy(ctx context.Context, name string, p ca.Policy, from string) (*Trial, error) {
 	if err := l.checkPolicy(ctx, &p); err != nil {
 		return nil, err
 	}
@@ -213,7 +213,7 @@ func (l *lifecycle) TryPolicy(ctx context.Context, name string, p ca.Policy, fro
 }
 
 // refusal says why a policy would not issue a certificate again; empty: it would.
-func (l *lifecycle) refusal(n *Named, p *ca.Policy, r *issuedRecord) (string, error) {
+func (l *Lifecycle) refusal(n *Named, p *ca.Policy, r *issuedRecord) (string, error) {
 	leaf, err := x509.ParseCertificate(r.DER)
 	if err != nil {
 		return "", err

@@ -28,7 +28,7 @@ func TestPolicyChangeRefused(t *testing.T) {
 	next.MaxLife = next.Life
 	client := policy.NewHolder("bob", policy.Certificate{Issuer: "aa", Serial: "02"}, policy.RoleClient, true)
 	change := func(who policy.Principal, name string, p ca.Policy, revision int64) error {
-		_, err := h.ChangePolicy(ctx, who, name, p, revision)
+		_, err := h.Lifecycle.ChangePolicy(ctx, who, name, p, revision)
 		return err
 	}
 	h.kind("a client", change(client, "web", next, 0), fault.Denied)
@@ -37,11 +37,11 @@ func TestPolicyChangeRefused(t *testing.T) {
 	h.kind("no authority", change(h.admin, "none", next, 0), fault.NotFound)
 	h.kind("an empty policy", change(h.admin, "web", ca.Policy{}, 0), fault.Invalid)
 	h.kind("a former revision", change(h.admin, "web", next, web.revision-1), fault.Conflict)
-	_, err := h.End(ctx, client, "web", false)
+	_, err := h.Lifecycle.End(ctx, client, "web", false)
 	h.kind("a client that ends it", err, fault.Denied)
-	_, err = h.End(ctx, h.admin, "admin", false)
+	_, err = h.Lifecycle.End(ctx, h.admin, "admin", false)
 	h.kind("the end of an issuer of the cluster", err, fault.Invalid)
-	now, err := h.Lookup(ctx, "web")
+	now, err := h.Directory.Lookup(ctx, "web")
 	h.check(err)
 	if now.revision != web.revision || now.Ended != nil {
 		t.Errorf("the row has revision %d, was %d; ended %v", now.revision, web.revision, now.Ended)
@@ -59,12 +59,12 @@ func TestPolicyChange(t *testing.T) {
 	long := h.issue("web", "server", "c.example", 24*time.Hour*365, "c.example")
 	profile := h.issue("web", "client", "d", 0)
 	revoked := h.issue("web", "client", "e", 0)
-	_, err := h.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", Certificate: revoked.Certificate})
+	_, err := h.Revoker.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", Certificate: revoked.Certificate})
 	h.check(err)
 
 	next := ca.DefaultPolicy()
 	next.SANs, next.Profiles, next.MaxLife = []string{"dns:*.example"}, []string{"server"}, next.Life
-	trial, err := h.TryPolicy(t.Context(), "web", next, "")
+	trial, err := h.Lifecycle.TryPolicy(t.Context(), "web", next, "")
 	h.check(err)
 	why := map[string]string{}
 	for _, r := range trial.Refused {
@@ -74,11 +74,11 @@ func TestPolicyChange(t *testing.T) {
 		!strings.Contains(why[long.SerialNumber.Text(16)], "365d") || !strings.Contains(why[profile.SerialNumber.Text(16)], "client") {
 		t.Errorf("checked %d, refused %v", trial.Checked, why)
 	}
-	if trial, err := h.TryPolicy(t.Context(), "web", web.Policy, ""); err != nil || len(trial.Refused) != 0 {
+	if trial, err := h.Lifecycle.TryPolicy(t.Context(), "web", web.Policy, ""); err != nil || len(trial.Refused) != 0 {
 		t.Errorf("the present policy refuses %v, %v", trial.Refused, err)
 	}
 
-	changed, err := h.ChangePolicy(t.Context(), h.admin, "web", next, web.revision)
+	changed, err := h.Lifecycle.ChangePolicy(t.Context(), h.admin, "web", next, web.revision)
 	h.check(err)
 	if changed.revision == web.revision || changed.Certificate().Equal(web.Certificate()) == false {
 		t.Errorf("revision %d, then %d", web.revision, changed.revision)
@@ -89,14 +89,14 @@ func TestPolicyChange(t *testing.T) {
 	if got := h.renew(long); got.NotAfter.Sub(h.now) > time.Duration(next.MaxLife) {
 		t.Errorf("renewed until %v", got.NotAfter)
 	}
-	page, err := h.Index(t.Context(), "web", "", false, Search{})
+	page, err := h.Describer.Index(t.Context(), "web", "", false, Search{})
 	h.check(err)
 	for _, c := range page.Certificates {
 		if c.Status != "valid" && c.Serial != revoked.SerialNumber.Text(16) {
 			t.Errorf("%+v", c)
 		}
 	}
-	if same, err := h.ChangePolicy(t.Context(), h.admin, "web", next, 0); err != nil || same.revision != changed.revision {
+	if same, err := h.Lifecycle.ChangePolicy(t.Context(), h.admin, "web", next, 0); err != nil || same.revision != changed.revision {
 		t.Errorf("the same policy again: revision %d, %v", same.revision, err)
 	}
 }
@@ -110,18 +110,18 @@ func TestEndedAuthority(t *testing.T) {
 	one := h.issue("web", "server", "a.example", 0, "a.example")
 	next := h.renew(one)
 	for range 2 {
-		n, err := h.End(t.Context(), h.admin, "web", false)
+		n, err := h.Lifecycle.End(t.Context(), h.admin, "web", false)
 		h.check(err)
-		if n.Ended == nil || h.Origin(n) != nil {
+		if n.Ended == nil || h.Describer.Origin(n) != nil {
 			t.Errorf("%+v", n)
 		}
 	}
-	_, err := h.Sign(t.Context(), h.admin, SignRequest{Authority: "web", Profile: "server", CSR: h.request("b.example")})
+	_, err := h.Signing.Sign(t.Context(), h.admin, SignRequest{Authority: "web", Profile: "server", CSR: h.request("b.example")})
 	if !errors.Is(err, ErrEnded) {
 		t.Errorf("it signs: %v", err)
 	}
 	h.refuses("a renewal", h.renewal(one, one.key), ErrEnded)
-	_, err = h.ChangePolicy(t.Context(), h.admin, "web", ca.DefaultPolicy(), 0)
+	_, err = h.Lifecycle.ChangePolicy(t.Context(), h.admin, "web", ca.DefaultPolicy(), 0)
 	if !errors.Is(err, ErrEnded) {
 		t.Errorf("a policy brings it back: %v", err)
 	}
@@ -136,13 +136,13 @@ func TestEndedAuthority(t *testing.T) {
 	}
 
 	h.now = h.now.Add(300 * 24 * time.Hour) // far beyond the life of one list
-	done, err := h.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", Certificate: next.Certificate, Reason: "keyCompromise"})
+	done, err := h.Revoker.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", Certificate: next.Certificate, Reason: "keyCompromise"})
 	h.check(err)
 	if _, serials := h.revoked(web); len(serials) != 1 || len(done) != 1 {
 		t.Errorf("revoked %v, and the list has %v", done, serials)
 	}
 
-	n, err := h.End(t.Context(), h.admin, "web", true)
+	n, err := h.Lifecycle.End(t.Context(), h.admin, "web", true)
 	h.check(err)
 	if n.Ended != nil || len(n.Policy.Profiles) != len(ca.DefaultPolicy().Profiles) {
 		t.Errorf("%+v", n)

@@ -27,7 +27,7 @@ func previousIssuerName(generation int) string {
 }
 
 // loadPrevious reads the generation that the public port still serves.
-func (is *ownIssuers) loadPrevious(ctx context.Context, rows rootRows, generation int) (*previousRoot, error) {
+func (is *ClusterIssuers) loadPrevious(ctx context.Context, rows rootRows, generation int) (*previousRoot, error) {
 	name := previousIssuerName(generation)
 	wrapped, err := is.row(ctx, secretKey("issuer/"+name))
 	if err != nil {
@@ -43,7 +43,7 @@ func (is *ownIssuers) loadPrevious(ctx context.Context, rows rootRows, generatio
 
 // PreviousIssuer returns the issuer of the public port's certificate for clients that have the
 // previous root; nil if there is no such certificate.
-func (is *ownIssuers) PreviousIssuer() *x509.Certificate {
+func (is *ClusterIssuers) PreviousIssuer() *x509.Certificate {
 	if p := is.current().previous; p != nil && is.o.Now().Before(p.issuer.Certificate.NotAfter) {
 		return p.issuer.Certificate
 	}
@@ -51,7 +51,7 @@ func (is *ownIssuers) PreviousIssuer() *x509.Certificate {
 }
 
 // PublicRoots returns what ACME, EST and cfssl clients must trust, now and after the next step of a rotation.
-func (is *ownIssuers) PublicRoots() []*x509.Certificate {
+func (is *ClusterIssuers) PublicRoots() []*x509.Certificate {
 	l := is.current()
 	roots := l.trust.Roots()
 	if l.previous != nil && !slices.ContainsFunc(roots, l.previous.root.Equal) {
@@ -61,7 +61,7 @@ func (is *ownIssuers) PublicRoots() []*x509.Certificate {
 }
 
 // IssuePrevious issues this member's server certificate below PreviousIssuer.
-func (mc *memberCertificates) IssuePrevious(ctx context.Context, r ca.Request) ([]*x509.Certificate, error) {
+func (mc *MemberCertificates) IssuePrevious(ctx context.Context, r ca.Request) ([]*x509.Certificate, error) {
 	p := mc.own.current().previous
 	if p == nil {
 		return nil, ErrMoved
@@ -71,7 +71,7 @@ func (mc *memberCertificates) IssuePrevious(ctx context.Context, r ca.Request) (
 }
 
 // pinningClients describes the clients of the public port that have the cluster's root in a file.
-func (ro *ownRotation) pinningClients(ctx context.Context) (clients []string, err error) {
+func (ro *ClusterRotation) pinningClients(ctx context.Context) (clients []string, err error) {
 	if ro.o.ACMEClients != nil {
 		if clients, err = ro.o.ACMEClients(ctx); err != nil {
 			return nil, err
@@ -95,7 +95,7 @@ func (ro *ownRotation) pinningClients(ctx context.Context) (clients []string, er
 
 // keepPrevious decides, when the root of a generation stops signing, whether the public port keeps
 // serving it. An earlier generation that is still served stays: clients have not replaced it yet.
-func (ro *ownRotation) keepPrevious(ctx context.Context, r *rotation) error {
+func (ro *ClusterRotation) keepPrevious(ctx context.Context, r *rotation) error {
 	if !r.NewRoot || r.Public != nil {
 		return nil
 	}
@@ -111,7 +111,7 @@ func (ro *ownRotation) keepPrevious(ctx context.Context, r *rotation) error {
 }
 
 // endPrevious stops serving the previous root, between rotations.
-func (ro *ownRotation) endPrevious(ctx context.Context, l *loaded) (*Rotation, error) {
+func (ro *ClusterRotation) endPrevious(ctx context.Context, l *loaded) (*Rotation, error) {
 	r := l.rotation
 	key := secretKey("issuer/" + previousIssuerName(*r.Public))
 	r.Public = nil

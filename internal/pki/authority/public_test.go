@@ -24,7 +24,7 @@ import (
 func (h *house) rotateUnattended() *Rotation {
 	h.t.Helper()
 	h.o.KeepRootKey = func([]byte) error { return nil }
-	_, err := h.Stage(h.t.Context(), h.admin, false)
+	_, err := h.ClusterRotation.Stage(h.t.Context(), h.admin, false)
 	h.check(err)
 	for range 4 {
 		h.follow()
@@ -35,9 +35,9 @@ func (h *house) rotateUnattended() *Rotation {
 // wantPrevious checks the root of the public port's previous certificate; nil: there is none.
 func (h *house) wantPrevious(root *x509.Certificate) {
 	h.t.Helper()
-	chain, err := h.IssuePrevious(h.t.Context(), ca.Request{CommonName: "m1", Hosts: []string{"m1.example"}, Key: h.key().Public()})
+	chain, err := h.MemberCertificates.IssuePrevious(h.t.Context(), ca.Request{CommonName: "m1", Hosts: []string{"m1.example"}, Key: h.key().Public()})
 	if root == nil {
-		if !errors.Is(err, ErrMoved) || h.PreviousIssuer() != nil || len(h.PublicRoots()) != len(h.Roots()) {
+		if !errors.Is(err, ErrMoved) || h.ClusterIssuers.PreviousIssuer() != nil || len(h.ClusterIssuers.PublicRoots()) != len(h.ClusterIssuers.Roots()) {
 			h.t.Errorf("a previous root is served: %v", err)
 		}
 		return
@@ -46,7 +46,7 @@ func (h *house) wantPrevious(root *x509.Certificate) {
 	o := x509.VerifyOptions{DNSName: "m1.example", Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool(), CurrentTime: h.now}
 	o.Roots.AddCert(root)
 	o.Intermediates.AddCert(chain[1])
-	if _, err := chain[0].Verify(o); err != nil || !chain[1].Equal(h.PreviousIssuer()) || !slices.ContainsFunc(h.PublicRoots(), root.Equal) {
+	if _, err := chain[0].Verify(o); err != nil || !chain[1].Equal(h.ClusterIssuers.PreviousIssuer()) || !slices.ContainsFunc(h.ClusterIssuers.PublicRoots(), root.Equal) {
 		h.t.Errorf("the previous root is not served: %v", err)
 	}
 }
@@ -76,7 +76,7 @@ func TestPreviousRootNeedsClients(t *testing.T) {
 func TestPreviousRootIsServedUntilFinish(t *testing.T) {
 	t.Parallel()
 	for kind, serve := range map[string]func(*house){
-		"EST":   func(h *house) { h.check(h.ChangeEST(h.t.Context(), h.admin, "web", ESTSettings{On: true})) },
+		"EST":   func(h *house) { h.check(h.EST.ChangeEST(h.t.Context(), h.admin, "web", ESTSettings{On: true})) },
 		"cfssl": func(h *house) { h.grantTo(GrantRequest{Authority: "web", To: "ci", CFSSL: true}) },
 		"ACME": func(h *house) {
 			h.o.ACMEClients = func(context.Context) ([]string, error) { return []string{"ACME clients of web"}, nil }
@@ -87,22 +87,22 @@ func TestPreviousRootIsServedUntilFinish(t *testing.T) {
 			h := newHouse(t)
 			h.create("web")
 			serve(h)
-			first := h.Root()
+			first := h.ClusterIssuers.Root()
 			for range 2 { // the clients still have the first root
 				if r := h.rotateUnattended(); !r.PreviousServed || len(r.Clients) != 1 || !strings.HasPrefix(r.Clients[0], kind) {
 					t.Errorf("%+v", r)
 				}
 				h.wantPrevious(first)
-				if h.Trusted().Other != nil || slices.ContainsFunc(h.Roots(), first.Equal) {
+				if h.ClusterIssuers.Trusted().Other != nil || slices.ContainsFunc(h.ClusterIssuers.Roots(), first.Equal) {
 					t.Error("the previous root verifies clients")
 				}
 			}
-			_, err := h.Finish(t.Context(), h.admin)
+			_, err := h.ClusterRotation.Finish(t.Context(), h.admin)
 			h.check(err)
 			h.follow()
 			h.wantPrevious(nil)
 			h.wantKeysGone(2)
-			_, err = h.Finish(t.Context(), h.admin)
+			_, err = h.ClusterRotation.Finish(t.Context(), h.admin)
 			h.wantError("finishing twice", err, ErrNotRotating)
 		})
 	}
@@ -112,12 +112,14 @@ func TestPreviousRootInLaterRotation(t *testing.T) {
 	t.Parallel()
 	h, ctx := newHouse(t), t.Context()
 	h.create("web")
-	h.check(h.ChangeEST(ctx, h.admin, "web", ESTSettings{On: true}))
-	first := h.Root()
+	h.check(h.EST.ChangeEST(ctx, h.admin, "web", ESTSettings{On: true}))
+	first := h.ClusterIssuers.Root()
 	h.rotateUnattended()
 	h.client("bob") // the steps wait for this holder
-	stage := func(ctx context.Context, who policy.Principal) (*Rotation, error) { return h.Stage(ctx, who, false) }
-	for _, step := range []func(context.Context, policy.Principal) (*Rotation, error){stage, h.Cancel, stage, h.Apply, h.Finish} {
+	stage := func(ctx context.Context, who policy.Principal) (*Rotation, error) {
+		return h.ClusterRotation.Stage(ctx, who, false)
+	}
+	for _, step := range []func(context.Context, policy.Principal) (*Rotation, error){stage, h.ClusterRotation.Cancel, stage, h.ClusterRotation.Apply, h.ClusterRotation.Finish} {
 		h.wantPrevious(first)
 		_, err := step(ctx, h.admin)
 		h.check(err)
@@ -134,22 +136,22 @@ func TestExposureAtPublicPort(t *testing.T) {
 	g, _ := h.grantTo(GrantRequest{Authority: "web", To: "ci", CFSSL: true})
 	h.grantTo(GrantRequest{Authority: "web", To: "only a hash is stored"})
 	h.removeMember(func(id uint64) {
-		_, err := h.issueTo(ctx, h.o.System, id, ca.Request{Profile: ca.ServerProfile, Hosts: []string{"gone"}, Key: h.key().Public()})
+		_, err := h.MemberCertificates.issueTo(ctx, h.o.System, id, ca.Request{Profile: ca.ServerProfile, Hosts: []string{"gone"}, Key: h.key().Public()})
 		h.check(err)
 	})
 	want := func(public bool, credentials ...string) {
 		t.Helper()
-		if e, err := h.Exposure(ctx); err != nil || e == nil || e.Public != public || !slices.Equal(e.Credentials, credentials) {
+		if e, err := h.Removals.Exposure(ctx); err != nil || e == nil || e.Public != public || !slices.Equal(e.Credentials, credentials) {
 			t.Errorf("%+v, %v; want %v and %q", e, err, public, credentials)
 		}
 	}
 	want(false, "grant/"+g.ID)
 	h.rotateUnattended()
 	want(true, "grant/"+g.ID)
-	_, err := h.RevokeGrant(ctx, h.admin, g.ID)
+	_, err := h.Grants.RevokeGrant(ctx, h.admin, g.ID)
 	h.check(err)
 	want(true)
-	_, err = h.Finish(ctx, h.admin)
+	_, err = h.ClusterRotation.Finish(ctx, h.admin)
 	h.check(err)
 	h.follow()
 	want(false)
@@ -158,9 +160,9 @@ func TestExposureAtPublicPort(t *testing.T) {
 // report is the check-in of a host that has stored what its CA publishes now.
 func (h *house) report(authority string, c held) CheckIn {
 	h.t.Helper()
-	trust, err := h.Trust(h.t.Context(), authority)
+	trust, err := h.Describer.Trust(h.t.Context(), authority)
 	h.check(err)
-	nonce, err := h.RenewalNonce()
+	nonce, err := h.Renewals.RenewalNonce()
 	h.check(err)
 	proof, err := ca.SignRenewal(h.o.Rand, c.key, c.Certificate, trust.Digest(), nonce)
 	h.check(err)
@@ -169,14 +171,14 @@ func (h *house) report(authority string, c held) CheckIn {
 
 func (h *house) checkIn(authority string, c held) {
 	h.t.Helper()
-	h.check(h.CheckIn(h.t.Context(), h.report(authority, c), "192.0.2.1"))
+	h.check(h.Hosts.CheckIn(h.t.Context(), h.report(authority, c), "192.0.2.1"))
 }
 
 // wantBehind checks the hosts that a CA's rotation waits for, each as "SUBJECT: what it lacks".
 func (h *house) wantBehind(authority string, want ...string) {
 	h.t.Helper()
 	var r Rotation
-	h.check(h.AddHosts(h.t.Context(), authority, &r))
+	h.check(h.Hosts.AddHosts(h.t.Context(), authority, &r))
 	var got []string
 	for _, host := range r.Hosts {
 		got = append(got, host.Subject+": "+host.Lacks)
@@ -205,7 +207,7 @@ func TestCheckInRefused(t *testing.T) {
 		"a revoked certificate": {h.report("client", revoked), ErrRenewRevoked},
 		"another cluster":       {h.report("client", elsewhere.issue("client", "", "good", 0)), ErrForeign},
 	} {
-		h.wantError(what, h.CheckIn(t.Context(), c.CheckIn, "192.0.2.1"), c.want)
+		h.wantError(what, h.Hosts.CheckIn(t.Context(), c.CheckIn, "192.0.2.1"), c.want)
 	}
 	h.create("web")
 	h.replaceAll()
@@ -248,13 +250,13 @@ func TestHostsInRotationOfRoot(t *testing.T) {
 	}
 	checkIn()
 	h.wantBehind(rootName)
-	_, err := h.Stage(t.Context(), h.admin, false)
+	_, err := h.ClusterRotation.Stage(t.Context(), h.admin, false)
 	h.check(err)
 	h.follow()
 	h.wantBehind(rootName, "/CN=a: the cluster's current roots", "/CN=b: the cluster's current roots")
 	checkIn()
 	h.wantBehind(rootName)
-	_, err = h.Apply(t.Context(), h.admin)
+	_, err = h.ClusterRotation.Apply(t.Context(), h.admin)
 	h.check(err)
 	h.follow()
 	checkIn()
@@ -274,16 +276,16 @@ func (h *house) atPublicPort(request func(context.Context) error) (events []Publ
 
 func (h *house) renewing(c held) func(context.Context) error {
 	return func(ctx context.Context) error {
-		_, err := h.Renew(ctx, h.renewal(c, c.key))
+		_, err := h.Renewals.Renew(ctx, h.renewal(c, c.key))
 		return err
 	}
 }
 
 func (h *house) asking(token ca.Token, csr []byte) func(context.Context) error {
 	return func(ctx context.Context) error {
-		g, err := h.GrantOfToken(ctx, token)
+		g, err := h.Grants.GrantOfToken(ctx, token)
 		if err == nil {
-			_, err = h.Request(ctx, policy.Principal{}, g, SignRequest{Profile: "server", CSR: csr})
+			_, err = h.Signing.Request(ctx, policy.Principal{}, g, SignRequest{Profile: "server", CSR: csr})
 		}
 		return err
 	}
@@ -296,9 +298,9 @@ func TestPublicRefusalsAreAudited(t *testing.T) {
 	good, revoked := h.issue("web", "client", "good", 0), h.issue("web", "client", "revoked", 0)
 	h.revoke("web", revoked, "")
 	g, token := h.grantTo(GrantRequest{Authority: "web", To: "ci", Limits: ca.Limits{Hosts: []string{"a.example"}}})
-	join, err := h.CreateToken(t.Context(), h.admin, time.Hour)
+	join, err := h.Joining.CreateToken(t.Context(), h.admin, time.Hour)
 	h.check(err)
-	h.check(h.RevokeToken(t.Context(), h.admin, memberName(join.ID)))
+	h.check(h.Joining.RevokeToken(t.Context(), h.admin, memberName(join.ID)))
 	joining := func(token string) func(context.Context) error {
 		return func(ctx context.Context) error { return h.admit(ctx, token) }
 	}
@@ -316,7 +318,7 @@ func TestPublicRefusalsAreAudited(t *testing.T) {
 		"a revoked join token":   {joining(join.Text()), memberName(join.ID), "", true},
 		"a malformed join token": {joining("secret"), "malformed join token", "", false},
 		"an unknown cfssl key": {func(ctx context.Context) error {
-			_, err := h.GrantOfKey(ctx, func([]byte) bool { return false })
+			_, err := h.Grants.GrantOfKey(ctx, func([]byte) bool { return false })
 			return err
 		}, "cfssl", "", false},
 	} {
@@ -341,7 +343,7 @@ func TestPublicRefusalsAreAudited(t *testing.T) {
 }
 
 func (h *house) admit(ctx context.Context, token string) error {
-	_, err := h.Admit(ctx, JoinRequest{
+	_, err := h.Joining.Admit(ctx, JoinRequest{
 		Token: token, Name: "m2", PeerURLs: []string{"https://127.0.0.2:2380"}, Hosts: []string{"m2.example"}, PeerCSR: h.request("m2.example"), ServeCSR: h.request("m2.example"),
 	})
 	return err
@@ -351,17 +353,17 @@ func TestNoCertificatesAfterFailover(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
 	h.create("web")
-	h.check(h.ChangeEST(t.Context(), h.admin, "web", ESTSettings{On: true}))
+	h.check(h.EST.ChangeEST(t.Context(), h.admin, "web", ESTSettings{On: true}))
 	c := h.issue("web", "server", "a.example", 0, "a.example")
 	_, token := h.grantTo(GrantRequest{Authority: "web", To: "ci"})
 	requests := map[string]func(context.Context) error{
 		"renew": h.renewing(c), "grant": h.asking(token, h.request("b.example")),
 		"EST": func(ctx context.Context) error {
-			_, err := h.RenewShown(ctx, "web", c.Certificate, h.csr(c.key, ""))
+			_, err := h.EST.RenewShown(ctx, "web", c.Certificate, h.csr(c.key, ""))
 			return err
 		},
 		"ACME": func(ctx context.Context) error {
-			_, err := h.Enrol(ctx, policy.NewSystem(ACMEAccount+"1"), SignRequest{Authority: "web", Profile: "server", CSR: h.request("c.example")})
+			_, err := h.Signing.Enrol(ctx, policy.NewSystem(ACMEAccount+"1"), SignRequest{Authority: "web", Profile: "server", CSR: h.request("c.example")})
 			return err
 		},
 	}
@@ -375,7 +377,7 @@ func TestNoCertificatesAfterFailover(t *testing.T) {
 			_, err := h.atPublicPort(request)
 			h.wantError(what, err, step.want)
 		}
-		if trust, err := h.Trust(t.Context(), "web"); err != nil || trust.TakenOver != (step.want != nil) {
+		if trust, err := h.Describer.Trust(t.Context(), "web"); err != nil || trust.TakenOver != (step.want != nil) {
 			t.Errorf("%+v, %v", trust, err)
 		}
 	}
@@ -387,10 +389,10 @@ func TestOCSPNonce(t *testing.T) {
 	nonce, err := asn1.Marshal(bytes.Repeat([]byte{7}, 32))
 	h.check(err)
 	for kind, mode := range map[string]Mode{"p256": ModeInternal, "p384": ModeSelfSigned, "p521": ModeSelfSigned, "rsa2048": ModeSelfSigned} {
-		n, err := h.Create(ctx, h.admin, CreateRequest{Name: kind, Mode: mode, KeyKind: kind})
+		n, err := h.Lifecycle.Create(ctx, h.admin, CreateRequest{Name: kind, Mode: mode, KeyKind: kind})
 		h.check(err)
 		for _, nonce := range [][]byte{nil, nonce} {
-			der, err := h.SignStatus(ctx, n, ocsp.Response{Status: ocsp.Revoked, SerialNumber: big.NewInt(9), ThisUpdate: h.now, RevokedAt: h.now}, nonce)
+			der, err := h.Responder.SignStatus(ctx, n, ocsp.Response{Status: ocsp.Revoked, SerialNumber: big.NewInt(9), ThisUpdate: h.now, RevokedAt: h.now}, nonce)
 			h.check(err)
 			r, err := ocsp.ParseResponse(der, n.Certificate())
 			h.check(err)

@@ -43,12 +43,12 @@ type hostAdmin struct {
 }
 
 // SparedAdmins reads the state that this member has applied.
-func (rm *removals) SparedAdmins(ctx context.Context) ([]SparedAdmin, error) {
+func (rm *Removals) SparedAdmins(ctx context.Context) ([]SparedAdmin, error) {
 	_, list, err := rm.spared(ctx)
 	return list, err
 }
 
-func (rm *removals) spared(ctx context.Context) (kv *mvcc.KV, list []SparedAdmin, err error) {
+func (rm *Removals) spared(ctx context.Context) (kv *mvcc.KV, list []SparedAdmin, err error) {
 	if kv, err = rm.look(ctx, []byte(sparedKey), true); err == nil && kv != nil {
 		err = decodeRecord(kv, &list)
 	}
@@ -56,7 +56,7 @@ func (rm *removals) spared(ctx context.Context) (kv *mvcc.KV, list []SparedAdmin
 }
 
 // OfRemovedHost reports whether a removed member has written a certificate on its host.
-func (rm *removals) OfRemovedHost(ctx context.Context, c policy.Certificate) bool {
+func (rm *Removals) OfRemovedHost(ctx context.Context, c policy.Certificate) bool {
 	r, err := rm.records.issued(ctx, c, true)
 	return err == nil && slices.ContainsFunc(rm.o.Core.RemovedMembers(), func(id uint64) bool { return memberName(id) == r.Member })
 }
@@ -64,7 +64,7 @@ func (rm *removals) OfRemovedHost(ctx context.Context, c policy.Certificate) boo
 // endRemovedAdmins revokes the admin certificates of removed members' hosts, with their renewals.
 // The members of a cluster that this one was restored from, or has taken over from, do not count as
 // removed: a failback needs their certificates.
-func (rm *removals) endRemovedAdmins(ctx context.Context) error {
+func (rm *Removals) endRemovedAdmins(ctx context.Context) error {
 	ids, now := rm.o.Core.RemovedMembers(), rm.o.Now()
 	row, before, err := rm.spared(ctx)
 	last := rm.admins
@@ -108,7 +108,7 @@ func (rm *removals) endRemovedAdmins(ctx context.Context) error {
 
 // adminsOf returns one certificate for each line of admin certificates that began on the host of
 // one of the members and still gives access. others is true if another admin certificate is valid.
-func (rm *removals) adminsOf(ctx context.Context, members map[string]bool) (list []hostAdmin, others bool, err error) {
+func (rm *Removals) adminsOf(ctx context.Context, members map[string]bool) (list []hostAdmin, others bool, err error) {
 	current := rm.own.roleNamed(Roles()[policy.RoleAdmin])
 	if current == nil {
 		return nil, false, nil
@@ -153,4 +153,4 @@ func (rm *removals) adminsOf(ctx context.Context, members map[string]bool) (list
 }
 
 // Removals returns how many members have been removed.
-func (rm *removals) Removals() int { return len(rm.o.Core.RemovedMembers()) }
+func (rm *Removals) Removals() int { return len(rm.o.Core.RemovedMembers()) }

@@ -48,26 +48,26 @@ type RenewRequest struct {
 	Proof       []byte `json:"proof"`       // ca.SignRenewal with the key of the present certificate
 }
 
-// renewals gives the holder of a certificate the next one.
-type renewals struct {
+// Renewals gives the holder of a certificate the next one.
+type Renewals struct {
 	*base
-	own       *ownIssuers
-	directory *directory
+	own       *ClusterIssuers
+	directory *Directory
 	signers   *signers
 	records   *records
-	grants    *grants
-	signing   *signing
+	grants    *Grants
+	signing   *Signing
 }
 
 // RenewalNonce returns a nonce for a renewal: this member's time, sealed. So no member has to remember nonces, and all accept them.
-func (rn *renewals) RenewalNonce() ([]byte, error) {
+func (rn *Renewals) RenewalNonce() ([]byte, error) {
 	if err := rn.own.ready(); err != nil {
 		return nil, err
 	}
 	return rn.o.Secrets.Seal(noncePurpose, noncePlace, binary.BigEndian.AppendUint64(nil, uint64(rn.o.Now().UnixMilli())))
 }
 
-func (rn *renewals) checkNonce(nonce []byte) error {
+func (rn *Renewals) checkNonce(nonce []byte) error {
 	at, err := rn.o.Secrets.Open(noncePurpose, noncePlace, nonce)
 	if err != nil || len(at) != 8 {
 		return ErrStaleNonce
@@ -81,7 +81,7 @@ func (rn *renewals) checkNonce(nonce []byte) error {
 // Renew issues a certificate that replaces the one that the sender holds: with the same names and profile, and for as long, as far as the
 // authority's policy allows that today. The present certificate stays valid until its end. It may have ended already, as long ago as the policy
 // says. Once a certificate is revoked, none that was renewed from it is renewed again.
-func (rn *renewals) Renew(ctx context.Context, r RenewRequest) (*Signed, error) {
+func (rn *Renewals) Renew(ctx context.Context, r RenewRequest) (*Signed, error) {
 	issuer, old, err := rn.holder(ctx, r.Certificate, r.CSR, r.Nonce, r.Proof)
 	if err != nil {
 		return nil, err
@@ -94,7 +94,7 @@ func (rn *renewals) Renew(ctx context.Context, r RenewRequest) (*Signed, error) 
 }
 
 // holder returns a certificate, given as DER, and its issuer, if its key has signed a message with a fresh nonce.
-func (rn *renewals) holder(ctx context.Context, der, message, nonce, proof []byte) (*Named, *x509.Certificate, error) {
+func (rn *Renewals) holder(ctx context.Context, der, message, nonce, proof []byte) (*Named, *x509.Certificate, error) {
 	if err := rn.own.ready(); err != nil {
 		return nil, nil, err
 	}
@@ -119,7 +119,7 @@ func (rn *renewals) holder(ctx context.Context, der, message, nonce, proof []byt
 }
 
 // renewFor issues a certificate that replaces old, which is in the hands of whoever asks.
-func (rn *renewals) renewFor(ctx context.Context, issuer *Named, old *x509.Certificate, csr *x509.CertificateRequest) (*Signed, error) {
+func (rn *Renewals) renewFor(ctx context.Context, issuer *Named, old *x509.Certificate, csr *x509.CertificateRequest) (*Signed, error) {
 	if err := rn.servesHolders(ctx); err != nil {
 		return nil, err
 	}
@@ -133,7 +133,7 @@ func (rn *renewals) renewFor(ctx context.Context, issuer *Named, old *x509.Certi
 }
 
 // issuerOf returns the authority that has issued a certificate, whose key the caller has shown to hold.
-func (rn *renewals) issuerOf(ctx context.Context, cert *x509.Certificate) (*Named, error) {
+func (rn *Renewals) issuerOf(ctx context.Context, cert *x509.Certificate) (*Named, error) {
 	all, err := rn.directory.all(ctx, true)
 	if err != nil {
 		return nil, err
@@ -151,7 +151,7 @@ func (rn *renewals) issuerOf(ctx context.Context, cert *x509.Certificate) (*Name
 	return nil, ErrForeign.WithHint("it was issued by %q: renew it where it comes from", cert.Issuer)
 }
 
-func (rn *renewals) replaceOnce(ctx context.Context, issuer *Named, old *x509.Certificate, csr *x509.CertificateRequest) (out *Signed, again bool, err error) {
+func (rn *Renewals) replaceOnce(ctx context.Context, issuer *Named, old *x509.Certificate, csr *x509.CertificateRequest) (out *Signed, again bool, err error) {
 	name := issuer.Name
 	if issuer.former { // the one that has replaced it goes on
 		name = issuer.successor()
@@ -206,7 +206,7 @@ func (rn *renewals) replaceOnce(ctx context.Context, issuer *Named, old *x509.Ce
 }
 
 // mayRenew returns the profile with which the CA n renews a certificate of issuer, or why it does not.
-func (rn *renewals) mayRenew(ctx context.Context, n, issuer *Named, old *x509.Certificate, record *issuedRecord) (form ca.Form, err error) {
+func (rn *Renewals) mayRenew(ctx context.Context, n, issuer *Named, old *x509.Certificate, record *issuedRecord) (form ca.Form, err error) {
 	if record.Imported && !record.renewable(n) {
 		return form, ca.ErrPolicy.WithHint("the certificate was imported as one that is not renewed: an admin can issue another one (holdfast ca issue %s)", n.Name)
 	}
@@ -236,7 +236,7 @@ func (rn *renewals) mayRenew(ctx context.Context, n, issuer *Named, old *x509.Ce
 }
 
 // keepsRole refuses to renew the certificate of a swarm's node if the node has another role by now.
-func (rn *renewals) keepsRole(ctx context.Context, n *Named, i *issuance) error {
+func (rn *Renewals) keepsRole(ctx context.Context, n *Named, i *issuance) error {
 	if i.record.Profile != profileSwarmNode {
 		return nil
 	}
@@ -247,7 +247,7 @@ func (rn *renewals) keepsRole(ctx context.Context, n *Named, i *issuance) error 
 	return err
 }
 
-func (rn *renewals) certifyRenewal(ctx context.Context, n *Named, form ca.Form, old *x509.Certificate, csr *x509.CertificateRequest) (*ca.Certificate, error) {
+func (rn *Renewals) certifyRenewal(ctx context.Context, n *Named, form ca.Form, old *x509.Certificate, csr *x509.CertificateRequest) (*ca.Certificate, error) {
 	order, err := n.Policy.Renewal(old, csr, form, n.CRLURLs)
 	if err != nil {
 		return nil, err

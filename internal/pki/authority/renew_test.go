@@ -32,7 +32,7 @@ func (h *house) issue(authority, profile, name string, life time.Duration, hosts
 	h.check(err)
 	der, err := ca.NewLeafRequest(ca.Source{Now: h.now, Rand: rand.Reader}, key, ca.DN{{Name: "commonName", Value: name}}, hosts)
 	h.check(err)
-	s, err := h.Sign(h.t.Context(), h.admin, SignRequest{Authority: authority, Profile: profile, CSR: der, Life: life})
+	s, err := h.Signing.Sign(h.t.Context(), h.admin, SignRequest{Authority: authority, Profile: profile, CSR: der, Life: life})
 	h.check(err)
 	return held{s.Chain[0], key}
 }
@@ -42,7 +42,7 @@ func (h *house) renewal(old held, key crypto.Signer, names ...string) RenewReque
 	h.t.Helper()
 	csr, err := ca.NewLeafRequest(ca.Source{Now: h.now, Rand: rand.Reader}, key, nil, names)
 	h.check(err)
-	nonce, err := h.RenewalNonce()
+	nonce, err := h.Renewals.RenewalNonce()
 	h.check(err)
 	proof, err := ca.SignRenewal(rand.Reader, old.key, old.Certificate, csr, nonce)
 	h.check(err)
@@ -51,7 +51,7 @@ func (h *house) renewal(old held, key crypto.Signer, names ...string) RenewReque
 
 func (h *house) renew(old held) held {
 	h.t.Helper()
-	s, err := h.Renew(h.t.Context(), h.renewal(old, old.key))
+	s, err := h.Renewals.Renew(h.t.Context(), h.renewal(old, old.key))
 	h.check(err)
 	return held{s.Chain[0], old.key}
 }
@@ -60,7 +60,7 @@ func (h *house) renew(old held) held {
 func (h *house) refuses(what string, r RenewRequest, want error) {
 	h.t.Helper()
 	before := h.count()
-	_, err := h.Renew(h.t.Context(), r)
+	_, err := h.Renewals.Renew(h.t.Context(), r)
 	if !errors.Is(err, want) {
 		h.t.Errorf("%s: %v, want %v", what, err, want)
 	}
@@ -71,10 +71,10 @@ func (h *house) refuses(what string, r RenewRequest, want error) {
 
 func (h *house) count() (n int) {
 	h.t.Helper()
-	all, err := h.All(h.t.Context())
+	all, err := h.Directory.All(h.t.Context())
 	h.check(err)
 	for _, one := range all {
-		page, err := h.Index(h.t.Context(), one.Name, "", false, Search{})
+		page, err := h.Describer.Index(h.t.Context(), one.Name, "", false, Search{})
 		h.check(err)
 		n += len(page.Certificates)
 	}
@@ -120,7 +120,7 @@ func TestRenewalRefused(t *testing.T) {
 
 	h.refuses("another name", h.renewal(good, good.key, "b.example"), ca.ErrPolicy)
 	h.refuses("one name more", h.renewal(good, good.key, "a.example", "b.example"), ca.ErrPolicy)
-	weak, err := h.Create(t.Context(), h.admin, CreateRequest{Name: "strict", Mode: ModeSelfSigned, Policy: onlyP384()})
+	weak, err := h.Lifecycle.Create(t.Context(), h.admin, CreateRequest{Name: "strict", Mode: ModeSelfSigned, Policy: onlyP384()})
 	h.check(err)
 	r = h.renewal(h.strict(weak), other)
 	h.refuses("a key that the policy does not allow", r, ca.ErrPolicy)
@@ -137,7 +137,7 @@ func TestRenewalRefused(t *testing.T) {
 	h.refuses("a member whose clock is behind", h.renewal(good, good.key), ca.ErrPolicy)
 
 	h.now = onemember.Now()
-	_, err = h.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", Certificate: good.Certificate})
+	_, err = h.Revoker.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", Certificate: good.Certificate})
 	h.check(err)
 	h.refuses("a revoked certificate", h.renewal(good, good.key), ErrRenewRevoked)
 }
@@ -147,7 +147,7 @@ func (h *house) living(name string, life time.Duration) *Named {
 	h.t.Helper()
 	p := ca.DefaultPolicy()
 	p.Life = ca.Duration(life)
-	n, err := h.Create(h.t.Context(), h.admin, CreateRequest{Name: name, Mode: ModeSelfSigned, Policy: &p})
+	n, err := h.Lifecycle.Create(h.t.Context(), h.admin, CreateRequest{Name: name, Mode: ModeSelfSigned, Policy: &p})
 	h.check(err)
 	return n
 }
@@ -165,7 +165,7 @@ func (h *house) strict(n *Named) held {
 	h.check(err)
 	der, err := ca.NewLeafRequest(ca.Source{Now: h.now, Rand: rand.Reader}, key, ca.DN{{Name: "commonName", Value: "x"}}, nil)
 	h.check(err)
-	s, err := h.Sign(h.t.Context(), h.admin, SignRequest{Authority: n.Name, Profile: "client", CSR: der})
+	s, err := h.Signing.Sign(h.t.Context(), h.admin, SignRequest{Authority: n.Name, Profile: "client", CSR: der})
 	h.check(err)
 	return held{s.Chain[0], key}
 }
@@ -178,7 +178,7 @@ func TestRenewalGrace(t *testing.T) {
 	for name, grace := range map[string]time.Duration{"none": 0, "short": 24 * time.Hour} {
 		p := ca.DefaultPolicy()
 		p.RenewGrace, p.Life = (*ca.Duration)(&grace), ca.Duration(30*24*time.Hour)
-		_, err := h.Create(t.Context(), h.admin, CreateRequest{Name: name, Mode: ModeSelfSigned, Policy: &p})
+		_, err := h.Lifecycle.Create(t.Context(), h.admin, CreateRequest{Name: name, Mode: ModeSelfSigned, Policy: &p})
 		h.check(err)
 	}
 	certs := map[string]held{}
@@ -201,7 +201,7 @@ func TestRenewalGrace(t *testing.T) {
 		{yearOff, "client", true}, {yearOff, "web", true}, {ca.DefaultRenewGrace, "web", true}, {ca.DefaultRenewGrace + time.Second, "web", false},
 	} {
 		h.now = end.Add(c.after)
-		s, err := h.Renew(t.Context(), h.renewal(certs[c.who], certs[c.who].key))
+		s, err := h.Renewals.Renew(t.Context(), h.renewal(certs[c.who], certs[c.who].key))
 		if c.ok != (err == nil) || !c.ok && !errors.Is(err, ca.ErrPolicy) {
 			t.Errorf("%s, %v after the end: %v", c.who, c.after, err)
 		}
@@ -228,7 +228,7 @@ func TestRenewalKeeps(t *testing.T) {
 		}
 		old = next
 	}
-	page, err := h.Index(t.Context(), "web", "", false, Search{})
+	page, err := h.Describer.Index(t.Context(), "web", "", false, Search{})
 	h.check(err)
 	for _, c := range page.Certificates {
 		if c.Status == "revoked" || !strings.Contains(c.By, "ann") || c.Profile != "etcd-server" {
@@ -237,9 +237,9 @@ func TestRenewalKeeps(t *testing.T) {
 	}
 	// The same request again, since its answer was lost, gets the same certificate.
 	r := h.renewal(old, old.key)
-	one, err := h.Renew(t.Context(), r)
+	one, err := h.Renewals.Renew(t.Context(), r)
 	h.check(err)
-	two, err := h.Renew(t.Context(), r)
+	two, err := h.Renewals.Renew(t.Context(), r)
 	h.check(err)
 	if !two.Repeated || !one.Chain[0].Equal(two.Chain[0]) {
 		t.Error("a repeated request got another certificate")
@@ -267,7 +267,7 @@ func TestRevocationEndsLine(t *testing.T) {
 			h.now = h.now.Add(15 * 24 * time.Hour) // the first two have ended
 			r := revoke(first, second, third)
 			r.Authority, r.Reason = "web", "keyCompromise"
-			_, err := h.Revoke(t.Context(), h.admin, r)
+			_, err := h.Revoker.Revoke(t.Context(), h.admin, r)
 			h.check(err)
 			if _, serials := h.revoked(web); !slices.Contains(serials, third.SerialNumber.Text(16)) {
 				t.Errorf("revoked are %v", serials)
@@ -285,7 +285,7 @@ func TestRevocationEndsLine(t *testing.T) {
 		old := h.issue("web", "server", "a.example", 0, "a.example")
 		h.now = h.now.Add(31 * 24 * time.Hour)
 		for _, want := range []int{1, 0} {
-			done, err := h.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", CommonName: "a.example"})
+			done, err := h.Revoker.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", CommonName: "a.example"})
 			h.check(err)
 			if len(done) != want || want == 1 && !done[0].Expired {
 				t.Errorf("%+v", done)
@@ -299,7 +299,7 @@ func TestRevocationEndsLine(t *testing.T) {
 		h.create("web")
 		first := h.issue("web", "server", "a.example", 0, "a.example")
 		second := h.renew(first)
-		_, err := h.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", Certificate: first.Certificate, Reason: "superseded"})
+		_, err := h.Revoker.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", Certificate: first.Certificate, Reason: "superseded"})
 		h.check(err)
 		h.refuses("superseded", h.renewal(first, first.key), ErrRenewRevoked)
 		h.renew(second)
@@ -331,7 +331,7 @@ func TestEnding(t *testing.T) {
 			h.check(h.Maintain(t.Context()))
 			h.now = h.now.Add(time.Minute)
 		}
-		list, count, err := h.EndingSoon(t.Context(), 10)
+		list, count, err := h.Expirations.EndingSoon(t.Context(), 10)
 		h.check(err)
 		if int(count) != len(list) {
 			t.Errorf("%d of %d", len(list), count)
@@ -356,7 +356,7 @@ func TestEnding(t *testing.T) {
 	h.now = onemember.Now().Add(60 * 24 * time.Hour)
 	renewed = h.renew(renewed)
 	h.issue("web", "server", "replaced.example", 0, "replaced.example")
-	_, err := h.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", Certificate: gone.Certificate, Reason: "cessationOfOperation"})
+	_, err := h.Revoker.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", Certificate: gone.Certificate, Reason: "cessationOfOperation"})
 	h.check(err)
 	h.now = onemember.Now().Add(70 * 24 * time.Hour)
 	if got := names(); !slices.Equal(got, []string{"/CN=forgotten.example"}) {
@@ -383,7 +383,7 @@ func TestRenewalHints(t *testing.T) {
 	h.create("web")
 	c := h.issue("web", "server", "a.example", 0, "a.example")
 	h.now = c.NotAfter.Add(2 * yearOff)
-	_, err := h.Renew(t.Context(), h.renewal(c, c.key))
+	_, err := h.Renewals.Renew(t.Context(), h.renewal(c, c.key))
 	if hint := fault.From(err).Hint; !strings.Contains(hint, "400d") || !strings.Contains(hint, "holdfast ca issue") {
 		t.Errorf("%v: %q", err, hint)
 	}
@@ -406,17 +406,17 @@ func TestRevocationAfterRotation(t *testing.T) {
 	h := newHouse(t)
 	h.o.KeepRootKey = func([]byte) error { return nil }
 	first := h.issue("client", "", "web1", 0)
-	_, err := h.Stage(t.Context(), h.admin, false)
+	_, err := h.ClusterRotation.Stage(t.Context(), h.admin, false)
 	h.check(err)
 	h.follow()
-	_, err = h.Apply(t.Context(), h.admin)
+	_, err = h.ClusterRotation.Apply(t.Context(), h.admin)
 	h.check(err)
 	h.follow()
 	second := h.renew(first)
-	if first.CheckSignatureFrom(h.Issuers()[policy.RoleClient]) == nil || second.CheckSignatureFrom(h.Issuers()[policy.RoleClient]) != nil {
+	if first.CheckSignatureFrom(h.ClusterIssuers.Issuers()[policy.RoleClient]) == nil || second.CheckSignatureFrom(h.ClusterIssuers.Issuers()[policy.RoleClient]) != nil {
 		t.Fatal("both are of one generation")
 	}
-	done, err := h.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "client", Certificate: second.Certificate, Reason: "keyCompromise"})
+	done, err := h.Revoker.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "client", Certificate: second.Certificate, Reason: "keyCompromise"})
 	h.check(err)
 	if len(done) != 2 {
 		t.Errorf("%+v", done)

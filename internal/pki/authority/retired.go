@@ -12,7 +12,7 @@ import (
 )
 
 // retiredIssuers returns the replaced issuers whose keys are gone. What they have issued is still renewed, for hosts that were off.
-func (d *directory) retiredIssuers(ctx context.Context) ([]*Named, error) {
+func (d *Directory) retiredIssuers(ctx context.Context) ([]*Named, error) {
 	all := slices.Clone(d.own.current().retired)
 	err := d.scan(ctx, storage.Span{Start: []byte(authorityPrefix), End: []byte(authorityEnd)}, true, func(kv *mvcc.KV) error {
 		n, err := parseNamed(kv)
@@ -25,7 +25,7 @@ func (d *directory) retiredIssuers(ctx context.Context) ([]*Named, error) {
 }
 
 // lookupRetired is Lookup, but also finds the cluster's own issuers whose keys are gone.
-func (d *directory) lookupRetired(ctx context.Context, name string) (*Named, error) {
+func (d *Directory) lookupRetired(ctx context.Context, name string) (*Named, error) {
 	retired := d.own.current().retired
 	if i := slices.IndexFunc(retired, func(n *Named) bool { return n.Name == name }); i >= 0 {
 		return retired[i], nil
@@ -34,7 +34,7 @@ func (d *directory) lookupRetired(ctx context.Context, name string) (*Named, err
 }
 
 // revocable returns the generations of n whose certificates are accepted or renewed.
-func (d *directory) revocable(ctx context.Context, n *Named) ([]*Named, error) {
+func (d *Directory) revocable(ctx context.Context, n *Named) ([]*Named, error) {
 	all, err := d.generations(ctx, n)
 	if err != nil {
 		return nil, err

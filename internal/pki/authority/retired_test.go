@@ -14,13 +14,13 @@ func (h *house) replaceAll() {
 	ctx := h.t.Context()
 	h.o.KeepRootKey = func([]byte) error { return nil }
 	h.replace("web", Staged, Applied, Idle)
-	_, err := h.Stage(ctx, h.admin, false)
+	_, err := h.ClusterRotation.Stage(ctx, h.admin, false)
 	h.check(err)
 	h.follow()
-	_, err = h.Apply(ctx, h.admin)
+	_, err = h.ClusterRotation.Apply(ctx, h.admin)
 	h.check(err)
 	h.follow()
-	_, err = h.Finish(ctx, h.admin)
+	_, err = h.ClusterRotation.Finish(ctx, h.admin)
 	h.check(err)
 	h.follow()
 }
@@ -35,9 +35,9 @@ func TestRenewalNeedsRecordedCertificate(t *testing.T) {
 	issued, copied := map[string]held{}, map[string]held{}
 	for name, profile := range map[string]string{"web": "client", "admin": ""} {
 		issued[name] = h.issue(name, profile, "ann", 0)
-		n, err := h.Lookup(ctx, name)
+		n, err := h.Directory.Lookup(ctx, name)
 		h.check(err)
-		signer, err := h.signer(ctx, n)
+		signer, err := h.signers.signer(ctx, n)
 		h.check(err)
 		der, err := x509.CreateCertificate(rand.Reader, issued[name].Certificate, n.Certificate(), key.Public(), signer)
 		h.check(err)
@@ -71,7 +71,7 @@ func TestRevokeAfterReplacement(t *testing.T) {
 	revoke := func(c held, r RevokeRequest) {
 		t.Helper()
 		what := c.Subject.CommonName + " of " + r.Authority
-		if _, err := h.Revoke(t.Context(), h.admin, r); err != nil {
+		if _, err := h.Revoker.Revoke(t.Context(), h.admin, r); err != nil {
 			t.Errorf("%s: %v", what, err)
 		}
 		h.refuses(what, h.renewal(c, c.key), ErrRenewRevoked)

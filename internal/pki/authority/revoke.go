@@ -102,21 +102,21 @@ func (v victim) lastOfLine(issuer string, all []victim) bool {
 // maxVictims bounds the number of certificates that one transaction revokes. A name with more certificates needs several.
 const maxVictims = 50
 
-// revoker revokes certificates, but spares the last admin and a majority of the members.
-type revoker struct {
+// Revoker revokes certificates, but spares the last admin and a majority of the members.
+type Revoker struct {
 	*base
-	own       *ownIssuers
-	directory *directory
+	own       *ClusterIssuers
+	directory *Directory
 	records   *records
-	lists     *revocationLists
-	grants    *grants
+	lists     *CRLs
+	grants    *Grants
 
 	earlier catchUp // only Maintain uses it
 }
 
 // Revoke revokes certificates. When it returns, the revocation is committed: later commands with these certificates are refused, and each
 // member closes their connections when it applies the entry. Revoking a certificate again changes nothing.
-func (rv *revoker) Revoke(ctx context.Context, who policy.Principal, r RevokeRequest) ([]Revoked, error) {
+func (rv *Revoker) Revoke(ctx context.Context, who policy.Principal, r RevokeRequest) ([]Revoked, error) {
 	if err := rv.own.ready(); err != nil {
 		return nil, err
 	}
@@ -162,7 +162,7 @@ func (rv *revoker) Revoke(ctx context.Context, who policy.Principal, r RevokeReq
 }
 
 // revokeAll revokes what a request names among the certificates of one issuer.
-func (rv *revoker) revokeAll(ctx context.Context, who policy.Principal, n *Named, r RevokeRequest, reason int) (all []Revoked, err error) {
+func (rv *Revoker) revokeAll(ctx context.Context, who policy.Principal, n *Named, r RevokeRequest, reason int) (all []Revoked, err error) {
 	for range 1000 {
 		done, again, err := rv.revokeSome(ctx, who, n, r, reason)
 		if err != nil {
@@ -177,7 +177,7 @@ func (rv *revoker) revokeAll(ctx context.Context, who policy.Principal, n *Named
 }
 
 // revokeSome revokes up to maxVictims certificates. again is true if there are more, or if another revocation interfered.
-func (rv *revoker) revokeSome(ctx context.Context, who policy.Principal, n *Named, r RevokeRequest, reason int) (done []Revoked, again bool, err error) {
+func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *Named, r RevokeRequest, reason int) (done []Revoked, again bool, err error) {
 	issuer := ca.KeyDigest(n.Certificate())
 	before, err := rv.kv(ctx, changedKey(issuer)) // must be read first, so that every later revocation is noticed
 	if err != nil {
@@ -260,7 +260,7 @@ func (rv *revoker) revokeSome(ctx context.Context, who policy.Principal, n *Name
 }
 
 // victims finds the certificates that a request names.
-func (rv *revoker) victims(ctx context.Context, n *Named, issuer string, r RevokeRequest) (list []victim, more bool, err error) {
+func (rv *Revoker) victims(ctx context.Context, n *Named, issuer string, r RevokeRequest) (list []victim, more bool, err error) {
 	given := 0
 	for _, is := range []bool{r.Serial != "", r.Certificate != nil, r.CommonName != ""} {
 		if is {
@@ -322,7 +322,7 @@ func cleanSerial(s string) (string, error) {
 }
 
 // otherIssuer returns the error for a serial number that n has not issued. The hint names the authority that has.
-func (rv *revoker) otherIssuer(ctx context.Context, n *Named, serial string) error {
+func (rv *Revoker) otherIssuer(ctx context.Context, n *Named, serial string) error {
 	all, err := rv.directory.all(ctx, true)
 	if err != nil {
 		return err
@@ -350,7 +350,7 @@ func parseRevocation(kv *mvcc.KV) (*revokedRecord, error) {
 }
 
 // victimsNamed finds the certificates with a common name that are not revoked, and have not ended or can still be renewed.
-func (rv *revoker) victimsNamed(ctx context.Context, n *Named, issuer, name string) (list []victim, more bool, err error) {
+func (rv *Revoker) victimsNamed(ctx context.Context, n *Named, issuer, name string) (list []victim, more bool, err error) {
 	known := false
 	err = rv.records.eachIssued(ctx, issuer, func(serial string, r *issuedRecord) (bool, error) {
 		if r.Subject != name {
@@ -391,7 +391,7 @@ var errStop = fault.New(fault.Internal, "stop")
 type valid func(issuer, serial string, r *issuedRecord) (bool, error)
 
 // checkEssential returns an error if the cluster would lose its last admin or its majority.
-func (rv *revoker) checkEssential(ctx context.Context, n *Named, victims []victim) error {
+func (rv *Revoker) checkEssential(ctx context.Context, n *Named, victims []victim) error {
 	gone := map[string]bool{}
 	for _, v := range victims {
 		gone[v.serial] = gone[v.serial] || v.old == nil
@@ -423,7 +423,7 @@ func (rv *revoker) checkEssential(ctx context.Context, n *Named, victims []victi
 	return nil
 }
 
-func (rv *revoker) checkLastAdmin(ctx context.Context, issuers []string, good valid) error {
+func (rv *Revoker) checkLastAdmin(ctx context.Context, issuers []string, good valid) error {
 	left := false
 	for _, issuer := range issuers {
 		err := rv.records.eachIssued(ctx, issuer, func(serial string, r *issuedRecord) (bool, error) {
@@ -438,8 +438,8 @@ func (rv *revoker) checkLastAdmin(ctx context.Context, issuers []string, good va
 	return ErrLastAdmin.WithHint("issue another admin certificate first (holdfast ca issue admin --name NAME), or insist with --force; a member's own host gets a new one within a minute")
 }
 
-func (rv *revoker) checkMajority(ctx context.Context, issuers []string, good valid) error {
-	members, err := rv.o.Core.Members(ctx, rv.o.System, true)
+func (rv *Revoker) checkMajority(ctx context.Context, issuers []string, good valid) error {
+	members, err := rv.o.Core.Membership.Members(ctx, rv.o.System, true)
 	if err != nil {
 		return err
 	}
@@ -464,7 +464,7 @@ func (rv *revoker) checkMajority(ctx context.Context, issuers []string, good val
 }
 
 // hasPeer reports whether a member has a valid peer certificate.
-func (rv *revoker) hasPeer(ctx context.Context, member uint64, issuers []string, good valid) (bool, error) {
+func (rv *Revoker) hasPeer(ctx context.Context, member uint64, issuers []string, good valid) (bool, error) {
 	found := false
 	err := rv.scan(ctx, heldBySpan(member), false, func(kv *mvcc.KV) error {
 		c, _, ok := parseHeldBy(kv.Key)

@@ -16,7 +16,7 @@ import (
 
 // RevokeOwn revokes a certificate for the holder of a grant, whom the caller has identified: one that was issued with this grant, or renewed from such a
 // one. keyID is the certificate's authority key identifier in hex, or empty.
-func (rv *revoker) RevokeOwn(ctx context.Context, g *Grant, keyID string, serial *big.Int, reason int) error {
+func (rv *Revoker) RevokeOwn(ctx context.Context, g *Grant, keyID string, serial *big.Int, reason int) error {
 	n, err := rv.directory.Lookup(ctx, g.Authority)
 	if err != nil {
 		return err
@@ -42,7 +42,7 @@ func (rv *revoker) RevokeOwn(ctx context.Context, g *Grant, keyID string, serial
 }
 
 // RevokeGranted revokes the certificates that were issued with a revoked grant, and those that were renewed from them, a page at a time.
-func (rv *revoker) RevokeGranted(ctx context.Context, who policy.Principal, id, from, reason string) (*RevokedPage, error) {
+func (rv *Revoker) RevokeGranted(ctx context.Context, who policy.Principal, id, from, reason string) (*RevokedPage, error) {
 	if err := rv.mayAdminister(who, actionRevoke); err != nil {
 		return nil, err
 	}

@@ -93,21 +93,21 @@ type Rotation struct {
 	Swarms    []string     `json:"swarms,omitempty"`    // the first of the Docker swarms that have to leave before it is replaced
 }
 
-// ownRotation replaces the cluster's own authority, step by step.
-type ownRotation struct {
+// ClusterRotation replaces the cluster's own authority, step by step.
+type ClusterRotation struct {
 	*base
-	own      *ownIssuers
+	own      *ClusterIssuers
 	records  *records
-	removals *removals
-	grants   *grants
-	est      *estEnrolment
+	removals *Removals
+	grants   *Grants
+	est      *EST
 
 	staging sync.Mutex // held by Stage
 }
 
 // Stage makes the next generation of the cluster's authority, and has it accepted. With keepRoot the root stays, and only the issuers are new;
 // this member needs the root's key for that.
-func (ro *ownRotation) Stage(ctx context.Context, who policy.Principal, keepRoot bool) (*Rotation, error) {
+func (ro *ClusterRotation) Stage(ctx context.Context, who policy.Principal, keepRoot bool) (*Rotation, error) {
 	if err := ro.begin(ctx, who, "stage"); err != nil {
 		return nil, err
 	}
@@ -163,7 +163,7 @@ func (r *rotation) handOver(end time.Time) {
 }
 
 // begin returns an error unless who may replace the authority now, and records it.
-func (ro *ownRotation) begin(ctx context.Context, who policy.Principal, what string) error {
+func (ro *ClusterRotation) begin(ctx context.Context, who policy.Principal, what string) error {
 	if err := ro.own.ready(); err != nil {
 		return err
 	}
@@ -176,7 +176,7 @@ func (ro *ownRotation) begin(ctx context.Context, who policy.Principal, what str
 	return ro.removals.revokeRemoved(ctx) // a member that was removed this moment must not count as one that knows the new keys
 }
 
-func (ro *ownRotation) nextGeneration(l *loaded, keepRoot bool) (next Bootstrap, err error) {
+func (ro *ClusterRotation) nextGeneration(l *loaded, keepRoot bool) (next Bootstrap, err error) {
 	src := ca.Source{Now: ro.o.Now(), Rand: ro.o.Rand}
 	if !keepRoot {
 		if next, err = NewBootstrap(src, ro.o.Cluster); err != nil {
@@ -217,7 +217,7 @@ func openIssuer(secrets Secrets, name string, wrapped []byte) (crypto.Signer, er
 }
 
 // step takes one step, unless somebody else has taken one since l was read.
-func (ro *ownRotation) step(ctx context.Context, l *loaded, r rotation, ops []state.Op) (*Rotation, error) {
+func (ro *ClusterRotation) step(ctx context.Context, l *loaded, r rotation, ops []state.Op) (*Rotation, error) {
 	row, err := putJSON([]byte(rotationKey), r)
 	if err != nil {
 		return nil, err
@@ -240,14 +240,14 @@ func deleteRow(key []byte) state.Op {
 }
 
 // Apply has the next generation sign.
-func (ro *ownRotation) Apply(ctx context.Context, who policy.Principal) (*Rotation, error) {
+func (ro *ClusterRotation) Apply(ctx context.Context, who policy.Principal) (*Rotation, error) {
 	if err := ro.begin(ctx, who, "apply"); err != nil {
 		return nil, err
 	}
 	return ro.apply(ctx)
 }
 
-func (ro *ownRotation) apply(ctx context.Context) (*Rotation, error) {
+func (ro *ClusterRotation) apply(ctx context.Context) (*Rotation, error) {
 	l, err := ro.own.load(ctx)
 	if err != nil {
 		return nil, err
@@ -303,7 +303,7 @@ func (ro *ownRotation) apply(ctx context.Context) (*Rotation, error) {
 }
 
 // Finish ends the former generation: what it has signed is refused from then on, and the public port no longer serves its root.
-func (ro *ownRotation) Finish(ctx context.Context, who policy.Principal) (*Rotation, error) {
+func (ro *ClusterRotation) Finish(ctx context.Context, who policy.Principal) (*Rotation, error) {
 	if err := ro.begin(ctx, who, "finish"); err != nil {
 		return nil, err
 	}
@@ -311,7 +311,7 @@ func (ro *ownRotation) Finish(ctx context.Context, who policy.Principal) (*Rotat
 }
 
 // finish ends the former generation, and with public also its certificate at the public port.
-func (ro *ownRotation) finish(ctx context.Context, public bool) (*Rotation, error) {
+func (ro *ClusterRotation) finish(ctx context.Context, public bool) (*Rotation, error) {
 	l, err := ro.own.load(ctx)
 	if err != nil {
 		return nil, err
@@ -344,7 +344,7 @@ func (ro *ownRotation) finish(ctx context.Context, public bool) (*Rotation, erro
 }
 
 // Cancel forgets the next generation, which has signed nothing.
-func (ro *ownRotation) Cancel(ctx context.Context, who policy.Principal) (*Rotation, error) {
+func (ro *ClusterRotation) Cancel(ctx context.Context, who policy.Principal) (*Rotation, error) {
 	if err := ro.begin(ctx, who, "cancel"); err != nil {
 		return nil, err
 	}
@@ -363,7 +363,7 @@ func (ro *ownRotation) Cancel(ctx context.Context, who policy.Principal) (*Rotat
 }
 
 // Rotation describes the present phase.
-func (ro *ownRotation) Rotation(ctx context.Context) (*Rotation, error) {
+func (ro *ClusterRotation) Rotation(ctx context.Context) (*Rotation, error) {
 	if err := ro.own.ready(); err != nil {
 		return nil, err
 	}
@@ -403,7 +403,7 @@ func nameOf(m state.Member) string {
 	return m.Name
 }
 
-func (ro *ownRotation) phase(ctx context.Context, serializable bool) (*rotation, error) {
+func (ro *ClusterRotation) phase(ctx context.Context, serializable bool) (*rotation, error) {
 	r := &rotation{}
 	kv, err := ro.look(ctx, []byte(rotationKey), serializable)
 	if err == nil && kv != nil {
@@ -413,8 +413,8 @@ func (ro *ownRotation) phase(ctx context.Context, serializable bool) (*rotation,
 }
 
 // behind lists the members that have not adopted a phase: those that answer, and those that do not.
-func (ro *ownRotation) behind(ctx context.Context, r *rotation) (waiting, silent []state.Member, err error) {
-	members, err := ro.o.Core.Members(ctx, ro.o.System, false)
+func (ro *ClusterRotation) behind(ctx context.Context, r *rotation) (waiting, silent []state.Member, err error) {
+	members, err := ro.o.Core.Membership.Members(ctx, ro.o.System, false)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -423,7 +423,7 @@ func (ro *ownRotation) behind(ctx context.Context, r *rotation) (waiting, silent
 		adopted[string(kv.Key[len(adoptedPrefix):])] = string(kv.Value) == r.mark()
 		return nil
 	})
-	off := ro.o.Core.Silent()
+	off := ro.o.Core.Membership.Silent()
 	for _, m := range members {
 		switch {
 		case adopted[memberName(m.ID)]:
@@ -441,7 +441,7 @@ func adoptions() storage.Span {
 }
 
 // Adopted records that this member accepts what the present phase says, and has certificates of the generation that signs.
-func (ro *ownRotation) Adopted(ctx context.Context) error {
+func (ro *ClusterRotation) Adopted(ctx context.Context) error {
 	r := ro.own.current().rotation
 	key := []byte(adoptedPrefix + memberName(ro.o.Member))
 	kv, err := ro.look(ctx, key, true)
@@ -454,7 +454,7 @@ func (ro *ownRotation) Adopted(ctx context.Context) error {
 
 // advance takes the next step once it cuts nobody off: every member that answers has adopted the present phase, and the last certificate that
 // others hold has ended.
-func (ro *ownRotation) advance(ctx context.Context) error {
+func (ro *ClusterRotation) advance(ctx context.Context) error {
 	r, err := ro.phase(ctx, true)
 	if err != nil || r.Phase == Idle || ro.o.Now().Before(r.Until) {
 		return err

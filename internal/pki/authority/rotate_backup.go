@@ -17,7 +17,7 @@ const (
 	backupSuccessionRow = "backup/succession"
 )
 
-func (ro *ownRotation) backUpNextRoot(ctx context.Context, key crypto.Signer) (state.Op, error) {
+func (ro *ClusterRotation) backUpNextRoot(ctx context.Context, key crypto.Signer) (state.Op, error) {
 	var sealed []byte
 	pem, err := ca.EncodeKey(key)
 	if err == nil && ro.o.BackUpRootKey != nil {

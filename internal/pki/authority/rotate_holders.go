@@ -12,7 +12,7 @@ import (
 const mostNamed = 100
 
 // RotationHolders is RotationOf with those who stand in the way of the next step. It reads everything that the authority has issued.
-func (nr *namedRotation) RotationHolders(ctx context.Context, name string) (*Rotation, error) {
+func (nr *NamedRotation) RotationHolders(ctx context.Context, name string) (*Rotation, error) {
 	r, err := nr.RotationOf(ctx, name)
 	if err != nil {
 		return nil, err
@@ -56,7 +56,7 @@ func (nr *namedRotation) RotationHolders(ctx context.Context, name string) (*Rot
 }
 
 // unrenewed adds those to r whose newest certificate is a valid one of former.
-func (nr *namedRotation) unrenewed(ctx context.Context, former *Named, r *Rotation) error {
+func (nr *NamedRotation) unrenewed(ctx context.Context, former *Named, r *Rotation) error {
 	issuer := ca.KeyDigest(former.Certificate())
 	return nr.records.eachIssued(ctx, issuer, func(serial string, c *issuedRecord) (bool, error) {
 		if c.By == nr.o.System.String() || nr.o.Now().After(c.NotAfter) {

@@ -15,25 +15,25 @@ func TestRotationHolders(t *testing.T) {
 		if name == "web" {
 			h.replace(name, Staged, Applied)
 		} else {
-			_, err := h.Stage(ctx, h.admin, false)
+			_, err := h.ClusterRotation.Stage(ctx, h.admin, false)
 			h.check(err)
-			_, err = h.Apply(ctx, h.admin)
+			_, err = h.ClusterRotation.Apply(ctx, h.admin)
 			h.check(err)
 			h.follow()
 		}
 		h.renew(awake)
-		r, err := h.RotationHolders(ctx, name)
+		r, err := h.NamedRotation.RotationHolders(ctx, name)
 		h.check(err)
 		if r.Unrenewed != 1 || r.First[0].Serial != asleep.SerialNumber.Text(16) {
 			t.Errorf("%s: %+v", name, r)
 		}
-		if trust, err := h.Trust(ctx, name); err != nil || trust.Replaced == "" {
+		if trust, err := h.Describer.Trust(ctx, name); err != nil || trust.Replaced == "" {
 			t.Errorf("%s: hosts are not told to renew: %v", name, err)
 		}
 	}
 	_, err := h.node(manager(h.create("swarm").Certificate()), "swarm", thisSwarm, "n1")
 	h.check(err)
-	if r, err := h.RotationHolders(ctx, "swarm"); err != nil || !slices.Equal(r.Swarms, []string{thisSwarm}) {
+	if r, err := h.NamedRotation.RotationHolders(ctx, "swarm"); err != nil || !slices.Equal(r.Swarms, []string{thisSwarm}) {
 		t.Errorf("%+v, %v", r, err)
 	}
 }

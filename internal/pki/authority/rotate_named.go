@@ -30,20 +30,20 @@ func (s ReplaceStep) String() string {
 	return s.Name + " " + string(cmp.Or(s.To, "over"))
 }
 
-// namedRotation replaces named authorities. Asked about the services root or the cluster's own, it hands over to their parts.
-type namedRotation struct {
+// NamedRotation replaces named authorities. Asked about the services root or the cluster's own, it hands over to their parts.
+type NamedRotation struct {
 	*base
-	own         *ownIssuers
-	directory   *directory
+	own         *ClusterIssuers
+	directory   *Directory
 	signers     *signers
 	records     *records
-	swarms      *swarms
-	ownRotation *ownRotation
+	swarms      *Swarms
+	ownRotation *ClusterRotation
 	services    *servicesRotation
 }
 
 // Replace takes a step.
-func (nr *namedRotation) Replace(ctx context.Context, who policy.Principal, s ReplaceStep) (*Rotation, error) {
+func (nr *NamedRotation) Replace(ctx context.Context, who policy.Principal, s ReplaceStep) (*Rotation, error) {
 	if err := nr.ownRotation.begin(ctx, who, s.String()); err != nil {
 		return nil, err
 	}
@@ -69,7 +69,7 @@ func (nr *namedRotation) Replace(ctx context.Context, who policy.Principal, s Re
 	return nr.RotationOf(ctx, s.Name)
 }
 
-func (nr *namedRotation) replaceNamed(ctx context.Context, who policy.Principal, n *Named, s ReplaceStep) error {
+func (nr *NamedRotation) replaceNamed(ctx context.Context, who policy.Principal, n *Named, s ReplaceStep) error {
 	switch phase, to := n.rotation.Phase, s.To; {
 	case to == Staged && phase == Idle:
 		return nr.stageNamed(ctx, who, n)
@@ -84,7 +84,7 @@ func (nr *namedRotation) replaceNamed(ctx context.Context, who policy.Principal,
 }
 
 // RotationOf describes how far an authority is replaced.
-func (nr *namedRotation) RotationOf(ctx context.Context, name string) (*Rotation, error) {
+func (nr *NamedRotation) RotationOf(ctx context.Context, name string) (*Rotation, error) {
 	n, err := nr.directory.Lookup(ctx, name)
 	if err != nil {
 		return nil, err
@@ -101,7 +101,7 @@ func (nr *namedRotation) RotationOf(ctx context.Context, name string) (*Rotation
 }
 
 // recordOf returns the row of an authority as it is now.
-func (nr *namedRotation) recordOf(ctx context.Context, name string) (r authorityRecord, revision int64, err error) {
+func (nr *NamedRotation) recordOf(ctx context.Context, name string) (r authorityRecord, revision int64, err error) {
 	kv, err := nr.kv(ctx, authorityKey(name))
 	if err == nil && kv == nil {
 		err = ErrNoSuchAuthority
@@ -113,7 +113,7 @@ func (nr *namedRotation) recordOf(ctx context.Context, name string) (r authority
 }
 
 // holdersOf counts the valid certificates of an authority.
-func (nr *namedRotation) holdersOf(ctx context.Context, n *Named, r *rotation) (err error) {
+func (nr *NamedRotation) holdersOf(ctx context.Context, n *Named, r *rotation) (err error) {
 	r.Holders, r.Until, err = nr.records.holders(ctx, map[policy.Role]ca.Authority{policy.RoleNone: {Certificate: n.Certificate()}})
 	if r.Imported = n.record.Imported; r.Imported { // what is on no record can be good for as long as its issuer
 		r.Until = n.Certificate().NotAfter.UTC()
@@ -121,7 +121,7 @@ func (nr *namedRotation) holdersOf(ctx context.Context, n *Named, r *rotation) (
 	return err
 }
 
-func (nr *namedRotation) stageNamed(ctx context.Context, who policy.Principal, n *Named) error {
+func (nr *NamedRotation) stageNamed(ctx context.Context, who policy.Principal, n *Named) error {
 	record, revision, err := nr.recordOf(ctx, n.Name)
 	if err != nil {
 		return err
@@ -180,7 +180,7 @@ func (nr *namedRotation) stageNamed(ctx context.Context, who policy.Principal, n
 	return nr.putNamed(ctx, n, revision, []state.Op{{Put: secret}}, map[string]authorityRecord{n.Name: record, n.Name + nextSuffix: next})
 }
 
-func (nr *namedRotation) applyNamed(ctx context.Context, n *Named) error {
+func (nr *NamedRotation) applyNamed(ctx context.Context, n *Named) error {
 	former, revision, err := nr.recordOf(ctx, n.Name)
 	if err != nil {
 		return err
@@ -218,7 +218,7 @@ func (nr *namedRotation) applyNamed(ctx context.Context, n *Named) error {
 }
 
 // endNamed ends what was begun: the next one is forgotten, or the former one signs no lists any more.
-func (nr *namedRotation) endNamed(ctx context.Context, n *Named) error {
+func (nr *NamedRotation) endNamed(ctx context.Context, n *Named) error {
 	record, revision, err := nr.recordOf(ctx, n.Name)
 	if err != nil {
 		return err
@@ -243,7 +243,7 @@ func (nr *namedRotation) endNamed(ctx context.Context, n *Named) error {
 }
 
 // putNamed writes rows unless that of n has changed since revision.
-func (nr *namedRotation) putNamed(ctx context.Context, n *Named, revision int64, ops []state.Op, rows map[string]authorityRecord) error {
+func (nr *NamedRotation) putNamed(ctx context.Context, n *Named, revision int64, ops []state.Op, rows map[string]authorityRecord) error {
 	for name, record := range rows {
 		row, err := putJSON(authorityKey(name), record)
 		if err != nil {
@@ -262,7 +262,7 @@ func (nr *namedRotation) putNamed(ctx context.Context, n *Named, revision int64,
 }
 
 // advanceNamed takes the next step for an authority once the last certificate that it would cut off has ended.
-func (nr *namedRotation) advanceNamed(ctx context.Context, n *Named) error {
+func (nr *NamedRotation) advanceNamed(ctx context.Context, n *Named) error {
 	r := &n.rotation
 	switch {
 	case n.Mode == ModeRoot && n.former:

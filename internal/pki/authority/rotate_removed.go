@@ -45,20 +45,20 @@ const (
 	sharedSecret = "cfssl or ACME account keys"
 )
 
-// removals revokes the certificates of removed members, and notes which keys they have known.
-type removals struct {
+// Removals revokes the certificates of removed members, and notes which keys they have known.
+type Removals struct {
 	*base
-	own       *ownIssuers
-	directory *directory
+	own       *ClusterIssuers
+	directory *Directory
 	records   *records
-	revoker   *revoker
-	inventory *inventory
+	revoker   *Revoker
+	inventory *Inventory
 
 	admins adminLook // only Maintain uses it
 }
 
 // keysInUse lists the secrets that every member can read, in the state that this member has applied.
-func (rm *removals) keysInUse(ctx context.Context) ([]keyInUse, error) {
+func (rm *Removals) keysInUse(ctx context.Context) ([]keyInUse, error) {
 	keys := []keyInUse{{"secret/", "the cluster secret"}}
 	secret, _, err := rm.SecretRow(ctx, true)
 	if err != nil {
@@ -102,7 +102,7 @@ func (rm *removals) keysInUse(ctx context.Context) ([]keyInUse, error) {
 }
 
 // noteRemoval writes down what a removed member knew. held is the row of one of its certificates: once that is gone, somebody else has done it.
-func (rm *removals) noteRemoval(ctx context.Context, held *mvcc.KV, member uint64) error {
+func (rm *Removals) noteRemoval(ctx context.Context, held *mvcc.KV, member uint64) error {
 	keys, err := rm.keysInUse(ctx)
 	if err != nil {
 		return err
@@ -119,7 +119,7 @@ func (rm *removals) noteRemoval(ctx context.Context, held *mvcc.KV, member uint6
 }
 
 // Exposure reads the state that this member has applied. It returns nil if everything was replaced since the last removal.
-func (rm *removals) Exposure(ctx context.Context) (*Exposure, error) {
+func (rm *Removals) Exposure(ctx context.Context) (*Exposure, error) {
 	kv, err := rm.look(ctx, []byte(removalKey), true)
 	if err != nil || kv == nil {
 		return nil, err
@@ -148,7 +148,7 @@ func (rm *removals) Exposure(ctx context.Context) (*Exposure, error) {
 }
 
 // revokeRemoved revokes the certificates of removed members. Maintain repeats it until it succeeds.
-func (rm *removals) revokeRemoved(ctx context.Context) error {
+func (rm *Removals) revokeRemoved(ctx context.Context) error {
 	var rows []*mvcc.KV
 	err := rm.scan(ctx, storage.Span{Start: []byte(heldByPrefix), End: []byte(heldByEnd)}, true, func(kv *mvcc.KV) error {
 		rows = append(rows, kv)
@@ -158,7 +158,7 @@ func (rm *removals) revokeRemoved(ctx context.Context) error {
 		return err
 	}
 	// Read the members after the rows: a member is added before its certificates are recorded.
-	members, err := rm.o.Core.Members(ctx, rm.o.System, true)
+	members, err := rm.o.Core.Membership.Members(ctx, rm.o.System, true)
 	if err != nil {
 		return err
 	}
@@ -179,7 +179,7 @@ func (rm *removals) revokeRemoved(ctx context.Context) error {
 }
 
 // revokeRemovedOne revokes one certificate of a removed member and deletes its heldByKey row, in one transaction.
-func (rm *removals) revokeRemovedOne(ctx context.Context, row *mvcc.KV, c policy.Certificate, member uint64) error {
+func (rm *Removals) revokeRemovedOne(ctx context.Context, row *mvcc.KV, c policy.Certificate, member uint64) error {
 	if err := rm.o.Core.RecordControl(rm.o.System, actionRevoke, fmt.Sprintf("certificate %s/%s of the removed member %016x", c.Issuer, c.Serial, member)); err != nil {
 		return err
 	}

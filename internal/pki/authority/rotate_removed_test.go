@@ -14,7 +14,7 @@ func TestExposure(t *testing.T) {
 	h.o.KeepRootKey = func([]byte) error { return nil }
 	want := func(what ...string) {
 		t.Helper()
-		e, err := h.Exposure(ctx)
+		e, err := h.Removals.Exposure(ctx)
 		if err != nil || (e == nil) != (what == nil) || e != nil && !slices.Equal(e.What, what) {
 			t.Fatalf("%+v, %v; want %q", e, err, what)
 		}
@@ -24,16 +24,16 @@ func TestExposure(t *testing.T) {
 	want()
 	key, err := ca.GenerateKey(rand.Reader)
 	h.check(err)
-	_, err = h.issueTo(ctx, h.o.System, h.o.Member+1, ca.Request{Profile: ca.ServerProfile, CommonName: "gone", Hosts: []string{"gone"}, Key: key.Public()})
+	_, err = h.MemberCertificates.issueTo(ctx, h.o.System, h.o.Member+1, ca.Request{Profile: ca.ServerProfile, CommonName: "gone", Hosts: []string{"gone"}, Key: key.Public()})
 	h.check(err)
-	_, err = h.Stage(ctx, h.admin, false) // before the leader has noticed that there is no such member
+	_, err = h.ClusterRotation.Stage(ctx, h.admin, false) // before the leader has noticed that there is no such member
 	h.check(err)
 	h.create("later")
 	want("the cluster secret", "the cluster's own authority", "the authority web")
 	for range 3 {
 		h.follow()
 	}
-	h.check(h.PutSecretRow(ctx, 0, SecretRow{Key: "next"}))
+	h.check(h.SharedSecrets.PutSecretRow(ctx, 0, SecretRow{Key: "next"}))
 	want("the authority web") // the member knew the key that was staged, too
 	h.replace("web", Staged, Applied)
 	want("the authority web")

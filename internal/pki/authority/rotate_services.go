@@ -15,9 +15,9 @@ import (
 // and signs its revocation list until no authority is below it.
 type servicesRotation struct {
 	*base
-	directory *directory
+	directory *Directory
 	signers   *signers
-	lists     *revocationLists
+	lists     *CRLs
 }
 
 const servicesRotationKey = "rotation/services"

@@ -12,7 +12,7 @@ func (h *house) replace(name string, steps ...Phase) (r *Rotation) {
 	h.t.Helper()
 	for _, to := range steps {
 		var err error
-		r, err = h.Replace(h.t.Context(), h.admin, ReplaceStep{Name: name, To: to})
+		r, err = h.NamedRotation.Replace(h.t.Context(), h.admin, ReplaceStep{Name: name, To: to})
 		h.check(err)
 	}
 	return r
@@ -22,12 +22,12 @@ func TestServicesRootReplaced(t *testing.T) {
 	t.Parallel()
 	h, ctx := newHouse(t), t.Context()
 	for _, name := range []string{"db", "web"} {
-		_, err := h.Create(ctx, h.admin, CreateRequest{Name: name, Mode: ModeInternal})
+		_, err := h.Lifecycle.Create(ctx, h.admin, CreateRequest{Name: name, Mode: ModeInternal})
 		h.check(err)
 	}
 	lookup := func(name string) *Named {
 		t.Helper()
-		n, err := h.Lookup(ctx, name)
+		n, err := h.Directory.Lookup(ctx, name)
 		h.check(err)
 		return n
 	}
@@ -35,11 +35,11 @@ func TestServicesRootReplaced(t *testing.T) {
 	want := func(roots int, above map[string]string) {
 		t.Helper()
 		h.check(h.Maintain(ctx))
-		if list, err := h.Anchors(ctx, lookup("services")); err != nil || len(list) != roots {
+		if list, err := h.Directory.Anchors(ctx, lookup("services")); err != nil || len(list) != roots {
 			t.Fatalf("%d roots, want %d: %v", len(list), roots, err)
 		}
 		for name, root := range above {
-			if i, err := h.Describe(ctx, lookup(name)); err != nil || i.Above != root {
+			if i, err := h.Describer.Describe(ctx, lookup(name)); err != nil || i.Above != root {
 				t.Fatalf("%s is not below %q: %+v, %v", name, root, i, err)
 			}
 			if root != "" {
@@ -48,7 +48,7 @@ func TestServicesRootReplaced(t *testing.T) {
 			}
 		}
 	}
-	if _, err := h.Replace(ctx, policy.Principal{}, ReplaceStep{Name: "services", To: Staged}); !errors.Is(err, errNotAdmin) {
+	if _, err := h.NamedRotation.Replace(ctx, policy.Principal{}, ReplaceStep{Name: "services", To: Staged}); !errors.Is(err, errNotAdmin) {
 		t.Errorf("by nobody: %v", err)
 	}
 	if r := h.replace("services", Staged); !slices.Equal(r.Below, []string{"db", "web"}) {
@@ -58,7 +58,7 @@ func TestServicesRootReplaced(t *testing.T) {
 		{Name: "services", To: Staged}: ErrRotating, {Name: "services", To: Applied}: ErrNotRotating, {Name: "services", Cancel: true}: ErrNotRotating,
 		{Name: "services.0", To: Staged}: ErrBadRequest,
 	} {
-		if _, err := h.Replace(ctx, h.admin, step); !errors.Is(err, refusal) {
+		if _, err := h.NamedRotation.Replace(ctx, h.admin, step); !errors.Is(err, refusal) {
 			t.Errorf("%v: %v", step, err)
 		}
 	}

@@ -15,14 +15,14 @@ import (
 // client is a certificate of the client issuer for somebody who is not the cluster.
 func (h *house) client(name string) *Signed {
 	h.t.Helper()
-	s, err := h.Sign(h.t.Context(), h.admin, SignRequest{Authority: "client", CSR: h.requestFor(name, nil)})
+	s, err := h.Signing.Sign(h.t.Context(), h.admin, SignRequest{Authority: "client", CSR: h.requestFor(name, nil)})
 	h.check(err)
 	return s
 }
 
 func (h *house) phase(want Phase) *Rotation {
 	h.t.Helper()
-	r, err := h.Rotation(h.t.Context())
+	r, err := h.ClusterRotation.Rotation(h.t.Context())
 	h.check(err)
 	if r.Phase != want {
 		h.t.Fatalf("%+v, want the phase %q", r, want)
@@ -33,8 +33,8 @@ func (h *house) phase(want Phase) *Rotation {
 // follow does what a member does once a second.
 func (h *house) follow() {
 	h.t.Helper()
-	_, err := h.Refresh(h.t.Context())
-	h.check(errors.Join(err, h.Adopted(h.t.Context()), h.Maintain(h.t.Context())))
+	_, err := h.ClusterIssuers.Refresh(h.t.Context())
+	h.check(errors.Join(err, h.ClusterRotation.Adopted(h.t.Context()), h.Maintain(h.t.Context())))
 }
 
 // TestRotation replaces the authority of a cluster whose client holds a certificate.
@@ -45,28 +45,28 @@ func TestRotation(t *testing.T) {
 	var rootKey []byte
 	h.o.KeepRootKey = func(pem []byte) error { rootKey = pem; return nil }
 	h.o.RootKey = func() ([]byte, bool, error) { return rootKey, rootKey != nil, nil }
-	first, before := h.Trusted(), h.client("before")
+	first, before := h.ClusterIssuers.Trusted(), h.client("before")
 
-	if _, err := h.Stage(ctx, policy.NewHolder("eve", policy.Certificate{}, policy.RoleClient, true), false); !errors.Is(err, errNotAdmin) {
+	if _, err := h.ClusterRotation.Stage(ctx, policy.NewHolder("eve", policy.Certificate{}, policy.RoleClient, true), false); !errors.Is(err, errNotAdmin) {
 		t.Errorf("a client may replace the authority: %v", err)
 	}
-	if _, err := h.Stage(ctx, h.admin, true); !errors.Is(err, ErrNoRootKey) {
+	if _, err := h.ClusterRotation.Stage(ctx, h.admin, true); !errors.Is(err, ErrNoRootKey) {
 		t.Errorf("new issuers without the root's key: %v", err)
 	}
-	if _, err := h.Apply(ctx, h.admin); !errors.Is(err, ErrNotRotating) {
+	if _, err := h.ClusterRotation.Apply(ctx, h.admin); !errors.Is(err, ErrNotRotating) {
 		t.Errorf("nothing is staged: %v", err)
 	}
-	staged, err := h.Stage(ctx, h.admin, false)
+	staged, err := h.ClusterRotation.Stage(ctx, h.admin, false)
 	h.check(err)
 	if staged.Holders != 1 || !staged.Until.Equal(before.Chain[0].NotAfter) {
 		t.Errorf("it waits for %d until %v, not for %v", staged.Holders, staged.Until, before.Chain[0].NotAfter)
 	}
-	if _, err := h.Stage(ctx, h.admin, false); !errors.Is(err, ErrRotating) {
+	if _, err := h.ClusterRotation.Stage(ctx, h.admin, false); !errors.Is(err, ErrRotating) {
 		t.Errorf("twice at once: %v", err)
 	}
 	h.follow()
 	h.phase(Staged) // the client does not know the new root
-	if roots := h.Roots(); len(roots) != 2 || !roots[0].Equal(first.Signs.Root) {
+	if roots := h.ClusterIssuers.Roots(); len(roots) != 2 || !roots[0].Equal(first.Signs.Root) {
 		t.Fatalf("%d roots are given to clients", len(roots))
 	}
 	h.now = h.now.Add(24 * time.Hour)
@@ -81,7 +81,7 @@ func TestRotation(t *testing.T) {
 	h.follow()
 	h.phase(Applied)
 	h.follow()
-	applied := h.Trusted()
+	applied := h.ClusterIssuers.Trusted()
 	if applied.Signs.Root.Equal(first.Signs.Root) || !applied.Other.Root.Equal(first.Signs.Root) {
 		t.Error("the new root does not sign, or the former one is forgotten")
 	}
@@ -96,26 +96,26 @@ func TestRotation(t *testing.T) {
 		t.Error("no link leads from the former issuer of members to the new one")
 	}
 
-	revoked, err := h.Revoke(ctx, h.admin, RevokeRequest{Authority: "client", Certificate: aware.Chain[0]})
+	revoked, err := h.Revoker.Revoke(ctx, h.admin, RevokeRequest{Authority: "client", Certificate: aware.Chain[0]})
 	if err != nil || len(revoked) != 1 {
 		t.Errorf("a certificate of the former issuer cannot be revoked: %v", err)
 	}
-	old, err := h.Lookup(ctx, "client.0")
+	old, err := h.Directory.Lookup(ctx, "client.0")
 	h.check(err)
 	if _, serials := h.revoked(old); len(serials) != 1 {
 		t.Errorf("the former issuer's list has %v", serials)
 	}
-	if _, err := h.Sign(ctx, h.admin, SignRequest{Authority: "client.0", CSR: h.requestFor("x", nil)}); err == nil {
+	if _, err := h.Signing.Sign(ctx, h.admin, SignRequest{Authority: "client.0", CSR: h.requestFor("x", nil)}); err == nil {
 		t.Error("a former issuer signs")
 	}
 
-	_, err = h.Finish(ctx, h.admin)
+	_, err = h.ClusterRotation.Finish(ctx, h.admin)
 	h.check(err)
 	h.follow()
-	if end := h.Trusted(); end.Other != nil || len(end.Retired) != 2 {
+	if end := h.ClusterIssuers.Trusted(); end.Other != nil || len(end.Retired) != 2 {
 		t.Errorf("after the end: %d retired, and %v", len(end.Retired), end.Other)
 	}
-	if _, err := h.Lookup(ctx, "client.0"); err == nil {
+	if _, err := h.Directory.Lookup(ctx, "client.0"); err == nil {
 		t.Error("the former issuer is still there")
 	}
 	if again := h.renew(kept); again.CheckSignatureFrom(applied.Signs.Issuers[policy.RoleClient]) != nil {
@@ -123,14 +123,14 @@ func TestRotation(t *testing.T) {
 	}
 
 	// The second time the root stays: nobody has to be waited for.
-	_, err = h.Stage(ctx, h.admin, true)
+	_, err = h.ClusterRotation.Stage(ctx, h.admin, true)
 	h.check(err)
 	h.follow()
 	h.follow()
 	if r := h.phase(Applied); r.Generation != 2 || r.Holders != 2 {
 		t.Errorf("%+v", r)
 	}
-	if now := h.Trusted(); !now.Signs.Root.Equal(applied.Signs.Root) || len(now.Roots()) != 1 {
+	if now := h.ClusterIssuers.Trusted(); !now.Signs.Root.Equal(applied.Signs.Root) || len(now.Roots()) != 1 {
 		t.Error("the root has changed")
 	}
 }
@@ -141,17 +141,17 @@ func TestCancelRotation(t *testing.T) {
 	h := newHouse(t)
 	h.o.KeepRootKey = func([]byte) error { return nil }
 	h.client("somebody")
-	before := h.Trusted()
-	_, err := h.Stage(t.Context(), h.admin, false)
+	before := h.ClusterIssuers.Trusted()
+	_, err := h.ClusterRotation.Stage(t.Context(), h.admin, false)
 	h.check(err)
 	h.follow()
-	_, err = h.Cancel(t.Context(), h.admin)
+	_, err = h.ClusterRotation.Cancel(t.Context(), h.admin)
 	h.check(err)
 	h.follow()
-	if now := h.Trusted(); !now.Equal(&before) {
+	if now := h.ClusterIssuers.Trusted(); !now.Equal(&before) {
 		t.Error("something of it is left")
 	}
-	_, err = h.Stage(t.Context(), h.admin, false)
+	_, err = h.ClusterRotation.Stage(t.Context(), h.admin, false)
 	h.check(err)
 }
 
@@ -161,23 +161,25 @@ func TestReplaceNamed(t *testing.T) {
 	for _, mode := range []Mode{ModeSelfSigned, ModeInternal} {
 		h := newHouse(t)
 		ctx := t.Context()
-		step := func(to Phase) (*Rotation, error) { return h.Replace(ctx, h.admin, ReplaceStep{Name: "web", To: to}) }
+		step := func(to Phase) (*Rotation, error) {
+			return h.NamedRotation.Replace(ctx, h.admin, ReplaceStep{Name: "web", To: to})
+		}
 		cancel := func() (*Rotation, error) {
-			return h.Replace(ctx, h.admin, ReplaceStep{Name: "web", Cancel: true})
+			return h.NamedRotation.Replace(ctx, h.admin, ReplaceStep{Name: "web", Cancel: true})
 		}
 		lookup := func(name string) *Named {
 			t.Helper()
-			n, err := h.Lookup(ctx, name)
+			n, err := h.Directory.Lookup(ctx, name)
 			h.check(err)
 			return n
 		}
 		anchors := func() []*x509.Certificate {
 			t.Helper()
-			list, err := h.Anchors(ctx, lookup("web"))
+			list, err := h.Directory.Anchors(ctx, lookup("web"))
 			h.check(err)
 			return list
 		}
-		first, err := h.Create(ctx, h.admin, CreateRequest{Name: "web", Mode: mode, KeyKind: "p384"})
+		first, err := h.Lifecycle.Create(ctx, h.admin, CreateRequest{Name: "web", Mode: mode, KeyKind: "p384"})
 		h.check(err)
 		held := h.issue("web", "server", "db", 0, "db.example.com")
 		for _, wrong := range []Phase{Applied, Idle} {
@@ -185,7 +187,7 @@ func TestReplaceNamed(t *testing.T) {
 				t.Errorf("%q at first: %v", wrong, err)
 			}
 		}
-		if _, err := h.Replace(ctx, h.admin, ReplaceStep{Name: "member", To: Staged}); err == nil {
+		if _, err := h.NamedRotation.Replace(ctx, h.admin, ReplaceStep{Name: "member", To: Staged}); err == nil {
 			t.Error("the cluster's own is replaced like others")
 		}
 
@@ -200,7 +202,7 @@ func TestReplaceNamed(t *testing.T) {
 		if list := anchors(); len(list) != 2 || !sameKey(list[0], first) || ca.KindOf(list[1].PublicKey) != "p384" {
 			t.Errorf("hosts trust %d", len(list))
 		}
-		if _, err := h.Sign(ctx, h.admin, SignRequest{Authority: "web.next", Profile: "server", CSR: h.request("x.example.com")}); err == nil {
+		if _, err := h.Signing.Sign(ctx, h.admin, SignRequest{Authority: "web.next", Profile: "server", CSR: h.request("x.example.com")}); err == nil {
 			t.Error("the next one signs already")
 		}
 		_, err = cancel()
@@ -223,7 +225,7 @@ func TestReplaceNamed(t *testing.T) {
 			t.Error("hosts do not trust the former one any more")
 		}
 		renewed := h.renew(held)
-		if _, err := h.Revoke(ctx, h.admin, RevokeRequest{Authority: "web", Certificate: held.Certificate}); err != nil {
+		if _, err := h.Revoker.Revoke(ctx, h.admin, RevokeRequest{Authority: "web", Certificate: held.Certificate}); err != nil {
 			t.Errorf("a certificate of the former one cannot be revoked: %v", err)
 		}
 		h.refuses("renewed from a revoked one", h.renewal(renewed, renewed.key), ErrRenewRevoked)
@@ -237,7 +239,7 @@ func TestReplaceNamed(t *testing.T) {
 		if list := anchors(); len(list) != 1 || !sameKey(list[0], next) {
 			t.Error("hosts still trust the former one")
 		}
-		all, err := h.All(ctx)
+		all, err := h.Directory.All(ctx)
 		h.check(err)
 		if slices.ContainsFunc(all, func(n *Named) bool { return n.Name == "web.0" }) {
 			t.Error("the former one is listed")
@@ -267,11 +269,11 @@ func TestRotationAtTheEnd(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
 	h.o.KeepRootKey = func([]byte) error { return nil }
-	first := h.Trusted()
+	first := h.ClusterIssuers.Trusted()
 	end := first.Signs.Issuers[policy.RoleMember].NotAfter
 	h.now = end.Add(-20 * 24 * time.Hour)
 	held := h.issue("client", "", "late", 0)
-	r, err := h.Stage(t.Context(), h.admin, false)
+	r, err := h.ClusterRotation.Stage(t.Context(), h.admin, false)
 	h.check(err)
 	if !held.NotAfter.Equal(end) || r.Until == nil || r.Until.After(end.Add(-lastWeek)) {
 		t.Fatalf("a certificate ends on %v, its issuer on %v, and the next one signs from %v on", held.NotAfter, end, r.Until)
@@ -283,7 +285,7 @@ func TestRotationAtTheEnd(t *testing.T) {
 	h.follow()
 	h.phase(Applied)
 	h.follow()
-	applied := h.Trusted()
+	applied := h.ClusterIssuers.Trusted()
 	if l := applied.Links; len(l) != 1 || !l[0].NotAfter.Equal(applied.Signs.Issuers[policy.RoleMember].NotAfter) {
 		t.Error("a member that knows only the former issuer does not find back after its end")
 	}
@@ -296,7 +298,7 @@ func TestStageAgain(t *testing.T) {
 	h.o.KeepRootKey = func([]byte) error { return nil }
 	h.client("somebody")
 	for range 2 {
-		r, err := h.Stage(t.Context(), h.admin, false)
+		r, err := h.ClusterRotation.Stage(t.Context(), h.admin, false)
 		h.check(err)
 		if len(r.Waiting) != 1 {
 			t.Errorf("nobody can have adopted it yet: %+v", r)
@@ -305,7 +307,7 @@ func TestStageAgain(t *testing.T) {
 		if r := h.phase(Staged); len(r.Waiting) != 0 {
 			t.Errorf("it was adopted: %+v", r)
 		}
-		_, err = h.Cancel(t.Context(), h.admin)
+		_, err = h.ClusterRotation.Cancel(t.Context(), h.admin)
 		h.check(err)
 		h.now = h.now.Add(time.Minute)
 	}
@@ -316,7 +318,7 @@ func TestIssuedMeanwhile(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
 	h.o.KeepRootKey = func([]byte) error { return nil }
-	_, err := h.Stage(t.Context(), h.admin, false)
+	_, err := h.ClusterRotation.Stage(t.Context(), h.admin, false)
 	h.check(err)
 	h.follow()
 	if r := h.phase(Applied); r.Holders != 0 {

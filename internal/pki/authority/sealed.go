@@ -53,14 +53,14 @@ type SecretRow struct {
 	Done  bool      `json:"done,omitempty"` // nothing is sealed under a former one any more
 }
 
-// sharedSecrets keeps the gossip key and the row of the cluster secret, and seals rows anew when that secret is replaced.
-type sharedSecrets struct {
+// SharedSecrets keeps the gossip key and the row of the cluster secret, and seals rows anew when that secret is replaced.
+type SharedSecrets struct {
 	*base
-	removals *removals
+	removals *Removals
 }
 
 // PutSecretRow writes the row unless it has changed since revision.
-func (s *sharedSecrets) PutSecretRow(ctx context.Context, revision int64, r SecretRow) error {
+func (s *SharedSecrets) PutSecretRow(ctx context.Context, revision int64, r SecretRow) error {
 	if err := s.removals.revokeRemoved(ctx); err != nil { // as in begin
 		return err
 	}
@@ -82,7 +82,7 @@ type Resealer interface {
 
 // Reseal seals every secret of the state anew that is not sealed under the present cluster secret. known lists where they are. It returns how
 // many it has changed; after a pass that returns 0 and no error, nothing is sealed under a former one.
-func (s *sharedSecrets) Reseal(ctx context.Context, keys Resealer, known []SealedRows) (changed int, err error) {
+func (s *SharedSecrets) Reseal(ctx context.Context, keys Resealer, known []SealedRows) (changed int, err error) {
 	n, err := s.resealEncryption(ctx, keys)
 	changed += n
 	if err != nil {
@@ -121,7 +121,7 @@ func (s *sharedSecrets) Reseal(ctx context.Context, keys Resealer, known []Seale
 	return changed, nil
 }
 
-func (s *sharedSecrets) resealRow(ctx context.Context, keys Resealer, rows SealedRows, kv *mvcc.KV) (changed bool, err error) {
+func (s *SharedSecrets) resealRow(ctx context.Context, keys Resealer, rows SealedRows, kv *mvcc.KV) (changed bool, err error) {
 	place := string(kv.Key)
 	if rows.Short {
 		place = strings.TrimPrefix(place, secretRows)
@@ -145,8 +145,8 @@ func (s *sharedSecrets) resealRow(ctx context.Context, keys Resealer, rows Seale
 
 // resealEncryption seals the members' encryption configurations anew. The newest row is in force, so their order must not matter: it waits until
 // all members declare the same.
-func (s *sharedSecrets) resealEncryption(ctx context.Context, keys Resealer) (changed int, err error) {
-	members, err := s.o.Core.Members(ctx, s.o.System, false)
+func (s *SharedSecrets) resealEncryption(ctx context.Context, keys Resealer) (changed int, err error) {
+	members, err := s.o.Core.Membership.Members(ctx, s.o.System, false)
 	if err != nil {
 		return 0, err
 	}

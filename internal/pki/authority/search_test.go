@@ -16,7 +16,7 @@ func TestSearch(t *testing.T) {
 	later := h.issue("web", "server", "b.example", 40*day, "b.example")
 	over := h.issue("web", "client", "c", day)
 	revoked := h.issue("web", "server", "d.example", 10*day, "a.example")
-	_, err := h.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", Certificate: revoked.Certificate})
+	_, err := h.Revoker.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", Certificate: revoked.Certificate})
 	h.check(err)
 	g, token := h.grantTo(GrantRequest{Authority: "web", To: "ci"})
 	granted, err := h.ask(token, "", "e.example")
@@ -41,7 +41,7 @@ func TestSearch(t *testing.T) {
 		var got, want []string
 		test.search.page = 2 // so that some pages are empty
 		for from := ""; ; {
-			page, err := h.Index(t.Context(), "web", from, false, test.search)
+			page, err := h.Describer.Index(t.Context(), "web", from, false, test.search)
 			h.check(err)
 			for _, c := range page.Certificates {
 				got = append(got, c.Serial)

@@ -16,7 +16,7 @@ const (
 )
 
 // NextGossipKey replaces the cluster's gossip key by next, which every agent has installed.
-func (s *sharedSecrets) NextGossipKey(ctx context.Context, next []byte) error {
+func (s *SharedSecrets) NextGossipKey(ctx context.Context, next []byte) error {
 	kv, err := s.kv(ctx, secretKey(gossipPlace))
 	if err != nil {
 		return err
@@ -33,7 +33,7 @@ func (s *sharedSecrets) NextGossipKey(ctx context.Context, next []byte) error {
 }
 
 // GossipKey returns the cluster's gossip key. The first call creates it.
-func (s *sharedSecrets) GossipKey(ctx context.Context) ([]byte, error) {
+func (s *SharedSecrets) GossipKey(ctx context.Context) ([]byte, error) {
 	for {
 		wrapped, err := s.row(ctx, secretKey(gossipPlace))
 		if err != nil {

@@ -49,15 +49,15 @@ type Signed struct {
 	Renewable bool // its holder can renew it
 }
 
-// signing certifies signing requests, for admins and for holders of grants.
-type signing struct {
+// Signing certifies signing requests, for admins and for holders of grants.
+type Signing struct {
 	*base
-	own       *ownIssuers
-	directory *directory
+	own       *ClusterIssuers
+	directory *Directory
 	signers   *signers
 	records   *records
-	grants    *grants
-	uses      *uses
+	grants    *Grants
+	uses      *Usage
 
 	issuingCache issuingCache
 	forgetting   forgetting // only Maintain uses it
@@ -65,7 +65,7 @@ type signing struct {
 
 // Sign issues a certificate on the request of an admin, or of the holder of a client certificate that has a grant. The authority's policy decides, the record is committed, and then the certificate is
 // returned. A repeated request within RepeatWindow gets the same certificate.
-func (s *signing) Sign(ctx context.Context, who policy.Principal, r SignRequest) (*Signed, error) {
+func (s *Signing) Sign(ctx context.Context, who policy.Principal, r SignRequest) (*Signed, error) {
 	if err := s.own.ready(); err != nil {
 		return nil, err
 	}
@@ -84,7 +84,7 @@ func (s *signing) Sign(ctx context.Context, who policy.Principal, r SignRequest)
 // Enrol does the same for an edge that has checked by its own means (an ACME order, a manager's certificate) that who may have this
 // certificate. The record names who as the issuer. It refuses principals with a revoked certificate, and never uses the cluster's own
 // issuers.
-func (s *signing) Enrol(ctx context.Context, who policy.Principal, r SignRequest) (*Signed, error) {
+func (s *Signing) Enrol(ctx context.Context, who policy.Principal, r SignRequest) (*Signed, error) {
 	if s.own.roleNamed(r.Authority) != nil {
 		s.o.Core.RecordRefusal(who, actionIssue, errNotAdmin)
 		return nil, errNotAdmin
@@ -114,7 +114,7 @@ func issuedSpan(issuer, from string) storage.Span {
 	return storage.Span{Start: issuedKey(issuer, from), End: []byte(issuedPrefix + issuer + "0")}
 }
 
-func (s *signing) sign(ctx context.Context, who policy.Principal, r SignRequest) (*Signed, error) {
+func (s *Signing) sign(ctx context.Context, who policy.Principal, r SignRequest) (*Signed, error) {
 	if err := s.servesHolders(ctx); err != nil {
 		return nil, err
 	}
@@ -140,7 +140,7 @@ func (s *signing) sign(ctx context.Context, who policy.Principal, r SignRequest)
 	return nil, ErrMoved
 }
 
-func (s *signing) signOnce(ctx context.Context, who policy.Principal, r SignRequest, csr *x509.CertificateRequest) (out *Signed, again bool, err error) {
+func (s *Signing) signOnce(ctx context.Context, who policy.Principal, r SignRequest, csr *x509.CertificateRequest) (out *Signed, again bool, err error) {
 	by, err := s.issuing(ctx, r.Authority)
 	if err != nil {
 		return nil, false, err
@@ -190,7 +190,7 @@ func (s *signing) signOnce(ctx context.Context, who policy.Principal, r SignRequ
 }
 
 // issuanceOf describes a certificate that was signed on request, with what it depends on.
-func (s *signing) issuanceOf(ctx context.Context, who policy.Principal, n *Named, form ca.Form, r SignRequest, made *ca.Certificate, grant *grantRecord) (*issuance, error) {
+func (s *Signing) issuanceOf(ctx context.Context, who policy.Principal, n *Named, form ca.Form, r SignRequest, made *ca.Certificate, grant *grantRecord) (*issuance, error) {
 	i := newIssuance(made.Leaf, n.Certificate(), form.Name, cmp.Or(r.via, viaAdmin), who)
 	i.record.DN, i.record.Subject, i.record.Hosts = made.Subject.String(), made.Subject.CommonName(), made.Names
 	shorter := r.Life != 0 && r.Life < time.Duration(n.Policy.For(form.Name).Life) // who asks for less than usual wants it to end
@@ -212,7 +212,7 @@ func (s *signing) issuanceOf(ctx context.Context, who policy.Principal, n *Named
 }
 
 // remember makes a certificate of n the answer to repetitions of its request. known is the row asked.
-func (s *signing) remember(i *issuance, n *Named, asked []byte, known *mvcc.KV) error {
+func (s *Signing) remember(i *issuance, n *Named, asked []byte, known *mvcc.KV) error {
 	repeat, err := putJSON(asked, repeatRecord{Serial: i.name.Serial, At: s.o.Now()})
 	i.authority = n.Name
 	i.add([]state.Compare{unchanged(asked, revisionOf(known))}, repeat)
@@ -257,7 +257,7 @@ func requestKey(issuer string, r SignRequest, csr *x509.CertificateRequest) []by
 }
 
 // repeated returns the certificate that the same request got within RepeatWindow; nil if there is none.
-func (s *signing) repeated(ctx context.Context, n *Named, known *mvcc.KV) (*Signed, error) {
+func (s *Signing) repeated(ctx context.Context, n *Named, known *mvcc.KV) (*Signed, error) {
 	if known == nil {
 		return nil, nil
 	}
@@ -298,7 +298,7 @@ type forgetting struct {
 const forgetPage = 20_000
 
 // forget removes the rows of requests that are older than RepeatWindow.
-func (s *signing) forget(ctx context.Context) error {
+func (s *Signing) forget(ctx context.Context) error {
 	now, round := s.o.Now(), &s.forgetting
 	if round.next == "" && now.Sub(round.at).Abs() < RepeatWindow/2 {
 		return nil
@@ -329,7 +329,7 @@ func (s *signing) forget(ctx context.Context) error {
 
 // Request issues a certificate to the holder of a grant, whom the caller has identified: for who, if that is somebody with a certificate. It does what
 // Sign does for admins. An authority in the request must be that of the grant.
-func (s *signing) Request(ctx context.Context, who policy.Principal, g *Grant, r SignRequest) (*Signed, error) {
+func (s *Signing) Request(ctx context.Context, who policy.Principal, g *Grant, r SignRequest) (*Signed, error) {
 	if err := s.own.ready(); err != nil {
 		return nil, err
 	}

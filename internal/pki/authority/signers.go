@@ -16,7 +16,7 @@ import (
 // signers opens and seals the keys of authorities, and keeps those that it has opened.
 type signers struct {
 	*base
-	own *ownIssuers
+	own *ClusterIssuers
 
 	mu     sync.Mutex
 	opened map[string]heldKey // by the name of the authority

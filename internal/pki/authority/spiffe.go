@@ -9,7 +9,7 @@ import (
 
 // SPIFFEBundle returns what relying parties of an authority trust, in SPIFFE's format. Like Trust it is public, and reads the state that this
 // member has applied.
-func (d *describer) SPIFFEBundle(ctx context.Context, name string) (json.RawMessage, error) {
+func (d *Describer) SPIFFEBundle(ctx context.Context, name string) (json.RawMessage, error) {
 	n, err := d.directory.lookup(ctx, name, true)
 	switch {
 	case err != nil:

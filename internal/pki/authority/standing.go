@@ -22,16 +22,16 @@ type Standing struct {
 	Reason    int       // RFC 5280 section 5.3.1
 }
 
-// responder has what the public port needs besides lists: the standing of a certificate, signed answers of OCSP, and certificates.
-type responder struct {
+// Responder has what the public port needs besides lists: the standing of a certificate, signed answers of OCSP, and certificates.
+type Responder struct {
 	*base
-	directory *directory
+	directory *Directory
 	signers   *signers
 	records   *records
 }
 
 // Standing returns the standing of the certificate with that serial number.
-func (re *responder) Standing(ctx context.Context, n *Named, serial *big.Int) (Standing, error) {
+func (re *Responder) Standing(ctx context.Context, n *Named, serial *big.Int) (Standing, error) {
 	c := policy.Certificate{Issuer: ca.KeyDigest(n.Certificate()), Serial: serial.Text(16)}
 	kv, err := re.look(ctx, state.RevokedKey(c), true)
 	if err != nil {
@@ -50,7 +50,7 @@ func (re *responder) Standing(ctx context.Context, n *Named, serial *big.Int) (S
 
 // SignStatus signs an OCSP answer with the authority's own key. nonce, if not nil, is the value of
 // the request's nonce extension.
-func (re *responder) SignStatus(ctx context.Context, n *Named, r ocsp.Response, nonce []byte) ([]byte, error) {
+func (re *Responder) SignStatus(ctx context.Context, n *Named, r ocsp.Response, nonce []byte) ([]byte, error) {
 	key, err := re.signers.signer(ctx, n)
 	if err != nil {
 		return nil, err
@@ -77,7 +77,7 @@ func (re *responder) SignStatus(ctx context.Context, n *Named, r ocsp.Response, 
 }
 
 // Certificate returns the own certificate of an authority.
-func (re *responder) Certificate(ctx context.Context, name string) (*x509.Certificate, error) {
+func (re *Responder) Certificate(ctx context.Context, name string) (*x509.Certificate, error) {
 	n, err := re.directory.served(ctx, name, true)
 	if err == nil && n.Certificate() == nil {
 		err = ErrWaiting
@@ -89,7 +89,7 @@ func (re *responder) Certificate(ctx context.Context, name string) (*x509.Certif
 }
 
 // IssuedCertificate returns the certificate with that serial number, in the state that this member has applied; nil if n has issued none.
-func (re *responder) IssuedCertificate(ctx context.Context, n *Named, serial *big.Int) (*x509.Certificate, error) {
+func (re *Responder) IssuedCertificate(ctx context.Context, n *Named, serial *big.Int) (*x509.Certificate, error) {
 	r, err := re.records.issued(ctx, policy.Certificate{Issuer: ca.KeyDigest(n.Certificate()), Serial: serial.Text(16)}, true)
 	if errors.Is(err, ErrNoSuchCertificate) || err == nil && r.DER == nil {
 		return nil, nil

@@ -81,18 +81,18 @@ func IsSwarmID(s string) bool {
 	return len(s) == 25 && strings.Trim(s, "0123456789abcdefghijklmnopqrstuvwxyz") == ""
 }
 
-// swarms is the external CA of Docker swarms, and moves them in and out.
-type swarms struct {
+// Swarms is the external CA of Docker swarms, and moves them in and out.
+type Swarms struct {
 	*base
-	directory *directory
+	directory *Directory
 	signers   *signers
 	records   *records
-	signing   *signing
-	revoker   *revoker
+	signing   *Signing
+	revoker   *Revoker
 }
 
 // swarmAuthority returns an authority that can be the CA of a swarm.
-func (sw *swarms) swarmAuthority(ctx context.Context, who policy.Principal, name string) (*Named, error) {
+func (sw *Swarms) swarmAuthority(ctx context.Context, who policy.Principal, name string) (*Named, error) {
 	if err := sw.mayAdminister(who, actionSwarm); err != nil {
 		return nil, err
 	}
@@ -109,7 +109,7 @@ func (sw *swarms) swarmAuthority(ctx context.Context, who policy.Principal, name
 }
 
 // SwarmRoot returns the certificate that a swarm gets as its root. Each call makes another one for the same key and name.
-func (sw *swarms) SwarmRoot(ctx context.Context, who policy.Principal, name string) (*x509.Certificate, error) {
+func (sw *Swarms) SwarmRoot(ctx context.Context, who policy.Principal, name string) (*x509.Certificate, error) {
 	n, err := sw.swarmAuthority(ctx, who, name)
 	if err != nil {
 		return nil, err
@@ -123,7 +123,7 @@ func (sw *swarms) SwarmRoot(ctx context.Context, who policy.Principal, name stri
 
 // MoveSwarm allows a swarm to move, or ends that. more is true if certificates of a swarm that has moved away are left to revoke: then the caller calls
 // again.
-func (sw *swarms) MoveSwarm(ctx context.Context, who policy.Principal, s SwarmStep) (more bool, err error) {
+func (sw *Swarms) MoveSwarm(ctx context.Context, who policy.Principal, s SwarmStep) (more bool, err error) {
 	n, err := sw.swarmAuthority(ctx, who, s.Authority)
 	if err != nil {
 		return false, err
@@ -164,7 +164,7 @@ func (sw *swarms) MoveSwarm(ctx context.Context, who policy.Principal, s SwarmSt
 }
 
 // mayMoveIn returns an error if the swarm could not work with the authority. Docker would find out with half of the nodes changed.
-func (sw *swarms) mayMoveIn(ctx context.Context, n *Named, s SwarmStep) error {
+func (sw *Swarms) mayMoveIn(ctx context.Context, n *Named, s SwarmStep) error {
 	own := n.Certificate()
 	if len(s.Roots) == 0 {
 		return ErrBadRequest.WithHint("the swarm's present root is missing (docker swarm ca)")
@@ -216,7 +216,7 @@ func wholeSubject(n *Named, want ca.DN, made *ca.Certificate) error {
 }
 
 // swarmsOf calls each with the valid certificates of nodes that an authority has issued, and with the swarm that they belong to.
-func (sw *swarms) swarmsOf(ctx context.Context, n *Named, each func(serial, swarm string) (on bool)) error {
+func (sw *Swarms) swarmsOf(ctx context.Context, n *Named, each func(serial, swarm string) (on bool)) error {
 	issuer := ca.KeyDigest(n.Certificate())
 	return sw.records.eachIssued(ctx, issuer, func(serial string, r *issuedRecord) (bool, error) {
 		if r.Profile != profileSwarmNode && r.Profile != profileSwarmCA || sw.o.Now().After(r.NotAfter) {
@@ -239,7 +239,7 @@ func (sw *swarms) swarmsOf(ctx context.Context, n *Named, each func(serial, swar
 
 // checkAlone returns an error if another swarm has the authority as its CA. One that moves away has its next root certified, whose key its managers have:
 // with it they could make nodes of the other swarm.
-func (sw *swarms) checkAlone(ctx context.Context, n *Named, swarm string) error {
+func (sw *Swarms) checkAlone(ctx context.Context, n *Named, swarm string) error {
 	other := ""
 	err := sw.swarmsOf(ctx, n, func(_, s string) bool {
 		if s != swarm {
@@ -254,7 +254,7 @@ func (sw *swarms) checkAlone(ctx context.Context, n *Named, swarm string) error 
 }
 
 // checkNoSwarm returns an error if a swarm has the authority as its CA: it would not follow to another key.
-func (sw *swarms) checkNoSwarm(ctx context.Context, n *Named) error {
+func (sw *Swarms) checkNoSwarm(ctx context.Context, n *Named) error {
 	var swarms []string
 	err := sw.swarmsOf(ctx, n, func(_, s string) bool {
 		if !slices.Contains(swarms, s) {
@@ -269,7 +269,7 @@ func (sw *swarms) checkNoSwarm(ctx context.Context, n *Named) error {
 }
 
 // settleSwarm ends what was allowed to a swarm. If it has gone, the certificates of its nodes are revoked, and so is that of its next root.
-func (sw *swarms) settleSwarm(ctx context.Context, who policy.Principal, n *Named, s SwarmStep) (more bool, err error) {
+func (sw *Swarms) settleSwarm(ctx context.Context, who policy.Principal, n *Named, s SwarmStep) (more bool, err error) {
 	kv, err := sw.kv(ctx, swarmKey(n.Name, s.Swarm))
 	if err != nil || kv == nil {
 		return false, err
@@ -290,7 +290,7 @@ func (sw *swarms) settleSwarm(ctx context.Context, who policy.Principal, n *Name
 }
 
 // revokeSwarm revokes a page of what a swarm has from an authority.
-func (sw *swarms) revokeSwarm(ctx context.Context, who policy.Principal, n *Named, swarm string) (more bool, err error) {
+func (sw *Swarms) revokeSwarm(ctx context.Context, who policy.Principal, n *Named, swarm string) (more bool, err error) {
 	var serials []string
 	err = sw.swarmsOf(ctx, n, func(serial, s string) bool {
 		if s == swarm {
@@ -330,7 +330,7 @@ func (r *swarmRecord) certificates() (list []*x509.Certificate, err error) {
 
 // SwarmIssuers returns an authority, and the roots of the swarms that move in, in the state that this member has applied: who shows a certificate of one
 // of them may ask, and Node decides.
-func (sw *swarms) SwarmIssuers(ctx context.Context, name string) (n *Named, roots []*x509.Certificate, err error) {
+func (sw *Swarms) SwarmIssuers(ctx context.Context, name string) (n *Named, roots []*x509.Certificate, err error) {
 	if n, err = sw.directory.lookup(ctx, name, true); err != nil {
 		return nil, nil, err
 	}

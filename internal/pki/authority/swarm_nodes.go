@@ -15,7 +15,7 @@ import (
 
 // manages returns an error unless a manager of a swarm, which has said so by its certificate, may ask the authority: it has that certificate from the
 // authority, or from the CA from which the same swarm moves in.
-func (sw *swarms) manages(ctx context.Context, n *Named, who policy.Principal, swarm string) (*swarmRecord, error) {
+func (sw *Swarms) manages(ctx context.Context, n *Named, who policy.Principal, swarm string) (*swarmRecord, error) {
 	shown, ok := who.Certificate()
 	if !ok || n.Certificate() == nil {
 		return nil, ErrNotManager
@@ -46,7 +46,7 @@ func (sw *swarms) manages(ctx context.Context, n *Named, who policy.Principal, s
 
 // refuseDemoted returns an error if the node of a manager's certificate has another role by now.
 // The certificate is valid until it expires, and could otherwise request its own successor.
-func (sw *swarms) refuseDemoted(ctx context.Context, n *Named, shown policy.Certificate, swarm string) (err error) {
+func (sw *Swarms) refuseDemoted(ctx context.Context, n *Named, shown policy.Certificate, swarm string) (err error) {
 	defer func() {
 		if errors.Is(err, ErrNoSuchCertificate) { // a restored cluster may lack a record
 			err = nil
@@ -68,7 +68,7 @@ func (sw *swarms) refuseDemoted(ctx context.Context, n *Named, shown policy.Cert
 }
 
 // EnrolNode issues the certificate of a node to a manager of the same swarm, as Enrol does. The caller has read swarm in the manager's certificate.
-func (sw *swarms) EnrolNode(ctx context.Context, who policy.Principal, swarm string, r SignRequest) (*Signed, error) {
+func (sw *Swarms) EnrolNode(ctx context.Context, who policy.Principal, swarm string, r SignRequest) (*Signed, error) {
 	n, err := sw.directory.Lookup(ctx, r.Authority)
 	if err != nil {
 		return nil, err
@@ -84,7 +84,7 @@ func (sw *swarms) EnrolNode(ctx context.Context, who policy.Principal, swarm str
 }
 
 // CertifySwarm certifies the next root of a swarm that may move away, on the request of one of its managers.
-func (sw *swarms) CertifySwarm(ctx context.Context, who policy.Principal, name, swarm string, request []byte) (*x509.Certificate, error) {
+func (sw *Swarms) CertifySwarm(ctx context.Context, who policy.Principal, name, swarm string, request []byte) (*x509.Certificate, error) {
 	n, err := sw.directory.Lookup(ctx, name)
 	if err != nil {
 		return nil, err
@@ -127,7 +127,7 @@ func (sw *swarms) CertifySwarm(ctx context.Context, who policy.Principal, name, 
 const profileSwarmNode = "swarm-node"
 
 // ofNode makes a certificate the newest one of a swarm's node, and a successor of the one before.
-func (s *signing) ofNode(ctx context.Context, n *Named, r SignRequest, made *ca.Certificate, i *issuance) error {
+func (s *Signing) ofNode(ctx context.Context, n *Named, r SignRequest, made *ca.Certificate, i *issuance) error {
 	if r.Subject != nil {
 		if err := wholeSubject(n, r.Subject, made); err != nil {
 			return err

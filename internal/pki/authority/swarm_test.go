@@ -40,14 +40,14 @@ func (h *house) node(who policy.Principal, authority, swarm, id string) (*Signed
 	h.check(err)
 	csr, err := ca.NewNodeRequest(ca.Source{Now: h.now, Rand: rand.Reader}, key)
 	h.check(err)
-	return h.EnrolNode(h.t.Context(), who, swarm, SignRequest{
+	return h.Swarms.EnrolNode(h.t.Context(), who, swarm, SignRequest{
 		Authority: authority, CSR: csr.Raw, Hosts: []string{"swarm-worker", id},
 		Subject: ca.DN{{Name: "organizationName", Value: swarm}, {Name: "organizationalUnitName", Value: "swarm-worker"}, {Name: "commonName", Value: id}},
 	})
 }
 
 func (h *house) move(s SwarmStep) error {
-	_, err := h.MoveSwarm(h.t.Context(), h.admin, s)
+	_, err := h.Swarms.MoveSwarm(h.t.Context(), h.admin, s)
 	return err
 }
 
@@ -77,11 +77,11 @@ func TestSwarmMovesIn(t *testing.T) {
 		h.kind(what, h.move(s), fault.Invalid)
 	}
 	in := SwarmStep{Authority: "swarm", Swarm: thisSwarm, Way: SwarmIn, Roots: []*x509.Certificate{own}}
-	_, err := h.MoveSwarm(t.Context(), manager(own), in)
+	_, err := h.Swarms.MoveSwarm(t.Context(), manager(own), in)
 	h.kind("a manager that allows itself to move", err, fault.Denied)
 	h.check(h.move(in))
 	h.check(h.move(SwarmStep{Authority: "swarm", Swarm: otherSwarm, Way: SwarmIn, Roots: []*x509.Certificate{other}}))
-	if _, roots, err := h.SwarmIssuers(t.Context(), "swarm"); err != nil || len(roots) != 2 {
+	if _, roots, err := h.Swarms.SwarmIssuers(t.Context(), "swarm"); err != nil || len(roots) != 2 {
 		t.Errorf("%d roots, %v", len(roots), err)
 	}
 	if _, err := h.node(manager(own), "swarm", thisSwarm, id); err != nil {
@@ -94,7 +94,7 @@ func TestSwarmMovesIn(t *testing.T) {
 	}
 	h.now = h.now.Add(swarmMoveLife)
 	refused("a week later", manager(own), thisSwarm)
-	if _, roots, err := h.SwarmIssuers(t.Context(), "swarm"); err != nil || len(roots) != 0 {
+	if _, roots, err := h.Swarms.SwarmIssuers(t.Context(), "swarm"); err != nil || len(roots) != 0 {
 		t.Errorf("%d roots, %v", len(roots), err)
 	}
 	h.check(h.move(in))
@@ -121,7 +121,7 @@ func TestSwarmPolicy(t *testing.T) {
 	} {
 		p := ca.DefaultPolicy()
 		change(&p)
-		_, err := h.Create(t.Context(), h.admin, CreateRequest{Name: name, Mode: ModeSelfSigned, Subject: subject, Policy: &p})
+		_, err := h.Lifecycle.Create(t.Context(), h.admin, CreateRequest{Name: name, Mode: ModeSelfSigned, Subject: subject, Policy: &p})
 		h.check(err)
 		if err := h.move(SwarmStep{Authority: name, Swarm: thisSwarm, Way: SwarmIn, Roots: []*x509.Certificate{h.ownCA()}}); err == nil {
 			t.Errorf("%s: a swarm may move in", name)
@@ -129,7 +129,7 @@ func TestSwarmPolicy(t *testing.T) {
 			t.Errorf("%s: no hint with %v", name, err)
 		}
 	}
-	_, err := h.Create(t.Context(), h.admin, CreateRequest{Name: "short", Mode: ModeSelfSigned, Life: minSwarmCA / 2})
+	_, err := h.Lifecycle.Create(t.Context(), h.admin, CreateRequest{Name: "short", Mode: ModeSelfSigned, Life: minSwarmCA / 2})
 	h.check(err)
 	h.kind("an authority that ends soon", h.move(SwarmStep{Authority: "short", Swarm: thisSwarm, Way: SwarmIn, Roots: []*x509.Certificate{h.ownCA()}}), fault.Invalid)
 }
@@ -149,7 +149,7 @@ func TestSwarmMovesAway(t *testing.T) {
 	der, err := ca.NewRequest(ca.Source{Now: h.now, Rand: rand.Reader}, next, ca.DN{{Name: "commonName", Value: "swarm-ca"}}, ca.Constraints{})
 	h.check(err)
 	csr := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der})
-	if _, err := h.CertifySwarm(t.Context(), boss, "swarm", thisSwarm, csr); !errors.Is(err, errStays) {
+	if _, err := h.Swarms.CertifySwarm(t.Context(), boss, "swarm", thisSwarm, csr); !errors.Is(err, errStays) {
 		t.Errorf("nobody has allowed it: %v", err)
 	}
 	away := SwarmStep{Authority: "swarm", Swarm: thisSwarm, Way: SwarmAway}
@@ -160,13 +160,13 @@ func TestSwarmMovesAway(t *testing.T) {
 	}
 	away.Shared = true
 	h.check(h.move(away))
-	if _, err := h.CertifySwarm(t.Context(), boss, "swarm", otherSwarm, csr); !errors.Is(err, errStays) {
+	if _, err := h.Swarms.CertifySwarm(t.Context(), boss, "swarm", otherSwarm, csr); !errors.Is(err, errStays) {
 		t.Errorf("another swarm: %v", err)
 	}
-	if _, err := h.CertifySwarm(t.Context(), manager(h.ownCA()), "swarm", thisSwarm, csr); !errors.Is(err, ErrNotManager) {
+	if _, err := h.Swarms.CertifySwarm(t.Context(), manager(h.ownCA()), "swarm", thisSwarm, csr); !errors.Is(err, ErrNotManager) {
 		t.Errorf("a stranger: %v", err)
 	}
-	cross, err := h.CertifySwarm(t.Context(), boss, "swarm", thisSwarm, csr)
+	cross, err := h.Swarms.CertifySwarm(t.Context(), boss, "swarm", thisSwarm, csr)
 	h.check(err)
 
 	// A leaf of the next root, for who trusts the swarm's root, and for who trusts the authority as everybody else does.
@@ -177,7 +177,7 @@ func TestSwarmMovesAway(t *testing.T) {
 	form, _ := ca.FormOf("swarm-node")
 	leaf, err := p.Certify(src, ca.Authority{Certificate: h.selfSigned(next), Signer: next}, ca.Order{Form: form, Request: nodeCSR, Subject: ca.DN{{Name: "commonName", Value: id}}, Hosts: []string{id}})
 	h.check(err)
-	root, err := h.SwarmRoot(t.Context(), h.admin, "swarm")
+	root, err := h.Swarms.SwarmRoot(t.Context(), h.admin, "swarm")
 	h.check(err)
 	for trusted, want := range map[*x509.Certificate]bool{root: true, n.Certificate(): false} {
 		o := x509.VerifyOptions{Roots: x509.NewCertPool(), Intermediates: x509.NewCertPool(), CurrentTime: h.now}
@@ -189,7 +189,7 @@ func TestSwarmMovesAway(t *testing.T) {
 	}
 
 	replace := func() error {
-		_, err := h.Replace(t.Context(), h.admin, ReplaceStep{Name: "swarm", To: Staged})
+		_, err := h.NamedRotation.Replace(t.Context(), h.admin, ReplaceStep{Name: "swarm", To: Staged})
 		return err
 	}
 	if err := replace(); !errors.Is(err, errSwarmHere) || !strings.Contains(fault.From(err).Hint, thisSwarm) {
@@ -232,7 +232,7 @@ func TestRevokedNode(t *testing.T) {
 		}
 	}
 	for id, reason := range map[string]string{bad: "keyCompromise", good: "superseded"} {
-		_, err := h.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "swarm", CommonName: id, Reason: reason})
+		_, err := h.Revoker.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "swarm", CommonName: id, Reason: reason})
 		h.check(err)
 	}
 	if _, err := h.node(boss, "swarm", thisSwarm, bad); !errors.Is(err, errNodeRevoked) {

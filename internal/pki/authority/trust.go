@@ -53,7 +53,7 @@ type Trust struct {
 	Dismissed []string `json:"dismissed,omitempty"` // lost successors, from which an admin has returned to this cluster
 }
 
-func (d *describer) roots() (digests []string) {
+func (d *Describer) roots() (digests []string) {
 	for _, root := range d.own.Roots() {
 		digest := ca.RootDigest(root)
 		digests = append(digests, hex.EncodeToString(digest[:]))
@@ -62,10 +62,10 @@ func (d *describer) roots() (digests []string) {
 }
 
 // Members returns HOST:PORT of the members' public ports.
-func (d *describer) Members() []string { return d.o.AllEndpoints() }
+func (d *Describer) Members() []string { return d.o.AllEndpoints() }
 
 // Origin returns where certificates of n are renewed; nil if they are not.
-func (d *describer) Origin(n *Named) *Origin {
+func (d *Describer) Origin(n *Named) *Origin {
 	members := d.o.AllEndpoints()
 	if !n.certify || n.Ended != nil || len(members) == 0 {
 		return nil
@@ -73,7 +73,7 @@ func (d *describer) Origin(n *Named) *Origin {
 	return &Origin{Authority: n.Name, Members: members, Roots: d.roots(), Cluster: memberName(d.o.Cluster), Standbys: d.standbys()}
 }
 
-func (d *describer) standbys() []string {
+func (d *Describer) standbys() []string {
 	if d.o.Standbys == nil {
 		return nil
 	}
@@ -81,7 +81,7 @@ func (d *describer) standbys() []string {
 }
 
 // Trust reads the state that this member has applied.
-func (d *describer) Trust(ctx context.Context, name string) (*Trust, error) {
+func (d *Describer) Trust(ctx context.Context, name string) (*Trust, error) {
 	n, err := d.directory.lookup(ctx, name, true)
 	if err != nil {
 		return nil, err
@@ -102,7 +102,7 @@ func (d *describer) Trust(ctx context.Context, name string) (*Trust, error) {
 }
 
 // trustIn returns what relying parties of n trust.
-func (d *describer) trustIn(ctx context.Context, n *Named) (*Trust, error) {
+func (d *Describer) trustIn(ctx context.Context, n *Named) (*Trust, error) {
 	if n.Certificate() == nil {
 		return nil, ErrWaiting
 	}
@@ -135,7 +135,7 @@ func (d *describer) trustIn(ctx context.Context, n *Named) (*Trust, error) {
 }
 
 // replacedBy returns the certificates of the last authorities that n has replaced, PEM.
-func (d *describer) replacedBy(ctx context.Context, n *Named) (string, error) {
+func (d *Describer) replacedBy(ctx context.Context, n *Named) (string, error) {
 	generation := n.rotation.Generation
 	if n.Mode == ModeRole && !n.former {
 		generation = d.own.current().rotation.Generation

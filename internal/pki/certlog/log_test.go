@@ -190,7 +190,7 @@ func TestWithoutHistory(t *testing.T) {
 		f.write(put([]byte("other"), nil))
 		_, revision, err := f.rows.head(t.Context(), false)
 		check(t, err)
-		_, err = f.rows.core.Compact(t.Context(), f.rows.system, &state.Compact{Space: mvcc.SpaceCA, Revision: revision}, true)
+		_, err = f.rows.core.Janitor.Compact(t.Context(), f.rows.system, &state.Compact{Space: mvcc.SpaceCA, Revision: revision}, true)
 		check(t, err)
 	}
 	f.issue(5)

@@ -98,11 +98,11 @@ func (s *Server) serve(c *call, operation string) (kind string, data []byte, err
 // served returns the authority of a request that needs no right.
 func (s *Server) served(c *call) (n *authority.Named, err error) {
 	if c.name == "" {
-		if c.name, err = s.authority.OnlyEST(c.r.Context()); err != nil {
+		if c.name, err = s.authority.EST.OnlyEST(c.r.Context()); err != nil {
 			return nil, err
 		}
 	}
-	return s.authority.ServedByEST(c.r.Context(), c.name)
+	return s.authority.EST.ServedByEST(c.r.Context(), c.name)
 }
 
 func (s *Server) certificates(c *call) (string, []byte, error) {
@@ -110,7 +110,7 @@ func (s *Server) certificates(c *call) (string, []byte, error) {
 	if err != nil {
 		return "", nil, err
 	}
-	trusted, err := s.authority.Anchors(c.r.Context(), n)
+	trusted, err := s.authority.Directory.Anchors(c.r.Context(), n)
 	if err != nil {
 		return "", nil, err
 	}
@@ -141,11 +141,11 @@ func (s *Server) enrol(c *call) (string, []byte, error) {
 		return "", nil, errNoRight()
 	}
 	if c.name == "" {
-		if c.name, err = s.authority.OnlyEST(c.r.Context()); err != nil {
+		if c.name, err = s.authority.EST.OnlyEST(c.r.Context()); err != nil {
 			return "", nil, err
 		}
 	}
-	return issued(s.authority.EnrolHolder(c.r.Context(), c.name, shown, csr))
+	return issued(s.authority.EST.EnrolHolder(c.r.Context(), c.name, shown, csr))
 }
 
 // renew issues a certificate that replaces the one that the client shows. A client that has none any more can come with a token, as to enrol.
@@ -155,7 +155,7 @@ func (s *Server) renew(c *call) (string, []byte, error) {
 		return "", nil, err
 	}
 	if shown := authn.ShownFromContext(c.r.Context()); shown != nil {
-		return issued(s.authority.RenewShown(c.r.Context(), c.name, shown, csr))
+		return issued(s.authority.EST.RenewShown(c.r.Context(), c.name, shown, csr))
 	}
 	token, ok, err := tokenOf(c.r)
 	if !ok && err == nil {
@@ -168,7 +168,7 @@ func (s *Server) withToken(c *call, token ca.Token, csr []byte, err error) (stri
 	if err != nil {
 		return "", nil, err
 	}
-	return issued(s.authority.EnrolWithToken(c.r.Context(), c.name, token, csr))
+	return issued(s.authority.EST.EnrolWithToken(c.r.Context(), c.name, token, csr))
 }
 
 // issued returns the answer with a certificate: that alone, as RFC 7030 wants. Its issuers are among those of cacerts.

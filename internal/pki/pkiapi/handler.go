@@ -77,7 +77,7 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 }
 
 func (a *API) serveIssuer(w http.ResponseWriter, r *http.Request, name string) {
-	t, err := a.o.Authority.Certificate(r.Context(), a.o.Authority.NameAt(r.Context(), name, r.URL.Path))
+	t, err := a.o.Authority.Responder.Certificate(r.Context(), a.o.Authority.Directory.NameAt(r.Context(), name, r.URL.Path))
 	if err != nil {
 		refuse(w, err)
 		return

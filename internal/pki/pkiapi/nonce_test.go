@@ -90,7 +90,7 @@ func TestNonce(t *testing.T) {
 	if _, nonce := h.verified(t, again); len(h.api.answers) != 1 || !bytes.Equal(again, cached) || nonce != nil {
 		t.Errorf("%d answers are cached, and a request without a nonce gets %x", len(h.api.answers), nonce)
 	}
-	_, err := h.own.Revoke(t.Context(), h.admin, authority.RevokeRequest{Authority: "web", Certificate: h.leaf})
+	_, err := h.own.Revoker.Revoke(t.Context(), h.admin, authority.RevokeRequest{Authority: "web", Certificate: h.leaf})
 	check(t, err)
 	if status, nonce := h.verified(t, h.send(http.MethodPost, "/ocsp", h.withNonce(t, octets(t, 32))).Body.Bytes()); status != ocsp.Revoked || nonce == nil {
 		t.Errorf("after the revocation: status %d, nonce %x", status, nonce)

@@ -194,7 +194,7 @@ func (a *API) answer(ctx context.Context, q question) (answer, error) {
 	if err != nil {
 		return answer{}, err
 	}
-	last, err := a.o.Authority.LastRevocation(ctx, n) // first, so that an answer is never taken for newer than it is
+	last, err := a.o.Authority.CRLs.LastRevocation(ctx, n) // first, so that an answer is never taken for newer than it is
 	if err != nil {
 		return answer{}, err
 	}
@@ -262,7 +262,7 @@ func (a *API) sign(ctx context.Context, n *authority.Named, q question) (answer,
 	if !ok {
 		return answer{}, errNotOurs
 	}
-	standing, err := a.o.Authority.Standing(ctx, n, serial)
+	standing, err := a.o.Authority.Responder.Standing(ctx, n, serial)
 	if err != nil {
 		return answer{}, err
 	}
@@ -281,7 +281,7 @@ func (a *API) sign(ctx context.Context, n *authority.Named, q question) (answer,
 	if q.nonce != "" {
 		nonce = []byte(q.nonce)
 	}
-	der, err := a.o.Authority.SignStatus(ctx, n, r, nonce)
+	der, err := a.o.Authority.Responder.SignStatus(ctx, n, r, nonce)
 	digest := sha256.Sum256(der)
 	return answer{der: der, tag: fmt.Sprintf(`"%x"`, digest[:16]), made: now, next: r.NextUpdate, unknown: !standing.Issued}, err
 }
@@ -317,7 +317,7 @@ func (a *API) issuer(ctx context.Context, name issuerName) (*authority.Named, er
 		return nil, err
 	}
 	defer a.endTurn()
-	all, err := a.o.Authority.AllApplied(ctx)
+	all, err := a.o.Authority.Directory.AllApplied(ctx)
 	if err != nil {
 		return nil, err
 	}

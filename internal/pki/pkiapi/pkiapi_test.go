@@ -55,8 +55,8 @@ func newHouse(t testing.TB) *house {
 	})
 	first, err := authority.NewBootstrap(ca.Source{Now: h.now(), Rand: rand.Reader}, onemember.Cluster)
 	check(t, err)
-	check(t, errors.Join(h.own.Establish(t.Context(), first), h.own.Load(t.Context())))
-	n, err := h.own.Create(t.Context(), h.admin, authority.CreateRequest{
+	check(t, errors.Join(h.own.ClusterIssuers.Establish(t.Context(), first), h.own.ClusterIssuers.Load(t.Context())))
+	n, err := h.own.Lifecycle.Create(t.Context(), h.admin, authority.CreateRequest{
 		Name: "web", Mode: authority.ModeSelfSigned, IssuerURLs: []string{"http://pki.example/ca/web.crt"}, OCSPURLs: []string{"http://pki.example/ocsp"},
 	})
 	check(t, err)
@@ -80,7 +80,7 @@ func (h *house) issue(host string) *x509.Certificate {
 	check(h.t, err)
 	csr, err := ca.NewLeafRequest(ca.Source{Now: h.now(), Rand: rand.Reader}, key, ca.DN{{Name: "commonName", Value: host}}, []string{host})
 	check(h.t, err)
-	out, err := h.own.Sign(context.Background(), h.admin, authority.SignRequest{Authority: "web", Profile: "server", CSR: csr})
+	out, err := h.own.Signing.Sign(context.Background(), h.admin, authority.SignRequest{Authority: "web", Profile: "server", CSR: csr})
 	check(h.t, err)
 	return out.Chain[0]
 }
@@ -135,7 +135,7 @@ func TestStatus(t *testing.T) {
 	if bytes.Equal(first, later) || !r.NextUpdate.After(h.now().Add(23*time.Hour)) {
 		t.Error("an answer is not renewed after half of its life")
 	}
-	young, err := h.own.Create(t.Context(), h.admin, authority.CreateRequest{Name: "young", Mode: authority.ModeInternal})
+	young, err := h.own.Lifecycle.Create(t.Context(), h.admin, authority.CreateRequest{Name: "young", Mode: authority.ModeInternal})
 	check(t, err)
 	request, err := ocsp.CreateRequest(h.leaf, young.Certificate(), nil)
 	check(t, err)
@@ -150,7 +150,7 @@ func TestStatus(t *testing.T) {
 	if len(h.api.answers) != 2 {
 		t.Errorf("%d answers are kept: unknown ones must not be", len(h.api.answers))
 	}
-	_, err = h.own.Revoke(t.Context(), h.admin, authority.RevokeRequest{Authority: "web", Certificate: h.leaf, Reason: "keyCompromise"})
+	_, err = h.own.Revoker.Revoke(t.Context(), h.admin, authority.RevokeRequest{Authority: "web", Certificate: h.leaf, Reason: "keyCompromise"})
 	check(t, err)
 	if r, _ := h.ask(h.leaf, crypto.SHA1); r.Status != ocsp.Revoked || r.RevocationReason != ocsp.KeyCompromise || r.RevokedAt.IsZero() {
 		t.Errorf("after the revocation: %+v", r)

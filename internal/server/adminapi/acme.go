@@ -61,9 +61,9 @@ func (a *API) acmeSettings(ctx context.Context, s *acme.Server, r *http.Request)
 	if err != nil {
 		return nil, err
 	}
-	out := &ACMEAnswer{Settings: *now, Roots: string(ca.EncodeCertificates(a.o.Authority.PublicRoots()...))}
+	out := &ACMEAnswer{Settings: *now, Roots: string(ca.EncodeCertificates(a.o.Authority.ClusterIssuers.PublicRoots()...))}
 	if now.On {
-		for _, member := range a.o.Authority.Members() {
+		for _, member := range a.o.Authority.Describer.Members() {
 			out.Directories = append(out.Directories, "https://"+member+acme.Prefix+name+"/directory")
 		}
 	}

@@ -110,15 +110,15 @@ func (a *API) handleAuthorities(mux *http.ServeMux) {
 	}
 	get("", a.serveAll)
 	get("/{name}", func(r *http.Request) (any, error) {
-		n, err := a.o.Authority.Lookup(r.Context(), r.PathValue("name"))
+		n, err := a.o.Authority.Directory.Lookup(r.Context(), r.PathValue("name"))
 		return a.info(r.Context(), n, err)
 	})
 	get("/{name}/spiffe", func(r *http.Request) (any, error) {
-		return a.o.Authority.SPIFFEBundle(r.Context(), r.PathValue("name"))
+		return a.o.Authority.Describer.SPIFFEBundle(r.Context(), r.PathValue("name"))
 	})
 	get("/{name}/certs", func(r *http.Request) (any, error) {
 		q := r.URL.Query()
-		return a.o.Authority.Index(r.Context(), r.PathValue("name"), q.Get("from"), q.Has("pem"), authority.Search{})
+		return a.o.Authority.Describer.Index(r.Context(), r.PathValue("name"), q.Get("from"), q.Has("pem"), authority.Search{})
 	})
 	get("/{name}/certs/search", func(r *http.Request) (any, error) { // a path of its own: members that do not know it must not answer with all
 		q := r.URL.Query()
@@ -130,7 +130,7 @@ func (a *API) handleAuthorities(mux *http.ServeMux) {
 			}
 			s.Before = a.o.Now().Add(time.Duration(d))
 		}
-		return a.o.Authority.Index(r.Context(), r.PathValue("name"), q.Get("from"), q.Has("pem"), s)
+		return a.o.Authority.Describer.Index(r.Context(), r.PathValue("name"), q.Get("from"), q.Has("pem"), s)
 	})
 	mux.HandleFunc("POST "+base, func(w http.ResponseWriter, r *http.Request) {
 		var b CreateBody
@@ -149,7 +149,7 @@ func (a *API) handleAuthorities(mux *http.ServeMux) {
 			writeFault(w, authority.ErrBadRequest.WithHint("the chain: %v", err))
 			return
 		}
-		n, err := a.o.Authority.Accept(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"), chain)
+		n, err := a.o.Authority.Lifecycle.Accept(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"), chain)
 		v, err := a.info(r.Context(), n, err)
 		answerJSON(w, v, err)
 	})
@@ -172,7 +172,7 @@ func (a *API) handleAuthorities(mux *http.ServeMux) {
 		err := a.o.Authority.MayRead(a.o.Principal(r.Context()))
 		var list *authority.List
 		if err == nil {
-			list, err = a.o.Authority.RenewedList(r.Context(), r.PathValue("name"))
+			list, err = a.o.Authority.CRLs.RenewedList(r.Context(), r.PathValue("name"))
 		}
 		if err != nil {
 			writeFault(w, err)
@@ -187,7 +187,7 @@ func (a *API) handleChanges(mux *http.ServeMux, base string) {
 	mux.HandleFunc("POST "+base+"/{name}/policy", func(w http.ResponseWriter, r *http.Request) {
 		var b PolicyBody
 		if readJSON(w, r, &b) {
-			n, err := a.o.Authority.ChangePolicy(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"), b.Policy, b.Revision)
+			n, err := a.o.Authority.Lifecycle.ChangePolicy(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"), b.Policy, b.Revision)
 			v, err := a.info(r.Context(), n, err)
 			answerJSON(w, v, err)
 		}
@@ -199,14 +199,14 @@ func (a *API) handleChanges(mux *http.ServeMux, base string) {
 			return
 		}
 		if readJSON(w, r, &b) {
-			v, err := a.o.Authority.TryPolicy(r.Context(), r.PathValue("name"), b.Policy, b.From)
+			v, err := a.o.Authority.Lifecycle.TryPolicy(r.Context(), r.PathValue("name"), b.Policy, b.From)
 			answerJSON(w, v, err)
 		}
 	})
 	mux.HandleFunc("POST "+base+"/{name}/delta", func(w http.ResponseWriter, r *http.Request) {
 		var b authority.DeltaSettings
 		if readJSON(w, r, &b) {
-			n, err := a.o.Authority.SetDelta(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"), b)
+			n, err := a.o.Authority.CRLs.SetDelta(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"), b)
 			v, err := a.info(r.Context(), n, err)
 			answerJSON(w, v, err)
 		}
@@ -214,7 +214,7 @@ func (a *API) handleChanges(mux *http.ServeMux, base string) {
 	mux.HandleFunc("POST "+base+"/{name}/end", func(w http.ResponseWriter, r *http.Request) {
 		var b EndBody
 		if readJSON(w, r, &b) {
-			n, err := a.o.Authority.End(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"), b.Undo)
+			n, err := a.o.Authority.Lifecycle.End(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"), b.Undo)
 			v, err := a.info(r.Context(), n, err)
 			answerJSON(w, v, err)
 		}
@@ -222,7 +222,7 @@ func (a *API) handleChanges(mux *http.ServeMux, base string) {
 }
 
 func (a *API) serveAll(r *http.Request) (any, error) {
-	all, err := a.o.Authority.All(r.Context())
+	all, err := a.o.Authority.Directory.All(r.Context())
 	if err != nil {
 		return nil, err
 	}
@@ -233,7 +233,7 @@ func (a *API) serveAll(r *http.Request) (any, error) {
 		if n.Mode == authority.ModeRoot { // not listed: scripts expect that every listed authority can issue
 			continue
 		}
-		i, err := a.o.Authority.Describe(r.Context(), n)
+		i, err := a.o.Authority.Describer.Describe(r.Context(), n)
 		if err != nil {
 			return nil, err
 		}
@@ -247,7 +247,7 @@ func (a *API) info(ctx context.Context, n *authority.Named, err error) (*authori
 	if err != nil {
 		return nil, err
 	}
-	return a.o.Authority.Describe(ctx, n)
+	return a.o.Authority.Describer.Describe(ctx, n)
 }
 
 func (a *API) createFrom(ctx context.Context, b CreateBody) (*authority.Info, error) {
@@ -261,7 +261,7 @@ func (a *API) createFrom(ctx context.Context, b CreateBody) (*authority.Info, er
 			return nil, err
 		}
 	}
-	n, err := a.o.Authority.Create(ctx, a.o.Principal(ctx), r)
+	n, err := a.o.Authority.Lifecycle.Create(ctx, a.o.Principal(ctx), r)
 	return a.info(ctx, n, err)
 }
 
@@ -284,7 +284,7 @@ func (a *API) signFrom(ctx context.Context, name string, b SignBody) (*SignAnswe
 	if err != nil {
 		return nil, err
 	}
-	out, err := a.o.Authority.Sign(ctx, a.o.Principal(ctx), r)
+	out, err := a.o.Authority.Signing.Sign(ctx, a.o.Principal(ctx), r)
 	if err != nil {
 		return nil, err
 	}
@@ -300,7 +300,7 @@ func (a *API) revokeFrom(ctx context.Context, name string, b RevokeBody) (*Revok
 		}
 		r.Certificate = certs[0]
 	}
-	done, err := a.o.Authority.Revoke(ctx, a.o.Principal(ctx), r)
+	done, err := a.o.Authority.Revoker.Revoke(ctx, a.o.Principal(ctx), r)
 	if err != nil {
 		return nil, err
 	}

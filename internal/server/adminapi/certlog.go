@@ -28,7 +28,7 @@ type entriesAnswer struct {
 func (a *API) handleLog(mux *http.ServeMux) {
 	handle := func(method, path string, serve func(http.ResponseWriter, *http.Request, *certlog.Log, int64)) {
 		mux.HandleFunc(method+" "+AdminPrefix+"ca/log/"+path, func(w http.ResponseWriter, r *http.Request) {
-			log, err := a.o.Authority.CertificateLog(a.o.Principal(r.Context()))
+			log, err := a.o.Authority.CertificateLog.CertificateLog(a.o.Principal(r.Context()))
 			if err != nil {
 				writeFault(w, err)
 			} else if size, ok := countIn(w, r, "size"); ok {

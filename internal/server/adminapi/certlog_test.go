@@ -25,7 +25,7 @@ func TestLogClientVerifies(t *testing.T) {
 	}
 	var certs []*x509.Certificate
 	for _, profile := range []string{"server", "client"} {
-		s, err := a.o.Authority.Sign(ctx, admin, authority.SignRequest{Authority: "web", Profile: profile, CSR: []byte(csr)})
+		s, err := a.o.Authority.Signing.Sign(ctx, admin, authority.SignRequest{Authority: "web", Profile: profile, CSR: []byte(csr)})
 		check(err)
 		certs = append(certs, s.Chain[0])
 	}

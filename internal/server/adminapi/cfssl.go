@@ -103,7 +103,7 @@ func (a *API) CFSSLHandler(name string, subject func(context.Context) (pkix.Name
 	})
 	mux.HandleFunc("POST "+cfsslPrefix+"info", func(w http.ResponseWriter, r *http.Request) {
 		io.Copy(io.Discard, http.MaxBytesReader(w, r.Body, maxBody)) //nolint:errcheck // label and profile are ignored: there is only one authority
-		n, err := a.o.Authority.Lookup(r.Context(), name)
+		n, err := a.o.Authority.Directory.Lookup(r.Context(), name)
 		if err == nil && n.Certificate() == nil {
 			err = authority.ErrNoSuchAuthority
 		}
@@ -133,7 +133,7 @@ func (a *API) signFor(ctx context.Context, name string, who policy.Principal, sh
 		if err := r.root(); err != nil {
 			return nil, err
 		}
-		return a.o.Authority.CertifySwarm(ctx, who, name, shown.Organization[0], []byte(r.CSR))
+		return a.o.Authority.Swarms.CertifySwarm(ctx, who, name, shown.Organization[0], []byte(r.CSR))
 	}
 	role, cluster, err := r.node()
 	if err != nil {
@@ -147,7 +147,7 @@ func (a *API) signFor(ctx context.Context, name string, who policy.Principal, sh
 	if !r.NotAfter.IsZero() {
 		life = r.NotAfter.Sub(a.o.Now())
 	}
-	signed, err := a.o.Authority.EnrolNode(ctx, who, cluster, authority.SignRequest{
+	signed, err := a.o.Authority.Swarms.EnrolNode(ctx, who, cluster, authority.SignRequest{
 		Authority: name, CSR: []byte(r.CSR), Hosts: r.Hosts, Life: life,
 		Subject: ca.DN{{Name: "organizationName", Value: cluster}, {Name: "organizationalUnitName", Value: role}, {Name: "commonName", Value: r.Subject.CN}},
 	})

@@ -84,7 +84,7 @@ func (c cfsslRemote) sign(r *http.Request) (answer cfsslAnswer, err error) {
 	if err := readCFSSL(r, &envelope); err != nil {
 		return answer, err
 	}
-	g, err := c.authority.GrantOfKey(r.Context(), func(key []byte) bool {
+	g, err := c.authority.Grants.GrantOfKey(r.Context(), func(key []byte) bool {
 		mac := hmac.New(sha256.New, key)
 		mac.Write(envelope.Request)
 		return hmac.Equal(mac.Sum(nil), envelope.Token)
@@ -100,7 +100,7 @@ func (c cfsslRemote) sign(r *http.Request) (answer cfsslAnswer, err error) {
 	if err != nil {
 		return answer, err
 	}
-	signed, err := c.authority.Request(r.Context(), policy.Principal{}, g, request)
+	signed, err := c.authority.Signing.Request(r.Context(), policy.Principal{}, g, request)
 	if err != nil {
 		return answer, err
 	}
@@ -186,7 +186,7 @@ func (c cfsslRemote) revoke(r *http.Request) (answer cfsslAnswer, err error) {
 		return answer, fault.New(fault.Unauthenticated, "revoking needs the auth key of the grant").WithHint("send it as the password of any user, or as a bearer token")
 	}
 	text := []byte(strings.ToLower(shown))
-	g, err := c.authority.GrantOfKey(r.Context(), func(key []byte) bool {
+	g, err := c.authority.Grants.GrantOfKey(r.Context(), func(key []byte) bool {
 		return hmac.Equal(hex.AppendEncode(nil, key), text)
 	})
 	if err != nil {
@@ -212,7 +212,7 @@ func (c cfsslRemote) revoke(r *http.Request) (answer cfsslAnswer, err error) {
 			return answer, err
 		}
 	}
-	return cfsslAnswer{Result: struct{}{}}, c.authority.RevokeOwn(r.Context(), g, plainKeyID(b.KeyID), serial, reason)
+	return cfsslAnswer{Result: struct{}{}}, c.authority.Revoker.RevokeOwn(r.Context(), g, plainKeyID(b.KeyID), serial, reason)
 }
 
 // plainKeyID removes the colons from a key identifier. `cfssl certinfo` of version 1.2 prints the octets between them without leading zeros.
@@ -232,7 +232,7 @@ func (c cfsslRemote) info(r *http.Request) (answer cfsslAnswer, err error) {
 	if err := readCFSSL(r, &asked); err != nil {
 		return answer, err
 	}
-	n, err := c.authority.ServedByCFSSL(r.Context(), asked.Label) // cfssl sends no token here
+	n, err := c.authority.Grants.ServedByCFSSL(r.Context(), asked.Label) // cfssl sends no token here
 	if err != nil {
 		return answer, err
 	}
@@ -240,7 +240,7 @@ func (c cfsslRemote) info(r *http.Request) (answer cfsslAnswer, err error) {
 	if err != nil {
 		return answer, err
 	}
-	anchors, err := c.authority.Anchors(r.Context(), n) // people write it to ca.pem
+	anchors, err := c.authority.Directory.Anchors(r.Context(), n) // people write it to ca.pem
 	form, _ := n.Policy.Form(profile)
 	return cfsslAnswer{Result: map[string]any{
 		"certificate": string(ca.EncodeCertificates(anchors...)), "usages": cfsslUsages(form), "expiry": time.Duration(n.Policy.For(profile).Life).String(),

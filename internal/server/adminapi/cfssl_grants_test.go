@@ -104,11 +104,11 @@ func TestCFSSLGrant(t *testing.T) {
 	revoke(c, `,"authority_key_id":"00"`, http.StatusNotFound)
 	revoke(c, `,"reason":"6"`, http.StatusBadRequest)
 	revoke(c, fmt.Sprintf(`,"reason":"1","authority_key_id":"%x"`, cert.AuthorityKeyId), http.StatusOK)
-	n, err := a.o.Authority.Lookup(t.Context(), "web")
+	n, err := a.o.Authority.Directory.Lookup(t.Context(), "web")
 	if err != nil {
 		t.Fatal(err)
 	}
-	if s, err := a.o.Authority.Standing(t.Context(), n, cert.SerialNumber); err != nil || s.Reason != 1 {
+	if s, err := a.o.Authority.Responder.Standing(t.Context(), n, cert.SerialNumber); err != nil || s.Reason != 1 {
 		t.Errorf("%+v, %v", s, err)
 	}
 	post(a.AdminHandler(), AdminPrefix+"ca/grants/"+c.id+"/revoke", "{}")

@@ -25,7 +25,7 @@ func (a *API) connected(ctx context.Context) (*Connected, error) {
 	if err := a.o.Authority.MayRead(a.o.Principal(ctx)); err != nil {
 		return nil, err
 	}
-	all, err := a.o.Authority.AllApplied(ctx)
+	all, err := a.o.Authority.Directory.AllApplied(ctx)
 	if err != nil {
 		return nil, err
 	}

@@ -27,7 +27,7 @@ func (a *API) handleCredentials(mux *http.ServeMux) {
 		err := a.o.Authority.MayRead(a.o.Principal(r.Context()))
 		var page *authority.CredentialPage
 		if err == nil {
-			page, err = a.o.Authority.Credentials(r.Context(), authority.CredentialQuery{
+			page, err = a.o.Authority.Inventory.Credentials(r.Context(), authority.CredentialQuery{
 				Kind: q.Get("kind"), By: q.Get("by"), Admins: q["admin"], Shared: q.Has("shared"), From: q.Get("from"),
 			})
 		}
@@ -58,7 +58,7 @@ func (a *API) revokeCredential(ctx context.Context, b RevokeCredentialBody) (*au
 	case len(id) == 3 && id[0] == "acme-key" && !b.Certificates:
 		return none, a.o.ACME.RevokeKey(ctx, who, id[1], id[2])
 	case len(id) == 2 && id[0] == "join-token" && !b.Certificates:
-		return none, a.o.Authority.RevokeToken(ctx, who, id[1])
+		return none, a.o.Authority.Joining.RevokeToken(ctx, who, id[1])
 	}
 	return nil, authority.ErrBadRequest.WithHint("expected the ID of a join token, an ACME account or an ACME key; only an account has certificates")
 }

@@ -78,18 +78,18 @@ func (a *KeyAPI) handleEncryption(mux *http.ServeMux) {
 		answerJSON(w, answer, err)
 	})
 	handle(a, mux, EncryptionPrefix+"audit", func(ctx context.Context, who policy.Principal, r StepRequest) (Step, error) {
-		step, err := a.o.Core.AuditEncryption(ctx, who, r.From, r.Revision)
+		step, err := a.o.Core.Encryption.AuditEncryption(ctx, who, r.From, r.Revision)
 		return stepOf(step), err
 	})
 	handle(a, mux, EncryptionPrefix+"rewrite", func(ctx context.Context, who policy.Principal, r StepRequest) (Step, error) {
 		if r.Revision != 0 {
 			return Step{}, authority.ErrBadRequest.WithHint("re-encryption works on the newest revision: leave revision out")
 		}
-		step, err := a.o.Core.Reencrypt(ctx, who, r.From)
+		step, err := a.o.Core.Encryption.Reencrypt(ctx, who, r.From)
 		return stepOf(step), err
 	})
 	handle(a, mux, EncryptionPrefix+"stored", func(ctx context.Context, who policy.Principal, r StoredRequest) (Stored, error) {
-		kv, err := a.o.Core.Stored(ctx, who, r.Key)
+		kv, err := a.o.Core.Encryption.Stored(ctx, who, r.Key)
 		if err != nil {
 			return Stored{}, err
 		}
@@ -107,7 +107,7 @@ func (a *KeyAPI) handleEncryption(mux *http.ServeMux) {
 }
 
 func (a *KeyAPI) encryptionStatus(ctx context.Context, who policy.Principal) (EncryptionStatus, error) {
-	e, err := a.o.Core.Encryption(ctx, who)
+	e, err := a.o.Core.Encryption.Encryption(ctx, who)
 	if err != nil || e == nil {
 		return EncryptionStatus{}, err
 	}

@@ -33,7 +33,7 @@ func (a *API) handleEST(mux *http.ServeMux) {
 		if !readJSON(w, r, &to) {
 			return
 		}
-		if err := a.o.Authority.ChangeEST(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"), to); err != nil {
+		if err := a.o.Authority.EST.ChangeEST(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"), to); err != nil {
 			writeFault(w, err)
 			return
 		}
@@ -43,16 +43,16 @@ func (a *API) handleEST(mux *http.ServeMux) {
 }
 
 func (a *API) estSettings(ctx context.Context, name string) (*ESTAnswer, error) {
-	if _, err := a.o.Authority.Lookup(ctx, name); err != nil {
+	if _, err := a.o.Authority.Directory.Lookup(ctx, name); err != nil {
 		return nil, err
 	}
-	now, err := a.o.Authority.EST(ctx, name)
+	now, err := a.o.Authority.EST.EST(ctx, name)
 	if err != nil {
 		return nil, err
 	}
 	out := &ESTAnswer{ESTSettings: now}
 	if now.On {
-		for _, member := range a.o.Authority.Members() {
+		for _, member := range a.o.Authority.Describer.Members() {
 			out.Addresses = append(out.Addresses, "https://"+member+est.Prefix+name)
 		}
 	}

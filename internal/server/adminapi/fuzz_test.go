@@ -51,7 +51,7 @@ func fuzzAPI(f testing.TB, now func() time.Time) (a *API, csr string) {
 	if err != nil {
 		f.Fatal(err)
 	}
-	if err := errors.Join(own.Establish(f.Context(), first), own.Load(f.Context())); err != nil {
+	if err := errors.Join(own.ClusterIssuers.Establish(f.Context(), first), own.ClusterIssuers.Load(f.Context())); err != nil {
 		f.Fatal(err)
 	}
 	if w := post(a.AdminHandler(), AdminPrefix+"ca/authorities", `{"name":"web","mode":"self-signed","key":"p256","subject":"/CN=Web CA"}`); w.Code != http.StatusOK {
@@ -122,7 +122,7 @@ func FuzzAdmin(f *testing.F) {
 	if block == nil {
 		f.Fatal("no request")
 	}
-	words := strings.NewReplacer("@CSR@", strings.ReplaceAll(csr, "\n", `\n`), "@DER@", base64.StdEncoding.EncodeToString(block.Bytes), "@CERT@", base64.StdEncoding.EncodeToString(a.o.Authority.Root().Raw), "@ROOT@", strings.ReplaceAll(string(ca.EncodeCertificates(a.o.Authority.Root())), "\n", `\n`))
+	words := strings.NewReplacer("@CSR@", strings.ReplaceAll(csr, "\n", `\n`), "@DER@", base64.StdEncoding.EncodeToString(block.Bytes), "@CERT@", base64.StdEncoding.EncodeToString(a.o.Authority.ClusterIssuers.Root().Raw), "@ROOT@", strings.ReplaceAll(string(ca.EncodeCertificates(a.o.Authority.ClusterIssuers.Root())), "\n", `\n`))
 	f.Fuzz(func(t *testing.T, path uint8, body string) {
 		at, h := paths[int(path)%len(paths)], admin
 		if at == "/v1/join" || at == pathRenew || at == pathRequest {
@@ -133,14 +133,14 @@ func FuzzAdmin(f *testing.F) {
 		}
 		body = words.Replace(body) // keys and tokens differ from run to run; the corpus has words for them
 		if strings.Contains(body, "@TOKEN@") {
-			token, err := a.o.Authority.CreateToken(t.Context(), a.o.Principal(t.Context()), time.Hour)
+			token, err := a.o.Authority.Joining.CreateToken(t.Context(), a.o.Principal(t.Context()), time.Hour)
 			if err != nil {
 				t.Fatal(err)
 			}
 			body = strings.ReplaceAll(body, "@TOKEN@", token.Text())
 		}
 		if strings.Contains(body, "@REQUEST@") {
-			_, token, err := a.o.Authority.Grant(t.Context(), a.o.Principal(t.Context()), authority.GrantRequest{Authority: "web", To: "ci", Life: time.Hour})
+			_, token, err := a.o.Authority.Grants.Grant(t.Context(), a.o.Principal(t.Context()), authority.GrantRequest{Authority: "web", To: "ci", Life: time.Hour})
 			if err != nil && fault.From(err).Kind != fault.Internal {
 				return // another input has ended the authority, or changed its policy
 			}
@@ -150,7 +150,7 @@ func FuzzAdmin(f *testing.F) {
 			body = strings.ReplaceAll(body, "@REQUEST@", token.Text())
 		}
 		if strings.Contains(body, "@NONCE@") {
-			nonce, err := a.o.Authority.RenewalNonce()
+			nonce, err := a.o.Authority.Renewals.RenewalNonce()
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -292,7 +292,7 @@ func bodyOf(body string) io.ReadCloser { return io.NopCloser(strings.NewReader(b
 // callAsNode has further requests come with a certificate of the authority web, as those of a swarm do.
 func callAsNode(t testing.TB, a *API) {
 	t.Helper()
-	web, err := a.o.Authority.Certificate(t.Context(), "web")
+	web, err := a.o.Authority.Responder.Certificate(t.Context(), "web")
 	if err != nil {
 		t.Fatal(err)
 	}

@@ -45,7 +45,7 @@ func (a *API) serveGossipKey(w http.ResponseWriter, r *http.Request) {
 	err := a.o.Authority.Administer(who, "gossip key read", "for agents")
 	var key []byte
 	if err == nil {
-		key, err = a.o.Authority.GossipKey(r.Context())
+		key, err = a.o.Authority.SharedSecrets.GossipKey(r.Context())
 	}
 	answerJSON(w, KeyAnswer{Key: base64.StdEncoding.EncodeToString(key)}, err)
 }

@@ -67,7 +67,7 @@ func (a *API) handleGrants(mux *http.ServeMux) {
 		if !readJSON(w, r, &b) {
 			return
 		}
-		g, token, err := own.Grant(r.Context(), a.o.Principal(r.Context()), authority.GrantRequest{
+		g, token, err := own.Grants.Grant(r.Context(), a.o.Principal(r.Context()), authority.GrantRequest{
 			Authority: r.PathValue("name"), To: b.To, Client: b.Client, CFSSL: b.CFSSL, OIDC: b.OIDC, Limits: b.Limits, Life: time.Duration(b.Life), Uses: b.Uses,
 		})
 		if err != nil {
@@ -76,12 +76,12 @@ func (a *API) handleGrants(mux *http.ServeMux) {
 		}
 		answer := GrantAnswer{Grant: *g, Token: token.Text(), Key: hex.EncodeToString(g.AuthKey)}
 		if g.CFSSL {
-			for _, member := range own.Members() {
+			for _, member := range own.Describer.Members() {
 				answer.Remotes = append(answer.Remotes, "https://"+member)
 			}
 		}
-		if n, err := own.Lookup(r.Context(), g.Authority); err == nil && g.OIDC != nil {
-			answer.Origin = own.Origin(n)
+		if n, err := own.Directory.Lookup(r.Context(), g.Authority); err == nil && g.OIDC != nil {
+			answer.Origin = own.Describer.Origin(n)
 		}
 		answerJSON(w, answer, nil)
 	})
@@ -89,20 +89,20 @@ func (a *API) handleGrants(mux *http.ServeMux) {
 		err := own.MayRead(a.o.Principal(r.Context()))
 		var page *authority.GrantPage
 		if err == nil {
-			page, err = own.Grants(r.Context(), r.URL.Query().Get("authority"), r.URL.Query().Get("from"))
+			page, err = own.Grants.Grants(r.Context(), r.URL.Query().Get("authority"), r.URL.Query().Get("from"))
 		}
 		answerJSON(w, page, err)
 	})
 	mux.HandleFunc("POST "+AdminPrefix+"ca/grants/{id}/revoke", func(w http.ResponseWriter, r *http.Request) {
 		if readJSON(w, r, &struct{}{}) {
-			g, err := own.RevokeGrant(r.Context(), a.o.Principal(r.Context()), r.PathValue("id"))
+			g, err := own.Grants.RevokeGrant(r.Context(), a.o.Principal(r.Context()), r.PathValue("id"))
 			answerJSON(w, g, err)
 		}
 	})
 	mux.HandleFunc("POST "+AdminPrefix+"ca/grants/{id}/certificates", func(w http.ResponseWriter, r *http.Request) {
 		var b RevokeGrantBody
 		if readJSON(w, r, &b) {
-			page, err := own.RevokeGranted(r.Context(), a.o.Principal(r.Context()), r.PathValue("id"), b.From, b.Reason)
+			page, err := own.Revoker.RevokeGranted(r.Context(), a.o.Principal(r.Context()), r.PathValue("id"), b.From, b.Reason)
 			answerJSON(w, page, err)
 		}
 	})
@@ -131,7 +131,7 @@ func (a *API) requestFrom(ctx context.Context, b RequestBody) (*SignAnswer, erro
 		authority.Show(ctx, "malformed request token", false)
 		return nil, authority.ErrNoGrant.WithHint("%v", err)
 	}
-	g, err := a.o.Authority.GrantOfToken(ctx, token)
+	g, err := a.o.Authority.Grants.GrantOfToken(ctx, token)
 	if err != nil {
 		return nil, err
 	}
@@ -139,7 +139,7 @@ func (a *API) requestFrom(ctx context.Context, b RequestBody) (*SignAnswer, erro
 	if err != nil {
 		return nil, err
 	}
-	signed, err := a.o.Authority.Request(ctx, policy.Principal{}, g, request)
+	signed, err := a.o.Authority.Signing.Request(ctx, policy.Principal{}, g, request)
 	if err != nil {
 		return nil, err
 	}
@@ -151,7 +151,7 @@ func (a *API) requestFromWorkload(ctx context.Context, b RequestBody) (*SignAnsw
 	if err != nil {
 		return nil, err
 	}
-	signed, err := a.o.Authority.RequestAsWorkload(ctx, b.OIDCToken, request)
+	signed, err := a.o.Authority.Signing.RequestAsWorkload(ctx, b.OIDCToken, request)
 	if err != nil {
 		return nil, err
 	}

@@ -58,7 +58,7 @@ func (a *API) serveHashes(w http.ResponseWriter, r *http.Request) {
 		writeFault(w, authority.ErrBadRequest.WithHint("there is no space %q", name))
 		return
 	}
-	h, err := a.o.Core.Hashes(r.Context(), a.o.Principal(r.Context()), at)
+	h, err := a.o.Core.Checksums.Hashes(r.Context(), a.o.Principal(r.Context()), at)
 	answer := HashesAnswer{Member: fmt.Sprintf("%x", h.Header.Member), Applied: h.Applied, All: hex.EncodeToString(h.All[:])}
 	for i, s := range h.Spaces {
 		answer.Spaces = append(answer.Spaces, SpaceHash{

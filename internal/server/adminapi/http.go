@@ -103,7 +103,7 @@ func (a *API) PublicHandler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET /livez", func(w http.ResponseWriter, _ *http.Request) { io.WriteString(w, "ok\n") })
 	mux.HandleFunc("GET /v1/root", func(w http.ResponseWriter, _ *http.Request) {
-		roots := a.o.Authority.PublicRoots()
+		roots := a.o.Authority.ClusterIssuers.PublicRoots()
 		if len(roots) == 0 {
 			writeFault(w, authority.ErrNoAuthority)
 			return
@@ -119,7 +119,7 @@ func (a *API) PublicHandler() http.Handler {
 		if !readJSON(w, r, &req) {
 			return
 		}
-		answer, err := a.o.Authority.Admit(r.Context(), req)
+		answer, err := a.o.Authority.Joining.Admit(r.Context(), req)
 		if err != nil {
 			a.o.Log.Warn("refused a joining member", "remote-addr", r.RemoteAddr, "error", err)
 			a.o.Authority.Refuse(r.Context(), "join token use", r.RemoteAddr, err)
@@ -187,13 +187,13 @@ func (a *API) AdminHandler() http.Handler {
 		if req.TTL != 0 {
 			life = time.Duration(req.TTL) * time.Second
 		}
-		token, err := a.o.Authority.CreateToken(r.Context(), a.o.Principal(r.Context()), life)
+		token, err := a.o.Authority.Joining.CreateToken(r.Context(), a.o.Principal(r.Context()), life)
 		if err != nil {
 			answerJSON(w, nil, err)
 			return
 		}
 		answer := TokenAnswer{Token: token.Text(), Expires: a.o.Now().Add(life), Silent: map[string]string{}}
-		for _, m := range a.o.Core.Silent() {
+		for _, m := range a.o.Core.Membership.Silent() {
 			if m.Name != "" {
 				answer.Silent[fmt.Sprintf("%016x", m.ID)] = m.Name
 			}

@@ -27,9 +27,9 @@ func (a *API) serveList(w http.ResponseWriter, r *http.Request) {
 // SendList answers a request of anybody with the present revocation list of an authority.
 func (a *API) SendList(w http.ResponseWriter, r *http.Request, name string) {
 	if r.URL.RawQuery != queryPresent {
-		name = a.o.Authority.NameAt(r.Context(), name, r.URL.Path)
+		name = a.o.Authority.Directory.NameAt(r.Context(), name, r.URL.Path)
 	}
-	list, err := a.o.Authority.List(r.Context(), name)
+	list, err := a.o.Authority.CRLs.List(r.Context(), name)
 	if err != nil {
 		writeFault(w, err)
 		return

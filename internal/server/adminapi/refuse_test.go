@@ -108,7 +108,7 @@ func TestJoinTokenRefused(t *testing.T) {
 	a, csr := fuzzAPI(t, func() time.Time { return now })
 	block, _ := pem.Decode([]byte(csr))
 	token := func() string {
-		token, err := a.o.Authority.CreateToken(t.Context(), a.o.Principal(t.Context()), time.Hour)
+		token, err := a.o.Authority.Joining.CreateToken(t.Context(), a.o.Principal(t.Context()), time.Hour)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -140,7 +140,7 @@ func TestJoinTokenRefused(t *testing.T) {
 		}
 	}
 	d.refuses("a used token with another key", pathJoin, strings.ReplaceAll(good, d.words["@DER@"], "@OTHER@"), 403, "token")
-	members, err := a.o.Core.Members(t.Context(), a.o.Principal(t.Context()), true)
+	members, err := a.o.Core.Membership.Members(t.Context(), a.o.Principal(t.Context()), true)
 	if err != nil || len(members) != 2 {
 		t.Errorf("%d members, %v", len(members), err)
 	}
@@ -179,7 +179,7 @@ func TestCFSSLRefused(t *testing.T) {
 	if d.h.ServeHTTP(w, httptest.NewRequestWithContext(t.Context(), http.MethodGet, sign, nil)); w.Code != http.StatusMethodNotAllowed {
 		t.Errorf("GET: %d", w.Code)
 	}
-	page, err := a.o.Authority.Index(t.Context(), "web", "", false, authority.Search{})
+	page, err := a.o.Authority.Describer.Index(t.Context(), "web", "", false, authority.Search{})
 	if err != nil || len(page.Certificates) != 1 {
 		t.Errorf("%d certificates, %v", len(page.Certificates), err)
 	}

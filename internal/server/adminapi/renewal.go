@@ -38,11 +38,11 @@ type nonceAnswer struct {
 // handleRenewals serves the holders of certificates, who may have none that is valid any more.
 func (a *API) handleRenewals(mux *http.ServeMux) {
 	mux.HandleFunc("GET "+pathTrust+"{name}", func(w http.ResponseWriter, r *http.Request) {
-		t, err := a.o.Authority.Trust(r.Context(), r.PathValue("name"))
+		t, err := a.o.Authority.Describer.Trust(r.Context(), r.PathValue("name"))
 		answerJSON(w, t, err)
 	})
 	mux.HandleFunc("GET "+pathRenew, func(w http.ResponseWriter, _ *http.Request) {
-		nonce, err := a.o.Authority.RenewalNonce()
+		nonce, err := a.o.Authority.Renewals.RenewalNonce()
 		w.Header().Set("Cache-Control", "no-store")
 		answerJSON(w, nonceAnswer{nonce}, err)
 	})
@@ -51,7 +51,7 @@ func (a *API) handleRenewals(mux *http.ServeMux) {
 		if !readJSON(w, r, &req) {
 			return
 		}
-		signed, err := a.o.Authority.Renew(r.Context(), req)
+		signed, err := a.o.Authority.Renewals.Renew(r.Context(), req)
 		if err != nil {
 			a.o.Log.Warn("refused to renew a certificate", "remote-addr", r.RemoteAddr, "certificate", serialOf(req.Certificate), "error", err)
 			a.o.Authority.Refuse(r.Context(), "certificate renew", r.RemoteAddr, err)
@@ -65,7 +65,7 @@ func (a *API) handleRenewals(mux *http.ServeMux) {
 		var report authority.CheckIn
 		if readJSON(w, r, &report) {
 			host, _, _ := net.SplitHostPort(r.RemoteAddr) // empty for a unix socket
-			err := a.o.Authority.CheckIn(r.Context(), report, host)
+			err := a.o.Authority.Hosts.CheckIn(r.Context(), report, host)
 			a.o.Authority.Refuse(r.Context(), "host check-in", r.RemoteAddr, err)
 			answerJSON(w, struct{}{}, err)
 		}
@@ -74,7 +74,7 @@ func (a *API) handleRenewals(mux *http.ServeMux) {
 
 // serveOwnTrust tells a client what the public port tells anybody, for hosts that cannot reach that port.
 func (a *API) serveOwnTrust(w http.ResponseWriter, r *http.Request) {
-	t, err := a.o.Authority.Trust(r.Context(), authority.Roles()[a.o.Principal(r.Context()).Role()])
+	t, err := a.o.Authority.Describer.Trust(r.Context(), authority.Roles()[a.o.Principal(r.Context()).Role()])
 	answerJSON(w, t, err)
 }
 
@@ -90,7 +90,7 @@ func serialOf(der []byte) string {
 // signAnswer describes an issued certificate.
 func (a *API) signAnswer(ctx context.Context, s *authority.Signed) (*SignAnswer, error) {
 	leaf := s.Chain[0]
-	anchors, err := a.o.Authority.Anchors(ctx, s.Named)
+	anchors, err := a.o.Authority.Directory.Anchors(ctx, s.Named)
 	if err != nil {
 		return nil, err
 	}
@@ -103,7 +103,7 @@ func (a *API) signAnswer(ctx context.Context, s *authority.Signed) (*SignAnswer,
 		Serial: leaf.SerialNumber.Text(16), NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter, Notes: s.Notes, Repeated: s.Repeated,
 	}
 	if s.Renewable {
-		answer.Renew = a.o.Authority.Origin(s.Named)
+		answer.Renew = a.o.Authority.Describer.Origin(s.Named)
 	}
 	return answer, nil
 }

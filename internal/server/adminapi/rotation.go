@@ -24,15 +24,15 @@ func (a *API) handleRotation(mux *http.ServeMux) {
 		mux.HandleFunc("GET "+AdminPrefix+path, func(w http.ResponseWriter, r *http.Request) {
 			err := own.MayRead(a.o.Principal(r.Context()))
 			var answer *authority.Rotation
-			describe := own.RotationOf
+			describe := own.NamedRotation.RotationOf
 			if r.URL.Query().Has("holders") {
-				describe = own.RotationHolders
+				describe = own.NamedRotation.RotationHolders
 			}
 			if err == nil {
 				answer, err = describe(r.Context(), cmp.Or(r.PathValue("name"), "root"))
 			}
 			if err == nil {
-				err = own.AddHosts(r.Context(), cmp.Or(r.PathValue("name"), "root"), answer)
+				err = own.Hosts.AddHosts(r.Context(), cmp.Or(r.PathValue("name"), "root"), answer)
 			}
 			answerJSON(w, answer, err)
 		})
@@ -53,17 +53,17 @@ func (a *API) rotate(ctx context.Context, name string, b RotationBody) (*authori
 		if !ok || b.KeepRoot {
 			return nil, authority.ErrBadRequest.WithHint("the step is stage, apply, finish or cancel, not %q; keepRoot is for the cluster's own authority", b.Step)
 		}
-		return own.Replace(ctx, who, authority.ReplaceStep{Name: name, To: to, Cancel: b.Step == "cancel"})
+		return own.NamedRotation.Replace(ctx, who, authority.ReplaceStep{Name: name, To: to, Cancel: b.Step == "cancel"})
 	}
 	switch b.Step {
 	case "stage":
-		return own.Stage(ctx, who, b.KeepRoot)
+		return own.ClusterRotation.Stage(ctx, who, b.KeepRoot)
 	case "apply":
-		return own.Apply(ctx, who)
+		return own.ClusterRotation.Apply(ctx, who)
 	case "finish":
-		return own.Finish(ctx, who)
+		return own.ClusterRotation.Finish(ctx, who)
 	case "cancel":
-		return own.Cancel(ctx, who)
+		return own.ClusterRotation.Cancel(ctx, who)
 	}
 	return nil, authority.ErrBadRequest.WithHint("the step is stage, apply, finish or cancel, not %q", b.Step)
 }

@@ -31,7 +31,7 @@ type SwarmRoot struct {
 func (a *API) handleSwarms(mux *http.ServeMux) {
 	own := a.o.Authority
 	mux.HandleFunc("GET "+AdminPrefix+"ca/authorities/{name}/swarm-root", func(w http.ResponseWriter, r *http.Request) {
-		root, err := own.SwarmRoot(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"))
+		root, err := own.Swarms.SwarmRoot(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"))
 		if err != nil {
 			writeFault(w, err)
 			return
@@ -51,7 +51,7 @@ func (a *API) handleSwarms(mux *http.ServeMux) {
 				return
 			}
 		}
-		more, err := own.MoveSwarm(r.Context(), a.o.Principal(r.Context()), s)
+		more, err := own.Swarms.MoveSwarm(r.Context(), a.o.Principal(r.Context()), s)
 		answerJSON(w, SwarmAnswer{more}, err)
 	})
 }

@@ -60,7 +60,7 @@ func serveUpgrades(mux *http.ServeMux, principal func(context.Context) policy.Pr
 		return UpgradeStatus{FeatureLevel: s.FeatureLevel, Upgrade: DescribeUpgrade(s.Upgrade)}, err
 	})
 	serve("POST "+AdminPrefix+"upgrade/finish", func(ctx context.Context, c *core.Core, who policy.Principal) (UpgradeStatus, error) {
-		level, err := c.FinishUpgrade(ctx, who)
+		level, err := c.Levels.FinishUpgrade(ctx, who)
 		return UpgradeStatus{FeatureLevel: level}, err
 	})
 }

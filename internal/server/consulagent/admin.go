@@ -4,6 +4,7 @@ import (
 	"net/http"
 
 	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/consul/consulapi"
 	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/server/adminapi"
@@ -37,4 +38,13 @@ func (a *Agent) ownRecord() (*core.Core, *audit.Record, error) {
 		return n.Core(), n.Record(), nil
 	}
 	return nil, nil, ErrNoCluster.WithHint("ask a server: a client agent has no audit record")
+}
+
+// snapshotStore returns the part of this server's member that saves and restores Consul snapshots.
+func (a *Agent) snapshotStore() (consulapi.Store, error) {
+	c, err := a.ownCore()
+	if err != nil {
+		return nil, err
+	}
+	return c.Copies, nil
 }

@@ -51,7 +51,7 @@ func (a *Agent) admit(ctx context.Context, who policy.Principal, j agentapi.Join
 	if err != nil {
 		return agentapi.JoinAnswer{}, err
 	}
-	members, err := n.Core().Members(ctx, a.system, true)
+	members, err := n.Core().Membership.Members(ctx, a.system, true)
 	if err != nil {
 		return agentapi.JoinAnswer{}, err
 	}
@@ -70,7 +70,7 @@ func (a *Agent) admit(ctx context.Context, who policy.Principal, j agentapi.Join
 // the server there has just confirmed that it has no data. A silent member of the same name at another address stays until Autopilot gives
 // its place to the new server.
 func (a *Agent) addServer(ctx context.Context, n *node.Node, name, peerURL string) (uint64, error) {
-	members, err := n.Core().Members(ctx, a.system, true)
+	members, err := n.Core().Membership.Members(ctx, a.system, true)
 	if err != nil {
 		return 0, err
 	}
@@ -88,11 +88,11 @@ func (a *Agent) addServer(ctx context.Context, n *node.Node, name, peerURL strin
 	}
 	if former.ID != 0 {
 		a.log.Warn("a server without data has the address of a member, which is replaced", "server", name, "address", peerURL, "former", former.Name, "member", node.HexID(former.ID))
-		if _, err := n.Core().MemberRemove(ctx, a.system, former.ID); err != nil {
+		if _, err := n.Core().Membership.MemberRemove(ctx, a.system, former.ID); err != nil {
 			return 0, err
 		}
 	}
-	added, _, err := n.Core().MemberAdd(ctx, a.system, []string{peerURL}, true)
+	added, _, err := n.Core().Membership.MemberAdd(ctx, a.system, []string{peerURL}, true)
 	if err == nil {
 		a.log.Info("took a server in", "server", name, "address", peerURL, "member", node.HexID(added.ID))
 	}

@@ -191,7 +191,7 @@ func (a *Agent) openRPC(ctx context.Context) (err error) {
 	if err == nil {
 		a.peers = &peerPort{from: listeners.Join(listeners.RoutesOf(a.gates, (*authn.Gate).Peer))}
 	}
-	a.snapshots = consulapi.NewLocalSnapshots(func() (consulapi.Store, error) { return a.ownCore() }, a.log)
+	a.snapshots = consulapi.NewLocalSnapshots(a.snapshotStore, a.log)
 	a.serving = agentapi.NewServer(agentapi.ServerOptions{
 		Directory: server{serverDirectory{a}, a.metrics, &a.blocking, true}, Principal: discovery.PrincipalOf,
 		Join: a.admit, Standing: a.serveStanding, Snapshots: a.snapshots, Operator: serverOperator{a}, Log: a.log,

@@ -28,7 +28,7 @@ func (a *Agent) steer() {
 		gossip := departed.observe(a.discovery.Load().Agent().Members())
 		if n := a.member.Load(); n != nil {
 			ctx, cancel := context.WithTimeout(a.ctx, steerTime)
-			err := n.Core().Steer(ctx, gossip)
+			err := n.Core().Membership.Steer(ctx, gossip)
 			cancel()
 			switch {
 			case err == nil || a.ctx.Err() != nil || !n.Leads():

@@ -145,7 +145,7 @@ func (a *Agent) belong() {
 // track finds the peers of a member that have moved, and stops a member that its cluster has left
 // behind. It asks no server while all are connected.
 func (a *Agent) track(n *node.Node) error {
-	members, err := n.Core().Members(a.ctx, a.system, false)
+	members, err := n.Core().Membership.Members(a.ctx, a.system, false)
 	if err != nil {
 		return nil //nolint:nilerr // the member is ending
 	}

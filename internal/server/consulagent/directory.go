@@ -28,7 +28,7 @@ type asked interface {
 // error, on which clients retry. A write keeps its own error if a leader may have received it.
 func askMember[T any](a *Agent, n *node.Node, write bool, call func(asked) (T, error)) (T, error) {
 	began := a.env.Now()
-	result, err := call(n.Core())
+	result, err := call(n.Core().Directory())
 	if err != nil && fault.From(err).Kind == fault.Unavailable {
 		if s := n.Raft(); s.Leader == 0 && !(write && s.NoLeaderSince.After(began)) {
 			err = core.ErrNoLeader

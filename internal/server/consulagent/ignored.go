@@ -26,7 +26,7 @@ func (a *Agent) sayIgnored() {
 	if n == nil || c.Expect == 0 {
 		return
 	}
-	members, err := n.Core().Members(a.ctx, a.system, false)
+	members, err := n.Core().Membership.Members(a.ctx, a.system, false)
 	if err == nil && len(members) > 0 && len(members) < c.Expect {
 		a.log.Warn("bootstrap_expect has no effect: this server belongs to a cluster already", "bootstrap_expect", c.Expect, "members", len(members), "hint",
 			"servers with an empty data directory that join its gossip (retry_join) are taken in")
@@ -48,9 +48,9 @@ func (a *Agent) findOtherClusters(n *node.Node, own standing, answers []standing
 		apart := s.Cluster != 0 && s.Cluster != own.Cluster || s.Dismissed && s.Leader && s.Epoch == own.Epoch // both were forced
 		if s.joined {
 			// An earlier release does not name its cluster, and the local list of members may be older than its answer.
-			members, err := n.Core().Members(ctx, a.system, false)
+			members, err := n.Core().Membership.Members(ctx, a.system, false)
 			if err == nil && !isMember(members, s.contact) {
-				members, err = n.Core().Members(ctx, a.system, true)
+				members, err = n.Core().Membership.Members(ctx, a.system, true)
 			}
 			apart = err == nil && !isMember(members, s.contact)
 		}

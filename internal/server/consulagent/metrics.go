@@ -173,7 +173,7 @@ func (a *Agent) measureHealth() (healthy, tolerance float64) {
 	if err != nil {
 		return math.NaN(), math.NaN()
 	}
-	c, err := own.Autopilot(a.ctx, a.system, true)
+	c, err := own.Membership.Autopilot(a.ctx, a.system, true)
 	if err != nil {
 		return math.NaN(), math.NaN()
 	}
@@ -187,7 +187,7 @@ func (a *Agent) measureHealth() (healthy, tolerance float64) {
 func (a *Agent) countCatalog(c *core.Core) {
 	dc := a.config.Consul.Datacenter
 	look := func(k catalog.Kind) (core.Answer, bool) {
-		found, err := c.Lookup(a.ctx, a.system, core.LookupRequest{Query: catalog.Query{Kind: k}, Serializable: true})
+		found, err := c.Lookups.Lookup(a.ctx, a.system, core.LookupRequest{Query: catalog.Query{Kind: k}, Serializable: true})
 		return found, err == nil
 	}
 	if nodes, ok := look(catalog.QueryNodes); ok {

@@ -56,12 +56,12 @@ var errVerb = fault.New(fault.Unsupported, "this server does not know the operat
 
 func (a *Agent) operate(ctx context.Context, who policy.Principal, n *node.Node, r autopilot.Request) (answer autopilot.Answer, err error) {
 	if r.Verb == autopilot.SetConfig {
-		answer.Done, err = n.Core().SetAutopilot(ctx, who, r.Config, r.CAS)
+		answer.Done, err = n.Core().Membership.SetAutopilot(ctx, who, r.Config, r.CAS)
 		return answer, err
 	}
-	c, err := n.Core().Autopilot(ctx, who, r.Stale)
+	c, err := n.Core().Membership.Autopilot(ctx, who, r.Stale)
 	if errors.Is(err, autopilot.ErrOldLeader) && r.Verb == autopilot.ListPeers { // upgrade scripts ask who leads
-		c, err = n.Core().Autopilot(ctx, who, true)
+		c, err = n.Core().Membership.Autopilot(ctx, who, true)
 	}
 	if err == nil && !r.Verb.Reads() {
 		c, err = settled(ctx, who, n)
@@ -86,7 +86,7 @@ func (a *Agent) operate(ctx context.Context, who policy.Principal, n *node.Node,
 	case autopilot.TransferLeader:
 		next, err := c.Successor(id)
 		if err == nil {
-			err = n.Core().HandOver(ctx, who, next.ID)
+			err = n.Core().Membership.HandOver(ctx, who, next.ID)
 		}
 		return answer, err
 	}
@@ -98,7 +98,7 @@ func (a *Agent) operate(ctx context.Context, who policy.Principal, n *node.Node,
 func settled(ctx context.Context, who policy.Principal, n *node.Node) (autopilot.Cluster, error) {
 	connecting := func(s autopilot.Server) bool { return s.Voter && !s.Answered && s.Silent < 3*time.Second }
 	for {
-		c, err := n.Core().Autopilot(ctx, who, false)
+		c, err := n.Core().Membership.Autopilot(ctx, who, false)
 		if err != nil || !slices.ContainsFunc(c.Servers, connecting) || !wait.For(ctx, leaderPeriod) {
 			return c, err
 		}
@@ -123,7 +123,7 @@ func (a *Agent) removeServer(ctx context.Context, who policy.Principal, n *node.
 	if id == n.MemberID() {
 		return a.removeOwn(ctx, who, n)
 	}
-	err := n.Core().RemoveServer(ctx, who, id)
+	err := n.Core().Membership.RemoveServer(ctx, who, id)
 	if err == nil || fault.From(err).Kind != fault.Conflict {
 		return err
 	}
@@ -131,23 +131,23 @@ func (a *Agent) removeServer(ctx context.Context, who policy.Principal, n *node.
 	if _, err := settled(ctx, who, n); err != nil {
 		return err
 	}
-	return n.Core().RemoveServer(ctx, who, id)
+	return n.Core().Membership.RemoveServer(ctx, who, id)
 }
 
 // removeOwn asks another server to remove n, which loses its connections before an answer of the
 // leader would arrive. A leader hands over first, and so learns if its successor has no Autopilot.
 func (a *Agent) removeOwn(ctx context.Context, who policy.Principal, n *node.Node) error {
-	c, err := n.Core().Autopilot(ctx, who, false)
+	c, err := n.Core().Membership.Autopilot(ctx, who, false)
 	if err != nil {
 		return err
 	}
 	if change, err := c.Removal(n.MemberID()); err == nil && change.Server.Leader {
 		next, err := c.Successor(0)
 		if err == nil {
-			err = n.Core().HandOver(ctx, who, next.ID)
+			err = n.Core().Membership.HandOver(ctx, who, next.ID)
 		}
 		if err == nil {
-			_, err = n.Core().Autopilot(ctx, who, false)
+			_, err = n.Core().Membership.Autopilot(ctx, who, false)
 		}
 		if err != nil {
 			return err
@@ -165,7 +165,7 @@ func (a *Agent) describe(ctx context.Context, n *node.Node, servers []autopilot.
 	for _, s := range servers {
 		d := autopilot.Node{ID: node.HexID(s.ID), Status: "none"}
 		var listed catalog.Node
-		found, err := n.Core().Lookup(ctx, a.system, core.LookupRequest{Query: catalog.Query{Kind: catalog.QueryNode, Name: s.Name}, Serializable: true})
+		found, err := n.Core().Lookups.Lookup(ctx, a.system, core.LookupRequest{Query: catalog.Query{Kind: catalog.QueryNode, Name: s.Name}, Serializable: true})
 		if err == nil && len(found.Nodes) == 1 {
 			listed = found.Nodes[0]
 		}

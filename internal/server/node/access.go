@@ -32,7 +32,7 @@ func (a *access) authnEnv() authn.Env {
 // accepted notes that a client has connected with a certificate.
 func (a *access) accepted(cert policy.Certificate) {
 	if own := a.authority.Load(); own != nil {
-		own.NoteCertificateUse(cert)
+		own.Usage.NoteCertificateUse(cert)
 	}
 }
 
@@ -45,7 +45,7 @@ func (a *access) keepUses(life *lifetime) {
 			}
 		}
 		ctx, cancel := context.WithTimeout(life.ctx, 30*time.Second)
-		if err := a.authority.Load().KeepUses(ctx); err != nil {
+		if err := a.authority.Load().Usage.KeepUses(ctx); err != nil {
 			a.env.Log.Debug("the last uses of credentials are not stored yet", "error", err)
 		}
 		cancel()

@@ -45,7 +45,7 @@ func (a *addresses) own() []string {
 func (a *addresses) ownEntry() (state.Member, bool) { return a.entry(a.disk.store.Member()) }
 
 func (a *addresses) entry(id uint64) (state.Member, bool) {
-	members, err := a.core.Members(a.life.ctx, system, false)
+	members, err := a.core.Membership.Members(a.life.ctx, system, false)
 	if err != nil {
 		return state.Member{}, false
 	}
@@ -103,7 +103,7 @@ func (a *addresses) move(ctx context.Context) error {
 	if !ok || peerapi.SameURLs(own.PeerURLs, want) {
 		return nil
 	}
-	_, err := a.core.MemberUpdate(ctx, system, own.ID, want)
+	_, err := a.core.Membership.MemberUpdate(ctx, system, own.ID, want)
 	if errors.Is(err, state.ErrPeerURLExists) {
 		return a.freeAddress(ctx, own, want)
 	}
@@ -116,7 +116,7 @@ func (a *addresses) move(ctx context.Context) error {
 // freeAddress handles members that have exchanged their addresses: none can be updated in the list while another one is listed with its new
 // address. If that other member has moved too, this one gives up its old address in the list, so that another member can be listed there.
 func (a *addresses) freeAddress(ctx context.Context, own state.Member, want []string) error {
-	members, err := a.core.Members(ctx, system, false)
+	members, err := a.core.Membership.Members(ctx, system, false)
 	if err != nil {
 		return err
 	}
@@ -135,7 +135,7 @@ func (a *addresses) freeAddress(ctx context.Context, own state.Member, want []st
 	if slices.Contains(own.PeerURLs, nowhere) {
 		return errors.New("members have exchanged their addresses, and not all of them have sent their new one yet")
 	}
-	_, err = a.core.MemberUpdate(ctx, system, own.ID, []string{nowhere})
+	_, err = a.core.Membership.MemberUpdate(ctx, system, own.ID, []string{nowhere})
 	return errors.Join(err, errors.New("this member has given up its old address in the list of members, and gets the new one as soon as that is free"))
 }
 

@@ -39,7 +39,7 @@ func callerOf(ctx context.Context) policy.Principal {
 // token has no rights.
 func withUsers(c *core.Core, admin http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		who, err := c.Identify(authn.PrincipalFromContext(r.Context()), strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "))
+		who, err := c.Logins.Identify(authn.PrincipalFromContext(r.Context()), strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "))
 		if err != nil {
 			who = policy.Principal{}
 		}
@@ -73,18 +73,18 @@ func (k kmsCertificates) issue(ctx context.Context, who policy.Principal, r auth
 	if err != nil {
 		return authority.EnrolAnswer{}, authority.ErrBadRequest.WithHint("%v", err)
 	}
-	chain, err := k.authority.Issue(ctx, who, ca.Request{Profile: ca.KMSProfile, CommonName: r.Name, Key: csr.PublicKey})
+	chain, err := k.authority.MemberCertificates.Issue(ctx, who, ca.Request{Profile: ca.KMSProfile, CommonName: r.Name, Key: csr.PublicKey})
 	if err != nil {
 		return authority.EnrolAnswer{}, err
 	}
-	roots := k.authority.Roots()
+	roots := k.authority.ClusterIssuers.Roots()
 	answer := authority.EnrolAnswer{Chain: bootstrap.DER(chain), Root: roots[0].Raw, Others: bootstrap.DER(roots[1:])}
 	if answer.Endpoints, err = clientEndpoints(ctx, k.core, k.config, k.member); err != nil {
 		return authority.EnrolAnswer{}, err
 	}
-	issuer, err := k.authority.Lookup(ctx, authority.Roles()[policy.RoleKMS])
+	issuer, err := k.authority.Directory.Lookup(ctx, authority.Roles()[policy.RoleKMS])
 	if err == nil {
-		answer.Renew = k.authority.Origin(issuer)
+		answer.Renew = k.authority.Describer.Origin(issuer)
 	}
 	return answer, err
 }

@@ -134,7 +134,7 @@ func (a *arrival) step(published *bool, patience time.Duration) error {
 			return nil // an admin promotes it
 		}
 		a.asked = true
-		if _, err := a.core.MemberPromote(ctx, system, a.disk.store.Member()); err != nil { // the leader agrees once it has caught up
+		if _, err := a.core.Membership.MemberPromote(ctx, system, a.disk.store.Member()); err != nil { // the leader agrees once it has caught up
 			return err
 		}
 	}

@@ -15,10 +15,10 @@ const authorityWarning = 90 * 24 * time.Hour
 
 // endingAuthorities lists the authorities that end soon. It reads this member's state, so it works without a quorum.
 func (o *overview) endingAuthorities(ctx context.Context) (needs []StatusNeed) {
-	if o.authority == nil || o.authority.Root() == nil {
+	if o.authority == nil || o.authority.ClusterIssuers.Root() == nil {
 		return nil
 	}
-	list, err := o.authority.AllApplied(ctx)
+	list, err := o.authority.Directory.AllApplied(ctx)
 	if err != nil {
 		return []StatusNeed{{Reason: needAuthority, What: fmt.Sprintf("the authorities cannot be read: %v", err), Remedy: "see the log of this member"}}
 	}
@@ -56,11 +56,11 @@ func endingAuthority(a *authority.Named, now time.Time) (StatusNeed, bool) {
 
 // assessRemoved reports the access that the hosts of removed members still have.
 func (o *overview) assessRemoved(ctx context.Context, s *Status) {
-	if o.authority == nil || o.authority.Root() == nil {
+	if o.authority == nil || o.authority.ClusterIssuers.Root() == nil {
 		return
 	}
-	spared, err := o.authority.SparedAdmins(ctx)
-	e, other := o.authority.Exposure(ctx)
+	spared, err := o.authority.Removals.SparedAdmins(ctx)
+	e, other := o.authority.Removals.Exposure(ctx)
 	if err = cmp.Or(err, other); err != nil {
 		s.Advice = append(s.Advice, StatusNeed{What: fmt.Sprintf("what removed members knew cannot be read: %v", err), Remedy: "see the log of this member"})
 	}
@@ -110,7 +110,7 @@ func (o *overview) endingIssued(ctx context.Context) (needs []StatusNeed) {
 	if o.authority == nil {
 		return nil
 	}
-	list, count, err := o.authority.EndingSoon(ctx, maxEndingIssued)
+	list, count, err := o.authority.Expirations.EndingSoon(ctx, maxEndingIssued)
 	if err != nil {
 		return []StatusNeed{{Reason: needIssued, What: fmt.Sprintf("the issued certificates cannot be read: %v", err), Remedy: "see the log of this member"}}
 	}

@@ -109,7 +109,7 @@ func (n *Node) lendMetrics(context.Context) error {
 func (n *Node) MemberNames(ctx context.Context) ([]string, error) { return memberNames(ctx, n.core) }
 
 func memberNames(ctx context.Context, c *core.Core) (out []string, err error) {
-	members, err := c.Members(ctx, system, false)
+	members, err := c.Membership.Members(ctx, system, false)
 	for _, m := range members {
 		out = append(out, m.Name)
 	}

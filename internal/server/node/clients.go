@@ -57,7 +57,7 @@ func warnAfter(d time.Duration) time.Duration {
 // bindClients opens the sockets of clients, metrics and the public, and builds their servers. Nothing is served yet.
 func (n *Node) bindClients(ctx context.Context) error {
 	c := n.config
-	f := &clientSide{config: c, core: n.core, binder: n.binder(), life: n.life, asks: n.authority.ServesEST, opened: make(chan struct{})}
+	f := &clientSide{config: c, core: n.core, binder: n.binder(), life: n.life, asks: n.authority.EST.ServesEST, opened: make(chan struct{})}
 	n.clients = f
 	o := etcdapi.Options{
 		Core: n.core, Principal: authn.PrincipalFromContext, Reader: listeners.ReaderOf, Budget: n.answers, Report: f.report, Logger: n.log, Now: n.env.Now, Opened: f.opened,
@@ -167,7 +167,7 @@ func (f *clientSide) hold(h http.Handler) http.Handler {
 // maySeeStatus reports whether the caller of a request may see this member's status: under `holdfast server` a certificate alone is not
 // enough.
 func (f *clientSide) maySeeStatus(r *http.Request) bool {
-	who, err := f.core.Identify(authn.PrincipalFromContext(r.Context()), "")
+	who, err := f.core.Logins.Identify(authn.PrincipalFromContext(r.Context()), "")
 	if err == nil {
 		_, err = f.core.Status(r.Context(), who)
 	}

@@ -84,7 +84,7 @@ func (c *connections) of(ctx context.Context, member uint64) (uses []certificate
 
 // all asks the members at the same time.
 func (c *connections) all(ctx context.Context) (*adminapi.Connected, error) {
-	members, err := c.core.Members(ctx, system, false)
+	members, err := c.core.Membership.Members(ctx, system, false)
 	if err != nil {
 		return nil, err
 	}

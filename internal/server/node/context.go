@@ -94,7 +94,7 @@ func (r *renewal) writeContext(ctx context.Context, dir string) error {
 		return err
 	}
 	err = contexts.Save(dir, want, contexts.Credentials{
-		CA: ca.EncodeCertificates(r.authority.Roots()...), Cert: ca.EncodeCertificates(r.admin.Chain...), Key: key,
+		CA: ca.EncodeCertificates(r.authority.ClusterIssuers.Roots()...), Cert: ca.EncodeCertificates(r.admin.Chain...), Key: key,
 	})
 	if err != nil {
 		return err // the next attempt uses the same certificate
@@ -116,7 +116,7 @@ func (r *renewal) issueAdmin(ctx context.Context, held []*x509.Certificate) (aut
 	if held != nil {
 		previous = ca.Name(held[0], held[1])
 	}
-	chain, err := r.authority.Reissue(ctx, previous, ca.Request{Profile: ca.AdminProfile, CommonName: "admin", Key: key.Public()})
+	chain, err := r.authority.MemberCertificates.Reissue(ctx, previous, ca.Request{Profile: ca.AdminProfile, CommonName: "admin", Key: key.Public()})
 	if err != nil {
 		return authn.Pair{}, err
 	}
@@ -125,11 +125,11 @@ func (r *renewal) issueAdmin(ctx context.Context, held []*x509.Certificate) (aut
 
 // writeOrigin says beside the context's certificate where it can be renewed.
 func (r *renewal) writeOrigin(ctx context.Context, dir string) error {
-	admin, err := r.authority.Lookup(ctx, authority.Roles()[policy.RoleAdmin])
+	admin, err := r.authority.Directory.Lookup(ctx, authority.Roles()[policy.RoleAdmin])
 	if err != nil {
 		return err
 	}
-	origin := r.authority.Origin(admin)
+	origin := r.authority.Describer.Origin(admin)
 	if origin == nil { // there is no public port
 		return nil
 	}
@@ -169,14 +169,14 @@ func readChain(file string) []*x509.Certificate {
 
 // contextValid reports whether certs, the chain of a context, need not be renewed yet.
 func (r *renewal) contextValid(ctx context.Context, c contexts.Context, certs []*x509.Certificate) bool {
-	if certs == nil || r.authority.OfRemovedHost(ctx, ca.Name(certs[0], certs[1])) { // that member shared this host
+	if certs == nil || r.authority.Removals.OfRemovedHost(ctx, ca.Name(certs[0], certs[1])) { // that member shared this host
 		return false
 	}
-	admin := r.authority.Issuers()[policy.RoleAdmin]
+	admin := r.authority.ClusterIssuers.Issuers()[policy.RoleAdmin]
 	if admin == nil || !admin.Equal(certs[1]) || !r.env.Now().Before(renewAt(certs[0])) {
 		return false
 	}
-	if roots, err := readFile(c.CAFile); err != nil || !bytes.Equal(roots, ca.EncodeCertificates(r.authority.Roots()...)) {
+	if roots, err := readFile(c.CAFile); err != nil || !bytes.Equal(roots, ca.EncodeCertificates(r.authority.ClusterIssuers.Roots()...)) {
 		return false
 	}
 	revoked, err := r.core.Revoked(ca.Name(certs[0], admin))

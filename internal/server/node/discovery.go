@@ -43,7 +43,7 @@ const (
 
 // serveAgents serves the RPC of agents without state. Only callers with a certificate of the role agent can connect.
 func serveAgents(c *core.Core, rpc net.Listener, life *lifetime) {
-	s := agentapi.NewServer(agentapi.ServerOptions{Directory: c, Principal: discovery.PrincipalOf, Log: life.log})
+	s := agentapi.NewServer(agentapi.ServerOptions{Directory: c.Directory(), Principal: discovery.PrincipalOf, Log: life.log})
 	life.watchGate(listeners.IgnoreClosed(s.Serve(life.ctx, rpc)))
 }
 
@@ -112,14 +112,14 @@ func (d *memberDiscovery) open(ctx context.Context) (*discovery.Server, error) {
 		return nil, err
 	}
 	o := discovery.Options{
-		Data: d.disk.data, Log: d.life.log, Now: d.env.Now, Rand: d.env.Rand, Directory: d.core, Who: system, Server: true, Gossip: gossip, Answers: d.answers, UpdateInterval: 5 * time.Minute,
+		Data: d.disk.data, Log: d.life.log, Now: d.env.Now, Rand: d.env.Rand, Directory: d.core.Directory(), Who: system, Server: true, Gossip: gossip, Answers: d.answers, UpdateInterval: 5 * time.Minute,
 		Binder: d.binder,
 		Node: catalog.Node{ID: id, Name: c.Name, Address: host, Datacenter: serverDatacenter, TaggedAddresses: discovery.TaggedAddresses(host, nil),
 			Meta: map[string]string{"consul-network-segment": "", "consul-version": discovery.ConsulVersion}},
 		Leader: func() bool { return d.replica.Status().Self }, Members: func(ctx context.Context) ([]string, error) { return memberNames(ctx, d.core) },
 		Failed: d.life.fail, DNSOptions: dnsapi.Options{Domain: serverDomain, MaxStale: dnsapi.AnyAge, SOA: dnsapi.DefaultSOA()},
 		API: consulapi.Options{Version: discovery.ConsulVersion, DefaultPolicy: "deny", Roots: d.roots, Admit: d.core.CheckTrust,
-			Snapshots: consulapi.NewLocalSnapshots(func() (consulapi.Store, error) { return d.core, nil }, d.life.log)},
+			Snapshots: consulapi.NewLocalSnapshots(func() (consulapi.Store, error) { return d.core.Copies, nil }, d.life.log)},
 	}
 	if d.tracer != nil {
 		o.API.Tracer = d.tracer
@@ -167,7 +167,7 @@ func (d *memberDiscovery) gossip(ctx context.Context, id, host string) (*agent.G
 	} else if bind == "" {
 		bind = "0.0.0.0"
 	}
-	key, err := d.authority.GossipKey(ctx)
+	key, err := d.authority.SharedSecrets.GossipKey(ctx)
 	if err != nil {
 		return nil, fmt.Errorf("the cluster's gossip key: %w", err)
 	}
@@ -195,7 +195,7 @@ func (d *memberDiscovery) joinGossip(f *discovery.Server) error {
 		return err
 	}
 	seen := f.Agent().Members()
-	members, err := d.core.Members(ctx, system, false)
+	members, err := d.core.Membership.Members(ctx, system, false)
 	if err != nil {
 		return err
 	}
@@ -214,7 +214,7 @@ func (d *memberDiscovery) joinGossip(f *discovery.Server) error {
 		}
 	}
 	if len(errs) > 0 { // the key may have been replaced before this member found the others
-		key, err := d.authority.GossipKey(ctx)
+		key, err := d.authority.SharedSecrets.GossipKey(ctx)
 		if err == nil {
 			err = f.Agent().AdoptKey(key)
 		}
@@ -226,6 +226,6 @@ func (d *memberDiscovery) joinGossip(f *discovery.Server) error {
 // roots returns the cluster's root certificate, and the other one while it is replaced.
 func (d *memberDiscovery) roots(context.Context) (consulapi.Roots, error) {
 	out := consulapi.Roots{Index: 1, TrustDomain: discovery.TrustDomain("", d.disk.store.Cluster())}
-	out.Certificates = append(out.Certificates, d.authority.Roots()...)
+	out.Certificates = append(out.Certificates, d.authority.ClusterIssuers.Roots()...)
 	return out, nil
 }

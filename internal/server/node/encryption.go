@@ -170,7 +170,7 @@ func (e *encryption) declaration(ctx context.Context, c *core.Core, box *seal.Bo
 	if len(page.KVs) > 0 {
 		mark.Number = page.KVs[0].ModRevision
 	}
-	set, err := c.CheckEncryption(ctx, system, e.set)
+	set, err := c.Encryption.CheckEncryption(ctx, system, e.set)
 	if err != nil {
 		return err
 	}

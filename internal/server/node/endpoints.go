@@ -35,7 +35,7 @@ func (n *Node) allPublicEndpoints() []string {
 // clientEndpoints returns the client URLs of all members for clients on this host. This member's come first; with the others the client context
 // works while this member is down.
 func clientEndpoints(ctx context.Context, c *core.Core, own *config.Config, self uint64) ([]string, error) {
-	members, err := c.Members(ctx, system, false)
+	members, err := c.Membership.Members(ctx, system, false)
 	if err != nil {
 		return nil, err
 	}

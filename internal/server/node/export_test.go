@@ -24,7 +24,7 @@ func (n *Node) IssueForTest(ctx context.Context, r ca.Request) (authn.Pair, erro
 		return authn.Pair{}, err
 	}
 	r.Key = key.Public()
-	chain, err := n.pki.authority.Issue(ctx, system, r)
+	chain, err := n.pki.authority.MemberCertificates.Issue(ctx, system, r)
 	return authn.Pair{Chain: chain, Key: key}, err
 }
 
@@ -53,7 +53,7 @@ func (n *Node) ClaimForTest(ctx context.Context, token string) error {
 	if err != nil {
 		return err
 	}
-	_, err = n.pki.authority.Admit(ctx, authority.JoinRequest{
+	_, err = n.pki.authority.Joining.Admit(ctx, authority.JoinRequest{
 		Token: token, Name: "x", PeerURLs: []string{"https://127.0.0.1:1"}, PeerCSR: csr, ServeCSR: csr,
 	})
 	return err
@@ -70,7 +70,7 @@ func (n *Node) RowsForTest(ctx context.Context, prefix string) int {
 
 // EnrolForTest requests a certificate as an edge does, for the holder of cert.
 func (n *Node) EnrolForTest(ctx context.Context, cert policy.Certificate, r authority.SignRequest) (*authority.Signed, error) {
-	return n.authority.Enrol(ctx, policy.NewHolder("somebody", cert, policy.RoleNone, false), r)
+	return n.authority.Signing.Enrol(ctx, policy.NewHolder("somebody", cert, policy.RoleNone, false), r)
 }
 
 // DataDirForTest returns the environment of e's data directory.
@@ -110,7 +110,7 @@ func (n *Node) OpenedForTest(ctx context.Context, keys []byte) (sealed, opened i
 		return 0, 0, err
 	}
 	p := &probe{keys: boxes}
-	_, err = n.authority.Reseal(ctx, p, sealedRows())
+	_, err = n.authority.SharedSecrets.Reseal(ctx, p, sealedRows())
 	return p.sealed, p.opened, err
 }
 

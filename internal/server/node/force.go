@@ -207,7 +207,7 @@ type knownMembers struct {
 // readMembers reads the state, which can be far behind the log, and the log. Whoever may be a member is to be removed: a change that the
 // machine refuses does no harm, so that nobody has to know here what becomes of each.
 func (s *soleStart) readMembers() (*knownMembers, error) {
-	members, err := s.core.Members(context.Background(), system, false)
+	members, err := s.core.Membership.Members(context.Background(), system, false)
 	if err != nil {
 		return nil, err
 	}

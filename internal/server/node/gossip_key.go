@@ -39,7 +39,7 @@ func (n *Node) rotateGossipKey(ctx context.Context, finish bool) (answer adminap
 		if _, err := a.InstallKey(text); err != nil {
 			return answer, err // those that have it already do not use it
 		}
-		if err := n.authority.NextGossipKey(ctx, next); err != nil {
+		if err := n.authority.SharedSecrets.NextGossipKey(ctx, next); err != nil {
 			return answer, err
 		}
 		if _, err := a.UseKey(text); err != nil {
@@ -57,7 +57,7 @@ func (n *Node) rotateGossipKey(ctx context.Context, finish bool) (answer adminap
 
 // dropGossipKeys removes every key but the cluster's.
 func (n *Node) dropGossipKeys(ctx context.Context, a *agent.Agent, finish bool, answer *adminapi.GossipRotation) error {
-	key, err := n.authority.GossipKey(ctx)
+	key, err := n.authority.SharedSecrets.GossipKey(ctx)
 	if err != nil {
 		return err
 	}

@@ -369,7 +369,7 @@ func (n *Node) openReplica(context.Context) error {
 		Clock: clock{n.env.Now}, Rand: mrand.NewPCG(a, b), Logger: n.log,
 		Tick: c.Raft.Heartbeat, ElectionTicks: int(c.Raft.Election / c.Raft.Heartbeat),
 		Dial: n.addresses.reach, Listener: n.peers.joint, Identify: n.peers.identify, Permit: permitCall,
-		Repairs: true, Damaged: n.stateless, Compose: n.core.Compose,
+		Repairs: true, Damaged: n.stateless, Compose: n.core.Pins.Compose,
 		OnSync: func(took time.Duration) { n.metrics.logSync.Observe(took.Seconds()) },
 	}
 	if n.tracer != nil {

@@ -174,7 +174,7 @@ func publicChain(id *bootstrap.Identity) []*x509.Certificate {
 }
 
 func (p *pki) pinned(member uint64, key [32]byte) bool {
-	return p.authority != nil && p.authority.Pinned(member, key)
+	return p.authority != nil && p.authority.MemberCertificates.Pinned(member, key)
 }
 
 // adopt stores what has changed, and starts using it on all listeners.
@@ -201,7 +201,7 @@ func (p *pki) rootKey() (pem []byte, ok bool, err error) {
 	p.rootFiles.Lock()
 	defer p.rootFiles.Unlock()
 	// Not the root that this member uses: where the row with the former one's key has just been deleted, that must not come back.
-	root, err := p.authority.AppliedRoot(context.Background()) // it waits for nobody
+	root, err := p.authority.ClusterIssuers.AppliedRoot(context.Background()) // it waits for nobody
 	if err != nil {
 		return nil, false, err
 	}
@@ -238,7 +238,7 @@ func (p *pki) keepRootKey(pem []byte) error {
 
 // nextRootKey returns the key of the root that is staged, if this member has it.
 func (p *pki) nextRootKey() (pem []byte, ok bool, err error) {
-	root, err := p.authority.StagedRoot(context.Background()) // it waits for nobody
+	root, err := p.authority.ClusterIssuers.StagedRoot(context.Background()) // it waits for nobody
 	if err != nil || root == nil {
 		return nil, false, err
 	}

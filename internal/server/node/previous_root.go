@@ -12,7 +12,7 @@ import (
 // keepPrevious gives the public port a certificate below the previous root while the authority keeps
 // that root for ACME, EST and cfssl clients. The key is only in memory: each start creates a new one.
 func (r *renewal) keepPrevious(ctx context.Context, now time.Time) error {
-	issuer, pair := r.authority.PreviousIssuer(), r.pki.previousPair()
+	issuer, pair := r.authority.ClusterIssuers.PreviousIssuer(), r.pki.previousPair()
 	switch {
 	case issuer == nil && pair.Chain == nil:
 		return nil
@@ -25,7 +25,7 @@ func (r *renewal) keepPrevious(ctx context.Context, now time.Time) error {
 	if err != nil {
 		return err
 	}
-	chain, err := r.authority.IssuePrevious(ctx, ca.Request{CommonName: r.config.Name, Hosts: bootstrap.Hosts(r.config), Key: key.Public()})
+	chain, err := r.authority.MemberCertificates.IssuePrevious(ctx, ca.Request{CommonName: r.config.Name, Hosts: bootstrap.Hosts(r.config), Key: key.Public()})
 	if err != nil {
 		return err
 	}

@@ -52,7 +52,7 @@ func (r *renewal) setUp(ctx context.Context) error {
 	if err := r.establish(ctx); err != nil {
 		return err
 	}
-	if err := r.authority.Load(ctx); err != nil {
+	if err := r.authority.ClusterIssuers.Load(ctx); err != nil {
 		return err
 	}
 	if err := r.adoptTrust(); err != nil {
@@ -76,14 +76,14 @@ func (r *renewal) establish(ctx context.Context) error {
 	if err != nil || !ok {
 		return err
 	}
-	if err := r.authority.Establish(ctx, own); err != nil {
+	if err := r.authority.ClusterIssuers.Establish(ctx, own); err != nil {
 		return err
 	}
 	issuer := id.Signs.Issuers[policy.RoleMember]
-	if err := r.authority.Record(ctx, authority.Issued{Leaf: id.Peer.Chain[0], Issuer: issuer, Profile: ca.PeerProfile, Member: r.member}); err != nil {
+	if err := r.authority.MemberCertificates.Record(ctx, authority.Issued{Leaf: id.Peer.Chain[0], Issuer: issuer, Profile: ca.PeerProfile, Member: r.member}); err != nil {
 		return err
 	}
-	if err := r.authority.Record(ctx, authority.Issued{Leaf: id.Serve.Chain[0], Issuer: issuer, Profile: ca.ServerProfile}); err != nil {
+	if err := r.authority.MemberCertificates.Record(ctx, authority.Issued{Leaf: id.Serve.Chain[0], Issuer: issuer, Profile: ca.ServerProfile}); err != nil {
 		return err
 	}
 	return bootstrap.ForgetAuthority(r.data)
@@ -96,10 +96,10 @@ func (r *renewal) listRoot(ctx context.Context) error {
 		return err
 	}
 	key, err := ca.ParseKey(pem)
-	if err != nil || !ca.Fits(key, r.authority.Root()) { // replaced this moment: follow comes here again
+	if err != nil || !ca.Fits(key, r.authority.ClusterIssuers.Root()) { // replaced this moment: follow comes here again
 		return err
 	}
-	return r.authority.ListRoot(ctx, key)
+	return r.authority.CRLs.ListRoot(ctx, key)
 }
 
 // renewAt returns when to renew a certificate: after two thirds of its life.
@@ -130,12 +130,12 @@ func (r *renewal) follow(now time.Time) {
 		defer r.busy.Store(false)
 		ctx, cancel := context.WithTimeout(r.life.ctx, 30*time.Second)
 		defer cancel()
-		moved, err := r.authority.Refresh(ctx)
+		moved, err := r.authority.ClusterIssuers.Refresh(ctx)
 		if err != nil && r.life.ctx.Err() == nil {
 			r.env.Log.Warn("the cluster's authority has been replaced, and could not be read; trying again in a second", "error", err)
 		}
 		r.behind = r.behind || moved
-		removed := r.authority.Removals() // a member that shared this host takes the context's certificate with it
+		removed := r.authority.Removals.Removals() // a member that shared this host takes the context's certificate with it
 		if !r.behind && now.Sub(r.looked) < renewLook && removed == r.removed {
 			return
 		}
@@ -145,7 +145,7 @@ func (r *renewal) follow(now time.Time) {
 			err = r.listRoot(ctx)
 		}
 		if err == nil {
-			err = r.authority.Adopted(ctx)
+			err = r.authority.ClusterRotation.Adopted(ctx)
 		}
 		if err == nil {
 			r.behind = false
@@ -170,7 +170,7 @@ func (r *renewal) maintain() {
 		defer r.tending.Store(false)
 		ctx, cancel := context.WithTimeout(r.life.ctx, 30*time.Second)
 		defer cancel()
-		if err := errors.Join(r.authority.Maintain(ctx), r.authority.AppendLog(ctx), r.acme.Clean(ctx)); err != nil && r.life.ctx.Err() == nil {
+		if err := errors.Join(r.authority.Maintain(ctx), r.authority.CertificateLog.AppendLog(ctx), r.acme.Clean(ctx)); err != nil && r.life.ctx.Err() == nil {
 			r.env.Log.Warn("the authority's regular work failed; trying again in a second", "error", err)
 		}
 	})
@@ -185,7 +185,7 @@ func (r *renewal) renewLongLists() {
 		defer r.listing.Store(false)
 		ctx, cancel := context.WithTimeout(r.life.ctx, 10*time.Minute)
 		defer cancel()
-		if err := r.authority.RenewLongLists(ctx); err != nil && r.life.ctx.Err() == nil {
+		if err := r.authority.CRLs.RenewLongLists(ctx); err != nil && r.life.ctx.Err() == nil {
 			r.env.Log.Warn("a long revocation list was not renewed; trying again in a second", "error", err)
 		}
 	})
@@ -194,7 +194,7 @@ func (r *renewal) renewLongLists() {
 // adoptTrust accepts the certificates that the cluster accepts now.
 func (r *renewal) adoptTrust() error {
 	id := r.pki.current()
-	if t := r.authority.Trusted(); !t.Equal(&id.Trusted) {
+	if t := r.authority.ClusterIssuers.Trusted(); !t.Equal(&id.Trusted) {
 		id.Trusted = t
 		return r.pki.adopt(id)
 	}
@@ -227,7 +227,7 @@ func (r *renewal) renew(ctx context.Context, now time.Time) error {
 		}
 	}
 	r.keepContext(ctx)
-	return r.authority.ReleasePin(ctx, id.Peer.Chain[0])
+	return r.authority.MemberCertificates.ReleasePin(ctx, id.Peer.Chain[0])
 }
 
 // renewForNames replaces certificates without the names and addresses that this member has since this start. The new certificates also
@@ -297,13 +297,13 @@ func (r *renewal) issue(ctx context.Context, profile ca.Profile, former ...strin
 	switch profile {
 	case ca.PeerProfile:
 		q.Hosts, q.Cluster, q.Member = hosts, r.pki.cluster, r.member
-		if err := r.authority.HoldPin(ctx, r.pki.current().Peer.Chain[0]); err != nil {
+		if err := r.authority.MemberCertificates.HoldPin(ctx, r.pki.current().Peer.Chain[0]); err != nil {
 			return authn.Pair{}, err
 		}
 	case ca.ServerProfile:
 		q.Hosts = hosts
 	}
-	chain, err := r.authority.Issue(ctx, system, q)
+	chain, err := r.authority.MemberCertificates.Issue(ctx, system, q)
 	if err != nil {
 		return authn.Pair{}, err
 	}

@@ -51,10 +51,10 @@ func smallPKI(t *testing.T, opening func()) *pki {
 		t.Fatal(err)
 	}
 	key, err := ca.EncodeKey(first.RootKey)
-	if err := errors.Join(err, data.Store(bootstrap.RootKeyFile, key), p.authority.Establish(t.Context(), first), p.authority.Load(t.Context())); err != nil {
+	if err := errors.Join(err, data.Store(bootstrap.RootKeyFile, key), p.authority.ClusterIssuers.Establish(t.Context(), first), p.authority.ClusterIssuers.Load(t.Context())); err != nil {
 		t.Fatal(err)
 	}
-	p.ident.Trusted = p.authority.Trusted()
+	p.ident.Trusted = p.authority.ClusterIssuers.Trusted()
 	return p
 }
 
@@ -64,13 +64,13 @@ func TestRootKeyFollows(t *testing.T) {
 	t.Parallel()
 	p := smallPKI(t, func() {})
 	admin := policy.NewHolder("ann", policy.Certificate{Issuer: "aa", Serial: "01"}, policy.RoleAdmin, true)
-	_, err := p.authority.Stage(t.Context(), admin, false)
+	_, err := p.authority.ClusterRotation.Stage(t.Context(), admin, false)
 	if err != nil {
 		t.Fatal(err)
 	}
 	fits := func() bool {
 		t.Helper()
-		root, err := p.authority.AppliedRoot(t.Context())
+		root, err := p.authority.ClusterIssuers.AppliedRoot(t.Context())
 		pem, ok, err2 := p.rootKey()
 		if err := errors.Join(err, err2); err != nil || !ok {
 			t.Fatalf("%v, %v", ok, err)
@@ -81,7 +81,7 @@ func TestRootKeyFollows(t *testing.T) {
 	if !fits() {
 		t.Error("the next root's key is taken before that signs")
 	}
-	if _, err := p.authority.Apply(t.Context(), admin); err != nil {
+	if _, err := p.authority.ClusterRotation.Apply(t.Context(), admin); err != nil {
 		t.Fatal(err)
 	}
 	for range 2 { // the first call moves the file
@@ -104,7 +104,7 @@ func TestClockDoesNotWait(t *testing.T) {
 		}
 	})
 	admin := policy.NewHolder("ann", policy.Certificate{Issuer: "aa", Serial: "01"}, policy.RoleAdmin, true)
-	if _, err := p.authority.Stage(t.Context(), admin, false); err != nil {
+	if _, err := p.authority.ClusterRotation.Stage(t.Context(), admin, false); err != nil {
 		t.Fatal(err)
 	}
 	wait = true
@@ -129,7 +129,7 @@ func TestBehindTriesEachSecond(t *testing.T) {
 	t.Parallel()
 	p := smallPKI(t, func() {})
 	admin := policy.NewHolder("ann", policy.Certificate{Issuer: "aa", Serial: "01"}, policy.RoleAdmin, true)
-	if _, err := p.authority.Stage(t.Context(), admin, false); err != nil {
+	if _, err := p.authority.ClusterRotation.Stage(t.Context(), admin, false); err != nil {
 		t.Fatal(err)
 	}
 	var log bytes.Buffer

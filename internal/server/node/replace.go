@@ -42,7 +42,7 @@ func (l lostMembers) Standing(ctx context.Context) (*peerapi.Standing, error) {
 
 // Members lists the members of the cluster.
 func (l lostMembers) Members(ctx context.Context) ([]state.Member, error) {
-	members, err := l.core.Members(ctx, system, false)
+	members, err := l.core.Membership.Members(ctx, system, false)
 	if err == nil && l.stateless && l.core.State().Applied == 0 {
 		err = errors.New("without its state this member knows only itself")
 	}
@@ -51,7 +51,7 @@ func (l lostMembers) Members(ctx context.Context) ([]state.Member, error) {
 
 // Replace takes a member in anew that the cluster has met with another data directory. The zero id: there is none.
 func (l lostMembers) Replace(ctx context.Context, who policy.Principal, name string, peerURLs []string) (uint64, []state.Member, error) {
-	members, err := l.core.Members(ctx, system, false) // while a cluster begins there is no quorum to ask: it waits for who asks here
+	members, err := l.core.Membership.Members(ctx, system, false) // while a cluster begins there is no quorum to ask: it waits for who asks here
 	if err != nil {
 		return 0, nil, err
 	}
@@ -61,7 +61,7 @@ func (l lostMembers) Replace(ctx context.Context, who policy.Principal, name str
 	}
 	known := begun || slices.ContainsFunc(l.replica.Status().Peers, func(p replica.PeerStatus) bool { return p.ID == members[i].ID && p.Directory != 0 })
 	switch {
-	case !known && members[i].Learner && l.core.TakesPlace(members[i].ID):
+	case !known && members[i].Learner && l.core.Membership.TakesPlace(members[i].ID):
 		return members[i].ID, members, nil // the answer to an earlier question was lost
 	case !known:
 		return 0, nil, nil
@@ -69,7 +69,7 @@ func (l lostMembers) Replace(ctx context.Context, who policy.Principal, name str
 	if err := l.core.RecordControl(who, "member replace", "member "+HexID(members[i].ID)); err != nil {
 		return 0, nil, err
 	}
-	added, all, found, err := l.core.ReplaceMember(ctx, system, name, peerURLs)
+	added, all, found, err := l.core.Membership.ReplaceMember(ctx, system, name, peerURLs)
 	if err == nil && !found {
 		err = fault.New(fault.Conflict, "the member cannot be replaced").WithHint("%s answers, or has never been ready: if it is lost, remove it with `etcdctl member remove %s`", describe(members[i]), HexID(members[i].ID))
 	}

@@ -126,7 +126,7 @@ func (n *Node) runClock() {
 
 // housekeep deletes compacted data and compares hashes, in a goroutine of its own.
 func (n *Node) housekeep() {
-	if err := n.core.Housekeep(n.life.ctx); err != nil && n.life.ctx.Err() == nil {
+	if err := n.core.Janitor.Housekeep(n.life.ctx); err != nil && n.life.ctx.Err() == nil {
 		n.log.Error("housekeeping ended", "error", err)
 	}
 }

@@ -87,7 +87,7 @@ func (s *clusterSecret) exchange(ctx context.Context, member uint64) (seals stri
 func (s *clusterSecret) exchangeAll(ctx context.Context) (away, others []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
-	members, err := s.core.Members(ctx, system, false)
+	members, err := s.core.Membership.Members(ctx, system, false)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -112,7 +112,7 @@ func (s *clusterSecret) exchangeAll(ctx context.Context) (away, others []string,
 
 // exchangeUnlessAway tries until a member answers or counts as silent: one that has just ended does neither for a moment.
 func (s *clusterSecret) exchangeUnlessAway(ctx context.Context, m state.Member) (seals string, answers bool, err error) {
-	for m.Name != "" && !slices.ContainsFunc(s.core.Silent(), func(x state.Member) bool { return x.ID == m.ID }) {
+	for m.Name != "" && !slices.ContainsFunc(s.core.Membership.Silent(), func(x state.Member) bool { return x.ID == m.ID }) {
 		if seals, err = s.exchange(ctx, m.ID); err == nil {
 			return seals, true, nil
 		}
@@ -155,7 +155,7 @@ func (s *clusterSecret) replace(ctx context.Context, who policy.Principal) (answ
 	if _, _, err := s.exchangeAll(ctx); err != nil { // a secret that no row names seals nothing
 		return answer, fmt.Errorf("nothing was replaced: %w", err)
 	}
-	if err := s.authority.PutSecretRow(ctx, revision, authority.SecretRow{Key: name.Seals(), Since: s.env.Now().UTC(), By: who.String()}); err != nil {
+	if err := s.authority.SharedSecrets.PutSecretRow(ctx, revision, authority.SecretRow{Key: name.Seals(), Since: s.env.Now().UTC(), By: who.String()}); err != nil {
 		return answer, err
 	}
 	if err := s.follow(ctx); err != nil {
@@ -171,7 +171,7 @@ func (s *clusterSecret) describe(ctx context.Context) (answer adminapi.SecretRot
 		return answer, err
 	}
 	answer = adminapi.SecretRotation{Since: &row.Since, By: row.By, Done: row.Done}
-	for _, m := range s.core.Silent() {
+	for _, m := range s.core.Membership.Silent() {
 		answer.Away = append(answer.Away, cmp.Or(m.Name, HexID(m.ID)))
 	}
 	return answer, nil
@@ -213,12 +213,12 @@ func (s *clusterSecret) reseal(ctx context.Context) error {
 	if _, others, err := s.exchangeAll(ctx); err != nil || len(others) > 0 {
 		return err
 	}
-	changed, err := s.authority.Reseal(ctx, s.keys, sealedRows())
+	changed, err := s.authority.SharedSecrets.Reseal(ctx, s.keys, sealedRows())
 	if err != nil || changed > 0 {
 		return err // the next pass finds nothing, or what was written meanwhile
 	}
 	row.Done = true
-	if err := s.authority.PutSecretRow(ctx, revision, *row); err != nil {
+	if err := s.authority.SharedSecrets.PutSecretRow(ctx, revision, *row); err != nil {
 		return err
 	}
 	s.env.Log.Info("nothing is sealed under a former cluster secret any more")

@@ -111,7 +111,7 @@ func (s *signing) open(ctx context.Context, d *signingListener) error {
 
 // certify gets a certificate for d, unless it has one that is still good: so an endpoint whose port is in use does not request one each time.
 func (s *signing) certify(ctx context.Context, d *signingListener) error {
-	named, roots, err := s.authority.SwarmIssuers(ctx, d.name)
+	named, roots, err := s.authority.Swarms.SwarmIssuers(ctx, d.name)
 	if err != nil {
 		if errors.Is(err, authority.ErrNoSuchAuthority) {
 			err = fmt.Errorf("%w; make it with `holdfast ca init %s`", err, d.name)
@@ -160,7 +160,7 @@ func (s *signing) issue(ctx context.Context, d *signingListener) (pair authn.Pai
 	if err != nil {
 		return pair, err
 	}
-	signed, err := s.authority.Enrol(ctx, system, authority.SignRequest{Authority: d.name, Profile: "server", CSR: csr, Hosts: hosts})
+	signed, err := s.authority.Signing.Enrol(ctx, system, authority.SignRequest{Authority: d.name, Profile: "server", CSR: csr, Hosts: hosts})
 	if err != nil {
 		return pair, fmt.Errorf("its endpoint needs a certificate of the profile server: %w", err)
 	}

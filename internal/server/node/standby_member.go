@@ -42,7 +42,7 @@ func (c succession) keepStanding(life *lifetime) {
 		life.log.Warn("cannot read the member's notes for `holdfast follow`", "error", err)
 	}
 	keep := func(ctx context.Context) {
-		members, err := c.core.Members(ctx, system, false)
+		members, err := c.core.Membership.Members(ctx, system, false)
 		status, serr := c.core.Status(ctx, system)
 		if err != nil || serr != nil {
 			return

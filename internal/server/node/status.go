@@ -138,7 +138,7 @@ func (o *overview) status(ctx context.Context, who policy.Principal) (*Status, e
 
 // describe returns the member's status by the reports that it has.
 func (o *overview) describe(ctx context.Context, cs core.Status) (*Status, error) {
-	members, err := o.core.Members(ctx, system, false)
+	members, err := o.core.Membership.Members(ctx, system, false)
 	if err != nil {
 		return nil, err
 	}
@@ -184,7 +184,7 @@ func (o *overview) describe(ctx context.Context, cs core.Status) (*Status, error
 }
 
 func (o *overview) encryptionStatus(ctx context.Context) *StatusEncryption {
-	e, err := o.core.Encryption(ctx, system)
+	e, err := o.core.Encryption.Encryption(ctx, system)
 	if err != nil || e == nil {
 		return nil
 	}

@@ -215,7 +215,7 @@ func (c succession) fence(ctx context.Context, row *successionRow, f Former) err
 
 // absorbed reports whether a failback has made all members of a former cluster members of this one.
 func (c succession) absorbed(ctx context.Context, f *Former) bool {
-	members, err := c.core.Members(ctx, system, false)
+	members, err := c.core.Membership.Members(ctx, system, false)
 	if err != nil || len(f.Members) == 0 || c.disk.left() != f.Cluster {
 		return false
 	}

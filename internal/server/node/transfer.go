@@ -97,7 +97,7 @@ const reachLimit = 20 * time.Second
 
 // check returns an error if this member cannot go over to the cluster of the token.
 func (t *transfer) check(ctx context.Context, token ca.Token) error {
-	own := slices.ContainsFunc(t.authority.Roots(), func(root *x509.Certificate) bool { return token.PinsRoot(root.Raw) }) // also if the other cluster was restored from a backup of this one
+	own := slices.ContainsFunc(t.authority.ClusterIssuers.Roots(), func(root *x509.Certificate) bool { return token.PinsRoot(root.Raw) }) // also if the other cluster was restored from a backup of this one
 	if own {
 		if cluster, err := t.reach(ctx, token); err != nil || cluster == 0 || cluster == t.disk.store.Cluster() {
 			return errOwnToken.WithHint("this host is a member of that cluster already. For another host, run this command there")

@@ -15,7 +15,7 @@ import (
 
 // locate implements authority.Options.Locate.
 func (n *Node) locate(ctx context.Context, t *authority.Trust) error {
-	members, err := n.core.Members(ctx, system, false)
+	members, err := n.core.Membership.Members(ctx, system, false)
 	if err != nil {
 		return err
 	}

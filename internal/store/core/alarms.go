@@ -12,8 +12,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// alarms lists and changes alarms, and raises the one of this member for a lack of space: because the quota is used up, or the disk is full.
-type alarms struct {
+// Alarms lists and changes alarms, and raises the one of this member for a lack of space: because the quota is used up, or the disk is full.
+type Alarms struct {
 	*base
 	freeDisk func() (int64, error) // nil: no alarm is raised for a full disk
 
@@ -29,7 +29,7 @@ type alarms struct {
 }
 
 // Alarms lists the alarms of a member (0: all) of a kind (AlarmNone: any).
-func (a *alarms) Alarms(ctx context.Context, who policy.Principal, filter state.Alarm) ([]state.Alarm, error) {
+func (a *Alarms) Alarms(ctx context.Context, who policy.Principal, filter state.Alarm) ([]state.Alarm, error) {
 	if err := a.checkRead(ctx, false); err != nil {
 		return nil, err
 	}
@@ -48,7 +48,7 @@ func (a *alarms) Alarms(ctx context.Context, who policy.Principal, filter state.
 }
 
 // ChangeAlarm raises or clears an alarm and returns the alarms that it changed.
-func (a *alarms) ChangeAlarm(ctx context.Context, who policy.Principal, r state.AlarmChange) ([]state.Alarm, error) {
+func (a *Alarms) ChangeAlarm(ctx context.Context, who policy.Principal, r state.AlarmChange) ([]state.Alarm, error) {
 	if err := a.recordControl(who, &r, fmt.Sprintf("%s member %x", alarmName(r.Kind), r.Member)); err != nil {
 		return nil, err
 	}
@@ -60,7 +60,7 @@ func (a *alarms) ChangeAlarm(ctx context.Context, who policy.Principal, r state.
 }
 
 // tickQuota raises NOSPACE when the applied data is larger than the quota.
-func (a *alarms) tickQuota(now time.Time) {
+func (a *Alarms) tickQuota(now time.Time) {
 	g := a.acquire()
 	defer g.release()
 	m := g.machine
@@ -77,7 +77,7 @@ func (a *alarms) tickQuota(now time.Time) {
 // inherit is called once everything is applied that earlier runs of this member have proposed. If this member then has a NOSPACE alarm,
 // it is treated as an alarm for a full disk. Otherwise a member that stopped with a full disk would leave an alarm that nobody clears. An
 // alarm for the quota stays as long as the quota is used up.
-func (a *alarms) inherit() {
+func (a *Alarms) inherit() {
 	g := a.acquire()
 	defer g.release()
 	if slices.Contains(g.machine.Alarms(), state.Alarm{Member: a.member, Kind: state.AlarmNoSpace}) {
@@ -90,7 +90,7 @@ const diskInterval = time.Second
 
 // tickDisk raises NOSPACE early enough that a compaction, its tables and the log still fit on the disk. It clears its alarm once twice
 // the reserve is free, unless the quota is used up too.
-func (a *alarms) tickDisk(now time.Time) {
+func (a *Alarms) tickDisk(now time.Time) {
 	if a.cleared.Swap(false) {
 		a.full, a.clearing = false, false
 	}

@@ -26,7 +26,7 @@ func Stamp(clock Clock) func(data []byte) bool {
 
 // Apply implements replica.Machine. Only the applier calls it.
 func (c *Core) Apply(entries []replica.Entry) ([]replica.Decision, error) {
-	n := c.pins.split(entries)
+	n := c.Pins.split(entries)
 	if n == 0 {
 		return c.apply(entries)
 	}
@@ -34,7 +34,7 @@ func (c *Core) Apply(entries []replica.Entry) ([]replica.Decision, error) {
 	if err != nil {
 		return nil, err
 	}
-	c.pins.pinHere()
+	c.Pins.pinHere()
 	if n == len(entries) {
 		return decisions, nil
 	}
@@ -72,9 +72,9 @@ func (c *Core) apply(entries []replica.Entry) ([]replica.Decision, error) {
 
 // applyEffects reacts to the machine's decisions, before the callers get their answers.
 func (c *Core) applyEffects(machine *state.Machine, logTime int64, e *state.Effects) {
-	c.leases.applyEffects(e.Leases)
-	c.sessions.applyEffects(e.Sessions)
-	c.logins.applyEffects(logTime, e, machine)
+	c.Leases.applyEffects(e.Leases)
+	c.Sessions.applyEffects(e.Sessions)
+	c.Logins.applyEffects(logTime, e, machine)
 	if usersChanged(e) {
 		c.rightsChanged()
 	}
@@ -85,7 +85,7 @@ func (c *Core) applyEffects(machine *state.Machine, logTime int64, e *state.Effe
 		c.opt.OnRevoked(e.Revoked)
 	}
 	if len(e.Revoked) > 0 {
-		c.lookups.recheck()
+		c.Lookups.recheck()
 	}
 	for _, a := range e.AlarmsSet {
 		c.log.Warn("alarm raised", "member", fmt.Sprintf("%x", a.Member), "kind", alarmName(a.Kind))
@@ -103,7 +103,7 @@ func (c *Core) applyEffects(machine *state.Machine, logTime int64, e *state.Effe
 		c.log.Info("feature level raised", "feature-level", e.Level)
 	}
 	if len(e.Compacted) > 0 {
-		c.janitor.sweepSoon()
+		c.Janitor.sweepSoon()
 	}
 }
 
@@ -124,7 +124,7 @@ func (c *Core) rightsChanged() {
 	for _, space := range mvcc.Spaces() {
 		c.hubs[space].Recheck()
 	}
-	c.lookups.recheck()
+	c.Lookups.recheck()
 }
 
 // State implements replica.Machine.
@@ -320,20 +320,20 @@ func (s *staged) Install() error {
 	for _, space := range mvcc.Spaces() {
 		c.hubs[space].Reset(s.machine.Space(space).Revision())
 	}
-	c.logins.reload(s.machine)
+	c.Logins.reload(s.machine)
 	for _, clock := range c.clocks {
 		clock.reload()
 	}
 	c.installs.Add(1)
 	c.rightsChanged()
-	c.janitor.sweepSoon()
+	c.Janitor.sweepSoon()
 	if c.opt.OnMembers != nil {
 		c.opt.OnMembers(s.machine.Members())
 	}
 	if c.opt.OnRevoked != nil {
 		c.opt.OnRevoked(nil)
 	}
-	c.pins.expire(time.Time{}) // they would hold up the next line
+	c.Pins.expire(time.Time{}) // they would hold up the next line
 	former.retire()
 	<-former.drained
 	return closeMachine(former.machine)

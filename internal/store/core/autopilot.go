@@ -39,7 +39,7 @@ func newPilot(initial *autopilot.Config) *pilot {
 }
 
 // survey returns the cluster as this member sees it. Only the leader knows contact and health.
-func (m *membership) survey() (c autopilot.Cluster, leads bool, err error) {
+func (m *Membership) survey() (c autopilot.Cluster, leads bool, err error) {
 	if m.pilot == nil {
 		return c, false, errNoAutopilot
 	}
@@ -78,7 +78,7 @@ func (m *membership) survey() (c autopilot.Cluster, leads bool, err error) {
 }
 
 // surveyAsLeader is survey after a quorum has confirmed that this member still leads.
-func (m *membership) surveyAsLeader(ctx context.Context) (autopilot.Cluster, error) {
+func (m *Membership) surveyAsLeader(ctx context.Context) (autopilot.Cluster, error) {
 	if err := m.linearize(ctx); err != nil {
 		return autopilot.Cluster{}, err
 	}
@@ -91,7 +91,7 @@ func (m *membership) surveyAsLeader(ctx context.Context) (autopilot.Cluster, err
 
 // decide applies the changes that choose returns. Only one decision is under way at a time, so that
 // each sees the result of the previous one.
-func (m *membership) decide(ctx context.Context, who policy.Principal, choose func(*autopilot.Cluster) ([]autopilot.Change, error)) error {
+func (m *Membership) decide(ctx context.Context, who policy.Principal, choose func(*autopilot.Cluster) ([]autopilot.Change, error)) error {
 	select {
 	case m.pilot.deciding <- struct{}{}:
 		defer func() { <-m.pilot.deciding }()
@@ -114,7 +114,7 @@ func (m *membership) decide(ctx context.Context, who policy.Principal, choose fu
 	return nil
 }
 
-func (m *membership) carryOut(ctx context.Context, who policy.Principal, change autopilot.Change) error {
+func (m *Membership) carryOut(ctx context.Context, who policy.Principal, change autopilot.Change) error {
 	s := change.Server
 	member := state.Member{ID: s.ID}
 	if change.Promote {
@@ -133,7 +133,7 @@ func (m *membership) carryOut(ctx context.Context, who policy.Principal, change 
 }
 
 // promoteStable promotes a learner that has caught up, if Autopilot agrees.
-func (m *membership) promoteStable(ctx context.Context, who policy.Principal, id uint64) ([]state.Member, error) {
+func (m *Membership) promoteStable(ctx context.Context, who policy.Principal, id uint64) ([]state.Member, error) {
 	err := m.decide(ctx, who, func(c *autopilot.Cluster) ([]autopilot.Change, error) { return c.Promotion(id) })
 	if err != nil {
 		return nil, err
@@ -143,7 +143,7 @@ func (m *membership) promoteStable(ctx context.Context, who policy.Principal, id
 
 // Steer is called about once a second on every server. On the leader it samples the health of the
 // servers, and removes at most one server that has left or is dead.
-func (m *membership) Steer(ctx context.Context, gossip autopilot.Gossip) error {
+func (m *Membership) Steer(ctx context.Context, gossip autopilot.Gossip) error {
 	if m.pilot == nil {
 		return errNoAutopilot
 	}
@@ -173,7 +173,7 @@ func (m *membership) Steer(ctx context.Context, gossip autopilot.Gossip) error {
 
 // Autopilot returns the servers and the Autopilot configuration as the leader sees them. With stale
 // this member answers alone; unless it leads, the answer then has no contact and no health.
-func (m *membership) Autopilot(ctx context.Context, who policy.Principal, stale bool) (autopilot.Cluster, error) {
+func (m *Membership) Autopilot(ctx context.Context, who policy.Principal, stale bool) (autopilot.Cluster, error) {
 	var c autopilot.Cluster
 	if err := m.control(who, policy.MemberList, ""); err != nil {
 		return c, err
@@ -193,7 +193,7 @@ func (m *membership) Autopilot(ctx context.Context, who policy.Principal, stale 
 }
 
 // askLeader is onLeader, but names the cause if there is no leader, or none that knows the method.
-func (m *membership) askLeader(ctx context.Context, method string, payload []byte, local func() ([]byte, error)) ([]byte, error) {
+func (m *Membership) askLeader(ctx context.Context, method string, payload []byte, local func() ([]byte, error)) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*m.timeout)
 	defer cancel()
 	answer, err := m.onLeader(ctx, method, payload, local)
@@ -208,14 +208,14 @@ func (m *membership) askLeader(ctx context.Context, method string, payload []byt
 	return nil, err
 }
 
-func (m *membership) serveSurvey(ctx context.Context, from policy.Principal, _ []byte) ([]byte, error) {
+func (m *Membership) serveSurvey(ctx context.Context, from policy.Principal, _ []byte) ([]byte, error) {
 	if err := fromPeer(from); err != nil {
 		return nil, err
 	}
 	return m.surveyHere(ctx)
 }
 
-func (m *membership) surveyHere(ctx context.Context) ([]byte, error) {
+func (m *Membership) surveyHere(ctx context.Context) ([]byte, error) {
 	c, err := m.surveyAsLeader(ctx)
 	if err == nil {
 		err = m.storeInitial(ctx, &c)
@@ -228,7 +228,7 @@ func (m *membership) surveyHere(ctx context.Context) ([]byte, error) {
 
 // RemoveServer has the leader remove a member, unless that would cost the quorum. A leader that is
 // to be removed hands over first. It is no error if the member has been removed already.
-func (m *membership) RemoveServer(ctx context.Context, who policy.Principal, id uint64) error {
+func (m *Membership) RemoveServer(ctx context.Context, who policy.Principal, id uint64) error {
 	if err := m.control(who, policy.MemberRemove, ""); err != nil {
 		return err
 	}
@@ -237,7 +237,7 @@ func (m *membership) RemoveServer(ctx context.Context, who policy.Principal, id 
 	return err
 }
 
-func (m *membership) serveRemove(ctx context.Context, from policy.Principal, payload []byte) ([]byte, error) {
+func (m *Membership) serveRemove(ctx context.Context, from policy.Principal, payload []byte) ([]byte, error) {
 	who, id, err := m.forwarded(ctx, from, policy.MemberRemove, payload)
 	if err != nil {
 		return nil, err
@@ -245,7 +245,7 @@ func (m *membership) serveRemove(ctx context.Context, from policy.Principal, pay
 	return nil, m.removeHere(ctx, who, id)
 }
 
-func (m *membership) removeHere(ctx context.Context, who policy.Principal, id uint64) error {
+func (m *Membership) removeHere(ctx context.Context, who policy.Principal, id uint64) error {
 	if m.pilot == nil {
 		return errNoAutopilot
 	}
@@ -271,7 +271,7 @@ func (m *membership) removeHere(ctx context.Context, who policy.Principal, id ui
 
 // HandOver makes a voter the leader and waits until it leads. Unlike MoveLeader, it may be called
 // on any member.
-func (m *membership) HandOver(ctx context.Context, who policy.Principal, to uint64) error {
+func (m *Membership) HandOver(ctx context.Context, who policy.Principal, to uint64) error {
 	if err := m.beginConf(who, policy.MoveLeader, fmt.Sprintf("member %x", to)); err != nil {
 		return err
 	}

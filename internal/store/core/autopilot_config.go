@@ -18,7 +18,7 @@ import (
 const autopilotKey = "autopilot"
 
 // storedAutopilot returns the cluster's configuration, or the initial one if there is none yet.
-func (m *membership) storedAutopilot() (stored autopilot.Stored, err error) {
+func (m *Membership) storedAutopilot() (stored autopilot.Stored, err error) {
 	err = m.readStale(m.system, func(machine *state.Machine, _ policy.Principal) (err error) {
 		stored, err = readAutopilot(machine, m.pilot.initial)
 		return err
@@ -40,7 +40,7 @@ func readAutopilot(m *state.Machine, initial autopilot.Config) (autopilot.Stored
 }
 
 // writeAutopilot writes the configuration, with cas only if that is its ModifyIndex.
-func (m *membership) writeAutopilot(ctx context.Context, config autopilot.Config, cas *uint64) (written bool, err error) {
+func (m *Membership) writeAutopilot(ctx context.Context, config autopilot.Config, cas *uint64) (written bool, err error) {
 	value, err := json.Marshal(config)
 	if err != nil {
 		return false, err
@@ -56,7 +56,7 @@ func (m *membership) writeAutopilot(ctx context.Context, config autopilot.Config
 
 // storeInitial stores the configuration from this member's files if the cluster has none, and
 // updates c.
-func (m *membership) storeInitial(ctx context.Context, c *autopilot.Cluster) error {
+func (m *Membership) storeInitial(ctx context.Context, c *autopilot.Cluster) error {
 	if c.Config.ModifyIndex != 0 {
 		return nil
 	}
@@ -70,7 +70,7 @@ func (m *membership) storeInitial(ctx context.Context, c *autopilot.Cluster) err
 
 // SetAutopilot replaces the Autopilot configuration. With cas it does so only if that is the current
 // ModifyIndex. The configuration decides which members are removed, so it needs that permission.
-func (m *membership) SetAutopilot(ctx context.Context, who policy.Principal, config autopilot.Config, cas *uint64) (written bool, err error) {
+func (m *Membership) SetAutopilot(ctx context.Context, who policy.Principal, config autopilot.Config, cas *uint64) (written bool, err error) {
 	if m.pilot == nil {
 		return false, errNoAutopilot
 	}

@@ -20,8 +20,8 @@ type Hashes struct {
 	Spaces  []HashResult      // in the order of mvcc.Spaces
 }
 
-// checksums compares what members have stored.
-type checksums struct {
+// Checksums compares what members have stored.
+type Checksums struct {
 	*base
 	interval  time.Duration // between comparisons by the leader; 0: none
 	compareAt time.Time     // only for compareInTime
@@ -29,7 +29,7 @@ type checksums struct {
 
 // Hashes returns the checksums of every space: at the revision in at, or, for spaces that are not in at, at the newest. It asks no
 // other member, and reads everything twice.
-func (s *checksums) Hashes(ctx context.Context, who policy.Principal, at map[mvcc.SpaceID]int64) (Hashes, error) {
+func (s *Checksums) Hashes(ctx context.Context, who policy.Principal, at map[mvcc.SpaceID]int64) (Hashes, error) {
 	var h Hashes
 	if err := s.checkRunning(ctx); err != nil {
 		return h, err
@@ -67,7 +67,7 @@ func (s *checksums) Hashes(ctx context.Context, who policy.Principal, at map[mvc
 }
 
 // HashKV returns a hash over everything that can be read in a space at revisions up to rev (0: all).
-func (s *checksums) HashKV(ctx context.Context, who policy.Principal, space mvcc.SpaceID, rev int64) (HashResult, error) {
+func (s *Checksums) HashKV(ctx context.Context, who policy.Principal, space mvcc.SpaceID, rev int64) (HashResult, error) {
 	if err := s.checkRunning(ctx); err != nil {
 		return HashResult{}, err
 	}
@@ -80,7 +80,7 @@ func (s *checksums) HashKV(ctx context.Context, who policy.Principal, space mvcc
 	return s.hashSpace(space, rev)
 }
 
-func (s *checksums) hashSpace(space mvcc.SpaceID, rev int64) (HashResult, error) {
+func (s *Checksums) hashSpace(space mvcc.SpaceID, rev int64) (HashResult, error) {
 	g := s.acquire()
 	defer g.release()
 	hash, current, compacted, err := g.machine.Space(space).Hash(g.machine.Engine(), rev)
@@ -95,7 +95,7 @@ func (s *checksums) hashSpace(space mvcc.SpaceID, rev int64) (HashResult, error)
 }
 
 // Hash returns a hash over the whole state.
-func (s *checksums) Hash(ctx context.Context, who policy.Principal) (HashResult, error) {
+func (s *Checksums) Hash(ctx context.Context, who policy.Principal) (HashResult, error) {
 	if err := s.checkRunning(ctx); err != nil {
 		return HashResult{}, err
 	}
@@ -114,7 +114,7 @@ func (s *checksums) Hash(ctx context.Context, who policy.Principal) (HashResult,
 
 // CompareHashes requests the hash of SpaceEtcd at this member's revision from every other member, and raises the CORRUPT alarm for
 // members with a different hash. It skips members that lag behind, have another compact revision or cannot be reached.
-func (s *checksums) CompareHashes(ctx context.Context) error {
+func (s *Checksums) CompareHashes(ctx context.Context) error {
 	own, err := s.hashSpace(mvcc.SpaceEtcd, 0)
 	if err != nil {
 		return err
@@ -143,7 +143,7 @@ func (s *checksums) CompareHashes(ctx context.Context) error {
 }
 
 // serveHash answers methodHash: the hash and the compact revision.
-func (s *checksums) serveHash(_ context.Context, from policy.Principal, payload []byte) ([]byte, error) {
+func (s *Checksums) serveHash(_ context.Context, from policy.Principal, payload []byte) ([]byte, error) {
 	if err := fromPeer(from); err != nil {
 		return nil, err
 	}
@@ -158,7 +158,7 @@ func (s *checksums) serveHash(_ context.Context, from policy.Principal, payload 
 }
 
 // compareInTime compares hashes if this member leads and the last comparison is long enough ago.
-func (s *checksums) compareInTime(ctx context.Context) error {
+func (s *Checksums) compareInTime(ctx context.Context) error {
 	if s.interval <= 0 {
 		return nil
 	}

@@ -19,9 +19,9 @@ func TestHashesOfSpaces(t *testing.T) {
 			must(t, err)
 		}
 	}
-	ha, err := a.Hashes(a.ctx, a.system, nil)
+	ha, err := a.Checksums.Hashes(a.ctx, a.system, nil)
 	must(t, err)
-	hb, err := b.Hashes(b.ctx, b.system, map[mvcc.SpaceID]int64{mvcc.SpaceCA: 2})
+	hb, err := b.Checksums.Hashes(b.ctx, b.system, map[mvcc.SpaceID]int64{mvcc.SpaceCA: 2})
 	must(t, err)
 	if len(ha.Spaces) != len(mvcc.Spaces()) || ha.Applied == 0 {
 		t.Fatalf("%+v", ha)
@@ -31,14 +31,14 @@ func TestHashesOfSpaces(t *testing.T) {
 			t.Errorf("space %d: %+v %+v", space, ha.Spaces[i], hb.Spaces[i])
 		}
 	}
-	if again, err := a.Hashes(a.ctx, a.system, nil); err != nil || again.All != ha.All || again.Applied != ha.Applied {
+	if again, err := a.Checksums.Hashes(a.ctx, a.system, nil); err != nil || again.All != ha.All || again.Applied != ha.Applied {
 		t.Errorf("everything differs though nothing happened: %v", err)
 	}
 	_, err = b.Txn(b.ctx, b.system, &state.Txn{Space: mvcc.SpaceCA, Success: []state.Op{{Put: &state.Put{Space: mvcc.SpaceCA, Key: []byte("k"), Value: []byte("w")}}}}, false)
 	must(t, err)
-	now, err := b.Hashes(b.ctx, b.system, nil)
+	now, err := b.Checksums.Hashes(b.ctx, b.system, nil)
 	must(t, err)
-	then, err := b.Hashes(b.ctx, b.system, map[mvcc.SpaceID]int64{mvcc.SpaceCA: 2})
+	then, err := b.Checksums.Hashes(b.ctx, b.system, map[mvcc.SpaceID]int64{mvcc.SpaceCA: 2})
 	must(t, err)
 	for i, space := range mvcc.Spaces() {
 		if changed := now.Spaces[i].Hash != ha.Spaces[i].Hash; changed != (space == mvcc.SpaceCA) {
@@ -51,8 +51,8 @@ func TestHashesOfSpaces(t *testing.T) {
 	if now.All == hb.All {
 		t.Error("everything is as it was after a change")
 	}
-	_, err = a.Hashes(a.ctx, a.system, map[mvcc.SpaceID]int64{mvcc.SpaceCA: 99})
+	_, err = a.Checksums.Hashes(a.ctx, a.system, map[mvcc.SpaceID]int64{mvcc.SpaceCA: 99})
 	want(t, err, mvcc.ErrFutureRevision)
-	_, err = a.Hashes(a.ctx, a.system, map[mvcc.SpaceID]int64{9: 1})
+	_, err = a.Checksums.Hashes(a.ctx, a.system, map[mvcc.SpaceID]int64{9: 1})
 	want(t, err, state.ErrUnknownSpace)
 }

@@ -43,9 +43,9 @@ func (m *member) connect(since map[uint64]time.Duration) {
 func TestNoLearners(t *testing.T) {
 	t.Parallel()
 	m := start(t, func(o *Options) { o.Limits.MaxLearners = -1 })
-	_, _, err := m.MemberAdd(m.ctx, m.anon, []string{"http://b:1"}, true)
+	_, _, err := m.Membership.MemberAdd(m.ctx, m.anon, []string{"http://b:1"}, true)
 	want(t, err, state.ErrTooManyLearners)
-	if _, _, err := m.MemberAdd(m.ctx, m.anon, []string{"http://b:1"}, false); err != nil {
+	if _, _, err := m.Membership.MemberAdd(m.ctx, m.anon, []string{"http://b:1"}, false); err != nil {
 		t.Fatal(err)
 	}
 }
@@ -53,7 +53,7 @@ func TestNoLearners(t *testing.T) {
 func TestMemberAdd(t *testing.T) {
 	t.Parallel()
 	m := start(t, func(o *Options) { o.ClusterToken = "tkn" })
-	added, all, err := m.MemberAdd(m.ctx, m.anon, []string{"http://b:1", "http://b:2"}, true)
+	added, all, err := m.Membership.MemberAdd(m.ctx, m.anon, []string{"http://b:1", "http://b:2"}, true)
 	must(t, err)
 	if added.ID == 0 || added.Name != "" || !added.Learner || len(all) != 2 {
 		t.Fatalf("%+v %+v", added, all)
@@ -64,15 +64,15 @@ func TestMemberAdd(t *testing.T) {
 	if id := state.MemberIDAt([]string{"http://b:2", "http://b:1"}, "other", m.time.Now().Unix()); id == added.ID {
 		t.Fatal("another token, another id")
 	}
-	_, _, err = m.MemberAdd(m.ctx, m.anon, []string{"http://c:1"}, true)
+	_, _, err = m.Membership.MemberAdd(m.ctx, m.anon, []string{"http://c:1"}, true)
 	want(t, err, state.ErrTooManyLearners)
-	_, _, err = m.MemberAdd(m.ctx, m.anon, []string{"http://b:2"}, false)
+	_, _, err = m.Membership.MemberAdd(m.ctx, m.anon, []string{"http://b:2"}, false)
 	want(t, err, state.ErrPeerURLExists)
 	for _, urls := range [][]string{nil, {""}, {"b:1"}, {"http://b"}, {"ftp://b:1"}, {"http://b:1/path"}, {"http://b:1", "%"}} {
-		_, _, err := m.MemberAdd(m.ctx, m.anon, urls, false)
+		_, _, err := m.Membership.MemberAdd(m.ctx, m.anon, urls, false)
 		want(t, err, ErrBadMemberURLs)
 	}
-	members, err := m.Members(m.ctx, m.anon, true)
+	members, err := m.Membership.Members(m.ctx, m.anon, true)
 	if err != nil || len(members) != 2 {
 		t.Fatal(members, err)
 	}
@@ -80,14 +80,14 @@ func TestMemberAdd(t *testing.T) {
 		t.Fatal("not in the record")
 	}
 	// The id depends on the time: after the member was removed, the same URLs give another id a second later.
-	_, err = m.MemberRemove(m.ctx, m.anon, added.ID)
+	_, err = m.Membership.MemberRemove(m.ctx, m.anon, added.ID)
 	must(t, err)
-	_, err = m.MemberRemove(m.ctx, m.anon, added.ID)
+	_, err = m.Membership.MemberRemove(m.ctx, m.anon, added.ID)
 	want(t, err, state.ErrMemberRemoved)
-	_, err = m.MemberRemove(m.ctx, m.anon, 99)
+	_, err = m.Membership.MemberRemove(m.ctx, m.anon, 99)
 	want(t, err, state.ErrMemberNotFound)
 	m.pass(time.Second)
-	again, _, err := m.MemberAdd(m.ctx, m.anon, []string{"http://b:1", "http://b:2"}, false)
+	again, _, err := m.Membership.MemberAdd(m.ctx, m.anon, []string{"http://b:1", "http://b:2"}, false)
 	must(t, err)
 	if again.ID == added.ID {
 		t.Fatal("ids do not return")
@@ -97,11 +97,11 @@ func TestMemberAdd(t *testing.T) {
 func TestStrictReconfig(t *testing.T) {
 	t.Parallel()
 	add := func(m *member) error {
-		_, _, err := m.MemberAdd(m.ctx, m.anon, []string{"http://d:1"}, false)
+		_, _, err := m.Membership.MemberAdd(m.ctx, m.anon, []string{"http://d:1"}, false)
 		return err
 	}
 	remove := func(m *member, id uint64) error {
-		_, err := m.MemberRemove(m.ctx, m.anon, id)
+		_, err := m.Membership.MemberRemove(m.ctx, m.anon, id)
 		return err
 	}
 	t.Run("all well", func(t *testing.T) { must(t, add(trio(t))) })
@@ -123,22 +123,22 @@ func TestStrictReconfig(t *testing.T) {
 		m := trio(t)
 		must(t, add(m)) // the fourth
 		m.connect(map[uint64]time.Duration{2: time.Hour, 3: time.Hour})
-		_, _, err := m.MemberAdd(m.ctx, m.anon, []string{"http://e:1"}, true)
+		_, _, err := m.Membership.MemberAdd(m.ctx, m.anon, []string{"http://e:1"}, true)
 		must(t, err)
 	})
 	t.Run("not asked to be strict", func(t *testing.T) {
 		m := trio(t)
-		m.strict = false
+		m.Membership.strict = false
 		m.connect(nil)
 		must(t, add(m))
 	})
 	t.Run("a second that has not started", func(t *testing.T) {
 		m := start(t, nil)
 		must(t, add(m))
-		_, _, err := m.MemberAdd(m.ctx, m.anon, []string{"http://e:1"}, false)
+		_, _, err := m.Membership.MemberAdd(m.ctx, m.anon, []string{"http://e:1"}, false)
 		want(t, err, state.ErrNotEnoughStarted)
 		m.loop.set(func() { m.loop.readErr = context.DeadlineExceeded }) // there is no quorum without the second
-		_, _, err = m.MemberAdd(m.ctx, m.anon, []string{"http://e:1"}, false)
+		_, _, err = m.Membership.MemberAdd(m.ctx, m.anon, []string{"http://e:1"}, false)
 		want(t, err, state.ErrNotEnoughStarted)
 	})
 }
@@ -146,17 +146,17 @@ func TestStrictReconfig(t *testing.T) {
 func TestMemberUpdateAndPublish(t *testing.T) {
 	t.Parallel()
 	m := trio(t)
-	all, err := m.MemberUpdate(m.ctx, m.anon, 2, []string{"https://new:1"})
+	all, err := m.Membership.MemberUpdate(m.ctx, m.anon, 2, []string{"https://new:1"})
 	must(t, err)
 	if all[1].PeerURLs[0] != "https://new:1" || all[1].Name != "b" {
 		t.Fatalf("%+v", all)
 	}
-	_, err = m.MemberUpdate(m.ctx, m.anon, 2, []string{"http://a:1"})
+	_, err = m.Membership.MemberUpdate(m.ctx, m.anon, 2, []string{"http://a:1"})
 	want(t, err, state.ErrPeerURLExists)
-	_, err = m.MemberUpdate(m.ctx, m.anon, 77, []string{"http://z:1"})
+	_, err = m.Membership.MemberUpdate(m.ctx, m.anon, 77, []string{"http://z:1"})
 	want(t, err, state.ErrMemberNotFound)
 	must(t, m.Publish(m.ctx, "renamed", []string{"http://client:1"}))
-	members, err := m.Members(m.ctx, m.anon, false)
+	members, err := m.Membership.Members(m.ctx, m.anon, false)
 	if err != nil || members[0].Name != "renamed" || members[0].ClientURLs[0] != "http://client:1" {
 		t.Fatalf("%+v %v", members, err)
 	}
@@ -165,11 +165,11 @@ func TestMemberUpdateAndPublish(t *testing.T) {
 func TestPromote(t *testing.T) {
 	t.Parallel()
 	m := start(t, nil)
-	added, _, err := m.MemberAdd(m.ctx, m.anon, []string{"http://b:1"}, true)
+	added, _, err := m.Membership.MemberAdd(m.ctx, m.anon, []string{"http://b:1"}, true)
 	must(t, err)
-	_, err = m.MemberPromote(m.ctx, m.anon, testMember)
+	_, err = m.Membership.MemberPromote(m.ctx, m.anon, testMember)
 	want(t, err, state.ErrNotLearner)
-	_, err = m.MemberPromote(m.ctx, m.anon, 99)
+	_, err = m.Membership.MemberPromote(m.ctx, m.anon, 99)
 	want(t, err, state.ErrMemberNotFound)
 	progress := func(match uint64) {
 		m.loop.set(func() {
@@ -179,7 +179,7 @@ func TestPromote(t *testing.T) {
 	}
 	var all []state.Member
 	promote := func() func() error {
-		wait := later(t, func() (err error) { all, err = m.MemberPromote(m.ctx, m.anon, added.ID); return err })
+		wait := later(t, func() (err error) { all, err = m.Membership.MemberPromote(m.ctx, m.anon, added.ID); return err })
 		until(t, "waiting for the log's next tick", func() bool {
 			m.leadership.mu.Lock()
 			defer m.leadership.mu.Unlock()
@@ -211,17 +211,17 @@ func TestPromote(t *testing.T) {
 func TestPromoteIsForwarded(t *testing.T) {
 	t.Parallel()
 	leader, follower := pair(t)
-	_, err := follower.MemberPromote(follower.ctx, follower.anon, 2)
+	_, err := follower.Membership.MemberPromote(follower.ctx, follower.anon, 2)
 	want(t, err, state.ErrNotLearner) // the leader's word
 	follower.loop.set(func() { follower.loop.status.Leader = 0 })
-	_, err = follower.MemberPromote(follower.ctx, follower.anon, 2)
+	_, err = follower.Membership.MemberPromote(follower.ctx, follower.anon, 2)
 	want(t, err, ErrNoLeader)
-	_, err = leader.servePromote(t.Context(), leader.anon, nil)
+	_, err = leader.Membership.servePromote(t.Context(), leader.anon, nil)
 	want(t, err, state.ErrPermissionDenied)
 	from := policy.NewMember("b", policy.Certificate{})
-	_, err = leader.servePromote(t.Context(), from, []byte{1})
+	_, err = leader.Membership.servePromote(t.Context(), from, []byte{1})
 	want(t, err, errMalformedCall)
-	_, err = leader.servePromote(t.Context(), from, policy.Principal{}.AppendBinary(make([]byte, 8)))
+	_, err = leader.Membership.servePromote(t.Context(), from, policy.Principal{}.AppendBinary(make([]byte, 8)))
 	want(t, err, state.ErrPermissionDenied)
 }
 
@@ -230,7 +230,7 @@ func TestConfBusyIsTriedAgain(t *testing.T) {
 	m := start(t, nil)
 	m.loop.set(func() { m.loop.confErr = replica.ErrBusy })
 	wait := later(t, func() error {
-		_, _, err := m.MemberAdd(m.ctx, m.anon, []string{"http://b:1"}, true)
+		_, _, err := m.Membership.MemberAdd(m.ctx, m.anon, []string{"http://b:1"}, true)
 		return err
 	})
 	until(t, "waiting for the clock", func() bool {
@@ -241,17 +241,17 @@ func TestConfBusyIsTriedAgain(t *testing.T) {
 	m.pass(1)
 	must(t, wait())
 	m.loop.set(func() { m.loop.confErr = replica.ErrLeaderChanged })
-	_, err := m.MemberUpdate(m.ctx, m.anon, testMember, []string{"http://x:1"})
+	_, err := m.Membership.MemberUpdate(m.ctx, m.anon, testMember, []string{"http://x:1"})
 	want(t, err, replica.ErrLeaderChanged) // the result is unknown: not proposed again
 }
 
 func TestMoveLeader(t *testing.T) {
 	t.Parallel()
 	m := trio(t)
-	must(t, m.MoveLeader(m.ctx, m.anon, 2))
-	want(t, m.MoveLeader(m.ctx, m.anon, 77), ErrBadTransferee)
+	must(t, m.Membership.MoveLeader(m.ctx, m.anon, 2))
+	want(t, m.Membership.MoveLeader(m.ctx, m.anon, 77), ErrBadTransferee)
 	m.lead(2, 2)
-	want(t, m.MoveLeader(m.ctx, m.anon, 3), ErrNotLeader)
+	want(t, m.Membership.MoveLeader(m.ctx, m.anon, 3), ErrNotLeader)
 }
 
 func TestStatusHealthDowngrade(t *testing.T) {
@@ -268,7 +268,7 @@ func TestStatusHealthDowngrade(t *testing.T) {
 		must(t, m.Health(m.ctx, check))
 	}
 	want(t, m.Health(m.ctx, "bogus"), ErrNotSupported)
-	_, err = m.ChangeAlarm(m.ctx, m.anon, state.AlarmChange{Alarm: state.Alarm{Member: testMember, Kind: state.AlarmCorrupt}, Raise: true})
+	_, err = m.Alarms.ChangeAlarm(m.ctx, m.anon, state.AlarmChange{Alarm: state.Alarm{Member: testMember, Kind: state.AlarmCorrupt}, Raise: true})
 	must(t, err)
 	want(t, m.Health(m.ctx, HealthCorruption), state.ErrCorrupt)
 	_, err = m.Put(m.ctx, m.anon, &state.Put{Space: mvcc.SpaceEtcd, Key: []byte("a")})
@@ -296,18 +296,18 @@ func TestRootOnly(t *testing.T) {
 	m := start(t, nil)
 	m.auth(map[string]storage.Span{"alice": span("\x00", "∞")})
 	alice := m.login("alice", "pw-alice")
-	_, _, add := m.MemberAdd(m.ctx, alice, []string{"http://b:1"}, false)
-	_, remove := m.MemberRemove(m.ctx, alice, 1)
-	_, update := m.MemberUpdate(m.ctx, alice, 1, []string{"http://b:1"})
-	_, promote := m.MemberPromote(m.ctx, alice, 1)
-	_, alarm := m.ChangeAlarm(m.ctx, alice, state.AlarmChange{})
-	_, hash := m.Hash(m.ctx, alice)
-	_, hashKV := m.HashKV(m.ctx, alice, mvcc.SpaceEtcd, 0)
-	_, hashes := m.Hashes(m.ctx, alice, nil)
-	_, compact := m.Compact(m.ctx, alice, &state.Compact{Space: mvcc.SpaceEtcd, Revision: 1}, false)
+	_, _, add := m.Membership.MemberAdd(m.ctx, alice, []string{"http://b:1"}, false)
+	_, remove := m.Membership.MemberRemove(m.ctx, alice, 1)
+	_, update := m.Membership.MemberUpdate(m.ctx, alice, 1, []string{"http://b:1"})
+	_, promote := m.Membership.MemberPromote(m.ctx, alice, 1)
+	_, alarm := m.Alarms.ChangeAlarm(m.ctx, alice, state.AlarmChange{})
+	_, hash := m.Checksums.Hash(m.ctx, alice)
+	_, hashKV := m.Checksums.HashKV(m.ctx, alice, mvcc.SpaceEtcd, 0)
+	_, hashes := m.Checksums.Hashes(m.ctx, alice, nil)
+	_, compact := m.Janitor.Compact(m.ctx, alice, &state.Compact{Space: mvcc.SpaceEtcd, Revision: 1}, false)
 	for name, err := range map[string]error{
 		"add": add, "remove": remove, "update": update, "promote": promote, "alarm": alarm, "hash": hash, "hashkv": hashKV, "hashes": hashes, "compact": compact,
-		"defragment": m.Defragment(m.ctx, alice), "move leader": m.MoveLeader(m.ctx, alice, 1), "downgrade": m.Downgrade(m.ctx, alice, DowngradeCancel, ""),
+		"defragment": m.Janitor.Defragment(m.ctx, alice), "move leader": m.Membership.MoveLeader(m.ctx, alice, 1), "downgrade": m.Downgrade(m.ctx, alice, DowngradeCancel, ""),
 	} {
 		if !errors.Is(err, state.ErrPermissionDenied) {
 			t.Errorf("%s: %v", name, err)
@@ -316,10 +316,10 @@ func TestRootOnly(t *testing.T) {
 	if _, err := m.Status(m.ctx, alice); err != nil {
 		t.Error(err)
 	}
-	if _, err := m.Members(m.ctx, alice, true); err != nil {
+	if _, err := m.Membership.Members(m.ctx, alice, true); err != nil {
 		t.Error(err)
 	}
-	if _, err := m.Alarms(m.ctx, alice, state.Alarm{}); err != nil {
+	if _, err := m.Alarms.Alarms(m.ctx, alice, state.Alarm{}); err != nil {
 		t.Error(err)
 	}
 	_, err := m.Status(m.ctx, m.anon)
@@ -333,41 +333,41 @@ func TestHashes(t *testing.T) {
 		m.put("x", "1")
 		m.put("x", "2")
 	}
-	ha, err := a.HashKV(a.ctx, a.anon, mvcc.SpaceEtcd, 0)
+	ha, err := a.Checksums.HashKV(a.ctx, a.anon, mvcc.SpaceEtcd, 0)
 	must(t, err)
-	hb, err := b.HashKV(b.ctx, b.anon, mvcc.SpaceEtcd, 3)
+	hb, err := b.Checksums.HashKV(b.ctx, b.anon, mvcc.SpaceEtcd, 3)
 	must(t, err)
 	if ha.Hash != hb.Hash || ha.HashRevision != 3 || hb.HashRevision != 3 || ha.CompactRevision != -1 {
 		t.Fatalf("%+v %+v", ha, hb)
 	}
-	_, err = a.HashKV(a.ctx, a.anon, mvcc.SpaceEtcd, 99)
+	_, err = a.Checksums.HashKV(a.ctx, a.anon, mvcc.SpaceEtcd, 99)
 	want(t, err, mvcc.ErrFutureRevision)
-	wa, err := a.Hash(a.ctx, a.anon)
+	wa, err := a.Checksums.Hash(a.ctx, a.anon)
 	must(t, err)
 	if wa.Hash == 0 || wa.Header.Revision != 3 {
 		t.Fatalf("%+v", wa)
 	}
-	must(t, a.CompareHashes(a.ctx))
-	if alarms, err := a.Alarms(a.ctx, a.anon, state.Alarm{}); err != nil || len(alarms) != 0 {
+	must(t, a.Checksums.CompareHashes(a.ctx))
+	if alarms, err := a.Alarms.Alarms(a.ctx, a.anon, state.Alarm{}); err != nil || len(alarms) != 0 {
 		t.Fatal(alarms, err)
 	}
 	// A member that lags is not corrupt, one with another hash is.
 	a.put("y", "1")
-	must(t, a.CompareHashes(a.ctx))
+	must(t, a.Checksums.CompareHashes(a.ctx))
 	b.put("y", "other")
-	a.checksums.interval = time.Minute
-	must(t, a.housekeep(a.ctx)) // sets the first date
+	a.Checksums.interval = time.Minute
+	must(t, a.Janitor.housekeep(a.ctx)) // sets the first date
 	a.pass(time.Minute)
-	must(t, a.housekeep(a.ctx))
-	alarms, err := a.Alarms(a.ctx, a.anon, state.Alarm{Kind: state.AlarmCorrupt})
+	must(t, a.Janitor.housekeep(a.ctx))
+	alarms, err := a.Alarms.Alarms(a.ctx, a.anon, state.Alarm{Kind: state.AlarmCorrupt})
 	if err != nil || len(alarms) != 1 || alarms[0].Member != 2 {
 		t.Fatal(alarms, err)
 	}
 	for _, payload := range [][]byte{nil, make([]byte, 9), append([]byte{200}, make([]byte, 8)...)} {
-		_, err := a.serveHash(t.Context(), policy.NewMember("b", policy.Certificate{}), payload)
+		_, err := a.Checksums.serveHash(t.Context(), policy.NewMember("b", policy.Certificate{}), payload)
 		want(t, err, errMalformedCall)
 	}
-	_, err = a.serveHash(t.Context(), a.anon, append([]byte{1}, make([]byte, 8)...))
+	_, err = a.Checksums.serveHash(t.Context(), a.anon, append([]byte{1}, make([]byte, 8)...))
 	want(t, err, state.ErrPermissionDenied)
 }
 
@@ -377,15 +377,15 @@ func TestHousekeepSweepsAfterCompaction(t *testing.T) {
 	for range 20 {
 		m.put("a", strings.Repeat("x", 1000))
 	}
-	before, err := m.HashKV(m.ctx, m.anon, mvcc.SpaceEtcd, 0)
+	before, err := m.Checksums.HashKV(m.ctx, m.anon, mvcc.SpaceEtcd, 0)
 	must(t, err)
-	_, err = m.Compact(m.ctx, m.anon, &state.Compact{Space: mvcc.SpaceEtcd, Revision: 21}, false)
+	_, err = m.Janitor.Compact(m.ctx, m.anon, &state.Compact{Space: mvcc.SpaceEtcd, Revision: 21}, false)
 	must(t, err)
-	if !m.janitor.wanted.Load() {
+	if !m.Janitor.wanted.Load() {
 		t.Fatal("nobody was told")
 	}
-	must(t, m.housekeep(m.ctx))
-	if more, err := m.sweepStep(m.ctx, mvcc.SpaceEtcd, 21, new(sweepPace)); err != nil || more || m.janitor.wanted.Load() {
+	must(t, m.Janitor.housekeep(m.ctx))
+	if more, err := m.Janitor.sweepStep(m.ctx, mvcc.SpaceEtcd, 21, new(sweepPace)); err != nil || more || m.Janitor.wanted.Load() {
 		t.Fatal("something was left", more, err)
 	}
 	if m.get("a") == "-" || before.Hash == 0 {
@@ -399,11 +399,11 @@ func TestSweepRows(t *testing.T) {
 	for range 20 {
 		m.put("a", "x")
 	}
-	_, err := m.Compact(m.ctx, m.anon, &state.Compact{Space: mvcc.SpaceEtcd, Revision: 21}, false)
+	_, err := m.Janitor.Compact(m.ctx, m.anon, &state.Compact{Space: mvcc.SpaceEtcd, Revision: 21}, false)
 	must(t, err)
 	steps := 1
 	for {
-		more, err := m.sweepStep(m.ctx, mvcc.SpaceEtcd, 21, new(sweepPace))
+		more, err := m.Janitor.sweepStep(m.ctx, mvcc.SpaceEtcd, 21, new(sweepPace))
 		must(t, err)
 		if !more {
 			break
@@ -422,15 +422,15 @@ func TestSweepPause(t *testing.T) {
 	for range 20 {
 		m.put("a", "x")
 	}
-	_, err := m.Compact(m.ctx, m.anon, &state.Compact{Space: mvcc.SpaceEtcd, Revision: 21}, false)
+	_, err := m.Janitor.Compact(m.ctx, m.anon, &state.Compact{Space: mvcc.SpaceEtcd, Revision: 21}, false)
 	must(t, err)
 	space := m.current.Load().machine.Space(mvcc.SpaceEtcd)
 	ctx, cancel := context.WithTimeout(m.ctx, 200*time.Millisecond)
 	defer cancel()
-	if err := m.housekeep(ctx); err == nil || space.Swept() != 0 || !m.janitor.wanted.Load() {
+	if err := m.Janitor.housekeep(ctx); err == nil || space.Swept() != 0 || !m.Janitor.wanted.Load() {
 		t.Fatalf("20 steps with an hour between them: %v, swept to %d", err, space.Swept())
 	}
-	must(t, m.Defragment(m.ctx, m.anon))
+	must(t, m.Janitor.Defragment(m.ctx, m.anon))
 	if space.Swept() != 21 {
 		t.Fatalf("swept to %d", space.Swept())
 	}
@@ -451,14 +451,14 @@ func TestSweepKeepsUp(t *testing.T) {
 			must(t, err)
 			revision = m.current.Load().machine.Space(mvcc.SpaceEtcd).Revision()
 		}
-		_, err := m.Compact(m.ctx, m.anon, &state.Compact{Space: mvcc.SpaceEtcd, Revision: revision}, false)
+		_, err := m.Janitor.Compact(m.ctx, m.anon, &state.Compact{Space: mvcc.SpaceEtcd, Revision: revision}, false)
 		must(t, err)
 		return revision
 	}
 	const backlog, between = 30, 5
 	until, pace := round(backlog), new(sweepPace)
 	for steps := 0; ; steps++ {
-		more, err := m.sweepStep(m.ctx, mvcc.SpaceEtcd, until, pace)
+		more, err := m.Janitor.sweepStep(m.ctx, mvcc.SpaceEtcd, until, pace)
 		must(t, err)
 		if !more {
 			break
@@ -687,7 +687,7 @@ func FuzzCallsBetweenMembers(f *testing.F) {
 	f.Add(byte(5), []byte{20, 10, 1, 'a'})
 	f.Fuzz(func(t *testing.T, which byte, payload []byte) {
 		from := policy.NewMember("b", policy.Certificate{})
-		handlers := []replica.Handler{m.serveLease, m.serveToken, m.servePromote, m.serveHash, m.serveSession}
+		handlers := []replica.Handler{m.Leases.serveLease, m.Logins.serveToken, m.Membership.servePromote, m.Checksums.serveHash, m.Sessions.serveSession}
 		if int(which) < len(handlers) {
 			answer, err := handlers[which](t.Context(), from, payload)
 			if err != nil && answer != nil {
@@ -710,7 +710,7 @@ func TestUnknownSpace(t *testing.T) {
 		r.Space = space
 		_, err := m.Range(m.ctx, m.system, r)
 		want(t, err, state.ErrUnknownSpace)
-		_, err = m.HashKV(m.ctx, m.system, space, 0)
+		_, err = m.Checksums.HashKV(m.ctx, m.system, space, 0)
 		want(t, err, state.ErrUnknownSpace)
 		_, err = m.Put(m.ctx, m.system, &state.Put{Space: space, Key: []byte("a")})
 		want(t, err, state.ErrUnknownSpace)

@@ -29,7 +29,7 @@ func TestAskerIsAhead(t *testing.T) {
 		t.Helper()
 		must(t, leader.confirm(leader.ctx)) // so that the search for the lease needs another round
 		leader.behind(func() { leader.grant(id, 60) })
-		if ttl, err := m.LeaseRenew(m.ctx, m.anon, id); err != nil || ttl != 60 {
+		if ttl, err := m.Leases.LeaseRenew(m.ctx, m.anon, id); err != nil || ttl != 60 {
 			t.Errorf("a lease that is new to the leader: ttl %d, %v", ttl, err)
 		}
 	}
@@ -38,11 +38,11 @@ func TestAskerIsAhead(t *testing.T) {
 	for i, m := range []*member{leader, follower} {
 		id := int64(10 + i)
 		leader.behind(func() { leader.grant(id, 60); leader.putLease(fmt.Sprint("k", i), id) })
-		if info, err := m.LeaseInfo(m.ctx, m.anon, id, true); err != nil || info.TTL != 60 || len(info.Keys) != 1 {
+		if info, err := m.Leases.LeaseInfo(m.ctx, m.anon, id, true); err != nil || info.TTL != 60 || len(info.Keys) != 1 {
 			t.Errorf("what a lease new to the leader has left: %+v, %v", info, err)
 		}
 		leader.behind(func() { leader.putLease(fmt.Sprint("l", i), id) })
-		if info, err := m.LeaseInfo(m.ctx, m.anon, id, true); err != nil || len(info.Keys) != 2 {
+		if info, err := m.Leases.LeaseInfo(m.ctx, m.anon, id, true); err != nil || len(info.Keys) != 2 {
 			t.Errorf("a key new to the leader: %+v, %v", info, err)
 		}
 	}
@@ -55,7 +55,7 @@ func TestNoRenewalAfterSteppingDown(t *testing.T) {
 	m := start(t, nil)
 	m.grant(1, 60)
 	m.loop.set(func() { m.loop.status.Leader, m.loop.status.Self = 0, false })
-	_, err := m.renewLocal(m.ctx, m.anon, 1)
+	_, err := m.Leases.renewLocal(m.ctx, m.anon, 1)
 	want(t, err, ErrNotLeader)
 }
 
@@ -65,17 +65,17 @@ func TestRightsAreAhead(t *testing.T) {
 	m := start(t, nil)
 	m.auth(map[string]storage.Span{"alice": span("a", "b"), "bob": span("b", "c")})
 	root, alice, bob := m.login("root", "secret"), m.login("alice", "pw-alice"), m.login("bob", "pw-bob")
-	_, _, err := m.LeaseGrant(m.ctx, alice, 1, 60)
+	_, _, err := m.Leases.LeaseGrant(m.ctx, alice, 1, 60)
 	must(t, err)
 	put := &state.Put{Space: mvcc.SpaceEtcd, Key: []byte("a"), Lease: 1}
 	_, err = m.Put(m.ctx, alice, put)
 	must(t, err)
 	change := func(op state.AuthOp) {
-		must(t, m.AuthChange(m.ctx, root, &state.AuthChange{Op: op, User: "bob", Role: "alice"}))
+		must(t, m.Users.AuthChange(m.ctx, root, &state.AuthChange{Op: op, User: "bob", Role: "alice"}))
 	}
 	must(t, m.confirm(m.ctx))
 	m.behind(func() { change(state.UserGrantRole) })
-	if _, err = m.LeaseRenew(m.ctx, bob, 1); err != nil {
+	if _, err = m.Leases.LeaseRenew(m.ctx, bob, 1); err != nil {
 		t.Errorf("a lease: %v", err)
 	}
 	change(state.UserRevokeRole)
@@ -94,7 +94,7 @@ func TestAlarmIsAhead(t *testing.T) {
 	m := start(t, nil)
 	alarm := state.Alarm{Member: 2, Kind: state.AlarmNoSpace}
 	change := func(raise bool) {
-		_, err := m.ChangeAlarm(m.ctx, m.anon, state.AlarmChange{Alarm: alarm, Raise: raise})
+		_, err := m.Alarms.ChangeAlarm(m.ctx, m.anon, state.AlarmChange{Alarm: alarm, Raise: raise})
 		must(t, err)
 	}
 	change(true)
@@ -116,7 +116,7 @@ func TestMembersAreAhead(t *testing.T) {
 		must(t, err)
 		must(t, m.loop.entry(replica.Entry{Conf: data})[0].Err)
 	})
-	if _, err := m.MemberUpdate(m.ctx, m.anon, 7, []string{"http://c:1"}); err != nil {
+	if _, err := m.Membership.MemberUpdate(m.ctx, m.anon, 7, []string{"http://c:1"}); err != nil {
 		t.Error(err)
 	}
 }

@@ -27,7 +27,7 @@ const restoreTimeout = 5 * time.Minute
 const nameConsulCopy = "consul snapshot"
 
 // permitConsul checks that who has full rights in Consul's spaces: only then may he read every pair.
-func (c *copies) permitConsul(who policy.Principal, action string) error {
+func (c *Copies) permitConsul(who policy.Principal, action string) error {
 	err := c.read(who, func(m *state.Machine, who policy.Principal) error {
 		return m.AuthorizeLookup(who, catalog.Query{Kind: catalog.QueryPairs})
 	})
@@ -38,7 +38,7 @@ func (c *copies) permitConsul(who policy.Principal, action string) error {
 }
 
 // confirmLeader returns when this member has everything that was acknowledged, and fails without a leader.
-func (c *copies) confirmLeader(ctx context.Context) error {
+func (c *Copies) confirmLeader(ctx context.Context) error {
 	if c.replog.Status().Leader == 0 { // it would wait for one
 		return ErrNoLeader
 	}
@@ -49,7 +49,7 @@ func (c *copies) confirmLeader(ctx context.Context) error {
 
 // CopyConsul lets read have all pairs, the catalog and the sessions, as of one moment: everything that was acknowledged before the call or,
 // with stale, what this member has. It needs full rights in Consul's spaces. The context that read gets ends when it has to return.
-func (c *copies) CopyConsul(ctx context.Context, who policy.Principal, stale bool, read func(context.Context, *state.ConsulCopy) error) error {
+func (c *Copies) CopyConsul(ctx context.Context, who policy.Principal, stale bool, read func(context.Context, *state.ConsulCopy) error) error {
 	how := copying{name: nameConsulCopy, confirm: c.confirmLeader, permit: func() error { return c.permitConsul(who, nameConsulCopy) }}
 	if stale {
 		how.confirm = func(context.Context) error { return nil }
@@ -64,7 +64,7 @@ func (c *copies) CopyConsul(ctx context.Context, who policy.Principal, stale boo
 }
 
 // MayRestoreConsul checks the rights for RestoreConsul, and whether the members can do it.
-func (c *copies) MayRestoreConsul(ctx context.Context, who policy.Principal) error {
+func (c *Copies) MayRestoreConsul(ctx context.Context, who policy.Principal) error {
 	if err := c.checkRead(ctx, false); err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func (c *copies) MayRestoreConsul(ctx context.Context, who policy.Principal) err
 }
 
 // RestoreConsul replaces all pairs, the catalog and the sessions by what ops set, in one step; see catalog.Replace.
-func (c *copies) RestoreConsul(ctx context.Context, who policy.Principal, ops []catalog.Op) error {
+func (c *Copies) RestoreConsul(ctx context.Context, who policy.Principal, ops []catalog.Op) error {
 	if err := c.MayRestoreConsul(ctx, who); err != nil {
 		return err
 	}

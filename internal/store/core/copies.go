@@ -13,8 +13,8 @@ import (
 // maxStoreCopies is how many calls of CopyStore and CopyConsul read at a time: each takes memory, and keeps replaced files on the disk.
 const maxStoreCopies = 4
 
-// copies hands out the state as a whole.
-type copies struct {
+// Copies hands out the state as a whole.
+type Copies struct {
 	*base
 	places chan struct{} // one for each call of copySnapshot that reads
 }
@@ -22,7 +22,7 @@ type copies struct {
 // CopyStore lets read have what etcd's clients may see, as of one moment: everything that was acknowledged before the call or, where
 // there is no quorum, what this member has, as in etcd. It needs the right to read everything. The context that read gets ends when it
 // has to return, because the call has ended or the state is replaced, which waits for it.
-func (c *copies) CopyStore(ctx context.Context, who policy.Principal, read func(context.Context, *state.StoreCopy) error) error {
+func (c *Copies) CopyStore(ctx context.Context, who policy.Principal, read func(context.Context, *state.StoreCopy) error) error {
 	permit := func() error { return c.control(who, policy.SnapshotRead, "") }
 	return c.copySnapshot(ctx, who, copying{policy.SnapshotRead.String(), permit, c.confirmNewest}, func(ctx context.Context, s *state.Snapshot) error {
 		store, err := s.StoreCopy()
@@ -41,7 +41,7 @@ type copying struct {
 }
 
 // copySnapshot lets read have the state of one moment. A limited number of calls read at the same time.
-func (c *copies) copySnapshot(ctx context.Context, who policy.Principal, how copying, read func(context.Context, *state.Snapshot) error) error {
+func (c *Copies) copySnapshot(ctx context.Context, who policy.Principal, how copying, read func(context.Context, *state.Snapshot) error) error {
 	if err := c.checkRunning(ctx); err != nil {
 		return err
 	}
@@ -76,7 +76,7 @@ func (c *copies) copySnapshot(ctx context.Context, who policy.Principal, how cop
 }
 
 // confirmNewest returns when this member has everything that was acknowledged, or nobody can tell.
-func (c *copies) confirmNewest(ctx context.Context) error {
+func (c *Copies) confirmNewest(ctx context.Context) error {
 	var err error = ErrNoLeader
 	if c.replog.Status().Leader != 0 { // it would wait for one
 		limit, cancel := context.WithTimeout(ctx, c.timeout)
@@ -96,7 +96,7 @@ var errReplaced = fault.New(fault.Unavailable, "this member has received a newer
 
 // CopyState writes the whole state that this member has, as of one moment, to the writer that begin returns for it. It needs the right
 // to read everything.
-func (c *copies) CopyState(ctx context.Context, who policy.Principal, begin func(state.SnapshotInfo) (io.Writer, error)) error {
+func (c *Copies) CopyState(ctx context.Context, who policy.Principal, begin func(state.SnapshotInfo) (io.Writer, error)) error {
 	if err := c.checkRunning(ctx); err != nil {
 		return err
 	}

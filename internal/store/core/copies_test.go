@@ -17,7 +17,7 @@ import (
 // history reads a copy of the store as etcd's file has it. during runs while the copy is open.
 func (m *member) history(during func()) ([]string, error) {
 	var lines []string
-	err := m.CopyStore(m.ctx, m.anon, func(ctx context.Context, s *state.StoreCopy) error {
+	err := m.Copies.CopyStore(m.ctx, m.anon, func(ctx context.Context, s *state.StoreCopy) error {
 		if during != nil {
 			during()
 		}
@@ -95,7 +95,7 @@ func TestCopyStoreLetsGo(t *testing.T) {
 	must(t, err)
 	reading := make(chan struct{})
 	copied := later(t, func() error {
-		return m.CopyStore(m.ctx, m.anon, func(ctx context.Context, _ *state.StoreCopy) error {
+		return m.Copies.CopyStore(m.ctx, m.anon, func(ctx context.Context, _ *state.StoreCopy) error {
 			close(reading)
 			<-ctx.Done()
 			return context.Cause(ctx)

@@ -138,19 +138,21 @@ type AutoCompaction struct {
 // the package comment.
 type Core struct {
 	*base
-	*leases
-	*sessions
-	*users
-	*logins
-	*membership
-	*levels
-	*lookups
-	*alarms
-	*janitor
-	*checksums
-	*encryptionAdmin
-	*copies
-	*pins
+
+	Leases     *Leases
+	Sessions   *Sessions
+	Users      *Users
+	Logins     *Logins
+	Membership *Membership
+	Levels     *Levels
+	Lookups    *Lookups
+	Alarms     *Alarms
+	Janitor    *Janitor
+	Checksums  *Checksums
+	Encryption *Encryption
+	Copies     *Copies
+	Pins       *Pins
+
 	compactors []compactor
 	progress   progress
 	hubs       *hubs
@@ -220,30 +222,30 @@ func New(o Options) (*Core, error) {
 	if c.opt.OpenState == nil {
 		c.opt.OpenState = func(e *storage.Engine) (*state.Machine, error) { return state.Open(e, state.Options{}) }
 	}
-	c.leases = newLeases(c.base, o.CheckpointInterval)
-	c.sessions = newSessions(c.base)
+	c.Leases = newLeases(c.base, o.CheckpointInterval)
+	c.Sessions = newSessions(c.base)
 	passwords, err := newPasswords(o.BcryptCost)
 	if err != nil {
 		return nil, err
 	}
-	c.users = &users{base: c.base, passwords: passwords}
-	if c.logins, err = newLogins(c.base, passwords, &o); err != nil {
+	c.Users = &Users{base: c.base, passwords: passwords}
+	if c.Logins, err = newLogins(c.base, passwords, &o); err != nil {
 		return nil, err
 	}
-	c.membership = &membership{base: c.base, turn: make(chan struct{}, 1), clusterToken: o.ClusterToken, strict: !o.NoStrictReconfig, pilot: newPilot(o.Autopilot)}
-	c.levels = &levels{base: c.base, highest: o.KnownLevel, delay: o.LevelDelay}
-	c.hubs = newHubs(c.logins, o.Machine, watch.Options{
+	c.Membership = &Membership{base: c.base, turn: make(chan struct{}, 1), clusterToken: o.ClusterToken, strict: !o.NoStrictReconfig, pilot: newPilot(o.Autopilot)}
+	c.Levels = &Levels{base: c.base, highest: o.KnownLevel, delay: o.LevelDelay}
+	c.hubs = newHubs(c.Logins, o.Machine, watch.Options{
 		StreamBytes: c.limits.StreamBytes, ProgressInterval: o.ProgressInterval, Clock: c.clock, Random: c.random.number, Logger: c.log,
 	})
-	c.lookups = newLookups(c.base, c.hubs)
-	c.alarms = &alarms{base: c.base, freeDisk: o.FreeDisk}
-	c.checksums = &checksums{base: c.base, interval: o.CorruptInterval}
-	c.janitor = newJanitor(c.base, &o, c.compareInTime)
+	c.Lookups = newLookups(c.base, c.hubs)
+	c.Alarms = &Alarms{base: c.base, freeDisk: o.FreeDisk}
+	c.Checksums = &Checksums{base: c.base, interval: o.CorruptInterval}
+	c.Janitor = newJanitor(c.base, &o, c.Checksums.compareInTime)
 	c.compactors = newCompactors(c.base, o.Compaction)
 	c.progress = progress{base: c.base}
-	c.encryptionAdmin = &encryptionAdmin{c.base}
-	c.copies = &copies{base: c.base, places: make(chan struct{}, maxStoreCopies)}
-	c.pins = &pins{base: c.base}
+	c.Encryption = &Encryption{c.base}
+	c.Copies = &Copies{base: c.base, places: make(chan struct{}, maxStoreCopies)}
+	c.Pins = &Pins{base: c.base}
 	return c, nil
 }
 
@@ -251,15 +253,15 @@ func New(o Options) (*Core, error) {
 func (c *Core) Attach(log Log, peers Peers) {
 	c.replog, c.peers = log, peers
 	c.observe(c.clock())
-	peers.Handle(methodLease, c.serveLease)
-	peers.Handle(methodSession, c.serveSession)
-	peers.Handle(methodToken, c.serveToken)
-	peers.Handle(methodPromote, c.servePromote)
-	peers.Handle(methodRemove, c.serveRemove)
-	peers.Handle(methodSurvey, c.serveSurvey)
-	peers.Handle(methodHash, c.serveHash)
-	peers.Handle(methodPin, c.servePin)
-	peers.Handle(methodPage, c.servePage)
+	peers.Handle(methodLease, c.Leases.serveLease)
+	peers.Handle(methodSession, c.Sessions.serveSession)
+	peers.Handle(methodToken, c.Logins.serveToken)
+	peers.Handle(methodPromote, c.Membership.servePromote)
+	peers.Handle(methodRemove, c.Membership.serveRemove)
+	peers.Handle(methodSurvey, c.Membership.serveSurvey)
+	peers.Handle(methodHash, c.Checksums.serveHash)
+	peers.Handle(methodPin, c.Pins.servePin)
+	peers.Handle(methodPage, c.Pins.servePage)
 }
 
 // CatchesUp reports whether a member may need that call of another one before it can write anything.
@@ -274,7 +276,7 @@ func (c *Core) Close() {
 	}
 	c.proposals.stop(ErrStopped)
 	c.readRounds.stop()
-	c.lookups.recheck()
+	c.Lookups.recheck()
 	for _, space := range mvcc.Spaces() {
 		c.hubs[space].Close()
 	}
@@ -283,7 +285,7 @@ func (c *Core) Close() {
 // Release waits until no call reads the machine any more, and returns it. The caller closes its engine. Before Release, the log must
 // have stopped and Close must have been called.
 func (c *Core) Release() *state.Machine {
-	c.pins.expire(time.Time{})
+	c.Pins.expire(time.Time{})
 	g := c.current.Load()
 	g.retire()
 	<-g.drained
@@ -293,14 +295,14 @@ func (c *Core) Release() *state.Machine {
 // Publish writes this member's name, its client URLs and the highest feature level that it knows to the log. It returns when they are
 // applied.
 func (c *Core) Publish(ctx context.Context, name string, clientURLs []string) error {
-	if err := c.levels.prepare(ctx); err != nil {
+	if err := c.Levels.prepare(ctx); err != nil {
 		return err
 	}
 	_, err := c.propose(ctx, c.system, &state.MemberPublish{
-		ID: c.member, Name: name, ClientURLs: slices.Clone(clientURLs), FeatureLevel: c.levels.highest,
+		ID: c.member, Name: name, ClientURLs: slices.Clone(clientURLs), FeatureLevel: c.Levels.highest,
 	})
 	if err == nil {
-		c.alarms.inherit()
+		c.Alarms.inherit()
 	}
 	return err
 }

@@ -60,7 +60,7 @@ func BenchmarkGetConsul(b *testing.B) {
 	}
 	b.ReportAllocs()
 	for i := 0; b.Loop(); i++ {
-		if f, err := m.Lookup(m.ctx, m.anon, LookupRequest{Query: pair1(fmt.Sprintf("key/%d", i%benchKeys))}); err != nil || len(f.Pairs) != 1 {
+		if f, err := m.Lookups.Lookup(m.ctx, m.anon, LookupRequest{Query: pair1(fmt.Sprintf("key/%d", i%benchKeys))}); err != nil || len(f.Pairs) != 1 {
 			b.Fatal(err)
 		}
 	}
@@ -74,7 +74,7 @@ func BenchmarkInstances(b *testing.B) {
 	}
 	b.ReportAllocs()
 	for b.Loop() {
-		f, err := m.Lookup(m.ctx, m.anon, LookupRequest{Query: catalog.Query{Kind: catalog.QueryInstances, Name: "web"}, Serializable: true})
+		f, err := m.Lookups.Lookup(m.ctx, m.anon, LookupRequest{Query: catalog.Query{Kind: catalog.QueryInstances, Name: "web"}, Serializable: true})
 		if err != nil || len(f.Instances) != 100 {
 			b.Fatal(err)
 		}
@@ -111,7 +111,7 @@ func wakeAll(b *testing.B, m *member, q catalog.Query, change func(i int) catalo
 	for i := 0; b.Loop(); i++ {
 		for range n {
 			go func() {
-				f, err := m.Lookup(m.ctx, m.anon, LookupRequest{Query: q, MinIndex: index, Wait: time.Hour, Serializable: true})
+				f, err := m.Lookups.Lookup(m.ctx, m.anon, LookupRequest{Query: q, MinIndex: index, Wait: time.Hour, Serializable: true})
 				if err == nil && f.Index <= index {
 					err = fmt.Errorf("index %d", f.Index)
 				}
@@ -138,9 +138,9 @@ func BenchmarkPutBesideWaiters(b *testing.B) {
 		if i%2 == 1 {
 			r.Query = catalog.Query{Kind: catalog.QueryPairs, Name: fmt.Sprintf("dir/%d/", i)}
 		}
-		w, err := m.lookups.enter(r)
+		w, err := m.Lookups.enter(r)
 		must(b, err)
-		defer m.lookups.leave(w)
+		defer m.Lookups.leave(w)
 	}
 	b.ReportAllocs()
 	for i := 0; b.Loop(); i++ {

@@ -75,11 +75,11 @@ func inspect(set *transform.Set, key, stored []byte) (plain []byte, stale bool, 
 	return plain, stale, ""
 }
 
-// encryptionAdmin administers the encryption of values.
-type encryptionAdmin struct{ *base }
+// Encryption administers the encryption of values.
+type Encryption struct{ *base }
 
 // mayEncrypt allows only admins, who administer the encryption configuration.
-func (e *encryptionAdmin) mayEncrypt(ctx context.Context, who policy.Principal, action string) error {
+func (e *Encryption) mayEncrypt(ctx context.Context, who policy.Principal, action string) error {
 	if err := e.checkRunning(ctx); err != nil {
 		return err
 	}
@@ -91,7 +91,7 @@ func (e *encryptionAdmin) mayEncrypt(ctx context.Context, who policy.Principal, 
 }
 
 // Encryption returns the encryption configuration on this member; nil if none was ever declared.
-func (e *encryptionAdmin) Encryption(ctx context.Context, who policy.Principal) (*state.Encryption, error) {
+func (e *Encryption) Encryption(ctx context.Context, who policy.Principal) (*state.Encryption, error) {
 	if err := e.mayEncrypt(ctx, who, "encryption status"); err != nil {
 		return nil, err
 	}
@@ -99,7 +99,7 @@ func (e *encryptionAdmin) Encryption(ctx context.Context, who policy.Principal) 
 }
 
 // Stored returns a key of SpaceEtcd with its value as stored, without decrypting it; nil if there is no such key.
-func (e *encryptionAdmin) Stored(ctx context.Context, who policy.Principal, key []byte) (*mvcc.KV, error) {
+func (e *Encryption) Stored(ctx context.Context, who policy.Principal, key []byte) (*mvcc.KV, error) {
 	if err := e.mayEncrypt(ctx, who, "encryption stored value"); err != nil {
 		return nil, err
 	}
@@ -117,7 +117,7 @@ func (e *encryptionAdmin) Stored(ctx context.Context, who policy.Principal, key 
 }
 
 // storedPage reads SpaceEtcd without decrypting values.
-func (e *encryptionAdmin) storedPage(span storage.Span, revision, limit int64) (mvcc.Page, error) {
+func (e *Encryption) storedPage(span storage.Span, revision, limit int64) (mvcc.Page, error) {
 	g := e.acquire()
 	defer g.release()
 	return g.machine.Space(mvcc.SpaceEtcd).Read(g.machine.Engine(), mvcc.Query{
@@ -136,7 +136,7 @@ func encryptionSpan(set *transform.Set, from []byte) storage.Span {
 
 // AuditEncryption reports how the next keys are encrypted, starting at from (nil: at the first). revision 0 is the newest; pass the same
 // revision to every step to count the keys at one moment.
-func (e *encryptionAdmin) AuditEncryption(ctx context.Context, who policy.Principal, from []byte, revision int64) (*EncryptionStep, error) {
+func (e *Encryption) AuditEncryption(ctx context.Context, who policy.Principal, from []byte, revision int64) (*EncryptionStep, error) {
 	if err := e.mayEncrypt(ctx, who, "encryption audit"); err != nil {
 		return nil, err
 	}
@@ -146,7 +146,7 @@ func (e *encryptionAdmin) AuditEncryption(ctx context.Context, who policy.Princi
 
 // lookStored reads one page without decrypting it and counts its keys. It also returns the keys that a write would encrypt differently
 // now, decrypted.
-func (e *encryptionAdmin) lookStored(ctx context.Context, from []byte, revision int64) (*EncryptionStep, []mvcc.KV, error) {
+func (e *Encryption) lookStored(ctx context.Context, from []byte, revision int64) (*EncryptionStep, []mvcc.KV, error) {
 	if err := e.checkRead(ctx, false); err != nil {
 		return nil, nil, err
 	}
@@ -184,7 +184,7 @@ func (e *encryptionAdmin) lookStored(ctx context.Context, from []byte, revision 
 
 // Reencrypt does one step of re-encrypting all values with the configuration in force: it writes the stale ones among the next keys
 // again, each only if nobody has changed it at the same time. A key keeps its lease. Steps may be repeated from any key.
-func (e *encryptionAdmin) Reencrypt(ctx context.Context, who policy.Principal, from []byte) (*EncryptionStep, error) {
+func (e *Encryption) Reencrypt(ctx context.Context, who policy.Principal, from []byte) (*EncryptionStep, error) {
 	if err := e.mayEncrypt(ctx, who, "encryption rewrite"); err != nil {
 		return nil, err
 	}
@@ -208,7 +208,7 @@ func (e *encryptionAdmin) Reencrypt(ctx context.Context, who policy.Principal, f
 }
 
 // rewriteStale proposes as many writes at once as the queue accepts, and waits for all of them.
-func (e *encryptionAdmin) rewriteStale(ctx context.Context, who policy.Principal, step *EncryptionStep, stale []mvcc.KV) (int, error) {
+func (e *Encryption) rewriteStale(ctx context.Context, who policy.Principal, step *EncryptionStep, stale []mvcc.KV) (int, error) {
 	var waiters []*waiter
 	var failure error
 	for i := range stale {
@@ -239,7 +239,7 @@ func (e *encryptionAdmin) rewriteStale(ctx context.Context, who policy.Principal
 	return len(waiters), failure
 }
 
-func (e *encryptionAdmin) submitRewrite(ctx context.Context, who policy.Principal, kv *mvcc.KV) (*waiter, error) {
+func (e *Encryption) submitRewrite(ctx context.Context, who policy.Principal, kv *mvcc.KV) (*waiter, error) {
 	r := &state.Txn{
 		Space:   mvcc.SpaceEtcd,
 		Compare: []state.Compare{{Span: storage.KeySpan(kv.Key), Target: state.CompareMod, Number: kv.ModRevision}},
@@ -253,7 +253,7 @@ func (e *encryptionAdmin) submitRewrite(ctx context.Context, who policy.Principa
 }
 
 // inForce returns the configuration in force, for requests that administer it.
-func (e *encryptionAdmin) inForce() (*state.Encryption, error) {
+func (e *Encryption) inForce() (*state.Encryption, error) {
 	now := e.current.Load().machine.Encryption()
 	switch {
 	case now == nil:
@@ -273,7 +273,7 @@ var ErrKeyNameTaken = fault.New(fault.Conflict, "the encryption configuration wo
 
 // CheckEncryption returns the Set that is in force once a member has declared next. It returns
 // ErrKeyNameTaken if that Set cannot read an encrypted value that is served unchanged now.
-func (e *encryptionAdmin) CheckEncryption(ctx context.Context, who policy.Principal, next *transform.Set) (*transform.Set, error) {
+func (e *Encryption) CheckEncryption(ctx context.Context, who policy.Principal, next *transform.Set) (*transform.Set, error) {
 	if who.Kind() != policy.System {
 		return nil, state.ErrPermissionDenied
 	}

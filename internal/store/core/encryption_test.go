@@ -84,7 +84,7 @@ func (m *member) declareAs(id uint64, providers ...string) {
 
 func (m *member) stored(key string) string {
 	m.t.Helper()
-	kv, err := m.Stored(m.ctx, m.system, []byte(key))
+	kv, err := m.Encryption.Stored(m.ctx, m.system, []byte(key))
 	must(m.t, err)
 	if kv == nil {
 		return "-"
@@ -139,12 +139,12 @@ func TestGuideOfEncryption(t *testing.T) {
 		t.Error("an encrypted value cannot be read")
 	}
 	m.declare("gcm:key1", "identity")
-	step, err := m.Reencrypt(m.ctx, m.system, nil)
+	step, err := m.Encryption.Reencrypt(m.ctx, m.system, nil)
 	must(t, err)
 	if step.Written != 1 || step.Changed != 0 || step.Next != nil || step.Keys != 2 {
 		t.Errorf("%+v", step)
 	}
-	audit, err := m.AuditEncryption(m.ctx, m.system, nil, 0)
+	audit, err := m.Encryption.AuditEncryption(m.ctx, m.system, nil, 0)
 	must(t, err)
 	if len(audit.Counts) != 1 || audit.Counts[0].Keys != 2 || audit.Counts[0].Stale || audit.Counts[0].Stored != "aesgcm:key1" || audit.Counts[0].Resource != "secrets" {
 		t.Errorf("%+v", audit)
@@ -156,19 +156,19 @@ func TestGuideOfEncryption(t *testing.T) {
 
 	// Another key, in two steps; the secretbox after it.
 	m.declare("gcm:key2", "gcm:key1")
-	_, err = m.Reencrypt(m.ctx, m.system, nil)
+	_, err = m.Encryption.Reencrypt(m.ctx, m.system, nil)
 	must(t, err)
 	m.declare("gcm:key2")
 	if m.get(sec1) != "before" || !strings.HasPrefix(m.stored(sec1), gcmKey2) {
 		t.Errorf("%q", m.stored(sec1))
 	}
 	m.declare("box:key1", "gcm:key2")
-	_, err = m.Reencrypt(m.ctx, m.system, nil)
+	_, err = m.Encryption.Reencrypt(m.ctx, m.system, nil)
 	must(t, err)
 	if m.get(sec1) != "before" || !strings.HasPrefix(m.stored(sec1), "k8s:enc:secretbox:v1:key1:") {
 		t.Errorf("%q", m.stored(sec1))
 	}
-	again, err := m.Reencrypt(m.ctx, m.system, nil)
+	again, err := m.Encryption.Reencrypt(m.ctx, m.system, nil)
 	must(t, err)
 	if again.Written != 0 {
 		t.Errorf("a second run wrote %d", again.Written)
@@ -374,7 +374,7 @@ func TestConfigurationChangesDuringAWrite(t *testing.T) {
 
 func TestWhoMayAdministerEncryption(t *testing.T) {
 	m := startEncrypting(t, nil)
-	if _, err := m.AuditEncryption(m.ctx, m.system, nil, 0); !errors.Is(err, ErrNoEncryption) {
+	if _, err := m.Encryption.AuditEncryption(m.ctx, m.system, nil, 0); !errors.Is(err, ErrNoEncryption) {
 		t.Errorf("%v", err)
 	}
 	m.declare("gcm:key1", "identity")
@@ -383,10 +383,10 @@ func TestWhoMayAdministerEncryption(t *testing.T) {
 	for _, who := range []policy.Principal{
 		m.anon, {}, policy.NewHolder("c", cert, policy.RoleClient, true), policy.NewHolder("k", cert, policy.RoleKMS, false), policy.NewHolder("k", cert, policy.RoleAgent, false),
 	} {
-		_, err1 := m.AuditEncryption(m.ctx, who, nil, 0)
-		_, err2 := m.Reencrypt(m.ctx, who, nil)
-		_, err3 := m.Stored(m.ctx, who, []byte(sec1))
-		_, err4 := m.Encryption(m.ctx, who)
+		_, err1 := m.Encryption.AuditEncryption(m.ctx, who, nil, 0)
+		_, err2 := m.Encryption.Reencrypt(m.ctx, who, nil)
+		_, err3 := m.Encryption.Stored(m.ctx, who, []byte(sec1))
+		_, err4 := m.Encryption.Encryption(m.ctx, who)
 		for _, err := range []error{err1, err2, err3, err4} {
 			want(t, err, state.ErrPermissionDenied)
 		}
@@ -399,7 +399,7 @@ func TestWhoMayAdministerEncryption(t *testing.T) {
 // TestReencryptionIsResumable: many keys, keys with leases, one that cannot be read, and one that a client writes at the same time.
 func TestReencryptionIsResumable(t *testing.T) {
 	m := startEncrypting(t, nil)
-	lease, _, err := m.LeaseGrant(m.ctx, m.anon, 77, 600)
+	lease, _, err := m.Leases.LeaseGrant(m.ctx, m.anon, 77, 600)
 	must(t, err)
 	const n = 1203
 	for i := range n {
@@ -416,7 +416,7 @@ func TestReencryptionIsResumable(t *testing.T) {
 		if steps == 1 {
 			m.put("/registry/secrets/x/0700", "newer")
 		}
-		step, err := m.Reencrypt(m.ctx, m.system, next)
+		step, err := m.Encryption.Reencrypt(m.ctx, m.system, next)
 		must(t, err)
 		steps, keys, written = steps+1, keys+step.Keys, written+step.Written
 		if next = step.Next; next == nil {
@@ -429,7 +429,7 @@ func TestReencryptionIsResumable(t *testing.T) {
 	var stale, failed int64
 	revision := int64(0)
 	for next = nil; ; {
-		step, err := m.AuditEncryption(m.ctx, m.system, next, revision)
+		step, err := m.Encryption.AuditEncryption(m.ctx, m.system, next, revision)
 		must(t, err)
 		revision = step.Revision
 		for _, c := range step.Counts {
@@ -453,7 +453,7 @@ func TestReencryptionIsResumable(t *testing.T) {
 	if m.get("/registry/secrets/x/0700") != "newer" || m.get("/registry/secrets/x/0001") != "v1" {
 		t.Error("a value changed")
 	}
-	kv, err := m.Stored(m.ctx, m.system, []byte("/registry/secrets/x/0001"))
+	kv, err := m.Encryption.Stored(m.ctx, m.system, []byte("/registry/secrets/x/0001"))
 	must(t, err)
 	if kv.Lease != lease || !strings.HasPrefix(string(kv.Value), gcmKey1) {
 		t.Errorf("%+v", kv)
@@ -497,7 +497,7 @@ func TestStepsAreBoundedInBytes(t *testing.T) {
 	var next []byte
 	var written, steps int64
 	for steps == 0 || next != nil {
-		step, err := m.Reencrypt(m.ctx, m.system, next)
+		step, err := m.Encryption.Reencrypt(m.ctx, m.system, next)
 		must(t, err)
 		next, written, steps = step.Next, written+step.Written, steps+1
 	}

@@ -19,7 +19,7 @@ func TestExtremeCalls(t *testing.T) {
 		_, err := m.Put(m.ctx, m.anon, &state.Put{Space: mvcc.SpaceEtcd, Key: []byte(key), Value: []byte("v")})
 		must(t, err)
 	}
-	_, _, err := m.LeaseGrant(m.ctx, m.anon, 7, 60)
+	_, _, err := m.Leases.LeaseGrant(m.ctx, m.anon, 7, 60)
 	must(t, err)
 	_, err = m.Discover(m.ctx, m.anon, []catalog.Op{{Verb: catalog.NodeSet, Node: &catalog.Node{Name: "n", Address: "10.0.0.1"}}})
 	must(t, err)
@@ -64,25 +64,25 @@ func TestExtremeCalls(t *testing.T) {
 			stream.Cancel(id)
 		}
 		stream.Close()
-		_, _ = m.LeaseInfo(m.ctx, m.anon, q.Lease, true)
-		_, _ = m.LeaseRenew(m.ctx, m.anon, q.Lease)
-		_, _ = m.HashKV(m.ctx, m.anon, mvcc.SpaceEtcd, q.Hash)
-		_, _ = m.Hashes(m.ctx, m.anon, map[mvcc.SpaceID]int64{mvcc.SpaceEtcd: q.Hash, q.Range.Space: q.Hash})
+		_, _ = m.Leases.LeaseInfo(m.ctx, m.anon, q.Lease, true)
+		_, _ = m.Leases.LeaseRenew(m.ctx, m.anon, q.Lease)
+		_, _ = m.Checksums.HashKV(m.ctx, m.anon, mvcc.SpaceEtcd, q.Hash)
+		_, _ = m.Checksums.Hashes(m.ctx, m.anon, map[mvcc.SpaceID]int64{mvcc.SpaceEtcd: q.Hash, q.Range.Space: q.Hash})
 		if q.Index <= 1 || q.Wait <= 0 { // else it waits for a change
-			_, _ = m.Lookup(m.ctx, m.anon, LookupRequest{Query: catalog.Query{Kind: catalog.QueryNodes}, MinIndex: q.Index, Wait: q.Wait})
+			_, _ = m.Lookups.Lookup(m.ctx, m.anon, LookupRequest{Query: catalog.Query{Kind: catalog.QueryNodes}, MinIndex: q.Index, Wait: q.Wait})
 		}
-		_, _ = m.Alarms(m.ctx, m.anon, q.Alarm)
+		_, _ = m.Alarms.Alarms(m.ctx, m.anon, q.Alarm)
 		if q.Lease != 7 || q.TTL != 60 {
-			if id, _, err := m.LeaseGrant(m.ctx, m.anon, q.Lease, q.TTL); err == nil && id != 7 {
-				_, err := m.LeaseInfo(m.ctx, m.anon, id, true)
+			if id, _, err := m.Leases.LeaseGrant(m.ctx, m.anon, q.Lease, q.TTL); err == nil && id != 7 {
+				_, err := m.Leases.LeaseInfo(m.ctx, m.anon, id, true)
 				must(t, err)
 				m.Tick(m.time.Now())
-				_, err = m.LeaseRevoke(m.ctx, m.anon, id)
+				_, err = m.Leases.LeaseRevoke(m.ctx, m.anon, id)
 				must(t, err)
 			}
 		}
 		if q.Revision != 2 {
-			_, _ = m.Compact(m.ctx, m.anon, &state.Compact{Space: mvcc.SpaceSystem, Revision: q.Revision}, true)
+			_, _ = m.Janitor.Compact(m.ctx, m.anon, &state.Compact{Space: mvcc.SpaceSystem, Revision: q.Revision}, true)
 		}
 	})
 	what = "in the end"

@@ -158,19 +158,19 @@ func FuzzAnswersOfMembers(f *testing.F) {
 		ctx, cancel := context.WithTimeout(t.Context(), 10*time.Second)
 		defer cancel()
 		fuzztest.Bounded(t, len(answer), func() {
-			if _, err := m.LeaseRenew(ctx, m.anon, 1); err != nil {
+			if _, err := m.Leases.LeaseRenew(ctx, m.anon, 1); err != nil {
 				fuzztest.Typed(t, err)
 			}
-			if info, err := m.LeaseInfo(ctx, m.anon, 1, true); err == nil && info.ID != 1 {
+			if info, err := m.Leases.LeaseInfo(ctx, m.anon, 1, true); err == nil && info.ID != 1 {
 				t.Errorf("asked for lease 1, heard of %d", info.ID)
 			}
-			if _, err := m.RenewSession(ctx, m.anon, "00000000-0000-0000-0000-000000000000"); err != nil {
+			if _, err := m.Sessions.RenewSession(ctx, m.anon, "00000000-0000-0000-0000-000000000000"); err != nil {
 				fuzztest.Typed(t, err)
 			}
-			if user, _, err := m.findToken("abcdefghijklmnopqrstuvwx.2"); err == nil && len(answer) < 8 {
+			if user, _, err := m.Logins.findToken("abcdefghijklmnopqrstuvwx.2"); err == nil && len(answer) < 8 {
 				t.Errorf("%x names %q", answer, user)
 			}
-			if err := m.CompareHashes(ctx); err != nil && !errors.Is(err, context.DeadlineExceeded) {
+			if err := m.Checksums.CompareHashes(ctx); err != nil && !errors.Is(err, context.DeadlineExceeded) {
 				fuzztest.Typed(t, err)
 			}
 		})

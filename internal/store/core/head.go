@@ -7,7 +7,7 @@ import (
 )
 
 // Head returns the newest entry that this member has applied.
-func (c *copies) Head(ctx context.Context) (state.Head, error) {
+func (c *Copies) Head(ctx context.Context) (state.Head, error) {
 	if err := c.checkRunning(ctx); err != nil {
 		return state.Head{}, err
 	}
@@ -17,7 +17,7 @@ func (c *copies) Head(ctx context.Context) (state.Head, error) {
 }
 
 // EndOfTerm is state.Machine.EndOfTerm for this member's state.
-func (c *copies) EndOfTerm(ctx context.Context, term uint64) (state.Position, error) {
+func (c *Copies) EndOfTerm(ctx context.Context, term uint64) (state.Position, error) {
 	if err := c.checkRunning(ctx); err != nil {
 		return state.Position{}, err
 	}

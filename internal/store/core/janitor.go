@@ -12,8 +12,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// janitor deletes what compactions have made unreachable.
-type janitor struct {
+// Janitor deletes what compactions have made unreachable.
+type Janitor struct {
 	*base
 	rows    int                         // that one step of a sweep looks at; 0: as many as it takes to keep up
 	pause   time.Duration               // between two steps, except in a defragmentation
@@ -22,8 +22,8 @@ type janitor struct {
 	turn    chan struct{}               // held during a step and the rest after it
 }
 
-func newJanitor(b *base, o *Options, compare func(context.Context) error) *janitor {
-	j := &janitor{base: b, rows: max(o.SweepRows, 0), pause: o.SweepPause, compare: compare, turn: make(chan struct{}, 1)}
+func newJanitor(b *base, o *Options, compare func(context.Context) error) *Janitor {
+	j := &Janitor{base: b, rows: max(o.SweepRows, 0), pause: o.SweepPause, compare: compare, turn: make(chan struct{}, 1)}
 	if j.rows == 0 && j.pause > 0 {
 		j.rows = pausedSweepRows
 	}
@@ -31,11 +31,11 @@ func newJanitor(b *base, o *Options, compare func(context.Context) error) *janit
 }
 
 // sweepSoon is called when a compaction has left rows to delete.
-func (j *janitor) sweepSoon() { j.wanted.Store(true) }
+func (j *Janitor) sweepSoon() { j.wanted.Store(true) }
 
 // Compact makes revisions below r.Revision unreadable and returns the space's revision. With physical it returns after the rows have
 // been deleted.
-func (j *janitor) Compact(ctx context.Context, who policy.Principal, r *state.Compact, physical bool) (int64, error) {
+func (j *Janitor) Compact(ctx context.Context, who policy.Principal, r *state.Compact, physical bool) (int64, error) {
 	if err := j.recordControl(who, r, ""); err != nil {
 		return 0, err
 	}
@@ -52,7 +52,7 @@ func (j *janitor) Compact(ctx context.Context, who policy.Principal, r *state.Co
 }
 
 // Defragment frees the disk space of deleted and compacted data. Reads and writes go on at the same time.
-func (j *janitor) Defragment(ctx context.Context, who policy.Principal) error {
+func (j *Janitor) Defragment(ctx context.Context, who policy.Principal) error {
 	if err := j.checkRunning(ctx); err != nil {
 		return err
 	}
@@ -76,7 +76,7 @@ func (j *janitor) Defragment(ctx context.Context, who policy.Principal) error {
 }
 
 // rewrite compacts the tables of the current machine. If the machine is replaced, it ends early, because Install waits for it.
-func (j *janitor) rewrite(ctx context.Context) (retired bool, err error) {
+func (j *Janitor) rewrite(ctx context.Context) (retired bool, err error) {
 	g := j.acquire()
 	defer g.release()
 	ctx, cancel := context.WithCancel(ctx)
@@ -92,7 +92,7 @@ func (j *janitor) rewrite(ctx context.Context) (retired bool, err error) {
 
 // Housekeep runs until ctx ends and does the work that would block Tick for too long: it deletes compacted rows and, on the leader,
 // compares hashes. The caller runs it in a goroutine.
-func (j *janitor) Housekeep(ctx context.Context) error {
+func (j *Janitor) Housekeep(ctx context.Context) error {
 	j.wanted.Store(true) // an earlier run may have left rows
 	for {
 		tick := j.leadership.next()
@@ -107,7 +107,7 @@ func (j *janitor) Housekeep(ctx context.Context) error {
 	}
 }
 
-func (j *janitor) housekeep(ctx context.Context) error {
+func (j *Janitor) housekeep(ctx context.Context) error {
 	if j.wanted.Swap(false) {
 		for _, space := range mvcc.Spaces() {
 			if err := j.sweepAll(ctx, space, j.pause); err != nil {

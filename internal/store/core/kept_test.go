@@ -34,7 +34,7 @@ func TestKeptAnswers(t *testing.T) {
 		_, err := m.Discover(m.ctx, m.anon, ops[r.IntN(len(ops)):][:1]) // some fail, and change nothing
 		must(t, err)
 		if step%100 == 99 {
-			_, err := m.Compact(m.ctx, m.system, &state.Compact{Space: mvcc.SpaceCatalog, Revision: m.Header(mvcc.SpaceCatalog).Revision}, false)
+			_, err := m.Janitor.Compact(m.ctx, m.system, &state.Compact{Space: mvcc.SpaceCatalog, Revision: m.Header(mvcc.SpaceCatalog).Revision}, false)
 			must(t, err)
 		}
 		q := instancesOf(one("web", "db", "WEB"))
@@ -49,7 +49,7 @@ func TestKeptAnswers(t *testing.T) {
 			t.Fatalf("step %d: %+v\n%s (%v)\nwant %+v", step, got.Answer, text, err, want.Answer)
 		}
 		clear(got.Instances)
-		if _, err := m.Lookup(m.ctx, policy.Principal{}, LookupRequest{Query: q}); err == nil {
+		if _, err := m.Lookups.Lookup(m.ctx, policy.Principal{}, LookupRequest{Query: q}); err == nil {
 			t.Fatal("nobody gets a kept answer")
 		}
 	}
@@ -74,7 +74,7 @@ func TestKeptAnswersAreBounded(t *testing.T) {
 		}
 	}
 	held := 0
-	for _, a := range m.lookups.kept.by {
+	for _, a := range m.Lookups.kept.by {
 		for _, b := range a.encodings {
 			held += len(b)
 		}

@@ -58,7 +58,7 @@ func TestRefusals(t *testing.T) {
 	m := start(t, func(o *Options) { o.Limits.TxnOps = 2 })
 	m.put("a", "1")
 	m.put("a", "2")
-	_, err := m.Compact(m.ctx, m.anon, &state.Compact{Space: mvcc.SpaceEtcd, Revision: 3}, true)
+	_, err := m.Janitor.Compact(m.ctx, m.anon, &state.Compact{Space: mvcc.SpaceEtcd, Revision: 3}, true)
 	must(t, err)
 	put := func(p state.Put) error {
 		p.Space = mvcc.SpaceEtcd
@@ -75,7 +75,7 @@ func TestRefusals(t *testing.T) {
 		return err
 	}
 	compact := func(rev int64) error {
-		_, err := m.Compact(m.ctx, m.anon, &state.Compact{Space: mvcc.SpaceEtcd, Revision: rev}, false)
+		_, err := m.Janitor.Compact(m.ctx, m.anon, &state.Compact{Space: mvcc.SpaceEtcd, Revision: rev}, false)
 		return err
 	}
 	a, b := []byte("a"), []byte("b")
@@ -124,16 +124,16 @@ func TestNobodyMayNothing(t *testing.T) {
 		want(t, err, state.ErrPermissionDenied)
 		_, err = m.NewWatchStream(who, mvcc.SpaceEtcd).Watch(watch.Request{Span: span("a", "")})
 		want(t, err, state.ErrPermissionDenied)
-		_, _, err = m.LeaseGrant(m.ctx, who, 1, 5)
+		_, _, err = m.Leases.LeaseGrant(m.ctx, who, 1, 5)
 		want(t, err, state.ErrPermissionDenied)
-		_, err = m.LeaseRenew(m.ctx, who, 1)
+		_, err = m.Leases.LeaseRenew(m.ctx, who, 1)
 		want(t, err, state.ErrPermissionDenied)
 		_, err = m.Status(m.ctx, who)
 		want(t, err, state.ErrPermissionDenied)
-		_, _, err = m.MemberAdd(m.ctx, who, []string{"http://b:1"}, false)
+		_, _, err = m.Membership.MemberAdd(m.ctx, who, []string{"http://b:1"}, false)
 		want(t, err, state.ErrPermissionDenied)
-		want(t, m.AuthChange(m.ctx, who, &state.AuthChange{Op: state.AuthEnable}), state.ErrPermissionDenied)
-		want(t, m.Defragment(m.ctx, who), state.ErrPermissionDenied)
+		want(t, m.Users.AuthChange(m.ctx, who, &state.AuthChange{Op: state.AuthEnable}), state.ErrPermissionDenied)
+		want(t, m.Janitor.Defragment(m.ctx, who), state.ErrPermissionDenied)
 	}
 	if m.loop.index != 0 {
 		t.Fatal("something reached the log")
@@ -508,9 +508,9 @@ func TestLearner(t *testing.T) {
 	want(t, err, ErrLearner)
 	_, err = m.Txn(m.ctx, m.anon, &state.Txn{Space: mvcc.SpaceEtcd}, false)
 	want(t, err, ErrLearner)
-	_, err = m.LeaseRenew(m.ctx, m.anon, 1)
+	_, err = m.Leases.LeaseRenew(m.ctx, m.anon, 1)
 	want(t, err, ErrLearner)
-	_, err = m.Authenticate(m.ctx, m.anon, "a", "b")
+	_, err = m.Logins.Authenticate(m.ctx, m.anon, "a", "b")
 	want(t, err, ErrLearner)
 	want(t, m.Health(m.ctx, HealthNonLearner), ErrLearner)
 	local := query("a")
@@ -578,7 +578,7 @@ func TestRangeStream(t *testing.T) {
 	want(t, m.RangeStream(m.ctx, m.anon, sorted, 100, nil), errRangeStreamOptions)
 	stop := errors.New("client gone")
 	want(t, m.RangeStream(m.ctx, m.anon, all, 100, func(mvcc.Page, bool) error { return stop }), stop)
-	_, err := m.Compact(m.ctx, m.anon, &state.Compact{Space: mvcc.SpaceEtcd, Revision: 5}, false)
+	_, err := m.Janitor.Compact(m.ctx, m.anon, &state.Compact{Space: mvcc.SpaceEtcd, Revision: 5}, false)
 	must(t, err)
 	old := all
 	old.Query.Revision = 3
@@ -599,14 +599,14 @@ func TestQuota(t *testing.T) {
 		}
 	}
 	want(t, err, state.ErrNoSpace)
-	alarms, err := m.Alarms(m.ctx, m.anon, state.Alarm{})
+	alarms, err := m.Alarms.Alarms(m.ctx, m.anon, state.Alarm{})
 	must(t, err)
 	if len(alarms) != 1 || alarms[0] != (state.Alarm{Member: testMember, Kind: state.AlarmNoSpace}) {
 		t.Fatal(alarms)
 	}
 	want(t, m.Health(m.ctx, HealthAlarms), state.ErrNoSpace)
 	want(t, big(), state.ErrNoSpace)
-	_, _, err = m.LeaseGrant(m.ctx, m.anon, 0, 10)
+	_, _, err = m.Leases.LeaseGrant(m.ctx, m.anon, 0, 10)
 	want(t, err, state.ErrNoSpace)
 	m.del("none", "") // deleting is allowed
 	st, err := m.Status(m.ctx, m.anon)
@@ -614,10 +614,10 @@ func TestQuota(t *testing.T) {
 	if len(st.Errors) != 1 || st.Errors[0] != fmt.Sprintf("memberID:%d alarm:NOSPACE ", testMember) || st.Quota != 20_000 {
 		t.Fatalf("%+v", st)
 	}
-	_, err = m.Compact(m.ctx, m.anon, &state.Compact{Space: mvcc.SpaceEtcd, Revision: m.Header(mvcc.SpaceEtcd).Revision}, true)
+	_, err = m.Janitor.Compact(m.ctx, m.anon, &state.Compact{Space: mvcc.SpaceEtcd, Revision: m.Header(mvcc.SpaceEtcd).Revision}, true)
 	must(t, err)
-	must(t, m.Defragment(m.ctx, m.anon))
-	lowered, err := m.ChangeAlarm(m.ctx, m.anon, state.AlarmChange{})
+	must(t, m.Janitor.Defragment(m.ctx, m.anon))
+	lowered, err := m.Alarms.ChangeAlarm(m.ctx, m.anon, state.AlarmChange{})
 	must(t, err)
 	if len(lowered) != 1 {
 		t.Fatal(lowered)
@@ -694,7 +694,7 @@ func TestDiskReserve(t *testing.T) {
 		t.Fatal("not lowered, or tried once only")
 	}
 	m.put("b", "2")
-	_, err = m.ChangeAlarm(m.ctx, m.system, state.AlarmChange{Alarm: state.Alarm{Member: testMember, Kind: state.AlarmNoSpace}, Raise: true})
+	_, err = m.Alarms.ChangeAlarm(m.ctx, m.system, state.AlarmChange{Alarm: state.Alarm{Member: testMember, Kind: state.AlarmNoSpace}, Raise: true})
 	must(t, err)
 	if !alarmed() {
 		t.Fatal("somebody else's alarm was lowered")
@@ -708,7 +708,7 @@ func TestDiskReserve(t *testing.T) {
 // restartClock resets the clock's data to that of a new run of the member, after it was published.
 func (m *member) restartClock() {
 	m.t.Helper()
-	m.alarms = &alarms{base: m.base, freeDisk: m.freeDisk}
+	m.Alarms = &Alarms{base: m.base, freeDisk: m.Alarms.freeDisk}
 	must(m.t, m.Publish(m.ctx, "a", nil))
 }
 

@@ -11,27 +11,27 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// leases are the leases of etcd's clients: grants, renewals, and their end on the leader.
-type leases struct {
+// Leases are the leases of etcd's clients: grants, renewals, and their end on the leader.
+type Leases struct {
 	*base
 	lessor lessor
 }
 
-func newLeases(b *base, checkpoints time.Duration) *leases {
-	l := &leases{base: b}
+func newLeases(b *base, checkpoints time.Duration) *Leases {
+	l := &Leases{base: b}
 	l.lessor.setup(b.election, checkpoints)
 	b.clocks = append(b.clocks, &l.lessor)
 	return l
 }
 
 // minTTL returns the same minimum as in etcd: one and a half election timeouts, in whole seconds.
-func (l *leases) minTTL() int64 {
+func (l *Leases) minTTL() int64 {
 	least := l.election * 3 / 2
 	return int64((least + time.Second - 1) / time.Second)
 }
 
 // LeaseGrant creates a lease and returns its id, which is random if id is 0, and its TTL, which is raised to minTTL.
-func (l *leases) LeaseGrant(ctx context.Context, who policy.Principal, id, ttl int64) (int64, int64, error) {
+func (l *Leases) LeaseGrant(ctx context.Context, who policy.Principal, id, ttl int64) (int64, int64, error) {
 	if ttl > state.MaxLeaseTTL {
 		return 0, 0, state.ErrLeaseTTL
 	}
@@ -57,7 +57,7 @@ func (l *leases) LeaseGrant(ctx context.Context, who policy.Principal, id, ttl i
 }
 
 // LeaseRevoke deletes a lease and its keys, and returns the revision of the deletion. The store may already have a newer revision.
-func (l *leases) LeaseRevoke(ctx context.Context, who policy.Principal, id int64) (revision int64, err error) {
+func (l *Leases) LeaseRevoke(ctx context.Context, who policy.Principal, id int64) (revision int64, err error) {
 	res, err := call[*state.RevokeResult](l.base, ctx, who, &state.LeaseRevoke{IDs: []int64{id}})
 	if err != nil {
 		return 0, err
@@ -81,7 +81,7 @@ func encodeLeaseCall(op byte, id int64, who policy.Principal) []byte {
 }
 
 // LeaseRenew renews a lease and returns its TTL; 0 if there is no such lease. Any member accepts the call; the leader decides.
-func (l *leases) LeaseRenew(ctx context.Context, who policy.Principal, id int64) (int64, error) {
+func (l *Leases) LeaseRenew(ctx context.Context, who policy.Principal, id int64) (int64, error) {
 	if err := l.checkRunning(ctx); err != nil {
 		return 0, err
 	}
@@ -107,7 +107,7 @@ func (l *leases) LeaseRenew(ctx context.Context, who policy.Principal, id int64)
 }
 
 // renewLocal renews a lease if this member leads; otherwise it fails with ErrNotLeader.
-func (l *leases) renewLocal(ctx context.Context, who policy.Principal, id int64) (int64, error) {
+func (l *Leases) renewLocal(ctx context.Context, who policy.Principal, id int64) (int64, error) {
 	if !l.seen.Load().Self {
 		return 0, ErrNotLeader
 	}
@@ -137,7 +137,7 @@ func (l *leases) renewLocal(ctx context.Context, who policy.Principal, id int64)
 
 // renewOnce renews a lease. It decides by the entries that this member has applied, also about the rights of who, which depend on the
 // keys attached to the lease.
-func (l *leases) renewOnce(who policy.Principal, id int64) (renewed, error) {
+func (l *Leases) renewOnce(who policy.Principal, id int64) (renewed, error) {
 	err := l.read(who, func(m *state.Machine, who policy.Principal) error {
 		if err := m.AuthorizeLeaseRenewal(who, id); err != nil {
 			return err
@@ -159,7 +159,7 @@ func (l *leases) renewOnce(who policy.Principal, id int64) (renewed, error) {
 }
 
 // undoCheckpoint writes a checkpoint with the lease's full TTL to the log, and waits until it is applied.
-func (l *leases) undoCheckpoint(ctx context.Context, id int64, r renewed) error {
+func (l *Leases) undoCheckpoint(ctx context.Context, id int64, r renewed) error {
 	done := make(chan error, 1)
 	record := &state.LeaseCheckpoint{Remaining: map[int64]int64{id: r.ttl}}
 	l.proposeAsLeader(record, internalProposal{term: r.term, then: func(res state.Result) { done <- res.Err }})
@@ -171,7 +171,7 @@ func (l *leases) undoCheckpoint(ctx context.Context, id int64, r renewed) error 
 	}
 }
 
-func (l *leases) renewHere(ctx context.Context, who policy.Principal, id int64) ([]byte, error) {
+func (l *Leases) renewHere(ctx context.Context, who policy.Principal, id int64) ([]byte, error) {
 	ttl, err := l.renewLocal(ctx, who, id)
 	if err != nil {
 		return nil, err
@@ -179,20 +179,20 @@ func (l *leases) renewHere(ctx context.Context, who policy.Principal, id int64) 
 	return binary.AppendVarint(nil, ttl), nil
 }
 
-func (l *leases) row(id int64) (mvcc.Lease, bool, error) {
+func (l *Leases) row(id int64) (mvcc.Lease, bool, error) {
 	g := l.acquire()
 	defer g.release()
 	return g.machine.Space(mvcc.SpaceEtcd).LeaseInfo(g.machine.Engine(), id)
 }
 
 // lifetime reads the lifetime of a lease from this member's state.
-func (l *leases) lifetime(id int64) (lifetime[int64], error) {
+func (l *Leases) lifetime(id int64) (lifetime[int64], error) {
 	row, _, err := l.row(id)
 	return leaseLifetime(row), err
 }
 
 // LeaseInfo describes a lease as its leader sees it.
-func (l *leases) LeaseInfo(ctx context.Context, who policy.Principal, id int64, keys bool) (LeaseInfo, error) {
+func (l *Leases) LeaseInfo(ctx context.Context, who policy.Principal, id int64, keys bool) (LeaseInfo, error) {
 	if err := l.control(who, policy.LeaseRead, ""); err != nil {
 		return LeaseInfo{}, err
 	}
@@ -216,7 +216,7 @@ func (l *leases) LeaseInfo(ctx context.Context, who policy.Principal, id int64, 
 
 // infoHere returns the granted time, the remaining time, and the keys, each after its length. The caller may have created the lease
 // and attached the keys through a member that has applied more than this one.
-func (l *leases) infoHere(ctx context.Context, who policy.Principal, id int64, keys bool) ([]byte, error) {
+func (l *Leases) infoHere(ctx context.Context, who policy.Principal, id int64, keys bool) ([]byte, error) {
 	if err := l.linearize(ctx); err != nil {
 		return nil, err
 	}
@@ -272,7 +272,7 @@ func decodeLeaseInfo(id int64, b []byte) (LeaseInfo, error) {
 }
 
 // serveLease answers methodLease. The calling member has authenticated the principal.
-func (l *leases) serveLease(ctx context.Context, from policy.Principal, payload []byte) ([]byte, error) {
+func (l *Leases) serveLease(ctx context.Context, from policy.Principal, payload []byte) ([]byte, error) {
 	if err := fromPeer(from); err != nil {
 		return nil, err
 	}
@@ -296,7 +296,7 @@ func (l *leases) serveLease(ctx context.Context, from policy.Principal, payload 
 
 // Leases lists the ids of the leases that this member has applied. Like a serializable read, and as in etcd, it needs no quorum. It needs
 // the right to read every key that is attached to a lease.
-func (l *leases) Leases(ctx context.Context, who policy.Principal) ([]int64, error) {
+func (l *Leases) Leases(ctx context.Context, who policy.Principal) ([]int64, error) {
 	if err := l.checkRunning(ctx); err != nil {
 		return nil, err
 	}
@@ -335,7 +335,7 @@ func (l *leases) Leases(ctx context.Context, who policy.Principal) ([]int64, err
 }
 
 // applyEffects starts and ends clocks after the log has changed leases.
-func (l *leases) applyEffects(effects []state.LeaseEffect) {
+func (l *Leases) applyEffects(effects []state.LeaseEffect) {
 	if len(effects) > 0 {
 		now := l.clock()
 		l.observe(now) // a lease granted right after an election must not get the grace time of older leases
@@ -344,7 +344,7 @@ func (l *leases) applyEffects(effects []state.LeaseEffect) {
 }
 
 // tick revokes expired leases and checkpoints the remaining time of the others. It does nothing on a member that does not lead.
-func (l *leases) tick(now time.Time) {
+func (l *Leases) tick(now time.Time) {
 	err := l.lessor.load(func(from int64, limit int) ([]lifetime[int64], error) {
 		g := l.acquire()
 		defer g.release()

@@ -17,14 +17,14 @@ import (
 
 func (m *member) grant(id, ttl int64) {
 	m.t.Helper()
-	if _, _, err := m.LeaseGrant(m.ctx, m.anon, id, ttl); err != nil {
+	if _, _, err := m.Leases.LeaseGrant(m.ctx, m.anon, id, ttl); err != nil {
 		m.t.Fatal(err)
 	}
 }
 
 func (m *member) ttl(id int64) int64 {
 	m.t.Helper()
-	info, err := m.LeaseInfo(m.ctx, m.anon, id, false)
+	info, err := m.Leases.LeaseInfo(m.ctx, m.anon, id, false)
 	if err != nil {
 		m.t.Fatal(err)
 	}
@@ -42,25 +42,25 @@ func (m *member) lead(leader uint64, term uint64) {
 func TestLeaseGrant(t *testing.T) {
 	t.Parallel()
 	m := start(t, nil)
-	id, ttl, err := m.LeaseGrant(m.ctx, m.anon, 0, 60)
+	id, ttl, err := m.Leases.LeaseGrant(m.ctx, m.anon, 0, 60)
 	must(t, err)
 	if id <= 0 || ttl != 60 {
 		t.Fatal(id, ttl)
 	}
-	if _, ttl, err = m.LeaseGrant(m.ctx, m.anon, -5, 1); err != nil || ttl != 2 {
+	if _, ttl, err = m.Leases.LeaseGrant(m.ctx, m.anon, -5, 1); err != nil || ttl != 2 {
 		t.Fatal("a negative id is legal, and one and a half election timeouts are the least", ttl, err)
 	}
-	_, _, err = m.LeaseGrant(m.ctx, m.anon, -5, 10)
+	_, _, err = m.Leases.LeaseGrant(m.ctx, m.anon, -5, 10)
 	want(t, err, mvcc.ErrLeaseExists)
-	_, _, err = m.LeaseGrant(m.ctx, m.anon, 9, state.MaxLeaseTTL+1)
+	_, _, err = m.Leases.LeaseGrant(m.ctx, m.anon, 9, state.MaxLeaseTTL+1)
 	want(t, err, state.ErrLeaseTTL)
-	if _, ttl, err = m.LeaseGrant(m.ctx, m.anon, 9, state.MaxLeaseTTL); err != nil || ttl != state.MaxLeaseTTL {
+	if _, ttl, err = m.Leases.LeaseGrant(m.ctx, m.anon, 9, state.MaxLeaseTTL); err != nil || ttl != state.MaxLeaseTTL {
 		t.Fatal(ttl, err)
 	}
 	if left := m.ttl(9); left < state.MaxLeaseTTL-2 {
 		t.Fatal(left)
 	}
-	ids, err := m.Leases(m.ctx, m.anon)
+	ids, err := m.Leases.Leases(m.ctx, m.anon)
 	must(t, err)
 	if len(ids) != 3 || ids[0] != -5 {
 		t.Fatal(ids)
@@ -74,12 +74,12 @@ func TestLeaseLife(t *testing.T) {
 	m.putLease("a", 1)
 	m.putLease("b", 1)
 	m.pass(4 * time.Second)
-	info, err := m.LeaseInfo(m.ctx, m.anon, 1, true)
+	info, err := m.Leases.LeaseInfo(m.ctx, m.anon, 1, true)
 	must(t, err)
 	if info.Granted != 10 || info.TTL != 6 || fmt.Sprintf("%s", info.Keys) != "[a b]" {
 		t.Fatalf("%+v", info)
 	}
-	ttl, err := m.LeaseRenew(m.ctx, m.anon, 1)
+	ttl, err := m.Leases.LeaseRenew(m.ctx, m.anon, 1)
 	if err != nil || ttl != 10 {
 		t.Fatal(ttl, err)
 	}
@@ -97,14 +97,14 @@ func TestLeaseLife(t *testing.T) {
 	if m.ttl(1) != -1 {
 		t.Fatal("it is gone")
 	}
-	if ttl, err = m.LeaseRenew(m.ctx, m.anon, 1); err != nil || ttl != 0 {
+	if ttl, err = m.Leases.LeaseRenew(m.ctx, m.anon, 1); err != nil || ttl != 0 {
 		t.Fatal(ttl, err)
 	}
 	want(t, m.revoke(m.anon, 1), mvcc.ErrLeaseNotFound)
 	m.grant(2, 10)
 	m.putLease("c", 2)
 	must(t, m.revoke(m.anon, 2))
-	if m.get("c") != "-" || len(m.lessor.timers) != 0 || len(m.lessor.line.timers) != 0 {
+	if m.get("c") != "-" || len(m.Leases.lessor.timers) != 0 || len(m.Leases.lessor.line.timers) != 0 {
 		t.Fatal("a revoked lease is forgotten")
 	}
 }
@@ -165,21 +165,21 @@ func TestLeasesAreLoadedInPages(t *testing.T) {
 		t.Fatal(left)
 	}
 	m.Tick(m.time.Now())
-	if m.lessor.loaded || len(m.lessor.timers) != expiryPage+1 {
-		t.Fatal(m.lessor.loaded, len(m.lessor.timers))
+	if m.Leases.lessor.loaded || len(m.Leases.lessor.timers) != expiryPage+1 {
+		t.Fatal(m.Leases.lessor.loaded, len(m.Leases.lessor.timers))
 	}
 	m.grant(n+1, 10)
 	must(t, m.revoke(m.anon, n-1))
 	m.Tick(m.time.Now())
-	if !m.lessor.loaded || len(m.lessor.timers) != n || len(m.lessor.line.timers) != n {
-		t.Fatal(m.lessor.loaded, len(m.lessor.timers))
+	if !m.Leases.lessor.loaded || len(m.Leases.lessor.timers) != n || len(m.Leases.lessor.line.timers) != n {
+		t.Fatal(m.Leases.lessor.loaded, len(m.Leases.lessor.timers))
 	}
 	index := m.loop.index
 	for range 4 {
 		m.pass(4 * time.Second)
 	}
-	if m.get("last") != "-" || len(m.lessor.timers) != 0 {
-		t.Fatal(len(m.lessor.timers))
+	if m.get("last") != "-" || len(m.Leases.lessor.timers) != 0 {
+		t.Fatal(len(m.Leases.lessor.timers))
 	}
 	if entries := m.loop.index - index; entries > 4 {
 		t.Fatalf("a storm of %d leases made %d entries", n, entries)
@@ -199,17 +199,17 @@ func TestExpiryStormIsPaced(t *testing.T) {
 	}
 	pulled := 0
 	m.loop.set(func() { pulled = len(m.loop.kept) })
-	if pulled != expiriesUnderWay || len(m.lessor.line.timers) != n-expiriesUnderWay*leasesPerRevoke {
-		t.Fatalf("%d proposals under way, %d leases wait", pulled, len(m.lessor.line.timers))
+	if pulled != expiriesUnderWay || len(m.Leases.lessor.line.timers) != n-expiriesUnderWay*leasesPerRevoke {
+		t.Fatalf("%d proposals under way, %d leases wait", pulled, len(m.Leases.lessor.line.timers))
 	}
 	// While it is being revoked a lease cannot be renewed.
-	if ttl, err := m.LeaseRenew(m.ctx, m.anon, 1); err != nil || ttl != 0 {
+	if ttl, err := m.Leases.LeaseRenew(m.ctx, m.anon, 1); err != nil || ttl != 0 {
 		t.Fatal(ttl, err)
 	}
 	m.loop.release()
 	m.pass(1)
-	if len(m.lessor.timers) != 0 {
-		t.Fatal(len(m.lessor.timers))
+	if len(m.Leases.lessor.timers) != 0 {
+		t.Fatal(len(m.Leases.lessor.timers))
 	}
 }
 
@@ -228,7 +228,7 @@ func TestExpiryWithUnknownResult(t *testing.T) {
 		t.Fatalf("%d proposals", pulled)
 	}
 	m.loop.release()
-	if len(m.lessor.timers) != 0 {
+	if len(m.Leases.lessor.timers) != 0 {
 		t.Fatal("the revocation was applied after all")
 	}
 	// A revocation that never left the queue is proposed again.
@@ -241,7 +241,7 @@ func TestExpiryWithUnknownResult(t *testing.T) {
 	}
 	m.pass(time.Second)
 	m.loop.release()
-	if len(m.lessor.timers) != 0 {
+	if len(m.Leases.lessor.timers) != 0 {
 		t.Fatal("asked again and revoked")
 	}
 }
@@ -254,7 +254,7 @@ func TestLeaseCheckpoints(t *testing.T) {
 	m.pass(30 * time.Second / 2)
 	m.pass(45 * time.Second)
 	row := func(id int64) mvcc.Lease {
-		l, _, err := m.leases.row(id)
+		l, _, err := m.Leases.row(id)
 		must(t, err)
 		return l
 	}
@@ -273,7 +273,7 @@ func TestLeaseCheckpoints(t *testing.T) {
 		t.Fatal("nothing to record")
 	}
 	// A renewal undoes it, once.
-	if ttl, err := m.LeaseRenew(m.ctx, m.anon, 1); err != nil || ttl != 600 {
+	if ttl, err := m.Leases.LeaseRenew(m.ctx, m.anon, 1); err != nil || ttl != 600 {
 		t.Fatal(ttl, err)
 	}
 	m.pass(1)
@@ -281,7 +281,7 @@ func TestLeaseCheckpoints(t *testing.T) {
 		t.Fatal(r)
 	}
 	index = m.loop.index
-	if _, err := m.LeaseRenew(m.ctx, m.anon, 1); err != nil {
+	if _, err := m.Leases.LeaseRenew(m.ctx, m.anon, 1); err != nil {
 		t.Fatal(err)
 	}
 	m.pass(1)
@@ -302,7 +302,7 @@ func TestRenewalIsAnsweredWhenTheCheckpointIsUndone(t *testing.T) {
 			m.pass(61 * time.Second)
 			m.loop.set(func() { m.loop.keep = true })
 			wait := later(t, func() error {
-				ttl, err := m.LeaseRenew(m.ctx, m.anon, 1)
+				ttl, err := m.Leases.LeaseRenew(m.ctx, m.anon, 1)
 				if err == nil && ttl != 600 {
 					err = fmt.Errorf("ttl %d", ttl)
 				}
@@ -316,12 +316,12 @@ func TestRenewalIsAnsweredWhenTheCheckpointIsUndone(t *testing.T) {
 				runtime.Gosched()
 				m.loop.set(func() { kept = len(m.loop.kept) })
 			}
-			if row, _, err := m.leases.row(1); err != nil || applied && row.Remaining != 539 {
+			if row, _, err := m.Leases.row(1); err != nil || applied && row.Remaining != 539 {
 				t.Fatal(row, err)
 			}
 			m.loop.release()
 			must(t, wait())
-			if row, _, err := m.leases.row(1); err != nil || row.Remaining != 600 {
+			if row, _, err := m.Leases.row(1); err != nil || row.Remaining != 600 {
 				t.Fatal(row, err)
 			}
 			m.lead(9, 2)
@@ -342,7 +342,7 @@ func TestLeaderAsksBeforeItRenews(t *testing.T) {
 	renew := func(rounds int) {
 		t.Helper()
 		reads := m.loop.reads
-		if ttl, err := m.LeaseRenew(m.ctx, m.anon, 1); err != nil || ttl != 100 || m.loop.reads != reads+rounds {
+		if ttl, err := m.Leases.LeaseRenew(m.ctx, m.anon, 1); err != nil || ttl != 100 || m.loop.reads != reads+rounds {
 			t.Fatal(ttl, err, m.loop.reads-reads)
 		}
 	}
@@ -367,7 +367,7 @@ func TestLeaderAsksBeforeItRenews(t *testing.T) {
 			m.loop.set(func() { m.loop.status.Leader, m.loop.status.Term, m.loop.status.Self = 9, 4, false })
 		}
 	})
-	if ttl, err := m.renewLocal(m.ctx, m.anon, 1); !errors.Is(err, ErrNotLeader) {
+	if ttl, err := m.Leases.renewLocal(m.ctx, m.anon, 1); !errors.Is(err, ErrNotLeader) {
 		t.Fatal("a member that leads no more has renewed a lease", ttl, err)
 	}
 }
@@ -395,30 +395,30 @@ func TestLeaseCallsAreForwarded(t *testing.T) {
 	leader.grant(1, 100)
 	leader.putLease("a", 1)
 	leader.pass(40 * time.Second)
-	info, err := follower.LeaseInfo(follower.ctx, follower.anon, 1, true)
+	info, err := follower.Leases.LeaseInfo(follower.ctx, follower.anon, 1, true)
 	must(t, err)
 	if info.Granted != 100 || info.TTL != 60 || len(info.Keys) != 1 {
 		t.Fatalf("%+v", info)
 	}
-	if ttl, err := follower.LeaseRenew(follower.ctx, follower.anon, 1); err != nil || ttl != 100 {
+	if ttl, err := follower.Leases.LeaseRenew(follower.ctx, follower.anon, 1); err != nil || ttl != 100 {
 		t.Fatal(ttl, err)
 	}
 	if leader.ttl(1) != 100 {
 		t.Fatal("not renewed")
 	}
-	if ttl, err := follower.LeaseRenew(follower.ctx, follower.anon, 7); err != nil || ttl != 0 {
+	if ttl, err := follower.Leases.LeaseRenew(follower.ctx, follower.anon, 7); err != nil || ttl != 0 {
 		t.Fatal(ttl, err)
 	}
 	// The call contains the principal: the leader checks its rights too.
-	_, err = leader.serveLease(t.Context(), policy.NewMember("b", policy.Certificate{}), encodeLeaseCall(leaseCallRenew, 1, policy.Principal{}))
+	_, err = leader.Leases.serveLease(t.Context(), policy.NewMember("b", policy.Certificate{}), encodeLeaseCall(leaseCallRenew, 1, policy.Principal{}))
 	want(t, err, state.ErrPermissionDenied)
 	for name, from := range map[string]policy.Principal{"nobody": {}, "a client": leader.anon} {
-		if _, err := leader.serveLease(t.Context(), from, encodeLeaseCall(leaseCallRenew, 1, leader.anon)); err == nil {
+		if _, err := leader.Leases.serveLease(t.Context(), from, encodeLeaseCall(leaseCallRenew, 1, leader.anon)); err == nil {
 			t.Fatal(name + " may not call as a member")
 		}
 	}
 	for _, payload := range [][]byte{nil, {1}, make([]byte, 9), append(encodeLeaseCall(leaseCallRenew, 1, leader.anon), 0), encodeLeaseCall(99, 1, leader.anon)} {
-		_, err := leader.serveLease(t.Context(), policy.NewMember("b", policy.Certificate{}), payload)
+		_, err := leader.Leases.serveLease(t.Context(), policy.NewMember("b", policy.Certificate{}), payload)
 		want(t, err, errMalformedCall)
 	}
 }
@@ -429,7 +429,7 @@ func TestRenewWaitsForALeader(t *testing.T) {
 	leader.grant(1, 100)
 	follower.loop.set(func() { follower.loop.callErr = replica.ErrUnreachable })
 	wait := later(t, func() error {
-		ttl, err := follower.LeaseRenew(follower.ctx, follower.anon, 1)
+		ttl, err := follower.Leases.LeaseRenew(follower.ctx, follower.anon, 1)
 		if err == nil && ttl != 100 {
 			err = fmt.Errorf("ttl %d", ttl)
 		}
@@ -446,7 +446,7 @@ func TestRenewWaitsForALeader(t *testing.T) {
 
 	follower.loop.set(func() { follower.loop.status.Leader = 0 })
 	follower.pass(1)
-	wait = later(t, func() error { _, err := follower.LeaseRenew(follower.ctx, follower.anon, 1); return err })
+	wait = later(t, func() error { _, err := follower.Leases.LeaseRenew(follower.ctx, follower.anon, 1); return err })
 	until(t, "waiting for the clock", func() bool {
 		follower.leadership.mu.Lock()
 		defer follower.leadership.mu.Unlock()
@@ -461,24 +461,24 @@ func TestLeaseRights(t *testing.T) {
 	m := start(t, nil)
 	m.auth(map[string]storage.Span{"alice": span("a", "b"), "bob": span("b", "c")})
 	alice, bob := m.login("alice", "pw-alice"), m.login("bob", "pw-bob")
-	_, _, err := m.LeaseGrant(m.ctx, m.anon, 1, 10)
+	_, _, err := m.Leases.LeaseGrant(m.ctx, m.anon, 1, 10)
 	want(t, err, state.ErrUserEmpty)
-	_, _, err = m.LeaseGrant(m.ctx, alice, 1, 10)
+	_, _, err = m.Leases.LeaseGrant(m.ctx, alice, 1, 10)
 	must(t, err)
 	_, err = m.Put(m.ctx, alice, &state.Put{Space: mvcc.SpaceEtcd, Key: []byte("a"), Lease: 1})
 	must(t, err)
 	want(t, m.revoke(bob, 1), state.ErrPermissionDenied)
-	_, err = m.LeaseInfo(m.ctx, bob, 1, true)
+	_, err = m.Leases.LeaseInfo(m.ctx, bob, 1, true)
 	want(t, err, state.ErrPermissionDenied)
-	_, err = m.Leases(m.ctx, bob)
+	_, err = m.Leases.Leases(m.ctx, bob)
 	want(t, err, state.ErrPermissionDenied)
-	_, err = m.LeaseInfo(m.ctx, bob, 1, false)
+	_, err = m.Leases.LeaseInfo(m.ctx, bob, 1, false)
 	must(t, err)
-	_, err = m.LeaseRenew(m.ctx, bob, 1)
+	_, err = m.Leases.LeaseRenew(m.ctx, bob, 1)
 	want(t, err, state.ErrPermissionDenied)
-	_, err = m.LeaseRenew(m.ctx, alice, 1)
+	_, err = m.Leases.LeaseRenew(m.ctx, alice, 1)
 	must(t, err)
-	info, err := m.LeaseInfo(m.ctx, alice, 1, true)
+	info, err := m.Leases.LeaseInfo(m.ctx, alice, 1, true)
 	if err != nil || len(info.Keys) != 1 {
 		t.Fatalf("%+v %v", info, err)
 	}
@@ -492,20 +492,20 @@ func TestLeasesWithoutQuorum(t *testing.T) {
 	must(t, m.ConfirmTrust(m.ctx))
 	m.auth(map[string]storage.Span{"alice": span("a", "b"), "bob": span("b", "c")})
 	alice, bob := m.login("alice", "pw-alice"), m.login("bob", "pw-bob")
-	_, _, err := m.LeaseGrant(m.ctx, alice, 1, 10)
+	_, _, err := m.Leases.LeaseGrant(m.ctx, alice, 1, 10)
 	must(t, err)
 	_, err = m.Put(m.ctx, alice, &state.Put{Space: mvcc.SpaceEtcd, Key: []byte("a"), Lease: 1})
 	must(t, err)
 	m.loop.set(func() { m.loop.readErr = ErrNoLeader })
 
-	_, err = m.Leases(m.ctx, bob)
+	_, err = m.Leases.Leases(m.ctx, bob)
 	want(t, err, state.ErrPermissionDenied)
-	_, err = m.Leases(m.ctx, m.anon)
+	_, err = m.Leases.Leases(m.ctx, m.anon)
 	want(t, err, state.ErrUserEmpty)
-	if ids, err := m.Leases(m.ctx, alice); err != nil || len(ids) != 1 {
+	if ids, err := m.Leases.Leases(m.ctx, alice); err != nil || len(ids) != 1 {
 		t.Fatalf("%v, %v", ids, err)
 	}
 	m.trust.confirmed.Store(nil)
-	_, err = m.Leases(m.ctx, policy.NewHolder("alice", policy.Certificate{Issuer: "aa", Serial: "1"}, 0, true))
+	_, err = m.Leases.Leases(m.ctx, policy.NewHolder("alice", policy.Certificate{Issuer: "aa", Serial: "1"}, 0, true))
 	want(t, err, ErrNoLeader)
 }

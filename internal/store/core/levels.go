@@ -36,8 +36,8 @@ type Upgrade struct {
 	Waiting []state.Member // members that do not know the new level, or have not published that they do
 }
 
-// levels raises the cluster's feature level once every member knows a higher one.
-type levels struct {
+// Levels raises the cluster's feature level once every member knows a higher one.
+type Levels struct {
 	*base
 	highest uint32        // that this member publishes
 	delay   time.Duration // how long after an upgrade the earlier version can be installed again
@@ -52,7 +52,7 @@ var (
 
 // FinishUpgrade raises the feature level now, if every member knows a higher one, and returns it. Afterwards no member can go back to a
 // version that does not know this level.
-func (l *levels) FinishUpgrade(ctx context.Context, who policy.Principal) (uint32, error) {
+func (l *Levels) FinishUpgrade(ctx context.Context, who policy.Principal) (uint32, error) {
 	if err := l.checkRead(ctx, false); err != nil {
 		return 0, err
 	}
@@ -86,7 +86,7 @@ func (l *levels) FinishUpgrade(ctx context.Context, who policy.Principal) (uint3
 }
 
 // planned returns the planned change of the feature level. The caller must have acquired m.
-func (l *levels) planned(m *state.Machine) (Upgrade, error) {
+func (l *Levels) planned(m *state.Machine) (Upgrade, error) {
 	if m.FeatureLevel() >= l.highest {
 		return Upgrade{}, nil
 	}
@@ -130,7 +130,7 @@ func writeUpgrade(row upgradeRow, revision int64) (*state.Txn, error) {
 }
 
 // mixed reports whether a member has published a lower feature level than this build's.
-func (l *levels) mixed(m *state.Machine) bool {
+func (l *Levels) mixed(m *state.Machine) bool {
 	for _, member := range m.Members() {
 		if known := m.MemberLevel(member.ID); known != 0 && known < l.highest {
 			return true
@@ -141,7 +141,7 @@ func (l *levels) mixed(m *state.Machine) bool {
 
 // prepare is called before this member publishes its feature level. If the level is new to a cluster with members of an earlier
 // version, it writes the upgrade row, because the leader may run that version and cannot do so. The time to go back starts again.
-func (l *levels) prepare(ctx context.Context) error {
+func (l *Levels) prepare(ctx context.Context) error {
 	if err := l.linearize(ctx); err != nil { // what this member published last may not have been applied here yet
 		return err
 	}
@@ -162,7 +162,7 @@ func (l *levels) prepare(ctx context.Context) error {
 
 // tick runs on the leader. It raises the feature level to the highest that every member knows: at once if the cluster has never had
 // members of an earlier version, and otherwise after delay, counted from the upgrade of the last member.
-func (l *levels) tick(now time.Time) {
+func (l *Levels) tick(now time.Time) {
 	g := l.acquire()
 	defer g.release()
 	m := g.machine

@@ -114,25 +114,25 @@ func TestFinishUpgrade(t *testing.T) {
 	root := u.login("root", "secret")
 	u.other(state.StaticLevel)
 	must(t, u.Publish(u.ctx, "a", nil))
-	_, err := u.FinishUpgrade(u.ctx, root)
+	_, err := u.Levels.FinishUpgrade(u.ctx, root)
 	want(t, err, errUpgradeEarly)
 	u.other(state.MaxLevel)
 	root = u.login("root", "secret")
-	_, err = u.FinishUpgrade(u.ctx, u.login("alice", "pw-alice"))
+	_, err = u.Levels.FinishUpgrade(u.ctx, u.login("alice", "pw-alice"))
 	want(t, err, state.ErrPermissionDenied)
-	_, err = u.FinishUpgrade(u.ctx, u.anon)
+	_, err = u.Levels.FinishUpgrade(u.ctx, u.anon)
 	if err == nil {
 		t.Fatal("nobody finished the upgrade")
 	}
 	if got := u.status().FeatureLevel; got != state.StaticLevel {
 		t.Fatalf("raised to %d by a refusal", got)
 	}
-	level, err := u.FinishUpgrade(u.ctx, root)
+	level, err := u.Levels.FinishUpgrade(u.ctx, root)
 	must(t, err)
 	if level != state.MaxLevel || !u.audit.has("upgrade finish", "asked") {
 		t.Fatalf("level %d, or it is not in the record", level)
 	}
-	_, err = u.FinishUpgrade(u.ctx, root)
+	_, err = u.Levels.FinishUpgrade(u.ctx, root)
 	want(t, err, errNoUpgrade)
 }
 
@@ -149,7 +149,7 @@ func TestNoLargeRequestWhileMembersMayGoBack(t *testing.T) {
 		return err
 	}
 	want(t, put(), ErrTooLarge)
-	_, err := u.FinishUpgrade(u.ctx, u.system)
+	_, err := u.Levels.FinishUpgrade(u.ctx, u.system)
 	must(t, err)
 	must(t, put())
 }

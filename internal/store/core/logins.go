@@ -15,15 +15,15 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// logins turns passwords into tokens, and tokens into principals that act as a user.
-type logins struct {
+// Logins turns passwords into tokens, and tokens into principals that act as a user.
+type Logins struct {
 	*base
 	passwords *passwords
 	tokens    tokenStore
 }
 
-func newLogins(b *base, p *passwords, o *Options) (*logins, error) {
-	l := &logins{base: b, passwords: p}
+func newLogins(b *base, p *passwords, o *Options) (*Logins, error) {
+	l := &Logins{base: b, passwords: p}
 	t := &l.tokens
 	t.ttl, t.limit, t.sessions = o.TokenTTL, b.limits.Tokens, map[tokenHash]session{}
 	t.searches, t.view = make(chan struct{}, tokenSearches), b.authView()
@@ -35,7 +35,7 @@ func newLogins(b *base, p *passwords, o *Options) (*logins, error) {
 
 // Authenticate returns a token for a user's password. An unknown user, a user without a password and a wrong password get the same
 // answer after the same time. Callers with a certificate that cannot act as a user get no token.
-func (l *logins) Authenticate(ctx context.Context, who policy.Principal, name, password string) (string, error) {
+func (l *Logins) Authenticate(ctx context.Context, who policy.Principal, name, password string) (string, error) {
 	if err := l.checkRead(ctx, false); err != nil {
 		return "", err
 	}
@@ -75,7 +75,7 @@ func (l *logins) Authenticate(ctx context.Context, who policy.Principal, name, p
 
 // checkPassword compares a password with the one in view, and returns the user and a user store in which it is good. It returns
 // state.ErrAuthOldRevision if the user store has changed meanwhile, so that the comparison says nothing.
-func (l *logins) checkPassword(ctx context.Context, view *state.AuthView, name, password string) (state.User, *state.AuthView, error) {
+func (l *Logins) checkPassword(ctx context.Context, view *state.AuthView, name, password string) (state.User, *state.AuthView, error) {
 	p := l.passwords
 	if !p.allowed(name, l.clock()) {
 		return state.User{}, nil, ErrTooManyRequests
@@ -107,7 +107,7 @@ func (l *logins) checkPassword(ctx context.Context, view *state.AuthView, name, 
 }
 
 // issueToken returns a new token for user, whose password was checked against view.
-func (l *logins) issueToken(ctx context.Context, user state.User, view *state.AuthView) (string, error) {
+func (l *Logins) issueToken(ctx context.Context, user state.User, view *state.AuthView) (string, error) {
 	t := &l.tokens
 	if t.jwt != nil {
 		return t.jwt.sign(user.Name, view.Revision(), l.clock())
@@ -130,14 +130,14 @@ func (l *logins) issueToken(ctx context.Context, user state.User, view *state.Au
 }
 
 // sharesLogins reports whether the log reports logins to every member.
-func (l *logins) sharesLogins() bool {
+func (l *Logins) sharesLogins() bool {
 	g := l.acquire()
 	defer g.release()
 	return g.machine.FeatureLevel() >= state.LoginLevel
 }
 
 // letters fills b with letters, each equally likely.
-func (l *logins) letters(b []byte) error {
+func (l *Logins) letters(b []byte) error {
 	var raw [64]byte
 	for i := 0; i < len(b); {
 		if _, err := l.random.Read(raw[:]); err != nil {
@@ -154,7 +154,7 @@ func (l *logins) letters(b []byte) error {
 }
 
 // applyEffects learns and drops tokens after the log has changed logins or users. logTime is the log's own.
-func (l *logins) applyEffects(logTime int64, e *state.Effects, m *state.Machine) {
+func (l *Logins) applyEffects(logTime int64, e *state.Effects, m *state.Machine) {
 	l.tokens.logTime.Store(logTime)
 	if e.LoggedOut {
 		l.tokens.clear()
@@ -166,13 +166,13 @@ func (l *logins) applyEffects(logTime int64, e *state.Effects, m *state.Machine)
 }
 
 // reload is called after the machine was replaced.
-func (l *logins) reload(m *state.Machine) { l.tokens.replaced(m) }
+func (l *Logins) reload(m *state.Machine) { l.tokens.replaced(m) }
 
 // usersChanged reports whether the log has changed users, roles or their rights.
 func usersChanged(e *state.Effects) bool { return e.AuthRevision != 0 || e.AuthEnabled != nil }
 
 // tick drops expired tokens, and reports the tokens in use on this member to the others.
-func (l *logins) tick(now time.Time) {
+func (l *Logins) tick(now time.Time) {
 	t := &l.tokens
 	shares := l.sharesLogins()
 	t.mu.Lock()
@@ -194,7 +194,7 @@ func (l *logins) tick(now time.Time) {
 
 // Identify returns who with the user that it acts as, which comes from the token or from the common name of the client certificate. If
 // user authentication is off, it returns who unchanged.
-func (l *logins) Identify(who policy.Principal, token string) (policy.Principal, error) {
+func (l *Logins) Identify(who policy.Principal, token string) (policy.Principal, error) {
 	g := l.acquire()
 	view := g.machine.Auth()
 	g.release()
@@ -227,7 +227,7 @@ func (l *logins) Identify(who policy.Principal, token string) (policy.Principal,
 	return who.WithUser(user, view.Revision(), true), nil
 }
 
-func (l *logins) badToken(who policy.Principal) error {
+func (l *Logins) badToken(who policy.Principal) error {
 	l.refused(who, "token", ErrInvalidToken)
 	return ErrInvalidToken
 }
@@ -237,7 +237,7 @@ var errTokenUnknown = errors.New("token is not known")
 // findToken searches for a token that this member does not know. The member may be behind the one that issued the token, or may have missed
 // it while it was down. findToken returns errTokenUnknown only if no member that it can reach accepts the token, because some clients do
 // not log in again after this error.
-func (l *logins) findToken(token string) (string, *state.AuthView, error) {
+func (l *Logins) findToken(token string) (string, *state.AuthView, error) {
 	letters, end, ok := strings.Cut(token, ".")
 	home, err := strconv.ParseUint(end, 16, 64)
 	if !ok || err != nil || len(letters) != tokenLetters || len(end) > 16 {
@@ -295,7 +295,7 @@ func bit(b bool) int {
 }
 
 // askForToken asks another member for the user of a token, and stores the answer, with the other fields of s.
-func (l *logins) askForToken(ctx context.Context, member uint64, token string, s session) (string, *state.AuthView, error) {
+func (l *Logins) askForToken(ctx context.Context, member uint64, token string, s session) (string, *state.AuthView, error) {
 	before := l.authView().Revision()
 	answer, err := l.peers.Call(ctx, member, methodToken, []byte(token))
 	if err != nil {
@@ -323,7 +323,7 @@ func (l *logins) askForToken(ctx context.Context, member uint64, token string, s
 }
 
 // serveToken answers methodToken with the revision of the user store and the user of the token.
-func (l *logins) serveToken(_ context.Context, from policy.Principal, payload []byte) ([]byte, error) {
+func (l *Logins) serveToken(_ context.Context, from policy.Principal, payload []byte) ([]byte, error) {
 	if err := fromPeer(from); err != nil {
 		return nil, err
 	}

@@ -38,8 +38,8 @@ type Answer struct {
 	kept *keptAnswer // nil: it is not
 }
 
-// lookups answers queries on Consul's catalog and pairs, and holds those that wait for a change.
-type lookups struct {
+// Lookups answers queries on Consul's catalog and pairs, and holds those that wait for a change.
+type Lookups struct {
 	*base
 	hubs    *hubs
 	count   atomic.Int64
@@ -51,8 +51,8 @@ type lookups struct {
 	changed chan struct{} // closed when rights change, a certificate is revoked, the machine is replaced or core closes
 }
 
-func newLookups(b *base, h *hubs) *lookups {
-	return &lookups{
+func newLookups(b *base, h *hubs) *Lookups {
+	return &Lookups{
 		base: b, hubs: h, changed: make(chan struct{}),
 		flights: flights{under: map[catalog.Query]*flight{}}, kept: keptAnswers{by: map[catalog.Query]*keptAnswer{}},
 	}
@@ -61,7 +61,7 @@ func newLookups(b *base, h *hubs) *lookups {
 // Lookup answers a query. While it waits, it keeps no snapshot of the storage open, and only a change of the keys that the answer depends
 // on wakes it. It returns an error early if ctx ends, if the core is closed, if who loses the right to the answer, and, unless
 // Serializable is set, if LeaderLost is closed.
-func (l *lookups) Lookup(ctx context.Context, who policy.Principal, r LookupRequest) (Answer, error) {
+func (l *Lookups) Lookup(ctx context.Context, who policy.Principal, r LookupRequest) (Answer, error) {
 	found, err := l.lookup(ctx, who, &r)
 	if err != nil {
 		l.refused(who, "lookup", err)
@@ -70,7 +70,7 @@ func (l *lookups) Lookup(ctx context.Context, who policy.Principal, r LookupRequ
 	return found, nil
 }
 
-func (l *lookups) lookup(ctx context.Context, who policy.Principal, r *LookupRequest) (Answer, error) {
+func (l *Lookups) lookup(ctx context.Context, who policy.Principal, r *LookupRequest) (Answer, error) {
 	if err := l.checkRead(ctx, r.Serializable); err != nil {
 		return Answer{}, err
 	}
@@ -109,7 +109,7 @@ func (s *datedAnswer) newer(index uint64) bool {
 }
 
 // look reads the answer. With flights, callers with the same query at the same revision share one read.
-func (l *lookups) look(who policy.Principal, q catalog.Query, shared *flights) (s datedAnswer, err error) {
+func (l *Lookups) look(who policy.Principal, q catalog.Query, shared *flights) (s datedAnswer, err error) {
 	err = l.read(who, func(m *state.Machine, who policy.Principal) error {
 		if err := m.AuthorizeLookup(who, q); err != nil {
 			return err
@@ -158,7 +158,7 @@ func readAnswer(m *state.Machine, q catalog.Query) (s datedAnswer, err error) {
 }
 
 // answerOf adds to an answer what this member knows about the leader.
-func (l *lookups) answerOf(s datedAnswer, r *LookupRequest) Answer {
+func (l *Lookups) answerOf(s datedAnswer, r *LookupRequest) Answer {
 	f := Answer{Answer: s.Answer, KnownLeader: true, kept: s.kept}
 	f.Index = s.index()
 	if !r.Serializable {
@@ -177,7 +177,7 @@ func (l *lookups) answerOf(s datedAnswer, r *LookupRequest) Answer {
 }
 
 // await returns when the answer is newer than r.MinIndex, or when r.Wait is over.
-func (l *lookups) await(ctx context.Context, who policy.Principal, r *LookupRequest) (Answer, error) {
+func (l *Lookups) await(ctx context.Context, who policy.Principal, r *LookupRequest) (Answer, error) {
 	w, err := l.enter(r)
 	if err != nil {
 		return Answer{}, err
@@ -231,7 +231,7 @@ func (l *lookups) await(ctx context.Context, who policy.Principal, r *LookupRequ
 
 // unchanged reports whether an answer that depends on a single key has certainly not changed since r.MinIndex. It makes repeated queries
 // for things that rarely change cheap: they read one key and not the whole answer.
-func (l *lookups) unchanged(who policy.Principal, r *LookupRequest, w *waitingLookup) (unchanged bool, err error) {
+func (l *Lookups) unchanged(who policy.Principal, r *LookupRequest, w *waitingLookup) (unchanged bool, err error) {
 	id, exact := restsOn(r.Query)
 	err = l.read(who, func(m *state.Machine, who policy.Principal) error {
 		unchanged = false
@@ -249,7 +249,7 @@ func (l *lookups) unchanged(who policy.Principal, r *LookupRequest, w *waitingLo
 }
 
 // reauthorize checks whether who still has the right to the answer after waiting.
-func (l *lookups) reauthorize(ctx context.Context, who policy.Principal, q catalog.Query) error {
+func (l *Lookups) reauthorize(ctx context.Context, who policy.Principal, q catalog.Query) error {
 	if err := l.checkRunning(ctx); err != nil {
 		return err
 	}

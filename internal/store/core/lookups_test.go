@@ -48,7 +48,7 @@ func pair1(key string) catalog.Query { return catalog.Query{Kind: catalog.QueryP
 
 func (m *member) mustLook(q catalog.Query) Answer {
 	m.t.Helper()
-	f, err := m.Lookup(m.ctx, m.anon, LookupRequest{Query: q})
+	f, err := m.Lookups.Lookup(m.ctx, m.anon, LookupRequest{Query: q})
 	must(m.t, err)
 	return f
 }
@@ -59,7 +59,7 @@ func (m *member) blocked(ctx context.Context, who policy.Principal, r LookupRequ
 	var found Answer
 	before := m.Counters().Waiters
 	wait := later(m.t, func() (err error) {
-		found, err = m.Lookup(ctx, who, r)
+		found, err = m.Lookups.Lookup(ctx, who, r)
 		return err
 	})
 	until(m.t, "the lookup waits", func() bool { return m.Counters().Waiters == before+1 })
@@ -88,20 +88,20 @@ func TestLookup(t *testing.T) {
 		t.Fatalf("%d %+v", index, f)
 	}
 	reads = m.loop.reads
-	f, err := m.Lookup(m.ctx, m.anon, LookupRequest{Query: pair1("a"), Serializable: true})
+	f, err := m.Lookups.Lookup(m.ctx, m.anon, LookupRequest{Query: pair1("a"), Serializable: true})
 	if err != nil || f.Index != index || m.loop.reads != reads {
 		t.Fatal("a serializable lookup does not ask the cluster", f, err)
 	}
 	// Without an index, or without a wait, nothing blocks.
 	for _, r := range []LookupRequest{{Query: pair1("a"), MinIndex: 99}, {Query: pair1("a"), Wait: time.Hour}, {Query: pair1("a"), MinIndex: index - 1, Wait: time.Hour}} {
-		if f, err := m.Lookup(m.ctx, m.anon, r); err != nil || f.Index != index {
+		if f, err := m.Lookups.Lookup(m.ctx, m.anon, r); err != nil || f.Index != index {
 			t.Fatalf("%+v %v", f, err)
 		}
 	}
-	if _, err := m.Lookup(m.ctx, m.anon, LookupRequest{Query: catalog.Query{Kind: 99}, MinIndex: 1, Wait: time.Hour}); err == nil {
+	if _, err := m.Lookups.Lookup(m.ctx, m.anon, LookupRequest{Query: catalog.Query{Kind: 99}, MinIndex: 1, Wait: time.Hour}); err == nil {
 		t.Fatal("no such question")
 	}
-	if m.Counters().Waiters != 0 || len(m.lookups.line.timers) != 0 || m.lookups.count.Load() != 0 {
+	if m.Counters().Waiters != 0 || len(m.Lookups.line.timers) != 0 || m.Lookups.count.Load() != 0 {
 		t.Fatal("somebody is left")
 	}
 }
@@ -160,11 +160,11 @@ func TestNotifiers(t *testing.T) {
 			for _, ops := range [2][]catalog.Op{c.quiet, c.rings} {
 				for i, op := range ops {
 					index := m.mustLook(c.q).Index
-					w, err := m.lookups.enter(&LookupRequest{Query: c.q, MinIndex: index, Wait: time.Hour})
+					w, err := m.Lookups.enter(&LookupRequest{Query: c.q, MinIndex: index, Wait: time.Hour})
 					must(t, err)
 					m.discover(op)
 					rang := len(w.changes.Woken()) > 0
-					m.lookups.leave(w)
+					m.Lookups.leave(w)
 					moved := m.mustLook(c.q).Index != index
 					if want := len(c.rings) > 0 && &ops[0] == &c.rings[0]; rang != want || moved != want {
 						t.Errorf("operation %d: rang %v, the index moved %v, want %v", i, rang, moved, want)
@@ -181,7 +181,7 @@ func TestNotifiersOfTheFuture(t *testing.T) {
 	m := start(t, nil)
 	index := m.discover(kvSet("a", "1"))
 	for _, q := range []catalog.Query{pair1("a"), {Kind: catalog.QueryPairs, Name: "a"}} {
-		w, err := m.lookups.enter(&LookupRequest{Query: q, MinIndex: index + 1, Wait: time.Hour})
+		w, err := m.Lookups.enter(&LookupRequest{Query: q, MinIndex: index + 1, Wait: time.Hour})
 		must(t, err)
 		index = m.discover(kvSet("a", fmt.Sprint(index)))
 		if len(w.changes.Woken()) != 0 {
@@ -191,7 +191,7 @@ func TestNotifiersOfTheFuture(t *testing.T) {
 		if len(w.changes.Woken()) != 1 {
 			t.Fatal("not rung")
 		}
-		m.lookups.leave(w)
+		m.Lookups.leave(w)
 	}
 }
 
@@ -204,7 +204,7 @@ func TestOldReadsAreNotShared(t *testing.T) {
 	defer g.release()
 	begun := g.machine.Space(mvcc.SpaceConsulKV).Revision()
 	old := &flight{revision: begun, done: make(chan struct{}), answer: datedAnswer{Answer: catalog.Answer{Index: 99}}}
-	f := &m.lookups.flights
+	f := &m.Lookups.flights
 	f.under[pair1("a")] = old
 	close(old.done)
 	if s, err := f.look(g.machine, pair1("a")); err != nil || s.Index != 99 {
@@ -247,7 +247,7 @@ func TestBlockingLookup(t *testing.T) {
 		index := m.discover(kvSet("a", "1"))
 		wait := m.waitFor(pair1("a"), index)
 		m.pass(time.Minute - 1)
-		if m.Counters().Waiters != 1 || len(m.lookups.line.timers) != 1 {
+		if m.Counters().Waiters != 1 || len(m.Lookups.line.timers) != 1 {
 			t.Fatal("too early")
 		}
 		m.pass(1)
@@ -262,7 +262,7 @@ func TestBlockingLookup(t *testing.T) {
 		wait := m.waitFor(pair1("a"), 1000)
 		index := m.discover(kvSet("a", "2"))
 		m.pass(time.Minute - 1)
-		if len(m.lookups.line.timers) != 1 {
+		if len(m.Lookups.line.timers) != 1 {
 			t.Fatal("the whole wait")
 		}
 		m.pass(1)
@@ -287,7 +287,7 @@ func TestBlockingLookup(t *testing.T) {
 		cancel()
 		_, err := wait()
 		want(t, err, context.Canceled)
-		if m.Counters().Waiters != 0 || len(m.lookups.line.timers) != 0 {
+		if m.Counters().Waiters != 0 || len(m.Lookups.line.timers) != 0 {
 			t.Fatal("it is left behind")
 		}
 	})
@@ -331,12 +331,12 @@ func TestBlockingLookupWithoutLeader(t *testing.T) {
 	if f, err := stale(); err != nil || f.KnownLeader || f.LastContact != 61*time.Second || f.Index != index {
 		t.Fatalf("%+v %v", f, err)
 	}
-	f, err := m.Lookup(m.ctx, m.anon, LookupRequest{Query: pair1("a"), Serializable: true})
+	f, err := m.Lookups.Lookup(m.ctx, m.anon, LookupRequest{Query: pair1("a"), Serializable: true})
 	if err != nil || f.KnownLeader || len(f.Pairs) != 1 {
 		t.Fatalf("%+v %v", f, err)
 	}
 	m.loop.set(func() { m.loop.readErr = replica.ErrDropped })
-	_, err = m.Lookup(m.ctx, m.anon, LookupRequest{Query: pair1("a")})
+	_, err = m.Lookups.Lookup(m.ctx, m.anon, LookupRequest{Query: pair1("a")})
 	want(t, err, ErrLeaderChanged)
 	m.loop.set(func() { m.loop.readErr = nil })
 	// There is a leader again, but no tick has come yet: a new lookup waits, and ends when the leader is lost again.
@@ -392,14 +392,14 @@ func TestStaleOnAFollower(t *testing.T) {
 	_, follower := pair(t)
 	follower.loop.set(func() { follower.loop.status.LeaderContact = follower.time.Now() })
 	follower.pass(30 * time.Millisecond)
-	f, err := follower.Lookup(follower.ctx, follower.anon, LookupRequest{Query: pair1("a"), Serializable: true})
+	f, err := follower.Lookups.Lookup(follower.ctx, follower.anon, LookupRequest{Query: pair1("a"), Serializable: true})
 	if err != nil || !f.KnownLeader || f.LastContact != 30*time.Millisecond {
 		t.Fatalf("%+v %v", f, err)
 	}
 	// If it never had a leader, the time counts from the start.
 	follower.loop.set(func() { follower.loop.status.Leader, follower.loop.status.LeaderContact = 0, time.Time{} })
 	follower.pass(time.Second)
-	f, err = follower.Lookup(follower.ctx, follower.anon, LookupRequest{Query: pair1("a"), Serializable: true})
+	f, err = follower.Lookups.Lookup(follower.ctx, follower.anon, LookupRequest{Query: pair1("a"), Serializable: true})
 	if err != nil || f.KnownLeader || f.LastContact != 1030*time.Millisecond {
 		t.Fatalf("%+v %v", f, err)
 	}
@@ -412,13 +412,13 @@ func TestLookupRights(t *testing.T) {
 	client := policy.NewHolder("c", policy.Certificate{Issuer: "i", Serial: "1"}, policy.RoleClient, false)
 	agent := policy.NewHolder("n1", cert, policy.RoleAgent, false)
 	for _, who := range []policy.Principal{{}, client} {
-		_, err := m.Lookup(m.ctx, who, LookupRequest{Query: pair1("a")})
+		_, err := m.Lookups.Lookup(m.ctx, who, LookupRequest{Query: pair1("a")})
 		denied(t, err)
-		_, err = m.Lookup(m.ctx, who, LookupRequest{Query: pair1("a"), MinIndex: 1, Wait: time.Hour})
+		_, err = m.Lookups.Lookup(m.ctx, who, LookupRequest{Query: pair1("a"), MinIndex: 1, Wait: time.Hour})
 		denied(t, err)
 		_, err = m.Discover(m.ctx, who, []catalog.Op{kvSet("a", "1")})
 		denied(t, err)
-		_, err = m.RenewSession(m.ctx, who, "x")
+		_, err = m.Sessions.RenewSession(m.ctx, who, "x")
 		denied(t, err)
 		_, err = m.Servers(m.ctx, who)
 		denied(t, err)
@@ -477,7 +477,7 @@ func TestFanOut(t *testing.T) {
 	found := make(chan Answer, 2*n)
 	failed := make(chan error, 2*n)
 	ask := func(q catalog.Query) {
-		f, err := m.Lookup(m.ctx, m.anon, LookupRequest{Query: q, MinIndex: index, Wait: time.Hour})
+		f, err := m.Lookups.Lookup(m.ctx, m.anon, LookupRequest{Query: q, MinIndex: index, Wait: time.Hour})
 		if err != nil {
 			failed <- err
 		}
@@ -501,7 +501,7 @@ func TestFanOut(t *testing.T) {
 			t.Fatal("some were not woken")
 		}
 	}
-	if m.Counters().Waiters != 0 || m.lookups.count.Load() != 0 || len(m.lookups.line.timers) != 0 || len(m.lookups.flights.under) != 0 {
+	if m.Counters().Waiters != 0 || m.Lookups.count.Load() != 0 || len(m.Lookups.line.timers) != 0 || len(m.Lookups.flights.under) != 0 {
 		t.Fatal("something is left")
 	}
 }
@@ -513,7 +513,7 @@ func TestWaitersAreBounded(t *testing.T) {
 	r := LookupRequest{Query: pair1("a"), MinIndex: 1, Wait: time.Hour}
 	first := m.blocked(ctx, m.anon, r)
 	m.blocked(m.ctx, m.anon, r)
-	_, err := m.Lookup(m.ctx, m.anon, r)
+	_, err := m.Lookups.Lookup(m.ctx, m.anon, r)
 	want(t, err, errTooManyWaiters)
 	if m.Counters().Waiters != 2 || m.Counters().TooManyRequests != 1 {
 		t.Fatalf("%+v", m.Counters())
@@ -539,7 +539,7 @@ func TestNoLostWakeUp(t *testing.T) {
 		go func() {
 			index := uint64(1)
 			for range writes {
-				f, err := m.Lookup(m.ctx, m.anon, LookupRequest{Query: q, MinIndex: index, Wait: time.Hour, Serializable: i > 2})
+				f, err := m.Lookups.Lookup(m.ctx, m.anon, LookupRequest{Query: q, MinIndex: index, Wait: time.Hour, Serializable: i > 2})
 				if err == nil && f.Index <= index {
 					err = fmt.Errorf("index %d after %d, and no time has passed", f.Index, index)
 				}
@@ -573,15 +573,15 @@ func TestCompactedStart(t *testing.T) {
 	m.discover(kvDelete("p/b"))
 	gone := m.discover(kvSet("q", "2"))
 	system := policy.NewSystem("test")
-	_, err := m.Compact(m.ctx, system, &state.Compact{Space: mvcc.SpaceConsulKV, Revision: int64(gone)}, true)
+	_, err := m.Janitor.Compact(m.ctx, system, &state.Compact{Space: mvcc.SpaceConsulKV, Revision: int64(gone)}, true)
 	must(t, err)
 	// Its deletion is compacted, so there is no newer index; but it has changed since.
-	f, err := m.Lookup(m.ctx, m.anon, LookupRequest{Query: one, MinIndex: seen, Wait: time.Hour})
+	f, err := m.Lookups.Lookup(m.ctx, m.anon, LookupRequest{Query: one, MinIndex: seen, Wait: time.Hour})
 	if err != nil || len(f.Pairs) != 0 {
 		t.Fatalf("%+v %v", f, err)
 	}
 	wait := m.waitFor(one, max(f.Index, 1)) // a lookup with the new index waits
-	if f, err = m.Lookup(m.ctx, m.anon, LookupRequest{Query: prefix, MinIndex: last, Wait: time.Hour}); err != nil || f.Index <= last {
+	if f, err = m.Lookups.Lookup(m.ctx, m.anon, LookupRequest{Query: prefix, MinIndex: last, Wait: time.Hour}); err != nil || f.Index <= last {
 		t.Fatalf("%+v %v", f, err)
 	}
 	all := m.waitFor(prefix, f.Index)
@@ -597,7 +597,7 @@ func TestCompactedStart(t *testing.T) {
 		t.Fatal("q has not changed")
 	}
 	m.discover(kvSet("x", "1"))
-	_, err = m.Compact(m.ctx, system, &state.Compact{Space: mvcc.SpaceConsulKV, Revision: int64(index) + 1}, true)
+	_, err = m.Janitor.Compact(m.ctx, system, &state.Compact{Space: mvcc.SpaceConsulKV, Revision: int64(index) + 1}, true)
 	must(t, err)
 	again := m.waitFor(pair1("q"), gone)
 	index = m.discover(kvSet("q", "3"))
@@ -684,7 +684,7 @@ func TestInstallWakesLookups(t *testing.T) {
 func TestServers(t *testing.T) {
 	t.Parallel()
 	m := trio(t)
-	_, _, err := m.MemberAdd(m.ctx, m.anon, []string{"unix://sock", "https://d:8300"}, true)
+	_, _, err := m.Membership.MemberAdd(m.ctx, m.anon, []string{"unix://sock", "https://d:8300"}, true)
 	must(t, err)
 	m.loop.set(func() { m.loop.status.Leader, m.loop.readErr = 2, replica.ErrDropped }) // it does not need the cluster
 	servers, err := m.Servers(m.ctx, m.anon)

@@ -417,11 +417,11 @@ func until(t testing.TB, what string, f func() bool) {
 // login creates a user with a role for a span and returns a principal that acts as this user.
 func (m *member) login(name, password string) policy.Principal {
 	m.t.Helper()
-	token, err := m.Authenticate(m.ctx, m.anon, name, password)
+	token, err := m.Logins.Authenticate(m.ctx, m.anon, name, password)
 	if err != nil {
 		m.t.Fatal(err)
 	}
-	who, err := m.Identify(m.anon, token)
+	who, err := m.Logins.Identify(m.anon, token)
 	if err != nil {
 		m.t.Fatal(err)
 	}
@@ -431,16 +431,16 @@ func (m *member) login(name, password string) policy.Principal {
 // auth turns authentication on with root and the given users, each with a role of its own name over the span.
 func (m *member) auth(users map[string]storage.Span) {
 	m.t.Helper()
-	must(m.t, m.UserAdd(m.ctx, m.anon, "root", "secret", false))
-	must(m.t, m.AuthChange(m.ctx, m.anon, &state.AuthChange{Op: state.RoleAdd, Role: "root"}))
-	must(m.t, m.AuthChange(m.ctx, m.anon, &state.AuthChange{Op: state.UserGrantRole, User: "root", Role: "root"}))
+	must(m.t, m.Users.UserAdd(m.ctx, m.anon, "root", "secret", false))
+	must(m.t, m.Users.AuthChange(m.ctx, m.anon, &state.AuthChange{Op: state.RoleAdd, Role: "root"}))
+	must(m.t, m.Users.AuthChange(m.ctx, m.anon, &state.AuthChange{Op: state.UserGrantRole, User: "root", Role: "root"}))
 	for name, s := range users {
-		must(m.t, m.UserAdd(m.ctx, m.anon, name, "pw-"+name, false))
-		must(m.t, m.AuthChange(m.ctx, m.anon, &state.AuthChange{Op: state.RoleAdd, Role: name}))
-		must(m.t, m.AuthChange(m.ctx, m.anon, &state.AuthChange{Op: state.RoleGrant, Role: name, Permission: state.Permission{Span: s, Read: true, Write: true}}))
-		must(m.t, m.AuthChange(m.ctx, m.anon, &state.AuthChange{Op: state.UserGrantRole, User: name, Role: name}))
+		must(m.t, m.Users.UserAdd(m.ctx, m.anon, name, "pw-"+name, false))
+		must(m.t, m.Users.AuthChange(m.ctx, m.anon, &state.AuthChange{Op: state.RoleAdd, Role: name}))
+		must(m.t, m.Users.AuthChange(m.ctx, m.anon, &state.AuthChange{Op: state.RoleGrant, Role: name, Permission: state.Permission{Span: s, Read: true, Write: true}}))
+		must(m.t, m.Users.AuthChange(m.ctx, m.anon, &state.AuthChange{Op: state.UserGrantRole, User: name, Role: name}))
 	}
-	must(m.t, m.AuthChange(m.ctx, m.anon, &state.AuthChange{Op: state.AuthEnable}))
+	must(m.t, m.Users.AuthChange(m.ctx, m.anon, &state.AuthChange{Op: state.AuthEnable}))
 }
 
 func describe(events []*watch.Event) (s string) {

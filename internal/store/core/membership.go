@@ -44,8 +44,8 @@ func checkPeerURLs(list []string) error {
 	return nil
 }
 
-// membership changes who belongs to the cluster, and who leads it.
-type membership struct {
+// Membership changes who belongs to the cluster, and who leads it.
+type Membership struct {
 	*base
 	turn         chan struct{} // capacity 1: one change of this member at a time
 	clusterToken string        // part of the ids of new members
@@ -54,7 +54,7 @@ type membership struct {
 }
 
 // Members lists the members.
-func (m *membership) Members(ctx context.Context, who policy.Principal, linearizable bool) ([]state.Member, error) {
+func (m *Membership) Members(ctx context.Context, who policy.Principal, linearizable bool) ([]state.Member, error) {
 	if err := m.checkRead(ctx, !linearizable); err != nil {
 		return nil, err
 	}
@@ -71,7 +71,7 @@ func (m *membership) Members(ctx context.Context, who policy.Principal, lineariz
 }
 
 // MemberAdd adds a voter or a learner and returns it with all members.
-func (m *membership) MemberAdd(ctx context.Context, who policy.Principal, peerURLs []string, learner bool) (state.Member, []state.Member, error) {
+func (m *Membership) MemberAdd(ctx context.Context, who policy.Principal, peerURLs []string, learner bool) (state.Member, []state.Member, error) {
 	if err := m.beginConf(who, policy.MemberAdd, strings.Join(peerURLs, ",")); err != nil {
 		return state.Member{}, nil, err
 	}
@@ -89,7 +89,7 @@ func (m *membership) MemberAdd(ctx context.Context, who policy.Principal, peerUR
 }
 
 // MemberRemove removes a member for good.
-func (m *membership) MemberRemove(ctx context.Context, who policy.Principal, id uint64) ([]state.Member, error) {
+func (m *Membership) MemberRemove(ctx context.Context, who policy.Principal, id uint64) ([]state.Member, error) {
 	if err := m.beginConf(who, policy.MemberRemove, fmt.Sprintf("member %x", id)); err != nil {
 		return nil, err
 	}
@@ -97,7 +97,7 @@ func (m *membership) MemberRemove(ctx context.Context, who policy.Principal, id 
 }
 
 // MemberUpdate changes a member's peer URLs.
-func (m *membership) MemberUpdate(ctx context.Context, who policy.Principal, id uint64, peerURLs []string) ([]state.Member, error) {
+func (m *Membership) MemberUpdate(ctx context.Context, who policy.Principal, id uint64, peerURLs []string) ([]state.Member, error) {
 	if err := m.beginConf(who, policy.MemberUpdate, fmt.Sprintf("member %x", id)); err != nil {
 		return nil, err
 	}
@@ -109,7 +109,7 @@ func (m *membership) MemberUpdate(ctx context.Context, who policy.Principal, id 
 }
 
 // MemberPromote makes a learner a voter, if the leader finds that it has caught up. It is forwarded to the leader.
-func (m *membership) MemberPromote(ctx context.Context, who policy.Principal, id uint64) ([]state.Member, error) {
+func (m *Membership) MemberPromote(ctx context.Context, who policy.Principal, id uint64) ([]state.Member, error) {
 	if err := m.beginConf(who, policy.MemberPromote, fmt.Sprintf("member %x", id)); err != nil {
 		return nil, err
 	}
@@ -130,7 +130,7 @@ func (m *membership) MemberPromote(ctx context.Context, who policy.Principal, id
 	return m.memberList(), nil
 }
 
-func (m *membership) servePromote(ctx context.Context, from policy.Principal, payload []byte) ([]byte, error) {
+func (m *Membership) servePromote(ctx context.Context, from policy.Principal, payload []byte) ([]byte, error) {
 	who, id, err := m.forwarded(ctx, from, policy.MemberPromote, payload)
 	if err != nil {
 		return nil, err
@@ -140,7 +140,7 @@ func (m *membership) servePromote(ctx context.Context, from policy.Principal, pa
 }
 
 // forwarded reads a request about one member that another member has forwarded, and checks the rights of its caller.
-func (m *membership) forwarded(ctx context.Context, from policy.Principal, action policy.Action, payload []byte) (who policy.Principal, id uint64, err error) {
+func (m *Membership) forwarded(ctx context.Context, from policy.Principal, action policy.Action, payload []byte) (who policy.Principal, id uint64, err error) {
 	if err := fromPeer(from); err != nil {
 		return who, 0, err
 	}
@@ -154,7 +154,7 @@ func (m *membership) forwarded(ctx context.Context, from policy.Principal, actio
 	return who, binary.BigEndian.Uint64(payload), m.confirmRefusal(ctx, func() error { return m.control(who, action, "") })
 }
 
-func (m *membership) promoteHere(ctx context.Context, who policy.Principal, id uint64) ([]state.Member, error) {
+func (m *Membership) promoteHere(ctx context.Context, who policy.Principal, id uint64) ([]state.Member, error) {
 	s := m.replog.Status()
 	if !s.Self {
 		return nil, ErrNotLeader
@@ -180,7 +180,7 @@ func (m *membership) promoteHere(ctx context.Context, who policy.Principal, id u
 }
 
 // waitStatus waits until the log of the leader has updated the status of the other members. It does so at each tick.
-func (m *membership) waitStatus(ctx context.Context, s *replica.Status) error {
+func (m *Membership) waitStatus(ctx context.Context, s *replica.Status) error {
 	for before := s.LeaderContact; s.Self && s.LeaderContact.Equal(before); {
 		tick := m.leadership.next()
 		if err := m.checkRunning(ctx); err != nil {
@@ -207,7 +207,7 @@ func caughtUp(s replica.Status, id uint64) bool {
 }
 
 // beginConf comes before every change of the membership: it checks the rights, then writes to the audit record.
-func (m *membership) beginConf(who policy.Principal, action policy.Action, subject string) error {
+func (m *Membership) beginConf(who policy.Principal, action policy.Action, subject string) error {
 	if m.stopped.Load() {
 		return ErrStopped
 	}
@@ -220,12 +220,12 @@ func (m *membership) beginConf(who policy.Principal, action policy.Action, subje
 	return m.commitAudit(who, action.String(), subject)
 }
 
-func (m *membership) command(who policy.Principal, change state.ConfChange) state.ConfCommand {
+func (m *Membership) command(who policy.Principal, change state.ConfChange) state.ConfCommand {
 	return state.ConfCommand{Who: m.refresh(who), Change: change, MaxLearners: uint32(max(m.limits.MaxLearners, 0)), Strict: m.strict}
 }
 
 // checkConf refuses early what the machine would refuse anyway, so that it does not enter the log.
-func (m *membership) checkConf(ctx context.Context, who policy.Principal, change state.ConfChange) error {
+func (m *Membership) checkConf(ctx context.Context, who policy.Principal, change state.ConfChange) error {
 	ask := func() error {
 		g := m.acquire()
 		defer g.release()
@@ -246,12 +246,12 @@ func (m *membership) checkConf(ctx context.Context, who policy.Principal, change
 
 // changeMembers proposes a change of the membership and waits for it. This member proposes one change at a time, and waits while
 // another member's change is in progress.
-func (m *membership) changeMembers(ctx context.Context, who policy.Principal, kind replica.ChangeKind, change state.ConfChange) ([]state.Member, error) {
+func (m *Membership) changeMembers(ctx context.Context, who policy.Principal, kind replica.ChangeKind, change state.ConfChange) ([]state.Member, error) {
 	return m.proposeChange(ctx, who, kind, change, m.strict)
 }
 
 // proposeChange is changeMembers, which calls checkHealthy only if checkHealth is set.
-func (m *membership) proposeChange(ctx context.Context, who policy.Principal, kind replica.ChangeKind, change state.ConfChange, checkHealth bool) ([]state.Member, error) {
+func (m *Membership) proposeChange(ctx context.Context, who policy.Principal, kind replica.ChangeKind, change state.ConfChange, checkHealth bool) ([]state.Member, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.timeout)
 	defer cancel()
 	select {
@@ -277,7 +277,7 @@ func (m *membership) proposeChange(ctx context.Context, who policy.Principal, ki
 	}
 }
 
-func (m *membership) changeOnce(ctx context.Context, who policy.Principal, kind replica.ChangeKind, change state.ConfChange, checkHealth bool) error {
+func (m *Membership) changeOnce(ctx context.Context, who policy.Principal, kind replica.ChangeKind, change state.ConfChange, checkHealth bool) error {
 	if err := m.checkConf(ctx, who, change); err != nil {
 		return err
 	}
@@ -299,7 +299,7 @@ func (m *membership) changeOnce(ctx context.Context, who policy.Principal, kind 
 }
 
 // confError turns the failure of a change into etcd's error.
-func (m *membership) confError(ctx context.Context, err error, start time.Time) error {
+func (m *Membership) confError(ctx context.Context, err error, start time.Time) error {
 	if errors.Is(err, context.DeadlineExceeded) && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return m.timeoutError(start, false)
 	}
@@ -307,7 +307,7 @@ func (m *membership) confError(ctx context.Context, err error, start time.Time) 
 }
 
 // checkHealthy refuses a change of the voters if too few of them have been connected for long enough.
-func (m *membership) checkHealthy(machine *state.Machine, change state.ConfChange) error {
+func (m *Membership) checkHealthy(machine *state.Machine, change state.ConfChange) error {
 	voters, _ := machine.ConfState()
 	healthy := m.healthy(voters)
 	switch change.Op {
@@ -334,7 +334,7 @@ func (m *membership) checkHealthy(machine *state.Machine, change state.ConfChang
 }
 
 // healthy counts the voters that have been connected for a while.
-func (m *membership) healthy(voters []uint64) (n int) {
+func (m *Membership) healthy(voters []uint64) (n int) {
 	since := m.clock().Add(-healthInterval)
 	for _, id := range voters {
 		if at := m.connected(id); id == m.member || !at.IsZero() && !at.After(since) {
@@ -345,7 +345,7 @@ func (m *membership) healthy(voters []uint64) (n int) {
 }
 
 // connected is since when another member has been; zero: it is not.
-func (m *membership) connected(id uint64) time.Time {
+func (m *Membership) connected(id uint64) time.Time {
 	for _, p := range m.replog.Status().Peers {
 		if p.ID == id {
 			return p.ActiveSince
@@ -355,7 +355,7 @@ func (m *membership) connected(id uint64) time.Time {
 }
 
 // MoveLeader transfers the leadership to target. This member must be the leader.
-func (m *membership) MoveLeader(ctx context.Context, who policy.Principal, target uint64) error {
+func (m *Membership) MoveLeader(ctx context.Context, who policy.Principal, target uint64) error {
 	if err := m.beginConf(who, policy.MoveLeader, fmt.Sprintf("member %x", target)); err != nil {
 		return err
 	}
@@ -378,7 +378,7 @@ func (m *membership) MoveLeader(ctx context.Context, who policy.Principal, targe
 }
 
 // transfer waits until target leads, for as long as a request may take.
-func (m *membership) transfer(ctx context.Context, target uint64) error {
+func (m *Membership) transfer(ctx context.Context, target uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, m.timeout)
 	defer cancel()
 	start := m.clock()

@@ -39,8 +39,8 @@ var (
 	errApart     = fault.New(fault.Unavailable, "the members could not pin their states at the same index")
 )
 
-// pins are the states of this member that are read in pages.
-type pins struct {
+// Pins are the states of this member that are read in pages.
+type Pins struct {
 	*base
 	wanted atomic.Uint64 // the applier pins the state when it has applied this entry; 0: none
 
@@ -55,7 +55,7 @@ type heldState struct {
 }
 
 // want has the applier pin the state at an index. The channel is closed when it has.
-func (p *pins) want(index uint64) <-chan struct{} {
+func (p *Pins) want(index uint64) <-chan struct{} {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	if p.wanted.Swap(index) != index || p.reached == nil {
@@ -65,7 +65,7 @@ func (p *pins) want(index uint64) <-chan struct{} {
 }
 
 // split returns how many of the entries are to be applied before the state is pinned; 0: it is not to be pinned among them.
-func (p *pins) split(entries []replica.Entry) int {
+func (p *Pins) split(entries []replica.Entry) int {
 	at := p.wanted.Load()
 	if n := len(entries); at == 0 || n == 0 || at < entries[0].Index || at > entries[n-1].Index {
 		return 0
@@ -74,7 +74,7 @@ func (p *pins) split(entries []replica.Entry) int {
 }
 
 // pinHere pins the present state. Only the applier calls it.
-func (p *pins) pinHere() {
+func (p *Pins) pinHere() {
 	if s, err := p.pin(); err == nil {
 		p.hold(s, p.clock())
 	}
@@ -85,7 +85,7 @@ func (p *pins) pinHere() {
 	p.reached = nil
 }
 
-func (p *pins) hold(s *pinned, now time.Time) {
+func (p *Pins) hold(s *pinned, now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	index := s.snap.Info().Index
@@ -100,7 +100,7 @@ func (p *pins) hold(s *pinned, now time.Time) {
 }
 
 // expire releases the states that nobody has read for a while. The zero time releases all.
-func (p *pins) expire(now time.Time) {
+func (p *Pins) expire(now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for index, s := range p.held {
@@ -112,7 +112,7 @@ func (p *pins) expire(now time.Time) {
 }
 
 // use calls f with a pinned state.
-func (p *pins) use(index uint64, f func(*state.Snapshot) error) error {
+func (p *Pins) use(index uint64, f func(*state.Snapshot) error) error {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	s := p.held[index]
@@ -124,7 +124,7 @@ func (p *pins) use(index uint64, f func(*state.Snapshot) error) error {
 }
 
 // pinAt pins the state as of an index, 0 for the present one, and waits for a moment if it has not been reached.
-func (p *pins) pinAt(ctx context.Context, index uint64) (info state.SnapshotInfo, err error) {
+func (p *Pins) pinAt(ctx context.Context, index uint64) (info state.SnapshotInfo, err error) {
 	ctx, cancel := context.WithTimeout(ctx, pinWait)
 	defer cancel()
 	var reached <-chan struct{}
@@ -158,7 +158,7 @@ func (p *pins) pinAt(ctx context.Context, index uint64) (info state.SnapshotInfo
 	return info, p.use(index, func(s *state.Snapshot) error { info = s.Info(); return nil })
 }
 
-func (p *pins) servePin(ctx context.Context, from policy.Principal, payload []byte) ([]byte, error) {
+func (p *Pins) servePin(ctx context.Context, from policy.Principal, payload []byte) ([]byte, error) {
 	if err := fromPeer(from); err != nil {
 		return nil, err
 	}
@@ -172,7 +172,7 @@ func (p *pins) servePin(ctx context.Context, from policy.Principal, payload []by
 	return info.Encode(), nil
 }
 
-func (p *pins) servePage(_ context.Context, from policy.Principal, payload []byte) ([]byte, error) {
+func (p *Pins) servePage(_ context.Context, from policy.Principal, payload []byte) ([]byte, error) {
 	if err := fromPeer(from); err != nil {
 		return nil, err
 	}
@@ -183,7 +183,7 @@ func (p *pins) servePage(_ context.Context, from policy.Principal, payload []byt
 }
 
 // pageAt returns the rows after a key in the state that is pinned at an index.
-func (p *pins) pageAt(index uint64, after []byte) (page []byte, err error) {
+func (p *Pins) pageAt(index uint64, after []byte) (page []byte, err error) {
 	err = p.use(index, func(s *state.Snapshot) error {
 		page, err = s.Page(after)
 		return err
@@ -193,14 +193,14 @@ func (p *pins) pageAt(index uint64, after []byte) (page []byte, err error) {
 
 // composed is a state made of rows of several members.
 type composed struct {
-	pins    *pins
+	pins    *Pins
 	ctx     context.Context //nolint:containedctx // WriteTo has none
 	info    state.SnapshotInfo
 	members []uint64
 }
 
 // Compose is replica.Options.Compose.
-func (p *pins) Compose(ctx context.Context, others []uint64) (replica.Snapshot, uint64, error) {
+func (p *Pins) Compose(ctx context.Context, others []uint64) (replica.Snapshot, uint64, error) {
 	members := append([]uint64{p.member}, others...)
 	err := error(errApart)
 	for margin := uint64(0); margin < 1<<14; margin = max(16, 4*margin) {
@@ -216,7 +216,7 @@ func (p *pins) Compose(ctx context.Context, others []uint64) (replica.Snapshot, 
 }
 
 // pinAll has the members pin their states at one index: that of one of them, and the margin, because the others may be ahead of it.
-func (p *pins) pinAll(ctx context.Context, members []uint64, margin uint64) (*composed, error) {
+func (p *Pins) pinAll(ctx context.Context, members []uint64, margin uint64) (*composed, error) {
 	var now state.SnapshotInfo
 	err := error(errApart)
 	for _, id := range members {
@@ -247,7 +247,7 @@ func (p *pins) pinAll(ctx context.Context, members []uint64, margin uint64) (*co
 	return s, nil
 }
 
-func (p *pins) pinOn(ctx context.Context, member, index uint64) (info state.SnapshotInfo, err error) {
+func (p *Pins) pinOn(ctx context.Context, member, index uint64) (info state.SnapshotInfo, err error) {
 	if member == p.member {
 		return p.pinAt(ctx, index)
 	}

@@ -40,7 +40,7 @@ func replacedBy(members []state.Member, successor uint64) (state.Member, bool) {
 }
 
 // TakesPlace reports whether a member is there to take the place of a lost one.
-func (m *membership) TakesPlace(id uint64) bool {
+func (m *Membership) TakesPlace(id uint64) bool {
 	_, ok := replacedBy(m.memberList(), id)
 	return ok
 }
@@ -53,7 +53,7 @@ func successorless(m state.Member, members []state.Member) bool {
 
 // ReplaceMember adds a learner in the place of the member that had its addresses or its name, if that one is lost. found is false where
 // there is none: then the newcomer is just another member.
-func (m *membership) ReplaceMember(ctx context.Context, who policy.Principal, name string, peerURLs []string) (added state.Member, members []state.Member, found bool, err error) {
+func (m *Membership) ReplaceMember(ctx context.Context, who policy.Principal, name string, peerURLs []string) (added state.Member, members []state.Member, found bool, err error) {
 	if members, err = m.Members(ctx, who, true); err != nil {
 		return added, nil, false, err
 	}
@@ -120,7 +120,7 @@ func predecessor(members []state.Member, name string, peerURLs []string) state.M
 }
 
 // checkLost refuses to replace a member that answers, or may in a moment, and while the others are no healthy majority without it.
-func (m *membership) checkLost(old state.Member) error {
+func (m *Membership) checkLost(old state.Member) error {
 	s, now := m.replog.Status(), m.clock()
 	i := slices.IndexFunc(s.Peers, func(p replica.PeerStatus) bool { return p.ID == old.ID })
 	if i < 0 {
@@ -147,7 +147,7 @@ func (m *membership) checkLost(old state.Member) error {
 
 // exchange promotes a learner that has caught up. If it takes the place of a lost member, that one is removed first: a majority of those that
 // are left is never more than it was, while a promotion that came first could ask for more than answer.
-func (m *membership) exchange(ctx context.Context, who policy.Principal, id uint64) ([]state.Member, error) {
+func (m *Membership) exchange(ctx context.Context, who policy.Principal, id uint64) ([]state.Member, error) {
 	if old, ok := replacedBy(m.memberList(), id); ok {
 		if err := m.checkLost(old); err != nil {
 			return nil, err
@@ -164,7 +164,7 @@ func (m *membership) exchange(ctx context.Context, who policy.Principal, id uint
 
 // checkEncryptionStays refuses the removal of the only member that declares the encryption configuration in force: without it the next
 // values would be stored as they come.
-func (m *membership) checkEncryptionStays(lost uint64) error {
+func (m *Membership) checkEncryptionStays(lost uint64) error {
 	g := m.acquire()
 	defer g.release()
 	if e := g.machine.Encryption(); e == nil || e.Epoch == 0 || e.Member != lost {

@@ -38,7 +38,7 @@ func (m *member) voters() (ids []uint64) {
 func TestReplaceMember(t *testing.T) {
 	t.Parallel()
 	replace := func(m *member, name, url string) (state.Member, bool, error) {
-		added, _, found, err := m.ReplaceMember(m.ctx, m.anon, name, []string{url})
+		added, _, found, err := m.Membership.ReplaceMember(m.ctx, m.anon, name, []string{url})
 		return added, found, err
 	}
 	t.Run("by address, and the exchange", func(t *testing.T) {
@@ -53,14 +53,14 @@ func TestReplaceMember(t *testing.T) {
 		}
 		m.connect(map[uint64]time.Duration{2: time.Hour, 3: 0}) // it answers again
 		m.catchesUp(added.ID)
-		_, err = m.MemberPromote(m.ctx, m.anon, added.ID)
+		_, err = m.Membership.MemberPromote(m.ctx, m.anon, added.ID)
 		want(t, err, errStillThere)
 		if v := m.voters(); !slices.Equal(v, []uint64{1, 2, 3}) {
 			t.Fatalf("voters %v", v)
 		}
 		m.loses(3)
 		m.catchesUp(added.ID)
-		all, err := m.MemberPromote(m.ctx, m.anon, added.ID)
+		all, err := m.Membership.MemberPromote(m.ctx, m.anon, added.ID)
 		must(t, err)
 		if slices.ContainsFunc(all, func(x state.Member) bool { return x.ID == 3 }) || len(all) != 3 || len(m.voters()) != 3 {
 			t.Fatalf("%+v", all)
@@ -73,10 +73,10 @@ func TestReplaceMember(t *testing.T) {
 		added, _, err := replace(m, "c", "http://c:1")
 		must(t, err)
 		m.catchesUp(added.ID)
-		_, err = m.MemberPromote(m.ctx, m.anon, added.ID)
+		_, err = m.Membership.MemberPromote(m.ctx, m.anon, added.ID)
 		want(t, err, errSoleDeclarer)
 		m.declareAs(2, "gcm:key1")
-		_, err = m.MemberPromote(m.ctx, m.anon, added.ID)
+		_, err = m.Membership.MemberPromote(m.ctx, m.anon, added.ID)
 		must(t, err)
 	})
 	t.Run("by name, at another address", func(t *testing.T) {
@@ -129,7 +129,7 @@ func TestReplaceMember(t *testing.T) {
 	t.Run("the admission is cut off, and the next one has another name and address", func(t *testing.T) {
 		m := trio(t)
 		m.loses(3)
-		_, err := m.MemberUpdate(m.ctx, m.anon, 3, []string{state.SuccessorURL(77)})
+		_, err := m.Membership.MemberUpdate(m.ctx, m.anon, 3, []string{state.SuccessorURL(77)})
 		must(t, err)
 		added, found, err := replace(m, "d", "http://d:1")
 		if err != nil || !found {

@@ -9,7 +9,7 @@ import (
 )
 
 func (m *member) revoke(who policy.Principal, id int64) error {
-	_, err := m.LeaseRevoke(m.ctx, who, id)
+	_, err := m.Leases.LeaseRevoke(m.ctx, who, id)
 	return err
 }
 
@@ -23,7 +23,7 @@ func TestRevokeNamesItsRevision(t *testing.T) {
 	m.loop.set(func() { m.loop.hold = true })
 	var revoked, put int64
 	revocation := later(t, func() (err error) {
-		revoked, err = m.LeaseRevoke(m.ctx, m.anon, 1)
+		revoked, err = m.Leases.LeaseRevoke(m.ctx, m.anon, 1)
 		return err
 	})
 	until(t, "the revocation is queued", func() bool { return m.proposals.waitingNow() == 1 })

@@ -60,20 +60,20 @@ func (k *sessionClock) renew(id string, now time.Time, row func(id string) (life
 	return true, true, nil
 }
 
-// sessions are Consul's sessions: who renews them, and when they end. Discover creates and destroys them.
-type sessions struct {
+// Sessions are Consul's sessions: who renews them, and when they end. Discover creates and destroys them.
+type Sessions struct {
 	*base
 	expiry sessionClock
 }
 
-func newSessions(b *base) *sessions {
-	s := &sessions{base: b}
+func newSessions(b *base) *Sessions {
+	s := &Sessions{base: b}
 	b.clocks = append(b.clocks, &s.expiry)
 	return s
 }
 
 // applyEffects starts and ends clocks after the log has changed sessions.
-func (s *sessions) applyEffects(effects []state.SessionEffect) {
+func (s *Sessions) applyEffects(effects []state.SessionEffect) {
 	if len(effects) > 0 {
 		now := s.clock()
 		s.observe(now) // a session created right after an election must not get the time of older ones
@@ -82,7 +82,7 @@ func (s *sessions) applyEffects(effects []state.SessionEffect) {
 }
 
 // tick ends expired sessions. It does nothing on a member that does not lead.
-func (s *sessions) tick(now time.Time) {
+func (s *Sessions) tick(now time.Time) {
 	err := s.expiry.load(func(after string, limit int) ([]lifetime[string], error) {
 		g := s.acquire()
 		defer g.release()
@@ -118,7 +118,7 @@ func (s *sessions) tick(now time.Time) {
 
 // RenewSession renews a session and returns it. Any member accepts the call; the leader decides. It needs the right to destroy the
 // session.
-func (s *sessions) RenewSession(ctx context.Context, who policy.Principal, id string) (catalog.Session, error) {
+func (s *Sessions) RenewSession(ctx context.Context, who policy.Principal, id string) (catalog.Session, error) {
 	if s.Learner() {
 		return catalog.Session{}, ErrLearner
 	}
@@ -135,7 +135,7 @@ func (s *sessions) RenewSession(ctx context.Context, who policy.Principal, id st
 }
 
 // renewHere answers with an encoded catalog.Answer that holds the session.
-func (s *sessions) renewHere(ctx context.Context, who policy.Principal, id string) ([]byte, error) {
+func (s *Sessions) renewHere(ctx context.Context, who policy.Principal, id string) ([]byte, error) {
 	if err := s.confirm(ctx); err != nil {
 		return nil, err
 	}
@@ -151,7 +151,7 @@ func (s *sessions) renewHere(ctx context.Context, who policy.Principal, id strin
 }
 
 // renewOnce renews a session by what this member has applied.
-func (s *sessions) renewOnce(who policy.Principal, id string) (catalog.Session, error) {
+func (s *Sessions) renewOnce(who policy.Principal, id string) (catalog.Session, error) {
 	destroy := &state.ConsulTxn{Ops: []catalog.Op{{Verb: catalog.SessionDestroy, Session: &catalog.Session{ID: id}}}}
 	err := s.read(who, func(m *state.Machine, who policy.Principal) error {
 		if err := m.Authorize(who, destroy); err != nil {
@@ -178,7 +178,7 @@ func (s *sessions) renewOnce(who policy.Principal, id string) (catalog.Session, 
 	return row, err
 }
 
-func (s *sessions) row(id string) (catalog.Session, bool, error) {
+func (s *Sessions) row(id string) (catalog.Session, bool, error) {
 	g := s.acquire()
 	defer g.release()
 	found, err := readAnswer(g.machine, catalog.Query{Kind: catalog.QuerySession, Name: id})
@@ -189,7 +189,7 @@ func (s *sessions) row(id string) (catalog.Session, bool, error) {
 }
 
 // lifetime reads the lifetime of a session from this member's state.
-func (s *sessions) lifetime(id string) (lifetime[string], error) {
+func (s *Sessions) lifetime(id string) (lifetime[string], error) {
 	row, _, err := s.row(id)
 	return sessionLifetime(id, row.TTL), err
 }
@@ -200,7 +200,7 @@ func encodeRenewal(id string, who policy.Principal) []byte {
 }
 
 // serveSession answers methodSession. The calling member has authenticated the principal.
-func (s *sessions) serveSession(ctx context.Context, from policy.Principal, payload []byte) ([]byte, error) {
+func (s *Sessions) serveSession(ctx context.Context, from policy.Principal, payload []byte) ([]byte, error) {
 	if err := fromPeer(from); err != nil {
 		return nil, err
 	}

@@ -34,7 +34,7 @@ func (m *member) lives(id string) bool {
 func sid(n int) string { return fmt.Sprintf("%08x-0000-4000-8000-%012x", n, n) }
 
 func (m *member) clocked() (sessions, timers int) {
-	k := &m.sessions.expiry
+	k := &m.Sessions.expiry
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	return len(k.timers), len(k.line.timers)
@@ -93,7 +93,7 @@ func TestSessionEnds(t *testing.T) {
 	if m.loop.index != entries {
 		t.Fatal("ended twice")
 	}
-	if _, err := m.RenewSession(m.ctx, m.anon, sid(1)); fault.From(err).Kind != fault.NotFound {
+	if _, err := m.Sessions.RenewSession(m.ctx, m.anon, sid(1)); fault.From(err).Kind != fault.NotFound {
 		t.Fatal(err)
 	}
 }
@@ -105,13 +105,13 @@ func TestSessionIsRenewed(t *testing.T) {
 	m.session(sid(2), "")
 	for range 5 {
 		m.pass(19 * time.Second)
-		s, err := m.RenewSession(m.ctx, m.anon, sid(1))
+		s, err := m.Sessions.RenewSession(m.ctx, m.anon, sid(1))
 		if err != nil || s.ID != sid(1) || s.TTL != "10s" || s.Node != "n1" || s.CreateIndex == 0 {
 			t.Fatalf("%+v %v", s, err)
 		}
 	}
 	index := m.loop.index
-	if s, err := m.RenewSession(m.ctx, m.anon, sid(2)); err != nil || s.ID != sid(2) {
+	if s, err := m.Sessions.RenewSession(m.ctx, m.anon, sid(2)); err != nil || s.ID != sid(2) {
 		t.Fatalf("%+v %v", s, err)
 	}
 	if m.loop.index != index {
@@ -122,13 +122,13 @@ func TestSessionIsRenewed(t *testing.T) {
 		t.Fatal("from the last renewal on")
 	}
 	for _, id := range []string{sid(1), sid(9), "", "no uuid"} {
-		_, err := m.RenewSession(m.ctx, m.anon, id)
+		_, err := m.Sessions.RenewSession(m.ctx, m.anon, id)
 		want(t, err, ErrSessionNotFound)
 	}
 	// Destroyed ones are forgotten.
 	m.session(sid(3), "10s")
 	m.discover(catalog.Op{Verb: catalog.SessionDestroy, Session: &catalog.Session{ID: sid(3)}})
-	_, err := m.RenewSession(m.ctx, m.anon, sid(3))
+	_, err := m.Sessions.RenewSession(m.ctx, m.anon, sid(3))
 	want(t, err, ErrSessionNotFound)
 	// So are those whose node is deleted.
 	m.session(sid(4), "10s")
@@ -160,7 +160,7 @@ func TestSessionsOutliveAnElection(t *testing.T) {
 	if sessions, _ := m.clocked(); sessions != expiryPage {
 		t.Fatalf("%d sessions after the first page", sessions)
 	}
-	if _, err := m.RenewSession(m.ctx, m.anon, sid(n-1)); err != nil { // its page is not read yet
+	if _, err := m.Sessions.RenewSession(m.ctx, m.anon, sid(n-1)); err != nil { // its page is not read yet
 		t.Fatal(err)
 	}
 	m.discover(catalog.Op{Verb: catalog.SessionDestroy, Session: &catalog.Session{ID: sid(n - 2)}})
@@ -217,11 +217,11 @@ func TestSessionStormIsPaced(t *testing.T) {
 		t.Fatalf("%d proposals, %d wait", pulled, timers)
 	}
 	// While its end is proposed a session cannot be renewed.
-	if _, err := m.RenewSession(m.ctx, m.anon, sid(0)); fault.From(err).Kind != fault.NotFound {
+	if _, err := m.Sessions.RenewSession(m.ctx, m.anon, sid(0)); fault.From(err).Kind != fault.NotFound {
 		t.Fatal(err)
 	}
 	// One whose end is not proposed yet lives on.
-	if _, err := m.RenewSession(m.ctx, m.anon, sid(n-1)); err != nil {
+	if _, err := m.Sessions.RenewSession(m.ctx, m.anon, sid(n-1)); err != nil {
 		t.Fatal(err)
 	}
 	m.loop.release()
@@ -258,7 +258,7 @@ func TestSessionEndWithUnknownResult(t *testing.T) {
 		t.Fatal("given up")
 	}
 	// It can be renewed now: nothing has happened to it.
-	if ok, leads, err := m.sessions.expiry.renew(sid(2), m.time.Now(), nil); !ok || !leads || err != nil {
+	if ok, leads, err := m.Sessions.expiry.renew(sid(2), m.time.Now(), nil); !ok || !leads || err != nil {
 		t.Fatal(ok, leads, err)
 	}
 	m.pass(20*time.Second - 1)
@@ -274,7 +274,7 @@ func TestSessionRenewalsAreForwarded(t *testing.T) {
 	leader, follower := pair(t)
 	leader.session(sid(1), "10s")
 	leader.pass(19 * time.Second)
-	s, err := follower.RenewSession(follower.ctx, follower.anon, sid(1))
+	s, err := follower.Sessions.RenewSession(follower.ctx, follower.anon, sid(1))
 	if err != nil || s.ID != sid(1) || s.TTL != "10s" || s.CreateIndex == 0 {
 		t.Fatalf("%+v %v", s, err)
 	}
@@ -282,7 +282,7 @@ func TestSessionRenewalsAreForwarded(t *testing.T) {
 	if !leader.lives(sid(1)) {
 		t.Fatal("not renewed")
 	}
-	_, err = follower.RenewSession(follower.ctx, follower.anon, sid(7))
+	_, err = follower.Sessions.RenewSession(follower.ctx, follower.anon, sid(7))
 	want(t, err, ErrSessionNotFound)
 
 	// If the leader does not find a session, it catches up and looks again: the session may be newer than its state.
@@ -292,7 +292,7 @@ func TestSessionRenewalsAreForwarded(t *testing.T) {
 			leader.session(sid(2), "10s")
 		}
 	})
-	if s, err = follower.RenewSession(follower.ctx, follower.anon, sid(2)); err != nil || s.ID != sid(2) {
+	if s, err = follower.Sessions.RenewSession(follower.ctx, follower.anon, sid(2)); err != nil || s.ID != sid(2) {
 		t.Fatalf("%+v %v", s, err)
 	}
 
@@ -304,29 +304,32 @@ func TestSessionRenewalsAreForwarded(t *testing.T) {
 		}
 	})
 	stranger := policy.NewHolder("n2", policy.Certificate{Issuer: "aa", Serial: "2"}, policy.RoleAgent, false)
-	_, err = follower.RenewSession(follower.ctx, stranger, sid(3))
+	_, err = follower.Sessions.RenewSession(follower.ctx, stranger, sid(3))
 	denied(t, err)
 
 	from := policy.NewMember("b", policy.Certificate{})
-	_, err = leader.serveSession(t.Context(), from, encodeRenewal(sid(1), policy.Principal{}))
+	_, err = leader.Sessions.serveSession(t.Context(), from, encodeRenewal(sid(1), policy.Principal{}))
 	denied(t, err)
 	for name, from := range map[string]policy.Principal{"nobody": {}, "a client": leader.anon} {
-		if _, err := leader.serveSession(t.Context(), from, encodeRenewal(sid(1), leader.anon)); err == nil {
+		if _, err := leader.Sessions.serveSession(t.Context(), from, encodeRenewal(sid(1), leader.anon)); err == nil {
 			t.Fatal(name + " may not call as a member")
 		}
 	}
 	for _, payload := range [][]byte{nil, {1}, {200, 200}, append(encodeRenewal(sid(1), leader.anon), 0)} {
-		_, err := leader.serveSession(t.Context(), from, payload)
+		_, err := leader.Sessions.serveSession(t.Context(), from, payload)
 		want(t, err, errMalformedCall)
 	}
 	leader.lead(2, 2)
-	_, err = leader.serveSession(t.Context(), from, encodeRenewal(sid(1), leader.anon))
+	_, err = leader.Sessions.serveSession(t.Context(), from, encodeRenewal(sid(1), leader.anon))
 	want(t, err, ErrNotLeader)
 
 	// It waits for a leader, as long as requests wait.
 	follower.loop.set(func() { follower.loop.callErr = replica.ErrUnreachable })
 	follower.pass(1)
-	wait := later(t, func() error { _, err := follower.RenewSession(follower.ctx, follower.anon, sid(1)); return err })
+	wait := later(t, func() error {
+		_, err := follower.Sessions.RenewSession(follower.ctx, follower.anon, sid(1))
+		return err
+	})
 	until(t, "waiting for the clock", func() bool {
 		follower.leadership.mu.Lock()
 		defer follower.leadership.mu.Unlock()
@@ -343,10 +346,10 @@ func TestAgentRenewsItsOwn(t *testing.T) {
 	m.session(sid(1), "10s")
 	own := policy.NewHolder("n1", policy.Certificate{Issuer: "aa", Serial: "1"}, policy.RoleAgent, false)
 	other := policy.NewHolder("n2", policy.Certificate{Issuer: "aa", Serial: "2"}, policy.RoleAgent, false)
-	if s, err := m.RenewSession(m.ctx, own, sid(1)); err != nil || s.ID != sid(1) {
+	if s, err := m.Sessions.RenewSession(m.ctx, own, sid(1)); err != nil || s.ID != sid(1) {
 		t.Fatalf("%+v %v", s, err)
 	}
-	_, err := m.RenewSession(m.ctx, other, sid(1))
+	_, err := m.Sessions.RenewSession(m.ctx, other, sid(1))
 	denied(t, err)
 	want(t, err, state.ErrPermissionDenied)
 }
@@ -357,7 +360,7 @@ func TestDeposedClocksAreNotHeard(t *testing.T) {
 	t.Parallel()
 	m := start(t, nil)
 	m.session(sid(1), "10s")
-	id, _, err := m.LeaseGrant(m.ctx, m.anon, 7, 20)
+	id, _, err := m.Leases.LeaseGrant(m.ctx, m.anon, 7, 20)
 	must(t, err)
 	m.putLease("leased", id)
 	m.loop.set(func() { m.loop.hold = true })
@@ -373,10 +376,10 @@ func TestDeposedClocksAreNotHeard(t *testing.T) {
 	}
 	m.loop.set(func() { m.loop.status.Leadership = replica.Leadership{Leader: testMember, Term: 3, Self: true} })
 	m.pass(0)
-	if _, err := m.RenewSession(m.ctx, m.anon, sid(1)); err != nil {
+	if _, err := m.Sessions.RenewSession(m.ctx, m.anon, sid(1)); err != nil {
 		t.Fatal(err)
 	}
-	if ttl, err := m.LeaseRenew(m.ctx, m.anon, id); err != nil || ttl != 20 {
+	if ttl, err := m.Leases.LeaseRenew(m.ctx, m.anon, id); err != nil || ttl != 20 {
 		t.Fatal(ttl, err)
 	}
 	m.loop.Wake()

@@ -30,7 +30,7 @@ func (c *Core) Status(ctx context.Context, who policy.Principal) (Status, error)
 		Refusals: m.Refusals(), ReadOnly: m.ReadOnly(),
 	}
 	var err error
-	if s.Upgrade, err = c.levels.planned(m); err != nil {
+	if s.Upgrade, err = c.Levels.planned(m); err != nil {
 		return Status{}, err
 	}
 	// Data that is only in memory counts too, because this size is compared with the quota.

@@ -39,7 +39,7 @@ func (p *sweepPace) next(now time.Time, changes uint64) (rows int, busy bool) {
 }
 
 // sweepAll deletes the rows of a space that the compactions so far have made unreachable.
-func (j *janitor) sweepAll(ctx context.Context, space mvcc.SpaceID, pause time.Duration) error {
+func (j *Janitor) sweepAll(ctx context.Context, space mvcc.SpaceID, pause time.Duration) error {
 	g := j.acquire()
 	until := g.machine.Space(space).CompactRevision()
 	g.release()
@@ -55,7 +55,7 @@ func (j *janitor) sweepAll(ctx context.Context, space mvcc.SpaceID, pause time.D
 
 // sweepStep deletes some rows, and reports whether the compaction at until has left more. While others write, it then rests for as long as it
 // has worked, so that they have the engine half of the time.
-func (j *janitor) sweepStep(ctx context.Context, space mvcc.SpaceID, until int64, pace *sweepPace) (more bool, err error) {
+func (j *Janitor) sweepStep(ctx context.Context, space mvcc.SpaceID, until int64, pace *sweepPace) (more bool, err error) {
 	select {
 	case j.turn <- struct{}{}:
 		defer func() { <-j.turn }()

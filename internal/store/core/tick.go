@@ -18,24 +18,24 @@ func (c *Core) Tick(now time.Time) {
 	defer c.leadership.ticked(c.leadership.isLost(now, &s, c.election))
 	c.expireProposals()
 	c.readRounds.expire(now)
-	c.pins.expire(now)
-	c.logins.tick(now)
-	c.lookups.tick(now)
+	c.Pins.expire(now)
+	c.Logins.tick(now)
+	c.Lookups.tick(now)
 	for _, space := range mvcc.Spaces() {
 		c.hubs[space].Tick(now)
 	}
 	if c.stopped.Load() {
 		return
 	}
-	c.alarms.tickQuota(now)
-	c.alarms.tickDisk(now)
+	c.Alarms.tickQuota(now)
+	c.Alarms.tickDisk(now)
 	for i := range c.compactors {
 		c.compactors[i].sample(now, s.Self)
 	}
 	if s.Self {
-		c.leases.tick(now)
-		c.sessions.tick(now)
-		c.levels.tick(now)
+		c.Leases.tick(now)
+		c.Sessions.tick(now)
+		c.Levels.tick(now)
 		c.progress.tick(now, &s)
 	}
 }

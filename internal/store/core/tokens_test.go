@@ -49,7 +49,7 @@ func loggedIn(t *testing.T, told bool) (a, b *member, token string, data []byte)
 		others = []*member{b}
 	}
 	data = together(t, a, func() (err error) {
-		token, err = a.Authenticate(a.ctx, a.anon, "alice", "pw-alice")
+		token, err = a.Logins.Authenticate(a.ctx, a.anon, "alice", "pw-alice")
 		return err
 	}, others...)
 	return a, b, token, data
@@ -58,7 +58,7 @@ func loggedIn(t *testing.T, told bool) (a, b *member, token string, data []byte)
 func (m *member) cutOff() { m.loop.set(func() { m.loop.callErr = errors.New("unreachable") }) }
 
 func (m *member) knows(token string) error {
-	_, err := m.Identify(m.anon, token)
+	_, err := m.Logins.Identify(m.anon, token)
 	return err
 }
 
@@ -70,11 +70,11 @@ func TestLoginOutlivesItsMember(t *testing.T) {
 		t.Error("the log holds a token that is good")
 	}
 	b.cutOff()
-	who, err := b.Identify(b.anon, token)
+	who, err := b.Logins.Identify(b.anon, token)
 	must(t, err)
 	must(t, b.canRead(who, "a"))
 	root := b.login("root", "secret")
-	must(t, b.ChangePassword(b.ctx, root, "alice", "pw-alice"))
+	must(t, b.Users.ChangePassword(b.ctx, root, "alice", "pw-alice"))
 	want(t, b.knows(token), ErrInvalidToken)
 }
 
@@ -106,8 +106,8 @@ func TestTokenEndedForOne(t *testing.T) {
 	t.Parallel()
 	a, b, token, _ := loggedIn(t, false)
 	root := b.login("root", "secret")
-	must(t, b.AuthChange(b.ctx, root, &state.AuthChange{Op: state.AuthDisable}))
-	must(t, b.AuthChange(b.ctx, b.anon, &state.AuthChange{Op: state.AuthEnable}))
+	must(t, b.Users.AuthChange(b.ctx, root, &state.AuthChange{Op: state.AuthDisable}))
+	must(t, b.Users.AuthChange(b.ctx, b.anon, &state.AuthChange{Op: state.AuthEnable}))
 	must(t, a.knows(token))
 	want(t, b.knows(token), ErrInvalidToken)
 }
@@ -149,7 +149,7 @@ func TestTokensBeforeTheRaise(t *testing.T) {
 	for _, m := range []*member{a, b} {
 		m.auth(map[string]storage.Span{"alice": span("a", "b")})
 	}
-	token, err := a.Authenticate(a.ctx, a.anon, "alice", "pw-alice")
+	token, err := a.Logins.Authenticate(a.ctx, a.anon, "alice", "pw-alice")
 	must(t, err)
 	for _, m := range []*member{a, b} {
 		for _, id := range []uint64{1, 2} {
@@ -175,7 +175,7 @@ func TestLoginsOfThePast(t *testing.T) {
 	b.loop.apply(bytes.Clone(data))
 	b.time.mu.Lock() // the log covers a long time, and b applies it at once
 	now := b.time.now
-	b.time.now = now.Add(2 * b.tokens.ttl)
+	b.time.now = now.Add(2 * b.Logins.tokens.ttl)
 	b.time.mu.Unlock()
 	_, err := b.propose(b.ctx, b.system, &state.Put{Space: mvcc.SpaceEtcd, Key: []byte("x")})
 	must(t, err)
@@ -215,13 +215,13 @@ func TestTokenThatIsAboutToEnd(t *testing.T) {
 	machine := a.current.Load().machine
 	_, err = machine.Apply([]state.Entry{{Index: machine.Applied() + 1, Term: 1, Data: data}})
 	must(t, err)
-	answer, err := a.serveToken(a.ctx, policy.NewMember("b", policy.Certificate{}), []byte(token))
+	answer, err := a.Logins.serveToken(a.ctx, policy.NewMember("b", policy.Certificate{}), []byte(token))
 	if err == nil && binary.BigEndian.Uint64(answer) >= a.authView().Revision() {
 		t.Error("another member is told that the token is good")
 	}
-	a.tokens.mu.Lock()
-	defer a.tokens.mu.Unlock()
-	for _, x := range a.tokens.usedLocked(a.clock().Add(a.tokens.ttl / 2)) {
+	a.Logins.tokens.mu.Lock()
+	defer a.Logins.tokens.mu.Unlock()
+	for _, x := range a.Logins.tokens.usedLocked(a.clock().Add(a.Logins.tokens.ttl / 2)) {
 		if x.Revision >= a.authView().Revision() {
 			t.Error("the log is told that the token is good")
 		}

@@ -7,14 +7,14 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// users administers the users and roles of the store.
-type users struct {
+// Users administers the users and roles of the store.
+type Users struct {
 	*base
 	passwords *passwords
 }
 
 // AuthStatus returns whether user authentication is on, and the revision of the user store.
-func (u *users) AuthStatus(ctx context.Context, who policy.Principal) (enabled bool, revision uint64, err error) {
+func (u *Users) AuthStatus(ctx context.Context, who policy.Principal) (enabled bool, revision uint64, err error) {
 	err = u.inspect(ctx, who, policy.AuthStatus, "", func(v *state.AuthView) error {
 		enabled, revision = v.Enabled(), v.Revision()
 		return nil
@@ -23,7 +23,7 @@ func (u *users) AuthStatus(ctx context.Context, who policy.Principal) (enabled b
 }
 
 // AuthChange changes the user store, except for passwords: UserAdd and ChangePassword set those.
-func (u *users) AuthChange(ctx context.Context, who policy.Principal, r *state.AuthChange) error {
+func (u *Users) AuthChange(ctx context.Context, who policy.Principal, r *state.AuthChange) error {
 	if err := u.recordControl(who, r, subjectOf(r)); err != nil {
 		return err
 	}
@@ -32,7 +32,7 @@ func (u *users) AuthChange(ctx context.Context, who policy.Principal, r *state.A
 }
 
 // UserAdd creates a user.
-func (u *users) UserAdd(ctx context.Context, who policy.Principal, name, password string, noPassword bool) error {
+func (u *Users) UserAdd(ctx context.Context, who policy.Principal, name, password string, noPassword bool) error {
 	if name == "" {
 		return state.ErrUserEmpty
 	}
@@ -44,13 +44,13 @@ func (u *users) UserAdd(ctx context.Context, who policy.Principal, name, passwor
 }
 
 // ChangePassword changes a user's password. This ends the user's tokens.
-func (u *users) ChangePassword(ctx context.Context, who policy.Principal, name, password string) error {
+func (u *Users) ChangePassword(ctx context.Context, who policy.Principal, name, password string) error {
 	return u.withPassword(ctx, who, &state.AuthChange{Op: state.UserChangePassword, User: name}, password)
 }
 
 // withPassword checks the rights of who, then hashes the password and proposes the change. Callers without rights must not cause the
 // work of hashing.
-func (u *users) withPassword(ctx context.Context, who policy.Principal, change *state.AuthChange, password string) error {
+func (u *Users) withPassword(ctx context.Context, who policy.Principal, change *state.AuthChange, password string) error {
 	if err := u.control(who, policy.AuthAdmin, ""); err != nil {
 		return err
 	}
@@ -63,7 +63,7 @@ func (u *users) withPassword(ctx context.Context, who policy.Principal, change *
 }
 
 // inspect reads the user store, linearizably.
-func (u *users) inspect(ctx context.Context, who policy.Principal, action policy.Action, subject string, f func(*state.AuthView) error) error {
+func (u *Users) inspect(ctx context.Context, who policy.Principal, action policy.Action, subject string, f func(*state.AuthView) error) error {
 	if err := u.checkRead(ctx, false); err != nil {
 		return err
 	}
@@ -80,7 +80,7 @@ func (u *users) inspect(ctx context.Context, who policy.Principal, action policy
 }
 
 // User returns the roles of a user. A user may read its own.
-func (u *users) User(ctx context.Context, who policy.Principal, name string) (roles []string, err error) {
+func (u *Users) User(ctx context.Context, who policy.Principal, name string) (roles []string, err error) {
 	err = u.inspect(ctx, who, policy.UserRead, name, func(v *state.AuthView) error {
 		user, ok := v.User(name)
 		if !ok {
@@ -93,13 +93,13 @@ func (u *users) User(ctx context.Context, who policy.Principal, name string) (ro
 }
 
 // Users returns the names of all users.
-func (u *users) Users(ctx context.Context, who policy.Principal) (names []string, err error) {
+func (u *Users) Users(ctx context.Context, who policy.Principal) (names []string, err error) {
 	err = u.inspect(ctx, who, policy.AuthAdmin, "", func(v *state.AuthView) error { names = v.Users(); return nil })
 	return names, err
 }
 
 // Role returns the permissions of a role. A user may read the roles that it has.
-func (u *users) Role(ctx context.Context, who policy.Principal, name string) (permissions []state.Permission, err error) {
+func (u *Users) Role(ctx context.Context, who policy.Principal, name string) (permissions []state.Permission, err error) {
 	err = u.inspect(ctx, who, policy.RoleRead, name, func(v *state.AuthView) error {
 		p, ok := v.Role(name)
 		if !ok {
@@ -112,7 +112,7 @@ func (u *users) Role(ctx context.Context, who policy.Principal, name string) (pe
 }
 
 // Roles returns the names of all roles.
-func (u *users) Roles(ctx context.Context, who policy.Principal) (names []string, err error) {
+func (u *Users) Roles(ctx context.Context, who policy.Principal) (names []string, err error) {
 	err = u.inspect(ctx, who, policy.AuthAdmin, "", func(v *state.AuthView) error { names = v.Roles(); return nil })
 	return names, err
 }

@@ -35,21 +35,21 @@ func (m *member) canRead(who policy.Principal, key string) error {
 func TestAuthenticate(t *testing.T) {
 	t.Parallel()
 	m := start(t, nil)
-	_, err := m.Authenticate(m.ctx, m.anon, "root", "secret")
+	_, err := m.Logins.Authenticate(m.ctx, m.anon, "root", "secret")
 	want(t, err, ErrAuthNotEnabled)
-	if who, err := m.Identify(m.anon, "whatever"); err != nil || who != m.anon {
+	if who, err := m.Logins.Identify(m.anon, "whatever"); err != nil || who != m.anon {
 		t.Fatal("while authentication is off a token says nothing", err)
 	}
 	m.auth(map[string]storage.Span{"alice": span("a", "b")})
-	must(t, m.UserAdd(m.ctx, m.login("root", "secret"), "certonly", "", true))
+	must(t, m.Users.UserAdd(m.ctx, m.login("root", "secret"), "certonly", "", true))
 	for name, c := range map[string][2]string{
 		"wrong password": {"alice", "nope"}, "no such user": {"nobody", "x"}, "no password user": {"certonly", ""}, "empty": {"alice", ""},
 	} {
-		if _, err := m.Authenticate(m.ctx, m.anon, c[0], c[1]); !errors.Is(err, ErrAuthFailed) {
+		if _, err := m.Logins.Authenticate(m.ctx, m.anon, c[0], c[1]); !errors.Is(err, ErrAuthFailed) {
 			t.Errorf("%s: %v", name, err)
 		}
 	}
-	_, err = m.Authenticate(m.ctx, m.anon, "", "x")
+	_, err = m.Logins.Authenticate(m.ctx, m.anon, "", "x")
 	want(t, err, state.ErrUserEmpty)
 	if !m.audit.has("authenticate", ErrAuthFailed.Reason) || !m.audit.has("authenticate", outcomeDone) {
 		t.Fatal("logins are in the record")
@@ -62,11 +62,11 @@ func TestAuthenticate(t *testing.T) {
 	want(t, m.canRead(alice, "b"), state.ErrPermissionDenied)
 	want(t, m.canRead(m.anon, "a"), state.ErrUserEmpty)
 	for _, token := range []string{"x", "x.y", "abc.a1", strings.Repeat("q", 24) + ".b2", strings.Repeat("z", 5000)} {
-		if _, err := m.Identify(m.anon, token); !errors.Is(err, ErrInvalidToken) {
+		if _, err := m.Logins.Identify(m.anon, token); !errors.Is(err, ErrInvalidToken) {
 			t.Errorf("%.20s: %v", token, err)
 		}
 	}
-	enabled, revision, err := m.AuthStatus(m.ctx, m.anon)
+	enabled, revision, err := m.Users.AuthStatus(m.ctx, m.anon)
 	if err != nil || !enabled || revision < 8 {
 		t.Fatal(enabled, revision, err)
 	}
@@ -77,38 +77,38 @@ func TestUserStore(t *testing.T) {
 	m := start(t, nil)
 	m.auth(map[string]storage.Span{"alice": span("a", "b")})
 	root, alice := m.login("root", "secret"), m.login("alice", "pw-alice")
-	roles, err := m.User(m.ctx, alice, "alice")
+	roles, err := m.Users.User(m.ctx, alice, "alice")
 	if err != nil || fmt.Sprint(roles) != "[alice]" {
 		t.Fatal(roles, err)
 	}
-	_, err = m.User(m.ctx, alice, "root")
+	_, err = m.Users.User(m.ctx, alice, "root")
 	want(t, err, state.ErrPermissionDenied)
-	_, err = m.User(m.ctx, root, "ghost")
+	_, err = m.Users.User(m.ctx, root, "ghost")
 	want(t, err, state.ErrUserNotFound)
-	perms, err := m.Role(m.ctx, alice, "alice")
+	perms, err := m.Users.Role(m.ctx, alice, "alice")
 	if err != nil || len(perms) != 1 || !perms[0].Read || string(perms[0].Span.Start) != "a" {
 		t.Fatal(perms, err)
 	}
-	_, err = m.Role(m.ctx, root, "ghost")
+	_, err = m.Users.Role(m.ctx, root, "ghost")
 	want(t, err, state.ErrRoleNotFound)
-	_, err = m.Role(m.ctx, alice, "root")
+	_, err = m.Users.Role(m.ctx, alice, "root")
 	want(t, err, state.ErrPermissionDenied)
-	_, err = m.Users(m.ctx, alice)
+	_, err = m.Users.Users(m.ctx, alice)
 	want(t, err, state.ErrPermissionDenied)
-	users, err := m.Users(m.ctx, root)
+	users, err := m.Users.Users(m.ctx, root)
 	if err != nil || fmt.Sprint(users) != "[alice root]" {
 		t.Fatal(users, err)
 	}
-	names, err := m.Roles(m.ctx, root)
+	names, err := m.Users.Roles(m.ctx, root)
 	if err != nil || fmt.Sprint(names) != "[alice root]" {
 		t.Fatal(names, err)
 	}
-	want(t, m.UserAdd(m.ctx, alice, "eve", "x", false), state.ErrPermissionDenied)
-	want(t, m.UserAdd(m.ctx, root, "alice", "x", false), state.ErrUserAlreadyExist)
-	want(t, m.UserAdd(m.ctx, root, "", "x", false), state.ErrUserEmpty)
-	want(t, m.UserAdd(m.ctx, root, "long", strings.Repeat("p", 73), false), errPasswordTooLong)
-	want(t, m.ChangePassword(m.ctx, root, "ghost", "x"), state.ErrUserNotFound)
-	want(t, m.AuthChange(m.ctx, root, &state.AuthChange{Op: state.UserDelete, User: "root"}), state.ErrInvalidAuthMgmt)
+	want(t, m.Users.UserAdd(m.ctx, alice, "eve", "x", false), state.ErrPermissionDenied)
+	want(t, m.Users.UserAdd(m.ctx, root, "alice", "x", false), state.ErrUserAlreadyExist)
+	want(t, m.Users.UserAdd(m.ctx, root, "", "x", false), state.ErrUserEmpty)
+	want(t, m.Users.UserAdd(m.ctx, root, "long", strings.Repeat("p", 73), false), errPasswordTooLong)
+	want(t, m.Users.ChangePassword(m.ctx, root, "ghost", "x"), state.ErrUserNotFound)
+	want(t, m.Users.AuthChange(m.ctx, root, &state.AuthChange{Op: state.UserDelete, User: "root"}), state.ErrInvalidAuthMgmt)
 }
 
 func TestTokensEnd(t *testing.T) {
@@ -120,19 +120,19 @@ func TestTokensEnd(t *testing.T) {
 		"nothing":           {func(*member, policy.Principal) {}, nil},
 		"time":              {func(m *member, _ policy.Principal) { m.pass(301 * time.Second) }, ErrInvalidToken},
 		"used in between":   {func(m *member, _ policy.Principal) {}, nil},
-		"password changed":  {func(m *member, r policy.Principal) { must(m.t, m.ChangePassword(m.ctx, r, "alice", "new")) }, ErrInvalidToken},
-		"same password set": {func(m *member, r policy.Principal) { must(m.t, m.ChangePassword(m.ctx, r, "alice", "pw-alice")) }, ErrInvalidToken},
+		"password changed":  {func(m *member, r policy.Principal) { must(m.t, m.Users.ChangePassword(m.ctx, r, "alice", "new")) }, ErrInvalidToken},
+		"same password set": {func(m *member, r policy.Principal) { must(m.t, m.Users.ChangePassword(m.ctx, r, "alice", "pw-alice")) }, ErrInvalidToken},
 		"user deleted": {func(m *member, r policy.Principal) {
-			must(m.t, m.AuthChange(m.ctx, r, &state.AuthChange{Op: state.UserDelete, User: "alice"}))
+			must(m.t, m.Users.AuthChange(m.ctx, r, &state.AuthChange{Op: state.UserDelete, User: "alice"}))
 		}, ErrInvalidToken},
 		"user made anew": {func(m *member, r policy.Principal) {
-			must(m.t, m.AuthChange(m.ctx, r, &state.AuthChange{Op: state.UserDelete, User: "alice"}))
-			must(m.t, m.UserAdd(m.ctx, r, "alice", "pw-alice", false))
+			must(m.t, m.Users.AuthChange(m.ctx, r, &state.AuthChange{Op: state.UserDelete, User: "alice"}))
+			must(m.t, m.Users.UserAdd(m.ctx, r, "alice", "pw-alice", false))
 		}, ErrInvalidToken},
-		"another user changed": {func(m *member, r policy.Principal) { must(m.t, m.UserAdd(m.ctx, r, "bob", "x", false)) }, nil},
+		"another user changed": {func(m *member, r policy.Principal) { must(m.t, m.Users.UserAdd(m.ctx, r, "bob", "x", false)) }, nil},
 		"off and on": {func(m *member, r policy.Principal) {
-			must(m.t, m.AuthChange(m.ctx, r, &state.AuthChange{Op: state.AuthDisable}))
-			must(m.t, m.AuthChange(m.ctx, m.anon, &state.AuthChange{Op: state.AuthEnable}))
+			must(m.t, m.Users.AuthChange(m.ctx, r, &state.AuthChange{Op: state.AuthDisable}))
+			must(m.t, m.Users.AuthChange(m.ctx, m.anon, &state.AuthChange{Op: state.AuthEnable}))
 		}, ErrInvalidToken},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -140,17 +140,17 @@ func TestTokensEnd(t *testing.T) {
 			m := start(t, nil)
 			m.auth(map[string]storage.Span{"alice": span("a", "b")})
 			root := m.login("root", "secret")
-			token, err := m.Authenticate(m.ctx, m.anon, "alice", "pw-alice")
+			token, err := m.Logins.Authenticate(m.ctx, m.anon, "alice", "pw-alice")
 			must(t, err)
 			if name == "used in between" {
 				for range 5 {
 					m.pass(200 * time.Second)
-					_, err := m.Identify(m.anon, token)
+					_, err := m.Logins.Identify(m.anon, token)
 					must(t, err)
 				}
 			}
 			c.do(m, root)
-			who, err := m.Identify(m.anon, token)
+			who, err := m.Logins.Identify(m.anon, token)
 			if c.want != nil {
 				want(t, err, c.want)
 				return
@@ -168,10 +168,10 @@ func TestTokensAreForgotten(t *testing.T) {
 	for range 3 {
 		m.login("root", "secret")
 	}
-	_, err := m.Authenticate(m.ctx, m.anon, "root", "secret")
+	_, err := m.Logins.Authenticate(m.ctx, m.anon, "root", "secret")
 	want(t, err, ErrTooManyRequests)
 	m.pass(301 * time.Second)
-	if n := len(m.tokens.sessions); n != 0 {
+	if n := len(m.Logins.tokens.sessions); n != 0 {
 		t.Fatal(n)
 	}
 	m.login("root", "secret")
@@ -188,13 +188,13 @@ func TestOldPrincipals(t *testing.T) {
 		_, err := m.Put(m.ctx, alice, &state.Put{Space: mvcc.SpaceEtcd, Key: []byte("a")})
 		return err
 	}
-	must(t, m.UserAdd(m.ctx, root, "bob", "x", false))
+	must(t, m.Users.UserAdd(m.ctx, root, "bob", "x", false))
 	must(t, put())
 	must(t, m.canRead(alice, "a"))
-	must(t, m.ChangePassword(m.ctx, root, "alice", "other"))
+	must(t, m.Users.ChangePassword(m.ctx, root, "alice", "other"))
 	want(t, put(), state.ErrAuthOldRevision)
 	want(t, m.canRead(alice, "a"), state.ErrAuthOldRevision)
-	must(t, m.AuthChange(m.ctx, root, &state.AuthChange{Op: state.UserDelete, User: "alice"}))
+	must(t, m.Users.AuthChange(m.ctx, root, &state.AuthChange{Op: state.UserDelete, User: "alice"}))
 	if err := put(); err == nil {
 		t.Fatal("a deleted user writes")
 	}
@@ -207,7 +207,7 @@ func TestStoreChangesDuringAProposal(t *testing.T) {
 	m.auth(map[string]storage.Span{"alice": span("a", "b")})
 	root, alice := m.login("root", "secret"), m.login("alice", "pw-alice")
 	m.loop.set(func() { m.loop.hold = true })
-	add := later(t, func() error { return m.UserAdd(m.ctx, root, "bob", "x", false) })
+	add := later(t, func() error { return m.Users.UserAdd(m.ctx, root, "bob", "x", false) })
 	until(t, "queued", func() bool { return m.proposals.waitingNow() == 1 })
 	put := later(t, func() error {
 		_, err := m.Put(m.ctx, alice, &state.Put{Space: mvcc.SpaceEtcd, Key: []byte("a")})
@@ -228,23 +228,23 @@ func TestCommonNameIsAUser(t *testing.T) {
 	m.auth(map[string]storage.Span{"alice": span("a", "b"), "bob": span("b", "c")})
 	cert := policy.Certificate{Issuer: "i", Serial: "1"}
 	holder := policy.NewHolder("alice", cert, policy.RoleClient, false)
-	who, err := m.Identify(holder, "")
+	who, err := m.Logins.Identify(holder, "")
 	must(t, err)
 	if who.User() != "alice" || who.ViaToken() {
 		t.Fatal(who)
 	}
 	must(t, m.canRead(who, "a"))
-	token, err := m.Authenticate(m.ctx, m.anon, "bob", "pw-bob")
+	token, err := m.Logins.Authenticate(m.ctx, m.anon, "bob", "pw-bob")
 	must(t, err)
-	if who, err = m.Identify(holder, token); err != nil || who.User() != "bob" {
+	if who, err = m.Logins.Identify(holder, token); err != nil || who.User() != "bob" {
 		t.Fatal("the token comes before the name", who, err)
 	}
 	admin := policy.NewHolder("alice", cert, policy.RoleAdmin, false)
-	if who, err = m.Identify(admin, ""); err != nil || who.User() != "" {
+	if who, err = m.Logins.Identify(admin, ""); err != nil || who.User() != "" {
 		t.Fatal("an administrator is nobody's user", who, err)
 	}
 	must(t, m.canRead(admin, "zzz"))
-	if who, err = m.Identify(policy.Principal{}, token); err != nil || who.Kind() != policy.Nobody {
+	if who, err = m.Logins.Identify(policy.Principal{}, token); err != nil || who.Kind() != policy.Nobody {
 		t.Fatal("a token makes nobody somebody", who, err)
 	}
 }
@@ -256,26 +256,26 @@ func TestTokenOfAnotherMember(t *testing.T) {
 	for _, m := range []*member{a, b} {
 		m.auth(map[string]storage.Span{"alice": span("a", "b")})
 	}
-	token, err := a.Authenticate(a.ctx, a.anon, "alice", "pw-alice")
+	token, err := a.Logins.Authenticate(a.ctx, a.anon, "alice", "pw-alice")
 	must(t, err)
-	who, err := b.Identify(b.anon, token)
+	who, err := b.Logins.Identify(b.anon, token)
 	must(t, err)
 	must(t, b.canRead(who, "a"))
 	b.loop.set(func() { b.loop.callErr = errors.New("unreachable") })
-	if _, err = b.Identify(b.anon, token); err != nil {
+	if _, err = b.Logins.Identify(b.anon, token); err != nil {
 		t.Fatal("the answer is believed for a moment", err)
 	}
 	b.pass(tokenTrust)
-	_, err = b.Identify(b.anon, token)
+	_, err = b.Logins.Identify(b.anon, token)
 	want(t, err, ErrInvalidToken)
 	b.loop.set(func() { b.loop.callErr = nil })
-	_, err = b.Identify(b.anon, token)
+	_, err = b.Logins.Identify(b.anon, token)
 	must(t, err)
 	a.pass(301 * time.Second)
 	b.pass(tokenTrust)
-	_, err = b.Identify(b.anon, token)
+	_, err = b.Logins.Identify(b.anon, token)
 	want(t, err, ErrInvalidToken)
-	if _, err = a.serveToken(t.Context(), b.anon, []byte(token)); err == nil {
+	if _, err = a.Logins.serveToken(t.Context(), b.anon, []byte(token)); err == nil {
 		t.Fatal("only members may ask whose a token is")
 	}
 }
@@ -285,18 +285,18 @@ func TestBruteForceIsSlowedDown(t *testing.T) {
 	m := start(t, nil)
 	m.auth(map[string]storage.Span{"alice": span("a", "b")})
 	for range freeFailures {
-		_, err := m.Authenticate(m.ctx, m.anon, "alice", "guess")
+		_, err := m.Logins.Authenticate(m.ctx, m.anon, "alice", "guess")
 		want(t, err, ErrAuthFailed)
 	}
-	_, err := m.Authenticate(m.ctx, m.anon, "alice", "pw-alice")
+	_, err := m.Logins.Authenticate(m.ctx, m.anon, "alice", "pw-alice")
 	want(t, err, ErrTooManyRequests)
 	m.login("root", "secret")
 	m.pass(firstBackoff)
 	m.login("alice", "pw-alice")
-	_, err = m.Authenticate(m.ctx, m.anon, "alice", "guess")
+	_, err = m.Logins.Authenticate(m.ctx, m.anon, "alice", "guess")
 	want(t, err, ErrAuthFailed)
 	m.login("alice", "pw-alice")
-	p := m.users.passwords
+	p := m.Users.passwords
 	for i := range mostFailures + 10 {
 		p.note(fmt.Sprint(i), false, m.time.Now())
 	}
@@ -313,7 +313,7 @@ func TestGuessesAtOnceAreSlowedDown(t *testing.T) {
 	errs := make(chan error, 500)
 	for range cap(errs) {
 		go func() {
-			_, err := m.Authenticate(m.ctx, m.anon, "alice", "guess")
+			_, err := m.Logins.Authenticate(m.ctx, m.anon, "alice", "guess")
 			errs <- err
 		}()
 	}
@@ -325,7 +325,7 @@ func TestGuessesAtOnceAreSlowedDown(t *testing.T) {
 			want(t, err, ErrTooManyRequests)
 		}
 	}
-	if most := freeFailures - 1 + cap(m.users.passwords.slots); tried > most {
+	if most := freeFailures - 1 + cap(m.Users.passwords.slots); tried > most {
 		t.Fatalf("%d guesses were tried, want %d at most", tried, most)
 	}
 }
@@ -378,19 +378,19 @@ func TestControlIsDeniedWithoutARecord(t *testing.T) {
 	m.audit.err = os.ErrPermission
 	m.audit.mu.Unlock()
 	index := m.loop.index
-	want(t, m.UserAdd(m.ctx, root, "x", "y", false), ErrAuditUnwritable)
-	want(t, m.AuthChange(m.ctx, root, &state.AuthChange{Op: state.AuthDisable}), ErrAuditUnwritable)
-	_, _, err := m.MemberAdd(m.ctx, root, []string{"http://b:1"}, false)
+	want(t, m.Users.UserAdd(m.ctx, root, "x", "y", false), ErrAuditUnwritable)
+	want(t, m.Users.AuthChange(m.ctx, root, &state.AuthChange{Op: state.AuthDisable}), ErrAuditUnwritable)
+	_, _, err := m.Membership.MemberAdd(m.ctx, root, []string{"http://b:1"}, false)
 	want(t, err, ErrAuditUnwritable)
-	_, err = m.MemberRemove(m.ctx, root, testMember)
+	_, err = m.Membership.MemberRemove(m.ctx, root, testMember)
 	want(t, err, ErrAuditUnwritable)
-	_, err = m.ChangeAlarm(m.ctx, root, state.AlarmChange{})
+	_, err = m.Alarms.ChangeAlarm(m.ctx, root, state.AlarmChange{})
 	want(t, err, ErrAuditUnwritable)
-	_, err = m.Compact(m.ctx, root, &state.Compact{Space: mvcc.SpaceEtcd, Revision: 1}, false)
+	_, err = m.Janitor.Compact(m.ctx, root, &state.Compact{Space: mvcc.SpaceEtcd, Revision: 1}, false)
 	want(t, err, ErrAuditUnwritable)
-	want(t, m.Defragment(m.ctx, root), ErrAuditUnwritable)
-	want(t, m.MoveLeader(m.ctx, root, 1), ErrAuditUnwritable)
-	_, err = m.Authenticate(m.ctx, m.anon, "root", "secret")
+	want(t, m.Janitor.Defragment(m.ctx, root), ErrAuditUnwritable)
+	want(t, m.Membership.MoveLeader(m.ctx, root, 1), ErrAuditUnwritable)
+	_, err = m.Logins.Authenticate(m.ctx, m.anon, "root", "secret")
 	want(t, err, ErrAuditUnwritable)
 	if m.loop.index != index {
 		t.Fatal("something reached the log")
@@ -428,7 +428,7 @@ func TestLongNames(t *testing.T) {
 	long := strings.Repeat("\x00é", 300_000)
 	m.put("secret/"+long, "1")
 	m.auth(nil)
-	if _, err := m.Authenticate(m.ctx, m.anon, long, "password"); !errors.Is(err, ErrAuthFailed) {
+	if _, err := m.Logins.Authenticate(m.ctx, m.anon, long, "password"); !errors.Is(err, ErrAuthFailed) {
 		t.Errorf("nobody has that name: %v", err)
 	}
 	if !m.audit.has("put", outcomeDone) || !m.audit.has("authenticate", ErrAuthFailed.Reason) {
@@ -477,28 +477,28 @@ func TestJWT(t *testing.T) {
 			t.Parallel()
 			m := start(t, func(o *Options) { o.AuthToken, o.ReadFile = spec, read })
 			m.auth(map[string]storage.Span{"alice": span("a", "b")})
-			token, err := m.Authenticate(m.ctx, m.anon, "alice", "pw-alice")
+			token, err := m.Logins.Authenticate(m.ctx, m.anon, "alice", "pw-alice")
 			must(t, err)
-			who, err := m.Identify(m.anon, token)
+			who, err := m.Logins.Identify(m.anon, token)
 			must(t, err)
 			must(t, m.canRead(who, "a"))
 			want(t, m.canRead(who, "b"), state.ErrPermissionDenied)
 			forged := token[:len(token)-6] + "AAAAAA"
-			_, err = m.Identify(m.anon, forged)
+			_, err = m.Logins.Identify(m.anon, forged)
 			want(t, err, ErrInvalidToken)
-			_, err = m.Identify(m.anon, "eyJhbGciOiJub25lIn0.eyJ1c2VybmFtZSI6InJvb3QiLCJyZXZpc2lvbiI6OTl9.")
+			_, err = m.Logins.Identify(m.anon, "eyJhbGciOiJub25lIn0.eyJ1c2VybmFtZSI6InJvb3QiLCJyZXZpc2lvbiI6OTl9.")
 			want(t, err, ErrInvalidToken)
 			// The token is valid only for one revision of the user store.
-			root, err := m.Identify(m.anon, m.mustLogin("root", "secret"))
+			root, err := m.Logins.Identify(m.anon, m.mustLogin("root", "secret"))
 			must(t, err)
-			must(t, m.UserAdd(m.ctx, root, "bob", "x", false))
-			who, err = m.Identify(m.anon, token)
+			must(t, m.Users.UserAdd(m.ctx, root, "bob", "x", false))
+			who, err = m.Logins.Identify(m.anon, token)
 			must(t, err)
 			want(t, m.canRead(who, "a"), state.ErrAuthOldRevision)
 			_, err = m.Put(m.ctx, who, &state.Put{Space: mvcc.SpaceEtcd, Key: []byte("a")})
 			want(t, err, state.ErrAuthOldRevision)
 			m.pass(5*time.Minute + time.Second)
-			_, err = m.Identify(m.anon, token)
+			_, err = m.Logins.Identify(m.anon, token)
 			want(t, err, ErrInvalidToken)
 		})
 	}
@@ -529,13 +529,13 @@ func TestJWT(t *testing.T) {
 	}
 	verifier := start(t, func(o *Options) { o.AuthToken, o.ReadFile = "jwt,sign-method=ES256,pub-key=ec.pub", read })
 	verifier.auth(nil)
-	_, err = verifier.Authenticate(verifier.ctx, verifier.anon, "root", "secret")
+	_, err = verifier.Logins.Authenticate(verifier.ctx, verifier.anon, "root", "secret")
 	want(t, err, errVerifyOnly)
 }
 
 func (m *member) mustLogin(name, password string) string {
 	m.t.Helper()
-	token, err := m.Authenticate(m.ctx, m.anon, name, password)
+	token, err := m.Logins.Authenticate(m.ctx, m.anon, name, password)
 	must(m.t, err)
 	return token
 }

@@ -24,7 +24,7 @@ type waitingLookup struct {
 }
 
 // enter subscribes a lookup to the keys that its answer depends on.
-func (l *lookups) enter(r *LookupRequest) (*waitingLookup, error) {
+func (l *Lookups) enter(r *LookupRequest) (*waitingLookup, error) {
 	id, spans := catalog.Watched(r.Query)
 	if spaceUnknown(id) || len(spans) == 0 {
 		return nil, errUnknownQuery
@@ -44,7 +44,7 @@ func (l *lookups) enter(r *LookupRequest) (*waitingLookup, error) {
 	return w, nil
 }
 
-func (l *lookups) leave(w *waitingLookup) {
+func (l *Lookups) leave(w *waitingLookup) {
 	w.changes.Close()
 	l.mu.Lock()
 	l.line.remove(&w.deadline)
@@ -53,14 +53,14 @@ func (l *lookups) leave(w *waitingLookup) {
 }
 
 // rechecked returns a channel that the next call of recheck closes.
-func (l *lookups) rechecked() <-chan struct{} {
+func (l *Lookups) rechecked() <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.changed
 }
 
 // recheck makes every blocked lookup check whether it may go on waiting.
-func (l *lookups) recheck() {
+func (l *Lookups) recheck() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	close(l.changed)
@@ -68,7 +68,7 @@ func (l *lookups) recheck() {
 }
 
 // tick wakes the lookups whose deadline has passed.
-func (l *lookups) tick(now time.Time) {
+func (l *Lookups) tick(now time.Time) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	for t := l.line.due(now); t != nil; t = l.line.due(now) {

@@ -19,7 +19,7 @@ func (c *Core) NewWatchStream(who policy.Principal, space mvcc.SpaceID) *watch.S
 // hubs tell watchers and lookups what has changed in each space.
 type hubs [mvcc.SpaceSystem + 1]*watch.Hub
 
-func newHubs(l *logins, m *state.Machine, o watch.Options) *hubs {
+func newHubs(l *Logins, m *state.Machine, o watch.Options) *hubs {
 	var h hubs
 	for _, id := range mvcc.Spaces() {
 		h[id] = watch.NewHub(watchedSpace{l, id}, m.Space(id).Revision(), o)
@@ -31,7 +31,7 @@ func spaceUnknown(id mvcc.SpaceID) bool { return !slices.Contains(mvcc.Spaces(),
 
 // watchedSpace implements watch.Source for one space.
 type watchedSpace struct {
-	*logins
+	*Logins
 	id mvcc.SpaceID
 }
 

@@ -80,7 +80,7 @@ func (m *member) txnPuts(keys ...string) {
 
 func (m *member) compact(rev int64) {
 	m.t.Helper()
-	if _, err := m.Compact(m.ctx, m.anon, &state.Compact{Space: mvcc.SpaceEtcd, Revision: rev}, true); err != nil {
+	if _, err := m.Janitor.Compact(m.ctx, m.anon, &state.Compact{Space: mvcc.SpaceEtcd, Revision: rev}, true); err != nil {
 		m.t.Fatal(err)
 	}
 }
@@ -107,7 +107,7 @@ func TestWatchRightsAreLookedAtAgain(t *testing.T) {
 	key, all := s.mustWatch(t, watch.Request{Span: span("ab", "")}), s.mustWatch(t, watch.Request{Span: span("a", "b")})
 
 	// A change that revokes no right ends no watch.
-	must(t, m.UserAdd(m.ctx, root, "bob", "x", false))
+	must(t, m.Users.UserAdd(m.ctx, root, "bob", "x", false))
 	_, err = m.Put(m.ctx, root, &state.Put{Space: mvcc.SpaceEtcd, Key: []byte("ab")})
 	must(t, err)
 	s.wantEvents(t, key, "+ab@2")
@@ -121,7 +121,7 @@ func TestWatchRightsAreLookedAtAgain(t *testing.T) {
 		}
 		return err
 	})
-	must(t, m.AuthChange(m.ctx, root, &state.AuthChange{Op: state.RoleRevoke, Role: "alice", Permission: state.Permission{Span: span("a", "b")}}))
+	must(t, m.Users.AuthChange(m.ctx, root, &state.AuthChange{Op: state.RoleRevoke, Role: "alice", Permission: state.Permission{Span: span("a", "b")}}))
 	_, err = m.Put(m.ctx, root, &state.Put{Space: mvcc.SpaceEtcd, Key: []byte("ab")})
 	must(t, err)
 	must(t, received())

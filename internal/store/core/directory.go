@@ -1,0 +1,35 @@
+package core
+
+import (
+	"context"
+
+	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/catalog"
+)
+
+// Directory combines the calls that service discovery needs: those of Consul's HTTP API, DNS and
+// the agent.
+type Directory struct{ c *Core }
+
+// Directory returns the service discovery calls of c.
+func (c *Core) Directory() Directory { return Directory{c} }
+
+// Discover calls [Core.Discover].
+func (d Directory) Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error) {
+	return d.c.Discover(ctx, who, ops)
+}
+
+// Lookup calls [Lookups.Lookup].
+func (d Directory) Lookup(ctx context.Context, who policy.Principal, r LookupRequest) (Answer, error) {
+	return d.c.Lookups.Lookup(ctx, who, r)
+}
+
+// RenewSession calls [Sessions.RenewSession].
+func (d Directory) RenewSession(ctx context.Context, who policy.Principal, id string) (catalog.Session, error) {
+	return d.c.Sessions.RenewSession(ctx, who, id)
+}
+
+// Servers calls [Core.Servers].
+func (d Directory) Servers(ctx context.Context, who policy.Principal) ([]Server, error) {
+	return d.c.Servers(ctx, who)
+}
