@@ -41,7 +41,8 @@ func TestSnapshot(t *testing.T) {
 	}
 	one, two, agent := runs[0], runs[1], runs[2]
 	two.m.logs("promoted to a voting member")
-	agent.ask(t, "PUT", "agent/service/register", `{"Name":"web","Port":80}`)
+	// The service is on an external node. An agent's anti-entropy could remove its own service again after the restore.
+	agent.ask(t, "PUT", "catalog/register", `{"Node":"external","Address":"10.0.0.9","Service":{"Service":"web","Port":80}}`)
 	var session struct{ ID string }
 	check(t, json.Unmarshal([]byte(agent.ask(t, "PUT", "session/create", `{"TTL":"60s"}`)), &session))
 	agent.ask(t, "PUT", "kv/lock?acquire="+session.ID, "held")
@@ -68,7 +69,7 @@ func TestSnapshot(t *testing.T) {
 	one.ask(t, "PUT", "kv/lock?release="+session.ID, "free")
 	one.ask(t, "DELETE", "kv/large/?recurse", "")
 	one.ask(t, "PUT", "kv/new", "")
-	agent.ask(t, "PUT", "agent/service/deregister/web", "")
+	agent.ask(t, "PUT", "catalog/deregister", `{"Node":"external","ServiceID":"web"}`)
 	index := func() string {
 		resp, err := http.Get(two.c.Consul.HTTP[0] + "/v1/kv/lock")
 		check(t, err)
