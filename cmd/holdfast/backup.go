@@ -11,7 +11,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/backup"
-	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 )
 
 func newBackup() *cobra.Command {
@@ -114,4 +114,4 @@ func printWritten(cmd *cobra.Command, f *writtenBackup, output string) error {
 }
 
 // shellWord quotes what a shell would not take as it is.
-func shellWord(text string) string { return objects.Quote(text) }
+func shellWord(text string) string { return blobstore.Quote(text) }

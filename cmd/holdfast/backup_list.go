@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/backup/backupplan"
-	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
@@ -72,15 +72,15 @@ func askDestination(ctx context.Context, t *target, path string, into any) error
 }
 
 // openDestination opens a directory or a prefix that must exist already.
-func openDestination(ctx context.Context, destination string) (objects.Store, error) {
+func openDestination(ctx context.Context, destination string) (blobstore.Store, error) {
 	if err := checkDestination(destination); err != nil {
 		return nil, err
 	}
-	store, err := objects.At(destination, os.Getenv)
-	if err != nil || objects.IsURL(destination) {
+	store, err := blobstore.At(destination, os.Getenv)
+	if err != nil || blobstore.IsURL(destination) {
 		return store, err
 	}
-	info, err := objects.Stat(ctx, destination)
+	info, err := blobstore.Stat(ctx, destination)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
 		return nil, backupplan.ErrNothing.WithHint("%q does not exist", destination)

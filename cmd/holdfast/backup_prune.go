@@ -11,7 +11,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
-	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
@@ -138,12 +138,12 @@ func (p *pruning) refuseNeeded(ctx context.Context, plan *backupplan.Plan, clust
 }
 
 // remove deletes the files, and reports what a new listing shows.
-func (p *pruning) remove(cmd *cobra.Command, store objects.Store, files []*backupplan.File, what string) error {
+func (p *pruning) remove(cmd *cobra.Command, store blobstore.Store, files []*backupplan.File, what string) error {
 	progress := newProgress(cmd.ErrOrStderr(), "deleted")
 	progress.unit = "files"
 	_, err := backupplan.Remove(cmd.Context(), store, files, func(*backupplan.File) { progress.add(1) })
 	progress.end()
-	var list []objects.Object
+	var list []blobstore.Object
 	if err == nil {
 		list, err = store.List(cmd.Context())
 	}

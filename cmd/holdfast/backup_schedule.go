@@ -15,7 +15,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/backup"
-	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
@@ -139,10 +139,10 @@ func (o *scheduleFlags) change(cmd *cobra.Command, args []string) (c backup.Sche
 	if err := checkScheduleDestination(cmd, c.To); err != nil {
 		return c, err
 	}
-	if !objects.IsURL(c.To) {
+	if !blobstore.IsURL(c.To) {
 		c.To, err = filepath.Abs(c.To)
 	} else if !o.memberCredentials {
-		c.Credentials, err = objects.Credentials(os.Getenv)
+		c.Credentials, err = blobstore.Credentials(os.Getenv)
 	}
 	return c, err
 }
@@ -159,8 +159,8 @@ func changeOnEarlierRelease(ctx context.Context, members *adminapi.Client, c bac
 		return r, err
 	}
 	keepsNoSecrets := before.Recovery.Code != "" && before.Recovery.RootKey == ""
-	mayHaveKeys := before.Schedule != nil && objects.IsURL(before.Schedule.To) && !keepsNoSecrets
-	if mayHaveKeys && objects.IsURL(want.To) && !c.Credentials.HasKeys() && !c.MemberCredentials {
+	mayHaveKeys := before.Schedule != nil && blobstore.IsURL(before.Schedule.To) && !keepsNoSecrets
+	if mayHaveKeys && blobstore.IsURL(want.To) && !c.Credentials.HasKeys() && !c.MemberCredentials {
 		return r, &hinted{
 			errors.New("the member runs an earlier release, which would delete the stored S3 credentials. Nothing was changed"),
 			"repeat the command with the destination, and with the credentials in the environment or --member-credentials. Or upgrade the members first",
@@ -224,7 +224,7 @@ func (o *scheduleFlags) print(cmd *cobra.Command, r *backup.ScheduleResult) erro
 
 func secondsText(n int64) string { return durationText(time.Duration(n) * time.Second) }
 
-func scheduleSettings(v *backup.ScheduleView, s3 objects.Summary) []setting {
+func scheduleSettings(v *backup.ScheduleView, s3 blobstore.Summary) []setting {
 	if v == nil {
 		return nil
 	}
@@ -242,7 +242,7 @@ func scheduleSettings(v *backup.ScheduleView, s3 objects.Summary) []setting {
 }
 
 // printProbe prints what the member observed when it tried the destination with a file.
-func printProbe(w io.Writer, r *objects.Report) {
+func printProbe(w io.Writer, r *blobstore.Report) {
 	line := func(what, text string) { fmt.Fprintf(w, "  %-20s%s\n", what, text) }
 	either := func(is bool, yes, no string) string {
 		if is {
@@ -253,20 +253,20 @@ func printProbe(w io.Writer, r *objects.Report) {
 	const unknown = "unknown: the attempt failed for another reason"
 	fmt.Fprintln(w, "tested the destination with a file:")
 	line("write, read, list", "allowed")
-	line("delete", either(r.Delete == objects.Allowed, "allowed", "refused: while that lasts, --keep deletes nothing and the test file remains"))
+	line("delete", either(r.Delete == blobstore.Allowed, "allowed", "refused: while that lasts, --keep deletes nothing and the test file remains"))
 	b := r.S3
 	if b == nil {
 		return
 	}
 	line("If-None-Match", either(b.ConditionalWrites, "honoured", "not observed: Holdfast checks that a name is free before it writes"))
-	line("overwrite", cmp.Or(map[objects.Outcome]string{
-		objects.Allowed: either(b.Versioning, "allowed, and the previous version remains", "allowed: an attacker with these credentials can destroy backups"),
-		objects.Refused: "refused",
+	line("overwrite", cmp.Or(map[blobstore.Outcome]string{
+		blobstore.Allowed: either(b.Versioning, "allowed, and the previous version remains", "allowed: an attacker with these credentials can destroy backups"),
+		blobstore.Refused: "refused",
 	}[b.Overwrite], unknown))
 	line("versioning", either(b.Versioning, "on: a lifecycle rule has to expire noncurrent versions", "not observed"))
 	line("Object Lock", either(b.ObjectLock != "", b.ObjectLock+" until "+b.LockedUntil.UTC().Format(time.RFC3339), "not observed (seeing it needs s3:GetBucketObjectLockConfiguration)"))
-	line("abort uploads", cmp.Or(map[objects.Outcome]string{
-		objects.Allowed: "allowed",
-		objects.Refused: "refused: a lifecycle rule has to abort incomplete multipart uploads",
+	line("abort uploads", cmp.Or(map[blobstore.Outcome]string{
+		blobstore.Allowed: "allowed",
+		blobstore.Refused: "refused: a lifecycle rule has to abort incomplete multipart uploads",
 	}[b.AbortUploads], unknown))
 }

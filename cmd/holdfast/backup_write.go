@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
-	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 )
 
 // A copier fetches a backup from a member. When the member starts to answer, it calls begin and
@@ -74,15 +74,15 @@ func writeBackup(ctx context.Context, to string, stdout io.Writer, copyTo copier
 	if err != nil {
 		return nil, err
 	}
-	store, err := objects.At(place, os.Getenv)
+	store, err := blobstore.At(place, os.Getenv)
 	if err != nil {
 		return nil, err
 	}
-	f.path = objects.Join(place, name)
+	f.path = blobstore.Join(place, name)
 	if err := f.confirm(ctx, store, name, f.put(ctx, store, name, copyTo)); err != nil {
 		return nil, err
 	}
-	if !objects.IsURL(place) {
+	if !blobstore.IsURL(place) {
 		removeKilledBackups(ctx, store, f.path)
 	}
 	return f, nil
@@ -90,12 +90,12 @@ func writeBackup(ctx context.Context, to string, stdout io.Writer, copyTo copier
 
 // backupName returns the directory or prefix of the file for the destination to, and its name.
 func backupName(ctx context.Context, to string) (place, name string, err error) {
-	if !objects.IsURL(to) && !strings.HasSuffix(to, "/") {
-		switch info, err := objects.Stat(ctx, to); {
+	if !blobstore.IsURL(to) && !strings.HasSuffix(to, "/") {
+		switch info, err := blobstore.Stat(ctx, to); {
 		case ctx.Err() != nil:
 			return "", "", errInterruptedBackup
 		case err != nil || info.Mode().IsRegular():
-			place, name = objects.Split(to)
+			place, name = blobstore.Split(to)
 			return place, name, nil
 		case !info.IsDir():
 			return "", "", usageError{fmt.Errorf("%s is not a file", to)}
@@ -106,7 +106,7 @@ func backupName(ctx context.Context, to string) (place, name string, err error) 
 }
 
 // put stores the data that copyTo writes.
-func (f *writtenBackup) put(ctx context.Context, store objects.Store, name string, copyTo copier) error {
+func (f *writtenBackup) put(ctx context.Context, store blobstore.Store, name string, copyTo copier) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	out, in := io.Pipe()
@@ -135,10 +135,10 @@ func (f *writtenBackup) put(ctx context.Context, store objects.Store, name strin
 var errInterruptedBackup = errors.New("interrupted: no file was written")
 
 // confirm turns the result of put into what is true of the destination.
-func (f *writtenBackup) confirm(ctx context.Context, store objects.Store, name string, putErr error) error {
+func (f *writtenBackup) confirm(ctx context.Context, store blobstore.Store, name string, putErr error) error {
 	switch {
-	case errors.Is(putErr, objects.ErrExists):
-		return objects.ErrExists.WithHint("a backup never replaces %s. Name a directory to get a new file each time, or another file", shellWord(f.path))
+	case errors.Is(putErr, blobstore.ErrExists):
+		return blobstore.ErrExists.WithHint("a backup never replaces %s. Name a directory to get a new file each time, or another file", shellWord(f.path))
 	case putErr != nil && ctx.Err() == nil:
 		return putErr
 	case !f.complete:
@@ -148,14 +148,14 @@ func (f *writtenBackup) confirm(ctx context.Context, store objects.Store, name s
 	look, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	defer cancel()
 	defer context.AfterFunc(ctx, func() { time.AfterFunc(confirmWait, cancel) })()
-	err := objects.Confirm(look, store, name, f.head, f.bytes)
+	err := blobstore.Confirm(look, store, name, f.head, f.bytes)
 	f.checked = err == nil
 	switch {
-	case putErr != nil && errors.Is(err, objects.ErrNotThere):
+	case putErr != nil && errors.Is(err, blobstore.ErrNotThere):
 		return fmt.Errorf("interrupted: %s was not written", f.path)
 	case putErr != nil:
 		return &hinted{fmt.Errorf("interrupted while %s was being completed", f.path), "it may be there. Check it: holdfast backup verify " + shellWord(f.path)}
-	case err != nil && !errors.Is(err, objects.ErrRefused): // credentials that may only write are fine
+	case err != nil && !errors.Is(err, blobstore.ErrRefused): // credentials that may only write are fine
 		return fmt.Errorf("the destination accepted %s, but reading it back failed: %w", f.path, err)
 	}
 	return nil
@@ -163,14 +163,14 @@ func (f *writtenBackup) confirm(ctx context.Context, store objects.Store, name s
 
 // removeKilledBackups removes the temporary files of manual backups that nothing has written to for
 // a day. The file at path is new, and shows the time of the file server.
-func removeKilledBackups(ctx context.Context, store objects.Store, path string) {
+func removeKilledBackups(ctx context.Context, store blobstore.Store, path string) {
 	ctx, cancel := context.WithTimeout(ctx, confirmWait)
 	defer cancel()
-	newest, err := objects.Stat(ctx, path)
+	newest, err := blobstore.Stat(ctx, path)
 	if err != nil {
 		return
 	}
-	_, _ = objects.RemoveUnfinished(ctx, store, func(o objects.Object) bool { // the backup is good either way
+	_, _ = blobstore.RemoveUnfinished(ctx, store, func(o blobstore.Object) bool { // the backup is good either way
 		_, scheduled := backupfile.ParseName(o.Name)
 		return !scheduled && newest.ModTime().Sub(o.Modified) > 24*time.Hour
 	})

@@ -17,8 +17,8 @@ import (
 	"filippo.io/age"
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
-	"holdfast.dev/holdfast/internal/backup/objects"
-	"holdfast.dev/holdfast/internal/backup/objects/objectstest"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
+	"holdfast.dev/holdfast/internal/backup/blobstore/s3test"
 )
 
 // emptyBackup returns a copier of a backup without content.
@@ -62,7 +62,7 @@ func TestWriteBackupNeverOverwrites(t *testing.T) {
 			t.Fatalf("%+v, %v", last, err)
 		}
 	}
-	if _, err := writeBackup(t.Context(), last.path, nil, emptyBackup(t)); !errors.Is(err, objects.ErrExists) {
+	if _, err := writeBackup(t.Context(), last.path, nil, emptyBackup(t)); !errors.Is(err, blobstore.ErrExists) {
 		t.Errorf("to an existing file: %v", err)
 	}
 	if files, _ := os.ReadDir(dir); len(files) != 3 {
@@ -118,14 +118,14 @@ func TestBackupIsReadBack(t *testing.T) {
 		defer server.Close()
 		return writeBackup(t.Context(), "s3://backups/x?endpoint="+server.URL, nil, emptyBackup(t))
 	}
-	if f, err := write(&objectstest.S3{}); err != nil || !f.checked {
+	if f, err := write(&s3test.S3{}); err != nil || !f.checked {
 		t.Errorf("a store that works: %v", err)
 	}
-	if f, err := write(&objectstest.S3{Denied: []string{"GetObject"}}); err != nil || f.checked {
+	if f, err := write(&s3test.S3{Denied: []string{"GetObject"}}); err != nil || f.checked {
 		t.Errorf("credentials that may only write: %v", err)
 	}
-	forgetful := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { new(objectstest.S3).ServeHTTP(w, r) })
-	if _, err := write(forgetful); !errors.Is(err, objects.ErrNotThere) || !strings.Contains(err.Error(), "reading it back failed") {
+	forgetful := http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) { new(s3test.S3).ServeHTTP(w, r) })
+	if _, err := write(forgetful); !errors.Is(err, blobstore.ErrNotThere) || !strings.Contains(err.Error(), "reading it back failed") {
 		t.Errorf("a store that drops the file: %v", err)
 	}
 }

@@ -18,7 +18,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/clients/loadgen"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/server/heap"
+	"holdfast.dev/holdfast/internal/server/gctune"
 )
 
 func newBench() *cobra.Command {
@@ -288,6 +288,6 @@ func runFloor(cmd *cobra.Command, listen string, size int, files func() (cert, k
 		serve = func(ctx context.Context) error { return loadgen.ServeFloor(ctx, l, config, size) }
 	}
 	fmt.Fprintf(cmd.ErrOrStderr(), "an empty endpoint on %s; it stores nothing\n", l.Addr())
-	defer heap.Pace()() // as a member does
+	defer gctune.Pace()() // as a member does
 	return serve(cmd.Context())
 }

@@ -17,7 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/pki/acme"
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 )
@@ -88,11 +88,11 @@ func readCertificates(flag, file string) ([]*x509.Certificate, error) {
 	if err != nil {
 		return nil, err
 	}
-	certs, err := ca.ParseCertificates(data)
+	certificates, err := certs.ParseCertificates(data)
 	if err != nil {
 		return nil, fmt.Errorf("%s %s: %w", flag, file, err)
 	}
-	return certs, nil
+	return certificates, nil
 }
 
 func caInitHelp() string {
@@ -195,7 +195,7 @@ func newCAInit() *cobra.Command {
 	f := cmd.Flags()
 	f.StringVar((*string)(&b.Mode), "mode", string(authority.ModeInternal), "internal, self-signed or external")
 	f.StringVar(&b.Subject, "subject", "", "its subject, as /C=DE/ST=Bayern/O=Example/CN=Example CA (default: /CN=NAME)")
-	f.StringVar(&b.Key, "key", "p256", "its key: "+strings.Join(ca.KeyKinds(), ", "))
+	f.StringVar(&b.Key, "key", "p256", "its key: "+strings.Join(certs.KeyKinds(), ", "))
 	f.StringVar(&life, "valid-for", "", "lifetime of its own certificate, such as 3650d (default: 5 years for internal, 10 for self-signed)")
 	f.StringArrayVar(&b.CRLURLs, "crl-url", nil, "URL of its revocation list, which is written into certificates (repeatable)")
 	f.StringArrayVar(&b.IssuerURLs, "issuer-url", nil, "URL of its own certificate (DER), which is written into certificates (repeatable)")
@@ -261,10 +261,10 @@ certificate for the same key and subject is installed the same way, if certifica
 				return err
 			}
 			var i authority.Info
-			if err := callAny(cmd.Context(), &t.target, authorityPath(args[0], "/accept"), adminapi.AcceptBody{Chain: string(ca.EncodeCertificates(chain...))}, &i); err != nil {
+			if err := callAny(cmd.Context(), &t.target, authorityPath(args[0], "/accept"), adminapi.AcceptBody{Chain: string(certs.EncodeCertificates(chain...))}, &i); err != nil {
 				return err
 			}
-			for _, f := range ca.StrictFaults(chain) {
+			for _, f := range certs.StrictFaults(chain) {
 				fmt.Fprintf(cmd.ErrOrStderr(), "note: %s: clients that verify strictly, as Python from 3.13 on, refuse what is below it\n", f)
 			}
 			if t.output == "json" {
@@ -371,11 +371,11 @@ where certificates of the authority are renewed, for a host that does not have i
 					return fmt.Errorf("%s has no certificate yet: have its request signed (--output csr), then holdfast ca accept", i.Name)
 				}
 				if t.output == "pem" {
-					certs, err := ca.ParseCertificates([]byte(i.Chain))
+					certificates, err := certs.ParseCertificates([]byte(i.Chain))
 					if err != nil {
 						return fmt.Errorf("the server's answer: %w", err)
 					}
-					_, err = w.Write(ca.EncodeCertificates(certs[0]))
+					_, err = w.Write(certs.EncodeCertificates(certificates[0]))
 					return err
 				}
 				fmt.Fprint(w, i.Chain)
@@ -440,7 +440,7 @@ func printAuthority(w io.Writer, i *authority.Info) error {
 			line("own profile", "%s: %s; for %s, at most %s", name, strings.Join(slices.Concat(own.KeyUsages, own.ExtendedUsages), ", "), p.For(name).Life, p.For(name).MaxLife)
 		}
 	}
-	for _, field := range ca.PolicyFields() {
+	for _, field := range certs.PolicyFields() {
 		if rule, ok := p.Subject[field]; ok {
 			line("subject field", "%s: %s", field, rule)
 		}
@@ -455,7 +455,7 @@ func printAuthority(w io.Writer, i *authority.Info) error {
 }
 
 // printConstraints prints the name constraints of an authority, and what they leave open.
-func printConstraints(line func(key, format string, args ...any), names ca.Constraints) {
+func printConstraints(line func(key, format string, args ...any), names certs.Constraints) {
 	if names.Empty() {
 		return
 	}
@@ -478,8 +478,8 @@ func orNone(s string) string {
 }
 
 // parseLife reads a duration that may be in days; empty is 0.
-func parseLife(flag, text string) (ca.Duration, error) {
-	var d ca.Duration
+func parseLife(flag, text string) (certs.Duration, error) {
+	var d certs.Duration
 	if text == "" {
 		return 0, nil
 	}

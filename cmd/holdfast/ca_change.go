@@ -15,7 +15,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
@@ -76,7 +76,7 @@ A file replaces the whole policy; values that it does not name are those of a ne
 }
 
 // next returns the policy that the command line asks for; nil if it asks for none.
-func (p *policyFlags) next(cmd *cobra.Command, file string, present ca.Policy) (*ca.Policy, error) {
+func (p *policyFlags) next(cmd *cobra.Command, file string, present certs.Policy) (*certs.Policy, error) {
 	var own policyFlags
 	single := &cobra.Command{}
 	own.values(single)
@@ -115,7 +115,7 @@ func printPolicy(w io.Writer, output string, i *authority.Info) error {
 }
 
 // tryPolicy prints what a policy would refuse, a page at a time.
-func tryPolicy(cmd *cobra.Command, t *authorityTarget, name string, next *ca.Policy) error {
+func tryPolicy(cmd *cobra.Command, t *authorityTarget, name string, next *certs.Policy) error {
 	w := cmd.OutOrStdout()
 	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
 	all := authority.Trial{Refused: []authority.Refusal{}}

@@ -13,10 +13,10 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
-	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 func newCAExport() *cobra.Command {
@@ -32,7 +32,7 @@ The member encrypts it, in the format of age, as it does a backup: for the recov
 recovery create"), and for every --recipient. Whoever opens it can sign as the authority. The audit record says who has asked, and for
 which recipients.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if out == "" || out == "-" || objects.IsURL(out) {
+			if out == "" || out == "-" || blobstore.IsURL(out) {
 				return usageError{errors.New("--out FILE names a new file on this host")}
 			}
 			if _, err := os.Lstat(out); err == nil {
@@ -56,7 +56,7 @@ which recipients.`,
 			if p.end(); err != nil {
 				return err
 			}
-			if anchors, err := ca.ParseCertificates([]byte(i.CA)); err == nil && len(anchors) > 1 {
+			if anchors, err := certs.ParseCertificates([]byte(i.CA)); err == nil && len(anchors) > 1 {
 				fmt.Fprintf(cmd.ErrOrStderr(), "note: %s is being replaced, and the copy has the key that signs now. Export the other one by its name in: holdfast ca list\n", i.Name)
 			}
 			return sayExported(cmd.OutOrStdout(), t.output, i.Name, file.path, recipients)

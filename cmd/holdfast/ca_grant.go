@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
@@ -226,7 +226,7 @@ end, unless --certificates revokes them too, with all that were renewed from the
 			if reason != "" && !issued {
 				return usageError{errors.New("--reason is for the certificates: give --certificates too")}
 			}
-			if _, err := ca.ParseReason(reason); err != nil {
+			if _, err := certs.ParseReason(reason); err != nil {
 				return err
 			}
 			w := cmd.OutOrStdout()

@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/base/userfile"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/idtoken"
 )
 
@@ -47,11 +47,11 @@ func (f *oidcFlags) read() (*idtoken.Issuer, error) {
 		i.Claims[name] = pattern
 	}
 	if f.caFile != "" {
-		certs, err := readCertificates("--oidc-ca", f.caFile)
+		certificates, err := readCertificates("--oidc-ca", f.caFile)
 		if err != nil {
 			return nil, err
 		}
-		i.CA = string(ca.EncodeCertificates(certs...))
+		i.CA = string(certs.EncodeCertificates(certificates...))
 	}
 	if f.keysFile != "" {
 		data, err := userfile.ReadConfig(f.keysFile)

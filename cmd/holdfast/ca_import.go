@@ -14,7 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/clients/caimport"
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
@@ -39,7 +39,7 @@ type importReport struct {
 	Revocations  int64             `json:"revocations"`
 	Listed       int64             `json:"listed"` // lines of revocation lists
 	NextList     int64             `json:"nextList"`
-	Policy       ca.Policy         `json:"policy"`
+	Policy       certs.Policy      `json:"policy"`
 	Known        time.Time         `json:"revocationsKnownUntil,omitzero"`
 	Notes        []string          `json:"notes,omitempty"`
 	Import       *authority.Import `json:"import,omitempty"` // nil: a dry run
@@ -106,7 +106,7 @@ func (c *caImport) run(cmd *cobra.Command, name string) error {
 	if err := p.Check(name, wallClock()); err != nil {
 		return err
 	}
-	subject, err := ca.SubjectOf(s.Certificate)
+	subject, err := certs.SubjectOf(s.Certificate)
 	if err != nil {
 		return err
 	}
@@ -149,9 +149,9 @@ func (c *caImport) open(cmd *cobra.Command) (*caimport.Source, error) {
 
 // override puts the flags in the place of the settings that were read.
 func (c *caImport) override(cmd *cobra.Command, name string, p *authority.Portable) (err error) {
-	var policy *ca.Policy
+	var policy *certs.Policy
 	if p.Policy.Subject == nil {
-		p.Policy.Subject = map[string]ca.Rule{}
+		p.Policy.Subject = map[string]certs.Rule{}
 	}
 	if c.policy.file != "" {
 		policy, err = c.policy.policy(cmd)

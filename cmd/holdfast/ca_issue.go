@@ -18,7 +18,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/clients/certagent"
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/idtoken"
 	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/server/adminapi"
@@ -27,7 +27,7 @@ import (
 // profileHelp lists the profiles.
 func profileHelp() string {
 	var b strings.Builder
-	for _, f := range ca.Forms() {
+	for _, f := range certs.Forms() {
 		fmt.Fprintf(&b, "  %-14s %s (%s)\n", f.Name, f.About, f.Usages())
 	}
 	return b.String()
@@ -72,7 +72,7 @@ All are new files with mode 0600; existing files are not overwritten. The profil
 ` + profileHelp(),
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if o.subject == "" && name != "" {
-				o.subject = ca.DN{{Name: "commonName", Value: name}}.String()
+				o.subject = certs.DN{{Name: "commonName", Value: name}}.String()
 			} else if name != "" || o.subject == "" && o.profile != "spiffe" { // there the id is the name
 				return usageError{errors.New("give the certificate a name, with --name or --subject: --name COMMON-NAME, or --subject /O=Example/CN=NAME")}
 			}
@@ -113,7 +113,7 @@ All are new files with mode 0600; existing files are not overwritten. The profil
 	}
 	f := cmd.Flags()
 	f.StringVar(&name, "name", "", "its common name; short for --subject /CN=NAME")
-	f.StringVar(&kind, "key", "p256", "kind of the new key: "+strings.Join(append(ca.KeyKinds(), "ed25519"), ", "))
+	f.StringVar(&kind, "key", "p256", "kind of the new key: "+strings.Join(append(certs.KeyKinds(), "ed25519"), ", "))
 	f.StringVar(&out, "out", ".", "directory for the files")
 	o.flags(cmd)
 	return cmd
@@ -121,28 +121,28 @@ All are new files with mode 0600; existing files are not overwritten. The profil
 
 // issue creates a key and gets a certificate for it.
 func (o *order) issue(cmd *cobra.Command, authority, kind string) (*adminapi.SignAnswer, []byte, error) {
-	var subject ca.DN
+	var subject certs.DN
 	var err error
 	if o.subject != "" {
-		if subject, err = ca.ParseDN(o.subject); err != nil {
+		if subject, err = certs.ParseDN(o.subject); err != nil {
 			return nil, nil, err
 		}
 	}
-	src := ca.Source{Now: wallClock(), Rand: rand.Reader}
+	src := certs.Source{Now: wallClock(), Rand: rand.Reader}
 	var key crypto.Signer
 	if kind == "ed25519" {
 		_, key, err = ed25519.GenerateKey(rand.Reader)
 	} else {
-		key, err = ca.GenerateKeyOf(src, kind)
+		key, err = certs.GenerateKeyOf(src, kind)
 	}
 	if err != nil {
 		return nil, nil, err
 	}
-	csr, err := ca.NewLeafRequest(src, key, subject, o.hosts)
+	csr, err := certs.NewLeafRequest(src, key, subject, o.hosts)
 	if err != nil {
 		return nil, nil, err
 	}
-	encoded, err := ca.EncodeKey(key)
+	encoded, err := certs.EncodeKey(key)
 	if err != nil {
 		return nil, nil, err
 	}
@@ -179,7 +179,7 @@ func (o *order) sign(cmd *cobra.Command, authority string, csr []byte, b adminap
 		if err != nil {
 			return nil, err
 		}
-		token, err := ca.ParseRequestToken(strings.TrimSpace(string(text)))
+		token, err := certs.ParseRequestToken(strings.TrimSpace(string(text)))
 		if err != nil {
 			return nil, fmt.Errorf("--token-file %s: %w", o.token, err)
 		}
@@ -275,11 +275,11 @@ keyCompromise is never certified again. After revoking an admin, the command lis
 				b.Serial = args[1]
 			}
 			if file != "" {
-				certs, err := readCertificates("--cert", file)
+				certificates, err := readCertificates("--cert", file)
 				if err != nil {
 					return err
 				}
-				b.Certificate = string(ca.EncodeCertificates(certs[0]))
+				b.Certificate = string(certs.EncodeCertificates(certificates[0]))
 			}
 			given := slices.DeleteFunc([]string{b.Serial, b.Certificate, b.CommonName}, func(s string) bool { return s == "" })
 			if len(given) != 1 {

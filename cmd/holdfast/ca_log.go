@@ -14,7 +14,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/pki/certlog"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
@@ -231,7 +231,7 @@ func newCALogProve() *cobra.Command {
 			if err != nil {
 				return err
 			}
-			chain, err := ca.ParseCertificates(data)
+			chain, err := certs.ParseCertificates(data)
 			if err != nil {
 				return fmt.Errorf("%s: %w", args[0], err)
 			}

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/base/userfile"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // policyExample is ca.DefaultPolicy as a file; a test checks that they are equal.
@@ -61,12 +61,12 @@ func (p *policyFlags) values(cmd *cobra.Command) {
 	f.StringVar(&p.usual, "life", "", "default lifetime of a certificate, such as 90d")
 	f.StringVar(&p.atTheMost, "max-life", "", "maximum lifetime of a certificate")
 	f.StringVar(&p.grace, "renew-grace", "", "how long after its end the holder can still renew a certificate; 0 for never (default: 400d)")
-	f.StringSliceVar(&p.profiles, "profiles", nil, "allowed profiles (replaces the list): "+strings.Join(ca.FormNames(), ", "))
+	f.StringSliceVar(&p.profiles, "profiles", nil, "allowed profiles (replaces the list): "+strings.Join(certs.FormNames(), ", "))
 }
 
 // policy reads the file and applies the flags.
-func (p *policyFlags) policy(cmd *cobra.Command) (*ca.Policy, error) {
-	policy := ca.DefaultPolicy()
+func (p *policyFlags) policy(cmd *cobra.Command) (*certs.Policy, error) {
+	policy := certs.DefaultPolicy()
 	if p.file != "" {
 		data, err := userfile.ReadConfig(p.file)
 		if err != nil {
@@ -80,8 +80,8 @@ func (p *policyFlags) policy(cmd *cobra.Command) (*ca.Policy, error) {
 }
 
 // apply changes the values of a policy for which there are flags.
-func (p *policyFlags) apply(cmd *cobra.Command, policy ca.Policy) (*ca.Policy, error) {
-	subject := map[string]ca.Rule{} // the caller compares the result with its policy
+func (p *policyFlags) apply(cmd *cobra.Command, policy certs.Policy) (*certs.Policy, error) {
+	subject := map[string]certs.Rule{} // the caller compares the result with its policy
 	maps.Copy(subject, policy.Subject)
 	policy.Subject = subject
 	for _, text := range p.fields {
@@ -89,7 +89,7 @@ func (p *policyFlags) apply(cmd *cobra.Command, policy ca.Policy) (*ca.Policy, e
 		if !ok {
 			return nil, usageError{fmt.Errorf("--field %q: write FIELD=match, FIELD=supplied or FIELD=optional; FIELD=none removes the rule", text)}
 		}
-		if subject[field] = ca.Rule(rule); rule == "none" {
+		if subject[field] = certs.Rule(rule); rule == "none" {
 			delete(subject, field)
 		}
 	}
@@ -115,7 +115,7 @@ func (p *policyFlags) apply(cmd *cobra.Command, policy ca.Policy) (*ca.Policy, e
 	if changed("profiles") {
 		policy.Profiles = p.profiles
 	}
-	for flag, to := range map[string]*ca.Duration{"life": &policy.Life, "max-life": &policy.MaxLife} {
+	for flag, to := range map[string]*certs.Duration{"life": &policy.Life, "max-life": &policy.MaxLife} {
 		if !changed(flag) {
 			continue
 		}
@@ -125,7 +125,7 @@ func (p *policyFlags) apply(cmd *cobra.Command, policy ca.Policy) (*ca.Policy, e
 		}
 	}
 	if changed("renew-grace") {
-		policy.RenewGrace = new(ca.Duration)
+		policy.RenewGrace = new(certs.Duration)
 		if err := policy.RenewGrace.UnmarshalText([]byte(p.grace)); err != nil {
 			return nil, usageError{fmt.Errorf("--renew-grace %q: such as 400d or 0", p.grace)}
 		}
@@ -137,12 +137,12 @@ func (p *policyFlags) apply(cmd *cobra.Command, policy ca.Policy) (*ca.Policy, e
 }
 
 // readPolicy reads a policy file. Missing keys have the values of ca.DefaultPolicy; unknown keys are errors.
-func readPolicy(data []byte) (ca.Policy, error) {
-	var said ca.Policy // only what the file sets
+func readPolicy(data []byte) (certs.Policy, error) {
+	var said certs.Policy // only what the file sets
 	if err := userfile.DecodeYAML(data, &said); err != nil {
 		return said, err
 	}
-	policy := ca.DefaultPolicy()
+	policy := certs.DefaultPolicy()
 	if said.Subject != nil {
 		policy.Subject = nil // the file's rules replace the default rules
 	}
@@ -153,7 +153,7 @@ func readPolicy(data []byte) (ca.Policy, error) {
 		policy.Profiles = append(policy.Profiles, slices.Sorted(maps.Keys(policy.OwnProfiles))...)
 	}
 	if policy.Subject == nil {
-		policy.Subject = map[string]ca.Rule{}
+		policy.Subject = map[string]certs.Rule{}
 	}
 	return policy, nil
 }

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/clients/certagent"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // TestAgentExample: the configuration that the help shows is one, and says what the help says.
@@ -19,7 +19,7 @@ func TestAgentExample(t *testing.T) {
 		t.Fatal(err)
 	}
 	one := c.Certificates[0]
-	if one.Copy.Combined != "/etc/haproxy/site.pem" || one.Mode != "0640" || one.RenewBefore != ca.Duration(30*24*time.Hour) || !slices.Equal(one.Reload, []string{"systemctl", "reload", "nginx", "haproxy"}) {
+	if one.Copy.Combined != "/etc/haproxy/site.pem" || one.Mode != "0640" || one.RenewBefore != certs.Duration(30*24*time.Hour) || !slices.Equal(one.Reload, []string{"systemctl", "reload", "nginx", "haproxy"}) {
 		t.Errorf("%+v", one)
 	}
 }
@@ -33,7 +33,7 @@ func TestAgentFlags(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if one := c.Certificates[0]; one.Dir != "dir" || one.Copy.Cert != "/a=b" || one.Copy.Combined != "/c" || !slices.Equal(one.Reload, []string{"nginx", "-s", "reload"}) || one.RenewBefore != ca.Duration(72*time.Hour) {
+	if one := c.Certificates[0]; one.Dir != "dir" || one.Copy.Cert != "/a=b" || one.Copy.Combined != "/c" || !slices.Equal(one.Reload, []string{"nginx", "-s", "reload"}) || one.RenewBefore != certs.Duration(72*time.Hour) {
 		t.Errorf("%+v", one)
 	}
 	for want, f := range map[string]agentFlags{

@@ -12,7 +12,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/base/contexts"
-	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 )
@@ -110,7 +110,7 @@ func clientEnv() authn.Env {
 }
 
 // wallClock returns the time at which commands judge certificates. A laboratory build can step it.
-func wallClock() time.Time { return lab.Step(time.Now()) }
+func wallClock() time.Time { return faultinject.Step(time.Now()) }
 
 // resolve returns the client context, with the flags in place of its values.
 func (t *target) resolve() (contexts.Context, error) {

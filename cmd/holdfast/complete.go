@@ -15,7 +15,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/clients/doctor"
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
@@ -200,12 +200,12 @@ func completeProfiles(ctx context.Context, cmd *cobra.Command, args []string) []
 			}
 		}
 	}
-	return ca.FormNames()
+	return certs.FormNames()
 }
 
 func completeFindings(context.Context, *cobra.Command, []string) []string { return doctor.Findings() }
 
-func completeForms(context.Context, *cobra.Command, []string) []string { return ca.FormNames() }
+func completeForms(context.Context, *cobra.Command, []string) []string { return certs.FormNames() }
 
 // certificates returns the first certificates that an authority has issued.
 func certificates(ctx context.Context, cmd *cobra.Command, name string) []authority.IssuedInfo {
@@ -248,7 +248,7 @@ func completeCommonNames(ctx context.Context, cmd *cobra.Command, args []string)
 
 // commonName returns the common name in a subject as `holdfast ca certs` shows it; empty: there is none.
 func commonName(subject string) string {
-	dn, err := ca.ParseDN(subject)
+	dn, err := certs.ParseDN(subject)
 	if err != nil {
 		return ""
 	}

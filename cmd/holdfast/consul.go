@@ -21,7 +21,7 @@ import (
 	"holdfast.dev/holdfast/internal/consul/consulconf"
 	"holdfast.dev/holdfast/internal/server/consulagent"
 	"holdfast.dev/holdfast/internal/server/discovery"
-	"holdfast.dev/holdfast/internal/server/heap"
+	"holdfast.dev/holdfast/internal/server/gctune"
 	"holdfast.dev/holdfast/internal/server/logs"
 	"holdfast.dev/holdfast/internal/server/node"
 )
@@ -203,7 +203,7 @@ func consulAgent(args []string, std streams) error {
 	signals := make(chan os.Signal, 4)
 	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
 	defer signal.Stop(signals)
-	defer heap.Pace()()
+	defer gctune.Pace()()
 	a, err := consulagent.Start(context.Background(), result.Config, env, consulagent.Hooks{
 		Reread: func() (*config.Config, error) {
 			again, err := consulconf.Parse(args, o)

@@ -12,7 +12,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/userfile"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/pemfile"
 )
 
@@ -93,8 +93,8 @@ func endOf(file string) (end time.Time) {
 	if err != nil {
 		return end
 	}
-	if certs, err := ca.ParseCertificates(data); err == nil && len(certs) > 0 {
-		end = certs[0].NotAfter
+	if certificates, err := certs.ParseCertificates(data); err == nil && len(certificates) > 0 {
+		end = certificates[0].NotAfter
 	}
 	return end
 }

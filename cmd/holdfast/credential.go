@@ -16,7 +16,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
@@ -161,7 +161,7 @@ expire, unless --certificates revokes them too. They are not renewed.`,
 // run revokes the credential, and describes the effect beyond r.Revoked.
 func (r *revocation) run(cmd *cobra.Command) (effect string, err error) {
 	ctx, t := cmd.Context(), &r.t.target
-	if _, err := ca.ParseReason(r.reason); err != nil {
+	if _, err := certs.ParseReason(r.reason); err != nil {
 		return "", err
 	}
 	kind, rest, _ := strings.Cut(r.ID, "/")

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/contexts"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -57,7 +57,7 @@ func TestForeignEndpoint(t *testing.T) {
 // saveContext writes a context with a certificate of a throw-away authority.
 func saveContext(t *testing.T, dir, endpoint string) {
 	t.Helper()
-	key, err := ca.GenerateKey(rand.Reader)
+	key, err := certs.GenerateKey(rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -66,7 +66,7 @@ func saveContext(t *testing.T, dir, endpoint string) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	text, err := ca.EncodeKey(key)
+	text, err := certs.EncodeKey(key)
 	if err != nil {
 		t.Fatal(err)
 	}

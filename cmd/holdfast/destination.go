@@ -10,7 +10,7 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
-	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
@@ -19,7 +19,7 @@ var errNoDestination = errors.New("invalid backup destination")
 // checkDestination returns a usage error with a suggestion if an argument that names backups is a
 // mistyped URL. Every command that takes such an argument calls it.
 func checkDestination(arg string) error {
-	if err := objects.CheckDestination(arg); err != nil {
+	if err := blobstore.CheckDestination(arg); err != nil {
 		return usageError{fmt.Errorf("%w: %s", errNoDestination, fault.From(err).Hint)}
 	}
 	return nil
@@ -67,7 +67,7 @@ func guessError(cmd *cobra.Command, word, meant string) error {
 }
 
 func isDirectory(cmd *cobra.Command, path string) bool {
-	info, err := objects.Stat(cmd.Context(), path)
+	info, err := blobstore.Stat(cmd.Context(), path)
 	return err == nil && info.IsDir()
 }
 
@@ -133,7 +133,7 @@ func (v pathValue) Set(text string) error {
 		return fmt.Errorf("did you mean --output %s? For a path of that name, write ./%[1]s", text)
 	case text == "~" || strings.HasPrefix(text, "~") && strings.Contains(text, "/"):
 		return errors.New("the shell did not expand ~: write the full path")
-	case objects.IsURL(text) || strings.HasPrefix(strings.ToLower(text), "s3:") || strings.Contains(text, ":/") && objects.CheckDestination(text) != nil:
+	case blobstore.IsURL(text) || strings.HasPrefix(strings.ToLower(text), "s3:") || strings.Contains(text, ":/") && blobstore.CheckDestination(text) != nil:
 		return errors.New("expected a path on this host")
 	}
 	return v.Value.Set(text)

@@ -19,9 +19,9 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/clients/certagent"
+	"holdfast.dev/holdfast/internal/clients/crlwatch"
 	"holdfast.dev/holdfast/internal/clients/dockerauthz"
 	"holdfast.dev/holdfast/internal/clients/kmsapi"
-	"holdfast.dev/holdfast/internal/clients/revoked"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 )
@@ -60,7 +60,7 @@ type followFlags struct {
 }
 
 func (f *followFlags) flags(cmd *cobra.Command) {
-	durationVar(cmd.Flags(), &f.grace, "grace", revoked.Limit, "how long clients are let in while the cluster does not answer")
+	durationVar(cmd.Flags(), &f.grace, "grace", crlwatch.Limit, "how long clients are let in while the cluster does not answer")
 	cmd.Flags().StringVar(&f.rules, "rules", "", "file with what each user may do, YAML")
 }
 
@@ -109,10 +109,10 @@ func (f *followFlags) keepRules(ctx context.Context, log *slog.Logger, set func(
 }
 
 // follower follows the authorities that places name: directories of `holdfast ca issue`, or files of `holdfast ca show --output renew`.
-func (f *followFlags) follower(places []string, log *slog.Logger, changed func()) (*revoked.Follower, error) {
-	o := revoked.Options{
+func (f *followFlags) follower(places []string, log *slog.Logger, changed func()) (*crlwatch.Follower, error) {
+	o := crlwatch.Options{
 		Limit: f.grace, Now: time.Now, Log: log, Changed: changed,
-		Open: func(o authority.Origin) revoked.Source { return adminapi.NewLister(hostEnv(), o) },
+		Open: func(o authority.Origin) crlwatch.Source { return adminapi.NewLister(hostEnv(), o) },
 	}
 	for _, place := range places {
 		if info, err := os.Stat(place); err != nil {
@@ -126,14 +126,14 @@ func (f *followFlags) follower(places []string, log *slog.Logger, changed func()
 		}
 		o.Origins, f.trackers = append(o.Origins, tracker.Origin), append(f.trackers, tracker)
 	}
-	return revoked.New(o), nil
+	return crlwatch.New(o), nil
 }
 
 // firstAnswer is how long a program waits for the cluster before it serves.
 const firstAnswer = 3 * time.Second
 
 // runFollower follows until ctx ends. It returns when the cluster has answered, or does not seem to.
-func (f *followFlags) runFollower(ctx context.Context, work *sync.WaitGroup, follower *revoked.Follower, log *slog.Logger) {
+func (f *followFlags) runFollower(ctx context.Context, work *sync.WaitGroup, follower *crlwatch.Follower, log *slog.Logger) {
 	for _, tracker := range f.trackers {
 		work.Go(func() { tracker.Run(ctx, log) })
 	}

@@ -7,7 +7,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"holdfast.dev/holdfast/internal/base/userfile"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // duration is a flag value such as 90d, 36h or 1m30s.
@@ -34,7 +34,7 @@ func (d *duration) String() string { return durationText(time.Duration(*d)) }
 
 // durationText writes a duration as people do: 14d, 6h, 1h30m.
 func durationText(d time.Duration) string {
-	text := ca.Duration(d).String()
+	text := certs.Duration(d).String()
 	if strings.HasSuffix(text, "m0s") {
 		text = strings.TrimSuffix(text, "0s")
 	}

@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/base/config"
-	"holdfast.dev/holdfast/internal/server/heap"
+	"holdfast.dev/holdfast/internal/server/gctune"
 	"holdfast.dev/holdfast/internal/server/logs"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/server/standby"
@@ -104,7 +104,7 @@ func runStandby(ctx context.Context, c *config.Config, log *logs.Log, from *node
 		return err
 	}
 	if m.Node != nil {
-		stop := heap.Pace()
+		stop := gctune.Pace()
 		err := await(ctx, m.Node, env.Log)
 		if stop(); !errors.Is(err, node.ErrStartAgain) {
 			return err

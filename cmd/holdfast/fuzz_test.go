@@ -10,14 +10,14 @@ import (
 	"go.yaml.in/yaml/v3"
 
 	"holdfast.dev/holdfast/internal/security/audit"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
 // FuzzPolicyFile: a policy file is accepted or refused, and writing and reading an accepted one gives the same policy.
 func FuzzPolicyFile(f *testing.F) {
-	whole, err := yaml.Marshal(ca.DefaultPolicy())
+	whole, err := yaml.Marshal(certs.DefaultPolicy())
 	if err != nil {
 		f.Fatal(err)
 	}

@@ -12,7 +12,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/clients/certagent"
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
@@ -62,11 +62,11 @@ func endpointsText(endpoints []string) []byte { return []byte(strings.Join(endpo
 
 // newRequest creates a key and its signing request.
 func newRequest(name string) (key, csr []byte, err error) {
-	signer, err := ca.GenerateKey(rand.Reader)
+	signer, err := certs.GenerateKey(rand.Reader)
 	if err != nil {
 		return nil, nil, err
 	}
-	if key, err = ca.EncodeKey(signer); err != nil {
+	if key, err = certs.EncodeKey(signer); err != nil {
 		return nil, nil, err
 	}
 	csr, err = x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{Subject: pkix.Name{CommonName: name}}, signer)

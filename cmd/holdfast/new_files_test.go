@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // recorder is a server that acts as a member: it records requests and refuses them.
@@ -90,15 +90,15 @@ func TestKeysStayHere(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	signer, err := ca.ParseKey(k)
+	signer, err := certs.ParseKey(k)
 	if err != nil {
 		t.Fatal(err)
 	}
-	root, err := ca.NewRoot(ca.Source{Now: time.Now(), Rand: rand.Reader}, signer, 1, time.Hour)
+	root, err := certs.NewRoot(certs.Source{Now: time.Now(), Rand: rand.Reader}, signer, 1, time.Hour)
 	if err != nil {
 		t.Fatal(err)
 	}
-	key, cert, csr := string(k), string(ca.EncodeCertificates(root)), string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der}))
+	key, cert, csr := string(k), string(certs.EncodeCertificates(root)), string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der}))
 	for _, c := range []struct {
 		args  []string
 		data  string

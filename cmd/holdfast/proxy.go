@@ -16,9 +16,9 @@ import (
 	"github.com/spf13/cobra"
 
 	"holdfast.dev/holdfast/internal/clients/certagent"
+	"holdfast.dev/holdfast/internal/clients/crlwatch"
 	"holdfast.dev/holdfast/internal/clients/dockerauthz"
 	"holdfast.dev/holdfast/internal/clients/proxy"
-	"holdfast.dev/holdfast/internal/clients/revoked"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
@@ -141,7 +141,7 @@ func runProxy(cmd *cobra.Command, f *proxyFlags, dir string) error {
 }
 
 // identity returns the TLS of the proxy, which reads its files again when they change.
-func (f *proxyFlags) identity(dir string, o proxy.Options, follower *revoked.Follower) (*authn.Identity, error) {
+func (f *proxyFlags) identity(dir string, o proxy.Options, follower *crlwatch.Follower) (*authn.Identity, error) {
 	files := certagent.In(dir)
 	var more []string
 	for _, other := range f.clients {
@@ -156,9 +156,9 @@ func (f *proxyFlags) identity(dir string, o proxy.Options, follower *revoked.Fol
 	env.Log, env.Registry = o.Log, o.Registry
 	env.Revoked = func(c policy.Certificate) (bool, error) {
 		switch err := follower.Check(c); {
-		case errors.Is(err, revoked.ErrRevoked):
+		case errors.Is(err, crlwatch.ErrRevoked):
 			return true, nil
-		case errors.Is(err, revoked.ErrSilent): // let in for as long as it takes to say why not
+		case errors.Is(err, crlwatch.ErrSilent): // let in for as long as it takes to say why not
 			return false, nil
 		default:
 			return false, err

@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 )
@@ -114,7 +114,7 @@ func (c *codeChange) apply(ctx context.Context) error {
 		return err
 	}
 	code := string(secret.Reveal())
-	if err := c.write(ctx, code); err != nil && !lab.CommitUnwrittenCode.Planted() {
+	if err := c.write(ctx, code); err != nil && !faultinject.CommitUnwrittenCode.Planted() {
 		return &hinted{
 			fmt.Errorf("the new recovery code could not be written: %w", err),
 			"nothing was changed, and the new code is not in force; run the command again",

@@ -14,7 +14,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/restore"
-	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/security/seal"
 )
@@ -143,7 +143,7 @@ func (o *opening) flags(cmd *cobra.Command) {
 // options returns the options from the flags, with the keys that they name. Progress goes to p.
 func (o *opening) options(cmd *cobra.Command, from string, p *progress) (out restore.Options, err error) {
 	out = restore.Options{
-		From: from, Stdin: cmd.InOrStdin(), Getenv: os.Getenv, Least: o.least, StopAtGap: o.stopAtGap || lab.IgnoreGap.Planted(),
+		From: from, Stdin: cmd.InOrStdin(), Getenv: os.Getenv, Least: o.least, StopAtGap: o.stopAtGap || faultinject.IgnoreGap.Planted(),
 		Progress: p.add, Files: p.files, Note: p.note,
 	}
 	if _, err := os.Stat(from); err != nil { // an earlier release may have written to a mistyped URL

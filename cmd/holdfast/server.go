@@ -20,7 +20,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/etcd/etcdflags"
-	"holdfast.dev/holdfast/internal/server/heap"
+	"holdfast.dev/holdfast/internal/server/gctune"
 	"holdfast.dev/holdfast/internal/server/logs"
 	"holdfast.dev/holdfast/internal/server/node"
 )
@@ -274,7 +274,7 @@ func (f *serverFlags) load(cmd *cobra.Command, flags *config.Config) (*config.Co
 
 // serve runs a member until ctx ends or the member stops by itself. A member that joins another cluster is started again for that.
 func serve(ctx context.Context, c *config.Config, env node.Env) error {
-	defer heap.Pace()()
+	defer gctune.Pace()()
 	for {
 		n, err := node.Start(ctx, c, env)
 		if err != nil && ctx.Err() != nil { // if it was a fault, the next start meets it again

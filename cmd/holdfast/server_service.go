@@ -9,7 +9,7 @@ import (
 	"github.com/spf13/pflag"
 
 	"holdfast.dev/holdfast/internal/base/config"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/server/service"
@@ -42,7 +42,7 @@ func (s *serviceFlags) change(cmd *cobra.Command, flags *config.Config) error {
 	if err != nil {
 		return err
 	}
-	if _, err := ca.ParseToken(text); err != nil {
+	if _, err := certs.ParseToken(text); err != nil {
 		return err
 	}
 	return withService(cmd, []string{"join-file"}, func(p *packaged) error {

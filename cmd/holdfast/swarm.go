@@ -12,7 +12,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
@@ -86,17 +86,17 @@ func bootstrapSwarm(cmd *cobra.Command, t *authorityTarget, authority, dir, clus
 	if err != nil {
 		return err
 	}
-	src := ca.Source{Now: time.Now(), Rand: rand.Reader}
-	key, err := ca.GenerateKey(src.Rand)
+	src := certs.Source{Now: time.Now(), Rand: rand.Reader}
+	key, err := certs.GenerateKey(src.Rand)
 	if err != nil {
 		return err
 	}
-	subject := ca.DN{{Name: "organizationName", Value: cluster}, {Name: "organizationalUnitName", Value: "swarm-manager"}, {Name: "commonName", Value: node}}
-	csr, err := ca.NewLeafRequest(src, key, subject, []string{"swarm-manager", node, "swarm-ca"})
+	subject := certs.DN{{Name: "organizationName", Value: cluster}, {Name: "organizationalUnitName", Value: "swarm-manager"}, {Name: "commonName", Value: node}}
+	csr, err := certs.NewLeafRequest(src, key, subject, []string{"swarm-manager", node, "swarm-ca"})
 	if err != nil {
 		return err
 	}
-	encoded, err := ca.EncodeKey(key)
+	encoded, err := certs.EncodeKey(key)
 	if err != nil {
 		return err
 	}
@@ -109,11 +109,11 @@ func bootstrapSwarm(cmd *cobra.Command, t *authorityTarget, authority, dir, clus
 	if err != nil {
 		return err
 	}
-	chain, err := ca.ParseCertificates([]byte(answer.Certificate))
+	chain, err := certs.ParseCertificates([]byte(answer.Certificate))
 	if err != nil {
 		return fmt.Errorf("the server's answer: %w", err)
 	}
-	if err := files.write([]byte(root.Root), ca.EncodeCertificates(chain[0]), encoded); err != nil {
+	if err := files.write([]byte(root.Root), certs.EncodeCertificates(chain[0]), encoded); err != nil {
 		return unkept(err, authority, answer.Serial)
 	}
 	if t.output == "json" {

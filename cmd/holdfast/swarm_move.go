@@ -19,7 +19,7 @@ import (
 	"holdfast.dev/holdfast/internal/clients/swarm"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
@@ -117,11 +117,11 @@ func (m *mover) root(ctx context.Context) (pem string, digest string, err error)
 	if err := callAny(ctx, &m.target, authorityPath(m.name, "/swarm-root"), nil, &answer); err != nil {
 		return "", "", err
 	}
-	certs, err := ca.ParseCertificates([]byte(answer.Root))
+	certificates, err := certs.ParseCertificates([]byte(answer.Root))
 	if err != nil {
 		return "", "", fmt.Errorf("the server's answer: %w", err)
 	}
-	return answer.Root, ca.KeyDigest(certs[0]), nil
+	return answer.Root, certs.KeyDigest(certificates[0]), nil
 }
 
 // allow tells the cluster what the swarm does.
@@ -144,7 +144,7 @@ func (m *mover) moveIn(ctx context.Context, urls []string, out io.Writer) error 
 	if err != nil {
 		return err
 	}
-	here := ca.KeyDigest(s.Root) == key
+	here := certs.KeyDigest(s.Root) == key
 	switch {
 	case here && s.Rotating:
 		return swarm.ErrRefused.WithHint("the swarm is getting a CA of its own: wait for that with `holdfast swarm leave %s`", m.name)
@@ -154,7 +154,7 @@ func (m *mover) moveIn(ctx context.Context, urls []string, out io.Writer) error 
 			return err
 		}
 		printChanges(out, "the swarm "+s.ID, settingChanges([]setting{{"URLs", strings.Join(s.URLs, ", ")}}, []setting{{"URLs", strings.Join(urls, ", ")}}))
-	case s.Rotating && (s.Next == nil || ca.KeyDigest(s.Next) != key):
+	case s.Rotating && (s.Next == nil || certs.KeyDigest(s.Next) != key):
 		return swarm.ErrRefused.WithHint("the swarm is getting another CA already; wait until `docker info` says nothing of a root rotation")
 	default:
 		if err := m.allow(ctx, s, adminapi.SwarmBody{Way: authority.SwarmIn, Roots: s.RootPEM}); err != nil {
@@ -167,7 +167,7 @@ func (m *mover) moveIn(ctx context.Context, urls []string, out io.Writer) error 
 			return errors.Join(err, m.allow(ctx, s, adminapi.SwarmBody{Way: authority.SwarmStays}))
 		}
 	}
-	if s, err = m.wait(ctx, func(root *x509.Certificate) bool { return ca.KeyDigest(root) == key }); err != nil {
+	if s, err = m.wait(ctx, func(root *x509.Certificate) bool { return certs.KeyDigest(root) == key }); err != nil {
 		return err
 	}
 	if err := m.allow(ctx, s, adminapi.SwarmBody{Way: authority.SwarmStays}); err != nil {
@@ -189,7 +189,7 @@ func (m *mover) moveAway(ctx context.Context, shared bool, out io.Writer) error 
 	if err != nil {
 		return err
 	}
-	own := func(root *x509.Certificate) bool { return ca.KeyDigest(root) != key }
+	own := func(root *x509.Certificate) bool { return certs.KeyDigest(root) != key }
 	if !own(s.Root) && !s.Rotating {
 		if s.Root.MaxPathLen == 0 && s.Root.MaxPathLenZero {
 			return swarm.ErrRefused.WithHint("its root is from an earlier release of Holdfast, and allows no CA that the next one could be below. Make a new swarm (docker swarm leave)")
@@ -249,7 +249,7 @@ func (m *mover) wait(ctx context.Context, there func(root *x509.Certificate) boo
 
 // waitsFor names the nodes that have no certificate of the next root yet.
 func waitsFor(s *swarm.Swarm) string {
-	former, count := ca.KeyDigest(s.Root), 0
+	former, count := certs.KeyDigest(s.Root), 0
 	var down []string
 	for _, n := range s.Nodes {
 		if n.Issuer != former {

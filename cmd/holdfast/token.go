@@ -10,7 +10,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
@@ -46,7 +46,7 @@ that member. A host has the name of its machine unless --name gives it another o
 				return err
 			}
 			fmt.Fprintf(cmd.ErrOrStderr(), "admits one member until %s; on that host: holdfast server --join-file FILE with the line above; if a member runs there that nobody has used: holdfast join --token-file FILE\n", answer.Expires.Local().Format(time.RFC1123))
-			if token, err := ca.ParseToken(answer.Token); err == nil && onlyHere(token.Endpoints) {
+			if token, err := certs.ParseToken(answer.Token); err == nil && onlyHere(token.Endpoints) {
 				fmt.Fprintf(cmd.ErrOrStderr(), "it leads to %s, which other hosts do not reach: for them start this member with --advertise-host NAME first, and make another token then\n", strings.Join(token.Endpoints, ", "))
 			}
 			for _, id := range slices.Sorted(maps.Keys(answer.Silent)) {

@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
-	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -15,7 +15,7 @@ type chain struct {
 	schedule *Schedule
 	term     uint64 // in which this member leads
 	keys     uint32 // the backupfile.KeysTag of new files
-	store    objects.Store
+	store    blobstore.Store
 
 	history backupfile.History // of new files; 0 until the destination has been read
 	at      state.Position     // the newest entry that was copied; zero: a full backup must come first
@@ -151,7 +151,7 @@ func (s *Service) step(ctx, asking context.Context, now time.Time) error {
 }
 
 // destination opens the store of a schedule, with the schedule's credentials.
-func (s *Service) destination(ctx context.Context, schedule *Schedule) (objects.Store, error) {
+func (s *Service) destination(ctx context.Context, schedule *Schedule) (blobstore.Store, error) {
 	getenv, err := s.environment(ctx)
 	if err != nil {
 		return nil, err

@@ -8,7 +8,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
-	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -202,10 +202,10 @@ func TestOlderCopyOfTheData(t *testing.T) {
 func TestEarlierReleaseLedInBetween(t *testing.T) {
 	t.Parallel()
 	for newest, want := range map[uint64]bool{40: false, 25: true} {
-		var list []objects.Object
+		var list []blobstore.Object
 		for i, n := range []backupfile.Name{{Index: 10}, {Index: 20, History: 1}, {Index: 30}, {Index: newest, History: 2}, {Index: 50, History: 2}} {
 			n.Kind, n.Cluster, n.Time = backupfile.KindState, 1, time.Unix(int64(i), 0)
-			list = append(list, objects.Object{Name: n.String(), Bytes: 1})
+			list = append(list, blobstore.Object{Name: n.String(), Bytes: 1})
 		}
 		if _, abandoned := (&chain{history: 2}).losses(backupplan.New(list).Cluster(1)); (abandoned != nil) != want {
 			t.Errorf("the newest history begins at %d: abandoned %v", newest, abandoned)

@@ -8,7 +8,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
-	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 )
 
 // fullBackup is a full backup of the schedule that is being written.
@@ -99,7 +99,7 @@ func (s *Service) finishFull(ctx context.Context, now time.Time) {
 
 // writeTo writes a full backup into a store. It sends the header to begun before the first byte,
 // and counts the bytes in size.
-func (s *Service) writeTo(ctx context.Context, store objects.Store, r Request, begun chan<- backupfile.Info, size *int64) (backupfile.Info, error) {
+func (s *Service) writeTo(ctx context.Context, store blobstore.Store, r Request, begun chan<- backupfile.Info, size *int64) (backupfile.Info, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	named := make(chan backupfile.Info, 1)
@@ -156,14 +156,14 @@ func (m moving) Write(p []byte) (int, error) {
 const abandonedAfter = 24 * time.Hour
 
 // cleanUp removes expired files, and the unfinished writes that this cluster began before a time.
-func (s *Service) cleanUp(ctx context.Context, store objects.Store, schedule *Schedule, before time.Time) error {
-	limit, cancel := context.WithTimeoutCause(ctx, stuckAfter, objects.ErrNoAnswer)
+func (s *Service) cleanUp(ctx context.Context, store blobstore.Store, schedule *Schedule, before time.Time) error {
+	limit, cancel := context.WithTimeoutCause(ctx, stuckAfter, blobstore.ErrNoAnswer)
 	defer cancel()
-	_, err := objects.RemoveUnfinished(limit, store, func(o objects.Object) bool {
+	_, err := blobstore.RemoveUnfinished(limit, store, func(o blobstore.Object) bool {
 		if n, ok := backupfile.ParseName(o.Name); ok && n.Cluster == s.o.Cluster {
 			return n.Time.Before(before.Truncate(time.Millisecond))
 		}
-		return !objects.IsURL(schedule.To) && before.Sub(o.Modified) > abandonedAfter
+		return !blobstore.IsURL(schedule.To) && before.Sub(o.Modified) > abandonedAfter
 	})
 	if err != nil && ctx.Err() == nil {
 		s.o.Log.Warn("cannot remove unfinished uploads", "to", schedule.To, "error", err)

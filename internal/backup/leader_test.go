@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/backup/backupplan"
-	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest/onemember"
@@ -66,7 +66,7 @@ func startLeader(t *testing.T, entries []replica.Entry, store *memStore, now tim
 		Cluster: onemember.Cluster, Mode: "server", Now: l.clock, Getenv: func(string) string { return "" }, Log: slog.New(slog.DiscardHandler),
 		RootKey: func() ([]byte, bool, error) { return []byte("key"), true, nil },
 	})
-	l.open = func(string, func(string) string) (objects.Store, error) { return l.store, nil }
+	l.open = func(string, func(string) string) (blobstore.Store, error) { return l.store, nil }
 	return l
 }
 
@@ -211,17 +211,17 @@ func (m *memStore) Open(_ context.Context, name string) (io.ReadCloser, error) {
 	m.opens++
 	data, ok := m.files[name]
 	if !ok {
-		return nil, objects.ErrNotThere
+		return nil, blobstore.ErrNotThere
 	}
 	return io.NopCloser(bytes.NewReader(data)), nil
 }
 
 // List implements objects.Store.
-func (m *memStore) List(context.Context) (out []objects.Object, err error) {
+func (m *memStore) List(context.Context) (out []blobstore.Object, err error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	for _, name := range slices.Sorted(maps.Keys(m.files)) {
-		out = append(out, objects.Object{Name: name, Bytes: int64(len(m.files[name]))})
+		out = append(out, blobstore.Object{Name: name, Bytes: int64(len(m.files[name]))})
 	}
 	return out, nil
 }

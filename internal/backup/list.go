@@ -7,7 +7,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
-	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
@@ -23,7 +23,7 @@ func (s *Service) List(ctx context.Context, who policy.Principal) (*backupplan.L
 		return nil, err
 	}
 	var l *backupplan.Listing
-	err := s.readDestination(ctx, func(schedule *Schedule, store objects.Store) error {
+	err := s.readDestination(ctx, func(schedule *Schedule, store blobstore.Store) error {
 		newest, err := s.newestFull(ctx)
 		if err == nil {
 			l, err = backupplan.List(ctx, store, schedule.To, s.o.Now(), newest)
@@ -40,13 +40,13 @@ func (s *Service) List(ctx context.Context, who policy.Principal) (*backupplan.L
 // reader is the store for requests that read the destination. They share it, because a store limits
 // the threads that a hung mount can keep.
 type reader struct {
-	store    objects.Store
+	store    blobstore.Store
 	revision int64 // of the schedule
 }
 
 // readDestination calls read with the destination of the schedule. A listing is expensive, so
 // callers take turns.
-func (s *Service) readDestination(ctx context.Context, read func(*Schedule, objects.Store) error) error {
+func (s *Service) readDestination(ctx context.Context, read func(*Schedule, blobstore.Store) error) error {
 	schedule, err := s.Scheduled(ctx)
 	if err != nil {
 		return err
@@ -116,7 +116,7 @@ func (s *Service) Check(ctx context.Context, who policy.Principal) (*Checked, er
 	if s.o.Now().Sub(p.Covered) > time.Duration(status.Schedule.Log)*time.Second+lateAfter {
 		add("the writes since %s are in no backup", p.Covered.Format(time.RFC3339))
 	}
-	err = s.readDestination(ctx, func(_ *Schedule, store objects.Store) error {
+	err = s.readDestination(ctx, func(_ *Schedule, store blobstore.Store) error {
 		plan, err := s.readPlan(ctx, store, backupfile.NamePrefix(base.Cluster, base.Index))
 		if err == nil && !unbroken(plan.Cluster(base.Cluster), base, p.Index) {
 			add("files are missing or unusable between the full backup of %s and the newest write; `holdfast backup list` shows them", base.Time.Format(time.RFC3339))

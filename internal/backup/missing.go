@@ -7,7 +7,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
-	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 )
 
 // A destination that has lost all its files looks like a new one. So the cluster keeps the name of
@@ -39,14 +39,14 @@ func (s *Service) noteFull(ctx context.Context, name string, bytes int64) {
 }
 
 // newestFull returns the newest full backup as it was written.
-func (s *Service) newestFull(ctx context.Context) (objects.Object, error) {
+func (s *Service) newestFull(ctx context.Context) (blobstore.Object, error) {
 	var row newestState
 	_, err := s.readJSON(ctx, newestRow, true, &row)
-	return objects.Object{Name: row.State, Bytes: row.Bytes}, err
+	return blobstore.Object{Name: row.State, Bytes: row.Bytes}, err
 }
 
 // readPlan is backupplan.Read, and also notices if the newest full backup has been truncated.
-func (s *Service) readPlan(ctx context.Context, store objects.Store, after string) (*backupplan.Plan, error) {
+func (s *Service) readPlan(ctx context.Context, store blobstore.Store, after string) (*backupplan.Plan, error) {
 	newest, err := s.newestFull(ctx)
 	if err != nil {
 		return nil, err

@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"strings"
 
-	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
@@ -101,7 +101,7 @@ func (s sandbox) refuse(dir string) error {
 
 // checkDirectory refuses the destination of a new schedule if the member cannot keep files there.
 func checkDirectory(ctx context.Context, destination, dataDir string, s sandbox) error {
-	if objects.IsURL(destination) {
+	if blobstore.IsURL(destination) {
 		return nil
 	}
 	dir, err := filepath.Abs(destination)
@@ -116,7 +116,7 @@ func checkDirectory(ctx context.Context, destination, dataDir string, s sandbox)
 	case dir := <-resolved:
 		return cmp.Or(refuseInside(dir, dataDir), s.refuse(dir))
 	case <-ctx.Done():
-		return objects.ErrNoAnswer
+		return blobstore.ErrNoAnswer
 	}
 }
 
@@ -148,11 +148,11 @@ func withoutLinks(path string) string {
 
 // openDestination is like objects.At, but refuses a private temporary directory. A schedule can
 // name one if an earlier release or a member outside systemd has accepted it.
-func openDestination(destination string, getenv func(string) string) (objects.Store, error) {
+func openDestination(destination string, getenv func(string) string) (blobstore.Store, error) {
 	if filepath.IsAbs(destination) {
 		if err := ownSandbox().refusePrivate(filepath.Clean(destination)); err != nil {
 			return nil, err
 		}
 	}
-	return objects.At(destination, getenv)
+	return blobstore.At(destination, getenv)
 }

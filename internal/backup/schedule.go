@@ -6,9 +6,9 @@ import (
 	"fmt"
 	"time"
 
-	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -53,7 +53,7 @@ func (s *Schedule) validate() error {
 	case s.Log < leastLog:
 		return fault.New(fault.Invalid, "the log more than once a second").WithHint("--log-every takes 1s at least")
 	case s.Keep < s.Every:
-		return fault.New(fault.Invalid, "backups would be removed before the next one is made").WithHint("--keep (%s) must be at least --every (%s)", ca.Duration(s.Keep), ca.Duration(s.Every))
+		return fault.New(fault.Invalid, "backups would be removed before the next one is made").WithHint("--keep (%s) must be at least --every (%s)", certs.Duration(s.Keep), certs.Duration(s.Every))
 	}
 	_, err := recipients(s.Recipients)
 	return err
@@ -112,14 +112,14 @@ var errScheduleContended = fault.New(fault.Conflict, "the backup schedule was ch
 // stored is the schedule and its S3 settings as they were read.
 type stored struct {
 	view      *ScheduleView // nil: there is no schedule
-	settings  objects.Settings
+	settings  blobstore.Settings
 	unchanged []state.Compare // true while both rows are as they were read
 }
 
 // draft is the schedule that a request asks for.
 type draft struct {
 	view     ScheduleView
-	settings objects.Settings
+	settings blobstore.Settings
 	probe    bool // the request names a destination or credentials
 	// keepImplied says that the request did not choose the retention period for this destination.
 	keepImplied bool
@@ -192,7 +192,7 @@ func (s *Service) readSchedule(ctx context.Context) (have stored, err error) {
 }
 
 // openSettings decrypts the row of the credentials, which may be nil.
-func (s *Service) openSettings(row *mvcc.KV) (settings objects.Settings, err error) {
+func (s *Service) openSettings(row *mvcc.KV) (settings blobstore.Settings, err error) {
 	if row == nil || s.o.Secrets == nil {
 		return nil, nil
 	}

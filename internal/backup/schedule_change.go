@@ -12,9 +12,9 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
-	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -27,7 +27,7 @@ type ScheduleChange struct {
 	// Recipients replaces the stored list unless it is nil.
 	Recipients []string `json:"recipients,omitzero"`
 	// Credentials are the S3 settings in the caller's environment.
-	Credentials objects.Settings `json:"credentials,omitempty"`
+	Credentials blobstore.Settings `json:"credentials,omitempty"`
 	// MemberCredentials deletes the stored access key, so that each member uses its own.
 	MemberCredentials bool `json:"memberCredentials,omitempty"`
 	// OverSocket is as in ScheduleRequest.
@@ -37,12 +37,12 @@ type ScheduleChange struct {
 // ScheduleResult is the status after a ScheduleChange, and what the change replaced.
 type ScheduleResult struct {
 	Status
-	Previous   *ScheduleView   `json:"previous,omitempty"`
-	PreviousS3 objects.Summary `json:"previousS3,omitzero"`
-	S3         objects.Summary `json:"s3,omitzero"`
-	NewKeys    bool            `json:"newKeys,omitempty"` // the access key, its secret or its token changed
+	Previous   *ScheduleView     `json:"previous,omitempty"`
+	PreviousS3 blobstore.Summary `json:"previousS3,omitzero"`
+	S3         blobstore.Summary `json:"s3,omitzero"`
+	NewKeys    bool              `json:"newKeys,omitempty"` // the access key, its secret or its token changed
 	// Destination is nil if the change named neither a destination nor credentials.
-	Destination *objects.Report `json:"destination,omitempty"`
+	Destination *blobstore.Report `json:"destination,omitempty"`
 }
 
 // ChangeSchedule applies c to the stored schedule.
@@ -60,7 +60,7 @@ func (s *Service) ChangeSchedule(ctx context.Context, who policy.Principal, c Sc
 		switch {
 		case !c.MemberCredentials:
 			d.settings, err = have.settings.Update(from, d.view.To, c.Credentials, s.o.Getenv)
-		case len(c.Credentials) > 0 || !objects.IsURL(d.view.To) && c.To == "":
+		case len(c.Credentials) > 0 || !blobstore.IsURL(d.view.To) && c.To == "":
 			err = fault.New(fault.Invalid, "--member-credentials applies to an S3 destination for which no credentials are given")
 		case d.view.To == from:
 			d.settings = have.settings.WithoutKeys()
@@ -111,9 +111,9 @@ func (c ScheduleChange) Apply(have *ScheduleView) (ScheduleView, error) {
 func (v *ScheduleView) Command() string {
 	var b strings.Builder
 	fmt.Fprintf(&b, "holdfast backup schedule %s --every %s --log-every %s --keep %s",
-		objects.Quote(cmp.Or(v.Resolved, v.To)), durationText(v.Every), durationText(v.Log), durationText(v.Keep))
+		blobstore.Quote(cmp.Or(v.Resolved, v.To)), durationText(v.Every), durationText(v.Log), durationText(v.Keep))
 	for _, r := range v.Recipients {
-		b.WriteString(" --recipient " + objects.Quote(r))
+		b.WriteString(" --recipient " + blobstore.Quote(r))
 	}
 	return b.String()
 }
@@ -133,7 +133,7 @@ func duration(n int64) time.Duration {
 	return time.Duration(min(max(n, 0), seconds(math.MaxInt64))) * time.Second
 }
 
-func durationText(seconds int64) string { return ca.Duration(duration(seconds)).String() }
+func durationText(seconds int64) string { return certs.Duration(duration(seconds)).String() }
 
 // errPlace answers a schedule to a destination that the member cannot use.
 var errPlace = fault.New(fault.Invalid, "the member cannot write backups there")
@@ -146,7 +146,7 @@ const probeName = "holdfast-probe"
 const probeWait = 8 * time.Second
 
 // checkDraft refuses a schedule that could not work, and returns what it observed at the destination.
-func (s *Service) checkDraft(ctx context.Context, want draft) (*objects.Report, error) {
+func (s *Service) checkDraft(ctx context.Context, want draft) (*blobstore.Report, error) {
 	schedule := want.view.schedule()
 	if err := schedule.validate(); err != nil {
 		return nil, err
@@ -161,21 +161,21 @@ func (s *Service) checkDraft(ctx context.Context, want draft) (*objects.Report, 
 	if !want.probe { // the retention can be extended while the destination is down
 		return nil, nil
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, probeWait, objects.ErrNoAnswer)
+	ctx, cancel := context.WithTimeoutCause(ctx, probeWait, blobstore.ErrNoAnswer)
 	defer cancel()
 	if err := checkDirectory(ctx, schedule.To, s.o.DataDir, ownSandbox()); err != nil {
 		return nil, err
 	}
 	store, err := s.open(schedule.To, want.settings.Over(s.o.Getenv))
-	var report *objects.Report
+	var report *blobstore.Report
 	if err == nil {
-		report, err = objects.Probe(ctx, store, probeName+"-"+rand.Text())
+		report, err = blobstore.Probe(ctx, store, probeName+"-"+rand.Text())
 	}
 	switch {
 	case err == nil && want.keepImplied:
 		return report, s.checkImpliedKeep(ctx, store, schedule.Keep)
-	case err != nil && errors.Is(context.Cause(ctx), objects.ErrNoAnswer):
-		return nil, objects.ErrNoAnswer.WithHint("nothing came back within %s", probeWait)
+	case err != nil && errors.Is(context.Cause(ctx), blobstore.ErrNoAnswer):
+		return nil, blobstore.ErrNoAnswer.WithHint("nothing came back within %s", probeWait)
 	case err != nil && !errors.As(err, new(*fault.Error)):
 		return nil, errPlace.WithHint("%v. Each member has to be able to write there, as the user that it runs as", err)
 	}
@@ -187,7 +187,7 @@ var errKeepNeeded = fault.New(fault.Conflict, "the destination may hold backups 
 // checkImpliedKeep refuses a retention period that the admin did not choose for a destination, if it
 // would delete backups that an earlier schedule has left there. Retention keeps the newest full
 // backup from before the period, so that takes two of them.
-func (s *Service) checkImpliedKeep(ctx context.Context, store objects.Store, keep time.Duration) error {
+func (s *Service) checkImpliedKeep(ctx context.Context, store blobstore.Store, keep time.Duration) error {
 	files, err := store.List(ctx)
 	if err != nil {
 		return errKeepNeeded.WithHint("it could not be listed in time (%v). Repeat the command with --keep", err)
@@ -204,5 +204,5 @@ func (s *Service) checkImpliedKeep(ctx context.Context, store objects.Store, kee
 	}
 	oldest := slices.MinFunc(old, time.Time.Compare)
 	return errKeepNeeded.WithHint("the oldest is from %s. Repeat the command with --keep %dd or more to keep all for now, or with --keep %s to delete the older backups",
-		oldest.UTC().Format(time.DateOnly), now.Sub(oldest)/(24*time.Hour)+1, ca.Duration(keep))
+		oldest.UTC().Format(time.DateOnly), now.Sub(oldest)/(24*time.Hour)+1, certs.Duration(keep))
 }

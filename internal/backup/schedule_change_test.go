@@ -10,7 +10,7 @@ import (
 	"filippo.io/age"
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
-	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
@@ -63,17 +63,17 @@ func TestChangeKeepsCredentials(t *testing.T) {
 	t.Parallel()
 	l := newLeader(t)
 	var opened []string
-	l.open = func(place string, getenv func(string) string) (objects.Store, error) {
+	l.open = func(place string, getenv func(string) string) (blobstore.Store, error) {
 		opened = append(opened, place+" "+getenv("AWS_ACCESS_KEY_ID"))
 		return l.store, nil
 	}
 	const one, two = "s3://b/x?endpoint=https://one", "s3://b/x?endpoint=https://two"
-	l.change(ScheduleChange{To: one, Credentials: objects.Settings{"AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "secret"}})
+	l.change(ScheduleChange{To: one, Credentials: blobstore.Settings{"AWS_ACCESS_KEY_ID": "id", "AWS_SECRET_ACCESS_KEY": "secret"}})
 	l.change(ScheduleChange{Keep: days(30)})
 	if r := l.change(ScheduleChange{To: one}); r.NewKeys {
 		t.Error("scheduling again reports new keys")
 	}
-	if _, err := l.ChangeSchedule(t.Context(), l.o.System, ScheduleChange{To: two}); !errors.Is(err, objects.ErrOtherEndpoint) {
+	if _, err := l.ChangeSchedule(t.Context(), l.o.System, ScheduleChange{To: two}); !errors.Is(err, blobstore.ErrOtherEndpoint) {
 		t.Errorf("another endpoint: %v", err)
 	}
 	l.change(ScheduleChange{To: two, MemberCredentials: true})
@@ -88,7 +88,7 @@ func TestChangeKeepsCredentials(t *testing.T) {
 func TestCommandNamesStoredEndpoint(t *testing.T) {
 	t.Parallel()
 	l := newLeader(t)
-	l.change(ScheduleChange{To: "s3://b/x", Credentials: objects.Settings{"AWS_ENDPOINT_URL": "https://one:9000", "AWS_REGION": "r"}})
+	l.change(ScheduleChange{To: "s3://b/x", Credentials: blobstore.Settings{"AWS_ENDPOINT_URL": "https://one:9000", "AWS_REGION": "r"}})
 	if got := l.change(ScheduleChange{Keep: days(30)}).Schedule.Command(); !strings.Contains(got, " 's3://b/x?endpoint=https://one:9000&region=r' ") {
 		t.Errorf("got %s", got)
 	}
@@ -100,7 +100,7 @@ func TestConcurrentChanges(t *testing.T) {
 	l := newLeader(t)
 	l.change(ScheduleChange{To: "/a"})
 	raced := false
-	l.open = func(string, func(string) string) (objects.Store, error) {
+	l.open = func(string, func(string) string) (blobstore.Store, error) {
 		if !raced {
 			raced = true
 			l.change(ScheduleChange{Keep: days(90)})

@@ -6,7 +6,7 @@ import (
 	"io"
 	"testing"
 
-	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
@@ -49,7 +49,7 @@ func TestKeyThatMayNotDelete(t *testing.T) {
 	t.Parallel()
 	for kind, want := range map[fault.Kind]bool{fault.Denied: true, fault.Unavailable: false} {
 		l := newLeader(t)
-		l.open = func(string, func(string) string) (objects.Store, error) {
+		l.open = func(string, func(string) string) (blobstore.Store, error) {
 			return stubborn{l.store, fault.New(kind, "it cannot be removed")}, nil
 		}
 		_, err := l.SetSchedule(t.Context(), l.o.System, ScheduleRequest{To: "place", Every: 3600, Log: 1, Keep: 7200})
@@ -61,7 +61,7 @@ func TestKeyThatMayNotDelete(t *testing.T) {
 
 // stubborn is a store that removes nothing.
 type stubborn struct {
-	objects.Store
+	blobstore.Store
 	err error
 }
 

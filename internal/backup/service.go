@@ -14,7 +14,7 @@ import (
 	"filippo.io/age"
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
-	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
@@ -66,7 +66,7 @@ type Options struct {
 // Service takes the backups of one member. Safe for concurrent use.
 type Service struct {
 	o    Options
-	open func(place string, getenv func(string) string) (objects.Store, error) // openDestination
+	open func(place string, getenv func(string) string) (blobstore.Store, error) // openDestination
 
 	mu     sync.Mutex
 	chain  chain // of the schedule

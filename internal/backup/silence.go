@@ -5,7 +5,7 @@ import (
 	"errors"
 	"time"
 
-	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 )
 
 // A place may stop to answer: a server of NFS that is gone, a bucket behind a firewall that drops everything. Then the schedule has to go on
@@ -30,7 +30,7 @@ func (s *Service) whileInForce(ctx context.Context, schedule *Schedule) (context
 			if !s.inForce(ctx, schedule) {
 				cancel(errOutdated)
 			} else if s.silent() > stuckAfter {
-				cancel(objects.ErrNoAnswer)
+				cancel(blobstore.ErrNoAnswer)
 			}
 		}
 	}()

@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 )
 
 // TestPlaceThatNeverAnswers: a schedule leaves a place that has been silent for long, and tries it again later. It goes to another place at
@@ -18,7 +18,7 @@ func TestPlaceThatNeverAnswers(t *testing.T) {
 		then   func(l *leader, stop context.CancelFunc)
 		failed string
 	}{
-		"it stays silent":        {func(l *leader, _ context.CancelFunc) { l.pass(stuckAfter + time.Second) }, objects.ErrNoAnswer.Error()},
+		"it stays silent":        {func(l *leader, _ context.CancelFunc) { l.pass(stuckAfter + time.Second) }, blobstore.ErrNoAnswer.Error()},
 		"there is another place": {func(l *leader, _ context.CancelFunc) { l.schedule(nil) }, ""},
 		"another one leads":      {func(l *leader, _ context.CancelFunc) { l.log.Depose() }, ""},
 		"the member stops":       {func(_ *leader, stop context.CancelFunc) { stop() }, ""},

@@ -25,7 +25,7 @@ import (
 	"github.com/miekg/dns"
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // orderer is an account of lego, and its way to prove a name: it publishes a record on a DNS server of its own. Its requests go to one member, as
@@ -143,7 +143,7 @@ func TestACMEOverMembers(t *testing.T) {
 	}
 	got, err := client.Certificate.Obtain(certificate.ObtainRequest{Domains: []string{"a.example", "b.example"}, Bundle: true})
 	check(t, err)
-	chain, err := ca.ParseCertificates(got.Certificate)
+	chain, err := certs.ParseCertificates(got.Certificate)
 	check(t, err)
 	if len(chain) != 2 || chain[0].CheckSignatureFrom(chain[1]) != nil || strings.Join(chain[0].DNSNames, " ") != "a.example b.example" {
 		t.Errorf("%v", chain[0].DNSNames)

@@ -16,7 +16,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // kubeAPIServer returns the path of the real program.
@@ -100,7 +100,7 @@ func (k *kubernetes) backdated(token string, by time.Duration) string {
 	check(k.t, err)
 	text, err := os.ReadFile(k.server.file("sa.key"))
 	check(k.t, err)
-	key, err := ca.ParseKey(text)
+	key, err := certs.ParseKey(text)
 	check(k.t, err)
 	signed := parts[0] + "." + encoding.EncodeToString(payload)
 	digest := sha256.Sum256([]byte(signed))

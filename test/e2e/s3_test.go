@@ -15,7 +15,7 @@ import (
 	"github.com/minio/minio-go/v7"
 	"github.com/minio/minio-go/v7/pkg/credentials"
 
-	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 )
 
 // TestS3 keeps backups in a real store that speaks S3: by hand, by a schedule, and back again; and meets one that refuses.
@@ -125,29 +125,29 @@ func TestS3(t *testing.T) {
 // checkLargeFile writes a file in parts, and has another writer take its name first.
 func checkLargeFile(t *testing.T, place string) {
 	t.Helper()
-	store, err := objects.At(place, func(name string) string {
+	store, err := blobstore.At(place, func(name string) string {
 		return map[string]string{"AWS_ACCESS_KEY_ID": "someone", "AWS_SECRET_ACCESS_KEY": "something-secret"}[name]
 	})
 	check(t, err)
 	content := bytes.Repeat([]byte("0123456789"), 4<<20)
 	check(t, store.Put(t.Context(), "file", bytes.NewReader(content)))
-	check(t, objects.Confirm(t.Context(), store, "file", content, int64(len(content))))
+	check(t, blobstore.Confirm(t.Context(), store, "file", content, int64(len(content))))
 
 	out, in := io.Pipe()
 	done := make(chan error, 1)
 	go func() { done <- store.Put(t.Context(), "contested", out); out.Close() }()
 	_, err = in.Write(content) // returns after the first part was sent
 	check(t, err)
-	if n, err := objects.RemoveUnfinished(t.Context(), store, func(o objects.Object) bool { return o.Name != "contested" }); n != 0 || err != nil {
+	if n, err := blobstore.RemoveUnfinished(t.Context(), store, func(o blobstore.Object) bool { return o.Name != "contested" }); n != 0 || err != nil {
 		t.Errorf("removed %d uploads, %v", n, err)
 	}
 	check(t, store.Put(t.Context(), "contested", strings.NewReader("first")))
 	in.Close()
-	if err := <-done; !errors.Is(err, objects.ErrExists) {
+	if err := <-done; !errors.Is(err, blobstore.ErrExists) {
 		t.Errorf("the second writer: %v", err)
 	}
-	check(t, objects.Confirm(t.Context(), store, "contested", []byte("first"), 5))
-	if n, err := objects.RemoveUnfinished(t.Context(), store, func(objects.Object) bool { return true }); n != 0 || err != nil {
+	check(t, blobstore.Confirm(t.Context(), store, "contested", []byte("first"), 5))
+	if n, err := blobstore.RemoveUnfinished(t.Context(), store, func(blobstore.Object) bool { return true }); n != 0 || err != nil {
 		t.Errorf("the second writer left %d uploads, %v", n, err)
 	}
 }

@@ -46,7 +46,7 @@ func main() {
 	flag.Uint64Var(&o.seed, "seed", 0, "seed of the schedule (default: the time)")
 	flag.StringVar(&o.faults, "faults", "", "kinds of faults, comma-separated, by name or its beginning; -NAME leaves out (default: all)")
 	flag.StringVar(&o.schedule, "schedule", "", "file with the faults to do, a line each, as a run writes them; wins over -seed and -faults")
-	flag.StringVar(&o.plant, "plant", "", "a bug that the laboratory build is to have (see internal/base/lab): the laboratory has to find it")
+	flag.StringVar(&o.plant, "plant", "", "a bug that the laboratory build is to have (see internal/base/faultinject): the laboratory has to find it")
 	flag.StringVar(&o.out, "out", "", "directory for logs, schedules, histories (default: a new one)")
 	flag.StringVar(&o.json, "json", "", "file for the figures as JSON")
 	flag.BoolVar(&o.keep, "keep", false, "keep every history, also good ones")

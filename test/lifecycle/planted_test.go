@@ -10,21 +10,21 @@ import (
 	"sync"
 	"testing"
 
-	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/base/faultinject"
 )
 
 // planted lists the bugs that revert one fix each.
 var planted = []struct {
-	bug       lab.Bug
+	bug       faultinject.Bug
 	trigger   string // a pattern for the plans that are tried first
 	violation string // a pattern for the failure, so that no other fault counts
 }{
-	{lab.SpliceHistories, `copy-put-back`, `differs from the model|matches no history|has writes that the cluster lost`},
-	{lab.IgnoreGap, `file-missing`, `although the files reach`},
-	{lab.CommitUnwrittenCode, `rotate-backup\(destination-full`, `the operator has never seen`},
-	{lab.ReviveFormer, `take-over`, `both accept writes`},
-	{lab.RollBackKeys, `(rotate-kms|rotate-all|revoke).* restore-at`, `cannot decrypt|was revoked in step`},
-	{lab.StaleStandbyTrust, `follow\S* (\S+ )?rotate-ca`, `follow status .* does not show`},
+	{faultinject.SpliceHistories, `copy-put-back`, `differs from the model|matches no history|has writes that the cluster lost`},
+	{faultinject.IgnoreGap, `file-missing`, `although the files reach`},
+	{faultinject.CommitUnwrittenCode, `rotate-backup\(destination-full`, `the operator has never seen`},
+	{faultinject.ReviveFormer, `take-over`, `both accept writes`},
+	{faultinject.RollBackKeys, `(rotate-kms|rotate-all|revoke).* restore-at`, `cannot decrypt|was revoked in step`},
+	{faultinject.StaleStandbyTrust, `follow\S* (\S+ )?rotate-ca`, `follow status .* does not show`},
 }
 
 // laboratoryBinary returns a binary in which bugs can be planted.

@@ -31,7 +31,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/pki/pkiapi"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest/onemember"
 )
@@ -47,7 +47,7 @@ type cluster struct {
 	own   *authority.Authority
 	admin policy.Principal
 	rules lint.Registry
-	src   ca.Source
+	src   certs.Source
 }
 
 func check(t testing.TB, err error) {
@@ -62,7 +62,7 @@ func (c *cluster) now() time.Time { return c.src.Now }
 func newCluster(t *testing.T) *cluster {
 	t.Helper()
 	c := &cluster{t: t, admin: policy.NewHolder("admin", policy.Certificate{Issuer: "aa", Serial: "01"}, policy.RoleAdmin, true)}
-	c.src = ca.Source{Now: time.Now(), Rand: rand.Reader} // the library for OCSP has no other clock
+	c.src = certs.Source{Now: time.Now(), Rand: rand.Reader} // the library for OCSP has no other clock
 	var err error
 	c.rules, err = lint.GlobalRegistry().Filter(lint.FilterOptions{IncludeSources: lint.SourceList{
 		lint.RFC3279, lint.RFC5280, lint.RFC5480, lint.RFC5891, lint.RFC6960, lint.RFC6962, lint.RFC8813,
@@ -77,7 +77,7 @@ func newCluster(t *testing.T) *cluster {
 	})
 	first, err := authority.NewBootstrap(c.src, onemember.Cluster)
 	check(t, err)
-	rootKey, err = ca.EncodeKey(first.RootKey)
+	rootKey, err = certs.EncodeKey(first.RootKey)
 	check(t, err)
 	check(t, errors.Join(c.own.ClusterIssuers.Establish(t.Context(), first), c.own.ClusterIssuers.Load(t.Context()), c.own.CRLs.ListRoot(t.Context(), first.RootKey)))
 	return c
@@ -135,7 +135,7 @@ func (c *cluster) list(name string) {
 // key makes a key of a kind among ca.KeyKinds.
 func (c *cluster) key(kind string) crypto.Signer {
 	c.t.Helper()
-	key, err := ca.GenerateKeyOf(c.src, kind)
+	key, err := certs.GenerateKeyOf(c.src, kind)
 	check(c.t, err)
 	return key
 }
@@ -158,14 +158,14 @@ func TestOwnAuthority(t *testing.T) {
 		for _, link := range trusted.Links {
 			c.certificate(when+": a link", link)
 		}
-		for p, name := range map[ca.Profile]string{
-			ca.ServerProfile: "server", ca.PeerProfile: "peer of a member", ca.AdminProfile: "admin", ca.ClientProfile: "client", ca.AgentProfile: "agent", ca.KMSProfile: "kms",
+		for p, name := range map[certs.Profile]string{
+			certs.ServerProfile: "server", certs.PeerProfile: "peer of a member", certs.AdminProfile: "admin", certs.ClientProfile: "client", certs.AgentProfile: "agent", certs.KMSProfile: "kms",
 		} {
-			q := ca.Request{Profile: p, CommonName: "one", Key: c.key("p256").Public()}
-			if p == ca.ServerProfile || p == ca.PeerProfile {
+			q := certs.Request{Profile: p, CommonName: "one", Key: c.key("p256").Public()}
+			if p == certs.ServerProfile || p == certs.PeerProfile {
 				q.Hosts = []string{"localhost", "127.0.0.1", "::1", "one.example"}
 			}
-			if p == ca.PeerProfile {
+			if p == certs.PeerProfile {
 				q.Cluster, q.Member = onemember.Cluster, onemember.Member
 			}
 			chain, err := c.own.MemberCertificates.Issue(t.Context(), c.admin, q)
@@ -192,7 +192,7 @@ func TestOwnAuthority(t *testing.T) {
 func TestNamedAuthorities(t *testing.T) {
 	t.Parallel()
 	for _, mode := range []authority.Mode{authority.ModeSelfSigned, authority.ModeInternal, authority.ModeExternal} {
-		for _, kind := range ca.KeyKinds() {
+		for _, kind := range certs.KeyKinds() {
 			if testing.Short() && (kind == "rsa3072" || kind == "rsa4096") { // such keys take seconds
 				continue
 			}
@@ -205,18 +205,18 @@ func TestNamedAuthorities(t *testing.T) {
 }
 
 // rsaLeafKey is the key of all RSA certificates that are no authority's: an RSA key takes long.
-var rsaLeafKey = sync.OnceValues(func() (crypto.Signer, error) { return ca.GenerateKeyOf(ca.Source{Rand: rand.Reader}, "rsa2048") })
+var rsaLeafKey = sync.OnceValues(func() (crypto.Signer, error) { return certs.GenerateKeyOf(certs.Source{Rand: rand.Reader}, "rsa2048") })
 
 func (c *cluster) named(mode authority.Mode, kind string) {
 	t, ctx := c.t, c.t.Context()
-	p := ca.DefaultPolicy()
-	p.Profiles, p.Wildcards, p.SANs = ca.FormNames(), true, append(p.SANs, "email:*@example.com", "uri:spiffe://example.com/**")
-	p.Profiles, p.OwnProfiles = append(p.Profiles, "stamps", "vpn"), map[string]ca.OwnProfile{
+	p := certs.DefaultPolicy()
+	p.Profiles, p.Wildcards, p.SANs = certs.FormNames(), true, append(p.SANs, "email:*@example.com", "uri:spiffe://example.com/**")
+	p.Profiles, p.OwnProfiles = append(p.Profiles, "stamps", "vpn"), map[string]certs.OwnProfile{
 		"stamps": {KeyUsages: []string{"digitalSignature", "nonRepudiation"}, ExtendedUsages: []string{"timeStamping"}},
 		"vpn":    {ExtendedUsages: []string{"clientAuth", "1.3.6.1.5.5.7.3.17"}},
 	}
 	n, err := c.own.Lifecycle.Create(ctx, c.admin, authority.CreateRequest{
-		Name: "web", Mode: mode, KeyKind: kind, Policy: &p, Subject: ca.DN{{Name: "countryName", Value: "CH"}, {Name: "organizationName", Value: "Müller & Co"}, {Name: "commonName", Value: "web"}},
+		Name: "web", Mode: mode, KeyKind: kind, Policy: &p, Subject: certs.DN{{Name: "countryName", Value: "CH"}, {Name: "organizationName", Value: "Müller & Co"}, {Name: "commonName", Value: "web"}},
 		CRLURLs: []string{"http://pki.example/crl/web.crl"}, IssuerURLs: []string{"http://pki.example/ca/web.crt"}, OCSPURLs: []string{"http://pki.example/ocsp"},
 	})
 	check(t, err)
@@ -260,7 +260,7 @@ func (c *cluster) named(mode authority.Mode, kind string) {
 			c.certificate(what, leaf)
 			c.answer(api, leaf, n.Certificate())
 			reasons := slices.Sorted(func(yield func(string) bool) {
-				for _, word := range ca.Reasons() {
+				for _, word := range certs.Reasons() {
 					if !yield(word) {
 						return
 					}
@@ -291,11 +291,11 @@ func (c *cluster) certified(n *authority.Named) *authority.Named {
 	request, err := x509.ParseCertificateRequest(n.Request)
 	check(t, err)
 	key := c.key("p384")
-	root, err := ca.NewServicesRoot(c.src, key, 7, 1000*24*3600e9)
+	root, err := certs.NewServicesRoot(c.src, key, 7, 1000*24*3600e9)
 	check(t, err)
-	subject, err := ca.SubjectOf(&x509.Certificate{RawSubject: request.RawSubject})
+	subject, err := certs.SubjectOf(&x509.Certificate{RawSubject: request.RawSubject})
 	check(t, err)
-	own, err := ca.NewInternal(c.src, ca.Authority{Certificate: root, Signer: key}, request.PublicKey, subject, 900*24*3600e9, ca.Constraints{})
+	own, err := certs.NewInternal(c.src, certs.Authority{Certificate: root, Signer: key}, request.PublicKey, subject, 900*24*3600e9, certs.Constraints{})
 	check(t, err)
 	n, err = c.own.Lifecycle.Accept(t.Context(), c.admin, "web", []*x509.Certificate{own, root})
 	check(t, err)

@@ -334,7 +334,7 @@ func (m *member) start() (err error) {
 	m.stepper, m.busy, m.said, m.ending, m.leads, m.stalled, m.paused = stepper, [numWork]bool{}, false, false, 0, 0, 0
 	ctx, cancel := context.WithCancel(context.Background())
 	m.cancel = cancel
-	housekeep := m.core.Janitor.Housekeep               // stop may take core away before the goroutine runs
+	housekeep := m.core.Janitor.Housekeep       // stop may take core away before the goroutine runs
 	m.keepers.Go(func() { _ = housekeep(ctx) }) // it ends with ctx only
 	m.applied = stepper.Replica().Status().Applied
 	w.stateOf(m)

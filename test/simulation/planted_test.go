@@ -8,12 +8,12 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/base/faultinject"
 )
 
 // seedsThatFind are, for each bug that a laboratory build can plant, a seed whose simulation finds it.
-func seedsThatFind() map[lab.Bug]uint64 {
-	return map[lab.Bug]uint64{lab.SkipSync: 1, lab.LocalRead: 1, lab.DropEvent: 1, lab.SplitBatch: 2, lab.Repropose: 5, lab.ForgetRevocation: 1, lab.TrustDisk: 3}
+func seedsThatFind() map[faultinject.Bug]uint64 {
+	return map[faultinject.Bug]uint64{faultinject.SkipSync: 1, faultinject.LocalRead: 1, faultinject.DropEvent: 1, faultinject.SplitBatch: 2, faultinject.Repropose: 5, faultinject.ForgetRevocation: 1, faultinject.TrustDisk: 3}
 }
 
 // laboratory builds this package's tests with the bugs in them, asleep.
@@ -27,7 +27,7 @@ func laboratory(t *testing.T) (binary string) {
 }
 
 // planted returns the environment of a simulation with a bug.
-func planted(bug lab.Bug, more ...string) []string {
+func planted(bug faultinject.Bug, more ...string) []string {
 	env := slices.DeleteFunc(os.Environ(), func(e string) bool { return strings.HasPrefix(e, "SIM_") })
 	return append(append(env, "HOLDFAST_LAB_PLANT="+string(bug)), more...)
 }
@@ -35,7 +35,7 @@ func planted(bug lab.Bug, more ...string) []string {
 // TestPlanted has one seed find each of the bugs.
 func TestPlanted(t *testing.T) {
 	binary := laboratory(t)
-	for _, bug := range lab.Bugs() {
+	for _, bug := range faultinject.Bugs() {
 		t.Run(string(bug), func(t *testing.T) {
 			seed, ok := seedsThatFind()[bug]
 			if !ok {
@@ -67,7 +67,7 @@ func TestPlantedSeeds(t *testing.T) {
 	}
 	most := number(t, "SIM_SEEDS", 200)
 	binary := laboratory(t)
-	for _, bug := range lab.Bugs() {
+	for _, bug := range faultinject.Bugs() {
 		t.Run(string(bug), func(t *testing.T) {
 			t.Parallel()
 			for seed := uint64(1); seed <= most; {

@@ -8,7 +8,7 @@ import (
 	"testing/synctest"
 	"time"
 
-	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/store/replica"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -177,7 +177,7 @@ func (w *world) secondCopy(rng *rand.Rand) {
 			links = append(links, l)
 		}
 	}
-	if len(links) == 0 || w.over || lab.TrustDisk.Planted() { // that bug is to be found by what it does to clients
+	if len(links) == 0 || w.over || faultinject.TrustDisk.Planted() { // that bug is to be found by what it does to clients
 		return
 	}
 	l := links[i%uint64(len(links))]

@@ -89,7 +89,9 @@ func (w *world) tidy() {
 		return
 	}
 	m := up[w.rng.IntN(len(up))]
-	w.admin(m, "member list", func(ctx context.Context, co *core.Core) (any, error) { return co.Membership.Members(ctx, w.system, true) }, func(value any, err error) {
+	w.admin(m, "member list", func(ctx context.Context, co *core.Core) (any, error) {
+		return co.Membership.Members(ctx, w.system, true)
+	}, func(value any, err error) {
 		if err != nil {
 			again(nil, err)
 			return
@@ -98,7 +100,9 @@ func (w *world) tidy() {
 		w.adopt(list)
 		for _, x := range w.members {
 			if x.spoiled && slices.ContainsFunc(list, func(l state.Member) bool { return l.ID == x.id }) {
-				w.admin(m, "member remove "+x.name(), func(ctx context.Context, co *core.Core) (any, error) { return co.Membership.MemberRemove(ctx, w.system, x.id) }, again)
+				w.admin(m, "member remove "+x.name(), func(ctx context.Context, co *core.Core) (any, error) {
+					return co.Membership.MemberRemove(ctx, w.system, x.id)
+				}, again)
 				return
 			}
 		}

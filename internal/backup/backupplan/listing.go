@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
-	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 )
 
 // Listing is a plan as `holdfast backup list` shows it.
@@ -69,7 +69,7 @@ type UnusableFile struct {
 
 // List describes everything that can be restored from a destination. now is the time before the
 // call, and written is as for Read.
-func List(ctx context.Context, store objects.Store, destination string, now time.Time, written ...objects.Object) (*Listing, error) {
+func List(ctx context.Context, store blobstore.Store, destination string, now time.Time, written ...blobstore.Object) (*Listing, error) {
 	p, err := Read(ctx, store, "", written...)
 	if err != nil {
 		return nil, err
@@ -143,9 +143,9 @@ func listed(name string, size int64, i *backupfile.Info) ListedFile {
 
 // Manual reads the headers of the files that no schedule has written, and returns the full backups
 // among them, oldest first.
-func (p *Plan) Manual(ctx context.Context, store objects.Store) (manual []ListedFile, unusable []UnusableFile, err error) {
+func (p *Plan) Manual(ctx context.Context, store blobstore.Store) (manual []ListedFile, unusable []UnusableFile, err error) {
 	type result struct {
-		objects.Object
+		blobstore.Object
 		info backupfile.Info
 		err  error
 	}

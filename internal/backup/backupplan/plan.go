@@ -20,14 +20,14 @@ import (
 	"sync"
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
-	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
 // Plan describes the files at a destination.
 type Plan struct {
-	Clusters []*Cluster       // by the time of their newest file, oldest first
-	Others   []objects.Object // files that no schedule has written
+	Clusters []*Cluster         // by the time of their newest file, oldest first
+	Others   []blobstore.Object // files that no schedule has written
 }
 
 // Cluster is the set of files that one cluster has written.
@@ -61,9 +61,9 @@ func (f *File) Matches(i backupfile.Info) error {
 // Read lists a destination and reads the headers that the plan needs. after is empty to select all
 // files, or a backupfile.NamePrefix to select those of one cluster from an index on. The name of a
 // full backup does not contain its size, so a caller that knows the size passes the file as written.
-func Read(ctx context.Context, store objects.Store, after string, written ...objects.Object) (*Plan, error) {
+func Read(ctx context.Context, store blobstore.Store, after string, written ...blobstore.Object) (*Plan, error) {
 	cluster, _, _ := strings.Cut(after, "-")
-	list, err := objects.ListAfter(ctx, store, cluster, after)
+	list, err := blobstore.ListAfter(ctx, store, cluster, after)
 	if err != nil {
 		return nil, err
 	}
@@ -92,7 +92,7 @@ func inaccessible(files []*File) error {
 }
 
 // New returns the plan for a listing, without any header. written is as for Read.
-func New(list []objects.Object, written ...objects.Object) *Plan {
+func New(list []blobstore.Object, written ...blobstore.Object) *Plan {
 	p := &Plan{}
 	clusters := map[uint64]map[backupfile.History]*History{}
 	for _, o := range list {
@@ -110,7 +110,7 @@ func New(list []objects.Object, written ...objects.Object) *Plan {
 			clusters[n.Cluster][n.History] = h
 		}
 		want := n.Bytes
-		if i := slices.IndexFunc(written, func(w objects.Object) bool { return w.Name == o.Name }); i >= 0 {
+		if i := slices.IndexFunc(written, func(w blobstore.Object) bool { return w.Name == o.Name }); i >= 0 {
 			want = uint64(written[i].Bytes)
 		}
 		h.Files = append(h.Files, &File{Name: n, Size: o.Bytes, Problem: sizeProblem(o.Bytes, want)})
@@ -193,7 +193,7 @@ func (p *Plan) withoutHeader(depth int) (files []*File) {
 }
 
 // readHeader sets Header or Problem, unless the destination is unavailable.
-func (f *File) readHeader(ctx context.Context, store objects.Store) error {
+func (f *File) readHeader(ctx context.Context, store blobstore.Store) error {
 	info, err := ReadHeader(ctx, store, f.String())
 	if err == nil {
 		err = f.Matches(info)
@@ -216,11 +216,11 @@ func Unavailable(ctx context.Context, err error) bool {
 }
 
 func corruptOrGone(err error) bool {
-	return errors.Is(err, backupfile.ErrDamaged) || errors.Is(err, backupfile.ErrNoBackup) || errors.Is(err, objects.ErrNotThere)
+	return errors.Is(err, backupfile.ErrDamaged) || errors.Is(err, backupfile.ErrNoBackup) || errors.Is(err, blobstore.ErrNotThere)
 }
 
 // ReadHeader reads the header of a backup file. It is not authenticated.
-func ReadHeader(ctx context.Context, store objects.Store, name string) (backupfile.Info, error) {
+func ReadHeader(ctx context.Context, store blobstore.Store, name string) (backupfile.Info, error) {
 	r, err := store.Open(ctx, name)
 	if err != nil {
 		return backupfile.Info{}, err

@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
-	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 )
 
 func at(minute int) time.Time { return time.Date(2026, 12, 22, 0, minute, 0, 0, time.UTC) }
@@ -18,7 +18,7 @@ func at(minute int) time.Time { return time.Date(2026, 12, 22, 0, minute, 0, 0, 
 // revision after each entry is its index.
 func planOf(t *testing.T, files string) *Plan {
 	t.Helper()
-	var list []objects.Object
+	var list []blobstore.Object
 	history := backupfile.History(1)
 	for _, word := range strings.Fields(files) {
 		if word == "|" {
@@ -37,7 +37,7 @@ func planOf(t *testing.T, files string) *Plan {
 			}
 		}
 		n.Time = at(minute)
-		list = append(list, objects.Object{Name: n.String(), Bytes: size})
+		list = append(list, blobstore.Object{Name: n.String(), Bytes: size})
 	}
 	p := New(list)
 	for _, f := range p.withoutHeader(1) {

@@ -13,7 +13,7 @@ import (
 	"filippo.io/age"
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
-	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
@@ -39,13 +39,13 @@ func fileFor(t *testing.T, n backupfile.Name) []byte {
 	return out.Bytes()
 }
 
-func destination(t *testing.T, files map[string][]byte) objects.Store {
+func destination(t *testing.T, files map[string][]byte) blobstore.Store {
 	t.Helper()
 	dir := t.TempDir()
 	for name, content := range files {
 		check(t, os.WriteFile(filepath.Join(dir, name), content, 0o600))
 	}
-	store, err := objects.At(dir, nil)
+	store, err := blobstore.At(dir, nil)
 	check(t, err)
 	return store
 }
@@ -70,7 +70,7 @@ func TestManyUnusableCopies(t *testing.T) {
 }
 
 // busy is a destination that lists its files but does not serve them.
-type busy struct{ objects.Store }
+type busy struct{ blobstore.Store }
 
 var errBusy = fault.New(fault.Unavailable, "busy")
 

@@ -7,7 +7,7 @@ import (
 	"sync"
 	"time"
 
-	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 )
 
 // Expired returns the files that no point in time within the retention period needs, oldest first.
@@ -54,15 +54,15 @@ func (c *Cluster) Expired(now time.Time, keep, every time.Duration) []*File {
 //
 // Full backups are deleted first. An interrupted removal then leaves incremental backups before the
 // first full backup, which the plan ignores, and not a full backup that is followed by a gap.
-func Remove(ctx context.Context, store objects.Store, files []*File, removed func(*File)) (protected int, err error) {
+func Remove(ctx context.Context, store blobstore.Store, files []*File, removed func(*File)) (protected int, err error) {
 	var mu sync.Mutex
 	remove := func(f *File) error {
-		ctx, cancel := context.WithTimeoutCause(ctx, removeWait, objects.ErrNoAnswer)
+		ctx, cancel := context.WithTimeoutCause(ctx, removeWait, blobstore.ErrNoAnswer)
 		defer cancel()
 		err := store.Remove(ctx, f.String())
 		mu.Lock()
 		defer mu.Unlock()
-		if errors.Is(err, objects.ErrProtected) {
+		if errors.Is(err, blobstore.ErrProtected) {
 			protected++
 			return nil
 		}

@@ -5,7 +5,7 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
-	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 )
 
 func TestSuccessor(t *testing.T) {
@@ -25,11 +25,11 @@ func TestSuccessor(t *testing.T) {
 		"unrelated clusters":               {[]full{{1, 0, 5, "k"}, {2, 1, 6, "other"}}, nil},
 		"the former's first files expired": {[]full{{2, 1, 9, "k"}, {1, 2, 5, "k"}}, nil},
 	} {
-		var list []objects.Object
+		var list []blobstore.Object
 		headers := map[string]*backupfile.Info{}
 		for _, f := range c.files {
 			n := backupfile.Name{Kind: backupfile.KindState, Cluster: f.cluster, Index: 1, Time: at(f.minute), History: 1}
-			list = append(list, objects.Object{Name: n.String(), Bytes: 1})
+			list = append(list, blobstore.Object{Name: n.String(), Bytes: 1})
 			headers[n.String()] = &backupfile.Info{Revision: f.revision, Signer: []byte(f.signer)}
 		}
 		p := New(list)
@@ -46,10 +46,10 @@ func TestSuccessor(t *testing.T) {
 
 func TestHistorySelectsItsCluster(t *testing.T) {
 	t.Parallel()
-	var list []objects.Object
+	var list []blobstore.Object
 	for _, n := range []backupfile.Name{{Cluster: 1, History: 7}, {Cluster: 2, History: 8}, {Cluster: 3, History: 8}} {
 		n.Kind, n.Index, n.Time = backupfile.KindState, 1, at(0)
-		list = append(list, objects.Object{Name: n.String(), Bytes: 1})
+		list = append(list, blobstore.Object{Name: n.String(), Bytes: 1})
 	}
 	p := New(list)
 	for _, f := range p.withoutHeader(1) {

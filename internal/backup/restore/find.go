@@ -10,7 +10,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
-	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
@@ -43,7 +43,7 @@ func (o *Options) target() backupplan.Target {
 // Source is what Find has found: either the files of a schedule, or a single file.
 type Source struct {
 	o     Options
-	store objects.Store
+	store blobstore.Store
 
 	plan    *backupplan.Plan
 	cluster *backupplan.Cluster
@@ -72,8 +72,8 @@ func Find(ctx context.Context, o Options) (*Source, error) {
 	if o.From == "-" {
 		return &Source{o: o, single: io.NopCloser(o.Stdin)}, o.checkSingle()
 	}
-	if !objects.IsURL(o.From) {
-		info, err := objects.Stat(ctx, o.From)
+	if !blobstore.IsURL(o.From) {
+		info, err := blobstore.Stat(ctx, o.From)
 		if errors.Is(err, fs.ErrNotExist) {
 			return nil, ErrNothing.WithHint("%s does not exist", o.From)
 		}
@@ -84,7 +84,7 @@ func Find(ctx context.Context, o Options) (*Source, error) {
 			return single(ctx, o)
 		}
 	}
-	store, err := objects.At(o.From, o.Getenv)
+	store, err := blobstore.At(o.From, o.Getenv)
 	if err != nil {
 		return nil, err
 	}
@@ -93,7 +93,7 @@ func Find(ctx context.Context, o Options) (*Source, error) {
 		return nil, err
 	}
 	if len(plan.Clusters) == 0 {
-		if objects.IsURL(o.From) && len(plan.Others) == 0 { // perhaps the URL of one file
+		if blobstore.IsURL(o.From) && len(plan.Others) == 0 { // perhaps the URL of one file
 			return single(ctx, o)
 		}
 		return nil, ErrNothing.WithHint("%s has none of a schedule. If `holdfast backup` wrote a file there, name the file; `holdfast backup list FROM` lists them", o.From)
@@ -117,13 +117,13 @@ func (o *Options) checkSingle() error {
 
 // single opens one file that the user has named.
 func single(ctx context.Context, o Options) (*Source, error) {
-	place, name := objects.Split(o.From)
-	store, err := objects.At(place, o.Getenv)
+	place, name := blobstore.Split(o.From)
+	store, err := blobstore.At(place, o.Getenv)
 	if err != nil {
 		return nil, ErrNothing.WithHint("%s has no backups", o.From)
 	}
 	f, err := store.Open(ctx, name)
-	if errors.Is(err, objects.ErrNotThere) {
+	if errors.Is(err, blobstore.ErrNotThere) {
 		return nil, ErrNothing.WithHint("%s has no backups", o.From)
 	}
 	if err != nil {

@@ -11,9 +11,9 @@ import (
 	"slices"
 	"strings"
 
-	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -107,9 +107,9 @@ func (l *Later) CarryOver(m *state.Machine, who policy.Principal, skipRevocation
 		return nil, err
 	}
 	for _, cert := range issuers {
-		c.issuers[ca.KeyDigest(cert)] = true
+		c.issuers[certs.KeyDigest(cert)] = true
 	}
-	if lab.RollBackKeys.Planted() {
+	if faultinject.RollBackKeys.Planted() {
 		l.found = nil
 	}
 	for _, found := range l.found {

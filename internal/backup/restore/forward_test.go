@@ -16,7 +16,7 @@ import (
 	"testing/iotest"
 
 	"holdfast.dev/holdfast/internal/backup/backupfile"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -71,7 +71,7 @@ func newFormer(t testing.TB) *former {
 	check(t, err)
 	cert, err := x509.ParseCertificate(der)
 	check(t, err)
-	f := &former{t: t, m: openMachine(t, e), keys: keys, issuer: ca.KeyDigest(cert)}
+	f := &former{t: t, m: openMachine(t, e), keys: keys, issuer: certs.KeyDigest(cert)}
 	f.put("root/client", string(der))
 	return f
 }

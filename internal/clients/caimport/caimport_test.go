@@ -15,7 +15,7 @@ import (
 	"software.sslmate.com/src/go-pkcs12"
 
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
@@ -56,16 +56,16 @@ func must[T any](v T, err error) T {
 	return v
 }
 
-func testSource() ca.Source { return ca.Source{Now: time.Unix(1.8e9, 0), Rand: rand.Reader} }
+func testSource() certs.Source { return certs.Source{Now: time.Unix(1.8e9, 0), Rand: rand.Reader} }
 
-func newAuthority() ca.Authority {
-	key := must(ca.GenerateKeyOf(testSource(), "p256"))
-	return ca.Authority{Signer: key, Certificate: must(ca.NewSelfSigned(testSource(), key, ca.DN{{Name: "commonName", Value: "own"}}, time.Hour, ca.Constraints{}))}
+func newAuthority() certs.Authority {
+	key := must(certs.GenerateKeyOf(testSource(), "p256"))
+	return certs.Authority{Signer: key, Certificate: must(certs.NewSelfSigned(testSource(), key, certs.DN{{Name: "commonName", Value: "own"}}, time.Hour, certs.Constraints{}))}
 }
 
-func listOf(a ca.Authority, number int64) []byte {
+func listOf(a certs.Authority, number int64) []byte {
 	src := testSource()
-	return must(ca.SignCRL(src, a, big.NewInt(number), src.Now.Add(time.Hour), []ca.Revocation{{Serial: big.NewInt(255), At: src.Now, Reason: 4}}))
+	return must(certs.SignCRL(src, a, big.NewInt(number), src.Now.Add(time.Hour), []certs.Revocation{{Serial: big.NewInt(255), At: src.Now, Reason: 4}}))
 }
 
 // directory writes an authority, with some files changed; an empty one is left out.
@@ -73,7 +73,7 @@ func directory(t *testing.T, changed map[string]string) Options {
 	a, dir := newAuthority(), t.TempDir()
 	files := map[string]string{
 		"openssl.cnf": testConfig, "more/rules": "O = match\ncommonName = supplied\ndomainComponent = match", "db/index.txt": testIndex, "db/crlnumber": "1000\n",
-		"own.pem": string(ca.EncodeCertificates(a.Certificate)) + string(must(ca.EncodeKey(a.Signer))), "last.crl": string(listOf(a, 7)),
+		"own.pem": string(certs.EncodeCertificates(a.Certificate)) + string(must(certs.EncodeKey(a.Signer))), "last.crl": string(listOf(a, 7)),
 	}
 	maps.Copy(files, changed)
 	for name, text := range files {
@@ -133,8 +133,8 @@ func TestRefused(t *testing.T) {
 		{"db/index.txt", strings.Repeat("x", 2*maxLine), "more than"},
 		{"db/crlnumber", strings.Repeat("f", 32), "--crl-number"},
 		{"last.crl", string(listOf(other, 1)), "has no revocation list that"},
-		{"newcerts/0A.pem", string(ca.EncodeCertificates(other.Certificate)), "has signed none"},
-		{"own.pem", string(ca.EncodeCertificates(newAuthority().Certificate)) + string(must(ca.EncodeKey(other.Signer))), "is not the key"},
+		{"newcerts/0A.pem", string(certs.EncodeCertificates(other.Certificate)), "has signed none"},
+		{"own.pem", string(certs.EncodeCertificates(newAuthority().Certificate)) + string(must(certs.EncodeKey(other.Signer))), "is not the key"},
 		{"more/rules", "O = mtach", "mtach"},
 		{"more/rules", "O = $ENV::RULE", `line 1: the variable "ENV::RULE"`},
 		{"more/rules", ".include more/rules", "include itself"},
@@ -152,7 +152,7 @@ func TestRenewedAuthority(t *testing.T) {
 	t.Parallel()
 	a, earlier := newAuthority(), testSource()
 	earlier.Now = earlier.Now.AddDate(-1, 0, 0)
-	ended := must(ca.NewSelfSigned(earlier, a.Signer, must(ca.SubjectOf(a.Certificate)), time.Hour, ca.Constraints{}))
+	ended := must(certs.NewSelfSigned(earlier, a.Signer, must(certs.SubjectOf(a.Certificate)), time.Hour, certs.Constraints{}))
 	file := must(pkcs12.Modern2023.Encode(a.Signer, a.Certificate, []*x509.Certificate{ended}, "word\r"))
 	o, asked := directory(t, map[string]string{"own.pem": string(file), "last.crl": string(listOf(a, 1))}), 0
 	o.Password = func(string) (string, error) { asked++; return "word", nil }
@@ -167,7 +167,7 @@ func FuzzConfig(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		c := newConfig(func(string) (string, bool) { return "1", true })
 		c.include = func(string) error { return nil }
-		s := &Source{Authority: authority.Portable{Policy: ca.DefaultPolicy()}}
+		s := &Source{Authority: authority.Portable{Policy: certs.DefaultPolicy()}}
 		if c.parse("f", text) == nil && s.takeSettings(&section{c: c, name: "own"}) == nil {
 			must(0, s.Authority.Policy.Check())
 		}
@@ -196,7 +196,7 @@ func FuzzIndex(f *testing.F) {
 // FuzzFiles: keys, lists and the lines of a copy are read or refused, and a list of another key never counts.
 func FuzzFiles(f *testing.F) {
 	a, other := newAuthority(), newAuthority()
-	f.Add(must(ca.EncodeKey(a.Signer)))
+	f.Add(must(certs.EncodeKey(a.Signer)))
 	f.Add(must(x509.MarshalPKCS8PrivateKey(a.Signer)))
 	f.Add([]byte("\x30\x03\x02\x01\x03"))
 	f.Add([]byte("-----BEGIN EC PRIVATE KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: DES-CBC,0011223344556677\n\nAAAAAAAAAAA=\n-----END EC PRIVATE KEY-----\n"))

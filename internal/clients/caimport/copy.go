@@ -13,7 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // listsSince returns more than the number of revocation lists that an authority is likely to have made since its copy.
@@ -65,7 +65,7 @@ func (s *Source) openCopy(name string) error {
 	if err := pass(&s.Authority, nil); err != nil {
 		return err
 	}
-	chain, err := ca.ParseCertificates([]byte(s.Authority.Chain))
+	chain, err := certs.ParseCertificates([]byte(s.Authority.Chain))
 	if err != nil {
 		return fmt.Errorf("%s: %w", name, err)
 	}

@@ -15,7 +15,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 const maxCertificate = 64 << 10
@@ -133,24 +133,24 @@ func (s *Source) eachIndexed(l layout, each func(authority.PortableRecord) error
 		if e.dated {
 			s.found.dated.add(e.file)
 		}
-		certs, err := loadCertificates(filepath.Join(l.newCerts, e.file+".pem"))
+		certificates, err := loadCertificates(filepath.Join(l.newCerts, e.file+".pem"))
 		if !errors.Is(err, os.ErrNotExist) {
 			s.found.unindexed--
 		}
 		for i := 0; i < len(moved) && errors.Is(err, os.ErrNotExist); i++ {
-			certs, err = loadCertificates(filepath.Join(moved[i], e.file+".crt"))
+			certificates, err = loadCertificates(filepath.Join(moved[i], e.file+".crt"))
 		}
 		switch {
 		case errors.Is(err, os.ErrNotExist):
 			s.found.missing.add(e.file)
 		case errors.As(err, new(*os.PathError)):
 			return err
-		case err != nil || len(certs[0].Raw) > maxCertificate || certs[0].SignatureAlgorithm == x509.MD5WithRSA || certs[0].SignatureAlgorithm == x509.UnknownSignatureAlgorithm:
+		case err != nil || len(certificates[0].Raw) > maxCertificate || certificates[0].SignatureAlgorithm == x509.MD5WithRSA || certificates[0].SignatureAlgorithm == x509.UnknownSignatureAlgorithm:
 			s.found.unreadable.add(e.file)
-		case certs[0].SerialNumber.Text(16) != e.Serial || !ca.SignedBy(certs[0], s.Certificate):
+		case certificates[0].SerialNumber.Text(16) != e.Serial || !certs.SignedBy(certificates[0], s.Certificate):
 			s.found.foreign.add(e.file)
 		default:
-			s.attach(&e.PortableRecord, certs[0])
+			s.attach(&e.PortableRecord, certificates[0])
 		}
 		return each(e.PortableRecord)
 	})
@@ -160,12 +160,12 @@ func (s *Source) eachIndexed(l layout, each func(authority.PortableRecord) error
 // eachLoose reads the certificates that were named one by one.
 func (s *Source) eachLoose(each func(authority.PortableRecord) error) error {
 	for _, name := range s.o.Issued {
-		certs, err := loadCertificates(name)
+		certificates, err := loadCertificates(name)
 		if err != nil {
 			return err
 		}
-		for i, c := range certs {
-			own := ca.SignedBy(c, s.Certificate)
+		for i, c := range certificates {
+			own := certs.SignedBy(c, s.Certificate)
 			if c.Equal(s.Certificate) || !own && i > 0 && c.IsCA { // the chain that follows a certificate
 				continue
 			}
@@ -195,10 +195,10 @@ func (s *Source) attach(r *authority.PortableRecord, c *x509.Certificate) {
 	}
 	if c.IsCA {
 		f.authorities.add(r.Serial)
-	} else if profile, _ := ca.Classify(c); profile == "" && s.o.Renewable {
+	} else if profile, _ := certs.Classify(c); profile == "" && s.o.Renewable {
 		f.unfit.add(r.Serial)
 	}
-	if !bytes.Equal(s.Certificate.RawSubject, s.Certificate.RawIssuer) && !ca.FitsAnchor(c, s.Certificate) {
+	if !bytes.Equal(s.Certificate.RawSubject, s.Certificate.RawIssuer) && !certs.FitsAnchor(c, s.Certificate) {
 		f.bound.add(r.Serial)
 	}
 }

@@ -13,7 +13,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 const maxLine = 16 << 10
@@ -72,7 +72,7 @@ func parseEntry(line string) (e entry, err error) {
 	if _, rest, ok := strings.Cut(e.DN, "/CN="); ok {
 		e.CommonName, _, _ = strings.Cut(rest, "/")
 	}
-	if dn, err := ca.ParseDN(e.DN); err == nil {
+	if dn, err := certs.ParseDN(e.DN); err == nil {
 		e.CommonName = dn.CommonName()
 	}
 	if e.NotAfter, err = parseTime(f[1]); err != nil {
@@ -107,7 +107,7 @@ func (e *entry) parseRevocation(text string) (err error) {
 	case "cakeytime":
 		word, e.dated = "CACompromise", true
 	}
-	for number, known := range ca.Reasons() {
+	for number, known := range certs.Reasons() {
 		if strings.EqualFold(word, known) {
 			e.Reason = number
 			return nil

@@ -10,7 +10,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/pemfile"
 )
 
@@ -19,7 +19,7 @@ type list struct {
 	number  *big.Int // nil: it has none
 	this    time.Time
 	partial bool // a delta, or one of several parts
-	lines   []ca.Revocation
+	lines   []certs.Revocation
 }
 
 // parseList reads a revocation list; nil if own has not signed it.
@@ -59,7 +59,7 @@ func parseList(der []byte, own *x509.Certificate) (*list, error) {
 		if line.SerialNumber.Sign() < 0 || line.SerialNumber.BitLen() > 160 {
 			return nil, errors.New("a serial number in it is negative, or has more than 20 bytes")
 		}
-		l.lines = append(l.lines, ca.Revocation{Serial: line.SerialNumber, At: line.RevocationTime, Reason: int(reason)})
+		l.lines = append(l.lines, certs.Revocation{Serial: line.SerialNumber, At: line.RevocationTime, Reason: int(reason)})
 	}
 	return l, nil
 }
@@ -101,7 +101,7 @@ func (s *Source) addLists(name string, named bool) error {
 func (s *Source) addList(name string, l *list) error {
 	s.lists, s.Listed = append(s.lists, l), s.Listed+int64(len(l.lines))
 	s.listAfter(l.this)
-	reasons, held := ca.Reasons(), 0
+	reasons, held := certs.Reasons(), 0
 	for i := range l.lines {
 		if reasons[l.lines[i].Reason] == "" {
 			l.lines[i].Reason = 0

@@ -8,24 +8,24 @@ import (
 	"strings"
 	"time"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // takeSettings takes policy, lifetimes and addresses from the section of an authority.
 func (s *Source) takeSettings(own *section) error {
 	p := &s.Authority.Policy
-	var life ca.Duration
+	var life certs.Duration
 	for _, d := range []struct {
 		name string
 		unit time.Duration
-		to   *ca.Duration
+		to   *certs.Duration
 	}{{"default_days", 24 * time.Hour, &life}, {"default_crl_days", 24 * time.Hour, &s.Authority.CRLLife}, {"default_crl_hours", time.Hour, &s.Authority.CRLLife}} {
 		if text := own.get(d.name); text != "" {
 			n, err := strconv.ParseUint(text, 10, 16)
 			if err != nil {
 				return fmt.Errorf("%s: %.32q is not a number up to 65535", d.name, text)
 			}
-			*d.to += ca.Duration(time.Duration(n) * d.unit)
+			*d.to += certs.Duration(time.Duration(n) * d.unit)
 		}
 	}
 	if life > 0 {
@@ -54,13 +54,13 @@ func (s *Source) takePolicy(own *section) error {
 		s.note("the configuration has no rules for subjects (policy = %.64q): a common name is needed, and other fields are optional", name)
 		return nil
 	}
-	rules := map[string]ca.Rule{}
+	rules := map[string]certs.Rule{}
 	for _, field := range slices.Sorted(maps.Keys(own.c.sections[name])) {
-		rule := ca.Rule(own.in(name, field))
-		if rule != ca.RuleMatch && rule != ca.RuleSupplied && rule != ca.RuleOptional {
+		rule := certs.Rule(own.in(name, field))
+		if rule != certs.RuleMatch && rule != certs.RuleSupplied && rule != certs.RuleOptional {
 			return fmt.Errorf("the rule for %.64q is %.32q, not match, supplied or optional", field, rule)
 		}
-		if dn, err := ca.ParseDN("/" + field + "=XX"); err == nil && len(dn) == 1 && slices.Contains(ca.PolicyFields(), dn[0].Name) { // it knows short names too
+		if dn, err := certs.ParseDN("/" + field + "=XX"); err == nil && len(dn) == 1 && slices.Contains(certs.PolicyFields(), dn[0].Name) { // it knows short names too
 			rules[dn[0].Name] = rule
 		} else {
 			s.note("the rule %.64q = %s is not taken over: new certificates do not have that field", field, rule)

@@ -15,7 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/pemfile"
 )
 
@@ -78,7 +78,7 @@ func (s *Source) note(format string, args ...any) {
 
 // Open reads an authority, and checks all of its records.
 func Open(ctx context.Context, o Options) (*Source, error) {
-	s := &Source{o: o, Authority: authority.Portable{Policy: ca.DefaultPolicy()}}
+	s := &Source{o: o, Authority: authority.Portable{Policy: certs.DefaultPolicy()}}
 	if err := s.open(); err != nil {
 		return nil, err
 	}
@@ -146,39 +146,39 @@ func (s *Source) openPair(l layout) error {
 	if err != nil {
 		return err
 	}
-	key, certs, err := openKey(data, func() (string, error) { return s.o.Password(l.key) })
+	key, certificates, err := openKey(data, func() (string, error) { return s.o.Password(l.key) })
 	if err != nil && l.key == l.cert && bytes.Contains(data, []byte("CERTIFICATE")) && !bytes.Contains(data, []byte("PRIVATE KEY")) {
 		return fmt.Errorf("%s has no key: name it with --key FILE", l.key)
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", l.key, err)
 	}
-	if certs == nil || l.cert != l.key {
+	if certificates == nil || l.cert != l.key {
 		more, err := loadCertificates(l.cert)
 		if err != nil {
 			return fmt.Errorf("%w (--cert FILE names the authority's certificate)", err)
 		}
-		certs = append(more, certs...)
+		certificates = append(more, certificates...)
 	}
 	s.Files = slices.Compact(append(s.Files, l.cert, l.key))
-	certs = s.validFirst(certs)
-	at := slices.IndexFunc(certs, func(c *x509.Certificate) bool { return ca.Fits(key, c) })
+	certificates = s.validFirst(certificates)
+	at := slices.IndexFunc(certificates, func(c *x509.Certificate) bool { return certs.Fits(key, c) })
 	if at < 0 {
 		return fmt.Errorf("%s is not the key of a certificate in %s: name the two that belong together with --cert and --key", l.key, l.cert)
 	}
-	s.Certificate = certs[at]
-	chain, err := s.chain(certs, filepath.Dir(l.cert))
+	s.Certificate = certificates[at]
+	chain, err := s.chain(certificates, filepath.Dir(l.cert))
 	if err != nil {
 		return err
 	}
-	if err := ca.CheckAdopted(s.o.Now, chain, key.Public()); err != nil {
+	if err := certs.CheckAdopted(s.o.Now, chain, key.Public()); err != nil {
 		return err
 	}
-	for _, f := range ca.StrictFaults(chain) {
+	for _, f := range certs.StrictFaults(chain) {
 		s.note("%s: clients that verify strictly, as Python from 3.13 on, refuse what is below it, as they did before", f)
 	}
-	text, err := ca.EncodeKey(key)
-	s.Authority.Chain, s.Authority.Key = string(ca.EncodeCertificates(chain...)), string(text)
+	text, err := certs.EncodeKey(key)
+	s.Authority.Chain, s.Authority.Key = string(certs.EncodeCertificates(chain...)), string(text)
 	return err
 }
 
@@ -212,8 +212,8 @@ func (s *Source) chain(known []*x509.Certificate, dir string) ([]*x509.Certifica
 	}
 	known = s.validFirst(known)
 	chain := []*x509.Certificate{s.Certificate}
-	for last := chain[0]; !ca.SignedBy(last, last); last = chain[len(chain)-1] {
-		at := slices.IndexFunc(known, func(c *x509.Certificate) bool { return !slices.ContainsFunc(chain, c.Equal) && ca.SignedBy(last, c) })
+	for last := chain[0]; !certs.SignedBy(last, last); last = chain[len(chain)-1] {
+		at := slices.IndexFunc(known, func(c *x509.Certificate) bool { return !slices.ContainsFunc(chain, c.Equal) && certs.SignedBy(last, c) })
 		if at < 0 && s.o.Chain != "" && len(chain) == 1 {
 			return nil, fmt.Errorf("%s does not have the certificate of %q that has signed the authority's", s.o.Chain, last.Issuer)
 		}

@@ -20,7 +20,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/adminapi"
@@ -64,23 +64,23 @@ func newCluster(t *testing.T) *cluster {
 		Now: c.clock, Rand: rand.Reader, Log: log, Secret: func() []byte { return make([]byte, 32) },
 		Endpoints: func() []string { return nil }, AllEndpoints: func() []string { return []string{c.port.Listener.Addr().String()} },
 	})
-	src := ca.Source{Now: c.clock(), Rand: rand.Reader}
+	src := certs.Source{Now: c.clock(), Rand: rand.Reader}
 	first, err := authority.NewBootstrap(src, onemember.Cluster)
 	check(t, err)
 	check(t, errors.Join(c.own.ClusterIssuers.Establish(t.Context(), first), c.own.ClusterIssuers.Load(t.Context())))
 	for name, life := range map[string]time.Duration{"web": 90 * 24 * time.Hour, "short": time.Hour} {
-		p := ca.DefaultPolicy()
-		p.Life = ca.Duration(life)
+		p := certs.DefaultPolicy()
+		p.Life = certs.Duration(life)
 		_, err = c.own.Lifecycle.Create(t.Context(), admin(), authority.CreateRequest{Name: name, Mode: authority.ModeSelfSigned, Policy: &p})
 		check(t, err)
 	}
 	h := adminapi.New(adminapi.Options{
 		Authority: c.own, Core: core, Member: onemember.Member, Now: c.clock, Log: log, Principal: func(context.Context) policy.Principal { return policy.Principal{} },
 	}).PublicHandler()
-	key, err := ca.GenerateKey(rand.Reader)
+	key, err := certs.GenerateKey(rand.Reader)
 	check(t, err)
 	issuer := first.Issuer(policy.RoleMember)
-	leaf, err := ca.Issue(src, issuer, ca.Request{Profile: ca.ServerProfile, CommonName: "m", Hosts: []string{"127.0.0.1"}, Key: key.Public(), Life: 3 * 365 * 24 * time.Hour})
+	leaf, err := certs.Issue(src, issuer, certs.Request{Profile: certs.ServerProfile, CommonName: "m", Hosts: []string{"127.0.0.1"}, Key: key.Public(), Life: 3 * 365 * 24 * time.Hour})
 	check(t, err)
 	c.port = httptest.NewUnstartedServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if c.away.Load() {
@@ -102,19 +102,19 @@ func admin() policy.Principal {
 func (c *cluster) issue(name string) string {
 	c.t.Helper()
 	dir := c.t.TempDir()
-	key, err := ca.GenerateKey(rand.Reader)
+	key, err := certs.GenerateKey(rand.Reader)
 	check(c.t, err)
-	csr, err := ca.NewLeafRequest(ca.Source{Now: c.clock(), Rand: rand.Reader}, key, ca.DN{{Name: "commonName", Value: "a.example"}}, []string{"a.example"})
+	csr, err := certs.NewLeafRequest(certs.Source{Now: c.clock(), Rand: rand.Reader}, key, certs.DN{{Name: "commonName", Value: "a.example"}}, []string{"a.example"})
 	check(c.t, err)
 	s, err := c.own.Signing.Sign(c.t.Context(), admin(), authority.SignRequest{Authority: name, Profile: "server", CSR: csr})
 	check(c.t, err)
-	keyText, err := ca.EncodeKey(key)
+	keyText, err := certs.EncodeKey(key)
 	check(c.t, err)
 	origin, err := c.own.Describer.Origin(s.Named).Text()
 	check(c.t, err)
 	anchors, err := c.own.Directory.Anchors(c.t.Context(), s.Named)
 	check(c.t, err)
-	for name, data := range map[string][]byte{KeyFile: keyText, CertFile: ca.EncodeCertificates(s.Chain...), CAFile: ca.EncodeCertificates(anchors...), OriginFile: origin} {
+	for name, data := range map[string][]byte{KeyFile: keyText, CertFile: certs.EncodeCertificates(s.Chain...), CAFile: certs.EncodeCertificates(anchors...), OriginFile: origin} {
 		check(c.t, os.WriteFile(filepath.Join(dir, name), data, 0o600))
 	}
 	return dir
@@ -308,7 +308,7 @@ func TestReplace(t *testing.T) {
 func TestReloadLimit(t *testing.T) {
 	t.Parallel()
 	c := newCluster(t)
-	k, _ := c.keeper(Certificate{Dir: c.issue("short"), ReloadShell: "echo waiting; sleep 600 & wait", ReloadLimit: ca.Duration(100 * time.Millisecond)})
+	k, _ := c.keeper(Certificate{Dir: c.issue("short"), ReloadShell: "echo waiting; sleep 600 & wait", ReloadLimit: certs.Duration(100 * time.Millisecond)})
 	begin := time.Now()
 	if err := k.reload(t.Context()); err == nil || !strings.Contains(err.Error(), "longer than 100ms") || !strings.Contains(err.Error(), "waiting") {
 		t.Errorf("%v", err)

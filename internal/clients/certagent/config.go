@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/userfile"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // Config is the configuration of the agent.
@@ -23,16 +23,16 @@ type Config struct {
 
 // Certificate is one certificate that the agent keeps fresh.
 type Certificate struct {
-	Dir         string      `yaml:"dir"`          // as `holdfast ca issue --out` has written it
-	Copy        Copies      `yaml:"copy"`         // more files with the same content
-	Owner       string      `yaml:"owner"`        // user name or id; empty: files keep theirs
-	Group       string      `yaml:"group"`        // likewise; empty, with an owner: the owner's
-	Mode        string      `yaml:"mode"`         // octal, such as "0640"; empty: files keep theirs
-	NewKey      bool        `yaml:"new-key"`      // a new key with each renewal
-	RenewBefore ca.Duration `yaml:"renew-before"` // renew when so much is left, if that is before two thirds of the life
-	Reload      []string    `yaml:"reload"`       // a command and its arguments, without a shell
-	ReloadShell string      `yaml:"reload-shell"` // a line for sh -c
-	ReloadLimit ca.Duration `yaml:"reload-limit"` // 0: a minute
+	Dir         string         `yaml:"dir"`          // as `holdfast ca issue --out` has written it
+	Copy        Copies         `yaml:"copy"`         // more files with the same content
+	Owner       string         `yaml:"owner"`        // user name or id; empty: files keep theirs
+	Group       string         `yaml:"group"`        // likewise; empty, with an owner: the owner's
+	Mode        string         `yaml:"mode"`         // octal, such as "0640"; empty: files keep theirs
+	NewKey      bool           `yaml:"new-key"`      // a new key with each renewal
+	RenewBefore certs.Duration `yaml:"renew-before"` // renew when so much is left, if that is before two thirds of the life
+	Reload      []string       `yaml:"reload"`       // a command and its arguments, without a shell
+	ReloadShell string         `yaml:"reload-shell"` // a line for sh -c
+	ReloadLimit certs.Duration `yaml:"reload-limit"` // 0: a minute
 
 	PasswordFile string `yaml:"password-file"` // of the copies in PKCS #12
 	Legacy       bool   `yaml:"legacy"`        // see PKCS12

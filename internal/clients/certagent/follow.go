@@ -11,7 +11,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // The methods in this file serve programs that keep their own certificate, such as a standby.
@@ -78,7 +78,7 @@ func (s Store) Refresh(ctx context.Context, env authn.Env) (replaced bool, err e
 // adopt stores the CA bundle of an answer, and notes in h whether its issuer was replaced.
 func (s Store) adopt(t *authority.Trust, h *held) error {
 	if t.Replaced != "" {
-		former, err := ca.ParseCertificates([]byte(t.Replaced))
+		former, err := certs.ParseCertificates([]byte(t.Replaced))
 		if err != nil {
 			return fmt.Errorf("the member's answer: the former authorities: %w", err)
 		}

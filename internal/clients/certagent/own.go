@@ -8,7 +8,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
@@ -80,7 +80,7 @@ func (k *keeper) renew(ctx context.Context, h *held) (*adminapi.SignAnswer, erro
 	if err != nil {
 		return nil, err
 	}
-	subject, err := ca.SubjectOf(renewed.leaf())
+	subject, err := certs.SubjectOf(renewed.leaf())
 	if err == nil {
 		err = k.store.keepCA(roots)
 	}

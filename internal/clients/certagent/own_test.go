@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // clientPort is a ClientPort that enrolls again with an admin's permission.
@@ -39,9 +39,9 @@ func (p *clientPort) Renew(_ context.Context, csr []byte) (authority.EnrolAnswer
 // enroll issues the certificate of a KMS plugin.
 func (c *cluster) enroll(csr []byte) authority.EnrolAnswer {
 	c.t.Helper()
-	request, err := ca.ParseRequest(csr)
+	request, err := certs.ParseRequest(csr)
 	check(c.t, err)
-	chain, err := c.own.MemberCertificates.Issue(c.t.Context(), admin(), ca.Request{Profile: ca.KMSProfile, CommonName: "cp", Key: request.PublicKey})
+	chain, err := c.own.MemberCertificates.Issue(c.t.Context(), admin(), certs.Request{Profile: certs.KMSProfile, CommonName: "cp", Key: request.PublicKey})
 	check(c.t, err)
 	return authority.EnrolAnswer{Chain: [][]byte{chain[0].Raw, chain[1].Raw}, Root: c.own.ClusterIssuers.Root().Raw}
 }
@@ -50,14 +50,14 @@ func (c *cluster) enroll(csr []byte) authority.EnrolAnswer {
 func (c *cluster) identity() (*keeper, *clientPort) {
 	c.t.Helper()
 	dir, port := c.t.TempDir(), &clientPort{c: c}
-	key, err := ca.GenerateKey(rand.Reader)
+	key, err := certs.GenerateKey(rand.Reader)
 	check(c.t, err)
-	csr, err := ca.NewLeafRequest(ca.Source{Now: c.clock(), Rand: rand.Reader}, key, ca.DN{{Name: "commonName", Value: "cp"}}, nil)
+	csr, err := certs.NewLeafRequest(certs.Source{Now: c.clock(), Rand: rand.Reader}, key, certs.DN{{Name: "commonName", Value: "cp"}}, nil)
 	check(c.t, err)
 	answer := c.enroll(csr)
 	chain, roots, err := answer.PEM()
 	check(c.t, err)
-	keyText, err := ca.EncodeKey(key)
+	keyText, err := certs.EncodeKey(key)
 	check(c.t, err)
 	issuer, err := c.own.Directory.Lookup(c.t.Context(), "kms")
 	check(c.t, err)
@@ -104,7 +104,7 @@ func TestOwnCertificateIsRenewed(t *testing.T) {
 			k.look(t.Context())
 			after, err := k.store.loadPair()
 			check(t, err)
-			newKey := ca.KeyDigest(after.leaf()) != ca.KeyDigest(before.leaf())
+			newKey := certs.KeyDigest(after.leaf()) != certs.KeyDigest(before.leaf())
 			if renewed := !after.leaf().Equal(before.leaf()); renewed != test.renewed || newKey != test.renewed || port.renewals != test.atClientPort {
 				t.Errorf("renewed %t, new key %t, %d renewals at the client port; %v", renewed, newKey, port.renewals, k.told)
 			}

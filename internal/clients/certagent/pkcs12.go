@@ -10,7 +10,7 @@ import (
 	"software.sslmate.com/src/go-pkcs12"
 
 	"holdfast.dev/holdfast/internal/base/userfile"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/pemfile"
 )
 
@@ -57,7 +57,7 @@ func (p PKCS12) write(h *held, caFile string, a Attributes) error {
 	if p.KeyStore == "" {
 		return nil
 	}
-	data, err := p.encoder(h, ca.EncodeCertificates(h.chain...)).Encode(h.key, h.leaf(), h.chain[1:], p.Password)
+	data, err := p.encoder(h, certs.EncodeCertificates(h.chain...)).Encode(h.key, h.leaf(), h.chain[1:], p.Password)
 	if err == nil {
 		_, err = replace(p.KeyStore, data, a, 0o600)
 	}
@@ -69,12 +69,12 @@ func (p PKCS12) trusted(h *held, caFile string) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	certs, err := ca.ParseCertificates(text)
+	certificates, err := certs.ParseCertificates(text)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", caFile, err)
 	}
 	var entries []pkcs12.TrustStoreEntry
-	for _, c := range certs { // Java keeps one entry of a name, and an authority that is being replaced has two certificates with one subject
+	for _, c := range certificates { // Java keeps one entry of a name, and an authority that is being replaced has two certificates with one subject
 		sum := sha256.Sum256(c.Raw)
 		entries = append(entries, pkcs12.TrustStoreEntry{Cert: c, FriendlyName: fmt.Sprintf("ca-%x", sum[:8])})
 	}

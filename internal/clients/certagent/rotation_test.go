@@ -4,7 +4,7 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // TestAgentFollowsRotation: a young certificate is renewed, once, when another authority signs; also on a host that was off for all of it.
@@ -17,7 +17,7 @@ func TestAgentFollowsRotation(t *testing.T) {
 		before := read(t, dir, CertFile)
 		k, log := c.keeper(Certificate{Dir: dir})
 		k.look(t.Context())
-		anchors, err := ca.ParseCertificates([]byte(read(t, dir, CAFile)))
+		anchors, err := certs.ParseCertificates([]byte(read(t, dir, CAFile)))
 		check(t, err)
 		if got := read(t, dir, CertFile) != before; got != renewed || len(anchors) != trusted {
 			t.Fatalf("renewed: %v, %d are trusted\n%s", got, len(anchors), log)

@@ -20,7 +20,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 )
@@ -107,7 +107,7 @@ func parse(text, keyText []byte) (*held, error) {
 	if err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrNoKey, err)
 	}
-	pair, err := pemfile.KeyPair(ca.EncodeCertificates(chain...), block.Text())
+	pair, err := pemfile.KeyPair(certs.EncodeCertificates(chain...), block.Text())
 	if err != nil {
 		return nil, err
 	}
@@ -181,17 +181,17 @@ func (s Store) request(env authn.Env, h *held, newKey bool) (keyText, csr []byte
 			return nil, nil, err
 		}
 	}
-	src := ca.Source{Now: env.Now(), Rand: env.Rand}
+	src := certs.Source{Now: env.Now(), Rand: env.Rand}
 	key, keyText := h.key, h.keyText
 	if newKey {
 		if key, err = another(src, h.key); err != nil {
 			return nil, nil, err
 		}
-		if keyText, err = ca.EncodeKey(key); err != nil {
+		if keyText, err = certs.EncodeKey(key); err != nil {
 			return nil, nil, err
 		}
 	}
-	csr, err = ca.NewLeafRequest(src, key, nil, nil)
+	csr, err = certs.NewLeafRequest(src, key, nil, nil)
 	return keyText, csr, err
 }
 
@@ -228,19 +228,19 @@ func (s Store) renew(ctx context.Context, t *Tracker, h *held, newKey bool) (*ad
 }
 
 // another makes a new key of the same kind.
-func another(src ca.Source, key crypto.Signer) (crypto.Signer, error) {
+func another(src certs.Source, key crypto.Signer) (crypto.Signer, error) {
 	switch k := key.Public().(type) {
 	case ed25519.PublicKey:
 		_, next, err := ed25519.GenerateKey(src.Rand)
 		return next, err
 	case *rsa.PublicKey:
 		kind := fmt.Sprintf("rsa%d", k.N.BitLen())
-		if !slices.Contains(ca.KeyKinds(), kind) {
+		if !slices.Contains(certs.KeyKinds(), kind) {
 			kind = "rsa3072"
 		}
-		return ca.GenerateKeyOf(src, kind)
+		return certs.GenerateKeyOf(src, kind)
 	case *ecdsa.PublicKey:
-		return ca.GenerateKeyOf(src, fmt.Sprintf("p%d", k.Curve.Params().BitSize))
+		return certs.GenerateKeyOf(src, fmt.Sprintf("p%d", k.Curve.Params().BitSize))
 	}
 	return nil, errors.New("a key of an unknown kind")
 }
@@ -249,7 +249,7 @@ func (s Store) keepCA(text []byte) error {
 	if s.CA == "" {
 		return nil
 	}
-	if _, err := ca.ParseCertificates(text); err != nil {
+	if _, err := certs.ParseCertificates(text); err != nil {
 		return fmt.Errorf("the member's answer: the CA: %w", err)
 	}
 	_, err := replace(s.CA, text, s.Attributes, 0o644)
@@ -293,7 +293,7 @@ func (s Store) finish() error {
 	if _, err := replace(s.Key, h.keyText, s.Attributes, 0o600); err != nil {
 		return err
 	}
-	if _, err := replace(s.Cert, ca.EncodeCertificates(h.chain...), s.Attributes, 0o644); err != nil {
+	if _, err := replace(s.Cert, certs.EncodeCertificates(h.chain...), s.Attributes, 0o644); err != nil {
 		return err
 	}
 	return os.Remove(s.pending())

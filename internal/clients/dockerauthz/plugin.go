@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // Options are what a Plugin asks. All fields are required.
@@ -137,11 +137,11 @@ func leafOf(q request) (*x509.Certificate, error) {
 	if len(q.RequestPeerCertificates) == 0 {
 		return nil, errNoCertificate
 	}
-	certs, err := ca.ParseCertificates(q.RequestPeerCertificates[0])
+	certificates, err := certs.ParseCertificates(q.RequestPeerCertificates[0])
 	if err != nil {
 		return nil, fmt.Errorf("the client's certificate: %w", err)
 	}
-	return certs[0], nil
+	return certificates[0], nil
 }
 
 var errNoCertificate = fault.New(fault.Denied, "dockerd does not show the client's certificate").WithHint("it is too old for this plugin")

@@ -17,7 +17,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
@@ -109,7 +109,7 @@ func certificate(t testing.TB, name string, until time.Time) []byte {
 	if err != nil {
 		t.Fatal(err)
 	}
-	return ca.EncodeCertificates(cert)
+	return certs.EncodeCertificates(cert)
 }
 
 func newPlugin(t testing.TB, log *bytes.Buffer) *Plugin {

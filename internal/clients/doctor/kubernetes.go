@@ -10,7 +10,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"holdfast.dev/holdfast/internal/store/transform"
+	"holdfast.dev/holdfast/internal/store/k8sencrypt"
 )
 
 // kubernetes examines control planes: API servers, their EncryptionConfiguration, and their etcd.
@@ -212,7 +212,7 @@ func (k kubernetes) encryption(x *exam, name string, doc *yaml.Node) {
 		x.readable(place{file: name}, "the keys that encrypt Secrets")
 	}
 	if alone && !open { // what kube-apiserver refuses is worth a word
-		if _, err := transform.Parse(data); err != nil && !errors.Is(err, transform.ErrKMS) {
+		if _, err := k8sencrypt.Parse(data); err != nil && !errors.Is(err, k8sencrypt.ErrKMS) {
 			text := regexp.MustCompile(`field (\S+) not found in type \S+`).ReplaceAllString(err.Error(), "unknown field $1")
 			x.doubt(notRead, place{file: name}, "kube-apiserver refuses this file: "+text)
 		}

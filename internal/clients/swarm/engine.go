@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // The errors of an engine.
@@ -169,7 +169,7 @@ func (m *Manager) Look(ctx context.Context) (*Swarm, error) {
 
 // read parses the certificates and the settings of the CA.
 func (s *Swarm) read() error {
-	roots, err := ca.ParseCertificates([]byte(s.RootPEM))
+	roots, err := certs.ParseCertificates([]byte(s.RootPEM))
 	if err != nil {
 		return fmt.Errorf("the root of the swarm: %w", err)
 	}
@@ -193,11 +193,11 @@ func (s *Swarm) read() error {
 		s.URLs = append(s.URLs, e.URL)
 	}
 	if next != "" {
-		certs, err := ca.ParseCertificates([]byte(next))
+		certificates, err := certs.ParseCertificates([]byte(next))
 		if err != nil {
 			return fmt.Errorf("the next root of the swarm: %w", err)
 		}
-		s.Next = certs[0]
+		s.Next = certificates[0]
 	}
 	return nil
 }
@@ -216,7 +216,7 @@ func (m *Manager) nodes(ctx context.Context, s *Swarm) error {
 		return err
 	}
 	for _, n := range answer {
-		issuer := ca.KeyDigest(&x509.Certificate{RawSubjectPublicKeyInfo: n.Description.TLSInfo.CertIssuerPublicKey})
+		issuer := certs.KeyDigest(&x509.Certificate{RawSubjectPublicKeyInfo: n.Description.TLSInfo.CertIssuerPublicKey})
 		s.Nodes = append(s.Nodes, Node{ID: n.ID, Host: n.Description.Hostname, Role: n.Spec.Role, State: n.Status.State, Issuer: issuer})
 	}
 	return nil

@@ -22,7 +22,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -35,7 +35,7 @@ type authority struct {
 
 func newAuthority(t *testing.T) *authority {
 	t.Helper()
-	key, err := ca.GenerateKey(rand.Reader)
+	key, err := certs.GenerateKey(rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -68,7 +68,7 @@ func (a *authority) sign(c, parent *x509.Certificate, key *ecdsa.PrivateKey) *x5
 // identity is the TLS of an agent with a certificate of a, which trusts trusted.
 func (a *authority) identity(name string, trusted *authority) *authn.Identity {
 	a.t.Helper()
-	key, err := ca.GenerateKey(rand.Reader)
+	key, err := certs.GenerateKey(rand.Reader)
 	if err != nil {
 		a.t.Fatal(err)
 	}
@@ -76,7 +76,7 @@ func (a *authority) identity(name string, trusted *authority) *authn.Identity {
 		Subject: pkix.Name{CommonName: name}, KeyUsage: x509.KeyUsageDigitalSignature, IPAddresses: []net.IP{net.IPv4(127, 0, 0, 1)},
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
 	}, a.cert, key)
-	keyPEM, err := ca.EncodeKey(key)
+	keyPEM, err := certs.EncodeKey(key)
 	if err != nil {
 		a.t.Fatal(err)
 	}
@@ -86,7 +86,7 @@ func (a *authority) identity(name string, trusted *authority) *authn.Identity {
 		CertFile: filepath.Join(dir, "crt"), KeyFile: filepath.Join(dir, "key"), TrustedCAFile: filepath.Join(dir, "ca"),
 	}
 	for name, data := range map[string][]byte{
-		config.CertFile: ca.EncodeCertificates(cert), config.KeyFile: keyPEM, config.TrustedCAFile: ca.EncodeCertificates(trusted.cert),
+		config.CertFile: certs.EncodeCertificates(cert), config.KeyFile: keyPEM, config.TrustedCAFile: certs.EncodeCertificates(trusted.cert),
 	} {
 		if err := os.WriteFile(name, data, 0o600); err != nil {
 			a.t.Fatal(err)

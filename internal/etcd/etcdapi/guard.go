@@ -19,7 +19,7 @@ import (
 	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
 )
@@ -168,7 +168,7 @@ func (a *API) clientError(name string, err error) error {
 
 // panicked logs a panic and returns an error for it.
 func (a *API) panicked(name string, p any) error {
-	if lab.Failpoint(p) {
+	if faultinject.Failpoint(p) {
 		panic(p)
 	}
 	a.metrics.panics.Add(1)

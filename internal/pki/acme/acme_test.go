@@ -30,7 +30,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest/onemember"
 )
@@ -93,10 +93,10 @@ func newHouse(t testing.TB) *house {
 			h.refused = append(h.refused, r)
 		},
 	})
-	first, err := authority.NewBootstrap(ca.Source{Now: h.now(), Rand: rand.Reader}, onemember.Cluster)
+	first, err := authority.NewBootstrap(certs.Source{Now: h.now(), Rand: rand.Reader}, onemember.Cluster)
 	check(t, err)
 	check(t, errors.Join(h.own.ClusterIssuers.Establish(t.Context(), first), h.own.ClusterIssuers.Load(t.Context())))
-	p := ca.DefaultPolicy()
+	p := certs.DefaultPolicy()
 	p.SANs, p.Wildcards = []string{"dns:**.example", "ip:127.0.0.0/8"}, true
 	_, err = h.own.Lifecycle.Create(t.Context(), h.admin, authority.CreateRequest{Name: "web", Mode: authority.ModeSelfSigned, Policy: &p})
 	check(t, err)

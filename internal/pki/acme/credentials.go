@@ -9,7 +9,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -108,7 +108,7 @@ const revokedPage, searchedPage = 100, 5_000
 
 // RevokeOrdered revokes the valid certificates that a revoked account has ordered, a page at a time.
 func (s *Server) RevokeOrdered(ctx context.Context, who policy.Principal, name, id, from, reason string) (*authority.RevokedPage, error) {
-	if _, err := ca.ParseReason(reason); err != nil {
+	if _, err := certs.ParseReason(reason); err != nil {
 		return nil, err
 	}
 	if err := s.RevokeAccount(ctx, who, name, id); err != nil { // otherwise it could order more meanwhile

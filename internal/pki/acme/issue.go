@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // ordered is the row of a certificate that was ordered.
@@ -25,7 +25,7 @@ type ordered struct {
 }
 
 func issuedKey(cert *x509.Certificate, n *authority.Named) string {
-	return issuedRows + moment(cert.NotAfter) + "/" + ca.KeyDigest(n.Certificate()) + "/" + cert.SerialNumber.Text(16)
+	return issuedRows + moment(cert.NotAfter) + "/" + certs.KeyDigest(n.Certificate()) + "/" + cert.SerialNumber.Text(16)
 }
 
 func badCSR(detail string) error { return refusal(http.StatusBadRequest, "badCSR", detail) }
@@ -50,7 +50,7 @@ func (s *Server) finalize(c *call, o *order) error {
 	if err != nil || bytes.HasPrefix(der, []byte("-----")) {
 		return badCSR("csr is not DER in base64url")
 	}
-	csr, err := ca.ParseRequest(der)
+	csr, err := certs.ParseRequest(der)
 	if err != nil {
 		return problemOf(err, "badCSR")
 	}
@@ -86,7 +86,7 @@ func (s *Server) finalize(c *call, o *order) error {
 	if len(chain) == 1 { // certbot and curl want the issuer too, also if it is a root
 		chain = append(slices.Clone(chain), out.Named.Certificate())
 	}
-	o.Chain = string(ca.EncodeCertificates(chain...))
+	o.Chain = string(certs.EncodeCertificates(chain...))
 	made := row{key: issuedKey(chain[0], out.Named)}
 	changes := []change{{o.row, o}}
 	if there, err := s.read(c.ctx, made.key, new(ordered)); err != nil {
@@ -167,7 +167,7 @@ func (s *Server) revoke(c *call, _ string) error {
 	if err != nil {
 		return malformed("the certificate: " + err.Error())
 	}
-	reason, ok := ca.Reasons()[req.Reason]
+	reason, ok := certs.Reasons()[req.Reason]
 	if !ok {
 		return refusal(http.StatusBadRequest, "badRevocationReason", "the reason is not one of those that revoke for good")
 	}
@@ -255,7 +255,7 @@ func (s *Server) serveRenewalInfo(c *call, id string) error {
 	if err != nil {
 		return err
 	}
-	life := cert.NotAfter.Sub(ca.IssuedAt(cert))
+	life := cert.NotAfter.Sub(certs.IssuedAt(cert))
 	start, end := cert.NotAfter.Add(-life/3), cert.NotAfter.Add(-life/4)
 	if n.Name != c.name || !standing.RevokedAt.IsZero() {
 		end = s.o.Now().Add(-time.Hour)

@@ -14,7 +14,7 @@ import (
 
 	"github.com/go-jose/go-jose/v4"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // message is a JWS in the flattened form (RFC 7515). RFC 8555 allows no other members.
@@ -95,7 +95,7 @@ func parseKey(data []byte) (*key, error) {
 	if !j.IsPublic() {
 		return nil, errors.New("the JWK has a private key: make another one, this one is known now")
 	}
-	if err := ca.CheckKey(j.Key); err != nil {
+	if err := certs.CheckKey(j.Key); err != nil {
 		return nil, err
 	}
 	// RFC 7638 wants the required members only, in this order.

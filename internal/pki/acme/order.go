@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 const (
@@ -249,8 +249,8 @@ func (s *Server) mayOrder(c *call, o *order) error {
 	if n.Ended != nil {
 		return authority.ErrEnded
 	}
-	if err = ca.WithName(n.Policy.AllowHosts(o.names()), n.Name); err == nil {
-		err = ca.AllowNames(n.Chain, o.names())
+	if err = certs.WithName(n.Policy.AllowHosts(o.names()), n.Name); err == nil {
+		err = certs.AllowNames(n.Chain, o.names())
 	}
 	if err != nil {
 		return problemOf(err, "rejectedIdentifier")
@@ -260,7 +260,7 @@ func (s *Server) mayOrder(c *call, o *order) error {
 	}
 	now := s.o.Now().UTC().Truncate(time.Second)
 	o.NotAfter, err = n.Policy.Expiry(now, n.Certificate(), o.Profile, o.life(now))
-	return ca.WithName(err, n.Name)
+	return certs.WithName(err, n.Name)
 }
 
 func (s *Server) answerOrder(c *call, status int, o *order) error {

@@ -10,7 +10,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -82,7 +82,7 @@ func (s *Server) Change(ctx context.Context, who policy.Principal, name string, 
 			return ErrSettings.WithHint("%s is the cluster's own: whoever proves a host name must not get into the cluster; make an authority for it (holdfast ca init NAME)", name)
 		}
 		for _, profile := range to.profiles() {
-			if err := ca.WithName(n.Policy.CheckProven(profile), n.Name); err != nil {
+			if err := certs.WithName(n.Policy.CheckProven(profile), n.Name); err != nil {
 				return err
 			}
 		}

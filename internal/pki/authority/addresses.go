@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // The addresses in a certificate have to lead to the list and the certificate of the key that has signed it, also while that key is replaced. So the
@@ -18,7 +18,7 @@ const keyMark = ".key-"
 
 // keyedName returns a name that stands for the key of n in every step of a replacement.
 func (n *Named) keyedName() string {
-	return n.successor() + keyMark + ca.KeyDigest(n.Certificate())[:12]
+	return n.successor() + keyMark + certs.KeyDigest(n.Certificate())[:12]
 }
 
 // served is lookup for the names of signed objects, which may be keyed.

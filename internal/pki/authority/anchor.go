@@ -5,7 +5,7 @@ import (
 	"crypto/x509"
 	"fmt"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -30,7 +30,7 @@ func (n *Named) readAnchor(der []byte) error {
 	if err != nil {
 		return fmt.Errorf("the anchor of the authority %s: %w", n.Name, err)
 	}
-	if ca.AnchorFits(anchor, n.Chain[0]) {
+	if certs.AnchorFits(anchor, n.Chain[0]) {
 		n.anchor = anchor
 	}
 	return nil
@@ -40,7 +40,7 @@ func (n *Named) readAnchor(der []byte) error {
 // later.
 func (l *Lifecycle) keepAnchor(ctx context.Context, n *Named) error {
 	own := n.Certificate()
-	if own == nil || n.anchor != nil || n.keyless || n.Mode != ModeInternal && n.Mode != ModeExternal || ca.IsRoot(own) || !l.o.Now().Before(own.NotAfter) {
+	if own == nil || n.anchor != nil || n.keyless || n.Mode != ModeInternal && n.Mode != ModeExternal || certs.IsRoot(own) || !l.o.Now().Before(own.NotAfter) {
 		return nil
 	}
 	s, err := l.o.Core.Status(ctx, l.o.System)
@@ -51,7 +51,7 @@ func (l *Lifecycle) keepAnchor(ctx context.Context, n *Named) error {
 	if err != nil {
 		return err
 	}
-	anchor, err := ca.NewAnchor(ca.Source{Now: l.o.Now(), Rand: l.o.Rand}, own, key)
+	anchor, err := certs.NewAnchor(certs.Source{Now: l.o.Now(), Rand: l.o.Rand}, own, key)
 	if err != nil {
 		return err
 	}

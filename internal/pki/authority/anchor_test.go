@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // TestAnchor: a relying party that wants a root takes what a host gets as ca.pem, and accepts this authority's certificates and no other's, neither
@@ -18,10 +18,10 @@ import (
 func TestAnchor(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
-	above, err := ca.GenerateKey(rand.Reader)
+	above, err := certs.GenerateKey(rand.Reader)
 	h.check(err)
-	src := ca.Source{Now: h.now, Rand: rand.Reader}
-	house, err := ca.NewServicesRoot(src, above, 7, 1000*time.Hour)
+	src := certs.Source{Now: h.now, Rand: rand.Reader}
+	house, err := certs.NewServicesRoot(src, above, 7, 1000*time.Hour)
 	h.check(err)
 	accept := func(name string, life time.Duration) *Named {
 		t.Helper()
@@ -29,7 +29,7 @@ func TestAnchor(t *testing.T) {
 		h.check(err)
 		request, err := x509.ParseCertificateRequest(n.Request)
 		h.check(err)
-		own, err := ca.NewInternal(src, ca.Authority{Certificate: house, Signer: above}, request.PublicKey, ca.DN{{Name: "commonName", Value: name}}, life, ca.Constraints{})
+		own, err := certs.NewInternal(src, certs.Authority{Certificate: house, Signer: above}, request.PublicKey, certs.DN{{Name: "commonName", Value: name}}, life, certs.Constraints{})
 		h.check(err)
 		n, err = h.Lifecycle.Accept(t.Context(), h.admin, name, []*x509.Certificate{own, house})
 		h.check(err)
@@ -50,7 +50,7 @@ func TestAnchor(t *testing.T) {
 			t.Helper()
 			anchors, err := h.Directory.Anchors(t.Context(), n)
 			h.check(err)
-			if len(anchors) != 1 || !ca.IsRoot(anchors[0]) || !anchors[0].NotAfter.Equal(n.Certificate().NotAfter) {
+			if len(anchors) != 1 || !certs.IsRoot(anchors[0]) || !anchors[0].NotAfter.Equal(n.Certificate().NotAfter) {
 				t.Fatalf("%s: %d anchors, the first by %v", n.Name, len(anchors), anchors[0].Issuer)
 			}
 			return anchors[0]
@@ -97,7 +97,7 @@ func openssl(t *testing.T, anchor, leaf, between *x509.Certificate) bool {
 	var files []string
 	for _, c := range []*x509.Certificate{anchor, between, leaf} {
 		files = append(files, filepath.Join(t.TempDir(), "c.pem"))
-		if err := os.WriteFile(files[len(files)-1], ca.EncodeCertificates(c), 0o600); err != nil {
+		if err := os.WriteFile(files[len(files)-1], certs.EncodeCertificates(c), 0o600); err != nil {
 			t.Fatal(err)
 		}
 	}

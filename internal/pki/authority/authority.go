@@ -12,7 +12,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/certlog"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/idtoken"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
@@ -172,48 +172,48 @@ func Roles() map[policy.Role]string {
 type Bootstrap struct {
 	Root    *x509.Certificate
 	RootKey crypto.Signer
-	Issuers []ca.Authority
+	Issuers []certs.Authority
 }
 
 // NewBootstrap makes a root and one issuer for each role.
-func NewBootstrap(src ca.Source, cluster uint64) (Bootstrap, error) {
+func NewBootstrap(src certs.Source, cluster uint64) (Bootstrap, error) {
 	var s Bootstrap
-	key, err := ca.GenerateKey(src.Rand)
+	key, err := certs.GenerateKey(src.Rand)
 	if err != nil {
 		return s, err
 	}
 	s.RootKey = key
-	if s.Root, err = ca.NewRoot(src, key, cluster, RootLife); err != nil {
+	if s.Root, err = certs.NewRoot(src, key, cluster, RootLife); err != nil {
 		return s, err
 	}
 	return s, s.newIssuers(src)
 }
 
 // newIssuers makes one issuer for each role, below the root.
-func (s *Bootstrap) newIssuers(src ca.Source) error {
-	root := ca.Authority{Certificate: s.Root, Signer: s.RootKey}
+func (s *Bootstrap) newIssuers(src certs.Source) error {
+	root := certs.Authority{Certificate: s.Root, Signer: s.RootKey}
 	for _, role := range []policy.Role{policy.RoleMember, policy.RoleAdmin, policy.RoleClient, policy.RoleAgent, policy.RoleKMS} {
-		key, err := ca.GenerateKey(src.Rand)
+		key, err := certs.GenerateKey(src.Rand)
 		if err != nil {
 			return err
 		}
-		cert, err := ca.NewIssuer(src, root, role, key.Public(), IssuerLife)
+		cert, err := certs.NewIssuer(src, root, role, key.Public(), IssuerLife)
 		if err != nil {
 			return err
 		}
-		s.Issuers = append(s.Issuers, ca.Authority{Certificate: cert, Signer: key, Role: role})
+		s.Issuers = append(s.Issuers, certs.Authority{Certificate: cert, Signer: key, Role: role})
 	}
 	return nil
 }
 
 // Issuer returns the issuer for role.
-func (s Bootstrap) Issuer(role policy.Role) ca.Authority {
+func (s Bootstrap) Issuer(role policy.Role) certs.Authority {
 	for _, i := range s.Issuers {
 		if i.Role == role {
 			return i
 		}
 	}
-	return ca.Authority{}
+	return certs.Authority{}
 }
 
 func rootKey(name string) []byte   { return []byte("root/" + name) }

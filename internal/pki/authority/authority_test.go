@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -40,7 +40,7 @@ func newHouse(t testing.TB) *house {
 		Now: func() time.Time { return h.now }, Rand: rand.Reader, Log: slog.New(slog.DiscardHandler),
 		Secret: func() []byte { return []byte("cluster secret") }, Endpoints: func() []string { return []string{"127.0.0.1:2378"} }, AllEndpoints: func() []string { return []string{"127.0.0.1:2378", "127.0.0.2:2378"} },
 	})
-	first, err := NewBootstrap(ca.Source{Now: h.now, Rand: rand.Reader}, onemember.Cluster)
+	first, err := NewBootstrap(certs.Source{Now: h.now, Rand: rand.Reader}, onemember.Cluster)
 	h.check(err)
 	h.check(errors.Join(h.ClusterIssuers.Establish(t.Context(), first), h.ClusterIssuers.Load(t.Context())))
 	return h
@@ -58,9 +58,9 @@ func (h *house) request(name string) []byte { return h.requestFor(name, []string
 
 func (h *house) requestFor(name string, hosts []string) []byte {
 	h.t.Helper()
-	key, err := ca.GenerateKey(rand.Reader)
+	key, err := certs.GenerateKey(rand.Reader)
 	h.check(err)
-	der, err := ca.NewLeafRequest(ca.Source{Now: h.now, Rand: rand.Reader}, key, ca.DN{{Name: "commonName", Value: name}}, hosts)
+	der, err := certs.NewLeafRequest(certs.Source{Now: h.now, Rand: rand.Reader}, key, certs.DN{{Name: "commonName", Value: name}}, hosts)
 	h.check(err)
 	return der
 }
@@ -202,7 +202,7 @@ func TestRevokeUnrecorded(t *testing.T) {
 	web := h.create("web")
 	leaf := h.sign("web", "lost.example")
 	serial := leaf.SerialNumber.Text(16)
-	_, err := h.o.Core.Delete(t.Context(), h.o.System, &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan(issuedKey(ca.KeyDigest(web.Certificate()), serial))})
+	_, err := h.o.Core.Delete(t.Context(), h.o.System, &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan(issuedKey(certs.KeyDigest(web.Certificate()), serial))})
 	h.check(err)
 	if _, err := h.Revoker.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", Certificate: web.Certificate()}); !errors.Is(err, ErrNoSuchCertificate) {
 		t.Errorf("the authority's own certificate: %v", err)
@@ -222,7 +222,7 @@ func TestRevokeUnrecorded(t *testing.T) {
 func TestTokenAdmitsOneKey(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
-	join := func(token ca.Token, peer []byte) (*JoinAnswer, error) {
+	join := func(token certs.Token, peer []byte) (*JoinAnswer, error) {
 		return h.Joining.Admit(t.Context(), JoinRequest{
 			Token: token.Text(), Name: "m2", PeerURLs: []string{"https://127.0.0.2:2380"}, Hosts: []string{"m2.example"}, PeerCSR: peer, ServeCSR: h.request("m2.example"),
 		})
@@ -246,7 +246,7 @@ func TestTokenAdmitsOneKey(t *testing.T) {
 	if _, err := join(late, h.request("m3.example")); !errors.Is(err, ErrBadToken) {
 		t.Errorf("an expired token: %v", err)
 	}
-	forged, err := ca.NewToken(rand.Reader, ca.RootDigest(h.ClusterIssuers.Root()), []string{"127.0.0.1:2378"})
+	forged, err := certs.NewToken(rand.Reader, certs.RootDigest(h.ClusterIssuers.Root()), []string{"127.0.0.1:2378"})
 	h.check(err)
 	if _, err := join(forged, key); !errors.Is(err, ErrBadToken) {
 		t.Errorf("a token that nobody made: %v", err)

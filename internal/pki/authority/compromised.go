@@ -8,7 +8,7 @@ import (
 	"strings"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -26,7 +26,7 @@ const (
 )
 
 func compromisedKey(cert *x509.Certificate) []byte {
-	return []byte(compromisedPrefix + ca.KeyDigest(cert))
+	return []byte(compromisedPrefix + certs.KeyDigest(cert))
 }
 
 // refuseCompromised returns an error if the key of a certificate is compromised. It reads what this

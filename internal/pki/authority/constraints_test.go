@@ -11,18 +11,18 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // TestNameConstraints: an authority's constraints are in its certificate, in what relying parties trust, and in the certificates that replace it.
 func TestNameConstraints(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
-	limits := ca.Constraints{Permitted: []string{"dns:corp.example"}, Excluded: []string{"ip:0.0.0.0/0", "ip:::/0"}}
-	has := func(what string, certs ...*x509.Certificate) {
+	limits := certs.Constraints{Permitted: []string{"dns:corp.example"}, Excluded: []string{"ip:0.0.0.0/0", "ip:::/0"}}
+	has := func(what string, certificates ...*x509.Certificate) {
 		t.Helper()
-		for _, c := range certs {
-			if got, err := ca.ConstraintsOf(c); err != nil || !reflect.DeepEqual(got, limits) {
+		for _, c := range certificates {
+			if got, err := certs.ConstraintsOf(c); err != nil || !reflect.DeepEqual(got, limits) {
 				t.Errorf("%s: %v (%v)", what, got, err)
 			}
 		}
@@ -33,7 +33,7 @@ func TestNameConstraints(t *testing.T) {
 		h.check(err)
 		h.sign(name, "a.corp.example")
 		_, err = h.Signing.Sign(t.Context(), h.admin, SignRequest{Authority: name, Profile: "server", CSR: h.request("a.other.example")})
-		if !errors.Is(err, ca.ErrPolicy) || !strings.Contains(fault.From(err).Hint, "dns:corp.example") {
+		if !errors.Is(err, certs.ErrPolicy) || !strings.Contains(fault.From(err).Hint, "dns:corp.example") {
 			t.Errorf("%s: another domain: %v", name, err)
 		}
 		for _, to := range []Phase{Staged, Applied} {
@@ -57,7 +57,7 @@ func TestNameConstraints(t *testing.T) {
 func TestRequestedConstraints(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
-	limits := ca.Constraints{Permitted: []string{"dns:corp.example"}}
+	limits := certs.Constraints{Permitted: []string{"dns:corp.example"}}
 	n, err := h.Lifecycle.Create(t.Context(), h.admin, CreateRequest{Name: "ext", Mode: ModeExternal, Names: limits})
 	h.check(err)
 	info, err := h.Describer.Describe(t.Context(), n)
@@ -66,23 +66,23 @@ func TestRequestedConstraints(t *testing.T) {
 	}
 	request, err := x509.ParseCertificateRequest(n.Request)
 	h.check(err)
-	above, err := ca.GenerateKey(rand.Reader)
+	above, err := certs.GenerateKey(rand.Reader)
 	h.check(err)
-	src := ca.Source{Now: h.now, Rand: rand.Reader}
-	house, err := ca.NewServicesRoot(src, above, 7, 1000*time.Hour)
+	src := certs.Source{Now: h.now, Rand: rand.Reader}
+	house, err := certs.NewServicesRoot(src, above, 7, 1000*time.Hour)
 	h.check(err)
-	signed := func(names ca.Constraints) []*x509.Certificate {
-		own, err := ca.NewInternal(src, ca.Authority{Certificate: house, Signer: above}, request.PublicKey, ca.DN{{Name: "commonName", Value: "ext"}}, 500*time.Hour, names)
+	signed := func(names certs.Constraints) []*x509.Certificate {
+		own, err := certs.NewInternal(src, certs.Authority{Certificate: house, Signer: above}, request.PublicKey, certs.DN{{Name: "commonName", Value: "ext"}}, 500*time.Hour, names)
 		h.check(err)
 		return []*x509.Certificate{own, house}
 	}
-	_, err = h.Lifecycle.Accept(t.Context(), h.admin, "ext", signed(ca.Constraints{}))
-	if !errors.Is(err, ca.ErrBadChain) || !strings.Contains(fault.From(err).Hint, "nameConstraints=critical,permitted;DNS:corp.example") {
+	_, err = h.Lifecycle.Accept(t.Context(), h.admin, "ext", signed(certs.Constraints{}))
+	if !errors.Is(err, certs.ErrBadChain) || !strings.Contains(fault.From(err).Hint, "nameConstraints=critical,permitted;DNS:corp.example") {
 		t.Errorf("a certificate without constraints: %v (%s)", err, fault.From(err).Hint)
 	}
 	n, err = h.Lifecycle.Accept(t.Context(), h.admin, "ext", signed(limits))
 	h.check(err)
-	if got, err := ca.ConstraintsOf(n.trusted()); err != nil || !reflect.DeepEqual(got, limits) {
+	if got, err := certs.ConstraintsOf(n.trusted()); err != nil || !reflect.DeepEqual(got, limits) {
 		t.Errorf("its anchor has %v (%v)", got, err)
 	}
 }
@@ -91,7 +91,7 @@ func TestRequestedConstraints(t *testing.T) {
 func TestForeignConstraintsReplaced(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
-	key, err := ca.GenerateKey(rand.Reader)
+	key, err := certs.GenerateKey(rand.Reader)
 	h.check(err)
 	own := &x509.Certificate{
 		Subject: pkix.Name{CommonName: "corp"}, NotBefore: h.now.Add(-time.Hour), NotAfter: h.now.Add(yearOff),
@@ -99,9 +99,9 @@ func TestForeignConstraintsReplaced(t *testing.T) {
 	}
 	own.Raw, err = x509.CreateCertificate(rand.Reader, own, own, key.Public(), key)
 	h.check(err)
-	secret, err := ca.EncodeKey(key)
+	secret, err := certs.EncodeKey(key)
 	h.check(err)
-	h.moveIn("corp", &Portable{Chain: string(ca.EncodeCertificates(own)), Key: string(secret), Policy: ca.DefaultPolicy()}, nil)
+	h.moveIn("corp", &Portable{Chain: string(certs.EncodeCertificates(own)), Key: string(secret), Policy: certs.DefaultPolicy()}, nil)
 	h.replace("corp", Staged, Applied)
 	n, err := h.Directory.Lookup(t.Context(), "corp")
 	if h.check(err); !reflect.DeepEqual(n.Certificate().PermittedDNSDomains, own.PermittedDNSDomains) {

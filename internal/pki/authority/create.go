@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -30,16 +30,16 @@ const (
 type CreateRequest struct {
 	Name    string
 	Mode    Mode
-	Subject ca.DN         // nil: /CN=NAME
+	Subject certs.DN      // nil: /CN=NAME
 	KeyKind string        // among ca.KeyKinds; empty: p256
 	Life    time.Duration // of its certificate; 0: InternalLife or SelfSignedLife; not for ModeExternal
-	Policy  *ca.Policy    // nil: ca.DefaultPolicy
+	Policy  *certs.Policy // nil: ca.DefaultPolicy
 	CRLURLs []string      // the addresses of the revocation list, for clients
 	CRLLife time.Duration // 0: 7 days
 
 	IssuerURLs, OCSPURLs []string // the addresses of its certificate and of its OCSP answers, for clients
 
-	Names ca.Constraints // the name constraints in its certificate
+	Names certs.Constraints // the name constraints in its certificate
 }
 
 func (r *CreateRequest) check() error {
@@ -98,14 +98,14 @@ func (l *Lifecycle) Create(ctx context.Context, who policy.Principal, r CreateRe
 		return nil, err
 	}
 	if r.Policy == nil {
-		p := ca.DefaultPolicy()
+		p := certs.DefaultPolicy()
 		r.Policy = &p
 	}
 	if err := l.checkPolicy(ctx, r.Policy); err != nil {
 		return nil, err
 	}
 	if r.Subject == nil {
-		r.Subject = ca.DN{{Name: "commonName", Value: r.Name}}
+		r.Subject = certs.DN{{Name: "commonName", Value: r.Name}}
 	}
 	if r.KeyKind == "" {
 		r.KeyKind = "p256"
@@ -126,20 +126,20 @@ func (l *Lifecycle) Create(ctx context.Context, who policy.Principal, r CreateRe
 }
 
 func (l *Lifecycle) create(ctx context.Context, who policy.Principal, r CreateRequest) (*Named, error) {
-	src := ca.Source{Now: l.o.Now(), Rand: l.o.Rand}
-	key, err := ca.GenerateKeyOf(src, r.KeyKind)
+	src := certs.Source{Now: l.o.Now(), Rand: l.o.Rand}
+	key, err := certs.GenerateKeyOf(src, r.KeyKind)
 	if err != nil {
 		return nil, err
 	}
-	record := authorityRecord{Mode: r.Mode, Created: src.Now, By: who.String(), Policy: *r.Policy, CRLURLs: r.CRLURLs, CRLLife: ca.Duration(r.CRLLife), IssuerURLs: r.IssuerURLs, OCSPURLs: r.OCSPURLs}
+	record := authorityRecord{Mode: r.Mode, Created: src.Now, By: who.String(), Policy: *r.Policy, CRLURLs: r.CRLURLs, CRLLife: certs.Duration(r.CRLLife), IssuerURLs: r.IssuerURLs, OCSPURLs: r.OCSPURLs}
 	var chain []*x509.Certificate
 	switch r.Mode {
 	case ModeExternal:
-		if record.Request, err = ca.NewRequest(src, key, r.Subject, r.Names); err != nil {
+		if record.Request, err = certs.NewRequest(src, key, r.Subject, r.Names); err != nil {
 			return nil, err
 		}
 	case ModeSelfSigned:
-		cert, err := ca.NewSelfSigned(src, key, r.Subject, orLife(r.Life, SelfSignedLife), r.Names)
+		cert, err := certs.NewSelfSigned(src, key, r.Subject, orLife(r.Life, SelfSignedLife), r.Names)
 		if err != nil {
 			return nil, err
 		}
@@ -149,7 +149,7 @@ func (l *Lifecycle) create(ctx context.Context, who policy.Principal, r CreateRe
 		if err != nil {
 			return nil, err
 		}
-		cert, err := ca.NewInternal(src, root, key.Public(), r.Subject, orLife(r.Life, InternalLife), r.Names)
+		cert, err := certs.NewInternal(src, root, key.Public(), r.Subject, orLife(r.Life, InternalLife), r.Names)
 		if err != nil {
 			return nil, err
 		}
@@ -204,20 +204,20 @@ func (l *Lifecycle) Accept(ctx context.Context, who policy.Principal, name strin
 		return nil, err
 	}
 	if n.Mode != ModeExternal {
-		return nil, ca.ErrBadChain.WithHint("%s is not an external authority: its mode is %s", name, n.Mode)
+		return nil, certs.ErrBadChain.WithHint("%s is not an external authority: its mode is %s", name, n.Mode)
 	}
 	request, err := x509.ParseCertificateRequest(n.Request)
 	if err != nil {
 		return nil, fmt.Errorf("the request of the authority %s: %w", name, err)
 	}
-	if err := ca.CheckChain(l.o.Now(), chain, request.PublicKey); err != nil {
+	if err := certs.CheckChain(l.o.Now(), chain, request.PublicKey); err != nil {
 		return nil, err
 	}
 	if err := keepsConstraints(request, chain); err != nil {
 		return nil, err
 	}
 	if own := n.Certificate(); own != nil && string(own.RawSubject) != string(chain[0].RawSubject) {
-		return nil, ca.ErrBadChain.WithHint("the certificate is for %q, but the present one is for %q: what was issued would lose its issuer", chain[0].Subject, own.Subject)
+		return nil, certs.ErrBadChain.WithHint("the certificate is for %q, but the present one is for %q: what was issued would lose its issuer", chain[0].Subject, own.Subject)
 	}
 	if err := l.keepIssued(ctx, n, chain); err != nil {
 		return nil, err
@@ -232,7 +232,7 @@ func (l *Lifecycle) Accept(ctx context.Context, who policy.Principal, name strin
 		return nil, err
 	}
 	// The present revocation list may name the issuer by another key identifier, so a new one has to be made.
-	done, err := l.commit(ctx, who, []state.Compare{unchanged(row.Key, n.revision)}, row, put(changedKey(ca.KeyDigest(chain[0])), nil))
+	done, err := l.commit(ctx, who, []state.Compare{unchanged(row.Key, n.revision)}, row, put(changedKey(certs.KeyDigest(chain[0])), nil))
 	if err != nil {
 		return nil, err
 	}
@@ -249,16 +249,16 @@ func (l *Lifecycle) Accept(ctx context.Context, who policy.Principal, name strin
 
 // keepsConstraints returns an error if name constraints were requested for an authority, and neither its certificate nor one above it has any.
 func keepsConstraints(request *x509.CertificateRequest, chain []*x509.Certificate) error {
-	asked, err := ca.RequestedConstraints(request)
+	asked, err := certs.RequestedConstraints(request)
 	if err != nil || asked.Empty() {
 		return err
 	}
 	for _, c := range chain {
-		if has, err := ca.ConstraintsOf(c); err != nil || !has.Empty() {
+		if has, err := certs.ConstraintsOf(c); err != nil || !has.Empty() {
 			return err
 		}
 	}
-	return ca.ErrBadChain.WithHint("the request asks for name constraints, and the certificate has none: have it signed with nameConstraints=critical,%s", asked.OpenSSL())
+	return certs.ErrBadChain.WithHint("the request asks for name constraints, and the certificate has none: have it signed with nameConstraints=critical,%s", asked.OpenSSL())
 }
 
 // keepIssued returns an error if a certificate that is valid today would not be valid below the new chain.
@@ -266,7 +266,7 @@ func (l *Lifecycle) keepIssued(ctx context.Context, n *Named, chain []*x509.Cert
 	if n.Certificate() == nil {
 		return nil
 	}
-	issuer, now := ca.KeyDigest(n.Certificate()), l.o.Now()
+	issuer, now := certs.KeyDigest(n.Certificate()), l.o.Now()
 	return l.records.eachIssued(ctx, issuer, func(serial string, r *issuedRecord) (bool, error) {
 		if now.After(r.NotAfter) || r.DER == nil {
 			return true, nil
@@ -275,8 +275,8 @@ func (l *Lifecycle) keepIssued(ctx context.Context, n *Named, chain []*x509.Cert
 		if err != nil {
 			return false, fmt.Errorf("the row of the certificate %s: %w", serial, err)
 		}
-		lost := ca.CheckPath(now, leaf, chain)
-		if lost == nil || ca.CheckPath(now, leaf, n.Chain) != nil {
+		lost := certs.CheckPath(now, leaf, chain)
+		if lost == nil || certs.CheckPath(now, leaf, n.Chain) != nil {
 			return true, nil
 		}
 		if old, err := l.records.revocation(ctx, issuer, serial); err != nil || old != nil {
@@ -286,6 +286,6 @@ func (l *Lifecycle) keepIssued(ctx context.Context, n *Named, chain []*x509.Cert
 		if id := n.Certificate().SubjectKeyId; !bytes.Equal(id, chain[0].SubjectKeyId) {
 			way = fmt.Sprintf("have the request signed with the key identifier of the present certificate (openssl: subjectKeyIdentifier=%X)", id)
 		}
-		return false, ca.ErrBadChain.WithHint("clients would refuse certificates that were already issued, such as %s with the serial number %s (%v): %s", r.DN, serial, lost, way)
+		return false, certs.ErrBadChain.WithHint("clients would refuse certificates that were already issued, such as %s with the serial number %s (%v): %s", r.DN, serial, lost, way)
 	})
 }

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -52,11 +52,11 @@ func (r *issuedRecord) via() string {
 func (r *issuedRecord) needsProof() error {
 	switch r.via() {
 	case viaACME:
-		return ca.ErrPolicy.WithHint("the certificate was ordered with ACME, and each order needs a new proof of its names: renew it with the ACME client")
+		return certs.ErrPolicy.WithHint("the certificate was ordered with ACME, and each order needs a new proof of its names: renew it with the ACME client")
 	case viaOIDC:
-		return ca.ErrPolicy.WithHint("the certificate was requested with an OIDC token: request a new certificate with a current token")
+		return certs.ErrPolicy.WithHint("the certificate was requested with an OIDC token: request a new certificate with a current token")
 	case viaSwarm:
-		return ca.ErrPolicy.WithHint("a swarm manager requested the certificate, and only the swarm renews it")
+		return certs.ErrPolicy.WithHint("a swarm manager requested the certificate, and only the swarm renews it")
 	}
 	return nil
 }
@@ -87,7 +87,7 @@ type issuance struct {
 }
 
 func newIssuance(leaf, issuer *x509.Certificate, profile, via string, by policy.Principal) *issuance {
-	return &issuance{name: ca.Name(leaf, issuer), leaf: leaf, record: issuedRecord{
+	return &issuance{name: certs.Name(leaf, issuer), leaf: leaf, record: issuedRecord{
 		Profile: profile, NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter, By: by.String(), Via: via, Parent: ParentOf(by), DER: leaf.Raw,
 	}}
 }

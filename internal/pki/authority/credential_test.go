@@ -10,7 +10,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -19,7 +19,7 @@ import (
 
 func (h *house) key() crypto.Signer {
 	h.t.Helper()
-	key, err := ca.GenerateKey(rand.Reader)
+	key, err := certs.GenerateKey(rand.Reader)
 	h.check(err)
 	return key
 }
@@ -27,11 +27,11 @@ func (h *house) key() crypto.Signer {
 // csr returns a CSR for a key. An empty name leaves the subject empty.
 func (h *house) csr(key crypto.Signer, name string, hosts ...string) []byte {
 	h.t.Helper()
-	var subject ca.DN
+	var subject certs.DN
 	if name != "" {
-		subject = ca.DN{{Name: "commonName", Value: name}}
+		subject = certs.DN{{Name: "commonName", Value: name}}
 	}
-	der, err := ca.NewLeafRequest(ca.Source{Now: h.now, Rand: rand.Reader}, key, subject, hosts)
+	der, err := certs.NewLeafRequest(certs.Source{Now: h.now, Rand: rand.Reader}, key, subject, hosts)
 	h.check(err)
 	return der
 }
@@ -60,7 +60,7 @@ func (h *house) nameOf(authority string, c held) policy.Certificate {
 	h.t.Helper()
 	n, err := h.Directory.Lookup(h.t.Context(), authority)
 	h.check(err)
-	return ca.Name(c.Certificate, n.Certificate())
+	return certs.Name(c.Certificate, n.Certificate())
 }
 
 func (h *house) as(authority string, role policy.Role, c held) policy.Principal {
@@ -123,14 +123,14 @@ func (h *house) recordAsBefore(authority string, c held) {
 func (h *house) hostAdmin(member uint64) held {
 	h.t.Helper()
 	key := h.key()
-	chain, err := h.MemberCertificates.issueTo(h.t.Context(), h.o.System, member, ca.Request{Profile: ca.AdminProfile, CommonName: "admin", Key: key.Public()})
+	chain, err := h.MemberCertificates.issueTo(h.t.Context(), h.o.System, member, certs.Request{Profile: certs.AdminProfile, CommonName: "admin", Key: key.Public()})
 	h.check(err)
 	return held{chain[0], key}
 }
 
 func (h *house) reissue(old held) (held, error) {
 	key := h.key()
-	chain, err := h.MemberCertificates.Reissue(h.t.Context(), h.nameOf("admin", old), ca.Request{Profile: ca.AdminProfile, CommonName: "admin", Key: key.Public()})
+	chain, err := h.MemberCertificates.Reissue(h.t.Context(), h.nameOf("admin", old), certs.Request{Profile: certs.AdminProfile, CommonName: "admin", Key: key.Public()})
 	if err != nil {
 		return held{}, err
 	}
@@ -142,7 +142,7 @@ func (h *house) nodeAs(who policy.Principal, role string) (held, error) {
 	id, key := strings.Repeat("1", 25), h.key()
 	s, err := h.Swarms.EnrolNode(h.t.Context(), who, thisSwarm, SignRequest{
 		Authority: "web", CSR: h.csr(key, id), Hosts: []string{role, id},
-		Subject: ca.DN{{Name: "organizationName", Value: thisSwarm}, {Name: "organizationalUnitName", Value: role}, {Name: "commonName", Value: id}},
+		Subject: certs.DN{{Name: "organizationName", Value: thisSwarm}, {Name: "organizationalUnitName", Value: role}, {Name: "commonName", Value: id}},
 	})
 	return heldOf(s, key), err
 }
@@ -177,7 +177,7 @@ func renewalPaths() map[string]renewalPath {
 	}
 	kms := func(h *house, by policy.Principal) (held, error) {
 		key := h.key()
-		chain, err := h.MemberCertificates.Issue(h.t.Context(), by, ca.Request{Profile: ca.KMSProfile, CommonName: "plugin", Key: key.Public()})
+		chain, err := h.MemberCertificates.Issue(h.t.Context(), by, certs.Request{Profile: certs.KMSProfile, CommonName: "plugin", Key: key.Public()})
 		if err != nil {
 			return held{}, err
 		}
@@ -295,10 +295,10 @@ func TestRenewalNeedsNewProof(t *testing.T) {
 	imported := newHouse(t)
 	imported.moveIn("web", p, records)
 	for what, c := range all {
-		h.refuses(what, h.renewal(c, c.key), ca.ErrPolicy)
-		imported.refuses(what+", imported", imported.renewal(c, c.key), ca.ErrPolicy)
+		h.refuses(what, h.renewal(c, c.key), certs.ErrPolicy)
+		imported.refuses(what+", imported", imported.renewal(c, c.key), certs.ErrPolicy)
 		_, err := h.EST.RenewShown(t.Context(), "web", c.Certificate, h.csr(c.key, ""))
-		h.wantError(what+", by EST", err, ca.ErrPolicy)
+		h.wantError(what+", by EST", err, certs.ErrPolicy)
 	}
 	h.now = ordered.NotAfter.Add(time.Hour)
 	done, err := h.Revoker.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", CommonName: "a.example"})
@@ -345,7 +345,7 @@ func TestDemotedNodeStaysWorker(t *testing.T) {
 
 	_, err = h.nodeAs(leader, "swarm-worker")
 	h.check(err)
-	h.refuses("its previous certificate", h.renewal(old, old.key), ca.ErrPolicy)
+	h.refuses("its previous certificate", h.renewal(old, old.key), certs.ErrPolicy)
 	_, err = h.nodeAs(self, "swarm-manager")
 	h.wantError("its own request", err, ErrNotManager)
 
@@ -362,7 +362,7 @@ func TestRenewalWithinGrant(t *testing.T) {
 	h.create("web")
 	g, _ := h.grantTo(GrantRequest{Authority: "web", To: "ci"})
 	_, err := h.Signing.Request(ctx, policy.Principal{}, g, SignRequest{Profile: "client", CSR: h.request("ann")})
-	h.wantError("another user's name", err, ca.ErrLimits)
+	h.wantError("another user's name", err, certs.ErrLimits)
 
 	ann := h.issue("web", "client", "ann", 0, "ann")
 	name := h.nameOf("web", ann)
@@ -370,7 +370,7 @@ func TestRenewalWithinGrant(t *testing.T) {
 	h.check(err)
 	r.Via, r.Grant = "", g.ID
 	h.putRow(issuedKey(name.Issuer, name.Serial), r)
-	h.refuses("a name that the grant does not allow", h.renewal(ann, ann.key), ca.ErrLimits)
+	h.refuses("a name that the grant does not allow", h.renewal(ann, ann.key), certs.ErrLimits)
 
 	renewed := h.renew(h.obtain("a.example", h.withGrant(g)))
 	_, err = h.Grants.RevokeGrant(ctx, h.admin, g.ID)
@@ -398,7 +398,7 @@ func TestCompromisedKeyIsNeverCertified(t *testing.T) {
 	}
 	_, err = admin(SignRequest{Authority: "client", CSR: h.csr(bad.key, "bob")})
 	h.wantError("another CA", err, ErrKeyCompromised)
-	_, err = h.MemberCertificates.Issue(ctx, h.o.System, ca.Request{Profile: ca.AdminProfile, CommonName: "admin", Key: bad.key.Public()})
+	_, err = h.MemberCertificates.Issue(ctx, h.o.System, certs.Request{Profile: certs.AdminProfile, CommonName: "admin", Key: bad.key.Public()})
 	h.wantError("a member", err, ErrKeyCompromised)
 	h.refuses("a renewal to the key", h.renewal(good, bad.key), ErrKeyCompromised)
 	h.refuses("a renewal from the key", h.renewal(heldOf(twin, bad.key), h.key()), ErrKeyCompromised)

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -81,7 +81,7 @@ func (rl *CRLs) RenewedList(ctx context.Context, name string) (*List, error) {
 		return nil, ErrWaiting
 	}
 	// After a linearizable read this member has applied every revocation that was committed.
-	if _, err := rl.kv(ctx, changedKey(ca.KeyDigest(n.Certificate()))); err != nil {
+	if _, err := rl.kv(ctx, changedKey(certs.KeyDigest(n.Certificate()))); err != nil {
 		return nil, err
 	}
 	if delta {
@@ -103,7 +103,7 @@ func (rl *CRLs) openList(ctx context.Context, n *Named, delta bool) (*List, erro
 	if n.Certificate() == nil {
 		return nil, ErrWaiting
 	}
-	r, _, err := rl.list(ctx, ca.KeyDigest(n.Certificate()), true)
+	r, _, err := rl.list(ctx, certs.KeyDigest(n.Certificate()), true)
 	none := ErrNoList
 	if delta {
 		r, err = rl.deltas(n).served(ctx)
@@ -130,7 +130,7 @@ type keptList struct {
 
 // wholeList returns the bytes of a list of at most listKept bytes.
 func (rl *CRLs) wholeList(ctx context.Context, n *Named, r *listRecord) ([]byte, error) {
-	issuer := ca.KeyDigest(n.Certificate())
+	issuer := certs.KeyDigest(n.Certificate())
 	if r.Base != nil {
 		issuer += DeltaSuffix
 	}
@@ -153,16 +153,16 @@ func (rl *CRLs) wholeList(ctx context.Context, n *Named, r *listRecord) ([]byte,
 // listRecord is the row of the present revocation list. The lines of the list are the revocations up to Revision. With them and the
 // signature every member can write the same list, and none has to store it.
 type listRecord struct {
-	Number    int64        `json:"number"`
-	Made      time.Time    `json:"made,omitzero"` // lists of older builds do not have this field; they were made at This
-	This      time.Time    `json:"thisUpdate"`
-	Next      time.Time    `json:"nextUpdate"`
-	Revision  int64        `json:"revision"` // of SpaceCA
-	Count     int64        `json:"count"`
-	Hash      string       `json:"hash"`
-	Capped    bool         `json:"capped,omitempty"`    // no line has a later time than the list
-	Anonymous bool         `json:"anonymous,omitempty"` // the list has no authority key identifier
-	Signature ca.Signature `json:"signature"`
+	Number    int64           `json:"number"`
+	Made      time.Time       `json:"made,omitzero"` // lists of older builds do not have this field; they were made at This
+	This      time.Time       `json:"thisUpdate"`
+	Next      time.Time       `json:"nextUpdate"`
+	Revision  int64           `json:"revision"` // of SpaceCA
+	Count     int64           `json:"count"`
+	Hash      string          `json:"hash"`
+	Capped    bool            `json:"capped,omitempty"`    // no line has a later time than the list
+	Anonymous bool            `json:"anonymous,omitempty"` // the list has no authority key identifier
+	Signature certs.Signature `json:"signature"`
 
 	Changes  int64     `json:"changes,omitempty"`  // the version of changedKey at Revision
 	Freshest []string  `json:"freshest,omitempty"` // of a full list: the addresses of delta lists
@@ -202,8 +202,8 @@ func (rl *CRLs) listAt(ctx context.Context, key []byte, serializable bool) (*lis
 	return &r, kv, nil
 }
 
-func (r *listRecord) list(n *Named) *ca.List {
-	l := &ca.List{Issuer: n.Certificate(), Number: big.NewInt(r.Number), This: r.This, Next: r.Next, Capped: r.Capped, Anonymous: r.Anonymous, Hash: r.Hash, Freshest: r.Freshest}
+func (r *listRecord) list(n *Named) *certs.List {
+	l := &certs.List{Issuer: n.Certificate(), Number: big.NewInt(r.Number), This: r.This, Next: r.Next, Capped: r.Capped, Anonymous: r.Anonymous, Hash: r.Hash, Freshest: r.Freshest}
 	if r.Base != nil {
 		l.Base = big.NewInt(r.Base.Number)
 	}
@@ -211,9 +211,9 @@ func (r *listRecord) list(n *Named) *ca.List {
 }
 
 // lines reads the revocations of an issuer up to a revision, a page at a time, in the state that this member has applied.
-func (rl *CRLs) lines(ctx context.Context, issuer string, revision int64) ca.Lines {
+func (rl *CRLs) lines(ctx context.Context, issuer string, revision int64) certs.Lines {
 	prefix := string(revokedSpan(issuer, "").Start)
-	return func(each func(ca.Revocation) error) error {
+	return func(each func(certs.Revocation) error) error {
 		return rl.scan(ctx, revokedSpan(issuer, ""), true, func(kv *mvcc.KV) error {
 			if kv.CreateRevision > revision {
 				return nil
@@ -223,7 +223,7 @@ func (rl *CRLs) lines(ctx context.Context, issuer string, revision int64) ca.Lin
 			if err != nil || !ok {
 				return fmt.Errorf("the row %s: %w", kv.Key, err)
 			}
-			return each(ca.Revocation{Serial: serial, At: r.At, Reason: r.Reason})
+			return each(certs.Revocation{Serial: serial, At: r.At, Reason: r.Reason})
 		})
 	}
 }
@@ -245,13 +245,13 @@ func (r *listRecord) due() time.Time {
 // founder has the root's key, so the list is valid for as long as the root.
 func (rl *CRLs) ListRoot(ctx context.Context, key crypto.Signer) error {
 	n := rootNamed(rootName, rl.own.Root())
-	issuer := ca.KeyDigest(n.Certificate())
+	issuer := certs.KeyDigest(n.Certificate())
 	there, _, err := rl.list(ctx, issuer, false)
 	if err != nil || there != nil {
 		return err
 	}
 	r := listRecord{Number: 1, Made: rl.o.Now().UTC().Truncate(time.Second), Next: n.Certificate().NotAfter.UTC()}
-	r.This = ca.ListDate(r.Made, time.Time{})
+	r.This = certs.ListDate(r.Made, time.Time{})
 	if r.Signature, err = r.list(n).Sign(rl.o.Rand, key, rl.lines(ctx, issuer, r.Revision)); err != nil {
 		return err
 	}
@@ -268,7 +268,7 @@ func (rl *CRLs) listedAbove(ctx context.Context, n *Named) (string, error) {
 	case ModeInternal:
 		return rl.directory.servicesAbove(ctx, n)
 	case ModeRole:
-		if list, _, err := rl.list(ctx, ca.KeyDigest(n.Chain[len(n.Chain)-1]), false); err != nil || list != nil {
+		if list, _, err := rl.list(ctx, certs.KeyDigest(n.Chain[len(n.Chain)-1]), false); err != nil || list != nil {
 			return rootName, err
 		}
 	case ModeRoot, ModeSelfSigned, ModeExternal:
@@ -282,7 +282,7 @@ func (rl *CRLs) writeList(ctx context.Context, n *Named, r *listRecord, w io.Wri
 		if err != nil {
 			return err
 		}
-		return r.list(n).Write(w, r.Signature, ca.LinesOf(lines))
+		return r.list(n).Write(w, r.Signature, certs.LinesOf(lines))
 	}
-	return r.list(n).Write(w, r.Signature, rl.lines(ctx, ca.KeyDigest(n.Certificate()), r.Revision))
+	return r.list(n).Write(w, r.Signature, rl.lines(ctx, certs.KeyDigest(n.Certificate()), r.Revision))
 }

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -19,7 +19,7 @@ const promptLines = 10_000
 // long reports whether the next full list of n has more than promptLines. The present one does not tell, after a restore or an import.
 func (rl *CRLs) long(ctx context.Context, n *Named) (bool, error) {
 	page, err := rl.o.Core.Range(ctx, rl.o.System, core.RangeRequest{
-		Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: revokedSpan(ca.KeyDigest(n.Certificate()), ""), CountOnly: true},
+		Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: revokedSpan(certs.KeyDigest(n.Certificate()), ""), CountOnly: true},
 	})
 	return page.Count > promptLines, err
 }
@@ -134,7 +134,7 @@ func (rl *CRLs) renewOnce(ctx context.Context, n *Named, needed int64) (bool, er
 }
 
 // signList completes a list that has its number and dates.
-func (rl *CRLs) signList(ctx context.Context, n *Named, r *listRecord, life time.Duration, lines ca.Lines) error {
+func (rl *CRLs) signList(ctx context.Context, n *Named, r *listRecord, life time.Duration, lines certs.Lines) error {
 	key, err := rl.signers.signer(ctx, n)
 	if err != nil {
 		return err
@@ -148,15 +148,15 @@ func (rl *CRLs) signList(ctx context.Context, n *Named, r *listRecord, life time
 	}
 	r.Hash = n.Policy.MinHash
 	r.Capped, r.Anonymous = s.FeatureLevel >= cappedLevel, s.FeatureLevel >= anonymousLevel && len(n.Certificate().SubjectKeyId) == 0
-	r.Signature, err = r.list(n).Sign(rl.o.Rand, key, func(each func(ca.Revocation) error) error {
+	r.Signature, err = r.list(n).Sign(rl.o.Rand, key, func(each func(certs.Revocation) error) error {
 		r.Count = 0
-		return lines(func(line ca.Revocation) error { r.Count++; return each(line) })
+		return lines(func(line certs.Revocation) error { r.Count++; return each(line) })
 	})
 	return err
 }
 
 // LastRevocation returns a number that changes with every revocation by n, once this member has applied it.
 func (rl *CRLs) LastRevocation(ctx context.Context, n *Named) (int64, error) {
-	kv, err := rl.look(ctx, changedKey(ca.KeyDigest(n.Certificate())), true)
+	kv, err := rl.look(ctx, changedKey(certs.KeyDigest(n.Certificate())), true)
 	return revisionOf(kv), err
 }

@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -41,7 +41,7 @@ type deltas struct {
 }
 
 func (rl *CRLs) deltas(n *Named) deltas {
-	return deltas{rl.base, rl, n, ca.KeyDigest(n.Certificate())}
+	return deltas{rl.base, rl, n, certs.KeyDigest(n.Certificate())}
 }
 
 func deltaKey(issuer string) []byte { return []byte("delta/" + issuer) }
@@ -83,7 +83,7 @@ func (rl *CRLs) noteChange(ctx context.Context, issuer string, r journalRecord) 
 }
 
 // read returns the lines of a delta list, or errJournal.
-func (d deltas) read(ctx context.Context, r *listRecord) (lines []ca.Revocation, err error) {
+func (d deltas) read(ctx context.Context, r *listRecord) (lines []certs.Revocation, err error) {
 	missing := r.Changes - r.Base.Changes
 	if missing == 0 {
 		return nil, nil
@@ -99,7 +99,7 @@ func (d deltas) read(ctx context.Context, r *listRecord) (lines []ca.Revocation,
 			if !ok || len(lines) == deltaLines {
 				return errJournal
 			}
-			lines = append(lines, ca.Revocation{Serial: serial, At: j.At, Reason: j.Reason})
+			lines = append(lines, certs.Revocation{Serial: serial, At: j.At, Reason: j.Reason})
 		}
 		missing--
 		return nil
@@ -152,7 +152,7 @@ func (l *lists) next(now time.Time) *listRecord {
 		}
 	}
 	after := l.imported.raise(max(last.Number, l.restored.Number), last.This)
-	return &listRecord{Number: after.Number + 1, Made: now.UTC().Truncate(time.Second), This: ca.ListDate(now, after.This), Revision: l.revision, Changes: l.changes}
+	return &listRecord{Number: after.Number + 1, Made: now.UTC().Truncate(time.Second), This: certs.ListDate(now, after.This), Revision: l.revision, Changes: l.changes}
 }
 
 // wanted reports whether the issuer has delta lists: only while an admin wants them, since OpenSSL can be made to take one for the full list.
@@ -231,5 +231,5 @@ func (d deltas) sign(ctx context.Context, l lists) (*listRecord, error) {
 	if err != nil {
 		return nil, err
 	}
-	return r, d.lists.signList(ctx, d.n, r, min(d.n.CRLLife, deltaLife), ca.LinesOf(lines))
+	return r, d.lists.signList(ctx, d.n, r, min(d.n.CRLLife, deltaLife), certs.LinesOf(lines))
 }

@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -62,7 +62,7 @@ func (h *house) revokeUnnoted(n *Named, count int) {
 	h.t.Helper()
 	var rows []*state.Put
 	for i := range count {
-		row, err := putJSON(state.RevokedKey(policy.Certificate{Issuer: ca.KeyDigest(n.Certificate()), Serial: fmt.Sprintf("%x", i+1)}), revokedRecord{At: h.now})
+		row, err := putJSON(state.RevokedKey(policy.Certificate{Issuer: certs.KeyDigest(n.Certificate()), Serial: fmt.Sprintf("%x", i+1)}), revokedRecord{At: h.now})
 		h.check(err)
 		rows = append(rows, row)
 	}

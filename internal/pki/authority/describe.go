@@ -12,35 +12,35 @@ import (
 	"strings"
 	"time"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
 // Info describes an authority.
 type Info struct {
-	Name      string      `json:"name"`
-	Mode      Mode        `json:"mode"`
-	Waiting   bool        `json:"waiting,omitempty"` // it has no certificate yet
-	Subject   string      `json:"subject,omitempty"`
-	Issuer    string      `json:"issuer,omitempty"`
-	Serial    string      `json:"serial,omitempty"`
-	NotBefore *time.Time  `json:"notBefore,omitempty"`
-	NotAfter  *time.Time  `json:"notAfter,omitempty"`
-	Created   time.Time   `json:"created"`
-	Ended     *time.Time  `json:"ended,omitempty"`    // since then it signs only revocation lists
-	Issues    bool        `json:"issues"`             // certificates on request
-	Revision  int64       `json:"revision,omitempty"` // changes with each change of the authority; 0: one of the cluster's own
-	Policy    ca.Policy   `json:"policy"`
-	CRLURLs   []string    `json:"crlURLs,omitempty"`
-	CRLLife   ca.Duration `json:"crlLife"`
-	CRL       *CRLInfo    `json:"crl,omitempty"`
-	Chain     string      `json:"chain,omitempty"`  // PEM, its own certificate first
-	CA        string      `json:"ca,omitempty"`     // PEM: what relying parties trust
-	Public    string      `json:"public,omitempty"` // PEM, of the cluster's root: what clients of the public port trust
-	Above     string      `json:"above,omitempty"`  // the authority of this cluster that certified it, if that has a revocation list
-	CSR       string      `json:"csr,omitempty"`    // PEM, of an external authority
-	Former    string      `json:"former,omitempty"` // the one that it has replaced, while certificates of that are accepted
-	Renew     *Origin     `json:"renew,omitempty"`  // where holders renew its certificates
+	Name      string         `json:"name"`
+	Mode      Mode           `json:"mode"`
+	Waiting   bool           `json:"waiting,omitempty"` // it has no certificate yet
+	Subject   string         `json:"subject,omitempty"`
+	Issuer    string         `json:"issuer,omitempty"`
+	Serial    string         `json:"serial,omitempty"`
+	NotBefore *time.Time     `json:"notBefore,omitempty"`
+	NotAfter  *time.Time     `json:"notAfter,omitempty"`
+	Created   time.Time      `json:"created"`
+	Ended     *time.Time     `json:"ended,omitempty"`    // since then it signs only revocation lists
+	Issues    bool           `json:"issues"`             // certificates on request
+	Revision  int64          `json:"revision,omitempty"` // changes with each change of the authority; 0: one of the cluster's own
+	Policy    certs.Policy   `json:"policy"`
+	CRLURLs   []string       `json:"crlURLs,omitempty"`
+	CRLLife   certs.Duration `json:"crlLife"`
+	CRL       *CRLInfo       `json:"crl,omitempty"`
+	Chain     string         `json:"chain,omitempty"`  // PEM, its own certificate first
+	CA        string         `json:"ca,omitempty"`     // PEM: what relying parties trust
+	Public    string         `json:"public,omitempty"` // PEM, of the cluster's root: what clients of the public port trust
+	Above     string         `json:"above,omitempty"`  // the authority of this cluster that certified it, if that has a revocation list
+	CSR       string         `json:"csr,omitempty"`    // PEM, of an external authority
+	Former    string         `json:"former,omitempty"` // the one that it has replaced, while certificates of that are accepted
+	Renew     *Origin        `json:"renew,omitempty"`  // where holders renew its certificates
 
 	Generation int `json:"generation,omitempty"` // how many it has replaced: NAME.0 and so on, whose certificates can still be renewed
 
@@ -51,7 +51,7 @@ type Info struct {
 
 	Importing *Import `json:"importing,omitempty"` // an import that adds to it, and is not finished
 
-	Names ca.Constraints `json:"names,omitzero"` // the name constraints in its certificate; while it waits for one, those that it has requested
+	Names certs.Constraints `json:"names,omitzero"` // the name constraints in its certificate; while it waits for one, those that it has requested
 }
 
 // CRLInfo describes a revocation list.
@@ -109,7 +109,7 @@ type Describer struct {
 // Describe returns the description of an authority.
 func (d *Describer) Describe(ctx context.Context, n *Named) (*Info, error) {
 	i := &Info{
-		Name: n.Name, Mode: n.Mode, Created: n.Created, Ended: n.Ended, Issues: n.certify && n.Ended == nil, Revision: n.revision, Policy: n.Policy, CRLURLs: n.CRLURLs, CRLLife: ca.Duration(n.CRLLife),
+		Name: n.Name, Mode: n.Mode, Created: n.Created, Ended: n.Ended, Issues: n.certify && n.Ended == nil, Revision: n.revision, Policy: n.Policy, CRLURLs: n.CRLURLs, CRLLife: certs.Duration(n.CRLLife),
 		IssuerURLs: n.IssuerURLs, OCSPURLs: n.OCSPURLs, Waiting: n.Certificate() == nil,
 	}
 	if n.Request != nil {
@@ -121,30 +121,30 @@ func (d *Describer) Describe(ctx context.Context, n *Named) (*Info, error) {
 		if err != nil {
 			return nil, err
 		}
-		dn, err := ca.SubjectOf(&x509.Certificate{RawSubject: csr.RawSubject})
+		dn, err := certs.SubjectOf(&x509.Certificate{RawSubject: csr.RawSubject})
 		if i.Subject = dn.String(); err == nil {
-			i.Names, err = ca.RequestedConstraints(csr)
+			i.Names, err = certs.RequestedConstraints(csr)
 		}
 		return i, err
 	}
-	subject, err := ca.SubjectOf(c)
+	subject, err := certs.SubjectOf(c)
 	if err != nil {
 		return nil, err
 	}
 	i.Subject, i.Issuer, i.Serial, i.NotBefore, i.NotAfter = subject.String(), c.Issuer.String(), c.SerialNumber.Text(16), &c.NotBefore, &c.NotAfter
-	if i.Names, err = ca.ConstraintsOf(c); err != nil {
+	if i.Names, err = certs.ConstraintsOf(c); err != nil {
 		return nil, err
 	}
-	i.Chain, i.Renew = string(ca.EncodeCertificates(n.Chain...)), d.Origin(n)
+	i.Chain, i.Renew = string(certs.EncodeCertificates(n.Chain...)), d.Origin(n)
 	if n.Mode != ModeRoot || n.Name == servicesName || n.Name == rootName {
 		anchors, err := d.directory.Anchors(ctx, n)
 		if err != nil {
 			return nil, err
 		}
-		i.CA = string(ca.EncodeCertificates(anchors...))
+		i.CA = string(certs.EncodeCertificates(anchors...))
 	}
 	if n.Name == rootName {
-		i.Public = string(ca.EncodeCertificates(d.own.PublicRoots()...))
+		i.Public = string(certs.EncodeCertificates(d.own.PublicRoots()...))
 	}
 	if i.Importing, err = d.directory.unfinishedImport(ctx, n.Name, c); err != nil {
 		return nil, err
@@ -169,7 +169,7 @@ func (d *Describer) Describe(ctx context.Context, n *Named) (*Info, error) {
 	if err := d.lists.deltas(n).describe(ctx, i); err != nil {
 		return nil, err
 	}
-	list, _, err := d.lists.list(ctx, ca.KeyDigest(c), false)
+	list, _, err := d.lists.list(ctx, certs.KeyDigest(c), false)
 	if err == nil && list != nil {
 		i.CRL = &CRLInfo{Number: list.Number, ThisUpdate: list.This, NextUpdate: list.Next, Revoked: list.Count}
 	}
@@ -209,7 +209,7 @@ func (d *Describer) Index(ctx context.Context, name, from string, withPEM bool, 
 			return nil, err
 		}
 	}
-	return d.issuedPage(ctx, ca.KeyDigest(n.Certificate()), from, withPEM, &s)
+	return d.issuedPage(ctx, certs.KeyDigest(n.Certificate()), from, withPEM, &s)
 }
 
 // issuedPage reads a page of the index, with its revocations.
@@ -270,7 +270,7 @@ func (d *Describer) markRevoked(ctx context.Context, issuer string, page []Issue
 		}
 		r, err := parseRevocation(kv)
 		if err == nil {
-			page[k].Status, page[k].RevokedAt, page[k].Reason, page[k].RevokedBy = "revoked", &r.At, ca.Reasons()[r.Reason], r.By
+			page[k].Status, page[k].RevokedAt, page[k].Reason, page[k].RevokedBy = "revoked", &r.At, certs.Reasons()[r.Reason], r.By
 		}
 		return err
 	})

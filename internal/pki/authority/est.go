@@ -11,7 +11,7 @@ import (
 	"strings"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -146,7 +146,7 @@ func (e *EST) serveEST(ctx context.Context, most int) (names []string, err error
 }
 
 // EnrolWithToken issues a certificate over EST to the holder of a request token. name may be empty: the authority is that of the token.
-func (e *EST) EnrolWithToken(ctx context.Context, name string, token ca.Token, csr []byte) (*Signed, error) {
+func (e *EST) EnrolWithToken(ctx context.Context, name string, token certs.Token, csr []byte) (*Signed, error) {
 	g, err := e.grants.GrantOfToken(ctx, token)
 	if err != nil {
 		return nil, err
@@ -208,7 +208,7 @@ func (e *EST) clientCertificate(cert *x509.Certificate) (policy.Certificate, boo
 	for _, g := range generations {
 		issuer := g.Issuers[policy.RoleClient]
 		if issuer != nil && cert.CheckSignatureFrom(issuer) == nil && !now.Before(cert.NotBefore) && !now.After(cert.NotAfter) {
-			return ca.Name(cert, issuer), true
+			return certs.Name(cert, issuer), true
 		}
 	}
 	return policy.Certificate{}, false
@@ -221,7 +221,7 @@ func (e *EST) RenewShown(ctx context.Context, name string, shown *x509.Certifica
 		return nil, err
 	}
 	showCertificate(ctx, shown, policy.Certificate{})
-	csr, err := ca.ParseRequest(request)
+	csr, err := certs.ParseRequest(request)
 	if err != nil {
 		return nil, err
 	}

@@ -6,7 +6,7 @@ import (
 	"io"
 	"strings"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
@@ -32,7 +32,7 @@ func (m Mover) Export(ctx context.Context, who policy.Principal, name string, be
 	if err != nil {
 		return err
 	}
-	enc, issuer := json.NewEncoder(w), ca.KeyDigest(n.Certificate())
+	enc, issuer := json.NewEncoder(w), certs.KeyDigest(n.Certificate())
 	if err := enc.Encode(p); err != nil {
 		return err
 	}
@@ -68,12 +68,12 @@ func (m Mover) portable(ctx context.Context, n *Named) (*Portable, error) {
 	if err != nil {
 		return nil, err
 	}
-	text, err := ca.EncodeKey(key)
+	text, err := certs.EncodeKey(key)
 	if err != nil {
 		return nil, err
 	}
 	floor := n.record.Lists
-	list, _, err := m.lists.list(ctx, ca.KeyDigest(n.Certificate()), false)
+	list, _, err := m.lists.list(ctx, certs.KeyDigest(n.Certificate()), false)
 	if err != nil {
 		return nil, err
 	}
@@ -81,8 +81,8 @@ func (m Mover) portable(ctx context.Context, n *Named) (*Portable, error) {
 		floor = floor.raise(list.Number, list.This)
 	}
 	p := &Portable{
-		Chain: string(ca.EncodeCertificates(n.Chain...)), Key: string(text), Policy: n.Policy, Ended: n.Ended, ListNumber: floor.Number, ListDate: floor.This,
-		CRLURLs: n.CRLURLs, IssuerURLs: n.IssuerURLs, OCSPURLs: n.OCSPURLs, CRLLife: ca.Duration(n.CRLLife),
+		Chain: string(certs.EncodeCertificates(n.Chain...)), Key: string(text), Policy: n.Policy, Ended: n.Ended, ListNumber: floor.Number, ListDate: floor.This,
+		CRLURLs: n.CRLURLs, IssuerURLs: n.IssuerURLs, OCSPURLs: n.OCSPURLs, CRLLife: certs.Duration(n.CRLLife),
 	}
 	if n.anchor != nil {
 		p.Anchor = n.anchor.Raw

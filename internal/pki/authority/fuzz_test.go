@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -94,13 +94,13 @@ func FuzzCreateRequest(f *testing.F) {
 
 // FuzzListedRows: a file with revocation lists names revocations only if an authority of the state has signed it.
 func FuzzListedRows(f *testing.F) {
-	src := ca.Source{Now: time.Unix(1e9, 0), Rand: rand.Reader}
+	src := certs.Source{Now: time.Unix(1e9, 0), Rand: rand.Reader}
 	own, err := NewBootstrap(src, 1)
 	if err != nil {
 		f.Fatal(err)
 	}
 	issuer := own.Issuer(policy.RoleClient)
-	list, err := ca.SignCRL(src, issuer, big.NewInt(1), src.Now.Add(time.Hour), []ca.Revocation{{Serial: big.NewInt(257), At: src.Now}})
+	list, err := certs.SignCRL(src, issuer, big.NewInt(1), src.Now.Add(time.Hour), []certs.Revocation{{Serial: big.NewInt(257), At: src.Now}})
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -119,7 +119,7 @@ func FuzzListedRows(f *testing.F) {
 			}
 			return []mvcc.KV{{Key: rootKey("client"), Value: issuer.Certificate.Raw}}, nil
 		})
-		if err == nil && len(rows) > 0 && !bytes.HasPrefix(rows[0].Key, state.RevokedKey(policy.Certificate{Issuer: ca.KeyDigest(issuer.Certificate)})) {
+		if err == nil && len(rows) > 0 && !bytes.HasPrefix(rows[0].Key, state.RevokedKey(policy.Certificate{Issuer: certs.KeyDigest(issuer.Certificate)})) {
 			t.Errorf("%q revokes something of another issuer", rows[0].Key)
 		}
 	})

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"sync"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -78,10 +78,10 @@ const mostLinks = 5
 
 // loaded is the cluster's own authority as its rows had it.
 type loaded struct {
-	issuers  map[policy.Role]ca.Authority
-	former   map[policy.Role]ca.Authority // with their keys: their revocation lists go on
-	retired  []*Named                     // of generations before: what they have issued can still be renewed
-	previous *previousRoot                // nil: the public port serves the current root only
+	issuers  map[policy.Role]certs.Authority
+	former   map[policy.Role]certs.Authority // with their keys: their revocation lists go on
+	retired  []*Named                        // of generations before: what they have issued can still be renewed
+	previous *previousRoot                   // nil: the public port serves the current root only
 	trust    Trusted
 	rotation rotation
 	revision int64 // of the rotation's row
@@ -221,8 +221,8 @@ func (rows rootRows) retired(suffix string) (list []*Named) {
 }
 
 // issuersOf returns the issuers of a generation with their keys.
-func (is *ClusterIssuers) issuersOf(ctx context.Context, rows rootRows, suffix string) (map[policy.Role]ca.Authority, error) {
-	issuers := map[policy.Role]ca.Authority{}
+func (is *ClusterIssuers) issuersOf(ctx context.Context, rows rootRows, suffix string) (map[policy.Role]certs.Authority, error) {
+	issuers := map[policy.Role]certs.Authority{}
 	for role, name := range Roles() {
 		name += suffix
 		wrapped, err := is.row(ctx, secretKey("issuer/"+name))
@@ -236,10 +236,10 @@ func (is *ClusterIssuers) issuersOf(ctx context.Context, rows rootRows, suffix s
 		if err != nil {
 			return nil, err
 		}
-		if !ca.Fits(key, rows[name]) {
+		if !certs.Fits(key, rows[name]) {
 			return nil, ErrMoved
 		}
-		issuers[role] = ca.Authority{Certificate: rows[name], Signer: key, Role: role}
+		issuers[role] = certs.Authority{Certificate: rows[name], Signer: key, Role: role}
 	}
 	return issuers, nil
 }
@@ -350,8 +350,8 @@ func (is *ClusterIssuers) Establish(ctx context.Context, s Bootstrap) error {
 	return err
 }
 
-func (is *ClusterIssuers) sealIssuer(name string, i ca.Authority) (*state.Put, error) {
-	key, err := ca.EncodeKey(i.Signer)
+func (is *ClusterIssuers) sealIssuer(name string, i certs.Authority) (*state.Put, error) {
+	key, err := certs.EncodeKey(i.Signer)
 	if err != nil {
 		return nil, err
 	}
@@ -386,9 +386,9 @@ func (is *ClusterIssuers) roleNamed(name string) *Named {
 		}
 		n := &Named{
 			Name: name, Mode: ModeRole, Chain: []*x509.Certificate{issuer.Certificate, g.Root}, CRLLife: defaultCRLLife,
-			Created: issuer.Certificate.NotBefore.Add(ca.Backdate), role: role, former: former,
+			Created: issuer.Certificate.NotBefore.Add(certs.Backdate), role: role, former: former,
 		}
-		n.Policy, n.form, n.certify = ca.RolePolicy(role, word)
+		n.Policy, n.form, n.certify = certs.RolePolicy(role, word)
 		n.certify = n.certify && !former
 		return n
 	}

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/idtoken"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -40,7 +40,7 @@ type GrantRequest struct {
 	Client    bool            // To is the common name of a certificate of the cluster's issuer client. Otherwise a token is made
 	CFSSL     bool            // an auth key for cfssl is made instead of a token
 	OIDC      *idtoken.Issuer // the holders are workloads with tokens of this issuer, and no token is made
-	Limits    ca.Limits
+	Limits    certs.Limits
 	Life      time.Duration // of the grant, not of certificates
 	Uses      int           // how many certificates may be issued; 0: any number
 }
@@ -54,7 +54,7 @@ type Grant struct {
 	CFSSL     bool            `json:"cfssl,omitempty"`
 	AuthKey   []byte          `json:"-"` // for cfssl, a secret: only in a grant that was just made
 	OIDC      *idtoken.Issuer `json:"oidc,omitempty"`
-	Limits    ca.Limits       `json:"limits"`
+	Limits    certs.Limits    `json:"limits"`
 	Created   time.Time       `json:"created"`
 	By        string          `json:"by"`
 	Parent    string          `json:"parent,omitempty"` // ISSUER/SERIAL of the certificate of By
@@ -119,8 +119,8 @@ type Grants struct {
 
 // Grant gives somebody the right to request certificates from an authority. The token is empty for the holder of a client certificate or an auth key; of others only
 // the hash is stored. The limits can only narrow the authority's policy, which counts as it is at each request.
-func (gs *Grants) Grant(ctx context.Context, who policy.Principal, r GrantRequest) (*Grant, ca.Token, error) {
-	none := ca.Token{}
+func (gs *Grants) Grant(ctx context.Context, who policy.Principal, r GrantRequest) (*Grant, certs.Token, error) {
+	none := certs.Token{}
 	if err := gs.mayAdminister(who, actionGrant); err != nil {
 		return nil, none, err
 	}
@@ -146,7 +146,7 @@ func (gs *Grants) Grant(ctx context.Context, who policy.Principal, r GrantReques
 	case r.Uses < 0:
 		return nil, none, ErrBadRequest.WithHint("the number of certificates cannot be negative")
 	}
-	own, err := ca.SubjectOf(n.Certificate())
+	own, err := certs.SubjectOf(n.Certificate())
 	if err != nil {
 		return nil, none, err
 	}
@@ -163,7 +163,7 @@ func (gs *Grants) Grant(ctx context.Context, who policy.Principal, r GrantReques
 		return nil, none, err
 	}
 	endpoints := gs.o.AllEndpoints()
-	token, err := ca.NewRequestToken(gs.o.Rand, ca.RootDigest(gs.own.Root()), endpoints[:min(len(endpoints), 16)])
+	token, err := certs.NewRequestToken(gs.o.Rand, certs.RootDigest(gs.own.Root()), endpoints[:min(len(endpoints), 16)])
 	if err != nil {
 		return nil, none, err
 	}
@@ -174,7 +174,7 @@ func (gs *Grants) Grant(ctx context.Context, who policy.Principal, r GrantReques
 	return gs.keepGrant(ctx, who, &record, token)
 }
 
-func (gs *Grants) keepGrant(ctx context.Context, who policy.Principal, r *grantRecord, token ca.Token) (*Grant, ca.Token, error) {
+func (gs *Grants) keepGrant(ctx context.Context, who policy.Principal, r *grantRecord, token certs.Token) (*Grant, certs.Token, error) {
 	row, err := putJSON(grantKey(r.ID), r)
 	if err != nil {
 		return nil, token, err
@@ -268,7 +268,7 @@ func parseGrant(kv *mvcc.KV) (*grantRecord, error) {
 }
 
 // GrantOfToken returns the grant of a request token.
-func (gs *Grants) GrantOfToken(ctx context.Context, token ca.Token) (*Grant, error) {
+func (gs *Grants) GrantOfToken(ctx context.Context, token certs.Token) (*Grant, error) {
 	id := fmt.Sprintf("%016x", token.ID)
 	Show(ctx, token.String(), false)
 	data, err := gs.row(ctx, grantTokenKey(id))
@@ -328,7 +328,7 @@ func (gs *Grants) MayHave(ctx context.Context, g *Grant, profile string, hosts [
 }
 
 // under returns the authority and the profile for a request with a grant.
-func (gs *Grants) under(ctx context.Context, g *Grant, profile string) (n *Named, form ca.Form, err error) {
+func (gs *Grants) under(ctx context.Context, g *Grant, profile string) (n *Named, form certs.Form, err error) {
 	if err := g.good(gs.o.Now()); err != nil {
 		return nil, form, err
 	}
@@ -350,7 +350,7 @@ func (gs *Grants) usable(ctx context.Context, id string) (*grantRecord, error) {
 	return r, err
 }
 
-func (r *grantRecord) limits() *ca.Limits {
+func (r *grantRecord) limits() *certs.Limits {
 	if r == nil {
 		return nil
 	}
@@ -390,7 +390,7 @@ func (gs *Grants) spend(r *grantRecord, i *issuance, n *Named) error {
 
 // inherit completes the renewal of a certificate that was issued with a grant. The grant may have
 // expired, but it must not be revoked, and its limits must allow the certificate.
-func (gs *Grants) inherit(ctx context.Context, i *issuance, form ca.Form) error {
+func (gs *Grants) inherit(ctx context.Context, i *issuance, form certs.Form) error {
 	id := i.record.Grant
 	if id == "" {
 		return nil

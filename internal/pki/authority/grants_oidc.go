@@ -9,7 +9,7 @@ import (
 	"strings"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/idtoken"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -30,17 +30,17 @@ var errNoOIDCGrant = fault.New(fault.Denied, "no grant of this CA accepts the OI
 // workload is the verified holder of an OIDC grant.
 type workload struct {
 	subject string
-	limits  ca.Limits // with the token's claims in place of the placeholders
+	limits  certs.Limits // with the token's claims in place of the placeholders
 }
 
 // limitWorkloads completes the limits of an OIDC grant. Its names and hosts may contain {CLAIM}.
-func limitWorkloads(p *ca.Policy, r GrantRequest, own ca.DN) (ca.Limits, error) {
+func limitWorkloads(p *certs.Policy, r GrantRequest, own certs.DN) (certs.Limits, error) {
 	if err := r.OIDC.Check(); err != nil {
-		return ca.Limits{}, err
+		return certs.Limits{}, err
 	}
 	sample, err := expand(r.Limits, func(string) (string, bool) { return "x", true })
 	if err != nil {
-		return sample, ca.ErrBadPolicy.WithHint("%s", fault.From(err).Hint)
+		return sample, certs.ErrBadPolicy.WithHint("%s", fault.From(err).Hint)
 	}
 	limits, err := p.Limit(sample, r.To, own)
 	if err != nil {
@@ -55,7 +55,7 @@ func limitWorkloads(p *ca.Policy, r GrantRequest, own ca.DN) (ca.Limits, error) 
 
 // expand replaces the placeholders in limits. A value can never widen a pattern: it contains no star,
 // and in a host name it stands for at most one label.
-func expand(l ca.Limits, claim func(name string) (string, bool)) (_ ca.Limits, err error) {
+func expand(l certs.Limits, claim func(name string) (string, bool)) (_ certs.Limits, err error) {
 	l.Names, l.Hosts = slices.Clone(l.Names), slices.Clone(l.Hosts)
 	for i := 0; i < len(l.Names) && err == nil; i++ {
 		l.Names[i], err = idtoken.Expand(l.Names[i], "._:/@+", claim)
@@ -145,7 +145,7 @@ func (s *Signing) RequestAsWorkload(ctx context.Context, token string, r SignReq
 			continue
 		}
 		signed, err := s.Request(ctx, policy.Principal{}, g, r)
-		if !errors.Is(err, ca.ErrLimits) {
+		if !errors.Is(err, certs.ErrLimits) {
 			return signed, err
 		}
 		refusal = err

@@ -12,7 +12,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/idtoken"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
@@ -65,9 +65,9 @@ func TestOIDCGrantRefused(t *testing.T) {
 	for what, r := range map[string]GrantRequest{
 		"no condition":         {OIDC: everybody},
 		"cfssl too":            {OIDC: issuer.trust(), CFSSL: true},
-		"an open placeholder":  {OIDC: issuer.trust(), Limits: ca.Limits{Hosts: []string{"spiffe://{app/x"}}},
-		"an empty placeholder": {OIDC: issuer.trust(), Limits: ca.Limits{Names: []string{"{}"}}},
-		"no host pattern":      {OIDC: issuer.trust(), Limits: ca.Limits{Hosts: []string{"{app}.*.example"}}},
+		"an open placeholder":  {OIDC: issuer.trust(), Limits: certs.Limits{Hosts: []string{"spiffe://{app/x"}}},
+		"an empty placeholder": {OIDC: issuer.trust(), Limits: certs.Limits{Names: []string{"{}"}}},
+		"no host pattern":      {OIDC: issuer.trust(), Limits: certs.Limits{Hosts: []string{"{app}.*.example"}}},
 	} {
 		r.Authority, r.To, r.Life = "web", "pods", time.Hour
 		_, _, err := h.Grants.Grant(t.Context(), h.admin, r)
@@ -82,7 +82,7 @@ func TestWorkloadRequests(t *testing.T) {
 	h.create("web")
 	h.create("other")
 	stranger, issuer := newTokenIssuer(h), newTokenIssuer(h)
-	g, secret := h.grantTo(GrantRequest{Authority: "web", To: "pods", OIDC: issuer.trust(), Limits: ca.Limits{Hosts: []string{"{app}.{kubernetes.io/namespace}.svc"}}})
+	g, secret := h.grantTo(GrantRequest{Authority: "web", To: "pods", OIDC: issuer.trust(), Limits: certs.Limits{Hosts: []string{"{app}.{kubernetes.io/namespace}.svc"}}})
 	type claims = map[string]any
 	const own = "web.prod.svc"
 	for what, c := range map[string]struct {
@@ -96,12 +96,12 @@ func TestWorkloadRequests(t *testing.T) {
 		"another namespace":  {issuer.token(claims{"kubernetes.io": claims{"namespace": "test"}}), "web.test.svc", idtoken.ErrToken},
 		"expired":            {issuer.token(claims{"exp": h.now.Unix() - 1}), own, idtoken.ErrToken},
 		"not valid yet":      {issuer.token(claims{"nbf": h.now.Add(time.Hour).Unix()}), own, idtoken.ErrToken},
-		"another workload":   {issuer.token(nil), "db.prod.svc", ca.ErrLimits},
+		"another workload":   {issuer.token(nil), "db.prod.svc", certs.ErrLimits},
 		"a missing claim":    {issuer.token(claims{"app": nil}), own, idtoken.ErrToken},
 		"a star as claim":    {issuer.token(claims{"app": "*"}), own, idtoken.ErrToken},
 		"two labels":         {issuer.token(claims{"app": "a.b"}), "a.b.prod.svc", idtoken.ErrToken},
-		"a hyphen as label":  {issuer.token(claims{"app": "-"}), own, ca.ErrLimits},
-		"too long for label": {issuer.token(claims{"app": strings.Repeat("a", 64)}), own, ca.ErrLimits},
+		"a hyphen as label":  {issuer.token(claims{"app": "-"}), own, certs.ErrLimits},
+		"too long for label": {issuer.token(claims{"app": strings.Repeat("a", 64)}), own, certs.ErrLimits},
 	} {
 		_, err := h.asWorkload(c.token)(SignRequest{Authority: "web", Profile: "server", CSR: h.request(c.host)})
 		h.wantError(what, err, c.want)
@@ -117,7 +117,7 @@ func TestWorkloadRequests(t *testing.T) {
 	}
 
 	c := h.obtain(own, h.asWorkload(issuer.token(nil)))
-	h.refuses("a renewal without a token", h.renewal(c, c.key), ca.ErrPolicy)
+	h.refuses("a renewal without a token", h.renewal(c, c.key), certs.ErrPolicy)
 	if list := h.credentials(CredentialQuery{Kind: kindCertificate}); len(list) != 1 || list[0].Via != viaOIDC || list[0].Renewable {
 		t.Errorf("%+v", list)
 	}
@@ -138,7 +138,7 @@ func TestWorkloadWithSeveralGrants(t *testing.T) {
 	issuer := newTokenIssuer(h)
 	hosts := []string{"a.example", "b.example", "c.example"}
 	for _, host := range hosts {
-		h.grantTo(GrantRequest{Authority: "web", To: "pods", OIDC: issuer.trust(), Limits: ca.Limits{Hosts: []string{host}}})
+		h.grantTo(GrantRequest{Authority: "web", To: "pods", OIDC: issuer.trust(), Limits: certs.Limits{Hosts: []string{host}}})
 	}
 	for _, host := range hosts {
 		h.obtain(host, h.asWorkload(issuer.token(nil)))
@@ -164,7 +164,7 @@ func TestClaimsInHostPatterns(t *testing.T) {
 		{"uri:spiffe://{a/b}.example.org/{a/b}", "web", "uri:spiffe://web.example.org/web"},
 		{"uri:spiffe://example.org/repo/{a/b}", "org/my_app.js", "uri:spiffe://example.org/repo/org/my_app.js"},
 	} {
-		l, err := expand(ca.Limits{Hosts: []string{c.pattern}}, func(name string) (string, bool) { return c.value, name == "a/b" })
+		l, err := expand(certs.Limits{Hosts: []string{c.pattern}}, func(name string) (string, bool) { return c.value, name == "a/b" })
 		if (err != nil) != (c.want == "") || err == nil && l.Hosts[0] != c.want {
 			t.Errorf("%q in %s: %q, %v", c.value, c.pattern, l.Hosts, err)
 		}

@@ -9,11 +9,11 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-func (h *house) grantTo(r GrantRequest) (*Grant, ca.Token) {
+func (h *house) grantTo(r GrantRequest) (*Grant, certs.Token) {
 	h.t.Helper()
 	if r.Life == 0 {
 		r.Life = time.Hour
@@ -24,7 +24,7 @@ func (h *house) grantTo(r GrantRequest) (*Grant, ca.Token) {
 }
 
 // ask requests a certificate for a host at the public port.
-func (h *house) ask(token ca.Token, authority, host string) (*Signed, error) {
+func (h *house) ask(token certs.Token, authority, host string) (*Signed, error) {
 	h.t.Helper()
 	g, err := h.Grants.GrantOfToken(h.t.Context(), token)
 	if err != nil {
@@ -46,7 +46,7 @@ func TestGrantRefused(t *testing.T) {
 		"the issuer of admins":     {Authority: "admin", To: "ci", Life: time.Hour},
 		"nobody":                   {Authority: "web", Life: time.Hour},
 		"no end":                   {Authority: "web", To: "ci"},
-		"more than the policy":     {Authority: "web", To: "ci", Life: time.Hour, Limits: ca.Limits{Profiles: []string{"root"}}},
+		"more than the policy":     {Authority: "web", To: "ci", Life: time.Hour, Limits: certs.Limits{Profiles: []string{"root"}}},
 	} {
 		_, _, err := h.Grants.Grant(ctx, h.admin, r)
 		h.kind(what, err, fault.Invalid)
@@ -54,7 +54,7 @@ func TestGrantRefused(t *testing.T) {
 	_, _, err := h.Grants.Grant(ctx, client, GrantRequest{Authority: "web", To: "bob", Life: time.Hour})
 	h.kind("a client that grants itself a right", err, fault.Denied)
 
-	g, token := h.grantTo(GrantRequest{Authority: "web", To: "ci", Limits: ca.Limits{Hosts: []string{"*.ci.example"}}})
+	g, token := h.grantTo(GrantRequest{Authority: "web", To: "ci", Limits: certs.Limits{Hosts: []string{"*.ci.example"}}})
 	before := h.count()
 	refused := func(what string, err, want error) {
 		t.Helper()
@@ -66,17 +66,17 @@ func TestGrantRefused(t *testing.T) {
 		}
 	}
 	_, err = h.ask(token, "other", "a.ci.example")
-	refused("another authority", err, ca.ErrLimits)
+	refused("another authority", err, certs.ErrLimits)
 	_, err = h.ask(token, "", "a.example")
-	refused("another host", err, ca.ErrLimits)
-	forged, err := ca.NewRequestToken(rand.Reader, ca.RootDigest(h.ClusterIssuers.Root()), nil)
+	refused("another host", err, certs.ErrLimits)
+	forged, err := certs.NewRequestToken(rand.Reader, certs.RootDigest(h.ClusterIssuers.Root()), nil)
 	h.check(err)
 	_, err = h.ask(forged, "", "a.ci.example")
 	refused("a token that nobody made", err, ErrNoGrant)
 	forged.ID = token.ID
 	_, err = h.ask(forged, "", "a.ci.example")
 	refused("another secret", err, ErrNoGrant)
-	_, err = h.ask(ca.Token{ID: token.ID}, "", "a.ci.example")
+	_, err = h.ask(certs.Token{ID: token.ID}, "", "a.ci.example")
 	refused("no secret", err, ErrNoGrant)
 	join, err := h.Joining.CreateToken(ctx, h.admin, time.Hour)
 	h.check(err)
@@ -158,9 +158,9 @@ func TestGrantRevoked(t *testing.T) {
 	var all []held
 	for i := range 3 {
 		host := fmt.Sprintf("h%d.example", i)
-		key, err := ca.GenerateKey(rand.Reader)
+		key, err := certs.GenerateKey(rand.Reader)
 		h.check(err)
-		csr, err := ca.NewLeafRequest(ca.Source{Now: h.now, Rand: rand.Reader}, key, nil, []string{host})
+		csr, err := certs.NewLeafRequest(certs.Source{Now: h.now, Rand: rand.Reader}, key, nil, []string{host})
 		h.check(err)
 		grant, err := h.Grants.GrantOfToken(t.Context(), token)
 		h.check(err)
@@ -208,7 +208,7 @@ func TestGrantOverRotation(t *testing.T) {
 		}
 		_, _, err := h.Grants.Grant(t.Context(), h.admin, GrantRequest{Authority: name, To: "x", Life: time.Hour})
 		h.kind("a grant of "+name, err, fault.Invalid)
-		_, err = h.Lifecycle.ChangePolicy(t.Context(), h.admin, name, ca.DefaultPolicy(), 0)
+		_, err = h.Lifecycle.ChangePolicy(t.Context(), h.admin, name, certs.DefaultPolicy(), 0)
 		h.kind("a policy of "+name, err, fault.Invalid)
 	}
 	after, err := h.ask(token, "web", "b.example")
@@ -230,7 +230,7 @@ func TestClientGrant(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
 	h.create("web")
-	g, token := h.grantTo(GrantRequest{Authority: "web", To: "bob", Client: true, Limits: ca.Limits{Hosts: []string{"*.example"}, Profiles: []string{"server"}}})
+	g, token := h.grantTo(GrantRequest{Authority: "web", To: "bob", Client: true, Limits: certs.Limits{Hosts: []string{"*.example"}, Profiles: []string{"server"}}})
 	if token.Text() != "" {
 		t.Error("a token beside the certificate")
 	}
@@ -256,14 +256,14 @@ func TestClientGrant(t *testing.T) {
 	if len(page.Certificates) != 1 || page.Certificates[0].By != "bob" || page.Certificates[0].Grant != g.ID || s.Chain[0].Subject.CommonName != "a.example" {
 		t.Errorf("%+v", page.Certificates)
 	}
-	if _, err := h.Signing.Sign(t.Context(), bob, order("a.test")); !errors.Is(err, ca.ErrLimits) {
+	if _, err := h.Signing.Sign(t.Context(), bob, order("a.test")); !errors.Is(err, certs.ErrLimits) {
 		t.Errorf("another host: %v", err)
 	}
 	if _, _, err := h.Grants.Grant(t.Context(), h.admin, GrantRequest{Authority: "web", To: "bob", Client: true, Life: time.Hour}); !errors.Is(err, ErrGrantExists) {
 		t.Errorf("a second grant: %v", err)
 	}
 	h.check(h.Grants.MayHave(t.Context(), g, "server", []string{"b.example"}))
-	if err := h.Grants.MayHave(t.Context(), g, "server", []string{"b.test"}); !errors.Is(err, ca.ErrLimits) {
+	if err := h.Grants.MayHave(t.Context(), g, "server", []string{"b.test"}); !errors.Is(err, certs.ErrLimits) {
 		t.Errorf("%v", err)
 	}
 	_, err = h.Grants.RevokeGrant(t.Context(), h.admin, g.ID)

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -74,7 +74,7 @@ func (h *Hosts) CheckIn(ctx context.Context, c CheckIn, address string) error {
 	if err != nil {
 		return err
 	}
-	name := ca.Name(cert, issuer.Certificate())
+	name := certs.Name(cert, issuer.Certificate())
 	record, err := h.records.issued(ctx, name, false)
 	if err == nil {
 		err = record.checkShown(cert, issuer)
@@ -142,7 +142,7 @@ func (h *Hosts) AddHosts(ctx context.Context, name string, r *Rotation) error {
 			if err != nil {
 				return err
 			}
-			want = &wanted{t.Digest(), ca.KeyDigest(n.Certificate()), n.Mode == ModeRole}
+			want = &wanted{t.Digest(), certs.KeyDigest(n.Certificate()), n.Mode == ModeRole}
 			known[host.Authority] = want
 		}
 		switch {

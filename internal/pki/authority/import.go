@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -37,17 +37,17 @@ type Mover struct {
 
 // Portable is an authority outside a cluster, without its records. It is a secret.
 type Portable struct {
-	Chain      string      `json:"chain"`            // PEM, its own certificate first
-	Key        string      `json:"key"`              // PKCS #8, PEM
-	Anchor     []byte      `json:"anchor,omitempty"` // DER: see ca.NewAnchor
-	Policy     ca.Policy   `json:"policy"`
-	CRLURLs    []string    `json:"crlURLs,omitempty"`
-	IssuerURLs []string    `json:"issuerURLs,omitempty"`
-	OCSPURLs   []string    `json:"ocspURLs,omitempty"`
-	CRLLife    ca.Duration `json:"crlLife,omitempty"`
-	Ended      *time.Time  `json:"ended,omitempty"`
-	ListNumber int64       `json:"listNumber"`        // its next revocation list has a higher number
-	ListDate   time.Time   `json:"listDate,omitzero"` // and a later date
+	Chain      string         `json:"chain"`            // PEM, its own certificate first
+	Key        string         `json:"key"`              // PKCS #8, PEM
+	Anchor     []byte         `json:"anchor,omitempty"` // DER: see ca.NewAnchor
+	Policy     certs.Policy   `json:"policy"`
+	CRLURLs    []string       `json:"crlURLs,omitempty"`
+	IssuerURLs []string       `json:"issuerURLs,omitempty"`
+	OCSPURLs   []string       `json:"ocspURLs,omitempty"`
+	CRLLife    certs.Duration `json:"crlLife,omitempty"`
+	Ended      *time.Time     `json:"ended,omitempty"`
+	ListNumber int64          `json:"listNumber"`        // its next revocation list has a higher number
+	ListDate   time.Time      `json:"listDate,omitzero"` // and a later date
 }
 
 // Import says how far an import has come.
@@ -116,15 +116,15 @@ func (p *Portable) open(name string, now time.Time) ([]*x509.Certificate, crypto
 	if p.ListNumber < 0 || p.ListNumber >= MaxListNumber {
 		return nil, nil, ErrBadRequest.WithHint("the number of a revocation list is between 1 and 2^62")
 	}
-	chain, err := ca.ParseCertificates([]byte(p.Chain))
+	chain, err := certs.ParseCertificates([]byte(p.Chain))
 	if err != nil {
 		return nil, nil, ErrBadRequest.WithHint("the chain: %v", err)
 	}
-	key, err := ca.ParseKey([]byte(p.Key))
+	key, err := certs.ParseKey([]byte(p.Key))
 	if err != nil {
 		return nil, nil, ErrBadRequest.WithHint("the key is not PKCS #8 in PEM")
 	}
-	return chain, key, ca.CheckAdopted(now, chain, key.Public())
+	return chain, key, certs.CheckAdopted(now, chain, key.Public())
 }
 
 // Begin begins an import of so many records. One that was not finished under that name ends; what it has written stays.
@@ -153,7 +153,7 @@ func (m Mover) Begin(ctx context.Context, who policy.Principal, name string, p *
 	if _, err := io.ReadFull(m.o.Rand, id[:]); err != nil {
 		return nil, err
 	}
-	if err := m.o.Core.RecordControl(who, actionImport, fmt.Sprintf("%s begins: %v, issuer %s, %d records", name, chain[0].Subject, ca.KeyDigest(chain[0]), records)); err != nil {
+	if err := m.o.Core.RecordControl(who, actionImport, fmt.Sprintf("%s begins: %v, issuer %s, %d records", name, chain[0].Subject, certs.KeyDigest(chain[0]), records)); err != nil {
 		return nil, err
 	}
 	r := importRow{Import: Import{ID: hex.EncodeToString(id[:]), Since: m.o.Now().UTC(), By: who.String(), Records: records}, Certificate: chain[0].Raw}
@@ -183,7 +183,7 @@ func (m Mover) present(ctx context.Context, name string, own *x509.Certificate) 
 			return err
 		}
 		c := n.Certificate()
-		switch sameKey := c != nil && ca.KeyDigest(c) == ca.KeyDigest(own); {
+		switch sameKey := c != nil && certs.KeyDigest(c) == certs.KeyDigest(own); {
 		case sameKey && n.former:
 			return errImport.WithHint("that key was the one of %s, and has been replaced", n.successor())
 		case sameKey && n.Name != name:
@@ -255,7 +255,7 @@ func (m Mover) finish(ctx context.Context, who policy.Principal, name string, p 
 	case r.Done != r.Records:
 		return nil, nil, errImport.WithHint("%d of %d records have come: import again", r.Done, r.Records)
 	}
-	changed := changedKey(ca.KeyDigest(chain[0]))
+	changed := changedKey(certs.KeyDigest(chain[0]))
 	before, err := m.kv(ctx, changed) // read first: of two imports of one key under two names, the second must see the first
 	if err != nil {
 		return nil, nil, err
@@ -287,17 +287,17 @@ func (m Mover) finish(ctx context.Context, who policy.Principal, name string, p 
 
 // record returns the row of an imported authority. One that was internal in another cluster is external here: the root above it has stayed there.
 func (m Mover) record(ctx context.Context, who policy.Principal, p *Portable, chain []*x509.Certificate, key crypto.Signer) (authorityRecord, error) {
-	src := ca.Source{Now: m.o.Now(), Rand: m.o.Rand}
+	src := certs.Source{Now: m.o.Now(), Rand: m.o.Rand}
 	r := authorityRecord{
 		Mode: ModeExternal, Created: src.Now, By: who.String(), Chain: ders(chain), Policy: p.Policy, Imported: true,
-		CRLURLs: p.CRLURLs, IssuerURLs: p.IssuerURLs, OCSPURLs: p.OCSPURLs, CRLLife: cmp.Or(p.CRLLife, ca.Duration(defaultCRLLife)),
+		CRLURLs: p.CRLURLs, IssuerURLs: p.IssuerURLs, OCSPURLs: p.OCSPURLs, CRLLife: cmp.Or(p.CRLLife, certs.Duration(defaultCRLLife)),
 	}
 	if p.Ended != nil {
 		r.Ended, r.Policy.Profiles = &endRecord{At: *p.Ended, By: who.String(), Profiles: p.Policy.Profiles}, nil
 	}
 	if p.Anchor != nil {
 		anchor, err := x509.ParseCertificate(p.Anchor)
-		if err != nil || !ca.IsRoot(anchor) || !ca.AnchorFits(anchor, chain[0]) {
+		if err != nil || !certs.IsRoot(anchor) || !certs.AnchorFits(anchor, chain[0]) {
 			return r, ErrBadRequest.WithHint("the anchor is not one of this authority")
 		}
 		r.Anchor = p.Anchor
@@ -305,12 +305,12 @@ func (m Mover) record(ctx context.Context, who policy.Principal, p *Portable, ch
 	services, err := m.row(ctx, rootKey(servicesName))
 	switch {
 	case err != nil:
-	case ca.IsRoot(chain[0]):
+	case certs.IsRoot(chain[0]):
 		r.Mode = ModeSelfSigned
 	case len(chain) == 2 && bytes.Equal(chain[1].Raw, services):
 		r.Mode = ModeInternal
 	default:
-		r.Request, err = ca.RequestAgain(src, key, chain[0])
+		r.Request, err = certs.RequestAgain(src, key, chain[0])
 	}
 	return r, err
 }

@@ -13,7 +13,7 @@ import (
 	"time"
 	"unicode"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -56,7 +56,7 @@ func (m Mover) Add(ctx context.Context, who policy.Principal, name, id string, f
 		if err != nil {
 			return nil, nil, fmt.Errorf("the row of the import of %s: %w", name, err)
 		}
-		b := &importBatch{base: m.base, records: m.records, name: name, own: own, issuer: ca.KeyDigest(own), count: &r.Import, rows: map[string]*state.Put{}, lines: map[string]*lineRecord{}}
+		b := &importBatch{base: m.base, records: m.records, name: name, own: own, issuer: certs.KeyDigest(own), count: &r.Import, rows: map[string]*state.Put{}, lines: map[string]*lineRecord{}}
 		revoked := r.Revoked
 		for i := range records {
 			if err := b.add(ctx, &records[i]); err != nil {
@@ -116,7 +116,7 @@ func (b *importBatch) add(ctx context.Context, p *PortableRecord) error {
 	}
 	c := policy.Certificate{Issuer: b.issuer, Serial: serial}
 	issued, revoked := p.DER != nil || !p.NotAfter.IsZero(), !p.RevokedAt.IsZero()
-	if !issued && !revoked || ca.Reasons()[p.Reason] == "" || revoked && (p.RevokedAt.Year() < 1970 || p.RevokedAt.Year() > 9000) || !revoked && p.Reason != 0 {
+	if !issued && !revoked || certs.Reasons()[p.Reason] == "" || revoked && (p.RevokedAt.Year() < 1970 || p.RevokedAt.Year() > 9000) || !revoked && p.Reason != 0 {
 		return ErrBadRequest.WithHint("the record %s is empty, or time or reason of its revocation are not valid", serial)
 	}
 	if revoked {
@@ -227,13 +227,13 @@ func (b *importBatch) record(c policy.Certificate, p *PortableRecord) (*issuedRe
 	}
 	if p.DER != nil {
 		leaf, err := x509.ParseCertificate(p.DER)
-		if err != nil || len(p.DER) > maxHeld || leaf.SerialNumber.Text(16) != c.Serial || !ca.SignedBy(leaf, b.own) {
+		if err != nil || len(p.DER) > maxHeld || leaf.SerialNumber.Text(16) != c.Serial || !certs.SignedBy(leaf, b.own) {
 			return nil, ErrBadRequest.WithHint("the record %s has no certificate of this authority with that serial number", c.Serial)
 		}
-		profile, names := ca.Classify(leaf)
+		profile, names := certs.Classify(leaf)
 		r.Profile, r.Hosts, r.NotBefore, r.NotAfter = cmp.Or(p.Profile, profile), names, leaf.NotBefore, leaf.NotAfter
 		r.DN, r.Subject = leaf.Subject.String(), leaf.Subject.CommonName
-		if dn, err := ca.SubjectOf(leaf); err == nil {
+		if dn, err := certs.SubjectOf(leaf); err == nil {
 			r.DN, r.Subject = dn.String(), dn.CommonName()
 		}
 		// One that has ended is on no revocation list, even if its holder has lost the right to renew it since.

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -76,10 +76,10 @@ func TestMovesRefused(t *testing.T) {
 		refused(name, ErrBadRequest)(nil, m.Export(ctx, h.admin, name, never))
 	}
 	mixed, admins := *web, *web
-	key, err := ca.EncodeKey(h.ClusterIssuers.issuers[policy.RoleAdmin].Signer)
+	key, err := certs.EncodeKey(h.ClusterIssuers.issuers[policy.RoleAdmin].Signer)
 	h.check(err)
-	mixed.Key, admins.Key, admins.Chain = other.Key, string(key), string(ca.EncodeCertificates(h.ClusterIssuers.issuers[policy.RoleAdmin].Certificate))
-	refused("another's key", ca.ErrBadChain)(m.Begin(ctx, h.admin, "new", &mixed, 0))
+	mixed.Key, admins.Key, admins.Chain = other.Key, string(key), string(certs.EncodeCertificates(h.ClusterIssuers.issuers[policy.RoleAdmin].Certificate))
+	refused("another's key", certs.ErrBadChain)(m.Begin(ctx, h.admin, "new", &mixed, 0))
 	refused("the issuer of admins", ErrBadRequest)(m.Begin(ctx, h.admin, "new", &admins, 0))
 	refused("one key, two names", errImport)(m.Begin(ctx, h.admin, "new", web, 0))
 	refused("the name of a role", ErrAuthorityExists)(m.Begin(ctx, h.admin, "admin", web, 0))
@@ -158,7 +158,7 @@ func TestCopyRevivesNothing(t *testing.T) {
 	if n.Mode != ModeExternal || !n.trusted().Equal(inner.trusted()) {
 		t.Errorf("its mode is %s, or its ca.pem has changed", n.Mode)
 	}
-	h.refuses("ended", h.renewal(ended, ended.key), ca.ErrPolicy)
+	h.refuses("ended", h.renewal(ended, ended.key), certs.ErrPolicy)
 	third := h.renew(second)
 	h.moveIn("web", p, []PortableRecord{{Serial: first.SerialNumber.Text(16), RevokedAt: h.now, Reason: 1}})
 	h.moveIn("web", p, records)
@@ -180,7 +180,7 @@ func TestCopyRevivesNothing(t *testing.T) {
 
 // FuzzImportedRecord: a record is refused with a reason, or has nothing in it that would break a list.
 func FuzzImportedRecord(f *testing.F) {
-	src := ca.Source{Now: time.Unix(1e9, 0), Rand: rand.Reader}
+	src := certs.Source{Now: time.Unix(1e9, 0), Rand: rand.Reader}
 	own, err := NewBootstrap(src, 1)
 	if err != nil {
 		f.Fatal(err)

@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -169,7 +169,7 @@ func (in *Inventory) sources(ctx context.Context, q CredentialQuery) ([]Credenti
 
 // certificates returns the rows of what one generation of the CA n has issued.
 func (in *Inventory) certificates(n, generation *Named) CredentialRows {
-	issuer, kind := ca.KeyDigest(generation.Certificate()), kindCertificate
+	issuer, kind := certs.KeyDigest(generation.Certificate()), kindCertificate
 	if n.Mode == ModeRole {
 		kind = n.Name
 	}
@@ -269,7 +269,7 @@ func (in *Inventory) createdBy(ctx context.Context, q CredentialQuery) (func(*Cr
 	lines, names := map[string]bool{}, map[string]bool{}
 	for _, n := range issuers {
 		for _, serial := range q.Admins {
-			c := policy.Certificate{Issuer: ca.KeyDigest(n.Certificate()), Serial: serial}
+			c := policy.Certificate{Issuer: certs.KeyDigest(n.Certificate()), Serial: serial}
 			r, err := in.records.issued(ctx, c, true)
 			if err == nil {
 				lines[lineOf(c, r)], names[r.Subject] = true, true

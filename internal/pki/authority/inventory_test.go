@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -165,7 +165,7 @@ func TestLastUse(t *testing.T) {
 	}
 	other := &house{Authority: New(h.o), t: t} // another member
 	h.check(other.ClusterIssuers.Load(t.Context()))
-	if _, err := h.ask(ca.Token{ID: token.ID}, "", "a.example"); err == nil {
+	if _, err := h.ask(certs.Token{ID: token.ID}, "", "a.example"); err == nil {
 		t.Error("a token without its secret was accepted")
 	}
 	want(h, time.Time{})

@@ -5,7 +5,7 @@ import (
 	"crypto/x509"
 	"sync"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // issuing is an authority, with what is the same for all certificates that it signs. Requests share it, so nobody changes it.
@@ -13,7 +13,7 @@ type issuing struct {
 	*Named
 	digest string              // of its key
 	sent   []*x509.Certificate // the certificates that follow a leaf
-	paths  ca.Paths
+	paths  certs.Paths
 }
 
 // issuingCache has the authorities that have signed, by name. To read a row and verify its chain takes longer than to sign.
@@ -40,7 +40,7 @@ func (s *Signing) issuing(ctx context.Context, name string) (*issuing, error) {
 	}
 	i := &issuing{Named: n}
 	if n.Certificate() != nil {
-		i.digest, i.sent = ca.KeyDigest(n.Certificate()), below(nil, n.Chain)[1:]
+		i.digest, i.sent = certs.KeyDigest(n.Certificate()), below(nil, n.Chain)[1:]
 	}
 	if n.revision != 0 { // the cluster's own issuers have no row
 		cache.Lock()

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -44,31 +44,31 @@ type Joining struct {
 }
 
 // CreateToken makes a join token that is valid for life. The cluster stores only its hash.
-func (j *Joining) CreateToken(ctx context.Context, who policy.Principal, life time.Duration) (ca.Token, error) {
+func (j *Joining) CreateToken(ctx context.Context, who policy.Principal, life time.Duration) (certs.Token, error) {
 	if err := j.mayAdminister(who, actionToken); err != nil {
-		return ca.Token{}, err
+		return certs.Token{}, err
 	}
 	root := j.own.Root()
 	if root == nil {
-		return ca.Token{}, ErrNoAuthority
+		return certs.Token{}, ErrNoAuthority
 	}
 	if life <= 0 || life > 30*24*time.Hour {
-		return ca.Token{}, ErrBadRequest.WithHint("the lifetime of a token is between a second and 30 days")
+		return certs.Token{}, ErrBadRequest.WithHint("the lifetime of a token is between a second and 30 days")
 	}
-	token, err := ca.NewToken(j.o.Rand, ca.RootDigest(root), j.o.Endpoints())
+	token, err := certs.NewToken(j.o.Rand, certs.RootDigest(root), j.o.Endpoints())
 	if err != nil {
-		return ca.Token{}, err
+		return certs.Token{}, err
 	}
 	hash := token.Hash()
 	data, err := json.Marshal(tokenRecord{Hash: hash[:], Expires: j.o.Now().Add(life), By: who.String(), Parent: ParentOf(who), Created: j.o.Now().UTC().Truncate(time.Second), Silent: j.silent()})
 	if err != nil {
-		return ca.Token{}, err
+		return certs.Token{}, err
 	}
 	if err := j.o.Core.RecordControl(who, actionToken, token.String()); err != nil {
-		return ca.Token{}, err
+		return certs.Token{}, err
 	}
 	if _, err := j.o.Core.Put(ctx, j.o.System, &state.Put{Space: mvcc.SpaceCA, Key: tokenKey(token.ID), Value: data}); err != nil {
-		return ca.Token{}, err
+		return certs.Token{}, err
 	}
 	j.o.Log.Info("created a join token", "token", token, "by", who.String(), "expires", j.o.Now().Add(life))
 	return token, nil
@@ -139,17 +139,17 @@ type JoinMember struct {
 // Admit admits a new member. It binds the token to the request's key, adds the member as a learner, issues its certificates and returns
 // the cluster secret. A request with the same key can be repeated, for example after a lost answer.
 func (j *Joining) Admit(ctx context.Context, r JoinRequest) (*JoinAnswer, error) {
-	token, err := ca.ParseToken(r.Token)
+	token, err := certs.ParseToken(r.Token)
 	if err != nil {
 		Show(ctx, "malformed join token", false)
 		return nil, ErrBadToken
 	}
 	Show(ctx, token.String(), false)
-	peer, err := ca.ParseRequest(r.PeerCSR)
+	peer, err := certs.ParseRequest(r.PeerCSR)
 	if err != nil {
 		return nil, ErrBadRequest.WithHint("%v", err)
 	}
-	serve, err := ca.ParseRequest(r.ServeCSR)
+	serve, err := certs.ParseRequest(r.ServeCSR)
 	if err != nil {
 		return nil, ErrBadRequest.WithHint("%v", err)
 	}
@@ -182,7 +182,7 @@ func checkJoin(r JoinRequest) error {
 }
 
 // claim binds the token to a key, unless it is already bound to that key.
-func (j *Joining) claim(ctx context.Context, token ca.Token, key [sha256.Size]byte) (*tokenRecord, error) {
+func (j *Joining) claim(ctx context.Context, token certs.Token, key [sha256.Size]byte) (*tokenRecord, error) {
 	for {
 		kv, err := j.kv(ctx, tokenKey(token.ID))
 		if err != nil {
@@ -240,7 +240,7 @@ func (j *Joining) replace(ctx context.Context, key []byte, revision int64, v any
 
 // addOnce adds the member, or returns the one that was added before with this token. A token adds only one member, even if its holder sends
 // several requests at the same time.
-func (j *Joining) addOnce(ctx context.Context, r JoinRequest, token ca.Token, record *tokenRecord) (state.Member, []state.Member, error) {
+func (j *Joining) addOnce(ctx context.Context, r JoinRequest, token certs.Token, record *tokenRecord) (state.Member, []state.Member, error) {
 	members, err := j.o.Core.Membership.Members(ctx, j.o.System, true)
 	if err != nil {
 		return state.Member{}, nil, err
@@ -335,7 +335,7 @@ func (j *Joining) orphan(ctx context.Context, r JoinRequest, members []state.Mem
 }
 
 // recordMember stores member in the token's row. If the row already has a member, first is false and record is the present row.
-func (j *Joining) recordMember(ctx context.Context, token ca.Token, record *tokenRecord, member uint64) (first bool, err error) {
+func (j *Joining) recordMember(ctx context.Context, token certs.Token, record *tokenRecord, member uint64) (first bool, err error) {
 	for {
 		kv, err := j.kv(ctx, tokenKey(token.ID))
 		if err != nil {
@@ -366,12 +366,12 @@ func sameURLs(a, b []string) bool {
 // answerJoin issues the member's certificates and builds the answer.
 func (j *Joining) answerJoin(ctx context.Context, r JoinRequest, m state.Member, members []state.Member, peer, serve *x509.CertificateRequest) (*JoinAnswer, error) {
 	answer := &JoinAnswer{Cluster: j.o.Cluster, Member: m.ID, Secret: j.o.Secret(), Issuers: map[string][]byte{}}
-	chain, err := j.members.issueTo(ctx, j.o.System, m.ID, ca.Request{Profile: ca.PeerProfile, CommonName: r.Name, Hosts: r.Hosts, Cluster: j.o.Cluster, Member: m.ID, Key: peer.PublicKey})
+	chain, err := j.members.issueTo(ctx, j.o.System, m.ID, certs.Request{Profile: certs.PeerProfile, CommonName: r.Name, Hosts: r.Hosts, Cluster: j.o.Cluster, Member: m.ID, Key: peer.PublicKey})
 	if err != nil {
 		return nil, err
 	}
 	answer.Peer = ders(chain)
-	if chain, err = j.members.issueTo(ctx, j.o.System, m.ID, ca.Request{Profile: ca.ServerProfile, CommonName: r.Name, Hosts: r.Hosts, Key: serve.PublicKey}); err != nil {
+	if chain, err = j.members.issueTo(ctx, j.o.System, m.ID, certs.Request{Profile: certs.ServerProfile, CommonName: r.Name, Hosts: r.Hosts, Key: serve.PublicKey}); err != nil {
 		return nil, err
 	}
 	answer.Serve = ders(chain)

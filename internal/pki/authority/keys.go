@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -74,15 +74,15 @@ type EnrolAnswer struct {
 
 // PEM returns the contents of the holder's certificate file and CA bundle.
 func (a *EnrolAnswer) PEM() (chain, roots []byte, err error) {
-	var certs []*x509.Certificate
+	var certificates []*x509.Certificate
 	for _, der := range slices.Concat(a.Chain, [][]byte{a.Root}, a.Others) {
 		cert, err := x509.ParseCertificate(der)
 		if err != nil {
 			return nil, nil, err
 		}
-		certs = append(certs, cert)
+		certificates = append(certificates, cert)
 	}
-	return ca.EncodeCertificates(certs[:len(a.Chain)]...), ca.EncodeCertificates(certs[len(a.Chain):]...), nil
+	return certs.EncodeCertificates(certificates[:len(a.Chain)]...), certs.EncodeCertificates(certificates[len(a.Chain):]...), nil
 }
 
 // The errors of the key management.

@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"time"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -29,19 +29,19 @@ const (
 	profilePeer   = "peer"
 )
 
-func profileName(p ca.Profile) (string, policy.Role) {
+func profileName(p certs.Profile) (string, policy.Role) {
 	switch p {
-	case ca.ServerProfile:
+	case certs.ServerProfile:
 		return profileServer, policy.RoleMember
-	case ca.PeerProfile:
+	case certs.PeerProfile:
 		return profilePeer, policy.RoleMember
-	case ca.AdminProfile:
+	case certs.AdminProfile:
 		return "admin", policy.RoleAdmin
-	case ca.ClientProfile:
+	case certs.ClientProfile:
 		return "client", policy.RoleClient
-	case ca.AgentProfile:
+	case certs.AgentProfile:
 		return "agent", policy.RoleAgent
-	case ca.KMSProfile:
+	case certs.KMSProfile:
 		return "kms", policy.RoleKMS
 	}
 	return "", policy.RoleNone
@@ -49,13 +49,13 @@ func profileName(p ca.Profile) (string, policy.Role) {
 
 // Issue signs a certificate for this member or for a program on its host. It commits the record of the certificate first and then returns
 // the chain, leaf first.
-func (mc *MemberCertificates) Issue(ctx context.Context, by policy.Principal, r ca.Request) ([]*x509.Certificate, error) {
+func (mc *MemberCertificates) Issue(ctx context.Context, by policy.Principal, r certs.Request) ([]*x509.Certificate, error) {
 	return mc.issueTo(ctx, by, mc.o.Member, r)
 }
 
 // Reissue is Issue for the admin certificate on this member's host. If this member has issued the
 // previous one and it is not revoked, the new one is its renewal.
-func (mc *MemberCertificates) Reissue(ctx context.Context, previous policy.Certificate, r ca.Request) ([]*x509.Certificate, error) {
+func (mc *MemberCertificates) Reissue(ctx context.Context, previous policy.Certificate, r certs.Request) ([]*x509.Certificate, error) {
 	_, role := profileName(r.Profile)
 	return mc.issueBy(ctx, mc.own.current().issuers[role], mc.o.System, mc.o.Member, r, func(i *issuance) error {
 		record, err := mc.records.issued(ctx, previous, false)
@@ -76,7 +76,7 @@ func (mc *MemberCertificates) beganHere(ctx context.Context, c policy.Certificat
 }
 
 // issueTo is Issue for the member holder. A KMS plugin that asks for itself gets a renewal.
-func (mc *MemberCertificates) issueTo(ctx context.Context, by policy.Principal, holder uint64, r ca.Request) ([]*x509.Certificate, error) {
+func (mc *MemberCertificates) issueTo(ctx context.Context, by policy.Principal, holder uint64, r certs.Request) ([]*x509.Certificate, error) {
 	_, role := profileName(r.Profile)
 	return mc.issueBy(ctx, mc.own.current().issuers[role], by, holder, r, func(i *issuance) error {
 		if by.Role() != policy.RoleKMS {
@@ -87,14 +87,14 @@ func (mc *MemberCertificates) issueTo(ctx context.Context, by policy.Principal, 
 }
 
 // issueBy signs and records a certificate. link, if not nil, may make it the renewal of another one.
-func (mc *MemberCertificates) issueBy(ctx context.Context, issuer ca.Authority, by policy.Principal, holder uint64, r ca.Request, link func(*issuance) error) ([]*x509.Certificate, error) {
+func (mc *MemberCertificates) issueBy(ctx context.Context, issuer certs.Authority, by policy.Principal, holder uint64, r certs.Request, link func(*issuance) error) ([]*x509.Certificate, error) {
 	if issuer.Certificate == nil {
 		return nil, ErrNoAuthority
 	}
 	if r.Life == 0 {
 		r.Life = LeafLife
 	}
-	leaf, err := ca.Issue(ca.Source{Now: mc.o.Now(), Rand: mc.o.Rand}, issuer, r)
+	leaf, err := certs.Issue(certs.Source{Now: mc.o.Now(), Rand: mc.o.Rand}, issuer, r)
 	if err != nil {
 		return nil, err
 	}
@@ -111,7 +111,7 @@ func (mc *MemberCertificates) issueBy(ctx context.Context, issuer ca.Authority, 
 		} else if !done {
 			continue
 		}
-		if r.Profile == ca.PeerProfile {
+		if r.Profile == certs.PeerProfile {
 			if err := mc.pin(ctx, r.Member, leaf); err != nil {
 				return nil, err
 			}
@@ -124,7 +124,7 @@ func (mc *MemberCertificates) issueBy(ctx context.Context, issuer ca.Authority, 
 // Issued is a certificate that the founder issued before the log existed.
 type Issued struct {
 	Leaf, Issuer *x509.Certificate
-	Profile      ca.Profile
+	Profile      certs.Profile
 	Member       uint64 // the member, if it is a peer certificate
 }
 
@@ -138,7 +138,7 @@ func (mc *MemberCertificates) Record(ctx context.Context, i Issued) error {
 	if _, err := mc.record(ctx, mc.o.System, made); err != nil { // not done: an earlier start has recorded it
 		return err
 	}
-	if i.Profile != ca.PeerProfile {
+	if i.Profile != certs.PeerProfile {
 		return nil
 	}
 	return mc.pin(ctx, i.Member, i.Leaf)
@@ -152,7 +152,7 @@ func (mc *MemberCertificates) pin(ctx context.Context, member uint64, leaf *x509
 }
 
 // describe returns the issuance of a certificate. Those on holder's host are revoked when that member is removed.
-func (mc *MemberCertificates) describe(leaf, issuer *x509.Certificate, profile ca.Profile, by policy.Principal, holder uint64) (*issuance, error) {
+func (mc *MemberCertificates) describe(leaf, issuer *x509.Certificate, profile certs.Profile, by policy.Principal, holder uint64) (*issuance, error) {
 	name, role := profileName(profile)
 	i := newIssuance(leaf, issuer, name, viaAdmin, by)
 	if role != policy.RoleKMS {
@@ -161,7 +161,7 @@ func (mc *MemberCertificates) describe(leaf, issuer *x509.Certificate, profile c
 	if role == policy.RoleMember {
 		i.add(nil, put(heldByKey(holder, i.name), nil))
 	}
-	subject, err := ca.SubjectOf(leaf)
+	subject, err := certs.SubjectOf(leaf)
 	i.record.Subject, i.record.DN = leaf.Subject.CommonName, subject.String()
 	return i, err
 }

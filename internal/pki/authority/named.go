@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
@@ -41,7 +41,7 @@ type Named struct {
 	Mode    Mode
 	Chain   []*x509.Certificate // its own certificate, then those above it up to the root; empty while it waits for one
 	Request []byte              // an external authority's signing request, DER
-	Policy  ca.Policy
+	Policy  certs.Policy
 	CRLURLs []string
 	CRLLife time.Duration
 	Created time.Time
@@ -49,8 +49,8 @@ type Named struct {
 
 	IssuerURLs, OCSPURLs []string // in what it issues, as CRLURLs
 
-	form     ca.Form // of a role's issuer: its only profile
-	certify  bool    // issues certificates on request
+	form     certs.Form // of a role's issuer: its only profile
+	certify  bool       // issues certificates on request
 	role     policy.Role
 	former   bool     // it signs no certificates any more: another one has replaced it
 	keyless  bool     // its key is gone too
@@ -69,26 +69,26 @@ func (n *Named) Certificate() *x509.Certificate {
 }
 
 // profile returns a profile of this authority.
-func (n *Named) profile(name string) (ca.Form, error) {
+func (n *Named) profile(name string) (certs.Form, error) {
 	f, ok := n.Policy.Form(name)
 	if n.Mode == ModeRole {
 		f, ok = n.form, name == n.form.Name || name == ""
 	}
 	switch {
 	case n.Mode == ModeRoot:
-		return f, ca.ErrPolicy.WithHint("%s certifies authorities only: make one with holdfast ca init NAME", n.Name)
+		return f, certs.ErrPolicy.WithHint("%s certifies authorities only: make one with holdfast ca init NAME", n.Name)
 	case n.Ended != nil:
 		return f, ErrEnded.WithHint("take a certificate of another authority (holdfast ca list)")
 	case n.former:
-		return f, ca.ErrPolicy.WithHint("%s has been replaced, and signs nothing any more: use %s", n.Name, n.successor())
+		return f, certs.ErrPolicy.WithHint("%s has been replaced, and signs nothing any more: use %s", n.Name, n.successor())
 	case !n.certify && n.Mode != ModeRole:
-		return f, ca.ErrPolicy.WithHint("%s signs nothing yet: use %s", n.Name, n.successor())
+		return f, certs.ErrPolicy.WithHint("%s signs nothing yet: use %s", n.Name, n.successor())
 	case !n.certify && n.Mode == ModeRole:
 		return f, ErrMembersOnly.WithHint("create a join token: holdfast token create")
 	case name == "" && n.Mode != ModeRole:
-		return f, ca.ErrPolicy.WithHint("say what the certificate is for, with --profile: %s", strings.Join(n.Policy.Profiles, ", "))
+		return f, certs.ErrPolicy.WithHint("say what the certificate is for, with --profile: %s", strings.Join(n.Policy.Profiles, ", "))
 	case !ok:
-		return f, ca.ErrPolicy.WithHint("the authority %s has no profile %q, but %s", n.Name, name, strings.Join(n.Policy.Profiles, ", "))
+		return f, certs.ErrPolicy.WithHint("the authority %s has no profile %q, but %s", n.Name, name, strings.Join(n.Policy.Profiles, ", "))
 	}
 	return f, nil
 }
@@ -96,23 +96,23 @@ func (n *Named) profile(name string) (ca.Form, error) {
 // refusal completes a refusal of the policy with the command that changes this CA's policy.
 func (n *Named) refusal(err error) error {
 	if n.Mode == ModeRole || n.Mode == ModeRoot {
-		return ca.WithName(err, "")
+		return certs.WithName(err, "")
 	}
-	return ca.WithName(err, n.Name)
+	return certs.WithName(err, n.Name)
 }
 
 // authorityRecord is the row of a named authority.
 type authorityRecord struct {
-	Mode    Mode        `json:"mode"`
-	Created time.Time   `json:"created"`
-	By      string      `json:"by"`
-	Chain   [][]byte    `json:"chain,omitempty"`   // DER, its own certificate first
-	Request []byte      `json:"request,omitempty"` // DER
-	Policy  ca.Policy   `json:"policy"`
-	CRLURLs []string    `json:"crlURLs,omitempty"`
-	CRLLife ca.Duration `json:"crlLife"`
-	Ended   *endRecord  `json:"ended,omitempty"`
-	Anchor  []byte      `json:"anchor,omitempty"` // DER: see ca.NewAnchor
+	Mode    Mode           `json:"mode"`
+	Created time.Time      `json:"created"`
+	By      string         `json:"by"`
+	Chain   [][]byte       `json:"chain,omitempty"`   // DER, its own certificate first
+	Request []byte         `json:"request,omitempty"` // DER
+	Policy  certs.Policy   `json:"policy"`
+	CRLURLs []string       `json:"crlURLs,omitempty"`
+	CRLLife certs.Duration `json:"crlLife"`
+	Ended   *endRecord     `json:"ended,omitempty"`
+	Anchor  []byte         `json:"anchor,omitempty"` // DER: see ca.NewAnchor
 
 	Lists    listFloor `json:"lists,omitzero"`     // of one that was imported
 	Imported bool      `json:"imported,omitempty"` // its key has been elsewhere, and may have signed what is on no record

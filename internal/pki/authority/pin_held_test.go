@@ -6,16 +6,16 @@ import (
 	"crypto/x509"
 	"testing"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 func TestHeldPin(t *testing.T) {
 	t.Parallel()
 	h, ctx := newHouse(t), t.Context()
 	issue := func() *x509.Certificate {
-		key, err := ca.GenerateKey(rand.Reader)
+		key, err := certs.GenerateKey(rand.Reader)
 		h.check(err)
-		chain, err := h.MemberCertificates.Issue(ctx, h.o.System, ca.Request{Profile: ca.PeerProfile, CommonName: "m", Hosts: []string{"m"}, Cluster: h.o.Cluster, Member: h.o.Member, Key: key.Public()})
+		chain, err := h.MemberCertificates.Issue(ctx, h.o.System, certs.Request{Profile: certs.PeerProfile, CommonName: "m", Hosts: []string{"m"}, Cluster: h.o.Cluster, Member: h.o.Member, Key: key.Public()})
 		h.check(err)
 		return chain[0]
 	}

@@ -10,7 +10,7 @@ import (
 	"strings"
 	"time"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -34,7 +34,7 @@ type endRecord struct {
 const ownProfileLevel = state.SecretLevel
 
 // checkPolicy returns an error unless a policy can be put in force.
-func (l *Lifecycle) checkPolicy(ctx context.Context, p *ca.Policy) error {
+func (l *Lifecycle) checkPolicy(ctx context.Context, p *certs.Policy) error {
 	if err := p.Check(); err != nil || len(p.OwnProfiles) == 0 {
 		return err
 	}
@@ -75,7 +75,7 @@ func (l *Lifecycle) change(ctx context.Context, who policy.Principal, n *Named, 
 
 // ChangePolicy replaces the policy of an authority. What was issued stays valid; renewals follow the new policy. If revision is not 0, the authority
 // must be the one that Info.Revision described.
-func (l *Lifecycle) ChangePolicy(ctx context.Context, who policy.Principal, name string, p ca.Policy, revision int64) (*Named, error) {
+func (l *Lifecycle) ChangePolicy(ctx context.Context, who policy.Principal, name string, p certs.Policy, revision int64) (*Named, error) {
 	if err := l.mayAdminister(who, actionPolicy); err != nil {
 		return nil, err
 	}
@@ -161,7 +161,7 @@ type Refusal struct {
 const trialPage = 2000
 
 // TryPolicy says which of the certificates that an authority has issued a policy would refuse, from a serial number on. It changes nothing.
-func (l *Lifecycle) TryPolicy(ctx context.Context, name string, p ca.Policy, from string) (*Trial, error) {
+func (l *Lifecycle) TryPolicy(ctx context.Context, name string, p certs.Policy, from string) (*Trial, error) {
 	if err := l.checkPolicy(ctx, &p); err != nil {
 		return nil, err
 	}
@@ -178,7 +178,7 @@ func (l *Lifecycle) TryPolicy(ctx context.Context, name string, p ca.Policy, fro
 			return nil, err
 		}
 	}
-	issuer, seen := ca.KeyDigest(n.Certificate()), 0
+	issuer, seen := certs.KeyDigest(n.Certificate()), 0
 	prefix := string(issuedKey(issuer, ""))
 	err = l.scan(ctx, issuedSpan(issuer, from), false, func(kv *mvcc.KV) error {
 		serial := strings.TrimPrefix(string(kv.Key), prefix)
@@ -213,7 +213,7 @@ func (l *Lifecycle) TryPolicy(ctx context.Context, name string, p ca.Policy, fro
 }
 
 // refusal says why a policy would not issue a certificate again; empty: it would.
-func (l *Lifecycle) refusal(n *Named, p *ca.Policy, r *issuedRecord) (string, error) {
+func (l *Lifecycle) refusal(n *Named, p *certs.Policy, r *issuedRecord) (string, error) {
 	leaf, err := x509.ParseCertificate(r.DER)
 	if err != nil {
 		return "", err

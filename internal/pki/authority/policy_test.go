@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -24,10 +24,10 @@ func TestPolicyChangeRefused(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
 	web := h.create("web")
-	ctx, next := t.Context(), ca.DefaultPolicy()
+	ctx, next := t.Context(), certs.DefaultPolicy()
 	next.MaxLife = next.Life
 	client := policy.NewHolder("bob", policy.Certificate{Issuer: "aa", Serial: "02"}, policy.RoleClient, true)
-	change := func(who policy.Principal, name string, p ca.Policy, revision int64) error {
+	change := func(who policy.Principal, name string, p certs.Policy, revision int64) error {
 		_, err := h.Lifecycle.ChangePolicy(ctx, who, name, p, revision)
 		return err
 	}
@@ -35,7 +35,7 @@ func TestPolicyChangeRefused(t *testing.T) {
 	h.kind("an issuer of the cluster", change(h.admin, "client", next, 0), fault.Invalid)
 	h.kind("a root", change(h.admin, "root", next, 0), fault.Invalid)
 	h.kind("no authority", change(h.admin, "none", next, 0), fault.NotFound)
-	h.kind("an empty policy", change(h.admin, "web", ca.Policy{}, 0), fault.Invalid)
+	h.kind("an empty policy", change(h.admin, "web", certs.Policy{}, 0), fault.Invalid)
 	h.kind("a former revision", change(h.admin, "web", next, web.revision-1), fault.Conflict)
 	_, err := h.Lifecycle.End(ctx, client, "web", false)
 	h.kind("a client that ends it", err, fault.Denied)
@@ -62,7 +62,7 @@ func TestPolicyChange(t *testing.T) {
 	_, err := h.Revoker.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", Certificate: revoked.Certificate})
 	h.check(err)
 
-	next := ca.DefaultPolicy()
+	next := certs.DefaultPolicy()
 	next.SANs, next.Profiles, next.MaxLife = []string{"dns:*.example"}, []string{"server"}, next.Life
 	trial, err := h.Lifecycle.TryPolicy(t.Context(), "web", next, "")
 	h.check(err)
@@ -83,8 +83,8 @@ func TestPolicyChange(t *testing.T) {
 	if changed.revision == web.revision || changed.Certificate().Equal(web.Certificate()) == false {
 		t.Errorf("revision %d, then %d", web.revision, changed.revision)
 	}
-	h.refuses("a name that is not allowed any more", h.renewal(name, name.key), ca.ErrPolicy)
-	h.refuses("a profile that is not allowed any more", h.renewal(profile, profile.key), ca.ErrPolicy)
+	h.refuses("a name that is not allowed any more", h.renewal(name, name.key), certs.ErrPolicy)
+	h.refuses("a profile that is not allowed any more", h.renewal(profile, profile.key), certs.ErrPolicy)
 	h.renew(good)
 	if got := h.renew(long); got.NotAfter.Sub(h.now) > time.Duration(next.MaxLife) {
 		t.Errorf("renewed until %v", got.NotAfter)
@@ -121,14 +121,14 @@ func TestEndedAuthority(t *testing.T) {
 		t.Errorf("it signs: %v", err)
 	}
 	h.refuses("a renewal", h.renewal(one, one.key), ErrEnded)
-	_, err = h.Lifecycle.ChangePolicy(t.Context(), h.admin, "web", ca.DefaultPolicy(), 0)
+	_, err = h.Lifecycle.ChangePolicy(t.Context(), h.admin, "web", certs.DefaultPolicy(), 0)
 	if !errors.Is(err, ErrEnded) {
 		t.Errorf("a policy brings it back: %v", err)
 	}
 	data, err := h.row(t.Context(), authorityKey("web"))
 	h.check(err)
 	var old struct {
-		Policy ca.Policy `json:"policy"`
+		Policy certs.Policy `json:"policy"`
 	}
 	h.check(json.Unmarshal(data, &old))
 	if len(old.Policy.Profiles) != 0 {
@@ -144,7 +144,7 @@ func TestEndedAuthority(t *testing.T) {
 
 	n, err := h.Lifecycle.End(t.Context(), h.admin, "web", true)
 	h.check(err)
-	if n.Ended != nil || len(n.Policy.Profiles) != len(ca.DefaultPolicy().Profiles) {
+	if n.Ended != nil || len(n.Policy.Profiles) != len(certs.DefaultPolicy().Profiles) {
 		t.Errorf("%+v", n)
 	}
 	h.sign("web", "c.example")

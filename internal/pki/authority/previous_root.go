@@ -6,7 +6,7 @@ import (
 	"fmt"
 	"slices"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -19,7 +19,7 @@ import (
 // previousRoot is the generation of the cluster's CA that the public port still serves.
 type previousRoot struct {
 	root   *x509.Certificate
-	issuer ca.Authority // of members
+	issuer certs.Authority // of members
 }
 
 func previousIssuerName(generation int) string {
@@ -33,7 +33,7 @@ func (is *ClusterIssuers) loadPrevious(ctx context.Context, rows rootRows, gener
 	if err != nil {
 		return nil, err
 	}
-	p := &previousRoot{root: rows[rootName+numbered(generation)], issuer: ca.Authority{Certificate: rows[name], Role: policy.RoleMember}}
+	p := &previousRoot{root: rows[rootName+numbered(generation)], issuer: certs.Authority{Certificate: rows[name], Role: policy.RoleMember}}
 	if wrapped == nil || p.root == nil || p.issuer.Certificate == nil {
 		return nil, ErrMoved
 	}
@@ -61,12 +61,12 @@ func (is *ClusterIssuers) PublicRoots() []*x509.Certificate {
 }
 
 // IssuePrevious issues this member's server certificate below PreviousIssuer.
-func (mc *MemberCertificates) IssuePrevious(ctx context.Context, r ca.Request) ([]*x509.Certificate, error) {
+func (mc *MemberCertificates) IssuePrevious(ctx context.Context, r certs.Request) ([]*x509.Certificate, error) {
 	p := mc.own.current().previous
 	if p == nil {
 		return nil, ErrMoved
 	}
-	r.Profile = ca.ServerProfile
+	r.Profile = certs.ServerProfile
 	return mc.issueBy(ctx, p.issuer, mc.o.System, mc.o.Member, r, nil)
 }
 

@@ -15,7 +15,7 @@ import (
 
 	"golang.org/x/crypto/ocsp"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -35,7 +35,7 @@ func (h *house) rotateUnattended() *Rotation {
 // wantPrevious checks the root of the public port's previous certificate; nil: there is none.
 func (h *house) wantPrevious(root *x509.Certificate) {
 	h.t.Helper()
-	chain, err := h.MemberCertificates.IssuePrevious(h.t.Context(), ca.Request{CommonName: "m1", Hosts: []string{"m1.example"}, Key: h.key().Public()})
+	chain, err := h.MemberCertificates.IssuePrevious(h.t.Context(), certs.Request{CommonName: "m1", Hosts: []string{"m1.example"}, Key: h.key().Public()})
 	if root == nil {
 		if !errors.Is(err, ErrMoved) || h.ClusterIssuers.PreviousIssuer() != nil || len(h.ClusterIssuers.PublicRoots()) != len(h.ClusterIssuers.Roots()) {
 			h.t.Errorf("a previous root is served: %v", err)
@@ -136,7 +136,7 @@ func TestExposureAtPublicPort(t *testing.T) {
 	g, _ := h.grantTo(GrantRequest{Authority: "web", To: "ci", CFSSL: true})
 	h.grantTo(GrantRequest{Authority: "web", To: "only a hash is stored"})
 	h.removeMember(func(id uint64) {
-		_, err := h.MemberCertificates.issueTo(ctx, h.o.System, id, ca.Request{Profile: ca.ServerProfile, Hosts: []string{"gone"}, Key: h.key().Public()})
+		_, err := h.MemberCertificates.issueTo(ctx, h.o.System, id, certs.Request{Profile: certs.ServerProfile, Hosts: []string{"gone"}, Key: h.key().Public()})
 		h.check(err)
 	})
 	want := func(public bool, credentials ...string) {
@@ -164,7 +164,7 @@ func (h *house) report(authority string, c held) CheckIn {
 	h.check(err)
 	nonce, err := h.Renewals.RenewalNonce()
 	h.check(err)
-	proof, err := ca.SignRenewal(h.o.Rand, c.key, c.Certificate, trust.Digest(), nonce)
+	proof, err := certs.SignRenewal(h.o.Rand, c.key, c.Certificate, trust.Digest(), nonce)
 	h.check(err)
 	return CheckIn{Certificate: c.Raw, Trusted: trust.Digest(), Nonce: nonce, Proof: proof}
 }
@@ -200,8 +200,8 @@ func TestCheckInRefused(t *testing.T) {
 		CheckIn
 		want error
 	}{
-		"another key":           {h.report("client", held{good.Certificate, h.key()}), ca.ErrNoProof},
-		"a changed digest":      {changed, ca.ErrNoProof},
+		"another key":           {h.report("client", held{good.Certificate, h.key()}), certs.ErrNoProof},
+		"a changed digest":      {changed, certs.ErrNoProof},
 		"a short digest":        {short, ErrBadRequest},
 		"no nonce":              {stale, ErrStaleNonce},
 		"a revoked certificate": {h.report("client", revoked), ErrRenewRevoked},
@@ -281,7 +281,7 @@ func (h *house) renewing(c held) func(context.Context) error {
 	}
 }
 
-func (h *house) asking(token ca.Token, csr []byte) func(context.Context) error {
+func (h *house) asking(token certs.Token, csr []byte) func(context.Context) error {
 	return func(ctx context.Context) error {
 		g, err := h.Grants.GrantOfToken(ctx, token)
 		if err == nil {
@@ -297,7 +297,7 @@ func TestPublicRefusalsAreAudited(t *testing.T) {
 	h.create("web")
 	good, revoked := h.issue("web", "client", "good", 0), h.issue("web", "client", "revoked", 0)
 	h.revoke("web", revoked, "")
-	g, token := h.grantTo(GrantRequest{Authority: "web", To: "ci", Limits: ca.Limits{Hosts: []string{"a.example"}}})
+	g, token := h.grantTo(GrantRequest{Authority: "web", To: "ci", Limits: certs.Limits{Hosts: []string{"a.example"}}})
 	join, err := h.Joining.CreateToken(t.Context(), h.admin, time.Hour)
 	h.check(err)
 	h.check(h.Joining.RevokeToken(t.Context(), h.admin, memberName(join.ID)))
@@ -314,7 +314,7 @@ func TestPublicRefusalsAreAudited(t *testing.T) {
 		"a foreign certificate":  {h.renewing(newHouse(t).issue("client", "", "eve", 0)), `"eve"`, "", false},
 		"a name beyond a grant":  {h.asking(token, h.request("b.example")), g.ID, "", true},
 		"a malformed CSR":        {h.asking(token, []byte("x")), g.ID, "", true},
-		"a token without secret": {h.asking(ca.Token{ID: token.ID}, nil), g.ID, "", false},
+		"a token without secret": {h.asking(certs.Token{ID: token.ID}, nil), g.ID, "", false},
 		"a revoked join token":   {joining(join.Text()), memberName(join.ID), "", true},
 		"a malformed join token": {joining("secret"), "malformed join token", "", false},
 		"an unknown cfssl key": {func(ctx context.Context) error {
@@ -404,7 +404,7 @@ func TestOCSPNonce(t *testing.T) {
 			_, err = asn1.Unmarshal(r.TBSResponseData, &data)
 			h.check(err)
 			var got []byte
-			if len(data.Extensions) == 1 && data.Extensions[0].Id.Equal(ca.OCSPNonce()) {
+			if len(data.Extensions) == 1 && data.Extensions[0].Id.Equal(certs.OCSPNonce()) {
 				got = data.Extensions[0].Value
 			}
 			if !bytes.Equal(got, nonce) || r.Status != ocsp.Revoked || r.SerialNumber.Int64() != 9 || (r.Certificate != nil) != (mode == ModeSelfSigned) {

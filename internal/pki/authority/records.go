@@ -8,7 +8,7 @@ import (
 	"strings"
 	"time"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -85,12 +85,12 @@ func (rs *records) revocation(ctx context.Context, issuer, serial string) (*revo
 }
 
 // holders counts the valid certificates that others than the cluster itself have got from issuers, and says when the last one ends.
-func (rs *records) holders(ctx context.Context, issuers map[policy.Role]ca.Authority) (count int, until time.Time, err error) {
+func (rs *records) holders(ctx context.Context, issuers map[policy.Role]certs.Authority) (count int, until time.Time, err error) {
 	for role, i := range issuers {
 		if role == policy.RoleMember {
 			continue
 		}
-		issuer := ca.KeyDigest(i.Certificate)
+		issuer := certs.KeyDigest(i.Certificate)
 		err := rs.eachIssued(ctx, issuer, func(serial string, r *issuedRecord) (bool, error) {
 			if r.By == rs.o.System.String() || rs.o.Now().After(r.NotAfter) {
 				return true, nil

@@ -7,7 +7,7 @@ import (
 	"slices"
 	"time"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
@@ -124,7 +124,7 @@ func (rm *Removals) adminsOf(ctx context.Context, members map[string]bool) (list
 	var all []usable
 	hostOf := map[string]string{} // the member on whose host a line began
 	for _, n := range issuers {
-		issuer := ca.KeyDigest(n.Certificate())
+		issuer := certs.KeyDigest(n.Certificate())
 		err = errors.Join(err, rm.records.eachIssued(ctx, issuer, func(serial string, r *issuedRecord) (bool, error) {
 			line := lineOf(policy.Certificate{Issuer: issuer, Serial: serial}, r)
 			if members[r.Member] && r.By == rm.o.System.String() {

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -86,7 +86,7 @@ func (rn *Renewals) Renew(ctx context.Context, r RenewRequest) (*Signed, error) 
 	if err != nil {
 		return nil, err
 	}
-	csr, err := ca.ParseRequest(r.CSR)
+	csr, err := certs.ParseRequest(r.CSR)
 	if err != nil {
 		return nil, err
 	}
@@ -111,7 +111,7 @@ func (rn *Renewals) holder(ctx context.Context, der, message, nonce, proof []byt
 	if unreadable != nil {
 		return nil, nil, ErrBadRequest.WithHint("the certificate: %v", unreadable)
 	}
-	if err := ca.CheckRenewal(cert, message, nonce, proof); err != nil {
+	if err := certs.CheckRenewal(cert, message, nonce, proof); err != nil {
 		return nil, nil, err
 	}
 	issuer, err := rn.issuerOf(ctx, cert)
@@ -144,7 +144,7 @@ func (rn *Renewals) issuerOf(ctx context.Context, cert *x509.Certificate) (*Name
 	}
 	for _, n := range append(all, retired...) {
 		if c := n.Certificate(); c != nil && bytes.Equal(c.RawSubject, cert.RawIssuer) && cert.CheckSignatureFrom(c) == nil {
-			showCertificate(ctx, cert, ca.Name(cert, c))
+			showCertificate(ctx, cert, certs.Name(cert, c))
 			return n, nil
 		}
 	}
@@ -160,7 +160,7 @@ func (rn *Renewals) replaceOnce(ctx context.Context, issuer *Named, old *x509.Ce
 	if err != nil {
 		return nil, false, err
 	}
-	present := ca.Name(old, issuer.Certificate())
+	present := certs.Name(old, issuer.Certificate())
 	record, err := rn.records.issued(ctx, present, false)
 	if err != nil {
 		return nil, false, err
@@ -206,9 +206,9 @@ func (rn *Renewals) replaceOnce(ctx context.Context, issuer *Named, old *x509.Ce
 }
 
 // mayRenew returns the profile with which the CA n renews a certificate of issuer, or why it does not.
-func (rn *Renewals) mayRenew(ctx context.Context, n, issuer *Named, old *x509.Certificate, record *issuedRecord) (form ca.Form, err error) {
+func (rn *Renewals) mayRenew(ctx context.Context, n, issuer *Named, old *x509.Certificate, record *issuedRecord) (form certs.Form, err error) {
 	if record.Imported && !record.renewable(n) {
-		return form, ca.ErrPolicy.WithHint("the certificate was imported as one that is not renewed: an admin can issue another one (holdfast ca issue %s)", n.Name)
+		return form, certs.ErrPolicy.WithHint("the certificate was imported as one that is not renewed: an admin can issue another one (holdfast ca issue %s)", n.Name)
 	}
 	if err := cmp.Or(record.checkShown(old, issuer), record.needsProof()); err != nil {
 		return form, err
@@ -219,12 +219,12 @@ func (rn *Renewals) mayRenew(ctx context.Context, n, issuer *Named, old *x509.Ce
 		return form, err
 	}
 	if !record.renewable(n) {
-		return form, ca.ErrPolicy.WithHint("the certificate was issued for a shorter time than the authority's others, so it ends then: an admin can issue another one (holdfast ca issue %s)", n.Name)
+		return form, certs.ErrPolicy.WithHint("the certificate was issued for a shorter time than the authority's others, so it ends then: an admin can issue another one (holdfast ca issue %s)", n.Name)
 	}
 	if err := n.Policy.CheckRenewable(old, rn.o.Now()); err != nil {
 		return form, err
 	}
-	present := ca.Name(old, issuer.Certificate())
+	present := certs.Name(old, issuer.Certificate())
 	over, err := rn.records.ended(ctx, present, lineOf(present, record))
 	if err != nil {
 		return form, err
@@ -242,12 +242,12 @@ func (rn *Renewals) keepsRole(ctx context.Context, n *Named, i *issuance) error 
 	}
 	_, newest, err := rn.records.newestOfNode(ctx, n, i.record.Subject, i)
 	if err == nil && newest != nil && newest.DN != i.record.DN {
-		err = ca.ErrPolicy.WithHint("the node has a newer certificate with another role, and the swarm renews that")
+		err = certs.ErrPolicy.WithHint("the node has a newer certificate with another role, and the swarm renews that")
 	}
 	return err
 }
 
-func (rn *Renewals) certifyRenewal(ctx context.Context, n *Named, form ca.Form, old *x509.Certificate, csr *x509.CertificateRequest) (*ca.Certificate, error) {
+func (rn *Renewals) certifyRenewal(ctx context.Context, n *Named, form certs.Form, old *x509.Certificate, csr *x509.CertificateRequest) (*certs.Certificate, error) {
 	order, err := n.Policy.Renewal(old, csr, form, n.CRLURLs)
 	if err != nil {
 		return nil, err
@@ -259,7 +259,7 @@ func (rn *Renewals) certifyRenewal(ctx context.Context, n *Named, form ca.Form, 
 	if err != nil {
 		return nil, err
 	}
-	made, err := n.Policy.Certify(ca.Source{Now: now, Rand: rn.o.Rand}, ca.Authority{Certificate: n.Certificate(), Signer: key, Above: n.Chain[1:]}, order)
+	made, err := n.Policy.Certify(certs.Source{Now: now, Rand: rn.o.Rand}, certs.Authority{Certificate: n.Certificate(), Signer: key, Above: n.Chain[1:]}, order)
 	return made, n.refusal(err)
 }
 

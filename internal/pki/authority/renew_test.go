@@ -11,7 +11,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest/onemember"
@@ -28,9 +28,9 @@ type held struct {
 // issue gets a certificate for a new key on an admin's request.
 func (h *house) issue(authority, profile, name string, life time.Duration, hosts ...string) held {
 	h.t.Helper()
-	key, err := ca.GenerateKey(rand.Reader)
+	key, err := certs.GenerateKey(rand.Reader)
 	h.check(err)
-	der, err := ca.NewLeafRequest(ca.Source{Now: h.now, Rand: rand.Reader}, key, ca.DN{{Name: "commonName", Value: name}}, hosts)
+	der, err := certs.NewLeafRequest(certs.Source{Now: h.now, Rand: rand.Reader}, key, certs.DN{{Name: "commonName", Value: name}}, hosts)
 	h.check(err)
 	s, err := h.Signing.Sign(h.t.Context(), h.admin, SignRequest{Authority: authority, Profile: profile, CSR: der, Life: life})
 	h.check(err)
@@ -40,11 +40,11 @@ func (h *house) issue(authority, profile, name string, life time.Duration, hosts
 // renewal is a request for a renewal, signed by the key of the present certificate.
 func (h *house) renewal(old held, key crypto.Signer, names ...string) RenewRequest {
 	h.t.Helper()
-	csr, err := ca.NewLeafRequest(ca.Source{Now: h.now, Rand: rand.Reader}, key, nil, names)
+	csr, err := certs.NewLeafRequest(certs.Source{Now: h.now, Rand: rand.Reader}, key, nil, names)
 	h.check(err)
 	nonce, err := h.Renewals.RenewalNonce()
 	h.check(err)
-	proof, err := ca.SignRenewal(rand.Reader, old.key, old.Certificate, csr, nonce)
+	proof, err := certs.SignRenewal(rand.Reader, old.key, old.Certificate, csr, nonce)
 	h.check(err)
 	return RenewRequest{Certificate: old.Raw, CSR: csr, Nonce: nonce, Proof: proof}
 }
@@ -91,16 +91,16 @@ func TestRenewalRefused(t *testing.T) {
 	h.o.Secrets = box // authority keys and nonces are sealed with it from now on
 	h.create("web")
 	good := h.issue("web", "server", "a.example", 0, "a.example")
-	other, err := ca.GenerateKey(rand.Reader)
+	other, err := certs.GenerateKey(rand.Reader)
 	h.check(err)
 
 	r := h.renewal(good, other)
-	r.Proof, err = ca.SignRenewal(rand.Reader, other, good.Certificate, r.CSR, r.Nonce)
+	r.Proof, err = certs.SignRenewal(rand.Reader, other, good.Certificate, r.CSR, r.Nonce)
 	h.check(err)
-	h.refuses("another key", r, ca.ErrNoProof)
+	h.refuses("another key", r, certs.ErrNoProof)
 	r = h.renewal(good, other)
 	r.CSR = h.renewal(good, good.key).CSR
-	h.refuses("a proof for another request", r, ca.ErrNoProof)
+	h.refuses("a proof for another request", r, certs.ErrNoProof)
 	r = h.renewal(good, other)
 	r.Nonce = slices.Clone(r.Nonce)
 	r.Nonce[len(r.Nonce)-1] ^= 1
@@ -114,19 +114,19 @@ func TestRenewalRefused(t *testing.T) {
 	elsewhere.create("web")
 	foreign := elsewhere.issue("web", "server", "a.example", 0, "a.example")
 	h.refuses("a certificate of another cluster's authority with the same name", h.renewal(foreign, foreign.key), ErrForeign)
-	self, err := ca.NewSelfSigned(ca.Source{Now: h.now, Rand: rand.Reader}, other, ca.DN{{Name: "commonName", Value: "web"}}, time.Hour, ca.Constraints{})
+	self, err := certs.NewSelfSigned(certs.Source{Now: h.now, Rand: rand.Reader}, other, certs.DN{{Name: "commonName", Value: "web"}}, time.Hour, certs.Constraints{})
 	h.check(err)
 	h.refuses("a certificate that its holder has made", h.renewal(held{self, other}, other), ErrForeign)
 
-	h.refuses("another name", h.renewal(good, good.key, "b.example"), ca.ErrPolicy)
-	h.refuses("one name more", h.renewal(good, good.key, "a.example", "b.example"), ca.ErrPolicy)
+	h.refuses("another name", h.renewal(good, good.key, "b.example"), certs.ErrPolicy)
+	h.refuses("one name more", h.renewal(good, good.key, "a.example", "b.example"), certs.ErrPolicy)
 	weak, err := h.Lifecycle.Create(t.Context(), h.admin, CreateRequest{Name: "strict", Mode: ModeSelfSigned, Policy: onlyP384()})
 	h.check(err)
 	r = h.renewal(h.strict(weak), other)
-	h.refuses("a key that the policy does not allow", r, ca.ErrPolicy)
+	h.refuses("a key that the policy does not allow", r, certs.ErrPolicy)
 
 	brief := h.issue("web", "server", "contractor.example", 12*time.Hour, "contractor.example")
-	h.refuses("one that was issued for half a day", h.renewal(brief, brief.key), ca.ErrPolicy)
+	h.refuses("one that was issued for half a day", h.renewal(brief, brief.key), certs.ErrPolicy)
 
 	r = h.renewal(good, good.key)
 	h.now = h.now.Add(nonceLife + time.Second)
@@ -134,7 +134,7 @@ func TestRenewalRefused(t *testing.T) {
 	h.now = h.now.Add(-2*nonceLife - 2*time.Second)
 	h.refuses("a nonce from the future", r, ErrStaleNonce)
 	h.now = onemember.Now().Add(-2 * time.Hour)
-	h.refuses("a member whose clock is behind", h.renewal(good, good.key), ca.ErrPolicy)
+	h.refuses("a member whose clock is behind", h.renewal(good, good.key), certs.ErrPolicy)
 
 	h.now = onemember.Now()
 	_, err = h.Revoker.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", Certificate: good.Certificate})
@@ -145,15 +145,15 @@ func TestRenewalRefused(t *testing.T) {
 // living creates an authority whose certificates live so long.
 func (h *house) living(name string, life time.Duration) *Named {
 	h.t.Helper()
-	p := ca.DefaultPolicy()
-	p.Life = ca.Duration(life)
+	p := certs.DefaultPolicy()
+	p.Life = certs.Duration(life)
 	n, err := h.Lifecycle.Create(h.t.Context(), h.admin, CreateRequest{Name: name, Mode: ModeSelfSigned, Policy: &p})
 	h.check(err)
 	return n
 }
 
-func onlyP384() *ca.Policy {
-	p := ca.DefaultPolicy()
+func onlyP384() *certs.Policy {
+	p := certs.DefaultPolicy()
 	p.Keys = []string{"p384"}
 	return &p
 }
@@ -161,9 +161,9 @@ func onlyP384() *ca.Policy {
 // strict gets a certificate of an authority that allows P-384 only.
 func (h *house) strict(n *Named) held {
 	h.t.Helper()
-	key, err := ca.GenerateKeyOf(ca.Source{Now: h.now, Rand: rand.Reader}, "p384")
+	key, err := certs.GenerateKeyOf(certs.Source{Now: h.now, Rand: rand.Reader}, "p384")
 	h.check(err)
-	der, err := ca.NewLeafRequest(ca.Source{Now: h.now, Rand: rand.Reader}, key, ca.DN{{Name: "commonName", Value: "x"}}, nil)
+	der, err := certs.NewLeafRequest(certs.Source{Now: h.now, Rand: rand.Reader}, key, certs.DN{{Name: "commonName", Value: "x"}}, nil)
 	h.check(err)
 	s, err := h.Signing.Sign(h.t.Context(), h.admin, SignRequest{Authority: n.Name, Profile: "client", CSR: der})
 	h.check(err)
@@ -176,20 +176,20 @@ func TestRenewalGrace(t *testing.T) {
 	h := newHouse(t)
 	h.living("web", 30*24*time.Hour)
 	for name, grace := range map[string]time.Duration{"none": 0, "short": 24 * time.Hour} {
-		p := ca.DefaultPolicy()
-		p.RenewGrace, p.Life = (*ca.Duration)(&grace), ca.Duration(30*24*time.Hour)
+		p := certs.DefaultPolicy()
+		p.RenewGrace, p.Life = (*certs.Duration)(&grace), certs.Duration(30*24*time.Hour)
 		_, err := h.Lifecycle.Create(t.Context(), h.admin, CreateRequest{Name: name, Mode: ModeSelfSigned, Policy: &p})
 		h.check(err)
 	}
-	certs := map[string]held{}
+	certificates := map[string]held{}
 	for authority, profile := range map[string]string{"web": "server", "none": "server", "short": "server", "client": "", "admin": ""} {
 		hosts := []string{"a.example"}
 		if profile == "" {
 			hosts = nil
 		}
-		certs[authority] = h.issue(authority, profile, "a.example", 30*24*time.Hour, hosts...)
+		certificates[authority] = h.issue(authority, profile, "a.example", 30*24*time.Hour, hosts...)
 	}
-	end := certs["web"].NotAfter
+	end := certificates["web"].NotAfter
 	for _, c := range []struct {
 		after time.Duration
 		who   string
@@ -198,11 +198,11 @@ func TestRenewalGrace(t *testing.T) {
 		{-time.Hour, "none", true}, {time.Second, "none", false},
 		{-time.Hour, "admin", true}, {time.Second, "admin", false},
 		{24 * time.Hour, "short", true}, {24*time.Hour + time.Second, "short", false},
-		{yearOff, "client", true}, {yearOff, "web", true}, {ca.DefaultRenewGrace, "web", true}, {ca.DefaultRenewGrace + time.Second, "web", false},
+		{yearOff, "client", true}, {yearOff, "web", true}, {certs.DefaultRenewGrace, "web", true}, {certs.DefaultRenewGrace + time.Second, "web", false},
 	} {
 		h.now = end.Add(c.after)
-		s, err := h.Renewals.Renew(t.Context(), h.renewal(certs[c.who], certs[c.who].key))
-		if c.ok != (err == nil) || !c.ok && !errors.Is(err, ca.ErrPolicy) {
+		s, err := h.Renewals.Renew(t.Context(), h.renewal(certificates[c.who], certificates[c.who].key))
+		if c.ok != (err == nil) || !c.ok && !errors.Is(err, certs.ErrPolicy) {
 			t.Errorf("%s, %v after the end: %v", c.who, c.after, err)
 		}
 		if err == nil && !s.Chain[0].NotAfter.After(h.now) {
@@ -392,7 +392,7 @@ func TestRenewalHints(t *testing.T) {
 // TestRenewableBefore: rows of earlier releases do not say whether the life was asked for, so its length decides.
 func TestRenewableBefore(t *testing.T) {
 	t.Parallel()
-	n := &Named{Policy: ca.DefaultPolicy()}
+	n := &Named{Policy: certs.DefaultPolicy()}
 	for life, want := range map[time.Duration]bool{90*24*time.Hour + time.Hour: true, 90*24*time.Hour - time.Second: true, 13 * time.Hour: false} {
 		if r := (&issuedRecord{NotAfter: onemember.Now().Add(life), NotBefore: onemember.Now()}); r.renewable(n) != want {
 			t.Errorf("%v: renewable %v", life, !want)

@@ -5,7 +5,7 @@ import (
 	"crypto/x509"
 	"testing"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // replaceAll replaces the authority web and the cluster's own, to the end.
@@ -30,7 +30,7 @@ func TestRenewalNeedsRecordedCertificate(t *testing.T) {
 	t.Parallel()
 	h, ctx := newHouse(t), t.Context()
 	h.create("web")
-	key, err := ca.GenerateKey(rand.Reader)
+	key, err := certs.GenerateKey(rand.Reader)
 	h.check(err)
 	issued, copied := map[string]held{}, map[string]held{}
 	for name, profile := range map[string]string{"web": "client", "admin": ""} {

@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -123,7 +123,7 @@ func (rv *Revoker) Revoke(ctx context.Context, who policy.Principal, r RevokeReq
 	if err := rv.mayAdminister(who, actionRevoke); err != nil {
 		return nil, err
 	}
-	reason, err := ca.ParseReason(r.Reason)
+	reason, err := certs.ParseReason(r.Reason)
 	if err != nil {
 		return nil, err
 	}
@@ -178,7 +178,7 @@ func (rv *Revoker) revokeAll(ctx context.Context, who policy.Principal, n *Named
 
 // revokeSome revokes up to maxVictims certificates. again is true if there are more, or if another revocation interfered.
 func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *Named, r RevokeRequest, reason int) (done []Revoked, again bool, err error) {
-	issuer := ca.KeyDigest(n.Certificate())
+	issuer := certs.KeyDigest(n.Certificate())
 	before, err := rv.kv(ctx, changedKey(issuer)) // must be read first, so that every later revocation is noticed
 	if err != nil {
 		return nil, false, err
@@ -197,11 +197,11 @@ func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *Name
 		}
 	}
 	if reason == reasonCompromised {
-		var certs [][]byte
+		var certificates [][]byte
 		for _, v := range victims {
-			certs = append(certs, v.record.DER)
+			certificates = append(certificates, v.record.DER)
 		}
-		rows, err := rv.records.compromise(ctx, certs...)
+		rows, err := rv.records.compromise(ctx, certificates...)
 		if err != nil {
 			return nil, false, err
 		}
@@ -215,18 +215,18 @@ func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *Name
 	}
 	for _, v := range victims {
 		if v.over {
-			if err := rv.o.Core.RecordControl(who, actionRevoke, fmt.Sprintf("renewal of the ended certificate %s/%s of %s, %s", issuer, v.serial, v.record.DN, ca.Reasons()[reason])); err != nil {
+			if err := rv.o.Core.RecordControl(who, actionRevoke, fmt.Sprintf("renewal of the ended certificate %s/%s of %s, %s", issuer, v.serial, v.record.DN, certs.Reasons()[reason])); err != nil {
 				return nil, false, err
 			}
 			renewed := v.record.renewable(n) || v.record.Profile == profileSwarmNode
 			if renewed && reason != reasonSuperseded && v.lastOfLine(issuer, victims) {
-				done = append(done, Revoked{Serial: v.serial, Subject: v.record.DN, At: now, Reason: ca.Reasons()[reason], Expired: true})
+				done = append(done, Revoked{Serial: v.serial, Subject: v.record.DN, At: now, Reason: certs.Reasons()[reason], Expired: true})
 			}
 			continue
 		}
-		out := Revoked{Serial: v.serial, Subject: v.record.DN, At: now, Reason: ca.Reasons()[reason]}
+		out := Revoked{Serial: v.serial, Subject: v.record.DN, At: now, Reason: certs.Reasons()[reason]}
 		if v.old != nil {
-			out.At, out.Reason, out.Already = v.old.At, ca.Reasons()[v.old.Reason], true
+			out.At, out.Reason, out.Already = v.old.At, certs.Reasons()[v.old.Reason], true
 			done = append(done, out)
 			continue
 		}
@@ -255,7 +255,7 @@ func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *Name
 	if err != nil || !ok {
 		return nil, !ok, err
 	}
-	rv.o.Log.Info("revoked certificates", "authority", n.Name, "count", len(done), "reason", ca.Reasons()[reason], "by", by)
+	rv.o.Log.Info("revoked certificates", "authority", n.Name, "count", len(done), "reason", certs.Reasons()[reason], "by", by)
 	return done, more, nil
 }
 
@@ -331,7 +331,7 @@ func (rv *Revoker) otherIssuer(ctx context.Context, n *Named, serial string) err
 		if other.Name == n.Name || other.Certificate() == nil {
 			continue
 		}
-		if data, err := rv.row(ctx, issuedKey(ca.KeyDigest(other.Certificate()), serial)); err != nil || data != nil {
+		if data, err := rv.row(ctx, issuedKey(certs.KeyDigest(other.Certificate()), serial)); err != nil || data != nil {
 			if err == nil {
 				err = ErrNoSuchCertificate.WithHint("the serial number is of the authority %s: holdfast ca revoke %s", other.Name, other.Name)
 			}
@@ -412,7 +412,7 @@ func (rv *Revoker) checkEssential(ctx context.Context, n *Named, victims []victi
 		return err
 	}
 	for _, g := range own {
-		issuers = append(issuers, ca.KeyDigest(g.Certificate()))
+		issuers = append(issuers, certs.KeyDigest(g.Certificate()))
 	}
 	switch n.role { //nolint:exhaustive // nothing depends on the others
 	case policy.RoleAdmin:

@@ -7,7 +7,7 @@ import (
 	"math/big"
 	"strings"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -29,7 +29,7 @@ func (rv *Revoker) RevokeOwn(ctx context.Context, g *Grant, keyID string, serial
 		if keyID != "" && !strings.EqualFold(keyID, hex.EncodeToString(n.Certificate().SubjectKeyId)) {
 			continue
 		}
-		own, err := rv.kv(ctx, grantedKey(g.ID, policy.Certificate{Issuer: ca.KeyDigest(n.Certificate()), Serial: serial.Text(16)}))
+		own, err := rv.kv(ctx, grantedKey(g.ID, policy.Certificate{Issuer: certs.KeyDigest(n.Certificate()), Serial: serial.Text(16)}))
 		if err != nil {
 			return err
 		}
@@ -53,7 +53,7 @@ func (rv *Revoker) RevokeGranted(ctx context.Context, who policy.Principal, id, 
 	if grant.Revoked == nil { // more could be issued meanwhile
 		return nil, ErrBadRequest.WithHint("revoke the grant first")
 	}
-	why, err := ca.ParseReason(reason)
+	why, err := certs.ParseReason(reason)
 	if err != nil {
 		return nil, err
 	}
@@ -75,7 +75,7 @@ func (rv *Revoker) RevokeGranted(ctx context.Context, who policy.Principal, id, 
 	}
 	issuers := map[string]*Named{}
 	for _, g := range generations {
-		issuers[ca.KeyDigest(g.Certificate())] = g
+		issuers[certs.KeyDigest(g.Certificate())] = g
 	}
 	for i := range page.KVs {
 		key := strings.TrimPrefix(string(page.KVs[i].Key), prefix)

@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -177,12 +177,12 @@ func (ro *ClusterRotation) begin(ctx context.Context, who policy.Principal, what
 }
 
 func (ro *ClusterRotation) nextGeneration(l *loaded, keepRoot bool) (next Bootstrap, err error) {
-	src := ca.Source{Now: ro.o.Now(), Rand: ro.o.Rand}
+	src := certs.Source{Now: ro.o.Now(), Rand: ro.o.Rand}
 	if !keepRoot {
 		if next, err = NewBootstrap(src, ro.o.Cluster); err != nil {
 			return next, err
 		}
-		key, err := ca.EncodeKey(next.RootKey)
+		key, err := certs.EncodeKey(next.RootKey)
 		if err != nil {
 			return next, err
 		}
@@ -193,11 +193,11 @@ func (ro *ClusterRotation) nextGeneration(l *loaded, keepRoot bool) (next Bootst
 		return next, err
 	}
 	if ok {
-		if next.RootKey, err = ca.ParseKey(pem); err != nil {
+		if next.RootKey, err = certs.ParseKey(pem); err != nil {
 			return next, err
 		}
 	}
-	if next.Root = l.trust.Signs.Root; !ok || !ca.Fits(next.RootKey, next.Root) {
+	if next.Root = l.trust.Signs.Root; !ok || !certs.Fits(next.RootKey, next.Root) {
 		return next, ErrNoRootKey.WithHint("ask the member that has founded the cluster, with --endpoints; or replace the root too, without --issuers")
 	}
 	return next, next.newIssuers(src)
@@ -209,7 +209,7 @@ func openIssuer(secrets Secrets, name string, wrapped []byte) (crypto.Signer, er
 	if err != nil {
 		return nil, fmt.Errorf("the key of the %s issuer: %w", name, err)
 	}
-	key, err := ca.ParseKey(pem)
+	key, err := certs.ParseKey(pem)
 	if err != nil {
 		return nil, fmt.Errorf("the key of the %s issuer: %w", name, err)
 	}
@@ -265,7 +265,7 @@ func (ro *ClusterRotation) apply(ctx context.Context) (*Rotation, error) {
 	}
 	kept := numbered(l.rotation.Generation)
 	member := Roles()[policy.RoleMember]
-	link, err := ca.NewLink(ca.Source{Now: ro.o.Now(), Rand: ro.o.Rand}, l.issuers[policy.RoleMember], rows[member+nextSuffix])
+	link, err := certs.NewLink(certs.Source{Now: ro.o.Now(), Rand: ro.o.Rand}, l.issuers[policy.RoleMember], rows[member+nextSuffix])
 	if err != nil {
 		return nil, err
 	}

@@ -4,7 +4,7 @@ import (
 	"context"
 	"crypto"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -19,7 +19,7 @@ const (
 
 func (ro *ClusterRotation) backUpNextRoot(ctx context.Context, key crypto.Signer) (state.Op, error) {
 	var sealed []byte
-	pem, err := ca.EncodeKey(key)
+	pem, err := certs.EncodeKey(key)
 	if err == nil && ro.o.BackUpRootKey != nil {
 		sealed, err = ro.o.BackUpRootKey(ctx, pem)
 	}

@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -57,7 +57,7 @@ func (nr *NamedRotation) RotationHolders(ctx context.Context, name string) (*Rot
 
 // unrenewed adds those to r whose newest certificate is a valid one of former.
 func (nr *NamedRotation) unrenewed(ctx context.Context, former *Named, r *Rotation) error {
-	issuer := ca.KeyDigest(former.Certificate())
+	issuer := certs.KeyDigest(former.Certificate())
 	return nr.records.eachIssued(ctx, issuer, func(serial string, c *issuedRecord) (bool, error) {
 		if c.By == nr.o.System.String() || nr.o.Now().After(c.NotAfter) {
 			return true, nil

@@ -6,7 +6,7 @@ import (
 	"crypto/x509"
 	"slices"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -114,7 +114,7 @@ func (nr *NamedRotation) recordOf(ctx context.Context, name string) (r authority
 
 // holdersOf counts the valid certificates of an authority.
 func (nr *NamedRotation) holdersOf(ctx context.Context, n *Named, r *rotation) (err error) {
-	r.Holders, r.Until, err = nr.records.holders(ctx, map[policy.Role]ca.Authority{policy.RoleNone: {Certificate: n.Certificate()}})
+	r.Holders, r.Until, err = nr.records.holders(ctx, map[policy.Role]certs.Authority{policy.RoleNone: {Certificate: n.Certificate()}})
 	if r.Imported = n.record.Imported; r.Imported { // what is on no record can be good for as long as its issuer
 		r.Until = n.Certificate().NotAfter.UTC()
 	}
@@ -133,12 +133,12 @@ func (nr *NamedRotation) stageNamed(ctx context.Context, who policy.Principal, n
 	if len(own.ExtKeyUsage)+len(own.UnknownExtKeyUsage) > 0 && !slices.Contains(own.ExtKeyUsage, x509.ExtKeyUsageAny) && n.record.Imported {
 		return ErrBadRequest.WithHint("the certificate of %s is limited to some extended key usages, and a new one would be trusted for all. Make the next one as you made this, and import it beside it", n.Name)
 	}
-	subject, err := ca.SubjectOf(own)
+	subject, err := certs.SubjectOf(own)
 	if err != nil {
 		return err
 	}
-	src := ca.Source{Now: nr.o.Now(), Rand: nr.o.Rand}
-	key, err := ca.GenerateKeyOf(src, ca.KindOf(own.PublicKey))
+	src := certs.Source{Now: nr.o.Now(), Rand: nr.o.Rand}
+	key, err := certs.GenerateKeyOf(src, certs.KindOf(own.PublicKey))
 	if err != nil {
 		return err
 	}
@@ -149,18 +149,18 @@ func (nr *NamedRotation) stageNamed(ctx context.Context, who policy.Principal, n
 		if err != nil {
 			return err
 		}
-		cert, err := ca.NewInternal(src, root, key.Public(), subject, life, ca.SameConstraints(own))
+		cert, err := certs.NewInternal(src, root, key.Public(), subject, life, certs.SameConstraints(own))
 		if err != nil {
 			return err
 		}
 		chain = []*x509.Certificate{cert, root.Certificate}
-		anchor, err := ca.NewAnchor(src, cert, key) // at once: hosts restart programs for each change of ca.pem
+		anchor, err := certs.NewAnchor(src, cert, key) // at once: hosts restart programs for each change of ca.pem
 		if err != nil {
 			return err
 		}
 		next.Anchor = anchor.Raw
 	} else {
-		cert, err := ca.NewSelfSigned(src, key, subject, life, ca.SameConstraints(own))
+		cert, err := certs.NewSelfSigned(src, key, subject, life, certs.SameConstraints(own))
 		if err != nil {
 			return err
 		}

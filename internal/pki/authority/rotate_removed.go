@@ -9,7 +9,7 @@ import (
 	"strconv"
 	"time"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -67,7 +67,7 @@ func (rm *Removals) keysInUse(ctx context.Context) ([]keyInUse, error) {
 	if secret != nil {
 		keys[0].id += secret.Key
 	}
-	add := func(c *x509.Certificate, what string) { keys = append(keys, keyInUse{ca.KeyDigest(c)[:16], what}) }
+	add := func(c *x509.Certificate, what string) { keys = append(keys, keyInUse{certs.KeyDigest(c)[:16], what}) }
 	t := rm.own.Trusted()
 	for _, g := range []*Generation{&t.Signs, t.Other} {
 		if g != nil {

@@ -5,7 +5,7 @@ import (
 	"slices"
 	"testing"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 func TestExposure(t *testing.T) {
@@ -22,9 +22,9 @@ func TestExposure(t *testing.T) {
 	h.create("web")
 	h.replace("web", Staged)
 	want()
-	key, err := ca.GenerateKey(rand.Reader)
+	key, err := certs.GenerateKey(rand.Reader)
 	h.check(err)
-	_, err = h.MemberCertificates.issueTo(ctx, h.o.System, h.o.Member+1, ca.Request{Profile: ca.ServerProfile, CommonName: "gone", Hosts: []string{"gone"}, Key: key.Public()})
+	_, err = h.MemberCertificates.issueTo(ctx, h.o.System, h.o.Member+1, certs.Request{Profile: certs.ServerProfile, CommonName: "gone", Hosts: []string{"gone"}, Key: key.Public()})
 	h.check(err)
 	_, err = h.ClusterRotation.Stage(ctx, h.admin, false) // before the leader has noticed that there is no such member
 	h.check(err)

@@ -4,7 +4,7 @@ import (
 	"context"
 	"slices"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -106,16 +106,16 @@ func (s *servicesRotation) replace(ctx context.Context, who policy.Principal) er
 	if err != nil {
 		return err
 	}
-	src := ca.Source{Now: s.o.Now(), Rand: s.o.Rand}
-	var next ca.Authority
-	if next.Signer, err = ca.GenerateKeyOf(src, "p256"); err != nil {
+	src := certs.Source{Now: s.o.Now(), Rand: s.o.Rand}
+	var next certs.Authority
+	if next.Signer, err = certs.GenerateKeyOf(src, "p256"); err != nil {
 		return err
 	}
-	if next.Certificate, err = ca.NewServicesRoot(src, next.Signer, s.o.Cluster, RootLife); err != nil {
+	if next.Certificate, err = certs.NewServicesRoot(src, next.Signer, s.o.Cluster, RootLife); err != nil {
 		return err
 	}
 	var ops []state.Op
-	for name, root := range map[string]ca.Authority{servicesName: next, servicesName + numbered(r.Generation): former} {
+	for name, root := range map[string]certs.Authority{servicesName: next, servicesName + numbered(r.Generation): former} {
 		secret, err := s.signers.sealKey("root/"+name, root.Signer)
 		if err != nil {
 			return err

@@ -8,7 +8,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -89,7 +89,7 @@ func TestRotation(t *testing.T) {
 	if after.Chain[0].CheckSignatureFrom(applied.Signs.Issuers[policy.RoleClient]) != nil {
 		t.Error("the new issuer does not sign")
 	}
-	if key, err := ca.ParseKey(rootKey); err != nil || !ca.Fits(key, applied.Signs.Root) {
+	if key, err := certs.ParseKey(rootKey); err != nil || !certs.Fits(key, applied.Signs.Root) {
 		t.Errorf("the new root's key was not kept: %v", err)
 	}
 	if l := applied.Links; len(l) != 1 || l[0].CheckSignatureFrom(first.Signs.Issuers[policy.RoleMember]) != nil || after.Chain[0].CheckSignatureFrom(l[0]) == nil {
@@ -199,7 +199,7 @@ func TestReplaceNamed(t *testing.T) {
 		if _, err := step(Idle); !errors.Is(err, ErrNotRotating) {
 			t.Errorf("to finish what does not sign yet: %v", err)
 		}
-		if list := anchors(); len(list) != 2 || !sameKey(list[0], first) || ca.KindOf(list[1].PublicKey) != "p384" {
+		if list := anchors(); len(list) != 2 || !sameKey(list[0], first) || certs.KindOf(list[1].PublicKey) != "p384" {
 			t.Errorf("hosts trust %d", len(list))
 		}
 		if _, err := h.Signing.Sign(ctx, h.admin, SignRequest{Authority: "web.next", Profile: "server", CSR: h.request("x.example.com")}); err == nil {

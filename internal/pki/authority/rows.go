@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -25,7 +25,7 @@ func FromRows(row func(key []byte) ([]byte, error), secrets Secrets) (Bootstrap,
 	}
 	for _, role := range []policy.Role{policy.RoleMember, policy.RoleAdmin, policy.RoleClient, policy.RoleAgent, policy.RoleKMS} {
 		name := Roles()[role]
-		i := ca.Authority{Role: role}
+		i := certs.Authority{Role: role}
 		if i.Certificate, err = certificateIn(row, name); err != nil {
 			return s, err
 		}
@@ -74,7 +74,7 @@ func ListedRows(text []byte, rows func(storage.Span) ([]mvcc.KV, error)) ([]*sta
 		if at < 0 {
 			return nil, ErrBadRequest.WithHint("no authority of the cluster has signed the revocation list of %s", list.Issuer)
 		}
-		issuer := ca.KeyDigest(issuers[at])
+		issuer := certs.KeyDigest(issuers[at])
 		for _, e := range list.RevokedCertificateEntries {
 			key := state.RevokedKey(policy.Certificate{Issuer: issuer, Serial: fmt.Sprintf("%x", e.SerialNumber)})
 			known, err := rows(storage.KeySpan(key))

@@ -13,7 +13,7 @@ import (
 	"strings"
 	"time"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -29,7 +29,7 @@ type SignRequest struct {
 	Authority string
 	Profile   string   // a name for ca.Policy.Form; for a role's issuer the name of the role, or empty
 	CSR       []byte   // PKCS #10, PEM or DER; its names are used only if they are not set here
-	Subject   ca.DN    // nil: the request's
+	Subject   certs.DN // nil: the request's
 	Hosts     []string // names and addresses; nil: the request's
 	Life      time.Duration
 
@@ -118,7 +118,7 @@ func (s *Signing) sign(ctx context.Context, who policy.Principal, r SignRequest)
 	if err := s.servesHolders(ctx); err != nil {
 		return nil, err
 	}
-	csr, err := ca.ParseRequest(r.CSR)
+	csr, err := certs.ParseRequest(r.CSR)
 	if err != nil {
 		s.refused(ctx, who, actionIssue, err)
 		return nil, err
@@ -170,8 +170,8 @@ func (s *Signing) signOnce(ctx context.Context, who policy.Principal, r SignRequ
 	if out, err := s.repeated(ctx, n, known); err != nil || out != nil {
 		return out, false, err
 	}
-	made, err := n.Policy.Certify(ca.Source{Now: s.o.Now(), Rand: s.o.Rand}, ca.Authority{Certificate: n.Certificate(), Signer: key, Above: n.Chain[1:], Paths: &by.paths},
-		ca.Order{Form: form, Request: csr, Subject: r.Subject, Hosts: r.Hosts, Life: r.Life, CRLURLs: n.CRLURLs, IssuerURLs: n.IssuerURLs, OCSPURLs: n.OCSPURLs, Limits: limits})
+	made, err := n.Policy.Certify(certs.Source{Now: s.o.Now(), Rand: s.o.Rand}, certs.Authority{Certificate: n.Certificate(), Signer: key, Above: n.Chain[1:], Paths: &by.paths},
+		certs.Order{Form: form, Request: csr, Subject: r.Subject, Hosts: r.Hosts, Life: r.Life, CRLURLs: n.CRLURLs, IssuerURLs: n.IssuerURLs, OCSPURLs: n.OCSPURLs, Limits: limits})
 	if err != nil {
 		return nil, false, n.refusal(err)
 	}
@@ -190,7 +190,7 @@ func (s *Signing) signOnce(ctx context.Context, who policy.Principal, r SignRequ
 }
 
 // issuanceOf describes a certificate that was signed on request, with what it depends on.
-func (s *Signing) issuanceOf(ctx context.Context, who policy.Principal, n *Named, form ca.Form, r SignRequest, made *ca.Certificate, grant *grantRecord) (*issuance, error) {
+func (s *Signing) issuanceOf(ctx context.Context, who policy.Principal, n *Named, form certs.Form, r SignRequest, made *certs.Certificate, grant *grantRecord) (*issuance, error) {
 	i := newIssuance(made.Leaf, n.Certificate(), form.Name, cmp.Or(r.via, viaAdmin), who)
 	i.record.DN, i.record.Subject, i.record.Hosts = made.Subject.String(), made.Subject.CommonName(), made.Names
 	shorter := r.Life != 0 && r.Life < time.Duration(n.Policy.For(form.Name).Life) // who asks for less than usual wants it to end
@@ -233,7 +233,7 @@ func revisionOf(kv *mvcc.KV) int64 {
 func below(leaf *x509.Certificate, chain []*x509.Certificate) []*x509.Certificate {
 	out := []*x509.Certificate{leaf}
 	for _, c := range chain {
-		if !ca.IsRoot(c) {
+		if !certs.IsRoot(c) {
 			out = append(out, c)
 		}
 	}
@@ -268,7 +268,7 @@ func (s *Signing) repeated(ctx context.Context, n *Named, known *mvcc.KV) (*Sign
 	if since := s.o.Now().Sub(r.At); since > RepeatWindow || since < 0 {
 		return nil, nil
 	}
-	issuer := ca.KeyDigest(n.Certificate())
+	issuer := certs.KeyDigest(n.Certificate())
 	revoked, err := s.row(ctx, state.RevokedKey(policy.Certificate{Issuer: issuer, Serial: r.Serial}))
 	if err != nil || revoked != nil {
 		return nil, err
@@ -334,7 +334,7 @@ func (s *Signing) Request(ctx context.Context, who policy.Principal, g *Grant, r
 		return nil, err
 	}
 	if r.Authority != "" && r.Authority != g.Authority {
-		err := ca.ErrLimits.WithHint("it is for the authority %s", g.Authority)
+		err := certs.ErrLimits.WithHint("it is for the authority %s", g.Authority)
 		s.refused(ctx, who, actionIssue, err)
 		return nil, err
 	}

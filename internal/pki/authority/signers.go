@@ -8,7 +8,7 @@ import (
 	"fmt"
 	"sync"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -51,7 +51,7 @@ func (s *signers) signer(ctx context.Context, n *Named) (crypto.Signer, error) {
 	if err != nil {
 		return nil, err
 	}
-	if !ca.Fits(key, cert) {
+	if !certs.Fits(key, cert) {
 		return nil, ErrMoved // replaced since
 	}
 	s.mu.Lock()
@@ -70,12 +70,12 @@ func (s *signers) openKey(ctx context.Context, place string) (crypto.Signer, err
 	if err != nil {
 		return nil, fmt.Errorf("the key of %s: %w", place, err)
 	}
-	return ca.ParseKey(pem)
+	return certs.ParseKey(pem)
 }
 
 // sealKey returns the row for openKey.
 func (s *signers) sealKey(place string, key crypto.Signer) (*state.Put, error) {
-	pem, err := ca.EncodeKey(key)
+	pem, err := certs.EncodeKey(key)
 	if err != nil {
 		return nil, err
 	}
@@ -87,36 +87,36 @@ func (s *signers) sealKey(place string, key crypto.Signer) (*state.Put, error) {
 }
 
 // servicesRoot returns the root above the internal authorities. It creates the root for the first of them.
-func (s *signers) servicesRoot(ctx context.Context, who policy.Principal) (ca.Authority, error) {
+func (s *signers) servicesRoot(ctx context.Context, who policy.Principal) (certs.Authority, error) {
 	place := "root/" + servicesName
 	for {
 		der, err := s.row(ctx, rootKey(servicesName))
 		if err != nil {
-			return ca.Authority{}, err
+			return certs.Authority{}, err
 		}
 		if der != nil {
 			cert, err := x509.ParseCertificate(der)
 			if err != nil {
-				return ca.Authority{}, fmt.Errorf("the services root in the cluster's state: %w", err)
+				return certs.Authority{}, fmt.Errorf("the services root in the cluster's state: %w", err)
 			}
 			key, err := s.openKey(ctx, place)
-			return ca.Authority{Certificate: cert, Signer: key}, err
+			return certs.Authority{Certificate: cert, Signer: key}, err
 		}
-		src := ca.Source{Now: s.o.Now(), Rand: s.o.Rand}
+		src := certs.Source{Now: s.o.Now(), Rand: s.o.Rand}
 		var key crypto.Signer
-		if key, err = ca.GenerateKeyOf(src, "p256"); err != nil {
-			return ca.Authority{}, err
+		if key, err = certs.GenerateKeyOf(src, "p256"); err != nil {
+			return certs.Authority{}, err
 		}
-		cert, err := ca.NewServicesRoot(src, key, s.o.Cluster, RootLife)
+		cert, err := certs.NewServicesRoot(src, key, s.o.Cluster, RootLife)
 		if err != nil {
-			return ca.Authority{}, err
+			return certs.Authority{}, err
 		}
 		secret, err := s.sealKey(place, key)
 		if err != nil {
-			return ca.Authority{}, err
+			return certs.Authority{}, err
 		}
 		if _, err := s.commit(ctx, who, []state.Compare{absent(rootKey(servicesName))}, put(rootKey(servicesName), cert.Raw), secret); err != nil {
-			return ca.Authority{}, err
+			return certs.Authority{}, err
 		}
 	}
 }

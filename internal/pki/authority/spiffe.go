@@ -4,7 +4,7 @@ import (
 	"context"
 	"encoding/json"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // SPIFFEBundle returns what relying parties of an authority trust, in SPIFFE's format. Like Trust it is public, and reads the state that this
@@ -23,5 +23,5 @@ func (d *Describer) SPIFFEBundle(ctx context.Context, name string) (json.RawMess
 	if err != nil {
 		return nil, err
 	}
-	return ca.SPIFFEBundle(anchors, n.revision) // each step of a replacement writes the row
+	return certs.SPIFFEBundle(anchors, n.revision) // each step of a replacement writes the row
 }

@@ -10,7 +10,7 @@ import (
 
 	"golang.org/x/crypto/ocsp"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -32,7 +32,7 @@ type Responder struct {
 
 // Standing returns the standing of the certificate with that serial number.
 func (re *Responder) Standing(ctx context.Context, n *Named, serial *big.Int) (Standing, error) {
-	c := policy.Certificate{Issuer: ca.KeyDigest(n.Certificate()), Serial: serial.Text(16)}
+	c := policy.Certificate{Issuer: certs.KeyDigest(n.Certificate()), Serial: serial.Text(16)}
 	kv, err := re.look(ctx, state.RevokedKey(c), true)
 	if err != nil {
 		return Standing{}, err
@@ -58,17 +58,17 @@ func (re *Responder) SignStatus(ctx context.Context, n *Named, r ocsp.Response, 
 	if r.SignatureAlgorithm, err = n.Policy.SignatureBy(key.Public()); err != nil {
 		return nil, err
 	}
-	if ca.IsRoot(n.Certificate()) {
+	if certs.IsRoot(n.Certificate()) {
 		// nginx looks for the signer only in the answer and in the chain of its own certificate, which has no root.
 		r.Certificate = n.Certificate()
 	}
 	signer := key
 	if nonce != nil {
-		signer = ca.Unsigned{Signer: key}
+		signer = certs.Unsigned{Signer: key}
 	}
 	out, err := ocsp.CreateResponse(n.Certificate(), n.Certificate(), r, signer)
 	if err == nil && nonce != nil {
-		out, err = ca.SignWithNonce(re.o.Rand, out, nonce, key, r.SignatureAlgorithm)
+		out, err = certs.SignWithNonce(re.o.Rand, out, nonce, key, r.SignatureAlgorithm)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("sign an OCSP answer of %s: %w", n.Name, err)
@@ -90,7 +90,7 @@ func (re *Responder) Certificate(ctx context.Context, name string) (*x509.Certif
 
 // IssuedCertificate returns the certificate with that serial number, in the state that this member has applied; nil if n has issued none.
 func (re *Responder) IssuedCertificate(ctx context.Context, n *Named, serial *big.Int) (*x509.Certificate, error) {
-	r, err := re.records.issued(ctx, policy.Certificate{Issuer: ca.KeyDigest(n.Certificate()), Serial: serial.Text(16)}, true)
+	r, err := re.records.issued(ctx, policy.Certificate{Issuer: certs.KeyDigest(n.Certificate()), Serial: serial.Text(16)}, true)
 	if errors.Is(err, ErrNoSuchCertificate) || err == nil && r.DER == nil {
 		return nil, nil
 	}

@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -118,7 +118,7 @@ func (sw *Swarms) SwarmRoot(ctx context.Context, who policy.Principal, name stri
 	if err != nil {
 		return nil, err
 	}
-	return ca.NewSwarmRoot(ca.Source{Now: sw.o.Now(), Rand: sw.o.Rand}, n.Certificate(), key)
+	return certs.NewSwarmRoot(certs.Source{Now: sw.o.Now(), Rand: sw.o.Rand}, n.Certificate(), key)
 }
 
 // MoveSwarm allows a swarm to move, or ends that. more is true if certificates of a swarm that has moved away are left to revoke: then the caller calls
@@ -170,7 +170,7 @@ func (sw *Swarms) mayMoveIn(ctx context.Context, n *Named, s SwarmStep) error {
 		return ErrBadRequest.WithHint("the swarm's present root is missing (docker swarm ca)")
 	}
 	for _, c := range s.Roots {
-		if !c.IsCA || ca.KeyDigest(c) == ca.KeyDigest(own) {
+		if !c.IsCA || certs.KeyDigest(c) == certs.KeyDigest(own) {
 			return ErrBadRequest.WithHint("the certificate of %q is not the root of a swarm that could move to %s", c.Subject, n.Name)
 		}
 	}
@@ -186,21 +186,21 @@ func (sw *Swarms) mayMoveIn(ctx context.Context, n *Named, s SwarmStep) error {
 		return err
 	}
 	if !slices.Contains(n.Policy.Profiles, profileServer) {
-		return ca.ErrPolicy.WithHint("the endpoint for the swarm needs a certificate of the profile server, which %s does not issue: holdfast ca policy %s --profiles %s,server", n.Name, n.Name, strings.Join(n.Policy.Profiles, ","))
+		return certs.ErrPolicy.WithHint("the endpoint for the swarm needs a certificate of the profile server, which %s does not issue: holdfast ca policy %s --profiles %s,server", n.Name, n.Name, strings.Join(n.Policy.Profiles, ","))
 	}
-	src := ca.Source{Now: sw.o.Now(), Rand: sw.o.Rand}
-	node, err := ca.GenerateKey(src.Rand)
+	src := certs.Source{Now: sw.o.Now(), Rand: sw.o.Rand}
+	node, err := certs.GenerateKey(src.Rand)
 	if err != nil {
 		return err
 	}
-	csr, err := ca.NewNodeRequest(src, node)
+	csr, err := certs.NewNodeRequest(src, node)
 	if err != nil {
 		return err
 	}
 	id := strings.Repeat("0", 25)
-	subject := ca.DN{{Name: "organizationName", Value: s.Swarm}, {Name: "organizationalUnitName", Value: "swarm-manager"}, {Name: "commonName", Value: id}}
-	made, err := n.Policy.Certify(src, ca.Authority{Certificate: own, Signer: key, Above: n.Chain[1:]}, // nobody gets this certificate
-		ca.Order{Form: form, Request: csr, Subject: subject, Hosts: []string{"swarm-manager", id, "swarm-ca"}})
+	subject := certs.DN{{Name: "organizationName", Value: s.Swarm}, {Name: "organizationalUnitName", Value: "swarm-manager"}, {Name: "commonName", Value: id}}
+	made, err := n.Policy.Certify(src, certs.Authority{Certificate: own, Signer: key, Above: n.Chain[1:]}, // nobody gets this certificate
+		certs.Order{Form: form, Request: csr, Subject: subject, Hosts: []string{"swarm-manager", id, "swarm-ca"}})
 	if err != nil {
 		return n.refusal(err)
 	}
@@ -208,16 +208,16 @@ func (sw *Swarms) mayMoveIn(ctx context.Context, n *Named, s SwarmStep) error {
 }
 
 // wholeSubject returns an error if the policy leaves out what makes a node a node: a swarm knows its swarm, role and id by the subject.
-func wholeSubject(n *Named, want ca.DN, made *ca.Certificate) error {
+func wholeSubject(n *Named, want certs.DN, made *certs.Certificate) error {
 	if made.Subject.String() == want.String() {
 		return nil
 	}
-	return ca.ErrPolicy.WithHint("the certificate of a swarm's node has to say %s, and the policy of %s makes it %s: allow organizationName, organizationalUnitName and commonName (holdfast ca policy %s)", want, n.Name, made.Subject, n.Name)
+	return certs.ErrPolicy.WithHint("the certificate of a swarm's node has to say %s, and the policy of %s makes it %s: allow organizationName, organizationalUnitName and commonName (holdfast ca policy %s)", want, n.Name, made.Subject, n.Name)
 }
 
 // swarmsOf calls each with the valid certificates of nodes that an authority has issued, and with the swarm that they belong to.
 func (sw *Swarms) swarmsOf(ctx context.Context, n *Named, each func(serial, swarm string) (on bool)) error {
-	issuer := ca.KeyDigest(n.Certificate())
+	issuer := certs.KeyDigest(n.Certificate())
 	return sw.records.eachIssued(ctx, issuer, func(serial string, r *issuedRecord) (bool, error) {
 		if r.Profile != profileSwarmNode && r.Profile != profileSwarmCA || sw.o.Now().After(r.NotAfter) {
 			return true, nil

@@ -8,7 +8,7 @@ import (
 	"slices"
 	"strings"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -31,14 +31,14 @@ func (sw *Swarms) manages(ctx context.Context, n *Named, who policy.Principal, s
 	if !sw.o.Now().Before(r.Until) {
 		r = new(swarmRecord)
 	}
-	if shown.Issuer == ca.KeyDigest(n.Certificate()) {
+	if shown.Issuer == certs.KeyDigest(n.Certificate()) {
 		return r, sw.refuseDemoted(ctx, n, shown, swarm)
 	}
 	roots, err := r.certificates()
 	if err != nil {
 		return nil, err
 	}
-	if !slices.ContainsFunc(roots, func(c *x509.Certificate) bool { return ca.KeyDigest(c) == shown.Issuer }) {
+	if !slices.ContainsFunc(roots, func(c *x509.Certificate) bool { return certs.KeyDigest(c) == shown.Issuer }) {
 		return nil, ErrNotManager.WithHint("its certificate is of another CA, from which the swarm %s does not move here (holdfast swarm move %s)", swarm, n.Name)
 	}
 	return r, nil
@@ -97,7 +97,7 @@ func (sw *Swarms) CertifySwarm(ctx context.Context, who policy.Principal, name, 
 		sw.o.Core.RecordRefusal(who, actionIssue, err)
 		return nil, err
 	}
-	csr, err := ca.ParseRequest(request)
+	csr, err := certs.ParseRequest(request)
 	if err != nil {
 		return nil, err
 	}
@@ -105,11 +105,11 @@ func (sw *Swarms) CertifySwarm(ctx context.Context, who policy.Principal, name, 
 	if err != nil {
 		return nil, err
 	}
-	made, err := ca.NewSwarmCA(ca.Source{Now: sw.o.Now(), Rand: sw.o.Rand}, ca.Authority{Certificate: n.Certificate(), Signer: key}, csr)
+	made, err := certs.NewSwarmCA(certs.Source{Now: sw.o.Now(), Rand: sw.o.Rand}, certs.Authority{Certificate: n.Certificate(), Signer: key}, csr)
 	if err != nil {
 		return nil, err
 	}
-	subject, err := ca.SubjectOf(made)
+	subject, err := certs.SubjectOf(made)
 	if err != nil {
 		return nil, err
 	}
@@ -127,7 +127,7 @@ func (sw *Swarms) CertifySwarm(ctx context.Context, who policy.Principal, name, 
 const profileSwarmNode = "swarm-node"
 
 // ofNode makes a certificate the newest one of a swarm's node, and a successor of the one before.
-func (s *Signing) ofNode(ctx context.Context, n *Named, r SignRequest, made *ca.Certificate, i *issuance) error {
+func (s *Signing) ofNode(ctx context.Context, n *Named, r SignRequest, made *certs.Certificate, i *issuance) error {
 	if r.Subject != nil {
 		if err := wholeSubject(n, r.Subject, made); err != nil {
 			return err

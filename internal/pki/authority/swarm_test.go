@@ -11,7 +11,7 @@ import (
 	"testing"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -24,25 +24,25 @@ var (
 // ownCA is a CA that a swarm has made itself.
 func (h *house) ownCA() *x509.Certificate {
 	h.t.Helper()
-	key, err := ca.GenerateKey(rand.Reader)
+	key, err := certs.GenerateKey(rand.Reader)
 	h.check(err)
 	return h.selfSigned(key)
 }
 
 // manager is somebody with a certificate of a CA.
 func manager(of *x509.Certificate) policy.Principal {
-	return policy.NewHolder("m", policy.Certificate{Issuer: ca.KeyDigest(of), Serial: "01"}, policy.RoleNone, false)
+	return policy.NewHolder("m", policy.Certificate{Issuer: certs.KeyDigest(of), Serial: "01"}, policy.RoleNone, false)
 }
 
 func (h *house) node(who policy.Principal, authority, swarm, id string) (*Signed, error) {
 	h.t.Helper()
-	key, err := ca.GenerateKey(rand.Reader)
+	key, err := certs.GenerateKey(rand.Reader)
 	h.check(err)
-	csr, err := ca.NewNodeRequest(ca.Source{Now: h.now, Rand: rand.Reader}, key)
+	csr, err := certs.NewNodeRequest(certs.Source{Now: h.now, Rand: rand.Reader}, key)
 	h.check(err)
 	return h.Swarms.EnrolNode(h.t.Context(), who, swarm, SignRequest{
 		Authority: authority, CSR: csr.Raw, Hosts: []string{"swarm-worker", id},
-		Subject: ca.DN{{Name: "organizationName", Value: swarm}, {Name: "organizationalUnitName", Value: "swarm-worker"}, {Name: "commonName", Value: id}},
+		Subject: certs.DN{{Name: "organizationName", Value: swarm}, {Name: "organizationalUnitName", Value: "swarm-worker"}, {Name: "commonName", Value: id}},
 	})
 }
 
@@ -109,17 +109,17 @@ func TestSwarmMovesIn(t *testing.T) {
 func TestSwarmPolicy(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
-	subject := ca.DN{{Name: "organizationName", Value: "Example"}, {Name: "commonName", Value: "x"}}
-	for name, change := range map[string]func(*ca.Policy){
-		"no-role":     func(p *ca.Policy) { delete(p.Subject, "organizationalUnitName") },
-		"another":     func(p *ca.Policy) { p.Subject["organizationName"] = "match" },
-		"more":        func(p *ca.Policy) { p.Subject["countryName"] = "supplied" },
-		"names":       func(p *ca.Policy) { p.SANs = []string{"dns:*.example.com"} },
-		"no-nodes":    func(p *ca.Policy) { p.Profiles = []string{"server"} },
-		"no-endpoint": func(p *ca.Policy) { p.Profiles = []string{"swarm-node"} },
-		"hash":        func(p *ca.Policy) { p.MinHash = "sha512" },
+	subject := certs.DN{{Name: "organizationName", Value: "Example"}, {Name: "commonName", Value: "x"}}
+	for name, change := range map[string]func(*certs.Policy){
+		"no-role":     func(p *certs.Policy) { delete(p.Subject, "organizationalUnitName") },
+		"another":     func(p *certs.Policy) { p.Subject["organizationName"] = "match" },
+		"more":        func(p *certs.Policy) { p.Subject["countryName"] = "supplied" },
+		"names":       func(p *certs.Policy) { p.SANs = []string{"dns:*.example.com"} },
+		"no-nodes":    func(p *certs.Policy) { p.Profiles = []string{"server"} },
+		"no-endpoint": func(p *certs.Policy) { p.Profiles = []string{"swarm-node"} },
+		"hash":        func(p *certs.Policy) { p.MinHash = "sha512" },
 	} {
-		p := ca.DefaultPolicy()
+		p := certs.DefaultPolicy()
 		change(&p)
 		_, err := h.Lifecycle.Create(t.Context(), h.admin, CreateRequest{Name: name, Mode: ModeSelfSigned, Subject: subject, Policy: &p})
 		h.check(err)
@@ -144,9 +144,9 @@ func TestSwarmMovesAway(t *testing.T) {
 	id := strings.Repeat("1", 25)
 	_, err := h.node(boss, "swarm", thisSwarm, id)
 	h.check(err)
-	next, err := ca.GenerateKey(rand.Reader)
+	next, err := certs.GenerateKey(rand.Reader)
 	h.check(err)
-	der, err := ca.NewRequest(ca.Source{Now: h.now, Rand: rand.Reader}, next, ca.DN{{Name: "commonName", Value: "swarm-ca"}}, ca.Constraints{})
+	der, err := certs.NewRequest(certs.Source{Now: h.now, Rand: rand.Reader}, next, certs.DN{{Name: "commonName", Value: "swarm-ca"}}, certs.Constraints{})
 	h.check(err)
 	csr := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: der})
 	if _, err := h.Swarms.CertifySwarm(t.Context(), boss, "swarm", thisSwarm, csr); !errors.Is(err, errStays) {
@@ -170,12 +170,12 @@ func TestSwarmMovesAway(t *testing.T) {
 	h.check(err)
 
 	// A leaf of the next root, for who trusts the swarm's root, and for who trusts the authority as everybody else does.
-	src := ca.Source{Now: h.now, Rand: rand.Reader}
-	nodeCSR, err := ca.NewNodeRequest(src, next)
+	src := certs.Source{Now: h.now, Rand: rand.Reader}
+	nodeCSR, err := certs.NewNodeRequest(src, next)
 	h.check(err)
-	p := ca.DefaultPolicy()
-	form, _ := ca.FormOf("swarm-node")
-	leaf, err := p.Certify(src, ca.Authority{Certificate: h.selfSigned(next), Signer: next}, ca.Order{Form: form, Request: nodeCSR, Subject: ca.DN{{Name: "commonName", Value: id}}, Hosts: []string{id}})
+	p := certs.DefaultPolicy()
+	form, _ := certs.FormOf("swarm-node")
+	leaf, err := p.Certify(src, certs.Authority{Certificate: h.selfSigned(next), Signer: next}, certs.Order{Form: form, Request: nodeCSR, Subject: certs.DN{{Name: "commonName", Value: id}}, Hosts: []string{id}})
 	h.check(err)
 	root, err := h.Swarms.SwarmRoot(t.Context(), h.admin, "swarm")
 	h.check(err)
@@ -213,7 +213,7 @@ func TestSwarmMovesAway(t *testing.T) {
 // selfSigned is the certificate of a swarm's own CA for a key.
 func (h *house) selfSigned(key crypto.Signer) *x509.Certificate {
 	h.t.Helper()
-	c, err := ca.NewSelfSigned(ca.Source{Now: h.now, Rand: rand.Reader}, key, ca.DN{{Name: "commonName", Value: "swarm-ca"}}, IssuerLife, ca.Constraints{})
+	c, err := certs.NewSelfSigned(certs.Source{Now: h.now, Rand: rand.Reader}, key, certs.DN{{Name: "commonName", Value: "swarm-ca"}}, IssuerLife, certs.Constraints{})
 	h.check(err)
 	return c
 }

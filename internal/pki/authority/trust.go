@@ -7,7 +7,7 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
@@ -55,7 +55,7 @@ type Trust struct {
 
 func (d *Describer) roots() (digests []string) {
 	for _, root := range d.own.Roots() {
-		digest := ca.RootDigest(root)
+		digest := certs.RootDigest(root)
 		digests = append(digests, hex.EncodeToString(digest[:]))
 	}
 	return digests
@@ -110,7 +110,7 @@ func (d *Describer) trustIn(ctx context.Context, n *Named) (*Trust, error) {
 	if err != nil {
 		return nil, err
 	}
-	t := &Trust{CA: string(ca.EncodeCertificates(anchors...)), Roots: d.roots(), Lists: []string{n.Name}}
+	t := &Trust{CA: string(certs.EncodeCertificates(anchors...)), Roots: d.roots(), Lists: []string{n.Name}}
 	if n.rotation.Phase == Applied && n.Mode != ModeRole {
 		t.Lists = append(t.Lists, n.Name+numbered(n.rotation.Generation-1))
 	}
@@ -147,7 +147,7 @@ func (d *Describer) replacedBy(ctx context.Context, n *Named) (string, error) {
 			if err != nil || cert == nil {
 				return "", err
 			}
-			text = append(text, ca.EncodeCertificates(cert)...)
+			text = append(text, certs.EncodeCertificates(cert)...)
 			continue
 		}
 		former, err := d.directory.lookup(ctx, n.Name+numbered(g), true)
@@ -157,7 +157,7 @@ func (d *Describer) replacedBy(ctx context.Context, n *Named) (string, error) {
 		if err != nil {
 			return "", err
 		}
-		text = append(text, ca.EncodeCertificates(former.Certificate())...)
+		text = append(text, certs.EncodeCertificates(former.Certificate())...)
 	}
 	return string(text), nil
 }

@@ -22,7 +22,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest/onemember"
 )
@@ -53,7 +53,7 @@ func newAuditedServer(t testing.TB, refused func(authority.PublicRefusal)) (*Ser
 		Core: onemember.Start(t), Secrets: plainSecrets{}, System: policy.NewSystem("holdfast"), Cluster: onemember.Cluster, Member: onemember.Member, Now: onemember.Now,
 		Rand: rand.Reader, Log: log, Secret: func() []byte { return make([]byte, 32) }, Endpoints: nowhere, AllEndpoints: nowhere, Refused: refused,
 	})
-	first, err := authority.NewBootstrap(ca.Source{Now: onemember.Now(), Rand: rand.Reader}, onemember.Cluster)
+	first, err := authority.NewBootstrap(certs.Source{Now: onemember.Now(), Rand: rand.Reader}, onemember.Cluster)
 	check(t, err)
 	check(t, errors.Join(own.ClusterIssuers.Establish(t.Context(), first), own.ClusterIssuers.Load(t.Context())))
 	admin := policy.NewHolder("admin", policy.Certificate{Issuer: "aa", Serial: "01"}, policy.RoleAdmin, true)

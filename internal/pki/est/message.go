@@ -10,7 +10,7 @@ import (
 	"strings"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 func oidSignedData() asn1.ObjectIdentifier { return asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 7, 2} }
@@ -50,7 +50,7 @@ type keyWish struct {
 }
 
 // encodeAttributes returns what a request should look like: a key and a hash that the policy allows.
-func encodeAttributes(p *ca.Policy) ([]byte, error) {
+func encodeAttributes(p *certs.Policy) ([]byte, error) {
 	curves := []struct {
 		name string
 		id   asn1.ObjectIdentifier

@@ -13,7 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // Prefix is the path below which a Server serves: /.well-known/est/AUTHORITY/OPERATION. AUTHORITY and its slash may be missing.
@@ -164,7 +164,7 @@ func (s *Server) renew(c *call) (string, []byte, error) {
 	return s.withToken(c, token, csr, err)
 }
 
-func (s *Server) withToken(c *call, token ca.Token, csr []byte, err error) (string, []byte, error) {
+func (s *Server) withToken(c *call, token certs.Token, csr []byte, err error) (string, []byte, error) {
 	if err != nil {
 		return "", nil, err
 	}
@@ -185,7 +185,7 @@ func errNoRight() error {
 }
 
 // tokenOf returns the request token in the password of a request. ok is false if there is no password.
-func tokenOf(r *http.Request) (token ca.Token, ok bool, err error) {
+func tokenOf(r *http.Request) (token certs.Token, ok bool, err error) {
 	header := r.Header.Get("Authorization")
 	if header == "" {
 		return token, false, nil
@@ -195,7 +195,7 @@ func tokenOf(r *http.Request) (token ca.Token, ok bool, err error) {
 		authority.Show(r.Context(), "malformed Authorization header", false)
 		return token, false, authority.ErrNoHolder.WithHint("the header Authorization is not that of basic authentication")
 	}
-	if token, err = ca.ParseRequestPassword(password); err != nil {
+	if token, err = certs.ParseRequestPassword(password); err != nil {
 		authority.Show(r.Context(), "malformed request token", false)
 		return token, false, authority.ErrNoGrant.WithHint("the password: %v", err)
 	}

@@ -13,7 +13,7 @@ import (
 	"golang.org/x/crypto/ocsp"
 
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // withNonce returns a request about the leaf whose nonce extension has this value.
@@ -29,7 +29,7 @@ func (h *house) withNonce(t testing.TB, value []byte) []byte {
 	}
 	_, err = asn1.Unmarshal(plain, &request)
 	check(t, err)
-	request.Body.Extensions = []pkix.Extension{{Id: asn1.ObjectIdentifier{1, 2, 3}, Value: []byte{5, 0}}, {Id: ca.OCSPNonce(), Value: value}}
+	request.Body.Extensions = []pkix.Extension{{Id: asn1.ObjectIdentifier{1, 2, 3}, Value: []byte{5, 0}}, {Id: certs.OCSPNonce(), Value: value}}
 	der, err := asn1.Marshal(request)
 	check(t, err)
 	return der
@@ -55,7 +55,7 @@ func (h *house) verified(t testing.TB, der []byte) (status int, nonce []byte) {
 	_, err = asn1.Unmarshal(r.TBSResponseData, &data)
 	check(t, err)
 	for _, e := range data.Extensions {
-		if e.Id.Equal(ca.OCSPNonce()) {
+		if e.Id.Equal(certs.OCSPNonce()) {
 			nonce = e.Value
 		}
 	}

@@ -22,7 +22,7 @@ import (
 	"golang.org/x/crypto/ocsp"
 
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 const (
@@ -174,7 +174,7 @@ func parseQuestion(der []byte) (question, error) {
 	}
 	q := question{issuer: issuerName{r.HashAlgorithm, string(r.IssuerNameHash), string(r.IssuerKeyHash)}, serial: r.SerialNumber.Text(16)}
 	for _, e := range whole.Body.More {
-		if !e.Id.Equal(ca.OCSPNonce()) {
+		if !e.Id.Equal(certs.OCSPNonce()) {
 			continue
 		}
 		var nonce []byte

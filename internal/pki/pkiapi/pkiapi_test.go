@@ -22,7 +22,7 @@ import (
 	"golang.org/x/crypto/ocsp"
 
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest/onemember"
 )
@@ -53,7 +53,7 @@ func newHouse(t testing.TB) *house {
 		Core: onemember.Start(t), Secrets: plainSecrets{}, System: policy.NewSystem("authority"), Cluster: onemember.Cluster, Member: onemember.Member,
 		Now: h.now, Rand: rand.Reader, Log: slog.New(slog.DiscardHandler), Secret: func() []byte { return make([]byte, 32) }, Endpoints: nowhere, AllEndpoints: nowhere,
 	})
-	first, err := authority.NewBootstrap(ca.Source{Now: h.now(), Rand: rand.Reader}, onemember.Cluster)
+	first, err := authority.NewBootstrap(certs.Source{Now: h.now(), Rand: rand.Reader}, onemember.Cluster)
 	check(t, err)
 	check(t, errors.Join(h.own.ClusterIssuers.Establish(t.Context(), first), h.own.ClusterIssuers.Load(t.Context())))
 	n, err := h.own.Lifecycle.Create(t.Context(), h.admin, authority.CreateRequest{
@@ -76,9 +76,9 @@ func check(t testing.TB, err error) {
 
 func (h *house) issue(host string) *x509.Certificate {
 	h.t.Helper()
-	key, err := ca.GenerateKey(rand.Reader)
+	key, err := certs.GenerateKey(rand.Reader)
 	check(h.t, err)
-	csr, err := ca.NewLeafRequest(ca.Source{Now: h.now(), Rand: rand.Reader}, key, ca.DN{{Name: "commonName", Value: host}}, []string{host})
+	csr, err := certs.NewLeafRequest(certs.Source{Now: h.now(), Rand: rand.Reader}, key, certs.DN{{Name: "commonName", Value: host}}, []string{host})
 	check(h.t, err)
 	out, err := h.own.Signing.Sign(context.Background(), h.admin, authority.SignRequest{Authority: "web", Profile: "server", CSR: csr})
 	check(h.t, err)

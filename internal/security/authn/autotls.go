@@ -13,7 +13,7 @@ import (
 	"slices"
 	"time"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/pemfile"
 )
 
@@ -68,11 +68,11 @@ func coversHosts(c *x509.Certificate, hosts []string) bool {
 
 // selfSign makes a self-signed certificate for servers and clients, which is no CA. It returns the certificate and its key as PEM.
 func (i *Identity) selfSign(now time.Time) ([]byte, error) {
-	key, err := ca.GenerateKey(i.env.Rand)
+	key, err := certs.GenerateKey(i.env.Rand)
 	if err != nil {
 		return nil, err
 	}
-	serial, err := ca.NewSerial(i.env.Rand)
+	serial, err := certs.NewSerial(i.env.Rand)
 	if err != nil {
 		return nil, err
 	}
@@ -83,7 +83,7 @@ func (i *Identity) selfSign(now time.Time) ([]byte, error) {
 	t := &x509.Certificate{
 		SerialNumber:          serial,
 		Subject:               pkix.Name{Organization: []string{"Holdfast auto-tls"}, CommonName: fmt.Sprintf("%x", serial.Bytes()[:4])},
-		NotBefore:             now.Add(-ca.Backdate),
+		NotBefore:             now.Add(-certs.Backdate),
 		NotAfter:              now.Add(life),
 		KeyUsage:              x509.KeyUsageDigitalSignature,
 		ExtKeyUsage:           []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
@@ -100,7 +100,7 @@ func (i *Identity) selfSign(now time.Time) ([]byte, error) {
 	if err != nil {
 		return nil, err
 	}
-	keyPEM, err := ca.EncodeKey(key)
+	keyPEM, err := certs.EncodeKey(key)
 	if err != nil {
 		return nil, err
 	}

@@ -9,7 +9,7 @@ import (
 	"sync"
 	"time"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/pemfile"
 )
 
@@ -97,10 +97,10 @@ func indirect(value []byte) bool {
 
 // by reports whether issuer signed l. The issuer does not need the cRLSign usage: a list can only make the checks stricter.
 func (l *revocationList) by(issuer *x509.Certificate) bool {
-	if !ca.SameName(l.list.RawIssuer, issuer.RawSubject) {
+	if !certs.SameName(l.list.RawIssuer, issuer.RawSubject) {
 		return false
 	}
-	key := ca.KeyDigest(issuer)
+	key := certs.KeyDigest(issuer)
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	ok, known := l.signed[key]
@@ -141,7 +141,7 @@ func (r *revocations) complaints(anchors []*x509.Certificate, now time.Time) []s
 	for _, l := range r.lists {
 		named, signed := false, false
 		for _, a := range anchors {
-			named = named || ca.SameName(l.list.RawIssuer, a.RawSubject)
+			named = named || certs.SameName(l.list.RawIssuer, a.RawSubject)
 			signed = signed || l.by(a)
 		}
 		switch {
@@ -178,7 +178,7 @@ func mergeNewer(old, next *revocations, anchors []*x509.Certificate) (*revocatio
 
 // sameSigner reports whether two lists are of the same issuer, by name, scope and, if the bundle has it, key.
 func sameSigner(a, b *revocationList, anchors []*x509.Certificate) bool {
-	if !ca.SameName(a.list.RawIssuer, b.list.RawIssuer) || delta(a.list) != delta(b.list) {
+	if !certs.SameName(a.list.RawIssuer, b.list.RawIssuer) || delta(a.list) != delta(b.list) {
 		return false
 	}
 	for _, c := range anchors {

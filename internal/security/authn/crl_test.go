@@ -9,18 +9,18 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // TestListOfIssuerSpeltAnotherWay: a CA that was certified anew by another tool signs its lists under the same name in another encoding.
 func TestListOfIssuerSpeltAnotherWay(t *testing.T) {
 	t.Parallel()
-	src := ca.Source{Now: time.Unix(2e9, 0), Rand: rand.Reader}
-	key, err := ca.GenerateKey(rand.Reader)
+	src := certs.Source{Now: time.Unix(2e9, 0), Rand: rand.Reader}
+	key, err := certs.GenerateKey(rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
-	root, err := ca.NewSelfSigned(src, key, ca.DN{{Name: "organizationName", Value: "Corp"}}, time.Hour, ca.Constraints{})
+	root, err := certs.NewSelfSigned(src, key, certs.DN{{Name: "organizationName", Value: "Corp"}}, time.Hour, certs.Constraints{})
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -30,7 +30,7 @@ func TestListOfIssuerSpeltAnotherWay(t *testing.T) {
 		if err != nil {
 			t.Fatal(err)
 		}
-		der, err := ca.SignCRL(src, ca.Authority{Certificate: &again, Signer: key}, big.NewInt(1), src.Now.Add(time.Hour), []ca.Revocation{{Serial: big.NewInt(5), At: src.Now}})
+		der, err := certs.SignCRL(src, certs.Authority{Certificate: &again, Signer: key}, big.NewInt(1), src.Now.Add(time.Hour), []certs.Revocation{{Serial: big.NewInt(5), At: src.Now}})
 		if err != nil {
 			t.Fatal(err)
 		}

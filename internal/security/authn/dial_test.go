@@ -11,7 +11,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -59,7 +59,7 @@ func TestDialVerifies(t *testing.T) {
 			c, err := tc.id.Dial(t.Context(), nil, s.address, Target{Host: tc.host, Protocols: []string{"http/1.1"}})
 			if err == nil {
 				defer c.Close()
-				if live, ok := Inspect(c); !ok || !live.Outbound || live.Certificates[0] != ca.Name(tc.cert.Leaf, a.cert) {
+				if live, ok := Inspect(c); !ok || !live.Outbound || live.Certificates[0] != certs.Name(tc.cert.Leaf, a.cert) {
 					t.Errorf("%+v", live)
 				}
 				if _, _, ok := PeerIdentity(c); ok {
@@ -139,7 +139,7 @@ func TestPeerAutoTLS(t *testing.T) {
 	// The client side of the same flags still verifies nobody away: auto-tls with a CA verifies.
 	a := makeAuthority(t, "CA")
 	strict := l.identity(Config{Side: PeerSide, AutoTLS: true, AutoTLSHosts: []string{"127.0.0.1"}, AutoTLSStore: &memStore{},
-		TrustedCAFile: l.file("ca.crt", ca.EncodeCertificates(a.cert)), MinVersion: "TLS1.2"})
+		TrustedCAFile: l.file("ca.crt", certs.EncodeCertificates(a.cert)), MinVersion: "TLS1.2"})
 	if c, err := strict.Dial(t.Context(), nil, s.address, Target{}); err == nil {
 		c.Close()
 		t.Error("with a CA an impostor was believed")

@@ -15,7 +15,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -62,12 +62,12 @@ func (l *lab) agents(s *stand) func() (arrival, bool) {
 func TestSharedPortIssued(t *testing.T) {
 	l := newLab(t)
 	h := newHouse(t)
-	peer := h.leaf(ca.Request{Profile: ca.PeerProfile, CommonName: "m1", Hosts: []string{"localhost"}, Cluster: h.cluster, Member: 1})
+	peer := h.leaf(certs.Request{Profile: certs.PeerProfile, CommonName: "m1", Hosts: []string{"localhost"}, Cluster: h.cluster, Member: 1})
 	id := l.identity(Config{Side: PeerSide, Issued: &Issued{Cluster: h.cluster, Server: peer, Client: peer, Issuers: []Issuer{h.issuer(policy.RoleMember), h.issuer(policy.RoleAgent)}}})
 	s := l.stand(GateOptions{Side: PeerSide, TLS: id, Routes: ServePeer | ServeAgent})
 	next := l.agents(s)
 	try := func(protocol string, p Pair) (arrival, bool) {
-		certs, err := certificateOf(p)
+		certificates, err := certificateOf(p)
 		if err != nil {
 			t.Fatal(err)
 		}
@@ -75,15 +75,15 @@ func TestSharedPortIssued(t *testing.T) {
 		if protocol != "" {
 			protocols = []string{protocol}
 		}
-		c, err := tls.Dial("tcp", s.address, clientTLS(h.root.Certificate, protocols, certs...))
+		c, err := tls.Dial("tcp", s.address, clientTLS(h.root.Certificate, protocols, certificates...))
 		if err != nil {
 			return arrival{}, false
 		}
 		t.Cleanup(func() { c.Close() })
 		return next()
 	}
-	member := h.leaf(ca.Request{Profile: ca.PeerProfile, CommonName: "m2", Cluster: h.cluster, Member: 2})
-	agent := h.leaf(ca.Request{Profile: ca.AgentProfile, CommonName: "web1"})
+	member := h.leaf(certs.Request{Profile: certs.PeerProfile, CommonName: "m2", Cluster: h.cluster, Member: 2})
+	agent := h.leaf(certs.Request{Profile: certs.AgentProfile, CommonName: "web1"})
 	if got, ok := try(AgentProtocol, agent); !ok || got != (arrival{true, `kind=2 role=4 name="web1" open=false`}) {
 		t.Errorf("an agent at the agents' RPC: %+v %v", got, ok)
 	}
@@ -96,9 +96,9 @@ func TestSharedPortIssued(t *testing.T) {
 	}{
 		"an agent at the members' protocol": {PeerProtocol, agent},
 		"a member at the agents' RPC":       {AgentProtocol, member},
-		"an admin":                          {AgentProtocol, h.leaf(ca.Request{Profile: ca.AdminProfile, CommonName: "boss"})},
+		"an admin":                          {AgentProtocol, h.leaf(certs.Request{Profile: certs.AdminProfile, CommonName: "boss"})},
 		"no protocol":                       {"", agent},
-		"another cluster's agent":           {AgentProtocol, newHouse(t).leaf(ca.Request{Profile: ca.AgentProfile, CommonName: "web1"})},
+		"another cluster's agent":           {AgentProtocol, newHouse(t).leaf(certs.Request{Profile: certs.AgentProfile, CommonName: "web1"})},
 		"nobody":                            {AgentProtocol, Pair{}},
 	} {
 		if got, ok := try(refused.protocol, refused.pair); ok {
@@ -111,7 +111,7 @@ func TestSharedPortIssued(t *testing.T) {
 func (l *lab) consulTLS(a *authority, name string, cert tls.Certificate) Config {
 	c := Config{Side: PeerSide, SkipClientSANVerify: true, RefuseWeak: true, MinVersion: "TLS1.2"}
 	c.CertFile, c.KeyFile = l.pair(name, cert)
-	c.TrustedCAFile = l.file("ca.crt", ca.EncodeCertificates(a.cert))
+	c.TrustedCAFile = l.file("ca.crt", certs.EncodeCertificates(a.cert))
 	return c
 }
 
@@ -187,7 +187,7 @@ func TestRootsOnly(t *testing.T) {
 		t.Errorf("%+v %v", got, ok)
 	}
 	other := makeAuthority(t, "other")
-	wrong := l.identity(Config{Side: PeerSide, RootsFile: l.file("other.crt", ca.EncodeCertificates(other.cert)), AnyServer: true})
+	wrong := l.identity(Config{Side: PeerSide, RootsFile: l.file("other.crt", certs.EncodeCertificates(other.cert)), AnyServer: true})
 	if c, err := wrong.Dial(t.Context(), nil, s.address, Target{Protocols: []string{AgentProtocol}}); err == nil {
 		c.Close()
 		t.Error("a server of another CA is believed")
@@ -232,7 +232,7 @@ func TestWeakRefused(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	serial, _ := ca.NewSerial(rand.Reader)
+	serial, _ := certs.NewSerial(rand.Reader)
 	template := &x509.Certificate{SerialNumber: serial, Subject: pkix.Name{CommonName: "weak"}, NotBefore: time.Now().Add(-time.Hour), NotAfter: time.Now().Add(time.Hour),
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}}
 	der, err := x509.CreateCertificate(rand.Reader, template, a.cert, weak.Public(), a.key)
@@ -246,7 +246,7 @@ func TestWeakRefused(t *testing.T) {
 	}
 	good := l.consulTLS(a, "good", a.leaf("good", nil))
 	bad := good
-	bad.CertFile = l.file("weak.crt", ca.EncodeCertificates(leaf))
+	bad.CertFile = l.file("weak.crt", certs.EncodeCertificates(leaf))
 	bad.KeyFile = l.file("weak.key", pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: key}))
 	_, err = New(bad, l.env())
 	var f *fault.Error
@@ -281,7 +281,7 @@ func TestSecureOutgoing(t *testing.T) {
 	c := l.mutual(a)
 	c.RootsFile, c.TrustedCAFile, c.ClientCertAuth = c.TrustedCAFile, "", false
 	s := l.stand(GateOptions{TLS: l.identity(c), Routes: ServeWeb, Open: true})
-	roots := l.file("roots.crt", ca.EncodeCertificates(a.cert))
+	roots := l.file("roots.crt", certs.EncodeCertificates(a.cert))
 	for _, test := range []struct {
 		name string
 		o    Outbound
@@ -313,7 +313,7 @@ func TestSecureOutgoing(t *testing.T) {
 func TestDismissedMember(t *testing.T) {
 	l := newLab(t)
 	h := newHouse(t)
-	peer := h.leaf(ca.Request{Profile: ca.PeerProfile, CommonName: "m1", Hosts: []string{"localhost"}, Cluster: h.cluster, Member: 1})
+	peer := h.leaf(certs.Request{Profile: certs.PeerProfile, CommonName: "m1", Hosts: []string{"localhost"}, Cluster: h.cluster, Member: 1})
 	env := l.env()
 	env.Revoked = func(policy.Certificate) (bool, error) { return true, nil }
 	env.Dismissed = func(member uint64) bool { return member == 2 }
@@ -322,20 +322,20 @@ func TestDismissedMember(t *testing.T) {
 	next := l.agents(s)
 	for name, c := range map[string]struct {
 		protocol string
-		request  ca.Request
+		request  certs.Request
 		comes    bool
 	}{
-		"removed":                         {PeerProtocol, ca.Request{Profile: ca.PeerProfile, CommonName: "m2", Cluster: h.cluster, Member: 2}, true},
-		"removed, at the agents' RPC":     {AgentProtocol, ca.Request{Profile: ca.PeerProfile, CommonName: "m2", Cluster: h.cluster, Member: 2}, false},
-		"revoked, but not removed":        {PeerProtocol, ca.Request{Profile: ca.PeerProfile, CommonName: "m3", Cluster: h.cluster, Member: 3}, false},
-		"revoked, an agent":               {AgentProtocol, ca.Request{Profile: ca.AgentProfile, CommonName: "web1"}, false},
-		"revoked, naming another cluster": {PeerProtocol, ca.Request{Profile: ca.PeerProfile, CommonName: "m2", Cluster: h.cluster + 1, Member: 2}, false},
+		"removed":                         {PeerProtocol, certs.Request{Profile: certs.PeerProfile, CommonName: "m2", Cluster: h.cluster, Member: 2}, true},
+		"removed, at the agents' RPC":     {AgentProtocol, certs.Request{Profile: certs.PeerProfile, CommonName: "m2", Cluster: h.cluster, Member: 2}, false},
+		"revoked, but not removed":        {PeerProtocol, certs.Request{Profile: certs.PeerProfile, CommonName: "m3", Cluster: h.cluster, Member: 3}, false},
+		"revoked, an agent":               {AgentProtocol, certs.Request{Profile: certs.AgentProfile, CommonName: "web1"}, false},
+		"revoked, naming another cluster": {PeerProtocol, certs.Request{Profile: certs.PeerProfile, CommonName: "m2", Cluster: h.cluster + 1, Member: 2}, false},
 	} {
-		certs, err := certificateOf(h.leaf(c.request))
+		certificates, err := certificateOf(h.leaf(c.request))
 		if err != nil {
 			t.Fatal(err)
 		}
-		if conn, err := tls.Dial("tcp", s.address, clientTLS(h.root.Certificate, []string{c.protocol}, certs...)); err == nil {
+		if conn, err := tls.Dial("tcp", s.address, clientTLS(h.root.Certificate, []string{c.protocol}, certificates...)); err == nil {
 			defer conn.Close()
 		}
 		if got, ok := next(); ok != c.comes || got != (arrival{who: got.who}) || ok && got.who != describe(policy.Principal{}) {

@@ -10,7 +10,7 @@ import (
 
 	"google.golang.org/grpc/credentials"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -65,7 +65,7 @@ func TestCloseExpiredKeepsPeers(t *testing.T) {
 	l := newLab(t)
 	h := newHouse(t)
 	member := func(n uint64) *Identity {
-		p := h.leaf(ca.Request{Profile: ca.PeerProfile, CommonName: "m", Hosts: []string{"localhost"}, Cluster: h.cluster, Member: n})
+		p := h.leaf(certs.Request{Profile: certs.PeerProfile, CommonName: "m", Hosts: []string{"localhost"}, Cluster: h.cluster, Member: n})
 		return l.identity(Config{Side: PeerSide, Issued: &Issued{Cluster: h.cluster, Server: p, Client: p, Issuers: []Issuer{h.issuer(policy.RoleMember), h.issuer(policy.RoleAgent)}}})
 	}
 	s := l.stand(GateOptions{Side: PeerSide, TLS: member(1), Routes: ServePeer | ServeAgent})
@@ -79,11 +79,11 @@ func TestCloseExpiredKeepsPeers(t *testing.T) {
 		t.Fatal(err)
 	}
 	defer in.Close()
-	certs, err := certificateOf(h.leaf(ca.Request{Profile: ca.AgentProfile, CommonName: "web1"}))
+	certificates, err := certificateOf(h.leaf(certs.Request{Profile: certs.AgentProfile, CommonName: "web1"}))
 	if err != nil {
 		t.Fatal(err)
 	}
-	agent, err := tls.Dial("tcp", s.address, clientTLS(h.root.Certificate, []string{AgentProtocol}, certs...))
+	agent, err := tls.Dial("tcp", s.address, clientTLS(h.root.Certificate, []string{AgentProtocol}, certificates...))
 	if err != nil {
 		t.Fatal(err)
 	}
@@ -112,14 +112,14 @@ func TestAcceptedHook(t *testing.T) {
 	good, revoked := a.leaf("good", nil), a.leaf("revoked", nil)
 	used, env := make(chan policy.Certificate, 8), l.env()
 	env.Accepted = func(c policy.Certificate) { used <- c }
-	env.Revoked = func(c policy.Certificate) (bool, error) { return c == ca.Name(revoked.Leaf, a.cert), nil }
+	env.Revoked = func(c policy.Certificate) (bool, error) { return c == certs.Name(revoked.Leaf, a.cert), nil }
 	s := l.stand(GateOptions{TLS: l.identityIn(l.mutual(a), env)})
 	for _, cert := range []tls.Certificate{revoked, makeAuthority(t, "other").leaf("stranger", nil)} {
 		if s.get(t, clientTLS(a.cert, nil, cert), false).err == nil || len(used) != 0 {
 			t.Fatalf("%s is accepted, or counts as used", cert.Leaf.Subject)
 		}
 	}
-	if got := s.get(t, clientTLS(a.cert, nil, good), false); got.err != nil || len(used) != 1 || <-used != ca.Name(good.Leaf, a.cert) {
+	if got := s.get(t, clientTLS(a.cert, nil, good), false); got.err != nil || len(used) != 1 || <-used != certs.Name(good.Leaf, a.cert) {
 		t.Errorf("the good certificate does not count as used: %v", got.err)
 	}
 }
@@ -130,16 +130,16 @@ func TestPreviousRoot(t *testing.T) {
 	l := newLab(t)
 	previous, current := newHouse(t), newHouse(t)
 	server := func(h *house) Pair {
-		p := h.leaf(ca.Request{Profile: ca.ServerProfile, CommonName: "m1", Hosts: []string{"localhost", "127.0.0.1"}})
+		p := h.leaf(certs.Request{Profile: certs.ServerProfile, CommonName: "m1", Hosts: []string{"localhost", "127.0.0.1"}})
 		p.Chain = append(p.Chain, h.root.Certificate)
 		return p
 	}
 	admin := func(h *house) []tls.Certificate {
-		certs, err := certificateOf(h.leaf(ca.Request{Profile: ca.AdminProfile, CommonName: "boss"}))
+		certificates, err := certificateOf(h.leaf(certs.Request{Profile: certs.AdminProfile, CommonName: "boss"}))
 		if err != nil {
 			t.Fatal(err)
 		}
-		return certs
+		return certificates
 	}
 	clients := l.stand(GateOptions{TLS: l.identity(Config{Issued: &Issued{Server: server(current), Previous: server(previous), Issuers: []Issuer{current.issuer(policy.RoleAdmin)}}})})
 	if clients.get(t, clientTLS(previous.root.Certificate, nil, admin(current)...), false).err == nil {

@@ -12,7 +12,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // TestEveryListCounts: of a file with several lists all are in force, or none and the file is refused with the line.
@@ -34,16 +34,16 @@ func TestEveryListCounts(t *testing.T) {
 }
 
 func FuzzParseRevocations(f *testing.F) {
-	key, err := ca.GenerateKey(rand.Reader)
+	key, err := certs.GenerateKey(rand.Reader)
 	if err != nil {
 		f.Fatal(err)
 	}
-	root, err := ca.NewRoot(ca.Source{Now: time.Unix(2e9, 0), Rand: rand.Reader}, key, 1, time.Hour)
+	root, err := certs.NewRoot(certs.Source{Now: time.Unix(2e9, 0), Rand: rand.Reader}, key, 1, time.Hour)
 	if err != nil {
 		f.Fatal(err)
 	}
-	der, err := ca.SignCRL(ca.Source{Now: time.Unix(2e9, 0), Rand: rand.Reader}, ca.Authority{Certificate: root, Signer: key}, big.NewInt(1), time.Unix(2e9+60, 0),
-		[]ca.Revocation{{Serial: big.NewInt(5), At: time.Unix(2e9, 0), Reason: 1}})
+	der, err := certs.SignCRL(certs.Source{Now: time.Unix(2e9, 0), Rand: rand.Reader}, certs.Authority{Certificate: root, Signer: key}, big.NewInt(1), time.Unix(2e9+60, 0),
+		[]certs.Revocation{{Serial: big.NewInt(5), At: time.Unix(2e9, 0), Reason: 1}})
 	if err != nil {
 		f.Fatal(err)
 	}

@@ -20,7 +20,7 @@ import (
 	"google.golang.org/grpc/credentials"
 	"google.golang.org/grpc/peer"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -339,7 +339,7 @@ func TestPeers(t *testing.T) {
 	h, stranger := newHouseAt(t, time.Now().Add(-100*time.Hour)), newHouse(t)
 	pinned := map[uint64]bool{}
 	peerOf := func(h *house, member uint64, life time.Duration, born time.Time) *Identity {
-		p := h.leafAt(ca.Request{Profile: ca.PeerProfile, CommonName: fmt.Sprintf("m%d", member), Hosts: []string{"localhost"}, Cluster: h.cluster, Member: member}, born, life)
+		p := h.leafAt(certs.Request{Profile: certs.PeerProfile, CommonName: fmt.Sprintf("m%d", member), Hosts: []string{"localhost"}, Cluster: h.cluster, Member: member}, born, life)
 		return l.identity(Config{Side: PeerSide, Issued: &Issued{
 			Cluster: h.cluster, Server: p, Client: p, Issuers: []Issuer{h.issuer(policy.RoleMember)},
 			Pinned: func(m uint64, _ [32]byte) bool { return pinned[m] },
@@ -386,11 +386,11 @@ func TestPeers(t *testing.T) {
 	if _, err := dial(two, 7); err == nil || !strings.Contains(err.Error(), errWrongMember.Error()) {
 		t.Errorf("another member than wanted: %v", err)
 	}
-	certs, _ := certificateOf(two.config.Issued.Client)
-	if got := s.get(t, clientTLS(h.root.Certificate, nil, certs...), true); got.who != `kind=3 role=3 name="m2" open=false` {
+	certificates, _ := certificateOf(two.config.Issued.Client)
+	if got := s.get(t, clientTLS(h.root.Certificate, nil, certificates...), true); got.who != `kind=3 role=3 name="m2" open=false` {
 		t.Errorf("web beside the peers: %+v", got)
 	}
-	server, _ := certificateOf(h.leaf(ca.Request{Profile: ca.AgentProfile, CommonName: "agent"}))
+	server, _ := certificateOf(h.leaf(certs.Request{Profile: certs.AgentProfile, CommonName: "agent"}))
 	if got := s.get(t, clientTLS(h.root.Certificate, nil, server...), true); got.err == nil {
 		t.Error("an agent came in as a peer")
 	}
@@ -418,7 +418,7 @@ func TestPeers(t *testing.T) {
 		t.Fatalf("the pinned member was not let in:\n%s", l.log)
 	}
 	// Cut by certificate: both ends of a connection are in the registry, each under the other's name.
-	if n := l.registry.Cut(ca.Name(two.config.Issued.Client.Chain[0], h.issuers[policy.RoleMember].Certificate)); n < 1 {
+	if n := l.registry.Cut(certs.Name(two.config.Issued.Client.Chain[0], h.issuers[policy.RoleMember].Certificate)); n < 1 {
 		t.Errorf("cut %d", n)
 	}
 	if _, err := in.Read(make([]byte, 2)); err == nil {

@@ -10,7 +10,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // Identity is the current TLS state of one side: its certificates, the CAs that it trusts, and revocations. It reloads changed files: it
@@ -282,9 +282,9 @@ func (m *material) still(c *conn) error {
 	if c.live.Outbound || c.late {
 		return nil // the next dial verifies again
 	}
-	anchor := ca.KeyDigest(c.chain[len(c.chain)-1])
+	anchor := certs.KeyDigest(c.chain[len(c.chain)-1])
 	for _, a := range m.anchorCerts {
-		if ca.KeyDigest(a) == anchor {
+		if certs.KeyDigest(a) == anchor {
 			return nil
 		}
 	}
@@ -397,12 +397,12 @@ func (i *Identity) Weaknesses() []string {
 		}
 	}
 	for _, p := range append(append([]tls.Certificate(nil), m.server...), m.client...) {
-		if err := ca.CheckKey(p.Leaf.PublicKey); err != nil {
+		if err := certs.CheckKey(p.Leaf.PublicKey); err != nil {
 			add("the certificate of %q: %v", p.Leaf.Subject, err)
 		}
 	}
 	for _, a := range m.anchorCerts {
-		if err := ca.CheckKey(a.PublicKey); err != nil {
+		if err := certs.CheckKey(a.PublicKey); err != nil {
 			add("the CA %q: %v", a.Subject, err)
 		}
 	}

@@ -31,7 +31,7 @@ import (
 	healthpb "google.golang.org/grpc/health/grpc_health_v1"
 	"google.golang.org/grpc/metadata"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -172,7 +172,7 @@ type authority struct {
 func makeAuthority(t *testing.T, name string) *authority {
 	t.Helper()
 	a := &authority{t: t}
-	a.key, _ = ca.GenerateKey(rand.Reader)
+	a.key, _ = certs.GenerateKey(rand.Reader)
 	a.cert = a.sign(&x509.Certificate{
 		Subject: pkix.Name{CommonName: name}, IsCA: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}, nil, a.key)
@@ -183,7 +183,7 @@ func makeAuthority(t *testing.T, name string) *authority {
 func (a *authority) under(name string) *authority {
 	a.t.Helper()
 	b := &authority{t: a.t}
-	b.key, _ = ca.GenerateKey(rand.Reader)
+	b.key, _ = certs.GenerateKey(rand.Reader)
 	b.cert = a.sign(&x509.Certificate{
 		Subject: pkix.Name{CommonName: name}, IsCA: true, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign,
 	}, a.cert, b.key)
@@ -196,7 +196,7 @@ func (a *authority) sign(t, parent *x509.Certificate, key *ecdsa.PrivateKey) *x5
 		parent = t
 	}
 	if t.SerialNumber == nil {
-		t.SerialNumber, _ = ca.NewSerial(rand.Reader)
+		t.SerialNumber, _ = certs.NewSerial(rand.Reader)
 	}
 	if t.NotAfter.IsZero() {
 		t.NotBefore, t.NotAfter = time.Now().Add(-24*time.Hour), time.Now().Add(90*24*time.Hour)
@@ -216,7 +216,7 @@ func (a *authority) sign(t, parent *x509.Certificate, key *ecdsa.PrivateKey) *x5
 // leaf makes a certificate for 127.0.0.1 and localhost, both usages, changed by edit.
 func (a *authority) leaf(name string, edit func(*x509.Certificate), chain ...*x509.Certificate) tls.Certificate {
 	a.t.Helper()
-	key, _ := ca.GenerateKey(rand.Reader)
+	key, _ := certs.GenerateKey(rand.Reader)
 	t := &x509.Certificate{
 		Subject: pkix.Name{CommonName: name}, KeyUsage: x509.KeyUsageDigitalSignature,
 		ExtKeyUsage: []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth},
@@ -234,13 +234,13 @@ func (a *authority) leaf(name string, edit func(*x509.Certificate), chain ...*x5
 }
 
 // crl lists certs, as DER. Its date follows its number.
-func (a *authority) crl(number int64, next time.Time, certs ...tls.Certificate) []byte {
+func (a *authority) crl(number int64, next time.Time, certificates ...tls.Certificate) []byte {
 	a.t.Helper()
-	var lines []ca.Revocation
-	for _, c := range certs {
-		lines = append(lines, ca.Revocation{Serial: c.Leaf.SerialNumber, At: time.Now()})
+	var lines []certs.Revocation
+	for _, c := range certificates {
+		lines = append(lines, certs.Revocation{Serial: c.Leaf.SerialNumber, At: time.Now()})
 	}
-	der, err := ca.SignCRL(ca.Source{Now: time.Now().Add(-48*time.Hour + time.Duration(number)*time.Minute), Rand: rand.Reader}, ca.Authority{Certificate: a.cert, Signer: a.key}, big.NewInt(number), next, lines)
+	der, err := certs.SignCRL(certs.Source{Now: time.Now().Add(-48*time.Hour + time.Duration(number)*time.Minute), Rand: rand.Reader}, certs.Authority{Certificate: a.cert, Signer: a.key}, big.NewInt(number), next, lines)
 	if err != nil {
 		a.t.Fatal(err)
 	}
@@ -262,7 +262,7 @@ func (l *lab) pair(name string, c tls.Certificate) (certFile, keyFile string) {
 	for _, der := range c.Certificate {
 		chain = append(chain, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})...)
 	}
-	key, err := ca.EncodeKey(c.PrivateKey.(*ecdsa.PrivateKey))
+	key, err := certs.EncodeKey(c.PrivateKey.(*ecdsa.PrivateKey))
 	if err != nil {
 		l.t.Fatal(err)
 	}
@@ -274,7 +274,7 @@ func (l *lab) mutual(a *authority) Config {
 	l.t.Helper()
 	c := Config{Side: ClientSide, ClientCertAuth: true, MinVersion: "TLS1.2"}
 	c.CertFile, c.KeyFile = l.pair("server", a.leaf("server", nil))
-	c.TrustedCAFile = l.file("ca.crt", ca.EncodeCertificates(a.cert))
+	c.TrustedCAFile = l.file("ca.crt", certs.EncodeCertificates(a.cert))
 	return c
 }
 

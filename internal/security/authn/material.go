@@ -10,7 +10,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/userfile"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
@@ -132,11 +132,11 @@ func readAnchors(file string) ([]*x509.Certificate, error) {
 	if err != nil {
 		return nil, err
 	}
-	certs, err := ca.ParseCertificates(data)
+	certificates, err := certs.ParseCertificates(data)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", file, err)
 	}
-	return certs, nil
+	return certificates, nil
 }
 
 func poolOf(certs []*x509.Certificate) *x509.CertPool {
@@ -192,7 +192,7 @@ func issuedMaterial(i *Issued) (*material, error) {
 	m.memberIssuers = poolOf(i.Retired)
 	roots := i.Roots
 	for _, iss := range i.Issuers {
-		key := ca.KeyDigest(iss.Certificate)
+		key := certs.KeyDigest(iss.Certificate)
 		if r, known := m.roles[key]; known && r != iss.Role {
 			return nil, errors.New("one issuer key has two roles")
 		}

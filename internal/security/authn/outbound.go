@@ -6,7 +6,7 @@ import (
 	"crypto/x509"
 	"net"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // Outbound configures TLS for a client with its own dialer that connects to servers outside this cluster.
@@ -27,20 +27,20 @@ func OutboundConfig(o Outbound, env Env) (*tls.Config, error) {
 		}
 		config.Certificates = []tls.Certificate{pair}
 	}
-	var certs []*x509.Certificate
+	var certificates []*x509.Certificate
 	var err error
 	switch {
 	case o.CAFile != "":
-		certs, err = readCAs(o.CAFile)
+		certificates, err = readCAs(o.CAFile)
 	case o.CAs != nil:
-		certs, err = ca.ParseCertificates(o.CAs)
+		certificates, err = certs.ParseCertificates(o.CAs)
 	default:
 		return config, nil
 	}
 	if err != nil {
 		return nil, err
 	}
-	config.RootCAs = poolOf(certs)
+	config.RootCAs = poolOf(certificates)
 	return config, nil
 }
 

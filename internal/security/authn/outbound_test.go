@@ -10,7 +10,7 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -19,18 +19,18 @@ func TestDialPinned(t *testing.T) {
 	l := newLab(t)
 	h, other := newHouse(t), newHouse(t)
 	server := func(h *house, withRoot bool, hosts ...string) *stand {
-		p := h.leaf(ca.Request{Profile: ca.ServerProfile, CommonName: "m1", Hosts: hosts})
+		p := h.leaf(certs.Request{Profile: certs.ServerProfile, CommonName: "m1", Hosts: hosts})
 		if withRoot {
 			p.Chain = append(p.Chain, h.root.Certificate)
 		}
 		return l.stand(GateOptions{Side: PublicSide, Routes: ServeWeb, TLS: l.identity(Config{Side: PublicSide, Issued: &Issued{NoClientCert: true, Server: p}})})
 	}
 	// An impostor that owns another root and shows the pinned one behind its own chain.
-	forged := other.leaf(ca.Request{Profile: ca.ServerProfile, CommonName: "m1", Hosts: []string{"127.0.0.1"}})
+	forged := other.leaf(certs.Request{Profile: certs.ServerProfile, CommonName: "m1", Hosts: []string{"127.0.0.1"}})
 	forged.Chain = append(forged.Chain, other.root.Certificate, h.root.Certificate)
 	impostor := l.stand(GateOptions{Side: PublicSide, Routes: ServeWeb, TLS: l.identity(Config{Side: PublicSide, Issued: &Issued{NoClientCert: true, Server: forged}})})
 	// A client of the cluster that plays server.
-	client := h.leaf(ca.Request{Profile: ca.ClientProfile, CommonName: "app"})
+	client := h.leaf(certs.Request{Profile: certs.ClientProfile, CommonName: "app"})
 	client.Chain = append(client.Chain, h.root.Certificate)
 	clientServer := l.stand(GateOptions{Side: PublicSide, Routes: ServeWeb, TLS: l.identity(Config{Side: PublicSide, Issued: &Issued{NoClientCert: true, Server: client}})})
 
@@ -86,8 +86,8 @@ func TestOutboundConfig(t *testing.T) {
 	a := makeAuthority(t, "CA")
 	s := l.stand(GateOptions{TLS: l.identity(l.mutual(a)), Routes: ServeWeb})
 	certFile, keyFile := l.pair("me", a.leaf("me", nil))
-	caFile := l.file("ca.crt", ca.EncodeCertificates(a.cert))
-	otherCA := l.file("other.crt", ca.EncodeCertificates(makeAuthority(t, "CA").cert))
+	caFile := l.file("ca.crt", certs.EncodeCertificates(a.cert))
+	otherCA := l.file("other.crt", certs.EncodeCertificates(makeAuthority(t, "CA").cert))
 	ask := func(o Outbound) error {
 		config, err := OutboundConfig(o, l.env())
 		if err != nil {
@@ -145,7 +145,7 @@ func TestPossession(t *testing.T) {
 	id := l.identity(l.mutual(a))
 	s := l.stand(GateOptions{TLS: id, Open: true})
 	stolen := a.leaf("boss", nil)
-	thief, err := ca.GenerateKey(l.env().Rand)
+	thief, err := certs.GenerateKey(l.env().Rand)
 	if err != nil {
 		t.Fatal(err)
 	}

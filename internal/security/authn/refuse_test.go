@@ -14,7 +14,7 @@ import (
 
 	"google.golang.org/grpc/credentials"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -237,34 +237,34 @@ func TestIssuedRoles(t *testing.T) {
 	l := newLab(t)
 	h := newHouse(t)
 	id := l.identity(Config{Side: ClientSide, Issued: &Issued{
-		Cluster: h.cluster, Server: h.leaf(ca.Request{Profile: ca.ServerProfile, CommonName: "m1", Hosts: []string{"localhost"}}),
+		Cluster: h.cluster, Server: h.leaf(certs.Request{Profile: certs.ServerProfile, CommonName: "m1", Hosts: []string{"localhost"}}),
 		Issuers: []Issuer{h.issuer(policy.RoleClient), h.issuer(policy.RoleAdmin)},
 	}})
 	s := l.stand(GateOptions{TLS: id})
 	try := func(p Pair) answer {
-		certs, err := certificateOf(p)
+		certificates, err := certificateOf(p)
 		if err != nil {
 			t.Fatal(err)
 		}
-		return s.get(t, clientTLS(h.root.Certificate, nil, certs...), false)
+		return s.get(t, clientTLS(h.root.Certificate, nil, certificates...), false)
 	}
-	if got := try(h.leaf(ca.Request{Profile: ca.AdminProfile, CommonName: "boss"})); got.who != `kind=2 role=2 name="boss" open=false` {
+	if got := try(h.leaf(certs.Request{Profile: certs.AdminProfile, CommonName: "boss"})); got.who != `kind=2 role=2 name="boss" open=false` {
 		t.Errorf("admin: %+v", got)
 	}
-	if got := try(h.leaf(ca.Request{Profile: ca.ClientProfile, CommonName: "app"})); got.who != `kind=2 role=1 name="app" open=false` {
+	if got := try(h.leaf(certs.Request{Profile: certs.ClientProfile, CommonName: "app"})); got.who != `kind=2 role=1 name="app" open=false` {
 		t.Errorf("client: %+v", got)
 	}
 	for name, p := range map[string]Pair{
-		"peer":              h.leaf(ca.Request{Profile: ca.PeerProfile, CommonName: "m2", Cluster: h.cluster, Member: 2}),
-		"agent":             h.leaf(ca.Request{Profile: ca.AgentProfile, CommonName: "agent"}),
-		"server":            h.leaf(ca.Request{Profile: ca.ServerProfile, CommonName: "m2"}),
+		"peer":              h.leaf(certs.Request{Profile: certs.PeerProfile, CommonName: "m2", Cluster: h.cluster, Member: 2}),
+		"agent":             h.leaf(certs.Request{Profile: certs.AgentProfile, CommonName: "agent"}),
+		"server":            h.leaf(certs.Request{Profile: certs.ServerProfile, CommonName: "m2"}),
 		"issuer itself":     {Chain: []*x509.Certificate{h.issuers[policy.RoleClient].Certificate}, Key: h.issuers[policy.RoleClient].Signer},
 		"root":              {Chain: []*x509.Certificate{h.root.Certificate}, Key: h.root.Signer},
-		"another cluster":   newHouse(t).leaf(ca.Request{Profile: ca.AdminProfile, CommonName: "boss"}),
-		"chain with a root": {Chain: append(h.leaf(ca.Request{Profile: ca.AgentProfile, CommonName: "x"}).Chain, h.root.Certificate), Key: nil},
+		"another cluster":   newHouse(t).leaf(certs.Request{Profile: certs.AdminProfile, CommonName: "boss"}),
+		"chain with a root": {Chain: append(h.leaf(certs.Request{Profile: certs.AgentProfile, CommonName: "x"}).Chain, h.root.Certificate), Key: nil},
 	} {
 		if p.Key == nil {
-			fresh := h.leaf(ca.Request{Profile: ca.AgentProfile, CommonName: "x"})
+			fresh := h.leaf(certs.Request{Profile: certs.AgentProfile, CommonName: "x"})
 			p = Pair{Chain: append(fresh.Chain, h.root.Certificate), Key: fresh.Key}
 		}
 		if got := try(p); got.err == nil {
@@ -277,11 +277,11 @@ func TestIssuedRoles(t *testing.T) {
 func TestPublicSide(t *testing.T) {
 	l := newLab(t)
 	h := newHouse(t)
-	id := l.identity(Config{Side: PublicSide, Issued: &Issued{NoClientCert: true, Server: h.leaf(ca.Request{Profile: ca.ServerProfile, CommonName: "m1", Hosts: []string{"localhost"}})}})
+	id := l.identity(Config{Side: PublicSide, Issued: &Issued{NoClientCert: true, Server: h.leaf(certs.Request{Profile: certs.ServerProfile, CommonName: "m1", Hosts: []string{"localhost"}})}})
 	for _, open := range []bool{false, true} {
 		s := l.stand(GateOptions{Side: PublicSide, TLS: id, Routes: ServeWeb, Open: open})
-		certs, _ := certificateOf(h.leaf(ca.Request{Profile: ca.AdminProfile, CommonName: "boss"}))
-		if got := s.get(t, clientTLS(h.root.Certificate, nil, certs...), true); got.who != describe(policy.Principal{}) {
+		certificates, _ := certificateOf(h.leaf(certs.Request{Profile: certs.AdminProfile, CommonName: "boss"}))
+		if got := s.get(t, clientTLS(h.root.Certificate, nil, certificates...), true); got.who != describe(policy.Principal{}) {
 			t.Errorf("open=%v: %+v", open, got)
 		}
 	}
@@ -292,8 +292,8 @@ type house struct {
 	t       *testing.T
 	born    time.Time
 	cluster uint64
-	root    ca.Authority
-	issuers map[policy.Role]ca.Authority
+	root    certs.Authority
+	issuers map[policy.Role]certs.Authority
 }
 
 func newHouse(t *testing.T) *house { t.Helper(); return newHouseAt(t, time.Now()) }
@@ -301,25 +301,25 @@ func newHouse(t *testing.T) *house { t.Helper(); return newHouseAt(t, time.Now()
 // newHouseAt is a house founded at born.
 func newHouseAt(t *testing.T, born time.Time) *house {
 	t.Helper()
-	h := &house{t: t, born: born, cluster: 0xc1, issuers: map[policy.Role]ca.Authority{}}
+	h := &house{t: t, born: born, cluster: 0xc1, issuers: map[policy.Role]certs.Authority{}}
 	key := h.key()
-	cert, err := ca.NewRoot(h.source(), key, h.cluster, 1000*time.Hour)
+	cert, err := certs.NewRoot(h.source(), key, h.cluster, 1000*time.Hour)
 	if err != nil {
 		t.Fatal(err)
 	}
-	h.root = ca.Authority{Certificate: cert, Signer: key}
+	h.root = certs.Authority{Certificate: cert, Signer: key}
 	for _, role := range []policy.Role{policy.RoleMember, policy.RoleAgent, policy.RoleClient, policy.RoleAdmin} {
 		key := h.key()
-		cert, err := ca.NewIssuer(h.source(), h.root, role, key.Public(), 900*time.Hour)
+		cert, err := certs.NewIssuer(h.source(), h.root, role, key.Public(), 900*time.Hour)
 		if err != nil {
 			t.Fatal(err)
 		}
-		h.issuers[role] = ca.Authority{Certificate: cert, Signer: key, Role: role}
+		h.issuers[role] = certs.Authority{Certificate: cert, Signer: key, Role: role}
 	}
 	return h
 }
 
-func (h *house) source() ca.Source { return ca.Source{Now: h.born, Rand: rand.Reader} }
+func (h *house) source() certs.Source { return certs.Source{Now: h.born, Rand: rand.Reader} }
 
 func (h *house) issuer(role policy.Role) Issuer {
 	return Issuer{Certificate: h.issuers[role].Certificate, Role: role}
@@ -327,25 +327,25 @@ func (h *house) issuer(role policy.Role) Issuer {
 
 func (h *house) key() *ecdsa.PrivateKey {
 	h.t.Helper()
-	k, err := ca.GenerateKey(rand.Reader)
+	k, err := certs.GenerateKey(rand.Reader)
 	if err != nil {
 		h.t.Fatal(err)
 	}
 	return k
 }
 
-func (h *house) leaf(r ca.Request) Pair { return h.leafAt(r, time.Now(), 100*time.Hour) }
+func (h *house) leaf(r certs.Request) Pair { return h.leafAt(r, time.Now(), 100*time.Hour) }
 
 // leafAt issues a certificate, with its issuer in the chain, as of now.
-func (h *house) leafAt(r ca.Request, now time.Time, life time.Duration) Pair {
+func (h *house) leafAt(r certs.Request, now time.Time, life time.Duration) Pair {
 	h.t.Helper()
-	role := map[ca.Profile]policy.Role{
-		ca.ServerProfile: policy.RoleMember, ca.PeerProfile: policy.RoleMember, ca.AgentProfile: policy.RoleAgent,
-		ca.AdminProfile: policy.RoleAdmin, ca.ClientProfile: policy.RoleClient,
+	role := map[certs.Profile]policy.Role{
+		certs.ServerProfile: policy.RoleMember, certs.PeerProfile: policy.RoleMember, certs.AgentProfile: policy.RoleAgent,
+		certs.AdminProfile: policy.RoleAdmin, certs.ClientProfile: policy.RoleClient,
 	}[r.Profile]
 	key := h.key()
 	r.Key, r.Life = key.Public(), life
-	cert, err := ca.Issue(ca.Source{Now: now, Rand: rand.Reader}, h.issuers[role], r)
+	cert, err := certs.Issue(certs.Source{Now: now, Rand: rand.Reader}, h.issuers[role], r)
 	if err != nil {
 		h.t.Fatal(err)
 	}

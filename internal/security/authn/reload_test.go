@@ -12,7 +12,7 @@ import (
 
 	"google.golang.org/grpc/credentials"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -70,7 +70,7 @@ func TestReloadCertificate(t *testing.T) {
 // mustFile returns a certificate of a as PEM whose key nobody has.
 func mustFile(l *lab, a *authority) []byte {
 	l.t.Helper()
-	return ca.EncodeCertificates(a.leaf("stranger", nil).Leaf)
+	return certs.EncodeCertificates(a.leaf("stranger", nil).Leaf)
 }
 
 // TestReloadSameSecond: two writes within one tick of the file system's clock and of equal size are both seen.
@@ -79,10 +79,10 @@ func TestReloadSameSecond(t *testing.T) {
 	a := makeAuthority(t, "CA")
 	c := l.mutual(a)
 	one, two := makeAuthority(t, "CA one"), makeAuthority(t, "CA two")
-	onePEM, twoPEM := ca.EncodeCertificates(one.cert), ca.EncodeCertificates(two.cert)
+	onePEM, twoPEM := certs.EncodeCertificates(one.cert), certs.EncodeCertificates(two.cert)
 	for len(onePEM) != len(twoPEM) {
 		two = makeAuthority(t, "CA two")
-		twoPEM = ca.EncodeCertificates(two.cert)
+		twoPEM = certs.EncodeCertificates(two.cert)
 	}
 	if err := os.WriteFile(c.TrustedCAFile, onePEM, 0o600); err != nil {
 		t.Fatal(err)
@@ -116,7 +116,7 @@ func TestReloadCA(t *testing.T) {
 	}
 	_, ended := s.session(t, oldMe)
 
-	l.file("ca.crt", ca.EncodeCertificates(old.cert, next.cert))
+	l.file("ca.crt", certs.EncodeCertificates(old.cert, next.cert))
 	l.advance(id, reloadEvery)
 	if got := s.get(t, nextMe, false); got.err != nil {
 		t.Fatal(got.err)
@@ -130,7 +130,7 @@ func TestReloadCA(t *testing.T) {
 	}
 	l.log.await(t, "cannot be used", "--trusted-ca-file")
 
-	l.file("ca.crt", ca.EncodeCertificates(next.cert))
+	l.file("ca.crt", certs.EncodeCertificates(next.cert))
 	l.advance(id, reloadEvery)
 	mustEnd(t, ended)
 	mustLive(t, conn, nextEnded)
@@ -165,7 +165,7 @@ func TestReloadCRL(t *testing.T) {
 				t.Fatal("the revoked one came in again")
 			}
 			l.log.await(t, "cutting a live connection", errRevoked.Error(), "CN=victim", victim.Leaf.SerialNumber.Text(16))
-			if n := l.registry.Holders(ca.Name(victim.Leaf, a.cert)); n != 0 {
+			if n := l.registry.Holders(certs.Name(victim.Leaf, a.cert)); n != 0 {
 				t.Errorf("%d connections of the revoked one in the registry", n)
 			}
 
@@ -209,7 +209,7 @@ func TestCRLScope(t *testing.T) {
 	soon := time.Now().Add(time.Hour)
 
 	c := l.mutual(a)
-	c.TrustedCAFile = l.file("ca.crt", ca.EncodeCertificates(a.cert, b.cert))
+	c.TrustedCAFile = l.file("ca.crt", certs.EncodeCertificates(a.cert, b.cert))
 	c.CRLFile = l.file("crl", crlPEM(a.crl(1, soon, leafA), impostor.crl(9, soon, victim), middle.crl(1, soon, leafM)))
 	id := l.identity(c)
 	s := l.stand(GateOptions{TLS: id})
@@ -241,7 +241,7 @@ func TestRevokedHook(t *testing.T) {
 	l := newLab(t)
 	a := makeAuthority(t, "CA")
 	me := a.leaf("me", nil)
-	name := ca.Name(me.Leaf, a.cert)
+	name := certs.Name(me.Leaf, a.cert)
 	answers := make(chan error, 8) // nil: not revoked
 	errRow := errors.New("disk on fire")
 	env := l.env()
@@ -293,7 +293,7 @@ func TestRevokedIntermediate(t *testing.T) {
 	l := newLab(t)
 	a := makeAuthority(t, "CA")
 	sub := a.under("sub")
-	gone := ca.Name(sub.cert, a.cert)
+	gone := certs.Name(sub.cert, a.cert)
 	env := l.env()
 	env.Revoked = func(c policy.Certificate) (bool, error) { return c == gone, nil }
 	s := l.stand(GateOptions{TLS: l.identityIn(l.mutual(a), env)})
@@ -309,17 +309,17 @@ func TestRevokedIntermediate(t *testing.T) {
 func TestReplace(t *testing.T) {
 	l := newLab(t)
 	h, h2 := newHouse(t), newHouse(t)
-	server := h.leaf(ca.Request{Profile: ca.ServerProfile, CommonName: "m1", Hosts: []string{"localhost"}})
+	server := h.leaf(certs.Request{Profile: certs.ServerProfile, CommonName: "m1", Hosts: []string{"localhost"}})
 	id := l.identity(Config{Side: ClientSide, Issued: &Issued{Server: server, Issuers: []Issuer{h.issuer(policy.RoleClient), h.issuer(policy.RoleAdmin)}}})
 	s := l.stand(GateOptions{TLS: id})
-	client, _ := certificateOf(h.leaf(ca.Request{Profile: ca.ClientProfile, CommonName: "app"}))
-	admin, _ := certificateOf(h.leaf(ca.Request{Profile: ca.AdminProfile, CommonName: "boss"}))
+	client, _ := certificateOf(h.leaf(certs.Request{Profile: certs.ClientProfile, CommonName: "app"}))
+	admin, _ := certificateOf(h.leaf(certs.Request{Profile: certs.AdminProfile, CommonName: "boss"}))
 	_, ended := s.session(t, clientTLS(h.root.Certificate, nil, client...))
 	conn, adminEnded := s.session(t, clientTLS(h.root.Certificate, nil, admin...))
 	if err := id.Replace(&Issued{Server: server, Issuers: nil}); err == nil {
 		t.Fatal("an identity that trusts nobody was taken")
 	}
-	next := h.leaf(ca.Request{Profile: ca.ServerProfile, CommonName: "m1 renewed", Hosts: []string{"localhost"}})
+	next := h.leaf(certs.Request{Profile: certs.ServerProfile, CommonName: "m1 renewed", Hosts: []string{"localhost"}})
 	if err := id.Replace(&Issued{Server: next, Issuers: []Issuer{h.issuer(policy.RoleAdmin), h2.issuer(policy.RoleClient)}}); err != nil {
 		t.Fatal(err)
 	}
@@ -392,12 +392,12 @@ func TestCADirectory(t *testing.T) {
 	if err := os.MkdirAll(filepath.Join(l.dir, "cas", "below"), 0o700); err != nil {
 		t.Fatal(err)
 	}
-	l.file("cas/.hidden.pem", ca.EncodeCertificates(second.cert))
-	l.file("cas/below/second.pem", ca.EncodeCertificates(second.cert))
+	l.file("cas/.hidden.pem", certs.EncodeCertificates(second.cert))
+	l.file("cas/below/second.pem", certs.EncodeCertificates(second.cert))
 	if _, err := OutboundConfig(Outbound{CAFile: c.TrustedCAFile}, l.env()); err == nil {
 		t.Fatal("a directory without a CA is accepted")
 	}
-	l.file("cas/first.pem", ca.EncodeCertificates(first.cert))
+	l.file("cas/first.pem", certs.EncodeCertificates(first.cert))
 	id := l.identity(c)
 	s := l.stand(GateOptions{TLS: id})
 	client := clientTLS(first.cert, nil, second.leaf("client", nil))
@@ -409,7 +409,7 @@ func TestCADirectory(t *testing.T) {
 		}
 	}
 	expect(false)
-	file := l.file("cas/second.pem", ca.EncodeCertificates(second.cert))
+	file := l.file("cas/second.pem", certs.EncodeCertificates(second.cert))
 	expect(true)
 	if err := os.Remove(file); err != nil {
 		t.Fatal(err)

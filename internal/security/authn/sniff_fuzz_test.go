@@ -15,7 +15,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
@@ -150,7 +150,7 @@ func checkPair(t *testing.T, pair tls.Certificate) {
 	if _, _, ok := memberOf(chain[0]); ok && len(chain[0].URIs) == 0 {
 		t.Error("a member without a name")
 	}
-	if len(ca.KeyDigest(chain[0])) != 64 {
+	if len(certs.KeyDigest(chain[0])) != 64 {
 		t.Error("no digest of the key")
 	}
 }

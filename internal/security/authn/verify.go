@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -173,7 +173,7 @@ func (m *material) identify(p *proof) error {
 	if len(p.chain) < 2 {
 		return &refusal{err: errNotAllowed, reason: "it is the issuer's own certificate, not one that it has issued", cert: leaf}
 	}
-	if p.role = m.roles[ca.KeyDigest(p.chain[1])]; p.late {
+	if p.role = m.roles[certs.KeyDigest(p.chain[1])]; p.late {
 		p.role = policy.RoleMember
 	}
 	cluster, member, ok := memberOf(leaf)
@@ -191,17 +191,17 @@ func memberOf(leaf *x509.Certificate) (cluster, member uint64, ok bool) {
 	if len(leaf.URIs) != 1 {
 		return 0, 0, false
 	}
-	return ca.ParseMemberURI(leaf.URIs[0])
+	return certs.ParseMemberURI(leaf.URIs[0])
 }
 
 // namesOf returns the names of all certificates of chain except the anchor. If the leaf is its own anchor, it is named by its own key.
 func namesOf(chain []*x509.Certificate) []policy.Certificate {
 	if len(chain) == 1 {
-		return []policy.Certificate{ca.Name(chain[0], chain[0])}
+		return []policy.Certificate{certs.Name(chain[0], chain[0])}
 	}
 	names := make([]policy.Certificate, 0, len(chain)-1)
 	for i := range len(chain) - 1 {
-		names = append(names, ca.Name(chain[i], chain[i+1]))
+		names = append(names, certs.Name(chain[i], chain[i+1]))
 	}
 	return names
 }
@@ -233,7 +233,7 @@ func (c *Config) strong(chain []*x509.Certificate) error {
 		return nil
 	}
 	for _, cert := range chain {
-		if err := ca.CheckKey(cert.PublicKey); err != nil {
+		if err := certs.CheckKey(cert.PublicKey); err != nil {
 			return &refusal{err: fmt.Errorf("tls: a key in the chain is weak: %w", err), reason: "a key in its chain is weak", cert: chain[0]}
 		}
 	}
@@ -241,12 +241,12 @@ func (c *Config) strong(chain []*x509.Certificate) error {
 }
 
 // strongFile does the same for the certificates in a file, with a hint what to use instead.
-func (c *Config) strongFile(file string, certs []*x509.Certificate) error {
+func (c *Config) strongFile(file string, certificates []*x509.Certificate) error {
 	if !c.RefuseWeak {
 		return nil
 	}
-	for _, cert := range certs {
-		if err := ca.CheckKey(cert.PublicKey); err != nil {
+	for _, cert := range certificates {
+		if err := certs.CheckKey(cert.PublicKey); err != nil {
 			return fmt.Errorf("%s: the certificate of %q: %w", file, cert.Subject, err)
 		}
 		switch cert.SignatureAlgorithm { //nolint:exhaustive // the others are good

@@ -6,7 +6,7 @@ import (
 	"strconv"
 	"strings"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // Claims are the claims of a verified token.
@@ -51,7 +51,7 @@ func (c Claims) match(name, pattern string) bool {
 	}
 	return slices.ContainsFunc(values, func(v any) bool {
 		text, ok := textOf(v)
-		return ok && ca.MatchText(pattern, text)
+		return ok && certs.MatchText(pattern, text)
 	})
 }
 

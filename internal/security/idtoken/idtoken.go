@@ -25,7 +25,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // The errors of issuers and tokens.
@@ -70,7 +70,7 @@ func (i *Issuer) Check() error {
 			return ErrIssuer.WithHint("%v", err)
 		}
 	case i.CA != "":
-		if _, err := ca.ParseCertificates([]byte(i.CA)); err != nil {
+		if _, err := certs.ParseCertificates([]byte(i.CA)); err != nil {
 			return ErrIssuer.WithHint("its CA bundle: %v", err)
 		}
 	}

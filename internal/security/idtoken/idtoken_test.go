@@ -24,7 +24,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 func check(t testing.TB, err error) {
@@ -83,7 +83,7 @@ func newMock(t *testing.T) *mock {
 	server.StartTLS()
 	t.Cleanup(server.Close)
 	m.Issuer = &Issuer{
-		URL: server.URL, Audience: "holdfast", CA: string(ca.EncodeCertificates(server.Certificate())),
+		URL: server.URL, Audience: "holdfast", CA: string(certs.EncodeCertificates(server.Certificate())),
 		Claims: map[string]string{"kubernetes.io/namespace": "prod", "sub": "system:serviceaccount:*"},
 	}
 	m.verifier = NewVerifier(authn.Env{Now: func() time.Time { return m.now }})

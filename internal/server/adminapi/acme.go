@@ -6,7 +6,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/pki/acme"
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // ACMEAnswer says how an authority serves ACME.
@@ -61,7 +61,7 @@ func (a *API) acmeSettings(ctx context.Context, s *acme.Server, r *http.Request)
 	if err != nil {
 		return nil, err
 	}
-	out := &ACMEAnswer{Settings: *now, Roots: string(ca.EncodeCertificates(a.o.Authority.ClusterIssuers.PublicRoots()...))}
+	out := &ACMEAnswer{Settings: *now, Roots: string(certs.EncodeCertificates(a.o.Authority.ClusterIssuers.PublicRoots()...))}
 	if now.On {
 		for _, member := range a.o.Authority.Describer.Members() {
 			out.Directories = append(out.Directories, "https://"+member+acme.Prefix+name+"/directory")

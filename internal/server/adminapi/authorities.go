@@ -6,7 +6,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // CreateBody is the request for a new authority.
@@ -15,15 +15,15 @@ type CreateBody struct {
 	Mode    authority.Mode `json:"mode"`
 	Subject string         `json:"subject,omitempty"` // /C=DE/O=Example/CN=name
 	Key     string         `json:"key,omitempty"`
-	Life    ca.Duration    `json:"life,omitempty"`
-	Policy  *ca.Policy     `json:"policy,omitempty"`
+	Life    certs.Duration `json:"life,omitempty"`
+	Policy  *certs.Policy  `json:"policy,omitempty"`
 	CRLURLs []string       `json:"crlURLs,omitempty"`
-	CRLLife ca.Duration    `json:"crlLife,omitempty"`
+	CRLLife certs.Duration `json:"crlLife,omitempty"`
 
 	IssuerURLs []string `json:"issuerURLs,omitempty"`
 	OCSPURLs   []string `json:"ocspURLs,omitempty"`
 
-	Names ca.Constraints `json:"names,omitzero"`
+	Names certs.Constraints `json:"names,omitzero"`
 }
 
 // AcceptBody contains the certificate that an external CA has issued for an authority.
@@ -33,9 +33,9 @@ type AcceptBody struct {
 
 // PolicyBody is a policy that replaces an authority's, or that is only tried.
 type PolicyBody struct {
-	Policy   ca.Policy `json:"policy"`
-	Revision int64     `json:"revision,omitempty"` // of the Info that the policy was made from; 0: any
-	From     string    `json:"from,omitempty"`     // for a trial: the serial number where the page starts
+	Policy   certs.Policy `json:"policy"`
+	Revision int64        `json:"revision,omitempty"` // of the Info that the policy was made from; 0: any
+	From     string       `json:"from,omitempty"`     // for a trial: the serial number where the page starts
 }
 
 // EndBody ends an authority, or undoes that.
@@ -45,11 +45,11 @@ type EndBody struct {
 
 // SignBody is the request for a certificate.
 type SignBody struct {
-	Profile string      `json:"profile"`
-	CSR     string      `json:"csr"`               // PEM
-	Subject string      `json:"subject,omitempty"` // empty: the one in the CSR
-	Hosts   []string    `json:"hosts,omitempty"`   // empty: those in the CSR
-	Life    ca.Duration `json:"life,omitempty"`
+	Profile string         `json:"profile"`
+	CSR     string         `json:"csr"`               // PEM
+	Subject string         `json:"subject,omitempty"` // empty: the one in the CSR
+	Hosts   []string       `json:"hosts,omitempty"`   // empty: those in the CSR
+	Life    certs.Duration `json:"life,omitempty"`
 }
 
 // SignAnswer contains the certificate.
@@ -124,7 +124,7 @@ func (a *API) handleAuthorities(mux *http.ServeMux) {
 		q := r.URL.Query()
 		s := authority.Search{Name: q.Get("name"), By: q.Get("by")}
 		if text := q.Get("within"); text != "" {
-			var d ca.Duration
+			var d certs.Duration
 			if err := d.UnmarshalText([]byte(text)); err != nil || d <= 0 {
 				return nil, authority.ErrBadRequest.WithHint("within is a duration such as 30d")
 			}
@@ -144,7 +144,7 @@ func (a *API) handleAuthorities(mux *http.ServeMux) {
 		if !readJSON(w, r, &b) {
 			return
 		}
-		chain, err := ca.ParseCertificates([]byte(b.Chain))
+		chain, err := certs.ParseCertificates([]byte(b.Chain))
 		if err != nil {
 			writeFault(w, authority.ErrBadRequest.WithHint("the chain: %v", err))
 			return
@@ -257,7 +257,7 @@ func (a *API) createFrom(ctx context.Context, b CreateBody) (*authority.Info, er
 	}
 	var err error
 	if b.Subject != "" {
-		if r.Subject, err = ca.ParseDN(b.Subject); err != nil {
+		if r.Subject, err = certs.ParseDN(b.Subject); err != nil {
 			return nil, err
 		}
 	}
@@ -269,7 +269,7 @@ func (a *API) createFrom(ctx context.Context, b CreateBody) (*authority.Info, er
 func (b *SignBody) request(name string) (r authority.SignRequest, err error) {
 	r = authority.SignRequest{Authority: name, Profile: b.Profile, CSR: []byte(b.CSR), Life: time.Duration(b.Life)}
 	if b.Subject != "" {
-		if r.Subject, err = ca.ParseDN(b.Subject); err != nil {
+		if r.Subject, err = certs.ParseDN(b.Subject); err != nil {
 			return r, err
 		}
 	}
@@ -294,11 +294,11 @@ func (a *API) signFrom(ctx context.Context, name string, b SignBody) (*SignAnswe
 func (a *API) revokeFrom(ctx context.Context, name string, b RevokeBody) (*RevokeAnswer, error) {
 	r := authority.RevokeRequest{Authority: name, Serial: b.Serial, CommonName: b.CommonName, Reason: b.Reason, Force: b.Force}
 	if b.Certificate != "" {
-		certs, err := ca.ParseCertificates([]byte(b.Certificate))
+		certificates, err := certs.ParseCertificates([]byte(b.Certificate))
 		if err != nil {
 			return nil, authority.ErrBadRequest.WithHint("the certificate: %v", err)
 		}
-		r.Certificate = certs[0]
+		r.Certificate = certificates[0]
 	}
 	done, err := a.o.Authority.Revoker.Revoke(ctx, a.o.Principal(ctx), r)
 	if err != nil {

@@ -12,7 +12,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -98,7 +98,7 @@ func (a *API) CFSSLHandler(name string, subject func(context.Context) (pkix.Name
 			return
 		}
 		cfsslWrite(w, http.StatusOK, cfsslAnswer{Success: true, Result: map[string]string{
-			"certificate": string(ca.EncodeCertificates(signed)), // without the authority's own certificate: it is the swarm's root, which nodes have
+			"certificate": string(certs.EncodeCertificates(signed)), // without the authority's own certificate: it is the swarm's root, which nodes have
 		}})
 	})
 	mux.HandleFunc("POST "+cfsslPrefix+"info", func(w http.ResponseWriter, r *http.Request) {
@@ -112,7 +112,7 @@ func (a *API) CFSSLHandler(name string, subject func(context.Context) (pkix.Name
 			return
 		}
 		cfsslWrite(w, http.StatusOK, cfsslAnswer{Success: true, Result: map[string]any{
-			"certificate": string(ca.EncodeCertificates(n.Certificate())),
+			"certificate": string(certs.EncodeCertificates(n.Certificate())),
 			"usages":      []string{"digital signature", "server auth", "client auth"}, "expiry": n.Policy.Life.String(),
 		}})
 	})
@@ -149,7 +149,7 @@ func (a *API) signFor(ctx context.Context, name string, who policy.Principal, sh
 	}
 	signed, err := a.o.Authority.Swarms.EnrolNode(ctx, who, cluster, authority.SignRequest{
 		Authority: name, CSR: []byte(r.CSR), Hosts: r.Hosts, Life: life,
-		Subject: ca.DN{{Name: "organizationName", Value: cluster}, {Name: "organizationalUnitName", Value: role}, {Name: "commonName", Value: r.Subject.CN}},
+		Subject: certs.DN{{Name: "organizationName", Value: cluster}, {Name: "organizationalUnitName", Value: role}, {Name: "commonName", Value: r.Subject.CN}},
 	})
 	if err != nil {
 		return nil, err

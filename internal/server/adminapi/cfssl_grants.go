@@ -17,7 +17,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -107,7 +107,7 @@ func (c cfsslRemote) sign(r *http.Request) (answer cfsslAnswer, err error) {
 	for _, note := range signed.Notes {
 		answer.Messages = append(answer.Messages, cfsslMessage{Message: note})
 	}
-	answer.Result = map[string]string{"certificate": string(ca.EncodeCertificates(signed.Chain[0]))} // cfssl's tools refuse a chain here
+	answer.Result = map[string]string{"certificate": string(certs.EncodeCertificates(signed.Chain[0]))} // cfssl's tools refuse a chain here
 	return answer, nil
 }
 
@@ -145,20 +145,20 @@ func (r *cfsslRequest) profile(allowed []string) (string, error) {
 }
 
 // over returns the subject of a signing request, in which the fields that s has are replaced.
-func (s *cfsslSubject) over(request []byte) (ca.DN, error) {
-	csr, err := ca.ParseRequest(request)
+func (s *cfsslSubject) over(request []byte) (certs.DN, error) {
+	csr, err := certs.ParseRequest(request)
 	if err != nil {
 		return nil, err
 	}
-	dn, err := ca.SubjectOf(&x509.Certificate{RawSubject: csr.RawSubject})
+	dn, err := certs.SubjectOf(&x509.Certificate{RawSubject: csr.RawSubject})
 	if err != nil {
 		return nil, err
 	}
-	var given ca.DN
+	var given certs.DN
 	add := func(name, value string) {
 		if value != "" {
-			given = append(given, ca.DNField{Name: name, Value: value})
-			dn = slices.DeleteFunc(dn, func(f ca.DNField) bool { return f.Name == name })
+			given = append(given, certs.DNField{Name: name, Value: value})
+			dn = slices.DeleteFunc(dn, func(f certs.DNField) bool { return f.Name == name })
 		}
 	}
 	for _, n := range s.Names {
@@ -207,8 +207,8 @@ func (c cfsslRemote) revoke(r *http.Request) (answer cfsslAnswer, err error) {
 		return answer, authority.ErrBadRequest.WithHint("serial is a decimal number, as `cfssl certinfo` prints it")
 	}
 	reason, err := strconv.Atoi(b.Reason)
-	if err != nil || ca.Reasons()[reason] == "" {
-		if reason, err = ca.ParseReason(b.Reason); err != nil {
+	if err != nil || certs.Reasons()[reason] == "" {
+		if reason, err = certs.ParseReason(b.Reason); err != nil {
 			return answer, err
 		}
 	}
@@ -243,12 +243,12 @@ func (c cfsslRemote) info(r *http.Request) (answer cfsslAnswer, err error) {
 	anchors, err := c.authority.Directory.Anchors(r.Context(), n) // people write it to ca.pem
 	form, _ := n.Policy.Form(profile)
 	return cfsslAnswer{Result: map[string]any{
-		"certificate": string(ca.EncodeCertificates(anchors...)), "usages": cfsslUsages(form), "expiry": time.Duration(n.Policy.For(profile).Life).String(),
+		"certificate": string(certs.EncodeCertificates(anchors...)), "usages": cfsslUsages(form), "expiry": time.Duration(n.Policy.For(profile).Life).String(),
 	}}, err
 }
 
 // cfsslUsages returns cfssl's words for the usages that every certificate of a profile has.
-func cfsslUsages(f ca.Form) []string {
+func cfsslUsages(f certs.Form) []string {
 	words := map[string]string{
 		"serverAuth": "server auth", "clientAuth": "client auth", "codeSigning": "code signing", "emailProtection": "email protection",
 		"timeStamping": "timestamping", "OCSPSigning": "ocsp signing",

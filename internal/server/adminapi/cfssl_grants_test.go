@@ -14,7 +14,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest/onemember"
 )
 
@@ -60,11 +60,11 @@ func (c cfsslClient) sign(t testing.TB, more string) (*x509.Certificate, int) {
 	if answer.Result.Certificate == "" {
 		return nil, w.Code
 	}
-	certs, err := ca.ParseCertificates([]byte(answer.Result.Certificate))
+	certificates, err := certs.ParseCertificates([]byte(answer.Result.Certificate))
 	if err != nil {
 		t.Fatal(err)
 	}
-	return certs[0], w.Code
+	return certificates[0], w.Code
 }
 
 // TestCFSSLGrant: a key gets what its grant allows while that lasts, and revokes only what it got.

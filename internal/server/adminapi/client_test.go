@@ -21,7 +21,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -79,7 +79,7 @@ func newTestMembers(t *testing.T) *testMembers {
 	strict.StartTLS()
 	t.Cleanup(strict.Close)
 	m.urls["wants a certificate"] = strict.URL
-	if err := os.WriteFile(m.ca, ca.EncodeCertificates(strict.Certificate()), 0o600); err != nil {
+	if err := os.WriteFile(m.ca, certs.EncodeCertificates(strict.Certificate()), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	return m

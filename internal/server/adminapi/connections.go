@@ -5,7 +5,7 @@ import (
 	"net/http"
 
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // Connected tells which certificates are in use at the members' ports.
@@ -38,7 +38,7 @@ func (a *API) connected(ctx context.Context) (*Connected, error) {
 		if n.Certificate() == nil {
 			continue
 		}
-		if serials := byKey.Certificates[ca.KeyDigest(n.Certificate())]; serials != nil {
+		if serials := byKey.Certificates[certs.KeyDigest(n.Certificate())]; serials != nil {
 			byName.Certificates[n.Name] = serials
 		}
 	}

@@ -19,7 +19,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest/onemember"
@@ -46,7 +46,7 @@ func fuzzAPI(f testing.TB, now func() time.Time) (a *API, csr string) {
 		SetReadOnly: func(context.Context, policy.Principal, ReadOnlyChange) (uint64, error) { return 1, nil },
 		Status:      func(context.Context, policy.Principal) (any, error) { return struct{}{}, nil },
 	})
-	src := ca.Source{Now: now(), Rand: rand.Reader}
+	src := certs.Source{Now: now(), Rand: rand.Reader}
 	first, err := authority.NewBootstrap(src, onemember.Cluster)
 	if err != nil {
 		f.Fatal(err)
@@ -57,15 +57,15 @@ func fuzzAPI(f testing.TB, now func() time.Time) (a *API, csr string) {
 	if w := post(a.AdminHandler(), AdminPrefix+"ca/authorities", `{"name":"web","mode":"self-signed","key":"p256","subject":"/CN=Web CA"}`); w.Code != http.StatusOK {
 		f.Fatalf("%d %s", w.Code, w.Body)
 	}
-	key, err := ca.GenerateKey(rand.Reader)
+	key, err := certs.GenerateKey(rand.Reader)
 	if err != nil {
 		f.Fatal(err)
 	}
-	dn, err := ca.ParseDN("/CN=x")
+	dn, err := certs.ParseDN("/CN=x")
 	if err != nil {
 		f.Fatal(err)
 	}
-	der, err := ca.NewLeafRequest(src, key, dn, []string{"x.example"})
+	der, err := certs.NewLeafRequest(src, key, dn, []string{"x.example"})
 	if err != nil {
 		f.Fatal(err)
 	}
@@ -113,8 +113,8 @@ func FuzzAdmin(f *testing.F) {
 	f.Add(uint8(10), `{"token":"@TOKEN@","profile":"server","csr":"@CSR@"}`)
 	f.Add(uint8(11), `{"to":"ci","limits":{"hosts":["*.a"],"profiles":["server"],"max-life":"1d","subject":"/O=x"},"life":"1h","uses":1}`)
 	f.Add(uint8(11), `{"to":"x","client":true,"limits":{},"life":"1h"}`)
-	f.Add(uint8(12), text(PolicyBody{Policy: ca.DefaultPolicy()}))
-	f.Add(uint8(13), text(PolicyBody{Policy: ca.DefaultPolicy(), From: "01"}))
+	f.Add(uint8(12), text(PolicyBody{Policy: certs.DefaultPolicy()}))
+	f.Add(uint8(13), text(PolicyBody{Policy: certs.DefaultPolicy(), From: "01"}))
 	f.Add(uint8(14), `{"undo":true}`)
 	f.Add(uint8(15), `{"certificate":"@CERT@"}`)
 	f.Add(uint8(7), `{"token":"@TOKEN@","name":"n","peerURLs":["https://127.0.0.2:1"],"hosts":["n.example"],"peerCSR":"@DER@","serveCSR":"@DER@"}`)
@@ -122,7 +122,7 @@ func FuzzAdmin(f *testing.F) {
 	if block == nil {
 		f.Fatal("no request")
 	}
-	words := strings.NewReplacer("@CSR@", strings.ReplaceAll(csr, "\n", `\n`), "@DER@", base64.StdEncoding.EncodeToString(block.Bytes), "@CERT@", base64.StdEncoding.EncodeToString(a.o.Authority.ClusterIssuers.Root().Raw), "@ROOT@", strings.ReplaceAll(string(ca.EncodeCertificates(a.o.Authority.ClusterIssuers.Root())), "\n", `\n`))
+	words := strings.NewReplacer("@CSR@", strings.ReplaceAll(csr, "\n", `\n`), "@DER@", base64.StdEncoding.EncodeToString(block.Bytes), "@CERT@", base64.StdEncoding.EncodeToString(a.o.Authority.ClusterIssuers.Root().Raw), "@ROOT@", strings.ReplaceAll(string(certs.EncodeCertificates(a.o.Authority.ClusterIssuers.Root())), "\n", `\n`))
 	f.Fuzz(func(t *testing.T, path uint8, body string) {
 		at, h := paths[int(path)%len(paths)], admin
 		if at == "/v1/join" || at == pathRenew || at == pathRequest {
@@ -170,8 +170,8 @@ func FuzzAdmin(f *testing.F) {
 		if err := json.Unmarshal(w.Body.Bytes(), &signed); err != nil {
 			t.Fatal(err)
 		}
-		certs, err := ca.ParseCertificates([]byte(signed.Certificate))
-		if err != nil || certs[0].IsCA || !certs[0].NotAfter.After(onemember.Now()) {
+		certificates, err := certs.ParseCertificates([]byte(signed.Certificate))
+		if err != nil || certificates[0].IsCA || !certificates[0].NotAfter.After(onemember.Now()) {
 			t.Errorf("%q was answered by %s (%v)", body, signed.Certificate, err)
 		}
 	})
@@ -229,8 +229,8 @@ func FuzzCFSSL(f *testing.F) {
 			return
 		}
 		text, _ := answer.Result["certificate"].(string)
-		certs, err := ca.ParseCertificates([]byte(text))
-		if err != nil || certs[0].IsCA || len(certs[0].Subject.Organization) != 1 || certs[0].Subject.Organization[0] != fuzzSwarm {
+		certificates, err := certs.ParseCertificates([]byte(text))
+		if err != nil || certificates[0].IsCA || len(certificates[0].Subject.Organization) != 1 || certificates[0].Subject.Organization[0] != fuzzSwarm {
 			t.Errorf("%q was answered by %s (%v)", body, text, err)
 		}
 	})
@@ -296,6 +296,6 @@ func callAsNode(t testing.TB, a *API) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	node := policy.NewHolder("node", policy.Certificate{Issuer: ca.KeyDigest(web), Serial: "1"}, policy.RoleNone, false)
+	node := policy.NewHolder("node", policy.Certificate{Issuer: certs.KeyDigest(web), Serial: "1"}, policy.RoleNone, false)
 	a.o.Principal = func(context.Context) policy.Principal { return node }
 }

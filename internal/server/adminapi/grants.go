@@ -10,7 +10,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/idtoken"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
@@ -24,8 +24,8 @@ type GrantBody struct {
 	Client bool            `json:"client,omitempty"` // To is the common name of a client certificate; otherwise the answer has a token
 	CFSSL  bool            `json:"cfssl,omitempty"`  // the answer has an auth key for cfssl instead
 	OIDC   *idtoken.Issuer `json:"oidc,omitempty"`   // the holders show tokens of this issuer; the answer has no secret
-	Limits ca.Limits       `json:"limits"`
-	Life   ca.Duration     `json:"life"`
+	Limits certs.Limits    `json:"limits"`
+	Life   certs.Duration  `json:"life"`
 	Uses   int             `json:"uses,omitempty"`
 }
 
@@ -126,7 +126,7 @@ func (a *API) requestFrom(ctx context.Context, b RequestBody) (*SignAnswer, erro
 	if b.OIDCToken != "" {
 		return a.requestFromWorkload(ctx, b)
 	}
-	token, err := ca.ParseRequestToken(b.Token)
+	token, err := certs.ParseRequestToken(b.Token)
 	if err != nil {
 		authority.Show(ctx, "malformed request token", false)
 		return nil, authority.ErrNoGrant.WithHint("%v", err)
@@ -170,7 +170,7 @@ func RequestAsWorkload(ctx context.Context, env authn.Env, o authority.Origin, b
 
 // Request gets a certificate with a request token, at the endpoints that the token names, as a Client does. A server has to authenticate with a
 // certificate under the root that the token pins.
-func Request(ctx context.Context, env authn.Env, token ca.Token, b RequestBody) (*SignAnswer, error) {
+func Request(ctx context.Context, env authn.Env, token certs.Token, b RequestBody) (*SignAnswer, error) {
 	c := NewClient(ClientOptions{Endpoints: token.Endpoints, Env: env})
 	c.pins, b.Token = token.PinsRoot, token.Text()
 	answer := new(SignAnswer)

@@ -16,7 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/pki/est"
 	"holdfast.dev/holdfast/internal/security/audit"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
 )
@@ -109,7 +109,7 @@ func (a *API) PublicHandler() http.Handler {
 			return
 		}
 		w.Header().Set("Content-Type", "application/x-pem-file")
-		w.Write(ca.EncodeCertificates(roots...))
+		w.Write(certs.EncodeCertificates(roots...))
 	})
 	mux.HandleFunc("GET "+pathJoin, func(w http.ResponseWriter, _ *http.Request) {
 		answerJSON(w, clusterAnswer{a.o.Authority.Cluster()}, nil)

@@ -9,7 +9,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // joinTimeout is how long a member may take to admit another one: it has to write to the log several times.
@@ -17,7 +17,7 @@ const joinTimeout = 30 * time.Second
 
 // Join sends a join request to the endpoints in a token, as a Client does, to each at most once. A server has to authenticate with a
 // certificate under the root that the token pins.
-func Join(ctx context.Context, env authn.Env, token ca.Token, r authority.JoinRequest) (*authority.JoinAnswer, error) {
+func Join(ctx context.Context, env authn.Env, token certs.Token, r authority.JoinRequest) (*authority.JoinAnswer, error) {
 	c := NewClient(ClientOptions{Endpoints: token.Endpoints, Env: env})
 	c.timeout, c.pins = joinTimeout, token.PinsRoot
 	answer := new(authority.JoinAnswer)
@@ -35,7 +35,7 @@ type clusterAnswer struct {
 
 // Cluster returns the id of the cluster that takes members in where a token leads. A restored cluster has the root of the former one, but another
 // id. Earlier versions do not tell.
-func (c *Client) Cluster(ctx context.Context, token ca.Token) (uint64, error) {
+func (c *Client) Cluster(ctx context.Context, token certs.Token) (uint64, error) {
 	c.pins = token.PinsRoot
 	var answer clusterAnswer
 	err := c.call(ctx, publicRequest(pathJoin, nil, &answer))

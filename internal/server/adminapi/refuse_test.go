@@ -14,7 +14,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest/onemember"
 )
 
@@ -114,11 +114,11 @@ func TestJoinTokenRefused(t *testing.T) {
 		}
 		return token.Text()
 	}
-	key, err := ca.GenerateKey(rand.Reader)
+	key, err := certs.GenerateKey(rand.Reader)
 	if err != nil {
 		t.Fatal(err)
 	}
-	other, err := ca.NewLeafRequest(ca.Source{Now: now, Rand: rand.Reader}, key, ca.DN{{Name: "commonName", Value: "x"}}, nil)
+	other, err := certs.NewLeafRequest(certs.Source{Now: now, Rand: rand.Reader}, key, certs.DN{{Name: "commonName", Value: "x"}}, nil)
 	if err != nil {
 		t.Fatal(err)
 	}

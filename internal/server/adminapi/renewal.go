@@ -16,7 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // pathRenew and pathTrust are the paths for renewals at PublicHandler.
@@ -94,12 +94,12 @@ func (a *API) signAnswer(ctx context.Context, s *authority.Signed) (*SignAnswer,
 	if err != nil {
 		return nil, err
 	}
-	subject, err := ca.SubjectOf(leaf)
+	subject, err := certs.SubjectOf(leaf)
 	if err != nil {
 		return nil, err
 	}
 	answer := &SignAnswer{
-		Certificate: string(ca.EncodeCertificates(s.Chain...)), CA: string(ca.EncodeCertificates(anchors...)), Subject: subject.String(),
+		Certificate: string(certs.EncodeCertificates(s.Chain...)), CA: string(certs.EncodeCertificates(anchors...)), Subject: subject.String(),
 		Serial: leaf.SerialNumber.Text(16), NotBefore: leaf.NotBefore, NotAfter: leaf.NotAfter, Notes: s.Notes, Repeated: s.Repeated,
 	}
 	if s.Renewable {
@@ -158,7 +158,7 @@ func (r *Renewer) renewAt(ctx context.Context, member string, cert *x509.Certifi
 	if err != nil {
 		return err
 	}
-	proof, err := ca.SignRenewal(r.members.o.Env.Rand, key, cert, csr, n.Nonce)
+	proof, err := certs.SignRenewal(r.members.o.Env.Rand, key, cert, csr, n.Nonce)
 	if err != nil {
 		return err
 	}
@@ -167,7 +167,7 @@ func (r *Renewer) renewAt(ctx context.Context, member string, cert *x509.Certifi
 		if err := json.Unmarshal(data, answer); err != nil {
 			return err
 		}
-		chain, err := ca.ParseCertificates([]byte(answer.Certificate))
+		chain, err := certs.ParseCertificates([]byte(answer.Certificate))
 		if err == nil && chain[0].Subject.String() != cert.Subject.String() { // the encodings can differ
 			err = authority.ErrBadRequest.WithHint("the member sent a certificate of another name")
 		}
@@ -181,7 +181,7 @@ func (r *Renewer) CheckIn(ctx context.Context, cert *x509.Certificate, key crypt
 	if err := r.members.call(ctx, publicRequest(pathRenew, nil, &n)); err != nil {
 		return err
 	}
-	proof, err := ca.SignRenewal(r.members.o.Env.Rand, key, cert, trusted, n.Nonce)
+	proof, err := certs.SignRenewal(r.members.o.Env.Rand, key, cert, trusted, n.Nonce)
 	if err != nil {
 		return err
 	}

@@ -4,7 +4,7 @@ import (
 	"net/http"
 
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 )
 
 // SwarmBody is a step of a Docker swarm that moves to an authority, or away.
@@ -36,7 +36,7 @@ func (a *API) handleSwarms(mux *http.ServeMux) {
 			writeFault(w, err)
 			return
 		}
-		answerJSON(w, SwarmRoot{string(ca.EncodeCertificates(root))}, nil)
+		answerJSON(w, SwarmRoot{string(certs.EncodeCertificates(root))}, nil)
 	})
 	mux.HandleFunc("POST "+AdminPrefix+"ca/authorities/{name}/swarms/{id}", func(w http.ResponseWriter, r *http.Request) {
 		var b SwarmBody
@@ -46,7 +46,7 @@ func (a *API) handleSwarms(mux *http.ServeMux) {
 		s := authority.SwarmStep{Authority: r.PathValue("name"), Swarm: r.PathValue("id"), Way: b.Way, Shared: b.Shared}
 		var err error
 		if b.Roots != "" {
-			if s.Roots, err = ca.ParseCertificates([]byte(b.Roots)); err != nil {
+			if s.Roots, err = certs.ParseCertificates([]byte(b.Roots)); err != nil {
 				writeFault(w, authority.ErrBadRequest.WithHint("the swarm's root: %v", err))
 				return
 			}

@@ -10,7 +10,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/datadir"
 )
@@ -122,7 +122,7 @@ func (f *identFile) open() (Identity, error) {
 		if err != nil {
 			return authn.Pair{}, err
 		}
-		k, err := ca.ParseKey(key)
+		k, err := certs.ParseKey(key)
 		return authn.Pair{Chain: c, Key: k}, err
 	}
 	if id.Peer, err = pair(f.Peer, f.PeerKey); err != nil {
@@ -139,10 +139,10 @@ func (id *Identity) file() (*identFile, error) {
 		f.Other = generationOf(id.Other)
 	}
 	var err error
-	if f.PeerKey, err = ca.EncodeKey(id.Peer.Key); err != nil {
+	if f.PeerKey, err = certs.EncodeKey(id.Peer.Key); err != nil {
 		return nil, err
 	}
-	f.ServeKey, err = ca.EncodeKey(id.Serve.Key)
+	f.ServeKey, err = certs.EncodeKey(id.Serve.Key)
 	return f, err
 }
 
@@ -189,11 +189,11 @@ func (id *Identity) LoadAuthority(d *datadir.Dir) (a authority.Bootstrap, ok boo
 	}
 	a.Root = id.Signs.Root
 	for role, name := range authority.Roles() {
-		key, err := ca.ParseKey(f.Keys[name])
+		key, err := certs.ParseKey(f.Keys[name])
 		if err != nil {
 			return a, false, fmt.Errorf("pki/seed: %w", err)
 		}
-		a.Issuers = append(a.Issuers, ca.Authority{Certificate: id.Signs.Issuers[role], Signer: key, Role: role})
+		a.Issuers = append(a.Issuers, certs.Authority{Certificate: id.Signs.Issuers[role], Signer: key, Role: role})
 	}
 	return a, true, nil
 }
@@ -218,7 +218,7 @@ func Hosts(c *config.Config) []string {
 			hosts = append(hosts, h)
 		}
 	}
-	return slices.DeleteFunc(hosts, func(h string) bool { return net.ParseIP(h) == nil && !ca.ValidHost(h) })
+	return slices.DeleteFunc(hosts, func(h string) bool { return net.ParseIP(h) == nil && !certs.ValidHost(h) })
 }
 
 // HostsOf lists the hosts of URLs, without ports and wildcards, for a certificate.

@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
@@ -15,7 +15,7 @@ import (
 // FuzzIdentity decodes any stored identity of a member, and any answer to a joining member. If it is accepted, it has a chain and a key for each
 // side.
 func FuzzIdentity(f *testing.F) {
-	src := ca.Source{Now: time.Unix(2e9, 0), Rand: rand.Reader}
+	src := certs.Source{Now: time.Unix(2e9, 0), Rand: rand.Reader}
 	seed, err := authority.NewBootstrap(src, 7)
 	if err != nil {
 		f.Fatal(err)
@@ -26,7 +26,7 @@ func FuzzIdentity(f *testing.F) {
 		if i.Role != policy.RoleMember {
 			continue
 		}
-		key, err := ca.EncodeKey(i.Signer)
+		key, err := certs.EncodeKey(i.Signer)
 		if err != nil {
 			f.Fatal(err)
 		}

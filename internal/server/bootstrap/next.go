@@ -6,7 +6,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -24,7 +24,7 @@ var errTooOld = fault.New(fault.Unsupported, "the other cluster runs a newer ver
 
 // AskNext asks the cluster of the token to admit this member's host as a new member. It stores the keys of the new member first, so that a
 // request whose answer was lost can be repeated. The present member is not changed.
-func (cr *Creator) AskNext(ctx context.Context, token ca.Token) (*Next, error) {
+func (cr *Creator) AskNext(ctx context.Context, token certs.Token) (*Next, error) {
 	var n Next
 	ok, err := cr.Data.LoadJSON(datadir.NextName, &n)
 	if err != nil {

@@ -13,7 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/datadir"
@@ -32,11 +32,11 @@ func (cr *Creator) server(ctx context.Context) (*Member, error) {
 		return nil, err
 	}
 	f.Secure = true
-	own, err := authority.NewBootstrap(ca.Source{Now: cr.Env.Now(), Rand: cr.Env.Rand}, f.Cluster)
+	own, err := authority.NewBootstrap(certs.Source{Now: cr.Env.Now(), Rand: cr.Env.Rand}, f.Cluster)
 	if err != nil {
 		return nil, err
 	}
-	root, err := ca.EncodeKey(own.RootKey)
+	root, err := certs.EncodeKey(own.RootKey)
 	if err != nil {
 		return nil, err
 	}
@@ -62,10 +62,10 @@ func (cr *Creator) Certify(own authority.Bootstrap, f *Member, secret []byte) er
 		id.Signs.Issuers[i.Role] = i.Certificate
 	}
 	var err error
-	if id.Peer, err = cr.firstPair(own, ca.PeerProfile, f); err != nil {
+	if id.Peer, err = cr.firstPair(own, certs.PeerProfile, f); err != nil {
 		return err
 	}
-	if id.Serve, err = cr.firstPair(own, ca.ServerProfile, f); err != nil {
+	if id.Serve, err = cr.firstPair(own, certs.ServerProfile, f); err != nil {
 		return err
 	}
 	return errors.Join(id.Store(cr.Data), cr.Data.Store(secretName, secret))
@@ -76,7 +76,7 @@ func (cr *Creator) keepIssuers(seed authority.Bootstrap) error {
 	names := authority.Roles()
 	f := issuersFile{Keys: map[string][]byte{}}
 	for _, i := range seed.Issuers {
-		key, err := ca.EncodeKey(i.Signer)
+		key, err := certs.EncodeKey(i.Signer)
 		if err != nil {
 			return err
 		}
@@ -86,17 +86,17 @@ func (cr *Creator) keepIssuers(seed authority.Bootstrap) error {
 }
 
 // firstPair issues one of the first member's certificates before there is a log to record it.
-func (cr *Creator) firstPair(seed authority.Bootstrap, profile ca.Profile, f *Member) (authn.Pair, error) {
-	key, err := ca.GenerateKey(cr.Env.Rand)
+func (cr *Creator) firstPair(seed authority.Bootstrap, profile certs.Profile, f *Member) (authn.Pair, error) {
+	key, err := certs.GenerateKey(cr.Env.Rand)
 	if err != nil {
 		return authn.Pair{}, err
 	}
-	r := ca.Request{Profile: profile, CommonName: cr.Config.Name, Hosts: Hosts(cr.Config), Key: key.Public(), Life: authority.LeafLife}
-	if profile == ca.PeerProfile {
+	r := certs.Request{Profile: profile, CommonName: cr.Config.Name, Hosts: Hosts(cr.Config), Key: key.Public(), Life: authority.LeafLife}
+	if profile == certs.PeerProfile {
 		r.Cluster, r.Member = f.Cluster, f.Member
 	}
 	issuer := seed.Issuer(policy.RoleMember)
-	leaf, err := ca.Issue(ca.Source{Now: cr.Env.Now(), Rand: cr.Env.Rand}, issuer, r)
+	leaf, err := certs.Issue(certs.Source{Now: cr.Env.Now(), Rand: cr.Env.Rand}, issuer, r)
 	if err != nil {
 		return authn.Pair{}, err
 	}
@@ -123,11 +123,11 @@ func (cr *Creator) joiningKeys() (f joiningFile, err error) {
 
 func (cr *Creator) newKeys() (f joiningFile, err error) {
 	for _, into := range []*[]byte{&f.PeerKey, &f.ServeKey} {
-		key, err := ca.GenerateKey(cr.Env.Rand)
+		key, err := certs.GenerateKey(cr.Env.Rand)
 		if err != nil {
 			return f, err
 		}
-		if *into, err = ca.EncodeKey(key); err != nil {
+		if *into, err = certs.EncodeKey(key); err != nil {
 			return f, err
 		}
 	}
@@ -140,7 +140,7 @@ func (cr *Creator) byToken(ctx context.Context) (*Member, error) {
 	if err != nil {
 		return nil, errNoToken.WithHint("%v. Create a token on a running member (`holdfast token create`); to create a new cluster, start without --join and --join-file", err)
 	}
-	token, err := ca.ParseToken(text)
+	token, err := certs.ParseToken(text)
 	if err != nil {
 		return nil, fmt.Errorf("joining the cluster: %w", err)
 	}
@@ -156,7 +156,7 @@ func (cr *Creator) byToken(ctx context.Context) (*Member, error) {
 }
 
 // askWith asks the cluster of the token to admit a member with these keys. It returns an answer that admitted accepts.
-func (cr *Creator) askWith(ctx context.Context, token ca.Token, keys joiningFile) (*authority.JoinAnswer, error) {
+func (cr *Creator) askWith(ctx context.Context, token certs.Token, keys joiningFile) (*authority.JoinAnswer, error) {
 	r := authority.JoinRequest{Token: token.Text(), Name: cr.Config.Name, PeerURLs: cr.Config.Advertise.Peer.Strings(), Hosts: Hosts(cr.Config)}
 	var err error
 	if r.PeerCSR, err = cr.signingRequest(keys.PeerKey); err != nil {
@@ -195,7 +195,7 @@ func admitted(d *datadir.Dir, log *slog.Logger, answer *authority.JoinAnswer, ke
 }
 
 func (cr *Creator) signingRequest(pem []byte) ([]byte, error) {
-	key, err := ca.ParseKey(pem)
+	key, err := certs.ParseKey(pem)
 	if err != nil {
 		return nil, err
 	}
@@ -204,7 +204,7 @@ func (cr *Creator) signingRequest(pem []byte) ([]byte, error) {
 
 // askToJoin sends the join request to the token's endpoints until one admits this member. Errors that may be temporary (no endpoint can be
 // reached, the cluster has just lost a member) are retried for a while. Other refusals are final.
-func (cr *Creator) askToJoin(ctx context.Context, token ca.Token, r authority.JoinRequest) (*authority.JoinAnswer, error) {
+func (cr *Creator) askToJoin(ctx context.Context, token certs.Token, r authority.JoinRequest) (*authority.JoinAnswer, error) {
 	ctx, cancel := context.WithTimeout(ctx, JoinPatience)
 	defer cancel()
 	for {

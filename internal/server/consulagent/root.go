@@ -7,7 +7,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/consul/consulapi"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/discovery"
 )
 
@@ -40,7 +40,7 @@ func (a *Agent) roots(context.Context) (consulapi.Roots, error) {
 	if !ok {
 		return out, errors.New("this agent knows no CA")
 	}
-	out.Certificates, err = ca.ParseCertificates(data)
+	out.Certificates, err = certs.ParseCertificates(data)
 	return out, err
 }
 
@@ -53,11 +53,11 @@ func (a *Agent) ensureRoot(context.Context) error {
 	if _, ok, err := a.data.Load(connectRootName); ok || err != nil {
 		return err
 	}
-	key, err := ca.GenerateKey(a.env.Rand)
+	key, err := certs.GenerateKey(a.env.Rand)
 	if err != nil {
 		return err
 	}
-	pem, err := ca.EncodeKey(key)
+	pem, err := certs.EncodeKey(key)
 	if err != nil {
 		return err
 	}
@@ -65,9 +65,9 @@ func (a *Agent) ensureRoot(context.Context) error {
 	if n := a.member.Load(); n != nil {
 		cluster = n.ClusterID()
 	}
-	cert, err := ca.NewRoot(ca.Source{Now: a.env.Now(), Rand: a.env.Rand}, key, cluster, connectLife)
+	cert, err := certs.NewRoot(certs.Source{Now: a.env.Now(), Rand: a.env.Rand}, key, cluster, connectLife)
 	if err != nil {
 		return err
 	}
-	return errors.Join(a.data.Store(connectKeyName, pem), a.data.Store(connectRootName, ca.EncodeCertificates([]*x509.Certificate{cert}...)))
+	return errors.Join(a.data.Store(connectKeyName, pem), a.data.Store(connectRootName, certs.EncodeCertificates([]*x509.Certificate{cert}...)))
 }

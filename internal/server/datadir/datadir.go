@@ -24,7 +24,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/store/replica"
 )
@@ -70,7 +70,7 @@ func System(log *slog.Logger) Env {
 	if err != nil {
 		user = ""
 	}
-	return Env{FS: lab.FS(vfs.Default), Log: log, UserConfigDir: user, Mounts: Mounts}
+	return Env{FS: faultinject.FS(vfs.Default), Log: log, UserConfigDir: user, Mounts: Mounts}
 }
 
 // Dir is an open data directory. It is locked, and its keyring is open.

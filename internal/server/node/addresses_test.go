@@ -9,7 +9,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/config"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -63,7 +63,7 @@ func TestMovedMember(t *testing.T) {
 	sole.config.Advertise.Client = config.MustURLs("https://localhost.example:1")
 	sole.start()
 	sole.logs("renewed this member's certificates")
-	token, err := ca.ParseToken(sole.token())
+	token, err := certs.ParseToken(sole.token())
 	check(t, err)
 	public := sole.config.Listen.Public[0]
 	if want := []string{"localhost.example:" + public.Port(), public.Host}; !slices.Equal(token.Endpoints, want) {

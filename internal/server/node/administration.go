@@ -8,7 +8,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
@@ -69,11 +69,11 @@ type kmsCertificates struct {
 
 // issue issues a certificate with the role kms.
 func (k kmsCertificates) issue(ctx context.Context, who policy.Principal, r authority.EnrolRequest) (authority.EnrolAnswer, error) {
-	csr, err := ca.ParseRequest(r.CSR)
+	csr, err := certs.ParseRequest(r.CSR)
 	if err != nil {
 		return authority.EnrolAnswer{}, authority.ErrBadRequest.WithHint("%v", err)
 	}
-	chain, err := k.authority.MemberCertificates.Issue(ctx, who, ca.Request{Profile: ca.KMSProfile, CommonName: r.Name, Key: csr.PublicKey})
+	chain, err := k.authority.MemberCertificates.Issue(ctx, who, certs.Request{Profile: certs.KMSProfile, CommonName: r.Name, Key: csr.PublicKey})
 	if err != nil {
 		return authority.EnrolAnswer{}, err
 	}

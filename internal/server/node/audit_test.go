@@ -8,7 +8,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/security/audit"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/datadir"
 )
 
@@ -35,7 +35,7 @@ func TestAuthorityIsRecorded(t *testing.T) {
 	if code := one.admin(http.MethodPost, "recovery", "{}", &recovery); code != http.StatusOK {
 		t.Fatalf("no recovery code: %d", code)
 	}
-	client, _ := one.as(ca.Request{Profile: ca.ClientProfile, CommonName: "reader"})
+	client, _ := one.as(certs.Request{Profile: certs.ClientProfile, CommonName: "reader"})
 	other.start()
 	foreign := other.clientTLS()
 	foreign.RootCAs = one.clientTLS().RootCAs
@@ -113,7 +113,7 @@ func TestAuthorityUnrecorded(t *testing.T) {
 	if n := m.node.SlotsForTest(); n != slots {
 		t.Errorf("the keyring has %d slots, had %d", n, slots)
 	}
-	if _, err := m.node.IssueForTest(timeout(t), ca.Request{Profile: ca.AdminProfile, CommonName: "x"}); err == nil || !strings.Contains(err.Error(), "audit") {
+	if _, err := m.node.IssueForTest(timeout(t), certs.Request{Profile: certs.AdminProfile, CommonName: "x"}); err == nil || !strings.Contains(err.Error(), "audit") {
 		t.Errorf("a certificate without a record: %v", err)
 	}
 	if err := m.node.ClaimForTest(timeout(t), token); err == nil || !strings.Contains(err.Error(), "audit") {

@@ -13,7 +13,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 )
@@ -28,9 +28,9 @@ func TestListsOfChain(t *testing.T) {
 	if list, _ := m.list("services"); list != nil {
 		t.Error("a list of the services root before there is one")
 	}
-	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "web", Mode: authority.ModeInternal, CRLLife: ca.Duration(time.Hour)}, nil)
+	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "web", Mode: authority.ModeInternal, CRLLife: certs.Duration(time.Hour)}, nil)
 	web := info(c, "web")
-	chain, err := ca.ParseCertificates([]byte(web.Chain))
+	chain, err := certs.ParseCertificates([]byte(web.Chain))
 	check(t, err)
 	if web.Above != "services" || info(c, "services").Above != "" {
 		t.Errorf("above web is %q", web.Above)
@@ -58,7 +58,7 @@ func TestListsOfChain(t *testing.T) {
 	}
 	// The role issuers have another root, whose list expires with it.
 	client := info(c, "client")
-	chain, err = ca.ParseCertificates([]byte(client.Chain))
+	chain, err = certs.ParseCertificates([]byte(client.Chain))
 	check(t, err)
 	list, _ := m.list("root")
 	if list == nil || client.Above != "root" {
@@ -94,9 +94,9 @@ func TestListsApart(t *testing.T) {
 	for _, name := range []string{"broken", "web"} {
 		c.must(http.MethodPost, "", adminapi.CreateBody{Name: name, Mode: authority.ModeSelfSigned}, nil)
 	}
-	chain, err := ca.ParseCertificates([]byte(info(c, "broken").Chain))
+	chain, err := certs.ParseCertificates([]byte(info(c, "broken").Chain))
 	check(t, err)
-	check(t, m.node.RevokeForTest(timeout(t), policy.Certificate{Issuer: ca.KeyDigest(chain[0]), Serial: "no number"}))
+	check(t, m.node.RevokeForTest(timeout(t), policy.Certificate{Issuer: certs.KeyDigest(chain[0]), Serial: "no number"}))
 	ahead.add(4 * 24 * time.Hour) // more than half of a list's life
 	eventually(t, "the list of the other is renewed", func() bool { list, _ := m.list("web"); return list.Number.Int64() == 2 })
 }
@@ -116,10 +116,10 @@ func TestAcceptAnew(t *testing.T) {
 	block, _ := pem.Decode([]byte(ext.CSR))
 	request, err := x509.ParseCertificateRequest(block.Bytes)
 	check(t, err)
-	src := ca.Source{Now: time.Now(), Rand: rand.Reader}
-	key, err := ca.GenerateKey(rand.Reader)
+	src := certs.Source{Now: time.Now(), Rand: rand.Reader}
+	key, err := certs.GenerateKey(rand.Reader)
 	check(t, err)
-	top, err := ca.NewServicesRoot(src, key, 1, 1000*time.Hour)
+	top, err := certs.NewServicesRoot(src, key, 1, 1000*time.Hour)
 	check(t, err)
 	serial := int64(0)
 	accept := func(id string, change func(*x509.Certificate)) (int, string) {
@@ -134,7 +134,7 @@ func TestAcceptAnew(t *testing.T) {
 		check(t, err)
 		own, err := x509.ParseCertificate(der)
 		check(t, err)
-		return c.do(http.MethodPost, "/ext/accept", adminapi.AcceptBody{Chain: string(ca.EncodeCertificates(own, top))}, nil)
+		return c.do(http.MethodPost, "/ext/accept", adminapi.AcceptBody{Chain: string(certs.EncodeCertificates(own, top))}, nil)
 	}
 	same := func(*x509.Certificate) {}
 	var leaf *x509.Certificate

@@ -26,7 +26,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/node"
@@ -91,7 +91,7 @@ func (c caller) refused(code int, path string, body any, wants ...string) {
 
 func signingRequest(t *testing.T, name string, hosts ...string) (string, crypto.Signer) {
 	t.Helper()
-	key, err := ca.GenerateKey(rand.Reader)
+	key, err := certs.GenerateKey(rand.Reader)
 	check(t, err)
 	der, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{Subject: pkix.Name{CommonName: name}, DNSNames: hosts}, key)
 	check(t, err)
@@ -104,7 +104,7 @@ func (c caller) certified(authority, profile, name string, hosts ...string) (*tl
 	csr, key := signingRequest(c.m.t, name, hosts...)
 	var a adminapi.SignAnswer
 	c.must(http.MethodPost, "/"+authority+"/sign", adminapi.SignBody{Profile: profile, CSR: csr}, &a)
-	chain, err := ca.ParseCertificates([]byte(a.Certificate))
+	chain, err := certs.ParseCertificates([]byte(a.Certificate))
 	check(c.m.t, err)
 	conf := c.m.clientTLS()
 	own := tls.Certificate{PrivateKey: key}
@@ -171,9 +171,9 @@ func TestAuthorities(t *testing.T) {
 	}
 	for _, b := range []adminapi.CreateBody{
 		{Name: "", Mode: authority.ModeInternal}, {Name: "A", Mode: authority.ModeInternal}, {Name: "a/b", Mode: authority.ModeInternal}, {Name: "-a", Mode: authority.ModeInternal},
-		{Name: "services", Mode: authority.ModeInternal}, {Name: "x"}, {Name: "x", Mode: authority.ModeRole}, {Name: "x", Mode: authority.ModeExternal, Life: ca.Duration(time.Hour)},
+		{Name: "services", Mode: authority.ModeInternal}, {Name: "x"}, {Name: "x", Mode: authority.ModeRole}, {Name: "x", Mode: authority.ModeExternal, Life: certs.Duration(time.Hour)},
 		{Name: "x", Mode: authority.ModeInternal, CRLURLs: []string{"ftp://x"}}, {Name: "x", Mode: authority.ModeInternal, Subject: "CN=x"},
-		{Name: "x", Mode: authority.ModeInternal, Policy: &ca.Policy{}}, {Name: "x", Mode: authority.ModeInternal, CRLLife: ca.Duration(time.Second)},
+		{Name: "x", Mode: authority.ModeInternal, Policy: &certs.Policy{}}, {Name: "x", Mode: authority.ModeInternal, CRLLife: certs.Duration(time.Second)},
 	} {
 		c.refused(http.StatusBadRequest, "", b)
 	}
@@ -188,14 +188,14 @@ func TestAuthorities(t *testing.T) {
 	c.refused(http.StatusConflict, "", adminapi.CreateBody{Name: "inner", Mode: authority.ModeSelfSigned})
 	chains := map[string][]*x509.Certificate{}
 	for _, i := range []authority.Info{inner, second, self} {
-		chain, err := ca.ParseCertificates([]byte(i.Chain))
+		chain, err := certs.ParseCertificates([]byte(i.Chain))
 		check(t, err)
 		chains[i.Name] = chain
 	}
 	// Both internal ones have one root, which is not that of the members.
-	member, err := ca.ParseCertificates([]byte(info(c, "member").Chain))
+	member, err := certs.ParseCertificates([]byte(info(c, "member").Chain))
 	check(t, err)
-	if root := chains["inner"][1]; !root.Equal(chains["second"][1]) || root.Equal(member[1]) || !ca.IsRoot(root) || len(chains["self"]) != 1 {
+	if root := chains["inner"][1]; !root.Equal(chains["second"][1]) || root.Equal(member[1]) || !certs.IsRoot(root) || len(chains["self"]) != 1 {
 		t.Errorf("roots: %v, %v, %v", root.Subject, chains["second"][1].Subject, member[1].Subject)
 	}
 	csr, _ := signingRequest(t, "x", "x.example.com")
@@ -210,16 +210,16 @@ func TestAuthorities(t *testing.T) {
 	block, _ := pem.Decode([]byte(ext.CSR))
 	request, err := x509.ParseCertificateRequest(block.Bytes)
 	check(t, err)
-	src := ca.Source{Now: time.Now(), Rand: rand.Reader}
-	key, err := ca.GenerateKey(rand.Reader)
+	src := certs.Source{Now: time.Now(), Rand: rand.Reader}
+	key, err := certs.GenerateKey(rand.Reader)
 	check(t, err)
-	top, err := ca.NewServicesRoot(src, key, 1, 1000*time.Hour)
+	top, err := certs.NewServicesRoot(src, key, 1, 1000*time.Hour)
 	check(t, err)
-	signed, err := ca.NewInternal(src, ca.Authority{Certificate: top, Signer: key}, request.PublicKey, ca.DN{{Name: "commonName", Value: "ext"}}, 500*time.Hour, ca.Constraints{})
+	signed, err := certs.NewInternal(src, certs.Authority{Certificate: top, Signer: key}, request.PublicKey, certs.DN{{Name: "commonName", Value: "ext"}}, 500*time.Hour, certs.Constraints{})
 	check(t, err)
-	c.refused(http.StatusBadRequest, "/ext/accept", adminapi.AcceptBody{Chain: string(ca.EncodeCertificates(top, signed))}, "another key")
-	c.refused(http.StatusBadRequest, "/self/accept", adminapi.AcceptBody{Chain: string(ca.EncodeCertificates(signed, top))}, "not an external")
-	c.must(http.MethodPost, "/ext/accept", adminapi.AcceptBody{Chain: string(ca.EncodeCertificates(signed, top))}, &ext)
+	c.refused(http.StatusBadRequest, "/ext/accept", adminapi.AcceptBody{Chain: string(certs.EncodeCertificates(top, signed))}, "another key")
+	c.refused(http.StatusBadRequest, "/self/accept", adminapi.AcceptBody{Chain: string(certs.EncodeCertificates(signed, top))}, "not an external")
+	c.must(http.MethodPost, "/ext/accept", adminapi.AcceptBody{Chain: string(certs.EncodeCertificates(signed, top))}, &ext)
 	_, leaf := c.certified("ext", "server", "x", "x.example.com")
 	pool, between := x509.NewCertPool(), x509.NewCertPool()
 	pool.AddCert(top)
@@ -227,9 +227,9 @@ func TestAuthorities(t *testing.T) {
 	if _, err := leaf.Verify(x509.VerifyOptions{Roots: pool, Intermediates: between, DNSName: "x.example.com"}); err != nil {
 		t.Error(err)
 	}
-	renewed, err := ca.NewInternal(src, ca.Authority{Certificate: top, Signer: key}, request.PublicKey, ca.DN{{Name: "commonName", Value: "other"}}, 500*time.Hour, ca.Constraints{})
+	renewed, err := certs.NewInternal(src, certs.Authority{Certificate: top, Signer: key}, request.PublicKey, certs.DN{{Name: "commonName", Value: "other"}}, 500*time.Hour, certs.Constraints{})
 	check(t, err)
-	c.refused(http.StatusBadRequest, "/ext/accept", adminapi.AcceptBody{Chain: string(ca.EncodeCertificates(renewed, top))}, "would lose its issuer")
+	c.refused(http.StatusBadRequest, "/ext/accept", adminapi.AcceptBody{Chain: string(certs.EncodeCertificates(renewed, top))}, "would lose its issuer")
 
 	// No certificate of a named authority gives access to the cluster, whatever names it contains.
 	for _, name := range []string{"inner", "self", "ext"} {
@@ -290,7 +290,7 @@ func TestSignTwice(t *testing.T) {
 		"hosts":   {Profile: "server", CSR: csr, Hosts: []string{"y.example.com"}},
 		"subject": {Profile: "server", CSR: csr, Subject: "/CN=y"},
 		"profile": {Profile: "peer", CSR: csr},
-		"life":    {Profile: "server", CSR: csr, Life: ca.Duration(time.Hour)},
+		"life":    {Profile: "server", CSR: csr, Life: certs.Duration(time.Hour)},
 	} {
 		if a := sign(b); a.Repeated || a.Serial == serials[0] {
 			t.Errorf("another %s: %+v", name, a)
@@ -343,7 +343,7 @@ func TestRevoke(t *testing.T) {
 	serial := a.SerialNumber.Text(16)
 	c.refused(http.StatusNotFound, "/web/revoke", adminapi.RevokeBody{Serial: "1234"}, "ca certs web")
 	c.refused(http.StatusNotFound, "/web/revoke", adminapi.RevokeBody{Serial: foreign.SerialNumber.Text(16)}, "authority other")
-	c.refused(http.StatusNotFound, "/web/revoke", adminapi.RevokeBody{Certificate: string(ca.EncodeCertificates(foreign))}, "not by the authority web")
+	c.refused(http.StatusNotFound, "/web/revoke", adminapi.RevokeBody{Certificate: string(certs.EncodeCertificates(foreign))}, "not by the authority web")
 	c.refused(http.StatusNotFound, "/web/revoke", adminapi.RevokeBody{CommonName: "nobody"}, "nobody")
 	c.refused(http.StatusNotFound, "/none/revoke", adminapi.RevokeBody{Serial: serial})
 	c.refused(http.StatusBadRequest, "/web/revoke", adminapi.RevokeBody{})
@@ -361,7 +361,7 @@ func TestRevoke(t *testing.T) {
 	if len(out.Revoked) != 1 || !out.Revoked[0].Already || out.Revoked[0].Serial != serial {
 		t.Errorf("in decimal: %+v", out)
 	}
-	c.must(http.MethodPost, "/web/revoke", adminapi.RevokeBody{Certificate: string(ca.EncodeCertificates(a)), Reason: "superseded"}, &out)
+	c.must(http.MethodPost, "/web/revoke", adminapi.RevokeBody{Certificate: string(certs.EncodeCertificates(a)), Reason: "superseded"}, &out)
 	if r := out.Revoked[0]; !r.Already || !r.At.Equal(first) || r.Reason != "keyCompromise" {
 		t.Errorf("the second time: %+v", out)
 	}
@@ -385,7 +385,7 @@ func TestRevoke(t *testing.T) {
 	if list.Number.Cmp(big.NewInt(3)) != 0 || len(names) != 3 || !strings.Contains(fmt.Sprint(names), b1.SerialNumber.Text(16)) || !strings.Contains(fmt.Sprint(names), b2.SerialNumber.Text(16)) {
 		t.Errorf("number %v, %v", list.Number, names)
 	}
-	own, err := ca.ParseCertificates([]byte(info(c, "web").Chain))
+	own, err := certs.ParseCertificates([]byte(info(c, "web").Chain))
 	check(t, err)
 	check(t, list.CheckSignatureFrom(own[0]))
 	if list, _ := m.list("other"); len(list.RevokedCertificateEntries) != 0 {
@@ -446,7 +446,7 @@ func TestRevokeRoles(t *testing.T) {
 	ahead.add(2 * time.Minute)
 	eventually(t, "the member's own host has a new admin certificate", func() bool { return !leafOf(t, m.clientTLS()).Equal(only) })
 	c = m.authorities()
-	c.must(http.MethodPost, "/admin/revoke", adminapi.RevokeBody{Certificate: string(ca.EncodeCertificates(second))}, nil)
+	c.must(http.MethodPost, "/admin/revoke", adminapi.RevokeBody{Certificate: string(certs.EncodeCertificates(second))}, nil)
 	c.refused(http.StatusConflict, "/admin/revoke", adminapi.RevokeBody{CommonName: "admin"}, "no admin would be left")
 	put(t, m.client(), "k", "v")
 }
@@ -507,7 +507,7 @@ func TestMemberRevocation(t *testing.T) {
 	c := one.authorities()
 	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "web", Mode: authority.ModeSelfSigned}, nil)
 	_, leaf := c.certified("web", "client", "x")
-	c.must(http.MethodPost, "/web/revoke", adminapi.RevokeBody{Certificate: string(ca.EncodeCertificates(leaf))}, nil)
+	c.must(http.MethodPost, "/web/revoke", adminapi.RevokeBody{Certificate: string(certs.EncodeCertificates(leaf))}, nil)
 	_, want := one.list("web")
 	for _, m := range members[1:] {
 		eventually(t, "the same list on "+m.config.Name, func() bool { _, got := m.list("web"); return bytes.Equal(got, want) })

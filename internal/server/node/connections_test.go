@@ -8,7 +8,7 @@ import (
 	clientv3 "go.etcd.io/etcd/client/v3"
 
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
@@ -17,8 +17,8 @@ func TestConnected(t *testing.T) {
 	t.Parallel()
 	members := servers(t, 2)
 	m, other := members[0], members[1]
-	conf, cert := m.as(ca.Request{Profile: ca.AdminProfile, CommonName: "ann"})
-	user, _ := m.as(ca.Request{Profile: ca.ClientProfile, CommonName: "app"})
+	conf, cert := m.as(certs.Request{Profile: certs.AdminProfile, CommonName: "ann"})
+	user, _ := m.as(certs.Request{Profile: certs.ClientProfile, CommonName: "app"})
 	probeOf{as: user, url: m.config.Listen.Client[0].String() + "/holdfast/v1/connections"}.answers(t, "403 Forbidden")
 
 	ask := func() (live adminapi.Connected) {

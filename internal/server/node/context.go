@@ -13,7 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/datadir"
 )
@@ -89,12 +89,12 @@ func (r *renewal) writeContext(ctx context.Context, dir string) error {
 			return err
 		}
 	}
-	key, err := ca.EncodeKey(r.admin.Key)
+	key, err := certs.EncodeKey(r.admin.Key)
 	if err != nil {
 		return err
 	}
 	err = contexts.Save(dir, want, contexts.Credentials{
-		CA: ca.EncodeCertificates(r.authority.ClusterIssuers.Roots()...), Cert: ca.EncodeCertificates(r.admin.Chain...), Key: key,
+		CA: certs.EncodeCertificates(r.authority.ClusterIssuers.Roots()...), Cert: certs.EncodeCertificates(r.admin.Chain...), Key: key,
 	})
 	if err != nil {
 		return err // the next attempt uses the same certificate
@@ -108,15 +108,15 @@ func (r *renewal) writeContext(ctx context.Context, dir string) error {
 
 // issueAdmin creates a key and an admin certificate that replaces the chain held, which may be nil.
 func (r *renewal) issueAdmin(ctx context.Context, held []*x509.Certificate) (authn.Pair, error) {
-	key, err := ca.GenerateKey(r.env.Rand)
+	key, err := certs.GenerateKey(r.env.Rand)
 	if err != nil {
 		return authn.Pair{}, err
 	}
 	var previous policy.Certificate
 	if held != nil {
-		previous = ca.Name(held[0], held[1])
+		previous = certs.Name(held[0], held[1])
 	}
-	chain, err := r.authority.MemberCertificates.Reissue(ctx, previous, ca.Request{Profile: ca.AdminProfile, CommonName: "admin", Key: key.Public()})
+	chain, err := r.authority.MemberCertificates.Reissue(ctx, previous, certs.Request{Profile: certs.AdminProfile, CommonName: "admin", Key: key.Public()})
 	if err != nil {
 		return authn.Pair{}, err
 	}
@@ -160,25 +160,25 @@ func readChain(file string) []*x509.Certificate {
 	if err != nil {
 		return nil
 	}
-	certs, err := ca.ParseCertificates(data)
-	if err != nil || len(certs) < 2 {
+	certificates, err := certs.ParseCertificates(data)
+	if err != nil || len(certificates) < 2 {
 		return nil
 	}
-	return certs
+	return certificates
 }
 
 // contextValid reports whether certs, the chain of a context, need not be renewed yet.
-func (r *renewal) contextValid(ctx context.Context, c contexts.Context, certs []*x509.Certificate) bool {
-	if certs == nil || r.authority.Removals.OfRemovedHost(ctx, ca.Name(certs[0], certs[1])) { // that member shared this host
+func (r *renewal) contextValid(ctx context.Context, c contexts.Context, certificates []*x509.Certificate) bool {
+	if certificates == nil || r.authority.Removals.OfRemovedHost(ctx, certs.Name(certificates[0], certificates[1])) { // that member shared this host
 		return false
 	}
 	admin := r.authority.ClusterIssuers.Issuers()[policy.RoleAdmin]
-	if admin == nil || !admin.Equal(certs[1]) || !r.env.Now().Before(renewAt(certs[0])) {
+	if admin == nil || !admin.Equal(certificates[1]) || !r.env.Now().Before(renewAt(certificates[0])) {
 		return false
 	}
-	if roots, err := readFile(c.CAFile); err != nil || !bytes.Equal(roots, ca.EncodeCertificates(r.authority.ClusterIssuers.Roots()...)) {
+	if roots, err := readFile(c.CAFile); err != nil || !bytes.Equal(roots, certs.EncodeCertificates(r.authority.ClusterIssuers.Roots()...)) {
 		return false
 	}
-	revoked, err := r.core.Revoked(ca.Name(certs[0], admin))
+	revoked, err := r.core.Revoked(certs.Name(certificates[0], admin))
 	return err == nil && !revoked
 }

@@ -14,10 +14,10 @@ import (
 	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/store/core"
+	"holdfast.dev/holdfast/internal/store/k8sencrypt"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
-	"holdfast.dev/holdfast/internal/store/transform"
 )
 
 // encryption is the configuration that this member was started with.
@@ -26,7 +26,7 @@ type encryption struct {
 	file     string // which it was read from; empty: none
 	row      []byte // state.EncryptionRow as JSON, which this member declares; nil: none
 	prefix   string
-	set      *transform.Set // of row
+	set      *k8sencrypt.Set // of row
 	warnings []string
 }
 
@@ -44,11 +44,11 @@ func openEncryption(c config.Seal, log *slog.Logger) (*encryption, error) {
 	if err != nil {
 		return nil, fmt.Errorf("--encryption-provider-config: %w", err)
 	}
-	parsed, err := transform.Parse(data)
+	parsed, err := k8sencrypt.Parse(data)
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
-	e.prefix, e.set = c.EncryptionPrefix, transform.NewSet(parsed, c.EncryptionPrefix)
+	e.prefix, e.set = c.EncryptionPrefix, k8sencrypt.NewSet(parsed, c.EncryptionPrefix)
 	if e.row, err = json.Marshal(state.EncryptionRow{Prefix: e.prefix, Config: parsed.Canonical()}); err != nil {
 		return nil, err
 	}
@@ -79,11 +79,11 @@ func (e *encryption) use(row []byte) error {
 	if err := json.Unmarshal(row, &declared); err != nil {
 		return fmt.Errorf("the encryption configuration that this member keeps: %w", err)
 	}
-	parsed, err := transform.Parse(declared.Config)
+	parsed, err := k8sencrypt.Parse(declared.Config)
 	if err != nil {
 		return fmt.Errorf("the encryption configuration that this member keeps: %w", err)
 	}
-	e.row, e.prefix, e.set = row, declared.Prefix, transform.NewSet(parsed, declared.Prefix)
+	e.row, e.prefix, e.set = row, declared.Prefix, k8sencrypt.NewSet(parsed, declared.Prefix)
 	return nil
 }
 

@@ -9,7 +9,7 @@ import (
 
 	"github.com/cockroachdb/pebble/v2/vfs"
 
-	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/server/datadir"
 )
 
@@ -39,7 +39,7 @@ func (e Env) DataDir() datadir.Env {
 }
 
 // now returns the time of this host's clock. Builds for the lab tests can step it.
-func now() time.Time { return lab.Step(time.Now()) }
+func now() time.Time { return faultinject.Step(time.Now()) }
 
 // lanHost returns an address of this host for networks without a default route; ok is false if it has only loopback addresses.
 func lanHost() (host string, ok bool) {

@@ -19,7 +19,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
@@ -92,9 +92,9 @@ func unwrapped(t *testing.T, body string) []*x509.Certificate {
 	if err != nil {
 		t.Fatalf("openssl does not read the answer: %v", err)
 	}
-	certs, err := ca.ParseCertificates(out)
+	certificates, err := certs.ParseCertificates(out)
 	check(t, err)
-	return certs
+	return certificates
 }
 
 func needs(t *testing.T, programs ...string) {
@@ -118,7 +118,7 @@ func (c caller) grant(name string, b adminapi.GrantBody) adminapi.GrantAnswer {
 	c.m.t.Helper()
 	var g adminapi.GrantAnswer
 	if b.Life == 0 {
-		b.Life = ca.Duration(24 * time.Hour)
+		b.Life = certs.Duration(24 * time.Hour)
 	}
 	c.must(http.MethodPost, "/"+name+"/grants", b, &g)
 	return g
@@ -132,11 +132,11 @@ func TestEST(t *testing.T) {
 	var ahead atomic.Int64
 	m.now = func() time.Time { return time.Now().Add(time.Duration(ahead.Load())) }
 	m.start()
-	c, p := m.authorities(), ca.DefaultPolicy()
-	p.SANs, p.Life, p.RenewGrace = []string{"dns:**.example"}, ca.Duration(time.Hour), new(ca.Duration)
+	c, p := m.authorities(), certs.DefaultPolicy()
+	p.SANs, p.Life, p.RenewGrace = []string{"dns:**.example"}, certs.Duration(time.Hour), new(certs.Duration)
 	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "web", Mode: authority.ModeInternal, Policy: &p}, nil)
 	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "other", Mode: authority.ModeSelfSigned}, nil)
-	token := c.grant("web", adminapi.GrantBody{To: "router", Limits: ca.Limits{Hosts: []string{"*.lab.example"}}}).Token
+	token := c.grant("web", adminapi.GrantBody{To: "router", Limits: certs.Limits{Hosts: []string{"*.lab.example"}}}).Token
 	csr, key := estRequest(t, "a.lab.example", "a.lab.example")
 	known, stranger := device{m: m, token: token}, device{m: m}
 
@@ -214,7 +214,7 @@ func TestEST(t *testing.T) {
 	// A client of the cluster needs a grant, and its certificate has to be good.
 	alice := device{m: m, own: &client.Certificates[0]}
 	alice.refused(http.StatusUnauthorized, "web/simpleenroll", csr, "holdfast ca grant web --client")
-	c.grant("web", adminapi.GrantBody{To: "alice", Client: true, Limits: ca.Limits{Profiles: []string{"client"}}})
+	c.grant("web", adminapi.GrantBody{To: "alice", Client: true, Limits: certs.Limits{Profiles: []string{"client"}}})
 	mine, _ := estRequest(t, "alice")
 	if got := alice.gets("web/simpleenroll", mine); got.Subject.CommonName != "alice" || len(got.ExtKeyUsage) != 1 || got.ExtKeyUsage[0] != x509.ExtKeyUsageClientAuth {
 		t.Errorf("a grant for clients gave %v %v", got.Subject, got.ExtKeyUsage)

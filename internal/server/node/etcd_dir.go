@@ -10,7 +10,7 @@ import (
 	"strings"
 	"sync/atomic"
 
-	"holdfast.dev/holdfast/internal/backup/objects"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/etcd/etcdimport"
 	"holdfast.dev/holdfast/internal/security/audit"
@@ -290,7 +290,7 @@ func (e *etcdDir) advice() (advice []StatusNeed) {
 func retiredEtcdFiles(paths []string) StatusNeed {
 	words := make([]string, len(paths))
 	for i, path := range paths {
-		words[i] = objects.Quote(path)
+		words[i] = blobstore.Quote(path)
 	}
 	return StatusNeed{
 		What:   "etcd's files were imported and renamed, and still hold its data in plain text",

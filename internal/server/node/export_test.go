@@ -7,7 +7,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/server/datadir"
@@ -18,8 +18,8 @@ import (
 )
 
 // IssueForTest issues a certificate of the cluster's authority for a new key.
-func (n *Node) IssueForTest(ctx context.Context, r ca.Request) (authn.Pair, error) {
-	key, err := ca.GenerateKey(n.env.Rand)
+func (n *Node) IssueForTest(ctx context.Context, r certs.Request) (authn.Pair, error) {
+	key, err := certs.GenerateKey(n.env.Rand)
 	if err != nil {
 		return authn.Pair{}, err
 	}
@@ -45,7 +45,7 @@ func (n *Node) SlotsForTest() int { return len(n.data.Ring().Slots()) }
 
 // ClaimForTest sends a join request with a token.
 func (n *Node) ClaimForTest(ctx context.Context, token string) error {
-	key, err := ca.GenerateKey(n.env.Rand)
+	key, err := certs.GenerateKey(n.env.Rand)
 	if err != nil {
 		return err
 	}
@@ -90,7 +90,7 @@ func (s *Standby) RowsForTest() (n int, err error) {
 
 // LoseKeyForTest gets a peer certificate and does not store it, as a member that is killed at that moment.
 func (n *Node) LoseKeyForTest(ctx context.Context) error {
-	_, err := n.renewal.issue(ctx, ca.PeerProfile)
+	_, err := n.renewal.issue(ctx, certs.PeerProfile)
 	return err
 }
 

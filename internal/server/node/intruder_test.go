@@ -28,17 +28,17 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
 // as is TLS with a certificate that the cluster issued.
-func (m *member) as(r ca.Request) (*tls.Config, policy.Certificate) {
+func (m *member) as(r certs.Request) (*tls.Config, policy.Certificate) {
 	m.t.Helper()
 	pair, err := m.node.IssueForTest(timeout(m.t), r)
 	check(m.t, err)
-	return m.showing(pair), ca.Name(pair.Chain[0], pair.Chain[1])
+	return m.showing(pair), certs.Name(pair.Chain[0], pair.Chain[1])
 }
 
 func (m *member) showing(pair authn.Pair) *tls.Config {
@@ -59,7 +59,7 @@ func TestClientRole(t *testing.T) {
 	m.start()
 	admin := m.client()
 	put(t, admin, "k", "v")
-	conf, _ := m.as(ca.Request{Profile: ca.ClientProfile, CommonName: "root"}) // the name of a user is no right either
+	conf, _ := m.as(certs.Request{Profile: certs.ClientProfile, CommonName: "root"}) // the name of a user is no right either
 	cl := connect(t, clientv3.Config{Endpoints: m.config.Listen.Client.Strings(), TLS: conf})
 	ctx := timeout(t)
 	key := []byte("k")
@@ -141,22 +141,22 @@ func TestForeignCertificates(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
 	m.start()
-	src := ca.Source{Now: time.Now(), Rand: m.env().Rand}
-	key, err := ca.GenerateKey(src.Rand)
+	src := certs.Source{Now: time.Now(), Rand: m.env().Rand}
+	key, err := certs.GenerateKey(src.Rand)
 	check(t, err)
-	root, err := ca.NewRoot(src, key, 1, time.Hour)
+	root, err := certs.NewRoot(src, key, 1, time.Hour)
 	check(t, err)
-	issuer, err := ca.NewIssuer(src, ca.Authority{Certificate: root, Signer: key}, policy.RoleAdmin, key.Public(), time.Hour)
+	issuer, err := certs.NewIssuer(src, certs.Authority{Certificate: root, Signer: key}, policy.RoleAdmin, key.Public(), time.Hour)
 	check(t, err)
-	forged, err := ca.Issue(src, ca.Authority{Certificate: issuer, Signer: key, Role: policy.RoleAdmin}, ca.Request{Profile: ca.AdminProfile, CommonName: "admin", Key: key.Public(), Life: time.Hour})
+	forged, err := certs.Issue(src, certs.Authority{Certificate: issuer, Signer: key, Role: policy.RoleAdmin}, certs.Request{Profile: certs.AdminProfile, CommonName: "admin", Key: key.Public(), Life: time.Hour})
 	check(t, err)
 	client, peer := m.config.Listen.Client[0].Host, m.config.Listen.Peer[0].Host
 	conf := map[string]*tls.Config{"forged admin": m.showing(authn.Pair{Chain: []*x509.Certificate{forged, issuer}, Key: key})}
-	for name, p := range map[string]ca.Profile{"agent": ca.AgentProfile, "client": ca.ClientProfile, "admin": ca.AdminProfile} {
-		conf[name], _ = m.as(ca.Request{Profile: p, CommonName: name})
+	for name, p := range map[string]certs.Profile{"agent": certs.AgentProfile, "client": certs.ClientProfile, "admin": certs.AdminProfile} {
+		conf[name], _ = m.as(certs.Request{Profile: p, CommonName: name})
 	}
-	conf["server"], _ = m.as(ca.Request{Profile: ca.ServerProfile, CommonName: "one", Hosts: []string{"127.0.0.1"}})
-	conf["peer"], _ = m.as(ca.Request{Profile: ca.PeerProfile, CommonName: "one", Hosts: []string{"127.0.0.1"}, Member: 7})
+	conf["server"], _ = m.as(certs.Request{Profile: certs.ServerProfile, CommonName: "one", Hosts: []string{"127.0.0.1"}})
+	conf["peer"], _ = m.as(certs.Request{Profile: certs.PeerProfile, CommonName: "one", Hosts: []string{"127.0.0.1"}, Member: 7})
 	conf["nobody"] = m.clientTLS()
 	conf["nobody"].Certificates = nil
 	for _, c := range []struct {
@@ -186,7 +186,7 @@ func TestTokenMakesOneMember(t *testing.T) {
 	m.start()
 	c := &http.Client{Transport: &http.Transport{TLSClientConfig: &tls.Config{InsecureSkipVerify: true}}, Timeout: 20 * time.Second} //nolint:gosec // a stranger does not verify
 	defer c.CloseIdleConnections()
-	key, err := ca.GenerateKey(m.env().Rand)
+	key, err := certs.GenerateKey(m.env().Rand)
 	check(t, err)
 	csr, err := x509.CreateCertificateRequest(m.env().Rand, &x509.CertificateRequest{}, key)
 	check(t, err)
@@ -235,7 +235,7 @@ func TestTokenMakesOneMember(t *testing.T) {
 	check(t, err)
 	port, err := strconv.Atoi(url.Port())
 	check(t, err)
-	other, err := ca.GenerateKey(m.env().Rand)
+	other, err := certs.GenerateKey(m.env().Rand)
 	check(t, err)
 	stranger, err := x509.CreateCertificateRequest(m.env().Rand, &x509.CertificateRequest{}, other)
 	check(t, err)
@@ -352,7 +352,7 @@ func TestRevocationCuts(t *testing.T) {
 	t.Parallel()
 	m := server(t, "one")
 	m.start()
-	conf, cert := m.as(ca.Request{Profile: ca.AdminProfile, CommonName: "leaver"})
+	conf, cert := m.as(certs.Request{Profile: certs.AdminProfile, CommonName: "leaver"})
 	cl := connect(t, clientv3.Config{Endpoints: m.config.Listen.Client.Strings(), TLS: conf})
 	put(t, cl, "k", "v")
 	conf = conf.Clone()
@@ -387,8 +387,8 @@ func TestMetricsRoles(t *testing.T) {
 	m := server(t, "one")
 	m.config.Listen.Metrics = config.URLs{{Scheme: "https", Host: fmt.Sprintf("127.0.0.1:%d", testkit.FreePort(t))}}
 	m.start()
-	for profile, in := range map[ca.Profile]bool{ca.AdminProfile: true, ca.ClientProfile: true, ca.KMSProfile: false} {
-		conf, _ := m.as(ca.Request{Profile: profile, CommonName: "x"})
+	for profile, in := range map[certs.Profile]bool{certs.AdminProfile: true, certs.ClientProfile: true, certs.KMSProfile: false} {
+		conf, _ := m.as(certs.Request{Profile: profile, CommonName: "x"})
 		c := &http.Client{Transport: &http.Transport{TLSClientConfig: conf, DisableKeepAlives: true}, Timeout: 10 * time.Second}
 		resp, err := c.Get(m.config.Listen.Metrics[0].String() + "/livez")
 		if (err == nil) != in {

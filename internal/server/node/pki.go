@@ -15,7 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/pki/pkiapi"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/server/adminapi"
@@ -76,7 +76,7 @@ func refuseOtherCluster(c *config.Config, d *disk, env authn.Env, t *authority.T
 	if err != nil {
 		return nil //nolint:nilerr // an existing member does not need the token
 	}
-	token, err := ca.ParseToken(text)
+	token, err := certs.ParseToken(text)
 	if err != nil {
 		return nil //nolint:nilerr // the same
 	}
@@ -91,7 +91,7 @@ const tokenWait = 2 * time.Second
 
 // refuseRestored refuses to start a member of a cluster that was restored from a backup since: where its token leads, the restored cluster
 // answers. With the other members of former days it would go on as the former cluster, beside the restored one.
-func refuseRestored(d *disk, env authn.Env, token ca.Token) error {
+func refuseRestored(d *disk, env authn.Env, token certs.Token) error {
 	ctx, cancel := context.WithTimeout(context.Background(), tokenWait)
 	defer cancel()
 	cluster, err := adminapi.NewClient(adminapi.ClientOptions{Endpoints: token.Endpoints, Env: env}).Cluster(ctx, token)
@@ -213,11 +213,11 @@ func (p *pki) rootKey() (pem []byte, ok bool, err error) {
 		if !ok {
 			continue
 		}
-		key, err := ca.ParseKey(pem)
+		key, err := certs.ParseKey(pem)
 		if err != nil {
 			return nil, false, fmt.Errorf("pki/%s: %w", name, err)
 		}
-		if !ca.Fits(key, root) {
+		if !certs.Fits(key, root) {
 			continue
 		}
 		if name == bootstrap.NextRootKeyFile { // it signs now: the former one is of no more use
@@ -245,9 +245,9 @@ func (p *pki) nextRootKey() (pem []byte, ok bool, err error) {
 	if pem, ok, err = p.data.Load(bootstrap.NextRootKeyFile); err != nil || !ok {
 		return nil, false, err
 	}
-	key, err := ca.ParseKey(pem)
+	key, err := certs.ParseKey(pem)
 	if err != nil {
 		return nil, false, fmt.Errorf("pki/%s: %w", bootstrap.NextRootKeyFile, err)
 	}
-	return pem, ca.Fits(key, root), nil
+	return pem, certs.Fits(key, root), nil
 }

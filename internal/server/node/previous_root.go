@@ -5,7 +5,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
 )
 
@@ -21,11 +21,11 @@ func (r *renewal) keepPrevious(ctx context.Context, now time.Time) error {
 	case pair.Chain != nil && pair.Chain[1].Equal(issuer) && (now.Before(renewAt(pair.Chain[0])) || pair.Chain[0].NotAfter.Equal(issuer.NotAfter)):
 		return nil
 	}
-	key, err := ca.GenerateKey(r.env.Rand)
+	key, err := certs.GenerateKey(r.env.Rand)
 	if err != nil {
 		return err
 	}
-	chain, err := r.authority.MemberCertificates.IssuePrevious(ctx, ca.Request{CommonName: r.config.Name, Hosts: bootstrap.Hosts(r.config), Key: key.Public()})
+	chain, err := r.authority.MemberCertificates.IssuePrevious(ctx, certs.Request{CommonName: r.config.Name, Hosts: bootstrap.Hosts(r.config), Key: key.Public()})
 	if err != nil {
 		return err
 	}

@@ -14,7 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/pki/acme"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/server/datadir"
@@ -80,10 +80,10 @@ func (r *renewal) establish(ctx context.Context) error {
 		return err
 	}
 	issuer := id.Signs.Issuers[policy.RoleMember]
-	if err := r.authority.MemberCertificates.Record(ctx, authority.Issued{Leaf: id.Peer.Chain[0], Issuer: issuer, Profile: ca.PeerProfile, Member: r.member}); err != nil {
+	if err := r.authority.MemberCertificates.Record(ctx, authority.Issued{Leaf: id.Peer.Chain[0], Issuer: issuer, Profile: certs.PeerProfile, Member: r.member}); err != nil {
 		return err
 	}
-	if err := r.authority.MemberCertificates.Record(ctx, authority.Issued{Leaf: id.Serve.Chain[0], Issuer: issuer, Profile: ca.ServerProfile}); err != nil {
+	if err := r.authority.MemberCertificates.Record(ctx, authority.Issued{Leaf: id.Serve.Chain[0], Issuer: issuer, Profile: certs.ServerProfile}); err != nil {
 		return err
 	}
 	return bootstrap.ForgetAuthority(r.data)
@@ -95,8 +95,8 @@ func (r *renewal) listRoot(ctx context.Context) error {
 	if err != nil || !ok {
 		return err
 	}
-	key, err := ca.ParseKey(pem)
-	if err != nil || !ca.Fits(key, r.authority.ClusterIssuers.Root()) { // replaced this moment: follow comes here again
+	key, err := certs.ParseKey(pem)
+	if err != nil || !certs.Fits(key, r.authority.ClusterIssuers.Root()) { // replaced this moment: follow comes here again
 		return err
 	}
 	return r.authority.CRLs.ListRoot(ctx, key)
@@ -212,8 +212,8 @@ func (r *renewal) renew(ctx context.Context, now time.Time) error {
 	id := r.pki.current()
 	for _, c := range []struct {
 		pair    *authn.Pair
-		profile ca.Profile
-	}{{&id.Peer, ca.PeerProfile}, {&id.Serve, ca.ServerProfile}} {
+		profile certs.Profile
+	}{{&id.Peer, certs.PeerProfile}, {&id.Serve, certs.ServerProfile}} {
 		if now.Before(renewAt(c.pair.Chain[0])) && c.pair.Chain[1].Equal(id.Signs.Issuers[policy.RoleMember]) {
 			continue
 		}
@@ -242,11 +242,11 @@ func (r *renewal) renewForNames(ctx context.Context) {
 	var err error
 	former := namesOf(id.Serve.Chain[0])
 	former = former[:min(len(former), maxFormer)] // the newest come first
-	if id.Peer, err = r.issue(ctx, ca.PeerProfile, former...); err == nil {
+	if id.Peer, err = r.issue(ctx, certs.PeerProfile, former...); err == nil {
 		err = r.pki.adopt(id) // as in renew
 	}
 	if err == nil {
-		if id.Serve, err = r.issue(ctx, ca.ServerProfile, former...); err == nil {
+		if id.Serve, err = r.issue(ctx, certs.ServerProfile, former...); err == nil {
 			err = r.pki.adopt(id)
 		}
 	}
@@ -282,12 +282,12 @@ func missingNames(c *x509.Certificate, hosts []string) []string {
 }
 
 // issue creates a key and issues a certificate for it, with this member's present names and the given former ones.
-func (r *renewal) issue(ctx context.Context, profile ca.Profile, former ...string) (authn.Pair, error) {
-	key, err := ca.GenerateKey(r.env.Rand)
+func (r *renewal) issue(ctx context.Context, profile certs.Profile, former ...string) (authn.Pair, error) {
+	key, err := certs.GenerateKey(r.env.Rand)
 	if err != nil {
 		return authn.Pair{}, err
 	}
-	q := ca.Request{Profile: profile, CommonName: r.config.Name, Key: key.Public()}
+	q := certs.Request{Profile: profile, CommonName: r.config.Name, Key: key.Public()}
 	hosts := bootstrap.Hosts(r.config)
 	for _, h := range former {
 		if !slices.Contains(hosts, h) {
@@ -295,12 +295,12 @@ func (r *renewal) issue(ctx context.Context, profile ca.Profile, former ...strin
 		}
 	}
 	switch profile {
-	case ca.PeerProfile:
+	case certs.PeerProfile:
 		q.Hosts, q.Cluster, q.Member = hosts, r.pki.cluster, r.member
 		if err := r.authority.MemberCertificates.HoldPin(ctx, r.pki.current().Peer.Chain[0]); err != nil {
 			return authn.Pair{}, err
 		}
-	case ca.ServerProfile:
+	case certs.ServerProfile:
 		q.Hosts = hosts
 	}
 	chain, err := r.authority.MemberCertificates.Issue(ctx, system, q)

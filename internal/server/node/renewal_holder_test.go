@@ -16,7 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
@@ -36,14 +36,14 @@ func TestHolderRenews(t *testing.T) {
 	if first.Renew == nil || first.Renew.Authority != "web" || len(first.Renew.Members) == 0 || len(first.Renew.Roots) != 1 {
 		t.Fatalf("the answer does not say where to renew: %+v", first.Renew)
 	}
-	chain, err := ca.ParseCertificates([]byte(first.Certificate))
+	chain, err := certs.ParseCertificates([]byte(first.Certificate))
 	check(t, err)
 	block, _ := pem.Decode([]byte(csr))
 	env := authn.Env{Now: time.Now, Rand: rand.Reader}
 	r := adminapi.NewRenewer(env, *first.Renew)
 	next, err := r.Renew(t.Context(), chain[0], key, block.Bytes)
 	check(t, err)
-	renewed, err := ca.ParseCertificates([]byte(next.Certificate))
+	renewed, err := certs.ParseCertificates([]byte(next.Certificate))
 	check(t, err)
 	if renewed[0].Equal(chain[0]) || !bytes.Equal(renewed[0].RawSubject, chain[0].RawSubject) || next.Renew == nil {
 		t.Errorf("%+v", next)
@@ -83,7 +83,7 @@ func TestHolderKnowsAllMembers(t *testing.T) {
 	csr, key := signingRequest(t, "a.example")
 	var first adminapi.SignAnswer
 	c.must(http.MethodPost, "/web/sign", adminapi.SignBody{Profile: "client", CSR: csr}, &first)
-	chain, err := ca.ParseCertificates([]byte(first.Certificate))
+	chain, err := certs.ParseCertificates([]byte(first.Certificate))
 	check(t, err)
 	block, _ := pem.Decode([]byte(csr))
 	first.Renew.Members[0] = fmt.Sprintf("127.0.0.1:%d", testkit.FreePort(t)) // nobody
@@ -100,8 +100,8 @@ func TestStatusNamesEndingCertificates(t *testing.T) {
 	m := server(t, "one")
 	m.now = func() time.Time { return time.Now().Add(-7 * 24 * time.Hour) }
 	m.start()
-	c, p := m.authorities(), ca.DefaultPolicy()
-	p.Life = ca.Duration(8 * 24 * time.Hour)
+	c, p := m.authorities(), certs.DefaultPolicy()
+	p.Life = certs.Duration(8 * 24 * time.Hour)
 	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "web", Mode: authority.ModeSelfSigned, Policy: &p}, nil)
 	csr, key := signingRequest(t, "a.example", "a.example")
 	var first adminapi.SignAnswer
@@ -122,7 +122,7 @@ func TestStatusNamesEndingCertificates(t *testing.T) {
 	if got := needs(); len(got) != 1 || !strings.Contains(got[0].What, "a.example") || !strings.Contains(got[0].Remedy, first.Serial) {
 		t.Fatalf("on the last day: %+v", got)
 	}
-	chain, err := ca.ParseCertificates([]byte(first.Certificate))
+	chain, err := certs.ParseCertificates([]byte(first.Certificate))
 	check(t, err)
 	block, _ := pem.Decode([]byte(csr))
 	_, err = adminapi.NewRenewer(authn.Env{Now: time.Now, Rand: rand.Reader}, *first.Renew).Renew(t.Context(), chain[0], key, block.Bytes)

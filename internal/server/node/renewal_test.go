@@ -13,7 +13,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/server/datadir"
@@ -46,11 +46,11 @@ func smallPKI(t *testing.T, opening func()) *pki {
 		Core: onemember.Start(t), Secrets: openSecrets{opening}, System: system, Cluster: onemember.Cluster, Member: onemember.Member,
 		Now: onemember.Now, Rand: rand.Reader, Log: p.log, RootKey: p.rootKey, KeepRootKey: p.keepRootKey,
 	})
-	first, err := authority.NewBootstrap(ca.Source{Now: onemember.Now(), Rand: rand.Reader}, onemember.Cluster)
+	first, err := authority.NewBootstrap(certs.Source{Now: onemember.Now(), Rand: rand.Reader}, onemember.Cluster)
 	if err != nil {
 		t.Fatal(err)
 	}
-	key, err := ca.EncodeKey(first.RootKey)
+	key, err := certs.EncodeKey(first.RootKey)
 	if err := errors.Join(err, data.Store(bootstrap.RootKeyFile, key), p.authority.ClusterIssuers.Establish(t.Context(), first), p.authority.ClusterIssuers.Load(t.Context())); err != nil {
 		t.Fatal(err)
 	}
@@ -75,8 +75,8 @@ func TestRootKeyFollows(t *testing.T) {
 		if err := errors.Join(err, err2); err != nil || !ok {
 			t.Fatalf("%v, %v", ok, err)
 		}
-		key, err := ca.ParseKey(pem)
-		return err == nil && ca.Fits(key, root)
+		key, err := certs.ParseKey(pem)
+		return err == nil && certs.Fits(key, root)
 	}
 	if !fits() {
 		t.Error("the next root's key is taken before that signs")

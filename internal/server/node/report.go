@@ -18,7 +18,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/replica"
@@ -233,7 +233,7 @@ func decodeReport(data []byte) (*memberReport, error) {
 func validEndpoints(addresses []string) []string {
 	return slices.DeleteFunc(addresses[:min(len(addresses), maxAddresses)], func(p string) bool {
 		host, port, err := net.SplitHostPort(p)
-		return err != nil || !ca.ValidHost(host) && net.ParseIP(host) == nil || !isWord(port)
+		return err != nil || !certs.ValidHost(host) && net.ParseIP(host) == nil || !isWord(port)
 	})
 }
 

@@ -13,7 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
@@ -35,7 +35,7 @@ func TestForwardOnlyState(t *testing.T) {
 	for _, name := range []string{"web", "old"} {
 		c.must(http.MethodPost, "", adminapi.CreateBody{Name: name, Mode: authority.ModeSelfSigned}, nil)
 	}
-	grant := c.grant("web", adminapi.GrantBody{To: "ci", Limits: ca.Limits{Hosts: []string{"ci.example"}, Profiles: []string{"server"}}})
+	grant := c.grant("web", adminapi.GrantBody{To: "ci", Limits: certs.Limits{Hosts: []string{"ci.example"}, Profiles: []string{"server"}}})
 	code, place := m.recoveryCode(), filepath.Join(t.TempDir(), "backups")
 	post(m, "backup/schedule", fmt.Sprintf(`{"to":%q,"every":86400,"log":1,"keep":7776000}`, place), nil)
 	covered := func() time.Time {

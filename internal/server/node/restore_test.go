@@ -19,7 +19,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/restore"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
@@ -156,7 +156,7 @@ func TestWhoMayBackUp(t *testing.T) {
 	m := server(t, "one")
 	m.start()
 	m.recoveryCode()
-	conf, _ := m.as(ca.Request{Profile: ca.ClientProfile, CommonName: "app"})
+	conf, _ := m.as(certs.Request{Profile: certs.ClientProfile, CommonName: "app"})
 	c := &http.Client{Transport: &http.Transport{TLSClientConfig: conf, DisableKeepAlives: true}}
 	for _, method := range []string{http.MethodGet, http.MethodPost} {
 		for _, path := range []string{"backup", "backup/recovery", "backup/schedule", "backup/recovery/prepare", "backup/rotate/commit",
@@ -245,7 +245,7 @@ func TestMoments(t *testing.T) {
 	put(t, cl, "k", "second")
 	covered(time.Now())
 	moment := time.Now()
-	_, victim := m.as(ca.Request{Profile: ca.ClientProfile, CommonName: "app"})
+	_, victim := m.as(certs.Request{Profile: certs.ClientProfile, CommonName: "app"})
 	if status := m.admin(http.MethodPost, "ca/authorities/client/revoke", fmt.Sprintf(`{"serial":%q}`, victim.Serial), nil); status != http.StatusOK {
 		t.Fatalf("revoke: %d", status)
 	}

@@ -9,7 +9,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
@@ -61,7 +61,7 @@ func TestRotation(t *testing.T) {
 	put(t, two.client(), "k", "after")
 
 	// A host that has slept through it renews its certificate.
-	chain, err := ca.ParseCertificates([]byte(held.Certificate))
+	chain, err := certs.ParseCertificates([]byte(held.Certificate))
 	check(t, err)
 	block, _ := pem.Decode([]byte(csr))
 	next, err := adminapi.NewRenewer(authn.Env{Now: time.Now, Rand: rand.Reader}, *held.Renew).Renew(t.Context(), chain[0], key, block.Bytes)

@@ -13,7 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/listeners"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/adminapi"
@@ -124,14 +124,14 @@ func (s *signing) certify(ctx context.Context, d *signingListener) error {
 	}
 	issuers, callers := []authn.Issuer{}, ""
 	for _, c := range append([]*x509.Certificate{own}, roots...) {
-		issuers, callers = append(issuers, authn.Issuer{Certificate: c, Role: policy.RoleNone}), callers+ca.KeyDigest(c)+" "
+		issuers, callers = append(issuers, authn.Issuer{Certificate: c, Role: policy.RoleNone}), callers+certs.KeyDigest(c)+" "
 	}
 	good := d.identity != nil && s.env.Now().Before(d.renew)
 	if good && callers == d.callers {
 		return nil
 	}
 	issued := &authn.Issued{Cluster: s.cluster, Server: d.server, Issuers: issuers}
-	if !good || !strings.HasPrefix(d.callers, ca.KeyDigest(own)+" ") {
+	if !good || !strings.HasPrefix(d.callers, certs.KeyDigest(own)+" ") {
 		if issued.Server, err = s.issue(ctx, d); err != nil {
 			return err
 		}
@@ -150,13 +150,13 @@ func (s *signing) certify(ctx context.Context, d *signingListener) error {
 
 // issue issues a certificate for the endpoint from its own authority, with a new key that stays in memory.
 func (s *signing) issue(ctx context.Context, d *signingListener) (pair authn.Pair, err error) {
-	key, err := ca.GenerateKey(s.env.Rand)
+	key, err := certs.GenerateKey(s.env.Rand)
 	if err != nil {
 		return pair, err
 	}
 	hosts := bootstrap.HostsOf(d.urls)
-	subject := ca.DN{{Name: "commonName", Value: s.config.Name}}
-	csr, err := ca.NewLeafRequest(ca.Source{Now: s.env.Now(), Rand: s.env.Rand}, key, subject, hosts)
+	subject := certs.DN{{Name: "commonName", Value: s.config.Name}}
+	csr, err := certs.NewLeafRequest(certs.Source{Now: s.env.Now(), Rand: s.env.Rand}, key, subject, hosts)
 	if err != nil {
 		return pair, err
 	}

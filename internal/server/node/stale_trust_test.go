@@ -12,7 +12,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/config"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -73,9 +73,9 @@ func TestStaleTrust(t *testing.T) {
 	check(t, err)
 	_, err = cl.AuthEnable(timeout(t))
 	check(t, err)
-	user, _ := m.as(ca.Request{Profile: ca.ClientProfile, CommonName: "root"})
-	agent, _ := m.as(ca.Request{Profile: ca.AgentProfile, CommonName: "a"})
-	kms, _ := m.as(ca.Request{Profile: ca.KMSProfile, CommonName: "k"})
+	user, _ := m.as(certs.Request{Profile: certs.ClientProfile, CommonName: "root"})
+	agent, _ := m.as(certs.Request{Profile: certs.AgentProfile, CommonName: "a"})
+	kms, _ := m.as(certs.Request{Profile: certs.KMSProfile, CommonName: "k"})
 	other.config.Join = m.token()
 	other.start()
 

@@ -13,7 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/listeners"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
@@ -113,11 +113,11 @@ func (s *Standby) serverIdentity(current *authn.Issued) (*authn.Issued, error) {
 	c, env := s.n.disk.config, s.n.disk.env
 	next := &authn.Issued{Cluster: s.machine.ClusterID()}
 	for _, role := range []policy.Role{policy.RoleAdmin, policy.RoleClient} {
-		certs, err := authority.AcceptedIssuers(s.row, role)
+		certificates, err := authority.AcceptedIssuers(s.row, role)
 		if err != nil {
 			return nil, err
 		}
-		for _, cert := range certs {
+		for _, cert := range certificates {
 			next.Issuers = append(next.Issuers, authn.Issuer{Certificate: cert, Role: role})
 		}
 	}
@@ -129,13 +129,13 @@ func (s *Standby) serverIdentity(current *authn.Issued) (*authn.Issued, error) {
 	if err != nil {
 		return nil, err
 	}
-	key, err := ca.GenerateKey(env.Rand)
+	key, err := certs.GenerateKey(env.Rand)
 	if err != nil {
 		return nil, err
 	}
 	issuer := own.Issuer(policy.RoleMember)
-	leaf, err := ca.Issue(ca.Source{Now: env.Now(), Rand: env.Rand}, issuer,
-		ca.Request{Profile: ca.ServerProfile, CommonName: c.Name, Hosts: bootstrap.Hosts(c), Key: key.Public(), Life: authority.LeafLife})
+	leaf, err := certs.Issue(certs.Source{Now: env.Now(), Rand: env.Rand}, issuer,
+		certs.Request{Profile: certs.ServerProfile, CommonName: c.Name, Hosts: bootstrap.Hosts(c), Key: key.Public(), Life: authority.LeafLife})
 	if err != nil {
 		return nil, err
 	}

@@ -7,7 +7,7 @@ import (
 
 	"golang.org/x/crypto/ocsp"
 
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -22,11 +22,11 @@ func (m *member) stapled(address string) (status int, shown policy.Certificate) 
 	s := c.(*tls.Conn).ConnectionState()
 	leaf, issuer := s.PeerCertificates[0], s.PeerCertificates[1]
 	if s.OCSPResponse == nil {
-		return -1, ca.Name(leaf, issuer)
+		return -1, certs.Name(leaf, issuer)
 	}
 	r, err := ocsp.ParseResponseForCert(s.OCSPResponse, leaf, issuer)
 	check(m.t, err)
-	return r.Status, ca.Name(leaf, issuer)
+	return r.Status, certs.Name(leaf, issuer)
 }
 
 // TestStapling: handshakes say whether the member's certificate is revoked, also after the authority was replaced, and curl goes by that.

@@ -12,7 +12,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/store/core"
@@ -296,7 +296,7 @@ func (c succession) setReadOnly(ctx context.Context, who policy.Principal, r adm
 			if s != nil {
 				return 0, errSuccessorAnswers.WithHint("cluster %s answers at %s", s.Cluster, address)
 			}
-		case current.Successor != "" && !r.Force && !lab.ReviveFormer.Planted():
+		case current.Successor != "" && !r.Force && !faultinject.ReviveFormer.Planted():
 			if err := c.dismiss(ctx, current.Successor); err != nil {
 				return 0, err
 			}

@@ -12,7 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
@@ -53,7 +53,7 @@ func (t *transfer) join(ctx context.Context, who policy.Principal, text string, 
 		return errJoinMode.WithHint("add it there with `etcdctl member add NAME --peer-urls=URL`, and start this one with an empty --data-dir, " +
 			"--initial-cluster-state=existing and the --initial-cluster that the command prints")
 	}
-	token, err := ca.ParseToken(strings.TrimSpace(text))
+	token, err := certs.ParseToken(strings.TrimSpace(text))
 	if err != nil {
 		return errBadToken.WithHint("%v. `holdfast token create` makes one, on a member of the cluster to join", err)
 	}
@@ -96,7 +96,7 @@ func (t *transfer) join(ctx context.Context, who policy.Principal, text string, 
 const reachLimit = 20 * time.Second
 
 // check returns an error if this member cannot go over to the cluster of the token.
-func (t *transfer) check(ctx context.Context, token ca.Token) error {
+func (t *transfer) check(ctx context.Context, token certs.Token) error {
 	own := slices.ContainsFunc(t.authority.ClusterIssuers.Roots(), func(root *x509.Certificate) bool { return token.PinsRoot(root.Raw) }) // also if the other cluster was restored from a backup of this one
 	if own {
 		if cluster, err := t.reach(ctx, token); err != nil || cluster == 0 || cluster == t.disk.store.Cluster() {
@@ -110,7 +110,7 @@ func (t *transfer) check(ctx context.Context, token ca.Token) error {
 		return errStartFlags.WithHint("start it without --force-new-cluster and --skip-entry first: with them it could not start as a member of the other cluster")
 	}
 	if text, err := t.config.JoinToken(); err == nil {
-		if had, err := ca.ParseToken(text); err == nil && had.Root != token.Root {
+		if had, err := certs.ParseToken(text); err == nil && had.Root != token.Root {
 			return errStartFlags.WithHint("take the join token of the present cluster out of its command line (--join, --join-file, HOLDFAST_JOIN) and start it again: " +
 				"with that token it could not start as a member of the other cluster")
 		}
@@ -125,7 +125,7 @@ func (t *transfer) check(ctx context.Context, token ca.Token) error {
 }
 
 // reach asks where the token leads which cluster takes members in there.
-func (t *transfer) reach(ctx context.Context, token ca.Token) (cluster uint64, err error) {
+func (t *transfer) reach(ctx context.Context, token certs.Token) (cluster uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, reachLimit)
 	defer cancel()
 	return adminapi.NewClient(adminapi.ClientOptions{Endpoints: token.Endpoints, Env: t.creator.Env}).Cluster(ctx, token)

@@ -14,7 +14,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/store/replica"
 )
@@ -56,7 +56,7 @@ func TestYearOff(t *testing.T) {
 	wantKey(t, members[0].client(), "k", "v")
 	put(t, members[0].client(), "k", "after")
 
-	chain, err := ca.ParseCertificates([]byte(held.Certificate))
+	chain, err := certs.ParseCertificates([]byte(held.Certificate))
 	check(t, err)
 	block, _ := pem.Decode([]byte(csr))
 	next, err := adminapi.NewRenewer(authn.Env{Now: later, Rand: rand.Reader}, *held.Renew).Renew(t.Context(), chain[0], key, block.Bytes)
@@ -101,7 +101,7 @@ func (m *member) leaf() *x509.Certificate {
 	m.t.Helper()
 	text, err := os.ReadFile(m.outbound().CertFile)
 	check(m.t, err)
-	chain, err := ca.ParseCertificates(text)
+	chain, err := certs.ParseCertificates(text)
 	check(m.t, err)
 	return chain[0]
 }

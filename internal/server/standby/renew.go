@@ -12,11 +12,11 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/clients/certagent"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/security/ca"
+	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/node"
 )
@@ -31,7 +31,7 @@ const (
 // keepAccess keeps the standby's certificate, the cluster's roots and the members' addresses up to
 // date until ctx ends. It asks the cluster as soon as the copy shows a change.
 func (f *Follower) keepAccess(ctx context.Context) {
-	if lab.StaleStandbyTrust.Planted() {
+	if faultinject.StaleStandbyTrust.Planted() {
 		return
 	}
 	a := &access{env: f.o.Env}
@@ -134,7 +134,7 @@ func adopt(ctx context.Context, member *adminapi.Client, store certagent.Store, 
 	if err := member.Call(ctx, adminIssuer, nil, &info); err != nil {
 		return false, err
 	}
-	chain, err := ca.ParseCertificates([]byte(info.Chain))
+	chain, err := certs.ParseCertificates([]byte(info.Chain))
 	if err != nil {
 		return false, err
 	}

@@ -6,10 +6,10 @@ import (
 	"slices"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/store/k8sencrypt"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
-	"holdfast.dev/holdfast/internal/store/transform"
 )
 
 // encryptRequest returns r as it is proposed to the log: if an encryption configuration was ever declared, the values in writes to
@@ -45,7 +45,7 @@ func (b *base) encryptRequest(r state.Request) (state.Request, error) {
 
 // encrypter encrypts the values in writes.
 type encrypter struct {
-	set    *transform.Set
+	set    *k8sencrypt.Set
 	random io.Reader
 }
 

@@ -9,10 +9,10 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/k8sencrypt"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
-	"holdfast.dev/holdfast/internal/store/transform"
 )
 
 // recryptPage is how many keys one step of an audit or re-encryption reads.
@@ -43,8 +43,8 @@ type EncryptionStep struct {
 	Changed  int64 // keys that a client has written at the same time, and so encrypted
 }
 
-func (s *EncryptionStep) count(key, stored []byte, set, writes *transform.Set) (plain []byte, stale bool) {
-	n := EncryptionCount{Stored: transform.Label(stored)}
+func (s *EncryptionStep) count(key, stored []byte, set, writes *k8sencrypt.Set) (plain []byte, stale bool) {
+	n := EncryptionCount{Stored: k8sencrypt.Label(stored)}
 	if gr, ok := set.Resource(key); ok {
 		n.Resource = gr.String()
 	}
@@ -66,7 +66,7 @@ func (s *EncryptionStep) count(key, stored []byte, set, writes *transform.Set) (
 	return plain, n.Stale
 }
 
-func inspect(set *transform.Set, key, stored []byte) (plain []byte, stale bool, failure string) {
+func inspect(set *k8sencrypt.Set, key, stored []byte) (plain []byte, stale bool, failure string) {
 	plain, stale, err := set.Decrypt(key, stored)
 	if err != nil {
 		return nil, false, err.Error()
@@ -126,7 +126,7 @@ func (e *Encryption) storedPage(span storage.Span, revision, limit int64) (mvcc.
 }
 
 // encryptionSpan returns the keys that the configuration covers, starting at from (nil: at the first).
-func encryptionSpan(set *transform.Set, from []byte) storage.Span {
+func encryptionSpan(set *k8sencrypt.Set, from []byte) storage.Span {
 	span := prefixSpan(set.Prefix())
 	if len(from) > 0 {
 		span.Start = from
@@ -273,17 +273,17 @@ var ErrKeyNameTaken = fault.New(fault.Conflict, "the encryption configuration wo
 
 // CheckEncryption returns the Set that is in force once a member has declared next. It returns
 // ErrKeyNameTaken if that Set cannot read an encrypted value that is served unchanged now.
-func (e *Encryption) CheckEncryption(ctx context.Context, who policy.Principal, next *transform.Set) (*transform.Set, error) {
+func (e *Encryption) CheckEncryption(ctx context.Context, who policy.Principal, next *k8sencrypt.Set) (*k8sencrypt.Set, error) {
 	if who.Kind() != policy.System {
 		return nil, state.ErrPermissionDenied
 	}
 	if err := e.checkRead(ctx, false); err != nil {
 		return nil, err
 	}
-	now := transform.NewSet(nil, string(next.Prefix())).Passing(nil)
+	now := k8sencrypt.NewSet(nil, string(next.Prefix())).Passing(nil)
 	if have := e.current.Load().machine.Encryption(); have != nil {
 		if now = have.Set; now == nil { // the keys in force cannot be read
-			return next.Passing(transform.AnyKey()), nil
+			return next.Passing(k8sencrypt.AnyKey()), nil
 		}
 	}
 	previous := now.KeyPrefixes()
@@ -291,7 +291,7 @@ func (e *Encryption) CheckEncryption(ctx context.Context, who policy.Principal, 
 	if bytes.Equal(now.Prefix(), next.Prefix()) && slices.Equal(previous, next.KeyPrefixes()) {
 		return next, nil
 	}
-	anyEncrypted := transform.NewSet(nil, "").Passing(nil)
+	anyEncrypted := k8sencrypt.NewSet(nil, "").Passing(nil)
 	for span := encryptionSpan(next, nil); ctx.Err() == nil; {
 		page, err := e.storedPage(span, 0, recryptPage)
 		if err != nil {
@@ -304,7 +304,7 @@ func (e *Encryption) CheckEncryption(ctx context.Context, who policy.Principal, 
 			}
 			if _, _, err := next.Decrypt(kv.Key, kv.Value); err != nil {
 				return nil, ErrKeyNameTaken.WithHint("values are stored as %s, and the file has a key of that name that does not decrypt them. "+
-					"Nothing was changed: rename the key in the file, or start without --encryption-provider-config", transform.Label(kv.Value))
+					"Nothing was changed: rename the key in the file, or start without --encryption-provider-config", k8sencrypt.Label(kv.Value))
 			}
 		}
 		if !page.More || len(page.KVs) == 0 {

@@ -10,10 +10,10 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/k8sencrypt"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
-	"holdfast.dev/holdfast/internal/store/transform"
 	"holdfast.dev/holdfast/internal/store/watch"
 )
 
@@ -71,7 +71,7 @@ func (m *member) declareAs(id uint64, providers ...string) {
 		must(m.t, err)
 		return
 	}
-	c, err := transform.Parse([]byte(configOf(providers...)))
+	c, err := k8sencrypt.Parse([]byte(configOf(providers...)))
 	must(m.t, err)
 	row, err := json.Marshal(state.EncryptionRow{Prefix: "/registry", Config: c.Canonical()})
 	must(m.t, err)
@@ -465,7 +465,7 @@ func TestReservedValueIsRefused(t *testing.T) {
 	m.put("/registry/configmaps/a", "k8s:enc:is fine before there is a configuration")
 	m.declare("gcm:key1", "identity")
 	_, err := m.Put(m.ctx, m.anon, &state.Put{Space: mvcc.SpaceEtcd, Key: []byte("/registry/configmaps/a"), Value: []byte(gcmKey1 + "x")})
-	want(t, err, transform.ErrReserved)
+	want(t, err, k8sencrypt.ErrReserved)
 	m.put(sec1, gcmKey1+"x")
 	if m.get(sec1) != gcmKey1+"x" {
 		t.Errorf("%q", m.get(sec1))

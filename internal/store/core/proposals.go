@@ -5,7 +5,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -294,7 +294,7 @@ func (b *base) Lost(data []byte, err error) {
 		b.log.Error("the log reported the loss of data that is not a batch", "error", derr)
 		return
 	}
-	if b.proposals.lost(batch.Proposal.Seq, isDropped(err) || lab.Repropose.Planted()) {
+	if b.proposals.lost(batch.Proposal.Seq, isDropped(err) || faultinject.Repropose.Planted()) {
 		b.replog.Wake()
 	}
 }

@@ -12,7 +12,7 @@ import (
 	"strings"
 	"time"
 
-	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
@@ -85,7 +85,7 @@ func (t *transport) introduce(to uint64) introduction {
 // setAcked takes note of the newest entry that this member has acknowledged, as a peer knows it. A directory that was restored from
 // an older copy may lack it.
 func (t *transport) setAcked(acked position) {
-	if acked.index > 0 && !lab.TrustDisk.Planted() {
+	if acked.index > 0 && !faultinject.TrustDisk.Planted() {
 		t.r.box.put(event{do: func() {
 			if t.r.repair.aside {
 				t.r.repair.acked = acked
@@ -113,7 +113,7 @@ func (t *transport) recognize(member uint64, i introduction) verdict {
 		known = members[at]
 	}
 	switch {
-	case lab.TrustDisk.Planted():
+	case faultinject.TrustDisk.Planted():
 		return welcome
 	case i.directory == 0 && known.Directory != 0:
 		return refusedDirectory // the cluster knows an id, so the member once ran a newer build: this is an older build on a new disk
@@ -135,7 +135,7 @@ func (t *transport) recognize(member uint64, i introduction) verdict {
 func (t *transport) keepDirectory(member uint64, i introduction) verdict {
 	members := t.r.o.Machine.State().Members
 	place := func(id uint64) int { return slices.IndexFunc(members, func(p Peer) bool { return p.ID == id }) }
-	if at := place(member); at < 0 || members[at].Directory != 0 || lab.TrustDisk.Planted() {
+	if at := place(member); at < 0 || members[at].Directory != 0 || faultinject.TrustDisk.Planted() {
 		return welcome
 	}
 	first, err := t.r.store.keepPeerDirectory(member, i.directory, func(id uint64) bool { return place(id) < 0 })

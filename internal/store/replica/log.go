@@ -14,7 +14,7 @@ import (
 	"go.etcd.io/raft/v3"
 	pb "go.etcd.io/raft/v3/raftpb"
 
-	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/seal"
 )
@@ -71,7 +71,7 @@ func (l logLimits) rollEntries() uint64 {
 // leastEntries returns the smallest number of entries in a segment of a log that is bounded in entries. A laboratory build that keeps
 // removed segments uses smaller ones, so that tests see many of them.
 func leastEntries() uint64 {
-	if lab.KeepLog() {
+	if faultinject.KeepLog() {
 		return 4
 	}
 	return 16
@@ -276,7 +276,7 @@ func (l *raftLog) sync() error {
 	if l.synced {
 		return nil
 	}
-	if lab.SkipSync.Planted() {
+	if faultinject.SkipSync.Planted() {
 		l.synced = true
 		return nil
 	}
@@ -377,7 +377,7 @@ func (l *raftLog) cut(durable uint64, keep int64) error {
 			return nil
 		}
 		remove := l.fs.Remove
-		if lab.KeepLog() {
+		if faultinject.KeepLog() {
 			remove = func(path string) error { return keepSegment(l.fs, path) }
 		}
 		if err := remove(s.path); err != nil {

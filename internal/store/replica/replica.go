@@ -15,7 +15,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/base/faultinject"
 )
 
 // Replica runs one member: it drives a Member with a log, a machine and connections.
@@ -141,7 +141,7 @@ func (r *Replica) startMember(log raft.Storage, applied uint64) error {
 	}
 	r.member = member
 	r.term.Store(member.term)
-	if !lab.TrustDisk.Planted() && log == raft.Storage(r.log) { // otherwise it has no entries to compare
+	if !faultinject.TrustDisk.Planted() && log == raft.Storage(r.log) { // otherwise it has no entries to compare
 		member.SetAcked(r.store.acknowledged())
 	}
 	r.log.setSnapshot(applied, member.conf)
@@ -244,7 +244,7 @@ func (r *Replica) onTime(last time.Time) time.Time {
 // recovered turns a panic into an error.
 func recovered(err *error) {
 	if p := recover(); p != nil {
-		if lab.Failpoint(p) {
+		if faultinject.Failpoint(p) {
 			panic(p)
 		}
 		*err = fmt.Errorf("replica: %v\n%s", p, debug.Stack())

@@ -9,7 +9,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/base/faultinject"
 )
 
 // readWaiter is one caller of ReadIndex.
@@ -22,7 +22,7 @@ type readWaiter struct {
 // ReadIndex returns an index that covers every write that any member acknowledged before the call. It returns after a quorum has
 // confirmed the index and this member's machine has applied it. If the leader changes, it goes on waiting until ctx ends.
 func (r *Replica) ReadIndex(ctx context.Context) (uint64, error) {
-	if r.solo.Load() || lab.LocalRead.Planted() {
+	if r.solo.Load() || faultinject.LocalRead.Planted() {
 		return r.applied.Load(), nil
 	}
 	w := &readWaiter{done: make(chan uint64, 1)}

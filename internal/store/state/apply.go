@@ -8,7 +8,7 @@ import (
 	"slices"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -152,7 +152,7 @@ func (a *application) commit() error {
 	m.windows.write(a.batch)
 	a.stored = true
 	var row [48]byte
-	if lab.SplitBatch.Planted() {
+	if faultinject.SplitBatch.Planted() {
 		if err := m.applyIndexApart(a.clock.append(row[:0])); err != nil {
 			return err
 		}

@@ -2,7 +2,7 @@ package state
 
 import (
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -109,7 +109,7 @@ func (r *ConsulTxn) apply(a *application) (any, *fault.Error, error) {
 		return nil, nil, err
 	}
 	for i := range r.Ops {
-		if p := r.Ops[i].Pair; p != nil && (a.m.testHook != nil || lab.Poison.Planted()) {
+		if p := r.Ops[i].Pair; p != nil && (a.m.testHook != nil || faultinject.Poison.Planted()) {
 			a.changed([]byte(p.Key))
 		}
 	}

@@ -10,9 +10,9 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/k8sencrypt"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
-	"holdfast.dev/holdfast/internal/store/transform"
 )
 
 const kindEncrypted requestKind = 13
@@ -140,19 +140,19 @@ type Encryption struct {
 	// Set encrypts and decrypts values. If no configuration is in force, it stores everything in plain text and refuses to read
 	// values that the store has encrypted. Values that clients have encrypted pass unchanged.
 	// It is nil if the row cannot be decrypted: then Err says why, and no value of SpaceEtcd is served.
-	Set *transform.Set
+	Set *k8sencrypt.Set
 	Err error
 	// Member declared the configuration that is in force.
 	Member uint64
 	// Declared counts the members that declare a configuration, Same those that declare the one in force.
 	Declared, Same int
 
-	strict *transform.Set // Set without transform.Set.Passing
+	strict *k8sencrypt.Set // Set without transform.Set.Passing
 }
 
 // At returns the Set for commands in the log at a feature level. Members of earlier releases cannot
 // read a foreign value that is stored unchanged, and must decide comparisons like all others.
-func (e *Encryption) At(level uint32) *transform.Set {
+func (e *Encryption) At(level uint32) *k8sencrypt.Set {
 	if level < HistoryLevel {
 		return e.strict
 	}
@@ -160,7 +160,7 @@ func (e *Encryption) At(level uint32) *transform.Set {
 }
 
 // use puts set in force. previous is the result of previousKeys.
-func (e *Encryption) use(set *transform.Set, previous []string) {
+func (e *Encryption) use(set *k8sencrypt.Set, previous []string) {
 	e.strict, e.Set = set, set.Passing(previous)
 }
 
@@ -187,7 +187,7 @@ func EncryptionPrefixKey() []byte { return []byte(encryptionPrefixKey) }
 
 // EncryptionRecord returns the writes that record the prefix of set, and its keys as all those that
 // the store may have used. They accompany every declaration.
-func EncryptionRecord(set *transform.Set) []Op {
+func EncryptionRecord(set *k8sencrypt.Set) []Op {
 	return []Op{
 		{Put: &Put{Space: mvcc.SpaceCA, Key: EncryptionPrefixKey(), Value: set.Prefix()}},
 		{Put: &Put{Space: mvcc.SpaceCA, Key: []byte(encryptionKeysKey), Value: []byte(strings.Join(set.KeyPrefixes(), "\n"))}},
@@ -199,7 +199,7 @@ func EncryptionRecord(set *transform.Set) []Op {
 func previousKeys(read caReader, mark *mvcc.KV) ([]string, error) {
 	page, err := read(mvcc.Query{Span: storage.KeySpan([]byte(encryptionKeysKey)), Limit: 1, NoCount: true})
 	if err != nil || len(page.KVs) == 0 || page.KVs[0].ModRevision != mark.ModRevision {
-		return transform.AnyKey(), err
+		return k8sencrypt.AnyKey(), err
 	}
 	return strings.FieldsFunc(string(page.KVs[0].Value), func(r rune) bool { return r == '\n' }), nil
 }
@@ -241,7 +241,7 @@ func (m *Machine) loadEncryption(read caReader, cluster *clusterView) (*Encrypti
 		}
 	}
 	if newest == nil {
-		e.use(transform.NewSet(nil, string(mark.KVs[0].Value)), previous)
+		e.use(k8sencrypt.NewSet(nil, string(mark.KVs[0].Value)), previous)
 		return e, nil
 	}
 	e.Epoch = newest.ModRevision
@@ -250,12 +250,12 @@ func (m *Machine) loadEncryption(read caReader, cluster *clusterView) (*Encrypti
 		e.Err = err
 		return e, nil
 	}
-	config, err := transform.Parse(own.Config)
+	config, err := k8sencrypt.Parse(own.Config)
 	if err != nil {
 		e.Err = fmt.Errorf("the configuration of member %x: %w", e.Member, err)
 		return e, nil
 	}
-	e.use(transform.NewSet(config, own.Prefix), previous)
+	e.use(k8sencrypt.NewSet(config, own.Prefix), previous)
 	for i := range rows.KVs {
 		row, err := m.openRow(&rows.KVs[i])
 		if err == nil && string(row.Config) == string(own.Config) && row.Prefix == own.Prefix {
@@ -350,7 +350,7 @@ var errUnreadable = errors.New("value cannot be decrypted")
 // decryptedView decrypts the values of a view, for comparisons.
 type decryptedView struct {
 	view
-	set    *transform.Set
+	set    *k8sencrypt.Set
 	sealed bool // the values in the comparisons are encrypted too, as in the log
 }
 
@@ -393,7 +393,7 @@ func (o decryptedView) wanted(c *Compare) (*Compare, error) {
 }
 
 // Covers reports whether a configuration covers some key of span.
-func Covers(set *transform.Set, span storage.Span) bool {
+func Covers(set *k8sencrypt.Set, span storage.Span) bool {
 	prefix := set.Prefix()
 	end := append([]byte(nil), prefix...)
 	end[len(end)-1]++ // the prefix ends with a slash

@@ -11,9 +11,9 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/store/k8sencrypt"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
-	"holdfast.dev/holdfast/internal/store/transform"
 )
 
 func configText(keys ...string) string {
@@ -55,7 +55,7 @@ func encryptedBench(t testing.TB) *bench {
 
 func declare(b *bench, member uint64, text string) *Encryption {
 	b.t.Helper()
-	c, err := transform.Parse([]byte(text))
+	c, err := k8sencrypt.Parse([]byte(text))
 	if err != nil {
 		b.t.Fatal(err)
 	}

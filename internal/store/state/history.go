@@ -6,7 +6,7 @@ import (
 
 	"github.com/cespare/xxhash/v2"
 
-	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/base/faultinject"
 )
 
 // Raft guarantees that two logs with the same index and term are equal only while no member loses
@@ -40,7 +40,7 @@ func (p Position) extend(e *Entry) Position {
 	binary.BigEndian.PutUint64(head[8:], e.Term)
 	binary.BigEndian.PutUint64(head[16:], xxhash.Sum64(e.Data))
 	binary.BigEndian.PutUint64(head[24:], xxhash.Sum64(e.Conf))
-	if lab.SpliceHistories.Planted() {
+	if faultinject.SpliceHistories.Planted() {
 		clear(head[16:])
 	}
 	next := Position{Index: e.Index, Term: e.Term, Digest: max(xxhash.Sum64(head[:]), 1)}

@@ -13,7 +13,7 @@ import (
 	"strings"
 
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
@@ -170,7 +170,7 @@ func (a *application) decideConf(c *ConfCommand) (*fault.Error, error) {
 
 // changed is called in the middle of commands, after the first changes. Tests plant panics here.
 func (a *application) changed(name []byte) {
-	if lab.Poison.Planted() && bytes.HasSuffix(name, []byte(".poison")) {
+	if faultinject.Poison.Planted() && bytes.HasSuffix(name, []byte(".poison")) {
 		panic("planted")
 	}
 	if a.m.testHook != nil {
@@ -248,7 +248,7 @@ func (m *Machine) attempt(entries []Entry, out *Outcome, known []*commandPanic) 
 			return
 		}
 		p := recover()
-		if lab.Failpoint(p) {
+		if faultinject.Failpoint(p) {
 			panic(p)
 		}
 		s = &commandPanic{entry: a.current.ID(), level: a.cluster.level, at: a.at, why: fmt.Sprintf("panic(%T)", p), place: place}

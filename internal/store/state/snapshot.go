@@ -10,7 +10,7 @@ import (
 	"hash"
 	"io"
 
-	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/base/limits"
 	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -216,7 +216,7 @@ func (s *Snapshot) Write(w io.Writer) error {
 		if it.Err() != nil {
 			break // Close returns the error too
 		}
-		if lab.ForgetRevocation.Planted() && bytes.Contains(it.Key(), []byte(revokedPrefix)) {
+		if faultinject.ForgetRevocation.Planted() && bytes.Contains(it.Key(), []byte(revokedPrefix)) {
 			continue
 		}
 		err = out.row(it.Key(), value)

@@ -7,7 +7,7 @@ import (
 	"sync/atomic"
 	"time"
 
-	"holdfast.dev/holdfast/internal/base/lab"
+	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -156,7 +156,7 @@ func (h *Hub) Dispatch(revs []mvcc.RevisionEvents, revision int64) {
 	lagging := false
 	if h.watches.Load() > 0 || h.subscriptions.Load() > 0 {
 		for i := range revs {
-			if lab.DropEvent.Planted() && revs[i].Revision%32 == 0 {
+			if faultinject.DropEvent.Planted() && revs[i].Revision%32 == 0 {
 				continue
 			}
 			h.match(&revs[i])

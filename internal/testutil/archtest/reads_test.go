@@ -17,7 +17,7 @@ var directReads = map[string][]string{
 // written by users.
 var ownFiles = map[string]string{
 	"internal/base/userfile":                  "the front end itself",
-	"internal/base/lab":                       "switches of laboratory builds",
+	"internal/base/faultinject":               "switches of laboratory builds",
 	"internal/etcd/etcdimport":                "etcd's binary files, read in pieces",
 	"internal/server/datadir/aside.go":        "the keyring",
 	"internal/server/datadir/etcd.go":         "etcd's database",
@@ -26,7 +26,7 @@ var ownFiles = map[string]string{
 	"internal/backup/sandbox.go":              "/proc",
 	"internal/clients/loadgen/process.go":     "/proc",
 	"internal/server/logs/rotate.go":          "compresses its own log",
-	"internal/backup/objects/directory.go":    "streams of backup files, and directories",
+	"internal/backup/blobstore/directory.go":  "streams of backup files, and directories",
 	"internal/server/service/stage.go":        "directories, and its own copies of credentials",
 	"internal/server/service/unit.go":         "locks a directory",
 	"internal/clients/caimport/database.go":   "lists a directory",

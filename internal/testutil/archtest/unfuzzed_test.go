@@ -63,7 +63,7 @@ var unfuzzed = map[string]string{
 	"internal/pki/acme.resealExternal":            ownRow,
 	"internal/pki/authority.IssuersIn":            ownRow,
 	"internal/pki/authority.parseAuthKey":         ownRow,
-	"internal/backup/objects.readAWSFile":         handsOn,
+	"internal/backup/blobstore.readAWSFile":       handsOn,
 	"(cmd/holdfast.pathValue).Set":                commandLine,
 	"(*internal/server/node.Restored).describe":   ownRow,
 	"(*internal/backup/restore.carry).set":        ownRow,

@@ -12,7 +12,7 @@ import (
 	"k8s.io/apiserver/pkg/server/options/encryptionconfig"
 	"k8s.io/apiserver/pkg/storage/value"
 
-	"holdfast.dev/holdfast/internal/store/transform"
+	"holdfast.dev/holdfast/internal/store/k8sencrypt"
 )
 
 // written is a file as the documentation has it, with a name for its key and a secret.
@@ -61,7 +61,7 @@ func TestFiles(t *testing.T) {
 				t.Fatal(err)
 			}
 			theirs, theirErr := encryptionconfig.LoadEncryptionConfig(t.Context(), name, false, "test")
-			ours, ourErr := transform.Parse([]byte(text))
+			ours, ourErr := k8sencrypt.Parse([]byte(text))
 			if ourErr != nil && strings.Contains(ourErr.Error(), secret(32, 7)[:8]) {
 				t.Errorf("the error holds the secret: %v", ourErr)
 			}
@@ -76,7 +76,7 @@ func TestFiles(t *testing.T) {
 			case theirErr != nil:
 				return
 			}
-			stored, err := transform.NewSet(ours, "").Encrypt(rand.Reader, []byte(path), []byte("v"))
+			stored, err := k8sencrypt.NewSet(ours, "").Encrypt(rand.Reader, []byte(path), []byte("v"))
 			if err != nil {
 				t.Fatal(err)
 			}
@@ -85,7 +85,7 @@ func TestFiles(t *testing.T) {
 			if err != nil || string(got) != "v" {
 				t.Errorf("kube-apiserver does not read %.40q: %v", stored, err)
 			}
-			again, err := transform.Parse(ours.Canonical())
+			again, err := k8sencrypt.Parse(ours.Canonical())
 			if err != nil || string(again.Canonical()) != string(ours.Canonical()) || len(again.Warnings()) != len(ours.Warnings()) {
 				t.Errorf("the canonical form says something else: %v", err)
 			}

@@ -15,7 +15,7 @@ import (
 	"k8s.io/apiserver/pkg/server/options/encryptionconfig"
 	"k8s.io/apiserver/pkg/storage/value"
 
-	"holdfast.dev/holdfast/internal/store/transform"
+	"holdfast.dev/holdfast/internal/store/k8sencrypt"
 )
 
 const path = "/registry/secrets/one/s1"
@@ -36,25 +36,25 @@ func file(resources string, providers ...string) string {
 }
 
 // load reads a configuration with both, and fails if only one of them takes it.
-func load(t testing.TB, text string) (*transform.Set, encryptionconfig.StaticTransformers, bool) {
+func load(t testing.TB, text string) (*k8sencrypt.Set, encryptionconfig.StaticTransformers, bool) {
 	t.Helper()
 	name := filepath.Join(t.TempDir(), "config.yaml")
 	if err := os.WriteFile(name, []byte(text), 0o600); err != nil {
 		t.Fatal(err)
 	}
 	theirs, theirErr := encryptionconfig.LoadEncryptionConfig(t.Context(), name, false, "test")
-	ours, ourErr := transform.Parse([]byte(text))
+	ours, ourErr := k8sencrypt.Parse([]byte(text))
 	if (theirErr == nil) != (ourErr == nil) {
 		t.Errorf("%s\n\tHoldfast: %v\n\tkube-apiserver: %v", text, ourErr, theirErr)
 	}
 	if theirErr != nil || ourErr != nil {
 		return nil, nil, false
 	}
-	return transform.NewSet(ours, ""), encryptionconfig.StaticTransformers(theirs.Transformers), true
+	return k8sencrypt.NewSet(ours, ""), encryptionconfig.StaticTransformers(theirs.Transformers), true
 }
 
 // readBoth reads stored with both and compares value, staleness and the text of the error.
-func readBoth(t testing.TB, ours *transform.Set, theirs value.Transformer, key string, stored []byte) {
+func readBoth(t testing.TB, ours *k8sencrypt.Set, theirs value.Transformer, key string, stored []byte) {
 	t.Helper()
 	wantPlain, wantStale, wantErr := theirs.TransformFromStorage(context.Background(), stored, value.DefaultContext(key))
 	plain, stale, err := ours.Decrypt([]byte(key), stored)
@@ -125,7 +125,7 @@ func TestBothDirections(t *testing.T) {
 							compared++
 						}
 					}
-					readBoth(t, transform.NewSet(nil, ""), encryptionconfig.StaticTransformers(nil).TransformerForResource(secrets), path, stored)
+					readBoth(t, k8sencrypt.NewSet(nil, ""), encryptionconfig.StaticTransformers(nil).TransformerForResource(secrets), path, stored)
 				}
 			}
 		}
@@ -174,7 +174,7 @@ func TestTheirOwnFiles(t *testing.T) {
 		}
 		if strings.Contains(string(data), "kms:") {
 			// The one thing that differs on purpose: plugins are refused by name.
-			if _, err := transform.Parse(data); err == nil {
+			if _, err := k8sencrypt.Parse(data); err == nil {
 				t.Errorf("%s is taken", name)
 			}
 			continue
@@ -219,7 +219,7 @@ func TestAcceptAndReject(t *testing.T) {
 		"# comment\napiVersion: apiserver.config.k8s.io/v1\nkind: EncryptionConfiguration\nresources:\n- resources:\n  - secrets\n  - pandas.awesome.bears.example\n  providers:\n  - identity:\n      {}\n",
 	}
 	// A resource without a name is nothing that could be stored. kube-apiserver takes it, Holdfast says so.
-	if _, err := transform.Parse([]byte(file(`""`, good))); err == nil {
+	if _, err := k8sencrypt.Parse([]byte(file(`""`, good))); err == nil {
 		t.Error("a resource without a name is taken")
 	}
 	for _, size := range []int{0, 1, 15, 16, 17, 24, 31, 32, 33, 64} {

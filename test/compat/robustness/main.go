@@ -33,7 +33,7 @@ func main() {
 	flag.StringVar(&o.results, "results", "", "where the reports of failed runs are kept (default: a temporary directory)")
 	flag.StringVar(&o.lazyfs, "lazyfs", "", "the lazyfs program; without it the scenarios on LazyFS are left out")
 	flag.StringVar(&o.run, "run", "", "only scenarios whose name matches this regular expression")
-	flag.StringVar(&o.plant, "plant", "", "plant this bug of internal/base/lab (drop-event, local-read, …) in every member, to see that the suite finds it")
+	flag.StringVar(&o.plant, "plant", "", "plant this bug of internal/base/faultinject (drop-event, local-read, …) in every member, to see that the suite finds it")
 	flag.IntVar(&o.runs, "runs", 3, "judged runs of each scenario")
 	flag.IntVar(&o.tries, "tries", 4, "runs for one that is judged: those with too little traffic are made again")
 	flag.BoolVar(&o.quick, "quick", false, "only the scenarios that the list marks as quick, one run each")

@@ -1,0 +1,234 @@
+package blobstore
+
+import (
+	"cmp"
+	"context"
+	"crypto/rand"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net/http"
+	"net/url"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/authn"
+)
+
+// bucket is a store below a prefix of a bucket.
+type bucket struct {
+	client *minio.Core
+	name   string
+	prefix string // with a slash at its end, or empty
+	// unconditional is set once the store has rejected If-None-Match.
+	unconditional atomic.Bool
+	partBytes     int
+}
+
+// lookups are the two ways to name a bucket in a request: in the path, or in the host. By default the endpoint decides.
+var lookups = map[string]minio.BucketLookupType{"": minio.BucketLookupAuto, "path": minio.BucketLookupPath, "virtual": minio.BucketLookupDNS}
+
+// newBucket reads s3://BUCKET/PREFIX?endpoint=URL&region=REGION&style=STYLE, and what the URL does not say from the variables that S3's own tools
+// know.
+func newBucket(u *url.URL, getenv func(string) string) (Store, error) {
+	q := u.Query()
+	for key := range q {
+		if key != "endpoint" && key != "region" && key != "style" {
+			return nil, badPlace("it has no parameter %q: endpoint, region and style are known", key)
+		}
+	}
+	lookup, ok := lookups[q.Get("style")]
+	if !ok {
+		return nil, badPlace("style is path (HOST/BUCKET) or virtual (BUCKET.HOST), not %q", q.Get("style"))
+	}
+	if u.Host == "" || u.User != nil {
+		return nil, badPlace("write s3://BUCKET/PREFIX; the credentials come from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or from a profile")
+	}
+	p, err := readProfile(getenv)
+	if err != nil {
+		return nil, err
+	}
+	region := cmp.Or(q.Get("region"), getenv(regionName), getenv(defaultRegion), p.region, "us-east-1")
+	endpoint := cmp.Or(endpointOf(q, getenv, p), "https://s3."+region+".amazonaws.com")
+	at, err := url.Parse(endpoint)
+	if err != nil || at.Host == "" || at.Scheme != "https" && at.Scheme != "http" || strings.Trim(at.Path, "/") != "" {
+		return nil, badPlace("the endpoint %q is not https://HOST:PORT", endpoint)
+	}
+	creds, err := findCredentials(getenv, p)
+	if err != nil {
+		return nil, err
+	}
+	transport, err := newTransport(getenv, p)
+	if err != nil {
+		return nil, err
+	}
+	transport.MaxIdleConnsPerHost = 64 // a restore reads many files in parallel
+	client, err := minio.NewCore(at.Host, &minio.Options{Creds: creds, Secure: at.Scheme == "https", Region: region, Transport: transport, BucketLookup: lookup})
+	if err != nil {
+		return nil, badPlace("%v", err)
+	}
+	prefix := strings.Trim(u.Path, "/")
+	if prefix != "" {
+		prefix += "/"
+	}
+	return &bucket{client: client, name: u.Host, prefix: prefix, partBytes: partBytes}, nil
+}
+
+func badPlace(format string, args ...any) error { return ErrDestination.WithHint(format, args...) }
+
+func newTransport(getenv func(string) string, p profile) (*http.Transport, error) {
+	t, err := minio.DefaultTransport(true)
+	trusted := authn.Outbound{CAFile: cmp.Or(getenv(caFile), p.caBundle)}
+	if text := getenv(caBundle); text != "" { // it came with the schedule, and goes before what this host has
+		trusted = authn.Outbound{CAs: []byte(text)}
+	}
+	if err != nil || trusted.CAFile == "" && trusted.CAs == nil {
+		return t, err
+	}
+	t.TLSClientConfig, err = authn.OutboundConfig(trusted, authn.Env{Now: time.Now, Rand: rand.Reader, Log: slog.New(slog.DiscardHandler)})
+	if err != nil {
+		return nil, fmt.Errorf("AWS_CA_BUNDLE: %w", err)
+	}
+	return t, nil
+}
+
+// Open implements Store.
+func (b *bucket) Open(ctx context.Context, name string) (io.ReadCloser, error) {
+	body, info, _, err := b.client.GetObject(ctx, b.name, b.prefix+name, minio.GetObjectOptions{})
+	if err != nil {
+		return nil, b.explain(err, name)
+	}
+	return &download{body: body, left: info.Size}, nil
+}
+
+// download is the body of a response.
+type download struct {
+	body io.ReadCloser
+	left int64 // negative: unknown
+}
+
+// These errors tell callers that the file is not at fault.
+var (
+	errConnectionCut = fault.New(fault.Unavailable, "the connection to the backup destination was closed in the middle of a file")
+	errOverloaded    = fault.New(fault.Unavailable, "the backup destination is overloaded or unavailable")
+)
+
+// Read implements io.Reader.
+func (d *download) Read(p []byte) (int, error) {
+	n, err := d.body.Read(p)
+	d.left -= int64(n)
+	switch {
+	case err == nil || err == io.EOF: //nolint:errorlint // io.Reader's contract
+	case errors.Is(err, io.ErrUnexpectedEOF): // a caller would take it for a truncated file
+		err = errConnectionCut
+	default:
+		err = fault.Advise(err, errConnectionCut)
+	}
+	return n, err
+}
+
+// unread returns how many bytes are left, or a negative number if that is unknown.
+func (d *download) unread() int64 { return d.left }
+
+// Close implements io.Closer. It reads a short remainder, which costs less than a new connection.
+func (d *download) Close() error {
+	if 0 <= d.left && d.left <= 64<<10 {
+		_, _ = io.Copy(io.Discard, d.body) // after an error the connection is not reused
+	}
+	return d.body.Close()
+}
+
+// List implements Store.
+func (b *bucket) List(ctx context.Context) ([]Object, error) { return b.listAfter(ctx, "", "") }
+
+func (b *bucket) listAfter(ctx context.Context, prefix, after string) ([]Object, error) {
+	options := minio.ListObjectsOptions{Prefix: b.prefix + prefix}
+	if after != "" {
+		options.StartAfter = b.prefix + after
+	}
+	var out []Object
+	for o := range b.client.ListObjectsIter(ctx, b.name, options) {
+		if o.Err != nil {
+			return nil, b.explain(o.Err, "")
+		}
+		if name, ok := b.nameOf(o.Key); ok && name > after {
+			out = append(out, Object{Name: name, Bytes: o.Size, Modified: o.LastModified})
+		}
+	}
+	if ctx.Err() != nil { // the iterator stops without an error
+		return nil, context.Cause(ctx)
+	}
+	slices.SortFunc(out, func(a, b Object) int { return cmp.Compare(a.Name, b.Name) })
+	return out, nil
+}
+
+// nameOf returns the name of the file with the given key, if it is directly below the prefix.
+func (b *bucket) nameOf(key string) (string, bool) {
+	name, ok := strings.CutPrefix(key, b.prefix)
+	return name, ok && name != "" && !strings.Contains(name, "/")
+}
+
+// Remove implements Store.
+func (b *bucket) Remove(ctx context.Context, name string) error {
+	err := b.client.RemoveObject(ctx, b.name, b.prefix+name, minio.RemoveObjectOptions{})
+	switch r := minio.ToErrorResponse(err); {
+	case r.Code == "NoSuchKey": // Google Cloud Storage; S3 reports success
+		return nil
+	case r.Code == "AccessDenied" || locked(r):
+		return ErrProtected.WithHint("%s: %s: %q", b.url(name), r.Code, r.Message)
+	}
+	return b.explain(err, name)
+}
+
+// locked reports whether a request failed because of a retention lock.
+func locked(r minio.ErrorResponse) bool {
+	switch r.Code {
+	case "RetentionPolicyNotMet", "ObjectUnderActiveHold", // Google Cloud Storage
+		"ObjectLockedByBucketPolicy", // Cloudflare R2
+		"FileImmutable",              // Alibaba OSS
+		"ObjectLocked":
+		return true
+	}
+	return r.Code == "InvalidRequest" && strings.Contains(r.Message, "WORM") // MinIO
+}
+
+func (b *bucket) url(name string) string { return "s3://" + b.name + "/" + b.prefix + name }
+
+// explain says what to do about an answer of the store.
+func (b *bucket) explain(err error, name string) error {
+	if err == nil {
+		return nil
+	}
+	r := minio.ToErrorResponse(err)
+	where := b.url(name)
+	switch r.Code {
+	case "NoSuchKey":
+		return ErrNotThere.WithHint("%s", where)
+	case "NoSuchBucket":
+		return fault.New(fault.NotFound, "there is no such bucket").WithHint("make the bucket %s first", b.name)
+	case "ExpiredToken", "ExpiredTokenException", "TokenRefreshRequired":
+		return fault.New(fault.Denied, "the credentials for S3 have expired").
+			WithHint("they were temporary (AWS_SESSION_TOKEN). A schedule needs permanent ones, or --member-credentials")
+	case "RequestTimeTooSkewed":
+		return fault.New(fault.Denied, "S3 refuses the time of this host").WithHint("its clock and that of %s differ by more than a quarter of an hour: set it", b.client.EndpointURL().Host)
+	case "AuthorizationHeaderMalformed", "PermanentRedirect", "IllegalLocationConstraintException":
+		if r.Region != "" {
+			return fault.New(fault.Invalid, "the bucket is in another region").WithHint("add region=%s to the query of the URL", url.QueryEscape(r.Region))
+		}
+	case "AccessDenied", "InvalidAccessKeyId", "SignatureDoesNotMatch", "InvalidToken", "Unauthorized":
+		return ErrRefused.WithHint("%s: %s", where, r.Message)
+	case "SlowDownRead": // MinIO's status 503 for one object that it can no longer read
+		return err
+	}
+	switch r.StatusCode {
+	case http.StatusTooManyRequests, http.StatusBadGateway, http.StatusServiceUnavailable, http.StatusGatewayTimeout:
+		return errOverloaded.WithHint("%s: status %d: %q", where, r.StatusCode, r.Message)
+	}
+	return err
+}

@@ -1,0 +1,252 @@
+package blobstore
+
+import (
+	"cmp"
+	"crypto/sha256"
+	"fmt"
+	"maps"
+	"net/url"
+	"slices"
+	"strings"
+
+	"github.com/minio/minio-go/v7/pkg/credentials"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/userfile"
+)
+
+// The variables that configure S3.
+const (
+	keyID, secretKey, sessionToken = "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN" //nolint:gosec // names, not values
+	s3Endpoint, anyEndpoint        = "AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"
+	amazonEndpoint                 = "AWS_IGNORE_CONFIGURED_ENDPOINT_URLS"
+	regionName, defaultRegion      = "AWS_REGION", "AWS_DEFAULT_REGION"
+	caFile                         = "AWS_CA_BUNDLE"
+	// caBundle has the text of caFile, because that file is on the host where the command ran.
+	caBundle = "HOLDFAST_S3_CA_BUNDLE"
+)
+
+// The variables of a group make one setting, so they always come from the same source.
+var (
+	keyGroup      = []string{keyID, secretKey, sessionToken}
+	endpointGroup = []string{s3Endpoint, anyEndpoint, amazonEndpoint}
+	groups        = [][]string{keyGroup, endpointGroup, {regionName, defaultRegion}, {caBundle, caFile}}
+)
+
+// keys identify a user of S3.
+type keys struct{ id, secret, token string }
+
+var errNoCredentials = fault.New(fault.Unauthenticated, "there are no credentials for S3")
+
+// findCredentials looks where the AWS tools do, but asks no metadata service.
+func findCredentials(getenv func(string) string, p profile) (*credentials.Credentials, error) {
+	k := keys{getenv(keyID), getenv(secretKey), getenv(sessionToken)}
+	if (k.id == "") != (k.secret == "") {
+		return nil, errNoCredentials.WithHint("only one of %s and %s is set", keyID, secretKey)
+	}
+	if k.id == "" {
+		k = p.keys
+	}
+	if k.id != "" && k.secret != "" {
+		return credentials.NewStaticV4(k.id, k.secret, k.token), nil
+	}
+	if p.exists { // keys in the config file, single sign-on or a credential process
+		c := credentials.NewFileAWSCredentials(getenv("AWS_SHARED_CREDENTIALS_FILE"), getenv("AWS_PROFILE"))
+		if v, err := c.GetWithContext(nil); err == nil && v.AccessKeyID != "" {
+			return c, nil
+		}
+	} else if name := getenv("AWS_PROFILE"); name != "" {
+		return nil, errNoCredentials.WithHint("AWS_PROFILE names the profile %q, which is neither in ~/.aws/credentials nor in ~/.aws/config", name)
+	}
+	return nil, errNoCredentials.WithHint("set %s and %s, or AWS_PROFILE for a profile of ~/.aws/credentials", keyID, secretKey)
+}
+
+// endpointOf returns the endpoint for a URL with the query q. Empty means Amazon S3.
+func endpointOf(q url.Values, getenv func(string) string, p profile) string {
+	if strings.EqualFold(getenv(amazonEndpoint), "true") {
+		return q.Get("endpoint")
+	}
+	return cmp.Or(q.Get("endpoint"), getenv(s3Endpoint), getenv(anyEndpoint), p.endpoint)
+}
+
+// Settings are the S3 settings that a backup schedule stores, as environment variables.
+type Settings map[string]string
+
+// Credentials returns the S3 settings of an environment, for use on other hosts. A profile
+// contributes only if there are keys: its region alone says nothing about a member's own keys.
+func Credentials(getenv func(string) string) (Settings, error) {
+	p, err := readProfile(getenv)
+	if err != nil {
+		return nil, err
+	}
+	var v credentials.Value
+	if c, err := findCredentials(getenv, p); err == nil {
+		if v, err = c.GetWithContext(nil); err != nil {
+			return nil, err
+		}
+	} else if getenv(keyID) != "" || getenv(secretKey) != "" || getenv("AWS_PROFILE") != "" && !p.exists {
+		return nil, err
+	} else {
+		p = profile{}
+	}
+	out := Settings{
+		keyID: v.AccessKeyID, secretKey: v.SecretAccessKey, sessionToken: v.SessionToken,
+		s3Endpoint: endpointOf(nil, getenv, p), regionName: cmp.Or(getenv(regionName), getenv(defaultRegion), p.region),
+	}
+	if file := cmp.Or(getenv(caFile), p.caBundle); file != "" {
+		text, err := userfile.ReadFile(file, userfile.MaxConfig)
+		if err != nil {
+			return nil, fmt.Errorf("%s: %w", caFile, err)
+		}
+		out[caBundle] = string(userfile.TextOrBinary(text))
+	}
+	maps.DeleteFunc(out, func(_, value string) bool { return value == "" })
+	return out, nil
+}
+
+// HasKeys reports whether s contains an access key.
+func (s Settings) HasKeys() bool { return s.has(keyGroup) }
+
+// Temporary reports whether the access key expires.
+func (s Settings) Temporary() bool { return s[sessionToken] != "" }
+
+func (s Settings) has(group []string) bool {
+	return slices.ContainsFunc(group, func(name string) bool { return s[name] != "" })
+}
+
+// Over returns an environment in which s overrides getenv, a whole setting at a time: a stored key
+// never gets the session token of the host, nor anything from the host's profiles.
+func (s Settings) Over(getenv func(string) string) func(string) string {
+	return func(name string) string {
+		for _, group := range groups {
+			if slices.Contains(group, name) {
+				if s.has(group) {
+					return s[name]
+				}
+				return getenv(name)
+			}
+		}
+		if s.HasKeys() { // the other variables locate profiles
+			return ""
+		}
+		return getenv(name)
+	}
+}
+
+// WithoutKeys returns s without the access key.
+func (s Settings) WithoutKeys() Settings {
+	out := maps.Clone(s)
+	maps.DeleteFunc(out, func(name, _ string) bool { return slices.Contains(keyGroup, name) })
+	return out
+}
+
+// Pinned returns s with the endpoint that it has for place in the environment getenv, so that no
+// later change of a member's environment sends the stored key elsewhere.
+func (s Settings) Pinned(place string, getenv func(string) string) Settings {
+	if _, q := bucketOf(place); !s.HasKeys() || s.has(endpointGroup) || q.Get("endpoint") != "" {
+		return s
+	}
+	out := maps.Clone(s)
+	if endpoint := s.Endpoint(place, getenv); endpoint != "" {
+		out[s3Endpoint] = endpoint
+	} else {
+		out[amazonEndpoint] = "true"
+	}
+	return out
+}
+
+// Endpoint returns the endpoint of place, without consulting profiles. Empty means Amazon S3.
+func (s Settings) Endpoint(place string, getenv func(string) string) string {
+	_, q := bucketOf(place)
+	return strings.ToLower(strings.TrimRight(endpointOf(q, s.Over(getenv), profile{}), "/"))
+}
+
+// Resolve returns place with the endpoint and region of s in its query, unless it has its own. The
+// result names the same destination in any environment.
+func (s Settings) Resolve(place string) string {
+	_, q := bucketOf(place)
+	summary := s.Summary()
+	for _, p := range [][2]string{{"endpoint", summary.Endpoint}, {"region", summary.Region}} {
+		if q == nil || q.Has(p[0]) || p[1] == "" {
+			continue
+		}
+		separator := "?"
+		if strings.Contains(place, "?") {
+			separator = "&"
+		}
+		place += separator + p[0] + "=" + strings.NewReplacer("%3A", ":", "%2F", "/").Replace(url.QueryEscape(p[1]))
+	}
+	return place
+}
+
+// ErrOtherEndpoint says that a stored access key would be sent to a store that it is not for.
+var ErrOtherEndpoint = fault.New(fault.Invalid, "the stored credentials are for another S3 endpoint")
+
+// Update returns the settings for the destination to, where s was stored for the destination from.
+// What is given replaces what was stored. Nothing stored is carried to another endpoint.
+func (s Settings) Update(from, to string, given Settings, getenv func(string) string) (Settings, error) {
+	oldBucket, _ := bucketOf(from)
+	newBucket, _ := bucketOf(to)
+	if newBucket == "" {
+		return nil, nil
+	}
+	// A new key for a new bucket need not be meant for the stored endpoint.
+	if oldBucket == "" || given.HasKeys() && newBucket != oldBucket && !given.has(endpointGroup) {
+		return given, nil
+	}
+	out := Settings{}
+	for _, group := range groups {
+		source := s
+		if given.has(group) {
+			source = given
+		}
+		for _, name := range group {
+			if source[name] != "" {
+				out[name] = source[name]
+			}
+		}
+	}
+	was, is := s.Endpoint(from, getenv), out.Endpoint(to, getenv)
+	switch {
+	case was == is:
+		return out, nil
+	case s.HasKeys() && !given.HasKeys():
+		return nil, ErrOtherEndpoint.WithHint("they are for %q, not for %q. Set %s and %s for the new endpoint, or use --member-credentials",
+			cmp.Or(was, "Amazon S3"), cmp.Or(is, "Amazon S3"), keyID, secretKey)
+	}
+	return given, nil
+}
+
+// Summary describes settings without revealing a secret. An empty field is not stored.
+type Summary struct {
+	Key      string `json:"key,omitempty"` // the end of the access key ID
+	Endpoint string `json:"endpoint,omitempty"`
+	Region   string `json:"region,omitempty"`
+	CA       string `json:"ca,omitempty"`
+}
+
+// Summary describes s.
+func (s Settings) Summary() Summary {
+	out := Summary{Endpoint: cmp.Or(s[s3Endpoint], s[anyEndpoint]), Region: cmp.Or(s[regionName], s[defaultRegion])}
+	if id := s[keyID]; s.HasKeys() {
+		out.Key = "..." + id[max(0, len(id)-4):]
+	}
+	if s[caBundle] != "" {
+		out.CA = fmt.Sprintf("sha256:%.4x", sha256.Sum256([]byte(s[caBundle])))
+	}
+	return out
+}
+
+// SameKeys reports whether s and other have the same access key, secret and session token.
+func (s Settings) SameKeys(other Settings) bool {
+	return !slices.ContainsFunc(keyGroup, func(name string) bool { return s[name] != other[name] })
+}
+
+// bucketOf returns the bucket and the query of an S3 URL, and nothing for another destination.
+func bucketOf(place string) (string, url.Values) {
+	u, err := url.Parse(place)
+	if err != nil || u.Scheme != "s3" {
+		return "", nil
+	}
+	return u.Host, u.Query()
+}

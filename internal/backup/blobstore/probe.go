@@ -1,0 +1,185 @@
+package blobstore
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"io"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+)
+
+// Outcome is what became of one attempt of Probe.
+type Outcome string
+
+// The outcomes.
+const (
+	Allowed Outcome = "allowed"
+	Refused Outcome = "refused"
+	Unknown Outcome = "unknown" // the attempt failed for another reason
+)
+
+// Report is what Probe observed, besides that a file can be written, read and listed.
+type Report struct {
+	Delete Outcome `json:"delete"`
+	// S3 is nil for a directory.
+	S3 *BucketReport `json:"s3,omitempty"`
+}
+
+// BucketReport is the part of a Report that only applies to S3.
+type BucketReport struct {
+	// ConditionalWrites says that the store refused to replace a file under If-None-Match.
+	ConditionalWrites bool `json:"conditionalWrites"`
+	// Overwrite is the outcome of replacing a file without If-None-Match, as an attacker would.
+	Overwrite Outcome `json:"overwrite"`
+	// Versioning says that the file got a version ID.
+	Versioning bool `json:"versioning"`
+	// ObjectLock is the retention mode of the file, or the bucket's default. It is also empty if the
+	// credentials may see neither.
+	ObjectLock  string    `json:"objectLock,omitempty"`
+	LockedUntil time.Time `json:"lockedUntil,omitzero"`
+	// AbortUploads is the outcome of listing multipart uploads and aborting one.
+	AbortUploads Outcome `json:"abortUploads"`
+}
+
+const probeContent = "Holdfast wrote this file to test a backup destination. It may be deleted.\n"
+
+// Probe tries everything that a backup schedule does on a new file of the given name. It fails if
+// backups could not be written, read or listed. The file remains if it cannot be deleted.
+func Probe(ctx context.Context, s Store, name string) (*Report, error) {
+	if err := s.Put(ctx, name, strings.NewReader(probeContent)); err != nil {
+		return nil, needs(err, "s3:PutObject")
+	}
+	r := &Report{Delete: Allowed}
+	err := needs(Confirm(ctx, s, name, []byte(probeContent), int64(len(probeContent))), "s3:GetObject")
+	if b, ok := s.(*bucket); ok && err == nil {
+		r.S3, err = b.probe(ctx, name)
+	} else if err == nil {
+		_, err = ListAfter(ctx, s, name, "")
+	}
+	if removal := s.Remove(ctx, name); removal != nil && fault.From(removal).Kind == fault.Denied {
+		r.Delete = Refused
+	} else if err == nil {
+		err = removal
+	}
+	if err != nil {
+		return nil, err
+	}
+	return r, nil
+}
+
+// needs adds the name of a permission to the hint of a refusal.
+func needs(err error, permission string) error {
+	if errors.Is(err, ErrRefused) {
+		return ErrRefused.WithHint("%s (this step needs %s)", fault.From(err).Hint, permission)
+	}
+	return err
+}
+
+func (b *bucket) probe(ctx context.Context, name string) (*BucketReport, error) {
+	key := b.prefix + name
+	if err := b.probeListing(ctx, key); err != nil {
+		return nil, needs(err, "s3:ListBucket")
+	}
+	info, err := b.client.StatObject(ctx, b.name, key, minio.StatObjectOptions{})
+	if err != nil {
+		return nil, needs(b.explain(err, name), "s3:GetObject")
+	}
+	r := &BucketReport{Versioning: info.VersionID != "" && info.VersionID != "null"}
+	if mode := info.Metadata.Get("X-Amz-Object-Lock-Mode"); minio.RetentionMode(mode).IsValid() {
+		r.ObjectLock = mode
+		r.LockedUntil, _ = time.Parse(time.RFC3339, info.Metadata.Get("X-Amz-Object-Lock-Retain-Until-Date")) // zero: not shown
+	} else {
+		r.ObjectLock, r.LockedUntil = b.defaultRetention(ctx, info.LastModified)
+	}
+
+	replace := func(o minio.PutObjectOptions) error {
+		content := []byte(probeContent)
+		_, err := b.client.PutObject(ctx, b.name, key, bytes.NewReader(content), int64(len(content)), contentMD5(content), "", o)
+		return err
+	}
+	r.ConditionalWrites = minio.ToErrorResponse(replace(ifAbsent())).StatusCode == http.StatusPreconditionFailed
+	r.Overwrite = outcomeOf(replace(minio.PutObjectOptions{}))
+
+	key += "-parts" // a retention lock may refuse an upload to an existing key
+	id, err := b.client.NewMultipartUpload(ctx, b.name, key, minio.PutObjectOptions{})
+	if err != nil {
+		return nil, needs(b.explain(err, name), "s3:PutObject for multipart uploads")
+	}
+	_, err = b.client.ListMultipartUploads(ctx, b.name, key, "", "", "", 1)
+	if aborting := b.client.AbortMultipartUpload(ctx, b.name, key, id); err == nil {
+		err = aborting
+	}
+	r.AbortUploads = outcomeOf(err)
+	return r, nil
+}
+
+// defaultRetention returns how the bucket locks a file that was written at the given time, or nothing.
+func (b *bucket) defaultRetention(ctx context.Context, written time.Time) (string, time.Time) {
+	_, mode, period, unit, err := b.client.GetObjectLockConfig(ctx, b.name)
+	switch {
+	case err != nil || mode == nil || !mode.IsValid() || period == nil || unit == nil:
+		return "", time.Time{}
+	case *unit == minio.Years:
+		return mode.String(), written.AddDate(int(*period), 0, 0)
+	}
+	return mode.String(), written.AddDate(0, 0, int(*period))
+}
+
+// probeListing lists one key, because a listing of all backups can take minutes.
+func (b *bucket) probeListing(ctx context.Context, key string) error {
+	for o := range b.client.ListObjectsIter(ctx, b.name, minio.ListObjectsOptions{Prefix: key}) {
+		if o.Err != nil || o.Key == key {
+			return b.explain(o.Err, "")
+		}
+	}
+	return errors.New("a file that was just written is not listed")
+}
+
+func outcomeOf(err error) Outcome {
+	switch r := minio.ToErrorResponse(err); {
+	case err == nil:
+		return Allowed
+	case locked(r) || r.StatusCode == http.StatusForbidden:
+		return Refused
+	}
+	return Unknown
+}
+
+// ErrDiffers says that a file is not what was written.
+var ErrDiffers = fault.New(fault.Conflict, "the file at the backup destination is not what was written")
+
+// Confirm reads the beginning of a file, and checks that it is head and that the file has the given
+// size.
+func Confirm(ctx context.Context, s Store, name string, head []byte, size int64) error {
+	f, err := s.Open(ctx, name)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	got, err := io.ReadAll(io.LimitReader(f, int64(len(head))))
+	if err != nil {
+		return err
+	}
+	rest := int64(-1)
+	if f, ok := f.(interface{ unread() int64 }); ok {
+		rest = f.unread()
+	}
+	if rest < 0 {
+		if rest, err = io.Copy(io.Discard, f); err != nil {
+			return err
+		}
+	}
+	if found := int64(len(got)) + rest; found != size {
+		return ErrDiffers.WithHint("%q has %d bytes instead of %d", name, found, size)
+	}
+	if !bytes.Equal(got, head) {
+		return ErrDiffers.WithHint("%q has other content", name)
+	}
+	return nil
+}

@@ -1,0 +1,76 @@
+package blobstore
+
+import (
+	"errors"
+	"net/http"
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/backup/blobstore/s3test"
+	"holdfast.dev/holdfast/internal/base/fault"
+)
+
+func TestProbe(t *testing.T) {
+	t.Parallel()
+	until := time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC)
+	for name, c := range map[string]struct {
+		server *s3test.S3
+		delete Outcome
+		want   BucketReport
+	}{
+		"plain":   {&s3test.S3{}, Allowed, BucketReport{ConditionalWrites: true, Overwrite: Allowed, AbortUploads: Allowed}},
+		"ignores": {&s3test.S3{Condition: "ignore"}, Allowed, BucketReport{Overwrite: Allowed, AbortUploads: Allowed}},
+		"retention policy": {
+			&s3test.S3{Condition: "reject", Locked: "RetentionPolicyNotMet"}, Refused, BucketReport{Overwrite: Refused, AbortUploads: Allowed},
+		},
+		"write but not delete": {
+			&s3test.S3{Denied: []string{"DeleteObject", "ListBucketMultipartUploads"}}, Refused,
+			BucketReport{ConditionalWrites: true, Overwrite: Allowed, AbortUploads: Refused},
+		},
+		"Object Lock": {
+			&s3test.S3{Header: http.Header{
+				"X-Amz-Version-Id": {"v"}, "X-Amz-Object-Lock-Mode": {"COMPLIANCE"}, "X-Amz-Object-Lock-Retain-Until-Date": {"2030-01-02T03:04:05.000Z"},
+			}}, Allowed,
+			BucketReport{ConditionalWrites: true, Overwrite: Allowed, Versioning: true, ObjectLock: "COMPLIANCE", LockedUntil: until, AbortUploads: Allowed},
+		},
+	} {
+		r, err := Probe(t.Context(), serve(t, c.server), "probe")
+		if err != nil {
+			t.Fatalf("%s: %v", name, err)
+		}
+		if r.Delete != c.delete || *r.S3 != c.want {
+			t.Errorf("%s: delete %s, %+v; want %s, %+v", name, r.Delete, *r.S3, c.delete, c.want)
+		}
+		if len(c.server.Uploads()) > 0 || c.delete == Allowed && len(c.server.Files()) > 0 {
+			t.Errorf("%s: left %q and %q", name, c.server.Files(), c.server.Uploads())
+		}
+	}
+}
+
+func TestProbeNamesMissingPermission(t *testing.T) {
+	t.Parallel()
+	for _, action := range []string{"PutObject", "GetObject", "ListBucket"} {
+		s := &s3test.S3{Denied: []string{action}}
+		_, err := Probe(t.Context(), serve(t, s), "probe")
+		if !errors.Is(err, ErrRefused) || !strings.Contains(fault.From(err).Hint, "s3:"+action) || len(s.Files()) > 0 {
+			t.Errorf("without %s: %#v; left %q", action, err, s.Files())
+		}
+	}
+}
+
+func TestConfirm(t *testing.T) {
+	t.Parallel()
+	for _, store := range []Store{directory{t.TempDir(), &calls{}}, serve(t, &s3test.S3{})} {
+		mustPut(t, store, "file", "content")
+		for _, c := range []struct {
+			name, head string
+			size       int64
+			want       error
+		}{{"file", "con", 7, nil}, {"file", "con", 8, ErrDiffers}, {"file", "bon", 7, ErrDiffers}, {"other", "con", 7, ErrNotThere}} {
+			if err := Confirm(t.Context(), store, c.name, []byte(c.head), c.size); !errors.Is(err, c.want) {
+				t.Errorf("%T, %+v: %v", store, c, err)
+			}
+		}
+	}
+}

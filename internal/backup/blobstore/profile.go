@@ -1,0 +1,125 @@
+package blobstore
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"io/fs"
+	"maps"
+	"path/filepath"
+	"strings"
+	"syscall"
+
+	"holdfast.dev/holdfast/internal/base/userfile"
+)
+
+// profile is one profile of ~/.aws/config and ~/.aws/credentials.
+type profile struct {
+	exists                     bool
+	region, endpoint, caBundle string
+	keys                       keys // from the credentials file only
+}
+
+// readProfile reads the profile that AWS_PROFILE selects, or the default profile.
+func readProfile(getenv func(string) string) (profile, error) {
+	config, err := readAWSFile(getenv, "AWS_CONFIG_FILE", "config")
+	if err != nil {
+		return profile{}, err
+	}
+	credentials, err := readAWSFile(getenv, "AWS_SHARED_CREDENTIALS_FILE", "credentials")
+	if err != nil {
+		return profile{}, err
+	}
+	name := cmp.Or(getenv("AWS_PROFILE"), "default")
+	own, settings := credentials[name], map[string]string{}
+	if name == "default" {
+		maps.Copy(settings, config[name])
+	}
+	maps.Copy(settings, config["profile "+name])
+	maps.Copy(settings, own)
+	if s := settings["services"]; s != "" && config["services "+s] == nil { // or its keys would go to Amazon S3
+		return profile{}, fmt.Errorf("the AWS profile %q names the services section %q, which the config file does not have", name, s)
+	}
+	p := profile{
+		exists: len(settings) > 0 || config["profile "+name] != nil || own != nil, region: settings["region"], caBundle: settings["ca_bundle"],
+		keys: keys{own["aws_access_key_id"], own["aws_secret_access_key"], own["aws_session_token"]},
+	}
+	if !strings.EqualFold(settings["ignore_configured_endpoint_urls"], "true") {
+		p.endpoint = cmp.Or(config["services "+settings["services"]]["s3.endpoint_url"], settings["s3.endpoint_url"], settings["endpoint_url"])
+	}
+	return p, nil
+}
+
+// readAWSFile reads the file that a variable names, or the file of that name in ~/.aws. A missing
+// file is empty, and so is one in a home directory that this process cannot enter.
+func readAWSFile(getenv func(string) string, variable, name string) (sections, error) {
+	path := getenv(variable)
+	if home := getenv("HOME"); path == "" && home != "" {
+		path = filepath.Join(home, ".aws", name)
+	}
+	text, err := userfile.ReadConfig(path)
+	if errors.Is(err, fs.ErrNotExist) || getenv(variable) == "" && (errors.Is(err, fs.ErrPermission) || errors.Is(err, syscall.ENOTDIR)) {
+		return nil, nil
+	} else if err != nil {
+		return nil, err
+	}
+	s, err := parseAWSFile(string(text))
+	if err != nil {
+		return nil, fmt.Errorf("%s: %w", path, err)
+	}
+	return s, nil
+}
+
+// sections maps section names to keys and values. A key that is indented below a key without a
+// value is named PARENT.KEY.
+type sections map[string]map[string]string
+
+// parseAWSFile parses the INI dialect of AWS. An error never quotes the text, which has secrets.
+func parseAWSFile(text string) (sections, error) {
+	out := sections{}
+	section := map[string]string{} // takes keys that precede all sections
+	parent, parentIndent := "", 0
+	for i, raw := range strings.Split(text, "\n") {
+		line := strings.TrimSpace(raw)
+		if line == "" || line[0] == '#' || line[0] == ';' {
+			continue
+		}
+		if line[0] == '[' {
+			name, _, closed := strings.Cut(line[1:], "]")
+			if !closed {
+				return nil, fmt.Errorf("line %d: the section name has no closing bracket", i+1)
+			}
+			name = strings.Join(strings.Fields(strings.ReplaceAll(name, `"`, "")), " ")
+			if out[name] == nil {
+				out[name] = map[string]string{}
+			}
+			section, parent = out[name], ""
+			continue
+		}
+		indent := strings.Index(raw, line)
+		at := strings.IndexAny(line, "=:")
+		if at < 0 && indent > 0 { // continues a value that is of no interest here
+			continue
+		} else if at < 0 {
+			return nil, fmt.Errorf("line %d: expected KEY = VALUE", i+1)
+		}
+		key, value := strings.ToLower(strings.TrimSpace(line[:at])), awsValue(line[at+1:])
+		switch {
+		case parent != "" && indent > parentIndent:
+			section[parent+"."+key] = value
+		case value == "":
+			parent, parentIndent = key, indent
+		default:
+			section[key], parent = value, ""
+		}
+	}
+	return out, nil
+}
+
+// awsValue removes a trailing comment, spaces and quotes.
+func awsValue(text string) string {
+	for _, comment := range []string{" #", "\t#", " ;", "\t;"} {
+		text, _, _ = strings.Cut(text, comment)
+	}
+	return strings.Trim(strings.TrimSpace(text), `"'`)
+}

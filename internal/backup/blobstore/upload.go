@@ -1,0 +1,207 @@
+package blobstore
+
+import (
+	"bytes"
+	"context"
+	"crypto/md5" //nolint:gosec // S3's checksum against corruption in transit
+	"crypto/sha256"
+	"encoding/base64"
+	"errors"
+	"hash"
+	"io"
+	"net/http"
+	"strings"
+	"time"
+
+	"github.com/minio/minio-go/v7"
+)
+
+// partBytes is how much of a file is held in memory. S3 accepts 10,000 parts, so 312 GiB.
+const partBytes = 32 << 20
+
+// abortWait limits the attempt to abort an upload that failed, which outlives the caller's context.
+const abortWait = 5 * time.Second
+
+// Put implements Store. Some stores ignore If-None-Match, so it also looks for the name first.
+// Every request carries Content-MD5, which buckets with Object Lock require.
+func (b *bucket) Put(ctx context.Context, name string, content io.Reader) error {
+	if err := b.checkFree(ctx, name); err != nil {
+		return err
+	}
+	u := upload{bucket: b, file: name, content: content, sent: sha256.New()}
+	if err := u.next(); err != nil {
+		return err
+	}
+	if !u.last {
+		return u.inParts(ctx)
+	}
+	return u.commit(ctx, func(o minio.PutObjectOptions) error {
+		_, err := b.client.PutObject(ctx, b.name, b.prefix+name, bytes.NewReader(u.part.Bytes()), int64(u.part.Len()), contentMD5(u.part.Bytes()), "", o)
+		return err
+	})
+}
+
+// checkFree returns ErrExists if the file is there. Credentials that may only write cannot tell;
+// If-None-Match alone protects the file then.
+func (b *bucket) checkFree(ctx context.Context, name string) error {
+	_, err := b.client.StatObject(ctx, b.name, b.prefix+name, minio.StatObjectOptions{})
+	if err == nil {
+		return ErrExists.WithHint("%s", b.url(name))
+	}
+	// The response to HEAD has no body. If the cause also affects writing, PUT reports it better.
+	if status := minio.ToErrorResponse(err).StatusCode; status >= 300 && status < 500 && status != http.StatusTooManyRequests {
+		return nil
+	}
+	return b.explain(err, name)
+}
+
+// upload is one call of Put.
+type upload struct {
+	*bucket
+	file    string
+	content io.Reader
+
+	part bytes.Buffer
+	last bool      // the content ends with part
+	sent hash.Hash // SHA-256 of all parts so far
+	size int64
+}
+
+// next reads the next part. Only io.EOF is the end: a cut connection gives io.ErrUnexpectedEOF.
+func (u *upload) next() error {
+	u.part.Reset()
+	n, err := u.part.ReadFrom(io.LimitReader(u.content, int64(u.partBytes)))
+	u.last = n < int64(u.partBytes)
+	u.sent.Write(u.part.Bytes())
+	u.size += n
+	return err
+}
+
+func contentMD5(content []byte) string {
+	sum := md5.Sum(content) //nolint:gosec // see the import
+	return base64.StdEncoding.EncodeToString(sum[:])
+}
+
+// inParts sends the content as a multipart upload, and aborts the upload if that fails.
+func (u *upload) inParts(ctx context.Context) (err error) {
+	key := u.prefix + u.file
+	id, err := u.client.NewMultipartUpload(ctx, u.name, key, minio.PutObjectOptions{})
+	if err != nil {
+		return u.explain(err, u.file)
+	}
+	defer func() {
+		if err != nil {
+			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abortWait)
+			defer cancel()
+			_ = u.client.AbortMultipartUpload(ctx, u.name, key, id) // RemoveUnfinished finds it otherwise
+		}
+	}()
+	var parts []minio.CompletePart
+	for u.part.Len() > 0 {
+		number := len(parts) + 1
+		p, err := u.client.PutObjectPart(ctx, u.name, key, id, number, bytes.NewReader(u.part.Bytes()), int64(u.part.Len()),
+			minio.PutObjectPartOptions{Md5Base64: contentMD5(u.part.Bytes())})
+		if err != nil {
+			return u.explain(err, u.file)
+		}
+		parts = append(parts, minio.CompletePart{PartNumber: number, ETag: p.ETag})
+		if u.last {
+			break
+		}
+		if err := u.next(); err != nil {
+			return err
+		}
+	}
+	if err := u.checkFree(ctx, u.file); err != nil { // the first check may be hours old
+		return err
+	}
+	return u.commit(ctx, func(o minio.PutObjectOptions) error {
+		_, err := u.client.CompleteMultipartUpload(ctx, u.name, key, id, parts, o)
+		return err
+	})
+}
+
+// commit makes the request that creates the file.
+func (u *upload) commit(ctx context.Context, send func(minio.PutObjectOptions) error) error {
+	err := u.conditionally(send)
+	r := minio.ToErrorResponse(err)
+	taken := r.StatusCode == http.StatusPreconditionFailed || r.Code == "PreconditionFailed" || locked(r)
+	// The client repeats a request whose response was lost, and the repetition then collides with
+	// the first attempt.
+	if (taken || r.Code == "NoSuchUpload" || r.Code == "AccessDenied" || r.StatusCode == http.StatusConflict) && u.arrived(ctx) {
+		return nil
+	}
+	if taken {
+		return ErrExists.WithHint("%s", u.url(u.file))
+	}
+	return u.explain(err, u.file)
+}
+
+// conditionally calls send with If-None-Match, and without it if the store rejects the header.
+func (b *bucket) conditionally(send func(minio.PutObjectOptions) error) error {
+	if !b.unconditional.Load() {
+		err := send(ifAbsent())
+		if !rejectsCondition(err) {
+			return err
+		}
+	}
+	err := send(minio.PutObjectOptions{})
+	if err == nil {
+		b.unconditional.Store(true)
+	}
+	return err
+}
+
+func ifAbsent() (o minio.PutObjectOptions) {
+	o.SetMatchETagExcept("*")
+	return o
+}
+
+// rejectsCondition reports whether err is how a store says that it has no conditional writes.
+func rejectsCondition(err error) bool {
+	r := minio.ToErrorResponse(err)
+	return r.StatusCode == http.StatusNotImplemented || r.Code == "NotImplemented" ||
+		r.StatusCode == http.StatusBadRequest && (r.Code == "InvalidArgument" || r.Code == "UnsupportedHeader" ||
+			strings.Contains(strings.ToLower(r.Message), "if-none-match"))
+}
+
+// arrived reports whether the file at the destination has the content of this upload.
+func (u *upload) arrived(ctx context.Context) bool {
+	body, info, _, err := u.client.GetObject(ctx, u.name, u.prefix+u.file, minio.GetObjectOptions{})
+	if err != nil {
+		return false
+	}
+	defer body.Close()
+	if info.Size >= 0 && info.Size != u.size {
+		return false
+	}
+	found := sha256.New()
+	_, err = io.Copy(found, body)
+	return err == nil && bytes.Equal(found.Sum(nil), u.sent.Sum(nil))
+}
+
+func (b *bucket) removeUnfinished(ctx context.Context, abandoned func(Object) bool) (removed int, err error) {
+	var keyMarker, idMarker string
+	for {
+		page, err := b.client.ListMultipartUploads(ctx, b.name, b.prefix, keyMarker, idMarker, "", 1000)
+		if err != nil {
+			return removed, b.explain(err, "")
+		}
+		for _, u := range page.Uploads {
+			if name, ok := b.nameOf(u.Key); ok && abandoned(Object{Name: name, Modified: u.Initiated}) {
+				err := b.client.AbortMultipartUpload(ctx, b.name, u.Key, u.UploadID)
+				if err != nil && minio.ToErrorResponse(err).Code != "NoSuchUpload" {
+					return removed, b.explain(err, name)
+				}
+				removed++
+			}
+		}
+		if !page.IsTruncated {
+			return removed, nil
+		}
+		if page.NextKeyMarker == keyMarker && page.NextUploadIDMarker == idMarker {
+			return removed, errors.New("the list of multipart uploads repeats a page")
+		}
+		keyMarker, idMarker = page.NextKeyMarker, page.NextUploadIDMarker
+	}
+}

@@ -1,8 +1,0 @@
-//go:build !laboratory
-
-package lab
-
-import "time"
-
-// Step returns t as read from a clock that was stepped by Skew: t itself, in this build.
-func Step(t time.Time) time.Time { return t }

@@ -1,0 +1,421 @@
+package certs
+
+import (
+	"crypto"
+	"crypto/ecdsa"
+	"crypto/ed25519"
+	"crypto/elliptic"
+	"crypto/rsa"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/asn1"
+	"fmt"
+	"maps"
+	"slices"
+	"strings"
+	"time"
+)
+
+// longBackdate is Backdate for certificates of hosts on which Holdfast does not run: their clocks may be further behind.
+const longBackdate = time.Hour
+
+// Order describes a certificate that a named authority is asked to issue.
+type Order struct {
+	Form    Form
+	Request *x509.CertificateRequest // from ParseRequest
+	Subject DN                       // nil: the request's
+	Hosts   []string                 // nil: the request's names
+	Life    time.Duration            // 0: the policy's
+	CRLURLs []string                 // where the authority's revocation list is served
+	Limits  *Limits                  // what the requester may have; nil: all that the policy allows
+
+	IssuerURLs, OCSPURLs []string // where its certificate is served, and who answers about the status of certificates
+
+	serial string // of a renewal: the serialNumber in the subject, which stays
+}
+
+// Certificate is the result of Certify.
+type Certificate struct {
+	Leaf    *x509.Certificate
+	Subject DN
+	Names   []string // alternative names, as text
+	Notes   []string // parts of the request that are not in the certificate
+}
+
+// Certify signs a leaf certificate with an authority, if its policy allows the order.
+func (p *Policy) Certify(src Source, by Authority, o Order) (*Certificate, error) {
+	if by.Certificate == nil || !by.Certificate.IsCA {
+		return nil, ErrAuthority
+	}
+	t, out, err := p.shape(src, by.Certificate, o)
+	if err != nil {
+		return nil, err
+	}
+	above := append([]*x509.Certificate{by.Certificate}, by.Above...)
+	if err := allowedBy(above, withSubjectNames(t)); err != nil {
+		return nil, err
+	}
+	if t.SignatureAlgorithm, err = algorithm(by.Signer.Public(), hashNamed(p.MinHash)); err != nil {
+		return nil, err
+	}
+	if out.Leaf, err = sign(src, t, by.Certificate, o.Request.PublicKey, by.Signer); err != nil {
+		return nil, err
+	}
+	// This finds violations of usages of the certificates above, and of name constraints that clients understand in another way.
+	if err := by.Paths.check(src.Now, o.Form, out.Leaf, above); err != nil {
+		return nil, ErrPolicy.WithHint("clients would refuse it, because the certificate of the authority, or one above it, does not allow it: %v", err)
+	}
+	return out, nil
+}
+
+// shape checks an order against the policy and returns the template of the certificate.
+func (p *Policy) shape(src Source, issuer *x509.Certificate, o Order) (*x509.Certificate, *Certificate, error) {
+	p = p.For(o.Form.Name)
+	if !slices.Contains(p.Profiles, o.Form.Name) {
+		return nil, nil, ErrPolicy.WithHint("this authority has no profile %q, but %s%s", o.Form.Name, strings.Join(p.Profiles, ", "), remedy(listFlag("--profiles", p.Profiles, o.Form.Name)))
+	}
+	if err := p.checkKey(o.Request.PublicKey); err != nil {
+		return nil, nil, err
+	}
+	if err := p.checkHash(o.Request.SignatureAlgorithm); err != nil {
+		return nil, nil, err
+	}
+	usage, err := o.Form.keyUsage(o.Request.PublicKey)
+	if err != nil {
+		return nil, nil, err
+	}
+	out := &Certificate{}
+	if out.Notes, err = leftOut(o.Request, o.Form, usage); err != nil {
+		return nil, nil, err
+	}
+	dn, err := p.orderedSubject(issuer, o, out)
+	if err != nil {
+		return nil, nil, err
+	}
+	names, err := p.orderedNames(o, out)
+	if err != nil {
+		return nil, nil, err
+	}
+	if err := p.allowCommonName(dn, names, o.Form); err != nil {
+		return nil, nil, err
+	}
+	if o.Limits != nil {
+		if err := o.Limits.allow(o.Form, dn, names); err != nil {
+			return nil, nil, err
+		}
+	}
+	if len(dn) == 0 && len(out.Names) == 0 {
+		return nil, nil, ErrPolicy.WithHint("the certificate would have no name at all")
+	}
+	life, err := p.life(src.Now, issuer, o.Life)
+	if err == nil && o.Limits != nil {
+		life, err = o.Limits.life(o.Life, life)
+	}
+	if err != nil {
+		return nil, nil, err
+	}
+	raw, err := dn.encode()
+	if err != nil {
+		return nil, nil, err
+	}
+	begin, end := p.validity(src.Now, life)
+	t := &x509.Certificate{
+		RawSubject: raw, NotBefore: begin, NotAfter: end,
+		KeyUsage: usage, ExtKeyUsage: o.Form.usages, UnknownExtKeyUsage: o.Form.otherUsages,
+		DNSNames: names.dns, IPAddresses: names.ips, EmailAddresses: names.emails, URIs: names.uris,
+		CRLDistributionPoints: o.CRLURLs, IssuingCertificateURL: o.IssuerURLs, OCSPServer: o.OCSPURLs,
+	}
+	t.ExtraExtensions, err = o.Form.extensions()
+	return t, out, err
+}
+
+func (p *Policy) orderedSubject(issuer *x509.Certificate, o Order, out *Certificate) (DN, error) {
+	asked := o.Subject
+	var err error
+	if asked == nil {
+		if asked, err = parseRawDN(o.Request.RawSubject); err != nil {
+			return nil, err
+		}
+	}
+	own, err := parseRawDN(issuer.RawSubject)
+	if err != nil {
+		return nil, err
+	}
+	hosts := o.Hosts
+	if hosts == nil {
+		hosts = o.Request.DNSNames
+	}
+	serial := o.serial
+	if o.Limits != nil {
+		if serial, err = o.Limits.serialNumber(asked); err != nil {
+			return nil, err
+		}
+		if asked, err = o.Limits.subject(p, asked, own, hosts); err != nil {
+			return nil, err
+		}
+	}
+	if p.Subject[fieldCommon] == RuleSupplied && len(hosts) > 0 && !slices.ContainsFunc(hosts, fitsCommonName) {
+		lenient := *p // no name fits into a common name, and clients check only the alternative names
+		lenient.Subject = maps.Clone(p.Subject)
+		lenient.Subject[fieldCommon] = RuleOptional
+		p = &lenient
+	}
+	dn, dropped, err := p.subject(asked, own)
+	if err != nil {
+		return nil, err
+	}
+	if serial != "" {
+		dn = append(dn, DNField{fieldSerial, serial})
+		dropped = slices.DeleteFunc(dropped, func(field string) bool { return field == fieldSerial })
+		if err := dn.check(); err != nil {
+			return nil, err
+		}
+	}
+	for _, d := range dropped {
+		out.Notes = append(out.Notes, "left out of the subject, since the policy does not name it: "+d)
+	}
+	out.Subject = dn
+	return dn, nil
+}
+
+func (p *Policy) orderedNames(o Order, out *Certificate) (altNames, error) {
+	names := altNames{dns: o.Request.DNSNames, ips: o.Request.IPAddresses, emails: o.Request.EmailAddresses, uris: o.Request.URIs}
+	if o.Hosts != nil {
+		given, err := parseNames(o.Hosts)
+		if err != nil {
+			return names, err
+		}
+		for _, asked := range names.all() {
+			if !slices.Contains(given.all(), asked) {
+				out.Notes = append(out.Notes, "replaced by the names that were given: "+asked)
+			}
+		}
+		names = given
+	}
+	if o.Form.Hosts && len(names.dns) == 0 && len(names.ips) == 0 {
+		return names, ErrPolicy.WithHint("the profile %s is for servers, and clients check only the alternative names, not the common name: give the names and addresses (--host db.example.com,10.0.0.1), or put a subjectAltName into the request", o.Form.Name)
+	}
+	if o.Form.Name == spiffeForm {
+		if err := names.checkSVID(); err != nil {
+			return names, err
+		}
+	}
+	if err := p.allow(names); err != nil {
+		return names, err
+	}
+	out.Names = names.all()
+	return names, nil
+}
+
+// life returns how long a certificate is valid. A requested life is granted or refused, never shortened.
+func (p *Policy) life(now time.Time, issuer *x509.Certificate, asked time.Duration) (time.Duration, error) {
+	left := issuer.NotAfter.Sub(now)
+	switch {
+	case left <= 0:
+		return 0, ErrPolicy.WithHint("the authority's own certificate ended at %s", issuer.NotAfter.UTC().Format(time.RFC3339))
+	case asked < 0:
+		return 0, ErrPolicy.WithHint("a certificate cannot live for %s", asked)
+	case asked > time.Duration(p.MaxLife):
+		return 0, ErrPolicy.WithHint("the request asks for %s, but this authority's certificates are valid for %s at most%s", Duration(asked), p.MaxLife, remedy("--max-life "+Duration(asked).String()))
+	case asked > left:
+		return 0, ErrPolicy.WithHint("the request asks for %s, but the authority's own certificate ends at %s", Duration(asked), issuer.NotAfter.UTC().Format(time.RFC3339))
+	case asked > 0:
+		return asked, nil
+	}
+	return min(time.Duration(p.Life), left), nil
+}
+
+// validity returns the dates in a certificate that is issued now. Some clients refuse certificates that are valid for more than a number
+// of days, and count from the first to the last second. So if MaxLife is a day or more, it includes the backdated hour.
+func (p *Policy) validity(now time.Time, life time.Duration) (begin, end time.Time) {
+	begin, end = now.Add(-longBackdate), now.Add(life)
+	if last := begin.Add(time.Duration(p.MaxLife) - time.Second); time.Duration(p.MaxLife) >= day && end.After(last) {
+		end = last
+	}
+	return begin, end
+}
+
+func extensionID(last int) asn1.ObjectIdentifier { return asn1.ObjectIdentifier{2, 5, 29, last} }
+
+// leftOut returns notes on the parts of a request that the profile does not allow. They are ignored, because tools put everything from
+// their configuration into requests; only the names in extensions are used. But a request for a CA is refused, because an ordinary
+// certificate would be useless for its sender.
+func leftOut(csr *x509.CertificateRequest, f Form, usage x509.KeyUsage) (notes []string, err error) {
+	var beyond []string
+	for _, e := range csr.Extensions {
+		var words []string
+		switch {
+		case e.Id.Equal(extensionID(14)): // the key id is computed
+		case e.Id.Equal(extensionID(17)):
+			words, err = otherNames(e.Value)
+		case e.Id.Equal(extensionID(19)):
+			err = checkConstraints(e.Value)
+		case e.Id.Equal(extensionID(15)):
+			words, err = usagesBeyond(e.Value, usage)
+		case e.Id.Equal(extensionID(37)):
+			words, err = extUsagesBeyond(e.Value, f)
+		default:
+			words = []string{"the extension " + extensionName(e.Id)}
+		}
+		if err != nil {
+			return nil, err
+		}
+		beyond = append(beyond, words...)
+	}
+	slices.Sort(beyond)
+	for _, what := range slices.Compact(beyond) {
+		notes = append(notes, fmt.Sprintf("left out, since the profile %s does not include it: %s", f.Name, what))
+	}
+	return notes, nil
+}
+
+// extensionName returns openssl's name of an extension that tools often request, and the number of others.
+func extensionName(id asn1.ObjectIdentifier) string {
+	number := id.String()
+	if name := map[string]string{
+		"1.3.6.1.5.5.7.1.24": "tlsfeature (OCSP must-staple)", "2.16.840.1.113730.1.1": "nsCertType", "2.16.840.1.113730.1.13": "nsComment",
+		"2.5.29.30": "nameConstraints", "2.5.29.31": "crlDistributionPoints", "2.5.29.32": "certificatePolicies", "2.5.29.35": "authorityKeyIdentifier",
+		"1.3.6.1.5.5.7.1.1": "authorityInfoAccess",
+	}[number]; name != "" {
+		return name + " (" + number + ")"
+	}
+	return number
+}
+
+// otherNames lists the kinds of alternative names that are never certified.
+func otherNames(value []byte) (words []string, err error) {
+	var names []asn1.RawValue
+	if rest, err := asn1.Unmarshal(value, &names); err != nil || len(rest) > 0 {
+		return nil, ErrRequest.WithHint("subjectAltName cannot be read")
+	}
+	for _, n := range names {
+		switch n.Tag {
+		case 1, 2, 6, 7: // email, DNS, URI, IP: the policy decides
+		case 0:
+			words = append(words, "an alternative name of the kind otherName")
+		case 4:
+			words = append(words, "an alternative name of the kind dirName")
+		default:
+			words = append(words, "an alternative name of a kind other than DNS, IP, email and URI")
+		}
+	}
+	return words, nil
+}
+
+func checkConstraints(value []byte) error {
+	var c struct {
+		IsCA       bool `asn1:"optional"`
+		MaxPathLen int  `asn1:"optional,default:-1"`
+	}
+	if rest, err := asn1.Unmarshal(value, &c); err != nil || len(rest) > 0 {
+		return ErrRequest.WithHint("basicConstraints cannot be read")
+	}
+	if c.IsCA {
+		return ErrPolicy.WithHint("the request asks to be a CA (basicConstraints CA:TRUE); this authority makes leaf certificates only: use `holdfast ca init` for another authority")
+	}
+	return nil
+}
+
+func usagesBeyond(value []byte, given x509.KeyUsage) (words []string, err error) {
+	var bits asn1.BitString
+	if rest, err := asn1.Unmarshal(value, &bits); err != nil || len(rest) > 0 {
+		return nil, ErrRequest.WithHint("keyUsage cannot be read")
+	}
+	names := keyUsageWords()
+	for i := range min(bits.BitLength, len(names)) {
+		if bits.At(i) != 0 && given&(1<<i) == 0 {
+			words = append(words, "the key usage "+names[i])
+		}
+	}
+	return words, nil
+}
+
+func extUsagesBeyond(value []byte, f Form) (words []string, err error) {
+	var ids []asn1.ObjectIdentifier
+	if rest, err := asn1.Unmarshal(value, &ids); err != nil || len(rest) > 0 {
+		return nil, ErrRequest.WithHint("extendedKeyUsage cannot be read")
+	}
+	for _, id := range ids {
+		u, known := extUsageOf(id)
+		switch {
+		case slices.ContainsFunc(f.otherUsages, id.Equal):
+		case !known:
+			words = append(words, "the extended key usage "+id.String())
+		case !slices.Contains(f.usages, u):
+			words = append(words, "the extended key usage "+usageWord(u))
+		}
+	}
+	return words, nil
+}
+
+func extUsageOf(id asn1.ObjectIdentifier) (x509.ExtKeyUsage, bool) {
+	if id.Equal(asn1.ObjectIdentifier{2, 5, 29, 37, 0}) {
+		return x509.ExtKeyUsageAny, true
+	}
+	for last, u := range map[int]x509.ExtKeyUsage{
+		1: x509.ExtKeyUsageServerAuth, 2: x509.ExtKeyUsageClientAuth, 3: x509.ExtKeyUsageCodeSigning, 4: x509.ExtKeyUsageEmailProtection,
+		8: x509.ExtKeyUsageTimeStamping, 9: x509.ExtKeyUsageOCSPSigning,
+	} {
+		if id.Equal(asn1.ObjectIdentifier{1, 3, 6, 1, 5, 5, 7, 3, last}) {
+			return u, true
+		}
+	}
+	return 0, false
+}
+
+// SignatureBy returns the algorithm by which an authority with that key signs.
+func (p *Policy) SignatureBy(key crypto.PublicKey) (x509.SignatureAlgorithm, error) {
+	return algorithm(key, hashNamed(p.MinHash))
+}
+
+// algorithm returns the signature algorithm for a key, with a hash of at least floor.
+func algorithm(pub crypto.PublicKey, floor crypto.Hash) (x509.SignatureAlgorithm, error) {
+	hash, ec := crypto.SHA256, false
+	switch k := pub.(type) {
+	case *rsa.PublicKey:
+	case *ecdsa.PublicKey:
+		ec = true
+		switch k.Curve {
+		case elliptic.P384():
+			hash = crypto.SHA384
+		case elliptic.P521():
+			hash = crypto.SHA512
+		}
+	case ed25519.PublicKey:
+		return x509.PureEd25519, nil
+	default:
+		return 0, ErrAuthority
+	}
+	if floor != 0 && floor.Size() > hash.Size() {
+		hash = floor
+	}
+	switch {
+	case ec && hash == crypto.SHA256:
+		return x509.ECDSAWithSHA256, nil
+	case ec && hash == crypto.SHA384:
+		return x509.ECDSAWithSHA384, nil
+	case ec:
+		return x509.ECDSAWithSHA512, nil
+	case hash == crypto.SHA256:
+		return x509.SHA256WithRSA, nil
+	case hash == crypto.SHA384:
+		return x509.SHA384WithRSA, nil
+	}
+	return x509.SHA512WithRSA, nil
+}
+
+// requestExtensions returns the extensions in the request of an external authority.
+func requestExtensions() ([]pkix.Extension, error) {
+	basic, err := asn1.Marshal(struct {
+		IsCA       bool
+		MaxPathLen int
+	}{true, 0})
+	if err != nil {
+		return nil, err
+	}
+	usage, err := asn1.Marshal(asn1.BitString{Bytes: []byte{0x06}, BitLength: 7}) // keyCertSign, cRLSign
+	if err != nil {
+		return nil, err
+	}
+	return []pkix.Extension{{Id: extensionID(19), Critical: true, Value: basic}, {Id: extensionID(15), Critical: true, Value: usage}}, nil
+}

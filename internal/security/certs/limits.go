@@ -1,0 +1,248 @@
+package certs
+
+import (
+	"crypto/x509"
+	"net"
+	"net/netip"
+	"slices"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+)
+
+// ErrLimits is returned for a request that its sender may not make, whatever the authority's policy allows to others; the hint says why.
+var ErrLimits = fault.New(fault.Denied, "the grant does not allow this request")
+
+// Limits narrow an authority's policy for one requester: a certificate has to be allowed by both. What they do not name is refused, so the zero
+// value allows nothing.
+type Limits struct {
+	Names    []string `json:"names"`             // common names; * stands for any text. Names among Hosts that a certificate has are allowed too
+	Hosts    []string `json:"hosts"`             // patterns as in Policy.SANs
+	Profiles []string `json:"profiles"`          //
+	MaxLife  Duration `json:"max-life"`          //
+	Subject  string   `json:"subject,omitempty"` // the other fields of every subject, such as /O=Example/OU=ci; serialNumber is a pattern as in Names
+	// Named is true if an admin has chosen Names. Otherwise Names is only the name of the requester.
+	Named bool `json:"named,omitempty"`
+}
+
+// Limit completes limits for an authority with the subject own: hosts, profiles and lifetime that they do not name are those of the policy as it is
+// now, and the only common name is that of the requester.
+func (p *Policy) Limit(l Limits, requester string, own DN) (Limits, error) {
+	bad := func(format string, args ...any) (Limits, error) { return l, ErrBadPolicy.WithHint(format, args...) }
+	if l.Named = len(l.Names) > 0; !l.Named {
+		l.Names = []string{requester}
+	}
+	l.Hosts = slices.Clone(l.Hosts)
+	for i, h := range l.Hosts {
+		l.Hosts[i] = hostPattern(h)
+		if _, err := parsePattern(l.Hosts[i]); err != nil {
+			return bad("the host pattern %v", err)
+		}
+	}
+	if len(l.Hosts) == 0 {
+		l.Hosts = p.SANs
+	}
+	for _, name := range l.Profiles {
+		if !slices.Contains(p.Profiles, name) {
+			return bad("the authority has no profile %q, but %s", name, strings.Join(p.Profiles, ", "))
+		}
+	}
+	if len(l.Profiles) == 0 {
+		l.Profiles = p.Profiles
+	}
+	switch {
+	case l.MaxLife < 0 || l.MaxLife > p.MaxLife:
+		return bad("a lifetime of %s is not between 0 and the %s that the authority allows", l.MaxLife, p.MaxLife)
+	case l.MaxLife == 0:
+		l.MaxLife = p.MaxLife
+	}
+	dn, err := l.fixed()
+	if err != nil {
+		return l, err
+	}
+	if len(dn.Get(fieldCommon)) > 0 {
+		return bad("the subject has a common name, but that is what requests name; common names are limited with --name")
+	}
+	_, dropped, err := p.subject(l.complete(p, own, DN{{fieldCommon, "x"}}, dn), own)
+	if err != nil {
+		return bad("no request could have a subject that the authority accepts: %s", fault.From(err).Hint)
+	}
+	if dropped = slices.DeleteFunc(dropped, func(field string) bool { return field == fieldSerial }); len(dropped) > 0 {
+		return bad("the authority's policy has no subject field %s", strings.Join(dropped, ", "))
+	}
+	return l, nil
+}
+
+// hostPattern adds the kind to a pattern without one, since most are of host names and addresses.
+func hostPattern(text string) string {
+	if _, err := netip.ParsePrefix(text); err == nil || net.ParseIP(text) != nil {
+		return "ip:" + text
+	}
+	if strings.HasPrefix(text, spiffePrefix) {
+		return "uri:" + text
+	}
+	for _, kind := range []string{"dns:", "ip:", "email:", "uri:"} {
+		if strings.HasPrefix(text, kind) {
+			return text
+		}
+	}
+	return "dns:" + text
+}
+
+func (l *Limits) fixed() (DN, error) {
+	if l.Subject == "" {
+		return nil, nil
+	}
+	return ParseDN(l.Subject)
+}
+
+// complete returns the subject of a certificate: the common name that was asked for, the fixed fields, and those that have to match the authority's.
+func (l *Limits) complete(p *Policy, own, asked, fixed DN) (dn DN) {
+	for _, field := range PolicyFields() {
+		values := fixed.Get(field)
+		switch {
+		case field == fieldCommon:
+			values = asked.Get(field)
+		case len(values) == 0 && p.Subject[field] == RuleMatch:
+			values = own.Get(field)
+		}
+		for _, v := range values {
+			dn = append(dn, DNField{field, v})
+		}
+	}
+	for _, f := range slices.Concat(fixed, asked) { // the policy leaves these out, with a note
+		if !slices.Contains(PolicyFields(), f.Name) {
+			dn = append(dn, f)
+		}
+	}
+	return dn
+}
+
+// serialNumber returns the serial number of a device that belongs in its subject. It is empty
+// unless the limits have a pattern for it.
+func (l *Limits) serialNumber(asked DN) (string, error) {
+	fixed, err := l.fixed()
+	patterns, given := fixed.Get(fieldSerial), asked.Get(fieldSerial)
+	switch {
+	case err != nil || len(patterns) == 0:
+		return "", err
+	case len(given) == 0 && !strings.Contains(patterns[0], "*"):
+		return patterns[0], nil
+	case len(given) == 1 && MatchText(patterns[0], given[0]):
+		return given[0], nil
+	}
+	return "", ErrLimits.WithHint("the subject needs one serialNumber that matches %q", patterns[0])
+}
+
+// subject returns the subject that a request gets. A request may name the fixed fields or leave them out; other fields that a policy can name are
+// refused. If it has no common name where the policy wants one, as those of ACME clients, that is its first host name that is not too long.
+func (l *Limits) subject(p *Policy, asked, own DN, hosts []string) (DN, error) {
+	if len(asked.Get(fieldCommon)) == 0 && p.Subject[fieldCommon] == RuleSupplied {
+		if i := slices.IndexFunc(hosts, fitsCommonName); i >= 0 {
+			asked = append(slices.Clone(asked), DNField{fieldCommon, hosts[i]})
+		}
+	}
+	fixed, err := l.fixed()
+	if err != nil {
+		return nil, err
+	}
+	dn := l.complete(p, own, asked, fixed)
+	for _, f := range asked {
+		if !slices.Contains(dn, f) {
+			return nil, ErrLimits.WithHint("the subject field %s is not the requester's to choose: leave it out", f.Name)
+		}
+	}
+	return dn, nil
+}
+
+// allow returns an error unless the limits allow a certificate with these names.
+func (l *Limits) allow(form Form, dn DN, names altNames) error {
+	if !slices.Contains(l.Profiles, form.Name) {
+		return ErrLimits.WithHint("it is for the profiles %s, not for %s", strings.Join(l.Profiles, ", "), form.Name)
+	}
+	only := Policy{SANs: l.Hosts, Wildcards: true}
+	if err := only.allow(names); err != nil {
+		return ErrLimits.WithHint("%s", strings.ReplaceAll(withoutRemedy(err), "this authority certifies", "it allows"))
+	}
+	name := dn.CommonName()
+	switch {
+	case name == "" || slices.ContainsFunc(l.Names, func(pattern string) bool { return MatchText(pattern, name) }):
+		return nil
+	case !slices.ContainsFunc(names.all(), func(other string) bool { return strings.EqualFold(name, other) }):
+		return ErrLimits.WithHint("the common name %q is neither among the names that the grant is for (%s) nor a host name in the request", name, strings.Join(l.Names, ", "))
+	case !l.hostMayBeUser(form, name, names):
+		return ErrLimits.WithHint("the common name of a client certificate is a user name, and the grant is for %s: for %q an admin must allow that name (--name) or its domain (--host)",
+			strings.Join(l.Names, ", "), name)
+	}
+	return nil
+}
+
+// hostMayBeUser reports whether one of a certificate's alternative names may be its common name too.
+// Servers take the common name of a client for a user, and any word is a host name. So a pattern
+// that allows every host must not allow every user.
+func (l *Limits) hostMayBeUser(form Form, name string, names altNames) bool {
+	has := func(u x509.ExtKeyUsage) bool { return slices.Contains(form.usages, u) }
+	isDNS := slices.ContainsFunc(names.dns, func(host string) bool { return strings.EqualFold(name, host) })
+	if !isDNS || !has(x509.ExtKeyUsageClientAuth) && !has(x509.ExtKeyUsageAny) {
+		return true
+	}
+	narrow := Policy{Wildcards: true, SANs: slices.DeleteFunc(slices.Clone(l.Hosts), func(p string) bool { return p == "dns:*" || p == "dns:**" })}
+	return narrow.allowHost(name) == nil || !l.Named && has(x509.ExtKeyUsageServerAuth) && strings.Contains(name, ".")
+}
+
+// AllowRenewal returns an error unless the limits allow the names and the profile of a certificate.
+// Earlier releases have issued client certificates for a qualified host name, which stay renewable
+// wherever a server could have that common name.
+func (l *Limits) AllowRenewal(form Form, cert *x509.Certificate) error {
+	dn, err := SubjectOf(cert)
+	if err != nil {
+		return err
+	}
+	form.usages = append(slices.Clone(form.usages), x509.ExtKeyUsageServerAuth)
+	return l.allow(form, dn, altNames{dns: cert.DNSNames, ips: cert.IPAddresses, emails: cert.EmailAddresses, uris: cert.URIs})
+}
+
+// MatchText compares text with a pattern in which * stands for any text.
+func MatchText(pattern, text string) bool {
+	parts := strings.Split(pattern, "*")
+	if len(parts) == 1 {
+		return pattern == text
+	}
+	rest, ok := strings.CutPrefix(text, parts[0])
+	if !ok {
+		return false
+	}
+	for _, part := range parts[1 : len(parts)-1] {
+		_, after, found := strings.Cut(rest, part)
+		if !found {
+			return false
+		}
+		rest = after
+	}
+	return strings.HasSuffix(rest, parts[len(parts)-1])
+}
+
+// life returns how long a certificate lives that the policy would give a lifetime.
+func (l *Limits) life(asked, given time.Duration) (time.Duration, error) {
+	if asked > time.Duration(l.MaxLife) {
+		return 0, ErrLimits.WithHint("the request asks for %s, and it allows %s at most", Duration(asked), l.MaxLife)
+	}
+	return min(given, time.Duration(l.MaxLife)), nil
+}
+
+// CheckNames returns an error unless the policy and limits allow a certificate of a profile for these host names and addresses: before there is a key
+// and a request.
+func (p *Policy) CheckNames(l *Limits, form Form, hosts []string) error {
+	if !slices.Contains(p.Profiles, form.Name) {
+		return ErrPolicy.WithHint("this authority has no profile %q, but %s%s", form.Name, strings.Join(p.Profiles, ", "), remedy(listFlag("--profiles", p.Profiles, form.Name)))
+	}
+	names, err := parseHosts(hosts)
+	if err == nil {
+		err = p.allow(names)
+	}
+	if err == nil {
+		err = l.allow(form, nil, names)
+	}
+	return err
+}

@@ -1,0 +1,76 @@
+package certs
+
+import (
+	"crypto/x509"
+	"slices"
+	"time"
+)
+
+// Some clients prove that they hold host names, as with ACME, and nothing else. Their certificates have these names, and as the subject only
+// what follows from them and from the authority.
+
+// CheckProven returns an error if the policy asks for more than such a client can prove.
+func (p *Policy) CheckProven(profile string) error {
+	if !slices.Contains(p.Profiles, profile) {
+		return ErrPolicy.WithHint("the authority has no profile %s%s", profile, remedy(listFlag("--profiles", p.Profiles, profile)))
+	}
+	if form, _ := p.Form(profile); !form.forTLS() {
+		return ErrPolicy.WithHint("the profile %s grants more than a proven host name justifies: use a profile for TLS, such as server or client", profile)
+	}
+	for _, field := range PolicyFields() {
+		if field != fieldCommon && p.Subject[field] == RuleSupplied {
+			return ErrPolicy.WithHint("the policy wants %s to be supplied, and a client that proves host names cannot prove that: make it optional or match%s", field, remedy("--field "+field+"=optional"))
+		}
+	}
+	return nil
+}
+
+// AllowHosts returns an error if the policy does not allow one of the names and addresses.
+func (p *Policy) AllowHosts(hosts []string) error {
+	names, err := parseHosts(hosts)
+	if err != nil {
+		return err
+	}
+	return p.allow(names)
+}
+
+// ProvenSubject returns the subject of a certificate for names that were proven.
+func (p *Policy) ProvenSubject(issuer *x509.Certificate, names []string) (DN, error) {
+	own, err := parseRawDN(issuer.RawSubject)
+	if err != nil {
+		return nil, err
+	}
+	dn := DN{}
+	for _, field := range PolicyFields() {
+		switch rule := p.Subject[field]; {
+		case rule == RuleMatch:
+			for _, v := range own.Get(field) {
+				dn = append(dn, DNField{field, v})
+			}
+		case field == fieldCommon && rule != "":
+			if at := slices.IndexFunc(names, fitsCommonName); at >= 0 {
+				dn = append(dn, DNField{field, names[at]})
+			}
+		}
+	}
+	return dn, nil
+}
+
+// fitsCommonName reports whether a name is short enough for a common name (RFC 5280, appendix A.1).
+func fitsCommonName(name string) bool { return len(name) <= 64 }
+
+// forTLS reports whether a profile is only for TLS servers and clients that are known by a host name.
+func (f Form) forTLS() bool {
+	other := func(u x509.ExtKeyUsage) bool {
+		return u != x509.ExtKeyUsageServerAuth && u != x509.ExtKeyUsageClientAuth
+	}
+	return len(f.usages) > 0 && !slices.ContainsFunc(f.usages, other) && f.Name != spiffeForm && f.Name != "swarm-node"
+}
+
+// Expiry returns when a certificate of a profile would expire, or why it cannot have this lifetime.
+func (p *Policy) Expiry(now time.Time, issuer *x509.Certificate, profile string, life time.Duration) (time.Time, error) {
+	rules := p.For(profile)
+	life, err := rules.life(now, issuer, life)
+	_, end := rules.validity(now, life)
+	return end, err
+}

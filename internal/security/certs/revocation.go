@@ -1,0 +1,342 @@
+package certs
+
+import (
+	"bytes"
+	"crypto"
+	"crypto/ecdsa"
+	"crypto/rsa"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"encoding/asn1"
+	"errors"
+	"fmt"
+	"hash"
+	"io"
+	"math/big"
+	"slices"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+)
+
+// Revocation is one line of a CRL.
+type Revocation struct {
+	Serial *big.Int
+	At     time.Time
+	Reason int // RFC 5280 section 5.3.1; 0: the line has no reason
+}
+
+// Lines calls each with every line of a list, always in the same order.
+type Lines func(each func(Revocation) error) error
+
+// LinesOf returns lines that are in memory.
+func LinesOf(revoked []Revocation) Lines {
+	return func(each func(Revocation) error) error {
+		for _, r := range revoked {
+			if err := each(r); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+}
+
+// List is a revocation list. Its lines are read as often as needed and never kept, so memory does not grow with their number.
+type List struct {
+	Issuer     *x509.Certificate
+	Number     *big.Int // must grow with every list of one issuer
+	This, Next time.Time
+	Capped     bool   // This is the latest time in a line, also of a certificate that was revoked since: lists are backdated (RFC 5280 sections 5.1.2.4 and 5.1.2.6)
+	Anonymous  bool   // it has no authority key identifier, because the issuer's certificate has no key identifier
+	Hash       string // the weakest allowed hash, such as "sha384", as in Policy.MinHash; empty: a hash that suits the key
+
+	Base     *big.Int // makes it a delta list, which completes the full list of this number and later ones (RFC 5280 section 5.2.4)
+	Freshest []string // of a full list: the URLs of delta lists (section 5.2.6)
+}
+
+// ListDate returns the thisUpdate of a list that is made now; last is that of the previous list. It is backdated like the beginning of
+// certificates: clients whose clock is behind refuse a list from the future, and with it every certificate. It is always later than last.
+func ListDate(now, last time.Time) time.Time {
+	now = now.UTC().Truncate(time.Second)
+	date := now.Add(-longBackdate)
+	if next := last.Add(time.Second); next.After(date) {
+		date = next
+	}
+	if date.After(now) {
+		return now
+	}
+	return date
+}
+
+// Signature is the signature of a list and the length of its lines. With it and the lines, the list can be written without the key.
+type Signature struct {
+	Bytes int64  `json:"bytes"` // length of the lines
+	Value []byte `json:"value"`
+}
+
+// errLines is returned if the lines have changed since the list was signed.
+var errLines = errors.New("the lines of the revocation list are not those that were signed")
+
+// Sign signs the list. It reads the lines twice: first for their length, then to hash them.
+func (l *List) Sign(rand io.Reader, signer crypto.Signer, lines Lines) (Signature, error) {
+	if l.Issuer == nil || l.Issuer.KeyUsage&x509.KeyUsageCRLSign == 0 && (l.Issuer.KeyUsage != 0 || !l.Issuer.IsCA) { // a CA without keyUsage may sign anything
+		return Signature{}, fmt.Errorf("revocation list: %w", ErrAuthority)
+	}
+	var s Signature
+	var line []byte
+	err := lines(func(r Revocation) error {
+		line = l.appendLine(line[:0], r)
+		s.Bytes += int64(len(line))
+		return nil
+	})
+	if err != nil {
+		return s, err
+	}
+	alg, sum, err := l.digest()
+	if err != nil {
+		return s, err
+	}
+	if err := l.writeBody(sum, s.Bytes, lines); err != nil {
+		return s, err
+	}
+	s.Value, err = signer.Sign(rand, sum.Sum(nil), hashOf(alg))
+	return s, err
+}
+
+// Write writes the list as DER. If the lines have changed, it returns the error only after it has written them.
+func (l *List) Write(w io.Writer, s Signature, lines Lines) error {
+	alg, sum, err := l.digest()
+	if err != nil {
+		return err
+	}
+	tail := append(algorithmID(alg), element(asn1.TagBitString, append([]byte{0}, s.Value...))...)
+	body, err := l.body(s.Bytes)
+	if err != nil {
+		return err
+	}
+	if _, err := w.Write(header(asn1.TagSequence|0x20, body.total+int64(len(tail)))); err != nil {
+		return err
+	}
+	if err := l.writeBody(io.MultiWriter(w, sum), s.Bytes, lines); err != nil {
+		return err
+	}
+	if _, err := w.Write(tail); err != nil {
+		return err
+	}
+	return verifyDigest(l.Issuer, alg, sum.Sum(nil), s.Value)
+}
+
+func (l *List) digest() (x509.SignatureAlgorithm, hash.Hash, error) {
+	alg, err := algorithm(l.Issuer.PublicKey, hashNamed(l.Hash))
+	if err != nil || hashOf(alg) == 0 {
+		return 0, nil, fmt.Errorf("revocation list by a key of this kind: %w", errors.Join(err, ErrAuthority))
+	}
+	return alg, hashOf(alg).New(), nil
+}
+
+// listBody is the signed part around the lines.
+type listBody struct {
+	head, foot []byte
+	total      int64 // head, lines and foot
+}
+
+func (l *List) body(bytesOfLines int64) (listBody, error) {
+	alg, _, err := l.digest()
+	if err != nil {
+		return listBody{}, err
+	}
+	list := []pkix.Extension{{Id: extensionID(20), Value: element(asn1.TagInteger, integer(l.Number))}}
+	if !l.Anonymous {
+		list = slices.Insert(list, 0, pkix.Extension{Id: extensionID(35), Value: element(asn1.TagSequence|0x20, element(0x80, l.Issuer.SubjectKeyId))})
+	}
+	if l.Base != nil {
+		list = append(list, pkix.Extension{Id: extensionID(27), Critical: true, Value: element(asn1.TagInteger, integer(l.Base))})
+	}
+	if len(l.Freshest) > 0 {
+		var points []byte
+		for _, u := range l.Freshest { // distributionPoint, fullName, uniformResourceIdentifier
+			points = append(points, element(asn1.TagSequence|0x20, element(0xa0, element(0xa0, element(0x86, []byte(u)))))...)
+		}
+		list = append(list, pkix.Extension{Id: extensionID(46), Value: element(asn1.TagSequence|0x20, points)})
+	}
+	extensions, err := asn1.Marshal(list)
+	if err != nil {
+		return listBody{}, err
+	}
+	inner := slices.Concat(element(asn1.TagInteger, []byte{1}), algorithmID(alg), l.Issuer.RawSubject, appendInstant(nil, l.This), appendInstant(nil, l.Next))
+	b := listBody{foot: element(0xa0, extensions)}
+	if bytesOfLines > 0 { // an empty list of lines must be absent
+		inner = append(inner, header(asn1.TagSequence|0x20, bytesOfLines)...)
+	}
+	content := int64(len(inner)) + bytesOfLines + int64(len(b.foot))
+	b.head = append(header(asn1.TagSequence|0x20, content), inner...)
+	b.total = int64(len(b.head)) + bytesOfLines + int64(len(b.foot))
+	return b, nil
+}
+
+func (l *List) writeBody(w io.Writer, bytesOfLines int64, lines Lines) error {
+	b, err := l.body(bytesOfLines)
+	if err != nil {
+		return err
+	}
+	if _, err := w.Write(b.head); err != nil {
+		return err
+	}
+	var line []byte
+	err = lines(func(r Revocation) error {
+		line = l.appendLine(line[:0], r)
+		if bytesOfLines -= int64(len(line)); bytesOfLines < 0 {
+			return errLines
+		}
+		_, err := w.Write(line)
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	if bytesOfLines != 0 {
+		return errLines
+	}
+	_, err = w.Write(b.foot)
+	return err
+}
+
+// SignCRL returns a revocation list of by, as DER. number must grow with every list of one issuer.
+func SignCRL(src Source, by Authority, number *big.Int, next time.Time, revoked []Revocation) ([]byte, error) {
+	l := List{Issuer: by.Certificate, Number: number, This: src.Now, Next: next, Capped: true, Anonymous: by.Certificate != nil && len(by.Certificate.SubjectKeyId) == 0}
+	lines := LinesOf(revoked)
+	s, err := l.Sign(src.Rand, by.Signer, lines)
+	if err != nil {
+		return nil, err
+	}
+	var b bytes.Buffer
+	if err := l.Write(&b, s, lines); err != nil {
+		return nil, err
+	}
+	return b.Bytes(), nil
+}
+
+// appendLine appends the encoding of a line. It makes no elements of their own, since a list may have millions of lines.
+func (l *List) appendLine(b []byte, r Revocation) []byte {
+	if l.Capped && r.At.After(l.This) {
+		r.At = l.This
+	}
+	start, serial := len(b), integer(r.Serial)
+	b = append(appendHeader(b, asn1.TagInteger, int64(len(serial))), serial...)
+	b = appendInstant(b, r.At)
+	if r.Reason != 0 { // one extension, 2.5.29.21
+		b = append(b, asn1.TagSequence|0x20, 12, asn1.TagSequence|0x20, 10, asn1.TagOID, 3, 0x55, 0x1d, 21, asn1.TagOctetString, 3, asn1.TagEnum, 1, byte(r.Reason))
+	}
+	return slices.Insert(b, start, appendHeader(make([]byte, 0, 2), asn1.TagSequence|0x20, int64(len(b)-start))...)
+}
+
+// integer returns the content of a non-negative INTEGER.
+func integer(n *big.Int) []byte {
+	b := n.Bytes()
+	if len(b) == 0 || b[0]&0x80 != 0 {
+		b = append([]byte{0}, b...)
+	}
+	return b
+}
+
+// appendInstant appends the encoding of a Time: UTCTime until 2049 (RFC 5280 section 5.1.2.4).
+func appendInstant(b []byte, t time.Time) []byte {
+	t = t.UTC()
+	if t.Year() < 2050 {
+		return t.AppendFormat(append(b, asn1.TagUTCTime, 13), "060102150405Z")
+	}
+	return t.AppendFormat(append(b, asn1.TagGeneralizedTime, 15), "20060102150405Z")
+}
+
+func element(tag byte, content []byte) []byte {
+	return append(header(tag, int64(len(content))), content...)
+}
+
+// header returns tag and length of a DER element.
+func header(tag byte, n int64) []byte { return appendHeader(nil, tag, n) }
+
+func appendHeader(b []byte, tag byte, n int64) []byte {
+	if n < 0x80 {
+		return append(b, tag, byte(n))
+	}
+	size := big.NewInt(n).Bytes()
+	return append(append(b, tag, 0x80|byte(len(size))), size...)
+}
+
+func algorithmID(a x509.SignatureAlgorithm) []byte {
+	null := []byte{asn1.TagNull, 0}
+	rsaID := func(last byte) []byte {
+		return element(asn1.TagSequence|0x20, append([]byte{asn1.TagOID, 9, 0x2a, 0x86, 0x48, 0x86, 0xf7, 0x0d, 1, 1, last}, null...))
+	}
+	ecID := func(last byte) []byte {
+		return element(asn1.TagSequence|0x20, []byte{asn1.TagOID, 8, 0x2a, 0x86, 0x48, 0xce, 0x3d, 4, 3, last})
+	}
+	switch a {
+	case x509.SHA256WithRSA:
+		return rsaID(11)
+	case x509.SHA384WithRSA:
+		return rsaID(12)
+	case x509.SHA512WithRSA:
+		return rsaID(13)
+	case x509.ECDSAWithSHA256:
+		return ecID(2)
+	case x509.ECDSAWithSHA384:
+		return ecID(3)
+	}
+	return ecID(4)
+}
+
+// Reasons returns RFC 5280's reasons for a revocation by their number. certificateHold and removeFromCRL are not among them, because a
+// revocation here is permanent.
+func Reasons() map[int]string {
+	return map[int]string{
+		0: "unspecified", 1: "keyCompromise", 2: "CACompromise", 3: "affiliationChanged", 4: "superseded", 5: "cessationOfOperation",
+		9: "privilegeWithdrawn", 10: "AACompromise",
+	}
+}
+
+// ParseReason returns the number of a reason. An empty word means unspecified.
+func ParseReason(word string) (int, error) {
+	if word == "" {
+		return 0, nil
+	}
+	var words []string
+	for n, w := range Reasons() {
+		if strings.EqualFold(w, word) {
+			return n, nil
+		}
+		words = append(words, w)
+	}
+	slices.Sort(words)
+	return 0, fault.New(fault.Invalid, "unknown reason").WithHint("the reason %q is not one of %s", word, strings.Join(words, ", "))
+}
+
+// verifyDigest checks a signature over a digest.
+func verifyDigest(issuer *x509.Certificate, alg x509.SignatureAlgorithm, digest, signature []byte) error {
+	ok := false
+	switch k := issuer.PublicKey.(type) {
+	case *rsa.PublicKey:
+		ok = rsa.VerifyPKCS1v15(k, hashOf(alg), digest, signature) == nil
+	case *ecdsa.PublicKey:
+		ok = ecdsa.VerifyASN1(k, digest, signature)
+	}
+	if !ok {
+		return errLines
+	}
+	return nil
+}
+
+// Size returns the length of the list in bytes.
+func (l *List) Size(s Signature) (int64, error) {
+	b, err := l.body(s.Bytes)
+	if err != nil {
+		return 0, err
+	}
+	alg, _, err := l.digest()
+	if err != nil {
+		return 0, err
+	}
+	content := b.total + int64(len(algorithmID(alg))+len(element(asn1.TagBitString, append([]byte{0}, s.Value...))))
+	return int64(len(header(asn1.TagSequence|0x20, content))) + content, nil
+}

@@ -1,0 +1,230 @@
+package certs
+
+import (
+	"bytes"
+	"crypto/sha256"
+	"crypto/subtle"
+	"encoding/base32"
+	"encoding/binary"
+	"errors"
+	"fmt"
+	"io"
+	"log/slog"
+	"net"
+	"strconv"
+	"strings"
+)
+
+// The text of a join token is
+//
+//	HF1-PAYLOAD[@HOST:PORT,HOST:PORT...]
+//
+// That of a request token begins with HFR1-.
+//
+// where PAYLOAD is lower-case base32 without padding of: version (1 byte, 1), root digest (32), token id (8), secret
+// (16), checksum (4). The checksum is the start of the SHA-256 of the bytes before it followed by the text after the
+// payload. It distinguishes a mistyped token from one that was already used. Each token has exactly one text.
+const (
+	tokenPrefix  = "HF1-"
+	askPrefix    = "HFR1-"
+	tokenVersion = 1
+	tokenSecret  = 16
+	tokenPayload = 1 + sha256.Size + 8 + tokenSecret + 4
+	maxToken     = 2048
+	maxEndpoints = 16
+)
+
+// ErrToken is returned for text that is not a token of the kind that is expected.
+var ErrToken = errors.New("not a join token")
+
+// ErrRequestToken is the same for a request token.
+var ErrRequestToken = errors.New("not a request token")
+
+// Token allows one machine to join a cluster once, or its holder to request certificates from an authority. It has the fingerprint of the cluster's root, and a secret of which the cluster keeps
+// the hash. A Token is secret: when it is printed, only its id appears. Text returns all of it.
+type Token struct {
+	Root      [sha256.Size]byte  // RootDigest of the cluster's root
+	ID        uint64             // names the cluster's row with Hash; never zero
+	Endpoints []string           // HOST:PORT of public listeners, in the order to try; may be empty
+	asks      bool               // it is a request token
+	secret    *[tokenSecret]byte // a pointer, so that only an address appears if a struct around it is printed; nil matches nothing
+}
+
+// NewToken makes a token for the cluster of the given root.
+func NewToken(rand io.Reader, root [sha256.Size]byte, endpoints []string) (Token, error) {
+	t := Token{Root: root, Endpoints: endpoints, secret: new([tokenSecret]byte)}
+	var b [8]byte
+	if _, err := io.ReadFull(rand, b[:]); err != nil {
+		return Token{}, fmt.Errorf("read randomness for a join token: %w", err)
+	}
+	t.ID = binary.BigEndian.Uint64(b[:]) | 1
+	if _, err := io.ReadFull(rand, t.secret[:]); err != nil {
+		return Token{}, fmt.Errorf("read randomness for a join token: %w", err)
+	}
+	if err := checkEndpoints(endpoints); err != nil {
+		return Token{}, err
+	}
+	return t, nil
+}
+
+// NewRequestToken makes a request token. Its ID names a grant.
+func NewRequestToken(rand io.Reader, root [sha256.Size]byte, endpoints []string) (Token, error) {
+	t, err := NewToken(rand, root, endpoints)
+	t.asks = true
+	return t, err
+}
+
+// Hash returns the hash of the token's secret, which the cluster stores. The secret is 128 random bits, so a plain hash is safe. A secret has
+// another hash in a token of the other kind.
+func (t Token) Hash() [sha256.Size]byte {
+	if t.secret == nil {
+		return [sha256.Size]byte{}
+	}
+	b := binary.BigEndian.AppendUint64([]byte("holdfast "+t.kind()+" 1\x00"), t.ID)
+	return sha256.Sum256(append(b, t.secret[:]...))
+}
+
+// Matches compares the token with a stored Hash in constant time.
+func (t Token) Matches(kept [sha256.Size]byte) bool {
+	have := t.Hash()
+	return t.secret != nil && subtle.ConstantTimeCompare(have[:], kept[:]) == 1
+}
+
+// PinsRoot reports whether root, given as DER, is the one that the token names.
+func (t Token) PinsRoot(der []byte) bool {
+	have := sha256.Sum256(der)
+	return subtle.ConstantTimeCompare(have[:], t.Root[:]) == 1
+}
+
+// Text returns the token's text, which a person copies to the new member; empty for the zero Token.
+func (t Token) Text() string {
+	if t.secret == nil {
+		return ""
+	}
+	tail := ""
+	if len(t.Endpoints) > 0 {
+		tail = "@" + strings.Join(t.Endpoints, ",")
+	}
+	b := make([]byte, 0, tokenPayload)
+	b = append(b, tokenVersion)
+	b = append(b, t.Root[:]...)
+	b = binary.BigEndian.AppendUint64(b, t.ID)
+	b = append(b, t.secret[:]...)
+	b = append(b, tokenChecksum(b, tail)...)
+	return t.prefix() + tokenEncoding().EncodeToString(b) + tail
+}
+
+func (t Token) kind() string {
+	if t.asks {
+		return "request token"
+	}
+	return "join token"
+}
+
+func (t Token) prefix() string {
+	if t.asks {
+		return askPrefix
+	}
+	return tokenPrefix
+}
+
+// ParseToken parses a join token's text. It accepts only texts that Text returns.
+func ParseToken(text string) (Token, error) { return parseToken(text, Token{}, ErrToken) }
+
+// ParseRequestToken does the same for a request token.
+func ParseRequestToken(text string) (Token, error) {
+	return parseToken(text, Token{asks: true}, ErrRequestToken)
+}
+
+// ParseRequestPassword parses a request token that serves as a password: what it says about members, from the @ on, may be missing, since some programs
+// cut off long passwords. The checksum does not count then.
+func ParseRequestPassword(text string) (Token, error) {
+	payload, short := strings.CutPrefix(text, askPrefix)
+	if b, err := tokenEncoding().DecodeString(payload); short && err == nil && len(b) == tokenPayload && b[0] == tokenVersion {
+		return Token{
+			Root: [sha256.Size]byte(b[1:]), ID: binary.BigEndian.Uint64(b[1+sha256.Size:]), asks: true,
+			secret: (*[tokenSecret]byte)(bytes.Clone(b[1+sha256.Size+8:])),
+		}, nil
+	}
+	return ParseRequestToken(text)
+}
+
+func parseToken(text string, t Token, wrong error) (Token, error) {
+	rest, ok := strings.CutPrefix(text, t.prefix())
+	if !ok {
+		if other := (Token{asks: !t.asks}); strings.HasPrefix(text, other.prefix()) {
+			return Token{}, fmt.Errorf("%w: it is a %s", wrong, other.kind())
+		}
+		return Token{}, fmt.Errorf("%w: it does not begin with %s", wrong, t.prefix())
+	}
+	if strings.ContainsAny(text, " \t\r\n") { // the line that `holdfast token create` prints below it was copied too
+		return Token{}, fmt.Errorf("%w: it has spaces or several lines; keep only the word that begins with %s, in one line", wrong, t.prefix())
+	}
+	if len(text) > maxToken {
+		return Token{}, fmt.Errorf("%w: longer than %d characters", wrong, maxToken)
+	}
+	payload, tail, found := strings.Cut(rest, "@")
+	b, err := tokenEncoding().DecodeString(payload)
+	if err != nil || len(b) != tokenPayload {
+		return Token{}, fmt.Errorf("%w: it is cut short or has a wrong character", wrong)
+	}
+	if found {
+		tail = "@" + tail
+		t.Endpoints = strings.Split(tail[1:], ",")
+	}
+	body, sum := b[:tokenPayload-4], b[tokenPayload-4:]
+	if subtle.ConstantTimeCompare(sum, tokenChecksum(body, tail)) != 1 {
+		return Token{}, fmt.Errorf("%w: its checksum is wrong; copy it again", wrong)
+	}
+	if body[0] != tokenVersion {
+		return Token{}, fmt.Errorf("%w: it has version %d, but this program knows only %d", wrong, body[0], tokenVersion)
+	}
+	if err := checkEndpoints(t.Endpoints); err != nil {
+		return Token{}, err
+	}
+	copy(t.Root[:], body[1:])
+	t.ID = binary.BigEndian.Uint64(body[1+sha256.Size:])
+	t.secret = (*[tokenSecret]byte)(bytes.Clone(body[1+sha256.Size+8:]))
+	if t.ID == 0 || t.Text() != text {
+		return Token{}, fmt.Errorf("%w: it is not in its normal spelling", wrong)
+	}
+	return t, nil
+}
+
+func tokenEncoding() *base32.Encoding {
+	return base32.NewEncoding("abcdefghijklmnopqrstuvwxyz234567").WithPadding(base32.NoPadding)
+}
+
+func tokenChecksum(body []byte, tail string) []byte {
+	h := sha256.New()
+	h.Write(body)
+	io.WriteString(h, tail)
+	return h.Sum(nil)[:4]
+}
+
+// checkEndpoints accepts only HOST:PORT with a numeric port, without characters that would end the token in a shell or a list.
+func checkEndpoints(endpoints []string) error {
+	if len(endpoints) > maxEndpoints {
+		return fmt.Errorf("%w: more than %d endpoints", ErrToken, maxEndpoints)
+	}
+	for _, e := range endpoints {
+		host, port, err := net.SplitHostPort(e)
+		n, perr := strconv.ParseUint(port, 10, 16)
+		if err != nil || perr != nil || n == 0 || net.ParseIP(host) == nil && !ValidHost(host) || strings.Contains(host, "*") {
+			return fmt.Errorf("%w: endpoint %q is not HOST:PORT", ErrToken, e)
+		}
+	}
+	return nil
+}
+
+// String shows the id only.
+func (t Token) String() string { return fmt.Sprintf("%s %016x", t.kind(), t.ID) }
+
+// GoString shows the id only.
+func (t Token) GoString() string { return t.String() }
+
+// LogValue shows the id only.
+func (t Token) LogValue() slog.Value { return slog.StringValue(t.String()) }
+
+// MarshalJSON shows the id only; use Text for the whole token.
+func (t Token) MarshalJSON() ([]byte, error) { return []byte(strconv.Quote(t.String())), nil }

@@ -1,0 +1,88 @@
+package k8sencrypt
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"unicode/utf8"
+
+	kjson "sigs.k8s.io/json"
+	kyaml "sigs.k8s.io/yaml"
+
+	"holdfast.dev/holdfast/internal/base/userfile"
+)
+
+// Parse parses and checks a configuration in YAML or JSON. It uses the same libraries as kube-apiserver's strict decoder, so it accepts the
+// same files with the same meaning. It also accepts files that are valid only in YAML 1.2, with a warning. Errors name the place in the
+// file, and never a secret.
+func Parse(data []byte) (*Config, error) {
+	data, err := userfile.Text(data)
+	if err != nil {
+		return nil, fmt.Errorf("the encryption configuration: %w", err)
+	}
+	if len(bytes.TrimSpace(data)) == 0 {
+		return nil, errors.New("the encryption configuration is empty")
+	}
+	c := &Config{}
+	if !isJSON(data) { // the canonical form, which members parse when they apply the log, is JSON
+		docs, err := userfile.YAML(data)
+		if errors.Is(err, userfile.ErrTooLarge) {
+			return nil, fmt.Errorf("the encryption configuration: %w", err)
+		}
+		if len(docs) > 1 || len(docs) == 1 && err != nil {
+			c.warnings = append(c.warnings, "only the first YAML document has an effect, as in kube-apiserver: remove the --- and join the lists of resources")
+		}
+	}
+	if !c.readAsKubernetes(data) {
+		c.file = configFile{}
+		if err := userfile.DecodeYAML(data, &c.file); err != nil {
+			return nil, fmt.Errorf("the encryption configuration: %w", err)
+		}
+		c.warnings = append(c.warnings, "kube-apiserver would refuse this file: it needs quotes around yes, on and no, does not allow a merged field twice, and reads a file that begins with { as JSON")
+	}
+	if err := c.check(); err != nil {
+		return nil, fmt.Errorf("the encryption configuration: %w", err)
+	}
+	return c, nil
+}
+
+// readAsKubernetes parses the file like the strict serializer of k8s.io/apimachinery. A file that begins with a brace is JSON. Otherwise the
+// first YAML 1.1 document is converted to JSON. In the JSON, each field must have its exact name and occur only once.
+func (c *Config) readAsKubernetes(data []byte) bool {
+	if !isJSON(data) {
+		var err error
+		if data, err = kyaml.YAMLToJSONStrict(data); err != nil {
+			return false
+		}
+	}
+	strict, err := kjson.UnmarshalStrict(data, &c.file)
+	return err == nil && len(strict) == 0
+}
+
+func isJSON(data []byte) bool { return bytes.HasPrefix(bytes.TrimSpace(data), []byte("{")) }
+
+// Canonical returns the configuration as JSON. Files with the same meaning have the same canonical form. Parse accepts it. It includes the
+// keys.
+func (c *Config) Canonical() []byte {
+	file := c.file
+	file.Kind, file.APIVersion = configKind, configVersion
+	data, err := json.Marshal(file)
+	if err != nil { // strings and pointers to them always marshal
+		return nil
+	}
+	return escape(data)
+}
+
+// escape escapes characters that are allowed in JSON but not in YAML, because members of earlier versions parse the canonical form as YAML.
+func escape(text []byte) []byte {
+	out := make([]byte, 0, len(text))
+	for _, r := range string(text) {
+		if r >= 0x7f && r < 0xa0 || r == 0xfeff || r == 0xfffe || r == 0xffff {
+			out = fmt.Appendf(out, "\\u%04x", r)
+		} else {
+			out = utf8.AppendRune(out, r)
+		}
+	}
+	return out
+}
