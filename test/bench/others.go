@@ -27,7 +27,7 @@ func (o *others) cores() float64 {
 func (o *others) words() string {
 	text := fmt.Sprintf("%.2f cores busy on average", o.cores())
 	if o.cores() > 0.1 {
-		text += "; **the machine was shared: the figures are noisy, latencies most of all**"
+		text += "; **the machine was shared, so the figures are noisy, especially the latencies**"
 	}
 	return text
 }

@@ -54,7 +54,7 @@ func (b *bench) save(name string) error {
 // table returns the conditions as a table.
 func (b *bench) table() string {
 	var w strings.Builder
-	fmt.Fprint(&w, "| | |\n|---|---|\n")
+	fmt.Fprint(&w, "| Condition | Value |\n|---|---|\n")
 	for _, r := range b.where {
 		fmt.Fprintf(&w, "| %s | %s |\n", r[0], r[1])
 	}

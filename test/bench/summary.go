@@ -19,9 +19,9 @@ type row struct {
 // summary returns the section of the page: a table for each figure, in which the servers stand side by side.
 func (b *bench) summary() string {
 	var w strings.Builder
-	fmt.Fprintf(&w, "### Holdfast as a multiple of etcd\n\nWith %d clients; the smallest and the largest value over the loads below. 0.5 is half of what etcd has.\n\n", pageClients)
+	fmt.Fprintf(&w, "### Holdfast relative to etcd\n\nEach cell is Holdfast's value divided by etcd's value, as a range over all workloads with %d clients.\n\n", pageClients)
 	b.ratioTable(&w)
-	closed := fmt.Sprintf("%d clients in a closed loop", pageClients)
+	closed := fmt.Sprintf("The load is a closed loop with %d clients.", pageClients)
 	latency := func(all []sample) string {
 		return digits(median(all, func(s sample) float64 { return s.P50 })) + " / " + digits(median(all, func(s sample) float64 { return s.P99 })) + " / " + digits(median(all, func(s sample) float64 { return s.P999 }))
 	}
@@ -29,20 +29,20 @@ func (b *bench) summary() string {
 		low, mid, high := spread(all, func(s sample) float64 { return s.CPU })
 		return fmt.Sprintf("%s (%s to %s)", digits(mid), digits(low), digits(high))
 	}
-	b.compare(&w, "CPU of the servers per request, in µs", closed+". In brackets the smallest and the largest round.", b.rows(false, cpu))
-	b.compare(&w, "Requests per second", closed+".", b.rows(false, func(all []sample) string {
+	b.compare(&w, "Server CPU time per request (µs)", "Workload", closed+" Parentheses show the range over all rounds.", b.rows(false, cpu))
+	b.compare(&w, "Requests per second", "Workload", closed, b.rows(false, func(all []sample) string {
 		return fmt.Sprintf("%.0f", median(all, func(s sample) float64 { return s.PerSecond }))
 	}))
-	b.compare(&w, "Latency under full load, in ms", closed+": p50 / p99 / p99.9.", b.rows(false, latency))
-	b.compare(&w, "Latency at a fixed rate, in ms", "Requests come due at that rate, whether the former ones are answered or not: p50 / p99 / p99.9.", b.rows(true, latency))
-	b.compare(&w, "CPU with many watchers, in µs", "For each event that is delivered.", slices.DeleteFunc(b.rows(true, cpu), func(r row) bool {
+	b.compare(&w, "Latency under full load (ms)", "Workload", closed+" Cells show p50 / p99 / p99.9.", b.rows(false, latency))
+	b.compare(&w, "Latency at a fixed rate (ms)", "Workload", "The load is an open loop at the given rate. Cells show p50 / p99 / p99.9.", b.rows(true, latency))
+	b.compare(&w, "Server CPU time with many watchers (µs)", "Workload", "CPU time is per delivered event.", slices.DeleteFunc(b.rows(true, cpu), func(r row) bool {
 		load, _, _ := strings.Cut(r.label, ",")
 		return !crowded(load)
 	}))
-	b.compare(&w, "Memory and disk", "Memory is resident, in MiB, of the largest member. Written bytes are those of all members, for each byte of key and value.", b.resources())
-	fmt.Fprint(&w, "### The loads\n\n| load | what it does, and what is counted |\n|---|---|\n")
+	b.compare(&w, "Memory and disk", "Metric", "Memory is the resident size of the largest member, in MiB. Write amplification is the number of bytes that all members write per byte of key and value.", b.resources())
+	fmt.Fprint(&w, "### Workloads\n\n")
 	for load := range strings.SplitSeq(b.loads, ",") {
-		fmt.Fprintf(&w, "| %s | %s |\n", load, b.what(load))
+		fmt.Fprintf(&w, "- `%s`: %s\n", load, b.what(load))
 	}
 	fmt.Fprintln(&w)
 	b.failures(&w)
@@ -50,7 +50,7 @@ func (b *bench) summary() string {
 }
 
 // compare writes one table; rows and columns without a figure are left out.
-func (b *bench) compare(w *strings.Builder, title, note string, rows []row) {
+func (b *bench) compare(w *strings.Builder, title, firstColumn, note string, rows []row) {
 	var columns []string
 	for server := range strings.SplitSeq(b.servers, ",") {
 		if server != "floor" && slices.ContainsFunc(rows, func(r row) bool { return r.cell(server) != "" }) {
@@ -60,7 +60,7 @@ func (b *bench) compare(w *strings.Builder, title, note string, rows []row) {
 	if len(columns) == 0 {
 		return
 	}
-	fmt.Fprintf(w, "### %s\n\n%s\n\n| |", title, note)
+	fmt.Fprintf(w, "### %s\n\n%s\n\n| %s |", title, note, firstColumn)
 	for _, server := range columns {
 		fmt.Fprintf(w, " %s |", labels[server])
 	}
@@ -128,7 +128,7 @@ func (b *bench) resources() (rows []row) {
 		}
 	}
 	for _, members := range sizes {
-		rows = append(rows, row{"memory at rest, " + size(members), func(server string) string {
+		rows = append(rows, row{"idle memory, " + size(members), func(server string) string {
 			var all []float64
 			for _, r := range b.rest {
 				if r.Members == members && r.Server == server {
@@ -140,7 +140,7 @@ func (b *bench) resources() (rows []row) {
 			}
 			slices.Sort(all)
 			return fmt.Sprintf("%.0f", all[len(all)/2])
-		}}, row{"highest memory in any measurement, " + size(members), func(server string) string {
+		}}, row{"peak memory, " + size(members), func(server string) string {
 			var most float64
 			for _, s := range b.samples {
 				if s.Members == members && s.Server == server {
@@ -154,7 +154,7 @@ func (b *bench) resources() (rows []row) {
 		}})
 		for _, clients := range []int{1, 64, 1000} {
 			p := point{Load: "put", Clients: clients}
-			rows = append(rows, row{fmt.Sprintf("written per byte, put, %s, %s", p.strength(), size(members)), func(server string) string {
+			rows = append(rows, row{fmt.Sprintf("write amplification, put, %s, %s", p.strength(), size(members)), func(server string) string {
 				all := b.of(members, p, server)
 				if len(all) == 0 || all[0].Written == nil || strings.HasPrefix(server, "floor") {
 					return ""
@@ -172,15 +172,15 @@ func (b *bench) ratioTable(w *strings.Builder) {
 		name string
 		of   func(sample) float64
 	}{
-		{"CPU per request", func(s sample) float64 { return s.CPU }},
+		{"CPU time per request", func(s sample) float64 { return s.CPU }},
 		{"requests per second", func(s sample) float64 { return s.PerSecond }},
 		{"latency p50", func(s sample) float64 { return s.P50 }},
 		{"latency p99", func(s sample) float64 { return s.P99 }},
 		{"latency p99.9", func(s sample) float64 { return s.P999 }},
-		{"highest memory", func(s sample) float64 { return s.PeakMiB }},
-		{"written per byte", written},
+		{"peak memory", func(s sample) float64 { return s.PeakMiB }},
+		{"write amplification", written},
 	}
-	fmt.Fprint(w, "| |")
+	fmt.Fprint(w, "| Metric |")
 	others := slices.DeleteFunc(strings.Split(b.servers, ","), func(server string) bool { return !strings.HasPrefix(server, "etcd") })
 	for _, server := range others {
 		fmt.Fprintf(w, " %s |", labels[server])
@@ -213,7 +213,7 @@ func (b *bench) ratioTable(w *strings.Builder) {
 
 func size(members int) string {
 	if members == 1 {
-		return "one member"
+		return "1 member"
 	}
 	return fmt.Sprintf("%d members", members)
 }

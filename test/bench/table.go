@@ -19,27 +19,27 @@ var labels = map[string]string{
 	"floor-lean":      "without grpc-go, mTLS",
 	"etcd":            "etcd, plain text",
 	"etcd-mtls":       "etcd, mTLS",
-	"etcd-mtls-split": "etcd, mTLS, HTTP apart",
-	"holdfast":        "**Holdfast, mTLS, sealed**",
+	"etcd-mtls-split": "etcd, mTLS, separate HTTP port",
+	"holdfast":        "**Holdfast, mTLS, encrypted at rest**",
 }
 
 // what says what a load is, and what its columns count.
 func (b *bench) what(load string) string {
 	switch load {
 	case "put":
-		return fmt.Sprintf("Puts of %d bytes on %d keys.", b.valueSize, b.keys)
+		return fmt.Sprintf("Puts of %d-byte values on %d keys.", b.valueSize, b.keys)
 	case "range":
-		return fmt.Sprintf("Linearizable reads of one of %d keys with %d bytes.", b.keys, b.valueSize)
+		return fmt.Sprintf("Linearizable single-key reads among %d keys with %d-byte values.", b.keys, b.valueSize)
 	case "mixed":
-		return fmt.Sprintf("Three reads to each put, %d bytes on %d keys. Both count as requests; the latency is that of the puts.", b.valueSize, b.keys)
+		return fmt.Sprintf("Three reads per put, with %d-byte values on %d keys. Reads and puts both count as requests. Latency is measured for puts only.", b.valueSize, b.keys)
 	case "list":
-		return fmt.Sprintf("Linearizable lists of %d keys with %d bytes in pages of %d, with a count before each list. Pages are counted, and the latency is that of a page; CPU is per request, counts included.", b.keys, b.valueSize, b.limits)
+		return fmt.Sprintf("Linearizable lists of %d keys with %d-byte values in pages of %d, each list preceded by a count request. Throughput and latency are per page. CPU time is per request, including count requests.", b.keys, b.valueSize, b.limits)
 	case "crowd":
-		return fmt.Sprintf("As watch, with %d watchers of one prefix, on one member.", crowd)
+		return fmt.Sprintf("Like `watch`, but with %d watchers on one prefix. It runs on one member only.", crowd)
 	case "prefixes":
-		return fmt.Sprintf("As watch, with %d watchers of a prefix each, so that one hears of a put, on one member.", crowd)
+		return fmt.Sprintf("Like `watch`, but with %d watchers on separate prefixes, so each put reaches one watcher. It runs on one member only.", crowd)
 	default:
-		return fmt.Sprintf("%d watchers that all hear of each put. Clients and rate are those of the puts. Deliveries are counted; the latency (from sending the put) and CPU are per delivery.", b.watchers)
+		return fmt.Sprintf("Each put is delivered to %d watchers. The client count and the rate refer to the puts. Throughput, CPU time and latency are per delivered event; latency starts when the put is sent.", b.watchers)
 	}
 }
 
@@ -74,7 +74,7 @@ func (p point) strength() string {
 
 // loadTable writes one load's table: by strength, and by server in the order of the command line.
 func (b *bench) loadTable(w *strings.Builder, members int, load string) {
-	fmt.Fprintln(w, "| | server | CPU us | (min to max) | per second | p50 ms | p99 ms | p99.9 ms | peak MiB | written per byte |\n|---|---|---:|---:|---:|---:|---:|---:|---:|---:|")
+	fmt.Fprintln(w, "| Load | Server | CPU µs | CPU range | Requests/s | p50 ms | p99 ms | p99.9 ms | Peak MiB | Write amplification |\n|---|---|---:|---:|---:|---:|---:|---:|---:|---:|")
 	var strengths []point
 	groups := map[point]map[string][]sample{}
 	for _, s := range b.samples {
@@ -111,7 +111,7 @@ func (b *bench) loadTable(w *strings.Builder, members int, load string) {
 }
 
 func (b *bench) restTable(w *strings.Builder) {
-	fmt.Fprintf(w, "Memory at rest (resident, the largest member, %v after it was ready):\n\n| server | members | MiB |\n|---|---:|---:|\n", settleBefore)
+	fmt.Fprintf(w, "Idle memory is the resident size of the largest member, %v after it became ready.\n\n| Server | Members | MiB |\n|---|---:|---:|\n", settleBefore)
 	type row struct {
 		members int
 		server  string
@@ -145,7 +145,7 @@ func (b *bench) failures(w *strings.Builder) {
 		return
 	}
 	slices.Sort(lines)
-	fmt.Fprintf(w, "### Failures\n\nRequests that failed; they are in no figure of latency.\n\n%s", strings.Join(lines, ""))
+	fmt.Fprintf(w, "### Failures\n\nThese requests failed and are excluded from the latency figures.\n\n%s", strings.Join(lines, ""))
 }
 
 // spread returns the smallest, the median and the largest of f over s.
@@ -199,8 +199,8 @@ func (b *bench) conditions(ctx context.Context, took time.Duration, beside strin
 		{"Holdfast", "commit " + commit + ", " + runtime.Version()},
 		{"etcd", etcd + ", built from its Go module, " + runtime.Version()},
 		{"command", "`make bench`" + optional(flags)},
-		{"rounds", fmt.Sprintf("%d, of %v each after %v of warm-up; medians, and the smallest and largest of CPU", b.rounds, b.length, b.warmup)},
-		{"took", took.Round(time.Second).String()},
+		{"rounds", fmt.Sprintf("%d, of %v each after %v of warm-up; the tables show medians", b.rounds, b.length, b.warmup)},
+		{"duration", took.Round(time.Second).String()},
 		{"other processes", beside},
 	}
 }
