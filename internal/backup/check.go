@@ -11,6 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -24,9 +25,9 @@ type checks struct {
 	// What these listings cost, in files.
 	chainCost, allCost int
 
-	broken    time.Time     // when the chain was last found broken
-	pause     time.Duration // before the full backup that follows the next break
-	overtaken time.Time     // when another writer was last found ahead of this one
+	broken    time.Time // when the chain was last found broken
+	breaks    int       // recent breaks of the chain, which delay the next full backup
+	overtaken time.Time // when another writer was last found ahead of this one
 }
 
 const (
@@ -190,9 +191,11 @@ func (s *Service) resume(ctx context.Context, cluster *backupplan.Cluster, now t
 		s.o.Log.Warn("the chain of backup files at the destination is broken; taking a new full backup", "to", c.schedule.To)
 		s.report(func(p *Progress) { p.Broken = now.UTC() })
 		if now.Sub(k.broken).Abs() > 4*longestPause {
-			k.pause = 0
+			k.breaks = 0
 		}
-		c.nextFull, k.broken, k.pause = now.Add(k.pause), now, min(2*k.pause+time.Second, longestPause)
+		// The first break is repaired immediately, and the following ones after 1s, 3s, 7s and so on.
+		pause := wait.Backoff{First: time.Second, Limit: longestPause + time.Second}.Delay(k.breaks) - time.Second
+		c.nextFull, k.broken, k.breaks = now.Add(pause), now, k.breaks+1
 	}
 	return nil
 }

@@ -9,6 +9,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 )
 
 // ErrNoAnswer says that a place does not answer.
@@ -34,10 +35,7 @@ func (c *calls) begin() error {
 	if c.left == 0 {
 		return nil
 	}
-	pause := longestPause
-	if c.left < 10 {
-		pause = min(pause, firstPause<<c.left)
-	}
+	pause := wait.Backoff{First: firstPause, Limit: longestPause}.Delay(c.left)
 	if time.Since(c.last) > pause {
 		return nil
 	}

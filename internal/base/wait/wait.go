@@ -1,6 +1,6 @@
-// Package wait has the pause that a context can end.
+// Package wait provides a pause that a context can cancel, and an exponential back-off.
 //
-// Job: wait between two attempts without delaying a shutdown. Not its job: deciding when to try again.
+// Job: wait between two attempts without delaying a shutdown. Not its job: deciding whether to retry.
 //
 // Invariant: no timer outlives the call.
 package wait

@@ -84,22 +84,24 @@ func (t consulText) Error() string { return string(t) }
 // Next returns the view as compact JSON, and its index: at once the first time, afterwards when the view has changed. It reports temporary
 // errors to retrying and tries again.
 func (w *Watch) Next(ctx context.Context, agent Agent, retrying func(err error, after time.Duration)) (view []byte, index uint64, err error) {
-	for delay := retryPause; ; {
+	backoff := wait.Backoff{First: retryPause, Limit: longestPause}
+	for failures := 0; ; {
 		a, err := get(ctx, agent, w.path, w.query, w.index, longWait)
 		if status, ok := errors.AsType[*StatusError](err); ok && status.Code < http.StatusInternalServerError && status.Code != http.StatusTooManyRequests {
 			return nil, 0, err
 		}
 		if err != nil {
+			delay := backoff.Delay(failures)
 			if ctx.Err() == nil {
 				retrying(err, delay)
 			}
 			if !wait.For(ctx, delay) {
 				return nil, 0, ctx.Err()
 			}
-			w.index, delay = 0, min(2*delay, longestPause) // the agent may now belong to a restored cluster with lower indexes
+			w.index, failures = 0, failures+1 // the agent may now belong to a restored cluster with lower indexes
 			continue
 		}
-		w.index, delay = a.Index, retryPause
+		w.index, failures = a.Index, 0
 		if view, err = w.view(a.Body); err != nil {
 			return nil, 0, err
 		}

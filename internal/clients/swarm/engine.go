@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
@@ -274,15 +275,14 @@ func (m *Manager) change(ctx context.Context, s *Swarm, external []externalCA, r
 // update sends the settings. Docker tries the external CA once, but a member's endpoint follows the cluster only after a moment: it opens
 // for a new authority, gets a certificate of a replaced one, and lets in the managers of a swarm that moves. A refused update changes nothing.
 func (m *Manager) update(ctx context.Context, s *Swarm) error {
-	for end, pause := time.Now().Add(m.retry), 100*time.Millisecond; ; pause = min(2*pause, time.Second) {
+	backoff := wait.Backoff{First: 100 * time.Millisecond, Limit: time.Second}
+	for end, failures := time.Now().Add(m.retry), 0; ; failures++ {
 		err := m.call(ctx, http.MethodPost, fmt.Sprintf("/swarm/update?version=%d", s.version), s.spec, nil)
 		if !time.Now().Before(end) || !RefusedAs(err, Unreachable) && !RefusedAs(err, NotCrossSigned) {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, backoff.Delay(failures)) {
 			return ctx.Err()
-		case <-time.After(pause):
 		}
 	}
 }

@@ -9,6 +9,7 @@ import (
 	"slices"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/store/catalog"
 	"holdfast.dev/holdfast/internal/store/core"
 )
@@ -61,7 +62,7 @@ func (a *Agent) keepSynced(ctx context.Context) {
 			behind.say(a.o.Log, err, whole, "the catalog does not know everything of this agent yet; trying again", "the catalog knows everything of this agent again")
 		}
 		if err != nil && ctx.Err() == nil {
-			d := min(syncSoon<<min(failed, 8), syncRetry)
+			d := wait.Backoff{First: syncSoon, Limit: syncRetry}.Delay(failed)
 			full.Reset(d + a.stagger(d))
 			failed++
 		} else {

@@ -4,6 +4,8 @@ import (
 	"slices"
 	"sync"
 	"time"
+
+	"holdfast.dev/holdfast/internal/base/wait"
 )
 
 // The back-off from a server that failed.
@@ -96,8 +98,7 @@ func (c *choice) failed(address string) {
 		c.servers[address] = h
 	}
 	h.failures++
-	backoff := min(minBackoff<<min(h.failures-1, 10), maxBackoff)
-	backoff = backoff/2 + time.Duration(c.intn(int(backoff/2)))
+	backoff := wait.Backoff{First: minBackoff, Limit: maxBackoff}.Jittered(h.failures-1, c.intn)
 	h.until = c.now().Add(backoff)
 	if c.current == address {
 		c.current = ""

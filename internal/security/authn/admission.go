@@ -30,7 +30,7 @@ type verdict uint8
 const (
 	refuse verdict = iota
 	start
-	wait
+	enqueue
 )
 
 // enter decides whether c starts its handshake now, waits, or is closed.
@@ -51,7 +51,7 @@ func (a *admission) enter(c *conn) verdict {
 	case len(a.waiting) < a.maxWaiting && a.perAddr[addr] < limit*waitingFactor:
 		a.perAddr[addr]++
 		a.waiting = append(a.waiting, c)
-		return wait
+		return enqueue
 	}
 	return refuse
 }

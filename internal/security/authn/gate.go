@@ -11,6 +11,7 @@ import (
 	"sync/atomic"
 	"time"
 
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -201,7 +202,7 @@ func (g *Gate) Serve() error {
 	g.mu.Unlock()
 	defer g.serving.Done()
 	defer g.stop()
-	pause := 5 * time.Millisecond
+	backoff, failures := wait.Backoff{First: 5 * time.Millisecond, Limit: time.Second}, 0
 	for {
 		raw, err := g.socket.Accept()
 		if g.ctx.Err() != nil {
@@ -216,14 +217,11 @@ func (g *Gate) Serve() error {
 			}
 			// There are no file descriptors left, or the client has already gone. Neither ends the service.
 			g.options.Log.Warn("cannot accept a connection", "side", g.options.Side.String(), "error", err)
-			select {
-			case <-time.After(pause):
-			case <-g.ctx.Done():
-			}
-			pause = min(2*pause, time.Second)
+			wait.For(g.ctx, backoff.Delay(failures))
+			failures++
 			continue
 		}
-		pause = 5 * time.Millisecond
+		failures = 0
 		g.counts.accepted.Add(1)
 		c := &conn{Conn: raw, registry: g.options.Registry, budget: handshakeBytes}
 		if g.full(c) {
@@ -236,7 +234,7 @@ func (g *Gate) Serve() error {
 			g.counts.overflow.Add(1)
 			g.refused.add(c, errOverflow)
 			c.Close()
-		case wait:
+		case enqueue:
 		}
 	}
 }

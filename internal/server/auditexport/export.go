@@ -164,8 +164,8 @@ func (t *target) status() Status {
 // run sends events until ctx ends, and begins again after each failure.
 func (t *target) run(ctx context.Context) {
 	defer t.sink.close()
-	pause := firstPause
-	for {
+	backoff := wait.Backoff{First: firstPause, Limit: longPause}
+	for failures := 0; ; failures++ {
 		before := t.o.Record.Mark(t.name).Seq
 		err := t.deliver(ctx)
 		t.sink.close()
@@ -173,13 +173,13 @@ func (t *target) run(ctx context.Context) {
 			return
 		}
 		if t.o.Record.Mark(t.name).Seq != before {
-			pause = firstPause
+			failures = 0
 		}
+		pause := backoff.Delay(failures)
 		t.failed(err, pause)
 		if !wait.For(ctx, pause) {
 			return
 		}
-		pause = min(2*pause, longPause)
 	}
 }
 

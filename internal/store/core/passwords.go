@@ -13,6 +13,7 @@ import (
 	"golang.org/x/crypto/bcrypt"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 )
 
 // errPasswordTooLong is bcrypt's limit.
@@ -102,11 +103,8 @@ func (p *passwords) allowed(name string, now time.Time) bool {
 	if f.count < freeFailures {
 		return true
 	}
-	wait := longestBackoff
-	if shift := f.count - freeFailures; shift < 5 {
-		wait = min(firstBackoff<<shift, longestBackoff)
-	}
-	return now.Sub(f.last) >= wait
+	delay := wait.Backoff{First: firstBackoff, Limit: longestBackoff}.Delay(f.count - freeFailures)
+	return now.Sub(f.last) >= delay
 }
 
 func (p *passwords) note(name string, good bool, now time.Time) {

@@ -14,6 +14,7 @@ import (
 	"go.etcd.io/raft/v3"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/security/seal"
@@ -139,7 +140,8 @@ func (r *Replica) askForState(reason error) {
 		r.halt(err)
 		return
 	}
-	hope, pause := r.o.Clock.Now(), r.o.Tick*repairPause
+	hope := r.o.Clock.Now()
+	backoff, doublings := wait.Backoff{First: r.o.Tick * repairPause, Limit: r.o.Tick * repairPatience / 2}, 0
 	for r.repair.wanted.Load() {
 		r.stepDown()
 		waits, damagedToo := "no other member is connected", false
@@ -151,7 +153,7 @@ func (r *Replica) askForState(reason error) {
 			waits = fmt.Sprintf("member %x: %v", id, err)
 			if errors.Is(err, errDamagedToo) { // it has read its state up to there: not every second
 				damagedToo = true
-				pause = min(2*pause, r.o.Tick*repairPatience/2)
+				doublings++
 			}
 			f := fault.From(err)
 			if f.Kind == fault.Unsupported {
@@ -174,7 +176,7 @@ func (r *Replica) askForState(reason error) {
 			r.halt(fmt.Errorf("the state is damaged, and no other member has sent a good one (%s): %w", waits, reason))
 		}
 		select {
-		case <-r.o.Clock.After(pause):
+		case <-r.o.Clock.After(backoff.Delay(doublings)):
 		case <-r.stop:
 			return
 		}

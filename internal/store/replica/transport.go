@@ -12,6 +12,7 @@ import (
 
 	pb "go.etcd.io/raft/v3/raftpb"
 
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -185,7 +186,7 @@ func (p *peer) dialNow() {
 
 // keepLink dials a peer again and again, and serves the link while there is one.
 func (t *transport) keepLink(ctx context.Context, p *peer) {
-	backoff := minBackoff
+	backoff, failures := wait.Backoff{First: minBackoff, Limit: maxBackoff}, 0
 	for ctx.Err() == nil {
 		l, err := t.dialPeer(ctx, p)
 		if err == nil {
@@ -203,7 +204,7 @@ func (t *transport) keepLink(ctx context.Context, p *peer) {
 			if leaving {
 				return
 			}
-			backoff = minBackoff
+			failures = 0
 		}
 		if ctx.Err() != nil {
 			return
@@ -213,9 +214,9 @@ func (t *transport) keepLink(ctx context.Context, p *peer) {
 		case <-ctx.Done():
 			return
 		case <-p.kick:
-			backoff = minBackoff
-		case <-t.r.o.Clock.After(backoff/2 + time.Duration(t.r.intn(int(backoff/2)))):
-			backoff = min(2*backoff, maxBackoff)
+			failures = 0
+		case <-t.r.o.Clock.After(backoff.Jittered(failures, t.r.intn)):
+			failures++
 		}
 	}
 }
