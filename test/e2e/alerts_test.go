@@ -118,7 +118,7 @@ func (p *prometheus) wait(after string, want ...string) (last time.Time) {
 // TestAlerts breaks a cluster under a real Prometheus: each fault has its alert, no fault has another one, and all end when it is mended.
 func TestAlerts(t *testing.T) {
 	if _, err := exec.LookPath("prometheus"); testing.Short() || errors.Is(err, exec.ErrNotFound) {
-		t.Skip("needs prometheus (apt-get install prometheus) and minutes: `make alerts` runs it")
+		t.Skip("needs prometheus (apt-get install prometheus) and minutes: `make test-alerts` runs it")
 	}
 	ports := freePorts(t, 3)
 	config := filepath.Join(t.TempDir(), "holdfast.yaml")

@@ -30,7 +30,7 @@ import (
 func besideEtcd(t *testing.T, n int) (holdfast, etcd *cluster) {
 	t.Helper()
 	if testing.Short() {
-		t.Skip("make e2e runs it")
+		t.Skip("make test-e2e runs it")
 	}
 	programs, err := builtEtcd()
 	check(t, err)

@@ -14,7 +14,7 @@ import (
 func TestCFSSLClient(t *testing.T) {
 	t.Parallel()
 	if os.Getenv("HOLDFAST_CFSSL") == "" {
-		t.Skip("make cfssl")
+		t.Skip("make test-cfssl")
 	}
 	s := newSecured(t, 1)
 	write := func(name, text string) { check(t, os.WriteFile(s.path(name), []byte(text), 0o600)) }

@@ -15,7 +15,7 @@ import (
 // configuration and without any command, while a client agent writes.
 func TestConsulServersReplaced(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes minutes: make consul-servers")
+		t.Skip("takes minutes: make test-consul-servers")
 	}
 	t.Parallel()
 	steps := []struct {

@@ -92,7 +92,7 @@ func TestSharedAnswers(t *testing.T) {
 // TestCostOfDiscovery prints the member's CPU time for an answer with 50 instances.
 func TestCostOfDiscovery(t *testing.T) {
 	if os.Getenv("HOLDFAST_SCALE") == "" {
-		t.Skip("a measurement; `make scale` runs it")
+		t.Skip("a measurement; `make test-scale` runs it")
 	}
 	c := newCrowdedService(t)
 	health := func(int) error { return c.ask(http.MethodGet, "/v1/health/service/web?passing", "", io.Discard) }

@@ -69,7 +69,7 @@ func saysNoSpace(t *testing.T, p *process) {
 // reason. When there is space again, it serves every acknowledged write and accepts new ones.
 func TestDiskFull(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes minutes on a busy machine; `make e2e` runs it")
+		t.Skip("takes minutes on a busy machine; `make test-e2e` runs it")
 	}
 	for _, how := range []string{"slowly", "at once", "slowly, without a reserve", "at once, without a reserve"} {
 		t.Run(how, func(t *testing.T) {

@@ -132,7 +132,7 @@ func TestStoppedEtcdCluster(t *testing.T) {
 func TestRestoreInPlace(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
-		t.Skip("builds etcdutl; `make e2e` runs it")
+		t.Skip("builds etcdutl; `make test-e2e` runs it")
 	}
 	c := newCluster(t, 3)
 	c.putAt(0, "in the snapshot")
@@ -189,7 +189,7 @@ func TestRestoreInPlace(t *testing.T) {
 func TestKilledRestoreInPlace(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
-		t.Skip("minutes; `make steps` runs it")
+		t.Skip("minutes; `make test-steps` runs it")
 	}
 	binary, err := laboratory()
 	check(t, err)

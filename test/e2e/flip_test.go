@@ -59,7 +59,7 @@ type flipSpan struct {
 // of positions (1,000 for the full test). HOLDFAST_SEED repeats a run on new directories.
 func TestBitFlips(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes minutes; `make e2e` runs it")
+		t.Skip("takes minutes; `make test-e2e` runs it")
 	}
 	flips, seed := 60, uint64(time.Now().UnixNano())
 	for name, v := range map[string]any{"HOLDFAST_FLIPS": &flips, "HOLDFAST_SEED": &seed} {

@@ -33,7 +33,7 @@ type grown struct {
 func growthKeys(t *testing.T) int {
 	most, err := strconv.Atoi(os.Getenv("HOLDFAST_GROWTH"))
 	if err != nil {
-		t.Skip("a measurement; `make growth` runs it")
+		t.Skip("a measurement; `make test-growth` runs it")
 	}
 	return most
 }

@@ -276,7 +276,7 @@ func TestHostsBehindAreListed(t *testing.T) {
 // ones, without a manual step on their hosts.
 func TestRealHostsFollow(t *testing.T) {
 	if os.Getenv("HOLDFAST_HOSTS") == "" {
-		t.Skip("make hosts")
+		t.Skip("make test-hosts")
 	}
 	dockerTools(t)
 	s := newSecured(t, 3)

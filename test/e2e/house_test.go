@@ -35,7 +35,7 @@ func TestHouse(t *testing.T) {
 		rounds, err = strconv.Atoi(text)
 		check(t, err)
 	} else if testing.Short() {
-		t.Skip("takes minutes; `make house` runs it in full")
+		t.Skip("takes minutes; `make test-house` runs it in full")
 	}
 	h := newHouse(t)
 	h.run()

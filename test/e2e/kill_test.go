@@ -23,7 +23,7 @@ func TestKill(t *testing.T) {
 	if os.Getenv("HOLDFAST_TORTURE") != "" {
 		kills = 100
 	} else if testing.Short() {
-		t.Skip("takes a minute; `make torture` runs it in full")
+		t.Skip("takes a minute; `make test-torture` runs it in full")
 	}
 	for _, n := range []int{1, 3} {
 		t.Run(fmt.Sprintf("%dmembers", n), func(t *testing.T) { torture(t, n, kills) })

@@ -113,7 +113,7 @@ func (k *kubernetes) backdated(token string, by time.Duration) string {
 // account, unless its audience, namespace or date is wrong.
 func TestServiceAccountToken(t *testing.T) {
 	if os.Getenv("HOLDFAST_HOSTS") == "" {
-		t.Skip("make hosts")
+		t.Skip("make test-hosts")
 	}
 	s := newSecured(t, 1)
 	k := newKubernetes(s)

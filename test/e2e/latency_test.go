@@ -54,7 +54,7 @@ func steadily(t *testing.T, period time.Duration, request func(context.Context) 
 // and for the progress of a watch beside writes, which kube-apiserver asks for before it answers a consistent list from its cache.
 func TestLatencyUnderLoad(t *testing.T) {
 	if os.Getenv("HOLDFAST_SCALE") == "" {
-		t.Skip("a measurement; `make scale` runs it")
+		t.Skip("a measurement; `make test-scale` runs it")
 	}
 	const length = 15 * time.Second
 	c := newCluster(t, 1)

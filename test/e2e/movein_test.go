@@ -183,7 +183,7 @@ says '2 revoked' holdfast ca show web
 func movingIn(t *testing.T) int {
 	n, err := strconv.Atoi(os.Getenv("HOLDFAST_MOVING_IN"))
 	if err != nil {
-		t.Skip("make moving-in")
+		t.Skip("make test-moving-in")
 	}
 	return n
 }

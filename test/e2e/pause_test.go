@@ -16,7 +16,7 @@ import (
 // reads that it gets before it knows that it no longer leads.
 func TestPausedLeader(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes minutes on a busy machine; `make e2e` runs it")
+		t.Skip("takes minutes on a busy machine; `make test-e2e` runs it")
 	}
 	t.Parallel()
 	c := newCluster(t, 3)

@@ -28,7 +28,7 @@ const (
 // serves every acknowledged byte. HOLDFAST_FLIPS sets the number of positions, HOLDFAST_SEED repeats a run on new directories.
 func TestRepairs(t *testing.T) {
 	if testing.Short() {
-		t.Skip("takes a minute; `make e2e` runs it")
+		t.Skip("takes a minute; `make test-e2e` runs it")
 	}
 	flips, seed := 12, uint64(time.Now().UnixNano())
 	for name, v := range map[string]any{"HOLDFAST_FLIPS": &flips, "HOLDFAST_SEED": &seed} {

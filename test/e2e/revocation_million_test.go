@@ -39,7 +39,7 @@ func TestRevocationMillion(t *testing.T) {
 	t.Parallel()
 	count, err := strconv.Atoi(os.Getenv("HOLDFAST_REVOKED"))
 	if err != nil {
-		t.Skip("make revocation-million")
+		t.Skip("make test-revocation-million")
 	}
 	ports := freePorts(t, 6)
 	l := &longList{consul: ports[:3], pki: fmt.Sprintf("http://127.0.0.1:%d", ports[3]), revoked: count}

@@ -14,7 +14,7 @@ import (
 // TestRotateAll: what the command shows, does and leaves to the operator, and that status asks for it after a member was removed.
 func TestRotateAll(t *testing.T) {
 	if os.Getenv("HOLDFAST_ROTATION") == "" {
-		t.Skip("make rotation")
+		t.Skip("make test-rotation")
 	}
 	s := newSecured(t, 3)
 	s.must("ca", "init", "web")
@@ -62,7 +62,7 @@ func (s *secured) eventually(args ...string) string {
 func TestRotationKilled(t *testing.T) {
 	rounds, _ := strconv.Atoi(os.Getenv("HOLDFAST_ROTATION"))
 	if rounds == 0 {
-		t.Skip("make rotation")
+		t.Skip("make test-rotation")
 	}
 	s := newSecured(t, 3)
 	s.must("ca", "init", "web")

@@ -16,7 +16,7 @@ import (
 // cluster's root, the services root and the authority of the hosts. Certificates live for 90 days, so none is renewed because of its age.
 func TestRootRotation(t *testing.T) {
 	if os.Getenv("HOLDFAST_ROTATION") == "" {
-		t.Skip("make rotation")
+		t.Skip("make test-rotation")
 	}
 	dockerTools(t)
 	apiserver := kubeAPIServer(t)

@@ -24,7 +24,7 @@ import (
 // that has the recovery code only. HOLDFAST_S3 names a place in S3 (with AWS_ variables in the environment) instead of a directory.
 func TestRowLostMachines(t *testing.T) {
 	if testing.Short() && !record.Full() {
-		t.Skip("a row of the scorecard; `make scorecard` runs it")
+		t.Skip("a row of the scorecard; `make test-scorecard` runs it")
 	}
 	var lost, back []float64
 	var writes int

@@ -17,7 +17,7 @@ import (
 // ROW27_KEYS is how many keys of 1,000 bytes there are.
 func TestRowBoot(t *testing.T) {
 	if testing.Short() && !record.Full() {
-		t.Skip("a row of the scorecard; `make scorecard` runs it")
+		t.Skip("a row of the scorecard; `make test-scorecard` runs it")
 	}
 	const perTxn, size = 100, 1000
 	keys := record.Pick(20_000, 10_000_000)

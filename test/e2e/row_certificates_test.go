@@ -62,7 +62,7 @@ func replace(t *testing.T, from, to string) {
 // invalid certificate.
 func TestRowCertificates(t *testing.T) {
 	if testing.Short() && !record.Full() {
-		t.Skip("a row of the scorecard; `make scorecard` runs it")
+		t.Skip("a row of the scorecard; `make test-scorecard` runs it")
 	}
 	c := layOutCluster(t, 3)
 	crl := filepath.Join(c.dir, "cluster.crl")

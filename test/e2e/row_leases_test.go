@@ -17,7 +17,7 @@ import (
 // TestRowLeases is row 18: many leases with one key each expire in the same second in which the leader is killed.
 func TestRowLeases(t *testing.T) {
 	if testing.Short() && !record.Full() {
-		t.Skip("a row of the scorecard; `make scorecard` runs it")
+		t.Skip("a row of the scorecard; `make test-scorecard` runs it")
 	}
 	leases, grantRate := record.Pick(2000, 1_000_000), record.Pick(2000, 5000) // expected at least, a second
 	c := newCluster(t, 3, "--quota-backend-bytes", "8589934592")

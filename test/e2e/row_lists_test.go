@@ -81,7 +81,7 @@ func TestRowLists(t *testing.T) {
 	size, lists := record.Pick[int64](8<<20, 500<<20), record.Pick(2, 10)
 	watchers, rate, lasts := record.Pick(100, 1000), 200, record.Pick(2*time.Second, time.Minute)
 	if testing.Short() && !record.Full() {
-		t.Skip("a row of the scorecard; `make scorecard` runs it")
+		t.Skip("a row of the scorecard; `make test-scorecard` runs it")
 	}
 	if n, err := strconv.ParseInt(os.Getenv("ROW16_BYTES"), 10, 64); err == nil {
 		size = n // ten lists of 500 MB under way take 12 GB of the member, and half as much of this process
@@ -212,7 +212,7 @@ func (s slowly) Read(b []byte) (int, error) {
 func TestRowSlowReaders(t *testing.T) {
 	size, readers := record.Pick[int64](16<<20, 1<<30), record.Pick(4, 50)
 	if testing.Short() && !record.Full() {
-		t.Skip("a row of the scorecard; `make scorecard` runs it")
+		t.Skip("a row of the scorecard; `make test-scorecard` runs it")
 	}
 	if n, err := strconv.ParseInt(os.Getenv("ROW17_BYTES"), 10, 64); err == nil {
 		size = n

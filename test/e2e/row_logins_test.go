@@ -25,7 +25,7 @@ import (
 // one name are soon refused without a hash. Those for ever new names all want one.
 func TestRowLogins(t *testing.T) {
 	if testing.Short() && !record.Full() {
-		t.Skip("a row of the scorecard; `make scorecard` runs it")
+		t.Skip("a row of the scorecard; `make test-scorecard` runs it")
 	}
 	t.Run("one-name", func(t *testing.T) { floodLogins(t, "one name", func(int) string { return "root" }) })
 	t.Run("new-names", func(t *testing.T) {

@@ -19,7 +19,7 @@ import (
 // TestRowSlowDisk is row 12: under writes, each sync of the leader's disk begins to take 1 to 2 s, and another member has to take over.
 func TestRowSlowDisk(t *testing.T) {
 	if testing.Short() && !record.Full() {
-		t.Skip("a row of the scorecard; `make scorecard` runs it")
+		t.Skip("a row of the scorecard; `make test-scorecard` runs it")
 	}
 	if _, err := os.Stat("/dev/fuse"); err != nil || os.Getuid() != 0 {
 		t.Skip("the disks need FUSE and root")

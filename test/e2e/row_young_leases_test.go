@@ -19,7 +19,7 @@ import (
 // watchers to tell and writes to take. They are renewed and looked at in the same moment.
 func TestRowYoungLeases(t *testing.T) {
 	if testing.Short() && !record.Full() {
-		t.Skip("a row of the scorecard; `make scorecard` runs it")
+		t.Skip("a row of the scorecard; `make test-scorecard` runs it")
 	}
 	leases, watchers, writers := record.Pick(200, 2000), record.Pick(1000, 20_000), 32
 	c := newCluster(t, 3)

@@ -21,7 +21,7 @@ import (
 // TestS3 keeps backups in a real store that speaks S3: by hand, by a schedule, and back again; and meets one that refuses.
 func TestS3(t *testing.T) {
 	if testing.Short() {
-		t.Skip("builds an S3 server; `make s3` runs it")
+		t.Skip("builds an S3 server; `make test-s3` runs it")
 	}
 	server := os.Getenv("VERSITYGW")
 	if server == "" {

@@ -27,7 +27,7 @@ const (
 // HOLDFAST_SCALE=1 runs it.
 func TestScale(t *testing.T) {
 	if os.Getenv("HOLDFAST_SCALE") == "" {
-		t.Skip("takes minutes and 2 GB of disk; `make scale` runs it")
+		t.Skip("takes minutes and 2 GB of disk; `make test-scale` runs it")
 	}
 	c := newCluster(t, 1, "--quota-backend-bytes", "8589934592", "--max-txn-ops", "1000")
 	ctx, cancel := context.WithTimeout(context.Background(), time.Hour)

@@ -33,7 +33,7 @@ const rateClients = 128
 func TestSigningRate(t *testing.T) {
 	count, err := strconv.Atoi(os.Getenv("HOLDFAST_SIGNING"))
 	if err != nil || count <= 0 {
-		t.Skip("a measurement; `make signing` runs it")
+		t.Skip("a measurement; `make test-signing` runs it")
 	}
 	defer debug.SetGCPercent(debug.SetGCPercent(800)) // the load shares the processors with the members
 	requests := make([][]byte, count)

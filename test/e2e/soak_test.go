@@ -38,7 +38,7 @@ const (
 func TestSoak(t *testing.T) {
 	text := os.Getenv("HOLDFAST_SOAK")
 	if text == "" {
-		t.Skip("takes hours; `make soak` runs it")
+		t.Skip("takes hours; `make test-soak` runs it")
 	}
 	length, err := time.ParseDuration(text)
 	check(t, err)

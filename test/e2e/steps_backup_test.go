@@ -25,7 +25,7 @@ func backedUp(t *testing.T) (s *secured, code string) {
 func TestKilledRestore(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
-		t.Skip("minutes; `make steps` runs it")
+		t.Skip("minutes; `make test-steps` runs it")
 	}
 	s, code := backedUp(t)
 	want := s.must("ctl", "get", "--prefix", "/registry/")
@@ -58,7 +58,7 @@ func TestKilledRestore(t *testing.T) {
 func TestKilledBackup(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
-		t.Skip("a minute; `make steps` runs it")
+		t.Skip("a minute; `make test-steps` runs it")
 	}
 	s, code := backedUp(t)
 	k := newKiller(t)
@@ -132,7 +132,7 @@ func cutAfter(t *testing.T, port int, bytes int64) string {
 func TestKilledSchedule(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
-		t.Skip("minutes; `make steps` runs it")
+		t.Skip("minutes; `make test-steps` runs it")
 	}
 	s, code := backedUp(t)
 	binary, err := laboratory()

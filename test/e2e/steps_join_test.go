@@ -19,7 +19,7 @@ import (
 func TestKilledJoin(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
-		t.Skip("minutes; `make steps` runs it")
+		t.Skip("minutes; `make test-steps` runs it")
 	}
 	killInLanes(t, 20, func(t *testing.T) func(int) string {
 		s := newSecured(t, 1)

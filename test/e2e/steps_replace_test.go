@@ -32,7 +32,7 @@ var victims = []victim{
 func TestKilledReplacement(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
-		t.Skip("minutes; `make steps` runs it")
+		t.Skip("minutes; `make test-steps` runs it")
 	}
 	for _, c := range []struct {
 		name  string

@@ -166,7 +166,7 @@ func (f *filling) empty(t *testing.T, dir string) bool {
 func TestKilledImport(t *testing.T) {
 	t.Parallel()
 	if testing.Short() {
-		t.Skip("minutes; `make steps` runs it")
+		t.Skip("minutes; `make test-steps` runs it")
 	}
 	c := newCluster(t, 1)
 	fill(t, c.dial(), 3000)

@@ -47,7 +47,7 @@ func TestPlanted(t *testing.T) {
 				child(t, binary, planted(bug), seed, 1, func(v verdict) { said = strings.Join(v.Violations, "\n") })
 			}
 			if said == "" {
-				t.Fatalf("seeds up to %d do not find it any more: look for another one with `make simulate-planted`", last)
+				t.Fatalf("seeds up to %d do not find it any more: look for another one with `make test-simulate-planted`", last)
 			}
 			t.Logf("seed %d: %s", seed-1, firstLine(said))
 		})
@@ -63,7 +63,7 @@ func firstLine(text string) string {
 // minutes.
 func TestPlantedSeeds(t *testing.T) {
 	if os.Getenv("SIM_PLANTED") != "1" {
-		t.Skip("SIM_PLANTED=1 asks for it; `make simulate-planted` does")
+		t.Skip("SIM_PLANTED=1 asks for it; `make test-simulate-planted` does")
 	}
 	most := number(t, "SIM_SEEDS", 200)
 	binary := laboratory(t)

@@ -13,7 +13,7 @@ import (
 // says that the cluster has to be upgraded first, and that member goes on.
 func TestNewFeatures(t *testing.T) {
 	if testing.Short() {
-		t.Skip("minutes: `make upgrade` runs it")
+		t.Skip("minutes: `make test-upgrade` runs it")
 	}
 	t.Parallel()
 	r := newRolling(t, firstRelease)

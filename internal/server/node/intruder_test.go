@@ -364,7 +364,7 @@ func TestRevocationCuts(t *testing.T) {
 	check(t, m.node.RevokeForTest(timeout(t), cert))
 	start := time.Now()
 	check(t, c.SetReadDeadline(start.Add(30*time.Second)))
-	if n, err := io.Copy(io.Discard, c); os.IsTimeout(err) { // `make revocation` measures how soon
+	if n, err := io.Copy(io.Discard, c); os.IsTimeout(err) { // `make test-revocation` measures how soon
 		t.Errorf("a revoked connection lived for %s (%d bytes, %v)", time.Since(start), n, err)
 	}
 	ctx, cancel := context.WithTimeout(t.Context(), 2*time.Second)

@@ -28,7 +28,7 @@ type shape struct {
 // docs/compat/kubernetes.md describes the load and the rows.
 func TestLoad(t *testing.T) {
 	if os.Getenv("HOLDFAST_LOAD") == "" {
-		t.Skip("make kubernetes-load runs it")
+		t.Skip("make test-kubernetes-load runs it")
 	}
 	klog.SetLogger(logr.Discard())
 	s := shape{

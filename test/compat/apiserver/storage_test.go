@@ -169,7 +169,7 @@ var storageCases = []storageCase{
 // It does so twice: with lists read by RangeStream, and in pages, as API servers before 1.37 read them.
 func TestStorage(t *testing.T) {
 	if os.Getenv("HOLDFAST_STORAGE") == "" {
-		t.Skip("make conformance-k8s-storage runs it")
+		t.Skip("make test-conformance-k8s-storage runs it")
 	}
 	klog.SetLogger(logr.Discard()) // the layer logs the errors that the suite provokes
 	exported := storageFunctions(t)
