@@ -5,6 +5,7 @@ import (
 	"errors"
 	"fmt"
 	"reflect"
+	"runtime"
 	"slices"
 	"strings"
 	"testing"
@@ -13,6 +14,7 @@ import (
 
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
+	"holdfast.dev/holdfast/internal/security/seal"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
@@ -200,15 +202,24 @@ func TestPanicsThatAreNotRefused(t *testing.T) {
 		unappliable(t, b, entry)
 	})
 	for function, want := range map[string]bool{
-		"holdfast.dev/holdfast/internal/store/storage.(*Engine).Apply": true, "holdfast.dev/holdfast/internal/store/storage.Span.Contains": false,
-		"holdfast.dev/holdfast/internal/security/seal.(*FS).Open": true, "github.com/cockroachdb/pebble/v2/sstable.(*Reader).Get": true,
-		"github.com/cockroachdb/pebble/v2.(*Batch).grow": false, "holdfast.dev/holdfast/internal/store/mvcc.(*Writer).Put": false,
+		functionName((*storage.Engine).Apply): true,
+		functionName((*seal.FS).Open):         true,
+		functionName(storage.Span.Contains):   false,
+		functionName(storage.KeySpan):         false,
+		functionName((*mvcc.Writer).Put):      false,
+
+		"github.com/cockroachdb/pebble/v2/sstable.(*Reader).Get": true,
+		"github.com/cockroachdb/pebble/v2.(*Batch).grow":         false,
 	} {
 		if onDisk(function) != want {
 			t.Errorf("%s: on disk %v", function, !want)
 		}
 	}
 }
+
+// functionName returns the name that f has in a stack trace. Unlike a string literal, the name
+// follows a package that moves.
+func functionName(f any) string { return runtime.FuncForPC(reflect.ValueOf(f).Pointer()).Name() }
 
 // unappliable applies an entry that stops the member, and returns the entry's id from the error message.
 func unappliable(t *testing.T, b *bench, entries ...Entry) EntryID {
