@@ -30,17 +30,6 @@ type vault struct {
 // vaultPlace binds the vault to its recipient.
 func vaultPlace(recipient string) []byte { return []byte("holdfast backup recovery\x00" + recipient) }
 
-// NewRecovery draws a recovery code for the backups that signer signs. The code is shown once and kept nowhere.
-func NewRecovery(ctx context.Context, signer ed25519.PublicKey) (Recovery, seal.Secret, error) {
-	code, kek, err := seal.NewRecoveryCode()
-	if err != nil {
-		return Recovery{}, seal.Secret{}, err
-	}
-	var r Recovery
-	err = r.Generate(ctx, signer, kek)
-	return r, code, err
-}
-
 // Generate fills r with a new key for the backups that signer signs. code is the key of the
 // recovery code.
 func (r *Recovery) Generate(ctx context.Context, signer ed25519.PublicKey, code seal.KEK) error {

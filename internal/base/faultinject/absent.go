@@ -2,14 +2,7 @@
 
 package faultinject
 
-import (
-	"time"
-
-	"github.com/cockroachdb/pebble/v2/vfs"
-)
-
-// Built reports whether this is a laboratory build.
-const Built = false
+import "github.com/cockroachdb/pebble/v2/vfs"
 
 // Planted reports whether the bug is planted: never, in this build.
 func (Bug) Planted() bool { return false }
@@ -19,9 +12,6 @@ func KeepLog() bool { return false }
 
 // Failpoint reports whether a panic comes from a failpoint: never, in this build.
 func Failpoint(any) bool { return false }
-
-// Skew returns the error of the wall clock: always zero in this build.
-func Skew() time.Duration { return 0 }
 
 // FS returns fs.
 func FS(fs vfs.FS) vfs.FS { return fs }

@@ -10,9 +10,6 @@ import (
 	"time"
 )
 
-// Built reports whether this is a laboratory build.
-const Built = true
-
 // The environment of a laboratory build.
 const (
 	plantVariable = "HOLDFAST_LAB_PLANT"    // the name of the bug to plant

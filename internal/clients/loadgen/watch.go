@@ -28,7 +28,6 @@ type watchLoad struct {
 // group counts the writes of one prefix.
 type group struct {
 	acked, unknown atomic.Int64 // unknown: the request failed, but the write may have happened
-	members        int64
 }
 
 // watchStream is one stream with several watchers.
@@ -67,7 +66,6 @@ func (l *watchLoad) prepare(ctx context.Context) (string, error) {
 	for w := range s.Watchers {
 		st, g := l.streams[w%n], w%s.Groups
 		st.groupOf = append(st.groupOf, g)
-		l.groups[g].members++
 	}
 	open, cancel := context.WithCancel(context.WithoutCancel(ctx))
 	l.cancel = cancel

@@ -42,9 +42,8 @@ const (
 
 // Manager is an engine that manages a swarm.
 type Manager struct {
-	socket string
-	http   *http.Client
-	retry  time.Duration // readiness
+	http  *http.Client
+	retry time.Duration // readiness
 }
 
 // Swarm is what a manager says about its swarm.
@@ -65,7 +64,6 @@ type Swarm struct {
 // Node is one engine of a swarm.
 type Node struct {
 	ID, Host string
-	Role     string // manager or worker
 	State    string // ready, down …
 	Issuer   string // ca.KeyDigest of the CA that has issued its certificate
 }
@@ -84,7 +82,7 @@ func NewManager(socket string) (*Manager, error) {
 	if !ok || !strings.HasPrefix(path, "/") {
 		return nil, fault.New(fault.Invalid, "this is not the socket of an engine").WithHint("%q: expected unix:///PATH. For an engine on another host: ssh -L /tmp/manager.sock:/run/docker.sock HOST, and unix:///tmp/manager.sock here", socket)
 	}
-	return &Manager{socket: socket, retry: readiness, http: &http.Client{Timeout: patience, Transport: &http.Transport{
+	return &Manager{retry: readiness, http: &http.Client{Timeout: patience, Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "unix", path)
 		},
@@ -206,7 +204,6 @@ func (s *Swarm) read() error {
 func (m *Manager) nodes(ctx context.Context, s *Swarm) error {
 	var answer []struct {
 		ID          string
-		Spec        struct{ Role string }
 		Description struct {
 			Hostname string
 			TLSInfo  struct{ CertIssuerPublicKey []byte }
@@ -218,7 +215,7 @@ func (m *Manager) nodes(ctx context.Context, s *Swarm) error {
 	}
 	for _, n := range answer {
 		issuer := certs.KeyDigest(&x509.Certificate{RawSubjectPublicKeyInfo: n.Description.TLSInfo.CertIssuerPublicKey})
-		s.Nodes = append(s.Nodes, Node{ID: n.ID, Host: n.Description.Hostname, Role: n.Spec.Role, State: n.Status.State, Issuer: issuer})
+		s.Nodes = append(s.Nodes, Node{ID: n.ID, Host: n.Description.Hostname, State: n.Status.State, Issuer: issuer})
 	}
 	return nil
 }

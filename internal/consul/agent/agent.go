@@ -177,7 +177,7 @@ func (a *Agent) Checks() []CheckState {
 	states := make([]CheckState, 0, len(a.mu.checks))
 	for _, id := range known(a.mu.checks) {
 		c := a.mu.checks[id]
-		states = append(states, CheckState{Check: c.c, Synced: c.synced})
+		states = append(states, CheckState{Check: c.c})
 	}
 	return states
 }

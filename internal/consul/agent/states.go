@@ -25,7 +25,6 @@ type ServiceState struct {
 // CheckState is a check of this agent.
 type CheckState struct {
 	catalog.Check
-	Synced bool
 }
 
 // Member is a gossip member.
@@ -41,7 +40,7 @@ type Member struct {
 
 // The states of a Member.
 const (
-	MemberNone = iota
+	MemberNone = iota // the zero value; only tests refer to it by name
 	MemberAlive
 	MemberLeaving
 	MemberLeft

@@ -54,9 +54,6 @@ func System() Options {
 	}
 }
 
-// ErrHelp is returned after the help text was printed on request.
-var ErrHelp = flag.ErrHelp
-
 // Parse parses the arguments of `consul agent`. It reads the named files in order, then the values of -hcl, and then the other flags.
 func Parse(args []string, o Options) (*Result, error) {
 	r := newReader()

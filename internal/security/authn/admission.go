@@ -89,13 +89,6 @@ func (a *admission) drain() []*conn {
 	return all
 }
 
-// pending returns how many connections have not finished their handshake.
-func (a *admission) pending() int {
-	a.mu.Lock()
-	defer a.mu.Unlock()
-	return a.active + len(a.waiting)
-}
-
 func dec(m map[string]int, key string) {
 	if m[key]--; m[key] <= 0 {
 		delete(m, key)

@@ -84,25 +84,6 @@ func (i *Identity) secure(ctx context.Context, c *conn, t Target) (net.Conn, err
 	return secured, i.revoked(p)
 }
 
-// ClientConfig returns a configuration for one connection to t, for clients with their own dialer (an http.Transport, a gRPC client).
-// The verification is that of Dial, but the connection is not in the registry. If changed files must take effect, call it again for each
-// connection.
-func (i *Identity) ClientConfig(t Target) *tls.Config {
-	config := clientConfig(i.env.Now, i.settings, i.fresh(), func(cs tls.ConnectionState) error {
-		want := t
-		if want.Host == "" {
-			want.Host = cs.ServerName
-		}
-		p, err := i.verifyServer(cs, want)
-		if err == nil && p != nil {
-			err = i.revoked(p)
-		}
-		return err
-	})
-	config.ServerName, config.NextProtos = t.Host, t.Protocols
-	return config
-}
-
 // verifyServer is the VerifyConnection of outgoing connections. With auto-tls and no CA it accepts any server.
 func (i *Identity) verifyServer(cs tls.ConnectionState, t Target) (*proof, error) {
 	if i.config.selfSigned() && i.config.TrustedCAFile == "" {

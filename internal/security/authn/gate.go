@@ -86,14 +86,6 @@ type gateCounts struct {
 	accepted, rejected, overflow, grpc, web, peer, agent, stream atomic.Uint64
 }
 
-// GateCounts are totals since the start, and the number of pending handshakes.
-type GateCounts struct {
-	Accepted, Rejected, Overflow uint64 // Overflow: closed because too many handshakes were pending
-	GRPC, Web, Peer, Agent       uint64 // passed to that server
-	Stream                       uint64
-	Pending                      int
-}
-
 // NewGate returns a gate for socket, and owns the socket from then on. Serve runs the gate.
 func NewGate(socket net.Listener, o GateOptions) (*Gate, error) {
 	switch {
@@ -155,15 +147,6 @@ func (g *Gate) Stream() net.Listener { return g.routes[4] }
 
 // Addr is the address of the socket.
 func (g *Gate) Addr() net.Addr { return g.socket.Addr() }
-
-// Counts returns totals.
-func (g *Gate) Counts() GateCounts {
-	return GateCounts{
-		Accepted: g.counts.accepted.Load(), Rejected: g.counts.rejected.Load(), Overflow: g.counts.overflow.Load(),
-		GRPC: g.counts.grpc.Load(), Web: g.counts.web.Load(), Peer: g.counts.peer.Load(), Agent: g.counts.agent.Load(), Stream: g.counts.stream.Load(),
-		Pending: g.admit.pending(),
-	}
-}
 
 // Weaknesses lists what is weaker about this socket than Holdfast's defaults. Identity.Weaknesses has those of its Identity.
 func (g *Gate) Weaknesses() []string {
@@ -388,7 +371,7 @@ func (g *Gate) welcomeTLS(ctx context.Context, c *conn) (*route, net.Conn, error
 		return nil, nil, err
 	}
 	c.budget, c.identity, c.encrypted = -1, id, true
-	c.live = Live{Side: g.options.Side, Principal: g.stranger(to), Remote: c.RemoteAddr(), ServerName: c.serverName}
+	c.live = Live{Side: g.options.Side, Principal: g.stranger(to), Remote: c.RemoteAddr()}
 	if p == nil {
 		if shown := secured.ConnectionState().PeerCertificates; len(shown) > 0 && g.options.Asks != nil {
 			c.shown = shown[0]

@@ -321,7 +321,7 @@ func (i *Identity) Authorities() []*x509.Certificate {
 type CertificateStatus struct {
 	Side                Side
 	Use                 string // "server" or "client"
-	Subject, Issuer     string
+	Subject             string
 	Serial              string // hex
 	Hosts               []string
 	NotBefore, NotAfter time.Time
@@ -336,7 +336,7 @@ func (i *Identity) Certificates() []CertificateStatus {
 		for _, p := range pairs {
 			l := p.Leaf
 			s := CertificateStatus{
-				Side: i.config.Side, Use: use, Subject: l.Subject.String(), Issuer: l.Issuer.String(), Serial: l.SerialNumber.Text(16),
+				Side: i.config.Side, Use: use, Subject: l.Subject.String(), Serial: l.SerialNumber.Text(16),
 				Hosts: append([]string(nil), l.DNSNames...), NotBefore: l.NotBefore, NotAfter: l.NotAfter,
 				RenewsItself: m.issued != nil || i.config.selfSigned(),
 			}

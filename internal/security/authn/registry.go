@@ -28,7 +28,6 @@ type Live struct {
 	Member       uint64               // the member that the certificate names; 0: none
 	Expired      bool                 // the certificate has expired and was accepted because its key is pinned: only for Raft and renewal
 	Dismissed    bool                 // the certificate is revoked because its member was removed: the connection is only for telling it so
-	ServerName   string               // the name that the client requested (SNI)
 	Subject      pkix.Name            // of the other end's certificate
 	Until        time.Time            // when the other end's certificate expires; not set for outgoing connections
 	Remote       net.Addr
@@ -121,13 +120,6 @@ func (r *Registry) Count() (all, certified int) {
 		}
 	}
 	return len(r.conns), certified
-}
-
-// Holders returns the number of live connections whose other end presented cert.
-func (r *Registry) Holders(cert policy.Certificate) int {
-	r.mu.Lock()
-	defer r.mu.Unlock()
-	return len(r.byCert[cert])
 }
 
 // Incoming returns the live connections that clients have made with a certificate.

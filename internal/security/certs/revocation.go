@@ -203,6 +203,7 @@ func (l *List) writeBody(w io.Writer, bytesOfLines int64, lines Lines) error {
 }
 
 // SignCRL returns a revocation list of by, as DER. number must grow with every list of one issuer.
+// Only tests call it, including those of other packages.
 func SignCRL(src Source, by Authority, number *big.Int, next time.Time, revoked []Revocation) ([]byte, error) {
 	l := List{Issuer: by.Certificate, Number: number, This: src.Now, Next: next, Capped: true, Anonymous: by.Certificate != nil && len(by.Certificate.SubjectKeyId) == 0}
 	lines := LinesOf(revoked)

@@ -14,11 +14,6 @@ type Span struct {
 // Empty reports whether no key is in s.
 func (s Span) Empty() bool { return s.End != nil && bytes.Compare(s.Start, s.End) >= 0 }
 
-// Equal reports whether s and o have the same bounds.
-func (s Span) Equal(o Span) bool {
-	return bytes.Equal(s.Start, o.Start) && bytes.Equal(s.End, o.End) && (s.End == nil) == (o.End == nil)
-}
-
 // PermissionSet is a set of keys, stored as sorted spans that neither overlap nor touch. The zero value has no key. A set is immutable, so
 // goroutines can share it.
 type PermissionSet struct {

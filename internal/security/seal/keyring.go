@@ -29,7 +29,7 @@ const (
 )
 
 // Keyring is the open KEYRING of one data directory: the root keys, and what is derived from them. It is safe for concurrent use. The
-// caller holds the directory's LOCK, so that no other process changes the KEYRING (AddSlot, RemoveSlot, Rotate) at the same time.
+// caller holds the directory's LOCK, so that no other process changes the KEYRING (AddSlot) at the same time.
 type Keyring struct {
 	fs   vfs.FS
 	dir  string

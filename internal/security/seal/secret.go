@@ -13,18 +13,12 @@ const redacted = "[secret]"
 // Secret holds bytes that must not be printed. Formatting, logging and marshalling all give a fixed word. The bytes are in a closure,
 // because fmt cannot call methods on an unexported field of another struct and prints its content instead, sometimes even behind a
 // pointer. The zero Secret is empty.
-type Secret struct{ bytes func(destroy bool) []byte }
+type Secret struct{ bytes func() []byte }
 
 // NewSecret returns a Secret that holds a copy of b.
 func NewSecret(b []byte) Secret {
 	held := bytes.Clone(b)
-	return Secret{func(destroy bool) []byte {
-		if destroy {
-			clear(held)
-			held = nil
-		}
-		return held
-	}}
+	return Secret{func() []byte { return held }}
 }
 
 // Reveal returns the bytes themselves, not a copy. The caller must not change or print them.
@@ -32,14 +26,7 @@ func (s Secret) Reveal() []byte {
 	if s.bytes == nil {
 		return nil
 	}
-	return s.bytes(false)
-}
-
-// Destroy overwrites the bytes, for every copy of s. They must not be in use.
-func (s Secret) Destroy() {
-	if s.bytes != nil {
-		s.bytes(true)
-	}
+	return s.bytes()
 }
 
 // String returns a fixed word.

@@ -49,13 +49,12 @@ type Options struct {
 
 // Exporter sends the record to all targets.
 type Exporter struct {
-	o       Options
 	targets []*target
 }
 
 // New returns an Exporter. Run starts it.
 func New(o Options) *Exporter {
-	e := &Exporter{o: o}
+	e := &Exporter{}
 	for _, t := range o.Targets {
 		label := shown(t.Name)
 		if slices.ContainsFunc(e.targets, func(other *target) bool { return other.label == label }) { // only the query differs

@@ -436,9 +436,6 @@ func (a *Agent) Ready() <-chan struct{} { return a.ready }
 // Ending is closed when the agent begins to end for any reason.
 func (a *Agent) Ending() <-chan struct{} { return a.ctx.Done() }
 
-// Done is closed when the agent has ended. Wait returns the reason.
-func (a *Agent) Done() <-chan struct{} { return a.done }
-
 // Wait waits until the agent has ended. It returns nil after Stop, and otherwise the fatal error.
 func (a *Agent) Wait() error {
 	<-a.done

@@ -285,6 +285,7 @@ func (f *clientSide) close() error {
 	return errors.Join(errs...)
 }
 
+// addresses serves Node.Address, which only tests call.
 func (f *clientSide) addresses() []string {
 	if f == nil {
 		return nil

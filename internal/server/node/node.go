@@ -432,4 +432,5 @@ func (n *Node) Status(ctx context.Context, who policy.Principal) (*Status, error
 }
 
 // Address returns the addresses that the member's client listeners are bound to.
+// Only the scorecard tests call it.
 func (n *Node) Address() []string { return n.clients.addresses() }

@@ -30,7 +30,7 @@ type common struct {
 }
 
 type counters struct {
-	refusals, tooMany, timeouts             atomic.Int64
+	refusals, tooMany                       atomic.Int64
 	pending, failed, slowReads, failedReads atomic.Int64
 }
 
@@ -251,7 +251,6 @@ func (b *base) checkQuota(ctx context.Context, r state.Request, cost int64) erro
 // expireProposals ends requests that have waited for too long.
 func (b *base) expireProposals() {
 	for _, late := range b.proposals.expire(b.clock()) {
-		b.stats.timeouts.Add(1)
 		err := b.timeoutError(late.start, late.lost)
 		if late.queued {
 			err = unproposed{err}

@@ -159,15 +159,12 @@ type Core struct {
 	opt        Options
 }
 
-// Counters are the numbers of a core for metrics. All except Watchers, Waiters, Pending and QueuedBytes only grow.
+// Counters are the numbers of a core for metrics. All except Watchers, Waiters and Pending only grow.
 type Counters struct {
 	Watchers        int64 // open now
 	Waiters         int64 // lookups that wait for a change now
-	SlowWatchers    int64 // how often a watch fell behind because its stream was not read
 	Refusals        int64
 	TooManyRequests int64
-	Timeouts        int64
-	QueuedBytes     int64 // bytes of the requests that wait for the log now
 	Pending         int64 // requests of clients that wait for the log now
 	FailedProposals int64 // requests of clients that the log did not answer, or not in time
 	SlowReads       int64 // rounds of linearizable reads that took longer than half a second, or failed
@@ -177,15 +174,14 @@ type Counters struct {
 // Counters returns the core's numbers.
 func (c *Core) Counters() Counters {
 	n := Counters{
-		Refusals: c.stats.refusals.Load(), TooManyRequests: c.stats.tooMany.Load(), Timeouts: c.stats.timeouts.Load(),
-		QueuedBytes: c.proposals.queuedBytes(), Pending: c.stats.pending.Load(), FailedProposals: c.stats.failed.Load(),
+		Refusals: c.stats.refusals.Load(), TooManyRequests: c.stats.tooMany.Load(),
+		Pending: c.stats.pending.Load(), FailedProposals: c.stats.failed.Load(),
 		SlowReads: c.stats.slowReads.Load(), FailedReads: c.stats.failedReads.Load(),
 	}
 	for _, space := range mvcc.Spaces() {
 		h := c.hubs[space].Counters()
 		n.Watchers += h.Watches
 		n.Waiters += h.Subscriptions
-		n.SlowWatchers += h.SlowWatches
 	}
 	return n
 }

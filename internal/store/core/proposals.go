@@ -393,9 +393,3 @@ func (p *proposals) stop(err error) {
 		}
 	}
 }
-
-func (p *proposals) queuedBytes() int64 {
-	p.mu.Lock()
-	defer p.mu.Unlock()
-	return p.bytes
-}

@@ -178,7 +178,6 @@ func (r *readRounds) readError(err error, start time.Time) error {
 	case r.stopped.Load(), errors.Is(err, replica.ErrStopped):
 		return ErrStopped
 	case errors.Is(err, context.Canceled), errors.Is(err, context.DeadlineExceeded):
-		r.stats.timeouts.Add(1)
 		return r.timeoutError(start, false)
 	case errors.Is(err, replica.ErrDropped):
 		return ErrLeaderChanged

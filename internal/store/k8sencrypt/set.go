@@ -75,6 +75,7 @@ func (s *Set) providers(key []byte) []provider {
 }
 
 // Writes returns the prefix of values that Encrypt returns for key, such as "k8s:enc:aesgcm:v1:key1:"; "" for plain text.
+// Only tests call it, including the Kubernetes compatibility tests.
 func (s *Set) Writes(key []byte) string {
 	list := s.providers(key)
 	if len(list) == 0 || list[0].kind == kindIdentity {

@@ -56,9 +56,6 @@ func (s *Space) publish() {
 	s.now.Store(&published{revision: m.revision, compacted: m.compacted, bytes: m.bytes(), keys: m.root.count})
 }
 
-// ID returns the space's id.
-func (s *Space) ID() SpaceID { return s.id }
-
 // Revision returns the newest revision that readers may see.
 func (s *Space) Revision() int64 { return s.now.Load().revision }
 

@@ -80,7 +80,7 @@ func leastEntries() uint64 {
 // logID names the member that a log belongs to. It is in every segment's context.
 type logID struct{ cluster, member uint64 }
 
-type logCounters struct{ appends, bytes, syncs, cut uint64 }
+type logCounters struct{ appends, bytes, syncs uint64 }
 
 // entryOverhead is about what an entry takes in memory besides its data.
 const entryOverhead = 128
@@ -415,7 +415,6 @@ func (l *raftLog) cutOne(durable uint64, keep int64) *segment {
 		l.cache = l.cache[drop:]
 	}
 	l.segments = slices.Clone(l.segments[1:])
-	l.counters.cut++
 	s.dropped, s.readers = true, s.readers+1 // released by cut
 	return s
 }
@@ -453,11 +452,11 @@ func (l *raftLog) newest() uint64 {
 	return l.segments[len(l.segments)-1].number
 }
 
-// size returns the bytes on disk and in memory.
-func (l *raftLog) size() (disk, cached int64, c logCounters) {
+// size returns the bytes on disk and the counters.
+func (l *raftLog) size() (disk int64, c logCounters) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
-	return l.bytesLocked(), l.cacheLen, l.counters
+	return l.bytesLocked(), l.counters
 }
 
 // release ends a use of s and closes it if it was dropped and this was the last use.

@@ -76,12 +76,6 @@ func (b *mailbox) take(buf []event) []event {
 	return events
 }
 
-func (b *mailbox) queued() int {
-	b.mu.Lock()
-	defer b.mu.Unlock()
-	return b.bytes
-}
-
 func (b *mailbox) close() {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -127,6 +121,7 @@ func (q *queue[T]) take(buf []T) (items []T, ok bool) {
 }
 
 // poll returns at most n items without waiting.
+// Only Stepper calls it, in the simulation.
 func (q *queue[T]) poll(n int) []T {
 	q.mu.Lock()
 	defer q.mu.Unlock()
@@ -135,6 +130,7 @@ func (q *queue[T]) poll(n int) []T {
 	return items
 }
 
+// len returns the number of items. Only Stepper calls it, in the simulation.
 func (q *queue[T]) len() int {
 	q.mu.Lock()
 	defer q.mu.Unlock()

@@ -319,8 +319,6 @@ func (r *Replica) handle(e *event) error {
 		r.count(func(c *Counters) {
 			if ok {
 				c.ForwardedIn++
-			} else {
-				c.RefusedForwarders++
 			}
 		})
 	case e.answer != nil:
@@ -352,7 +350,7 @@ func (r *Replica) pull() (bytes int) {
 		if !ok {
 			return bytes
 		}
-		r.count(func(c *Counters) { c.Proposals++; c.ProposalBytes += uint64(len(data)) })
+		r.count(func(c *Counters) { c.Proposals++ })
 		r.tickets++
 		if !r.member.Propose(r.tickets, data) {
 			r.lost(data, ErrDropped)
@@ -371,7 +369,6 @@ func (r *Replica) reachesLeader() bool {
 }
 
 func (r *Replica) lost(data []byte, err error) {
-	r.count(func(c *Counters) { c.ProposalsLost++ })
 	r.o.Source.Lost(data, err)
 }
 

@@ -13,6 +13,7 @@ import (
 )
 
 // Wall is the operating system's clock.
+// Only tests use it, in many packages.
 type Wall struct{}
 
 // Now implements Clock.
@@ -30,9 +31,8 @@ func (r *Replica) Status() Status {
 	s.Peers = slices.Clone(s.Peers)
 	r.mu.Unlock()
 	s.Applied = r.applied.Load()
-	disk, cached, c := r.log.size()
-	s.Counters.LogBytes, s.Counters.Cached, s.Counters.QueuedBytes = uint64(disk), uint64(cached), uint64(r.box.queued())
-	s.Counters.Appends, s.Counters.AppendBytes, s.Counters.Syncs, s.Counters.SegmentsCut = c.appends, c.bytes, c.syncs, c.cut
+	_, c := r.log.size()
+	s.Counters.Appends, s.Counters.AppendBytes, s.Counters.Syncs = c.appends, c.bytes, c.syncs
 	return s
 }
 
@@ -40,7 +40,7 @@ func (r *Replica) Status() Status {
 func (r *Replica) publish() {
 	m := r.member
 	s := Status{
-		Leadership: r.leadership, Vote: m.vote, Transferee: m.transferee, Committed: m.commit, Last: m.last, LastTerm: m.lastTerm,
+		Leadership: r.leadership, Committed: m.commit, Last: m.last, LastTerm: m.lastTerm,
 		Learner:     slices.Contains(m.conf.GetLearners(), m.cfg.ID),
 		LeaderSince: r.leadSince, NoLeaderSince: r.lostSince, Directory: r.store.directory(),
 	}

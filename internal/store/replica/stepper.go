@@ -233,9 +233,6 @@ type Parcel struct {
 	bytes []byte // the frame's payload
 }
 
-// Size returns the bytes of the parcel.
-func (p Parcel) Size() int { return len(p.bytes) }
-
 // Connect makes the two ends of a link that dialer has dialed. If there is an earlier link between the two, it is closed, and so are
 // its wires.
 func Connect(dialer, acceptor *Stepper) (at, to *Wire, err error) {

@@ -27,6 +27,7 @@ var (
 	// ErrBadTransferee means that leadership cannot go to that member: it is unknown, or a learner.
 	ErrBadTransferee = fault.New(fault.Conflict, "bad leader transferee")
 	// ErrUnknownMember means that there is no such peer.
+	// Only Stepper returns it, in the simulation.
 	ErrUnknownMember = fault.New(fault.NotFound, "member not found")
 	// ErrUnreachable means that the peer could not be reached or the connection to it broke; a call may have been served.
 	ErrUnreachable = fault.New(fault.Unavailable, "the member cannot be reached")
@@ -161,8 +162,6 @@ type Leadership struct {
 // Status is a snapshot of the member's status. Sizes are in bytes.
 type Status struct {
 	Leadership
-	Vote          uint64
-	Transferee    uint64
 	Committed     uint64
 	Applied       uint64
 	First, Last   uint64 // indexes of the log's first and last entry; Last may not be durable yet
@@ -201,19 +200,14 @@ type PeerStatus struct {
 	Disconnects              uint64 // connections that have ended
 }
 
-// Counters only grow, except LogBytes, QueuedBytes and Cached.
+// Counters only grow.
 type Counters struct {
-	Proposals, ProposalBytes       uint64 // batches pulled from Source
-	ProposalsLost                  uint64
-	Appends, AppendBytes, Syncs    uint64 // frames written to the log, payload bytes in them, fdatasyncs
-	SyncSeconds                    float64
-	Inline                         uint64 // appends done on the loop, without the appender
-	Applies, Applied               uint64 // calls of Machine.Apply, entries in them
-	ReadRounds, Reads              uint64 // rounds of ReadIndex, readers that they served
-	SnapshotsSent, SnapshotsTaken  uint64
-	Repairs                        uint64 // damaged states that were replaced
-	LogBytes, QueuedBytes, Cached  uint64 // log on disk, events not yet handled, entries held in memory
-	SegmentsCut                    uint64
-	LateHeartbeats                 uint64 // ticks that came so late on this leader that its heartbeats were late too
-	ForwardedIn, RefusedForwarders uint64 // proposals of other members that were appended here, and that were refused
+	Proposals                     uint64 // batches pulled from Source
+	Appends, AppendBytes, Syncs   uint64 // frames written to the log, payload bytes in them, fdatasyncs
+	SyncSeconds                   float64
+	Inline                        uint64 // appends done on the loop, without the appender
+	SnapshotsSent, SnapshotsTaken uint64
+	Repairs                       uint64 // damaged states that were replaced
+	LateHeartbeats                uint64 // ticks that came so late on this leader that its heartbeats were late too
+	ForwardedIn                   uint64 // proposals of other members that were appended here
 }

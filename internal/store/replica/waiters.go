@@ -73,10 +73,8 @@ func (r *Replica) readsDone(d ReadDone) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	applied := r.applied.Load()
-	r.counters.ReadRounds++
 	for _, t := range d.Tickets {
 		for _, w := range r.groups[t] {
-			r.counters.Reads++
 			w.index = d.Index
 			switch {
 			case w.gone:

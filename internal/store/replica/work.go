@@ -283,7 +283,6 @@ func (r *Replica) apply(entries []Entry) ([]Decision, error) {
 	if err != nil {
 		return nil, fmt.Errorf("apply entries [%d,%d]: %w", entries[0].Index, entries[len(entries)-1].Index, err)
 	}
-	r.count(func(c *Counters) { c.Applies++; c.Applied += uint64(len(entries)) })
 	r.appliedTo(entries[len(entries)-1].Index)
 	return decisions, nil
 }
@@ -373,7 +372,7 @@ func (r *Replica) keepBytes() int64 {
 
 // trimLog removes segments if there are more than to keep. It returns what is durable, the size of the log, and where it was cut.
 func (r *Replica) trimLog() (durable uint64, disk int64, cut uint64) {
-	disk, _, _ = r.log.size()
+	disk, _ = r.log.size()
 	keep := r.keepBytes()
 	limits := r.log.limits
 	full := disk > keep || limits.keepEntries > 0

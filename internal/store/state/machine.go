@@ -19,7 +19,6 @@ package state
 import (
 	"errors"
 	"fmt"
-	"slices"
 	"sync/atomic"
 
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -246,12 +245,6 @@ func (m *Machine) MemberLevel(id uint64) uint32 {
 		return 0
 	}
 	return row.level
-}
-
-// Removed reports whether a member with this id was removed from the cluster. Such an id is never used again.
-func (m *Machine) Removed(id uint64) bool {
-	_, ok := slices.BinarySearch(m.cluster.Load().removed, id)
-	return ok
 }
 
 // ConfState returns the ids of the voters and of the learners, ascending. Raft starts with them.

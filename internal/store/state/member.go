@@ -281,15 +281,6 @@ func (v *clusterView) readyToPromote() bool {
 	return running+1 >= (voters+1)/2+1
 }
 
-// ReadyToAdd reports whether the started voters still make a quorum after a voter is added that has not started.
-func (m *Machine) ReadyToAdd() bool { return m.cluster.Load().readyToAdd() }
-
-// ReadyToRemove reports whether the started voters make a quorum without the voter id.
-func (m *Machine) ReadyToRemove(id uint64) bool { return m.cluster.Load().readyToRemove(id) }
-
-// ReadyToPromote reports whether the started voters make a quorum after one more started voter joins them.
-func (m *Machine) ReadyToPromote() bool { return m.cluster.Load().readyToPromote() }
-
 // change applies a change that was checked.
 func (a *application) change(c *ConfChange) {
 	v := a.clusterEdit()

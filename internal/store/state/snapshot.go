@@ -42,7 +42,6 @@ type SnapshotInfo struct {
 	// The fields below are not in the header of the stream: they come from its rows.
 	Revision int64 // of SpaceEtcd
 	Time     int64 // newest time in any entry, unix milliseconds
-	Secure   bool  // peers authenticate each other
 
 	Digest, Origin uint64 // see Position
 }
@@ -78,7 +77,7 @@ func readInfo(r storage.Reader) (SnapshotInfo, error) {
 	}
 	info := SnapshotInfo{
 		Index: clock.Index, Term: clock.Term, Cluster: view.cluster, Level: view.level,
-		Revision: space.Revision(), Time: clock.time, Secure: view.secure, Digest: clock.Digest, Origin: clock.Origin,
+		Revision: space.Revision(), Time: clock.time, Digest: clock.Digest, Origin: clock.Origin,
 	}
 	info.Voters, info.Learners = view.confState()
 	return info, nil
@@ -91,6 +90,7 @@ func (s *Snapshot) Info() SnapshotInfo { return s.info }
 func (s *Snapshot) Close() error { return s.rows.Close() }
 
 // WriteSnapshot writes the present state to w.
+// Only tests call it, including those of package restore.
 func (m *Machine) WriteSnapshot(w io.Writer) (SnapshotInfo, error) {
 	s, err := m.NewSnapshot()
 	if err != nil {

@@ -41,6 +41,7 @@ func (b *Batch) DeleteRange(s Span) {
 }
 
 // Len returns the number of changes.
+// Only the tests in package storagetest call it.
 func (b *Batch) Len() int { return int(b.b.Count()) }
 
 // Bytes returns the size of the batch as it is held in memory.

@@ -408,18 +408,8 @@ func (e *Engine) Close() error {
 // Metrics are an engine's numbers for monitoring.
 type Metrics struct {
 	DiskBytes          int64 // space that all files take
-	MemTableBytes      int64 // not yet flushed or still in use
-	CacheBytes         int64 // blocks in memory
-	CacheHits          int64
-	CacheMisses        int64
-	Tables             int64
-	ReadAmplification  int   // tables that a seek may have to look at
-	CompactionDebt     int64 // bytes that compactions still have to rewrite
 	Flushes            int64
 	Compactions        int64
-	BytesFlushed       int64
-	BytesCompacted     int64
-	OpenIterators      int64
 	SlowOperations     int64 // how often a disk operation was found to take longer than a second
 	ObsoleteTableBytes int64 // of DiskBytes: replaced, about to be deleted or held by iterators and snapshots
 }
@@ -428,27 +418,13 @@ type Metrics struct {
 func (e *Engine) Metrics() Metrics {
 	e.pool.drain() // idle iterators must not keep replaced tables on the disk
 	m := e.db.Metrics()
-	out := Metrics{
+	return Metrics{
 		DiskBytes:          int64(m.DiskSpaceUsage()),
-		MemTableBytes:      int64(m.MemTable.Size) + int64(m.MemTable.ZombieSize),
-		CacheBytes:         m.BlockCache.Size,
-		CacheHits:          m.BlockCache.Hits,
-		CacheMisses:        m.BlockCache.Misses,
-		ReadAmplification:  m.ReadAmp(),
-		CompactionDebt:     int64(m.Compact.EstimatedDebt),
 		Flushes:            m.Flush.Count,
 		Compactions:        m.Compact.Count,
-		OpenIterators:      m.TableIters,
 		SlowOperations:     e.slowOperations.Load(),
 		ObsoleteTableBytes: int64(m.Table.Local.ZombieSize + m.Table.Local.ObsoleteSize),
 	}
-	for i := range m.Levels {
-		l := &m.Levels[i]
-		out.Tables += l.TablesCount
-		out.BytesFlushed += int64(l.TableBytesFlushed)
-		out.BytesCompacted += int64(l.TableBytesCompacted)
-	}
-	return out
 }
 
 // logAdapter passes pebble's log lines to slog.

@@ -64,9 +64,6 @@ func (it *Iterator) SetBounds(s Span) {
 // First moves to the first key.
 func (it *Iterator) First() bool { return it.it.First() }
 
-// Last moves to the last key.
-func (it *Iterator) Last() bool { return it.it.Last() }
-
 // SeekGE moves to the first key at or after key.
 func (it *Iterator) SeekGE(key []byte) bool { return it.it.SeekGE(key) }
 
@@ -82,9 +79,6 @@ func (it *Iterator) Next() bool { return it.it.Next() }
 
 // NextPrefix moves to the first key whose prefix is above the current one, however many keys share the current one.
 func (it *Iterator) NextPrefix() bool { return it.it.NextPrefix() }
-
-// Prev moves to the key before.
-func (it *Iterator) Prev() bool { return it.it.Prev() }
 
 // Valid reports whether the iterator stands on a key.
 func (it *Iterator) Valid() bool { return it.it.Valid() }

@@ -102,12 +102,11 @@ func NewHub(source Source, revision int64, o Options) *Hub {
 type Counters struct {
 	Watches       int64 // open now
 	Subscriptions int64 // open now
-	SlowWatches   int64 // how often a watch fell behind because its stream was not read; it only grows
 }
 
 // Counters returns the hub's numbers.
 func (h *Hub) Counters() Counters {
-	return Counters{Watches: h.watches.Load(), Subscriptions: h.subscriptions.Load(), SlowWatches: h.slow.Load()}
+	return Counters{Watches: h.watches.Load(), Subscriptions: h.subscriptions.Load()}
 }
 
 func (h *Hub) shard(key []byte) *keyShard {

@@ -195,7 +195,6 @@ func testIterator(t *testing.T, h *harness) {
 	h.want("SeekGE", at(it.SeekGE([]byte("a/2"))), "a/2")
 	h.want("NextPrefix", at(it.NextPrefix()), "b/1")
 	h.want("NextPrefix", at(it.NextPrefix()), "bb")
-	h.want("Prev", at(it.Prev()), "b/1")
 	h.want("SeekPrefixGE", at(it.SeekPrefixGE([]byte("a/2"))), "a/2")
 	h.want("Next in the prefix", at(it.Next()), "a/3")
 	h.want("Next at its end", at(it.Next()), "end")
@@ -203,12 +202,12 @@ func testIterator(t *testing.T, h *harness) {
 	h.want("SeekPrefixGE of a whole key", at(it.SeekPrefixGE([]byte("w/1"))), "w/1")
 	h.want("SeekPrefixGE absent", at(it.SeekPrefixGE([]byte("q/"))), "end")
 	h.want("SeekLT", at(it.SeekLT([]byte("b/1"))), "a/3")
-	h.want("Last", at(it.Last()), "w/2")
+	h.want("SeekLT past the end", at(it.SeekLT([]byte("z"))), "w/2")
 	h.want("NextPrefix at the end", at(it.NextPrefix()), "end")
 	h.want("First", at(it.First()), "a/1")
 	it.SetBounds(storage.Span{Start: []byte("b"), End: []byte("c/")})
 	h.want("First in bounds", at(it.First()), "b/1")
-	h.want("Last in bounds", at(it.Last()), "bb")
+	h.want("SeekLT past the bounds", at(it.SeekLT([]byte("z"))), "bb")
 	it.SetBounds(storage.Span{})
 	h.want("First without bounds", at(it.First()), "a/1")
 	h.must(it.Close())
@@ -341,10 +340,8 @@ func (h *harness) compare(r *rand.Rand, m map[string]string, key func() string) 
 			move += 3
 		}
 		switch move {
-		case 0:
+		case 0, 1:
 			ok, pos = it.Next(), pos+1
-		case 1:
-			ok, pos = it.Prev(), pos-1
 		case 2:
 			ok = it.NextPrefix()
 			p := keys[pos][:Split([]byte(keys[pos]))]
