@@ -14,6 +14,7 @@ import (
 	"time"
 
 	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/wait"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
@@ -41,9 +42,8 @@ const (
 
 // Manager is an engine that manages a swarm.
 type Manager struct {
-	socket string
-	http   *http.Client
-	retry  time.Duration // readiness
+	http  *http.Client
+	retry time.Duration // readiness
 }
 
 // Swarm is what a manager says about its swarm.
@@ -64,7 +64,6 @@ type Swarm struct {
 // Node is one engine of a swarm.
 type Node struct {
 	ID, Host string
-	Role     string // manager or worker
 	State    string // ready, down …
 	Issuer   string // ca.KeyDigest of the CA that has issued its certificate
 }
@@ -83,7 +82,7 @@ func NewManager(socket string) (*Manager, error) {
 	if !ok || !strings.HasPrefix(path, "/") {
 		return nil, fault.New(fault.Invalid, "this is not the socket of an engine").WithHint("%q: expected unix:///PATH. For an engine on another host: ssh -L /tmp/manager.sock:/run/docker.sock HOST, and unix:///tmp/manager.sock here", socket)
 	}
-	return &Manager{socket: socket, retry: readiness, http: &http.Client{Timeout: patience, Transport: &http.Transport{
+	return &Manager{retry: readiness, http: &http.Client{Timeout: patience, Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
 			return new(net.Dialer).DialContext(ctx, "unix", path)
 		},
@@ -205,7 +204,6 @@ func (s *Swarm) read() error {
 func (m *Manager) nodes(ctx context.Context, s *Swarm) error {
 	var answer []struct {
 		ID          string
-		Spec        struct{ Role string }
 		Description struct {
 			Hostname string
 			TLSInfo  struct{ CertIssuerPublicKey []byte }
@@ -217,7 +215,7 @@ func (m *Manager) nodes(ctx context.Context, s *Swarm) error {
 	}
 	for _, n := range answer {
 		issuer := certs.KeyDigest(&x509.Certificate{RawSubjectPublicKeyInfo: n.Description.TLSInfo.CertIssuerPublicKey})
-		s.Nodes = append(s.Nodes, Node{ID: n.ID, Host: n.Description.Hostname, Role: n.Spec.Role, State: n.Status.State, Issuer: issuer})
+		s.Nodes = append(s.Nodes, Node{ID: n.ID, Host: n.Description.Hostname, State: n.Status.State, Issuer: issuer})
 	}
 	return nil
 }
@@ -274,15 +272,14 @@ func (m *Manager) change(ctx context.Context, s *Swarm, external []externalCA, r
 // update sends the settings. Docker tries the external CA once, but a member's endpoint follows the cluster only after a moment: it opens
 // for a new authority, gets a certificate of a replaced one, and lets in the managers of a swarm that moves. A refused update changes nothing.
 func (m *Manager) update(ctx context.Context, s *Swarm) error {
-	for end, pause := time.Now().Add(m.retry), 100*time.Millisecond; ; pause = min(2*pause, time.Second) {
+	backoff := wait.Backoff{First: 100 * time.Millisecond, Limit: time.Second}
+	for end, failures := time.Now().Add(m.retry), 0; ; failures++ {
 		err := m.call(ctx, http.MethodPost, fmt.Sprintf("/swarm/update?version=%d", s.version), s.spec, nil)
 		if !time.Now().Before(end) || !RefusedAs(err, Unreachable) && !RefusedAs(err, NotCrossSigned) {
 			return err
 		}
-		select {
-		case <-ctx.Done():
+		if !wait.For(ctx, backoff.Delay(failures)) {
 			return ctx.Err()
-		case <-time.After(pause):
 		}
 	}
 }

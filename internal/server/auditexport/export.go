@@ -49,13 +49,12 @@ type Options struct {
 
 // Exporter sends the record to all targets.
 type Exporter struct {
-	o       Options
 	targets []*target
 }
 
 // New returns an Exporter. Run starts it.
 func New(o Options) *Exporter {
-	e := &Exporter{o: o}
+	e := &Exporter{}
 	for _, t := range o.Targets {
 		label := shown(t.Name)
 		if slices.ContainsFunc(e.targets, func(other *target) bool { return other.label == label }) { // only the query differs
@@ -164,8 +163,8 @@ func (t *target) status() Status {
 // run sends events until ctx ends, and begins again after each failure.
 func (t *target) run(ctx context.Context) {
 	defer t.sink.close()
-	pause := firstPause
-	for {
+	backoff := wait.Backoff{First: firstPause, Limit: longPause}
+	for failures := 0; ; failures++ {
 		before := t.o.Record.Mark(t.name).Seq
 		err := t.deliver(ctx)
 		t.sink.close()
@@ -173,13 +172,13 @@ func (t *target) run(ctx context.Context) {
 			return
 		}
 		if t.o.Record.Mark(t.name).Seq != before {
-			pause = firstPause
+			failures = 0
 		}
+		pause := backoff.Delay(failures)
 		t.failed(err, pause)
 		if !wait.For(ctx, pause) {
 			return
 		}
-		pause = min(2*pause, longPause)
 	}
 }
 
