@@ -61,7 +61,7 @@ func (c cfsslRemote) register(mux *http.ServeMux) {
 func (c cfsslRemote) refuse(w http.ResponseWriter, r *http.Request, f *fault.Error) {
 	c.log.Warn("refused a request of cfssl", "remote-addr", r.RemoteAddr, "error", f)
 	c.authority.Refuse(r.Context(), "cfssl request", r.RemoteAddr, f)
-	status, code := statusOf(f.Kind), cfsslNotAllowed
+	status, code := f.Kind.HTTPStatus(), cfsslNotAllowed
 	switch {
 	case status == http.StatusUnauthorized:
 		w.Header().Set("WWW-Authenticate", `Basic realm="cfssl"`)

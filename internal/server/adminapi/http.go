@@ -278,31 +278,8 @@ func writeFault(w http.ResponseWriter, err error) {
 		data = []byte("{}")
 	}
 	w.Header().Set("Content-Type", "application/json")
-	w.WriteHeader(statusOf(f.Kind))
+	w.WriteHeader(f.Kind.HTTPStatus())
 	w.Write(append(data, '\n'))
-}
-
-func statusOf(k fault.Kind) int {
-	switch k {
-	case fault.Invalid, fault.OutOfRange:
-		return http.StatusBadRequest
-	case fault.NotFound:
-		return http.StatusNotFound
-	case fault.Conflict:
-		return http.StatusConflict
-	case fault.Denied:
-		return http.StatusForbidden
-	case fault.Unauthenticated:
-		return http.StatusUnauthorized
-	case fault.Exhausted:
-		return http.StatusTooManyRequests
-	case fault.Unavailable:
-		return http.StatusServiceUnavailable
-	case fault.Unsupported:
-		return http.StatusNotImplemented
-	case fault.Internal, fault.Corrupt:
-	}
-	return http.StatusInternalServerError
 }
 
 // ErrNoRoute is in the chain of errors of a server that does not know a request, such as a member

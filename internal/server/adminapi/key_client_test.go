@@ -76,12 +76,3 @@ func TestKeyClient(t *testing.T) {
 		t.Error(err)
 	}
 }
-
-// TestStatusOfFaults: a refusal of a working server never has the status of a server error.
-func TestStatusOfFaults(t *testing.T) {
-	for _, k := range fault.Kinds() {
-		if c := statusOf(k); c < 400 || c == 500 && k != fault.Internal && k != fault.Corrupt {
-			t.Errorf("%v: HTTP %d", k, c)
-		}
-	}
-}
