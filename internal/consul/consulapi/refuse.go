@@ -64,21 +64,13 @@ func (c *call) fail(err error) {
 // statusOf returns the HTTP status for each kind of fault.
 func statusOf(k fault.Kind) int {
 	switch k {
-	case fault.Invalid, fault.OutOfRange:
-		return http.StatusBadRequest
-	case fault.NotFound:
-		return http.StatusNotFound
-	case fault.Conflict:
-		return http.StatusConflict
-	case fault.Denied, fault.Unauthenticated:
+	case fault.Unauthenticated: // Consul answers an unknown token with 403.
 		return http.StatusForbidden
-	case fault.Exhausted:
-		return http.StatusTooManyRequests
-	case fault.Unsupported:
-		return http.StatusNotImplemented
-	case fault.Unavailable, fault.Internal, fault.Corrupt:
+	case fault.Unavailable: // Consul's clients retry only after status 500.
+		return http.StatusInternalServerError
+	default:
+		return k.HTTPStatus()
 	}
-	return http.StatusInternalServerError
 }
 
 // textOf returns the text for a fault. Consul's clients search for "Permission denied" and "No cluster leader".

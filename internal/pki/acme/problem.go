@@ -41,13 +41,18 @@ func problemOf(err error, kind string) *problem {
 		text += ": " + f.Hint
 	}
 	switch f.Kind {
-	case fault.Invalid, fault.Denied, fault.Conflict, fault.NotFound, fault.OutOfRange, fault.Unsupported:
+	case fault.Invalid, fault.OutOfRange:
+		return refusal(f.Kind.HTTPStatus(), kind, text)
+	case fault.Denied, fault.Conflict, fault.NotFound, fault.Unsupported:
+		// In ACME, the problem type gives the cause, and statuses such as 404 and 409 refer to the
+		// ACME resource itself.
 		return refusal(http.StatusBadRequest, kind, text)
 	case fault.Exhausted:
-		return refusal(http.StatusTooManyRequests, "rateLimited", text)
+		return refusal(f.Kind.HTTPStatus(), "rateLimited", text)
 	case fault.Unavailable:
-		return refusal(http.StatusServiceUnavailable, "serverInternal", text)
+		return refusal(f.Kind.HTTPStatus(), "serverInternal", text)
 	case fault.Unauthenticated, fault.Internal, fault.Corrupt:
+		// An ACME client authenticates with its account key, so Unauthenticated is not its error.
 	}
 	return refusal(http.StatusInternalServerError, "serverInternal", "the member could not do that; its log says why")
 }

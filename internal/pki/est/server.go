@@ -274,20 +274,8 @@ func statusOf(f *fault.Error) int {
 	case errors.Is(f, authority.ErrNoGrant):
 		return http.StatusUnauthorized
 	}
-	switch f.Kind {
-	case fault.Invalid, fault.OutOfRange, fault.Conflict, fault.Unsupported:
-		return http.StatusBadRequest
-	case fault.NotFound:
-		return http.StatusNotFound
-	case fault.Denied:
-		return http.StatusForbidden
-	case fault.Unauthenticated:
-		return http.StatusUnauthorized
-	case fault.Exhausted:
-		return http.StatusTooManyRequests
-	case fault.Unavailable:
-		return http.StatusServiceUnavailable
-	case fault.Internal, fault.Corrupt:
+	if f.Kind == fault.Conflict || f.Kind == fault.Unsupported {
+		return http.StatusBadRequest // EST clients have always received 400 for these kinds.
 	}
-	return http.StatusInternalServerError
+	return f.Kind.HTTPStatus()
 }

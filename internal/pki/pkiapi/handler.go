@@ -90,9 +90,14 @@ func (a *API) serveIssuer(w http.ResponseWriter, r *http.Request, name string) {
 
 // refuse answers with an error in plain text.
 func refuse(w http.ResponseWriter, err error) {
-	f, code := fault.From(err), http.StatusServiceUnavailable
-	if f.Kind == fault.NotFound || f.Kind == fault.Conflict || f.Kind == fault.Unsupported {
+	f := fault.From(err)
+	code := f.Kind.HTTPStatus()
+	switch f.Kind {
+	case fault.NotFound, fault.Unavailable:
+	case fault.Conflict, fault.Unsupported: // The CA is not ready or not enabled: no file exists.
 		code = http.StatusNotFound
+	default: // A relying party cannot change its request. It can only try again later.
+		code = http.StatusServiceUnavailable
 	}
 	http.Error(w, f.Reason, code)
 }
