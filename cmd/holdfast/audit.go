@@ -15,9 +15,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/audit"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 func newAudit() *cobra.Command {
@@ -40,8 +41,8 @@ For a stopped member there is ` + "`holdfast debug audit`.",
 
 // auditMember is a member whose record is read.
 type auditMember struct {
-	client *adminapi.Client
-	adminapi.AuditReport
+	client *adminclient.Client
+	admintypes.AuditReport
 }
 
 // String returns the member's name and id.
@@ -110,7 +111,7 @@ what it was about, and the outcome. "asked" means recorded before it was done.
 --output json prints one object a line, signed by the member: ` + "`holdfast audit verify FILE`" + ` proves such a file on any host.
 The exit code is 1 if a member does not answer.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			q := adminapi.AuditQuery{Follow: follow, Signed: output == "json"}
+			q := admintypes.AuditQuery{Follow: follow, Signed: output == "json"}
 			if err := checkOutput(output); err != nil {
 				return err
 			}
@@ -144,7 +145,7 @@ The exit code is 1 if a member does not answer.`,
 }
 
 // parseSince reads --since.
-func parseSince(text string, now time.Time, q *adminapi.AuditQuery) error {
+func parseSince(text string, now time.Time, q *admintypes.AuditQuery) error {
 	if text == "" {
 		return nil
 	}
@@ -174,7 +175,7 @@ type auditEvent struct {
 
 // mergeAudits reads the records of all members at the same time and calls f with their events in the order of time; with AuditQuery.Follow, in
 // the order in which they come. failed says which records end too early.
-func mergeAudits(ctx context.Context, members []auditMember, q adminapi.AuditQuery, f func(auditEvent) error) (failed []error, err error) {
+func mergeAudits(ctx context.Context, members []auditMember, q admintypes.AuditQuery, f func(auditEvent) error) (failed []error, err error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	errs := make([]error, len(members))
@@ -228,7 +229,7 @@ func mergeAudits(ctx context.Context, members []auditMember, q adminapi.AuditQue
 }
 
 // read sends the member's events to a channel. With AuditQuery.Follow it goes on where it was when the member comes back.
-func (m auditMember) read(ctx context.Context, q adminapi.AuditQuery, to chan<- auditEvent) error {
+func (m auditMember) read(ctx context.Context, q admintypes.AuditQuery, to chan<- auditEvent) error {
 	for {
 		_, err := m.client.Audit(ctx, q, func(text []byte) error {
 			e := auditEvent{text: slices.Clone(text)}

@@ -14,10 +14,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/security/audit"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 func newAuditVerify() *cobra.Command {
@@ -48,7 +48,7 @@ needed. The exit code is 1 if something is not whole.`,
 				return err
 			}
 			for _, m := range members {
-				r, err := m.client.Audit(cmd.Context(), adminapi.AuditQuery{Verify: true}, func([]byte) error { return nil })
+				r, err := m.client.Audit(cmd.Context(), admintypes.AuditQuery{Verify: true}, func([]byte) error { return nil })
 				if err != nil {
 					missing = append(missing, fmt.Errorf("%s: %w", m, err))
 					continue

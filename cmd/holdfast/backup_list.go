@@ -14,9 +14,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 func newBackupList() *cobra.Command {
@@ -45,7 +45,7 @@ check their content, use "holdfast backup verify".`,
 				l, err = listBackups(cmd.Context(), args[0])
 			}
 			switch {
-			case errors.Is(err, adminapi.ErrNoRoute):
+			case errors.Is(err, admintypes.ErrNoRoute):
 				return &hinted{errors.New("the member runs an earlier release, which cannot list backups"), "name the destination: holdfast backup list FROM"}
 			case err != nil:
 				return err

@@ -14,9 +14,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 type scheduleFlags struct {
@@ -106,7 +107,7 @@ func (o *scheduleFlags) run(cmd *cobra.Command, t *target, args []string) error 
 	}
 	var r backup.ScheduleResult
 	err = members.Call(cmd.Context(), "backup/schedule/change", change, &r)
-	if errors.Is(err, adminapi.ErrNoRoute) {
+	if errors.Is(err, admintypes.ErrNoRoute) {
 		r, err = changeOnEarlierRelease(cmd.Context(), members, change)
 	}
 	if err != nil {
@@ -148,7 +149,7 @@ func (o *scheduleFlags) change(cmd *cobra.Command, args []string) (c backup.Sche
 }
 
 // changeOnEarlierRelease applies a change through a member that can only replace the whole schedule.
-func changeOnEarlierRelease(ctx context.Context, members *adminapi.Client, c backup.ScheduleChange) (r backup.ScheduleResult, err error) {
+func changeOnEarlierRelease(ctx context.Context, members *adminclient.Client, c backup.ScheduleChange) (r backup.ScheduleResult, err error) {
 	var before backup.Status
 	if err := members.Call(ctx, "backup/schedule", nil, &before); err != nil {
 		return r, err

@@ -8,8 +8,8 @@ import (
 	"sync"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/backup"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 // TestScheduleOnEarlierRelease talks to a member that can only replace the whole schedule.
@@ -19,7 +19,7 @@ func TestScheduleOnEarlierRelease(t *testing.T) {
 	var mu sync.Mutex
 	stored := backup.ScheduleView{To: "/a", Every: 86400, Log: 5, Keep: 90 * 86400, Recipients: []string{"age1x"}}
 	mux := http.NewServeMux()
-	mux.HandleFunc(adminapi.AdminPrefix+"backup/schedule", func(w http.ResponseWriter, r *http.Request) {
+	mux.HandleFunc(admintypes.AdminPrefix+"backup/schedule", func(w http.ResponseWriter, r *http.Request) {
 		mu.Lock()
 		defer mu.Unlock()
 		if r.Method == http.MethodPost {

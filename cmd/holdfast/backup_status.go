@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/backup"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 func newBackupStatus() *cobra.Command {
@@ -51,7 +51,7 @@ without a schedule is a problem.`,
 func checkBackups(cmd *cobra.Command, t *target, output string) error {
 	var c backup.Checked
 	err := askDestination(cmd.Context(), t, "backup/check", &c)
-	if errors.Is(err, adminapi.ErrNoRoute) {
+	if errors.Is(err, admintypes.ErrNoRoute) {
 		return &hinted{errors.New("the member runs an earlier release, which cannot check its backups"), "upgrade it, or run: holdfast backup verify FROM"}
 	}
 	if err != nil {

@@ -14,9 +14,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/pki/acme"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/server/adminapi"
@@ -125,7 +126,7 @@ A kind without --permit stays unlimited: for no addresses at all, --exclude ip:0
 
 func newCAInit() *cobra.Command {
 	var t authorityTarget
-	var b adminapi.CreateBody
+	var b admintypes.CreateBody
 	var p policyFlags
 	var life, crlLife, csrOut, pkiURL, rootOut string
 	var serveACME bool
@@ -148,10 +149,10 @@ func newCAInit() *cobra.Command {
 			if pkiURL != "" {
 				addPKIURLs(&b, pkiURL)
 			}
-			if csrOut != "" && b.Mode != authority.ModeExternal {
+			if csrOut != "" && b.Mode != pkitypes.ModeExternal {
 				return usageError{errors.New("--csr-out is for --mode external")}
 			}
-			if rootOut != "" && !serveACME || serveACME && b.Mode == authority.ModeExternal {
+			if rootOut != "" && !serveACME || serveACME && b.Mode == pkitypes.ModeExternal {
 				return usageError{errors.New("--root-out needs --acme; for an external CA, run `holdfast ca acme NAME --on` after `holdfast ca accept`")}
 			}
 			roots, err := makeNewFile(rootOut, 0o644)
@@ -167,7 +168,7 @@ func newCAInit() *cobra.Command {
 			if err := b.Names.Check(); err != nil {
 				return err
 			}
-			var i authority.Info
+			var i pkitypes.Info
 			if err := callAny(cmd.Context(), &t.target, "ca/authorities", b, &i); err != nil {
 				return err
 			}
@@ -193,7 +194,7 @@ func newCAInit() *cobra.Command {
 		},
 	}
 	f := cmd.Flags()
-	f.StringVar((*string)(&b.Mode), "mode", string(authority.ModeInternal), "internal, self-signed or external")
+	f.StringVar((*string)(&b.Mode), "mode", string(pkitypes.ModeInternal), "internal, self-signed or external")
 	f.StringVar(&b.Subject, "subject", "", "its subject, as /C=DE/ST=Bayern/O=Example/CN=Example CA (default: /CN=NAME)")
 	f.StringVar(&b.Key, "key", "p256", "its key: "+strings.Join(certs.KeyKinds(), ", "))
 	f.StringVar(&life, "valid-for", "", "lifetime of its own certificate, such as 3650d (default: 5 years for internal, 10 for self-signed)")
@@ -213,7 +214,7 @@ func newCAInit() *cobra.Command {
 }
 
 // addPKIURLs adds the addresses that a listener for signed objects has for an authority.
-func addPKIURLs(b *adminapi.CreateBody, base string) {
+func addPKIURLs(b *admintypes.CreateBody, base string) {
 	base = strings.TrimRight(base, "/")
 	b.CRLURLs = append(b.CRLURLs, base+"/crl/"+b.Name+".crl")
 	b.IssuerURLs = append(b.IssuerURLs, base+"/ca/"+b.Name+".crt")
@@ -228,7 +229,7 @@ func indent(text string) string {
 	return b.String()
 }
 
-func printFounded(cmd *cobra.Command, i *authority.Info, csrOut string) error {
+func printFounded(cmd *cobra.Command, i *pkitypes.Info, csrOut string) error {
 	w := cmd.OutOrStdout()
 	if !i.Waiting {
 		fmt.Fprintf(w, "created the authority %s (%s): %s, until %s\n", i.Name, i.Mode, i.Subject, i.NotAfter.UTC().Format("2006-01-02"))
@@ -260,8 +261,8 @@ certificate for the same key and subject is installed the same way, if certifica
 			if err != nil {
 				return err
 			}
-			var i authority.Info
-			if err := callAny(cmd.Context(), &t.target, authorityPath(args[0], "/accept"), adminapi.AcceptBody{Chain: string(certs.EncodeCertificates(chain...))}, &i); err != nil {
+			var i pkitypes.Info
+			if err := callAny(cmd.Context(), &t.target, authorityPath(args[0], "/accept"), admintypes.AcceptBody{Chain: string(certs.EncodeCertificates(chain...))}, &i); err != nil {
 				return err
 			}
 			for _, f := range certs.StrictFaults(chain) {
@@ -285,7 +286,7 @@ func newCAList() *cobra.Command {
 		Use: "list", Short: "List the authorities", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var all struct {
-				Authorities []authority.Info `json:"authorities"`
+				Authorities []pkitypes.Info `json:"authorities"`
 			}
 			if err := callAny(cmd.Context(), &t.target, "ca/authorities", nil, &all); err != nil {
 				return err
@@ -324,7 +325,7 @@ those above it up to the root; csr prints the signing request of an external aut
 where certificates of the authority are renewed, for a host that does not have it; spiffe prints its SPIFFE trust bundle.
 "holdfast ca show root --output public" prints the roots that ACME, EST and cfssl clients need for the public port.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var i authority.Info
+			var i pkitypes.Info
 			if err := callAny(cmd.Context(), &t.target, authorityPath(args[0], ""), nil, &i); err != nil {
 				return err
 			}
@@ -388,7 +389,7 @@ where certificates of the authority are renewed, for a host that does not have i
 	return cmd
 }
 
-func printAuthority(w io.Writer, i *authority.Info) error {
+func printAuthority(w io.Writer, i *pkitypes.Info) error {
 	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
 	line := func(key, format string, args ...any) { fmt.Fprintf(tw, "%s\t%s\n", key, fmt.Sprintf(format, args...)) }
 	line("name", "%s (%s)", i.Name, i.Mode)
@@ -427,7 +428,7 @@ func printAuthority(w io.Writer, i *authority.Info) error {
 		switch {
 		case i.Ended != nil:
 			what = fmt.Sprintf("nothing but revocation lists: it ended at %s", i.Ended.UTC().Format(time.DateTime))
-		case i.Mode == authority.ModeRoot:
+		case i.Mode == pkitypes.ModeRoot:
 			what = "authorities only"
 		}
 		line("issues", "%s", what)

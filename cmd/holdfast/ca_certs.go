@@ -15,8 +15,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 )
 
 // certSearch are the flags that select certificates.
@@ -76,7 +76,7 @@ certificates themselves.`,
 			if t.output == "json" {
 				query.Set("pem", "1")
 			}
-			var live *adminapi.Connected
+			var live *admintypes.Connected
 			if connected {
 				if live, err = askConnected(cmd, &t.target); err != nil {
 					return err
@@ -87,7 +87,7 @@ certificates themselves.`,
 			}
 			out := newCertPrinter(cmd.OutOrStdout(), t.output, len(args) == 0, connected)
 			for _, name := range names {
-				each := func(page []authority.IssuedInfo) error {
+				each := func(page []pkitypes.IssuedInfo) error {
 					if connected {
 						page = inUse(page, live.Certificates[name])
 					}
@@ -110,8 +110,8 @@ certificates themselves.`,
 }
 
 // askConnected returns the live connections of all members, and warns of those that have not told theirs.
-func askConnected(cmd *cobra.Command, t *target) (*adminapi.Connected, error) {
-	var live adminapi.Connected
+func askConnected(cmd *cobra.Command, t *target) (*admintypes.Connected, error) {
+	var live admintypes.Connected
 	if err := callAny(cmd.Context(), t, "connections", nil, &live); err != nil {
 		return nil, err
 	}
@@ -122,7 +122,7 @@ func askConnected(cmd *cobra.Command, t *target) (*adminapi.Connected, error) {
 }
 
 // inUse returns the certificates of page that have connections, with these.
-func inUse(page []authority.IssuedInfo, bySerial map[string][]authority.Connections) (used []authority.IssuedInfo) {
+func inUse(page []pkitypes.IssuedInfo, bySerial map[string][]pkitypes.Connections) (used []pkitypes.IssuedInfo) {
 	for _, c := range page {
 		if c.Connections = bySerial[c.Serial]; c.Connections != nil {
 			used = append(used, c)
@@ -134,7 +134,7 @@ func inUse(page []authority.IssuedInfo, bySerial map[string][]authority.Connecti
 // searched returns the authorities to search: that of args with those that it has replaced, or all.
 func searched(cmd *cobra.Command, t *target, args []string) (names []string, err error) {
 	var all struct {
-		Authorities []authority.Info `json:"authorities"`
+		Authorities []pkitypes.Info `json:"authorities"`
 	}
 	if err := callAny(cmd.Context(), t, "ca/authorities", nil, &all); err != nil {
 		return nil, err
@@ -159,10 +159,10 @@ func searched(cmd *cobra.Command, t *target, args []string) (names []string, err
 }
 
 // eachIssued calls do with one page of an index after the other.
-func eachIssued(cmd *cobra.Command, t *target, path string, query url.Values, do func([]authority.IssuedInfo) error) error {
+func eachIssued(cmd *cobra.Command, t *target, path string, query url.Values, do func([]pkitypes.IssuedInfo) error) error {
 	query = maps.Clone(query)
 	for {
-		var page authority.IssuedPage
+		var page pkitypes.IssuedPage
 		if err := callAny(cmd.Context(), t, path+"?"+query.Encode(), nil, &page); err != nil {
 			return err
 		}
@@ -200,7 +200,7 @@ func newCertPrinter(w io.Writer, output string, names, connections bool) *certPr
 	return p
 }
 
-func (p *certPrinter) print(name string, page []authority.IssuedInfo) error {
+func (p *certPrinter) print(name string, page []pkitypes.IssuedInfo) error {
 	switch p.output {
 	case "openssl-index":
 		return printIndex(p.w, page)
@@ -229,7 +229,7 @@ func (p *certPrinter) print(name string, page []authority.IssuedInfo) error {
 }
 
 // element prints one element of the array that printJSON would print.
-func (p *certPrinter) element(c authority.IssuedInfo) error {
+func (p *certPrinter) element(c pkitypes.IssuedInfo) error {
 	var b bytes.Buffer
 	enc := json.NewEncoder(&b)
 	enc.SetIndent("  ", "  ")
@@ -250,14 +250,14 @@ func (p *certPrinter) end() error {
 		return p.table.Flush()
 	}
 	if p.count == 0 {
-		return printJSON(p.w, []authority.IssuedInfo{})
+		return printJSON(p.w, []pkitypes.IssuedInfo{})
 	}
 	_, err := io.WriteString(p.w, "\n]\n")
 	return err
 }
 
 // printIssued prints lines of a table; first is the beginning of each.
-func printIssued(w io.Writer, first string, list []authority.IssuedInfo) {
+func printIssued(w io.Writer, first string, list []pkitypes.IssuedInfo) {
 	for _, c := range list {
 		status := c.Status
 		if c.RevokedAt != nil {
@@ -274,7 +274,7 @@ func printIssued(w io.Writer, first string, list []authority.IssuedInfo) {
 }
 
 // printIndex prints certificates as `openssl ca` keeps them: status, end, revocation, serial number, file, subject.
-func printIndex(w io.Writer, list []authority.IssuedInfo) error {
+func printIndex(w io.Writer, list []pkitypes.IssuedInfo) error {
 	for _, c := range list {
 		flag, revoked := "V", ""
 		switch {

@@ -4,13 +4,13 @@ import (
 	"bytes"
 	"testing"
 
-	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 )
 
 // TestCertsJSON: certificates that are printed one by one are the same text as a whole array.
 func TestCertsJSON(t *testing.T) {
 	t.Parallel()
-	all := []authority.IssuedInfo{{Serial: "1a", Names: []string{"a", "<b>"}, Subject: "/CN=x\ny"}, {Serial: "2b"}, {Serial: "3c", PEM: "-----\n"}}
+	all := []pkitypes.IssuedInfo{{Serial: "1a", Names: []string{"a", "<b>"}, Subject: "/CN=x\ny"}, {Serial: "2b"}, {Serial: "3c", PEM: "-----\n"}}
 	for n := range len(all) + 1 {
 		var whole, single bytes.Buffer
 		if err := printJSON(&whole, all[:n]); err != nil {
@@ -18,7 +18,7 @@ func TestCertsJSON(t *testing.T) {
 		}
 		p := newCertPrinter(&single, "json", false, false)
 		for _, c := range all[:n] {
-			if err := p.print("web", []authority.IssuedInfo{c}); err != nil {
+			if err := p.print("web", []pkitypes.IssuedInfo{c}); err != nil {
 				t.Fatal(err)
 			}
 		}

@@ -13,10 +13,10 @@ import (
 	"github.com/spf13/pflag"
 	"go.yaml.in/yaml/v3"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 func newCAPolicy() *cobra.Command {
@@ -36,7 +36,7 @@ func newCAPolicy() *cobra.Command {
 What was issued stays valid. Renewals follow the policy that is in force then, so a name that it does not allow any more is not renewed.
 A file replaces the whole policy; values that it does not name are those of a new authority. The audit record has each change.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var i authority.Info
+			var i pkitypes.Info
 			if err := callAny(cmd.Context(), &t.target, authorityPath(args[0], ""), nil, &i); err != nil {
 				return err
 			}
@@ -56,8 +56,8 @@ A file replaces the whole policy; values that it does not name are those of a ne
 			if err != nil {
 				return err
 			}
-			var now authority.Info
-			if err := callAny(cmd.Context(), &t.target, authorityPath(args[0], "/policy"), adminapi.PolicyBody{Policy: *next, Revision: i.Revision}, &now); err != nil {
+			var now pkitypes.Info
+			if err := callAny(cmd.Context(), &t.target, authorityPath(args[0], "/policy"), admintypes.PolicyBody{Policy: *next, Revision: i.Revision}, &now); err != nil {
 				return err
 			}
 			printChanges(t.notes(cmd), "the policy of "+now.Name, changes)
@@ -100,7 +100,7 @@ func (p *policyFlags) next(cmd *cobra.Command, file string, present certs.Policy
 	return p.apply(cmd, present)
 }
 
-func printPolicy(w io.Writer, output string, i *authority.Info) error {
+func printPolicy(w io.Writer, output string, i *pkitypes.Info) error {
 	if output == "json" {
 		return printJSON(w, i.Policy)
 	}
@@ -118,11 +118,11 @@ func printPolicy(w io.Writer, output string, i *authority.Info) error {
 func tryPolicy(cmd *cobra.Command, t *authorityTarget, name string, next *certs.Policy) error {
 	w := cmd.OutOrStdout()
 	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
-	all := authority.Trial{Refused: []authority.Refusal{}}
+	all := pkitypes.Trial{Refused: []pkitypes.Refusal{}}
 	refused := 0
 	for from := ""; ; {
-		var page authority.Trial
-		if err := callAny(cmd.Context(), &t.target, authorityPath(name, "/policy/try"), adminapi.PolicyBody{Policy: *next, From: from}, &page); err != nil {
+		var page pkitypes.Trial
+		if err := callAny(cmd.Context(), &t.target, authorityPath(name, "/policy/try"), admintypes.PolicyBody{Policy: *next, From: from}, &page); err != nil {
 			return err
 		}
 		all.Checked += page.Checked
@@ -159,8 +159,8 @@ func newCAEnd() *cobra.Command {
 		Long: `Have an authority issue and renew nothing any more. What it has issued stays valid until its end and can be revoked, and the
 revocation list is renewed until the authority's own certificate ends. Nothing is deleted: --undo has it issue again.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var i authority.Info
-			if err := callAny(cmd.Context(), &t.target, authorityPath(args[0], "/end"), adminapi.EndBody{Undo: undo}, &i); err != nil {
+			var i pkitypes.Info
+			if err := callAny(cmd.Context(), &t.target, authorityPath(args[0], "/end"), admintypes.EndBody{Undo: undo}, &i); err != nil {
 				return err
 			}
 			if t.output == "json" {

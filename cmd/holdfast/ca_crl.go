@@ -14,8 +14,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/pemfile"
 )
 
@@ -42,7 +42,7 @@ Without --output a new file is DER if its name ends in .crl or .der; an existing
 			}
 			kind := ""
 			if delta {
-				kind = authority.DeltaSuffix
+				kind = pkitypes.DeltaSuffix
 			}
 			var list []byte // read first, because this renews the list
 			if err := callAny(cmd.Context(), &t.target, authorityPath(args[0]+kind, "/crl"), nil, &list); err != nil {
@@ -57,7 +57,7 @@ Without --output a new file is DER if its name ends in .crl or .der; an existing
 				}
 			}
 			if t.output != "der" {
-				var i authority.Info
+				var i pkitypes.Info
 				if err := callAny(cmd.Context(), &t.target, authorityPath(args[0], ""), nil, &i); err != nil {
 					return err
 				}
@@ -68,8 +68,8 @@ Without --output a new file is DER if its name ends in .crl or .der; an existing
 					return printJSON(cmd.OutOrStdout(), i.CRL)
 				}
 				list = pem.EncodeToMemory(&pem.Block{Type: "X509 CRL", Bytes: list})
-				var former authority.Info // it may be below a former services root
-				if i.Former != "" && i.Mode == authority.ModeInternal && !delta {
+				var former pkitypes.Info // it may be below a former services root
+				if i.Former != "" && i.Mode == pkitypes.ModeInternal && !delta {
 					if err := callAny(cmd.Context(), &t.target, authorityPath(i.Former, ""), nil, &former); err != nil {
 						return err
 					}
@@ -100,7 +100,7 @@ Without --output a new file is DER if its name ends in .crl or .der; an existing
 
 // checkOneList keeps the file out from losing the revocations of a former key, for which DER has no room. Without a file it only warns.
 func checkOneList(cmd *cobra.Command, t *target, name, out string) error {
-	var i, former authority.Info
+	var i, former pkitypes.Info
 	if err := callAny(cmd.Context(), t, authorityPath(name, ""), nil, &i); err != nil || i.Former == "" {
 		return err
 	}

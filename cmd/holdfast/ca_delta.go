@@ -7,12 +7,12 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 )
 
 func newCADelta() *cobra.Command {
 	var t authorityTarget
-	var s authority.DeltaSettings
+	var s pkitypes.DeltaSettings
 	var off bool
 	cmd := &cobra.Command{
 		Use: "delta NAME", Short: "Show whether an authority offers delta revocation lists, or change that", Args: cobra.ExactArgs(1),
@@ -35,7 +35,7 @@ The addresses change only with --pki-url, and --off keeps them for the next --on
 			if s.On && off {
 				return usageError{errors.New("give --on or --off, not both")}
 			}
-			var i authority.Info
+			var i pkitypes.Info
 			if err := callAny(cmd.Context(), &t.target, authorityPath(args[0], ""), nil, &i); err != nil {
 				return err
 			}
@@ -46,7 +46,7 @@ The addresses change only with --pki-url, and --off keeps them for the next --on
 					return usageError{errors.New("--pki-url is for --on")}
 				}
 				if urls || s.On != wasOn { // a member of an earlier release resets the addresses
-					i = authority.Info{}
+					i = pkitypes.Info{}
 					if err := callAny(cmd.Context(), &t.target, authorityPath(args[0], "/delta"), s, &i); err != nil {
 						return err
 					}
@@ -73,6 +73,6 @@ The addresses change only with --pki-url, and --off keeps them for the next --on
 	return cmd
 }
 
-func deltaSettings(i *authority.Info) []setting {
+func deltaSettings(i *pkitypes.Info) []setting {
 	return []setting{{"delta CRLs", onOff(len(i.DeltaURLs) > 0)}, {"URLs", strings.Join(i.DeltaURLs, ", ")}}
 }

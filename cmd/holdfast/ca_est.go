@@ -8,8 +8,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 )
 
 func newCAEST() *cobra.Command {
@@ -32,13 +32,13 @@ Only the settings that are given change, and --off keeps the profile.`,
 				return usageError{errors.New("give one of --on and --off")}
 			}
 			path := authorityPath(args[0], "/est")
-			var now adminapi.ESTAnswer
+			var now admintypes.ESTAnswer
 			if err := callAny(cmd.Context(), &t.target, path, nil, &now); err != nil {
 				return err
 			}
 			if before := now.ESTSettings; on || off || profile != "" {
-				to := authority.ESTSettings{On: on || before.On && !off, Profile: cmp.Or(profile, before.Profile)}
-				now = adminapi.ESTAnswer{}
+				to := pkitypes.ESTSettings{On: on || before.On && !off, Profile: cmp.Or(profile, before.Profile)}
+				now = admintypes.ESTAnswer{}
 				if err := callAny(cmd.Context(), &t.target, path, to, &now); err != nil {
 					return err
 				}
@@ -68,6 +68,6 @@ Only the settings that are given change, and --off keeps the profile.`,
 	return cmd
 }
 
-func estSettings(s authority.ESTSettings) []setting {
+func estSettings(s pkitypes.ESTSettings) []setting {
 	return []setting{{"EST", onOff(s.On)}, {"profile", s.Profile}}
 }

@@ -12,10 +12,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 	"holdfast.dev/holdfast/internal/base/userfile"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
@@ -42,7 +42,7 @@ which recipients.`,
 			if err != nil {
 				return err
 			}
-			var i authority.Info
+			var i pkitypes.Info
 			if err := members.Call(cmd.Context(), authorityPath(args[0], ""), nil, &i); err != nil {
 				return err
 			}

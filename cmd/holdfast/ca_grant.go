@@ -11,6 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/adminapi"
@@ -18,7 +20,7 @@ import (
 
 func newCAGrant() *cobra.Command {
 	var t authorityTarget
-	var b adminapi.GrantBody
+	var b admintypes.GrantBody
 	var life, maxLife string
 	var oidc oidcFlags
 	cmd := &cobra.Command{
@@ -252,13 +254,13 @@ end, unless --certificates revokes them too, with all that were renewed from the
 
 // revokeGrant revokes a grant, and with certificates what was issued with it, a page at a time.
 // After an error it returns what it has revoked until then.
-func revokeGrant(ctx context.Context, t *target, id string, certificates bool, reason string) (*authority.Grant, []authority.Revoked, error) {
-	path, g, all := "ca/grants/"+url.PathEscape(id), new(authority.Grant), []authority.Revoked{}
+func revokeGrant(ctx context.Context, t *target, id string, certificates bool, reason string) (*authority.Grant, []pkitypes.Revoked, error) {
+	path, g, all := "ca/grants/"+url.PathEscape(id), new(authority.Grant), []pkitypes.Revoked{}
 	if err := callAny(ctx, t, path+"/revoke", struct{}{}, g); err != nil {
 		return nil, nil, err
 	}
-	for more, b := certificates, (adminapi.RevokeGrantBody{Reason: reason}); more; more = b.From != "" {
-		var page authority.RevokedPage
+	for more, b := certificates, (admintypes.RevokeGrantBody{Reason: reason}); more; more = b.From != "" {
+		var page pkitypes.RevokedPage
 		if err := callAny(ctx, t, path+"/certificates", b, &page); err != nil {
 			return g, all, err
 		}

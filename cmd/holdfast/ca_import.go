@@ -11,11 +11,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/clients/caimport"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 // caImport contains the flags of `holdfast ca import`.
@@ -24,25 +25,25 @@ type caImport struct {
 	from                          caimport.Options
 	keys                          keyFlags
 	policy                        policyFlags
-	urls                          adminapi.CreateBody
+	urls                          admintypes.CreateBody
 	passwordFile, pkiURL, crlLife string
 	dryRun, asOfCopy              bool
 }
 
 // importReport is what the command prints.
 type importReport struct {
-	Name         string            `json:"name"`
-	Subject      string            `json:"subject"`
-	NotAfter     time.Time         `json:"notAfter"`
-	Files        []string          `json:"files"`
-	Certificates int64             `json:"certificates"`
-	Revocations  int64             `json:"revocations"`
-	Listed       int64             `json:"listed"` // lines of revocation lists
-	NextList     int64             `json:"nextList"`
-	Policy       certs.Policy      `json:"policy"`
-	Known        time.Time         `json:"revocationsKnownUntil,omitzero"`
-	Notes        []string          `json:"notes,omitempty"`
-	Import       *authority.Import `json:"import,omitempty"` // nil: a dry run
+	Name         string           `json:"name"`
+	Subject      string           `json:"subject"`
+	NotAfter     time.Time        `json:"notAfter"`
+	Files        []string         `json:"files"`
+	Certificates int64            `json:"certificates"`
+	Revocations  int64            `json:"revocations"`
+	Listed       int64            `json:"listed"` // lines of revocation lists
+	NextList     int64            `json:"nextList"`
+	Policy       certs.Policy     `json:"policy"`
+	Known        time.Time        `json:"revocationsKnownUntil,omitzero"`
+	Notes        []string         `json:"notes,omitempty"`
+	Import       *pkitypes.Import `json:"import,omitempty"` // nil: a dry run
 }
 
 func newCAImport() *cobra.Command {
@@ -103,7 +104,7 @@ func (c *caImport) run(cmd *cobra.Command, name string) error {
 	if err := c.override(cmd, name, p); err != nil {
 		return err
 	}
-	if err := p.Check(name, wallClock()); err != nil {
+	if err := authority.CheckPortable(p, name, wallClock()); err != nil {
 		return err
 	}
 	subject, err := certs.SubjectOf(s.Certificate)
@@ -148,7 +149,7 @@ func (c *caImport) open(cmd *cobra.Command) (*caimport.Source, error) {
 }
 
 // override puts the flags in the place of the settings that were read.
-func (c *caImport) override(cmd *cobra.Command, name string, p *authority.Portable) (err error) {
+func (c *caImport) override(cmd *cobra.Command, name string, p *pkitypes.Portable) (err error) {
 	var policy *certs.Policy
 	if p.Policy.Subject == nil {
 		p.Policy.Subject = map[string]certs.Rule{}
@@ -176,7 +177,7 @@ func (c *caImport) override(cmd *cobra.Command, name string, p *authority.Portab
 	return err
 }
 
-func (c *caImport) send(cmd *cobra.Command, name string, s *caimport.Source) (*authority.Import, error) {
+func (c *caImport) send(cmd *cobra.Command, name string, s *caimport.Source) (*pkitypes.Import, error) {
 	members, err := c.members()
 	if err != nil {
 		return nil, err
@@ -189,8 +190,8 @@ func (c *caImport) send(cmd *cobra.Command, name string, s *caimport.Source) (*a
 	}
 	p := newProgress(cmd.ErrOrStderr(), "sent")
 	p.unit = "records"
-	state, err := members.Import(cmd.Context(), name, s.Authority, s.Records, func(send func(authority.PortableRecord) error) error {
-		return s.Each(func(r authority.PortableRecord) error { p.add(1); return send(r) })
+	state, err := members.Import(cmd.Context(), name, s.Authority, s.Records, func(send func(pkitypes.PortableRecord) error) error {
+		return s.Each(func(r pkitypes.PortableRecord) error { p.add(1); return send(r) })
 	})
 	if p.end(); err != nil && state != nil {
 		fmt.Fprintf(cmd.ErrOrStderr(), "the import was interrupted after %d of %d records: run the command again\n", state.Done, state.Records)

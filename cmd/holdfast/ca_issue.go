@@ -15,13 +15,14 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/clients/certagent"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/idtoken"
 	"holdfast.dev/holdfast/internal/security/pemfile"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 // profileHelp lists the profiles.
@@ -120,7 +121,7 @@ All are new files with mode 0600; existing files are not overwritten. The profil
 }
 
 // issue creates a key and gets a certificate for it.
-func (o *order) issue(cmd *cobra.Command, authority, kind string) (*adminapi.SignAnswer, []byte, error) {
+func (o *order) issue(cmd *cobra.Command, authority, kind string) (*admintypes.SignAnswer, []byte, error) {
 	var subject certs.DN
 	var err error
 	if o.subject != "" {
@@ -146,12 +147,12 @@ func (o *order) issue(cmd *cobra.Command, authority, kind string) (*adminapi.Sig
 	if err != nil {
 		return nil, nil, err
 	}
-	answer, err := o.sign(cmd, authority, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr}), adminapi.SignBody{})
+	answer, err := o.sign(cmd, authority, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr}), admintypes.SignBody{})
 	return answer, encoded, err
 }
 
 // sign sends a signing request.
-func (o *order) sign(cmd *cobra.Command, authority string, csr []byte, b adminapi.SignBody) (*adminapi.SignAnswer, error) {
+func (o *order) sign(cmd *cobra.Command, authority string, csr []byte, b admintypes.SignBody) (*admintypes.SignAnswer, error) {
 	life, err := parseLife("--valid-for", o.life)
 	if err != nil {
 		return nil, err
@@ -173,7 +174,7 @@ func (o *order) sign(cmd *cobra.Command, authority string, csr []byte, b adminap
 		if _, _, err := idtoken.Peek(token); err != nil {
 			return nil, fmt.Errorf("--oidc-token-file %s: %w", o.oidcToken, err)
 		}
-		return adminapi.RequestAsWorkload(cmd.Context(), hostEnv(), origin, adminapi.RequestBody{OIDCToken: token, Authority: authority, SignBody: b})
+		return adminclient.RequestAsWorkload(cmd.Context(), hostEnv(), origin, admintypes.RequestBody{OIDCToken: token, Authority: authority, SignBody: b})
 	case o.token != "":
 		text, err := readText(cmd.InOrStdin(), o.token, userfile.MaxSecret)
 		if err != nil {
@@ -183,14 +184,14 @@ func (o *order) sign(cmd *cobra.Command, authority string, csr []byte, b adminap
 		if err != nil {
 			return nil, fmt.Errorf("--token-file %s: %w", o.token, err)
 		}
-		return adminapi.Request(cmd.Context(), hostEnv(), token, adminapi.RequestBody{Authority: authority, SignBody: b})
+		return adminclient.Request(cmd.Context(), hostEnv(), token, admintypes.RequestBody{Authority: authority, SignBody: b})
 	}
-	var answer adminapi.SignAnswer
+	var answer admintypes.SignAnswer
 	return &answer, callAny(cmd.Context(), &o.target, authorityPath(authority, "/sign"), b, &answer)
 }
 
 // report prints what was issued; if where is empty, it prints the certificate itself.
-func (o *order) report(cmd *cobra.Command, a *adminapi.SignAnswer, where string) error {
+func (o *order) report(cmd *cobra.Command, a *admintypes.SignAnswer, where string) error {
 	for _, n := range a.Notes {
 		fmt.Fprintln(cmd.ErrOrStderr(), "note: "+n)
 	}
@@ -237,7 +238,7 @@ request within a minute gets the same certificate. The profiles:
 				return err
 			}
 			defer place.discard()
-			answer, err := o.sign(cmd, args[0], csr.Text(), adminapi.SignBody{Subject: o.subject, Hosts: o.hosts})
+			answer, err := o.sign(cmd, args[0], csr.Text(), admintypes.SignBody{Subject: o.subject, Hosts: o.hosts})
 			if err != nil {
 				return err
 			}
@@ -256,7 +257,7 @@ request within a minute gets the same certificate. The profiles:
 
 func newCARevoke() *cobra.Command {
 	var t authorityTarget
-	var b adminapi.RevokeBody
+	var b admintypes.RevokeBody
 	var file string
 	cmd := &cobra.Command{
 		Use: "revoke NAME [SERIAL]", Short: "Revoke certificates; their connections are cut at once", Args: cobra.RangeArgs(1, 2),
@@ -292,8 +293,8 @@ keyCompromise is never certified again. After revoking an admin, the command lis
 			remaining := createdByRevoked(cmd, &t.target, args[0], answer.Revoked)
 			if t.output == "json" {
 				return printJSON(cmd.OutOrStdout(), struct {
-					adminapi.RevokeAnswer
-					Remaining []authority.Credential `json:"remaining,omitempty"`
+					admintypes.RevokeAnswer
+					Remaining []pkitypes.Credential `json:"remaining,omitempty"`
 				}{answer, remaining})
 			}
 			printRevoked(cmd.OutOrStdout(), answer.Revoked)

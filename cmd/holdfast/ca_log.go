@@ -12,10 +12,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/pki/certlog"
 	"holdfast.dev/holdfast/internal/security/certs"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 func newCALog() *cobra.Command {
@@ -47,7 +47,7 @@ func keptCheckpoint(file string) (certlog.Checkpoint, error) {
 
 // logView is the log as it is now, verified to continue a checkpoint from before.
 type logView struct {
-	members   *adminapi.Client
+	members   *adminclient.Client
 	kept, now certlog.Checkpoint
 }
 
@@ -60,7 +60,7 @@ func viewLog(cmd *cobra.Command, t *authorityTarget, file string, given bool) (v
 		}
 	}
 	if v.members, err = t.members(); err == nil {
-		v.now, err = v.members.LogCheckpoint(cmd.Context(), v.kept)
+		v.now, err = certlog.FetchCheckpoint(cmd.Context(), v.members, v.kept)
 	}
 	return v, err
 }
@@ -140,7 +140,7 @@ none can be left out.`,
 			if err != nil {
 				return err
 			}
-			err = v.members.LogEntries(cmd.Context(), v.now, v.kept.Size, func(e certlog.Entry) error {
+			err = certlog.FetchEntries(cmd.Context(), v.members, v.now, v.kept.Size, func(e certlog.Entry) error {
 				if t.output == "json" {
 					return json.NewEncoder(cmd.OutOrStdout()).Encode(describeEntry(e))
 				}
@@ -240,7 +240,7 @@ func newCALogProve() *cobra.Command {
 			if cmd.Flags().Changed("proof") {
 				v.now, e, err = savedProof(saved, kept, chain[0])
 			} else if v, err = viewLog(cmd, &t, kept, cmd.Flags().Changed("checkpoint")); err == nil {
-				e, err = v.members.LogEntry(cmd.Context(), v.now, chain[0])
+				e, err = certlog.FetchEntry(cmd.Context(), v.members, v.now, chain[0])
 			}
 			if err != nil {
 				return err

@@ -11,10 +11,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 // target contains the flags that select the members for a command, and its credentials.
@@ -23,7 +23,7 @@ type target struct {
 	caFile, cert, key  string
 	user               string // of etcd, NAME:PASSWORD
 
-	asked *adminapi.Client // see members
+	asked *adminclient.Client // see members
 }
 
 func (t *target) flags(cmd *cobra.Command) {
@@ -57,7 +57,7 @@ func (t *target) login() (name, password string, err error) {
 
 // members returns the client for the members in the flags and the context. All requests of a command use the same client, so that it waits
 // only once for a member that does not answer.
-func (t *target) members() (*adminapi.Client, error) {
+func (t *target) members() (*adminclient.Client, error) {
 	if t.asked != nil {
 		return t.asked, nil
 	}
@@ -73,7 +73,7 @@ func (t *target) members() (*adminapi.Client, error) {
 }
 
 // client returns the client for the members in c, with the user of --user if it is given.
-func (t *target) client(c contexts.Context) (*adminapi.Client, error) {
+func (t *target) client(c contexts.Context) (*adminclient.Client, error) {
 	o := clientOptions(c)
 	if c.Name != "" {
 		// A member replaces the context's credentials in each phase of a CA rotation, which may be
@@ -91,12 +91,12 @@ func (t *target) client(c contexts.Context) (*adminapi.Client, error) {
 	if o.User, o.Password, err = t.login(); err != nil {
 		return nil, err
 	}
-	return adminapi.NewClient(o), nil
+	return adminclient.New(o), nil
 }
 
 // clientOptions returns the options of a client for the members in c.
-func clientOptions(c contexts.Context) adminapi.ClientOptions {
-	return adminapi.ClientOptions{Endpoints: c.Endpoints, TLS: outbound(c), Env: clientEnv()}
+func clientOptions(c contexts.Context) adminclient.Options {
+	return adminclient.Options{Endpoints: c.Endpoints, TLS: outbound(c), Env: clientEnv()}
 }
 
 // outbound returns the TLS settings for the cluster of c.
@@ -133,7 +133,7 @@ func (t *target) resolve() (contexts.Context, error) {
 	return c, nil
 }
 
-// callAny sends a request for path to the members until one answers, as adminapi.Client does.
+// callAny sends a request for path to the members until one answers, as adminclient.Client does.
 func callAny(ctx context.Context, t *target, path string, body, into any) error {
 	members, err := t.members()
 	if err != nil {

@@ -9,9 +9,9 @@ import (
 	"strings"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 // TestUserFlag: --user logs in once, as etcd's clients do. Later requests contain the token and never the password.
@@ -96,8 +96,8 @@ func TestFailedCommandSaysWhatToDo(t *testing.T) {
 // TestWaitingMembersHaveNames: an ID alone does not say which host is to be upgraded.
 func TestWaitingMembersHaveNames(t *testing.T) {
 	var text strings.Builder
-	printUpgrade(&text, &adminapi.UpgradeInfo{Level: 3, Waiting: []string{"0a", "0b"}, Names: []string{"one", ""}})
-	printUpgrade(&text, &adminapi.UpgradeInfo{Level: 3, Waiting: []string{"0c"}})
+	printUpgrade(&text, &admintypes.UpgradeInfo{Level: 3, Waiting: []string{"0a", "0b"}, Names: []string{"one", ""}})
+	printUpgrade(&text, &admintypes.UpgradeInfo{Level: 3, Waiting: []string{"0c"}})
 	if s := text.String(); !strings.Contains(s, "  0a  one\n  0b\n") || !strings.HasSuffix(s, "  0c\n") {
 		t.Error(s)
 	}

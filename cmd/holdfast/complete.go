@@ -13,10 +13,10 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/clients/doctor"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 func newCompletion() *cobra.Command {
@@ -171,12 +171,12 @@ func askForNames(ctx context.Context, cmd *cobra.Command, path string, into any)
 		name = f.Value.String()
 	}
 	c, err := currentContext(name)
-	return err == nil && adminapi.NewClient(clientOptions(c)).Call(ctx, path, nil, into) == nil
+	return err == nil && adminclient.New(clientOptions(c)).Call(ctx, path, nil, into) == nil
 }
 
-func authorities(ctx context.Context, cmd *cobra.Command) []authority.Info {
+func authorities(ctx context.Context, cmd *cobra.Command) []pkitypes.Info {
 	var answer struct {
-		Authorities []authority.Info `json:"authorities"`
+		Authorities []pkitypes.Info `json:"authorities"`
 	}
 	if !askForNames(ctx, cmd, "ca/authorities", &answer) {
 		return nil
@@ -208,8 +208,8 @@ func completeFindings(context.Context, *cobra.Command, []string) []string { retu
 func completeForms(context.Context, *cobra.Command, []string) []string { return certs.FormNames() }
 
 // certificates returns the first certificates that an authority has issued.
-func certificates(ctx context.Context, cmd *cobra.Command, name string) []authority.IssuedInfo {
-	var page authority.IssuedPage
+func certificates(ctx context.Context, cmd *cobra.Command, name string) []pkitypes.IssuedInfo {
+	var page pkitypes.IssuedPage
 	if !askForNames(ctx, cmd, authorityPath(name, "/certs"), &page) {
 		return nil
 	}

@@ -24,11 +24,11 @@ import (
 	"syscall"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/clients/consulclient"
 	"holdfast.dev/holdfast/internal/consul/consulconf"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/consulagent"
 	"holdfast.dev/holdfast/internal/server/discovery"
 	"holdfast.dev/holdfast/internal/server/logs"
@@ -330,7 +330,7 @@ func consulKeygen(args []string, std streams) error {
 		return err
 	}
 	if *cluster {
-		var answer adminapi.KeyAnswer
+		var answer admintypes.KeyAnswer
 		if err := callAny(context.Background(), &target{}, "gossip-key", nil, &answer); err != nil {
 			return err
 		}

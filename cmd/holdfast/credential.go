@@ -15,9 +15,9 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 func newCredential() *cobra.Command {
@@ -71,10 +71,10 @@ The kinds are:
 }
 
 // listCredentials reads all pages of a query.
-func listCredentials(ctx context.Context, t *target, query url.Values) ([]authority.Credential, error) {
-	all := []authority.Credential{}
+func listCredentials(ctx context.Context, t *target, query url.Values) ([]pkitypes.Credential, error) {
+	all := []pkitypes.Credential{}
 	for {
-		var page authority.CredentialPage
+		var page pkitypes.CredentialPage
 		if err := callAny(ctx, t, "credentials?"+query.Encode(), nil, &page); err != nil {
 			return nil, err
 		}
@@ -85,7 +85,7 @@ func listCredentials(ctx context.Context, t *target, query url.Values) ([]author
 	}
 }
 
-func printCredentials(w io.Writer, list []authority.Credential) error {
+func printCredentials(w io.Writer, list []pkitypes.Credential) error {
 	date := func(t time.Time) string {
 		if t.IsZero() {
 			return "-"
@@ -114,14 +114,14 @@ type revocation struct {
 	force        bool
 	certificates bool
 
-	ID      string              `json:"id"`
-	Revoked []authority.Revoked `json:"revoked"`
+	ID      string             `json:"id"`
+	Revoked []pkitypes.Revoked `json:"revoked"`
 	// Remaining are the credentials that a revoked admin has created.
-	Remaining []authority.Credential `json:"remaining,omitempty"`
+	Remaining []pkitypes.Credential `json:"remaining,omitempty"`
 }
 
 func newCredentialRevoke() *cobra.Command {
-	r := revocation{Revoked: []authority.Revoked{}}
+	r := revocation{Revoked: []pkitypes.Revoked{}}
 	cmd := &cobra.Command{
 		Use: "revoke ID", Short: "Revoke a credential", Args: cobra.ExactArgs(1),
 		PostRunE: r.t.checkRevocation,
@@ -192,9 +192,9 @@ func (r *revocation) run(cmd *cobra.Command) (effect string, err error) {
 		_, r.Revoked, err = revokeGrant(ctx, t, rest, r.certificates, r.reason)
 		return effect, err
 	}
-	b := adminapi.RevokeCredentialBody{ID: r.ID, Certificates: r.certificates, RevokeGrantBody: adminapi.RevokeGrantBody{Reason: r.reason}}
+	b := admintypes.RevokeCredentialBody{ID: r.ID, Certificates: r.certificates, RevokeGrantBody: admintypes.RevokeGrantBody{Reason: r.reason}}
 	for more := true; more; more = b.From != "" {
-		var page authority.RevokedPage
+		var page pkitypes.RevokedPage
 		if err := callAny(ctx, t, "credentials/revoke", b, &page); err != nil {
 			return "", err
 		}
@@ -204,7 +204,7 @@ func (r *revocation) run(cmd *cobra.Command) (effect string, err error) {
 }
 
 func (r *revocation) certificate(cmd *cobra.Command, name, serial string) error {
-	answer, err := revokeCertificates(cmd.Context(), &r.t.target, name, adminapi.RevokeBody{Serial: serial, Reason: r.reason, Force: r.force})
+	answer, err := revokeCertificates(cmd.Context(), &r.t.target, name, admintypes.RevokeBody{Serial: serial, Reason: r.reason, Force: r.force})
 	if err != nil {
 		return err
 	}
@@ -228,7 +228,7 @@ func (r *revocation) standby(cmd *cobra.Command, name string) error {
 		if err := r.certificate(cmd, "admin", c.Serial); err != nil {
 			return err
 		}
-		r.Remaining = slices.DeleteFunc(r.Remaining, func(c authority.Credential) bool { return c.ID == r.ID })
+		r.Remaining = slices.DeleteFunc(r.Remaining, func(c pkitypes.Credential) bool { return c.ID == r.ID })
 		members, err := r.t.members()
 		if err == nil {
 			err = members.ForgetStandby(cmd.Context(), name)
@@ -241,7 +241,7 @@ func (r *revocation) standby(cmd *cobra.Command, name string) error {
 	return &hinted{fmt.Errorf("there is no standby %q", name), "see: holdfast credential list --kind standby"}
 }
 
-func revokeCertificates(ctx context.Context, t *target, name string, b adminapi.RevokeBody) (answer adminapi.RevokeAnswer, err error) {
+func revokeCertificates(ctx context.Context, t *target, name string, b admintypes.RevokeBody) (answer admintypes.RevokeAnswer, err error) {
 	err = callAny(ctx, t, authorityPath(name, "/revoke"), b, &answer)
 	if issuer, _, _ := strings.Cut(name, "."); issuer == "admin" && (errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET)) {
 		err = &hinted{err, "revoking the certificate with which this command connects closes its connection before the answer; " +
@@ -253,7 +253,7 @@ func revokeCertificates(ctx context.Context, t *target, name string, b adminapi.
 // checkRevocation fails a revocation that was made on a cluster from which another has taken over.
 // No answer is no failure: the command may have revoked its own certificate.
 func (t *target) checkRevocation(cmd *cobra.Command, _ []string) error {
-	var trust authority.Trust
+	var trust pkitypes.Trust
 	if callAny(cmd.Context(), t, "trust", nil, &trust) != nil || !trust.TakenOver {
 		return nil
 	}
@@ -263,7 +263,7 @@ func (t *target) checkRevocation(cmd *cobra.Command, _ []string) error {
 	}
 }
 
-func printRevoked(w io.Writer, list []authority.Revoked) {
+func printRevoked(w io.Writer, list []pkitypes.Revoked) {
 	for _, r := range list {
 		switch {
 		case r.Expired:
@@ -278,7 +278,7 @@ func printRevoked(w io.Writer, list []authority.Revoked) {
 
 // createdByRevoked returns the credentials that revoked admins have created. The revocation has
 // succeeded by then, so a failure is only a note: the command may have revoked its own certificate.
-func createdByRevoked(cmd *cobra.Command, t *target, issuer string, revoked []authority.Revoked) []authority.Credential {
+func createdByRevoked(cmd *cobra.Command, t *target, issuer string, revoked []pkitypes.Revoked) []pkitypes.Credential {
 	query := url.Values{}
 	for _, r := range revoked {
 		if name, _, _ := strings.Cut(issuer, "."); name == "admin" && r.Reason != "superseded" {
@@ -295,7 +295,7 @@ func createdByRevoked(cmd *cobra.Command, t *target, issuer string, revoked []au
 	return list
 }
 
-func printRemaining(w io.Writer, list []authority.Credential) error {
+func printRemaining(w io.Writer, list []pkitypes.Credential) error {
 	if len(list) == 0 {
 		return nil
 	}

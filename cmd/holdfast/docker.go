@@ -17,13 +17,13 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/clients/certagent"
 	"holdfast.dev/holdfast/internal/clients/crlwatch"
 	"holdfast.dev/holdfast/internal/clients/dockerauthz"
 	"holdfast.dev/holdfast/internal/clients/kmsapi"
-	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 func newDocker() *cobra.Command {
@@ -112,7 +112,7 @@ func (f *followFlags) keepRules(ctx context.Context, log *slog.Logger, set func(
 func (f *followFlags) follower(places []string, log *slog.Logger, changed func()) (*crlwatch.Follower, error) {
 	o := crlwatch.Options{
 		Limit: f.grace, Now: time.Now, Log: log, Changed: changed,
-		Open: func(o authority.Origin) crlwatch.Source { return adminapi.NewLister(hostEnv(), o) },
+		Open: func(o pkitypes.Origin) crlwatch.Source { return adminclient.NewLister(hostEnv(), o) },
 	}
 	for _, place := range places {
 		if info, err := os.Stat(place); err != nil {

@@ -13,8 +13,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 func newEncryption() *cobra.Command {
@@ -33,7 +33,7 @@ func newEncryptionStatus() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "status", Short: "Show which encryption configuration is in force", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var s adminapi.EncryptionStatus
+			var s admintypes.EncryptionStatus
 			if err := callAny(cmd.Context(), &t, "encryption/status", nil, &s); err != nil {
 				return err
 			}
@@ -152,17 +152,17 @@ func forgetKeys(cmd *cobra.Command, t *target) (inForce bool, err error) {
 
 // audited is the result of a whole audit.
 type audited struct {
-	InForce  int64            `json:"inForce"`
-	Revision int64            `json:"revision"`
-	Keys     int64            `json:"keys"`
-	Counts   []adminapi.Count `json:"counts"`
+	InForce  int64              `json:"inForce"`
+	Revision int64              `json:"revision"`
+	Keys     int64              `json:"keys"`
+	Counts   []admintypes.Count `json:"counts"`
 }
 
 func auditAll(ctx context.Context, t *target) (*audited, error) {
-	a := &audited{Counts: []adminapi.Count{}}
-	var req adminapi.StepRequest
+	a := &audited{Counts: []admintypes.Count{}}
+	var req admintypes.StepRequest
 	for {
-		var s adminapi.Step
+		var s admintypes.Step
 		if err := callAny(ctx, t, "encryption/audit", req, &s); err != nil {
 			return nil, err
 		}
@@ -174,19 +174,19 @@ func auditAll(ctx context.Context, t *target) (*audited, error) {
 			a.add(c)
 		}
 		if len(s.Next) == 0 {
-			slices.SortFunc(a.Counts, func(x, y adminapi.Count) int {
+			slices.SortFunc(a.Counts, func(x, y admintypes.Count) int {
 				return strings.Compare(x.Resource+"\x00"+x.Stored+"\x00"+x.Failure, y.Resource+"\x00"+y.Stored+"\x00"+y.Failure)
 			})
 			return a, nil
 		}
-		req = adminapi.StepRequest{From: s.Next, Revision: s.Revision}
+		req = admintypes.StepRequest{From: s.Next, Revision: s.Revision}
 	}
 }
 
 // errMoved ends an audit if the configuration changes during it.
 var errMoved = fault.New(fault.Conflict, "the encryption configuration has changed during the command").WithHint("run it again")
 
-func (a *audited) add(c adminapi.Count) {
+func (a *audited) add(c admintypes.Count) {
 	for i := range a.Counts {
 		have := &a.Counts[i]
 		if have.Resource == c.Resource && have.Stored == c.Stored && have.Stale == c.Stale && have.Foreign == c.Foreign && have.Failure == c.Failure {
@@ -260,7 +260,7 @@ const rewriteRounds = 3
 
 func reencrypt(cmd *cobra.Command, t *target) error {
 	ctx := cmd.Context()
-	var status adminapi.EncryptionStatus
+	var status admintypes.EncryptionStatus
 	if err := callAny(ctx, t, "encryption/status", nil, &status); err != nil {
 		return err
 	}
@@ -287,11 +287,11 @@ func reencrypt(cmd *cobra.Command, t *target) error {
 }
 
 func rewriteAll(cmd *cobra.Command, t *target) (written int64, err error) {
-	var req adminapi.StepRequest
+	var req admintypes.StepRequest
 	var keys int64
 	inForce := int64(-1)
 	for {
-		var s adminapi.Step
+		var s admintypes.Step
 		if err := callAny(cmd.Context(), t, "encryption/rewrite", req, &s); err != nil {
 			return written, errors.Join(err, errors.New("what is written is written; run it again to go on"))
 		}
@@ -307,7 +307,7 @@ func rewriteAll(cmd *cobra.Command, t *target) (written int64, err error) {
 	}
 }
 
-func concludeRewrite(cmd *cobra.Command, status adminapi.EncryptionStatus, a *audited, written int64) error {
+func concludeRewrite(cmd *cobra.Command, status admintypes.EncryptionStatus, a *audited, written int64) error {
 	w := cmd.OutOrStdout()
 	fmt.Fprintf(w, "re-encrypted %d of %d values\n", written, a.Keys)
 	if err := a.print(w); err != nil {
@@ -331,8 +331,8 @@ func concludeRewrite(cmd *cobra.Command, status adminapi.EncryptionStatus, a *au
 
 // printStored prints a key of the store with its value as stored.
 func printStored(cmd *cobra.Command, t *target, key string) error {
-	var s adminapi.Stored
-	if err := callAny(cmd.Context(), t, "encryption/stored", adminapi.StoredRequest{Key: []byte(key)}, &s); err != nil {
+	var s admintypes.Stored
+	if err := callAny(cmd.Context(), t, "encryption/stored", admintypes.StoredRequest{Key: []byte(key)}, &s); err != nil {
 		return err
 	}
 	w := cmd.OutOrStdout()

@@ -9,9 +9,9 @@ import (
 
 	"go.yaml.in/yaml/v3"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/security/audit"
 	"holdfast.dev/holdfast/internal/security/certs"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
@@ -59,8 +59,8 @@ func FuzzWords(f *testing.F) {
 		if d, err := parseLife("--life", text); err == nil && d < 0 || err == nil && d == 0 && text != "" {
 			t.Errorf("%q is a life of %s", text, d)
 		}
-		now, q := time.Unix(1_700_000_000, 0), adminapi.AuditQuery{}
-		if err := parseSince(text, now, &q); err != nil && q != (adminapi.AuditQuery{}) {
+		now, q := time.Unix(1_700_000_000, 0), admintypes.AuditQuery{}
+		if err := parseSince(text, now, &q); err != nil && q != (admintypes.AuditQuery{}) {
 			t.Errorf("%q is refused, and is %+v", text, q)
 		}
 	})

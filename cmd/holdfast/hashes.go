@@ -11,8 +11,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 func newDebugHashes() *cobra.Command {
@@ -40,7 +41,7 @@ the same entries of the log. The exit code is 1 if members differ. Each member r
 }
 
 // compareHashes calls each member twice: first for its revisions, then for the checksums at the lowest revision of all members.
-func compareHashes(ctx context.Context, members *adminapi.Client) ([]adminapi.HashesAnswer, error) {
+func compareHashes(ctx context.Context, members *adminclient.Client) ([]admintypes.HashesAnswer, error) {
 	first, err := members.Hashes(ctx, nil)
 	if err != nil {
 		return nil, err
@@ -58,7 +59,7 @@ func compareHashes(ctx context.Context, members *adminapi.Client) ([]adminapi.Ha
 	return members.Hashes(ctx, at)
 }
 
-func printHashes(w io.Writer, all []adminapi.HashesAnswer) error {
+func printHashes(w io.Writer, all []admintypes.HashesAnswer) error {
 	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
 	head := []string{"SPACE", "REVISION"}
 	for _, h := range all {

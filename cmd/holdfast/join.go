@@ -10,8 +10,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
@@ -91,7 +92,7 @@ func joinToken(file string, args []string, stdin io.Reader) (string, error) {
 const joinedLimit = 90 * time.Second
 
 // awaitJoined waits until the member serves as one of its new cluster.
-func awaitJoined(ctx context.Context, out io.Writer, joined adminapi.JoinedAnswer) error {
+func awaitJoined(ctx context.Context, out io.Writer, joined admintypes.JoinedAnswer) error {
 	ctx, cancel := context.WithTimeout(ctx, joinedLimit)
 	defer cancel()
 	var last error
@@ -114,13 +115,13 @@ func awaitJoined(ctx context.Context, out io.Writer, joined adminapi.JoinedAnswe
 }
 
 // joinedStatus returns the status of the new cluster, once the member has written a context for it and votes there.
-func joinedStatus(ctx context.Context, joined adminapi.JoinedAnswer) (*node.Status, error) {
+func joinedStatus(ctx context.Context, joined admintypes.JoinedAnswer) (*node.Status, error) {
 	c, err := currentContext(joined.Cluster)
 	if err != nil {
 		return nil, fmt.Errorf("there is no client context for cluster %s yet", joined.Cluster)
 	}
 	var s node.Status
-	if err := adminapi.NewClient(clientOptions(c)).Status(ctx, &s); err != nil {
+	if err := adminclient.New(clientOptions(c)).Status(ctx, &s); err != nil {
 		return nil, err
 	}
 	for _, m := range s.Members {

@@ -11,11 +11,11 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/clients/kmsapi"
-	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 // kmsFlags are the flags of `holdfast kms`.
@@ -73,7 +73,7 @@ func runKMS(cmd *cobra.Command, f *kmsFlags) error {
 	ctx, stop := context.WithCancel(cmd.Context())
 	defer stop()
 	log := slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil))
-	forward := adminapi.NewKeyClient(clientOptions(c))
+	forward := adminclient.NewKeyClient(clientOptions(c))
 	l, err := kmsapi.Listen(ctx, address)
 	if err != nil {
 		return err
@@ -148,8 +148,8 @@ DIR (mode 0700). The certificate may only use the key management and renew itsel
 			if err != nil {
 				return err
 			}
-			var answer authority.EnrolAnswer
-			if err := callAny(cmd.Context(), &t, "kms/certificate", authority.EnrolRequest{Name: args[0], CSR: csr}, &answer); err != nil {
+			var answer pkitypes.EnrolAnswer
+			if err := callAny(cmd.Context(), &t, "kms/certificate", pkitypes.EnrolRequest{Name: args[0], CSR: csr}, &answer); err != nil {
 				return err
 			}
 			if err := errors.Join(writeIdentity(out, key, answer), place.keep()); err != nil {
@@ -171,7 +171,7 @@ func newKMSRotate() *cobra.Command {
 		Long: `Create a new key and make it the present one, on all members at the same moment. API servers notice it within a minute and use it
 for new writes; older values stay readable.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var s authority.KeyStatus
+			var s pkitypes.KeyStatus
 			if err := callAny(cmd.Context(), &t, "kms/rotate", struct{}{}, &s); err != nil {
 				return err
 			}
@@ -188,7 +188,7 @@ func newKMSStatus() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "status", Short: "Show the present key", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var s authority.KeyStatus
+			var s pkitypes.KeyStatus
 			if err := callAny(cmd.Context(), &t, "kms/status", nil, &s); err != nil {
 				return err
 			}

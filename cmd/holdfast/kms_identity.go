@@ -10,10 +10,10 @@ import (
 	"slices"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/clients/certagent"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 // The files of an identity directory. Certificate and key are one file, so that a renewal replaces both at once.
@@ -25,7 +25,7 @@ const (
 
 // kmsIdentity is the directory of a KMS plugin. It implements certagent.ClientPort.
 type kmsIdentity struct {
-	*adminapi.KeyClient
+	*adminclient.KeyClient
 	dir     string
 	fixed   bool     // --endpoints names the members
 	cluster string   // that the endpoints belong to; empty: not known
@@ -43,7 +43,7 @@ func (k *kmsIdentity) agent(log *slog.Logger) *certagent.Agent {
 }
 
 // Learned implements certagent.ClientPort.
-func (k *kmsIdentity) Learned(t *authority.Trust) error {
+func (k *kmsIdentity) Learned(t *pkitypes.Trust) error {
 	if k.fixed || len(t.Endpoints) == 0 {
 		return nil
 	}
@@ -74,7 +74,7 @@ func newRequest(name string) (key, csr []byte, err error) {
 }
 
 // writeIdentity writes the files of a new identity.
-func writeIdentity(dir string, key []byte, answer authority.EnrolAnswer) error {
+func writeIdentity(dir string, key []byte, answer pkitypes.EnrolAnswer) error {
 	chain, roots, err := answer.PEM()
 	if err != nil {
 		return err

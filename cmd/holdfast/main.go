@@ -25,9 +25,9 @@ import (
 	"github.com/spf13/cobra"
 	"go.etcd.io/etcd/etcdctl/v3/ctlv3"
 
+	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/etcd/etcdflags"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
@@ -72,7 +72,7 @@ func execute(ctx context.Context, root *cobra.Command, stderr io.Writer) (status
 		return int(code)
 	}
 	printError(stderr, err)
-	if errors.Is(err, errUsage) || errors.Is(err, adminapi.ErrEndpoint) {
+	if errors.Is(err, errUsage) || errors.Is(err, adminclient.ErrEndpoint) {
 		fmt.Fprintf(stderr, "hint: %s --help\n", cmd.CommandPath())
 		return 2
 	}

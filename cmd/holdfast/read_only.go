@@ -6,7 +6,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
@@ -30,7 +30,7 @@ cluster does not answer, it is made read-only when it returns.`
 
 func newReadOnlyChange(on bool, use, short string) *cobra.Command {
 	var t target
-	change := adminapi.ReadOnlyChange{On: on}
+	change := admintypes.ReadOnlyChange{On: on}
 	cmd := &cobra.Command{
 		Use: use, Short: short, Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {

@@ -12,9 +12,9 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/security/seal"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 // The routes that create recovery codes.
@@ -40,7 +40,7 @@ type codeChange struct {
 	fileName string
 	asJSON   bool // standard output is {"code": …}
 
-	before  adminapi.CodeState
+	before  admintypes.CodeState
 	earlier bool // the member runs a release that creates a code in one step
 }
 
@@ -65,8 +65,8 @@ func (c *codeChange) run(ctx context.Context) error {
 
 // prepare checks that the change can succeed and that the admin wants it. It changes nothing.
 func (c *codeChange) prepare(ctx context.Context) error {
-	err := c.call(ctx, c.path+"/prepare", adminapi.CodeStep{}, &c.before)
-	if c.earlier = errors.Is(err, adminapi.ErrNoRoute); c.earlier {
+	err := c.call(ctx, c.path+"/prepare", admintypes.CodeStep{}, &c.before)
+	if c.earlier = errors.Is(err, admintypes.ErrNoRoute); c.earlier {
 		err = c.prepareEarlier(ctx)
 	}
 	if ctx.Err() != nil {
@@ -122,8 +122,8 @@ func (c *codeChange) apply(ctx context.Context) error {
 	}
 	var connected atomic.Bool
 	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
-	var after adminapi.CodeState
-	err = c.call(traced, c.path+"/commit", adminapi.CodeStep{Ticket: c.before.Ticket, Code: code}, &after)
+	var after admintypes.CodeState
+	err = c.call(traced, c.path+"/commit", admintypes.CodeStep{Ticket: c.before.Ticket, Code: code}, &after)
 	switch {
 	case err == nil && slices.Contains(after.InForce, key.ID()):
 		return nil
@@ -144,8 +144,8 @@ func (c *codeChange) settle(ctx context.Context, id string, cause error) error {
 	fmt.Fprintln(c.cmd.ErrOrStderr(), "the change was not confirmed; checking which recovery code is in force")
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), withdrawWait)
 	defer cancel()
-	var after adminapi.CodeState
-	if err := c.call(ctx, c.path+"/withdraw", adminapi.CodeStep{Ticket: c.before.Ticket}, &after); err != nil {
+	var after admintypes.CodeState
+	if err := c.call(ctx, c.path+"/withdraw", admintypes.CodeStep{Ticket: c.before.Ticket}, &after); err != nil {
 		show := "holdfast backup recovery show"
 		if c.path == pathKeyringCode {
 			show = "holdfast seal status"
@@ -176,7 +176,7 @@ func (c *codeChange) notInForce(cause error) error {
 // applyEarlier has a member of an earlier release create the code, which takes effect at once.
 func (c *codeChange) applyEarlier(ctx context.Context) error {
 	const again = "the member runs an earlier release, which puts a code in force before it is written: run the command again now"
-	var answer adminapi.RecoveryAnswer
+	var answer admintypes.RecoveryAnswer
 	if err := c.call(ctx, c.path, struct{}{}, &answer); err != nil {
 		if ctx.Err() != nil {
 			return &hinted{errors.New("interrupted: a recovery code that was not written may be in force"), again}
@@ -195,7 +195,7 @@ func (c *codeChange) write(ctx context.Context, code string) (err error) {
 		return c.file.write([]byte(text))
 	}
 	if c.asJSON {
-		if text, err = jsonText(adminapi.RecoveryAnswer{Code: code}); err != nil {
+		if text, err = jsonText(admintypes.RecoveryAnswer{Code: code}); err != nil {
 			return err
 		}
 	}

@@ -16,8 +16,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/security/seal"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 // fullDisk is an output that cannot be written.
@@ -43,7 +43,7 @@ func (m *codeMember) call(ctx context.Context, route string, body, into any) err
 		if m.connects {
 			httptrace.ContextClientTrace(ctx).GotConn(httptrace.GotConnInfo{})
 		}
-		key, err := seal.RecoveryKEK(seal.NewSecret([]byte(body.(adminapi.CodeStep).Code)))
+		key, err := seal.RecoveryKEK(seal.NewSecret([]byte(body.(admintypes.CodeStep).Code)))
 		if err != nil {
 			return err
 		}
@@ -55,9 +55,9 @@ func (m *codeMember) call(ctx context.Context, route string, body, into any) err
 		}
 	}
 	switch into := into.(type) {
-	case *adminapi.CodeState:
+	case *admintypes.CodeState:
 		into.InForce = []string{m.inForce}
-	case *adminapi.RecoveryAnswer:
+	case *admintypes.RecoveryAnswer:
 		into.Code = "CODE"
 	}
 	return errors.Join(m.errs[step], ctx.Err())
@@ -78,7 +78,7 @@ func TestCodeChange(t *testing.T) {
 	}
 	defer null.Close()
 	lost := map[string]error{"commit": io.EOF}
-	earlier := map[string]error{"prepare": adminapi.ErrNoRoute}
+	earlier := map[string]error{"prepare": admintypes.ErrNoRoute}
 	for name, c := range map[string]struct {
 		member      codeMember
 		out         io.Writer

@@ -11,8 +11,8 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 )
 
 func newRotate() *cobra.Command {
@@ -66,8 +66,8 @@ const (
 	withHolders  = "?holders=true"
 )
 
-func hasInternal(all []authority.Info) bool {
-	return slices.ContainsFunc(all, func(i authority.Info) bool { return i.Mode == authority.ModeInternal })
+func hasInternal(all []pkitypes.Info) bool {
+	return slices.ContainsFunc(all, func(i pkitypes.Info) bool { return i.Mode == pkitypes.ModeInternal })
 }
 
 func newRotateStatus() *cobra.Command {
@@ -78,7 +78,7 @@ func newRotateStatus() *cobra.Command {
 		Long: `Show how far the cluster's own authority is replaced and what that waits for, and then the same of each other one that is being replaced; or of
 the authority NAME alone. --output json has one: the cluster's own, or NAME.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			var r authority.Rotation
+			var r pkitypes.Rotation
 			path := pathRotation(args)
 			if holders {
 				path += withHolders
@@ -106,13 +106,13 @@ the authority NAME alone. --output json has one: the cluster's own, or NAME.`,
 	return cmd
 }
 
-func printHolders(w io.Writer, r *authority.Rotation, args []string) {
+func printHolders(w io.Writer, r *pkitypes.Rotation, args []string) {
 	switch {
 	case len(r.Swarms) > 0 && len(args) > 0:
 		fmt.Fprintln(w, args[0], swarmSteps(args[0], r.Swarms))
-	case r.Phase == authority.Staged:
+	case r.Phase == pkitypes.Staged:
 		fmt.Fprintln(w, "only hosts that run a Holdfast program report whether they have the new ca.pem; `holdfast ca certs` lists who holds certificates")
-	case r.Phase == authority.Idle || len(r.Below) > 0:
+	case r.Phase == pkitypes.Idle || len(r.Below) > 0:
 	case r.Unrenewed == 0:
 		fmt.Fprintln(w, "every certificate of the former one has been renewed")
 	default:
@@ -129,7 +129,7 @@ func printHolders(w io.Writer, r *authority.Rotation, args []string) {
 // printOthers says how far the authorities are that are being replaced beside the cluster's own.
 func printOthers(ctx context.Context, t *target, w io.Writer) error {
 	var all struct {
-		Authorities []authority.Info `json:"authorities"`
+		Authorities []pkitypes.Info `json:"authorities"`
 	}
 	if err := callAny(ctx, t, "ca/authorities", nil, &all); err != nil {
 		return err
@@ -139,11 +139,11 @@ func printOthers(ctx context.Context, t *target, w io.Writer) error {
 		names = append(names, servicesRoot)
 	}
 	for _, name := range names {
-		var r authority.Rotation
+		var r pkitypes.Rotation
 		if err := callAny(ctx, t, pathRotation([]string{name}), nil, &r); err != nil {
 			return err
 		}
-		if r.Phase == authority.Idle {
+		if r.Phase == pkitypes.Idle {
 			continue
 		}
 		fmt.Fprintln(w)
@@ -155,9 +155,9 @@ func printOthers(ctx context.Context, t *target, w io.Writer) error {
 }
 
 // beingReplaced returns the names of those that have a next or a former one beside them, but for the cluster's own.
-func beingReplaced(all []authority.Info) (names []string) {
+func beingReplaced(all []pkitypes.Info) (names []string) {
 	for _, i := range all {
-		if name, _, other := strings.Cut(i.Name, "."); other && i.Mode != authority.ModeRole {
+		if name, _, other := strings.Cut(i.Name, "."); other && i.Mode != pkitypes.ModeRole {
 			names = append(names, name)
 		}
 	}
@@ -190,7 +190,7 @@ one goes when none is left below it, or with --finish.
 With --issuers the root stays, so clients need no new ca.pem, and the first wait is none. Only the member that has the root's key can do that:
 the one that has founded the cluster, or has replaced the root last.`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			b := adminapi.RotationBody{Step: "stage", KeepRoot: issuers}
+			b := admintypes.RotationBody{Step: "stage", KeepRoot: issuers}
 			given := 0
 			for step, is := range map[string]bool{"apply": apply, "finish": finish, "cancel": cancel} {
 				if is {
@@ -204,7 +204,7 @@ the one that has founded the cluster, or has replaced the root last.`,
 			if given > 1 || given == 1 && issuers {
 				return usageError{errors.New("give one of --issuers, --apply, --finish and --cancel")}
 			}
-			var before, r authority.Rotation
+			var before, r pkitypes.Rotation
 			if apply || finish {
 				if err := awaitAdoption(cmd.Context(), &t.target, pathRotation(args), &before); err != nil {
 					return err
@@ -234,12 +234,12 @@ the one that has founded the cluster, or has replaced the root last.`,
 // awaitAdoption waits until the members that answer have adopted the current phase, for settleTime
 // at most. A step before that cuts off their certificates and the admin contexts on their hosts. It
 // also gives programs on hosts time to follow, and leaves the last answer in last.
-func awaitAdoption(ctx context.Context, t *target, path string, last *authority.Rotation) error {
+func awaitAdoption(ctx context.Context, t *target, path string, last *pkitypes.Rotation) error {
 	tick := time.NewTicker(200 * time.Millisecond)
 	defer tick.Stop()
 	begun, late := time.Now(), time.After(settleTime)
 	for {
-		var r authority.Rotation
+		var r pkitypes.Rotation
 		if err := callAny(ctx, t, path, nil, &r); err != nil {
 			return err
 		}
@@ -260,13 +260,13 @@ func awaitAdoption(ctx context.Context, t *target, path string, last *authority.
 const settleTime = time.Minute
 
 // settle waits until the leader has taken the steps that it can take now. What it waits for longer is printed by printRotation.
-func settle(ctx context.Context, t *target, r *authority.Rotation, path string, progress io.Writer) {
+func settle(ctx context.Context, t *target, r *pkitypes.Rotation, path string, progress io.Writer) {
 	tick := time.NewTicker(500 * time.Millisecond)
 	defer tick.Stop()
 	ctx, cancel := context.WithTimeout(ctx, settleTime)
 	defer cancel()
-	said := authority.Phase("-")
-	for r.Phase != authority.Idle && len(r.Below) == 0 && (len(r.Waiting) > 0 || r.Until == nil || !time.Now().Before(*r.Until)) {
+	said := pkitypes.Phase("-")
+	for r.Phase != pkitypes.Idle && len(r.Below) == 0 && (len(r.Waiting) > 0 || r.Until == nil || !time.Now().Before(*r.Until)) {
 		if r.Phase != said {
 			said = r.Phase
 			fmt.Fprintf(progress, "%s; waiting until everybody follows\n", r.Phase)
@@ -276,14 +276,14 @@ func settle(ctx context.Context, t *target, r *authority.Rotation, path string, 
 			return
 		case <-tick.C:
 		}
-		var now authority.Rotation
+		var now pkitypes.Rotation
 		if err := callAny(ctx, t, path, nil, &now); err == nil {
 			*r = now
 		}
 	}
 }
 
-func printRotation(w io.Writer, r *authority.Rotation, args []string, output string) error {
+func printRotation(w io.Writer, r *pkitypes.Rotation, args []string, output string) error {
 	if output == "json" {
 		return printJSON(w, r)
 	}
@@ -293,7 +293,7 @@ func printRotation(w io.Writer, r *authority.Rotation, args []string, output str
 	return nil
 }
 
-func printPhase(w io.Writer, r *authority.Rotation, args []string) {
+func printPhase(w io.Writer, r *pkitypes.Rotation, args []string) {
 	date := func(t *time.Time) string { return t.Local().Format("2006-01-02 15:04") }
 	what, command, whole := "the issuers", "holdfast rotate ca", "the cluster's own authority"
 	if r.NewRoot {
@@ -303,16 +303,16 @@ func printPhase(w io.Writer, r *authority.Rotation, args []string) {
 		what, command, whole = args[0], command+" "+args[0], args[0]
 	}
 	switch r.Phase {
-	case authority.Idle:
+	case pkitypes.Idle:
 		if r.Since == nil {
 			fmt.Fprintf(w, "%s has never been replaced; do it with `%s`\n", whole, command)
 			return
 		}
 		fmt.Fprintf(w, "%s is not being replaced; nothing of the former one is accepted since %s\n", whole, date(r.Since))
 		return
-	case authority.Staged:
+	case pkitypes.Staged:
 		fmt.Fprintf(w, "staged since %s: new keys for %s, which sign nothing yet\n", date(r.Since), what)
-	case authority.Applied:
+	case pkitypes.Applied:
 		fmt.Fprintf(w, "applied since %s: the new keys of %s sign; certificates of the former ones are still accepted\n", date(r.Since), what)
 	}
 	if len(r.Addresses) > 0 {
@@ -332,7 +332,7 @@ func printPhase(w io.Writer, r *authority.Rotation, args []string) {
 		return
 	}
 	next, need, advice := "--apply", "know the new one", "renew them, or copy the new ca.pem to whoever has the former"
-	if r.Phase == authority.Applied {
+	if r.Phase == pkitypes.Applied {
 		next, need, advice = "--finish", "work afterwards", "renew those that `"+strings.Replace(command, " ca", " status", 1)+" --holders` names"
 	}
 	fmt.Fprintf(w, "goes on by itself at %s, and waits until then for certificates in other hands that would not %s (there are %d)\n", date(r.Until), need, r.Holders)
@@ -353,7 +353,7 @@ them until --finish.
 Agents keep the new key over restarts, also if their configuration names the former one. An agent that was away when the former key was removed, and
 new agents, need the present one: "holdfast consul keygen -cluster". For a cluster of "holdfast consul agent": "holdfast consul keyring".`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var answer adminapi.GossipRotation
+			var answer admintypes.GossipRotation
 			if err := rotateGossip(cmd.Context(), &t.target, finish, &answer); err != nil {
 				return err
 			}
@@ -375,13 +375,13 @@ new agents, need the present one: "holdfast consul keygen -cluster". For a clust
 
 // rotateGossip rotates the gossip key, or with finish removes the previous keys. An agent that has
 // just stopped fails the request until gossip notices, so it is repeated for settleTime at most.
-func rotateGossip(ctx context.Context, t *target, finish bool, answer *adminapi.GossipRotation) error {
+func rotateGossip(ctx context.Context, t *target, finish bool, answer *admintypes.GossipRotation) error {
 	tick := time.NewTicker(500 * time.Millisecond)
 	defer tick.Stop()
 	late := time.After(settleTime)
 	for {
 		err := callAny(ctx, t, "gossip-key", map[string]bool{"finish": finish}, answer)
-		if !errors.Is(err, adminapi.ErrGossipIncomplete) {
+		if !errors.Is(err, admintypes.ErrGossipIncomplete) {
 			return err
 		}
 		select {

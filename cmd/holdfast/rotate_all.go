@@ -8,10 +8,10 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 // What becomes of a secret in `holdfast rotate --all`.
@@ -101,7 +101,7 @@ func (i *rotationItem) perform(ctx context.Context) {
 
 func (i *rotationItem) set(outcome, text string, err error) {
 	switch {
-	case errors.Is(err, authority.ErrRotating), errors.Is(err, authority.ErrSecretMoves):
+	case errors.Is(err, pkitypes.ErrRotating), errors.Is(err, pkitypes.ErrSecretMoves):
 		outcome, text = outcomeUnderWay, "is being replaced already"
 	case err != nil:
 		outcome, text = outcomeFailed, "NOT REPLACED: "+err.Error()
@@ -127,7 +127,7 @@ func (p *rotationPlan) leave(what, text string, err error) {
 // plan only reads.
 func (p *rotationPlan) plan(ctx context.Context) error {
 	var all struct {
-		Authorities []authority.Info `json:"authorities"`
+		Authorities []pkitypes.Info `json:"authorities"`
 	}
 	if err := callAny(ctx, p.t, "ca/authorities", nil, &all); err != nil {
 		return err
@@ -138,15 +138,15 @@ func (p *rotationPlan) plan(ctx context.Context) error {
 	}
 	for _, i := range all.Authorities {
 		switch what := "authority " + i.Name; {
-		case i.Mode == authority.ModeRole || i.Ended != nil || strings.Contains(i.Name, "."):
-		case i.Mode == authority.ModeExternal:
+		case i.Mode == pkitypes.ModeRole || i.Ended != nil || strings.Contains(i.Name, "."):
+		case i.Mode == pkitypes.ModeExternal:
 			p.leave(what, "is certified by your CA: `holdfast ca init NEW --mode external --csr-out FILE`, have it signed, `holdfast ca accept NEW`, issue anew from that, `holdfast ca end "+i.Name+"`", nil)
 		default:
 			p.planAuthority(ctx, what, i.Name)
 		}
 	}
 	p.will("keys for API servers", "a new key would be used; former ones decrypt", func(ctx context.Context) (string, string, error) {
-		return outcomeReplaced, "a new key is in use; former ones decrypt", callAny(ctx, p.t, "kms/rotate", struct{}{}, new(authority.KeyStatus))
+		return outcomeReplaced, "a new key is in use; former ones decrypt", callAny(ctx, p.t, "kms/rotate", struct{}{}, new(pkitypes.KeyStatus))
 	})
 	p.will("gossip key", "would be replaced, if this member gossips", p.gossip)
 	if err := p.planBackups(ctx); err != nil {
@@ -158,10 +158,10 @@ func (p *rotationPlan) plan(ctx context.Context) error {
 }
 
 func (p *rotationPlan) planAuthority(ctx context.Context, what string, args ...string) {
-	var r authority.Rotation
+	var r pkitypes.Rotation
 	err := callAny(ctx, p.t, pathRotation(args), nil, &r)
-	if p.planPinning(&r); err == nil && r.Phase != authority.Idle {
-		err = authority.ErrRotating
+	if p.planPinning(&r); err == nil && r.Phase != pkitypes.Idle {
+		err = pkitypes.ErrRotating
 	}
 	if err == nil && len(args) > 0 {
 		err = callAny(ctx, p.t, pathRotation(args)+withHolders, nil, &r)
@@ -210,12 +210,12 @@ func (p *rotationPlan) planBackups(ctx context.Context) error {
 
 func (p *rotationPlan) stage(args ...string) func(context.Context) (string, string, error) {
 	return func(ctx context.Context) (string, string, error) {
-		return outcomeBegun, "begun", callAny(ctx, p.t, pathRotation(args), adminapi.RotationBody{Step: "stage"}, new(authority.Rotation))
+		return outcomeBegun, "begun", callAny(ctx, p.t, pathRotation(args), admintypes.RotationBody{Step: "stage"}, new(pkitypes.Rotation))
 	}
 }
 
 func (p *rotationPlan) secret(ctx context.Context) (outcome, text string, err error) {
-	var s adminapi.SecretRotation
+	var s admintypes.SecretRotation
 	if err = callAny(ctx, p.t, secretPath, struct{}{}, &s); err == nil {
 		err = settleSecret(ctx, p.t, &s)
 	}
@@ -226,7 +226,7 @@ func (p *rotationPlan) secret(ctx context.Context) (outcome, text string, err er
 }
 
 func (p *rotationPlan) gossip(ctx context.Context) (outcome, text string, err error) {
-	var g adminapi.GossipRotation
+	var g admintypes.GossipRotation
 	err = rotateGossip(ctx, p.t, false, &g)
 	if err != nil && fault.From(err).Kind == fault.Conflict {
 		return outcomeUnused, "this member does not gossip", nil

@@ -9,7 +9,7 @@ import (
 	"strings"
 	"time"
 
-	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 )
 
 // This file tells an admin which hosts and clients a rotation concerns.
@@ -18,11 +18,11 @@ import (
 const hostWait = 15 * time.Second
 
 // hostsRun reports whether a host is behind that has reported recently enough to be running.
-func hostsRun(r *authority.Rotation) bool {
-	return slices.ContainsFunc(r.Hosts, func(h authority.Host) bool { return time.Since(h.Seen) < authority.CheckInEvery+time.Minute })
+func hostsRun(r *pkitypes.Rotation) bool {
+	return slices.ContainsFunc(r.Hosts, func(h pkitypes.Host) bool { return time.Since(h.Seen) < pkitypes.CheckInEvery+time.Minute })
 }
 
-func printHosts(w io.Writer, r *authority.Rotation) {
+func printHosts(w io.Writer, r *pkitypes.Rotation) {
 	if r.HostsBehind == 0 {
 		return
 	}
@@ -39,7 +39,7 @@ func printHosts(w io.Writer, r *authority.Rotation) {
 const rootExchange = "give them the output of `holdfast ca show root --output public`, and then run `holdfast rotate ca --finish`"
 
 // printPinning lists the ACME, EST and cfssl clients while they need a new root.
-func printPinning(w io.Writer, r *authority.Rotation) {
+func printPinning(w io.Writer, r *pkitypes.Rotation) {
 	if !r.PreviousServed && (!r.NewRoot || len(r.Clients) == 0) {
 		return
 	}
@@ -54,7 +54,7 @@ func printPinning(w io.Writer, r *authority.Rotation) {
 }
 
 // planPinning names the clients for which a new root needs the admin.
-func (p *rotationPlan) planPinning(r *authority.Rotation) {
+func (p *rotationPlan) planPinning(r *pkitypes.Rotation) {
 	if len(r.Clients) > 0 {
 		p.leave("the root in client files", strings.Join(r.Clients, "; ")+" keep the previous root for now: "+rootExchange, nil)
 	}

@@ -9,7 +9,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/api/admintypes"
 )
 
 const secretPath = "cluster-secret"
@@ -26,7 +26,7 @@ when it is back. Members keep the former one, which opens older backups.
 
 After a member was lost to somebody, this is the first step: he had the secret and the keys too, so replace these as well, with "holdfast rotate --all".`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var s adminapi.SecretRotation
+			var s admintypes.SecretRotation
 			if err := callAny(cmd.Context(), &t.target, secretPath, struct{}{}, &s); err != nil {
 				return err
 			}
@@ -45,7 +45,7 @@ After a member was lost to somebody, this is the first step: he had the secret a
 }
 
 // settleSecret waits until everything is sealed under the new secret, for settleTime at most.
-func settleSecret(ctx context.Context, t *target, s *adminapi.SecretRotation) error {
+func settleSecret(ctx context.Context, t *target, s *admintypes.SecretRotation) error {
 	tick := time.NewTicker(500 * time.Millisecond)
 	defer tick.Stop()
 	late := time.After(settleTime)
@@ -65,7 +65,7 @@ func settleSecret(ctx context.Context, t *target, s *adminapi.SecretRotation) er
 }
 
 func printSecretStatus(ctx context.Context, t *target, w io.Writer) error {
-	var s adminapi.SecretRotation
+	var s admintypes.SecretRotation
 	if err := callAny(ctx, t, secretPath, nil, &s); err != nil {
 		return err
 	}
@@ -74,7 +74,7 @@ func printSecretStatus(ctx context.Context, t *target, w io.Writer) error {
 	return nil
 }
 
-func printSecret(w io.Writer, s *adminapi.SecretRotation) {
+func printSecret(w io.Writer, s *admintypes.SecretRotation) {
 	if s.Since == nil {
 		fmt.Fprintln(w, "the cluster secret has never been replaced; do it with `holdfast rotate secret`")
 		return

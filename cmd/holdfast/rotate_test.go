@@ -11,28 +11,28 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 func TestPrintRotation(t *testing.T) {
 	t.Parallel()
 	since, until := time.Date(2026, 1, 2, 3, 4, 0, 0, time.Local), time.Now().Add(time.Hour)
 	for _, c := range []struct {
-		r    authority.Rotation
+		r    pkitypes.Rotation
 		args []string
 		want []string // one for each line
 	}{
-		{authority.Rotation{}, nil, []string{"the cluster's own authority has never been replaced; do it with `holdfast rotate ca`"}},
-		{authority.Rotation{}, []string{"web"}, []string{"web has never been replaced; do it with `holdfast rotate ca web`"}},
-		{authority.Rotation{Since: &since}, []string{"web"}, []string{"web is not being replaced; nothing of the former one is accepted since 2026-01-02 03:04"}},
+		{pkitypes.Rotation{}, nil, []string{"the cluster's own authority has never been replaced; do it with `holdfast rotate ca`"}},
+		{pkitypes.Rotation{}, []string{"web"}, []string{"web has never been replaced; do it with `holdfast rotate ca web`"}},
+		{pkitypes.Rotation{Since: &since}, []string{"web"}, []string{"web is not being replaced; nothing of the former one is accepted since 2026-01-02 03:04"}},
 		{
-			authority.Rotation{Since: &since, Phase: authority.Staged, NewRoot: true, Waiting: []string{"two"}, Holders: 1, Until: &until}, nil,
+			pkitypes.Rotation{Since: &since, Phase: pkitypes.Staged, NewRoot: true, Waiting: []string{"two"}, Holders: 1, Until: &until}, nil,
 			[]string{"staged since 2026-01-02 03:04: new keys for the root and the issuers", "waits for these members to follow: two", "(there are 1)", "; then holdfast rotate ca --apply"},
 		},
 		{
-			authority.Rotation{Since: &since, Phase: authority.Applied, Holders: 3, Until: &until}, []string{"web"},
+			pkitypes.Rotation{Since: &since, Phase: pkitypes.Applied, Holders: 3, Until: &until}, []string{"web"},
 			[]string{"applied since 2026-01-02 03:04: the new keys of web sign", "(there are 3)", "; then holdfast rotate ca web --finish"},
 		},
 	} {
@@ -49,10 +49,10 @@ func TestPrintRotation(t *testing.T) {
 
 func TestBeingReplaced(t *testing.T) {
 	t.Parallel()
-	all := []authority.Info{
-		{Name: "client", Mode: authority.ModeRole}, {Name: "client.0", Mode: authority.ModeRole}, {Name: "api", Mode: authority.ModeInternal},
-		{Name: "db", Mode: authority.ModeInternal}, {Name: "db.next", Mode: authority.ModeInternal},
-		{Name: "web", Mode: authority.ModeSelfSigned}, {Name: "web.3", Mode: authority.ModeSelfSigned},
+	all := []pkitypes.Info{
+		{Name: "client", Mode: pkitypes.ModeRole}, {Name: "client.0", Mode: pkitypes.ModeRole}, {Name: "api", Mode: pkitypes.ModeInternal},
+		{Name: "db", Mode: pkitypes.ModeInternal}, {Name: "db.next", Mode: pkitypes.ModeInternal},
+		{Name: "web", Mode: pkitypes.ModeSelfSigned}, {Name: "web.3", Mode: pkitypes.ModeSelfSigned},
 	}
 	if names := beingReplaced(all); !slices.Equal(names, []string{"db", "web"}) {
 		t.Errorf("%q", names)
@@ -94,7 +94,7 @@ func TestRotateGossipOutlastsStoppedAgent(t *testing.T) {
 			return
 		}
 		w.WriteHeader(http.StatusServiceUnavailable)
-		fmt.Fprintf(w, `{"kind":%d,"error":%q}`, fault.Unavailable, adminapi.ErrGossipIncomplete.Reason)
+		fmt.Fprintf(w, `{"kind":%d,"error":%q}`, fault.Unavailable, admintypes.ErrGossipIncomplete.Reason)
 	}))
 	defer member.Close()
 	var out strings.Builder

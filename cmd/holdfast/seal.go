@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/logs"
 	"holdfast.dev/holdfast/internal/server/node"
@@ -142,7 +142,7 @@ The code takes effect only after it was written. Earlier codes remain valid.`,
 // keyringSteps answers the requests of a codeChange from the keyring of a stopped member.
 func keyringSteps(d *datadir.Dir) func(ctx context.Context, path string, body, into any) error {
 	return func(ctx context.Context, _ string, body, into any) error {
-		if step, _ := body.(adminapi.CodeStep); step.Code != "" {
+		if step, _ := body.(admintypes.CodeStep); step.Code != "" {
 			if err := ctx.Err(); err != nil {
 				return err
 			}
@@ -150,7 +150,7 @@ func keyringSteps(d *datadir.Dir) func(ctx context.Context, path string, body, i
 				return err
 			}
 		}
-		if state, ok := into.(*adminapi.CodeState); ok {
+		if state, ok := into.(*admintypes.CodeState); ok {
 			state.InForce = d.RecoveryCodes()
 		}
 		return nil

@@ -14,9 +14,9 @@ import (
 	"github.com/spf13/cobra"
 	"github.com/spf13/pflag"
 
+	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/contexts"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/server/service"
@@ -117,7 +117,7 @@ func (p *packaged) status(ctx context.Context) (*node.Status, error) {
 	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
 	defer cancel()
 	s := new(node.Status)
-	return s, adminapi.NewClient(clientOptions(c)).Status(ctx, s)
+	return s, adminclient.New(clientOptions(c)).Status(ctx, s)
 }
 
 // content describes what the service's data directory contains. It is empty if there is nothing.

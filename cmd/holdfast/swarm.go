@@ -12,8 +12,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/security/certs"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 func newSwarm() *cobra.Command {
@@ -100,12 +100,12 @@ func bootstrapSwarm(cmd *cobra.Command, t *authorityTarget, authority, dir, clus
 	if err != nil {
 		return err
 	}
-	var root adminapi.SwarmRoot
+	var root admintypes.SwarmRoot
 	if err := callAny(cmd.Context(), &t.target, authorityPath(authority, "/swarm-root"), nil, &root); err != nil {
 		return err
 	}
 	o := order{authorityTarget: *t, profile: "swarm-node"}
-	answer, err := o.sign(cmd, authority, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr}), adminapi.SignBody{})
+	answer, err := o.sign(cmd, authority, pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr}), admintypes.SignBody{})
 	if err != nil {
 		return err
 	}

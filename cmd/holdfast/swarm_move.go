@@ -15,12 +15,12 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/clients/swarm"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 const cfsslSign = "/api/v1/cfssl/sign"
@@ -113,7 +113,7 @@ An authority is replaced (holdfast rotate ca NAME) while no swarm has it: leave,
 
 // root returns a root for the swarm: the authority's key and name.
 func (m *mover) root(ctx context.Context) (pem string, digest string, err error) {
-	var answer adminapi.SwarmRoot
+	var answer admintypes.SwarmRoot
 	if err := callAny(ctx, &m.target, authorityPath(m.name, "/swarm-root"), nil, &answer); err != nil {
 		return "", "", err
 	}
@@ -125,9 +125,9 @@ func (m *mover) root(ctx context.Context) (pem string, digest string, err error)
 }
 
 // allow tells the cluster what the swarm does.
-func (m *mover) allow(ctx context.Context, s *swarm.Swarm, b adminapi.SwarmBody) error {
+func (m *mover) allow(ctx context.Context, s *swarm.Swarm, b admintypes.SwarmBody) error {
 	for {
-		var answer adminapi.SwarmAnswer
+		var answer admintypes.SwarmAnswer
 		err := callAny(ctx, &m.target, authorityPath(m.name, "/swarms/"+s.ID), b, &answer)
 		if err != nil || !answer.More {
 			return err
@@ -157,20 +157,20 @@ func (m *mover) moveIn(ctx context.Context, urls []string, out io.Writer) error 
 	case s.Rotating && (s.Next == nil || certs.KeyDigest(s.Next) != key):
 		return swarm.ErrRefused.WithHint("the swarm is getting another CA already; wait until `docker info` says nothing of a root rotation")
 	default:
-		if err := m.allow(ctx, s, adminapi.SwarmBody{Way: authority.SwarmIn, Roots: s.RootPEM}); err != nil {
+		if err := m.allow(ctx, s, admintypes.SwarmBody{Way: pkitypes.SwarmIn, Roots: s.RootPEM}); err != nil {
 			return err
 		}
 		if s.Rotating {
 			break // an earlier command has begun
 		}
 		if err := m.refused(ctx, m.manager.UseAuthority(ctx, s, root, urls), urls, root); err != nil {
-			return errors.Join(err, m.allow(ctx, s, adminapi.SwarmBody{Way: authority.SwarmStays}))
+			return errors.Join(err, m.allow(ctx, s, admintypes.SwarmBody{Way: pkitypes.SwarmStays}))
 		}
 	}
 	if s, err = m.wait(ctx, func(root *x509.Certificate) bool { return certs.KeyDigest(root) == key }); err != nil {
 		return err
 	}
-	if err := m.allow(ctx, s, adminapi.SwarmBody{Way: authority.SwarmStays}); err != nil {
+	if err := m.allow(ctx, s, admintypes.SwarmBody{Way: pkitypes.SwarmStays}); err != nil {
 		return err
 	}
 	fmt.Fprintf(out, "the CA of the swarm %s is %s: %d nodes have certificates of it\n", s.ID, m.name, len(s.Nodes))
@@ -194,11 +194,11 @@ func (m *mover) moveAway(ctx context.Context, shared bool, out io.Writer) error 
 		if s.Root.MaxPathLen == 0 && s.Root.MaxPathLenZero {
 			return swarm.ErrRefused.WithHint("its root is from an earlier release of Holdfast, and allows no CA that the next one could be below. Make a new swarm (docker swarm leave)")
 		}
-		if err := m.allow(ctx, s, adminapi.SwarmBody{Way: authority.SwarmAway, Shared: shared}); err != nil {
+		if err := m.allow(ctx, s, admintypes.SwarmBody{Way: pkitypes.SwarmAway, Shared: shared}); err != nil {
 			return err
 		}
 		if err := m.refused(ctx, m.manager.UseOwn(ctx, s), s.URLs, s.RootPEM); err != nil {
-			return errors.Join(err, m.allow(ctx, s, adminapi.SwarmBody{Way: authority.SwarmStays}))
+			return errors.Join(err, m.allow(ctx, s, admintypes.SwarmBody{Way: pkitypes.SwarmStays}))
 		}
 	}
 	if s, err = m.wait(ctx, own); err != nil {
@@ -209,7 +209,7 @@ func (m *mover) moveAway(ctx context.Context, shared bool, out io.Writer) error 
 			return err
 		}
 	}
-	if err := m.allow(ctx, s, adminapi.SwarmBody{Way: authority.SwarmGone}); err != nil {
+	if err := m.allow(ctx, s, admintypes.SwarmBody{Way: pkitypes.SwarmGone}); err != nil {
 		return err
 	}
 	fmt.Fprintf(out, "the swarm %s has a CA of its own; its join tokens are new\n", s.ID)

@@ -10,8 +10,8 @@ import (
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/security/certs"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 func newToken() *cobra.Command {
@@ -38,7 +38,7 @@ that member. A host has the name of its machine unless --name gives it another o
 			if ttl < time.Second {
 				return usageError{fmt.Errorf("--ttl %s: at least a second", ttl)}
 			}
-			var answer adminapi.TokenAnswer
+			var answer admintypes.TokenAnswer
 			if err := callAny(cmd.Context(), &t, "tokens", map[string]int64{"ttl": int64(ttl / time.Second)}, &answer); err != nil {
 				return err
 			}

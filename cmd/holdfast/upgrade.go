@@ -7,7 +7,7 @@ import (
 
 	"github.com/spf13/cobra"
 
-	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/api/admintypes"
 )
 
 func newUpgrade() *cobra.Command {
@@ -27,7 +27,7 @@ For a cluster of Consul agents, give the HTTP address of a server: --endpoints h
 	status := &cobra.Command{
 		Use: "status", Short: "Show the feature level, and until when members can go back", Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var s adminapi.UpgradeStatus
+			var s admintypes.UpgradeStatus
 			if err := callAny(cmd.Context(), &t, "upgrade", nil, &s); err != nil {
 				return err
 			}
@@ -41,7 +41,7 @@ For a cluster of Consul agents, give the HTTP address of a server: --endpoints h
 		Long: `Raise the feature level now, if every member runs this version. From then on new features are used, and the earlier version
 refuses the members' data directories. Only admins may do this.`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			var s adminapi.UpgradeStatus
+			var s admintypes.UpgradeStatus
 			if err := callAny(cmd.Context(), &t, "upgrade/finish", struct{}{}, &s); err != nil {
 				return err
 			}
@@ -58,7 +58,7 @@ refuses the members' data directories. Only admins may do this.`,
 }
 
 // printUpgrade prints the upgrade in progress, if there is one.
-func printUpgrade(w io.Writer, u *adminapi.UpgradeInfo) {
+func printUpgrade(w io.Writer, u *admintypes.UpgradeInfo) {
 	switch {
 	case u == nil:
 	case u.Until != nil:

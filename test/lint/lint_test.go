@@ -28,6 +28,7 @@ import (
 	"github.com/zmap/zlint/v3/lint"
 	"golang.org/x/crypto/ocsp"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/pki/pkiapi"
@@ -191,7 +192,7 @@ func TestOwnAuthority(t *testing.T) {
 // TestNamedAuthorities: authorities of each mode and kind of key, what they issue by each profile, their lists and OCSP answers.
 func TestNamedAuthorities(t *testing.T) {
 	t.Parallel()
-	for _, mode := range []authority.Mode{authority.ModeSelfSigned, authority.ModeInternal, authority.ModeExternal} {
+	for _, mode := range []pkitypes.Mode{pkitypes.ModeSelfSigned, pkitypes.ModeInternal, pkitypes.ModeExternal} {
 		for _, kind := range certs.KeyKinds() {
 			if testing.Short() && (kind == "rsa3072" || kind == "rsa4096") { // such keys take seconds
 				continue
@@ -207,7 +208,7 @@ func TestNamedAuthorities(t *testing.T) {
 // rsaLeafKey is the key of all RSA certificates that are no authority's: an RSA key takes long.
 var rsaLeafKey = sync.OnceValues(func() (crypto.Signer, error) { return certs.GenerateKeyOf(certs.Source{Rand: rand.Reader}, "rsa2048") })
 
-func (c *cluster) named(mode authority.Mode, kind string) {
+func (c *cluster) named(mode pkitypes.Mode, kind string) {
 	t, ctx := c.t, c.t.Context()
 	p := certs.DefaultPolicy()
 	p.Profiles, p.Wildcards, p.SANs = certs.FormNames(), true, append(p.SANs, "email:*@example.com", "uri:spiffe://example.com/**")
@@ -220,7 +221,7 @@ func (c *cluster) named(mode authority.Mode, kind string) {
 		CRLURLs: []string{"http://pki.example/crl/web.crl"}, IssuerURLs: []string{"http://pki.example/ca/web.crt"}, OCSPURLs: []string{"http://pki.example/ocsp"},
 	})
 	check(t, err)
-	if mode == authority.ModeExternal {
+	if mode == pkitypes.ModeExternal {
 		n = c.certified(n)
 	}
 	for _, cert := range n.Chain {
@@ -233,9 +234,9 @@ func (c *cluster) named(mode authority.Mode, kind string) {
 	}
 	api := pkiapi.New(pkiapi.Options{Authority: c.own, Now: c.now, Log: slog.New(slog.DiscardHandler)})
 	c.list("web") // an empty one
-	_, err = c.own.CRLs.SetDelta(ctx, c.admin, "web", authority.DeltaSettings{On: true})
+	_, err = c.own.CRLs.SetDelta(ctx, c.admin, "web", pkitypes.DeltaSettings{On: true})
 	check(t, err)
-	c.list("web" + authority.DeltaSuffix)
+	c.list("web" + pkitypes.DeltaSuffix)
 	for _, name := range p.Profiles {
 		form, _ := p.Form(name)
 		for _, of := range []string{"p256", "rsa2048"} {
@@ -276,11 +277,11 @@ func (c *cluster) named(mode authority.Mode, kind string) {
 		}
 	}
 	c.list("web")
-	c.list("web" + authority.DeltaSuffix)
-	_, err = c.own.CRLs.SetDelta(ctx, c.admin, "web", authority.DeltaSettings{})
+	c.list("web" + pkitypes.DeltaSuffix)
+	_, err = c.own.CRLs.SetDelta(ctx, c.admin, "web", pkitypes.DeltaSettings{})
 	check(t, err)
 	c.list("web")
-	if mode == authority.ModeInternal {
+	if mode == pkitypes.ModeInternal {
 		c.list("services")
 	}
 }

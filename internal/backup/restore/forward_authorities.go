@@ -9,22 +9,22 @@ import (
 	"strings"
 	"time"
 
-	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 )
 
 // rotation says how far a CA is rotated.
 type rotation struct {
 	Generation int
-	Phase      authority.Phase
+	Phase      pkitypes.Phase
 	Since      time.Time
 }
 
 // step counts the steps of all rotations: stage, apply, finish.
 func (r rotation) step() int {
 	switch r.Phase {
-	case authority.Staged:
+	case pkitypes.Staged:
 		return 3*r.Generation + 1
-	case authority.Applied:
+	case pkitypes.Applied:
 		return 3*r.Generation - 1
 	default:
 		return 3 * r.Generation
@@ -38,7 +38,7 @@ func (c *carry) reportRotation(name, subject, command string, have, after rotati
 		return
 	}
 	if to < from {
-		if have.Phase == authority.Staged && to == from-1 {
+		if have.Phase == pkitypes.Staged && to == from-1 {
 			c.undo("ca-rotation", name, "the rotation of "+subject+" was canceled later, and is staged again", command+" --cancel")
 		}
 		return

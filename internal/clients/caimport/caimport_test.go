@@ -14,6 +14,7 @@ import (
 
 	"software.sslmate.com/src/go-pkcs12"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest"
@@ -96,8 +97,8 @@ func TestDirectory(t *testing.T) {
 		o := directory(t, changed)
 		s := must(Open(t.Context(), o))
 		p := s.Authority
-		got := fmt.Sprintln(p.Policy.Subject, p.Policy.Life, p.CRLLife, p.ListNumber, p.CRLURLs, p.OCSPURLs, s.Records, p.Check("a", o.Now))
-		must(0, s.Each(func(r authority.PortableRecord) error {
+		got := fmt.Sprintln(p.Policy.Subject, p.Policy.Life, p.CRLLife, p.ListNumber, p.CRLURLs, p.OCSPURLs, s.Records, authority.CheckPortable(&p, "a", o.Now))
+		must(0, s.Each(func(r pkitypes.PortableRecord) error {
 			got += fmt.Sprintln(r.Serial, r.CommonName, r.NotAfter.Year(), r.RevokedAt.Year(), r.Reason)
 			return nil
 		}))
@@ -112,7 +113,7 @@ func TestDirectory(t *testing.T) {
 			}
 		}
 		must(0, os.WriteFile(filepath.Join(o.From, "db/index.txt"), []byte(strings.Replace(testIndex, "0A", "0C", 1)), 0o600))
-		if s.Each(func(authority.PortableRecord) error { return nil }) == nil {
+		if s.Each(func(pkitypes.PortableRecord) error { return nil }) == nil {
 			t.Error("an index that has changed is taken")
 		}
 	}
@@ -167,7 +168,7 @@ func FuzzConfig(f *testing.F) {
 	f.Fuzz(func(t *testing.T, text string) {
 		c := newConfig(func(string) (string, bool) { return "1", true })
 		c.include = func(string) error { return nil }
-		s := &Source{Authority: authority.Portable{Policy: certs.DefaultPolicy()}}
+		s := &Source{Authority: pkitypes.Portable{Policy: certs.DefaultPolicy()}}
 		if c.parse("f", text) == nil && s.takeSettings(&section{c: c, name: "own"}) == nil {
 			must(0, s.Authority.Policy.Check())
 		}
@@ -210,7 +211,7 @@ func FuzzFiles(f *testing.F) {
 			t.Error("a list of another key is taken")
 		}
 		records := 0
-		err := decodeCopy(strings.NewReader(string(data)), new(authority.Portable), func(authority.PortableRecord) error { records++; return nil })
+		err := decodeCopy(strings.NewReader(string(data)), new(pkitypes.Portable), func(pkitypes.PortableRecord) error { records++; return nil })
 		if err == nil && records != strings.Count(strings.TrimSuffix(string(data), "\n"), "\n") {
 			t.Errorf("lines of a copy are lost: %d records", records)
 		}

@@ -10,9 +10,9 @@ import (
 	"io"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/base/userfile"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
@@ -42,7 +42,7 @@ func (s *Source) openCopy(name string) error {
 	if err != nil {
 		return err
 	}
-	pass := func(head *authority.Portable, each func(authority.PortableRecord) error) error {
+	pass := func(head *pkitypes.Portable, each func(pkitypes.PortableRecord) error) error {
 		f, err := userfile.Open(name)
 		if err != nil {
 			return err
@@ -61,7 +61,7 @@ func (s *Source) openCopy(name string) error {
 		}
 		return decodeCopy(r, head, each)
 	}
-	s.Authority = authority.Portable{}
+	s.Authority = pkitypes.Portable{}
 	if err := pass(&s.Authority, nil); err != nil {
 		return err
 	}
@@ -70,12 +70,12 @@ func (s *Source) openCopy(name string) error {
 		return fmt.Errorf("%s: %w", name, err)
 	}
 	s.Certificate, s.Known, s.copiedList, s.Files = chain[0], s.Copied, s.Authority.ListNumber, []string{name}
-	s.records = append(s.records, func(each func(authority.PortableRecord) error) error { return pass(new(authority.Portable), each) })
+	s.records = append(s.records, func(each func(pkitypes.PortableRecord) error) error { return pass(new(pkitypes.Portable), each) })
 	return nil
 }
 
 // decodeCopy reads the lines of a copy. With a nil each, records are passed over.
-func decodeCopy(r io.Reader, head *authority.Portable, each func(authority.PortableRecord) error) error {
+func decodeCopy(r io.Reader, head *pkitypes.Portable, each func(pkitypes.PortableRecord) error) error {
 	lines := bufio.NewScanner(r)
 	lines.Buffer(nil, maxFile)
 	take := func(into any) error {
@@ -96,7 +96,7 @@ func decodeCopy(r io.Reader, head *authority.Portable, each func(authority.Porta
 		if each == nil {
 			continue
 		}
-		var record authority.PortableRecord
+		var record pkitypes.PortableRecord
 		if err := take(&record); err != nil {
 			return err
 		}

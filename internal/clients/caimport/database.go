@@ -13,8 +13,8 @@ import (
 	"slices"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
@@ -69,7 +69,7 @@ func (s *Source) openDatabase(l layout) error {
 	}
 	s.Files, s.found.unindexed = append(s.Files, l.index), countCertificates(l.newCerts)
 	var before []byte
-	s.records = append(s.records, func(each func(authority.PortableRecord) error) error {
+	s.records = append(s.records, func(each func(pkitypes.PortableRecord) error) error {
 		sum, err := s.eachIndexed(l, each)
 		if err == nil && before != nil && !bytes.Equal(sum, before) {
 			return fmt.Errorf("%s has changed meanwhile: stop what uses openssl ca, and import again", l.index)
@@ -113,7 +113,7 @@ func countCertificates(dir string) (n int64) {
 }
 
 // eachIndexed reads the index with the certificates that it names, and returns its digest.
-func (s *Source) eachIndexed(l layout, each func(authority.PortableRecord) error) ([]byte, error) {
+func (s *Source) eachIndexed(l layout, each func(pkitypes.PortableRecord) error) ([]byte, error) {
 	f, err := userfile.Open(l.index)
 	if err != nil {
 		return nil, err
@@ -158,7 +158,7 @@ func (s *Source) eachIndexed(l layout, each func(authority.PortableRecord) error
 }
 
 // eachLoose reads the certificates that were named one by one.
-func (s *Source) eachLoose(each func(authority.PortableRecord) error) error {
+func (s *Source) eachLoose(each func(pkitypes.PortableRecord) error) error {
 	for _, name := range s.o.Issued {
 		certificates, err := loadCertificates(name)
 		if err != nil {
@@ -172,7 +172,7 @@ func (s *Source) eachLoose(each func(authority.PortableRecord) error) error {
 			if !own {
 				return fmt.Errorf("%s: the authority has not signed the certificate of %q", name, c.Subject)
 			}
-			r := authority.PortableRecord{Serial: c.SerialNumber.Text(16)}
+			r := pkitypes.PortableRecord{Serial: c.SerialNumber.Text(16)}
 			s.attach(&r, c)
 			if err := each(r); err != nil {
 				return err
@@ -183,7 +183,7 @@ func (s *Source) eachLoose(each func(authority.PortableRecord) error) error {
 }
 
 // attach gives a record its certificate.
-func (s *Source) attach(r *authority.PortableRecord, c *x509.Certificate) {
+func (s *Source) attach(r *pkitypes.PortableRecord, c *x509.Certificate) {
 	f := &s.found
 	r.DER, r.Renewable = c.Raw, s.o.Renewable
 	f.good.add(r.Serial)

@@ -11,8 +11,8 @@ import (
 	"time"
 	"unicode/utf8"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
@@ -20,7 +20,7 @@ const maxLine = 16 << 10
 
 // entry is a line of index.txt.
 type entry struct {
-	authority.PortableRecord
+	pkitypes.PortableRecord
 	file  string // the serial number as it is in names of files
 	held  bool   // its revocation was not meant to be final
 	dated bool   // its revocation says since when the key is compromised

@@ -8,8 +8,8 @@ import (
 	"math/big"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/pemfile"
 )
@@ -125,7 +125,7 @@ func (s *Source) addList(name string, l *list) error {
 // listAbove has the next list get a higher number than one that a file has.
 func (s *Source) listAbove(file string, number *big.Int) error {
 	switch {
-	case number.IsInt64() && number.Int64() < authority.MaxListNumber:
+	case number.IsInt64() && number.Int64() < pkitypes.MaxListNumber:
 		s.Authority.ListNumber = max(s.Authority.ListNumber, number.Int64())
 	case s.o.NextList == 0:
 		return fmt.Errorf("%s: numbers of revocation lists go up to 2^62 here, and this one is higher: begin anew with --crl-number 1; clients that compare numbers then have to forget the former list", file)
@@ -140,10 +140,10 @@ func (s *Source) listAfter(t time.Time) {
 	}
 }
 
-func (s *Source) eachListed(each func(authority.PortableRecord) error) error {
+func (s *Source) eachListed(each func(pkitypes.PortableRecord) error) error {
 	for _, l := range s.lists {
 		for _, line := range l.lines {
-			if err := each(authority.PortableRecord{Serial: line.Serial.Text(16), RevokedAt: line.At, Reason: line.Reason}); err != nil {
+			if err := each(pkitypes.PortableRecord{Serial: line.Serial.Text(16), RevokedAt: line.At, Reason: line.Reason}); err != nil {
 				return err
 			}
 		}

@@ -12,9 +12,9 @@ import (
 	"slices"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/base/userfile"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/pemfile"
 )
@@ -38,7 +38,7 @@ type Options struct {
 
 // Source is an authority whose files have all been read once.
 type Source struct {
-	Authority   authority.Portable
+	Authority   pkitypes.Portable
 	Certificate *x509.Certificate
 	Files       []string // that were read, but for those of single certificates
 	Notes       []string // what is not as it was, for people
@@ -54,7 +54,7 @@ type Source struct {
 	o          Options
 	lists      []*list
 	copiedList int64 // the number of the list that was in force when a copy was made
-	records    []func(each func(authority.PortableRecord) error) error
+	records    []func(each func(pkitypes.PortableRecord) error) error
 	found      findings
 }
 
@@ -78,7 +78,7 @@ func (s *Source) note(format string, args ...any) {
 
 // Open reads an authority, and checks all of its records.
 func Open(ctx context.Context, o Options) (*Source, error) {
-	s := &Source{o: o, Authority: authority.Portable{Policy: certs.DefaultPolicy()}}
+	s := &Source{o: o, Authority: pkitypes.Portable{Policy: certs.DefaultPolicy()}}
 	if err := s.open(); err != nil {
 		return nil, err
 	}
@@ -227,14 +227,14 @@ func (s *Source) chain(known []*x509.Certificate, dir string) ([]*x509.Certifica
 }
 
 // Each reads the records again. Those of lists come last: lists are backdated, and do not say who has revoked.
-func (s *Source) Each(each func(authority.PortableRecord) error) error {
+func (s *Source) Each(each func(pkitypes.PortableRecord) error) error {
 	if err := s.eachKept(each); err != nil {
 		return err
 	}
 	return s.eachListed(each)
 }
 
-func (s *Source) eachKept(each func(authority.PortableRecord) error) error {
+func (s *Source) eachKept(each func(pkitypes.PortableRecord) error) error {
 	for _, records := range s.records {
 		if err := records(each); err != nil {
 			return err
@@ -246,9 +246,9 @@ func (s *Source) eachKept(each func(authority.PortableRecord) error) error {
 // survey counts the records, and notes what it finds in them.
 func (s *Source) survey(ctx context.Context) error {
 	s.Records = s.Listed
-	err := s.eachKept(func(r authority.PortableRecord) error {
-		if s.Records++; s.Records > authority.MaxImport {
-			return fmt.Errorf("there are more than %d records: leave out those of certificates that have ended", authority.MaxImport)
+	err := s.eachKept(func(r pkitypes.PortableRecord) error {
+		if s.Records++; s.Records > pkitypes.MaxImport {
+			return fmt.Errorf("there are more than %d records: leave out those of certificates that have ended", pkitypes.MaxImport)
 		}
 		if r.DER != nil || !r.NotAfter.IsZero() {
 			s.Issued++

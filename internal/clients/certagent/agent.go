@@ -17,10 +17,10 @@ import (
 	"sync"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/base/wait"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/pemfile"
 )
@@ -93,7 +93,7 @@ type keeper struct {
 	agent      *Agent
 	log        *slog.Logger
 
-	adopted *authority.Trust // what the files have; nil: the last attempt failed
+	adopted *pkitypes.Trust // what the files have; nil: the last attempt failed
 
 	refused string // the serial number of a certificate that must not be renewed
 	again   time.Time
@@ -148,7 +148,7 @@ func (k *keeper) pause(ctx context.Context, rest time.Duration, loaded bool) boo
 }
 
 // learned passes an answer of the cluster on to the program, and returns what could not be stored.
-func (k *keeper) learned(t *authority.Trust) error {
+func (k *keeper) learned(t *pkitypes.Trust) error {
 	if k.port == nil || t.Cluster == "" || t.Stale || t.TakenOver {
 		return k.tracker.Unsaved()
 	}

@@ -18,6 +18,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -71,7 +72,7 @@ func newCluster(t *testing.T) *cluster {
 	for name, life := range map[string]time.Duration{"web": 90 * 24 * time.Hour, "short": time.Hour} {
 		p := certs.DefaultPolicy()
 		p.Life = certs.Duration(life)
-		_, err = c.own.Lifecycle.Create(t.Context(), admin(), authority.CreateRequest{Name: name, Mode: authority.ModeSelfSigned, Policy: &p})
+		_, err = c.own.Lifecycle.Create(t.Context(), admin(), authority.CreateRequest{Name: name, Mode: pkitypes.ModeSelfSigned, Policy: &p})
 		check(t, err)
 	}
 	h := adminapi.New(adminapi.Options{

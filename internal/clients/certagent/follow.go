@@ -9,7 +9,7 @@ import (
 	"path/filepath"
 	"slices"
 
-	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
@@ -39,7 +39,7 @@ func (s Store) CheckWritable() error {
 }
 
 // Adopt stores the roots and public ports that a member has reported for the certificate's CA.
-func (s Store) Adopt(i *authority.Info) error {
+func (s Store) Adopt(i *pkitypes.Info) error {
 	if i.Renew != nil {
 		if err := writeOrigin(s.Origin, *i.Renew); err != nil {
 			return err
@@ -76,7 +76,7 @@ func (s Store) Refresh(ctx context.Context, env authn.Env) (replaced bool, err e
 }
 
 // adopt stores the CA bundle of an answer, and notes in h whether its issuer was replaced.
-func (s Store) adopt(t *authority.Trust, h *held) error {
+func (s Store) adopt(t *pkitypes.Trust, h *held) error {
 	if t.Replaced != "" {
 		former, err := certs.ParseCertificates([]byte(t.Replaced))
 		if err != nil {

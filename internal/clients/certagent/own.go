@@ -6,21 +6,22 @@ import (
 	"log/slog"
 	"path/filepath"
 
-	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 // ClientPort reaches a cluster with a program's own certificate. It serves hosts that cannot reach the
 // public ports, and directories from before renew.yaml.
 type ClientPort interface {
 	// Trust returns what the public ports would answer.
-	Trust(ctx context.Context) (authority.Trust, error)
+	Trust(ctx context.Context) (pkitypes.Trust, error)
 	// Renew returns a certificate for a CSR, which is DER.
-	Renew(ctx context.Context, csr []byte) (authority.EnrolAnswer, error)
+	Renew(ctx context.Context, csr []byte) (pkitypes.EnrolAnswer, error)
 	// Learned is called with each current answer of the cluster.
-	Learned(t *authority.Trust) error
+	Learned(t *pkitypes.Trust) error
 }
 
 // NewOwn returns an agent for the certificate with which a program reaches its cluster. issuer is
@@ -33,9 +34,9 @@ func NewOwn(s Store, issuer string, port ClientPort, env authn.Env, log *slog.Lo
 }
 
 // trust asks the public ports, and then the client port.
-func (k *keeper) trust(ctx context.Context) (authority.Trust, error) {
+func (k *keeper) trust(ctx context.Context) (pkitypes.Trust, error) {
 	t, err := k.tracker.Look(ctx)
-	if err == nil || k.port == nil || errors.Is(err, authority.ErrTakenOver) {
+	if err == nil || k.port == nil || errors.Is(err, pkitypes.ErrTakenOver) {
 		return t, err
 	}
 	t, other := k.port.Trust(ctx)
@@ -44,7 +45,7 @@ func (k *keeper) trust(ctx context.Context) (authority.Trust, error) {
 	}
 	o, _ := k.tracker.Origin() // the file may be missing
 	o.Authority = k.issuer
-	if o = adminapi.Learn(o, &t, ""); len(o.Members) > 0 {
+	if o = adminclient.Learn(o, &t, ""); len(o.Members) > 0 {
 		k.tracker.keep(o)
 	}
 	if t.TakenOver {
@@ -55,11 +56,11 @@ func (k *keeper) trust(ctx context.Context) (authority.Trust, error) {
 
 // renew renews the certificate at the public ports, or at the client port. That port also renews a
 // valid certificate whose record a restore has lost.
-func (k *keeper) renew(ctx context.Context, h *held) (*adminapi.SignAnswer, error) {
+func (k *keeper) renew(ctx context.Context, h *held) (*admintypes.SignAnswer, error) {
 	public, cancel := context.WithTimeout(ctx, askLimit)
 	defer cancel()
 	answer, err := k.store.renew(public, k.tracker, h, k.NewKey)
-	if err == nil || k.port == nil || errors.Is(err, authority.ErrRenewRevoked) || errors.Is(err, authority.ErrKeyCompromised) || errors.Is(err, authority.ErrTakenOver) {
+	if err == nil || k.port == nil || errors.Is(err, pkitypes.ErrRenewRevoked) || errors.Is(err, pkitypes.ErrKeyCompromised) || errors.Is(err, pkitypes.ErrTakenOver) {
 		return answer, err
 	}
 	keyText, csr, err := k.store.request(k.agent.env, h, k.NewKey)
@@ -87,6 +88,6 @@ func (k *keeper) renew(ctx context.Context, h *held) (*adminapi.SignAnswer, erro
 	if err != nil {
 		return nil, err
 	}
-	answer = &adminapi.SignAnswer{Subject: subject.String(), Serial: renewed.leaf().SerialNumber.Text(16), NotAfter: renewed.leaf().NotAfter}
+	answer = &admintypes.SignAnswer{Subject: subject.String(), Serial: renewed.leaf().SerialNumber.Text(16), NotAfter: renewed.leaf().NotAfter}
 	return answer, k.store.keep(chain, keyText)
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
@@ -23,27 +24,27 @@ type clientPort struct {
 
 var errAway = errors.New("connection refused")
 
-func (p *clientPort) Trust(context.Context) (authority.Trust, error) {
-	return authority.Trust{}, errAway
+func (p *clientPort) Trust(context.Context) (pkitypes.Trust, error) {
+	return pkitypes.Trust{}, errAway
 }
-func (p *clientPort) Learned(*authority.Trust) error { return nil }
+func (p *clientPort) Learned(*pkitypes.Trust) error { return nil }
 
-func (p *clientPort) Renew(_ context.Context, csr []byte) (authority.EnrolAnswer, error) {
+func (p *clientPort) Renew(_ context.Context, csr []byte) (pkitypes.EnrolAnswer, error) {
 	if p.away {
-		return authority.EnrolAnswer{}, errAway
+		return pkitypes.EnrolAnswer{}, errAway
 	}
 	p.renewals++
 	return p.c.enroll(csr), nil
 }
 
 // enroll issues the certificate of a KMS plugin.
-func (c *cluster) enroll(csr []byte) authority.EnrolAnswer {
+func (c *cluster) enroll(csr []byte) pkitypes.EnrolAnswer {
 	c.t.Helper()
 	request, err := certs.ParseRequest(csr)
 	check(c.t, err)
 	chain, err := c.own.MemberCertificates.Issue(c.t.Context(), admin(), certs.Request{Profile: certs.KMSProfile, CommonName: "cp", Key: request.PublicKey})
 	check(c.t, err)
-	return authority.EnrolAnswer{Chain: [][]byte{chain[0].Raw, chain[1].Raw}, Root: c.own.ClusterIssuers.Root().Raw}
+	return pkitypes.EnrolAnswer{Chain: [][]byte{chain[0].Raw, chain[1].Raw}, Root: c.own.ClusterIssuers.Root().Raw}
 }
 
 // identity writes the directory of a KMS plugin, and returns its keeper.

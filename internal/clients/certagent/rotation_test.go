@@ -3,7 +3,7 @@ package certagent
 import (
 	"testing"
 
-	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
@@ -23,17 +23,17 @@ func TestAgentFollowsRotation(t *testing.T) {
 			t.Fatalf("renewed: %v, %d are trusted\n%s", got, len(anchors), log)
 		}
 	}
-	step := func(to authority.Phase) {
+	step := func(to pkitypes.Phase) {
 		t.Helper()
-		_, err := c.own.NamedRotation.Replace(t.Context(), admin(), authority.ReplaceStep{Name: "web", To: to})
+		_, err := c.own.NamedRotation.Replace(t.Context(), admin(), pkitypes.ReplaceStep{Name: "web", To: to})
 		check(t, err)
 	}
-	step(authority.Staged)
+	step(pkitypes.Staged)
 	look(awake, false, 2)
-	step(authority.Applied)
+	step(pkitypes.Applied)
 	look(awake, true, 2)
 	look(awake, false, 2)
-	step(authority.Idle)
+	step(pkitypes.Idle)
 	look(awake, false, 1)
 	look(asleep, true, 1)
 }

@@ -16,13 +16,14 @@ import (
 	"slices"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/userfile"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/pemfile"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 // The names of the files in a directory of `holdfast ca issue`.
@@ -40,7 +41,7 @@ var ErrNoKey = errors.New("no usable key")
 type Store struct {
 	Cert, Key string // Key is the same as Cert, if that file has both
 	CA        string // what relying parties trust; empty: not kept
-	Origin    string // an authority.Origin, as YAML
+	Origin    string // an pkitypes.Origin, as YAML
 	Attributes
 }
 
@@ -132,8 +133,8 @@ func issuedAt(leaf *x509.Certificate, written time.Time) time.Time {
 }
 
 // ReadOrigin reads a file that says where a certificate is renewed.
-func ReadOrigin(name string) (authority.Origin, error) {
-	var o authority.Origin
+func ReadOrigin(name string) (pkitypes.Origin, error) {
+	var o pkitypes.Origin
 	data, err := userfile.ReadConfig(name)
 	if errors.Is(err, fs.ErrNotExist) {
 		return o, fault.Advise(err, fault.New(fault.NotFound, "it is not known where the certificate is renewed").
@@ -154,7 +155,7 @@ func ReadOrigin(name string) (authority.Origin, error) {
 
 // Renew replaces the certificate by a new one with the same names. With newKey it gets a new key of the same kind; otherwise the key stays, so
 // that certificate and key belong together at every moment.
-func (s Store) Renew(ctx context.Context, env authn.Env, newKey bool) (*adminapi.SignAnswer, error) {
+func (s Store) Renew(ctx context.Context, env authn.Env, newKey bool) (*admintypes.SignAnswer, error) {
 	h, err := s.load()
 	if err != nil {
 		return nil, err
@@ -195,7 +196,7 @@ func (s Store) request(env authn.Env, h *held, newKey bool) (keyText, csr []byte
 	return keyText, csr, err
 }
 
-func (s Store) renew(ctx context.Context, t *Tracker, h *held, newKey bool) (*adminapi.SignAnswer, error) {
+func (s Store) renew(ctx context.Context, t *Tracker, h *held, newKey bool) (*admintypes.SignAnswer, error) {
 	origin, err := t.Origin()
 	if err != nil {
 		return nil, err
@@ -204,7 +205,7 @@ func (s Store) renew(ctx context.Context, t *Tracker, h *held, newKey bool) (*ad
 	if err != nil {
 		return nil, err
 	}
-	answer, err := adminapi.NewRenewer(t.env, origin).Renew(ctx, h.leaf(), h.key, csr)
+	answer, err := adminclient.NewRenewer(t.env, origin).Renew(ctx, h.leaf(), h.key, csr)
 	if err != nil {
 		return nil, err
 	}
@@ -216,7 +217,7 @@ func (s Store) renew(ctx context.Context, t *Tracker, h *held, newKey bool) (*ad
 		if o.Cluster == "" { // an earlier release tells of its members only here
 			origin = *o
 		}
-		t.keep(adminapi.Learn(origin, &authority.Trust{Roots: o.Roots, Cluster: o.Cluster, Members: o.Members, Standbys: o.Standbys, Partial: true}, ""))
+		t.keep(adminclient.Learn(origin, &pkitypes.Trust{Roots: o.Roots, Cluster: o.Cluster, Members: o.Members, Standbys: o.Standbys, Partial: true}, ""))
 		if err := t.Unsaved(); err != nil {
 			return nil, err
 		}

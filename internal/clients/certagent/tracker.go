@@ -9,12 +9,13 @@ import (
 	"sync"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/base/wait"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/pemfile"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 // trackEvery is the time between two looks at the cluster.
@@ -28,19 +29,19 @@ type Tracker struct {
 	file string
 
 	mu      sync.Mutex
-	stored  authority.Origin // as last read from the file, or written to it
-	current authority.Origin
+	stored  pkitypes.Origin // as last read from the file, or written to it
+	current pkitypes.Origin
 	unsaved error
 
 	reported   string // the certificate and the digest of the last check-in
 	reportedAt time.Time
 }
 
-// NewTracker returns a Tracker for a file with an authority.Origin.
+// NewTracker returns a Tracker for a file with an pkitypes.Origin.
 func NewTracker(env authn.Env, file string) *Tracker { return &Tracker{env: env, file: file} }
 
 // Origin returns where the cluster is. If somebody else has changed the file, the file counts.
-func (t *Tracker) Origin() (authority.Origin, error) {
+func (t *Tracker) Origin() (pkitypes.Origin, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	o, err := ReadOrigin(t.file)
@@ -53,7 +54,7 @@ func (t *Tracker) Origin() (authority.Origin, error) {
 	return t.current, nil
 }
 
-func sameOrigin(a, b authority.Origin) bool {
+func sameOrigin(a, b pkitypes.Origin) bool {
 	if len(a.Standbys)+len(b.Standbys) == 0 {
 		a.Standbys, b.Standbys = nil, nil
 	}
@@ -61,12 +62,12 @@ func sameOrigin(a, b authority.Origin) bool {
 }
 
 // Look asks the cluster what to trust, and learns where the cluster is.
-func (t *Tracker) Look(ctx context.Context) (authority.Trust, error) {
+func (t *Tracker) Look(ctx context.Context) (pkitypes.Trust, error) {
 	before, err := t.Origin()
 	if err != nil {
-		return authority.Trust{}, err
+		return pkitypes.Trust{}, err
 	}
-	trust, now, err := adminapi.Locate(ctx, t.env, before)
+	trust, now, err := adminclient.Locate(ctx, t.env, before)
 	if err == nil || !sameOrigin(before, now) {
 		t.keep(now)
 	}
@@ -74,7 +75,7 @@ func (t *Tracker) Look(ctx context.Context) (authority.Trust, error) {
 }
 
 // keep uses an origin from now on, and writes it to the file.
-func (t *Tracker) keep(o authority.Origin) {
+func (t *Tracker) keep(o pkitypes.Origin) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	if t.current, t.unsaved = o, nil; sameOrigin(o, t.stored) {
@@ -106,21 +107,21 @@ func (t *Tracker) CheckIn(ctx context.Context, s Store, log *slog.Logger) {
 	}
 	bundle, _ := userfile.ReadFile(s.CA, pemfile.MaxSize) // a host without the file is behind
 	t.mu.Lock()
-	digest := (&authority.Trust{Roots: t.stored.Roots, CA: string(bundle)}).Digest()
+	digest := (&pkitypes.Trust{Roots: t.stored.Roots, CA: string(bundle)}).Digest()
 	t.mu.Unlock()
 	state, now := h.leaf().SerialNumber.Text(16)+string(digest), t.env.Now()
-	if state == t.reported && now.Sub(t.reportedAt).Abs() < authority.CheckInEvery {
+	if state == t.reported && now.Sub(t.reportedAt).Abs() < pkitypes.CheckInEvery {
 		return
 	}
 	ctx, cancel := context.WithTimeout(ctx, trackEvery)
 	defer cancel()
 	changed := state != t.reported
 	t.reported, t.reportedAt = state, now
-	switch err := adminapi.NewRenewer(t.env, origin).CheckIn(ctx, h.leaf(), h.key, digest); {
+	switch err := adminclient.NewRenewer(t.env, origin).CheckIn(ctx, h.leaf(), h.key, digest); {
 	case err == nil && changed:
 		log.Info("reported to the cluster what this host trusts")
-	case err != nil && !final(err) && !errors.Is(err, adminapi.ErrNoRoute):
-		t.reportedAt = now.Add(reloadRest - authority.CheckInEvery) // soon again
+	case err != nil && !final(err) && !errors.Is(err, admintypes.ErrNoRoute):
+		t.reportedAt = now.Add(reloadRest - pkitypes.CheckInEvery) // soon again
 		log.Debug("the cluster was not told what this host trusts", "error", err)
 	}
 }
@@ -144,7 +145,7 @@ func (t *Tracker) Run(ctx context.Context, log *slog.Logger) {
 	}
 }
 
-func writeOrigin(file string, o authority.Origin) error {
+func writeOrigin(file string, o pkitypes.Origin) error {
 	text, err := o.Text()
 	if err == nil {
 		_, err = replace(file, text, Attributes{}, 0o600)

@@ -9,8 +9,8 @@ import (
 	"testing/synctest"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/wait"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
@@ -34,7 +34,7 @@ func TestFollowDeltas(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		d := newIssuing(t, "docker")
-		m := &members{trust: authority.Trust{CA: string(certs.EncodeCertificates(d.cert)), Lists: []string{"docker"}, Deltas: []string{"docker"}}}
+		m := &members{trust: pkitypes.Trust{CA: string(certs.EncodeCertificates(d.cert)), Lists: []string{"docker"}, Deltas: []string{"docker"}}}
 		f, changes := follow(t, m)
 		run(t, f)
 		serve := func(full, delta []byte) {

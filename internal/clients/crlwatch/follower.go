@@ -11,12 +11,12 @@ import (
 	"sync"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/wait"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 // The reasons why a certificate does not pass.
@@ -37,18 +37,18 @@ const (
 	pauseAfter = time.Second            // after a failure
 )
 
-// Source reads the lists of one authority. *adminapi.Lister is one.
+// Source reads the lists of one authority. *adminclient.Lister is one.
 type Source interface {
-	Trust(ctx context.Context) (authority.Trust, error)
-	List(ctx context.Context, name string, known adminapi.ListVersion) (der []byte, now adminapi.ListVersion, err error)
+	Trust(ctx context.Context) (pkitypes.Trust, error)
+	List(ctx context.Context, name string, known adminclient.ListVersion) (der []byte, now adminclient.ListVersion, err error)
 	Close()
 }
 
 // Options configure a Follower. All fields are required but Changed.
 type Options struct {
 	// Origins say where each authority is. They are called before each look, because members come and go.
-	Origins []func() (authority.Origin, error)
-	Open    func(authority.Origin) Source
+	Origins []func() (pkitypes.Origin, error)
+	Open    func(pkitypes.Origin) Source
 	Limit   time.Duration
 	Now     func() time.Time // with a monotonic clock
 	Log     *slog.Logger
@@ -149,16 +149,16 @@ func (f *Follower) CheckLeaf(cert *x509.Certificate) error {
 // link is what is known of one authority.
 type link struct {
 	at     int // index of Origins
-	origin authority.Origin
+	origin pkitypes.Origin
 	source Source
 	lists  map[string]known // by name
 }
 
 // known is the list that was last served under a name.
 type known struct {
-	version adminapi.ListVersion
+	version adminclient.ListVersion
 	signer  string // ca.KeyDigest
-	delta   adminapi.ListVersion
+	delta   adminclient.ListVersion
 	base    string // of that delta list
 }
 
@@ -251,7 +251,7 @@ func (f *Follower) update(ctx context.Context, l *link, name string, deltas bool
 		}
 		return err
 	}
-	der, version, err := l.source.List(ctx, name+authority.DeltaSuffix, now.delta)
+	der, version, err := l.source.List(ctx, name+pkitypes.DeltaSuffix, now.delta)
 	if err != nil {
 		return err
 	}

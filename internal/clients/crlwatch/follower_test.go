@@ -16,11 +16,11 @@ import (
 	"testing/synctest"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/wait"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
 
@@ -81,7 +81,7 @@ func (i *issuing) list(number int64, serials ...int64) []byte {
 // members are a cluster that serves lists.
 type members struct {
 	mu    sync.Mutex
-	trust authority.Trust
+	trust pkitypes.Trust
 	lists map[string][]byte
 	down  error
 	sent  int
@@ -89,20 +89,20 @@ type members struct {
 
 func (m *members) set(f func()) { m.mu.Lock(); f(); m.mu.Unlock() }
 
-func (m *members) Trust(context.Context) (authority.Trust, error) {
+func (m *members) Trust(context.Context) (pkitypes.Trust, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	return m.trust, m.down
 }
 
-func (m *members) List(_ context.Context, name string, known adminapi.ListVersion) ([]byte, adminapi.ListVersion, error) {
+func (m *members) List(_ context.Context, name string, known adminclient.ListVersion) ([]byte, adminclient.ListVersion, error) {
 	m.mu.Lock()
 	defer m.mu.Unlock()
 	list, ok := m.lists[name]
 	if m.down != nil || !ok {
 		return nil, known, errors.Join(m.down, errNone)
 	}
-	now := adminapi.ListVersion{Number: string(list)}
+	now := adminclient.ListVersion{Number: string(list)}
 	if now == known {
 		return nil, known, nil
 	}
@@ -119,8 +119,8 @@ func follow(t testing.TB, m *members) (f *Follower, changes func() int) {
 	var mu sync.Mutex
 	n := 0
 	f = New(Options{
-		Origins: []func() (authority.Origin, error){func() (authority.Origin, error) { return authority.Origin{Authority: "docker"}, nil }},
-		Open:    func(authority.Origin) Source { return m }, Limit: Limit, Now: time.Now, Log: slog.New(slog.DiscardHandler),
+		Origins: []func() (pkitypes.Origin, error){func() (pkitypes.Origin, error) { return pkitypes.Origin{Authority: "docker"}, nil }},
+		Open:    func(pkitypes.Origin) Source { return m }, Limit: Limit, Now: time.Now, Log: slog.New(slog.DiscardHandler),
 		Changed: func() { mu.Lock(); n++; mu.Unlock() },
 	})
 	return f, func() int { mu.Lock(); defer mu.Unlock(); return n }
@@ -146,7 +146,7 @@ func TestFollow(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		docker, other := newIssuing(t, "docker"), newIssuing(t, "docker") // of the same name
-		m := &members{trust: authority.Trust{CA: string(certs.EncodeCertificates(docker.cert)), Lists: []string{"docker"}}, lists: map[string][]byte{"docker": docker.list(5, 7)}}
+		m := &members{trust: pkitypes.Trust{CA: string(certs.EncodeCertificates(docker.cert)), Lists: []string{"docker"}}, lists: map[string][]byte{"docker": docker.list(5, 7)}}
 		f, changes := follow(t, m)
 		wants(t, f, docker.leaf(8), ErrSilent) // nothing is known yet
 		run(t, f)
@@ -191,7 +191,7 @@ func TestLists(t *testing.T) {
 		docker, other := newIssuing(t, "docker"), newIssuing(t, "docker")
 		older := docker.list(4)
 		wait.For(t.Context(), time.Minute)
-		m := &members{trust: authority.Trust{CA: string(certs.EncodeCertificates(docker.cert)), Lists: []string{"docker"}}, lists: map[string][]byte{"docker": docker.list(5, 7)}}
+		m := &members{trust: pkitypes.Trust{CA: string(certs.EncodeCertificates(docker.cert)), Lists: []string{"docker"}}, lists: map[string][]byte{"docker": docker.list(5, 7)}}
 		f, _ := follow(t, m)
 		run(t, f)
 		wait.For(t.Context(), time.Second)
@@ -217,7 +217,7 @@ func TestReplaced(t *testing.T) {
 	t.Parallel()
 	synctest.Test(t, func(t *testing.T) {
 		former, next := newIssuing(t, "docker"), newIssuing(t, "docker")
-		m := &members{trust: authority.Trust{CA: string(certs.EncodeCertificates(former.cert, next.cert)), Lists: []string{"docker"}}, lists: map[string][]byte{"docker": former.list(5, 7)}}
+		m := &members{trust: pkitypes.Trust{CA: string(certs.EncodeCertificates(former.cert, next.cert)), Lists: []string{"docker"}}, lists: map[string][]byte{"docker": former.list(5, 7)}}
 		f, _ := follow(t, m)
 		run(t, f)
 		wait.For(t.Context(), time.Second)
@@ -234,7 +234,7 @@ func TestReplaced(t *testing.T) {
 			wants(t, f, c.of.leaf(c.serial), c.want)
 		}
 		m.set(func() {
-			m.trust = authority.Trust{CA: string(certs.EncodeCertificates(next.cert)), Lists: []string{"docker"}}
+			m.trust = pkitypes.Trust{CA: string(certs.EncodeCertificates(next.cert)), Lists: []string{"docker"}}
 			delete(m.lists, "docker.0")
 		})
 		wait.For(t.Context(), 5*time.Second)

@@ -10,7 +10,8 @@ import (
 	"google.golang.org/protobuf/proto"
 	kms "k8s.io/kms/apis/v2"
 
-	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/pki/kmskeys"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest/onemember"
@@ -33,29 +34,29 @@ type plainSecrets struct{}
 func (plainSecrets) Seal(_, _ string, secret []byte) ([]byte, error) { return secret, nil }
 func (plainSecrets) Open(_, _ string, sealed []byte) ([]byte, error) { return sealed, nil }
 
-func fuzzKeys(t testing.TB) *authority.Keys {
-	return authority.NewKeys(authority.KeysOptions{
+func fuzzKeys(t testing.TB) *kmskeys.Keys {
+	return kmskeys.New(kmskeys.Options{
 		Core: onemember.Start(t), Secrets: plainSecrets{}, System: policy.NewSystem("kms"), Cluster: onemember.Cluster, Now: onemember.Now, Rand: rand.Reader,
 		Log: slog.New(slog.DiscardHandler),
-		Certify: func(context.Context, policy.Principal, authority.EnrolRequest) (authority.EnrolAnswer, error) {
-			return authority.EnrolAnswer{}, nil
+		Certify: func(context.Context, policy.Principal, pkitypes.EnrolRequest) (pkitypes.EnrolAnswer, error) {
+			return pkitypes.EnrolAnswer{}, nil
 		},
 	})
 }
 
 // direct is a backend without a forwarder in between.
 type direct struct {
-	s   *authority.Keys
+	s   *kmskeys.Keys
 	who policy.Principal
 }
 
-func (d direct) Status(ctx context.Context) (authority.KeyStatus, error) {
+func (d direct) Status(ctx context.Context) (pkitypes.KeyStatus, error) {
 	return d.s.Status(ctx, d.who)
 }
-func (d direct) Encrypt(ctx context.Context, plain []byte) (authority.Sealed, error) {
+func (d direct) Encrypt(ctx context.Context, plain []byte) (pkitypes.Sealed, error) {
 	return d.s.Encrypt(ctx, d.who, plain)
 }
-func (d direct) Decrypt(ctx context.Context, sealed authority.Sealed) ([]byte, error) {
+func (d direct) Decrypt(ctx context.Context, sealed pkitypes.Sealed) ([]byte, error) {
 	return d.s.Decrypt(ctx, d.who, sealed)
 }
 

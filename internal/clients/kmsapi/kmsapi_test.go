@@ -15,8 +15,8 @@ import (
 	"google.golang.org/grpc/status"
 	kms "k8s.io/kms/apis/v2"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/pki/authority"
 )
 
 func TestSocket(t *testing.T) {
@@ -100,13 +100,13 @@ func TestSocketDirectory(t *testing.T) {
 
 type backend struct{ err error }
 
-func (b backend) Status(context.Context) (authority.KeyStatus, error) {
-	return authority.KeyStatus{KeyID: "id"}, b.err
+func (b backend) Status(context.Context) (pkitypes.KeyStatus, error) {
+	return pkitypes.KeyStatus{KeyID: "id"}, b.err
 }
-func (b backend) Encrypt(context.Context, []byte) (authority.Sealed, error) {
-	return authority.Sealed{KeyID: "id"}, b.err
+func (b backend) Encrypt(context.Context, []byte) (pkitypes.Sealed, error) {
+	return pkitypes.Sealed{KeyID: "id"}, b.err
 }
-func (b backend) Decrypt(context.Context, authority.Sealed) (plain []byte, _ error) {
+func (b backend) Decrypt(context.Context, pkitypes.Sealed) (plain []byte, _ error) {
 	return nil, b.err
 }
 

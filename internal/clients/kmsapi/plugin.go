@@ -10,15 +10,15 @@ import (
 	"google.golang.org/grpc/status"
 	kms "k8s.io/kms/apis/v2"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/pki/authority"
 )
 
 // Backend is the client of the members, to which the plugin forwards requests.
 type Backend interface {
-	Status(ctx context.Context) (authority.KeyStatus, error)
-	Encrypt(ctx context.Context, plain []byte) (authority.Sealed, error)
-	Decrypt(ctx context.Context, sealed authority.Sealed) ([]byte, error)
+	Status(ctx context.Context) (pkitypes.KeyStatus, error)
+	Encrypt(ctx context.Context, plain []byte) (pkitypes.Sealed, error)
+	Decrypt(ctx context.Context, sealed pkitypes.Sealed) ([]byte, error)
 }
 
 // NewPlugin returns a gRPC server that serves Kubernetes' KMS v2 with b. It stores nothing.
@@ -61,9 +61,9 @@ func (p *plugin) Encrypt(ctx context.Context, r *kms.EncryptRequest) (*kms.Encry
 // Decrypt decrypts with any key that the cluster has had.
 func (p *plugin) Decrypt(ctx context.Context, r *kms.DecryptRequest) (*kms.DecryptResponse, error) {
 	if len(r.GetAnnotations()) > 0 {
-		return nil, p.outward("decrypt", r.GetUid(), authority.ErrCiphertext.WithHint("it has annotations, but this cluster never adds any"))
+		return nil, p.outward("decrypt", r.GetUid(), pkitypes.ErrCiphertext.WithHint("it has annotations, but this cluster never adds any"))
 	}
-	plain, err := p.backend.Decrypt(ctx, authority.Sealed{KeyID: r.GetKeyId(), Ciphertext: r.GetCiphertext()})
+	plain, err := p.backend.Decrypt(ctx, pkitypes.Sealed{KeyID: r.GetKeyId(), Ciphertext: r.GetCiphertext()})
 	if err != nil {
 		return nil, p.outward("decrypt", r.GetUid(), err)
 	}

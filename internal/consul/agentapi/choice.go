@@ -21,7 +21,7 @@ type health struct {
 // choice decides which server is asked. It stays with the server that answered last. If that one fails, it chooses at random among those
 // that have not failed recently, so that the agents of a failed server are spread over the others.
 //
-// adminapi.Client has simpler rules, because it makes single requests for a person who waits. Thousands of agents send requests all the time, and
+// adminclient.Client has simpler rules, because it makes single requests for a person who waits. Thousands of agents send requests all the time, and
 // their writes must not be done twice.
 type choice struct {
 	now  func() time.Time

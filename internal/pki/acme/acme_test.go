@@ -28,6 +28,7 @@ import (
 
 	client "golang.org/x/crypto/acme"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -98,7 +99,7 @@ func newHouse(t testing.TB) *house {
 	check(t, errors.Join(h.own.ClusterIssuers.Establish(t.Context(), first), h.own.ClusterIssuers.Load(t.Context())))
 	p := certs.DefaultPolicy()
 	p.SANs, p.Wildcards = []string{"dns:**.example", "ip:127.0.0.0/8"}, true
-	_, err = h.own.Lifecycle.Create(t.Context(), h.admin, authority.CreateRequest{Name: "web", Mode: authority.ModeSelfSigned, Policy: &p})
+	_, err = h.own.Lifecycle.Create(t.Context(), h.admin, authority.CreateRequest{Name: "web", Mode: pkitypes.ModeSelfSigned, Policy: &p})
 	check(t, err)
 	h.host = httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		h.mu.Lock()

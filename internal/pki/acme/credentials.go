@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -36,24 +37,24 @@ func CredentialRows() []authority.CredentialRows {
 	}
 }
 
-func readAccount(_ context.Context, name string, value []byte) (*authority.Credential, error) {
+func readAccount(_ context.Context, name string, value []byte) (*pkitypes.Credential, error) {
 	var a account
 	if err := json.Unmarshal(value, &a); err != nil || a.Status != statusValid {
 		return nil, err
 	}
 	served, _, _ := strings.Cut(name, "/")
-	return &authority.Credential{
+	return &pkitypes.Credential{
 		ID: kindAccount + "/" + name, Kind: kindAccount, Subject: strings.Join(a.Contact, ","), Authority: served, Created: a.Created, By: a.By, Parent: a.Parent,
 	}, nil
 }
 
-func readExternal(_ context.Context, name string, value []byte) (*authority.Credential, error) {
+func readExternal(_ context.Context, name string, value []byte) (*pkitypes.Credential, error) {
 	var e external
 	if err := json.Unmarshal(value, &e); err != nil || e.Account != "" {
 		return nil, err
 	}
 	served, _, _ := strings.Cut(name, "/")
-	return &authority.Credential{ID: kindKey + "/" + name, Kind: kindKey, Authority: served, Created: e.Created, By: e.By, Parent: e.Parent, Shared: true}, nil
+	return &pkitypes.Credential{ID: kindKey + "/" + name, Kind: kindKey, Authority: served, Created: e.Created, By: e.By, Parent: e.Parent, Shared: true}, nil
 }
 
 // change reads a row into v, and writes it again after edit. It returns missing if there is no such row.
@@ -107,7 +108,7 @@ func (s *Server) RevokeAccount(ctx context.Context, who policy.Principal, name, 
 const revokedPage, searchedPage = 100, 5_000
 
 // RevokeOrdered revokes the valid certificates that a revoked account has ordered, a page at a time.
-func (s *Server) RevokeOrdered(ctx context.Context, who policy.Principal, name, id, from, reason string) (*authority.RevokedPage, error) {
+func (s *Server) RevokeOrdered(ctx context.Context, who policy.Principal, name, id, from, reason string) (*pkitypes.RevokedPage, error) {
 	if _, err := certs.ParseReason(reason); err != nil {
 		return nil, err
 	}
@@ -120,7 +121,7 @@ func (s *Server) RevokeOrdered(ctx context.Context, who policy.Principal, name, 
 	if err != nil {
 		return nil, err
 	}
-	out := &authority.RevokedPage{Revoked: []authority.Revoked{}}
+	out := &pkitypes.RevokedPage{Revoked: []pkitypes.Revoked{}}
 	for _, kv := range page.KVs {
 		key := string(kv.Key[len(issuedRows):])
 		if len(out.Revoked) >= revokedPage {
@@ -135,7 +136,7 @@ func (s *Server) RevokeOrdered(ctx context.Context, who policy.Principal, name, 
 			continue
 		}
 		done, err := s.o.Authority.Revoker.Revoke(ctx, who, authority.RevokeRequest{Authority: name, Serial: key[strings.LastIndexByte(key, '/')+1:], Reason: reason})
-		if err != nil && !errors.Is(err, authority.ErrNoSuchCertificate) {
+		if err != nil && !errors.Is(err, pkitypes.ErrNoSuchCertificate) {
 			return nil, err
 		}
 		for _, r := range done {

@@ -9,13 +9,14 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-func (h *house) list(kind string) []authority.Credential {
+func (h *house) list(kind string) []pkitypes.Credential {
 	h.t.Helper()
-	page, err := h.own.Inventory.Credentials(h.t.Context(), authority.CredentialQuery{Kind: kind})
+	page, err := h.own.Inventory.Credentials(h.t.Context(), pkitypes.CredentialQuery{Kind: kind})
 	check(h.t, err)
 	return page.Credentials
 }
@@ -86,7 +87,7 @@ func TestRevokeAccount(t *testing.T) {
 	o := s.order(orderOf("127.0.0.1", ""))
 	s.prove(o.path)
 	accounts := h.list(kindAccount)
-	if i := slices.IndexFunc(accounts, func(c authority.Credential) bool { return c.ID == "acme-account/web/"+s.id() }); len(accounts) != 2 || i < 0 ||
+	if i := slices.IndexFunc(accounts, func(c pkitypes.Credential) bool { return c.ID == "acme-account/web/"+s.id() }); len(accounts) != 2 || i < 0 ||
 		!accounts[i].LastUsed.Equal(h.now()) || !accounts[1-i].LastUsed.IsZero() {
 		t.Errorf("the accounts: %+v", accounts)
 	}

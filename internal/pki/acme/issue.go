@@ -14,6 +14,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
@@ -66,7 +67,7 @@ func (s *Server) finalize(c *call, o *order) error {
 		return err
 	}
 	if n.Certificate() == nil {
-		return authority.ErrWaiting
+		return pkitypes.ErrWaiting
 	}
 	dn, err := n.Policy.ProvenSubject(n.Certificate(), names)
 	if err != nil {

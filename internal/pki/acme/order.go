@@ -11,7 +11,7 @@ import (
 	"strings"
 	"time"
 
-	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
@@ -247,7 +247,7 @@ func (s *Server) mayOrder(c *call, o *order) error {
 		return err
 	}
 	if n.Ended != nil {
-		return authority.ErrEnded
+		return pkitypes.ErrEnded
 	}
 	if err = certs.WithName(n.Policy.AllowHosts(o.names()), n.Name); err == nil {
 		err = certs.AllowNames(n.Chain, o.names())

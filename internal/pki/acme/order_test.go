@@ -18,7 +18,7 @@ import (
 
 	client "golang.org/x/crypto/acme"
 
-	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 )
 
 // TestFullyQualified: http-01 and tls-alpn-01 look up the ordered name, and no name of a search list.
@@ -267,7 +267,7 @@ func TestCompromisedKey(t *testing.T) {
 		o := one.order(orderOf("127.0.0.1", ""))
 		one.prove(o.path)
 		for _, csr := range [][]byte{csr, newCSR(t, key, "127.0.0.1")} {
-			if w, kind := one.finalize(o.path, csr); kind != "badCSR" || !strings.Contains(w.Body.String(), authority.ErrKeyCompromised.Reason) {
+			if w, kind := one.finalize(o.path, csr); kind != "badCSR" || !strings.Contains(w.Body.String(), pkitypes.ErrKeyCompromised.Reason) {
 				t.Errorf("the compromised key: %s", w.Body)
 			}
 		}

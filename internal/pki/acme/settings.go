@@ -8,6 +8,7 @@ import (
 	"net/netip"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -78,7 +79,7 @@ func (s *Server) Change(ctx context.Context, who policy.Principal, name string, 
 		return err
 	}
 	if to.On {
-		if n.Mode == authority.ModeRole || n.Mode == authority.ModeRoot {
+		if n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot {
 			return ErrSettings.WithHint("%s is the cluster's own: whoever proves a host name must not get into the cluster; make an authority for it (holdfast ca init NAME)", name)
 		}
 		for _, profile := range to.profiles() {

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
@@ -29,7 +30,7 @@ func (d *Directory) served(ctx context.Context, name string, serializable bool) 
 		return n, err
 	}
 	keys, err := d.generations(ctx, n)
-	if err == nil && n.rotation.Phase == Staged {
+	if err == nil && n.rotation.Phase == pkitypes.Staged {
 		n, err = d.lookup(ctx, base+nextSuffix, serializable)
 		keys = append(keys, n)
 	}
@@ -41,7 +42,7 @@ func (d *Directory) served(ctx context.Context, name string, serializable bool) 
 			return k, nil
 		}
 	}
-	return nil, ErrNoSuchAuthority.WithHint("%s has no such key, or no longer", base)
+	return nil, pkitypes.ErrNoSuchAuthority.WithHint("%s has no such key, or no longer", base)
 }
 
 // NameAt returns the name of the authority whose object is served at a path with name in it: that of the former key if only certificates of that
@@ -76,8 +77,8 @@ func (d *Directory) nextAddresses(ctx context.Context, n *Named) (lists, issuers
 		return n.CRLURLs, n.IssuerURLs, err
 	}
 	next, err := d.Lookup(ctx, n.Name+nextSuffix)
-	if errors.Is(err, ErrNoSuchAuthority) {
-		err = ErrMoved
+	if errors.Is(err, pkitypes.ErrNoSuchAuthority) {
+		err = pkitypes.ErrMoved
 	}
 	if err != nil {
 		return nil, nil, err
@@ -98,12 +99,12 @@ func (d *Directory) nextAddresses(ctx context.Context, n *Named) (lists, issuers
 func (d *Directory) newAddresses(ctx context.Context, n *Named) (_ []string, err error) {
 	var lists, issuers []string
 	switch n.rotation.Phase {
-	case Idle:
-	case Staged:
-		if lists, issuers, err = d.nextAddresses(ctx, n); errors.Is(err, ErrMoved) {
+	case pkitypes.Idle:
+	case pkitypes.Staged:
+		if lists, issuers, err = d.nextAddresses(ctx, n); errors.Is(err, pkitypes.ErrMoved) {
 			return nil, nil // the leader has just taken the next step
 		}
-	case Applied:
+	case pkitypes.Applied:
 		lists, issuers = n.CRLURLs, n.IssuerURLs
 	}
 	return slices.DeleteFunc(slices.Concat(lists, issuers), func(u string) bool { return !strings.Contains(u, n.Name+keyMark) }), err

@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"fmt"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -40,7 +41,7 @@ func (n *Named) readAnchor(der []byte) error {
 // later.
 func (l *Lifecycle) keepAnchor(ctx context.Context, n *Named) error {
 	own := n.Certificate()
-	if own == nil || n.anchor != nil || n.keyless || n.Mode != ModeInternal && n.Mode != ModeExternal || certs.IsRoot(own) || !l.o.Now().Before(own.NotAfter) {
+	if own == nil || n.anchor != nil || n.keyless || n.Mode != pkitypes.ModeInternal && n.Mode != pkitypes.ModeExternal || certs.IsRoot(own) || !l.o.Now().Before(own.NotAfter) {
 		return nil
 	}
 	s, err := l.o.Core.Status(ctx, l.o.System)

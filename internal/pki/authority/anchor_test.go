@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
@@ -35,13 +36,13 @@ func TestAnchor(t *testing.T) {
 		h.check(err)
 		return n
 	}
-	for _, mode := range []Mode{ModeInternal, ModeExternal} {
+	for _, mode := range []pkitypes.Mode{pkitypes.ModeInternal, pkitypes.ModeExternal} {
 		var leaves [2]*x509.Certificate
 		var all [2]*Named
 		for i, name := range []string{"one-" + string(mode), "two-" + string(mode)} {
 			n, err := h.Lifecycle.Create(t.Context(), h.admin, CreateRequest{Name: name, Mode: mode})
 			h.check(err)
-			if mode == ModeExternal {
+			if mode == pkitypes.ModeExternal {
 				n = accept(name, 500*time.Hour)
 			}
 			all[i], leaves[i] = n, h.sign(name, "a.example")
@@ -81,7 +82,7 @@ func TestAnchor(t *testing.T) {
 		if !trusted(now).Equal(before) {
 			t.Error("the anchor has changed")
 		}
-		if mode == ModeExternal && trusted(accept(now.Name, 900*time.Hour)).Equal(before) {
+		if mode == pkitypes.ModeExternal && trusted(accept(now.Name, 900*time.Hour)).Equal(before) {
 			t.Error("the anchor ends with the former certificate")
 		}
 	}

@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"fmt"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
@@ -69,14 +70,11 @@ func (b *base) refused(ctx context.Context, who policy.Principal, action string,
 	}
 }
 
-// ErrTakenOver is the answer to holders after a failover. Its kind makes clients try another address.
-var ErrTakenOver = fault.New(fault.Unavailable, "another cluster has taken over from this cluster")
-
 // servesHolders returns an error for a request at the public port after a failover. This cluster
 // does not learn what its successor revokes, and the successor would not know a new certificate.
 func (b *base) servesHolders(ctx context.Context) error {
 	if attemptOf(ctx) != nil && b.o.Core.TakenOver() {
-		return ErrTakenOver.WithHint("send the request to the cluster that has taken over")
+		return pkitypes.ErrTakenOver.WithHint("send the request to the cluster that has taken over")
 	}
 	return nil
 }

@@ -10,19 +10,13 @@ import (
 	"log/slog"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/certlog"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/idtoken"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
-)
-
-// The errors of the authority.
-var (
-	ErrNoAuthority = fault.New(fault.Unsupported, "this cluster has no certificate authority of its own")
-	ErrBadToken    = fault.New(fault.Denied, "the join token is unknown, used up or expired")
-	ErrBadRequest  = fault.New(fault.Invalid, "malformed request")
 )
 
 // errNotAdmin has etcd's text for a missing right.
@@ -79,7 +73,7 @@ type Options struct {
 	// Standbys returns HOST:PORT of the public ports that standbys open when they take over.
 	Standbys func() []string
 	// Locate completes the fields of a Trust that say where the cluster is: Partial, Endpoints and Ancestors.
-	Locate func(context.Context, *Trust) error
+	Locate func(context.Context, *pkitypes.Trust) error
 }
 
 // Authority is the cluster's certificate authority on one member. It joins the parts that the package comment lists: their exported methods

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -67,7 +68,7 @@ func (h *house) requestFor(name string, hosts []string) []byte {
 
 func (h *house) create(name string) *Named {
 	h.t.Helper()
-	n, err := h.Lifecycle.Create(h.t.Context(), h.admin, CreateRequest{Name: name, Mode: ModeSelfSigned})
+	n, err := h.Lifecycle.Create(h.t.Context(), h.admin, CreateRequest{Name: name, Mode: pkitypes.ModeSelfSigned})
 	h.check(err)
 	return n
 }
@@ -106,7 +107,7 @@ func TestOnlyAdmins(t *testing.T) {
 		"nobody": {}, "a client": policy.NewHolder("bob", policy.Certificate{Issuer: "aa", Serial: "02"}, policy.RoleClient, true),
 		"an agent": policy.NewHolder("n1", policy.Certificate{Issuer: "aa", Serial: "03"}, policy.RoleAgent, true),
 	} {
-		_, create := h.Lifecycle.Create(ctx, who, CreateRequest{Name: "own", Mode: ModeSelfSigned})
+		_, create := h.Lifecycle.Create(ctx, who, CreateRequest{Name: "own", Mode: pkitypes.ModeSelfSigned})
 		_, accept := h.Lifecycle.Accept(ctx, who, "web", nil)
 		_, sign := h.Signing.Sign(ctx, who, SignRequest{Authority: "web", Profile: "server", CSR: h.request("a.example")})
 		_, revoke := h.Revoker.Revoke(ctx, who, RevokeRequest{Authority: "web", Serial: "01"})
@@ -204,7 +205,7 @@ func TestRevokeUnrecorded(t *testing.T) {
 	serial := leaf.SerialNumber.Text(16)
 	_, err := h.o.Core.Delete(t.Context(), h.o.System, &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan(issuedKey(certs.KeyDigest(web.Certificate()), serial))})
 	h.check(err)
-	if _, err := h.Revoker.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", Certificate: web.Certificate()}); !errors.Is(err, ErrNoSuchCertificate) {
+	if _, err := h.Revoker.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", Certificate: web.Certificate()}); !errors.Is(err, pkitypes.ErrNoSuchCertificate) {
 		t.Errorf("the authority's own certificate: %v", err)
 	}
 	for _, already := range []bool{false, true} {
@@ -222,8 +223,8 @@ func TestRevokeUnrecorded(t *testing.T) {
 func TestTokenAdmitsOneKey(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
-	join := func(token certs.Token, peer []byte) (*JoinAnswer, error) {
-		return h.Joining.Admit(t.Context(), JoinRequest{
+	join := func(token certs.Token, peer []byte) (*pkitypes.JoinAnswer, error) {
+		return h.Joining.Admit(t.Context(), pkitypes.JoinRequest{
 			Token: token.Text(), Name: "m2", PeerURLs: []string{"https://127.0.0.2:2380"}, Hosts: []string{"m2.example"}, PeerCSR: peer, ServeCSR: h.request("m2.example"),
 		})
 	}
@@ -239,16 +240,16 @@ func TestTokenAdmitsOneKey(t *testing.T) {
 	if first.Member == 0 || again.Member != first.Member || first.Cluster != onemember.Cluster {
 		t.Errorf("member %x, then %x of %x", first.Member, again.Member, first.Cluster)
 	}
-	if _, err := join(token, h.request("m2.example")); !errors.Is(err, ErrBadToken) {
+	if _, err := join(token, h.request("m2.example")); !errors.Is(err, pkitypes.ErrBadToken) {
 		t.Errorf("a second key with the same token: %v", err)
 	}
 	h.now = h.now.Add(2 * time.Minute)
-	if _, err := join(late, h.request("m3.example")); !errors.Is(err, ErrBadToken) {
+	if _, err := join(late, h.request("m3.example")); !errors.Is(err, pkitypes.ErrBadToken) {
 		t.Errorf("an expired token: %v", err)
 	}
 	forged, err := certs.NewToken(rand.Reader, certs.RootDigest(h.ClusterIssuers.Root()), []string{"127.0.0.1:2378"})
 	h.check(err)
-	if _, err := join(forged, key); !errors.Is(err, ErrBadToken) {
+	if _, err := join(forged, key); !errors.Is(err, pkitypes.ErrBadToken) {
 		t.Errorf("a token that nobody made: %v", err)
 	}
 }

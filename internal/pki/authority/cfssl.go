@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"io"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -117,7 +118,7 @@ func (gs *Grants) ServedByCFSSL(ctx context.Context, name string) (*Named, error
 			return nil
 		}
 		if found != "" && found != r.Authority {
-			return ErrBadRequest.WithHint("there are several authorities: name one with -label")
+			return pkitypes.ErrBadRequest.WithHint("there are several authorities: name one with -label")
 		}
 		found = r.Authority
 		return nil
@@ -126,7 +127,7 @@ func (gs *Grants) ServedByCFSSL(ctx context.Context, name string) (*Named, error
 		return nil, err
 	}
 	if found == "" {
-		return nil, ErrNoSuchAuthority.WithHint("the label is the name of an authority with a grant for cfssl (holdfast ca grant --cfssl)")
+		return nil, pkitypes.ErrNoSuchAuthority.WithHint("the label is the name of an authority with a grant for cfssl (holdfast ca grant --cfssl)")
 	}
 	return gs.directory.Lookup(ctx, found)
 }

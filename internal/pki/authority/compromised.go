@@ -7,7 +7,7 @@ import (
 	"slices"
 	"strings"
 
-	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -15,9 +15,6 @@ import (
 )
 
 // This file keeps the keys that were revoked as keyCompromise from being certified again, by any CA.
-
-// ErrKeyCompromised is returned for a request that has, or is signed with, a compromised key.
-var ErrKeyCompromised = fault.New(fault.Denied, "the key was revoked as compromised")
 
 const (
 	compromisedPrefix = "compromised/"
@@ -34,7 +31,7 @@ func compromisedKey(cert *x509.Certificate) []byte {
 func (rs *records) refuseCompromised(ctx context.Context, cert *x509.Certificate) error {
 	kv, err := rs.look(ctx, compromisedKey(cert), true)
 	if err == nil && kv != nil {
-		err = ErrKeyCompromised.WithHint("create a new key, and request a new certificate for it")
+		err = pkitypes.ErrKeyCompromised.WithHint("create a new key, and request a new certificate for it")
 	}
 	return err
 }
@@ -93,7 +90,7 @@ func (rv *Revoker) noteCompromised(ctx context.Context) error {
 		record, err := rv.records.issued(ctx, parseName(strings.TrimPrefix(string(kv.Key), prefix)), true)
 		if err == nil {
 			certs = append(certs, record.DER)
-		} else if !errors.Is(err, ErrNoSuchCertificate) {
+		} else if !errors.Is(err, pkitypes.ErrNoSuchCertificate) {
 			return err
 		}
 		return nil

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
@@ -27,7 +28,7 @@ func TestNameConstraints(t *testing.T) {
 			}
 		}
 	}
-	for _, mode := range []Mode{ModeInternal, ModeSelfSigned} {
+	for _, mode := range []pkitypes.Mode{pkitypes.ModeInternal, pkitypes.ModeSelfSigned} {
 		name := string(mode)
 		n, err := h.Lifecycle.Create(t.Context(), h.admin, CreateRequest{Name: name, Mode: mode, Names: limits})
 		h.check(err)
@@ -36,8 +37,8 @@ func TestNameConstraints(t *testing.T) {
 		if !errors.Is(err, certs.ErrPolicy) || !strings.Contains(fault.From(err).Hint, "dns:corp.example") {
 			t.Errorf("%s: another domain: %v", name, err)
 		}
-		for _, to := range []Phase{Staged, Applied} {
-			_, err := h.NamedRotation.Replace(t.Context(), h.admin, ReplaceStep{Name: name, To: to})
+		for _, to := range []pkitypes.Phase{pkitypes.Staged, pkitypes.Applied} {
+			_, err := h.NamedRotation.Replace(t.Context(), h.admin, pkitypes.ReplaceStep{Name: name, To: to})
 			h.check(err)
 			h.check(h.Maintain(t.Context()))
 			n, err = h.Directory.Lookup(t.Context(), name)
@@ -58,7 +59,7 @@ func TestRequestedConstraints(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
 	limits := certs.Constraints{Permitted: []string{"dns:corp.example"}}
-	n, err := h.Lifecycle.Create(t.Context(), h.admin, CreateRequest{Name: "ext", Mode: ModeExternal, Names: limits})
+	n, err := h.Lifecycle.Create(t.Context(), h.admin, CreateRequest{Name: "ext", Mode: pkitypes.ModeExternal, Names: limits})
 	h.check(err)
 	info, err := h.Describer.Describe(t.Context(), n)
 	if h.check(err); !reflect.DeepEqual(info.Names, limits) {
@@ -101,8 +102,8 @@ func TestForeignConstraintsReplaced(t *testing.T) {
 	h.check(err)
 	secret, err := certs.EncodeKey(key)
 	h.check(err)
-	h.moveIn("corp", &Portable{Chain: string(certs.EncodeCertificates(own)), Key: string(secret), Policy: certs.DefaultPolicy()}, nil)
-	h.replace("corp", Staged, Applied)
+	h.moveIn("corp", &pkitypes.Portable{Chain: string(certs.EncodeCertificates(own)), Key: string(secret), Policy: certs.DefaultPolicy()}, nil)
+	h.replace("corp", pkitypes.Staged, pkitypes.Applied)
 	n, err := h.Directory.Lookup(t.Context(), "corp")
 	if h.check(err); !reflect.DeepEqual(n.Certificate().PermittedDNSDomains, own.PermittedDNSDomains) {
 		t.Errorf("the next one permits %q", n.Certificate().PermittedDNSDomains)

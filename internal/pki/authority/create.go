@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -29,7 +30,7 @@ const (
 // CreateRequest describes a new authority.
 type CreateRequest struct {
 	Name    string
-	Mode    Mode
+	Mode    pkitypes.Mode
 	Subject certs.DN      // nil: /CN=NAME
 	KeyKind string        // among ca.KeyKinds; empty: p256
 	Life    time.Duration // of its certificate; 0: InternalLife or SelfSignedLife; not for ModeExternal
@@ -45,19 +46,19 @@ type CreateRequest struct {
 func (r *CreateRequest) check() error {
 	switch {
 	case !validName(r.Name):
-		return ErrBadRequest.WithHint("a name has 1 to 63 characters: a-z, 0-9, and - between them")
+		return pkitypes.ErrBadRequest.WithHint("a name has 1 to 63 characters: a-z, 0-9, and - between them")
 	case r.Name == rootName || r.Name == servicesName || r.Name == "kms":
-		return ErrBadRequest.WithHint("the name %s is the cluster's own", r.Name)
-	case r.Mode != ModeInternal && r.Mode != ModeSelfSigned && r.Mode != ModeExternal:
-		return ErrBadRequest.WithHint("the mode %q is not one of internal, self-signed and external", r.Mode)
-	case r.Mode == ModeExternal && r.Life != 0:
-		return ErrBadRequest.WithHint("the CA that signs an external authority's certificate decides about its lifetime")
+		return pkitypes.ErrBadRequest.WithHint("the name %s is the cluster's own", r.Name)
+	case r.Mode != pkitypes.ModeInternal && r.Mode != pkitypes.ModeSelfSigned && r.Mode != pkitypes.ModeExternal:
+		return pkitypes.ErrBadRequest.WithHint("the mode %q is not one of internal, self-signed and external", r.Mode)
+	case r.Mode == pkitypes.ModeExternal && r.Life != 0:
+		return pkitypes.ErrBadRequest.WithHint("the CA that signs an external authority's certificate decides about its lifetime")
 	case r.Life < 0 || r.CRLLife < 0 || r.CRLLife != 0 && r.CRLLife < time.Hour:
-		return ErrBadRequest.WithHint("lifetimes must be positive, and that of a revocation list at least an hour")
+		return pkitypes.ErrBadRequest.WithHint("lifetimes must be positive, and that of a revocation list at least an hour")
 	}
 	for _, word := range Roles() {
 		if r.Name == word {
-			return ErrAuthorityExists.WithHint("%s is one of the cluster's own issuers", r.Name)
+			return pkitypes.ErrAuthorityExists.WithHint("%s is one of the cluster's own issuers", r.Name)
 		}
 	}
 	return errors.Join(r.Names.Check(), checkURLs("CRL", r.CRLURLs), checkURLs("issuer", r.IssuerURLs), checkURLs("OCSP", r.OCSPURLs))
@@ -67,11 +68,11 @@ func (r *CreateRequest) check() error {
 func checkURLs(kind string, urls []string) error {
 	for _, text := range urls {
 		if u, err := url.Parse(text); err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || strings.ContainsAny(text, " \t\n") {
-			return ErrBadRequest.WithHint("the %s URL %q is not http://… or https://…", kind, text)
+			return pkitypes.ErrBadRequest.WithHint("the %s URL %q is not http://… or https://…", kind, text)
 		}
 	}
 	if len(urls) > 4 {
-		return ErrBadRequest.WithHint("there may be at most 4 %s URLs", kind)
+		return pkitypes.ErrBadRequest.WithHint("there may be at most 4 %s URLs", kind)
 	}
 	return nil
 }
@@ -115,7 +116,7 @@ func (l *Lifecycle) Create(ctx context.Context, who policy.Principal, r CreateRe
 	}
 	if there, err := l.row(ctx, authorityKey(r.Name)); err != nil || there != nil {
 		if err == nil {
-			err = ErrAuthorityExists.WithHint("see: holdfast ca show %s", r.Name)
+			err = pkitypes.ErrAuthorityExists.WithHint("see: holdfast ca show %s", r.Name)
 		}
 		return nil, err
 	}
@@ -134,17 +135,17 @@ func (l *Lifecycle) create(ctx context.Context, who policy.Principal, r CreateRe
 	record := authorityRecord{Mode: r.Mode, Created: src.Now, By: who.String(), Policy: *r.Policy, CRLURLs: r.CRLURLs, CRLLife: certs.Duration(r.CRLLife), IssuerURLs: r.IssuerURLs, OCSPURLs: r.OCSPURLs}
 	var chain []*x509.Certificate
 	switch r.Mode {
-	case ModeExternal:
+	case pkitypes.ModeExternal:
 		if record.Request, err = certs.NewRequest(src, key, r.Subject, r.Names); err != nil {
 			return nil, err
 		}
-	case ModeSelfSigned:
+	case pkitypes.ModeSelfSigned:
 		cert, err := certs.NewSelfSigned(src, key, r.Subject, orLife(r.Life, SelfSignedLife), r.Names)
 		if err != nil {
 			return nil, err
 		}
 		chain = []*x509.Certificate{cert}
-	case ModeInternal:
+	case pkitypes.ModeInternal:
 		root, err := l.signers.servicesRoot(ctx, who)
 		if err != nil {
 			return nil, err
@@ -169,7 +170,7 @@ func (l *Lifecycle) create(ctx context.Context, who policy.Principal, r CreateRe
 		return nil, err
 	}
 	if !done {
-		return nil, ErrAuthorityExists
+		return nil, pkitypes.ErrAuthorityExists
 	}
 	l.o.Log.Info("created an authority", "name", r.Name, "mode", string(r.Mode), "by", who.String())
 	n, err := l.anchored(ctx, r.Name)
@@ -177,7 +178,7 @@ func (l *Lifecycle) create(ctx context.Context, who policy.Principal, r CreateRe
 		return nil, err
 	}
 	l.lists.tryRenewCRL(ctx, n)
-	if r.Mode == ModeInternal {
+	if r.Mode == pkitypes.ModeInternal {
 		l.lists.tryRenewCRL(ctx, rootNamed(servicesName, chain[1]))
 	}
 	return n, nil
@@ -203,7 +204,7 @@ func (l *Lifecycle) Accept(ctx context.Context, who policy.Principal, name strin
 	if err != nil {
 		return nil, err
 	}
-	if n.Mode != ModeExternal {
+	if n.Mode != pkitypes.ModeExternal {
 		return nil, certs.ErrBadChain.WithHint("%s is not an external authority: its mode is %s", name, n.Mode)
 	}
 	request, err := x509.ParseCertificateRequest(n.Request)
@@ -237,7 +238,7 @@ func (l *Lifecycle) Accept(ctx context.Context, who policy.Principal, name strin
 		return nil, err
 	}
 	if !done {
-		return nil, ErrMoved
+		return nil, pkitypes.ErrMoved
 	}
 	l.o.Log.Info("installed the certificate of an authority", "name", name, "issuer", chain[0].Issuer.String(), "by", who.String())
 	if n, err = l.anchored(ctx, name); err != nil {

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -103,10 +104,10 @@ func (rs *records) join(ctx context.Context, i *issuance, previous policy.Certif
 		return err
 	}
 	if line.Ended {
-		return ErrRenewRevoked
+		return pkitypes.ErrRenewRevoked
 	}
 	if line.forget(rs.o.Now()); len(line.Live) >= maxLive {
-		return ErrRenewsTooOften.WithHint("%d certificates that were renewed from one are valid now: does a program renew in a loop?", len(line.Live))
+		return pkitypes.ErrRenewsTooOften.WithHint("%d certificates that were renewed from one are valid now: does a program renew in a loop?", len(line.Live))
 	}
 	line.Live = append(line.Live, liveCertificate{i.name.Issuer, i.name.Serial, i.leaf.NotAfter})
 	row, err := putJSON(lineKey(line.name), line)
@@ -125,7 +126,7 @@ func (rs *records) succeed(ctx context.Context, i *issuance, previous policy.Cer
 		return err
 	}
 	if revoked != nil {
-		return ErrRenewRevoked
+		return pkitypes.ErrRenewRevoked
 	}
 	if err := rs.join(ctx, i, previous, record); err != nil {
 		return err
@@ -146,7 +147,7 @@ func (rs *records) succeedCaller(ctx context.Context, i *issuance, who policy.Pr
 		return nil
 	}
 	record, err := rs.issued(ctx, previous, false)
-	if errors.Is(err, ErrNoSuchCertificate) || err == nil && !matches(record) {
+	if errors.Is(err, pkitypes.ErrNoSuchCertificate) || err == nil && !matches(record) {
 		return nil
 	}
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -68,7 +69,7 @@ func (h *house) as(authority string, role policy.Role, c held) policy.Principal 
 	return policy.NewHolder(c.Subject.CommonName, h.nameOf(authority, c), role, true)
 }
 
-func (h *house) revoke(authority string, c held, reason string) []Revoked {
+func (h *house) revoke(authority string, c held, reason string) []pkitypes.Revoked {
 	h.t.Helper()
 	done, err := h.Revoker.Revoke(h.t.Context(), h.admin, RevokeRequest{Authority: authority, Certificate: c.Certificate, Reason: reason, Force: true})
 	h.check(err)
@@ -191,23 +192,23 @@ func renewalPaths() map[string]renewalPath {
 		}
 	}
 	return map[string]renewalPath{
-		"renew":          {"web", server, renew, ErrRenewRevoked},
-		"a host's admin": {"admin", host, renew, ErrRenewRevoked},
+		"renew":          {"web", server, renew, pkitypes.ErrRenewRevoked},
+		"a host's admin": {"admin", host, renew, pkitypes.ErrRenewRevoked},
 		"reissue":        {"admin", host, (*house).reissue, nil},
 		"swarm":          {"web", must(func(h *house) (held, error) { return node(h, held{}) }), node, errNodeRevoked},
 		"EST": {"web", server, func(h *house, old held) (held, error) {
-			h.check(h.EST.ChangeEST(h.t.Context(), h.admin, "web", ESTSettings{On: true}))
+			h.check(h.EST.ChangeEST(h.t.Context(), h.admin, "web", pkitypes.ESTSettings{On: true}))
 			key := h.key()
 			s, err := h.EST.RenewShown(h.t.Context(), "web", old.Certificate, h.csr(key, ""))
 			return heldOf(s, key), err
-		}, ErrRenewRevoked},
+		}, pkitypes.ErrRenewRevoked},
 		"KMS plugin": {"kms", must(func(h *house) (held, error) { return kms(h, h.admin) }), func(h *house, old held) (held, error) {
 			return kms(h, h.as("kms", policy.RoleKMS, old))
-		}, ErrRenewRevoked},
+		}, pkitypes.ErrRenewRevoked},
 		"standby": {"admin", func(h *house) held { return h.issue("admin", "", "standby", 0) }, func(h *house, old held) (held, error) {
 			s, err := h.Signing.Sign(h.t.Context(), h.as("admin", policy.RoleAdmin, old), SignRequest{Authority: "admin", CSR: h.csr(old.key, "standby")})
 			return heldOf(s, old.key), err
-		}, ErrRenewRevoked},
+		}, pkitypes.ErrRenewRevoked},
 	}
 }
 
@@ -285,7 +286,7 @@ func TestRenewalNeedsNewProof(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
 	web := h.create("web")
-	h.check(h.EST.ChangeEST(t.Context(), h.admin, "web", ESTSettings{On: true}))
+	h.check(h.EST.ChangeEST(t.Context(), h.admin, "web", pkitypes.ESTSettings{On: true}))
 	node, err := h.nodeAs(manager(web.Certificate()), "swarm-worker")
 	h.check(err)
 	ordered, earlier := h.obtain("a.example", h.withACME), h.obtain("b.example", h.withACME)
@@ -347,7 +348,7 @@ func TestDemotedNodeStaysWorker(t *testing.T) {
 	h.check(err)
 	h.refuses("its previous certificate", h.renewal(old, old.key), certs.ErrPolicy)
 	_, err = h.nodeAs(self, "swarm-manager")
-	h.wantError("its own request", err, ErrNotManager)
+	h.wantError("its own request", err, pkitypes.ErrNotManager)
 
 	promoted, err := h.nodeAs(leader, "swarm-manager")
 	h.check(err)
@@ -375,7 +376,7 @@ func TestRenewalWithinGrant(t *testing.T) {
 	renewed := h.renew(h.obtain("a.example", h.withGrant(g)))
 	_, err = h.Grants.RevokeGrant(ctx, h.admin, g.ID)
 	h.check(err)
-	h.refuses("the renewal of a renewal", h.renewal(renewed, renewed.key), ErrGrantRevoked)
+	h.refuses("the renewal of a renewal", h.renewal(renewed, renewed.key), pkitypes.ErrGrantRevoked)
 }
 
 func TestCompromisedKeyIsNeverCertified(t *testing.T) {
@@ -394,14 +395,14 @@ func TestCompromisedKeyIsNeverCertified(t *testing.T) {
 	before := h.count()
 	for what, sign := range map[string]func(SignRequest) (*Signed, error){"an admin": admin, "a grant": h.withGrant(g), "ACME": h.withACME} {
 		_, err := sign(SignRequest{Authority: "web", Profile: "server", CSR: h.csr(bad.key, "a.example", "a.example")})
-		h.wantError(what, err, ErrKeyCompromised)
+		h.wantError(what, err, pkitypes.ErrKeyCompromised)
 	}
 	_, err = admin(SignRequest{Authority: "client", CSR: h.csr(bad.key, "bob")})
-	h.wantError("another CA", err, ErrKeyCompromised)
+	h.wantError("another CA", err, pkitypes.ErrKeyCompromised)
 	_, err = h.MemberCertificates.Issue(ctx, h.o.System, certs.Request{Profile: certs.AdminProfile, CommonName: "admin", Key: bad.key.Public()})
-	h.wantError("a member", err, ErrKeyCompromised)
-	h.refuses("a renewal to the key", h.renewal(good, bad.key), ErrKeyCompromised)
-	h.refuses("a renewal from the key", h.renewal(heldOf(twin, bad.key), h.key()), ErrKeyCompromised)
+	h.wantError("a member", err, pkitypes.ErrKeyCompromised)
+	h.refuses("a renewal to the key", h.renewal(good, bad.key), pkitypes.ErrKeyCompromised)
+	h.refuses("a renewal from the key", h.renewal(heldOf(twin, bad.key), h.key()), pkitypes.ErrKeyCompromised)
 	if after := h.count(); after != before {
 		t.Errorf("%d certificates, then %d", before, after)
 	}
@@ -409,7 +410,7 @@ func TestCompromisedKeyIsNeverCertified(t *testing.T) {
 	p, records := h.export("web")
 	imported := newHouse(t)
 	imported.moveIn("web", p, records)
-	imported.refuses("after an import", imported.renewal(good, bad.key), ErrKeyCompromised)
+	imported.refuses("after an import", imported.renewal(good, bad.key), pkitypes.ErrKeyCompromised)
 	for _, h := range []*house{h, imported} {
 		_, err = h.Renewals.Renew(ctx, h.renewal(good, retired.key))
 		h.check(err)
@@ -439,7 +440,7 @@ func TestCompromisedKeysOfEarlierReleases(t *testing.T) {
 			t.Fatalf("done is %v", !done)
 		}
 	}
-	h.refuses("a compromised key", h.renewal(good, bad.key), ErrKeyCompromised)
+	h.refuses("a compromised key", h.renewal(good, bad.key), pkitypes.ErrKeyCompromised)
 	_, err = h.Renewals.Renew(ctx, h.renewal(good, retired.key))
 	h.check(err)
 }
@@ -471,7 +472,7 @@ func TestRemovedMemberLosesAdminCertificate(t *testing.T) {
 	})
 	h.wantRevoked("admin", first, second)
 	for _, c := range []held{first, second} {
-		h.refuses("on the removed host", h.renewal(c, c.key), ErrRenewRevoked)
+		h.refuses("on the removed host", h.renewal(c, c.key), pkitypes.ErrRenewRevoked)
 		if !h.Removals.OfRemovedHost(ctx, h.nameOf("admin", c)) {
 			t.Errorf("%x is not of the removed host", c.SerialNumber)
 		}
@@ -522,5 +523,5 @@ func TestRemovedAdminOfRetiredIssuer(t *testing.T) {
 	h.hostAdmin(h.o.Member)
 	h.putRow([]byte(sparedKey), []SparedAdmin{{Member: memberName(h.o.Member + 1)}}) // as after a restore
 	h.follow()
-	h.refuses("after the rotation", h.renewal(old, old.key), ErrRenewRevoked)
+	h.refuses("after the rotation", h.renewal(old, old.key), pkitypes.ErrRenewRevoked)
 }

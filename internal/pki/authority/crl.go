@@ -12,14 +12,11 @@ import (
 	"sync"
 	"time"
 
-	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 )
-
-// ErrNoList is returned for an authority without a revocation list.
-var ErrNoList = fault.New(fault.Unavailable, "the authority has no revocation list yet")
 
 // Clients may fetch lists slowly, and must not delay each other. So lists up to listKept bytes, of up to listsKept authorities, are kept
 // in memory once for all clients.
@@ -62,7 +59,7 @@ type CRLs struct {
 // List returns the present list in the state that this member has applied. Anybody may call it, so it never makes a new list. With
 // DeltaSuffix after the name it is the delta list.
 func (rl *CRLs) List(ctx context.Context, name string) (*List, error) {
-	name, delta := strings.CutSuffix(name, DeltaSuffix)
+	name, delta := strings.CutSuffix(name, pkitypes.DeltaSuffix)
 	n, err := rl.directory.served(ctx, name, true)
 	if err != nil {
 		return nil, err
@@ -72,13 +69,13 @@ func (rl *CRLs) List(ctx context.Context, name string) (*List, error) {
 
 // RenewedList does the same, but makes a new list first if one is due.
 func (rl *CRLs) RenewedList(ctx context.Context, name string) (*List, error) {
-	name, delta := strings.CutSuffix(name, DeltaSuffix)
+	name, delta := strings.CutSuffix(name, pkitypes.DeltaSuffix)
 	n, err := rl.directory.served(ctx, name, false)
 	if err != nil {
 		return nil, err
 	}
 	if n.Certificate() == nil {
-		return nil, ErrWaiting
+		return nil, pkitypes.ErrWaiting
 	}
 	// After a linearizable read this member has applied every revocation that was committed.
 	if _, err := rl.kv(ctx, changedKey(certs.KeyDigest(n.Certificate()))); err != nil {
@@ -101,10 +98,10 @@ func (rl *CRLs) RenewedList(ctx context.Context, name string) (*List, error) {
 
 func (rl *CRLs) openList(ctx context.Context, n *Named, delta bool) (*List, error) {
 	if n.Certificate() == nil {
-		return nil, ErrWaiting
+		return nil, pkitypes.ErrWaiting
 	}
 	r, _, err := rl.list(ctx, certs.KeyDigest(n.Certificate()), true)
-	none := ErrNoList
+	none := pkitypes.ErrNoList
 	if delta {
 		r, err = rl.deltas(n).served(ctx)
 		none = errNoDelta
@@ -132,7 +129,7 @@ type keptList struct {
 func (rl *CRLs) wholeList(ctx context.Context, n *Named, r *listRecord) ([]byte, error) {
 	issuer := certs.KeyDigest(n.Certificate())
 	if r.Base != nil {
-		issuer += DeltaSuffix
+		issuer += pkitypes.DeltaSuffix
 	}
 	rl.kept.Lock()
 	defer rl.kept.Unlock()
@@ -265,13 +262,13 @@ func (rl *CRLs) ListRoot(ctx context.Context, key crypto.Signer) error {
 // listedAbove returns the name of the authority of this cluster that certified n, if it has a revocation list.
 func (rl *CRLs) listedAbove(ctx context.Context, n *Named) (string, error) {
 	switch n.Mode {
-	case ModeInternal:
+	case pkitypes.ModeInternal:
 		return rl.directory.servicesAbove(ctx, n)
-	case ModeRole:
+	case pkitypes.ModeRole:
 		if list, _, err := rl.list(ctx, certs.KeyDigest(n.Chain[len(n.Chain)-1]), false); err != nil || list != nil {
 			return rootName, err
 		}
-	case ModeRoot, ModeSelfSigned, ModeExternal:
+	case pkitypes.ModeRoot, pkitypes.ModeSelfSigned, pkitypes.ModeExternal:
 	}
 	return "", nil
 }

@@ -7,6 +7,7 @@ import (
 	"slices"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -88,7 +89,7 @@ func (rl *CRLs) renewCRL(ctx context.Context, n *Named) error {
 			return err
 		}
 	}
-	return ErrMoved
+	return pkitypes.ErrMoved
 }
 
 // outdated reports whether half of the list's life is over, or it is from the future because a clock was ahead: clients refuse such a list, and with it

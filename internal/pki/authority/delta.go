@@ -8,15 +8,13 @@ import (
 	"math/big"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
-
-// DeltaSuffix makes the name of an authority's delta list out of that of its full list.
-const DeltaSuffix = ".delta"
 
 const (
 	deltaLife  = 24 * time.Hour // at most
@@ -208,7 +206,7 @@ func (d deltas) renew(ctx context.Context, forFull bool) (*listRecord, error) {
 			return nil, err
 		}
 	}
-	return nil, ErrMoved
+	return nil, pkitypes.ErrMoved
 }
 
 // sign signs the next delta list. Its base moves on when all full lists before the next base have ended: so it fits every one that is valid.

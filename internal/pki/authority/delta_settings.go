@@ -6,19 +6,12 @@ import (
 	"fmt"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
 const actionDelta = "authority delta lists"
-
-// DeltaSettings say whether an authority makes delta lists, and where its full lists say that they are.
-type DeltaSettings struct {
-	On      bool     `json:"on"`
-	PKIURLs []string `json:"pkiURLs,omitempty"` // http://HOST:PORT at which members serve signed objects; empty: as before, at first as in the authority's CRL URLs
-	// Default discards the stored addresses in favour of those in the authority's CRL URLs.
-	Default bool `json:"default,omitempty"`
-}
 
 // deltaPlacesKey returns the key of the row with the directories in which the delta lists of all keys of an authority are served.
 func deltaPlacesKey(n *Named) []byte { return []byte("delta-at/" + n.successor()) }
@@ -36,28 +29,28 @@ func (d deltas) addresses(ctx context.Context) (urls []string, err error) {
 		return nil, fmt.Errorf("the row %s: %w", kv.Key, err)
 	}
 	for i := range urls {
-		urls[i] += d.n.keyedName() + DeltaSuffix + ".crl"
+		urls[i] += d.n.keyedName() + pkitypes.DeltaSuffix + ".crl"
 	}
 	return urls, nil
 }
 
 // describe adds the delta lists to the description of the authority.
-func (d deltas) describe(ctx context.Context, i *Info) error {
+func (d deltas) describe(ctx context.Context, i *pkitypes.Info) error {
 	r, err := d.served(ctx)
 	if err != nil {
 		return err
 	}
 	if r != nil {
-		i.Delta = &CRLInfo{Number: r.Number, ThisUpdate: r.This, NextUpdate: r.Next, Revoked: r.Count, Base: r.Base.Number}
+		i.Delta = &pkitypes.CRLInfo{Number: r.Number, ThisUpdate: r.This, NextUpdate: r.Next, Revoked: r.Count, Base: r.Base.Number}
 	}
 	i.DeltaURLs, err = d.addresses(ctx)
 	return err
 }
 
-func (s DeltaSettings) places(n *Named, stored []string) (dirs []string, err error) {
+func deltaDirectories(s pkitypes.DeltaSettings, n *Named, stored []string) (dirs []string, err error) {
 	if !s.On {
 		if len(s.PKIURLs) > 0 {
-			err = ErrBadRequest.WithHint("addresses are for turning delta lists on")
+			err = pkitypes.ErrBadRequest.WithHint("addresses are for turning delta lists on")
 		}
 		return nil, err
 	}
@@ -66,7 +59,7 @@ func (s DeltaSettings) places(n *Named, stored []string) (dirs []string, err err
 	}
 	for _, u := range s.PKIURLs {
 		if len(u) > 1000 || strings.ContainsFunc(u, func(c rune) bool { return c > '~' || c == '?' || c == '#' }) {
-			return nil, ErrBadRequest.WithHint("a PKI URL is http://HOST:PORT, perhaps with a path, in at most 1000 characters of ASCII")
+			return nil, pkitypes.ErrBadRequest.WithHint("a PKI URL is http://HOST:PORT, perhaps with a path, in at most 1000 characters of ASCII")
 		}
 		dirs = append(dirs, strings.TrimRight(u, "/")+"/crl/")
 	}
@@ -76,13 +69,13 @@ func (s DeltaSettings) places(n *Named, stored []string) (dirs []string, err err
 		}
 	}
 	if len(dirs) == 0 {
-		return nil, ErrBadRequest.WithHint("the full list has to say where delta lists are served (holdfast server --listen-pki): give --pki-url http://HOST:PORT")
+		return nil, pkitypes.ErrBadRequest.WithHint("the full list has to say where delta lists are served (holdfast server --listen-pki): give --pki-url http://HOST:PORT")
 	}
 	return dirs, checkURLs("PKI", s.PKIURLs)
 }
 
 // SetDelta changes the settings, for an admin.
-func (rl *CRLs) SetDelta(ctx context.Context, who policy.Principal, name string, s DeltaSettings) (*Named, error) {
+func (rl *CRLs) SetDelta(ctx context.Context, who policy.Principal, name string, s pkitypes.DeltaSettings) (*Named, error) {
 	if err := rl.mayAdminister(who, actionDelta); err != nil {
 		return nil, err
 	}
@@ -94,12 +87,12 @@ func (rl *CRLs) SetDelta(ctx context.Context, who policy.Principal, name string,
 	switch {
 	case err != nil:
 		return nil, err
-	case n.Mode == ModeRole || n.Mode == ModeRoot:
-		return nil, ErrBadRequest.WithHint("%s is the cluster's own: delta lists are for authorities of `holdfast ca init`", n.Name)
+	case n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot:
+		return nil, pkitypes.ErrBadRequest.WithHint("%s is the cluster's own: delta lists are for authorities of `holdfast ca init`", n.Name)
 	case !n.certify:
-		return nil, ErrBadRequest.WithHint("%s is replaced, or replaces another one: name %s", n.Name, n.successor())
+		return nil, pkitypes.ErrBadRequest.WithHint("%s is replaced, or replaces another one: name %s", n.Name, n.successor())
 	case n.Certificate() == nil:
-		return nil, ErrWaiting
+		return nil, pkitypes.ErrWaiting
 	case status.FeatureLevel < deltaLevel:
 		return nil, fault.New(fault.Conflict, "members of earlier releases cannot serve delta lists").WithHint("finish the upgrade first; see: holdfast upgrade")
 	}
@@ -111,7 +104,7 @@ func (rl *CRLs) SetDelta(ctx context.Context, who policy.Principal, name string,
 	if err != nil {
 		return nil, err
 	}
-	dirs, err := s.places(n, stored)
+	dirs, err := deltaDirectories(s, n, stored)
 	if err != nil {
 		return nil, err
 	}

@@ -11,6 +11,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -46,7 +47,7 @@ func (h *house) edition(n *Named, name string) edition {
 
 func (h *house) wantLists(n *Named, full, delta edition) {
 	h.t.Helper()
-	if f, d := h.edition(n, n.Name), h.edition(n, n.Name+DeltaSuffix); f != full || d != delta {
+	if f, d := h.edition(n, n.Name), h.edition(n, n.Name+pkitypes.DeltaSuffix); f != full || d != delta {
 		h.t.Errorf("the lists are %+v and %+v, not %+v and %+v", f, d, full, delta)
 	}
 }
@@ -75,7 +76,7 @@ func (h *house) revokeUnnoted(n *Named, count int) {
 func (h *house) withDeltas() *Named {
 	h.t.Helper()
 	h.create("web")
-	n, err := h.CRLs.SetDelta(h.t.Context(), h.admin, "web", DeltaSettings{On: true, PKIURLs: []string{"http://pki.example"}})
+	n, err := h.CRLs.SetDelta(h.t.Context(), h.admin, "web", pkitypes.DeltaSettings{On: true, PKIURLs: []string{"http://pki.example"}})
 	h.check(err)
 	return n
 }
@@ -84,22 +85,22 @@ func TestDeltaRefused(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
 	h.create("web")
-	on := func(urls ...string) DeltaSettings { return DeltaSettings{On: true, PKIURLs: urls} }
+	on := func(urls ...string) pkitypes.DeltaSettings { return pkitypes.DeltaSettings{On: true, PKIURLs: urls} }
 	for _, c := range []struct {
 		who  policy.Principal
 		name string
-		s    DeltaSettings
+		s    pkitypes.DeltaSettings
 		want error
 	}{
-		{policy.Principal{}, "web", on("http://a"), errNotAdmin}, {h.admin, "admin", on("http://a"), ErrBadRequest}, {h.admin, "web", on(), ErrBadRequest},
-		{h.admin, "web", on("ldap://a"), ErrBadRequest}, {h.admin, "web", on("http://ä"), ErrBadRequest},
+		{policy.Principal{}, "web", on("http://a"), errNotAdmin}, {h.admin, "admin", on("http://a"), pkitypes.ErrBadRequest}, {h.admin, "web", on(), pkitypes.ErrBadRequest},
+		{h.admin, "web", on("ldap://a"), pkitypes.ErrBadRequest}, {h.admin, "web", on("http://ä"), pkitypes.ErrBadRequest},
 	} {
 		if _, err := h.CRLs.SetDelta(t.Context(), c.who, c.name, c.s); !errors.Is(err, c.want) {
 			t.Errorf("%s, %+v: %v", c.name, c.s, err)
 		}
 	}
 	h.revokeNew("web")
-	if _, err := h.CRLs.RenewedList(t.Context(), "web"+DeltaSuffix); !errors.Is(err, errNoDelta) {
+	if _, err := h.CRLs.RenewedList(t.Context(), "web"+pkitypes.DeltaSuffix); !errors.Is(err, errNoDelta) {
 		t.Errorf("a delta list that nobody has asked for: %v", err)
 	}
 }

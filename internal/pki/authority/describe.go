@@ -12,91 +12,10 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
-
-// Info describes an authority.
-type Info struct {
-	Name      string         `json:"name"`
-	Mode      Mode           `json:"mode"`
-	Waiting   bool           `json:"waiting,omitempty"` // it has no certificate yet
-	Subject   string         `json:"subject,omitempty"`
-	Issuer    string         `json:"issuer,omitempty"`
-	Serial    string         `json:"serial,omitempty"`
-	NotBefore *time.Time     `json:"notBefore,omitempty"`
-	NotAfter  *time.Time     `json:"notAfter,omitempty"`
-	Created   time.Time      `json:"created"`
-	Ended     *time.Time     `json:"ended,omitempty"`    // since then it signs only revocation lists
-	Issues    bool           `json:"issues"`             // certificates on request
-	Revision  int64          `json:"revision,omitempty"` // changes with each change of the authority; 0: one of the cluster's own
-	Policy    certs.Policy   `json:"policy"`
-	CRLURLs   []string       `json:"crlURLs,omitempty"`
-	CRLLife   certs.Duration `json:"crlLife"`
-	CRL       *CRLInfo       `json:"crl,omitempty"`
-	Chain     string         `json:"chain,omitempty"`  // PEM, its own certificate first
-	CA        string         `json:"ca,omitempty"`     // PEM: what relying parties trust
-	Public    string         `json:"public,omitempty"` // PEM, of the cluster's root: what clients of the public port trust
-	Above     string         `json:"above,omitempty"`  // the authority of this cluster that certified it, if that has a revocation list
-	CSR       string         `json:"csr,omitempty"`    // PEM, of an external authority
-	Former    string         `json:"former,omitempty"` // the one that it has replaced, while certificates of that are accepted
-	Renew     *Origin        `json:"renew,omitempty"`  // where holders renew its certificates
-
-	Generation int `json:"generation,omitempty"` // how many it has replaced: NAME.0 and so on, whose certificates can still be renewed
-
-	IssuerURLs []string `json:"issuerURLs,omitempty"`
-	OCSPURLs   []string `json:"ocspURLs,omitempty"`
-	DeltaURLs  []string `json:"deltaURLs,omitempty"` // in its full list
-	Delta      *CRLInfo `json:"delta,omitempty"`
-
-	Importing *Import `json:"importing,omitempty"` // an import that adds to it, and is not finished
-
-	Names certs.Constraints `json:"names,omitzero"` // the name constraints in its certificate; while it waits for one, those that it has requested
-}
-
-// CRLInfo describes a revocation list.
-type CRLInfo struct {
-	Number     int64     `json:"number"`
-	ThisUpdate time.Time `json:"thisUpdate"`
-	NextUpdate time.Time `json:"nextUpdate"`
-	Revoked    int64     `json:"revoked"`
-	Base       int64     `json:"base,omitempty"` // of a delta list: the number of the oldest full list that it completes
-}
-
-// IssuedInfo is one certificate of an authority's index.
-type IssuedInfo struct {
-	Authority string     `json:"authority,omitempty"` // in lists of several
-	Serial    string     `json:"serial"`
-	Status    string     `json:"status"` // valid, expired or revoked
-	Subject   string     `json:"subject"`
-	Names     []string   `json:"names,omitempty"`
-	Profile   string     `json:"profile"`
-	Member    string     `json:"member,omitempty"` // the member that has it, or on whose host it is
-	NotBefore time.Time  `json:"notBefore"`
-	NotAfter  time.Time  `json:"notAfter"`
-	By        string     `json:"by"`
-	Grant     string     `json:"grant,omitempty"` // the id of the grant that it was issued with
-	RevokedAt *time.Time `json:"revokedAt,omitempty"`
-	Reason    string     `json:"reason,omitempty"`
-	RevokedBy string     `json:"revokedBy,omitempty"`
-	PEM       string     `json:"pem,omitempty"`
-
-	Connections []Connections `json:"connections,omitempty"` // in lists of those that are in use
-}
-
-// Connections are the live connections that one host has made to a port of a member with one certificate.
-type Connections struct {
-	Member string `json:"member"`
-	Port   string `json:"port"` // client, peer, metrics, discovery or signing
-	From   string `json:"from"`
-	Count  int    `json:"count"`
-}
-
-// IssuedPage is a page of an authority's index, by serial number. Next is the start of the next page; it is empty on the last page.
-type IssuedPage struct {
-	Certificates []IssuedInfo `json:"certificates"`
-	Next         string       `json:"next,omitempty"`
-}
 
 // Describer tells admins and hosts about authorities: their state, their index, and what to trust.
 type Describer struct {
@@ -107,8 +26,8 @@ type Describer struct {
 }
 
 // Describe returns the description of an authority.
-func (d *Describer) Describe(ctx context.Context, n *Named) (*Info, error) {
-	i := &Info{
+func (d *Describer) Describe(ctx context.Context, n *Named) (*pkitypes.Info, error) {
+	i := &pkitypes.Info{
 		Name: n.Name, Mode: n.Mode, Created: n.Created, Ended: n.Ended, Issues: n.certify && n.Ended == nil, Revision: n.revision, Policy: n.Policy, CRLURLs: n.CRLURLs, CRLLife: certs.Duration(n.CRLLife),
 		IssuerURLs: n.IssuerURLs, OCSPURLs: n.OCSPURLs, Waiting: n.Certificate() == nil,
 	}
@@ -136,7 +55,7 @@ func (d *Describer) Describe(ctx context.Context, n *Named) (*Info, error) {
 		return nil, err
 	}
 	i.Chain, i.Renew = string(certs.EncodeCertificates(n.Chain...)), d.Origin(n)
-	if n.Mode != ModeRoot || n.Name == servicesName || n.Name == rootName {
+	if n.Mode != pkitypes.ModeRoot || n.Name == servicesName || n.Name == rootName {
 		anchors, err := d.directory.Anchors(ctx, n)
 		if err != nil {
 			return nil, err
@@ -157,8 +76,8 @@ func (d *Describer) Describe(ctx context.Context, n *Named) (*Info, error) {
 		return nil, err
 	}
 	switch {
-	case n.Name != n.successor() || n.Mode == ModeRoot:
-	case n.Mode == ModeRole:
+	case n.Name != n.successor() || n.Mode == pkitypes.ModeRoot:
+	case n.Mode == pkitypes.ModeRole:
 		i.Generation = d.own.current().rotation.Generation
 	default:
 		i.Generation = n.rotation.Generation
@@ -171,7 +90,7 @@ func (d *Describer) Describe(ctx context.Context, n *Named) (*Info, error) {
 	}
 	list, _, err := d.lists.list(ctx, certs.KeyDigest(c), false)
 	if err == nil && list != nil {
-		i.CRL = &CRLInfo{Number: list.Number, ThisUpdate: list.This, NextUpdate: list.Next, Revoked: list.Count}
+		i.CRL = &pkitypes.CRLInfo{Number: list.Number, ThisUpdate: list.This, NextUpdate: list.Next, Revoked: list.Count}
 	}
 	return i, err
 }
@@ -196,13 +115,13 @@ func (s *Search) selects(r *issuedRecord, now time.Time) bool {
 const searchPage = 20_000
 
 // Index returns a page of the certificates that an authority has issued, from a serial number on. A page can be empty although others follow.
-func (d *Describer) Index(ctx context.Context, name, from string, withPEM bool, s Search) (*IssuedPage, error) {
+func (d *Describer) Index(ctx context.Context, name, from string, withPEM bool, s Search) (*pkitypes.IssuedPage, error) {
 	n, err := d.directory.lookupRetired(ctx, name)
 	if err != nil {
 		return nil, err
 	}
 	if n.Certificate() == nil {
-		return &IssuedPage{Certificates: []IssuedInfo{}}, nil
+		return &pkitypes.IssuedPage{Certificates: []pkitypes.IssuedInfo{}}, nil
 	}
 	if from != "" {
 		if from, err = cleanSerial(from); err != nil {
@@ -213,8 +132,8 @@ func (d *Describer) Index(ctx context.Context, name, from string, withPEM bool, 
 }
 
 // issuedPage reads a page of the index, with its revocations.
-func (d *Describer) issuedPage(ctx context.Context, issuer, from string, withPEM bool, s *Search) (*IssuedPage, error) {
-	out, seen := &IssuedPage{Certificates: []IssuedInfo{}}, 0
+func (d *Describer) issuedPage(ctx context.Context, issuer, from string, withPEM bool, s *Search) (*pkitypes.IssuedPage, error) {
+	out, seen := &pkitypes.IssuedPage{Certificates: []pkitypes.IssuedInfo{}}, 0
 	prefix := string(issuedKey(issuer, ""))
 	err := d.scan(ctx, issuedSpan(issuer, from), false, func(kv *mvcc.KV) error {
 		serial := strings.TrimPrefix(string(kv.Key), prefix)
@@ -229,7 +148,7 @@ func (d *Describer) issuedPage(ctx context.Context, issuer, from string, withPEM
 		if !s.selects(&r, d.o.Now()) {
 			return nil
 		}
-		i := IssuedInfo{
+		i := pkitypes.IssuedInfo{
 			Serial: serial, Status: "valid", Subject: r.DN, Names: r.Hosts, Profile: r.Profile, Member: r.Member, NotBefore: r.NotBefore, NotAfter: r.NotAfter, By: r.By, Grant: r.Grant,
 		}
 		if d.o.Now().After(r.NotAfter) {
@@ -249,13 +168,13 @@ func (d *Describer) issuedPage(ctx context.Context, issuer, from string, withPEM
 	}
 	err = d.markRevoked(ctx, issuer, out.Certificates)
 	if !s.Before.IsZero() {
-		out.Certificates = slices.DeleteFunc(out.Certificates, func(i IssuedInfo) bool { return i.RevokedAt != nil })
+		out.Certificates = slices.DeleteFunc(out.Certificates, func(i pkitypes.IssuedInfo) bool { return i.RevokedAt != nil })
 	}
 	return out, err
 }
 
 // markRevoked adds the revocations to a page of the index. Both are sorted by serial number.
-func (d *Describer) markRevoked(ctx context.Context, issuer string, page []IssuedInfo) error {
+func (d *Describer) markRevoked(ctx context.Context, issuer string, page []pkitypes.IssuedInfo) error {
 	at := map[string]int{}
 	for k := range page {
 		at[page[k].Serial] = k

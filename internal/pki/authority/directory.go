@@ -10,6 +10,7 @@ import (
 	"slices"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
@@ -39,7 +40,7 @@ func (d *Directory) lookup(ctx context.Context, name string, serializable bool) 
 		return d.lookupServices(ctx, name, serializable)
 	}
 	if base, generation, replaced := strings.Cut(name, "."); !validName(base) || replaced && generation != nextSuffix[1:] && strings.Trim(generation, "0123456789") != "" {
-		return nil, ErrNoSuchAuthority.WithHint("see: holdfast ca list")
+		return nil, pkitypes.ErrNoSuchAuthority.WithHint("see: holdfast ca list")
 	}
 	kv, err := d.look(ctx, authorityKey(name), serializable)
 	if err != nil {
@@ -47,9 +48,9 @@ func (d *Directory) lookup(ctx context.Context, name string, serializable bool) 
 	}
 	if kv == nil {
 		if i, err := d.unfinishedImport(ctx, name, nil); err == nil && i != nil {
-			return nil, ErrNoSuchAuthority.WithHint("its import is not finished: if that was interrupted, run holdfast ca import again")
+			return nil, pkitypes.ErrNoSuchAuthority.WithHint("its import is not finished: if that was interrupted, run holdfast ca import again")
 		}
-		return nil, ErrNoSuchAuthority.WithHint("see: holdfast ca list; make one: holdfast ca init NAME")
+		return nil, pkitypes.ErrNoSuchAuthority.WithHint("see: holdfast ca list; make one: holdfast ca init NAME")
 	}
 	return parseNamed(kv)
 }
@@ -59,14 +60,14 @@ func (d *Directory) generations(ctx context.Context, n *Named) ([]*Named, error)
 	if n.former {
 		return []*Named{n}, nil
 	}
-	if n.Mode == ModeRole {
+	if n.Mode == pkitypes.ModeRole {
 		number := d.own.current().rotation.Generation - 1
 		if former := d.own.roleNamed(n.Name + numbered(number)); former != nil {
 			return []*Named{n, former}, nil
 		}
 		return []*Named{n}, nil
 	}
-	if n.rotation.Phase != Applied {
+	if n.rotation.Phase != pkitypes.Applied {
 		return []*Named{n}, nil
 	}
 	former, err := d.lookup(ctx, n.Name+numbered(n.rotation.Generation-1), true)
@@ -111,7 +112,7 @@ func (d *Directory) all(ctx context.Context, serializable bool) ([]*Named, error
 // Anchors returns the CA certificates that the holder of a certificate of n should trust: the authority's own, self-signed, so that only its certificates
 // are accepted, and while it is replaced the other one too. For the cluster's own issuers it is the cluster's root, which verifies the members.
 func (d *Directory) Anchors(ctx context.Context, n *Named) ([]*x509.Certificate, error) {
-	if n.Mode == ModeRole || n.Name == rootName {
+	if n.Mode == pkitypes.ModeRole || n.Name == rootName {
 		return d.own.Roots(), nil
 	}
 	if n.Name == servicesName {
@@ -119,11 +120,11 @@ func (d *Directory) Anchors(ctx context.Context, n *Named) ([]*x509.Certificate,
 	}
 	other := ""
 	switch n.rotation.Phase {
-	case Staged:
+	case pkitypes.Staged:
 		other = nextSuffix
-	case Applied:
+	case pkitypes.Applied:
 		other = numbered(n.rotation.Generation - 1)
-	case Idle:
+	case pkitypes.Idle:
 		return []*x509.Certificate{n.trusted()}, nil
 	}
 	o, err := d.lookup(ctx, n.Name+other, true)
@@ -157,9 +158,9 @@ func (d *Directory) lookupServices(ctx context.Context, name string, serializabl
 		return roots[i], nil
 	}
 	if name != servicesName {
-		return nil, ErrNoSuchAuthority.WithHint("see: holdfast rotate status %s", servicesName)
+		return nil, pkitypes.ErrNoSuchAuthority.WithHint("see: holdfast rotate status %s", servicesName)
 	}
-	return nil, ErrNoSuchAuthority.WithHint("it is created with the first internal authority: holdfast ca init NAME")
+	return nil, pkitypes.ErrNoSuchAuthority.WithHint("it is created with the first internal authority: holdfast ca init NAME")
 }
 
 // servicesAnchors returns what they need who trust all internal authorities as one.
@@ -194,7 +195,7 @@ func (d *Directory) importOf(ctx context.Context, name string, serializable bool
 }
 
 // unfinishedImport returns the import that has begun for a name, and not ended; nil if there is none. With own, only one for that key counts.
-func (d *Directory) unfinishedImport(ctx context.Context, name string, own *x509.Certificate) (*Import, error) {
+func (d *Directory) unfinishedImport(ctx context.Context, name string, own *x509.Certificate) (*pkitypes.Import, error) {
 	r, err := d.importOf(ctx, name, true)
 	if err != nil || r == nil || r.Finished || own != nil && !bytes.Contains(r.Certificate, own.RawSubjectPublicKeyInfo) {
 		return nil, err

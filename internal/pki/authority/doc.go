@@ -1,8 +1,9 @@
-// Package authority is the cluster's certificate authority: its own issuers, named authorities, joining, revocation, and the keys that encrypt for others.
+// Package authority is the cluster's certificate authority: its own issuers, named authorities, joining and revocation.
 //
 // Job: store authorities, issued certificates and revocations as rows of SpaceCA; issue by profile and policy; revoke; make and write
 // revocation lists; admit a new member that has a token. Not its job: making certificates (ca), HTTP (adminapi), closing connections
 // (core's effect, authn's registry), keeping the cluster secret (node provides it as Secrets).
+// The types and errors that clients see are in api/pkitypes, and the KMS keys are in pki/kmskeys.
 //
 // Parts: each job has a type of its own, which holds its state and has a field for each part that it needs. All are built on base (base.go),
 // which reads and commits rows and checks rights. A part knows only parts above it in this list, and none knows Authority. Most know
@@ -38,7 +39,7 @@
 //	Mover               import.go           import and export                       signers, records, revocationLists, lifecycle
 //
 // New connects them. Authority embeds all but servicesRotation and Mover, so their exported methods are its own, and gives them their
-// periodic work (Maintain). Keys, the keys that encrypt for others, is no part of Authority.
+// periodic work (Maintain).
 //
 // Every certificate enters the records through records.keep, and becomes the renewal of another through records.join (credential.go).
 //

@@ -11,6 +11,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -140,7 +141,7 @@ func (en *Expirations) tendEnding(ctx context.Context) error {
 func parseEnding(kv *mvcc.KV) (c policy.Certificate, r endingRecord, err error) {
 	parts := strings.Split(string(kv.Key), "/")
 	if err = json.Unmarshal(kv.Value, &r); err != nil || len(parts) != 4 {
-		return c, r, fmt.Errorf("the row %s: %w", kv.Key, errors.Join(err, ErrNoSuchCertificate))
+		return c, r, fmt.Errorf("the row %s: %w", kv.Key, errors.Join(err, pkitypes.ErrNoSuchCertificate))
 	}
 	return policy.Certificate{Issuer: parts[2], Serial: parts[3]}, r, nil
 }
@@ -156,7 +157,7 @@ func (en *Expirations) needsSomebody(ctx context.Context, kv *mvcc.KV) (bool, er
 		return false, err
 	}
 	record, err := en.records.issued(ctx, c, true)
-	if errors.Is(err, ErrNoSuchCertificate) {
+	if errors.Is(err, pkitypes.ErrNoSuchCertificate) {
 		return false, nil
 	}
 	if err != nil {
@@ -183,16 +184,9 @@ func (en *Expirations) needsSomebody(ctx context.Context, kv *mvcc.KV) (bool, er
 	return latest.NotAfter.Sub(e.NotAfter) <= e.NotAfter.Sub(tellFrom(record)), nil
 }
 
-// Ending is a certificate that ends soon, or has ended, and that nobody has renewed.
-type Ending struct {
-	Authority string
-	Over      bool // the authority has ended, so another one has to replace the certificate
-	IssuedInfo
-}
-
 // EndingSoon returns the certificates that people should renew, the one that was due first at the beginning, and how many there are. It reads the
 // state that this member has applied.
-func (en *Expirations) EndingSoon(ctx context.Context, limit int64) (list []Ending, count int64, err error) {
+func (en *Expirations) EndingSoon(ctx context.Context, limit int64) (list []pkitypes.Ending, count int64, err error) {
 	if en.own.Root() == nil {
 		return nil, 0, nil
 	}
@@ -218,10 +212,10 @@ func (en *Expirations) EndingSoon(ctx context.Context, limit int64) (list []Endi
 			}
 		}
 		n, err := en.directory.lookup(ctx, e.Authority, true)
-		if err != nil && !errors.Is(err, ErrNoSuchAuthority) {
+		if err != nil && !errors.Is(err, pkitypes.ErrNoSuchAuthority) {
 			return nil, 0, err
 		}
-		list = append(list, Ending{e.Authority, err == nil && n.Ended != nil, IssuedInfo{Serial: c.Serial, Subject: r.DN, Names: r.Hosts, Profile: r.Profile, NotBefore: r.NotBefore, NotAfter: e.NotAfter, By: r.By}})
+		list = append(list, pkitypes.Ending{Authority: e.Authority, Over: err == nil && n.Ended != nil, IssuedInfo: pkitypes.IssuedInfo{Serial: c.Serial, Subject: r.DN, Names: r.Hosts, Profile: r.Profile, NotBefore: r.NotBefore, NotAfter: e.NotAfter, By: r.By}})
 	}
 	return list, page.Count, nil
 }

@@ -10,24 +10,12 @@ import (
 	"slices"
 	"strings"
 
-	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
-)
-
-// ESTSettings say how an authority serves EST. The zero value: not at all.
-type ESTSettings struct {
-	On      bool   `json:"on"`
-	Profile string `json:"profile,omitempty"` // of first certificates, since requests do not say what they are for
-}
-
-// The errors of EST.
-var (
-	ErrESTOff   = fault.New(fault.NotFound, "there is no EST server here")
-	ErrNoHolder = fault.New(fault.Unauthenticated, "the request shows neither a request token nor a client certificate")
 )
 
 const (
@@ -38,7 +26,7 @@ const (
 )
 
 func errESTOff(name string) error {
-	return ErrESTOff.WithHint("an admin turns it on for an authority: holdfast ca est %s --on", name)
+	return pkitypes.ErrESTOff.WithHint("an admin turns it on for an authority: holdfast ca est %s --on", name)
 }
 
 // EST keeps the EST settings of authorities, and enrols and renews by them.
@@ -52,8 +40,8 @@ type EST struct {
 }
 
 // EST returns the settings of an authority.
-func (e *EST) EST(ctx context.Context, name string) (ESTSettings, error) {
-	var s ESTSettings
+func (e *EST) EST(ctx context.Context, name string) (pkitypes.ESTSettings, error) {
+	var s pkitypes.ESTSettings
 	if !validName(name) {
 		return s, nil
 	}
@@ -67,7 +55,7 @@ func (e *EST) EST(ctx context.Context, name string) (ESTSettings, error) {
 }
 
 // ChangeEST changes the settings of an authority. An empty profile keeps the stored one.
-func (e *EST) ChangeEST(ctx context.Context, who policy.Principal, name string, to ESTSettings) error {
+func (e *EST) ChangeEST(ctx context.Context, who policy.Principal, name string, to pkitypes.ESTSettings) error {
 	if err := e.mayAdminister(who, actionEST); err != nil {
 		return err
 	}
@@ -81,17 +69,17 @@ func (e *EST) ChangeEST(ctx context.Context, who policy.Principal, name string, 
 	}
 	to.Profile = cmp.Or(to.Profile, stored.Profile)
 	switch {
-	case n.Mode == ModeRole || n.Mode == ModeRoot:
-		return ErrBadRequest.WithHint("%s is the cluster's own, whose certificates give rights in it: make an authority for EST (holdfast ca init NAME)", n.Name)
+	case n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot:
+		return pkitypes.ErrBadRequest.WithHint("%s is the cluster's own, whose certificates give rights in it: make an authority for EST (holdfast ca init NAME)", n.Name)
 	case !n.certify:
-		return ErrBadRequest.WithHint("%s is replaced, or replaces another one: name %s", n.Name, n.successor())
+		return pkitypes.ErrBadRequest.WithHint("%s is replaced, or replaces another one: name %s", n.Name, n.successor())
 	case !to.On && to.Profile == stored.Profile: // the policy may no longer have that profile
 	case to.Profile == "":
 		if to.Profile = "server"; !slices.Contains(n.Policy.Profiles, to.Profile) {
-			return ErrBadRequest.WithHint("say what the certificates are for, with --profile: %s", strings.Join(n.Policy.Profiles, ", "))
+			return pkitypes.ErrBadRequest.WithHint("say what the certificates are for, with --profile: %s", strings.Join(n.Policy.Profiles, ", "))
 		}
 	case !slices.Contains(n.Policy.Profiles, to.Profile):
-		return ErrBadRequest.WithHint("the authority has no profile %q, but %s", to.Profile, strings.Join(n.Policy.Profiles, ", "))
+		return pkitypes.ErrBadRequest.WithHint("the authority has no profile %q, but %s", to.Profile, strings.Join(n.Policy.Profiles, ", "))
 	}
 	if err := e.o.Core.RecordControl(who, actionEST, fmt.Sprintf("%s: %+v", name, to)); err != nil {
 		return err
@@ -113,7 +101,7 @@ func (e *EST) OnlyEST(ctx context.Context) (string, error) {
 	case len(names) == 0:
 		return "", errESTOff("NAME")
 	case len(names) > 1:
-		return "", ErrESTOff.WithHint("several authorities serve EST: name one in the address, /.well-known/est/NAME/…")
+		return "", pkitypes.ErrESTOff.WithHint("several authorities serve EST: name one in the address, /.well-known/est/NAME/…")
 	}
 	return names[0], nil
 }
@@ -127,7 +115,7 @@ func (e *EST) ServesEST(ctx context.Context) bool {
 // serveEST returns the first authorities that serve EST; all if most is 0.
 func (e *EST) serveEST(ctx context.Context, most int) (names []string, err error) {
 	err = e.scan(ctx, storage.Span{Start: []byte(estPrefix), End: []byte("est0")}, true, func(kv *mvcc.KV) error {
-		var s ESTSettings
+		var s pkitypes.ESTSettings
 		if err := json.Unmarshal(kv.Value, &s); err != nil {
 			return fmt.Errorf("the row %s: %w", kv.Key, err)
 		}
@@ -160,7 +148,7 @@ func (e *EST) EnrolHolder(ctx context.Context, name string, shown *x509.Certific
 	if err := e.own.ready(); err != nil {
 		return nil, err
 	}
-	refused := ErrNoGrant.WithHint("the certificate %q is none of a client of this cluster with a grant (holdfast ca grant %s --client). To renew a certificate of %s itself, use simplereenroll", shown.Subject, name, name)
+	refused := pkitypes.ErrNoGrant.WithHint("the certificate %q is none of a client of this cluster with a grant (holdfast ca grant %s --client). To renew a certificate of %s itself, use simplereenroll", shown.Subject, name, name)
 	holder, ok := e.clientCertificate(shown)
 	if showCertificate(ctx, shown, holder); !ok {
 		return nil, refused
@@ -226,7 +214,7 @@ func (e *EST) RenewShown(ctx context.Context, name string, shown *x509.Certifica
 		return nil, err
 	}
 	if len(shown.Raw) > maxHeld {
-		return nil, ErrBadRequest.WithHint("the certificate has %d bytes; %d are allowed", len(shown.Raw), maxHeld)
+		return nil, pkitypes.ErrBadRequest.WithHint("the certificate has %d bytes; %d are allowed", len(shown.Raw), maxHeld)
 	}
 	issuer, err := e.renewals.issuerOf(ctx, shown)
 	if err != nil {
@@ -237,7 +225,7 @@ func (e *EST) RenewShown(ctx context.Context, name string, shown *x509.Certifica
 		own = issuer.successor()
 	}
 	if name != "" && name != own {
-		return nil, ErrForeign.WithHint("%s has not issued it, but %s: renew it there", name, own)
+		return nil, pkitypes.ErrForeign.WithHint("%s has not issued it, but %s: renew it there", name, own)
 	}
 	s, err := e.EST(ctx, own)
 	if err != nil {
@@ -260,7 +248,7 @@ func (e *EST) ServedByEST(ctx context.Context, name string) (*Named, error) {
 	}
 	n, err := e.directory.Lookup(ctx, name)
 	if err == nil && n.Certificate() == nil {
-		err = ErrWaiting
+		err = pkitypes.ErrWaiting
 	}
 	return n, err
 }

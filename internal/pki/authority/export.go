@@ -6,6 +6,7 @@ import (
 	"io"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -43,13 +44,13 @@ func (m Mover) Export(ctx context.Context, who policy.Principal, name string, be
 		if err != nil {
 			return err
 		}
-		return enc.Encode(PortableRecord{Serial: strings.TrimPrefix(string(kv.Key), string(span.Start)), RevokedAt: r.At, Reason: r.Reason, RevokedBy: r.By})
+		return enc.Encode(pkitypes.PortableRecord{Serial: strings.TrimPrefix(string(kv.Key), string(span.Start)), RevokedAt: r.At, Reason: r.Reason, RevokedBy: r.By})
 	})
 	if err != nil {
 		return err
 	}
 	return m.records.eachIssued(ctx, issuer, func(serial string, r *issuedRecord) (bool, error) {
-		out := PortableRecord{Serial: serial, DER: r.DER, Profile: r.Profile, By: r.By, Line: r.Line, Grant: r.Grant, Renewable: r.renewable(n)}
+		out := pkitypes.PortableRecord{Serial: serial, DER: r.DER, Profile: r.Profile, By: r.By, Line: r.Line, Grant: r.Grant, Renewable: r.renewable(n)}
 		if r.DER == nil {
 			out.DN, out.CommonName, out.NotAfter = r.DN, r.Subject, r.NotAfter
 		}
@@ -57,12 +58,12 @@ func (m Mover) Export(ctx context.Context, who policy.Principal, name string, be
 	})
 }
 
-func (m Mover) portable(ctx context.Context, n *Named) (*Portable, error) {
+func (m Mover) portable(ctx context.Context, n *Named) (*pkitypes.Portable, error) {
 	switch {
-	case n.Mode == ModeRole || n.Mode == ModeRoot:
-		return nil, ErrBadRequest.WithHint("%s is the cluster's own, and is copied only with the cluster: holdfast backup", n.Name)
+	case n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot:
+		return nil, pkitypes.ErrBadRequest.WithHint("%s is the cluster's own, and is copied only with the cluster: holdfast backup", n.Name)
 	case n.keyless:
-		return nil, ErrBadRequest.WithHint("%s has been replaced, and its key is gone: name %s", n.Name, n.successor())
+		return nil, pkitypes.ErrBadRequest.WithHint("%s has been replaced, and its key is gone: name %s", n.Name, n.successor())
 	}
 	key, err := m.signers.signer(ctx, n)
 	if err != nil {
@@ -80,7 +81,7 @@ func (m Mover) portable(ctx context.Context, n *Named) (*Portable, error) {
 	if list != nil {
 		floor = floor.raise(list.Number, list.This)
 	}
-	p := &Portable{
+	p := &pkitypes.Portable{
 		Chain: string(certs.EncodeCertificates(n.Chain...)), Key: string(text), Policy: n.Policy, Ended: n.Ended, ListNumber: floor.Number, ListDate: floor.This,
 		CRLURLs: n.CRLURLs, IssuerURLs: n.IssuerURLs, OCSPURLs: n.OCSPURLs, CRLLife: certs.Duration(n.CRLLife),
 	}

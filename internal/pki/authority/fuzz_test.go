@@ -9,6 +9,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -44,47 +45,12 @@ func FuzzRows(f *testing.F) {
 	})
 }
 
-// FuzzCiphertext: what sealCiphertext did not make does not open, and what it made is no other key's.
-func FuzzCiphertext(f *testing.F) {
-	key := bytes.Repeat([]byte{7}, keySize)
-	good, err := sealCiphertext(rand.Reader, key, "id", []byte("seed"))
-	if err != nil {
-		f.Fatal(err)
-	}
-	f.Add([]byte{}, "id")
-	f.Add([]byte{0, 1}, "id")
-	f.Add(append(make([]byte, len(good)), 7), "id")
-	f.Add([]byte{ciphertextVersion}, "")
-	f.Fuzz(func(t *testing.T, change []byte, id string) {
-		sealed := slices.Clone(good) // which differs from run to run
-		for i, c := range change {
-			if i < len(sealed) {
-				sealed[i] ^= c
-			} else {
-				sealed = append(sealed, c)
-			}
-		}
-		fuzztest.Bounded(t, len(sealed), func() {
-			if plain, err := openCiphertext(key, id, change); err == nil {
-				t.Fatalf("opened %q", plain)
-			}
-			plain, err := openCiphertext(key, id, sealed)
-			if (err == nil) != (bytes.Equal(sealed, good) && id == "id") || err == nil && string(plain) != "seed" {
-				t.Fatalf("opened %q: %v", plain, err)
-			}
-			if err != nil {
-				fuzztest.Hinted(t, err)
-			}
-		})
-	})
-}
-
 // FuzzCreateRequest: a request for an authority is fine, or refused with a reason.
 func FuzzCreateRequest(f *testing.F) {
 	f.Add("web", "internal", "http://crl.example/web.crl")
 	f.Add("kms", "external", "ftp://x")
 	f.Fuzz(func(t *testing.T, name, mode, url string) {
-		r := CreateRequest{Name: name, Mode: Mode(mode), CRLURLs: []string{url}}
+		r := CreateRequest{Name: name, Mode: pkitypes.Mode(mode), CRLURLs: []string{url}}
 		var refusal *fault.Error
 		if err := r.check(); err != nil && !errors.As(err, &refusal) {
 			t.Errorf("%v has no reason", err)
@@ -136,7 +102,7 @@ func FuzzCredentialRows(f *testing.F) {
 		fuzztest.Bounded(t, len(id)+len(value), func() {
 			grant, _ := h.Inventory.readGrant(t.Context(), id, value)
 			token, _ := h.Inventory.readJoinToken(t.Context(), id, value)
-			for _, c := range []*Credential{grant, token} {
+			for _, c := range []*pkitypes.Credential{grant, token} {
 				if c != nil && (c.Expires.Before(h.now) || !slices.Contains(CredentialKinds(), c.Kind)) {
 					t.Errorf("%+v", c)
 				}
@@ -156,6 +122,6 @@ func FuzzCheckIn(f *testing.F) {
 	f.Add([]byte{0x30}, r.Trusted, r.Nonce, []byte{})
 	f.Add(r.Certificate, r.Trusted, []byte{}, r.Proof)
 	f.Fuzz(func(t *testing.T, certificate, trusted, nonce, proof []byte) {
-		fuzztest.Typed(t, h.Hosts.CheckIn(PublicRequest(t.Context()), CheckIn{Certificate: certificate, Trusted: trusted, Nonce: nonce, Proof: proof}, ""))
+		fuzztest.Typed(t, h.Hosts.CheckIn(PublicRequest(t.Context()), pkitypes.CheckIn{Certificate: certificate, Trusted: trusted, Nonce: nonce, Proof: proof}, ""))
 	})
 }

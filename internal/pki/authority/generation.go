@@ -13,6 +13,7 @@ import (
 	"strings"
 	"sync"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -118,7 +119,7 @@ func (is *ClusterIssuers) Load(ctx context.Context) error {
 // load reads until the keys are those of the certificates: they are replaced together, but cannot be read together.
 func (is *ClusterIssuers) load(ctx context.Context) (l *loaded, err error) {
 	for range 5 {
-		if l, err = is.loadOnce(ctx); !errors.Is(err, ErrMoved) {
+		if l, err = is.loadOnce(ctx); !errors.Is(err, pkitypes.ErrMoved) {
 			break
 		}
 	}
@@ -139,7 +140,7 @@ func (is *ClusterIssuers) loadOnce(ctx context.Context) (*loaded, error) {
 		return nil, err
 	}
 	if rows[rootName] == nil {
-		return nil, ErrNoAuthority
+		return nil, pkitypes.ErrNoAuthority
 	}
 	if l.issuers, err = is.issuersOf(ctx, rows, ""); err != nil {
 		return nil, err
@@ -149,14 +150,14 @@ func (is *ClusterIssuers) loadOnce(ctx context.Context) (*loaded, error) {
 	}
 	other := ""
 	switch l.rotation.Phase {
-	case Staged:
+	case pkitypes.Staged:
 		other = nextSuffix
-	case Applied:
+	case pkitypes.Applied:
 		other = numbered(l.rotation.Generation - 1)
 		if l.former, err = is.issuersOf(ctx, rows, other); err != nil {
 			return nil, err
 		}
-	case Idle:
+	case pkitypes.Idle:
 	}
 	if other != "" {
 		g, err := rows.generation(other)
@@ -178,7 +179,7 @@ func (is *ClusterIssuers) loadOnce(ctx context.Context) (*loaded, error) {
 		l.trust.Links = append(l.trust.Links, rows[linkName+numbered(n)])
 	}
 	if slices.Contains(l.trust.Retired, nil) || slices.Contains(l.trust.Links, nil) {
-		return nil, ErrMoved
+		return nil, pkitypes.ErrMoved
 	}
 	l.trust.Links = l.trust.Links[max(0, len(l.trust.Links)-mostLinks):]
 	return l, nil
@@ -201,11 +202,11 @@ func (rows rootRows) generation(suffix string) (Generation, error) {
 	g := Generation{Root: rows[rootName+suffix], Issuers: map[policy.Role]*x509.Certificate{}}
 	for role, name := range Roles() {
 		if g.Issuers[role] = rows[name+suffix]; g.Issuers[role] == nil {
-			return g, ErrMoved
+			return g, pkitypes.ErrMoved
 		}
 	}
 	if g.Root == nil {
-		return g, ErrMoved
+		return g, pkitypes.ErrMoved
 	}
 	return g, nil
 }
@@ -214,7 +215,7 @@ func (rows rootRows) generation(suffix string) (Generation, error) {
 func (rows rootRows) retired(suffix string) (list []*Named) {
 	for role, name := range Roles() {
 		if cert := rows[name+suffix]; cert != nil {
-			list = append(list, &Named{Name: name + suffix, Mode: ModeRole, Chain: []*x509.Certificate{cert}, role: role, former: true})
+			list = append(list, &Named{Name: name + suffix, Mode: pkitypes.ModeRole, Chain: []*x509.Certificate{cert}, role: role, former: true})
 		}
 	}
 	return list
@@ -230,14 +231,14 @@ func (is *ClusterIssuers) issuersOf(ctx context.Context, rows rootRows, suffix s
 			return nil, err
 		}
 		if wrapped == nil || rows[name] == nil {
-			return nil, ErrMoved
+			return nil, pkitypes.ErrMoved
 		}
 		key, err := openIssuer(is.o.Secrets, name, wrapped)
 		if err != nil {
 			return nil, err
 		}
 		if !certs.Fits(key, rows[name]) {
-			return nil, ErrMoved
+			return nil, pkitypes.ErrMoved
 		}
 		issuers[role] = certs.Authority{Certificate: rows[name], Signer: key, Role: role}
 	}
@@ -263,7 +264,7 @@ func (is *ClusterIssuers) Refresh(ctx context.Context) (changed bool, err error)
 func (is *ClusterIssuers) AppliedRoot(ctx context.Context) (*x509.Certificate, error) {
 	root, err := is.appliedCertificate(ctx, rootName)
 	if err == nil && root == nil {
-		err = ErrNoAuthority
+		err = pkitypes.ErrNoAuthority
 	}
 	return root, err
 }
@@ -304,7 +305,7 @@ func (is *ClusterIssuers) roleSigner(n *Named) (crypto.Signer, error) {
 	if i := issuers[n.role]; i.Certificate != nil && i.Certificate.Equal(n.Certificate()) {
 		return i.Signer, nil
 	}
-	return nil, ErrMoved // replaced since
+	return nil, pkitypes.ErrMoved // replaced since
 }
 
 // Trusted returns whose certificates members accept now.
@@ -362,7 +363,7 @@ func (is *ClusterIssuers) sealIssuer(name string, i certs.Authority) (*state.Put
 // ready returns an error if the cluster has no authority of its own.
 func (is *ClusterIssuers) ready() error {
 	if is.Root() == nil {
-		return ErrNoAuthority.WithHint("only a cluster that `holdfast server` has created has one")
+		return pkitypes.ErrNoAuthority.WithHint("only a cluster that `holdfast server` has created has one")
 	}
 	return nil
 }
@@ -385,7 +386,7 @@ func (is *ClusterIssuers) roleNamed(name string) *Named {
 			continue
 		}
 		n := &Named{
-			Name: name, Mode: ModeRole, Chain: []*x509.Certificate{issuer.Certificate, g.Root}, CRLLife: defaultCRLLife,
+			Name: name, Mode: pkitypes.ModeRole, Chain: []*x509.Certificate{issuer.Certificate, g.Root}, CRLLife: defaultCRLLife,
 			Created: issuer.Certificate.NotBefore.Add(certs.Backdate), role: role, former: former,
 		}
 		n.Policy, n.form, n.certify = certs.RolePolicy(role, word)

@@ -11,21 +11,13 @@ import (
 	"strings"
 	"time"
 
-	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/idtoken"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
-)
-
-// The errors of grants.
-var (
-	ErrNoGrant      = fault.New(fault.Denied, "the request token is unknown, used up, expired or revoked")
-	ErrNoSuchGrant  = fault.New(fault.NotFound, "there is no such grant")
-	ErrGrantExists  = fault.New(fault.Conflict, "there is a grant for that client and this authority")
-	ErrGrantRevoked = fault.New(fault.Denied, "the right to have such certificates was revoked")
 )
 
 const (
@@ -108,7 +100,9 @@ func (g *Grant) open(now time.Time) bool {
 	return g.good(now) == nil && (g.Uses == 0 || g.Used < g.Uses)
 }
 
-func noGrant() error { return ErrNoGrant.WithHint("ask an admin for another one (holdfast ca grant)") }
+func noGrant() error {
+	return pkitypes.ErrNoGrant.WithHint("ask an admin for another one (holdfast ca grant)")
+}
 
 // Grants keeps who may have certificates without being an admin, and finds a grant by token, client or CFSSL key.
 type Grants struct {
@@ -129,22 +123,22 @@ func (gs *Grants) Grant(ctx context.Context, who policy.Principal, r GrantReques
 		return nil, none, err
 	}
 	switch {
-	case n.Mode == ModeRole || n.Mode == ModeRoot:
-		return nil, none, ErrBadRequest.WithHint("%s is the cluster's own, whose certificates give rights in it: only admins issue them", n.Name)
+	case n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot:
+		return nil, none, pkitypes.ErrBadRequest.WithHint("%s is the cluster's own, whose certificates give rights in it: only admins issue them", n.Name)
 	case !n.certify:
-		return nil, none, ErrBadRequest.WithHint("%s is replaced, or replaces another one: name %s", n.Name, n.successor())
+		return nil, none, pkitypes.ErrBadRequest.WithHint("%s is replaced, or replaces another one: name %s", n.Name, n.successor())
 	case n.Ended != nil:
-		return nil, none, ErrEnded
+		return nil, none, pkitypes.ErrEnded
 	case n.Certificate() == nil:
-		return nil, none, ErrWaiting
+		return nil, none, pkitypes.ErrWaiting
 	case len(r.To) == 0 || len(r.To) > 64 || strings.ContainsFunc(r.To, func(c rune) bool { return c < ' ' || c == 0x7f }):
-		return nil, none, ErrBadRequest.WithHint("say who gets the right, in 1 to 64 characters")
+		return nil, none, pkitypes.ErrBadRequest.WithHint("say who gets the right, in 1 to 64 characters")
 	case r.Life <= 0 || r.Life > maxGrantLife:
-		return nil, none, ErrBadRequest.WithHint("a grant lasts between a second and 10 years")
+		return nil, none, pkitypes.ErrBadRequest.WithHint("a grant lasts between a second and 10 years")
 	case r.Client && r.CFSSL, r.OIDC != nil && (r.Client || r.CFSSL):
-		return nil, none, ErrBadRequest.WithHint("a grant is for only one of a client certificate, cfssl and an OIDC issuer")
+		return nil, none, pkitypes.ErrBadRequest.WithHint("a grant is for only one of a client certificate, cfssl and an OIDC issuer")
 	case r.Uses < 0:
-		return nil, none, ErrBadRequest.WithHint("the number of certificates cannot be negative")
+		return nil, none, pkitypes.ErrBadRequest.WithHint("the number of certificates cannot be negative")
 	}
 	own, err := certs.SubjectOf(n.Certificate())
 	if err != nil {
@@ -212,7 +206,7 @@ func (gs *Grants) keepGrant(ctx context.Context, who policy.Principal, r *grantR
 				return nil, token, err
 			}
 			if old.open(gs.o.Now()) {
-				return nil, token, ErrGrantExists.WithHint("revoke it first: holdfast ca revoke-grant %s", old.ID)
+				return nil, token, pkitypes.ErrGrantExists.WithHint("revoke it first: holdfast ca revoke-grant %s", old.ID)
 			}
 		}
 		puts, conditions = append(puts, put(key, []byte(r.ID))), append(conditions, unchanged(key, revisionOf(kv)))
@@ -229,7 +223,7 @@ func (gs *Grants) keepGrant(ctx context.Context, who policy.Principal, r *grantR
 	}
 	done, err := gs.commit(ctx, who, conditions, puts...)
 	if err == nil && !done {
-		err = ErrMoved
+		err = pkitypes.ErrMoved
 	}
 	return &r.Grant, token, err
 }
@@ -245,14 +239,14 @@ func (gs *Grants) FindGrant(ctx context.Context, id string) (*Grant, error) {
 
 func (gs *Grants) grant(ctx context.Context, id string) (*grantRecord, error) {
 	if len(id) != 16 || strings.Trim(id, "0123456789abcdef") != "" {
-		return nil, ErrNoSuchGrant.WithHint("an id has 16 digits; see: holdfast ca grants")
+		return nil, pkitypes.ErrNoSuchGrant.WithHint("an id has 16 digits; see: holdfast ca grants")
 	}
 	kv, err := gs.kv(ctx, grantKey(id))
 	if err != nil {
 		return nil, err
 	}
 	if kv == nil {
-		return nil, ErrNoSuchGrant.WithHint("see: holdfast ca grants")
+		return nil, pkitypes.ErrNoSuchGrant.WithHint("see: holdfast ca grants")
 	}
 	return parseGrant(kv)
 }
@@ -396,8 +390,8 @@ func (gs *Grants) inherit(ctx context.Context, i *issuance, form certs.Form) err
 		return nil
 	}
 	r, err := gs.grant(ctx, id)
-	if errors.Is(err, ErrNoSuchGrant) || err == nil && r.Revoked != nil {
-		err = ErrGrantRevoked.WithHint("ask an admin: holdfast ca grant")
+	if errors.Is(err, pkitypes.ErrNoSuchGrant) || err == nil && r.Revoked != nil {
+		err = pkitypes.ErrGrantRevoked.WithHint("ask an admin: holdfast ca grant")
 	}
 	if err != nil {
 		return err
@@ -459,7 +453,7 @@ func (gs *Grants) RevokeGrant(ctx context.Context, who policy.Principal, id stri
 			return &r.Grant, err
 		}
 	}
-	return nil, ErrMoved
+	return nil, pkitypes.ErrMoved
 }
 
 func (r *grantRecord) orNone() *grantRecord {
@@ -467,12 +461,6 @@ func (r *grantRecord) orNone() *grantRecord {
 		return new(grantRecord)
 	}
 	return r
-}
-
-// RevokedPage says which certificates were revoked. Next is where to go on; it is empty if there are no more.
-type RevokedPage struct {
-	Revoked []Revoked `json:"revoked"`
-	Next    string    `json:"next,omitempty"`
 }
 
 // grantedPage is how many certificates one call of RevokeGranted looks at: each is a write of its own.

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/idtoken"
@@ -119,7 +120,7 @@ func (s *Signing) RequestAsWorkload(ctx context.Context, token string, r SignReq
 		return nil, err
 	}
 	if !validName(r.Authority) {
-		return nil, ErrBadRequest.WithHint("a request with an OIDC token must name its CA")
+		return nil, pkitypes.ErrBadRequest.WithHint("a request with an OIDC token must name its CA")
 	}
 	list, _, err := s.grants.oidcGrants(ctx, r.Authority)
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -73,7 +74,7 @@ func TestOIDCGrantRefused(t *testing.T) {
 		_, _, err := h.Grants.Grant(t.Context(), h.admin, r)
 		h.kind(what, err, fault.Invalid)
 	}
-	h.wantCredentials(CredentialQuery{})
+	h.wantCredentials(pkitypes.CredentialQuery{})
 }
 
 func TestWorkloadRequests(t *testing.T) {
@@ -111,14 +112,14 @@ func TestWorkloadRequests(t *testing.T) {
 	h.wantError("another CA", err, errNoOIDCGrant)
 	request.Authority = "web"
 	_, err = h.Signing.Request(ctx, policy.Principal{}, g, request)
-	h.wantError("the grant without a token", err, ErrNoGrant)
+	h.wantError("the grant without a token", err, pkitypes.ErrNoGrant)
 	if h.count() != 0 || secret.Text() != "" {
 		t.Errorf("%d certificates, or a request token", h.count())
 	}
 
 	c := h.obtain(own, h.asWorkload(issuer.token(nil)))
 	h.refuses("a renewal without a token", h.renewal(c, c.key), certs.ErrPolicy)
-	if list := h.credentials(CredentialQuery{Kind: kindCertificate}); len(list) != 1 || list[0].Via != viaOIDC || list[0].Renewable {
+	if list := h.credentials(pkitypes.CredentialQuery{Kind: kindCertificate}); len(list) != 1 || list[0].Via != viaOIDC || list[0].Renewable {
 		t.Errorf("%+v", list)
 	}
 	_, err = h.Grants.RevokeGrant(ctx, h.admin, g.ID)

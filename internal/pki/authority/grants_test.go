@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -72,17 +73,17 @@ func TestGrantRefused(t *testing.T) {
 	forged, err := certs.NewRequestToken(rand.Reader, certs.RootDigest(h.ClusterIssuers.Root()), nil)
 	h.check(err)
 	_, err = h.ask(forged, "", "a.ci.example")
-	refused("a token that nobody made", err, ErrNoGrant)
+	refused("a token that nobody made", err, pkitypes.ErrNoGrant)
 	forged.ID = token.ID
 	_, err = h.ask(forged, "", "a.ci.example")
-	refused("another secret", err, ErrNoGrant)
+	refused("another secret", err, pkitypes.ErrNoGrant)
 	_, err = h.ask(certs.Token{ID: token.ID}, "", "a.ci.example")
-	refused("no secret", err, ErrNoGrant)
+	refused("no secret", err, pkitypes.ErrNoGrant)
 	join, err := h.Joining.CreateToken(ctx, h.admin, time.Hour)
 	h.check(err)
 	_, err = h.ask(join, "", "a.ci.example")
-	refused("a join token", err, ErrNoGrant)
-	if _, err := h.Joining.Admit(ctx, JoinRequest{Token: token.Text(), Name: "x"}); !errors.Is(err, ErrBadToken) {
+	refused("a join token", err, pkitypes.ErrNoGrant)
+	if _, err := h.Joining.Admit(ctx, pkitypes.JoinRequest{Token: token.Text(), Name: "x"}); !errors.Is(err, pkitypes.ErrBadToken) {
 		t.Errorf("a request token joins: %v", err)
 	}
 	_, err = h.Signing.Sign(ctx, client, SignRequest{Authority: "web", Profile: "server", CSR: h.request("a.ci.example")})
@@ -90,11 +91,11 @@ func TestGrantRefused(t *testing.T) {
 	_, err = h.Grants.RevokeGrant(ctx, client, g.ID)
 	refused("a client that revokes it", err, errNotAdmin)
 	_, err = h.Revoker.RevokeGranted(ctx, h.admin, g.ID, "", "")
-	refused("certificates of a grant that is good", err, ErrBadRequest)
+	refused("certificates of a grant that is good", err, pkitypes.ErrBadRequest)
 
 	h.now = h.now.Add(time.Hour)
 	_, err = h.ask(token, "", "a.ci.example")
-	refused("an expired grant", err, ErrNoGrant)
+	refused("an expired grant", err, pkitypes.ErrNoGrant)
 	h.now = h.now.Add(-time.Minute)
 	_, err = h.ask(token, "", "a.ci.example")
 	h.check(err)
@@ -129,7 +130,7 @@ func TestGrantUses(t *testing.T) {
 	for err := range results {
 		if err == nil {
 			issued++
-		} else if !errors.Is(err, ErrNoGrant) {
+		} else if !errors.Is(err, pkitypes.ErrNoGrant) {
 			t.Errorf("%v", err)
 		}
 	}
@@ -137,7 +138,7 @@ func TestGrantUses(t *testing.T) {
 		t.Errorf("%d issued, %d on record", issued, h.count())
 	}
 	_, err := h.ask(token, "", "late.example")
-	if !errors.Is(err, ErrNoGrant) {
+	if !errors.Is(err, pkitypes.ErrNoGrant) {
 		t.Errorf("one more: %v", err)
 	}
 	now, err := h.Grants.FindGrant(t.Context(), g.ID)
@@ -172,7 +173,7 @@ func TestGrantRevoked(t *testing.T) {
 	all = append(all, h.renew(all[0]))
 	_, err := h.Grants.RevokeGrant(t.Context(), h.admin, g.ID)
 	h.check(err)
-	h.refuses("a renewal after the revocation", h.renewal(all[1], all[1].key), ErrGrantRevoked)
+	h.refuses("a renewal after the revocation", h.renewal(all[1], all[1].key), pkitypes.ErrGrantRevoked)
 	page, err := h.Revoker.RevokeGranted(t.Context(), h.admin, g.ID, "", "keyCompromise")
 	h.check(err)
 	if len(page.Revoked) != len(all) || page.Next != "" {
@@ -196,14 +197,14 @@ func TestGrantOverRotation(t *testing.T) {
 	g, token := h.grantTo(GrantRequest{Authority: "web", To: "ci"})
 	before, err := h.ask(token, "web", "a.example")
 	h.check(err)
-	_, err = h.NamedRotation.Replace(t.Context(), h.admin, ReplaceStep{Name: "web", To: Staged})
+	_, err = h.NamedRotation.Replace(t.Context(), h.admin, pkitypes.ReplaceStep{Name: "web", To: pkitypes.Staged})
 	h.check(err)
-	if _, err := h.Lifecycle.End(t.Context(), h.admin, "web", false); !errors.Is(err, ErrRotating) {
+	if _, err := h.Lifecycle.End(t.Context(), h.admin, "web", false); !errors.Is(err, pkitypes.ErrRotating) {
 		t.Errorf("it ends while another one is to issue in its place: %v", err)
 	}
 	for _, name := range []string{"web.next", "web.0"} {
 		if name == "web.0" {
-			_, err = h.NamedRotation.Replace(t.Context(), h.admin, ReplaceStep{Name: "web", To: Applied})
+			_, err = h.NamedRotation.Replace(t.Context(), h.admin, pkitypes.ReplaceStep{Name: "web", To: pkitypes.Applied})
 			h.check(err)
 		}
 		_, _, err := h.Grants.Grant(t.Context(), h.admin, GrantRequest{Authority: name, To: "x", Life: time.Hour})
@@ -259,7 +260,7 @@ func TestClientGrant(t *testing.T) {
 	if _, err := h.Signing.Sign(t.Context(), bob, order("a.test")); !errors.Is(err, certs.ErrLimits) {
 		t.Errorf("another host: %v", err)
 	}
-	if _, _, err := h.Grants.Grant(t.Context(), h.admin, GrantRequest{Authority: "web", To: "bob", Client: true, Life: time.Hour}); !errors.Is(err, ErrGrantExists) {
+	if _, _, err := h.Grants.Grant(t.Context(), h.admin, GrantRequest{Authority: "web", To: "bob", Client: true, Life: time.Hour}); !errors.Is(err, pkitypes.ErrGrantExists) {
 		t.Errorf("a second grant: %v", err)
 	}
 	h.check(h.Grants.MayHave(t.Context(), g, "server", []string{"b.example"}))

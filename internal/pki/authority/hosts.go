@@ -5,9 +5,9 @@ import (
 	"cmp"
 	"context"
 	"crypto/sha256"
-	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -18,41 +18,15 @@ import (
 
 const (
 	hostPrefix = "host/"
-	// CheckInEvery is how often a host reports while nothing changes.
-	CheckInEvery = time.Hour
 	// hostGone is the time without a report after which a host is no longer listed.
 	hostGone = 30 * 24 * time.Hour
 )
 
-// CheckIn is the report of a host. It is proven like a renewal, with Trusted in place of the CSR.
-type CheckIn struct {
-	Certificate []byte `json:"certificate"` // DER
-	Trusted     []byte `json:"trusted"`     // Trust.Digest of what the host has stored
-	Nonce       []byte `json:"nonce"`
-	Proof       []byte `json:"proof"`
-}
-
-// Digest returns the SHA-256 of the roots, followed by the SHA-256 of the CA bundle.
-func (t *Trust) Digest() []byte {
-	roots, bundle := sha256.Sum256([]byte(strings.Join(t.Roots, ","))), sha256.Sum256([]byte(t.CA))
-	return append(roots[:], bundle[:]...)
-}
-
 // hostRecord is the row of the last report for a line of certificates.
 type hostRecord struct {
-	Host
+	pkitypes.Host
 	Issuer  string `json:"issuer"`
 	Trusted []byte `json:"trusted"`
-}
-
-// Host is a host that has not caught up with a rotation.
-type Host struct {
-	Authority string    `json:"authority"`
-	Subject   string    `json:"subject"`
-	Serial    string    `json:"serial"`
-	Address   string    `json:"address"`
-	Seen      time.Time `json:"seen"`
-	Lacks     string    `json:"lacks,omitempty"`
 }
 
 // Hosts keeps the reports of hosts.
@@ -66,9 +40,9 @@ type Hosts struct {
 }
 
 // CheckIn stores the report of a host that has connected from an address.
-func (h *Hosts) CheckIn(ctx context.Context, c CheckIn, address string) error {
+func (h *Hosts) CheckIn(ctx context.Context, c pkitypes.CheckIn, address string) error {
 	if len(c.Trusted) != 2*sha256.Size {
-		return ErrBadRequest.WithHint("trusted has %d bytes", 2*sha256.Size)
+		return pkitypes.ErrBadRequest.WithHint("trusted has %d bytes", 2*sha256.Size)
 	}
 	issuer, cert, err := h.renewals.holder(ctx, c.Certificate, c.Trusted, c.Nonce, c.Proof)
 	if err != nil {
@@ -84,14 +58,14 @@ func (h *Hosts) CheckIn(ctx context.Context, c CheckIn, address string) error {
 	}
 	line := lineOf(name, record)
 	if over, err := h.records.ended(ctx, name, line); err != nil || over {
-		return cmp.Or[error](err, ErrRenewRevoked)
+		return cmp.Or[error](err, pkitypes.ErrRenewRevoked)
 	}
 	h.uses.NoteCertificateUse(name)
 	if h.needLevel(ctx, credentialLevel) != nil {
 		return nil // the host reports again
 	}
 	return h.keepReport(ctx, []byte(hostPrefix+line), hostRecord{
-		Host:   Host{Authority: issuer.successor(), Subject: record.DN, Serial: name.Serial, Address: address, Seen: h.o.Now().UTC().Truncate(time.Second)},
+		Host:   pkitypes.Host{Authority: issuer.successor(), Subject: record.DN, Serial: name.Serial, Address: address, Seen: h.o.Now().UTC().Truncate(time.Second)},
 		Issuer: name.Issuer, Trusted: c.Trusted,
 	})
 }
@@ -115,12 +89,12 @@ func (h *Hosts) keepReport(ctx context.Context, key []byte, report hostRecord) e
 
 // AddHosts adds the hosts that are behind to the description of a CA's rotation. The root of the
 // cluster concerns all hosts, because they know the members by it.
-func (h *Hosts) AddHosts(ctx context.Context, name string, r *Rotation) error {
+func (h *Hosts) AddHosts(ctx context.Context, name string, r *pkitypes.Rotation) error {
 	rotated, err := h.directory.lookup(ctx, name, true)
 	if err != nil {
 		return err
 	}
-	own := rotated.Mode == ModeRole || rotated.Name == rootName
+	own := rotated.Mode == pkitypes.ModeRole || rotated.Name == rootName
 	type wanted struct {
 		digest []byte
 		issuer string
@@ -142,7 +116,7 @@ func (h *Hosts) AddHosts(ctx context.Context, name string, r *Rotation) error {
 			if err != nil {
 				return err
 			}
-			want = &wanted{t.Digest(), certs.KeyDigest(n.Certificate()), n.Mode == ModeRole}
+			want = &wanted{t.Digest(), certs.KeyDigest(n.Certificate()), n.Mode == pkitypes.ModeRole}
 			known[host.Authority] = want
 		}
 		switch {

@@ -12,6 +12,7 @@ import (
 	"io"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -35,37 +36,9 @@ type Mover struct {
 	lifecycle *Lifecycle
 }
 
-// Portable is an authority outside a cluster, without its records. It is a secret.
-type Portable struct {
-	Chain      string         `json:"chain"`            // PEM, its own certificate first
-	Key        string         `json:"key"`              // PKCS #8, PEM
-	Anchor     []byte         `json:"anchor,omitempty"` // DER: see ca.NewAnchor
-	Policy     certs.Policy   `json:"policy"`
-	CRLURLs    []string       `json:"crlURLs,omitempty"`
-	IssuerURLs []string       `json:"issuerURLs,omitempty"`
-	OCSPURLs   []string       `json:"ocspURLs,omitempty"`
-	CRLLife    certs.Duration `json:"crlLife,omitempty"`
-	Ended      *time.Time     `json:"ended,omitempty"`
-	ListNumber int64          `json:"listNumber"`        // its next revocation list has a higher number
-	ListDate   time.Time      `json:"listDate,omitzero"` // and a later date
-}
-
-// Import says how far an import has come.
-type Import struct {
-	ID       string    `json:"id"`
-	Since    time.Time `json:"since"`
-	By       string    `json:"by"`
-	Records  int64     `json:"records"`      // announced
-	Done     int64     `json:"done"`         // received
-	Issued   int64     `json:"certificates"` // that the cluster did not know
-	Revoked  int64     `json:"revocations"`  // likewise
-	Existed  bool      `json:"existed"`      // the authority was there, and has kept its settings
-	Finished bool      `json:"finished"`
-}
-
 // importRow is the row of the last import under a name.
 type importRow struct {
-	Import
+	pkitypes.Import
 	Certificate []byte `json:"certificate"` // the authority's, DER
 
 	revision int64
@@ -85,13 +58,6 @@ func (f listFloor) raise(number int64, this time.Time) listFloor {
 	return f
 }
 
-// Limits of an import.
-const (
-	MaxImport     = 10_000_000 // records
-	MaxBatch      = 500        // records in one call of Add
-	MaxListNumber = 1 << 62
-)
-
 const (
 	actionImport = "authority import"
 	// importLevel is the feature level from which every member goes on with the numbers of lists, and signs lists for a certificate without keyUsage.
@@ -102,33 +68,33 @@ var errImport = fault.New(fault.Conflict, "the import cannot go on")
 
 func importKey(name string) []byte { return []byte("import/" + name) }
 
-// Check returns an error unless p can become an authority of that name in some cluster.
-func (p *Portable) Check(name string, now time.Time) error {
-	_, _, err := p.open(name, now)
+// CheckPortable returns an error unless p can become an authority of that name in some cluster.
+func CheckPortable(p *pkitypes.Portable, name string, now time.Time) error {
+	_, _, err := openPortable(p, name, now)
 	return err
 }
 
-func (p *Portable) open(name string, now time.Time) ([]*x509.Certificate, crypto.Signer, error) {
-	settings := CreateRequest{Name: name, Mode: ModeExternal, CRLURLs: p.CRLURLs, IssuerURLs: p.IssuerURLs, OCSPURLs: p.OCSPURLs, CRLLife: time.Duration(p.CRLLife)}
+func openPortable(p *pkitypes.Portable, name string, now time.Time) ([]*x509.Certificate, crypto.Signer, error) {
+	settings := CreateRequest{Name: name, Mode: pkitypes.ModeExternal, CRLURLs: p.CRLURLs, IssuerURLs: p.IssuerURLs, OCSPURLs: p.OCSPURLs, CRLLife: time.Duration(p.CRLLife)}
 	if err := cmp.Or(settings.check(), p.Policy.Check()); err != nil {
 		return nil, nil, err
 	}
-	if p.ListNumber < 0 || p.ListNumber >= MaxListNumber {
-		return nil, nil, ErrBadRequest.WithHint("the number of a revocation list is between 1 and 2^62")
+	if p.ListNumber < 0 || p.ListNumber >= pkitypes.MaxListNumber {
+		return nil, nil, pkitypes.ErrBadRequest.WithHint("the number of a revocation list is between 1 and 2^62")
 	}
 	chain, err := certs.ParseCertificates([]byte(p.Chain))
 	if err != nil {
-		return nil, nil, ErrBadRequest.WithHint("the chain: %v", err)
+		return nil, nil, pkitypes.ErrBadRequest.WithHint("the chain: %v", err)
 	}
 	key, err := certs.ParseKey([]byte(p.Key))
 	if err != nil {
-		return nil, nil, ErrBadRequest.WithHint("the key is not PKCS #8 in PEM")
+		return nil, nil, pkitypes.ErrBadRequest.WithHint("the key is not PKCS #8 in PEM")
 	}
 	return chain, key, certs.CheckAdopted(now, chain, key.Public())
 }
 
 // Begin begins an import of so many records. One that was not finished under that name ends; what it has written stays.
-func (m Mover) Begin(ctx context.Context, who policy.Principal, name string, p *Portable, records int64) (*Import, error) {
+func (m Mover) Begin(ctx context.Context, who policy.Principal, name string, p *pkitypes.Portable, records int64) (*pkitypes.Import, error) {
 	if err := cmp.Or(m.mayAdminister(who, actionImport), m.own.ready()); err != nil {
 		return nil, err
 	}
@@ -139,10 +105,10 @@ func (m Mover) Begin(ctx context.Context, who policy.Principal, name string, p *
 	if s.FeatureLevel < importLevel {
 		return nil, errImport.WithHint("it needs every member on this release, and a finished upgrade: holdfast upgrade status")
 	}
-	if records < 0 || records > MaxImport {
-		return nil, ErrBadRequest.WithHint("an import has at most %d records", MaxImport)
+	if records < 0 || records > pkitypes.MaxImport {
+		return nil, pkitypes.ErrBadRequest.WithHint("an import has at most %d records", pkitypes.MaxImport)
 	}
-	chain, _, err := p.open(name, m.o.Now())
+	chain, _, err := openPortable(p, name, m.o.Now())
 	if err != nil {
 		return nil, err
 	}
@@ -156,7 +122,7 @@ func (m Mover) Begin(ctx context.Context, who policy.Principal, name string, p *
 	if err := m.o.Core.RecordControl(who, actionImport, fmt.Sprintf("%s begins: %v, issuer %s, %d records", name, chain[0].Subject, certs.KeyDigest(chain[0]), records)); err != nil {
 		return nil, err
 	}
-	r := importRow{Import: Import{ID: hex.EncodeToString(id[:]), Since: m.o.Now().UTC(), By: who.String(), Records: records}, Certificate: chain[0].Raw}
+	r := importRow{Import: pkitypes.Import{ID: hex.EncodeToString(id[:]), Since: m.o.Now().UTC(), By: who.String(), Records: records}, Certificate: chain[0].Raw}
 	row, err := putJSON(importKey(name), r)
 	if err == nil {
 		_, err = m.commit(ctx, who, nil, row)
@@ -169,7 +135,7 @@ func (m Mover) Begin(ctx context.Context, who policy.Principal, name string, p *
 func (m Mover) present(ctx context.Context, name string, own *x509.Certificate) (same *Named, err error) {
 	err = m.scan(ctx, storage.Span{Start: rootKey(""), End: []byte("root0")}, false, func(kv *mvcc.KV) error {
 		if bytes.Contains(kv.Value, own.RawSubjectPublicKeyInfo) {
-			return ErrBadRequest.WithHint("that key is one of the cluster's own")
+			return pkitypes.ErrBadRequest.WithHint("that key is one of the cluster's own")
 		}
 		return nil
 	})
@@ -191,7 +157,7 @@ func (m Mover) present(ctx context.Context, name string, own *x509.Certificate) 
 		case sameKey && bytes.Equal(c.RawSubject, own.RawSubject):
 			same = n
 		case n.Name == name:
-			taken = ErrAuthorityExists.WithHint("%s has another key or subject: choose another name", name)
+			taken = pkitypes.ErrAuthorityExists.WithHint("%s has another key or subject: choose another name", name)
 		}
 		return nil
 	})
@@ -199,7 +165,7 @@ func (m Mover) present(ctx context.Context, name string, own *x509.Certificate) 
 }
 
 // step commits what plan returns, with the changes that it makes in the row of the import. plan returns errStop for a step that was taken before.
-func (m Mover) step(ctx context.Context, who policy.Principal, name, id string, plan func(*importRow) ([]state.Compare, []*state.Put, error)) (*Import, error) {
+func (m Mover) step(ctx context.Context, who policy.Principal, name, id string, plan func(*importRow) ([]state.Compare, []*state.Put, error)) (*pkitypes.Import, error) {
 	if err := m.mayAdminister(who, actionImport); err != nil {
 		return nil, err
 	}
@@ -226,11 +192,11 @@ func (m Mover) step(ctx context.Context, who policy.Principal, name, id string, 
 			return &r.Import, err
 		}
 	}
-	return nil, ErrMoved
+	return nil, pkitypes.ErrMoved
 }
 
 // Finish ends an import whose records have all come. From then on the authority is there.
-func (m Mover) Finish(ctx context.Context, who policy.Principal, name, id string, p *Portable) (*Import, error) {
+func (m Mover) Finish(ctx context.Context, who policy.Principal, name, id string, p *pkitypes.Portable) (*pkitypes.Import, error) {
 	out, err := m.step(ctx, who, name, id, func(r *importRow) ([]state.Compare, []*state.Put, error) { return m.finish(ctx, who, name, p, r) })
 	if err != nil {
 		return nil, err
@@ -243,8 +209,8 @@ func (m Mover) Finish(ctx context.Context, who policy.Principal, name, id string
 	return out, err
 }
 
-func (m Mover) finish(ctx context.Context, who policy.Principal, name string, p *Portable, r *importRow) ([]state.Compare, []*state.Put, error) {
-	chain, key, err := p.open(name, m.o.Now())
+func (m Mover) finish(ctx context.Context, who policy.Principal, name string, p *pkitypes.Portable, r *importRow) ([]state.Compare, []*state.Put, error) {
+	chain, key, err := openPortable(p, name, m.o.Now())
 	switch {
 	case err != nil:
 		return nil, nil, err
@@ -286,10 +252,10 @@ func (m Mover) finish(ctx context.Context, who policy.Principal, name string, p 
 }
 
 // record returns the row of an imported authority. One that was internal in another cluster is external here: the root above it has stayed there.
-func (m Mover) record(ctx context.Context, who policy.Principal, p *Portable, chain []*x509.Certificate, key crypto.Signer) (authorityRecord, error) {
+func (m Mover) record(ctx context.Context, who policy.Principal, p *pkitypes.Portable, chain []*x509.Certificate, key crypto.Signer) (authorityRecord, error) {
 	src := certs.Source{Now: m.o.Now(), Rand: m.o.Rand}
 	r := authorityRecord{
-		Mode: ModeExternal, Created: src.Now, By: who.String(), Chain: ders(chain), Policy: p.Policy, Imported: true,
+		Mode: pkitypes.ModeExternal, Created: src.Now, By: who.String(), Chain: ders(chain), Policy: p.Policy, Imported: true,
 		CRLURLs: p.CRLURLs, IssuerURLs: p.IssuerURLs, OCSPURLs: p.OCSPURLs, CRLLife: cmp.Or(p.CRLLife, certs.Duration(defaultCRLLife)),
 	}
 	if p.Ended != nil {
@@ -298,7 +264,7 @@ func (m Mover) record(ctx context.Context, who policy.Principal, p *Portable, ch
 	if p.Anchor != nil {
 		anchor, err := x509.ParseCertificate(p.Anchor)
 		if err != nil || !certs.IsRoot(anchor) || !certs.AnchorFits(anchor, chain[0]) {
-			return r, ErrBadRequest.WithHint("the anchor is not one of this authority")
+			return r, pkitypes.ErrBadRequest.WithHint("the anchor is not one of this authority")
 		}
 		r.Anchor = p.Anchor
 	}
@@ -306,9 +272,9 @@ func (m Mover) record(ctx context.Context, who policy.Principal, p *Portable, ch
 	switch {
 	case err != nil:
 	case certs.IsRoot(chain[0]):
-		r.Mode = ModeSelfSigned
+		r.Mode = pkitypes.ModeSelfSigned
 	case len(chain) == 2 && bytes.Equal(chain[1].Raw, services):
-		r.Mode = ModeInternal
+		r.Mode = pkitypes.ModeInternal
 	default:
 		r.Request, err = certs.RequestAgain(src, key, chain[0])
 	}

@@ -13,40 +13,22 @@ import (
 	"time"
 	"unicode"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// PortableRecord is what an authority knows of one serial number: that it was issued, that it is revoked, or both.
-type PortableRecord struct {
-	Serial string `json:"serial"` // hex
-
-	DER        []byte    `json:"der,omitempty"`
-	DN         string    `json:"dn,omitempty"`         // without DER
-	CommonName string    `json:"commonName,omitempty"` // without DER
-	NotAfter   time.Time `json:"notAfter,omitzero"`    // without DER; zero: only the revocation is known
-	Profile    string    `json:"profile,omitempty"`    // empty: the one that has its usages
-	By         string    `json:"by,omitempty"`
-	Line       string    `json:"line,omitempty"`
-	Grant      string    `json:"grant,omitempty"`
-	Renewable  bool      `json:"renewable,omitempty"`
-
-	RevokedAt time.Time `json:"revokedAt,omitzero"`
-	Reason    int       `json:"reason,omitempty"`
-	RevokedBy string    `json:"revokedBy,omitempty"`
-}
-
 // profileImported stands for the profile of a certificate from elsewhere that fits none.
 const profileImported = "imported"
 
 // Add writes records of an import. from is how many came before them.
-func (m Mover) Add(ctx context.Context, who policy.Principal, name, id string, from int64, records []PortableRecord) (*Import, error) {
+func (m Mover) Add(ctx context.Context, who policy.Principal, name, id string, from int64, records []pkitypes.PortableRecord) (*pkitypes.Import, error) {
 	return m.step(ctx, who, name, id, func(r *importRow) ([]state.Compare, []*state.Put, error) {
 		switch end := from + int64(len(records)); {
-		case len(records) > MaxBatch:
-			return nil, nil, ErrBadRequest.WithHint("send at most %d records at once", MaxBatch)
+		case len(records) > pkitypes.MaxBatch:
+			return nil, nil, pkitypes.ErrBadRequest.WithHint("send at most %d records at once", pkitypes.MaxBatch)
 		case end == r.Done:
 			return nil, nil, errStop
 		case from != r.Done || end > r.Records:
@@ -80,7 +62,7 @@ type importBatch struct {
 
 	name, issuer string
 	own          *x509.Certificate
-	count        *Import
+	count        *pkitypes.Import
 
 	conditions []state.Compare
 	rows       map[string]*state.Put // by key: a transaction writes none twice
@@ -102,14 +84,14 @@ func (b *importBatch) create(ctx context.Context, key []byte, v any) (bool, erro
 	}
 	row, err := putJSON(key, v)
 	if err != nil {
-		return false, ErrBadRequest.WithHint("the record %s: %v", key, err)
+		return false, pkitypes.ErrBadRequest.WithHint("the record %s: %v", key, err)
 	}
 	b.put(row)
 	b.conditions = append(b.conditions, absent(key))
 	return true, nil
 }
 
-func (b *importBatch) add(ctx context.Context, p *PortableRecord) error {
+func (b *importBatch) add(ctx context.Context, p *pkitypes.PortableRecord) error {
 	serial, err := cleanSerial(p.Serial)
 	if err != nil {
 		return err
@@ -117,7 +99,7 @@ func (b *importBatch) add(ctx context.Context, p *PortableRecord) error {
 	c := policy.Certificate{Issuer: b.issuer, Serial: serial}
 	issued, revoked := p.DER != nil || !p.NotAfter.IsZero(), !p.RevokedAt.IsZero()
 	if !issued && !revoked || certs.Reasons()[p.Reason] == "" || revoked && (p.RevokedAt.Year() < 1970 || p.RevokedAt.Year() > 9000) || !revoked && p.Reason != 0 {
-		return ErrBadRequest.WithHint("the record %s is empty, or time or reason of its revocation are not valid", serial)
+		return pkitypes.ErrBadRequest.WithHint("the record %s is empty, or time or reason of its revocation are not valid", serial)
 	}
 	if revoked {
 		if err := b.addRevocation(ctx, c, p); err != nil {
@@ -130,7 +112,7 @@ func (b *importBatch) add(ctx context.Context, p *PortableRecord) error {
 	return b.addIssued(ctx, c, p)
 }
 
-func (b *importBatch) addRevocation(ctx context.Context, c policy.Certificate, p *PortableRecord) error {
+func (b *importBatch) addRevocation(ctx context.Context, c policy.Certificate, p *pkitypes.PortableRecord) error {
 	fresh, err := b.revoke(ctx, c, revokedRecord{At: p.RevokedAt, Reason: p.Reason, By: p.RevokedBy})
 	if err != nil || !fresh || p.Reason == reasonSuperseded {
 		return err
@@ -138,7 +120,7 @@ func (b *importBatch) addRevocation(ctx context.Context, c policy.Certificate, p
 	r, err := b.records.issued(ctx, c, true)
 	if err == nil {
 		b.victims = append(b.victims, victim{serial: c.Serial, record: *r})
-	} else if !errors.Is(err, ErrNoSuchCertificate) {
+	} else if !errors.Is(err, pkitypes.ErrNoSuchCertificate) {
 		return err
 	}
 	return nil
@@ -157,7 +139,7 @@ func (b *importBatch) revoke(ctx context.Context, c policy.Certificate, r revoke
 // by stands for whoever has issued or revoked elsewhere. `holdfast ca certs --by import` finds it.
 func (b *importBatch) by() string { return "import (" + b.count.By + ")" }
 
-func (b *importBatch) addIssued(ctx context.Context, c policy.Certificate, p *PortableRecord) error {
+func (b *importBatch) addIssued(ctx context.Context, c policy.Certificate, p *pkitypes.PortableRecord) error {
 	r, err := b.record(c, p)
 	if err != nil {
 		return err
@@ -196,7 +178,7 @@ func (b *importBatch) addIssued(ctx context.Context, c policy.Certificate, p *Po
 
 // addCompromised notes the key of a certificate that is revoked as keyCompromise. An export has the
 // revocation in an earlier record.
-func (b *importBatch) addCompromised(ctx context.Context, c policy.Certificate, p *PortableRecord, der []byte) error {
+func (b *importBatch) addCompromised(ctx context.Context, c policy.Certificate, p *pkitypes.PortableRecord, der []byte) error {
 	reason := p.Reason
 	if p.RevokedAt.IsZero() {
 		kv, err := b.look(ctx, state.RevokedKey(c), true)
@@ -221,14 +203,14 @@ func (b *importBatch) addCompromised(ctx context.Context, c policy.Certificate, 
 }
 
 // record returns the row of a certificate. What the certificate says itself is taken from it.
-func (b *importBatch) record(c policy.Certificate, p *PortableRecord) (*issuedRecord, error) {
+func (b *importBatch) record(c policy.Certificate, p *pkitypes.PortableRecord) (*issuedRecord, error) {
 	r := &issuedRecord{
 		Profile: p.Profile, DN: p.DN, Subject: p.CommonName, NotAfter: p.NotAfter, By: cmp.Or(p.By, b.by()), Line: p.Line, Grant: p.Grant, Renewable: new(bool), Imported: true, DER: p.DER,
 	}
 	if p.DER != nil {
 		leaf, err := x509.ParseCertificate(p.DER)
 		if err != nil || len(p.DER) > maxHeld || leaf.SerialNumber.Text(16) != c.Serial || !certs.SignedBy(leaf, b.own) {
-			return nil, ErrBadRequest.WithHint("the record %s has no certificate of this authority with that serial number", c.Serial)
+			return nil, pkitypes.ErrBadRequest.WithHint("the record %s has no certificate of this authority with that serial number", c.Serial)
 		}
 		profile, names := certs.Classify(leaf)
 		r.Profile, r.Hosts, r.NotBefore, r.NotAfter = cmp.Or(p.Profile, profile), names, leaf.NotBefore, leaf.NotAfter

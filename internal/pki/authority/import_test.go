@@ -12,25 +12,26 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-func (h *house) export(name string) (p *Portable, records []PortableRecord) {
+func (h *house) export(name string) (p *pkitypes.Portable, records []pkitypes.PortableRecord) {
 	h.t.Helper()
 	var b bytes.Buffer
 	h.check(h.Mover().Export(h.t.Context(), h.admin, name, func() (io.Writer, error) { return &b, nil }))
 	dec := json.NewDecoder(&b)
 	h.check(dec.Decode(&p))
 	for dec.More() {
-		records = append(records, PortableRecord{})
+		records = append(records, pkitypes.PortableRecord{})
 		h.check(dec.Decode(&records[len(records)-1]))
 	}
 	return p, records
 }
 
-func (h *house) moveIn(name string, p *Portable, records []PortableRecord) *Named {
+func (h *house) moveIn(name string, p *pkitypes.Portable, records []pkitypes.PortableRecord) *Named {
 	h.t.Helper()
 	ctx, m := h.t.Context(), h.Mover()
 	i, err := m.Begin(ctx, h.admin, name, p, int64(len(records)))
@@ -50,14 +51,14 @@ func TestMovesRefused(t *testing.T) {
 	h, ctx := newHouse(t), t.Context()
 	m := h.Mover()
 	h.create("web")
-	_, err := h.Lifecycle.Create(ctx, h.admin, CreateRequest{Name: "other", Mode: ModeInternal})
+	_, err := h.Lifecycle.Create(ctx, h.admin, CreateRequest{Name: "other", Mode: pkitypes.ModeInternal})
 	h.check(err)
 	web, _ := h.export("web")
 	other, _ := h.export("other")
 	i, err := m.Begin(ctx, h.admin, "web", web, 1)
 	h.check(err)
-	refused := func(what string, want error) func(*Import, error) {
-		return func(_ *Import, err error) {
+	refused := func(what string, want error) func(*pkitypes.Import, error) {
+		return func(_ *pkitypes.Import, err error) {
 			t.Helper()
 			if !errors.Is(err, want) {
 				t.Errorf("%s: %v, want %v", what, err, want)
@@ -65,7 +66,7 @@ func TestMovesRefused(t *testing.T) {
 		}
 	}
 	never := func() (io.Writer, error) { t.Error("a file was begun"); return io.Discard, nil }
-	one := []PortableRecord{{Serial: "1", RevokedAt: h.now}}
+	one := []pkitypes.PortableRecord{{Serial: "1", RevokedAt: h.now}}
 	for _, who := range []policy.Principal{{}, policy.NewHolder("bob", policy.Certificate{Issuer: "aa", Serial: "02"}, policy.RoleClient, true)} {
 		refused("begin", errNotAdmin)(m.Begin(ctx, who, "web", web, 0))
 		refused("add", errNotAdmin)(m.Add(ctx, who, "web", i.ID, 0, one))
@@ -73,37 +74,37 @@ func TestMovesRefused(t *testing.T) {
 		refused("export", errNotAdmin)(nil, m.Export(ctx, who, "web", never))
 	}
 	for _, name := range []string{"admin", "member", "root", "services"} {
-		refused(name, ErrBadRequest)(nil, m.Export(ctx, h.admin, name, never))
+		refused(name, pkitypes.ErrBadRequest)(nil, m.Export(ctx, h.admin, name, never))
 	}
 	mixed, admins := *web, *web
 	key, err := certs.EncodeKey(h.ClusterIssuers.issuers[policy.RoleAdmin].Signer)
 	h.check(err)
 	mixed.Key, admins.Key, admins.Chain = other.Key, string(key), string(certs.EncodeCertificates(h.ClusterIssuers.issuers[policy.RoleAdmin].Certificate))
 	refused("another's key", certs.ErrBadChain)(m.Begin(ctx, h.admin, "new", &mixed, 0))
-	refused("the issuer of admins", ErrBadRequest)(m.Begin(ctx, h.admin, "new", &admins, 0))
+	refused("the issuer of admins", pkitypes.ErrBadRequest)(m.Begin(ctx, h.admin, "new", &admins, 0))
 	refused("one key, two names", errImport)(m.Begin(ctx, h.admin, "new", web, 0))
-	refused("the name of a role", ErrAuthorityExists)(m.Begin(ctx, h.admin, "admin", web, 0))
+	refused("the name of a role", pkitypes.ErrAuthorityExists)(m.Begin(ctx, h.admin, "admin", web, 0))
 	refused("another id", errImport)(m.Add(ctx, h.admin, "web", "x", 0, one))
 	refused("a gap", errImport)(m.Add(ctx, h.admin, "web", i.ID, 1, one))
 	foreign, own := h.sign("other", "a.example"), h.sign("web", "a.example")
-	for what, r := range map[string]PortableRecord{
+	for what, r := range map[string]pkitypes.PortableRecord{
 		"foreign": {Serial: foreign.SerialNumber.Text(16), DER: foreign.Raw}, "another serial": {Serial: "1", DER: own.Raw}, "empty": {Serial: "1"},
 		"a path": {Serial: "../1", RevokedAt: h.now}, "removeFromCRL": {Serial: "1", RevokedAt: h.now, Reason: 8},
 	} {
-		refused(what, ErrBadRequest)(m.Add(ctx, h.admin, "web", i.ID, 0, []PortableRecord{r}))
+		refused(what, pkitypes.ErrBadRequest)(m.Add(ctx, h.admin, "web", i.ID, 0, []pkitypes.PortableRecord{r}))
 	}
 	_, err = m.Add(ctx, h.admin, "web", i.ID, 0, one)
 	h.check(err)
 	refused("another authority at the end", errImport)(m.Finish(ctx, h.admin, "web", i.ID, other))
 	h.issue("web", "client", "x", 0)
-	for _, to := range []Phase{Staged, Applied, Idle} {
-		_, err = h.NamedRotation.Replace(ctx, h.admin, ReplaceStep{Name: "web", To: to})
+	for _, to := range []pkitypes.Phase{pkitypes.Staged, pkitypes.Applied, pkitypes.Idle} {
+		_, err = h.NamedRotation.Replace(ctx, h.admin, pkitypes.ReplaceStep{Name: "web", To: to})
 		h.check(err)
 	}
 	refused("a key that was replaced", errImport)(m.Begin(ctx, h.admin, "new", web, 0))
 	elsewhere := newHouse(t)
 	elsewhere.create("web")
-	refused("a name in use", ErrAuthorityExists)(elsewhere.Mover().Begin(ctx, h.admin, "web", web, 0))
+	refused("a name in use", pkitypes.ErrAuthorityExists)(elsewhere.Mover().Begin(ctx, h.admin, "web", web, 0))
 }
 
 // TestImportInterrupted: until the last record has come there is no authority and no list, and steps that are repeated count once.
@@ -113,7 +114,7 @@ func TestImportInterrupted(t *testing.T) {
 	from.create("web")
 	p, _ := from.export("web")
 	p.ListNumber = 4095
-	records := []PortableRecord{{Serial: "00", RevokedAt: h.now}, {Serial: "0A", NotAfter: h.now}, {Serial: "0b", NotAfter: h.now}, {Serial: "B", NotAfter: h.now, RevokedAt: h.now}}
+	records := []pkitypes.PortableRecord{{Serial: "00", RevokedAt: h.now}, {Serial: "0A", NotAfter: h.now}, {Serial: "0b", NotAfter: h.now}, {Serial: "B", NotAfter: h.now, RevokedAt: h.now}}
 	m := h.Mover()
 	i, err := m.Begin(ctx, h.admin, "web", p, 4)
 	h.check(err)
@@ -125,14 +126,14 @@ func TestImportInterrupted(t *testing.T) {
 		t.Errorf("half of an import ends: %v", err)
 	}
 	h.check(h.Maintain(ctx))
-	if _, err := h.CRLs.RenewedList(ctx, "web"); !errors.Is(err, ErrNoSuchAuthority) || !strings.Contains(fault.From(err).Hint, "import") {
+	if _, err := h.CRLs.RenewedList(ctx, "web"); !errors.Is(err, pkitypes.ErrNoSuchAuthority) || !strings.Contains(fault.From(err).Hint, "import") {
 		t.Errorf("the list of half an authority: %v", err)
 	}
 	n := h.moveIn("web", p, records)
 	if number, serials := h.revoked(n); number != 4096 || !slices.Equal(serials, []string{"0", "b"}) {
 		t.Errorf("list %d: %v", number, serials)
 	}
-	if _, err := h.Revoker.Revoke(ctx, h.admin, RevokeRequest{Authority: "web", Serial: "10"}); !errors.Is(err, ErrNoSuchCertificate) {
+	if _, err := h.Revoker.Revoke(ctx, h.admin, RevokeRequest{Authority: "web", Serial: "10"}); !errors.Is(err, pkitypes.ErrNoSuchCertificate) {
 		t.Errorf("10 was taken for 0A: %v", err)
 	}
 	_, err = m.Begin(ctx, h.admin, "web", p, 1)
@@ -146,7 +147,7 @@ func TestImportInterrupted(t *testing.T) {
 func TestCopyRevivesNothing(t *testing.T) {
 	t.Parallel()
 	from, h, ctx := newHouse(t), newHouse(t), t.Context()
-	inner, err := from.Lifecycle.Create(ctx, from.admin, CreateRequest{Name: "web", Mode: ModeInternal})
+	inner, err := from.Lifecycle.Create(ctx, from.admin, CreateRequest{Name: "web", Mode: pkitypes.ModeInternal})
 	from.check(err)
 	ended := from.issue("web", "client", "ended", 0)
 	from.now = from.now.Add(100 * 24 * time.Hour)
@@ -155,12 +156,12 @@ func TestCopyRevivesNothing(t *testing.T) {
 	second := from.renew(first)
 	p, records := from.export("web")
 	n := h.moveIn("web", p, records)
-	if n.Mode != ModeExternal || !n.trusted().Equal(inner.trusted()) {
+	if n.Mode != pkitypes.ModeExternal || !n.trusted().Equal(inner.trusted()) {
 		t.Errorf("its mode is %s, or its ca.pem has changed", n.Mode)
 	}
 	h.refuses("ended", h.renewal(ended, ended.key), certs.ErrPolicy)
 	third := h.renew(second)
-	h.moveIn("web", p, []PortableRecord{{Serial: first.SerialNumber.Text(16), RevokedAt: h.now, Reason: 1}})
+	h.moveIn("web", p, []pkitypes.PortableRecord{{Serial: first.SerialNumber.Text(16), RevokedAt: h.now, Reason: 1}})
 	h.moveIn("web", p, records)
 	for i, c := range []held{first, second, third} {
 		if s, err := h.Responder.Standing(ctx, n, c.SerialNumber); err != nil || s.RevokedAt.IsZero() {
@@ -187,10 +188,10 @@ func FuzzImportedRecord(f *testing.F) {
 	}
 	f.Add(own.Issuers[0].Certificate.Raw, own.Issuers[0].Certificate.SerialNumber.Bytes(), "")
 	f.Add([]byte{}, []byte{1}, "/CN=a\nb")
-	b := &importBatch{base: &base{o: Options{Now: func() time.Time { return src.Now }}}, own: own.Root, count: new(Import)}
+	b := &importBatch{base: &base{o: Options{Now: func() time.Time { return src.Now }}}, own: own.Root, count: new(pkitypes.Import)}
 	f.Fuzz(func(t *testing.T, der, serial []byte, dn string) {
-		r, err := b.record(policy.Certificate{Serial: new(big.Int).SetBytes(serial).Text(16)}, &PortableRecord{DER: append([]byte(nil), der...), DN: dn, Renewable: true})
-		if err != nil && !errors.Is(err, ErrBadRequest) || err == nil && (*r.Renewable || strings.ContainsAny(r.DN, "\t\n\x1b")) {
+		r, err := b.record(policy.Certificate{Serial: new(big.Int).SetBytes(serial).Text(16)}, &pkitypes.PortableRecord{DER: append([]byte(nil), der...), DN: dn, Renewable: true})
+		if err != nil && !errors.Is(err, pkitypes.ErrBadRequest) || err == nil && (*r.Renewable || strings.ContainsAny(r.DN, "\t\n\x1b")) {
 			t.Errorf("%+v, %v", r, err)
 		}
 	})
@@ -203,8 +204,8 @@ func TestImportedKeyIsKept(t *testing.T) {
 	from.create("web")
 	p, _ := from.export("web")
 	h.moveIn("web", p, nil)
-	for _, step := range []struct{ to, want Phase }{{Staged, Staged}, {Applied, Applied}, {Idle, Idle}, {Staged, Applied}} {
-		_, err := h.NamedRotation.Replace(ctx, h.admin, ReplaceStep{Name: "web", To: step.to})
+	for _, step := range []struct{ to, want pkitypes.Phase }{{pkitypes.Staged, pkitypes.Staged}, {pkitypes.Applied, pkitypes.Applied}, {pkitypes.Idle, pkitypes.Idle}, {pkitypes.Staged, pkitypes.Applied}} {
+		_, err := h.NamedRotation.Replace(ctx, h.admin, pkitypes.ReplaceStep{Name: "web", To: step.to})
 		h.check(err)
 		n, err := h.Directory.Lookup(ctx, "web")
 		h.check(err)

@@ -6,32 +6,14 @@ import (
 	"errors"
 	"slices"
 	"strings"
-	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
-
-// Credential is something that gives its holder access now. It contains no secret.
-type Credential struct {
-	ID        string    `json:"id"` // the argument of `holdfast credential revoke`
-	Kind      string    `json:"kind"`
-	Subject   string    `json:"subject,omitempty"`
-	Authority string    `json:"authority,omitempty"`
-	Via       string    `json:"obtained,omitempty"` // of a certificate: admin, host, grant, oidc, acme or swarm
-	Created   time.Time `json:"created,omitzero"`
-	By        string    `json:"by,omitempty"`
-	Parent    string    `json:"parent,omitempty"` // ISSUER/SERIAL of the certificate that has created it
-	Expires   time.Time `json:"expires,omitzero"`
-	LastUsed  time.Time `json:"lastUsed,omitzero"`
-	Renewable bool      `json:"renewable,omitempty"`
-	Member    string    `json:"member,omitempty"` // on whose host it is
-	Serial    string    `json:"serial,omitempty"` // of the admin certificate of a standby
-	Shared    bool      `json:"shared,omitempty"` // every member can read its secret
-}
 
 // CredentialKinds lists the kinds of credentials. Certificates of the cluster's own issuers have the
 // name of their issuer as their kind.
@@ -57,27 +39,12 @@ type CredentialRows struct {
 	Kinds  []string
 	Shared bool // some of them are Credential.Shared
 	// Read describes the row whose key ends with name. It returns nil if the row gives no access.
-	Read func(ctx context.Context, name string, value []byte) (*Credential, error)
+	Read func(ctx context.Context, name string, value []byte) (*pkitypes.Credential, error)
 }
 
 // span returns the keys of the rows, without those before from.
 func (r CredentialRows) span(from string) storage.Span {
 	return storage.Span{Start: []byte(max(r.Prefix, from)), End: []byte(strings.TrimSuffix(r.Prefix, "/") + "0")}
-}
-
-// CredentialQuery selects credentials. The zero value selects all but the certificates of named CAs.
-type CredentialQuery struct {
-	Kind   string
-	By     string   // the name of the creator
-	Admins []string // serial numbers of admin certificates: one of them, or a renewal, is the creator
-	Shared bool     // only those that are Credential.Shared
-	From   string   // CredentialPage.Next
-}
-
-// CredentialPage is a page of credentials. It can be empty although Next is not.
-type CredentialPage struct {
-	Credentials []Credential `json:"credentials"`
-	Next        string       `json:"next,omitempty"`
 }
 
 // Inventory lists everything that gives access.
@@ -90,9 +57,9 @@ type Inventory struct {
 }
 
 // Credentials returns a page of credentials.
-func (in *Inventory) Credentials(ctx context.Context, q CredentialQuery) (*CredentialPage, error) {
+func (in *Inventory) Credentials(ctx context.Context, q pkitypes.CredentialQuery) (*pkitypes.CredentialPage, error) {
 	if q.Kind != "" && !slices.Contains(CredentialKinds(), q.Kind) {
-		return nil, ErrBadRequest.WithHint("the kinds of credentials are %s", strings.Join(CredentialKinds(), ", "))
+		return nil, pkitypes.ErrBadRequest.WithHint("the kinds of credentials are %s", strings.Join(CredentialKinds(), ", "))
 	}
 	sources, err := in.sources(ctx, q)
 	if err != nil {
@@ -102,7 +69,7 @@ func (in *Inventory) Credentials(ctx context.Context, q CredentialQuery) (*Crede
 	if err != nil {
 		return nil, err
 	}
-	out, seen := &CredentialPage{Credentials: []Credential{}}, 0
+	out, seen := &pkitypes.CredentialPage{Credentials: []pkitypes.Credential{}}, 0
 	for _, rows := range sources {
 		span := rows.span(q.From)
 		if string(span.Start) >= string(span.End) {
@@ -138,7 +105,7 @@ func (in *Inventory) Credentials(ctx context.Context, q CredentialQuery) (*Crede
 }
 
 // sources returns the rows that can have what a query selects, in the order of their keys.
-func (in *Inventory) sources(ctx context.Context, q CredentialQuery) ([]CredentialRows, error) {
+func (in *Inventory) sources(ctx context.Context, q pkitypes.CredentialQuery) ([]CredentialRows, error) {
 	all := append(slices.Clone(in.o.Credentials),
 		CredentialRows{Prefix: grantPrefix, Kinds: []string{kindRequestToken, kindClientGrant, kindCFSSLKey, kindOIDCGrant}, Shared: true, Read: in.readGrant},
 		CredentialRows{Prefix: tokenPrefix, Kinds: []string{kindJoinToken}, Read: in.readJoinToken},
@@ -148,8 +115,8 @@ func (in *Inventory) sources(ctx context.Context, q CredentialQuery) ([]Credenti
 		return nil, err
 	}
 	for _, n := range current {
-		unasked := n.Mode != ModeRole && q.Kind == "" && q.By == "" && len(q.Admins) == 0
-		if q.Shared || unasked || n.Name != n.successor() || n.Mode == ModeRoot || n.role == policy.RoleMember || n.Certificate() == nil {
+		unasked := n.Mode != pkitypes.ModeRole && q.Kind == "" && q.By == "" && len(q.Admins) == 0
+		if q.Shared || unasked || n.Name != n.successor() || n.Mode == pkitypes.ModeRoot || n.role == policy.RoleMember || n.Certificate() == nil {
 			continue
 		}
 		generations, err := in.directory.revocable(ctx, n)
@@ -170,10 +137,10 @@ func (in *Inventory) sources(ctx context.Context, q CredentialQuery) ([]Credenti
 // certificates returns the rows of what one generation of the CA n has issued.
 func (in *Inventory) certificates(n, generation *Named) CredentialRows {
 	issuer, kind := certs.KeyDigest(generation.Certificate()), kindCertificate
-	if n.Mode == ModeRole {
+	if n.Mode == pkitypes.ModeRole {
 		kind = n.Name
 	}
-	read := func(ctx context.Context, serial string, value []byte) (*Credential, error) {
+	read := func(ctx context.Context, serial string, value []byte) (*pkitypes.Credential, error) {
 		name, r := policy.Certificate{Issuer: issuer, Serial: serial}, new(issuedRecord)
 		if err := decodeRecord(&mvcc.KV{Key: issuedKey(issuer, serial), Value: value}, r); err != nil {
 			return nil, err
@@ -197,7 +164,7 @@ func (in *Inventory) certificates(n, generation *Named) CredentialRows {
 		if revoked, err := in.look(ctx, state.RevokedKey(name), true); err != nil || revoked != nil {
 			return nil, err
 		}
-		c := &Credential{
+		c := &pkitypes.Credential{
 			ID: kindCertificate + "/" + n.Name + "/" + serial, Kind: kind, Subject: cmp.Or(r.Subject, strings.Join(r.Hosts, ",")), Authority: n.Name, Via: r.via(),
 			Created: r.NotBefore, By: r.By, Parent: r.Parent, Expires: r.NotAfter, Renewable: renewable,
 		}
@@ -219,12 +186,12 @@ func (in *Inventory) grantRenews(ctx context.Context, id string) (bool, error) {
 	return err == nil && g.Revoked == nil, err
 }
 
-func (in *Inventory) readGrant(ctx context.Context, id string, value []byte) (*Credential, error) {
+func (in *Inventory) readGrant(ctx context.Context, id string, value []byte) (*pkitypes.Credential, error) {
 	g, err := parseGrant(&mvcc.KV{Key: grantKey(id), Value: value})
 	if err != nil || !g.open(in.o.Now()) {
 		return nil, err
 	}
-	c := &Credential{
+	c := &pkitypes.Credential{
 		ID: "grant/" + id, Kind: kindRequestToken, Subject: g.To, Authority: g.Authority, Created: g.Created, By: g.By, Parent: g.Parent, Expires: g.Expires,
 	}
 	secret := grantTokenKey(id)
@@ -244,7 +211,7 @@ func (in *Inventory) readGrant(ctx context.Context, id string, value []byte) (*C
 	return c, nil
 }
 
-func (in *Inventory) readJoinToken(_ context.Context, id string, value []byte) (*Credential, error) {
+func (in *Inventory) readJoinToken(_ context.Context, id string, value []byte) (*pkitypes.Credential, error) {
 	if strings.Contains(id, "/") { // the secret of a grant
 		return nil, nil
 	}
@@ -252,15 +219,15 @@ func (in *Inventory) readJoinToken(_ context.Context, id string, value []byte) (
 	if err := decodeRecord(&mvcc.KV{Key: []byte(tokenPrefix + id), Value: value}, &r); err != nil || in.o.Now().After(r.Expires) {
 		return nil, err
 	}
-	return &Credential{
+	return &pkitypes.Credential{
 		ID: kindJoinToken + "/" + id, Kind: kindJoinToken, Created: r.Created, By: r.By, Parent: r.Parent, Expires: r.Expires, LastUsed: r.Used, Member: r.Member,
 	}, nil
 }
 
 // createdBy returns the test for the creator that a query names.
-func (in *Inventory) createdBy(ctx context.Context, q CredentialQuery) (func(*Credential) (bool, error), error) {
+func (in *Inventory) createdBy(ctx context.Context, q pkitypes.CredentialQuery) (func(*pkitypes.Credential) (bool, error), error) {
 	if len(q.Admins) == 0 {
-		return func(c *Credential) (bool, error) { return q.By == "" || c.By == q.By, nil }, nil
+		return func(c *pkitypes.Credential) (bool, error) { return q.By == "" || c.By == q.By, nil }, nil
 	}
 	issuers, err := in.directory.revocable(ctx, in.own.roleNamed(Roles()[policy.RoleAdmin]))
 	if err != nil {
@@ -273,13 +240,13 @@ func (in *Inventory) createdBy(ctx context.Context, q CredentialQuery) (func(*Cr
 			r, err := in.records.issued(ctx, c, true)
 			if err == nil {
 				lines[lineOf(c, r)], names[r.Subject] = true, true
-			} else if !errors.Is(err, ErrNoSuchCertificate) {
+			} else if !errors.Is(err, pkitypes.ErrNoSuchCertificate) {
 				return nil, err
 			}
 		}
 	}
 	parents := map[string]bool{}
-	return func(c *Credential) (bool, error) {
+	return func(c *pkitypes.Credential) (bool, error) {
 		if c.Parent == "" { // an earlier release has recorded only the name
 			return names[c.By] && c.Via != viaGrant && c.Via != viaOIDC, nil
 		}
@@ -287,7 +254,7 @@ func (in *Inventory) createdBy(ctx context.Context, q CredentialQuery) (func(*Cr
 			return is, nil
 		}
 		r, err := in.records.issued(ctx, parseName(c.Parent), true)
-		if errors.Is(err, ErrNoSuchCertificate) {
+		if errors.Is(err, pkitypes.ErrNoSuchCertificate) {
 			r, err = new(issuedRecord), nil
 		}
 		if err != nil {
@@ -299,8 +266,8 @@ func (in *Inventory) createdBy(ctx context.Context, q CredentialQuery) (func(*Cr
 }
 
 // shared lists the credentials whose secret every member can read, as far as this member has applied.
-func (in *Inventory) shared(ctx context.Context) (list []Credential, err error) {
-	sources, err := in.sources(ctx, CredentialQuery{Shared: true})
+func (in *Inventory) shared(ctx context.Context) (list []pkitypes.Credential, err error) {
+	sources, err := in.sources(ctx, pkitypes.CredentialQuery{Shared: true})
 	for _, rows := range sources {
 		err = errors.Join(err, in.scan(ctx, rows.span(""), true, func(kv *mvcc.KV) error {
 			c, err := rows.Read(ctx, string(kv.Key[len(rows.Prefix):]), kv.Value)

@@ -7,13 +7,14 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // credentials returns all pages of a query.
-func (h *house) credentials(q CredentialQuery) (all []Credential) {
+func (h *house) credentials(q pkitypes.CredentialQuery) (all []pkitypes.Credential) {
 	h.t.Helper()
 	for {
 		page, err := h.Inventory.Credentials(h.t.Context(), q)
@@ -25,7 +26,7 @@ func (h *house) credentials(q CredentialQuery) (all []Credential) {
 }
 
 // wantCredentials checks the result of a query, each credential as "KIND SUBJECT".
-func (h *house) wantCredentials(q CredentialQuery, want ...string) {
+func (h *house) wantCredentials(q pkitypes.CredentialQuery, want ...string) {
 	h.t.Helper()
 	var got []string
 	for _, c := range h.credentials(q) {
@@ -39,9 +40,9 @@ func (h *house) wantCredentials(q CredentialQuery, want ...string) {
 func TestInventory(t *testing.T) {
 	t.Parallel()
 	h, ctx := newHouse(t), t.Context()
-	_, err := h.Inventory.Credentials(ctx, CredentialQuery{Kind: "password"})
-	h.wantError("an unknown kind", err, ErrBadRequest)
-	h.wantCredentials(CredentialQuery{})
+	_, err := h.Inventory.Credentials(ctx, pkitypes.CredentialQuery{Kind: "password"})
+	h.wantError("an unknown kind", err, pkitypes.ErrBadRequest)
+	h.wantCredentials(pkitypes.CredentialQuery{})
 
 	h.create("web")
 	h.renew(h.hostAdmin(h.o.Member))
@@ -56,12 +57,12 @@ func TestInventory(t *testing.T) {
 		grants = append(grants, g)
 	}
 	h.obtain("a.example", h.withGrant(grants[4]))
-	h.wantCredentials(CredentialQuery{},
+	h.wantCredentials(pkitypes.CredentialQuery{},
 		"admin admin", "admin admin", "cfssl-key cfssl", "client bob", "client-grant bob", "join-token ", "oidc-grant pods", "request-token token")
-	h.wantCredentials(CredentialQuery{Kind: kindCertificate}, "certificate a.example")
-	h.wantCredentials(CredentialQuery{Shared: true}, "cfssl-key cfssl")
-	h.wantCredentials(CredentialQuery{By: "once"}, "certificate a.example")
-	for _, c := range h.credentials(CredentialQuery{}) {
+	h.wantCredentials(pkitypes.CredentialQuery{Kind: kindCertificate}, "certificate a.example")
+	h.wantCredentials(pkitypes.CredentialQuery{Shared: true}, "cfssl-key cfssl")
+	h.wantCredentials(pkitypes.CredentialQuery{By: "once"}, "certificate a.example")
+	for _, c := range h.credentials(pkitypes.CredentialQuery{}) {
 		host := c.Via == viaHost && c.Member == memberName(h.o.Member) && c.Renewable
 		if c.ID == "" || c.Created.IsZero() || c.Expires.IsZero() || !host && (c.By != "ann" || c.Parent != ParentOf(h.admin)) {
 			t.Errorf("%+v", c)
@@ -73,9 +74,9 @@ func TestInventory(t *testing.T) {
 		_, err := h.Grants.RevokeGrant(ctx, h.admin, g.ID)
 		h.check(err)
 	}
-	h.wantCredentials(CredentialQuery{}, "admin admin", "admin admin", "join-token ", "request-token token")
+	h.wantCredentials(pkitypes.CredentialQuery{}, "admin admin", "admin admin", "join-token ", "request-token token")
 	h.now = h.now.Add(LeafLife + time.Hour)
-	h.wantCredentials(CredentialQuery{})
+	h.wantCredentials(pkitypes.CredentialQuery{})
 }
 
 // TestInventoryOfExpiredCertificates: a certificate gives access for as long as it can be renewed.
@@ -87,13 +88,13 @@ func TestInventoryOfExpiredCertificates(t *testing.T) {
 	h.obtain("acme.example", h.withACME)
 	h.obtain("granted.example", h.withGrant(g))
 	last := h.renew(h.issue("web", "client", "renewed", 0))
-	q := CredentialQuery{Kind: kindCertificate}
+	q := pkitypes.CredentialQuery{Kind: kindCertificate}
 	h.now = last.NotAfter.Add(time.Hour)
 	h.wantCredentials(q, "certificate granted.example", "certificate renewed")
 	_, err := h.Grants.RevokeGrant(t.Context(), h.admin, g.ID)
 	h.check(err)
 	h.wantCredentials(q, "certificate renewed")
-	h.replace("web", Staged, Applied, Idle)
+	h.replace("web", pkitypes.Staged, pkitypes.Applied, pkitypes.Idle)
 	h.wantCredentials(q, "certificate renewed")
 	_, err = h.Revoker.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", CommonName: "renewed"})
 	h.check(err)
@@ -115,16 +116,16 @@ func TestInventoryOfOneAdmin(t *testing.T) {
 	h.issue("web", "client", "issued", 0)
 	h.admin = ann
 	h.revoke("admin", second, "")
-	h.wantCredentials(CredentialQuery{Admins: []string{second.SerialNumber.Text(16)}},
+	h.wantCredentials(pkitypes.CredentialQuery{Admins: []string{second.SerialNumber.Text(16)}},
 		"certificate issued", "client earlier", "request-token first", "request-token second")
-	h.wantCredentials(CredentialQuery{Admins: []string{"01"}})
+	h.wantCredentials(pkitypes.CredentialQuery{Admins: []string{"01"}})
 }
 
 func TestInventoryPages(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
-	h.o.Credentials = []CredentialRows{{Prefix: "acme/account/", Kinds: []string{"acme-account"}, Read: func(_ context.Context, name string, _ []byte) (*Credential, error) {
-		return &Credential{ID: name, Kind: "acme-account"}, nil
+	h.o.Credentials = []CredentialRows{{Prefix: "acme/account/", Kinds: []string{"acme-account"}, Read: func(_ context.Context, name string, _ []byte) (*pkitypes.Credential, error) {
+		return &pkitypes.Credential{ID: name, Kind: "acme-account"}, nil
 	}}}
 	var rows []*state.Put
 	for i := range scanPage + 1 {
@@ -134,7 +135,7 @@ func TestInventoryPages(t *testing.T) {
 	h.check(err)
 	h.client("bob")
 	ids := map[string]bool{}
-	all := h.credentials(CredentialQuery{})
+	all := h.credentials(pkitypes.CredentialQuery{})
 	for _, c := range all {
 		ids[c.ID] = true
 	}
@@ -151,7 +152,7 @@ func TestLastUse(t *testing.T) {
 	bob := h.issue("client", "", "bob", 0)
 	want := func(on *house, at time.Time) {
 		t.Helper()
-		all := on.credentials(CredentialQuery{})
+		all := on.credentials(pkitypes.CredentialQuery{})
 		if len(all) != 2 || !all[0].LastUsed.Equal(at) || !all[1].LastUsed.Equal(at) {
 			t.Errorf("%+v, want %v", all, at)
 		}
@@ -191,14 +192,14 @@ func TestRevokeJoinToken(t *testing.T) {
 	h.check(err)
 	h.wantError("a client", h.Joining.RevokeToken(ctx, h.as("client", policy.RoleClient, h.issue("client", "", "bob", 0)), memberName(kept.ID)), errNotAdmin)
 	for _, id := range []string{"", "x", "0000000000000001", "request/" + memberName(kept.ID)} {
-		h.wantError("the ID "+id, h.Joining.RevokeToken(ctx, h.admin, id), ErrNoSuchToken)
+		h.wantError("the ID "+id, h.Joining.RevokeToken(ctx, h.admin, id), pkitypes.ErrNoSuchToken)
 	}
 	for range 2 {
 		h.check(h.Joining.RevokeToken(ctx, h.admin, memberName(revoked.ID)))
 	}
-	h.wantError("a revoked token", h.admit(ctx, revoked.Text()), ErrBadToken)
+	h.wantError("a revoked token", h.admit(ctx, revoked.Text()), pkitypes.ErrBadToken)
 	h.check(h.admit(ctx, kept.Text()))
-	list := h.credentials(CredentialQuery{Kind: kindJoinToken})
+	list := h.credentials(pkitypes.CredentialQuery{Kind: kindJoinToken})
 	if len(list) != 1 || list[0].ID != kindJoinToken+"/"+memberName(kept.ID) || !list[0].LastUsed.Equal(h.now) || list[0].Member == "" {
 		t.Errorf("%+v", list)
 	}

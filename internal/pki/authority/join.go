@@ -13,7 +13,7 @@ import (
 	"strconv"
 	"time"
 
-	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
@@ -50,10 +50,10 @@ func (j *Joining) CreateToken(ctx context.Context, who policy.Principal, life ti
 	}
 	root := j.own.Root()
 	if root == nil {
-		return certs.Token{}, ErrNoAuthority
+		return certs.Token{}, pkitypes.ErrNoAuthority
 	}
 	if life <= 0 || life > 30*24*time.Hour {
-		return certs.Token{}, ErrBadRequest.WithHint("the lifetime of a token is between a second and 30 days")
+		return certs.Token{}, pkitypes.ErrBadRequest.WithHint("the lifetime of a token is between a second and 30 days")
 	}
 	token, err := certs.NewToken(j.o.Rand, certs.RootDigest(root), j.o.Endpoints())
 	if err != nil {
@@ -73,9 +73,6 @@ func (j *Joining) CreateToken(ctx context.Context, who policy.Principal, life ti
 	j.o.Log.Info("created a join token", "token", token, "by", who.String(), "expires", j.o.Now().Add(life))
 	return token, nil
 }
-
-// ErrNoSuchToken is returned for the ID of a join token that does not exist.
-var ErrNoSuchToken = fault.New(fault.NotFound, "there is no such join token")
 
 // RevokeToken makes a join token expire now. A member that has joined with it stays.
 func (j *Joining) RevokeToken(ctx context.Context, who policy.Principal, id string) error {
@@ -100,58 +97,25 @@ func (j *Joining) RevokeToken(ctx context.Context, who policy.Principal, id stri
 			return err
 		}
 	}
-	return ErrNoSuchToken.WithHint("see: holdfast credential list --kind join-token")
-}
-
-// JoinRequest is the request of a new member.
-type JoinRequest struct {
-	Token    string   `json:"token"`
-	Name     string   `json:"name"`
-	PeerURLs []string `json:"peerURLs"`
-	Hosts    []string `json:"hosts"`   // names and addresses for its certificate
-	PeerCSR  []byte   `json:"peerCSR"` // DER
-	ServeCSR []byte   `json:"serveCSR"`
-}
-
-// JoinAnswer is the answer to a JoinRequest.
-type JoinAnswer struct {
-	Cluster uint64            `json:"cluster,string"`
-	Member  uint64            `json:"member,string"`
-	Members []JoinMember      `json:"members"`
-	Root    []byte            `json:"root"`    // DER
-	Issuers map[string][]byte `json:"issuers"` // DER by role
-	Peer    [][]byte          `json:"peer"`    // DER chain, leaf first
-	Serve   [][]byte          `json:"serve"`
-	Secret  []byte            `json:"secret"` // the cluster secret
-	Level   uint32            `json:"level"`
-	Retired [][]byte          `json:"retired,omitempty"` // DER: roots that were replaced, and issuers below them
-}
-
-// JoinMember is one member in a JoinAnswer.
-type JoinMember struct {
-	ID         uint64   `json:"id,string"`
-	Name       string   `json:"name"`
-	PeerURLs   []string `json:"peerURLs"`
-	ClientURLs []string `json:"clientURLs"`
-	Learner    bool     `json:"learner"`
+	return pkitypes.ErrNoSuchToken.WithHint("see: holdfast credential list --kind join-token")
 }
 
 // Admit admits a new member. It binds the token to the request's key, adds the member as a learner, issues its certificates and returns
 // the cluster secret. A request with the same key can be repeated, for example after a lost answer.
-func (j *Joining) Admit(ctx context.Context, r JoinRequest) (*JoinAnswer, error) {
+func (j *Joining) Admit(ctx context.Context, r pkitypes.JoinRequest) (*pkitypes.JoinAnswer, error) {
 	token, err := certs.ParseToken(r.Token)
 	if err != nil {
 		Show(ctx, "malformed join token", false)
-		return nil, ErrBadToken
+		return nil, pkitypes.ErrBadToken
 	}
 	Show(ctx, token.String(), false)
 	peer, err := certs.ParseRequest(r.PeerCSR)
 	if err != nil {
-		return nil, ErrBadRequest.WithHint("%v", err)
+		return nil, pkitypes.ErrBadRequest.WithHint("%v", err)
 	}
 	serve, err := certs.ParseRequest(r.ServeCSR)
 	if err != nil {
-		return nil, ErrBadRequest.WithHint("%v", err)
+		return nil, pkitypes.ErrBadRequest.WithHint("%v", err)
 	}
 	if err := checkJoin(r); err != nil {
 		return nil, err
@@ -168,14 +132,14 @@ func (j *Joining) Admit(ctx context.Context, r JoinRequest) (*JoinAnswer, error)
 	return j.answerJoin(ctx, r, member, members, peer, serve)
 }
 
-func checkJoin(r JoinRequest) error {
+func checkJoin(r pkitypes.JoinRequest) error {
 	if len(r.PeerURLs) == 0 || len(r.PeerURLs) > 8 || len(r.Hosts) > 32 || r.Name == "" || len(r.Name) > 255 {
-		return ErrBadRequest.WithHint("a joining member needs a name, 1 to 8 peer URLs and at most 32 host names")
+		return pkitypes.ErrBadRequest.WithHint("a joining member needs a name, 1 to 8 peer URLs and at most 32 host names")
 	}
 	for _, p := range r.PeerURLs {
 		u, err := url.Parse(p)
 		if err != nil || u.Scheme != "https" || u.Host == "" || u.Path != "" || u.User != nil {
-			return ErrBadRequest.WithHint("peer URL %q: expected https://HOST:PORT", p)
+			return pkitypes.ErrBadRequest.WithHint("peer URL %q: expected https://HOST:PORT", p)
 		}
 	}
 	return nil
@@ -189,19 +153,19 @@ func (j *Joining) claim(ctx context.Context, token certs.Token, key [sha256.Size
 			return nil, err
 		}
 		if kv == nil {
-			return nil, ErrBadToken
+			return nil, pkitypes.ErrBadToken
 		}
 		var record tokenRecord
 		if err := json.Unmarshal(kv.Value, &record); err != nil || len(record.Hash) != sha256.Size {
-			return nil, fmt.Errorf("the row of %v: %w", token, errors.Join(err, ErrBadToken))
+			return nil, fmt.Errorf("the row of %v: %w", token, errors.Join(err, pkitypes.ErrBadToken))
 		}
 		genuine := token.Matches([sha256.Size]byte(record.Hash))
 		if Show(ctx, token.String(), genuine); !genuine || j.o.Now().After(record.Expires) {
-			return nil, ErrBadToken
+			return nil, pkitypes.ErrBadToken
 		}
 		if record.Key != nil {
 			if !bytes.Equal(record.Key, key[:]) {
-				return nil, ErrBadToken
+				return nil, pkitypes.ErrBadToken
 			}
 			return &record, nil
 		}
@@ -240,7 +204,7 @@ func (j *Joining) replace(ctx context.Context, key []byte, revision int64, v any
 
 // addOnce adds the member, or returns the one that was added before with this token. A token adds only one member, even if its holder sends
 // several requests at the same time.
-func (j *Joining) addOnce(ctx context.Context, r JoinRequest, token certs.Token, record *tokenRecord) (state.Member, []state.Member, error) {
+func (j *Joining) addOnce(ctx context.Context, r pkitypes.JoinRequest, token certs.Token, record *tokenRecord) (state.Member, []state.Member, error) {
 	members, err := j.o.Core.Membership.Members(ctx, j.o.System, true)
 	if err != nil {
 		return state.Member{}, nil, err
@@ -283,7 +247,7 @@ func (j *Joining) addOnce(ctx context.Context, r JoinRequest, token certs.Token,
 
 // adviseTaken adds advice if another member already has the addresses of the new one. Usually that is the same host, which has lost its
 // disk.
-func adviseTaken(err error, r JoinRequest, members []state.Member) error {
+func adviseTaken(err error, r pkitypes.JoinRequest, members []state.Member) error {
 	if !errors.Is(err, state.ErrPeerURLExists) {
 		return err
 	}
@@ -306,12 +270,12 @@ func madeBy(record *tokenRecord, members []state.Member) (state.Member, []state.
 			return m, members, nil
 		}
 	}
-	return state.Member{}, nil, ErrBadToken.WithHint("the member that joined with this token has been removed; create another token")
+	return state.Member{}, nil, pkitypes.ErrBadToken.WithHint("the member that joined with this token has been removed; create another token")
 }
 
 // orphan finds a member with the same addresses that an earlier, interrupted attempt has added. A member that has a name, or that is
 // recorded in a token's row, is not an orphan.
-func (j *Joining) orphan(ctx context.Context, r JoinRequest, members []state.Member) (state.Member, bool, error) {
+func (j *Joining) orphan(ctx context.Context, r pkitypes.JoinRequest, members []state.Member) (state.Member, bool, error) {
 	i := slices.IndexFunc(members, func(m state.Member) bool { return m.Name == "" && sameURLs(m.PeerURLs, r.PeerURLs) })
 	if i < 0 {
 		return state.Member{}, false, nil
@@ -328,7 +292,7 @@ func (j *Joining) orphan(ctx context.Context, r JoinRequest, members []state.Mem
 			return state.Member{}, false, fmt.Errorf("the row %s: %w", kv.Key, err)
 		}
 		if other.Member == memberName(members[i].ID) {
-			return state.Member{}, false, ErrBadToken.WithHint("member %s has these peer URLs, was added with another token and has never started. Remove it first (`holdfast ctl member remove %s`), or join with that token", other.Member, other.Member)
+			return state.Member{}, false, pkitypes.ErrBadToken.WithHint("member %s has these peer URLs, was added with another token and has never started. Remove it first (`holdfast ctl member remove %s`), or join with that token", other.Member, other.Member)
 		}
 	}
 	return members[i], true, nil
@@ -342,7 +306,7 @@ func (j *Joining) recordMember(ctx context.Context, token certs.Token, record *t
 			return false, err
 		}
 		if kv == nil {
-			return false, ErrBadToken
+			return false, pkitypes.ErrBadToken
 		}
 		var now tokenRecord
 		if err := json.Unmarshal(kv.Value, &now); err != nil {
@@ -364,8 +328,8 @@ func sameURLs(a, b []string) bool {
 }
 
 // answerJoin issues the member's certificates and builds the answer.
-func (j *Joining) answerJoin(ctx context.Context, r JoinRequest, m state.Member, members []state.Member, peer, serve *x509.CertificateRequest) (*JoinAnswer, error) {
-	answer := &JoinAnswer{Cluster: j.o.Cluster, Member: m.ID, Secret: j.o.Secret(), Issuers: map[string][]byte{}}
+func (j *Joining) answerJoin(ctx context.Context, r pkitypes.JoinRequest, m state.Member, members []state.Member, peer, serve *x509.CertificateRequest) (*pkitypes.JoinAnswer, error) {
+	answer := &pkitypes.JoinAnswer{Cluster: j.o.Cluster, Member: m.ID, Secret: j.o.Secret(), Issuers: map[string][]byte{}}
 	chain, err := j.members.issueTo(ctx, j.o.System, m.ID, certs.Request{Profile: certs.PeerProfile, CommonName: r.Name, Hosts: r.Hosts, Cluster: j.o.Cluster, Member: m.ID, Key: peer.PublicKey})
 	if err != nil {
 		return nil, err
@@ -385,7 +349,7 @@ func (j *Joining) answerJoin(ctx context.Context, r JoinRequest, m state.Member,
 		answer.Issuers[names[role]] = cert.Raw
 	}
 	for _, o := range members {
-		answer.Members = append(answer.Members, JoinMember{ID: o.ID, Name: o.Name, PeerURLs: o.PeerURLs, ClientURLs: o.ClientURLs, Learner: o.Learner})
+		answer.Members = append(answer.Members, pkitypes.JoinMember{ID: o.ID, Name: o.Name, PeerURLs: o.PeerURLs, ClientURLs: o.ClientURLs, Learner: o.Learner})
 	}
 	status, err := j.o.Core.Status(ctx, j.o.System)
 	if err != nil {

@@ -4,6 +4,7 @@ import (
 	"errors"
 	"slices"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -34,7 +35,7 @@ func (r *tokenRecord) nameToReplace(name string, members []state.Member) string 
 }
 
 // adviseSilent adds advice if the cluster takes no further member because one does not answer.
-func adviseSilent(err error, r JoinRequest, silent []state.Member) error {
+func adviseSilent(err error, r pkitypes.JoinRequest, silent []state.Member) error {
 	if !errors.Is(err, core.ErrUnhealthy) || fault.From(err).Hint != "" || len(silent) == 0 {
 		return err
 	}

@@ -5,6 +5,7 @@ import (
 	"strings"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -46,7 +47,7 @@ func TestAdviseSilent(t *testing.T) {
 		"has no name":    {[]state.Member{{ID: 2}}, "has never started"},
 		"nobody is away": {nil, ""},
 	} {
-		err := adviseSilent(core.ErrUnhealthy, JoinRequest{Name: "debian"}, test.silent)
+		err := adviseSilent(core.ErrUnhealthy, pkitypes.JoinRequest{Name: "debian"}, test.silent)
 		if hint := fault.From(err).Hint; !errors.Is(err, core.ErrUnhealthy) || !strings.Contains(hint, test.want) || (hint == "") != (test.want == "") {
 			t.Errorf("%s: %v, %q; want %q", name, err, hint, test.want)
 		}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -122,7 +123,7 @@ func (rs *records) relatives(ctx context.Context, l *lineRecord, victims []victi
 			continue
 		}
 		r, err := rs.issued(ctx, c, false)
-		if errors.Is(err, ErrNoSuchCertificate) { // of a former key, which the copy of an authority does not have
+		if errors.Is(err, pkitypes.ErrNoSuchCertificate) { // of a former key, which the copy of an authority does not have
 			continue
 		}
 		if err != nil {

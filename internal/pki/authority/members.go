@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
@@ -62,7 +63,7 @@ func (mc *MemberCertificates) Reissue(ctx context.Context, previous policy.Certi
 		if err == nil && record.By == mc.o.System.String() && mc.beganHere(ctx, previous, record) {
 			err = mc.records.succeed(ctx, i, previous, record)
 		}
-		if errors.Is(err, ErrNoSuchCertificate) || errors.Is(err, ErrRenewRevoked) || errors.Is(err, ErrRenewsTooOften) {
+		if errors.Is(err, pkitypes.ErrNoSuchCertificate) || errors.Is(err, pkitypes.ErrRenewRevoked) || errors.Is(err, pkitypes.ErrRenewsTooOften) {
 			return nil // a new line begins
 		}
 		return err
@@ -89,7 +90,7 @@ func (mc *MemberCertificates) issueTo(ctx context.Context, by policy.Principal, 
 // issueBy signs and records a certificate. link, if not nil, may make it the renewal of another one.
 func (mc *MemberCertificates) issueBy(ctx context.Context, issuer certs.Authority, by policy.Principal, holder uint64, r certs.Request, link func(*issuance) error) ([]*x509.Certificate, error) {
 	if issuer.Certificate == nil {
-		return nil, ErrNoAuthority
+		return nil, pkitypes.ErrNoAuthority
 	}
 	if r.Life == 0 {
 		r.Life = LeafLife
@@ -118,7 +119,7 @@ func (mc *MemberCertificates) issueBy(ctx context.Context, issuer certs.Authorit
 		}
 		return []*x509.Certificate{leaf, issuer.Certificate}, nil
 	}
-	return nil, ErrMoved
+	return nil, pkitypes.ErrMoved
 }
 
 // Issued is a certificate that the founder issued before the log existed.

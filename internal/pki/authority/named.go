@@ -6,39 +6,16 @@ import (
 	"strings"
 	"time"
 
-	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
-// Mode says who certifies a named authority.
-type Mode string
-
-// The modes.
-const (
-	ModeRoot       Mode = "root"        // a root of the cluster, above the internal authorities or above the role issuers
-	ModeRole       Mode = "role"        // one of the cluster's own role issuers: member, admin, client, agent …
-	ModeInternal   Mode = "internal"    // an issuing CA under the cluster's services root
-	ModeSelfSigned Mode = "self-signed" // a root of its own
-	ModeExternal   Mode = "external"    // an issuing CA that a CA outside the cluster certified
-)
-
-// The errors of named authorities.
-var (
-	ErrNoSuchAuthority = fault.New(fault.NotFound, "there is no authority of that name")
-	ErrAuthorityExists = fault.New(fault.Conflict, "an authority of that name exists")
-	ErrWaiting         = fault.New(fault.Conflict, "the authority has no certificate yet")
-	ErrMembersOnly     = fault.New(fault.Denied, "certificates of members are issued by joining")
-	ErrEnded           = fault.New(fault.Denied, "the authority has ended, and signs nothing any more")
-	ErrMoved           = fault.New(fault.Unavailable, "the authority changed meanwhile; try again")
-	ErrPolicyMoved     = fault.New(fault.Conflict, "somebody else has changed the authority meanwhile")
-)
-
 // Named is the present state of a named authority.
 type Named struct {
 	Name    string
-	Mode    Mode
+	Mode    pkitypes.Mode
 	Chain   []*x509.Certificate // its own certificate, then those above it up to the root; empty while it waits for one
 	Request []byte              // an external authority's signing request, DER
 	Policy  certs.Policy
@@ -71,21 +48,21 @@ func (n *Named) Certificate() *x509.Certificate {
 // profile returns a profile of this authority.
 func (n *Named) profile(name string) (certs.Form, error) {
 	f, ok := n.Policy.Form(name)
-	if n.Mode == ModeRole {
+	if n.Mode == pkitypes.ModeRole {
 		f, ok = n.form, name == n.form.Name || name == ""
 	}
 	switch {
-	case n.Mode == ModeRoot:
+	case n.Mode == pkitypes.ModeRoot:
 		return f, certs.ErrPolicy.WithHint("%s certifies authorities only: make one with holdfast ca init NAME", n.Name)
 	case n.Ended != nil:
-		return f, ErrEnded.WithHint("take a certificate of another authority (holdfast ca list)")
+		return f, pkitypes.ErrEnded.WithHint("take a certificate of another authority (holdfast ca list)")
 	case n.former:
 		return f, certs.ErrPolicy.WithHint("%s has been replaced, and signs nothing any more: use %s", n.Name, n.successor())
-	case !n.certify && n.Mode != ModeRole:
+	case !n.certify && n.Mode != pkitypes.ModeRole:
 		return f, certs.ErrPolicy.WithHint("%s signs nothing yet: use %s", n.Name, n.successor())
-	case !n.certify && n.Mode == ModeRole:
-		return f, ErrMembersOnly.WithHint("create a join token: holdfast token create")
-	case name == "" && n.Mode != ModeRole:
+	case !n.certify && n.Mode == pkitypes.ModeRole:
+		return f, pkitypes.ErrMembersOnly.WithHint("create a join token: holdfast token create")
+	case name == "" && n.Mode != pkitypes.ModeRole:
 		return f, certs.ErrPolicy.WithHint("say what the certificate is for, with --profile: %s", strings.Join(n.Policy.Profiles, ", "))
 	case !ok:
 		return f, certs.ErrPolicy.WithHint("the authority %s has no profile %q, but %s", n.Name, name, strings.Join(n.Policy.Profiles, ", "))
@@ -95,7 +72,7 @@ func (n *Named) profile(name string) (certs.Form, error) {
 
 // refusal completes a refusal of the policy with the command that changes this CA's policy.
 func (n *Named) refusal(err error) error {
-	if n.Mode == ModeRole || n.Mode == ModeRoot {
+	if n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot {
 		return certs.WithName(err, "")
 	}
 	return certs.WithName(err, n.Name)
@@ -103,7 +80,7 @@ func (n *Named) refusal(err error) error {
 
 // authorityRecord is the row of a named authority.
 type authorityRecord struct {
-	Mode    Mode           `json:"mode"`
+	Mode    pkitypes.Mode  `json:"mode"`
 	Created time.Time      `json:"created"`
 	By      string         `json:"by"`
 	Chain   [][]byte       `json:"chain,omitempty"`   // DER, its own certificate first
@@ -172,7 +149,7 @@ func parseNamed(kv *mvcc.KV) (*Named, error) {
 }
 
 func rootNamed(name string, cert *x509.Certificate) *Named {
-	return &Named{Name: name, Mode: ModeRoot, Chain: []*x509.Certificate{cert}, CRLLife: defaultCRLLife, Created: cert.NotBefore}
+	return &Named{Name: name, Mode: pkitypes.ModeRoot, Chain: []*x509.Certificate{cert}, CRLLife: defaultCRLLife, Created: cert.NotBefore}
 }
 
 // successor returns the name under which others go on.

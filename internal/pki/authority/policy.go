@@ -10,6 +10,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -48,11 +49,11 @@ func (l *Lifecycle) checkPolicy(ctx context.Context, p *certs.Policy) error {
 // changeable returns an authority that was created by an admin.
 func (l *Lifecycle) changeable(ctx context.Context, name string) (*Named, error) {
 	n, err := l.directory.Lookup(ctx, name)
-	if err == nil && (n.Mode == ModeRole || n.Mode == ModeRoot) {
-		err = ErrBadRequest.WithHint("%s is the cluster's own, and has a fixed policy", n.Name)
+	if err == nil && (n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot) {
+		err = pkitypes.ErrBadRequest.WithHint("%s is the cluster's own, and has a fixed policy", n.Name)
 	}
 	if err == nil && !n.certify {
-		err = ErrBadRequest.WithHint("%s is replaced, or replaces another one: name %s", n.Name, n.successor())
+		err = pkitypes.ErrBadRequest.WithHint("%s is replaced, or replaces another one: name %s", n.Name, n.successor())
 	}
 	return n, err
 }
@@ -65,7 +66,7 @@ func (l *Lifecycle) change(ctx context.Context, who policy.Principal, n *Named, 
 	}
 	done, err := l.commit(ctx, who, []state.Compare{unchanged(row.Key, n.revision)}, row)
 	if err == nil && !done {
-		err = ErrMoved
+		err = pkitypes.ErrMoved
 	}
 	if err != nil {
 		return nil, err
@@ -87,10 +88,10 @@ func (l *Lifecycle) ChangePolicy(ctx context.Context, who policy.Principal, name
 		return nil, err
 	}
 	if n.Ended != nil {
-		return nil, ErrEnded.WithHint("no policy can change that; holdfast ca end %s --undo puts it in force again", n.Name)
+		return nil, pkitypes.ErrEnded.WithHint("no policy can change that; holdfast ca end %s --undo puts it in force again", n.Name)
 	}
 	if revision != 0 && revision != n.revision {
-		return nil, ErrPolicyMoved.WithHint("look at it again: holdfast ca policy %s", n.Name)
+		return nil, pkitypes.ErrPolicyMoved.WithHint("look at it again: holdfast ca policy %s", n.Name)
 	}
 	changes, err := n.Policy.Changes(&p)
 	if err != nil || len(changes) == 0 {
@@ -121,8 +122,8 @@ func (l *Lifecycle) End(ctx context.Context, who policy.Principal, name string, 
 	if err != nil || (n.Ended == nil) == undo {
 		return n, err
 	}
-	if n.rotation.Phase == Staged { // the next one would issue again
-		return nil, ErrRotating.WithHint("cancel that first: holdfast rotate ca %s --cancel", n.Name)
+	if n.rotation.Phase == pkitypes.Staged { // the next one would issue again
+		return nil, pkitypes.ErrRotating.WithHint("cancel that first: holdfast rotate ca %s --cancel", n.Name)
 	}
 	if err := l.o.Core.RecordControl(who, action, n.Name); err != nil {
 		return nil, err
@@ -140,28 +141,11 @@ func (l *Lifecycle) End(ctx context.Context, who policy.Principal, name string, 
 	return n, err
 }
 
-// Trial is a page of what a policy would refuse among the certificates of an authority that are valid now.
-type Trial struct {
-	Checked int       `json:"checked"`
-	Refused []Refusal `json:"refused"`
-	Next    string    `json:"next,omitempty"` // start of the next page; empty on the last one
-}
-
-// Refusal is a certificate that would not be issued again as it is.
-type Refusal struct {
-	Serial   string    `json:"serial"`
-	Subject  string    `json:"subject"`
-	Names    []string  `json:"names,omitempty"`
-	Profile  string    `json:"profile"`
-	NotAfter time.Time `json:"notAfter"`
-	Why      string    `json:"why"`
-}
-
 // trialPage is how many certificates one call of TryPolicy looks at.
 const trialPage = 2000
 
 // TryPolicy says which of the certificates that an authority has issued a policy would refuse, from a serial number on. It changes nothing.
-func (l *Lifecycle) TryPolicy(ctx context.Context, name string, p certs.Policy, from string) (*Trial, error) {
+func (l *Lifecycle) TryPolicy(ctx context.Context, name string, p certs.Policy, from string) (*pkitypes.Trial, error) {
 	if err := l.checkPolicy(ctx, &p); err != nil {
 		return nil, err
 	}
@@ -169,7 +153,7 @@ func (l *Lifecycle) TryPolicy(ctx context.Context, name string, p certs.Policy, 
 	if err != nil {
 		return nil, err
 	}
-	out := &Trial{Refused: []Refusal{}}
+	out := &pkitypes.Trial{Refused: []pkitypes.Refusal{}}
 	if n.Certificate() == nil {
 		return out, nil
 	}
@@ -201,7 +185,7 @@ func (l *Lifecycle) TryPolicy(ctx context.Context, name string, p certs.Policy, 
 			if old, err := l.records.revocation(ctx, issuer, serial); err != nil || old != nil {
 				return err
 			}
-			out.Refused = append(out.Refused, Refusal{serial, r.DN, r.Hosts, r.Profile, r.NotAfter, why})
+			out.Refused = append(out.Refused, pkitypes.Refusal{Serial: serial, Subject: r.DN, Names: r.Hosts, Profile: r.Profile, NotAfter: r.NotAfter, Why: why})
 		}
 		out.Checked++
 		return nil

@@ -7,6 +7,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -117,12 +118,12 @@ func TestEndedAuthority(t *testing.T) {
 		}
 	}
 	_, err := h.Signing.Sign(t.Context(), h.admin, SignRequest{Authority: "web", Profile: "server", CSR: h.request("b.example")})
-	if !errors.Is(err, ErrEnded) {
+	if !errors.Is(err, pkitypes.ErrEnded) {
 		t.Errorf("it signs: %v", err)
 	}
-	h.refuses("a renewal", h.renewal(one, one.key), ErrEnded)
+	h.refuses("a renewal", h.renewal(one, one.key), pkitypes.ErrEnded)
 	_, err = h.Lifecycle.ChangePolicy(t.Context(), h.admin, "web", certs.DefaultPolicy(), 0)
-	if !errors.Is(err, ErrEnded) {
+	if !errors.Is(err, pkitypes.ErrEnded) {
 		t.Errorf("a policy brings it back: %v", err)
 	}
 	data, err := h.row(t.Context(), authorityKey("web"))

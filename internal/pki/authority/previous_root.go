@@ -6,6 +6,7 @@ import (
 	"fmt"
 	"slices"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -35,7 +36,7 @@ func (is *ClusterIssuers) loadPrevious(ctx context.Context, rows rootRows, gener
 	}
 	p := &previousRoot{root: rows[rootName+numbered(generation)], issuer: certs.Authority{Certificate: rows[name], Role: policy.RoleMember}}
 	if wrapped == nil || p.root == nil || p.issuer.Certificate == nil {
-		return nil, ErrMoved
+		return nil, pkitypes.ErrMoved
 	}
 	p.issuer.Signer, err = openIssuer(is.o.Secrets, name, wrapped)
 	return p, err
@@ -64,7 +65,7 @@ func (is *ClusterIssuers) PublicRoots() []*x509.Certificate {
 func (mc *MemberCertificates) IssuePrevious(ctx context.Context, r certs.Request) ([]*x509.Certificate, error) {
 	p := mc.own.current().previous
 	if p == nil {
-		return nil, ErrMoved
+		return nil, pkitypes.ErrMoved
 	}
 	r.Profile = certs.ServerProfile
 	return mc.issueBy(ctx, p.issuer, mc.o.System, mc.o.Member, r, nil)
@@ -111,7 +112,7 @@ func (ro *ClusterRotation) keepPrevious(ctx context.Context, r *rotation) error 
 }
 
 // endPrevious stops serving the previous root, between rotations.
-func (ro *ClusterRotation) endPrevious(ctx context.Context, l *loaded) (*Rotation, error) {
+func (ro *ClusterRotation) endPrevious(ctx context.Context, l *loaded) (*pkitypes.Rotation, error) {
 	r := l.rotation
 	key := secretKey("issuer/" + previousIssuerName(*r.Public))
 	r.Public = nil

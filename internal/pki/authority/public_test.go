@@ -15,13 +15,14 @@ import (
 
 	"golang.org/x/crypto/ocsp"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // rotateUnattended stages a new root, and lets the cluster take the other steps.
-func (h *house) rotateUnattended() *Rotation {
+func (h *house) rotateUnattended() *pkitypes.Rotation {
 	h.t.Helper()
 	h.o.KeepRootKey = func([]byte) error { return nil }
 	_, err := h.ClusterRotation.Stage(h.t.Context(), h.admin, false)
@@ -29,7 +30,7 @@ func (h *house) rotateUnattended() *Rotation {
 	for range 4 {
 		h.follow()
 	}
-	return h.phase(Idle)
+	return h.phase(pkitypes.Idle)
 }
 
 // wantPrevious checks the root of the public port's previous certificate; nil: there is none.
@@ -37,7 +38,7 @@ func (h *house) wantPrevious(root *x509.Certificate) {
 	h.t.Helper()
 	chain, err := h.MemberCertificates.IssuePrevious(h.t.Context(), certs.Request{CommonName: "m1", Hosts: []string{"m1.example"}, Key: h.key().Public()})
 	if root == nil {
-		if !errors.Is(err, ErrMoved) || h.ClusterIssuers.PreviousIssuer() != nil || len(h.ClusterIssuers.PublicRoots()) != len(h.ClusterIssuers.Roots()) {
+		if !errors.Is(err, pkitypes.ErrMoved) || h.ClusterIssuers.PreviousIssuer() != nil || len(h.ClusterIssuers.PublicRoots()) != len(h.ClusterIssuers.Roots()) {
 			h.t.Errorf("a previous root is served: %v", err)
 		}
 		return
@@ -76,7 +77,9 @@ func TestPreviousRootNeedsClients(t *testing.T) {
 func TestPreviousRootIsServedUntilFinish(t *testing.T) {
 	t.Parallel()
 	for kind, serve := range map[string]func(*house){
-		"EST":   func(h *house) { h.check(h.EST.ChangeEST(h.t.Context(), h.admin, "web", ESTSettings{On: true})) },
+		"EST": func(h *house) {
+			h.check(h.EST.ChangeEST(h.t.Context(), h.admin, "web", pkitypes.ESTSettings{On: true}))
+		},
 		"cfssl": func(h *house) { h.grantTo(GrantRequest{Authority: "web", To: "ci", CFSSL: true}) },
 		"ACME": func(h *house) {
 			h.o.ACMEClients = func(context.Context) ([]string, error) { return []string{"ACME clients of web"}, nil }
@@ -103,7 +106,7 @@ func TestPreviousRootIsServedUntilFinish(t *testing.T) {
 			h.wantPrevious(nil)
 			h.wantKeysGone(2)
 			_, err = h.ClusterRotation.Finish(t.Context(), h.admin)
-			h.wantError("finishing twice", err, ErrNotRotating)
+			h.wantError("finishing twice", err, pkitypes.ErrNotRotating)
 		})
 	}
 }
@@ -112,14 +115,14 @@ func TestPreviousRootInLaterRotation(t *testing.T) {
 	t.Parallel()
 	h, ctx := newHouse(t), t.Context()
 	h.create("web")
-	h.check(h.EST.ChangeEST(ctx, h.admin, "web", ESTSettings{On: true}))
+	h.check(h.EST.ChangeEST(ctx, h.admin, "web", pkitypes.ESTSettings{On: true}))
 	first := h.ClusterIssuers.Root()
 	h.rotateUnattended()
 	h.client("bob") // the steps wait for this holder
-	stage := func(ctx context.Context, who policy.Principal) (*Rotation, error) {
+	stage := func(ctx context.Context, who policy.Principal) (*pkitypes.Rotation, error) {
 		return h.ClusterRotation.Stage(ctx, who, false)
 	}
-	for _, step := range []func(context.Context, policy.Principal) (*Rotation, error){stage, h.ClusterRotation.Cancel, stage, h.ClusterRotation.Apply, h.ClusterRotation.Finish} {
+	for _, step := range []func(context.Context, policy.Principal) (*pkitypes.Rotation, error){stage, h.ClusterRotation.Cancel, stage, h.ClusterRotation.Apply, h.ClusterRotation.Finish} {
 		h.wantPrevious(first)
 		_, err := step(ctx, h.admin)
 		h.check(err)
@@ -158,7 +161,7 @@ func TestExposureAtPublicPort(t *testing.T) {
 }
 
 // report is the check-in of a host that has stored what its CA publishes now.
-func (h *house) report(authority string, c held) CheckIn {
+func (h *house) report(authority string, c held) pkitypes.CheckIn {
 	h.t.Helper()
 	trust, err := h.Describer.Trust(h.t.Context(), authority)
 	h.check(err)
@@ -166,7 +169,7 @@ func (h *house) report(authority string, c held) CheckIn {
 	h.check(err)
 	proof, err := certs.SignRenewal(h.o.Rand, c.key, c.Certificate, trust.Digest(), nonce)
 	h.check(err)
-	return CheckIn{Certificate: c.Raw, Trusted: trust.Digest(), Nonce: nonce, Proof: proof}
+	return pkitypes.CheckIn{Certificate: c.Raw, Trusted: trust.Digest(), Nonce: nonce, Proof: proof}
 }
 
 func (h *house) checkIn(authority string, c held) {
@@ -177,7 +180,7 @@ func (h *house) checkIn(authority string, c held) {
 // wantBehind checks the hosts that a CA's rotation waits for, each as "SUBJECT: what it lacks".
 func (h *house) wantBehind(authority string, want ...string) {
 	h.t.Helper()
-	var r Rotation
+	var r pkitypes.Rotation
 	h.check(h.Hosts.AddHosts(h.t.Context(), authority, &r))
 	var got []string
 	for _, host := range r.Hosts {
@@ -197,15 +200,15 @@ func TestCheckInRefused(t *testing.T) {
 	changed.Trusted[0] ^= 1
 	short.Trusted, stale.Nonce = short.Trusted[1:], nil
 	for what, c := range map[string]struct {
-		CheckIn
+		pkitypes.CheckIn
 		want error
 	}{
 		"another key":           {h.report("client", held{good.Certificate, h.key()}), certs.ErrNoProof},
 		"a changed digest":      {changed, certs.ErrNoProof},
-		"a short digest":        {short, ErrBadRequest},
-		"no nonce":              {stale, ErrStaleNonce},
-		"a revoked certificate": {h.report("client", revoked), ErrRenewRevoked},
-		"another cluster":       {h.report("client", elsewhere.issue("client", "", "good", 0)), ErrForeign},
+		"a short digest":        {short, pkitypes.ErrBadRequest},
+		"no nonce":              {stale, pkitypes.ErrStaleNonce},
+		"a revoked certificate": {h.report("client", revoked), pkitypes.ErrRenewRevoked},
+		"another cluster":       {h.report("client", elsewhere.issue("client", "", "good", 0)), pkitypes.ErrForeign},
 	} {
 		h.wantError(what, h.Hosts.CheckIn(t.Context(), c.CheckIn, "192.0.2.1"), c.want)
 	}
@@ -224,13 +227,13 @@ func TestHostsInRotationOfNamedCA(t *testing.T) {
 	h.checkIn("web", b)
 	h.checkIn("other", h.issue("other", "client", "c", 0))
 	h.wantBehind("web")
-	h.replace("web", Staged)
+	h.replace("web", pkitypes.Staged)
 	h.wantBehind("web", "/CN=a: the current ca.pem", "/CN=b: the current ca.pem")
 	h.wantBehind("other")
 	h.checkIn("web", a)
 	h.revoke("web", b, "")
 	h.wantBehind("web")
-	h.replace("web", Applied)
+	h.replace("web", pkitypes.Applied)
 	h.checkIn("web", a)
 	h.wantBehind("web", "/CN=a: a certificate of the current key")
 	h.checkIn("web", h.renew(a))
@@ -343,7 +346,7 @@ func TestPublicRefusalsAreAudited(t *testing.T) {
 }
 
 func (h *house) admit(ctx context.Context, token string) error {
-	_, err := h.Joining.Admit(ctx, JoinRequest{
+	_, err := h.Joining.Admit(ctx, pkitypes.JoinRequest{
 		Token: token, Name: "m2", PeerURLs: []string{"https://127.0.0.2:2380"}, Hosts: []string{"m2.example"}, PeerCSR: h.request("m2.example"), ServeCSR: h.request("m2.example"),
 	})
 	return err
@@ -353,7 +356,7 @@ func TestNoCertificatesAfterFailover(t *testing.T) {
 	t.Parallel()
 	h := newHouse(t)
 	h.create("web")
-	h.check(h.EST.ChangeEST(t.Context(), h.admin, "web", ESTSettings{On: true}))
+	h.check(h.EST.ChangeEST(t.Context(), h.admin, "web", pkitypes.ESTSettings{On: true}))
 	c := h.issue("web", "server", "a.example", 0, "a.example")
 	_, token := h.grantTo(GrantRequest{Authority: "web", To: "ci"})
 	requests := map[string]func(context.Context) error{
@@ -370,7 +373,7 @@ func TestNoCertificatesAfterFailover(t *testing.T) {
 	for _, step := range []struct {
 		to   state.SetReadOnly
 		want error
-	}{{state.SetReadOnly{On: true, Successor: "the standby"}, ErrTakenOver}, {state.SetReadOnly{}, nil}, {state.SetReadOnly{On: true}, nil}} {
+	}{{state.SetReadOnly{On: true, Successor: "the standby"}, pkitypes.ErrTakenOver}, {state.SetReadOnly{}, nil}, {state.SetReadOnly{On: true}, nil}} {
 		_, err := h.o.Core.SetReadOnly(t.Context(), h.admin, 0, &step.to)
 		h.check(err)
 		for what, request := range requests {
@@ -388,7 +391,7 @@ func TestOCSPNonce(t *testing.T) {
 	h, ctx := newHouse(t), t.Context()
 	nonce, err := asn1.Marshal(bytes.Repeat([]byte{7}, 32))
 	h.check(err)
-	for kind, mode := range map[string]Mode{"p256": ModeInternal, "p384": ModeSelfSigned, "p521": ModeSelfSigned, "rsa2048": ModeSelfSigned} {
+	for kind, mode := range map[string]pkitypes.Mode{"p256": pkitypes.ModeInternal, "p384": pkitypes.ModeSelfSigned, "p521": pkitypes.ModeSelfSigned, "rsa2048": pkitypes.ModeSelfSigned} {
 		n, err := h.Lifecycle.Create(ctx, h.admin, CreateRequest{Name: kind, Mode: mode, KeyKind: kind})
 		h.check(err)
 		for _, nonce := range [][]byte{nil, nonce} {
@@ -407,7 +410,7 @@ func TestOCSPNonce(t *testing.T) {
 			if len(data.Extensions) == 1 && data.Extensions[0].Id.Equal(certs.OCSPNonce()) {
 				got = data.Extensions[0].Value
 			}
-			if !bytes.Equal(got, nonce) || r.Status != ocsp.Revoked || r.SerialNumber.Int64() != 9 || (r.Certificate != nil) != (mode == ModeSelfSigned) {
+			if !bytes.Equal(got, nonce) || r.Status != ocsp.Revoked || r.SerialNumber.Int64() != 9 || (r.Certificate != nil) != (mode == pkitypes.ModeSelfSigned) {
 				t.Errorf("%s: the nonce %x, want %x, in %+v", kind, got, nonce, r)
 			}
 		}

@@ -8,6 +8,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -46,7 +47,7 @@ func (rs *records) issued(ctx context.Context, c policy.Certificate, serializabl
 		return nil, err
 	}
 	if kv == nil {
-		return nil, ErrNoSuchCertificate.WithHint("its record is missing: the cluster was restored from a backup that is older than the certificate. An admin can issue a new one")
+		return nil, pkitypes.ErrNoSuchCertificate.WithHint("its record is missing: the cluster was restored from a backup that is older than the certificate. An admin can issue a new one")
 	}
 	r := new(issuedRecord)
 	if err := json.Unmarshal(kv.Value, r); err != nil {

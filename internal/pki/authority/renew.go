@@ -12,18 +12,10 @@ import (
 	"fmt"
 	"time"
 
-	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
-)
-
-// The errors of renewals.
-var (
-	ErrForeign        = fault.New(fault.Denied, "no authority of this cluster has issued that certificate")
-	ErrRenewRevoked   = fault.New(fault.Denied, "the certificate is revoked, or one that it was renewed from or to")
-	ErrStaleNonce     = fault.New(fault.Denied, "the renewal does not have a fresh nonce of a member")
-	ErrRenewsTooOften = fault.New(fault.Exhausted, "the certificate is renewed too often")
 )
 
 const (
@@ -39,14 +31,6 @@ const (
 	// renewal stays on record: so a program that does it in a loop must not fill the store.
 	maxLive = 100
 )
-
-// RenewRequest is the request of a holder for a certificate that replaces the present one. The holder needs no other right than the key.
-type RenewRequest struct {
-	Certificate []byte `json:"certificate"` // the present one, DER
-	CSR         []byte `json:"csr"`         // DER, for the same key or another one; it needs no names
-	Nonce       []byte `json:"nonce"`       // of RenewalNonce
-	Proof       []byte `json:"proof"`       // ca.SignRenewal with the key of the present certificate
-}
 
 // Renewals gives the holder of a certificate the next one.
 type Renewals struct {
@@ -70,10 +54,10 @@ func (rn *Renewals) RenewalNonce() ([]byte, error) {
 func (rn *Renewals) checkNonce(nonce []byte) error {
 	at, err := rn.o.Secrets.Open(noncePurpose, noncePlace, nonce)
 	if err != nil || len(at) != 8 {
-		return ErrStaleNonce
+		return pkitypes.ErrStaleNonce
 	}
 	if off := rn.o.Now().Sub(time.UnixMilli(int64(binary.BigEndian.Uint64(at)))); off.Abs() > nonceLife {
-		return ErrStaleNonce.WithHint("it is %s old: send a new request; if that happens again, compare the clocks of the members", off.Round(time.Second))
+		return pkitypes.ErrStaleNonce.WithHint("it is %s old: send a new request; if that happens again, compare the clocks of the members", off.Round(time.Second))
 	}
 	return nil
 }
@@ -81,7 +65,7 @@ func (rn *Renewals) checkNonce(nonce []byte) error {
 // Renew issues a certificate that replaces the one that the sender holds: with the same names and profile, and for as long, as far as the
 // authority's policy allows that today. The present certificate stays valid until its end. It may have ended already, as long ago as the policy
 // says. Once a certificate is revoked, none that was renewed from it is renewed again.
-func (rn *Renewals) Renew(ctx context.Context, r RenewRequest) (*Signed, error) {
+func (rn *Renewals) Renew(ctx context.Context, r pkitypes.RenewRequest) (*Signed, error) {
 	issuer, old, err := rn.holder(ctx, r.Certificate, r.CSR, r.Nonce, r.Proof)
 	if err != nil {
 		return nil, err
@@ -99,7 +83,7 @@ func (rn *Renewals) holder(ctx context.Context, der, message, nonce, proof []byt
 		return nil, nil, err
 	}
 	if len(der) > maxHeld {
-		return nil, nil, ErrBadRequest.WithHint("the certificate has %d bytes; %d are allowed", len(der), maxHeld)
+		return nil, nil, pkitypes.ErrBadRequest.WithHint("the certificate has %d bytes; %d are allowed", len(der), maxHeld)
 	}
 	cert, unreadable := x509.ParseCertificate(der)
 	if unreadable == nil {
@@ -109,7 +93,7 @@ func (rn *Renewals) holder(ctx context.Context, der, message, nonce, proof []byt
 		return nil, nil, err
 	}
 	if unreadable != nil {
-		return nil, nil, ErrBadRequest.WithHint("the certificate: %v", unreadable)
+		return nil, nil, pkitypes.ErrBadRequest.WithHint("the certificate: %v", unreadable)
 	}
 	if err := certs.CheckRenewal(cert, message, nonce, proof); err != nil {
 		return nil, nil, err
@@ -129,7 +113,7 @@ func (rn *Renewals) renewFor(ctx context.Context, issuer *Named, old *x509.Certi
 			return out, err
 		}
 	}
-	return nil, ErrMoved
+	return nil, pkitypes.ErrMoved
 }
 
 // issuerOf returns the authority that has issued a certificate, whose key the caller has shown to hold.
@@ -148,7 +132,7 @@ func (rn *Renewals) issuerOf(ctx context.Context, cert *x509.Certificate) (*Name
 			return n, nil
 		}
 	}
-	return nil, ErrForeign.WithHint("it was issued by %q: renew it where it comes from", cert.Issuer)
+	return nil, pkitypes.ErrForeign.WithHint("it was issued by %q: renew it where it comes from", cert.Issuer)
 }
 
 func (rn *Renewals) replaceOnce(ctx context.Context, issuer *Named, old *x509.Certificate, csr *x509.CertificateRequest) (out *Signed, again bool, err error) {
@@ -213,8 +197,8 @@ func (rn *Renewals) mayRenew(ctx context.Context, n, issuer *Named, old *x509.Ce
 	if err := cmp.Or(record.checkShown(old, issuer), record.needsProof()); err != nil {
 		return form, err
 	}
-	if form, err = n.profile(record.Profile); errors.Is(err, ErrMembersOnly) {
-		return form, ErrMembersOnly.WithHint("a member renews its certificates itself")
+	if form, err = n.profile(record.Profile); errors.Is(err, pkitypes.ErrMembersOnly) {
+		return form, pkitypes.ErrMembersOnly.WithHint("a member renews its certificates itself")
 	} else if err != nil {
 		return form, err
 	}
@@ -230,7 +214,7 @@ func (rn *Renewals) mayRenew(ctx context.Context, n, issuer *Named, old *x509.Ce
 		return form, err
 	}
 	if over {
-		return form, ErrRenewRevoked.WithHint("an admin can issue a new one: holdfast ca issue %s", n.Name)
+		return form, pkitypes.ErrRenewRevoked.WithHint("an admin can issue a new one: holdfast ca issue %s", n.Name)
 	}
 	return form, rn.records.refuseCompromised(ctx, old)
 }

@@ -10,6 +10,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -38,7 +39,7 @@ func (h *house) issue(authority, profile, name string, life time.Duration, hosts
 }
 
 // renewal is a request for a renewal, signed by the key of the present certificate.
-func (h *house) renewal(old held, key crypto.Signer, names ...string) RenewRequest {
+func (h *house) renewal(old held, key crypto.Signer, names ...string) pkitypes.RenewRequest {
 	h.t.Helper()
 	csr, err := certs.NewLeafRequest(certs.Source{Now: h.now, Rand: rand.Reader}, key, nil, names)
 	h.check(err)
@@ -46,7 +47,7 @@ func (h *house) renewal(old held, key crypto.Signer, names ...string) RenewReque
 	h.check(err)
 	proof, err := certs.SignRenewal(rand.Reader, old.key, old.Certificate, csr, nonce)
 	h.check(err)
-	return RenewRequest{Certificate: old.Raw, CSR: csr, Nonce: nonce, Proof: proof}
+	return pkitypes.RenewRequest{Certificate: old.Raw, CSR: csr, Nonce: nonce, Proof: proof}
 }
 
 func (h *house) renew(old held) held {
@@ -57,7 +58,7 @@ func (h *house) renew(old held) held {
 }
 
 // refuses checks that a renewal is refused with this error, and that nothing was issued.
-func (h *house) refuses(what string, r RenewRequest, want error) {
+func (h *house) refuses(what string, r pkitypes.RenewRequest, want error) {
 	h.t.Helper()
 	before := h.count()
 	_, err := h.Renewals.Renew(h.t.Context(), r)
@@ -104,23 +105,23 @@ func TestRenewalRefused(t *testing.T) {
 	r = h.renewal(good, other)
 	r.Nonce = slices.Clone(r.Nonce)
 	r.Nonce[len(r.Nonce)-1] ^= 1
-	h.refuses("a forged nonce", r, ErrStaleNonce)
+	h.refuses("a forged nonce", r, pkitypes.ErrStaleNonce)
 	r = h.renewal(good, good.key)
 	r.Nonce = nil
-	h.refuses("no nonce", r, ErrStaleNonce)
-	h.refuses("an empty request", RenewRequest{}, ErrStaleNonce)
+	h.refuses("no nonce", r, pkitypes.ErrStaleNonce)
+	h.refuses("an empty request", pkitypes.RenewRequest{}, pkitypes.ErrStaleNonce)
 
 	elsewhere := newHouse(t)
 	elsewhere.create("web")
 	foreign := elsewhere.issue("web", "server", "a.example", 0, "a.example")
-	h.refuses("a certificate of another cluster's authority with the same name", h.renewal(foreign, foreign.key), ErrForeign)
+	h.refuses("a certificate of another cluster's authority with the same name", h.renewal(foreign, foreign.key), pkitypes.ErrForeign)
 	self, err := certs.NewSelfSigned(certs.Source{Now: h.now, Rand: rand.Reader}, other, certs.DN{{Name: "commonName", Value: "web"}}, time.Hour, certs.Constraints{})
 	h.check(err)
-	h.refuses("a certificate that its holder has made", h.renewal(held{self, other}, other), ErrForeign)
+	h.refuses("a certificate that its holder has made", h.renewal(held{self, other}, other), pkitypes.ErrForeign)
 
 	h.refuses("another name", h.renewal(good, good.key, "b.example"), certs.ErrPolicy)
 	h.refuses("one name more", h.renewal(good, good.key, "a.example", "b.example"), certs.ErrPolicy)
-	weak, err := h.Lifecycle.Create(t.Context(), h.admin, CreateRequest{Name: "strict", Mode: ModeSelfSigned, Policy: onlyP384()})
+	weak, err := h.Lifecycle.Create(t.Context(), h.admin, CreateRequest{Name: "strict", Mode: pkitypes.ModeSelfSigned, Policy: onlyP384()})
 	h.check(err)
 	r = h.renewal(h.strict(weak), other)
 	h.refuses("a key that the policy does not allow", r, certs.ErrPolicy)
@@ -130,16 +131,16 @@ func TestRenewalRefused(t *testing.T) {
 
 	r = h.renewal(good, good.key)
 	h.now = h.now.Add(nonceLife + time.Second)
-	h.refuses("an old nonce", r, ErrStaleNonce)
+	h.refuses("an old nonce", r, pkitypes.ErrStaleNonce)
 	h.now = h.now.Add(-2*nonceLife - 2*time.Second)
-	h.refuses("a nonce from the future", r, ErrStaleNonce)
+	h.refuses("a nonce from the future", r, pkitypes.ErrStaleNonce)
 	h.now = onemember.Now().Add(-2 * time.Hour)
 	h.refuses("a member whose clock is behind", h.renewal(good, good.key), certs.ErrPolicy)
 
 	h.now = onemember.Now()
 	_, err = h.Revoker.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", Certificate: good.Certificate})
 	h.check(err)
-	h.refuses("a revoked certificate", h.renewal(good, good.key), ErrRenewRevoked)
+	h.refuses("a revoked certificate", h.renewal(good, good.key), pkitypes.ErrRenewRevoked)
 }
 
 // living creates an authority whose certificates live so long.
@@ -147,7 +148,7 @@ func (h *house) living(name string, life time.Duration) *Named {
 	h.t.Helper()
 	p := certs.DefaultPolicy()
 	p.Life = certs.Duration(life)
-	n, err := h.Lifecycle.Create(h.t.Context(), h.admin, CreateRequest{Name: name, Mode: ModeSelfSigned, Policy: &p})
+	n, err := h.Lifecycle.Create(h.t.Context(), h.admin, CreateRequest{Name: name, Mode: pkitypes.ModeSelfSigned, Policy: &p})
 	h.check(err)
 	return n
 }
@@ -178,7 +179,7 @@ func TestRenewalGrace(t *testing.T) {
 	for name, grace := range map[string]time.Duration{"none": 0, "short": 24 * time.Hour} {
 		p := certs.DefaultPolicy()
 		p.RenewGrace, p.Life = (*certs.Duration)(&grace), certs.Duration(30*24*time.Hour)
-		_, err := h.Lifecycle.Create(t.Context(), h.admin, CreateRequest{Name: name, Mode: ModeSelfSigned, Policy: &p})
+		_, err := h.Lifecycle.Create(t.Context(), h.admin, CreateRequest{Name: name, Mode: pkitypes.ModeSelfSigned, Policy: &p})
 		h.check(err)
 	}
 	certificates := map[string]held{}
@@ -273,7 +274,7 @@ func TestRevocationEndsLine(t *testing.T) {
 				t.Errorf("revoked are %v", serials)
 			}
 			for i, c := range []held{first, second, third} {
-				h.refuses([]string{"first", "second", "third"}[i], h.renewal(c, c.key), ErrRenewRevoked)
+				h.refuses([]string{"first", "second", "third"}[i], h.renewal(c, c.key), pkitypes.ErrRenewRevoked)
 			}
 			h.renew(bystander)
 		})
@@ -291,7 +292,7 @@ func TestRevocationEndsLine(t *testing.T) {
 				t.Errorf("%+v", done)
 			}
 		}
-		h.refuses("ended and revoked by name", h.renewal(old, old.key), ErrRenewRevoked)
+		h.refuses("ended and revoked by name", h.renewal(old, old.key), pkitypes.ErrRenewRevoked)
 	})
 	t.Run("superseded", func(t *testing.T) {
 		t.Parallel()
@@ -301,7 +302,7 @@ func TestRevocationEndsLine(t *testing.T) {
 		second := h.renew(first)
 		_, err := h.Revoker.Revoke(t.Context(), h.admin, RevokeRequest{Authority: "web", Certificate: first.Certificate, Reason: "superseded"})
 		h.check(err)
-		h.refuses("superseded", h.renewal(first, first.key), ErrRenewRevoked)
+		h.refuses("superseded", h.renewal(first, first.key), pkitypes.ErrRenewRevoked)
 		h.renew(second)
 	})
 }
@@ -315,7 +316,7 @@ func TestRenewalInALoop(t *testing.T) {
 	for range maxLive {
 		h.renew(c)
 	}
-	h.refuses("once more", h.renewal(c, c.key), ErrRenewsTooOften)
+	h.refuses("once more", h.renewal(c, c.key), pkitypes.ErrRenewsTooOften)
 	h.now = h.now.Add(91 * 24 * time.Hour)
 	h.renew(c)
 }
@@ -422,6 +423,6 @@ func TestRevocationAfterRotation(t *testing.T) {
 		t.Errorf("%+v", done)
 	}
 	for _, c := range []held{first, second} {
-		h.refuses(c.SerialNumber.Text(16), h.renewal(c, c.key), ErrRenewRevoked)
+		h.refuses(c.SerialNumber.Text(16), h.renewal(c, c.key), pkitypes.ErrRenewRevoked)
 	}
 }

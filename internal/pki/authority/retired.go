@@ -7,6 +7,7 @@ import (
 	"fmt"
 	"slices"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/storage"
 )
@@ -65,5 +66,5 @@ func (r *issuedRecord) checkShown(shown *x509.Certificate, issuer *Named) error 
 			return nil
 		}
 	}
-	return ErrForeign.WithHint("the record of its serial number does not have this certificate: an admin can issue a new one (holdfast ca issue %s)", issuer.successor())
+	return pkitypes.ErrForeign.WithHint("the record of its serial number does not have this certificate: an admin can issue a new one (holdfast ca issue %s)", issuer.successor())
 }

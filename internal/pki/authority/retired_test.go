@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
@@ -13,7 +14,7 @@ func (h *house) replaceAll() {
 	h.t.Helper()
 	ctx := h.t.Context()
 	h.o.KeepRootKey = func([]byte) error { return nil }
-	h.replace("web", Staged, Applied, Idle)
+	h.replace("web", pkitypes.Staged, pkitypes.Applied, pkitypes.Idle)
 	_, err := h.ClusterRotation.Stage(ctx, h.admin, false)
 	h.check(err)
 	h.follow()
@@ -47,7 +48,7 @@ func TestRenewalNeedsRecordedCertificate(t *testing.T) {
 	}
 	h.replaceAll()
 	for name := range issued {
-		h.refuses(name, h.renewal(copied[name], key), ErrForeign)
+		h.refuses(name, h.renewal(copied[name], key), pkitypes.ErrForeign)
 		h.renew(issued[name])
 	}
 }
@@ -74,7 +75,7 @@ func TestRevokeAfterReplacement(t *testing.T) {
 		if _, err := h.Revoker.Revoke(t.Context(), h.admin, r); err != nil {
 			t.Errorf("%s: %v", what, err)
 		}
-		h.refuses(what, h.renewal(c, c.key), ErrRenewRevoked)
+		h.refuses(what, h.renewal(c, c.key), pkitypes.ErrRenewRevoked)
 	}
 	for c, r := range requests {
 		revoke(c, r)

@@ -13,19 +13,13 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
-)
-
-// The errors of revocations.
-var (
-	ErrNoSuchCertificate = fault.New(fault.NotFound, "the authority issued no such certificate")
-	ErrLastAdmin         = fault.New(fault.Conflict, "no admin would be left")
-	ErrMajority          = fault.New(fault.Conflict, "too few members would be left to agree on anything")
 )
 
 const actionRevoke = "certificate revoke"
@@ -40,17 +34,6 @@ type RevokeRequest struct {
 	Force       bool              // revoke even the last admin, and members that are needed for a majority
 
 	grant *grantRecord // whose holder asks; nil: an admin does
-}
-
-// Revoked is one certificate of a RevokeRequest, which is revoked now.
-type Revoked struct {
-	Serial  string    `json:"serial"`
-	Subject string    `json:"subject"`
-	At      time.Time `json:"at"`
-	Reason  string    `json:"reason"`
-	Already bool      `json:"already,omitempty"` // it was already revoked before
-	// Expired is true for a certificate that had expired, and could still be renewed. It is on no CRL.
-	Expired bool `json:"expired,omitempty"`
 }
 
 // revokedRecord is the row of a revocation.
@@ -116,7 +99,7 @@ type Revoker struct {
 
 // Revoke revokes certificates. When it returns, the revocation is committed: later commands with these certificates are refused, and each
 // member closes their connections when it applies the entry. Revoking a certificate again changes nothing.
-func (rv *Revoker) Revoke(ctx context.Context, who policy.Principal, r RevokeRequest) ([]Revoked, error) {
+func (rv *Revoker) Revoke(ctx context.Context, who policy.Principal, r RevokeRequest) ([]pkitypes.Revoked, error) {
 	if err := rv.own.ready(); err != nil {
 		return nil, err
 	}
@@ -132,9 +115,9 @@ func (rv *Revoker) Revoke(ctx context.Context, who policy.Principal, r RevokeReq
 		return nil, err
 	}
 	if n.Certificate() == nil {
-		return nil, ErrNoSuchCertificate.WithHint("%s has no certificate yet, so it issued none", n.Name)
+		return nil, pkitypes.ErrNoSuchCertificate.WithHint("%s has no certificate yet, so it issued none", n.Name)
 	}
-	var all []Revoked
+	var all []pkitypes.Revoked
 	var none error // what the first generation says, if it has issued no such certificate
 	found := false
 	generations, err := rv.directory.revocable(ctx, n)
@@ -149,7 +132,7 @@ func (rv *Revoker) Revoke(ctx context.Context, who policy.Principal, r RevokeReq
 			if found = true; r.CommonName == "" {
 				return all, nil
 			}
-		case !errors.Is(err, ErrNoSuchCertificate):
+		case !errors.Is(err, pkitypes.ErrNoSuchCertificate):
 			return all, err
 		case none == nil:
 			none = err
@@ -162,7 +145,7 @@ func (rv *Revoker) Revoke(ctx context.Context, who policy.Principal, r RevokeReq
 }
 
 // revokeAll revokes what a request names among the certificates of one issuer.
-func (rv *Revoker) revokeAll(ctx context.Context, who policy.Principal, n *Named, r RevokeRequest, reason int) (all []Revoked, err error) {
+func (rv *Revoker) revokeAll(ctx context.Context, who policy.Principal, n *Named, r RevokeRequest, reason int) (all []pkitypes.Revoked, err error) {
 	for range 1000 {
 		done, again, err := rv.revokeSome(ctx, who, n, r, reason)
 		if err != nil {
@@ -173,11 +156,11 @@ func (rv *Revoker) revokeAll(ctx context.Context, who policy.Principal, n *Named
 			return all, nil
 		}
 	}
-	return all, ErrMoved
+	return all, pkitypes.ErrMoved
 }
 
 // revokeSome revokes up to maxVictims certificates. again is true if there are more, or if another revocation interfered.
-func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *Named, r RevokeRequest, reason int) (done []Revoked, again bool, err error) {
+func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *Named, r RevokeRequest, reason int) (done []pkitypes.Revoked, again bool, err error) {
 	issuer := certs.KeyDigest(n.Certificate())
 	before, err := rv.kv(ctx, changedKey(issuer)) // must be read first, so that every later revocation is noticed
 	if err != nil {
@@ -220,11 +203,11 @@ func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *Name
 			}
 			renewed := v.record.renewable(n) || v.record.Profile == profileSwarmNode
 			if renewed && reason != reasonSuperseded && v.lastOfLine(issuer, victims) {
-				done = append(done, Revoked{Serial: v.serial, Subject: v.record.DN, At: now, Reason: certs.Reasons()[reason], Expired: true})
+				done = append(done, pkitypes.Revoked{Serial: v.serial, Subject: v.record.DN, At: now, Reason: certs.Reasons()[reason], Expired: true})
 			}
 			continue
 		}
-		out := Revoked{Serial: v.serial, Subject: v.record.DN, At: now, Reason: certs.Reasons()[reason]}
+		out := pkitypes.Revoked{Serial: v.serial, Subject: v.record.DN, At: now, Reason: certs.Reasons()[reason]}
 		if v.old != nil {
 			out.At, out.Reason, out.Already = v.old.At, certs.Reasons()[v.old.Reason], true
 			done = append(done, out)
@@ -268,7 +251,7 @@ func (rv *Revoker) victims(ctx context.Context, n *Named, issuer string, r Revok
 		}
 	}
 	if given != 1 {
-		return nil, false, ErrBadRequest.WithHint("say what to revoke: a serial number, a certificate, or a common name")
+		return nil, false, pkitypes.ErrBadRequest.WithHint("say what to revoke: a serial number, a certificate, or a common name")
 	}
 	if r.CommonName != "" {
 		return rv.victimsNamed(ctx, n, issuer, r.CommonName)
@@ -276,7 +259,7 @@ func (rv *Revoker) victims(ctx context.Context, n *Named, issuer string, r Revok
 	serial := ""
 	if r.Certificate != nil {
 		if err := r.Certificate.CheckSignatureFrom(n.Certificate()); err != nil {
-			return nil, false, ErrNoSuchCertificate.WithHint("that certificate was issued by %q, not by the authority %s", r.Certificate.Issuer, n.Name)
+			return nil, false, pkitypes.ErrNoSuchCertificate.WithHint("that certificate was issued by %q, not by the authority %s", r.Certificate.Issuer, n.Name)
 		}
 		serial = r.Certificate.SerialNumber.Text(16)
 	} else if serial, err = cleanSerial(r.Serial); err != nil {
@@ -316,7 +299,7 @@ func cleanSerial(s string) (string, error) {
 		clean = cmp.Or(strings.TrimLeft(clean, "0"), "0") // openssl ca can begin with 00
 	}
 	if len(clean) == 0 || len(clean) > 40 || strings.Trim(clean, "0123456789abcdef") != "" {
-		return "", ErrBadRequest.WithHint("the serial number %q is not hexadecimal; `openssl x509 -noout -serial` and `holdfast ca certs` print it. A common name is given with --name, a file with --cert", s)
+		return "", pkitypes.ErrBadRequest.WithHint("the serial number %q is not hexadecimal; `openssl x509 -noout -serial` and `holdfast ca certs` print it. A common name is given with --name, a file with --cert", s)
 	}
 	return clean, nil
 }
@@ -333,12 +316,12 @@ func (rv *Revoker) otherIssuer(ctx context.Context, n *Named, serial string) err
 		}
 		if data, err := rv.row(ctx, issuedKey(certs.KeyDigest(other.Certificate()), serial)); err != nil || data != nil {
 			if err == nil {
-				err = ErrNoSuchCertificate.WithHint("the serial number is of the authority %s: holdfast ca revoke %s", other.Name, other.Name)
+				err = pkitypes.ErrNoSuchCertificate.WithHint("the serial number is of the authority %s: holdfast ca revoke %s", other.Name, other.Name)
 			}
 			return err
 		}
 	}
-	return ErrNoSuchCertificate.WithHint("see: holdfast ca certs %s", n.Name)
+	return pkitypes.ErrNoSuchCertificate.WithHint("see: holdfast ca certs %s", n.Name)
 }
 
 func parseRevocation(kv *mvcc.KV) (*revokedRecord, error) {
@@ -379,7 +362,7 @@ func (rv *Revoker) victimsNamed(ctx context.Context, n *Named, issuer, name stri
 		return true, nil
 	})
 	if err == nil && !known {
-		err = ErrNoSuchCertificate.WithHint("%s issued none with the common name %q; see: holdfast ca certs %s", n.Name, name, n.Name)
+		err = pkitypes.ErrNoSuchCertificate.WithHint("%s issued none with the common name %q; see: holdfast ca certs %s", n.Name, name, n.Name)
 	}
 	return list, more, err
 }
@@ -396,7 +379,7 @@ func (rv *Revoker) checkEssential(ctx context.Context, n *Named, victims []victi
 	for _, v := range victims {
 		gone[v.serial] = gone[v.serial] || v.old == nil
 	}
-	if len(gone) == 0 || n.Mode != ModeRole {
+	if len(gone) == 0 || n.Mode != pkitypes.ModeRole {
 		return nil
 	}
 	good := func(issuer, serial string, r *issuedRecord) (bool, error) {
@@ -435,7 +418,7 @@ func (rv *Revoker) checkLastAdmin(ctx context.Context, issuers []string, good va
 			return err
 		}
 	}
-	return ErrLastAdmin.WithHint("issue another admin certificate first (holdfast ca issue admin --name NAME), or insist with --force; a member's own host gets a new one within a minute")
+	return pkitypes.ErrLastAdmin.WithHint("issue another admin certificate first (holdfast ca issue admin --name NAME), or insist with --force; a member's own host gets a new one within a minute")
 }
 
 func (rv *Revoker) checkMajority(ctx context.Context, issuers []string, good valid) error {
@@ -458,7 +441,7 @@ func (rv *Revoker) checkMajority(ctx context.Context, issuers []string, good val
 		}
 	}
 	if left < voters/2+1 {
-		return ErrMajority.WithHint("%d of %d voting members would still have a certificate, but %d are needed; with --force they are revoked anyway, and the cluster may stop for good", left, voters, voters/2+1)
+		return pkitypes.ErrMajority.WithHint("%d of %d voting members would still have a certificate, but %d are needed; with --force they are revoked anyway, and the cluster may stop for good", left, voters, voters/2+1)
 	}
 	return nil
 }

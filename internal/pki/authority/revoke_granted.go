@@ -7,6 +7,7 @@ import (
 	"math/big"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
@@ -38,11 +39,11 @@ func (rv *Revoker) RevokeOwn(ctx context.Context, g *Grant, keyID string, serial
 			return err
 		}
 	}
-	return ErrNoSuchCertificate.WithHint("none with this serial number and authority key id was issued with the grant %s; an admin revokes others: holdfast ca revoke %s", g.ID, g.Authority)
+	return pkitypes.ErrNoSuchCertificate.WithHint("none with this serial number and authority key id was issued with the grant %s; an admin revokes others: holdfast ca revoke %s", g.ID, g.Authority)
 }
 
 // RevokeGranted revokes the certificates that were issued with a revoked grant, and those that were renewed from them, a page at a time.
-func (rv *Revoker) RevokeGranted(ctx context.Context, who policy.Principal, id, from, reason string) (*RevokedPage, error) {
+func (rv *Revoker) RevokeGranted(ctx context.Context, who policy.Principal, id, from, reason string) (*pkitypes.RevokedPage, error) {
 	if err := rv.mayAdminister(who, actionRevoke); err != nil {
 		return nil, err
 	}
@@ -51,7 +52,7 @@ func (rv *Revoker) RevokeGranted(ctx context.Context, who policy.Principal, id, 
 		return nil, err
 	}
 	if grant.Revoked == nil { // more could be issued meanwhile
-		return nil, ErrBadRequest.WithHint("revoke the grant first")
+		return nil, pkitypes.ErrBadRequest.WithHint("revoke the grant first")
 	}
 	why, err := certs.ParseReason(reason)
 	if err != nil {
@@ -61,7 +62,7 @@ func (rv *Revoker) RevokeGranted(ctx context.Context, who policy.Principal, id, 
 	if err != nil {
 		return nil, err
 	}
-	out := &RevokedPage{Revoked: []Revoked{}}
+	out := &pkitypes.RevokedPage{Revoked: []pkitypes.Revoked{}}
 	prefix := grantedPrefix + id + "/"
 	page, err := rv.o.Core.Range(ctx, rv.o.System, core.RangeRequest{
 		Space: mvcc.SpaceCA, Query: mvcc.Query{Span: storage.Span{Start: []byte(prefix + from), End: []byte(grantedPrefix + id + "0")}, Limit: grantedPage, NoCount: true},
@@ -82,7 +83,7 @@ func (rv *Revoker) RevokeGranted(ctx context.Context, who policy.Principal, id, 
 		out.Next = key + "\x00"
 		issuer, serial, ok := strings.Cut(key, "/")
 		if !ok {
-			return nil, fmt.Errorf("the row %s: %w", page.KVs[i].Key, ErrNoSuchCertificate)
+			return nil, fmt.Errorf("the row %s: %w", page.KVs[i].Key, pkitypes.ErrNoSuchCertificate)
 		}
 		g := issuers[issuer]
 		if g == nil {
@@ -96,7 +97,7 @@ func (rv *Revoker) RevokeGranted(ctx context.Context, who policy.Principal, id, 
 			continue
 		}
 		for again := true; again; {
-			var done []Revoked
+			var done []pkitypes.Revoked
 			if done, again, err = rv.revokeSome(ctx, who, g, RevokeRequest{Serial: serial}, why); err != nil {
 				return nil, err
 			}

@@ -11,29 +11,12 @@ import (
 	"sync"
 	"time"
 
-	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
-)
-
-// Phase says how far the cluster's authority is replaced.
-type Phase string
-
-// The phases, in their order. Each step is one transaction, and the leader takes it by itself once nobody is cut off by it.
-const (
-	Idle    Phase = ""        // one generation
-	Staged  Phase = "staged"  // the next one exists and is accepted; it signs nothing yet
-	Applied Phase = "applied" // it signs; what the former one has signed is still accepted
-)
-
-// The errors of replacing the authority.
-var (
-	ErrRotating    = fault.New(fault.Conflict, "the authority is being replaced already")
-	ErrNotRotating = fault.New(fault.Conflict, "this step does not come now")
-	ErrNoRootKey   = fault.New(fault.Conflict, "this member does not have the root's key")
 )
 
 const (
@@ -46,51 +29,20 @@ const (
 
 // rotation is the row of replacing the authority. It stays after the first time.
 type rotation struct {
-	Generation int       `json:"generation"` // of the authority that signs; the cluster began with 0
-	Phase      Phase     `json:"phase,omitempty"`
-	Since      time.Time `json:"since,omitzero"` // of the phase
-	By         string    `json:"by,omitempty"`
-	NewRoot    bool      `json:"newRoot,omitempty"`
-	Holders    int       `json:"holders,omitempty"`  // certificates in other hands that the next step would cut off
-	Until      time.Time `json:"until,omitzero"`     // when the last of them ends
-	Imported   bool      `json:"imported,omitempty"` // the key that is replaced: it may have more holders
-	Public     *int      `json:"public,omitempty"`   // the generation that the public port still serves: see previous_root.go
+	Generation int            `json:"generation"` // of the authority that signs; the cluster began with 0
+	Phase      pkitypes.Phase `json:"phase,omitempty"`
+	Since      time.Time      `json:"since,omitzero"` // of the phase
+	By         string         `json:"by,omitempty"`
+	NewRoot    bool           `json:"newRoot,omitempty"`
+	Holders    int            `json:"holders,omitempty"`  // certificates in other hands that the next step would cut off
+	Until      time.Time      `json:"until,omitzero"`     // when the last of them ends
+	Imported   bool           `json:"imported,omitempty"` // the key that is replaced: it may have more holders
+	Public     *int           `json:"public,omitempty"`   // the generation that the public port still serves: see previous_root.go
 }
 
 // mark is what a member writes once it has adopted a phase. After a cancelled one the same phase comes again, with other certificates.
 func (r *rotation) mark() string {
 	return fmt.Sprintf("%d %s %d", r.Generation, r.Phase, r.Since.UnixMilli())
-}
-
-// Rotation describes how far the cluster's authority is replaced.
-type Rotation struct {
-	Generation int        `json:"generation"`
-	Phase      Phase      `json:"phase"` // empty: nothing is under way
-	Since      *time.Time `json:"since,omitempty"`
-	By         string     `json:"by,omitempty"`
-	NewRoot    bool       `json:"newRoot,omitempty"`
-	Holders    int        `json:"holders,omitempty"`
-	Until      *time.Time `json:"until,omitempty"`
-	Waiting    []string   `json:"waiting,omitempty"` // members that have not adopted the phase yet
-	Silent     []string   `json:"silent,omitempty"`  // members that do not answer: they catch up when they are back
-
-	Imported  bool     `json:"imported,omitempty"`  // the key that is replaced: it may have more holders than are on record
-	Addresses []string `json:"addresses,omitempty"` // in certificates of the new key, and not in those of the former one
-	Below     []string `json:"below,omitempty"`     // of the services root: the authorities that a former one has certified
-
-	// Of the cluster's own CA: the ACME, EST and cfssl clients, which have its root in a file, and whether
-	// the public port serves them a certificate below the previous root until the rotation is finished.
-	Clients        []string `json:"clients,omitempty"`
-	PreviousServed bool     `json:"previousServed,omitempty"`
-
-	// AddHosts sets these.
-	HostsBehind int    `json:"hostsBehind,omitempty"`
-	Hosts       []Host `json:"hosts,omitempty"` // the first of them
-
-	// Only RotationHolders sets these.
-	Unrenewed int          `json:"unrenewed,omitempty"` // valid certificates of the former one that were not renewed by the present one
-	First     []IssuedInfo `json:"first,omitempty"`     // the first of them
-	Swarms    []string     `json:"swarms,omitempty"`    // the first of the Docker swarms that have to leave before it is replaced
 }
 
 // ClusterRotation replaces the cluster's own authority, step by step.
@@ -107,7 +59,7 @@ type ClusterRotation struct {
 
 // Stage makes the next generation of the cluster's authority, and has it accepted. With keepRoot the root stays, and only the issuers are new;
 // this member needs the root's key for that.
-func (ro *ClusterRotation) Stage(ctx context.Context, who policy.Principal, keepRoot bool) (*Rotation, error) {
+func (ro *ClusterRotation) Stage(ctx context.Context, who policy.Principal, keepRoot bool) (*pkitypes.Rotation, error) {
 	if err := ro.begin(ctx, who, "stage"); err != nil {
 		return nil, err
 	}
@@ -117,8 +69,8 @@ func (ro *ClusterRotation) Stage(ctx context.Context, who policy.Principal, keep
 	if err != nil {
 		return nil, err
 	}
-	if l.rotation.Phase != Idle {
-		return nil, ErrRotating.WithHint("see: holdfast rotate status")
+	if l.rotation.Phase != pkitypes.Idle {
+		return nil, pkitypes.ErrRotating.WithHint("see: holdfast rotate status")
 	}
 	next, err := ro.nextGeneration(l, keepRoot)
 	if err != nil {
@@ -136,7 +88,7 @@ func (ro *ClusterRotation) Stage(ctx context.Context, who policy.Principal, keep
 		add(put(rootKey(name), i.Certificate.Raw))
 		add(secret)
 	}
-	r := rotation{Generation: l.rotation.Generation, Phase: Staged, Since: ro.o.Now().UTC(), By: who.String(), NewRoot: !keepRoot, Public: l.rotation.Public}
+	r := rotation{Generation: l.rotation.Generation, Phase: pkitypes.Staged, Since: ro.o.Now().UTC(), By: who.String(), NewRoot: !keepRoot, Public: l.rotation.Public}
 	if !keepRoot {
 		if r.Holders, r.Until, err = ro.records.holders(ctx, l.issuers); err != nil {
 			return nil, err
@@ -198,7 +150,7 @@ func (ro *ClusterRotation) nextGeneration(l *loaded, keepRoot bool) (next Bootst
 		}
 	}
 	if next.Root = l.trust.Signs.Root; !ok || !certs.Fits(next.RootKey, next.Root) {
-		return next, ErrNoRootKey.WithHint("ask the member that has founded the cluster, with --endpoints; or replace the root too, without --issuers")
+		return next, pkitypes.ErrNoRootKey.WithHint("ask the member that has founded the cluster, with --endpoints; or replace the root too, without --issuers")
 	}
 	return next, next.newIssuers(src)
 }
@@ -217,7 +169,7 @@ func openIssuer(secrets Secrets, name string, wrapped []byte) (crypto.Signer, er
 }
 
 // step takes one step, unless somebody else has taken one since l was read.
-func (ro *ClusterRotation) step(ctx context.Context, l *loaded, r rotation, ops []state.Op) (*Rotation, error) {
+func (ro *ClusterRotation) step(ctx context.Context, l *loaded, r rotation, ops []state.Op) (*pkitypes.Rotation, error) {
 	row, err := putJSON([]byte(rotationKey), r)
 	if err != nil {
 		return nil, err
@@ -229,7 +181,7 @@ func (ro *ClusterRotation) step(ctx context.Context, l *loaded, r rotation, ops 
 		return nil, err
 	}
 	if !res.Succeeded {
-		return nil, ErrMoved
+		return nil, pkitypes.ErrMoved
 	}
 	ro.o.Log.Info("the cluster's authority is being replaced", "phase", cmp.Or(r.Phase, "over"), "generation", r.Generation, "by", r.By)
 	return ro.Rotation(ctx)
@@ -240,20 +192,20 @@ func deleteRow(key []byte) state.Op {
 }
 
 // Apply has the next generation sign.
-func (ro *ClusterRotation) Apply(ctx context.Context, who policy.Principal) (*Rotation, error) {
+func (ro *ClusterRotation) Apply(ctx context.Context, who policy.Principal) (*pkitypes.Rotation, error) {
 	if err := ro.begin(ctx, who, "apply"); err != nil {
 		return nil, err
 	}
 	return ro.apply(ctx)
 }
 
-func (ro *ClusterRotation) apply(ctx context.Context) (*Rotation, error) {
+func (ro *ClusterRotation) apply(ctx context.Context) (*pkitypes.Rotation, error) {
 	l, err := ro.own.load(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if l.rotation.Phase != Staged {
-		return nil, ErrNotRotating.WithHint("there is no authority that waits to sign; see: holdfast rotate status")
+	if l.rotation.Phase != pkitypes.Staged {
+		return nil, pkitypes.ErrNotRotating.WithHint("there is no authority that waits to sign; see: holdfast rotate status")
 	}
 	rows, err := ro.own.rootRows(ctx)
 	if err != nil {
@@ -288,7 +240,7 @@ func (ro *ClusterRotation) apply(ctx context.Context) (*Rotation, error) {
 	if err := ro.keepPrevious(ctx, &r); err != nil {
 		return nil, err
 	}
-	r.Generation, r.Phase, r.Since = r.Generation+1, Applied, ro.o.Now().UTC()
+	r.Generation, r.Phase, r.Since = r.Generation+1, pkitypes.Applied, ro.o.Now().UTC()
 	if r.NewRoot {
 		key, err := ro.row(ctx, []byte(backupNextRootRow))
 		if err != nil {
@@ -303,7 +255,7 @@ func (ro *ClusterRotation) apply(ctx context.Context) (*Rotation, error) {
 }
 
 // Finish ends the former generation: what it has signed is refused from then on, and the public port no longer serves its root.
-func (ro *ClusterRotation) Finish(ctx context.Context, who policy.Principal) (*Rotation, error) {
+func (ro *ClusterRotation) Finish(ctx context.Context, who policy.Principal) (*pkitypes.Rotation, error) {
 	if err := ro.begin(ctx, who, "finish"); err != nil {
 		return nil, err
 	}
@@ -311,16 +263,16 @@ func (ro *ClusterRotation) Finish(ctx context.Context, who policy.Principal) (*R
 }
 
 // finish ends the former generation, and with public also its certificate at the public port.
-func (ro *ClusterRotation) finish(ctx context.Context, public bool) (*Rotation, error) {
+func (ro *ClusterRotation) finish(ctx context.Context, public bool) (*pkitypes.Rotation, error) {
 	l, err := ro.own.load(ctx)
 	if err != nil {
 		return nil, err
 	}
-	if public && l.rotation.Phase == Idle && l.previous != nil {
+	if public && l.rotation.Phase == pkitypes.Idle && l.previous != nil {
 		return ro.endPrevious(ctx, l)
 	}
-	if l.rotation.Phase != Applied {
-		return nil, ErrNotRotating.WithHint("there is no former authority; see: holdfast rotate status")
+	if l.rotation.Phase != pkitypes.Applied {
+		return nil, pkitypes.ErrNotRotating.WithHint("there is no former authority; see: holdfast rotate status")
 	}
 	kept := numbered(l.rotation.Generation - 1)
 	r := rotation{Generation: l.rotation.Generation, Since: ro.o.Now().UTC(), By: l.rotation.By}
@@ -344,7 +296,7 @@ func (ro *ClusterRotation) finish(ctx context.Context, public bool) (*Rotation, 
 }
 
 // Cancel forgets the next generation, which has signed nothing.
-func (ro *ClusterRotation) Cancel(ctx context.Context, who policy.Principal) (*Rotation, error) {
+func (ro *ClusterRotation) Cancel(ctx context.Context, who policy.Principal) (*pkitypes.Rotation, error) {
 	if err := ro.begin(ctx, who, "cancel"); err != nil {
 		return nil, err
 	}
@@ -352,8 +304,8 @@ func (ro *ClusterRotation) Cancel(ctx context.Context, who policy.Principal) (*R
 	if err != nil {
 		return nil, err
 	}
-	if l.rotation.Phase != Staged {
-		return nil, ErrNotRotating.WithHint("only an authority that signs nothing yet can be forgotten; see: holdfast rotate status")
+	if l.rotation.Phase != pkitypes.Staged {
+		return nil, pkitypes.ErrNotRotating.WithHint("only an authority that signs nothing yet can be forgotten; see: holdfast rotate status")
 	}
 	ops := []state.Op{deleteRow(rootKey(rootName + nextSuffix)), deleteRow([]byte(backupNextRootRow))}
 	for _, name := range Roles() {
@@ -363,7 +315,7 @@ func (ro *ClusterRotation) Cancel(ctx context.Context, who policy.Principal) (*R
 }
 
 // Rotation describes the present phase.
-func (ro *ClusterRotation) Rotation(ctx context.Context) (*Rotation, error) {
+func (ro *ClusterRotation) Rotation(ctx context.Context) (*pkitypes.Rotation, error) {
 	if err := ro.own.ready(); err != nil {
 		return nil, err
 	}
@@ -372,7 +324,7 @@ func (ro *ClusterRotation) Rotation(ctx context.Context) (*Rotation, error) {
 		return nil, err
 	}
 	out := r.describe()
-	if out.Clients, err = ro.pinningClients(ctx); err != nil || r.Phase == Idle {
+	if out.Clients, err = ro.pinningClients(ctx); err != nil || r.Phase == pkitypes.Idle {
 		return out, err
 	}
 	waiting, silent, err := ro.behind(ctx, r)
@@ -385,8 +337,8 @@ func (ro *ClusterRotation) Rotation(ctx context.Context) (*Rotation, error) {
 	return out, err
 }
 
-func (r *rotation) describe() *Rotation {
-	out := &Rotation{Generation: r.Generation, Phase: r.Phase, By: r.By, NewRoot: r.NewRoot, Holders: r.Holders, Imported: r.Imported, PreviousServed: r.Public != nil}
+func (r *rotation) describe() *pkitypes.Rotation {
+	out := &pkitypes.Rotation{Generation: r.Generation, Phase: r.Phase, By: r.By, NewRoot: r.NewRoot, Holders: r.Holders, Imported: r.Imported, PreviousServed: r.Public != nil}
 	if !r.Since.IsZero() {
 		out.Since = &r.Since
 	}
@@ -445,7 +397,7 @@ func (ro *ClusterRotation) Adopted(ctx context.Context) error {
 	r := ro.own.current().rotation
 	key := []byte(adoptedPrefix + memberName(ro.o.Member))
 	kv, err := ro.look(ctx, key, true)
-	if err != nil || r.Generation == 0 && r.Phase == Idle || kv != nil && string(kv.Value) == r.mark() {
+	if err != nil || r.Generation == 0 && r.Phase == pkitypes.Idle || kv != nil && string(kv.Value) == r.mark() {
 		return err
 	}
 	_, err = ro.o.Core.Put(ctx, ro.o.System, put(key, []byte(r.mark())))
@@ -456,19 +408,19 @@ func (ro *ClusterRotation) Adopted(ctx context.Context) error {
 // others hold has ended.
 func (ro *ClusterRotation) advance(ctx context.Context) error {
 	r, err := ro.phase(ctx, true)
-	if err != nil || r.Phase == Idle || ro.o.Now().Before(r.Until) {
+	if err != nil || r.Phase == pkitypes.Idle || ro.o.Now().Before(r.Until) {
 		return err
 	}
 	waiting, _, err := ro.behind(ctx, r)
 	if err != nil || len(waiting) > 0 {
 		return err
 	}
-	if r.Phase == Staged {
+	if r.Phase == pkitypes.Staged {
 		_, err = ro.apply(ctx)
 		return err
 	}
 	l, err := ro.own.load(ctx)
-	if err != nil || l.rotation.Phase != Applied {
+	if err != nil || l.rotation.Phase != pkitypes.Applied {
 		return err
 	}
 	if l.rotation.Holders, l.rotation.Until, err = ro.records.holders(ctx, l.former); err != nil {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
@@ -12,7 +13,7 @@ import (
 const mostNamed = 100
 
 // RotationHolders is RotationOf with those who stand in the way of the next step. It reads everything that the authority has issued.
-func (nr *NamedRotation) RotationHolders(ctx context.Context, name string) (*Rotation, error) {
+func (nr *NamedRotation) RotationHolders(ctx context.Context, name string) (*pkitypes.Rotation, error) {
 	r, err := nr.RotationOf(ctx, name)
 	if err != nil {
 		return nil, err
@@ -21,7 +22,7 @@ func (nr *NamedRotation) RotationHolders(ctx context.Context, name string) (*Rot
 	if err != nil || n.Certificate() == nil {
 		return r, err
 	}
-	if r.Phase == Idle {
+	if r.Phase == pkitypes.Idle {
 		return r, nr.swarms.swarmsOf(ctx, n, func(_, swarm string) bool {
 			if !slices.Contains(r.Swarms, swarm) {
 				r.Swarms = append(r.Swarms, swarm)
@@ -29,11 +30,11 @@ func (nr *NamedRotation) RotationHolders(ctx context.Context, name string) (*Rot
 			return len(r.Swarms) < mostNamed
 		})
 	}
-	if r.Phase != Applied || n.Name == servicesName {
+	if r.Phase != pkitypes.Applied || n.Name == servicesName {
 		return r, nil
 	}
 	kept := numbered(r.Generation - 1)
-	if n.Mode != ModeRole && n.Mode != ModeRoot {
+	if n.Mode != pkitypes.ModeRole && n.Mode != pkitypes.ModeRoot {
 		former, err := nr.directory.Lookup(ctx, n.Name+kept)
 		if err != nil {
 			return nil, err
@@ -56,7 +57,7 @@ func (nr *NamedRotation) RotationHolders(ctx context.Context, name string) (*Rot
 }
 
 // unrenewed adds those to r whose newest certificate is a valid one of former.
-func (nr *NamedRotation) unrenewed(ctx context.Context, former *Named, r *Rotation) error {
+func (nr *NamedRotation) unrenewed(ctx context.Context, former *Named, r *pkitypes.Rotation) error {
 	issuer := certs.KeyDigest(former.Certificate())
 	return nr.records.eachIssued(ctx, issuer, func(serial string, c *issuedRecord) (bool, error) {
 		if c.By == nr.o.System.String() || nr.o.Now().After(c.NotAfter) {
@@ -70,7 +71,7 @@ func (nr *NamedRotation) unrenewed(ctx context.Context, former *Named, r *Rotati
 			return true, err
 		}
 		if r.Unrenewed++; len(r.First) < mostNamed {
-			r.First = append(r.First, IssuedInfo{
+			r.First = append(r.First, pkitypes.IssuedInfo{
 				Authority: former.Name, Serial: serial, Status: "valid", Subject: c.DN, Names: c.Hosts, Profile: c.Profile, NotBefore: c.NotBefore, NotAfter: c.NotAfter, By: c.By,
 			})
 		}

@@ -3,6 +3,8 @@ package authority
 import (
 	"slices"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 )
 
 func TestRotationHolders(t *testing.T) {
@@ -13,7 +15,7 @@ func TestRotationHolders(t *testing.T) {
 	for name, profile := range map[string]string{"web": "client", "client": ""} {
 		awake, asleep := h.issue(name, profile, "awake", 0), h.renew(h.issue(name, profile, "asleep", 0))
 		if name == "web" {
-			h.replace(name, Staged, Applied)
+			h.replace(name, pkitypes.Staged, pkitypes.Applied)
 		} else {
 			_, err := h.ClusterRotation.Stage(ctx, h.admin, false)
 			h.check(err)

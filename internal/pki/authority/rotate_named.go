@@ -1,11 +1,11 @@
 package authority
 
 import (
-	"cmp"
 	"context"
 	"crypto/x509"
 	"slices"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -14,21 +14,6 @@ import (
 
 // An authority of yours is replaced in the same steps as the cluster's own. The next and the former one have rows of their own beside it: NAME.next, and
 // NAME.0, NAME.1 and so on.
-
-// ReplaceStep is one step for an authority of that name.
-type ReplaceStep struct {
-	Name   string
-	To     Phase // Staged, Applied, or Idle: what was replaced is refused
-	Cancel bool  // with Idle: forget the next one, which signs nothing yet
-}
-
-// String describes the step for the audit record.
-func (s ReplaceStep) String() string {
-	if s.Cancel {
-		return s.Name + " cancelled"
-	}
-	return s.Name + " " + string(cmp.Or(s.To, "over"))
-}
 
 // NamedRotation replaces named authorities. Asked about the services root or the cluster's own, it hands over to their parts.
 type NamedRotation struct {
@@ -43,7 +28,7 @@ type NamedRotation struct {
 }
 
 // Replace takes a step.
-func (nr *NamedRotation) Replace(ctx context.Context, who policy.Principal, s ReplaceStep) (*Rotation, error) {
+func (nr *NamedRotation) Replace(ctx context.Context, who policy.Principal, s pkitypes.ReplaceStep) (*pkitypes.Rotation, error) {
 	if err := nr.ownRotation.begin(ctx, who, s.String()); err != nil {
 		return nil, err
 	}
@@ -54,14 +39,14 @@ func (nr *NamedRotation) Replace(ctx context.Context, who policy.Principal, s Re
 	switch {
 	case n.Name == servicesName:
 		return nr.services.step(ctx, who, s)
-	case n.Mode == ModeRole || n.Name == rootName:
-		return nil, ErrBadRequest.WithHint("%s is the cluster's own: holdfast rotate ca, without a name", n.Name)
+	case n.Mode == pkitypes.ModeRole || n.Name == rootName:
+		return nil, pkitypes.ErrBadRequest.WithHint("%s is the cluster's own: holdfast rotate ca, without a name", n.Name)
 	case n.former || !n.certify:
-		return nil, ErrBadRequest.WithHint("%s is replaced, or replaces another one: name %s", n.Name, n.successor())
+		return nil, pkitypes.ErrBadRequest.WithHint("%s is replaced, or replaces another one: name %s", n.Name, n.successor())
 	case n.Ended != nil:
-		return nil, ErrEnded.WithHint("have it issue again first: holdfast ca end %s --undo", n.Name)
-	case n.Mode == ModeExternal:
-		return nil, ErrBadRequest.WithHint("your CA certifies %s: make another external authority beside it (holdfast ca init), have both trusted, and issue anew from that", n.Name)
+		return nil, pkitypes.ErrEnded.WithHint("have it issue again first: holdfast ca end %s --undo", n.Name)
+	case n.Mode == pkitypes.ModeExternal:
+		return nil, pkitypes.ErrBadRequest.WithHint("your CA certifies %s: make another external authority beside it (holdfast ca init), have both trusted, and issue anew from that", n.Name)
 	}
 	if err := nr.replaceNamed(ctx, who, n, s); err != nil {
 		return nil, err
@@ -69,22 +54,22 @@ func (nr *NamedRotation) Replace(ctx context.Context, who policy.Principal, s Re
 	return nr.RotationOf(ctx, s.Name)
 }
 
-func (nr *NamedRotation) replaceNamed(ctx context.Context, who policy.Principal, n *Named, s ReplaceStep) error {
+func (nr *NamedRotation) replaceNamed(ctx context.Context, who policy.Principal, n *Named, s pkitypes.ReplaceStep) error {
 	switch phase, to := n.rotation.Phase, s.To; {
-	case to == Staged && phase == Idle:
+	case to == pkitypes.Staged && phase == pkitypes.Idle:
 		return nr.stageNamed(ctx, who, n)
-	case to == Staged:
-		return ErrRotating.WithHint("see: holdfast rotate status %s", n.Name)
-	case to == Applied && phase == Staged:
+	case to == pkitypes.Staged:
+		return pkitypes.ErrRotating.WithHint("see: holdfast rotate status %s", n.Name)
+	case to == pkitypes.Applied && phase == pkitypes.Staged:
 		return nr.applyNamed(ctx, n)
-	case to == Idle && s.Cancel && phase == Staged, to == Idle && !s.Cancel && phase == Applied:
+	case to == pkitypes.Idle && s.Cancel && phase == pkitypes.Staged, to == pkitypes.Idle && !s.Cancel && phase == pkitypes.Applied:
 		return nr.endNamed(ctx, n)
 	}
-	return ErrNotRotating.WithHint("see: holdfast rotate status %s", n.Name)
+	return pkitypes.ErrNotRotating.WithHint("see: holdfast rotate status %s", n.Name)
 }
 
 // RotationOf describes how far an authority is replaced.
-func (nr *NamedRotation) RotationOf(ctx context.Context, name string) (*Rotation, error) {
+func (nr *NamedRotation) RotationOf(ctx context.Context, name string) (*pkitypes.Rotation, error) {
 	n, err := nr.directory.Lookup(ctx, name)
 	if err != nil {
 		return nil, err
@@ -92,7 +77,7 @@ func (nr *NamedRotation) RotationOf(ctx context.Context, name string) (*Rotation
 	if n.successor() == servicesName {
 		return nr.services.describe(ctx)
 	}
-	if n.Mode == ModeRole || n.Mode == ModeRoot {
+	if n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot {
 		return nr.ownRotation.Rotation(ctx)
 	}
 	r := n.rotation.describe()
@@ -104,7 +89,7 @@ func (nr *NamedRotation) RotationOf(ctx context.Context, name string) (*Rotation
 func (nr *NamedRotation) recordOf(ctx context.Context, name string) (r authorityRecord, revision int64, err error) {
 	kv, err := nr.kv(ctx, authorityKey(name))
 	if err == nil && kv == nil {
-		err = ErrNoSuchAuthority
+		err = pkitypes.ErrNoSuchAuthority
 	}
 	if err != nil {
 		return r, 0, err
@@ -131,7 +116,7 @@ func (nr *NamedRotation) stageNamed(ctx context.Context, who policy.Principal, n
 	}
 	own := n.Certificate()
 	if len(own.ExtKeyUsage)+len(own.UnknownExtKeyUsage) > 0 && !slices.Contains(own.ExtKeyUsage, x509.ExtKeyUsageAny) && n.record.Imported {
-		return ErrBadRequest.WithHint("the certificate of %s is limited to some extended key usages, and a new one would be trusted for all. Make the next one as you made this, and import it beside it", n.Name)
+		return pkitypes.ErrBadRequest.WithHint("the certificate of %s is limited to some extended key usages, and a new one would be trusted for all. Make the next one as you made this, and import it beside it", n.Name)
 	}
 	subject, err := certs.SubjectOf(own)
 	if err != nil {
@@ -144,7 +129,7 @@ func (nr *NamedRotation) stageNamed(ctx context.Context, who policy.Principal, n
 	}
 	next, life := record, own.NotAfter.Sub(own.NotBefore)
 	var chain []*x509.Certificate
-	if n.Mode == ModeInternal {
+	if n.Mode == pkitypes.ModeInternal {
 		root, err := nr.signers.servicesRoot(ctx, who)
 		if err != nil {
 			return err
@@ -167,7 +152,7 @@ func (nr *NamedRotation) stageNamed(ctx context.Context, who policy.Principal, n
 		chain = []*x509.Certificate{cert}
 	}
 	next.Chain, next.Created, next.By, next.Rotation, next.Imported = ders(chain), src.Now, who.String(), nil, false
-	r := rotation{Generation: n.rotation.Generation, Phase: Staged, Since: src.Now.UTC(), By: who.String(), NewRoot: true}
+	r := rotation{Generation: n.rotation.Generation, Phase: pkitypes.Staged, Since: src.Now.UTC(), By: who.String(), NewRoot: true}
 	if err := nr.holdersOf(ctx, n, &r); err != nil {
 		return err
 	}
@@ -203,7 +188,7 @@ func (nr *NamedRotation) applyNamed(ctx context.Context, n *Named) error {
 		ops = append(ops, state.Op{Put: secret})
 	}
 	r := n.rotation
-	r.Generation, r.Phase, r.Since = r.Generation+1, Applied, nr.o.Now().UTC()
+	r.Generation, r.Phase, r.Since = r.Generation+1, pkitypes.Applied, nr.o.Now().UTC()
 	if err := nr.holdersOf(ctx, n, &r); err != nil {
 		return err
 	}
@@ -226,7 +211,7 @@ func (nr *NamedRotation) endNamed(ctx context.Context, n *Named) error {
 	rows := map[string]authorityRecord{}
 	other := n.Name + nextSuffix
 	var ops []state.Op
-	if n.rotation.Phase == Staged {
+	if n.rotation.Phase == pkitypes.Staged {
 		ops = append(ops, deleteRow(authorityKey(other)))
 	} else {
 		other = n.Name + numbered(n.rotation.Generation-1)
@@ -253,7 +238,7 @@ func (nr *NamedRotation) putNamed(ctx context.Context, n *Named, revision int64,
 	}
 	res, err := nr.o.Core.Txn(ctx, nr.o.System, &state.Txn{Space: mvcc.SpaceCA, Compare: []state.Compare{unchanged(authorityKey(n.Name), revision)}, Success: ops}, false)
 	if err == nil && !res.Succeeded {
-		err = ErrMoved
+		err = pkitypes.ErrMoved
 	}
 	if err == nil {
 		nr.o.Log.Info("an authority is being replaced", "name", n.Name, "after", string(n.rotation.Phase))
@@ -265,11 +250,11 @@ func (nr *NamedRotation) putNamed(ctx context.Context, n *Named, revision int64,
 func (nr *NamedRotation) advanceNamed(ctx context.Context, n *Named) error {
 	r := &n.rotation
 	switch {
-	case n.Mode == ModeRoot && n.former:
+	case n.Mode == pkitypes.ModeRoot && n.former:
 		return nr.services.retire(ctx, false)
-	case r.Phase == Idle || nr.o.Now().Before(r.Until):
+	case r.Phase == pkitypes.Idle || nr.o.Now().Before(r.Until):
 		return nil
-	case r.Phase == Staged:
+	case r.Phase == pkitypes.Staged:
 		return nr.applyNamed(ctx, n)
 	}
 	return nr.endNamed(ctx, n)

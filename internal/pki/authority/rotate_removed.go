@@ -9,6 +9,7 @@ import (
 	"strconv"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -23,17 +24,6 @@ type removal struct {
 	Member string    `json:"member"`
 	At     time.Time `json:"at"`
 	Keys   []string  `json:"keys"`
-}
-
-// Exposure says what a removed member knew, and the cluster still relies on.
-type Exposure struct {
-	Member string
-	At     time.Time
-	What   []string
-	// Public is true if the member had the key of the issuer that the public port serves for the previous root.
-	Public bool
-	// Credentials are the IDs of credentials whose secret the member could read.
-	Credentials []string
 }
 
 // keyInUse is a key that every member has.
@@ -89,7 +79,7 @@ func (rm *Removals) keysInUse(ctx context.Context) ([]keyInUse, error) {
 		return nil, err
 	}
 	for _, n := range all {
-		if n.Mode != ModeRole && n.Certificate() != nil && n.Ended == nil {
+		if n.Mode != pkitypes.ModeRole && n.Certificate() != nil && n.Ended == nil {
 			add(n.Certificate(), "the authority "+n.successor())
 		}
 	}
@@ -119,7 +109,7 @@ func (rm *Removals) noteRemoval(ctx context.Context, held *mvcc.KV, member uint6
 }
 
 // Exposure reads the state that this member has applied. It returns nil if everything was replaced since the last removal.
-func (rm *Removals) Exposure(ctx context.Context) (*Exposure, error) {
+func (rm *Removals) Exposure(ctx context.Context) (*pkitypes.Exposure, error) {
 	kv, err := rm.look(ctx, []byte(removalKey), true)
 	if err != nil || kv == nil {
 		return nil, err
@@ -129,7 +119,7 @@ func (rm *Removals) Exposure(ctx context.Context) (*Exposure, error) {
 		return nil, err
 	}
 	keys, err := rm.keysInUse(ctx)
-	e := &Exposure{Member: r.Member, At: r.At}
+	e := &pkitypes.Exposure{Member: r.Member, At: r.At}
 	for _, k := range keys {
 		if !slices.Contains(r.Keys, k.id) {
 			continue

@@ -5,6 +5,7 @@ import (
 	"slices"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
@@ -20,7 +21,7 @@ func TestExposure(t *testing.T) {
 		}
 	}
 	h.create("web")
-	h.replace("web", Staged)
+	h.replace("web", pkitypes.Staged)
 	want()
 	key, err := certs.GenerateKey(rand.Reader)
 	h.check(err)
@@ -35,8 +36,8 @@ func TestExposure(t *testing.T) {
 	}
 	h.check(h.SharedSecrets.PutSecretRow(ctx, 0, SecretRow{Key: "next"}))
 	want("the authority web") // the member knew the key that was staged, too
-	h.replace("web", Staged, Applied)
+	h.replace("web", pkitypes.Staged, pkitypes.Applied)
 	want("the authority web")
-	h.replace("web", Idle)
+	h.replace("web", pkitypes.Idle)
 	want()
 }

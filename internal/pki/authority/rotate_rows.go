@@ -4,6 +4,7 @@ import (
 	"crypto/x509"
 	"encoding/json"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -20,11 +21,11 @@ func AcceptedIssuers(row func(key []byte) ([]byte, error), role policy.Role) ([]
 	}
 	suffixes := []string{""}
 	switch r.Phase {
-	case Staged:
+	case pkitypes.Staged:
 		suffixes = append(suffixes, nextSuffix)
-	case Applied:
+	case pkitypes.Applied:
 		suffixes = append(suffixes, numbered(r.Generation-1))
-	case Idle:
+	case pkitypes.Idle:
 	}
 	var issuers []*x509.Certificate
 	for _, suffix := range suffixes {

@@ -4,6 +4,7 @@ import (
 	"context"
 	"slices"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -23,11 +24,11 @@ type servicesRotation struct {
 const servicesRotationKey = "rotation/services"
 
 func (n *Named) isBelow(root *Named) bool {
-	return n.Mode == ModeInternal && len(n.Chain) > 1 && n.Chain[1].Equal(root.Certificate())
+	return n.Mode == pkitypes.ModeInternal && len(n.Chain) > 1 && n.Chain[1].Equal(root.Certificate())
 }
 
 func formerRoots(all []*Named) []*Named {
-	return slices.DeleteFunc(slices.Clone(all), func(n *Named) bool { return n.Mode != ModeRoot || !n.former })
+	return slices.DeleteFunc(slices.Clone(all), func(n *Named) bool { return n.Mode != pkitypes.ModeRoot || !n.former })
 }
 
 // below returns those of all that one of roots has certified, and whose certificates have not ended.
@@ -58,12 +59,12 @@ func (s *servicesRotation) write(ctx context.Context, r rotation, revision int64
 		Space: mvcc.SpaceCA, Compare: []state.Compare{unchanged(row.Key, revision)}, Success: append(ops, state.Op{Put: row}),
 	}, false)
 	if err == nil && !res.Succeeded {
-		err = ErrMoved
+		err = pkitypes.ErrMoved
 	}
 	return err
 }
 
-func (s *servicesRotation) describe(ctx context.Context) (*Rotation, error) {
+func (s *servicesRotation) describe(ctx context.Context) (*pkitypes.Rotation, error) {
 	r, _, all, err := s.read(ctx)
 	if err != nil {
 		return nil, err
@@ -77,16 +78,16 @@ func (s *servicesRotation) describe(ctx context.Context) (*Rotation, error) {
 	return out, nil
 }
 
-func (s *servicesRotation) step(ctx context.Context, who policy.Principal, step ReplaceStep) (*Rotation, error) {
+func (s *servicesRotation) step(ctx context.Context, who policy.Principal, step pkitypes.ReplaceStep) (*pkitypes.Rotation, error) {
 	err := s.needLevel(ctx, state.SecretLevel) // earlier releases renew no list of a former root
 	switch {
 	case err != nil:
-	case step.To == Staged:
+	case step.To == pkitypes.Staged:
 		err = s.replace(ctx, who)
-	case step.To == Idle && !step.Cancel:
+	case step.To == pkitypes.Idle && !step.Cancel:
 		err = s.retire(ctx, true)
 	default:
-		err = ErrNotRotating.WithHint("the authorities below the services root take that step, each by its name; see: holdfast rotate status")
+		err = pkitypes.ErrNotRotating.WithHint("the authorities below the services root take that step, each by its name; see: holdfast rotate status")
 	}
 	if err != nil {
 		return nil, err
@@ -100,7 +101,7 @@ func (s *servicesRotation) replace(ctx context.Context, who policy.Principal) er
 		return err
 	}
 	if slices.ContainsFunc(s.below(all, formerRoots(all)...), func(n *Named) bool { return n.Ended == nil }) { // one that has ended never moves
-		return ErrRotating.WithHint("see: holdfast rotate status %s", servicesName)
+		return pkitypes.ErrRotating.WithHint("see: holdfast rotate status %s", servicesName)
 	}
 	former, err := s.signers.servicesRoot(ctx, who)
 	if err != nil {
@@ -122,7 +123,7 @@ func (s *servicesRotation) replace(ctx context.Context, who policy.Principal) er
 		}
 		ops = append(ops, state.Op{Put: put(rootKey(name), root.Certificate.Raw)}, state.Op{Put: secret})
 	}
-	r = rotation{Generation: r.Generation + 1, Phase: Applied, Since: src.Now.UTC(), By: who.String(), NewRoot: true}
+	r = rotation{Generation: r.Generation + 1, Phase: pkitypes.Applied, Since: src.Now.UTC(), By: who.String(), NewRoot: true}
 	if err := s.write(ctx, r, revision, ops); err != nil {
 		return err
 	}
@@ -137,8 +138,8 @@ func (s *servicesRotation) retire(ctx context.Context, force bool) error {
 	if err != nil {
 		return err
 	}
-	if force && r.Phase == Idle {
-		return ErrNotRotating.WithHint("there is no former services root")
+	if force && r.Phase == pkitypes.Idle {
+		return pkitypes.ErrNotRotating.WithHint("there is no former services root")
 	}
 	var ops []state.Op
 	over := true

@@ -5,14 +5,15 @@ import (
 	"slices"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-func (h *house) replace(name string, steps ...Phase) (r *Rotation) {
+func (h *house) replace(name string, steps ...pkitypes.Phase) (r *pkitypes.Rotation) {
 	h.t.Helper()
 	for _, to := range steps {
 		var err error
-		r, err = h.NamedRotation.Replace(h.t.Context(), h.admin, ReplaceStep{Name: name, To: to})
+		r, err = h.NamedRotation.Replace(h.t.Context(), h.admin, pkitypes.ReplaceStep{Name: name, To: to})
 		h.check(err)
 	}
 	return r
@@ -22,7 +23,7 @@ func TestServicesRootReplaced(t *testing.T) {
 	t.Parallel()
 	h, ctx := newHouse(t), t.Context()
 	for _, name := range []string{"db", "web"} {
-		_, err := h.Lifecycle.Create(ctx, h.admin, CreateRequest{Name: name, Mode: ModeInternal})
+		_, err := h.Lifecycle.Create(ctx, h.admin, CreateRequest{Name: name, Mode: pkitypes.ModeInternal})
 		h.check(err)
 	}
 	lookup := func(name string) *Named {
@@ -48,15 +49,15 @@ func TestServicesRootReplaced(t *testing.T) {
 			}
 		}
 	}
-	if _, err := h.NamedRotation.Replace(ctx, policy.Principal{}, ReplaceStep{Name: "services", To: Staged}); !errors.Is(err, errNotAdmin) {
+	if _, err := h.NamedRotation.Replace(ctx, policy.Principal{}, pkitypes.ReplaceStep{Name: "services", To: pkitypes.Staged}); !errors.Is(err, errNotAdmin) {
 		t.Errorf("by nobody: %v", err)
 	}
-	if r := h.replace("services", Staged); !slices.Equal(r.Below, []string{"db", "web"}) {
+	if r := h.replace("services", pkitypes.Staged); !slices.Equal(r.Below, []string{"db", "web"}) {
 		t.Errorf("%+v", r)
 	}
-	for step, refusal := range map[ReplaceStep]error{
-		{Name: "services", To: Staged}: ErrRotating, {Name: "services", To: Applied}: ErrNotRotating, {Name: "services", Cancel: true}: ErrNotRotating,
-		{Name: "services.0", To: Staged}: ErrBadRequest,
+	for step, refusal := range map[pkitypes.ReplaceStep]error{
+		{Name: "services", To: pkitypes.Staged}: pkitypes.ErrRotating, {Name: "services", To: pkitypes.Applied}: pkitypes.ErrNotRotating, {Name: "services", Cancel: true}: pkitypes.ErrNotRotating,
+		{Name: "services.0", To: pkitypes.Staged}: pkitypes.ErrBadRequest,
 	} {
 		if _, err := h.NamedRotation.Replace(ctx, h.admin, step); !errors.Is(err, refusal) {
 			t.Errorf("%v: %v", step, err)
@@ -64,15 +65,15 @@ func TestServicesRootReplaced(t *testing.T) {
 	}
 	h.now = h.now.Add(2 * defaultCRLLife)
 	h.sign("web", "a.example.com")
-	h.replace("db", Staged, Applied, Idle)
-	h.replace("web", Staged, Applied)
+	h.replace("db", pkitypes.Staged, pkitypes.Applied, pkitypes.Idle)
+	h.replace("web", pkitypes.Staged, pkitypes.Applied)
 	want(2, map[string]string{"db": "services", "web": "services", "web.0": "services.0"})
-	h.replace("web", Idle)
+	h.replace("web", pkitypes.Idle)
 	want(1, map[string]string{"web": "services"})
 	if key, err := h.row(ctx, secretKey("root/services.0")); err != nil || key != nil {
 		t.Errorf("the former key is still there: %v", err)
 	}
-	if r := h.replace("services", Staged, Idle); r.Phase != Idle || r.Generation != 2 {
+	if r := h.replace("services", pkitypes.Staged, pkitypes.Idle); r.Phase != pkitypes.Idle || r.Generation != 2 {
 		t.Errorf("%+v", r)
 	}
 	want(1, map[string]string{"web": ""})

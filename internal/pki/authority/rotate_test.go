@@ -8,6 +8,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
@@ -20,7 +21,7 @@ func (h *house) client(name string) *Signed {
 	return s
 }
 
-func (h *house) phase(want Phase) *Rotation {
+func (h *house) phase(want pkitypes.Phase) *pkitypes.Rotation {
 	h.t.Helper()
 	r, err := h.ClusterRotation.Rotation(h.t.Context())
 	h.check(err)
@@ -50,10 +51,10 @@ func TestRotation(t *testing.T) {
 	if _, err := h.ClusterRotation.Stage(ctx, policy.NewHolder("eve", policy.Certificate{}, policy.RoleClient, true), false); !errors.Is(err, errNotAdmin) {
 		t.Errorf("a client may replace the authority: %v", err)
 	}
-	if _, err := h.ClusterRotation.Stage(ctx, h.admin, true); !errors.Is(err, ErrNoRootKey) {
+	if _, err := h.ClusterRotation.Stage(ctx, h.admin, true); !errors.Is(err, pkitypes.ErrNoRootKey) {
 		t.Errorf("new issuers without the root's key: %v", err)
 	}
-	if _, err := h.ClusterRotation.Apply(ctx, h.admin); !errors.Is(err, ErrNotRotating) {
+	if _, err := h.ClusterRotation.Apply(ctx, h.admin); !errors.Is(err, pkitypes.ErrNotRotating) {
 		t.Errorf("nothing is staged: %v", err)
 	}
 	staged, err := h.ClusterRotation.Stage(ctx, h.admin, false)
@@ -61,11 +62,11 @@ func TestRotation(t *testing.T) {
 	if staged.Holders != 1 || !staged.Until.Equal(before.Chain[0].NotAfter) {
 		t.Errorf("it waits for %d until %v, not for %v", staged.Holders, staged.Until, before.Chain[0].NotAfter)
 	}
-	if _, err := h.ClusterRotation.Stage(ctx, h.admin, false); !errors.Is(err, ErrRotating) {
+	if _, err := h.ClusterRotation.Stage(ctx, h.admin, false); !errors.Is(err, pkitypes.ErrRotating) {
 		t.Errorf("twice at once: %v", err)
 	}
 	h.follow()
-	h.phase(Staged) // the client does not know the new root
+	h.phase(pkitypes.Staged) // the client does not know the new root
 	if roots := h.ClusterIssuers.Roots(); len(roots) != 2 || !roots[0].Equal(first.Signs.Root) {
 		t.Fatalf("%d roots are given to clients", len(roots))
 	}
@@ -79,7 +80,7 @@ func TestRotation(t *testing.T) {
 
 	h.now = before.Chain[0].NotAfter.Add(time.Second)
 	h.follow()
-	h.phase(Applied)
+	h.phase(pkitypes.Applied)
 	h.follow()
 	applied := h.ClusterIssuers.Trusted()
 	if applied.Signs.Root.Equal(first.Signs.Root) || !applied.Other.Root.Equal(first.Signs.Root) {
@@ -127,7 +128,7 @@ func TestRotation(t *testing.T) {
 	h.check(err)
 	h.follow()
 	h.follow()
-	if r := h.phase(Applied); r.Generation != 2 || r.Holders != 2 {
+	if r := h.phase(pkitypes.Applied); r.Generation != 2 || r.Holders != 2 {
 		t.Errorf("%+v", r)
 	}
 	if now := h.ClusterIssuers.Trusted(); !now.Signs.Root.Equal(applied.Signs.Root) || len(now.Roots()) != 1 {
@@ -158,14 +159,14 @@ func TestCancelRotation(t *testing.T) {
 // TestReplaceNamed replaces an authority that hosts use.
 func TestReplaceNamed(t *testing.T) {
 	t.Parallel()
-	for _, mode := range []Mode{ModeSelfSigned, ModeInternal} {
+	for _, mode := range []pkitypes.Mode{pkitypes.ModeSelfSigned, pkitypes.ModeInternal} {
 		h := newHouse(t)
 		ctx := t.Context()
-		step := func(to Phase) (*Rotation, error) {
-			return h.NamedRotation.Replace(ctx, h.admin, ReplaceStep{Name: "web", To: to})
+		step := func(to pkitypes.Phase) (*pkitypes.Rotation, error) {
+			return h.NamedRotation.Replace(ctx, h.admin, pkitypes.ReplaceStep{Name: "web", To: to})
 		}
-		cancel := func() (*Rotation, error) {
-			return h.NamedRotation.Replace(ctx, h.admin, ReplaceStep{Name: "web", Cancel: true})
+		cancel := func() (*pkitypes.Rotation, error) {
+			return h.NamedRotation.Replace(ctx, h.admin, pkitypes.ReplaceStep{Name: "web", Cancel: true})
 		}
 		lookup := func(name string) *Named {
 			t.Helper()
@@ -182,21 +183,21 @@ func TestReplaceNamed(t *testing.T) {
 		first, err := h.Lifecycle.Create(ctx, h.admin, CreateRequest{Name: "web", Mode: mode, KeyKind: "p384"})
 		h.check(err)
 		held := h.issue("web", "server", "db", 0, "db.example.com")
-		for _, wrong := range []Phase{Applied, Idle} {
-			if _, err := step(wrong); !errors.Is(err, ErrNotRotating) {
+		for _, wrong := range []pkitypes.Phase{pkitypes.Applied, pkitypes.Idle} {
+			if _, err := step(wrong); !errors.Is(err, pkitypes.ErrNotRotating) {
 				t.Errorf("%q at first: %v", wrong, err)
 			}
 		}
-		if _, err := h.NamedRotation.Replace(ctx, h.admin, ReplaceStep{Name: "member", To: Staged}); err == nil {
+		if _, err := h.NamedRotation.Replace(ctx, h.admin, pkitypes.ReplaceStep{Name: "member", To: pkitypes.Staged}); err == nil {
 			t.Error("the cluster's own is replaced like others")
 		}
 
-		r, err := step(Staged)
+		r, err := step(pkitypes.Staged)
 		h.check(err)
 		if r.Holders != 1 || !r.Until.Equal(held.NotAfter) {
 			t.Errorf("it waits for %d until %v", r.Holders, r.Until)
 		}
-		if _, err := step(Idle); !errors.Is(err, ErrNotRotating) {
+		if _, err := step(pkitypes.Idle); !errors.Is(err, pkitypes.ErrNotRotating) {
 			t.Errorf("to finish what does not sign yet: %v", err)
 		}
 		if list := anchors(); len(list) != 2 || !sameKey(list[0], first) || certs.KindOf(list[1].PublicKey) != "p384" {
@@ -210,11 +211,11 @@ func TestReplaceNamed(t *testing.T) {
 		if list := anchors(); len(list) != 1 || !sameKey(list[0], first) {
 			t.Error("something of a cancelled one is left")
 		}
-		_, err = step(Staged)
+		_, err = step(pkitypes.Staged)
 		h.check(err)
-		_, err = step(Applied)
+		_, err = step(pkitypes.Applied)
 		h.check(err)
-		if _, err := cancel(); !errors.Is(err, ErrNotRotating) {
+		if _, err := cancel(); !errors.Is(err, pkitypes.ErrNotRotating) {
 			t.Errorf("to cancel what signs already: %v", err)
 		}
 		next := lookup("web")
@@ -228,12 +229,12 @@ func TestReplaceNamed(t *testing.T) {
 		if _, err := h.Revoker.Revoke(ctx, h.admin, RevokeRequest{Authority: "web", Certificate: held.Certificate}); err != nil {
 			t.Errorf("a certificate of the former one cannot be revoked: %v", err)
 		}
-		h.refuses("renewed from a revoked one", h.renewal(renewed, renewed.key), ErrRenewRevoked)
+		h.refuses("renewed from a revoked one", h.renewal(renewed, renewed.key), pkitypes.ErrRenewRevoked)
 		if _, serials := h.revoked(lookup("web.0")); len(serials) != 1 {
 			t.Errorf("its list has %v", serials)
 		}
 		kept := h.issue("web", "server", "kept", 0, "kept.example.com")
-		_, err = step(Idle)
+		_, err = step(pkitypes.Idle)
 		h.check(err)
 		h.check(h.Maintain(ctx))
 		if list := anchors(); len(list) != 1 || !sameKey(list[0], next) {
@@ -245,12 +246,12 @@ func TestReplaceNamed(t *testing.T) {
 			t.Error("the former one is listed")
 		}
 
-		_, err = step(Staged) // once more, by itself when everything has ended
+		_, err = step(pkitypes.Staged) // once more, by itself when everything has ended
 		h.check(err)
 		h.now = kept.NotAfter.Add(time.Second)
 		h.check(h.Maintain(ctx))
 		h.check(h.Maintain(ctx))
-		if now := lookup("web"); now.rotation.Generation != 2 || now.rotation.Phase != Idle {
+		if now := lookup("web"); now.rotation.Generation != 2 || now.rotation.Phase != pkitypes.Idle {
 			t.Errorf("%+v", now.rotation)
 		}
 		if again := h.renew(kept); again.CheckSignatureFrom(lookup("web").Certificate()) != nil {
@@ -279,11 +280,11 @@ func TestRotationAtTheEnd(t *testing.T) {
 		t.Fatalf("a certificate ends on %v, its issuer on %v, and the next one signs from %v on", held.NotAfter, end, r.Until)
 	}
 	h.follow()
-	h.phase(Staged)
+	h.phase(pkitypes.Staged)
 
 	h.now = end.Add(time.Hour) // nobody was there to take the step in time
 	h.follow()
-	h.phase(Applied)
+	h.phase(pkitypes.Applied)
 	h.follow()
 	applied := h.ClusterIssuers.Trusted()
 	if l := applied.Links; len(l) != 1 || !l[0].NotAfter.Equal(applied.Signs.Issuers[policy.RoleMember].NotAfter) {
@@ -304,7 +305,7 @@ func TestStageAgain(t *testing.T) {
 			t.Errorf("nobody can have adopted it yet: %+v", r)
 		}
 		h.follow()
-		if r := h.phase(Staged); len(r.Waiting) != 0 {
+		if r := h.phase(pkitypes.Staged); len(r.Waiting) != 0 {
 			t.Errorf("it was adopted: %+v", r)
 		}
 		_, err = h.ClusterRotation.Cancel(t.Context(), h.admin)
@@ -321,16 +322,16 @@ func TestIssuedMeanwhile(t *testing.T) {
 	_, err := h.ClusterRotation.Stage(t.Context(), h.admin, false)
 	h.check(err)
 	h.follow()
-	if r := h.phase(Applied); r.Holders != 0 {
+	if r := h.phase(pkitypes.Applied); r.Holders != 0 {
 		t.Fatalf("%+v", r)
 	}
 	late := h.client("late") // this member has not looked since
 	h.follow()
 	h.follow()
-	if r := h.phase(Applied); r.Holders != 1 || !r.Until.Equal(late.Chain[0].NotAfter) {
+	if r := h.phase(pkitypes.Applied); r.Holders != 1 || !r.Until.Equal(late.Chain[0].NotAfter) {
 		t.Errorf("%+v", r)
 	}
 	h.now = late.Chain[0].NotAfter.Add(time.Second)
 	h.follow()
-	h.phase(Idle)
+	h.phase(pkitypes.Idle)
 }

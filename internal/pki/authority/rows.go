@@ -7,6 +7,7 @@ import (
 	"slices"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/pemfile"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -72,7 +73,7 @@ func ListedRows(text []byte, rows func(storage.Span) ([]mvcc.KV, error)) ([]*sta
 		}
 		at := slices.IndexFunc(issuers, func(c *x509.Certificate) bool { return list.CheckSignatureFrom(c) == nil })
 		if at < 0 {
-			return nil, ErrBadRequest.WithHint("no authority of the cluster has signed the revocation list of %s", list.Issuer)
+			return nil, pkitypes.ErrBadRequest.WithHint("no authority of the cluster has signed the revocation list of %s", list.Issuer)
 		}
 		issuer := certs.KeyDigest(issuers[at])
 		for _, e := range list.RevokedCertificateEntries {

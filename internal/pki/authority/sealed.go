@@ -8,8 +8,9 @@ import (
 	"strings"
 	"time"
 
-	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/pki/certlog"
+	"holdfast.dev/holdfast/internal/pki/kmskeys"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/store/storage"
@@ -31,14 +32,11 @@ func OwnSealedRows() []SealedRows {
 		{Prefix: "secret/authority/", Purpose: authorityKeyPurpose, Short: true},
 		{Prefix: "secret/root/", Purpose: authorityKeyPurpose, Short: true},
 		{Prefix: "secret/" + gossipPlace, Purpose: gossipPurpose, Short: true},
-		{Prefix: keyPrefix, Purpose: keyPurpose},
+		{Prefix: kmskeys.KeyPrefix, Purpose: kmskeys.KeyPurpose},
 		{Prefix: certlog.KeyRow, Purpose: certlog.KeyPurpose},
 		{Prefix: authKeyPrefix, Purpose: authKeyPurpose, Change: resealAuthKey},
 	}
 }
-
-// ErrSecretMoves is returned while the state has secrets that are sealed under a former cluster secret.
-var ErrSecretMoves = fault.New(fault.Conflict, "the cluster secret is being replaced already")
 
 const (
 	secretRows    = "secret/"
@@ -70,7 +68,7 @@ func (s *SharedSecrets) PutSecretRow(ctx context.Context, revision int64, r Secr
 	}
 	done, err := s.commit(ctx, s.o.System, []state.Compare{unchanged(row.Key, revision)}, row)
 	if err == nil && !done {
-		err = ErrMoved
+		err = pkitypes.ErrMoved
 	}
 	return err
 }
@@ -175,7 +173,7 @@ func (s *SharedSecrets) resealEncryption(ctx context.Context, keys Resealer) (ch
 	}
 	for _, p := range plain {
 		if !bytes.Equal(p, plain[0]) {
-			return 0, errStillUsed.WithHint("members declare different encryption configurations: start all of them with the same one")
+			return 0, kmskeys.ErrEncryptionInUse.WithHint("members declare different encryption configurations: start all of them with the same one")
 		}
 	}
 	for i, revision := range at {

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"io"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
@@ -27,7 +28,7 @@ func (s *SharedSecrets) NextGossipKey(ctx context.Context, next []byte) error {
 	}
 	done, err := s.commit(ctx, s.o.System, []state.Compare{unchanged(secretKey(gossipPlace), revisionOf(kv))}, put(secretKey(gossipPlace), wrapped))
 	if err == nil && !done {
-		err = ErrMoved
+		err = pkitypes.ErrMoved
 	}
 	return err
 }

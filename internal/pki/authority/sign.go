@@ -13,6 +13,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -137,7 +138,7 @@ func (s *Signing) sign(ctx context.Context, who policy.Principal, r SignRequest)
 			return out, nil
 		}
 	}
-	return nil, ErrMoved
+	return nil, pkitypes.ErrMoved
 }
 
 func (s *Signing) signOnce(ctx context.Context, who policy.Principal, r SignRequest, csr *x509.CertificateRequest) (out *Signed, again bool, err error) {
@@ -216,7 +217,7 @@ func (s *Signing) remember(i *issuance, n *Named, asked []byte, known *mvcc.KV) 
 	repeat, err := putJSON(asked, repeatRecord{Serial: i.name.Serial, At: s.o.Now()})
 	i.authority = n.Name
 	i.add([]state.Compare{unchanged(asked, revisionOf(known))}, repeat)
-	if n.Mode != ModeRole {
+	if n.Mode != pkitypes.ModeRole {
 		i.add([]state.Compare{unchanged(authorityKey(n.Name), n.revision)})
 	}
 	return err

@@ -8,6 +8,7 @@ import (
 	"fmt"
 	"sync"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -32,9 +33,9 @@ type heldKey struct {
 func (s *signers) signer(ctx context.Context, n *Named) (crypto.Signer, error) {
 	cert := n.Certificate()
 	if cert == nil {
-		return nil, ErrWaiting.WithHint("have its request signed (holdfast ca show %s --output csr), then: holdfast ca accept %s --cert chain.pem", n.Name, n.Name)
+		return nil, pkitypes.ErrWaiting.WithHint("have its request signed (holdfast ca show %s --output csr), then: holdfast ca accept %s --cert chain.pem", n.Name, n.Name)
 	}
-	if n.Mode == ModeRole {
+	if n.Mode == pkitypes.ModeRole {
 		return s.own.roleSigner(n)
 	}
 	s.mu.Lock()
@@ -44,7 +45,7 @@ func (s *signers) signer(ctx context.Context, n *Named) (crypto.Signer, error) {
 		return held.signer, nil
 	}
 	place := "authority/" + n.Name
-	if n.Mode == ModeRoot {
+	if n.Mode == pkitypes.ModeRoot {
 		place = "root/" + n.Name
 	}
 	key, err := s.openKey(ctx, place)
@@ -52,7 +53,7 @@ func (s *signers) signer(ctx context.Context, n *Named) (crypto.Signer, error) {
 		return nil, err
 	}
 	if !certs.Fits(key, cert) {
-		return nil, ErrMoved // replaced since
+		return nil, pkitypes.ErrMoved // replaced since
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()

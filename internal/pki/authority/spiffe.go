@@ -4,6 +4,7 @@ import (
 	"context"
 	"encoding/json"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
@@ -14,10 +15,10 @@ func (d *Describer) SPIFFEBundle(ctx context.Context, name string) (json.RawMess
 	switch {
 	case err != nil:
 		return nil, err
-	case n.Mode == ModeRole || !n.certify: // a root would vouch for other authorities too
-		return nil, ErrBadRequest.WithHint("%s issues no SPIFFE ids: name an authority that holdfast ca init has made", n.Name)
+	case n.Mode == pkitypes.ModeRole || !n.certify: // a root would vouch for other authorities too
+		return nil, pkitypes.ErrBadRequest.WithHint("%s issues no SPIFFE ids: name an authority that holdfast ca init has made", n.Name)
 	case n.Certificate() == nil:
-		return nil, ErrWaiting.WithHint("have its request signed, then: holdfast ca accept %s", n.Name)
+		return nil, pkitypes.ErrWaiting.WithHint("have its request signed, then: holdfast ca accept %s", n.Name)
 	}
 	anchors, err := d.directory.Anchors(ctx, n)
 	if err != nil {

@@ -10,6 +10,7 @@ import (
 
 	"golang.org/x/crypto/ocsp"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -80,7 +81,7 @@ func (re *Responder) SignStatus(ctx context.Context, n *Named, r ocsp.Response, 
 func (re *Responder) Certificate(ctx context.Context, name string) (*x509.Certificate, error) {
 	n, err := re.directory.served(ctx, name, true)
 	if err == nil && n.Certificate() == nil {
-		err = ErrWaiting
+		err = pkitypes.ErrWaiting
 	}
 	if err != nil {
 		return nil, err
@@ -91,7 +92,7 @@ func (re *Responder) Certificate(ctx context.Context, name string) (*x509.Certif
 // IssuedCertificate returns the certificate with that serial number, in the state that this member has applied; nil if n has issued none.
 func (re *Responder) IssuedCertificate(ctx context.Context, n *Named, serial *big.Int) (*x509.Certificate, error) {
 	r, err := re.records.issued(ctx, policy.Certificate{Issuer: certs.KeyDigest(n.Certificate()), Serial: serial.Text(16)}, true)
-	if errors.Is(err, ErrNoSuchCertificate) || err == nil && r.DER == nil {
+	if errors.Is(err, pkitypes.ErrNoSuchCertificate) || err == nil && r.DER == nil {
 		return nil, nil
 	}
 	if err != nil {

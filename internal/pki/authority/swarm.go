@@ -9,6 +9,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -23,32 +24,11 @@ import (
 
 // The errors of swarms.
 var (
-	ErrNotManager  = fault.New(fault.Denied, "only a manager of the swarm may have its nodes certified")
 	errStays       = fault.New(fault.Denied, "no admin has allowed this swarm to move away")
 	errNodeRevoked = fault.New(fault.Denied, "the certificate of this node was revoked")
 	errSharedSwarm = fault.New(fault.Conflict, "other swarms have this authority as their CA too")
 	errSwarmHere   = fault.New(fault.Conflict, "a Docker swarm has this authority as its CA")
 )
-
-// SwarmWay says where a swarm goes.
-type SwarmWay string
-
-// The ways.
-const (
-	SwarmIn    SwarmWay = "in"    // the authority may become its CA
-	SwarmAway  SwarmWay = "away"  // it may get a CA of its own
-	SwarmStays SwarmWay = "stays" // it has the CA that it shall have: nothing is allowed any more
-	SwarmGone  SwarmWay = "gone"  // the same, and what it has from the authority is revoked
-)
-
-// SwarmStep is what an admin allows to a swarm.
-type SwarmStep struct {
-	Authority string
-	Swarm     string // its id
-	Way       SwarmWay
-	Roots     []*x509.Certificate // SwarmIn: the swarm's present CA
-	Shared    bool                // SwarmAway: also if other swarms have the authority as their CA
-}
 
 // swarmMoveLife is how long an admin's permission lasts: a node that is down holds up the whole swarm.
 const swarmMoveLife = 7 * 24 * time.Hour
@@ -100,10 +80,10 @@ func (sw *Swarms) swarmAuthority(ctx context.Context, who policy.Principal, name
 	switch {
 	case err != nil:
 		return nil, err
-	case n.Mode == ModeRole || n.Mode == ModeRoot:
-		return nil, ErrBadRequest.WithHint("%s is the cluster's own: make an authority for the swarm (holdfast ca init NAME --profiles swarm-node,server)", n.Name)
+	case n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot:
+		return nil, pkitypes.ErrBadRequest.WithHint("%s is the cluster's own: make an authority for the swarm (holdfast ca init NAME --profiles swarm-node,server)", n.Name)
 	case n.Certificate() == nil:
-		return nil, ErrWaiting
+		return nil, pkitypes.ErrWaiting
 	}
 	return n, nil
 }
@@ -123,28 +103,28 @@ func (sw *Swarms) SwarmRoot(ctx context.Context, who policy.Principal, name stri
 
 // MoveSwarm allows a swarm to move, or ends that. more is true if certificates of a swarm that has moved away are left to revoke: then the caller calls
 // again.
-func (sw *Swarms) MoveSwarm(ctx context.Context, who policy.Principal, s SwarmStep) (more bool, err error) {
+func (sw *Swarms) MoveSwarm(ctx context.Context, who policy.Principal, s pkitypes.SwarmStep) (more bool, err error) {
 	n, err := sw.swarmAuthority(ctx, who, s.Authority)
 	if err != nil {
 		return false, err
 	}
 	if !IsSwarmID(s.Swarm) {
-		return false, ErrBadRequest.WithHint("%q is not the id of a swarm, which has 25 digits and lower-case letters (docker info)", s.Swarm)
+		return false, pkitypes.ErrBadRequest.WithHint("%q is not the id of a swarm, which has 25 digits and lower-case letters (docker info)", s.Swarm)
 	}
 	record := swarmRecord{Until: sw.o.Now().UTC().Add(swarmMoveLife).Truncate(time.Second), By: who.String()}
 	switch s.Way {
-	case SwarmIn:
+	case pkitypes.SwarmIn:
 		record.Roots = ders(s.Roots)
 		err = sw.mayMoveIn(ctx, n, s)
-	case SwarmAway:
+	case pkitypes.SwarmAway:
 		record.Away = true
 		if !s.Shared {
 			err = sw.checkAlone(ctx, n, s.Swarm)
 		}
-	case SwarmStays, SwarmGone:
+	case pkitypes.SwarmStays, pkitypes.SwarmGone:
 		return sw.settleSwarm(ctx, who, n, s)
 	default:
-		err = ErrBadRequest.WithHint("the way is in, away, stays or gone, not %q", s.Way)
+		err = pkitypes.ErrBadRequest.WithHint("the way is in, away, stays or gone, not %q", s.Way)
 	}
 	if err != nil {
 		return false, err
@@ -158,24 +138,24 @@ func (sw *Swarms) MoveSwarm(ctx context.Context, who policy.Principal, s SwarmSt
 	}
 	done, err := sw.commit(ctx, who, []state.Compare{unchanged(authorityKey(n.Name), n.revision)}, row)
 	if err == nil && !done {
-		err = ErrMoved
+		err = pkitypes.ErrMoved
 	}
 	return false, err
 }
 
 // mayMoveIn returns an error if the swarm could not work with the authority. Docker would find out with half of the nodes changed.
-func (sw *Swarms) mayMoveIn(ctx context.Context, n *Named, s SwarmStep) error {
+func (sw *Swarms) mayMoveIn(ctx context.Context, n *Named, s pkitypes.SwarmStep) error {
 	own := n.Certificate()
 	if len(s.Roots) == 0 {
-		return ErrBadRequest.WithHint("the swarm's present root is missing (docker swarm ca)")
+		return pkitypes.ErrBadRequest.WithHint("the swarm's present root is missing (docker swarm ca)")
 	}
 	for _, c := range s.Roots {
 		if !c.IsCA || certs.KeyDigest(c) == certs.KeyDigest(own) {
-			return ErrBadRequest.WithHint("the certificate of %q is not the root of a swarm that could move to %s", c.Subject, n.Name)
+			return pkitypes.ErrBadRequest.WithHint("the certificate of %q is not the root of a swarm that could move to %s", c.Subject, n.Name)
 		}
 	}
 	if own.NotAfter.Before(sw.o.Now().Add(minSwarmCA)) {
-		return ErrBadRequest.WithHint("%s ends at %s, and Docker wants a CA that lasts for a year: replace it first (holdfast rotate ca %s)", n.Name, own.NotAfter.UTC().Format(time.RFC3339), n.Name)
+		return pkitypes.ErrBadRequest.WithHint("%s ends at %s, and Docker wants a CA that lasts for a year: replace it first (holdfast rotate ca %s)", n.Name, own.NotAfter.UTC().Format(time.RFC3339), n.Name)
 	}
 	key, err := sw.signers.signer(ctx, n)
 	if err != nil {
@@ -269,7 +249,7 @@ func (sw *Swarms) checkNoSwarm(ctx context.Context, n *Named) error {
 }
 
 // settleSwarm ends what was allowed to a swarm. If it has gone, the certificates of its nodes are revoked, and so is that of its next root.
-func (sw *Swarms) settleSwarm(ctx context.Context, who policy.Principal, n *Named, s SwarmStep) (more bool, err error) {
+func (sw *Swarms) settleSwarm(ctx context.Context, who policy.Principal, n *Named, s pkitypes.SwarmStep) (more bool, err error) {
 	kv, err := sw.kv(ctx, swarmKey(n.Name, s.Swarm))
 	if err != nil || kv == nil {
 		return false, err
@@ -278,7 +258,7 @@ func (sw *Swarms) settleSwarm(ctx context.Context, who policy.Principal, n *Name
 	if err != nil {
 		return false, err
 	}
-	if s.Way == SwarmGone && r.Away {
+	if s.Way == pkitypes.SwarmGone && r.Away {
 		if more, err := sw.revokeSwarm(ctx, who, n, s.Swarm); err != nil || more {
 			return more, err
 		}

@@ -8,6 +8,7 @@ import (
 	"slices"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -18,7 +19,7 @@ import (
 func (sw *Swarms) manages(ctx context.Context, n *Named, who policy.Principal, swarm string) (*swarmRecord, error) {
 	shown, ok := who.Certificate()
 	if !ok || n.Certificate() == nil {
-		return nil, ErrNotManager
+		return nil, pkitypes.ErrNotManager
 	}
 	r := new(swarmRecord)
 	kv, err := sw.kv(ctx, swarmKey(n.Name, swarm))
@@ -39,7 +40,7 @@ func (sw *Swarms) manages(ctx context.Context, n *Named, who policy.Principal, s
 		return nil, err
 	}
 	if !slices.ContainsFunc(roots, func(c *x509.Certificate) bool { return certs.KeyDigest(c) == shown.Issuer }) {
-		return nil, ErrNotManager.WithHint("its certificate is of another CA, from which the swarm %s does not move here (holdfast swarm move %s)", swarm, n.Name)
+		return nil, pkitypes.ErrNotManager.WithHint("its certificate is of another CA, from which the swarm %s does not move here (holdfast swarm move %s)", swarm, n.Name)
 	}
 	return r, nil
 }
@@ -48,7 +49,7 @@ func (sw *Swarms) manages(ctx context.Context, n *Named, who policy.Principal, s
 // The certificate is valid until it expires, and could otherwise request its own successor.
 func (sw *Swarms) refuseDemoted(ctx context.Context, n *Named, shown policy.Certificate, swarm string) (err error) {
 	defer func() {
-		if errors.Is(err, ErrNoSuchCertificate) { // a restored cluster may lack a record
+		if errors.Is(err, pkitypes.ErrNoSuchCertificate) { // a restored cluster may lack a record
 			err = nil
 		}
 	}()
@@ -62,7 +63,7 @@ func (sw *Swarms) refuseDemoted(ctx context.Context, n *Named, shown policy.Cert
 	}
 	newest, err := sw.records.issued(ctx, parseName(string(name)), false)
 	if err == nil && newest.DN != own.DN && strings.Contains(newest.DN, "/O="+swarm+"/") {
-		err = ErrNotManager.WithHint("the node has a newer certificate with another role; a manager can promote it again (docker node promote)")
+		err = pkitypes.ErrNotManager.WithHint("the node has a newer certificate with another role; a manager can promote it again (docker node promote)")
 	}
 	return err
 }
@@ -74,7 +75,7 @@ func (sw *Swarms) EnrolNode(ctx context.Context, who policy.Principal, swarm str
 		return nil, err
 	}
 	if _, err := sw.manages(ctx, n, who, swarm); err != nil {
-		if errors.Is(err, ErrNotManager) {
+		if errors.Is(err, pkitypes.ErrNotManager) {
 			sw.o.Core.RecordRefusal(who, actionIssue, err)
 		}
 		return nil, err
@@ -118,7 +119,7 @@ func (sw *Swarms) CertifySwarm(ctx context.Context, who policy.Principal, name, 
 	i.add([]state.Compare{unchanged(authorityKey(n.Name), n.revision)})
 	done, err := sw.records.keep(ctx, who, i, actionIssue, fmt.Sprintf("%s certificate %s of %v for the swarm %s by the authority %s", profileSwarmCA, nameText(i.name), subject, swarm, n.Name))
 	if err == nil && !done {
-		err = ErrMoved
+		err = pkitypes.ErrMoved
 	}
 	return made, err
 }
@@ -140,9 +141,9 @@ func (s *Signing) ofNode(ctx context.Context, n *Named, r SignRequest, made *cer
 		return err
 	}
 	switch err := s.records.join(ctx, i, newest, record); {
-	case errors.Is(err, ErrRenewRevoked):
+	case errors.Is(err, pkitypes.ErrRenewRevoked):
 		return nodeRevoked(id)
-	case !errors.Is(err, ErrRenewsTooOften): // then a new line begins: a swarm must not lose a node over that
+	case !errors.Is(err, pkitypes.ErrRenewsTooOften): // then a new line begins: a swarm must not lose a node over that
 		return err
 	}
 	return nil
@@ -172,7 +173,7 @@ func (rs *records) newestOfNode(ctx context.Context, n *Named, id string, i *iss
 			return newest, nil, nodeRevoked(id)
 		}
 	}
-	if record, err = rs.issued(ctx, newest, false); errors.Is(err, ErrNoSuchCertificate) {
+	if record, err = rs.issued(ctx, newest, false); errors.Is(err, pkitypes.ErrNoSuchCertificate) {
 		err = nil
 	}
 	return newest, record, err

@@ -10,6 +10,7 @@ import (
 	"strings"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -46,7 +47,7 @@ func (h *house) node(who policy.Principal, authority, swarm, id string) (*Signed
 	})
 }
 
-func (h *house) move(s SwarmStep) error {
+func (h *house) move(s pkitypes.SwarmStep) error {
 	_, err := h.Swarms.MoveSwarm(h.t.Context(), h.admin, s)
 	return err
 }
@@ -60,12 +61,12 @@ func TestSwarmMovesIn(t *testing.T) {
 	id := strings.Repeat("1", 25)
 	refused := func(what string, who policy.Principal, swarm string) {
 		t.Helper()
-		if _, err := h.node(who, "swarm", swarm, id); !errors.Is(err, ErrNotManager) {
+		if _, err := h.node(who, "swarm", swarm, id); !errors.Is(err, pkitypes.ErrNotManager) {
 			t.Errorf("%s: %v", what, err)
 		}
 	}
 	refused("before an admin allows it", manager(own), thisSwarm)
-	for what, s := range map[string]SwarmStep{
+	for what, s := range map[string]pkitypes.SwarmStep{
 		"no root":              {},
 		"the authority itself": {Roots: []*x509.Certificate{n.Certificate()}},
 		"a leaf":               {Roots: []*x509.Certificate{h.sign("swarm", "a.example")}},
@@ -73,14 +74,14 @@ func TestSwarmMovesIn(t *testing.T) {
 		"no way":               {Way: "up", Roots: []*x509.Certificate{own}},
 		"one of the cluster":   {Authority: "member", Roots: []*x509.Certificate{own}},
 	} {
-		s.Swarm, s.Way, s.Authority = cmp.Or(s.Swarm, thisSwarm), cmp.Or(s.Way, SwarmIn), cmp.Or(s.Authority, "swarm")
+		s.Swarm, s.Way, s.Authority = cmp.Or(s.Swarm, thisSwarm), cmp.Or(s.Way, pkitypes.SwarmIn), cmp.Or(s.Authority, "swarm")
 		h.kind(what, h.move(s), fault.Invalid)
 	}
-	in := SwarmStep{Authority: "swarm", Swarm: thisSwarm, Way: SwarmIn, Roots: []*x509.Certificate{own}}
+	in := pkitypes.SwarmStep{Authority: "swarm", Swarm: thisSwarm, Way: pkitypes.SwarmIn, Roots: []*x509.Certificate{own}}
 	_, err := h.Swarms.MoveSwarm(t.Context(), manager(own), in)
 	h.kind("a manager that allows itself to move", err, fault.Denied)
 	h.check(h.move(in))
-	h.check(h.move(SwarmStep{Authority: "swarm", Swarm: otherSwarm, Way: SwarmIn, Roots: []*x509.Certificate{other}}))
+	h.check(h.move(pkitypes.SwarmStep{Authority: "swarm", Swarm: otherSwarm, Way: pkitypes.SwarmIn, Roots: []*x509.Certificate{other}}))
 	if _, roots, err := h.Swarms.SwarmIssuers(t.Context(), "swarm"); err != nil || len(roots) != 2 {
 		t.Errorf("%d roots, %v", len(roots), err)
 	}
@@ -101,7 +102,7 @@ func TestSwarmMovesIn(t *testing.T) {
 	if _, err := h.node(manager(own), "swarm", thisSwarm, id); err != nil {
 		t.Error(err)
 	}
-	h.check(h.move(SwarmStep{Authority: "swarm", Swarm: thisSwarm, Way: SwarmStays}))
+	h.check(h.move(pkitypes.SwarmStep{Authority: "swarm", Swarm: thisSwarm, Way: pkitypes.SwarmStays}))
 	refused("after it has moved", manager(own), thisSwarm)
 }
 
@@ -121,17 +122,17 @@ func TestSwarmPolicy(t *testing.T) {
 	} {
 		p := certs.DefaultPolicy()
 		change(&p)
-		_, err := h.Lifecycle.Create(t.Context(), h.admin, CreateRequest{Name: name, Mode: ModeSelfSigned, Subject: subject, Policy: &p})
+		_, err := h.Lifecycle.Create(t.Context(), h.admin, CreateRequest{Name: name, Mode: pkitypes.ModeSelfSigned, Subject: subject, Policy: &p})
 		h.check(err)
-		if err := h.move(SwarmStep{Authority: name, Swarm: thisSwarm, Way: SwarmIn, Roots: []*x509.Certificate{h.ownCA()}}); err == nil {
+		if err := h.move(pkitypes.SwarmStep{Authority: name, Swarm: thisSwarm, Way: pkitypes.SwarmIn, Roots: []*x509.Certificate{h.ownCA()}}); err == nil {
 			t.Errorf("%s: a swarm may move in", name)
 		} else if fault.From(err).Hint == "" {
 			t.Errorf("%s: no hint with %v", name, err)
 		}
 	}
-	_, err := h.Lifecycle.Create(t.Context(), h.admin, CreateRequest{Name: "short", Mode: ModeSelfSigned, Life: minSwarmCA / 2})
+	_, err := h.Lifecycle.Create(t.Context(), h.admin, CreateRequest{Name: "short", Mode: pkitypes.ModeSelfSigned, Life: minSwarmCA / 2})
 	h.check(err)
-	h.kind("an authority that ends soon", h.move(SwarmStep{Authority: "short", Swarm: thisSwarm, Way: SwarmIn, Roots: []*x509.Certificate{h.ownCA()}}), fault.Invalid)
+	h.kind("an authority that ends soon", h.move(pkitypes.SwarmStep{Authority: "short", Swarm: thisSwarm, Way: pkitypes.SwarmIn, Roots: []*x509.Certificate{h.ownCA()}}), fault.Invalid)
 }
 
 // TestSwarmMovesAway: the next root of a swarm is certified once an admin allows it, counts for the swarm and for nobody else, and what the swarm had is
@@ -152,7 +153,7 @@ func TestSwarmMovesAway(t *testing.T) {
 	if _, err := h.Swarms.CertifySwarm(t.Context(), boss, "swarm", thisSwarm, csr); !errors.Is(err, errStays) {
 		t.Errorf("nobody has allowed it: %v", err)
 	}
-	away := SwarmStep{Authority: "swarm", Swarm: thisSwarm, Way: SwarmAway}
+	away := pkitypes.SwarmStep{Authority: "swarm", Swarm: thisSwarm, Way: pkitypes.SwarmAway}
 	_, err = h.node(boss, "swarm", otherSwarm, strings.Repeat("2", 25))
 	h.check(err)
 	if err := h.move(away); !errors.Is(err, errSharedSwarm) {
@@ -163,7 +164,7 @@ func TestSwarmMovesAway(t *testing.T) {
 	if _, err := h.Swarms.CertifySwarm(t.Context(), boss, "swarm", otherSwarm, csr); !errors.Is(err, errStays) {
 		t.Errorf("another swarm: %v", err)
 	}
-	if _, err := h.Swarms.CertifySwarm(t.Context(), manager(h.ownCA()), "swarm", thisSwarm, csr); !errors.Is(err, ErrNotManager) {
+	if _, err := h.Swarms.CertifySwarm(t.Context(), manager(h.ownCA()), "swarm", thisSwarm, csr); !errors.Is(err, pkitypes.ErrNotManager) {
 		t.Errorf("a stranger: %v", err)
 	}
 	cross, err := h.Swarms.CertifySwarm(t.Context(), boss, "swarm", thisSwarm, csr)
@@ -189,21 +190,21 @@ func TestSwarmMovesAway(t *testing.T) {
 	}
 
 	replace := func() error {
-		_, err := h.NamedRotation.Replace(t.Context(), h.admin, ReplaceStep{Name: "swarm", To: Staged})
+		_, err := h.NamedRotation.Replace(t.Context(), h.admin, pkitypes.ReplaceStep{Name: "swarm", To: pkitypes.Staged})
 		return err
 	}
 	if err := replace(); !errors.Is(err, errSwarmHere) || !strings.Contains(fault.From(err).Hint, thisSwarm) {
 		t.Errorf("replaced under a swarm: %v", err)
 	}
-	h.check(h.move(SwarmStep{Authority: "swarm", Swarm: thisSwarm, Way: SwarmGone}))
+	h.check(h.move(pkitypes.SwarmStep{Authority: "swarm", Swarm: thisSwarm, Way: pkitypes.SwarmGone}))
 	if _, serials := h.revoked(n); len(serials) != 2 {
 		t.Errorf("revoked %q, want the node and the next root", serials)
 	}
 	if err := replace(); !errors.Is(err, errSwarmHere) || strings.Contains(fault.From(err).Hint, thisSwarm) {
 		t.Errorf("replaced under the other swarm: %v", err)
 	}
-	h.check(h.move(SwarmStep{Authority: "swarm", Swarm: otherSwarm, Way: SwarmAway}))
-	h.check(h.move(SwarmStep{Authority: "swarm", Swarm: otherSwarm, Way: SwarmGone}))
+	h.check(h.move(pkitypes.SwarmStep{Authority: "swarm", Swarm: otherSwarm, Way: pkitypes.SwarmAway}))
+	h.check(h.move(pkitypes.SwarmStep{Authority: "swarm", Swarm: otherSwarm, Way: pkitypes.SwarmGone}))
 	h.check(replace())
 	if _, err := h.node(boss, "swarm", thisSwarm, id); err != nil {
 		t.Errorf("a node that comes back with its swarm: %v", err)

@@ -21,6 +21,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -57,8 +58,8 @@ func newAuditedServer(t testing.TB, refused func(authority.PublicRefusal)) (*Ser
 	check(t, err)
 	check(t, errors.Join(own.ClusterIssuers.Establish(t.Context(), first), own.ClusterIssuers.Load(t.Context())))
 	admin := policy.NewHolder("admin", policy.Certificate{Issuer: "aa", Serial: "01"}, policy.RoleAdmin, true)
-	_, err = own.Lifecycle.Create(t.Context(), admin, authority.CreateRequest{Name: "web", Mode: authority.ModeSelfSigned})
-	check(t, errors.Join(err, own.EST.ChangeEST(t.Context(), admin, "web", authority.ESTSettings{On: true, Profile: "client"})))
+	_, err = own.Lifecycle.Create(t.Context(), admin, authority.CreateRequest{Name: "web", Mode: pkitypes.ModeSelfSigned})
+	check(t, errors.Join(err, own.EST.ChangeEST(t.Context(), admin, "web", pkitypes.ESTSettings{On: true, Profile: "client"})))
 	_, token, err := own.Grants.Grant(t.Context(), admin, authority.GrantRequest{Authority: "web", To: "device", Life: time.Hour})
 	check(t, err)
 	return New(own, log), token.Text()

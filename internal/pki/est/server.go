@@ -10,6 +10,7 @@ import (
 	"strconv"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
@@ -181,7 +182,7 @@ func issued(signed *authority.Signed, err error) (string, []byte, error) {
 }
 
 func errNoRight() error {
-	return authority.ErrNoHolder.WithHint("send a token of `holdfast ca grant` as the password (HTTP basic authentication; the user name does not matter), or show a client certificate")
+	return pkitypes.ErrNoHolder.WithHint("send a token of `holdfast ca grant` as the password (HTTP basic authentication; the user name does not matter), or show a client certificate")
 }
 
 // tokenOf returns the request token in the password of a request. ok is false if there is no password.
@@ -193,11 +194,11 @@ func tokenOf(r *http.Request) (token certs.Token, ok bool, err error) {
 	_, password, ok := r.BasicAuth()
 	if !ok {
 		authority.Show(r.Context(), "malformed Authorization header", false)
-		return token, false, authority.ErrNoHolder.WithHint("the header Authorization is not that of basic authentication")
+		return token, false, pkitypes.ErrNoHolder.WithHint("the header Authorization is not that of basic authentication")
 	}
 	if token, err = certs.ParseRequestPassword(password); err != nil {
 		authority.Show(r.Context(), "malformed request token", false)
-		return token, false, authority.ErrNoGrant.WithHint("the password: %v", err)
+		return token, false, pkitypes.ErrNoGrant.WithHint("the password: %v", err)
 	}
 	return token, true, nil
 }
@@ -271,7 +272,7 @@ func statusOf(f *fault.Error) int {
 		return http.StatusMethodNotAllowed
 	case errors.Is(f, errLarge):
 		return http.StatusRequestEntityTooLarge
-	case errors.Is(f, authority.ErrNoGrant):
+	case errors.Is(f, pkitypes.ErrNoGrant):
 		return http.StatusUnauthorized
 	}
 	if f.Kind == fault.Conflict || f.Kind == fault.Unsupported {

@@ -21,6 +21,7 @@ import (
 
 	"golang.org/x/crypto/ocsp"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
@@ -323,7 +324,7 @@ func (a *API) issuer(ctx context.Context, name issuerName) (*authority.Named, er
 	}
 	known = issuers{a.o.Now(), map[issuerName]*authority.Named{}}
 	for _, n := range all {
-		if n.Certificate() != nil && n.Mode != authority.ModeRoot {
+		if n.Certificate() != nil && n.Mode != pkitypes.ModeRoot {
 			for _, name := range namesOf(n) {
 				known.by[name] = n
 			}

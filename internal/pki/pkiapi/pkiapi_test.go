@@ -21,6 +21,7 @@ import (
 
 	"golang.org/x/crypto/ocsp"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -57,7 +58,7 @@ func newHouse(t testing.TB) *house {
 	check(t, err)
 	check(t, errors.Join(h.own.ClusterIssuers.Establish(t.Context(), first), h.own.ClusterIssuers.Load(t.Context())))
 	n, err := h.own.Lifecycle.Create(t.Context(), h.admin, authority.CreateRequest{
-		Name: "web", Mode: authority.ModeSelfSigned, IssuerURLs: []string{"http://pki.example/ca/web.crt"}, OCSPURLs: []string{"http://pki.example/ocsp"},
+		Name: "web", Mode: pkitypes.ModeSelfSigned, IssuerURLs: []string{"http://pki.example/ca/web.crt"}, OCSPURLs: []string{"http://pki.example/ocsp"},
 	})
 	check(t, err)
 	h.web, h.leaf = n.Certificate(), h.issue("x.example")
@@ -135,7 +136,7 @@ func TestStatus(t *testing.T) {
 	if bytes.Equal(first, later) || !r.NextUpdate.After(h.now().Add(23*time.Hour)) {
 		t.Error("an answer is not renewed after half of its life")
 	}
-	young, err := h.own.Lifecycle.Create(t.Context(), h.admin, authority.CreateRequest{Name: "young", Mode: authority.ModeInternal})
+	young, err := h.own.Lifecycle.Create(t.Context(), h.admin, authority.CreateRequest{Name: "young", Mode: pkitypes.ModeInternal})
 	check(t, err)
 	request, err := ocsp.CreateRequest(h.leaf, young.Certificate(), nil)
 	check(t, err)

@@ -4,8 +4,9 @@ import (
 	"context"
 	"net/http"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/pki/acme"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
@@ -22,11 +23,11 @@ type ACMEAnswer struct {
 //	POST /acme       acme.Settings -> ACMEAnswer
 //	POST /acme/keys  -> acme.ExternalKey, which is a secret
 func (a *API) handleACME(mux *http.ServeMux) {
-	base := AdminPrefix + "ca/authorities/{name}/acme"
+	base := admintypes.AdminPrefix + "ca/authorities/{name}/acme"
 	handle := func(method, path string, f func(ctx context.Context, s *acme.Server, r *http.Request) (any, error)) {
 		mux.HandleFunc(method+" "+base+path, func(w http.ResponseWriter, r *http.Request) {
 			if a.o.ACME == nil {
-				writeFault(w, authority.ErrNoAuthority)
+				writeFault(w, pkitypes.ErrNoAuthority)
 				return
 			}
 			v, err := f(r.Context(), a.o.ACME, r)
@@ -39,7 +40,7 @@ func (a *API) handleACME(mux *http.ServeMux) {
 		if !readJSON(w, r, &to) {
 			return
 		}
-		err := error(authority.ErrNoAuthority)
+		err := error(pkitypes.ErrNoAuthority)
 		if a.o.ACME != nil {
 			err = a.o.ACME.Change(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"), to)
 		}

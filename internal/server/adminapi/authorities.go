@@ -5,99 +5,30 @@ import (
 	"net/http"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// CreateBody is the request for a new authority.
-type CreateBody struct {
-	Name    string         `json:"name"`
-	Mode    authority.Mode `json:"mode"`
-	Subject string         `json:"subject,omitempty"` // /C=DE/O=Example/CN=name
-	Key     string         `json:"key,omitempty"`
-	Life    certs.Duration `json:"life,omitempty"`
-	Policy  *certs.Policy  `json:"policy,omitempty"`
-	CRLURLs []string       `json:"crlURLs,omitempty"`
-	CRLLife certs.Duration `json:"crlLife,omitempty"`
-
-	IssuerURLs []string `json:"issuerURLs,omitempty"`
-	OCSPURLs   []string `json:"ocspURLs,omitempty"`
-
-	Names certs.Constraints `json:"names,omitzero"`
-}
-
-// AcceptBody contains the certificate that an external CA has issued for an authority.
-type AcceptBody struct {
-	Chain string `json:"chain"` // PEM
-}
-
-// PolicyBody is a policy that replaces an authority's, or that is only tried.
-type PolicyBody struct {
-	Policy   certs.Policy `json:"policy"`
-	Revision int64        `json:"revision,omitempty"` // of the Info that the policy was made from; 0: any
-	From     string       `json:"from,omitempty"`     // for a trial: the serial number where the page starts
-}
-
-// EndBody ends an authority, or undoes that.
-type EndBody struct {
-	Undo bool `json:"undo,omitempty"`
-}
-
-// SignBody is the request for a certificate.
-type SignBody struct {
-	Profile string         `json:"profile"`
-	CSR     string         `json:"csr"`               // PEM
-	Subject string         `json:"subject,omitempty"` // empty: the one in the CSR
-	Hosts   []string       `json:"hosts,omitempty"`   // empty: those in the CSR
-	Life    certs.Duration `json:"life,omitempty"`
-}
-
-// SignAnswer contains the certificate.
-type SignAnswer struct {
-	Certificate string    `json:"certificate"` // PEM, leaf first, then the issuers below the root
-	CA          string    `json:"ca"`          // PEM: the authority's own certificate, for relying parties
-	Subject     string    `json:"subject"`
-	Serial      string    `json:"serial"`
-	NotBefore   time.Time `json:"notBefore"`
-	NotAfter    time.Time `json:"notAfter"`
-	Notes       []string  `json:"notes,omitempty"`
-	Repeated    bool      `json:"repeated,omitempty"`
-	// Renew says where the holder renews the certificate; nil: nowhere.
-	Renew *authority.Origin `json:"renew,omitempty"`
-}
-
-// RevokeBody selects the certificates to revoke, with one of Serial, Certificate and CommonName.
-type RevokeBody struct {
-	Serial      string `json:"serial,omitempty"`
-	Certificate string `json:"certificate,omitempty"` // PEM
-	CommonName  string `json:"commonName,omitempty"`
-	Reason      string `json:"reason,omitempty"`
-	Force       bool   `json:"force,omitempty"`
-}
-
-// RevokeAnswer lists the revoked certificates.
-type RevokeAnswer struct {
-	Revoked []authority.Revoked `json:"revoked"`
-}
-
 // handleAuthorities serves, to admins:
 //
-//	GET  ca/authorities                    {"authorities": [authority.Info]}
-//	POST ca/authorities                    CreateBody -> authority.Info
-//	GET  ca/authorities/NAME               authority.Info
-//	POST ca/authorities/NAME/accept        AcceptBody -> authority.Info
-//	POST ca/authorities/NAME/policy        PolicyBody -> authority.Info
-//	POST ca/authorities/NAME/policy/try    PolicyBody -> authority.Trial: what the policy would refuse; it changes nothing
-//	POST ca/authorities/NAME/end           EndBody -> authority.Info
-//	POST ca/authorities/NAME/delta         authority.DeltaSettings -> authority.Info
+//	GET  ca/authorities                    {"authorities": [pkitypes.Info]}
+//	POST ca/authorities                    CreateBody -> pkitypes.Info
+//	GET  ca/authorities/NAME               pkitypes.Info
+//	POST ca/authorities/NAME/accept        AcceptBody -> pkitypes.Info
+//	POST ca/authorities/NAME/policy        PolicyBody -> pkitypes.Info
+//	POST ca/authorities/NAME/policy/try    PolicyBody -> pkitypes.Trial: what the policy would refuse; it changes nothing
+//	POST ca/authorities/NAME/end           EndBody -> pkitypes.Info
+//	POST ca/authorities/NAME/delta         pkitypes.DeltaSettings -> pkitypes.Info
 //	POST ca/authorities/NAME/sign          SignBody -> SignAnswer; also to clients with a grant
 //	POST ca/authorities/NAME/revoke        RevokeBody -> RevokeAnswer
 //	GET  ca/authorities/NAME/crl           the revocation list, DER, renewed first if it is due; with NAME.delta the delta list
 //	GET  ca/authorities/NAME/spiffe        its SPIFFE bundle
-//	GET  ca/authorities/NAME/certs?from=SERIAL   authority.IssuedPage
+//	GET  ca/authorities/NAME/certs?from=SERIAL   pkitypes.IssuedPage
 //	GET  ca/authorities/NAME/certs/search?from=SERIAL&within=30d&name=X&by=WHO   the same, for some of them
 func (a *API) handleAuthorities(mux *http.ServeMux) {
-	base := AdminPrefix + "ca/authorities"
+	base := admintypes.AdminPrefix + "ca/authorities"
 	get := func(path string, f func(*http.Request) (any, error)) {
 		mux.HandleFunc("GET "+base+path, func(w http.ResponseWriter, r *http.Request) {
 			err := a.o.Authority.MayRead(a.o.Principal(r.Context()))
@@ -126,27 +57,27 @@ func (a *API) handleAuthorities(mux *http.ServeMux) {
 		if text := q.Get("within"); text != "" {
 			var d certs.Duration
 			if err := d.UnmarshalText([]byte(text)); err != nil || d <= 0 {
-				return nil, authority.ErrBadRequest.WithHint("within is a duration such as 30d")
+				return nil, pkitypes.ErrBadRequest.WithHint("within is a duration such as 30d")
 			}
 			s.Before = a.o.Now().Add(time.Duration(d))
 		}
 		return a.o.Authority.Describer.Index(r.Context(), r.PathValue("name"), q.Get("from"), q.Has("pem"), s)
 	})
 	mux.HandleFunc("POST "+base, func(w http.ResponseWriter, r *http.Request) {
-		var b CreateBody
+		var b admintypes.CreateBody
 		if readJSON(w, r, &b) {
 			v, err := a.createFrom(r.Context(), b)
 			answerJSON(w, v, err)
 		}
 	})
 	mux.HandleFunc("POST "+base+"/{name}/accept", func(w http.ResponseWriter, r *http.Request) {
-		var b AcceptBody
+		var b admintypes.AcceptBody
 		if !readJSON(w, r, &b) {
 			return
 		}
 		chain, err := certs.ParseCertificates([]byte(b.Chain))
 		if err != nil {
-			writeFault(w, authority.ErrBadRequest.WithHint("the chain: %v", err))
+			writeFault(w, pkitypes.ErrBadRequest.WithHint("the chain: %v", err))
 			return
 		}
 		n, err := a.o.Authority.Lifecycle.Accept(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"), chain)
@@ -155,14 +86,14 @@ func (a *API) handleAuthorities(mux *http.ServeMux) {
 	})
 	a.handleChanges(mux, base)
 	mux.HandleFunc("POST "+base+"/{name}/sign", func(w http.ResponseWriter, r *http.Request) {
-		var b SignBody
+		var b admintypes.SignBody
 		if readJSON(w, r, &b) {
 			v, err := a.signFrom(r.Context(), r.PathValue("name"), b)
 			answerJSON(w, v, err)
 		}
 	})
 	mux.HandleFunc("POST "+base+"/{name}/revoke", func(w http.ResponseWriter, r *http.Request) {
-		var b RevokeBody
+		var b admintypes.RevokeBody
 		if readJSON(w, r, &b) {
 			v, err := a.revokeFrom(r.Context(), r.PathValue("name"), b)
 			answerJSON(w, v, err)
@@ -185,7 +116,7 @@ func (a *API) handleAuthorities(mux *http.ServeMux) {
 // handleChanges serves what changes an authority.
 func (a *API) handleChanges(mux *http.ServeMux, base string) {
 	mux.HandleFunc("POST "+base+"/{name}/policy", func(w http.ResponseWriter, r *http.Request) {
-		var b PolicyBody
+		var b admintypes.PolicyBody
 		if readJSON(w, r, &b) {
 			n, err := a.o.Authority.Lifecycle.ChangePolicy(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"), b.Policy, b.Revision)
 			v, err := a.info(r.Context(), n, err)
@@ -193,7 +124,7 @@ func (a *API) handleChanges(mux *http.ServeMux, base string) {
 		}
 	})
 	mux.HandleFunc("POST "+base+"/{name}/policy/try", func(w http.ResponseWriter, r *http.Request) {
-		var b PolicyBody
+		var b admintypes.PolicyBody
 		if err := a.o.Authority.MayRead(a.o.Principal(r.Context())); err != nil {
 			writeFault(w, err)
 			return
@@ -204,7 +135,7 @@ func (a *API) handleChanges(mux *http.ServeMux, base string) {
 		}
 	})
 	mux.HandleFunc("POST "+base+"/{name}/delta", func(w http.ResponseWriter, r *http.Request) {
-		var b authority.DeltaSettings
+		var b pkitypes.DeltaSettings
 		if readJSON(w, r, &b) {
 			n, err := a.o.Authority.CRLs.SetDelta(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"), b)
 			v, err := a.info(r.Context(), n, err)
@@ -212,7 +143,7 @@ func (a *API) handleChanges(mux *http.ServeMux, base string) {
 		}
 	})
 	mux.HandleFunc("POST "+base+"/{name}/end", func(w http.ResponseWriter, r *http.Request) {
-		var b EndBody
+		var b admintypes.EndBody
 		if readJSON(w, r, &b) {
 			n, err := a.o.Authority.Lifecycle.End(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"), b.Undo)
 			v, err := a.info(r.Context(), n, err)
@@ -227,10 +158,10 @@ func (a *API) serveAll(r *http.Request) (any, error) {
 		return nil, err
 	}
 	var out struct {
-		Authorities []authority.Info `json:"authorities"`
+		Authorities []pkitypes.Info `json:"authorities"`
 	}
 	for _, n := range all {
-		if n.Mode == authority.ModeRoot { // not listed: scripts expect that every listed authority can issue
+		if n.Mode == pkitypes.ModeRoot { // not listed: scripts expect that every listed authority can issue
 			continue
 		}
 		i, err := a.o.Authority.Describer.Describe(r.Context(), n)
@@ -243,14 +174,14 @@ func (a *API) serveAll(r *http.Request) (any, error) {
 }
 
 // info describes n. If err is set, it only returns err.
-func (a *API) info(ctx context.Context, n *authority.Named, err error) (*authority.Info, error) {
+func (a *API) info(ctx context.Context, n *authority.Named, err error) (*pkitypes.Info, error) {
 	if err != nil {
 		return nil, err
 	}
 	return a.o.Authority.Describer.Describe(ctx, n)
 }
 
-func (a *API) createFrom(ctx context.Context, b CreateBody) (*authority.Info, error) {
+func (a *API) createFrom(ctx context.Context, b admintypes.CreateBody) (*pkitypes.Info, error) {
 	r := authority.CreateRequest{
 		Name: b.Name, Mode: b.Mode, KeyKind: b.Key, Life: time.Duration(b.Life), Policy: b.Policy, CRLURLs: b.CRLURLs, CRLLife: time.Duration(b.CRLLife),
 		IssuerURLs: b.IssuerURLs, OCSPURLs: b.OCSPURLs, Names: b.Names,
@@ -265,8 +196,8 @@ func (a *API) createFrom(ctx context.Context, b CreateBody) (*authority.Info, er
 	return a.info(ctx, n, err)
 }
 
-// request returns the request to an authority.
-func (b *SignBody) request(name string) (r authority.SignRequest, err error) {
+// signRequest returns the request to an authority.
+func signRequest(b admintypes.SignBody, name string) (r authority.SignRequest, err error) {
 	r = authority.SignRequest{Authority: name, Profile: b.Profile, CSR: []byte(b.CSR), Life: time.Duration(b.Life)}
 	if b.Subject != "" {
 		if r.Subject, err = certs.ParseDN(b.Subject); err != nil {
@@ -279,8 +210,8 @@ func (b *SignBody) request(name string) (r authority.SignRequest, err error) {
 	return r, nil
 }
 
-func (a *API) signFrom(ctx context.Context, name string, b SignBody) (*SignAnswer, error) {
-	r, err := b.request(name)
+func (a *API) signFrom(ctx context.Context, name string, b admintypes.SignBody) (*admintypes.SignAnswer, error) {
+	r, err := signRequest(b, name)
 	if err != nil {
 		return nil, err
 	}
@@ -291,12 +222,12 @@ func (a *API) signFrom(ctx context.Context, name string, b SignBody) (*SignAnswe
 	return a.signAnswer(ctx, out)
 }
 
-func (a *API) revokeFrom(ctx context.Context, name string, b RevokeBody) (*RevokeAnswer, error) {
+func (a *API) revokeFrom(ctx context.Context, name string, b admintypes.RevokeBody) (*admintypes.RevokeAnswer, error) {
 	r := authority.RevokeRequest{Authority: name, Serial: b.Serial, CommonName: b.CommonName, Reason: b.Reason, Force: b.Force}
 	if b.Certificate != "" {
 		certificates, err := certs.ParseCertificates([]byte(b.Certificate))
 		if err != nil {
-			return nil, authority.ErrBadRequest.WithHint("the certificate: %v", err)
+			return nil, pkitypes.ErrBadRequest.WithHint("the certificate: %v", err)
 		}
 		r.Certificate = certificates[0]
 	}
@@ -305,7 +236,7 @@ func (a *API) revokeFrom(ctx context.Context, name string, b RevokeBody) (*Revok
 		return nil, err
 	}
 	if done == nil {
-		done = []authority.Revoked{}
+		done = []pkitypes.Revoked{}
 	}
-	return &RevokeAnswer{Revoked: done}, nil
+	return &admintypes.RevokeAnswer{Revoked: done}, nil
 }

@@ -7,8 +7,9 @@ import (
 	"net/http"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/backup"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
@@ -32,7 +33,7 @@ type backups struct {
 //	POST backup/recovery/…, backup/rotate/…  the same two changes in steps: see serveCodeSteps
 //	POST backup/schedule/change              backup.ScheduleChange -> backup.ScheduleResult
 func (b backups) register(mux *http.ServeMux) {
-	mux.HandleFunc("GET "+AdminPrefix+"backup", b.serveBackup)
+	mux.HandleFunc("GET "+admintypes.AdminPrefix+"backup", b.serveBackup)
 	b.serveCodes(mux)
 	serve := func(pattern string, do func(*http.Request, *backup.Service, policy.Principal) (any, error)) {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
@@ -44,27 +45,27 @@ func (b backups) register(mux *http.ServeMux) {
 			answerJSON(w, answer, err)
 		})
 	}
-	serve("GET "+AdminPrefix+"backup/recovery", func(r *http.Request, s *backup.Service, who policy.Principal) (any, error) {
+	serve("GET "+admintypes.AdminPrefix+"backup/recovery", func(r *http.Request, s *backup.Service, who policy.Principal) (any, error) {
 		return s.Recovery(r.Context(), who)
 	})
-	serve("POST "+AdminPrefix+"backup/recovery", func(r *http.Request, s *backup.Service, who policy.Principal) (any, error) {
+	serve("POST "+admintypes.AdminPrefix+"backup/recovery", func(r *http.Request, s *backup.Service, who policy.Principal) (any, error) {
 		code, err := s.CreateRecovery(r.Context(), who)
-		return RecoveryAnswer{Code: code}, err
+		return admintypes.RecoveryAnswer{Code: code}, err
 	})
-	serve("POST "+AdminPrefix+"backup/rotate", func(r *http.Request, s *backup.Service, who policy.Principal) (any, error) {
+	serve("POST "+admintypes.AdminPrefix+"backup/rotate", func(r *http.Request, s *backup.Service, who policy.Principal) (any, error) {
 		code, err := s.Rotate(r.Context(), who)
-		return RecoveryAnswer{Code: code}, err
+		return admintypes.RecoveryAnswer{Code: code}, err
 	})
-	serve("GET "+AdminPrefix+"backup/schedule", func(r *http.Request, s *backup.Service, who policy.Principal) (any, error) {
+	serve("GET "+admintypes.AdminPrefix+"backup/schedule", func(r *http.Request, s *backup.Service, who policy.Principal) (any, error) {
 		return s.Status(r.Context(), who)
 	})
-	serve("GET "+AdminPrefix+"backup/check", func(r *http.Request, s *backup.Service, who policy.Principal) (any, error) {
+	serve("GET "+admintypes.AdminPrefix+"backup/check", func(r *http.Request, s *backup.Service, who policy.Principal) (any, error) {
 		return s.Check(r.Context(), who)
 	})
-	serve("GET "+AdminPrefix+"backup/list", func(r *http.Request, s *backup.Service, who policy.Principal) (any, error) {
+	serve("GET "+admintypes.AdminPrefix+"backup/list", func(r *http.Request, s *backup.Service, who policy.Principal) (any, error) {
 		return s.List(r.Context(), who)
 	})
-	mux.HandleFunc("POST "+AdminPrefix+"backup/schedule", func(w http.ResponseWriter, r *http.Request) {
+	mux.HandleFunc("POST "+admintypes.AdminPrefix+"backup/schedule", func(w http.ResponseWriter, r *http.Request) {
 		req := backup.ScheduleRequest{}
 		if !readJSON(w, r, &req) {
 			return
@@ -77,7 +78,7 @@ func (b backups) register(mux *http.ServeMux) {
 		}
 		answerJSON(w, answer, err)
 	})
-	mux.HandleFunc("POST "+AdminPrefix+"backup/schedule/change", func(w http.ResponseWriter, r *http.Request) {
+	mux.HandleFunc("POST "+admintypes.AdminPrefix+"backup/schedule/change", func(w http.ResponseWriter, r *http.Request) {
 		var change backup.ScheduleChange
 		if !readJSON(w, r, &change) {
 			return
@@ -105,7 +106,7 @@ func (b backups) serveBackup(w http.ResponseWriter, r *http.Request) {
 	request := backup.Request{Recipients: q["recipient"], Local: q.Get("local") == "true"}
 	for name := range q {
 		if name != "recipient" && name != "local" {
-			writeFault(w, authority.ErrBadRequest.WithHint("there is no parameter %q", name))
+			writeFault(w, pkitypes.ErrBadRequest.WithHint("there is no parameter %q", name))
 			return
 		}
 	}

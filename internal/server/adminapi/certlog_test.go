@@ -7,6 +7,7 @@ import (
 	"net/http/httptest"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/pki/certlog"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest/onemember"
@@ -29,24 +30,24 @@ func TestLogClientVerifies(t *testing.T) {
 		check(err)
 		certs = append(certs, s.Chain[0])
 	}
-	client := func(h http.HandlerFunc) *Client {
+	client := func(h http.HandlerFunc) *adminclient.Client {
 		s := httptest.NewServer(h)
 		t.Cleanup(s.Close)
-		return NewClient(ClientOptions{Endpoints: []string{s.URL}})
+		return adminclient.New(adminclient.Options{Endpoints: []string{s.URL}})
 	}
 	honest := client(a.AdminHandler().ServeHTTP)
-	now, err := honest.LogCheckpoint(ctx, certlog.Checkpoint{})
+	now, err := certlog.FetchCheckpoint(ctx, honest, certlog.Checkpoint{})
 	check(err)
-	second, err := honest.LogEntry(ctx, now, certs[1])
+	second, err := certlog.FetchEntry(ctx, honest, now, certs[1])
 	check(err)
-	liar := func(answer any) *Client {
+	liar := func(answer any) *adminclient.Client {
 		return client(func(w http.ResponseWriter, _ *http.Request) { answerJSON(w, answer, nil) })
 	}
-	if _, err := liar(second).LogEntry(ctx, now, certs[0]); !errors.Is(err, certlog.ErrBadProof) {
+	if _, err := certlog.FetchEntry(ctx, liar(second), now, certs[0]); !errors.Is(err, certlog.ErrBadProof) {
 		t.Errorf("the proof of another certificate: %v", err)
 	}
 	for _, page := range [][]certlog.Entry{nil, {second}} {
-		if err := liar(entriesAnswer{page}).LogEntries(ctx, now, 0, func(certlog.Entry) error { return nil }); !errors.Is(err, certlog.ErrBadProof) {
+		if err := certlog.FetchEntries(ctx, liar(certlog.EntriesAnswer{Entries: page}), now, 0, func(certlog.Entry) error { return nil }); !errors.Is(err, certlog.ErrBadProof) {
 			t.Errorf("a page of %d without the first entry: %v", len(page), err)
 		}
 	}

@@ -10,6 +10,8 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -85,7 +87,7 @@ func (a *API) CFSSLHandler(name string, subject func(context.Context) (pkix.Name
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST "+cfsslPrefix+"sign", func(w http.ResponseWriter, r *http.Request) {
 		var req cfsslRequest
-		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBody)).Decode(&req); err != nil {
+		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, admintypes.MaxBody)).Decode(&req); err != nil {
 			cfsslProblem(w, http.StatusBadRequest, cfsslBadRequest, "the body is not a signing request: "+err.Error())
 			return
 		}
@@ -102,10 +104,10 @@ func (a *API) CFSSLHandler(name string, subject func(context.Context) (pkix.Name
 		}})
 	})
 	mux.HandleFunc("POST "+cfsslPrefix+"info", func(w http.ResponseWriter, r *http.Request) {
-		io.Copy(io.Discard, http.MaxBytesReader(w, r.Body, maxBody)) //nolint:errcheck // label and profile are ignored: there is only one authority
+		io.Copy(io.Discard, http.MaxBytesReader(w, r.Body, admintypes.MaxBody)) //nolint:errcheck // label and profile are ignored: there is only one authority
 		n, err := a.o.Authority.Directory.Lookup(r.Context(), name)
 		if err == nil && n.Certificate() == nil {
-			err = authority.ErrNoSuchAuthority
+			err = pkitypes.ErrNoSuchAuthority
 		}
 		if err != nil {
 			cfsslFault(w, err)
@@ -140,8 +142,8 @@ func (a *API) signFor(ctx context.Context, name string, who policy.Principal, sh
 		return nil, err
 	}
 	if !manager || shown.Organization[0] != cluster {
-		a.o.Core.RecordRefusal(who, "certificate issue", authority.ErrNotManager)
-		return nil, authority.ErrNotManager.WithHint("the request is for swarm %q; the certificate shown is for %q as %q", cluster, shown.Organization, shown.OrganizationalUnit)
+		a.o.Core.RecordRefusal(who, "certificate issue", pkitypes.ErrNotManager)
+		return nil, pkitypes.ErrNotManager.WithHint("the request is for swarm %q; the certificate shown is for %q as %q", cluster, shown.Organization, shown.OrganizationalUnit)
 	}
 	life := time.Duration(0)
 	if !r.NotAfter.IsZero() {
@@ -160,7 +162,7 @@ func (a *API) signFor(ctx context.Context, name string, who policy.Principal, sh
 // root checks a request for the certificate of a swarm's next root. Name and key are in the signing request.
 func (r *cfsslRequest) root() error {
 	if len(r.Hosts) > 0 || r.CRL != "" || r.Precert || r.Label != "" || asks(r.Serial) || !r.NotBefore.IsZero() || !r.NotAfter.IsZero() {
-		return authority.ErrBadRequest.WithHint("hosts, crl_override, ReturnPrecert, label, serial and dates cannot be chosen for a swarm's root")
+		return pkitypes.ErrBadRequest.WithHint("hosts, crl_override, ReturnPrecert, label, serial and dates cannot be chosen for a swarm's root")
 	}
 	return nil
 }
@@ -173,7 +175,7 @@ func asks(raw json.RawMessage) bool {
 // node returns the role of the node that the request is for, and its swarm.
 func (r *cfsslRequest) node() (role, cluster string, err error) {
 	bad := func(format string, args ...any) (string, string, error) {
-		return "", "", authority.ErrBadRequest.WithHint(format, args...)
+		return "", "", pkitypes.ErrBadRequest.WithHint(format, args...)
 	}
 	switch {
 	case r.Profile == swarmRootProfile || asks(r.Extensions):

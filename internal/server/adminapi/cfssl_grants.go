@@ -15,6 +15,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -73,7 +74,7 @@ func (c cfsslRemote) refuse(w http.ResponseWriter, r *http.Request, f *fault.Err
 
 func readCFSSL(r *http.Request, into any) error {
 	if err := json.NewDecoder(r.Body).Decode(into); err != nil {
-		return authority.ErrBadRequest.WithHint("the body: %v", err)
+		return pkitypes.ErrBadRequest.WithHint("the body: %v", err)
 	}
 	return nil
 }
@@ -94,7 +95,7 @@ func (c cfsslRemote) sign(r *http.Request) (answer cfsslAnswer, err error) {
 	}
 	var asked cfsslRequest
 	if err := json.Unmarshal(envelope.Request, &asked); err != nil {
-		return answer, authority.ErrBadRequest.WithHint("the request in the body: %v", err)
+		return answer, pkitypes.ErrBadRequest.WithHint("the request in the body: %v", err)
 	}
 	request, err := asked.under(g, c.now())
 	if err != nil {
@@ -114,7 +115,7 @@ func (c cfsslRemote) sign(r *http.Request) (answer cfsslAnswer, err error) {
 // under translates the request of the holder of a grant.
 func (r *cfsslRequest) under(g *authority.Grant, now time.Time) (out authority.SignRequest, err error) {
 	if r.CRL != "" || r.Precert || asks(r.Serial) || asks(r.Extensions) || !r.NotBefore.IsZero() {
-		return out, authority.ErrBadRequest.WithHint("crl_override, ReturnPrecert, serial, extensions and NotBefore cannot be chosen in a request")
+		return out, pkitypes.ErrBadRequest.WithHint("crl_override, ReturnPrecert, serial, extensions and NotBefore cannot be chosen in a request")
 	}
 	out = authority.SignRequest{Authority: r.Label, CSR: []byte(r.CSR)}
 	if out.Profile, err = r.profile(g.Limits.Profiles); err != nil {
@@ -125,7 +126,7 @@ func (r *cfsslRequest) under(g *authority.Grant, now time.Time) (out authority.S
 	}
 	if !r.NotAfter.IsZero() {
 		if out.Life = r.NotAfter.Sub(now); out.Life <= 0 {
-			return out, authority.ErrBadRequest.WithHint("NotAfter has passed: it is %s here", now.UTC().Format(time.RFC3339))
+			return out, pkitypes.ErrBadRequest.WithHint("NotAfter has passed: it is %s here", now.UTC().Format(time.RFC3339))
 		}
 	}
 	if r.Subject != nil {
@@ -141,7 +142,7 @@ func (r *cfsslRequest) profile(allowed []string) (string, error) {
 			return p, nil
 		}
 	}
-	return "", authority.ErrBadRequest.WithHint("the profile has to be one of %s", strings.Join(allowed, ", "))
+	return "", pkitypes.ErrBadRequest.WithHint("the profile has to be one of %s", strings.Join(allowed, ", "))
 }
 
 // over returns the subject of a signing request, in which the fields that s has are replaced.
@@ -204,7 +205,7 @@ func (c cfsslRemote) revoke(r *http.Request) (answer cfsslAnswer, err error) {
 		_, ok = serial.SetString(b.Serial, 10)
 	}
 	if !ok {
-		return answer, authority.ErrBadRequest.WithHint("serial is a decimal number, as `cfssl certinfo` prints it")
+		return answer, pkitypes.ErrBadRequest.WithHint("serial is a decimal number, as `cfssl certinfo` prints it")
 	}
 	reason, err := strconv.Atoi(b.Reason)
 	if err != nil || certs.Reasons()[reason] == "" {

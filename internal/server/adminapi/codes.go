@@ -7,22 +7,11 @@ import (
 	"strings"
 	"sync"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/policy"
 )
-
-// CodeStep is the request for one step of putting a recovery code in force.
-type CodeStep struct {
-	Ticket string `json:"ticket,omitempty"` // from the answer to prepare
-	Code   string `json:"code,omitempty"`   // for commit: the new recovery code, a secret
-}
-
-// CodeState is the answer to a CodeStep. It contains no secret.
-type CodeState struct {
-	Ticket  string   `json:"ticket"`
-	InForce []string `json:"inForce"` // the IDs of the recovery codes, read after the step
-}
 
 // codeKeeper puts recovery codes in force. Each method returns the state after it.
 type codeKeeper interface {
@@ -39,12 +28,12 @@ type codeKeeper interface {
 //	POST PATH/withdraw   ensures that no commit with this ticket takes effect afterwards
 func serveCodeSteps(mux *http.ServeMux, path string, principal func(context.Context) policy.Principal, keeper func() (codeKeeper, error)) {
 	for _, step := range []string{"prepare", "commit", "withdraw"} {
-		mux.HandleFunc("POST "+AdminPrefix+path+"/"+step, func(w http.ResponseWriter, r *http.Request) {
-			var req CodeStep
+		mux.HandleFunc("POST "+admintypes.AdminPrefix+path+"/"+step, func(w http.ResponseWriter, r *http.Request) {
+			var req admintypes.CodeStep
 			if !readJSON(w, r, &req) {
 				return
 			}
-			ctx, state := r.Context(), CodeState{Ticket: req.Ticket}
+			ctx, state := r.Context(), admintypes.CodeState{Ticket: req.Ticket}
 			k, err := keeper()
 			switch {
 			case err != nil:

@@ -5,6 +5,7 @@ import (
 	"log/slog"
 	"net/http"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/audit"
@@ -23,6 +24,6 @@ func ConsulHandler(principal func(context.Context) policy.Principal, member func
 	serveUpgrades(mux, principal, member)
 	backups{principal, backupsOf, log}.register(mux)
 	audits{principal, recordOf}.register(mux)
-	mux.HandleFunc("POST "+AdminPrefix+pathGoOver, func(w http.ResponseWriter, _ *http.Request) { writeFault(w, errConsulJoin) })
+	mux.HandleFunc("POST "+admintypes.AdminPrefix+admintypes.PathGoOver, func(w http.ResponseWriter, _ *http.Request) { writeFault(w, errConsulJoin) })
 	return mux
 }

@@ -1,12 +1,13 @@
-// Package adminapi is the administration of a cluster over HTTP: the handlers of a member, and the client that tries members in turn.
+// Package adminapi contains the HTTP handlers of Holdfast's administration API.
 //
-// Job: translate requests for the authority and for core. PublicHandler needs no certificate and shares no mux with data. AdminHandler is
-// served by the data listeners; core and the authority check the caller's rights. CFSSLHandler serves one authority to the managers of a
-// Docker swarm. The checksums of the spaces are here too, to compare members. Commands, `holdfast kms` and joining members use Client for all
-// of that. Not its job: what an authority issues and revokes (authority), listeners and TLS (authn, node), flags and client contexts (cmd).
+// The handlers translate requests into calls of authority, kmskeys and core, which check the
+// caller's permissions. PublicHandler requires no client certificate and shares no routes with the
+// data APIs. AdminHandler is served on the data listeners. CFSSLHandler serves one CA to the
+// managers of a Docker swarm.
 //
-// Invariants: a refusal contains its reason and a hint, but no internals of a member. A revocation list is sent completely, or the connection
-// is cut.
+// Routes and bodies belong in api/admintypes, the client in api/adminclient, and listeners and TLS
+// in authn and node.
 //
-// Lock order: Client.mu is a leaf. Key schema: none.
+// An error response contains a reason and a hint, but no internal details of the member. A
+// certificate revocation list is either sent completely, or the connection is closed.
 package adminapi

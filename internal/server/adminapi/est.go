@@ -4,24 +4,19 @@ import (
 	"context"
 	"net/http"
 
-	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/pki/est"
 )
-
-// ESTAnswer says how an authority serves EST.
-type ESTAnswer struct {
-	authority.ESTSettings
-	Addresses []string `json:"addresses,omitempty"` // one for each member
-}
 
 // handleEST serves, below ca/authorities/NAME:
 //
 //	GET  /est   -> ESTAnswer
-//	POST /est   authority.ESTSettings -> ESTAnswer
+//	POST /est   pkitypes.ESTSettings -> ESTAnswer
 func (a *API) handleEST(mux *http.ServeMux) {
-	path := AdminPrefix + "ca/authorities/{name}/est"
+	path := admintypes.AdminPrefix + "ca/authorities/{name}/est"
 	mux.HandleFunc("GET "+path, func(w http.ResponseWriter, r *http.Request) {
-		var v *ESTAnswer
+		var v *admintypes.ESTAnswer
 		err := a.o.Authority.MayRead(a.o.Principal(r.Context()))
 		if err == nil {
 			v, err = a.estSettings(r.Context(), r.PathValue("name"))
@@ -29,7 +24,7 @@ func (a *API) handleEST(mux *http.ServeMux) {
 		answerJSON(w, v, err)
 	})
 	mux.HandleFunc("POST "+path, func(w http.ResponseWriter, r *http.Request) {
-		var to authority.ESTSettings
+		var to pkitypes.ESTSettings
 		if !readJSON(w, r, &to) {
 			return
 		}
@@ -42,7 +37,7 @@ func (a *API) handleEST(mux *http.ServeMux) {
 	})
 }
 
-func (a *API) estSettings(ctx context.Context, name string) (*ESTAnswer, error) {
+func (a *API) estSettings(ctx context.Context, name string) (*admintypes.ESTAnswer, error) {
 	if _, err := a.o.Authority.Directory.Lookup(ctx, name); err != nil {
 		return nil, err
 	}
@@ -50,7 +45,7 @@ func (a *API) estSettings(ctx context.Context, name string) (*ESTAnswer, error) 
 	if err != nil {
 		return nil, err
 	}
-	out := &ESTAnswer{ESTSettings: now}
+	out := &admintypes.ESTAnswer{ESTSettings: now}
 	if now.On {
 		for _, member := range a.o.Authority.Describer.Members() {
 			out.Addresses = append(out.Addresses, "https://"+member+est.Prefix+name)

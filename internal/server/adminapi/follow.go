@@ -1,16 +1,12 @@
 package adminapi
 
 import (
-	"context"
-	"errors"
-	"io"
 	"net/http"
-	"net/url"
 	"strconv"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/backup"
-	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/pki/authority"
 )
 
 // handleStandbys serves:
@@ -19,9 +15,9 @@ import (
 //	POST standbys/forget                                             forgetRequest -> {}
 //	POST read-only[?force|?withdraw=NAME]                            readOnlyRequest -> readOnlyAnswer
 func (a *API) handleStandbys(mux *http.ServeMux) {
-	mux.HandleFunc("GET "+AdminPrefix+"follow", a.serveFollow)
-	mux.HandleFunc("POST "+AdminPrefix+"standbys/forget", func(w http.ResponseWriter, r *http.Request) {
-		var req forgetRequest
+	mux.HandleFunc("GET "+admintypes.AdminPrefix+"follow", a.serveFollow)
+	mux.HandleFunc("POST "+admintypes.AdminPrefix+"standbys/forget", func(w http.ResponseWriter, r *http.Request) {
+		var req admintypes.ForgetRequest
 		if !readJSON(w, r, &req) {
 			return
 		}
@@ -36,77 +32,17 @@ func (a *API) handleStandbys(mux *http.ServeMux) {
 		}
 		answerJSON(w, struct{}{}, err)
 	})
-	mux.HandleFunc("POST "+AdminPrefix+"read-only", func(w http.ResponseWriter, r *http.Request) {
-		var req readOnlyRequest
+	mux.HandleFunc("POST "+admintypes.AdminPrefix+"read-only", func(w http.ResponseWriter, r *http.Request) {
+		var req admintypes.ReadOnlyRequest
 		if !readJSON(w, r, &req) {
 			return
 		}
 		q := r.URL.Query()
-		index, err := a.o.SetReadOnly(r.Context(), a.o.Principal(r.Context()), ReadOnlyChange{
+		index, err := a.o.SetReadOnly(r.Context(), a.o.Principal(r.Context()), admintypes.ReadOnlyChange{
 			Cluster: req.Cluster, On: req.On, Successor: req.Successor, Force: q.Has("force"), Withdraw: q.Get("withdraw"),
 		})
-		answerJSON(w, readOnlyAnswer{index}, err)
+		answerJSON(w, admintypes.ReadOnlyAnswer{Index: index}, err)
 	})
-}
-
-// forgetRequest names a standby that is gone.
-type forgetRequest struct {
-	Standby string `json:"standby"`
-}
-
-// ErrNoFormer means that there is no former cluster to forget. Its kind makes clients ask the next
-// member, because in earlier releases only the member that took over knows the former cluster.
-var ErrNoFormer = fault.New(fault.Unavailable, "this member waits for no former cluster")
-
-// ForgetStandby tells the cluster that a standby is gone for good.
-func (c *Client) ForgetStandby(ctx context.Context, name string) error {
-	err := c.Call(ctx, "standbys/forget", forgetRequest{name}, &struct{}{})
-	if errors.Is(err, ErrNoFormer) { // an answer, although Call has passed on to the other members
-		return ErrNoFormer.WithHint("there is nothing to do unless `holdfast status` names a former cluster that has not answered")
-	}
-	return err
-}
-
-type readOnlyRequest struct {
-	Cluster   uint64 `json:"cluster,string,omitempty"`
-	On        bool   `json:"on"`
-	Successor string `json:"successor,omitempty"`
-}
-
-type readOnlyAnswer struct {
-	Index uint64 `json:"index,string"`
-}
-
-// ReadOnlyChange makes a cluster read-only for clients, or writable again.
-type ReadOnlyChange struct {
-	Cluster   uint64 // 0: whichever cluster answers
-	On        bool
-	Successor string // with On: the cluster that takes over
-	Force     bool   // without On: also if the successor answers
-	Withdraw  string // without On: only if this is the successor, which gives up its take-over
-}
-
-// SetReadOnly makes a change. With On it returns the last log entry that can have changed data.
-func (c *Client) SetReadOnly(ctx context.Context, r ReadOnlyChange) (index uint64, err error) {
-	path := "read-only" // options go into the query: earlier releases refuse unknown JSON fields
-	switch {
-	case r.Force:
-		path += "?force"
-	case r.Withdraw != "":
-		path += "?withdraw=" + url.QueryEscape(r.Withdraw)
-	}
-	var answer readOnlyAnswer
-	err = c.Call(ctx, path, readOnlyRequest{r.Cluster, r.On, r.Successor}, &answer)
-	return answer.Index, err
-}
-
-// Follow writes to w what a standby lacks, until ctx or the connection ends: see backup.Service.Follow.
-func (c *Client) Follow(ctx context.Context, r backup.FollowRequest, w io.Writer) error {
-	return c.Copy(ctx, "follow?"+url.Values{
-		"standby": {r.Standby}, "recipient": {r.Recipient}, "public": r.Public, "cluster": {strconv.FormatUint(r.Cluster, 10)},
-		"after": {strconv.FormatUint(r.After.Index, 10)}, "term": {strconv.FormatUint(r.After.Term, 10)},
-		"digest": {strconv.FormatUint(r.After.Digest, 10)}, "origin": {strconv.FormatUint(r.After.Origin, 10)},
-	}.Encode(), func() (io.Writer, error) { return w, nil })
 }
 
 func (a *API) serveFollow(w http.ResponseWriter, r *http.Request) {
@@ -120,7 +56,7 @@ func (a *API) serveFollow(w http.ResponseWriter, r *http.Request) {
 		}
 		var err error
 		if *to, err = strconv.ParseUint(q.Get(name), 10, 64); err != nil {
-			writeFault(w, authority.ErrBadRequest.WithHint("%s: expected a number", name))
+			writeFault(w, pkitypes.ErrBadRequest.WithHint("%s: expected a number", name))
 			return
 		}
 	}

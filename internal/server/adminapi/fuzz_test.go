@@ -17,11 +17,13 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/pki/kmskeys"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest/onemember"
 )
 
@@ -43,7 +45,7 @@ func fuzzAPI(f testing.TB, now func() time.Time) (a *API, csr string) {
 	})
 	a = New(Options{
 		Authority: own, Core: c, Member: onemember.Member, Now: now, Log: log, Principal: func(context.Context) policy.Principal { return admin },
-		SetReadOnly: func(context.Context, policy.Principal, ReadOnlyChange) (uint64, error) { return 1, nil },
+		SetReadOnly: func(context.Context, policy.Principal, admintypes.ReadOnlyChange) (uint64, error) { return 1, nil },
 		Status:      func(context.Context, policy.Principal) (any, error) { return struct{}{}, nil },
 	})
 	src := certs.Source{Now: now(), Rand: rand.Reader}
@@ -54,7 +56,7 @@ func fuzzAPI(f testing.TB, now func() time.Time) (a *API, csr string) {
 	if err := errors.Join(own.ClusterIssuers.Establish(f.Context(), first), own.ClusterIssuers.Load(f.Context())); err != nil {
 		f.Fatal(err)
 	}
-	if w := post(a.AdminHandler(), AdminPrefix+"ca/authorities", `{"name":"web","mode":"self-signed","key":"p256","subject":"/CN=Web CA"}`); w.Code != http.StatusOK {
+	if w := post(a.AdminHandler(), admintypes.AdminPrefix+"ca/authorities", `{"name":"web","mode":"self-signed","key":"p256","subject":"/CN=Web CA"}`); w.Code != http.StatusOK {
 		f.Fatalf("%d %s", w.Code, w.Body)
 	}
 	key, err := certs.GenerateKey(rand.Reader)
@@ -85,9 +87,9 @@ func post(h http.Handler, path, body string) *httptest.ResponseRecorder {
 func FuzzAdmin(f *testing.F) {
 	a, csr := fuzzAPI(f, onemember.Now)
 	admin, public := a.AdminHandler(), a.PublicHandler()
-	base := AdminPrefix + "ca/authorities"
-	paths := []string{base + "/web/sign", base + "/web/revoke", base + "/web/accept", base + "/client/sign", base + "/none/sign", AdminPrefix + "tokens", base, "/v1/join", base + "/web/certs", pathRenew,
-		pathRequest, base + "/web/grants", base + "/web/policy", base + "/web/policy/try", base + "/web/end", AdminPrefix + "ca/log/find?size=0"}
+	base := admintypes.AdminPrefix + "ca/authorities"
+	paths := []string{base + "/web/sign", base + "/web/revoke", base + "/web/accept", base + "/client/sign", base + "/none/sign", admintypes.AdminPrefix + "tokens", base, "/v1/join", base + "/web/certs", admintypes.PathRenew,
+		admintypes.PathRequest, base + "/web/grants", base + "/web/policy", base + "/web/policy/try", base + "/web/end", admintypes.AdminPrefix + "ca/log/find?size=0"}
 	text := func(v any) string {
 		b, err := json.Marshal(v)
 		if err != nil {
@@ -95,13 +97,13 @@ func FuzzAdmin(f *testing.F) {
 		}
 		return string(b)
 	}
-	f.Add(uint8(0), text(SignBody{Profile: "server", CSR: "@CSR@", Hosts: []string{"a.b"}}))
-	f.Add(uint8(0), text(SignBody{Profile: "client", CSR: "@CSR@", Subject: "/CN=y"}))
-	f.Add(uint8(1), text(RevokeBody{Serial: "01", Reason: "keyCompromise"}))
-	f.Add(uint8(1), text(RevokeBody{CommonName: "x", Force: true}))
-	f.Add(uint8(1), text(RevokeBody{Certificate: "@ROOT@"}))
-	f.Add(uint8(2), text(AcceptBody{Chain: "@ROOT@"}))
-	f.Add(uint8(3), text(SignBody{Profile: "client", CSR: "@CSR@"}))
+	f.Add(uint8(0), text(admintypes.SignBody{Profile: "server", CSR: "@CSR@", Hosts: []string{"a.b"}}))
+	f.Add(uint8(0), text(admintypes.SignBody{Profile: "client", CSR: "@CSR@", Subject: "/CN=y"}))
+	f.Add(uint8(1), text(admintypes.RevokeBody{Serial: "01", Reason: "keyCompromise"}))
+	f.Add(uint8(1), text(admintypes.RevokeBody{CommonName: "x", Force: true}))
+	f.Add(uint8(1), text(admintypes.RevokeBody{Certificate: "@ROOT@"}))
+	f.Add(uint8(2), text(admintypes.AcceptBody{Chain: "@ROOT@"}))
+	f.Add(uint8(3), text(admintypes.SignBody{Profile: "client", CSR: "@CSR@"}))
 	f.Add(uint8(5), `{"ttl":60}`)
 	f.Add(uint8(6), `{"name":"wb","mode":"internal","key":"p256","subject":"/CN=x"}`)
 	f.Add(uint8(6), `{"name":"ext","mode":"external","key":"p256","subject":"/CN=x"}`)
@@ -113,8 +115,8 @@ func FuzzAdmin(f *testing.F) {
 	f.Add(uint8(10), `{"token":"@TOKEN@","profile":"server","csr":"@CSR@"}`)
 	f.Add(uint8(11), `{"to":"ci","limits":{"hosts":["*.a"],"profiles":["server"],"max-life":"1d","subject":"/O=x"},"life":"1h","uses":1}`)
 	f.Add(uint8(11), `{"to":"x","client":true,"limits":{},"life":"1h"}`)
-	f.Add(uint8(12), text(PolicyBody{Policy: certs.DefaultPolicy()}))
-	f.Add(uint8(13), text(PolicyBody{Policy: certs.DefaultPolicy(), From: "01"}))
+	f.Add(uint8(12), text(admintypes.PolicyBody{Policy: certs.DefaultPolicy()}))
+	f.Add(uint8(13), text(admintypes.PolicyBody{Policy: certs.DefaultPolicy(), From: "01"}))
 	f.Add(uint8(14), `{"undo":true}`)
 	f.Add(uint8(15), `{"certificate":"@CERT@"}`)
 	f.Add(uint8(7), `{"token":"@TOKEN@","name":"n","peerURLs":["https://127.0.0.2:1"],"hosts":["n.example"],"peerCSR":"@DER@","serveCSR":"@DER@"}`)
@@ -125,7 +127,7 @@ func FuzzAdmin(f *testing.F) {
 	words := strings.NewReplacer("@CSR@", strings.ReplaceAll(csr, "\n", `\n`), "@DER@", base64.StdEncoding.EncodeToString(block.Bytes), "@CERT@", base64.StdEncoding.EncodeToString(a.o.Authority.ClusterIssuers.Root().Raw), "@ROOT@", strings.ReplaceAll(string(certs.EncodeCertificates(a.o.Authority.ClusterIssuers.Root())), "\n", `\n`))
 	f.Fuzz(func(t *testing.T, path uint8, body string) {
 		at, h := paths[int(path)%len(paths)], admin
-		if at == "/v1/join" || at == pathRenew || at == pathRequest {
+		if at == "/v1/join" || at == admintypes.PathRenew || at == admintypes.PathRequest {
 			h = public
 		}
 		if at == base && strings.Contains(body, "rsa") {
@@ -166,7 +168,7 @@ func FuzzAdmin(f *testing.F) {
 		if w.Code != http.StatusOK || at != base+"/web/sign" {
 			return
 		}
-		var signed SignAnswer
+		var signed admintypes.SignAnswer
 		if err := json.Unmarshal(w.Body.Bytes(), &signed); err != nil {
 			t.Fatal(err)
 		}
@@ -185,7 +187,7 @@ func checkAnswer(t *testing.T, at, body string, w *httptest.ResponseRecorder) {
 		}
 		return
 	}
-	err := decodeFault(w.Code, w.Body.Bytes())
+	err := admintypes.DecodeFault(w.Code, w.Body.Bytes())
 	if fault.From(err).Kind == fault.Internal || w.Code == http.StatusInternalServerError {
 		t.Errorf("%s %q: %d %s", at, body, w.Code, w.Body)
 	}
@@ -236,42 +238,17 @@ func FuzzCFSSL(f *testing.F) {
 	})
 }
 
-// FuzzFault decodes any error answer of a server.
-func FuzzFault(f *testing.F) {
-	f.Add([]byte(`{"kind":1,"error":"x","hint":"y"}`))
-	f.Fuzz(func(t *testing.T, body []byte) {
-		fuzztest.Bounded(t, len(body), func() {
-			if decodeFault(400, body) == nil {
-				t.Error("an answer that is a refusal is no error")
-			}
-		})
-	})
-}
-
-// FuzzEndpoint uses any text as an endpoint from the command line.
-func FuzzEndpoint(f *testing.F) {
-	for _, s := range []string{"", "https://a:1", "unix:///run/x", "a:1", "%", "ftp://x"} {
-		f.Add(s)
-	}
-	c := NewClient(ClientOptions{Env: testEnv()})
-	f.Fuzz(func(t *testing.T, text string) {
-		if _, base, err := c.open(text); err == nil && base == "" {
-			t.Errorf("%q leads nowhere", text)
-		}
-	})
-}
-
 // FuzzKeys sends any requests of `holdfast kms` and of administrators over HTTP. An answer is JSON, and a refusal has a reason.
 func FuzzKeys(f *testing.F) {
 	c, who := onemember.Start(f), policy.NewSystem("kms")
-	keys := authority.NewKeys(authority.KeysOptions{
+	keys := kmskeys.New(kmskeys.Options{
 		Core: c, Secrets: plainSecrets{}, System: who, Cluster: onemember.Cluster, Now: onemember.Now, Rand: rand.Reader, Log: slog.New(slog.DiscardHandler),
-		Certify: func(context.Context, policy.Principal, authority.EnrolRequest) (authority.EnrolAnswer, error) {
-			return authority.EnrolAnswer{}, nil
+		Certify: func(context.Context, policy.Principal, pkitypes.EnrolRequest) (pkitypes.EnrolAnswer, error) {
+			return pkitypes.EnrolAnswer{}, nil
 		},
 	})
 	h := NewKeyAPI(KeyOptions{Keys: keys, Core: c, Principal: func(context.Context) policy.Principal { return who }}).Handler()
-	paths := []string{KeyPrefix + "encrypt", KeyPrefix + "decrypt", KeyPrefix + "rotate", KeyPrefix + "certificate", EncryptionPrefix + "audit", EncryptionPrefix + "rewrite", EncryptionPrefix + "stored", EncryptionPrefix + "forget"}
+	paths := []string{admintypes.KeyPrefix + "encrypt", admintypes.KeyPrefix + "decrypt", admintypes.KeyPrefix + "rotate", admintypes.KeyPrefix + "certificate", admintypes.EncryptionPrefix + "audit", admintypes.EncryptionPrefix + "rewrite", admintypes.EncryptionPrefix + "stored", admintypes.EncryptionPrefix + "forget"}
 	for i, body := range []string{`{}`, `{"plaintext":"c2VlZA=="}`, `{"keyID":"x","ciphertext":"AA=="}`, `{"x":1}`, `[`} {
 		f.Add(uint8(i), body)
 	}
@@ -279,7 +256,7 @@ func FuzzKeys(f *testing.F) {
 		at := paths[int(path)%len(paths)]
 		w := httptest.NewRecorder()
 		h.ServeHTTP(w, httptest.NewRequest(http.MethodPost, at, strings.NewReader(body)))
-		var p problem
+		var p admintypes.Problem
 		if err := json.Unmarshal(w.Body.Bytes(), &p); err != nil || w.Code != http.StatusOK && p.Error == "" || w.Code == http.StatusInternalServerError {
 			t.Errorf("%s %q: %d %s", at, body, w.Code, w.Body)
 		}

@@ -3,13 +3,14 @@ package adminapi
 import (
 	"context"
 	"encoding/json"
-	"errors"
 	"fmt"
 	"io"
 	"log/slog"
 	"net/http"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/acme"
@@ -20,8 +21,6 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
 )
-
-const maxBody = 1 << 20
 
 // Options are what an API serves; all are required.
 type Options struct {
@@ -35,11 +34,11 @@ type Options struct {
 	// Keyring is this member's keyring, for recovery codes.
 	Keyring keyring
 	// Join makes this member one of the cluster that the token is of. It calls answer with the result, and then has the member started again.
-	Join func(ctx context.Context, who policy.Principal, token string, answer func(JoinedAnswer)) error
+	Join func(ctx context.Context, who policy.Principal, token string, answer func(admintypes.JoinedAnswer)) error
 	// ForgetFormer says that the cluster that this one has taken over from never comes back.
 	ForgetFormer func(context.Context) error
 	// SetReadOnly checks the caller's permission and the successor, and makes the change.
-	SetReadOnly func(context.Context, policy.Principal, ReadOnlyChange) (index uint64, err error)
+	SetReadOnly func(context.Context, policy.Principal, admintypes.ReadOnlyChange) (index uint64, err error)
 	// ACME serves ACME at the public port; nil: it is not served.
 	ACME *acme.Server
 	// Backups creates and schedules backups.
@@ -47,12 +46,12 @@ type Options struct {
 	// Record is this member's audit record.
 	Record *audit.Record
 	// RotateGossipKey replaces the gossip key of all agents, or removes the former ones.
-	RotateGossipKey func(ctx context.Context, finish bool) (GossipRotation, error)
+	RotateGossipKey func(ctx context.Context, finish bool) (admintypes.GossipRotation, error)
 	// ReplaceSecret replaces the cluster secret, SecretReplaced tells how far that is. Nil: members have none.
-	ReplaceSecret  func(ctx context.Context, who policy.Principal) (SecretRotation, error)
-	SecretReplaced func(ctx context.Context) (SecretRotation, error)
+	ReplaceSecret  func(ctx context.Context, who policy.Principal) (admintypes.SecretRotation, error)
+	SecretReplaced func(ctx context.Context) (admintypes.SecretRotation, error)
 	// Connected asks all members for their live connections.
-	Connected func(ctx context.Context) (*Connected, error)
+	Connected func(ctx context.Context) (*admintypes.Connected, error)
 	// Status returns a description of this member that can be encoded as JSON.
 	Status func(ctx context.Context, who policy.Principal) (any, error)
 }
@@ -74,26 +73,17 @@ const listTurns = 4
 
 const actionRecovery = "recovery code create"
 
-// AdminPrefix is the path below which AdminHandler serves.
-const AdminPrefix = "/holdfast/v1/"
-
-// pathJoin is the path for joining at PublicHandler; pathStatus, below AdminPrefix, is the path of a member's status.
-const (
-	pathJoin   = "/v1/join"
-	pathStatus = "status"
-)
-
 // PublicHandler serves requests that need no certificate:
 //
 //	GET  /v1/root   the root certificate, PEM; while it is replaced, both, the one that signs first
 //	POST /v1/join   JoinRequest -> JoinAnswer
 //	GET  /v1/join   {"cluster": id}: which cluster takes members in here
 //	GET  /v1/crl/NAME.crl   the revocation list of an authority, DER
-//	GET  /v1/trust/NAME     authority.Trust: what relying parties of an authority trust
+//	GET  /v1/trust/NAME     pkitypes.Trust: what relying parties of an authority trust
 //	GET  /v1/spiffe/NAME    the same as a SPIFFE bundle
 //	GET  /v1/renew  {"nonce": base64}, for a renewal within half a minute
-//	POST /v1/renew  authority.RenewRequest -> SignAnswer
-//	POST /v1/check-in  authority.CheckIn -> {}
+//	POST /v1/renew  pkitypes.RenewRequest -> SignAnswer
+//	POST /v1/check-in  pkitypes.CheckIn -> {}
 //	POST /v1/sign   RequestBody -> SignAnswer: needs a request token or an OIDC token
 //	     /acme/NAME/directory   the ACME server of an authority
 //	     /.well-known/est/NAME/…   the EST server of an authority
@@ -105,17 +95,17 @@ func (a *API) PublicHandler() http.Handler {
 	mux.HandleFunc("GET /v1/root", func(w http.ResponseWriter, _ *http.Request) {
 		roots := a.o.Authority.ClusterIssuers.PublicRoots()
 		if len(roots) == 0 {
-			writeFault(w, authority.ErrNoAuthority)
+			writeFault(w, pkitypes.ErrNoAuthority)
 			return
 		}
 		w.Header().Set("Content-Type", "application/x-pem-file")
 		w.Write(certs.EncodeCertificates(roots...))
 	})
-	mux.HandleFunc("GET "+pathJoin, func(w http.ResponseWriter, _ *http.Request) {
-		answerJSON(w, clusterAnswer{a.o.Authority.Cluster()}, nil)
+	mux.HandleFunc("GET "+admintypes.PathJoin, func(w http.ResponseWriter, _ *http.Request) {
+		answerJSON(w, admintypes.ClusterAnswer{Cluster: a.o.Authority.Cluster()}, nil)
 	})
-	mux.HandleFunc("POST "+pathJoin, func(w http.ResponseWriter, r *http.Request) {
-		var req authority.JoinRequest
+	mux.HandleFunc("POST "+admintypes.PathJoin, func(w http.ResponseWriter, r *http.Request) {
+		var req pkitypes.JoinRequest
 		if !readJSON(w, r, &req) {
 			return
 		}
@@ -129,7 +119,7 @@ func (a *API) PublicHandler() http.Handler {
 	mux.HandleFunc("GET /v1/crl/{file}", a.serveList)
 	a.handleRenewals(mux)
 	mux.HandleFunc("GET /v1/spiffe/{name}", a.serveBundle)
-	mux.HandleFunc("POST "+pathRequest, a.serveRequest)
+	mux.HandleFunc("POST "+admintypes.PathRequest, a.serveRequest)
 	if a.o.ACME != nil {
 		mux.Handle(acme.Prefix, a.o.ACME)
 	}
@@ -144,7 +134,7 @@ func (a *API) PublicHandler() http.Handler {
 //
 //	GET  status     the status of this member
 //	GET  hashes     HashesAnswer: checksums over the whole state of this member, by space
-//	GET  trust      authority.Trust of the issuer of the caller's certificate
+//	GET  trust      pkitypes.Trust of the issuer of the caller's certificate
 //	GET  connections   Connected
 //	upgrade…        see serveUpgrades
 //	POST tokens     {"ttl": seconds} -> {"token": text, "expires": time, "silent": {id: name}}
@@ -168,18 +158,18 @@ func (a *API) AdminHandler() http.Handler {
 	a.handleSwarms(mux)
 	a.handleMoves(mux)
 	a.handleStandbys(mux)
-	mux.HandleFunc("GET "+AdminPrefix+pathStatus, func(w http.ResponseWriter, r *http.Request) {
+	mux.HandleFunc("GET "+admintypes.AdminPrefix+admintypes.PathStatus, func(w http.ResponseWriter, r *http.Request) {
 		s, err := a.o.Status(r.Context(), a.o.Principal(r.Context()))
 		answerJSON(w, s, err)
 	})
-	mux.HandleFunc("GET "+AdminPrefix+pathOwnTrust, a.serveOwnTrust)
-	mux.HandleFunc("GET "+AdminPrefix+"connections", a.serveConnected)
-	mux.HandleFunc("GET "+AdminPrefix+"hashes", a.serveHashes)
+	mux.HandleFunc("GET "+admintypes.AdminPrefix+admintypes.PathOwnTrust, a.serveOwnTrust)
+	mux.HandleFunc("GET "+admintypes.AdminPrefix+"connections", a.serveConnected)
+	mux.HandleFunc("GET "+admintypes.AdminPrefix+"hashes", a.serveHashes)
 	serveUpgrades(mux, a.o.Principal, func() (*core.Core, error) { return a.o.Core, nil })
 	backups{a.o.Principal, func() (*backup.Service, error) { return a.o.Backups, nil }, a.o.Log}.register(mux)
 	audits{a.o.Principal, func() (*core.Core, *audit.Record, error) { return a.o.Core, a.o.Record, nil }}.register(mux)
-	mux.HandleFunc("POST "+AdminPrefix+"tokens", func(w http.ResponseWriter, r *http.Request) {
-		var req TokenRequest
+	mux.HandleFunc("POST "+admintypes.AdminPrefix+"tokens", func(w http.ResponseWriter, r *http.Request) {
+		var req admintypes.TokenRequest
 		if !readJSON(w, r, &req) {
 			return
 		}
@@ -192,7 +182,7 @@ func (a *API) AdminHandler() http.Handler {
 			answerJSON(w, nil, err)
 			return
 		}
-		answer := TokenAnswer{Token: token.Text(), Expires: a.o.Now().Add(life), Silent: map[string]string{}}
+		answer := admintypes.TokenAnswer{Token: token.Text(), Expires: a.o.Now().Add(life), Silent: map[string]string{}}
 		for _, m := range a.o.Core.Membership.Silent() {
 			if m.Name != "" {
 				answer.Silent[fmt.Sprintf("%016x", m.ID)] = m.Name
@@ -200,13 +190,13 @@ func (a *API) AdminHandler() http.Handler {
 		}
 		answerJSON(w, answer, nil)
 	})
-	mux.HandleFunc("POST "+AdminPrefix+pathGoOver, a.serveGoOver)
-	mux.HandleFunc("GET "+AdminPrefix+"gossip-key", a.serveGossipKey)
-	mux.HandleFunc("POST "+AdminPrefix+"gossip-key", a.serveGossipRotation)
-	mux.HandleFunc("GET "+AdminPrefix+"cluster-secret", a.serveSecretReplaced)
-	mux.HandleFunc("POST "+AdminPrefix+"cluster-secret", a.serveReplaceSecret)
+	mux.HandleFunc("POST "+admintypes.AdminPrefix+admintypes.PathGoOver, a.serveGoOver)
+	mux.HandleFunc("GET "+admintypes.AdminPrefix+"gossip-key", a.serveGossipKey)
+	mux.HandleFunc("POST "+admintypes.AdminPrefix+"gossip-key", a.serveGossipRotation)
+	mux.HandleFunc("GET "+admintypes.AdminPrefix+"cluster-secret", a.serveSecretReplaced)
+	mux.HandleFunc("POST "+admintypes.AdminPrefix+"cluster-secret", a.serveReplaceSecret)
 	serveCodeSteps(mux, "recovery", a.o.Principal, func() (codeKeeper, error) { return &a.codes, nil })
-	mux.HandleFunc("POST "+AdminPrefix+"recovery", func(w http.ResponseWriter, r *http.Request) {
+	mux.HandleFunc("POST "+admintypes.AdminPrefix+"recovery", func(w http.ResponseWriter, r *http.Request) {
 		who := a.o.Principal(r.Context())
 		err := a.o.Authority.Administer(who, actionRecovery, fmt.Sprintf("member %x", a.o.Member))
 		if err != nil {
@@ -217,41 +207,16 @@ func (a *API) AdminHandler() http.Handler {
 		if err == nil {
 			a.o.Log.Info("created a recovery code for the keyring", "by", who.String())
 		}
-		answerJSON(w, RecoveryAnswer{Code: code}, err)
+		answerJSON(w, admintypes.RecoveryAnswer{Code: code}, err)
 	})
 	return mux
 }
 
-// RecoveryAnswer is a recovery code, which is a secret.
-type RecoveryAnswer struct {
-	Code string `json:"code"`
-}
-
-// TokenRequest is the request for a join token.
-type TokenRequest struct {
-	TTL int64 `json:"ttl,omitempty"` // seconds; 0: an hour
-}
-
-// TokenAnswer is a join token, which is a secret.
-type TokenAnswer struct {
-	Token   string    `json:"token"`
-	Expires time.Time `json:"expires"`
-	// Silent are the names of the members that do not answer, by id. A host that joins with the token under such a name takes that member's place.
-	Silent map[string]string `json:"silent,omitempty"`
-}
-
-// problem is the JSON form of an error.
-type problem struct {
-	Kind  uint8  `json:"kind"`
-	Error string `json:"error"`
-	Hint  string `json:"hint,omitempty"`
-}
-
 func readJSON(w http.ResponseWriter, r *http.Request, into any) bool {
-	dec := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxBody))
+	dec := json.NewDecoder(http.MaxBytesReader(w, r.Body, admintypes.MaxBody))
 	dec.DisallowUnknownFields()
 	if err := dec.Decode(into); err != nil {
-		writeFault(w, authority.ErrBadRequest.WithHint("the body: %v", err))
+		writeFault(w, pkitypes.ErrBadRequest.WithHint("the body: %v", err))
 		return false
 	}
 	return true
@@ -273,31 +238,11 @@ func answerJSON(w http.ResponseWriter, v any, err error) {
 
 func writeFault(w http.ResponseWriter, err error) {
 	f := fault.From(err)
-	data, err := json.Marshal(problem{Kind: uint8(f.Kind), Error: f.Reason, Hint: f.Hint})
+	data, err := json.Marshal(admintypes.Problem{Kind: uint8(f.Kind), Error: f.Reason, Hint: f.Hint})
 	if err != nil { // three plain fields always marshal
 		data = []byte("{}")
 	}
 	w.Header().Set("Content-Type", "application/json")
 	w.WriteHeader(f.Kind.HTTPStatus())
 	w.Write(append(data, '\n'))
-}
-
-// ErrNoRoute is in the chain of errors of a server that does not know a request, such as a member
-// of an earlier release.
-var ErrNoRoute = errors.New("the server answered Not Found")
-
-// decodeFault reads an error answer of PublicHandler or AdminHandler.
-func decodeFault(status int, body []byte) error {
-	var p problem
-	if err := json.Unmarshal(body, &p); err != nil || p.Error == "" {
-		if status == http.StatusNotFound {
-			return ErrNoRoute
-		}
-		return fmt.Errorf("the server answered %s", http.StatusText(status))
-	}
-	f := fault.New(fault.Kind(p.Kind), p.Error)
-	if p.Hint != "" {
-		return f.WithHint("%s", p.Hint)
-	}
-	return f
 }

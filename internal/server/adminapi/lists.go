@@ -6,12 +6,10 @@ import (
 	"strconv"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/store/core"
 )
-
-// queryPresent asks for the list of the key that signs now, also at an address that is in certificates of the former one.
-const queryPresent = "present"
 
 // serveList serves a revocation list to clients without a certificate. Such a request never renews a list, and only a few large lists are
 // sent at the same time.
@@ -26,7 +24,7 @@ func (a *API) serveList(w http.ResponseWriter, r *http.Request) {
 
 // SendList answers a request of anybody with the present revocation list of an authority.
 func (a *API) SendList(w http.ResponseWriter, r *http.Request, name string) {
-	if r.URL.RawQuery != queryPresent {
+	if r.URL.RawQuery != admintypes.QueryPresent {
 		name = a.o.Authority.Directory.NameAt(r.Context(), name, r.URL.Path)
 	}
 	list, err := a.o.Authority.CRLs.List(r.Context(), name)
@@ -35,7 +33,7 @@ func (a *API) SendList(w http.ResponseWriter, r *http.Request, name string) {
 		return
 	}
 	if a.o.Core.Health(r.Context(), core.HealthLeader) == nil && !a.o.Core.TakenOver() { // whoever follows revocations has to know that this member hears of new ones
-		w.Header().Set(headerCurrent, "true")
+		w.Header().Set(admintypes.HeaderCurrent, "true")
 	}
 	a.sendList(w, r, list, a.lists)
 }

@@ -1,53 +1,37 @@
 package adminapi
 
 import (
-	"context"
-	"encoding/json"
-	"fmt"
 	"io"
 	"net/http"
-	"net/url"
-	"strings"
 
-	"holdfast.dev/holdfast/internal/pki/authority"
-)
-
-// The bodies of the steps of an import.
-type (
-	importBegin struct {
-		Authority authority.Portable `json:"authority"`
-		Records   int64              `json:"records"`
-	}
-	importRecords struct {
-		From    int64                      `json:"from"`
-		Records []authority.PortableRecord `json:"records"`
-	}
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 )
 
 // handleMoves serves, to admins, below ca/authorities/NAME:
 //
-//	POST /import              importBegin -> authority.Import
-//	POST /import/ID/records   importRecords -> authority.Import
-//	POST /import/ID/finish    authority.Portable -> authority.Import
+//	POST /import              importBegin -> pkitypes.Import
+//	POST /import/ID/records   importRecords -> pkitypes.Import
+//	POST /import/ID/finish    pkitypes.Portable -> pkitypes.Import
 //	GET  /export?recipient=age1…   an encrypted copy, as a file
 func (a *API) handleMoves(mux *http.ServeMux) {
-	path, m := AdminPrefix+"ca/authorities/{name}", a.o.Authority.Mover()
+	path, m := admintypes.AdminPrefix+"ca/authorities/{name}", a.o.Authority.Mover()
 	mux.HandleFunc("POST "+path+"/import", func(w http.ResponseWriter, r *http.Request) {
-		var b importBegin
+		var b admintypes.ImportBegin
 		if readJSON(w, r, &b) {
 			v, err := m.Begin(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"), &b.Authority, b.Records)
 			answerJSON(w, v, err)
 		}
 	})
 	mux.HandleFunc("POST "+path+"/import/{id}/records", func(w http.ResponseWriter, r *http.Request) {
-		var b importRecords
+		var b admintypes.ImportRecords
 		if readJSON(w, r, &b) {
 			v, err := m.Add(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"), r.PathValue("id"), b.From, b.Records)
 			answerJSON(w, v, err)
 		}
 	})
 	mux.HandleFunc("POST "+path+"/import/{id}/finish", func(w http.ResponseWriter, r *http.Request) {
-		var b authority.Portable
+		var b pkitypes.Portable
 		if readJSON(w, r, &b) {
 			v, err := m.Finish(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"), r.PathValue("id"), &b)
 			answerJSON(w, v, err)
@@ -61,7 +45,7 @@ func (a *API) serveExport(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	for name := range q {
 		if name != "recipient" {
-			writeFault(w, authority.ErrBadRequest.WithHint("there is no parameter %q", name))
+			writeFault(w, pkitypes.ErrBadRequest.WithHint("there is no parameter %q", name))
 			return
 		}
 	}
@@ -86,39 +70,4 @@ func (a *API) serveExport(w http.ResponseWriter, r *http.Request) {
 		a.o.Log.Warn("the copy of an authority is incomplete: sending it failed", "name", name, "remote-addr", r.RemoteAddr, "error", err)
 		panic(http.ErrAbortHandler)
 	}
-}
-
-// Import sends an authority with its records. each calls its argument with every one of them, count in all.
-func (c *Client) Import(ctx context.Context, name string, p authority.Portable, count int64, each func(func(authority.PortableRecord) error) error) (*authority.Import, error) {
-	for _, e := range c.o.Endpoints {
-		if !strings.HasPrefix(e, "https://") && !strings.HasPrefix(e, "unix://") {
-			return nil, endpointError{fmt.Errorf("endpoint %s: the key of an authority is not sent in plain text; use https://", e)}
-		}
-	}
-	path, state := "ca/authorities/"+url.PathEscape(name)+"/import", new(authority.Import)
-	if err := c.Call(ctx, path, importBegin{p, count}, state); err != nil {
-		return nil, err
-	}
-	path += "/" + url.PathEscape(state.ID)
-	var batch []authority.PortableRecord
-	size := 0
-	send := func() error {
-		err := c.Call(ctx, path+"/records", importRecords{state.Done, batch}, state)
-		batch, size = batch[:0], 0
-		return err
-	}
-	err := each(func(r authority.PortableRecord) error {
-		text, err := json.Marshal(r)
-		if batch, size = append(batch, r), size+len(text); err != nil || len(batch) < authority.MaxBatch && size < maxBody/2 {
-			return err
-		}
-		return send()
-	})
-	if err == nil && len(batch) > 0 {
-		err = send()
-	}
-	if err == nil {
-		err = c.Call(ctx, path+"/finish", p, state)
-	}
-	return state, err
 }

@@ -15,7 +15,7 @@ import (
 )
 
 // existing finds this member in a running cluster to which it was added. As etcd does, it uses the peer URLs, with the identity of a peer;
-// adminapi.Client uses client ports.
+// adminclient.Client uses client ports.
 func (cr *Creator) existing(ctx context.Context) (*Member, error) {
 	peers, err := config.ParseInitialCluster(cr.Config.Bootstrap.InitialCluster)
 	if err != nil {

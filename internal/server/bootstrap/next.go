@@ -4,8 +4,8 @@ import (
 	"context"
 	"log/slog"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -15,9 +15,9 @@ import (
 // more: neither the token nor an answer of the other cluster.
 type Next struct {
 	joiningFile
-	Left   uint64                `json:"left,string"`      // the cluster that the member leaves
-	Term   uint64                `json:"term,string"`      // of the log at that time: if it has gone on since, somebody has used the member
-	Answer *authority.JoinAnswer `json:"answer,omitempty"` // nil: the other cluster has not admitted the member, as far as is known
+	Left   uint64               `json:"left,string"`      // the cluster that the member leaves
+	Term   uint64               `json:"term,string"`      // of the log at that time: if it has gone on since, somebody has used the member
+	Answer *pkitypes.JoinAnswer `json:"answer,omitempty"` // nil: the other cluster has not admitted the member, as far as is known
 }
 
 var errTooOld = fault.New(fault.Unsupported, "the other cluster runs a newer version")

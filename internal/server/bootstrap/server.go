@@ -10,12 +10,13 @@ import (
 	"log/slog"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/store/state"
 )
@@ -156,8 +157,8 @@ func (cr *Creator) byToken(ctx context.Context) (*Member, error) {
 }
 
 // askWith asks the cluster of the token to admit a member with these keys. It returns an answer that admitted accepts.
-func (cr *Creator) askWith(ctx context.Context, token certs.Token, keys joiningFile) (*authority.JoinAnswer, error) {
-	r := authority.JoinRequest{Token: token.Text(), Name: cr.Config.Name, PeerURLs: cr.Config.Advertise.Peer.Strings(), Hosts: Hosts(cr.Config)}
+func (cr *Creator) askWith(ctx context.Context, token certs.Token, keys joiningFile) (*pkitypes.JoinAnswer, error) {
+	r := pkitypes.JoinRequest{Token: token.Text(), Name: cr.Config.Name, PeerURLs: cr.Config.Advertise.Peer.Strings(), Hosts: Hosts(cr.Config)}
 	var err error
 	if r.PeerCSR, err = cr.signingRequest(keys.PeerKey); err != nil {
 		return nil, err
@@ -176,12 +177,12 @@ func (cr *Creator) askWith(ctx context.Context, token certs.Token, keys joiningF
 	return answer, nil
 }
 
-func identityIn(answer *authority.JoinAnswer, keys joiningFile) *identFile {
+func identityIn(answer *pkitypes.JoinAnswer, keys joiningFile) *identFile {
 	return &identFile{Root: answer.Root, Issuers: answer.Issuers, Peer: answer.Peer, Serve: answer.Serve, PeerKey: keys.PeerKey, ServeKey: keys.ServeKey, Retired: answer.Retired}
 }
 
 // admitted stores the identity of a member that another cluster has admitted.
-func admitted(d *datadir.Dir, log *slog.Logger, answer *authority.JoinAnswer, keys joiningFile) (*Member, error) {
+func admitted(d *datadir.Dir, log *slog.Logger, answer *pkitypes.JoinAnswer, keys joiningFile) (*Member, error) {
 	f := &Member{Level: answer.Level, Secure: true}
 	f.Cluster, f.Member = answer.Cluster, answer.Member
 	for _, m := range answer.Members {
@@ -204,11 +205,11 @@ func (cr *Creator) signingRequest(pem []byte) ([]byte, error) {
 
 // askToJoin sends the join request to the token's endpoints until one admits this member. Errors that may be temporary (no endpoint can be
 // reached, the cluster has just lost a member) are retried for a while. Other refusals are final.
-func (cr *Creator) askToJoin(ctx context.Context, token certs.Token, r authority.JoinRequest) (*authority.JoinAnswer, error) {
+func (cr *Creator) askToJoin(ctx context.Context, token certs.Token, r pkitypes.JoinRequest) (*pkitypes.JoinAnswer, error) {
 	ctx, cancel := context.WithTimeout(ctx, JoinPatience)
 	defer cancel()
 	for {
-		answer, err := adminapi.Join(ctx, cr.Env, token, r)
+		answer, err := adminclient.Join(ctx, cr.Env, token, r)
 		if err == nil {
 			return answer, nil
 		}
@@ -251,10 +252,10 @@ func adviseTaken(err error) error {
 
 // adviseToken adds a hint if the cluster refuses the token. A reinstalled host often still has its old, used token.
 func adviseToken(err error) error {
-	if !errors.Is(err, authority.ErrBadToken) || fault.From(err).Hint != "" {
+	if !errors.Is(err, pkitypes.ErrBadToken) || fault.From(err).Hint != "" {
 		return err
 	}
-	return authority.ErrBadToken.WithHint("a token admits only one member and expires: create a new one on a running member (`holdfast token create`) and start again with it")
+	return pkitypes.ErrBadToken.WithHint("a token admits only one member and expires: create a new one on a running member (`holdfast token create`) and start again with it")
 }
 
 // JoinPatience is how long a member tries to join a cluster.

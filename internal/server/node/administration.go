@@ -5,8 +5,11 @@ import (
 	"net/http"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/pki/kmskeys"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -49,14 +52,14 @@ func withUsers(c *core.Core, admin http.Handler) http.Handler {
 
 // keyService serves /holdfast/v1/kms/ and /holdfast/v1/encryption/.
 func (n *Node) keyService() http.Handler {
-	o := authority.KeysOptions{
+	o := kmskeys.Options{
 		Core: n.core, System: system, Cluster: n.disk.store.Cluster(), Now: n.env.Now, Rand: n.env.Rand, Log: n.log,
 		Certify: kmsCertificates{n.authority, n.core, n.config, n.disk.store.Member()}.issue,
 	}
 	if n.pki != nil {
 		o.Secrets = n.pki.secret
 	}
-	return adminapi.NewKeyAPI(adminapi.KeyOptions{Keys: authority.NewKeys(o), Core: n.core, Principal: authn.PrincipalFromContext}).Handler()
+	return adminapi.NewKeyAPI(adminapi.KeyOptions{Keys: kmskeys.New(o), Core: n.core, Principal: authn.PrincipalFromContext}).Handler()
 }
 
 // kmsCertificates issues certificates for KMS plugins.
@@ -68,19 +71,19 @@ type kmsCertificates struct {
 }
 
 // issue issues a certificate with the role kms.
-func (k kmsCertificates) issue(ctx context.Context, who policy.Principal, r authority.EnrolRequest) (authority.EnrolAnswer, error) {
+func (k kmsCertificates) issue(ctx context.Context, who policy.Principal, r pkitypes.EnrolRequest) (pkitypes.EnrolAnswer, error) {
 	csr, err := certs.ParseRequest(r.CSR)
 	if err != nil {
-		return authority.EnrolAnswer{}, authority.ErrBadRequest.WithHint("%v", err)
+		return pkitypes.EnrolAnswer{}, pkitypes.ErrBadRequest.WithHint("%v", err)
 	}
 	chain, err := k.authority.MemberCertificates.Issue(ctx, who, certs.Request{Profile: certs.KMSProfile, CommonName: r.Name, Key: csr.PublicKey})
 	if err != nil {
-		return authority.EnrolAnswer{}, err
+		return pkitypes.EnrolAnswer{}, err
 	}
 	roots := k.authority.ClusterIssuers.Roots()
-	answer := authority.EnrolAnswer{Chain: bootstrap.DER(chain), Root: roots[0].Raw, Others: bootstrap.DER(roots[1:])}
+	answer := pkitypes.EnrolAnswer{Chain: bootstrap.DER(chain), Root: roots[0].Raw, Others: bootstrap.DER(roots[1:])}
 	if answer.Endpoints, err = clientEndpoints(ctx, k.core, k.config, k.member); err != nil {
-		return authority.EnrolAnswer{}, err
+		return pkitypes.EnrolAnswer{}, err
 	}
 	issuer, err := k.authority.Directory.Lookup(ctx, authority.Roles()[policy.RoleKMS])
 	if err == nil {
@@ -92,7 +95,7 @@ func (k kmsCertificates) issue(ctx context.Context, who policy.Principal, r auth
 // withKeys adds the key service to the administration.
 func withKeys(keys, admin http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
-		if strings.HasPrefix(r.URL.Path, adminapi.KeyPrefix) || strings.HasPrefix(r.URL.Path, adminapi.EncryptionPrefix) {
+		if strings.HasPrefix(r.URL.Path, admintypes.KeyPrefix) || strings.HasPrefix(r.URL.Path, admintypes.EncryptionPrefix) {
 			keys.ServeHTTP(w, r)
 			return
 		}

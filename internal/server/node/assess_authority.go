@@ -7,6 +7,7 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/pki/authority"
 )
 
@@ -42,13 +43,13 @@ func endingAuthority(a *authority.Named, now time.Time) (StatusNeed, bool) {
 	need := StatusNeed{Reason: needAuthority, What: fmt.Sprintf("the authority %s %s on %s, and no certificate of it outlives it", a.Name, verb, c.NotAfter.UTC().Format("2006-01-02"))}
 	name, _, _ := strings.Cut(a.Name, ".")
 	switch a.Mode {
-	case authority.ModeRoot:
+	case pkitypes.ModeRoot:
 		need.Remedy = "replace it with `holdfast rotate ca services`, and then each internal authority: they end with it"
-	case authority.ModeRole:
+	case pkitypes.ModeRole:
 		need.Remedy = "it is the cluster's own: replace it with `holdfast rotate ca`, which cuts nobody off"
-	case authority.ModeExternal:
+	case pkitypes.ModeExternal:
 		need.Remedy = "have its request signed again by the CA above it, then `holdfast ca accept`"
-	case authority.ModeInternal, authority.ModeSelfSigned:
+	case pkitypes.ModeInternal, pkitypes.ModeSelfSigned:
 		need.Remedy = fmt.Sprintf("replace it with `holdfast rotate ca %s`; or make another one with `holdfast ca init`, have it trusted beside this one, and issue the certificates anew from it", name)
 	}
 	return need, true
@@ -85,7 +86,7 @@ func (o *overview) assessRemoved(ctx context.Context, s *Status) {
 }
 
 // rotationAdvice asks for new keys after a member was removed. It is no need: only the operator knows where that member's disk has gone.
-func rotationAdvice(e *authority.Exposure) StatusNeed {
+func rotationAdvice(e *pkitypes.Exposure) StatusNeed {
 	const most = 6
 	what := strings.Join(e.What[:min(len(e.What), most)], ", ")
 	if len(e.What) > most {
@@ -126,7 +127,7 @@ func (o *overview) endingIssued(ctx context.Context) (needs []StatusNeed) {
 	return needs
 }
 
-func endingCertificate(e authority.Ending, now time.Time) StatusNeed {
+func endingCertificate(e pkitypes.Ending, now time.Time) StatusNeed {
 	verb, names := "ends", ""
 	if now.After(e.NotAfter) {
 		verb = "has ended"

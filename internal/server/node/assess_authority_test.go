@@ -6,6 +6,7 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/pki/authority"
 )
 
@@ -14,16 +15,16 @@ func TestEndingAuthority(t *testing.T) {
 	now := time.Date(2027, 1, 10, 0, 0, 0, 0, time.UTC)
 	day := 24 * time.Hour
 	for _, test := range []struct {
-		mode       authority.Mode
+		mode       pkitypes.Mode
 		life, left time.Duration
 		what, way  string // empty: nothing to say
 	}{
-		{authority.ModeSelfSigned, 3650 * day, 91 * day, "", ""},
-		{authority.ModeSelfSigned, 3650 * day, 89 * day, "ends on 2027-04-09", "holdfast ca init"},
-		{authority.ModeInternal, 40 * day, 11 * day, "", ""}, // a short life is no reason to warn from the first day on
-		{authority.ModeInternal, 40 * day, 9 * day, "ends on 2027-01-19", "holdfast ca init"},
-		{authority.ModeExternal, 365 * day, 30 * day, "ends on 2027-02-09", "holdfast ca accept"},
-		{authority.ModeRole, 1825 * day, -day, "has ended on 2027-01-09", "holdfast rotate ca"},
+		{pkitypes.ModeSelfSigned, 3650 * day, 91 * day, "", ""},
+		{pkitypes.ModeSelfSigned, 3650 * day, 89 * day, "ends on 2027-04-09", "holdfast ca init"},
+		{pkitypes.ModeInternal, 40 * day, 11 * day, "", ""}, // a short life is no reason to warn from the first day on
+		{pkitypes.ModeInternal, 40 * day, 9 * day, "ends on 2027-01-19", "holdfast ca init"},
+		{pkitypes.ModeExternal, 365 * day, 30 * day, "ends on 2027-02-09", "holdfast ca accept"},
+		{pkitypes.ModeRole, 1825 * day, -day, "has ended on 2027-01-09", "holdfast rotate ca"},
 	} {
 		c := &x509.Certificate{NotAfter: now.Add(test.left), NotBefore: now.Add(test.left - test.life)}
 		need, ok := endingAuthority(&authority.Named{Name: "web", Mode: test.mode, Chain: []*x509.Certificate{c}}, now)
@@ -34,7 +35,7 @@ func TestEndingAuthority(t *testing.T) {
 	if _, ok := endingAuthority(&authority.Named{Chain: []*x509.Certificate{{NotAfter: now}}, Ended: &now}, now); ok {
 		t.Error("somebody has to replace an authority that issues nothing any more")
 	}
-	if _, ok := endingAuthority(&authority.Named{Mode: authority.ModeExternal}, now); ok {
+	if _, ok := endingAuthority(&authority.Named{Mode: pkitypes.ModeExternal}, now); ok {
 		t.Error("an authority that waits for its certificate ends")
 	}
 }
@@ -42,7 +43,7 @@ func TestEndingAuthority(t *testing.T) {
 func TestEndingCertificate(t *testing.T) {
 	t.Parallel()
 	now := time.Date(2027, 1, 10, 0, 0, 0, 0, time.UTC)
-	e := authority.Ending{Authority: "web", IssuedInfo: authority.IssuedInfo{Serial: "1a", Subject: "/CN=db", Names: []string{"a", "b", "c", "d"}, By: "ann", NotAfter: now.Add(24 * time.Hour)}}
+	e := pkitypes.Ending{Authority: "web", IssuedInfo: pkitypes.IssuedInfo{Serial: "1a", Subject: "/CN=db", Names: []string{"a", "b", "c", "d"}, By: "ann", NotAfter: now.Add(24 * time.Hour)}}
 	for after, want := range map[time.Duration]string{0: "ends on 2027-01-11", 48 * time.Hour: "has ended on 2027-01-11"} {
 		need := endingCertificate(e, now.Add(after))
 		for _, part := range []string{want, "/CN=db (a, b, c) of the authority web", "ann asked"} {

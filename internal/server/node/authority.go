@@ -3,6 +3,7 @@ package node
 import (
 	"context"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/pki/acme"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/idtoken"
@@ -65,7 +66,7 @@ func (n *Node) openAuthority(context.Context) error {
 type noSecrets struct{}
 
 // Seal implements authority.Secrets.
-func (noSecrets) Seal(string, string, []byte) ([]byte, error) { return nil, authority.ErrNoAuthority }
+func (noSecrets) Seal(string, string, []byte) ([]byte, error) { return nil, pkitypes.ErrNoAuthority }
 
 // Open implements authority.Secrets.
-func (noSecrets) Open(string, string, []byte) ([]byte, error) { return nil, authority.ErrNoAuthority }
+func (noSecrets) Open(string, string, []byte) ([]byte, error) { return nil, pkitypes.ErrNoAuthority }

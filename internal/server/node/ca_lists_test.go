@@ -12,10 +12,10 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 // TestListsOfChain: an internal authority and the root above it each have a list. Hosts whose clock is behind accept it, it is newer than the
@@ -28,7 +28,7 @@ func TestListsOfChain(t *testing.T) {
 	if list, _ := m.list("services"); list != nil {
 		t.Error("a list of the services root before there is one")
 	}
-	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "web", Mode: authority.ModeInternal, CRLLife: certs.Duration(time.Hour)}, nil)
+	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeInternal, CRLLife: certs.Duration(time.Hour)}, nil)
 	web := info(c, "web")
 	chain, err := certs.ParseCertificates([]byte(web.Chain))
 	check(t, err)
@@ -36,7 +36,7 @@ func TestListsOfChain(t *testing.T) {
 		t.Errorf("above web is %q", web.Above)
 	}
 	csr, _ := signingRequest(t, "x", "x.example.com")
-	c.refused(http.StatusForbidden, "/services/sign", adminapi.SignBody{Profile: "server", CSR: csr}, "ca init")
+	c.refused(http.StatusForbidden, "/services/sign", admintypes.SignBody{Profile: "server", CSR: csr}, "ca init")
 	_, leaf := c.certified("web", "client", "a")
 	for i, name := range []string{"web", "services"} {
 		c.must(http.MethodGet, "/"+name+"/crl", nil, new([]byte))
@@ -71,7 +71,7 @@ func TestListsOfChain(t *testing.T) {
 	c.must(http.MethodGet, "/root/crl", nil, new([]byte))
 	before, _ := m.list("web")
 	fetched := time.Now().Truncate(time.Second)
-	c.must(http.MethodPost, "/web/revoke", adminapi.RevokeBody{Serial: leaf.SerialNumber.Text(16)}, nil)
+	c.must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{Serial: leaf.SerialNumber.Text(16)}, nil)
 	after, _ := m.list("web")
 	if after.Number.Int64() != before.Number.Int64()+1 || !after.ThisUpdate.After(before.ThisUpdate) || len(after.RevokedCertificateEntries) != 1 {
 		t.Errorf("number %v of %s after number %v of %s", after.Number, after.ThisUpdate, before.Number, before.ThisUpdate)
@@ -92,7 +92,7 @@ func TestListsApart(t *testing.T) {
 	m.start()
 	c := m.authorities()
 	for _, name := range []string{"broken", "web"} {
-		c.must(http.MethodPost, "", adminapi.CreateBody{Name: name, Mode: authority.ModeSelfSigned}, nil)
+		c.must(http.MethodPost, "", admintypes.CreateBody{Name: name, Mode: pkitypes.ModeSelfSigned}, nil)
 	}
 	chain, err := certs.ParseCertificates([]byte(info(c, "broken").Chain))
 	check(t, err)
@@ -108,8 +108,8 @@ func TestAcceptAnew(t *testing.T) {
 	m := server(t, "one")
 	m.start()
 	c := m.authorities()
-	var ext authority.Info
-	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "ext", Mode: authority.ModeExternal, Subject: "/C=DE/ST=Bayern/O=Corp/CN=ext/emailAddress=a@corp.example"}, &ext)
+	var ext pkitypes.Info
+	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "ext", Mode: pkitypes.ModeExternal, Subject: "/C=DE/ST=Bayern/O=Corp/CN=ext/emailAddress=a@corp.example"}, &ext)
 	if ext.Subject != "/C=DE/ST=Bayern/O=Corp/CN=ext/emailAddress=a@corp.example" {
 		t.Errorf("the request is for %s", ext.Subject)
 	}
@@ -134,7 +134,7 @@ func TestAcceptAnew(t *testing.T) {
 		check(t, err)
 		own, err := x509.ParseCertificate(der)
 		check(t, err)
-		return c.do(http.MethodPost, "/ext/accept", adminapi.AcceptBody{Chain: string(certs.EncodeCertificates(own, top))}, nil)
+		return c.do(http.MethodPost, "/ext/accept", admintypes.AcceptBody{Chain: string(certs.EncodeCertificates(own, top))}, nil)
 	}
 	same := func(*x509.Certificate) {}
 	var leaf *x509.Certificate
@@ -151,7 +151,7 @@ func TestAcceptAnew(t *testing.T) {
 		{"another after everything is revoked", "one", same, ""},
 	} {
 		if step.what == "another after everything is revoked" {
-			c.must(http.MethodPost, "/ext/revoke", adminapi.RevokeBody{Serial: leaf.SerialNumber.Text(16)}, nil)
+			c.must(http.MethodPost, "/ext/revoke", admintypes.RevokeBody{Serial: leaf.SerialNumber.Text(16)}, nil)
 		}
 		code, text := accept(step.id, step.change)
 		if step.refused == "" && code != http.StatusOK || step.refused != "" && (code != http.StatusBadRequest || !strings.Contains(text, step.refused)) {

@@ -24,11 +24,12 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/store/state"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
@@ -102,8 +103,8 @@ func signingRequest(t *testing.T, name string, hosts ...string) (string, crypto.
 func (c caller) certified(authority, profile, name string, hosts ...string) (*tls.Config, *x509.Certificate) {
 	c.m.t.Helper()
 	csr, key := signingRequest(c.m.t, name, hosts...)
-	var a adminapi.SignAnswer
-	c.must(http.MethodPost, "/"+authority+"/sign", adminapi.SignBody{Profile: profile, CSR: csr}, &a)
+	var a admintypes.SignAnswer
+	c.must(http.MethodPost, "/"+authority+"/sign", admintypes.SignBody{Profile: profile, CSR: csr}, &a)
 	chain, err := certs.ParseCertificates([]byte(a.Certificate))
 	check(c.m.t, err)
 	conf := c.m.clientTLS()
@@ -157,7 +158,7 @@ func TestAuthorities(t *testing.T) {
 	for _, path := range []string{"", "/x/sign", "/x/revoke", "/x/accept"} {
 		client, _ := c.certified("client", "", "alice")
 		stranger := caller{m, client}
-		bodies := map[string]any{"": adminapi.CreateBody{Name: "x", Mode: authority.ModeInternal}, "/x/sign": adminapi.SignBody{}, "/x/revoke": adminapi.RevokeBody{Serial: "1"}, "/x/accept": adminapi.AcceptBody{}}
+		bodies := map[string]any{"": admintypes.CreateBody{Name: "x", Mode: pkitypes.ModeInternal}, "/x/sign": admintypes.SignBody{}, "/x/revoke": admintypes.RevokeBody{Serial: "1"}, "/x/accept": admintypes.AcceptBody{}}
 		want := http.StatusForbidden
 		if path == "/x/accept" {
 			want = http.StatusBadRequest // its body is looked at first
@@ -169,25 +170,25 @@ func TestAuthorities(t *testing.T) {
 			}
 		}
 	}
-	for _, b := range []adminapi.CreateBody{
-		{Name: "", Mode: authority.ModeInternal}, {Name: "A", Mode: authority.ModeInternal}, {Name: "a/b", Mode: authority.ModeInternal}, {Name: "-a", Mode: authority.ModeInternal},
-		{Name: "services", Mode: authority.ModeInternal}, {Name: "x"}, {Name: "x", Mode: authority.ModeRole}, {Name: "x", Mode: authority.ModeExternal, Life: certs.Duration(time.Hour)},
-		{Name: "x", Mode: authority.ModeInternal, CRLURLs: []string{"ftp://x"}}, {Name: "x", Mode: authority.ModeInternal, Subject: "CN=x"},
-		{Name: "x", Mode: authority.ModeInternal, Policy: &certs.Policy{}}, {Name: "x", Mode: authority.ModeInternal, CRLLife: certs.Duration(time.Second)},
+	for _, b := range []admintypes.CreateBody{
+		{Name: "", Mode: pkitypes.ModeInternal}, {Name: "A", Mode: pkitypes.ModeInternal}, {Name: "a/b", Mode: pkitypes.ModeInternal}, {Name: "-a", Mode: pkitypes.ModeInternal},
+		{Name: "services", Mode: pkitypes.ModeInternal}, {Name: "x"}, {Name: "x", Mode: pkitypes.ModeRole}, {Name: "x", Mode: pkitypes.ModeExternal, Life: certs.Duration(time.Hour)},
+		{Name: "x", Mode: pkitypes.ModeInternal, CRLURLs: []string{"ftp://x"}}, {Name: "x", Mode: pkitypes.ModeInternal, Subject: "CN=x"},
+		{Name: "x", Mode: pkitypes.ModeInternal, Policy: &certs.Policy{}}, {Name: "x", Mode: pkitypes.ModeInternal, CRLLife: certs.Duration(time.Second)},
 	} {
 		c.refused(http.StatusBadRequest, "", b)
 	}
-	c.refused(http.StatusForbidden, "", adminapi.CreateBody{Name: "x", Mode: authority.ModeInternal, Key: "rsa1024"})
-	c.refused(http.StatusConflict, "", adminapi.CreateBody{Name: "member", Mode: authority.ModeInternal})
+	c.refused(http.StatusForbidden, "", admintypes.CreateBody{Name: "x", Mode: pkitypes.ModeInternal, Key: "rsa1024"})
+	c.refused(http.StatusConflict, "", admintypes.CreateBody{Name: "member", Mode: pkitypes.ModeInternal})
 
-	var inner, second, self, ext authority.Info
-	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "inner", Mode: authority.ModeInternal}, &inner)
-	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "second", Mode: authority.ModeInternal, Key: "p384"}, &second)
-	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "self", Mode: authority.ModeSelfSigned, Subject: "/O=Example/CN=Root"}, &self)
-	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "ext", Mode: authority.ModeExternal, Subject: "/CN=ext"}, &ext)
-	c.refused(http.StatusConflict, "", adminapi.CreateBody{Name: "inner", Mode: authority.ModeSelfSigned})
+	var inner, second, self, ext pkitypes.Info
+	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "inner", Mode: pkitypes.ModeInternal}, &inner)
+	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "second", Mode: pkitypes.ModeInternal, Key: "p384"}, &second)
+	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "self", Mode: pkitypes.ModeSelfSigned, Subject: "/O=Example/CN=Root"}, &self)
+	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "ext", Mode: pkitypes.ModeExternal, Subject: "/CN=ext"}, &ext)
+	c.refused(http.StatusConflict, "", admintypes.CreateBody{Name: "inner", Mode: pkitypes.ModeSelfSigned})
 	chains := map[string][]*x509.Certificate{}
-	for _, i := range []authority.Info{inner, second, self} {
+	for _, i := range []pkitypes.Info{inner, second, self} {
 		chain, err := certs.ParseCertificates([]byte(i.Chain))
 		check(t, err)
 		chains[i.Name] = chain
@@ -199,12 +200,12 @@ func TestAuthorities(t *testing.T) {
 		t.Errorf("roots: %v, %v, %v", root.Subject, chains["second"][1].Subject, member[1].Subject)
 	}
 	csr, _ := signingRequest(t, "x", "x.example.com")
-	c.refused(http.StatusForbidden, "/member/sign", adminapi.SignBody{Profile: "server", CSR: csr}, "joining")
-	c.refused(http.StatusForbidden, "/admin/sign", adminapi.SignBody{Profile: "server", CSR: csr}, "no profile")
-	c.refused(http.StatusForbidden, "/client/sign", adminapi.SignBody{CSR: csr}, "no alternative names")
-	c.refused(http.StatusNotFound, "/nobody/sign", adminapi.SignBody{Profile: "server", CSR: csr}, "ca list")
-	c.refused(http.StatusConflict, "/ext/sign", adminapi.SignBody{Profile: "server", CSR: csr}, "ca accept ext")
-	c.refused(http.StatusBadRequest, "/self/sign", adminapi.SignBody{Profile: "server", CSR: "x"})
+	c.refused(http.StatusForbidden, "/member/sign", admintypes.SignBody{Profile: "server", CSR: csr}, "joining")
+	c.refused(http.StatusForbidden, "/admin/sign", admintypes.SignBody{Profile: "server", CSR: csr}, "no profile")
+	c.refused(http.StatusForbidden, "/client/sign", admintypes.SignBody{CSR: csr}, "no alternative names")
+	c.refused(http.StatusNotFound, "/nobody/sign", admintypes.SignBody{Profile: "server", CSR: csr}, "ca list")
+	c.refused(http.StatusConflict, "/ext/sign", admintypes.SignBody{Profile: "server", CSR: csr}, "ca accept ext")
+	c.refused(http.StatusBadRequest, "/self/sign", admintypes.SignBody{Profile: "server", CSR: "x"})
 
 	// An outside CA certifies ext.
 	block, _ := pem.Decode([]byte(ext.CSR))
@@ -217,9 +218,9 @@ func TestAuthorities(t *testing.T) {
 	check(t, err)
 	signed, err := certs.NewInternal(src, certs.Authority{Certificate: top, Signer: key}, request.PublicKey, certs.DN{{Name: "commonName", Value: "ext"}}, 500*time.Hour, certs.Constraints{})
 	check(t, err)
-	c.refused(http.StatusBadRequest, "/ext/accept", adminapi.AcceptBody{Chain: string(certs.EncodeCertificates(top, signed))}, "another key")
-	c.refused(http.StatusBadRequest, "/self/accept", adminapi.AcceptBody{Chain: string(certs.EncodeCertificates(signed, top))}, "not an external")
-	c.must(http.MethodPost, "/ext/accept", adminapi.AcceptBody{Chain: string(certs.EncodeCertificates(signed, top))}, &ext)
+	c.refused(http.StatusBadRequest, "/ext/accept", admintypes.AcceptBody{Chain: string(certs.EncodeCertificates(top, signed))}, "another key")
+	c.refused(http.StatusBadRequest, "/self/accept", admintypes.AcceptBody{Chain: string(certs.EncodeCertificates(signed, top))}, "not an external")
+	c.must(http.MethodPost, "/ext/accept", admintypes.AcceptBody{Chain: string(certs.EncodeCertificates(signed, top))}, &ext)
 	_, leaf := c.certified("ext", "server", "x", "x.example.com")
 	pool, between := x509.NewCertPool(), x509.NewCertPool()
 	pool.AddCert(top)
@@ -229,7 +230,7 @@ func TestAuthorities(t *testing.T) {
 	}
 	renewed, err := certs.NewInternal(src, certs.Authority{Certificate: top, Signer: key}, request.PublicKey, certs.DN{{Name: "commonName", Value: "other"}}, 500*time.Hour, certs.Constraints{})
 	check(t, err)
-	c.refused(http.StatusBadRequest, "/ext/accept", adminapi.AcceptBody{Chain: string(certs.EncodeCertificates(renewed, top))}, "would lose its issuer")
+	c.refused(http.StatusBadRequest, "/ext/accept", admintypes.AcceptBody{Chain: string(certs.EncodeCertificates(renewed, top))}, "would lose its issuer")
 
 	// No certificate of a named authority gives access to the cluster, whatever names it contains.
 	for _, name := range []string{"inner", "self", "ext"} {
@@ -245,7 +246,7 @@ func TestAuthorities(t *testing.T) {
 	check(t, leaf.CheckSignatureFrom(chains["self"][0]))
 }
 
-func info(c caller, name string) (i authority.Info) {
+func info(c caller, name string) (i pkitypes.Info) {
 	c.m.t.Helper()
 	c.must(http.MethodGet, "/"+name, nil, &i)
 	return i
@@ -259,14 +260,14 @@ func TestSignTwice(t *testing.T) {
 	m.now = ahead.now
 	m.start()
 	c := m.authorities()
-	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "web", Mode: authority.ModeSelfSigned}, nil)
+	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned}, nil)
 	csr, _ := signingRequest(t, "x", "x.example.com")
-	body := adminapi.SignBody{Profile: "server", CSR: csr}
+	body := admintypes.SignBody{Profile: "server", CSR: csr}
 	serials := make([]string, 8)
 	var work sync.WaitGroup
 	for i := range serials {
 		work.Go(func() {
-			var a adminapi.SignAnswer
+			var a admintypes.SignAnswer
 			c.must(http.MethodPost, "/web/sign", body, &a)
 			serials[i] = a.Serial
 		})
@@ -277,16 +278,16 @@ func TestSignTwice(t *testing.T) {
 			t.Fatalf("%v", serials)
 		}
 	}
-	sign := func(b adminapi.SignBody) adminapi.SignAnswer {
+	sign := func(b admintypes.SignBody) admintypes.SignAnswer {
 		t.Helper()
-		var a adminapi.SignAnswer
+		var a admintypes.SignAnswer
 		c.must(http.MethodPost, "/web/sign", b, &a)
 		return a
 	}
 	if a := sign(body); !a.Repeated || a.Serial != serials[0] {
 		t.Errorf("again: %+v", a)
 	}
-	for name, b := range map[string]adminapi.SignBody{
+	for name, b := range map[string]admintypes.SignBody{
 		"hosts":   {Profile: "server", CSR: csr, Hosts: []string{"y.example.com"}},
 		"subject": {Profile: "server", CSR: csr, Subject: "/CN=y"},
 		"profile": {Profile: "peer", CSR: csr},
@@ -296,7 +297,7 @@ func TestSignTwice(t *testing.T) {
 			t.Errorf("another %s: %+v", name, a)
 		}
 	}
-	c.must(http.MethodPost, "/web/revoke", adminapi.RevokeBody{Serial: serials[0]}, nil)
+	c.must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{Serial: serials[0]}, nil)
 	after := sign(body)
 	if after.Repeated || after.Serial == serials[0] {
 		t.Errorf("a revoked certificate is handed out again: %+v", after)
@@ -331,7 +332,7 @@ func TestRevoke(t *testing.T) {
 	m.start()
 	c := m.authorities()
 	for _, name := range []string{"web", "other"} {
-		c.must(http.MethodPost, "", adminapi.CreateBody{Name: name, Mode: authority.ModeSelfSigned}, nil)
+		c.must(http.MethodPost, "", admintypes.CreateBody{Name: name, Mode: pkitypes.ModeSelfSigned}, nil)
 	}
 	if list, _ := m.list("web"); list == nil || len(list.RevokedCertificateEntries) != 0 {
 		t.Fatal("a new authority has no empty list")
@@ -341,27 +342,27 @@ func TestRevoke(t *testing.T) {
 	_, b2 := c.certified("web", "client", "b")
 	_, foreign := c.certified("other", "client", "f")
 	serial := a.SerialNumber.Text(16)
-	c.refused(http.StatusNotFound, "/web/revoke", adminapi.RevokeBody{Serial: "1234"}, "ca certs web")
-	c.refused(http.StatusNotFound, "/web/revoke", adminapi.RevokeBody{Serial: foreign.SerialNumber.Text(16)}, "authority other")
-	c.refused(http.StatusNotFound, "/web/revoke", adminapi.RevokeBody{Certificate: string(certs.EncodeCertificates(foreign))}, "not by the authority web")
-	c.refused(http.StatusNotFound, "/web/revoke", adminapi.RevokeBody{CommonName: "nobody"}, "nobody")
-	c.refused(http.StatusNotFound, "/none/revoke", adminapi.RevokeBody{Serial: serial})
-	c.refused(http.StatusBadRequest, "/web/revoke", adminapi.RevokeBody{})
-	c.refused(http.StatusBadRequest, "/web/revoke", adminapi.RevokeBody{Serial: serial, CommonName: "a"})
-	c.refused(http.StatusBadRequest, "/web/revoke", adminapi.RevokeBody{Serial: "xyz"}, "hexadecimal")
-	c.refused(http.StatusBadRequest, "/web/revoke", adminapi.RevokeBody{Serial: serial, Reason: "certificateHold"}, "certificateHold")
-	var out adminapi.RevokeAnswer
-	c.must(http.MethodPost, "/web/revoke", adminapi.RevokeBody{Serial: "0x0" + strings.ToUpper(serial), Reason: "keycompromise"}, &out)
+	c.refused(http.StatusNotFound, "/web/revoke", admintypes.RevokeBody{Serial: "1234"}, "ca certs web")
+	c.refused(http.StatusNotFound, "/web/revoke", admintypes.RevokeBody{Serial: foreign.SerialNumber.Text(16)}, "authority other")
+	c.refused(http.StatusNotFound, "/web/revoke", admintypes.RevokeBody{Certificate: string(certs.EncodeCertificates(foreign))}, "not by the authority web")
+	c.refused(http.StatusNotFound, "/web/revoke", admintypes.RevokeBody{CommonName: "nobody"}, "nobody")
+	c.refused(http.StatusNotFound, "/none/revoke", admintypes.RevokeBody{Serial: serial})
+	c.refused(http.StatusBadRequest, "/web/revoke", admintypes.RevokeBody{})
+	c.refused(http.StatusBadRequest, "/web/revoke", admintypes.RevokeBody{Serial: serial, CommonName: "a"})
+	c.refused(http.StatusBadRequest, "/web/revoke", admintypes.RevokeBody{Serial: "xyz"}, "hexadecimal")
+	c.refused(http.StatusBadRequest, "/web/revoke", admintypes.RevokeBody{Serial: serial, Reason: "certificateHold"}, "certificateHold")
+	var out admintypes.RevokeAnswer
+	c.must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{Serial: "0x0" + strings.ToUpper(serial), Reason: "keycompromise"}, &out)
 	if len(out.Revoked) != 1 || out.Revoked[0].Already || out.Revoked[0].Serial != serial || out.Revoked[0].Reason != "keyCompromise" {
 		t.Errorf("%+v", out)
 	}
 	first := out.Revoked[0].At
 	ahead.add(5 * time.Second)
-	c.must(http.MethodPost, "/web/revoke", adminapi.RevokeBody{Serial: a.SerialNumber.String()}, &out) // in decimal, as cfssl and step have it
+	c.must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{Serial: a.SerialNumber.String()}, &out) // in decimal, as cfssl and step have it
 	if len(out.Revoked) != 1 || !out.Revoked[0].Already || out.Revoked[0].Serial != serial {
 		t.Errorf("in decimal: %+v", out)
 	}
-	c.must(http.MethodPost, "/web/revoke", adminapi.RevokeBody{Certificate: string(certs.EncodeCertificates(a)), Reason: "superseded"}, &out)
+	c.must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{Certificate: string(certs.EncodeCertificates(a)), Reason: "superseded"}, &out)
 	if r := out.Revoked[0]; !r.Already || !r.At.Equal(first) || r.Reason != "keyCompromise" {
 		t.Errorf("the second time: %+v", out)
 	}
@@ -369,11 +370,11 @@ func TestRevoke(t *testing.T) {
 	if list.Number.Cmp(big.NewInt(2)) != 0 || len(list.RevokedCertificateEntries) != 1 || list.RevokedCertificateEntries[0].ReasonCode != 1 {
 		t.Errorf("number %v, %v", list.Number, list.RevokedCertificateEntries)
 	}
-	c.must(http.MethodPost, "/web/revoke", adminapi.RevokeBody{CommonName: "b"}, &out)
+	c.must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{CommonName: "b"}, &out)
 	if len(out.Revoked) != 2 {
 		t.Errorf("by name: %+v", out)
 	}
-	c.must(http.MethodPost, "/web/revoke", adminapi.RevokeBody{CommonName: "b"}, &out)
+	c.must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{CommonName: "b"}, &out)
 	if len(out.Revoked) != 0 {
 		t.Errorf("by name again: %+v", out)
 	}
@@ -401,7 +402,7 @@ func TestRevoke(t *testing.T) {
 			t.Errorf("a list of %s", path)
 		}
 	}
-	var page authority.IssuedPage
+	var page pkitypes.IssuedPage
 	c.must(http.MethodGet, "/web/certs?pem=1", nil, &page)
 	if len(page.Certificates) != 3 || page.Certificates[0].Status != "revoked" || page.Certificates[0].PEM == "" || page.Certificates[0].By != "admin" || page.Certificates[0].Profile != "client" {
 		t.Errorf("index: %+v", page)
@@ -426,8 +427,8 @@ func TestRevokeRoles(t *testing.T) {
 	m.start()
 	c := m.authorities()
 	only := leafOf(t, c.conf)
-	c.refused(http.StatusConflict, "/admin/revoke", adminapi.RevokeBody{Serial: only.SerialNumber.Text(16)}, "no admin would be left", "--force")
-	var page authority.IssuedPage
+	c.refused(http.StatusConflict, "/admin/revoke", admintypes.RevokeBody{Serial: only.SerialNumber.Text(16)}, "no admin would be left", "--force")
+	var page pkitypes.IssuedPage
 	c.must(http.MethodGet, "/member/certs", nil, &page)
 	peer := ""
 	for _, i := range page.Certificates {
@@ -435,19 +436,19 @@ func TestRevokeRoles(t *testing.T) {
 			peer = i.Serial
 		}
 	}
-	c.refused(http.StatusConflict, "/member/revoke", adminapi.RevokeBody{Serial: peer}, "too few members", "0 of 1")
+	c.refused(http.StatusConflict, "/member/revoke", admintypes.RevokeBody{Serial: peer}, "too few members", "0 of 1")
 	conf, second := c.certified("admin", "", "second")
 	other := caller{m, conf}
-	other.must(http.MethodPost, "/admin/revoke", adminapi.RevokeBody{Serial: only.SerialNumber.Text(16)}, nil)
-	other.refused(http.StatusConflict, "/admin/revoke", adminapi.RevokeBody{CommonName: "second"}, "no admin would be left")
+	other.must(http.MethodPost, "/admin/revoke", admintypes.RevokeBody{Serial: only.SerialNumber.Text(16)}, nil)
+	other.refused(http.StatusConflict, "/admin/revoke", admintypes.RevokeBody{CommonName: "second"}, "no admin would be left")
 	if err := alive(timeout(t), c.conf, m.config.Listen.Client[0].Host); err == nil {
 		t.Error("the first admin comes in again")
 	}
 	ahead.add(2 * time.Minute)
 	eventually(t, "the member's own host has a new admin certificate", func() bool { return !leafOf(t, m.clientTLS()).Equal(only) })
 	c = m.authorities()
-	c.must(http.MethodPost, "/admin/revoke", adminapi.RevokeBody{Certificate: string(certs.EncodeCertificates(second))}, nil)
-	c.refused(http.StatusConflict, "/admin/revoke", adminapi.RevokeBody{CommonName: "admin"}, "no admin would be left")
+	c.must(http.MethodPost, "/admin/revoke", admintypes.RevokeBody{Certificate: string(certs.EncodeCertificates(second))}, nil)
+	c.refused(http.StatusConflict, "/admin/revoke", admintypes.RevokeBody{CommonName: "admin"}, "no admin would be left")
 	put(t, m.client(), "k", "v")
 }
 
@@ -471,7 +472,7 @@ func TestEnrol(t *testing.T) {
 	m := server(t, "one")
 	m.start()
 	c := m.authorities()
-	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "web", Mode: authority.ModeSelfSigned}, nil)
+	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned}, nil)
 	who := policy.Certificate{Issuer: "ab", Serial: "12"}
 	csr, _ := signingRequest(t, "x", "x.example.com")
 	r := authority.SignRequest{Authority: "web", Profile: "server", CSR: []byte(csr)}
@@ -505,16 +506,16 @@ func TestMemberRevocation(t *testing.T) {
 	}
 	one, two, three := members[0], members[1], members[2]
 	c := one.authorities()
-	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "web", Mode: authority.ModeSelfSigned}, nil)
+	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned}, nil)
 	_, leaf := c.certified("web", "client", "x")
-	c.must(http.MethodPost, "/web/revoke", adminapi.RevokeBody{Certificate: string(certs.EncodeCertificates(leaf))}, nil)
+	c.must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{Certificate: string(certs.EncodeCertificates(leaf))}, nil)
 	_, want := one.list("web")
 	for _, m := range members[1:] {
 		eventually(t, "the same list on "+m.config.Name, func() bool { _, got := m.list("web"); return bytes.Equal(got, want) })
 	}
 	held := func(name string) (serials []string) {
 		t.Helper()
-		var page authority.IssuedPage
+		var page pkitypes.IssuedPage
 		c.must(http.MethodGet, "/member/certs", nil, &page)
 		for _, i := range page.Certificates {
 			if strings.Contains(i.Subject, "/CN="+name) && i.Profile == "peer" {
@@ -523,8 +524,8 @@ func TestMemberRevocation(t *testing.T) {
 		}
 		return serials
 	}
-	c.must(http.MethodPost, "/member/revoke", adminapi.RevokeBody{Serial: held("three")[0]}, nil)
-	c.refused(http.StatusConflict, "/member/revoke", adminapi.RevokeBody{Serial: held("two")[0]}, "too few members", "1 of 3")
+	c.must(http.MethodPost, "/member/revoke", admintypes.RevokeBody{Serial: held("three")[0]}, nil)
+	c.refused(http.StatusConflict, "/member/revoke", admintypes.RevokeBody{Serial: held("two")[0]}, "too few members", "1 of 3")
 	put(t, one.client(), "k", "v")
 	wantKey(t, two.client(), "k", "v")
 	lonely := connect(t, clientv3.Config{Endpoints: three.config.Listen.Client.Strings(), TLS: three.clientTLS()})
@@ -545,7 +546,7 @@ func TestMemberRevocation(t *testing.T) {
 		}
 	}
 	eventually(t, "the removed member's certificates are revoked", func() bool {
-		var page authority.IssuedPage
+		var page pkitypes.IssuedPage
 		c.must(http.MethodGet, "/member/certs", nil, &page)
 		revoked := 0
 		for _, i := range page.Certificates {
@@ -609,7 +610,7 @@ func TestManyCertificates(t *testing.T) {
 	m := server(t, "one")
 	m.start()
 	c := m.authorities()
-	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "web", Mode: authority.ModeSelfSigned}, nil)
+	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned}, nil)
 	const many = 620
 	for i := range many {
 		csr, _ := signingRequest(t, "many")
@@ -618,8 +619,8 @@ func TestManyCertificates(t *testing.T) {
 		check(t, err)
 	}
 	_, spared := c.certified("web", "client", "spared")
-	var out adminapi.RevokeAnswer
-	c.must(http.MethodPost, "/web/revoke", adminapi.RevokeBody{CommonName: "many"}, &out)
+	var out admintypes.RevokeAnswer
+	c.must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{CommonName: "many"}, &out)
 	if len(out.Revoked) != many {
 		t.Errorf("revoked %d", len(out.Revoked))
 	}
@@ -632,7 +633,7 @@ func TestManyCertificates(t *testing.T) {
 	slowReaders(t, m)
 	seen, revoked, pages := map[string]bool{}, 0, 0
 	for from := "?"; from != ""; pages++ {
-		var page authority.IssuedPage
+		var page pkitypes.IssuedPage
 		c.must(http.MethodGet, "/web/certs"+from, nil, &page)
 		for _, i := range page.Certificates {
 			seen[i.Serial] = true
@@ -661,11 +662,11 @@ func TestSigningPortTaken(t *testing.T) {
 	m.config.Listen.CFSSL = map[string]config.URLs{"swarm": urls}
 	m.start()
 	c := m.authorities()
-	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "swarm", Mode: authority.ModeSelfSigned}, nil)
+	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "swarm", Mode: pkitypes.ModeSelfSigned}, nil)
 	testkit.Until(t, "the port is taken", m.log, func() bool { return strings.Contains(m.log.String(), "address already in use") })
 	check(t, taken.Close())
 	testkit.Until(t, "the endpoint opens", m.log, func() bool { return strings.Contains(m.log.String(), "serving a certificate authority over CFSSL") })
-	var page authority.IssuedPage
+	var page pkitypes.IssuedPage
 	c.must(http.MethodGet, "/swarm/certs", nil, &page)
 	if len(page.Certificates) != 1 {
 		t.Errorf("%d certificates for one endpoint", len(page.Certificates))

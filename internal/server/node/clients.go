@@ -13,12 +13,12 @@ import (
 
 	"google.golang.org/grpc"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/etcd/etcdapi"
 	"holdfast.dev/holdfast/internal/pki/pkiapi"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/listeners"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
@@ -139,7 +139,7 @@ func (f *clientSide) webHandler(api *etcdapi.API, own http.Handler) (http.Handle
 	admin := http.NewCrossOriginProtection().Handler(own)
 	return f.hold(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
-		case strings.HasPrefix(r.URL.Path, adminapi.AdminPrefix):
+		case strings.HasPrefix(r.URL.Path, admintypes.AdminPrefix):
 			admin.ServeHTTP(w, r)
 		case c.Mode == config.ModeServer && (r.URL.Path == "/metrics" || strings.HasPrefix(r.URL.Path, "/debug/")) && !f.maySeeStatus(r):
 			http.Error(w, "permission denied", http.StatusForbidden)
@@ -153,7 +153,7 @@ func (f *clientSide) webHandler(api *etcdapi.API, own http.Handler) (http.Handle
 func (f *clientSide) hold(h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		top, _, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, "/"), "/")
-		if probe := top == "health" || top == "livez" || top == "readyz" || top == "metrics"; !probe && r.URL.Path != adminapi.AdminPrefix+"status" {
+		if probe := top == "health" || top == "livez" || top == "readyz" || top == "metrics"; !probe && r.URL.Path != admintypes.AdminPrefix+"status" {
 			select {
 			case <-f.opened:
 			case <-r.Context().Done():

@@ -8,11 +8,11 @@ import (
 	"slices"
 	"sync"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/replica"
 )
@@ -83,7 +83,7 @@ func (c *connections) of(ctx context.Context, member uint64) (uses []certificate
 }
 
 // all asks the members at the same time.
-func (c *connections) all(ctx context.Context) (*adminapi.Connected, error) {
+func (c *connections) all(ctx context.Context) (*admintypes.Connected, error) {
 	members, err := c.core.Membership.Members(ctx, system, false)
 	if err != nil {
 		return nil, err
@@ -94,7 +94,7 @@ func (c *connections) all(ctx context.Context) (*adminapi.Connected, error) {
 		asking.Go(func() { uses[i], errs[i] = c.of(ctx, m.ID) })
 	}
 	asking.Wait()
-	out := &adminapi.Connected{Certificates: map[string]map[string][]authority.Connections{}, Missing: map[string]string{}}
+	out := &admintypes.Connected{Certificates: map[string]map[string][]pkitypes.Connections{}, Missing: map[string]string{}}
 	for i, m := range members {
 		name := cmp.Or(m.Name, HexID(m.ID))
 		if errs[i] != nil {
@@ -103,10 +103,10 @@ func (c *connections) all(ctx context.Context) (*adminapi.Connected, error) {
 		for _, u := range uses[i] {
 			serials := out.Certificates[u.Issuer]
 			if serials == nil {
-				serials = map[string][]authority.Connections{}
+				serials = map[string][]pkitypes.Connections{}
 				out.Certificates[u.Issuer] = serials
 			}
-			serials[u.Serial] = append(serials[u.Serial], authority.Connections{Member: name, Port: u.Port, From: u.From, Count: u.Count})
+			serials[u.Serial] = append(serials[u.Serial], pkitypes.Connections{Member: name, Port: u.Port, From: u.From, Count: u.Count})
 		}
 	}
 	return out, nil

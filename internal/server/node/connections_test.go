@@ -7,9 +7,9 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
-	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 // TestConnected: admins, and nobody else, see the connections of all members, and whose are missing.
@@ -21,7 +21,7 @@ func TestConnected(t *testing.T) {
 	user, _ := m.as(certs.Request{Profile: certs.ClientProfile, CommonName: "app"})
 	probeOf{as: user, url: m.config.Listen.Client[0].String() + "/holdfast/v1/connections"}.answers(t, "403 Forbidden")
 
-	ask := func() (live adminapi.Connected) {
+	ask := func() (live admintypes.Connected) {
 		if status := m.admin(http.MethodGet, "connections", "", &live); status != http.StatusOK {
 			t.Fatalf("status %d", status)
 		}
@@ -34,7 +34,7 @@ func TestConnected(t *testing.T) {
 		clients = append(clients, cl)
 	}
 	for i, cl := range clients {
-		want := []authority.Connections{{Member: other.config.Name, Port: "client", From: "127.0.0.1", Count: 2 - i}}
+		want := []pkitypes.Connections{{Member: other.config.Name, Port: "client", From: "127.0.0.1", Count: 2 - i}}
 		eventually(t, "the connections to another member", func() bool { return slices.Equal(ask().Certificates["admin"][cert.Serial], want) })
 		cl.Close()
 	}

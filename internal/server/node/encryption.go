@@ -8,10 +8,10 @@ import (
 	"log/slog"
 	"os"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/seal"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/k8sencrypt"
@@ -185,6 +185,6 @@ func (e *encryption) declaration(ctx context.Context, c *core.Core, box *seal.Bo
 
 // StatusEncryption describes the encryption configuration in force.
 type StatusEncryption struct {
-	adminapi.EncryptionStatus
+	admintypes.EncryptionStatus
 	File string `json:"file,omitempty"` // the file of this member
 }

@@ -18,7 +18,8 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/adminapi"
 )
@@ -114,7 +115,7 @@ func estRequest(t *testing.T, name string, hosts ...string) (string, crypto.Sign
 	return base64.StdEncoding.EncodeToString(block.Bytes), key
 }
 
-func (c caller) grant(name string, b adminapi.GrantBody) adminapi.GrantAnswer {
+func (c caller) grant(name string, b admintypes.GrantBody) adminapi.GrantAnswer {
 	c.m.t.Helper()
 	var g adminapi.GrantAnswer
 	if b.Life == 0 {
@@ -134,9 +135,9 @@ func TestEST(t *testing.T) {
 	m.start()
 	c, p := m.authorities(), certs.DefaultPolicy()
 	p.SANs, p.Life, p.RenewGrace = []string{"dns:**.example"}, certs.Duration(time.Hour), new(certs.Duration)
-	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "web", Mode: authority.ModeInternal, Policy: &p}, nil)
-	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "other", Mode: authority.ModeSelfSigned}, nil)
-	token := c.grant("web", adminapi.GrantBody{To: "router", Limits: certs.Limits{Hosts: []string{"*.lab.example"}}}).Token
+	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeInternal, Policy: &p}, nil)
+	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "other", Mode: pkitypes.ModeSelfSigned}, nil)
+	token := c.grant("web", admintypes.GrantBody{To: "router", Limits: certs.Limits{Hosts: []string{"*.lab.example"}}}).Token
 	csr, key := estRequest(t, "a.lab.example", "a.lab.example")
 	known, stranger := device{m: m, token: token}, device{m: m}
 
@@ -146,11 +147,11 @@ func TestEST(t *testing.T) {
 		t.Errorf("the certificates of an authority without EST: %d %s", status, text)
 	}
 	client, _ := c.certified("client", "", "alice")
-	caller{m, client}.refused(http.StatusForbidden, "/web/est", authority.ESTSettings{On: true})
-	c.refused(http.StatusBadRequest, "/client/est", authority.ESTSettings{On: true}, "the cluster's own")
-	c.refused(http.StatusBadRequest, "/web/est", authority.ESTSettings{On: true, Profile: "code"}, "no profile")
-	c.refused(http.StatusNotFound, "/nobody/est", authority.ESTSettings{On: true})
-	c.must(http.MethodPost, "/web/est", authority.ESTSettings{On: true}, nil)
+	caller{m, client}.refused(http.StatusForbidden, "/web/est", pkitypes.ESTSettings{On: true})
+	c.refused(http.StatusBadRequest, "/client/est", pkitypes.ESTSettings{On: true}, "the cluster's own")
+	c.refused(http.StatusBadRequest, "/web/est", pkitypes.ESTSettings{On: true, Profile: "code"}, "no profile")
+	c.refused(http.StatusNotFound, "/nobody/est", pkitypes.ESTSettings{On: true})
+	c.must(http.MethodPost, "/web/est", pkitypes.ESTSettings{On: true}, nil)
 
 	stranger.refused(http.StatusUnauthorized, "web/simpleenroll", csr, "holdfast ca grant")
 	stranger.refused(http.StatusUnauthorized, "web/simplereenroll", csr, "holdfast ca grant")
@@ -214,7 +215,7 @@ func TestEST(t *testing.T) {
 	// A client of the cluster needs a grant, and its certificate has to be good.
 	alice := device{m: m, own: &client.Certificates[0]}
 	alice.refused(http.StatusUnauthorized, "web/simpleenroll", csr, "holdfast ca grant web --client")
-	c.grant("web", adminapi.GrantBody{To: "alice", Client: true, Limits: certs.Limits{Profiles: []string{"client"}}})
+	c.grant("web", admintypes.GrantBody{To: "alice", Client: true, Limits: certs.Limits{Profiles: []string{"client"}}})
 	mine, _ := estRequest(t, "alice")
 	if got := alice.gets("web/simpleenroll", mine); got.Subject.CommonName != "alice" || len(got.ExtKeyUsage) != 1 || got.ExtKeyUsage[0] != x509.ExtKeyUsageClientAuth {
 		t.Errorf("a grant for clients gave %v %v", got.Subject, got.ExtKeyUsage)
@@ -222,20 +223,20 @@ func TestEST(t *testing.T) {
 	device{m: m, own: &wrong.Certificates[0]}.refused(http.StatusUnauthorized, "web/simpleenroll", mine, "no")
 	leaf, err := x509.ParseCertificate(client.Certificates[0].Certificate[0])
 	check(t, err)
-	c.must(http.MethodPost, "/client/revoke", adminapi.RevokeBody{Serial: leaf.SerialNumber.Text(16)}, nil)
+	c.must(http.MethodPost, "/client/revoke", admintypes.RevokeBody{Serial: leaf.SerialNumber.Text(16)}, nil)
 	another, _ := estRequest(t, "alice")
 	alice.refused(http.StatusUnauthorized, "web/simpleenroll", another, "no")
 
 	// Nothing comes of a revoked certificate, of one that was renewed from it, or of one that has ended.
 	ended := device{m: m, own: &tls.Certificate{Certificate: [][]byte{known.gets("web/simpleenroll", more).Raw}, PrivateKey: moreKey}}
-	c.must(http.MethodPost, "/web/revoke", adminapi.RevokeBody{Serial: first.SerialNumber.Text(16)}, nil)
+	c.must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{Serial: first.SerialNumber.Text(16)}, nil)
 	again, _ := estRequest(t, "a.lab.example")
 	holder.refused(http.StatusForbidden, "web/simplereenroll", again, "revoked")
 	device{m: m, own: &tls.Certificate{Certificate: [][]byte{renewed.Raw}, PrivateKey: nextKey}}.refused(http.StatusForbidden, "web/simplereenroll", again, "revoked")
 	ahead.Store(int64(2 * time.Hour))
 	ended.refused(http.StatusForbidden, "web/simplereenroll", again, "ended")
 
-	c.must(http.MethodPost, "/web/est", authority.ESTSettings{}, nil)
+	c.must(http.MethodPost, "/web/est", pkitypes.ESTSettings{}, nil)
 	known.refused(http.StatusNotFound, "web/simpleenroll", again, "--on")
 }
 
@@ -245,14 +246,14 @@ func TestESTClients(t *testing.T) {
 	m := server(t, "one")
 	m.start()
 	c, dir := m.authorities(), t.TempDir()
-	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "web", Mode: authority.ModeSelfSigned}, nil)
-	c.must(http.MethodPost, "/web/est", authority.ESTSettings{On: true}, nil)
+	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned}, nil)
+	c.must(http.MethodPost, "/web/est", pkitypes.ESTSettings{On: true}, nil)
 	at := m.config.Listen.Public[0].String()
 	run := func(t *testing.T, line string) string {
 		t.Helper()
 		cmd := exec.CommandContext(t.Context(), "sh", "-ec", line)
 		cmd.Dir = dir
-		cmd.Env = append(os.Environ(), "AT="+at, "TOKEN="+c.grant("web", adminapi.GrantBody{To: "device"}).Token, "STRONGSWAN_CONF="+filepath.Join(dir, "strongswan.conf"))
+		cmd.Env = append(os.Environ(), "AT="+at, "TOKEN="+c.grant("web", admintypes.GrantBody{To: "device"}).Token, "STRONGSWAN_CONF="+filepath.Join(dir, "strongswan.conf"))
 		out, err := cmd.CombinedOutput()
 		if err != nil {
 			t.Fatalf("%s: %v\n%s", line, err, out)

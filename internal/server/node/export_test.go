@@ -5,6 +5,7 @@ import (
 	"crypto/x509"
 	"net/http"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
@@ -53,7 +54,7 @@ func (n *Node) ClaimForTest(ctx context.Context, token string) error {
 	if err != nil {
 		return err
 	}
-	_, err = n.pki.authority.Joining.Admit(ctx, authority.JoinRequest{
+	_, err = n.pki.authority.Joining.Admit(ctx, pkitypes.JoinRequest{
 		Token: token, Name: "x", PeerURLs: []string{"https://127.0.0.1:1"}, PeerCSR: csr, ServeCSR: csr,
 	})
 	return err

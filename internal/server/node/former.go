@@ -9,10 +9,10 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
@@ -56,8 +56,8 @@ func (f *Former) Addresses() []string {
 }
 
 // Client returns a client for the cluster.
-func (f *Former) Client(env Env) *adminapi.Client {
-	return adminapi.NewClient(adminapi.ClientOptions{Endpoints: f.Addresses(), TLS: f.tls(), Env: f.env(env)})
+func (f *Former) Client(env Env) *adminclient.Client {
+	return adminclient.New(adminclient.Options{Endpoints: f.Addresses(), TLS: f.tls(), Env: f.env(env)})
 }
 
 // At returns a copy of f that has the same credentials and leads to the given endpoints only.

@@ -7,9 +7,9 @@ import (
 	"io"
 	"slices"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/consul/agent"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 // errNoGossip is returned by a member that has no part in gossip.
@@ -19,14 +19,14 @@ const gossipKeyBytes = 32
 
 // rotateGossipKey gives every agent a new gossip key and has all use it. The former keys go too, unless an agent is away: it would not find back.
 // With finish there is no new key, and the former ones go in any case.
-func (n *Node) rotateGossipKey(ctx context.Context, finish bool) (answer adminapi.GossipRotation, err error) {
+func (n *Node) rotateGossipKey(ctx context.Context, finish bool) (answer admintypes.GossipRotation, err error) {
 	d := n.gossiping.Load()
 	if d == nil || n.config.Listen.Gossip == "" {
 		return answer, errNoGossip.WithHint("ask one that is started with --listen-gossip; without any, there is no gossip key in use")
 	}
 	defer func() {
 		if e, ok := errors.AsType[*agent.Error](err); ok && e.Kind == fault.Unavailable {
-			err = adminapi.ErrGossipIncomplete
+			err = admintypes.ErrGossipIncomplete
 		}
 	}()
 	a := d.Agent()
@@ -56,7 +56,7 @@ func (n *Node) rotateGossipKey(ctx context.Context, finish bool) (answer adminap
 }
 
 // dropGossipKeys removes every key but the cluster's.
-func (n *Node) dropGossipKeys(ctx context.Context, a *agent.Agent, finish bool, answer *adminapi.GossipRotation) error {
+func (n *Node) dropGossipKeys(ctx context.Context, a *agent.Agent, finish bool, answer *admintypes.GossipRotation) error {
 	key, err := n.authority.SharedSecrets.GossipKey(ctx)
 	if err != nil {
 		return err

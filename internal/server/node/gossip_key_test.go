@@ -7,7 +7,7 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -19,7 +19,7 @@ func (m *member) rotateGossip(agents int) {
 	defer tick.Stop()
 	body := "{}"
 	for {
-		var answer adminapi.GossipRotation
+		var answer admintypes.GossipRotation
 		if m.admin(http.MethodPost, "gossip-key", body, &answer) == http.StatusOK { // gossip begins a moment after the member
 			if body = `{"finish":true}`; answer.Agents == agents {
 				return
@@ -35,7 +35,7 @@ func (m *member) rotateGossip(agents int) {
 
 func (m *member) gossipKey() string {
 	m.t.Helper()
-	var answer adminapi.KeyAnswer
+	var answer admintypes.KeyAnswer
 	m.admin(http.MethodGet, "gossip-key", "", &answer)
 	return answer.Key
 }

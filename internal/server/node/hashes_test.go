@@ -4,7 +4,7 @@ import (
 	"net/http"
 	"testing"
 
-	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/api/admintypes"
 )
 
 // TestHashes: only an admin can read the checksums of every space, and unknown parameters are refused.
@@ -13,7 +13,7 @@ func TestHashes(t *testing.T) {
 	m := server(t, "one")
 	m.start()
 	put(t, m.client(), "k", "v")
-	var h adminapi.HashesAnswer
+	var h admintypes.HashesAnswer
 	if code := m.admin(http.MethodGet, "hashes", "", &h); code != http.StatusOK || len(h.Spaces) != 5 || h.Applied == 0 {
 		t.Fatalf("%d %+v", code, h)
 	}

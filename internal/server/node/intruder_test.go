@@ -25,8 +25,8 @@ import (
 	"google.golang.org/grpc/codes"
 	"google.golang.org/grpc/status"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/config"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
@@ -191,7 +191,7 @@ func TestTokenMakesOneMember(t *testing.T) {
 	csr, err := x509.CreateCertificateRequest(m.env().Rand, &x509.CertificateRequest{}, key)
 	check(t, err)
 	join := func(token string, csr []byte, port int) (code int, member string) {
-		body, err := json.Marshal(authority.JoinRequest{
+		body, err := json.Marshal(pkitypes.JoinRequest{
 			Token: token, Name: "x", PeerURLs: []string{fmt.Sprintf("https://127.0.0.1:%d", port)}, Hosts: []string{"127.0.0.1"}, PeerCSR: csr, ServeCSR: csr,
 		})
 		if err != nil {
@@ -202,7 +202,7 @@ func TestTokenMakesOneMember(t *testing.T) {
 			return 0, err.Error()
 		}
 		defer resp.Body.Close()
-		var a authority.JoinAnswer
+		var a pkitypes.JoinAnswer
 		if err := json.NewDecoder(resp.Body).Decode(&a); err != nil {
 			return resp.StatusCode, err.Error()
 		}

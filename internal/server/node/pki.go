@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/authority"
@@ -18,7 +19,6 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/security/seal"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/server/datadir"
 )
@@ -94,7 +94,7 @@ const tokenWait = 2 * time.Second
 func refuseRestored(d *disk, env authn.Env, token certs.Token) error {
 	ctx, cancel := context.WithTimeout(context.Background(), tokenWait)
 	defer cancel()
-	cluster, err := adminapi.NewClient(adminapi.ClientOptions{Endpoints: token.Endpoints, Env: env}).Cluster(ctx, token)
+	cluster, err := adminclient.New(adminclient.Options{Endpoints: token.Endpoints, Env: env}).Cluster(ctx, token)
 	if err != nil || cluster == 0 || cluster == d.store.Cluster() {
 		return nil //nolint:nilerr // nobody answers, or an earlier version
 	}

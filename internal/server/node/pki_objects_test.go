@@ -7,9 +7,9 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/config"
-	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -22,8 +22,8 @@ func TestPlainObjects(t *testing.T) {
 	m.config.Listen.PKI = config.MustURLs(base)
 	m.start()
 	c := m.authorities()
-	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "web", Mode: authority.ModeSelfSigned, OCSPURLs: []string{base + "/ocsp"}}, nil)
-	c.refused(http.StatusBadRequest, "", adminapi.CreateBody{Name: "x", Mode: authority.ModeSelfSigned, OCSPURLs: []string{"ldap://x"}}, "OCSP URL")
+	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned, OCSPURLs: []string{base + "/ocsp"}}, nil)
+	c.refused(http.StatusBadRequest, "", admintypes.CreateBody{Name: "x", Mode: pkitypes.ModeSelfSigned, OCSPURLs: []string{"ldap://x"}}, "OCSP URL")
 	plain := &http.Client{Transport: &http.Transport{DisableKeepAlives: true}, Timeout: 10 * time.Second}
 	for path, want := range map[string]int{
 		"/crl/web.crl": 200, "/ca/web.crt": 200, "/crl/root.crl": 200, "/crl/none.crl": 404, "/ocsp": 200, "/v1/root": 404, "/v1/renew": 404, "/v1/join": 404, "/livez": 404, "/holdfast/v1/status": 404, "/metrics": 404, "/v3/kv/range": 404,

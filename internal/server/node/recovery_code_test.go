@@ -6,8 +6,8 @@ import (
 	"slices"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/security/seal"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 // TestRecoveryCodeSteps: a code takes effect only with a commit, and never after a withdrawal.
@@ -16,9 +16,9 @@ func TestRecoveryCodeSteps(t *testing.T) {
 	m := server(t, "one")
 	m.start()
 	for _, path := range []string{"backup/recovery", "backup/rotate", "recovery"} {
-		step := func(name, ticket, code string, want int) (s adminapi.CodeState) {
+		step := func(name, ticket, code string, want int) (s admintypes.CodeState) {
 			t.Helper()
-			body, err := json.Marshal(adminapi.CodeStep{Ticket: ticket, Code: code})
+			body, err := json.Marshal(admintypes.CodeStep{Ticket: ticket, Code: code})
 			check(t, err)
 			if got := m.admin(http.MethodPost, path+"/"+name, string(body), &s); got != want {
 				t.Fatalf("%s/%s: status %d, want %d", path, name, got, want)

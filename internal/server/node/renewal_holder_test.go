@@ -13,11 +13,12 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -29,10 +30,10 @@ func TestHolderRenews(t *testing.T) {
 	m := server(t, "one")
 	m.start()
 	c := m.authorities()
-	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "web", Mode: authority.ModeInternal}, nil)
+	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeInternal}, nil)
 	csr, key := signingRequest(t, "a.example", "a.example")
-	var first adminapi.SignAnswer
-	c.must(http.MethodPost, "/web/sign", adminapi.SignBody{Profile: "server", CSR: csr}, &first)
+	var first admintypes.SignAnswer
+	c.must(http.MethodPost, "/web/sign", admintypes.SignBody{Profile: "server", CSR: csr}, &first)
 	if first.Renew == nil || first.Renew.Authority != "web" || len(first.Renew.Members) == 0 || len(first.Renew.Roots) != 1 {
 		t.Fatalf("the answer does not say where to renew: %+v", first.Renew)
 	}
@@ -40,7 +41,7 @@ func TestHolderRenews(t *testing.T) {
 	check(t, err)
 	block, _ := pem.Decode([]byte(csr))
 	env := authn.Env{Now: time.Now, Rand: rand.Reader}
-	r := adminapi.NewRenewer(env, *first.Renew)
+	r := adminclient.NewRenewer(env, *first.Renew)
 	next, err := r.Renew(t.Context(), chain[0], key, block.Bytes)
 	check(t, err)
 	renewed, err := certs.ParseCertificates([]byte(next.Certificate))
@@ -55,7 +56,7 @@ func TestHolderRenews(t *testing.T) {
 	}
 	foreign := *first.Renew
 	foreign.Roots = []string{hex.EncodeToString(make([]byte, 32))}
-	if _, err := adminapi.NewRenewer(env, foreign).Renew(t.Context(), chain[0], key, block.Bytes); fault.From(err).Kind != fault.Unavailable || !strings.Contains(fault.From(err).Hint, "renew.yaml") {
+	if _, err := adminclient.NewRenewer(env, foreign).Renew(t.Context(), chain[0], key, block.Bytes); fault.From(err).Kind != fault.Unavailable || !strings.Contains(fault.From(err).Hint, "renew.yaml") {
 		t.Errorf("a server with another root: %v", err)
 	}
 
@@ -74,20 +75,20 @@ func TestHolderKnowsAllMembers(t *testing.T) {
 	two.config.Join = one.token()
 	two.start()
 	c := one.authorities()
-	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "web", Mode: authority.ModeSelfSigned}, nil)
+	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned}, nil)
 	eventually(t, "the first member knows the public port of the second", func() bool {
-		var i authority.Info
+		var i pkitypes.Info
 		c.must(http.MethodGet, "/web", nil, &i)
 		return i.Renew != nil && slices.Equal(i.Renew.Members, []string{one.config.Listen.Public[0].Host, two.config.Listen.Public[0].Host})
 	})
 	csr, key := signingRequest(t, "a.example")
-	var first adminapi.SignAnswer
-	c.must(http.MethodPost, "/web/sign", adminapi.SignBody{Profile: "client", CSR: csr}, &first)
+	var first admintypes.SignAnswer
+	c.must(http.MethodPost, "/web/sign", admintypes.SignBody{Profile: "client", CSR: csr}, &first)
 	chain, err := certs.ParseCertificates([]byte(first.Certificate))
 	check(t, err)
 	block, _ := pem.Decode([]byte(csr))
 	first.Renew.Members[0] = fmt.Sprintf("127.0.0.1:%d", testkit.FreePort(t)) // nobody
-	next, err := adminapi.NewRenewer(authn.Env{Now: time.Now, Rand: rand.Reader}, *first.Renew).Renew(t.Context(), chain[0], key, block.Bytes)
+	next, err := adminclient.NewRenewer(authn.Env{Now: time.Now, Rand: rand.Reader}, *first.Renew).Renew(t.Context(), chain[0], key, block.Bytes)
 	check(t, err)
 	if next.Serial == first.Serial || next.Renew.Members[0] != two.config.Listen.Public[0].Host {
 		t.Errorf("%+v", next)
@@ -102,10 +103,10 @@ func TestStatusNamesEndingCertificates(t *testing.T) {
 	m.start()
 	c, p := m.authorities(), certs.DefaultPolicy()
 	p.Life = certs.Duration(8 * 24 * time.Hour)
-	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "web", Mode: authority.ModeSelfSigned, Policy: &p}, nil)
+	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned, Policy: &p}, nil)
 	csr, key := signingRequest(t, "a.example", "a.example")
-	var first adminapi.SignAnswer
-	c.must(http.MethodPost, "/web/sign", adminapi.SignBody{Profile: "server", CSR: csr}, &first)
+	var first admintypes.SignAnswer
+	c.must(http.MethodPost, "/web/sign", admintypes.SignBody{Profile: "server", CSR: csr}, &first)
 	needs := func() (list []node.StatusNeed) {
 		var s node.Status
 		if code := m.admin(http.MethodGet, "status", "", &s); code != http.StatusOK {
@@ -125,7 +126,7 @@ func TestStatusNamesEndingCertificates(t *testing.T) {
 	chain, err := certs.ParseCertificates([]byte(first.Certificate))
 	check(t, err)
 	block, _ := pem.Decode([]byte(csr))
-	_, err = adminapi.NewRenewer(authn.Env{Now: time.Now, Rand: rand.Reader}, *first.Renew).Renew(t.Context(), chain[0], key, block.Bytes)
+	_, err = adminclient.NewRenewer(authn.Env{Now: time.Now, Rand: rand.Reader}, *first.Renew).Renew(t.Context(), chain[0], key, block.Bytes)
 	check(t, err)
 	eventually(t, "nobody is needed", func() bool { return len(needs()) == 0 })
 }

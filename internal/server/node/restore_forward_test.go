@@ -10,11 +10,12 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -33,9 +34,9 @@ func TestForwardOnlyState(t *testing.T) {
 	m.start()
 	c := m.authorities()
 	for _, name := range []string{"web", "old"} {
-		c.must(http.MethodPost, "", adminapi.CreateBody{Name: name, Mode: authority.ModeSelfSigned}, nil)
+		c.must(http.MethodPost, "", admintypes.CreateBody{Name: name, Mode: pkitypes.ModeSelfSigned}, nil)
 	}
-	grant := c.grant("web", adminapi.GrantBody{To: "ci", Limits: certs.Limits{Hosts: []string{"ci.example"}, Profiles: []string{"server"}}})
+	grant := c.grant("web", admintypes.GrantBody{To: "ci", Limits: certs.Limits{Hosts: []string{"ci.example"}, Profiles: []string{"server"}}})
 	code, place := m.recoveryCode(), filepath.Join(t.TempDir(), "backups")
 	post(m, "backup/schedule", fmt.Sprintf(`{"to":%q,"every":86400,"log":1,"keep":7776000}`, place), nil)
 	covered := func() time.Time {
@@ -55,11 +56,11 @@ func TestForwardOnlyState(t *testing.T) {
 	previousSecrets := m.node.SecretsForTest()
 	m.replaceSecret()
 	post(m, "kms/rotate", "{}", nil)
-	var sealed authority.Sealed
+	var sealed pkitypes.Sealed
 	post(m, "kms/encrypt", `{"plaintext":"c2VlZA=="}`, &sealed)
 	c.certified("web", "server", "revoked", "revoked.example")
 	c.certified("web", "server", "valid", "valid.example")
-	c.must(http.MethodPost, "/web/revoke", adminapi.RevokeBody{CommonName: "revoked"}, nil)
+	c.must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{CommonName: "revoked"}, nil)
 	c.must(http.MethodPost, "/old/end", struct{}{}, nil)
 	post(m, "ca/grants/"+grant.ID+"/revoke", "{}", nil)
 	post(m, "ca/authorities/web/rotation", `{"step":"stage"}`, nil)
@@ -86,16 +87,16 @@ func TestForwardOnlyState(t *testing.T) {
 			put(t, x.client(), "k", "v")
 
 			testkit.Until(t, "everything is encrypted with the later secret", x.log, func() bool {
-				var s adminapi.SecretRotation
+				var s admintypes.SecretRotation
 				x.admin(http.MethodGet, "cluster-secret", "", &s)
 				return s.Done
 			})
 			if _, opened, err := x.node.OpenedForTest(t.Context(), previousSecrets); err != nil || opened > 0 {
 				t.Errorf("the previous cluster secret opens %d rows: %v", opened, err)
 			}
-			var plain adminapi.Plain
+			var plain admintypes.Plain
 			post(x, "kms/decrypt", jsonText(t, sealed), &plain)
-			var again authority.Sealed
+			var again pkitypes.Sealed
 			if post(x, "kms/encrypt", `{"plaintext":"c2VlZA=="}`, &again); string(plain.Plaintext) != "seed" || again.KeyID != sealed.KeyID {
 				t.Errorf("decrypted %q; the current key is %s, want %s", plain.Plaintext, again.KeyID, sealed.KeyID)
 			}
@@ -103,12 +104,12 @@ func TestForwardOnlyState(t *testing.T) {
 			var grants authority.GrantPage
 			x.admin(http.MethodGet, "ca/grants", "", &grants)
 			csr, _ := signingRequest(t, "a", "a.example")
-			status, text := x.authorities().do(http.MethodPost, "/old/sign", adminapi.SignBody{Profile: "server", CSR: csr}, nil)
+			status, text := x.authorities().do(http.MethodPost, "/old/sign", admintypes.SignBody{Profile: "server", CSR: csr}, nil)
 			if len(grants.Grants) != 1 || (grants.Grants[0].Revoked == nil) != skip || (status == http.StatusOK) != skip {
 				t.Errorf("grants: %+v; the ended CA: %d %s", grants.Grants, status, text)
 			}
 			// A later certificate is found by its name, and the CRL has the later revocation too.
-			x.authorities().must(http.MethodPost, "/web/revoke", adminapi.RevokeBody{CommonName: "valid"}, nil)
+			x.authorities().must(http.MethodPost, "/web/revoke", admintypes.RevokeBody{CommonName: "valid"}, nil)
 			if list, _ := x.list("web"); (len(list.RevokedCertificateEntries) == 1) != skip || len(list.RevokedCertificateEntries) == 0 {
 				t.Errorf("the CRL has %d certificates", len(list.RevokedCertificateEntries))
 			}

@@ -9,14 +9,15 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/restore"
 	"holdfast.dev/holdfast/internal/base/wire"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/seal"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -28,7 +29,7 @@ func TestBackupWhileStaged(t *testing.T) {
 	m.start()
 	code := m.recoveryCode()
 	csr, _ := signingRequest(t, "holder")
-	m.authorities().must(http.MethodPost, "/client/sign", adminapi.SignBody{CSR: csr}, nil) // the rotation waits for it
+	m.authorities().must(http.MethodPost, "/client/sign", admintypes.SignBody{CSR: csr}, nil) // the rotation waits for it
 	step := func(m *member, step string) {
 		t.Helper()
 		if status, data := m.adminAnswer(http.MethodPost, "ca/rotation", `{"step":"`+step+`"}`); status != http.StatusOK {
@@ -44,7 +45,7 @@ func TestBackupWhileStaged(t *testing.T) {
 		t.Error("the restored cluster lacks the key of its root")
 	}
 	testkit.Until(t, "the client context has both roots", m.log, func() bool {
-		var r authority.Rotation
+		var r pkitypes.Rotation
 		return m.admin(http.MethodGet, "ca/rotation", "", &r) == http.StatusOK && len(r.Waiting) == 0
 	})
 	step(m, "apply")
@@ -73,7 +74,7 @@ func TestBackupKeysReplaced(t *testing.T) {
 	_, whole := m.download("backup?recipient=" + recipient)
 	check(t, s.Begin(t.Context(), bytes.NewReader(whole), func(int64) {}))
 
-	var answer adminapi.RecoveryAnswer
+	var answer admintypes.RecoveryAnswer
 	for range 2 {
 		if status := m.admin(http.MethodPost, "backup/rotate", "{}", &answer); status != http.StatusOK {
 			t.Fatal(status)
@@ -91,10 +92,10 @@ func TestBackupKeysReplaced(t *testing.T) {
 
 	out, in := io.Pipe()
 	defer out.Close()
-	from := adminapi.NewClient(adminapi.ClientOptions{Endpoints: m.config.Listen.Client.Strings(), TLS: m.outbound(), Env: authn.Env{Now: time.Now, Rand: rand.Reader}})
+	from := adminclient.New(adminclient.Options{Endpoints: m.config.Listen.Client.Strings(), TLS: m.outbound(), Env: authn.Env{Now: time.Now, Rand: rand.Reader}})
 	r := backup.FollowRequest{Standby: "standby", Recipient: recipient}
 	r.After = s.Position()
-	go func() { in.CloseWithError(from.Follow(t.Context(), r, in)) }()
+	go func() { in.CloseWithError(backup.FollowCluster(t.Context(), from, r, in)) }()
 	files := wire.NewPartReader(out)
 	check(t, files.Next())
 	_, err = s.Apply(files)

@@ -7,10 +7,11 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
 // rotate replaces the cluster's authority and waits until nothing of the former one is accepted.
@@ -23,9 +24,9 @@ func (m *member) rotate(generation int) {
 	defer limit.Stop()
 	defer tick.Stop()
 	for {
-		var r authority.Rotation
+		var r pkitypes.Rotation
 		m.admin(http.MethodGet, "ca/rotation", "", &r)
-		if r.Phase == authority.Idle && r.Generation == generation {
+		if r.Phase == pkitypes.Idle && r.Generation == generation {
 			return
 		}
 		select {
@@ -51,10 +52,10 @@ func TestRotation(t *testing.T) {
 	three.stop()
 	former, token := one.clientTLS(), one.token()
 	c := one.authorities()
-	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "web", Mode: authority.ModeSelfSigned}, nil)
+	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeSelfSigned}, nil)
 	csr, key := signingRequest(t, "a.example", "a.example")
-	var held adminapi.SignAnswer
-	c.must(http.MethodPost, "/web/sign", adminapi.SignBody{Profile: "server", CSR: csr}, &held)
+	var held admintypes.SignAnswer
+	c.must(http.MethodPost, "/web/sign", admintypes.SignBody{Profile: "server", CSR: csr}, &held)
 
 	one.rotate(1)
 	two.rotate(2)
@@ -64,7 +65,7 @@ func TestRotation(t *testing.T) {
 	chain, err := certs.ParseCertificates([]byte(held.Certificate))
 	check(t, err)
 	block, _ := pem.Decode([]byte(csr))
-	next, err := adminapi.NewRenewer(authn.Env{Now: time.Now, Rand: rand.Reader}, *held.Renew).Renew(t.Context(), chain[0], key, block.Bytes)
+	next, err := adminclient.NewRenewer(authn.Env{Now: time.Now, Rand: rand.Reader}, *held.Renew).Renew(t.Context(), chain[0], key, block.Bytes)
 	if err != nil || next.Renew.Roots[0] == held.Renew.Roots[0] {
 		t.Errorf("a certificate from before the change of the root is not renewed: %v", err)
 	}

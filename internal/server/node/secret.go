@@ -11,13 +11,14 @@ import (
 	"sync/atomic"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/acme"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/security/seal"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/store/core"
@@ -126,7 +127,7 @@ func (s *clusterSecret) exchangeUnlessAway(ctx context.Context, m state.Member) 
 }
 
 // replace makes a new cluster secret. The rest is the work of follow, on every member.
-func (s *clusterSecret) replace(ctx context.Context, who policy.Principal) (answer adminapi.SecretRotation, err error) {
+func (s *clusterSecret) replace(ctx context.Context, who policy.Principal) (answer admintypes.SecretRotation, err error) {
 	status, err := s.core.Status(ctx, system)
 	if err != nil {
 		return answer, err
@@ -139,7 +140,7 @@ func (s *clusterSecret) replace(ctx context.Context, who policy.Principal) (answ
 		return answer, err
 	}
 	if row != nil && !row.Done {
-		return answer, authority.ErrSecretMoves.WithHint("see: holdfast rotate status")
+		return answer, pkitypes.ErrSecretMoves.WithHint("see: holdfast rotate status")
 	}
 	next := make([]byte, bootstrap.SecretSize)
 	if _, err := io.ReadFull(s.env.Rand, next); err != nil {
@@ -165,12 +166,12 @@ func (s *clusterSecret) replace(ctx context.Context, who policy.Principal) (answ
 }
 
 // describe tells how far the replacement is.
-func (s *clusterSecret) describe(ctx context.Context) (answer adminapi.SecretRotation, err error) {
+func (s *clusterSecret) describe(ctx context.Context) (answer admintypes.SecretRotation, err error) {
 	row, _, err := s.authority.SecretRow(ctx, false)
 	if err != nil || row == nil {
 		return answer, err
 	}
-	answer = adminapi.SecretRotation{Since: &row.Since, By: row.By, Done: row.Done}
+	answer = admintypes.SecretRotation{Since: &row.Since, By: row.By, Done: row.Done}
 	for _, m := range s.core.Membership.Silent() {
 		answer.Away = append(answer.Away, cmp.Or(m.Name, HexID(m.ID)))
 	}

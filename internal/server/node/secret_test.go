@@ -9,11 +9,11 @@ import (
 
 	clientv3 "go.etcd.io/etcd/client/v3"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 	"holdfast.dev/holdfast/internal/backup/restore"
-	"holdfast.dev/holdfast/internal/pki/authority"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -21,7 +21,7 @@ import (
 func (m *member) replaceSecret() {
 	m.t.Helper()
 	former := m.node.SecretsForTest()
-	var s adminapi.SecretRotation
+	var s admintypes.SecretRotation
 	if code, text := m.adminAnswer(http.MethodPost, "cluster-secret", "{}"); code != http.StatusOK {
 		m.t.Fatalf("%d %s\n%s", code, text, m.log)
 	}
@@ -54,8 +54,8 @@ func TestReplaceClusterSecret(t *testing.T) {
 	}
 	put(t, one.client(), secret, "v")
 	c := one.authorities()
-	for name, mode := range map[string]authority.Mode{"web": authority.ModeSelfSigned, "inner": authority.ModeInternal} {
-		c.must(http.MethodPost, "", adminapi.CreateBody{Name: name, Mode: mode}, nil)
+	for name, mode := range map[string]pkitypes.Mode{"web": pkitypes.ModeSelfSigned, "inner": pkitypes.ModeInternal} {
+		c.must(http.MethodPost, "", admintypes.CreateBody{Name: name, Mode: mode}, nil)
 	}
 	c.must(http.MethodPost, "/web/acme", map[string]any{"on": true, "external": true}, nil)
 	c.must(http.MethodPost, "/web/acme/keys", struct{}{}, nil)
@@ -72,7 +72,7 @@ func TestReplaceClusterSecret(t *testing.T) {
 	sign := func(m *member, name string) {
 		t.Helper()
 		csr, _ := signingRequest(t, "a.example", "a.example")
-		m.authorities().must(http.MethodPost, "/"+name+"/sign", adminapi.SignBody{Profile: "server", CSR: csr}, nil)
+		m.authorities().must(http.MethodPost, "/"+name+"/sign", admintypes.SignBody{Profile: "server", CSR: csr}, nil)
 	}
 	sign(two, "web")
 	three.start()

@@ -10,6 +10,7 @@ import (
 	"sync"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
@@ -113,7 +114,7 @@ func (s *signing) open(ctx context.Context, d *signingListener) error {
 func (s *signing) certify(ctx context.Context, d *signingListener) error {
 	named, roots, err := s.authority.Swarms.SwarmIssuers(ctx, d.name)
 	if err != nil {
-		if errors.Is(err, authority.ErrNoSuchAuthority) {
+		if errors.Is(err, pkitypes.ErrNoSuchAuthority) {
 			err = fmt.Errorf("%w; make it with `holdfast ca init %s`", err, d.name)
 		}
 		return err

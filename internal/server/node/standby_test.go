@@ -16,10 +16,10 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 
+	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/wire"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
@@ -149,9 +149,9 @@ func TestStandbySweeps(t *testing.T) {
 	ctx, cancel := context.WithTimeout(t.Context(), time.Minute)
 	defer cancel()
 	out, in := io.Pipe()
-	from := adminapi.NewClient(adminapi.ClientOptions{Endpoints: m.config.Listen.Client.Strings(), TLS: m.outbound(), Env: authn.Env{Now: time.Now, Rand: rand.Reader}})
+	from := adminclient.New(adminclient.Options{Endpoints: m.config.Listen.Client.Strings(), TLS: m.outbound(), Env: authn.Env{Now: time.Now, Rand: rand.Reader}})
 	go func() {
-		in.CloseWithError(from.Follow(ctx, backup.FollowRequest{Standby: "two", Recipient: recipient}, in))
+		in.CloseWithError(backup.FollowCluster(ctx, from, backup.FollowRequest{Standby: "two", Recipient: recipient}, in))
 	}()
 	defer out.Close()
 	files := wire.NewPartReader(out)

@@ -5,6 +5,7 @@ import (
 	"fmt"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/userfile"
 	"holdfast.dev/holdfast/internal/pki/authority"
@@ -46,9 +47,9 @@ type Status struct {
 	ReadOnly     *StatusReadOnly      `json:"readOnly,omitempty"`
 	TookOverFrom []string             `json:"tookOverFrom,omitempty"` // cluster IDs, oldest first
 	// ReplacedMemberOf is the cluster that this host was a member of before `follow --replace`.
-	ReplacedMemberOf string                `json:"replacedMemberOf,omitempty"`
-	Standbys         []backup.Standby      `json:"standbys,omitempty"`
-	Upgrade          *adminapi.UpgradeInfo `json:"upgrade,omitempty"` // while members of two versions can be in the cluster
+	ReplacedMemberOf string                  `json:"replacedMemberOf,omitempty"`
+	Standbys         []backup.Standby        `json:"standbys,omitempty"`
+	Upgrade          *admintypes.UpgradeInfo `json:"upgrade,omitempty"` // while members of two versions can be in the cluster
 	// Number of commands that all members have refused because they trigger a defect of the release, and the newest entry of the log with
 	// one, as INDEX:HASH.
 	Refused      uint64 `json:"refusedCommands"`

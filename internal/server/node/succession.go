@@ -10,11 +10,11 @@ import (
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -182,7 +182,7 @@ func (c succession) fence(ctx context.Context, row *successionRow, f Former) err
 			return err
 		}
 	}
-	_, err := at.Client(env).SetReadOnly(ctx, adminapi.ReadOnlyChange{Cluster: f.Cluster, On: true, Successor: ownName(c.disk.config, row.Cluster)})
+	_, err := at.Client(env).SetReadOnly(ctx, admintypes.ReadOnlyChange{Cluster: f.Cluster, On: true, Successor: ownName(c.disk.config, row.Cluster)})
 	var refusal *fault.Error
 	switch {
 	case errors.Is(err, ErrSucceeded):
@@ -281,7 +281,7 @@ var errSuccessorAnswers = fault.New(fault.Conflict, "the cluster that took over 
 const forceAdvice = "To accept two writable clusters: `holdfast read-only off --force`"
 
 // setReadOnly implements adminapi.Options.SetReadOnly.
-func (c succession) setReadOnly(ctx context.Context, who policy.Principal, r adminapi.ReadOnlyChange) (uint64, error) {
+func (c succession) setReadOnly(ctx context.Context, who policy.Principal, r admintypes.ReadOnlyChange) (uint64, error) {
 	if !r.On {
 		current, err := c.core.ReadOnly(ctx, who, r.Cluster)
 		switch {
@@ -377,7 +377,7 @@ func (c succession) forget(ctx context.Context) error {
 		return err
 	}
 	if len(row.Formers) == 0 {
-		return adminapi.ErrNoFormer
+		return admintypes.ErrNoFormer
 	}
 	last, cancel := context.WithTimeout(ctx, 3*time.Second)
 	defer cancel()

@@ -9,12 +9,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/bootstrap"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/state"
@@ -48,7 +49,7 @@ type transfer struct {
 
 // join has the other cluster admit this host and stores the result. The next start makes the new member of it. Until the result is stored,
 // nothing of the present member has changed.
-func (t *transfer) join(ctx context.Context, who policy.Principal, text string, answer func(adminapi.JoinedAnswer)) (err error) {
+func (t *transfer) join(ctx context.Context, who policy.Principal, text string, answer func(admintypes.JoinedAnswer)) (err error) {
 	if t.config.Mode != config.ModeServer {
 		return errJoinMode.WithHint("add it there with `etcdctl member add NAME --peer-urls=URL`, and start this one with an empty --data-dir, " +
 			"--initial-cluster-state=existing and the --initial-cluster that the command prints")
@@ -88,7 +89,7 @@ func (t *transfer) join(ctx context.Context, who policy.Principal, text string, 
 		return err
 	}
 	t.life.log.Info("this member joins another cluster, and is started again for that", "cluster", HexID(next.Answer.Cluster), "member", HexID(next.Answer.Member))
-	answer(adminapi.JoinedAnswer{Left: HexID(next.Left), Cluster: HexID(next.Answer.Cluster), Member: HexID(next.Answer.Member)})
+	answer(admintypes.JoinedAnswer{Left: HexID(next.Left), Cluster: HexID(next.Answer.Cluster), Member: HexID(next.Answer.Member)})
 	return nil
 }
 
@@ -128,7 +129,7 @@ func (t *transfer) check(ctx context.Context, token certs.Token) error {
 func (t *transfer) reach(ctx context.Context, token certs.Token) (cluster uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, reachLimit)
 	defer cancel()
-	return adminapi.NewClient(adminapi.ClientOptions{Endpoints: token.Endpoints, Env: t.creator.Env}).Cluster(ctx, token)
+	return adminclient.New(adminclient.Options{Endpoints: token.Endpoints, Env: t.creator.Env}).Cluster(ctx, token)
 }
 
 // notTaken says why the other cluster does not admit this member.

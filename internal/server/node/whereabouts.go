@@ -6,6 +6,7 @@ import (
 	"slices"
 	"strings"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/backup"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/pki/authority"
@@ -14,7 +15,7 @@ import (
 // This file tells programs on hosts where the cluster is, and where it would be after a failover.
 
 // locate implements authority.Options.Locate.
-func (n *Node) locate(ctx context.Context, t *authority.Trust) error {
+func (n *Node) locate(ctx context.Context, t *pkitypes.Trust) error {
 	members, err := n.core.Membership.Members(ctx, system, false)
 	if err != nil {
 		return err
@@ -68,11 +69,11 @@ func (*Standby) PublicEndpoints(c *config.Config) []string {
 func standbyCredentials() authority.CredentialRows {
 	return authority.CredentialRows{
 		Prefix: string(backup.StandbySpan().Start), Kinds: []string{"standby"},
-		Read: func(_ context.Context, name string, value []byte) (*authority.Credential, error) {
+		Read: func(_ context.Context, name string, value []byte) (*pkitypes.Credential, error) {
 			var s backup.Standby
 			err := json.Unmarshal(value, &s)
 			_, serial, _ := strings.Cut(s.Certificate, "/")
-			return &authority.Credential{
+			return &pkitypes.Credential{
 				ID: "standby/" + name, Kind: "standby", Subject: name, Created: s.Since, By: s.By, Parent: s.Certificate, LastUsed: s.Seen, Serial: serial,
 			}, err
 		},

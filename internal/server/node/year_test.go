@@ -12,10 +12,11 @@ import (
 	"testing"
 	"time"
 
-	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
@@ -33,10 +34,10 @@ func TestYearOff(t *testing.T) {
 	}
 	put(t, members[2].client(), "k", "v")
 	c := members[0].authorities()
-	c.must(http.MethodPost, "", adminapi.CreateBody{Name: "web", Mode: authority.ModeInternal}, nil)
+	c.must(http.MethodPost, "", admintypes.CreateBody{Name: "web", Mode: pkitypes.ModeInternal}, nil)
 	csr, key := signingRequest(t, "a.example", "a.example")
-	var held adminapi.SignAnswer
-	c.must(http.MethodPost, "/web/sign", adminapi.SignBody{Profile: "server", CSR: csr}, &held)
+	var held admintypes.SignAnswer
+	c.must(http.MethodPost, "/web/sign", admintypes.SignBody{Profile: "server", CSR: csr}, &held)
 	for _, m := range members {
 		m.stop()
 		m.now = later
@@ -59,7 +60,7 @@ func TestYearOff(t *testing.T) {
 	chain, err := certs.ParseCertificates([]byte(held.Certificate))
 	check(t, err)
 	block, _ := pem.Decode([]byte(csr))
-	next, err := adminapi.NewRenewer(authn.Env{Now: later, Rand: rand.Reader}, *held.Renew).Renew(t.Context(), chain[0], key, block.Bytes)
+	next, err := adminclient.NewRenewer(authn.Env{Now: later, Rand: rand.Reader}, *held.Renew).Renew(t.Context(), chain[0], key, block.Bytes)
 	check(t, err)
 	if !next.NotAfter.After(later()) {
 		t.Errorf("the host's new certificate ended at %v", next.NotAfter)

@@ -11,9 +11,9 @@ import (
 	"strings"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -104,9 +104,9 @@ func TestUnfinishedTakeOverIsUndone(t *testing.T) {
 	f, err := New(Options{Config: new(*b.config), Env: b.env})
 	must(t, err)
 	must(t, f.dir.SetAsked(true))
-	must(t, a.setReadOnly(adminapi.ReadOnlyChange{On: true, Successor: f.dir.Name()}))
+	must(t, a.setReadOnly(admintypes.ReadOnlyChange{On: true, Successor: f.dir.Name()}))
 	must(t, f.close())
-	must(t, a.setReadOnly(adminapi.ReadOnlyChange{Withdraw: "https://127.0.0.1:1 (cluster 01)"}))
+	must(t, a.setReadOnly(admintypes.ReadOnlyChange{Withdraw: "https://127.0.0.1:1 (cluster 01)"}))
 	if a.writable() {
 		t.Fatal("another standby has withdrawn this standby's take-over")
 	}
@@ -119,15 +119,15 @@ func TestReadOnlyOff(t *testing.T) {
 	a := newHost(t, "a").serve()
 	b := standbyOf(a, "b")
 	b.mustTakeOver(false)
-	wantText(t, a.setReadOnly(adminapi.ReadOnlyChange{}), "still answers", "--force")
-	wantText(t, a.setReadOnly(adminapi.ReadOnlyChange{Withdraw: a.cluster().ReadOnly.Successor}), "still answers")
+	wantText(t, a.setReadOnly(admintypes.ReadOnlyChange{}), "still answers", "--force")
+	wantText(t, a.setReadOnly(admintypes.ReadOnlyChange{Withdraw: a.cluster().ReadOnly.Successor}), "still answers")
 
 	b.stop()
-	must(t, a.setReadOnly(adminapi.ReadOnlyChange{}))
+	must(t, a.setReadOnly(admintypes.ReadOnlyChange{}))
 	must(t, b.follow(false)) // the same command line starts the member
 	b.until("the successor is read-only after its return", func() bool { return !b.writable() })
-	wantText(t, b.setReadOnly(adminapi.ReadOnlyChange{}), "still answers")
-	must(t, b.setReadOnly(adminapi.ReadOnlyChange{Force: true}))
+	wantText(t, b.setReadOnly(admintypes.ReadOnlyChange{}), "still answers")
+	must(t, b.setReadOnly(admintypes.ReadOnlyChange{Force: true}))
 	if !a.writable() || !b.writable() {
 		t.Error("--force has no effect")
 	}
@@ -245,7 +245,7 @@ func TestForgetSaysWhatThereIs(t *testing.T) {
 	})
 	err := members.ForgetStandby(t.Context(), "former")
 	wantText(t, err, "nothing to do")
-	if err.Error() != adminapi.ErrNoFormer.Error() {
+	if err.Error() != admintypes.ErrNoFormer.Error() {
 		t.Errorf("the answer is reported as a failure of the cluster: %v", err)
 	}
 }
@@ -325,7 +325,7 @@ func TestDivergedStandbyKeepsItsCopy(t *testing.T) {
 	if salvaged.serve(); salvaged.writable() || !a.writable() {
 		t.Error("the wrong cluster is writable")
 	}
-	wantText(t, salvaged.setReadOnly(adminapi.ReadOnlyChange{}), "still answers")
+	wantText(t, salvaged.setReadOnly(admintypes.ReadOnlyChange{}), "still answers")
 	salvaged.stop()
 }
 

@@ -7,9 +7,9 @@ import (
 	"sync"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/adminclient"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
@@ -82,7 +82,7 @@ func New(o Options) (*Follower, error) {
 func (f *Follower) followed() uint64 { return f.dir.From().Cluster }
 
 // client returns a client for the cluster's current members.
-func (f *Follower) client() *adminapi.Client {
+func (f *Follower) client() *adminclient.Client {
 	from := f.dir.From()
 	return from.Client(f.o.Env)
 }

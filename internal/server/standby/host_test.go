@@ -16,12 +16,12 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/node"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
@@ -116,7 +116,7 @@ func (h *host) cluster() (s node.Status) {
 
 func (h *host) writable() bool { return h.cluster().ReadOnly == nil }
 
-func (h *host) setReadOnly(c adminapi.ReadOnlyChange) error {
+func (h *host) setReadOnly(c admintypes.ReadOnlyChange) error {
 	_, err := h.admin().Client(h.env).SetReadOnly(h.t.Context(), c)
 	return err
 }
@@ -124,15 +124,15 @@ func (h *host) setReadOnly(c adminapi.ReadOnlyChange) error {
 // write commits a log entry and returns the member's applied index.
 func (h *host) write() uint64 {
 	h.t.Helper()
-	must(h.t, h.call("tokens", adminapi.TokenRequest{}, new(adminapi.TokenAnswer)))
+	must(h.t, h.call("tokens", admintypes.TokenRequest{}, new(admintypes.TokenAnswer)))
 	return h.cluster().AppliedIndex
 }
 
 // join starts the host as a new member of another host's cluster.
 func (h *host) join(member *host) *host {
 	h.t.Helper()
-	var answer adminapi.TokenAnswer
-	must(h.t, member.call("tokens", adminapi.TokenRequest{}, &answer))
+	var answer admintypes.TokenAnswer
+	must(h.t, member.call("tokens", admintypes.TokenRequest{}, &answer))
 	h.config.Join = answer.Token
 	defer func() { h.config.Join = "" }()
 	return h.serve()
@@ -152,8 +152,8 @@ func standbyOf(member *host, name string, adjust ...func(*config.Config)) *host 
 	must(t, err)
 	csr, err := x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{Subject: pkix.Name{CommonName: name}}, key)
 	must(t, err)
-	var answer adminapi.SignAnswer
-	must(t, member.call(adminIssuer+"/sign", adminapi.SignBody{CSR: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr}))}, &answer))
+	var answer admintypes.SignAnswer
+	must(t, member.call(adminIssuer+"/sign", admintypes.SignBody{CSR: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr}))}, &answer))
 	write := func(file, text string) string {
 		must(t, os.WriteFile(filepath.Join(h.dir, file), []byte(text), 0o600))
 		return filepath.Join(h.dir, file)
@@ -243,8 +243,8 @@ func (h *host) reseed() (r Reseeded) {
 func (h *host) rotate(step string, keepRoot bool) {
 	h.t.Helper()
 	var r struct{ Waiting []string }
-	err := h.call("ca/rotation", adminapi.RotationBody{Step: step, KeepRoot: keepRoot}, &r)
-	if !keepRoot || step != "apply" || !errors.Is(err, authority.ErrNotRotating) { // new issuers are applied automatically
+	err := h.call("ca/rotation", admintypes.RotationBody{Step: step, KeepRoot: keepRoot}, &r)
+	if !keepRoot || step != "apply" || !errors.Is(err, pkitypes.ErrNotRotating) { // new issuers are applied automatically
 		must(h.t, err)
 	}
 	h.until("it adopts the step "+step, func() bool {

@@ -99,7 +99,7 @@ func (f *Follower) follow(ctx context.Context) error {
 	copied := make(chan struct{})
 	go func() {
 		defer close(copied)
-		err := f.client().Follow(ctx, r, in)
+		err := backup.FollowCluster(ctx, f.client(), r, in)
 		in.CloseWithError(err) // nil is the end
 	}()
 	err = f.receive(ctx, wire.NewPartReader(out), r.After.Index == 0)

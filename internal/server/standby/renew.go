@@ -11,13 +11,14 @@ import (
 	"slices"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/adminclient"
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/base/faultinject"
 	"holdfast.dev/holdfast/internal/clients/certagent"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
@@ -95,7 +96,7 @@ func (a *access) refresh(ctx context.Context, from *node.Former) (members []stri
 	if err != nil {
 		return members, err
 	}
-	var member *adminapi.Client
+	var member *adminclient.Client
 	var replaced bool
 	if status != nil {
 		member = from.At(address).Client(a.env)
@@ -115,7 +116,7 @@ func (a *access) refresh(ctx context.Context, from *node.Former) (members []stri
 		return members, a.refusal
 	}
 	answer, err := store.Renew(ctx, a.authn(), false)
-	if err != nil && member != nil && !errors.Is(err, authority.ErrRenewRevoked) {
+	if err != nil && member != nil && !errors.Is(err, pkitypes.ErrRenewRevoked) {
 		answer, err = reissue(ctx, a.env, member, store, leaf, key)
 	}
 	if err != nil {
@@ -129,8 +130,8 @@ func (a *access) refresh(ctx context.Context, from *node.Former) (members []stri
 }
 
 // adopt stores the roots that a member reports, and reports whether leaf's issuer was replaced.
-func adopt(ctx context.Context, member *adminapi.Client, store certagent.Store, leaf *x509.Certificate) (replaced bool, err error) {
-	var info authority.Info
+func adopt(ctx context.Context, member *adminclient.Client, store certagent.Store, leaf *x509.Certificate) (replaced bool, err error) {
+	var info pkitypes.Info
 	if err := member.Call(ctx, adminIssuer, nil, &info); err != nil {
 		return false, err
 	}
@@ -143,13 +144,13 @@ func adopt(ctx context.Context, member *adminapi.Client, store certagent.Store, 
 
 // reissue gets a certificate at a client port, with an admin's permission. It serves standbys that
 // cannot reach a public port, or whose certificate was not issued as renewable.
-func reissue(ctx context.Context, env node.Env, member *adminapi.Client, store certagent.Store, leaf *x509.Certificate, key crypto.Signer) (*adminapi.SignAnswer, error) {
+func reissue(ctx context.Context, env node.Env, member *adminclient.Client, store certagent.Store, leaf *x509.Certificate, key crypto.Signer) (*admintypes.SignAnswer, error) {
 	csr, err := x509.CreateCertificateRequest(env.Rand, &x509.CertificateRequest{RawSubject: leaf.RawSubject}, key)
 	if err != nil {
 		return nil, err
 	}
-	answer := new(adminapi.SignAnswer)
-	body := adminapi.SignBody{CSR: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr}))}
+	answer := new(admintypes.SignAnswer)
+	body := admintypes.SignBody{CSR: string(pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr}))}
 	if err := member.Call(ctx, adminIssuer+"/sign", body, answer); err != nil {
 		return nil, err
 	}

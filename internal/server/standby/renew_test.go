@@ -14,10 +14,10 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/config"
 	"holdfast.dev/holdfast/internal/clients/certagent"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/testutil/testkit"
 )
 
@@ -55,7 +55,7 @@ func TestTakeOverDuringRotation(t *testing.T) {
 				a.rotate(step, false)
 			}
 			b.mustTakeOver(false)
-			wantText(t, a.setReadOnly(adminapi.ReadOnlyChange{}), "has taken over and answers")
+			wantText(t, a.setReadOnly(admintypes.ReadOnlyChange{}), "has taken over and answers")
 			c := standbyOf(b, "c")
 			for _, step := range []string{"stage", "apply", "finish"}[len(steps):] {
 				b.rotate(step, false)

@@ -6,8 +6,8 @@ import (
 	"slices"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/datadir"
 	"holdfast.dev/holdfast/internal/server/node"
 )
@@ -72,8 +72,8 @@ func (f *Follower) joinSibling(ctx context.Context) (*Member, error) {
 	if s == nil || s.ReadOnly != nil || !sibling && s.ReplacedMemberOf != node.HexID(from.Left) {
 		return nil, nil
 	}
-	var answer adminapi.TokenAnswer
-	err := by.At(address).Client(f.o.Env).Call(ctx, "tokens", adminapi.TokenRequest{TTL: int64(10 * time.Minute / time.Second)}, &answer)
+	var answer admintypes.TokenAnswer
+	err := by.At(address).Client(f.o.Env).Call(ctx, "tokens", admintypes.TokenRequest{TTL: int64(10 * time.Minute / time.Second)}, &answer)
 	if f.trouble(troubleJoin, err); err != nil {
 		return nil, nil
 	}

@@ -7,9 +7,9 @@ import (
 	"slices"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/seal"
-	"holdfast.dev/holdfast/internal/server/adminapi"
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
@@ -182,7 +182,7 @@ func (f *Follower) stopCluster(ctx context.Context, a *attempt) error {
 			return err
 		}
 	}
-	index, err := f.client().SetReadOnly(ctx, adminapi.ReadOnlyChange{Cluster: f.followed(), On: true, Successor: f.dir.Name()})
+	index, err := f.client().SetReadOnly(ctx, admintypes.ReadOnlyChange{Cluster: f.followed(), On: true, Successor: f.dir.Name()})
 	a.asked, a.stopped, a.index = err == nil || unanswered(err), err == nil, index
 	switch {
 	case err == nil && index <= before.Index:
@@ -268,7 +268,7 @@ func (f *Follower) undo(ctx context.Context, a *attempt) string {
 func (f *Follower) withdraw(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), withdrawWait)
 	defer cancel()
-	_, err := f.client().SetReadOnly(ctx, adminapi.ReadOnlyChange{Cluster: f.followed(), Withdraw: f.dir.Name()})
+	_, err := f.client().SetReadOnly(ctx, admintypes.ReadOnlyChange{Cluster: f.followed(), Withdraw: f.dir.Name()})
 	return err
 }
 

@@ -1,4 +1,4 @@
-package authority
+package kmskeys
 
 import (
 	"context"
@@ -11,8 +11,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// errStillUsed is returned by ForgetEncryption while the configuration is needed.
-var errStillUsed = fault.New(fault.Conflict, "the encryption configuration is still needed")
+// ErrEncryptionInUse is returned by ForgetEncryption while the configuration is needed.
+var ErrEncryptionInUse = fault.New(fault.Conflict, "the encryption configuration is still needed")
 
 // ForgetEncryption removes the encryption configuration from the cluster's state. It works only when no member declares one and no value is
 // encrypted by the store any more. Afterwards values that clients have encrypted themselves are stored and returned unchanged.
@@ -28,7 +28,7 @@ func (s *Keys) ForgetEncryption(ctx context.Context, who policy.Principal) error
 	case e == nil:
 		return core.ErrNoEncryption
 	case e.Epoch != 0:
-		return errStillUsed.WithHint("%d members declare one: start them without --encryption-provider-config", e.Declared)
+		return ErrEncryptionInUse.WithHint("%d members declare one: start them without --encryption-provider-config", e.Declared)
 	}
 	mark, err := s.row(ctx, state.EncryptionPrefixKey(), false)
 	if err != nil || mark == nil {
@@ -41,7 +41,7 @@ func (s *Keys) ForgetEncryption(ctx context.Context, who policy.Principal) error
 		}
 		for _, c := range step.Counts {
 			if c.Stored != "identity" && !c.Foreign {
-				return errStillUsed.WithHint("values of %s are stored as %s: put `identity: {}` first in the configuration, run `holdfast seal reencrypt`, then remove the configuration. "+
+				return ErrEncryptionInUse.WithHint("values of %s are stored as %s: put `identity: {}` first in the configuration, run `holdfast seal reencrypt`, then remove the configuration. "+
 					"If kube-apiserver encrypted them, and not the store: holdfast seal encryption forget --unknown-keys", c.Resource, c.Stored)
 			}
 		}
@@ -62,7 +62,7 @@ func (s *Keys) ForgetEncryption(ctx context.Context, who policy.Principal) error
 		Success: []state.Op{{Delete: &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan(mark.Key)}}},
 	}, false)
 	if err == nil && !res.Succeeded {
-		return errStillUsed.WithHint("a member declared one at the same time")
+		return ErrEncryptionInUse.WithHint("a member declared one at the same time")
 	}
 	return err
 }
@@ -88,7 +88,7 @@ func (s *Keys) ForgetEncryptionKeys(ctx context.Context, who policy.Principal) e
 	case e.Set == nil:
 		return state.ErrEncryptionUnreadable
 	case e.Same < e.Declared:
-		return errStillUsed.WithHint("members declare different configurations: start all with the same file, or all without one")
+		return ErrEncryptionInUse.WithHint("members declare different configurations: start all with the same file, or all without one")
 	}
 	if err := s.o.Core.RecordControl(who, action, ""); err != nil {
 		return err
@@ -99,7 +99,7 @@ func (s *Keys) ForgetEncryptionKeys(ctx context.Context, who policy.Principal) e
 		Success: state.EncryptionRecord(e.At(state.EncryptionLevel)), // that Set has no previous keys
 	}, false)
 	if err == nil && !res.Succeeded {
-		return errStillUsed.WithHint("a member declared one at the same time")
+		return ErrEncryptionInUse.WithHint("a member declared one at the same time")
 	}
 	return err
 }

@@ -1,4 +1,4 @@
-package adminapi
+package adminclient
 
 import (
 	"bytes"
@@ -16,13 +16,13 @@ import (
 	"sync/atomic"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 	"holdfast.dev/holdfast/internal/security/authn"
-	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// ClientOptions contain the members that a Client calls, and its identity.
-type ClientOptions struct {
+// Options contain the members that a Client calls, and its identity.
+type Options struct {
 	// Endpoints are the URLs of client ports: https://HOST:PORT, http://HOST:PORT or unix://PATH. Without a scheme it is http.
 	Endpoints []string
 	// TLS is for https. Its files are read for each request, because they may have been renewed.
@@ -38,7 +38,7 @@ type ClientOptions struct {
 // Client sends a request to the members of a cluster in turn, until one answers. Commands, `holdfast kms` and joining members all use it.
 // Its rules are:
 //
-//   - It starts with the endpoint that answered last. The others follow in the order of ClientOptions.
+//   - It starts with the endpoint that answered last. The others follow in the order of Options.
 //   - A refusal that every member would give is final. The client tries the next endpoint if a member cannot be reached, takes too long,
 //     sends an invalid answer, or refuses for a reason that may be its own (see decided).
 //   - Each member has the same time, usually 10 seconds. The context limits all of them together.
@@ -51,7 +51,7 @@ type ClientOptions struct {
 //
 // Safe for concurrent use.
 type Client struct {
-	o       ClientOptions
+	o       Options
 	timeout time.Duration          // of one member
 	pins    func(root []byte) bool // not nil: the endpoints are HOST:PORT of public ports whose root it accepts
 	dial    func(ctx context.Context, network, address string) (net.Conn, error)
@@ -67,8 +67,8 @@ const commandTimeout = 10 * time.Second
 // listTimeout is that for a revocation list, whose millions of lines the member may have to sign first.
 const listTimeout = 5 * time.Minute
 
-// NewClient returns a Client.
-func NewClient(o ClientOptions) *Client {
+// New returns a Client.
+func New(o Options) *Client {
 	return &Client{o: o, timeout: commandTimeout, dial: new(net.Dialer).DialContext, tokens: map[string]string{}}
 }
 
@@ -98,7 +98,7 @@ func (c *Client) Copy(ctx context.Context, path string, begin func() (io.Writer,
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	begun := false
-	err := c.call(ctx, clientRequest{path: AdminPrefix + path, copy: func(body io.Reader) error {
+	err := c.call(ctx, clientRequest{path: admintypes.AdminPrefix + path, copy: func(body io.Reader) error {
 		begun = true
 		w, err := begin()
 		if err != nil {
@@ -142,7 +142,7 @@ var errCutOff = errors.New("the member does not reach the others")
 // Status returns the status of the first member that is connected to the others. If there is none, it returns the first answer.
 func (c *Client) Status(ctx context.Context, into any) error {
 	var answer []byte
-	err := c.call(ctx, clientRequest{path: AdminPrefix + pathStatus, limit: maxAnswer, take: func(data []byte) error {
+	err := c.call(ctx, clientRequest{path: admintypes.AdminPrefix + admintypes.PathStatus, limit: maxAnswer, take: func(data []byte) error {
 		var s struct {
 			CutOff bool `json:"cutOff"`
 		}
@@ -158,7 +158,7 @@ func (c *Client) Status(ctx context.Context, into any) error {
 		return nil
 	}})
 	if answer == nil {
-		return advise(pathStatus, err)
+		return advise(admintypes.PathStatus, err)
 	}
 	return json.Unmarshal(answer, into)
 }
@@ -180,7 +180,7 @@ func (c copied) Unwrap() error { return c.error }
 
 // newClientRequest returns the request for Call.
 func newClientRequest(path string, body, into any) clientRequest {
-	q := clientRequest{path: AdminPrefix + path, body: body, limit: maxAnswer}
+	q := clientRequest{path: admintypes.AdminPrefix + path, body: body, limit: maxAnswer}
 	if list, ok := into.(*[]byte); ok {
 		q.long, q.limit, q.take = true, maxList, func(answer []byte) error { *list = answer; return nil }
 	} else {
@@ -191,7 +191,7 @@ func newClientRequest(path string, body, into any) clientRequest {
 
 // publicRequest returns a request to a public port. Its answer is JSON.
 func publicRequest(path string, body, into any) clientRequest {
-	return clientRequest{path: path, body: body, limit: maxBody, take: func(answer []byte) error { return json.Unmarshal(answer, into) }}
+	return clientRequest{path: path, body: body, limit: admintypes.MaxBody, take: func(answer []byte) error { return json.Unmarshal(answer, into) }}
 }
 
 // answered returns the endpoint that answered last, or the first.
@@ -253,7 +253,7 @@ func (c *Client) tryAll(ctx context.Context, q clientRequest) error {
 // are not.
 func decided(err error) bool {
 	var refusal *fault.Error
-	if !errors.As(err, &refusal) || errors.Is(refusal, core.ErrLearner) || errors.Is(refusal, core.ErrTooManyRequests) {
+	if !errors.As(err, &refusal) || errors.Is(refusal, admintypes.ErrLearner) || errors.Is(refusal, admintypes.ErrTooManyRequests) {
 		return false
 	}
 	return refusal.Kind != fault.Unavailable && refusal.Kind != fault.Internal && refusal.Kind != fault.Corrupt
@@ -291,7 +291,7 @@ func (c *Client) try(ctx context.Context, endpoint string, q clientRequest) erro
 		return errRedirect
 	}
 	if status != http.StatusOK {
-		return decodeFault(status, answer)
+		return admintypes.DecodeFault(status, answer)
 	}
 	if err := q.take(answer); err != nil {
 		return fmt.Errorf("the answer of %s: %w", base, err)
@@ -396,7 +396,7 @@ func copyFrom(ctx context.Context, member *http.Client, from, token string, take
 	if err != nil {
 		return err
 	}
-	return decodeFault(response.StatusCode, answer)
+	return admintypes.DecodeFault(response.StatusCode, answer)
 }
 
 // send sends a request. Its error names the URL without the query, which may be thousands of characters long.

@@ -1,4 +1,4 @@
-package authority
+package kmskeys
 
 import (
 	"crypto/aes"
@@ -7,6 +7,7 @@ import (
 	"crypto/sha256"
 	"io"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
@@ -24,13 +25,9 @@ const (
 	ciphertextPurpose = "holdfast.dev/kms-ciphertext@v1\x00"
 )
 
-// The errors about ciphertexts.
-var (
-	ErrPlaintextSize = fault.New(fault.Invalid, "the plaintext is too long for a key management ciphertext").
-				WithHint("at most %d bytes: KMS v2 encrypts seeds of data keys, not data", plaintextLimit)
-	ErrCiphertext = fault.New(fault.Invalid, "the ciphertext does not verify").
-			WithHint("it was changed or cut short, or it is from another key or another cluster")
-)
+// ErrPlaintextSize is returned for a plaintext whose ciphertext would exceed the limit of KMS v2.
+var ErrPlaintextSize = fault.New(fault.Invalid, "the plaintext is too long for a key management ciphertext").
+	WithHint("at most %d bytes: KMS v2 encrypts seeds of data keys, not data", plaintextLimit)
 
 // derive returns the cipher and nonce of one ciphertext.
 func derive(kek []byte, id string, salt []byte) (cipher.AEAD, []byte, error) {
@@ -66,7 +63,7 @@ func sealCiphertext(rand io.Reader, kek []byte, id string, plain []byte) ([]byte
 
 func openCiphertext(kek []byte, id string, sealed []byte) ([]byte, error) {
 	if len(sealed) < 1+saltSize+tagSize || len(sealed) > ciphertextLimit || sealed[0] != ciphertextVersion {
-		return nil, ErrCiphertext
+		return nil, pkitypes.ErrCiphertext
 	}
 	aead, nonce, err := derive(kek, id, sealed[1:1+saltSize])
 	if err != nil {
@@ -74,7 +71,7 @@ func openCiphertext(kek []byte, id string, sealed []byte) ([]byte, error) {
 	}
 	plain, err := aead.Open(nil, nonce, sealed[1+saltSize:], associated(id))
 	if err != nil {
-		return nil, ErrCiphertext
+		return nil, pkitypes.ErrCiphertext
 	}
 	return plain, nil
 }

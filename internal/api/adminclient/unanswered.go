@@ -1,4 +1,4 @@
-package adminapi
+package adminclient
 
 import (
 	"crypto/tls"
@@ -11,8 +11,8 @@ import (
 	"strings"
 	"syscall"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/store/state"
 )
 
 // attempt is an endpoint that has not answered, and the reason.
@@ -65,7 +65,7 @@ func advise(path string, err error) error {
 		err = fmt.Errorf("%w: %w", errNoAnswer, err)
 	}
 	hint := ""
-	if path != pathStatus && slices.ContainsFunc(none, attempt.unavailable) {
+	if path != admintypes.PathStatus && slices.ContainsFunc(none, attempt.unavailable) {
 		hint = "a member runs there, but the cluster cannot do this now: `holdfast status` says what it lacks, and what to do"
 	}
 	for _, a := range none {
@@ -73,7 +73,7 @@ func advise(path string, err error) error {
 			hint = a.hint()
 		}
 	}
-	if hint == "" && path != pathStatus && slices.ContainsFunc(none, attempt.late) {
+	if hint == "" && path != admintypes.PathStatus && slices.ContainsFunc(none, attempt.late) {
 		hint = "if a member runs there, `holdfast status` says what the cluster lacks, and what to do"
 	}
 	if slices.ContainsFunc(none, attempt.distrusted) { // a cluster that is there is not lost
@@ -88,7 +88,7 @@ func advise(path string, err error) error {
 // adviseRefused adds a hint to a refusal: which callers have the right.
 func adviseRefused(err error) error {
 	var refusal *fault.Error
-	if errors.As(err, &refusal) && refusal.Hint == "" && (refusal.Kind == fault.Denied || errors.Is(refusal, state.ErrUserEmpty)) {
+	if errors.As(err, &refusal) && refusal.Hint == "" && (refusal.Kind == fault.Denied || errors.Is(refusal, admintypes.ErrUserEmpty)) {
 		return refusal.WithHint("this needs an admin's certificate: run it as the user who started a member, or with one of `holdfast ca issue admin --name NAME`; " +
 			"under `holdfast etcd` with authentication on, a user with the role root: --user NAME:PASSWORD, where the command has that")
 	}

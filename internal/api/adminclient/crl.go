@@ -1,4 +1,4 @@
-package adminapi
+package adminclient
 
 import (
 	"context"
@@ -7,14 +7,11 @@ import (
 	"net/http"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
 )
-
-// headerCurrent is in the answer with a revocation list if the member has a leader, and no other cluster
-// has taken over. Otherwise the member may not hear of new revocations.
-const headerCurrent = "Holdfast-Current"
 
 const (
 	listDial  = 3 * time.Second // until a member is connected, and again until it begins to answer
@@ -35,7 +32,7 @@ type Lister struct {
 type ListVersion struct{ Number, Made string }
 
 // NewLister returns a Lister. Members have to prove who they are as for NewRenewer.
-func NewLister(env authn.Env, o authority.Origin) *Lister {
+func NewLister(env authn.Env, o pkitypes.Origin) *Lister {
 	l := &Lister{public: NewRenewer(env, o)}
 	var any [1]byte // many hosts have the same list of members: each begins with another one
 	if _, err := io.ReadFull(env.Rand, any[:]); err == nil && len(o.Members) > 0 {
@@ -57,7 +54,7 @@ func NewLister(env authn.Env, o authority.Origin) *Lister {
 }
 
 // Trust returns the certificates of the authority, and the names of the lists that count for it.
-func (l *Lister) Trust(ctx context.Context) (authority.Trust, error) { return l.public.Trust(ctx) }
+func (l *Lister) Trust(ctx context.Context) (pkitypes.Trust, error) { return l.public.Trust(ctx) }
 
 // List returns a revocation list, DER, of the first member that answers and has a leader. If that list is the known one, der is nil.
 func (l *Lister) List(ctx context.Context, name string, known ListVersion) (der []byte, now ListVersion, err error) {
@@ -77,7 +74,7 @@ func (l *Lister) List(ctx context.Context, name string, known ListVersion) (der 
 func (l *Lister) listOf(ctx context.Context, member, name string, known ListVersion) ([]byte, ListVersion, error) {
 	ctx, cancel := context.WithTimeout(ctx, listWhole)
 	defer cancel()
-	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+member+"/v1/crl/"+name+".crl?"+queryPresent, nil)
+	r, err := http.NewRequestWithContext(ctx, http.MethodGet, "https://"+member+"/v1/crl/"+name+".crl?"+admintypes.QueryPresent, nil)
 	if err != nil {
 		return nil, known, err
 	}
@@ -95,8 +92,8 @@ func (l *Lister) listOf(ctx context.Context, member, name string, known ListVers
 	case err != nil:
 		return nil, known, err
 	case response.StatusCode != http.StatusOK && response.StatusCode != http.StatusNotModified:
-		return nil, known, decodeFault(response.StatusCode, body)
-	case response.Header.Get(headerCurrent) == "":
+		return nil, known, admintypes.DecodeFault(response.StatusCode, body)
+	case response.Header.Get(admintypes.HeaderCurrent) == "":
 		return nil, known, errNotCurrent
 	case response.StatusCode == http.StatusOK:
 		return body, now, nil

@@ -1,4 +1,4 @@
-package adminapi
+package adminclient
 
 import (
 	"context"
@@ -8,22 +8,23 @@ import (
 	"sync/atomic"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/pki/authority"
 )
 
 // KeyClient uses the cluster's keys through its members, as a Client does.
 type KeyClient struct{ members atomic.Pointer[Client] }
 
 // NewKeyClient returns a KeyClient.
-func NewKeyClient(o ClientOptions) *KeyClient {
+func NewKeyClient(o Options) *KeyClient {
 	f := new(KeyClient)
 	f.use(o)
 	return f
 }
 
-func (f *KeyClient) use(o ClientOptions) {
-	c := NewClient(o)
+func (f *KeyClient) use(o Options) {
+	c := New(o)
 	if len(o.Endpoints) > 1 {
 		c.timeout = keyTimeout
 	}
@@ -49,8 +50,8 @@ func (f *KeyClient) Follow(reported []string, keep bool) []string {
 }
 
 // Trust returns what the public ports say about the issuer of this client's certificate.
-func (f *KeyClient) Trust(ctx context.Context) (answer authority.Trust, err error) {
-	err = f.call(ctx, pathOwnTrust, nil, &answer)
+func (f *KeyClient) Trust(ctx context.Context) (answer pkitypes.Trust, err error) {
+	err = f.call(ctx, admintypes.PathOwnTrust, nil, &answer)
 	return answer, err
 }
 
@@ -79,26 +80,26 @@ func (u *unreachable) Error() string { return fmt.Sprintf("%v: %v", errUnreachab
 func (u *unreachable) Unwrap() error { return errUnreachable }
 
 // Status implements kmsapi.Backend.
-func (f *KeyClient) Status(ctx context.Context) (answer authority.KeyStatus, err error) {
+func (f *KeyClient) Status(ctx context.Context) (answer pkitypes.KeyStatus, err error) {
 	err = f.call(ctx, "kms/status", nil, &answer)
 	return answer, err
 }
 
 // Encrypt implements kmsapi.Backend.
-func (f *KeyClient) Encrypt(ctx context.Context, plain []byte) (answer authority.Sealed, err error) {
-	err = f.call(ctx, "kms/encrypt", Plain{plain}, &answer)
+func (f *KeyClient) Encrypt(ctx context.Context, plain []byte) (answer pkitypes.Sealed, err error) {
+	err = f.call(ctx, "kms/encrypt", admintypes.Plain{Plaintext: plain}, &answer)
 	return answer, err
 }
 
 // Decrypt implements kmsapi.Backend.
-func (f *KeyClient) Decrypt(ctx context.Context, sealed authority.Sealed) ([]byte, error) {
-	var answer Plain
+func (f *KeyClient) Decrypt(ctx context.Context, sealed pkitypes.Sealed) ([]byte, error) {
+	var answer admintypes.Plain
 	err := f.call(ctx, "kms/decrypt", sealed, &answer)
 	return answer.Plaintext, err
 }
 
 // Renew requests a new certificate with the same name for another key.
-func (f *KeyClient) Renew(ctx context.Context, csr []byte) (answer authority.EnrolAnswer, err error) {
-	err = f.call(ctx, "kms/certificate", authority.EnrolRequest{CSR: csr}, &answer)
+func (f *KeyClient) Renew(ctx context.Context, csr []byte) (answer pkitypes.EnrolAnswer, err error) {
+	err = f.call(ctx, "kms/certificate", pkitypes.EnrolRequest{CSR: csr}, &answer)
 	return answer, err
 }

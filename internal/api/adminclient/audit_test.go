@@ -1,35 +1,12 @@
-package adminapi
+package adminclient
 
 import (
 	"net/url"
 	"testing"
-	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
 	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
-
-func TestAuditQuery(t *testing.T) {
-	t.Parallel()
-	at := time.Date(2026, 1, 2, 3, 4, 5, 6, time.UTC)
-	for _, q := range []AuditQuery{{}, {From: 7}, {Since: at, Signed: true}, {Last: 10, Follow: true}, {Verify: true}} {
-		v, err := url.ParseQuery(q.encode())
-		if err != nil {
-			t.Fatal(err)
-		}
-		if got, err := parseAuditQuery(v); err != nil || got != q {
-			t.Errorf("%+v became %+v, %v", q, got, err)
-		}
-	}
-	for _, bad := range []string{"from=-1", "since=yesterday", "form=1", "verify=true&from=2", "verify=true&follow=true", "follow=x"} {
-		v, err := url.ParseQuery(bad)
-		if err != nil {
-			t.Fatal(err)
-		}
-		if q, err := parseAuditQuery(v); err == nil {
-			t.Errorf("%s is %+v", bad, q)
-		}
-	}
-}
 
 // FuzzAuditAnswer reads any bytes as a query and as an answer, in pieces.
 func FuzzAuditAnswer(f *testing.F) {
@@ -39,7 +16,7 @@ func FuzzAuditAnswer(f *testing.F) {
 	f.Fuzz(func(t *testing.T, query string, answer []byte, piece int) {
 		fuzztest.Bounded(t, len(query)+len(answer), func() {
 			if v, err := url.ParseQuery(query); err == nil {
-				if _, err := parseAuditQuery(v); err != nil {
+				if _, err := admintypes.ParseAuditQuery(v); err != nil {
 					fuzztest.Typed(t, err)
 				}
 			}

@@ -1,12 +1,51 @@
-package authority
+package kmskeys
 
 import (
 	"bytes"
 	"crypto/rand"
 	"errors"
+	"slices"
 	"strings"
 	"testing"
+
+	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/testutil/fuzztest"
 )
+
+// FuzzCiphertext: what sealCiphertext did not make does not open, and what it made is no other key's.
+func FuzzCiphertext(f *testing.F) {
+	key := bytes.Repeat([]byte{7}, keySize)
+	good, err := sealCiphertext(rand.Reader, key, "id", []byte("seed"))
+	if err != nil {
+		f.Fatal(err)
+	}
+	f.Add([]byte{}, "id")
+	f.Add([]byte{0, 1}, "id")
+	f.Add(append(make([]byte, len(good)), 7), "id")
+	f.Add([]byte{ciphertextVersion}, "")
+	f.Fuzz(func(t *testing.T, change []byte, id string) {
+		sealed := slices.Clone(good) // which differs from run to run
+		for i, c := range change {
+			if i < len(sealed) {
+				sealed[i] ^= c
+			} else {
+				sealed = append(sealed, c)
+			}
+		}
+		fuzztest.Bounded(t, len(sealed), func() {
+			if plain, err := openCiphertext(key, id, change); err == nil {
+				t.Fatalf("opened %q", plain)
+			}
+			plain, err := openCiphertext(key, id, sealed)
+			if (err == nil) != (bytes.Equal(sealed, good) && id == "id") || err == nil && string(plain) != "seed" {
+				t.Fatalf("opened %q: %v", plain, err)
+			}
+			if err != nil {
+				fuzztest.Hinted(t, err)
+			}
+		})
+	})
+}
 
 func TestCiphertext(t *testing.T) {
 	kek, other := bytes.Repeat([]byte{1}, keySize), bytes.Repeat([]byte{2}, keySize)
@@ -25,7 +64,7 @@ func TestCiphertext(t *testing.T) {
 		}
 		refused := func(what string, kek []byte, id string, sealed []byte) {
 			t.Helper()
-			if _, err := openCiphertext(kek, id, sealed); !errors.Is(err, ErrCiphertext) {
+			if _, err := openCiphertext(kek, id, sealed); !errors.Is(err, pkitypes.ErrCiphertext) {
 				t.Errorf("%s: %v", what, err)
 			}
 		}

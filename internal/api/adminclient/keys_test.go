@@ -1,4 +1,4 @@
-package adminapi
+package adminclient
 
 import (
 	"context"
@@ -10,8 +10,8 @@ import (
 	"sync/atomic"
 	"testing"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/pki/authority"
 )
 
 func TestKeyClient(t *testing.T) {
@@ -23,10 +23,10 @@ func TestKeyClient(t *testing.T) {
 			writeFault(w, f)
 			return
 		}
-		answerJSON(w, authority.KeyStatus{}, nil)
+		writeJSON(w, http.StatusOK, pkitypes.KeyStatus{})
 	}))
 	defer members.Close()
-	f := NewKeyClient(ClientOptions{Endpoints: []string{"http://a:1", "http://b:1", "http://c:1"}, Env: testEnv()})
+	f := NewKeyClient(Options{Endpoints: []string{"http://a:1", "http://b:1", "http://c:1"}, Env: testEnv()})
 	f.members.Load().dial = func(ctx context.Context, network, address string) (net.Conn, error) {
 		name := strings.TrimSuffix(address, ":1")
 		asked = append(asked, name)

@@ -1,4 +1,4 @@
-package adminapi
+package adminclient
 
 import (
 	"crypto/rand"
@@ -18,12 +18,11 @@ import (
 	"testing"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/authn"
 	"holdfast.dev/holdfast/internal/security/certs"
-	"holdfast.dev/holdfast/internal/store/core"
-	"holdfast.dev/holdfast/internal/store/state"
 )
 
 func testEnv() authn.Env {
@@ -51,11 +50,11 @@ func newTestMembers(t *testing.T) *testMembers {
 	m.start("up", say(`{"code":"up"}`))
 	m.start("second", say(`{"code":"second"}`))
 	m.start("cut off", say(`{"code":"cut off","cutOff":true}`))
-	m.start("no leader", refuse(core.ErrNoLeader))
-	m.start("learner", refuse(core.ErrLearner))
-	m.start("busy", refuse(core.ErrTooManyRequests))
-	m.start("denies", refuse(state.ErrPermissionDenied))
-	m.start("has it", refuse(authority.ErrAuthorityExists))
+	m.start("no leader", refuse(errNoLeader))
+	m.start("learner", refuse(admintypes.ErrLearner))
+	m.start("busy", refuse(admintypes.ErrTooManyRequests))
+	m.start("denies", refuse(errPermissionDenied))
+	m.start("has it", refuse(pkitypes.ErrAuthorityExists))
 	m.start("no member", say("<html>"))
 	m.start("elsewhere", say(`{"code":"elsewhere"}`))
 	m.start("redirects", http.RedirectHandler(m.urls["elsewhere"], http.StatusTemporaryRedirect).ServeHTTP)
@@ -99,11 +98,11 @@ func (m *testMembers) start(name string, h http.HandlerFunc) *httptest.Server {
 
 // client returns a client of the named servers.
 func (m *testMembers) client(names ...string) *Client {
-	o := ClientOptions{TLS: authn.Outbound{CAFile: m.ca}, Env: testEnv()}
+	o := Options{TLS: authn.Outbound{CAFile: m.ca}, Env: testEnv()}
 	for _, n := range names {
 		o.Endpoints = append(o.Endpoints, m.urls[n])
 	}
-	return NewClient(o)
+	return New(o)
 }
 
 // were returns the servers that got a request since the last call of were.
@@ -126,7 +125,7 @@ func TestClientTriesInTurn(t *testing.T) {
 			}
 			m.were()
 			for range 2 {
-				var answer RecoveryAnswer
+				var answer admintypes.RecoveryAnswer
 				if err := c.Call(t.Context(), "x", struct{}{}, &answer); err != nil || answer.Code != "up" {
 					t.Errorf("%+v, %v", answer, err)
 				}
@@ -140,9 +139,9 @@ func TestClientTriesInTurn(t *testing.T) {
 			}
 		})
 	}
-	for first, want := range map[string]error{"denies": state.ErrPermissionDenied, "has it": authority.ErrAuthorityExists} {
+	for first, want := range map[string]error{"denies": errPermissionDenied, "has it": pkitypes.ErrAuthorityExists} {
 		m.were()
-		err := m.client(first, "up").Call(t.Context(), "x", struct{}{}, new(RecoveryAnswer))
+		err := m.client(first, "up").Call(t.Context(), "x", struct{}{}, new(admintypes.RecoveryAnswer))
 		if asked := m.were(); !errors.Is(err, want) || err.Error() != want.Error() || !slices.Equal(asked, []string{first}) {
 			t.Errorf("%s: asked %q, %v", first, asked, err)
 		}
@@ -175,7 +174,7 @@ func TestUnansweredRequest(t *testing.T) {
 		if c.members[0] == "hangs" {
 			client.timeout = 50 * time.Millisecond
 		}
-		err := client.Call(t.Context(), c.path, nil, new(RecoveryAnswer))
+		err := client.Call(t.Context(), c.path, nil, new(admintypes.RecoveryAnswer))
 		if err == nil {
 			t.Errorf("%q: no error", c.members)
 			continue
@@ -207,11 +206,11 @@ func TestUnansweredRequest(t *testing.T) {
 		t.Errorf("an error shows the query: %v", err)
 	}
 	for _, endpoint := range []string{"ftp://x", "http://%"} {
-		if err := NewClient(ClientOptions{Endpoints: []string{endpoint}}).Call(t.Context(), "x", nil, nil); !errors.Is(err, ErrEndpoint) {
+		if err := New(Options{Endpoints: []string{endpoint}}).Call(t.Context(), "x", nil, nil); !errors.Is(err, ErrEndpoint) {
 			t.Errorf("%s: %v", endpoint, err)
 		}
 	}
-	if err := NewClient(ClientOptions{}).Call(t.Context(), "x", nil, nil); !errors.Is(err, ErrEndpoint) {
+	if err := New(Options{}).Call(t.Context(), "x", nil, nil); !errors.Is(err, ErrEndpoint) {
 		t.Errorf("without an endpoint: %v", err)
 	}
 }
@@ -229,9 +228,22 @@ func TestStatusOfClusterInParts(t *testing.T) {
 		{[]string{"down"}, ""},
 		{[]string{"denies", "up"}, ""},
 	} {
-		var answer RecoveryAnswer
+		var answer admintypes.RecoveryAnswer
 		if err := m.client(c.members...).Status(t.Context(), &answer); answer.Code != c.want || (err == nil) != (c.want != "") {
 			t.Errorf("%q: %q, %v", c.members, answer.Code, err)
 		}
 	}
+}
+
+// FuzzEndpoint uses any text as an endpoint from the command line.
+func FuzzEndpoint(f *testing.F) {
+	for _, s := range []string{"", "https://a:1", "unix:///run/x", "a:1", "%", "ftp://x"} {
+		f.Add(s)
+	}
+	c := New(Options{Env: testEnv()})
+	f.Fuzz(func(t *testing.T, text string) {
+		if _, base, err := c.open(text); err == nil && base == "" {
+			t.Errorf("%q leads nowhere", text)
+		}
+	})
 }

@@ -1,4 +1,4 @@
-package adminapi
+package adminclient
 
 import (
 	"bytes"
@@ -8,7 +8,8 @@ import (
 	"strings"
 	"testing"
 
-	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 )
 
 // TestLister: the members are asked in turn, one without a leader does not count, and a list is sent again only if it is another one.
@@ -19,11 +20,11 @@ func TestLister(t *testing.T) {
 	serve := func(current string) (*httptest.Server, string) {
 		s := httptest.NewTLSServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 			if r.URL.Path != "/v1/crl/docker.crl" {
-				writeFault(w, authority.ErrNoSuchAuthority)
+				writeFault(w, pkitypes.ErrNoSuchAuthority)
 				return
 			}
 			h := w.Header()
-			h.Set(headerCurrent, current)
+			h.Set(admintypes.HeaderCurrent, current)
 			h.Set("ETag", now.number)
 			h.Set("Last-Modified", now.made)
 			if r.Header.Get("If-None-Match") == now.number {
@@ -40,7 +41,7 @@ func TestLister(t *testing.T) {
 	_, alone := serve("")
 	env := testEnv()
 	env.Rand = bytes.NewReader([]byte{2}) // begins with the first
-	l := NewLister(env, authority.Origin{Authority: "docker", Members: []string{alone, first}})
+	l := NewLister(env, pkitypes.Origin{Authority: "docker", Members: []string{alone, first}})
 	l.web = good.Client() // every server of httptest has the same certificate
 	var known ListVersion
 	for _, step := range []struct {
@@ -57,10 +58,10 @@ func TestLister(t *testing.T) {
 	if sent != 4 { // the member without a leader has sent one too
 		t.Errorf("%d lists were sent", sent)
 	}
-	if _, _, err := l.List(t.Context(), "none", known); !errors.Is(err, authority.ErrNoSuchAuthority) {
+	if _, _, err := l.List(t.Context(), "none", known); !errors.Is(err, pkitypes.ErrNoSuchAuthority) {
 		t.Error(err)
 	}
-	l = NewLister(env, authority.Origin{Authority: "docker", Members: []string{alone}})
+	l = NewLister(env, pkitypes.Origin{Authority: "docker", Members: []string{alone}})
 	l.web = good.Client()
 	if _, _, err := l.List(t.Context(), "docker", known); !errors.Is(err, errNotCurrent) {
 		t.Error(err)

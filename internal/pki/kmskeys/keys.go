@@ -1,20 +1,18 @@
-package authority
+package kmskeys
 
 import (
 	"context"
-	"crypto/x509"
 	"encoding/hex"
 	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
 	"log/slog"
-	"slices"
 	"strings"
 	"time"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/base/fault"
-	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/security/policy"
 	"holdfast.dev/holdfast/internal/store/core"
 	"holdfast.dev/holdfast/internal/store/mvcc"
@@ -22,8 +20,14 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// KeysOptions configure Keys; all but Secrets are required.
-type KeysOptions struct {
+// Secrets encrypts keys with the cluster secret before they are stored. *seal.Box implements it.
+type Secrets interface {
+	Seal(purpose, place string, secret []byte) ([]byte, error)
+	Open(purpose, place string, sealed []byte) ([]byte, error)
+}
+
+// Options configure Keys; all but Secrets are required.
+type Options struct {
 	Core    *core.Core
 	Secrets Secrets          // nil: the cluster has no cluster secret, and Keys refuses everything
 	System  policy.Principal // the cluster itself, which reads and writes the rows
@@ -32,58 +36,17 @@ type KeysOptions struct {
 	Rand    io.Reader
 	Log     *slog.Logger
 	// Certify issues a certificate of the role kms.
-	Certify func(ctx context.Context, who policy.Principal, r EnrolRequest) (EnrolAnswer, error)
+	Certify func(ctx context.Context, who policy.Principal, r pkitypes.EnrolRequest) (pkitypes.EnrolAnswer, error)
 }
 
 // Keys encrypts and decrypts for clients that never get the key; `holdfast kms` uses it for Kubernetes' KMS v2. A key encryption key never
 // leaves the members; it is replicated in sealed form. Keys are never removed and their ids never reused, so every ciphertext can be
 // decrypted as long as the cluster exists. The current key changes only through the log. A client with the role kms may use keys and renew
 // its own certificate, and nothing else. docs/formats/kms.md describes the rows and the ciphertext. Keys is safe for concurrent use.
-type Keys struct{ o KeysOptions }
+type Keys struct{ o Options }
 
-// NewKeys returns the key service of one member.
-func NewKeys(o KeysOptions) *Keys { return &Keys{o: o} }
-
-// KeyStatus describes the current key.
-type KeyStatus struct {
-	KeyID   string    `json:"keyID"`
-	Number  int       `json:"number"`
-	Created time.Time `json:"created"`
-}
-
-// Sealed is a ciphertext and the id of its key.
-type Sealed struct {
-	KeyID      string `json:"keyID"`
-	Ciphertext []byte `json:"ciphertext"`
-}
-
-// EnrolRequest asks for a certificate of the role kms. The CSR is DER; only its key is used.
-type EnrolRequest struct {
-	Name string `json:"name,omitempty"`
-	CSR  []byte `json:"csr"`
-}
-
-// EnrolAnswer is the answer to an EnrolRequest.
-type EnrolAnswer struct {
-	Chain     [][]byte `json:"chain"`            // DER, leaf first
-	Root      []byte   `json:"root"`             // DER: the CA to trust
-	Others    [][]byte `json:"others,omitempty"` // DER: to be trusted too, while the root is replaced
-	Endpoints []string `json:"endpoints"`
-	Renew     *Origin  `json:"renew,omitempty"`
-}
-
-// PEM returns the contents of the holder's certificate file and CA bundle.
-func (a *EnrolAnswer) PEM() (chain, roots []byte, err error) {
-	var certificates []*x509.Certificate
-	for _, der := range slices.Concat(a.Chain, [][]byte{a.Root}, a.Others) {
-		cert, err := x509.ParseCertificate(der)
-		if err != nil {
-			return nil, nil, err
-		}
-		certificates = append(certificates, cert)
-	}
-	return certs.EncodeCertificates(certificates[:len(a.Chain)]...), certs.EncodeCertificates(certificates[len(a.Chain):]...), nil
-}
+// New returns the key service of one member.
+func New(o Options) *Keys { return &Keys{o: o} }
 
 // The errors of the key management.
 var (
@@ -93,9 +56,14 @@ var (
 	errRevoked    = fault.New(fault.Denied, "certificate is revoked")
 )
 
+// KeyPrefix begins the row of each key, and KeyPurpose is the purpose with which Secrets seals it.
+// A rotation of the cluster secret uses both to encrypt the rows again.
 const (
-	keyPurpose  = "kms key"
-	keyPrefix   = "secret/kms/"
+	KeyPurpose = "kms key"
+	KeyPrefix  = "secret/kms/"
+)
+
+const (
 	currentRow  = "kms/current"
 	rotateTries = 5
 )
@@ -116,7 +84,7 @@ type currentKey struct {
 	Created time.Time `json:"created"`
 }
 
-func keyRow(id string) []byte { return []byte(keyPrefix + id) }
+func keyRow(id string) []byte { return []byte(KeyPrefix + id) }
 
 // mayUse returns an error unless who may use keys: the role kms and admins may, but not with a revoked certificate.
 func (s *Keys) mayUse(who policy.Principal, action string) error {
@@ -195,7 +163,7 @@ func (s *Keys) replace(ctx context.Context, former currentKey, row *mvcc.KV) (do
 	}
 	next := currentKey{Number: former.Number + 1, Created: s.o.Now().UTC().Truncate(time.Second)}
 	next.ID = fmt.Sprintf("holdfast-%016x-%d-%s", s.o.Cluster, next.Number, hex.EncodeToString(random[keySize:]))
-	sealed, err := s.o.Secrets.Seal(keyPurpose, string(keyRow(next.ID)), random[:keySize])
+	sealed, err := s.o.Secrets.Seal(KeyPurpose, string(keyRow(next.ID)), random[:keySize])
 	clear(random[:keySize])
 	if err != nil {
 		return false, err
@@ -233,7 +201,7 @@ func (s *Keys) key(ctx context.Context, id string) ([]byte, error) {
 		if kv == nil {
 			continue
 		}
-		kek, err := s.o.Secrets.Open(keyPurpose, string(kv.Key), kv.Value)
+		kek, err := s.o.Secrets.Open(KeyPurpose, string(kv.Key), kv.Value)
 		if err == nil && len(kek) != keySize {
 			err = errors.New("it is not a key")
 		}
@@ -246,43 +214,43 @@ func (s *Keys) key(ctx context.Context, id string) ([]byte, error) {
 }
 
 // Status returns the current key, with a linearizable read.
-func (s *Keys) Status(ctx context.Context, who policy.Principal) (KeyStatus, error) {
+func (s *Keys) Status(ctx context.Context, who policy.Principal) (pkitypes.KeyStatus, error) {
 	if err := s.mayUse(who, actionStatus); err != nil {
-		return KeyStatus{}, err
+		return pkitypes.KeyStatus{}, err
 	}
 	c, _, err := s.current(ctx)
 	if err != nil {
-		return KeyStatus{}, err
+		return pkitypes.KeyStatus{}, err
 	}
 	if _, err := s.key(ctx, c.ID); err != nil { // report a member that cannot open the key as failing
-		return KeyStatus{}, err
+		return pkitypes.KeyStatus{}, err
 	}
-	return KeyStatus{KeyID: c.ID, Number: c.Number, Created: c.Created}, nil
+	return pkitypes.KeyStatus{KeyID: c.ID, Number: c.Number, Created: c.Created}, nil
 }
 
 // Encrypt encrypts plain with the current key.
-func (s *Keys) Encrypt(ctx context.Context, who policy.Principal, plain []byte) (Sealed, error) {
+func (s *Keys) Encrypt(ctx context.Context, who policy.Principal, plain []byte) (pkitypes.Sealed, error) {
 	if err := s.mayUse(who, actionEncrypt); err != nil {
-		return Sealed{}, err
+		return pkitypes.Sealed{}, err
 	}
 	c, _, err := s.current(ctx)
 	if err != nil {
-		return Sealed{}, err
+		return pkitypes.Sealed{}, err
 	}
 	kek, err := s.key(ctx, c.ID)
 	if err != nil {
-		return Sealed{}, err
+		return pkitypes.Sealed{}, err
 	}
 	ciphertext, err := sealCiphertext(s.o.Rand, kek, c.ID, plain)
 	if err != nil {
-		return Sealed{}, err
+		return pkitypes.Sealed{}, err
 	}
 	s.o.Core.RecordUse(who, actionEncrypt, c.ID)
-	return Sealed{KeyID: c.ID, Ciphertext: ciphertext}, nil
+	return pkitypes.Sealed{KeyID: c.ID, Ciphertext: ciphertext}, nil
 }
 
 // Decrypt decrypts a ciphertext of Encrypt, with the current key or a former one.
-func (s *Keys) Decrypt(ctx context.Context, who policy.Principal, sealed Sealed) ([]byte, error) {
+func (s *Keys) Decrypt(ctx context.Context, who policy.Principal, sealed pkitypes.Sealed) ([]byte, error) {
 	if err := s.mayUse(who, actionDecrypt); err != nil {
 		return nil, err
 	}
@@ -300,45 +268,45 @@ func (s *Keys) Decrypt(ctx context.Context, who policy.Principal, sealed Sealed)
 }
 
 // Rotate creates a new current key. Former keys stay available for Decrypt.
-func (s *Keys) Rotate(ctx context.Context, who policy.Principal) (KeyStatus, error) {
+func (s *Keys) Rotate(ctx context.Context, who policy.Principal) (pkitypes.KeyStatus, error) {
 	if err := s.mayAdminister(who, actionRotate); err != nil {
-		return KeyStatus{}, err
+		return pkitypes.KeyStatus{}, err
 	}
 	if err := s.o.Core.RecordControl(who, actionRotate, ""); err != nil {
-		return KeyStatus{}, err
+		return pkitypes.KeyStatus{}, err
 	}
 	for range rotateTries {
 		c, row, err := s.current(ctx)
 		if err != nil {
-			return KeyStatus{}, err
+			return pkitypes.KeyStatus{}, err
 		}
 		done, err := s.replace(ctx, c, row)
 		if err != nil {
-			return KeyStatus{}, err
+			return pkitypes.KeyStatus{}, err
 		}
 		if done {
 			return s.Status(ctx, who)
 		}
 	}
-	return KeyStatus{}, fault.New(fault.Conflict, "another request rotated the key at the same time")
+	return pkitypes.KeyStatus{}, fault.New(fault.Conflict, "another request rotated the key at the same time")
 }
 
 // Enrol issues a certificate of the role kms. An admin may request any name; the holder of such a certificate may renew it for the same
 // name.
-func (s *Keys) Enrol(ctx context.Context, who policy.Principal, r EnrolRequest) (EnrolAnswer, error) {
+func (s *Keys) Enrol(ctx context.Context, who policy.Principal, r pkitypes.EnrolRequest) (pkitypes.EnrolAnswer, error) {
 	if err := s.mayUse(who, actionEnrol); err != nil {
-		return EnrolAnswer{}, err
+		return pkitypes.EnrolAnswer{}, err
 	}
 	if !who.IsAdmin() {
 		if r.Name != "" && r.Name != who.Name() {
 			err := errNotAllowed.WithHint("a certificate of the role kms is renewed for its own name only")
 			s.o.Core.RecordRefusal(who, actionEnrol, err)
-			return EnrolAnswer{}, err
+			return pkitypes.EnrolAnswer{}, err
 		}
 		r.Name = who.Name()
 	}
 	if r.Name == "" || len(r.Name) > 64 {
-		return EnrolAnswer{}, fault.New(fault.Invalid, "malformed request").WithHint("a name of 1 to 64 bytes is needed")
+		return pkitypes.EnrolAnswer{}, fault.New(fault.Invalid, "malformed request").WithHint("a name of 1 to 64 bytes is needed")
 	}
 	return s.o.Certify(ctx, who, r)
 }

@@ -1,11 +1,12 @@
-package adminapi
+package adminclient
 
 import (
 	"context"
 	"slices"
 	"time"
 
-	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/security/authn"
 )
 
@@ -18,7 +19,7 @@ const (
 
 // located is the answer of one public port.
 type located struct {
-	trust   authority.Trust
+	trust   pkitypes.Trust
 	address string
 }
 
@@ -28,7 +29,7 @@ type located struct {
 // A member without a leader is never believed. A standby is believed only if it has taken over from
 // the origin's cluster. Standbys are asked while the members answer too: a cluster that was cut off
 // does not know of the failover. The former cluster is believed only if an admin has undone the failover.
-func Locate(ctx context.Context, env authn.Env, o authority.Origin) (authority.Trust, authority.Origin, error) {
+func Locate(ctx context.Context, env authn.Env, o pkitypes.Origin) (pkitypes.Trust, pkitypes.Origin, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
 	standbys := askAll(ctx, env, o, o.Standbys, succeeds(o.Cluster))
@@ -36,7 +37,7 @@ func Locate(ctx context.Context, env authn.Env, o authority.Origin) (authority.T
 	current := err == nil && !found.trust.TakenOver
 	other := <-standbys
 	if other == nil && !current {
-		other = <-askAll(ctx, env, o, o.Former, func(t *authority.Trust) bool {
+		other = <-askAll(ctx, env, o, o.Former, func(t *pkitypes.Trust) bool {
 			return !t.TakenOver && (slices.Contains(t.Dismissed, o.Cluster) || err == nil && found.trust.Successor == t.Cluster)
 		})
 	}
@@ -45,7 +46,7 @@ func Locate(ctx context.Context, env authn.Env, o authority.Origin) (authority.T
 	}
 	for range maxFailovers {
 		if err != nil {
-			return authority.Trust{}, o, err
+			return pkitypes.Trust{}, o, err
 		}
 		if o = Learn(o, &found.trust, found.address); !found.trust.TakenOver {
 			return found.trust, o, nil
@@ -54,13 +55,13 @@ func Locate(ctx context.Context, env authn.Env, o authority.Origin) (authority.T
 			break
 		}
 	}
-	return authority.Trust{}, o, authority.ErrTakenOver.WithHint(
+	return pkitypes.Trust{}, o, pkitypes.ErrTakenOver.WithHint(
 		"its successor does not answer at the addresses %q; an admin there can print a new renew.yaml: holdfast ca show %s --output renew", o.Standbys, o.Authority)
 }
 
 // Learn returns an origin with what a member has said. answered, if not empty, is the address of that
 // member: it stays, even if the cluster knows the member by another address.
-func Learn(o authority.Origin, t *authority.Trust, answered string) authority.Origin {
+func Learn(o pkitypes.Origin, t *pkitypes.Trust, answered string) pkitypes.Origin {
 	if len(t.Roots) > 0 {
 		o.Roots = t.Roots
 	}
@@ -91,7 +92,7 @@ func Learn(o authority.Origin, t *authority.Trust, answered string) authority.Or
 }
 
 // askMembers returns the answer of the first member that has a leader.
-func askMembers(ctx context.Context, env authn.Env, o authority.Origin) (*located, error) {
+func askMembers(ctx context.Context, env authn.Env, o pkitypes.Origin) (*located, error) {
 	r := NewRenewer(env, o)
 	var failed unanswered
 	for _, address := range o.Members {
@@ -105,12 +106,12 @@ func askMembers(ctx context.Context, env authn.Env, o authority.Origin) (*locate
 }
 
 // succeeds returns the test for a cluster that has taken over from another, and has not handed back.
-func succeeds(cluster string) func(*authority.Trust) bool {
-	return func(t *authority.Trust) bool { return slices.Contains(t.Ancestors, cluster) && t.Successor != cluster }
+func succeeds(cluster string) func(*pkitypes.Trust) bool {
+	return func(t *pkitypes.Trust) bool { return slices.Contains(t.Ancestors, cluster) && t.Successor != cluster }
 }
 
 // askAll asks several addresses at once. The channel gets the first answer that is wanted, or nil.
-func askAll(ctx context.Context, env authn.Env, o authority.Origin, addresses []string, wanted func(*authority.Trust) bool) <-chan *located {
+func askAll(ctx context.Context, env authn.Env, o pkitypes.Origin, addresses []string, wanted func(*pkitypes.Trust) bool) <-chan *located {
 	answers, result := make(chan *located, len(addresses)), make(chan *located, 1)
 	for _, address := range addresses {
 		go func() {
@@ -134,7 +135,7 @@ func (r *Renewer) trustAt(ctx context.Context, address string) (*located, error)
 	ctx, cancel := context.WithTimeout(ctx, locateLimit)
 	defer cancel()
 	found := &located{address: address}
-	err := r.members.try(ctx, address, publicRequest(pathTrust+r.origin.Authority, nil, &found.trust))
+	err := r.members.try(ctx, address, publicRequest(admintypes.PathTrust+r.origin.Authority, nil, &found.trust))
 	if err == nil && found.trust.Stale {
 		err = errNotCurrent
 	}

@@ -1,0 +1,27 @@
+package adminclient
+
+import (
+	"context"
+	"fmt"
+	"net/url"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+)
+
+// Hashes calls every endpoint, because no member can answer for another. at has the revision for each space to compare; the default is the
+// newest.
+func (c *Client) Hashes(ctx context.Context, at url.Values) ([]admintypes.HashesAnswer, error) {
+	all, path := make([]admintypes.HashesAnswer, len(c.o.Endpoints)), "hashes"
+	if len(at) > 0 {
+		path += "?" + at.Encode()
+	}
+	for i, e := range c.o.Endpoints {
+		if err := c.try(ctx, e, newClientRequest(path, nil, &all[i])); err != nil {
+			return nil, advise(path, unanswered{{e, adviseRefused(err)}})
+		}
+		if len(all[i].Spaces) != len(all[0].Spaces) {
+			return nil, fmt.Errorf("%s has other spaces than %s", e, c.o.Endpoints[0])
+		}
+	}
+	return all, nil
+}

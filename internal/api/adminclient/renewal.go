@@ -1,0 +1,118 @@
+package adminclient
+
+import (
+	"context"
+	"crypto"
+	"crypto/sha256"
+	"crypto/x509"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"slices"
+	"sync/atomic"
+
+	"holdfast.dev/holdfast/internal/api/admintypes"
+	"holdfast.dev/holdfast/internal/api/pkitypes"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/certs"
+)
+
+var errForeignRoot = fault.New(fault.Unavailable, "a server is there, but it is not of the cluster that the certificate is from")
+
+// Renewer renews certificates at the public ports of a cluster. It needs no other certificate than the one to renew.
+type Renewer struct {
+	members *Client
+	origin  pkitypes.Origin
+	foreign atomic.Bool // a server had another root
+}
+
+// NewRenewer returns a Renewer. A member has to prove that its certificate ends with one of the roots in the origin.
+func NewRenewer(env authn.Env, o pkitypes.Origin) *Renewer {
+	r := &Renewer{members: New(Options{Endpoints: o.Members, Env: env}), origin: o}
+	r.members.pins = func(root []byte) bool {
+		digest := sha256.Sum256(root)
+		ours := slices.Contains(o.Roots, hex.EncodeToString(digest[:]))
+		r.foreign.Store(!ours)
+		return ours
+	}
+	return r
+}
+
+// Trust returns what is trusted now.
+func (r *Renewer) Trust(ctx context.Context) (pkitypes.Trust, error) {
+	var t pkitypes.Trust
+	err := r.members.call(ctx, publicRequest(admintypes.PathTrust+r.origin.Authority, nil, &t))
+	return t, r.advise(err)
+}
+
+// Renew gets a certificate that replaces cert, whose key is key. csr is the request for the new one, DER.
+func (r *Renewer) Renew(ctx context.Context, cert *x509.Certificate, key crypto.Signer, csr []byte) (*admintypes.SignAnswer, error) {
+	answer := new(admintypes.SignAnswer)
+	var failed unanswered
+	for _, member := range r.members.o.Endpoints {
+		err := r.renewAt(ctx, member, cert, key, csr, answer)
+		if err == nil {
+			return answer, nil
+		}
+		if decided(err) {
+			return nil, err
+		}
+		failed = append(failed, attempt{member, err})
+	}
+	return nil, r.advise(failed)
+}
+
+// renewAt gets the nonce from the member that also gets the request: so the clocks of members need not agree.
+func (r *Renewer) renewAt(ctx context.Context, member string, cert *x509.Certificate, key crypto.Signer, csr []byte, answer *admintypes.SignAnswer) error {
+	var n admintypes.NonceAnswer
+	err := r.members.try(ctx, member, publicRequest(admintypes.PathRenew, nil, &n))
+	if err != nil {
+		return err
+	}
+	proof, err := certs.SignRenewal(r.members.o.Env.Rand, key, cert, csr, n.Nonce)
+	if err != nil {
+		return err
+	}
+	body := pkitypes.RenewRequest{Certificate: cert.Raw, CSR: csr, Nonce: n.Nonce, Proof: proof}
+	return r.members.try(ctx, member, clientRequest{path: admintypes.PathRenew, body: body, limit: admintypes.MaxBody, take: func(data []byte) error {
+		if err := json.Unmarshal(data, answer); err != nil {
+			return err
+		}
+		chain, err := certs.ParseCertificates([]byte(answer.Certificate))
+		if err == nil && chain[0].Subject.String() != cert.Subject.String() { // the encodings can differ
+			err = pkitypes.ErrBadRequest.WithHint("the member sent a certificate of another name")
+		}
+		return err
+	}})
+}
+
+// CheckIn reports what the host of a certificate trusts: Trust.Digest. An earlier release answers with ErrNoRoute.
+func (r *Renewer) CheckIn(ctx context.Context, cert *x509.Certificate, key crypto.Signer, trusted []byte) error {
+	var n admintypes.NonceAnswer
+	if err := r.members.call(ctx, publicRequest(admintypes.PathRenew, nil, &n)); err != nil {
+		return err
+	}
+	proof, err := certs.SignRenewal(r.members.o.Env.Rand, key, cert, trusted, n.Nonce)
+	if err != nil {
+		return err
+	}
+	body := pkitypes.CheckIn{Certificate: cert.Raw, Trusted: trusted, Nonce: n.Nonce, Proof: proof}
+	return r.members.try(ctx, r.members.answered(), publicRequest(admintypes.PathCheckIn, body, new(struct{})))
+}
+
+// advise adds a hint to an error.
+func (r *Renewer) advise(err error) error {
+	var none unanswered
+	if !errors.As(err, &none) {
+		return err
+	}
+	hint := "members are asked at their public ports (2378 by default): does one run, and can this host reach it?"
+	switch {
+	case r.foreign.Load():
+		return fault.Advise(err, errForeignRoot.WithHint("its certificate does not end with a root that renew.yaml names; an admin can print that file anew: holdfast ca show %s --output renew", r.origin.Authority))
+	case errors.As(err, new(x509.CertificateInvalidError)):
+		hint = "if the certificate of the server is good, the clocks of the two hosts differ: compare them"
+	}
+	return fault.Advise(err, errNoAnswer.WithHint("%s", hint))
+}

@@ -1,0 +1,30 @@
+package admintypes
+
+import (
+	"net/url"
+	"testing"
+	"time"
+)
+
+func TestAuditQuery(t *testing.T) {
+	t.Parallel()
+	at := time.Date(2026, 1, 2, 3, 4, 5, 6, time.UTC)
+	for _, q := range []AuditQuery{{}, {From: 7}, {Since: at, Signed: true}, {Last: 10, Follow: true}, {Verify: true}} {
+		v, err := url.ParseQuery(q.Encode())
+		if err != nil {
+			t.Fatal(err)
+		}
+		if got, err := ParseAuditQuery(v); err != nil || got != q {
+			t.Errorf("%+v became %+v, %v", q, got, err)
+		}
+	}
+	for _, bad := range []string{"from=-1", "since=yesterday", "form=1", "verify=true&from=2", "verify=true&follow=true", "follow=x"} {
+		v, err := url.ParseQuery(bad)
+		if err != nil {
+			t.Fatal(err)
+		}
+		if q, err := ParseAuditQuery(v); err == nil {
+			t.Errorf("%s is %+v", bad, q)
+		}
+	}
+}

@@ -1,0 +1,53 @@
+package admintypes
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"net/http"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+)
+
+// ErrNoFormer means that there is no former cluster to forget. Its kind makes clients ask the next
+// member, because in earlier releases only the member that took over knows the former cluster.
+var ErrNoFormer = fault.New(fault.Unavailable, "this member waits for no former cluster")
+
+// ErrGossipIncomplete means that an agent that counts as alive did not confirm a key operation.
+var ErrGossipIncomplete = fault.New(fault.Unavailable, "an agent did not confirm the change of the gossip key").
+	WithHint("an agent that has just stopped counts as alive for some seconds; run the command again")
+
+// The client recognizes these errors of the store without importing it. Faults are equal if their
+// kinds and reasons are equal, and these reasons are etcd's texts, which never change.
+var (
+	ErrLearner         = fault.New(fault.Unsupported, "rpc not supported for learner")
+	ErrTooManyRequests = fault.New(fault.Exhausted, "too many requests")
+	ErrUserEmpty       = fault.New(fault.Invalid, "user name is empty")
+)
+
+// Problem is the JSON form of an error.
+type Problem struct {
+	Kind  uint8  `json:"kind"`
+	Error string `json:"error"`
+	Hint  string `json:"hint,omitempty"`
+}
+
+// ErrNoRoute is in the chain of errors of a server that does not know a request, such as a member
+// of an earlier release.
+var ErrNoRoute = errors.New("the server answered Not Found")
+
+// DecodeFault reads an error answer of PublicHandler or AdminHandler.
+func DecodeFault(status int, body []byte) error {
+	var p Problem
+	if err := json.Unmarshal(body, &p); err != nil || p.Error == "" {
+		if status == http.StatusNotFound {
+			return ErrNoRoute
+		}
+		return fmt.Errorf("the server answered %s", http.StatusText(status))
+	}
+	f := fault.New(fault.Kind(p.Kind), p.Error)
+	if p.Hint != "" {
+		return f.WithHint("%s", p.Hint)
+	}
+	return f
+}

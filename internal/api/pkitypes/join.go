@@ -1,0 +1,34 @@
+package pkitypes
+
+// JoinRequest is the request of a new member.
+type JoinRequest struct {
+	Token    string   `json:"token"`
+	Name     string   `json:"name"`
+	PeerURLs []string `json:"peerURLs"`
+	Hosts    []string `json:"hosts"`   // names and addresses for its certificate
+	PeerCSR  []byte   `json:"peerCSR"` // DER
+	ServeCSR []byte   `json:"serveCSR"`
+}
+
+// JoinAnswer is the answer to a JoinRequest.
+type JoinAnswer struct {
+	Cluster uint64            `json:"cluster,string"`
+	Member  uint64            `json:"member,string"`
+	Members []JoinMember      `json:"members"`
+	Root    []byte            `json:"root"`    // DER
+	Issuers map[string][]byte `json:"issuers"` // DER by role
+	Peer    [][]byte          `json:"peer"`    // DER chain, leaf first
+	Serve   [][]byte          `json:"serve"`
+	Secret  []byte            `json:"secret"` // the cluster secret
+	Level   uint32            `json:"level"`
+	Retired [][]byte          `json:"retired,omitempty"` // DER: roots that were replaced, and issuers below them
+}
+
+// JoinMember is one member in a JoinAnswer.
+type JoinMember struct {
+	ID         uint64   `json:"id,string"`
+	Name       string   `json:"name"`
+	PeerURLs   []string `json:"peerURLs"`
+	ClientURLs []string `json:"clientURLs"`
+	Learner    bool     `json:"learner"`
+}
