@@ -8,25 +8,28 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
-// Batch is a transaction: all of its operations are done, or none.
+// Batch is a list of operations that are applied atomically.
 type Batch struct {
 	Ops   []Op
-	Time  int64  // of the entry, in unix milliseconds; decides whether a lock-delay has ended
+	Time  int64  // time of the log entry in Unix milliseconds, used to expire lock-delays
 	Level uint32 // the cluster's feature level
 }
 
-// levelConsulRules is the feature level from which lock-delays end after a minute at most, and a node that gossip does not know can get
-// another id.
+// levelConsulRules is the first feature level at which lock-delays are capped at one minute, and at
+// which a node that is unknown to gossip can change its ID.
 const levelConsulRules = 3
 
-// Apply applies a batch through the writers of SpaceConsulKV and SpaceCatalog. Operations see the changes of those before them.
+// Apply applies a batch through the writers of SpaceConsulKV and SpaceCatalog. Each operation sees
+// the changes made by the preceding operations. system indicates that the caller is the System
+// principal. The returned error is set only for storage failures.
 //
-// If an operation fails, none is done. Outcome.Failures then lists every operation that fails; failed operations have no effect on
-// later ones. If the batch reads more rows than it may, the operation that exceeds the limit is the last one in the list.
+// If any operation fails, none is applied, and Outcome.Failures lists every failed operation. A
+// failed operation has no effect on later operations. If the batch exceeds its row limit, the
+// operation that exceeds it is the last in the list.
 //
-// Otherwise Outcome.Results has one element for each operation. It is empty for deletes, the end of a session and KVCheckNotExists.
-// Only the results of gets have the values of pairs. Outcome.Index is the new revision of the pairs or, if no pair changed, of the
-// catalog. system says whether the caller is the System principal. Only errors of the storage are returned as an error.
+// Otherwise, Outcome.Results has one element per operation. The element is empty for deletes,
+// session destruction or expiry, and KVCheckNotExists. Only the results of gets include KV values.
+// Outcome.Index is the new revision of the KV store or, if no KV entry changed, of the catalog.
 func Apply(kv, cat *mvcc.Writer, b Batch, system bool) (Outcome, error) {
 	a := newApplication(kv, cat, b.Time, system)
 	a.level = b.Level
@@ -46,7 +49,7 @@ func (a *application) run(ops []Op) (Outcome, error) {
 	results := make([]Result, len(ops))
 	for i := range ops {
 		f, err := a.do(&ops[i], &results[i])
-		if err == errTooMuch { // the operation may be half done, so no later one can be decided
+		if err == errTooMuch { // the operation may be partly staged, so later operations cannot be evaluated
 			out.Failures = append(out.Failures, Failure{Op: i, Kind: Refused, What: tooLarge})
 			return out, nil
 		}
@@ -64,7 +67,7 @@ func (a *application) run(ops []Op) (Outcome, error) {
 	return a.finish(results)
 }
 
-// finish writes everything that is staged.
+// finish writes all staged changes.
 func (a *application) finish(results []Result) (out Outcome, err error) {
 	if err := a.stageTopics(); err == errTooMuch {
 		return Outcome{Failures: []Failure{{Op: len(results) - 1, Kind: Refused, What: tooLarge}}}, nil
@@ -86,28 +89,30 @@ func (a *application) finish(results []Result) (out Outcome, err error) {
 	return out, nil
 }
 
-// application is one batch that is being applied.
+// application holds the state of a batch while it is being applied.
 type application struct {
 	kv, cat stage
 	time    int64
 	level   uint32
 	system  bool
-	topics  map[string]liveness // by key: touched by the batch
-	busy    map[string]bool     // folded names of nodes with a change that answers about their services include; true if the node's row changed
-	bytes   int                 // left for results
-	visits  int                 // pairs that may still be read
-	rows    int                 // rows of the catalog that may still be read
-	swept   []byte              // ended lock-delays before this key have been removed
+	topics  map[string]liveness // topics touched by the batch, by key
+	busy    map[string]bool     // folded names of nodes whose changes affect service queries; true if the node's row changed
+	bytes   int                 // remaining size budget for results
+	visits  int                 // number of KV entries that may still be read
+	rows    int                 // number of catalog rows that may still be read
+	swept   []byte              // expired lock-delays before this key have been removed
 }
 
-// liveness names the row on which a topic depends: when the row is gone, so is the topic. It is empty for topics that always exist.
+// liveness identifies the row that a topic depends on. The topic is deleted when that row is
+// deleted. liveness is empty for topics that always exist.
 type liveness struct {
 	table byte
-	name  string // folded
-	quiet bool   // the topic's subject has not changed, but the topic may have to be deleted
+	name  string // folded name
+	quiet bool   // the topic's subject is unchanged, but the topic may need to be deleted
 }
 
-// do decides and stages one operation. If the operation fails, nothing is staged, except after errTooMuch.
+// do evaluates and stages one operation. If the operation fails, nothing is staged, unless the
+// error is errTooManyRows.
 func (a *application) do(op *Op, r *Result) (*Failure, error) {
 	if !op.WellFormed() {
 		return refused("malformed operation"), nil
@@ -126,7 +131,7 @@ func (a *application) do(op *Op, r *Result) (*Failure, error) {
 	}
 }
 
-// Size returns about how many bytes of memory the results take.
+// Size returns the approximate memory size of the results in bytes.
 func (o *Outcome) Size() int64 {
 	sum := 0
 	for i := range o.Results {
@@ -162,7 +167,8 @@ func (a *application) topic(topic byte, name string, by byte) {
 	a.topics[string(topicKey(topic, name))] = liveness{table: by, name: name}
 }
 
-// recheckTopic records that the row on which a topic depends may be gone, so that the topic may have to be deleted.
+// recheckTopic records that the row that a topic depends on may have been deleted, in which case
+// the topic must be deleted too.
 func (a *application) recheckTopic(topic byte, name string, by byte) {
 	key := string(topicKey(topic, fold(name)))
 	if _, ok := a.topics[key]; !ok {
@@ -172,21 +178,22 @@ func (a *application) recheckTopic(topic byte, name string, by byte) {
 
 func (a *application) topicAll(topic byte) { a.topics[string(topicKey(topic, ""))] = liveness{} }
 
-// nodeChanged records a change of a node's own row.
+// nodeChanged records a change to a node's own row.
 func (a *application) nodeChanged(node string) {
 	a.topicAll(topicNodes)
 	a.topic(topicNode, node, tableNode)
 	a.busy[fold(node)] = true
 }
 
-// serviceChanged records a change of a service's row.
+// serviceChanged records a change to a service's row.
 func (a *application) serviceChanged(s *Service) {
 	a.topicAll(topicServices)
 	a.topic(topicNode, s.Node, tableNode)
 	a.topic(topicInstances, s.Name, tableInstance)
 }
 
-// checkChanged records a change of a check's row. The checks of a node are part of the answers about all services on it.
+// checkChanged records a change to a check's row. A node's checks are part of the answers for all
+// services on that node.
 func (a *application) checkChanged(c *Check) {
 	a.topic(topicNodeChecks, c.Node, tableNode)
 	a.topics[string(topicKey(topicStates, anyState))] = liveness{}
@@ -204,7 +211,8 @@ func (a *application) sessionChanged(s *Session) {
 	a.topic(topicNodeSessions, s.Node, tableNode)
 }
 
-// stageTopics writes the rows of the changed topics. If the subject of a topic is gone, its row is deleted.
+// stageTopics writes the rows of the changed topics. It deletes the row of a topic whose subject no
+// longer exists.
 func (a *application) stageTopics() error {
 	for _, node := range slices.Sorted(maps.Keys(a.busy)) {
 		services, err := a.servicesOf(node)
@@ -246,7 +254,7 @@ func (a *application) lives(by liveness) (bool, error) {
 	return true, nil
 }
 
-// drop stages the deletion of a row of the catalog, if it exists.
+// drop stages the deletion of a catalog row if the row exists.
 func (a *application) drop(key []byte) (bool, error) {
 	ok, err := a.cat.exists(key)
 	if ok && err == nil {
@@ -255,7 +263,7 @@ func (a *application) drop(key []byte) (bool, error) {
 	return ok, err
 }
 
-// note stages a row without a value, unless it exists.
+// note stages a row with an empty value unless the row already exists.
 func (a *application) note(key []byte) error {
 	_, _, err := a.cat.put(key, []byte{})
 	return err

@@ -8,17 +8,17 @@ import (
 )
 
 // ErrDecode is returned for bytes that are not a valid encoding.
-var ErrDecode = errors.New("catalog: malformed bytes")
+var ErrDecode = errors.New("catalog: malformed encoding")
 
-// DecodeOps decodes the encoding of AppendOps. It accepts only bytes that AppendOps writes. The values of pairs and the definitions of
-// checks alias b. It never allocates more than a small multiple of len(b).
+// DecodeOps decodes the output of AppendOps and rejects any other input. KV values and check
+// definitions alias b. It never allocates more than a small multiple of len(b).
 func DecodeOps(b []byte) ([]Op, error) {
 	d := decoder{wire.Reader{B: b}}
 	ops := decodeList(&d, 2, (*decoder).op)
 	return ops, d.end("operations")
 }
 
-// DecodeQuery decodes the encoding of AppendQuery. It accepts only bytes that AppendQuery writes.
+// DecodeQuery decodes the output of AppendQuery and rejects any other input.
 func DecodeQuery(b []byte) (Query, error) {
 	d := decoder{wire.Reader{B: b}}
 	q := Query{Kind: Kind(d.Byte())}
@@ -29,7 +29,7 @@ func DecodeQuery(b []byte) (Query, error) {
 	return q, d.end("query")
 }
 
-// DecodeAnswer decodes the encoding of AppendAnswer. It accepts only bytes that AppendAnswer writes. Values alias b.
+// DecodeAnswer decodes the output of AppendAnswer and rejects any other input. Values alias b.
 func DecodeAnswer(b []byte) (Answer, error) {
 	d := decoder{wire.Reader{B: b}}
 	a := Answer{
@@ -54,7 +54,7 @@ func DecodeAnswer(b []byte) (Answer, error) {
 	return a, d.end("answer")
 }
 
-// DecodeOutcome decodes the encoding of AppendOutcome. It accepts only bytes that AppendOutcome writes. Values alias b.
+// DecodeOutcome decodes the output of AppendOutcome and rejects any other input. Values alias b.
 func DecodeOutcome(b []byte) (Outcome, error) {
 	d := decoder{wire.Reader{B: b}}
 	o := Outcome{
@@ -63,7 +63,8 @@ func DecodeOutcome(b []byte) (Outcome, error) {
 	return o, d.end("outcome")
 }
 
-// The smallest encodings of these types. They bound the length of a list by the bytes that were sent.
+// The minimum encoded sizes of these types. They are used to bound the length of a list by the size
+// of the input.
 const (
 	smallestPair    = 7
 	smallestNode    = 9
@@ -75,7 +76,7 @@ const (
 // decoder reads the encodings of this package.
 type decoder struct{ wire.Reader }
 
-// end returns an error unless everything was read and well-formed.
+// end returns an error unless all input was consumed and well-formed.
 func (d *decoder) end(what string) error {
 	if !d.Done() {
 		return fmt.Errorf("%w: %s", ErrDecode, what)
@@ -101,8 +102,8 @@ func (d *decoder) textMap() map[string]string {
 	return m
 }
 
-// decodeList reads a list whose elements take at least size bytes each. The list grows while it is read, because an element may take a
-// hundred times as much in memory.
+// decodeList decodes a list whose elements are at least size bytes each. The slice grows as
+// elements are decoded, because an element may be a hundred times larger in memory than encoded.
 func decodeList[T any](d *decoder, size int, one func(*decoder, *T)) []T {
 	n := d.Count(size)
 	if n == 0 {

@@ -14,8 +14,9 @@ const (
 	maxQuery = QuerySessions
 )
 
-// AppendOps appends the encoding of ops in the log. If the field that the verb needs is not set, an empty one is encoded, and fields that
-// the verb does not need are omitted. WellFormed finds such an Op.
+// AppendOps appends the Raft log encoding of ops. If the field that a verb requires is not set, its
+// zero value is encoded. Fields that the verb does not use are omitted. Use WellFormed to detect
+// such operations.
 func AppendOps(b []byte, ops []Op) []byte {
 	b = binary.AppendUvarint(b, uint64(len(ops)))
 	for i := range ops {
@@ -24,7 +25,7 @@ func AppendOps(b []byte, ops []Op) []byte {
 	return b
 }
 
-// OpsSize returns an upper bound of what AppendOps appends.
+// OpsSize returns an upper bound on the number of bytes that AppendOps appends.
 func OpsSize(ops []Op) int {
 	n := binary.MaxVarintLen64
 	for i := range ops {
@@ -60,7 +61,7 @@ func orEmpty[T any](v *T) *T {
 	return v
 }
 
-// size returns an upper bound of the size of the operation's encoding.
+// size returns an upper bound on the encoded size of the operation.
 func (op *Op) size() int {
 	const number = binary.MaxVarintLen64
 	n := 2
@@ -108,12 +109,12 @@ func textsSize(m map[string]string) int {
 	return n
 }
 
-// AppendQuery appends the encoding of q between agents.
+// AppendQuery appends the agent RPC encoding of q.
 func AppendQuery(b []byte, q Query) []byte {
 	return appendString(appendString(append(b, byte(q.Kind)), q.Name), q.Separator)
 }
 
-// AppendAnswer appends the encoding of a between agents.
+// AppendAnswer appends the agent RPC encoding of a.
 func AppendAnswer(b []byte, a *Answer) []byte {
 	b = binary.AppendUvarint(b, a.Index)
 	b = appendList(b, a.Pairs, appendPair)
@@ -129,14 +130,14 @@ func AppendAnswer(b []byte, a *Answer) []byte {
 	return appendList(b, a.Sessions, appendSession)
 }
 
-// AppendOutcome appends the encoding of o between agents.
+// AppendOutcome appends the agent RPC encoding of o.
 func AppendOutcome(b []byte, o *Outcome) []byte {
 	b = binary.AppendUvarint(b, o.Index)
 	b = appendList(b, o.Results, appendResult)
 	return appendList(b, o.Failures, appendFailure)
 }
 
-// Bits of a Result that say which fields follow.
+// Flag bits that indicate which fields of an encoded Result follow.
 const (
 	resultPair = 1 << iota
 	resultPairs

@@ -8,8 +8,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Watched returns the keys on which the answer to q depends. Whenever the answer changes, one of these keys changes too. The answer stays
-// the same as long as none of them changes.
+// Watched returns the keys that the answer to q depends on. The answer changes only if one of these
+// keys changes.
 func Watched(q Query) (mvcc.SpaceID, []storage.Span) {
 	one := func(topic byte, name string) (mvcc.SpaceID, []storage.Span) {
 		return mvcc.SpaceCatalog, []storage.Span{storage.KeySpan(topicKey(topic, name))}
@@ -46,7 +46,8 @@ func Watched(q Query) (mvcc.SpaceID, []storage.Span) {
 	return 0, nil
 }
 
-// Look answers q from the state of r. The whole answer is of one revision, even if r is the engine itself and not a snapshot.
+// Look answers q from the state in r. The whole answer is read at a single revision, even if r is
+// the engine itself and not a snapshot.
 func Look(r storage.Reader, kv, cat *mvcc.Space, q Query) (Answer, error) {
 	if q.Kind == QueryPair && q.Name != "" {
 		return lookPair(r, kv, q.Name)
@@ -57,7 +58,7 @@ func Look(r storage.Reader, kv, cat *mvcc.Space, q Query) (Answer, error) {
 	case mvcc.SpaceConsulKV:
 		of = kv
 	case 0:
-		return Answer{}, fmt.Errorf("catalog: query of unknown kind %d", q.Kind)
+		return Answer{}, fmt.Errorf("catalog: unknown query kind %d", q.Kind)
 	}
 	s, err := pin(r, of)
 	if err != nil {
@@ -81,7 +82,8 @@ func Look(r storage.Reader, kv, cat *mvcc.Space, q Query) (Answer, error) {
 	return l.Answer, nil
 }
 
-// lookPair answers the most frequent query with one read, and with a second one if there is no such pair.
+// lookPair answers a single-key KV query, which is the most frequent query. It needs one read, or
+// two if the key does not exist.
 func lookPair(r storage.Reader, kv *mvcc.Space, key string) (Answer, error) {
 	span := storage.KeySpan([]byte(key))
 	page, err := kv.Read(r, mvcc.Query{Span: span, NoCount: true})
@@ -99,11 +101,11 @@ func lookPair(r storage.Reader, kv *mvcc.Space, key string) (Answer, error) {
 	return Answer{Index: uint64(max(1, min(rev, page.Revision)))}, nil
 }
 
-// looking is an answer that is being built.
+// looking builds the answer to a query.
 type looking struct {
 	space
 	Answer
-	exact bool // Index is set
+	exact bool // Index has already been set
 }
 
 func (l *looking) answer(q Query) (err error) {
@@ -144,7 +146,7 @@ func listOf[T any](s space, span storage.Span, one func(*mvcc.KV) (T, error)) ([
 	return readAll(list, one)
 }
 
-// found reads one row, if it exists.
+// found reads and decodes one row, and reports whether it exists.
 func found[T any](s space, key []byte, one func(*mvcc.KV) (T, error)) (v T, ok bool, err error) {
 	kv, ok, err := s.get(key)
 	if err != nil || !ok {
@@ -159,8 +161,8 @@ func (l *looking) pairs(prefix string) (err error) {
 	return err
 }
 
-// keys lists keys up to and including the first separator after the prefix, each once. After such a shortened key it skips all keys that
-// begin with it.
+// keys lists the distinct keys with the given prefix, each truncated after the first separator that
+// follows the prefix. After a truncated key, it skips all keys that begin with it.
 func (l *looking) keys(prefix, separator string) error {
 	span := tree(prefix)
 	for !span.Empty() {
@@ -207,7 +209,8 @@ func (l *looking) node(name string) error {
 	return err
 }
 
-// serviceNames reads the tags of each service. For filters it also reads the services and their nodes.
+// serviceNames reads the tags of each service. It also reads the services and their nodes, which
+// filters need.
 func (l *looking) serviceNames() (err error) {
 	if l.Services, err = listOf(l.space, under([]byte{tableService}), readService); err != nil {
 		return err
@@ -240,7 +243,8 @@ func (l *looking) serviceNames() (err error) {
 	return nil
 }
 
-// instances reads the index of a service's name. Its rows are sorted by node, then by service id.
+// instances reads the instances of a service from the service name index, which is sorted by node
+// and then by service ID.
 func (l *looking) instances(name string) error {
 	index, err := l.list(rows(tableInstance, fold(name)))
 	if err != nil {
@@ -277,10 +281,12 @@ func (l *looking) instances(name string) error {
 	return nil
 }
 
-// fewChecks is the largest number of checks for which all checks of a node are read together, instead of separately for each service.
+// fewChecks is the maximum number of checks on a node that are read together instead of separately
+// for each service.
 const fewChecks = 64
 
-// checksOn holds the checks of a node by the folded id of their service. If there are more than fewChecks, it holds only the node's own.
+// checksOn holds the checks on a node, keyed by folded service ID. If there are more than
+// maxBatchedChecks, it holds only the node-level checks.
 type checksOn struct {
 	node string
 	all  bool
@@ -306,7 +312,7 @@ func (l *looking) checksOn(node string) (checksOn, error) {
 	return on, err
 }
 
-// checksFor returns the checks of the node, then those of the service.
+// checksFor returns the node-level checks followed by the service's checks.
 func (l *looking) checksFor(on *checksOn, service string) ([]Check, error) {
 	own := on.of[service]
 	if !on.all {
@@ -318,7 +324,8 @@ func (l *looking) checksFor(on *checksOn, service string) ([]Check, error) {
 	return append(append([]Check(nil), on.of[""]...), own...), nil
 }
 
-// ownChecks reads the checks of a service of a node, or of the node itself.
+// ownChecks reads the checks of one service on a node, or the node-level checks if service is
+// empty.
 func (l *looking) ownChecks(node, service string) ([]Check, error) {
 	index, err := l.list(rows(tableOwnCheck, node, service))
 	if err != nil {

@@ -2,9 +2,10 @@ package catalog
 
 import "holdfast.dev/holdfast/internal/store/mvcc"
 
-// BelongsTo reports whether op can change only the node named name, with its services, checks and sessions. The name must be spelled as
-// it was registered: names that differ only in case mean the same node, but not the same owner. get reads a row of SpaceCatalog. Every
-// node may end a session that does not exist. Pairs belong to no node.
+// BelongsTo reports whether op can change only the node with the given name and that node's
+// services, checks and sessions. The name must match the registered spelling exactly: names that
+// differ only in case refer to the same node but not to the same owner. get reads a row of
+// SpaceCatalog. Any node may destroy a session that does not exist. KV entries belong to no node.
 func (op *Op) BelongsTo(name string, get func(key []byte) (mvcc.KV, bool, error)) (bool, error) {
 	if name == "" || !op.WellFormed() {
 		return false, nil
@@ -13,7 +14,7 @@ func (op *Op) BelongsTo(name string, get func(key []byte) (mvcc.KV, bool, error)
 	switch op.Verb.subject() {
 	case subjectNode:
 		node = op.Node.Name
-		if op.Node.ID != "" { // setting the id of another node renames that node
+		if op.Node.ID != "" { // using another node's ID would rename that node
 			owner, ok, err := get(rowKey(tableNodeID, fold(op.Node.ID)))
 			if err != nil || ok && string(owner.Value) != name {
 				return false, err

@@ -5,8 +5,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// SessionsAfter returns at most limit sessions whose ids are greater than after, sorted by id. A new leader reads all sessions with it,
-// page by page.
+// SessionsAfter returns up to limit sessions whose IDs are greater than after, sorted by ID. A new
+// leader uses it to read all sessions page by page.
 func SessionsAfter(r storage.Reader, cat *mvcc.Space, after string, limit int) ([]Session, error) {
 	span := rows(tableSession)
 	if after != "" {

@@ -8,7 +8,7 @@ import (
 
 const tooLarge = "transaction is too large: it reads more than may be answered or walked over at once"
 
-// pairOverhead is what a pair in a result counts besides its key and value.
+// pairOverhead is the size counted for a KV entry in a result, in addition to its key and value.
 const pairOverhead = 128
 
 func (a *application) pairOp(op *Op, r *Result) (*Failure, error) {
@@ -39,7 +39,7 @@ func (a *application) pairOp(op *Op, r *Result) (*Failure, error) {
 	case KVUnlock:
 		return a.unlock(p, &cur, ok, r)
 	case KVDelete, KVDeleteCAS:
-		if !ok { // it is already deleted
+		if !ok { // already deleted
 			return nil, nil
 		}
 		if op.Verb == KVDeleteCAS && p.ModifyIndex != cur.ModifyIndex {
@@ -51,7 +51,7 @@ func (a *application) pairOp(op *Op, r *Result) (*Failure, error) {
 	}
 }
 
-// pair returns a pair, with the changes of the batch so far.
+// pair returns a KV entry, including the changes staged by the batch.
 func (a *application) pair(key string) (Pair, bool, error) {
 	kv, ok, err := a.kv.get([]byte(key))
 	if err != nil || !ok {
@@ -61,7 +61,7 @@ func (a *application) pair(key string) (Pair, bool, error) {
 	return p, err == nil, err
 }
 
-// readPair carries out the verbs that only read.
+// readPair executes the read-only KV verbs.
 func (a *application) readPair(verb Verb, p, cur *Pair, ok bool, r *Result) (*Failure, error) {
 	switch {
 	case verb == KVCheckNotExists:
@@ -87,7 +87,7 @@ func (a *application) readPair(verb Verb, p, cur *Pair, ok bool, r *Result) (*Fa
 	return nil, nil
 }
 
-// setPair writes value and flags of p. The lock stays as in cur.
+// setPair writes the value and flags of p and preserves the lock state of cur.
 func (a *application) setPair(p, cur *Pair, exists bool, r *Result) error {
 	next := Pair{Key: p.Key, Value: p.Value, Flags: p.Flags}
 	if exists {
@@ -109,7 +109,8 @@ func (a *application) writePair(p *Pair, r *Result) error {
 	return nil
 }
 
-// lock acquires the pair for a session. If the session already holds it, only value and flags are written.
+// lock acquires the lock on a KV entry for a session. If the session already holds the lock, only
+// the value and flags are written.
 func (a *application) lock(p, cur *Pair, exists bool, r *Result) (*Failure, error) {
 	if p.Session == "" {
 		return refused("missing session"), nil
@@ -145,7 +146,7 @@ func (a *application) lock(p, cur *Pair, exists bool, r *Result) (*Failure, erro
 	return nil, a.writePair(&next, r)
 }
 
-// unlock releases the pair and writes value and flags.
+// unlock releases the lock on a KV entry and writes its value and flags.
 func (a *application) unlock(p, cur *Pair, exists bool, r *Result) (*Failure, error) {
 	if p.Session == "" {
 		return refused("missing session"), nil
@@ -160,7 +161,7 @@ func (a *application) unlock(p, cur *Pair, exists bool, r *Result) (*Failure, er
 	return nil, a.writePair(&next, r)
 }
 
-// deletePair deletes a pair that exists, with its lock. There is no lock-delay afterwards.
+// deletePair deletes an existing KV entry and its lock. No lock-delay applies afterwards.
 func (a *application) deletePair(p *Pair) error {
 	if p.Session != "" {
 		if _, err := a.drop(rowKey(tableLock, p.Session, p.Key)); err != nil {
@@ -201,7 +202,7 @@ func (a *application) deleteTree(prefix string) (*Failure, error) {
 		if p, bad = readPair(kv); bad != nil {
 			return false
 		}
-		p.Value = nil // do not keep the values of all pairs in memory
+		p.Value = nil // avoid holding all values in memory
 		found = append(found, p)
 		return true
 	})
@@ -219,9 +220,10 @@ func (a *application) deleteTree(prefix string) (*Failure, error) {
 	return nil, nil
 }
 
-// A lock-delay has two rows: one to find it by its key, and one to find those that have ended. Ended ones are removed little by little.
+// A lock-delay has two rows: one keyed by the KV key, and one keyed by expiry time. Expired
+// lock-delays are removed incrementally.
 
-const delaysDropped = 16 // at most, each time a session begins or ends
+const delaysDropped = 16 // maximum number removed each time a session is created or destroyed
 
 func (a *application) delay(key string) (until int64, ok bool, err error) {
 	kv, ok, err := a.cat.get(rowKey(tableDelay, key))
@@ -234,13 +236,14 @@ func (a *application) delay(key string) (until int64, ok bool, err error) {
 	return int64(binary.BigEndian.Uint64(kv.Value)), true, nil
 }
 
-// runs reports whether a lock-delay with this end is still running. No delay is longer than a minute; if it seems to be, the clock of the
-// leader that set it was ahead, and the delay does not count.
+// runs reports whether a lock-delay that expires at until is still active. No delay is longer than
+// a minute. A delay that appears longer was set by a leader whose clock was ahead, and is ignored.
 func (a *application) runs(until int64) bool {
 	return until > a.time && (a.level < levelConsulRules || until-a.time <= maxLockDelay/millisecond)
 }
 
-// setDelay prevents the key from being locked until that time. It replaces an earlier end, but not a later one.
+// setDelay prevents the key from being locked before until. It extends an existing delay but never
+// shortens it.
 func (a *application) setDelay(key string, until int64) error {
 	old, ok, err := a.delay(key)
 	if err != nil || ok && old >= until && a.runs(old) {
@@ -265,11 +268,11 @@ func (a *application) dropDelay(key string, until int64) error {
 	return err
 }
 
-// dropOverDelays removes some of the ended delays.
+// dropOverDelays removes some of the expired lock-delays.
 func (a *application) dropOverDelays() error {
 	var over [][]byte
 	span := under([]byte{tableDelayEnd})
-	if a.swept != nil { // do not read the delays again that the batch has already removed
+	if a.swept != nil { // skip the delays that the batch has already removed
 		span.Start = a.swept
 	}
 	a.swept = span.End

@@ -13,7 +13,7 @@ const (
 	Critical = "critical"
 )
 
-// SerfHealth is the check by which gossip says whether a node is alive.
+// SerfHealth is the ID of the check through which gossip reports whether a node is alive.
 const SerfHealth = "serfHealth"
 
 func (a *application) nodeOp(op *Op, r *Result) (*Failure, error) {
@@ -52,7 +52,7 @@ func (a *application) nodeOp(op *Op, r *Result) (*Failure, error) {
 	return a.setNode(&n, &cur, ok, r)
 }
 
-// getNode finds a node by its id if n has one, and otherwise by its name.
+// getNode finds a node by its ID if n has an ID, and otherwise by its name.
 func (a *application) getNode(n *Node, r *Result) (*Failure, error) {
 	name := n.Name
 	if n.ID != "" {
@@ -76,7 +76,8 @@ func (a *application) getNode(n *Node, r *Result) (*Failure, error) {
 	return a.charge(len(appendNode(nil, &cur))), nil
 }
 
-// charge subtracts n bytes from what the results of the batch may take. It returns a failure if there is not enough left.
+// charge deducts n bytes from the batch's result budget. It returns a failure if the budget is
+// exceeded.
 func (a *application) charge(n int) *Failure {
 	if a.bytes -= n; a.bytes < 0 {
 		return refused(tooLarge)
@@ -84,9 +85,10 @@ func (a *application) charge(n int) *Failure {
 	return nil
 }
 
-// setNode writes a node; cur is the present one with that name. An id belongs to one node: if the name is new, the node with that id is
-// renamed, and everything that was registered under the old name is deleted. A name that belongs to another id can be taken over only if
-// gossip does not report that node as alive.
+// setNode writes a node. cur is the existing node with that name. Node IDs are unique, so if the ID
+// is registered under a different name, that node is renamed, and everything registered under the
+// old name is deleted. A name that belongs to another ID can be reused only if gossip does not
+// report that node as alive.
 func (a *application) setNode(n, cur *Node, ok bool, r *Result) (*Failure, error) {
 	if n.ID == "" {
 		n.ID = cur.ID
@@ -146,7 +148,8 @@ func (a *application) deleteNode(n *Node) error {
 	if err := a.endSessionsOf(tableNodeSess, fold(n.Name)); err != nil {
 		return err
 	}
-	// Delete all checks first: to find them separately for each service, the index would have to be read too.
+	// Delete all checks first, because finding them separately for each service would also require
+	// reading the index.
 	checks, err := a.checksOf(n.Name)
 	if err != nil {
 		return err
@@ -258,7 +261,7 @@ func instanceKey(s *Service) []byte {
 	return rowKey(tableInstance, fold(s.Name), fold(s.Node), fold(s.ID))
 }
 
-// relabelChecks writes a service's name and tags into its checks.
+// relabelChecks copies a service's name and tags to its checks.
 func (a *application) relabelChecks(s *Service) error {
 	checks, err := a.checksOfService(s)
 	if err != nil {
@@ -266,7 +269,7 @@ func (a *application) relabelChecks(s *Service) error {
 	}
 	for i := range checks {
 		c := &checks[i]
-		a.checkChanged(c) // for the topics of its new service name
+		a.checkChanged(c) // touches the topics of the service name before the change
 		c.ServiceName, c.ServiceTags = s.Name, s.Tags
 		if _, changed, err := a.cat.put(checkKey(c), checkRow(*c)); err != nil {
 			return err
@@ -395,12 +398,13 @@ func (a *application) setCheck(c, cur *Check, ok bool, r *Result) (*Failure, err
 
 func checkKey(c *Check) []byte { return rowKey(tableCheck, fold(c.Node), fold(c.ID)) }
 
-// ownerKey returns the index row by which the checks of a service are found, or of the node if the check belongs to no service.
+// ownerKey returns the key of the index row that links a check to its service, or to its node for a
+// node-level check.
 func ownerKey(c *Check) []byte {
 	return rowKey(tableOwnCheck, fold(c.Node), fold(c.ServiceID), fold(c.ID))
 }
 
-// deleteCheck deletes a check, and with it the sessions that depend on it.
+// deleteCheck deletes a check and the sessions that depend on it.
 func (a *application) deleteCheck(c *Check) error {
 	a.cat.remove(checkKey(c))
 	if _, err := a.drop(ownerKey(c)); err != nil {
@@ -419,7 +423,7 @@ func (a *application) node(name string) (Node, bool, error) {
 	return n, err == nil, err
 }
 
-// nameOf returns the name of the node with an id.
+// nameOf returns the name of the node with the given ID.
 func (a *application) nameOf(id string) (string, bool, error) {
 	kv, ok, err := a.cat.get(rowKey(tableNodeID, fold(id)))
 	return string(kv.Value), ok, err

@@ -7,7 +7,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Restores reports whether op may be in a batch for Replace: it sets a node, a service, a check, a session or a pair.
+// Restores reports whether op is allowed in a batch for Replace, that is, whether it sets a node,
+// service, check, session or KV entry.
 func (op *Op) Restores() bool {
 	switch op.Verb {
 	case NodeSet, ServiceSet, CheckSet, SessionCreate, KVSet:
@@ -16,16 +17,18 @@ func (op *Op) Restores() bool {
 	return false
 }
 
-// Replace replaces all pairs and the whole catalog by what the operations of a batch set. Each has to come after those that it depends on:
-// nodes, services, checks, sessions, pairs, as Copy returns them. Unlike a batch of Apply, a pair keeps the LockIndex of the operation, and
-// its Session, if that is in the batch.
+// Replace replaces all KV entries and the entire catalog with the contents of a batch. Each
+// operation must follow the operations that it depends on, in the order that Copy produces: nodes,
+// services, checks, sessions, KV entries. Unlike Apply, Replace preserves a KV entry's LockIndex,
+// and also its Session if that session is in the batch.
 //
-// If an operation fails, nothing changes, and Outcome.Failures has it. Pairs that are the same as before keep their indexes; everything in
-// the catalog gets new ones. Lock-delays end.
+// If an operation fails, nothing is changed, and the failure is reported in Outcome.Failures.
+// Unchanged KV entries keep their indexes, and all catalog entries get new indexes. All lock-delays
+// are cleared.
 func Replace(kv, cat *mvcc.Writer, b Batch) (Outcome, error) {
 	a := newApplication(kv, cat, b.Time, true)
 	a.level = b.Level
-	a.visits, a.rows = math.MaxInt, math.MaxInt // what was there before must not prevent a restore
+	a.visits, a.rows = math.MaxInt, math.MaxInt // the size of the existing data must not prevent a restore
 	if err := a.clearCatalog(); err != nil {
 		return Outcome{}, err
 	}
@@ -48,7 +51,7 @@ func Replace(kv, cat *mvcc.Writer, b Batch) (Outcome, error) {
 	if at, err := a.replacePairs(b.Ops[pairs:]); err != nil {
 		return Outcome{}, err
 	} else if at >= 0 {
-		f := refused("it does not belong there")
+		f := refused("the entry is out of order or has an empty key")
 		f.Op = pairs + at
 		return Outcome{Failures: []Failure{*f}}, nil
 	}
@@ -73,7 +76,8 @@ func (a *application) clearCatalog() error {
 	return nil
 }
 
-// replacePairs stages the pairs of ops in place of all others. at is the place of an operation that does not set a pair; -1: there is none.
+// replacePairs stages the KV entries in ops and deletes all other KV entries. at is the index of
+// the first operation that does not set a KV entry, or -1.
 func (a *application) replacePairs(ops []Op) (at int, err error) {
 	kept := make(map[string]bool, len(ops))
 	for i := range ops {
@@ -115,11 +119,12 @@ func (a *application) replacePairs(ops []Op) (at int, err error) {
 	return -1, nil
 }
 
-// copied is how many rows Copy reads at once.
+// copied is the number of rows that Copy reads per page.
 const copied = 256
 
-// Copy calls f with the operations that set everything in the two spaces, in the order in which Replace takes them: each node with its services
-// and then its checks, all sessions, all pairs. It ends after an error of f. Memory is bounded by some rows.
+// Copy calls f with the operations that recreate both spaces, in the order that Replace expects:
+// each node followed by its services and checks, then all sessions, then all KV entries. It stops
+// if f returns an error. It holds only a few pages of rows in memory.
 func Copy(r storage.Reader, kv, cat *mvcc.Space, f func(*Op) error) error {
 	err := eachRow(r, cat, rows(tableNode), func(row *mvcc.KV) error {
 		n, err := readNode(row)
@@ -169,7 +174,7 @@ func Copy(r storage.Reader, kv, cat *mvcc.Space, f func(*Op) error) error {
 	})
 }
 
-// eachRow calls f for the newest rows of span, in order.
+// eachRow calls f with the latest version of each row in span, in order.
 func eachRow(r storage.Reader, s *mvcc.Space, span storage.Span, f func(*mvcc.KV) error) error {
 	for {
 		page, err := s.Read(r, mvcc.Query{Span: span, Limit: copied, MaxBytes: pageBytes, NoCount: true})

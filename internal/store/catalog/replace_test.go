@@ -131,10 +131,10 @@ func TestReplaceFails(t *testing.T) {
 	b.must(node("n"), set("a", "1"))
 	before := b.dump()
 	for what, ops := range map[string][]Op{
-		"Missing node registration":               {node("x"), check("other", "c", "", Passing)},
-		"Missing check 'c' registration":          {node("x"), session("s", "x", "c")},
-		"it does not belong there":                {node("x"), set("a", "2"), node("y")},
-		"Check 'serfHealth' is in critical state": {node("x"), check("x", "serfHealth", "", Critical), session("s", "x", "serfHealth")},
+		"Missing node registration":                     {node("x"), check("other", "c", "", Passing)},
+		"Missing check 'c' registration":                {node("x"), session("s", "x", "c")},
+		"the entry is out of order or has an empty key": {node("x"), set("a", "2"), node("y")},
+		"Check 'serfHealth' is in critical state":       {node("x"), check("x", "serfHealth", "", Critical), session("s", "x", "serfHealth")},
 	} {
 		out := b.replace(ops)
 		if len(out.Failures) != 1 || out.Failures[0].What != what || out.Failures[0].Op != len(ops)-1 {

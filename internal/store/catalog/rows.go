@@ -9,24 +9,26 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// The tables of SpaceCatalog: the first byte of a key. They are on disk.
+// The tables of SpaceCatalog, identified by the first byte of a key. These values are stored on
+// disk.
 const (
-	tableNode      = 'N' // node                    -> Node
-	tableNodeID    = 'U' // node's id               -> name of the node
-	tableService   = 'S' // node, service id        -> Service
-	tableInstance  = 'I' // service, node, id       -> nothing: instances by the name of their service
-	tableCheck     = 'C' // node, check id          -> Check
-	tableOwnCheck  = 'K' // node, service id, check -> nothing: checks by their service, or none if they are the node's
-	tableSession   = 'E' // session                 -> Session
-	tableNodeSess  = 'F' // node, session           -> nothing: sessions by node
-	tableCheckSess = 'G' // node, check, session     -> nothing: sessions by the checks that they depend on
-	tableLock      = 'L' // session, key            -> nothing: what the session holds
-	tableDelay     = 'D' // key                     -> until when it cannot be locked
-	tableDelayEnd  = 'Q' // until, key              -> nothing: delays in the order of their ends
-	tableTopic     = 'T' // topic, name             -> nothing: changes when what the topic is about changes
+	tableNode      = 'N' // node -> Node
+	tableNodeID    = 'U' // node ID -> node name
+	tableService   = 'S' // node, service ID -> Service
+	tableInstance  = 'I' // service name, node, ID -> empty; index of instances by service name
+	tableCheck     = 'C' // node, check ID -> Check
+	tableOwnCheck  = 'K' // node, service ID, check -> empty; index of checks by service (no ID for node checks)
+	tableSession   = 'E' // session -> Session
+	tableNodeSess  = 'F' // node, session -> empty; index of sessions by node
+	tableCheckSess = 'G' // node, check, session -> empty; index of sessions by check
+	tableLock      = 'L' // session, key -> empty; index of the locks that a session holds
+	tableDelay     = 'D' // key -> expiry time of its lock-delay
+	tableDelayEnd  = 'Q' // expiry time, key -> empty; index of lock-delays by expiry time
+	tableTopic     = 'T' // topic, name -> empty; rewritten whenever the topic's subject changes
 )
 
-// The topics: the second byte of a topic's key. The topic of one node, service or check exists as long as that does.
+// The topics, identified by the second byte of a topic's key. The topic of a node, service or check
+// exists as long as its subject exists.
 const (
 	topicNodes         = 'n' // all nodes
 	topicNode          = 'N' // one node and its services
@@ -34,7 +36,7 @@ const (
 	topicInstances     = 'i' // the instances of a service, with their nodes and checks
 	topicServiceChecks = 'c' // the checks of a service
 	topicNodeChecks    = 'h' // the checks of a node and of its services
-	topicStates        = 'a' // the checks in a state, or in any
+	topicStates        = 'a' // the checks in a given state, or in any state
 	topicSessions      = 'e' // all sessions
 	topicNodeSessions  = 'f' // the sessions of a node
 )
@@ -43,9 +45,9 @@ const anyState = "any"
 
 const rowVersion = 1
 
-// fold returns the form of a name that row keys use. The names and ids of nodes, services and checks ignore the case of ASCII letters,
-// as DNS does. Other letters stay as they are: their lower case depends on the Unicode tables of a build, which may differ between
-// members.
+// fold returns the form of a name that is used in row keys. As in DNS, the names and IDs of nodes,
+// services and checks are case-insensitive for ASCII letters. Other letters are left unchanged,
+// because their lower case depends on a build's Unicode tables, which may differ between members.
 func fold(name string) string {
 	for i := 0; i < len(name); i++ {
 		if c := name[i]; c >= 'A' && c <= 'Z' {
@@ -61,8 +63,8 @@ func fold(name string) string {
 	return name
 }
 
-// appendPart appends a name in an encoding that keeps the order of names and in which no name is the beginning of another: byte 0
-// becomes 01 01, 1 becomes 01 02, and 0 ends the name.
+// appendPart appends a name in an order-preserving, prefix-free encoding: byte 0 becomes 01 01,
+// byte 1 becomes 01 02, and a 0 byte terminates the name.
 func appendPart(b []byte, part string) []byte {
 	for i := 0; i < len(part); i++ {
 		if c := part[i]; c <= 1 {
@@ -74,7 +76,7 @@ func appendPart(b []byte, part string) []byte {
 	return append(b, 0)
 }
 
-// cutPart reads what appendPart wrote.
+// cutPart decodes the output of appendPart.
 func cutPart(b []byte) (part string, rest []byte, err error) {
 	out := make([]byte, 0, len(b))
 	for i := 0; i < len(b); i++ {
@@ -129,7 +131,7 @@ func under(prefix []byte) storage.Span {
 // rows returns the span of the rows of table that begin with the given parts.
 func rows(table byte, parts ...string) storage.Span { return under(rowKey(table, parts...)) }
 
-// tree returns the span of the pairs whose keys begin with prefix.
+// tree returns the span of the KV entries whose keys begin with prefix.
 func tree(prefix string) storage.Span {
 	if prefix == "" {
 		return storage.Span{Start: []byte{0}}
@@ -138,10 +140,10 @@ func tree(prefix string) storage.Span {
 }
 
 func corrupt(what string) error {
-	return fmt.Errorf("catalog: row of a %s: %w", what, storage.ErrCorrupt)
+	return fmt.Errorf("catalog: decode %s row: %w", what, storage.ErrCorrupt)
 }
 
-// pairHead is what a pair's row holds before its value: version, flags, lock index, session.
+// pairRow encodes the row of a KV entry: version, flags, lock index, session and value.
 func pairRow(p *Pair) []byte {
 	b := make([]byte, 0, 1+2*binary.MaxVarintLen64+2+len(p.Session)+len(p.Value))
 	b = binary.AppendUvarint(append(b, rowVersion), p.Flags)
@@ -149,7 +151,7 @@ func pairRow(p *Pair) []byte {
 	return append(b, p.Value...)
 }
 
-// readPair reads a pair; its value aliases the row.
+// readPair decodes a KV entry. Its value aliases the row.
 func readPair(kv *mvcc.KV) (Pair, error) {
 	p := Pair{Key: string(kv.Key), CreateIndex: uint64(kv.CreateRevision), ModifyIndex: uint64(kv.ModRevision)}
 	d := decoder{wire.Reader{B: kv.Value}}
@@ -166,7 +168,7 @@ func readPair(kv *mvcc.KV) (Pair, error) {
 	return p, nil
 }
 
-// The rows of the catalog hold the structs without their indexes, which are the revisions of the row.
+// Catalog rows store the structs without their indexes, which are derived from the row's revisions.
 
 func nodeRow(n Node) []byte {
 	n.CreateIndex, n.ModifyIndex = 0, 0
@@ -242,8 +244,8 @@ func keyParts(key []byte, n int) ([]string, error) {
 	return parts, nil
 }
 
-// SessionChange reports whether an event of SpaceCatalog is the beginning of a session, with the session, or the end of
-// one, with its ID only.
+// SessionChange reports whether a SpaceCatalog event creates or deletes a session. For a creation,
+// it returns the session. For a deletion, only the session's ID is set.
 func SessionChange(e *mvcc.Event) (s Session, ended, ok bool, err error) {
 	if len(e.KV.Key) == 0 || e.KV.Key[0] != tableSession {
 		return Session{}, false, false, nil

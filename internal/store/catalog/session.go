@@ -6,8 +6,8 @@ const (
 	behaviorRelease = "release"
 	behaviorDelete  = "delete"
 
-	maxLockDelay = 60_000_000_000 // nanoseconds; a session may ask for more
-	millisecond  = 1_000_000      // nanoseconds
+	maxLockDelay = 60_000_000_000 // in nanoseconds; longer requested delays are capped
+	millisecond  = 1_000_000      // in nanoseconds
 )
 
 func (a *application) sessionOp(op *Op, r *Result) (*Failure, error) {
@@ -69,7 +69,7 @@ func (a *application) createSession(asked *Session, r *Result) (*Failure, error)
 	return nil, nil
 }
 
-// checks returns the ids of all checks that a session depends on.
+// checks returns the IDs of all checks that a session depends on.
 func (s *Session) checks() []string {
 	ids := append([]string{}, s.NodeChecks...)
 	for i := range s.ServiceChecks {
@@ -78,7 +78,8 @@ func (s *Session) checks() []string {
 	return ids
 }
 
-// indexKeys returns the index rows by which the session is found from its node and its checks. A check that is named twice has one row.
+// indexKeys returns the keys of the index rows that link the session to its node and checks. A
+// check that is listed twice has only one row.
 func (s *Session) indexKeys() [][]byte {
 	keys := [][]byte{rowKey(tableNodeSess, fold(s.Node), s.ID)}
 	for _, id := range s.checks() {
@@ -104,8 +105,9 @@ func (a *application) checksPass(s *Session) (*Failure, error) {
 	return nil, nil
 }
 
-// endSession invalidates a session. Its locks are released, or their pairs deleted, as its behavior says. The keys cannot be locked again
-// before the lock-delay has ended. For an unknown session it does nothing.
+// endSession invalidates a session. Depending on the session's behavior, its locks are released or
+// the locked KV entries are deleted. The keys cannot be locked again until the lock-delay expires.
+// endSession does nothing if the session does not exist.
 func (a *application) endSession(id string) error {
 	key := rowKey(tableSession, id)
 	kv, ok, err := a.cat.get(key)
@@ -123,7 +125,8 @@ func (a *application) endSession(id string) error {
 		}
 	}
 	a.sessionChanged(&s)
-	// The locks do not count against the limit of rows until they are removed: a session has to end, however many locks it holds.
+	// The locks do not count against the row limit until they are removed, because it must be
+	// possible to invalidate a session regardless of how many locks it holds.
 	locks, err := a.cat.collect(rows(tableLock, id), true)
 	if err != nil {
 		return err
@@ -165,7 +168,8 @@ func (a *application) freeLock(s *Session, key string) error {
 	return a.setDelay(key, a.time+min(wait, math.MaxInt64-max(a.time, 0)))
 }
 
-// endSessionsOf invalidates the sessions that the given rows of an index name in their last part.
+// endSessionsOf invalidates the sessions whose IDs are the last key part of the matching index
+// rows.
 func (a *application) endSessionsOf(index byte, of ...string) error {
 	held, err := a.cat.list(rows(index, of...))
 	if err != nil {

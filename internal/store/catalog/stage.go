@@ -9,33 +9,36 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Bounds on what a member reads for one batch. The outcome of Apply depends on them, so they must be the same on all members.
+// Limits on how much a member reads for one batch. The outcome of Apply depends on them, so they
+// must be the same on all members.
 const (
-	MaxResultBytes = 16 << 20 // keys and values in the results
-	maxVisited     = 4 << 20  // pairs that are read, including those that the batch has deleted
-	maxRows        = 1 << 20  // rows of the catalog that are read, counted in the same way
-	firstRows      = 8        // rows that are read first: most spans have no more
+	MaxResultBytes = 16 << 20 // total size of the keys and values in the results
+	maxVisited     = 4 << 20  // KV entries read, including entries that the batch has deleted
+	maxRows        = 1 << 20  // catalog rows read, including rows that the batch has deleted
+	firstRows      = 8        // size of the first page, which is enough for most spans
 	pageRows       = 512
 	pageBytes      = 1 << 20
 )
 
-// stage collects the changes that a batch makes to one space. The Writer gets them only at flush, so they can still be discarded.
+// stage collects the changes that a batch makes to one space. They are passed to the Writer only by
+// flush, so they can be discarded until then.
 type stage struct {
 	w      *mvcc.Writer
 	rows   map[string]staged
-	keys   ordered.Set[string] // of rows
+	keys   ordered.Set[string] // sorted keys of rows
 	writes []write
-	visits *int // rows that the batch may still read
+	visits *int // number of rows that the batch may still read
 
-	// cached holds the writer's rows of spans that were read and have at most firstRows rows. They do not change before flush. The cache
-	// also avoids skipping the same deleted rows again, which no limit counts.
+	// cached holds the writer's rows for previously read spans that have at most firstRows rows.
+	// These rows do not change before flush. The cache also avoids repeatedly skipping the same
+	// deleted rows, which no limit accounts for.
 	cached map[[2]string][]mvcc.KV
 }
 
-// errTooMuch ends a batch that reads more rows than allowed.
+// errTooMuch aborts a batch that reads more rows than allowed.
 var errTooMuch = errors.New("catalog: the batch reads too many rows")
 
-// staged is a key with the changes of the batch so far.
+// staged is the state of a key after the changes staged so far.
 type staged struct {
 	kv   mvcc.KV
 	live bool
@@ -43,10 +46,10 @@ type staged struct {
 
 type write struct {
 	key   []byte
-	value []byte // nil: delete
+	value []byte // nil for a delete
 }
 
-// get returns the newest version of key, with the changes of the batch so far.
+// get returns the latest version of key, including staged changes.
 func (s *stage) get(key []byte) (mvcc.KV, bool, error) {
 	if row, ok := s.rows[string(key)]; ok {
 		return row.kv, row.live, nil
@@ -62,8 +65,8 @@ func (s *stage) exists(key []byte) (bool, error) {
 	return ok, err
 }
 
-// put stages a new version of key, unless its value is the same as the present one. It returns the resulting version and whether it is
-// new.
+// put stages a new version of key unless the value is unchanged. It returns the resulting version
+// and whether that version is new.
 func (s *stage) put(key, value []byte) (kv mvcc.KV, changed bool, err error) {
 	cur, live, err := s.get(key)
 	if err != nil || live && bytes.Equal(cur.Value, value) {
@@ -72,7 +75,7 @@ func (s *stage) put(key, value []byte) (kv mvcc.KV, changed bool, err error) {
 	return s.force(key, value, cur, live), true, nil
 }
 
-// touch stages a new version of key without a value, even if the present one has none either.
+// touch stages a new version of key with an empty value, even if the current value is also empty.
 func (s *stage) touch(key []byte) error {
 	cur, live, err := s.get(key)
 	if err != nil {
@@ -114,7 +117,7 @@ func below[T string | []byte](key T) func(string) bool {
 	return func(k string) bool { return k < string(key) }
 }
 
-// stagedIn returns a cursor over the staged keys of span.
+// stagedIn returns a cursor over the staged keys in span.
 func (s *stage) stagedIn(span storage.Span) ordered.Cursor[string] {
 	if span.End == nil {
 		return s.keys.Walk(below(span.Start), nil)
@@ -122,13 +125,15 @@ func (s *stage) stagedIn(span storage.Span) ordered.Cursor[string] {
 	return s.keys.Walk(below(span.Start), below(span.End))
 }
 
-// each calls fn for every key of span, in order, with the changes of the batch so far, until fn returns false. fn must not stage anything.
+// each calls fn for every key in span, in order and including staged changes, until fn returns
+// false. fn must not stage any changes.
 func (s *stage) each(span storage.Span, fn func(kv *mvcc.KV) bool) error {
 	return s.walk(span, false, fn)
 }
 
-// walk does the work of each. Every row counts against visits. If own is set, only rows count that the batch has deleted: that is for
-// callers that delete all rows that they find, so that each row counts once.
+// walk implements each. Every row counts against visits. If deleting is set, only rows that the
+// batch has already deleted count. This is for callers that delete every row that they find, so
+// that each row counts only once.
 func (s *stage) walk(span storage.Span, own bool, fn func(kv *mvcc.KV) bool) error {
 	visit := func(kv *mvcc.KV, live bool) (more bool, err error) {
 		if !own || !live {
@@ -140,7 +145,7 @@ func (s *stage) walk(span storage.Span, own bool, fn func(kv *mvcc.KV) bool) err
 		return !live || fn(kv), nil
 	}
 	mine := s.stagedIn(span)
-	// before visits the staged keys below key, and key itself if it is staged.
+	// before visits the staged keys that sort before key, and key itself if it is staged.
 	before := func(key []byte) (hit, more bool, err error) {
 		for {
 			k, ok := mine.Value()
@@ -182,7 +187,7 @@ func (s *stage) walk(span storage.Span, own bool, fn func(kv *mvcc.KV) bool) err
 	return err
 }
 
-// page reads the writer's first rows of span.
+// page reads the first rows of span from the writer.
 func (s *stage) page(span storage.Span, rows int64) (mvcc.Page, error) {
 	key := [2]string{string(span.Start), string(span.End)}
 	if list, ok := s.cached[key]; ok {
@@ -210,7 +215,7 @@ func (s *stage) collect(span storage.Span, own bool) ([]mvcc.KV, error) {
 	return all, err
 }
 
-// any reports whether span holds a key.
+// any reports whether span contains a key.
 func (s *stage) any(span storage.Span) (bool, error) {
 	found := false
 	err := s.each(span, func(*mvcc.KV) bool {
@@ -247,7 +252,7 @@ type space struct {
 	rev int64
 }
 
-// pin returns the space at its present revision, for all reads through it.
+// pin returns a reader for the space that is fixed at its current revision.
 func pin(r storage.Reader, s *mvcc.Space) (space, error) {
 	page, err := s.Read(r, mvcc.Query{Span: storage.Span{End: []byte{}}, NoCount: true})
 	return space{r: r, s: s, rev: page.Revision}, err
@@ -266,7 +271,8 @@ func (s space) list(span storage.Span) ([]mvcc.KV, error) {
 	return page.KVs, err
 }
 
-// newest returns the index of span: the revision of the newest change in it, up to the pinned revision, and at least 1.
+// newest returns the index of span, which is the revision of its latest change. The index is at
+// least 1 and at most the pinned revision.
 func (s space) newest(span storage.Span) (uint64, error) {
 	rev, err := s.s.LastModified(s.r, span)
 	return uint64(max(1, min(rev, s.rev))), err

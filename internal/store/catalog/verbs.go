@@ -1,6 +1,6 @@
 package catalog
 
-// subject is the field of an Op that its verb names.
+// subject identifies the Op field that a verb uses.
 type subject uint8
 
 const (
@@ -28,7 +28,7 @@ func (v Verb) subject() subject {
 	return subjectNone
 }
 
-// Writes reports whether v may change something.
+// Writes reports whether v may modify the state.
 func (v Verb) Writes() bool {
 	switch v {
 	case KVGet, KVGetOrEmpty, KVGetTree, KVCheckSession, KVCheckIndex, KVCheckNotExists, NodeGet, ServiceGet, CheckGet:
@@ -37,8 +37,8 @@ func (v Verb) Writes() bool {
 	return v.subject() != subjectNone
 }
 
-// Grows reports whether v may make the state larger. The others (delete, unlock, the end of a session) are allowed while there is no space
-// left.
+// Grows reports whether v may increase the size of the state. The other verbs (delete, unlock, and
+// session destruction or expiry) are allowed even when there is no space left.
 func (v Verb) Grows() bool {
 	switch v {
 	case KVUnlock, KVDelete, KVDeleteCAS, KVDeleteTree, NodeDelete, NodeDeleteCAS, ServiceDelete, ServiceDeleteCAS,
@@ -48,7 +48,8 @@ func (v Verb) Grows() bool {
 	return v.Writes()
 }
 
-// WellFormed reports whether op has a known verb and exactly the field that the verb needs. Any other Op cannot be encoded.
+// WellFormed reports whether op has a known verb and sets exactly the field that the verb requires.
+// Any other Op cannot be encoded.
 func (op *Op) WellFormed() bool {
 	set := [...]bool{
 		subjectNone: false, subjectPair: op.Pair != nil, subjectNode: op.Node != nil, subjectService: op.Service != nil,

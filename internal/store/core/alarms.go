@@ -12,23 +12,25 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Alarms lists and changes alarms, and raises the one of this member for a lack of space: because the quota is used up, or the disk is full.
+// Alarms is the part of Core that lists, raises and clears alarms; callers reach it as Core.Alarms.
+// It raises this member's NOSPACE alarm when the quota is exceeded or the disk is full.
 type Alarms struct {
 	*base
-	freeDisk func() (int64, error) // nil: no alarm is raised for a full disk
+	freeDisk func() (int64, error) // if nil, no alarm is raised for a full disk
 
-	// Only for Tick.
-	quotaAt  time.Time // no alarm for the quota is proposed before
-	lookAt   time.Time // time of the next check of the disk
-	full     bool      // this run has raised NOSPACE because of the disk, and clears it itself
-	clearing bool      // clearing the alarm was proposed; the proposal may be lost, so full stays set until the alarm is cleared
-	failed   bool      // the last check failed
+	// The following fields are used only by Tick.
+	quotaAt  time.Time // earliest time to propose another quota alarm
+	lookAt   time.Time // time of the next disk check
+	full     bool      // this process raised NOSPACE for a full disk and will clear it
+	clearing bool      // clearing was proposed; full stays set in case the proposal is lost
+	failed   bool      // the last disk check failed
 
-	inherited atomic.Bool // set by any goroutine: an earlier run of this member raised NOSPACE
-	cleared   atomic.Bool // set by the applier: the alarm was cleared
+	inherited atomic.Bool // set by any goroutine if NOSPACE was raised before the last restart
+	cleared   atomic.Bool // set by the applier when the alarm has been cleared
 }
 
-// Alarms lists the alarms of a member (0: all) of a kind (AlarmNone: any).
+// Alarms lists the alarms that match filter. A member ID of 0 matches all members, and AlarmNone
+// matches all kinds.
 func (a *Alarms) Alarms(ctx context.Context, who policy.Principal, filter state.Alarm) ([]state.Alarm, error) {
 	if err := a.checkRead(ctx, false); err != nil {
 		return nil, err
@@ -59,7 +61,7 @@ func (a *Alarms) ChangeAlarm(ctx context.Context, who policy.Principal, r state.
 	return res.Alarms, nil
 }
 
-// tickQuota raises NOSPACE when the applied data is larger than the quota.
+// tickQuota raises NOSPACE when the applied data exceeds the quota.
 func (a *Alarms) tickQuota(now time.Time) {
 	g := a.acquire()
 	defer g.release()
@@ -71,12 +73,13 @@ func (a *Alarms) tickQuota(now time.Time) {
 		return
 	}
 	a.quotaAt = now.Add(a.timeout)
-	a.proposeInternal(&state.AlarmChange{Alarm: state.Alarm{Member: a.member, Kind: state.AlarmNoSpace}, Raise: true}, a.logFailure("the alarm for a full space"))
+	a.proposeInternal(&state.AlarmChange{Alarm: state.Alarm{Member: a.member, Kind: state.AlarmNoSpace}, Raise: true}, a.logFailure("the NOSPACE alarm for an exceeded quota"))
 }
 
-// inherit is called once everything is applied that earlier runs of this member have proposed. If this member then has a NOSPACE alarm,
-// it is treated as an alarm for a full disk. Otherwise a member that stopped with a full disk would leave an alarm that nobody clears. An
-// alarm for the quota stays as long as the quota is used up.
+// inherit takes ownership of a NOSPACE alarm that this member raised before it restarted. It is
+// called once all proposals from before the restart have been applied. The alarm is treated as a
+// full-disk alarm, because otherwise a member that stopped with a full disk would never clear it. A
+// quota alarm still remains for as long as the quota is exceeded.
 func (a *Alarms) inherit() {
 	g := a.acquire()
 	defer g.release()
@@ -85,11 +88,12 @@ func (a *Alarms) inherit() {
 	}
 }
 
-// diskInterval is how often the free space is checked.
+// diskInterval is how often free disk space is checked.
 const diskInterval = time.Second
 
-// tickDisk raises NOSPACE early enough that a compaction, its tables and the log still fit on the disk. It clears its alarm once twice
-// the reserve is free, unless the quota is used up too.
+// tickDisk raises NOSPACE while the disk still has space for a compaction, its output tables and
+// the Raft log. It clears the alarm once twice the reserve is free, unless the quota is also
+// exceeded.
 func (a *Alarms) tickDisk(now time.Time) {
 	if a.cleared.Swap(false) {
 		a.full, a.clearing = false, false
@@ -101,7 +105,7 @@ func (a *Alarms) tickDisk(now time.Time) {
 	free, err := a.freeDisk()
 	if err != nil {
 		if !a.failed {
-			a.log.Warn("the free space of the disk cannot be determined", "error", err)
+			a.log.Warn("failed to determine free disk space", "error", err)
 		}
 		a.failed = true
 		return
@@ -117,18 +121,18 @@ func (a *Alarms) tickDisk(now time.Time) {
 	within := a.limits.QuotaBytes < 0 || g.machine.Space(mvcc.SpaceEtcd).Bytes() <= a.limits.QuotaBytes
 	switch {
 	case free < a.limits.ReserveBytes && !raised && g.machine.Applied() > 0:
-		a.log.Warn("the disk is nearly full: writes are refused until there is room again", "free", free, "reserve", a.limits.ReserveBytes)
+		a.log.Warn("the disk is nearly full; writes are rejected until space is freed", "free", free, "reserve", a.limits.ReserveBytes)
 		a.full, a.clearing, a.lookAt = true, false, now.Add(a.timeout)
-		a.proposeInternal(&state.AlarmChange{Alarm: alarm, Raise: true}, a.logFailure("the alarm for a full disk"))
+		a.proposeInternal(&state.AlarmChange{Alarm: alarm, Raise: true}, a.logFailure("the NOSPACE alarm for a full disk"))
 	case a.full && raised && within && free >= 2*a.limits.ReserveBytes:
-		a.log.Info("the disk has room again: writes are accepted", "free", free)
+		a.log.Info("disk space has been freed; writes are accepted again", "free", free)
 		a.clearing, a.lookAt = true, now.Add(a.timeout)
-		logFailure := a.logFailure("the end of the alarm for a full disk")
+		logFailure := a.logFailure("clearing the NOSPACE alarm")
 		a.proposeInternal(&state.AlarmChange{Alarm: alarm}, func(r state.Result) {
 			a.cleared.Store(r.Err == nil)
 			logFailure(r)
 		})
-	case a.clearing && !raised: // the alarm was cleared, but the answer was lost
+	case a.clearing && !raised: // the alarm was cleared, but the response was lost
 		a.full, a.clearing = false, false
 	}
 }

@@ -13,7 +13,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Stamp writes the leader's time into a batch; it is for replica.Options.Stamp. It reports whether data is a batch.
+// Stamp returns a function for replica.Options.Stamp. The function writes the leader's time into a
+// batch and reports whether data is a batch.
 func Stamp(clock Clock) func(data []byte) bool {
 	return func(data []byte) bool {
 		if _, err := state.DecodeBatch(data); err != nil {
@@ -45,7 +46,7 @@ func (c *Core) Apply(entries []replica.Entry) ([]replica.Decision, error) {
 func (c *Core) apply(entries []replica.Entry) ([]replica.Decision, error) {
 	machine := c.current.Load().machine
 	if n := len(entries); n > 0 && entries[n-1].Term != c.seen.Load().Term {
-		c.observe(c.clock()) // answers contain the term, also before its first tick
+		c.observe(c.clock()) // responses must carry the new term even before the next tick
 	}
 	converted := make([]state.Entry, len(entries))
 	for i, e := range entries {
@@ -70,7 +71,8 @@ func (c *Core) apply(entries []replica.Entry) ([]replica.Decision, error) {
 	return decisions, nil
 }
 
-// applyEffects reacts to the machine's decisions, before the callers get their answers.
+// applyEffects handles the side effects of applied entries. It runs before the waiting callers
+// receive their results.
 func (c *Core) applyEffects(machine *state.Machine, logTime int64, e *state.Effects) {
 	c.Leases.applyEffects(e.Leases)
 	c.Sessions.applyEffects(e.Sessions)
@@ -92,7 +94,7 @@ func (c *Core) applyEffects(machine *state.Machine, logTime int64, e *state.Effe
 		c.note("alarm raised", alarmName(a.Kind), a.Member)
 	}
 	for _, a := range e.AlarmsUnset {
-		c.log.Info("alarm lowered", "member", fmt.Sprintf("%x", a.Member), "kind", alarmName(a.Kind))
+		c.log.Info("alarm cleared", "member", fmt.Sprintf("%x", a.Member), "kind", alarmName(a.Kind))
 		c.note("alarm lowered", alarmName(a.Kind), a.Member)
 	}
 	c.noteRevoked(e)
@@ -107,7 +109,8 @@ func (c *Core) applyEffects(machine *state.Machine, logTime int64, e *state.Effe
 	}
 }
 
-// noteRevoked writes revocations to the audit record. Those of a large import are only counted: they would push out all that is older.
+// noteRevoked writes revocations to the audit log. Imported revocations are only counted, because a
+// large import would push all older events out of the audit log.
 func (c *Core) noteRevoked(e *state.Effects) {
 	for _, cert := range e.Revoked {
 		if !e.Imported[cert] {
@@ -119,7 +122,7 @@ func (c *Core) noteRevoked(e *state.Effects) {
 	}
 }
 
-// rightsChanged makes every watch stream and every blocked lookup check its rights again.
+// rightsChanged makes every watch stream and every blocked lookup recheck its permissions.
 func (c *Core) rightsChanged() {
 	for _, space := range mvcc.Spaces() {
 		c.hubs[space].Recheck()
@@ -136,7 +139,7 @@ func (c *Core) State() replica.State {
 	return s
 }
 
-// RemovedMembers returns the IDs of the removed members, as far as this member has applied.
+// RemovedMembers returns the IDs of the removed members, according to this member's applied state.
 func (c *Core) RemovedMembers() []uint64 {
 	g := c.acquire()
 	defer g.release()
@@ -155,8 +158,8 @@ func stateOf(m *state.Machine) replica.State {
 	return s
 }
 
-// durable returns the last applied index that survives a crash. If it cannot be read, durable returns 0, and the log keeps more
-// entries than necessary.
+// durable returns the last applied index that would survive a crash. If the index cannot be read,
+// durable returns 0, which only makes the Raft log retain more entries than necessary.
 func (c *Core) durable(e *storage.Engine) uint64 {
 	row, ok, err := e.Durable(state.AppliedKey())
 	if err == nil && ok {
@@ -166,7 +169,7 @@ func (c *Core) durable(e *storage.Engine) uint64 {
 		}
 	}
 	if err != nil {
-		c.log.Error("the durable applied index cannot be read", "error", err)
+		c.log.Error("failed to read the durable applied index", "error", err)
 	}
 	return 0
 }
@@ -178,7 +181,7 @@ func (c *Core) Flush() error {
 	return g.machine.Engine().Flush()
 }
 
-// pinned implements replica.Snapshot: the state at one applied index.
+// pinned implements replica.Snapshot. It holds the state at one applied index.
 type pinned struct {
 	g     *generation
 	snap  *state.Snapshot
@@ -194,7 +197,7 @@ func (c *Core) Snapshot() (replica.Snapshot, error) {
 	return s, nil
 }
 
-// pin returns the present state, which stays as it is until it is closed.
+// pin returns a view of the current state that does not change until it is closed.
 func (c *currentMachine) pin() (*pinned, error) {
 	g := c.acquire()
 	snap, err := g.machine.NewSnapshot()
@@ -205,12 +208,13 @@ func (c *currentMachine) pin() (*pinned, error) {
 	return &pinned{g: g, snap: snap, state: pinnedState(g.machine, snap.Info())}, nil
 }
 
-// pinnedState describes a snapshot of m. Its addresses are the present ones, because members are reached there now.
+// pinnedState describes a snapshot of m. It uses the members' current addresses instead of the
+// addresses in the snapshot, because that is where the members are reachable now.
 func pinnedState(m *state.Machine, info state.SnapshotInfo) replica.State {
 	s := replica.State{Applied: info.Index, Durable: info.Index}
 	add := func(ids []uint64, learner bool) {
 		for _, id := range ids {
-			member, _ := m.Member(id) // removed since: without addresses
+			member, _ := m.Member(id) // a member that has since been removed has no addresses
 			s.Members = append(s.Members, replica.Peer{ID: id, URLs: member.PeerURLs, Learner: learner})
 		}
 	}
@@ -253,7 +257,7 @@ func (p *pinned) Close() error {
 	return p.snap.Close()
 }
 
-// staged implements replica.Staged: a received state that is not in use yet.
+// staged implements replica.Staged. It holds a received snapshot that is not installed yet.
 type staged struct {
 	core    *Core
 	machine *state.Machine
@@ -271,7 +275,7 @@ func (c *Core) Stage(dir string, r io.Reader) (replica.Staged, error) {
 	m, err := c.fill(e, r)
 	if err != nil {
 		if cerr := e.Close(); cerr != nil {
-			c.log.Warn("a partly received state cannot be closed", "error", cerr)
+			c.log.Warn("failed to close a partially received snapshot", "error", cerr)
 		}
 		return nil, fmt.Errorf("core: stage: %w", err)
 	}
@@ -295,25 +299,25 @@ func (s *staged) State() replica.State {
 	return st
 }
 
-// Apply implements replica.Staged. It ignores the effects of the entries: they were acted upon when the member applied the entries to its
-// former state.
+// Apply implements replica.Staged. It ignores the side effects of the entries, because they were
+// handled when the member applied the same entries to its previous state.
 func (s *staged) Apply(entries []replica.Entry) error {
 	run := make([]state.Entry, 0, len(entries))
 	for i, e := range entries {
 		run = append(run, state.Entry(e))
-		if i+1 < len(entries) && e.Conf == nil && entries[i+1].Conf == nil { // a configuration change is applied alone
+		if i+1 < len(entries) && e.Conf == nil && entries[i+1].Conf == nil { // a configuration change must be applied on its own
 			continue
 		}
 		if _, err := s.machine.Apply(run); err != nil {
-			return fmt.Errorf("core: apply to a received state: %w", err)
+			return fmt.Errorf("core: apply entries to a received snapshot: %w", err)
 		}
 		run = run[:0]
 	}
 	return nil
 }
 
-// Install implements replica.Staged. Running readers finish on the former machine. Watchers go on where they were, or are canceled
-// because that revision is compacted.
+// Install implements replica.Staged. Reads in progress finish on the previous state machine.
+// Watchers resume at their current revision, or are canceled if that revision has been compacted.
 func (s *staged) Install() error {
 	c := s.core
 	former := c.current.Swap(newGeneration(s.machine))
@@ -333,7 +337,7 @@ func (s *staged) Install() error {
 	if c.opt.OnRevoked != nil {
 		c.opt.OnRevoked(nil)
 	}
-	c.Pins.expire(time.Time{}) // they would hold up the next line
+	c.Pins.expire(time.Time{}) // pinned states would keep the old generation from draining
 	former.retire()
 	<-former.drained
 	return closeMachine(former.machine)
@@ -349,7 +353,7 @@ func closeMachine(m *state.Machine) error {
 		err = cerr
 	}
 	if err != nil {
-		return fmt.Errorf("core: close a state: %w", err)
+		return fmt.Errorf("core: close state machine: %w", err)
 	}
 	return nil
 }

@@ -14,21 +14,23 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Outcomes of events. A refusal has its reason as the outcome instead.
+// Outcomes of audit events. For a denied request, the outcome is the reason for the denial instead.
 const (
 	outcomeAsked = "asked"
 	outcomeDone  = "done"
 )
 
-// auditTrail writes to the audit record.
+// auditTrail writes to the audit log.
 type auditTrail struct {
 	*common
 	audit    Recorder
-	prefixes [][]byte // reads and writes of keys of SpaceEtcd with these prefixes are recorded
+	prefixes [][]byte // reads and writes of SpaceEtcd keys with these prefixes are audited
 }
 
-// longestName is how many bytes of a key or user are recorded. They have no limit of their own, and an event must fit into what collectors take:
-// otherwise a client could stop them with one long key, or push everything else out of the record.
+// longestName is the maximum number of bytes of a key or user name in an audit event. Keys and user
+// names have no length limit, but an event must fit the size limit of log collectors. Otherwise a
+// client could use one long key to stall the collectors or to push all other events out of the
+// audit log.
 const longestName = 4 << 10
 
 func shortened(name string) string {
@@ -49,7 +51,8 @@ func (a *auditTrail) event(who policy.Principal, action, subject, outcome string
 	return e
 }
 
-// refused records a refusal if err says that who lacks a right. It ignores other errors.
+// refused records a denied request if err is an authentication or permission error. It ignores
+// other errors.
 func (a *auditTrail) refused(who policy.Principal, action string, err error) {
 	f := fault.From(err)
 	switch {
@@ -61,7 +64,8 @@ func (a *auditTrail) refused(who policy.Principal, action string, err error) {
 	a.audit.Note(a.event(who, action, "", f.Reason))
 }
 
-// commitAudit records an administrative operation before it is done. If this fails, the operation must not be done.
+// commitAudit records an administrative operation before it is performed. If commitAudit fails, the
+// caller must not perform the operation.
 func (a *auditTrail) commitAudit(who policy.Principal, action, subject string) error {
 	if err := a.audit.Commit(a.event(who, action, subject, outcomeAsked)); err != nil {
 		return a.unwritable(err)
@@ -69,33 +73,36 @@ func (a *auditTrail) commitAudit(who policy.Principal, action, subject string) e
 	return nil
 }
 
-// RecordControl records an administrative operation of another package. If it fails, the operation must not be done.
+// RecordControl records an administrative operation on behalf of another package. If it fails, the
+// caller must not perform the operation.
 func (a *auditTrail) RecordControl(who policy.Principal, action, subject string) error {
 	return a.commitAudit(who, action, subject)
 }
 
-// RecordRefusal records a refusal by another package if err says that who lacks a right. It ignores other errors.
+// RecordRefusal records a request that another package denied, if err is an authentication or
+// permission error. It ignores other errors.
 func (a *auditTrail) RecordRefusal(who policy.Principal, action string, err error) {
 	a.refused(who, action, err)
 }
 
-// RecordRefused records a refusal of a caller that has no principal, such as the holder of a token.
+// RecordRefused records a denied request from a caller that has no principal, such as a client that
+// presented only a token.
 func (a *auditTrail) RecordRefused(e audit.Event) {
 	a.stats.refusals.Add(1)
 	a.audit.Note(e)
 }
 
-// RecordUse records that another package has used a key for who.
+// RecordUse records that another package used a key on behalf of who.
 func (a *auditTrail) RecordUse(who policy.Principal, action, subject string) {
 	a.audit.Note(a.event(who, action, subject, outcomeDone))
 }
 
 func (a *auditTrail) unwritable(err error) error {
-	a.log.Error("an operation was denied because the audit record cannot be written", "error", err)
+	a.log.Error("denied an operation because the audit log cannot be written", "error", err)
 	return ErrAuditUnwritable
 }
 
-// note records a decision of the cluster.
+// note records an action taken by the cluster itself.
 func (a *auditTrail) note(action, subject string, member uint64) {
 	if member != 0 {
 		subject = fmt.Sprintf("%s member %x", subject, member)
@@ -103,14 +110,15 @@ func (a *auditTrail) note(action, subject string, member uint64) {
 	a.audit.Note(a.event(a.system, action, subject, outcomeDone))
 }
 
-// noteRefusal records, on every member, a command that panicked or an entry that was skipped.
+// noteRefusal records a command that panicked or an entry that was skipped. It runs on every
+// member.
 func (a *auditTrail) noteRefusal(r *state.Refusal) {
 	if r.Skipped {
-		a.log.Warn("an entry of the log was skipped: it has no effect", "entry", r.Entry.String())
+		a.log.Warn("skipped a Raft log entry; the entry has no effect", "entry", r.Entry.String())
 		a.note("entry skipped", r.Entry.String(), 0)
 		return
 	}
-	a.log.Error("a command was refused on all members: it triggers a defect of this release, please report it",
+	a.log.Error("a command was rejected on all members because it triggers a bug in this release; please report it",
 		"entry", r.Entry.String(), "panic", r.Panic, "at", strings.Join(r.Place, " < "))
 	a.note("command refused", r.Entry.String(), 0)
 }
@@ -132,7 +140,8 @@ func (a *auditTrail) noteConf(conf state.AppliedConf) {
 	a.audit.Note(e)
 }
 
-// noteData records a write of keys with an AuditPrefix. No other command writes keys of clients (TestKeysOfClients in state).
+// noteData records a write to keys that match Options.AuditPrefixes. No other command writes client
+// keys (see TestKeysOfClients in package state).
 func (a *auditTrail) noteData(who policy.Principal, r state.Request) {
 	if len(a.prefixes) == 0 {
 		return
@@ -166,7 +175,7 @@ func (a *auditTrail) noteOps(who policy.Principal, t *state.Txn) {
 	}
 }
 
-// noteRead records a read of keys with an AuditPrefix.
+// noteRead records a read of keys that match Options.AuditPrefixes.
 func (a *auditTrail) noteRead(who policy.Principal, space mvcc.SpaceID, span storage.Span) {
 	if len(a.prefixes) > 0 {
 		a.noteSpan(who, "range", space, span)
@@ -225,7 +234,7 @@ func confName(op state.ConfOp) string {
 	return "member change"
 }
 
-// subjectOf names the user or role that a change of the user store is about.
+// subjectOf returns the user or role that an auth store change applies to.
 func subjectOf(r *state.AuthChange) string {
 	switch {
 	case r.User != "" && r.Role != "":

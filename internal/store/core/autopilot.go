@@ -16,19 +16,20 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// This file applies the decisions of package autopilot. Promotions still begin at MemberPromote.
+// This file carries out the decisions of package autopilot. Promotions are still initiated through
+// MemberPromote.
 
-var errNoAutopilot = fault.New(fault.Unsupported, "only servers of `holdfast consul agent` have Autopilot")
+var errNoAutopilot = fault.New(fault.Unsupported, "Autopilot is available only on servers started with `holdfast consul agent`")
 
-// pilot is what membership keeps for Autopilot.
+// pilot holds the Autopilot state of Membership.
 type pilot struct {
-	initial  autopilot.Config // from this member's files
-	deciding chan struct{}    // capacity 1: held from a decision until its changes are applied
+	initial  autopilot.Config // from this member's configuration files
+	deciding chan struct{}    // capacity 1; held from a decision until its changes are applied
 
 	mu     sync.Mutex
 	gossip autopilot.Gossip
-	term   uint64             // of sample
-	sample []autopilot.Server // the assessment of the last Steer
+	term   uint64             // term in which sample was taken
+	sample []autopilot.Server // server health as of the last RunAutopilot
 }
 
 func newPilot(initial *autopilot.Config) *pilot {
@@ -38,7 +39,8 @@ func newPilot(initial *autopilot.Config) *pilot {
 	return &pilot{initial: *initial, deciding: make(chan struct{}, 1)}
 }
 
-// survey returns the cluster as this member sees it. Only the leader knows contact and health.
+// survey returns this member's view of the cluster. Last contact and health are available only on
+// the leader.
 func (m *Membership) survey() (c autopilot.Cluster, leads bool, err error) {
 	if m.pilot == nil {
 		return c, false, errNoAutopilot
@@ -77,7 +79,8 @@ func (m *Membership) survey() (c autopilot.Cluster, leads bool, err error) {
 	return c, s.Self, nil
 }
 
-// surveyAsLeader is survey after a quorum has confirmed that this member still leads.
+// surveyAsLeader is like survey, but first confirms with a quorum that this member is still the
+// leader.
 func (m *Membership) surveyAsLeader(ctx context.Context) (autopilot.Cluster, error) {
 	if err := m.linearize(ctx); err != nil {
 		return autopilot.Cluster{}, err
@@ -89,8 +92,8 @@ func (m *Membership) surveyAsLeader(ctx context.Context) (autopilot.Cluster, err
 	return c, err
 }
 
-// decide applies the changes that choose returns. Only one decision is under way at a time, so that
-// each sees the result of the previous one.
+// decide applies the changes that choose returns. Decisions are serialized so that each decision
+// sees the result of the previous decision.
 func (m *Membership) decide(ctx context.Context, who policy.Principal, choose func(*autopilot.Cluster) ([]autopilot.Change, error)) error {
 	select {
 	case m.pilot.deciding <- struct{}{}:
@@ -124,7 +127,8 @@ func (m *Membership) carryOut(ctx context.Context, who policy.Principal, change 
 	if err := m.beginConf(who, policy.MemberRemove, fmt.Sprintf("member %x", s.ID)); err != nil {
 		return err
 	}
-	// Autopilot has checked the quorum by Raft contact. etcd's check counts connections instead.
+	// Autopilot has already checked the quorum based on Raft contact, so skip etcd's check, which
+	// counts connections.
 	if _, err := m.proposeChange(ctx, who, replica.Remove, state.ConfChange{Op: state.ConfRemove, Member: member}, false); err != nil {
 		return fmt.Errorf("removing the server %q: %w", s.Name, err)
 	}
@@ -132,7 +136,7 @@ func (m *Membership) carryOut(ctx context.Context, who policy.Principal, change 
 	return nil
 }
 
-// promoteStable promotes a learner that has caught up, if Autopilot agrees.
+// promoteStable promotes a learner that has caught up, if Autopilot allows it.
 func (m *Membership) promoteStable(ctx context.Context, who policy.Principal, id uint64) ([]state.Member, error) {
 	err := m.decide(ctx, who, func(c *autopilot.Cluster) ([]autopilot.Change, error) { return c.Promotion(id) })
 	if err != nil {
@@ -141,8 +145,8 @@ func (m *Membership) promoteStable(ctx context.Context, who policy.Principal, id
 	return m.memberList(), nil
 }
 
-// Steer is called about once a second on every server. On the leader it samples the health of the
-// servers, and removes at most one server that has left or is dead.
+// Steer runs one Autopilot iteration. It is called about once a second on every server. On the
+// leader, it samples server health and removes at most one server that has left or is dead.
 func (m *Membership) Steer(ctx context.Context, gossip autopilot.Gossip) error {
 	if m.pilot == nil {
 		return errNoAutopilot
@@ -171,8 +175,9 @@ func (m *Membership) Steer(ctx context.Context, gossip autopilot.Gossip) error {
 	})
 }
 
-// Autopilot returns the servers and the Autopilot configuration as the leader sees them. With stale
-// this member answers alone; unless it leads, the answer then has no contact and no health.
+// Autopilot returns the leader's view of the servers and the Autopilot configuration. If stale is
+// set, this member responds from its local state; the result then lacks last contact and health
+// unless this member is the leader.
 func (m *Membership) Autopilot(ctx context.Context, who policy.Principal, stale bool) (autopilot.Cluster, error) {
 	var c autopilot.Cluster
 	if err := m.control(who, policy.MemberList, ""); err != nil {
@@ -192,7 +197,8 @@ func (m *Membership) Autopilot(ctx context.Context, who policy.Principal, stale 
 	return c, nil
 }
 
-// askLeader is onLeader, but names the cause if there is no leader, or none that knows the method.
+// askLeader is like onLeader, but returns a specific error if there is no leader or the leader does
+// not support the method.
 func (m *Membership) askLeader(ctx context.Context, method string, payload []byte, local func() ([]byte, error)) ([]byte, error) {
 	ctx, cancel := context.WithTimeout(ctx, 2*m.timeout)
 	defer cancel()
@@ -226,8 +232,9 @@ func (m *Membership) surveyHere(ctx context.Context) ([]byte, error) {
 	return json.Marshal(c)
 }
 
-// RemoveServer has the leader remove a member, unless that would cost the quorum. A leader that is
-// to be removed hands over first. It is no error if the member has been removed already.
+// RemoveServer asks the leader to remove a member, unless the removal would break quorum. If the
+// member is the leader, it transfers leadership first. Removing a member that was already removed
+// is not an error.
 func (m *Membership) RemoveServer(ctx context.Context, who policy.Principal, id uint64) error {
 	if err := m.control(who, policy.MemberRemove, ""); err != nil {
 		return err
@@ -259,7 +266,7 @@ func (m *Membership) removeHere(ctx context.Context, who policy.Principal, id ui
 			err = m.MoveLeader(ctx, who, next.ID)
 		}
 		if err == nil {
-			err = ErrNotLeader // the caller asks the new leader
+			err = ErrNotLeader // the caller retries on the new leader
 		}
 		return nil, err
 	})
@@ -269,8 +276,8 @@ func (m *Membership) removeHere(ctx context.Context, who policy.Principal, id ui
 	return err
 }
 
-// HandOver makes a voter the leader and waits until it leads. Unlike MoveLeader, it may be called
-// on any member.
+// HandOver transfers leadership to a voter and waits until that voter is the leader. Unlike
+// MoveLeader, it may be called on any member.
 func (m *Membership) HandOver(ctx context.Context, who policy.Principal, to uint64) error {
 	if err := m.beginConf(who, policy.MoveLeader, fmt.Sprintf("member %x", to)); err != nil {
 		return err

@@ -13,11 +13,12 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// autopilotKey is the key of the Autopilot configuration in SpaceSystem. It is an ordinary row, so
-// members of earlier versions store it too.
+// autopilotKey is the key of the Autopilot configuration in SpaceSystem. It is an ordinary key, so
+// members running earlier versions store it too.
 const autopilotKey = "autopilot"
 
-// storedAutopilot returns the cluster's configuration, or the initial one if there is none yet.
+// storedAutopilot returns the cluster's Autopilot configuration, or the initial configuration if
+// none is stored yet.
 func (m *Membership) storedAutopilot() (stored autopilot.Stored, err error) {
 	err = m.readStale(m.system, func(machine *state.Machine, _ policy.Principal) (err error) {
 		stored, err = readAutopilot(machine, m.pilot.initial)
@@ -34,12 +35,13 @@ func readAutopilot(m *state.Machine, initial autopilot.Config) (autopilot.Stored
 	row := page.KVs[0]
 	stored := autopilot.Stored{CreateIndex: uint64(row.CreateRevision), ModifyIndex: uint64(row.ModRevision)}
 	if err := json.Unmarshal(row.Value, &stored.Config); err != nil {
-		return stored, fmt.Errorf("core: the row %s of the system space: %w", autopilotKey, err)
+		return stored, fmt.Errorf("core: decode key %s in the system space: %w", autopilotKey, err)
 	}
 	return stored, nil
 }
 
-// writeAutopilot writes the configuration, with cas only if that is its ModifyIndex.
+// writeAutopilot writes the configuration. If cas is not nil, the write succeeds only if cas
+// matches the current ModifyIndex.
 func (m *Membership) writeAutopilot(ctx context.Context, config autopilot.Config, cas *uint64) (written bool, err error) {
 	value, err := json.Marshal(config)
 	if err != nil {
@@ -54,7 +56,7 @@ func (m *Membership) writeAutopilot(ctx context.Context, config autopilot.Config
 	return err == nil && result.Succeeded, err
 }
 
-// storeInitial stores the configuration from this member's files if the cluster has none, and
+// storeInitial stores this member's initial Autopilot configuration if the cluster has none, and
 // updates c.
 func (m *Membership) storeInitial(ctx context.Context, c *autopilot.Cluster) error {
 	if c.Config.ModifyIndex != 0 {
@@ -68,8 +70,9 @@ func (m *Membership) storeInitial(ctx context.Context, c *autopilot.Cluster) err
 	return err
 }
 
-// SetAutopilot replaces the Autopilot configuration. With cas it does so only if that is the current
-// ModifyIndex. The configuration decides which members are removed, so it needs that permission.
+// SetAutopilot replaces the Autopilot configuration. If cas is not nil, it does so only if cas
+// matches the current ModifyIndex. It requires permission to remove members, because the
+// configuration determines which members are removed.
 func (m *Membership) SetAutopilot(ctx context.Context, who policy.Principal, config autopilot.Config, cas *uint64) (written bool, err error) {
 	if m.pilot == nil {
 		return false, errNoAutopilot

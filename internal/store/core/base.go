@@ -14,18 +14,19 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// common is what every part of core needs to know. Only the counters change after New.
+// common holds the settings and dependencies that all parts of Core share. Only the counters change
+// after New.
 type common struct {
 	clock    Clock
 	random   *random
 	log      *slog.Logger
 	limits   Limits
-	member   uint64           // this member
-	system   policy.Principal // the caller of what core does by itself
-	timeout  time.Duration    // of one request
+	member   uint64           // ID of this member
+	system   policy.Principal // principal for internally generated requests
+	timeout  time.Duration    // request timeout
 	election time.Duration    // election timeout
-	began    time.Time        // when this core was created
-	tracer   Tracer           // nil: nothing is traced
+	began    time.Time        // when the Core was created
+	tracer   Tracer           // if nil, tracing is disabled
 	stats    counters
 }
 
@@ -34,23 +35,27 @@ type counters struct {
 	pending, failed, slowReads, failedReads atomic.Int64
 }
 
-// base is what the parts of core are built on: it reads the present state, proposes requests to the log, and checks rights before both.
-// A part embeds it. base knows none of the parts.
+// base provides the operations that all parts of Core share: it reads the current state, proposes
+// requests to the Raft log, and checks permissions before both. Every part embeds base, and base
+// does not depend on any part.
 //
-//   - acquire gives the present state, read runs a function on it by the rights of a caller, and checkRead comes before both where the
-//     answer has to be linearizable.
-//   - propose proposes a client's request and waits for its result; proposeInternal and proposeAsLeader are for what core does by itself.
-//   - control checks a right that is not about keys; recordControl and commitAudit write to the audit record before something is done.
-//   - onLeader has the leader answer a call; confirm and confirmRefusal make sure that this member is not behind.
+//   - acquire returns the current state, and read runs a function on it with the caller's
+//     permissions. Call checkRead first if the result must be linearizable.
+//   - propose proposes a client request and waits for its result. proposeInternal and
+//     proposeAsLeader propose internally generated requests.
+//   - control checks a permission that does not concern keys. recordControl and commitAudit write
+//     to the audit log before an operation is performed.
+//   - onLeader runs a call on the leader. confirm and confirmRefusal guard against decisions based
+//     on stale state.
 type base struct {
 	*common
-	*consensus     // the log, its leader and the other members
-	*auditTrail    // what was done, and what was refused
-	currentMachine // the present state
+	*consensus     // Raft log, leader and peers
+	*auditTrail    // audit log
+	currentMachine // current state machine
 	readRounds     // linearizable reads
 	proposals      proposals
 	trust          trust
-	signed         bool // set by newLogins: tokens are JWTs, each valid only for the revision of the user store that it was signed at
+	signed         bool // set by newLogins if tokens are JWTs, which are valid for one auth revision only
 }
 
 func newBase(env *common, o *Options) *base {
@@ -64,7 +69,8 @@ func newBase(env *common, o *Options) *base {
 	return b
 }
 
-// attempts is how often a request is tried if the user store changes at the same time.
+// attempts is the maximum number of times a request is tried when the auth store changes
+// concurrently.
 const attempts = 5
 
 // call proposes r and returns the value of its result.
@@ -76,14 +82,14 @@ func call[T any](b *base, ctx context.Context, who policy.Principal, r state.Req
 	}
 	v, ok := value.(T)
 	if !ok {
-		b.log.Error("the machine returned an answer of the wrong type", "request", state.Name(r))
+		b.log.Error("the state machine returned a result of the wrong type", "request", state.Name(r))
 		return zero, fault.New(fault.Internal, "internal error")
 	}
 	return v, nil
 }
 
-// propose proposes r to the log and waits for the result. If the machine refuses it because the user store has changed, nothing was
-// written, and propose tries again.
+// propose proposes r to the Raft log and waits for the result. If the state machine rejects r
+// because the auth store has changed, nothing was written, and propose retries.
 func (b *base) propose(ctx context.Context, who policy.Principal, r state.Request) (any, error) {
 	for attempt := 1; ; attempt++ {
 		who = b.refresh(who)
@@ -149,8 +155,9 @@ func (b *base) proposeOnce(ctx context.Context, who policy.Principal, r state.Re
 	return b.openResult(sent, res.Value)
 }
 
-// checkProposal keeps requests out of the log that the machine would refuse: it authorizes, validates and costs, in that order. It
-// returns the request to propose, with encrypted values, because the cost depends on the stored bytes.
+// checkProposal keeps requests that the state machine would reject out of the Raft log. It checks
+// permissions, validity and cost, in that order. It returns the request to propose with its values
+// already encrypted, because the cost depends on the stored bytes.
 func (b *base) checkProposal(ctx context.Context, who policy.Principal, r state.Request) (state.Request, error) {
 	if b.Learner() && who.Kind() != policy.System {
 		return nil, ErrLearner
@@ -187,8 +194,9 @@ func (b *base) checkProposal(ctx context.Context, who policy.Principal, r state.
 	return r, nil
 }
 
-// allTakeLarge reports whether every member accepts requests above limits.FirstMaxRequest, now and in the future: a member that goes
-// back to an earlier version could never get past such an entry.
+// allTakeLarge reports whether all members accept requests larger than limits.FirstMaxRequest and
+// will continue to do so. A member that is downgraded to an earlier version could never get past
+// such an entry.
 func (b *base) allTakeLarge() bool {
 	g := b.acquire()
 	defer g.release()
@@ -196,22 +204,22 @@ func (b *base) allTakeLarge() bool {
 		return true
 	}
 	if row, _, err := readUpgrade(g.machine); err == nil && row.Level == 0 && g.machine.LowestLevel() >= state.LargeRequestLevel {
-		return true // there is no earlier version to go back to, and the level is raised within moments
+		return true // no downgrade is possible, and the level is about to be raised
 	}
-	b.log.Warn("a request within --max-request-bytes was refused, because members run an earlier version, or may go back to one, that does not accept this size; see `holdfast upgrade status`",
+	b.log.Warn("rejected a request within --max-request-bytes because some members run, or could be downgraded to, an earlier version that does not accept this size; see `holdfast upgrade status`",
 		"largest", limits.FirstMaxRequest)
 	return false
 }
 
-// checkRights calls the choke point before the request is proposed.
+// checkRights runs the state machine's authorization check before the request is proposed.
 func (b *base) checkRights(who policy.Principal, r state.Request) error {
 	g := b.acquire()
 	defer g.release()
 	return g.machine.Authorize(who, r)
 }
 
-// recordControl is for administrative requests. It checks the rights first, so that only authorized callers can make the audit record
-// grow, then writes to the record.
+// recordControl authorizes an administrative request and writes it to the audit log. It checks
+// permissions first, so that only authorized callers can make the audit log grow.
 func (b *base) recordControl(who policy.Principal, r state.Request, subject string) error {
 	if err := b.checkRights(b.refresh(who), r); err != nil {
 		b.refused(who, state.Name(r), err)
@@ -220,7 +228,8 @@ func (b *base) recordControl(who policy.Principal, r state.Request, subject stri
 	return b.commitAudit(who, state.Name(r), subject)
 }
 
-// checkQuota refuses a request that would make SpaceEtcd larger than the quota, and raises the alarm that makes every member refuse.
+// checkQuota rejects a request that would grow SpaceEtcd beyond the quota. It also raises the
+// NOSPACE alarm, so that all members reject such requests.
 func (b *base) checkQuota(ctx context.Context, r state.Request, cost int64) error {
 	if state.SpaceOf(r) != mvcc.SpaceEtcd || b.limits.QuotaBytes < 0 {
 		return nil
@@ -240,15 +249,15 @@ func (b *base) checkQuota(ctx context.Context, r state.Request, cost int64) erro
 	if size+cost <= b.limits.QuotaBytes {
 		return nil
 	}
-	b.log.Warn("the quota is used up", "bytes", size, "quota", b.limits.QuotaBytes)
+	b.log.Warn("the storage quota is exceeded", "bytes", size, "quota", b.limits.QuotaBytes)
 	alarm := &state.AlarmChange{Alarm: state.Alarm{Member: b.member, Kind: state.AlarmNoSpace}, Raise: true}
 	if _, err := b.propose(ctx, b.system, alarm); err != nil {
-		b.log.Warn("the alarm for a full space could not be raised", "error", err)
+		b.log.Warn("failed to raise the NOSPACE alarm", "error", err)
 	}
 	return state.ErrNoSpace
 }
 
-// expireProposals ends requests that have waited for too long.
+// expireProposals fails the requests that have timed out.
 func (b *base) expireProposals() {
 	for _, late := range b.proposals.expire(b.clock()) {
 		b.stats.timeouts.Add(1)
@@ -260,15 +269,16 @@ func (b *base) expireProposals() {
 	}
 }
 
-// proposeInternal proposes a request that comes from this member itself. then is always called: by the applier, by the clock, by the
-// log's loop or immediately.
+// proposeInternal proposes a request generated by this member. The callback then is always called:
+// from the applier, Tick or the Raft loop, or before proposeInternal returns.
 func (b *base) proposeInternal(r state.Request, then func(state.Result)) {
 	b.proposeAsLeader(r, internalProposal{then: then})
 }
 
-// proposeAsLeader is proposeInternal for requests that only the leader of a term may append. Entries of one term come before all
-// entries of later terms, and a later leader applies them before it starts its clocks. So no lease or session ends that a later leader
-// has renewed.
+// proposeAsLeader is like proposeInternal, but for requests that only the leader of a given term
+// may append. The entries of a term precede all entries of later terms, and a new leader applies
+// them before it starts its expiry clocks. A lease or session that a later leader has renewed
+// therefore cannot be expired by an earlier leader.
 func (b *base) proposeAsLeader(r state.Request, e internalProposal) {
 	_, err := b.proposals.submit(state.Call{Who: b.system, Request: r}, b.clock(), b.timeout, e)
 	if err != nil {
@@ -278,7 +288,8 @@ func (b *base) proposeAsLeader(r state.Request, e internalProposal) {
 	b.replog.Wake()
 }
 
-// isRefused reports whether err means that the request certainly has changed nothing and never will.
+// isRefused reports whether err guarantees that the request had no effect and will never be
+// applied.
 func isRefused(err error) bool {
 	if err == nil {
 		return false
@@ -291,14 +302,15 @@ func isRefused(err error) bool {
 func (b *base) logFailure(what string) func(state.Result) {
 	return func(r state.Result) {
 		if r.Err != nil && !errors.Is(r.Err, ErrStopped) {
-			b.log.Warn(what+" could not be proposed", "error", r.Err)
+			b.log.Warn("failed to propose "+what, "error", r.Err)
 		}
 	}
 }
 
-// control checks, at the present revision of the user store, whether who may do an action that is not about keys.
+// control checks whether who may perform an action that does not concern keys, at the current auth
+// revision.
 func (b *base) control(who policy.Principal, action policy.Action, subject string) error {
-	if err := b.CheckTrust(who); err != nil && action != policy.StatusRead { // monitoring has to see what is wrong
+	if err := b.CheckTrust(who); err != nil && action != policy.StatusRead { // monitoring must still be able to read the status
 		return err
 	}
 	err := b.readStale(who, func(m *state.Machine, who policy.Principal) error {
@@ -310,8 +322,9 @@ func (b *base) control(who policy.Principal, action policy.Action, subject strin
 	return err
 }
 
-// refresh returns who at the present revision of the user store. It returns who unchanged if its user was deleted or has a new password,
-// or if it has a JWT, which is valid only for the revision that it was signed at.
+// refresh returns who updated to the current auth revision. It returns who unchanged if the user
+// was deleted, if the user's password has changed, or if who presented a JWT, which is valid only
+// for the revision at which it was signed.
 func (b *base) refresh(who policy.Principal) policy.Principal {
 	if who.User() == "" || who.IsAdmin() || b.signed && who.ViaToken() {
 		return who
@@ -328,7 +341,7 @@ func (b *base) refresh(who policy.Principal) policy.Principal {
 	return who.WithUser(who.User(), view.Revision(), who.ViaToken())
 }
 
-// checkRead waits until this member may answer a read.
+// checkRead waits until this member may serve a read.
 func (b *base) checkRead(ctx context.Context, serializable bool) error {
 	if err := b.checkRunning(ctx); err != nil {
 		return err
@@ -345,7 +358,8 @@ func (b *base) checkRead(ctx context.Context, serializable bool) error {
 	return b.linearize(ctx)
 }
 
-// read runs f on the current machine. If the user store changes during that, read ignores the result of f and runs it again.
+// read runs f on the current state machine. If the auth store changes while f runs, read discards
+// the result and runs f again.
 func (b *base) read(who policy.Principal, f func(m *state.Machine, who policy.Principal) error) error {
 	if err := b.CheckTrust(who); err != nil {
 		return err
@@ -353,11 +367,11 @@ func (b *base) read(who policy.Principal, f func(m *state.Machine, who policy.Pr
 	return b.readStale(who, f)
 }
 
-// readStale is read, also while trust is stale.
+// readStale is like read, but skips CheckTrust.
 func (b *base) readStale(who policy.Principal, f func(m *state.Machine, who policy.Principal) error) error {
 	for attempt := 1; ; attempt++ {
 		g := b.acquire()
-		if b.stopped.Load() { // the engine may be closed already, and a Consul agent outlives its member
+		if b.stopped.Load() { // the engine may already be closed, and a Consul agent outlives its member
 			g.release()
 			return ErrStopped
 		}
@@ -375,7 +389,8 @@ func (b *base) readStale(who policy.Principal, f func(m *state.Machine, who poli
 	}
 }
 
-// judgeAgain decides whether to repeat a read after the user store has changed, and with which principal.
+// judgeAgain decides whether to retry a read after the auth store has changed, and returns the
+// principal to retry with.
 func (b *base) judgeAgain(who policy.Principal, moved bool, attempt int, err error) (policy.Principal, bool, error) {
 	switch {
 	case moved && attempt < attempts:
@@ -390,7 +405,8 @@ func (b *base) judgeAgain(who policy.Principal, moved bool, attempt int, err err
 	return who, false, err
 }
 
-// Administer checks whether who may do an action that is not about keys, and records the action before it is done.
+// Administer checks whether who may perform an action that does not concern keys, and writes the
+// action to the audit log before the caller performs it.
 func (b *base) Administer(who policy.Principal, right policy.Action, action, subject string) error {
 	if err := b.control(who, right, ""); err != nil {
 		return err
@@ -398,7 +414,7 @@ func (b *base) Administer(who policy.Principal, right policy.Action, action, sub
 	return b.commitAudit(who, action, subject)
 }
 
-// Permit checks whether who may do an action that is not about keys.
+// Permit checks whether who may perform an action that does not concern keys.
 func (b *base) Permit(who policy.Principal, right policy.Action) error {
 	return b.control(who, right, "")
 }

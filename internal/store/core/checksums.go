@@ -12,23 +12,25 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Hashes are a member's checksums over its whole state. Members that have applied the same entries have the same checksums.
+// Hashes holds the checksums of a member's entire state. Members that have applied the same entries
+// have the same checksums.
 type Hashes struct {
 	Header  Header
-	Applied uint64            // the log index of All; 0: entries were applied in between, so All cannot be compared
-	All     [sha256.Size]byte // over the machine's own rows (users, roles, members, alarms …) and everything that can be read in every space
+	Applied uint64            // log index of All; 0 if entries were applied while hashing, so All is not comparable
+	All     [sha256.Size]byte // covers the state machine's metadata (users, roles, members, alarms …) and all readable data
 	Spaces  []HashResult      // in the order of mvcc.Spaces
 }
 
-// Checksums compares what members have stored.
+// Checksums is the part of Core that hashes the stored data and compares it between members;
+// callers reach it as Core.Checksums.
 type Checksums struct {
 	*base
-	interval  time.Duration // between comparisons by the leader; 0: none
-	compareAt time.Time     // only for compareInTime
+	interval  time.Duration // interval between the leader's comparisons; 0 disables them
+	compareAt time.Time     // next comparison; used only by compareIfDue
 }
 
-// Hashes returns the checksums of every space: at the revision in at, or, for spaces that are not in at, at the newest. It asks no
-// other member, and reads everything twice.
+// Hashes returns the checksum of every space at the revision given in at, or at the latest revision
+// for spaces that are not in at. It does not contact other members, and it reads all data twice.
 func (s *Checksums) Hashes(ctx context.Context, who policy.Principal, at map[mvcc.SpaceID]int64) (Hashes, error) {
 	var h Hashes
 	if err := s.checkRunning(ctx); err != nil {
@@ -66,7 +68,8 @@ func (s *Checksums) Hashes(ctx context.Context, who policy.Principal, at map[mvc
 	return h, nil
 }
 
-// HashKV returns a hash over everything that can be read in a space at revisions up to rev (0: all).
+// HashKV returns a hash of all readable data in a space up to revision rev. A rev of 0 means the
+// latest revision.
 func (s *Checksums) HashKV(ctx context.Context, who policy.Principal, space mvcc.SpaceID, rev int64) (HashResult, error) {
 	if err := s.checkRunning(ctx); err != nil {
 		return HashResult{}, err
@@ -94,7 +97,7 @@ func (s *Checksums) hashSpace(space mvcc.SpaceID, rev int64) (HashResult, error)
 	return HashResult{Header: head, Hash: hash, HashRevision: rev, CompactRevision: compacted}, nil
 }
 
-// Hash returns a hash over the whole state.
+// Hash returns a hash of the entire state.
 func (s *Checksums) Hash(ctx context.Context, who policy.Principal) (HashResult, error) {
 	if err := s.checkRunning(ctx); err != nil {
 		return HashResult{}, err
@@ -112,8 +115,9 @@ func (s *Checksums) Hash(ctx context.Context, who policy.Principal) (HashResult,
 	return HashResult{Header: head, Hash: binary.BigEndian.Uint32(sum[:]), HashRevision: head.Revision}, nil
 }
 
-// CompareHashes requests the hash of SpaceEtcd at this member's revision from every other member, and raises the CORRUPT alarm for
-// members with a different hash. It skips members that lag behind, have another compact revision or cannot be reached.
+// CompareHashes requests the hash of SpaceEtcd at this member's revision from every other member,
+// and raises the CORRUPT alarm for each member whose hash differs. It skips members that are
+// lagging, unreachable or at a different compact revision.
 func (s *Checksums) CompareHashes(ctx context.Context) error {
 	own, err := s.hashSpace(mvcc.SpaceEtcd, 0)
 	if err != nil {
@@ -126,14 +130,14 @@ func (s *Checksums) CompareHashes(ctx context.Context) error {
 		}
 		answer, err := s.peers.Call(ctx, m.ID, methodHash, ask)
 		if err != nil || len(answer) != 12 {
-			s.log.Info("a member's hash could not be compared", "member", fmt.Sprintf("%x", m.ID), "error", err)
+			s.log.Info("failed to compare hashes with a member", "member", fmt.Sprintf("%x", m.ID), "error", err)
 			continue
 		}
 		hash, compacted := binary.BigEndian.Uint32(answer), int64(binary.BigEndian.Uint64(answer[4:]))
 		if compacted != own.CompactRevision || hash == own.Hash {
 			continue
 		}
-		s.log.Error("a member's data differs", "member", fmt.Sprintf("%x", m.ID), "revision", own.HashRevision)
+		s.log.Error("found a hash mismatch with a member", "member", fmt.Sprintf("%x", m.ID), "revision", own.HashRevision)
 		alarm := &state.AlarmChange{Alarm: state.Alarm{Member: m.ID, Kind: state.AlarmCorrupt}, Raise: true}
 		if _, err := s.propose(ctx, s.system, alarm); err != nil {
 			return err
@@ -142,7 +146,7 @@ func (s *Checksums) CompareHashes(ctx context.Context) error {
 	return nil
 }
 
-// serveHash answers methodHash: the hash and the compact revision.
+// serveHash handles methodHash. It returns the hash and the compact revision.
 func (s *Checksums) serveHash(_ context.Context, from policy.Principal, payload []byte) ([]byte, error) {
 	if err := fromPeer(from); err != nil {
 		return nil, err
@@ -157,7 +161,8 @@ func (s *Checksums) serveHash(_ context.Context, from policy.Principal, payload 
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint32(nil, res.Hash), uint64(res.CompactRevision)), nil
 }
 
-// compareInTime compares hashes if this member leads and the last comparison is long enough ago.
+// compareInTime compares hashes if this member is the leader and the interval has elapsed since the
+// last comparison.
 func (s *Checksums) compareInTime(ctx context.Context) error {
 	if s.interval <= 0 {
 		return nil

@@ -9,17 +9,18 @@ import (
 )
 
 const (
-	revisionInterval = 5 * time.Minute // between compactions by number of revisions
+	revisionInterval = 5 * time.Minute // interval between revision-based compactions
 	samplesPerPeriod = 10
 	longestStep      = time.Hour
-	discoveryPeriod  = 15 * time.Minute // the history that Consul's spaces keep: longer than any blocking query waits
+	discoveryPeriod  = 15 * time.Minute // history retained in Consul's spaces; exceeds the longest blocking query
 )
 
-// newCompactors returns the compactors of SpaceEtcd, by the member's options, and of Consul's spaces, by age, because their clients
-// never read an old revision.
+// newCompactors returns one compactor for SpaceEtcd, configured by how, and one for each of
+// Consul's spaces. Consul's spaces are always compacted periodically, because Consul clients never
+// read old revisions.
 func newCompactors(b *base, how AutoCompaction) []compactor {
 	byAge := AutoCompaction{Period: discoveryPeriod}
-	// Revision 1 is the revision of a space without writes.
+	// A space that has never been written to is at revision 1.
 	return []compactor{
 		{base: b, space: mvcc.SpaceEtcd, how: how},
 		{base: b, space: mvcc.SpaceConsulKV, how: byAge, last: 1},
@@ -27,15 +28,15 @@ func newCompactors(b *base, how AutoCompaction) []compactor {
 	}
 }
 
-// compactor compacts a space automatically, as etcd does: by age or by number of revisions. Every member records which revision
-// was current at which time; the leader proposes the compactions.
+// compactor compacts a space automatically, either periodically or by revision count, as etcd does.
+// Every member samples its revision over time, but only the leader proposes compactions.
 type compactor struct {
 	*base
 	space   mvcc.SpaceID
 	how     AutoCompaction
 	samples []sampled
-	nextAt  time.Time // of the next sample, or of the next check by number
-	doAt    time.Time // of a compaction by age
+	nextAt  time.Time // time of the next sample or the next revision count check
+	doAt    time.Time // time of the next periodic compaction
 	last    int64     // revision of the last compaction
 }
 
@@ -66,7 +67,7 @@ func (k *compactor) sample(now time.Time, leads bool) {
 	if k.doAt.IsZero() {
 		k.doAt = now.Add(how.Period)
 	}
-	old := 0 // samples that are old enough; the newest of them counts
+	old := 0 // number of samples older than the period; the newest is the target
 	for old < len(k.samples) && now.Sub(k.samples[old].at) >= how.Period {
 		old++
 	}
@@ -88,7 +89,7 @@ func (k *compactor) compact(revision int64) {
 	k.log.Info("scheduled compaction", "space", k.space, "revision", revision)
 	k.proposeInternal(&state.Compact{Space: k.space, Revision: revision}, func(r state.Result) {
 		if r.Err != nil && !errors.Is(r.Err, mvcc.ErrCompacted) {
-			k.log.Warn("the scheduled compaction failed; the next one will make up for it", "space", k.space, "revision", revision, "error", r.Err)
+			k.log.Warn("scheduled compaction failed; the next compaction will cover these revisions", "space", k.space, "revision", revision, "error", r.Err)
 		}
 	})
 }

@@ -6,10 +6,11 @@ import (
 	"time"
 )
 
-// proof is the time when a quorum last confirmed that this member leads. A leader that was disconnected, or whose process was paused,
-// believes for up to two more election timeouts that it leads, while the others have elected a new leader.
+// proof records when a quorum last confirmed that this member is the leader. A leader that was
+// partitioned or paused can consider itself the leader for up to two more election timeouts, even
+// though the other members have elected a new leader.
 type proof struct {
-	mu   sync.Mutex // a leaf
+	mu   sync.Mutex // leaf lock
 	at   time.Time  // when the confirmation was requested
 	term uint64
 }
@@ -20,15 +21,17 @@ func (p *proof) valid(term uint64, now time.Time, life time.Duration) bool {
 	return p.term == term && now.Sub(p.at) < life
 }
 
-// If this member believes that it leads, confirm returns once it is certain that no other member was elected before the call. Then
-// the next leader knows every renewal of a lease or session that this member answers, or gives more time. The members that confirm
-// elect no other leader within an election timeout, so one confirmation is valid for half of that time.
+// confirm returns once it is certain that no other leader was elected before the call. It returns
+// immediately if this member does not consider itself the leader. After confirm, the next leader
+// either knows of every lease or session renewal that this member acknowledges, or grants more
+// time. The confirming members do not elect another leader within an election timeout, so a
+// confirmation is reused for half of that time.
 func (r *readRounds) confirm(ctx context.Context) error {
 	now := r.clock()
 	if seen := r.seen.Load(); seen.Self && r.proof.valid(seen.Term, now, r.election/2) {
 		return nil
 	}
-	s := r.observe(now) // stops the clocks of a leader that has stepped down since the last tick
+	s := r.observe(now) // stops the expiry clocks if this member stepped down since the last tick
 	if !s.Self {
 		return nil
 	}
@@ -43,9 +46,10 @@ func (r *readRounds) confirm(ctx context.Context) error {
 	return nil
 }
 
-// confirmRefusal calls ask, which decides by the entries that this member has applied. If ask refuses, this member may only be behind:
-// the caller may have created the thing that it names through another member. So confirmRefusal then applies everything that was
-// acknowledged before, and calls ask again. A request that is allowed at once costs no round of the log.
+// confirmRefusal calls check, which decides based on this member's applied state. If check fails,
+// this member may just be lagging: the caller may have created the object in question through
+// another member. In that case confirmRefusal waits until all previously acknowledged entries are
+// applied and calls check again. A request that passes the first check needs no Raft round trip.
 func (r *readRounds) confirmRefusal(ctx context.Context, ask func() error) error {
 	err := ask()
 	if err == nil || retriable(err) {

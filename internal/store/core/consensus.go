@@ -12,52 +12,57 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// consensus is how core sees the log: its status, who leads, and calls to the other members.
+// consensus is Core's view of Raft: the log's status, the current leader, and calls to other
+// members.
 type consensus struct {
 	*common
 	leadership
 	replog  Log
 	peers   Peers
-	seen    atomic.Pointer[replica.Status] // the log's status at the last tick: new enough for the checks in every request
-	seeing  sync.Mutex                     // held by observe, so that an older status never takes the place of a newer one
+	seen    atomic.Pointer[replica.Status] // Raft status at the last tick; recent enough for per-request checks
+	seeing  sync.Mutex                     // held by observe so that an older status never overwrites a newer status
 	clocks  []leaderClock
-	ticks   atomic.Int64 // calls of Tick, ten a second
+	ticks   atomic.Int64 // number of Tick calls (ten per second)
 	stopped atomic.Bool  // Close was called
-	frozen  atomic.Bool  // the cluster is read-only: leases and sessions neither end nor are renewed
+	frozen  atomic.Bool  // the cluster is read-only, so leases and sessions neither expire nor are renewed
 }
 
-// leaderClock is a clock that runs on the leader only.
+// leaderClock is a clock that runs only on the leader.
 type leaderClock interface {
-	// follow starts the clock when this member becomes the leader, and stops it afterwards.
+	// follow starts the clock when this member becomes the leader and stops it when the member
+	// steps down.
 	follow(leads bool, term uint64, now time.Time)
-	// reload makes the clock read everything again, because the machine was replaced.
+	// reload makes the clock reread its timers after the state machine has been replaced.
 	reload()
 }
 
-// NoLeaderSince returns since when this member knows no leader; ok is false while it knows one.
+// NoLeaderSince returns the time since which this member has had no leader. ok is false if the
+// member currently has a leader.
 func (c *consensus) NoLeaderSince() (since time.Time, ok bool) {
 	s := c.replog.Status()
 	return s.NoLeaderSince, s.Leader == 0
 }
 
-// Learner reports whether this member is a learner. A voter that has started again was one for a moment, if its log was written before its
-// promotion: so the status of the last tick counts only if it says that this member votes.
+// Learner reports whether this member is a learner. A restarted voter briefly appears to be a
+// learner if its log starts before its promotion, so the status cached at the last tick is trusted
+// only if it shows a voter.
 func (c *consensus) Learner() bool { return c.seen.Load().Learner && c.observe(c.clock()).Learner }
 
-// observe reads the log's status, and starts or stops the clocks that only a leader has.
+// observe reads the Raft status and starts or stops the leader-only clocks.
 func (c *consensus) observe(now time.Time) replica.Status {
 	c.seeing.Lock()
 	defer c.seeing.Unlock()
 	s := c.replog.Status()
 	c.seen.Store(&s)
 	for _, clock := range c.clocks {
-		clock.follow(s.Self && !c.frozen.Load(), s.Term, now) // a clock that starts again gives everybody the whole time
+		clock.follow(s.Self && !c.frozen.Load(), s.Term, now) // a restarted clock resets every TTL
 	}
 	return s
 }
 
-// onLeader runs local if this member leads; otherwise it calls method on the leader. While there is no leader or it cannot be reached,
-// onLeader tries again at every tick until the request times out. So it is only for idempotent calls.
+// onLeader runs local if this member is the leader, and otherwise calls method on the leader. While
+// there is no reachable leader, onLeader retries at every tick until the request times out. It must
+// therefore be used only for idempotent calls.
 func (c *consensus) onLeader(ctx context.Context, method string, payload []byte, local func() ([]byte, error)) ([]byte, error) {
 	start := c.clock()
 	for {
@@ -90,8 +95,8 @@ func (c *consensus) onLeader(ctx context.Context, method string, payload []byte,
 	}
 }
 
-// timeoutError returns etcd's error for a request that started at start and has timed out. lost is set if it is unknown whether the log
-// will apply it.
+// timeoutError returns etcd's error for a request that began at start and has timed out. lost
+// indicates that it is unknown whether the request will be applied.
 func (c *consensus) timeoutError(start time.Time, lost bool) error {
 	s := c.replog.Status()
 	if lost || !s.LeaderSince.IsZero() && start.Before(s.LeaderSince) && start.After(s.LeaderSince.Add(-2*c.election)) {
@@ -107,7 +112,7 @@ func (c *consensus) timeoutError(start time.Time, lost bool) error {
 	return ErrTimeout
 }
 
-// checkRunning returns ErrStopped once Close has been called, and the context's error if it has ended.
+// checkRunning returns ErrStopped if Close has been called, and the context's error if ctx is done.
 func (c *consensus) checkRunning(ctx context.Context) error {
 	if c.stopped.Load() {
 		return ErrStopped
@@ -115,7 +120,8 @@ func (c *consensus) checkRunning(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// checkState refuses at once what would wait for a state that cannot be applied to: clients ask another member then.
+// checkState fails fast while this member cannot apply entries because its state is corrupt, so
+// that clients try another member instead of waiting.
 func (c *consensus) checkState() error {
 	if c.seen.Load().Stalled {
 		return errStateDamaged
@@ -132,7 +138,7 @@ func retriable(err error) bool {
 	return false
 }
 
-// fromPeer refuses calls over the peer port unless the caller is a member.
+// fromPeer rejects a call on the peer port unless the caller is a member.
 func fromPeer(from policy.Principal) error {
 	if from.Kind() != policy.Member {
 		return state.ErrPermissionDenied

@@ -12,21 +12,23 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Errors of RestoreConsul.
+// Errors returned by RestoreConsul.
 var (
-	errRestoreEarly = fault.New(fault.Conflict, "some members run an earlier version, or may go back to one, and cannot restore a snapshot").
-			WithHint("see `holdfast upgrade status`")
+	errRestoreEarly = fault.New(fault.Conflict, "cannot restore a snapshot while some members run, or could be downgraded to, an earlier version").
+			WithHint("run `holdfast upgrade status` to check the progress of the upgrade")
 	errRestoreLarge = fault.New(fault.Invalid, "the snapshot is too large to be restored in one step").
-			WithHint("pairs and catalog may take %d MiB together. Pairs go in one by one with `consul kv import`", limits.FirstMaxRequest>>20)
-	errRestoreRefused = fault.New(fault.Invalid, "the snapshot contradicts itself, and nothing was changed")
+			WithHint("KV entries and the catalog are limited to %d MiB in total; use `consul kv import` to import the KV entries individually", limits.FirstMaxRequest>>20)
+	errRestoreRefused = fault.New(fault.Invalid, "the snapshot is inconsistent; nothing was changed")
 )
 
-// restoreTimeout is how long a restore may take: deciding half a million pairs takes many seconds on a busy member.
+// restoreTimeout is the timeout of a restore. Applying half a million KV entries takes many seconds
+// on a busy member.
 const restoreTimeout = 5 * time.Minute
 
 const nameConsulCopy = "consul snapshot"
 
-// permitConsul checks that who has full rights in Consul's spaces: only then may he read every pair.
+// permitConsul checks that who has full access to Consul's spaces, which is required to read all KV
+// entries.
 func (c *Copies) permitConsul(who policy.Principal, action string) error {
 	err := c.read(who, func(m *state.Machine, who policy.Principal) error {
 		return m.AuthorizeLookup(who, catalog.Query{Kind: catalog.QueryPairs})
@@ -37,9 +39,10 @@ func (c *Copies) permitConsul(who policy.Principal, action string) error {
 	return err
 }
 
-// confirmLeader returns when this member has everything that was acknowledged, and fails without a leader.
+// confirmLeader waits until this member has applied all acknowledged writes. It fails if there is
+// no leader.
 func (c *Copies) confirmLeader(ctx context.Context) error {
-	if c.replog.Status().Leader == 0 { // it would wait for one
+	if c.replog.Status().Leader == 0 { // linearize would wait for a leader
 		return ErrNoLeader
 	}
 	ctx, cancel := context.WithTimeout(ctx, c.timeout)
@@ -47,8 +50,10 @@ func (c *Copies) confirmLeader(ctx context.Context) error {
 	return c.linearize(ctx)
 }
 
-// CopyConsul lets read have all pairs, the catalog and the sessions, as of one moment: everything that was acknowledged before the call or,
-// with stale, what this member has. It needs full rights in Consul's spaces. The context that read gets ends when it has to return.
+// CopyConsul calls read with a consistent snapshot of all KV entries, the catalog and the sessions.
+// The snapshot contains all writes acknowledged before the call or, if stale is set, the writes
+// that this member has applied. It requires full access to Consul's spaces. read must return when
+// its context is canceled.
 func (c *Copies) CopyConsul(ctx context.Context, who policy.Principal, stale bool, read func(context.Context, *state.ConsulCopy) error) error {
 	how := copying{name: nameConsulCopy, confirm: c.confirmLeader, permit: func() error { return c.permitConsul(who, nameConsulCopy) }}
 	if stale {
@@ -63,7 +68,7 @@ func (c *Copies) CopyConsul(ctx context.Context, who policy.Principal, stale boo
 	})
 }
 
-// MayRestoreConsul checks the rights for RestoreConsul, and whether the members can do it.
+// MayRestoreConsul checks that who may call RestoreConsul and that all members support it.
 func (c *Copies) MayRestoreConsul(ctx context.Context, who policy.Principal) error {
 	if err := c.checkRead(ctx, false); err != nil {
 		return err
@@ -79,7 +84,8 @@ func (c *Copies) MayRestoreConsul(ctx context.Context, who policy.Principal) err
 	return nil
 }
 
-// RestoreConsul replaces all pairs, the catalog and the sessions by what ops set, in one step; see catalog.Replace.
+// RestoreConsul atomically replaces all KV entries, the catalog and the sessions with the contents
+// of ops. See catalog.Replace.
 func (c *Copies) RestoreConsul(ctx context.Context, who policy.Principal, ops []catalog.Op) error {
 	if err := c.MayRestoreConsul(ctx, who); err != nil {
 		return err
@@ -91,7 +97,7 @@ func (c *Copies) RestoreConsul(ctx context.Context, who policy.Principal, ops []
 	if state.Size(r) > limits.FirstMaxRequest {
 		return errRestoreLarge
 	}
-	if err := c.recordControl(who, r, fmt.Sprintf("%d nodes, services, checks, sessions and pairs", len(ops))); err != nil {
+	if err := c.recordControl(who, r, fmt.Sprintf("%d nodes, services, checks, sessions and KV entries", len(ops))); err != nil {
 		return err
 	}
 	out, err := call[*catalog.Outcome](c.base, ctx, who, r)
@@ -99,7 +105,7 @@ func (c *Copies) RestoreConsul(ctx context.Context, who policy.Principal, ops []
 		return err
 	}
 	for _, f := range out.Failures {
-		return errRestoreRefused.WithHint("its entry %d: %s", f.Op+1, f.What)
+		return errRestoreRefused.WithHint("snapshot entry %d: %s", f.Op+1, f.What)
 	}
 	return nil
 }

@@ -10,18 +10,23 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// maxStoreCopies is how many calls of CopyStore and CopyConsul read at a time: each takes memory, and keeps replaced files on the disk.
+// maxStoreCopies is the maximum number of concurrent CopyStore and CopyConsul reads. Each read uses
+// memory and keeps obsolete files on disk.
 const maxStoreCopies = 4
 
-// Copies hands out the state as a whole.
+// Copies is the part of Core that provides consistent copies of the entire state; callers reach it
+// as Core.Copies.
 type Copies struct {
 	*base
-	places chan struct{} // one for each call of copySnapshot that reads
+	places chan struct{} // semaphore that limits concurrent copySnapshot reads
 }
 
-// CopyStore lets read have what etcd's clients may see, as of one moment: everything that was acknowledged before the call or, where
-// there is no quorum, what this member has, as in etcd. It needs the right to read everything. The context that read gets ends when it
-// has to return, because the call has ended or the state is replaced, which waits for it.
+// CopyStore calls read with a consistent snapshot of the data visible to etcd clients. The snapshot
+// contains all writes acknowledged before the call. Without a quorum it contains the writes that
+// this member has applied, as in etcd. It requires read permission on all keys.
+//
+// read must return when its context is canceled. That happens when ctx is done or when the state
+// machine is being replaced, which waits for read.
 func (c *Copies) CopyStore(ctx context.Context, who policy.Principal, read func(context.Context, *state.StoreCopy) error) error {
 	permit := func() error { return c.control(who, policy.SnapshotRead, "") }
 	return c.copySnapshot(ctx, who, copying{policy.SnapshotRead.String(), permit, c.confirmNewest}, func(ctx context.Context, s *state.Snapshot) error {
@@ -33,14 +38,15 @@ func (c *Copies) CopyStore(ctx context.Context, who policy.Principal, read func(
 	})
 }
 
-// copying says how a state is copied for a client.
+// copying describes how a snapshot is taken for a client.
 type copying struct {
-	name    string                      // for the audit record
-	permit  func() error                // checks the rights
-	confirm func(context.Context) error // returns when this member's state is new enough
+	name    string                      // action in the audit log
+	permit  func() error                // checks permissions
+	confirm func(context.Context) error // waits until this member's state is recent enough
 }
 
-// copySnapshot lets read have the state of one moment. A limited number of calls read at the same time.
+// copySnapshot calls read with a consistent snapshot of the state. It limits the number of
+// concurrent reads.
 func (c *Copies) copySnapshot(ctx context.Context, who policy.Principal, how copying, read func(context.Context, *state.Snapshot) error) error {
 	if err := c.checkRunning(ctx); err != nil {
 		return err
@@ -57,7 +63,7 @@ func (c *Copies) copySnapshot(ctx context.Context, who policy.Principal, how cop
 	case <-ctx.Done():
 		return ctx.Err()
 	}
-	if err := how.permit(); err != nil { // it may have waited
+	if err := how.permit(); err != nil { // permissions may have changed during the wait
 		return err
 	}
 	if err := how.confirm(ctx); err != nil {
@@ -75,10 +81,11 @@ func (c *Copies) copySnapshot(ctx context.Context, who policy.Principal, how cop
 	return errors.Join(read(ctx, s), s.Close())
 }
 
-// confirmNewest returns when this member has everything that was acknowledged, or nobody can tell.
+// confirmNewest waits until this member has applied all acknowledged writes. If no quorum can
+// confirm that, it logs a warning and returns nil.
 func (c *Copies) confirmNewest(ctx context.Context) error {
 	var err error = ErrNoLeader
-	if c.replog.Status().Leader != 0 { // it would wait for one
+	if c.replog.Status().Leader != 0 { // without a leader, linearize would block
 		limit, cancel := context.WithTimeout(ctx, c.timeout)
 		defer cancel()
 		if err = c.linearize(limit); err == nil {
@@ -88,14 +95,14 @@ func (c *Copies) confirmNewest(ctx context.Context) error {
 	if ctx.Err() != nil {
 		return ctx.Err()
 	}
-	c.log.Warn("a snapshot is read without a quorum: it may lack writes that were acknowledged", "error", err)
+	c.log.Warn("reading a snapshot without a quorum; it may be missing acknowledged writes", "error", err)
 	return nil
 }
 
-var errReplaced = fault.New(fault.Unavailable, "this member has received a newer state from another member during the copy").WithHint("try again")
+var errReplaced = fault.New(fault.Unavailable, "the copy was interrupted because this member installed a snapshot from another member").WithHint("try again")
 
-// CopyState writes the whole state that this member has, as of one moment, to the writer that begin returns for it. It needs the right
-// to read everything.
+// CopyState writes a consistent snapshot of this member's entire state to the writer that begin
+// returns. It requires read permission on all keys.
 func (c *Copies) CopyState(ctx context.Context, who policy.Principal, begin func(state.SnapshotInfo) (io.Writer, error)) error {
 	if err := c.checkRunning(ctx); err != nil {
 		return err
@@ -111,7 +118,7 @@ func (c *Copies) CopyState(ctx context.Context, who policy.Principal, begin func
 	}
 	defer func() {
 		if err := s.Close(); err != nil {
-			c.log.Warn("a copy of the state cannot be closed", "error", err)
+			c.log.Warn("failed to close a snapshot", "error", err)
 		}
 	}()
 	w, err := begin(s.Info())
@@ -121,8 +128,9 @@ func (c *Copies) CopyState(ctx context.Context, who policy.Principal, begin func
 	return s.Write(&whileCurrent{w: w, log: c.consensus, g: g, ctx: ctx})
 }
 
-// whileCurrent is a writer that fails once the machine is replaced or the call has ended: installing a new machine waits for the
-// readers of the old one.
+// whileCurrent is a writer that fails once the state machine is replaced or the context is done.
+// This matters because installing a new state machine waits for all readers of the old state
+// machine.
 type whileCurrent struct {
 	w   io.Writer
 	log *consensus

@@ -18,33 +18,35 @@ import (
 	"holdfast.dev/holdfast/internal/store/watch"
 )
 
-// Recorder is the audit record. audit.Record implements it.
+// Recorder writes the audit log. audit.Record implements it.
 type Recorder interface {
-	// Commit writes an event and returns when it is durable. If it fails, the administrative operation is denied.
+	// Commit writes an event and waits until it is durable. If Commit fails, the administrative
+	// operation is denied.
 	Commit(e audit.Event) error
 	// Note queues an event to be written soon. It does not wait for the disk.
 	Note(e audit.Event)
-	// Err returns nil if the record can be written, and otherwise the reason.
+	// Err returns nil if the audit log is writable, and otherwise the reason why it is not.
 	Err() error
 }
 
-// Limits bound the size and number of things that one member holds and accepts. Zero fields mean the defaults.
+// Limits bounds the resources that one member holds and the requests that it accepts. A zero field
+// selects the default.
 type Limits struct {
-	RequestBytes int64 // largest request; 1.5 MiB
-	TxnOps       int   // operations in one transaction; 128
-	QueueBytes   int64 // requests that wait for the log; limits.Queue
-	StreamBytes  int64 // events queued for one watch stream; 4 MiB
-	QuotaBytes   int64 // logical size of SpaceEtcd above which NOSPACE is raised; 2 GiB; negative: none
-	ReserveBytes int64 // free disk below which NOSPACE is raised; 128 MiB; negative: none
-	MaxLearners  int   // learners of the cluster; 1; negative: none
-	Tokens       int   // valid simple tokens on this member; 100,000
-	Waiters      int   // lookups on this member that wait for a change; 100,000
+	RequestBytes int64 // maximum request size; default 1.5 MiB
+	TxnOps       int   // maximum operations per transaction; default 128
+	QueueBytes   int64 // maximum size of all pending proposals; default limits.Queue
+	StreamBytes  int64 // maximum size of the events queued per watch stream; default 4 MiB
+	QuotaBytes   int64 // logical size of SpaceEtcd above which NOSPACE is raised; default 2 GiB; negative disables
+	ReserveBytes int64 // free disk space below which NOSPACE is raised; default 128 MiB; negative disables
+	MaxLearners  int   // maximum learners in the cluster; default 1; negative allows none
+	Tokens       int   // maximum simple tokens on this member; default 100,000
+	Waiters      int   // maximum blocked lookups on this member; default 100,000
 }
 
-// Quota returns the QuotaBytes that are in force.
+// Quota returns QuotaBytes with the default applied.
 func (l Limits) Quota() int64 { return l.withDefaults().QuotaBytes }
 
-// Reserve returns the ReserveBytes that are in force.
+// Reserve returns ReserveBytes with the default applied.
 func (l Limits) Reserve() int64 { return l.withDefaults().ReserveBytes }
 
 func (l Limits) withDefaults() Limits {
@@ -61,7 +63,7 @@ func (l Limits) withDefaults() Limits {
 	if l.TxnOps == 0 {
 		l.TxnOps = 128
 	}
-	if l.MaxLearners == 0 { // negative: none
+	if l.MaxLearners == 0 { // a negative value allows no learners
 		l.MaxLearners = state.DefaultMaxLearners
 	}
 	if l.Tokens == 0 {
@@ -73,69 +75,78 @@ func (l Limits) withDefaults() Limits {
 	return l
 }
 
-// Options are what a core needs. Machine, NewEngine, Member, Boot, Clock, Rand and Audit are required.
+// Options configures a Core. Machine, NewEngine, Member, Boot, Clock, Rand and Audit are required.
 type Options struct {
 	Machine *state.Machine
-	// OpenState opens the machine whose rows are in e; used when a snapshot is received. Nil: state.Open.
+	// OpenState opens the state machine stored in e after a snapshot has been received. If it is
+	// nil, state.Open is used.
 	OpenState func(e *storage.Engine) (*state.Machine, error)
-	// NewEngine creates an engine in a directory that does not exist yet; used to receive a snapshot.
+	// NewEngine creates an engine in a directory that does not exist yet. It is used to receive a
+	// snapshot.
 	NewEngine func(dir string) (*storage.Engine, error)
 
-	Member uint64 // this member
-	Boot   uint64 // random, new at each start
+	Member uint64 // ID of this member
+	Boot   uint64 // random ID, generated at each start
 	Clock  Clock
-	Rand   io.Reader // cryptographic
+	Rand   io.Reader // cryptographically secure source
 	Logger *slog.Logger
 	Audit  Recorder
 	Limits Limits
 
-	Election time.Duration // election timeout; 1 s
-	// StaleTrust is how long after ConfirmTrust holders of certificates other than admins are answered; 0: always.
+	Election time.Duration // election timeout; default 1s
+	// StaleTrust is how long after the last successful ConfirmTrust this member continues to serve
+	// non-admin clients that authenticate with a certificate. Zero means no limit.
 	StaleTrust time.Duration
 
-	LevelDelay time.Duration // how long after an upgrade the earlier version can be installed again; defaultLevelDelay
-	KnownLevel uint32        // the highest feature level that this member publishes; state.MaxLevel. Tests lower it
+	LevelDelay time.Duration // how long a downgrade remains possible after an upgrade; default defaultLevelDelay
+	KnownLevel uint32        // highest feature level that this member publishes; default state.MaxLevel, lower in tests
 
-	ClusterToken string // part of the ids of new members
+	ClusterToken string // used to derive the IDs of new members
 	// NoStrictReconfig allows membership changes that leave too few started or connected members.
 	NoStrictReconfig bool
-	// Autopilot, if not nil, makes package autopilot the membership policy. It is the configuration of a cluster that has none yet.
+	// Autopilot, if not nil, makes package autopilot the membership policy. The value is the
+	// initial configuration for a cluster that has none stored.
 	Autopilot *autopilot.Config
 
-	AuthToken  string                            // "simple" (also if empty) or "jwt,sign-method=…,pub-key=…,priv-key=…,ttl=…" as etcd's --auth-token
-	ReadFile   func(name string) ([]byte, error) // reads the key files in AuthToken; nil: AuthToken may have none
-	TokenTTL   time.Duration                     // of simple tokens, sliding; 300 s
-	BcryptCost int                               // 10
+	AuthToken  string                            // like etcd's --auth-token: "simple" (the default) or "jwt,sign-method=…,pub-key=…,priv-key=…,ttl=…"
+	ReadFile   func(name string) ([]byte, error) // reads the key files named in AuthToken; if nil, AuthToken must name none
+	TokenTTL   time.Duration                     // sliding TTL of simple tokens; default 300s
+	BcryptCost int                               // default 10
 
-	ProgressInterval   time.Duration // between progress notifications; 10 min
-	CheckpointInterval time.Duration // between checkpoints of long leases; 0: none
-	CorruptInterval    time.Duration // between comparisons of hashes by the leader; 0: none
+	ProgressInterval   time.Duration // interval between watch progress notifications; default 10m
+	CheckpointInterval time.Duration // interval between lease checkpoints; 0 disables them
+	CorruptInterval    time.Duration // interval between the leader's hash comparisons; 0 disables them
 	Compaction         AutoCompaction
-	SweepRows          int           // compacted rows that one step of a sweep looks at; 0: by what others write, with SweepPause 1000
-	SweepPause         time.Duration // between two steps; 0: only a short rest while others write
+	SweepRows          int           // compacted rows per sweep step; 0 adapts to the write rate, or means 1000 if SweepPause is set
+	SweepPause         time.Duration // pause between sweep steps; if 0, the sweep pauses only briefly under write load
 	// FreeDisk returns the free bytes on the disk of the data directory. If it is nil, no alarm is raised for a full disk.
 	FreeDisk      func() (int64, error)
-	AuditPrefixes [][]byte // reads and writes of keys of SpaceEtcd with these prefixes are audited
+	AuditPrefixes [][]byte // reads and writes of SpaceEtcd keys with these prefixes are audited
 
-	// Tracer, if not nil, is told what becomes of traced requests.
+	// Tracer, if not nil, receives the events of traced requests.
 	Tracer Tracer
 
-	// OnRevoked is called with certificates that were revoked. It is called with nil when the machine was replaced: then every
-	// certificate has to be checked. It runs on the applier and must not block.
+	// OnRevoked is called with newly revoked certificates. After the state machine has been
+	// replaced, it is called with nil, and every certificate must be rechecked. It runs on the
+	// applier and must not block.
 	OnRevoked func(certs []policy.Certificate)
-	// OnMembers is called when a member has changed. It runs on the applier and must not block.
+	// OnMembers is called when the member list changes. It runs on the applier and must not block.
 	OnMembers func(members []state.Member)
 }
 
-// AutoCompaction configures compaction as in etcd: by age, which keeps revisions younger than Period, or, if Revisions is not 0, by
-// number, which keeps that many.
+// AutoCompaction configures automatic compaction as in etcd. If Revisions is not 0, that many
+// revisions are retained. Otherwise the revisions younger than Period are retained.
 type AutoCompaction struct {
 	Period    time.Duration
 	Revisions int64
 }
 
-// Core is the only way in. Its methods may be called from any goroutine unless they say otherwise. What is embedded in it are its parts: see
-// the package comment.
+// Core is the single entry point to the replicated state machine. Its own methods cover key-value
+// operations, status and lifecycle. All other operations belong to its parts, which are the
+// exported fields: for example, callers grant a lease with c.Leases.LeaseGrant. See the package
+// comment.
+//
+// The methods of Core and its parts are safe for concurrent use unless documented otherwise.
 type Core struct {
 	*base
 
@@ -159,22 +170,23 @@ type Core struct {
 	opt        Options
 }
 
-// Counters are the numbers of a core for metrics. All except Watchers, Waiters, Pending and QueuedBytes only grow.
+// Counters holds the metrics of a Core. Watchers, Waiters, Pending and QueuedBytes are gauges; all
+// other fields only increase.
 type Counters struct {
-	Watchers        int64 // open now
-	Waiters         int64 // lookups that wait for a change now
-	SlowWatchers    int64 // how often a watch fell behind because its stream was not read
+	Watchers        int64 // open watches
+	Waiters         int64 // blocked lookups
+	SlowWatchers    int64 // times that a watch fell behind because its stream was not read
 	Refusals        int64
 	TooManyRequests int64
 	Timeouts        int64
-	QueuedBytes     int64 // bytes of the requests that wait for the log now
-	Pending         int64 // requests of clients that wait for the log now
-	FailedProposals int64 // requests of clients that the log did not answer, or not in time
-	SlowReads       int64 // rounds of linearizable reads that took longer than half a second, or failed
-	FailedReads     int64 // of them, those that failed
+	QueuedBytes     int64 // total size of the pending proposals
+	Pending         int64 // client requests waiting to be applied
+	FailedProposals int64 // client proposals that were not answered or timed out
+	SlowReads       int64 // linearizable read rounds that failed or took more than half a second
+	FailedReads     int64 // linearizable read rounds that failed
 }
 
-// Counters returns the core's numbers.
+// Counters returns the current metrics.
 func (c *Core) Counters() Counters {
 	n := Counters{
 		Refusals: c.stats.refusals.Load(), TooManyRequests: c.stats.tooMany.Load(), Timeouts: c.stats.timeouts.Load(),
@@ -190,7 +202,7 @@ func (c *Core) Counters() Counters {
 	return n
 }
 
-// New creates a core for an open machine. It serves nothing until Attach is called.
+// New creates a Core for an open state machine. The Core serves no requests until Attach is called.
 func New(o Options) (*Core, error) {
 	switch {
 	case o.Machine == nil, o.Clock == nil, o.Rand == nil, o.Audit == nil, o.Member == 0:
@@ -249,7 +261,8 @@ func New(o Options) (*Core, error) {
 	return c, nil
 }
 
-// Attach sets the core's log. It must be called once, before any other method and before the log runs.
+// Attach connects the Core to its Raft log and peers. It must be called exactly once, before any
+// other method and before the log starts running.
 func (c *Core) Attach(log Log, peers Peers) {
 	c.replog, c.peers = log, peers
 	c.observe(c.clock())
@@ -264,12 +277,14 @@ func (c *Core) Attach(log Log, peers Peers) {
 	peers.Handle(methodPage, c.Pins.servePage)
 }
 
-// CatchesUp reports whether a member may need that call of another one before it can write anything.
+// CatchesUp reports whether a member may need to call the given peer method while it catches up,
+// before it can write anything.
 func CatchesUp(method string) bool {
 	return method == methodPromote || method == methodPin || method == methodPage
 }
 
-// Close refuses new calls and ends the waiting ones with ErrStopped. The machine stays open for the log until Release.
+// Close rejects new calls and fails pending calls with ErrStopped. The state machine stays open for
+// the Raft log until Release.
 func (c *Core) Close() {
 	if c.stopped.Swap(true) {
 		return
@@ -282,8 +297,9 @@ func (c *Core) Close() {
 	}
 }
 
-// Release waits until no call reads the machine any more, and returns it. The caller closes its engine. Before Release, the log must
-// have stopped and Close must have been called.
+// Release waits for all readers of the state machine to finish and returns the state machine. The
+// caller is responsible for closing its engine. The Raft log must be stopped and Close must be
+// called before Release.
 func (c *Core) Release() *state.Machine {
 	c.Pins.expire(time.Time{})
 	g := c.current.Load()
@@ -292,8 +308,8 @@ func (c *Core) Release() *state.Machine {
 	return g.machine
 }
 
-// Publish writes this member's name, its client URLs and the highest feature level that it knows to the log. It returns when they are
-// applied.
+// Publish proposes this member's name, client URLs and highest supported feature level, and waits
+// until they are applied.
 func (c *Core) Publish(ctx context.Context, name string, clientURLs []string) error {
 	if err := c.Levels.prepare(ctx); err != nil {
 		return err
@@ -307,7 +323,7 @@ func (c *Core) Publish(ctx context.Context, name string, clientURLs []string) er
 	return err
 }
 
-// Header returns the ids of the cluster and of this member, the term, and the revision of a space on this member.
+// Header returns the cluster ID, this member's ID, the term, and the local revision of a space.
 func (c *Core) Header(space mvcc.SpaceID) Header {
 	g := c.acquire()
 	defer g.release()

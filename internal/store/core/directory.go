@@ -7,11 +7,10 @@ import (
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
-// Directory combines the calls that service discovery needs: those of Consul's HTTP API, DNS and
-// the agent.
+// Directory groups the service discovery methods that Consul's HTTP API, DNS server and agent need.
 type Directory struct{ c *Core }
 
-// Directory returns the service discovery calls of c.
+// Directory returns the service discovery methods of c.
 func (c *Core) Directory() Directory { return Directory{c} }
 
 // Discover calls [Core.Discover].

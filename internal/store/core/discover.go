@@ -10,21 +10,22 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Faults of discovery.
+// Service discovery errors.
 var (
-	ErrSessionTTL      = fault.New(fault.Invalid, "invalid session TTL").WithHint("a session's TTL is a duration from 10s to 24h, or empty")
+	ErrSessionTTL      = fault.New(fault.Invalid, "invalid session TTL").WithHint("use a TTL between 10s and 24h, or leave it empty")
 	ErrSessionNotFound = fault.New(fault.NotFound, "session not found")
-	errTooManyWaiters  = fault.New(fault.Exhausted, "too many blocking queries").WithHint("ask another member, or wait for fewer things at once")
+	errTooManyWaiters  = fault.New(fault.Exhausted, "too many blocking queries").WithHint("try another member, or run fewer blocking queries at a time")
 )
 
-// The shortest and the longest TTL of a session, as in Consul.
+// The minimum and maximum TTL of a session, as in Consul.
 const (
 	leastSessionTTL = 10 * time.Second
 	mostSessionTTL  = 24 * time.Hour
 )
 
-// Discover applies a batch of operations on Consul's catalog and key-value pairs: all of them, or none. If an operation fails, that is
-// not an error but a Failure in the outcome. The caller must not change ops afterwards.
+// Discover atomically applies a batch of operations to Consul's catalog and KV store. A failed
+// operation is reported as a Failure in the outcome, not as an error. The caller must not modify
+// ops afterwards.
 func (c *Core) Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error) {
 	if err := checkSessions(ops); err != nil {
 		return catalog.Outcome{}, err
@@ -36,7 +37,8 @@ func (c *Core) Discover(ctx context.Context, who policy.Principal, ops []catalog
 	return *out, nil
 }
 
-// checkSessions refuses sessions with an invalid TTL. The machine has no clock and does not parse the TTL.
+// checkSessions rejects sessions with an invalid TTL. The state machine has no clock and does not
+// parse TTLs.
 func checkSessions(ops []catalog.Op) error {
 	for i := range ops {
 		if s := ops[i].Session; ops[i].Verb == catalog.SessionCreate && s != nil && s.TTL != "" {

@@ -1,33 +1,53 @@
-// Package core is the only way to the replicated machine: every call of every protocol goes through it, and carries the caller's
-// principal.
+// Package core is the single entry point to the replicated state machine. Every request of every
+// protocol passes through it, together with the caller's principal.
 //
-// Job: check rights early, bound and queue proposals, wait for their outcome, serve linearizable and serializable
-// reads, let lookups wait for a change, hand events to the hubs of package watch, keep the leader's clocks of leases and
-// sessions, verify passwords and tokens, encrypt values before the log and open them after a read where an encryption
-// configuration says so, change the membership, watch the quota, and write the audit record of all that.
+// The package checks permissions early, queues and limits proposals, waits for their results, and
+// serves linearizable, serializable and blocking reads. It dispatches events to package watch,
+// tracks the expiry of leases and sessions on the leader, and verifies passwords and tokens. If an
+// encryption configuration is declared, it encrypts values before they are proposed and decrypts
+// them after they are read. It also changes the membership, enforces the quota and writes the audit
+// log.
 //
-// Not its job: protocols (edge packages translate), consensus (replica), delivering events to watchers (watch), the meaning of a
-// command (state decides in log order; core's early checks only keep useless commands out of the log), files and sockets.
+// Protocol translation belongs to the API packages, consensus to package replica, and event
+// delivery to package watch. Package state defines the meaning of each command and evaluates it in
+// log order; the early checks here only keep requests that would fail out of the Raft log. This
+// package opens no files or sockets and has no key schema of its own: it reads through packages
+// state and mvcc.
 //
-// Parts: each of these jobs has a type of its own, in the file of its name: leases, sessions, lookups, users, logins, membership, levels,
-// alarms, janitor, checksums and others. A part holds its own state and is built on base, which reads the machine, proposes to the log,
-// checks rights and writes the audit record. base knows no part, and a part knows no other one, except that the hubs ask logins who a
-// watcher is, and lookups wait at the hubs. Core embeds them all: their exported methods are its own. It hands them the time (Tick) and
-// what the log has changed (Apply), and answers what needs several of them.
+// # Parts
 //
-// Invariants:
-//   - A request that may have reached a log is never proposed again, unless the machine itself refused it.
-//   - A read is authorized by the revision of the user store that is current when the read ends.
-//   - A blocked lookup is woken by every change of its answer and by nothing else, and keeps no snapshot of the storage open.
-//   - Core starts no goroutine. Its callers, the applier (Apply) and the clock (Tick) do the work.
-//   - No structure grows with the number of keys. Leases, sessions, watchers, waiting lookups and tokens are counted and
-//     bounded by their owners.
+// [Core] is divided into parts. Each part is an exported type and a named field of Core: [Leases],
+// [Sessions], [Users], [Logins], [Membership], [Levels], [Lookups], [Alarms], [Janitor],
+// [Checksums], [Encryption], [Copies] and [Pins]. The parts are not embedded, so callers name the
+// part that they use, as in c.Leases.LeaseGrant. Core drives the parts with the current time (Tick)
+// and the effects of applied entries (Apply), and implements the operations that involve several
+// parts.
 //
-// Lock order: proposals.mu, readRounds.mu, expiryClock.mu, lookups.mu, flights.mu, tokenStore.mu, passwords.mu, pilot.mu and leadership.mu
-// are leaves, except that storage may be read under them (a page of leases or sessions under expiryClock.mu). The locks of package
-// watch come before them: a stream checks its rights under its own lock. The applier holds each of them only for a short time; none
-// is held during a call of Log or Peers. A generation (the machine and its readers) is a reference count, not a lock: Install waits
-// for its readers, so a caller must not wait for the log while it holds one.
+// Each part holds its own state and embeds base, which reads the state machine, proposes to the
+// Raft log, checks permissions and writes the audit log. base does not depend on any part. The
+// parts do not depend on each other, except that the watch hubs use Logins to identify a watcher,
+// and Lookups waits on the hubs.
 //
-// Key schema: core has none of its own; it reads rows through state and mvcc.
+// # Invariants
+//
+//   - A request that may have reached a Raft log is never proposed again, unless the state machine
+//     rejected it.
+//   - A read is authorized against the auth revision that is current when the read finishes.
+//   - A blocked lookup is woken by every change to its result and by no other write. It does not
+//     hold a storage snapshot while it waits.
+//   - Core starts no goroutines. All work runs on the goroutines of its callers, the applier
+//     (Apply) and the clock loop (Tick).
+//   - No data structure grows with the number of keys. Leases, sessions, watchers, blocked lookups
+//     and tokens are counted and limited by the parts that own them.
+//
+// # Lock order
+//
+// proposals.mu, readRounds.mu, expiryClock.mu, Lookups.mu, flights.mu, tokenStore.mu, passwords.mu,
+// pilot.mu and leadership.mu are leaf locks, except that storage may be read while they are held
+// (for example, a page of leases or sessions under expiryClock.mu). The locks of package watch are
+// acquired before them, because a stream checks permissions under its own lock. The applier holds
+// each lock only briefly, and no lock is held during a call to Log or Peers.
+//
+// A generation (a state machine and its readers) uses a reference count instead of a lock. Install
+// waits for the readers, so a caller must not wait for the Raft log while it holds a generation.
 package core

@@ -12,8 +12,9 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// encryptRequest returns r as it is proposed to the log: if an encryption configuration was ever declared, the values in writes to
-// SpaceEtcd are encrypted, and the request names the configuration that was used.
+// encryptRequest returns r in the form in which it is proposed. If an encryption configuration has
+// ever been declared, the values written to SpaceEtcd are encrypted, and the request records which
+// configuration was used.
 func (b *base) encryptRequest(r state.Request) (state.Request, error) {
 	m := b.current.Load().machine
 	e := m.Encryption()
@@ -62,7 +63,7 @@ func (e encrypter) put(p *state.Put) (*state.Put, error) {
 	return &encrypted, nil
 }
 
-// txn changes a copy, because the caller may propose the transaction again.
+// txn returns an encrypted copy of t, because the caller may propose the original again.
 func (e encrypter) txn(t *state.Txn) (*state.Txn, error) {
 	out := *t
 	out.Compare = slices.Clone(t.Compare)
@@ -110,7 +111,8 @@ func (e encrypter) ops(ops []state.Op) ([]state.Op, error) {
 	return out, nil
 }
 
-// opened returns a stored value in plain text. If it cannot be decrypted, opened returns an error and never the encrypted bytes.
+// opened returns the plaintext of a stored value. If decryption fails, it returns an error, never
+// the ciphertext.
 func opened(e *state.Encryption, kv *mvcc.KV) ([]byte, error) {
 	if kv.Value == nil {
 		return nil, nil // only the key was requested
@@ -125,7 +127,7 @@ func opened(e *state.Encryption, kv *mvcc.KV) ([]byte, error) {
 	return plain, nil
 }
 
-// inKey adds the key that cannot be read to the hint.
+// inKey adds the unreadable key to the hint of err.
 func inKey(err error, key []byte) error {
 	f := fault.From(err)
 	return f.WithHint("key %q: %s", key, f.Hint)
@@ -142,7 +144,8 @@ func openPage(e *state.Encryption, page *mvcc.Page) error {
 	return nil
 }
 
-// readOpened reads and decrypts a page of SpaceEtcd if an encryption configuration was ever declared.
+// readOpened reads a page of SpaceEtcd and decrypts it if an encryption configuration has ever been
+// declared.
 func readOpened(m *state.Machine, space *mvcc.Space, q mvcc.Query) (mvcc.Page, error) {
 	for {
 		before := m.Encryption()
@@ -157,12 +160,13 @@ func readOnce(m *state.Machine, space *mvcc.Space, q mvcc.Query) (mvcc.Page, err
 	byValue := q.Target == mvcc.SortByValue && !q.CountOnly
 	asked := q
 	if byValue {
-		// Encrypted values cannot be sorted: everything is read, decrypted and sorted here.
+		// Storage cannot sort by encrypted values, so read the whole range, decrypt it and sort it
+		// here.
 		q.Target, q.Order, q.KeysOnly, q.MaxBytes = mvcc.SortByKey, mvcc.SortNone, false, 0
 		switch {
 		case asked.Order != mvcc.SortNone:
 			q.Limit = 0
-		case asked.Limit > 0: // as in etcd: without a sort order, one key above the limit is sorted too
+		case asked.Limit > 0: // as in etcd, one key beyond the limit is sorted too if no sort order is given
 			q.Limit++
 		}
 	}
@@ -170,7 +174,7 @@ func readOnce(m *state.Machine, space *mvcc.Space, q mvcc.Query) (mvcc.Page, err
 	if err != nil {
 		return page, err
 	}
-	e := m.Encryption() // after the read, so that it is as new as every value in the page
+	e := m.Encryption() // loaded after the read, so it is at least as new as every value in the page
 	if e == nil {
 		return space.Read(m.Engine(), asked)
 	}
@@ -201,7 +205,8 @@ func sortByValue(page *mvcc.Page, q mvcc.Query) {
 	}
 }
 
-// openResult decrypts the previous values in the answer to a write. If that fails, the write is done all the same.
+// openResult decrypts the previous values in the result of a write. The write has taken effect even
+// if decryption fails.
 func (b *base) openResult(sent state.Request, value any) (any, error) {
 	e := b.current.Load().machine.Encryption()
 	if e == nil || state.SpaceOf(sent) != mvcc.SpaceEtcd {
@@ -218,7 +223,7 @@ func (b *base) openResult(sent state.Request, value any) (any, error) {
 	}
 	if err != nil {
 		f := fault.From(err)
-		return nil, f.WithHint("the write is done, but the previous value cannot be shown: %s", f.Hint)
+		return nil, f.WithHint("the write succeeded, but the previous value cannot be returned: %s", f.Hint)
 	}
 	return value, nil
 }
@@ -257,7 +262,8 @@ func openTxn(e *state.Encryption, r *state.TxnResult) error {
 	return nil
 }
 
-// checkReadTxn refuses a read-only transaction with operations that are impossible on encrypted values.
+// checkReadTxn rejects a read-only transaction that contains operations that are not supported on
+// encrypted values.
 func checkReadTxn(e *state.Encryption, t *state.Txn) error {
 	if e.Set == nil {
 		return state.ErrEncryptionUnreadable
@@ -272,7 +278,7 @@ func checkReadTxn(e *state.Encryption, t *state.Txn) error {
 	return nil
 }
 
-// readTxnOpened answers a read-only transaction and decrypts the values.
+// readTxnOpened runs a read-only transaction and decrypts the values.
 func readTxnOpened(m *state.Machine, t *state.Txn) (*state.TxnResult, error) {
 	if t.Space != mvcc.SpaceEtcd {
 		return m.ReadTxn(t)
@@ -292,7 +298,7 @@ func readTxnOpened(m *state.Machine, t *state.Txn) (*state.TxnResult, error) {
 	return res, err
 }
 
-// openKV decrypts one version for a watcher.
+// openKV decrypts one version of a key for a watcher.
 func openKV(m *state.Machine, kv mvcc.KV, ok bool, err error) (mvcc.KV, bool, error) {
 	e := m.Encryption()
 	if e == nil || err != nil || !ok {

@@ -15,32 +15,33 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// recryptPage is how many keys one step of an audit or re-encryption reads.
+// recryptPage is the number of keys that one audit or re-encryption step reads.
 const recryptPage = 500
 
-// recryptBytes limits the bytes of values in one step. A larger value gets a step of its own.
+// recryptBytes limits the total size of the values in one step. A larger value is processed in a
+// step of its own.
 const recryptBytes = 4 << 20
 
 // EncryptionCount counts the keys of one resource that are encrypted with the same key.
 type EncryptionCount struct {
 	Resource string // such as "secrets"; empty for keys that are not objects of the Kubernetes API
-	Stored   string // "aesgcm:key1"; "identity" for plain text
-	Stale    bool   // a write would encrypt it differently now
-	Foreign  bool   // a client has encrypted it, and the store keeps it unchanged
-	Failure  string // why the values cannot be read; empty if they can
+	Stored   string // such as "aesgcm:key1"; "identity" for plaintext
+	Stale    bool   // a new write would encrypt the values differently
+	Foreign  bool   // a client encrypted the values, and they are stored unchanged
+	Failure  string // why the values are unreadable; empty if they are readable
 	Keys     int64
-	Example  []byte // one of the keys, if they cannot be read
+	Example  []byte // one affected key, if the values are unreadable
 }
 
 // EncryptionStep is the result of one step of an audit or re-encryption.
 type EncryptionStep struct {
-	Epoch    int64  // of the configuration in force
-	Revision int64  // of the space
-	Next     []byte // key where the next step starts; nil: this was the last step
+	Epoch    int64  // epoch of the active configuration
+	Revision int64  // revision of the space
+	Next     []byte // first key of the next step; nil after the last step
 	Keys     int64  // number of keys read
 	Counts   []EncryptionCount
-	Written  int64 // keys that this step has re-encrypted
-	Changed  int64 // keys that a client has written at the same time, and so encrypted
+	Written  int64 // number of keys re-encrypted by this step
+	Changed  int64 // number of keys skipped because a concurrent client write re-encrypted them
 }
 
 func (s *EncryptionStep) count(key, stored []byte, set, writes *k8sencrypt.Set) (plain []byte, stale bool) {
@@ -50,7 +51,7 @@ func (s *EncryptionStep) count(key, stored []byte, set, writes *k8sencrypt.Set) 
 	}
 	plain, n.Stale, n.Failure = inspect(set, key, stored)
 	n.Foreign = set.Foreign(stored)
-	n.Stale = n.Stale || !n.Foreign && writes.Foreign(plain) // an earlier release encrypted it a second time
+	n.Stale = n.Stale || !n.Foreign && writes.Foreign(plain) // double-encrypted by an earlier release
 	s.Keys++
 	for i := range s.Counts {
 		have := &s.Counts[i]
@@ -71,14 +72,16 @@ func inspect(set *k8sencrypt.Set, key, stored []byte) (plain []byte, stale bool,
 	if err != nil {
 		return nil, false, err.Error()
 	}
-	// Plain text is correct if the configuration does not list the resource.
+	// Plaintext is expected if the configuration does not list the resource.
 	return plain, stale, ""
 }
 
-// Encryption administers the encryption of values.
+// Encryption is the part of Core that administers the encryption of Kubernetes values; callers
+// reach it as Core.Encryption.
 type Encryption struct{ *base }
 
-// mayEncrypt allows only admins, who administer the encryption configuration.
+// mayEncrypt checks that who is an admin, because only admins may manage the encryption
+// configuration.
 func (e *Encryption) mayEncrypt(ctx context.Context, who policy.Principal, action string) error {
 	if err := e.checkRunning(ctx); err != nil {
 		return err
@@ -90,7 +93,7 @@ func (e *Encryption) mayEncrypt(ctx context.Context, who policy.Principal, actio
 	return nil
 }
 
-// Encryption returns the encryption configuration on this member; nil if none was ever declared.
+// Encryption returns this member's encryption configuration, or nil if none has ever been declared.
 func (e *Encryption) Encryption(ctx context.Context, who policy.Principal) (*state.Encryption, error) {
 	if err := e.mayEncrypt(ctx, who, "encryption status"); err != nil {
 		return nil, err
@@ -98,7 +101,8 @@ func (e *Encryption) Encryption(ctx context.Context, who policy.Principal) (*sta
 	return e.current.Load().machine.Encryption(), nil
 }
 
-// Stored returns a key of SpaceEtcd with its value as stored, without decrypting it; nil if there is no such key.
+// Stored returns a key of SpaceEtcd with its raw, undecrypted value, or nil if the key does not
+// exist.
 func (e *Encryption) Stored(ctx context.Context, who policy.Principal, key []byte) (*mvcc.KV, error) {
 	if err := e.mayEncrypt(ctx, who, "encryption stored value"); err != nil {
 		return nil, err
@@ -125,7 +129,8 @@ func (e *Encryption) storedPage(span storage.Span, revision, limit int64) (mvcc.
 	})
 }
 
-// encryptionSpan returns the keys that the configuration covers, starting at from (nil: at the first).
+// encryptionSpan returns the key range that the configuration covers, starting at from. If from is
+// nil, it returns the whole range.
 func encryptionSpan(set *k8sencrypt.Set, from []byte) storage.Span {
 	span := prefixSpan(set.Prefix())
 	if len(from) > 0 {
@@ -134,8 +139,9 @@ func encryptionSpan(set *k8sencrypt.Set, from []byte) storage.Span {
 	return span
 }
 
-// AuditEncryption reports how the next keys are encrypted, starting at from (nil: at the first). revision 0 is the newest; pass the same
-// revision to every step to count the keys at one moment.
+// AuditEncryption reports how the next page of keys is encrypted, starting at from, or at the first
+// key if from is nil. A revision of 0 means the latest revision. Pass the same revision to every
+// step to get consistent counts.
 func (e *Encryption) AuditEncryption(ctx context.Context, who policy.Principal, from []byte, revision int64) (*EncryptionStep, error) {
 	if err := e.mayEncrypt(ctx, who, "encryption audit"); err != nil {
 		return nil, err
@@ -144,8 +150,8 @@ func (e *Encryption) AuditEncryption(ctx context.Context, who policy.Principal, 
 	return step, err
 }
 
-// lookStored reads one page without decrypting it and counts its keys. It also returns the keys that a write would encrypt differently
-// now, decrypted.
+// lookStored reads one page of raw values and counts its keys. It also returns the stale keys,
+// which a new write would encrypt differently, with their values decrypted.
 func (e *Encryption) lookStored(ctx context.Context, from []byte, revision int64) (*EncryptionStep, []mvcc.KV, error) {
 	if err := e.checkRead(ctx, false); err != nil {
 		return nil, nil, err
@@ -182,8 +188,9 @@ func (e *Encryption) lookStored(ctx context.Context, from []byte, revision int64
 	return step, stale, nil
 }
 
-// Reencrypt does one step of re-encrypting all values with the configuration in force: it writes the stale ones among the next keys
-// again, each only if nobody has changed it at the same time. A key keeps its lease. Steps may be repeated from any key.
+// Reencrypt performs one step of re-encrypting all values with the active configuration. It
+// rewrites each stale key in the next page, unless the key is modified concurrently. Keys keep
+// their leases. It is safe to repeat a step or to restart from any key.
 func (e *Encryption) Reencrypt(ctx context.Context, who policy.Principal, from []byte) (*EncryptionStep, error) {
 	if err := e.mayEncrypt(ctx, who, "encryption rewrite"); err != nil {
 		return nil, err
@@ -207,7 +214,7 @@ func (e *Encryption) Reencrypt(ctx context.Context, who policy.Principal, from [
 	return step, nil
 }
 
-// rewriteStale proposes as many writes at once as the queue accepts, and waits for all of them.
+// rewriteStale proposes as many writes as the queue accepts and waits for all of them.
 func (e *Encryption) rewriteStale(ctx context.Context, who policy.Principal, step *EncryptionStep, stale []mvcc.KV) (int, error) {
 	var waiters []*waiter
 	var failure error
@@ -224,7 +231,7 @@ func (e *Encryption) rewriteStale(ctx context.Context, who policy.Principal, ste
 	}
 	e.replog.Wake()
 	for _, w := range waiters {
-		<-w.done // Tick answers the request if the log does not
+		<-w.done // Tick times the request out if it is never applied
 		res := w.result
 		e.proposals.recycle(w)
 		switch t, ok := res.Value.(*state.TxnResult); {
@@ -252,7 +259,7 @@ func (e *Encryption) submitRewrite(ctx context.Context, who policy.Principal, kv
 	return e.proposals.submit(state.Call{Who: who, Request: sent}, e.clock(), e.timeout, internalProposal{})
 }
 
-// inForce returns the configuration in force, for requests that administer it.
+// inForce returns the active encryption configuration for administrative requests.
 func (e *Encryption) inForce() (*state.Encryption, error) {
 	now := e.current.Load().machine.Encryption()
 	switch {
@@ -264,15 +271,18 @@ func (e *Encryption) inForce() (*state.Encryption, error) {
 	return now, nil
 }
 
-// ErrNoEncryption refuses a request that needs an encryption configuration, because none was ever declared.
+// ErrNoEncryption is returned for a request that needs an encryption configuration when none has
+// ever been declared.
 var ErrNoEncryption = fault.New(fault.Conflict, "no encryption configuration was ever declared").
 	WithHint("start a member with --encryption-provider-config FILE")
 
-// ErrKeyNameTaken refuses a configuration that would make a client's encrypted values unreadable.
-var ErrKeyNameTaken = fault.New(fault.Conflict, "the encryption configuration would make values unreadable that kube-apiserver has encrypted")
+// ErrKeyNameTaken is returned for a configuration that would make values encrypted by a client
+// unreadable.
+var ErrKeyNameTaken = fault.New(fault.Conflict, "the encryption configuration would make values encrypted by kube-apiserver unreadable")
 
-// CheckEncryption returns the Set that is in force once a member has declared next. It returns
-// ErrKeyNameTaken if that Set cannot read an encrypted value that is served unchanged now.
+// CheckEncryption returns the Set that will be active once a member declares next. It returns
+// ErrKeyNameTaken if that Set cannot decrypt a client-encrypted value that is currently served
+// unchanged.
 func (e *Encryption) CheckEncryption(ctx context.Context, who policy.Principal, next *k8sencrypt.Set) (*k8sencrypt.Set, error) {
 	if who.Kind() != policy.System {
 		return nil, state.ErrPermissionDenied
@@ -282,7 +292,7 @@ func (e *Encryption) CheckEncryption(ctx context.Context, who policy.Principal, 
 	}
 	now := k8sencrypt.NewSet(nil, string(next.Prefix())).Passing(nil)
 	if have := e.current.Load().machine.Encryption(); have != nil {
-		if now = have.Set; now == nil { // the keys in force cannot be read
+		if now = have.Set; now == nil { // the active keys are unreadable
 			return next.Passing(k8sencrypt.AnyKey()), nil
 		}
 	}
@@ -303,8 +313,8 @@ func (e *Encryption) CheckEncryption(ctx context.Context, who policy.Principal, 
 				continue
 			}
 			if _, _, err := next.Decrypt(kv.Key, kv.Value); err != nil {
-				return nil, ErrKeyNameTaken.WithHint("values are stored as %s, and the file has a key of that name that does not decrypt them. "+
-					"Nothing was changed: rename the key in the file, or start without --encryption-provider-config", k8sencrypt.Label(kv.Value))
+				return nil, ErrKeyNameTaken.WithHint("values are stored as %s, and the file contains a key with that name that cannot decrypt them. "+
+					"Nothing was changed. Rename the key in the file, or start without --encryption-provider-config", k8sencrypt.Label(kv.Value))
 			}
 		}
 		if !page.More || len(page.KVs) == 0 {

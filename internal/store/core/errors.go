@@ -2,8 +2,9 @@ package core
 
 import "holdfast.dev/holdfast/internal/base/fault"
 
-// Faults of core. If etcd has the same error, the reason is its text without the prefix "etcdserver: ". When the machine refuses a
-// request, the faults are those of state and mvcc.
+// Errors returned by this package. Where etcd has the same error, the reason is etcd's text without
+// the "etcdserver: " prefix. Requests that the state machine rejects fail with the errors of
+// packages state and mvcc.
 var (
 	ErrStopped            = fault.New(fault.Unavailable, "server stopped")
 	ErrNoLeader           = fault.New(fault.Unavailable, "no leader")
@@ -15,7 +16,7 @@ var (
 	ErrTooManyRequests    = fault.New(fault.Exhausted, "too many requests")
 	ErrTooLarge           = fault.New(fault.Invalid, "request is too large")
 	ErrUnhealthy          = fault.New(fault.Unavailable, "unhealthy cluster")
-	errStateDamaged       = fault.New(fault.Unavailable, "the member waits for a new state, because its own is damaged")
+	errStateDamaged       = fault.New(fault.Unavailable, "the state of this member is corrupt; waiting for a snapshot from another member")
 	ErrLearner            = fault.New(fault.Unsupported, "rpc not supported for learner")
 	ErrNotSupported       = fault.New(fault.Unsupported, "not supported by this build")
 	ErrAuthFailed         = fault.New(fault.Invalid, "authentication failed, invalid user ID or password")
@@ -27,6 +28,6 @@ var (
 	ErrDowngradeTarget    = fault.New(fault.Invalid, "invalid downgrade target version")
 	ErrDowngradeFormat    = fault.New(fault.Invalid, "wrong downgrade target version format")
 	ErrNoDowngrade        = fault.New(fault.Conflict, "no inflight downgrade job")
-	ErrAuditUnwritable    = fault.New(fault.Unavailable, "the audit record cannot be written")
+	ErrAuditUnwritable    = fault.New(fault.Unavailable, "the audit log cannot be written")
 	errRangeStreamOptions = fault.New(fault.Unsupported, "range stream does not support sorting or revision filters")
 )

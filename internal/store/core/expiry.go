@@ -6,51 +6,55 @@ import (
 )
 
 const (
-	expiryPage       = 1024                   // rows read at once after an election
-	expiriesUnderWay = 2                      // proposals of one clock at a time: many expiries must leave room for other requests
-	expiryWaits      = 500 * time.Millisecond // delay after a refused proposal
+	expiryPage       = 1024                   // rows loaded per page after an election
+	expiriesUnderWay = 2                      // concurrent proposals per clock, so that mass expiry cannot starve other requests
+	expiryWaits      = 500 * time.Millisecond // delay after a rejected proposal
 )
 
-// lifetime is the lifetime of a lease or session, read from the state.
+// lifetime holds the TTL of a lease or session as read from the state.
 type lifetime[K comparable] struct {
 	id   K
-	life time.Duration // from a renewal to the end; 0: it never expires, or does not exist
-	left time.Duration // what remains of it when a new leader starts its clock
+	life time.Duration // time from renewal to expiry; 0 if it never expires or does not exist
+	left time.Duration // time remaining when a new leader starts its clock
 }
 
-// expiring is a lease or session that ends unless it is renewed. If its timer is not pending, its end is being proposed.
+// expiring is a lease or session that expires unless it is renewed. If its timer is not pending,
+// its expiry is being proposed.
 type expiring[K comparable, V any] struct {
-	more V // data that only leases or only sessions need
+	more V // data specific to leases or sessions
 	id   K
-	life time.Duration // from a renewal to the end
+	life time.Duration // time from renewal to expiry
 }
 
 type expiryTimer[K comparable, V any] = timer[expiring[K, V]]
 
-// expiryClock is the leader's clock for leases or for sessions, which end unless they are renewed. Only the leader knows when each of
-// them ends. After an election the new leader fills the clock from the state, page by page; a member that does not lead has an empty
-// one. The clock returns expired ids in batches, and the caller proposes their end to the log: only the log ends a lease or session.
+// expiryClock tracks the expiry of leases or sessions on the leader. Only the leader knows their
+// deadlines. After an election, the new leader loads the clock from the state, page by page; on
+// other members the clock is empty. The clock returns expired IDs in batches, and the caller
+// proposes their expiry. A lease or session is removed only when that proposal is applied.
 //
-// K is the type of the ids, V is what the clock stores for each of them beside its time. The zero value is ready for use. Methods whose
-// names end in Locked are for the types that embed the clock; their callers hold mu.
+// K is the ID type, and V is additional data stored with each timer. The zero value is ready for
+// use. Methods whose names end in Locked are for the types that embed the clock, and require mu to
+// be held.
 type expiryClock[K comparable, V any] struct {
-	first K                                         // no id is smaller
-	grace time.Duration                             // additional time for leases and sessions that are older than the leadership
+	first K                                         // smallest possible ID
+	grace time.Duration                             // extra time for leases and sessions created before this member became the leader
 	begun func(t *expiryTimer[K, V], now time.Time) // called when a timer starts or restarts; may be nil
 
 	mu       sync.Mutex
 	leads    bool
 	term     uint64
-	from     time.Time // loading: the timers of the rows start at this time
+	from     time.Time // start time of the timers created by load
 	loaded   bool
-	cursor   K // loading: the last id that was read
+	cursor   K // last ID read by load
 	timers   map[K]*expiryTimer[K, V]
-	line     timeline[expiring[K, V]] // timers whose end is not being proposed
-	underWay int                      // proposals that are not decided yet
-	retry    time.Time                // no proposal before this time
+	line     timeline[expiring[K, V]] // timers whose expiry is not being proposed
+	underWay int                      // number of proposals in flight
+	retry    time.Time                // earliest time of the next proposal
 }
 
-// follow starts the clock when this member becomes the leader, and stops it afterwards.
+// follow starts the clock when this member becomes the leader and stops it when the member steps
+// down.
 func (c *expiryClock[K, V]) follow(leads bool, term uint64, now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -62,7 +66,7 @@ func (c *expiryClock[K, V]) follow(leads bool, term uint64, now time.Time) {
 	c.underWay, c.retry = 0, time.Time{}
 }
 
-// reload makes the clock read everything again, because the machine was replaced.
+// reload makes the clock reread its timers after the state machine has been replaced.
 func (c *expiryClock[K, V]) reload() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -74,9 +78,10 @@ func (c *expiryClock[K, V]) clearLocked() {
 	c.timers, c.line = map[K]*expiryTimer[K, V]{}, timeline[expiring[K, V]]{}
 }
 
-// load reads the next page of leases or sessions that are older than the leadership. read returns them in the order of ids; the page
-// may begin with the id that it gets as after. load holds the lock during read, so that no effect of the log comes between reading a
-// row and starting its timer.
+// load reads the next page of leases or sessions that were created before this member became the
+// leader. read must return them in ID order, and the page may begin with the ID passed as after.
+// load holds the lock while read runs, so that the effects of an applied entry cannot come between
+// reading a row and starting its timer.
 func (c *expiryClock[K, V]) load(read func(after K, limit int) ([]lifetime[K], error)) error {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -97,7 +102,8 @@ func (c *expiryClock[K, V]) load(read func(after K, limit int) ([]lifetime[K], e
 	return nil
 }
 
-// start starts the timer of a lease or session that the log has just created. It replaces an older timer with the same id.
+// start starts the timer of a newly created lease or session. It replaces any existing timer with
+// the same ID.
 func (c *expiryClock[K, V]) start(l lifetime[K], now time.Time) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -107,7 +113,7 @@ func (c *expiryClock[K, V]) start(l lifetime[K], now time.Time) {
 	}
 }
 
-// drop removes the timer of a lease or session that the log has ended.
+// drop removes the timer of a deleted lease or session.
 func (c *expiryClock[K, V]) drop(id K) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -121,7 +127,8 @@ func (c *expiryClock[K, V]) dropLocked(id K) {
 	}
 }
 
-// startLocked starts a timer where there is none. It returns nil for a lease or session that never expires.
+// startLocked starts a timer for an ID that has none. It returns nil for a lease or session that
+// never expires.
 func (c *expiryClock[K, V]) startLocked(l lifetime[K], now time.Time) *expiryTimer[K, V] {
 	if l.life <= 0 {
 		return nil
@@ -143,8 +150,9 @@ func (c *expiryClock[K, V]) renewLocked(t *expiryTimer[K, V], now time.Time) {
 	}
 }
 
-// findLocked returns the timer of id, also if load has not read its page yet; nil if there is none, or if this member does not lead.
-// row reads the lifetime of one id, as load would.
+// findLocked returns the timer for id, even if load has not reached it yet. It returns nil if there
+// is no such timer or this member is not the leader. row reads the lifetime of a single ID, as load
+// would.
 func (c *expiryClock[K, V]) findLocked(id K, row func(id K) (lifetime[K], error)) (*expiryTimer[K, V], error) {
 	t := c.timers[id]
 	if t != nil || !c.leads || c.loaded {
@@ -157,8 +165,9 @@ func (c *expiryClock[K, V]) findLocked(id K, row func(id K) (lifetime[K], error)
 	return c.startLocked(l, c.from), nil
 }
 
-// expired returns at most limit expired ids whose end is not being proposed yet. It returns none while expiriesUnderWay proposals are
-// waiting for the log. The caller proposes the end of these ids as the leader of term, and then calls decided with the result.
+// expired returns up to limit expired IDs whose expiry is not yet being proposed. It returns none
+// while maxExpiriesInFlight proposals are pending. The caller must propose the expiry of these IDs
+// as the leader of term, and then call decided with the result.
 func (c *expiryClock[K, V]) expired(now time.Time, limit int) (ids []K, term uint64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -178,10 +187,13 @@ func (c *expiryClock[K, V]) expired(now time.Time, limit int) (ids []K, term uin
 	return ids, c.term
 }
 
-// decided reports the result of a proposal with ids from expired. undone says that it certainly has changed nothing and never will:
-// then expired returns its ids again after a short delay, and until then they may be renewed. If the result is unknown, the ids stay
-// out of the clock: while this member leads, its entries will be applied, and after that the next leader starts its own clock. A
-// second proposal could end something that was created again with the same id.
+// decided records the result of a proposal for IDs returned by expired. If rejected is set, the
+// proposal is known to have had no effect: expired returns the IDs again after a short delay, and
+// they may be renewed until then.
+//
+// If the result is unknown, the IDs are not rescheduled. The entry will be applied if this member
+// remains the leader, and otherwise the next leader starts its own clock. A second proposal could
+// expire a lease or session that was recreated with the same ID.
 func (c *expiryClock[K, V]) decided(ids []K, term uint64, now time.Time, undone bool) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

@@ -9,15 +9,15 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// generation is one machine and the number of its readers. Installing a snapshot starts a new generation; the old machine is closed
-// when its last reader has finished.
+// generation is a reference-counted state machine. Installing a snapshot starts a new generation,
+// and the old state machine is closed when its last reader finishes.
 type generation struct {
 	machine *state.Machine
-	refs    atomic.Int64 // readers, and one while it is the current generation
+	refs    atomic.Int64 // number of readers, plus one while this is the current generation
 	once    sync.Once
 	drained chan struct{}
 
-	current context.Context // ends when a newer generation replaces it
+	current context.Context // canceled when a newer generation replaces this generation
 	end     context.CancelFunc
 }
 
@@ -28,24 +28,25 @@ func newGeneration(m *state.Machine) *generation {
 	return g
 }
 
-// currentMachine is the machine that this member has now.
+// currentMachine holds this member's current state machine.
 type currentMachine struct {
 	current  atomic.Pointer[generation]
-	installs atomic.Int64 // how often the machine was replaced
+	installs atomic.Int64 // number of times the state machine has been replaced
 }
 
-// acquire returns the current machine. It stays open until release is called.
+// acquire returns the current generation. Its state machine stays open until release is called.
 func (c *currentMachine) acquire() *generation {
 	for {
 		g := c.current.Load()
-		// A generation with zero references was retired after the line above, and cannot be used again.
+		// A generation with no references was retired after the load above and must not be reused.
 		for n := g.refs.Load(); n > 0; n = g.refs.Load() {
 			if g.refs.CompareAndSwap(n, n+1) {
 				return g
 			}
 		}
 		if g == c.current.Load() {
-			// Retired without a successor: Release was called. Later callers must not read the rows.
+			// The generation was retired without a successor, so Release was called. Callers that
+			// arrive after that must not read from storage.
 			g.refs.Add(1)
 			return g
 		}
@@ -58,13 +59,13 @@ func (g *generation) release() {
 	}
 }
 
-// retire drops the reference that the current generation has.
+// retire drops the reference that a generation holds while it is current.
 func (g *generation) retire() {
 	g.end()
 	g.release()
 }
 
-// Revoked reports whether a certificate is revoked, by the entries that this member has applied.
+// Revoked reports whether a certificate is revoked, according to this member's applied state.
 func (c *currentMachine) Revoked(cert policy.Certificate) (bool, error) {
 	g := c.acquire()
 	defer g.release()
@@ -89,7 +90,7 @@ func (c *currentMachine) memberRow(id uint64) (state.Member, bool) {
 	return g.machine.Member(id)
 }
 
-// EncryptionInForce returns the encryption configuration in force; see state.Machine.
+// EncryptionInForce returns the active encryption configuration. See state.Machine.
 func (c *currentMachine) EncryptionInForce() ([]byte, error) {
 	g := c.acquire()
 	defer g.release()

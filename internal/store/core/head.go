@@ -6,7 +6,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Head returns the newest entry that this member has applied.
+// Head returns the last entry that this member has applied.
 func (c *Copies) Head(ctx context.Context) (state.Head, error) {
 	if err := c.checkRunning(ctx); err != nil {
 		return state.Head{}, err
@@ -16,7 +16,7 @@ func (c *Copies) Head(ctx context.Context) (state.Head, error) {
 	return g.machine.Head()
 }
 
-// EndOfTerm is state.Machine.EndOfTerm for this member's state.
+// EndOfTerm calls state.Machine.EndOfTerm on this member's state.
 func (c *Copies) EndOfTerm(ctx context.Context, term uint64) (state.Position, error) {
 	if err := c.checkRunning(ctx); err != nil {
 		return state.Position{}, err

@@ -9,7 +9,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// AuthorityHistory returns the changes of a span of SpaceCA that this member has applied, as mvcc.Space.Events does.
+// AuthorityHistory returns the changes to a key range of SpaceCA that this member has applied. See
+// mvcc.Space.Events.
 func (c *Core) AuthorityHistory(ctx context.Context, who policy.Principal, span storage.Span, from, to int64, maxBytes int) (events []mvcc.RevisionEvents, next int64, err error) {
 	if err := c.checkRead(ctx, true); err != nil {
 		return nil, 0, err

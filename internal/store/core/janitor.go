@@ -12,14 +12,15 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Janitor deletes what compactions have made unreachable.
+// Janitor is the part of Core that compacts spaces and deletes compacted data; callers reach it as
+// Core.Janitor.
 type Janitor struct {
 	*base
-	rows    int                         // that one step of a sweep looks at; 0: as many as it takes to keep up
-	pause   time.Duration               // between two steps, except in a defragmentation
-	compare func(context.Context) error // compares hashes if it is time to
+	rows    int                         // rows per sweep step; 0 adapts to the write rate
+	pause   time.Duration               // pause between steps, except during defragmentation
+	compare func(context.Context) error // compares hashes if a comparison is due
 	wanted  atomic.Bool                 // a compaction left rows to delete
-	turn    chan struct{}               // held during a step and the rest after it
+	turn    chan struct{}               // held during a step and the pause that follows it
 }
 
 func newJanitor(b *base, o *Options, compare func(context.Context) error) *Janitor {
@@ -30,11 +31,11 @@ func newJanitor(b *base, o *Options, compare func(context.Context) error) *Janit
 	return j
 }
 
-// sweepSoon is called when a compaction has left rows to delete.
+// sweepSoon schedules a sweep after a compaction has left rows to delete.
 func (j *Janitor) sweepSoon() { j.wanted.Store(true) }
 
-// Compact makes revisions below r.Revision unreadable and returns the space's revision. With physical it returns after the rows have
-// been deleted.
+// Compact makes revisions below r.Revision unreadable and returns the space's current revision. If
+// physical is set, it waits until the compacted rows have been deleted.
 func (j *Janitor) Compact(ctx context.Context, who policy.Principal, r *state.Compact, physical bool) (int64, error) {
 	if err := j.recordControl(who, r, ""); err != nil {
 		return 0, err
@@ -51,7 +52,8 @@ func (j *Janitor) Compact(ctx context.Context, who policy.Principal, r *state.Co
 	return res.Revision, nil
 }
 
-// Defragment frees the disk space of deleted and compacted data. Reads and writes go on at the same time.
+// Defragment frees the disk space used by deleted and compacted data. It does not block reads or
+// writes.
 func (j *Janitor) Defragment(ctx context.Context, who policy.Principal) error {
 	if err := j.checkRunning(ctx); err != nil {
 		return err
@@ -75,7 +77,8 @@ func (j *Janitor) Defragment(ctx context.Context, who policy.Principal) error {
 	}
 }
 
-// rewrite compacts the tables of the current machine. If the machine is replaced, it ends early, because Install waits for it.
+// rewrite compacts the storage tables of the current state machine. It returns early if the state
+// machine is replaced, because Install waits for it.
 func (j *Janitor) rewrite(ctx context.Context) (retired bool, err error) {
 	g := j.acquire()
 	defer g.release()
@@ -90,10 +93,10 @@ func (j *Janitor) rewrite(ctx context.Context) (retired bool, err error) {
 	return g.current.Err() != nil, err
 }
 
-// Housekeep runs until ctx ends and does the work that would block Tick for too long: it deletes compacted rows and, on the leader,
-// compares hashes. The caller runs it in a goroutine.
+// Housekeep runs until ctx is done and performs the work that would block Tick for too long: it
+// deletes compacted rows and, on the leader, compares hashes. The caller runs it in a goroutine.
 func (j *Janitor) Housekeep(ctx context.Context) error {
-	j.wanted.Store(true) // an earlier run may have left rows
+	j.wanted.Store(true) // rows may be left over from before a restart
 	for {
 		tick := j.leadership.next()
 		if err := j.housekeep(ctx); err != nil && ctx.Err() == nil && !errors.Is(err, ErrStopped) {

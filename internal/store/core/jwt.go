@@ -14,20 +14,20 @@ import (
 	"holdfast.dev/holdfast/internal/security/pemfile"
 )
 
-// errVerifyOnly answers Authenticate on a member that has only a public key.
-var errVerifyOnly = fault.New(fault.Unsupported, "this member verifies tokens but holds no key to sign them")
+// errVerifyOnly is returned by Authenticate on a member that has only a public key.
+var errVerifyOnly = fault.New(fault.Unsupported, "this member can verify tokens but has no key to sign them")
 
 const defaultJWTTTL = 5 * time.Minute
 
-// jwtTokens signs and verifies etcd's JWTs: claims username, revision and exp.
+// jwtTokens signs and verifies etcd's JWTs, which have the claims username, revision and exp.
 type jwtTokens struct {
 	method    jwt.SigningMethod
-	signKey   any // nil: verify only
+	signKey   any // nil if this member only verifies tokens
 	verifyKey any
 	ttl       time.Duration
 }
 
-// parseTokenOptions reads etcd's --auth-token. The result is nil for simple tokens.
+// parseTokenOptions parses the value of etcd's --auth-token flag. It returns nil for simple tokens.
 func parseTokenOptions(spec string, readFile func(string) ([]byte, error)) (*jwtTokens, error) {
 	kind, rest, _ := strings.Cut(spec, ",")
 	switch kind {
@@ -39,7 +39,7 @@ func parseTokenOptions(spec string, readFile func(string) ([]byte, error)) (*jwt
 	case "jwt":
 		return parseJWTOptions(rest, readFile)
 	}
-	return nil, errors.New("unknown kind of token; simple and jwt are known") // do not print the text: it may be a token
+	return nil, errors.New("unknown token type; must be simple or jwt") // omit the value, which may be a token
 }
 
 func parseJWTOptions(rest string, readFile func(string) ([]byte, error)) (*jwtTokens, error) {
@@ -55,13 +55,13 @@ func parseJWTOptions(rest string, readFile func(string) ([]byte, error)) (*jwtTo
 			return nil, fmt.Errorf("unknown jwt option %q", name)
 		}
 		if _, twice := opts[name]; twice {
-			return nil, fmt.Errorf("jwt option %q is given twice", name)
+			return nil, fmt.Errorf("duplicate jwt option %q", name)
 		}
 		opts[name] = value
 	}
 	t := &jwtTokens{ttl: defaultJWTTTL, method: jwt.GetSigningMethod(opts["sign-method"])}
 	if t.method == nil || t.method == jwt.SigningMethodNone {
-		return nil, fmt.Errorf("jwt option sign-method: %q is not known", opts["sign-method"])
+		return nil, fmt.Errorf("jwt option sign-method: unknown method %q", opts["sign-method"])
 	}
 	if s, ok := opts["ttl"]; ok {
 		ttl, err := userfile.ParseDuration(s)
@@ -76,7 +76,7 @@ func parseJWTOptions(rest string, readFile func(string) ([]byte, error)) (*jwtTo
 			return nil, nil
 		}
 		if readFile == nil {
-			return nil, fmt.Errorf("jwt option %s: no file can be read here", option)
+			return nil, fmt.Errorf("jwt option %s: reading key files is not supported", option)
 		}
 		b, err := readFile(name)
 		if err != nil {
@@ -93,7 +93,7 @@ func parseJWTOptions(rest string, readFile func(string) ([]byte, error)) (*jwtTo
 		return nil, err
 	}
 	if len(pub) == 0 && len(priv) == 0 {
-		return nil, errors.New("jwt needs pub-key or priv-key")
+		return nil, errors.New("jwt requires pub-key or priv-key")
 	}
 	return t, t.setKeys(pub, priv)
 }
@@ -101,7 +101,7 @@ func parseJWTOptions(rest string, readFile func(string) ([]byte, error)) (*jwtTo
 func (t *jwtTokens) setKeys(pub, priv []byte) error {
 	if _, ok := t.method.(*jwt.SigningMethodHMAC); ok {
 		if len(priv) == 0 {
-			return errors.New("jwt with HMAC needs priv-key")
+			return errors.New("jwt with HMAC requires priv-key")
 		}
 		t.signKey, t.verifyKey = priv, priv
 		return nil
@@ -121,7 +121,7 @@ func (t *jwtTokens) setKeys(pub, priv []byte) error {
 		if t.verifyKey != nil {
 			own, ok := t.verifyKey.(interface{ Equal(crypto.PublicKey) bool })
 			if !ok || !own.Equal(key) {
-				return errors.New("jwt options pub-key and priv-key do not belong together")
+				return errors.New("jwt options pub-key and priv-key do not match")
 			}
 		}
 		t.verifyKey = key
@@ -150,7 +150,7 @@ func (t *jwtTokens) parsePrivate(data []byte) (crypto.Signer, error) {
 		}
 		signer, ok := key.(crypto.Signer)
 		if !ok {
-			return nil, errors.New("not a key that signs")
+			return nil, errors.New("not a signing key")
 		}
 		return signer, nil
 	}
@@ -163,7 +163,7 @@ func (t *jwtTokens) parsePublic(data []byte) (crypto.PublicKey, error) {
 		return nil, err
 	}
 	if len(found) > 1 && found[0].Kind != pemfile.Certificate { // the blocks after a certificate are its chain
-		return nil, errors.New("more than one public key in it")
+		return nil, errors.New("the file contains more than one public key")
 	}
 	text := found[0].Text()
 	switch t.method.(type) {
@@ -190,7 +190,8 @@ func (t *jwtTokens) sign(user string, revision uint64, now time.Time) (string, e
 	return token, nil
 }
 
-// verify returns the user and revision in a token, if its signature is valid and it has not expired.
+// verify returns the user and auth revision in a token if its signature is valid and it has not
+// expired.
 func (t *jwtTokens) verify(token string, now time.Time) (user string, revision uint64, ok bool) {
 	claims := jwt.MapClaims{}
 	parsed, err := jwt.ParseWithClaims(token, claims, func(*jwt.Token) (any, error) { return t.verifyKey, nil },

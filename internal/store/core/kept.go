@@ -9,16 +9,18 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// The bounds of kept answers.
+// Limits of the answer cache.
 const (
-	keptBytes     = 16 << 20      // of all
-	keptOneBytes  = keptBytes / 4 // of one, with its encodings
-	keptEncodings = 8             // of one
-	instanceBytes = 2 << 10       // about what the structures and maps of an instance take beside its texts
+	keptBytes     = 16 << 20      // total size
+	keptOneBytes  = keptBytes / 4 // size of one answer, including its encodings
+	keptEncodings = 8             // encodings per answer
+	instanceBytes = 2 << 10       // approximate overhead of an instance's structs and maps, excluding strings
 )
 
-// keptAnswers holds the instances of services, which many ask for far more often than they change. The row that each change of a service
-// touches says whether an answer still holds, so a query reads one row and not three for each instance. Rights are checked before.
+// keptAnswers caches the instances of services, which are queried far more often than they change.
+// Every change to a service updates one index row, which shows whether a cached answer is still
+// valid. A query therefore reads one row instead of three rows per instance. Callers check
+// permissions before they use the cache.
 type keptAnswers struct {
 	mu    sync.Mutex
 	by    map[catalog.Query]*keptAnswer
@@ -28,16 +30,16 @@ type keptAnswers struct {
 type keptAnswer struct {
 	all     *keptAnswers
 	query   catalog.Query
-	machine *state.Machine // that it was read from: a state that replaces a damaged one must not get its answers
+	machine *state.Machine // source of the answer; answers from a corrupt state must not outlive its replacement
 	answer  datedAnswer
-	holdsAt atomic.Int64 // a revision of the catalog
-	bytes   int          // guarded by all.mu
+	holdsAt atomic.Int64 // catalog revision at which the answer is known to be valid
+	bytes   int          // guarded by cache.mu
 
-	mu        sync.Mutex // held while it is encoded, so that those who ask at once wait for one encoding; before all.mu
+	mu        sync.Mutex // held while encoding, so that concurrent callers share the work; acquired before cache.mu
 	encodings map[string][]byte
 }
 
-// look answers a query for instances.
+// look returns the answer to an instances query, from the cache if possible.
 func (k *keptAnswers) look(m *state.Machine, q catalog.Query, shared *flights) (datedAnswer, error) {
 	space := m.Space(mvcc.SpaceCatalog)
 	revision := space.Revision()
@@ -59,18 +61,18 @@ func (k *keptAnswers) look(m *state.Machine, q catalog.Query, shared *flights) (
 		}
 	}
 	s, err := shared.look(m, q)
-	if err != nil || len(s.Instances) == 0 || len(s.Instances) > keptOneBytes/instanceBytes { // anybody can ask for names that do not exist
+	if err != nil || len(s.Instances) == 0 || len(s.Instances) > keptOneBytes/instanceBytes { // skip empty answers, because any client can query nonexistent names
 		return s, err
 	}
 	return k.keep(m, q, s).share(space), nil
 }
 
-// keep returns the kept form of s.
+// keep adds s to the cache and returns the cache entry.
 func (k *keptAnswers) keep(m *state.Machine, q catalog.Query, s datedAnswer) *keptAnswer {
 	k.mu.Lock()
 	defer k.mu.Unlock()
 	if old := k.by[q]; old != nil {
-		if old.machine == m && old.answer.Index >= s.Index { // somebody who asked at the same time
+		if old.machine == m && old.answer.Index >= s.Index { // a concurrent caller has already cached it
 			return old
 		}
 		k.dropLocked(old)
@@ -83,14 +85,15 @@ func (k *keptAnswers) keep(m *state.Machine, q catalog.Query, s datedAnswer) *ke
 	return a
 }
 
-// growLocked makes room for more bytes of a, and reports whether it may have them.
+// growLocked reserves more bytes for a, evicting other entries if necessary. It reports whether the
+// reservation succeeded.
 func (k *keptAnswers) growLocked(a *keptAnswer, bytes int) bool {
 	if k.by[a.query] != a || a.bytes+bytes > keptOneBytes {
 		return false
 	}
 	a.bytes += bytes
 	k.bytes += bytes
-	for _, other := range k.by { // in no order
+	for _, other := range k.by { // evict in random order
 		if k.bytes <= keptBytes {
 			break
 		}
@@ -106,15 +109,16 @@ func (k *keptAnswers) dropLocked(a *keptAnswer) {
 	k.bytes -= a.bytes
 }
 
-// share returns a copy that the caller may reorder and shorten.
+// share returns a copy that the caller may reorder and truncate.
 func (a *keptAnswer) share(space *mvcc.Space) datedAnswer {
 	s := a.answer.clone()
 	s.kept, s.compacted = a, uint64(max(space.CompactRevision(), 0))
 	return s
 }
 
-// Encoded returns the result of encode, or that of an earlier call with the same form while the answer has not changed. form has to name
-// everything beside the answer's rows that the bytes depend on. They must not be modified.
+// Encoded returns the result of encode, or the cached result of an earlier call with the same form
+// if the answer has not changed since. form must identify everything other than the answer's rows
+// that affects the encoding. The caller must not modify the returned bytes.
 func (a *Answer) Encoded(form string, encode func() ([]byte, error)) ([]byte, error) {
 	k := a.kept
 	if k == nil {
@@ -133,7 +137,7 @@ func (a *Answer) Encoded(form string, encode func() ([]byte, error)) ([]byte, er
 	b, err := encode()
 	k.all.mu.Lock()
 	defer k.all.mu.Unlock()
-	if k.encodings[form] = nil; err == nil && k.all.growLocked(k, len(form)+cap(b)) { // nil: the next ones need not wait for each other
+	if k.encodings[form] = nil; err == nil && k.all.growLocked(k, len(form)+cap(b)) { // a nil entry lets later callers encode concurrently
 		k.encodings[form] = b
 	}
 	return b, err

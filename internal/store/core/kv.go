@@ -15,12 +15,13 @@ func (c *Core) Put(ctx context.Context, who policy.Principal, r *state.Put) (*st
 	return call[*state.PutResult](c.base, ctx, who, r)
 }
 
-// Delete deletes the keys of a span.
+// Delete deletes the keys in a range.
 func (c *Core) Delete(ctx context.Context, who policy.Principal, r *state.Delete) (*state.DeleteResult, error) {
 	return call[*state.DeleteResult](c.base, ctx, who, r)
 }
 
-// Txn runs a transaction. One that only reads does not enter the log; it is linearizable unless serializable is set.
+// Txn runs a transaction. A read-only transaction is not written to the Raft log; it is
+// linearizable unless serializable is set.
 func (c *Core) Txn(ctx context.Context, who policy.Principal, r *state.Txn, serializable bool) (*state.TxnResult, error) {
 	if r.ReadOnly() {
 		return c.readTxn(ctx, who, r, serializable)
@@ -28,7 +29,7 @@ func (c *Core) Txn(ctx context.Context, who policy.Principal, r *state.Txn, seri
 	return call[*state.TxnResult](c.base, ctx, who, r)
 }
 
-// Range reads one space.
+// Range reads a range of keys from one space.
 func (c *Core) Range(ctx context.Context, who policy.Principal, r RangeRequest) (mvcc.Page, error) {
 	if err := c.CheckTrust(who); err != nil {
 		return mvcc.Page{}, err
@@ -36,7 +37,7 @@ func (c *Core) Range(ctx context.Context, who policy.Principal, r RangeRequest) 
 	if err := c.checkRead(ctx, r.Serializable); err != nil {
 		return mvcc.Page{}, err
 	}
-	// As read does, without a function: a read of one key allocates nothing here.
+	// This loop is base.read inlined, so that a single-key read does not allocate here.
 	for attempt := 1; ; attempt++ {
 		g := c.acquire()
 		before := g.machine.Auth()
@@ -60,7 +61,8 @@ func (c *Core) Range(ctx context.Context, who policy.Principal, r RangeRequest) 
 	}
 }
 
-// InPieces reports whether the range can be read in pieces, each starting after the last key of the previous one.
+// InPieces reports whether the range can be read in chunks, each starting after the last key of the
+// previous chunk.
 func (r *RangeRequest) InPieces() bool {
 	q := &r.Query
 	return (q.Order == mvcc.SortNone || q.Order == mvcc.SortAscend) && q.Target == mvcc.SortByKey &&
@@ -82,13 +84,13 @@ func readPage(m *state.Machine, who policy.Principal, r *RangeRequest) (mvcc.Pag
 		return readOpened(m, space, r.Query)
 	}
 	page, err := space.Read(m.Engine(), r.Query)
-	if r.Space == mvcc.SpaceEtcd && m.Encryption() != nil { // it was declared during the read
+	if r.Space == mvcc.SpaceEtcd && m.Encryption() != nil { // a configuration was declared during the read
 		return readOpened(m, space, r.Query)
 	}
 	return page, err
 }
 
-// readTxn answers a read-only transaction, all of it at one revision.
+// readTxn runs a read-only transaction at a single revision.
 func (c *Core) readTxn(ctx context.Context, who policy.Principal, t *state.Txn, serializable bool) (*state.TxnResult, error) {
 	if err := c.checkRead(ctx, serializable); err != nil {
 		return nil, err
@@ -117,11 +119,12 @@ func (c *Core) readTxn(ctx context.Context, who policy.Principal, t *state.Txn, 
 	return res, nil
 }
 
-// firstChunk is how many keys the first message of a stream holds.
+// firstChunk is the number of keys in the first message of a range stream.
 const firstChunk = 10
 
-// RangeStream reads a span in pieces of about chunkBytes, all at one revision: the one in Query if it is set, otherwise the newest. Only
-// the last piece has More and Count, which are those of the whole range.
+// RangeStream reads a range in chunks of about chunkBytes. All chunks are read at the same
+// revision, which is the revision in the query if it is set and the latest revision otherwise. Only
+// the last chunk has More and Count set, and they describe the whole range.
 func (c *Core) RangeStream(ctx context.Context, who policy.Principal, r RangeRequest, chunkBytes int64, send func(page mvcc.Page, last bool) error) error {
 	q := r.Query
 	if !r.InPieces() {
@@ -134,7 +137,7 @@ func (c *Core) RangeStream(ctx context.Context, who policy.Principal, r RangeReq
 		}
 		return send(page, true)
 	}
-	want := q.Limit // what is left of the caller's limit; 0: no limit
+	want := q.Limit // remainder of the caller's limit; 0 means no limit
 	first := r
 	first.Query.Limit = chunkLimit(firstChunk, want)
 	first.Query.MaxBytes = chunkBytes
@@ -175,7 +178,7 @@ func (c *Core) RangeStream(ctx context.Context, who policy.Principal, r RangeReq
 	}
 }
 
-// chunkLimit returns the number of keys to read next. left is what is left of the caller's limit.
+// chunkLimit returns the number of keys to read next. left is the remainder of the caller's limit.
 func chunkLimit(limit, left int64) int64 {
 	if left > 0 && left < limit {
 		return left
@@ -183,7 +186,8 @@ func chunkLimit(limit, left int64) int64 {
 	return limit
 }
 
-// adapt doubles the number of keys while pieces stay small and halves it when they are too large.
+// adapt doubles the number of keys per chunk while chunks are small, and halves it when they are
+// too large.
 func adapt(limit, got, size, chunkBytes int64) int64 {
 	switch {
 	case chunkBytes <= 0:

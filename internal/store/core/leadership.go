@@ -8,22 +8,23 @@ import (
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
-// lostAfter is after how many election timeouts without a leader the streams end that require one.
+// lostAfter is the number of election timeouts without a leader after which streams that require a
+// leader are closed.
 const lostAfter = 3
 
-// unheardAfter is after how many election timeouts without a connection to the leader a member behaves as if there were none. With a
-// firewall that blocks one direction, the member may still know the leader but receive no new entries, and waiting lookups would never
-// wake.
+// unheardAfter is the number of election timeouts without a connection to the leader after which a
+// member behaves as if there were no leader. If a firewall blocks one direction, the member may
+// still know the leader but receive no new entries, and blocked lookups would never wake up.
 const unheardAfter = 10
 
-// leadership wakes callers that wait for the next tick, or for a long time without a leader.
+// leadership notifies callers of the next tick and of a prolonged loss of the leader.
 type leadership struct {
 	mu         sync.Mutex
-	tick       chan struct{} // closed by the next Tick; nil while nobody waits
-	lost       chan struct{} // closed while there has been no leader for lostAfter election timeouts
-	lostClosed bool          // lost is closed
+	tick       chan struct{} // closed by the next Tick; nil if there are no waiters
+	lost       chan struct{} // closed once there has been no leader for noLeaderTimeouts election timeouts
+	lostClosed bool          // whether lost is closed
 
-	unreachableSince time.Time // only for Tick: since when this member has no connection to the leader; zero: it has one
+	unreachableSince time.Time // when the connection to the leader was lost, or zero; used only by Tick
 }
 
 func (l *leadership) setup() { l.lost = make(chan struct{}) }
@@ -38,7 +39,7 @@ func (l *leadership) next() <-chan struct{} {
 	return l.tick
 }
 
-// isLost reports whether streams that require a leader have to end.
+// isLost reports whether streams that require a leader must be closed.
 func (l *leadership) isLost(now time.Time, s *replica.Status, election time.Duration) bool {
 	if s.Leader == 0 {
 		l.unreachableSince = time.Time{}
@@ -54,7 +55,7 @@ func (l *leadership) isLost(now time.Time, s *replica.Status, election time.Dura
 	return now.Sub(l.unreachableSince) >= unheardAfter*election
 }
 
-// reachesLeader reports whether there is a leader and this member is connected to it, or leads.
+// reachesLeader reports whether this member is the leader or is connected to the leader.
 func reachesLeader(s *replica.Status) bool {
 	if s.Leader == 0 || s.Self {
 		return s.Self
@@ -79,8 +80,9 @@ func (l *leadership) ticked(lost bool) {
 	}
 }
 
-// LeaderLost returns a channel that is closed when there has been no leader for three election timeouts, or no connection to it for
-// ten. Call it again for each stream: when a leader is found again, a new channel replaces the closed one.
+// LeaderLost returns a channel that is closed when there has been no leader for three election
+// timeouts, or no connection to the leader for ten. Call it for each new stream, because the closed
+// channel is replaced when a leader is available again.
 func (l *leadership) LeaderLost() <-chan struct{} {
 	l.mu.Lock()
 	defer l.mu.Unlock()

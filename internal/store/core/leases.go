@@ -11,7 +11,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Leases are the leases of etcd's clients: grants, renewals, and their end on the leader.
+// Leases is the part of Core that grants, renews, revokes and expires etcd leases; callers reach it
+// as Core.Leases.
 type Leases struct {
 	*base
 	lessor lessor
@@ -24,13 +25,15 @@ func newLeases(b *base, checkpoints time.Duration) *Leases {
 	return l
 }
 
-// minTTL returns the same minimum as in etcd: one and a half election timeouts, in whole seconds.
+// minTTL returns the minimum lease TTL. As in etcd, it is one and a half election timeouts, rounded
+// up to whole seconds.
 func (l *Leases) minTTL() int64 {
 	least := l.election * 3 / 2
 	return int64((least + time.Second - 1) / time.Second)
 }
 
-// LeaseGrant creates a lease and returns its id, which is random if id is 0, and its TTL, which is raised to minTTL.
+// LeaseGrant creates a lease and returns its ID and TTL. If id is 0, a random ID is chosen. A TTL
+// below the minimum is raised to the minimum.
 func (l *Leases) LeaseGrant(ctx context.Context, who policy.Principal, id, ttl int64) (int64, int64, error) {
 	if ttl > state.MaxLeaseTTL {
 		return 0, 0, state.ErrLeaseTTL
@@ -65,14 +68,14 @@ func (l *Leases) LeaseRevoke(ctx context.Context, who policy.Principal, id int64
 	return res.Revision, nil
 }
 
-// leasePage is how many leases are read at once to list them.
+// leasePage is the number of leases read per page when listing leases.
 const leasePage = 1024
 
-// The calls of methodLease: the first byte of the payload.
+// The operations of methodLease. The operation is the first byte of the payload.
 const (
 	leaseCallRenew = iota + 1
 	leaseCallInfo
-	leaseCallKeys // leaseCallInfo, with the attached keys in the answer
+	leaseCallKeys // like leaseCallInfo, but also returns the attached keys
 )
 
 func encodeLeaseCall(op byte, id int64, who policy.Principal) []byte {
@@ -80,7 +83,8 @@ func encodeLeaseCall(op byte, id int64, who policy.Principal) []byte {
 	return who.AppendBinary(b)
 }
 
-// LeaseRenew renews a lease and returns its TTL; 0 if there is no such lease. Any member accepts the call; the leader decides.
+// LeaseRenew renews a lease and returns its TTL, or 0 if the lease does not exist. Any member
+// accepts the call and forwards it to the leader.
 func (l *Leases) LeaseRenew(ctx context.Context, who policy.Principal, id int64) (int64, error) {
 	if err := l.checkRunning(ctx); err != nil {
 		return 0, err
@@ -88,7 +92,7 @@ func (l *Leases) LeaseRenew(ctx context.Context, who policy.Principal, id int64)
 	if l.Learner() {
 		return 0, ErrLearner
 	}
-	ttl, err := l.renewLocal(ctx, who, id) // the common case, without a payload
+	ttl, err := l.renewLocal(ctx, who, id) // fast path that avoids encoding a payload
 	if retriable(err) {
 		var answer []byte
 		answer, err = l.onLeader(ctx, methodLease, encodeLeaseCall(leaseCallRenew, id, who), func() ([]byte, error) { return l.renewHere(ctx, who, id) })
@@ -106,7 +110,7 @@ func (l *Leases) LeaseRenew(ctx context.Context, who policy.Principal, id int64)
 	return ttl, nil
 }
 
-// renewLocal renews a lease if this member leads; otherwise it fails with ErrNotLeader.
+// renewLocal renews a lease if this member is the leader, and otherwise returns ErrNotLeader.
 func (l *Leases) renewLocal(ctx context.Context, who policy.Principal, id int64) (int64, error) {
 	if !l.seen.Load().Self {
 		return 0, ErrNotLeader
@@ -135,14 +139,14 @@ func (l *Leases) renewLocal(ctx context.Context, who policy.Principal, id int64)
 	}
 }
 
-// renewOnce renews a lease. It decides by the entries that this member has applied, also about the rights of who, which depend on the
-// keys attached to the lease.
+// renewOnce renews a lease based on this member's applied state. That includes the permission
+// check, which depends on the keys attached to the lease.
 func (l *Leases) renewOnce(who policy.Principal, id int64) (renewed, error) {
 	err := l.read(who, func(m *state.Machine, who policy.Principal) error {
 		if err := m.AuthorizeLeaseRenewal(who, id); err != nil {
 			return err
 		}
-		return m.CheckWritable() // the lease is kept in the cluster that takes over; whoever still comes here must notice
+		return m.CheckWritable() // after a failover the lease lives in the new cluster, and clients must notice that
 	})
 	if err != nil {
 		return renewed{}, err
@@ -158,7 +162,7 @@ func (l *Leases) renewOnce(who policy.Principal, id int64) (renewed, error) {
 	return r, err
 }
 
-// undoCheckpoint writes a checkpoint with the lease's full TTL to the log, and waits until it is applied.
+// undoCheckpoint proposes a checkpoint with the lease's full TTL and waits until it is applied.
 func (l *Leases) undoCheckpoint(ctx context.Context, id int64, r renewed) error {
 	done := make(chan error, 1)
 	record := &state.LeaseCheckpoint{Remaining: map[int64]int64{id: r.ttl}}
@@ -191,7 +195,7 @@ func (l *Leases) lifetime(id int64) (lifetime[int64], error) {
 	return leaseLifetime(row), err
 }
 
-// LeaseInfo describes a lease as its leader sees it.
+// LeaseInfo returns the leader's view of a lease.
 func (l *Leases) LeaseInfo(ctx context.Context, who policy.Principal, id int64, keys bool) (LeaseInfo, error) {
 	if err := l.control(who, policy.LeaseRead, ""); err != nil {
 		return LeaseInfo{}, err
@@ -214,8 +218,9 @@ func (l *Leases) LeaseInfo(ctx context.Context, who policy.Principal, id int64, 
 	return decodeLeaseInfo(id, answer)
 }
 
-// infoHere returns the granted time, the remaining time, and the keys, each after its length. The caller may have created the lease
-// and attached the keys through a member that has applied more than this one.
+// infoHere encodes the granted TTL, the remaining TTL and the length-prefixed keys of a lease. The
+// read is linearizable, because the caller may have created the lease and attached the keys through
+// a member that is ahead of this member.
 func (l *Leases) infoHere(ctx context.Context, who policy.Principal, id int64, keys bool) ([]byte, error) {
 	if err := l.linearize(ctx); err != nil {
 		return nil, err
@@ -271,7 +276,7 @@ func decodeLeaseInfo(id int64, b []byte) (LeaseInfo, error) {
 	return info, nil
 }
 
-// serveLease answers methodLease. The calling member has authenticated the principal.
+// serveLease handles methodLease. The calling member has already authenticated the principal.
 func (l *Leases) serveLease(ctx context.Context, from policy.Principal, payload []byte) ([]byte, error) {
 	if err := fromPeer(from); err != nil {
 		return nil, err
@@ -294,8 +299,9 @@ func (l *Leases) serveLease(ctx context.Context, from policy.Principal, payload 
 	return nil, errMalformedCall
 }
 
-// Leases lists the ids of the leases that this member has applied. Like a serializable read, and as in etcd, it needs no quorum. It needs
-// the right to read every key that is attached to a lease.
+// Leases lists the IDs of the leases in this member's applied state. As in etcd, it needs no
+// quorum, like a serializable read. It requires read permission on every key that is attached to a
+// lease.
 func (l *Leases) Leases(ctx context.Context, who policy.Principal) ([]int64, error) {
 	if err := l.checkRunning(ctx); err != nil {
 		return nil, err
@@ -334,16 +340,17 @@ func (l *Leases) Leases(ctx context.Context, who policy.Principal) ([]int64, err
 	return ids, nil
 }
 
-// applyEffects starts and ends clocks after the log has changed leases.
+// applyEffects starts and stops timers after applied entries have changed leases.
 func (l *Leases) applyEffects(effects []state.LeaseEffect) {
 	if len(effects) > 0 {
 		now := l.clock()
-		l.observe(now) // a lease granted right after an election must not get the grace time of older leases
+		l.observe(now) // a lease granted right after an election must not get the grace period of older leases
 		l.lessor.applyEffects(effects, now)
 	}
 }
 
-// tick revokes expired leases and checkpoints the remaining time of the others. It does nothing on a member that does not lead.
+// tick revokes expired leases and checkpoints the remaining TTL of the other leases. It does
+// nothing unless this member is the leader.
 func (l *Leases) tick(now time.Time) {
 	err := l.lessor.load(func(from int64, limit int) ([]lifetime[int64], error) {
 		g := l.acquire()
@@ -356,7 +363,7 @@ func (l *Leases) tick(now time.Time) {
 		return page, err
 	})
 	if err != nil {
-		l.log.Error("leases cannot be read", "error", err)
+		l.log.Error("failed to read leases", "error", err)
 	}
 	for {
 		ids, term := l.lessor.expired(now, leasesPerRevoke)
@@ -366,14 +373,14 @@ func (l *Leases) tick(now time.Time) {
 		l.proposeAsLeader(&state.LeaseRevoke{IDs: ids, Expired: true}, internalProposal{term: term, then: func(r state.Result) {
 			l.lessor.decided(ids, term, l.clock(), isRefused(r.Err))
 			if r.Err != nil {
-				l.log.Warn("expired leases were not revoked", "leases", len(ids), "error", r.Err)
+				l.log.Warn("failed to revoke expired leases", "leases", len(ids), "error", r.Err)
 			}
 		}})
 	}
 	if record, term := l.lessor.due(now); len(record) > 0 {
 		l.proposeAsLeader(&state.LeaseCheckpoint{Remaining: record}, internalProposal{term: term, then: func(r state.Result) {
 			if r.Err != nil {
-				l.log.Warn("the remaining time of leases was not recorded", "leases", len(record), "error", r.Err)
+				l.log.Warn("failed to checkpoint leases", "leases", len(record), "error", r.Err)
 			}
 		}})
 	}

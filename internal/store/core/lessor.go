@@ -8,39 +8,40 @@ import (
 )
 
 const (
-	leasesPerRevoke   = 500  // expired leases in one proposal
-	leasesPerRecord   = 1000 // leases in one checkpoint
+	leasesPerRevoke   = 500  // expired leases per proposal
+	leasesPerRecord   = 1000 // leases per checkpoint
 	leaseTTLUnknown   = -1
 	leaseTTLNotServed = 0
 )
 
-// lessor is the leader's clock of leases. It also plans their checkpoints: the remaining time of long leases is recorded in the log, so
-// that repeated elections cannot prolong them for ever.
+// lessor tracks lease expiry on the leader. It also schedules checkpoints, which record the
+// remaining TTL of long leases in the Raft log so that repeated elections cannot extend a lease
+// indefinitely.
 type lessor struct {
 	expiryClock[int64, checkpoint]
-	interval time.Duration // of checkpoints; 0: none
-	recordAt time.Time     // when to look for due checkpoints next
-	shorts   uint64        // counter: gives a number to each checkpoint that shortens a lease
+	interval time.Duration // checkpoint interval; 0 disables checkpoints
+	recordAt time.Time     // time of the next scan for due checkpoints
+	shorts   uint64        // sequence number of the last checkpoint that shortened a lease
 }
 
-// checkpoint is the lessor's data about the checkpoints of one lease.
+// checkpoint holds the checkpoint state of one lease.
 type checkpoint struct {
-	next  time.Time // when to record the remaining time next; zero: never
-	short uint64    // number of the checkpoint that shortened the lease, applied or proposed; a renewal has to undo it; 0: none
+	next  time.Time // time of the next checkpoint; zero means never
+	short uint64    // sequence number of the applied or proposed checkpoint that a renewal must undo, or 0
 }
 
 type leaseTimer = expiryTimer[int64, checkpoint]
 
-// ttlOf returns the granted time to live in seconds.
+// ttlOf returns the granted TTL in seconds.
 func ttlOf(t *leaseTimer) int64 { return int64(t.value.life / time.Second) }
 
-// setup must be called before any other method. A new leader gives every lease one election timeout more than it had left, because
-// clients could not renew while there was no leader.
+// setup must be called before any other method. A new leader extends every lease by one election
+// timeout, because clients could not renew their leases while there was no leader.
 func (l *lessor) setup(election, interval time.Duration) {
 	l.first, l.grace, l.begun, l.interval = minLease, election, l.plan, interval
 }
 
-// minLease is the smallest lease id.
+// minLease is the smallest lease ID.
 const minLease = -1 << 63
 
 // leaseLifetime returns the lifetime of a lease from its row.
@@ -52,14 +53,15 @@ func leaseLifetime(row mvcc.Lease) lifetime[int64] {
 	return lifetime[int64]{id: row.ID, life: seconds(row.TTL), left: seconds(left)}
 }
 
-// seconds returns n seconds, limited to the longest Duration: 9e9 s, etcd's longest lease, is 285 years.
+// seconds converts n seconds to a Duration, capped at the maximum Duration. etcd's maximum lease
+// TTL of 9e9 seconds is 285 years.
 func seconds(n int64) time.Duration {
 	const most = int64(1<<63-1) / int64(time.Second)
 	return time.Duration(min(n, most)) * time.Second
 }
 
-// plan sets the time of the next checkpoint when the timer of a lease starts. A lease that starts with less than its full TTL was
-// shortened by a checkpoint of a former leader.
+// plan schedules the next checkpoint when the timer of a lease starts. A lease that starts with
+// less than its full TTL was shortened by a previous leader's checkpoint.
 func (l *lessor) plan(t *leaseTimer, now time.Time) {
 	c := &t.value.more
 	c.next = time.Time{}
@@ -72,8 +74,9 @@ func (l *lessor) plan(t *leaseTimer, now time.Time) {
 	}
 }
 
-// applyEffects updates the timers after the log has changed leases. It ignores checkpoints: only the leader proposes them, and its
-// methods due and undone keep account of them.
+// applyEffects updates the timers after applied entries have changed leases. It ignores
+// checkpoints, because only the leader proposes them and already tracks them in due and
+// confirmUndo.
 func (l *lessor) applyEffects(effects []state.LeaseEffect, now time.Time) {
 	for _, e := range effects {
 		switch e.Op {
@@ -86,15 +89,16 @@ func (l *lessor) applyEffects(effects []state.LeaseEffect, now time.Time) {
 	}
 }
 
-// renewed is the result of a renewal. ttl is 0 if the lease is unknown or has ended. If short is not 0, a checkpoint in the log has
-// shortened the lease. Before the renewal is answered, the caller has to write a new checkpoint and call undone. Otherwise the next
-// leader, which knows only the log, would end the lease early.
+// renewed is the result of a renewal. ttl is 0 if the lease is unknown or has expired. If
+// checkpointSeq is not 0, a checkpoint in the Raft log has shortened the lease, and the caller must
+// write a new checkpoint and call confirmUndo before it acknowledges the renewal. Otherwise the
+// next leader, which sees only the log, would expire the lease early.
 type renewed struct {
 	ttl         int64
 	short, term uint64
 }
 
-// renew restarts the timer of a lease. leads is false if this member does not lead.
+// renew restarts the timer of a lease. leads is false if this member is not the leader.
 func (l *lessor) renew(id int64, now time.Time, row func(id int64) (lifetime[int64], error)) (r renewed, leads bool, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -106,23 +110,24 @@ func (l *lessor) renew(id int64, now time.Time, row func(id int64) (lifetime[int
 	return renewed{ttlOf(t), t.value.more.short, l.term}, true, nil
 }
 
-// undone is called after the log has applied a checkpoint with the full TTL, which replaces the one that r names. It reports whether
-// the renewal is valid.
+// undone is called once a checkpoint with the full TTL has been applied, superseding the checkpoint
+// recorded in r. It reports whether the renewal is valid.
 func (l *lessor) undone(id int64, r renewed) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	t := l.timers[id]
 	switch {
 	case !l.leads || l.term != r.term:
-		return true // the present leader has read the new row
+		return true // the current leader has read the new row
 	case t == nil || t.value.more.short != 0 && t.value.more.short != r.short:
-		return false // the lease has ended, or was shortened again: renew it again
+		return false // the lease expired or was shortened again, so retry the renewal
 	}
 	t.value.more.short = 0
 	return true
 }
 
-// left returns the remaining seconds of a lease; -1 if it is unknown or has ended.
+// left returns the granted and remaining TTL of a lease in seconds. The remaining TTL is -1 if the
+// lease is unknown or has expired.
 func (l *lessor) left(id int64, now time.Time, row func(id int64) (lifetime[int64], error)) (granted, ttl int64, leads bool, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -137,7 +142,7 @@ func (l *lessor) left(id int64, now time.Time, row func(id int64) (lifetime[int6
 	return granted, ttl, true, nil
 }
 
-// due returns the leases to checkpoint now, with their remaining time.
+// due returns the leases that are due for a checkpoint, with their remaining TTLs.
 func (l *lessor) due(now time.Time) (record map[int64]int64, term uint64) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -147,7 +152,7 @@ func (l *lessor) due(now time.Time) (record map[int64]int64, term uint64) {
 	}
 	for _, t := range l.line.timers {
 		if len(record) >= leasesPerRecord {
-			return record, l.term // the rest at the next tick
+			return record, l.term // the next tick handles the remaining leases
 		}
 		c := &t.value.more
 		if c.next.IsZero() || now.Before(c.next) || !now.Before(t.at) {

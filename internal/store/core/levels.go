@@ -15,43 +15,48 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// defaultLevelDelay is how long the feature level stays the same after an upgrade, so that members can go back to the earlier version.
+// defaultLevelDelay is how long the feature level stays unchanged after an upgrade, so that members
+// can still be downgraded.
 const defaultLevelDelay = 24 * time.Hour
 
-// upgradeKey is a key in SpaceSystem. It exists if the cluster has, or had, members of an earlier version. It is an ordinary row, so
-// that those members store it too, and that it survives a change of the leader and a restart of all members.
+// upgradeKey is a key in SpaceSystem that exists if the cluster has, or once had, members running
+// an earlier version. It is an ordinary key, so those members store it too, and it survives leader
+// changes and a restart of all members.
 const upgradeKey = "upgrade"
 
-// upgradeRow is its value. If there is no row for a level, every version that the cluster has ever run knows the level: there is no
-// earlier version to go back to.
+// upgradeRow is the value of upgradeKey. If there is no row for a level, every version that the
+// cluster has ever run supports that level, so there is no earlier version to downgrade to.
 type upgradeRow struct {
-	Level uint32 `json:"level"`           // the level that the newer members know
-	Since int64  `json:"since,omitempty"` // when the leader first saw that all members know it, in milliseconds of Unix time; 0: not yet
+	Level uint32 `json:"level"`           // level that the upgraded members support
+	Since int64  `json:"since,omitempty"` // when the leader first saw that all members support it, in Unix milliseconds, or 0
 }
 
-// Upgrade describes the planned change to a higher feature level. The zero value means that none is planned.
+// Upgrade describes a pending increase of the feature level. The zero value means that none is
+// pending.
 type Upgrade struct {
 	Level   uint32         // the new level
-	Until   time.Time      // when the level will be raised; zero while a member does not know the new one
-	Waiting []state.Member // members that do not know the new level, or have not published that they do
+	Until   time.Time      // when the level will be raised; zero until all members support it
+	Waiting []state.Member // members that have not published support for the new level
 }
 
-// Levels raises the cluster's feature level once every member knows a higher one.
+// Levels is the part of Core that raises the cluster's feature level once all members support a
+// higher level; callers reach it as Core.Levels.
 type Levels struct {
 	*base
-	highest uint32        // that this member publishes
-	delay   time.Duration // how long after an upgrade the earlier version can be installed again
-	nextAt  time.Time     // only for tick: the next check
+	highest uint32        // level that this member publishes
+	delay   time.Duration // how long a downgrade remains possible after an upgrade
+	nextAt  time.Time     // time of the next check; used only by tick
 }
 
-// Errors of FinishUpgrade.
+// Errors returned by FinishUpgrade.
 var (
 	errNoUpgrade    = fault.New(fault.Conflict, "there is no upgrade to finish")
 	errUpgradeEarly = fault.New(fault.Conflict, "some members run an earlier version")
 )
 
-// FinishUpgrade raises the feature level now, if every member knows a higher one, and returns it. Afterwards no member can go back to a
-// version that does not know this level.
+// FinishUpgrade raises the feature level immediately if all members support a higher level, and
+// returns the new level. Afterwards, members cannot be downgraded to a version that does not
+// support that level.
 func (l *Levels) FinishUpgrade(ctx context.Context, who policy.Principal) (uint32, error) {
 	if err := l.checkRead(ctx, false); err != nil {
 		return 0, err
@@ -67,17 +72,17 @@ func (l *Levels) FinishUpgrade(ctx context.Context, who policy.Principal) (uint3
 	case err != nil:
 		return 0, err
 	case u.Level == 0:
-		return 0, errNoUpgrade.WithHint("the cluster is at feature level %d, the highest that this version knows", level)
+		return 0, errNoUpgrade.WithHint("the cluster is at feature level %d, the highest that this version supports", level)
 	case len(u.Waiting) > 0:
-		return 0, errUpgradeEarly.WithHint("member %s has not said that it knows feature level %d: start this version there, or remove the member",
+		return 0, errUpgradeEarly.WithHint("member %s has not reported support for feature level %d; upgrade it to this version, or remove it",
 			strings.TrimSpace(fmt.Sprintf("%016x %s", u.Waiting[0].ID, u.Waiting[0].Name)), u.Level)
 	}
 	if err := l.commitAudit(who, policy.FinishUpgrade.String(), fmt.Sprintf("level %d", u.Level)); err != nil {
 		return 0, err
 	}
 	res, err := call[*state.PublishResult](l.base, ctx, l.system, &state.RaiseLevel{Level: u.Level})
-	if errors.Is(err, state.ErrLevelLocked) { // the level was raised already, or a member has just gone back to an earlier version
-		return 0, errNoUpgrade.WithHint("look at `holdfast status` and try again")
+	if errors.Is(err, state.ErrLevelLocked) { // the level was already raised, or a member was just downgraded
+		return 0, errNoUpgrade.WithHint("check `holdfast status` and try again")
 	}
 	if err != nil {
 		return 0, err
@@ -85,7 +90,7 @@ func (l *Levels) FinishUpgrade(ctx context.Context, who policy.Principal) (uint3
 	return res.Level, nil
 }
 
-// planned returns the planned change of the feature level. The caller must have acquired m.
+// planned returns the pending increase of the feature level. The caller must have acquired m.
 func (l *Levels) planned(m *state.Machine) (Upgrade, error) {
 	if m.FeatureLevel() >= l.highest {
 		return Upgrade{}, nil
@@ -103,14 +108,14 @@ func (l *Levels) planned(m *state.Machine) (Upgrade, error) {
 	return u, err
 }
 
-// readUpgrade returns the row and its revision; 0: there is no row.
+// readUpgrade returns the upgrade row and its revision, which is 0 if the row does not exist.
 func readUpgrade(m *state.Machine) (row upgradeRow, revision int64, err error) {
 	page, err := m.Space(mvcc.SpaceSystem).Read(m.Engine(), mvcc.Query{Span: storage.KeySpan([]byte(upgradeKey)), Limit: 1, NoCount: true})
 	if err != nil || len(page.KVs) == 0 {
 		return row, 0, err
 	}
 	if err := json.Unmarshal(page.KVs[0].Value, &row); err != nil {
-		return row, 0, fmt.Errorf("core: the row %s of the system space: %w", upgradeKey, err)
+		return row, 0, fmt.Errorf("core: decode key %s in the system space: %w", upgradeKey, err)
 	}
 	return row, page.KVs[0].ModRevision, nil
 }
@@ -139,10 +144,11 @@ func (l *Levels) mixed(m *state.Machine) bool {
 	return false
 }
 
-// prepare is called before this member publishes its feature level. If the level is new to a cluster with members of an earlier
-// version, it writes the upgrade row, because the leader may run that version and cannot do so. The time to go back starts again.
+// prepare is called before this member publishes its feature level. If the level is new and some
+// members run an earlier version, prepare writes the upgrade row, because the leader may also run
+// that version and be unable to write it. This restarts the downgrade window.
 func (l *Levels) prepare(ctx context.Context) error {
-	if err := l.linearize(ctx); err != nil { // what this member published last may not have been applied here yet
+	if err := l.linearize(ctx); err != nil { // this member's last publish may not have been applied locally yet
 		return err
 	}
 	g := l.acquire()
@@ -160,8 +166,9 @@ func (l *Levels) prepare(ctx context.Context) error {
 	return err
 }
 
-// tick runs on the leader. It raises the feature level to the highest that every member knows: at once if the cluster has never had
-// members of an earlier version, and otherwise after delay, counted from the upgrade of the last member.
+// tick runs on the leader and raises the feature level to the highest level that all members
+// support. It does so immediately if the cluster has never had members running an earlier version.
+// Otherwise it waits for delay after the last member was upgraded.
 func (l *Levels) tick(now time.Time) {
 	g := l.acquire()
 	defer g.release()
@@ -171,7 +178,7 @@ func (l *Levels) tick(now time.Time) {
 	}
 	row, revision, err := readUpgrade(m)
 	if err != nil {
-		l.log.Error("the state of the upgrade cannot be read", "error", err)
+		l.log.Error("failed to read the upgrade state", "error", err)
 		l.nextAt = now.Add(l.timeout)
 		return
 	}
@@ -184,19 +191,19 @@ func (l *Levels) tick(now time.Time) {
 		}
 	case !known || row.Since != 0 && !now.Before(time.UnixMilli(row.Since).Add(l.delay)):
 		l.nextAt = now.Add(l.timeout)
-		l.proposeInternal(&state.RaiseLevel{Level: l.highest}, l.logFailure("the feature level"))
+		l.proposeInternal(&state.RaiseLevel{Level: l.highest}, l.logFailure("raising the feature level"))
 		return
 	case row.Since != 0 && row.Since <= now.UnixMilli():
 		return
-	default: // all members know the level now; or the row has a time in the future, from a leader whose clock was ahead
+	default: // all members now support the level, or a leader with a fast clock stored a future time
 		next.Since = now.UnixMilli()
-		l.log.Info("every member runs this version: the feature level is raised later, or with `holdfast upgrade finish`", "feature-level", l.highest, "at", now.Add(l.delay).UTC().Format(time.RFC3339))
+		l.log.Info("all members run this version; the feature level will be raised automatically, or run `holdfast upgrade finish` to raise it now", "feature-level", l.highest, "at", now.Add(l.delay).UTC().Format(time.RFC3339))
 	}
 	l.nextAt = now.Add(l.timeout)
 	txn, err := writeUpgrade(next, revision)
 	if err != nil {
-		l.log.Error("the state of the upgrade cannot be written", "error", err)
+		l.log.Error("failed to write the upgrade state", "error", err)
 		return
 	}
-	l.proposeInternal(txn, l.logFailure("the state of the upgrade"))
+	l.proposeInternal(txn, l.logFailure("the upgrade state"))
 }

@@ -8,25 +8,29 @@ import (
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
-// Log is the replicated log, implemented by *replica.Replica. Tests have one that applies entries when told to.
+// Log is the replicated Raft log, implemented by *replica.Replica. Tests use a fake that applies
+// entries on demand.
 type Log interface {
 	// ReadIndex returns once this member has applied every write that any member acknowledged before the call.
 	ReadIndex(ctx context.Context) (index uint64, err error)
 	// Wake tells the log to call Core.Next. It never blocks.
 	Wake()
-	// ProposeConf waits until the change is applied; the machine's refusal is the error.
+	// ProposeConf proposes a membership change and waits until it is applied. If the state machine
+	// rejects the change, ProposeConf returns that error.
 	ProposeConf(ctx context.Context, change replica.Change) error
-	// TransferLeader waits until the member leads.
+	// TransferLeader transfers leadership and waits until the target member is the leader.
 	TransferLeader(ctx context.Context, to uint64) error
-	// Status returns the present status. It is cheap and never blocks.
+	// Status returns the current status. It is cheap and never blocks.
 	Status() replica.Status
 }
 
 // Peers sends requests between members. *replica.Replica implements it.
 type Peers interface {
-	// Call sends payload to a member and returns its answer. A fault of the handler arrives as the same fault.
+	// Call sends payload to a member and returns its response. A fault returned by the remote
+	// handler is returned as the same fault.
 	Call(ctx context.Context, member uint64, method string, payload []byte) ([]byte, error)
-	// Handle registers the handler of a method. It is called before the first request of a peer is served.
+	// Handle registers the handler for a method. It is called before the first peer request is
+	// served.
 	Handle(method string, h replica.Handler)
 }
 
@@ -41,7 +45,7 @@ const (
 	methodHash    = "core/hash"
 )
 
-var errMalformedCall = fault.New(fault.Invalid, "malformed call between members")
+var errMalformedCall = fault.New(fault.Invalid, "malformed peer RPC")
 
-// isDropped reports whether err says that a proposal is not in any log and never will be.
+// isDropped reports whether err means that a proposal is not in any Raft log and never will be.
 func isDropped(err error) bool { return errors.Is(err, replica.ErrDropped) }

@@ -15,7 +15,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Logins turns passwords into tokens, and tokens into principals that act as a user.
+// Logins is the part of Core that exchanges passwords for tokens and resolves tokens to users;
+// callers reach it as Core.Logins.
 type Logins struct {
 	*base
 	passwords *passwords
@@ -33,8 +34,9 @@ func newLogins(b *base, p *passwords, o *Options) (*Logins, error) {
 	return l, err
 }
 
-// Authenticate returns a token for a user's password. An unknown user, a user without a password and a wrong password get the same
-// answer after the same time. Callers with a certificate that cannot act as a user get no token.
+// Authenticate verifies a user's password and returns a token. An unknown user, a user without a
+// password and a wrong password all produce the same error in the same amount of time. A caller
+// whose certificate cannot act as a user is not issued a token.
 func (l *Logins) Authenticate(ctx context.Context, who policy.Principal, name, password string) (string, error) {
 	if err := l.checkRead(ctx, false); err != nil {
 		return "", err
@@ -73,8 +75,9 @@ func (l *Logins) Authenticate(ctx context.Context, who policy.Principal, name, p
 	return "", state.ErrAuthOldRevision
 }
 
-// checkPassword compares a password with the one in view, and returns the user and a user store in which it is good. It returns
-// state.ErrAuthOldRevision if the user store has changed meanwhile, so that the comparison says nothing.
+// checkPassword verifies a password against view. It returns the user and a view of the auth store
+// in which the password is valid. It returns state.ErrAuthOldRevision if a concurrent change to the
+// auth store has invalidated the comparison.
 func (l *Logins) checkPassword(ctx context.Context, view *state.AuthView, name, password string) (state.User, *state.AuthView, error) {
 	p := l.passwords
 	if !p.allowed(name, l.clock()) {
@@ -84,8 +87,9 @@ func (l *Logins) checkPassword(ctx context.Context, view *state.AuthView, name, 
 		return state.User{}, nil, err
 	}
 	defer p.leave()
-	// Guesses that were sent at once have all got this far before the first of them failed. So a failure is noted before its slot is free,
-	// and whoever gets the slot looks again.
+	// Concurrent guesses all pass the first check before any of them has failed. To throttle them,
+	// a failure is recorded before its slot is released, and the next holder of the slot checks
+	// again.
 	if !p.allowed(name, l.clock()) {
 		return state.User{}, nil, ErrTooManyRequests
 	}
@@ -129,14 +133,14 @@ func (l *Logins) issueToken(ctx context.Context, user state.User, view *state.Au
 	return token, nil
 }
 
-// sharesLogins reports whether the log reports logins to every member.
+// sharesLogins reports whether logins are replicated to all members through the Raft log.
 func (l *Logins) sharesLogins() bool {
 	g := l.acquire()
 	defer g.release()
 	return g.machine.FeatureLevel() >= state.LoginLevel
 }
 
-// letters fills b with letters, each equally likely.
+// letters fills b with uniformly distributed random letters.
 func (l *Logins) letters(b []byte) error {
 	var raw [64]byte
 	for i := 0; i < len(b); {
@@ -153,25 +157,26 @@ func (l *Logins) letters(b []byte) error {
 	return nil
 }
 
-// applyEffects learns and drops tokens after the log has changed logins or users. logTime is the log's own.
+// applyEffects adds and removes tokens after applied entries have changed logins or users. logTime
+// is the time recorded in the Raft log.
 func (l *Logins) applyEffects(logTime int64, e *state.Effects, m *state.Machine) {
 	l.tokens.logTime.Store(logTime)
 	if e.LoggedOut {
 		l.tokens.clear()
 	}
-	l.tokens.learn(e.Logins, l.clock()) // before tokens are dropped that a later entry has ended
+	l.tokens.learn(e.Logins, l.clock()) // first, because a later entry may invalidate these tokens
 	if usersChanged(e) {
 		l.tokens.dropInvalid(m.Auth())
 	}
 }
 
-// reload is called after the machine was replaced.
+// reload is called after the state machine has been replaced.
 func (l *Logins) reload(m *state.Machine) { l.tokens.replaced(m) }
 
-// usersChanged reports whether the log has changed users, roles or their rights.
+// usersChanged reports whether the applied entries changed users, roles or permissions.
 func usersChanged(e *state.Effects) bool { return e.AuthRevision != 0 || e.AuthEnabled != nil }
 
-// tick drops expired tokens, and reports the tokens in use on this member to the others.
+// tick removes expired tokens and reports the tokens in use on this member to the other members.
 func (l *Logins) tick(now time.Time) {
 	t := &l.tokens
 	shares := l.sharesLogins()
@@ -188,12 +193,12 @@ func (l *Logins) tick(now time.Time) {
 	}
 	t.mu.Unlock()
 	for chunk := range slices.Chunk(used, tokensPerLogin) {
-		l.proposeInternal(&state.Login{Tokens: chunk}, func(state.Result) {}) // after a failure, a token is reported again when it is used again
+		l.proposeInternal(&state.Login{Tokens: chunk}, func(state.Result) {}) // on failure, a token is reported again after its next use
 	}
 }
 
-// Identify returns who with the user that it acts as, which comes from the token or from the common name of the client certificate. If
-// user authentication is off, it returns who unchanged.
+// Identify returns who with its user set, based on the token or on the common name of the client
+// certificate. If user authentication is disabled, it returns who unchanged.
 func (l *Logins) Identify(who policy.Principal, token string) (policy.Principal, error) {
 	g := l.acquire()
 	view := g.machine.Auth()
@@ -232,11 +237,12 @@ func (l *Logins) badToken(who policy.Principal) error {
 	return ErrInvalidToken
 }
 
-var errTokenUnknown = errors.New("token is not known")
+var errTokenUnknown = errors.New("unknown token")
 
-// findToken searches for a token that this member does not know. The member may be behind the one that issued the token, or may have missed
-// it while it was down. findToken returns errTokenUnknown only if no member that it can reach accepts the token, because some clients do
-// not log in again after this error.
+// findToken looks for a token that this member does not have. The member may be lagging behind the
+// member that issued the token, or may have been down at the time. findToken returns
+// errTokenUnknown only if no reachable member accepts the token, because some clients do not log in
+// again after this error.
 func (l *Logins) findToken(token string) (string, *state.AuthView, error) {
 	letters, end, ok := strings.Cut(token, ".")
 	home, err := strconv.ParseUint(end, 16, 64)
@@ -257,7 +263,7 @@ func (l *Logins) findToken(token string) (string, *state.AuthView, error) {
 		}
 		user, view, err := l.askForToken(ctx, home, token, session{foreign: true, expires: l.clock().Add(tokenTrust)})
 		if err != nil {
-			err = errTokenUnknown // no other member can know it
+			err = errTokenUnknown // no other member can have the token
 		}
 		return user, view, err
 	}
@@ -273,7 +279,7 @@ func (l *Logins) findToken(token string) (string, *state.AuthView, error) {
 		return user, view, nil
 	}
 	others := slices.DeleteFunc(l.memberList(), func(m state.Member) bool { return m.ID == l.member })
-	slices.SortStableFunc(others, func(a, b state.Member) int { // the member that issued it comes first
+	slices.SortStableFunc(others, func(a, b state.Member) int { // ask the issuing member first
 		return cmp.Compare(bit(a.ID != home), bit(b.ID != home))
 	})
 	for _, m := range others {
@@ -294,7 +300,8 @@ func bit(b bool) int {
 	return 0
 }
 
-// askForToken asks another member for the user of a token, and stores the answer, with the other fields of s.
+// askForToken asks another member for the user of a token. It stores the response together with the
+// other fields of s.
 func (l *Logins) askForToken(ctx context.Context, member uint64, token string, s session) (string, *state.AuthView, error) {
 	before := l.authView().Revision()
 	answer, err := l.peers.Call(ctx, member, methodToken, []byte(token))
@@ -306,10 +313,10 @@ func (l *Logins) askForToken(ctx context.Context, member uint64, token string, s
 	}
 	s.revision, s.user = binary.BigEndian.Uint64(answer), string(answer[8:])
 	if s.revision < before && !s.foreign {
-		return "", nil, errTokenUnknown // that member is behind, and a change that it has not applied may have ended the token
+		return "", nil, errTokenUnknown // that member is lagging and may have missed a change that invalidated the token
 	}
 	view := l.authView()
-	if view.Revision() < s.revision { // this member is behind the other one
+	if view.Revision() < s.revision { // this member is lagging behind the other member
 		if err := l.linearize(ctx); err != nil {
 			return "", nil, err
 		}
@@ -322,7 +329,7 @@ func (l *Logins) askForToken(ctx context.Context, member uint64, token string, s
 	return s.user, view, nil
 }
 
-// serveToken answers methodToken with the revision of the user store and the user of the token.
+// serveToken handles methodToken. It returns the auth revision and the token's user.
 func (l *Logins) serveToken(_ context.Context, from policy.Principal, payload []byte) ([]byte, error) {
 	if err := fromPeer(from); err != nil {
 		return nil, err

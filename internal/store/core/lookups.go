@@ -13,32 +13,35 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// maxWait is the longest that a lookup blocks: Consul's ten minutes and the sixteenth that is added at random.
+// maxWait is the maximum time that a lookup blocks: Consul's limit of ten minutes plus its maximum
+// jitter of one sixteenth.
 const maxWait = 10*time.Minute + 10*time.Minute/16
 
-// LookupRequest is a query on Consul's catalog or key-value pairs.
+// LookupRequest is a query on Consul's catalog or KV store.
 //
-// If MinIndex and Wait are both set, the lookup blocks until the answer's index is above MinIndex or Wait is over. After Wait it returns
-// the present answer, whose index may be below MinIndex. If the history since MinIndex is compacted, so that a change cannot be ruled
-// out, it returns at once.
+// If both MinIndex and Wait are set, the lookup blocks until the answer's index exceeds MinIndex or
+// Wait elapses. After Wait, it returns the current answer, whose index may be below MinIndex. If
+// the history since MinIndex has been compacted, a change cannot be ruled out, and the lookup
+// returns immediately.
 type LookupRequest struct {
 	Query        catalog.Query
-	Serializable bool          // answer from what this member has applied, without asking the cluster
-	MinIndex     uint64        // 0: do not block
-	Wait         time.Duration // 0: do not block; cut to 10 minutes and 37.5 seconds
+	Serializable bool          // read this member's applied state without contacting the cluster
+	MinIndex     uint64        // if 0, the lookup does not block
+	Wait         time.Duration // if 0, the lookup does not block; capped at 10m37.5s
 }
 
-// Answer answers a LookupRequest. Callers with the same query may share the elements of its slices and its map: a caller may reorder and
-// shorten these, but must not change an element.
+// Answer is the result of a LookupRequest. Callers with the same query may share the elements of
+// its slices and its map. A caller may reorder or remove elements but must not modify them.
 type Answer struct {
 	catalog.Answer
-	KnownLeader bool          // this member knows a leader
-	LastContact time.Duration // since this member last heard from a leader; 0 on the leader, and if the request is not Serializable
+	KnownLeader bool          // whether this member knows a leader
+	LastContact time.Duration // time since the last contact with a leader; 0 on the leader and for linearizable requests
 
-	kept *keptAnswer // nil: it is not
+	kept *keptAnswer // nil if the answer is not cached
 }
 
-// Lookups answers queries on Consul's catalog and pairs, and holds those that wait for a change.
+// Lookups is the part of Core that serves queries on Consul's catalog and KV store, including
+// blocking queries; callers reach it as Core.Lookups.
 type Lookups struct {
 	*base
 	hubs    *hubs
@@ -48,7 +51,7 @@ type Lookups struct {
 
 	mu      sync.Mutex
 	line    timeline[*waitingLookup]
-	changed chan struct{} // closed when rights change, a certificate is revoked, the machine is replaced or core closes
+	changed chan struct{} // closed when permissions change, a certificate is revoked, the state is replaced or Core closes
 }
 
 func newLookups(b *base, h *hubs) *Lookups {
@@ -58,9 +61,10 @@ func newLookups(b *base, h *hubs) *Lookups {
 	}
 }
 
-// Lookup answers a query. While it waits, it keeps no snapshot of the storage open, and only a change of the keys that the answer depends
-// on wakes it. It returns an error early if ctx ends, if the core is closed, if who loses the right to the answer, and, unless
-// Serializable is set, if LeaderLost is closed.
+// Lookup runs a query. While it blocks, it holds no storage snapshot and is woken only by changes
+// to the keys that the answer depends on. It fails early if ctx is done, the Core is closed, or who
+// loses permission to read the answer. Unless Serializable is set, it also fails when the
+// LeaderLost channel is closed.
 func (l *Lookups) Lookup(ctx context.Context, who policy.Principal, r LookupRequest) (Answer, error) {
 	found, err := l.lookup(ctx, who, &r)
 	if err != nil {
@@ -84,16 +88,17 @@ func (l *Lookups) lookup(ctx context.Context, who policy.Principal, r *LookupReq
 	return l.answerOf(seen, r), nil
 }
 
-// datedAnswer is an answer and the compact revision of its space.
+// datedAnswer is an answer together with the compact revision of its space.
 type datedAnswer struct {
 	catalog.Answer
-	exact     bool // the answer depends on a single key, whose newest version shows whether it has changed
+	exact     bool // the answer depends on a single key, whose latest version shows whether it has changed
 	compacted uint64
 	kept      *keptAnswer
 }
 
-// index returns the index for the caller. If the answer depends on several keys, one of them may have been deleted and the deletion
-// compacted. Then the index cannot be lower than the compact revision.
+// index returns the index to report to the caller. If the answer depends on several keys, one of
+// them may have been deleted and its tombstone compacted, so the index is never lower than the
+// compact revision.
 func (s *datedAnswer) index() uint64 {
 	if s.exact {
 		return s.Index
@@ -101,14 +106,15 @@ func (s *datedAnswer) index() uint64 {
 	return max(s.Index, s.compacted)
 }
 
-// newer reports whether something has changed since index, or may have.
+// newer reports whether the answer has changed, or may have changed, since index.
 func (s *datedAnswer) newer(index uint64) bool {
-	// The caller's index was a revision of this key. If the key's index is lower now, it was deleted since then, and the deletion has
-	// been compacted.
+	// The caller's index was a revision of this key. If the key's index is now lower, the key has
+	// since been deleted and its tombstone compacted.
 	return s.index() > index || s.Index < index && index < s.compacted
 }
 
-// look reads the answer. With flights, callers with the same query at the same revision share one read.
+// look reads the answer to q. If shared is not nil, callers with the same query at the same
+// revision share one read.
 func (l *Lookups) look(who policy.Principal, q catalog.Query, shared *flights) (s datedAnswer, err error) {
 	err = l.read(who, func(m *state.Machine, who policy.Principal) error {
 		if err := m.AuthorizeLookup(who, q); err != nil {
@@ -127,8 +133,8 @@ func (l *Lookups) look(who policy.Principal, q catalog.Query, shared *flights) (
 	return s, err
 }
 
-// restsOn returns the space that an answer depends on, and whether it depends on a single key there. It agrees with catalog.Watched but
-// does not build the keys.
+// restsOn returns the space that an answer depends on, and whether it depends on a single key in
+// that space. It is consistent with catalog.Watched but does not build the keys.
 func restsOn(q catalog.Query) (space mvcc.SpaceID, exact bool) {
 	switch q.Kind {
 	case catalog.QueryPair:
@@ -143,7 +149,8 @@ func readAnswer(m *state.Machine, q catalog.Query) (s datedAnswer, err error) {
 	id, exact := restsOn(q)
 	s.exact = exact
 	kv, cat := m.Space(mvcc.SpaceConsulKV), m.Space(mvcc.SpaceCatalog)
-	// Look reads at a fixed revision. It needs a snapshot only if that revision is compacted during the read.
+	// The catalog is read at a fixed revision, so a snapshot is needed only if that revision is
+	// compacted during the read.
 	s.Answer, err = catalog.Look(m.Engine(), kv, cat, q)
 	if errors.Is(err, mvcc.ErrCompacted) {
 		snapshot := m.Engine().NewSnapshot()
@@ -152,12 +159,13 @@ func readAnswer(m *state.Machine, q catalog.Query) (s datedAnswer, err error) {
 			err = cerr
 		}
 	}
-	// After the read, so that compacted includes every compaction that the answer may have missed.
+	// Load the compact revision after the read, so that it covers every compaction that may have
+	// affected the answer.
 	s.compacted = uint64(max(m.Space(id).CompactRevision(), 0))
 	return s, err
 }
 
-// answerOf adds to an answer what this member knows about the leader.
+// answerOf adds this member's information about the leader to an answer.
 func (l *Lookups) answerOf(s datedAnswer, r *LookupRequest) Answer {
 	f := Answer{Answer: s.Answer, KnownLeader: true, kept: s.kept}
 	f.Index = s.index()
@@ -176,7 +184,7 @@ func (l *Lookups) answerOf(s datedAnswer, r *LookupRequest) Answer {
 	return f
 }
 
-// await returns when the answer is newer than r.MinIndex, or when r.Wait is over.
+// await blocks until the answer is newer than r.MinIndex or r.Wait elapses.
 func (l *Lookups) await(ctx context.Context, who policy.Principal, r *LookupRequest) (Answer, error) {
 	w, err := l.enter(r)
 	if err != nil {
@@ -187,10 +195,11 @@ func (l *Lookups) await(ctx context.Context, who policy.Principal, r *LookupRequ
 	if !r.Serializable {
 		lost = l.LeaderLost()
 	}
-	// From here on every change that is not published yet wakes this lookup. So no change is missed between reading and waiting.
+	// From here on, every newly published change wakes this lookup, so no change is missed between
+	// reading and waiting.
 	for {
 		rechecked, installs := l.rechecked(), l.installs.Load()
-		if err := l.checkRunning(ctx); err != nil { // if Close has closed the old channel already, this check finds it
+		if err := l.checkRunning(ctx); err != nil { // catches a Close that has already closed the previous channel
 			return Answer{}, err
 		}
 		unchanged, err := l.unchanged(who, r, w)
@@ -229,8 +238,9 @@ func (l *Lookups) await(ctx context.Context, who policy.Principal, r *LookupRequ
 	}
 }
 
-// unchanged reports whether an answer that depends on a single key has certainly not changed since r.MinIndex. It makes repeated queries
-// for things that rarely change cheap: they read one key and not the whole answer.
+// unchanged reports whether an answer that depends on a single key is known to be unchanged since
+// r.MinIndex. It reads one key instead of the whole answer, which makes repeated queries for rarely
+// changing data cheap.
 func (l *Lookups) unchanged(who policy.Principal, r *LookupRequest, w *waitingLookup) (unchanged bool, err error) {
 	id, exact := restsOn(r.Query)
 	err = l.read(who, func(m *state.Machine, who policy.Principal) error {
@@ -248,7 +258,7 @@ func (l *Lookups) unchanged(who policy.Principal, r *LookupRequest, w *waitingLo
 	return unchanged && err == nil, err
 }
 
-// reauthorize checks whether who still has the right to the answer after waiting.
+// reauthorize checks that who may still read the answer after waiting.
 func (l *Lookups) reauthorize(ctx context.Context, who policy.Principal, q catalog.Query) error {
 	if err := l.checkRunning(ctx); err != nil {
 		return err

@@ -1,7 +1,7 @@
 package core
 
 import (
-	"context" // etcd derives ids with it; they are names, nothing rests on them
+	"context"
 	"encoding/binary"
 	"errors"
 	"fmt"
@@ -18,10 +18,11 @@ import (
 // healthInterval is how long members must have been connected to count as healthy.
 const healthInterval = 5 * time.Second
 
-// confirmWait is how long a quorum may take to confirm that too few members have started. Clients wait 5 s for the answer.
+// confirmWait is how long to wait for a quorum to confirm that too few members have started. It
+// must be shorter than the clients' timeout of 5 seconds.
 const confirmWait = time.Second
 
-// checkPeerURLs refuses URLs that cannot be a peer's address.
+// checkPeerURLs rejects URLs that are not valid peer addresses.
 func checkPeerURLs(list []string) error {
 	if len(list) == 0 {
 		return ErrBadMemberURLs
@@ -44,13 +45,14 @@ func checkPeerURLs(list []string) error {
 	return nil
 }
 
-// Membership changes who belongs to the cluster, and who leads it.
+// Membership is the part of Core that adds, updates and removes members and transfers leadership;
+// callers reach it as Core.Membership.
 type Membership struct {
 	*base
-	turn         chan struct{} // capacity 1: one change of this member at a time
-	clusterToken string        // part of the ids of new members
-	strict       bool          // refuse changes that leave too few started or connected members
-	pilot        *pilot        // nil: the membership follows etcd's rules
+	turn         chan struct{} // capacity 1; serializes the changes that this member proposes
+	clusterToken string        // used to derive the IDs of new members
+	strict       bool          // reject changes that leave too few started or connected members
+	pilot        *pilot        // if nil, membership follows etcd's rules
 }
 
 // Members lists the members.
@@ -70,7 +72,7 @@ func (m *Membership) Members(ctx context.Context, who policy.Principal, lineariz
 	return members, nil
 }
 
-// MemberAdd adds a voter or a learner and returns it with all members.
+// MemberAdd adds a voter or a learner. It returns the new member and the full member list.
 func (m *Membership) MemberAdd(ctx context.Context, who policy.Principal, peerURLs []string, learner bool) (state.Member, []state.Member, error) {
 	if err := m.beginConf(who, policy.MemberAdd, strings.Join(peerURLs, ",")); err != nil {
 		return state.Member{}, nil, err
@@ -88,7 +90,7 @@ func (m *Membership) MemberAdd(ctx context.Context, who policy.Principal, peerUR
 	return added, members, err
 }
 
-// MemberRemove removes a member for good.
+// MemberRemove permanently removes a member.
 func (m *Membership) MemberRemove(ctx context.Context, who policy.Principal, id uint64) ([]state.Member, error) {
 	if err := m.beginConf(who, policy.MemberRemove, fmt.Sprintf("member %x", id)); err != nil {
 		return nil, err
@@ -108,7 +110,8 @@ func (m *Membership) MemberUpdate(ctx context.Context, who policy.Principal, id 
 	return m.changeMembers(ctx, who, replica.Update, state.ConfChange{Op: state.ConfUpdate, Member: member})
 }
 
-// MemberPromote makes a learner a voter, if the leader finds that it has caught up. It is forwarded to the leader.
+// MemberPromote promotes a learner to a voter if it has caught up with the leader. The call is
+// forwarded to the leader.
 func (m *Membership) MemberPromote(ctx context.Context, who policy.Principal, id uint64) ([]state.Member, error) {
 	if err := m.beginConf(who, policy.MemberPromote, fmt.Sprintf("member %x", id)); err != nil {
 		return nil, err
@@ -139,7 +142,8 @@ func (m *Membership) servePromote(ctx context.Context, from policy.Principal, pa
 	return nil, err
 }
 
-// forwarded reads a request about one member that another member has forwarded, and checks the rights of its caller.
+// forwarded decodes a membership request forwarded by another member and checks the permissions of
+// the original caller.
 func (m *Membership) forwarded(ctx context.Context, from policy.Principal, action policy.Action, payload []byte) (who policy.Principal, id uint64, err error) {
 	if err := fromPeer(from); err != nil {
 		return who, 0, err
@@ -163,7 +167,7 @@ func (m *Membership) promoteHere(ctx context.Context, who policy.Principal, id u
 	if err := m.checkConf(ctx, who, change); err != nil {
 		return nil, err
 	}
-	if !caughtUp(s, id) { // at the log's last tick: it may have caught up since then
+	if !caughtUp(s, id) { // s is from the last Raft tick, and the learner may have caught up since
 		if err := m.waitStatus(ctx, &s); err != nil {
 			return nil, err
 		}
@@ -179,7 +183,8 @@ func (m *Membership) promoteHere(ctx context.Context, who policy.Principal, id u
 	return m.exchange(ctx, who, id)
 }
 
-// waitStatus waits until the log of the leader has updated the status of the other members. It does so at each tick.
+// waitStatus waits until the leader refreshes the status of the other members, which it does at
+// every Raft tick.
 func (m *Membership) waitStatus(ctx context.Context, s *replica.Status) error {
 	for before := s.LeaderContact; s.Self && s.LeaderContact.Equal(before); {
 		tick := m.leadership.next()
@@ -196,7 +201,7 @@ func (m *Membership) waitStatus(ctx context.Context, s *replica.Status) error {
 	return nil
 }
 
-// caughtUp reports whether a member has at least nine tenths of the leader's log, which is etcd's rule.
+// caughtUp reports whether a member has at least 90% of the leader's log, which is etcd's rule.
 func caughtUp(s replica.Status, id uint64) bool {
 	for _, p := range s.Peers {
 		if p.ID == id {
@@ -206,7 +211,8 @@ func caughtUp(s replica.Status, id uint64) bool {
 	return false
 }
 
-// beginConf comes before every change of the membership: it checks the rights, then writes to the audit record.
+// beginConf checks permissions and then writes to the audit log. It is called before every
+// membership change.
 func (m *Membership) beginConf(who policy.Principal, action policy.Action, subject string) error {
 	if m.stopped.Load() {
 		return ErrStopped
@@ -224,7 +230,8 @@ func (m *Membership) command(who policy.Principal, change state.ConfChange) stat
 	return state.ConfCommand{Who: m.refresh(who), Change: change, MaxLearners: uint32(max(m.limits.MaxLearners, 0)), Strict: m.strict}
 }
 
-// checkConf refuses early what the machine would refuse anyway, so that it does not enter the log.
+// checkConf rejects a change that the state machine would reject, so that it does not enter the
+// Raft log.
 func (m *Membership) checkConf(ctx context.Context, who policy.Principal, change state.ConfChange) error {
 	ask := func() error {
 		g := m.acquire()
@@ -235,7 +242,8 @@ func (m *Membership) checkConf(ctx context.Context, who policy.Principal, change
 	if !errors.Is(err, state.ErrNotEnoughStarted) {
 		return m.confirmRefusal(ctx, ask)
 	}
-	// If too few members have started, there is often no quorum to confirm that. Then the caller gets this error unconfirmed.
+	// If too few members have started, there is often no quorum to confirm it. In that case, return
+	// the error without confirmation.
 	brief, cancel := context.WithTimeout(ctx, confirmWait)
 	defer cancel()
 	if _, unconfirmed := m.replog.ReadIndex(brief); unconfirmed != nil {
@@ -244,13 +252,13 @@ func (m *Membership) checkConf(ctx context.Context, who policy.Principal, change
 	return ask()
 }
 
-// changeMembers proposes a change of the membership and waits for it. This member proposes one change at a time, and waits while
-// another member's change is in progress.
+// changeMembers proposes a membership change and waits until it is applied. This member proposes
+// one change at a time, and waits while another member's change is in progress.
 func (m *Membership) changeMembers(ctx context.Context, who policy.Principal, kind replica.ChangeKind, change state.ConfChange) ([]state.Member, error) {
 	return m.proposeChange(ctx, who, kind, change, m.strict)
 }
 
-// proposeChange is changeMembers, which calls checkHealthy only if checkHealth is set.
+// proposeChange is like changeMembers, but calls checkHealthy only if checkHealth is set.
 func (m *Membership) proposeChange(ctx context.Context, who policy.Principal, kind replica.ChangeKind, change state.ConfChange, checkHealth bool) ([]state.Member, error) {
 	ctx, cancel := context.WithTimeout(ctx, m.timeout)
 	defer cancel()
@@ -269,7 +277,7 @@ func (m *Membership) proposeChange(ctx context.Context, who policy.Principal, ki
 		if !errors.Is(err, replica.ErrBusy) && !errors.Is(err, replica.ErrDropped) {
 			return nil, m.confError(ctx, err, start)
 		}
-		select { // it is not in any log: it may be proposed again
+		select { // the change is not in any log, so it is safe to propose again
 		case <-m.leadership.next():
 		case <-ctx.Done():
 			return nil, m.confError(ctx, ctx.Err(), start)
@@ -298,7 +306,7 @@ func (m *Membership) changeOnce(ctx context.Context, who policy.Principal, kind 
 	return m.replog.ProposeConf(ctx, replica.Change{Kind: kind, Member: change.Member.ID, Data: data})
 }
 
-// confError turns the failure of a change into etcd's error.
+// confError converts the error of a failed change to etcd's error.
 func (m *Membership) confError(ctx context.Context, err error, start time.Time) error {
 	if errors.Is(err, context.DeadlineExceeded) && errors.Is(ctx.Err(), context.DeadlineExceeded) {
 		return m.timeoutError(start, false)
@@ -306,25 +314,27 @@ func (m *Membership) confError(ctx context.Context, err error, start time.Time) 
 	return err
 }
 
-// checkHealthy refuses a change of the voters if too few of them have been connected for long enough.
+// checkHealthy rejects a change to the voters if too few of them have been connected for
+// healthInterval.
 func (m *Membership) checkHealthy(machine *state.Machine, change state.ConfChange) error {
 	voters, _ := machine.ConfState()
 	healthy := m.healthy(voters)
 	switch change.Op {
 	case state.ConfAdd:
-		if _, ok := replacedBy(machine.Members(), change.Member.ID); ok { // it makes the cluster no larger
+		if _, ok := replacedBy(machine.Members(), change.Member.ID); ok { // a replacement does not grow the cluster
 			return nil
 		}
 		if m.pilot != nil && change.Member.Learner { // Autopilot checks the quorum when it promotes the learner
 			return nil
 		}
-		// The new member counts as one that is away: what is here must be a majority without it.
+		// The new member counts as unavailable, so the healthy members must form a majority without
+		// it.
 		if n := len(voters) + 1; n > 2 && healthy < n/2+1 {
 			return ErrUnhealthy
 		}
 	case state.ConfRemove:
 		if !slices.Contains(voters, change.Member.ID) || change.Member.ID != m.member && m.connected(change.Member.ID).IsZero() {
-			return nil // it is no part of what works now
+			return nil // the member does not contribute to the current quorum
 		}
 		if left := len(voters) - 1; left > 0 && healthy-1 < 1+left/2 {
 			return ErrUnhealthy
@@ -333,7 +343,7 @@ func (m *Membership) checkHealthy(machine *state.Machine, change state.ConfChang
 	return nil
 }
 
-// healthy counts the voters that have been connected for a while.
+// healthy counts the voters that have been connected for at least healthInterval.
 func (m *Membership) healthy(voters []uint64) (n int) {
 	since := m.clock().Add(-healthInterval)
 	for _, id := range voters {
@@ -344,7 +354,8 @@ func (m *Membership) healthy(voters []uint64) (n int) {
 	return n
 }
 
-// connected is since when another member has been; zero: it is not.
+// connected returns the time since which another member has been connected, or the zero time if it
+// is not connected.
 func (m *Membership) connected(id uint64) time.Time {
 	for _, p := range m.replog.Status().Peers {
 		if p.ID == id {
@@ -354,7 +365,7 @@ func (m *Membership) connected(id uint64) time.Time {
 	return time.Time{}
 }
 
-// MoveLeader transfers the leadership to target. This member must be the leader.
+// MoveLeader transfers leadership to target. This member must be the leader.
 func (m *Membership) MoveLeader(ctx context.Context, who policy.Principal, target uint64) error {
 	if err := m.beginConf(who, policy.MoveLeader, fmt.Sprintf("member %x", target)); err != nil {
 		return err
@@ -377,7 +388,8 @@ func (m *Membership) MoveLeader(ctx context.Context, who policy.Principal, targe
 	return m.transfer(ctx, target)
 }
 
-// transfer waits until target leads, for as long as a request may take.
+// transfer transfers leadership to target and waits for it to take effect, up to the request
+// timeout.
 func (m *Membership) transfer(ctx context.Context, target uint64) error {
 	ctx, cancel := context.WithTimeout(ctx, m.timeout)
 	defer cancel()

@@ -16,7 +16,7 @@ func TestPartsAreApart(t *testing.T) {
 	core := reflect.TypeFor[Core]()
 	parts := map[reflect.Type]bool{reflect.PointerTo(core): true}
 	for i := range core.NumField() {
-		if f := core.Field(i); f.Anonymous && f.Type != reflect.TypeFor[*base]() {
+		if f := core.Field(i); f.IsExported() {
 			parts[f.Type] = true
 		}
 	}

@@ -15,24 +15,25 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// errPasswordTooLong is bcrypt's limit.
+// errPasswordTooLong is returned for a password that exceeds bcrypt's limit.
 var errPasswordTooLong = fault.New(fault.Invalid, "password is longer than 72 bytes")
 
 const (
-	freeFailures   = 5                      // wrong passwords for one user before attempts are slowed down
-	firstBackoff   = 200 * time.Millisecond // the first delay after that; each further one is twice as long
+	freeFailures   = 5                      // failed attempts per user before throttling starts
+	firstBackoff   = 200 * time.Millisecond // initial delay, doubled after each further failure
 	longestBackoff = 5 * time.Second
 	forgetFailures = 10 * time.Minute
-	mostFailures   = 10_000 // user names remembered
-	waitersPerSlot = 1024   // at bcrypt's default cost the last of them waits for a minute
+	mostFailures   = 10_000 // maximum number of tracked user names
+	waitersPerSlot = 1024   // at bcrypt's default cost, the last waiter waits about a minute
 )
 
-// passwords hashes and compares passwords, only a few at a time: bcrypt is slow on purpose and must not use every processor.
+// passwords hashes and verifies passwords with limited concurrency, because bcrypt is deliberately
+// slow and must not occupy every CPU.
 type passwords struct {
 	cost  int
 	slots chan struct{}
-	queue atomic.Int64 // callers that wait for a slot
-	dummy []byte       // compared with if the user does not exist, so that the answer takes as long
+	queue atomic.Int64 // number of callers waiting for a slot
+	dummy []byte       // hash used for unknown users, so that the response takes equally long
 
 	mu       sync.Mutex
 	failures map[string]failure
@@ -43,7 +44,8 @@ type failure struct {
 	last  time.Time
 }
 
-// newPasswords returns an error if cost is out of bcrypt's range; 0 is bcrypt's default.
+// newPasswords returns an error if cost is outside bcrypt's range. A cost of 0 selects bcrypt's
+// default.
 func newPasswords(cost int) (*passwords, error) {
 	if cost == 0 {
 		cost = bcrypt.DefaultCost
@@ -52,12 +54,13 @@ func newPasswords(cost int) (*passwords, error) {
 		return nil, errors.New("core: bcrypt cost is out of range")
 	}
 	p := &passwords{cost: cost, slots: make(chan struct{}, max(1, runtime.GOMAXPROCS(0)/2)), failures: map[string]failure{}}
-	// The form of a hash is enough, and to make a real one would delay every start.
+	// A well-formed hash is sufficient. Computing a real hash would slow down every start.
 	p.dummy = fmt.Appendf(nil, "$2a$%02d$%s", cost, strings.Repeat(".", 53))
 	return p, nil
 }
 
-// enter waits for a free slot, unless too many wait already: each of them holds the memory of a request.
+// enter waits for a free slot. It fails if too many callers are already waiting, because each
+// waiter holds the memory of a request.
 func (p *passwords) enter(ctx context.Context) error {
 	defer p.queue.Add(-1)
 	if p.queue.Add(1) > int64(waitersPerSlot*cap(p.slots)) {
@@ -85,7 +88,8 @@ func (p *passwords) hash(ctx context.Context, password string) ([]byte, error) {
 	return hash, err
 }
 
-// matches compares a password with its hash. A nil hash takes the same time and never matches. The caller holds a slot.
+// matches compares a password with its hash. A nil hash takes the same time and never matches. The
+// caller must hold a slot.
 func (p *passwords) matches(hash []byte, password string) bool {
 	against := hash
 	if len(against) == 0 {
@@ -94,7 +98,7 @@ func (p *passwords) matches(hash []byte, password string) bool {
 	return bcrypt.CompareHashAndPassword(against, []byte(password)) == nil && len(hash) > 0
 }
 
-// allowed reports whether an attempt for name may be made now.
+// allowed reports whether a login attempt for name is currently allowed.
 func (p *passwords) allowed(name string, now time.Time) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()

@@ -17,36 +17,38 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// If every member's state is damaged somewhere, none can send a whole one. Then a member that needs one composes it of the rows that the
-// members can still read, itself included. All rows must be as of one index, so the members pin their states when they have applied the
-// same entry, and then send pages of rows.
+// If every member's state is partly corrupt, no member can send a complete snapshot. A member that
+// needs a snapshot then composes it from the rows that the members, including itself, can still
+// read. All rows must come from the same index, so the members pin their states after applying the
+// same entry and then send the rows in pages.
 
-// The calls. Formats: docs/formats/peer-calls.md.
+// The peer methods for composing a snapshot. See docs/formats/peer-calls.md for their formats.
 const (
 	methodPin  = "core/pin"
 	methodPage = "core/page"
 )
 
 const (
-	pinWait = 2 * time.Second  // until a member has applied the entry
-	pinLife = 20 * time.Second // after the last page that was read
+	pinWait = 2 * time.Second  // how long to wait for a member to apply the entry
+	pinLife = 20 * time.Second // how long a state stays pinned after its last page was read
 )
 
 var (
-	errPassed    = fault.New(fault.Conflict, "the member has applied more than that")
-	errNotPinned = fault.New(fault.NotFound, "the state of that index is not pinned")
-	errNowhere   = fault.New(fault.Corrupt, "some rows are damaged on every member that can be reached")
+	errPassed    = fault.New(fault.Conflict, "the member has already applied entries beyond the requested index")
+	errNotPinned = fault.New(fault.NotFound, "no state is pinned at the requested index")
+	errNowhere   = fault.New(fault.Corrupt, "some rows are corrupt on every reachable member")
 	errApart     = fault.New(fault.Unavailable, "the members could not pin their states at the same index")
 )
 
-// Pins are the states of this member that are read in pages.
+// Pins is the part of Core that pins this member's state at an index, so that members can read it
+// in pages and compose a snapshot; callers reach it as Core.Pins.
 type Pins struct {
 	*base
-	wanted atomic.Uint64 // the applier pins the state when it has applied this entry; 0: none
+	wanted atomic.Uint64 // index at which the applier should pin the state, or 0
 
 	mu      sync.Mutex // held while a page is read
 	held    map[uint64]*heldState
-	reached chan struct{} // closed when the applier has pinned
+	reached chan struct{} // closed when the applier has pinned the state
 }
 
 type heldState struct {
@@ -54,7 +56,8 @@ type heldState struct {
 	until time.Time
 }
 
-// want has the applier pin the state at an index. The channel is closed when it has.
+// want asks the applier to pin the state at index. The returned channel is closed once the state is
+// pinned.
 func (p *Pins) want(index uint64) <-chan struct{} {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -64,7 +67,8 @@ func (p *Pins) want(index uint64) <-chan struct{} {
 	return p.reached
 }
 
-// split returns how many of the entries are to be applied before the state is pinned; 0: it is not to be pinned among them.
+// split returns the number of entries to apply before the state is pinned, or 0 if the requested
+// index is not among the entries.
 func (p *Pins) split(entries []replica.Entry) int {
 	at := p.wanted.Load()
 	if n := len(entries); at == 0 || n == 0 || at < entries[0].Index || at > entries[n-1].Index {
@@ -73,7 +77,7 @@ func (p *Pins) split(entries []replica.Entry) int {
 	return int(at-entries[0].Index) + 1
 }
 
-// pinHere pins the present state. Only the applier calls it.
+// pinHere pins the current state. Only the applier calls it.
 func (p *Pins) pinHere() {
 	if s, err := p.pin(); err == nil {
 		p.hold(s, p.clock())
@@ -90,7 +94,7 @@ func (p *Pins) hold(s *pinned, now time.Time) {
 	defer p.mu.Unlock()
 	index := s.snap.Info().Index
 	if p.held[index] != nil {
-		_ = s.Close() // nothing was written
+		_ = s.Close() // read-only, so the error does not matter
 		return
 	}
 	if p.held == nil {
@@ -99,13 +103,14 @@ func (p *Pins) hold(s *pinned, now time.Time) {
 	p.held[index] = &heldState{s, now.Add(pinLife)}
 }
 
-// expire releases the states that nobody has read for a while. The zero time releases all.
+// expire releases the pinned states that have not been read recently. If now is the zero time, it
+// releases all of them.
 func (p *Pins) expire(now time.Time) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
 	for index, s := range p.held {
 		if now.IsZero() || now.After(s.until) {
-			_ = s.Close() // nothing was written
+			_ = s.Close() // read-only, so the error does not matter
 			delete(p.held, index)
 		}
 	}
@@ -123,7 +128,8 @@ func (p *Pins) use(index uint64, f func(*state.Snapshot) error) error {
 	return f(s.snap)
 }
 
-// pinAt pins the state as of an index, 0 for the present one, and waits for a moment if it has not been reached.
+// pinAt pins the state at index, or the current state if index is 0. It waits briefly if index has
+// not been applied yet.
 func (p *Pins) pinAt(ctx context.Context, index uint64) (info state.SnapshotInfo, err error) {
 	ctx, cancel := context.WithTimeout(ctx, pinWait)
 	defer cancel()
@@ -182,7 +188,7 @@ func (p *Pins) servePage(_ context.Context, from policy.Principal, payload []byt
 	return p.pageAt(binary.BigEndian.Uint64(payload), payload[8:])
 }
 
-// pageAt returns the rows after a key in the state that is pinned at an index.
+// pageAt returns the rows that follow the key after in the state pinned at index.
 func (p *Pins) pageAt(index uint64, after []byte) (page []byte, err error) {
 	err = p.use(index, func(s *state.Snapshot) error {
 		page, err = s.Page(after)
@@ -191,7 +197,7 @@ func (p *Pins) pageAt(index uint64, after []byte) (page []byte, err error) {
 	return page, err
 }
 
-// composed is a state made of rows of several members.
+// composed is a snapshot assembled from the rows of several members.
 type composed struct {
 	pins    *Pins
 	ctx     context.Context //nolint:containedctx // WriteTo has none
@@ -199,7 +205,7 @@ type composed struct {
 	members []uint64
 }
 
-// Compose is replica.Options.Compose.
+// Compose implements replica.Options.Compose.
 func (p *Pins) Compose(ctx context.Context, others []uint64) (replica.Snapshot, uint64, error) {
 	members := append([]uint64{p.member}, others...)
 	err := error(errApart)
@@ -215,7 +221,8 @@ func (p *Pins) Compose(ctx context.Context, others []uint64) (replica.Snapshot, 
 	return nil, 0, err
 }
 
-// pinAll has the members pin their states at one index: that of one of them, and the margin, because the others may be ahead of it.
+// pinAll asks the members to pin their states at the same index. The index is one member's applied
+// index plus margin, because the other members may be ahead.
 func (p *Pins) pinAll(ctx context.Context, members []uint64, margin uint64) (*composed, error) {
 	var now state.SnapshotInfo
 	err := error(errApart)
@@ -277,7 +284,8 @@ func (s *composed) WriteTo(w io.Writer) (int64, error) {
 	return n.bytes, err
 }
 
-// page reads from the member that had the page before, or else from the next one that can.
+// page reads a page from the member that served the previous page, and falls back to the other
+// members in turn.
 func (s *composed) page(after []byte) ([]byte, error) {
 	var errs error
 	for range s.members {
@@ -298,5 +306,5 @@ func (s *composed) pageOf(member uint64, after []byte) ([]byte, error) {
 	return s.pins.peers.Call(s.ctx, member, methodPage, append(binary.BigEndian.AppendUint64(nil, s.info.Index), after...))
 }
 
-// Close implements replica.Snapshot. The members release their states by themselves.
+// Close implements replica.Snapshot. The members release their pinned states automatically.
 func (s *composed) Close() error { return nil }

@@ -8,18 +8,20 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// progressInterval is how often the leader writes the acknowledged index of each member's disk to the log, while there are other writes.
+// progressInterval is how often the leader records each member's acknowledged index in the Raft log
+// while other writes are occurring.
 const progressInterval = time.Minute
 
-// progress writes to the log what each member has on its disk.
+// progress records in the Raft log how much of the log each member has persisted.
 type progress struct {
 	*base
-	tryAt time.Time // if a member's directory is new to the log
-	dueAt time.Time // if only acknowledged indexes have grown
+	tryAt time.Time // earliest time of the next proposal for a newly seen data directory
+	dueAt time.Time // earliest time of the next proposal if only acknowledged indexes have advanced
 }
 
-// tick writes to the log which data directory each member has, as soon as the leader knows it, and every progressInterval what
-// each member has acknowledged. Without other writes it writes nothing.
+// tick records each member's data directory in the Raft log as soon as the leader learns of it, and
+// each member's acknowledged index every progressInterval. It writes nothing while the cluster is
+// idle.
 func (p *progress) tick(now time.Time, s *replica.Status) {
 	g := p.acquire()
 	defer g.release()
@@ -43,5 +45,5 @@ func (p *progress) tick(now time.Time, s *replica.Status) {
 	if due {
 		p.dueAt = now.Add(progressInterval)
 	}
-	p.proposeInternal(tell, p.logFailure("the state of the members' disks"))
+	p.proposeInternal(tell, p.logFailure("the members' replication progress"))
 }

@@ -9,65 +9,69 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// The states of a waiter. Only one goroutine can change it from waiting to another state.
+// The states of a waiter. Only one goroutine can move a waiter out of the waiting state.
 const (
 	waiting uint32 = iota
 	answered
 	abandoned
 )
 
-// waiter is one request that waits for the log. It is in the queue or in one batch of the ring; the code that removes it there has to
-// answer it. After its answer was read, a waiter is reused. An abandoned one is left to the garbage collector, because the queue or the
-// ring still points to it.
+// waiter is a request that is waiting to be applied. It is either in the queue or in one batch of
+// the ring, and the code that removes it from there must answer it. A waiter is reused after its
+// result has been read. An abandoned waiter is left to the garbage collector, because the queue or
+// the ring still points to it.
 type waiter struct {
 	call             state.Call
 	size             int64
 	start            time.Time
 	deadline         time.Time
-	taken            time.Time // when the log took it; only while requests are traced
+	taken            time.Time // when the Raft log took the request; set only if tracing is enabled
 	state            atomic.Uint32
 	index            uint64
 	result           state.Result
 	done             chan struct{} // capacity 1
-	internalProposal               // used instead of done if the request comes from core itself
+	internalProposal               // used instead of done for internally generated requests
 }
 
-// internalProposal is the part of a waiter for requests that come from core itself. then is called by the applier, by the clock or by the
-// log's loop. If term is not 0, only this member may append the request, as the leader of that term: it is never forwarded to another
-// leader, whose clocks have other times.
+// internalProposal holds the waiter fields for internally generated requests. The callback then is
+// called from the applier, Tick or the Raft loop. If term is not 0, the request may be appended
+// only by this member as the leader of that term. It is never forwarded to another leader, whose
+// expiry clocks have different deadlines.
 type internalProposal struct {
 	then func(r state.Result)
 	term uint64
 }
 
-// proposals queues requests for the log, remembers the batch of each request, and answers them. It never gives a request to the log
-// twice, unless the log reports that the first proposal was dropped.
+// proposals queues requests for the Raft log, tracks the batch of each request, and delivers the
+// results. It never proposes a request twice, unless the log reports that the first proposal was
+// dropped.
 type proposals struct {
 	mu     sync.Mutex
-	name   state.Proposal // Seq: of the last batch
+	name   state.Proposal // Seq is the sequence number of the last batch
 	queue  []*waiter
 	head   int
-	bytes  int64 // of all requests not yet answered
+	bytes  int64 // total size of the unanswered requests
 	limit  int64
-	ring   []slot // batches under way, by sequence
-	oldest uint64 // no batch before this one is in the ring
+	ring   []slot // batches in flight, indexed by sequence number
+	oldest uint64 // lower bound of the sequence numbers in the ring
 	err    error  // set when stopped
 
 	pool  sync.Pool
-	calls []state.Call // scratch of Next
+	calls []state.Call // scratch buffer for Next
 }
 
 type slot struct {
 	seq     uint64
-	lost    bool // the log does not know whether it will be applied
+	lost    bool // it is unknown whether the batch will be applied
 	waiters []*waiter
 }
 
-// ringSlots limits the batches that wait for the log. Usually there are only a few; when there are more, the others are lost.
+// ringSlots limits the number of batches in flight. There are usually only a few. If the ring wraps
+// around, the oldest batches are treated as lost.
 const ringSlots = 1024
 
-// A large request gets more time, because links and disks may be slow: largeTime for each largeBytes. Requests behind it get the same
-// additional time before they time out.
+// A large request gets a longer timeout, because networks and disks may be slow: largeTime more for
+// every largeBytes. Requests queued behind it get the same extra time.
 const (
 	largeBytes = 1 << 20
 	largeTime  = 100 * time.Millisecond
@@ -79,7 +83,8 @@ func (p *proposals) setup(name state.Proposal, limit int64) {
 	p.pool.New = func() any { return &waiter{done: make(chan struct{}, 1)} }
 }
 
-// submit queues a request. The caller then waits for the waiter's done, except for an internalProposal.
+// submit queues a request. The caller then waits on the waiter's done channel, unless the request
+// is an internalProposal.
 func (p *proposals) submit(call state.Call, now time.Time, timeout time.Duration, e internalProposal) (*waiter, error) {
 	w := p.pool.Get().(*waiter)
 	w.call, w.size, w.start, w.internalProposal = call, int64(state.Size(call.Request))+64, now, e
@@ -108,10 +113,11 @@ func (p *proposals) recycle(w *waiter) {
 	p.pool.Put(w)
 }
 
-// abandon marks w so that it will not be answered. It returns false if w already has its answer.
+// abandon marks w so that it will not be answered. It returns false if w has already been answered.
 func (w *waiter) abandon() bool { return w.state.CompareAndSwap(waiting, abandoned) }
 
-// answer gives w its result, unless w was abandoned. The caller has removed w from the queue or the ring, and does not hold the lock.
+// answer delivers the result to w, unless w was abandoned. The caller must have removed w from the
+// queue or the ring, and must not hold the lock.
 func (p *proposals) answer(w *waiter, index uint64, r state.Result) {
 	if !w.state.CompareAndSwap(waiting, answered) {
 		return
@@ -125,7 +131,7 @@ func (p *proposals) answer(w *waiter, index uint64, r state.Result) {
 	w.done <- struct{}{}
 }
 
-// Next implements replica.Source: it packs waiting requests into one batch of at most maxBytes.
+// Next implements replica.Source. It packs queued requests into one batch of at most maxBytes.
 func (b *base) Next(maxBytes int) (data []byte, ok bool) {
 	for {
 		var now time.Time
@@ -140,20 +146,22 @@ func (b *base) Next(maxBytes int) (data []byte, ok bool) {
 		if err == nil {
 			return data, true
 		}
-		// A request that cannot be encoded was not validated, which is a bug: log it and refuse the whole batch.
-		b.log.Error("a batch could not be encoded", "requests", len(waiters), "error", err)
+		// A request that cannot be encoded has bypassed validation, which is a bug. Log it and
+		// reject the whole batch.
+		b.log.Error("failed to encode a batch", "requests", len(waiters), "error", err)
 		b.proposals.finish(seq, 0, nil, state.Result{Err: err})
 	}
 }
 
-// leads reports whether this member leads in term now. The log's loop calls it, so the answer stays true until the batch that Next
-// returns is appended or lost.
+// leads reports whether this member is currently the leader of term. It is called from the Raft
+// loop, so the result holds until the batch that Next returns is appended or lost.
 func (b *base) leads(term uint64) bool {
 	s := b.replog.Status()
 	return s.Self && s.Term == term
 }
 
-// take moves waiters from the queue to a new slot of the ring, and notes the time. It refuses internal proposals whose term is over.
+// take moves waiters from the queue to a new slot of the ring and records the time. It rejects
+// internal proposals from a past term.
 func (p *proposals) take(maxBytes int64, now time.Time, leads func(term uint64) bool) (uint64, []*waiter) {
 	p.mu.Lock()
 	var batch, deposed []*waiter
@@ -182,7 +190,7 @@ func (p *proposals) take(maxBytes int64, now time.Time, leads func(term uint64) 
 		batch = append(batch, w)
 		p.popLocked()
 	}
-	var forgotten []*waiter // lost long ago
+	var forgotten []*waiter // waiters of a long-lost batch that still occupied the slot
 	var seq uint64
 	if len(batch) > 0 {
 		seq = p.nextLocked()
@@ -205,7 +213,7 @@ func (p *proposals) nextLocked() uint64 {
 	return p.name.Seq
 }
 
-// next returns the id for a proposal that does not go through the queue.
+// next returns the ID for a proposal that bypasses the queue.
 func (p *proposals) next() state.Proposal {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -243,15 +251,15 @@ func (p *proposals) encode(seq uint64, waiters []*waiter) ([]byte, error) {
 	for _, w := range waiters {
 		calls = append(calls, w.call)
 	}
-	// Member and Boot never change; Seq does, under the lock.
+	// Member and Boot never change. Seq does, and is guarded by the lock.
 	data, err := state.EncodeBatch(state.Proposal{Member: p.name.Member, Boot: p.name.Boot, Seq: seq}, calls)
 	clear(calls)
 	p.calls = calls[:0]
 	return data, err
 }
 
-// release removes a batch from the ring and returns its waiters, with nil for each that has its answer already. It returns nil if the
-// batch is not in the ring any more.
+// release removes a batch from the ring and returns its waiters, with nil in place of each waiter
+// that has already been answered. It returns nil if the batch is no longer in the ring.
 func (p *proposals) release(seq uint64) []*waiter {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -262,7 +270,8 @@ func (p *proposals) release(seq uint64) []*waiter {
 	return p.clearLocked(s)
 }
 
-// finish answers the requests of a batch, each with its own result from results, or, if that is nil, all with the result all.
+// finish answers each request of a batch with its entry in results. If results is nil, every
+// request is answered with fallback.
 func (p *proposals) finish(seq, index uint64, results []state.Result, all state.Result) {
 	for i, w := range p.release(seq) {
 		if w == nil {
@@ -276,7 +285,7 @@ func (p *proposals) finish(seq, index uint64, results []state.Result, all state.
 	}
 }
 
-// applied answers the requests in batches that this member has proposed since its start.
+// applied answers the requests in the batches that this member has proposed since it started.
 func (p *proposals) applied(batches []state.AppliedBatch) {
 	for i := range batches {
 		b := &batches[i]
@@ -286,12 +295,12 @@ func (p *proposals) applied(batches []state.AppliedBatch) {
 	}
 }
 
-// Lost implements replica.Source. A batch that was dropped goes back to the head of the queue. If it is unknown whether a batch will be
-// applied, its waiters go on waiting for the answer.
+// Lost implements replica.Source. A dropped batch is put back at the head of the queue. If it is
+// unknown whether a batch will be applied, its waiters continue to wait.
 func (b *base) Lost(data []byte, err error) {
 	batch, derr := state.DecodeBatch(data)
 	if derr != nil {
-		b.log.Error("the log reported the loss of data that is not a batch", "error", derr)
+		b.log.Error("the Raft log reported a lost proposal that is not a batch", "error", derr)
 		return
 	}
 	if b.proposals.lost(batch.Proposal.Seq, isDropped(err) || faultinject.Repropose.Planted()) {
@@ -299,7 +308,8 @@ func (b *base) Lost(data []byte, err error) {
 	}
 }
 
-// lost reports whether there are requests to propose again.
+// lost requeues a dropped batch, or marks a batch as having an unknown outcome. It reports whether
+// there are requests to propose again.
 func (p *proposals) lost(seq uint64, dropped bool) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -322,20 +332,20 @@ func (p *proposals) lost(seq uint64, dropped bool) bool {
 	return len(p.queue) > 0
 }
 
-// expired is a waiter that has waited for too long. queued is set if the log has never received it, lost if the log does not know
-// whether its batch will be applied.
+// expired is a waiter that has timed out. queued is set if the Raft log never received the request.
+// lost is set if it is unknown whether its batch will be applied.
 type expired struct {
 	*waiter
 	queued, lost bool
 }
 
-// unproposed marks the error of a request that certainly is not in any log.
+// unproposed wraps the error of a request that is known not to be in any Raft log.
 type unproposed struct{ error }
 
-// Unwrap returns the fault.
+// Unwrap returns the underlying error.
 func (u unproposed) Unwrap() error { return u.error }
 
-// expire removes and returns the requests that have waited for too long; the caller answers them.
+// expire removes and returns the requests that have timed out. The caller must answer them.
 func (p *proposals) expire(now time.Time) (late []expired) {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -375,7 +385,7 @@ func (p *proposals) expire(now time.Time) (late []expired) {
 	return late
 }
 
-// stop answers every request with err, also those that come later.
+// stop fails all pending and future requests with err.
 func (p *proposals) stop(err error) {
 	p.mu.Lock()
 	p.err = err

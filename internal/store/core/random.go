@@ -10,10 +10,10 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// random is the source of random bytes for any goroutine.
+// random is a source of random bytes that is safe for concurrent use.
 type random struct {
 	log  *slog.Logger
-	mu   sync.Mutex // a leaf
+	mu   sync.Mutex // leaf lock
 	from io.Reader
 }
 
@@ -22,8 +22,8 @@ func (r *random) Read(b []byte) (int, error) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if _, err := io.ReadFull(r.from, b); err != nil {
-		r.log.Error("no randomness", "error", err)
-		return 0, fmt.Errorf("core: randomness: %w", fault.New(fault.Internal, "no randomness"))
+		r.log.Error("failed to read random bytes", "error", err)
+		return 0, fmt.Errorf("core: %w", fault.New(fault.Internal, "failed to read random bytes"))
 	}
 	return len(b), nil
 }

@@ -9,16 +9,19 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-var errReadOnlyEarly = fault.New(fault.Conflict, "an upgrade has to be finished before the cluster can be made read-only")
+var errReadOnlyEarly = fault.New(fault.Conflict, "cannot make the cluster read-only until the upgrade is finished")
 
-// ErrSucceeded refuses that a second cluster takes over: clients could write to both.
+// ErrSucceeded is returned for a failover to a second cluster after another cluster has already
+// taken over, because clients could then write to both. Clients of other versions compare its text.
 var ErrSucceeded = fault.New(fault.Conflict, "another cluster has taken over already")
 
-// ErrOtherCluster answers who looks for another cluster at the address of this member. Its kind makes clients ask the next address.
+// ErrOtherCluster is returned to a client that expects a different cluster at this member's
+// address. Its kind makes clients try the next address.
 var ErrOtherCluster = fault.New(fault.Unavailable, "this member belongs to another cluster")
 
-// CheckCluster refuses a request that is meant for another cluster; 0: it is meant for whichever is asked. A cluster that takes over has the
-// certificates of the former one, and often its addresses too, so that only the id tells them apart.
+// CheckCluster rejects a request that is meant for another cluster. An id of 0 matches any cluster.
+// After a failover, the new cluster has the certificates and often the addresses of the previous
+// cluster, so only the ID distinguishes them.
 func (c *Core) CheckCluster(id uint64) error {
 	g := c.acquire()
 	defer g.release()
@@ -28,8 +31,8 @@ func (c *Core) CheckCluster(id uint64) error {
 	return nil
 }
 
-// ReadOnly returns the current read-only state to a caller who may change it; nil if the cluster
-// accepts writes. The read is linearizable.
+// ReadOnly returns the current read-only state, or nil if the cluster accepts writes. It requires
+// permission to change that state. The read is linearizable.
 func (c *Core) ReadOnly(ctx context.Context, who policy.Principal, cluster uint64) (*state.ReadOnly, error) {
 	if err := c.mayMakeReadOnly(ctx, who, cluster); err != nil {
 		return nil, err
@@ -49,8 +52,9 @@ func (c *Core) mayMakeReadOnly(ctx context.Context, who policy.Principal, cluste
 	return c.control(who, policy.MakeReadOnly, "")
 }
 
-// SetReadOnly makes the cluster read-only for clients, or ends that; cluster is the one that is meant, see CheckCluster. It returns the last
-// entry of the log that can have changed what clients have stored.
+// SetReadOnly turns read-only mode on or off for clients. cluster is the ID of the intended
+// cluster; see CheckCluster. It returns the index of the last Raft log entry that can have changed
+// client data.
 func (c *Core) SetReadOnly(ctx context.Context, who policy.Principal, cluster uint64, r *state.SetReadOnly) (index uint64, err error) {
 	if err := state.Validate(r); err != nil {
 		return 0, err
@@ -70,7 +74,7 @@ func (c *Core) SetReadOnly(ctx context.Context, who policy.Principal, cluster ui
 		return 0, c.succeeded()
 	}
 	if errors.Is(err, state.ErrFeatureLevel) {
-		err = errReadOnlyEarly.WithHint("`holdfast upgrade status` says how far it is, `holdfast upgrade finish` finishes it")
+		err = errReadOnlyEarly.WithHint("run `holdfast upgrade status` to check its progress, and `holdfast upgrade finish` to finish it")
 	}
 	return index, err
 }
@@ -79,13 +83,14 @@ func (c *Core) succeeded() error {
 	g := c.acquire()
 	defer g.release()
 	r := g.machine.ReadOnly()
-	if r == nil { // writable again meanwhile
+	if r == nil { // the cluster has become writable again
 		return ErrSucceeded.WithHint("try again")
 	}
-	return ErrSucceeded.WithHint("it is at %s. If it did not take over, or is lost: `holdfast read-only off` on the former cluster, and try again", r.Successor)
+	return ErrSucceeded.WithHint("that cluster is at %s. If the failover did not complete or that cluster is lost, run `holdfast read-only off` on the previous cluster and try again", r.Successor)
 }
 
-// TakenOver reports whether another cluster has taken over from this cluster, as far as this member has applied.
+// TakenOver reports whether this cluster has failed over to another cluster, according to this
+// member's applied state.
 func (c *Core) TakenOver() bool {
 	g := c.acquire()
 	defer g.release()

@@ -15,22 +15,24 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// A member whose disk is lost is replaced in three changes, each of which members of every version can apply. Its entry in the list of
-// members gets an address that names the successor, which frees its own; the successor joins as a learner; and once that has caught up, the
-// leader removes the lost member and promotes the successor. Whoever takes over after a crash finds in the list how far it has come.
-// Why these are single changes is in docs/decisions/0020-raft-driver.md.
+// A member that has lost its disk is replaced in three membership changes, each of which members of
+// every version can apply. First, the lost member's peer URL is changed to a URL that identifies
+// its successor, which frees the original address. Second, the successor joins as a learner. Third,
+// once the learner has caught up, the leader removes the lost member and promotes the successor.
+// After a crash, the member list shows how far the replacement has progressed.
+// docs/decisions/0020-raft-driver.md explains why these are separate changes.
 
-// silentFor is how long nothing may have been heard of a member before it counts as lost.
+// silentFor is how long a member must be unreachable before it is considered lost.
 const silentFor = 10 * time.Second
 
-// errStillThere means that a member that is to be replaced answers, or did a moment ago.
-var errStillThere = fault.New(fault.Unavailable, "the member that is to be replaced was heard of a moment ago")
+// errStillThere means that the member to be replaced is reachable, or was reachable recently.
+var errStillThere = fault.New(fault.Unavailable, "the member to be replaced was recently active")
 
-var errOutdated = fault.New(fault.Conflict, "the cluster has to be upgraded before a new member can take the place of a lost one")
+var errOutdated = fault.New(fault.Conflict, "the cluster has to be upgraded before a lost member can be replaced")
 
-var errSoleDeclarer = fault.New(fault.Conflict, "no encryption configuration would be left")
+var errSoleDeclarer = fault.New(fault.Conflict, "removing the lost member would leave the cluster without an encryption configuration")
 
-// replacedBy returns the member whose place successor takes.
+// replacedBy returns the member that successor replaces.
 func replacedBy(members []state.Member, successor uint64) (state.Member, bool) {
 	i := slices.IndexFunc(members, func(m state.Member) bool { return slices.Contains(m.PeerURLs, state.SuccessorURL(successor)) })
 	if i < 0 {
@@ -39,45 +41,46 @@ func replacedBy(members []state.Member, successor uint64) (state.Member, bool) {
 	return members[i], true
 }
 
-// TakesPlace reports whether a member is there to take the place of a lost one.
+// TakesPlace reports whether a member was added to replace a lost member.
 func (m *Membership) TakesPlace(id uint64) bool {
 	_, ok := replacedBy(m.memberList(), id)
 	return ok
 }
 
-// successorless reports whether m was to be replaced by a member that is not there: its admission was cut off, or it has been removed.
+// successorless reports whether m is marked for replacement by a member that is not in the cluster,
+// because the join was interrupted or the successor was removed.
 func successorless(m state.Member, members []state.Member) bool {
 	successor, ok := state.Successor(m.PeerURLs)
 	return ok && !slices.ContainsFunc(members, func(x state.Member) bool { return x.ID == successor })
 }
 
-// ReplaceMember adds a learner in the place of the member that had its addresses or its name, if that one is lost. found is false where
-// there is none: then the newcomer is just another member.
+// ReplaceMember adds a learner to replace the lost member that had the same peer URLs or name.
+// found is false if there is no such member, in which case the new member should be added normally.
 func (m *Membership) ReplaceMember(ctx context.Context, who policy.Principal, name string, peerURLs []string) (added state.Member, members []state.Member, found bool, err error) {
 	if members, err = m.Members(ctx, who, true); err != nil {
 		return added, nil, false, err
 	}
 	old := predecessor(members, name, peerURLs)
-	if old.ID == 0 || old.Learner && old.Name == "" { // who was admitted a moment ago has not been heard of either
+	if old.ID == 0 || old.Learner && old.Name == "" { // a newly added learner is silent too, but is not lost
 		return added, members, false, nil
 	}
-	if old.ID == m.member || !m.connected(old.ID).IsZero() { // two hosts may have one name, but not one address: that is refused as ever
+	if old.ID == m.member || !m.connected(old.ID).IsZero() { // two hosts may share a name; a duplicate address is rejected later, as usual
 		return added, members, false, nil
 	}
 	if err := m.checkLost(old); err != nil {
 		return added, members, true, err
 	}
 	if former, ok := m.Outdated(old.ID); ok {
-		return added, members, true, errOutdated.WithHint("member %x (%s) runs an earlier release, which would keep both as the leader: start this version there. "+
-			"To go on before that, remove the lost member: `holdfast ctl member remove %x`", former.ID, former.Name, old.ID)
+		return added, members, true, errOutdated.WithHint("member %x (%s) runs an earlier release and, as the leader, would not remove the lost member; upgrade it to this version. "+
+			"To continue without upgrading, remove the lost member with `holdfast ctl member remove %x`", former.ID, former.Name, old.ID)
 	}
-	if err := m.beginConf(who, policy.MemberAdd, fmt.Sprintf("%s in the place of member %x", strings.Join(peerURLs, ","), old.ID)); err != nil {
+	if err := m.beginConf(who, policy.MemberAdd, fmt.Sprintf("%s replacing member %x", strings.Join(peerURLs, ","), old.ID)); err != nil {
 		return added, members, true, err
 	}
 	if err := checkPeerURLs(peerURLs); err != nil {
 		return added, members, true, err
 	}
-	if old.Learner { // it was lost before it had caught up, perhaps in the place of another one
+	if old.Learner { // it was lost before it caught up, possibly while replacing another member
 		first, ok := replacedBy(members, old.ID)
 		if members, err = m.MemberRemove(ctx, who, old.ID); err != nil || !ok {
 			return added, members, false, err
@@ -91,13 +94,14 @@ func (m *Membership) ReplaceMember(ctx context.Context, who policy.Principal, na
 	}
 	members, err = m.changeMembers(ctx, who, replica.AddLearner, state.ConfChange{Op: state.ConfAdd, Member: added})
 	if err == nil {
-		m.log.Warn("a member takes the place of a lost one, which is removed as soon as the new one has caught up",
+		m.log.Warn("replacing a lost member; it will be removed once the new member has caught up",
 			"lost", fmt.Sprintf("%x", old.ID), "name", old.Name, "member", fmt.Sprintf("%x", added.ID))
 	}
 	return added, members, true, err
 }
 
-// predecessor finds the member in whose place another one comes: by an address, or by a name that only one has. The zero Member: nobody.
+// predecessor returns the member that a new member replaces, matched by peer URL or by a unique
+// name. It returns the zero Member if there is no match.
 func predecessor(members []state.Member, name string, peerURLs []string) state.Member {
 	var named []state.Member
 	for _, m := range members {
@@ -119,20 +123,21 @@ func predecessor(members []state.Member, name string, peerURLs []string) state.M
 	return state.Member{}
 }
 
-// checkLost refuses to replace a member that answers, or may in a moment, and while the others are no healthy majority without it.
+// checkLost rejects the replacement of a member that is reachable or may be reachable again soon.
+// It also rejects the replacement unless the other voters form a healthy majority.
 func (m *Membership) checkLost(old state.Member) error {
 	s, now := m.replog.Status(), m.clock()
 	i := slices.IndexFunc(s.Peers, func(p replica.PeerStatus) bool { return p.ID == old.ID })
 	if i < 0 {
-		return errStillThere.WithHint("member %x (%s) is the one that was asked", old.ID, old.Name)
+		return errStillThere.WithHint("member %x (%s) is the member that received this request", old.ID, old.Name)
 	}
 	heard := m.began
 	if p := &s.Peers[i]; p.HeardAt.After(heard) {
 		heard = p.HeardAt
 	}
 	if p := &s.Peers[i]; p.Active || !p.ActiveSince.IsZero() || now.Sub(heard) < silentFor {
-		return errStillThere.WithHint("member %x (%s) has to be silent for "+silentFor.String()+"; the new member tries again until then. To go on at once: `holdfast ctl member remove %x`. "+
-			"If the old member is to stay, the new one needs another name and address", old.ID, old.Name, old.ID)
+		return errStillThere.WithHint("member %x (%s) must be unreachable for "+silentFor.String()+"; the new member retries until then. To continue immediately, run `holdfast ctl member remove %x`. "+
+			"To keep the old member, give the new member a different name and address", old.ID, old.Name, old.ID)
 	}
 	if old.Learner {
 		return nil
@@ -140,13 +145,14 @@ func (m *Membership) checkLost(old state.Member) error {
 	g := m.acquire()
 	defer g.release()
 	if voters, _ := g.machine.ConfState(); m.healthy(voters) < len(voters)/2+1 {
-		return ErrUnhealthy.WithHint("a lost member is replaced only while a majority of the voters has been connected for %s", healthInterval)
+		return ErrUnhealthy.WithHint("a lost member can be replaced only after a majority of the voters has been connected for %s", healthInterval)
 	}
 	return nil
 }
 
-// exchange promotes a learner that has caught up. If it takes the place of a lost member, that one is removed first: a majority of those that
-// are left is never more than it was, while a promotion that came first could ask for more than answer.
+// exchange promotes a learner that has caught up. If the learner replaces a lost member, the lost
+// member is removed first. A removal never increases the quorum size, whereas promoting first could
+// require more voters than are reachable.
 func (m *Membership) exchange(ctx context.Context, who policy.Principal, id uint64) ([]state.Member, error) {
 	if old, ok := replacedBy(m.memberList(), id); ok {
 		if err := m.checkLost(old); err != nil {
@@ -162,8 +168,8 @@ func (m *Membership) exchange(ctx context.Context, who policy.Principal, id uint
 	return m.changeMembers(ctx, who, replica.AddVoter, state.ConfChange{Op: state.ConfPromote, Member: state.Member{ID: id}})
 }
 
-// checkEncryptionStays refuses the removal of the only member that declares the encryption configuration in force: without it the next
-// values would be stored as they come.
+// checkEncryptionStays rejects the removal of the only member that declares the active encryption
+// configuration, because new values would then be stored unencrypted.
 func (m *Membership) checkEncryptionStays(lost uint64) error {
 	g := m.acquire()
 	defer g.release()
@@ -179,5 +185,5 @@ func (m *Membership) checkEncryptionStays(lost uint64) error {
 			return err
 		}
 	}
-	return errSoleDeclarer.WithHint("member %x is the only one that was started with the encryption configuration in force: start another one with --encryption-provider-config", lost)
+	return errSoleDeclarer.WithHint("member %x is the only member that was started with the active encryption configuration; start another member with --encryption-provider-config", lost)
 }

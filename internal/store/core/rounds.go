@@ -9,11 +9,12 @@ import (
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
-// readRounds lets many linearizable reads share few calls of Log.ReadIndex. One caller calls the log for its whole round. Callers that
-// come in the meantime join the next round, and one of them will run it. A single reader costs one lock and no allocation.
+// readRounds batches concurrent linearizable reads into shared calls of Log.ReadIndex. One caller
+// makes the call on behalf of its whole round. Callers that arrive in the meantime join the next
+// round, and one of them runs it. A single reader costs one lock and no allocation.
 //
-// The caller that runs a round waits for it even if its own context ends, but not longer than the request timeout, because the others
-// depend on it.
+// Because the other callers depend on it, the caller that runs a round waits for the result even if
+// its own context is canceled, but no longer than the request timeout.
 type readRounds struct {
 	*consensus
 	proof proof
@@ -23,8 +24,8 @@ type readRounds struct {
 	next    *readRound // the round that new callers join
 	ended   bool
 
-	// The contexts of rounds. Rounds that begin within the same second share one, so that a round needs no timer. Tick cancels
-	// contexts whose time is over.
+	// Rounds that start within the same second share a context, so that a round needs no timer of
+	// its own. Tick cancels the contexts that have expired.
 	fresh    sharedContext
 	older    []sharedContext
 	rotateAt time.Time
@@ -37,7 +38,7 @@ type sharedContext struct {
 }
 
 type readRound struct {
-	lead    chan struct{} // capacity 1: the caller that receives from it runs the round
+	lead    chan struct{} // capacity 1; the caller that receives from it runs the round
 	done    chan struct{}
 	err     error
 	members int
@@ -59,7 +60,7 @@ func (r *readRounds) contextLocked(now time.Time, timeout time.Duration) context
 	return r.fresh.ctx
 }
 
-// expire ends rounds that have lasted for too long.
+// expire cancels the rounds that have timed out.
 func (r *readRounds) expire(now time.Time) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -122,7 +123,7 @@ func (r *readRounds) linearize(ctx context.Context) error {
 	}
 }
 
-// runRound calls the log and then starts the next round.
+// runRound calls Log.ReadIndex and then starts the next round.
 func (r *readRounds) runRound(shared context.Context) error {
 	start := r.clock()
 	ticks := r.ticks.Load()
@@ -138,8 +139,9 @@ func (r *readRounds) runRound(shared context.Context) error {
 	return r.readError(err, start)
 }
 
-// slowRound is after how many ticks a round counts as slow: half a second, after which etcd retries. It counts ticks, because reading
-// the clock for each round would be expensive.
+// slowRound is the number of ticks after which a round counts as slow. It equals half a second,
+// which is when etcd retries. Ticks are counted because reading the clock for every round would be
+// expensive.
 const slowRound = 5
 
 func (r *readRounds) countRound(err error, ticks int64) {
@@ -151,16 +153,17 @@ func (r *readRounds) countRound(err error, ticks int64) {
 	}
 }
 
-// leaveRound removes a caller that has stopped waiting from its round. If it was chosen to run the round, another caller is chosen.
+// leaveRound removes a caller that has stopped waiting from its round. If that caller was chosen to
+// run the round, another caller is chosen.
 func (r *readRounds) leaveRound(round *readRound) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if r.next != round {
-		return // the round is running already
+		return // the round is already running
 	}
 	round.members--
 	if round.members > 0 {
-		return // one of the others receives from lead
+		return // another caller will receive from lead
 	}
 	r.next = nil
 	select {
@@ -170,7 +173,7 @@ func (r *readRounds) leaveRound(round *readRound) {
 	}
 }
 
-// readError turns a failure of the log into etcd's error.
+// readError converts a Raft log error to etcd's error.
 func (r *readRounds) readError(err error, start time.Time) error {
 	switch {
 	case err == nil:

@@ -10,17 +10,17 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Server is one member as agents see it.
+// Server describes a member to Consul agents.
 type Server struct {
 	ID      uint64
-	Name    string // empty until it has started
-	Address string // host:port of its RPC; empty if it is not reached over TCP
-	Leader  bool   // as this member knows it
+	Name    string // empty until the member has started
+	Address string // host:port for RPC; empty if the member is not reachable over TCP
+	Leader  bool   // according to the responding member
 	Voter   bool
 }
 
-// Servers lists the members. It asks no other member, so that agents find the servers while there is no leader. It needs the right to
-// list the catalog's nodes.
+// Servers lists the members. It does not contact other members, so agents can find the servers
+// while there is no leader. It requires permission to list the catalog's nodes.
 func (c *Core) Servers(ctx context.Context, who policy.Principal) ([]Server, error) {
 	if err := c.checkRunning(ctx); err != nil {
 		return nil, err
@@ -42,14 +42,16 @@ func (c *Core) Servers(ctx context.Context, who policy.Principal) ([]Server, err
 	return servers, nil
 }
 
-// Removed reports whether the cluster has removed a member, by the entries that this member has applied.
+// Removed reports whether a member has been removed from the cluster, according to this member's
+// applied state.
 func (c *Core) Removed(member uint64) bool {
 	g := c.acquire()
 	defer g.release()
 	return slices.Contains(g.machine.RemovedMembers(), member)
 }
 
-// rpcAddress returns the address in the first peer URL over TCP. The same port serves the peer protocol and the agents' RPC.
+// rpcAddress returns the address of the first TCP peer URL. The same port serves the peer protocol
+// and agent RPC.
 func rpcAddress(peerURLs []string) string {
 	for _, text := range peerURLs {
 		if u, err := url.Parse(text); err == nil && (u.Scheme == "https" || u.Scheme == "http") {

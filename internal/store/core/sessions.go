@@ -12,26 +12,27 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// sessionsPerExpiry is how many expired sessions are in one proposal: each may hold many locks.
+// sessionsPerExpiry is the maximum number of expired sessions per proposal. It is small because
+// each session may hold many locks.
 const sessionsPerExpiry = 100
 
-// sessionClock is the leader's clock of Consul's sessions. A session expires between one and two TTLs after it was created or renewed, or
-// after the last change of the leader.
+// sessionClock tracks the expiry of Consul sessions on the leader. A session expires between one
+// and two TTLs after its creation, its last renewal or the last leader change.
 type sessionClock struct {
 	expiryClock[string, struct{}]
 }
 
-// sessionLifetime returns how long a session lives: twice its TTL, as in Consul.
+// sessionLifetime returns the lifetime of a session, which is twice its TTL, as in Consul.
 func sessionLifetime(id, ttl string) lifetime[string] {
 	d, err := time.ParseDuration(ttl)
 	if err != nil || d <= 0 {
-		return lifetime[string]{id: id} // no TTL: Discover refuses TTLs that cannot be parsed
+		return lifetime[string]{id: id} // no TTL; Discover rejects TTLs that cannot be parsed
 	}
 	life := 2 * min(d, mostSessionTTL)
 	return lifetime[string]{id: id, life: life, left: life}
 }
 
-// applyEffects updates the timers after the log has changed sessions.
+// applyEffects updates the timers after applied entries have changed sessions.
 func (k *sessionClock) applyEffects(effects []state.SessionEffect, now time.Time) {
 	for _, e := range effects {
 		if e.Ended {
@@ -42,8 +43,9 @@ func (k *sessionClock) applyEffects(effects []state.SessionEffect, now time.Time
 	}
 }
 
-// renew restarts the timer of a session. leads is false if this member does not lead; ok is false if the session has expired. A session
-// without a timer has no TTL or does not exist: row says which.
+// renew restarts the timer of a session. leads is false if this member is not the leader, and ok is
+// false if the session has expired. A session without a timer either has no TTL or does not exist;
+// Sessions.row distinguishes the two cases.
 func (k *sessionClock) renew(id string, now time.Time, row func(id string) (lifetime[string], error)) (ok, leads bool, err error) {
 	k.mu.Lock()
 	defer k.mu.Unlock()
@@ -60,7 +62,8 @@ func (k *sessionClock) renew(id string, now time.Time, row func(id string) (life
 	return true, true, nil
 }
 
-// Sessions are Consul's sessions: who renews them, and when they end. Discover creates and destroys them.
+// Sessions is the part of Core that renews and expires Consul sessions; callers reach it as
+// Core.Sessions. Sessions are created and destroyed through Core.Discover.
 type Sessions struct {
 	*base
 	expiry sessionClock
@@ -72,16 +75,16 @@ func newSessions(b *base) *Sessions {
 	return s
 }
 
-// applyEffects starts and ends clocks after the log has changed sessions.
+// applyEffects starts and stops timers after applied entries have changed sessions.
 func (s *Sessions) applyEffects(effects []state.SessionEffect) {
 	if len(effects) > 0 {
 		now := s.clock()
-		s.observe(now) // a session created right after an election must not get the time of older ones
+		s.observe(now) // a session created right after an election must not get the start time of older sessions
 		s.expiry.applyEffects(effects, now)
 	}
 }
 
-// tick ends expired sessions. It does nothing on a member that does not lead.
+// tick destroys expired sessions. It does nothing unless this member is the leader.
 func (s *Sessions) tick(now time.Time) {
 	err := s.expiry.load(func(after string, limit int) ([]lifetime[string], error) {
 		g := s.acquire()
@@ -94,7 +97,7 @@ func (s *Sessions) tick(now time.Time) {
 		return page, err
 	})
 	if err != nil {
-		s.log.Error("sessions cannot be read", "error", err)
+		s.log.Error("failed to read sessions", "error", err)
 	}
 	for {
 		ids, term := s.expiry.expired(now, sessionsPerExpiry)
@@ -110,14 +113,14 @@ func (s *Sessions) tick(now time.Time) {
 			failed := out != nil && len(out.Failures) > 0
 			s.expiry.decided(ids, term, s.clock(), failed || isRefused(res.Err))
 			if (failed || res.Err != nil) && !errors.Is(res.Err, ErrStopped) {
-				s.log.Warn("expired sessions were not ended", "sessions", len(ids), "error", res.Err)
+				s.log.Warn("failed to destroy expired sessions", "sessions", len(ids), "error", res.Err)
 			}
 		}})
 	}
 }
 
-// RenewSession renews a session and returns it. Any member accepts the call; the leader decides. It needs the right to destroy the
-// session.
+// RenewSession renews a session and returns it. Any member accepts the call and forwards it to the
+// leader. It requires permission to destroy the session.
 func (s *Sessions) RenewSession(ctx context.Context, who policy.Principal, id string) (catalog.Session, error) {
 	if s.Learner() {
 		return catalog.Session{}, ErrLearner
@@ -134,7 +137,7 @@ func (s *Sessions) RenewSession(ctx context.Context, who policy.Principal, id st
 	return found.Sessions[0], nil
 }
 
-// renewHere answers with an encoded catalog.Answer that holds the session.
+// renewHere renews a session on this member and returns it as an encoded catalog.Answer.
 func (s *Sessions) renewHere(ctx context.Context, who policy.Principal, id string) ([]byte, error) {
 	if err := s.confirm(ctx); err != nil {
 		return nil, err
@@ -150,14 +153,14 @@ func (s *Sessions) renewHere(ctx context.Context, who policy.Principal, id strin
 	return catalog.AppendAnswer(nil, &catalog.Answer{Index: 1, Sessions: []catalog.Session{row}}), nil
 }
 
-// renewOnce renews a session by what this member has applied.
+// renewOnce renews a session based on this member's applied state.
 func (s *Sessions) renewOnce(who policy.Principal, id string) (catalog.Session, error) {
 	destroy := &state.ConsulTxn{Ops: []catalog.Op{{Verb: catalog.SessionDestroy, Session: &catalog.Session{ID: id}}}}
 	err := s.read(who, func(m *state.Machine, who policy.Principal) error {
 		if err := m.Authorize(who, destroy); err != nil {
 			return err
 		}
-		return m.CheckWritable() // as for leases
+		return m.CheckWritable() // see Leases.renewOnce
 	})
 	if err != nil {
 		return catalog.Session{}, err
@@ -199,7 +202,7 @@ func encodeRenewal(id string, who policy.Principal) []byte {
 	return who.AppendBinary(append(b, id...))
 }
 
-// serveSession answers methodSession. The calling member has authenticated the principal.
+// serveSession handles methodSession. The calling member has already authenticated the principal.
 func (s *Sessions) serveSession(ctx context.Context, from policy.Principal, payload []byte) ([]byte, error) {
 	if err := fromPeer(from); err != nil {
 		return nil, err

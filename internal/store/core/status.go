@@ -10,7 +10,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Status describes this member. It asks no other member.
+// Status returns the status of this member. It does not contact other members.
 func (c *Core) Status(ctx context.Context, who policy.Principal) (Status, error) {
 	if err := c.checkRunning(ctx); err != nil {
 		return Status{}, err
@@ -33,7 +33,7 @@ func (c *Core) Status(ctx context.Context, who policy.Principal) (Status, error)
 	if s.Upgrade, err = c.Levels.planned(m); err != nil {
 		return Status{}, err
 	}
-	// Data that is only in memory counts too, because this size is compared with the quota.
+	// Include data that is only in memory, because this size is compared with the quota.
 	s.DBSize = max(m.Engine().DiskBytes(), space.Bytes())
 	if raft.Leader == 0 {
 		s.Errors = append(s.Errors, "etcdserver: no leader")
@@ -44,29 +44,32 @@ func (c *Core) Status(ctx context.Context, who policy.Principal) (Status, error)
 	return s, nil
 }
 
-// Examine lets f read this member's state. It checks no rights: the member looks at what it holds itself. After Close the state has every
-// write that was acknowledged, and gets no other one.
+// Examine calls f with this member's state machine. It checks no permissions, because it is for the
+// member's own use. After Close, the state contains every acknowledged write and receives no
+// further writes.
 func (c *Core) Examine(f func(*state.Machine) error) error {
 	g := c.acquire()
 	defer g.release()
 	return f(g.machine)
 }
 
-// Storage returns the metrics of the storage engine and of a space in it. It checks no rights: the member calls it for its own metrics.
+// Storage returns the metrics of the storage engine and of one space. It checks no permissions,
+// because the member calls it for its own metrics.
 func (c *Core) Storage(space mvcc.SpaceID) (storage.Metrics, mvcc.Metrics) {
 	g := c.acquire()
 	defer g.release()
 	return g.machine.Engine().Metrics(), g.machine.Space(space).Metrics()
 }
 
-// Pairs returns the number of pairs in Consul's key-value store. It checks no rights, like Storage.
+// Pairs returns the number of entries in Consul's KV store. Like Storage, it checks no permissions.
 func (c *Core) Pairs() int64 {
 	g := c.acquire()
 	defer g.release()
 	return g.machine.Space(mvcc.SpaceConsulKV).Keys()
 }
 
-// Downgrade answers etcd's downgrade calls: this build has no version to go back to.
+// Downgrade handles etcd's downgrade calls. It always fails, because this build has no etcd version
+// to downgrade to.
 func (c *Core) Downgrade(ctx context.Context, who policy.Principal, action DowngradeAction, version string) error {
 	if err := c.checkRunning(ctx); err != nil {
 		return err
@@ -86,7 +89,7 @@ func (c *Core) Downgrade(ctx context.Context, who policy.Principal, action Downg
 	return ErrNotSupported
 }
 
-// isVersion reports whether s is X.Y or X.Y.Z in decimal numbers.
+// isVersion reports whether s has the form X.Y or X.Y.Z, with decimal numbers.
 func isVersion(s string) bool {
 	dots, digits := 0, 0
 	for _, r := range s {
@@ -102,7 +105,7 @@ func isVersion(s string) bool {
 	return digits > 0 && (dots == 1 || dots == 2)
 }
 
-// Health runs one check; nil means that it passed.
+// Health runs one health check and returns nil if it passes.
 func (c *Core) Health(ctx context.Context, check HealthCheck) error {
 	if err := c.checkRunning(ctx); err != nil {
 		return err
@@ -139,7 +142,7 @@ func (c *Core) Health(ctx context.Context, check HealthCheck) error {
 		if c.replog.Status().Leader == 0 {
 			return ErrNoLeader // linearize would wait for a leader
 		}
-		if err := c.linearize(ctx); err != nil { // called directly, because a learner refuses linearizable reads from clients but can do this
+		if err := c.linearize(ctx); err != nil { // called directly because checkRead rejects linearizable reads on a learner
 			return err
 		}
 		probe.Serializable = true

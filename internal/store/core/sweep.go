@@ -9,36 +9,38 @@ import (
 )
 
 const (
-	// The rows of the revision log that one step of a sweep looks at. The engine makes batches visible in their order, so a write waits for
-	// the step that runs.
+	// Bounds on the number of revision log rows per sweep step. The engine makes batches visible in
+	// order, so a write has to wait for the step in progress.
 	leastSweepRows = 128
 	mostSweepRows  = 64 << 10
-	// pausedSweepRows is the default if a pause was asked for, as etcd has it.
+	// pausedSweepRows is the default step size if a pause is configured, as in etcd.
 	pausedSweepRows = 1000
 
-	longestRest = 10 * time.Millisecond // after a step, whatever the clock says
-	busyFor     = time.Second           // how long after a write the next one is expected
+	longestRest = 10 * time.Millisecond // maximum pause after a step, however long the step took
+	busyFor     = time.Second           // how long the store counts as busy after a write
 )
 
-// sweepPace sizes the steps of a sweep by what others write meanwhile. The zero value begins a sweep.
+// sweepPace sizes the steps of a sweep according to the concurrent write rate. The zero value
+// starts a new sweep.
 type sweepPace struct {
 	begun     bool
-	changes   uint64 // of all spaces, at the last step
+	changes   uint64 // total changes in all spaces at the last step
 	busyUntil time.Time
 }
 
-// next returns the rows of the next step, and whether others write. Each change leaves a row for a later sweep, so a step takes twice as
-// many as there were since the last one: then the sweep keeps up, however seldom it gets its turn.
+// next returns the number of rows for the next step and reports whether there are concurrent
+// writes. Each change leaves one row for a later sweep, so a step covers twice as many rows as
+// there were changes since the last step. This lets the sweep keep up however rarely it runs.
 func (p *sweepPace) next(now time.Time, changes uint64) (rows int, busy bool) {
 	var came uint64
-	if p.begun && changes > p.changes { // a new state counts from 0 again
+	if p.begun && changes > p.changes { // the count restarts at 0 when the state is replaced
 		came, p.busyUntil = changes-p.changes, now.Add(busyFor)
 	}
 	p.begun, p.changes = true, changes
 	return int(min(max(2*came, leastSweepRows), mostSweepRows)), now.Before(p.busyUntil)
 }
 
-// sweepAll deletes the rows of a space that the compactions so far have made unreachable.
+// sweepAll deletes all rows of a space that past compactions have made unreachable.
 func (j *Janitor) sweepAll(ctx context.Context, space mvcc.SpaceID, pause time.Duration) error {
 	g := j.acquire()
 	until := g.machine.Space(space).CompactRevision()
@@ -53,8 +55,9 @@ func (j *Janitor) sweepAll(ctx context.Context, space mvcc.SpaceID, pause time.D
 	}
 }
 
-// sweepStep deletes some rows, and reports whether the compaction at until has left more. While others write, it then rests for as long as it
-// has worked, so that they have the engine half of the time.
+// sweepStep deletes a batch of rows and reports whether more remain from the compaction at revision
+// until. If there are concurrent writes, it then pauses for as long as it worked, so that writers
+// get the engine half of the time.
 func (j *Janitor) sweepStep(ctx context.Context, space mvcc.SpaceID, until int64, pace *sweepPace) (more bool, err error) {
 	select {
 	case j.turn <- struct{}{}:
@@ -74,7 +77,7 @@ func (j *Janitor) sweepStep(ctx context.Context, space mvcc.SpaceID, until int64
 	swept := s.Swept()
 	g.release()
 	if swept != before && space == mvcc.SpaceEtcd {
-		j.log.Info("finished scheduled compaction", "compact-revision", swept) // etcd's words
+		j.log.Info("finished scheduled compaction", "compact-revision", swept) // same message as etcd
 	}
 	if more && busy {
 		sleep(ctx, min(j.clock().Sub(began), longestRest))
@@ -82,7 +85,7 @@ func (j *Janitor) sweepStep(ctx context.Context, space mvcc.SpaceID, until int64
 	return more && (swept == 0 || swept < until), err
 }
 
-// sleep returns after d, or when ctx ends.
+// sleep returns after d or when ctx is done.
 func sleep(ctx context.Context, d time.Duration) {
 	if d > 0 {
 		ctx, cancel := context.WithTimeout(ctx, d)

@@ -6,15 +6,15 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
-// Tick moves everything that depends on time: timeouts, leases, tokens, progress notifications, the quota, compaction. It
-// is called by one clock loop, a few times in each election timeout, and does not block.
+// Tick drives all time-based work: timeouts, leases, tokens, progress notifications, the quota and
+// compaction. A single loop calls it several times per election timeout. It does not block.
 func (c *Core) Tick(now time.Time) {
 	c.ticks.Add(1)
 	g := c.acquire()
 	c.frozen.Store(g.machine.ReadOnly() != nil)
 	g.release()
 	s := c.observe(now)
-	// Last, so that callers that wait for the tick see its results.
+	// Deferred so that callers waiting for the tick see its results.
 	defer c.leadership.ticked(c.leadership.isLost(now, &s, c.election))
 	c.expireProposals()
 	c.readRounds.expire(now)

@@ -5,18 +5,19 @@ import (
 	"time"
 )
 
-// timer is one element of a timeline: a time and a value.
+// timer is an element of a timeline. It holds a time and a value.
 type timer[V any] struct {
 	at    time.Time
-	order uint64 // orders timers with the same time
-	pos   int    // index in the heap; -1: not in the timeline
+	order uint64 // breaks ties between timers with the same time
+	pos   int    // index in the heap, or -1 if not in the timeline
 	value V
 }
 
-// pending reports whether the timer is in its timeline: neither removed nor due.
+// pending reports whether the timer is still in its timeline, that is, it has neither fired nor
+// been removed.
 func (t *timer[V]) pending() bool { return t.pos >= 0 }
 
-// timeline is a set of timers, the earliest first. It is not safe for concurrent use.
+// timeline is a set of timers ordered by time. It is not safe for concurrent use.
 type timeline[V any] struct {
 	timers  timers[V]
 	counter uint64
@@ -42,7 +43,7 @@ func (l *timeline[V]) remove(t *timer[V]) {
 	}
 }
 
-// due removes and returns the earliest timer if its time has come; otherwise it returns nil.
+// due removes and returns the earliest timer if it is due, and otherwise returns nil.
 func (l *timeline[V]) due(now time.Time) *timer[V] {
 	if len(l.timers) == 0 || now.Before(l.timers[0].at) {
 		return nil

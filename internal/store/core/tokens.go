@@ -12,51 +12,54 @@ import (
 )
 
 const (
-	tokenLetters  = 24 // of 52: more than 128 bits
+	tokenLetters  = 24 // 24 letters from an alphabet of 52 give more than 128 bits
 	tokenAlphabet = "abcdefghijklmnopqrstuvwxyzABCDEFGHIJKLMNOPQRSTUVWXYZ"
-	// tokenTrust is how long a member caches the answer of another member about a token.
+	// tokenTrust is how long a member caches another member's response about a token.
 	tokenTrust = 5 * time.Second
-	tokenAsk   = 2 * time.Second        // timeout of the whole search for a token
-	tokenAsk1  = 500 * time.Millisecond // timeout for one of several members
+	tokenAsk   = 2 * time.Second        // timeout of an entire token search
+	tokenAsk1  = 500 * time.Millisecond // timeout for each member asked
 
-	tokensPerLogin = 1000 // tokens in use that one proposal reports
-	tokenSearches  = 32   // searches at the same time: any client can send an invented token
+	tokensPerLogin = 1000 // active tokens reported per proposal
+	tokenSearches  = 32   // maximum concurrent searches, because any client can send a bogus token
 )
 
-// tokenHash is the SHA-256 of a simple token. Members and the log store only this hash.
+// tokenHash is the SHA-256 hash of a simple token. Members and the Raft log store only this hash.
 type tokenHash = [sha256.Size]byte
 
-// session is the data of a simple token. The token is valid as long as the user has the same password as at revision.
+// session holds the data of a simple token. The token is valid only while the user's password is
+// unchanged since revision.
 type session struct {
 	user     string
 	revision uint64
 	expires  time.Time
-	reported time.Time // when the log last reported it; zero: never
-	log      int64     // the log's own time then, unix milliseconds
-	used     bool      // it was used on this member since then
-	foreign  bool      // another member holds the token; this is a cached answer
+	reported time.Time // when the token was last reported through the Raft log; zero if never
+	log      int64     // Raft log time of that report, in Unix milliseconds
+	used     bool      // the token was used on this member since its last report
+	foreign  bool      // another member holds the token, and this is a cached response
 }
 
-// tokenStore stores simple tokens. From state.LoginLevel on every member stores all of them: the log reports each login, and from time to
-// time the tokens that are in use. So a token stays valid if the member that issued it is gone, and a member that has missed it asks the
-// others.
+// tokenStore stores simple tokens. At state.LoginLevel and above, every member stores all tokens:
+// each login is replicated through the Raft log, and active tokens are reported periodically. A
+// token therefore stays valid if the issuing member is lost, and a member that missed a token asks
+// the other members.
 //
-// Below that level only the member that issued a token stores it. The token contains that member's id; other members ask it, and cache the
-// answer for tokenTrust. With jwt set, no token is stored at all.
+// Below that level, only the issuing member stores a token. The token contains that member's ID,
+// and other members ask that member and cache the response for tokenCacheTTL. If jwt is set, no
+// tokens are stored.
 type tokenStore struct {
 	jwt      *jwtTokens
 	ttl      time.Duration
 	limit    int
 	searches chan struct{}
-	logTime  atomic.Int64 // of the newest entry, unix milliseconds
+	logTime  atomic.Int64 // time of the latest entry, in Unix milliseconds
 
 	mu       sync.Mutex
 	sessions map[tokenHash]session
-	view     *state.AuthView // the user store that the tokens were last checked against; the machine may have a newer one
+	view     *state.AuthView // auth store that the tokens were last checked against; may lag behind the state machine
 	sweepAt  time.Time
 }
 
-// room reports whether there is room for one more token.
+// room reports whether another token can be stored.
 func (t *tokenStore) room(now time.Time) bool {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -70,7 +73,8 @@ func (t *tokenStore) roomLocked(now time.Time) bool {
 	return len(t.sessions) < t.limit
 }
 
-// add stores a token if there is room. Otherwise this member asks another one again the next time.
+// add stores a token if there is room. If there is not, this member asks another member again the
+// next time the token is used.
 func (t *tokenStore) add(hash tokenHash, s session) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -79,7 +83,7 @@ func (t *tokenStore) add(hash tokenHash, s session) {
 	}
 }
 
-// learn stores the tokens that the log reports.
+// learn stores the tokens reported through the Raft log.
 func (t *tokenStore) learn(tokens []state.LoginEffect, now time.Time) {
 	if len(tokens) == 0 || t.jwt != nil {
 		return
@@ -94,20 +98,21 @@ func (t *tokenStore) learn(tokens []state.LoginEffect, now time.Time) {
 		}
 		expires := now.Add(t.ttl - seconds(int64(min(x.Idle, 1<<32))))
 		if s.expires.After(expires) {
-			expires = s.expires // it was used on this member since then
+			expires = s.expires // the token was used on this member since its last report
 		}
 		t.sessions[x.Hash] = session{user: x.User, revision: x.Revision, expires: expires, reported: now, log: x.Time}
 	}
 }
 
-// ended reports whether a token has expired. A member that restarts applies entries with old logins: it recognizes them by the log's time,
-// and allows twice the TTL, because the clocks of leaders differ.
+// ended reports whether a token has expired. A restarting member replays entries that contain old
+// logins, and recognizes them by the time in the Raft log. It allows twice the TTL for these
+// logins, because leaders' clocks differ.
 func (t *tokenStore) ended(s *session, now time.Time) bool {
 	past := time.Duration(t.logTime.Load()-s.log) * time.Millisecond
 	return !now.Before(s.expires) || !s.used && s.log != 0 && past >= 2*t.ttl
 }
 
-// lookup returns the user of a valid token and extends the token by another TTL.
+// lookup returns the user of a valid token and resets the token's TTL.
 func (t *tokenStore) lookup(hash tokenHash, view *state.AuthView, now time.Time) (string, bool) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -120,7 +125,7 @@ func (t *tokenStore) lookup(hash tokenHash, view *state.AuthView, now time.Time)
 		return "", false
 	}
 	if !view.SamePassword(s.user, s.revision) {
-		return "", false // dropInvalid drops it, unless view is older than the login
+		return "", false // dropInvalid removes the token, unless view predates the login
 	}
 	if !s.foreign {
 		s.expires, s.used = now.Add(t.ttl), true
@@ -134,7 +139,8 @@ func samePassword(view *state.AuthView, name string, hash []byte) bool {
 	return ok && !u.NoPassword && bytes.Equal(u.PasswordHash(), hash)
 }
 
-// dropInvalid drops the tokens of users that were deleted or have a new password, and all tokens if authentication is off.
+// dropInvalid removes the tokens of users that were deleted or whose password has changed. If
+// authentication is disabled, it removes all tokens.
 func (t *tokenStore) dropInvalid(view *state.AuthView) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -146,15 +152,17 @@ func (t *tokenStore) dropInvalid(view *state.AuthView) {
 	}
 }
 
-// lastView returns the user store that the tokens were last checked against. Answers to other members are valid at its revision.
+// lastView returns the view of the auth store that the tokens were last checked against. Responses
+// to other members are valid at its revision.
 func (t *tokenStore) lastView() *state.AuthView {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.view
 }
 
-// replaced is called after the machine was replaced. Authentication may have been off in the entries that this member has missed, which
-// ends every token, so it drops them all. The other members know which are valid.
+// replaced is called after the state machine has been replaced. It removes all tokens, because the
+// entries that this member skipped may have disabled authentication, which invalidates every token.
+// Valid tokens can be fetched again from the other members.
 func (t *tokenStore) replaced(m *state.Machine) {
 	if m.FeatureLevel() >= state.LoginLevel {
 		t.clear()
@@ -168,7 +176,8 @@ func (t *tokenStore) clear() {
 	clear(t.sessions)
 }
 
-// usedLocked returns the tokens that were used on this member and that the log has not reported for a while.
+// usedLocked returns the tokens that were used on this member and have not been reported through
+// the Raft log recently.
 func (t *tokenStore) usedLocked(now time.Time) (used []state.LoginToken) {
 	for hash, s := range t.sessions {
 		if s.used && !s.foreign && now.Sub(s.reported) >= t.ttl/4 && t.view.SamePassword(s.user, s.revision) {

@@ -7,14 +7,15 @@ import (
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
-// Tracer is told what happens to requests that are traced. Its methods must not block.
+// Tracer receives the events of traced requests. Its methods must not block.
 type Tracer interface {
 	// Traced reports whether the request with this context is traced.
 	Traced(ctx context.Context) bool
-	// Proposed says that a request has its answer: when it was queued, when the log took it (zero: never), and the index of its entry (0: not
-	// known).
+	// Proposed is called when a proposal completes. queued is when the request was queued, and
+	// taken is when the Raft log took it, or zero if it never did. index is the index of its entry,
+	// or 0 if unknown.
 	Proposed(ctx context.Context, index uint64, queued, taken time.Time, log replica.Status)
-	// Confirmed says that a linearizable read may begin, which has waited for that since began.
+	// Confirmed is called when a linearizable read that has been waiting since began may proceed.
 	Confirmed(ctx context.Context, began time.Time)
 }
 

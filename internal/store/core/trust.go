@@ -8,16 +8,18 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// trust bounds how long a member goes by the revocations that it knows when no leader confirms that these are all.
+// trust limits how long a member relies on its local revocation data without confirmation from a
+// leader that the data is complete.
 type trust struct {
-	limit     time.Duration             // 0: for ever
-	confirmed atomic.Pointer[time.Time] // everything that was committed before is applied; nil: not since the start
+	limit     time.Duration             // 0 means no limit
+	confirmed atomic.Pointer[time.Time] // all entries committed before this time are applied; nil until the first confirmation
 }
 
-// errStaleTrust is "no leader" for clients, which then try another member.
-var errStaleTrust = ErrNoLeader.WithHint("this member cannot tell whether the certificate was revoked meanwhile, and its --stale-trust is over: ask another member")
+// errStaleTrust appears to clients as "no leader", which makes them try another member.
+var errStaleTrust = ErrNoLeader.WithHint("this member cannot confirm that the certificate has not been revoked, and its --stale-trust period has expired; try another member")
 
-// ConfirmTrust makes sure that this member knows every revocation. Options.StaleTrust counts from the last call that succeeded.
+// ConfirmTrust ensures that this member has applied all revocations. Options.StaleTrust is measured
+// from the last successful call.
 func (b *base) ConfirmTrust(ctx context.Context) error {
 	asked := b.clock()
 	err := b.linearize(ctx)
@@ -27,7 +29,8 @@ func (b *base) ConfirmTrust(ctx context.Context) error {
 	return err
 }
 
-// TrustIsStale reports whether Options.StaleTrust is over. It is at a start, since nobody knows how long the member was off.
+// TrustIsStale reports whether the Options.StaleTrust period has expired. Trust is also stale at
+// startup, because it is unknown how long the member was down.
 func (b *base) TrustIsStale() bool {
 	if b.trust.limit == 0 {
 		return false
@@ -36,8 +39,9 @@ func (b *base) TrustIsStale() bool {
 	return at == nil || b.clock().Sub(*at) > b.trust.limit
 }
 
-// CheckTrust refuses the holder of a certificate while trust is stale. Admins pass: they have to repair the cluster. Writes need no such check,
-// because Apply looks for revocations.
+// CheckTrust rejects clients that authenticate with a certificate while trust is stale. Admins are
+// exempt, because they must be able to repair the cluster. Writes do not need this check, because
+// Apply checks for revocations.
 func (b *base) CheckTrust(who policy.Principal) error {
 	if b.TrustIsStale() && who.Kind() == policy.Holder && !who.IsAdmin() {
 		return errStaleTrust

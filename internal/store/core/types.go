@@ -7,7 +7,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Header identifies the member that answered, and the state that the answer comes from.
+// Header identifies the responding member and the state that the response is based on.
 type Header struct {
 	Cluster, Member, Term uint64
 	Revision              int64
@@ -17,15 +17,15 @@ type Header struct {
 type RangeRequest struct {
 	Space        mvcc.SpaceID
 	Query        mvcc.Query
-	Serializable bool // answer from what this member has applied, without asking the cluster
-	Continues    bool // not the first piece of a range: the audit record has the first one
+	Serializable bool // read this member's applied state without contacting the cluster
+	Continues    bool // continues a chunked range whose first chunk was already audited
 }
 
-// LeaseInfo describes a lease. TTL is -1 if the lease is not known.
+// LeaseInfo describes a lease. TTL is -1 if the lease does not exist.
 type LeaseInfo struct {
 	ID      int64
-	Granted int64 // seconds
-	TTL     int64 // seconds left
+	Granted int64 // granted TTL in seconds
+	TTL     int64 // remaining TTL in seconds
 	Keys    [][]byte
 }
 
@@ -42,9 +42,9 @@ type Status struct {
 	FeatureLevel uint32
 	Upgrade      Upgrade
 	Alarms       []state.Alarm
-	Errors       []string // in etcd's words
+	Errors       []string // in etcd's format
 	Refusals     state.Refusals
-	ReadOnly     *state.ReadOnly // nil: clients may write
+	ReadOnly     *state.ReadOnly // nil if the cluster accepts writes
 }
 
 // HashResult is a hash of a space at a revision.
@@ -58,7 +58,7 @@ type HashResult struct {
 // HealthCheck is the name of a check behind /health, /livez and /readyz.
 type HealthCheck string
 
-// The checks. HealthEtcd is the whole of /health.
+// The health checks.
 const (
 	HealthAlarms       HealthCheck = "alarms"
 	HealthLeader       HealthCheck = "leader"
@@ -68,7 +68,7 @@ const (
 	HealthNonLearner   HealthCheck = "non_learner"
 )
 
-// DowngradeAction is etcd's downgrade call.
+// DowngradeAction is the action of an etcd downgrade request.
 type DowngradeAction uint8
 
 // The downgrade actions.
@@ -78,5 +78,6 @@ const (
 	DowngradeCancel
 )
 
-// Clock is injected time: wall clock with a monotonic reading.
+// Clock returns the current wall clock time with a monotonic reading. It is injected so that tests
+// can control time.
 type Clock func() time.Time

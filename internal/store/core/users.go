@@ -7,13 +7,13 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Users administers the users and roles of the store.
+// Users is the part of Core that manages users and roles; callers reach it as Core.Users.
 type Users struct {
 	*base
 	passwords *passwords
 }
 
-// AuthStatus returns whether user authentication is on, and the revision of the user store.
+// AuthStatus returns whether user authentication is enabled, and the auth revision.
 func (u *Users) AuthStatus(ctx context.Context, who policy.Principal) (enabled bool, revision uint64, err error) {
 	err = u.inspect(ctx, who, policy.AuthStatus, "", func(v *state.AuthView) error {
 		enabled, revision = v.Enabled(), v.Revision()
@@ -22,7 +22,7 @@ func (u *Users) AuthStatus(ctx context.Context, who policy.Principal) (enabled b
 	return enabled, revision, err
 }
 
-// AuthChange changes the user store, except for passwords: UserAdd and ChangePassword set those.
+// AuthChange changes the auth store. Use UserAdd and ChangePassword to set passwords.
 func (u *Users) AuthChange(ctx context.Context, who policy.Principal, r *state.AuthChange) error {
 	if err := u.recordControl(who, r, subjectOf(r)); err != nil {
 		return err
@@ -43,13 +43,13 @@ func (u *Users) UserAdd(ctx context.Context, who policy.Principal, name, passwor
 	return u.withPassword(ctx, who, change, password)
 }
 
-// ChangePassword changes a user's password. This ends the user's tokens.
+// ChangePassword changes a user's password, which invalidates the user's tokens.
 func (u *Users) ChangePassword(ctx context.Context, who policy.Principal, name, password string) error {
 	return u.withPassword(ctx, who, &state.AuthChange{Op: state.UserChangePassword, User: name}, password)
 }
 
-// withPassword checks the rights of who, then hashes the password and proposes the change. Callers without rights must not cause the
-// work of hashing.
+// withPassword checks the permissions of who, hashes the password and proposes the change. The
+// check comes first so that unauthorized callers cannot trigger expensive hashing.
 func (u *Users) withPassword(ctx context.Context, who policy.Principal, change *state.AuthChange, password string) error {
 	if err := u.control(who, policy.AuthAdmin, ""); err != nil {
 		return err
@@ -62,7 +62,7 @@ func (u *Users) withPassword(ctx context.Context, who policy.Principal, change *
 	return u.AuthChange(ctx, who, change)
 }
 
-// inspect reads the user store, linearizably.
+// inspect performs a linearizable read of the auth store.
 func (u *Users) inspect(ctx context.Context, who policy.Principal, action policy.Action, subject string, f func(*state.AuthView) error) error {
 	if err := u.checkRead(ctx, false); err != nil {
 		return err
@@ -79,7 +79,7 @@ func (u *Users) inspect(ctx context.Context, who policy.Principal, action policy
 	return err
 }
 
-// User returns the roles of a user. A user may read its own.
+// User returns the roles of a user. Users may read their own roles.
 func (u *Users) User(ctx context.Context, who policy.Principal, name string) (roles []string, err error) {
 	err = u.inspect(ctx, who, policy.UserRead, name, func(v *state.AuthView) error {
 		user, ok := v.User(name)
@@ -98,7 +98,7 @@ func (u *Users) Users(ctx context.Context, who policy.Principal) (names []string
 	return names, err
 }
 
-// Role returns the permissions of a role. A user may read the roles that it has.
+// Role returns the permissions of a role. Users may read the roles granted to them.
 func (u *Users) Role(ctx context.Context, who policy.Principal, name string) (permissions []state.Permission, err error) {
 	err = u.inspect(ctx, who, policy.RoleRead, name, func(v *state.AuthView) error {
 		p, ok := v.Role(name)

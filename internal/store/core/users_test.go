@@ -504,18 +504,18 @@ func TestJWT(t *testing.T) {
 	}
 	for spec, text := range map[string]string{
 		"jwt":                                                 "not of the form",
-		"jwt,sign-method=RS256":                               "needs pub-key or priv-key",
-		"jwt,sign-method=none,priv-key=x":                     "not known",
-		"jwt,sign-method=XX,priv-key=rsa":                     "not known",
+		"jwt,sign-method=RS256":                               "requires pub-key or priv-key",
+		"jwt,sign-method=none,priv-key=x":                     "unknown method",
+		"jwt,sign-method=XX,priv-key=rsa":                     "unknown method",
 		"jwt,sign-method=RS256,priv-key=missing":              "priv-key",
 		"jwt,sign-method=RS256,priv-key=ec":                   "priv-key",
 		"jwt,sign-method=ES256,priv-key=ec,pub-key=rsa.pub":   "pub-key",
-		"jwt,sign-method=HS256,pub-key=hmac":                  "HMAC needs priv-key",
+		"jwt,sign-method=HS256,pub-key=hmac":                  "HMAC requires priv-key",
 		"jwt,sign-method=RS256,priv-key=rsa,ttl=-1s":          "ttl",
 		"jwt,sign-method=RS256,priv-key=rsa,color=blue":       "unknown jwt option",
-		"jwt,sign-method=RS256,sign-method=RS256,priv-key=ec": "given twice",
+		"jwt,sign-method=RS256,sign-method=RS256,priv-key=ec": "duplicate jwt option",
 		"simple,ttl=3":                                        "no options",
-		"magic":                                               "unknown kind",
+		"magic":                                               "unknown token type",
 	} {
 		if _, err := parseTokenOptions(spec, read); err == nil || !strings.Contains(err.Error(), text) {
 			t.Errorf("%s: %v", spec, err)

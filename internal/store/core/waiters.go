@@ -13,13 +13,13 @@ import (
 	"holdfast.dev/holdfast/internal/store/watch"
 )
 
-// errUnknownQuery refuses a query of a kind that the catalog does not know.
+// errUnknownQuery is returned for a query kind that the catalog does not support.
 var errUnknownQuery = fault.New(fault.Invalid, "unknown query")
 
-// waitingLookup is one blocked lookup: the keys that its answer depends on, and its deadline.
+// waitingLookup is a blocked lookup. It holds the keys that the answer depends on and the deadline.
 type waitingLookup struct {
 	spans    []storage.Span
-	changes  watch.Subscription // to spans
+	changes  watch.Subscription // subscription to spans
 	deadline timer[*waitingLookup]
 }
 
@@ -59,7 +59,7 @@ func (l *Lookups) rechecked() <-chan struct{} {
 	return l.changed
 }
 
-// recheck makes every blocked lookup check whether it may go on waiting.
+// recheck makes every blocked lookup check whether it may continue to wait.
 func (l *Lookups) recheck() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -76,14 +76,14 @@ func (l *Lookups) tick(now time.Time) {
 	}
 }
 
-// flights lets lookups with the same query that the same change wakes share one read: 3,000 callers may wait for an answer that is
-// expensive to read.
+// flights lets identical lookups that are woken by the same change share one read. As many as 3,000
+// callers may be waiting for an answer that is expensive to read.
 type flights struct {
 	mu    sync.Mutex
-	under map[catalog.Query]*flight // running reads
+	under map[catalog.Query]*flight // reads in progress
 }
 
-// flight is one read. Its answer is at least as new as revision.
+// flight is a read in progress. Its answer is at least as new as revision.
 type flight struct {
 	revision int64
 	done     chan struct{}
@@ -91,7 +91,8 @@ type flight struct {
 	err      error
 }
 
-// look reads the answer to q from m, or waits for a running read of the same query.
+// look reads the answer to q from m, or waits for a read of the same query that is already in
+// progress.
 func (f *flights) look(m *state.Machine, q catalog.Query) (datedAnswer, error) {
 	id, _ := restsOn(q)
 	space := m.Space(id)
@@ -99,7 +100,7 @@ func (f *flights) look(m *state.Machine, q catalog.Query) (datedAnswer, error) {
 	revision := space.Revision()
 	if under := f.under[q]; under != nil && under.revision >= revision {
 		f.mu.Unlock()
-		<-under.done // a running read waits only for storage
+		<-under.done // a read in progress blocks only on storage
 		return under.answer.clone(), under.err
 	}
 	own := &flight{revision: revision, done: make(chan struct{})}
@@ -115,7 +116,8 @@ func (f *flights) look(m *state.Machine, q catalog.Query) (datedAnswer, error) {
 	return own.answer.clone(), own.err
 }
 
-// clone copies the slices and the map of an answer, so that each caller may reorder and shorten its own.
+// clone copies the slices and the map of an answer, so that each caller may reorder and truncate
+// its own copy.
 func (s datedAnswer) clone() datedAnswer {
 	s.Pairs, s.Keys, s.Nodes, s.Services = slices.Clone(s.Pairs), slices.Clone(s.Keys), slices.Clone(s.Nodes), slices.Clone(s.Services)
 	s.Instances, s.Checks, s.Sessions = slices.Clone(s.Instances), slices.Clone(s.Checks), slices.Clone(s.Sessions)

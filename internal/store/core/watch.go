@@ -16,7 +16,7 @@ func (c *Core) NewWatchStream(who policy.Principal, space mvcc.SpaceID) *watch.S
 	return c.hubs[space].NewStream(who)
 }
 
-// hubs tell watchers and lookups what has changed in each space.
+// hubs holds one hub per space. The hubs notify watchers and lookups of changes.
 type hubs [mvcc.SpaceSystem + 1]*watch.Hub
 
 func newHubs(l *Logins, m *state.Machine, o watch.Options) *hubs {
@@ -97,8 +97,8 @@ func (s watchedSpace) Authorize(who policy.Principal, span storage.Span) error {
 	return err
 }
 
-// authorize decides at the present revision of the user store. Since the stream was opened, authentication may have been turned on, so that
-// a certificate now acts as a user.
+// authorize checks permissions at the current auth revision. Authentication may have been enabled
+// since the stream was opened, in which case a certificate now acts as a user.
 func (s watchedSpace) authorize(who policy.Principal, span storage.Span) error {
 	if who.User() == "" {
 		identified, err := s.Identify(who, "")

@@ -11,28 +11,30 @@ import (
 
 const kindAlarmChange requestKind = 9
 
-// AlarmKind is a replicated alarm.
+// AlarmKind is the type of a replicated alarm.
 type AlarmKind uint8
 
 const (
-	AlarmNone AlarmKind = iota // in a query: any
+	AlarmNone AlarmKind = iota // matches any kind in a query
 	AlarmNoSpace
 	AlarmCorrupt
 )
 
-// Alarm is one member's alarm.
+// Alarm is an alarm raised for one member.
 type Alarm struct {
 	Member uint64
 	Kind   AlarmKind
 }
 
-// AlarmChange raises or clears an alarm. Member 0 with Raise unset clears it on every member.
+// AlarmChange raises or clears an alarm. If Raise is false and Member is 0, the alarm is cleared on
+// every member.
 type AlarmChange struct {
 	Alarm
 	Raise bool
 }
 
-// AlarmResult answers AlarmChange: the alarms that were raised (also if they were raised already) or cleared.
+// AlarmResult is the result of AlarmChange. It lists the alarms that were raised or cleared,
+// including an alarm that was already raised.
 type AlarmResult struct {
 	Alarms []Alarm
 }
@@ -68,7 +70,8 @@ func (r *AlarmChange) validate() *fault.Error {
 
 func (*AlarmChange) cost() int64 { return 0 }
 
-// apply raises an alarm, or clears the alarms of a kind (AlarmNone: any) on a member (0: every member).
+// apply raises an alarm or clears the matching alarms. When clearing, AlarmNone matches any kind
+// and member 0 matches every member.
 func (r *AlarmChange) apply(a *application) (any, *fault.Error, error) {
 	if !r.Raise {
 		return &AlarmResult{Alarms: a.lowerAlarms(func(alarm Alarm) bool {
@@ -93,7 +96,7 @@ func (a *application) updateAlarmed() {
 	a.alarmed[AlarmNoSpace], a.alarmed[AlarmCorrupt] = a.cluster.alarmed(AlarmNoSpace), a.cluster.alarmed(AlarmCorrupt)
 }
 
-// lowerAlarms clears the alarms that match and returns them.
+// lowerAlarms clears the matching alarms and returns them.
 func (a *application) lowerAlarms(match func(Alarm) bool) []Alarm {
 	var lowered []Alarm
 	for _, alarm := range a.cluster.alarms {

@@ -14,7 +14,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// application is one Apply: the batch being built and the machine's own rows as they will be.
+// application holds the state of one Apply call: the storage batch being built and the pending
+// version of the machine's metadata.
 type application struct {
 	m     *Machine
 	batch *storage.Batch
@@ -27,30 +28,31 @@ type application struct {
 	authOwned    bool
 	cluster      *clusterView
 	clusterOwned bool
-	alarmed      [AlarmCorrupt + 1]bool // alarms by kind
+	alarmed      [AlarmCorrupt + 1]bool // whether an alarm of each kind is raised
 
 	index   uint64
-	revoked []int8 // by place in the batch's table of principals; 0: not looked up, 1: good, -1: revoked
+	revoked []int8 // indexed like the batch's principals; 0 is unchecked, 1 is valid, -1 is revoked
 	recheck bool   // a row of SpaceCA was written since revoked was filled
 	puts    []PutResult
 
-	encryption        *Encryption       // at this place of the log; out of date if encryptionChanged
-	encryptionChanged bool              // its rows, or the members, have changed
-	encryptionOwned   bool              // this Apply has made it
-	who               *policy.Principal // the caller of the request that is being decided
-	remaining         int               // requests of the batch that are not decided yet, including this one
-	read              int64             // bytes in the answers of the entry's transactions
+	encryption        *Encryption       // configuration at this log position; outdated if encryptionChanged is set
+	encryptionChanged bool              // the configuration's rows or the members have changed
+	encryptionOwned   bool              // encryption was loaded by this Apply and is not published yet
+	who               *policy.Principal // caller of the request being applied
+	remaining         int               // requests left in the batch, including the current request
+	read              int64             // total size of the results of the entry's transactions
 
-	current  *Entry          // the one that is being applied
-	at       int             // index of the command in it, or none
-	known    []*commandPanic // known panics: the commands of the entry to refuse
+	current  *Entry          // entry being applied
+	at       int             // index of the current command in the entry, or noCommand
+	known    []*commandPanic // commands in the entry that are known to panic and must be rejected
 	refusals Refusals
-	stored   bool // the batch was handed to storage
+	stored   bool // the batch has been passed to storage
 }
 
-// Apply decides entries, in order. It skips entries that are applied already. An error means that this member cannot go on: the
-// storage failed, or an entry is missing, was made by a newer build, or cannot be decided (see UnappliableError). Some of the
-// entries before it may have been applied.
+// Apply applies entries in order, skipping those that have already been applied. An error means
+// that this member cannot continue: storage failed, or an entry is missing, was written by a newer
+// build, or cannot be applied (see UnappliableError). Some of the preceding entries may have been
+// applied.
 func (m *Machine) Apply(entries []Entry) (*Outcome, error) {
 	if m.broken != nil {
 		return nil, m.broken
@@ -63,7 +65,7 @@ func (m *Machine) Apply(entries []Entry) (*Outcome, error) {
 	return out, nil
 }
 
-// newApplication begins a storage batch. Its results and effects are added to out.
+// newApplication starts a storage batch. Its results and effects are appended to out.
 func (m *Machine) newApplication(out *Outcome) *application {
 	// gofail: var beforeStartDBTxn struct{}
 	m.batch.Reset()
@@ -76,7 +78,8 @@ func (m *Machine) newApplication(out *Outcome) *application {
 	return a
 }
 
-// abandon drops the changes of the writers: a new writer of a space replaces the one before.
+// abandon discards the writers' changes. Creating a new writer for a space replaces the previous
+// writer.
 func (a *application) abandon() {
 	for id, w := range a.writers {
 		if w != nil {
@@ -115,7 +118,8 @@ func (a *application) run(entries []Entry) error {
 	return a.commit()
 }
 
-// commit stores the changes of the writers and of the machine's own rows, and shows them to readers.
+// commit stores the changes to the spaces and to the machine's metadata, and makes them visible to
+// readers.
 func (a *application) commit() error {
 	m := a.m
 	if _, err := a.encryptionNow(); err != nil {
@@ -172,7 +176,7 @@ func (a *application) commit() error {
 		// gofail: var compactAfterCommitScheduledCompact struct{}
 	}
 	if a.encryptionOwned {
-		m.encryption.Store(a.encryption) // before a reader sees a value that was stored with it
+		m.encryption.Store(a.encryption) // must precede any read of a value encrypted with it
 	}
 	// gofail: var beforeWritebackBuf struct{}
 	for id, w := range a.writers {
@@ -195,8 +199,8 @@ func (a *application) commit() error {
 	return a.finishSkip()
 }
 
-// applyIndexApart is the planted bug lab.SplitBatch: it writes the applied index before the rows that belong to it, and sometimes
-// makes the index durable in between.
+// applyIndexApart implements the injected bug faultinject.SplitBatch. It writes the applied index
+// before the corresponding rows, and sometimes flushes in between.
 func (m *Machine) applyIndexApart(row []byte) error {
 	b := m.engine.NewBatch()
 	b.Set(appliedKey(), row)
@@ -207,11 +211,11 @@ func (m *Machine) applyIndexApart(row []byte) error {
 }
 
 const (
-	importPrefix = "import/" // of the row that each transaction of an authority's import writes
-	fewImported  = 10        // revocations in one such transaction that are reported like any other
+	importPrefix = "import/" // prefix of the row that every CA import transaction writes
+	fewImported  = 10        // an import transaction with up to this many revocations is reported normally
 )
 
-// revocations reports the certificates whose revocation the events write or delete.
+// revocations reports the certificates whose revocation records the events write or delete.
 func (a *application) revocations(events []mvcc.RevisionEvents) {
 	for i := range events {
 		before, imported := len(a.out.Effects.Revoked), false
@@ -246,7 +250,7 @@ func (a *application) writer(id mvcc.SpaceID) *mvcc.Writer {
 	return a.writers[id]
 }
 
-// entry decides one batch.
+// entry applies an entry that contains a batch.
 func (a *application) entry(e *Entry) error {
 	batch, err := DecodeBatch(e.Data)
 	if err != nil {
@@ -281,7 +285,8 @@ func (a *application) entry(e *Entry) error {
 	return nil
 }
 
-// admit reports whether to decide a proposal: it is no duplicate, and its member was not removed.
+// admit reports whether a proposal should be applied: it must not be a duplicate or come from a
+// removed member.
 func (a *application) admit(p Proposal) bool {
 	if _, gone := slices.BinarySearch(a.cluster.removed, p.Member); gone {
 		return false
@@ -289,7 +294,8 @@ func (a *application) admit(p Proposal) bool {
 	return a.m.windows.admit(p, a.index, a.batch)
 }
 
-// call decides one request. It checks the rights, the request itself and the free space, then the state.
+// call applies one request. It checks permissions, validity and free space before it evaluates the
+// request against the state.
 func (a *application) call(who *policy.Principal, c *BatchCall) (any, *fault.Error, error) {
 	if f, err := a.checkRevoked(who, c.Who); f != nil || err != nil {
 		return nil, f, err
@@ -311,7 +317,7 @@ func (a *application) call(who *policy.Principal, c *BatchCall) (any, *fault.Err
 		return nil, f, err
 	}
 	if a.stillRefused(c.Request) {
-		return nil, a.refuse("a defect that this build has fixed", nil), nil
+		return nil, a.refuse("a bug that is fixed in this build", nil), nil
 	}
 	a.who = who
 	return c.Request.apply(a)
@@ -321,8 +327,8 @@ func (a *application) leaseKeys(id int64) ([][]byte, error) {
 	return a.writer(mvcc.SpaceEtcd).LeaseKeys(id)
 }
 
-// checkRevoked refuses a principal whose certificate was revoked earlier in the log. It costs one read for each principal of a
-// batch, as long as the batch writes no row of SpaceCA.
+// checkRevoked rejects a principal whose certificate was revoked earlier in the log. It costs one
+// read per principal in a batch, unless the batch writes to SpaceCA.
 func (a *application) checkRevoked(who *policy.Principal, place int) (*fault.Error, error) {
 	if !a.m.revoked {
 		return nil, nil
@@ -359,7 +365,7 @@ func (a *application) isRevoked(cert policy.Certificate) (bool, error) {
 	return a.m.exists(RevokedKey(cert))
 }
 
-// wrote is called for each key written in a space, before the key is in the batch's events.
+// wrote is called for each key written to a space, before the key appears in the batch's events.
 func (a *application) wrote(space mvcc.SpaceID, key []byte) {
 	a.changed(key)
 	if space != mvcc.SpaceCA {
@@ -374,8 +380,8 @@ func (a *application) wrote(space mvcc.SpaceID, key []byte) {
 	}
 }
 
-// checkAlarms refuses requests that must not run while a NOSPACE or CORRUPT alarm is raised. The spaces of the certificate
-// authority and of the system are exempt: a revocation must succeed in a damaged cluster too.
+// checkAlarms rejects requests that must not run while a NOSPACE or CORRUPT alarm is raised.
+// SpaceCA and SpaceSystem are exempt, because a revocation must succeed even in a corrupt cluster.
 func (a *application) checkAlarms(r Request) *fault.Error {
 	noSpace, corrupt := a.alarmed[AlarmNoSpace], a.alarmed[AlarmCorrupt]
 	if !noSpace && !corrupt {
@@ -392,7 +398,8 @@ func (a *application) checkAlarms(r Request) *fault.Error {
 	return nil
 }
 
-// refusal separates a deterministic refusal of mvcc from a failure of the storage.
+// refusal distinguishes a deterministic mvcc error, which rejects the request, from a storage
+// failure.
 func refusal(err error) (*fault.Error, error) {
 	for _, f := range [...]*fault.Error{
 		mvcc.ErrCompacted, mvcc.ErrFutureRevision, mvcc.ErrLeaseNotFound, mvcc.ErrLeaseExists, mvcc.ErrKeyNotFound,

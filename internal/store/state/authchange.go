@@ -12,7 +12,8 @@ import (
 
 const kindAuthChange requestKind = 8
 
-// AuthOp is one change of the user store.
+// AuthOp is the type of an auth store change. The comment on each constant lists the AuthChange
+// fields that it uses.
 type AuthOp uint8
 
 const (
@@ -29,22 +30,22 @@ const (
 	RoleRevoke         // Role, Permission.Span
 )
 
-// AuthChange is one change of the user store. The password is hashed before it is proposed.
+// AuthChange is a change to the auth store. Passwords are hashed before the change is proposed.
 type AuthChange struct {
 	Op         AuthOp
 	User, Role string
-	Hash       []byte // bcrypt
+	Hash       []byte // bcrypt hash of the password
 	NoPassword bool
 	Permission Permission
 }
 
-// Permission is what a role may do on a span of SpaceEtcd.
+// Permission grants a role access to a key range of SpaceEtcd.
 type Permission struct {
 	Span        storage.Span
 	Read, Write bool
 }
 
-// AuthResult answers AuthChange with the revision of the user store.
+// AuthResult is the result of AuthChange. It holds the auth revision.
 type AuthResult struct {
 	Revision uint64
 }
@@ -150,7 +151,7 @@ func (c *AuthChange) validate() *fault.Error {
 
 func (*AuthChange) cost() int64 { return 0 }
 
-// apply decides as etcd does. Turning authentication on does not raise the revision.
+// apply follows etcd's semantics. Enabling authentication does not increment the revision.
 func (c *AuthChange) apply(a *application) (any, *fault.Error, error) {
 	var f *fault.Error
 	changed := true
@@ -178,7 +179,8 @@ func (c *AuthChange) apply(a *application) (any, *fault.Error, error) {
 	return &AuthResult{Revision: a.auth.revision}, nil, nil
 }
 
-// authEdit returns a copy of the user store that this Apply may change. Readers keep the published one.
+// authEdit returns a copy of the auth store that this Apply may modify. Readers continue to use the
+// published view.
 func (a *application) authEdit() *AuthView {
 	if !a.authOwned {
 		copied := &AuthView{
@@ -190,7 +192,7 @@ func (a *application) authEdit() *AuthView {
 	return a.auth
 }
 
-// commitAuth writes the store's row, with the next revision if bump is set.
+// commitAuth writes the auth store's row. If bump is set, it first increments the revision.
 func (a *application) commitAuth(bump bool) {
 	v := a.authEdit()
 	if bump {
@@ -355,7 +357,7 @@ func (a *application) roleChange(c *AuthChange) *fault.Error {
 	return nil
 }
 
-// deleteRole removes a role and takes it from every user that has it.
+// deleteRole deletes a role and revokes it from all users.
 func (a *application) deleteRole(name string) {
 	v := a.authEdit()
 	i, _ := v.findRole(name)
@@ -368,7 +370,7 @@ func (a *application) deleteRole(name string) {
 	}
 }
 
-// compareSpans orders spans by start, then end; a span without an end comes last.
+// compareSpans orders spans by start and then by end. An unbounded end sorts last.
 func compareSpans(x, y storage.Span) int {
 	if c := bytes.Compare(x.Start, y.Start); c != 0 {
 		return c

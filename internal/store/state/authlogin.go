@@ -11,30 +11,31 @@ import (
 
 const kindLogin requestKind = 15
 
-// LoginLevel is the feature level from which on the log reports every login to every member.
+// LoginLevel is the first feature level at which every login is replicated to all members.
 const LoginLevel uint32 = 3
 
-// Login reports simple tokens to all members: one that was just issued, or those that a member has seen in use. The machine
-// decides which tokens are valid but keeps none; core keeps them.
+// Login replicates simple tokens to all members: either a newly issued token or the tokens that a
+// member has seen in use. The machine determines which tokens are valid, and package core stores
+// them.
 type Login struct {
 	Tokens []LoginToken
 }
 
-// LoginToken is one simple token, without the secret itself.
+// LoginToken describes a simple token without containing the token itself.
 type LoginToken struct {
-	Hash     [sha256.Size]byte // of the token, so that a reader of the log cannot use it
+	Hash     [sha256.Size]byte // hash of the token, so that it cannot be recovered from the log
 	User     string
-	Revision uint64 // of the user store that the token was checked against
-	Idle     uint64 // seconds since its last use
+	Revision uint64 // auth revision that the token was checked against
+	Idle     uint64 // seconds since the token was last used
 }
 
-// LoginEffect is a valid token, and the time of its entry in the log, in unix milliseconds.
+// LoginEffect is a valid token together with the time of its log entry, in Unix milliseconds.
 type LoginEffect struct {
 	LoginToken
 	Time int64
 }
 
-// LoginResult answers Login with the number of valid tokens.
+// LoginResult is the result of Login. It holds the number of valid tokens.
 type LoginResult struct {
 	Good int
 }
@@ -92,8 +93,8 @@ func (r *Login) validate() *fault.Error {
 
 func (*Login) cost() int64 { return 0 }
 
-// apply refuses a token that was checked against an older revision of the user store: authentication may have been off in
-// between, which ends every token.
+// apply rejects a token that was checked against an older auth revision, because authentication may
+// have been disabled in the meantime, which invalidates every token.
 func (r *Login) apply(a *application) (any, *fault.Error, error) {
 	good := 0
 	for _, t := range r.Tokens {
@@ -108,7 +109,7 @@ func (r *Login) apply(a *application) (any, *fault.Error, error) {
 	return &LoginResult{Good: good}, nil, nil
 }
 
-// SamePassword reports whether the user has the same password as at an earlier revision.
+// SamePassword reports whether the user's password is unchanged since revision.
 func (v *AuthView) SamePassword(name string, revision uint64) bool {
 	u := v.user(name)
 	return v.enabled && u != nil && !u.noPassword && u.since <= revision

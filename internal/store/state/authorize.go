@@ -7,32 +7,34 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Authorize is the choke point for rights: it returns nil if who may send r, and otherwise the fault that says why not. It
-// checks all nested operations, also those of a branch that will not run. Core calls it before it proposes, and for a Txn that
-// only reads; Apply checks again in log order. An error that is not a fault comes from the storage.
+// Authorize is the central permission check. It returns nil if who may send r, and otherwise a
+// fault with the reason. It checks all nested operations, including those in a branch that will not
+// run. Package core calls it before proposing a request and for a read-only Txn, and Apply checks
+// again in log order. An error that is not a fault is a storage error.
 func (m *Machine) Authorize(who policy.Principal, r Request) error {
 	a := authority{auth: m.auth.Load(), secure: m.Secure(), facts: m}
 	return asError(a.request(&who, r))
 }
 
-// AuthorizeRead returns a fault unless who may read, watch and count the keys of span.
+// AuthorizeRead returns a fault unless who may read, watch and count the keys in span.
 func (m *Machine) AuthorizeRead(who policy.Principal, space mvcc.SpaceID, span storage.Span) error {
 	a := authority{auth: m.auth.Load()}
 	return asError(a.keys(&who, space, span, wantRead), nil)
 }
 
-// AuthorizeControl returns a fault unless who may do an action that is not about keys.
+// AuthorizeControl returns a fault unless who may perform an action that does not concern keys.
 func (m *Machine) AuthorizeControl(who policy.Principal, action policy.Action) error {
 	return asError(m.auth.Load().control(&who, action, ""), nil)
 }
 
-// AuthorizeSubject is AuthorizeControl for an action on the user or role named subject. A user may
-// read itself and its own roles.
+// AuthorizeSubject is like AuthorizeControl, but for an action on the user or role named subject.
+// Users may read their own user record and roles.
 func (m *Machine) AuthorizeSubject(who policy.Principal, action policy.Action, subject string) error {
 	return asError(m.auth.Load().control(&who, action, subject), nil)
 }
 
-// AuthorizeLeaseKeys returns a fault unless who may list the keys attached to a lease: that needs the right to read each of them.
+// AuthorizeLeaseKeys returns a fault unless who may list the keys attached to a lease, which
+// requires read permission on each key.
 func (m *Machine) AuthorizeLeaseKeys(who policy.Principal, id int64) error {
 	a := authority{auth: m.auth.Load(), facts: m}
 	if f := a.auth.control(&who, policy.LeaseRead, ""); f != nil {
@@ -41,8 +43,8 @@ func (m *Machine) AuthorizeLeaseKeys(who policy.Principal, id int64) error {
 	return asError(a.attached(&who, id, wantRead))
 }
 
-// AuthorizeLeaseRenewal returns a fault unless who may keep a lease alive: a caller that may not write the keys attached to it
-// must not decide how long they live.
+// AuthorizeLeaseRenewal returns a fault unless who may renew a lease. Renewal requires write
+// permission on the attached keys, because it extends their lifetime.
 func (m *Machine) AuthorizeLeaseRenewal(who policy.Principal, id int64) error {
 	a := authority{auth: m.auth.Load(), facts: m}
 	if f := a.auth.control(&who, policy.LeaseRenew, ""); f != nil {
@@ -51,7 +53,8 @@ func (m *Machine) AuthorizeLeaseRenewal(who policy.Principal, id int64) error {
 	return asError(a.attached(&who, id, wantWrite))
 }
 
-// asError returns the storage's error or else the fault. A nil *fault.Error must not become a non-nil error.
+// asError returns err if it is not nil, and otherwise f. It avoids converting a nil *fault.Error to
+// a non-nil error.
 func asError(f *fault.Error, err error) error {
 	if err != nil {
 		return err
@@ -62,33 +65,33 @@ func asError(f *fault.Error, err error) error {
 	return nil
 }
 
-// facts are the stored data that rights depend on beside the user store. The machine reads them from the published state, an
-// application from the batch that it builds.
+// facts provides the stored data, other than the auth store, that permission checks depend on.
+// Machine reads it from the published state, and application reads it from the batch being built.
 type facts interface {
 	leaseKeys(id int64) ([][]byte, error)         // the keys attached to a lease
-	catalogRow(key []byte) (mvcc.KV, bool, error) // a row of the catalog, to learn which node it belongs to
+	catalogRow(key []byte) (mvcc.KV, bool, error) // a catalog row, used to find the node that owns it
 }
 
 func (m *Machine) leaseKeys(id int64) ([][]byte, error) {
 	return m.spaces[mvcc.SpaceEtcd].LeaseKeys(m.engine, id)
 }
 
-// authority holds everything that a decision about rights depends on.
+// authority holds the inputs of a permission check.
 type authority struct {
 	auth   *AuthView
 	secure bool
 	facts  facts
 }
 
-// request is the choke point. The method authorize of each request checks the rights that it needs.
+// request is the central permission check. It delegates to the authorize method of the request.
 func (a *authority) request(who *policy.Principal, r Request) (*fault.Error, error) {
 	if r == nil || who.Kind() == policy.Nobody {
 		return ErrPermissionDenied, nil
 	}
-	return r.authorize(*a, *who) // by value: pointers would move both to the heap
+	return r.authorize(*a, *who) // passed by value, because pointers would escape to the heap
 }
 
-// adminOrMember allows only admins and members, for the spaces that clients do not see.
+// adminOrMember allows only admins and members. It guards the spaces that clients cannot see.
 func adminOrMember(who *policy.Principal) *fault.Error {
 	if who.IsAdmin() || who.Kind() == policy.Member {
 		return nil
@@ -103,7 +106,7 @@ func systemOnly(who *policy.Principal) *fault.Error {
 	return ErrPermissionDenied
 }
 
-// keys decides about the keys of span in any space.
+// keys authorizes access to a key range in any space.
 func (a *authority) keys(who *policy.Principal, space mvcc.SpaceID, span storage.Span, want right) *fault.Error {
 	if who.Kind() == policy.Nobody {
 		return ErrPermissionDenied
@@ -114,7 +117,7 @@ func (a *authority) keys(who *policy.Principal, space mvcc.SpaceID, span storage
 	return adminOrMember(who)
 }
 
-// key decides about one key. It builds a span only if one is needed.
+// key authorizes access to one key. It builds a span only if necessary.
 func (a *authority) key(who *policy.Principal, space mvcc.SpaceID, key []byte, want right) *fault.Error {
 	if space == mvcc.SpaceEtcd && a.auth.enabled && !who.IsAdmin() {
 		return a.auth.keys(who, storage.KeySpan(key), want)
@@ -122,7 +125,7 @@ func (a *authority) key(who *policy.Principal, space mvcc.SpaceID, key []byte, w
 	return a.keys(who, space, storage.Span{Start: key}, want)
 }
 
-// attached decides about every key attached to a lease.
+// attached authorizes access to all keys attached to a lease.
 func (a *authority) attached(who *policy.Principal, lease int64, want right) (*fault.Error, error) {
 	if !a.auth.enabled || who.IsAdmin() || a.auth.isRoot(who) {
 		return nil, nil
@@ -144,11 +147,11 @@ func (v *AuthView) isRoot(who *policy.Principal) bool {
 	return f == nil && u != nil && u.root && !stale(who, u)
 }
 
-// stale reports whether the token of who is older than the user's password, or older than the user: it may have been deleted and
-// created again.
+// stale reports whether the token of who predates the user's current password or the user itself,
+// which may have been deleted and recreated.
 func stale(who *policy.Principal, u *user) bool { return who.UserRevision() < u.since }
 
-// control decides about an action that is not about keys.
+// control authorizes an action that does not concern keys.
 func (v *AuthView) control(who *policy.Principal, action policy.Action, subject string) *fault.Error {
 	class := action.Class()
 	switch {

@@ -12,49 +12,53 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// RootName names the user that must exist before user authentication is turned on, and the role that permits everything.
+// RootName is the name of the user that must exist before authentication is enabled, and of the
+// role that grants all permissions.
 const RootName = "root"
 
-// AuthView is the user store at one revision. It is immutable and may be shared.
+// AuthView is the auth store (users, roles and permissions) at one revision. It is immutable and
+// may be shared.
 type AuthView struct {
 	enabled  bool
 	revision uint64
-	users    []*user // by name
-	roles    []*role // by name
+	users    []*user // sorted by name
+	roles    []*role // sorted by name
 }
 
-// user is immutable, except for the cache.
+// user is a user in the auth store. It is immutable except for the permission cache.
 type user struct {
 	name       string
 	hash       []byte
 	noPassword bool
-	since      uint64   // revision of creation or of the last password
+	since      uint64   // revision at which the user was created or the password was last changed
 	roles      []string // sorted
 	root       bool
 
 	merged atomic.Pointer[mergedPermissions]
 }
 
-// mergedPermissions is the union of the permissions of a user's roles. It is valid while the roles are the same objects.
+// mergedPermissions is the union of the permissions of a user's roles. It remains valid as long as
+// the role pointers are unchanged.
 type mergedPermissions struct {
-	from        []*role // one for each of the user's roles; nil where there is none of that name
+	from        []*role // one entry per role of the user; nil if the role does not exist
 	read, write policy.PermissionSet
 }
 
 type role struct {
 	name  string
-	perms []Permission // by start, then end
+	perms []Permission // sorted by start and then by end
 }
 
-// User is one user, for other packages. Printing it does not show the password hash.
+// User is the exported representation of a user. Formatting it never prints the password hash.
 type User struct {
 	Name       string
-	Roles      []string // sorted; not to be changed
+	Roles      []string // sorted; must not be modified
 	NoPassword bool
 	hash       []byte
 }
 
-// PasswordHash returns the bcrypt hash of the user's password, nil if it has none. It must not be changed or logged.
+// PasswordHash returns the bcrypt hash of the user's password, or nil if the user has no password.
+// The hash must not be modified or logged.
 func (u User) PasswordHash() []byte { return u.hash }
 
 // String returns the user's name.
@@ -71,13 +75,13 @@ func (c *AuthChange) String() string {
 // GoString keeps the password hash out of %#v.
 func (c *AuthChange) GoString() string { return c.String() }
 
-// Enabled reports whether user authentication is on.
+// Enabled reports whether user authentication is enabled.
 func (v *AuthView) Enabled() bool { return v.enabled }
 
-// Revision returns the revision of the user store: 1 at first, one more with each change.
+// Revision returns the auth revision, which starts at 1 and increments with each change.
 func (v *AuthView) Revision() uint64 { return v.revision }
 
-// User returns one user.
+// User returns the user with the given name.
 func (v *AuthView) User(name string) (User, bool) {
 	u := v.user(name)
 	if u == nil {
@@ -95,7 +99,8 @@ func (v *AuthView) Users() []string {
 	return names
 }
 
-// Role returns the permissions of a role, by start, then end. The root role, if it exists, has one permission for all keys.
+// Role returns the permissions of a role, sorted by start and then by end. The root role, if it
+// exists, has a single permission that covers all keys.
 func (v *AuthView) Role(name string) ([]Permission, bool) {
 	r := v.role(name)
 	switch {
@@ -149,7 +154,7 @@ func (v *AuthView) role(name string) *role {
 	return nil
 }
 
-// permissions returns what u's roles permit in this view.
+// permissions returns the merged permissions of u's roles in this view.
 func (v *AuthView) permissions(u *user) *mergedPermissions {
 	merged := u.merged.Load()
 	if merged != nil && v.current(u, merged) {
@@ -186,7 +191,7 @@ func (v *AuthView) current(u *user, merged *mergedPermissions) bool {
 	return true
 }
 
-// right is the kind of access to keys that a request needs.
+// right is the type of key access that a request needs.
 type right uint8
 
 const (
@@ -194,7 +199,7 @@ const (
 	wantWrite
 )
 
-// keys decides whether who may read or write the keys of span in SpaceEtcd.
+// keys checks whether who may read or write a key range of SpaceEtcd.
 func (v *AuthView) keys(who *policy.Principal, span storage.Span, want right) *fault.Error {
 	if who.IsAdmin() {
 		return nil
@@ -225,7 +230,8 @@ func (v *AuthView) keys(who *policy.Principal, span storage.Span, want right) *f
 	return nil
 }
 
-// whenAuthOff applies etcd's rule that everything is allowed while authentication is off, to the callers that it is meant for.
+// whenAuthOff applies etcd's rule that everything is allowed while authentication is disabled, but
+// only to eligible callers.
 func whenAuthOff(who *policy.Principal) *fault.Error {
 	if who.OpenWhenAuthOff() {
 		return nil
@@ -233,7 +239,7 @@ func whenAuthOff(who *policy.Principal) *fault.Error {
 	return ErrPermissionDenied
 }
 
-// actingUser returns the user that who acts as; nil if the store has no user of that name.
+// actingUser returns the user that who acts as, or nil if that user does not exist.
 func (v *AuthView) actingUser(who *policy.Principal) (*user, *fault.Error) {
 	if !mayActAsUser(who) {
 		return nil, ErrPermissionDenied
@@ -281,7 +287,7 @@ func (r *role) encode() []byte {
 }
 
 func decodeRole(name string, value []byte) (*role, error) {
-	d := rowDecoder(slices.Clone(value)) // spans alias it
+	d := rowDecoder(slices.Clone(value)) // cloned because the decoded spans alias the buffer
 	r := &role{name: name}
 	for range d.Count(2) {
 		flags := d.Flags(3)
@@ -296,7 +302,7 @@ func loadAuth(r storage.Reader) (*AuthView, error) {
 		return nil, fmt.Errorf("state: open: %w", err)
 	}
 	if !ok {
-		return nil, fmt.Errorf("%w: no user store", ErrBadRow)
+		return nil, fmt.Errorf("%w: missing auth store", ErrBadRow)
 	}
 	row, err := decodeAuth(value)
 	if err != nil {

@@ -16,7 +16,7 @@ type Compact struct {
 	Revision int64
 }
 
-// CompactResult answers Compact with the space's revision at that moment.
+// CompactResult is the result of Compact. It holds the space's current revision.
 type CompactResult struct {
 	Revision int64
 }

@@ -10,11 +10,12 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// If no member can read its whole state, a good one can still be composed of rows that several members have as of the same index. The
-// rows travel in pages: a page is what a frame of the snapshot stream holds, and its first row has its whole key.
+// If no member can read its entire state, an intact snapshot can still be composed from the rows
+// that several members hold at the same index. The rows are transferred in pages. A page has the
+// same format as a frame of the snapshot stream, except that its first row contains the full key.
 
-// Page returns the rows that follow the key after, about 256 KiB of them; an empty page is the end. If some of the rows cannot be read,
-// it returns those before them, or the error if there are none.
+// Page returns about 256 KiB of the rows that follow the key after. An empty page marks the end. If
+// a row cannot be read, Page returns the rows before it, or the error if there are no such rows.
 func (s *Snapshot) Page(after []byte) ([]byte, error) {
 	var span storage.Span
 	if len(after) > 0 {
@@ -28,17 +29,18 @@ func (s *Snapshot) Page(after []byte) ([]byte, error) {
 	for ok := it.First(); ok && len(page.frame) < frameBytes; ok = it.Next() {
 		value := it.Value()
 		if it.Err() != nil {
-			break // Close returns it too
+			break // Close also returns the error
 		}
 		page.add(it.Key(), value)
 	}
 	if err := it.Close(); err != nil && page.rows == 0 {
-		return nil, fmt.Errorf("state: page of a snapshot: %w", err)
+		return nil, fmt.Errorf("state: read snapshot page: %w", err)
 	}
 	return page.frame, nil
 }
 
-// Compose writes the stream of a state that i describes. page returns the page after a key.
+// Compose writes a snapshot stream for the state that i describes. page must return the page that
+// follows the given key.
 func (i SnapshotInfo) Compose(w io.Writer, page func(after []byte) ([]byte, error)) error {
 	out := &streamWriter{w: w, digest: sha256.New()}
 	if err := out.begin(i); err != nil {
@@ -68,10 +70,10 @@ func (i SnapshotInfo) Compose(w io.Writer, page func(after []byte) ([]byte, erro
 	}
 }
 
-// Encode returns i as it stands at the beginning of a stream.
+// Encode returns i in the format of a snapshot stream header.
 func (i SnapshotInfo) Encode() []byte { return i.append(nil) }
 
-// Decode reads what Encode wrote.
+// Decode decodes the output of Encode.
 func (i *SnapshotInfo) Decode(b []byte) (err error) {
 	*i, err = decodeInfo(b)
 	return err

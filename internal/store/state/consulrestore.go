@@ -9,8 +9,9 @@ import (
 
 const kindConsulRestore requestKind = 16
 
-// ConsulRestore replaces all of Consul's pairs and the whole catalog by what Ops set; see catalog.Replace. Its answer is a *catalog.Outcome,
-// also if an operation failed and nothing has changed.
+// ConsulRestore replaces all Consul KV entries and the entire catalog with the contents of Ops; see
+// catalog.Replace. Its result is a *catalog.Outcome, even if an operation failed and nothing was
+// changed.
 type ConsulRestore struct {
 	Ops []catalog.Op
 }
@@ -18,7 +19,7 @@ type ConsulRestore struct {
 func (*ConsulRestore) kind() requestKind   { return kindConsulRestore }
 func (*ConsulRestore) level() uint32       { return 4 }
 func (*ConsulRestore) name() string        { return "consul snapshot restore" }
-func (*ConsulRestore) space() mvcc.SpaceID { return mvcc.SpaceConsulKV } // and the catalog
+func (*ConsulRestore) space() mvcc.SpaceID { return mvcc.SpaceConsulKV } // also affects SpaceCatalog
 
 func (r *ConsulRestore) size() int { return 16 + catalog.OpsSize(r.Ops) }
 
@@ -59,16 +60,16 @@ func (r *ConsulRestore) apply(a *application) (any, *fault.Error, error) {
 	return &outcome, nil, nil
 }
 
-// ConsulCopy is the part of a snapshot that Consul has too. It is good until the snapshot is closed.
+// ConsulCopy is the Consul data in a snapshot. It is valid until the snapshot is closed.
 type ConsulCopy struct {
 	SnapshotInfo
-	Modified uint64 // revision of the newest change, or more
+	Modified uint64 // at least the revision of the latest change
 
 	rows     *Snapshot
 	kv, cata *mvcc.Space
 }
 
-// ConsulCopy returns what the snapshot holds of pairs, catalog and sessions.
+// ConsulCopy returns the KV entries, catalog and sessions in the snapshot.
 func (s *Snapshot) ConsulCopy() (*ConsulCopy, error) {
 	c := &ConsulCopy{SnapshotInfo: s.info, rows: s}
 	var err error
@@ -82,7 +83,7 @@ func (s *Snapshot) ConsulCopy() (*ConsulCopy, error) {
 	return c, nil
 }
 
-// Each calls f with the operations that set everything; see catalog.Copy.
+// Each calls f with each of the operations that recreate the data. See catalog.Copy.
 func (c *ConsulCopy) Each(f func(*catalog.Op) error) error {
 	return catalog.Copy(c.rows.rows, c.kv, c.cata, f)
 }

@@ -11,36 +11,38 @@ import (
 
 const kindConsulTxn requestKind = 12
 
-// ConsulTxn is a batch of operations on Consul's catalog and key-value pairs: all of them are applied, or none. Its answer is a
-// *catalog.Outcome, also if operations failed.
+// ConsulTxn is an atomic batch of operations on Consul's catalog and KV store. Its result is a
+// *catalog.Outcome, even if operations failed.
 type ConsulTxn struct {
 	Ops []catalog.Op
 }
 
-// SessionEffect reports that a session was created or ended. TTL is the text that the client gave; empty: none.
+// SessionEffect reports that a session was created or destroyed. TTL is the string that the client
+// provided, and is empty if the session has no TTL.
 type SessionEffect struct {
 	ID    string
 	TTL   string
 	Ended bool
 }
 
-// MaxConsulOps is the number of operations that a ConsulTxn may have. The edge sets a lower limit for clients.
+// MaxConsulOps is the maximum number of operations in a ConsulTxn. The API layer enforces a lower
+// limit on clients.
 const MaxConsulOps = 4096
 
-// Faults of rights in Consul's spaces.
+// Permission errors for Consul's spaces.
 var (
-	ErrAgentOwnNode = ErrPermissionDenied.WithHint("an agent's certificate may register, change and remove only the node of its own name, " +
-		"with its services, checks and sessions; use an admin's certificate for others")
-	ErrNoConsulRights = ErrPermissionDenied.WithHint("this certificate's role has no rights in Consul's catalog and key-value store: " +
-		"rules for them are not part of this build; use an admin's certificate, or an agent's for the catalog")
-	errExpiryOnly = ErrPermissionDenied.WithHint("only the leader's session clock lets a session expire; destroy the session instead")
+	ErrAgentOwnNode = ErrPermissionDenied.WithHint("an agent certificate may register, update and remove only the node with the same name " +
+		"and that node's services, checks and sessions; use an admin certificate for other nodes")
+	ErrNoConsulRights = ErrPermissionDenied.WithHint("this certificate's role has no access to Consul's catalog and KV store, " +
+		"and this build does not support access rules for them; use an admin certificate, or an agent certificate for the catalog")
+	errExpiryOnly = ErrPermissionDenied.WithHint("only the leader can expire a session; destroy the session instead")
 )
 
 func (*ConsulTxn) kind() requestKind   { return kindConsulTxn }
 func (*ConsulTxn) level() uint32       { return 2 }
-func (*ConsulTxn) space() mvcc.SpaceID { return mvcc.SpaceConsulKV } // and the catalog
+func (*ConsulTxn) space() mvcc.SpaceID { return mvcc.SpaceConsulKV } // also affects SpaceCatalog
 
-// name is that of the first operation.
+// name returns the audit name of the first operation.
 func (r *ConsulTxn) name() string {
 	if len(r.Ops) == 0 {
 		return "discovery"
@@ -88,7 +90,7 @@ func (r *ConsulTxn) validate() *fault.Error {
 	return nil
 }
 
-// cost counts the written bytes, with the overhead of each row.
+// cost returns the number of bytes written, including the overhead of each row.
 func (r *ConsulTxn) cost() int64 {
 	sum := int64(0)
 	for i := range r.Ops {
@@ -117,7 +119,7 @@ func (r *ConsulTxn) apply(a *application) (any, *fault.Error, error) {
 	return &outcome, nil, nil
 }
 
-// sessions reports the sessions that events of SpaceCatalog create or end.
+// sessions reports the sessions that the SpaceCatalog events create or destroy.
 func (a *application) sessions(events []mvcc.RevisionEvents) error {
 	for i := range events {
 		for j := range events[i].Events {
@@ -152,13 +154,14 @@ func (r *ConsulTxn) authorize(a authority, who policy.Principal) (*fault.Error, 
 			return f, err
 		}
 	}
-	if len(r.Ops) == 0 { // an answer without operations still shows that the caller was admitted
+	if len(r.Ops) == 0 { // even an empty result would reveal that the caller was accepted
 		return a.consulRights(&who, policy.RoleNone), nil
 	}
 	return nil, nil
 }
 
-// consulRights allows callers that have all rights in Consul's spaces, and holders of a certificate with this role.
+// consulRights allows callers with full access to Consul's spaces, and callers whose certificate
+// has the given role.
 func (a *authority) consulRights(who *policy.Principal, role policy.Role) *fault.Error {
 	switch {
 	case who.IsAdmin() || who.Kind() == policy.Member:
@@ -171,7 +174,8 @@ func (a *authority) consulRights(who *policy.Principal, role policy.Role) *fault
 	return ErrNoConsulRights
 }
 
-// consulOp decides about one operation. An agent may read the catalog, and write only the rows of its own node.
+// consulOp authorizes one operation. An agent may read the whole catalog but write only the rows of
+// its own node.
 func (a *authority) consulOp(who *policy.Principal, op *catalog.Op) (*fault.Error, error) {
 	if op.Verb == catalog.SessionExpire {
 		if systemOnly(who) != nil {
@@ -198,7 +202,7 @@ func (a *authority) consulOp(who *policy.Principal, op *catalog.Op) (*fault.Erro
 	return ErrAgentOwnNode, nil
 }
 
-// AuthorizeLookup returns a fault unless who may send the query q and wait for a change of its answer.
+// AuthorizeLookup returns a fault unless who may run the query q, including as a blocking query.
 func (m *Machine) AuthorizeLookup(who policy.Principal, q catalog.Query) error {
 	a := authority{auth: m.auth.Load()}
 	role := policy.RoleAgent

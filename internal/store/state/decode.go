@@ -11,25 +11,26 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// ErrDecode is returned for bytes that are not a command, or are one of a version that this build does not know.
+// ErrDecode is returned for data that is not a valid command, or whose version this build does not
+// support.
 var ErrDecode = errors.New("malformed command")
 
 // Batch is the decoded form of a batch. Its byte slices alias the entry.
 type Batch struct {
 	Proposal   Proposal
-	Time       int64              // unix milliseconds; 0: never stamped
-	Principals []policy.Principal // each once
+	Time       int64              // Unix milliseconds; 0 if never stamped
+	Principals []policy.Principal // without duplicates
 	Calls      []BatchCall
 }
 
-// BatchCall is one request and the place of its principal in Batch.Principals.
+// BatchCall is a request together with the index of its principal in Batch.Principals.
 type BatchCall struct {
 	Who     int
 	Request Request
 }
 
-// DecodeBatch reads what EncodeBatch wrote, and refuses all other bytes: EncodeBatch would write the same bytes again.
-// It never allocates more than a small multiple of len(data).
+// DecodeBatch decodes the output of EncodeBatch. It accepts only the canonical encoding, so
+// encoding the result reproduces data. It never allocates more than a small multiple of len(data).
 func DecodeBatch(data []byte) (Batch, error) {
 	if len(data) < timeEnd {
 		return Batch{}, fmt.Errorf("%w: %d bytes", ErrDecode, len(data))
@@ -46,7 +47,7 @@ func DecodeBatch(data []byte) (Batch, error) {
 		batch.Principals[i] = d.principal()
 	}
 	if !distinct(batch.Principals) {
-		return Batch{}, fmt.Errorf("%w: a principal is listed twice", ErrDecode)
+		return Batch{}, fmt.Errorf("%w: duplicate principal", ErrDecode)
 	}
 	calls := d.Count(smallestCall)
 	batch.Calls = make([]BatchCall, calls)
@@ -54,7 +55,7 @@ func DecodeBatch(data []byte) (Batch, error) {
 	for i := range batch.Calls {
 		who := d.Uvarint()
 		if d.Bad || who > next || who >= uint64(principals) {
-			return Batch{}, fmt.Errorf("%w: principal of request %d", ErrDecode, i)
+			return Batch{}, fmt.Errorf("%w: invalid principal in request %d", ErrDecode, i)
 		}
 		next = max(next, who+1)
 		d.remaining = calls - i
@@ -88,8 +89,8 @@ func distinct(table []policy.Principal) bool {
 // decoder reads the formats that this package writes.
 type decoder struct {
 	wire.Reader
-	remaining int   // requests of the batch that are not read yet, including this one
-	puts      []Put // allocated for many at once: a batch of puts costs few allocations
+	remaining int   // requests left in the batch, including the current request
+	puts      []Put // allocated in bulk to reduce allocations for a batch of puts
 }
 
 func (d *decoder) proposal() Proposal {
@@ -146,7 +147,7 @@ func nonNil(b []byte) []byte {
 	return b
 }
 
-// request reads one request. Each command has one line here.
+// request decodes one request. Every command type has a case here.
 func (d *decoder) request() Request {
 	switch requestKind(d.Byte()) {
 	case kindPut:
@@ -189,7 +190,7 @@ func (d *decoder) request() Request {
 	}
 }
 
-// nextPut returns room for one more put.
+// nextPut returns the next preallocated Put.
 func (d *decoder) nextPut() *Put {
 	if len(d.puts) == 0 {
 		d.puts = make([]Put, min(d.remaining, 128))

@@ -16,7 +16,7 @@ type Delete struct {
 	PrevKV bool
 }
 
-// DeleteResult answers Delete.
+// DeleteResult is the result of Delete.
 type DeleteResult struct {
 	Revision int64
 	Deleted  int64
@@ -38,7 +38,7 @@ func (r *Delete) decode(d *decoder) Request {
 	return r
 }
 
-// encodeOp appends everything but the space: an operation in a transaction has none.
+// encodeOp encodes everything except the space, which operations in a transaction do not have.
 func (r *Delete) encodeOp(b []byte) []byte { return appendSpan(append(b, flag(r.PrevKV, 1)), r.Span) }
 
 func (r *Delete) decodeOp(d *decoder) { r.PrevKV, r.Span = d.Flags(1) != 0, d.span() }

@@ -10,23 +10,24 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// The format of commands is docs/formats/command.md.
+// The command format is described in docs/formats/command.md.
 const (
 	batchVersion = 1
-	timeOffset   = 1 // bytes [1:9] of a batch are the leader's time
+	timeOffset   = 1 // bytes [1:9] of a batch hold the leader's time
 	timeEnd      = timeOffset + 8
 
-	fewPrincipals = 8 // up to this number a linear search finds a principal
+	fewPrincipals = 8 // maximum table size for which a linear search is used
 )
 
-// ErrEncode is returned for requests that cannot be encoded: nil, an operation with two fields set, a transaction nested too
-// deeply, a proposal without member or sequence. Validate refuses all such requests.
-var ErrEncode = errors.New("request has no encoding")
+// ErrEncode is returned for input that cannot be encoded: a nil request, an operation with more
+// than one field set, a transaction that is nested too deeply, or a proposal without a member or
+// sequence number. Validate rejects all such requests.
+var ErrEncode = errors.New("cannot encode request")
 
 // EncodeBatch encodes calls for the log. Bytes [1:9] are zero until StampBatch sets them.
 func EncodeBatch(p Proposal, calls []Call) ([]byte, error) {
 	if p.Member == 0 || p.Seq == 0 {
-		return nil, fmt.Errorf("%w: proposal without member or sequence", ErrEncode)
+		return nil, fmt.Errorf("%w: proposal has no member ID or sequence number", ErrEncode)
 	}
 	size := 64
 	for i := range calls {
@@ -57,8 +58,8 @@ func EncodeBatch(p Proposal, calls []Call) ([]byte, error) {
 	return b, nil
 }
 
-// principalTable returns the distinct principals of calls in order of appearance. Unless there is only one, it also returns the
-// index in this table for each call.
+// principalTable returns the distinct principals of calls in order of appearance. If there is more
+// than one, it also returns each call's index into that table.
 func principalTable(calls []Call) ([]policy.Principal, []uint32) {
 	if len(calls) == 0 {
 		return nil, nil
@@ -103,7 +104,7 @@ func findPrincipal(table []policy.Principal, seen map[policy.Principal]uint32, w
 	return uint32(at), at >= 0
 }
 
-// appendRequest appends r's number and its encoding.
+// appendRequest appends r's kind and its encoding.
 func appendRequest(b []byte, r Request) ([]byte, error) {
 	if r == nil {
 		return nil, fmt.Errorf("%w: nil request", ErrEncode)
@@ -111,8 +112,8 @@ func appendRequest(b []byte, r Request) ([]byte, error) {
 	return r.encode(append(b, byte(r.kind())))
 }
 
-// StampBatch writes the leader's time into a batch, in milliseconds since 1970. It does not change data that is too short for a
-// batch.
+// StampBatch writes the leader's time into a batch, in Unix milliseconds. It does nothing if data
+// is too short to be a batch.
 func StampBatch(data []byte, unixMilli int64) {
 	if len(data) >= timeEnd {
 		binary.BigEndian.PutUint64(data[timeOffset:timeEnd], uint64(unixMilli))
@@ -152,9 +153,9 @@ func appendStrings(b []byte, list []string) []byte {
 	return b
 }
 
-// Encodings for the end of a span; they share a varint with the length of its start.
+// Encodings of the end of a span. They share a varint with the length of the span's start.
 const (
-	spanSingle = iota // the start is followed by a zero byte, so that start and end alias the entry
+	spanSingle = iota // the start is followed by a zero byte, so that both start and end can alias the entry
 	spanOpen
 	spanBounded
 )

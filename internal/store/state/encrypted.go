@@ -17,15 +17,17 @@ import (
 
 const kindEncrypted requestKind = 13
 
-// Encrypted is a write to SpaceEtcd. The proposer has encrypted its values with the encryption configuration that was in force at
-// Epoch. Apply refuses it with ErrEncryptionChanged if another configuration is in force by then, and also refuses a write in plain
-// text while a configuration is in force. So no value is ever stored by the rules of a former configuration.
+// Encrypted is a write to SpaceEtcd whose values the proposer encrypted with the configuration that
+// was active at Epoch. Apply rejects it with ErrEncryptionChanged if a different configuration has
+// become active, and likewise rejects a plaintext write while a configuration is active. As a
+// result, no value is ever stored under an outdated configuration.
 type Encrypted struct {
-	Epoch   int64   // revision in SpaceCA of the configuration in force; 0: there was none
-	Request Request // a *Put or a *Txn of SpaceEtcd
+	Epoch   int64   // SpaceCA revision of the active configuration; 0 if there was none
+	Request Request // a *Put or *Txn on SpaceEtcd
 }
 
-// EncryptionLevel is the feature level from which on members may declare an encryption configuration.
+// EncryptionLevel is the first feature level at which members may declare an encryption
+// configuration.
 const EncryptionLevel uint32 = 2
 
 func (*Encrypted) kind() requestKind   { return kindEncrypted }
@@ -35,7 +37,8 @@ func (*Encrypted) space() mvcc.SpaceID { return mvcc.SpaceEtcd }
 
 func (e *Encrypted) size() int { return 12 + Size(e.Request) }
 
-// mustBeEncrypted reports whether r may write values that an encryption configuration covers. Core encrypts the same requests.
+// mustBeEncrypted reports whether r may write values that an encryption configuration covers.
+// Package core encrypts the same set of requests.
 func mustBeEncrypted(r Request) bool {
 	switch r := r.(type) {
 	case *Put:
@@ -88,11 +91,11 @@ func (e *Encrypted) apply(a *application) (any, *fault.Error, error) {
 		return nil, nil, err
 	}
 	t, ok := e.Request.(*Txn)
-	if !ok || now == nil || !comparesValues(t) { // nothing is decrypted here: a member that cannot decrypt must decide like the others
+	if !ok || now == nil || !comparesValues(t) { // no decryption here, so a member that cannot decrypt gets the same result
 		return e.Request.apply(a)
 	}
 	if errors.Is(now.Err, ErrSecretPending) {
-		a.encryptionChanged = true // it may have come since
+		a.encryptionChanged = true // the secret may have arrived in the meantime
 		if now, err = a.encryptionNow(); err != nil {
 			return nil, nil, err
 		}
@@ -116,42 +119,49 @@ func (e *Encrypted) apply(a *application) (any, *fault.Error, error) {
 	return a.follow(w, t, path)
 }
 
-// ErrSecretPending is returned by Options.Unseal for a row that other members may be able to open. An entry that depends on the row is not
-// applied then: to refuse it here would lose a write that the others make.
-var ErrSecretPending = errors.New("this member has not learnt the present cluster secret from another one yet")
+// ErrSecretPending is returned by Options.Unseal for a row that this member cannot decrypt yet,
+// although other members may be able to. An entry that depends on the row is not applied, because
+// rejecting it here would lose a write that the other members apply.
+var ErrSecretPending = errors.New("this member has not yet received the current cluster secret from another member")
 
-// Faults of encrypted writes.
+// Errors for encrypted writes.
 var (
-	// ErrEncryptionChanged says that nothing was written: core encrypts and proposes the request again.
+	// ErrEncryptionChanged means that nothing was written. Package core encrypts the request again
+	// and retries it.
 	ErrEncryptionChanged = fault.New(fault.Conflict, "the encryption configuration has changed meanwhile")
-	// ErrEncryptionUnreadable refuses every request about values of SpaceEtcd while the configuration cannot be decrypted.
+	// ErrEncryptionUnreadable is returned for every request that involves SpaceEtcd values while
+	// the configuration cannot be decrypted.
 	ErrEncryptionUnreadable = fault.New(fault.Corrupt, "the encryption configuration cannot be opened").
-				WithHint("the log of a member says why; start a member with the right --encryption-provider-config to declare it anew")
+				WithHint("check a member's log for the cause, then start a member with the correct --encryption-provider-config to declare the configuration again")
 	ErrValueRange = fault.New(fault.Unsupported, "the values of a range cannot be compared while an encryption configuration covers it").
-			WithHint("compare the value of one key, or versions and revisions")
+			WithHint("compare the value of a single key, or compare versions or revisions")
 	ErrValueOrder = fault.New(fault.Unsupported, "keys in a transaction cannot be sorted by value while an encryption configuration covers them").
-			WithHint("sort by key or revision, or read them outside of a transaction")
+			WithHint("sort by key or revision, or read the keys outside a transaction")
 )
 
-// Encryption is the encryption configuration at one place of the log. It is immutable.
+// Encryption is the encryption configuration at one position in the log. It is immutable.
 type Encryption struct {
-	// Epoch is the revision of the row that holds the configuration in force; 0: every member has withdrawn its configuration.
+	// Epoch is the revision of the row that holds the active configuration. It is 0 if every member
+	// has withdrawn its configuration.
 	Epoch int64
-	// Set encrypts and decrypts values. If no configuration is in force, it stores everything in plain text and refuses to read
-	// values that the store has encrypted. Values that clients have encrypted pass unchanged.
-	// It is nil if the row cannot be decrypted: then Err says why, and no value of SpaceEtcd is served.
+	// Set encrypts and decrypts values. If no configuration is active, it stores everything in
+	// plaintext and fails to read values that the store encrypted. Values encrypted by clients pass
+	// through unchanged. Set is nil if the row cannot be decrypted; in that case Err holds the
+	// reason, and no SpaceEtcd values are served.
 	Set *k8sencrypt.Set
 	Err error
-	// Member declared the configuration that is in force.
+	// Member is the ID of the member that declared the active configuration.
 	Member uint64
-	// Declared counts the members that declare a configuration, Same those that declare the one in force.
+	// Declared is the number of members that declare a configuration. Same is the number of members
+	// that declare the active configuration.
 	Declared, Same int
 
-	strict *k8sencrypt.Set // Set without transform.Set.Passing
+	strict *k8sencrypt.Set // Set without k8sencrypt.Set.Passing
 }
 
-// At returns the Set for commands in the log at a feature level. Members of earlier releases cannot
-// read a foreign value that is stored unchanged, and must decide comparisons like all others.
+// At returns the Set to use for log commands at the given feature level. Members running earlier
+// releases cannot read a client-encrypted value that is stored unchanged, and all members must
+// evaluate comparisons identically.
 func (e *Encryption) At(level uint32) *k8sencrypt.Set {
 	if level < HistoryLevel {
 		return e.strict
@@ -159,34 +169,35 @@ func (e *Encryption) At(level uint32) *k8sencrypt.Set {
 	return e.Set
 }
 
-// use puts set in force. previous is the result of previousKeys.
+// use makes set the active Set. previous is the result of previousKeys.
 func (e *Encryption) use(set *k8sencrypt.Set, previous []string) {
 	e.strict, e.Set = set, set.Passing(previous)
 }
 
-// The rows of the configuration, in SpaceCA.
+// The SpaceCA rows that hold the encryption configuration.
 const (
-	EncryptionRows      = secretPrefix + "encryption/" // member as 16 hex digits -> sealed EncryptionRow
+	EncryptionRows      = secretPrefix + "encryption/" // member ID as 16 hex digits -> encrypted EncryptionRow
 	encryptionPurpose   = "encryption configuration"
-	encryptionPrefixKey = "encryption/prefix" // holds the prefix of the keys; written with the first row, so that a withdrawn configuration differs from none
-	encryptionKeysKey   = "encryption/keys"   // the key prefixes of all configurations so far, one a line; written with encryptionPrefixKey
+	encryptionPrefixKey = "encryption/prefix" // the key prefix; written with the first row to distinguish a withdrawn configuration from none
+	encryptionKeysKey   = "encryption/keys"   // key prefixes of all past configurations, one per line; written with encryptionPrefixKey
 )
 
 // EncryptionRow is the configuration that one member declares.
 type EncryptionRow struct {
-	Prefix string          `json:"prefix"` // of the keys of the store
+	Prefix string          `json:"prefix"` // prefix of the keys in the store
 	Config json.RawMessage `json:"config"` // the canonical form
 }
 
-// EncryptionKey returns the key in SpaceCA under which a member declares its configuration. The value is sealed for this key and
-// for EncryptionPurpose.
+// EncryptionKey returns the SpaceCA key under which a member declares its configuration. The value
+// is encrypted and bound to this key and to EncryptionPurpose.
 func EncryptionKey(member uint64) []byte { return fmt.Appendf(nil, EncryptionRows+"%016x", member) }
 
-// EncryptionPrefixKey returns the key in SpaceCA that holds the prefix of the Kubernetes keys, once a configuration was declared.
+// EncryptionPrefixKey returns the SpaceCA key that holds the prefix of the Kubernetes keys once a
+// configuration has been declared.
 func EncryptionPrefixKey() []byte { return []byte(encryptionPrefixKey) }
 
-// EncryptionRecord returns the writes that record the prefix of set, and its keys as all those that
-// the store may have used. They accompany every declaration.
+// EncryptionRecord returns the writes that accompany every declaration. They record the prefix of
+// set, and record its encryption keys as the complete list of keys that the store may have used.
 func EncryptionRecord(set *k8sencrypt.Set) []Op {
 	return []Op{
 		{Put: &Put{Space: mvcc.SpaceCA, Key: EncryptionPrefixKey(), Value: set.Prefix()}},
@@ -194,8 +205,8 @@ func EncryptionRecord(set *k8sencrypt.Set) []Op {
 	}
 }
 
-// previousKeys reads the keys that EncryptionRecord has recorded. An earlier release writes the
-// prefix row, mark, alone; the keys are unknown then.
+// previousKeys reads the keys recorded by EncryptionRecord. Earlier releases write only the prefix
+// row (mark), in which case the keys are unknown.
 func previousKeys(read caReader, mark *mvcc.KV) ([]string, error) {
 	page, err := read(mvcc.Query{Span: storage.KeySpan([]byte(encryptionKeysKey)), Limit: 1, NoCount: true})
 	if err != nil || len(page.KVs) == 0 || page.KVs[0].ModRevision != mark.ModRevision {
@@ -204,13 +215,13 @@ func previousKeys(read caReader, mark *mvcc.KV) ([]string, error) {
 	return strings.FieldsFunc(string(page.KVs[0].Value), func(r rune) bool { return r == '\n' }), nil
 }
 
-// EncryptionPurpose returns the purpose that a configuration's row is sealed for.
+// EncryptionPurpose returns the purpose string that an encrypted configuration row is bound to.
 func EncryptionPurpose() string { return encryptionPurpose }
 
-// Encryption returns the encryption configuration; nil if none was ever declared.
+// Encryption returns the encryption configuration, or nil if none has ever been declared.
 func (m *Machine) Encryption() *Encryption { return m.encryption.Load() }
 
-// caReader reads SpaceCA, either the published state or the one that the current batch is building.
+// caReader reads SpaceCA from either the published state or the batch being built.
 type caReader func(q mvcc.Query) (mvcc.Page, error)
 
 // loadEncryption builds the configuration from its rows. It ignores rows of removed members.
@@ -252,7 +263,7 @@ func (m *Machine) loadEncryption(read caReader, cluster *clusterView) (*Encrypti
 	}
 	config, err := k8sencrypt.Parse(own.Config)
 	if err != nil {
-		e.Err = fmt.Errorf("the configuration of member %x: %w", e.Member, err)
+		e.Err = fmt.Errorf("configuration of member %x: %w", e.Member, err)
 		return e, nil
 	}
 	e.use(k8sencrypt.NewSet(config, own.Prefix), previous)
@@ -268,14 +279,14 @@ func (m *Machine) loadEncryption(read caReader, cluster *clusterView) (*Encrypti
 func (m *Machine) openRow(kv *mvcc.KV) (EncryptionRow, error) {
 	var row EncryptionRow
 	if m.unseal == nil {
-		return row, errors.New("this machine was opened without the cluster's secret")
+		return row, errors.New("the state machine was opened without the cluster secret")
 	}
 	plain, err := m.unseal(encryptionPurpose, string(kv.Key), kv.Value)
 	if err == nil {
 		err = json.Unmarshal(plain, &row)
 	}
 	if err != nil {
-		return row, fmt.Errorf("the row %s: %w", kv.Key, err)
+		return row, fmt.Errorf("row %s: %w", kv.Key, err)
 	}
 	return row, nil
 }
@@ -286,7 +297,7 @@ func isEncryptionKey(key []byte) bool {
 		string(key) == encryptionPrefixKey || string(key) == encryptionKeysKey
 }
 
-// encryptionNow returns the configuration in force at this place of the log.
+// encryptionNow returns the configuration that is active at the current log position.
 func (a *application) encryptionNow() (*Encryption, error) {
 	if !a.encryptionChanged {
 		return a.encryption, nil
@@ -299,7 +310,8 @@ func (a *application) encryptionNow() (*Encryption, error) {
 	return e, nil
 }
 
-// checkEncryption refuses a write that was not encrypted with the configuration in force at this place of the log.
+// checkEncryption rejects a write that was not encrypted with the configuration that is active at
+// the current log position.
 func (a *application) checkEncryption(r Request) (*fault.Error, error) {
 	if a.encryption == nil && !a.encryptionChanged {
 		if e, ok := r.(*Encrypted); ok && e.Epoch != 0 {
@@ -344,14 +356,15 @@ func comparesValues(t *Txn) bool {
 	return false
 }
 
-// errUnreadable marks a value that cannot be decrypted: this refuses the request and is no failure of the storage.
+// errUnreadable marks a value that cannot be decrypted. It rejects the request and is not a storage
+// failure.
 var errUnreadable = errors.New("value cannot be decrypted")
 
-// decryptedView decrypts the values of a view, for comparisons.
+// decryptedView wraps a view and decrypts its values for comparisons.
 type decryptedView struct {
 	view
 	set    *k8sencrypt.Set
-	sealed bool // the values in the comparisons are encrypted too, as in the log
+	sealed bool // the comparison operands are also encrypted, as they are in the log
 }
 
 // Get implements view.
@@ -372,7 +385,7 @@ func (o decryptedView) open(key, stored []byte) ([]byte, error) {
 	return plain, nil
 }
 
-// wanted returns the comparison with its own value in plain text.
+// wanted returns the comparison with its operand decrypted.
 func (o decryptedView) wanted(c *Compare) (*Compare, error) {
 	if c.Target != CompareValue {
 		return c, nil
@@ -392,7 +405,7 @@ func (o decryptedView) wanted(c *Compare) (*Compare, error) {
 	return &plain, err
 }
 
-// Covers reports whether a configuration covers some key of span.
+// Covers reports whether a configuration covers any key in span.
 func Covers(set *k8sencrypt.Set, span storage.Span) bool {
 	prefix := set.Prefix()
 	end := append([]byte(nil), prefix...)
@@ -400,8 +413,9 @@ func Covers(set *k8sencrypt.Set, span storage.Span) bool {
 	return span.Overlaps(storage.Span{Start: prefix, End: end})
 }
 
-// EncryptionInForce returns the configuration in force (an EncryptionRow in JSON) as its member declared it; nil if there is none. A
-// restored cluster needs it, because that member does not exist there.
+// EncryptionInForce returns the active configuration as it was declared (an EncryptionRow in JSON),
+// or nil if there is none. A restored cluster needs it, because the declaring member does not exist
+// in that cluster.
 func (m *Machine) EncryptionInForce() ([]byte, error) {
 	e := m.Encryption()
 	if e == nil || e.Epoch == 0 {

@@ -2,7 +2,8 @@ package state
 
 import "holdfast.dev/holdfast/internal/base/fault"
 
-// Faults of requests. Where etcd has the same fault, the reason is its text without the prefix "etcdserver: ".
+// Request errors. Where etcd has the same error, the reason is etcd's text without the "etcdserver:
+// " prefix.
 var (
 	ErrEmptyKey      = fault.New(fault.Invalid, "key is not provided")
 	ErrKeyNotFound   = fault.New(fault.Invalid, "key not found")
@@ -15,19 +16,20 @@ var (
 	ErrNoSpace       = fault.New(fault.Exhausted, "database space exceeded")
 	ErrCorrupt       = fault.New(fault.Corrupt, "corrupt cluster")
 
-	// ErrReadTooMuch refuses a request that would read more than MaxTxnRead.
-	ErrReadTooMuch = fault.New(fault.Invalid, "request is too large").WithHint("its answer would be too large: ask for less at once")
-	// ErrEntryReadTooMuch refuses a request because the other requests of its entry leave too little of MaxEntryRead.
+	// ErrReadTooMuch is returned for a request that would read more than MaxTxnRead.
+	ErrReadTooMuch = fault.New(fault.Invalid, "request is too large").WithHint("the response would be too large; request less data at a time")
+	// ErrEntryReadTooMuch is returned when the other requests in the same entry leave too little of
+	// MaxEntryRead for a request.
 	ErrEntryReadTooMuch = fault.New(fault.Exhausted, "too many requests")
 
 	ErrUnknownSpace = fault.New(fault.Invalid, "unknown space")
 	ErrMalformed    = fault.New(fault.Invalid, "malformed request")
 	ErrFeatureLevel = fault.New(fault.Unsupported, "request needs a higher feature level than the cluster has")
-	ErrLevelLocked  = fault.New(fault.Conflict, "feature level is not above the present one, or a member does not know it")
+	ErrLevelLocked  = fault.New(fault.Conflict, "feature level is not above the current level, or a member does not support it")
 	ErrRevoked      = fault.New(fault.Denied, "certificate is revoked")
 )
 
-// Faults of the user store.
+// Auth store errors.
 var (
 	ErrPermissionDenied     = fault.New(fault.Denied, "permission denied")
 	ErrUserEmpty            = fault.New(fault.Invalid, "user name is empty")
@@ -45,7 +47,7 @@ var (
 	ErrPermissionNotGranted = fault.New(fault.Conflict, "permission is not granted to the role")
 )
 
-// Faults of membership changes.
+// Membership change errors.
 var (
 	ErrMemberExists     = fault.New(fault.Conflict, "member ID already exist")
 	ErrMemberNotFound   = fault.New(fault.NotFound, "member not found")
@@ -56,5 +58,5 @@ var (
 	ErrNotEnoughStarted = fault.New(fault.Conflict, "re-configuration failed due to not enough started members")
 	ErrLastVoter        = fault.New(fault.Conflict, "the last voting member cannot be removed")
 	ErrInvalidMember    = fault.New(fault.Invalid, "given member URLs are invalid")
-	ErrDuplicate        = fault.New(fault.Conflict, "proposal was applied before")
+	ErrDuplicate        = fault.New(fault.Conflict, "proposal was already applied")
 )

@@ -9,24 +9,26 @@ import (
 	"holdfast.dev/holdfast/internal/base/faultinject"
 )
 
-// Raft guarantees that two logs with the same index and term are equal only while no member loses
-// data. A sole member that is started from an older copy of its data directory wins the same term
-// again and writes other entries at the same indexes. From HistoryLevel on, the state therefore
-// keeps a digest of all entries, which backups and standbys compare before they continue a log.
+// Raft guarantees that two logs with the same index and term are identical, but only as long as no
+// member loses data. A single member that is started from an older copy of its data directory wins
+// the same term again and writes different entries at the same indexes. Starting at HistoryLevel,
+// the state therefore keeps a digest of all entries, which backups and standbys compare before they
+// continue a log.
 //
-// The digest detects accidents, not forgeries: files and connections are authenticated separately.
+// The digest detects accidental divergence, not tampering. Files and connections are authenticated
+// separately.
 
 // Position identifies a log entry together with the history that leads to it.
 type Position struct {
 	Index, Term uint64
 	// Digest covers every entry since the cluster reached HistoryLevel. It is 0 before that.
 	Digest uint64
-	// Origin is the Digest after the first entry of Term that has data. That entry contains a
-	// random number, so Origin tells apart two leaders that won the same term. It is 0 until then.
+	// Origin is the Digest after the first non-empty entry of Term, and 0 before that entry. The
+	// entry contains a random number, so Origin distinguishes two leaders that won the same term.
 	Origin uint64
 }
 
-// Next returns the position after e, which is the entry that follows p.
+// Next returns the position after e, which must be the entry that follows p.
 func (p Position) Next(e Entry) Position {
 	if p.Digest == 0 {
 		return Position{Index: e.Index, Term: e.Term}
@@ -69,13 +71,13 @@ func (a *application) advance(e *Entry) {
 
 func termKey(term uint64) []byte { return idKey(tableTerm, term) }
 
-// Head is the newest applied entry of a machine.
+// Head describes the last entry that a machine has applied.
 type Head struct {
 	Position
-	Revision int64 // of SpaceEtcd
+	Revision int64 // revision of SpaceEtcd
 }
 
-// Head returns the newest applied entry. It may be called while Apply runs.
+// Head returns the last applied entry. It may be called concurrently with Apply.
 func (m *Machine) Head() (Head, error) {
 	s, err := m.NewSnapshot()
 	if err != nil {
@@ -84,8 +86,8 @@ func (m *Machine) Head() (Head, error) {
 	return Head{s.info.Position(), s.info.Revision}, s.Close()
 }
 
-// EndOfTerm returns the position of the last entry of a term that has ended. The result is zero if
-// this history has no such term from HistoryLevel on.
+// EndOfTerm returns the position of the last entry of a completed term. It returns the zero
+// Position if no such term has been recorded since the cluster reached HistoryLevel.
 func (m *Machine) EndOfTerm(term uint64) (Position, error) {
 	value, ok, err := m.engine.Get(termKey(term), nil)
 	if err != nil || !ok {

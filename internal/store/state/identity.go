@@ -7,11 +7,12 @@ import (
 	"strconv"
 )
 
-// MemberID derives the id of a member that starts with the cluster, as etcd does: the first bytes of the SHA-1 of its peer
-// URLs, sorted, and the cluster token. The id names a member and does not authenticate it.
+// MemberID derives the ID of an initial cluster member as etcd does: from the first bytes of the
+// SHA-1 hash of its sorted peer URLs and the cluster token. The ID identifies a member but does not
+// authenticate it.
 func MemberID(peerURLs []string, token string) uint64 { return memberID(peerURLs, token, "") }
 
-// MemberIDAt derives the id of a member that is added to a running cluster, at a time in seconds since 1970.
+// MemberIDAt derives the ID of a member that is added to a running cluster at the given Unix time.
 func MemberIDAt(peerURLs []string, token string, unixSeconds int64) uint64 {
 	return memberID(peerURLs, token, strconv.FormatInt(unixSeconds, 10))
 }
@@ -25,7 +26,7 @@ func memberID(peerURLs []string, token, suffix string) uint64 {
 	return nonZero(h.Sum(nil))
 }
 
-// ClusterID derives the id of a cluster from the ids of the members that start with it, as etcd does.
+// ClusterID derives the ID of a cluster from the IDs of its initial members, as etcd does.
 func ClusterID(members []uint64) uint64 {
 	var b []byte
 	for _, id := range slices.Sorted(slices.Values(members)) {
@@ -35,7 +36,7 @@ func ClusterID(members []uint64) uint64 {
 	return nonZero(sum[:])
 }
 
-// nonZero takes an id from a hash. 0 means "no member", so it becomes 1.
+// nonZero converts a hash to an ID. It maps 0, which means "no member", to 1.
 func nonZero(sum []byte) uint64 {
 	return max(binary.BigEndian.Uint64(sum), 1)
 }

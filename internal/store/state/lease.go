@@ -16,7 +16,7 @@ const (
 	kindLeaseCheckpoint requestKind = 7
 )
 
-// MaxLeaseTTL is etcd's bound, in seconds.
+// MaxLeaseTTL is etcd's maximum lease TTL in seconds.
 const MaxLeaseTTL = 9_000_000_000
 
 // LeaseGrant creates a lease. TTL is in seconds.
@@ -25,7 +25,7 @@ type LeaseGrant struct {
 	TTL int64
 }
 
-// LeaseResult answers LeaseGrant.
+// LeaseResult is the result of LeaseGrant.
 type LeaseResult struct {
 	ID, TTL int64
 }
@@ -60,10 +60,10 @@ func (r *LeaseGrant) validate() *fault.Error {
 	return nil
 }
 
-func (*LeaseGrant) cost() int64 { return 64 } // as etcd estimates it
+func (*LeaseGrant) cost() int64 { return 64 } // etcd's estimate
 
 func (r *LeaseGrant) apply(a *application) (any, *fault.Error, error) {
-	ttl := max(r.TTL, 1) // core raises it to the minimum, which depends on the election timeout
+	ttl := max(r.TTL, 1) // package core enforces the real minimum, which depends on the election timeout
 	if err := a.writer(mvcc.SpaceEtcd).GrantLease(r.ID, ttl); err != nil {
 		f, err := refusal(err)
 		return nil, f, err
@@ -76,18 +76,19 @@ func (a *application) leaseEffect(op LeaseOp, id, ttl int64) {
 	a.out.Effects.Leases = append(a.out.Effects.Leases, LeaseEffect{Op: op, ID: id, TTL: ttl})
 }
 
-// LeaseRevoke deletes leases and the keys attached to them: one revision for each lease that had keys. With Expired set,
-// a lease that does not exist any more is skipped, and only the System principal may send it.
+// LeaseRevoke deletes leases and their attached keys. It creates one revision for each lease that
+// had keys. If Expired is set, leases that no longer exist are skipped, and only the System
+// principal may send the request.
 type LeaseRevoke struct {
 	IDs     []int64
 	Expired bool
 }
 
-// RevokeResult answers LeaseRevoke and LeaseCheckpoint.
+// RevokeResult is the result of LeaseRevoke and LeaseCheckpoint.
 type RevokeResult struct {
 	Revision int64
-	Leases   int   // leases that existed
-	Keys     int64 // keys that were deleted with them
+	Leases   int   // number of leases that existed
+	Keys     int64 // number of keys deleted with the leases
 }
 
 func (*LeaseRevoke) kind() requestKind   { return kindLeaseRevoke }
@@ -140,7 +141,8 @@ func (r *LeaseRevoke) validate() *fault.Error {
 
 func (*LeaseRevoke) cost() int64 { return 0 }
 
-// apply removes leases with their keys, one revision for each lease that had keys. Unless Expired is set, all of them must exist.
+// apply deletes the leases and their keys, creating one revision for each lease that had keys.
+// Unless Expired is set, all leases must exist.
 func (r *LeaseRevoke) apply(a *application) (any, *fault.Error, error) {
 	w := a.writer(mvcc.SpaceEtcd)
 	present := make([]int64, 0, len(r.IDs))
@@ -179,7 +181,8 @@ func (r *LeaseRevoke) apply(a *application) (any, *fault.Error, error) {
 	return result, nil, nil
 }
 
-// LeaseCheckpoint records the remaining seconds of leases, so that they do not start again with their full TTL at a new leader.
+// LeaseCheckpoint records the remaining TTL of leases in seconds, so that a new leader does not
+// reset them to their full TTL.
 type LeaseCheckpoint struct {
 	Remaining map[int64]int64
 }
@@ -187,7 +190,7 @@ type LeaseCheckpoint struct {
 func (*LeaseCheckpoint) kind() requestKind   { return kindLeaseCheckpoint }
 func (*LeaseCheckpoint) level() uint32       { return FirstLevel }
 func (*LeaseCheckpoint) name() string        { return "lease checkpoint" }
-func (*LeaseCheckpoint) space() mvcc.SpaceID { return 0 } // leases are checkpointed while a CORRUPT alarm is raised too
+func (*LeaseCheckpoint) space() mvcc.SpaceID { return 0 } // checkpoints continue during a CORRUPT alarm
 
 func (r *LeaseCheckpoint) size() int { return 16 + 20*len(r.Remaining) }
 
@@ -221,7 +224,7 @@ func (*LeaseCheckpoint) authorize(_ authority, who policy.Principal) (*fault.Err
 func (*LeaseCheckpoint) validate() *fault.Error { return nil }
 func (*LeaseCheckpoint) cost() int64            { return 0 }
 
-// apply records the remaining time of leases. It skips those that do not exist any more.
+// apply records the remaining TTL of each lease. It skips leases that no longer exist.
 func (r *LeaseCheckpoint) apply(a *application) (any, *fault.Error, error) {
 	w := a.writer(mvcc.SpaceEtcd)
 	result := &RevokeResult{}

@@ -9,32 +9,36 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
-// Feature levels. A command is refused while the cluster is below the command's level.
+// Feature levels. A command is rejected while the cluster's level is below the command's level.
 const (
 	FirstLevel uint32 = 1
-	MaxLevel   uint32 = 7 // the highest level that this build knows
+	MaxLevel   uint32 = 7 // the highest level that this build supports
 
-	// StaticLevel is the first level of a cluster that is created with --initial-cluster. There each initial member creates the first
-	// state by itself. One of them may run an earlier release, and all must create the same state, so StaticLevel never changes. The
-	// leader raises the level once all members have published which levels they know.
+	// StaticLevel is the initial level of a cluster created with --initial-cluster. In such a
+	// cluster, each initial member creates the initial state independently. All members must create
+	// the same state even if some run an earlier release, so StaticLevel must never change. The
+	// leader raises the level once all members have published the levels that they support.
 	StaticLevel uint32 = 2
 
-	levelReads uint32 = 2 // MaxTxnRead and MaxEntryRead
-	// LargeRequestLevel is the level from which on a request may be larger than limits.FirstMaxRequest: members that do not know
-	// this level refuse such an entry.
+	levelReads uint32 = 2 // first level that enforces MaxTxnRead and MaxEntryRead
+	// LargeRequestLevel is the first level at which a request may be larger than
+	// limits.FirstMaxRequest. Members that do not support this level reject such an entry.
 	LargeRequestLevel uint32 = 3
-	// RotationLevel is the level from which on the cluster's authority can be replaced: members that do not know this level would go on with
-	// the former one.
+	// RotationLevel is the first level at which the cluster CA can be rotated. Members that do not
+	// support this level would continue to use the previous CA.
 	RotationLevel uint32 = 5
-	// SecretLevel is the level from which on the cluster secret can be replaced: members that do not know this level have one only.
+	// SecretLevel is the first level at which the cluster secret can be rotated. Members that do
+	// not support this level can hold only one secret.
 	SecretLevel uint32 = 6
-	// HistoryLevel is the level from which the state keeps a digest of its history: see Position.
+	// HistoryLevel is the first level at which the state keeps a digest of its history. See
+	// Position.
 	HistoryLevel uint32 = 7
 )
 
 const kindRaiseLevel requestKind = 11
 
-// RaiseLevel raises the cluster's feature level. It is refused while some member has not published that it knows Level.
+// RaiseLevel raises the cluster's feature level. It is rejected until every member has published
+// support for Level.
 type RaiseLevel struct {
 	Level uint32
 }
@@ -62,13 +66,13 @@ func (*RaiseLevel) authorize(_ authority, who policy.Principal) (*fault.Error, e
 func (*RaiseLevel) validate() *fault.Error { return nil }
 func (*RaiseLevel) cost() int64            { return 0 }
 
-// apply raises the feature level if every member has published that it knows the new one.
+// apply raises the feature level if every member has published support for the new level.
 func (r *RaiseLevel) apply(a *application) (any, *fault.Error, error) {
 	if r.Level <= a.cluster.level || r.Level > a.cluster.lowestLevel() {
 		return nil, ErrLevelLocked, nil
 	}
 	if r.Level > a.m.known {
-		return nil, nil, fmt.Errorf("%w: %d, this build knows %d", ErrLevelUnknown, r.Level, a.m.known)
+		return nil, nil, fmt.Errorf("%w: level %d, this build supports %d", ErrLevelUnknown, r.Level, a.m.known)
 	}
 	v := a.clusterEdit()
 	v.level = r.Level
@@ -77,7 +81,8 @@ func (r *RaiseLevel) apply(a *application) (any, *fault.Error, error) {
 	return &PublishResult{Level: v.level}, nil, nil
 }
 
-// lowestLevel is the highest level that every member knows; 0 while one has not published.
+// lowestLevel returns the highest level that all members support, or 0 if a member has not
+// published its level.
 func (v *clusterView) lowestLevel() uint32 {
 	lowest := ^uint32(0)
 	for i := range v.members {
@@ -86,9 +91,9 @@ func (v *clusterView) lowestLevel() uint32 {
 	return lowest
 }
 
-// LowestLevel returns the highest feature level that every member knows; 0 while a member has not published its own. If it is
-// above FeatureLevel, RaiseLevel can raise the cluster to it.
+// LowestLevel returns the highest feature level that all members support, or 0 if a member has not
+// published its level. If the result is above FeatureLevel, RaiseLevel can raise the cluster to it.
 func (m *Machine) LowestLevel() uint32 { return m.cluster.Load().lowestLevel() }
 
-// Takes reports whether r may be proposed at the cluster's feature level.
+// Takes reports whether the cluster's feature level allows r to be proposed.
 func (m *Machine) Takes(r Request) bool { return m.FeatureLevel() >= r.level() }

@@ -1,19 +1,31 @@
-// Package state is the deterministic machine: it decides every request in the log, in log order, and reports the results and
-// effects.
+// Package state implements the deterministic state machine. It applies every request in the Raft
+// log, in log order, and reports the results and effects.
 //
-// Job: the format of commands in the log; the choke point for rights; validation; the semantics of etcd's requests over
-// mvcc; leases, alarms, users and roles, members, feature level; the stream that carries the whole state to another member.
-// Not its job: clocks, randomness, goroutines, files, the network; proposing requests, waiting for them, watching keys.
+// The package defines the command format in the log, the central permission check, request
+// validation, and the semantics of etcd's requests on top of package mvcc. It manages leases,
+// alarms, users, roles, members and the feature level, and defines the snapshot stream that
+// transfers the entire state to another member. It uses no clocks, randomness, goroutines, files or
+// network connections. Proposing requests, waiting for their results and watching keys belong to
+// other packages.
 //
-// Invariants: the same entries give the same rows, results, events and effects on every member, however they are grouped
-// into calls of Apply. One Apply is one storage batch, with the applied index in it, unless a command panics: then each entry
-// has its own batch (poison.go). A failed request changes nothing. A request is flattened, authorized, validated, costed and
-// checked against the state, in that order, before its first write.
+// # Invariants
 //
-// Concurrency: Apply has one caller at a time. Everything else may be called at any time and sees the state after a whole batch.
-// There is no lock: readers load immutable views, and Apply replaces these after its batch is in storage.
+// The same entries produce the same rows, results, events and effects on every member, regardless
+// of how they are grouped into Apply calls. Each Apply call writes one storage batch, which
+// includes the applied index. If a command panics, each entry is written in its own batch instead
+// (see poison.go). A failed request changes nothing. Before its first write, a request is
+// flattened, authorized, validated, costed and checked against the state, in that order.
 //
-// Key schema: rows of the machine start with byte 0, then one byte for the table; see rows.go and docs/formats/state.md.
+// # Concurrency
+//
+// Apply must not be called concurrently with itself. All other methods may be called at any time
+// and see the state as of a complete batch. There are no locks: readers load immutable views, which
+// Apply replaces after its batch has been stored.
+//
+// # Key schema
+//
+// The keys of the machine's metadata rows start with a zero byte, followed by one byte that
+// identifies the table. See rows.go and docs/formats/state.md.
 package state
 
 import (
@@ -27,45 +39,48 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Options are what a machine needs besides its storage.
+// Options configures a Machine.
 type Options struct {
-	// MaxLevel is the highest feature level that this machine knows; 0: the constant MaxLevel. Tests lower it.
+	// MaxLevel is the highest feature level that this machine supports. Zero means the constant
+	// MaxLevel. Tests lower it.
 	MaxLevel uint32
-	// Unseal decrypts a replicated secret of this cluster. Tools that apply nothing may leave it out: then the machine cannot use
-	// an encryption configuration.
+	// Unseal decrypts a replicated secret of this cluster. Tools that apply no entries may leave it
+	// nil, in which case the machine cannot use an encryption configuration.
 	Unseal func(purpose, place string, sealed []byte) ([]byte, error)
-	// TestHook is nil outside of tests. It is called with each key that a command has written, and with the peer URLs in each
-	// membership change, while the command is being applied. Tests let it panic to simulate a defect in the command.
+	// TestHook is nil except in tests. While a command is being applied, it is called with each key
+	// that the command has written, and with the peer URLs of each membership change. Tests make it
+	// panic to simulate a bug in a command.
 	TestHook func(name []byte)
 }
 
-// Errors that end a machine. They are not answers to requests.
+// Fatal errors of a machine. They are never returned as the result of a request.
 var (
-	ErrNotBootstrapped = errors.New("state: the engine holds no state")
-	errBootstrapped    = errors.New("state: the engine already holds a state")
-	ErrGap             = errors.New("state: entries are missing before this one")
+	ErrNotBootstrapped = errors.New("state: the storage engine contains no state")
+	errBootstrapped    = errors.New("state: the storage engine already contains a state")
+	ErrGap             = errors.New("state: gap in log entries")
 	ErrLevelUnknown    = errors.New("state: the cluster has a higher feature level than this build knows")
 	ErrBadRow          = errors.New("state: malformed row")
 	ErrBroken          = errors.New("state: an earlier Apply failed")
 )
 
-// clusterView is the readers' view of the machine's own rows. Apply never changes one: it publishes a new one.
+// clusterView is an immutable view of the machine's cluster metadata. Apply publishes a new view
+// instead of modifying the current view.
 type clusterView struct {
 	cluster uint64
 	level   uint32
 	secure  bool
-	members []memberRow // ascending by ID
-	removed []uint64    // ascending
-	alarms  []Alarm     // ascending by kind, then member
+	members []memberRow // sorted by ID
+	removed []uint64    // sorted
+	alarms  []Alarm     // sorted by kind and then by member
 
-	readOnly *ReadOnly // nil: clients may write
+	readOnly *ReadOnly // nil if the cluster accepts writes
 }
 
-// Machine is the state of one member.
+// Machine is the state machine of one member.
 type Machine struct {
 	engine *storage.Engine
 	spaces [mvcc.SpaceSystem + 1]*mvcc.Space
-	known  uint32 // highest feature level of this build
+	known  uint32 // highest feature level that this build supports
 	limits readLimits
 
 	applied atomic.Uint64
@@ -79,19 +94,20 @@ type Machine struct {
 	// Only Apply uses the fields below.
 	clock       appliedRow
 	windows     windows
-	revoked     bool // a revocation was written at some time: otherwise no certificate needs to be looked up
+	revoked     bool // whether any revocation was ever written; if not, revocation lookups are skipped
 	batch       *storage.Batch
 	broken      error
-	skip        EntryID // the entry to skip; zero: none
+	skip        EntryID // entry to skip, if not zero
 	fixedPanics []fixedPanic
 	testHook    func(name []byte)
 }
 
-// Bootstrap writes the first rows of a cluster into an empty engine. Every initial member must pass the same members, in any
-// order. secure says that peers authenticate each other: only then may replicated secrets exist.
+// Bootstrap writes the initial rows of a cluster into an empty engine. Every initial member must
+// pass the same members, in any order. secure indicates that peers authenticate each other, which
+// is required for storing replicated secrets.
 func Bootstrap(e *storage.Engine, cluster uint64, members []Member, level uint32, secure bool) error {
 	if cluster == 0 || level < FirstLevel || level > MaxLevel {
-		return fmt.Errorf("state: bootstrap of cluster %x at level %d", cluster, level)
+		return fmt.Errorf("state: bootstrap: invalid cluster ID %x or feature level %d", cluster, level)
 	}
 	if _, ok, err := e.Get(clusterKey(), nil); err != nil {
 		return fmt.Errorf("state: bootstrap: %w", err)
@@ -104,7 +120,7 @@ func Bootstrap(e *storage.Engine, cluster uint64, members []Member, level uint32
 	seen := map[uint64]bool{}
 	for _, m := range members {
 		if m.ID == 0 || seen[m.ID] || len(m.PeerURLs) == 0 {
-			return fmt.Errorf("state: bootstrap: member %x is given twice or has no peer URL", m.ID)
+			return fmt.Errorf("state: bootstrap: member %x is a duplicate or has no peer URL", m.ID)
 		}
 		seen[m.ID] = true
 		if !m.Learner {
@@ -125,7 +141,8 @@ func Bootstrap(e *storage.Engine, cluster uint64, members []Member, level uint32
 	return nil
 }
 
-// Open returns the machine whose state is in e. It reads rows of members, users and roles; the number of keys does not matter.
+// Open returns the machine whose state is stored in e. It reads the members, users and roles, so
+// its cost does not depend on the number of keys.
 func Open(e *storage.Engine, o Options) (*Machine, error) {
 	if o.MaxLevel == 0 {
 		o.MaxLevel = MaxLevel
@@ -138,7 +155,8 @@ func Open(e *storage.Engine, o Options) (*Machine, error) {
 	return m, nil
 }
 
-// load reads the rows that the machine keeps in memory. After a panic in Apply it restores them.
+// load reads the rows that the machine keeps in memory. It is also used to restore them after a
+// panic in Apply.
 func (m *Machine) load() error {
 	e := m.engine
 	view, clock, err := loadCluster(e)
@@ -146,7 +164,7 @@ func (m *Machine) load() error {
 		return err
 	}
 	if view.level > m.known {
-		return fmt.Errorf("%w: %d, this build knows %d", ErrLevelUnknown, view.level, m.known)
+		return fmt.Errorf("%w: level %d, this build supports %d", ErrLevelUnknown, view.level, m.known)
 	}
 	auth, err := loadAuth(e)
 	if err != nil {
@@ -161,7 +179,7 @@ func (m *Machine) load() error {
 	}
 	for _, id := range mvcc.Spaces() {
 		if m.spaces[id] != nil {
-			continue // its data in memory changes only after a batch is in storage
+			continue // a space's in-memory data changes only after a batch has been stored
 		}
 		if m.spaces[id], err = mvcc.OpenSpace(e, id); err != nil {
 			return fmt.Errorf("state: open space %d: %w", id, err)
@@ -183,7 +201,8 @@ func (m *Machine) load() error {
 	return nil
 }
 
-// Close releases the machine's resources; the engine stays open. No other method may run at the same time or afterwards.
+// Close releases the machine's resources but leaves the engine open. No other method may be called
+// during or after Close.
 func (m *Machine) Close() error {
 	if m.batch == nil {
 		return nil
@@ -193,7 +212,7 @@ func (m *Machine) Close() error {
 	return err
 }
 
-// Space returns one of the keyspaces, nil for an unknown id.
+// Space returns the keyspace with the given ID, or nil if the ID is unknown.
 func (m *Machine) Space(id mvcc.SpaceID) *mvcc.Space {
 	if int(id) >= len(m.spaces) {
 		return nil
@@ -201,16 +220,17 @@ func (m *Machine) Space(id mvcc.SpaceID) *mvcc.Space {
 	return m.spaces[id]
 }
 
-// Engine returns the machine's storage.
+// Engine returns the machine's storage engine.
 func (m *Machine) Engine() *storage.Engine { return m.engine }
 
 // Applied returns the index of the last applied entry.
 func (m *Machine) Applied() uint64 { return m.applied.Load() }
 
-// Time returns the time of the last applied entry, in milliseconds of Unix time. It must not be called while Apply runs.
+// Time returns the time of the last applied entry in Unix milliseconds. It must not be called
+// concurrently with Apply.
 func (m *Machine) Time() int64 { return m.clock.time }
 
-// ClusterID returns the cluster's id.
+// ClusterID returns the cluster's ID.
 func (m *Machine) ClusterID() uint64 { return m.cluster.Load().cluster }
 
 // FeatureLevel returns the cluster's feature level.
@@ -219,7 +239,7 @@ func (m *Machine) FeatureLevel() uint32 { return m.cluster.Load().level }
 // Secure reports whether the cluster was created with authenticated peers.
 func (m *Machine) Secure() bool { return m.cluster.Load().secure }
 
-// Members returns every member, ascending by ID. The caller must not change the slices in it.
+// Members returns all members, sorted by ID. The caller must not modify their slices.
 func (m *Machine) Members() []Member { return m.cluster.Load().list() }
 
 func (v *clusterView) list() []Member {
@@ -230,7 +250,7 @@ func (v *clusterView) list() []Member {
 	return list
 }
 
-// Member returns one member.
+// Member returns the member with the given ID.
 func (m *Machine) Member(id uint64) (Member, bool) {
 	row := m.cluster.Load().member(id)
 	if row == nil {
@@ -239,7 +259,8 @@ func (m *Machine) Member(id uint64) (Member, bool) {
 	return row.Member, true
 }
 
-// MemberLevel returns the highest feature level that a member has published; 0 if it has published none yet.
+// MemberLevel returns the highest feature level that a member has published, or 0 if it has not
+// published a level yet.
 func (m *Machine) MemberLevel(id uint64) uint32 {
 	row := m.cluster.Load().member(id)
 	if row == nil {
@@ -248,13 +269,15 @@ func (m *Machine) MemberLevel(id uint64) uint32 {
 	return row.level
 }
 
-// Removed reports whether a member with this id was removed from the cluster. Such an id is never used again.
+// Removed reports whether the member with this ID was removed from the cluster. A removed ID is
+// never reused.
 func (m *Machine) Removed(id uint64) bool {
 	_, ok := slices.BinarySearch(m.cluster.Load().removed, id)
 	return ok
 }
 
-// ConfState returns the ids of the voters and of the learners, ascending. Raft starts with them.
+// ConfState returns the sorted IDs of the voters and of the learners. Raft uses them as its initial
+// configuration.
 func (m *Machine) ConfState() (voters, learners []uint64) { return m.cluster.Load().confState() }
 
 func (v *clusterView) confState() (voters, learners []uint64) {
@@ -268,10 +291,11 @@ func (v *clusterView) confState() (voters, learners []uint64) {
 	return voters, learners
 }
 
-// Alarms returns every raised alarm, by kind, then member. The caller must not change them.
+// Alarms returns all raised alarms, sorted by kind and then by member. The caller must not modify
+// the slice.
 func (m *Machine) Alarms() []Alarm { return m.cluster.Load().alarms }
 
-// HasAlarm reports whether some member has raised kind.
+// HasAlarm reports whether any member has an alarm of the given kind.
 func (m *Machine) HasAlarm(kind AlarmKind) bool { return m.cluster.Load().alarmed(kind) }
 
 func (v *clusterView) alarmed(kind AlarmKind) bool {
@@ -283,10 +307,10 @@ func (v *clusterView) alarmed(kind AlarmKind) bool {
 	return false
 }
 
-// Auth returns the present user store. The returned view never changes.
+// Auth returns an immutable view of the current auth store.
 func (m *Machine) Auth() *AuthView { return m.auth.Load() }
 
-// RevokedKey returns the key in SpaceCA whose existence revokes cert.
+// RevokedKey returns the SpaceCA key that marks cert as revoked.
 func RevokedKey(cert policy.Certificate) []byte {
 	key := make([]byte, 0, len(revokedPrefix)+len(cert.Issuer)+1+len(cert.Serial))
 	key = append(append(key, revokedPrefix...), cert.Issuer...)

@@ -13,14 +13,14 @@ import (
 // Member is one member of the cluster.
 type Member struct {
 	ID         uint64
-	Name       string // empty until it has started
+	Name       string // empty until the member has started
 	PeerURLs   []string
 	ClientURLs []string
 	Learner    bool
 }
 
-// ConfChange is a change of the membership. It has its own entry in the log, as the context of raft's configuration change, and
-// Apply decides it again.
+// ConfChange is a membership change. It is stored in its own log entry, as the context of a Raft
+// configuration change, and Apply validates it again.
 type ConfChange struct {
 	Op     ConfOp
 	Member Member
@@ -30,29 +30,29 @@ type ConfChange struct {
 type ConfOp uint8
 
 const (
-	ConfAdd ConfOp = iota + 1 // all fields of Member; Member.Learner adds a learner
+	ConfAdd ConfOp = iota + 1 // uses all fields of Member; set Member.Learner to add a learner
 	ConfRemove
-	ConfUpdate // Member.PeerURLs
+	ConfUpdate // uses Member.PeerURLs
 	ConfPromote
 )
 
-// ConfCommand is the context of raft's configuration change. It contains the limits, so that members with different flags decide
-// alike.
+// ConfCommand is the context of a Raft configuration change. It includes the limits, so that
+// members with different flags reach the same result.
 type ConfCommand struct {
 	Proposal    Proposal
 	Who         policy.Principal
 	Change      ConfChange
-	MaxLearners uint32 // 0: none may be added
-	Strict      bool   // refuse a change that would leave fewer started voters than a quorum
+	MaxLearners uint32 // if 0, no learner may be added
+	Strict      bool   // reject a change that would leave fewer started voters than a quorum
 }
 
-// DefaultMaxLearners is etcd's.
+// DefaultMaxLearners is the default maximum number of learners, as in etcd.
 const DefaultMaxLearners = 1
 
 // EncodeConf encodes a membership change for the log.
 func EncodeConf(c ConfCommand) ([]byte, error) {
 	if c.Proposal.Member == 0 || c.Proposal.Seq == 0 {
-		return nil, fmt.Errorf("%w: proposal without member or sequence", ErrEncode)
+		return nil, fmt.Errorf("%w: proposal has no member ID or sequence number", ErrEncode)
 	}
 	b := make([]byte, 0, 256)
 	b = append(b, batchVersion, flag(c.Strict, 1))
@@ -63,7 +63,7 @@ func EncodeConf(c ConfCommand) ([]byte, error) {
 	return appendMember(b, &c.Change.Member), nil
 }
 
-// DecodeConf reads what EncodeConf wrote, and refuses all other bytes.
+// DecodeConf decodes the output of EncodeConf and rejects any other input.
 func DecodeConf(data []byte) (ConfCommand, error) {
 	if len(data) < 2 || data[0] != batchVersion || data[1] > 1 {
 		return ConfCommand{}, fmt.Errorf("%w: membership change", ErrDecode)
@@ -93,7 +93,8 @@ func (d *decoder) member() Member {
 	return m
 }
 
-// clusterEdit returns a copy of the view that this Apply may change. Readers keep the published one.
+// clusterEdit returns a copy of the cluster view that this Apply may modify. Readers continue to
+// use the published view.
 func (a *application) clusterEdit() *clusterView {
 	if !a.clusterOwned {
 		copied := *a.cluster
@@ -116,7 +117,8 @@ func (a *application) setMember(row memberRow) {
 	a.out.Effects.Members = true
 }
 
-// conf decides one membership change. Raft has to learn the result of each, so there is always an AppliedConf.
+// conf applies one membership change. It always produces an AppliedConf, because Raft needs the
+// result of every change.
 func (a *application) conf(e *Entry) error {
 	c, err := DecodeConf(e.Conf)
 	if err != nil {
@@ -135,7 +137,7 @@ func (a *application) conf(e *Entry) error {
 	return nil
 }
 
-// mayChange checks the rights first, then the state, as for every request.
+// mayChange checks permissions and then the state, in the same order as for other requests.
 func (a *application) mayChange(c *ConfCommand) (*fault.Error, error) {
 	a.revoked = append(a.revoked[:0], 0)
 	if f, err := a.checkRevoked(&c.Who, 0); f != nil || err != nil {
@@ -147,7 +149,7 @@ func (a *application) mayChange(c *ConfCommand) (*fault.Error, error) {
 	return a.cluster.check(c), nil
 }
 
-// action returns the policy action that a change needs.
+// action returns the policy action that a change requires.
 func (op ConfOp) action() policy.Action {
 	switch op {
 	case ConfAdd:
@@ -162,7 +164,8 @@ func (op ConfOp) action() policy.Action {
 	return policy.NoAction
 }
 
-// CheckConf returns the fault of a membership change if it were applied now. It does not check rights.
+// CheckConf returns the fault that a membership change would produce if it were applied now. It
+// does not check permissions.
 func (m *Machine) CheckConf(c ConfCommand) error { return asError(m.cluster.Load().check(&c), nil) }
 
 func (v *clusterView) check(c *ConfCommand) *fault.Error {
@@ -229,7 +232,7 @@ func (v *clusterView) checkRemove(c *ConfCommand, present *memberRow) *fault.Err
 	return nil
 }
 
-// checkURLs refuses an empty list of peer URLs, and URLs that another member has.
+// checkURLs rejects an empty list of peer URLs, and URLs that another member already uses.
 func (v *clusterView) checkURLs(target *Member) *fault.Error {
 	if len(target.PeerURLs) == 0 {
 		return ErrInvalidMember
@@ -247,7 +250,8 @@ func (v *clusterView) checkURLs(target *Member) *fault.Error {
 	return nil
 }
 
-// started counts the voters other than except, and how many of them have published that they run.
+// started returns the number of voters that have published their name, and the total number of
+// voters. It ignores the member except.
 func (v *clusterView) started(except uint64) (running, voters int) {
 	for i := range v.members {
 		m := &v.members[i]
@@ -265,7 +269,7 @@ func (v *clusterView) started(except uint64) (running, voters int) {
 func (v *clusterView) readyToAdd() bool {
 	running, voters := v.started(0)
 	if running == 1 && voters == 1 {
-		return true // a single member must be able to grow: the second one cannot run yet
+		return true // a single-member cluster must be able to grow, and its second member cannot start first
 	}
 	return running >= (voters+1)/2+1
 }
@@ -275,22 +279,25 @@ func (v *clusterView) readyToRemove(id uint64) bool {
 	return running >= voters/2+1
 }
 
-// readyToPromote counts the learner as a started voter.
+// readyToPromote reports whether the started voters form a quorum, counting the promoted learner as
+// a started voter.
 func (v *clusterView) readyToPromote() bool {
 	running, voters := v.started(0)
 	return running+1 >= (voters+1)/2+1
 }
 
-// ReadyToAdd reports whether the started voters still make a quorum after a voter is added that has not started.
+// ReadyToAdd reports whether the started voters would still form a quorum after adding a voter that
+// has not started.
 func (m *Machine) ReadyToAdd() bool { return m.cluster.Load().readyToAdd() }
 
-// ReadyToRemove reports whether the started voters make a quorum without the voter id.
+// ReadyToRemove reports whether the started voters would form a quorum without the voter id.
 func (m *Machine) ReadyToRemove(id uint64) bool { return m.cluster.Load().readyToRemove(id) }
 
-// ReadyToPromote reports whether the started voters make a quorum after one more started voter joins them.
+// ReadyToPromote reports whether the started voters would form a quorum after one more started
+// voter joins them.
 func (m *Machine) ReadyToPromote() bool { return m.cluster.Load().readyToPromote() }
 
-// change applies a change that was checked.
+// change applies a change that has already been checked.
 func (a *application) change(c *ConfChange) {
 	v := a.clusterEdit()
 	id := c.Member.ID
@@ -309,7 +316,7 @@ func (a *application) change(c *ConfChange) {
 		a.m.windows.forget(id, a.batch)
 		a.out.Effects.Members = true
 		a.out.Effects.Removed = append(a.out.Effects.Removed, id)
-		a.encryptionChanged = a.encryptionChanged || a.encryption != nil // the configuration that it declared does not count any more
+		a.encryptionChanged = a.encryptionChanged || a.encryption != nil // the removed member's configuration no longer counts
 	case ConfUpdate:
 		row := *v.member(id)
 		row.PeerURLs = c.Member.PeerURLs

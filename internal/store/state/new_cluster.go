@@ -7,10 +7,13 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// NewCluster turns the state in e, which was restored from a backup, into that of a new cluster with one member. Keys, users and
-// authorities stay. Rows about the old members and their log are deleted: the first entry of the new log has index 1. The revisions of
-// every space continue gap above its newest one, so that no revision that a client may have seen gets another meaning; 0: no client has seen
-// a newer one. A state that is of this cluster already stays as it is.
+// NewCluster converts the state in e, which was restored from a backup, into the state of a new
+// single-member cluster. Keys, users and CAs are kept. The rows about the old members and their log
+// are deleted, so the new log starts at index 1.
+//
+// The revision of every space is advanced by gap, so that no revision that a client may have seen
+// is reused. A gap of 0 means that no client has seen a later revision. If the state already
+// belongs to this cluster, NewCluster does nothing.
 func NewCluster(e *storage.Engine, cluster uint64, member Member, gap int64) error {
 	view, clock, err := loadCluster(e)
 	if err != nil {
@@ -20,7 +23,7 @@ func NewCluster(e *storage.Engine, cluster uint64, member Member, gap int64) err
 		return nil
 	}
 	if cluster == 0 || member.ID == 0 || len(member.PeerURLs) == 0 || gap < 0 {
-		return fmt.Errorf("state: new cluster %x with member %x", cluster, member.ID)
+		return fmt.Errorf("state: invalid arguments for new cluster %x with member %x", cluster, member.ID)
 	}
 	b := e.NewBatch()
 	defer b.Close()

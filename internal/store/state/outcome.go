@@ -5,9 +5,9 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
-// Entry is one committed entry of the log. Data is a batch made by EncodeBatch, or empty for an entry that raft itself wrote. For a
-// configuration change Conf holds the bytes from EncodeConf, and Data is ignored. Apply keeps references to Data: it must not be
-// changed afterwards.
+// Entry is a committed log entry. Data is a batch produced by EncodeBatch, or empty for an entry
+// that Raft wrote itself. For a configuration change, Conf holds the output of EncodeConf, and Data
+// is ignored. Apply retains references to Data, so the caller must not modify it afterwards.
 type Entry struct {
 	Index, Term uint64
 	Data        []byte
@@ -17,68 +17,71 @@ type Entry struct {
 // Outcome holds the results and effects of one call of Apply.
 type Outcome struct {
 	Applied uint64 // index of the last entry
-	Time    int64  // the newest time that an entry carried, unix milliseconds; it never decreases
+	Time    int64  // latest time in any entry, in Unix milliseconds; never decreases
 	Batches []AppliedBatch
 	Confs   []AppliedConf
 	Events  map[mvcc.SpaceID][]mvcc.RevisionEvents
 	Effects Effects
 }
 
-// AppliedBatch answers one batch; Results has one element for each of its requests, in order. A dropped duplicate has no
-// AppliedBatch.
+// AppliedBatch holds the results of one batch, with one element of Results per request, in order. A
+// batch that is dropped as a duplicate has no AppliedBatch.
 type AppliedBatch struct {
 	Index    uint64
 	Proposal Proposal
 	Results  []Result
 }
 
-// AppliedConf answers one configuration change. If Err is set, raft has to apply an empty change instead.
+// AppliedConf holds the result of one configuration change. If Err is set, Raft must apply an empty
+// change instead.
 type AppliedConf struct {
 	Index    uint64
-	Proposal Proposal // zero if Err is ErrDuplicate: the caller was answered the first time
+	Proposal Proposal // zero if Err is ErrDuplicate, because the caller already has its result
 	Change   ConfChange
 	Err      error
-	Members  []Member // all members after the change, ascending by ID
+	Members  []Member // all members after the change, sorted by ID
 }
 
-// Effects are the changes that other parts of the member have to react to. All slices are in the order of the log.
+// Effects lists the changes that other components of the member must react to. All slices are in
+// log order.
 type Effects struct {
-	Leases       []LeaseEffect // granted, revoked, checkpointed
+	Leases       []LeaseEffect // leases that were granted, revoked or checkpointed
 	AlarmsSet    []Alarm
 	AlarmsUnset  []Alarm
-	AuthRevision uint64                      // of the user store, when it changed; otherwise 0
-	AuthEnabled  *bool                       // set when user authentication was switched
-	LoggedOut    bool                        // user authentication was turned off: every login before Logins has ended
-	Logins       []LoginEffect               // simple tokens that are valid
-	Members      bool                        // some member's row changed
+	AuthRevision uint64                      // new auth revision, or 0 if unchanged
+	AuthEnabled  *bool                       // set if user authentication was enabled or disabled
+	LoggedOut    bool                        // authentication was disabled, which invalidates all logins before those in Logins
+	Logins       []LoginEffect               // valid simple tokens
+	Members      bool                        // the member list changed
 	Removed      []uint64                    // members that were removed
-	Revoked      []policy.Certificate        // certificates whose revocation was written
-	Imported     map[policy.Certificate]bool // those of Revoked that an import has brought in bulk
-	Unrevoked    []policy.Certificate        // certificates whose revocation was deleted
-	Level        uint32                      // the new feature level, when it was raised; otherwise 0
+	Revoked      []policy.Certificate        // certificates whose revocation record was written
+	Imported     map[policy.Certificate]bool // the subset of Revoked that came from a bulk import
+	Unrevoked    []policy.Certificate        // certificates whose revocation record was deleted
+	Level        uint32                      // new feature level, or 0 if unchanged
 	Compacted    []Compaction
-	Sessions     []SessionEffect // begun, ended
-	Refused      []Refusal       // commands with ErrPoison, entries that were skipped
+	Sessions     []SessionEffect // sessions that were created or destroyed
+	Refused      []Refusal       // commands rejected with ErrPoison, and skipped entries
 }
 
-// LeaseOp is what happened to a lease.
+// LeaseOp is the type of a lease change.
 type LeaseOp uint8
 
-// What can happen to a lease.
+// The types of lease changes.
 const (
 	LeaseGranted LeaseOp = iota + 1
 	LeaseRevoked
 	LeaseCheckpointed
 )
 
-// LeaseEffect is one change of a lease. TTL is in seconds: what was granted, or what remains at a checkpoint.
+// LeaseEffect describes one lease change. TTL is in seconds: the granted TTL for a grant, or the
+// remaining TTL for a checkpoint.
 type LeaseEffect struct {
 	Op  LeaseOp
 	ID  int64
 	TTL int64
 }
 
-// Compaction says that a space is unreadable below Revision.
+// Compaction reports that the revisions of a space below Revision are no longer readable.
 type Compaction struct {
 	Space    mvcc.SpaceID
 	Revision int64

@@ -8,8 +8,9 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// checkOverlaps refuses a transaction that puts a key twice, or puts a key and deletes it. As in etcd, the two branches of one
-// transaction may use the same keys, because only one of them runs, and deletes may overlap.
+// checkOverlaps rejects a transaction that puts the same key twice, or both puts and deletes a key.
+// As in etcd, deletes may overlap, and the two branches of a transaction may use the same keys
+// because only one branch runs.
 func checkOverlaps(t *Txn) *fault.Error {
 	if _, f := writesOf(t.Success); f != nil {
 		return f
@@ -18,9 +19,9 @@ func checkOverlaps(t *Txn) *fault.Error {
 	return f
 }
 
-// writes are the keys that a list of operations may write.
+// writes holds the keys that a list of operations may write.
 type writes struct {
-	puts [][]byte // sorted, each once
+	puts [][]byte // sorted, without duplicates
 	dels []policy.Span
 }
 
@@ -30,7 +31,8 @@ func writesOf(ops []Op) (writes, *fault.Error) {
 	for i := range ops {
 		switch op := &ops[i]; {
 		case op.Delete != nil:
-			// As in etcd, a delete without an upper end is not checked: clients delete everything and write again in one transaction.
+			// As in etcd, a delete with no upper bound is not checked, because clients delete
+			// everything and rewrite it in one transaction.
 			if op.Delete.Span.End != nil {
 				w.dels = append(w.dels, policy.Span(op.Delete.Span))
 			}
@@ -54,8 +56,9 @@ func writesOf(ops []Op) (writes, *fault.Error) {
 	return w.withNested(ops)
 }
 
-// withNested adds the keys that the transactions among ops may write. As in etcd, the puts of a nested transaction are compared
-// with the deletes of this level and of the transactions before it.
+// withNested adds the keys that the nested transactions in ops may write. As in etcd, the puts of a
+// nested transaction are checked against the deletes at this level and in the preceding
+// transactions.
 func (w writes) withNested(ops []Op) (writes, *fault.Error) {
 	own := w.puts
 	earlier := []policy.PermissionSet{policy.NewPermissionSet(w.dels...)}

@@ -17,32 +17,37 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// A command is poisonous if applying it panics. It is committed, so it panics on every member, and again at each start. From
-// levelRefusals on every member refuses it with ErrPoison, and it changes nothing. Below that level the member stops, because
-// members of an older build would stop too, and two versions must never decide differently. Machine.Skip gets past the entry then.
+// A poison command is a command that panics when it is applied. Because it is committed, it panics
+// on every member and again after every restart. Starting at levelRefusals, every member rejects it
+// with ErrPoison, and it changes nothing. Below that level the member stops, because members
+// running an older build would stop too, and two versions must never diverge. In that case,
+// Machine.Skip is used to get past the entry.
 //
-// After a panic the whole application is discarded, with its changes in the machine's memory, and the entries are applied again,
-// each alone. So it does not depend on their grouping which commands are refused. A command is refused if it panics twice at the
-// same place of its entry. A panic that does not happen again has no effect.
+// After a panic, the whole application is discarded, including its changes to the machine's memory,
+// and the entries are reapplied one at a time. The set of rejected commands therefore does not
+// depend on how the entries were grouped. A command is rejected if the entry panics twice at that
+// command. A panic that does not recur has no effect.
 //
-// Only panics that depend on nothing but state and command are handled like this. A panic in storage or sealing ends the process,
-// and so do fatal errors such as running out of memory. A panic outside of any command (where the changes of a whole application
-// are put together) cannot be refused either, because it depends on the grouping: the member stops.
+// Only panics that depend solely on the state and the command are handled this way. A panic in
+// package storage or seal terminates the process, as do fatal errors such as running out of memory.
+// A panic outside any command, while the changes of a whole application are being combined, also
+// stops the member, because it depends on the grouping.
 
-// levelRefusals is the feature level from which on poisonous commands are refused.
+// levelRefusals is the first feature level at which poison commands are rejected.
 const levelRefusals uint32 = 3
 
-// ErrPoison refuses a command that panics.
+// ErrPoison is returned for a command that panics.
 var ErrPoison = fault.New(fault.Unsupported, "the request meets a defect of this release").
-	WithHint("nothing was changed; the log of each member has the place of the defect under \"a command was refused\": please report it")
+	WithHint("nothing was changed; please report this bug with the stack trace that each member logs under \"a command was rejected\"")
 
-// EntryID names an entry of the log in messages and flags: its index, and the first bytes of the SHA-256 of its data.
+// EntryID identifies a log entry in messages and flags by its index and the first bytes of the
+// SHA-256 hash of its data.
 type EntryID struct {
 	Index uint64
 	Hash  uint64
 }
 
-// ID returns the entry's id.
+// ID returns the entry's ID.
 func (e *Entry) ID() EntryID {
 	data := e.Data
 	if e.Conf != nil {
@@ -52,35 +57,36 @@ func (e *Entry) ID() EntryID {
 	return EntryID{e.Index, binary.BigEndian.Uint64(sum[:])}
 }
 
-// String returns the form that ParseEntryID reads.
+// String returns the ID in the format that ParseEntryID accepts.
 func (id EntryID) String() string { return fmt.Sprintf("%d:%016x", id.Index, id.Hash) }
 
-// ParseEntryID reads INDEX:HASH.
+// ParseEntryID parses an entry ID of the form INDEX:HASH.
 func ParseEntryID(text string) (EntryID, error) {
 	index, hash, _ := strings.Cut(text, ":")
 	n, err := strconv.ParseUint(index, 10, 64)
 	h, herr := strconv.ParseUint(hash, 16, 64)
 	if err != nil || herr != nil || n == 0 || len(hash) != 16 {
-		return EntryID{}, fault.New(fault.Invalid, "not the name of an entry").WithHint("it is INDEX:HASH, as the member that ended wrote it: a number and 16 hexadecimal digits")
+		return EntryID{}, fault.New(fault.Invalid, "invalid entry ID").WithHint("use INDEX:HASH (a number and 16 hexadecimal digits), as printed by the member that exited")
 	}
 	return EntryID{n, h}, nil
 }
 
-// Refusal is a command that was refused, or an entry that was skipped.
+// Refusal describes a rejected command or a skipped entry.
 type Refusal struct {
 	Entry   EntryID
 	Skipped bool
-	Panic   string   // the panic's message
-	Place   []string // the stack, innermost call first; empty if only an earlier build panics
+	Panic   string   // panic message
+	Place   []string // stack trace, innermost call first; empty if only an earlier build panics
 }
 
-// Refusals counts the commands that this cluster has refused with ErrPoison.
+// Refusals counts the commands that this cluster has rejected with ErrPoison.
 type Refusals struct {
 	Count  uint64
 	Newest EntryID
 }
 
-// Refusals returns the number of commands refused so far, and the newest.
+// Refusals returns the number of commands rejected so far and the entry of the most recent
+// rejection.
 func (m *Machine) Refusals() Refusals { return *m.refusals.Load() }
 
 func (r Refusals) encode() []byte {
@@ -98,22 +104,26 @@ func loadRefusals(r storage.Reader) (*Refusals, error) {
 	return all, d.rowErr(tableRefusals)
 }
 
-// fixedPanic is a panic of an earlier build that this build has fixed. Members of the earlier build refuse the command, so this
-// build refuses it too until the feature level rules them out. Below levelRefusals this is not needed: there members of the earlier
-// build stop, so they never decide differently.
+// fixedPanic describes a panic in an earlier build that is fixed in this build. Members running the
+// earlier build reject the command, so this build must reject it too until the feature level rules
+// those members out. This is unnecessary below levelRefusals, where members running the earlier
+// build stop and therefore cannot diverge.
 type fixedPanic struct {
-	level uint32 // the command is applied from this level on: the first that the earlier build does not know
-	// panics reports whether the earlier build panics. It is called after all checks, just before the command is applied.
+	level uint32 // first level that the earlier build does not support; the command is applied from this level
+	// panics reports whether the earlier build would panic. It is called after all checks, just
+	// before the command is applied.
 	panics func(a *application, r Request) bool
 }
 
-// fixedPanics lists the fixed panics of builds that know levelRefusals.
+// fixedPanics lists the fixed panics of builds that support levelRefusals.
 //
-// The overflow of a range's limit is not in the list: the builds that panic there know level 2 at most. Their members stop at such a
-// command and never get past it, so members of this build may apply it at every level.
+// The overflow of a range limit is not listed, because the affected builds support at most level 2.
+// Their members stop at such a command and never get past it, so this build may apply it at every
+// level.
 func fixedPanics() []fixedPanic { return nil }
 
-// stillRefused reports whether r is refused only because members of an earlier build would panic.
+// stillRefused reports whether r must be rejected only because members running an earlier build
+// would panic.
 func (a *application) stillRefused(r Request) bool {
 	for i := range a.m.fixedPanics {
 		if m := &a.m.fixedPanics[i]; a.cluster.level >= levelRefusals && a.cluster.level < m.level && m.panics(a, r) {
@@ -123,19 +133,19 @@ func (a *application) stillRefused(r Request) bool {
 	return false
 }
 
-// commandPanic is a panic during an application.
+// commandPanic describes a panic that occurred while applying entries.
 type commandPanic struct {
 	entry EntryID
 	level uint32
-	at    int // index of the command in the entry; none: outside of any command
+	at    int // index of the command in the entry, or noCommand
 	why   string
 	place []string
 }
 
-// none is application.at while no command is being decided.
+// none is the value of application.commandIndex while no command is being applied.
 const none = -1
 
-// refuse records that the current command is refused.
+// refuse records that the current command is rejected.
 func (a *application) refuse(why string, place []string) *fault.Error {
 	a.refusals = Refusals{a.refusals.Count + 1, a.current.ID()}
 	a.batch.Set(refusalsKey(), a.refusals.encode())
@@ -143,7 +153,7 @@ func (a *application) refuse(why string, place []string) *fault.Error {
 	return ErrPoison
 }
 
-// knownPanic returns the panic of the current command, if earlier attempts have found one.
+// knownPanic returns the panic that earlier attempts found for the current command, or nil.
 func (a *application) knownPanic() *commandPanic {
 	i := slices.IndexFunc(a.known, func(s *commandPanic) bool { return s.at == a.at })
 	if i < 0 {
@@ -152,7 +162,7 @@ func (a *application) knownPanic() *commandPanic {
 	return a.known[i]
 }
 
-// decideConf applies a change of the membership, or returns why it is refused.
+// decideConf applies a membership change or returns the reason for rejecting it.
 func (a *application) decideConf(c *ConfCommand) (*fault.Error, error) {
 	a.at = 0
 	if s := a.knownPanic(); s != nil {
@@ -168,7 +178,7 @@ func (a *application) decideConf(c *ConfCommand) (*fault.Error, error) {
 	return f, err
 }
 
-// changed is called in the middle of commands, after the first changes. Tests plant panics here.
+// changed is called partway through a command, after its first changes. Tests inject panics here.
 func (a *application) changed(name []byte) {
 	if faultinject.Poison.Planted() && bytes.HasSuffix(name, []byte(".poison")) {
 		panic("planted")
@@ -178,14 +188,14 @@ func (a *application) changed(name []byte) {
 	}
 }
 
-// clone returns a copy. Adding to the copy does not change o.
+// clone returns a copy of o. Appending to the copy does not affect o.
 func (o *Outcome) clone() Outcome {
 	c := *o
 	c.Events = maps.Clone(o.Events)
 	return c
 }
 
-// applyAll applies entries together, or, if that panics, each alone.
+// applyAll applies the entries in one batch. If that panics, it applies them one at a time.
 func (m *Machine) applyAll(entries []Entry, out *Outcome) error {
 	before := out.clone()
 	s, err := m.attempt(entries, out, nil)
@@ -204,7 +214,7 @@ func (m *Machine) applyAll(entries []Entry, out *Outcome) error {
 	return nil
 }
 
-// applyAlone applies one entry and refuses the commands in it that panic.
+// applyAlone applies one entry and rejects the commands in it that panic.
 func (m *Machine) applyAlone(entry []Entry, out *Outcome) error {
 	var known []*commandPanic
 	var last *commandPanic
@@ -219,7 +229,7 @@ func (m *Machine) applyAlone(entry []Entry, out *Outcome) error {
 			return err
 		}
 		switch {
-		case last == nil || last.at != s.at: // one panic does not prove that the command is the cause
+		case last == nil || last.at != s.at: // a single panic does not prove that the command is the cause
 			const maxRetries = 100
 			if changes++; changes > maxRetries+2*len(known) {
 				return s.fatal()
@@ -233,8 +243,9 @@ func (m *Machine) applyAlone(entry []Entry, out *Outcome) error {
 	}
 }
 
-// attempt applies entries in one storage batch. known are the panics of the commands to refuse. It returns a panic that depends
-// only on state and commands; then the caller has to restore out and to load the machine again.
+// attempt applies entries in one storage batch, rejecting the commands listed in known. If it
+// recovers a panic that depends only on the state and the commands, it returns that panic, and the
+// caller must restore out and reload the machine.
 func (m *Machine) attempt(entries []Entry, out *Outcome, known []*commandPanic) (s *commandPanic, err error) {
 	a := m.newApplication(out)
 	a.known = known
@@ -253,7 +264,7 @@ func (m *Machine) attempt(entries []Entry, out *Outcome, known []*commandPanic) 
 		}
 		s = &commandPanic{entry: a.current.ID(), level: a.cluster.level, at: a.at, why: fmt.Sprintf("panic(%T)", p), place: place}
 		if e, ok := p.(runtime.Error); ok {
-			s.why = e.Error() // other messages might contain a user's data
+			s.why = e.Error() // other panic messages might contain user data
 		}
 		a.abandon()
 	}()
@@ -265,10 +276,10 @@ func (m *Machine) attempt(entries []Entry, out *Outcome, known []*commandPanic) 
 	return nil, err
 }
 
-// panicked looks at the stack of the current panic. It returns the stack up to the call of attempt, and false if the panic comes
-// from the code under the machine that uses the disk.
+// panicked inspects the stack of the current panic and returns it up to the call of attempt. ours
+// is false if the panic originated in the storage layer.
 func panicked() (place []string, ours bool) {
-	pcs := make([]uintptr, 1<<14) // more than the deepest transaction takes
+	pcs := make([]uintptr, 1<<14) // more frames than the deepest transaction needs
 	frames := runtime.CallersFrames(pcs[:runtime.Callers(2, pcs)])
 	for panics := false; ; {
 		f, more := frames.Next()
@@ -276,7 +287,7 @@ func panicked() (place []string, ours bool) {
 		case f.Function == "runtime.gopanic":
 			panics = true
 		case strings.HasSuffix(f.Function, "state.(*Machine).attempt"):
-			return place, panics // without a panic it is runtime.Goexit
+			return place, panics // if there is no panic, this is runtime.Goexit
 		case !panics || strings.HasPrefix(f.Function, "runtime."):
 		case onDisk(f.Function):
 			return nil, false
@@ -289,8 +300,8 @@ func panicked() (place []string, ours bool) {
 	}
 }
 
-// onDisk reports whether a function belongs to the code between the machine and the disk. Spans and batches do not count: they are
-// only memory, and a batch panics if a command writes more than fits into it.
+// onDisk reports whether a function belongs to the storage layer. Spans and batches are excluded,
+// because they exist only in memory, and a batch panics if a command overflows it.
 func onDisk(function string) bool {
 	const house = "holdfast.dev/holdfast/internal/"
 	if strings.HasPrefix(function, house+"store/storage.Span.") || strings.HasPrefix(function, house+"store/storage.KeySpan") || strings.Contains(function, ".(*Batch).") {
@@ -301,5 +312,5 @@ func onDisk(function string) bool {
 
 // fatal returns the error that stops the member.
 func (s *commandPanic) fatal() error {
-	return cannotApply(s.entry, fmt.Errorf("%s in %s", s.why, cmp.Or(strings.Join(s.place[:min(len(s.place), 4)], " < "), "an unknown place")))
+	return cannotApply(s.entry, fmt.Errorf("%s in %s", s.why, cmp.Or(strings.Join(s.place[:min(len(s.place), 4)], " < "), "an unknown location")))
 }

@@ -12,21 +12,21 @@ import (
 
 const kindMemberProgress requestKind = 14
 
-// Progress is what the cluster knows about a member's disk.
+// Progress records how much of the log a member is known to have persisted.
 type Progress struct {
 	Member    uint64
-	Directory uint64 // random id of its data directory, chosen when the directory was created
-	Index     uint64 // the newest entry that the member is known to have made durable, and
-	Term      uint64 // that entry's term; both only grow
+	Directory uint64 // random ID assigned to the member's data directory at creation
+	Index     uint64 // last entry that the member is known to have persisted; never decreases
+	Term      uint64 // term of that entry; never decreases
 }
 
-// MemberProgress is what the leader has found out about the members' disks. With it, members notice if another member comes back
-// with an empty data directory or with an older copy of its own.
+// MemberProgress records the leader's knowledge of what the members have persisted. It lets members
+// detect a member that returns with an empty data directory or an older copy of its data directory.
 type MemberProgress struct {
 	Members []Progress
 }
 
-// ProgressLevel is the feature level from which on the log takes a MemberProgress.
+// ProgressLevel is the first feature level at which MemberProgress is accepted.
 const ProgressLevel uint32 = 3
 
 func (*MemberProgress) kind() requestKind   { return kindMemberProgress }
@@ -63,7 +63,8 @@ func (*MemberProgress) authorize(_ authority, who policy.Principal) (*fault.Erro
 func (*MemberProgress) validate() *fault.Error { return nil }
 func (*MemberProgress) cost() int64            { return 0 }
 
-// apply records what is new. The first directory of a member is its only one: a member with another directory needs another id.
+// apply records progress that has advanced. A member's first data directory is permanent: a member
+// with a different directory needs a new ID.
 func (r *MemberProgress) apply(a *application) (any, *fault.Error, error) {
 	for _, p := range r.Members {
 		row := a.cluster.member(p.Member)
@@ -113,7 +114,7 @@ func (v *clusterView) loadProgress(r storage.Reader) error {
 	})
 }
 
-// Progress returns what the cluster knows about a member's disk; the zero value if it knows nothing.
+// Progress returns the recorded progress of a member, or the zero value if there is none.
 func (m *Machine) Progress(member uint64) Progress {
 	if row := m.cluster.Load().member(member); row != nil {
 		return row.progress

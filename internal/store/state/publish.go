@@ -10,15 +10,15 @@ import (
 
 const kindMemberPublish requestKind = 10
 
-// MemberPublish is what a member publishes about itself when it has started.
+// MemberPublish publishes a member's attributes when the member starts.
 type MemberPublish struct {
 	ID           uint64
 	Name         string
 	ClientURLs   []string
-	FeatureLevel uint32 // highest level this build knows
+	FeatureLevel uint32 // highest level that the member's build supports
 }
 
-// PublishResult answers MemberPublish and RaiseLevel.
+// PublishResult is the result of MemberPublish and RaiseLevel.
 type PublishResult struct {
 	Member Member
 	Level  uint32

@@ -16,12 +16,12 @@ type Put struct {
 	Space       mvcc.SpaceID
 	Key, Value  []byte
 	Lease       int64
-	PrevKV      bool // return the replaced version
-	IgnoreValue bool // keep the present value; the key must exist
-	IgnoreLease bool // keep the present lease; the key must exist
+	PrevKV      bool // return the previous version
+	IgnoreValue bool // keep the current value; the key must exist
+	IgnoreLease bool // keep the current lease; the key must exist
 }
 
-// PutResult answers Put.
+// PutResult is the result of Put.
 type PutResult struct {
 	Revision int64
 	Prev     *mvcc.KV
@@ -50,7 +50,7 @@ const (
 	putFlags = putPrevKV | putIgnoreValue | putIgnoreLease | putLease
 )
 
-// encodeOp appends everything but the space: an operation in a transaction has none.
+// encodeOp encodes everything except the space, which operations in a transaction do not have.
 func (p *Put) encodeOp(b []byte) []byte {
 	b = append(b, flag(p.PrevKV, putPrevKV)|flag(p.IgnoreValue, putIgnoreValue)|flag(p.IgnoreLease, putIgnoreLease)|
 		flag(p.Lease != 0, putLease))
@@ -72,7 +72,8 @@ func (p *Put) decodeOp(d *decoder) {
 	}
 }
 
-// ErrSecretsRefused refuses to write a replicated secret in a cluster whose peers do not authenticate each other.
+// ErrSecretsRefused is returned for a write of a replicated secret in a cluster whose peers do not
+// authenticate each other.
 var ErrSecretsRefused = fault.New(fault.Denied, "cluster without authenticated peers keeps no replicated secrets")
 
 func (p *Put) authorize(a authority, who policy.Principal) (*fault.Error, error) {
@@ -87,7 +88,8 @@ func (a *authority) put(who *policy.Principal, space mvcc.SpaceID, p *Put) (*fau
 		return ErrSecretsRefused, nil
 	}
 	if p.Lease != 0 && space == mvcc.SpaceEtcd {
-		// A caller that may not write the lease's keys may not revoke the lease either, and must not attach more keys to it.
+		// A caller without write permission on the lease's keys may not revoke the lease, and must
+		// not attach more keys to it either.
 		if f, err := a.attached(who, p.Lease, wantWrite); f != nil || err != nil {
 			return f, err
 		}
@@ -105,7 +107,7 @@ func (p *Put) validate() *fault.Error {
 	return p.validateOp()
 }
 
-// validateOp checks everything but the space: an operation in a transaction has none.
+// validateOp validates everything except the space, which operations in a transaction do not have.
 func (p *Put) validateOp() *fault.Error {
 	switch {
 	case len(p.Key) == 0:
@@ -118,7 +120,7 @@ func (p *Put) validateOp() *fault.Error {
 	return nil
 }
 
-// kvOverhead is etcd's estimate of the bytes that a version takes beside its key and value.
+// kvOverhead is etcd's estimate of the size of a version, excluding its key and value.
 const kvOverhead = 256
 
 func (p *Put) cost() int64 { return kvOverhead + int64(len(p.Key)) + int64(len(p.Value)) }
@@ -141,7 +143,7 @@ func (p *Put) apply(a *application) (any, *fault.Error, error) {
 	return result, nil, nil
 }
 
-// putResult returns room for one more result; a batch of puts costs few allocations.
+// putResult returns the next preallocated result, which reduces allocations for a batch of puts.
 func (a *application) putResult() *PutResult {
 	if len(a.puts) == 0 {
 		a.puts = make([]PutResult, min(max(a.remaining, 1), 128))
@@ -155,7 +157,7 @@ func putOptions(p *Put) mvcc.PutOptions {
 	return mvcc.PutOptions{Lease: p.Lease, PrevKV: p.PrevKV, IgnoreValue: p.IgnoreValue, IgnoreLease: p.IgnoreLease}
 }
 
-// checkLease refuses a lease that does not exist. Only SpaceEtcd has leases.
+// checkLease rejects a lease that does not exist. Only SpaceEtcd has leases.
 func checkLease(w *mvcc.Writer, space mvcc.SpaceID, id int64) (*fault.Error, error) {
 	if id == 0 {
 		return nil, nil

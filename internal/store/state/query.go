@@ -13,10 +13,10 @@ const (
 	queryCountOnly
 	queryNoCount
 	querySort
-	queryNumbers // from here one bit for each number of queryNumber, set if it is not 0
+	queryNumbers // first of one bit per field of queryNumber, set if the field is not 0
 )
 
-// queryNumber returns the numbers of a query in the order of the encoding.
+// queryNumber returns the numeric fields of a query in encoding order.
 func queryNumber(q *mvcc.Query) [7]*int64 {
 	return [7]*int64{&q.Revision, &q.Limit, &q.MaxBytes, &q.MinModRevision, &q.MaxModRevision, &q.MinCreateRevision, &q.MaxCreateRevision}
 }
@@ -68,7 +68,7 @@ func (d *decoder) query() *mvcc.Query {
 	return q
 }
 
-// ValidateQuery returns the fault of a query that no state can answer.
+// ValidateQuery returns a fault if a query is invalid regardless of the state.
 func ValidateQuery(q mvcc.Query) error {
 	if f := checkQuery(&q); f != nil {
 		return f
@@ -86,7 +86,8 @@ func checkQuery(q *mvcc.Query) *fault.Error {
 	return nil
 }
 
-// checkSpan refuses a span without a start: there is no empty key, and "all keys" starts at "\x00".
+// checkSpan rejects a span with an empty start. Keys are never empty, and the range of all keys
+// starts at "\x00".
 func checkSpan(s storage.Span) *fault.Error {
 	if len(s.Start) == 0 {
 		return ErrEmptyKey

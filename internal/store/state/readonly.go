@@ -12,27 +12,31 @@ import (
 
 const kindSetReadOnly requestKind = 17
 
-// readOnlyLevel is the feature level from which on a cluster can be made read-only.
+// readOnlyLevel is the first feature level at which a cluster can be made read-only.
 const readOnlyLevel uint32 = 4
 
-// maxSuccessor limits SetReadOnly.Successor.
+// maxSuccessor is the maximum length of SetReadOnly.Successor.
 const maxSuccessor = 512
 
-// errReadOnly refuses what clients want to change in a read-only cluster.
+// errReadOnly is returned for changes to client data in a read-only cluster.
 var errReadOnly = fault.New(fault.Conflict, "the cluster is read-only")
 
-// SetReadOnly makes the cluster read-only, because another one takes over, or ends that. Keys, leases, pairs, the catalog and users do not
-// change in a read-only cluster, whoever asks, so that their revisions mean the same in both clusters. Certificates are issued and revoked.
-// The answer is the index of its entry, a uint64: no later one changes what clients have stored. 0 is a refusal: another cluster has taken over
-// already, and clients could write to both.
+// SetReadOnly turns read-only mode on or off. A cluster is made read-only when it fails over to
+// another cluster. In a read-only cluster, no caller can change keys, leases, Consul KV entries,
+// the catalog or users, so their revisions have the same meaning in both clusters. Certificates can
+// still be issued and revoked.
+//
+// The result is the index of the entry as a uint64; no later entry changes client data. A result of
+// 0 means that the request was rejected because a different cluster has already taken over, and
+// clients could otherwise write to both.
 type SetReadOnly struct {
 	On        bool
-	Successor string // which cluster takes over, and where it is; empty if none does, or not On. The first one stays until the cluster is writable again
+	Successor string // identity and address of the cluster taking over, or empty; fixed once set until On is false
 }
 
 // ReadOnly describes a read-only cluster.
 type ReadOnly struct {
-	Since     int64 // milliseconds of Unix time
+	Since     int64 // Unix milliseconds
 	Successor string
 }
 
@@ -92,7 +96,7 @@ func (r *ReadOnly) encode() []byte {
 	return appendString(binary.AppendVarint([]byte{rowVersion}, r.Since), r.Successor)
 }
 
-// loadReadOnly reads the row of a read-only cluster; nil: it is not read-only.
+// loadReadOnly reads the read-only state. It returns nil if the cluster is not read-only.
 func loadReadOnly(r storage.Reader) (*ReadOnly, error) {
 	value, ok, err := r.Get(readOnlyKey(), nil)
 	if err != nil {
@@ -106,7 +110,7 @@ func loadReadOnly(r storage.Reader) (*ReadOnly, error) {
 	return row, d.rowErr(tableReadOnly)
 }
 
-// ReadOnly says since when the cluster is read-only; nil: it is not.
+// ReadOnly returns the cluster's read-only state, or nil if the cluster is not read-only.
 func (m *Machine) ReadOnly() *ReadOnly { return m.cluster.Load().readOnly }
 
 // CheckWritable returns a fault if the cluster is read-only.
@@ -114,7 +118,7 @@ func (m *Machine) CheckWritable() error {
 	if m.ReadOnly() == nil {
 		return nil
 	}
-	return errReadOnly.WithHint("`holdfast status` says which cluster has taken over")
+	return errReadOnly.WithHint("run `holdfast status` to see which cluster has taken over")
 }
 
 func (a *application) checkReadOnly(r Request) *fault.Error {
@@ -124,8 +128,8 @@ func (a *application) checkReadOnly(r Request) *fault.Error {
 	return errReadOnly
 }
 
-// changesData reports whether a request is there to change what clients have stored. Certificates and what members say of themselves are
-// something else.
+// changesData reports whether a request is meant to change client data. Certificates and member
+// attributes are not client data.
 func changesData(r Request) bool {
 	switch r := r.(type) {
 	case *AuthChange, *ConsulTxn, *ConsulRestore, *LeaseGrant, *LeaseRevoke, *LeaseCheckpoint, *Encrypted:

@@ -9,14 +9,16 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// The size of answers to commands in the log is limited: every member builds them, and a short request can read the same keys many
-// times. The limits are part of the meaning of a command: all members must have the same.
+// The results of log commands are limited in size, because every member builds them and a small
+// request can read the same keys many times. The limits are part of a command's semantics and must
+// be the same on all members.
 const (
-	MaxTxnRead   = 128 << 20 // bytes of keys and values in the answer of one Txn, or of one Delete that returns what it deletes
-	MaxEntryRead = 256 << 20 // the same for all requests of an entry of the log
+	MaxTxnRead   = 128 << 20 // bytes of keys and values in the result of one Txn, or of one Delete with PrevKV
+	MaxEntryRead = 256 << 20 // bytes of keys and values in the results of all requests in one log entry
 )
 
-// answerOverhead is added to the key and value of each version in an answer.
+// answerOverhead is the size counted for each version in a result, in addition to its key and
+// value.
 const answerOverhead = 64
 
 func kvBytes(kv *mvcc.KV) int64 { return answerOverhead + int64(len(kv.Key)+len(kv.Value)) }
@@ -29,21 +31,23 @@ func pageBytes(kvs []mvcc.KV) int64 {
 	return sum
 }
 
-// readLimits are MaxTxnRead and MaxEntryRead; tests lower them.
+// readLimits holds MaxTxnRead and MaxEntryRead. Tests lower them.
 type readLimits struct {
 	txn, entry int64
 }
 
-// room returns how many bytes the next answer of the entry may have, and the fault for a larger one.
+// room returns the maximum size of the entry's next result, and the fault to return if the result
+// is larger.
 func (a *application) room() (int64, *fault.Error) {
 	limits := a.m.limits
 	if left := limits.entry - a.read; left < limits.txn {
-		return max(left, 0), ErrEntryReadTooMuch // in an entry of its own it might have had room
+		return max(left, 0), ErrEntryReadTooMuch // the request might fit in an entry of its own
 	}
 	return limits.txn, ErrReadTooMuch
 }
 
-// checkConsulTxn checks that there is room for the answer; catalog.Apply limits each batch.
+// checkConsulTxn checks that the result fits the remaining limit. catalog.Apply limits the size of
+// each batch's result.
 func (a *application) checkConsulTxn(r *ConsulTxn) *fault.Error {
 	if left, _ := a.room(); left >= catalog.MaxResultBytes {
 		return nil
@@ -56,8 +60,9 @@ func (a *application) checkConsulTxn(r *ConsulTxn) *fault.Error {
 	return nil
 }
 
-// checkPath checks the operations of t along path, and that there is room for their answers. It does not measure the answers if there
-// would be room even if each operation returned the whole space.
+// checkPath checks the operations of t along path, and that their results fit the remaining limit.
+// It skips measuring the results if they would fit even if every operation returned the whole
+// space.
 func (a *application) checkPath(c *pathCheck, w *mvcc.Writer, t *Txn, path []bool) (*fault.Error, error) {
 	if a.cluster.level >= levelReads {
 		left, full := a.room()
@@ -69,7 +74,7 @@ func (a *application) checkPath(c *pathCheck, w *mvcc.Writer, t *Txn, path []boo
 	return f, err
 }
 
-// checkDelete checks that there is room for the keys that a delete returns.
+// checkDelete checks that the keys that a delete returns fit the remaining limit.
 func (a *application) checkDelete(w *mvcc.Writer, d *Delete) (*fault.Error, error) {
 	if !d.PrevKV || a.cluster.level < levelReads {
 		return nil, nil
@@ -83,8 +88,8 @@ func (a *application) checkDelete(w *mvcc.Writer, d *Delete) (*fault.Error, erro
 	return f, err
 }
 
-// answering returns how many operations along path return keys, an upper bound of the bytes that they put, and how many elements
-// of path t used.
+// answering returns the number of operations along path that return keys, an upper bound on the
+// bytes that the path puts, and the number of path elements that t consumed.
 func answering(t *Txn, path []bool) (n, written int64, used int) {
 	ops, used := t.branch(path[0]), 1
 	for i := range ops {
@@ -106,19 +111,20 @@ func answering(t *Txn, path []bool) (n, written int64, used int) {
 	return n, written, used
 }
 
-// pathCheck checks the operations that will run against the state before the first of them, so that nothing can fail after
-// the first write.
+// pathCheck validates the operations that will run against the state before the transaction, so
+// that nothing can fail after the first write.
 type pathCheck struct {
 	v       view
-	measure bool // measure the answers of the operations
+	measure bool // whether to measure the results of the operations
 	reads   reads
 
-	cleared []storage.Span // deletes so far whose spans may hold a key that is put afterwards
-	written []*Put         // so far, if measure is set
-	changed int64          // keys put or deleted so far, if measure is set
+	cleared []storage.Span // preceding deletes whose spans may contain a key that is put later
+	written []*Put         // preceding puts, if measure is set
+	changed int64          // number of keys put or deleted so far, if measure is set
 }
 
-// check also returns how many elements of path t used.
+// check validates the operations of t along path and returns the number of path elements that t
+// consumed.
 func (c *pathCheck) check(t *Txn, path []bool) (*fault.Error, int, error) {
 	ops, used := t.branch(path[0]), 1
 	for i := range ops {
@@ -145,8 +151,8 @@ func (c *pathCheck) check(t *Txn, path []bool) (*fault.Error, int, error) {
 	return nil, used, nil
 }
 
-// put checks a put. Validation has ensured that no other put of the path has the same key. But a delete without an upper end may
-// come before it, and then there is no value or lease to keep.
+// put checks a put. Validation guarantees that no other put on the path has the same key. However,
+// an unbounded delete may precede the put, in which case there is no value or lease to keep.
 func (c *pathCheck) put(space mvcc.SpaceID, p *Put) (*fault.Error, error) {
 	if f, err := checkPutNow(c.v, space, p); f != nil || err != nil {
 		return f, err
@@ -195,14 +201,15 @@ func (c *pathCheck) remove(d *Delete) (*fault.Error, error) {
 	return c.reads.take(pageBytes(page.KVs) + c.writtenBytes(d.Span)), nil
 }
 
-// find measures the answer of a range. Before the first change it reads the answer itself and keeps it. After n changes the answer
-// can only contain keys that were put, and versions from a read with a limit that is higher by n.
+// find measures the result of a range. Before the first change, it reads and caches the actual
+// result. After n changes, the result can contain only keys that were put and versions returned by
+// a read whose limit is raised by n.
 func (c *pathCheck) find(q *mvcc.Query) (*fault.Error, error) {
 	before := *q
 	if c.changed > 0 {
 		before.MaxBytes = 0
 		if before.Limit > 0 {
-			more := c.changed + 1 // one more for the quirk of a sort without order
+			more := c.changed + 1 // a sort without an order reads one extra key
 			before.Limit = min(before.Limit, math.MaxInt64-more) + more
 		}
 	}
@@ -216,7 +223,8 @@ func (c *pathCheck) find(q *mvcc.Query) (*fault.Error, error) {
 	return c.reads.take(pageBytes(page.KVs) + c.writtenBytes(q.Span)), nil
 }
 
-// writtenBytes returns an upper bound of the bytes that the puts so far add to an answer about span.
+// writtenBytes returns an upper bound on the bytes that the preceding puts add to a result for
+// span.
 func (c *pathCheck) writtenBytes(span storage.Span) int64 {
 	sum := int64(0)
 	for _, p := range c.written {
@@ -227,10 +235,10 @@ func (c *pathCheck) writtenBytes(span storage.Span) int64 {
 	return sum
 }
 
-// reads keeps account of the room that is left for answers.
+// reads tracks the remaining size budget for results.
 type reads struct {
 	left  int64
-	full  *fault.Error // returned if there is too little
+	full  *fault.Error // returned if the budget is exceeded
 	pages map[*mvcc.Query]*mvcc.Page
 }
 
@@ -249,8 +257,9 @@ func (r *reads) keep(q *mvcc.Query, page *mvcc.Page) {
 	r.pages[q] = page
 }
 
-// page returns the answer to q, or a fault if there is not enough room for it. It never holds more than that in memory: since
-// sorting needs the whole span at once, it measures the span first.
+// page returns the result of q, or a fault if it exceeds the budget. It never holds more than the
+// budget in memory. Because sorting needs the whole span at once, it measures the span before it
+// sorts.
 func (r *reads) page(v view, q mvcc.Query) (mvcc.Page, *fault.Error, error) {
 	if !q.CountOnly && (q.Target != mvcc.SortByKey || q.Order == mvcc.SortDescend) && !q.Span.SingleKey() {
 		all := mvcc.Query{Span: q.Span, Revision: q.Revision, NoCount: true, KeysOnly: q.KeysOnly && q.Target != mvcc.SortByValue}

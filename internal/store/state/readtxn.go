@@ -7,7 +7,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// ReadTxn answers a Txn that only reads, from one state, without the log. The caller checks the rights with Authorize.
+// ReadTxn runs a read-only Txn against a consistent snapshot, without using the log. The caller
+// must check permissions with Authorize.
 func (m *Machine) ReadTxn(t *Txn) (*TxnResult, error) {
 	if f := t.validate(); f != nil {
 		return nil, f
@@ -52,7 +53,7 @@ func readTxn(r storage.Reader, t *Txn, e *Encryption) (*TxnResult, error) {
 	return result, nil
 }
 
-// snapshotView is one state of a space for a transaction that only reads.
+// snapshotView is a consistent view of a space for a read-only transaction.
 type snapshotView struct {
 	space  *mvcc.Space
 	reader storage.Reader

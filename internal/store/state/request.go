@@ -6,44 +6,50 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
-// Request is a command: one kind of request in the log.
+// Request is a command in the Raft log.
 //
-// Everything about a command is in one file: the type, these methods, and a method decode that reads what encode wrote. A new command
-// also needs a line in decoder.request and an example in command_test.go; TestCommands finds what is missing.
+// Each command is defined in a single file that contains the type, these methods, and a decode
+// method that reads the output of encode. A new command also needs a case in decoder.request and an
+// example in command_test.go. TestCommands reports anything that is missing.
 type Request interface {
 	logged
 	decided
 }
 
-// logged is what the log and the audit record need to know about a command.
+// logged holds the methods of a command that the Raft log and the audit log need.
 type logged interface {
-	kind() requestKind               // its number in the log
-	level() uint32                   // the lowest feature level at which it may be applied
-	name() string                    // what the audit record calls it
-	size() int                       // an upper bound of the bytes that it adds to a batch
-	encode(b []byte) ([]byte, error) // appends everything but the number
+	kind() requestKind               // type number in the log
+	level() uint32                   // lowest feature level at which the command may be applied
+	name() string                    // action name in the audit log
+	size() int                       // upper bound on the bytes that the command adds to a batch
+	encode(b []byte) ([]byte, error) // appends everything except the type number
 }
 
-// decided is how a command is decided. The machine calls the methods in this order; only apply may change something.
+// decided holds the methods that evaluate a command. The machine calls them in this order, and only
+// apply may modify the state.
 type decided interface {
-	// authorize returns a fault unless who may send the command. Callers without an identity (policy.Nobody) were refused before.
+	// authorize returns a fault unless who may send the command. Callers without an identity
+	// (policy.Nobody) have already been rejected.
 	authorize(a authority, who policy.Principal) (*fault.Error, error)
-	// validate returns the fault of a command that cannot succeed in any state.
+	// validate returns a fault if the command cannot succeed in any state.
 	validate() *fault.Error
-	// space returns the space whose keys and leases the command is about; 0: none. A command without a space also runs while a CORRUPT
-	// alarm is raised.
+	// space returns the space whose keys and leases the command affects, or 0 if there is none. A
+	// command without a space runs even during a CORRUPT alarm.
 	space() mvcc.SpaceID
-	// cost returns etcd's estimate of the bytes that the command adds to its space. With 0 it also runs while a NOSPACE alarm is raised.
+	// cost returns etcd's estimate of the bytes that the command adds to its space. A command with
+	// a cost of 0 runs even during a NOSPACE alarm.
 	cost() int64
-	// apply checks the command against the state and applies it. It returns the value of the Result, or why the command is refused. The
-	// last error is a failure of the storage, which stops the member.
+	// apply checks the command against the state and applies it. It returns either the value of the
+	// Result or a fault that rejects the command. A non-nil error is a storage failure, which stops
+	// the member.
 	apply(a *application) (any, *fault.Error, error)
 }
 
-// requestKind is the number of a command in the log. Numbers are never changed or reused.
+// requestKind is the type number of a command in the log. Numbers must never be changed or reused.
 type requestKind uint8
 
-// Size returns an upper bound of the bytes that r adds to a batch, for limits and for grouping.
+// Size returns an upper bound on the bytes that r adds to a batch. It is used for limits and
+// batching.
 func Size(r Request) int {
 	if r == nil {
 		return 0
@@ -51,8 +57,8 @@ func Size(r Request) int {
 	return r.size()
 }
 
-// Validate returns the fault of a request that cannot succeed in any state; nil if there is none. A request that passes has an
-// encoding. CheckOps checks the number of operations in a Txn.
+// Validate returns a fault if a request cannot succeed in any state. A valid request can always be
+// encoded. The number of operations in a Txn is checked separately by CheckOps.
 func Validate(r Request) error {
 	if r == nil {
 		return ErrMalformed
@@ -60,29 +66,31 @@ func Validate(r Request) error {
 	return asError(r.validate(), nil)
 }
 
-// Cost returns etcd's estimate of the bytes that r adds to its space. With 0, r also runs while a NOSPACE alarm is raised.
+// Cost returns etcd's estimate of the bytes that r adds to its space. A request with a cost of 0
+// runs even during a NOSPACE alarm.
 func Cost(r Request) int64 { return r.cost() }
 
-// SpaceOf returns the space whose keys and leases r is about; 0 if there is none.
+// SpaceOf returns the space whose keys and leases r affects, or 0 if there is none.
 func SpaceOf(r Request) mvcc.SpaceID { return r.space() }
 
-// Name returns what the audit record calls r.
+// Name returns the action name of r in the audit log.
 func Name(r Request) string { return r.name() }
 
-// Result is the answer to one Request. Exactly one of Value and Err is set.
+// Result is the result of one Request. Exactly one of Value and Err is set.
 type Result struct {
-	Value any // *PutResult, *DeleteResult, *TxnResult, … by the request's type; nil for requests without answer
+	Value any // *PutResult, *DeleteResult, *TxnResult, … depending on the request; nil if it has no result
 	Err   error
 }
 
-// Proposal identifies one batch of requests: the member that proposed it, the run of that member, and the batch's number in it.
+// Proposal identifies a batch of requests by the proposing member, that member's boot ID and a
+// sequence number.
 type Proposal struct {
 	Member uint64
-	Boot   uint64 // random, new at each start
-	Seq    uint64 // 1, 2, 3 … since that start
+	Boot   uint64 // random ID, generated at each start
+	Seq    uint64 // starts at 1 for each boot
 }
 
-// Call is one request and its caller.
+// Call is a request together with its caller.
 type Call struct {
 	Who     policy.Principal
 	Request Request

@@ -12,27 +12,28 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Keys of the machine's own rows: byte 0, one byte for the table, then the row's id. docs/formats/state.md has the values.
+// The key of a metadata row consists of a zero byte, one byte for the table, and the row's ID. The
+// values are described in docs/formats/state.md.
 const (
 	machineSpace = 0
 
-	tableCluster = 'c' // one row: cluster id, feature level, secure
-	tableApplied = 'i' // one row: index, term and time of the last entry
-	tableAuth    = 'u' // one row: user authentication on or off, revision
-	tableMember  = 'M' // id -> member
-	tableRemoved = 'R' // id -> nothing
-	tableAlarm   = 'A' // kind, member -> nothing
+	tableCluster = 'c' // single row: cluster ID, feature level, secure flag
+	tableApplied = 'i' // single row: index, term and time of the last entry
+	tableAuth    = 'u' // single row: whether authentication is enabled, auth revision
+	tableMember  = 'M' // ID -> member
+	tableRemoved = 'R' // ID -> empty
+	tableAlarm   = 'A' // kind, member -> empty
 	tableUser    = 'U' // name -> user
 	tableRole    = 'O' // name -> role
-	tableWindow  = 'W' // member, boot -> sequences seen
+	tableWindow  = 'W' // member, boot -> sequence numbers seen
 
-	tableRefusals = 'p' // one row: how many commands were refused with ErrPoison, and the newest entry that held one
-	tableSkipped  = 'S' // index -> hash of an entry that was skipped
-	tableProgress = 'P' // id -> what is known about the member's disk
-	tableTerm     = 'T' // term -> the row of tableApplied after the last entry of that term
-	tableReadOnly = 'F' // one row, if the cluster is read-only: since when, and who takes over
+	tableRefusals = 'p' // single row: number of commands rejected with ErrPoison, and the latest such entry
+	tableSkipped  = 'S' // index -> hash of a skipped entry
+	tableProgress = 'P' // ID -> the member's persisted progress
+	tableTerm     = 'T' // term -> tableApplied row after the last entry of that term
+	tableReadOnly = 'F' // single row, present if the cluster is read-only: start time and successor
 
-	rowVersion = 1 // first byte of every value that is not empty
+	rowVersion = 1 // first byte of every non-empty value
 )
 
 const (
@@ -44,7 +45,7 @@ func revokedSpan() storage.Span {
 	return storage.Span{Start: []byte(revokedPrefix), End: []byte("revoked0")}
 }
 
-// revokedCertificate parses a key of SpaceCA; ok is false if the key revokes nothing.
+// revokedCertificate parses a SpaceCA key. ok is false if the key is not a revocation record.
 func revokedCertificate(key []byte) (cert policy.Certificate, ok bool) {
 	rest, ok := bytes.CutPrefix(key, []byte(revokedPrefix))
 	if !ok {
@@ -88,11 +89,11 @@ func windowKey(member, boot uint64) []byte {
 	return binary.BigEndian.AppendUint64(idKey(tableWindow, member), boot)
 }
 
-// AppliedKey is the key of the row that names the last applied entry. To find where the log has to begin, read it with
-// storage.Engine.Durable and pass the value to DecodeApplied.
+// AppliedKey returns the key of the row that records the last applied entry. To find where the log
+// must begin, read it with storage.Engine.Durable and pass the value to DecodeApplied.
 func AppliedKey() []byte { return appliedKey() }
 
-// DecodeApplied reads the row under AppliedKey.
+// DecodeApplied decodes the row stored under AppliedKey.
 func DecodeApplied(value []byte) (index, term uint64, err error) {
 	row, err := decodeApplied(value)
 	return row.Index, row.Term, err
@@ -109,7 +110,7 @@ func (r clusterRow) encode() []byte {
 	return binary.AppendUvarint(binary.BigEndian.AppendUint64(b, r.cluster), uint64(r.level))
 }
 
-// rowDecoder starts to read a row's value.
+// rowDecoder returns a decoder for a row's value.
 func rowDecoder(value []byte) decoder {
 	d := decoder{Reader: wire.Reader{B: value}}
 	if d.Byte() != rowVersion {
@@ -131,7 +132,7 @@ func decodeCluster(value []byte) (clusterRow, error) {
 	return r, d.rowErr(tableCluster)
 }
 
-// appliedRow is the last applied entry, and the newest time in any entry so far.
+// appliedRow records the last applied entry and the latest time in any entry so far.
 type appliedRow struct {
 	Position
 	time int64
@@ -174,12 +175,12 @@ func decodeAuth(value []byte) (authRow, error) {
 	return r, d.rowErr(tableAuth)
 }
 
-// memberRow is a member and the highest feature level that it published.
+// memberRow holds a member and the highest feature level that it has published.
 type memberRow struct {
 	Member
 	level uint32
 
-	progress Progress // stored in a row of its own
+	progress Progress // stored in a separate row
 }
 
 func (r memberRow) encode() []byte {
@@ -214,7 +215,7 @@ func compareUint64(a, b uint64) int {
 	return 0
 }
 
-// readRows calls f with each row of a table. The slices are valid during the call only.
+// readRows calls f with each row of a table. The slices are valid only during the call.
 func readRows(r storage.Reader, table byte, f func(rest, value []byte) error) error {
 	it, err := r.NewIter(tableSpan(table))
 	if err != nil {
@@ -225,7 +226,7 @@ func readRows(r storage.Reader, table byte, f func(rest, value []byte) error) er
 			break
 		}
 	}
-	if cerr := it.Close(); cerr != nil { // this error first: a value that could not be read looks malformed too
+	if cerr := it.Close(); cerr != nil { // takes precedence, because an unreadable value also looks malformed
 		err = cerr
 	}
 	if err != nil {
@@ -249,7 +250,7 @@ func loadCluster(r storage.Reader) (*clusterView, appliedRow, error) {
 	if value, ok, err = r.Get(appliedKey(), nil); err != nil {
 		return nil, appliedRow{}, fmt.Errorf("state: open: %w", err)
 	} else if !ok {
-		return nil, appliedRow{}, fmt.Errorf("%w: no applied index", ErrBadRow)
+		return nil, appliedRow{}, fmt.Errorf("%w: missing applied index", ErrBadRow)
 	}
 	clock, err := decodeApplied(value)
 	if err != nil {
@@ -286,7 +287,7 @@ func loadCluster(r storage.Reader) (*clusterView, appliedRow, error) {
 	return view, clock, err
 }
 
-// knownSpace reports whether a storage key starts with a byte that this build knows.
+// knownSpace reports whether this build recognizes the first byte of a storage key.
 func knownSpace(first byte) bool {
 	return first == machineSpace || mvcc.SpaceID(first) >= mvcc.SpaceEtcd && mvcc.SpaceID(first) <= mvcc.SpaceSystem
 }

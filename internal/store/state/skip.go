@@ -9,17 +9,18 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// Faults of skipping an entry.
+// Errors for skipping an entry.
 var (
-	// errSkipApplied says that the entry is applied already.
-	errSkipApplied = fault.New(fault.Conflict, "an entry that is applied already cannot be skipped")
-	// errSkipOther says that the log has another entry at that index.
-	errSkipOther = fault.New(fault.Conflict, "the log holds another entry than the one to skip")
+	// errSkipApplied means that the entry has already been applied.
+	errSkipApplied = fault.New(fault.Conflict, "cannot skip an entry that has already been applied")
+	// errSkipOther means that the log has a different entry at that index.
+	errSkipOther = fault.New(fault.Conflict, "the entry to skip does not match the entry in the log")
 	// errSkipped is the result of a membership change that was skipped.
 	errSkipped = fault.New(fault.Unsupported, "the entry was skipped")
 )
 
-// UnappliableError stops a member: it can neither apply the entry nor skip it.
+// UnappliableError is returned for an entry that a member can neither apply nor skip. It stops the
+// member.
 type UnappliableError struct {
 	Entry EntryID
 	Cause error
@@ -33,17 +34,18 @@ func (e *UnappliableError) Error() string {
 	return fmt.Sprintf("entry %s of the log cannot be applied: %v", e.Entry, e.Cause)
 }
 
-// Unwrap returns a fault with a hint, and the cause.
+// Unwrap returns the cause and a fault that carries a hint.
 func (e *UnappliableError) Unwrap() []error {
 	next := fault.New(fault.Unsupported, "an entry of the log cannot be applied")
 	if errors.Is(e.Cause, ErrDecode) {
-		return []error{next.WithHint("a newer release may have made it: start this member with that release. If there is none, start every member once with --skip-entry %s: the entry is skipped then", e.Entry), e.Cause}
+		return []error{next.WithHint("the entry may have been written by a newer release; start this member with that release. If there is no newer release, start every member once with --skip-entry %s to skip the entry", e.Entry), e.Cause}
 	}
-	return []error{next.WithHint("every member crashes at it. Start each of them once with --skip-entry %s: all members skip the entry then", e.Entry), e.Cause}
+	return []error{next.WithHint("the entry crashes every member; start each member once with --skip-entry %s to skip it", e.Entry), e.Cause}
 }
 
-// Skip makes the machine skip an entry that it has not applied yet. Every member must do the same. If the entry was skipped already,
-// Skip does nothing and returns already. It must not run at the same time as Apply.
+// Skip makes the machine skip an entry that it has not applied yet. Every member must skip the same
+// entry. If the entry has already been skipped, Skip does nothing and returns true. It must not be
+// called concurrently with Apply.
 func (m *Machine) Skip(id EntryID) (already bool, err error) {
 	if id.Index > m.Applied() {
 		m.skip = id
@@ -56,29 +58,31 @@ func (m *Machine) Skip(id EntryID) (already bool, err error) {
 	if ok && slices.Equal(value, skippedRow(id)) {
 		return true, nil
 	}
-	return false, errSkipApplied.WithHint("this member has applied entry %d and is at %d: start it without --skip-entry. "+
-		"If other members have skipped that entry, they differ from this one: remove this member and join it anew", id.Index, m.Applied())
+	return false, errSkipApplied.WithHint("this member has already applied entry %d and is at index %d; start it without --skip-entry. "+
+		"If other members skipped that entry, this member has diverged from them; remove it and join it to the cluster again", id.Index, m.Applied())
 }
 
 func skippedRow(id EntryID) []byte {
 	return binary.BigEndian.AppendUint64([]byte{rowVersion}, id.Hash)
 }
 
-// skip skips an entry and writes a row about it, so that members that skipped it and members that did not have different hashes.
+// skip skips an entry and records that in a row, so that members that skipped the entry and members
+// that did not have different hashes.
 func (a *application) skip(e *Entry) error {
 	id := e.ID()
 	if id != a.m.skip {
-		return errSkipOther.WithHint("--skip-entry names %s, and the log has %s there: start this member without it", a.m.skip, id)
+		return errSkipOther.WithHint("--skip-entry specifies %s, but the log contains %s at that index; start this member without --skip-entry", a.m.skip, id)
 	}
 	a.batch.Set(skippedKey(id.Index), skippedRow(id))
 	a.out.Effects.Refused = append(a.out.Effects.Refused, Refusal{Entry: id, Skipped: true})
-	if e.Conf != nil { // raft has to learn the result of every change, also that nothing changed
+	if e.Conf != nil { // Raft needs the result of every change, even if nothing changed
 		a.out.Confs = append(a.out.Confs, AppliedConf{Index: e.Index, Err: errSkipped, Members: a.cluster.list()})
 	}
 	return nil
 }
 
-// finishSkip makes the skip durable: the next start, without --skip-entry, must not apply the entry.
+// finishSkip makes the skip durable, so that the next start without --skip-entry does not apply the
+// entry.
 func (a *application) finishSkip() error {
 	if a.m.skip.Index == 0 || a.m.skip.Index > a.clock.Index {
 		return nil

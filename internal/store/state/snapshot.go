@@ -17,47 +17,50 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// The stream that copies a whole state to another member: docs/formats/snapshot-stream.md.
+// The snapshot stream transfers the entire state to another member. See
+// docs/formats/snapshot-stream.md.
 const (
 	streamMagic   = "HFSTATE\n"
 	streamVersion = 1
 
-	frameBytes = 256 << 10 // a frame is written when it has reached this size
-	loadBytes  = 1 << 20   // a batch of rows is stored when it has reached this size
+	frameBytes = 256 << 10 // size at which a frame is written
+	loadBytes  = 1 << 20   // size at which a batch of rows is stored
 )
 
-// Errors of reading a stream. After one of them the engine must be discarded.
+// Errors from reading a snapshot stream. After any of them, the engine must be discarded.
 var (
-	errStream   = errors.New("state: snapshot stream is damaged")
-	errNotFresh = errors.New("state: snapshot needs an engine without rows")
+	errStream   = errors.New("state: snapshot stream is corrupt")
+	errNotFresh = errors.New("state: cannot load a snapshot into a non-empty engine")
 )
 
 // SnapshotInfo describes a snapshot.
 type SnapshotInfo struct {
-	Index, Term      uint64 // of the last entry applied
+	Index, Term      uint64 // index and term of the last applied entry
 	Cluster          uint64
 	Level            uint32
-	Voters, Learners []uint64 // ascending
+	Voters, Learners []uint64 // sorted
 
-	// The fields below are not in the header of the stream: they come from its rows.
-	Revision int64 // of SpaceEtcd
-	Time     int64 // newest time in any entry, unix milliseconds
+	// The fields below are not part of the stream header. They are derived from the rows.
+	Revision int64 // revision of SpaceEtcd
+	Time     int64 // latest time in any entry, in Unix milliseconds
 	Secure   bool  // peers authenticate each other
 
 	Digest, Origin uint64 // see Position
 }
 
-// Position returns the position of the last entry applied.
+// Position returns the position of the last applied entry.
 func (i SnapshotInfo) Position() Position { return Position{i.Index, i.Term, i.Digest, i.Origin} }
 
-// Snapshot is the whole state at one index. Until it is closed, replaced data stays on disk.
+// Snapshot is the entire state at one index. Obsolete data is retained on disk until the snapshot
+// is closed.
 type Snapshot struct {
 	machine *Machine
 	rows    *storage.Snapshot
 	info    SnapshotInfo
 }
 
-// NewSnapshot returns the present state. It may run at the same time as Apply. The caller must close the snapshot.
+// NewSnapshot returns a snapshot of the current state. It may be called concurrently with Apply.
+// The caller must close the snapshot.
 func (m *Machine) NewSnapshot() (*Snapshot, error) {
 	rows := m.engine.NewSnapshot()
 	info, err := readInfo(rows)
@@ -90,7 +93,7 @@ func (s *Snapshot) Info() SnapshotInfo { return s.info }
 // Close releases the snapshot.
 func (s *Snapshot) Close() error { return s.rows.Close() }
 
-// WriteSnapshot writes the present state to w.
+// WriteSnapshot writes the current state to w.
 func (m *Machine) WriteSnapshot(w io.Writer) (SnapshotInfo, error) {
 	s, err := m.NewSnapshot()
 	if err != nil {
@@ -131,7 +134,7 @@ func decodeInfo(b []byte) (SnapshotInfo, error) {
 	return i, nil
 }
 
-// streamWriter writes frames: length, bytes. The digest covers everything before itself.
+// streamWriter writes length-prefixed frames. The final digest covers everything that precedes it.
 type streamWriter struct {
 	w      io.Writer
 	digest hash.Hash
@@ -146,7 +149,8 @@ func (s *streamWriter) write(b []byte) error {
 	return err
 }
 
-// flush writes the frame; an empty one would be the end of the stream.
+// flush writes the current frame unless it is empty, because an empty frame marks the end of the
+// stream.
 func (s *streamWriter) flush() error {
 	if len(s.frame) == 0 {
 		return nil
@@ -180,7 +184,7 @@ func (s *streamWriter) add(key, value []byte) {
 	s.rows++
 }
 
-// begin writes what comes before the rows.
+// begin writes the stream header.
 func (s *streamWriter) begin(i SnapshotInfo) error {
 	if err := s.write(append([]byte(streamMagic), streamVersion)); err != nil {
 		return err
@@ -189,7 +193,7 @@ func (s *streamWriter) begin(i SnapshotInfo) error {
 	return s.flush()
 }
 
-// end writes what follows the rows.
+// end writes the stream trailer.
 func (s *streamWriter) end() error {
 	if err := s.flush(); err != nil {
 		return err
@@ -201,7 +205,7 @@ func (s *streamWriter) end() error {
 	return err
 }
 
-// Write writes the state to w. Its memory is bounded by the largest row.
+// Write writes the state to w. Its memory use is bounded by the size of the largest row.
 func (s *Snapshot) Write(w io.Writer) error {
 	out := &streamWriter{w: w, digest: sha256.New()}
 	if err := out.begin(s.info); err != nil {
@@ -214,7 +218,7 @@ func (s *Snapshot) Write(w io.Writer) error {
 	for ok := it.First(); ok && err == nil; ok = it.Next() {
 		value := it.Value()
 		if it.Err() != nil {
-			break // Close returns the error too
+			break // Close also returns the error
 		}
 		if faultinject.ForgetRevocation.Planted() && bytes.Contains(it.Key(), []byte(revokedPrefix)) {
 			continue
@@ -230,13 +234,13 @@ func (s *Snapshot) Write(w io.Writer) error {
 	return out.end()
 }
 
-// ReadSnapshot reads a stream into an empty engine and checks all of it. Open refuses the engine until the whole stream has been
-// checked. The rows are durable only after the engine's Flush.
+// ReadSnapshot reads a stream into an empty engine and verifies it. Open rejects the engine until
+// the whole stream has been verified. The rows are durable only after the engine is flushed.
 func ReadSnapshot(r io.Reader, e *storage.Engine) (SnapshotInfo, error) {
 	return readSnapshot(r, e, func([]byte) bool { return true })
 }
 
-// readSnapshot stores the rows whose keys keep accepts.
+// readSnapshot is like ReadSnapshot, but stores only the rows for which keep returns true.
 func readSnapshot(r io.Reader, e *storage.Engine, keep func(key []byte) bool) (SnapshotInfo, error) {
 	if empty, err := isEmpty(e); err != nil {
 		return SnapshotInfo{}, err
@@ -249,7 +253,7 @@ func readSnapshot(r io.Reader, e *storage.Engine, keep func(key []byte) bool) (S
 		return SnapshotInfo{}, err
 	}
 	if info.Level > MaxLevel {
-		return SnapshotInfo{}, fmt.Errorf("%w: %d, this build knows %d", ErrLevelUnknown, info.Level, MaxLevel)
+		return SnapshotInfo{}, fmt.Errorf("%w: level %d, this build supports %d", ErrLevelUnknown, info.Level, MaxLevel)
 	}
 	l := loader{e: e, b: e.NewBatch(), keep: keep}
 	err = l.load(in)
@@ -264,12 +268,13 @@ func readSnapshot(r io.Reader, e *storage.Engine, keep func(key []byte) bool) (S
 		return SnapshotInfo{}, err
 	}
 	if !bytes.Equal(stored.append(nil), info.append(nil)) {
-		return SnapshotInfo{}, fmt.Errorf("%w: header and rows disagree", errStream)
+		return SnapshotInfo{}, fmt.Errorf("%w: header does not match the rows", errStream)
 	}
 	return stored, nil
 }
 
-// CheckSnapshot reads a stream without storing it. If it returns no error, the frames, the order of the rows and the digest are right.
+// CheckSnapshot reads a stream without storing it, and verifies the frames, the row order and the
+// digest.
 func CheckSnapshot(r io.Reader) (SnapshotInfo, error) {
 	in := newStreamReader(r)
 	info, err := in.header()
@@ -302,8 +307,8 @@ func isEmpty(e *storage.Engine) (bool, error) {
 	return !some, it.Close()
 }
 
-// loader writes rows into an engine. It writes the cluster row, without which Open finds no state, only after it has checked the
-// trailer.
+// loader writes rows into an engine. It writes the cluster row only after it has verified the
+// trailer, because Open finds no state without that row.
 type loader struct {
 	e       *storage.Engine
 	b       *storage.Batch
@@ -334,7 +339,7 @@ func (l *loader) load(in *streamReader) error {
 		return err
 	}
 	if l.cluster == nil {
-		return fmt.Errorf("%w: no cluster row", errStream)
+		return fmt.Errorf("%w: missing cluster row", errStream)
 	}
 	l.b.Set(clusterKey(), l.cluster)
 	return l.e.Apply(l.b)
@@ -399,14 +404,15 @@ func (s *streamReader) header() (SnapshotInfo, error) {
 	return decodeInfo(frame)
 }
 
-// frame returns the next frame, empty at the end. It allocates memory for the bytes that arrive, not for the length that is claimed.
+// frame returns the next frame, which is empty at the end of the stream. It allocates memory for
+// the bytes actually received, not for the declared length.
 func (s *streamReader) frame() ([]byte, error) {
 	n, err := binary.ReadUvarint(s)
 	if err != nil {
 		return nil, fmt.Errorf("%w: frame: %w", errStream, err)
 	}
 	if n > limits.SnapshotFrame { // no row is that large
-		return nil, fmt.Errorf("%w: frame of %d bytes", errStream, n)
+		return nil, fmt.Errorf("%w: frame of %d bytes is too large", errStream, n)
 	}
 	s.buf.Reset()
 	if _, err := io.CopyN(&s.buf, s.r, int64(n)); err != nil {
@@ -416,7 +422,8 @@ func (s *streamReader) frame() ([]byte, error) {
 	return s.buf.Bytes(), nil
 }
 
-// row reads one row of a frame. Keys ascend, and start with a byte that this build knows.
+// row reads one row of a frame. Keys must be in ascending order and start with a byte that this
+// build recognizes.
 func (s *streamReader) row(d *decoder) (key, value []byte, err error) {
 	shared := d.Uvarint()
 	suffix := d.Take(d.Uvarint())
@@ -424,13 +431,13 @@ func (s *streamReader) row(d *decoder) (key, value []byte, err error) {
 	if d.Bad || shared > uint64(len(s.key)) {
 		return nil, nil, fmt.Errorf("%w: row", errStream)
 	}
-	// The shared prefix is equal, so comparing the rests is enough.
+	// The shared prefix is equal, so it is enough to compare the suffixes.
 	if rest := s.key[shared:]; len(s.key) > 0 && bytes.Compare(suffix, rest) <= 0 {
 		return nil, nil, fmt.Errorf("%w: rows out of order", errStream)
 	}
 	s.key = append(s.key[:shared], suffix...)
 	if len(s.key) < 2 || !knownSpace(s.key[0]) {
-		return nil, nil, fmt.Errorf("%w: row of an unknown table", errStream)
+		return nil, nil, fmt.Errorf("%w: row belongs to an unknown table", errStream)
 	}
 	s.rows++
 	return s.key, value, nil
@@ -448,13 +455,14 @@ func (s *streamReader) trailer() error {
 		return fmt.Errorf("%w: trailer: %w", errStream, err)
 	}
 	if rows != s.rows || !bytes.Equal(got, want) {
-		return fmt.Errorf("%w: digest of %d rows", errStream, s.rows)
+		return fmt.Errorf("%w: digest mismatch after %d rows", errStream, s.rows)
 	}
 	return nil
 }
 
-// Hash returns a checksum over the machine's own rows and over everything that can be read in every space. Members that have applied
-// the same entries have the same hash, however the entries were grouped. It reads everything.
+// Hash returns a checksum of the machine's metadata and of all readable data in every space.
+// Members that have applied the same entries have the same hash, regardless of how the entries were
+// grouped. It reads the entire state.
 func (m *Machine) Hash() (sum [sha256.Size]byte, err error) {
 	rows := m.engine.NewSnapshot()
 	h := sha256.New()

@@ -8,14 +8,14 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
-// StoreCopy is the part of a snapshot that etcd has too, as its clients see it: SpaceEtcd with its values in plain text, users, roles,
-// members and alarms. It is good until the snapshot is closed.
+// StoreCopy is the etcd data in a snapshot, as etcd clients see it: SpaceEtcd with its values in
+// plaintext, users, roles, members and alarms. It is valid until the snapshot is closed.
 type StoreCopy struct {
 	SnapshotInfo
-	CompactRevision int64 // -1: never compacted
+	CompactRevision int64 // -1 if never compacted
 	Auth            *AuthView
 	Members         []Member
-	Removed         []uint64 // ids of former members
+	Removed         []uint64 // IDs of removed members
 	Alarms          []Alarm
 
 	rows       *Snapshot
@@ -24,7 +24,7 @@ type StoreCopy struct {
 	encryption *Encryption
 }
 
-// StoreCopy returns what the snapshot holds of etcd's store.
+// StoreCopy returns the etcd data in the snapshot.
 func (s *Snapshot) StoreCopy() (*StoreCopy, error) {
 	c := &StoreCopy{SnapshotInfo: s.info, rows: s}
 	cluster, _, err := loadCluster(s.rows)
@@ -46,17 +46,18 @@ func (s *Snapshot) StoreCopy() (*StoreCopy, error) {
 	if err != nil {
 		return nil, err
 	}
-	// Out of the same rows: what the machine has in force by now may be another configuration.
+	// Load the configuration from the snapshot, because the machine's active configuration may have
+	// changed since.
 	c.encryption, err = s.machine.loadEncryption(func(q mvcc.Query) (mvcc.Page, error) { return authorities.Read(s.rows, q) }, cluster)
 	return c, err
 }
 
-// Leases returns up to limit leases with ID >= from, by ID.
+// Leases returns up to limit leases with ID >= from, sorted by ID.
 func (c *StoreCopy) Leases(from int64, limit int) ([]mvcc.Lease, error) {
 	return c.space.Leases(c.rows.rows, from, limit)
 }
 
-// Changes is mvcc.History.Changes.
+// Changes is like mvcc.History.Changes, but decrypts the values.
 func (c *StoreCopy) Changes(ctx context.Context, f func(*mvcc.Change) error) error {
 	return c.history.Changes(ctx, func(v *mvcc.Change) error {
 		if err := c.open(v); err != nil {
@@ -66,7 +67,7 @@ func (c *StoreCopy) Changes(ctx context.Context, f func(*mvcc.Change) error) err
 	})
 }
 
-// Sizes is mvcc.History.Sizes.
+// Sizes is like mvcc.History.Sizes, but decrypts the values.
 func (c *StoreCopy) Sizes(ctx context.Context, size func(*mvcc.Change) int, f func(v *mvcc.Change, size int) error) error {
 	return c.history.Sizes(ctx, func(v *mvcc.Change) (int, error) {
 		if err := c.open(v); err != nil {
@@ -76,7 +77,7 @@ func (c *StoreCopy) Sizes(ctx context.Context, size func(*mvcc.Change) int, f fu
 	}, f)
 }
 
-// open puts the value into plain text.
+// open decrypts the value in place.
 func (c *StoreCopy) open(v *mvcc.Change) error {
 	if c.encryption == nil || v.Deleted {
 		return nil
@@ -90,7 +91,7 @@ func (c *StoreCopy) open(v *mvcc.Change) error {
 		if !errors.As(err, &f) {
 			return err
 		}
-		return f.WithHint("key %q at revision %d: %s; if that is an old version, compact a later revision", v.Key, v.ModRevision, f.Hint)
+		return f.WithHint("key %q at revision %d: %s; if this is an old version of the key, compact to a later revision", v.Key, v.ModRevision, f.Hint)
 	}
 	v.Value = plain
 	return nil

@@ -8,12 +8,14 @@ import (
 
 const successorPrefix, successorSuffix = "https://replaced-by-", ".invalid:1"
 
-// SuccessorURL is the address that a lost member has in the list while another one takes its place. Nobody is reached there.
+// SuccessorURL returns the placeholder peer URL that a lost member has in the member list while it
+// is being replaced. The URL is unreachable.
 func SuccessorURL(successor uint64) string {
 	return fmt.Sprintf("%s%016x%s", successorPrefix, successor, successorSuffix)
 }
 
-// Successor returns the id in the SuccessorURL among a member's addresses; ok is false if there is none.
+// Successor returns the ID encoded in a SuccessorURL among peerURLs. ok is false if there is no
+// such URL.
 func Successor(peerURLs []string) (id uint64, ok bool) {
 	for _, u := range peerURLs {
 		hex, found := strings.CutPrefix(strings.TrimSuffix(u, successorSuffix), successorPrefix)

@@ -12,16 +12,18 @@ import (
 
 const kindTxn requestKind = 3
 
-const maxDepth = 1000 // how deeply transactions nest
+const maxDepth = 1000 // maximum nesting depth of transactions
 
-// Txn is etcd's transaction: if every Compare is true, Success runs, otherwise Failure. It creates at most one revision.
+// Txn is an etcd transaction. If every Compare is true, Success runs; otherwise Failure runs. It
+// creates at most one revision.
 type Txn struct {
 	Space            mvcc.SpaceID
 	Compare          []Compare
 	Success, Failure []Op
 }
 
-// Op is one operation of a Txn: exactly one field is set. The Space of nested operations is that of the outermost Txn.
+// Op is one operation of a Txn. Exactly one field is set. Nested operations use the Space of the
+// outermost Txn.
 type Op struct {
 	Range  *mvcc.Query
 	Put    *Put
@@ -50,24 +52,24 @@ const (
 	CompareNotEqual
 )
 
-// Compare is true if every key in Span satisfies the relation. If Span holds no key, a zero KV is compared, except that a
-// comparison of values is false.
+// Compare is true if every key in Span satisfies the relation. If Span contains no keys, a zero KV
+// is compared instead, except that a value comparison is always false.
 type Compare struct {
 	Span   storage.Span
 	Target CompareTarget
 	Result CompareResult
-	Number int64  // for version, create, mod, lease
-	Value  []byte // for value
+	Number int64  // operand for version, create, mod and lease comparisons
+	Value  []byte // operand for value comparisons
 }
 
-// TxnResult answers Txn.
+// TxnResult is the result of Txn.
 type TxnResult struct {
 	Revision  int64
 	Succeeded bool
 	Results   []OpResult
 }
 
-// OpResult answers one Op: the field that matches the Op is set.
+// OpResult is the result of one Op. The field that corresponds to the Op is set.
 type OpResult struct {
 	Range  *mvcc.Page
 	Put    *PutResult
@@ -75,7 +77,8 @@ type OpResult struct {
 	Txn    *TxnResult
 }
 
-// ReadOnly reports whether no branch of t can write. As in etcd, a transaction with a nested one counts as writing.
+// ReadOnly reports whether no branch of t can write. As in etcd, a transaction that contains a
+// nested transaction counts as a write.
 func (t *Txn) ReadOnly() bool {
 	for _, ops := range [...][]Op{t.Success, t.Failure} {
 		for i := range ops {
@@ -126,7 +129,7 @@ func (t *Txn) decode(d *decoder) Request {
 	return t
 }
 
-// Numbers of operations inside a transaction.
+// Type numbers of the operations in a transaction.
 const (
 	opNone = iota
 	opRange
@@ -135,7 +138,7 @@ const (
 	opTxn
 )
 
-// encodeOp appends everything but the space: a nested transaction has none.
+// encodeOp encodes everything except the space, which nested transactions do not have.
 func (t *Txn) encodeOp(b []byte, depth int) ([]byte, error) {
 	if depth >= maxDepth {
 		return nil, fmt.Errorf("%w: nested too deeply", ErrEncode)
@@ -211,8 +214,8 @@ func (d *decoder) ops(space mvcc.SpaceID, depth int) []Op {
 	if n == 0 {
 		return nil
 	}
-	// An operation takes at least one byte in the log, but 32 in memory. The slice grows while operations are read, so that a few
-	// bytes cannot allocate much memory.
+	// An operation can take as little as one byte in the log but takes 32 bytes in memory. Grow the
+	// slice as operations are decoded, so that a small input cannot cause a large allocation.
 	ops := make([]Op, 0, min(n, 16))
 	for range n {
 		if d.Bad {
@@ -277,7 +280,7 @@ func (a *authority) txn(who *policy.Principal, space mvcc.SpaceID, t *Txn) (*fau
 	return nil, nil
 }
 
-// empty decides about a transaction without operations: its answer still contains the revision.
+// empty authorizes a transaction without operations, whose result still reveals the revision.
 func (a *authority) empty(who *policy.Principal, space mvcc.SpaceID) *fault.Error {
 	if space == mvcc.SpaceEtcd {
 		return a.auth.control(who, policy.StatusRead, "")
@@ -286,7 +289,8 @@ func (a *authority) empty(who *policy.Principal, space mvcc.SpaceID) *fault.Erro
 }
 
 func (a *authority) op(who *policy.Principal, space mvcc.SpaceID, op *Op) (*fault.Error, error) {
-	// Every field that is set is checked, although Validate refuses two: safety must not depend on the order of the checks.
+	// Check every field that is set, even though Validate rejects more than one, so that security
+	// does not depend on the order of the checks.
 	if op.Range != nil {
 		if f := a.keys(who, space, op.Range.Span, wantRead); f != nil {
 			return f, nil
@@ -359,8 +363,8 @@ func (op *Op) validate(depth int) *fault.Error {
 	}
 }
 
-// CheckOps returns ErrTooManyOps if t has more than limit operations. It counts as etcd does: the longest of the three lists at
-// each level, and for nested transactions what this leaves of the limit.
+// CheckOps returns ErrTooManyOps if t has more than limit operations. As in etcd, the longest of
+// the three lists counts at each level, and nested transactions get the remainder of the limit.
 func CheckOps(t *Txn, limit int) error {
 	longest := max(len(t.Compare), len(t.Success), len(t.Failure))
 	if longest > limit {
@@ -393,8 +397,8 @@ func opsCost(ops []Op) int64 {
 	return sum
 }
 
-// apply first chooses the branches by the state before the transaction, then checks all their operations, then runs them. After
-// the first write only the storage can fail.
+// apply chooses the branches based on the state before the transaction, checks all their
+// operations, and then runs them. After the first write, only storage can fail.
 func (t *Txn) apply(a *application) (any, *fault.Error, error) {
 	w := a.writer(t.Space)
 	path, err := choose(w, t, nil)

@@ -25,7 +25,8 @@ func (a *application) follow(w *mvcc.Writer, t *Txn, path []bool) (any, *fault.E
 	return result, nil, nil
 }
 
-// view reads the present state: a Writer in Apply, a snapshotView for a transaction that only reads.
+// view reads the current state. It is a Writer in Apply and a snapshotView in a read-only
+// transaction.
 type view interface {
 	Read(q mvcc.Query) (mvcc.Page, error)
 	Get(key []byte, withValue bool) (mvcc.KV, bool, error)
@@ -34,7 +35,8 @@ type view interface {
 	Lease(id int64) (mvcc.Lease, bool, error)
 }
 
-// choose appends to path whether t succeeds and, in order, the same for the transactions nested in the branch taken.
+// choose appends to path whether t succeeds, followed by the outcomes of the transactions nested in
+// the chosen branch, in order.
 func choose(v view, t *Txn, path []bool) ([]bool, error) {
 	holds := true
 	for i := range t.Compare {
@@ -110,7 +112,8 @@ func compare(v view, c *Compare) (bool, error) {
 	return found || holdsFor(c, &mvcc.KV{}, false), nil
 }
 
-// holdsFor compares one version. If the key does not exist, kv is zero, and a comparison of values is false.
+// holdsFor evaluates a comparison against one version. If the key does not exist, kv is zero, and a
+// value comparison is false.
 func holdsFor(c *Compare, kv *mvcc.KV, exists bool) bool {
 	order := 0
 	switch c.Target {
@@ -150,7 +153,8 @@ func compareInt64(a, b int64) int {
 	return 0
 }
 
-// checkRevision checks the revision of a range. As in etcd, a negative revision in a transaction does not mean the newest.
+// checkRevision checks the revision of a range. As in etcd, a negative revision in a transaction
+// does not mean the latest revision.
 func checkRevision(v view, revision int64) *fault.Error {
 	switch {
 	case revision == 0:
@@ -191,8 +195,8 @@ type execution struct {
 	space   mvcc.SpaceID
 	before  int64 // the revision before the transaction
 	changed bool
-	pages   map[*mvcc.Query]*mvcc.Page // answers that the checks have already read
-	read    int64                      // bytes of the answers
+	pages   map[*mvcc.Query]*mvcc.Page // results that were already read during the checks
+	read    int64                      // total size of the results
 }
 
 func (x *execution) revision() int64 {
@@ -202,7 +206,8 @@ func (x *execution) revision() int64 {
 	return x.before
 }
 
-// run returns the result and how many elements of path t used. As in etcd, only the outermost result has a revision.
+// run returns the result and the number of path elements that t consumed. As in etcd, only the
+// outermost result has a revision.
 func (x *execution) run(t *Txn, path []bool) (*TxnResult, int, error) {
 	ops, used := t.branch(path[0]), 1
 	result := &TxnResult{Succeeded: path[0]}

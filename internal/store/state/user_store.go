@@ -8,15 +8,15 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// UserStore is a whole user store, as another server has kept it.
+// UserStore is a complete auth store imported from another server.
 type UserStore struct {
 	Enabled  bool
-	Revision uint64 // goes on, so that tokens which name one stay as old as they are
+	Revision uint64 // preserved so that tokens issued at an earlier revision remain outdated
 	Users    []StoredUser
 	Roles    map[string][]Permission
 }
 
-// StoredUser is a user with the bcrypt hash of the password. It is not printed.
+// StoredUser is a user with a bcrypt password hash. Formatting it never prints the hash.
 type StoredUser struct {
 	Name       string
 	Hash       []byte
@@ -30,8 +30,9 @@ func (u StoredUser) String() string { return u.Name }
 // GoString keeps the hash out of %#v.
 func (u StoredUser) GoString() string { return fmt.Sprintf("state.StoredUser{%q}", u.Name) }
 
-// Load puts the user store into a state that Bootstrap has made and that nobody serves yet. Every password counts as set at
-// the store's revision: earlier tokens are refused because of that already.
+// Load writes the auth store into a state that Bootstrap has created and that is not being served
+// yet. Every password is treated as set at the store's revision, which is enough to invalidate
+// earlier tokens.
 func (s *UserStore) Load(e *storage.Engine) error {
 	view, err := loadAuth(e)
 	if err != nil {

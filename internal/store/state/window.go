@@ -10,20 +10,21 @@ import (
 )
 
 const (
-	// windowSize is how many sequence numbers of a boot are remembered, counted back from the newest. An older proposal is dropped,
-	// because nobody can tell whether it is a duplicate; its caller has been answered long ago, or has given up.
+	// windowSize is the number of recent sequence numbers remembered per boot. An older proposal is
+	// dropped, because it cannot be checked for duplication. Its caller has long since received a
+	// result or given up.
 	windowSize = 1024
-	// bootsKept is how many boots of one member are remembered. More than two are needed only if a member restarts again while entries
-	// of its earlier runs are still on their way to the log.
+	// bootsKept is the number of boots remembered per member. More than two are needed only if a
+	// member restarts again while proposals from its earlier boots are still in flight.
 	bootsKept = 4
 )
 
-// window remembers which sequences of one boot of one member have been applied.
+// window records which sequence numbers have been applied for one boot of one member.
 type window struct {
 	member, boot uint64
-	used         uint64 // index of the last entry that changed it: the least recently used boot is forgotten
+	used         uint64 // index of the last entry that used this window; the least recently used boot is evicted
 	high         uint64
-	bits         [windowSize / 64]uint64 // bit seq%windowSize: seen, for high-windowSize < seq <= high
+	bits         [windowSize / 64]uint64 // bit seq%windowSize is set if seq was seen, for high-windowSize < seq <= high
 	dirty        bool
 }
 
@@ -49,7 +50,7 @@ func (w *window) admit(seq uint64) bool {
 		if seq-w.high >= windowSize {
 			w.bits = [windowSize / 64]uint64{}
 		} else {
-			for s := w.high; s != seq; { // seq may be the highest uint64
+			for s := w.high; s != seq; { // seq may be the maximum uint64
 				s++
 				word, mask := w.bit(s)
 				*word &^= mask
@@ -65,10 +66,11 @@ func (w *window) admit(seq uint64) bool {
 	return true
 }
 
-// windows are the windows of all members, ordered by member and boot.
+// windows holds the windows of all members, sorted by member and boot.
 type windows []*window
 
-// admit records p, from the entry at index, and reports whether it is new. It deletes the rows of forgotten boots in b.
+// admit records p, which comes from the entry at index, and reports whether it is new. It deletes
+// the rows of evicted boots in b.
 func (ws *windows) admit(p Proposal, index uint64, b *storage.Batch) bool {
 	first, _ := slices.BinarySearchFunc(*ws, p.Member, func(w *window, m uint64) int { return compareUint64(w.member, m) })
 	end := first
@@ -97,7 +99,8 @@ func (ws *windows) admit(p Proposal, index uint64, b *storage.Batch) bool {
 	return w.admit(p.Seq)
 }
 
-// forget drops the windows of a member that was removed: its proposals are refused for another reason from then on.
+// forget drops the windows of a removed member. They are no longer needed, because all proposals
+// from a removed member are rejected.
 func (ws *windows) forget(member uint64, b *storage.Batch) {
 	*ws = slices.DeleteFunc(*ws, func(w *window) bool {
 		if w.member != member {
@@ -108,7 +111,7 @@ func (ws *windows) forget(member uint64, b *storage.Batch) {
 	})
 }
 
-// write puts the rows of the windows that changed into b.
+// write writes the rows of the modified windows to b.
 func (ws windows) write(b *storage.Batch) {
 	var buf []byte
 	for _, w := range ws {
@@ -120,7 +123,8 @@ func (ws windows) write(b *storage.Batch) {
 	}
 }
 
-// append appends the row. It lists the missing sequence numbers, because usually there are none.
+// append appends the encoded row. The row lists the missing sequence numbers, because there are
+// usually none.
 func (w *window) append(b []byte) []byte {
 	b = binary.AppendUvarint(append(b, rowVersion), w.used)
 	b = binary.AppendUvarint(b, w.high)

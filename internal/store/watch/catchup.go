@@ -6,7 +6,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
-// catchUp reads some of the revisions that w has missed into the backlog. It returns a message only if it has canceled w.
+// catchUp reads some of the revisions that w has missed into the backlog. It returns a message only
+// if it cancels w.
 func (s *Stream) catchUp(w *watcher) (*Message, error) {
 	published := s.hub.published.Load()
 	s.mu.Lock()
@@ -38,10 +39,11 @@ func (s *Stream) catchUp(w *watcher) (*Message, error) {
 	return nil, nil
 }
 
-// missed returns events for w from the revision from on, and next as mvcc.Space.Events does.
+// missed returns the events for w starting at revision from. next has the same meaning as in
+// mvcc.Space.Events.
 func (h *Hub) missed(w *watcher, from, to int64) (events []*Event, next int64, err error) {
 	if events, next, ok := h.recent.read(w, from, to); ok {
-		if _, compacted, err := h.source.Events(w.span, from, from-1, 0, 0); err != nil { // no revision, but only the space knows of compactions
+		if _, compacted, err := h.source.Events(w.span, from, from-1, 0, 0); err != nil { // an empty read that only checks for compaction, which the cache does not track
 			return nil, compacted, err
 		}
 		return events, next, nil
@@ -67,8 +69,8 @@ func (s *Stream) cancelCompacted(w *watcher, compacted int64) *Message {
 	return &Message{ID: w.id, Kind: Canceled, CompactRevision: compacted, Revision: s.hub.published.Load(), Reason: mvcc.ErrCompacted}
 }
 
-// recheck checks again whether the stream's principal may watch its keys, if rights have changed. Nothing is received between a
-// change and the check.
+// recheck reauthorizes the stream's watches if permissions have changed. Nothing is delivered
+// between a permission change and this check.
 func (s *Stream) recheck() error {
 	revision := s.hub.rights.Load()
 	s.mu.Lock()

@@ -2,7 +2,8 @@ package watch
 
 import "holdfast.dev/holdfast/internal/store/mvcc"
 
-// decrypt replaces the stored value with the plain text. It does so once, before any watcher receives the event.
+// decrypt replaces the stored value with its plaintext. It runs once, before any watcher receives
+// the event.
 func (e *Event) decrypt(decrypter func(*mvcc.KV) ([]byte, error)) error {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -22,7 +23,7 @@ func (e *Event) decrypt(decrypter func(*mvcc.KV) ([]byte, error)) error {
 	return nil
 }
 
-// same reports whether a and b are the same memory.
+// same reports whether a and b refer to the same memory.
 func same(a, b []byte) bool {
 	return len(a) == len(b) && (len(a) == 0 || &a[0] == &b[0])
 }

@@ -6,19 +6,22 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
-// messageBytes limits the events of a message that joins several revisions, replaced versions included. A message with one revision has
-// no limit. gRPC clients accept 4 MiB by default and some websocket clients 1 MiB, for which JSON makes values a third larger.
+// messageBytes limits the size of a message that combines several revisions, including previous
+// versions. A message with a single revision has no limit. gRPC clients accept 4 MiB by default.
+// Some WebSocket clients accept only 1 MiB, and JSON encoding makes their values a third larger.
 const messageBytes = 256 << 10
 
-// backlog is a run of whole revisions that Recv has taken for a watch. It is delivered before anything else of the stream.
+// backlog is a sequence of complete revisions that Recv has dequeued for a watch. It is delivered
+// before anything else on the stream.
 type backlog struct {
 	w       *watcher
 	events  []*Event
 	through int64 // the watch has no other events up to this revision
 }
 
-// deliver returns the first message of s.backlog, decrypted, and keeps the rest there. If a value cannot be decrypted, it cancels the
-// watch and returns a message with the reason.
+// deliver returns the first message in s.backlog, decrypted, and leaves the remainder in the
+// backlog. If a value cannot be decrypted, it cancels the watch and returns a message with the
+// reason.
 func (s *Stream) deliver() (*Message, error) {
 	b := s.backlog
 	s.backlog = backlog{}
@@ -39,20 +42,21 @@ func (s *Stream) deliver() (*Message, error) {
 		return &Message{ID: b.w.id, Kind: Events, Events: b.events, Revision: b.through}, nil
 	}
 	first := slices.Clone(b.events[:n])
-	clear(b.events[:n]) // delivered events hold their replaced versions and encodings
+	clear(b.events[:n]) // release delivered events, which retain previous versions and encodings
 	b.events = b.events[n:]
 	s.backlog = b
 	return &Message{ID: b.w.id, Kind: Events, Events: first, Revision: first[n-1].KV.ModRevision}, nil
 }
 
-// fitting returns how many events make the next message, and decrypts them if there is a decrypter. It reads replaced versions only as
-// far as it has to: those of a whole queue may not fit into memory.
+// fitting returns the number of events that fit in the next message, and decrypts them if decrypter
+// is not nil. It reads only the previous versions that it needs, because the previous versions of a
+// whole queue may not fit in memory.
 func (b *backlog) fitting(decrypter func(*mvcc.KV) ([]byte, error)) (int, error) {
 	if decrypter == nil && b.events[0].KV.ModRevision == b.events[len(b.events)-1].KV.ModRevision {
 		return len(b.events), nil
 	}
 	var size int64
-	whole := 0 // events of complete revisions
+	whole := 0 // number of events that belong to complete revisions
 	for i, e := range b.events {
 		if i > 0 && e.KV.ModRevision != b.events[i-1].KV.ModRevision {
 			whole = i

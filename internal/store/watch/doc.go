@@ -1,20 +1,32 @@
-// Package watch delivers the changes of a space: as streams of events, which can begin at an old revision, or as subscriptions,
-// which only wake a caller that then reads the space itself.
+// Package watch delivers the changes to a space. A stream delivers events and can start at a past
+// revision. A subscription only wakes its caller, which then reads the space itself.
 //
-// Job: find the watches and subscriptions for each change, share one event and its encodings among all its watchers, keep a bounded
-// queue for each stream, and read the events that a slow or late watch has missed, from the newest ones in memory or from the space.
+// The package finds the watches and subscriptions for each change, shares each event and its
+// encodings among all its watchers, and keeps a bounded queue per stream. It reads the events that
+// a slow or historical watch has missed from an in-memory cache of recent events, or from the
+// space.
 //
-// Not its job: protocols (edges translate), checking rights and decrypting values (core does, as the hub's Source), the space itself
-// (mvcc).
+// Protocol translation belongs to the API packages, and storage to package mvcc. Package core
+// checks permissions and decrypts values through the hub's Source.
 //
-// Invariants:
-//   - Events are published before watchers are looked up, so a watch misses nothing between its start and its first event.
-//   - All events of one revision of one watch leave in one message, in order, each once, without a gap.
-//   - A message with several revisions is small, replaced versions included. A client can resume after the revision of any message.
-//   - The applier never waits for a reader: a stream that is not read falls behind, and reads from the space later.
-//   - After a change of rights nothing is received before the watches of the stream have been authorized again.
-//   - This package starts no goroutine: the applier calls Dispatch, the clock calls Tick, and Recv reads for lagging watches.
+// # Invariants
 //
-// Lock order: Stream.mu, then a shard or the spans of a hub. Hub.mu, recent.mu and Event.mu are leaves, except that a version may be read from
-// storage under Event.mu. The applier holds each of them only for a short time.
+//   - Events are published before watchers are looked up, so a watch misses nothing between its
+//     start and its first event.
+//   - For each watch, all events of a revision are sent in one message. Events are delivered in
+//     order, exactly once and without gaps.
+//   - A message that combines several revisions is small, including previous versions. A client can
+//     resume after the revision of any message.
+//   - The applier never waits for a reader. A stream that is not read falls behind and catches up
+//     from the space later.
+//   - After a permission change, a stream delivers nothing until its watches have been
+//     reauthorized.
+//   - This package starts no goroutines. The applier calls Dispatch, the clock loop calls Tick, and
+//     Recv reads on behalf of lagging watches.
+//
+// # Lock order
+//
+// Stream.mu is acquired before a hub's shard or spans lock. Hub.mu, recent.mu and Event.mu are leaf
+// locks, except that a version may be read from storage under Event.mu. The applier holds each lock
+// only briefly.
 package watch

@@ -6,24 +6,24 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
-// eventOverhead is the memory that one event takes in a queue beside its key and value.
+// eventOverhead is the memory that a queued event uses in addition to its key and value.
 const eventOverhead = 160
 
-// Event is one event, shared by all of its watchers: the version that it replaced is read at most once, and each of its two
-// encodings is computed at most once.
+// Event is an event that is shared by all of its watchers. Its previous version is read at most
+// once, and each of its two encodings is computed at most once.
 type Event struct {
 	mvcc.Event
 
 	source    Source
-	weight    int64 // memory in a queue; does not change when decrypt replaces the value
+	weight    int64 // memory charged to a queue; not updated when decrypt replaces the value
 	mu        sync.Mutex
-	decrypted bool // KV.Value is in plain text
+	decrypted bool // KV.Value is plaintext
 	looked    bool
 	prev      *mvcc.KV
 	wire      [2][]byte
 }
 
-// Prev returns the version that the event replaced; nil if there was none or if it has been compacted.
+// Prev returns the previous version of the key, or nil if there was none or it has been compacted.
 func (e *Event) Prev() (*mvcc.KV, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()
@@ -36,7 +36,8 @@ func (e *Event) prevLocked() (*mvcc.KV, error) {
 	}
 	look, at := e.source.KeyAt, e.PrevRevision
 	if at == e.KV.ModRevision {
-		// The replaced version was written in the same transaction, so no client has seen it: return the version before the transaction.
+		// The previous version was written in the same transaction, so no client has seen it.
+		// Return the version from before the transaction instead.
 		look = e.source.KeyBefore
 	}
 	kv, ok, err := look(e.KV.Key, at)
@@ -50,8 +51,10 @@ func (e *Event) prevLocked() (*mvcc.KV, error) {
 	return e.prev, nil
 }
 
-// Encoded returns the event as encode encodes it, with the replaced version if withPrev is set. encode is called once for each of the
-// two encodings, whatever the number of watchers, so every caller must pass the same function. The caller must not change the bytes.
+// Encoded returns the result of encode for the event, including the previous version if withPrev is
+// set. encode is called only once for each of the two encodings, regardless of the number of
+// watchers, so every caller must pass the same function. The caller must not modify the returned
+// bytes.
 func (e *Event) Encoded(withPrev bool, encode func(e *Event, prev *mvcc.KV) []byte) ([]byte, error) {
 	e.mu.Lock()
 	defer e.mu.Unlock()

@@ -13,34 +13,38 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// keyShards is the number of locks for the watchers of single keys: a power of two.
+// keyShards is the number of lock shards for single-key watchers. It must be a power of two.
 const keyShards = 32
 
-// Source reads the space for a hub, and checks rights on it. Core implements it.
+// Source reads a space and checks permissions on behalf of a hub. Package core implements it.
 type Source interface {
 	// Events reads events, as mvcc.Space.Events does. Values are not decrypted.
 	Events(span storage.Span, from, to int64, maxRevs, maxBytes int) (revs []mvcc.RevisionEvents, next int64, err error)
-	// KeyAt returns the version of key that was written at revision, decrypted; false if it has been compacted.
+	// KeyAt returns the decrypted version of key that was written at revision. It returns false if
+	// that version has been compacted.
 	KeyAt(key []byte, revision int64) (mvcc.KV, bool, error)
-	// KeyBefore returns the newest version of key that is older than revision, decrypted; false if there is none, or if it has been
-	// compacted.
+	// KeyBefore returns the latest decrypted version of key that is older than revision. It returns
+	// false if there is no such version or it has been compacted.
 	KeyBefore(key []byte, revision int64) (mvcc.KV, bool, error)
-	// Decrypter returns a function that decrypts a stored value; nil if values are stored in plain text.
+	// Decrypter returns a function that decrypts a stored value, or nil if values are stored in
+	// plaintext.
 	Decrypter() func(kv *mvcc.KV) ([]byte, error)
-	// Authorize returns an error unless who may read the keys of span now. It records a refusal.
+	// Authorize returns an error unless who currently has permission to read the keys in span. It
+	// records a denial in the audit log.
 	Authorize(who policy.Principal, span storage.Span) error
 }
 
-// Options are the options of a hub. All of them are required.
+// Options configures a Hub. All fields are required.
 type Options struct {
-	StreamBytes      int64         // events queued for one stream
-	ProgressInterval time.Duration // between progress notifications
+	StreamBytes      int64         // maximum size of the events queued per stream
+	ProgressInterval time.Duration // interval between progress notifications
 	Clock            func() time.Time
 	Random           func() (uint64, error)
 	Logger           *slog.Logger
 }
 
-// progressDelay returns the interval of progress notifications, up to a tenth longer so that streams do not all send at once.
+// progressDelay returns the interval between progress notifications with up to 10% jitter, so that
+// streams do not all send at once.
 func (o *Options) progressDelay() time.Duration {
 	n, err := o.Random()
 	if err != nil {
@@ -49,20 +53,21 @@ func (o *Options) progressDelay() time.Duration {
 	return o.ProgressInterval + time.Duration(n%uint64(max(o.ProgressInterval/10, 1)))
 }
 
-// Hub distributes the events of one space to its watchers. Only the applier calls Dispatch and Reset. Dispatch publishes the newest
-// revision before it looks for watchers. So a new watcher gets every revision that was not published yet through Dispatch, and reads
-// the older ones from the space.
+// Hub distributes the events of one space to its watchers. Only the applier calls Dispatch and
+// Reset. Dispatch publishes the latest revision before it looks up watchers. A new watcher
+// therefore receives all unpublished revisions through Dispatch, and reads older revisions from the
+// space.
 type Hub struct {
 	source Source
 	opt    Options
 
-	published     atomic.Int64 // newest revision that readers see
-	dispatched    atomic.Int64 // all events up to this revision are in the queues of the streams, except for lagging watches
-	awaited       atomic.Bool  // a stream waits until dispatched grows
+	published     atomic.Int64 // latest revision visible to readers
+	dispatched    atomic.Int64 // all events up to this revision have been queued, except for lagging watches
+	awaited       atomic.Bool  // a stream is waiting for dispatched to advance
 	watches       atomic.Int64
 	subscriptions atomic.Int64
 	slow          atomic.Int64  // see Counters
-	rights        atomic.Uint64 // number of changes of rights
+	rights        atomic.Uint64 // number of permission changes
 	closed        atomic.Bool
 
 	seed   maphash.Seed
@@ -72,12 +77,12 @@ type Hub struct {
 		tree spanTree
 	}
 
-	mu      sync.Mutex // leaf
+	mu      sync.Mutex // leaf lock
 	streams map[*Stream]struct{}
-	order   []*Stream // the same, in order of creation
+	order   []*Stream // streams in order of creation
 
 	recent  recent
-	touched []*watcher // scratch of Dispatch
+	touched []*watcher // scratch buffer for Dispatch
 }
 
 type keyShard struct {
@@ -86,7 +91,7 @@ type keyShard struct {
 	notifiers map[string]*notifiers
 }
 
-// NewHub returns a hub for a space whose newest revision is revision.
+// NewHub returns a hub for a space that is currently at revision.
 func NewHub(source Source, revision int64, o Options) *Hub {
 	h := &Hub{source: source, opt: o, seed: maphash.MakeSeed(), streams: map[*Stream]struct{}{}}
 	for i := range h.shards {
@@ -98,14 +103,14 @@ func NewHub(source Source, revision int64, o Options) *Hub {
 	return h
 }
 
-// Counters are the numbers of a hub for metrics.
+// Counters holds the metrics of a hub.
 type Counters struct {
-	Watches       int64 // open now
-	Subscriptions int64 // open now
-	SlowWatches   int64 // how often a watch fell behind because its stream was not read; it only grows
+	Watches       int64 // currently open
+	Subscriptions int64 // currently open
+	SlowWatches   int64 // cumulative number of times that a watch fell behind because its stream was not read
 }
 
-// Counters returns the hub's numbers.
+// Counters returns the hub's metrics.
 func (h *Hub) Counters() Counters {
 	return Counters{Watches: h.watches.Load(), Subscriptions: h.subscriptions.Load(), SlowWatches: h.slow.Load()}
 }
@@ -114,7 +119,7 @@ func (h *Hub) shard(key []byte) *keyShard {
 	return &h.shards[maphash.Bytes(h.seed, key)&(keyShards-1)]
 }
 
-// add adds w to the watchers that Dispatch finds.
+// add registers w so that Dispatch finds it.
 func (h *Hub) add(w *watcher) {
 	h.watches.Add(1)
 	if w.span.SingleKey() {
@@ -129,7 +134,7 @@ func (h *Hub) add(w *watcher) {
 	h.spans.Unlock()
 }
 
-// remove removes w from the watchers that Dispatch finds.
+// remove unregisters w so that Dispatch no longer finds it.
 func (h *Hub) remove(w *watcher) {
 	h.watches.Add(-1)
 	if w.span.SingleKey() {
@@ -149,8 +154,8 @@ func (h *Hub) remove(w *watcher) {
 	h.spans.Unlock()
 }
 
-// Dispatch gives the events of revisions up to and including revision to their watchers. The caller is the applier; it never waits
-// for a reader.
+// Dispatch delivers the events up to and including revision to their watchers. It is called by the
+// applier and never waits for a reader.
 func (h *Hub) Dispatch(revs []mvcc.RevisionEvents, revision int64) {
 	h.published.Store(revision)
 	lagging := false
@@ -237,7 +242,7 @@ func (h *Hub) removeStream(s *Stream) {
 	}
 }
 
-// all returns the streams in the order of their creation.
+// all returns the streams in order of creation.
 func (h *Hub) all() []*Stream {
 	h.mu.Lock()
 	defer h.mu.Unlock()
@@ -256,14 +261,14 @@ func (h *Hub) wakeAll() {
 	}
 }
 
-// Recheck makes every stream check its rights again before it delivers anything more.
+// Recheck makes every stream recheck its permissions before it delivers any more messages.
 func (h *Hub) Recheck() {
 	h.rights.Add(1)
 	h.wakeAll()
 }
 
-// Reset is called by the applier after the space was replaced by another one, whose newest revision is revision. Watchers read the
-// events that they have not received yet from the new space.
+// Reset is called by the applier after the space has been replaced with a space that is at
+// revision. Watchers read the events that they have not yet received from the new space.
 func (h *Hub) Reset(revision int64) {
 	h.recent.forget()
 	served := h.published.Swap(revision)
@@ -284,7 +289,8 @@ func (h *Hub) Tick(now time.Time) {
 	}
 }
 
-// Close closes every stream. Streams that are opened later are closed at once. Subscriptions stay open.
+// Close closes every stream. Streams opened afterwards are closed immediately. Subscriptions stay
+// open.
 func (h *Hub) Close() {
 	h.closed.Store(true)
 	for _, s := range h.all() {

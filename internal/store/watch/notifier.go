@@ -2,15 +2,17 @@ package watch
 
 import "holdfast.dev/holdfast/internal/store/storage"
 
-// Subscription wakes a caller when one of some keys changes. It does not say which or how: the caller has to read the keys.
+// Subscription wakes a caller when any of a set of keys changes. It does not report which key
+// changed or how, so the caller must read the keys.
 type Subscription struct {
 	hub       *Hub
 	woken     chan struct{} // capacity 1
 	notifiers []notifier
 }
 
-// Subscribe returns a subscription to the changes of the keys in spans at revision from and later. A change that is published before
-// Subscribe returns may not wake the caller, so it has to read the keys afterwards. The caller must close the subscription.
+// Subscribe returns a subscription to changes to the keys in spans at revision from or later. A
+// change that is published before Subscribe returns might not wake the caller, so the caller must
+// read the keys after subscribing. The caller must close the subscription.
 func (h *Hub) Subscribe(spans []storage.Span, from int64) Subscription {
 	s := Subscription{hub: h, woken: make(chan struct{}, 1), notifiers: make([]notifier, len(spans))}
 	h.subscriptions.Add(1)
@@ -21,13 +23,14 @@ func (h *Hub) Subscribe(spans []storage.Span, from int64) Subscription {
 	return s
 }
 
-// Woken returns a channel that receives a value after a change. Several changes may send only one value.
+// Woken returns a channel that receives a value after a change. Several changes may be coalesced
+// into one value.
 func (s *Subscription) Woken() <-chan struct{} { return s.woken }
 
-// Wake sends to Woken, as a change does.
+// Wake signals the Woken channel as if a key had changed.
 func (s *Subscription) Wake() { signal(s.woken) }
 
-// Close ends the subscription.
+// Close cancels the subscription.
 func (s *Subscription) Close() {
 	s.hub.subscriptions.Add(-1)
 	for i := range s.notifiers {
@@ -35,8 +38,9 @@ func (s *Subscription) Close() {
 	}
 }
 
-// notifier wakes a subscription when a key of its span changes at revision from or later. Notifiers of the same span form a linked
-// list, so that adding and removing one is cheap even if thousands wait for the same key.
+// notifier wakes a subscription when a key in its span changes at revision from or later. Notifiers
+// for the same span form a linked list, so that adding or removing a notifier is cheap even if
+// thousands wait for the same key.
 type notifier struct {
 	span       storage.Span
 	from       int64
@@ -44,7 +48,7 @@ type notifier struct {
 	prev, next *notifier
 }
 
-// notifiers is a list with the newest notifier first.
+// notifiers is a linked list with the newest notifier first.
 type notifiers struct{ head *notifier }
 
 func (l *notifiers) add(w *notifier) {
@@ -67,7 +71,7 @@ func (l *notifiers) remove(w *notifier) {
 	w.prev, w.next = nil, nil
 }
 
-// notify wakes the subscriptions that wait for revision.
+// notify wakes the subscriptions that are waiting for revision.
 func (l *notifiers) notify(revision int64) {
 	for w := l.head; w != nil; w = w.next {
 		if revision >= w.from {
@@ -76,7 +80,7 @@ func (l *notifiers) notify(revision int64) {
 	}
 }
 
-// signal sends to woken unless it already has a value.
+// signal sends to woken unless a value is already pending.
 func signal(woken chan struct{}) {
 	select {
 	case woken <- struct{}{}:
@@ -84,7 +88,7 @@ func signal(woken chan struct{}) {
 	}
 }
 
-// subscribe adds w to the notifiers that Dispatch finds.
+// subscribe registers w so that Dispatch finds it.
 func (h *Hub) subscribe(w *notifier) {
 	if !w.span.SingleKey() {
 		h.spans.Lock()
@@ -103,7 +107,7 @@ func (h *Hub) subscribe(w *notifier) {
 	l.add(w)
 }
 
-// unsubscribe removes w from the notifiers that Dispatch finds.
+// unsubscribe unregisters w so that Dispatch no longer finds it.
 func (h *Hub) unsubscribe(w *notifier) {
 	if !w.span.SingleKey() {
 		h.spans.Lock()

@@ -9,21 +9,23 @@ import (
 
 const recentBytes = 4 << 20
 
-// recent has the events of the newest revisions while watches lag. Thousands of watches of one prefix fall behind together: if each read
-// and encoded the same events for itself, they would fall further behind the more they lag.
+// recent caches the events of the latest revisions while watches are lagging. Thousands of watches
+// on one prefix can fall behind together. If each of them read and encoded the same events
+// separately, they would fall ever further behind.
 //
-// It does not serve watches that want replaced versions: an event keeps what was read for it, which may be far larger than the event.
+// The cache does not serve watches that request previous versions, because an event retains its
+// previous version, which may be far larger than the event itself.
 type recent struct {
-	mu          sync.Mutex // a leaf
-	events      []*Event   // all from first to last, in order; readers keep the slice, so no element is overwritten
-	first, last int64      // revisions
+	mu          sync.Mutex // leaf lock
+	events      []*Event   // all events from first to last, in order; never overwritten, because readers keep the slice
+	first, last int64      // range of cached revisions
 
-	// used only by the applier
+	// The following fields are used only by the applier.
 	bytes int64
-	left  int64 // bytes that are still added if no watch lags any more
+	left  int64 // bytes that may still be added once no watch is lagging
 }
 
-// add takes the events of a Dispatch. lagging says whether a watch has missed one of them.
+// add caches the events of a Dispatch. lagging reports whether a watch has missed any of them.
 func (r *recent) add(revs []mvcc.RevisionEvents, source Source, lagging bool) {
 	if lagging {
 		r.left = recentBytes
@@ -59,8 +61,9 @@ func (r *recent) forget() {
 	r.events, r.bytes, r.first, r.last, r.left = nil, 0, 0, 0, 0
 }
 
-// read returns the events for w of whole revisions from from on, at most up to to, and the first revision that it has not looked at. It
-// returns false if it does not have the revision from.
+// read returns the events for w in complete revisions, starting at from and ending no later than
+// to. It also returns the first revision that it did not examine. It returns false if revision from
+// is not cached.
 func (r *recent) read(w *watcher, from, to int64) (events []*Event, next int64, ok bool) {
 	r.mu.Lock()
 	all, first, last := r.events, r.first, r.last

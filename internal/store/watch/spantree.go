@@ -7,9 +7,11 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// spanTree stores watchers by span and finds those whose span contains a key. The time depends on the number of matches and on the
-// logarithm of the number of spans. It is a treap ordered by span. Each node knows the highest end in its subtree; watchers of the
-// same span share a node. Priorities come from a counter, so that the same calls build the same tree.
+// spanTree stores watchers by span and finds the watchers whose span contains a key. A lookup takes
+// time proportional to the number of matches and the logarithm of the number of spans. The tree is
+// a treap ordered by span. Each node stores the highest end in its subtree, and watchers of the
+// same span share a node. Priorities are derived from a counter, so the same sequence of calls
+// builds the same tree.
 type spanTree struct {
 	root    *spanNode
 	counter uint64
@@ -17,14 +19,14 @@ type spanTree struct {
 
 type spanNode struct {
 	span        storage.Span
-	max         []byte // highest end in this subtree; nil: no bound
+	max         []byte // highest end in this subtree; nil if unbounded
 	priority    uint64
 	left, right *spanNode
 	watchers    []*watcher
 	notifiers   notifiers
 }
 
-// compareSpans orders by start, then by end; a span without an end comes last.
+// compareSpans orders spans by start and then by end. An unbounded end sorts last.
 func compareSpans(a, b storage.Span) int {
 	if c := bytes.Compare(a.Start, b.Start); c != 0 {
 		return c
@@ -44,7 +46,7 @@ func compareEnds(a, b []byte) int {
 	return bytes.Compare(a, b)
 }
 
-// mix is splitmix64's output function: it turns a counter into well-spread priorities.
+// mix is the output function of splitmix64. It turns a counter into well-distributed priorities.
 func mix(x uint64) uint64 {
 	x += 0x9e3779b97f4a7c15
 	x = (x ^ x>>30) * 0xbf58476d1ce4e5b9
@@ -85,7 +87,7 @@ func (t *spanTree) subscribe(w *notifier) {
 	t.root = t.insert(t.root, w.span, func(n *spanNode) { n.notifiers.add(w) })
 }
 
-// insert calls put on the node of span. It creates the node if there is none.
+// insert calls put on the node for span, creating the node if necessary.
 func (t *spanTree) insert(n *spanNode, span storage.Span, put func(*spanNode)) *spanNode {
 	if n == nil {
 		t.counter++
@@ -120,7 +122,7 @@ func (t *spanTree) unsubscribe(w *notifier) {
 	t.root = t.delete(t.root, w.span, func(n *spanNode) { n.notifiers.remove(w) })
 }
 
-// delete calls take on the node of span and removes the node if it is empty afterwards.
+// delete calls take on the node for span and removes the node if that leaves it empty.
 func (t *spanTree) delete(n *spanNode, span storage.Span, take func(*spanNode)) *spanNode {
 	if n == nil {
 		return nil
@@ -141,7 +143,7 @@ func (t *spanTree) delete(n *spanNode, span storage.Span, take func(*spanNode)) 
 	return n
 }
 
-// merge joins two subtrees. All spans of a come before those of b.
+// merge joins two subtrees. All spans in a must sort before the spans in b.
 func merge(a, b *spanNode) *spanNode {
 	switch {
 	case a == nil:

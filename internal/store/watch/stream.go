@@ -17,14 +17,14 @@ const (
 	catchUpBytes     = 1 << 20
 )
 
-// Faults of streams. The reasons are etcd's.
+// Stream errors. The reasons match etcd's.
 var (
 	ErrDuplicateID = fault.New(fault.Conflict, "duplicate watch ID provided on the WatchStream")
 	ErrEmptyRange  = fault.New(fault.Invalid, "watcher range is empty")
 	ErrClosed      = fault.New(fault.Unavailable, "watch stream closed")
 )
 
-// Kind says what a Message is.
+// Kind is the type of a Message.
 type Kind uint8
 
 // The kinds of messages.
@@ -34,29 +34,29 @@ const (
 	Canceled
 )
 
-// Request asks for the events of the keys in Span.
+// Request describes a watch on the keys in Span.
 type Request struct {
 	Span           storage.Span
-	StartRevision  int64 // 0: from now on
-	ID             int64 // 0: the stream chooses one
-	PrevKV         bool  // the watcher will call Event.Prev; the replaced version is read only then
+	StartRevision  int64 // 0 starts at the next revision
+	ID             int64 // if 0, the stream assigns an ID
+	PrevKV         bool  // the watcher will call Event.Prev; previous versions are read only if this is set
 	NoPut          bool
 	NoDelete       bool
 	ProgressNotify bool
 }
 
-// Message is one message of a stream. The events of one revision are always in the same message; several revisions share a message only
-// while it stays small.
+// Message is a message on a stream. The events of one revision are always in the same message.
+// Several revisions are combined only as long as the message stays small.
 type Message struct {
-	ID              int64 // -1: every watch of the stream
+	ID              int64 // -1 addresses all watches on the stream
 	Kind            Kind
 	Events          []*Event
-	Revision        int64 // everything up to here has been delivered; with Canceled: the store's revision
-	CompactRevision int64 // with Canceled: not 0 if the start revision was compacted
-	Reason          error // with Canceled
+	Revision        int64 // all events up to this revision have been delivered; for Canceled, the store's revision
+	CompactRevision int64 // for Canceled, nonzero if the start revision was compacted
+	Reason          error // set for Canceled
 }
 
-// watcher is one watch. Its first group of fields never changes.
+// watcher is the state of one watch. The first group of fields is immutable.
 type watcher struct {
 	stream          *Stream
 	id              int64
@@ -64,37 +64,38 @@ type watcher struct {
 	noPut, noDelete bool
 	prev            bool
 	notify          bool
-	batch           []*Event // only for the applier: the events for this watcher in the current Dispatch
+	batch           []*Event // events for this watcher in the current Dispatch; used only by the applier
 	pending         []*Event // stream.mu guards this field and those below
-	queued          bool     // in stream.ready
+	queued          bool     // the watcher is in stream.ready
 	lagging         bool     // new events are not queued; Recv reads them from the space
-	next            int64    // lagging: the next revision to read
-	missed          int64    // lagging: newest revision that was not queued
-	from            int64    // not lagging: older events are not for this watcher
+	next            int64    // if lagging, the next revision to read
+	missed          int64    // if lagging, the latest revision that was not queued
+	from            int64    // if not lagging, events before this revision are ignored
 	sent            bool     // events were delivered since the last progress notification
 	progressQueued  bool
 	canceled        bool
 }
 
-// wants reports whether w's filters let events of that type pass.
+// wants reports whether w's filters accept events of type t.
 func (w *watcher) wants(t mvcc.EventType) bool {
 	return !(t == mvcc.EventPut && w.noPut || t == mvcc.EventDelete && w.noDelete)
 }
 
-// item is an element of a stream's queue: a watcher with pending events, or a finished message.
+// item is an element of a stream's queue: either a watcher with pending events or a complete
+// message.
 type item struct {
 	w   *watcher
 	msg *Message
 }
 
-// Stream holds the watches of one client in one space. Watch, Cancel, RequestProgress and Close may be called from any goroutine;
-// Recv from one at a time.
+// Stream holds the watches of one client in one space. Watch, Cancel, RequestProgress and Close may
+// be called from any goroutine. Recv must not be called concurrently with itself.
 type Stream struct {
 	hub *Hub
 	who policy.Principal
 
 	wakeup  chan struct{} // capacity 1
-	backlog backlog       // only for Recv
+	backlog backlog       // used only by Recv
 
 	mu             sync.Mutex
 	watches        map[int64]*watcher
@@ -102,11 +103,11 @@ type Stream struct {
 	ready          []item
 	lag            []*watcher
 	turn           bool  // the next Recv serves lagging watchers first
-	buffered       int64 // bytes of pending events
+	buffered       int64 // total size of the pending events
 	progressWanted bool
-	delivered      int64 // newest revision of an event that Recv has returned or has in its backlog
+	delivered      int64 // latest revision of an event that Recv has returned or holds in its backlog
 	nextProgress   time.Time
-	rights         uint64 // value of hub.rights when the watches were last authorized
+	rights         uint64 // value of hub.authEpoch when the watches were last authorized
 	closed         bool
 }
 
@@ -121,8 +122,9 @@ func (h *Hub) NewStream(who policy.Principal) *Stream {
 	return s
 }
 
-// Watch starts a watch and returns its id. If the start revision was compacted, Recv reports that. To know the first revision of the
-// watch, call core's Header before, and set StartRevision to Header.Revision + 1.
+// Watch starts a watch and returns its ID. If the start revision has been compacted, Recv reports
+// the error. A caller that needs to know the first revision of the watch should first call
+// core.Core.Header and set StartRevision to Header.Revision + 1.
 func (s *Stream) Watch(r Request) (int64, error) {
 	if r.Span.Empty() {
 		return 0, ErrEmptyRange
@@ -151,7 +153,7 @@ func (s *Stream) Watch(r Request) (int64, error) {
 	w := &watcher{stream: s, id: id, span: r.Span, noPut: r.NoPut, noDelete: r.NoDelete, prev: r.PrevKV, notify: r.ProgressNotify}
 	s.watches[id] = w
 	s.hub.add(w)
-	// From here on Dispatch gives w every revision that is not published yet.
+	// From here on, Dispatch delivers every unpublished revision to w.
 	now := s.hub.published.Load()
 	w.from = now + 1
 	switch {
@@ -168,8 +170,8 @@ func (s *Stream) Watch(r Request) (int64, error) {
 	return id, nil
 }
 
-// Cancel ends a watch; it returns false if there is none with that id. After Cancel has returned, only a Recv that was already running
-// may still return a message of the watch.
+// Cancel cancels a watch. It returns false if there is no watch with that ID. After Cancel returns,
+// only a Recv call that was already in progress may still return a message for the watch.
 func (s *Stream) Cancel(id int64) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -192,8 +194,9 @@ func (s *Stream) removeLocked(w *watcher) {
 	s.hub.remove(w)
 }
 
-// RequestProgress requests one message with ID -1, whose revision says how far every watch of the stream has been served. It comes once
-// no watch is lagging. A stream without watches, or with one that starts in the future, gets no message.
+// RequestProgress requests a progress message with ID -1. All watches on the stream have been
+// served up to that message's revision. The message is sent once no watch is lagging. It is not
+// sent if the stream has no watches, or has a watch that starts at a future revision.
 func (s *Stream) RequestProgress() {
 	s.mu.Lock()
 	s.progressWanted = true
@@ -201,7 +204,7 @@ func (s *Stream) RequestProgress() {
 	s.wake()
 }
 
-// Close ends the stream. A running Recv returns ErrClosed.
+// Close closes the stream. A Recv call in progress returns ErrClosed.
 func (s *Stream) Close() {
 	s.hub.removeStream(s)
 	s.mu.Lock()
@@ -225,8 +228,9 @@ func pendingBytes(events []*Event) (n int64) {
 	return n
 }
 
-// push moves the events that the applier has collected in w.batch to the queue. If the client reads too slowly, it drops them, and
-// Recv reads them later. It reports whether it has dropped them.
+// push moves the events that the applier has collected in w.batch to the queue. If the client is
+// reading too slowly, push drops them, and Recv rereads them later. It reports whether it dropped
+// the events.
 func (s *Stream) push(w *watcher) (dropped bool) {
 	events := w.batch
 	w.batch = nil
@@ -268,7 +272,8 @@ func (s *Stream) push(w *watcher) (dropped bool) {
 	return false
 }
 
-// fallBehind makes every watch read the events after served and up to revision from the space.
+// fallBehind marks every watch as lagging, so that it reads the events after served and up to
+// revision from the space.
 func (s *Stream) fallBehind(served, revision int64) {
 	s.mu.Lock()
 	for _, id := range s.idsLocked() {
@@ -292,7 +297,8 @@ func (s *Stream) idsLocked() []int64 {
 	return ids
 }
 
-// Recv returns the next message. It reads the space for lagging watches itself, so that a slow client does not slow down writers.
+// Recv returns the next message. It reads from the space on behalf of lagging watches, so that a
+// slow client does not slow down writers.
 func (s *Stream) Recv(ctx context.Context) (*Message, error) {
 	for {
 		if err := s.recheck(); err != nil {
@@ -336,7 +342,8 @@ func (s *Stream) Recv(ctx context.Context) (*Message, error) {
 	}
 }
 
-// laggingLocked returns the next lagging watch to read for. It skips watches with queued events: these are older and come first.
+// laggingLocked returns the next lagging watch to catch up. It skips watches with queued events,
+// because those events are older and must be delivered first.
 func (s *Stream) laggingLocked() *watcher {
 	for i, w := range s.lag {
 		if len(w.pending) == 0 {
@@ -347,7 +354,8 @@ func (s *Stream) laggingLocked() *watcher {
 	return nil
 }
 
-// popLocked takes the next item of the queue. It returns a finished message, and moves events to the backlog.
+// popLocked dequeues the next item. It returns the item if it is a complete message, and otherwise
+// moves its events to the backlog.
 func (s *Stream) popLocked() *Message {
 	for len(s.ready) > 0 {
 		it := s.ready[0]
@@ -358,11 +366,12 @@ func (s *Stream) popLocked() *Message {
 		}
 		if it.w == nil {
 			if it.msg.Kind == Progress && len(s.lag) > 0 {
-				s.progressWanted = true // a watch has fallen behind since then: send it later
+				s.progressWanted = true // a watch has since fallen behind, so send the notification later
 				continue
 			}
 			if it.msg.Kind == Progress && it.msg.Revision < s.delivered {
-				// Newer events were delivered before it. A client that reconnects from this revision would get them twice.
+				// Newer events have already been delivered. A client that reconnected from this
+				// revision would receive them twice.
 				s.progressWanted = true
 				s.progressLocked()
 				continue
@@ -390,7 +399,8 @@ func (s *Stream) popLocked() *Message {
 	return nil
 }
 
-// takeLocked makes events the backlog. w has no other events up to the revision through, or up to the last of events if that is later.
+// takeLocked makes events the backlog. w must have no other events up to revision through or up to
+// the last of these events, whichever is later.
 func (s *Stream) takeLocked(w *watcher, events []*Event, through int64) {
 	last := events[len(events)-1].KV.ModRevision
 	w.sent = true
@@ -398,15 +408,16 @@ func (s *Stream) takeLocked(w *watcher, events []*Event, through int64) {
 	s.backlog = backlog{w: w, events: events, through: max(through, last)}
 }
 
-// progressLocked answers RequestProgress once no watch is lagging. The answer is queued after all events up to its revision.
+// progressLocked responds to RequestProgress once no watch is lagging. The response is queued
+// behind all events up to its revision.
 func (s *Stream) progressLocked() {
 	if !s.progressWanted || len(s.lag) > 0 {
 		return
 	}
-	if s.delivered > s.hub.dispatched.Load() { // Recv has already returned an event of the Dispatch that is running now
+	if s.delivered > s.hub.dispatched.Load() { // Recv has already returned an event from the Dispatch in progress
 		s.hub.awaited.Store(true)
 		if s.delivered > s.hub.dispatched.Load() {
-			return // Dispatch wakes the stream
+			return // Dispatch will wake the stream
 		}
 	}
 	revision := s.hub.dispatched.Load()
@@ -422,7 +433,8 @@ func (s *Stream) progressLocked() {
 	s.ready = append(s.ready, item{msg: &Message{ID: -1, Kind: Progress, Revision: revision}})
 }
 
-// tick queues progress notifications for watches that want them and have had no events since the last one.
+// tick queues a progress notification for each watch that requested them and has had no events
+// since its last notification.
 func (s *Stream) tick(now time.Time, revision int64) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
