@@ -1,12 +1,12 @@
-// Package auditexport sends a member's audit record to other places as it grows: syslog, a file, an HTTP collector.
+// Package auditexport streams a member's audit log to syslog, a file or an HTTP collector.
 //
-// Job: read the record from where each target has come to, send signed lines in order, and remember what has arrived. Not its job: the record
-// and what rotation keeps of it (audit does), the syntax of targets (config does).
+// For each target, it reads the audit log from the target's last position, sends the signed lines
+// in order, and records what has been delivered. Package audit manages the log and its rotation,
+// and package config parses the targets.
 //
-// Invariants: events go in order, and none is left out; after a failure or a crash the last batch may come again. A target that does not
-// answer never makes the member wait: nothing here is called on the way of a request.
-//
-// Goroutines: one for each target, in Run.
+// Events are sent in order and without omissions. After a failure or a crash, the last batch may be
+// sent again. An unresponsive target never blocks the member, because this package is not on the
+// request path. Run starts one goroutine per target.
 package auditexport
 
 import (
@@ -32,28 +32,29 @@ import (
 const (
 	batchEvents = 1000
 	batchBytes  = 1 << 20
-	// gather is the pause after a batch that was not full, so that many small events do not cost a sync each.
+	// gather is the pause after a partial batch, so that a stream of small events does not cost one
+	// sync each.
 	gather     = 200 * time.Millisecond
-	sendLimit  = 30 * time.Second // for one batch
-	firstPause = time.Second      // after a failure; each further one doubles it
+	sendLimit  = 30 * time.Second // timeout for one batch
+	firstPause = time.Second      // initial backoff, doubled after each further failure
 	longPause  = time.Minute
 )
 
-// Options configure an Exporter; all are required.
+// Options configures an Exporter. All fields are required.
 type Options struct {
-	Record  *audit.Record // its Subscribers have the names of the targets
+	Record  *audit.Record // its Subscribers must be the names of the targets
 	Targets []config.AuditTarget
 	Host    string // this host's name, for syslog
 	Env     authn.Env
 }
 
-// Exporter sends the record to all targets.
+// Exporter sends the audit log to all targets.
 type Exporter struct {
 	o       Options
 	targets []*target
 }
 
-// New returns an Exporter. Run starts it.
+// New returns an Exporter. Call Run to start it.
 func New(o Options) *Exporter {
 	e := &Exporter{o: o}
 	for _, t := range o.Targets {
@@ -66,8 +67,9 @@ func New(o Options) *Exporter {
 	return e
 }
 
-// shown returns the name of a target for logs, status and metrics. Collectors take a secret in the
-// query or in the path of a URL, so only plain words of the path remain. A hash keeps targets apart.
+// shown returns a target's name for use in logs, status and metrics. Collector URLs can carry a
+// secret in the query or the path, so only plain words in the path are kept, and a hash
+// distinguishes the targets.
 func shown(name string) string {
 	u, err := url.Parse(name)
 	if err != nil || !strings.HasPrefix(u.Scheme, "http") {
@@ -83,10 +85,10 @@ func shown(name string) string {
 	return fmt.Sprintf("%s://%s%s/…%x", u.Scheme, u.Host, strings.Join(parts[:secret], "/"), sum[:2])
 }
 
-// plainWord matches the parts of a path that cannot be a token, such as "ingest" and "v1".
+// plainWord matches path segments that cannot be a token, such as "ingest" and "v1".
 var plainWord = regexp.MustCompile(`^(_?[a-z]{0,12}|v[0-9]{1,2})$`)
 
-// Run sends until ctx ends.
+// Run exports events until ctx is canceled.
 func (e *Exporter) Run(ctx context.Context) {
 	var running sync.WaitGroup
 	for _, t := range e.targets {
@@ -95,16 +97,16 @@ func (e *Exporter) Run(ctx context.Context) {
 	running.Wait()
 }
 
-// Status says how far one target is.
+// Status describes the export progress of one target.
 type Status struct {
 	Target   string     `json:"target"`
-	Sent     uint64     `json:"sent"`               // number of the last event that has arrived
-	Pending  uint64     `json:"pending"`            // events that have not arrived yet
-	Since    *time.Time `json:"since,omitempty"`    // since when events wait
-	Error    string     `json:"error,omitempty"`    // of the last attempt
-	Failures uint64     `json:"failures"`           // attempts that failed, since the member was started
-	Missed   uint64     `json:"missed,omitempty"`   // events that were removed from the record before they could be sent
-	MissedAt *time.Time `json:"missedAt,omitempty"` // when that was last noticed
+	Sent     uint64     `json:"sent"`               // sequence number of the last delivered event
+	Pending  uint64     `json:"pending"`            // events not yet delivered
+	Since    *time.Time `json:"since,omitempty"`    // when the oldest pending event started waiting
+	Error    string     `json:"error,omitempty"`    // error of the last attempt
+	Failures uint64     `json:"failures"`           // failed attempts since the member started
+	Missed   uint64     `json:"missed,omitempty"`   // events deleted from the audit log before they could be sent
+	MissedAt *time.Time `json:"missedAt,omitempty"` // when missed events were last detected
 }
 
 // Status returns the status of all targets.
@@ -116,25 +118,25 @@ func (e *Exporter) Status() []Status {
 	return out
 }
 
-// sink sends lines to one target. Its methods are called by one goroutine.
+// sink sends lines to one target. It is used by a single goroutine.
 type sink interface {
-	// send returns nil if all lines have arrived, as far as the target can tell.
+	// send returns nil if all lines were delivered, as far as the protocol can confirm.
 	send(ctx context.Context, lines [][]byte) error
-	// close ends a connection. The next send opens another one.
+	// close closes the connection. The next send opens a new connection.
 	close()
 }
 
-// target is one place to which the record is sent.
+// target is one destination of the audit log.
 type target struct {
 	o     Options
 	name  string
 	label string // the name without secrets
 	sink  sink
 	log   *slog.Logger
-	from  time.Time // when it began: what is older has not waited longer
+	from  time.Time // start time; older events are treated as waiting since then
 
 	mu       sync.Mutex
-	waiting  time.Time // since when the oldest event waits that has not arrived; zero: none waits
+	waiting  time.Time // when the oldest pending event started waiting; zero if none is pending
 	err      error
 	failures uint64
 }
@@ -161,7 +163,7 @@ func (t *target) status() Status {
 	return s
 }
 
-// run sends events until ctx ends, and begins again after each failure.
+// run sends events until ctx is canceled, retrying after each failure.
 func (t *target) run(ctx context.Context) {
 	defer t.sink.close()
 	pause := firstPause
@@ -183,22 +185,23 @@ func (t *target) run(ctx context.Context) {
 	}
 }
 
-// failed notes a failure. It logs the first one and, while they go on, each with a long pause behind it.
+// failed records a failure. It logs the first failure, and later failures only once the backoff has
+// reached its maximum.
 func (t *target) failed(err error, pause time.Duration) {
 	t.mu.Lock()
 	first := t.err == nil
 	t.err = err
-	if t.waiting.IsZero() { // the record cannot be read
+	if t.waiting.IsZero() { // the audit log itself could not be read
 		t.waiting = t.o.Env.Now()
 	}
 	t.failures++
 	t.mu.Unlock()
 	if first || pause >= longPause {
-		t.log.Warn("the audit record cannot be sent; trying again", "error", err)
+		t.log.Warn("failed to export the audit log; retrying", "error", err)
 	}
 }
 
-// arrived notes that a batch has arrived.
+// arrived records that a batch was delivered.
 func (t *target) arrived(all bool) {
 	t.mu.Lock()
 	again := t.err != nil
@@ -208,18 +211,18 @@ func (t *target) arrived(all bool) {
 	}
 	t.mu.Unlock()
 	if again {
-		t.log.Info("the audit record is sent again")
+		t.log.Info("resumed exporting the audit log")
 	}
 }
 
-// deliver sends the record from the target's mark on. It returns only with an error.
+// deliver sends the audit log, starting at the target's mark. It always returns a non-nil error.
 func (t *target) deliver(ctx context.Context) error {
 	mark := t.o.Record.Mark(t.name)
 	x, err := t.o.Record.Reader(mark.Segment)
 	if err != nil {
 		return err
 	}
-	defer x.Close() // opened for reading
+	defer x.Close() // read-only, so the error does not matter
 	for {
 		grown := t.o.Record.Grown()
 		lines, full, err := t.collect(x, &mark)
@@ -256,7 +259,8 @@ func (t *target) send(ctx context.Context, lines [][]byte) error {
 	return t.sink.send(ctx, lines)
 }
 
-// collect reads the events for the next batch, and moves mark behind them. full says that there may be more.
+// collect reads the events for the next batch and advances mark past them. The full result is true
+// if more events may be waiting.
 func (t *target) collect(x *audit.Reader, mark *audit.Mark) (lines [][]byte, full bool, err error) {
 	size := 0
 	for len(lines) < batchEvents && size < batchBytes {
@@ -290,7 +294,7 @@ func (t *target) collect(x *audit.Reader, mark *audit.Mark) (lines [][]byte, ful
 	return lines, true, nil
 }
 
-// begin notes since when the oldest event waits.
+// begin records when the oldest pending event started waiting.
 func (t *target) begin(since time.Time) {
 	if since.Before(t.from) {
 		since = t.from
@@ -300,10 +304,11 @@ func (t *target) begin(since time.Time) {
 	t.waiting = since
 }
 
-// missed notes that rotation has removed n events which were not sent. That is possible only before the first event that is read. The mark is
-// stored at once, so that it is noted once. The event about it goes to the target too.
+// missed records that log rotation deleted n events before they were sent. This can only be
+// detected at the first event that is read. The mark is stored immediately so that the loss is
+// reported only once. The resulting audit event is also sent to the target.
 func (t *target) missed(segment uint64, mark *audit.Mark, n uint64) error {
-	t.log.Error("events of the audit record were removed before they could be sent", "events", n, "after", mark.Seq)
+	t.log.Error("audit events were deleted before they could be sent", "events", n, "after", mark.Seq)
 	subject := fmt.Sprintf("%d to %d, to %s", mark.Seq+1, mark.Seq+n, t.label)
 	*mark = audit.Mark{Segment: segment, Seq: mark.Seq + n, Missed: mark.Missed + n, MissedAt: t.o.Env.Now().UTC().Round(0)}
 	if err := t.o.Record.SetMark(t.name, *mark); err != nil {

@@ -10,11 +10,12 @@ import (
 	"path/filepath"
 )
 
-// fileSink appends lines to a file. Somebody may rename or remove it at any time: the next batch goes to a new one.
+// fileSink appends lines to a file. The file may be renamed or removed at any time, in which case
+// the next batch goes to a new file.
 type fileSink struct {
 	path string
 	file *os.File
-	size int64 // behind the last whole line; -1: it is no regular file
+	size int64 // offset after the last complete line; -1 if not a regular file
 }
 
 func (s *fileSink) send(_ context.Context, lines [][]byte) error {
@@ -34,14 +35,14 @@ func (s *fileSink) send(_ context.Context, lines [][]byte) error {
 	if err == nil {
 		err = s.file.Sync()
 	}
-	if err != nil { // of a full disk: the part that was written must not look like an event
+	if err != nil { // for example a full disk; remove the partial write
 		return errors.Join(err, s.file.Truncate(s.size))
 	}
 	s.size += int64(len(text))
 	return nil
 }
 
-// same reports whether the open file still has its name and nobody has shortened it.
+// same reports whether the open file is still at its path and has not been truncated.
 func (s *fileSink) same() bool {
 	here, err := s.file.Stat()
 	if err != nil {
@@ -65,7 +66,7 @@ func (s *fileSink) open() error {
 		s.size, err = endLine(f, info.Size())
 	}
 	if err == nil && s.size == 0 {
-		err = syncDir(filepath.Dir(s.path)) // a new file's name must be as durable as its lines
+		err = syncDir(filepath.Dir(s.path)) // a new file's directory entry must be durable too
 	}
 	if err != nil {
 		return errors.Join(fmt.Errorf("%s: %w", s.path, err), f.Close())
@@ -82,8 +83,9 @@ func syncDir(name string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// endLine makes sure that the file ends with a whole line, and returns its size. A crash can leave part of an event, which is sent again: it is
-// cut off. Anything else gets a newline.
+// endLine ensures that the file ends with a complete line, and returns the file's size. A partial
+// event left by a crash is truncated, because it will be sent again. Any other partial line gets a
+// newline.
 func endLine(f *os.File, size int64) (int64, error) {
 	at := max(size-batchBytes, 0)
 	end := make([]byte, size-at)
@@ -104,7 +106,7 @@ func endLine(f *os.File, size int64) (int64, error) {
 
 func (s *fileSink) close() {
 	if s.file != nil {
-		s.file.Close() // everything that counts was synced
+		s.file.Close() // all delivered data has been synced
 		s.file = nil
 	}
 }

@@ -38,16 +38,17 @@ func newSink(t config.AuditTarget, o Options) sink {
 	return &streamSink{address: t.Address, format: messageOf(o.Host), env: o.Env, settle: settle}
 }
 
-// priority is syslog's facility authpriv with the severity info.
+// priority is the syslog facility authpriv combined with the severity info.
 const priority = 10*8 + 6
 
-// program is the name under which syslog files the messages.
+// program is the program name in syslog messages.
 const program = "holdfast-audit"
 
-// message is a line in a format of syslog. at is the time of the event: after an outage many come late.
+// message formats a line as a syslog message. The at argument is the time of the event, which can
+// be long past after an outage.
 type message func(line []byte, at time.Time) []byte
 
-// happened returns the time in a line; now if it has none.
+// happened returns the timestamp in a line, or the current time if it has none.
 func happened(line []byte) time.Time {
 	var event struct{ Time time.Time }
 	if err := json.Unmarshal(line, &event); err != nil || event.Time.IsZero() {
@@ -56,7 +57,7 @@ func happened(line []byte) time.Time {
 	return event.Time
 }
 
-// messageOf returns messages as in RFC 5424.
+// messageOf returns a formatter for RFC 5424 messages.
 func messageOf(host string) message {
 	name := strings.Map(func(r rune) rune {
 		if r <= ' ' || r > '~' {
@@ -73,20 +74,20 @@ func messageOf(host string) message {
 	}
 }
 
-// localMessage returns messages as programs send them to the socket of their own host.
+// localMessage formats a message for the local syslog socket.
 func localMessage(line []byte, at time.Time) []byte {
 	return fmt.Appendf(nil, "<%d>%s %s[%d]: %s", priority, at.Local().Format(time.Stamp), program, os.Getpid(), line)
 }
 
-// datagramSink sends each line as a datagram. Nobody says whether it arrives.
+// datagramSink sends each line as a datagram, without any confirmation of delivery.
 type datagramSink struct {
 	network, address string
 	format           message
 	conn             net.Conn
 }
 
-// largestCut is what is left of an event that is too large for syslog, which only earlier releases have recorded. Without its end it has no
-// signature.
+// largestCut is the size to which an event is truncated if it is too large for syslog. Only earlier
+// releases recorded such events. Truncation removes the signature.
 const largestCut = 8 << 10
 
 func (s *datagramSink) send(ctx context.Context, lines [][]byte) (err error) {
@@ -118,7 +119,8 @@ func (s *datagramSink) close() {
 	}
 }
 
-// deadline ends reads and writes of a connection when ctx ends, until the returned function is called.
+// deadline interrupts reads and writes on c when ctx is canceled, until the returned function is
+// called.
 func deadline(ctx context.Context, c net.Conn) (stop func() bool) {
 	c.SetDeadline(time.Time{})
 	return context.AfterFunc(ctx, func() { c.SetDeadline(time.Unix(1, 0)) })
@@ -141,12 +143,12 @@ func (s *httpSink) send(ctx context.Context, lines [][]byte) error {
 		}
 		s.client = &http.Client{
 			Transport:     &http.Transport{TLSClientConfig: tls, MaxIdleConnsPerHost: 1},
-			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, // it would take the token elsewhere
+			CheckRedirect: func(*http.Request, []*http.Request) error { return http.ErrUseLastResponse }, // a redirect could leak the token
 		}
 	}
 	for len(lines) > 0 {
 		n, size := 0, 0
-		for n < len(lines) && (n == 0 || size+len(lines[n]) < batchBytes) { // a frame of the record may be larger than collectors take
+		for n < len(lines) && (n == 0 || size+len(lines[n]) < batchBytes) { // an audit log frame can exceed a collector's request limit
 			size += len(lines[n]) + 1
 			n++
 		}
@@ -174,17 +176,17 @@ func (s *httpSink) post(ctx context.Context, body []byte) error {
 	answer, err := s.client.Do(r)
 	var failed *url.Error
 	if errors.As(err, &failed) {
-		return failed.Err // without the URL, whose query may be a secret
+		return failed.Err // omit the URL, whose query may contain a secret
 	}
 	if err != nil {
 		return err
 	}
 	defer answer.Body.Close()
-	if _, err := io.Copy(io.Discard, io.LimitReader(answer.Body, batchBytes)); err != nil { // so that the connection can be used again
+	if _, err := io.Copy(io.Discard, io.LimitReader(answer.Body, batchBytes)); err != nil { // drain the body so that the connection can be reused
 		return err
 	}
 	if answer.StatusCode < 200 || answer.StatusCode > 299 {
-		return fmt.Errorf("the collector answers %d %s", answer.StatusCode, http.StatusText(answer.StatusCode))
+		return fmt.Errorf("the collector returned %d %s", answer.StatusCode, http.StatusText(answer.StatusCode))
 	}
 	return nil
 }

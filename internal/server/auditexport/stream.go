@@ -11,23 +11,24 @@ import (
 	"holdfast.dev/holdfast/internal/security/authn"
 )
 
-// streamSink sends syslog over TCP or TLS, each message after its length (RFC 5425, RFC 6587). Syslog has no acknowledgement. So a batch counts
-// as arrived when the other host's kernel has confirmed every byte and the connection is still open a moment later: a receiver that was
-// stopped, and a network that is gone, are noticed, and the batch is sent again.
+// streamSink sends length-prefixed syslog messages over TCP or TLS (RFC 5425, RFC 6587). Syslog has
+// no acknowledgements, so a batch is considered delivered once the remote kernel has acknowledged
+// every byte and the connection is still open shortly afterwards. This detects a stopped receiver
+// or a network failure, and the batch is then sent again.
 type streamSink struct {
 	address, host string
-	trusted       *authn.Outbound // nil: no TLS
+	trusted       *authn.Outbound // nil without TLS
 	format        message
 	env           authn.Env
-	settle        time.Duration // how long the connection must stay open after the last byte was confirmed
+	settle        time.Duration // how long the connection must stay open after the last byte is acknowledged
 
 	tcp    *net.TCPConn
-	conn   net.Conn      // over tcp
-	closed chan struct{} // closed when the other side has closed the connection
+	conn   net.Conn      // tcp, or the TLS connection on top of it
+	closed chan struct{} // closed when the receiver has closed the connection
 }
 
-// largestMessage is what receivers are asked to take. Some close the connection at a larger one, each time that it comes, and the events behind it
-// would never arrive.
+// largestMessage is the maximum message size. Some receivers close the connection on every larger
+// message, which would block all later events.
 const largestMessage = 64 << 10
 
 const settle = 100 * time.Millisecond
@@ -41,7 +42,7 @@ func (s *streamSink) open(ctx context.Context) error {
 	}
 	tcp, ok := c.(*net.TCPConn)
 	if !ok {
-		return errors.Join(fmt.Errorf("%s is no TCP connection", s.address), c.Close())
+		return errors.Join(fmt.Errorf("%s is not a TCP connection", s.address), c.Close())
 	}
 	s.tcp, s.conn, s.closed = tcp, c, make(chan struct{})
 	if s.trusted != nil {
@@ -50,7 +51,7 @@ func (s *streamSink) open(ctx context.Context) error {
 			return errors.Join(err, c.Close())
 		}
 	}
-	go func(c net.Conn, closed chan struct{}) { // receivers send nothing: a read ends with the connection
+	go func(c net.Conn, closed chan struct{}) { // receivers send nothing, so the read returns only on close
 		io.Copy(io.Discard, c)
 		close(closed)
 	}(s.conn, s.closed)
@@ -79,7 +80,7 @@ func (s *streamSink) send(ctx context.Context, lines [][]byte) error {
 	return s.confirmed(ctx)
 }
 
-// confirmed waits until the other side has everything and is still there.
+// confirmed waits until the receiver has acknowledged all data and has kept the connection open.
 func (s *streamSink) confirmed(ctx context.Context) error {
 	look := time.NewTicker(s.settle / 4)
 	defer look.Stop()
@@ -88,7 +89,7 @@ func (s *streamSink) confirmed(ctx context.Context) error {
 		case <-s.closed:
 			return errStreamClosed
 		case <-ctx.Done():
-			return fmt.Errorf("the receiver does not confirm what it gets: %w", ctx.Err())
+			return fmt.Errorf("the receiver did not acknowledge the data: %w", ctx.Err())
 		case <-look.C:
 		}
 		n, err := unconfirmed(s.tcp)
@@ -104,7 +105,7 @@ func (s *streamSink) confirmed(ctx context.Context) error {
 
 func (s *streamSink) close() {
 	if s.conn != nil {
-		s.conn.Close() // what was not confirmed is sent again
+		s.conn.Close() // unacknowledged data is sent again
 		<-s.closed
 		s.conn = nil
 	}

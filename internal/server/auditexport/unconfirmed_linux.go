@@ -6,7 +6,7 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// unconfirmed returns how many bytes the other host has not confirmed yet.
+// unconfirmed returns the number of bytes that the remote host has not acknowledged yet.
 func unconfirmed(c *net.TCPConn) (n int, err error) {
 	raw, err := c.SyscallConn()
 	if err != nil {

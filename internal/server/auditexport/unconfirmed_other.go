@@ -4,5 +4,5 @@ package auditexport
 
 import "net"
 
-// unconfirmed returns 0: on this system nobody says.
+// unconfirmed always returns 0, because this system does not report unacknowledged bytes.
 func unconfirmed(*net.TCPConn) (int, error) { return 0, nil }

@@ -15,7 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Creator makes the new member of an empty data directory.
+// Creator creates a new member in an empty data directory.
 type Creator struct {
 	Config *config.Config
 	Data   *datadir.Dir
@@ -28,29 +28,31 @@ type Info struct {
 	Mode    config.Mode `json:"mode"`
 	Cluster uint64      `json:"cluster,string"`
 	Member  uint64      `json:"member,string"`
-	Token   string      `json:"token,omitempty"` // etcd's cluster token: it goes into the ids of members added later
-	// Replaces says that this member was taken in for one that had lost its disk, and is to be a voter as that was.
+	Token   string      `json:"token,omitempty"` // etcd's cluster token, used to derive the IDs of members added later
+	// Replaces is true if this member replaces a member that lost its disk, and should therefore
+	// become a voter.
 	Replaces bool `json:"replaces,omitempty"`
-	// Left is the cluster that this member's host had before, if it went over from there. 0: none.
+	// Left is the ID of the cluster that this host left in order to join this cluster, or 0.
 	Left uint64 `json:"left,omitempty,string"`
 }
 
-// Member is a new member: who it is, and what its first state holds.
+// Member describes a new member: its identity and the contents of its initial state.
 type Member struct {
 	Info
-	Voters  []uint64       // the initial configuration; empty for a joiner
-	Members []state.Member // as far as they are known
+	Voters  []uint64       // the initial configuration; empty for a joining member
+	Members []state.Member // the members known so far
 	Level   uint32         // feature level
 	Secure  bool           // peers authenticate each other
 }
 
-// Member decides how this member begins: with a new cluster, or in one that runs. Members of Consul's servers are made by their agents.
+// Member returns the new member, which either bootstraps a new cluster or joins a running cluster.
+// Consul servers do not use it, because their agent creates the member.
 func (cr *Creator) Member(ctx context.Context) (*Member, error) {
 	switch cr.Config.Mode {
 	case config.ModeServer:
 		return cr.server(ctx)
 	case config.ModeConsul:
-		return nil, errors.New("a Consul agent makes its member itself")
+		return nil, errors.New("the member of a Consul server must be created by its agent")
 	case config.ModeEtcd:
 	}
 	if err := (&etcdDiscovery{cr.Config, cr.Env}).find(ctx); err != nil {
@@ -62,7 +64,8 @@ func (cr *Creator) Member(ctx context.Context) (*Member, error) {
 	return cr.static(ctx)
 }
 
-// static makes one of the members that --initial-cluster names, unless the others have data already.
+// static creates one of the members listed in --initial-cluster, unless the other members already
+// have data.
 func (cr *Creator) static(ctx context.Context) (*Member, error) {
 	f, peers, err := cr.initial(ctx)
 	if err != nil {
@@ -80,7 +83,8 @@ func (cr *Creator) static(ctx context.Context) (*Member, error) {
 	return f, errors.Join(ctx.Err(), cr.Data.RefuseReserved(instead))
 }
 
-// initial derives the ids of cluster and members from --initial-cluster. Every initial member gets the same result.
+// initial derives the cluster ID and the member IDs from --initial-cluster. Every initial member
+// gets the same result.
 func (cr *Creator) initial(ctx context.Context) (*Member, []config.Peer, error) {
 	c := cr.Config
 	peers, err := config.ParseInitialCluster(c.Bootstrap.InitialCluster)
@@ -105,7 +109,8 @@ func (cr *Creator) initial(ctx context.Context) (*Member, []config.Peer, error) 
 	return f, peers, peerapi.CheckAdvertised(ctx, c, peers[own])
 }
 
-// NewCluster returns the first member of a new cluster whose data comes from elsewhere. Under `holdfast server` it also makes the authority.
+// NewCluster returns the first member of a new cluster whose data is imported from another source.
+// Under `holdfast server` it also creates the CA.
 func (cr *Creator) NewCluster(ctx context.Context) (*Member, error) {
 	if cr.Config.Mode == config.ModeServer {
 		return cr.server(ctx)
@@ -113,7 +118,8 @@ func (cr *Creator) NewCluster(ctx context.Context) (*Member, error) {
 	return cr.First()
 }
 
-// First returns the first member of a new cluster. The ids are random, so that two clusters with the same data stay apart.
+// First returns the first member of a new cluster. The IDs are random, so that two clusters with
+// the same data cannot be confused.
 func (cr *Creator) First() (*Member, error) {
 	f := &Member{Level: state.MaxLevel}
 	var err error
@@ -128,7 +134,7 @@ func (cr *Creator) First() (*Member, error) {
 	return f, nil
 }
 
-// RandomID returns a random id, which is never 0.
+// RandomID returns a random nonzero ID.
 func RandomID(random io.Reader) (uint64, error) {
 	var b [8]byte
 	for {

@@ -1,12 +1,17 @@
-// Package bootstrap decides what an empty data directory becomes: the first member of a new cluster, one of several that --initial-cluster
-// names, or a member of a cluster that runs.
+// Package bootstrap decides how a member with an empty data directory starts: as the first member
+// of a new cluster, as one of the members listed in --initial-cluster, or by joining a running
+// cluster.
 //
-// Job: the ids of a new cluster and its members; finding and asking running members (with a join token, at peer URLs, through etcd's discovery
-// and DNS); taking the place of a member that has lost its disk; the sealed files that make a member of `holdfast server` (its certificates
-// and keys, the cluster secret, the keys of a new authority).
-// Under `holdfast etcd` it also decides what becomes of etcd's member/ and of a member that was added again (Findings.Decide), and how
-// members with etcd's data directories become one cluster (Creator.Meet).
-// Not its job: log and state of the new member (node), admitting anybody (authority, core), renewing certificates (node).
+// It chooses the IDs of a new cluster and its members. It finds and contacts running members
+// through a join token, peer URLs, etcd's discovery service or DNS, and it replaces a member that
+// has lost its disk. It also writes the encrypted files of a `holdfast server` member: its
+// certificates and keys, the cluster secret, and the keys of a new CA. Under `holdfast etcd` it
+// decides how to handle etcd's member/ directory and a member that was added again
+// (Findings.Decide), and how members with etcd data directories form one cluster (Creator.Meet).
 //
-// Invariants: a member that crashes while it joins goes on as the same one. A cluster's answer counts only if its root is that of the token.
+// Package node creates the new member's log and state and renews its certificates. Packages
+// authority and core admit members.
+//
+// A member that crashes while joining resumes with the same identity. A cluster's response is
+// accepted only if its root CA matches the token.
 package bootstrap

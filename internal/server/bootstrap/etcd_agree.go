@@ -13,32 +13,32 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// This file decides, from one round of answers, how members with etcd's data directories become
-// one cluster. Every member computes the same Origin. See docs/decisions/0080-etcd-directory.md.
+// This file decides, from one round of responses, how members with etcd data directories form one
+// cluster. Every member computes the same Origin. See docs/decisions/0080-etcd-directory.md.
 
 var (
 	errDifferent = fault.New(fault.Conflict, "the members were not restored from the same snapshot with the same flags")
 	errOutdated  = fault.New(fault.Conflict, "the cluster has continued without the data in member/")
-	errAhead     = fault.New(fault.Conflict, "member/ may hold writes that the running cluster lacks")
+	errAhead     = fault.New(fault.Conflict, "member/ may contain writes that the running cluster does not have")
 )
 
 const (
-	rejoinAnew = "To join the running cluster, `etcdctl member remove` this member if it is listed, `etcdctl member add` it, " +
+	rejoinAnew = "To join the running cluster, run `etcdctl member remove` for this member if it is listed, run `etcdctl member add`, " +
 		"move member/ out of the data directory, and start with --initial-cluster-state=existing"
-	restoreAll = "Stop all members. Restore one snapshot on each, with the same --initial-cluster and --initial-cluster-token and its own --name. Nothing was changed"
+	restoreAll = "Stop all members and restore the same snapshot on each, with the same --initial-cluster and --initial-cluster-token and each member's own --name. Nothing was changed"
 )
 
-// round is a member's own offer and the answers of its peers.
+// round holds a member's own offer and its peers' responses.
 type round struct {
 	own      peerapi.Offer
 	answers  map[string]*peerapi.Standing // by peer URL
 	failures map[string]error
 }
 
-// outcome is the result of a round that refuses nothing.
+// outcome is the result of a round that found no conflict.
 type outcome struct {
-	origin  *peerapi.Origin // nil: wait
-	missing []string        // who is waited for, and why. With an origin: the cluster can begin without them
+	origin  *peerapi.Origin // nil means keep waiting
+	missing []string        // absent members and the reasons; if origin is set, they are not required
 }
 
 func (r *round) agree() (outcome, error) {
@@ -53,7 +53,7 @@ func (r *round) agree() (outcome, error) {
 	return r.agreeStopped()
 }
 
-// of returns the answer at a member's peer URLs; the zero value if there is none.
+// of returns the response from a member's peer URLs, or the zero value if there is none.
 func (r *round) of(m state.Member) *peerapi.Standing {
 	if m.ID == r.own.Member {
 		return &peerapi.Standing{Offer: &r.own}
@@ -66,11 +66,11 @@ func (r *round) of(m state.Member) *peerapi.Standing {
 	return &peerapi.Standing{}
 }
 
-// absent says why a member does not take part.
+// absent explains why a member is not participating.
 func (r *round) absent(m state.Member) string {
-	why := "no answer"
+	why := "no response"
 	if s := r.of(m); s.Cluster != 0 {
-		why = "it runs with other data, as cluster " + hexID(s.Cluster)
+		why = "running with different data as cluster " + hexID(s.Cluster)
 	} else if len(m.PeerURLs) > 0 && r.failures[m.PeerURLs[0]] != nil {
 		why = r.failures[m.PeerURLs[0]].Error()
 	}
@@ -103,9 +103,9 @@ func voters(members []state.Member) (ids []uint64) {
 
 func quorum(members []state.Member) int { return len(voters(members))/2 + 1 }
 
-// restoredCluster returns the ID of the cluster that begins with a restored snapshot. etcd's own ID
-// depends only on the flags, so members with another snapshot or with the data from before the
-// restore would be taken for members of this cluster.
+// restoredCluster returns the ID of a cluster that starts from a restored snapshot. etcd's own
+// cluster ID depends only on the flags, so it would not exclude members that have a different
+// snapshot or data from before the restore.
 func restoredCluster(o *peerapi.Offer) uint64 {
 	h := sha256.New()
 	fmt.Fprintf(h, "%x %q", o.Cluster, o.Digest)
@@ -115,10 +115,12 @@ func restoredCluster(o *peerapi.Offer) uint64 {
 	return max(binary.BigEndian.Uint64(h.Sum(nil)), 1)
 }
 
-// restoredAgain returns the ID that replaces first if the same snapshot is restored over that cluster.
+// restoredAgain returns the ID to use instead of first when the same snapshot is restored over that
+// cluster.
 func restoredAgain(first uint64) uint64 { return max(^first, 1) }
 
-// agreeRestored needs a majority with the same snapshot, as etcd needs a majority to start.
+// agreeRestored requires a majority of the members to have the same snapshot, just as etcd needs a
+// majority to start.
 func (r *round) agreeRestored() (out outcome, differs error) {
 	first := restoredCluster(&r.own)
 	cluster := first
@@ -127,7 +129,7 @@ func (r *round) agreeRestored() (out outcome, differs error) {
 	}
 	same, others := 0, 0
 	var running *peerapi.Origin
-	twin := false // a cluster from an earlier restore of this snapshot runs, and it has the same ID
+	twin := false // a cluster with the same ID is running from an earlier restore
 	for _, m := range r.own.Members {
 		switch s := r.of(m); {
 		case s.Offer != nil && s.Offer.Restored && s.Offer.Member == m.ID && restoredCluster(s.Offer) == first:
@@ -137,7 +139,7 @@ func (r *round) agreeRestored() (out outcome, differs error) {
 		case (s.Cluster == first || s.Cluster == restoredAgain(first)) && !knows(s, r.own.Member):
 			running = &peerapi.Origin{Cluster: s.Cluster, Seed: r.own}
 		case s.Origin != nil && s.Origin.Seed.Restored && s.Origin.Seed.Cluster == r.own.Cluster && !knows(s, r.own.Member):
-			differs = errDifferent.WithHint("%s runs already, and %s. Restore the same snapshot here. Nothing was changed", named(m), difference(&r.own, &s.Origin.Seed))
+			differs = errDifferent.WithHint("%s is already running and %s. Restore the same snapshot on this member. Nothing was changed", named(m), difference(&r.own, &s.Origin.Seed))
 		default:
 			out.missing = append(out.missing, r.absent(m))
 			if s.Cluster != 0 {
@@ -160,28 +162,28 @@ func (r *round) agreeRestored() (out outcome, differs error) {
 	return out, nil
 }
 
-// difference says how another member's directory differs from this member's.
+// difference describes how another member's data directory differs from this member's.
 func difference(own, other *peerapi.Offer) string {
 	switch {
 	case own.Restored && !other.Restored:
-		return "has a data directory that etcd has used, and this member a restored snapshot"
+		return "has a data directory that etcd has used, while this member has a restored snapshot"
 	case !own.Restored && other.Restored:
-		return "has a restored snapshot, and this member a data directory that etcd has used"
+		return "has a restored snapshot, while this member has a data directory that etcd has used"
 	case own.Restored && own.Digest != other.Digest:
-		return fmt.Sprintf("has a different snapshot (revision %d, here %d)", other.Revision, own.Revision)
+		return fmt.Sprintf("has a different snapshot (revision %d, while this member has %d)", other.Revision, own.Revision)
 	case own.Restored && own.Cluster != other.Cluster:
-		return "has the same snapshot, but another --initial-cluster or --initial-cluster-token"
+		return "has the same snapshot, but a different --initial-cluster or --initial-cluster-token"
 	case own.Cluster != other.Cluster:
-		return fmt.Sprintf("has the data of etcd's cluster %s, and this member that of %s", hexID(other.Cluster), hexID(own.Cluster))
+		return fmt.Sprintf("has data from etcd cluster %s, while this member has data from cluster %s", hexID(other.Cluster), hexID(own.Cluster))
 	}
-	return "has the data directory of another member, or other names for the members"
+	return "has another member's data directory, or uses different member names"
 }
 
-// awaited reports whether the import waits for a member. Learners acknowledge no write, and a
-// member without a name was added but has never started.
+// awaited reports whether the import has to wait for a member. It skips learners, which acknowledge
+// no writes, and members without a name, which were added but never started.
 func awaited(m state.Member) bool { return !m.Learner && m.Name != "" }
 
-// seed returns the offer with the highest applied index; nil if no voter has made one.
+// seed returns the offer with the highest applied index, or nil if no voter has made an offer.
 func (r *round) seed() (seed *peerapi.Offer) {
 	consider := func(o *peerapi.Offer) {
 		if o == nil || o.Restored || o.Cluster != r.own.Cluster {
@@ -198,7 +200,7 @@ func (r *round) seed() (seed *peerapi.Offer) {
 	return seed
 }
 
-// agreeStopped needs all voters, because any of them may have the newest writes.
+// agreeStopped requires all voters, because any of them may have the newest writes.
 func (r *round) agreeStopped() (out outcome, err error) {
 	if out.origin, err = r.begun(); out.origin != nil || err != nil {
 		return out, err
@@ -208,7 +210,7 @@ func (r *round) agreeStopped() (out outcome, err error) {
 		members = seed.Members
 	}
 	if _, ok := memberOf(members, r.own.Member); !ok {
-		return out, errOutdated.WithHint("this member was removed from etcd's cluster. %s", rejoinAnew)
+		return out, errOutdated.WithHint("this member was removed from the etcd cluster. %s", rejoinAnew)
 	}
 	offers, others := 0, 0
 	var unapplied error
@@ -221,12 +223,12 @@ func (r *round) agreeStopped() (out outcome, err error) {
 				others++
 			}
 		case s.Offer.Restored || s.Offer.Cluster != r.own.Cluster || s.Offer.Member != m.ID:
-			return out, errDifferent.WithHint("%s %s. Give each member its own data directory of one cluster. Or: %s", named(m), difference(&r.own, s.Offer), restoreAll)
+			return out, errDifferent.WithHint("%s %s. Give each member its own data directory from the same cluster, or restore a snapshot instead. %s", named(m), difference(&r.own, s.Offer), restoreAll)
 		case seed == nil:
 		case s.Offer.Applied == seed.Applied && s.Offer.Unapplied+seed.Unapplied == 0 && s.Offer.Revision != seed.Revision:
-			return out, errDifferent.WithHint("at entry %d, %s has revision %d and another member revision %d. %s", seed.Applied, named(m), s.Offer.Revision, seed.Revision, restoreAll)
+			return out, errDifferent.WithHint("at entry %d, %s has revision %d, but another member has revision %d. %s", seed.Applied, named(m), s.Offer.Revision, seed.Revision, restoreAll)
 		case s.Offer.Unapplied > seed.Applied:
-			unapplied = etcdimport.ErrUnapplied.WithHint("the log of %s has writes up to entry %d, the newest database ends at entry %d. Nothing was changed. %s",
+			unapplied = etcdimport.ErrUnapplied.WithHint("the log of %s has writes up to entry %d, but the newest database ends at entry %d. Nothing was changed. %s",
 				named(m), s.Offer.Unapplied, seed.Applied, etcdimport.StopCleanly)
 		default:
 			offers++
@@ -240,20 +242,20 @@ func (r *round) agreeStopped() (out outcome, err error) {
 	case unapplied != nil:
 		return out, unapplied
 	case offers < quorum(members):
-		return out, fault.New(fault.Conflict, "etcd's cluster has no quorum without members that have never started").
+		return out, fault.New(fault.Conflict, "the etcd cluster has no quorum, because too many of its members have never started").
 			WithHint("to continue with this member alone, start it once with --force-new-cluster")
 	}
 	return outcome{origin: &peerapi.Origin{Cluster: r.own.Cluster, Seed: *seed}}, nil
 }
 
-// begun returns the origin of the cluster if other members have begun already.
+// begun returns the origin of the cluster if other members have already started it.
 func (r *round) begun() (origin *peerapi.Origin, err error) {
 	for url, s := range r.answers {
 		if s.Cluster != r.own.Cluster {
 			continue
 		}
 		if _, listed := memberOf(s.Members, r.own.Member); !listed || knows(s, r.own.Member) {
-			return nil, errOutdated.WithHint("the cluster runs at %s, and this member was removed from it or has run in it before. %s", url, rejoinAnew)
+			return nil, errOutdated.WithHint("the cluster is running at %s, and this member was removed from it or has already run in it. %s", url, rejoinAnew)
 		}
 		if s.Origin != nil {
 			origin = &peerapi.Origin{Cluster: s.Cluster, Seed: s.Origin.Seed}
@@ -263,7 +265,7 @@ func (r *round) begun() (origin *peerapi.Origin, err error) {
 		return nil, nil
 	}
 	if m, _ := memberOf(origin.Seed.Members, r.own.Member); awaited(m) && max(r.own.Applied, r.own.Unapplied) > origin.Seed.Applied {
-		return nil, errAhead.WithHint("etcd has run on it since the others imported entry %d. Decide which data to keep, and keep a copy of member/. %s", origin.Seed.Applied, rejoinAnew)
+		return nil, errAhead.WithHint("etcd has run on this directory since the other members imported entry %d. Make a copy of member/ and decide which data to keep. %s", origin.Seed.Applied, rejoinAnew)
 	}
 	return origin, nil
 }

@@ -12,13 +12,14 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// EtcdRecord is what `holdfast etcd` remembers about etcd's files and its peers. It is written at
-// the first start of a release that imports member/, so without it an earlier release ran last.
+// EtcdRecord is what `holdfast etcd` stores about etcd's files and its peers. Every release that
+// imports member/ writes it at its first start, so a missing record means that an earlier release
+// ran last.
 type EtcdRecord struct {
 	Origin    *peerapi.Origin `json:"origin,omitempty"`
-	Importing string          `json:"importing,omitempty"` // fingerprint of a member/ that is not renamed yet
+	Importing string          `json:"importing,omitempty"` // fingerprint of a member/ that has not been renamed yet
 	Tolerated string          `json:"tolerated,omitempty"` // fingerprint of a member/ that is ignored
-	LogDir    string          `json:"logDir,omitempty"`    // of the imported write-ahead log
+	LogDir    string          `json:"logDir,omitempty"`    // directory of the imported write-ahead log
 	Peers     []string        `json:"peers,omitempty"`     // peer URLs of the other members
 }
 
@@ -26,26 +27,27 @@ type EtcdRecord struct {
 type Action int
 
 const (
-	// Open starts the member that is there, or creates a member as the flags say.
+	// Open starts the existing member, or creates a member from the flags.
 	Open Action = iota
-	// Tolerate is Open with a warning about a member/ that is ignored.
+	// Tolerate is like Open, but warns that member/ is ignored.
 	Tolerate
-	// Import imports member/, after setting Holdfast's data aside if there is any.
+	// Import imports member/, after setting aside any existing Holdfast data.
 	Import
-	// Retire renames a member/ whose import was interrupted at its last step, and opens.
+	// Retire finishes an import that was interrupted at its last step by renaming member/, and then
+	// starts the member.
 	Retire
-	// Rejoin sets Holdfast's data aside and joins as the member that was added.
+	// Rejoin sets Holdfast's data aside and joins as the newly added member.
 	Rejoin
 )
 
-// Findings are what a start finds in its data directory and hears from its peers.
+// Findings holds what a starting member has found in its data directory and learned from its peers.
 type Findings struct {
 	Dir      string
-	Member   *Info              // of Holdfast's data; nil: there is none
-	Record   *EtcdRecord        // nil: there is none
-	Files    *datadir.EtcdFiles // nil: there is no member/
+	Member   *Info              // Holdfast's existing member, or nil
+	Record   *EtcdRecord        // nil if there is none
+	Files    *datadir.EtcdFiles // nil if there is no member/
 	Restored bool               // member/ is unused output of `etcdutl snapshot restore`
-	// When Holdfast's member was last opened, and when it last wrote.
+	// Opened is when Holdfast's member was last opened, and Wrote is when it last wrote to its log.
 	Opened, Wrote time.Time
 
 	Existing bool                         // --initial-cluster-state=existing
@@ -54,19 +56,19 @@ type Findings struct {
 }
 
 var (
-	errTwoStores   = fault.New(fault.Conflict, "the data directory holds both Holdfast's data and a new member/ of etcd")
+	errTwoStores   = fault.New(fault.Conflict, "the data directory contains both Holdfast's data and a new etcd member/ directory")
 	errFormerRuns  = fault.New(fault.Conflict, "a snapshot was restored into the data directory, but its previous cluster still has a quorum")
-	errOtherAdded  = fault.New(fault.Conflict, "another cluster expects a new member here, but the data directory holds the data of a member")
-	errRunningEtcd = fault.New(fault.Conflict, "a peer is a running etcd, and etcd and Holdfast cannot be members of one cluster")
+	errOtherAdded  = fault.New(fault.Conflict, "another cluster expects a new member at this address, but the data directory contains an existing member")
+	errRunningEtcd = fault.New(fault.Conflict, "a peer is running etcd, but etcd and Holdfast cannot be members of the same cluster")
 )
 
 func refuseEtcd(url string) error {
-	return errRunningEtcd.WithHint("etcd answers at %s. Stop etcd on all members, then start `holdfast etcd` on all of them with the same flags. "+
-		"Or copy the running cluster, with a short pause: `holdfast import etcd --from CLIENT-URL --data-dir NEW`. "+
+	return errRunningEtcd.WithHint("etcd is running at %s. Stop etcd on all members, then start `holdfast etcd` on all of them with the same flags. "+
+		"Alternatively, copy the running cluster, with a short pause, using `holdfast import etcd --from CLIENT-URL --data-dir NEW`. "+
 		"If you have added this member to etcd, undo that with `etcdctl member remove`. See docs/guides/migrating-from-etcd.md", url)
 }
 
-// Decide returns what the start does, or why it stops.
+// Decide returns the action to take at startup, or an error if the member must not start.
 func (f *Findings) Decide() (Action, error) {
 	switch {
 	case f.Member == nil && f.Files != nil:
@@ -85,7 +87,8 @@ func (f *Findings) Decide() (Action, error) {
 	return Open, nil
 }
 
-// tolerated reports whether an earlier release has started beside member/, as it ignored it.
+// tolerated reports whether the member has already run alongside this member/ directory, which
+// earlier releases ignored.
 func (f *Findings) tolerated() bool {
 	switch {
 	case f.Record == nil: // chown, cp -a and a package upgrade change Placed
@@ -98,7 +101,7 @@ func (f *Findings) tolerated() bool {
 
 func (f *Findings) decideNewFiles() (Action, error) {
 	const choices = ". Nothing was changed. To keep Holdfast's data, move %[1]s out of the data directory. " +
-		"To serve the data in member/ instead, move everything else out of %[2]s, on every member"
+		"To serve the data in member/ instead, move everything else out of %[2]s on every member"
 	refuse := func(why string) (Action, error) { return Open, errTwoStores.WithHint(why+choices, f.Files.Path, f.Dir) }
 	switch {
 	case f.Record != nil && f.Record.Importing == f.Files.Fingerprint:
@@ -106,26 +109,27 @@ func (f *Findings) decideNewFiles() (Action, error) {
 	case !f.Restored:
 		return refuse("member/ is not fresh output of `etcdutl snapshot restore`: etcd has run on it, or it is a copy from before the import")
 	case f.Record == nil:
-		return refuse("an earlier release of Holdfast ran here last, and it ignores member/")
+		return refuse("this directory was last used by an earlier Holdfast release, which ignores member/")
 	case f.Files.Placed.Before(f.Wrote):
-		return refuse("Holdfast has continued to write since member/ appeared; to restore it nevertheless, run `touch` on member/ and start again")
+		return refuse("Holdfast has written data since member/ appeared; to restore it anyway, run `touch` on member/ and restart")
 	}
 	if running, needed := f.formerVoters(); needed > 0 && running >= needed {
-		return Open, errFormerRuns.WithHint("%d of its voting members answer. To restore, stop all members, restore the same snapshot on each, and start them. "+
+		return Open, errFormerRuns.WithHint("%d of its voting members are running. To restore, stop all members, restore the same snapshot on each, and start them. "+
 			"To keep the running cluster, move %s out of the data directory. Nothing was changed", running, f.Files.Path)
 	}
 	return Import, nil
 }
 
-// formerVoters counts the other voters of this member's cluster that answer, and how many a quorum
-// needs. Their lists of members can differ while a change spreads, so the worst one counts.
+// formerVoters returns the number of other voters of this member's cluster that are running, and
+// the size of a quorum. The peers' member lists can differ during a membership change, so it uses
+// the list that is closest to having a quorum.
 func (f *Findings) formerVoters() (running, needed int) {
 	answers := func(url string) bool {
 		s := f.Answers[url]
 		if s == nil || s.Cluster != f.Member.Cluster {
 			return false
 		}
-		return s.Origin == nil || !s.Origin.Seed.Restored || knows(s, f.Member.Member) // or else it has restored the same snapshot again
+		return s.Origin == nil || !s.Origin.Seed.Restored || knows(s, f.Member.Member) // otherwise the peer has restored the same snapshot again
 	}
 	for url, s := range f.Answers {
 		if !answers(url) {
@@ -148,8 +152,8 @@ func (f *Findings) formerVoters() (running, needed int) {
 }
 
 // addedAgain reports whether a peer confirms that this member has left its cluster and that a new
-// member was added at its address. It has left if it was removed, or if the peer has restored a
-// snapshot in place of that cluster.
+// member was added at its address. The member has left if it was removed, or if the peer has
+// replaced that cluster with a restored snapshot.
 func (f *Findings) addedAgain() (added bool, refusal error) {
 	if !f.Existing {
 		return false, nil
@@ -165,8 +169,8 @@ func (f *Findings) addedAgain() (added bool, refusal error) {
 		case s.Origin != nil && s.Origin.Replaced == f.Member.Cluster && s.Members[i].Name == "":
 			added = true
 		default:
-			refusal = errOtherAdded.WithHint("the peer at %s belongs to cluster %s, the data in %s to cluster %s. Holdfast does not keep its data in member/. "+
-				"To join that peer, move everything out of %[3]s and start again. To keep this data, correct --initial-cluster", url, hexID(s.Cluster), f.Dir, hexID(f.Member.Cluster))
+			refusal = errOtherAdded.WithHint("the peer at %s belongs to cluster %s, but the data in %s belongs to cluster %s. Holdfast does not keep its data in member/. "+
+				"To join that peer, move everything out of %[3]s and restart. To keep this data, correct --initial-cluster", url, hexID(s.Cluster), f.Dir, hexID(f.Member.Cluster))
 		}
 	}
 	if added {
@@ -175,8 +179,8 @@ func (f *Findings) addedAgain() (added bool, refusal error) {
 	return false, refusal
 }
 
-// AskPeers fills in f.Answers, if the decision can depend on them. restored are the members that
-// member/ names.
+// AskPeers fills in f.Answers if the decision can depend on the peers. The restored argument lists
+// the members recorded in member/.
 func (cr *Creator) AskPeers(ctx context.Context, f *Findings, restored []state.Member) {
 	if f.Member == nil || !f.Existing && !f.Restored {
 		return
@@ -191,7 +195,7 @@ func (cr *Creator) AskPeers(ctx context.Context, f *Findings, restored []state.M
 		urls = slices.Concat(urls, f.Record.Peers, peerURLs(restored))
 	}
 	f.Answers, _ = cr.askOthers(ctx, urls)
-	if f.Restored { // the peers may know of more members
+	if f.Restored { // the peers may know of additional members
 		for _, s := range f.Answers {
 			urls = append(urls, peerURLs(s.Members)...)
 		}
@@ -199,7 +203,7 @@ func (cr *Creator) AskPeers(ctx context.Context, f *Findings, restored []state.M
 	}
 }
 
-// askOthers asks those of urls that are not this member's own.
+// askOthers queries all the given URLs except this member's own.
 func (cr *Creator) askOthers(ctx context.Context, urls []string) (map[string]*peerapi.Standing, map[string]error) {
 	own := cr.Config.Advertise.Peer.Strings()
 	urls = slices.DeleteFunc(slices.Compact(slices.Sorted(slices.Values(urls))), func(u string) bool { return slices.Contains(own, u) })
@@ -213,12 +217,13 @@ func peerURLs(members []state.Member) (urls []string) {
 	return urls
 }
 
-var errEmptyAmongData = fault.New(fault.Conflict, "this data directory is empty, but the other members of --initial-cluster have data")
+var errEmptyAmongData = fault.New(fault.Conflict, "this data directory is empty, but the other members in --initial-cluster have data")
 
-// amongImported decides for an empty directory whose peers come from etcd. It must not bootstrap
-// with them, because its first state would differ from theirs. Nil: no peer says so.
+// amongImported handles an empty data directory whose peers have data from etcd. Such a member must
+// not bootstrap with them, because its initial state would differ from theirs. It returns nil if no
+// peer reports data from etcd.
 func amongImported(own []string, answers map[string]*peerapi.Standing) (*Member, error) {
-	const join = "`etcdctl member remove` it if it is listed, `etcdctl member add` it, and start it with --initial-cluster-state=existing"
+	const join = "run `etcdctl member remove` for this member if it is listed, run `etcdctl member add`, and start it with --initial-cluster-state=existing"
 	var f *Member
 	for url, s := range answers {
 		i := slices.IndexFunc(s.Members, func(m state.Member) bool { return peerapi.SameURLs(m.PeerURLs, own) })
@@ -226,11 +231,11 @@ func amongImported(own []string, answers map[string]*peerapi.Standing) (*Member,
 		case s.Etcd:
 			return nil, refuseEtcd(url)
 		case s.Offer != nil:
-			return nil, errEmptyAmongData.WithHint("the member at %s waits with a data directory of etcd. Give this member its own with --data-dir, "+
-				"or restore the same snapshot here. Or let the others start first, then %s", url, join)
+			return nil, errEmptyAmongData.WithHint("the member at %s is waiting with an etcd data directory. Point --data-dir at this member's own etcd directory, "+
+				"or restore the same snapshot here. Alternatively, let the other members start first, then %s", url, join)
 		case s.Origin == nil:
 		case i < 0 || slices.Contains(s.Met, s.Members[i].ID):
-			return nil, errEmptyAmongData.WithHint("the cluster at %s has already been bootstrapped. For this member to join it, %s", url, join)
+			return nil, errEmptyAmongData.WithHint("the cluster at %s has already been bootstrapped. To join it, %s", url, join)
 		default:
 			f = &Member{Info: Info{Cluster: s.Cluster, Member: s.Members[i].ID}, Members: s.Members, Level: state.StaticLevel}
 		}

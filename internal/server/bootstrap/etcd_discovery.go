@@ -21,7 +21,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Faults of etcd's discovery, in etcd's words.
+// Errors of etcd's discovery protocol, with etcd's messages.
 var (
 	errDuplicateSelf = fault.New(fault.Conflict, "found duplicate id in discovery service")
 	errClusterFull   = fault.New(fault.Conflict, "discovery service: cluster is full")
@@ -34,7 +34,7 @@ type etcdDiscovery struct {
 	env    authn.Env
 }
 
-// find finds the initial cluster through DNS or another cluster, if that is configured.
+// find discovers the initial cluster through DNS or a discovery cluster, if either is configured.
 func (e *etcdDiscovery) find(ctx context.Context) error {
 	b := &e.config.Bootstrap
 	switch {
@@ -56,8 +56,8 @@ func (e *etcdDiscovery) find(ctx context.Context) error {
 	return nil
 }
 
-// lookupSRV reads _etcd-server-ssl._tcp and _etcd-server._tcp of the domain. Plain DNS is not authenticated, so members without TLS are
-// logged as a weakening.
+// lookupSRV looks up the domain's _etcd-server-ssl._tcp and _etcd-server._tcp records. Plain DNS is
+// not authenticated, so members without TLS are logged as an insecure setting.
 func (e *etcdDiscovery) lookupSRV(ctx context.Context) (string, error) {
 	c := e.config
 	suffix := ""
@@ -85,7 +85,7 @@ func (e *etcdDiscovery) lookupSRV(ctx context.Context) (string, error) {
 			e.env.Log.Info("got bootstrap from DNS for etcd-server", "node", parts[len(parts)-1])
 		}
 		if s.scheme == "http" && len(records) > 0 {
-			e.env.Log.Warn("weakened: members were found through DNS without TLS: an attacker who controls DNS controls the list of members")
+			e.env.Log.Warn("weakened: members without TLS were discovered through DNS, so an attacker who controls DNS controls the member list")
 		}
 	}
 	if len(parts) == 0 {
@@ -97,8 +97,8 @@ func (e *etcdDiscovery) lookupSRV(ctx context.Context) (string, error) {
 	return strings.Join(parts, ","), nil
 }
 
-// discoverThroughCluster is etcd's v3 discovery: members register under a token in another cluster until there are as many as the size key
-// says.
+// discoverThroughCluster implements etcd's v3 discovery. Members register under a token in another
+// cluster until their number reaches the value of the size key.
 func (e *etcdDiscovery) discoverThroughCluster(ctx context.Context) (string, error) {
 	d := e.config.Bootstrap.Discovery
 	client, err := e.discoveryClient(d)
@@ -118,11 +118,11 @@ func (e *etcdDiscovery) discoverThroughCluster(ctx context.Context) (string, err
 		return "", err
 	}
 	if slices.ContainsFunc(members, func(m registered) bool { return m.id == own }) {
-		return "", errDuplicateSelf.WithHint("this member has registered before. A new cluster needs a new discovery token; a member that lost its disk is removed from its cluster " +
-			"with `etcdctl member remove`, added anew with `etcdctl member add`, and started with --initial-cluster and --initial-cluster-state=existing")
+		return "", errDuplicateSelf.WithHint("this member has already registered. To create a new cluster, use a new discovery token. If the member lost its disk, remove it from its cluster " +
+			"with `etcdctl member remove`, add it again with `etcdctl member add`, and start it with --initial-cluster and --initial-cluster-state=existing")
 	}
 	if len(members) >= size {
-		return "", errClusterFull.WithHint("%d members have registered already; a new cluster needs a new discovery token", len(members))
+		return "", errClusterFull.WithHint("%d members have already registered; use a new discovery token for a new cluster", len(members))
 	}
 	value := ""
 	for i, u := range e.config.Advertise.Peer.Strings() {
@@ -150,11 +150,11 @@ func (e *etcdDiscovery) discoveryClient(d config.Discovery) (*clientv3.Client, e
 		secure = true
 	}
 	if !secure {
-		e.env.Log.Warn("weakened: discovery uses a cluster in plain text: an attacker in the network controls the list of members")
+		e.env.Log.Warn("weakened: the discovery service is accessed in plaintext, so an attacker on the network can control the member list")
 		return clientv3.New(c)
 	}
 	if d.InsecureSkipVerify {
-		e.env.Log.Warn("weakened: --discovery-insecure-skip-tls-verify: the discovery service is not authenticated, an attacker in the network controls the list of members")
+		e.env.Log.Warn("weakened: --discovery-insecure-skip-tls-verify: the discovery service is not authenticated, so an attacker on the network can control the member list")
 	}
 	var err error
 	c.TLS, err = authn.OutboundConfig(authn.Outbound{CertFile: d.CertFile, KeyFile: d.KeyFile, CAFile: d.CACertFile, SkipVerify: d.InsecureSkipVerify}, e.env)
@@ -181,13 +181,13 @@ func discoverySize(ctx context.Context, client *clientv3.Client, key string, tim
 	return size, nil
 }
 
-// registered is one member that has registered.
+// registered is a member that has registered with the discovery service.
 type registered struct {
 	id, value string
 	created   int64
 }
 
-// registry is the part of the other cluster under one discovery token.
+// registry accesses the keys under one token in the discovery cluster.
 type registry struct {
 	client  *clientv3.Client
 	prefix  string
@@ -229,7 +229,7 @@ func (r *registry) wait(ctx context.Context, own string, revision int64) (string
 		}
 		at := slices.IndexFunc(members, func(m registered) bool { return m.id == own })
 		if at >= r.size {
-			return "", errClusterFull.WithHint("%d members registered before this one", r.size)
+			return "", errClusterFull.WithHint("%d members registered before this member", r.size)
 		}
 		if len(members) >= r.size {
 			var parts []string
@@ -244,7 +244,7 @@ func (r *registry) wait(ctx context.Context, own string, revision int64) (string
 			return "", ctx.Err()
 		case w, ok := <-changes:
 			if !ok {
-				return "", errors.New("the watch on the discovery service ended")
+				return "", errors.New("the watch on the discovery service was closed")
 			}
 			if err := w.Err(); err != nil {
 				return "", err

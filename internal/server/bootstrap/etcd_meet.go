@@ -17,19 +17,20 @@ import (
 
 const (
 	meetPause = 200 * time.Millisecond
-	// meetGrace is how long a majority waits for the other members, so that a different snapshot
-	// stops all of them, and how long a member that refuses lets the others see why.
+	// meetGrace is how long a majority waits for the remaining members, so that a mismatched
+	// snapshot stops all of them. A member that refuses to start also stays up this long, so that
+	// its peers can see the reason.
 	meetGrace  = 3 * time.Second
 	meetRemind = 30 * time.Second
 )
 
 var (
 	errContradicts = fault.New(fault.Conflict, "the flags contradict the data directory")
-	errForcedAlone = fault.New(fault.Conflict, "--force-new-cluster is refused: another member of the cluster answers")
+	errForcedAlone = fault.New(fault.Conflict, "--force-new-cluster is refused: another member of the cluster is running")
 )
 
-// Fit compares the offer for etcd's files with the flags. As in etcd, the members in the files
-// count. The exception is a snapshot that was restored without naming any member.
+// Fit checks the offer for etcd's files against the flags. As in etcd, the member list in the files
+// takes precedence. The exception is a snapshot that was restored without specifying any member.
 func (cr *Creator) Fit(ctx context.Context, o *peerapi.Offer) error {
 	c := cr.Config
 	if unnamed(o) && !c.Bootstrap.ForceNewCluster {
@@ -47,14 +48,15 @@ func (cr *Creator) Fit(ctx context.Context, o *peerapi.Offer) error {
 	return contradiction(c, o)
 }
 
-// unnamed reports whether etcdutl has restored with its default flags, as Kubernetes' guide does.
+// unnamed reports whether the snapshot was restored with etcdutl's default flags, as in the
+// Kubernetes documentation.
 func unnamed(o *peerapi.Offer) bool {
 	return o.Restored && len(o.Members) == 1 && o.Members[0].Name == config.DefaultName && slices.Equal(o.Members[0].PeerURLs, []string{"http://localhost:2380"})
 }
 
 func contradiction(c *config.Config, o *peerapi.Offer) error {
 	own, ok := memberOf(o.Members, o.Member)
-	peers, _ := config.ParseInitialCluster(c.Bootstrap.InitialCluster) // it is empty with discovery
+	peers, _ := config.ParseInitialCluster(c.Bootstrap.InitialCluster) // empty when discovery is used
 	other := slices.IndexFunc(o.Members, func(m state.Member) bool {
 		return m.ID != o.Member && peerapi.SameURLs(m.PeerURLs, c.Advertise.Peer.Strings())
 	})
@@ -63,19 +65,19 @@ func contradiction(c *config.Config, o *peerapi.Offer) error {
 	case !ok && (o.Unapplied > 0 || len(o.Members) == 0):
 		return etcdimport.ErrUnapplied.WithHint("the database does not list this member yet. Nothing was changed. %s", etcdimport.StopCleanly)
 	case !ok:
-		return errOutdated.WithHint("this member was removed from etcd's cluster. %s", rejoinAnew)
+		return errOutdated.WithHint("this member was removed from the etcd cluster. %s", rejoinAnew)
 	case other >= 0:
-		return errContradicts.WithHint("the flags are those of %s, but member/ belongs to %s. Each member needs its own data directory: restore with its own --name and --initial-advertise-peer-urls",
+		return errContradicts.WithHint("the flags describe %s, but member/ belongs to %s. Each member needs its own data directory: restore the snapshot with this member's --name and --initial-advertise-peer-urls",
 			named(o.Members[other]), named(own))
 	case o.Restored && len(o.Members) == 1 && len(peers) > 1:
-		return errContradicts.WithHint("--initial-cluster names %d members, but the snapshot was restored for %s alone. For one cluster, restore it on every member with --initial-cluster=%s. "+
-			"For a cluster of one member, name only this member in --initial-cluster, or start it once with --force-new-cluster", len(peers), named(own), c.Bootstrap.InitialCluster)
+		return errContradicts.WithHint("--initial-cluster lists %d members, but the snapshot was restored for %s alone. To form one cluster, restore it on every member with --initial-cluster=%s. "+
+			"For a single-member cluster, list only this member in --initial-cluster, or start it once with --force-new-cluster", len(peers), named(own), c.Bootstrap.InitialCluster)
 	}
 	return nil
 }
 
-// Meet waits until the members with etcd's data directories agree on the origin of their cluster.
-// The caller serves own to them meanwhile.
+// Meet waits until the members with etcd data directories agree on the origin of their cluster.
+// Meanwhile, the caller must serve own to the peers.
 func (cr *Creator) Meet(ctx context.Context, own peerapi.Offer) (*peerapi.Origin, error) {
 	if cr.Config.Bootstrap.ForceNewCluster || len(own.Members) == 1 {
 		return cr.alone(ctx, own)
@@ -85,7 +87,7 @@ func (cr *Creator) Meet(ctx context.Context, own peerapi.Offer) (*peerapi.Origin
 	var last []string
 	for {
 		members := own.Members
-		if seed := r.seed(); seed != nil { // it may know of members that were added later
+		if seed := r.seed(); seed != nil { // the seed may list members that were added later
 			members = slices.Concat(members, seed.Members)
 		}
 		members = slices.DeleteFunc(slices.Clone(members), func(m state.Member) bool { return m.ID == own.Member })
@@ -98,7 +100,7 @@ func (cr *Creator) Meet(ctx context.Context, own peerapi.Offer) (*peerapi.Origin
 		switch {
 		case err != nil:
 			if r.othersWait() {
-				wait.For(ctx, meetGrace) // the refusal is the result either way
+				wait.For(ctx, meetGrace) // the error is returned even if the wait is canceled
 			}
 			return nil, err
 		case out.origin == nil:
@@ -110,7 +112,7 @@ func (cr *Creator) Meet(ctx context.Context, own peerapi.Offer) (*peerapi.Origin
 		}
 		if len(out.missing) != len(last) || now.Sub(said) >= meetRemind {
 			last, said = out.missing, now
-			cr.Env.Log.Warn("waiting for the other members before etcd's data is imported", "waiting-for", strings.Join(out.missing, "; "), "hint", waitHint(&own))
+			cr.Env.Log.Warn("waiting for the other members before importing etcd's data", "waiting-for", strings.Join(out.missing, "; "), "hint", waitHint(&own))
 		}
 		if !wait.For(ctx, meetPause) {
 			return nil, ctx.Err()
@@ -122,8 +124,8 @@ func waitHint(own *peerapi.Offer) string {
 	if own.Restored {
 		return "restore the same snapshot on the other members and start them; a majority is enough. To continue with this member alone, start it once with --force-new-cluster"
 	}
-	return "start `holdfast etcd` on every member, each on its own data directory; nothing is changed until all are there. " +
-		"If a member is lost for good, start etcd again and remove it with `etcdctl member remove` first"
+	return "start `holdfast etcd` on every member, each with its own data directory; nothing is changed until all members are running. " +
+		"If a member is permanently lost, first start etcd again and remove that member with `etcdctl member remove`"
 }
 
 func (r *round) othersWait() bool {
@@ -135,10 +137,10 @@ func (r *round) othersWait() bool {
 	return false
 }
 
-// alone returns the origin of a cluster of this member only.
+// alone returns the origin of a cluster that consists of only this member.
 func (cr *Creator) alone(ctx context.Context, own peerapi.Offer) (*peerapi.Origin, error) {
 	if own.Unapplied > 0 {
-		return nil, etcdimport.ErrUnapplied.WithHint("the log has writes up to entry %d, the database ends at entry %d. Nothing was changed. %s", own.Unapplied, own.Applied, etcdimport.StopCleanly)
+		return nil, etcdimport.ErrUnapplied.WithHint("the log has writes up to entry %d, but the database ends at entry %d. Nothing was changed. %s", own.Unapplied, own.Applied, etcdimport.StopCleanly)
 	}
 	self, ok := memberOf(own.Members, own.Member)
 	if !ok || own.Restored {
@@ -158,15 +160,16 @@ func (cr *Creator) alone(ctx context.Context, own peerapi.Offer) (*peerapi.Origi
 	answers, _ := cr.askOthers(ctx, peerURLs(own.Members))
 	for url, s := range answers {
 		if s.Etcd || s.Cluster == own.Cluster || s.Offer != nil && s.Offer.Cluster == own.Cluster {
-			return nil, errForcedAlone.WithHint("it is at %s. If all members have their data, start them without the flag. If the majority is lost for good, stop every member but this one first", url)
+			return nil, errForcedAlone.WithHint("the running member is at %s. If all members have their data, start them without the flag. If the majority is permanently lost, first stop all other members", url)
 		}
 	}
-	cr.Env.Log.Warn("forced to a new cluster of this member alone: writes that only the other members of etcd had are lost", "applied-index", own.Applied, "revision", own.Revision)
+	cr.Env.Log.Warn("forced a new cluster with only this member; writes that only the other etcd members had are lost", "applied-index", own.Applied, "revision", own.Revision)
 	return origin, ctx.Err()
 }
 
-// Imported returns the member that own becomes in the cluster of origin. It has voters if it loads
-// its own database. Otherwise its data differs from the seed's, and the leader sends it a snapshot.
+// Imported returns the member that own becomes in the cluster described by origin. Voters is set if
+// the member loads its own database. Otherwise its data differs from the seed's, and the leader
+// sends it a snapshot.
 func Imported(origin *peerapi.Origin, own *peerapi.Offer) *Member {
 	f := &Member{Info: Info{Cluster: origin.Cluster, Member: own.Member}, Members: origin.Seed.Members, Level: state.StaticLevel}
 	if ids := voters(f.Members); own.Digest == origin.Seed.Digest && slices.Contains(ids, own.Member) {

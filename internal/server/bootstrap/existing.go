@@ -14,8 +14,9 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// existing finds this member in a running cluster to which it was added. As etcd does, it uses the peer URLs, with the identity of a peer;
-// adminapi.Client uses client ports.
+// existing finds this member in the running cluster to which it was added. Like etcd, it connects
+// to the peer URLs with its peer identity. It cannot use adminapi.Client, which connects to client
+// ports.
 func (cr *Creator) existing(ctx context.Context) (*Member, error) {
 	peers, err := config.ParseInitialCluster(cr.Config.Bootstrap.InitialCluster)
 	if err != nil {
@@ -52,7 +53,7 @@ func (cr *Creator) existing(ctx context.Context) (*Member, error) {
 	return nil, errors.Join(errors.New("cannot fetch cluster info from peer urls: could not retrieve cluster information from the given URLs"), lastErr)
 }
 
-// placeSelf compares the running cluster with this member's --initial-cluster, as etcd does.
+// placeSelf validates this member's --initial-cluster against the running cluster, as etcd does.
 func (cr *Creator) placeSelf(ctx context.Context, cluster uint64, members []state.Member, peers []config.Peer, own int) (*Member, error) {
 	refuse := func(reason string) (*Member, error) {
 		return nil, fault.New(fault.Conflict, fmt.Sprintf("error validating peerURLs %s: %s", cr.Config.Bootstrap.InitialCluster, reason)).
@@ -61,7 +62,7 @@ func (cr *Creator) placeSelf(ctx context.Context, cluster uint64, members []stat
 	if len(members) != len(peers) {
 		return refuse("member count is unequal")
 	}
-	f := &Member{Members: members, Level: state.StaticLevel} // the member receives the cluster's present level with a snapshot
+	f := &Member{Members: members, Level: state.StaticLevel} // the cluster's current level arrives with a snapshot
 	f.Cluster, f.Token = cluster, cr.Config.Bootstrap.Token
 	for _, p := range peers {
 		i := findMember(ctx, members, p.URLs)
@@ -83,11 +84,12 @@ func findMember(ctx context.Context, members []state.Member, urls config.URLs) i
 	return slices.IndexFunc(members, func(m state.Member) bool { return peerapi.SamePlaces(ctx, m.PeerURLs, urls) })
 }
 
-// initialClusterHint returns the hint for a member that cannot join a running cluster: it was not added, or its --initial-cluster is wrong.
+// initialClusterHint returns the hint for a member that cannot join a running cluster, either
+// because it was not added or because its --initial-cluster is wrong.
 func initialClusterHint(ctx context.Context, members []state.Member, own config.Peer) string {
 	place := findMember(ctx, members, own.URLs)
 	if place < 0 {
-		return fmt.Sprintf("the running cluster has no member at %s: add it first, with `holdfast ctl member add %s --peer-urls=%[1]s` on one of the others", own.URLs, own.Name)
+		return fmt.Sprintf("the running cluster has no member at %s: first run `holdfast ctl member add %s --peer-urls=%[1]s` on one of its members", own.URLs, own.Name)
 	}
 	var parts []string
 	for i, m := range members {
@@ -99,5 +101,5 @@ func initialClusterHint(ctx context.Context, members []state.Member, own config.
 			parts = append(parts, name+"="+u)
 		}
 	}
-	return "the running cluster has other members: start this one with --initial-cluster=" + strings.Join(parts, ",")
+	return "the running cluster has different members: start this member with --initial-cluster=" + strings.Join(parts, ",")
 }

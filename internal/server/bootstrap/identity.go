@@ -15,29 +15,32 @@ import (
 	"holdfast.dev/holdfast/internal/server/datadir"
 )
 
-// Sealed files below pki/ that only members of `holdfast server` have.
+// Encrypted files in pki/ that exist only under `holdfast server`.
 const (
 	identityName = "identity"
 	secretName   = "secret"
 	issuersName  = "seed"
 	joiningName  = "joining"
-	// RootKeyFile contains the key of the cluster's root, on the member that has made the cluster.
+	// RootKeyFile contains the cluster's root key. It exists on the member that created the
+	// cluster.
 	RootKeyFile = "root-key"
-	// NextRootKeyFile contains that of the next root, on the member that has made it, until it signs.
+	// NextRootKeyFile contains the key of the next root until that root becomes active. It exists
+	// on the member that created the key.
 	NextRootKeyFile = "root-key-next"
 )
 
-// SecretSize is the number of bytes of a cluster secret.
+// SecretSize is the size of a cluster secret in bytes.
 const SecretSize = 32
 
-// Identity contains this member's certificates, and the authority by which it knows others.
+// Identity holds this member's certificates and the CA certificates with which it authenticates
+// others.
 type Identity struct {
 	authority.Trusted
 	Peer  authn.Pair // for connections between members
 	Serve authn.Pair // for clients
 }
 
-// identFile is Identity as it is stored.
+// identFile is the stored form of Identity.
 type identFile struct {
 	Root     []byte            `json:"root"`
 	Issuers  map[string][]byte `json:"issuers"`
@@ -46,13 +49,13 @@ type identFile struct {
 	Serve    [][]byte          `json:"serve"`
 	ServeKey []byte            `json:"serveKey"`
 
-	// Only once the cluster's authority has been replaced, or while it is.
+	// These fields are set only during and after a rotation of the cluster CA.
 	Other   *generationFile `json:"other,omitempty"`
 	Retired [][]byte        `json:"retired,omitempty"`
 	Links   [][]byte        `json:"links,omitempty"`
 }
 
-// generationFile is a generation of the authority as it is stored.
+// generationFile is the stored form of one CA generation.
 type generationFile struct {
 	Root    []byte            `json:"root"`
 	Issuers map[string][]byte `json:"issuers"`
@@ -79,9 +82,10 @@ func generationOf(g *authority.Generation) *generationFile {
 	return f
 }
 
-// issuersFile contains the keys that the first member of a new cluster stores until they are in the log.
+// issuersFile holds the issuer keys that the first member of a new cluster keeps on disk until they
+// are in the Raft log.
 type issuersFile struct {
-	Keys map[string][]byte `json:"keys"` // issuers' keys by role
+	Keys map[string][]byte `json:"keys"` // issuer keys by role
 }
 
 func parseAll(ders [][]byte) (out []*x509.Certificate, err error) {
@@ -116,7 +120,7 @@ func (f *identFile) open() (Identity, error) {
 	}
 	pair := func(chain [][]byte, key []byte) (authn.Pair, error) {
 		if len(chain) < 2 {
-			return authn.Pair{}, errors.New("a certificate without its issuer")
+			return authn.Pair{}, errors.New("the certificate chain does not include the issuer")
 		}
 		c, err := parseAll(chain)
 		if err != nil {
@@ -151,16 +155,16 @@ func LoadIdentity(d *datadir.Dir) (Identity, error) {
 	var f identFile
 	ok, err := d.LoadJSON(identityName, &f)
 	if err != nil || !ok {
-		return Identity{}, errors.Join(err, datadir.ErrDamaged.WithHint("%s has no certificates of its own (pki/identity)", d.Root()))
+		return Identity{}, errors.Join(err, datadir.ErrDamaged.WithHint("%s does not contain the member's certificates (pki/identity)", d.Root()))
 	}
 	id, err := f.open()
 	if err != nil {
-		return Identity{}, fmt.Errorf("this member's certificates: %w", err)
+		return Identity{}, fmt.Errorf("loading this member's certificates: %w", err)
 	}
 	return id, nil
 }
 
-// Store stores the identity in the place of the former one.
+// Store writes the identity to disk, replacing the previous identity.
 func (id *Identity) Store(d *datadir.Dir) error {
 	f, err := id.file()
 	if err != nil {
@@ -169,19 +173,21 @@ func (id *Identity) Store(d *datadir.Dir) error {
 	return d.StoreJSON(identityName, f)
 }
 
-// LoadSecret returns the cluster secret, with former ones before it.
+// LoadSecret returns the concatenated cluster secrets: any previous secrets, followed by the
+// current secret.
 func LoadSecret(d *datadir.Dir) ([]byte, error) {
 	key, ok, err := d.Load(secretName)
 	if err != nil || !ok || len(key) == 0 || len(key)%SecretSize != 0 {
-		return nil, errors.Join(err, datadir.ErrDamaged.WithHint("%s has no cluster secret (pki/secret)", d.Root()))
+		return nil, errors.Join(err, datadir.ErrDamaged.WithHint("%s does not contain the cluster secret (pki/secret)", d.Root()))
 	}
 	return key, nil
 }
 
-// StoreSecret stores it, in that form.
+// StoreSecret stores the cluster secrets in the format that LoadSecret returns.
 func StoreSecret(d *datadir.Dir, keys []byte) error { return d.Store(secretName, keys) }
 
-// LoadAuthority returns the authority of a new cluster, which its first member keeps until the log contains it; ok is false if it keeps none.
+// LoadAuthority returns the CA of a new cluster, which the first member keeps on disk until it is
+// in the Raft log. The ok result is false if no such CA is stored.
 func (id *Identity) LoadAuthority(d *datadir.Dir) (a authority.Bootstrap, ok bool, err error) {
 	var f issuersFile
 	if ok, err = d.LoadJSON(issuersName, &f); err != nil || !ok {
@@ -198,10 +204,10 @@ func (id *Identity) LoadAuthority(d *datadir.Dir) (a authority.Bootstrap, ok boo
 	return a, true, nil
 }
 
-// ForgetAuthority deletes the issuers' keys, which the log contains now.
+// ForgetAuthority deletes the issuer keys from disk once they are in the Raft log.
 func ForgetAuthority(d *datadir.Dir) error { return d.Remove(issuersName) }
 
-// DER returns certificates in their encoded form.
+// DER returns the DER encoding of each certificate in chain.
 func DER(chain []*x509.Certificate) [][]byte {
 	var out [][]byte
 	for _, c := range chain {
@@ -221,7 +227,8 @@ func Hosts(c *config.Config) []string {
 	return slices.DeleteFunc(hosts, func(h string) bool { return net.ParseIP(h) == nil && !certs.ValidHost(h) })
 }
 
-// HostsOf lists the hosts of URLs, without ports and wildcards, for a certificate.
+// HostsOf returns the hosts in urls for use in a certificate, omitting ports and wildcard
+// addresses.
 func HostsOf(urls config.URLs) []string {
 	hosts := []string{"localhost", "127.0.0.1", "::1"}
 	for _, u := range urls {

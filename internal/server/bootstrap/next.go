@@ -11,19 +11,21 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Next is what a member becomes that goes over to another cluster. The new member is made at the next start, when nothing else is needed any
-// more: neither the token nor an answer of the other cluster.
+// Next describes a pending move of a member to another cluster. It contains everything that is
+// needed to create the new member at the next start, without the token and without contacting the
+// other cluster.
 type Next struct {
 	joiningFile
 	Left   uint64                `json:"left,string"`      // the cluster that the member leaves
-	Term   uint64                `json:"term,string"`      // of the log at that time: if it has gone on since, somebody has used the member
-	Answer *authority.JoinAnswer `json:"answer,omitempty"` // nil: the other cluster has not admitted the member, as far as is known
+	Term   uint64                `json:"term,string"`      // Raft term at that time; a later term means the member has run since
+	Answer *authority.JoinAnswer `json:"answer,omitempty"` // nil until the other cluster has confirmed the admission
 }
 
 var errTooOld = fault.New(fault.Unsupported, "the other cluster runs a newer version")
 
-// AskNext asks the cluster of the token to admit this member's host as a new member. It stores the keys of the new member first, so that a
-// request whose answer was lost can be repeated. The present member is not changed.
+// AskNext asks the token's cluster to admit this host as a new member. It stores the new member's
+// keys first, so that the request can be repeated if the response is lost. The current member is
+// not modified.
 func (cr *Creator) AskNext(ctx context.Context, token certs.Token) (*Next, error) {
 	var n Next
 	ok, err := cr.Data.LoadJSON(datadir.NextName, &n)
@@ -40,20 +42,20 @@ func (cr *Creator) AskNext(ctx context.Context, token certs.Token) (*Next, error
 		}
 	}
 	answer, err := cr.askWith(ctx, token, n.joiningFile)
-	if err != nil { // the keys stay: the token may be bound to them, and works again once the reason of a refusal is gone
+	if err != nil { // keep the keys: the token may be bound to them, and a retry needs them
 		return nil, err
 	}
 	if answer.Level > state.MaxLevel {
-		return nil, errTooOld.WithHint("install the same version here, and run this command again with the same token. It was admitted as member %016x, which is listed there until then", answer.Member)
+		return nil, errTooOld.WithHint("install the same version on this host, and run this command again with the same token. Until then, that cluster lists this host as member %016x", answer.Member)
 	}
 	n.Answer = answer
 	return &n, nil
 }
 
-// Store decides that this member becomes the next one.
+// Store commits to the move by writing n to disk.
 func (n *Next) Store(d *datadir.Dir) error { return d.StoreJSON(datadir.NextName, n) }
 
-// LoadNext returns what this member becomes at this start; nil: it stays what it is.
+// LoadNext returns the pending move to perform at this start, or nil if there is none.
 func LoadNext(d *datadir.Dir) (*Next, error) {
 	var n Next
 	ok, err := d.LoadJSON(datadir.NextName, &n)
@@ -63,10 +65,10 @@ func LoadNext(d *datadir.Dir) (*Next, error) {
 	return &n, nil
 }
 
-// ForgetNext removes what AskNext or Store has stored.
+// ForgetNext removes the file written by AskNext or Store.
 func ForgetNext(d *datadir.Dir) error { return d.Remove(datadir.NextName) }
 
-// Adopt stores the identity of the new member in a directory that has no member any more.
+// Adopt stores the new member's identity in a directory whose previous member has been removed.
 func (n *Next) Adopt(d *datadir.Dir, log *slog.Logger) (*Member, error) {
 	f, err := admitted(d, log, n.Answer, n.joiningFile)
 	if err != nil {

@@ -13,8 +13,9 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// returnAnew asks the other members whether they have met this one before, which has an empty disk; then they take it in anew, as a
-// learner that takes the place of what it was. Nil: they have not, or nobody answers, or peers prove nothing to each other.
+// returnAnew asks the peers whether they have seen this member before, which means that it has lost
+// its disk. If so, they readmit it as a learner that replaces its previous entry. It returns nil if
+// they have not seen it, if no peer responds, or if peers do not authenticate each other.
 func (cr *Creator) returnAnew(ctx context.Context, peers []config.Peer, own int) (*Member, error) {
 	if t := cr.Config.TLS.Peer; !t.Given() || t.TrustedCAFile == "" {
 		return nil, nil
@@ -28,31 +29,33 @@ func (cr *Creator) returnAnew(ctx context.Context, peers []config.Peer, own int)
 	for {
 		r, err := q.round()
 		if r != nil {
-			cr.Env.Log.Warn("this member has lost its disk: the cluster takes it in anew", "member", hexID(r.Member))
+			cr.Env.Log.Warn("this member has lost its disk and was readmitted to the cluster", "member", hexID(r.Member))
 			info := Info{Cluster: r.Cluster, Member: r.Member, Token: cr.Config.Bootstrap.Token, Replaces: true}
 			return &Member{Info: info, Members: r.Members, Level: state.StaticLevel}, nil
 		}
 		if err == nil {
-			return nil, stopped() // a start that was stopped has asked nobody, and must not create the member with its former id
+			return nil, stopped() // a canceled start has not checked, so it must not reuse the previous ID
 		}
-		cr.Env.Log.Warn("the cluster knows this member with another data directory, and does not take it in anew yet; trying again", "error", err)
+		cr.Env.Log.Warn("this member previously used a different data directory, and the cluster has not readmitted it yet; retrying", "error", err)
 		select {
 		case <-ctx.Done():
-			return nil, fault.New(fault.Unavailable, "this member has lost its disk, and the cluster does not take it in anew").WithHint("%v", err)
+			return nil, fault.New(fault.Unavailable, "this member has lost its disk, and the cluster did not readmit it").WithHint("%v", err)
 		case <-time.After(joinPause):
 		}
 	}
 }
 
-// returning is a member with an empty disk that asks the others.
+// returning holds the state of a member with an empty disk that is querying its peers.
 type returning struct {
 	peers   []config.Peer
 	ask     func(url.URL) (*peerapi.Replaced, error)
-	refused error // the last refusal: so the cluster knows this member
+	refused error // the last rejection, which shows that the cluster knows this member
 }
 
-// round asks one peer after the other. An error is a refusal that may pass. A refusal stands until all peers deny that they know this member:
-// one that is down says nothing, and one that has just started answers from an old list. With its former id the member would be shut out.
+// round queries each peer in turn. An error is a rejection that may be temporary. A rejection
+// remains in effect until all peers report that they do not know this member, because a peer that
+// is down does not respond and a peer that has just started may have a stale member list. Starting
+// with its previous ID would lock the member out.
 func (q *returning) round() (*peerapi.Replaced, error) {
 	denied := 0
 	for _, p := range q.peers {

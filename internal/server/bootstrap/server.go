@@ -22,7 +22,7 @@ import (
 
 var errNoToken = fault.New(fault.Invalid, "joining the cluster: there is no join token")
 
-// server creates a new cluster with one member and its own authority, or joins one with a token.
+// server creates a single-member cluster with its own CA, or joins a cluster with a token.
 func (cr *Creator) server(ctx context.Context) (*Member, error) {
 	if cr.Config.Joins() {
 		return cr.byToken(ctx)
@@ -40,7 +40,7 @@ func (cr *Creator) server(ctx context.Context) (*Member, error) {
 	if err != nil {
 		return nil, err
 	}
-	if err := cr.Data.Store(RootKeyFile, root); err != nil { // it stays for good
+	if err := cr.Data.Store(RootKeyFile, root); err != nil { // kept permanently
 		return nil, err
 	}
 	secret := make([]byte, SecretSize)
@@ -50,8 +50,8 @@ func (cr *Creator) server(ctx context.Context) (*Member, error) {
 	return f, cr.Certify(own, f, secret)
 }
 
-// Certify issues the certificates of a cluster's first member from its authority, and stores them with the issuers' keys and the cluster's
-// secret.
+// Certify issues the certificates of a cluster's first member from its CA, and stores them along
+// with the issuer keys and the cluster secret.
 func (cr *Creator) Certify(own authority.Bootstrap, f *Member, secret []byte) error {
 	if err := cr.keepIssuers(own); err != nil {
 		return err
@@ -71,7 +71,8 @@ func (cr *Creator) Certify(own authority.Bootstrap, f *Member, secret []byte) er
 	return errors.Join(id.Store(cr.Data), cr.Data.Store(secretName, secret))
 }
 
-// keepIssuers stores the issuers' keys until the log contains them, and the records of this member's first certificates.
+// keepIssuers stores the issuer keys on disk until the Raft log contains both them and the records
+// of this member's first certificates.
 func (cr *Creator) keepIssuers(seed authority.Bootstrap) error {
 	names := authority.Roles()
 	f := issuersFile{Keys: map[string][]byte{}}
@@ -85,7 +86,7 @@ func (cr *Creator) keepIssuers(seed authority.Bootstrap) error {
 	return cr.Data.StoreJSON(issuersName, f)
 }
 
-// firstPair issues one of the first member's certificates before there is a log to record it.
+// firstPair issues one of the first member's certificates, before there is a log to record it in.
 func (cr *Creator) firstPair(seed authority.Bootstrap, profile certs.Profile, f *Member) (authn.Pair, error) {
 	key, err := certs.GenerateKey(cr.Env.Rand)
 	if err != nil {
@@ -103,7 +104,8 @@ func (cr *Creator) firstPair(seed authority.Bootstrap, profile certs.Profile, f 
 	return authn.Pair{Chain: []*x509.Certificate{leaf, issuer.Certificate}, Key: key}, nil
 }
 
-// joiningFile stores the keys during joining, so that a member that crashes can continue as the same member.
+// joiningFile stores the keys during a join, so that a member that crashes can resume with the same
+// identity.
 type joiningFile struct {
 	PeerKey  []byte `json:"peerKey"`
 	ServeKey []byte `json:"serveKey"`
@@ -138,7 +140,7 @@ func (cr *Creator) newKeys() (f joiningFile, err error) {
 func (cr *Creator) byToken(ctx context.Context) (*Member, error) {
 	text, err := cr.Config.JoinToken()
 	if err != nil {
-		return nil, errNoToken.WithHint("%v. Create a token on a running member (`holdfast token create`); to create a new cluster, start without --join and --join-file", err)
+		return nil, errNoToken.WithHint("%v. Create a token with `holdfast token create` on a running member. To create a new cluster instead, start without --join and --join-file", err)
 	}
 	token, err := certs.ParseToken(text)
 	if err != nil {
@@ -155,7 +157,8 @@ func (cr *Creator) byToken(ctx context.Context) (*Member, error) {
 	return admitted(cr.Data, cr.Env.Log, answer, keys)
 }
 
-// askWith asks the cluster of the token to admit a member with these keys. It returns an answer that admitted accepts.
+// askWith asks the token's cluster to admit a member with the given keys, and validates the
+// response.
 func (cr *Creator) askWith(ctx context.Context, token certs.Token, keys joiningFile) (*authority.JoinAnswer, error) {
 	r := authority.JoinRequest{Token: token.Text(), Name: cr.Config.Name, PeerURLs: cr.Config.Advertise.Peer.Strings(), Hosts: Hosts(cr.Config)}
 	var err error
@@ -169,9 +172,10 @@ func (cr *Creator) askWith(ctx context.Context, token certs.Token, keys joiningF
 	if err != nil {
 		return nil, err
 	}
-	// The root may be another one than the token's, if it was replaced since: the connection has proved that it is the same cluster.
+	// The root can differ from the token's after a rotation. The connection has already proved that
+	// this is the same cluster.
 	if _, err := identityIn(answer, keys).open(); err != nil {
-		return nil, fmt.Errorf("the cluster's answer: %w", err)
+		return nil, fmt.Errorf("invalid response from the cluster: %w", err)
 	}
 	return answer, nil
 }
@@ -180,15 +184,15 @@ func identityIn(answer *authority.JoinAnswer, keys joiningFile) *identFile {
 	return &identFile{Root: answer.Root, Issuers: answer.Issuers, Peer: answer.Peer, Serve: answer.Serve, PeerKey: keys.PeerKey, ServeKey: keys.ServeKey, Retired: answer.Retired}
 }
 
-// admitted stores the identity of a member that another cluster has admitted.
+// admitted stores the identity of a member that a cluster has admitted.
 func admitted(d *datadir.Dir, log *slog.Logger, answer *authority.JoinAnswer, keys joiningFile) (*Member, error) {
 	f := &Member{Level: answer.Level, Secure: true}
 	f.Cluster, f.Member = answer.Cluster, answer.Member
 	for _, m := range answer.Members {
 		f.Members = append(f.Members, state.Member{ID: m.ID, Name: m.Name, PeerURLs: m.PeerURLs, ClientURLs: m.ClientURLs, Learner: m.Learner})
 		if successor, ok := state.Successor(m.PeerURLs); ok && successor == answer.Member {
-			log.Warn("this member takes the place of one that does not answer, which is removed as soon as this one has caught up",
-				"lost", fmt.Sprintf("%016x", m.ID), "name", m.Name, "hint", "if that one is only switched off: start it now, and both stay")
+			log.Warn("this member is replacing an unreachable member, which will be removed once this member has caught up",
+				"lost", fmt.Sprintf("%016x", m.ID), "name", m.Name, "hint", "if that member is only stopped, start it now to keep both members")
 		}
 	}
 	return f, errors.Join(d.StoreJSON(identityName, identityIn(answer, keys)), d.Store(secretName, answer.Secret))
@@ -202,8 +206,9 @@ func (cr *Creator) signingRequest(pem []byte) ([]byte, error) {
 	return x509.CreateCertificateRequest(cr.Env.Rand, &x509.CertificateRequest{Subject: pkix.Name{CommonName: cr.Config.Name}}, key)
 }
 
-// askToJoin sends the join request to the token's endpoints until one admits this member. Errors that may be temporary (no endpoint can be
-// reached, the cluster has just lost a member) are retried for a while. Other refusals are final.
+// askToJoin sends the join request to the token's endpoints until one of them admits this member.
+// It retries errors that may be temporary, such as unreachable endpoints or a cluster that has just
+// lost a member, for up to JoinTimeout. Other errors are final.
 func (cr *Creator) askToJoin(ctx context.Context, token certs.Token, r authority.JoinRequest) (*authority.JoinAnswer, error) {
 	ctx, cancel := context.WithTimeout(ctx, JoinPatience)
 	defer cancel()
@@ -212,7 +217,7 @@ func (cr *Creator) askToJoin(ctx context.Context, token certs.Token, r authority
 		if err == nil {
 			return answer, nil
 		}
-		if errors.Is(err, state.ErrPeerURLExists) { // waiting does not help
+		if errors.Is(err, state.ErrPeerURLExists) { // retrying does not help
 			return nil, fmt.Errorf("joining the cluster: %w", adviseTaken(err))
 		}
 		if final(err) {
@@ -225,7 +230,7 @@ func (cr *Creator) askToJoin(ctx context.Context, token certs.Token, r authority
 		if refusal != nil && refusal.Hint != "" {
 			args = append(args, "hint", refusal.Hint)
 		}
-		cr.Env.Log.Info("not admitted yet; trying again", args...)
+		cr.Env.Log.Info("not admitted yet; retrying", args...)
 		select {
 		case <-ctx.Done():
 			return nil, err
@@ -234,30 +239,32 @@ func (cr *Creator) askToJoin(ctx context.Context, token certs.Token, r authority
 	}
 }
 
-// final reports whether a cluster has refused a joining member for good.
+// final reports whether err is a permanent rejection of a joining member.
 func final(err error) bool {
 	var refusal *fault.Error
 	return errors.Is(err, state.ErrPeerURLExists) || errors.As(err, &refusal) && refusal.Kind != fault.Unavailable && refusal.Kind != fault.Conflict
 }
 
-// adviseTaken adds a hint if another member has this one's peer URL. Members of earlier versions send no hint.
+// adviseTaken adds a hint if another member has this member's peer URL. Members that run earlier
+// versions do not send a hint.
 func adviseTaken(err error) error {
 	if f := fault.From(err); f.Hint != "" {
 		return err
 	}
-	return state.ErrPeerURLExists.WithHint("a member is listed with this peer URL. If it is the one that this host had before, find its ID with " +
-		"`holdfast ctl member list`, remove it with `holdfast ctl member remove ID` and start again; otherwise this member needs another address")
+	return state.ErrPeerURLExists.WithHint("a member with this peer URL already exists. If it is this host's previous member, find its ID with " +
+		"`holdfast ctl member list`, remove it with `holdfast ctl member remove ID` and restart. Otherwise choose a different address for this member")
 }
 
-// adviseToken adds a hint if the cluster refuses the token. A reinstalled host often still has its old, used token.
+// adviseToken adds a hint if the cluster rejects the token. A reinstalled host often still has its
+// old, used token.
 func adviseToken(err error) error {
 	if !errors.Is(err, authority.ErrBadToken) || fault.From(err).Hint != "" {
 		return err
 	}
-	return authority.ErrBadToken.WithHint("a token admits only one member and expires: create a new one on a running member (`holdfast token create`) and start again with it")
+	return authority.ErrBadToken.WithHint("a token admits only one member and expires: create a new token with `holdfast token create` on a running member, and restart with it")
 }
 
-// JoinPatience is how long a member tries to join a cluster.
+// JoinPatience is how long a member keeps trying to join a cluster.
 const JoinPatience = time.Minute
 
 const joinPause = time.Second

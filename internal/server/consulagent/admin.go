@@ -11,7 +11,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// adminHandler serves Holdfast's own administration. As with Consul's API, whoever reaches it has full rights.
+// adminHandler serves Holdfast's admin API. As with Consul's API, any client that can reach it has
+// full access.
 func (a *Agent) adminHandler() http.Handler {
 	return adminapi.ConsulHandler(authn.PrincipalFromContext, a.ownCore, a.ownBackups, a.ownRecord, a.log)
 }
@@ -21,26 +22,27 @@ func (a *Agent) ownCore() (*core.Core, error) {
 	if n := a.member.Load(); n != nil {
 		return n.Core(), nil
 	}
-	return nil, ErrNoCluster.WithHint("ask a server: a client agent has no state")
+	return nil, ErrNoCluster.WithHint("send the request to a server; client agents have no state")
 }
 
-// ownBackups returns the backups of this server's member. A client agent has none.
+// ownBackups returns the backup service of this server's member. A client agent has none.
 func (a *Agent) ownBackups() (*backup.Service, error) {
 	if n := a.member.Load(); n != nil {
 		return n.Backups(), nil
 	}
-	return nil, ErrNoCluster.WithHint("ask a server: a client agent has no state")
+	return nil, ErrNoCluster.WithHint("send the request to a server; client agents have no state")
 }
 
-// ownRecord returns the core and the audit record of this server's member. A client agent has none.
+// ownRecord returns the core and the audit log of this server's member. A client agent has neither.
 func (a *Agent) ownRecord() (*core.Core, *audit.Record, error) {
 	if n := a.member.Load(); n != nil {
 		return n.Core(), n.Record(), nil
 	}
-	return nil, nil, ErrNoCluster.WithHint("ask a server: a client agent has no audit record")
+	return nil, nil, ErrNoCluster.WithHint("send the request to a server; client agents have no audit log")
 }
 
-// snapshotStore returns the part of this server's member that saves and restores Consul snapshots.
+// snapshotStore returns the component of this server's member that saves and restores Consul
+// snapshots.
 func (a *Agent) snapshotStore() (consulapi.Store, error) {
 	c, err := a.ownCore()
 	if err != nil {

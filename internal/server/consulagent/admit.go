@@ -14,16 +14,17 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// The errors for a server that asks to become a member.
+// Errors returned to a server that asks to join.
 var (
-	// ErrBadServer means that the description of the server is invalid.
-	ErrBadServer = fault.New(fault.Invalid, "this server cannot be taken in")
-	// ErrTaken means that a member of that name or at that address exists.
-	ErrTaken = fault.New(fault.Conflict, "a member of that name or at that address exists")
+	// ErrBadServer means that the server's join request is invalid.
+	ErrBadServer = fault.New(fault.Invalid, "this server cannot be admitted")
+	// ErrTaken means that a member with the same name or address already exists.
+	ErrTaken = fault.New(fault.Conflict, "a member with that name or address already exists")
 )
 
-// admit adds a server as a learner. Autopilot decides when it votes. The server must answer at the address that it names, with a server
-// certificate if the cluster requires those, and must confirm there that it belongs to no cluster. So no other program can have a member
+// admit adds a server as a learner. Autopilot promotes it later. The server must respond at the
+// address in its request, with a server certificate if the cluster requires one, and must confirm
+// that it does not belong to a cluster. This prevents other programs from getting a member
 // replaced.
 func (a *Agent) admit(ctx context.Context, who policy.Principal, j agentapi.JoinRequest) (agentapi.JoinAnswer, error) {
 	n := a.member.Load()
@@ -33,19 +34,19 @@ func (a *Agent) admit(ctx context.Context, who policy.Principal, j agentapi.Join
 	at, err := netip.ParseAddrPort(j.Address)
 	switch {
 	case !who.OpenWhenAuthOff():
-		return agentapi.JoinAnswer{}, fault.New(fault.Denied, "only servers are taken in")
+		return agentapi.JoinAnswer{}, fault.New(fault.Denied, "only servers can join the cluster")
 	case err != nil || at.Port() == 0 || at.Addr().IsUnspecified() || j.Name == "":
-		return agentapi.JoinAnswer{}, ErrBadServer.WithHint("it needs a name and the address of its RPC as IP:PORT")
+		return agentapi.JoinAnswer{}, ErrBadServer.WithHint("the server needs a name and an RPC address of the form IP:PORT")
 	}
 	a.admits.Lock()
 	defer a.admits.Unlock()
 	free, err := a.client.Free(ctx, at.String())
 	if err != nil {
 		why := fault.From(err)
-		return agentapi.JoinAnswer{}, ErrBadServer.WithHint("the leader asked it: %s", cmp.Or(why.Hint, why.Reason))
+		return agentapi.JoinAnswer{}, ErrBadServer.WithHint("the leader could not verify the server: %s", cmp.Or(why.Hint, why.Reason))
 	}
 	if !free {
-		return agentapi.JoinAnswer{}, ErrTaken.WithHint("the server at %s belongs to a cluster", at)
+		return agentapi.JoinAnswer{}, ErrTaken.WithHint("the server at %s already belongs to a cluster", at)
 	}
 	member, err := a.addServer(ctx, n, j.Name, a.peerURL(at.String()))
 	if err != nil {
@@ -66,9 +67,10 @@ func (a *Agent) admit(ctx context.Context, who policy.Principal, j agentapi.Join
 	return answer, nil
 }
 
-// addServer adds a learner, or returns the one that was already added for the same address. A member that has run at that address is removed:
-// the server there has just confirmed that it has no data. A silent member of the same name at another address stays until Autopilot gives
-// its place to the new server.
+// addServer adds a learner, or returns the learner that was already added for the same address. A
+// member that previously ran at that address is removed, because the server there has just
+// confirmed that it has no data. An unreachable member with the same name at another address stays
+// until Autopilot replaces it with the new server.
 func (a *Agent) addServer(ctx context.Context, n *node.Node, name, peerURL string) (uint64, error) {
 	members, err := n.Core().Membership.Members(ctx, a.system, true)
 	if err != nil {
@@ -81,32 +83,32 @@ func (a *Agent) addServer(ctx context.Context, n *node.Node, name, peerURL strin
 		case here && unused(m, n.Raft().Peers):
 			return m.ID, nil
 		case here != (m.Name == name) && runs(n, m.ID):
-			return 0, ErrTaken.WithHint("the server %q (%s) is still running: stop it, or give the new server another name and address", m.Name, hostOf(m.PeerURLs))
+			return 0, ErrTaken.WithHint("the server %q (%s) is still running: stop it, or give the new server a different name and address", m.Name, hostOf(m.PeerURLs))
 		case here:
 			former = m
 		}
 	}
 	if former.ID != 0 {
-		a.log.Warn("a server without data has the address of a member, which is replaced", "server", name, "address", peerURL, "former", former.Name, "member", node.HexID(former.ID))
+		a.log.Warn("replacing a member with an empty server at the same address", "server", name, "address", peerURL, "former", former.Name, "member", node.HexID(former.ID))
 		if _, err := n.Core().Membership.MemberRemove(ctx, a.system, former.ID); err != nil {
 			return 0, err
 		}
 	}
 	added, _, err := n.Core().Membership.MemberAdd(ctx, a.system, []string{peerURL}, true)
 	if err == nil {
-		a.log.Info("took a server in", "server", name, "address", peerURL, "member", node.HexID(added.ID))
+		a.log.Info("admitted a server", "server", name, "address", peerURL, "member", node.HexID(added.ID))
 	}
 	return added.ID, err
 }
 
-// unused reports whether a server can still become the member m. A learner has no name until it
-// has caught up, but its ID is spent once it has connected.
+// unused reports whether a server can still become the member m. A learner has no name until it has
+// caught up, but its ID cannot be reused once it has connected.
 func unused(m state.Member, peers []replica.PeerStatus) bool {
 	heard := slices.ContainsFunc(peers, func(p replica.PeerStatus) bool { return p.ID == m.ID && !p.HeardAt.IsZero() })
 	return m.Name == "" && !(m.Learner && heard)
 }
 
-// runs reports whether a member is n itself, or is connected to n.
+// runs reports whether a member is n itself or is connected to n.
 func runs(n *node.Node, member uint64) bool {
 	return member == n.MemberID() || slices.ContainsFunc(n.Raft().Peers, func(p replica.PeerStatus) bool { return p.ID == member && !p.ActiveSince.IsZero() })
 }
@@ -130,7 +132,7 @@ func cutScheme(u string) (scheme, rest string, ok bool) {
 	return "", "", false
 }
 
-// memberNames returns the names of all members, for the agent of the leader.
+// memberNames returns the names of all members, for use by the leader's agent.
 func (a *Agent) memberNames(ctx context.Context) ([]string, error) {
 	n := a.member.Load()
 	if n == nil {

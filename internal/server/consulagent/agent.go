@@ -33,16 +33,17 @@ import (
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
-// Hooks are functions of the process that a Consul agent calls.
+// Hooks holds the callbacks from a Consul agent to its process.
 type Hooks struct {
-	// Reread reads the configuration again; nil: there is nothing to read.
+	// Reread reloads the configuration. It is nil if there are no configuration files.
 	Reread func() (*config.Config, error)
-	// SetLevel changes the level of the log; nil: it never changes.
+	// SetLevel changes the log level. If it is nil, the level is fixed.
 	SetLevel func(name string) error
 }
 
-// Agent is one running agent of `holdfast consul agent`: gossip, the services and checks of its node, the HTTP API and DNS. A server also runs
-// a member of the replicated state, once it belongs to a cluster. Other agents use the RPC of servers.
+// Agent is a running `holdfast consul agent`. It runs gossip, its node's services and checks, the
+// HTTP API and DNS. A server also runs a cluster member once it belongs to a cluster. Client agents
+// send RPCs to the servers.
 type Agent struct {
 	config *config.Config
 	hooks  Hooks
@@ -51,44 +52,44 @@ type Agent struct {
 	system policy.Principal
 
 	metrics   *telemetry.Metrics
-	blocking  atomic.Int64 // blocking queries that this server holds
-	cutOff    atomic.Bool  // no server has answered the last question of this agent
+	blocking  atomic.Int64 // blocking queries in progress on this server
+	cutOff    atomic.Bool  // no server responded to this agent's last probe
 	data      *datadir.Dir
 	registry  *authn.Registry
-	rpc, web  *authn.Identity // nil: no TLS on that side
-	gates     []*authn.Gate   // of the port for RPC and replication; none on a client agent
+	rpc, web  *authn.Identity // nil if that listener has no TLS
+	gates     []*authn.Gate   // the RPC and replication port; empty on a client agent
 	serving   *agentapi.Server
 	client    *agentapi.Client
-	snapshots consulapi.Snapshots              // a client agent asks a server
+	snapshots consulapi.Snapshots              // forwards to a server on a client agent
 	discovery atomic.Pointer[discovery.Server] // set before anything runs
-	member    atomic.Pointer[node.Node]        // nil while this server belongs to no cluster, also after a removal
-	local     atomic.Bool                      // the own member answers queries; before that, other servers do
+	member    atomic.Pointer[node.Node]        // nil while this server is not in a cluster, including after a removal
+	local     atomic.Bool                      // the local member serves queries; until then, other servers do
 
-	// How a server gets and keeps its member.
+	// State for starting and maintaining a server's member.
 	peers      *peerPort
 	past       atomic.Pointer[past]
 	claims     claims
 	contacted  chan struct{}            // closed after the first attempt to join other agents
-	leaderSeen atomic.Bool              // without a member: another server has reported a leader
-	leaving    atomic.Bool              // it does not join again
-	recovery   *recovery                // nil: none was asked for
+	leaderSeen atomic.Bool              // no local member, but another server has reported a leader
+	leaving    atomic.Bool              // the server is leaving and must not rejoin
+	recovery   *recovery                // nil unless a recovery was requested
 	opening    atomic.Bool              // a recovery has not read the member yet
-	recovering atomic.Pointer[standing] // while a recovery waits
-	belonging  sync.WaitGroup           // the goroutine that starts members
+	recovering atomic.Pointer[standing] // set while a recovery is waiting
+	belonging  sync.WaitGroup           // tracks the goroutine that starts members
 
-	ctx    context.Context //nolint:containedctx // ends with Stop or after a fatal error
+	ctx    context.Context //nolint:containedctx // canceled by Stop or after a fatal error
 	cancel context.CancelCauseFunc
 	owned  sync.WaitGroup
 	ready  chan struct{}
 	done   chan struct{}
-	pid    string     // path of the file with the process id, once it is written
-	admits sync.Mutex // held while a server is admitted: one at a time
+	pid    string     // path of the PID file, once it is written
+	admits sync.Mutex // serializes the admission of servers
 
 	mu    sync.Mutex
 	fault error
 }
 
-// errStopped is the cause of the end after Stop.
+// errStopped is the cancellation cause after Stop.
 var errStopped = errors.New("stopped")
 
 // How often the agent checks for a leader, and for changed files and certificates.
@@ -97,10 +98,11 @@ const (
 	filePeriod   = time.Second
 )
 
-// errLeft is the cause of the end after a request to leave over the API.
+// errLeft is the cancellation cause after a leave request through the API.
 var errLeft = errors.New("left")
 
-// Start opens an agent and runs it. It returns when the sockets are open. Ready is closed when the agent knows a leader.
+// Start opens an agent and runs it. It returns once the sockets are open. The Ready channel is
+// closed when the agent has found a leader.
 func Start(ctx context.Context, c *config.Config, env node.Env, hooks Hooks) (*Agent, error) {
 	a := &Agent{
 		config: c, hooks: hooks, env: env, log: env.Log, system: policy.NewSystem("holdfast"), registry: authn.NewRegistry(),
@@ -128,7 +130,7 @@ func (a *Agent) authnEnv() authn.Env {
 	return authn.Env{Now: a.env.Now, Rand: a.env.Rand, Log: a.log, Registry: a.registry, Resolver: net.DefaultResolver}
 }
 
-// openTLS reads the files of both sides.
+// openTLS loads the TLS files for RPC and HTTPS.
 func (a *Agent) openTLS(context.Context) (err error) {
 	c := a.config.Consul
 	if t := c.RPCFiles; t.Given() {
@@ -176,7 +178,8 @@ func (a *Agent) binder() listeners.Binder {
 	}}
 }
 
-// openRPC creates the client for the RPC of other servers. On a server it also opens the port for RPC and replication.
+// openRPC creates the RPC client for calls to servers. On a server it also opens the RPC and
+// replication port.
 func (a *Agent) openRPC(ctx context.Context) (err error) {
 	a.client = agentapi.NewClient(agentapi.ClientOptions{
 		Servers: a.otherServers, Dial: a.dialRPC, Plain: a.rpc == nil, Intn: mrand.IntN, Now: a.env.Now, After: time.After, Log: a.log,
@@ -199,7 +202,7 @@ func (a *Agent) openRPC(ctx context.Context) (err error) {
 	return err
 }
 
-// dialRPC connects to the RPC of a server.
+// dialRPC connects to a server's RPC port.
 func (a *Agent) dialRPC(ctx context.Context, address string) (net.Conn, error) {
 	dialer := &net.Dialer{Timeout: 5 * time.Second}
 	if a.rpc == nil {
@@ -208,8 +211,8 @@ func (a *Agent) dialRPC(ctx context.Context, address string) (net.Conn, error) {
 	return a.rpc.Dial(ctx, dialer, address, authn.Target{Protocols: []string{authn.AgentProtocol}})
 }
 
-// otherServers returns the addresses of the other servers that are alive according to gossip, and
-// the new addresses that gossip has not accepted yet.
+// otherServers returns the addresses of the other servers that are alive according to gossip, plus
+// any new addresses that gossip has not accepted yet.
 func (a *Agent) otherServers() (out []string) {
 	f := a.discovery.Load()
 	if f == nil {
@@ -258,12 +261,12 @@ func (a *Agent) openDiscovery(ctx context.Context) error {
 		id, err = discovery.NodeID(a.data, a.env.Rand, cmp.Or(c.NodeID, id))
 	}
 	if err != nil {
-		return fmt.Errorf("this node's id: %w", err)
+		return fmt.Errorf("loading this node's ID: %w", err)
 	}
 	c.NodeID = id
 	formers, err := discovery.FormerIDs(a.data)
 	if err != nil {
-		return fmt.Errorf("the former ids of this node: %w", err)
+		return fmt.Errorf("loading this node's previous IDs: %w", err)
 	}
 	gossip, err := a.gossip()
 	if err != nil {
@@ -302,7 +305,8 @@ func (a *Agent) openDiscovery(ctx context.Context) error {
 	return err
 }
 
-// others returns addresses without those of this agent, because joining itself would count as a success.
+// others removes this agent's own addresses from addresses, because joining itself would count as a
+// successful join.
 func (a *Agent) others(addresses []string) []string {
 	c := a.config.Consul
 	self := []string{net.JoinHostPort(c.Host, strconv.Itoa(c.GossipPort)), c.Gossip}
@@ -314,7 +318,7 @@ func (a *Agent) others(addresses []string) []string {
 	})
 }
 
-// gossip returns the options of this agent's gossip.
+// gossip returns this agent's gossip options.
 func (a *Agent) gossip() (*agent.GossipOptions, error) {
 	c := a.config.Consul
 	bind, _, err := net.SplitHostPort(c.Gossip)
@@ -329,7 +333,7 @@ func (a *Agent) gossip() (*agent.GossipOptions, error) {
 	g.Heard = func(m agent.Member) { a.claims.note(m, a.env.Now()) }
 	if c.Server {
 		g.Tags["role"], g.Tags["port"], g.Tags["raft_vsn"] = "consul", strconv.Itoa(c.RPCPort), "3"
-		g.Rejoin = true // also without retry_join: a server that has left can be part of no other cluster
+		g.Rejoin = true // even without retry_join: a server that has left cannot join another cluster
 		g.Contacted, g.Leaving = func() { close(a.contacted) }, a.resign
 		if c.Expect > 0 {
 			g.Tags["expect"] = strconv.Itoa(c.Expect)
@@ -371,7 +375,7 @@ func (a *Agent) run() {
 	}()
 }
 
-// ended ends the agent after one of its parts has failed.
+// ended stops the agent if one of its components has failed.
 func (a *Agent) ended(err error) {
 	if err = listeners.IgnoreClosed(err); err != nil {
 		a.fail(err)
@@ -380,12 +384,12 @@ func (a *Agent) ended(err error) {
 
 func (a *Agent) fail(err error) {
 	if a.ctx.Err() == nil {
-		a.log.Error("the agent ends after a fatal error", "error", err)
+		a.log.Error("stopping the agent because of a fatal error", "error", err)
 		a.cancel(err)
 	}
 }
 
-// awaitLeader waits until a leader is known, logs that, and closes ready.
+// awaitLeader waits until a leader is known, then logs a message and closes ready.
 func (a *Agent) awaitLeader() {
 	look := time.NewTicker(leaderPeriod)
 	defer look.Stop()
@@ -405,7 +409,7 @@ func (a *Agent) awaitLeader() {
 	close(a.ready)
 }
 
-// keepTime regularly checks for changed files and certificates.
+// keepTime periodically checks for changed TLS files and expired certificates.
 func (a *Agent) keepTime() {
 	tick := time.NewTicker(filePeriod)
 	defer tick.Stop()
@@ -430,16 +434,17 @@ func (a *Agent) tickTLS() {
 	}
 }
 
-// Ready is closed when the agent knows a leader.
+// Ready returns a channel that is closed when the agent has found a leader.
 func (a *Agent) Ready() <-chan struct{} { return a.ready }
 
-// Ending is closed when the agent begins to end for any reason.
+// Ending returns a channel that is closed when the agent begins to stop for any reason.
 func (a *Agent) Ending() <-chan struct{} { return a.ctx.Done() }
 
-// Done is closed when the agent has ended. Wait returns the reason.
+// Done returns a channel that is closed when the agent has stopped. Wait returns the reason.
 func (a *Agent) Done() <-chan struct{} { return a.done }
 
-// Wait waits until the agent has ended. It returns nil after Stop, and otherwise the fatal error.
+// Wait blocks until the agent has stopped. It returns nil after Stop, and otherwise the fatal
+// error.
 func (a *Agent) Wait() error {
 	<-a.done
 	a.mu.Lock()
@@ -447,20 +452,20 @@ func (a *Agent) Wait() error {
 	return a.fault
 }
 
-// Stop ends the agent. With leave it first tells the others that it leaves permanently: its node is removed from the catalog, and a server
-// loses its vote.
+// Stop stops the agent. If leave is set, it first announces that it is leaving permanently, which
+// removes its node from the catalog and, for a server, gives up its vote.
 func (a *Agent) Stop(ctx context.Context, leave bool) error {
 	if leave && a.ctx.Err() == nil {
 		a.log.Info("leaving the cluster", "node", a.config.Name)
 		if err := a.discovery.Load().Agent().Leave(ctx); err != nil {
-			a.log.Warn("the other agents could not be informed", "error", err)
+			a.log.Warn("failed to notify the other agents", "error", err)
 		}
 	}
 	a.cancel(errStopped)
 	return a.Wait()
 }
 
-// end closes everything in order, and returns the reason why the agent ended.
+// end closes all components in order, and returns the reason why the agent stopped.
 func (a *Agent) end() error {
 	cause := context.Cause(a.ctx)
 	a.log.Info("closing the agent", "node", a.config.Name, "data-dir", a.data.Root())
@@ -471,7 +476,7 @@ func (a *Agent) end() error {
 	return errors.Join(node.Advise(cause), a.closeParts())
 }
 
-// closeParts closes all open parts in reverse order.
+// closeParts closes all open components in reverse order.
 func (a *Agent) closeParts() error {
 	var errs []error
 	a.belonging.Wait()
@@ -512,8 +517,8 @@ func ignoreRemoved(err error) error {
 // ErrNoReload means that a reload was refused.
 var ErrNoReload = fault.New(fault.Invalid, "the configuration cannot be reloaded")
 
-// Reload reads the configuration again. It applies changes to services, checks, the level of the log and TLS files. Other changes need a
-// restart.
+// Reload rereads the configuration and applies changes to services, checks, the log level and TLS
+// files. Other changes require a restart.
 func (a *Agent) Reload(ctx context.Context) error {
 	if a.hooks.Reread == nil {
 		return ErrNoReload.WithHint("the agent was started without configuration files")
@@ -531,13 +536,13 @@ func (a *Agent) Reload(ctx context.Context) error {
 		}
 	}
 	a.tickTLS()
-	a.log.Info("reloaded services, checks, the log's level and TLS files; anything else needs a restart")
+	a.log.Info("reloaded services, checks, the log level and TLS files; other changes require a restart")
 	return nil
 }
 
-// weaknesses lists what is weaker than Holdfast's defaults.
+// weaknesses lists the settings that are less secure than Holdfast's defaults.
 func (a *Agent) weaknesses() []string {
-	out := []string{"Consul's rule holds: ACLs are off, and whoever reaches the HTTP API or the RPC may do everything"}
+	out := []string{"Consul's access rules apply: ACLs are disabled, so any client that can reach the HTTP API or the RPC port has full access"}
 	for _, i := range []*authn.Identity{a.rpc, a.web} {
 		if i != nil {
 			out = append(out, i.Weaknesses()...)
@@ -550,7 +555,7 @@ func (a *Agent) weaknesses() []string {
 		out = append(out, f.Weaknesses()...)
 	}
 	if a.rpc == nil && !a.config.Consul.Server {
-		out = append(out, "rpc: servers are asked in plain text: anyone on the way reads and changes everything")
+		out = append(out, "rpc: requests to servers are sent in plaintext, so an attacker on the network can read and modify them")
 	}
 	slices.Sort(out)
 	return slices.Compact(out)
@@ -569,7 +574,7 @@ func (a *Agent) debug() map[string]any {
 	}
 }
 
-// writePid writes the process id to the configured file, for other programs.
+// writePid writes the process ID to the configured PID file.
 func (a *Agent) writePid(context.Context) error {
 	name := a.config.Consul.PidFile
 	if name == "" {

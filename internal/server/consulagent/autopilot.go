@@ -11,14 +11,14 @@ import (
 	"holdfast.dev/holdfast/internal/consul/agent"
 )
 
-// How often Autopilot looks at the servers, and how long one round may take.
+// How often Autopilot checks the servers, and the timeout for one round.
 const (
 	steerPeriod = time.Second
 	steerTime   = 10 * time.Second
 )
 
-// steer runs Autopilot until the agent ends: it tells this server's member what gossip knows. On the
-// leader, the member then removes a server that has left or is dead.
+// steer runs Autopilot until the agent stops. It passes the gossip state to this server's member,
+// which, if it is the leader, removes servers that have left or are dead.
 func (a *Agent) steer() {
 	tick := time.NewTicker(steerPeriod)
 	defer tick.Stop()
@@ -35,7 +35,7 @@ func (a *Agent) steer() {
 				said = ""
 			case err.Error() != said:
 				said = err.Error()
-				a.log.Warn("Autopilot could not change the cluster; trying again", "error", err, "hint", fault.From(err).Hint)
+				a.log.Warn("Autopilot failed to change the membership; retrying", "error", err, "hint", fault.From(err).Hint)
 			}
 		}
 		select {
@@ -46,14 +46,14 @@ func (a *Agent) steer() {
 	}
 }
 
-// departures finds the servers that have left. `force-leave -prune` makes gossip forget a server at
-// once, so a server that gossip knew and no longer knows has left too. A server that gossip has
-// never known in this run may only be down.
+// departures tracks the servers that have left. `force-leave -prune` removes a server from gossip
+// immediately, so a server that disappears from gossip also counts as having left. A server that
+// has not appeared in gossip since this agent started may just be down.
 type departures struct {
-	known []string // names of the servers that gossip has shown, oldest first
+	known []string // names of the servers seen in gossip, oldest first
 }
 
-// maxKnown bounds departures.known in a cluster whose servers get ever new names.
+// maxKnown bounds departures.known in clusters whose servers keep getting new names.
 const maxKnown = 256
 
 func (d *departures) observe(members []agent.Member) (g autopilot.Gossip) {

@@ -72,7 +72,7 @@ func TestBackupAndRestore(t *testing.T) {
 		t.Fatalf("the lock was not given: %s", got)
 	}
 
-	if status, text := agent.admin(t, "", "GET", "backup", ""); status != http.StatusServiceUnavailable || !bytes.Contains(text, []byte("ask a server")) {
+	if status, text := agent.admin(t, "", "GET", "backup", ""); status != http.StatusServiceUnavailable || !bytes.Contains(text, []byte("send the request to a server")) {
 		t.Errorf("a backup from a client agent: %d %s", status, text)
 	}
 	status, text := one.admin(t, "", "POST", "backup/recovery", "{}")

@@ -13,8 +13,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// This file is the life of a server's member. An agent may have several, one after the other: when
-// the cluster has removed its member, the server joins again as a new one.
+// This file manages the lifecycle of a server's member. An agent can run several members in
+// succession, because a server whose member was removed rejoins as a new member.
 
 // How often a server looks for a cluster, and how often a member looks for its peers.
 const (
@@ -23,7 +23,7 @@ const (
 )
 
 // openMember starts a server's existing member, or bootstraps a cluster if there is no other server
-// to ask first. Everything else needs gossip, and is left to belong.
+// to check with first. All other cases need gossip and are handled by maintainMembership.
 func (a *Agent) openMember(ctx context.Context) error {
 	c := a.config.Consul
 	if !c.Server {
@@ -47,8 +47,8 @@ func (a *Agent) openMember(ctx context.Context) error {
 	return nil
 }
 
-// startMember runs the member in the data directory. If f is not nil, it creates that member first,
-// and sets a removed one aside. It starts nothing if the existing member was removed.
+// startMember runs the member in the data directory. If f is not nil, it first creates that member,
+// setting aside the data of a removed member. It starts nothing if the existing member was removed.
 func (a *Agent) startMember(ctx context.Context, f *node.NewMember) error {
 	b := node.Borrowed{Data: a.data, Registry: a.registry, Listener: a.peers.listen(), Peer: a.rpc, New: f}
 	if f == nil && a.recovery != nil {
@@ -56,12 +56,12 @@ func (a *Agent) startMember(ctx context.Context, f *node.NewMember) error {
 	}
 	n, err := node.StartBorrowed(ctx, a.config, a.env, b)
 	if err != nil {
-		_ = b.Listener.Close() // it never fails
+		_ = b.Listener.Close() // never fails
 		if errors.Is(err, node.ErrRemoved) {
 			a.sayRemoved()
 			return nil
 		}
-		a.fail(err) // a member may exist in part: only a new start can tell
+		a.fail(err) // the member may be partially created; only a restart can tell
 		return err
 	}
 	a.member.Store(n)
@@ -72,7 +72,7 @@ func (a *Agent) startMember(ctx context.Context, f *node.NewMember) error {
 	return a.remember(past{Seen: true})
 }
 
-// watchMember follows a member until it ends.
+// watchMember monitors a member until it stops.
 func (a *Agent) watchMember(n *node.Node) {
 	select {
 	case <-n.Ready():
@@ -86,7 +86,7 @@ func (a *Agent) watchMember(n *node.Node) {
 	if a.ctx.Err() != nil {
 		return
 	}
-	a.leaderSeen.Store(true) // until a survey says otherwise
+	a.leaderSeen.Store(true) // assume a leader until the next survey
 	a.local.Store(false)
 	a.member.Store(nil)
 	if !a.leaving.Load() {
@@ -95,11 +95,11 @@ func (a *Agent) watchMember(n *node.Node) {
 }
 
 func (a *Agent) sayRemoved() {
-	a.log.Warn("this server was removed from its cluster, and joins it again as a new member", "hint",
-		"its data stays in place until the cluster admits it, and is then set aside. To take a server out for good, stop it")
+	a.log.Warn("this server was removed from its cluster and is rejoining as a new member", "hint",
+		"its data is kept until the cluster admits it, and is then set aside. To remove a server permanently, stop it")
 }
 
-// voter returns the member of this server if it has the state and votes; otherwise nil.
+// voter returns this server's member if it has the state and is a voter, and nil otherwise.
 func (a *Agent) voter() *node.Node {
 	if n := a.member.Load(); n != nil && a.local.Load() {
 		return n
@@ -107,8 +107,8 @@ func (a *Agent) voter() *node.Node {
 	return nil
 }
 
-// belong keeps a server in a cluster until the agent ends. Once the agent runs, no other goroutine
-// starts a member.
+// belong keeps a server in a cluster until the agent stops. Once the agent is running, this is the
+// only goroutine that starts members.
 func (a *Agent) belong() {
 	if a.recovery != nil {
 		if err := a.startRecovered(); err != nil {
@@ -131,7 +131,7 @@ func (a *Agent) belong() {
 			return
 		}
 		if said.isNew(err) {
-			a.log.Warn("not done yet; trying again", "error", err, "hint", fault.From(err).Hint)
+			a.log.Warn("cluster membership is not settled yet; retrying", "error", err, "hint", fault.From(err).Hint)
 		}
 		if err != nil && !errors.Is(err, ErrNoCluster) {
 			pause = trackEvery
@@ -142,12 +142,12 @@ func (a *Agent) belong() {
 	}
 }
 
-// track finds the peers of a member that have moved, and stops a member that its cluster has left
-// behind. It asks no server while all are connected.
+// track locates peers that have moved, and stops the member if its cluster has continued without
+// it. It sends no requests while all servers are connected.
 func (a *Agent) track(n *node.Node) error {
 	members, err := n.Core().Membership.Members(a.ctx, a.system, false)
 	if err != nil {
-		return nil //nolint:nilerr // the member is ending
+		return nil //nolint:nilerr // the member is stopping
 	}
 	status := n.Raft()
 	connected := func(id uint64) bool {
@@ -166,7 +166,7 @@ func (a *Agent) track(n *node.Node) error {
 	rivals := slices.ContainsFunc(answers, func(s standing) bool { return isRival(n, own, s) })
 	for _, s := range answers {
 		own.Leader = n.Raft().Leader != 0
-		mutual := n.Removed(s.Member) || rivals && s.Epoch > own.Epoch // a server that has joined a rival has a new ID
+		mutual := n.Removed(s.Member) || rivals && s.Epoch > own.Epoch // a server that joined a rival cluster has a new ID
 		if !connected(s.Member) && leftBehind(own, s, mutual) {
 			a.log.Warn("the cluster has continued without this member", "says", s.Name, "address", s.at)
 			stop, cancel := node.StopContext()
@@ -181,15 +181,15 @@ func (a *Agent) track(n *node.Node) error {
 	return a.findOtherClusters(n, own, answers)
 }
 
-// isRival reports whether a server that n's cluster had removed was forced to continue alone. Its
-// data is older than its removal, so its higher epoch proves nothing.
+// isRival reports whether other is a server that n's cluster removed and that was then forced to
+// continue alone. Its data predates its removal, so its higher epoch must be ignored.
 func isRival(n *node.Node, own, other standing) bool {
 	return other.Cluster == own.Cluster && other.Epoch > own.Epoch && n.Removed(other.Member)
 }
 
-// leftBehind reports whether the answer of another server proves that own is no longer a member:
-// the cluster was forced to continue without it, or has removed it. mutual says that own has removed
-// the other server too.
+// leftBehind reports whether another server's response proves that own is no longer a member,
+// because the cluster either removed it or was forced to continue without it. The mutual argument
+// is true if own has also removed the other server.
 func leftBehind(own, other standing, mutual bool) bool {
 	switch {
 	case other.Cluster != own.Cluster || other.Member == own.Member || mutual:
@@ -200,8 +200,8 @@ func leftBehind(own, other standing, mutual bool) bool {
 	return other.Dismissed && other.Epoch >= own.Epoch && !own.Leader
 }
 
-// memberOf returns the id with which a server belongs to a cluster, or 0. An earlier release does
-// not tell its id, so its name or its address counts.
+// memberOf returns a server's member ID in the given cluster, or 0. An earlier release does not
+// report its ID, so it is matched by name or address.
 func memberOf(cluster uint64, members []state.Member, s standing) uint64 {
 	if !s.joined {
 		if s.Cluster != cluster {
@@ -219,7 +219,7 @@ func memberOf(cluster uint64, members []state.Member, s standing) uint64 {
 	return members[i].ID
 }
 
-// repeated keeps an error that persists from being logged again.
+// repeated suppresses repeated logging of the same error.
 type repeated struct{ last string }
 
 func (r *repeated) isNew(err error) bool {

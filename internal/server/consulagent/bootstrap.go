@@ -13,19 +13,22 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// This file gets a server without a member into a cluster: it carries out what formation.go decides.
+// This file gets a server without a member into a cluster by executing the decisions made in
+// formation.go.
 
-// ErrNoCluster is returned by a server that does not belong to a cluster yet.
+// ErrNoCluster is returned by a server that does not belong to a cluster yet. It has the same
+// reason as agentapi.ErrNotMember, so errors.Is treats the two as equal.
 var ErrNoCluster = fault.New(fault.Unavailable, "this server belongs to no cluster yet")
 
-// pastName is the sealed file with a server's past.
+// pastName names the encrypted file that stores a server's formationState.
 const pastName = "formation"
 
-// past is what a server must not forget about clusters. A value is never changed, only replaced.
+// past is the persistent state that a server keeps about cluster formation. Values are immutable,
+// and are replaced as a whole.
 type past struct {
-	Seen   bool      `json:"seen,omitempty"`   // it has had a member, or a server with a member has answered
-	Plan   *plan     `json:"plan,omitempty"`   // the plan that it has proposed or is bound to
-	Silent []contact `json:"silent,omitempty"` // servers that it has seen and that have not answered since
+	Seen   bool      `json:"seen,omitempty"`   // it has had a member, or has heard from a server with a member
+	Plan   *plan     `json:"plan,omitempty"`   // the plan that it has proposed or committed to
+	Silent []contact `json:"silent,omitempty"` // servers that it has seen but that have not responded since
 }
 
 func (a *Agent) loadPast() error {
@@ -37,20 +40,21 @@ func (a *Agent) loadPast() error {
 	return nil
 }
 
-// remember stores p before any other server can learn of it.
+// remember writes p to disk before making it visible to other servers.
 func (a *Agent) remember(p past) error {
 	if old := a.past.Load(); old.Seen == p.Seen && old.Plan == p.Plan && slices.Equal(old.Silent, p.Silent) {
 		return nil
 	}
 	if err := a.data.StoreJSON(pastName, p); err != nil {
-		return fmt.Errorf("storing what this server knows of clusters: %w", err)
+		return fmt.Errorf("storing the cluster formation state: %w", err)
 	}
 	a.past.Store(&p)
 	return nil
 }
 
-// expected returns the other servers that must answer before this one bootstraps: those in gossip
-// that have not left, also failed ones, and those that it remembers and gossip does not know.
+// expected returns the other servers that must respond before this server bootstraps. These are the
+// servers in gossip that have not left, including failed servers, and remembered servers that are
+// not in gossip.
 func (a *Agent) expected(p *past) (out []contact) {
 	known := map[string]bool{a.config.Name: true}
 	for _, m := range a.discovery.Load().Agent().Members() {
@@ -71,7 +75,7 @@ func (a *Agent) expected(p *past) (out []contact) {
 	return out[:min(len(out), maxServers)]
 }
 
-// surveyAll asks the expected servers, the servers that these expect, and so on.
+// surveyAll queries the expected servers and, transitively, the servers that they expect.
 func (a *Agent) surveyAll(ctx context.Context, own standing) (others []standing, silent []contact) {
 	asked := []contact{own.contact}
 	for next := own.Sees; len(next) > 0; {
@@ -85,17 +89,17 @@ func (a *Agent) surveyAll(ctx context.Context, own standing) (others []standing,
 			}
 		}
 		if len(asked) > maxServers*maxServers {
-			asked, next = append(asked, next...), nil // they count as silent
+			asked, next = append(asked, next...), nil // treat them as unreachable
 		}
 	}
 	return others, unanswered(asked, append([]standing{own}, others...))
 }
 
-// findCluster takes the steps towards a cluster that are possible now.
+// findCluster takes the next steps toward joining or bootstrapping a cluster.
 func (a *Agent) findCluster(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(ctx, 30*time.Second)
 	defer cancel()
-	contacted := a.hasContacted() // before the members of gossip are read
+	contacted := a.hasContacted() // must be read before the gossip members
 	own := a.standing(identity{})
 	others, silent := a.surveyAll(ctx, own)
 	if err := ctx.Err(); err != nil {
@@ -118,7 +122,7 @@ func (a *Agent) findCluster(ctx context.Context) error {
 		return a.askIn(ctx)
 	case d.why != "":
 		return ErrNoCluster.WithHint("%s", d.why)
-	case d.move == hold, !contacted: // a server of retry_join may have a cluster
+	case d.move == hold, !contacted: // a server in retry_join may already have a cluster
 		return nil
 	case d.move == create:
 		return a.createPlanned(ctx, own.Plan)
@@ -133,7 +137,7 @@ func (a *Agent) findCluster(ctx context.Context) error {
 	return a.remember(past{Plan: d.plan})
 }
 
-// hasContacted reports whether the first attempt to join other agents has ended.
+// hasContacted reports whether the first attempt to join other agents has finished.
 func (a *Agent) hasContacted() bool {
 	select {
 	case <-a.contacted:
@@ -143,7 +147,7 @@ func (a *Agent) hasContacted() bool {
 	}
 }
 
-// bootstrapAlone creates a new cluster of this server.
+// bootstrapAlone creates a new cluster with only this server.
 func (a *Agent) bootstrapAlone(ctx context.Context) error {
 	p, err := newPlan([]standing{a.standing(identity{})}, a.env.RandomID)
 	if err != nil {
@@ -152,7 +156,7 @@ func (a *Agent) bootstrapAlone(ctx context.Context) error {
 	return a.createPlanned(ctx, p)
 }
 
-// createPlanned creates this server's member of a plan.
+// createPlanned creates this server's member according to a plan.
 func (a *Agent) createPlanned(ctx context.Context, p *plan) error {
 	f := &node.NewMember{Cluster: p.Cluster, Level: p.Level, Members: p.members(a.peerURL)}
 	for i, m := range f.Members {
@@ -163,17 +167,17 @@ func (a *Agent) createPlanned(ctx context.Context, p *plan) error {
 			f.Member = m.ID
 		}
 	}
-	if f.Member == 0 { // its node_id has changed: it joins as any other server does
+	if f.Member == 0 { // its node_id has changed, so it joins like any other server
 		return a.remember(past{Seen: true})
 	}
 	if err := a.data.RefuseReserved("let this server join its cluster, or restore a backup"); err != nil {
 		return err
 	}
-	a.log.Info("founding a new cluster", "cluster", node.HexID(f.Cluster), "server", a.config.Name, "voters", len(f.Voters))
+	a.log.Info("bootstrapping a new cluster", "cluster", node.HexID(f.Cluster), "server", a.config.Name, "voters", len(f.Voters))
 	return a.startMember(ctx, f)
 }
 
-// askIn asks to join the cluster, and starts the member that the answer describes.
+// askIn asks to join the cluster, and starts the member described in the response.
 func (a *Agent) askIn(ctx context.Context) error {
 	own := a.contact()
 	answer, err := a.client.Join(ctx, agentapi.JoinRequest{Name: own.Name, NodeID: own.NodeID, Address: own.Address})
@@ -184,7 +188,7 @@ func (a *Agent) askIn(ctx context.Context) error {
 	for _, m := range answer.Members {
 		f.Members = append(f.Members, state.Member{ID: m.ID, Name: m.Name, PeerURLs: []string{a.peerURL(m.Address)}, Learner: m.Learner})
 	}
-	a.log.Info("the cluster takes this server in", "cluster", node.HexID(f.Cluster), "member", node.HexID(f.Member))
+	a.log.Info("this server was admitted to the cluster", "cluster", node.HexID(f.Cluster), "member", node.HexID(f.Member))
 	return a.startMember(ctx, f)
 }
 

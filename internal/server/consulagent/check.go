@@ -14,7 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
-// Check validates a configuration like the start of an agent, but without opening sockets or writing files.
+// Check validates a configuration as Start does, but without opening sockets or writing files.
 func Check(ctx context.Context, c *config.Config, env node.Env) error {
 	dns := dnsSettings(c.Consul)
 	dns.Directory, dns.Datacenter, dns.Now, dns.Intn = agentDirectory{}, c.Consul.Datacenter, env.Now, rand.IntN
@@ -28,7 +28,7 @@ func Check(ctx context.Context, c *config.Config, env node.Env) error {
 	return a.openTLS(ctx)
 }
 
-// dnsSettings returns the options of DNS from the configuration.
+// dnsSettings returns the DNS options from the configuration.
 func dnsSettings(c *config.Consul) dnsapi.Options {
 	return dnsapi.Options{
 		Domain: c.Domain, AltDomain: c.AltDomain, NodeTTL: c.NodeTTL, ServiceTTL: c.ServiceTTL, OnlyPassing: c.OnlyPassing, UDPAnswers: c.UDPAnswers,
@@ -37,7 +37,8 @@ func dnsSettings(c *config.Consul) dnsapi.Options {
 	}
 }
 
-// owner has the owner and permissions of a unix socket. The ids -1 and a nil mode change nothing.
+// owner holds the owner and permissions of a unix socket. An ID of -1 or a nil mode leaves that
+// attribute unchanged.
 type owner struct {
 	uid, gid int
 	mode     *os.FileMode
@@ -78,7 +79,7 @@ func socketOwner(s config.Sockets) (owner, error) {
 	return o, nil
 }
 
-// ownSocket sets owner and permissions of a unix socket as configured.
+// ownSocket sets the configured owner and permissions on a unix socket.
 func ownSocket(path string, s config.Sockets) error {
 	o, err := socketOwner(s)
 	if err != nil {

@@ -14,18 +14,20 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// holdTime is how long a server without a cluster holds a request: Consul's rpc_hold_timeout.
+// holdTime is how long a server without a cluster holds a request. It corresponds to Consul's
+// rpc_hold_timeout.
 const holdTime = 7 * time.Second
 
-// asked is the part of a directory that needs a cluster.
+// asked is the subset of directory methods that require a cluster.
 type asked interface {
 	Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error)
 	Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (core.Answer, error)
 	RenewSession(ctx context.Context, who policy.Principal, id string) (catalog.Session, error)
 }
 
-// askMember calls a member. A request that has failed because there is no leader gets Consul's
-// error, on which clients retry. A write keeps its own error if a leader may have received it.
+// askMember calls a member. If the request fails because there is no leader, it returns Consul's
+// error for that case, which makes clients retry. A write keeps its original error if a leader may
+// have received it.
 func askMember[T any](a *Agent, n *node.Node, write bool, call func(asked) (T, error)) (T, error) {
 	began := a.env.Now()
 	result, err := call(n.Core().Directory())
@@ -37,7 +39,7 @@ func askMember[T any](a *Agent, n *node.Node, write bool, call func(asked) (T, e
 	return result, err
 }
 
-// askAny calls this server's member if it votes, and otherwise another server.
+// askAny calls this server's member if it is a voter, and another server otherwise.
 func askAny[T any](ctx context.Context, a *Agent, write bool, call func(asked) (T, error)) (result T, err error) {
 	server := a.config.Consul.Server
 	for waited := time.Duration(0); ; waited += leaderPeriod {
@@ -69,7 +71,8 @@ func askOwn[T any](a *Agent, write bool, call func(asked) (T, error)) (result T,
 	return result, agentapi.ErrNotMember
 }
 
-// agentDirectory is the directory of a Consul agent. It uses the own member if there is one that can answer, and otherwise other servers.
+// agentDirectory is the directory of a Consul agent. It uses the local member if that member can
+// serve requests, and other servers otherwise.
 type agentDirectory struct{ a *Agent }
 
 // Discover implements discovery.Directory.
@@ -87,7 +90,8 @@ func (s agentDirectory) RenewSession(ctx context.Context, who policy.Principal, 
 	return askAny(ctx, s.a, false, func(d asked) (catalog.Session, error) { return d.RenewSession(ctx, who, id) })
 }
 
-// Servers implements discovery.Directory. It never waits for a cluster: without one the list is empty.
+// Servers implements discovery.Directory. It never waits for a cluster, and returns an empty list
+// if there is none.
 func (s agentDirectory) Servers(ctx context.Context, who policy.Principal) ([]core.Server, error) {
 	if !s.a.config.Consul.Server {
 		return s.a.client.ServersNow(ctx)
@@ -99,7 +103,8 @@ func (s agentDirectory) Servers(ctx context.Context, who policy.Principal) ([]co
 	return servers, err
 }
 
-// serverDirectory is the directory for queries of other agents. It uses only the own member, so that queries are never forwarded in a loop.
+// serverDirectory is the directory that serves queries from other agents. It uses only the local
+// member, so that queries are never forwarded in a loop.
 type serverDirectory struct{ a *Agent }
 
 // Discover implements agentapi.Directory.
@@ -117,9 +122,10 @@ func (o serverDirectory) RenewSession(ctx context.Context, who policy.Principal,
 	return askOwn(o.a, false, func(d asked) (catalog.Session, error) { return d.RenewSession(ctx, who, id) })
 }
 
-// Servers implements agentapi.Directory. It also answers on a learner, because other servers use it to find out whether this one belongs to a
-// cluster. ErrNotMember lets a leader replace the member at this address, and lets a server of an earlier release bootstrap. So a server that
-// has seen a cluster returns it only while it asks a leader for admission.
+// Servers implements agentapi.Directory. It also works on a learner, because other servers call it
+// to find out whether this server belongs to a cluster. ErrNotMember allows a leader to replace the
+// member at this address, and allows a server of an earlier release to bootstrap. A server that has
+// seen a cluster therefore returns that error only while it is asking a leader for admission.
 func (o serverDirectory) Servers(ctx context.Context, who policy.Principal) ([]core.Server, error) {
 	if n := o.a.member.Load(); n != nil {
 		return n.Core().Servers(ctx, who)

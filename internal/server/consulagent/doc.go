@@ -1,12 +1,18 @@
-// Package consulagent is the program `holdfast consul agent`: gossip, the services and checks of its node, Consul's HTTP API and DNS, and on
-// a server a member of the replicated state.
+// Package consulagent implements `holdfast consul agent`. An agent runs gossip, its node's services
+// and checks, Consul's HTTP API and DNS. A server also runs a cluster member.
 //
-// Job: open all parts in order, run, close them in reverse order; let a server join or create a cluster; admit and remove other servers. Not
-// its job: protocols (consulapi, dnsapi, agentapi), the sockets of discovery (discovery), the member itself (node).
+// The package opens these components in order, runs them, and closes them in reverse order. It also
+// lets a server join or bootstrap a cluster, and admits and removes other servers. The protocols
+// are implemented in consulapi, dnsapi and agentapi, the discovery sockets in discovery, and the
+// member in node.
 //
-// Invariants: a server is admitted only if it answers at its address and belongs to no cluster. Queries of other agents are answered only by
-// this server's own member and never forwarded, so that there are no loops. A server that has ever seen a cluster never creates a new
-// one. Gossip only supplies addresses: whether a server is free, and which member it is, comes from its answer over the RPC.
+// A server is admitted only if it responds at its address and does not belong to a cluster. Queries
+// from other agents are served only by the local member and never forwarded, so there are no loops.
+// A server that has ever seen a cluster never bootstraps a new cluster. Gossip only supplies
+// addresses; a server's membership is always determined from its RPC response.
 //
-// Lock order: Agent.admits, then none. Key schema, sealed in the data directory: formation, connect-root, connect-key, and the files of discovery and node.
+// Agent.admitMu is the outermost lock.
+//
+// The package stores the encrypted files formation, connect-root and connect-key in the data
+// directory, in addition to the files of discovery and node.
 package consulagent

@@ -9,13 +9,14 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// This file decides what a server without a member does next. It is pure.
+// This file decides what a server without a member does next. It has no side effects.
 //
-// A cluster is bootstrapped by a two-phase commit among all servers that see each other, directly
-// or through another server. The server with the lowest node ID stores a plan. Each other server
-// reads it there and stores it too, which binds that server until the proposer has dropped the plan.
-// When all are bound, the proposer creates its member, and the others follow. So no server is part
-// of two clusters, and every server of the plan votes from the first entry on.
+// A cluster is bootstrapped by a two-phase commit among all servers that can see each other,
+// directly or through another server. The server with the lowest node ID proposes a plan by storing
+// it. Every other server reads the plan and stores it too, which commits that server until the
+// proposer drops the plan. Once all servers have committed, the proposer creates its member and the
+// others follow. As a result, no server is part of two clusters, and every server in the plan is a
+// voter from the first entry.
 
 // plan describes a cluster to bootstrap.
 type plan struct {
@@ -25,11 +26,11 @@ type plan struct {
 	Servers  []founder `json:"servers"`
 }
 
-// founder is one server of a plan.
+// founder is one server in a plan.
 type founder struct {
 	contact
 	Member  uint64 `json:"member,string"`
-	Earlier bool   `json:"earlier,omitempty"` // its release knows no plans: it asks to join, and gets this member
+	Earlier bool   `json:"earlier,omitempty"` // its release predates plans; it gets this member when it asks to join
 }
 
 func (p *plan) contacts() (out []contact) {
@@ -39,7 +40,7 @@ func (p *plan) contacts() (out []contact) {
 	return out
 }
 
-// covers reports whether the plan is that of proposer, for exactly these servers.
+// covers reports whether the plan comes from proposer and lists exactly the given servers.
 func (p *plan) covers(proposer standing, all []standing) bool {
 	return p != nil && p.Proposer == proposer.NodeID && len(p.Servers) == len(all) && !slices.ContainsFunc(all, func(s standing) bool {
 		return s.Level < p.Level || !slices.ContainsFunc(p.Servers, func(f founder) bool { return f.contact == s.contact && f.Earlier == s.earlier })
@@ -49,7 +50,7 @@ func (p *plan) covers(proposer standing, all []standing) bool {
 // heldBy reports whether a server has stored this plan.
 func (p *plan) heldBy(s standing) bool { return s.Plan != nil && s.Plan.Cluster == p.Cluster }
 
-// newPlan returns a plan for all servers, which the first of them proposes.
+// newPlan returns a plan for the given servers, with the first server as the proposer.
 func newPlan(all []standing, randomID func() (uint64, error)) (*plan, error) {
 	cluster, err := randomID()
 	if err != nil {
@@ -67,8 +68,8 @@ func newPlan(all []standing, randomID func() (uint64, error)) (*plan, error) {
 	return p, nil
 }
 
-// members returns the initial members. A server of an earlier release needs a leader to join, so it
-// begins as a learner unless the other servers are a majority.
+// members returns the initial members. A server of an earlier release needs a leader in order to
+// join, so it starts as a learner unless the other servers form a majority.
 func (p *plan) members(peerURL func(address string) string) (members []state.Member) {
 	earlier := 0
 	for _, f := range p.Servers {
@@ -94,25 +95,25 @@ const (
 	join                // ask the existing cluster for admission
 	propose             // store a new plan for all servers
 	pledge              // store the proposer's plan
-	create              // create the member of the stored plan
+	create              // create the member from the stored plan
 )
 
-// decision is a move with its arguments.
+// decision is a step and its arguments.
 type decision struct {
 	move move
-	plan *plan  // to pledge
-	why  string // of waiting; empty: the agreement is under way
+	plan *plan  // the plan to store for pledge
+	why  string // reason for waiting; empty while the agreement is in progress
 }
 
 func waitFor(format string, args ...any) decision {
 	return decision{why: fmt.Sprintf(format, args...)}
 }
 
-const hintSeen = "it waits for that cluster and never bootstraps another one. Start the cluster's servers, or name one in retry_join. " +
-	"If all its data is lost, stop these servers, move their data directories away, start them again and restore a snapshot"
+const hintSeen = "this server waits for that cluster and will not bootstrap a new cluster. Start the cluster's servers, or list one of them in retry_join. " +
+	"If all of its data is lost, stop these servers, move their data directories away, restart them and restore a snapshot"
 
-// decideFormation returns the next step, given the answers of the other servers and the servers
-// that are known but have not answered.
+// decideFormation returns the next step, given the responses of the other servers and the known
+// servers that have not responded.
 func decideFormation(own standing, others []standing, silent []contact) decision {
 	switch i := slices.IndexFunc(others, standing.belongs); {
 	case own.Plan != nil && slices.ContainsFunc(others, func(s standing) bool { return s.Cluster == own.Plan.Cluster }):
@@ -120,16 +121,16 @@ func decideFormation(own standing, others []standing, silent []contact) decision
 	case slices.ContainsFunc(others, func(s standing) bool { return s.Leader }):
 		return decision{move: join}
 	case i >= 0:
-		return waitFor("the cluster of the server %s has no leader; this server joins it as soon as it has one", others[i].contact)
+		return waitFor("the cluster of server %s has no leader; this server will join once a leader is elected", others[i].contact)
 	case own.Seen:
-		return waitFor("this server has seen a cluster: %s", hintSeen)
+		return waitFor("this server has already seen a cluster: %s", hintSeen)
 	}
 	if i := slices.IndexFunc(others, func(s standing) bool { return s.Seen }); i >= 0 {
-		return waitFor("the server %s has seen a cluster: %s", others[i].contact, hintSeen)
+		return waitFor("the server %s has already seen a cluster: %s", others[i].contact, hintSeen)
 	}
 	if len(silent) > 0 {
-		return waitFor("the server %s does not answer, and may hold a cluster's data. Start it, and check its port and certificate. If it is gone for good, "+
-			"run `holdfast consul force-leave` with its name; if gossip no longer knows it, stop the waiting servers and move their data directories away", silent[0])
+		return waitFor("the server %s is unreachable and may hold a cluster's data. Start it, and check its port and certificate. If it is permanently gone, "+
+			"run `holdfast consul force-leave` with its name. If it is no longer in gossip, stop the waiting servers and move their data directories away", silent[0])
 	}
 	all := append([]standing{own}, others...)
 	slices.SortFunc(all, func(x, y standing) int { return cmp.Compare(x.NodeID, y.NodeID) })
@@ -153,8 +154,8 @@ func decideFormation(own standing, others []standing, silent []contact) decision
 	return decision{move: create}
 }
 
-// lacksServers says why these servers, sorted by node ID, cannot bootstrap; empty: they can. As in
-// Consul, bootstrap on one server overrides bootstrap_expect on the others.
+// lacksServers explains why the given servers, sorted by node ID, cannot bootstrap. It returns ""
+// if they can. As in Consul, bootstrap on one server overrides bootstrap_expect on the others.
 func lacksServers(all []standing) string {
 	by := map[int][]standing{}
 	expect := 0
@@ -171,16 +172,17 @@ func lacksServers(all []standing) string {
 	switch {
 	case len(by[1]) > 0:
 	case len(by) == 0:
-		return fmt.Sprintf("no server with a cluster is known (%d other servers seen): name one with retry_join, or set bootstrap_expect to create a cluster", len(all)-1)
+		return fmt.Sprintf("found no server that belongs to a cluster (%d other servers seen): list such a server in retry_join, or set bootstrap_expect to create a cluster", len(all)-1)
 	case len(by) > 1:
-		return "the servers have conflicting values of bootstrap_expect (" + strings.Join(values, ", ") + "): give them the same value, or none"
+		return "the servers have conflicting values of bootstrap_expect (" + strings.Join(values, ", ") + "): set the same value on all servers, or leave it unset"
 	case len(all) < expect:
 		return fmt.Sprintf("%d of %d servers see each other", len(all), expect)
 	}
 	return ""
 }
 
-// unanswered returns the expected servers of which there is no answer, by address or by node ID.
+// unanswered returns the expected servers that have not responded, matching responses by address or
+// node ID.
 func unanswered(expected []contact, answers []standing) (silent []contact) {
 	for _, c := range expected {
 		answers := slices.ContainsFunc(answers, func(s standing) bool { return s.at == c.Address || s.Address == c.Address || s.NodeID == c.NodeID })

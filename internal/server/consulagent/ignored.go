@@ -14,13 +14,13 @@ import (
 
 // This file handles settings that have no effect because the data directory already has a member.
 
-// sayIgnored logs warnings about such settings at the start.
+// sayIgnored logs a warning at startup for each setting that has no effect.
 func (a *Agent) sayIgnored() {
 	c := a.config.Consul
 	if !c.Server && !a.data.Fresh() {
-		a.log.Warn("the data directory holds the state of a server, which is not served: this agent is not configured as a server", "data-dir", a.data.Root(), "hint",
-			"its cluster still counts its vote. To run the server again, set server. To make it a client agent permanently, start it as a server once more, "+
-				"`holdfast consul leave`, move the data directory away and start without server")
+		a.log.Warn("the data directory contains a server's state, which is not served because this agent is not configured as a server", "data-dir", a.data.Root(), "hint",
+			"its cluster still counts it as a voter. To run the server again, set the server option. To make it a client agent permanently, start it as a server once more, "+
+				"run `holdfast consul leave`, move the data directory away and start without the server option")
 	}
 	n := a.member.Load()
 	if n == nil || c.Expect == 0 {
@@ -28,15 +28,16 @@ func (a *Agent) sayIgnored() {
 	}
 	members, err := n.Core().Membership.Members(a.ctx, a.system, false)
 	if err == nil && len(members) > 0 && len(members) < c.Expect {
-		a.log.Warn("bootstrap_expect has no effect: this server belongs to a cluster already", "bootstrap_expect", c.Expect, "members", len(members), "hint",
-			"servers with an empty data directory that join its gossip (retry_join) are taken in")
+		a.log.Warn("bootstrap_expect has no effect: this server already belongs to a cluster", "bootstrap_expect", c.Expect, "members", len(members), "hint",
+			"to add a server, start it with an empty data directory and have it join this cluster's gossip (retry_join)")
 	}
 }
 
-var errTwoClusters = fault.New(fault.Conflict, "servers of another cluster are in this one's gossip")
+var errTwoClusters = fault.New(fault.Conflict, "the gossip pool contains servers from another cluster")
 
-// findOtherClusters returns an error if gossip has servers that belong to another cluster. Clusters with data cannot be merged with
-// retry_join, and clients would get answers from either.
+// findOtherClusters returns an error if the gossip pool contains servers that belong to another
+// cluster. Clusters with data cannot be merged with retry_join, and clients would get responses
+// from either cluster.
 func (a *Agent) findOtherClusters(n *node.Node, own standing, answers []standing) error {
 	if !a.local.Load() {
 		return nil
@@ -45,9 +46,10 @@ func (a *Agent) findOtherClusters(n *node.Node, own standing, answers []standing
 	defer cancel()
 	var others []string
 	for _, s := range answers {
-		apart := s.Cluster != 0 && s.Cluster != own.Cluster || s.Dismissed && s.Leader && s.Epoch == own.Epoch // both were forced
+		apart := s.Cluster != 0 && s.Cluster != own.Cluster || s.Dismissed && s.Leader && s.Epoch == own.Epoch // both were forced to continue alone
 		if s.joined {
-			// An earlier release does not name its cluster, and the local list of members may be older than its answer.
+			// An earlier release does not report its cluster ID, and the local member list may be
+			// older than its response.
 			members, err := n.Core().Membership.Members(ctx, a.system, false)
 			if err == nil && !isMember(members, s.contact) {
 				members, err = n.Core().Membership.Members(ctx, a.system, true)
@@ -62,8 +64,8 @@ func (a *Agent) findOtherClusters(n *node.Node, own standing, answers []standing
 		return nil
 	}
 	slices.Sort(others)
-	return errTwoClusters.WithHint("%s: each cluster has data of its own, and agents ask either. Keep one: stop the servers of the other, "+
-		"move their data directories away and start them again, then they are taken in", strings.Join(others, ", "))
+	return errTwoClusters.WithHint("%s: each cluster has its own data, and agents may query either cluster. Choose one cluster to keep. Stop the servers of the other cluster, "+
+		"move their data directories away and restart them so that they join the remaining cluster", strings.Join(others, ", "))
 }
 
 func isMember(members []state.Member, s contact) bool {

@@ -86,7 +86,7 @@ func TestConsulOverData(t *testing.T) {
 	c.Consul.Server, c.Consul.Expect = false, 0
 	m, stop = runConsul(t, c, false)
 	stop()
-	m.logs("the state of a server, which is not served")
+	m.logs("a server's state, which is not served")
 }
 
 // TestConsulNodeID: a changed node_id is the catalog's at once, whichever it was before.
@@ -128,7 +128,7 @@ func TestConsulGossipKey(t *testing.T) {
 		c.Consul.GossipKey = key
 		m, stop := runConsul(t, c, true)
 		stop()
-		if strings.Contains(m.log.String(), "gossip: it is plain text") {
+		if strings.Contains(m.log.String(), "gossip: not encrypted") {
 			t.Errorf("with the key %q gossip is plain text", key)
 		}
 	}
@@ -150,8 +150,8 @@ func TestTwoClusters(t *testing.T) {
 	two.Consul.Retry = []string{one.Consul.Gossip}
 	m, stop = runConsul(t, two, true)
 	defer stop()
-	m.logs("servers of another cluster are in this one's gossip")
-	first.logs("two (" + two.Consul.RPC + "): each cluster has data of its own")
+	m.logs("the gossip pool contains servers from another cluster")
+	first.logs("two (" + two.Consul.RPC + "): each cluster has its own data")
 	if text := first.log.String(); strings.Contains(text, "third (") {
 		t.Errorf("a server that was taken in counts as one of another cluster:\n%s", text)
 	}

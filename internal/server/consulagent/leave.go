@@ -11,12 +11,13 @@ import (
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
-// resignTime is how long a leaving server tries to give up its vote. Gossip and closing need the
-// rest of the time that a stop may take.
+// resignTime is how long a leaving server tries to give up its vote. The rest of the shutdown
+// timeout is needed for leaving gossip and closing.
 const resignTime = 4 * time.Second
 
-// resign has the cluster remove this server's member before the agent leaves gossip. Afterwards the
-// other server of a pair would have no quorum to do it. The last voter keeps its member and its data.
+// resign asks the cluster to remove this server's member before the agent leaves gossip. In a
+// two-server cluster, the remaining server would have no quorum to do so afterwards. The last voter
+// keeps its member and its data.
 func (a *Agent) resign(ctx context.Context) {
 	a.leaving.Store(true)
 	n := a.member.Load()
@@ -33,7 +34,7 @@ func (a *Agent) resign(ctx context.Context) {
 		default:
 		}
 		if !slices.ContainsFunc(n.Raft().Peers, func(p replica.PeerStatus) bool { return !p.Learner }) {
-			a.log.Info("this server is the last voter: it keeps the cluster's data, and leads again at its next start")
+			a.log.Info("this server is the last voter, so it keeps the cluster's data and will become the leader again when it restarts")
 			return
 		}
 		if err = a.removeServer(ctx, a.system, n, n.MemberID()); errors.Is(err, autopilot.ErrOldLeader) {
@@ -43,5 +44,5 @@ func (a *Agent) resign(ctx context.Context) {
 			return
 		}
 	}
-	a.log.Warn("this server leaves without giving up its vote", "error", errors.Join(err, context.Cause(ctx)), "hint", "the leader removes it if the other servers keep a quorum; otherwise start it again")
+	a.log.Warn("this server is leaving without giving up its vote", "error", errors.Join(err, context.Cause(ctx)), "hint", "the leader will remove it if the other servers still have a quorum; otherwise restart this server")
 }

@@ -14,7 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// client counts the calls of an agent that asks servers.
+// client counts the calls that a client agent makes to servers.
 type client struct {
 	discovery.Directory
 	metrics *telemetry.Metrics
@@ -22,7 +22,7 @@ type client struct {
 
 func (d client) asked(err error) {
 	d.metrics.Count(1, "client.rpc")
-	if err != nil && !errors.Is(err, context.Canceled) { // whoever asked has gone
+	if err != nil && !errors.Is(err, context.Canceled) { // a canceled call is not a failure
 		d.metrics.Count(1, "client.rpc.failed")
 	}
 }
@@ -55,12 +55,12 @@ func (d client) Servers(ctx context.Context, who policy.Principal) ([]core.Serve
 	return servers, err
 }
 
-// server measures what a server does for its own clients and for other agents.
+// server measures the requests that a server handles for its own clients and for other agents.
 type server struct {
 	discovery.Directory
 	metrics  *telemetry.Metrics
-	blocking *atomic.Int64 // blocking queries that wait now
-	remote   bool          // it is asked by other agents
+	blocking *atomic.Int64 // blocking queries in progress
+	remote   bool          // the requests come from other agents
 }
 
 func (d server) answered(err error) {
@@ -84,8 +84,8 @@ func (d server) Discover(ctx context.Context, who policy.Principal, ops []catalo
 	return out, err
 }
 
-// timerOf returns Consul's timer for a batch of operations, or nothing if Consul has none. A registration is several operations, of which the last
-// says what it is about.
+// timerOf returns the name of Consul's timer for a batch of operations, or "" if Consul has none. A
+// registration consists of several operations, and the last operation determines its kind.
 func timerOf(ops []catalog.Op) string {
 	if len(ops) == 0 {
 		return ""

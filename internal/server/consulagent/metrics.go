@@ -17,15 +17,17 @@ import (
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
-// This file reports what the agent is, regularly. What it does is counted where it happens: measured.go.
+// This file periodically reports the agent's state as metrics. Requests are counted as they happen,
+// in measured.go.
 
-// How often values are reported. It is shorter than an interval of the JSON form, so that each interval has them.
+// The reporting period is shorter than an interval of the JSON metrics format, so that every
+// interval contains the values.
 const (
 	measurePeriod = 5 * time.Second
-	countPeriod   = 2 // reports for each count of the catalog
+	countPeriod   = 2 // the catalog is counted once per this many reports
 )
 
-// openMetrics creates the metrics. Those of the process and of Holdfast are served beside Consul's.
+// openMetrics creates the metrics. The process and Holdfast metrics are served alongside Consul's.
 func (a *Agent) openMetrics(context.Context) error {
 	own := prometheus.NewRegistry()
 	for _, c := range []prometheus.Collector{collectors.NewGoCollector(), collectors.NewProcessCollector(collectors.ProcessCollectorOpts{}), needs{a}} {
@@ -43,13 +45,16 @@ func (a *Agent) openMetrics(context.Context) error {
 	return err
 }
 
-// needNoServers is the reason of holdfast_needs that an agent has. Alert rules match on it.
+// needNoServers is the only holdfast_needs reason that an agent without a member reports. Alert
+// rules match on it.
 const needNoServers = "no-servers"
 
-// needs tells whether somebody has to look after an agent without a member of its own. A member tells it of the whole cluster.
+// needs exports holdfast_needs for an agent that has no member. If the agent has a member, the
+// member exports it for the whole cluster.
 type needs struct{ a *Agent }
 
-// Describe implements prometheus.Collector. It sends nothing, because there is no metric while the agent has a member.
+// Describe implements prometheus.Collector. It sends no descriptors, because the metric is absent
+// while the agent has a member.
 func (needs) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
@@ -61,11 +66,11 @@ func (n needs) Collect(out chan<- prometheus.Metric) {
 	if n.a.cutOff.Load() {
 		v = 1
 	}
-	help := "What a person is needed for, by reason, as `holdfast status` says it of the whole cluster."
+	help := "The number of cluster-wide problems that `holdfast status` reports, by reason."
 	out <- prometheus.MustNewConstMetric(prometheus.NewDesc("holdfast_needs", help, []string{"reason"}, nil), prometheus.GaugeValue, v, needNoServers)
 }
 
-// measured returns the directory of this agent, whose use is counted.
+// measured returns this agent's directory, wrapped to record metrics.
 func (a *Agent) measured() discovery.Directory {
 	if !a.config.Consul.Server {
 		return client{agentDirectory{a}, a.metrics}
@@ -73,7 +78,7 @@ func (a *Agent) measured() discovery.Directory {
 	return server{agentDirectory{a}, a.metrics, &a.blocking, false}
 }
 
-// measureDNS has answers of DNS counted.
+// measureDNS returns o with a hook that records metrics for DNS responses.
 func (a *Agent) measureDNS(o dnsapi.Options) dnsapi.Options {
 	o.Answered = func(reverse bool, began time.Time) {
 		name := "dns.domain_query"
@@ -85,7 +90,7 @@ func (a *Agent) measureDNS(o dnsapi.Options) dnsapi.Options {
 	return o
 }
 
-// keepMeasuring reports values until the agent ends.
+// keepMeasuring reports metrics until the agent stops.
 func (a *Agent) keepMeasuring() {
 	counters := []string{"client.rpc", "client.rpc.failed"}
 	if a.config.Consul.Server {
@@ -118,7 +123,7 @@ func (a *Agent) keepMeasuring() {
 	}
 }
 
-// findServers asks for the servers, to find out whether one answers.
+// findServers checks whether any server is reachable by requesting the server list.
 func (a *Agent) findServers() {
 	ctx, cancel := context.WithTimeout(a.ctx, measurePeriod)
 	defer cancel()
@@ -128,10 +133,11 @@ func (a *Agent) findServers() {
 	}
 }
 
-// measureMember reports the log and the cluster as this server sees them, and what was counted since the last report.
+// measureMember reports this server's view of Raft and the cluster, and the counter increments
+// since the last report.
 func (a *Agent) measureMember(s, before replica.Status) replica.Status {
 	leads := 0.0
-	healthy, tolerance := math.NaN(), math.NaN() // only the leader knows
+	healthy, tolerance := math.NaN(), math.NaN() // known only on the leader
 	if s.Self {
 		leads = 1
 		healthy, tolerance = a.measureHealth()
@@ -164,10 +170,12 @@ func (a *Agent) measureMember(s, before replica.Status) replica.Status {
 	return s
 }
 
-// appended counts the proposals that a leader has appended: its own and those of other members.
+// appended returns the number of proposals that a leader has appended, including forwarded
+// proposals.
 func appended(s replica.Status) uint64 { return s.Counters.Proposals + s.Counters.ForwardedIn }
 
-// measureHealth returns what Autopilot says on the leader: 1 if all servers are healthy, and how many voters can fail.
+// measureHealth returns Autopilot's view on the leader: 1 if all servers are healthy, and the
+// number of voters that can fail.
 func (a *Agent) measureHealth() (healthy, tolerance float64) {
 	own, err := a.ownCore()
 	if err != nil {

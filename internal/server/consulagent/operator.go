@@ -19,8 +19,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// agentOperator answers `consul operator` for the HTTP API: with the own member if that votes, and
-// otherwise through another server.
+// agentOperator serves `consul operator` requests from the HTTP API. It uses the local member if
+// that member is a voter, and another server otherwise.
 type agentOperator struct{ a *Agent }
 
 // Operate implements consulapi.Operator.
@@ -40,7 +40,7 @@ func (o agentOperator) Operate(ctx context.Context, who policy.Principal, r auto
 	return answer, err
 }
 
-// serverOperator answers `consul operator` for other agents, with the own member only.
+// serverOperator serves `consul operator` requests from other agents, using only the local member.
 type serverOperator struct{ a *Agent }
 
 // Operate implements agentapi.Operator.
@@ -52,7 +52,7 @@ func (o serverOperator) Operate(ctx context.Context, who policy.Principal, r aut
 	return o.a.operate(ctx, who, n, r)
 }
 
-var errVerb = fault.New(fault.Unsupported, "this server does not know the operator request").WithHint("upgrade the servers before the client agents")
+var errVerb = fault.New(fault.Unsupported, "this server does not support the operator request").WithHint("upgrade the servers before the client agents")
 
 func (a *Agent) operate(ctx context.Context, who policy.Principal, n *node.Node, r autopilot.Request) (answer autopilot.Answer, err error) {
 	if r.Verb == autopilot.SetConfig {
@@ -60,7 +60,7 @@ func (a *Agent) operate(ctx context.Context, who policy.Principal, n *node.Node,
 		return answer, err
 	}
 	c, err := n.Core().Membership.Autopilot(ctx, who, r.Stale)
-	if errors.Is(err, autopilot.ErrOldLeader) && r.Verb == autopilot.ListPeers { // upgrade scripts ask who leads
+	if errors.Is(err, autopilot.ErrOldLeader) && r.Verb == autopilot.ListPeers { // upgrade scripts need to find the leader
 		c, err = n.Core().Membership.Autopilot(ctx, who, true)
 	}
 	if err == nil && !r.Verb.Reads() {
@@ -93,8 +93,8 @@ func (a *Agent) operate(ctx context.Context, who policy.Principal, n *node.Node,
 	return answer, errVerb
 }
 
-// settled returns the cluster once the leader has heard every voter, or has waited a few seconds for
-// it. Otherwise a change would be refused right after an election.
+// settled returns the cluster once the leader has heard from every voter, or has waited a few
+// seconds. Without this wait, changes would be rejected right after an election.
 func settled(ctx context.Context, who policy.Principal, n *node.Node) (autopilot.Cluster, error) {
 	connecting := func(s autopilot.Server) bool { return s.Voter && !s.Answered && s.Silent < 3*time.Second }
 	for {
@@ -105,7 +105,7 @@ func settled(ctx context.Context, who policy.Principal, n *node.Node) (autopilot
 	}
 }
 
-// chosen returns the member that a request names; 0 if it names none.
+// chosen returns the member that a request specifies, or 0 if it specifies none.
 func chosen(servers []autopilot.Server, nodes map[uint64]autopilot.Node, r autopilot.Request) (uint64, error) {
 	if r.ID == "" && r.Address == "" {
 		return 0, nil
@@ -127,15 +127,17 @@ func (a *Agent) removeServer(ctx context.Context, who policy.Principal, n *node.
 	if err == nil || fault.From(err).Kind != fault.Conflict {
 		return err
 	}
-	// A leader that is removed hands over first, and its successor may not have heard everybody yet.
+	// A leader that is being removed transfers leadership first, and the new leader may not have
+	// heard from every voter yet.
 	if _, err := settled(ctx, who, n); err != nil {
 		return err
 	}
 	return n.Core().Membership.RemoveServer(ctx, who, id)
 }
 
-// removeOwn asks another server to remove n, which loses its connections before an answer of the
-// leader would arrive. A leader hands over first, and so learns if its successor has no Autopilot.
+// removeOwn asks another server to remove n, because n loses its connections before the leader's
+// response would arrive. If n is the leader, it transfers leadership first, which also reveals
+// whether the new leader supports Autopilot.
 func (a *Agent) removeOwn(ctx context.Context, who policy.Principal, n *node.Node) error {
 	c, err := n.Core().Membership.Autopilot(ctx, who, false)
 	if err != nil {
@@ -157,8 +159,8 @@ func (a *Agent) removeOwn(ctx context.Context, who policy.Principal, n *node.Nod
 	return err
 }
 
-// describe returns what gossip and the catalog know about servers. A name alone does not identify a
-// server: a dead member and its replacement may share one.
+// describe returns the gossip and catalog information about servers. A name alone does not identify
+// a server, because a dead member and its replacement may share it.
 func (a *Agent) describe(ctx context.Context, n *node.Node, servers []autopilot.Server) map[uint64]autopilot.Node {
 	members := a.discovery.Load().Agent().Members()
 	nodes := make(map[uint64]autopilot.Node, len(servers))

@@ -6,8 +6,8 @@ import (
 	"sync/atomic"
 )
 
-// peerPort passes the connections of other members to the member that runs at present. The port
-// outlives members, and refuses such connections while there is none.
+// peerPort passes peer connections to the currently running member. The port outlives individual
+// members, and closes incoming connections while no member is running.
 type peerPort struct {
 	from    net.Listener
 	current atomic.Pointer[peerListener]
@@ -21,7 +21,7 @@ func (p *peerPort) serve() error {
 			return err
 		}
 		if l := p.current.Load(); l == nil || !l.take(conn) {
-			_ = conn.Close() // the peer dials again
+			_ = conn.Close() // the peer will redial
 		}
 	}
 }
@@ -36,7 +36,7 @@ func (p *peerPort) listen() net.Listener {
 type peerListener struct {
 	addr      net.Addr
 	conns     chan net.Conn
-	accepting atomic.Bool // its member has started: a recovery may delay that for long
+	accepting atomic.Bool // its member has started, which a recovery can delay for a long time
 	closed    chan struct{}
 	once      sync.Once
 }

@@ -18,7 +18,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
-// This file has the plain files that Consul's operators expect in a data directory.
+// This file handles the unencrypted files that Consul operators expect in a data directory.
 
 const (
 	nodeIDName    = "node-id"
@@ -27,9 +27,9 @@ const (
 	peersInfoName = "peers.info"
 )
 
-const peersInfo = `Create peers.json in this directory only to recover a cluster that has lost
-the majority of its servers for good. Writes that only the lost servers had
-are lost.
+const peersInfo = `Create peers.json in this directory only to recover a cluster that has
+permanently lost the majority of its servers. Any writes that only the lost
+servers had are lost.
 
 1. Stop all remaining servers.
 2. Write the same peers.json on each of them. List only the remaining servers.
@@ -44,13 +44,13 @@ are lost.
    A list of addresses is accepted too: ["10.0.0.1:8300", "10.0.0.2:8300"]
 3. Start them. Each server reads the file once and renames it.
 
-The manual has the details: docs/cluster/consul-recovery.md.
+For details, see docs/cluster/consul-recovery.md.
 `
 
 var uuid = regexp.MustCompile(`^[0-9a-f]{8}-([0-9a-f]{4}-){3}[0-9a-f]{12}$`)
 
-// writePlainFiles writes the file node-id, and on a server the directory raft. Both are for people:
-// the node's ID is a sealed file, and the log is elsewhere.
+// writePlainFiles writes the node-id file and, on a server, the raft directory. Both exist only for
+// operators: the node ID is stored in an encrypted file, and the Raft log is stored elsewhere.
 func (a *Agent) writePlainFiles(context.Context) error {
 	err := writeIfChanged(a.data.Path(nodeIDName), a.config.Consul.NodeID)
 	if a.config.Consul.Server {
@@ -60,7 +60,7 @@ func (a *Agent) writePlainFiles(context.Context) error {
 		err = errors.Join(err, writeIfChanged(a.data.Path(raftName, peersInfoName), peersInfo))
 	}
 	if err != nil {
-		a.log.Warn("a file for operators cannot be written", "error", err, "hint", "give the data directory and all that is in it to the agent's user (chown -R)")
+		a.log.Warn("failed to write the informational files node-id and raft/peers.info", "error", err, "hint", "make the agent's user the owner of the data directory and its contents (chown -R)")
 	}
 	return nil
 }
@@ -72,8 +72,8 @@ func writeIfChanged(path, text string) error {
 	return os.WriteFile(path, []byte(text), 0o600)
 }
 
-// writtenNodeID returns the ID in the file node-id, which an installer or an operator may have
-// written. It is empty if there is none: a crash may have left an empty file.
+// writtenNodeID returns the ID in the node-id file, which an installer or an operator may have
+// written. It returns "" if the file is missing or was left empty by a crash.
 func (a *Agent) writtenNodeID() (string, error) {
 	data, err := userfile.ReadText(a.data.Path(nodeIDName), userfile.MaxSecret)
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -104,7 +104,8 @@ func (l listedServer) String() string {
 	return l.ID + " at " + l.Address
 }
 
-// keysOf returns what identifies a list of servers, in whichever order it was written.
+// keysOf returns a key for each listed server, sorted so that lists can be compared regardless of
+// their order.
 func keysOf(listed []listedServer) (keys []string) {
 	for _, l := range listed {
 		keys = append(keys, cmp.Or(l.ID, l.Address))
@@ -113,7 +114,8 @@ func keysOf(listed []listedServer) (keys []string) {
 	return keys
 }
 
-// parsePeers reads both formats of raft/peers.json: objects with id and address, or addresses.
+// parsePeers parses both formats of raft/peers.json: a list of objects with id and address, or a
+// list of addresses.
 func parsePeers(data []byte) (listed []listedServer, err error) {
 	rest, isList := bytes.CutPrefix(bytes.TrimSpace(data), []byte("["))
 	if !isList {
@@ -130,13 +132,13 @@ func parsePeers(data []byte) (listed []listedServer, err error) {
 		return nil, err
 	}
 	if len(unknown) > 0 {
-		return nil, fmt.Errorf("%s: unknown key: an entry has id, address and non_voter", unknown[0])
+		return nil, fmt.Errorf("%s: unknown key: expected id, address or non_voter", unknown[0])
 	}
 	for _, address := range addresses {
 		listed = append(listed, listedServer{Address: address})
 	}
 	if len(listed) > maxServers {
-		return nil, fmt.Errorf("it lists more than %d servers", maxServers)
+		return nil, fmt.Errorf("the file lists more than %d servers", maxServers)
 	}
 	for i := range listed {
 		l := &listed[i]
@@ -148,20 +150,20 @@ func parsePeers(data []byte) (listed []listedServer, err error) {
 		}
 	}
 	if !slices.ContainsFunc(listed, func(l listedServer) bool { return !l.NonVoter }) {
-		return nil, errors.New("it lists no voting server")
+		return nil, errors.New("the file lists no voting server")
 	}
 	return listed, nil
 }
 
 func (l *listedServer) normalize(withID bool) error {
 	if l.ID = strings.ToLower(strings.TrimSpace(l.ID)); withID && !uuid.MatchString(l.ID) {
-		return fmt.Errorf("id %q is not a node ID: write the content of that server's node-id file", l.ID)
+		return fmt.Errorf("id %q is not a node ID: use the contents of that server's node-id file", l.ID)
 	}
 	if at, err := netip.ParseAddrPort(l.Address); err == nil && at.Port() != 0 && !at.Addr().IsUnspecified() {
 		l.Address = at.String()
 		return nil
 	}
-	// With an id the address is only a place to ask, so a host name will do.
+	// With an ID, the address is used only to contact the server, so a host name is acceptable.
 	host, port, _ := net.SplitHostPort(l.Address)
 	number, err := strconv.ParseUint(port, 10, 16)
 	if !withID || err != nil || number == 0 || !hostName.MatchString(host) {
@@ -177,5 +179,5 @@ func checkListed(listed []listedServer, own contact) error {
 	if slices.ContainsFunc(listed, func(l listedServer) bool { return l.is(own) }) {
 		return nil
 	}
-	return fmt.Errorf("it does not list this server, whose id is %s and whose address is %s", own.NodeID, own.Address)
+	return fmt.Errorf("the file does not list this server, whose id is %s and whose address is %s", own.NodeID, own.Address)
 }

@@ -17,24 +17,24 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// This file recovers a cluster that has lost its majority, with raft/peers.json or
-// -force-new-cluster. It asks the other servers; node forces the member.
+// This file recovers a cluster that has lost its majority, using raft/peers.json or
+// -force-new-cluster. It queries the other servers, and package node then forces the new cluster.
 
-// recovery is what an operator has asked for at this start.
+// recovery is the recovery that an operator requested at this start.
 type recovery struct {
-	listed  []listedServer // of raft/peers.json; nil: only the flag asks
-	refused bool           // a quorum has answered
+	listed  []listedServer // from raft/peers.json; nil if only the flag is set
+	refused bool           // a quorum is still running
 }
 
 var (
-	errPeersFile    = fault.New(fault.Invalid, "raft/peers.json cannot be used, and nothing was changed")
-	errOthersAnswer = fault.New(fault.Conflict, "-force-new-cluster is refused: another member of the cluster answers")
+	errPeersFile    = fault.New(fault.Invalid, "cannot use raft/peers.json; nothing was changed")
+	errOthersAnswer = fault.New(fault.Conflict, "-force-new-cluster is refused: another member of the cluster is running")
 )
 
 func (a *Agent) peersPath() string { return a.data.Path(raftName, peersName) }
 
-// openRecovery reads raft/peers.json, and sets a.recovery if the start of the member has to wait
-// for the answers of other servers.
+// openRecovery reads raft/peers.json, and sets a.recovery if the member must wait for responses
+// from other servers before it starts.
 func (a *Agent) openRecovery() error {
 	data, err := userfile.ReadText(a.peersPath(), userfile.MaxSecret)
 	var listed []listedServer
@@ -47,11 +47,11 @@ func (a *Agent) openRecovery() error {
 		}
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
-		return fault.Advise(fmt.Errorf("%w: %w", errPeersFile, err), errPeersFile.WithHint("correct or remove the file; %s beside it describes the format", peersInfoName))
+		return fault.Advise(fmt.Errorf("%w: %w", errPeersFile, err), errPeersFile.WithHint("correct or remove the file; %s in the same directory describes the format", peersInfoName))
 	}
 	switch {
 	case listed != nil && a.data.Fresh():
-		a.log.Warn("raft/peers.json is ignored: this server has no data to recover", "hint", "it joins the recovered cluster as a new server; if it should have data, check data_dir")
+		a.log.Warn("ignoring raft/peers.json: this server has no data to recover", "hint", "it will join the recovered cluster as a new server; if it should have data, check data_dir")
 		if listed[0].ID != "" { // only a recovery lists node IDs; old installers write addresses before the first start
 			if err := a.remember(past{Seen: true}); err != nil {
 				return err
@@ -64,20 +64,21 @@ func (a *Agent) openRecovery() error {
 	own := a.contact()
 	for _, l := range listed {
 		if l.NonVoter {
-			a.log.Warn("non_voter in raft/peers.json has no effect: every server gets a vote once it is stable", "server", l.String())
+			a.log.Warn("non_voter in raft/peers.json has no effect: every server becomes a voter once it is stable", "server", l.String())
 		}
 		if l.is(own) && l.Address != own.Address {
-			a.log.Warn("raft/peers.json has another address for this server, which uses the one of its configuration", "listed", l.Address, "address", own.Address)
+			a.log.Warn("raft/peers.json lists a different address for this server; using the configured address", "listed", l.Address, "address", own.Address)
 		}
 	}
 	a.recovery = &recovery{listed: listed}
-	// Until the member is open, other servers must not take this one for a survivor without data.
+	// Until the member is open, other servers must not mistake this server for a survivor without
+	// data.
 	a.opening.Store(true)
 	return nil
 }
 
-// startRecovered starts the existing member after the recovery is decided. The file is renamed last:
-// if a crash comes before, the next start finds nothing left to force.
+// startRecovered starts the existing member once the recovery is decided. The file is renamed last.
+// That is safe, because after a crash the next start finds nothing left to force.
 func (a *Agent) startRecovered() error {
 	err := a.startMember(a.ctx, nil)
 	if err != nil {
@@ -94,7 +95,8 @@ func (a *Agent) startRecovered() error {
 	return a.retirePeersFile("applied")
 }
 
-// retirePeersFile renames raft/peers.json durably, so that it is read only once.
+// retirePeersFile renames raft/peers.json and syncs the directory, so that the file is read only
+// once.
 func (a *Agent) retirePeersFile(outcome string) error {
 	to := a.peersPath() + "." + outcome
 	err := os.Rename(a.peersPath(), to)
@@ -103,13 +105,13 @@ func (a *Agent) retirePeersFile(outcome string) error {
 	}
 	if err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return fault.Advise(fmt.Errorf("raft/peers.json was %s, but cannot be renamed: %w", outcome, err),
-			fault.New(fault.Denied, "raft/peers.json cannot be renamed").WithHint("remove %s, and start the server again", a.peersPath()))
+			fault.New(fault.Denied, "raft/peers.json cannot be renamed").WithHint("remove %s and restart the server", a.peersPath()))
 	}
-	a.log.Info("renamed raft/peers.json, which is read only once", "to", to)
+	a.log.Info("renamed raft/peers.json so that it is not read again", "to", to)
 	return nil
 }
 
-// recover implements node.Borrowed.Recover.
+// recover implements node.AgentResources.Recover.
 func (a *Agent) recover(ctx context.Context, m node.Survivor) (alone bool, err error) {
 	if a.recovery.listed == nil && !m.Flag {
 		return false, nil
@@ -135,7 +137,7 @@ func (a *Agent) recover(ctx context.Context, m node.Survivor) (alone bool, err e
 	listed := slices.DeleteFunc(slices.Clone(a.recovery.listed), func(l listedServer) bool { return l.is(own.contact) })
 	for said := ""; ; {
 		others := a.surveySurvivors(ctx, own, m.Members)
-		if ctx.Err() != nil { // no server was asked
+		if ctx.Err() != nil { // the survey was canceled
 			return false, context.Cause(ctx)
 		}
 		switch v, why := decideRecovery(own, m.Members, listed, others); v {
@@ -143,35 +145,37 @@ func (a *Agent) recover(ctx context.Context, m node.Survivor) (alone bool, err e
 			a.log.Warn("recovering the cluster with raft/peers.json", "reason", why)
 			return true, nil
 		case follow:
-			a.log.Info("raft/peers.json has done its work", "reason", why)
+			a.log.Info("the recovery with raft/peers.json is complete", "reason", why)
 			return false, node.ErrRemoved
 		case refuse:
-			a.log.Error("raft/peers.json is refused while a quorum answers: this server starts as usual", "reason", why, "hint",
-				"remove a lost server with `holdfast consul operator raft remove-peer`. To recover anyway, stop all servers first, and then write the file on each survivor")
+			a.log.Error("raft/peers.json is refused because a quorum is running; starting this server normally", "reason", why, "hint",
+				"remove a lost server with `holdfast consul operator raft remove-peer`. To recover anyway, stop all servers first, and then write the file on each surviving server")
 			a.recovery.refused = true
 			return false, nil
 		case undecided:
 			if why != said {
 				said = why
-				a.log.Warn("the recovery with raft/peers.json waits", "reason", why)
+				a.log.Warn("the recovery with raft/peers.json is waiting", "reason", why)
 			}
 		}
 		wait.For(ctx, 500*time.Millisecond)
 	}
 }
 
-// refuseWhileOthersAnswer is the rule of -force-new-cluster, as in the other modes.
+// refuseWhileOthersAnswer rejects -force-new-cluster while another member is running, as the other
+// modes do.
 func (a *Agent) refuseWhileOthersAnswer(ctx context.Context, own standing, members []state.Member) error {
 	for _, s := range a.surveySurvivors(ctx, own, members) {
 		if memberOf(own.Cluster, members, s) != 0 {
-			return errOthersAnswer.WithHint("it is %s. While a majority of the servers is left, or another server was forced already, start this one without the flag. "+
-				"If the majority is lost for good, stop every other server first, or list the survivors in raft/peers.json", s.contact)
+			return errOthersAnswer.WithHint("the running server is %s. If a majority of the servers remains, or another server was already forced, start this server without the flag. "+
+				"If the majority is permanently lost, first stop all other servers, or list the surviving servers in raft/peers.json", s.contact)
 		}
 	}
 	return context.Cause(ctx)
 }
 
-// surveySurvivors asks wherever a server may be: in gossip, in the list of members and in the file.
+// surveySurvivors queries every known server address from gossip, the member list and
+// raft/peers.json.
 func (a *Agent) surveySurvivors(ctx context.Context, own standing, members []state.Member) []standing {
 	servers := a.serversSeen()
 	for _, m := range members {

@@ -172,7 +172,7 @@ func TestNeverBootstrapsAgain(t *testing.T) {
 	s.stop(false, fresh, old)
 	fresh.c.Consul.Retry = nil
 	s.start(fresh)
-	fresh.m.logs("this server has seen a cluster")
+	fresh.m.logs("this server has already seen a cluster")
 	s.stop(false, fresh)
 	s.introduce()
 	s.start(s.runs...)
@@ -192,7 +192,7 @@ func TestAllLeaveAndReturn(t *testing.T) {
 	s.runs[0].c.Consul.Bootstrap = true
 	for range 2 { // a start that no cluster admits sets nothing aside
 		s.start(s.runs[:2]...)
-		s.runs[0].m.logs("never bootstraps another one")
+		s.runs[0].m.logs("will not bootstrap a new cluster")
 		s.stop(false, s.runs...)
 	}
 	s.start(s.runs...)
@@ -238,7 +238,7 @@ func TestPeersFile(t *testing.T) {
 	writePeers(t, lagging)
 	s.put(newest, "a")
 	s.start(lagging)
-	lagging.m.logs("refused while a quorum answers")
+	lagging.m.logs("refused because a quorum is running")
 	s.form("a", s.runs...)
 
 	s.stop(false, lagging)
@@ -279,7 +279,7 @@ func TestForceFlag(t *testing.T) {
 	own.Consul = &agent
 	a, err := consulagent.Start(t.Context(), &own, (&member{t: t}).env(), consulagent.Hooks{})
 	check(t, err)
-	if err := a.Wait(); err == nil || !strings.Contains(err.Error(), "another member of the cluster answers") {
+	if err := a.Wait(); err == nil || !strings.Contains(err.Error(), "another member of the cluster is running") {
 		t.Fatalf("beside running servers: %v", err)
 	}
 	s.stop(false, s.runs...)
@@ -289,6 +289,6 @@ func TestForceFlag(t *testing.T) {
 	s.form("b", s.runs...)
 	s.stop(false, sole)
 	s.start(sole)
-	sole.m.logs("has done its work")
+	sole.m.logs("was applied at an earlier start")
 	s.form("b", s.runs...)
 }

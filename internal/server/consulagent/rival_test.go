@@ -37,7 +37,7 @@ func TestForcedAfterRemoval(t *testing.T) {
 			kept = s.runs
 			return true
 		}
-		return strings.Contains(kept[0].m.log.String(), "servers of another cluster") && strings.Contains(kept[1].m.log.String(), "servers of another cluster")
+		return strings.Contains(kept[0].m.log.String(), "servers from another cluster") && strings.Contains(kept[1].m.log.String(), "servers from another cluster")
 	})
 	s.form("b", kept...)
 }
@@ -55,7 +55,7 @@ func TestPeersFileWithoutData(t *testing.T) {
 	r.c.Consul.Expect, r.c.Consul.Bootstrap = 0, true
 	for range 2 { // the second start has no file
 		s.start(r)
-		r.m.logs("never bootstraps another one")
+		r.m.logs("will not bootstrap a new cluster")
 		s.stop(false, r)
 	}
 }

@@ -11,17 +11,19 @@ import (
 	"holdfast.dev/holdfast/internal/server/discovery"
 )
 
-// connectRootName is the sealed file with the root certificate of a server that has no CA file.
+// connectRootName names the encrypted file that stores the root certificate of a server without a
+// CA file.
 const connectRootName = "connect-root"
 
-// connectKeyName is the sealed file with its key.
+// connectKeyName names the encrypted file that stores the key of that root.
 const connectKeyName = "connect-key"
 
-// connectLife is how long that certificate is valid.
+// connectLife is the lifetime of that root certificate.
 const connectLife = 10 * 365 * 24 * time.Hour
 
-// roots returns the certificates for connect/ca/roots. They are the CA certificates with which agents verify each other. Without TLS it is a
-// root that this server has created for this purpose, because clients wait for one. It never issues certificates.
+// roots returns the certificates for connect/ca/roots, which are the CA certificates that agents
+// use to verify each other. Without TLS it returns a placeholder root that this server created,
+// because clients wait until there is a root. The placeholder never issues certificates.
 func (a *Agent) roots(context.Context) (consulapi.Roots, error) {
 	out := consulapi.Roots{Index: 1}
 	var cluster uint64
@@ -38,13 +40,13 @@ func (a *Agent) roots(context.Context) (consulapi.Roots, error) {
 		return out, err
 	}
 	if !ok {
-		return out, errors.New("this agent knows no CA")
+		return out, errors.New("this agent has no CA certificate")
 	}
 	out.Certificates, err = certs.ParseCertificates(data)
 	return out, err
 }
 
-// ensureRoot creates the root certificate of a server without a CA file, unless it exists.
+// ensureRoot creates the root certificate of a server without a CA file, if it does not exist yet.
 func (a *Agent) ensureRoot(context.Context) error {
 	c := a.config.Consul
 	if !c.Server || !c.Connect || a.rpc != nil {

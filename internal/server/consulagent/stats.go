@@ -9,8 +9,8 @@ import (
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
-// addStats adds what this agent knows of its role and its log to the Stats of agent/self, which
-// `consul info` prints. It asks no other agent.
+// addStats adds this agent's role and Raft status to the Stats in agent/self, which `consul info`
+// prints. It uses only local information.
 func (a *Agent) addStats(stats map[string]map[string]string) {
 	consul := stats["consul"]
 	consul["acl"] = "disabled"
@@ -26,7 +26,7 @@ func (a *Agent) addStats(stats map[string]map[string]string) {
 	if n := a.member.Load(); n != nil {
 		a.describeLog(n, raft)
 	}
-	consul["leader"] = strconv.FormatBool(raft["state"] == "Leader") // a name could be that of a former member
+	consul["leader"] = strconv.FormatBool(raft["state"] == "Leader") // not by name, which a previous member may share
 	stats["raft"] = raft
 }
 

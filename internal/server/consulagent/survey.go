@@ -19,56 +19,58 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// This file asks servers where they stand. Gossip only supplies addresses. Every decision rests on
-// answers over the RPC, which verifies the certificate of the answering server. The call changes
-// nothing on that server. Its format is in docs/formats/agent-rpc.md.
+// This file queries servers for their membership status. Gossip only supplies addresses. Every
+// decision is based on RPC responses, because the RPC verifies the responding server's certificate.
+// The call has no side effects on that server. Its format is described in
+// docs/formats/agent-rpc.md.
 
-// maxServers bounds the lists in an answer, and the servers that one survey asks.
+// maxServers limits the lists in a response and the number of servers that one survey queries.
 const maxServers = 64
 
-// contact is a server as gossip or another server describes it.
+// contact identifies a server, as described by gossip or by another server.
 type contact struct {
 	Name    string `json:"name"`
 	NodeID  string `json:"nodeID"`
-	Address string `json:"address"`          // of its RPC
+	Address string `json:"address"`          // RPC address
 	Expect  int    `json:"expect,omitempty"` // bootstrap_expect; 1 for bootstrap
 }
 
 func (c contact) String() string { return fmt.Sprintf("%q (%s)", c.Name, c.Address) }
 
-// identity names a member of a cluster. It is the question of a survey; zero: the server has none.
+// identity identifies a member of a cluster, and is the request body of a survey. It is zero if the
+// server has no member.
 type identity struct {
 	Cluster uint64 `json:"cluster,string,omitempty"`
 	Member  uint64 `json:"member,string,omitempty"`
 }
 
-// standing is what a server says about itself. New versions only add fields.
+// standing is a server's report on its own status. New versions only add fields.
 type standing struct {
 	contact
-	Level uint32 `json:"level"` // the highest feature level that it knows
+	Level uint32 `json:"level"` // the highest feature level that it supports
 
-	// While it has no member.
-	Seen bool      `json:"seen,omitempty"` // it has seen a cluster, and never bootstraps one
+	// Set while the server has no member.
+	Seen bool      `json:"seen,omitempty"` // it has seen a cluster, and will never bootstrap
 	Plan *plan     `json:"plan,omitempty"` // the only cluster that it agrees to bootstrap
-	Sees []contact `json:"sees,omitempty"` // the servers whose answers it waits for
+	Sees []contact `json:"sees,omitempty"` // the servers whose responses it is waiting for
 
-	// While it has one.
+	// Set while the server has a member.
 	identity
 	Epoch      uint64   `json:"epoch,omitempty"`
-	Term       uint64   `json:"term,string,omitempty"`  // of its last entry
-	Index      uint64   `json:"index,string,omitempty"` // of its last entry; 0: it has no data
+	Term       uint64   `json:"term,string,omitempty"`  // term of its last entry
+	Index      uint64   `json:"index,string,omitempty"` // index of its last entry; 0 if it has no data
 	Leader     bool     `json:"leader,omitempty"`       // it knows a leader
-	Dismissed  bool     `json:"dismissed,omitempty"`    // the member of the question was removed from this cluster
-	Recovering []string `json:"recovering,omitempty"`   // its member is stopped until these servers have answered
+	Dismissed  bool     `json:"dismissed,omitempty"`    // the requesting member was removed from this cluster
+	Recovering []string `json:"recovering,omitempty"`   // its member stays stopped until these servers respond
 
-	at      string // the address at which it has answered
-	earlier bool   // it runs a release without this call: only its contact, Leader and joined are known
-	joined  bool   // that release says that it belongs to a cluster
+	at      string // the address at which it responded
+	earlier bool   // its release lacks this call; only contact, Leader and joined are known
+	joined  bool   // that earlier release reports that it belongs to a cluster
 }
 
 func (s standing) belongs() bool { return s.Cluster != 0 || s.joined }
 
-var errBadStanding = errors.New("not the answer of a server")
+var errBadStanding = errors.New("invalid server status response")
 
 func decodeStanding(data []byte) (s standing, err error) {
 	if err := json.Unmarshal(data, &s); err != nil {
@@ -95,10 +97,10 @@ func decodeIdentity(data []byte) (id identity, err error) {
 	return id, nil
 }
 
-// serveStanding answers the survey of another server.
+// serveStanding handles a survey request from another server.
 func (a *Agent) serveStanding(who policy.Principal, question []byte) ([]byte, error) {
 	if !who.OpenWhenAuthOff() {
-		return nil, fault.New(fault.Denied, "only servers may ask this")
+		return nil, fault.New(fault.Denied, "only servers may make this request")
 	}
 	if a.opening.Load() {
 		return nil, fault.New(fault.Unavailable, "this server is starting")
@@ -110,8 +112,8 @@ func (a *Agent) serveStanding(who policy.Principal, question []byte) ([]byte, er
 	return json.Marshal(a.standing(asker))
 }
 
-// standing describes this server. It reads the member last: a plan or a recovery is cleared only
-// after its member has started, so no answer lacks both.
+// standing describes this server. It reads the member last, because a plan or a recovery is cleared
+// only after its member has started. That order ensures that a response never lacks both.
 func (a *Agent) standing(asker identity) standing {
 	if s := a.recovering.Load(); s != nil {
 		return *s
@@ -139,20 +141,21 @@ func (a *Agent) contact() contact {
 	return own
 }
 
-// contactOf returns the contact of a gossip member; ok is false if the member is not a server.
+// contactOf returns the contact of a gossip member. The ok result is false if the member is not a
+// server.
 func contactOf(m agent.Member) (c contact, ok bool) {
 	port, err := strconv.ParseUint(m.Tags["port"], 10, 16)
 	if err != nil || m.Tags["role"] != "consul" {
 		return c, false
 	}
-	expect, _ := strconv.Atoi(m.Tags["expect"]) // without the tag: none
+	expect, _ := strconv.Atoi(m.Tags["expect"]) // 0 if the tag is missing
 	return contact{Name: m.Name, NodeID: m.Tags["id"], Address: net.JoinHostPort(m.Addr, strconv.FormatUint(port, 10)), Expect: max(expect, 0)}, true
 }
 
-// claims holds the newest addresses that servers have claimed in gossip. Gossip itself keeps the
-// previous address of a name for half a minute after that address has failed.
+// claims holds the most recent addresses that servers have announced in gossip. Gossip itself keeps
+// a name's previous address for 30 seconds after that address has failed.
 type claims struct {
-	mu     sync.Mutex // a leaf
+	mu     sync.Mutex // leaf lock
 	recent []claim    // oldest first
 }
 
@@ -161,7 +164,7 @@ type claim struct {
 	at time.Time
 }
 
-// claimLife is how long a claim counts. By then gossip has accepted a true one.
+// claimLife is how long a claim is kept. By then, gossip has accepted any genuine claim.
 const claimLife = 5 * time.Minute
 
 func (c *claims) note(m agent.Member, now time.Time) {
@@ -186,8 +189,8 @@ func (c *claims) list(now time.Time) (out []contact) {
 	return out
 }
 
-// survey asks servers at the same time and returns one answer for each other server that answers.
-// It asks every address once, and never this server's own.
+// survey queries servers concurrently and returns one response for each other server that responds.
+// It queries each address once, and skips this server's own address.
 func (a *Agent) survey(ctx context.Context, own identity, servers []contact) []standing {
 	asked := map[string]bool{a.contact().Address: true}
 	answers := make([]*standing, len(servers))
@@ -200,7 +203,7 @@ func (a *Agent) survey(ctx context.Context, own identity, servers []contact) []s
 		asking.Go(func() {
 			s, err := a.askStanding(ctx, own, c)
 			if err != nil {
-				a.log.Debug("a server does not answer", "server", c.Name, "address", c.Address, "error", err, "hint", fault.From(err).Hint)
+				a.log.Debug("a server did not respond", "server", c.Name, "address", c.Address, "error", err, "hint", fault.From(err).Hint)
 				return
 			}
 			s.at = c.Address
@@ -217,7 +220,8 @@ func (a *Agent) survey(ctx context.Context, own identity, servers []contact) []s
 	return out
 }
 
-// addAnswers appends the answers of servers that have not answered at another address.
+// addAnswers appends the responses in more, skipping servers that have already responded at another
+// address.
 func addAnswers(list []standing, more ...standing) []standing {
 	for _, s := range more {
 		if s.NodeID == "" || !slices.ContainsFunc(list, func(x standing) bool { return x.NodeID == s.NodeID }) {

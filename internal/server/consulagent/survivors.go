@@ -8,64 +8,65 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// This file decides what a server does with raft/peers.json. It is pure.
+// This file decides what a server does with raft/peers.json. It has no side effects.
 //
-// The logs of the survivors differ, so they cannot all be forced. They wait for each other, the one
-// with the newest log continues alone, and the others join it as new members.
+// The survivors' logs differ, so only one of them can be forced. The survivors wait for each other,
+// the server with the newest log continues alone, and the others join it as new members.
 
 // verdict is the outcome for one server.
 type verdict int
 
 const (
-	undecided verdict = iota // ask again
-	goOnAlone                // force this member
+	undecided verdict = iota // survey again
+	goOnAlone                // force a new cluster from this member
 	follow                   // another survivor was forced: join it
-	refuse                   // a quorum answers: start as without the file
+	refuse                   // a quorum is running: ignore the file and start normally
 )
 
-// decideRecovery returns the verdict for the stopped member own, and its reason. members are those
-// that own knows; listed are the servers of its file, without own.
+// decideRecovery returns the verdict for the stopped member own, and the reason for it. The members
+// argument is its member list, and listed contains the other servers in its raft/peers.json.
 func decideRecovery(own standing, members []state.Member, listed []listedServer, others []standing) (verdict, string) {
 	peers := slices.DeleteFunc(slices.Clone(others), func(s standing) bool { return memberOf(own.Cluster, members, s) == 0 })
 	if i := slices.IndexFunc(peers, func(s standing) bool { return s.Epoch > own.Epoch && s.Recovering == nil }); i >= 0 {
-		return follow, fmt.Sprintf("the cluster was recovered with the data of the server %s", peers[i].contact)
+		return follow, fmt.Sprintf("the cluster was recovered with the data of server %s", peers[i].contact)
 	}
 	if why := quorumAnswers(own, members, peers); why != "" {
 		return refuse, why
 	}
 	for _, s := range peers {
 		if s.Recovering != nil && !slices.Equal(s.Recovering, own.Recovering) {
-			return undecided, fmt.Sprintf("the server %s recovers with another list of servers: put the same file on all survivors, and start them again", s.contact)
+			return undecided, fmt.Sprintf("the server %s is recovering with a different list of servers: put the same file on all surviving servers and restart them", s.contact)
 		}
 	}
 	best := own
 	for _, l := range listed {
 		i := slices.IndexFunc(others, func(s standing) bool { return l.is(s.contact) })
 		if i < 0 {
-			return undecided, fmt.Sprintf("the server %s does not answer, and may have newer data: start it with the same file. If it is lost or its id is wrong, correct the file and start again", l)
+			return undecided, fmt.Sprintf("the server %s is unreachable and may have newer data: start it with the same file. If it is lost or its id is wrong, correct the file and restart", l)
 		}
 		switch s := others[i]; {
 		case s.earlier && s.joined:
 			return undecided, fmt.Sprintf("the server %s runs an earlier release, which cannot take part in a recovery: upgrade it", s.contact)
 		case s.belongs() && s.Cluster != own.Cluster:
-			return undecided, fmt.Sprintf("the server %s belongs to another cluster: remove it from the file and start again", s.contact)
+			return undecided, fmt.Sprintf("the server %s belongs to another cluster: remove it from the file and restart", s.contact)
 		case newer(s, best):
 			best = s
 		}
 	}
 	switch {
 	case best.Index == 0:
-		return undecided, "none of the listed servers has data as a member: list a server that had not left or been removed, or restore a backup"
+		return undecided, "none of the listed servers has a member's data: list a server that has not left or been removed, or restore a backup"
 	case best.NodeID == own.NodeID:
 		return goOnAlone, "this server has the newest data of the listed servers"
 	case best.Recovering == nil:
-		return undecided, fmt.Sprintf("the server %s has newer data: stop it, give it the same file and start it again", best.contact)
+		return undecided, fmt.Sprintf("the server %s has newer data: stop it, give it the same file and restart it", best.contact)
 	}
 	return undecided, fmt.Sprintf("waiting for the server %s, which has the newest data", best.contact)
 }
 
-// quorumAnswers says why the cluster needs no recovery; empty: it does. Stopped members count only
-// beside a running voter: if all survivors have the file, it is meant.
+// quorumAnswers explains why the cluster needs no recovery, or returns "" if it does. Stopped
+// members count toward the quorum only if some voter is running, because a file on every survivor
+// shows that the recovery is intended.
 func quorumAnswers(own standing, members []state.Member, peers []standing) string {
 	if i := slices.IndexFunc(peers, func(s standing) bool { return s.Leader }); i >= 0 {
 		return fmt.Sprintf("the server %s has a leader", peers[i].contact)
@@ -83,7 +84,7 @@ func quorumAnswers(own standing, members []state.Member, peers []standing) strin
 		running = running || i >= 0 && peers[i].Recovering == nil
 	}
 	if running && answering > voters/2 {
-		return fmt.Sprintf("%d of %d voters answer, which is a quorum", answering, voters)
+		return fmt.Sprintf("%d of %d voters are reachable, which is a quorum", answering, voters)
 	}
 	return ""
 }

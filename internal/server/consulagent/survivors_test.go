@@ -33,7 +33,7 @@ func TestDecideRecovery(t *testing.T) {
 		why    string
 	}{
 		"the only survivor":            {own, 3, nil, nil, goOnAlone, ""},
-		"a survivor is missing":        {own, 5, []int{1}, nil, undecided, "does not answer"},
+		"a survivor is missing":        {own, 5, []int{1}, nil, undecided, "is unreachable"},
 		"the other lags":               {own, 5, []int{1}, list{stopped(1, 5, 99)}, goOnAlone, ""},
 		"this one lags":                {own, 5, []int{3}, list{stopped(3, 5, 101)}, undecided, "has the newest data"},
 		"a longer log of an old term":  {own, 5, []int{1}, list{stopped(1, 4, 500)}, goOnAlone, ""},
@@ -51,8 +51,8 @@ func TestDecideRecovery(t *testing.T) {
 		"an old release is listed":     {own, 5, []int{1}, list{earlier}, undecided, "earlier release"},
 		"newer data without the file":  {own, 5, []int{1}, list{running(1, 5, 101)}, undecided, "give it the same file"},
 		"equal data without the file":  {own, 5, []int{1}, list{running(1, 5, 100)}, goOnAlone, ""},
-		"the files differ":             {own, 5, nil, list{stopped(1, 5, 1).with(func(s *standing) { s.Recovering = []string{"other"} })}, undecided, "another list"},
-		"this one had left":            {stopped(2, 0, 0), 3, nil, nil, undecided, "none of the listed servers has data"},
+		"the files differ":             {own, 5, nil, list{stopped(1, 5, 1).with(func(s *standing) { s.Recovering = []string{"other"} })}, undecided, "a different list"},
+		"this one had left":            {stopped(2, 0, 0), 3, nil, nil, undecided, "none of the listed servers has a member's data"},
 	} {
 		var members []state.Member
 		for n := 1; n <= c.voters; n++ {

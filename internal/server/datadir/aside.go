@@ -17,26 +17,28 @@ import (
 
 const (
 	asidePrefix = "replaced-"
-	// movingName is the subdirectory into which a member's files move. Once it exists, the move is
-	// finished even after a crash: by the next Open or SetAside.
+	// movingName is the subdirectory that a member's files are moved into. Once it exists, the move
+	// always completes: after a crash, the next Open or SetAside finishes it.
 	movingName = asidePrefix + "partly"
-	// reservedName is a file that keeps a directory without a member from becoming a new cluster.
+	// reservedName is a marker file that prevents a new cluster from being created in a directory
+	// without a member.
 	reservedName = "RESERVED"
 )
 
-var errReserved = fault.New(fault.Conflict, "this data directory is reserved for existing data, so no empty cluster is created in it")
+var errReserved = fault.New(fault.Conflict, "cannot create an empty cluster in a data directory that is reserved for existing data")
 
-// IsSetAside reports whether dir has a name that SetAside gives.
+// IsSetAside reports whether dir has a name of the form that SetAside uses.
 func IsSetAside(dir string) bool {
 	name := filepath.Base(dir)
 	return strings.HasPrefix(name, asidePrefix) || strings.Contains(name, "."+asidePrefix)
 }
 
-// SetAside moves the member or standby in dir to DIR.replaced-TIME and returns that path. If dir
-// is a mount point, its parent is not writable, or it also contains other files such as the sealing
-// key, the data moves to DIR/replaced-TIME instead. Nothing is deleted. Both directories have the
-// keyring afterwards, so the same keys and recovery codes open them. dir is reserved afterwards:
-// see Dir.Reserve.
+// SetAside moves the member or standby in dir to DIR.replaced-TIME and returns that path. The data
+// is moved to DIR/replaced-TIME instead if dir is a mount point, if its parent is not writable, or
+// if it contains other files such as the KEK.
+//
+// Nothing is deleted. Both directories keep the keyring, so the same keys and recovery codes unlock
+// them. Afterwards dir is reserved; see Dir.Reserve.
 func SetAside(dir string, now time.Time) (aside string, err error) {
 	if dir, err = filepath.Abs(dir); err != nil {
 		return "", err
@@ -46,14 +48,14 @@ func SetAside(dir string, now time.Time) (aside string, err error) {
 		return "", adviseAccess(fmt.Errorf("data directory: %w", err), dir)
 	}
 	if err != nil {
-		return "", ErrLocked.WithHint("a running member, a standby or `holdfast debug` has %s open: stop it first (%v)", dir, err)
+		return "", ErrLocked.WithHint("%s is open in a running member, a standby or `holdfast debug`: stop that process first (%v)", dir, err)
 	}
 	defer func() { err = errors.Join(err, lock.Close()) }()
 	return moveAside(resolved(dir), now)
 }
 
-// SetAside is like the function SetAside, for a directory that is open. Its log and state must be
-// closed. The directory is fresh afterwards.
+// SetAside is like the package-level SetAside, but for an open directory. Its log and state must be
+// closed. Afterwards, Fresh returns true.
 func (d *Dir) SetAside(now time.Time) (aside string, err error) {
 	if aside, err = moveAside(resolved(d.dir), now); err != nil {
 		return aside, err
@@ -76,7 +78,7 @@ func moveAside(dir string, now time.Time) (string, error) {
 		return "", err
 	}
 	var moved []string
-	shared := false // with files that are not Holdfast's
+	shared := false // the directory also has unrelated files
 	for _, name := range slices.Sorted(slices.Values(names)) {
 		switch {
 		case slices.Contains([]string{lockName, keyringName, SocketName, reservedName, movingName}, name):
@@ -108,8 +110,8 @@ func moveAside(dir string, now time.Time) (string, error) {
 }
 
 func errUnmovable(err error, dir, name string) error {
-	return fault.Advise(err, fault.New(fault.Conflict, "the previous data cannot be set aside").
-		WithHint("%s cannot be renamed, perhaps because it is a mount point. Use an empty directory in place of %s", filepath.Join(dir, name), dir))
+	return fault.Advise(err, fault.New(fault.Conflict, "cannot move the previous data aside").
+		WithHint("%s cannot be renamed, possibly because it is a mount point. Use an empty directory instead of %s", filepath.Join(dir, name), dir))
 }
 
 // moveBack undoes a move that cannot be finished.
@@ -122,7 +124,7 @@ func moveBack(dir string, names []string) error {
 	return errors.Join(os.Remove(filepath.Join(dir, movingName)), syncDir(dir))
 }
 
-// finishAside finishes a move that a crash has interrupted.
+// finishAside finishes a move that was interrupted by a crash.
 func (d *Dir) finishAside() error {
 	info, err := d.env.FS.Stat(d.Path(movingName))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -133,13 +135,13 @@ func (d *Dir) finishAside() error {
 	}
 	aside, err := moveAside(resolved(d.dir), info.ModTime())
 	if err == nil {
-		d.env.Log.Warn("finished setting the previous data aside, which was interrupted", "path", aside)
+		d.env.Log.Warn("finished an interrupted move of the previous data", "path", aside)
 	}
 	return err
 }
 
-// Reserve notes that the directory is about to receive data that exists already. From then on, and
-// after a crash too, RefuseReserved fails until the directory has a member.
+// Reserve records that the directory is about to receive existing data. From then on, even after a
+// crash, RefuseReserved fails until the directory has a member.
 func (d *Dir) Reserve() error { return reserve(d.env.FS, d.dir) }
 
 func reserve(fsys vfs.FS, dir string) error {
@@ -158,7 +160,7 @@ func reserve(fsys vfs.FS, dir string) error {
 }
 
 // RefuseReserved returns an error if the directory is reserved. Call it before creating an empty
-// cluster. instead tells the operator how the directory gets its data.
+// cluster. The instead argument is a hint that tells the operator how to populate the directory.
 func (d *Dir) RefuseReserved(instead string) error {
 	if reserved, err := d.exists(reservedName); err != nil || !reserved {
 		return err
@@ -166,7 +168,7 @@ func (d *Dir) RefuseReserved(instead string) error {
 	return errReserved.WithHint("%s. To create an empty cluster, remove the file %s", instead, d.Path(reservedName))
 }
 
-// Release ends the reservation, because the directory has a member.
+// Release removes the reservation once the directory has a member.
 func (d *Dir) Release() error {
 	if reserved, err := d.exists(reservedName); err != nil || !reserved {
 		return err
@@ -187,7 +189,7 @@ func unusedPath(path string) string {
 
 func copyKeyring(from, to string) error { return copyFile(from, to, keyringName) }
 
-// copyFile copies a small file durably from one directory to another.
+// copyFile copies a small file from one directory to another and syncs it.
 func copyFile(from, to, name string) error {
 	data, err := os.ReadFile(filepath.Join(from, name))
 	if err != nil {

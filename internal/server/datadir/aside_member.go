@@ -11,17 +11,17 @@ import (
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
-// MemberName is the file in SealedFiles that says who the directory's member is.
+// MemberName is the file in SealedFiles that identifies the directory's member.
 const MemberName = "member"
 
-// SetAsideMember is like Dir.SetAside for a directory that outlives its member, as that of a Consul
-// agent does: the small sealed files are copied instead of moved, and stay in use. It does nothing if
-// the directory has no member.
+// SetAsideMember is like Dir.SetAside, but for a directory that outlives its member, such as a
+// Consul agent's. The small encrypted files are copied instead of moved, and remain in use. It does
+// nothing if the directory has no member.
 func (d *Dir) SetAsideMember(now time.Time) error {
 	if member, err := replica.Exists(d.env.FS, d.dir); err != nil || !member {
 		return err
 	}
-	// The move begins with the rename, so that it never finds an incomplete copy.
+	// Stage the copy under a temporary name, so that a resumed move never sees an incomplete copy.
 	staging := d.Path(movingName + ".tmp")
 	if err := errors.Join(os.RemoveAll(staging), d.copySealed(filepath.Join(staging, SealedFiles)), syncDir(staging)); err != nil {
 		return adviseAccess(err, d.dir)
@@ -34,23 +34,23 @@ func (d *Dir) SetAsideMember(now time.Time) error {
 		return err
 	}
 	d.fresh = true
-	_ = os.Remove(filepath.Join(aside, "log", "next.zero")) // only preallocated space, which may not exist
+	_ = os.Remove(filepath.Join(aside, "log", "next.zero")) // just preallocated space; may not exist
 	copies, size := setAsideBeside(aside)
-	d.env.Log.Warn("the previous data of this member was set aside, and is never deleted automatically", "path", aside, "copies", copies, "bytes", size,
+	d.env.Log.Warn("this member's previous data was set aside and will not be deleted automatically", "path", aside, "copies", copies, "bytes", size,
 		"hint", "once the cluster is healthy, remove the copies ("+filepath.Join(filepath.Dir(aside), "*"+asidePrefix+"*")+") to free the space")
 	return nil
 }
 
-// Sync makes the names in a subdirectory durable.
+// Sync syncs the entries of a subdirectory to disk.
 func (d *Dir) Sync(name string) error { return d.sync(name) }
 
-// keepsSealed reports whether the move in dir was begun by SetAsideMember.
+// keepsSealed reports whether the move in dir was started by SetAsideMember.
 func keepsSealed(dir string) bool {
 	_, err := os.Stat(filepath.Join(dir, movingName, SealedFiles))
 	return err == nil
 }
 
-// forgetMember removes the only sealed file that belongs to the member.
+// forgetMember removes the only file in SealedFiles that is specific to the member.
 func forgetMember(dir string) error {
 	if err := os.Remove(filepath.Join(dir, SealedFiles, MemberName)); err != nil && !errors.Is(err, fs.ErrNotExist) {
 		return err
@@ -67,7 +67,7 @@ func (d *Dir) copySealed(to string) error {
 		return err
 	}
 	for _, name := range names {
-		// The agent may remove one of its files meanwhile.
+		// The agent may remove one of its files concurrently.
 		if err := copyFile(d.Path(SealedFiles), to, name); err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
 		}
@@ -75,8 +75,8 @@ func (d *Dir) copySealed(to string) error {
 	return nil
 }
 
-// setAsideBeside counts the copies whose names differ from that of aside only in the time, and the
-// bytes of their readable files. The figures are only for the log.
+// setAsideBeside returns the number and total size of the copies whose names differ from aside only
+// in the timestamp. The figures are only logged, so unreadable files are skipped.
 func setAsideBeside(aside string) (copies int, size int64) {
 	parent, name := filepath.Split(aside)
 	prefix := name[:strings.LastIndex(name, asidePrefix)+len(asidePrefix)]

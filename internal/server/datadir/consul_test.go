@@ -30,7 +30,7 @@ func TestConsulDataDirectory(t *testing.T) {
 		{"bin/consul data/raft/raft.db", true, "snapshot save"},
 		{"log/consul.log", false, "change log_file"},
 		{"raft.consul/raft.db node-id", true, ""},
-		{"holdfast.data/KEYRING holdfast.data/pki/a", false, "set data_dir to it"},
+		{"holdfast.data/KEYRING holdfast.data/pki/a", false, "set data_dir to that path"},
 	} {
 		conf := config.ConsulAgent()
 		conf.DataDir, conf.Consul.Server = filepath.Join(t.TempDir(), "consul"), c.server
@@ -55,7 +55,7 @@ func TestConsulDataDirectory(t *testing.T) {
 		if err := d.Close(); err != nil {
 			t.Fatal(err)
 		}
-		if strings.HasPrefix(c.files, "raft/peers.json") && strings.Contains(log.String(), "not Holdfast's") {
+		if strings.HasPrefix(c.files, "raft/peers.json") && strings.Contains(log.String(), "unrelated files") {
 			t.Errorf("the agent's own files cause a warning: %s", &log)
 		}
 		if c.files == "raft/raft.db" { // a start as a client agent does not lift the refusal

@@ -9,15 +9,15 @@ import (
 // mount is one line of /proc/self/mountinfo.
 type mount struct {
 	device string // major:minor
-	root   string // the directory of the file system that is mounted
-	point  string // where it is mounted
-	kind   string // such as ext4
+	root   string // root of the mount within its file system
+	point  string // mount point
+	kind   string // file system type, such as ext4
 }
 
 // mountTable lists the mounts of this process. A later mount hides an earlier one.
 type mountTable []mount
 
-// parseMounts reads the format of /proc/self/mountinfo. It skips lines that are incomplete.
+// parseMounts parses the contents of /proc/self/mountinfo, skipping incomplete lines.
 func parseMounts(text string) (table mountTable) {
 	unescape := strings.NewReplacer(`\040`, " ", `\011`, "\t", `\012`, "\n", `\134`, `\`).Replace
 	for line := range strings.Lines(text) {
@@ -35,7 +35,8 @@ func below(dir, path string) bool {
 	return path == dir || strings.HasPrefix(path, strings.TrimSuffix(dir, "/")+"/")
 }
 
-// of returns the mount that contains path; the zero mount if the table has none, as after chroot.
+// of returns the mount that contains path. It returns the zero mount if there is none, as can
+// happen in a chroot.
 func (t mountTable) of(path string) (found mount) {
 	for _, m := range t {
 		if below(m.point, path) && len(m.point) >= len(found.point) {
@@ -45,11 +46,11 @@ func (t mountTable) of(path string) (found mount) {
 	return found
 }
 
-// signs are the evidence, apart from its mounts, that this process runs in a container whose root
-// file system is deleted with it. System containers (LXC, systemd-nspawn) keep theirs.
+// signs is the evidence, other than its mounts, that this process runs in a container with an
+// ephemeral root file system. System containers (LXC, systemd-nspawn) have a persistent root.
 type signs struct {
-	runtime bool // a container runtime has started this process
-	marker  bool // a runtime's marker file exists, which an image of a container also contains
+	runtime bool // this process was started by a container runtime
+	marker  bool // a runtime's marker file exists; it can also be left in an image
 }
 
 func containerSigns() signs {
@@ -60,10 +61,10 @@ func containerSigns() signs {
 	}
 }
 
-// inContainer reports whether the root file system is that of a container.
+// inContainer reports whether the root file system belongs to a container.
 func (t mountTable) inContainer(s signs) bool {
 	root := t.of("/")
-	// A virtual machine that was made from an image has the marker too, but a disk of its own.
+	// A virtual machine built from a container image has the marker too, but it has its own disk.
 	ownDisk := root.root == "/" && (root.kind == "ext4" || root.kind == "xfs")
 	kubelet := t.of("/dev/termination-log").point == "/dev/termination-log"
 	stored := slices.ContainsFunc([]string{"/vfs/dir/", "/btrfs/subvolumes/", "/io.containerd."}, func(dir string) bool {
@@ -72,11 +73,12 @@ func (t mountTable) inContainer(s signs) bool {
 	return s.runtime || kubelet || stored || s.marker && !ownDisk
 }
 
-// losesKeys reports whether the directory keys is deleted with a container, and data is not.
-// Devices cannot tell: with the vfs driver, the root and the volumes are directories of one disk.
+// losesKeys reports whether the keys directory would be deleted with the container while the data
+// directory survives. Device numbers are not enough to tell, because the vfs storage driver keeps
+// the root and the volumes on the same disk.
 func (t mountTable) losesKeys(data, keys string, s signs) bool {
 	root := t.of("/")
-	inRoot := func(path string) bool { // also through a bind mount, such as systemd's ReadWritePaths
+	inRoot := func(path string) bool { // includes bind mounts, such as systemd's ReadWritePaths
 		m := t.of(path)
 		return m == root || m.device == root.device && below(root.root, m.root)
 	}

@@ -7,7 +7,7 @@ import (
 	"time"
 )
 
-// changeTime returns when a file was last written; zero if it does not exist.
+// changeTime returns the modification time of a file, or zero if it does not exist.
 func changeTime(path string) time.Time {
 	info, err := os.Lstat(path)
 	if err != nil {

@@ -8,8 +8,8 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// changeTime returns when a file was last written, moved or touched. Copying cannot preserve that
-// time. It is zero if the file does not exist.
+// changeTime returns the time at which a file was last written, moved or touched (its ctime), or
+// zero if it does not exist. A copy cannot preserve this time.
 func changeTime(path string) time.Time {
 	var s unix.Stat_t
 	if err := unix.Lstat(path, &s); err != nil {

@@ -1,10 +1,12 @@
-// Package datadir opens one data directory: its lock, its keyring with the key that opens it, and the small sealed files in it.
+// Package datadir opens a data directory. It manages the directory's lock, its keyring, the key
+// encryption key (KEK) that unlocks the keyring, and its small encrypted files.
 //
-// Job: check the content of a directory before anything is written there, find or create the sealing key, read and write sealed files by
-// name, and open the directory of a stopped member for inspection. Not its job: what the files mean.
+// The package checks a directory's contents before anything is written to it, finds or creates the
+// KEK, reads and writes encrypted files by name, and opens a stopped member's directory for
+// inspection. It does not interpret the files.
 //
-// Invariants: nothing is created in a directory with unknown content. A new key is never created in a place that does not last as long as
-// the data.
+// Nothing is created in a directory with unknown contents, and a new key is never created in a
+// location that is less durable than the data.
 package datadir
 
 import (
@@ -29,42 +31,46 @@ import (
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
-// Names in the data directory. Package replica has more.
+// Names of files in the data directory. Package replica defines additional names.
 const (
 	lockName    = "LOCK"
 	keyringName = "KEYRING"
 	auditName   = "audit"
-	// SealedFiles is the directory of the small sealed files.
+	// SealedFiles is the subdirectory for the small encrypted files.
 	SealedFiles = "pki"
 )
 
-// The errors of opening a data directory.
+// Errors returned when opening a data directory.
 var (
-	// ErrForeign means that the data directory holds files that are not Holdfast's.
-	ErrForeign = fault.New(fault.Conflict, "the data directory holds something else")
-	// ErrDamaged means that parts of a member are missing. A new member is never created over the rest.
+	// ErrForeign means that the data directory contains files that do not belong to Holdfast.
+	ErrForeign = fault.New(fault.Conflict, "the data directory contains unexpected files")
+	// ErrDamaged means that some of a member's files are missing. A new member is never created on
+	// top of the remaining files.
 	ErrDamaged = fault.New(fault.Corrupt, "parts of the data directory are missing")
 	// ErrLocked means that another process has the data directory open.
-	ErrLocked = fault.New(fault.Conflict, "another process uses the data directory")
-	// ErrKeyPlace means that the key would be lost while the data stays.
-	ErrKeyPlace = fault.New(fault.Conflict, "the sealing key would not survive where it would be created")
+	ErrLocked = fault.New(fault.Conflict, "the data directory is in use by another process")
+	// ErrKeyPlace means that the KEK could be lost while the data survives.
+	ErrKeyPlace = fault.New(fault.Conflict, "there is no durable location for the key encryption key (KEK)")
 
-	errNoDataToKeep = fault.New(fault.Invalid, "--force-new-cluster goes on with the data of a member")
+	errNoDataToKeep = fault.New(fault.Invalid, "--force-new-cluster requires the data of an existing member")
 )
 
-// Env is the outside world of a data directory.
+// Env holds the external dependencies of a data directory.
 type Env struct {
 	FS  vfs.FS
 	Log *slog.Logger
-	// UserConfigDir is where the key of `holdfast server` is kept; empty: there is none.
+	// UserConfigDir is the directory where `holdfast server` stores its KEK. It is empty if the
+	// user has no such directory.
 	UserConfigDir string
-	// Mounts checks the place of a new key, as the function Mounts does; nil: every place is accepted.
+	// Mounts checks the location of a new key, like the package-level Mounts. If it is nil, any
+	// location is accepted.
 	Mounts func(data, keys string) (apart, lost bool, err error)
-	// ShowRecoveryCode shows a new recovery code on a terminal; nil: no code is created.
+	// ShowRecoveryCode displays a new recovery code on a terminal. If it is nil, no code is
+	// created.
 	ShowRecoveryCode func(code string)
 }
 
-// System returns the Env of this process.
+// System returns the Env backed by the operating system.
 func System(log *slog.Logger) Env {
 	user, err := contexts.UserDir()
 	if err != nil {
@@ -76,10 +82,10 @@ func System(log *slog.Logger) Env {
 // Dir is an open data directory. It is locked, and its keyring is open.
 type Dir struct {
 	env   Env
-	dir   string // absolute
+	dir   string // absolute path
 	lock  io.Closer
 	ring  *seal.Keyring
-	fresh bool // it has no member yet
+	fresh bool // no member exists yet
 	key   Key  // the key that opened the keyring
 	code  *seal.Secret
 
@@ -95,10 +101,11 @@ func (d *Dir) Ring() *seal.Keyring { return d.ring }
 // Fresh reports whether the directory had no member when it was opened.
 func (d *Dir) Fresh() bool { return d.fresh }
 
-// Key returns the place of the key that opened the keyring.
+// Key returns the location of the KEK that unlocked the keyring.
 func (d *Dir) Key() Key { return d.key }
 
-// Open locks the data directory and opens or creates its keyring. It creates nothing in a directory with unknown content.
+// Open locks the data directory and opens or creates its keyring. It creates nothing in a directory
+// with unknown contents.
 func Open(c *config.Config, env Env) (*Dir, error) {
 	dir, err := filepath.Abs(c.DataDir)
 	if err != nil {
@@ -112,14 +119,14 @@ func Open(c *config.Config, env Env) (*Dir, error) {
 		return nil, adviseAccess(err, dir)
 	}
 	if info, err := env.FS.Stat(dir); err == nil && info.Mode().Perm()&0o077 != 0 {
-		env.Log.Warn("others may look into the data directory, or change what is in it", "data-dir", dir, "mode", info.Mode().Perm().String(), "hint", "chmod 0700 "+dir)
+		env.Log.Warn("the data directory is accessible to other users", "data-dir", dir, "mode", info.Mode().Perm().String(), "hint", "chmod 0700 "+dir)
 	}
 	d.lock, err = env.FS.Lock(env.FS.PathJoin(dir, lockName))
 	if errors.Is(err, fs.ErrPermission) {
 		return nil, adviseAccess(fmt.Errorf("data directory: %w", err), dir)
 	}
 	if err != nil {
-		return nil, ErrLocked.WithHint("a running member, a standby or `holdfast debug` has %s open: stop it first (%v)", dir, err)
+		return nil, ErrLocked.WithHint("%s is open in a running member, a standby or `holdfast debug`: stop that process first (%v)", dir, err)
 	}
 	if err := d.finishAside(); err != nil {
 		return nil, errors.Join(err, d.Close())
@@ -136,18 +143,19 @@ func Open(c *config.Config, env Env) (*Dir, error) {
 	return d, nil
 }
 
-// adviseAccess adds what to do if the user may not use the data directory, perhaps because root made it.
+// adviseAccess adds a hint to err if the user cannot access the data directory, for example because
+// root created it.
 func adviseAccess(err error, dir string) error {
 	if errors.Is(err, syscall.EROFS) {
 		return fault.Advise(err, fault.New(fault.Denied, "the data directory is read-only").
-			WithHint("the file system is read-only, or the service may not write there: then `systemctl edit holdfast` and add to [Service] ReadWritePaths=%s, "+
-				"which has to exist and belong to the user of the service", dir))
+			WithHint("either the file system is read-only or the service is not allowed to write there. In the latter case, run `systemctl edit holdfast` and add ReadWritePaths=%s under [Service]. "+
+				"The directory must exist and be owned by the service's user", dir))
 	}
 	if !errors.Is(err, fs.ErrPermission) {
 		return err
 	}
-	return fault.Advise(err, fault.New(fault.Denied, "no access to the data directory").
-		WithHint("this user may not write to %s: give it the directory with all that is in it (chown -R), or name another one with --data-dir", dir))
+	return fault.Advise(err, fault.New(fault.Denied, "cannot access the data directory").
+		WithHint("this user cannot write to %s: make the user the owner of the directory and its contents (chown -R), or choose another directory with --data-dir", dir))
 }
 
 func (d *Dir) openKeyring(c *config.Config) error {
@@ -164,7 +172,7 @@ func (d *Dir) openKeyring(c *config.Config) error {
 		return err
 	}
 	if !member && c.Mode == config.ModeServer && c.Bootstrap.ForceNewCluster {
-		return errNoDataToKeep.WithHint("there is no member in %s: give the --data-dir of the member whose data you want to keep", d.dir)
+		return errNoDataToKeep.WithHint("there is no member in %s: set --data-dir to the directory of the member whose data you want to keep", d.dir)
 	}
 	if slices.Contains(names, keyringName) {
 		err = d.openRing(places)
@@ -175,11 +183,11 @@ func (d *Dir) openKeyring(c *config.Config) error {
 		return err
 	}
 	d.fresh = !member
-	if member && !d.HasAuditRecord() && !d.isFile(SealedFiles+"/"+StandbyName) { // a standby keeps no record
-		d.env.Log.Error("the audit record of this member is gone: somebody removed it, or the directory was assembled from parts", "dir", d.AuditDir())
+	if member && !d.HasAuditRecord() && !d.isFile(SealedFiles+"/"+StandbyName) { // a standby has no audit log
+		d.env.Log.Error("this member's audit log is missing: it was deleted, or the directory was assembled from partial copies", "dir", d.AuditDir())
 	}
 	if d.fresh && !d.renewed && slices.Contains(names, auditName) && d.HasAuditRecord() {
-		return ErrDamaged.WithHint("%s has an audit record but no log and no state: they were removed. Holdfast does not start afresh over it; move the directory away", d.dir)
+		return ErrDamaged.WithHint("%s contains an audit log, but its Raft log and state were deleted, and Holdfast will not reinitialize it. Move the directory away", d.dir)
 	}
 	if member {
 		return d.Release()
@@ -187,10 +195,11 @@ func (d *Dir) openKeyring(c *config.Config) error {
 	return nil
 }
 
-// AuditDir returns the directory of the audit record.
+// AuditDir returns the directory of the audit log.
 func (d *Dir) AuditDir() string { return d.Path(auditName) }
 
-// HasAuditRecord reports whether the audit record has segments. Only a member that has run has them.
+// HasAuditRecord reports whether the audit log has any segments, which is true only for a member
+// that has run.
 func (d *Dir) HasAuditRecord() bool {
 	names, err := d.env.FS.List(d.env.FS.PathJoin(d.dir, auditName))
 	return err == nil && slices.ContainsFunc(names, func(name string) bool {
@@ -198,8 +207,9 @@ func (d *Dir) HasAuditRecord() bool {
 	})
 }
 
-// makeRing creates the keyring. On a terminal it also creates a recovery code and shows it once. If the key already existed, the data of a
-// former member may be lost, so it logs a warning, except when the member joins a cluster.
+// makeRing creates the keyring. On a terminal it also creates a recovery code and displays it once.
+// If the KEK already existed, a previous member's data may have been lost, so it logs a warning
+// unless the member is joining a cluster.
 func (d *Dir) makeRing(places []Key, c *config.Config) error {
 	found := slices.ContainsFunc(places, Key.exists)
 	kek, err := d.makeKEK(places)
@@ -220,20 +230,20 @@ func (d *Dir) makeRing(places []Key, c *config.Config) error {
 	if d.code != nil {
 		d.env.ShowRecoveryCode(string(d.code.Reveal()))
 	} else {
-		text := "created the sealing key"
+		text := "created the key encryption key (KEK)"
 		if found {
-			text = "sealed the new data directory with the key that was there"
+			text = "encrypted the new data directory with the existing key encryption key (KEK)"
 		}
-		how := "`holdfast seal recovery create` makes one"
+		how := "run `holdfast seal recovery create`"
 		if c.Mode != config.ModeServer { // the other modes have no admins
-			how = "`holdfast seal recovery create --data-dir DIR` makes one while this member does not run"
+			how = "stop this member and run `holdfast seal recovery create --data-dir DIR`"
 		}
-		d.env.Log.Info(text+"; keep a recovery code on paper: "+how,
+		d.env.Log.Info(text+"; to create a recovery code for offline storage, "+how,
 			slog.String("key", d.key.String()), slog.String("data-dir", d.dir))
 	}
 	if found && !d.key.chosen && c.Join == "" && c.JoinFile == "" && !c.Bootstrap.Restore && !d.hasEtcd() {
-		d.env.Log.Warn("the data directory is empty, but its sealing key was there: a member was here before", "data-dir", d.dir,
-			"hint", "if its disk is not mounted, stop this process and mount it; if its data is lost and other members have it, stop this process, empty the directory and join as a new member")
+		d.env.Log.Warn("the data directory is empty but its key encryption key (KEK) exists, so it previously held a member", "data-dir", d.dir,
+			"hint", "if its disk is not mounted, stop this process and mount it. If its data is lost and other members have a copy, stop this process, empty the directory and join as a new member")
 	}
 	return nil
 }
@@ -241,7 +251,7 @@ func (d *Dir) makeRing(places []Key, c *config.Config) error {
 // HasRecovery reports whether the keyring has a recovery code.
 func (d *Dir) HasRecovery() bool { return len(d.RecoveryCodes()) > 0 }
 
-// RecoveryCodes returns the IDs of the recovery codes that open the keyring.
+// RecoveryCodes returns the IDs of the recovery codes that can unlock the keyring.
 func (d *Dir) RecoveryCodes() (ids []string) {
 	for _, s := range d.ring.Slots() {
 		if s.Recovery() {
@@ -264,7 +274,7 @@ func (d *Dir) AddRecovery() (string, error) {
 	return code, nil
 }
 
-// AddRecoveryCode adds a recovery code to the keyring, unless the keyring has it already.
+// AddRecoveryCode adds a recovery code to the keyring if it is not already present.
 func (d *Dir) AddRecoveryCode(code string) error {
 	kek, err := seal.RecoveryKEK(seal.NewSecret([]byte(code)))
 	if err != nil {
@@ -291,7 +301,7 @@ func (d *Dir) Path(elem ...string) string {
 	return d.env.FS.PathJoin(append([]string{d.dir}, elem...)...)
 }
 
-// Load reads a small sealed file; ok is false if it does not exist.
+// Load reads a small encrypted file. The ok result is false if the file does not exist.
 func (d *Dir) Load(name string) (data []byte, ok bool, err error) {
 	data, err = seal.ReadFile(d.env.FS, d.ring, d.Path(SealedFiles, name))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -300,12 +310,12 @@ func (d *Dir) Load(name string) (data []byte, ok bool, err error) {
 	return data, err == nil, err
 }
 
-// Store writes a small sealed file.
+// Store writes a small encrypted file.
 func (d *Dir) Store(name string, data []byte) error {
 	return seal.WriteFile(d.env.FS, d.ring, d.Path(SealedFiles, name), data)
 }
 
-// StoreJSON writes v to a small sealed file.
+// StoreJSON writes v as JSON to a small encrypted file.
 func (d *Dir) StoreJSON(name string, v any) error {
 	data, err := json.Marshal(v)
 	if err != nil {
@@ -314,7 +324,8 @@ func (d *Dir) StoreJSON(name string, v any) error {
 	return d.Store(name, data)
 }
 
-// LoadJSON reads v from a small sealed file; ok is false if it does not exist.
+// LoadJSON decodes a small encrypted file into v. The ok result is false if the file does not
+// exist.
 func (d *Dir) LoadJSON(name string, v any) (ok bool, err error) {
 	data, ok, err := d.Load(name)
 	if err != nil || !ok {
@@ -326,7 +337,8 @@ func (d *Dir) LoadJSON(name string, v any) (ok bool, err error) {
 	return true, nil
 }
 
-// Remove removes a small sealed file, which does not come back after a power cut.
+// Remove removes a small encrypted file and syncs the directory, so that the removal survives a
+// power failure.
 func (d *Dir) Remove(name string) error {
 	err := d.env.FS.Remove(d.Path(SealedFiles, name))
 	if errors.Is(err, fs.ErrNotExist) {

@@ -20,7 +20,7 @@ import (
 func TestProtects(t *testing.T) {
 	t.Parallel()
 	for provider, want := range map[string]string{
-		"env": "service manager", "credential": "service manager", "passphrase-file": "pass phrase file",
+		"env": "service manager", "credential": "service manager", "passphrase-file": "passphrase file",
 		"recovery-file": "recovery code", "file": "same device",
 	} {
 		if got := (Key{provider: provider, at: "/keys/k"}).protects("/data"); !strings.Contains(got, want) {

@@ -16,15 +16,16 @@ import (
 )
 
 const (
-	etcdName      = "member" // etcd keeps everything below it
+	etcdName      = "member" // the directory that holds all of etcd's data
 	retiredSuffix = ".imported-"
 	retiredPrefix = etcdName + retiredSuffix
 )
 
-// importsEtcd reports whether the command with this configuration starts on etcd's files.
+// importsEtcd reports whether a start with this configuration imports etcd's files.
 func importsEtcd(c *config.Config) bool { return c.Mode == config.ModeEtcd && !c.Bootstrap.Restore }
 
-// hasEtcd reports whether the directory has a member/ with data. Installers create an empty one.
+// hasEtcd reports whether the directory has a member/ subdirectory that contains data. Installers
+// may create an empty member/.
 func (d *Dir) hasEtcd() bool {
 	for _, name := range []string{"snap", "wal"} {
 		if names, err := d.env.FS.List(d.Path(etcdName, name)); len(names) > 0 || errors.Is(err, fs.ErrPermission) {
@@ -34,16 +35,17 @@ func (d *Dir) hasEtcd() bool {
 	return false
 }
 
-// EtcdFiles describes etcd's member/ in a data directory.
+// EtcdFiles describes etcd's member/ subdirectory in a data directory.
 type EtcdFiles struct {
 	Path string
 	// Fingerprint stays the same when the files are copied, and changes when etcd runs on them.
 	Fingerprint string
-	// Made is when the directory was written, Placed when it was last moved or touched.
+	// Made is when the directory was last written. Placed is when it was last moved or touched.
 	Made, Placed time.Time
 }
 
-// EtcdFiles returns nil if the directory has no member/ with data.
+// EtcdFiles describes etcd's member/ subdirectory. It returns nil if there is none or it has no
+// data.
 func (d *Dir) EtcdFiles() (*EtcdFiles, error) {
 	if !d.hasEtcd() {
 		return nil, nil
@@ -55,8 +57,8 @@ func (d *Dir) EtcdFiles() (*EtcdFiles, error) {
 	}
 	f.Made, f.Placed = info.ModTime(), changeTime(f.Path)
 	h := sha256.New()
-	if db, err := os.Open(filepath.Join(f.Path, "snap", "db")); err == nil { // the import says why it cannot be opened
-		const metaPages = 128 << 10 // they number the transactions, and have at most 64 KiB each
+	if db, err := os.Open(filepath.Join(f.Path, "snap", "db")); err == nil { // the import reports any error in opening it
+		const metaPages = 128 << 10 // two pages of at most 64 KiB, which hold the transaction IDs
 		_, err = io.Copy(h, io.LimitReader(db, metaPages))
 		if err = errors.Join(err, db.Close()); err != nil {
 			return nil, err
@@ -66,13 +68,13 @@ func (d *Dir) EtcdFiles() (*EtcdFiles, error) {
 	return f, nil
 }
 
-// LastRun returns when the member in the directory was last opened, by any version, and when it last
-// wrote to its log. Both are zero if there is no member.
+// LastRun returns when the directory's member was last opened, by any version, and when it last
+// wrote to its log. Both times are zero if there is no member.
 func (d *Dir) LastRun() (opened, wrote time.Time) {
 	if info, err := d.env.FS.Stat(d.Path("CURRENT")); err == nil {
 		opened = info.ModTime()
 	}
-	names, _ := d.env.FS.List(d.Path("log")) // opening the log reports what is wrong with it
+	names, _ := d.env.FS.List(d.Path("log")) // errors are reported when the log is opened
 	for _, name := range names {
 		if info, err := d.env.FS.Stat(d.Path("log", name)); err == nil && strings.HasSuffix(name, ".seg") && info.ModTime().After(wrote) {
 			wrote = info.ModTime()
@@ -81,8 +83,8 @@ func (d *Dir) LastRun() (opened, wrote time.Time) {
 	return opened, wrote
 }
 
-// RetireEtcd renames etcd's files, so that neither etcd nor Holdfast starts on them again. walDir is
-// where the write-ahead log is. After a crash it can be called again.
+// RetireEtcd renames etcd's files, including the write-ahead log in walDir, so that neither etcd
+// nor Holdfast starts from them again. It is safe to call again after a crash.
 func (d *Dir) RetireEtcd(walDir string, now time.Time) error {
 	member := d.Path(etcdName)
 	if walDir != "" && !Within(member, walDir) {
@@ -93,8 +95,8 @@ func (d *Dir) RetireEtcd(walDir string, now time.Time) error {
 	return retire(member, false, now)
 }
 
-// retire renames path to PATH.imported-TIME. If that is impossible, as for a mount point, or stay is
-// set, etcd's files move to PATH/member.imported-TIME.
+// retire renames path to PATH.imported-TIME. If stay is set or the rename fails, as it does for a
+// mount point, etcd's files are moved to PATH/member.imported-TIME instead.
 func retire(path string, stay bool, now time.Time) error {
 	if !stay {
 		switch err := os.Rename(path, unusedPath(path+retiredSuffix+timeStamp(now))); {
@@ -109,20 +111,20 @@ func retire(path string, stay bool, now time.Time) error {
 		return err
 	}
 	to := unusedPath(filepath.Join(path, retiredPrefix+timeStamp(now)))
-	for i := len(files) - 1; i >= 0; i-- { // snap is the last one: it has the fingerprint
+	for i := len(files) - 1; i >= 0; i-- { // move snap last, since it provides the fingerprint
 		name := files[i].Name()
 		if name != "snap" && name != "wal" && filepath.Ext(name) != ".wal" {
 			continue
 		}
 		if err := errors.Join(os.MkdirAll(to, 0o700), os.Rename(filepath.Join(path, name), filepath.Join(to, name))); err != nil {
-			return fmt.Errorf("rename etcd's files: %w", err)
+			return fmt.Errorf("renaming etcd's files: %w", err)
 		}
 	}
 	return syncDir(path)
 }
 
-// RetiredEtcd lists what RetireEtcd has renamed and nobody has removed. For a symbolic link it lists
-// the target too.
+// RetiredEtcd lists the paths that RetireEtcd has renamed and that still exist. For a symbolic
+// link, it also lists the target.
 func (d *Dir) RetiredEtcd(walDir string) (paths []string) {
 	places := []string{d.Path(etcdName)}
 	if walDir != "" && !Within(places[0], walDir) {

@@ -11,14 +11,15 @@ import (
 )
 
 const (
-	// fillingName is a file that exists while a restore or an import fills the directory. Without it a member could start on a part of the
-	// data, or with none, after the command was killed.
+	// fillingName is a marker file that exists while a restore or import is populating the
+	// directory. Without it, a member could start with partial or no data after the command was
+	// killed.
 	fillingName = "FILLING"
-	// formerFillingName is what earlier builds made, below SealedFiles.
+	// formerFillingName is the marker that earlier builds created in SealedFiles.
 	formerFillingName = "filling"
 )
 
-// ErrHalfFilled means that a restore or an import into the directory has not ended.
+// ErrHalfFilled means that a restore or import into the directory did not complete.
 var ErrHalfFilled = fault.New(fault.Conflict, "a restore or an import into this data directory was interrupted")
 
 func (d *Dir) exists(elem ...string) (bool, error) {
@@ -29,8 +30,9 @@ func (d *Dir) exists(elem ...string) (bool, error) {
 	return err == nil, err
 }
 
-// judgeFilling refuses a directory that was filled only in part. A command that fills one removes what the former attempt has left, and
-// marks the directory before anything else is written there. A member that was becoming one of another cluster goes on by itself.
+// judgeFilling rejects a partially populated directory. For a restore or import, it instead marks
+// the directory before anything else is written, and removes the remains of any previous attempt. A
+// member that was moving to another cluster resumes automatically.
 func (d *Dir) judgeFilling(fill bool) error {
 	marked, err := d.exists(fillingName)
 	former := false
@@ -46,13 +48,13 @@ func (d *Dir) judgeFilling(fill bool) error {
 	case d.renewed:
 		return nil
 	case (marked || former) && !fill:
-		return ErrHalfFilled.WithHint("run `holdfast restore` or `holdfast import` again on %s; to begin with an empty cluster, name another directory", d.dir)
+		return ErrHalfFilled.WithHint("run `holdfast restore` or `holdfast import` again on %s, or choose another directory to start an empty cluster", d.dir)
 	case !fill:
 		return nil
 	}
 	if !marked && !former {
 		if member, err := replica.Exists(d.env.FS, d.dir); err != nil || member || d.HasAuditRecord() {
-			return err // nothing may be written here
+			return err // an existing member must not be modified
 		}
 	}
 	if !marked {
@@ -63,11 +65,14 @@ func (d *Dir) judgeFilling(fill bool) error {
 	return d.clear()
 }
 
-// Renewed reports whether Renew was called, now or before a crash, and the new member is not complete.
+// Renewed reports whether Renew has been called, possibly before a crash, and the new member is
+// still incomplete.
 func (d *Dir) Renewed() bool { return d.renewed }
 
-// Renew removes the member from the directory, so that another one can be made there; Filled ends that. The keyring stays, the audit record,
-// which goes on, and the file that says what the new member is. After a crash Renew has to be called again.
+// Renew removes the member from the directory so that another member can be created in it. The
+// caller must call Filled when that is done, and must call Renew again after a crash. Renew keeps
+// the keyring, the audit log, which the new member continues, and the file that describes the new
+// member.
 func (d *Dir) Renew() error {
 	if !d.renewed {
 		if err := d.markFilling(); err != nil {
@@ -101,7 +106,8 @@ func (d *Dir) markFilling() error {
 	return errors.Join(f.Sync(), f.Close(), d.sync())
 }
 
-// clear removes the parts of a member, except those in keep. The keyring stays: it is whole, and may have a recovery code.
+// clear removes a member's files, except those named in keep. It also keeps the keyring, which is
+// always complete and may contain a recovery code.
 func (d *Dir) clear(keep ...string) error {
 	names, err := d.env.FS.List(d.dir)
 	if err != nil {
@@ -119,7 +125,7 @@ func (d *Dir) clear(keep ...string) error {
 	return d.sync()
 }
 
-// Filled says that the directory has everything that it was to be filled with: a member may start there from now on.
+// Filled marks the directory as fully populated, which allows a member to start in it.
 func (d *Dir) Filled() error {
 	if err := d.env.FS.Remove(d.Path(fillingName)); err != nil {
 		return err
@@ -128,7 +134,7 @@ func (d *Dir) Filled() error {
 	return d.sync()
 }
 
-// sync makes the names in the directory, or in one below it, durable.
+// sync syncs the entries of the directory, or of a subdirectory, to disk.
 func (d *Dir) sync(elem ...string) error {
 	dir, err := d.env.FS.OpenDir(d.Path(elem...))
 	if err != nil {

@@ -17,22 +17,24 @@ import (
 	"holdfast.dev/holdfast/internal/security/seal"
 )
 
-// Key is the place of the key that opens the keyring.
+// Key is the location of the key encryption key (KEK) that unlocks the keyring.
 type Key struct {
 	provider string // file, env, passphrase-file, recovery-file, credential
 	at       string
-	chosen   bool // the operator has configured it
-	inside   bool // it is in the data directory, which only the operator may choose
+	chosen   bool // configured by the operator
+	inside   bool // inside the data directory; never the default
 	env      Env
 }
 
-// String returns the place in the syntax of --seal-kek.
+// String returns the location in the syntax of --seal-kek.
 func (k Key) String() string { return k.provider + ":" + k.at }
 
-// Inside reports whether the key is in the data directory, which only an operator may choose.
+// Inside reports whether the key is in the data directory, which requires an explicit choice by the
+// operator.
 func (k Key) Inside() bool { return k.inside }
 
-// placeKEKs lists the possible places of the key: the configured one, or the defaults, beginning with the preferred one.
+// placeKEKs lists the candidate locations of the KEK: the configured location, or else the default
+// locations in order of preference.
 func (d *Dir) placeKEKs(c *config.Config) ([]Key, error) {
 	if c.Seal.KEK != "" {
 		k, err := d.chosenKEK(c.Seal.KEK)
@@ -42,7 +44,7 @@ func (d *Dir) placeKEKs(c *config.Config) ([]Key, error) {
 	if d.env.UserConfigDir != "" {
 		sum := sha256.Sum256([]byte(d.dir))
 		at := filepath.Join(d.env.UserConfigDir, "holdfast", "kek", filepath.Base(d.dir)+"-"+hex.EncodeToString(sum[:6])+".kek")
-		if !Within(d.dir, at) { // the home directory of a service user can be the data directory
+		if !Within(d.dir, at) { // a service user's home may be the data directory
 			places = append(places, Key{provider: "file", at: at, env: d.env})
 		}
 	}
@@ -81,7 +83,7 @@ func Within(dir, path string) bool {
 	return false
 }
 
-// resolved returns path without symbolic links, as far as it exists.
+// resolved resolves the symbolic links in the longest existing prefix of path.
 func resolved(path string) string {
 	if r, err := filepath.EvalSymlinks(path); err == nil {
 		return r
@@ -97,8 +99,8 @@ func (k Key) exists() bool {
 	return k.provider != "file" || err == nil
 }
 
-// makeKEK opens the key for a new keyring. If there is none, it creates one in the first place that is writable and lasts as long as the
-// data.
+// makeKEK opens the KEK for a new keyring. If there is no KEK, it creates one in the first location
+// that is writable and as durable as the data.
 func (d *Dir) makeKEK(places []Key) (seal.KEK, error) {
 	if i := slices.IndexFunc(places, Key.exists); i >= 0 {
 		d.key = places[i]
@@ -116,16 +118,16 @@ func (d *Dir) makeKEK(places []Key) (seal.KEK, error) {
 		}
 		tried = append(tried, err)
 	}
-	return nil, fault.Advise(fmt.Errorf("%w: %w", ErrKeyPlace, errors.Join(tried...)), ErrKeyPlace.WithHint("choose a place for the sealing key. "+
-		"Beside other secrets of this host, in a persistent directory that this user may write: --seal-kek file:/PATH/%[2]s.kek. "+
-		"In the data directory itself, if there is no other persistent place (a copy of the directory then includes the key): --seal-kek file:%[1]s. "+
-		"Also credential:NAME (systemd), passphrase-file:PATH and env:VARIABLE", filepath.Join(d.dir, insideName), filepath.Base(d.dir)))
+	return nil, fault.Advise(fmt.Errorf("%w: %w", ErrKeyPlace, errors.Join(tried...)), ErrKeyPlace.WithHint("choose a location for the KEK. "+
+		"To keep it with this host's other secrets, in a persistent directory that this user can write to, use --seal-kek file:/PATH/%[2]s.kek. "+
+		"If the data directory is the only persistent storage, use --seal-kek file:%[1]s (any copy of the directory then includes the key). "+
+		"The flag also accepts credential:NAME (systemd), passphrase-file:PATH and env:VARIABLE", filepath.Join(d.dir, insideName), filepath.Base(d.dir)))
 }
 
-// insideName is the name that messages suggest for a key in the data directory.
+// insideName is the file name that hints suggest for a key in the data directory.
 const insideName = "sealing.kek"
 
-// outlives returns an error if a new key in this place could be lost while the data remains.
+// outlives returns an error if a new key in this location could be lost while the data survives.
 func (k Key) outlives(dir string) error {
 	if k.chosen || k.env.Mounts == nil {
 		return nil
@@ -134,11 +136,12 @@ func (k Key) outlives(dir string) error {
 	if err != nil || !lost {
 		return err
 	}
-	return fmt.Errorf("%s is a volume of its own, but %s is lost with the container or at the next boot", dir, filepath.Dir(k.at))
+	return fmt.Errorf("%s is on a separate volume, but %s will be lost with the container or at the next reboot", dir, filepath.Dir(k.at))
 }
 
-// openRing opens the keyring with a key from one of places. If there is none, or none fits, the data directory may have been renamed. Then
-// it tries the other keys in the default places.
+// openRing unlocks the keyring with a key from one of the given locations. If no key exists there
+// or none matches, the data directory may have been renamed, so it also tries the other keys in the
+// default locations.
 func (d *Dir) openRing(places []Key) error {
 	var first error
 	for _, k := range places {
@@ -157,18 +160,18 @@ func (d *Dir) openRing(places []Key) error {
 		}
 		if named.chosen {
 			d.ring, d.key = nil, named
-			return fault.Advise(first, errOtherKey.WithHint("the right key is %s: start with --seal-kek %s", k.at, k))
+			return fault.Advise(first, errOtherKey.WithHint("the correct key is %s: start with --seal-kek %s", k.at, k))
 		}
-		d.env.Log.Warn("the data directory was renamed or moved, but its sealing key was not: this key opens it, keep it", "key", k.at, "data-dir", d.dir, "expected-at", named.at)
+		d.env.Log.Warn("the data directory was renamed or moved without its key encryption key (KEK); do not delete this key, because it unlocks the directory", "key", k.at, "data-dir", d.dir, "expected-at", named.at)
 		return nil
 	}
 	d.key = named
 	return first
 }
 
-var errOtherKey = fault.New(fault.Conflict, "another key opens the data directory")
+var errOtherKey = fault.New(fault.Conflict, "the data directory is encrypted with a different key")
 
-// otherKey reports whether another key may solve err.
+// otherKey reports whether trying another key might fix err.
 func otherKey(err error) bool {
 	return errors.Is(err, fs.ErrNotExist) || errors.Is(err, seal.ErrWrongKEK)
 }
@@ -185,7 +188,8 @@ func (d *Dir) openWith(k Key) error {
 	return err
 }
 
-// otherKeys lists the key files of data directories with other names, in the default places.
+// otherKeys lists the key files in the default locations that are named after other data
+// directories.
 func (d *Dir) otherKeys(tried []Key) (out []Key) {
 	defaults, err := d.placeKEKs(&config.Config{})
 	if err != nil {
@@ -216,7 +220,7 @@ func (k Key) open(create bool) (seal.KEK, error) {
 		info, statErr := os.Stat(k.at)
 		kek, err := seal.FileKEK(k.at, create)
 		if now, nowErr := os.Stat(k.at); err == nil && statErr == nil && nowErr == nil && info.Mode() != now.Mode() && info.Mode()&0o070 != 0 {
-			k.env.Log.Warn("a group could use the sealing key: its file has mode 0400 again", "key", k.at, "mode", info.Mode().Perm().String())
+			k.env.Log.Warn("the key encryption key (KEK) file was accessible to its group; its mode has been reset to 0400", "key", k.at, "mode", info.Mode().Perm().String())
 		}
 		if err == nil && k.inside {
 			kek = seal.KeepInside(kek)
@@ -227,7 +231,7 @@ func (k Key) open(create bool) (seal.KEK, error) {
 	case "credential":
 		return seal.CredentialKEK(k.at)
 	}
-	data, err := userfile.ReadFile(k.at, userfile.MaxConfig) // any file may serve as a pass phrase
+	data, err := userfile.ReadFile(k.at, userfile.MaxConfig) // any file can serve as a passphrase
 	if err != nil {
 		return nil, err
 	}
@@ -238,22 +242,22 @@ func (k Key) open(create bool) (seal.KEK, error) {
 	return seal.PassphraseKEK(secret)
 }
 
-// protects says in one sentence what sealing protects with the key in this place.
+// protects describes what encryption at rest protects when the key is in this location.
 func (k Key) protects(dir string) string {
 	switch {
 	case k.inside:
-		return "protects nothing: the key is in the data directory"
+		return "protects nothing, because the key is in the data directory"
 	case k.provider == "env", k.provider == "credential":
-		return "protects copies of the data directory, and the disk itself if the service manager keeps the key elsewhere"
+		return "protects copies of the data directory, and also the disk if the service manager stores the key elsewhere"
 	case k.provider == "passphrase-file":
-		return "protects as long as the pass phrase file is kept elsewhere"
+		return "protects the data as long as the passphrase file is stored elsewhere"
 	case k.provider == "recovery-file":
-		return "protects as long as the file with the recovery code is kept elsewhere"
+		return "protects the data as long as the recovery code file is stored elsewhere"
 	}
 	if k.env.Mounts != nil {
 		if apart, _, err := k.env.Mounts(dir, filepath.Dir(k.at)); err == nil && apart {
 			return "protects a stolen or discarded data disk"
 		}
 	}
-	return "protects discarded files, not a stolen disk: the key is on the same device"
+	return "protects discarded files but not a stolen disk, because the key is on the same device"
 }

@@ -142,7 +142,7 @@ func TestLostData(t *testing.T) {
 		if _, err := opened(t, c, Env{Log: slog.New(slog.NewTextHandler(log, nil))}); err != nil {
 			t.Fatal(err)
 		}
-		if !strings.Contains(log.String(), "with the key that was there") || strings.Contains(log.String(), "a member was here before") != test.warns {
+		if !strings.Contains(log.String(), "with the existing key encryption key") || strings.Contains(log.String(), "it previously held a member") != test.warns {
 			t.Errorf("%s: want a warning: %v; the log:\n%s", name, test.warns, log)
 		}
 	}
@@ -228,7 +228,7 @@ func TestKeyOfVolume(t *testing.T) {
 		if statErr != nil {
 			t.Fatal(statErr)
 		}
-		if (err == nil) != opens || opens != (info.Mode().Perm() == 0o400) || opens != strings.Contains(log.String(), "a group could use the sealing key") {
+		if (err == nil) != opens || opens != (info.Mode().Perm() == 0o400) || opens != strings.Contains(log.String(), "file was accessible to its group") {
 			t.Errorf("mode %04o: %v, now %04o, log %s", mode, err, info.Mode().Perm(), &log)
 		}
 	}

@@ -7,16 +7,17 @@ import (
 	"syscall"
 )
 
-// File systems whose content is lost with the container or at the next boot.
+// Magic numbers of file systems whose contents are lost with the container or at the next reboot.
 const (
 	magicTmpfs   = 0x01021994
 	magicRamfs   = 0x858458f6
 	magicOverlay = 0x794c7630
 )
 
-// Mounts reports whether the directories data and keys are on different devices (apart), and whether files in keys can be lost, with the
-// container or at the next boot, while those in data remain (lost). For a directory that does not exist yet it checks the nearest existing
-// parent.
+// Mounts compares the file systems of the data and keys directories. The apart result reports
+// whether they are on different devices. The lost result reports whether files in keys can be lost,
+// with the container or at the next reboot, while files in data survive. For a directory that does
+// not exist yet, it checks the nearest existing parent.
 func Mounts(data, keys string) (apart, lost bool, err error) {
 	dataDev, dataKind, err := device(data)
 	if err != nil {
@@ -26,7 +27,7 @@ func Mounts(data, keys string) (apart, lost bool, err error) {
 	if err != nil {
 		return false, false, err
 	}
-	// In a pod, volumes remain when a container is replaced, even those in memory.
+	// In a pod, even in-memory volumes survive the replacement of a container.
 	throwAway := inMemory(dataKind) && os.Getenv("KUBERNETES_SERVICE_HOST") == ""
 	apart = dataDev != keysDev
 	if throwAway {
@@ -36,7 +37,7 @@ func Mounts(data, keys string) (apart, lost bool, err error) {
 		return true, true, nil
 	}
 	table, err := os.ReadFile("/proc/self/mountinfo")
-	if err != nil { // no /proc: the kinds of the file systems are all that is known
+	if err != nil { // without /proc, only the file system types are known
 		return apart, false, nil
 	}
 	return apart, parseMounts(string(table)).losesKeys(resolved(data), resolved(keys), containerSigns()), nil

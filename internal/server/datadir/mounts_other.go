@@ -2,5 +2,5 @@
 
 package datadir
 
-// Mounts knows nothing about mounts on this system, so every place is accepted.
+// Mounts accepts every location, because mount information is not available on this system.
 func Mounts(data, keys string) (apart, lost bool, err error) { return false, false, nil }

@@ -12,16 +12,17 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 )
 
-// SocketName is the unix socket of a standby that runs in the directory.
+// SocketName is the control socket of a standby that is running in the directory.
 const SocketName = "follow.sock"
 
 // StandbyName is the file in SealedFiles that exists while the directory belongs to a standby.
 const StandbyName = "following"
 
-// NextName is the file in SealedFiles that says which member this one becomes, in another cluster.
+// NextName is the file in SealedFiles that describes a pending move of this member to another
+// cluster.
 const NextName = "next"
 
-// ownName reports whether a file in the data directory belongs to Holdfast, by its name.
+// ownName reports whether name is one of Holdfast's files in the data directory.
 func ownName(name string) bool {
 	switch name {
 	case lockName, keyringName, SealedFiles, auditName, "CURRENT", "CREATING", "log", "lost+found", SocketName:
@@ -30,16 +31,16 @@ func ownName(name string) bool {
 	return stateName.MatchString(name) || strings.HasPrefix(name, "CURRENT.") && !isCopy(name) || strings.HasSuffix(name, ".tmp")
 }
 
-// isCopy reports whether a name looks like one that a person or an editor gives to a copy.
+// isCopy reports whether name looks like a backup copy made by a user or an editor.
 func isCopy(name string) bool {
 	return strings.HasPrefix(name, ".") || strings.HasSuffix(name, "~") || slices.Contains([]string{".bak", ".old", ".orig", ".save", ".copy", ".swp"}, filepath.Ext(name))
 }
 
-// stateName matches the directories that package replica creates for states.
+// stateName matches the state directories that package replica creates.
 var stateName = regexp.MustCompile(`^state-(0|[1-9][0-9]*)$`)
 
-// ownBelow matches the names of Holdfast's files in its subdirectories. In pki there are many names, but only those of certificates have a
-// dot.
+// ownBelow matches the names of Holdfast's files in each subdirectory. The pki directory has many
+// different names, but only certificate files contain a dot.
 var ownBelow = map[string]*regexp.Regexp{
 	"log":       regexp.MustCompile(`^([0-9a-f]{16}\.seg|next\.zero)$`),
 	auditName:   regexp.MustCompile(`^([0-9a-f]{16}\.audit|key|sent-[0-9a-f]{16})$`),
@@ -47,8 +48,8 @@ var ownBelow = map[string]*regexp.Regexp{
 	"state":     regexp.MustCompile(`^([0-9]+(-[0-9]+)?\.(sst|blob|log)|(MANIFEST|OPTIONS)-[0-9]+|marker\..*)$`),
 }
 
-// ownFS shows only Holdfast's files in the data directory. Other files and a standby's socket are not sealed, and must not be reported as
-// damaged.
+// ownFS lists only Holdfast's files in the data directory. Other files and a standby's socket are
+// not encrypted, and must not be reported as corrupt.
 type ownFS struct {
 	vfs.FS
 	dir string
@@ -74,10 +75,14 @@ func (f ownFS) List(dir string) ([]string, error) {
 	return slices.DeleteFunc(names, func(name string) bool { return !own(name) || name == SocketName }), err
 }
 
-// judgeNames checks the names in the directory before anything is written into it. If there is a member, other files do not matter. If
-// there is none, other files mean that this is probably the wrong directory, and it returns an error. It ignores files that the
-// configuration names, and hidden ones, such as those of a new home directory or a repository. Installers of etcd put files there before
-// the first start (version.txt, name), so `holdfast etcd` ignores all files, but not directories: one of them may hold the member.
+// judgeNames checks the directory's file names before anything is written to it. Unrelated files
+// are tolerated if the directory has a member. Otherwise they suggest that this is the wrong
+// directory, and it returns an error.
+//
+// It ignores files that the configuration refers to, and hidden files such as those in a new home
+// directory or a repository. etcd installers create files (version.txt, name) before the first
+// start, so `holdfast etcd` ignores all regular files. It does not ignore directories, because one
+// of them may contain the member.
 func (d *Dir) judgeNames(c *config.Config) error {
 	names, err := d.env.FS.List(d.dir)
 	if err != nil {
@@ -86,7 +91,7 @@ func (d *Dir) judgeNames(c *config.Config) error {
 	var foreign, parts []string
 	for _, name := range names {
 		switch {
-		case name == fillingName, name == reservedName: // no part of a member
+		case name == fillingName, name == reservedName: // not part of a member
 		case slices.Contains(names, keyringName) && (name == etcdName || strings.HasPrefix(name, retiredPrefix) || strings.HasPrefix(name, asidePrefix)):
 		case name == etcdName && importsEtcd(c):
 		case c.Consul != nil && (name == "node-id" || name == "raft"): // a Consul agent writes them for operators
@@ -104,8 +109,8 @@ func (d *Dir) judgeNames(c *config.Config) error {
 		}
 	}
 	if d.hasEtcd() && !importsEtcd(c) && !slices.Contains(names, "CURRENT") {
-		return ErrForeign.WithHint("%s is etcd's data directory (it has member/). `holdfast etcd` starts on it, with etcd's flags. "+
-			"For `holdfast server`, import it into another directory: `holdfast import etcd %[1]s --as server --data-dir NEW`", d.dir)
+		return ErrForeign.WithHint("%s is etcd's data directory (it contains member/). To use it in place, run `holdfast etcd` with etcd's flags. "+
+			"For `holdfast server`, import it into another directory with `holdfast import etcd %[1]s --as server --data-dir NEW`", d.dir)
 	}
 	if !slices.Contains(names, keyringName) {
 		seen := slices.IndexFunc(foreign, func(name string) bool {
@@ -113,13 +118,13 @@ func (d *Dir) judgeNames(c *config.Config) error {
 		})
 		switch {
 		case len(parts) > 0:
-			return ErrDamaged.WithHint("%s holds a member's files but no KEYRING; without it nothing in there can be opened, and Holdfast does not start afresh over it. Put KEYRING back from a copy, or move the directory away and join as a new member", d.dir)
+			return ErrDamaged.WithHint("%s contains a member's files but no KEYRING, so they cannot be decrypted, and Holdfast will not reinitialize the directory. Restore KEYRING from a copy, or move the directory away and join as a new member", d.dir)
 		case seen >= 0 && c.Consul == nil && !d.hasEtcd():
-			return ErrForeign.WithHint("%s contains %q, which is not Holdfast's, and no member yet; use an empty directory, such as --data-dir %s", d.dir, foreign[seen], filepath.Join(d.dir, "holdfast.data"))
+			return ErrForeign.WithHint("%s has no member but contains %q, which does not belong to Holdfast; use an empty directory, such as --data-dir %s", d.dir, foreign[seen], filepath.Join(d.dir, "holdfast.data"))
 		}
 	}
 	if len(foreign) > 0 {
-		d.env.Log.Warn("found files that are not Holdfast's in the data directory; they are left alone", "data-dir", d.dir, "names", foreign[:min(len(foreign), 10)], "count", len(foreign))
+		d.env.Log.Warn("ignoring unrelated files in the data directory", "data-dir", d.dir, "names", foreign[:min(len(foreign), 10)], "count", len(foreign))
 	}
 	return nil
 }

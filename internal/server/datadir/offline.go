@@ -17,7 +17,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// OpenExisting opens the data directory of a stopped member, to inspect it or to change its keys. It creates nothing.
+// OpenExisting opens the data directory of a stopped member, to inspect it or to change its keys.
+// It creates nothing.
 func OpenExisting(c *config.Config, env Env) (*Dir, error) {
 	env.ShowRecoveryCode = nil
 	names, err := env.FS.List(c.DataDir)
@@ -32,23 +33,23 @@ func OpenExisting(c *config.Config, env Env) (*Dir, error) {
 		if err == nil {
 			err = (&Dir{env: env, dir: dir}).judgeNames(c)
 		}
-		return nil, cmp.Or(err, error(ErrDamaged.WithHint("%s holds no member", c.DataDir)))
+		return nil, cmp.Or(err, error(ErrDamaged.WithHint("%s contains no member", c.DataDir)))
 	}
 	d, err := Open(c, env)
 	if err != nil {
 		return nil, err
 	}
 	if d.fresh {
-		return nil, errors.Join(ErrDamaged.WithHint("%s holds a keyring but no member", d.dir), d.Close())
+		return nil, errors.Join(ErrDamaged.WithHint("%s contains a keyring but no member", d.dir), d.Close())
 	}
 	return d, nil
 }
 
-// Sealing is the state of encryption at rest.
+// Sealing describes the status of encryption at rest.
 type Sealing struct {
-	Fingerprint string   `json:"fingerprint"` // of the keyring's root key
+	Fingerprint string   `json:"fingerprint"` // fingerprint of the keyring's root key
 	Generation  uint32   `json:"generation"`
-	Key         string   `json:"key"` // place of the key that opened the keyring
+	Key         string   `json:"key"` // location of the KEK that unlocked the keyring
 	Slots       []string `json:"slots"`
 	Protects    string   `json:"protects"`
 }
@@ -64,12 +65,14 @@ func (d *Dir) Sealing() Sealing {
 	return s
 }
 
-// ReadAudit calls f with every event of the audit record, oldest first, and verifies the record's chain.
+// ReadAudit calls f for every event in the audit log, oldest first, and verifies the log's hash
+// chain.
 func (d *Dir) ReadAudit(f func(audit.Event) error) (audit.Report, error) {
 	return audit.Read(d.env.FS, d.ring, d.AuditDir(), f)
 }
 
-// ReadLog calls f with every entry of the log in a data directory. The member may be running. ReadLog changes nothing.
+// ReadLog calls f for every entry in the Raft log of a data directory. It is read-only, so the
+// member may be running.
 func ReadLog(c *config.Config, env Env, f func(replica.Logged) error) error {
 	dir, err := filepath.Abs(c.DataDir)
 	if err != nil {
@@ -86,15 +89,16 @@ func ReadLog(c *config.Config, env Env, f func(replica.Logged) error) error {
 	return replica.ReadLog(env.FS, dir, d.ring, f)
 }
 
-// Scrub verifies every sealed file. It reads at most bytesPerSecond and changes nothing.
+// Scrub verifies every encrypted file, reading at most bytesPerSecond. It modifies nothing.
 func (d *Dir) Scrub(ctx context.Context, bytesPerSecond int, report func(seal.Finding)) error {
 	return seal.Scrub(ctx, ownFS{d.env.FS, d.dir}, d.ring, d.dir, bytesPerSecond, report)
 }
 
-// Unlimited is the rate for a scrub without a limit.
+// Unlimited is the rate that disables throttling in Scrub.
 const Unlimited = math.MaxInt
 
-// OpenEngine opens the storage in one of the directory's state directories. onFatal and onCorrupt are those of storage.Options.
+// OpenEngine opens the storage engine in one of the state directories. See storage.Options for
+// onFatal and onCorrupt.
 func (d *Dir) OpenEngine(stateDir string, onFatal, onCorrupt func(error)) (*storage.Engine, error) {
 	return storage.Open(storage.Options{
 		FS: seal.NewFS(d.env.FS, d.ring, d.dir), Dir: stateDir, Split: mvcc.Split, Logger: d.env.Log, OnFatal: onFatal, OnCorrupt: onCorrupt,
@@ -102,7 +106,7 @@ func (d *Dir) OpenEngine(stateDir string, onFatal, onCorrupt func(error)) (*stor
 	})
 }
 
-// Rows calls f with the stored rows of the state whose keys are in span, up to limit of them.
+// Rows calls f for up to limit stored rows of the state whose keys are in span.
 func (d *Dir) Rows(ctx context.Context, span storage.Span, limit int, f func(key, value []byte) error) (err error) {
 	s, err := replica.Open(replica.StoreOptions{FS: d.env.FS, Dir: d.dir, Ring: d.ring, Logger: d.env.Log})
 	if err != nil {
@@ -115,7 +119,7 @@ func (d *Dir) Rows(ctx context.Context, span storage.Span, limit int, f func(key
 		return err
 	}
 	defer func() {
-		if context.Cause(ctx) == ctx.Err() { // an engine that has failed can block forever
+		if context.Cause(ctx) == ctx.Err() { // closing a failed engine can block forever
 			err = errors.Join(err, e.Close())
 		}
 	}()

@@ -6,10 +6,11 @@ import (
 	"time"
 )
 
-// Overlaid reports whether a copy of the directory seems to have been written over newer files, as
-// `cp -r COPY/. DIR` does. Then the files that a member writes first were all replaced after the
-// newest file of the log or of the state, which the copy does not have.
-// Ask only to explain data that does not verify: a copy of the whole directory can look the same.
+// Overlaid reports whether an older copy of the directory appears to have been written over newer
+// files, as by `cp -r COPY/. DIR`. In that case, the files that a member creates first have all
+// changed more recently than the newest log or state file, which was not in the copy. A plain copy
+// of the whole directory can look the same, so use Overlaid only to explain data that fails
+// verification.
 func (d *Dir) Overlaid() bool {
 	copied := changeTime(d.Path(keyringName))
 	for _, path := range []string{d.Path("CURRENT"), d.Path(SealedFiles, "member")} {
@@ -22,7 +23,7 @@ func (d *Dir) Overlaid() bool {
 		if len(paths) == 0 {
 			return copied
 		}
-		return changeTime(slices.Max(paths)) // the numbers have leading zeros
+		return changeTime(slices.Max(paths)) // the numbers are zero-padded, so they sort correctly
 	}
 	return newest("log/*.seg").Before(copied) || newest("state-*/*.sst").Before(copied)
 }

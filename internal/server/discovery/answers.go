@@ -11,16 +11,17 @@ import (
 )
 
 const (
-	largeFound = 1 << 20 // size in bytes from which an answer counts as large
-	jsonFactor = 5       // memory that is needed to convert an answer to JSON, as a multiple of its size
-	entryBytes = 512     // average size of an entry of the catalog
+	largeFound = 1 << 20 // minimum size in bytes of a large result
+	jsonFactor = 5       // memory needed to encode a result as JSON, as a multiple of its size
+	entryBytes = 512     // average size of a catalog entry
 )
 
-// bounded is a directory that reserves room in the budget for large answers, until the HTTP request has ended.
+// bounded is a directory that reserves memory from the budget for large results until the HTTP
+// request completes.
 type bounded struct{ consulapi.Directory }
 
-// Lookup implements consulapi.Directory. If it has to wait for room, it drops the answer first and repeats the query afterwards, so that
-// waiting requests need no memory.
+// Lookup implements consulapi.Directory. If it has to wait for memory, it drops the result first
+// and repeats the query afterwards, so that waiting requests hold no memory.
 func (d bounded) Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (core.Answer, error) {
 	found, err := d.Directory.Lookup(ctx, who, r)
 	n := foundBytes(&found.Answer)
@@ -31,7 +32,7 @@ func (d bounded) Lookup(ctx context.Context, who policy.Principal, r core.Lookup
 	if share == nil {
 		return found, nil
 	}
-	more := jsonFactor*n - share.Held() // several lookups of one request become one answer
+	more := jsonFactor*n - share.Held() // all lookups of a request share one response
 	if more <= 0 || share.TryGrow(more) {
 		return found, nil
 	}
@@ -43,7 +44,7 @@ func (d bounded) Lookup(ctx context.Context, who policy.Principal, r core.Lookup
 	return d.Directory.Lookup(ctx, who, r)
 }
 
-// foundBytes returns about how much memory an answer takes.
+// foundBytes estimates the memory used by a result.
 func foundBytes(a *catalog.Answer) int64 {
 	n := entryBytes * int64(len(a.Nodes)+len(a.Services)+len(a.Instances)+len(a.Checks)+len(a.Sessions)+len(a.Names))
 	for i := range a.Pairs {

@@ -10,7 +10,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// ConsulVersion is the version of Consul with whose API and configuration the agent is compatible.
+// ConsulVersion is the Consul version whose API and configuration the agent supports.
 const ConsulVersion = "1.22.0"
 
 // PrincipalOf returns the principal of a connection that a gate has accepted.
@@ -19,7 +19,7 @@ func PrincipalOf(c net.Conn) policy.Principal {
 	return live.Principal
 }
 
-// TrustDomain returns the name of this cluster in SPIFFE ids.
+// TrustDomain returns this cluster's trust domain for SPIFFE IDs.
 func TrustDomain(configured string, cluster uint64) string {
 	if configured == "" {
 		sum := sha256.Sum256(fmt.Appendf(nil, "holdfast trust domain %016x", cluster))

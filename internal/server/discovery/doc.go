@@ -1,8 +1,10 @@
-// Package discovery serves service discovery to the clients of one host: this node's agent with its gossip, Consul's HTTP API and DNS. It
-// works with any Directory.
+// Package discovery serves service discovery to the clients on one host. It runs this node's agent
+// and gossip, Consul's HTTP API, and DNS, on top of any Directory.
 //
-// Job: open the sockets, serve, close; the identity of this node in the catalog. Not its job: protocols (consulapi, dnsapi), services, checks
-// and gossip (agent), access to the catalog (node, consulagent).
+// The package opens, serves and closes the sockets, and manages this node's identity in the
+// catalog. The protocols are implemented in consulapi and dnsapi. Services, checks and gossip are
+// implemented in agent. Access to the catalog is provided by node or consulagent.
 //
-// Lock order: none of its own. Key schema, sealed in the data directory: node-id, node-id-former, and the documents of package agent.
+// It stores these encrypted files in the data directory: node-id, node-id-former, and the documents
+// of package agent.
 package discovery

@@ -24,14 +24,15 @@ func withRules(next http.Handler, rules config.HTTPRules) http.Handler {
 		case slices.ContainsFunc(rules.Blocked, func(prefix string) bool { return strings.HasPrefix(at, prefix) }):
 			http.Error(w, "this endpoint is blocked on this agent (http_config.block_endpoints)", http.StatusForbidden)
 		case !reads && len(rules.WritesFrom) > 0 && !fromOneOf(rules.WritesFrom, r.RemoteAddr):
-			http.Error(w, "writes are not taken from this address (http_config.allow_write_http_from)", http.StatusForbidden)
+			http.Error(w, "writes are not allowed from this address (http_config.allow_write_http_from)", http.StatusForbidden)
 		default:
 			next.ServeHTTP(w, r)
 		}
 	})
 }
 
-// fromOneOf reports whether the address of a caller is in one of the networks. Callers over a unix socket are on this host.
+// fromOneOf reports whether a caller's address is in one of the networks. Callers on a unix socket
+// are treated as loopback.
 func fromOneOf(networks []netip.Prefix, remote string) bool {
 	ip := netip.AddrFrom4([4]byte{127, 0, 0, 1})
 	if at, err := netip.ParseAddrPort(remote); err == nil {

@@ -31,7 +31,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// Directory is the replicated half of discovery: core, or agentapi's client.
+// Directory gives access to the replicated discovery data. It is implemented by core and by the
+// agentapi client.
 type Directory interface {
 	Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error)
 	Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (core.Answer, error)
@@ -39,39 +40,39 @@ type Directory interface {
 	Servers(ctx context.Context, who policy.Principal) ([]core.Server, error)
 }
 
-// Options configure a Server.
+// Options configures a Server.
 type Options struct {
 	Data      *datadir.Dir
 	Log       *slog.Logger
 	Now       func() time.Time
 	Rand      io.Reader
 	Directory Directory
-	Who       policy.Principal // the principal with which the agent writes the catalog and DNS reads it
+	Who       policy.Principal // principal for the agent's catalog writes and for DNS reads
 	Binder    listeners.Binder
 
 	Node      catalog.Node
-	FormerIDs []string // former ids of the node
+	FormerIDs []string // previous IDs of the node
 	Server    bool
-	Gossip    *agent.GossipOptions // nil: none
+	Gossip    *agent.GossipOptions // nil disables gossip
 	Leader    func() bool
 	Members   func(ctx context.Context) ([]string, error)
 
 	Scripts, LocalScripts bool
 	Services, Checks      []json.RawMessage
-	Outbound              authn.Outbound // certificate and CAs of checks over TLS
+	Outbound              authn.Outbound // client certificate and CAs for TLS health checks
 	UpdateInterval        time.Duration
 
 	HTTP       []HTTP
 	DNS        []string // host:port
 	DNSOptions dnsapi.Options
-	API        consulapi.Options // the options that are not set from the fields above
+	API        consulapi.Options // options that are not derived from the fields above
 	Rules      config.HTTPRules
-	Admin      http.Handler   // serves Holdfast's own administration on the same port; nil: none
-	Answers    *budget.Budget // budget for large answers; nil: a separate one
+	Admin      http.Handler   // optional handler for Holdfast's admin API on the same port
+	Answers    *budget.Budget // memory budget for large responses; nil creates a separate budget
 	Failed     func(error)    // called when a listener or the agent has failed permanently
 }
 
-// HTTP describes sockets of the HTTP API that share the options of their gates.
+// HTTP describes a group of HTTP API sockets that share the same gate options.
 type HTTP struct {
 	URLs    []string
 	Gate    authn.GateOptions
@@ -79,7 +80,7 @@ type HTTP struct {
 	Streams int
 }
 
-// Server runs this node's agent with its gossip, the HTTP API and DNS.
+// Server runs this node's agent and gossip, the HTTP API, and DNS.
 type Server struct {
 	o      Options
 	agent  *agent.Agent
@@ -87,7 +88,7 @@ type Server struct {
 	webs   []*http.Server
 	names  *dnsapi.Server
 	pairs  []dnsPair
-	ctx    context.Context //nolint:containedctx // ends with close
+	ctx    context.Context //nolint:containedctx // canceled by Close
 	cancel context.CancelFunc
 	work   sync.WaitGroup
 }
@@ -123,7 +124,7 @@ func Open(ctx context.Context, o Options) (f *Server, err error) {
 	answers := cmp.Or(o.Answers, budget.New(budget.Options{}))
 	api.Directory, api.Agent, api.Principal, api.Rand, api.Log = bounded{o.Directory}, f.agent, authn.PrincipalFromContext, o.Rand, o.Log
 	api.Node, api.NodeID, api.Datacenter, api.Server = o.Node.Name, o.Node.ID, o.Node.Datacenter, o.Server
-	// A web page of another site must not act with the rights of the user who opens it.
+	// Prevent other sites' web pages from acting with the permissions of the browser's user.
 	handler := http.NewCrossOriginProtection().Handler(withAdmin(answers.Handler(listeners.ReaderOf, consulapi.New(api).Handler()), o.Admin))
 	handler = withRules(handler, o.Rules)
 	for _, h := range o.HTTP {
@@ -138,7 +139,8 @@ func Open(ctx context.Context, o Options) (f *Server, err error) {
 	return f, f.bindDNS(ctx)
 }
 
-// withAdmin serves admin below its prefix. It does not use an http.ServeMux, because that would clean the paths, which may be keys.
+// withAdmin serves admin under its path prefix. It avoids http.ServeMux, which would clean paths
+// that may contain KV keys.
 func withAdmin(api, admin http.Handler) http.Handler {
 	if admin == nil {
 		return api
@@ -218,7 +220,7 @@ func (f *Server) Run() {
 	f.pairs = nil // Serve closes them
 }
 
-// ended reports the error of a part that has ended before Close.
+// ended reports the error of a component that stopped before Close.
 func (f *Server) ended(err error) {
 	if err != nil && f.ctx.Err() == nil {
 		f.o.Failed(err)
@@ -229,7 +231,7 @@ func (f *Server) ended(err error) {
 func (f *Server) Drain() {
 	for _, g := range f.gates {
 		if err := listeners.IgnoreClosed(g.Close()); err != nil {
-			f.o.Log.Debug("closing a socket", "error", err)
+			f.o.Log.Debug("failed to close a socket", "error", err)
 		}
 	}
 }
@@ -254,7 +256,7 @@ func (f *Server) Close() error {
 	return errors.Join(errs...)
 }
 
-// secure does the TLS handshake on the connection of a check.
+// secure performs the TLS handshake on a health check's connection.
 func (f *Server) secure(ctx context.Context, c net.Conn, t agent.TLSTarget) (net.Conn, error) {
 	o := f.o.Outbound
 	o.SkipVerify = t.SkipVerify
@@ -265,20 +267,20 @@ func (f *Server) secure(ctx context.Context, c net.Conn, t agent.TLSTarget) (net
 	return authn.SecureForeign(ctx, c, o, authn.Target{Host: host, Protocols: t.Protocols}, authn.Env{Now: f.o.Now, Rand: f.o.Rand, Log: f.o.Log})
 }
 
-// Weaknesses lists what is weaker about this server than Holdfast's defaults.
+// Weaknesses lists this server's settings that are less secure than Holdfast's defaults.
 func (f *Server) Weaknesses() (out []string) {
 	for _, g := range f.gates {
 		out = append(out, g.Weaknesses()...)
 	}
 	if f.o.Gossip != nil && !f.agent.Encrypted() {
-		out = append(out, "gossip: it is plain text: anyone on the way reads it, and whoever reaches the port is a member of it")
+		out = append(out, "gossip: not encrypted, so an attacker on the network can read it, and any host that can reach the port can join")
 	}
 	if f.o.Scripts {
-		out = append(out, "checks: enable_script_checks is on: whoever may register a check runs programs as this user")
+		out = append(out, "checks: enable_script_checks is enabled, so any client that can register a check can run programs as this user")
 	}
 	for _, a := range f.o.DNS {
 		if host, _, err := net.SplitHostPort(a); err == nil && !net.ParseIP(host).IsLoopback() {
-			out = append(out, "dns: "+a+" answers everybody who reaches it: DNS knows neither encryption nor rights")
+			out = append(out, "dns: "+a+" responds to any client that can reach it, because DNS has no encryption or access control")
 		}
 	}
 	return out
@@ -300,7 +302,7 @@ func definitions(services, checks []json.RawMessage) (s []agent.ServiceDefinitio
 	return s, c, nil
 }
 
-// agentStore stores an agent's documents as sealed files in the data directory.
+// agentStore stores an agent's documents as encrypted files in the data directory.
 type agentStore struct{ data *datadir.Dir }
 
 // Load implements agent.Store.
@@ -312,13 +314,14 @@ func (s agentStore) Save(name string, data []byte) error { return s.data.Store(n
 // Delete implements agent.Store.
 func (s agentStore) Delete(name string) error { return s.data.Remove(name) }
 
-// nodeIDName is the sealed file with the id that this node has in the catalog.
+// nodeIDName names the encrypted file that stores this node's catalog ID.
 const nodeIDName = "node-id"
 
-// formerIDsName is the sealed file with the former ids, one per line.
+// formerIDsName names the encrypted file that stores the node's previous IDs, one per line.
 const formerIDsName = "node-id-former"
 
-// NodeID returns the node's UUID: the configured one, the stored one, or a new random one.
+// NodeID returns the node's UUID. It uses the configured ID if there is one, then the stored ID,
+// and otherwise generates a random ID.
 func NodeID(h *datadir.Dir, random io.Reader, configured string) (string, error) {
 	data, ok, err := h.Load(nodeIDName)
 	if err != nil {
@@ -334,7 +337,7 @@ func NodeID(h *datadir.Dir, random io.Reader, configured string) (string, error)
 		if id, err = drawUUID(random); err != nil {
 			return "", err
 		}
-	case ok: // store the former id: the agent needs it to change the id in the catalog
+	case ok: // store the previous ID, which the agent needs to update the catalog
 		formers, err := FormerIDs(h)
 		if err == nil {
 			formers = append(slices.DeleteFunc(formers, func(f string) bool { return f == id || f == string(data) }), string(data))
@@ -347,7 +350,7 @@ func NodeID(h *datadir.Dir, random io.Reader, configured string) (string, error)
 	return id, h.Store(nodeIDName, []byte(id))
 }
 
-// FormerIDs returns the former ids of this node.
+// FormerIDs returns this node's previous IDs.
 func FormerIDs(h *datadir.Dir) ([]string, error) {
 	data, _, err := h.Load(formerIDsName)
 	return strings.Fields(string(data)), err
@@ -378,7 +381,7 @@ func TaggedAddresses(host string, more map[string]string) map[string]string {
 	return out
 }
 
-// Reload replaces the definitions of the configuration.
+// Reload replaces the services and checks that come from configuration files.
 func (f *Server) Reload(ctx context.Context, services, checks []json.RawMessage) error {
 	s, c, err := definitions(services, checks)
 	if err != nil {

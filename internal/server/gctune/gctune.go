@@ -1,11 +1,10 @@
-// Package gctune sets how much garbage a server may have before the garbage collector runs.
+// Package gctune adjusts the garbage collection target for the whole process.
 //
-// Job: that, for the whole process. Go's default is as much as there is live memory. But most of a member's live memory is caches and unflushed
-// tables without pointers, which cost a collection nothing: the default doubles them for no gain. Not its job: limits of memory (GOMEMLIMIT).
+// By default, Go allows as much garbage as there is live memory. Most of a member's live memory
+// consists of caches and unflushed tables, which contain no pointers and cost nothing to scan, so
+// the default would double the memory use for no benefit.
 //
-// Invariants: it does nothing if GOGC is set.
-//
-// Lock order: none. Key schema: none.
+// The package does not set a memory limit (GOMEMLIMIT), and does nothing if GOGC is set.
 package gctune
 
 import (
@@ -17,9 +16,9 @@ import (
 )
 
 const (
-	leastGarbage = 24 << 20 // each collection has a fixed cost too, and empties pools and shrinks stacks
-	leastPercent = 25       // large answers and snapshots allocate fast
-	mostPercent  = 200      // live memory can grow much between two looks
+	leastGarbage = 24 << 20 // each collection also has a fixed cost, empties pools and shrinks stacks
+	leastPercent = 25       // large responses and snapshots allocate quickly
+	mostPercent  = 200      // live memory can grow a lot between samples
 	period       = 250 * time.Millisecond
 )
 
@@ -44,14 +43,15 @@ func pace(ctx context.Context) {
 		case <-tick.C:
 		}
 		metrics.Read(samples)
-		if p := percent(samples[0].Value.Uint64(), samples[1].Value.Uint64()); 5*max(p-set, set-p) > set { // a change stops the world for a moment
+		if p := percent(samples[0].Value.Uint64(), samples[1].Value.Uint64()); 5*max(p-set, set-p) > set { // each change briefly stops the world
 			debug.SetGCPercent(p)
 			set = p
 		}
 	}
 }
 
-// percent returns the GOGC that allows as much garbage as a collection has to scan, so that the cost of an allocated byte stays bounded.
+// percent returns the GOGC value that allows as much garbage as a collection has to scan, which
+// bounds the cost per allocated byte.
 func percent(live, scanned uint64) int {
 	return int(min(max(100*max(leastGarbage, scanned)/max(live, 1), leastPercent), mostPercent))
 }

@@ -15,17 +15,17 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 )
 
-// ErrRotation is etcd's text for outputs that cannot be rotated.
+// ErrRotation is etcd's error for outputs that cannot be rotated.
 var ErrRotation = errors.New("--log-outputs requires a single file path when --log-rotate-config-json is defined")
 
-// Log is an open log.
+// Log is a logger together with its open outputs.
 type Log struct {
 	*slog.Logger
 	level   *slog.LevelVar
 	closers []io.Closer
 }
 
-// SetLevel sets the lowest level of records that are written: debug, info, warn or error.
+// SetLevel sets the minimum level to log: debug, info, warn or error.
 func (l *Log) SetLevel(name string) error {
 	level, err := parseLevel(name)
 	if err == nil {
@@ -43,18 +43,20 @@ func (l *Log) Close() error {
 	return err
 }
 
-// syslogTag is the program's name in syslog. It is Consul's, so that existing filters find the agent.
+// syslogTag is the program name in syslog. It is the same as Consul's, so that existing filters
+// match the agent.
 const syslogTag = "consul"
 
 // Streams holds the standard streams and the clock of a process.
 type Streams struct {
 	Stdout, Stderr io.Writer
 	Now            func() time.Time // for the names and ages of rotated files
-	// SyslogSocket is the unix socket of the syslog daemon; empty: its usual place on this host.
+	// SyslogSocket is the unix socket of the syslog daemon. If it is empty, the system default is
+	// used.
 	SyslogSocket string
 }
 
-// Open opens the log as c says.
+// Open opens the log outputs configured in c.
 func Open(c config.Log, s Streams) (*Log, error) {
 	var st style
 	switch c.Format {
@@ -115,7 +117,7 @@ func (l *Log) open(c config.Log, s Streams) (io.Writer, error) {
 		case "stdout":
 			writers = append(writers, s.Stdout)
 		case "systemd/journal":
-			return nil, errors.New("log output systemd/journal is not in this build: a unit's stderr reaches the journal by itself (use --log-outputs=stderr)")
+			return nil, errors.New("log output systemd/journal is not supported in this build: use --log-outputs=stderr, which systemd forwards to the journal")
 		default:
 			var f io.WriteCloser
 			if c.Rotate {
@@ -149,10 +151,10 @@ func parseLevel(s string) (slog.Level, error) {
 	case "fatal":
 		return LevelFatal, nil
 	}
-	return 0, fmt.Errorf("unknown log level %q: debug, info, warn, error, panic or fatal", s)
+	return 0, fmt.Errorf("unknown log level %q: expected debug, info, warn, error, panic or fatal", s)
 }
 
-// rotation is etcd's rotation object.
+// rotation is the JSON object of etcd's log rotation configuration.
 type rotation struct {
 	MaxSize    int  `json:"maxsize"` // megabytes
 	MaxAge     int  `json:"maxage"`  // days

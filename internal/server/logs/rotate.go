@@ -14,7 +14,8 @@ import (
 
 const backupTime = "2006-01-02T15-04-05.000"
 
-// rotatingFile is a log file that is renamed to a backup when it has grown too large. The caller serializes writes.
+// rotatingFile is a log file that is renamed to a backup when it has grown too large. The caller
+// serializes writes.
 type rotatingFile struct {
 	path string
 	rule rotation
@@ -41,7 +42,7 @@ func (r *rotatingFile) open() error {
 	return nil
 }
 
-// Write appends one line. If the present file would exceed its limit, it writes to a new one.
+// Write appends one line. If the current file would exceed its size limit, Write rotates it first.
 func (r *rotatingFile) Write(line []byte) (int, error) {
 	if r.size > 0 && r.size+int64(len(line)) > int64(r.rule.MaxSize)<<20 {
 		if err := r.rotate(); err != nil {
@@ -53,7 +54,7 @@ func (r *rotatingFile) Write(line []byte) (int, error) {
 	return n, err
 }
 
-// Close closes the present file.
+// Close closes the current file.
 func (r *rotatingFile) Close() error { return r.file.Close() }
 
 func (r *rotatingFile) rotate() error {
@@ -80,14 +81,14 @@ func (r *rotatingFile) rotate() error {
 	return r.prune()
 }
 
-// prune removes backups that are too old, and the oldest ones if there are too many.
+// prune removes the backups that exceed the age limit or the count limit, oldest first.
 func (r *rotatingFile) prune() error {
 	ext := filepath.Ext(r.path)
 	names, err := filepath.Glob(strings.TrimSuffix(r.path, ext) + "-*" + ext + "*")
 	if err != nil {
 		return err
 	}
-	slices.Sort(names) // by time: the names contain a timestamp
+	slices.Sort(names) // sorts by time, since the names contain a timestamp
 	slices.Reverse(names)
 	oldest := r.now().Add(-time.Duration(r.rule.MaxAge) * 24 * time.Hour)
 	for i, name := range names {
@@ -103,7 +104,7 @@ func (r *rotatingFile) prune() error {
 	return err
 }
 
-// compress replaces a file by a gzip file.
+// compress replaces a file with its gzipped version.
 func compress(path string) (err error) {
 	in, err := os.Open(path)
 	if err != nil {

@@ -10,7 +10,7 @@ import (
 	"strings"
 )
 
-// facilities are syslog's names, as Consul spells them.
+// facilities returns the syslog facilities, keyed by the names that Consul uses.
 func facilities() map[string]syslog.Priority {
 	return map[string]syslog.Priority{
 		"KERN": syslog.LOG_KERN, "USER": syslog.LOG_USER, "MAIL": syslog.LOG_MAIL, "DAEMON": syslog.LOG_DAEMON, "AUTH": syslog.LOG_AUTH,
@@ -20,7 +20,8 @@ func facilities() map[string]syslog.Priority {
 	}
 }
 
-// CheckFacility returns an error if name is not a facility of syslog. An empty name is valid and means no syslog.
+// CheckFacility returns an error if name is not a syslog facility. An empty name is valid and
+// disables syslog.
 func CheckFacility(name string) error {
 	if _, ok := facilities()[strings.ToUpper(name)]; !ok && name != "" {
 		return fmt.Errorf("syslog facility %q: expected LOCAL0 to LOCAL7, DAEMON, USER, AUTH …", name)
@@ -28,10 +29,11 @@ func CheckFacility(name string) error {
 	return nil
 }
 
-// hostLog is this host's syslog.
+// hostLog writes to this host's syslog.
 type hostLog struct{ *syslog.Writer }
 
-// openSyslog connects to the syslog daemon at a unix socket; an empty address means its usual place on this host.
+// openSyslog connects to the syslog daemon at a unix socket. An empty address selects the system
+// default.
 func openSyslog(facility, tag, address string) (*hostLog, error) {
 	if err := CheckFacility(facility); err != nil {
 		return nil, err
@@ -45,13 +47,13 @@ func openSyslog(facility, tag, address string) (*hostLog, error) {
 		w, err = syslog.Dial("unixgram", address, f|syslog.LOG_INFO, tag)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("syslog: %w: no syslog daemon listens at %s; start one (in a container, mount the host's socket), "+
-			"or remove enable_syslog and -syslog: the log also goes to standard output", err, cmp.Or(address, "/dev/log"))
+		return nil, fmt.Errorf("syslog: %w: no syslog daemon is listening at %s; start a daemon (in a container, mount the host's socket), "+
+			"or remove enable_syslog and -syslog, since the log also goes to standard output", err, cmp.Or(address, "/dev/log"))
 	}
 	return &hostLog{w}, nil
 }
 
-// line writes one record. After a restart of the daemon the writer connects again by itself.
+// line writes one record. The writer reconnects automatically after the daemon restarts.
 func (h *hostLog) line(l slog.Level, text string) error {
 	switch {
 	case l >= LevelFatal:

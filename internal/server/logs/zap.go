@@ -1,10 +1,12 @@
-// Package logs writes the log: in zap's JSON and console formats, for etcd's users and tests, and in a format for people.
+// Package logs provides slog handlers for three formats: zap's JSON and console formats, which
+// etcd's users and tests expect, and a human-readable text format. The output can go to stderr,
+// stdout, syslog, or files that are rotated as in etcd.
 //
-// Job: slog handlers for three formats, outputs (stderr, stdout, files with etcd's rotation, syslog). Not its job: what is logged, and
-// hiding secrets (values that are secret print a fixed word).
+// The package does not redact secrets. Secret values are responsible for printing a placeholder.
 //
-// Invariants: one record is one line and one write. Every JSON line has level, ts, caller and msg, in that order. A
-// handler never returns an error to the caller: a line that cannot be written is lost.
+// Each record is one line and one write. Every JSON line starts with level, ts, caller and msg, in
+// that order. Logging never returns an error to the caller, so a line that cannot be written is
+// lost.
 package logs
 
 import (
@@ -22,7 +24,7 @@ import (
 	"time"
 )
 
-// LevelFatal is the level of the last line, which says why the process ends.
+// LevelFatal is the level of the final log line, which explains why the process exits.
 const LevelFatal = slog.LevelError + 4
 
 const zapTime = "2006-01-02T15:04:05.000000Z0700"
@@ -36,12 +38,13 @@ const (
 	styleText
 )
 
-// handler writes records in one of the styles. Attributes given by WithAttrs are kept with the groups they belong to.
+// handler writes records in one of the styles. Attributes given by WithAttrs are kept with the
+// groups they belong to.
 type handler struct {
 	style  style
 	level  slog.Leveler
 	out    *output
-	syslog *hostLog // nil: no syslog
+	syslog *hostLog // nil if syslog is disabled
 	attrs  []slog.Attr
 	groups []string
 }
@@ -69,7 +72,7 @@ func (h *handler) WithGroup(name string) slog.Handler {
 	return &c
 }
 
-// nest puts attrs into groups, the outermost first.
+// nest wraps attrs in groups, which are listed outermost first.
 func nest(groups []string, attrs []slog.Attr) []slog.Attr {
 	if len(attrs) == 0 {
 		return nil
@@ -105,7 +108,7 @@ func (h *handler) Handle(_ context.Context, r slog.Record) error {
 	return err
 }
 
-// levelName is zap's name of a level.
+// levelName returns zap's name for a level.
 func levelName(l slog.Level) string {
 	switch {
 	case l >= LevelFatal:
@@ -120,7 +123,7 @@ func levelName(l slog.Level) string {
 	return "debug"
 }
 
-// caller is the place of the call, shortened to the package's directory as zap does.
+// caller returns the call site, with the path shortened to the package directory as zap does.
 func caller(pc uintptr) string {
 	if pc == 0 {
 		return "undefined"
@@ -158,7 +161,7 @@ func appendConsoleLine(b []byte, r slog.Record, attrs []slog.Attr) []byte {
 	return append(b, '\n')
 }
 
-// appendFields appends "key":value for each attribute; with a leading comma if more is set.
+// appendFields appends "key":value for each attribute, starting with a comma if more is set.
 func appendFields(b []byte, attrs []slog.Attr, more bool) []byte {
 	for _, a := range attrs {
 		v := a.Value.Resolve()
@@ -221,7 +224,7 @@ func appendJSON(b []byte, x any) []byte {
 	return append(b, data...)
 }
 
-// appendString quotes s as JSON; what is not UTF-8 becomes U+FFFD.
+// appendString appends s as a JSON string. Invalid UTF-8 is replaced with U+FFFD.
 func appendString(b []byte, s string) []byte {
 	data, err := json.Marshal(s)
 	if err != nil { // a string always marshals
@@ -230,7 +233,8 @@ func appendString(b []byte, s string) []byte {
 	return append(b, data...)
 }
 
-// appendTextLine appends a line in the format for people: time, level, message, key=value.
+// appendTextLine appends a line in the human-readable format: time, level, message, and key=value
+// pairs.
 func appendTextLine(b []byte, r slog.Record, attrs []slog.Attr) []byte {
 	b = r.Time.AppendFormat(b, "2006-01-02 15:04:05.000 ")
 	b = fmt.Appendf(b, "%-5s ", levelName(r.Level))

@@ -14,12 +14,13 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// access tells package authn what the state knows of certificates, and cuts the connections of those that are revoked.
+// access gives package authn the certificate status from the replicated state, and closes
+// connections that use revoked certificates.
 type access struct {
 	env       Env
 	registry  *authn.Registry
 	core      *core.Core                          // nil until the state is open
-	authority atomic.Pointer[authority.Authority] // of `holdfast server`, once it is open
+	authority atomic.Pointer[authority.Authority] // set once it is open; `holdfast server` only
 }
 
 func (a *access) authnEnv() authn.Env {
@@ -29,14 +30,15 @@ func (a *access) authnEnv() authn.Env {
 	}
 }
 
-// accepted notes that a client has connected with a certificate.
+// accepted records that a client has connected with cert.
 func (a *access) accepted(cert policy.Certificate) {
 	if own := a.authority.Load(); own != nil {
 		own.Usage.NoteCertificateUse(cert)
 	}
 }
 
-// keepUses stores when credentials were last used. An open connection counts as a use.
+// keepUses periodically stores the last-use time of credentials. An open connection counts as a
+// use.
 func (a *access) keepUses(life *lifetime) {
 	for wait.For(life.ctx, time.Minute) {
 		for _, l := range a.registry.Incoming() {
@@ -46,26 +48,28 @@ func (a *access) keepUses(life *lifetime) {
 		}
 		ctx, cancel := context.WithTimeout(life.ctx, 30*time.Second)
 		if err := a.authority.Load().Usage.KeepUses(ctx); err != nil {
-			a.env.Log.Debug("the last uses of credentials are not stored yet", "error", err)
+			a.env.Log.Debug("failed to store the last-use times of credentials", "error", err)
 		}
 		cancel()
 	}
 }
 
-// dismissed reports whether a member was removed from the cluster, as far as this one has applied.
+// dismissed reports whether the local state shows that member was removed from the cluster.
 func (a *access) dismissed(member uint64) bool {
 	return a.core != nil && slices.Contains(a.core.RemovedMembers(), member)
 }
 
-// revoked is asked at every handshake that shows a certificate: one point read.
+// revoked reports whether cert is revoked. It is called for every handshake that presents a
+// certificate, and costs one point read.
 func (a *access) revoked(cert policy.Certificate) (bool, error) {
 	if a.core == nil {
-		return false, nil // nothing is served yet: only this member's own connections get here
+		return false, nil // not serving yet, so only outbound connections get here
 	}
 	return a.core.Revoked(cert)
 }
 
-// cutRevoked cuts the connections of revoked certificates. certs is nil if the whole state was replaced: then it checks every connection.
+// cutRevoked closes the connections that use the given revoked certificates. If certs is nil, the
+// entire state was replaced and every connection is checked.
 func (a *access) cutRevoked(certs []policy.Certificate) {
 	if certs == nil {
 		a.registry.CutAll(func(l authn.Live) bool {
@@ -78,7 +82,7 @@ func (a *access) cutRevoked(certs []policy.Certificate) {
 	}
 	for _, c := range certs {
 		if cut := a.registry.Cut(c); cut > 0 {
-			a.env.Log.Info("cut connections of a revoked certificate", "issuer", c.Issuer, "serial", c.Serial, "connections", cut)
+			a.env.Log.Info("closed connections that used a revoked certificate", "issuer", c.Issuer, "serial", c.Serial, "connections", cut)
 		}
 	}
 }

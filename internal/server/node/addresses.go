@@ -16,9 +16,10 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// addresses finds members whose addresses change. The list of members is in the log. So the others find only the old address of a member
-// that has moved, and a member that was down does not know their new addresses. Therefore each member sends its address with its status
-// requests, and the others try that address too. The connection is authenticated as always.
+// addresses locates members whose addresses have changed. The member list is stored in the Raft
+// log, so it has only the old address of a member that has moved, and a member that was down has
+// missed any address changes. Each member therefore includes its address in its status requests,
+// and its peers try that address too. Such connections are authenticated like any other.
 type addresses struct {
 	config   *config.Config
 	disk     *disk
@@ -28,7 +29,7 @@ type addresses struct {
 	life     *lifetime
 }
 
-// own returns the peer URLs of this member: those that it advertises, and those in the list of members.
+// own returns this member's advertised peer URLs, followed by its peer URLs in the member list.
 func (a *addresses) own() []string {
 	urls := a.config.Advertise.Peer.Strings()
 	if own, ok := a.ownEntry(); ok {
@@ -41,7 +42,7 @@ func (a *addresses) own() []string {
 	return urls
 }
 
-// ownEntry returns this member's entry in the list of members, from its own state.
+// ownEntry returns this member's entry in the member list, read from the local state.
 func (a *addresses) ownEntry() (state.Member, bool) { return a.entry(a.disk.store.Member()) }
 
 func (a *addresses) entry(id uint64) (state.Member, bool) {
@@ -56,8 +57,9 @@ func (a *addresses) entry(id uint64) (state.Member, bool) {
 	return members[i], true
 }
 
-// reach connects to a member at listed, its address in the list of members, or at another address where it may be now. Each call tries only
-// one address, and the next call the next one: replica calls it again and again until the member answers.
+// reach connects to a member at listed, its address in the member list, or at another address that
+// it may have moved to. Each call tries one address, in round-robin order. Package replica keeps
+// calling it until the member responds.
 func (a *addresses) reach(ctx context.Context, member uint64, listed string) (net.Conn, error) {
 	candidates := []string{listed}
 	for _, u := range a.others(member) {
@@ -70,7 +72,8 @@ func (a *addresses) reach(ctx context.Context, member uint64, listed string) (ne
 	return a.peers.Dial(ctx, member, candidates[turn%len(candidates)])
 }
 
-// others returns the addresses that a member has sent itself, the one from gossip, and those for its name in --initial-cluster or --peers.
+// others returns the alternative addresses of a member: the addresses that it has reported, its
+// address from gossip, and the addresses given for its name in --initial-cluster or --peers.
 func (a *addresses) others(member uint64) []string {
 	m, ok := a.entry(member)
 	if !ok {
@@ -84,7 +87,7 @@ func (a *addresses) others(member uint64) []string {
 	return slices.DeleteFunc(urls, func(u string) bool { return slices.Contains(m.PeerURLs, u) })
 }
 
-// toldAddresses are those that --initial-cluster or --peers has for a name.
+// toldAddresses returns the peer URLs that --initial-cluster or --peers specifies for name.
 func toldAddresses(c *config.Config, name string) (urls []string) {
 	if peers, err := config.ParseInitialCluster(c.Bootstrap.InitialCluster); err == nil {
 		for _, p := range peers {
@@ -96,7 +99,7 @@ func toldAddresses(c *config.Config, name string) (urls []string) {
 	return urls
 }
 
-// move updates this member's peer URLs in the list of members, if they have changed.
+// move updates this member's peer URLs in the member list if they have changed.
 func (a *addresses) move(ctx context.Context) error {
 	own, ok := a.ownEntry()
 	want := a.config.Advertise.Peer.Strings()
@@ -108,13 +111,15 @@ func (a *addresses) move(ctx context.Context) error {
 		return a.freeAddress(ctx, own, want)
 	}
 	if err == nil {
-		a.life.log.Info("the list of members has this member's new address", "old", strings.Join(own.PeerURLs, ","), "new", strings.Join(want, ","))
+		a.life.log.Info("updated this member's address in the member list", "old", strings.Join(own.PeerURLs, ","), "new", strings.Join(want, ","))
 	}
 	return err
 }
 
-// freeAddress handles members that have exchanged their addresses: none can be updated in the list while another one is listed with its new
-// address. If that other member has moved too, this one gives up its old address in the list, so that another member can be listed there.
+// freeAddress resolves the deadlock between members that have swapped addresses: neither entry can
+// be updated while the other entry still has the wanted address. If the other member has also
+// moved, this member releases its old address in the member list so that another member can take
+// it.
 func (a *addresses) freeAddress(ctx context.Context, own state.Member, want []string) error {
 	members, err := a.core.Membership.Members(ctx, system, false)
 	if err != nil {
@@ -127,27 +132,28 @@ func (a *addresses) freeAddress(ctx context.Context, own state.Member, want []st
 		}
 		now := a.contacts.of(m.ID).urls
 		if len(now) == 0 || !gone(now, m.PeerURLs) {
-			return state.ErrPeerURLExists.WithHint("member %s (%s) is listed at %s, where this one is to be reached: give this one another address (--advertise-host), "+
-				"or, if the other is lost for good, `holdfast ctl member remove %[1]s`", HexID(m.ID), m.Name, strings.Join(want, ","))
+			return state.ErrPeerURLExists.WithHint("member %s (%s) is already listed at %s, the address that this member advertises: choose a different address with --advertise-host, "+
+				"or run `holdfast ctl member remove %[1]s` if that member is permanently lost", HexID(m.ID), m.Name, strings.Join(want, ","))
 		}
 	}
 	nowhere := fmt.Sprintf("https://%s.moved.invalid:1", HexID(own.ID))
 	if slices.Contains(own.PeerURLs, nowhere) {
-		return errors.New("members have exchanged their addresses, and not all of them have sent their new one yet")
+		return errors.New("members have swapped addresses, and some have not reported their new address yet")
 	}
 	_, err = a.core.Membership.MemberUpdate(ctx, system, own.ID, []string{nowhere})
-	return errors.Join(err, errors.New("this member has given up its old address in the list of members, and gets the new one as soon as that is free"))
+	return errors.Join(err, errors.New("this member has released its old address in the member list and is waiting for its new address to become free"))
 }
 
-// gone reports whether a member with the addresses now has left its listed addresses. A member also sends its listed addresses, but its
-// present one comes first.
+// gone reports whether a member that reports the addresses in now has moved away from its listed
+// addresses. A member reports its listed addresses too, but its current address comes first.
 func gone(now, listed []string) bool { return !slices.Contains(listed, now[0]) }
 
-// lookTime is how long a start waits for an answer from the member's old addresses.
+// lookTime is how long a starting member waits for a response from its old addresses.
 const lookTime = time.Second
 
-// checkOld checks whether this member still runs at an address where the list of members has it and which it no longer uses. If so,
-// this data directory is a copy. Other members would refuse the copy too, but a single-member cluster has none.
+// checkOld returns an error if this member is still running at a listed address that the
+// configuration no longer uses, which means that this data directory is a copy. Other members would
+// also reject the copy, but a single-member cluster needs this check.
 func (a *addresses) checkOld(ctx context.Context) error {
 	own, ok := a.ownEntry()
 	if !ok || a.config.Bootstrap.ForceNewCluster {
@@ -161,31 +167,32 @@ func (a *addresses) checkOld(ctx context.Context) error {
 		}
 		conn, err := a.peers.Dial(ctx, own.ID, u)
 		if err != nil {
-			continue // nobody there, or another member
+			continue // no response, or a different member
 		}
 		stop := context.AfterFunc(ctx, func() { _ = conn.Close() })
 		runs := a.disk.store.RunsAt(conn)
 		stop()
 		_ = conn.Close()
 		if runs {
-			return a.disk.advise(fmt.Errorf("%w, and answers at %s", replica.ErrDuplicateMember, u))
+			return a.disk.advise(fmt.Errorf("%w, and is responding at %s", replica.ErrDuplicateMember, u))
 		}
 	}
 	return nil
 }
 
-// compare logs a warning at the start if the list of members has another address for this member than its configuration. Under
-// `holdfast etcd` it does nothing else: as in etcd, --initial-advertise-peer-urls is used only when a member is created.
+// compare logs a warning at startup if this member's configured address differs from its address in
+// the member list. Under `holdfast etcd` the list is not updated automatically because, as in etcd,
+// --initial-advertise-peer-urls only applies when a member is created.
 func (a *addresses) compare() {
 	own, ok := a.ownEntry()
 	want := a.config.Advertise.Peer.Strings()
 	if !ok || peerapi.SameURLs(own.PeerURLs, want) || a.config.Mode == config.ModeEtcd && peerapi.SamePlaces(a.life.ctx, own.PeerURLs, a.config.Advertise.Peer) {
 		return
 	}
-	hint := "this member updates the list of members as soon as there is a leader"
+	hint := "the member list will be updated automatically once there is a leader"
 	if a.config.Mode == config.ModeEtcd {
-		hint = fmt.Sprintf("after the first start --initial-advertise-peer-urls changes nothing. If the new address is right: holdfast ctl member update %s --peer-urls=%s",
+		hint = fmt.Sprintf("--initial-advertise-peer-urls is ignored after the first start. If the new address is correct, run: holdfast ctl member update %s --peer-urls=%s",
 			HexID(own.ID), strings.Join(want, ","))
 	}
-	a.life.log.Warn("this member has another address than the list of members says", "listed", strings.Join(own.PeerURLs, ","), "now", strings.Join(want, ","), "hint", hint)
+	a.life.log.Warn("this member's address differs from its address in the member list", "listed", strings.Join(own.PeerURLs, ","), "now", strings.Join(want, ","), "hint", hint)
 }

@@ -72,7 +72,7 @@ func TestMovedMember(t *testing.T) {
 	sole.stop()
 	sole.config.Advertise.Host, sole.config.Advertise.Client = "127.0.0.1", nil
 	sole.start()
-	sole.logs("this member has another address than the list of members says")
+	sole.logs("this member's address differs from its address in the member list")
 	sole.listed("m0", sole.config.Listen.Peer.Strings())
 	for i := 1; i < 3; i++ {
 		m := server(t, fmt.Sprintf("m%d", i))
@@ -160,7 +160,7 @@ func TestJoinerThatNobodyReaches(t *testing.T) {
 	case <-time.After(20 * time.Second):
 		t.Fatalf("it goes on waiting\n%s", two.log)
 	}
-	if err := two.node.Wait(); err == nil || !strings.Contains(fullText(err), "nobody has connected to https://127.0.0.1:1") {
+	if err := two.node.Wait(); err == nil || !strings.Contains(fullText(err), "no peer connected to https://127.0.0.1:1") {
 		t.Fatalf("it ended with %v", err)
 	}
 	two.node, two.now = nil, nil

@@ -15,7 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// adminHandler returns the handler of the administration for clients.
+// adminHandler returns the admin API handler for the client port.
 func (n *Node) adminHandler() http.Handler {
 	admin := n.admin.AdminHandler()
 	if n.config.Mode == config.ModeEtcd {
@@ -24,10 +24,10 @@ func (n *Node) adminHandler() http.Handler {
 	return withKeys(n.keyService(), admin)
 }
 
-// callerKey is the context key for the etcd user of an administrative request.
+// callerKey is the context key for the etcd user of an admin API request.
 type callerKey struct{}
 
-// callerOf returns the principal of an administrative request.
+// callerOf returns the principal of an admin API request.
 func callerOf(ctx context.Context) policy.Principal {
 	if who, ok := ctx.Value(callerKey{}).(policy.Principal); ok {
 		return who
@@ -35,8 +35,8 @@ func callerOf(ctx context.Context) policy.Principal {
 	return authn.PrincipalFromContext(ctx)
 }
 
-// withUsers identifies etcd users as etcd's own API does: by a login token or by the common name of a certificate. A caller with an invalid
-// token has no rights.
+// withUsers identifies etcd users the same way as the etcd API: by auth token or by the common name
+// of the client certificate. A caller with an invalid token has no permissions.
 func withUsers(c *core.Core, admin http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		who, err := c.Logins.Identify(authn.PrincipalFromContext(r.Context()), strings.TrimPrefix(r.Header.Get("Authorization"), "Bearer "))
@@ -89,7 +89,7 @@ func (k kmsCertificates) issue(ctx context.Context, who policy.Principal, r auth
 	return answer, err
 }
 
-// withKeys adds the key service to the administration.
+// withKeys adds the key service to the admin API handler.
 func withKeys(keys, admin http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if strings.HasPrefix(r.URL.Path, adminapi.KeyPrefix) || strings.HasPrefix(r.URL.Path, adminapi.EncryptionPrefix) {

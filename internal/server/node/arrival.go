@@ -14,7 +14,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
-// arrival brings a started member to the point where it serves: it waits for a leader and for the member's own state, and publishes the member.
+// arrival makes a started member ready to serve. It waits for a leader and for the member's state,
+// and then publishes the member.
 type arrival struct {
 	config    *config.Config
 	now       func() time.Time
@@ -24,13 +25,13 @@ type arrival struct {
 	addresses *addresses
 	clients   *clientSide
 	life      *lifetime
-	stateless bool                        // the state could not be opened at this start
-	prepare   func(context.Context) error // the last step; nil: there is none
-	asked     bool                        // for a promotion, whose result is not logged yet
+	stateless bool                        // the state could not be opened at startup
+	prepare   func(context.Context) error // optional final step
+	asked     bool                        // promotion requested but not yet logged
 }
 
-// join repeats step until this member is ready. If there is no leader for a while, the member serves requests that need none, such as
-// serializable reads.
+// join repeats step until this member is ready. If there is no leader for a while, the member
+// starts serving requests that do not need a leader, such as serializable reads.
 func (a *arrival) join() error {
 	serving, published, said := false, false, ""
 	start, patience := a.now(), 5*time.Second+2*a.config.Raft.Election
@@ -58,7 +59,7 @@ func (a *arrival) join() error {
 		}
 		patience = nextPatience(patience, a.now().Sub(began))
 		pause := clockPeriod
-		if published { // the log works, so wait longer between attempts: each of them is in the audit record
+		if published { // Raft works; retry less often, since every attempt is audited
 			pause = slowPeriod
 		}
 		select {
@@ -69,8 +70,9 @@ func (a *arrival) join() error {
 	}
 }
 
-// nextPatience is how long the next attempt may take. An attempt makes a dozen writes and reads one after the other: where each takes a
-// second, it needs more time than where a missing leader is the reason, and every attempt begins anew.
+// nextPatience returns the timeout for the next attempt, which doubles after an attempt times out.
+// Each attempt starts from scratch and makes about a dozen sequential reads and writes, so a slow
+// cluster needs more than the initial timeout.
 func nextPatience(patience, took time.Duration) time.Duration {
 	if took < patience {
 		return patience
@@ -82,38 +84,39 @@ func nextPatience(patience, took time.Duration) time.Duration {
 func (a *arrival) logWaiting(serving bool, err error) {
 	text, args := "not ready yet", []any{"error", err}
 	if serving {
-		text = "not ready yet: only requests that this member can answer alone are served"
+		text = "not ready yet: serving only requests that do not need other members"
 	}
 	if f := fault.From(err); f.Hint != "" {
 		args = append(args, "hint", f.Hint)
 	} else if peers := a.replica.Status().Peers; len(peers) > 0 && !slices.ContainsFunc(peers, func(p replica.PeerStatus) bool { return !p.ActiveSince.IsZero() }) {
-		args = append(args, "hint", "this member is connected to no other one: start the others. If they run, see with `holdfast status` on one of them whether this member "+
-			"is still in the list. If it was removed, move its data directory away and join as a new member. If all members have new addresses, "+
-			"say where another one is: --peers NAME=URL, under `holdfast etcd` --initial-cluster")
+		args = append(args, "hint", "this member is not connected to any peer: start the other members. If they are running, run `holdfast status` on one of them to check that this member "+
+			"is still listed. If it was removed, move its data directory away and join as a new member. If all members have new addresses, "+
+			"specify the address of a peer with --peers NAME=URL (--initial-cluster under `holdfast etcd`)")
 	}
 	a.life.log.Warn(text, args...)
 }
 
-var errLeftOut = fault.New(fault.Unavailable, "no member of the cluster has reached this one")
+var errLeftOut = fault.New(fault.Unavailable, "no other member has connected to this member")
 
-// leftOut returns an error if a member was admitted with a token but no other member can reach it. Otherwise the cluster would count it as a
-// member that is down, for ever.
+// leftOut returns an error if this member was admitted with a join token but no other member can
+// reach it. Without this check, the cluster would count the member as down indefinitely.
 func (a *arrival) leftOut(waited time.Duration) error {
 	s := a.replica.Status()
 	if a.config.Mode != config.ModeServer || waited < bootstrap.JoinPatience || a.stateless || reached(s) {
 		return nil
 	}
-	return errLeftOut.WithHint("it was admitted as member %s, but nobody has connected to %s within %s: open that port between the hosts, "+
-		"or say with --advertise-host where this host is reached, and start it again; it goes on where it was", HexID(a.disk.store.Member()), a.config.Advertise.Peer, bootstrap.JoinPatience)
+	return errLeftOut.WithHint("this host was admitted as member %s, but no peer connected to %s within %s: open that port between the hosts, "+
+		"or set --advertise-host to an address that the peers can reach, and then restart the member to resume the join", HexID(a.disk.store.Member()), a.config.Advertise.Peer, bootstrap.JoinPatience)
 }
 
-// reached reports whether another member has ever reached this one. It is also reached while the cluster has no leader, who would send it
-// the state.
+// reached reports whether another member has ever connected to this member. That can be true even
+// while the cluster has no leader to send the state.
 func reached(s replica.Status) bool {
 	return s.Applied > 0 || !s.LeaderContact.IsZero() || slices.ContainsFunc(s.Peers, func(p replica.PeerStatus) bool { return p.Reaches })
 }
 
-// step publishes this member's name and client URLs, once. Then it has the member promoted, if it is to be a voter, and calls prepare.
+// step publishes this member's name and client URLs if it has not done so yet. It then requests
+// promotion, if the member should become a voter, and calls prepare.
 func (a *arrival) step(published *bool, patience time.Duration) error {
 	ctx, cancel := context.WithTimeout(a.life.ctx, patience)
 	defer cancel()
@@ -129,20 +132,21 @@ func (a *arrival) step(published *bool, patience time.Duration) error {
 			"local-member-attributes", fmt.Sprintf("{Name:%s ClientURLs:%v}", a.config.Name, a.config.Advertise.Client.Strings()),
 			"cluster-id", fmt.Sprintf("%x", a.disk.store.Cluster()))
 	}
-	if own, ok := a.addresses.ownEntry(); !ok || own.Learner { // as it is applied: the log's status is behind it
+	if own, ok := a.addresses.ownEntry(); !ok || own.Learner { // use the applied state; the Raft status lags behind it
 		if a.config.Mode == config.ModeEtcd && !a.disk.info.Replaces {
 			return nil // an admin promotes it
 		}
 		a.asked = true
-		if _, err := a.core.Membership.MemberPromote(ctx, system, a.disk.store.Member()); err != nil { // the leader agrees once it has caught up
+		if _, err := a.core.Membership.MemberPromote(ctx, system, a.disk.store.Member()); err != nil { // succeeds once this member has caught up
 			return err
 		}
 	}
-	if a.asked { // also if the answer of an earlier attempt was lost
+	if a.asked { // even if the response to an earlier attempt was lost
 		a.asked = false
 		a.life.log.Info("promoted to a voting member")
 	}
-	// The log's status is behind the state: until it says that this member votes, core refuses requests as a learner does.
+	// The Raft status lags behind the state. Until it shows this member as a voter, core still
+	// rejects requests as it does on a learner.
 	for a.replica.Status().Learner || a.core.Learner() {
 		select {
 		case <-ctx.Done():

@@ -11,10 +11,11 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// This file turns the reports of the members into what an operator needs to know: which members do not answer, how many more may fail,
-// and what to do.
+// This file turns the members' reports into information for operators: which members are
+// unreachable, how many more failures the cluster can tolerate, and what to do.
 
-// assess fills in the fields that depend on the reports of other members. These have just been updated.
+// assess fills in the fields that depend on the reports of other members. The caller has just
+// refreshed those reports.
 func (o *overview) assess(s *Status, cs core.Status) {
 	now := o.env.Now()
 	reports := map[string]*memberReport{s.Member: o.report()}
@@ -52,29 +53,30 @@ func (o *overview) assess(s *Status, cs core.Status) {
 			}
 		}
 	}
-	if o.core.TrustIsStale() { // that it has no leader is among the needs
+	if o.core.TrustIsStale() { // the missing leader is already listed as a problem
 		s.Advice = append(s.Advice, staleTrustNeed(o.config.Name))
 	}
 }
 
-// recoveryAdvice asks for a recovery code until a member has one: whoever opens one member's directory has all data.
+// recoveryAdvice recommends creating a recovery code unless some member has one. One code is
+// enough, because every member's data directory contains all the data.
 func recoveryAdvice(s *Status, reports map[string]*memberReport) []StatusNeed {
 	for _, r := range reports {
 		if r.RecoveryCode {
 			return []StatusNeed{}
 		}
 	}
-	what, remedy := "no recovery code opens the data: if the sealing key is lost, so is everything", "`holdfast seal recovery create`, and write the code down"
+	what, remedy := "this member has no recovery code: if its key encryption key (KEK) is lost, all data is lost", "run `holdfast seal recovery create` and store the code in a safe place"
 	if len(s.Members) > 1 {
-		what = "no recovery code opens the data of any member: if their sealing keys are lost, so is everything"
+		what = "no member has a recovery code: if the members' key encryption keys (KEKs) are lost, all data is lost"
 	}
 	if s.Mode != string(config.ModeServer) {
-		remedy = "`holdfast seal recovery create --data-dir DIR` while a member does not run, and write the code down"
+		remedy = "stop a member, run `holdfast seal recovery create --data-dir DIR` and store the code in a safe place"
 	}
 	return []StatusNeed{{What: what, Remedy: remedy}}
 }
 
-// lastHeard returns when any member last heard from the member with this id.
+// lastHeard returns the last time that any member heard from the member with the given ID.
 func lastHeard(id string, reports map[string]*memberReport, now time.Time) *time.Time {
 	var newest *time.Time
 	for _, r := range reports {
@@ -87,7 +89,7 @@ func lastHeard(id string, reports map[string]*memberReport, now time.Time) *time
 	return newest
 }
 
-// quorumOf counts the voting members and says how many more may fail.
+// quorumOf counts the voting members and computes how many more failures the cluster tolerates.
 func quorumOf(s *Status) StatusQuorum {
 	var q StatusQuorum
 	for _, m := range s.Members {
@@ -102,32 +104,32 @@ func quorumOf(s *Status) StatusQuorum {
 	q.CanLose = max(q.Answer-q.Needed, -1)
 	switch {
 	case q.CanLose < 0:
-		q.Text = fmt.Sprintf("no quorum: %s, %d are needed: nothing can be written", answering(q), q.Needed)
+		q.Text = fmt.Sprintf("no quorum: %s and %d are required, so the cluster cannot accept writes", answering(q), q.Needed)
 	case q.Voters == 1:
-		q.Text = "this member is the only one: nothing works without it"
+		q.Text = "a single-member cluster tolerates no failure"
 	case q.CanLose == 0:
-		q.Text = "the next loss stops writes"
+		q.Text = "one more failure will stop writes"
 	case q.CanLose == 1:
-		q.Text = "one more member may fail"
+		q.Text = "the cluster tolerates one more failure"
 	default:
-		q.Text = fmt.Sprintf("%d more members may fail", q.CanLose)
+		q.Text = fmt.Sprintf("the cluster tolerates %d more failures", q.CanLose)
 	}
 	return q
 }
 
 func answering(q StatusQuorum) string {
 	if q.Answer == 1 {
-		return fmt.Sprintf("1 of %d voting members answers", q.Voters)
+		return fmt.Sprintf("1 of %d voting members is reachable", q.Voters)
 	}
-	return fmt.Sprintf("%d of %d voting members answer", q.Answer, q.Voters)
+	return fmt.Sprintf("%d of %d voting members are reachable", q.Answer, q.Voters)
 }
 
-// cutOff reports whether the cluster has other members and none of them answers.
+// cutOff reports whether the cluster has other members and all of them are unreachable.
 func cutOff(s *Status) bool {
 	return len(s.Members) > 1 && !slices.ContainsFunc(s.Members, func(m StatusMember) bool { return m.Answers && m.ID != s.Member })
 }
 
-// alarmsOf explains alarms with the members' reports about their disks.
+// alarmsOf determines the cause and remedy of each alarm, using the members' disk reports.
 func alarmsOf(alarms []state.Alarm, s *Status, reports map[string]*memberReport) []StatusAlarm {
 	out := []StatusAlarm{}
 	for _, a := range alarms {
@@ -139,37 +141,37 @@ func alarmsOf(alarms []state.Alarm, s *Status, reports map[string]*memberReport)
 			x.Cause, x.Remedy = noSpace(id, s, reports[id])
 		case state.AlarmCorrupt:
 			x.Alarm = "CORRUPT"
-			x.Cause = "the data of " + s.nameOf(id) + " differs from that of the others"
-			x.Remedy = "compare with `holdfast debug hashes`; then `holdfast ctl member remove " + id + "`, move its data directory away, let it join as a new member, and `holdfast ctl alarm disarm`"
+			x.Cause = "the data on " + s.nameOf(id) + " differs from the data on the other members"
+			x.Remedy = "compare the members with `holdfast debug hashes`. Then run `holdfast ctl member remove " + id + "`, move its data directory away, join it as a new member, and run `holdfast ctl alarm disarm`"
 		default:
-			x.Alarm, x.Cause, x.Remedy = fmt.Sprint(a.Kind), "this release does not know the alarm", "update this member"
+			x.Alarm, x.Cause, x.Remedy = fmt.Sprint(a.Kind), "this release does not recognize the alarm", "upgrade this member"
 		}
 		out = append(out, x)
 	}
 	return out
 }
 
-const quotaRemedy = "delete what is not needed, then `holdfast ctl compact REVISION` with the revision that `holdfast status` shows, or raise the quota on every member (--quota-backend-bytes, " +
-	"or limits.quota-bytes of `holdfast server`); then `holdfast ctl alarm disarm`"
+const quotaRemedy = "delete unneeded keys and run `holdfast ctl compact REVISION` with the revision that `holdfast status` shows, or raise the quota on every member (--quota-backend-bytes, " +
+	"or limits.quota-bytes for `holdfast server`). Then run `holdfast ctl alarm disarm`"
 
 func noSpace(id string, s *Status, r *memberReport) (cause, remedy string) {
 	name := s.nameOf(id)
 	switch {
 	case s.Quota > 0 && s.SizeInUse > s.Quota:
-		return fmt.Sprintf("the store holds %d bytes, its quota is %d", s.SizeInUse, s.Quota),
+		return fmt.Sprintf("the store uses %d bytes, and its quota is %d", s.SizeInUse, s.Quota),
 			quotaRemedy
 	case r != nil && r.FreeDisk >= 0 && r.Reserve >= 0 && r.FreeDisk < 2*r.Reserve:
-		return fmt.Sprintf("the disk of %s has %d bytes left, %d are kept in reserve", name, r.FreeDisk, r.Reserve),
-			"make room on that disk: the alarm ends by itself when twice the reserve is free"
+		return fmt.Sprintf("the disk of %s has %d bytes free, and the reserve is %d", name, r.FreeDisk, r.Reserve),
+			"free up space on that disk; the alarm clears automatically when twice the reserve is free"
 	case s.Quota > 0 && s.SizeInUse+s.largest > s.Quota:
-		return fmt.Sprintf("the store holds %d bytes, its quota is %d: a request did not fit", s.SizeInUse, s.Quota), quotaRemedy
+		return fmt.Sprintf("the store uses %d bytes, and a request would have exceeded its quota of %d", s.SizeInUse, s.Quota), quotaRemedy
 	case r == nil:
-		return name + " ran out of quota or disk and does not answer now", "see to that member; once there is room: `holdfast ctl alarm disarm`"
+		return name + " ran out of quota or disk space and is now unreachable", "check that member and free up space, then run `holdfast ctl alarm disarm`"
 	}
-	return name + " ran out of quota or disk; it has room now", "`holdfast ctl alarm disarm`"
+	return name + " ran out of quota or disk space, but has enough space now", "run `holdfast ctl alarm disarm`"
 }
 
-// nameOf returns a member's name and id for messages.
+// nameOf formats a member's name and ID for use in messages.
 func (s *Status) nameOf(id string) string {
 	for _, m := range s.Members {
 		if m.ID == id && m.Name != "" {
@@ -179,8 +181,8 @@ func (s *Status) nameOf(id string) string {
 	return id
 }
 
-// needsOf lists the problems that an operator has to solve, the worst first. since is when this member lost the last leader; zero: it has
-// one.
+// needsOf lists the problems that an operator has to solve, most severe first. The since argument
+// is the time at which this member lost its leader, or zero if it has a leader.
 func needsOf(s *Status, reports map[string]*memberReport, now, since time.Time) []StatusNeed {
 	needs := []StatusNeed{}
 	add := func(reason, what, remedy string, args ...any) {
@@ -188,12 +190,12 @@ func needsOf(s *Status, reports map[string]*memberReport, now, since time.Time) 
 	}
 	switch {
 	case s.CutOff:
-		add(needReach, fmt.Sprintf("%s reaches none of the other members: it is cut off, or they are all down. What it shows may be old. %s", s.nameOf(s.Member), s.Quorum.Text),
-			"ask another member (--endpoints %s); if none answers, start them. %s", strings.Join(clientsOf(s), ","), lostForGood)
+		add(needReach, fmt.Sprintf("%s cannot reach any other member: either it is isolated or they are all down. This status may be out of date; %s", s.nameOf(s.Member), s.Quorum.Text),
+			"query another member (--endpoints %s). If none responds, start them. %s", strings.Join(clientsOf(s), ","), lostForGood)
 	case s.Quorum.CanLose < 0:
-		add(needQuorum, s.Quorum.Text, "start the members below. %s", lostForGood)
+		add(needQuorum, s.Quorum.Text, "start the members listed below. %s", lostForGood)
 	case s.Leader == "" && now.Sub(since) > leaderlessAfter:
-		add(needLeader, fmt.Sprintf("there has been no leader for %s, though %s", now.Sub(since).Round(time.Second), answering(s.Quorum)),
+		add(needLeader, fmt.Sprintf("there has been no leader for %s, although %s", now.Sub(since).Round(time.Second), answering(s.Quorum)),
 			"some members cannot reach each other: compare their logs, and check the peer addresses below")
 	}
 	needs = append(needs, silentMembers(s, now)...)
@@ -211,11 +213,11 @@ func needsOf(s *Status, reports map[string]*memberReport, now, since time.Time) 
 		}
 		switch {
 		case r.Repair != nil && r.Repair.Waits:
-			add(needState, fmt.Sprintf("the state of %s is damaged, and no other member has sent it a good one for %s", s.nameOf(m.ID), time.Duration(r.Repair.Since)*time.Second),
-				"its log says why: start the other members, and update those of an earlier release; it goes on by itself")
-		case r.Repair != nil: // it needs nobody
+			add(needState, fmt.Sprintf("the state of %s is corrupt, and it has been waiting for an intact copy from another member for %s", s.nameOf(m.ID), time.Duration(r.Repair.Since)*time.Second),
+				"check its log for the cause, start the other members, and upgrade any that run an earlier release; the repair then continues automatically")
+		case r.Repair != nil: // no action needed
 		case r.Damage > 0:
-			add(needFiles, fmt.Sprintf("damaged files on %s: %d", s.nameOf(m.ID), r.Damage), "its log names them; replace the member before it needs them")
+			add(needFiles, fmt.Sprintf("corrupt files on %s: %d", s.nameOf(m.ID), r.Damage), "check its log for the file names, and replace the member before it needs those files")
 		}
 		needs = append(needs, auditNeeds(s.nameOf(m.ID), r.Audit)...)
 		for _, c := range r.Certificates {
@@ -227,10 +229,11 @@ func needsOf(s *Status, reports map[string]*memberReport, now, since time.Time) 
 	return needs
 }
 
-// lostForGood is the hint for a lost quorum: without one no member can be removed.
-const lostForGood = "If so many are lost for good that there can be no quorum again: \"The quorum is lost for good\" in docs/cluster/troubleshooting.md (--force-new-cluster)"
+// lostForGood is the hint for a lost quorum. Members cannot be removed without a quorum.
+const lostForGood = "If a majority of the members is permanently lost, see \"Force a new cluster\" in docs/cluster/disaster-recovery.md (--force-new-cluster)"
 
-// leaderlessAfter is how long there may be no leader before it counts as a problem. Elections are faster.
+// leaderlessAfter is how long the cluster can be without a leader before that is reported as a
+// problem. A normal election takes less time.
 const leaderlessAfter = 10 * time.Second
 
 func clientsOf(s *Status) (urls []string) {
@@ -242,35 +245,36 @@ func clientsOf(s *Status) (urls []string) {
 	return urls
 }
 
-// silentMembers lists the members that do not answer. The first one also gets the effect on the quorum.
+// silentMembers lists the unreachable members. The first entry also describes the effect on the
+// quorum.
 func silentMembers(s *Status, now time.Time) (needs []StatusNeed) {
 	for _, m := range s.Members {
 		if m.Answers {
 			continue
 		}
 		name := s.nameOf(m.ID)
-		what := name + " does not answer"
-		remedy := "start it again; if it is lost for good: " + replacing(s, m)
+		what := name + " is unreachable"
+		remedy := "restart it. If it is permanently lost, " + replacing(s, m)
 		if m.Name == "" {
-			remedy = fmt.Sprintf("start it, or `holdfast ctl member remove %s`", m.ID)
+			remedy = fmt.Sprintf("start it, or remove it with `holdfast ctl member remove %s`", m.ID)
 		}
 		successor, replaced := state.Successor(m.PeerURLs)
 		if replaced {
-			remedy = "if it is lost, nothing. If it is only switched off, start it at once, and both stay: otherwise it is removed as soon as the other one has caught up"
+			remedy = "no action is needed if it is lost: it will be removed once its replacement has caught up. If it is only stopped, start it now to keep both members"
 		}
 		if s.Quorum.CanLose < 0 {
 			remedy = "start it"
 		}
 		switch {
 		case m.Name == "":
-			what = name + " was added and has never started"
+			what = name + " was added but has never started"
 		case m.LastHeard != nil:
-			what += fmt.Sprintf(" since %s (%s)", m.LastHeard.UTC().Format("2006-01-02 15:04:05 UTC"), now.Sub(*m.LastHeard).Round(time.Second))
+			what += fmt.Sprintf(", last seen at %s (%s ago)", m.LastHeard.UTC().Format("2006-01-02 15:04:05 UTC"), now.Sub(*m.LastHeard).Round(time.Second))
 		default:
-			what += ", and no member has heard of it since it was started itself"
+			what += ", and no running member has seen it since startup"
 		}
 		if replaced {
-			what += ", and " + s.nameOf(HexID(successor)) + " takes its place"
+			what += ", and " + s.nameOf(HexID(successor)) + " is replacing it"
 		}
 		if len(needs) == 0 && !m.Learner && s.Quorum.CanLose == 0 {
 			what += "; " + s.Quorum.Text
@@ -280,32 +284,34 @@ func silentMembers(s *Status, now time.Time) (needs []StatusNeed) {
 	return needs
 }
 
-// replacing says how another host takes the place of a lost member.
+// replacing returns instructions for replacing a lost member with another host.
 func replacing(s *Status, m StatusMember) string {
 	switch {
 	case s.Mode == string(config.ModeServer):
-		return fmt.Sprintf("`holdfast token create`, and on the new host `holdfast server --join-file FILE --name %s`: it takes its place", m.Name)
+		return fmt.Sprintf("replace it: run `holdfast token create`, then run `holdfast server --join-file FILE --name %s` on the new host", m.Name)
 	case s.Mode == string(config.ModeConsul):
-		return "start an agent with its name, its address and an empty data directory: it takes its place"
+		return "replace it: start an agent with the same name and address and an empty data directory"
 	case s.provenPeers:
-		return "start one with its options and an empty data directory: it takes its place"
+		return "replace it: start a member with the same options and an empty data directory"
 	}
-	return fmt.Sprintf("`holdfast ctl member remove %s`, and let another one join", m.ID)
+	return fmt.Sprintf("run `holdfast ctl member remove %s` and add a new member", m.ID)
 }
 
-// expiring returns a warning if a certificate has less than a quarter of its life left, or less than 30 days, whichever is shorter. A
-// certificate that renews itself does so after two thirds of its life. If it has only a sixth left, renewing has failed.
+// expiring returns a warning if a certificate has less than a quarter of its lifetime or 30 days
+// left, whichever is shorter. Automatically renewed certificates are renewed after two thirds of
+// their lifetime, so they are reported only when a sixth is left, which means that renewal has
+// failed.
 func expiring(c StatusCertificate, now time.Time) (what, remedy string) {
 	left, life := c.NotAfter.Sub(now), c.NotAfter.Sub(c.NotBefore)
 	if c.RenewsItself && left > life/6 || left > min(life/4, 30*24*time.Hour) {
 		return "", ""
 	}
-	what = fmt.Sprintf("its certificate as %s on the %s side ends on %s", c.Use, c.Side, c.NotAfter.UTC().Format("2006-01-02 15:04 UTC"))
+	what = fmt.Sprintf("its %s certificate on the %s side expires on %s", c.Use, c.Side, c.NotAfter.UTC().Format("2006-01-02 15:04 UTC"))
 	if left <= 0 {
-		what = fmt.Sprintf("its certificate as %s on the %s side has expired on %s", c.Use, c.Side, c.NotAfter.UTC().Format("2006-01-02 15:04 UTC"))
+		what = fmt.Sprintf("its %s certificate on the %s side expired on %s", c.Use, c.Side, c.NotAfter.UTC().Format("2006-01-02 15:04 UTC"))
 	}
 	if c.RenewsItself {
-		return what + " and has not renewed itself", "the member's log says why; without a leader nothing is renewed"
+		return what + " and has not been renewed automatically", "check the member's log for the cause; renewal requires a leader"
 	}
-	return what, "put a new certificate and key in the place of the files: they are taken within a second"
+	return what, "put a new certificate and key in the same files; the member reloads them within a second"
 }

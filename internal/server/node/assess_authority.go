@@ -10,17 +10,19 @@ import (
 	"holdfast.dev/holdfast/internal/pki/authority"
 )
 
-// authorityWarning is how long before its end an authority is reported: every client that trusts it needs another one.
+// authorityWarning is how long before its expiry a CA is reported. The period is long because every
+// client that trusts the CA has to be updated.
 const authorityWarning = 90 * 24 * time.Hour
 
-// endingAuthorities lists the authorities that end soon. It reads this member's state, so it works without a quorum.
+// endingAuthorities lists the CAs that expire soon. It reads the local state, so it works without a
+// quorum.
 func (o *overview) endingAuthorities(ctx context.Context) (needs []StatusNeed) {
 	if o.authority == nil || o.authority.ClusterIssuers.Root() == nil {
 		return nil
 	}
 	list, err := o.authority.Directory.AllApplied(ctx)
 	if err != nil {
-		return []StatusNeed{{Reason: needAuthority, What: fmt.Sprintf("the authorities cannot be read: %v", err), Remedy: "see the log of this member"}}
+		return []StatusNeed{{Reason: needAuthority, What: fmt.Sprintf("cannot read the CAs: %v", err), Remedy: "check this member's log"}}
 	}
 	for _, a := range list {
 		if need, ok := endingAuthority(a, o.env.Now()); ok {
@@ -35,21 +37,21 @@ func endingAuthority(a *authority.Named, now time.Time) (StatusNeed, bool) {
 	if c == nil || a.Ended != nil || c.NotAfter.Sub(now) > min(authorityWarning, c.NotAfter.Sub(c.NotBefore)/4) {
 		return StatusNeed{}, false
 	}
-	verb := "ends"
+	verb := "expires"
 	if now.After(c.NotAfter) {
-		verb = "has ended"
+		verb = "expired"
 	}
-	need := StatusNeed{Reason: needAuthority, What: fmt.Sprintf("the authority %s %s on %s, and no certificate of it outlives it", a.Name, verb, c.NotAfter.UTC().Format("2006-01-02"))}
+	need := StatusNeed{Reason: needAuthority, What: fmt.Sprintf("CA %s %s on %s, and its certificates are not valid after that date", a.Name, verb, c.NotAfter.UTC().Format("2006-01-02"))}
 	name, _, _ := strings.Cut(a.Name, ".")
 	switch a.Mode {
 	case authority.ModeRoot:
-		need.Remedy = "replace it with `holdfast rotate ca services`, and then each internal authority: they end with it"
+		need.Remedy = "rotate it with `holdfast rotate ca services`, then rotate each internal CA, because they expire with it"
 	case authority.ModeRole:
-		need.Remedy = "it is the cluster's own: replace it with `holdfast rotate ca`, which cuts nobody off"
+		need.Remedy = "this is the cluster's own CA: rotate it with `holdfast rotate ca`, which does not disconnect any client"
 	case authority.ModeExternal:
-		need.Remedy = "have its request signed again by the CA above it, then `holdfast ca accept`"
+		need.Remedy = "have the parent CA sign its CSR again, then run `holdfast ca accept`"
 	case authority.ModeInternal, authority.ModeSelfSigned:
-		need.Remedy = fmt.Sprintf("replace it with `holdfast rotate ca %s`; or make another one with `holdfast ca init`, have it trusted beside this one, and issue the certificates anew from it", name)
+		need.Remedy = fmt.Sprintf("rotate it with `holdfast rotate ca %s`. Alternatively, create a new CA with `holdfast ca init`, configure clients to trust both CAs, and reissue the certificates from the new CA", name)
 	}
 	return need, true
 }
@@ -62,13 +64,13 @@ func (o *overview) assessRemoved(ctx context.Context, s *Status) {
 	spared, err := o.authority.Removals.SparedAdmins(ctx)
 	e, other := o.authority.Removals.Exposure(ctx)
 	if err = cmp.Or(err, other); err != nil {
-		s.Advice = append(s.Advice, StatusNeed{What: fmt.Sprintf("what removed members knew cannot be read: %v", err), Remedy: "see the log of this member"})
+		s.Advice = append(s.Advice, StatusNeed{What: fmt.Sprintf("cannot determine which keys removed members had: %v", err), Remedy: "check this member's log"})
 	}
 	for _, a := range spared {
 		s.Needs = append(s.Needs, StatusNeed{
 			Reason: needRemovedHost,
-			What:   fmt.Sprintf("the admin certificate %s on the host of the removed member %s is not revoked, because no other admin certificate is valid", a.Serial, a.Member),
-			Remedy: "issue another one with `holdfast ca issue admin --name NAME --out DIR`; this one is then revoked automatically",
+			What:   fmt.Sprintf("admin certificate %s on the host of removed member %s has not been revoked, because no other admin certificate is valid", a.Serial, a.Member),
+			Remedy: "issue another admin certificate with `holdfast ca issue admin --name NAME --out DIR`; the old certificate is then revoked automatically",
 		})
 	}
 	if e == nil {
@@ -77,14 +79,15 @@ func (o *overview) assessRemoved(ctx context.Context, s *Status) {
 	if e.Public {
 		s.Needs = append(s.Needs, StatusNeed{
 			Reason: needRemovedHost,
-			What:   fmt.Sprintf("ACME, EST and cfssl clients still trust the previous root, so the host of the removed member %s can pose as the public port", e.Member),
+			What:   fmt.Sprintf("ACME, EST and cfssl clients still trust the previous root, so the host of removed member %s can impersonate the public port", e.Member),
 			Remedy: "run `holdfast rotate ca --finish` once these clients have the current root, and then remove the previous root from them; `holdfast rotate status` lists them",
 		})
 	}
 	s.Advice = append(s.Advice, rotationAdvice(e))
 }
 
-// rotationAdvice asks for new keys after a member was removed. It is no need: only the operator knows where that member's disk has gone.
+// rotationAdvice recommends rotating keys after a member was removed. This is advice rather than a
+// problem, because only the operator knows what happened to that member's disk.
 func rotationAdvice(e *authority.Exposure) StatusNeed {
 	const most = 6
 	what := strings.Join(e.What[:min(len(e.What), most)], ", ")
@@ -92,59 +95,59 @@ func rotationAdvice(e *authority.Exposure) StatusNeed {
 		what += fmt.Sprintf(" and %d more", len(e.What)-most)
 	}
 	advice := StatusNeed{
-		What:   fmt.Sprintf("the member %s was removed on %s, and had keys that still count: %s", e.Member, e.At.Format(time.DateOnly), what),
-		Remedy: "`holdfast rotate --all`, unless nobody can have its disk or memory; `holdfast rotate status` says how far that is",
+		What:   fmt.Sprintf("the member %s was removed on %s and had access to keys that are still valid: %s", e.Member, e.At.Format(time.DateOnly), what),
+		Remedy: "run `holdfast rotate --all` unless you are sure that its disk and memory cannot be compromised; `holdfast rotate status` shows the progress",
 	}
 	if len(e.Credentials) > 0 {
-		advice.Remedy += ". Replace these keys, and revoke them with `holdfast credential revoke`: " + strings.Join(e.Credentials[:min(len(e.Credentials), most)], ", ")
+		advice.Remedy += ". Also replace these credentials and revoke them with `holdfast credential revoke`: " + strings.Join(e.Credentials[:min(len(e.Credentials), most)], ", ")
 	}
 	return advice
 }
 
-// maxEndingIssued is how many certificates the status names.
+// maxEndingIssued is the maximum number of expiring certificates that the status lists.
 const maxEndingIssued = 10
 
-// endingIssued lists the first of the certificates that authorities have issued, that end soon, and that nobody has renewed. It reads this
-// member's state, so it works without a quorum.
+// endingIssued lists up to maxExpiringIssued issued certificates that expire soon and have not been
+// renewed. It reads the local state, so it works without a quorum.
 func (o *overview) endingIssued(ctx context.Context) (needs []StatusNeed) {
 	if o.authority == nil {
 		return nil
 	}
 	list, count, err := o.authority.Expirations.EndingSoon(ctx, maxEndingIssued)
 	if err != nil {
-		return []StatusNeed{{Reason: needIssued, What: fmt.Sprintf("the issued certificates cannot be read: %v", err), Remedy: "see the log of this member"}}
+		return []StatusNeed{{Reason: needIssued, What: fmt.Sprintf("cannot read the issued certificates: %v", err), Remedy: "check this member's log"}}
 	}
 	for _, e := range list {
 		needs = append(needs, endingCertificate(e, o.env.Now()))
 	}
 	if more := count - int64(len(list)); more > 0 {
 		needs = append(needs, StatusNeed{
-			Reason: needIssued, What: fmt.Sprintf("%d more issued certificates end soon, or have ended, and nobody has renewed them", more),
-			Remedy: "`holdfast ca certs --expiring 30d` lists what ends soon",
+			Reason: needIssued, What: fmt.Sprintf("%d more issued certificates expire soon or have expired, and have not been renewed", more),
+			Remedy: "list them with `holdfast ca certs --expiring 30d`",
 		})
 	}
 	return needs
 }
 
 func endingCertificate(e authority.Ending, now time.Time) StatusNeed {
-	verb, names := "ends", ""
+	verb, names := "expires", ""
 	if now.After(e.NotAfter) {
-		verb = "has ended"
+		verb = "expired"
 	}
 	if len(e.Names) > 0 {
 		names = " (" + strings.Join(e.Names[:min(len(e.Names), 3)], ", ") + ")"
 	}
-	way := "on its host: `holdfast ca renew DIR`, or `holdfast cert agent DIR`, which does it by itself"
+	way := "on its host, run `holdfast ca renew DIR`, or run `holdfast cert agent DIR` to renew it automatically"
 	if strings.HasPrefix(e.By, authority.ACMEAccount) {
 		way = "check the ACME client on its host"
 	}
 	if e.Over {
-		way = "that authority has ended: issue one of another authority"
+		way = "that CA no longer issues certificates: request a certificate from another CA"
 	}
 	return StatusNeed{
 		Reason: needIssued,
-		What: fmt.Sprintf("the certificate %s%s of the authority %s %s on %s, and nobody has renewed it; %s asked for it", e.Subject, names, e.Authority, verb,
+		What: fmt.Sprintf("certificate %s%s from CA %s %s on %s and has not been renewed; it was requested by %s", e.Subject, names, e.Authority, verb,
 			e.NotAfter.UTC().Format("2006-01-02"), e.By),
-		Remedy: fmt.Sprintf("%s; if nobody needs it any more: `holdfast ca revoke %s %s --reason cessationOfOperation`", way, e.Authority, e.Serial),
+		Remedy: fmt.Sprintf("%s. If the certificate is no longer needed, run `holdfast ca revoke %s %s --reason cessationOfOperation`", way, e.Authority, e.Serial),
 	}
 }

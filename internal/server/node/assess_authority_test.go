@@ -19,11 +19,11 @@ func TestEndingAuthority(t *testing.T) {
 		what, way  string // empty: nothing to say
 	}{
 		{authority.ModeSelfSigned, 3650 * day, 91 * day, "", ""},
-		{authority.ModeSelfSigned, 3650 * day, 89 * day, "ends on 2027-04-09", "holdfast ca init"},
+		{authority.ModeSelfSigned, 3650 * day, 89 * day, "expires on 2027-04-09", "holdfast ca init"},
 		{authority.ModeInternal, 40 * day, 11 * day, "", ""}, // a short life is no reason to warn from the first day on
-		{authority.ModeInternal, 40 * day, 9 * day, "ends on 2027-01-19", "holdfast ca init"},
-		{authority.ModeExternal, 365 * day, 30 * day, "ends on 2027-02-09", "holdfast ca accept"},
-		{authority.ModeRole, 1825 * day, -day, "has ended on 2027-01-09", "holdfast rotate ca"},
+		{authority.ModeInternal, 40 * day, 9 * day, "expires on 2027-01-19", "holdfast ca init"},
+		{authority.ModeExternal, 365 * day, 30 * day, "expires on 2027-02-09", "holdfast ca accept"},
+		{authority.ModeRole, 1825 * day, -day, "expired on 2027-01-09", "holdfast rotate ca"},
 	} {
 		c := &x509.Certificate{NotAfter: now.Add(test.left), NotBefore: now.Add(test.left - test.life)}
 		need, ok := endingAuthority(&authority.Named{Name: "web", Mode: test.mode, Chain: []*x509.Certificate{c}}, now)
@@ -43,9 +43,9 @@ func TestEndingCertificate(t *testing.T) {
 	t.Parallel()
 	now := time.Date(2027, 1, 10, 0, 0, 0, 0, time.UTC)
 	e := authority.Ending{Authority: "web", IssuedInfo: authority.IssuedInfo{Serial: "1a", Subject: "/CN=db", Names: []string{"a", "b", "c", "d"}, By: "ann", NotAfter: now.Add(24 * time.Hour)}}
-	for after, want := range map[time.Duration]string{0: "ends on 2027-01-11", 48 * time.Hour: "has ended on 2027-01-11"} {
+	for after, want := range map[time.Duration]string{0: "expires on 2027-01-11", 48 * time.Hour: "expired on 2027-01-11"} {
 		need := endingCertificate(e, now.Add(after))
-		for _, part := range []string{want, "/CN=db (a, b, c) of the authority web", "ann asked"} {
+		for _, part := range []string{want, "/CN=db (a, b, c) from CA web", "requested by ann"} {
 			if !strings.Contains(need.What, part) {
 				t.Errorf("%q does not say %q", need.What, part)
 			}
@@ -54,7 +54,7 @@ func TestEndingCertificate(t *testing.T) {
 			t.Errorf("%+v", need)
 		}
 	}
-	if e.Over = true; !strings.Contains(endingCertificate(e, now).Remedy, "another authority") {
+	if e.Over = true; !strings.Contains(endingCertificate(e, now).Remedy, "another CA") {
 		t.Error("an authority that has ended renews")
 	}
 }

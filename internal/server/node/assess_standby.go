@@ -8,23 +8,23 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// StatusReadOnly says that the cluster refuses what clients want to change.
+// StatusReadOnly describes a read-only cluster, which rejects client writes.
 type StatusReadOnly struct {
 	Since     time.Time `json:"since"`
-	Successor string    `json:"successor,omitempty"` // where the cluster is that takes over; empty: none does
+	Successor string    `json:"successor,omitempty"` // address of the cluster that took over, if any
 }
 
-// standbyMissing is how long a standby may be away before status names it.
+// standbyMissing is how long a standby can be disconnected before the status reports it.
 const standbyMissing = 5 * time.Minute
 
-// assessStandbys adds to the status which standbys follow, and whether the cluster has taken over from another one, or another one from it.
+// assessStandbys adds the standbys to the status, along with any failover to or from this cluster.
 func (o *overview) assessStandbys(ctx context.Context, s *Status, r *state.ReadOnly) {
 	if r != nil {
 		s.ReadOnly = &StatusReadOnly{Since: time.UnixMilli(r.Since).UTC(), Successor: r.Successor}
-		need := StatusNeed{Reason: needReadOnly, What: "the cluster is read-only since " + s.ReadOnly.Since.Format(time.RFC3339), Remedy: "`holdfast read-only off`"}
+		need := StatusNeed{Reason: needReadOnly, What: "the cluster has been read-only since " + s.ReadOnly.Since.Format(time.RFC3339), Remedy: "run `holdfast read-only off`"}
 		if r.Successor != "" {
-			need.What += ": another one has taken over, at " + r.Successor
-			need.Remedy = "let clients use that one, and stop this one. To fail back: `holdfast follow --replace` on the stopped members. If the other cluster is lost: `holdfast read-only off`"
+			need.What += ": another cluster has taken over at " + r.Successor
+			need.Remedy = "point clients at that cluster and stop this cluster. To fail back, run `holdfast follow --replace` on the stopped members. If the other cluster is lost, run `holdfast read-only off`"
 		}
 		s.Needs = append(s.Needs, need)
 	}
@@ -34,7 +34,7 @@ func (o *overview) assessStandbys(ctx context.Context, s *Status, r *state.ReadO
 	}
 	list, err := o.backups.Standbys(ctx)
 	if err != nil {
-		o.disk.env.Log.Warn("the standbys of this cluster cannot be read", "error", err)
+		o.disk.env.Log.Warn("failed to read this cluster's standbys", "error", err)
 		return
 	}
 	s.Standbys = list
@@ -47,7 +47,7 @@ func missingStandbys(list []backup.Standby, now time.Time) (needs []StatusNeed) 
 			needs = append(needs, StatusNeed{
 				Reason: needStandby,
 				What:   "the standby " + b.Name + " has not followed this cluster since " + b.Seen.Format(time.RFC3339),
-				Remedy: "`holdfast follow status` on its host says why. If it is gone for good: `holdfast follow forget " + b.Name + "`",
+				Remedy: "run `holdfast follow status` on its host to find the cause. If the standby is permanently gone, run `holdfast follow forget " + b.Name + "`",
 			})
 		}
 	}

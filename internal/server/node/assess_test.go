@@ -41,59 +41,59 @@ func TestNeeds(t *testing.T) {
 		quorum string
 		want   []string // one for each need, in order; all words of it are in its text or remedy
 	}{
-		"all is well": {func(*Status, map[string]*memberReport) {}, nil, time.Time{}, "one more member may fail", nil},
+		"all is well": {func(*Status, map[string]*memberReport) {}, nil, time.Time{}, "the cluster tolerates one more failure", nil},
 		"a sole member": {func(s *Status, _ map[string]*memberReport) { s.Members = s.Members[:1] }, nil, time.Time{},
-			"this member is the only one", nil},
+			"a single-member cluster tolerates no failure", nil},
 		"one of three is away": {func(s *Status, r map[string]*memberReport) { silent(s, r, 2) }, nil, time.Time{},
-			"the next loss stops writes", []string{"m3|does not answer since 2026-05-01 11:59:52 UTC (8s)|the next loss stops writes|member remove 3"}},
+			"one more failure will stop writes", []string{"m3|is unreachable, last seen at 2026-05-01 11:59:52 UTC (8s ago)|one more failure will stop writes|member remove 3"}},
 		"lost, where hosts join with a token": {func(s *Status, r map[string]*memberReport) { silent(s, r, 2); s.Mode = "server" }, nil, time.Time{},
-			"the next loss stops writes", []string{"m3|does not answer|holdfast token create|--name m3|takes its place"}},
+			"one more failure will stop writes", []string{"m3|is unreachable|holdfast token create|--name m3|replace it"}},
 		"lost, where members have certificates": {func(s *Status, r map[string]*memberReport) { silent(s, r, 2); s.Mode, s.provenPeers = "etcd", true }, nil, time.Time{},
-			"the next loss stops writes", []string{"m3|does not answer|with its options and an empty data directory"}},
+			"one more failure will stop writes", []string{"m3|is unreachable|with the same options and an empty data directory"}},
 		"another one takes its place": {func(s *Status, r map[string]*memberReport) {
 			silent(s, r, 2)
 			s.Members[2].PeerURLs = []string{state.SuccessorURL(4)}
 			s.Members = append(s.Members, StatusMember{ID: HexID(4), Name: "m4", Learner: true, Answers: true})
-		}, nil, time.Time{}, "the next loss stops writes", []string{"m3|does not answer|and m4 (0000000000000004) takes its place|only switched off, start it at once"}},
+		}, nil, time.Time{}, "one more failure will stop writes", []string{"m3|is unreachable|and m4 (0000000000000004) is replacing it|only stopped, start it now"}},
 		"never heard of": {func(s *Status, r map[string]*memberReport) { silent(s, r, 2); s.Members[2].LastHeard = nil }, nil, time.Time{},
-			"the next loss stops writes", []string{"m3|does not answer|no member has heard of it"}},
+			"one more failure will stop writes", []string{"m3|is unreachable|no running member has seen it"}},
 		"never started": {func(s *Status, r map[string]*memberReport) {
 			silent(s, r, 2)
 			s.Members[2].Name, s.Members[2].Learner = "", true
-		}, nil, time.Time{}, "the next loss stops writes", []string{"3 was added and has never started"}},
+		}, nil, time.Time{}, "one more failure will stop writes", []string{"3 was added but has never started"}},
 		"two of five are away": {func(s *Status, r map[string]*memberReport) {
 			s.Members = append(s.Members, StatusMember{ID: "4", Name: "m4", Answers: true}, StatusMember{ID: "5", Name: "m5"})
 			silent(s, r, 2)
-		}, nil, time.Time{}, "the next loss stops writes", []string{"m3|the next loss", "m5"}},
+		}, nil, time.Time{}, "one more failure will stop writes", []string{"m3|one more failure will stop", "m5"}},
 		"no quorum": {func(s *Status, r map[string]*memberReport) {
 			s.Members = append(s.Members, StatusMember{ID: "4", Name: "m4"}, StatusMember{ID: "5", Name: "m5"})
 			s.Leader = ""
 			silent(s, r, 2, 3, 4)
-		}, nil, heard, "no quorum: 2 of 5 voting members answer, 3 are needed", []string{"no quorum", "m3", "m4", "m5"}},
+		}, nil, heard, "no quorum: 2 of 5 voting members are reachable and 3 are required", []string{"no quorum", "m3", "m4", "m5"}},
 		"cut off": {func(s *Status, r map[string]*memberReport) { s.Leader = ""; silent(s, r, 1, 2) }, nil, heard,
-			"no quorum: 1 of 3 voting members answers", []string{"m1|reaches none|cut off|may be old|--endpoints https://m2:2379", "m2", "m3"}},
+			"no quorum: 1 of 3 voting members is reachable", []string{"m1|cannot reach any other member|isolated|may be out of date|--endpoints https://m2:2379", "m2", "m3"}},
 		"no leader": {func(s *Status, _ map[string]*memberReport) { s.Leader = "" }, nil, now.Add(-time.Minute),
-			"one more member may fail", []string{"no leader for 1m0s|3 of 3"}},
-		"an election": {func(s *Status, _ map[string]*memberReport) { s.Leader = "" }, nil, now.Add(-time.Second), "one more member may fail", nil},
+			"the cluster tolerates one more failure", []string{"no leader for 1m0s|3 of 3"}},
+		"an election": {func(s *Status, _ map[string]*memberReport) { s.Leader = "" }, nil, now.Add(-time.Second), "the cluster tolerates one more failure", nil},
 		"quota": {func(s *Status, _ map[string]*memberReport) { s.Quota, s.SizeInUse = 100, 101 }, []state.Alarm{{Member: 1, Kind: state.AlarmNoSpace}}, time.Time{},
-			"one more", []string{"NOSPACE|holds 101 bytes, its quota is 100|compact|alarm disarm"}},
+			"one more", []string{"NOSPACE|uses 101 bytes, and its quota is 100|compact|alarm disarm"}},
 		"quota, almost": {func(s *Status, _ map[string]*memberReport) { s.Quota, s.SizeInUse, s.largest = 100, 90, 20 }, []state.Alarm{{Member: 1, Kind: state.AlarmNoSpace}}, time.Time{},
-			"one more", []string{"NOSPACE|holds 90 bytes, its quota is 100|did not fit|compact|alarm disarm"}},
+			"one more", []string{"NOSPACE|uses 90 bytes|would have exceeded its quota of 100|compact|alarm disarm"}},
 		"quota, room again": {func(s *Status, _ map[string]*memberReport) { s.Quota, s.SizeInUse, s.largest = 100, 50, 20 }, []state.Alarm{{Member: 1, Kind: state.AlarmNoSpace}}, time.Time{},
 			"one more", []string{"NOSPACE|alarm disarm"}},
 		"full disk": {func(_ *Status, r map[string]*memberReport) {
 			r["0000000000000001"] = &memberReport{FreeDisk: 5, Reserve: 10}
-		}, []state.Alarm{{Member: 1, Kind: state.AlarmNoSpace}}, time.Time{}, "one more", []string{"NOSPACE|has 5 bytes left|ends by itself"}},
+		}, []state.Alarm{{Member: 1, Kind: state.AlarmNoSpace}}, time.Time{}, "one more", []string{"NOSPACE|has 5 bytes free|clears automatically"}},
 		"corrupt": {func(*Status, map[string]*memberReport) {}, []state.Alarm{{Member: 2, Kind: state.AlarmCorrupt}}, time.Time{},
 			"one more", []string{"CORRUPT|differs|member remove 0000000000000002"}},
 		"damage elsewhere": {func(_ *Status, r map[string]*memberReport) { r["2"] = &memberReport{Damage: 2} }, nil, time.Time{},
-			"one more", []string{"damaged files on m2 (2): 2"}},
+			"one more", []string{"corrupt files on m2 (2): 2"}},
 		"certificate of files": {func(_ *Status, r map[string]*memberReport) { r["2"] = certificate(false, 365*day, 20*day) }, nil, time.Time{},
-			"one more", []string{"m2|ends on 2026-05-21|files"}},
+			"one more", []string{"m2|expires on 2026-05-21|files"}},
 		"certificate of a day":     {func(_ *Status, r map[string]*memberReport) { r["2"] = certificate(false, day, day/2) }, nil, time.Time{}, "one more", nil},
 		"certificate that renews":  {func(_ *Status, r map[string]*memberReport) { r["2"] = certificate(true, 30*day, 6*day) }, nil, time.Time{}, "one more", nil},
-		"certificate not renewed":  {func(_ *Status, r map[string]*memberReport) { r["2"] = certificate(true, 30*day, 4*day) }, nil, time.Time{}, "one more", []string{"m2|has not renewed itself"}},
-		"certificate that expired": {func(_ *Status, r map[string]*memberReport) { r["2"] = certificate(false, day, -day) }, nil, time.Time{}, "one more", []string{"m2|has expired on 2026-04-30"}},
+		"certificate not renewed":  {func(_ *Status, r map[string]*memberReport) { r["2"] = certificate(true, 30*day, 4*day) }, nil, time.Time{}, "one more", []string{"m2|has not been renewed automatically"}},
+		"certificate that expired": {func(_ *Status, r map[string]*memberReport) { r["2"] = certificate(false, day, -day) }, nil, time.Time{}, "one more", []string{"m2|expired on 2026-04-30"}},
 	} {
 		s, reports := cluster(test.change)
 		s.Quorum, s.CutOff = quorumOf(s), cutOff(s)

@@ -11,7 +11,8 @@ import (
 	"holdfast.dev/holdfast/internal/server/bootstrap"
 )
 
-// openAuthority creates the authority over core. Under `holdfast etcd` it has no rows and serves only the status.
+// openAuthority creates the Authority on top of core. Under `holdfast etcd` it stores nothing and
+// only serves the status.
 func (n *Node) openAuthority(context.Context) error {
 	o := authority.Options{
 		Core: n.core, System: system, Cluster: n.disk.store.Cluster(), Member: n.disk.store.Member(),

@@ -14,13 +14,13 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// newBackups connects the backup service with core and with the log, which is opened later.
+// newBackups connects the backup service to core and to the Raft log, which is opened later.
 func (n *Node) newBackups(a authority.Options) *backup.Service {
 	o := backup.Options{
 		Core: n.core, Replica: replicaLog{func() *replica.Replica { return n.replica }}, System: system, Cluster: n.disk.store.Cluster(), Mode: string(n.config.Mode), Token: n.disk.info.Token,
 		Release: Version, DataDir: n.config.DataDir, Now: n.env.Now, Getenv: os.Getenv, Log: n.log,
 		Reported: func() *backup.Progress { return n.reports.backups() },
-		KnownBy:  "use a client certificate, or turn authentication on (`holdfast ctl auth enable`) and give --user",
+		KnownBy:  "use a client certificate, or enable authentication (`holdfast ctl auth enable`) and pass --user",
 	}
 	if n.config.Mode == config.ModeConsul {
 		o.KnownBy = "use a client certificate (tls.https with verify_incoming), or a unix socket of a server's HTTP API (addresses.http) with --endpoints unix:///PATH"
@@ -31,7 +31,7 @@ func (n *Node) newBackups(a authority.Options) *backup.Service {
 	return backup.New(o)
 }
 
-// openBackups creates the backup service of a Consul server's member, which has no authority.
+// openBackups creates the backup service for the member of a Consul server, which has no CA.
 func (n *Node) openBackups(context.Context) error {
 	n.backups = n.newBackups(authority.Options{})
 	return nil
@@ -40,7 +40,8 @@ func (n *Node) openBackups(context.Context) error {
 // Backups returns the member's backup service.
 func (n *Node) Backups() *backup.Service { return n.backups }
 
-// replicaLog implements backup.Log. It asks for the replica only when it is called, because the replica is opened later.
+// replicaLog implements backup.Log. It looks up the replica on each call, because the replica is
+// opened after the backup service.
 type replicaLog struct{ replica func() *replica.Replica }
 
 // ReadIndex implements backup.Log.
@@ -57,8 +58,8 @@ func (l replicaLog) Hold(index uint64) { l.replica().Hold(index) }
 // Status implements backup.Log.
 func (l replicaLog) Status() replica.Status { return l.replica().Status() }
 
-// runBackups runs the backup schedule while this member leads. With rootKey it also adds the key of the cluster's root to the backups, if this
-// member has it.
+// runBackups runs the backup schedule while this member is the leader. If rootKey is set and this
+// member has the cluster's root key, it also adds that key to the backups.
 func runBackups(b *backup.Service, rootKey bool, life *lifetime) {
 	if !life.awaitReady() {
 		return
@@ -69,7 +70,7 @@ func runBackups(b *backup.Service, rootKey bool, life *lifetime) {
 		b.Tend(life.ctx)
 		if rootKey {
 			if err := b.KeepRootKey(life.ctx); err != nil && life.ctx.Err() == nil {
-				life.log.Warn("the key of the cluster's root is not in backups yet; trying again", "error", err)
+				life.log.Warn("failed to add the cluster's root key to the backups; retrying", "error", err)
 			}
 		}
 		select {
@@ -79,17 +80,18 @@ func runBackups(b *backup.Service, rootKey bool, life *lifetime) {
 	}
 }
 
-// overdue is how much later than scheduled a copy of the log may be before status reports it.
+// overdue is how late an incremental backup can be before the status reports it.
 const overdue = 5 * time.Minute
 
-// assessBackups adds the state of backups to the status. The reports of the other members have just been updated.
+// assessBackups adds the backup status to s. The caller has just refreshed the reports of the other
+// members.
 func (o *overview) assessBackups(ctx context.Context, s *Status) {
 	if o.backups == nil {
 		return
 	}
 	b, err := o.backups.Status(ctx, system)
 	if err != nil {
-		o.env.Log.Warn("the state of backups cannot be read", "error", err)
+		o.env.Log.Warn("failed to read the backup status", "error", err)
 		return
 	}
 	s.Backups = b
@@ -102,41 +104,43 @@ func (o *overview) assessBackups(ctx context.Context, s *Status) {
 		}
 	case b.Recovery.Code == "":
 		s.Advice = append(s.Advice, StatusNeed{
-			What:   "this cluster has no backups, and nobody could open one: there is no recovery code for them",
-			Remedy: "`holdfast backup recovery create`, once; then `holdfast backup schedule TO`",
+			What:   "this cluster has no backups and no backup recovery code",
+			Remedy: "run `holdfast backup recovery create` once, then run `holdfast backup schedule TO`",
 		})
 	default:
-		s.Advice = append(s.Advice, StatusNeed{What: "this cluster does not back itself up", Remedy: "`holdfast backup schedule TO`"})
+		s.Advice = append(s.Advice, StatusNeed{What: "this cluster has no backup schedule", Remedy: "run `holdfast backup schedule TO`"})
 	}
 }
 
-// outdatedNeed says what follows if a member went back to an earlier release after the schedule was set.
+// outdatedNeed returns the problem to report for a member that was downgraded after the backup
+// schedule was set.
 func outdatedNeed(m state.Member) StatusNeed {
 	return StatusNeed{
 		Reason: needBackupRelease,
-		What:   fmt.Sprintf("%s runs an earlier release, which makes no backups: while it leads, the schedule stands still", m.Name),
-		Remedy: fmt.Sprintf("start this release (%s) there", Version),
+		What:   fmt.Sprintf("%s runs an earlier release that does not take backups, so scheduled backups stop while it is the leader", m.Name),
+		Remedy: fmt.Sprintf("upgrade that member to this release (%s)", Version),
 	}
 }
 
-// backupAdvice reports what earlier backups have lost. The current writes are not at risk.
+// backupAdvice reports gaps and abandoned histories in earlier backups. Neither puts current writes
+// at risk.
 func backupAdvice(p *backup.Progress) (advice []StatusNeed) {
 	if p != nil && p.Gap != nil {
 		advice = append(advice, StatusNeed{
 			What:   fmt.Sprintf("the backups have a gap: no point in time from %s until %s can be restored", p.Gap.From.Format(time.RFC3339), p.Gap.Until.Format(time.RFC3339)),
-			Remedy: "`holdfast backup list` shows what can be restored",
+			Remedy: "run `holdfast backup list` to see what can be restored",
 		})
 	}
 	if p != nil && p.Abandoned != nil {
 		advice = append(advice, StatusNeed{
 			What:   fmt.Sprintf("backup history %s contains writes that this cluster does not have, because the cluster was started from an older copy of its data", p.Abandoned),
-			Remedy: fmt.Sprintf("to read those writes before retention removes them: holdfast restore FROM --history %s --data-dir DIR", p.Abandoned),
+			Remedy: fmt.Sprintf("to recover those writes before the retention period expires, run: holdfast restore FROM --history %s --data-dir DIR", p.Abandoned),
 		})
 	}
 	return advice
 }
 
-// backupNeeds says whether scheduled backups are late, or gone.
+// backupNeeds reports scheduled backups that are late, failing or missing.
 func backupNeeds(b *backup.Status, now time.Time) (needs []StatusNeed) {
 	p := b.Progress
 	if p == nil { // there is no leader, which is reported elsewhere
@@ -146,25 +150,25 @@ func backupNeeds(b *backup.Status, now time.Time) (needs []StatusNeed) {
 	if !p.Missing.IsZero() {
 		needs = append(needs, StatusNeed{
 			Reason: needBackupMissing,
-			What:   fmt.Sprintf("the backup of %s is gone from %s", p.Missing.UTC().Format("2006-01-02 15:04:05 UTC"), b.Schedule.To),
-			Remedy: "is that place mounted, the same one on every member, and does nobody else remove files there? The cluster has made a new whole state, or is about to. " +
-				"If the files were removed on purpose: `holdfast backup schedule TO` again",
+			What:   fmt.Sprintf("the backup taken at %s is missing from %s", p.Missing.UTC().Format("2006-01-02 15:04:05 UTC"), b.Schedule.To),
+			Remedy: "check that the destination is mounted, that it is the same on every member, and that nothing else deletes files there. The cluster takes a new full backup automatically. " +
+				"If the files were deleted on purpose, run `holdfast backup schedule TO` again",
 		})
 	}
 	if !p.Broken.IsZero() {
 		needs = append(needs, StatusNeed{
 			Reason: needBackupMissing,
 			What:   fmt.Sprintf("the chain of backup files at %s is broken, so recent writes cannot be restored", b.Schedule.To),
-			Remedy: "the leader is taking a new full backup. `holdfast backup list` shows what is missing; find out what removes or corrupts files there",
+			Remedy: "the leader is taking a new full backup. Run `holdfast backup list` to see what is missing, and find out what deleted or corrupted the files",
 		})
 	}
 	late := !p.Covered.IsZero() && now.Sub(p.Covered) >= limit
 	if !late && (p.Failed == "" || !p.Covered.IsZero() && now.Sub(p.Since) < limit) {
 		return needs
 	}
-	what := "backups to " + b.Schedule.To + " fail: " + cmp.Or(p.Failed, "they do not keep up")
+	what := "backups to " + b.Schedule.To + " are failing: " + cmp.Or(p.Failed, "they are falling behind")
 	if late {
-		what += fmt.Sprintf("; what was written since %s is in none", p.Covered.UTC().Format("2006-01-02 15:04:05 UTC"))
+		what += fmt.Sprintf("; writes since %s are not backed up", p.Covered.UTC().Format("2006-01-02 15:04:05 UTC"))
 	}
-	return append(needs, StatusNeed{Reason: needBackup, What: what, Remedy: "make that place usable again, or choose another one: `holdfast backup schedule TO`"})
+	return append(needs, StatusNeed{Reason: needBackup, What: what, Remedy: "fix the backup destination, or choose another with `holdfast backup schedule TO`"})
 }

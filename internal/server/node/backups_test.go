@@ -20,9 +20,9 @@ func TestBackupNeeds(t *testing.T) {
 		"no leader":          {nil, nil},
 		"all is well":        {&backup.Progress{State: long, Covered: now}, nil},
 		"it fails for a bit": {&backup.Progress{Covered: now, Failed: "full", Since: now}, nil},
-		"it fails for long":  {&backup.Progress{Covered: long, Failed: "full", Since: long}, []string{"fail: full; what was written since 2026-05-01 11:00"}},
-		"files are gone":     {&backup.Progress{Covered: now, Missing: long}, []string{"the backup of 2026-05-01 11:00:00 UTC is gone from /mnt/b"}},
-		"both":               {&backup.Progress{Covered: long, Failed: "full", Since: long, Missing: long}, []string{"is gone", "fail: full"}},
+		"it fails for long":  {&backup.Progress{Covered: long, Failed: "full", Since: long}, []string{"are failing: full; writes since 2026-05-01 11:00"}},
+		"files are gone":     {&backup.Progress{Covered: now, Missing: long}, []string{"the backup taken at 2026-05-01 11:00:00 UTC is missing from /mnt/b"}},
+		"both":               {&backup.Progress{Covered: long, Failed: "full", Since: long, Missing: long}, []string{"is missing", "are failing: full"}},
 	} {
 		needs := backupNeeds(&backup.Status{Schedule: &backup.ScheduleView{To: "/mnt/b", Log: 5}, Progress: test.progress}, now)
 		if len(needs) != len(test.want) {

@@ -16,15 +16,17 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Borrowed contains what a member gets from the Consul agent that runs it. The agent opens and closes these things.
+// Borrowed holds the resources that a Consul agent provides to the member that it runs. The agent
+// opens and closes them.
 type Borrowed struct {
 	Data     *datadir.Dir
 	Registry *authn.Registry
-	Listener net.Listener    // the connections of other members, from the port that members and agents share; the member closes it
-	Peer     *authn.Identity // of that port; nil: it has no TLS
-	New      *NewMember      // the member to create; one that the directory still holds is set aside. nil: the existing member starts
-	// Recover decides whether the existing member continues alone, before it runs. It may wait for other servers. It is required
-	// under --force-new-cluster; otherwise nil means no.
+	Listener net.Listener    // peer connections from the port shared with agents; closed by the member
+	Peer     *authn.Identity // TLS identity of that port, or nil without TLS
+	New      *NewMember      // member to create, setting aside any existing member; nil starts the existing member
+	// Recover decides, before the existing member runs, whether it continues as a single-member
+	// cluster. It may wait for other servers. It is required with --force-new-cluster. Otherwise it
+	// may be nil, and the member starts normally.
 	Recover func(context.Context, Survivor) (alone bool, err error)
 }
 
@@ -36,7 +38,7 @@ type NewMember struct {
 	Level           uint32 // feature level
 }
 
-// RandomID returns an id for a new cluster or member.
+// RandomID returns a random ID for a new cluster or member.
 func (e Env) RandomID() (uint64, error) { return bootstrap.RandomID(e.Rand) }
 
 func (m *NewMember) bootstrap() *bootstrap.Member {
@@ -51,7 +53,8 @@ func StartBorrowed(ctx context.Context, c *config.Config, env Env, b Borrowed) (
 	return start(ctx, n)
 }
 
-// replaceFormer sets aside the member that the cluster has removed, so that a new one can be created.
+// replaceFormer sets aside the data of a member that the cluster has removed, so that a new member
+// can be created.
 func (n *Node) replaceFormer(context.Context) error {
 	if n.borrowed.New == nil {
 		return nil
@@ -59,7 +62,7 @@ func (n *Node) replaceFormer(context.Context) error {
 	return n.data.SetAsideMember(n.env.Now())
 }
 
-// refuseRemoved returns ErrRemoved if the member has applied its own removal before it stopped.
+// refuseRemoved returns ErrRemoved if the member applied its own removal before it stopped.
 func (n *Node) refuseRemoved(context.Context) error {
 	if n.Removed(n.MemberID()) {
 		return ErrRemoved
@@ -70,10 +73,11 @@ func (n *Node) refuseRemoved(context.Context) error {
 // Removed reports whether the cluster has removed a member, according to this member's state.
 func (n *Node) Removed(member uint64) bool { return n.core.Removed(member) }
 
-// Last returns the position of the member's log.
+// Last returns the position of the last entry in the member's Raft log.
 func (n *Node) Last() replica.Position { return n.disk.store.Last() }
 
-// Found adds a peer URL at which a member is tried, besides those in the list of members. The connection is authenticated as always.
+// Found records a peer URL to try for a member in addition to its URLs in the member list.
+// Connections to it are authenticated like any other.
 func (n *Node) Found(member uint64, peerURL string) {
 	n.contacts.update(member, func(c *contact) { c.found = peerURL })
 }
@@ -81,25 +85,26 @@ func (n *Node) Found(member uint64, peerURL string) {
 // Core returns the member's core.
 func (n *Node) Core() *core.Core { return n.core }
 
-// Record returns the member's audit record.
+// Record returns the member's audit log.
 func (n *Node) Record() *audit.Record { return n.record }
 
-// ClusterID returns the id of the member's cluster.
+// ClusterID returns the ID of the member's cluster.
 func (n *Node) ClusterID() uint64 { return n.disk.store.Cluster() }
 
-// MemberID returns the member's id.
+// MemberID returns the member's ID.
 func (n *Node) MemberID() uint64 { return n.disk.store.Member() }
 
-// Leads reports whether the member leads its cluster.
+// Leads reports whether the member is the leader.
 func (n *Node) Leads() bool { return n.replica.Status().Self }
 
-// Raft returns the status of the member's log.
+// Raft returns the member's Raft status.
 func (n *Node) Raft() replica.Status { return n.replica.Status() }
 
-// Metrics returns the member's own metrics, for the agent that serves them.
+// Metrics returns the member's metrics, which the Consul agent serves.
 func (n *Node) Metrics() prometheus.Gatherer { return n.lent }
 
-// lendMetrics registers the member's metrics for the agent that runs it: there is no API of etcd that would serve them.
+// lendMetrics registers the member's metrics for the Consul agent to serve, since this member has
+// no etcd API.
 func (n *Node) lendMetrics(context.Context) error {
 	n.lent = prometheus.NewRegistry()
 	return n.metrics.register(n.lent, memberNumbers{n.self, n.core, &n.needs})
@@ -116,5 +121,5 @@ func memberNames(ctx context.Context, c *core.Core) (out []string, err error) {
 	return out, err
 }
 
-// NoteRefusal records a handshake that one of the borrowed gates has refused.
+// NoteRefusal records a handshake that one of the agent's listeners rejected.
 func (n *Node) NoteRefusal(r authn.Refusal) { n.refusals.add(r) }

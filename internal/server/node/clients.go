@@ -22,7 +22,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// clientSide contains all servers for clients. It is nil for the member of a Consul agent, whose clients connect through the agent.
+// clientSide holds all client-facing servers. It is nil for the member of a Consul agent, whose
+// clients connect through the agent.
 type clientSide struct {
 	config *config.Config
 	core   *core.Core
@@ -31,12 +32,12 @@ type clientSide struct {
 
 	gates []*authn.Gate
 	grpc  *grpc.Server
-	asks  func(context.Context) bool // whether clients of the public port are asked for a certificate
+	asks  func(context.Context) bool // reports whether the public port requests client certificates
 	webs  []*http.Server
 	parts []clientPart
 	work  sync.WaitGroup
 
-	opened chan struct{} // closed when this member is ready: until then only probes are answered
+	opened chan struct{} // closed when the member is ready; until then only probes are served
 }
 
 // clientPart is one gate and the servers behind it.
@@ -46,7 +47,7 @@ type clientPart struct {
 	web  *http.Server
 }
 
-// warnAfter translates etcd's 0, which means "log every call", into the value with that meaning in etcdapi.
+// warnAfter converts etcd's 0, which means "log every call", to the equivalent etcdapi value.
 func warnAfter(d time.Duration) time.Duration {
 	if d == 0 {
 		return time.Nanosecond
@@ -54,7 +55,8 @@ func warnAfter(d time.Duration) time.Duration {
 	return d
 }
 
-// bindClients opens the sockets of clients, metrics and the public, and builds their servers. Nothing is served yet.
+// bindClients opens the client, metrics and public sockets and builds their servers. It does not
+// start serving.
 func (n *Node) bindClients(ctx context.Context) error {
 	c := n.config
 	f := &clientSide{config: c, core: n.core, binder: n.binder(), life: n.life, asks: n.authority.EST.ServesEST, opened: make(chan struct{})}
@@ -91,7 +93,7 @@ func (n *Node) bindClients(ctx context.Context) error {
 	return f.bindAll(ctx, n.ids, web, api.NewMetricsHandler(), n.admin.PublicHandler(), signed)
 }
 
-// bindAll opens the sockets of all sides for clients.
+// bindAll opens all client-facing sockets.
 func (f *clientSide) bindAll(ctx context.Context, ids identities, web, metrics, public, signed http.Handler) error {
 	c, open := f.config, f.config.Mode == config.ModeEtcd
 	client := authn.GateOptions{Side: authn.ClientSide, Routes: authn.ServeGRPC | authn.ServeWeb, TLS: ids.client, Open: open}
@@ -120,12 +122,12 @@ func (f *clientSide) bindAll(ctx context.Context, ids identities, web, metrics, 
 func (f *clientSide) report() core.Status {
 	s, err := f.core.Status(f.life.ctx, system)
 	if err != nil {
-		f.life.log.Debug("this member has no status now", "error", err)
+		f.life.log.Debug("failed to get this member's status", "error", err)
 	}
 	return s
 }
 
-// webHandler serves own, Holdfast's administration, beside etcd's web side.
+// webHandler serves own, Holdfast's admin API, alongside etcd's HTTP endpoints.
 func (f *clientSide) webHandler(api *etcdapi.API, own http.Handler) (http.Handler, error) {
 	c := f.config
 	web, err := api.NewWebHandler(etcdapi.WebOptions{
@@ -135,7 +137,7 @@ func (f *clientSide) webHandler(api *etcdapi.API, own http.Handler) (http.Handle
 	if err != nil {
 		return nil, err
 	}
-	// A page in a browser must not use the certificate of the browser's user.
+	// Prevent web pages from making requests with the browser's client certificate.
 	admin := http.NewCrossOriginProtection().Handler(own)
 	return f.hold(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		switch {
@@ -164,8 +166,8 @@ func (f *clientSide) hold(h http.Handler) http.Handler {
 	})
 }
 
-// maySeeStatus reports whether the caller of a request may see this member's status: under `holdfast server` a certificate alone is not
-// enough.
+// maySeeStatus reports whether the caller is allowed to see this member's status. Under `holdfast
+// server`, a valid certificate alone is not enough.
 func (f *clientSide) maySeeStatus(r *http.Request) bool {
 	who, err := f.core.Logins.Identify(authn.PrincipalFromContext(r.Context()), "")
 	if err == nil {
@@ -174,7 +176,8 @@ func (f *clientSide) maySeeStatus(r *http.Request) bool {
 	return err == nil
 }
 
-// origins returns the origins whose pages may send requests. etcd's default is all; that of `holdfast server` is only the port itself.
+// origins returns the allowed CORS origins. etcd allows all origins by default, while `holdfast
+// server` allows only same-origin requests.
 func origins(c *config.Config) []string {
 	if c.Mode == config.ModeServer {
 		return c.Web.CORS
@@ -182,7 +185,7 @@ func origins(c *config.Config) []string {
 	return orAll(c.Web.CORS)
 }
 
-// orAll returns list, or "*" if it is empty, because etcd treats an empty list like that.
+// orAll returns list, or "*" if list is empty, matching etcd's behavior.
 func orAll(list []string) []string {
 	if len(list) == 0 {
 		return []string{"*"}
@@ -190,7 +193,7 @@ func orAll(list []string) []string {
 	return list
 }
 
-// bind opens sockets with one handler behind them.
+// bind opens the sockets for urls, all served by h.
 func (f *clientSide) bind(ctx context.Context, urls config.URLs, o authn.GateOptions, h http.Handler) error {
 	gates, err := f.binder.Bind(ctx, urls.Strings(), o)
 	if err != nil {
@@ -216,7 +219,7 @@ func newWebServer(h http.Handler, side authn.Side, c *config.Config, log *slog.L
 	return listeners.NewWebServer(h, side, int(min(streams, math.MaxInt32)), log)
 }
 
-// serve lets waiting requests continue.
+// serve releases the requests that are waiting for the member to become ready.
 func (f *clientSide) serve() {
 	if f != nil {
 		close(f.opened)
@@ -256,17 +259,17 @@ func (f *clientSide) announce() {
 	}
 }
 
-// drain accepts no more connections and lets running calls finish.
+// drain stops accepting connections and lets in-flight calls finish.
 func (f *clientSide) drain() {
 	if f == nil {
 		return
 	}
 	for _, g := range f.gates {
 		if err := listeners.IgnoreClosed(g.Close()); err != nil {
-			f.life.log.Debug("closing a socket", "error", err)
+			f.life.log.Debug("failed to close a socket", "error", err)
 		}
 	}
-	f.work.Go(f.grpc.GracefulStop) // close stops it if clients stay connected
+	f.work.Go(f.grpc.GracefulStop) // close forces the stop if clients stay connected
 }
 
 // close closes everything that is still open.

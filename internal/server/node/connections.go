@@ -19,11 +19,11 @@ import (
 
 const (
 	methodConnections = "node/connections"
-	// maxConnected keeps the answer of a member within one frame.
+	// maxConnected limits a member's response so that it fits in one frame.
 	maxConnected = 100_000
 )
 
-// connections tells an admin which certificates are in use, on all members.
+// connections reports which certificates are in use across all members.
 type connections struct {
 	member   uint64
 	registry *authn.Registry
@@ -31,7 +31,7 @@ type connections struct {
 	replica  *replica.Replica
 }
 
-// certificateUse is what one host has open at one port with one certificate.
+// certificateUse counts the connections from one host to one port with one certificate.
 type certificateUse struct {
 	Issuer string `json:"issuer"`
 	Serial string `json:"serial"`
@@ -58,9 +58,9 @@ func (c *connections) own() []certificateUse {
 	return uses
 }
 
-var errManyUses = fault.New(fault.Exhausted, "it has too many to tell another member: ask it directly, with --endpoints")
+var errManyUses = fault.New(fault.Exhausted, "the member has too many connections to report through a peer: query it directly with --endpoints")
 
-// serve answers another member.
+// serve handles a request from another member.
 func (c *connections) serve(context.Context, policy.Principal, []byte) ([]byte, error) {
 	uses := c.own()
 	if len(uses) > maxConnected {
@@ -82,7 +82,7 @@ func (c *connections) of(ctx context.Context, member uint64) (uses []certificate
 	return uses, err
 }
 
-// all asks the members at the same time.
+// all queries all members concurrently.
 func (c *connections) all(ctx context.Context) (*adminapi.Connected, error) {
 	members, err := c.core.Membership.Members(ctx, system, false)
 	if err != nil {

@@ -18,11 +18,13 @@ import (
 	"holdfast.dev/holdfast/internal/server/datadir"
 )
 
-// contextDir returns the directory for the client contexts of this member's user: the user's configuration directory, or, for a service
-// user without a home, one beside the data directory. It checks that files can be created there, so that no certificate is issued in vain.
+// contextDir returns the directory for the client contexts of the user running this member. That is
+// the user's configuration directory or, for a service user without a home, a directory next to the
+// data directory. It checks that the directory is writable, to avoid issuing a certificate that
+// cannot be saved.
 func (r *renewal) contextDir() (string, error) {
 	user := r.env.UserConfigDir
-	if user != "" && datadir.Within(r.data.Root(), user) { // nothing in the data directory may be in plain text
+	if user != "" && datadir.Within(r.data.Root(), user) { // the data directory must not contain plaintext files
 		user = ""
 	}
 	var tried []error
@@ -39,7 +41,8 @@ func (r *renewal) contextDir() (string, error) {
 	return "", errors.Join(tried...)
 }
 
-// keepContext writes an admin certificate for the user who started the server, or renews it. It logs the same problem only once.
+// keepContext writes or renews an admin certificate for the user who started the server. A repeated
+// error is logged only once.
 func (r *renewal) keepContext(ctx context.Context) {
 	log := r.env.Log
 	dir, err := r.contextDir()
@@ -57,8 +60,8 @@ func (r *renewal) keepContext(ctx context.Context) {
 	}
 	if text := err.Error(); text != r.noContext {
 		r.noContext = text
-		log.Warn("no client context could be written, so nobody can administer this cluster from here", "error", err,
-			"hint", "set XDG_CONFIG_HOME to a directory that this user may write (in a unit: Environment=XDG_CONFIG_HOME=DIR) and start again; it is also tried each minute")
+		log.Warn("failed to write a client context, so the cluster cannot be administered from this host", "error", err,
+			"hint", "set XDG_CONFIG_HOME to a directory that this user can write to (in a systemd unit: Environment=XDG_CONFIG_HOME=DIR) and restart; the member also retries every minute")
 	}
 }
 
@@ -106,7 +109,7 @@ func (r *renewal) writeContext(ctx context.Context, dir string) error {
 	return nil
 }
 
-// issueAdmin creates a key and an admin certificate that replaces the chain held, which may be nil.
+// issueAdmin creates a key and an admin certificate to replace the given chain, which may be nil.
 func (r *renewal) issueAdmin(ctx context.Context, held []*x509.Certificate) (authn.Pair, error) {
 	key, err := certs.GenerateKey(r.env.Rand)
 	if err != nil {
@@ -123,7 +126,7 @@ func (r *renewal) issueAdmin(ctx context.Context, held []*x509.Certificate) (aut
 	return authn.Pair{Chain: chain, Key: key}, nil
 }
 
-// writeOrigin says beside the context's certificate where it can be renewed.
+// writeOrigin records, next to the context's certificate, where that certificate can be renewed.
 func (r *renewal) writeOrigin(ctx context.Context, dir string) error {
 	admin, err := r.authority.Directory.Lookup(ctx, authority.Roles()[policy.RoleAdmin])
 	if err != nil {
@@ -144,17 +147,17 @@ func (r *renewal) writeOrigin(ctx context.Context, dir string) error {
 func (r *renewal) logContext(dir, name string, more ...any) {
 	attrs := append([]any{"context", name, "file", filepath.Join(dir, "holdfast", "client.yaml")}, more...)
 	command := "holdfast ctl"
-	if dir != contexts.ServiceDir && (dir != r.env.UserConfigDir || os.Getuid() != 0) { // root administers servers that run as another user
+	if dir != contexts.ServiceDir && (dir != r.env.UserConfigDir || os.Getuid() != 0) { // root may administer a server that runs as another user
 		command = "XDG_CONFIG_HOME=" + dir + " " + command
 	}
 	if file, err := contexts.Load(dir); err == nil && file.Current != name {
-		r.env.Log.Info("wrote a client context with an admin certificate; another cluster's stays the current one", append(attrs, "hint", "holdfast context use "+name)...)
+		r.env.Log.Info("wrote a client context with an admin certificate; the current context still points to another cluster", append(attrs, "hint", "holdfast context use "+name)...)
 		return
 	}
-	r.env.Log.Info("wrote a client context with an admin certificate: `holdfast ctl` and `holdfast status` work now", append(attrs, "use", command)...)
+	r.env.Log.Info("wrote a client context with an admin certificate: `holdfast ctl` and `holdfast status` are ready to use", append(attrs, "use", command)...)
 }
 
-// readChain returns the certificate in a file and its issuer; nil if the file does not have both.
+// readChain returns the certificate in file and its issuer, or nil unless the file contains both.
 func readChain(file string) []*x509.Certificate {
 	data, err := readFile(file)
 	if err != nil {
@@ -167,9 +170,10 @@ func readChain(file string) []*x509.Certificate {
 	return certificates
 }
 
-// contextValid reports whether certs, the chain of a context, need not be renewed yet.
+// contextValid reports whether the certificate chain of a context is still valid and not yet due
+// for renewal.
 func (r *renewal) contextValid(ctx context.Context, c contexts.Context, certificates []*x509.Certificate) bool {
-	if certificates == nil || r.authority.Removals.OfRemovedHost(ctx, certs.Name(certificates[0], certificates[1])) { // that member shared this host
+	if certificates == nil || r.authority.Removals.OfRemovedHost(ctx, certs.Name(certificates[0], certificates[1])) { // a removed member shared this host
 		return false
 	}
 	admin := r.authority.ClusterIssuers.Issuers()[policy.RoleAdmin]

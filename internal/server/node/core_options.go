@@ -48,7 +48,7 @@ func (n *Node) coreOptions(m *state.Machine, so state.Options) (core.Options, er
 	return o, nil
 }
 
-// learners translates etcd's 0, which means "no learners", into the value with that meaning in core.
+// learners converts etcd's 0, which means "no learners", to the equivalent core value.
 func learners(n int) int {
 	if n == 0 {
 		return -1

@@ -30,18 +30,20 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// Discovery under `holdfast server`: the interfaces of a Consul agent, with certificates instead of ACLs. The gossip key is a secret of the
-// cluster. Each member writes its gossip address to a row.
+// Under `holdfast server`, service discovery offers the interfaces of a Consul agent but uses
+// certificates instead of ACLs. The gossip key is a secret stored in the cluster, and each member
+// publishes its gossip address in a row.
 
 const (
 	serverDatacenter = "dc1"
 	serverDomain     = "consul"
-	gossipRows       = "gossip-address/" // followed by the member's id; in SpaceCA
+	gossipRows       = "gossip-address/" // key prefix in SpaceCA, followed by the member ID
 	gossipRowsEnd    = "gossip-address0"
 	gossipEvery      = 5 * time.Second
 )
 
-// serveAgents serves the RPC of agents without state. Only callers with a certificate of the role agent can connect.
+// serveAgents serves RPCs from Consul client agents. Callers need a certificate with the agent
+// role.
 func serveAgents(c *core.Core, rpc net.Listener, life *lifetime) {
 	s := agentapi.NewServer(agentapi.ServerOptions{Directory: c.Directory(), Principal: discovery.PrincipalOf, Log: life.log})
 	life.watchGate(listeners.IgnoreClosed(s.Serve(life.ctx, rpc)))
@@ -63,7 +65,8 @@ type memberDiscovery struct {
 	opened    *atomic.Pointer[discovery.Server]
 }
 
-// run opens the configured parts of discovery once the authority is ready, and runs until the member stops.
+// run starts the configured discovery services once the CA is ready, and runs until the member
+// stops.
 func (d *memberDiscovery) run() {
 	if !d.life.awaitReady() {
 		return
@@ -84,7 +87,7 @@ func (d *memberDiscovery) run() {
 	for d.life.ctx.Err() == nil {
 		if d.config.Listen.Gossip != "" {
 			if err := d.joinGossip(f); err != nil && d.life.ctx.Err() == nil {
-				d.life.log.Warn("gossip with the other members is not complete; trying again", "error", err)
+				d.life.log.Warn("failed to join gossip with some members; retrying", "error", err)
 			}
 		}
 		select {
@@ -93,7 +96,7 @@ func (d *memberDiscovery) run() {
 		}
 	}
 	if err := f.Close(); err != nil {
-		d.life.log.Warn("closing discovery", "error", err)
+		d.life.log.Warn("failed to close discovery", "error", err)
 	}
 }
 
@@ -134,14 +137,14 @@ func (d *memberDiscovery) open(ctx context.Context) (*discovery.Server, error) {
 	return discovery.Open(ctx, o)
 }
 
-// addressOf returns the IP address of a host, which may be given by name.
+// addressOf resolves host, a name or an IP address, to an IP address.
 func addressOf(ctx context.Context, host string) (string, error) {
 	if net.ParseIP(host) != nil {
 		return host, nil
 	}
 	found, err := net.DefaultResolver.LookupHost(ctx, host)
 	if err == nil && len(found) == 0 {
-		err = errors.New("it has no address")
+		err = errors.New("the host name has no IP address")
 	}
 	if err != nil {
 		return "", fmt.Errorf("--advertise-host %s: %w", host, err)
@@ -149,7 +152,7 @@ func addressOf(ctx context.Context, host string) (string, error) {
 	return found[0], nil
 }
 
-// gossip returns the options for this member's gossip; nil if gossip is not configured.
+// gossip returns this member's gossip options, or nil if gossip is not configured.
 func (d *memberDiscovery) gossip(ctx context.Context, id, host string) (*agent.GossipOptions, error) {
 	if d.config.Listen.Gossip == "" {
 		return nil, nil
@@ -169,7 +172,7 @@ func (d *memberDiscovery) gossip(ctx context.Context, id, host string) (*agent.G
 	}
 	key, err := d.authority.SharedSecrets.GossipKey(ctx)
 	if err != nil {
-		return nil, fmt.Errorf("the cluster's gossip key: %w", err)
+		return nil, fmt.Errorf("reading the cluster's gossip key: %w", err)
 	}
 	address := net.JoinHostPort(host, text)
 	if _, err := d.core.Put(ctx, system, &state.Put{Space: mvcc.SpaceCA, Key: []byte(gossipRows + HexID(d.disk.store.Member())), Value: []byte(address)}); err != nil {
@@ -184,7 +187,8 @@ func (d *memberDiscovery) gossip(ctx context.Context, id, host string) (*agent.G
 	}, nil
 }
 
-// joinGossip connects to members that gossip and that this member does not see yet.
+// joinGossip joins the members that have published a gossip address but are not yet visible to this
+// member.
 func (d *memberDiscovery) joinGossip(f *discovery.Server) error {
 	ctx, cancel := context.WithTimeout(d.life.ctx, gossipEvery)
 	defer cancel()
@@ -213,7 +217,7 @@ func (d *memberDiscovery) joinGossip(f *discovery.Server) error {
 			errs = append(errs, err)
 		}
 	}
-	if len(errs) > 0 { // the key may have been replaced before this member found the others
+	if len(errs) > 0 { // the key may have been rotated before this member joined
 		key, err := d.authority.SharedSecrets.GossipKey(ctx)
 		if err == nil {
 			err = f.Agent().AdoptKey(key)
@@ -223,7 +227,7 @@ func (d *memberDiscovery) joinGossip(f *discovery.Server) error {
 	return errors.Join(errs...)
 }
 
-// roots returns the cluster's root certificate, and the other one while it is replaced.
+// roots returns the cluster's root certificate, or both roots during a rotation.
 func (d *memberDiscovery) roots(context.Context) (consulapi.Roots, error) {
 	out := consulapi.Roots{Index: 1, TrustDomain: discovery.TrustDomain("", d.disk.store.Cluster())}
 	out.Certificates = append(out.Certificates, d.authority.ClusterIssuers.Roots()...)

@@ -14,21 +14,22 @@ import (
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
-// disk is what a member keeps in its data directory: who it is, its log, its state and its audit record.
+// disk manages the contents of a member's data directory: its identity, Raft log, state and audit
+// log.
 type disk struct {
 	config  *config.Config
 	env     Env
 	data    *datadir.Dir
-	fail    func(error)         // is told of fatal faults of the storage engine
-	damaged func(repair.Damage) // is told of damage of the state; must not block
+	fail    func(error)         // called on fatal storage engine errors
+	damaged func(repair.Damage) // called when the state is corrupt; must not block
 
 	info  bootstrap.Info
-	store *replica.Store // the log
+	store *replica.Store // the Raft log
 }
 
 const (
 	memberInfoName = datadir.MemberName
-	replacesName   = "replaces" // bootstrap.Info of a member that replaces a lost one, from before it has a log
+	replacesName   = "replaces" // bootstrap.Info of a replacement member, written before its log exists
 )
 
 func (d *disk) storeOptions() replica.StoreOptions {
@@ -38,7 +39,8 @@ func (d *disk) storeOptions() replica.StoreOptions {
 	}
 }
 
-// open opens the log of an existing member, or creates one for the new member that create returns.
+// open opens the Raft log of an existing member, or creates a log for the new member that create
+// returns.
 func (d *disk) open(ctx context.Context, create func(context.Context) (*bootstrap.Member, error)) error {
 	o := d.storeOptions()
 	if err := d.refuseStandby(); err != nil {
@@ -49,29 +51,29 @@ func (d *disk) open(ctx context.Context, create func(context.Context) (*bootstra
 	}
 	data, ok, err := d.data.Load(memberInfoName)
 	if err != nil {
-		return fmt.Errorf("who this member is: %w", err)
+		return fmt.Errorf("member identity file: %w", err)
 	}
 	if ok {
 		if err := json.Unmarshal(data, &d.info); err != nil {
-			return fmt.Errorf("who this member is: %w", err)
+			return fmt.Errorf("member identity file: %w", err)
 		}
 		if d.info.Mode != d.config.Mode {
 			return d.errOtherMode(d.info.Mode)
 		}
 		if d.data.Fresh() {
-			return datadir.ErrDamaged.WithHint("%s belongs to member %x but has no log and no state. Holdfast does not start afresh over it; remove the member from its cluster, move the directory away and join as a new member", d.data.Root(), d.info.Member)
+			return datadir.ErrDamaged.WithHint("%s belongs to member %x but contains no Raft log or state, and Holdfast will not reinitialize it. Remove the member from its cluster, move the directory away and join as a new member", d.data.Root(), d.info.Member)
 		}
 	}
-	if !ok && d.data.HasAuditRecord() { // memberInfo is written before the record begins
-		return datadir.ErrDamaged.WithHint("%s has no file %s/%s, which says who its member is and how it was made; without it Holdfast does not open it. "+
-			"Put the file back from a copy of this directory; in a cluster, remove the member, move the directory away and join anew", d.data.Root(), datadir.SealedFiles, memberInfoName)
+	if !ok && d.data.HasAuditRecord() { // memberInfo is written before the audit log is created
+		return datadir.ErrDamaged.WithHint("%s cannot be opened without the file %s/%s, which identifies the member and records how it was created. "+
+			"Restore the file from a copy of this directory. If the cluster has other members, you can instead remove this member, move the directory away and join again", d.data.Root(), datadir.SealedFiles, memberInfoName)
 	}
 	if !d.data.Fresh() {
 		if d.store, err = replica.Open(o); err != nil || !ok {
 			return err
 		}
 		if d.info.Cluster != d.store.Cluster() || d.info.Member != d.store.Member() {
-			return datadir.ErrDamaged.WithHint("the log belongs to member %x of cluster %x, %s/%s to %x of %x", d.store.Member(), d.store.Cluster(), datadir.SealedFiles, memberInfoName, d.info.Member, d.info.Cluster)
+			return datadir.ErrDamaged.WithHint("the Raft log belongs to member %x of cluster %x, but %s/%s belongs to member %x of cluster %x", d.store.Member(), d.store.Cluster(), datadir.SealedFiles, memberInfoName, d.info.Member, d.info.Cluster)
 		}
 		return nil
 	}
@@ -82,11 +84,11 @@ func (d *disk) open(ctx context.Context, create func(context.Context) (*bootstra
 	return d.create(o, f)
 }
 
-// create creates the log and the first state of a new member.
+// create creates the Raft log and the initial state of a new member.
 func (d *disk) create(o replica.StoreOptions, f *bootstrap.Member) (err error) {
-	if f.Replaces { // memberInfo is written after the log, and neither the log nor the configuration says this
+	if f.Replaces { // memberInfo is written after the log, and nothing else records this
 		if err := d.data.StoreJSON(replacesName, f.Info); err != nil {
-			return fmt.Errorf("who this member is: %w", err)
+			return fmt.Errorf("member identity file: %w", err)
 		}
 	}
 	boot := replica.Bootstrap{Cluster: f.Cluster, Member: f.Member, Voters: f.Voters}
@@ -98,13 +100,14 @@ func (d *disk) create(o replica.StoreOptions, f *bootstrap.Member) (err error) {
 	return nil
 }
 
-// errOtherMode returns the fault for a directory that another command has created.
+// errOtherMode returns the error for a data directory that was created in a different server mode.
 func (d *disk) errOtherMode(made config.Mode) error {
-	return fault.New(fault.Conflict, "the data directory was made by another command").
-		WithHint("%s was created by `holdfast %s`, which has other rules for rights: start it with that command", d.data.Root(), made)
+	return fault.New(fault.Conflict, "the data directory was created by a different command").
+		WithHint("%s was created by `holdfast %s`, which has different access rules: start the member with that command", d.data.Root(), made)
 }
 
-// keepInfo writes memberInfo if it does not exist: the member is new, or it crashed after creating its log and before writing this file.
+// keepInfo writes memberInfo if it does not exist, either because the member is new or because it
+// crashed between creating its log and writing the file.
 func (d *disk) keepInfo() error {
 	if d.info.Mode != "" {
 		return nil
@@ -128,25 +131,25 @@ func (d *disk) keepInfo() error {
 	return d.data.Release()
 }
 
-// adviseOverlaid names the cause if data does not verify because an older copy was written over it,
-// as after a failed `kubeadm upgrade`. data may be nil.
+// adviseOverlaid adds a hint to err if the data fails verification because an older copy was
+// written over it, as happens after a failed `kubeadm upgrade`. The data argument may be nil.
 func adviseOverlaid(data *datadir.Dir, err error) error {
 	if data == nil || fault.From(err).Kind != fault.Corrupt || errors.Is(err, datadir.ErrDamaged) || !data.Overlaid() {
 		return err
 	}
-	return fault.Advise(err, replica.ErrRolledBack.WithHint("the file times show that an older copy was put back over newer files in %s, so two states are mixed; the copy itself may be good. "+
-		"Move everything out of that directory, keep the sealing key, copy the copy into the empty directory, and start again. The writes since the copy are lost. "+
-		"If the cluster has other members with a quorum, remove this member and add it again instead. If nothing was copied, the data is corrupt: see docs/cluster/troubleshooting.md", data.Root()))
+	return fault.Advise(err, replica.ErrRolledBack.WithHint("the file timestamps show that an older copy was put back over newer files in %s, so two states are mixed; the copy itself may be intact. "+
+		"Move everything except the key encryption key (KEK) out of that directory, restore the copy into it, and restart. Writes made after the copy was taken are lost. "+
+		"If the other members have a quorum, remove this member and add it again instead. If nothing was copied, the data is corrupt: see docs/cluster/disk-failures.md", data.Root()))
 }
 
-// advise adds a hint if the other members refuse this data directory: it is not the one that the member had before, or another
-// process uses a copy of it.
+// advise adds a hint to err if the other members reject this data directory, either because the
+// member previously used a different directory or because another process is running on a copy.
 func (d *disk) advise(err error) error {
 	if errors.Is(err, replica.ErrDuplicateMember) {
-		hint := "a copy of the data directory %s is in use by a process that still answers: each directory belongs to one member. " +
-			"Remove this copy; a new member joins with an empty directory"
+		hint := "another process is running on a copy of the data directory %s, but a member must have exactly one directory. " +
+			"Delete this copy, and use an empty directory to join as a new member"
 		if d.config.Mode != config.ModeConsul {
-			hint += ". To make a cluster of its own from the copy, start it once with --force-new-cluster where it reaches no member of this one"
+			hint += ". To turn the copy into a separate cluster, start it once with --force-new-cluster on a host that cannot reach the original cluster"
 		}
 		return fault.Advise(err, replica.ErrDuplicateMember.WithHint(hint, d.data.Root()))
 	}
@@ -154,20 +157,20 @@ func (d *disk) advise(err error) error {
 		return err
 	}
 	member := HexID(d.store.Member())
-	hint := "the cluster still lists member %s, and this directory (%s) is not the one that it had: entries that the member had acknowledged are missing here, so it may not vote. "
+	hint := "the cluster still lists member %s, but %s is not the data directory that it used before. Entries that the member acknowledged are missing, so it must not vote. "
 	switch d.config.Mode {
 	case config.ModeServer:
-		hint += "Move the directory away and join anew: `holdfast token create` on a running member, then --join-file here"
+		hint += "Move the directory away and join again: run `holdfast token create` on a running member, then start this member with --join-file"
 		return fault.Advise(err, replica.ErrOtherDirectory.WithHint(hint, member, d.data.Root()))
 	case config.ModeConsul:
-		return fault.Advise(err, replica.ErrOtherDirectory.WithHint("move the data directory %s away and start again: this server joins as a new one", d.data.Root()))
+		return fault.Advise(err, replica.ErrOtherDirectory.WithHint("move the data directory %s away and restart; this server then joins as a new member", d.data.Root()))
 	case config.ModeEtcd:
 		if t := d.config.TLS.Peer; t.Given() && t.TrustedCAFile != "" {
-			hint += "Move the directory away and start again: the other members take it in anew, because its certificate proves who it is"
+			hint += "Move the directory away and restart; the other members readmit this member because its certificate proves its identity"
 			return fault.Advise(err, replica.ErrOtherDirectory.WithHint(hint, member, d.data.Root()))
 		}
-		hint += "Remove it with `etcdctl member remove %s`, add it anew with `etcdctl member add " +
-			"NAME --peer-urls=URL`, move the directory away and start again with --initial-cluster-state=existing"
+		hint += "Remove it with `etcdctl member remove %s`, add it again with `etcdctl member add " +
+			"NAME --peer-urls=URL`, move the directory away and restart with --initial-cluster-state=existing"
 	}
 	return fault.Advise(err, replica.ErrOtherDirectory.WithHint(hint, member, d.data.Root(), member))
 }

@@ -12,8 +12,9 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// buildState creates the first state of a member in dir and makes it durable. An initial member has applied the first entry, which is the
-// initial configuration. A joining member has applied nothing and waits for a snapshot or the log.
+// buildState creates a member's initial state in dir and syncs it to disk. An initial member starts
+// with the first entry, the initial configuration, already applied. A joining member starts with
+// nothing applied and waits for a snapshot or log entries.
 func (d *disk) buildState(dir string, f *bootstrap.Member) error {
 	return d.fillState(dir, func(e *storage.Engine) error {
 		err := state.Bootstrap(e, f.Cluster, f.Members, f.Level, f.Secure)
@@ -24,9 +25,9 @@ func (d *disk) buildState(dir string, f *bootstrap.Member) error {
 	})
 }
 
-// createFilled makes the log and the state, which fill fills.
+// createFilled creates the Raft log and a state that is populated by fill.
 func (d *disk) createFilled(f *bootstrap.Member, fill func(*storage.Engine) error) error {
-	var failed error // without what Create adds to it
+	var failed error // the original error, before Create wraps it
 	o := replica.StoreOptions{FS: d.env.FS, Dir: d.data.Root(), Ring: d.data.Ring(), Logger: d.env.Log}
 	store, err := replica.Create(o, replica.Bootstrap{Cluster: f.Cluster, Member: f.Member, Voters: []uint64{f.Member}}, func(dir string) error {
 		failed = d.fillState(dir, fill)
@@ -36,7 +37,7 @@ func (d *disk) createFilled(f *bootstrap.Member, fill func(*storage.Engine) erro
 	return cmp.Or(failed, err)
 }
 
-// fillState makes a state in dir, which fill fills.
+// fillState creates a state in dir and populates it by calling fill.
 func (d *disk) fillState(dir string, fill func(*storage.Engine) error) error {
 	e, err := d.openEngine(dir)
 	if err != nil {
@@ -48,7 +49,7 @@ func (d *disk) fillState(dir string, fill func(*storage.Engine) error) error {
 	return errors.Join(err, e.Close())
 }
 
-// applyEmpty applies the empty entries with which a new log begins.
+// applyEmpty applies the empty entries at the start of a new log.
 func applyEmpty(e *storage.Engine, count uint64) error {
 	m, err := state.Open(e, state.Options{})
 	if err != nil {
@@ -62,7 +63,8 @@ func applyEmpty(e *storage.Engine, count uint64) error {
 	return errors.Join(err, m.Close())
 }
 
-// recordOrigin creates the audit record. A member without one would look as if the record had been deleted.
+// recordOrigin creates the audit log with e as its first event. Without an audit log, the member
+// would look as if the log had been deleted.
 func (d *disk) recordOrigin(e audit.Event) error {
 	record, err := d.openRecord()
 	if err != nil {
@@ -70,7 +72,7 @@ func (d *disk) recordOrigin(e audit.Event) error {
 	}
 	e.Time, e.Who, e.Outcome = d.env.Now(), system.Name(), "done"
 	if err = record.Commit(e); err != nil {
-		err = fmt.Errorf("audit record: %w", err)
+		err = fmt.Errorf("audit log: %w", err)
 	}
 	return errors.Join(err, record.Close())
 }

@@ -14,8 +14,9 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// openState opens the state directory that the log's marker names. A state that `holdfast server` created is never opened by `holdfast
-// etcd`, which would serve it in plain text to everybody, and the other way round, whatever memberInfo says.
+// openState opens the state directory named by the log's marker file. Regardless of memberInfo,
+// `holdfast etcd` never opens a state created by `holdfast server`, because it would serve the data
+// in plaintext to any client. The reverse is rejected too.
 func (d *disk) openState(o state.Options) (*state.Machine, error) {
 	engine, err := d.openEngine(d.store.StateDir())
 	if err != nil {
@@ -26,7 +27,7 @@ func (d *disk) openState(o state.Options) (*state.Machine, error) {
 		return nil, errors.Join(err, engine.Close())
 	}
 	if secure := machine.Secure(); secure != (d.config.Mode == config.ModeServer) {
-		made := config.ModeEtcd // or a Consul agent's, but memberInfo was checked before
+		made := config.ModeEtcd // or ModeConsul, but memberInfo has already been checked
 		if secure {
 			made = config.ModeServer
 		}
@@ -38,7 +39,7 @@ func (d *disk) openState(o state.Options) (*state.Machine, error) {
 	return machine, nil
 }
 
-// start returns how the member's state is opened.
+// start returns the options for opening the member's state.
 func (d *disk) start(o state.Options) *repair.Start {
 	return &repair.Start{
 		Store: d.store, Fail: d.fail, Logger: d.env.Log,
@@ -56,7 +57,7 @@ func (d *disk) openMachine(e *storage.Engine, o state.Options) (*state.Machine, 
 		return nil, err
 	}
 	if enc := m.Encryption(); enc != nil && enc.Err != nil {
-		d.env.Log.Error("the encryption configuration of the cluster cannot be decrypted: values of the store are not served", "error", enc.Err)
+		d.env.Log.Error("failed to decrypt the cluster's encryption configuration; stored values will not be served", "error", enc.Err)
 	}
 	return m, nil
 }
@@ -65,7 +66,7 @@ func (d *disk) openEngine(dir string) (*storage.Engine, error) {
 	return d.data.OpenEngine(dir, d.fail, func(err error) { d.damaged(repair.Damage{Dir: dir, Err: err, Needed: true}) })
 }
 
-// skipEntry makes the machine skip the entry in --skip-entry.
+// skipEntry makes the state machine skip the entry given by --skip-entry.
 func (d *disk) skipEntry(m *state.Machine) error {
 	if d.config.SkipEntry == "" {
 		return nil
@@ -79,14 +80,14 @@ func (d *disk) skipEntry(m *state.Machine) error {
 		return fmt.Errorf("--skip-entry %s: %w", id, err)
 	}
 	if already {
-		d.env.Log.Warn("the entry was skipped before: start this member without --skip-entry from now on", "entry", id.String())
+		d.env.Log.Warn("the entry has already been skipped; remove --skip-entry before the next start", "entry", id.String())
 	} else {
-		d.env.Log.Warn("an entry of the log will be skipped: every member must skip it", "entry", id.String())
+		d.env.Log.Warn("a Raft log entry will be skipped; every member must skip the same entry", "entry", id.String())
 	}
 	return nil
 }
 
-// openRecord opens the audit record.
+// openRecord opens the audit log.
 func (d *disk) openRecord() (*audit.Record, error) {
 	o := audit.Options{FS: d.env.FS, Dir: d.data.AuditDir(), Ring: d.data.Ring(), Now: d.env.Now, Logger: d.env.Log, Name: d.config.Name}
 	targets, err := d.config.Audit.Targets()
@@ -105,8 +106,8 @@ func (d *disk) openRecord() (*audit.Record, error) {
 // free returns the free space on the disk of the data directory.
 func (d *disk) free() (int64, error) { return freeSpace(d.env.FS, d.data.Root()) }
 
-// freeSpace returns the free space in the file system of dir. Some file systems in user space report a size of 0: they are not full, but
-// their free space is unknown.
+// freeSpace returns the free space on the file system that contains dir. Some FUSE file systems
+// report a size of 0, which means that the free space is unknown, not that they are full.
 func freeSpace(fs vfs.FS, dir string) (int64, error) {
 	u, err := fs.GetDiskUsage(dir)
 	if err == nil && u.TotalBytes == 0 {

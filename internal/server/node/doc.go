@@ -1,19 +1,24 @@
-// Package node is one running member: it opens the parts in order, connects them, runs them, and closes them in reverse. The binary, Consul
-// agents and the tests of whole clusters all start members with it.
+// Package node runs one cluster member. It opens the member's components in order, connects them,
+// runs them, and closes them in reverse order. The binary, Consul agents and whole-cluster tests
+// all use it to start members.
 //
-// Job: the order of opening (configuration, data directory, key, keyring, log, state, core, identities, listeners), members whose state comes
-// from elsewhere (import, restore), additional services (discovery, CFSSL), declaring the encryption configuration, the clock loop, the
-// graceful stop.
-// Not its job: what an empty data directory becomes (bootstrap), deciding about data (core, state), consensus (replica), protocols (edges),
-// the contents of certificates (ca).
+// The package defines the startup order: configuration, data directory, key, keyring, Raft log,
+// state, core, identities and listeners. It also creates members from existing data (import and
+// restore), runs the additional services (discovery and CFSSL), declares the encryption
+// configuration, drives the clock loop and performs the graceful shutdown. Package bootstrap
+// decides what to do with an empty data directory, core and state make all decisions about data,
+// replica implements consensus, the API packages implement the protocols, and certs defines the
+// contents of certificates.
 //
-// Node is the list of the parts and of the steps that open them (node.go), run them (run.go) and close them (stop.go). Each part is a type of
-// its own, gets what it needs from the step that makes it, and does not know Node.
+// Node lists the components and the steps that open them (node.go), run them (run.go) and close
+// them (stop.go). Each component is a separate type that receives its dependencies from the step
+// that creates it and does not refer to Node.
 //
-// Invariants: no new member is ever created in a directory that contains data. Everything that was opened is closed, in reverse order, also
-// if a later step fails. A fault of the disk stops the member; nothing is retried. A weakening is logged at start and shown by status.
+// A new member is never created in a directory that contains data. Everything that was opened is
+// closed in reverse order, even if a later step fails. A disk error stops the member and is not
+// retried. Insecure settings are logged at startup and shown in the status.
 //
-// Lock order: lifetime.mu is a leaf.
+// No other lock is acquired while lifetime.mu is held.
 //
-// The sealed files in DATA-DIR/pki are listed in docs/formats/pki.md.
+// The encrypted files in DATA-DIR/pki are listed in docs/formats/pki.md.
 package node

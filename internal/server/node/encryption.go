@@ -20,20 +20,22 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// encryption is the configuration that this member was started with.
+// encryption is the encryption configuration that this member was started with.
 type encryption struct {
 	log      *slog.Logger
-	file     string // which it was read from; empty: none
-	row      []byte // state.EncryptionRow as JSON, which this member declares; nil: none
+	file     string // source file, if any
+	row      []byte // JSON state.EncryptionRow that this member declares, or nil
 	prefix   string
-	set      *k8sencrypt.Set // of row
+	set      *k8sencrypt.Set // parsed from row
 	warnings []string
 }
 
-// keptEncryptionName is a sealed file with a configuration that this member declares without a file.
+// keptEncryptionName names the encrypted file that stores the configuration which this member
+// declares when it is started without a configuration file.
 const keptEncryptionName = "encryption"
 
-// openEncryption reads the encryption configuration before anything else is opened, so that an invalid file prevents creating a cluster.
+// openEncryption reads the encryption configuration. It runs before anything else is opened, so
+// that an invalid file fails the start before a cluster is created.
 func openEncryption(c config.Seal, log *slog.Logger) (*encryption, error) {
 	e := &encryption{log: log, file: c.EncryptionConfig}
 	name := c.EncryptionConfig
@@ -56,13 +58,13 @@ func openEncryption(c config.Seal, log *slog.Logger) (*encryption, error) {
 		e.warnings = append(e.warnings, "encryption configuration: "+w)
 	}
 	if info, err := os.Stat(name); err == nil && info.Mode().Perm()&0o077 != 0 {
-		e.warnings = append(e.warnings, fmt.Sprintf("encryption configuration: %s holds keys and others than its owner may read it (mode %04o)", name, info.Mode().Perm()))
+		e.warnings = append(e.warnings, fmt.Sprintf("encryption configuration: %s contains keys and is accessible to users other than its owner (mode %04o)", name, info.Mode().Perm()))
 	}
 	return e, nil
 }
 
-// loadKept loads the configuration that this member has stored after a restore or --force-new-cluster. If the member is started
-// with a file, it deletes the stored one.
+// loadKept loads the configuration that this member stored after a restore or --force-new-cluster.
+// If the member was started with a configuration file, the stored configuration is deleted instead.
 func (e *encryption) loadKept(d *datadir.Dir) error {
 	if e.row != nil {
 		return d.Remove(keptEncryptionName)
@@ -77,18 +79,18 @@ func (e *encryption) loadKept(d *datadir.Dir) error {
 func (e *encryption) use(row []byte) error {
 	var declared state.EncryptionRow
 	if err := json.Unmarshal(row, &declared); err != nil {
-		return fmt.Errorf("the encryption configuration that this member keeps: %w", err)
+		return fmt.Errorf("parsing the stored encryption configuration: %w", err)
 	}
 	parsed, err := k8sencrypt.Parse(declared.Config)
 	if err != nil {
-		return fmt.Errorf("the encryption configuration that this member keeps: %w", err)
+		return fmt.Errorf("parsing the stored encryption configuration: %w", err)
 	}
 	e.row, e.prefix, e.set = row, declared.Prefix, k8sencrypt.NewSet(parsed, declared.Prefix)
 	return nil
 }
 
-// keepInForce stores the encryption configuration in force, and makes this member declare it. A removed member may have declared it, and
-// without it the values could not be read.
+// keepInForce stores the active encryption configuration and makes this member declare it. A
+// removed member may have been the one that declared it, and values cannot be read without it.
 func (e *encryption) keepInForce(d *datadir.Dir, c *core.Core) error {
 	if e.row != nil {
 		return nil
@@ -100,11 +102,12 @@ func (e *encryption) keepInForce(d *datadir.Dir, c *core.Core) error {
 	return errors.Join(d.Store(keptEncryptionName, row), e.use(row))
 }
 
-// errNoLevel is the reason why a member waits before it declares a configuration.
-var errNoLevel = fault.New(fault.Unavailable, "some member does not know encryption configurations yet")
+// errNoLevel means that the member has to wait for an upgrade before declaring a configuration.
+var errNoLevel = fault.New(fault.Unavailable, "some members do not support encryption configurations yet")
 
-// declare writes this member's configuration to the log, unless its row there is up to date. The newest configuration that any
-// member declares is in force on all members. A member that is started without a configuration withdraws its own.
+// declare writes this member's configuration to the Raft log, unless its row is up to date. The
+// most recent configuration declared by any member applies to all members. A member that is started
+// without a configuration withdraws its earlier declaration.
 func (e *encryption) declare(ctx context.Context, c *core.Core, member uint64, box *seal.Boxes) error {
 	key := state.EncryptionKey(member)
 	page, err := c.Range(ctx, system, core.RangeRequest{
@@ -131,22 +134,22 @@ func (e *encryption) declare(ctx context.Context, c *core.Core, member uint64, b
 		return err
 	}
 	if !res.Succeeded {
-		return errors.New("the encryption configuration was changed at the same time")
+		return errors.New("the encryption configuration was modified concurrently")
 	}
 	if e.row == nil {
-		e.log.Warn("withdrew this member's encryption configuration, because it was started without one")
+		e.log.Warn("withdrew this member's encryption configuration because the member was started without one")
 	} else {
 		from := e.file
 		if from == "" {
-			from = "none: it was in force before the cluster was restored or forced to go on"
+			from = "none: carried over from before the restore or --force-new-cluster"
 		}
-		e.log.Info("declared the encryption configuration: it is in force on every member", "file", from, "prefix", e.prefix)
+		e.log.Info("declared the encryption configuration; it now applies to every member", "file", from, "prefix", e.prefix)
 	}
 	return nil
 }
 
-// declaration adds the writes that declare this member's configuration to txn, unless its row is up
-// to date. It first checks that the configuration makes no value of a client unreadable.
+// declaration adds to txn the writes that declare this member's configuration, unless its row is up
+// to date. It first checks that the configuration does not make any client's value unreadable.
 func (e *encryption) declaration(ctx context.Context, c *core.Core, box *seal.Boxes, key []byte, rows []mvcc.KV, txn *state.Txn) error {
 	if len(rows) > 0 {
 		have, err := box.Open(state.EncryptionPurpose(), string(key), rows[0].Value)
@@ -161,7 +164,8 @@ func (e *encryption) declaration(ctx context.Context, c *core.Core, box *seal.Bo
 	if status.FeatureLevel < state.EncryptionLevel {
 		return errNoLevel
 	}
-	// Every declaration writes this row: its revision shows that the recorded keys are still current.
+	// Every declaration writes this row, so an unchanged revision proves that the recorded keys are
+	// still current.
 	mark := state.Compare{Span: storage.KeySpan(state.EncryptionPrefixKey()), Target: state.CompareMod}
 	page, err := c.Range(ctx, system, core.RangeRequest{Space: mvcc.SpaceCA, Query: mvcc.Query{Span: mark.Span, Limit: 1, NoCount: true}})
 	if err != nil {
@@ -183,8 +187,8 @@ func (e *encryption) declaration(ctx context.Context, c *core.Core, box *seal.Bo
 	return nil
 }
 
-// StatusEncryption describes the encryption configuration in force.
+// StatusEncryption describes the active encryption configuration.
 type StatusEncryption struct {
 	adminapi.EncryptionStatus
-	File string `json:"file,omitempty"` // the file of this member
+	File string `json:"file,omitempty"` // this member's configuration file
 }

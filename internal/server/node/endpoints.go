@@ -8,8 +8,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// publicEndpoints returns the endpoints for join tokens. A listener on a single address may not be reachable under the host's name, so its
-// address is added.
+// publicEndpoints returns the endpoints for join tokens. A listener on a single address may not be
+// reachable under the host's name, so its address is added.
 func publicEndpoints(c *config.Config) []string {
 	var out, own []string
 	for _, u := range c.Listen.Public {
@@ -21,7 +21,8 @@ func publicEndpoints(c *config.Config) []string {
 	return append(out, own...)
 }
 
-// allPublicEndpoints returns those of all members, as far as these have told. This member's come first.
+// allPublicEndpoints returns the public endpoints of this member, followed by the endpoints that
+// the other members have reported.
 func (n *Node) allPublicEndpoints() []string {
 	out := publicEndpoints(n.config)
 	for _, p := range n.replica.Status().Peers {
@@ -32,8 +33,8 @@ func (n *Node) allPublicEndpoints() []string {
 	return out
 }
 
-// clientEndpoints returns the client URLs of all members for clients on this host. This member's come first; with the others the client context
-// works while this member is down.
+// clientEndpoints returns the client URLs of all members for clients on this host. This member's
+// URLs come first. The other URLs keep the client context working while this member is down.
 func clientEndpoints(ctx context.Context, c *core.Core, own *config.Config, self uint64) ([]string, error) {
 	members, err := c.Membership.Members(ctx, system, false)
 	if err != nil {

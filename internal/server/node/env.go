@@ -13,21 +13,24 @@ import (
 	"holdfast.dev/holdfast/internal/server/datadir"
 )
 
-// Env is a member's environment: file system, clock, randomness, log.
+// Env is a member's environment: its file system, clock, source of randomness and logger.
 type Env struct {
 	FS   vfs.FS // holds the data directory
 	Log  *slog.Logger
 	Now  func() time.Time // wall clock with a monotonic reading
-	Rand io.Reader        // cryptographic
-	// UserConfigDir is the directory for the key of `holdfast server` and for client contexts; empty: there is none.
+	Rand io.Reader        // cryptographically secure
+	// UserConfigDir is the directory for the key of `holdfast server` and for client contexts. It
+	// is empty if the user has no such directory.
 	UserConfigDir string
-	// Mounts checks the file systems of the data directory and of a new key; nil: every place is accepted.
+	// Mounts checks the file systems of the data directory and of a new key. If it is nil, any key
+	// location is accepted.
 	Mounts func(data, keys string) (apart, lost bool, err error)
-	// ShowRecoveryCode shows a recovery code once, on a terminal; nil: no code is created.
+	// ShowRecoveryCode displays a recovery code once on a terminal. If it is nil, no code is
+	// created.
 	ShowRecoveryCode func(code string)
 }
 
-// System is the Env of a process.
+// System returns the Env backed by the operating system.
 func System(log *slog.Logger) Env {
 	dir := datadir.System(log)
 	return Env{FS: dir.FS, Log: log, Now: now, Rand: rand.Reader, UserConfigDir: dir.UserConfigDir, Mounts: dir.Mounts}
@@ -38,10 +41,11 @@ func (e Env) DataDir() datadir.Env {
 	return datadir.Env{FS: e.FS, Log: e.Log, UserConfigDir: e.UserConfigDir, Mounts: e.Mounts, ShowRecoveryCode: e.ShowRecoveryCode}
 }
 
-// now returns the time of this host's clock. Builds for the lab tests can step it.
+// now returns the host's current time. Fault injection builds can step this clock.
 func now() time.Time { return faultinject.Step(time.Now()) }
 
-// lanHost returns an address of this host for networks without a default route; ok is false if it has only loopback addresses.
+// lanHost returns an address of this host for networks without a default route. It reports false if
+// the host has only loopback addresses.
 func lanHost() (host string, ok bool) {
 	addresses, err := net.InterfaceAddrs()
 	if err != nil {
@@ -50,7 +54,7 @@ func lanHost() (host string, ok bool) {
 	return firstHost(addresses)
 }
 
-// firstHost prefers IPv4, as a default route does.
+// firstHost returns the first global unicast address, preferring IPv4 as DefaultHost does.
 func firstHost(addresses []net.Addr) (host string, ok bool) {
 	for _, a := range addresses {
 		n, isNet := a.(*net.IPNet)
@@ -67,7 +71,8 @@ func firstHost(addresses []net.Addr) (host string, ok bool) {
 	return host, ok
 }
 
-// DefaultHost returns this host's address on its default route; ok is false if there is none. It sends no packets.
+// DefaultHost returns this host's address on its default route, or false if there is no default
+// route. It sends no packets.
 func DefaultHost() (host string, ok bool) {
 	c, err := net.Dial("udp", "192.0.2.1:9")
 	if err != nil {
@@ -81,7 +86,7 @@ func DefaultHost() (host string, ok bool) {
 	return a.IP.String(), true
 }
 
-// clock is replica.Clock over an Env.
+// clock implements replica.Clock with the clock of an Env.
 type clock struct{ now func() time.Time }
 
 func (c clock) Now() time.Time                         { return c.now() }

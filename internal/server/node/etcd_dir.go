@@ -26,14 +26,16 @@ import (
 )
 
 const (
-	etcdRecordName = "etcd" // the sealed file with bootstrap.EtcdRecord
+	etcdRecordName = "etcd" // encrypted file that stores the bootstrap.EtcdRecord
 
-	// importedIndex is the log index of an imported state. A member that bootstraps an empty state
-	// with etcd's flags can get the same IDs, and Raft would take its index 1 for the same data.
+	// importedIndex is the log index of an imported state. It is not 1, because a member that
+	// bootstraps an empty state from etcd's flags can get the same IDs, and Raft would assume that
+	// both members have the same data at index 1.
 	importedIndex = 2
 )
 
-// etcdDir carries out what package bootstrap decides about the data directory of `holdfast etcd`.
+// etcdDir executes the action that package bootstrap chooses for the data directory of `holdfast
+// etcd`.
 type etcdDir struct {
 	disk    *disk
 	creator *bootstrap.Creator
@@ -41,10 +43,11 @@ type etcdDir struct {
 	peerTLS *authn.Identity
 	life    *lifetime
 
-	record atomic.Pointer[bootstrap.EtcdRecord] // as it is stored
+	record atomic.Pointer[bootstrap.EtcdRecord] // the version on disk
 }
 
-// open opens the member's log like disk.open, after importing or setting aside what has to be.
+// open opens the member's log like disk.open, but first imports etcd's data or sets previous data
+// aside if necessary.
 func (e *etcdDir) open(ctx context.Context, create func(context.Context) (*bootstrap.Member, error)) error {
 	d := e.disk
 	f, err := e.find(ctx)
@@ -67,7 +70,7 @@ func (e *etcdDir) open(ctx context.Context, create func(context.Context) (*boots
 	case bootstrap.Rejoin:
 		var joined *bootstrap.Member
 		if joined, err = create(ctx); err == nil {
-			err = e.setAside("this member was added again after it had left its cluster")
+			err = e.setAside("this member was added again after it had been removed from its cluster")
 		}
 		create, record.Origin = func(context.Context) (*bootstrap.Member, error) { return joined, nil }, nil
 	case bootstrap.Open, bootstrap.Tolerate:
@@ -89,7 +92,7 @@ func (e *etcdDir) open(ctx context.Context, create func(context.Context) (*boots
 	return e.keep(record)
 }
 
-// find gathers what the decision depends on.
+// find gathers the facts that package bootstrap needs to choose an action.
 func (e *etcdDir) find(ctx context.Context) (f *bootstrap.Findings, err error) {
 	c, data := e.disk.config, e.disk.data
 	f = &bootstrap.Findings{Dir: data.Root(), Existing: c.Bootstrap.State == "existing", PeerURLs: c.Advertise.Peer.Strings()}
@@ -103,12 +106,12 @@ func (e *etcdDir) find(ctx context.Context) (f *bootstrap.Findings, err error) {
 	}
 	hasInfo, err := data.LoadJSON(memberInfoName, info)
 	if err != nil {
-		return nil, fmt.Errorf("who this member is: %w", err)
+		return nil, fmt.Errorf("member identity file: %w", err)
 	}
 	if hasRecord {
 		f.Record = record
 	}
-	if !hasInfo && record.Importing != "" { // a crash came before memberInfo
+	if !hasInfo && record.Importing != "" { // crashed before writing memberInfo
 		info.Mode = config.ModeEtcd
 	}
 	if !data.Fresh() || hasInfo {
@@ -117,7 +120,7 @@ func (e *etcdDir) find(ctx context.Context) (f *bootstrap.Findings, err error) {
 	f.Opened, f.Wrote = data.LastRun()
 	var restored []state.Member
 	if f.Member != nil && f.Files != nil && f.Files.Fingerprint != record.Tolerated {
-		if db, m, err := etcdimport.OpenMember(f.Files.Path, e.logDir(f.Files)); err == nil { // otherwise it is not etcdutl's output
+		if db, m, err := etcdimport.OpenMember(f.Files.Path, e.logDir(f.Files)); err == nil { // on error, it is not etcdutl's output
 			f.Restored, restored = m.Restored, m.Members
 			if err := db.Close(); err != nil {
 				return nil, err
@@ -125,7 +128,7 @@ func (e *etcdDir) find(ctx context.Context) (f *bootstrap.Findings, err error) {
 		}
 	}
 	e.creator.AskPeers(ctx, f, restored)
-	return f, ctx.Err() // a start that was stopped has asked nobody
+	return f, ctx.Err() // if the start was canceled, the peers were not queried
 }
 
 // logDir returns --wal-dir, unless the snapshot was restored without that flag.
@@ -155,13 +158,13 @@ func (e *etcdDir) keep(r bootstrap.EtcdRecord) error {
 func (e *etcdDir) setAside(why string) error {
 	aside, err := e.disk.data.SetAside(e.disk.env.Now())
 	if err == nil {
-		e.disk.env.Log.Warn("set the previous data aside: "+why, "path", aside, "hint", "delete it when you no longer need it")
+		e.disk.env.Log.Warn("moved the previous data aside: "+why, "path", aside, "hint", "delete it when you no longer need it")
 	}
 	return err
 }
 
-// importFiles makes the member out of etcd's files. Neither they nor Holdfast's previous data change
-// before the members agree.
+// importFiles creates the member from etcd's files. Neither those files nor Holdfast's previous
+// data are modified until the members agree.
 func (e *etcdDir) importFiles(ctx context.Context, f *bootstrap.Findings) (err error) {
 	d := e.disk
 	if f.Member == nil {
@@ -173,7 +176,7 @@ func (e *etcdDir) importFiles(ctx context.Context, f *bootstrap.Findings) (err e
 	if err != nil {
 		return err
 	}
-	defer func() { err = errors.Join(err, db.Close()) }() // its lock keeps etcd away until the files are renamed
+	defer func() { err = errors.Join(err, db.Close()) }() // its lock keeps etcd from starting until the files are renamed
 	offer := peerapi.Offer{Cluster: m.Cluster, Member: m.ID, Members: m.Members, Restored: m.Restored, Applied: m.Applied, Unapplied: m.Unapplied}
 	if f.Member != nil {
 		offer.Former = f.Member.Cluster
@@ -199,7 +202,7 @@ func (e *etcdDir) importFiles(ctx context.Context, f *bootstrap.Findings) (err e
 		if err := e.setAside("a snapshot was restored into the data directory"); err != nil {
 			return err
 		}
-		d.env.Log.Warn("the restored cluster has no backup schedule, because a snapshot contains none",
+		d.env.Log.Warn("the restored cluster has no backup schedule, because snapshots do not contain the schedule",
 			"hint", "if the previous cluster had a schedule, run `holdfast backup recovery create` and `holdfast backup schedule TO` again")
 	}
 	record := bootstrap.EtcdRecord{Origin: origin, Importing: f.Files.Fingerprint, LogDir: m.LogDir}
@@ -218,7 +221,7 @@ func (e *etcdDir) importFiles(ctx context.Context, f *bootstrap.Findings) (err e
 	return e.keep(record)
 }
 
-// bindForOffer serves web at the peer URLs, behind the same gates as a running member has.
+// bindForOffer serves web at the peer URLs, behind the same gates that a running member uses.
 func (p *peerSide) bindForOffer(ctx context.Context, b listeners.Binder, c *config.Config, id *authn.Identity, web http.Handler) (err error) {
 	if p.gates, err = b.Bind(ctx, c.Listen.Peer.Strings(), authn.GateOptions{Side: authn.PeerSide, Routes: authn.ServeWeb, TLS: id, Open: true}); err == nil {
 		p.serve(web)
@@ -226,7 +229,7 @@ func (p *peerSide) bindForOffer(ctx context.Context, b listeners.Binder, c *conf
 	return err
 }
 
-// create creates log and state of the imported member.
+// create creates the Raft log and state of the imported member.
 func (e *etcdDir) create(ctx context.Context, f *bootstrap.Member, db *etcdimport.Database, source string) (err error) {
 	d := e.disk
 	fill := func(engine *storage.Engine) error {
@@ -234,7 +237,7 @@ func (e *etcdDir) create(ctx context.Context, f *bootstrap.Member, db *etcdimpor
 			return err
 		}
 		if len(f.Voters) == 0 {
-			d.env.Log.Info("the cluster begins with another member's data, which the leader sends to this member", "cluster", HexID(f.Cluster))
+			d.env.Log.Info("the cluster starts from another member's data, which the leader will send to this member", "cluster", HexID(f.Cluster))
 			return nil
 		}
 		r, err := db.Load(ctx, engine, func(int64) {})
@@ -254,11 +257,11 @@ func (e *etcdDir) create(ctx context.Context, f *bootstrap.Member, db *etcdimpor
 	return d.recordOrigin(audit.Event{Action: "import", Subject: source})
 }
 
-// notePeers stores the addresses of the other members. A restore asks them whether they still have a
-// quorum, even if this member's state can no longer be read.
+// notePeers stores the addresses of the other members, so that a restore can ask whether they still
+// have a quorum even if this member's state is unreadable.
 func (e *etcdDir) notePeers(c *core.Core) {
 	s := c.State()
-	if s.Applied == 0 { // without its state this member may know only itself
+	if s.Applied == 0 { // without a state, the member list may be incomplete
 		return
 	}
 	record := *e.record.Load()
@@ -269,11 +272,11 @@ func (e *etcdDir) notePeers(c *core.Core) {
 		}
 	}
 	if err := e.keep(record); err != nil {
-		e.disk.env.Log.Debug("cannot store the addresses of the other members yet", "error", err)
+		e.disk.env.Log.Debug("failed to store the addresses of the other members", "error", err)
 	}
 }
 
-// advice lists what the operator should know about etcd's files and --initial-cluster. e may be nil.
+// advice returns recommendations about etcd's files in the data directory. The receiver may be nil.
 func (e *etcdDir) advice() (advice []StatusNeed) {
 	if e == nil {
 		return nil
@@ -281,7 +284,7 @@ func (e *etcdDir) advice() (advice []StatusNeed) {
 	if paths := e.disk.data.RetiredEtcd(e.record.Load().LogDir); len(paths) > 0 {
 		advice = append(advice, retiredEtcdFiles(paths))
 	}
-	if files, _ := e.disk.data.EtcdFiles(); files != nil { // a start reports what cannot be read
+	if files, _ := e.disk.data.EtcdFiles(); files != nil { // read errors are reported at startup
 		advice = append(advice, ignoredEtcdFiles(files.Path))
 	}
 	return advice
@@ -293,26 +296,27 @@ func retiredEtcdFiles(paths []string) StatusNeed {
 		words[i] = blobstore.Quote(path)
 	}
 	return StatusNeed{
-		What:   "etcd's files were imported and renamed, and still hold its data in plain text",
-		Remedy: "when you no longer need them to go back to etcd: `rm -rf " + strings.Join(words, " ") + "`",
+		What:   "etcd's files were imported and renamed, but still contain its data in plaintext",
+		Remedy: "when you no longer need to roll back to etcd, run `rm -rf " + strings.Join(words, " ") + "`",
 	}
 }
 
 func ignoredEtcdFiles(path string) StatusNeed {
 	return StatusNeed{
-		What: "the data directory contains etcd's member/, whose data is not served",
+		What: "the data directory contains etcd's member/ directory, whose data is not being served",
 		Remedy: "move " + path + " out of the data directory. To serve its data instead, stop all members and move everything else out of the data directory " +
 			"(docs/guides/migrating-from-etcd.md)",
 	}
 }
 
-// warnIfAlone logs if this member is the only one although --initial-cluster names others.
+// warnIfAlone logs a warning if the cluster has a single member although --initial-cluster lists
+// several.
 func (e *etcdDir) warnIfAlone(c *core.Core) {
 	b := e.disk.config.Bootstrap
-	peers, _ := config.ParseInitialCluster(b.InitialCluster) // it is empty with discovery
+	peers, _ := config.ParseInitialCluster(b.InitialCluster) // empty when discovery is used
 	if s := c.State(); len(peers) > 1 && len(s.Members) == 1 && s.Applied > 0 && !b.ForceNewCluster {
-		e.disk.env.Log.Warn("this member is a cluster of its own: the other members of --initial-cluster are not in its cluster", "initial-cluster", b.InitialCluster,
-			"hint", "the flag counts only for an empty data directory. If the others should belong to this cluster, add each with `etcdctl member add` and start it "+
+		e.disk.env.Log.Warn("this member is running as a single-member cluster, without the other members listed in --initial-cluster", "initial-cluster", b.InitialCluster,
+			"hint", "the flag only applies to an empty data directory. If the other members should belong to this cluster, add each with `etcdctl member add` and start it "+
 				"with an empty data directory; otherwise remove them from the flag")
 	}
 }

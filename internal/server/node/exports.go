@@ -9,7 +9,7 @@ import (
 	"holdfast.dev/holdfast/internal/server/auditexport"
 )
 
-// newExports returns what sends the audit record to the configured places.
+// newExports returns the exporter that sends the audit log to the configured targets.
 func (n *Node) newExports() (*auditexport.Exporter, error) {
 	targets, err := n.config.Audit.Targets()
 	if err != nil {
@@ -22,31 +22,32 @@ func (n *Node) newExports() (*auditexport.Exporter, error) {
 	return auditexport.New(auditexport.Options{Record: n.record, Targets: targets, Host: host, Env: n.access.authnEnv()}), nil
 }
 
-// auditWeaknesses lists the places to which the audit record is sent in plain text.
+// auditWeaknesses reports the targets that receive the audit log in plaintext.
 func auditWeaknesses(c *config.Config) (out []string) {
-	targets, _ := c.Audit.Targets() // the start has checked them
+	targets, _ := c.Audit.Targets() // validated at startup
 	for _, t := range targets {
 		if t.Clear {
-			out = append(out, fmt.Sprintf("audit: the record is sent in plain text to %s: everybody on the way reads and changes it", t.Host))
+			out = append(out, fmt.Sprintf("audit: the audit log is sent to %s in plaintext, so an attacker on the network can read and modify it", t.Host))
 		}
 	}
 	return out
 }
 
 const (
-	auditLateAfter   = time.Minute    // events that wait longer need somebody
-	auditMissedShown = 24 * time.Hour // how long status tells of events that were removed before they were sent
+	auditLateAfter   = time.Minute    // events pending for longer are reported as a problem
+	auditMissedShown = 24 * time.Hour // how long the status reports events that were deleted unsent
 )
 
-// auditReport says what is wrong with the places to which a member sends its audit record. It has no texts: see decodeReport.
+// auditReport describes problems with a member's audit log export. It contains no strings; see
+// decodeReport for the reason.
 type auditReport struct {
-	Late    int64  `json:"late,omitempty"`    // since how many seconds the oldest event waits
-	Pending uint64 `json:"pending,omitempty"` // at the place with the most
-	Full    int64  `json:"full,omitempty"`    // percent of the room for events that wait
-	Missed  uint64 `json:"missed,omitempty"`  // events that were removed before they were sent
+	Late    int64  `json:"late,omitempty"`    // age of the oldest pending event, in seconds
+	Pending uint64 `json:"pending,omitempty"` // largest backlog of any target
+	Full    int64  `json:"full,omitempty"`    // percentage of the audit log's size limit in use
+	Missed  uint64 `json:"missed,omitempty"`  // events that were deleted before they were sent
 }
 
-// reportAudit returns nil if everything arrives.
+// reportAudit returns this member's audit export problems, or nil if there are none.
 func (s *self) reportAudit() *auditReport {
 	var r auditReport
 	now := s.env.Now()
@@ -68,7 +69,7 @@ func (s *self) reportAudit() *auditReport {
 	return &r
 }
 
-// auditNeeds says what somebody has to do about a member's report.
+// auditNeeds converts a member's audit report into problems for the status.
 func auditNeeds(name string, r *auditReport) (needs []StatusNeed) {
 	if r == nil {
 		return nil
@@ -76,16 +77,16 @@ func auditNeeds(name string, r *auditReport) (needs []StatusNeed) {
 	if r.Late > 0 {
 		needs = append(needs, StatusNeed{
 			Reason: needAuditLate,
-			What: fmt.Sprintf("%s cannot send its audit record: %d events wait, the oldest for %s; the record fills %d%% of its room, and beyond that the oldest events are removed unsent",
+			What: fmt.Sprintf("%s cannot export its audit log: %d events are pending, the oldest for %s. The audit log is at %d%% of its size limit, beyond which the oldest events are deleted unsent",
 				name, r.Pending, time.Duration(r.Late)*time.Second, r.Full),
-			Remedy: "see to the place that --audit-to names: that member's log and its own `holdfast status` say which, and why",
+			Remedy: "check the --audit-to targets; that member's log and `holdfast status` on that member show which target is failing and why",
 		})
 	}
 	if r.Missed > 0 {
 		needs = append(needs, StatusNeed{
 			Reason: needAuditMissed,
-			What:   fmt.Sprintf("%d events of the audit record of %s were removed before they could be sent", r.Missed, name),
-			Remedy: "they are lost, unless a backup of its data directory has them; this is told for a day",
+			What:   fmt.Sprintf("%d audit events on %s were deleted before they could be sent", r.Missed, name),
+			Remedy: "the events are lost unless a backup of its data directory contains them; this problem is reported for one day",
 		})
 	}
 	return needs
@@ -97,9 +98,9 @@ func collectExports(e metricWriter, all []auditexport.Status, now time.Time) {
 		if t.Since != nil {
 			lag = max(now.Sub(*t.Since).Seconds(), 0)
 		}
-		e.gauge("holdfast_audit_export_pending_events", "Events of the audit record that have not arrived at a target of --audit-to.", float64(t.Pending), "target", t.Target)
-		e.gauge("holdfast_audit_export_lag_seconds", "How long the oldest event of the audit record waits that has not arrived at a target.", lag, "target", t.Target)
-		e.counter("holdfast_audit_export_failures_total", "Failed attempts to send the audit record to a target.", t.Failures, "target", t.Target)
-		e.counter("holdfast_audit_export_missed_events_total", "Events of the audit record that were removed before they could be sent to a target.", t.Missed, "target", t.Target)
+		e.gauge("holdfast_audit_export_pending_events", "The number of audit events that have not been delivered to an --audit-to target.", float64(t.Pending), "target", t.Target)
+		e.gauge("holdfast_audit_export_lag_seconds", "The age of the oldest audit event that has not been delivered to a target.", lag, "target", t.Target)
+		e.counter("holdfast_audit_export_failures_total", "The total number of failed attempts to send audit events to a target.", t.Failures, "target", t.Target)
+		e.counter("holdfast_audit_export_missed_events_total", "The total number of audit events that were deleted before they could be sent to a target.", t.Missed, "target", t.Target)
 	}
 }

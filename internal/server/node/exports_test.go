@@ -23,7 +23,7 @@ func TestAuditNeeds(t *testing.T) {
 	}
 	got := auditNeeds("a", r.Audit)
 	if len(got) != 2 || got[0].Reason != needAuditLate || got[1].Reason != needAuditMissed ||
-		!strings.Contains(got[0].What, "12 events wait, the oldest for 1m30s; the record fills 71% of its room") || !strings.HasPrefix(got[1].What, "3 events") {
+		!strings.Contains(got[0].What, "12 events are pending, the oldest for 1m30s. The audit log is at 71% of its size limit") || !strings.HasPrefix(got[1].What, "3 audit events") {
 		t.Errorf("%+v", got)
 	}
 }
@@ -32,7 +32,7 @@ func TestAuditWeaknesses(t *testing.T) {
 	t.Parallel()
 	c := config.Server()
 	c.Audit.To = []string{"syslog+tcp://127.0.0.1", "syslog+tls://logs", "syslog+udp://logs#insecure-allow-plaintext"}
-	if got := auditWeaknesses(c); len(got) != 1 || !strings.Contains(got[0], "in plain text to logs") {
+	if got := auditWeaknesses(c); len(got) != 1 || !strings.Contains(got[0], "to logs in plaintext") {
 		t.Errorf("%q", got)
 	}
 }

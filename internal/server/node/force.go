@@ -20,34 +20,36 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// forcedName is the sealed file that says that a start with --force-new-cluster has done what the flag asks for. Units keep flags: only a
-// start without the flag makes it count again.
+// forcedName names the encrypted file which records that --force-new-cluster has been applied. The
+// flag is easily left in a unit file, so it is ignored until the member has been started once
+// without it.
 const forcedName = "forced"
 
-var errOthersAnswer = fault.New(fault.Conflict, "--force-new-cluster is refused: another member of the cluster answers")
+var errOthersAnswer = fault.New(fault.Conflict, "--force-new-cluster is refused: another member of the cluster is running")
 
 var errForceRemoved = fault.New(fault.Conflict, "--force-new-cluster is refused: this member was removed from its cluster").
-	WithHint("force a member that still belonged to the cluster, or restore a backup: `holdfast restore`")
+	WithHint("use the flag on a member that was not removed, or restore a backup with `holdfast restore`")
 
-// Survivor describes a stopped member that may have to continue alone.
+// Survivor describes a stopped member that may have to continue as a single-member cluster.
 type Survivor struct {
 	Cluster, Member uint64
 	Last            replica.Position
-	Members         []state.Member // according to its state and its log; it is missing there if it was removed
-	Flag            bool           // --force-new-cluster asks for it, and has not done so before
+	Members         []state.Member // from its state and log; excludes the member itself if it was removed
+	Flag            bool           // --force-new-cluster is set and has not been applied yet
 }
 
-// soleStart makes a stopped member the only one of its cluster.
+// soleStart turns a stopped member into the only member of its cluster.
 type soleStart struct {
 	disk       *disk
 	core       *core.Core
 	peers      peerapi.Dialer
-	encryption *encryption                                   // nil: the cluster has no secrets to encrypt with
-	recover    func(context.Context, Survivor) (bool, error) // Borrowed.Recover; nil: the flag decides, unless another member answers
+	encryption *encryption                                   // nil if the cluster has no secret to encrypt with
+	recover    func(context.Context, Survivor) (bool, error) // AgentResources.Recover; if nil, the flag decides unless a peer responds
 }
 
-// run makes this member the only one of its cluster, with its data, if --force-new-cluster or its Consul agent asks for it: every other
-// member is removed, and a learner becomes a voter. What the log holds counts as committed.
+// run makes this member the only member of its cluster if --force-new-cluster or its Consul agent
+// requests it. The member keeps its data, all other members are removed, and a learner becomes a
+// voter. Every entry in the log is treated as committed.
 func (s *soleStart) run(ctx context.Context) error {
 	asked, data := s.disk.config.Bootstrap.ForceNewCluster, s.disk.data
 	_, done, err := data.Load(forcedName)
@@ -55,7 +57,7 @@ func (s *soleStart) run(ctx context.Context) error {
 		return err
 	}
 	if asked && done {
-		s.disk.env.Log.Warn("--force-new-cluster has done its work at an earlier start and is ignored: leave it out", "hint", "it counts again after one start without it")
+		s.disk.env.Log.Warn("ignoring --force-new-cluster because it was applied at an earlier start; remove the flag", "hint", "the flag takes effect again after one start without it")
 	}
 	flag := asked && !done
 	if !data.Fresh() && (flag || s.recover != nil) {
@@ -73,14 +75,15 @@ func (s *soleStart) run(ctx context.Context) error {
 	}
 	switch {
 	case flag:
-		return data.Store(forcedName, []byte{1}) // if a crash comes before it, the same is done again: nobody can have joined meanwhile
+		return data.Store(forcedName, []byte{1}) // safe to repeat after a crash: no member can have joined yet
 	case !asked && done:
 		return data.Remove(forcedName)
 	}
 	return nil
 }
 
-// decide reports whether the member may continue alone. A Consul agent asks the other servers itself: it finds them through gossip.
+// decide reports whether the member may continue alone. A Consul agent queries the other servers
+// itself, because it can find them through gossip.
 func (s *soleStart) decide(ctx context.Context, known *knownMembers, flag bool) (bool, error) {
 	store := s.disk.store
 	if s.recover != nil {
@@ -94,7 +97,7 @@ func (s *soleStart) decide(ctx context.Context, known *knownMembers, flag bool) 
 func (s *soleStart) goOnAlone(known *knownMembers) error {
 	self := s.disk.store.Member()
 	learner, ok := known.learner[self]
-	if _, present := known.present[self]; !ok || !present && len(known.present) > 0 { // the machine refuses to remove the last member
+	if _, present := known.present[self]; !ok || !present && len(known.present) > 0 { // the state machine never removes the last member
 		return errForceRemoved
 	}
 	delete(known.learner, self)
@@ -120,17 +123,18 @@ func (s *soleStart) goOnAlone(known *knownMembers) error {
 	if !known.written.IsZero() {
 		args = append(args, "written", known.written.UTC().Format(time.RFC3339))
 	}
-	s.disk.env.Log.Warn("forced to a new cluster of this member alone: it keeps all that it has, and what only the others had is lost. "+
-		"They must never start again with their old data", args...)
+	s.disk.env.Log.Warn("forced a new cluster with only this member: it keeps all its data, but writes that only the other members had are lost. "+
+		"Never restart the other members with their old data", args...)
 	return nil
 }
 
-// describe names a member by what people know it by; one that has never started has no name.
+// describe formats a member for messages. A member that has never started has no name, so its peer
+// URLs are used instead.
 func describe(m state.Member) string {
 	return fmt.Sprintf("%s (%s)", cmp.Or(m.Name, strings.Join(m.PeerURLs, ",")), HexID(m.ID))
 }
 
-// soleChanges are the changes that leave this member as the only voter.
+// soleChanges returns the membership changes that leave this member as the only voter.
 func (s *soleStart) soleChanges(learner bool, others map[uint64]bool) (changes []replica.Change, err error) {
 	boot, err := bootstrap.RandomID(s.disk.env.Rand)
 	if err != nil {
@@ -152,10 +156,11 @@ func (s *soleStart) soleChanges(learner bool, others map[uint64]bool) (changes [
 	return changes, err
 }
 
-// answerTime is how long the other members have to show that they are there.
+// answerTime is how long to wait for the other members to respond.
 const answerTime = 3 * time.Second
 
-// refuseWhileOthersAnswer looks for the other members where the list of members has them, and where --peers or --initial-cluster does.
+// refuseWhileOthersAnswer returns an error if another member responds at its address in the member
+// list, --peers or --initial-cluster.
 func (s *soleStart) refuseWhileOthersAnswer(ctx context.Context, others map[uint64]state.Member) error {
 	ctx, cancel := context.WithTimeout(ctx, answerTime)
 	defer cancel()
@@ -177,15 +182,15 @@ func (s *soleStart) refuseWhileOthersAnswer(ctx context.Context, others map[uint
 	asked.Wait()
 	select {
 	case who := <-found:
-		return errOthersAnswer.WithHint("it is %s. While a majority of the members is left, nothing has to be forced: remove the lost ones and let new ones join. "+
-			"If the majority is lost for good, stop every member but this one first. If the others have gone on without this member, move %s away and join as a new one", who, s.disk.data.Root())
+		return errOthersAnswer.WithHint("the running member is %s. While a majority of the members remains, there is no need to force a new cluster: remove the lost members and add new members. "+
+			"If the majority is permanently lost, first stop all other members. If the other members have continued without this member, move %s away and join as a new member", who, s.disk.data.Root())
 	default:
 		return nil
 	}
 }
 
-// answersAt reports whether a member of this cluster is at an address. Under `holdfast server` its certificate proves which one it is; a
-// member that has removed this one says no more than that.
+// answersAt reports whether a member of this cluster is running at url. Under `holdfast server` its
+// certificate is sufficient proof, and is all that a peer reveals after it has removed this member.
 func (s *soleStart) answersAt(ctx context.Context, member uint64, url string) bool {
 	conn, err := s.peers.Dial(ctx, member, url)
 	if err != nil {
@@ -196,16 +201,17 @@ func (s *soleStart) answersAt(ctx context.Context, member uint64, url string) bo
 	return s.disk.config.Mode == config.ModeServer || s.disk.store.AnswersAt(conn)
 }
 
-// knownMembers is what state and log of a stopped member tell of its cluster.
+// knownMembers is the cluster membership according to a stopped member's state and log.
 type knownMembers struct {
-	present map[uint64]state.Member // who is a member once the log is applied, if the machine refuses none of its changes
-	learner map[uint64]bool         // who may be one, whatever it refuses, and whether as a learner
+	present map[uint64]state.Member // members after applying the log, assuming that no change is rejected
+	learner map[uint64]bool         // every possible member, and whether it may be a learner
 	last    uint64                  // index of the newest entry
-	written time.Time               // when the newest write was made; zero: the log holds none
+	written time.Time               // time of the newest write, or zero if the log has none
 }
 
-// readMembers reads the state, which can be far behind the log, and the log. Whoever may be a member is to be removed: a change that the
-// machine refuses does no harm, so that nobody has to know here what becomes of each.
+// readMembers reads the membership from the state, which can be far behind, and from the log. Every
+// possible member will be removed. A removal that the state machine rejects is harmless, so this
+// function does not need to predict the outcome of each change.
 func (s *soleStart) readMembers() (*knownMembers, error) {
 	members, err := s.core.Membership.Members(context.Background(), system, false)
 	if err != nil {
@@ -234,11 +240,12 @@ func (s *soleStart) readMembers() (*knownMembers, error) {
 	return k, err
 }
 
-// readBatch looks for what people are told: when it was written, and what members are called.
+// readBatch extracts the details needed for log messages: the time of the write and the names of
+// members.
 func (k *knownMembers) readBatch(data []byte) {
 	b, err := state.DecodeBatch(data)
 	if err != nil {
-		return // whoever applies it says so
+		return // reported when the batch is applied
 	}
 	k.written = time.UnixMilli(b.Time)
 	for _, c := range b.Calls {

@@ -52,14 +52,14 @@ func TestForceOnce(t *testing.T) {
 			put(t, members[0].anyClient(), "k", "v")
 			sole.stop()
 			sole.config.Join, sole.config.Bootstrap.ForceNewCluster = "", true
-			sole.refuses("another member of the cluster answers")
+			sole.refuses("another member of the cluster is running")
 			for _, m := range others {
 				m.stop()
 			}
 			sole.start()
-			sole.logs("what only the others had is lost")
+			sole.logs("writes that only the other members had are lost")
 			for line := range strings.Lines(sole.log.String()) {
-				if !strings.Contains(line, "what only the others had is lost") {
+				if !strings.Contains(line, "writes that only the other members had are lost") {
 					continue
 				}
 				for _, m := range others {
@@ -87,7 +87,7 @@ func TestForceOnce(t *testing.T) {
 			next.stop()
 			sole.stop()
 			sole.launch() // nobody answers, and the flag is still there
-			sole.logs("has done its work")
+			sole.logs("was applied at an earlier start")
 			next.start()
 			list, err := next.client().MemberList(timeout(t))
 			check(t, err)

@@ -16,20 +16,20 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// Former says how to reach another cluster with the same data: the cluster that a standby follows,
-// or a cluster that must be made read-only because this cluster has taken its place.
+// Former describes how to reach another cluster that has the same data: either the cluster that a
+// standby follows, or a cluster that this cluster replaced in a failover and must make read-only.
 type Former struct {
-	Cluster   uint64    `json:"cluster,omitempty"` // 0: not known yet
-	Endpoints []string  `json:"endpoints"`         // as an admin gave them
+	Cluster   uint64    `json:"cluster,omitempty"` // 0 if not yet known
+	Endpoints []string  `json:"endpoints"`         // as specified by an admin
 	Members   []string  `json:"members,omitempty"` // client URLs that the cluster has reported
 	CAFile    string    `json:"caFile,omitempty"`
 	CertFile  string    `json:"certFile,omitempty"`
 	KeyFile   string    `json:"keyFile,omitempty"`
 	Since     time.Time `json:"since"`
-	Covered   time.Time `json:"covered,omitzero"`  // writes up to this time were taken over
+	Covered   time.Time `json:"covered,omitzero"`  // the failover preserved all writes up to this time
 	Rival     string    `json:"rival,omitempty"`   // another cluster that also took over from it
-	Refusal   string    `json:"refusal,omitempty"` // why it answers but stays writable
-	// Dismissed marks a successor that did not answer when this cluster was made writable again.
+	Refusal   string    `json:"refusal,omitempty"` // why it is reachable but still writable
+	// Dismissed marks a successor that was unreachable when this cluster was made writable again.
 	Dismissed bool `json:"dismissed,omitempty"`
 
 	// During a failback, Left is the cluster of the member that the standby replaced, and
@@ -38,13 +38,13 @@ type Former struct {
 	Siblings []string `json:"siblings,omitempty"`
 }
 
-// ErrSucceeded means that another cluster has taken over from the followed one.
+// ErrSucceeded means that another cluster has taken over from the followed cluster.
 var ErrSucceeded = core.ErrSucceeded
 
-// ErrOtherCluster means that a member of another cluster answers at an address.
+// ErrOtherCluster means that a member of a different cluster responded at an address.
 var ErrOtherCluster = core.ErrOtherCluster
 
-// Addresses returns the given endpoints, followed by the members that they do not include.
+// Addresses returns Endpoints, followed by any URLs in Members that are not among them.
 func (f *Former) Addresses() []string {
 	all := slices.Clone(f.Endpoints)
 	for _, m := range f.Members {
@@ -60,15 +60,15 @@ func (f *Former) Client(env Env) *adminapi.Client {
 	return adminapi.NewClient(adminapi.ClientOptions{Endpoints: f.Addresses(), TLS: f.tls(), Env: f.env(env)})
 }
 
-// At returns a copy of f that has the same credentials and leads to the given endpoints only.
+// At returns a copy of f that has the same credentials but uses only the given endpoints.
 func (f *Former) At(endpoints ...string) *Former {
 	at := *f
 	at.Endpoints, at.Members = endpoints, nil
 	return &at
 }
 
-// Successor returns a copy of f that leads to the cluster that a read-only cluster names as its
-// successor. The copy has no addresses if the name is not one that a take-over writes.
+// Successor returns a copy of f that points to the cluster which a read-only cluster names as its
+// successor. The copy has no addresses if name is not in the format of successorName.
 func (f *Former) Successor(name string) *Former {
 	at := f.At()
 	at.Cluster = 0
@@ -79,7 +79,8 @@ func (f *Former) Successor(name string) *Former {
 	return at
 }
 
-// successorName says which cluster takes over, and where. Two hosts may have the same address.
+// successorName formats the address and ID of a successor cluster. The ID is needed because two
+// hosts can have the same address.
 func successorName(at string, cluster uint64) string {
 	return at + " (cluster " + HexID(cluster) + ")"
 }
@@ -88,15 +89,15 @@ func ownName(c *config.Config, cluster uint64) string {
 	return successorName(c.Advertise.Client.String(), cluster)
 }
 
-// locateLimit is how long an address may take to answer Locate. A status request itself waits for
-// members that are down.
+// locateLimit is how long Locate waits for a response. It allows for the time that a status request
+// spends waiting for members that are down.
 const locateLimit = 5 * time.Second
 
-var errNotThere = fault.New(fault.Unavailable, "another cluster answers there")
+var errNotThere = fault.New(fault.Unavailable, "a different cluster is running at that address")
 
-// Locate asks all addresses at once. It returns the first status that match accepts, and the
-// address that sent it. Its error is of the kind fault.Denied if there was none, but a server
-// answered and the certificates did not fit.
+// Locate queries all addresses concurrently. It returns the first status that match accepts and the
+// address that sent it. If there is no match and TLS authentication failed with a server that did
+// respond, the error is of kind fault.Denied.
 func (f *Former) Locate(ctx context.Context, env Env, match func(*Status) bool) (*Status, string, error) {
 	ctx, cancel := context.WithTimeout(ctx, locateLimit)
 	defer cancel()
@@ -126,10 +127,12 @@ func (f *Former) Locate(ctx context.Context, env Env, match func(*Status) bool) 
 	return nil, "", err
 }
 
-// Is reports whether s comes from the cluster that f describes. Any cluster fits an unknown ID.
+// Is reports whether s comes from the cluster that f describes. If the ID is not yet known, any
+// cluster matches.
 func (f *Former) Is(s *Status) bool { return f.Cluster == 0 || s.Cluster == HexID(f.Cluster) }
 
-// Succeeds reports whether the cluster has taken over from another, directly or through others.
+// Succeeds reports whether this cluster has taken over from the given cluster, directly or
+// indirectly.
 func (s *Status) Succeeds(cluster uint64) bool {
 	return slices.Contains(s.TookOverFrom, HexID(cluster))
 }
@@ -142,8 +145,8 @@ func (s *Status) ClientURLs() (urls []string) {
 	return urls
 }
 
-// Refuses reports whether err shows that the cluster is running and refuses a request. A server
-// with an unknown root does not count: it may belong to any cluster.
+// Refuses reports whether err shows that the cluster is running and rejected a request. A server
+// with an unknown root CA does not count, because it could belong to any cluster.
 func (*Former) Refuses(err error) bool {
 	var refusal *fault.Error
 	return errors.As(err, &refusal) && refusal.Kind != fault.Unavailable && !errors.As(err, new(x509.UnknownAuthorityError))

@@ -12,17 +12,18 @@ import (
 	"holdfast.dev/holdfast/internal/server/adminapi"
 )
 
-// errNoGossip is returned by a member that has no part in gossip.
-var errNoGossip = fault.New(fault.Conflict, "this member does not gossip")
+// errNoGossip is returned by a member that does not participate in gossip.
+var errNoGossip = fault.New(fault.Conflict, "gossip is not enabled on this member")
 
 const gossipKeyBytes = 32
 
-// rotateGossipKey gives every agent a new gossip key and has all use it. The former keys go too, unless an agent is away: it would not find back.
-// With finish there is no new key, and the former ones go in any case.
+// rotateGossipKey installs a new gossip key on every agent and makes it the primary key. It also
+// removes the previous keys, unless an agent is unreachable and would be unable to rejoin. If
+// finish is set, no key is created and the previous keys are always removed.
 func (n *Node) rotateGossipKey(ctx context.Context, finish bool) (answer adminapi.GossipRotation, err error) {
 	d := n.gossiping.Load()
 	if d == nil || n.config.Listen.Gossip == "" {
-		return answer, errNoGossip.WithHint("ask one that is started with --listen-gossip; without any, there is no gossip key in use")
+		return answer, errNoGossip.WithHint("use a member that was started with --listen-gossip; if there is none, no gossip key is in use")
 	}
 	defer func() {
 		if e, ok := errors.AsType[*agent.Error](err); ok && e.Kind == fault.Unavailable {
@@ -37,7 +38,7 @@ func (n *Node) rotateGossipKey(ctx context.Context, finish bool) (answer adminap
 		}
 		text := base64.StdEncoding.EncodeToString(next)
 		if _, err := a.InstallKey(text); err != nil {
-			return answer, err // those that have it already do not use it
+			return answer, err // agents that already installed the key do not use it
 		}
 		if err := n.authority.SharedSecrets.NextGossipKey(ctx, next); err != nil {
 			return answer, err
@@ -55,7 +56,7 @@ func (n *Node) rotateGossipKey(ctx context.Context, finish bool) (answer adminap
 	return answer, n.dropGossipKeys(ctx, a, finish, &answer)
 }
 
-// dropGossipKeys removes every key but the cluster's.
+// dropGossipKeys removes all gossip keys except the cluster's current key.
 func (n *Node) dropGossipKeys(ctx context.Context, a *agent.Agent, finish bool, answer *adminapi.GossipRotation) error {
 	key, err := n.authority.SharedSecrets.GossipKey(ctx)
 	if err != nil {

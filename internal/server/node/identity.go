@@ -13,7 +13,8 @@ import (
 	"holdfast.dev/holdfast/internal/server/datadir"
 )
 
-// identities are the TLS identities of the member's listeners; nil for a listener without TLS.
+// identities holds the TLS identities of the member's listeners. The identity of a listener without
+// TLS is nil.
 type identities struct {
 	client, peer, metrics, public, discovery *authn.Identity
 }
@@ -22,18 +23,19 @@ func (i identities) all() []*authn.Identity {
 	return slices.DeleteFunc([]*authn.Identity{i.client, i.peer, i.metrics, i.public, i.discovery}, func(x *authn.Identity) bool { return x == nil })
 }
 
-// side is one side of a member and its identity.
+// side pairs a kind of listener with its identity.
 type side struct {
 	side     authn.Side
 	identity **authn.Identity
 }
 
-// sides lists all sides, which under `holdfast server` all have an identity.
+// sides lists all sides. Under `holdfast server`, each of them has an identity.
 func (i *identities) sides() []side {
 	return []side{{authn.ClientSide, &i.client}, {authn.PeerSide, &i.peer}, {authn.MetricsSide, &i.metrics}, {authn.PublicSide, &i.public}, {authn.DiscoverySide, &i.discovery}}
 }
 
-// openIdentities creates the identities that etcd's flags configure. Those of `holdfast server` come from its authority: openPKI.
+// openIdentities creates the identities that etcd's flags configure. Under `holdfast server`,
+// openPKI creates them from the cluster's CA instead.
 func openIdentities(c *config.Config, d *datadir.Dir, env authn.Env) (ids identities, err error) {
 	client, peer := fileConfig(c, d, authn.ClientSide, c.TLS.Client), fileConfig(c, d, authn.PeerSide, c.TLS.Peer)
 	client.AutoTLSHosts = bootstrap.HostsOf(slices.Concat(c.Listen.Client, c.Listen.HTTP, c.Advertise.Client))
@@ -69,7 +71,7 @@ func fileConfig(c *config.Config, d *datadir.Dir, side authn.Side, f config.TLSF
 	}
 }
 
-// pemStore stores the certificates and keys of auto-tls, sealed.
+// pemStore stores the auto-TLS certificates and keys, encrypted at rest.
 type pemStore struct{ data *datadir.Dir }
 
 // Load implements authn.Store.
@@ -84,7 +86,7 @@ func (s pemStore) Load(name string) ([]byte, error) {
 // Save implements authn.Store.
 func (s pemStore) Save(name string, pem []byte) error { return s.data.Store(name, pem) }
 
-// PrintWeaknesses logs the weaknesses at start. Status shows them too.
+// PrintWeaknesses logs insecure settings at startup. The status shows them too.
 func PrintWeaknesses(log *slog.Logger, weaknesses []string) {
 	for _, w := range weaknesses {
 		log.Warn("weakened: " + w)
@@ -101,22 +103,22 @@ func (n *Node) weaknesses() []string {
 		out = append(out, g.Weaknesses()...)
 	}
 	if n.config.Listen.DNS != "" {
-		out = append(out, "dns: "+n.config.Listen.DNS+" answers everybody who reaches it: DNS knows neither encryption nor rights")
+		out = append(out, "dns: "+n.config.Listen.DNS+" responds to any client that can reach it, because DNS has no encryption or access control")
 	}
 	if n.config.Mode == config.ModeEtcd {
-		out = append(out, "etcd's rule holds: while user authentication is off, whoever reaches the client port may do everything")
+		out = append(out, "etcd's access rules apply: while user authentication is disabled, any client that can reach the client port has full access")
 	}
 	if n.data != nil && n.data.Key().Inside() {
-		out = append(out, "sealing: the key is in the data directory: whoever copies that can read everything in it")
+		out = append(out, "encryption at rest: the key is in the data directory, so anyone with a copy of the directory can read all its data")
 	}
 	if address, secured, err := tracesTo(n.config); err == nil && address != "" && !secured && !config.Loopback(url.URL{Host: address}) {
-		out = append(out, "traces: they are sent to "+address+" in plain text: which methods are called when, but no keys and no values")
+		out = append(out, "traces: sent to "+address+" in plaintext, which reveals method names and timing but no keys or values")
 	}
 	if n.config.Web.Pprof {
-		out = append(out, "client side: profiles of the process are served under /debug/pprof")
+		out = append(out, "client side: profiling data is served at /debug/pprof")
 	}
 	if !n.config.Raft.StrictReconfig {
-		out = append(out, "membership: --strict-reconfig-check is off, a change can cost the cluster its quorum")
+		out = append(out, "membership: --strict-reconfig-check is disabled, so a membership change can break quorum")
 	}
 	out = append(out, auditWeaknesses(n.config)...)
 	out = append(out, n.encryption.warnings...)

@@ -14,8 +14,9 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Import creates the first member of a new cluster from the data of another store: fill writes that data into the new state. Import does
-// not start the member. source names the store in the audit record.
+// Import creates the first member of a new cluster from the data of another store, which fill
+// writes into the new state. The source argument identifies that store in the audit log. Import
+// does not start the member.
 func Import(ctx context.Context, c *config.Config, env Env, source string, fill func(*storage.Engine) error) (cluster uint64, err error) {
 	n, err := openForFilling(c, env)
 	if err != nil {
@@ -40,7 +41,8 @@ func Import(ctx context.Context, c *config.Config, env Env, source string, fill 
 	return f.Cluster, n.finish(audit.Event{Action: "import", Subject: source})
 }
 
-// filledMember is the first member of a new cluster whose state comes from a backup or from another store. It does not run.
+// filledMember is the first member of a new cluster whose state comes from a backup or from another
+// store. It is not running.
 type filledMember struct {
 	disk    *disk
 	creator *bootstrap.Creator
@@ -50,13 +52,13 @@ type filledMember struct {
 func openForFilling(c *config.Config, env Env) (*filledMember, error) {
 	deriveServer(c)
 	c.Bootstrap.Restore = true
-	defer func() { c.Bootstrap.Restore = false }() // a member may be started with c
+	defer func() { c.Bootstrap.Restore = false }() // the caller may reuse c to start a member
 	data, err := datadir.Open(c, env.DataDir())
 	if err != nil {
 		return nil, err
 	}
 	if !data.Fresh() {
-		err := fault.New(fault.Conflict, "the data directory already holds a member").WithHint("choose an empty one: %s was not changed", data.Root())
+		err := fault.New(fault.Conflict, "the data directory already holds a member").WithHint("choose an empty directory; %s was not modified", data.Root())
 		return nil, errors.Join(err, data.Close())
 	}
 	return newFilledMember(c, env, data), nil
@@ -66,14 +68,15 @@ func newFilledMember(c *config.Config, env Env, data *datadir.Dir) *filledMember
 	return &filledMember{
 		disk: &disk{
 			config: c, env: env, data: data,
-			fail:    func(err error) { env.Log.Error("the member cannot go on", "error", err) },
-			damaged: func(repair.Damage) {}, // reading it has failed, too
+			fail:    func(err error) { env.Log.Error("the member cannot continue", "error", err) },
+			damaged: func(repair.Damage) {}, // the read returns an error too
 		},
 		creator: &bootstrap.Creator{Config: c, Data: data, Env: (&access{env: env}).authnEnv()},
 	}
 }
 
-// finish writes what a complete member has beside its state. Until it has ended no member starts in the directory.
+// finish writes the remaining files that a member needs besides its state. No member can start in
+// the directory until finish has completed.
 func (n *filledMember) finish(origin audit.Event) error {
 	err := n.disk.keepInfo()
 	if err == nil {

@@ -315,13 +315,13 @@ func TestDirectoryIsLookedAt(t *testing.T) {
 	m := server(t, "one")
 	m.start()
 	m.stop()
-	if text := m.log.String(); strings.Contains(text, "others may") || strings.Contains(text, "audit record of this member is gone") {
+	if text := m.log.String(); strings.Contains(text, "accessible to other users") || strings.Contains(text, "this member's audit log is missing") {
 		t.Errorf("a good directory is blamed:\n%s", text)
 	}
 	check(t, os.Chmod(m.config.DataDir, 0o755))
 	check(t, os.RemoveAll(filepath.Join(m.config.DataDir, "audit")))
 	m.start()
-	for _, want := range []string{"others may look", "audit record of this member is gone"} {
+	for _, want := range []string{"accessible to other users", "this member's audit log is missing"} {
 		if !strings.Contains(m.log.String(), want) {
 			t.Errorf("the log does not say %q", want)
 		}

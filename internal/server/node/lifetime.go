@@ -12,29 +12,31 @@ import (
 	"google.golang.org/grpc"
 )
 
-// lifetime is how long a member runs. Its parts wait until the member is ready or stops, and report the faults that end it.
+// lifetime tracks the lifecycle of a running member. Components use it to wait until the member is
+// ready or stops, and to report fatal errors.
 type lifetime struct {
 	log    *slog.Logger
-	ctx    context.Context //nolint:containedctx // ends when the member stops
+	ctx    context.Context //nolint:containedctx // canceled when the member stops
 	cancel context.CancelCauseFunc
-	work   sync.WaitGroup // what the parts run until ctx ends
-	ready  chan struct{}  // closed when the member serves
-	broken chan error     // the first fatal fault
+	work   sync.WaitGroup // goroutines that run until ctx is canceled
+	ready  chan struct{}  // closed when the member is ready to serve
+	broken chan error     // the first fatal error
 
-	mu       sync.Mutex // a leaf
+	mu       sync.Mutex // leaf lock
 	stopping bool
 }
 
-// newLifetime returns the lifetime of a member that is started with ctx, which limits only the start.
+// newLifetime returns the lifetime of a member that is started with ctx. Canceling ctx affects only
+// the startup.
 func newLifetime(ctx context.Context, log *slog.Logger) *lifetime {
 	l := &lifetime{log: log, ready: make(chan struct{}), broken: make(chan error, 1)}
 	l.ctx, l.cancel = context.WithCancelCause(context.WithoutCancel(ctx))
 	return l
 }
 
-// fail stops the member because of a fatal fault.
+// fail stops the member because of a fatal error.
 func (l *lifetime) fail(err error) {
-	l.log.Error("the member cannot go on", "error", err)
+	l.log.Error("the member cannot continue", "error", err)
 	select {
 	case l.broken <- err:
 	default:
@@ -57,7 +59,7 @@ func (l *lifetime) isStopping() bool {
 	return l.stopping
 }
 
-// awaitReady waits until the member is ready. It returns false if the member stops before.
+// awaitReady waits until the member is ready. It returns false if the member stops first.
 func (l *lifetime) awaitReady() bool {
 	select {
 	case <-l.ready:
@@ -74,7 +76,7 @@ func (l *lifetime) watchGate(err error) {
 	}
 }
 
-// watchWeb does the same for a server behind a gate.
+// watchWeb is like watchGate, but for a server behind a gate. It ignores shutdown errors.
 func (l *lifetime) watchWeb(err error) {
 	if errors.Is(err, http.ErrServerClosed) || errors.Is(err, net.ErrClosed) || errors.Is(err, grpc.ErrServerStopped) {
 		return
@@ -82,7 +84,7 @@ func (l *lifetime) watchWeb(err error) {
 	l.watchGate(err)
 }
 
-// every calls do at once and then once in each period, until the member stops.
+// every calls do immediately and then once per period, until the member stops.
 func (l *lifetime) every(period time.Duration, do func(context.Context)) {
 	tick := time.NewTicker(period)
 	defer tick.Stop()

@@ -10,8 +10,9 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
-// memberMetrics measures the log, the state and the connections with etcd's names, so that etcd's dashboards and alert rules work
-// unchanged. Metrics that have no meaning here are left out: docs/compat/etcd.md lists them. The numbers of the API are in etcdapi.
+// memberMetrics exports metrics for the Raft log, the state and the peer connections under etcd's
+// names, so that etcd's dashboards and alert rules work unchanged. Metrics that do not apply to
+// Holdfast are omitted and listed in docs/compat/etcd.md. The API metrics are in package etcdapi.
 type memberMetrics struct {
 	logSync     prometheus.Histogram
 	commit      prometheus.Histogram
@@ -25,17 +26,17 @@ func diskBuckets() []float64 { return prometheus.ExponentialBuckets(0.001, 2, 14
 func newMemberMetrics() *memberMetrics {
 	return &memberMetrics{
 		logSync: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "etcd_disk_wal_fsync_duration_seconds", Help: "How long syncs of the log took: nothing is acknowledged before.", Buckets: diskBuckets()}),
+			Name: "etcd_disk_wal_fsync_duration_seconds", Help: "The latency of Raft log fsyncs, which must complete before a write is acknowledged.", Buckets: diskBuckets()}),
 		commit: prometheus.NewHistogram(prometheus.HistogramOpts{
-			Name: "etcd_disk_backend_commit_duration_seconds", Help: "How long it took to apply a batch of entries and write it to the storage engine.", Buckets: diskBuckets()}),
+			Name: "etcd_disk_backend_commit_duration_seconds", Help: "The latency of applying a batch of entries and writing it to the storage engine.", Buckets: diskBuckets()}),
 		slowApplies: prometheus.NewCounter(prometheus.CounterOpts{
-			Name: "etcd_server_slow_apply_total", Help: "Batches of entries that took longer to apply than expected."}),
+			Name: "etcd_server_slow_apply_total", Help: "The total number of batches that took longer than expected to apply."}),
 		roundTrips: prometheus.NewHistogramVec(prometheus.HistogramOpts{
-			Name: "etcd_network_peer_round_trip_time_seconds", Help: "How long other members took to answer.", Buckets: prometheus.ExponentialBuckets(0.0001, 2, 16)}, []string{"To"}),
+			Name: "etcd_network_peer_round_trip_time_seconds", Help: "The round-trip time of requests to other members.", Buckets: prometheus.ExponentialBuckets(0.0001, 2, 16)}, []string{"To"}),
 	}
 }
 
-// applied counts one call of Machine.Apply.
+// applied records one call to Machine.Apply.
 func (m *memberMetrics) applied(took time.Duration, slow bool) {
 	m.commit.Observe(took.Seconds())
 	if slow {
@@ -52,14 +53,15 @@ func (m *memberMetrics) register(r *prometheus.Registry, numbers memberNumbers) 
 	return nil
 }
 
-// memberNumbers collects what the parts count, when somebody asks for metrics.
+// memberNumbers collects the components' counters on each scrape.
 type memberNumbers struct {
 	self  *self
 	core  *core.Core
 	needs *needCounts
 }
 
-// Describe implements prometheus.Collector. It sends nothing, because the metrics depend on the members.
+// Describe implements prometheus.Collector. It sends no descriptors, because the set of metrics
+// depends on the membership.
 func (m memberNumbers) Describe(chan<- *prometheus.Desc) {}
 
 // Collect implements prometheus.Collector.
@@ -67,13 +69,13 @@ func (m memberNumbers) Collect(out chan<- prometheus.Metric) {
 	e := metricWriter{out}
 	s, c := m.self.replica.Status(), m.core.Counters()
 	e.counter("etcd_server_leader_changes_seen_total", "The number of leader changes seen.", s.LeaderChanges)
-	e.counter("etcd_server_heartbeat_send_failures_total", "Heartbeats of this leader that were late.", s.Counters.LateHeartbeats)
-	e.gauge("etcd_server_proposals_pending", "Requests that wait for the log.", float64(c.Pending))
-	e.counter("etcd_server_proposals_failed_total", "Requests that the log did not answer, or not in time.", uint64(c.FailedProposals))
-	e.counter("etcd_server_slow_read_indexes_total", "Rounds of linearizable reads that took longer than half a second, or failed.", uint64(c.SlowReads))
-	e.counter("etcd_server_read_indexes_failed_total", "Rounds of linearizable reads that failed.", uint64(c.FailedReads))
-	e.gauge("etcd_disk_wal_write_bytes_total", "Bytes written to the log.", float64(s.Counters.AppendBytes))
-	e.gauge("etcd_debugging_mvcc_watcher_total", "Watches that are open.", float64(c.Watchers))
+	e.counter("etcd_server_heartbeat_send_failures_total", "The total number of heartbeats that this member sent late as leader.", s.Counters.LateHeartbeats)
+	e.gauge("etcd_server_proposals_pending", "The current number of proposals waiting to be committed.", float64(c.Pending))
+	e.counter("etcd_server_proposals_failed_total", "The total number of proposals that failed or timed out.", uint64(c.FailedProposals))
+	e.counter("etcd_server_slow_read_indexes_total", "The total number of read index requests that took longer than 500 ms or failed.", uint64(c.SlowReads))
+	e.counter("etcd_server_read_indexes_failed_total", "The total number of failed read index requests.", uint64(c.FailedReads))
+	e.gauge("etcd_disk_wal_write_bytes_total", "The total number of bytes written to the Raft log.", float64(s.Counters.AppendBytes))
+	e.gauge("etcd_debugging_mvcc_watcher_total", "The current number of open watches.", float64(c.Watchers))
 	m.collectStore(e)
 	m.collectPeers(e)
 	m.collectCertificates(e)
@@ -81,39 +83,40 @@ func (m memberNumbers) Collect(out chan<- prometheus.Metric) {
 	m.needs.collect(e)
 	if b := m.self.backups; b != nil && s.Self {
 		if p := b.Progress(); !p.State.IsZero() {
-			e.gauge("holdfast_backup_state_timestamp_seconds", "When the newest whole state was backed up by the schedule, in seconds of Unix time; on the leader.", float64(p.State.Unix()))
-			e.gauge("holdfast_backup_covered_timestamp_seconds", "All writes up to this time can be restored, in seconds of Unix time; on the leader.", float64(max(p.Covered.Unix(), p.State.Unix())))
+			e.gauge("holdfast_backup_state_timestamp_seconds", "Unix time of the latest scheduled full backup. Reported by the leader.", float64(p.State.Unix()))
+			e.gauge("holdfast_backup_covered_timestamp_seconds", "Unix time up to which all writes can be restored. Reported by the leader.", float64(max(p.Covered.Unix(), p.State.Unix())))
 		}
 	}
 }
 
 func (m memberNumbers) collectStore(e metricWriter) {
 	engine, s := m.core.Storage(mvcc.SpaceEtcd)
-	e.gauge("etcd_debugging_mvcc_db_total_size_in_bytes", "Bytes on disk, for dashboards older than etcd_mvcc_db_total_size_in_bytes.", float64(max(engine.DiskBytes, s.Bytes)))
+	e.gauge("etcd_debugging_mvcc_db_total_size_in_bytes", "The database size on disk in bytes, for dashboards that predate etcd_mvcc_db_total_size_in_bytes.", float64(max(engine.DiskBytes, s.Bytes)))
 	r := m.self.replica.Status()
-	e.gauge("holdfast_state_repairing", "Whether this member's state is damaged and is being replaced by that of another member.", truth(!r.RepairSince.IsZero()))
-	e.counter("holdfast_state_repairs_total", "Damaged states that were replaced since the member was started.", r.Counters.Repairs)
-	e.counter("holdfast_slow_disk_operations_total", "How often a disk operation of the storage engine took longer than a second.", uint64(engine.SlowOperations))
-	e.gauge("etcd_debugging_mvcc_keys_total", "Keys in the store.", float64(s.Keys))
+	e.gauge("holdfast_state_repairing", "Whether this member's state is corrupt and is being replaced with a copy from another member.", truth(!r.RepairSince.IsZero()))
+	e.counter("holdfast_state_repairs_total", "The total number of times that a corrupt state was replaced since the member started.", r.Counters.Repairs)
+	e.counter("holdfast_slow_disk_operations_total", "The total number of storage engine disk operations that took longer than a second.", uint64(engine.SlowOperations))
+	e.gauge("etcd_debugging_mvcc_keys_total", "The current number of keys in the store.", float64(s.Keys))
 	e.gauge("etcd_debugging_mvcc_compact_revision", "The revision of the last compaction.", float64(s.Compacted))
-	e.counter("etcd_mvcc_put_total", "Puts that this member has applied, those in transactions too.", s.Puts)
-	e.counter("etcd_mvcc_delete_total", "Deletions of a key or a range that this member has applied, those in transactions too.", s.Deletes)
+	e.counter("etcd_mvcc_put_total", "The total number of puts applied by this member, including puts in transactions.", s.Puts)
+	e.counter("etcd_mvcc_delete_total", "The total number of key or range deletions applied by this member, including deletions in transactions.", s.Deletes)
 }
 
-// collectPeers sends metrics about the other members. As in etcd, the labels are ids in hexadecimal.
+// collectPeers sends metrics about the other members. As in etcd, the labels are hexadecimal member
+// IDs.
 func (m memberNumbers) collectPeers(e metricWriter) {
 	local := strconv.FormatUint(m.self.disk.store.Member(), 16)
 	for _, p := range m.self.replica.Status().Peers {
 		id := strconv.FormatUint(p.ID, 16)
 		e.gauge("etcd_network_known_peers", "The current number of known peers.", 1, "Local", local, "Remote", id)
 		e.gauge("etcd_network_active_peers", "The current number of active peer connections.", truth(!p.ActiveSince.IsZero()), "Local", local, "Remote", id)
-		e.counter("etcd_network_disconnected_peers_total", "Connections to a peer that ended.", p.Disconnects, "Local", local, "Remote", id)
+		e.counter("etcd_network_disconnected_peers_total", "The total number of disconnections from a peer.", p.Disconnects, "Local", local, "Remote", id)
 		e.counter("etcd_network_peer_sent_bytes_total", "The total number of bytes sent to peers.", p.SentBytes, "To", id)
 		e.counter("etcd_network_peer_received_bytes_total", "The total number of bytes received from peers.", p.ReceivedBytes, "From", id)
-		e.counter("etcd_network_peer_sent_failures_total", "Messages to a peer that could not be sent.", p.Dropped, "To", id)
-		e.counter("etcd_network_peer_received_failures_total", "Connections given up because of what a peer sent.", p.ReceiveFailures, "From", id)
+		e.counter("etcd_network_peer_sent_failures_total", "The total number of messages that could not be sent to a peer.", p.Dropped, "To", id)
+		e.counter("etcd_network_peer_received_failures_total", "The total number of connections closed because a peer sent invalid data.", p.ReceiveFailures, "From", id)
 		if c := m.self.contacts.of(p.ID); c.asked {
-			e.gauge("holdfast_member_answers", "Whether another member has answered the last status request of this one, which sends them every few seconds.", truth(c.answers), "member_id", id)
+			e.gauge("holdfast_member_answers", "Whether another member responded to this member's last health probe, which is sent every few seconds.", truth(c.answers), "member_id", id)
 		}
 	}
 }
@@ -127,7 +130,7 @@ func (m memberNumbers) collectCertificates(e metricWriter) {
 		}
 	}
 	for key, at := range seen {
-		e.gauge("holdfast_certificate_expiry_timestamp_seconds", "When the certificate of this member expires, in seconds of Unix time.",
+		e.gauge("holdfast_certificate_expiry_timestamp_seconds", "Unix time at which this member's certificate expires.",
 			float64(at.Unix()), "side", key[0], "use", key[1])
 	}
 }
@@ -139,7 +142,7 @@ func truth(b bool) float64 {
 	return 0
 }
 
-// metricWriter sends values as metrics. Labels are pairs of name and value.
+// metricWriter sends values as metrics. Labels are passed as alternating names and values.
 type metricWriter struct{ out chan<- prometheus.Metric }
 
 func (w metricWriter) counter(name, help string, v uint64, labels ...string) {

@@ -5,8 +5,8 @@ import (
 	"sync/atomic"
 )
 
-// The reasons why a person is needed. They are in the status, and labels of the metric holdfast_needs. Alert rules match on them, so they do
-// not change; docs/cluster/alerts.md lists them.
+// Reasons for the problems in the status, which are also the labels of the holdfast_needs metric.
+// Alert rules match on them, so they must not change. They are listed in docs/cluster/alerts.md.
 const (
 	needReach         = "cut-off"
 	needQuorum        = "no-quorum"
@@ -38,13 +38,15 @@ func needReasons() []string {
 	}
 }
 
-// needCounts counts by reason what a person is needed for, as of the last reports of the other members.
+// needCounts counts the current problems by reason, based on the latest reports from the other
+// members.
 type needCounts struct {
 	counts    atomic.Pointer[map[string]int]
-	scheduled atomic.Pointer[bool] // whether there is a backup schedule; nil: not known
+	scheduled atomic.Pointer[bool] // whether there is a backup schedule; nil if unknown
 }
 
-// update counts anew. Without a status the metric is absent, which alert rules notice.
+// update recomputes the counts. If the status is unavailable, the metric is omitted, which alert
+// rules can detect.
 func (n *needCounts) update(ctx context.Context, o *overview) {
 	cs, err := o.core.Status(ctx, system)
 	if err != nil {
@@ -66,7 +68,8 @@ func (n *needCounts) update(ctx context.Context, o *overview) {
 	n.counts.Store(&counts)
 }
 
-// collect sends a metric for each reason, zero too: so a rule can tell a member that needs nobody from one that does not know.
+// collect sends a metric for every reason, including zero counts, so that an alert rule can
+// distinguish a healthy member from a member whose status is unavailable.
 func (n *needCounts) collect(e metricWriter) {
 	counts := n.counts.Load()
 	if counts == nil {
@@ -76,6 +79,6 @@ func (n *needCounts) collect(e metricWriter) {
 		e.gauge("holdfast_backup_scheduled", "Whether the cluster has a backup schedule.", truth(*scheduled))
 	}
 	for _, reason := range needReasons() {
-		e.gauge("holdfast_needs", "What a person is needed for, by reason, as `holdfast status` says it of the whole cluster.", float64((*counts)[reason]), "reason", reason)
+		e.gauge("holdfast_needs", "The number of cluster-wide problems that `holdfast status` reports, by reason.", float64((*counts)[reason]), "reason", reason)
 	}
 }

@@ -6,7 +6,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
-// next returns what this member becomes at this start, in another cluster; nil: it stays what it is.
+// next returns the pending move of this member to another cluster, or nil if there is none.
 func (d *disk) next(o replica.StoreOptions) (*bootstrap.Next, error) {
 	next, err := bootstrap.LoadNext(d.data)
 	if err != nil || next == nil {
@@ -27,18 +27,18 @@ func (d *disk) next(o replica.StoreOptions) (*bootstrap.Next, error) {
 		return nil, err
 	}
 	switch {
-	case cluster == next.Answer.Cluster: // it was made, and a crash has kept the file
-	case cluster != next.Left || term != next.Term: // an earlier version has started the member, which knows nothing of the file
-		d.env.Log.Error("this member was to join another cluster, but was used since: it stays in its own", "cluster", HexID(cluster), "other", HexID(next.Answer.Cluster),
-			"hint", "`holdfast ctl member remove "+HexID(next.Answer.Member)+"` on the other cluster removes the member that was added for it there")
+	case cluster == next.Answer.Cluster: // already moved; a crash left the file behind
+	case cluster != next.Left || term != next.Term: // an earlier version, unaware of the file, has run the member
+		d.env.Log.Error("this member was about to join another cluster but has been used since, so it stays in its current cluster", "cluster", HexID(cluster), "other", HexID(next.Answer.Cluster),
+			"hint", "run `holdfast ctl member remove "+HexID(next.Answer.Member)+"` on the other cluster to remove the member that was added there")
 	default:
 		return next, nil
 	}
 	return nil, bootstrap.ForgetNext(d.data)
 }
 
-// becomeNext makes a member of another cluster in the place of this one, whose cluster holds nothing. A crash on the way changes nothing: the
-// next start does it again.
+// becomeNext replaces this member, whose cluster is empty, with a member of another cluster. If it
+// is interrupted by a crash, the next start repeats it.
 func (d *disk) becomeNext(o replica.StoreOptions, next *bootstrap.Next) error {
 	if next == nil {
 		return nil
@@ -58,6 +58,6 @@ func (d *disk) becomeNext(o replica.StoreOptions, next *bootstrap.Next) error {
 			return err
 		}
 	}
-	d.env.Log.Info("this host has left its own cluster, which nobody used", "left", HexID(next.Left), "joined", HexID(f.Cluster), "member", HexID(f.Member))
+	d.env.Log.Info("this host has left its unused cluster and joined another cluster", "left", HexID(next.Left), "joined", HexID(f.Cluster), "member", HexID(f.Member))
 	return nil
 }

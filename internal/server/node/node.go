@@ -40,68 +40,69 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// system is the principal of what a member does by itself.
+// system is the principal for operations that the member initiates itself.
 var system = policy.NewSystem("holdfast")
 
-// Node is one running member: its parts. What a part needs of another one it gets from the step that makes it.
+// Node is a running member and holds its components. Each component receives its dependencies from
+// the step that creates it.
 type Node struct {
 	config   *config.Config
 	env      Env
 	log      *slog.Logger
 	life     *lifetime
-	borrowed *Borrowed // what the Consul agent that runs this member has opened for it; nil: there is no agent
+	borrowed *Borrowed // resources of the Consul agent that runs this member, or nil
 
-	// There from the beginning.
-	access   *access        // who may connect, as the state knows it
-	damages  *damages       // of the data directory
-	keeper   *repair.Keeper // of the state, which may be damaged
-	contacts *contacts      // what other members have told
-	answers  *budget.Budget // limits the memory of large answers, for all APIs together
+	// Created by newNode.
+	access   *access        // certificate checks against the state
+	damages  *damages       // corrupt files in the data directory
+	keeper   *repair.Keeper // repairs a corrupt state
+	contacts *contacts      // information received from other members
+	answers  *budget.Budget // memory limit for large responses, shared by all APIs
 
-	// In the order of opening.
+	// Opened during startup, in this order.
 	encryption *encryption
 	data       *datadir.Dir
 	ids        identities
-	disk       *disk          // what data holds: log and state
+	disk       *disk          // the Raft log and state in data
 	etcd       *etcdDir       // only under `holdfast etcd`
 	pki        *pki           // only under `holdfast server`
-	secret     *clusterSecret // the same
-	stateless  bool           // the state could not be opened at this start
+	secret     *clusterSecret // only under `holdfast server`
+	stateless  bool           // the state could not be opened at startup
 	record     *audit.Record
-	exports    *auditexport.Exporter // of record
-	refusals   *refusals             // of handshakes, for the record
-	defects    uint64                // number of commands refused because of a defect before this start
+	exports    *auditexport.Exporter // exports the audit log
+	refusals   *refusals             // writes rejected handshakes to the audit log
+	defects    uint64                // commands rejected because of a bug before this start
 	core       *core.Core
-	addresses  *addresses // of all members
+	addresses  *addresses // addresses of all members
 	authority  *authority.Authority
 	acme       *acme.Server // only under `holdfast server`
 	backups    *backup.Service
 	admin      *adminapi.API
 	peers      *peerSide
 	metrics    *memberMetrics
-	tracer     *tracing.Tracer // nil: nothing is traced
+	tracer     *tracing.Tracer // nil if tracing is disabled
 	replica    *replica.Replica
-	self       *self       // what this member knows of itself
-	reports    *reports    // exchanged with the other members
-	overview   *overview   // for status requests
-	connected  connections // of all members
+	self       *self       // builds this member's report
+	reports    *reports    // exchanges reports with the other members
+	overview   *overview   // serves status requests
+	connected  connections // addresses of all members
 	needs      needCounts
 	repairs    *repairs
-	renewal    *renewal // of certificates, only under `holdfast server`
+	renewal    *renewal // renews certificates; only under `holdfast server`
 	gossiping  atomic.Pointer[discovery.Server]
 	api        *etcdapi.API
 	clients    *clientSide
 	lent       *prometheus.Registry // only in a Consul agent, which serves these metrics
 
 	done  chan struct{}
-	fault error // why the member has stopped; read it when done is closed
+	fault error // why the member stopped; valid once done is closed
 }
 
 // ErrRemoved is returned by Wait if the cluster has removed this member.
 var ErrRemoved = replica.ErrRemoved
 
-// Start opens a member and runs it. It returns when the member's listeners are open; the channel of Ready is closed when the member serves. ctx
-// limits only the start.
+// Start opens a member and runs it. It returns once the member's listeners are open. The Ready
+// channel is closed when the member is ready to serve. Canceling ctx affects only the startup.
 func Start(ctx context.Context, c *config.Config, env Env) (*Node, error) {
 	deriveServer(c)
 	return start(ctx, newNode(ctx, c, env, authn.NewRegistry()))
@@ -131,11 +132,11 @@ func start(ctx context.Context, n *Node) (*Node, error) {
 	return n, nil
 }
 
-// errStuck says that opening the member hangs after a fault, so that nothing can be closed.
-var errStuck = errors.New("opening the data directory hangs after a fault")
+// errStuck means that opening the member hung after a fatal error, so nothing can be closed.
+var errStuck = errors.New("opening the data directory hung after a fatal error")
 
-// openOrEnd calls open. The storage engine can hang after some faults, such as a full disk while it writes its manifest: then openOrEnd returns
-// errStuck, so that the process can end.
+// openOrEnd calls open. The storage engine can hang after some errors, such as a full disk while it
+// writes its manifest. In that case openOrEnd returns errStuck so that the process can exit.
 func (n *Node) openOrEnd(ctx context.Context) error {
 	opened := make(chan error, 1)
 	go func() { opened <- n.open(ctx) }()
@@ -152,23 +153,25 @@ func (n *Node) openOrEnd(ctx context.Context) error {
 	}
 }
 
-// Advise adds a hint to errors about ports that are in use and stored data that does not verify, unless they have a hint.
+// Advise adds a hint to errors about ports that are in use, and to errors about corrupt data that
+// do not have a hint yet.
 func Advise(err error) error {
-	if err != nil && strings.Contains(err.Error(), syscall.EADDRINUSE.Error()) { // memberlist does not wrap it
-		return fault.Advise(err, fault.New(fault.Unavailable, "address in use").WithHint("another program uses that port, perhaps a member or an agent that is already running; `ss -lntup` shows which. "+
-			"Stop it, or start this one with other addresses or ports"))
+	if err != nil && strings.Contains(err.Error(), syscall.EADDRINUSE.Error()) { // memberlist does not wrap the error
+		return fault.Advise(err, fault.New(fault.Unavailable, "address in use").WithHint("another process is using that port, possibly a member or agent that is already running. Find it with `ss -lntup`. "+
+			"Stop that process, or choose different addresses or ports"))
 	}
 	if f := fault.From(err); err != nil && f.Kind == fault.Corrupt && f.Hint == "" {
 		if errors.Is(err, seal.ErrRolledBack) {
-			return fault.Advise(err, f.WithHint("KEYRING is older than the other files: put the newest copy back; without it nothing that was written later can be decrypted"))
+			return fault.Advise(err, f.WithHint("KEYRING is older than the other files, so newer data cannot be decrypted: restore the latest copy of KEYRING"))
 		}
-		return fault.Advise(err, f.WithHint("the file that is named is damaged or was replaced, and its data is not served. In a cluster, remove this member, "+
-			"move the data directory away and join as a new member; a cluster of one member is restored from its backup: `holdfast restore`"))
+		return fault.Advise(err, f.WithHint("the named file is corrupt or was replaced, so its data is not served. If the cluster has other members, remove this member, "+
+			"move the data directory away and join as a new member. Otherwise restore a backup with `holdfast restore`"))
 	}
 	return err
 }
 
-// open runs the steps of a start, in order. If a step fails, closeParts closes everything that was opened.
+// open runs the startup steps in order. If a step fails, closeParts closes everything that was
+// opened.
 func (n *Node) open(ctx context.Context) error {
 	if n.borrowed != nil {
 		return inOrder(ctx, n.replaceFormer, n.openStore, n.openCore, n.forceSole, n.refuseRemoved, n.openBackups, n.bindPeers, n.openReplica, n.lendMetrics)
@@ -182,13 +185,13 @@ func (n *Node) open(ctx context.Context) error {
 	}
 	return inOrder(ctx,
 		n.openIdentities, // etcd's certificate files and auto-tls
-		n.openStore,      // the log; a first start creates or joins a cluster here
+		n.openStore,      // the Raft log; the first start creates or joins a cluster here
 		n.openPKI,        // `holdfast server`: this member's own certificates
 		n.openTraces,     // the exporter, if there is one
-		n.openCore,       // audit record, state, core
+		n.openCore,       // audit log, state, core
 		n.forceSole,      // --force-new-cluster
 		n.openAuthority,
-		n.refuseCopy, // of a running member
+		n.refuseCopy, // reject a copy of a running member
 		n.bindPeers,
 		n.openReplica,
 		n.bindClients,
@@ -225,8 +228,8 @@ func (n *Node) openStore(ctx context.Context) error {
 				return nil, err
 			}
 		} else if n.config.Mode == config.ModeServer {
-			if err := n.data.RefuseReserved("run the interrupted command again, or join a cluster: `holdfast token create` there, " +
-				"and here `holdfast server --join-file TOKEN` (on a host with the package, add --service --replace)"); err != nil {
+			if err := n.data.RefuseReserved("run the interrupted command again, or join a cluster: run `holdfast token create` on one of its members, " +
+				"then `holdfast server --join-file TOKEN` on this host (with the package, add --service --replace)"); err != nil {
 				return nil, err
 			}
 		}
@@ -235,13 +238,14 @@ func (n *Node) openStore(ctx context.Context) error {
 	if n.config.Mode != config.ModeEtcd {
 		return n.disk.open(ctx, create)
 	}
-	binder := listeners.Binder{Registry: n.access.registry, Log: n.log, Now: n.env.Now, Sockets: listenConfig(n.config)} // there is no audit record yet
+	binder := listeners.Binder{Registry: n.access.registry, Log: n.log, Now: n.env.Now, Sockets: listenConfig(n.config)} // there is no audit log yet
 	n.etcd = &etcdDir{disk: n.disk, creator: creator, binder: binder, peerTLS: n.ids.peer, life: n.life}
 	return n.etcd.open(ctx, create)
 }
 
-// tryPorts returns an error if the member could not open its ports. A new member has to know that before it joins: afterwards its token is used
-// up, and the cluster has a member that never starts.
+// tryPorts returns an error if the member's ports cannot be opened. A new member must check this
+// before it joins. Otherwise its token would be used up, and the cluster would be left with a
+// member that never starts.
 func (n *Node) tryPorts(ctx context.Context) error {
 	l := n.config.Listen
 	for _, urls := range []config.URLs{l.Peer, l.Client, l.HTTP, l.Metrics, l.Public, l.PKI} {
@@ -251,7 +255,7 @@ func (n *Node) tryPorts(ctx context.Context) error {
 		}
 		for _, s := range sockets {
 			if s.Network == "unix" {
-				continue // to open one replaces its file
+				continue // listening would replace the socket file
 			}
 			opened, err := s.Listen(ctx, listenConfig(n.config))
 			if err != nil {
@@ -265,7 +269,7 @@ func (n *Node) tryPorts(ctx context.Context) error {
 	return nil
 }
 
-// dialer returns what connects to other members.
+// dialer returns the dialer for connections to other members.
 func (n *Node) dialer() peerapi.Dialer {
 	return peerapi.NewDialer(n.config, n.access.registry, n.ids.peer)
 }
@@ -282,12 +286,13 @@ func (n *Node) openPKI(context.Context) (err error) {
 	return n.encryption.loadKept(n.data)
 }
 
-// openCore opens the state, the audit record, and core over them. It writes memberInfo before the record exists. So a record without memberInfo
-// means that somebody has deleted memberInfo.
+// openCore opens the state and the audit log, and creates core on top of them. It writes memberInfo
+// before creating the audit log, so an audit log without memberInfo means that memberInfo was
+// deleted.
 func (n *Node) openCore(context.Context) error {
 	var o state.Options
 	if n.pki != nil {
-		o.Unseal = n.secret.unseal // rows with encryption configurations
+		o.Unseal = n.secret.unseal // decrypts the rows that hold encryption configurations
 	}
 	machine, stateless, err := n.keeper.Open(n.disk.start(o))
 	if err != nil {
@@ -302,11 +307,11 @@ func (n *Node) openCore(context.Context) error {
 
 func (n *Node) openAround(machine *state.Machine, so state.Options) error {
 	if err := n.disk.keepInfo(); err != nil {
-		return fmt.Errorf("who this member is: %w", err)
+		return fmt.Errorf("member identity file: %w", err)
 	}
 	var err error
 	if n.record, err = n.disk.openRecord(); err != nil {
-		return fmt.Errorf("audit record: %w", err)
+		return fmt.Errorf("audit log: %w", err)
 	}
 	if n.exports, err = n.newExports(); err != nil {
 		return err
@@ -325,7 +330,7 @@ func (n *Node) openAround(machine *state.Machine, so state.Options) error {
 	return nil
 }
 
-// forceSole makes this member the only one of its cluster, if --force-new-cluster asks for it.
+// forceSole makes this member the only member of its cluster if --force-new-cluster is set.
 func (n *Node) forceSole(ctx context.Context) error {
 	s := &soleStart{disk: n.disk, core: n.core, peers: n.dialer()}
 	if n.pki != nil {
@@ -339,7 +344,7 @@ func (n *Node) forceSole(ctx context.Context) error {
 
 func (n *Node) refuseCopy(ctx context.Context) error { return n.addresses.checkOld(ctx) }
 
-// binder returns what opens the member's sockets.
+// binder returns the Binder that opens the member's sockets.
 func (n *Node) binder() listeners.Binder {
 	return listeners.Binder{Registry: n.access.registry, Log: n.log, Now: n.env.Now, Refused: n.refusals.add, Sockets: listenConfig(n.config)}
 }
@@ -411,22 +416,24 @@ func (n *Node) openReplica(context.Context) error {
 	return nil
 }
 
-// Ready is closed when the member has joined its cluster and serves.
+// Ready returns a channel that is closed when the member has joined its cluster and is serving.
 func (n *Node) Ready() <-chan struct{} { return n.life.ready }
 
-// Done is closed when the member has stopped; Wait returns the reason.
+// Done returns a channel that is closed when the member has stopped. Wait returns the reason.
 func (n *Node) Done() <-chan struct{} { return n.done }
 
-// Ending is closed when the member begins to stop, for any reason. Done follows, unless closing hangs on a bad disk.
+// Ending returns a channel that is closed when the member begins to stop for any reason. Done
+// follows, unless the shutdown hangs on a failing disk.
 func (n *Node) Ending() <-chan struct{} { return n.life.ctx.Done() }
 
-// Wait waits until the member has stopped. It returns nil after Stop, ErrRemoved, or the fault that stopped the member.
+// Wait blocks until the member has stopped. It returns nil after Stop, and otherwise ErrRemoved or
+// the error that stopped the member.
 func (n *Node) Wait() error {
 	<-n.done
 	return n.fault
 }
 
-// Status returns the member's status. It needs the same right as etcd's Status.
+// Status returns the member's status. It requires the same permission as etcd's Status RPC.
 func (n *Node) Status(ctx context.Context, who policy.Principal) (*Status, error) {
 	return n.overview.status(ctx, who)
 }

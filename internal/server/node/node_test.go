@@ -101,8 +101,8 @@ func TestRefusals(t *testing.T) {
 					check(t, os.RemoveAll(filepath.Join(c.DataDir, n.Name())))
 				}
 			}
-		}, "does not start afresh"},
-		"memberInfo lost": {func(t *testing.T, c *config.Config) { check(t, os.Remove(filepath.Join(c.DataDir, "pki", "member"))) }, "no file pki/member"},
+		}, "will not reinitialize"},
+		"memberInfo lost": {func(t *testing.T, c *config.Config) { check(t, os.Remove(filepath.Join(c.DataDir, "pki", "member"))) }, "without the file pki/member"},
 		"made otherwise":  {func(t *testing.T, c *config.Config) { c.Mode = config.ModeServer }, "holdfast etcd"},
 	} {
 		t.Run(name, func(t *testing.T) {
@@ -125,7 +125,7 @@ func TestForeignDirectory(t *testing.T) {
 	check(t, os.WriteFile(filepath.Join(m.config.DataDir, "member", "snap", "db"), []byte("bbolt"), 0o600))
 	m.refuses("this is not data of etcd")
 	check(t, os.RemoveAll(filepath.Join(m.config.DataDir, "member")))
-	m.refuses("no empty cluster is created")
+	m.refuses("cannot create an empty cluster")
 	m = etcdCluster(t, 1)[0]
 	check(t, os.MkdirAll(filepath.Join(m.config.DataDir, "diaries"), 0o700))
 	m.refuses("diaries")
@@ -139,7 +139,7 @@ func TestLocked(t *testing.T) {
 	m := etcdCluster(t, 1)[0]
 	m.start()
 	second := *m
-	second.refuses("another process uses the data directory")
+	second.refuses("the data directory is in use by another process")
 }
 
 func TestThreeMembers(t *testing.T) {

@@ -19,15 +19,15 @@ import (
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
-// peerSide contains the connections between this member and the others.
+// peerSide holds the listeners and servers for connections from other members.
 type peerSide struct {
 	cluster uint64
-	secured bool // the certificate of a member names it: under `holdfast server`
+	secured bool // certificates identify members; true under `holdfast server`
 	life    *lifetime
 
 	gates []*authn.Gate
 	joint *listeners.Joint
-	web   *http.Server     // answers members without a log, as etcd does; nil under `holdfast server`
+	web   *http.Server     // serves members that have no log yet, as in etcd; nil under `holdfast server`
 	rpc   *listeners.Joint // the agents' RPC, only under `holdfast server`
 	work  sync.WaitGroup
 }
@@ -68,7 +68,7 @@ func listenConfig(c *config.Config) *net.ListenConfig {
 	}}
 }
 
-// serve starts the gates. web answers members without a log; nil: nobody does.
+// serve starts the gates. If web is not nil, it serves the members that have no log yet.
 func (p *peerSide) serve(web http.Handler) {
 	if web != nil {
 		p.web = &http.Server{Handler: web, ConnContext: authn.ConnContext, ReadHeaderTimeout: 5 * time.Second, ErrorLog: listeners.Quiet(p.life.log)}
@@ -99,31 +99,33 @@ func (p *peerSide) close() error {
 	return errors.Join(errs...)
 }
 
-// identify returns the principal of a peer connection. Under `holdfast server` the certificate must contain the ids of the cluster and the member.
-// etcd's certificates contain neither, so there every peer that has passed the gate is trusted.
+// identify returns the principal of a peer connection. Under `holdfast server` the certificate must
+// contain the cluster ID and the member ID. etcd's certificates contain neither, so in that mode
+// every peer that passes the gate is trusted.
 func (p *peerSide) identify(c net.Conn, member uint64) (policy.Principal, error) {
 	live, ok := authn.Inspect(c)
 	if !ok {
-		return policy.Principal{}, errors.New("the connection did not come through a gate")
+		return policy.Principal{}, errors.New("the connection did not come from an authenticating listener")
 	}
 	cluster, named, ok := authn.PeerIdentity(c)
 	switch {
 	case ok && live.Dismissed && cluster == p.cluster && named == member:
 		return policy.Principal{}, replica.ErrRemoved
 	case ok && (cluster != p.cluster || named != member):
-		return policy.Principal{}, fmt.Errorf("its certificate names member %x of cluster %x, it says it is %x", named, cluster, member)
+		return policy.Principal{}, fmt.Errorf("the peer's certificate is for member %x of cluster %x, but the peer claims to be %x", named, cluster, member)
 	case !ok && p.secured:
-		return policy.Principal{}, errors.New("its certificate is not that of a member")
+		return policy.Principal{}, errors.New("the peer's certificate is not a member certificate")
 	case live.Principal.Kind() != policy.Member:
-		return policy.Principal{}, errors.New("it is not a peer")
+		return policy.Principal{}, errors.New("the caller is not a peer")
 	}
 	return live.Principal, nil
 }
 
-var errUnrenewed = fault.New(fault.Unavailable, "the certificate of the calling member has expired").WithHint("it renews it by itself once the cluster has a leader; if it does not, compare the members' clocks")
+var errUnrenewed = fault.New(fault.Unavailable, "the certificate of the calling member has expired").WithHint("that member renews its certificate automatically once the cluster has a leader; if it does not, compare the members' clocks")
 
-// permitCall leaves a member whose certificate has expired the calls that it needs to renew it: to find the others, to get a whole state and a
-// vote, and to open the issuer's key. It cannot ask in the name of clients.
+// permitCall restricts a member with an expired certificate to the calls that it needs for renewal:
+// finding its peers, getting a snapshot and a vote, and decrypting the issuer's key. Such a member
+// cannot forward client requests.
 func permitCall(c net.Conn, method string) error {
 	if method == methodReport || method == methodSecret || core.CatchesUp(method) || !authn.Unrenewed(c) {
 		return nil

@@ -23,7 +23,8 @@ import (
 	"holdfast.dev/holdfast/internal/server/datadir"
 )
 
-// pki is this member's part of the authority of `holdfast server`: its certificates, the TLS identities that use them, and the cluster secret.
+// pki holds this member's share of the PKI under `holdfast server`: its certificates, the TLS
+// identities that use them, and the cluster secret.
 type pki struct {
 	data      *datadir.Dir
 	log       *slog.Logger
@@ -33,14 +34,15 @@ type pki struct {
 	authority *authority.Authority // nil until the state is open
 	responder *pkiapi.API          // nil until the ports are open
 
-	rootFiles sync.Mutex // held while the key of a root moves from one file to the other
+	rootFiles sync.Mutex // held while a root key is moved between files
 
 	mu       sync.Mutex
 	ident    bootstrap.Identity
-	previous authn.Pair // of the public port: see keepPrevious
+	previous authn.Pair // for the public port; see keepPrevious
 }
 
-// openPKI loads this member's certificates and the cluster secret, and creates the identities of all listeners.
+// openPKI loads this member's certificates and the cluster secret, and creates the identities of
+// all listeners.
 func openPKI(c *config.Config, d *disk, env authn.Env) (*pki, error) {
 	p := &pki{data: d.data, log: d.env.Log, cluster: d.store.Cluster()}
 	var err error
@@ -67,10 +69,11 @@ func openPKI(c *config.Config, d *disk, env authn.Env) (*pki, error) {
 	return p, nil
 }
 
-var errOtherCluster = fault.New(fault.Conflict, "the join token is of another cluster than the data directory")
+var errOtherCluster = fault.New(fault.Conflict, "the join token and the data directory belong to different clusters")
 
-// refuseOtherCluster refuses to start an existing member with the join token of another cluster. A token of its own cluster is accepted, also
-// if it was used or deleted, because it often stays in the unit file after joining.
+// refuseOtherCluster refuses to start an existing member with the join token of another cluster. A
+// token of the member's own cluster is accepted even if it was used or deleted, because tokens are
+// often left in the unit file after joining.
 func refuseOtherCluster(c *config.Config, d *disk, env authn.Env, t *authority.Trusted) error {
 	text, err := c.JoinToken()
 	if err != nil {
@@ -78,28 +81,30 @@ func refuseOtherCluster(c *config.Config, d *disk, env authn.Env, t *authority.T
 	}
 	token, err := certs.ParseToken(text)
 	if err != nil {
-		return nil //nolint:nilerr // the same
+		return nil //nolint:nilerr // an existing member does not need the token
 	}
 	if slices.ContainsFunc(slices.Concat(t.Roots(), t.Retired), func(root *x509.Certificate) bool { return token.PinsRoot(root.Raw) }) {
 		return refuseRestored(d, env, token)
 	}
-	return errOtherCluster.WithHint("%s is a member of cluster %016x. To go on as that, start without the token; to join the token's cluster, name another, empty --data-dir, or, if nobody has used this one, start without the token and run `holdfast join --token-file FILE`", d.data.Root(), d.store.Cluster())
+	return errOtherCluster.WithHint("%s belongs to a member of cluster %016x. To stay in that cluster, start without the token. To join the token's cluster, use an empty --data-dir or, if this member is unused, start without the token and run `holdfast join --token-file FILE`", d.data.Root(), d.store.Cluster())
 }
 
-// tokenWait is how long the start of a member may take for asking where its token leads. Most often the token is one that it has used.
+// tokenWait is how long a starting member waits for a response from the endpoints in its join
+// token. It is short because the token is usually left over from the original join.
 const tokenWait = 2 * time.Second
 
-// refuseRestored refuses to start a member of a cluster that was restored from a backup since: where its token leads, the restored cluster
-// answers. With the other members of former days it would go on as the former cluster, beside the restored one.
+// refuseRestored refuses to start a member if the endpoints in its token now belong to a cluster
+// that was restored from a backup of the member's cluster. Otherwise the member and its old peers
+// would keep the previous cluster running alongside the restored cluster.
 func refuseRestored(d *disk, env authn.Env, token certs.Token) error {
 	ctx, cancel := context.WithTimeout(context.Background(), tokenWait)
 	defer cancel()
 	cluster, err := adminapi.NewClient(adminapi.ClientOptions{Endpoints: token.Endpoints, Env: env}).Cluster(ctx, token)
 	if err != nil || cluster == 0 || cluster == d.store.Cluster() {
-		return nil //nolint:nilerr // nobody answers, or an earlier version
+		return nil //nolint:nilerr // no response, or an earlier version
 	}
-	return errOtherCluster.WithHint("the cluster %016x answers there, which was restored from a backup of this one. To join it, move %s away and start again with a new token. "+
-		"To go on as a member of the former cluster %016x, start without a token", cluster, d.data.Root(), d.store.Cluster())
+	return errOtherCluster.WithHint("the token points to the cluster %016x, which was restored from a backup of this member's cluster. To join it, move %s away and restart with a new token. "+
+		"To stay in the previous cluster %016x, start without a token", cluster, d.data.Root(), d.store.Cluster())
 }
 
 // current returns the certificates that are in use.
@@ -109,7 +114,8 @@ func (p *pki) current() bootstrap.Identity {
 	return p.ident
 }
 
-// issued returns the certificates that one side uses and trusts now. A listener trusts only the issuers of its role.
+// issued returns the certificates that a side currently uses and trusts. Each listener trusts only
+// the issuers of the roles that it serves.
 func (p *pki) issued(side authn.Side) *authn.Issued {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -127,7 +133,7 @@ func (p *pki) issued(side authn.Side) *authn.Issued {
 	switch side {
 	case authn.PeerSide:
 		peer := id.Peer
-		peer.Chain = append(slices.Clone(peer.Chain), id.Links...) // for members that were off while the authority was replaced
+		peer.Chain = append(slices.Clone(peer.Chain), id.Links...) // for members that were down during a CA rotation
 		i.Server, i.Client, i.Issuers, i.Pinned, i.Retired = peer, peer, issuer(policy.RoleMember, policy.RoleAgent), p.pinned, id.Retired
 	case authn.DiscoverySide:
 		i.Issuers = issuer(policy.RoleAdmin, policy.RoleClient, policy.RoleAgent)
@@ -142,14 +148,16 @@ func (p *pki) issued(side authn.Side) *authn.Issued {
 	return i
 }
 
-// mostFormer is how many generations of the authority the public port shows, for tokens and certificates that name one of their roots.
+// mostFormer is the number of previous CA generations that the public port presents, for tokens and
+// certificates that pin an earlier root.
 const mostFormer = 3
 
-// publicChain returns the chain for those who know only the digest of a root: the present one comes last.
+// publicChain returns the chain for clients that know only the digest of a root. The current root
+// comes last.
 func publicChain(id *bootstrap.Identity) []*x509.Certificate {
 	chain := slices.Clone(id.Serve.Chain)
 	var root *x509.Certificate
-	for _, r := range slices.Concat(id.Roots(), id.Retired) { // after a long time off the certificate is of a former one, until it is renewed
+	for _, r := range slices.Concat(id.Roots(), id.Retired) { // after long downtime, the certificate chains to a previous root until renewed
 		if chain[1].CheckSignatureFrom(r) == nil {
 			root = r
 			break
@@ -160,7 +168,7 @@ func publicChain(id *bootstrap.Identity) []*x509.Certificate {
 	}
 	former := id.Retired[max(0, len(id.Retired)-2*mostFormer):]
 	if id.Other != nil && len(id.Links) > 0 {
-		if before := id.Other.Issuers[policy.RoleMember]; id.Links[len(id.Links)-1].CheckSignatureFrom(before) == nil { // not the next one
+		if before := id.Other.Issuers[policy.RoleMember]; id.Links[len(id.Links)-1].CheckSignatureFrom(before) == nil { // Other is the previous CA, not the next
 			former = append(slices.Clone(former), id.Other.Root, before)
 			former = former[max(0, len(former)-2*mostFormer):]
 		}
@@ -177,7 +185,7 @@ func (p *pki) pinned(member uint64, key [32]byte) bool {
 	return p.authority != nil && p.authority.MemberCertificates.Pinned(member, key)
 }
 
-// adopt stores what has changed, and starts using it on all listeners.
+// adopt stores id and starts using it on all listeners.
 func (p *pki) adopt(id bootstrap.Identity) error {
 	if err := id.Store(p.data); err != nil {
 		return err
@@ -196,12 +204,14 @@ func (p *pki) adopt(id bootstrap.Identity) error {
 	return errors.Join(errs...)
 }
 
-// rootKey returns the key of the cluster's root, if this member has it. That of the next root may be there before it signs.
+// rootKey returns the cluster's root key if this member has it. The key of the next root can be on
+// disk before that root becomes active.
 func (p *pki) rootKey() (pem []byte, ok bool, err error) {
 	p.rootFiles.Lock()
 	defer p.rootFiles.Unlock()
-	// Not the root that this member uses: where the row with the former one's key has just been deleted, that must not come back.
-	root, err := p.authority.ClusterIssuers.AppliedRoot(context.Background()) // it waits for nobody
+	// Use the root in the applied state, not the root that this member is using. Otherwise a just
+	// deleted row with the previous root's key could be written again.
+	root, err := p.authority.ClusterIssuers.AppliedRoot(context.Background()) // does not block
 	if err != nil {
 		return nil, false, err
 	}
@@ -220,7 +230,7 @@ func (p *pki) rootKey() (pem []byte, ok bool, err error) {
 		if !certs.Fits(key, root) {
 			continue
 		}
-		if name == bootstrap.NextRootKeyFile { // it signs now: the former one is of no more use
+		if name == bootstrap.NextRootKeyFile { // the next root is now active, so drop the previous key
 			return pem, true, errors.Join(p.data.Store(bootstrap.RootKeyFile, pem), p.data.Remove(name))
 		}
 		return pem, true, nil
@@ -228,17 +238,17 @@ func (p *pki) rootKey() (pem []byte, ok bool, err error) {
 	return nil, false, nil
 }
 
-// keepRootKey keeps the key of the next root until that signs.
+// keepRootKey stores the key of the next root until that root becomes active.
 func (p *pki) keepRootKey(pem []byte) error {
-	if _, _, err := p.rootKey(); err != nil { // the file may still have the key of the root that signs: this moves it
+	if _, _, err := p.rootKey(); err != nil { // the file may still hold the active root's key; this moves it
 		return err
 	}
 	return p.data.Store(bootstrap.NextRootKeyFile, pem)
 }
 
-// nextRootKey returns the key of the root that is staged, if this member has it.
+// nextRootKey returns the key of the staged root if this member has it.
 func (p *pki) nextRootKey() (pem []byte, ok bool, err error) {
-	root, err := p.authority.ClusterIssuers.StagedRoot(context.Background()) // it waits for nobody
+	root, err := p.authority.ClusterIssuers.StagedRoot(context.Background()) // does not block
 	if err != nil || root == nil {
 		return nil, false, err
 	}

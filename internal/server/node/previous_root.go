@@ -9,8 +9,9 @@ import (
 	"holdfast.dev/holdfast/internal/server/bootstrap"
 )
 
-// keepPrevious gives the public port a certificate below the previous root while the authority keeps
-// that root for ACME, EST and cfssl clients. The key is only in memory: each start creates a new one.
+// keepPrevious gives the public port a certificate that chains to the previous root for as long as
+// that root is retained for ACME, EST and cfssl clients. The key is kept only in memory, so each
+// start creates a new key.
 func (r *renewal) keepPrevious(ctx context.Context, now time.Time) error {
 	issuer, pair := r.authority.ClusterIssuers.PreviousIssuer(), r.pki.previousPair()
 	switch {

@@ -13,23 +13,26 @@ import (
 	"holdfast.dev/holdfast/internal/security/authn"
 )
 
-// Limits for refused handshakes in the audit record. Any client can cause refusals, and the record deletes its oldest files when it is full:
-// without limits an attacker could make it lose older events.
+// Rate limits for rejected handshakes in the audit log. Any client can cause a rejection, and a
+// full audit log deletes its oldest files, so without limits an attacker could push out older
+// events.
 const (
 	refusalBurst  = 20
-	refusalRefill = 10 * time.Second // one more event is allowed after this time
-	refusalText   = 256              // maximum bytes of each text that comes from the client
+	refusalRefill = 10 * time.Second // interval at which the budget gains one event
+	refusalText   = 256              // maximum length in bytes of each client-supplied string
 )
 
-// refusals writes refused handshakes to the audit record. Handshakes with and without a certificate have separate budgets, so that many refusals
-// without one do not hide a certificate. The next event says how many refusals were left out.
+// refusals writes rejected handshakes to the audit log. Handshakes with and without a certificate
+// have separate budgets, so that a flood of anonymous attempts cannot hide a rejected certificate.
+// Each event includes the number of rejections suppressed before it.
 type refusals struct {
 	note func(audit.Event)
 	now  func() time.Time
 
 	mu      sync.Mutex
-	budgets [2]refusalBudget // without a certificate, with one
-	// public has the budgets of the public port: one for each proven credential, and one for all others under "".
+	budgets [2]refusalBudget // without and with a certificate
+	// public holds the budgets of the public port: one for each authenticated credential, and a
+	// shared budget under "" for all other requests.
 	public map[string]*refusalBudget
 }
 
@@ -39,7 +42,8 @@ type refusalBudget struct {
 	missed int
 }
 
-// take reports whether one more event may be written, and how many were left out since the last one.
+// take reports whether another event may be written, and returns the number of events suppressed
+// since the last write.
 func (b *refusalBudget) take(now time.Time) (missed int, ok bool) {
 	if b.spent == 0 || now.Before(b.since) {
 		b.since = now
@@ -56,7 +60,7 @@ func (b *refusalBudget) take(now time.Time) (missed int, ok bool) {
 	return missed, true
 }
 
-// add records one refusal. It is called where connections are accepted, so it does not wait for the disk.
+// add records one rejection. It is called on the accept path, so it does not wait for the disk.
 func (r *refusals) add(f authn.Refusal) {
 	now := r.now()
 	kind := 0
@@ -90,7 +94,7 @@ func (r *refusals) add(f authn.Refusal) {
 // maxPublicBudgets bounds refusals.public. Further credentials share one budget.
 const maxPublicBudgets = 10_000
 
-// addPublic records the refusal of a request at the public port with note.
+// addPublic calls note to record a rejected request on the public port.
 func (r *refusals) addPublic(f authority.PublicRefusal, note func(audit.Event)) {
 	now, key := r.now(), ""
 	r.mu.Lock()
@@ -115,7 +119,8 @@ func (r *refusals) addPublic(f authority.PublicRefusal, note func(audit.Event)) 
 	}
 }
 
-// flush writes an event with the number of refusals that were left out since the last one.
+// flush writes an event for each budget with the number of rejections suppressed since its last
+// event.
 func (r *refusals) flush() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -140,5 +145,5 @@ func more(missed int) string {
 	return fmt.Sprintf(" (%d more were refused before)", missed)
 }
 
-// clip shortens a text that comes from the client.
+// clip truncates a client-supplied string.
 func clip(s string) string { return strings.ToValidUTF8(s[:min(len(s), refusalText)], "") }

@@ -22,13 +22,14 @@ import (
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
-// renewal keeps this member's certificates, its client context and the authority of `holdfast server` up to date.
+// renewal keeps this member's certificates, its client context and the CAs of `holdfast server` up
+// to date.
 type renewal struct {
 	config    *config.Config
 	env       Env
 	data      *datadir.Dir
 	member    uint64
-	left      uint64 // the cluster that this host had before; 0: none
+	left      uint64 // this host's previous cluster, or 0
 	pki       *pki
 	core      *core.Core
 	authority *authority.Authority
@@ -37,17 +38,18 @@ type renewal struct {
 	life      *lifetime
 
 	busy      atomic.Bool // a renewal is running
-	tending   atomic.Bool // the authority's regular work is running
-	listing   atomic.Bool // long revocation lists are being renewed
+	tending   atomic.Bool // CA maintenance is running
+	listing   atomic.Bool // large CRLs are being renewed
 	looked    time.Time
-	removed   int        // how many members had been removed at that time
-	behind    bool       // the authority has been replaced, and this member does not use the new one yet
-	named     bool       // the certificates were renewed for the names of this start
+	removed   int        // number of removed members at the last check
+	behind    bool       // the CA was rotated, but this member does not use the new CA yet
+	named     bool       // the certificates were renewed for the currently configured names
 	admin     authn.Pair // issued for a client context that could not be written yet
 	noContext string     // the last logged reason why there is no client context
 }
 
-// setUp creates the authority of a new cluster in the log, loads it, and writes a client context for the user who started the server.
+// setUp writes the CA of a new cluster to the Raft log, loads the CA, and writes a client context
+// for the user who started the server.
 func (r *renewal) setUp(ctx context.Context) error {
 	if err := r.establish(ctx); err != nil {
 		return err
@@ -59,17 +61,17 @@ func (r *renewal) setUp(ctx context.Context) error {
 		return err
 	}
 	if err := r.listRoot(ctx); err != nil {
-		r.env.Log.Warn("the root's revocation list could not be created; the next start tries again", "error", err)
+		r.env.Log.Warn("failed to create the root CRL; retrying at the next start", "error", err)
 	}
 	r.renewForNames(ctx)
 	r.keepContext(ctx)
 	if err := r.keepPrevious(ctx, r.env.Now()); err != nil {
-		r.env.Log.Warn("the public port has no certificate below the previous root yet; trying again", "error", err)
+		r.env.Log.Warn("failed to issue a certificate under the previous root for the public port; retrying", "error", err)
 	}
 	return nil
 }
 
-// establish writes the authority of a new cluster to the log. It does so only once.
+// establish writes the CA of a new cluster to the Raft log. Later calls do nothing.
 func (r *renewal) establish(ctx context.Context) error {
 	id := r.pki.current()
 	own, ok, err := id.LoadAuthority(r.data)
@@ -89,27 +91,28 @@ func (r *renewal) establish(ctx context.Context) error {
 	return bootstrap.ForgetAuthority(r.data)
 }
 
-// listRoot creates the root's revocation list, on the member that has the root's key.
+// listRoot creates the root CRL if this member has the root key.
 func (r *renewal) listRoot(ctx context.Context) error {
 	pem, ok, err := r.pki.rootKey()
 	if err != nil || !ok {
 		return err
 	}
 	key, err := certs.ParseKey(pem)
-	if err != nil || !certs.Fits(key, r.authority.ClusterIssuers.Root()) { // replaced this moment: follow comes here again
+	if err != nil || !certs.Fits(key, r.authority.ClusterIssuers.Root()) { // the root was just rotated; follow will call this again
 		return err
 	}
 	return r.authority.CRLs.ListRoot(ctx, key)
 }
 
-// renewAt returns when to renew a certificate: after two thirds of its life.
+// renewAt returns the renewal time of a certificate, which is two thirds into its lifetime.
 func renewAt(c *x509.Certificate) time.Time {
 	return c.NotBefore.Add(c.NotAfter.Sub(c.NotBefore) / 3 * 2)
 }
 
 const renewLook = time.Minute
 
-// tick is called every second and must not block. Slow work runs in another goroutine, only one at a time.
+// tick is called every second and must not block. Each slow task runs in its own goroutine, one
+// instance at a time.
 func (r *renewal) tick(now time.Time) {
 	select {
 	case <-r.life.ready:
@@ -121,7 +124,8 @@ func (r *renewal) tick(now time.Time) {
 	r.follow(now)
 }
 
-// follow takes over what has changed in the authority, and renews what has to be. Without a quorum that waits.
+// follow picks up changes to the CA and renews any certificates that are due. Renewal requires a
+// quorum.
 func (r *renewal) follow(now time.Time) {
 	if r.busy.Swap(true) {
 		return
@@ -132,10 +136,10 @@ func (r *renewal) follow(now time.Time) {
 		defer cancel()
 		moved, err := r.authority.ClusterIssuers.Refresh(ctx)
 		if err != nil && r.life.ctx.Err() == nil {
-			r.env.Log.Warn("the cluster's authority has been replaced, and could not be read; trying again in a second", "error", err)
+			r.env.Log.Warn("failed to load the rotated cluster CA; retrying in a second", "error", err)
 		}
 		r.behind = r.behind || moved
-		removed := r.authority.Removals.Removals() // a member that shared this host takes the context's certificate with it
+		removed := r.authority.Removals.Removals() // removing a member on this host also revokes the context's certificate
 		if !r.behind && now.Sub(r.looked) < renewLook && removed == r.removed {
 			return
 		}
@@ -156,12 +160,12 @@ func (r *renewal) follow(now time.Time) {
 			again = "a second"
 		}
 		if r.life.ctx.Err() == nil {
-			r.env.Log.Warn("certificates could not be renewed; trying again in "+again, "error", err)
+			r.env.Log.Warn("failed to renew certificates; retrying in "+again, "error", err)
 		}
 	})
 }
 
-// maintain runs the authority's regular work on the leader, one round at a time.
+// maintain runs periodic CA maintenance on the leader, one round at a time.
 func (r *renewal) maintain() {
 	if !r.replica.Status().Self || r.tending.Swap(true) {
 		return
@@ -171,12 +175,13 @@ func (r *renewal) maintain() {
 		ctx, cancel := context.WithTimeout(r.life.ctx, 30*time.Second)
 		defer cancel()
 		if err := errors.Join(r.authority.Maintain(ctx), r.authority.CertificateLog.AppendLog(ctx), r.acme.Clean(ctx)); err != nil && r.life.ctx.Err() == nil {
-			r.env.Log.Warn("the authority's regular work failed; trying again in a second", "error", err)
+			r.env.Log.Warn("CA maintenance failed; retrying in a second", "error", err)
 		}
 	})
 }
 
-// renewLongLists signs long revocation lists on the leader, so that the regular work does not wait for them.
+// renewLongLists signs large CRLs on the leader, separately from maintain so that they do not delay
+// it.
 func (r *renewal) renewLongLists() {
 	if !r.replica.Status().Self || r.listing.Swap(true) {
 		return
@@ -186,12 +191,12 @@ func (r *renewal) renewLongLists() {
 		ctx, cancel := context.WithTimeout(r.life.ctx, 10*time.Minute)
 		defer cancel()
 		if err := r.authority.CRLs.RenewLongLists(ctx); err != nil && r.life.ctx.Err() == nil {
-			r.env.Log.Warn("a long revocation list was not renewed; trying again in a second", "error", err)
+			r.env.Log.Warn("failed to renew a large CRL; retrying in a second", "error", err)
 		}
 	})
 }
 
-// adoptTrust accepts the certificates that the cluster accepts now.
+// adoptTrust updates this member's trusted certificates to match the cluster's.
 func (r *renewal) adoptTrust() error {
 	id := r.pki.current()
 	if t := r.authority.ClusterIssuers.Trusted(); !t.Equal(&id.Trusted) {
@@ -201,7 +206,8 @@ func (r *renewal) adoptTrust() error {
 	return nil
 }
 
-// renew replaces certificates that have passed two thirds of their life, and those of an authority that has been replaced.
+// renew replaces certificates that have passed two thirds of their lifetime or whose CA has been
+// rotated.
 func (r *renewal) renew(ctx context.Context, now time.Time) error {
 	if err := r.adoptTrust(); err != nil {
 		return err
@@ -222,7 +228,7 @@ func (r *renewal) renew(ctx context.Context, now time.Time) error {
 			return err
 		}
 		*c.pair = pair
-		if err := r.pki.adopt(id); err != nil { // at once: the others know this member by the key that was issued last
+		if err := r.pki.adopt(id); err != nil { // immediately, since peers pin this member's most recently issued key
 			return err
 		}
 	}
@@ -230,8 +236,9 @@ func (r *renewal) renew(ctx context.Context, now time.Time) error {
 	return r.authority.MemberCertificates.ReleasePin(ctx, id.Peer.Chain[0])
 }
 
-// renewForNames replaces certificates without the names and addresses that this member has since this start. The new certificates also
-// contain the former names, so that clients can use these until the next renewal.
+// renewForNames replaces certificates that lack any of this member's currently configured names or
+// addresses. The new certificates also contain the previous names, so clients can keep using those
+// until the next renewal.
 func (r *renewal) renewForNames(ctx context.Context) {
 	id := r.pki.current()
 	lacking := missingNames(id.Serve.Chain[0], bootstrap.Hosts(r.config))
@@ -252,13 +259,14 @@ func (r *renewal) renewForNames(ctx context.Context) {
 	}
 	if err != nil {
 		r.named = false
-		r.env.Log.Warn("this member's certificates do not have its new names yet", "names", lacking, "error", err)
+		r.env.Log.Warn("failed to add the new names to this member's certificates", "names", lacking, "error", err)
 		return
 	}
-	r.env.Log.Info("this member's certificates have its new names", "names", lacking)
+	r.env.Log.Info("added the new names to this member's certificates", "names", lacking)
 }
 
-// maxFormer limits the number of former names, because some members get a new address at each start.
+// maxFormer limits the number of previous names in a certificate, because some members get a new
+// address on every start.
 const maxFormer = 16
 
 // namesOf lists the names and addresses in a certificate.
@@ -270,7 +278,7 @@ func namesOf(c *x509.Certificate) []string {
 	return names
 }
 
-// missingNames returns those of hosts that the certificate does not contain.
+// missingNames returns the hosts that the certificate does not contain.
 func missingNames(c *x509.Certificate, hosts []string) []string {
 	have := namesOf(c)
 	return slices.DeleteFunc(slices.Clone(hosts), func(h string) bool {
@@ -281,7 +289,8 @@ func missingNames(c *x509.Certificate, hosts []string) []string {
 	})
 }
 
-// issue creates a key and issues a certificate for it, with this member's present names and the given former ones.
+// issue creates a key and issues a certificate for it that contains this member's current names and
+// the given previous names.
 func (r *renewal) issue(ctx context.Context, profile certs.Profile, former ...string) (authn.Pair, error) {
 	key, err := certs.GenerateKey(r.env.Rand)
 	if err != nil {

@@ -137,7 +137,7 @@ func TestBehindTriesEachSecond(t *testing.T) {
 	for second := range 4 { // each fails: this part of a member has no key that could be stored
 		r.follow(onemember.Now().Add(time.Duration(second) * time.Second))
 		r.life.work.Wait()
-		if n := strings.Count(log.String(), "trying again in a second"); n != second+1 {
+		if n := strings.Count(log.String(), "retrying in a second"); n != second+1 {
 			t.Fatalf("%d attempts after %d seconds:\n%s", n, second, &log)
 		}
 	}

@@ -13,31 +13,32 @@ import (
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
-// damages counts the damaged files of the data directory.
+// damages tracks the corrupt files in the data directory.
 type damages struct {
 	fs vfs.FS
 
 	mu    sync.Mutex
-	files map[string]bool // which the scrub has found
+	files map[string]bool // found by the scrub
 }
 
 func newDamages(fs vfs.FS) *damages { return &damages{fs: fs, files: map[string]bool{}} }
 
-// add adds a file that the scrub has found.
+// add records a corrupt file found by the scrub.
 func (d *damages) add(path string) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.files[path] = true
 }
 
-// set says what a whole scrub has found.
+// set replaces the tracked files with the result of a complete scrub.
 func (d *damages) set(paths map[string]bool) {
 	d.mu.Lock()
 	defer d.mu.Unlock()
 	d.files = maps.Clone(paths)
 }
 
-// count counts the damaged files. Those that are gone, with the state that they belonged to, count no more.
+// count returns the number of corrupt files. It excludes files that were deleted along with the
+// state that they belonged to.
 func (d *damages) count() int64 {
 	d.mu.Lock()
 	defer d.mu.Unlock()
@@ -48,7 +49,7 @@ func (d *damages) count() int64 {
 	return int64(len(d.files))
 }
 
-// repairs looks for damage, and has a damaged state replaced by that of another member.
+// repairs detects corruption and replaces a corrupt state with a copy from another member.
 type repairs struct {
 	disk    *disk
 	damages *damages
@@ -61,10 +62,10 @@ func (r *repairs) run() {
 	r.keeper.Run(r.life.ctx, repair.Member{Store: r.disk.store, Replica: r.replica, Fail: r.life.fail})
 }
 
-// memberRepair is what a member says of a damaged state that it replaces.
+// memberRepair is a member's report on the repair of its corrupt state.
 type memberRepair struct {
-	Since int64 `json:"since"` // seconds ago
-	Waits bool  `json:"waits"` // no other member has sent a state yet, though all that are connected were asked
+	Since int64 `json:"since"` // seconds since the repair began
+	Waits bool  `json:"waits"` // all connected members were asked, but none has sent a state yet
 }
 
 func reportRepair(s replica.Status, now time.Time) *memberRepair {

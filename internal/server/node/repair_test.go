@@ -111,7 +111,7 @@ func TestDamageFoundByScrub(t *testing.T) {
 	path := flipBit(t, hurt, ".sst")
 	hurt.start()
 	put(t, dial(t, hurt), "meanwhile", "v")
-	hurt.logs("the scrub found a damaged file")
+	hurt.logs("the scrub found a corrupt file")
 	hurt.logs("the damaged state has been replaced")
 	wantFilled(t, hurt, 300)
 	if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {

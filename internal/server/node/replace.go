@@ -13,19 +13,20 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// This file takes a member of `holdfast etcd` in anew whose disk is empty. Its host proves who it is with the certificate files for peers,
-// which are not on that disk. Under `holdfast server` a join token does the same (internal/pki/authority).
+// This file readmits a member of `holdfast etcd` that starts with an empty disk. The host proves
+// its identity with its peer certificate files, which are stored elsewhere. Under `holdfast
+// server`, a join token serves that purpose (see internal/pki/authority).
 
-// lostMembers answers members without a log: it implements peerapi.Cluster.
+// lostMembers implements peerapi.Cluster, which serves members that have no log.
 type lostMembers struct {
 	core      *core.Core
 	replica   *replica.Replica
-	stateless bool // the state could not be opened at this start
+	stateless bool // the state could not be opened at startup
 	cluster   uint64
-	origin    *peerapi.Origin // nil: this member has imported nothing
+	origin    *peerapi.Origin // nil unless this member imported etcd's data
 }
 
-// Standing describes the cluster for a member that starts.
+// Standing describes the cluster to a starting member.
 func (l lostMembers) Standing(ctx context.Context) (*peerapi.Standing, error) {
 	members, err := l.Members(ctx)
 	if err != nil {
@@ -33,7 +34,7 @@ func (l lostMembers) Standing(ctx context.Context) (*peerapi.Standing, error) {
 	}
 	s := &peerapi.Standing{Cluster: l.cluster, Members: members, Removed: l.core.RemovedMembers(), Origin: l.origin}
 	for _, p := range l.replica.Status().Peers {
-		if p.Directory != 0 || !p.HeardAt.IsZero() { // the state learns of a directory a little later
+		if p.Directory != 0 || !p.HeardAt.IsZero() { // the state records the directory slightly later
 			s.Met = append(s.Met, p.ID)
 		}
 	}
@@ -44,14 +45,15 @@ func (l lostMembers) Standing(ctx context.Context) (*peerapi.Standing, error) {
 func (l lostMembers) Members(ctx context.Context) ([]state.Member, error) {
 	members, err := l.core.Membership.Members(ctx, system, false)
 	if err == nil && l.stateless && l.core.State().Applied == 0 {
-		err = errors.New("without its state this member knows only itself")
+		err = errors.New("this member has no state, so it does not know the other members")
 	}
 	return members, err
 }
 
-// Replace takes a member in anew that the cluster has met with another data directory. The zero id: there is none.
+// Replace readmits a member that the cluster has previously seen with a different data directory.
+// It returns a zero ID if there is no such member.
 func (l lostMembers) Replace(ctx context.Context, who policy.Principal, name string, peerURLs []string) (uint64, []state.Member, error) {
-	members, err := l.core.Membership.Members(ctx, system, false) // while a cluster begins there is no quorum to ask: it waits for who asks here
+	members, err := l.core.Membership.Members(ctx, system, false) // local read: a bootstrapping cluster may need the caller for its quorum
 	if err != nil {
 		return 0, nil, err
 	}
@@ -62,7 +64,7 @@ func (l lostMembers) Replace(ctx context.Context, who policy.Principal, name str
 	known := begun || slices.ContainsFunc(l.replica.Status().Peers, func(p replica.PeerStatus) bool { return p.ID == members[i].ID && p.Directory != 0 })
 	switch {
 	case !known && members[i].Learner && l.core.Membership.TakesPlace(members[i].ID):
-		return members[i].ID, members, nil // the answer to an earlier question was lost
+		return members[i].ID, members, nil // the response to an earlier request was lost
 	case !known:
 		return 0, nil, nil
 	}
@@ -71,13 +73,14 @@ func (l lostMembers) Replace(ctx context.Context, who policy.Principal, name str
 	}
 	added, all, found, err := l.core.Membership.ReplaceMember(ctx, system, name, peerURLs)
 	if err == nil && !found {
-		err = fault.New(fault.Conflict, "the member cannot be replaced").WithHint("%s answers, or has never been ready: if it is lost, remove it with `etcdctl member remove %s`", describe(members[i]), HexID(members[i].ID))
+		err = fault.New(fault.Conflict, "the member cannot be replaced").WithHint("%s is still responding or has never been ready. If it is lost, remove it with `etcdctl member remove %s`", describe(members[i]), HexID(members[i].ID))
 	}
 	return added.ID, all, err
 }
 
-// formerEntry returns the place in members of one that starts with an empty disk, or -1. begun says that its replacement was cut off after the
-// entry had given up its addresses.
+// formerEntry returns the index in members of the member that is starting with an empty disk, or
+// -1. The begun result is true if an earlier replacement was interrupted after the entry had
+// released its addresses.
 func formerEntry(members []state.Member, name string, peerURLs []string) (i int, begun bool) {
 	if i := slices.IndexFunc(members, func(m state.Member) bool { return peerapi.SameURLs(m.PeerURLs, peerURLs) }); i >= 0 {
 		return i, false

@@ -25,16 +25,17 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Members request reports from each other, every few seconds and whenever a client requests the status, because one member does not know the
-// state of the whole cluster. Each request contains the sender's address. So a member that has moved is found by members with an old list of
-// members. The format is in docs/formats/peer-calls.md.
+// No single member knows the health of the whole cluster, so members request reports from each
+// other every few seconds and whenever a client requests the status. Each request contains the
+// sender's address, which lets members with an outdated member list find a member that has moved.
+// The format is described in docs/formats/peer-calls.md.
 
 const (
 	methodReport = "node/report"
 	reportEvery  = 5 * time.Second
-	reportPause  = 200 * time.Millisecond // shortest time between two rounds
-	reportLimit  = 2 * time.Second        // a member that takes longer counts as not answering
-	maxReport    = 256 << 10              // maximum bytes of a request and of an answer
+	reportPause  = 200 * time.Millisecond // minimum interval between rounds
+	reportLimit  = 2 * time.Second        // a member that takes longer is considered unreachable
+	maxReport    = 256 << 10              // maximum size in bytes of a request or response
 	maxAddresses = 16
 )
 
@@ -46,36 +47,36 @@ type introduction struct {
 // memberReport is a member's report about itself. New versions only add fields.
 type memberReport struct {
 	Version      string              `json:"version"`
-	Level        uint32              `json:"level"` // highest feature level that its build knows
+	Level        uint32              `json:"level"` // highest feature level that its build supports
 	Leader       string              `json:"leader"`
 	AppliedIndex uint64              `json:"appliedIndex"`
-	FreeDisk     int64               `json:"freeDisk"` // -1: unknown
+	FreeDisk     int64               `json:"freeDisk"` // -1 if unknown
 	Reserve      int64               `json:"reserve"`
 	Damage       int64               `json:"damagedFiles"`
-	Repair       *memberRepair       `json:"repair,omitempty"` // of a damaged state
+	Repair       *memberRepair       `json:"repair,omitempty"` // set while a corrupt state is being repaired
 	Certificates []StatusCertificate `json:"certificates"`
-	Silent       map[string]int64    `json:"silent"`                 // seconds since it last heard from each other member, by id
+	Silent       map[string]int64    `json:"silent"`                 // seconds since it last heard from each peer, by ID
 	Backups      *backup.Progress    `json:"backups,omitempty"`      // progress of scheduled backups; only on the leader
-	RecoveryCode bool                `json:"recoveryCode,omitempty"` // its keyring has one
-	Audit        *auditReport        `json:"audit,omitempty"`        // if it cannot send its audit record, or could not
-	Moved        map[string][]string `json:"moved,omitempty"`        // addresses that other members have sent, if they are not in the list of members
+	RecoveryCode bool                `json:"recoveryCode,omitempty"` // its keyring has a recovery code
+	Audit        *auditReport        `json:"audit,omitempty"`        // set if the audit log export has problems
+	Moved        map[string][]string `json:"moved,omitempty"`        // addresses reported by peers that differ from the member list
 	Public       []string            `json:"public,omitempty"`       // HOST:PORT of its public ports
-	Advice       []StatusNeed        `json:"advice,omitempty"`       // about files on its host
+	Advice       []StatusNeed        `json:"advice,omitempty"`       // recommendations about files on its host
 }
 
-// contact is what this member has learned from another one directly.
+// contact holds what this member has learned about a peer outside the Raft log.
 type contact struct {
 	asked   bool
-	answers bool          // it has answered the last request
-	report  *memberReport // its newest report; nil: none yet, or its release has no reports
-	urls    []string      // its addresses, from itself or from another member
-	found   string        // the address at which the Consul agent of this member has found it
-	dials   int           // how often this member has dialed it
+	answers bool          // it responded to the last request
+	report  *memberReport // latest report; nil if there is none or its release sends none
+	urls    []string      // addresses reported by the peer or by another member
+	found   string        // address discovered by this member's Consul agent
+	dials   int           // number of dial attempts
 }
 
-// contacts is what this member has learned from each other one.
+// contacts holds the contact of each peer.
 type contacts struct {
-	mu sync.Mutex // a leaf
+	mu sync.Mutex // leaf lock
 	by map[uint64]contact
 }
 
@@ -93,7 +94,7 @@ func (c *contacts) update(id uint64, f func(*contact)) {
 	c.by[id] = x
 }
 
-// answers reports whether the member with that id has answered the last request for its report.
+// answers reports whether the member with the given ID responded to the last report request.
 func (c *contacts) answers(id string) bool {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -113,10 +114,10 @@ type reports struct {
 	replica    *replica.Replica
 	roundTrips *prometheus.HistogramVec
 	life       *lifetime
-	returned   chan struct{} // a member that counts as silent has sent a request; capacity 1
+	returned   chan struct{} // signaled when an unreachable member sends a request; capacity 1
 }
 
-// keep requests reports regularly until the member stops. It calls updated after each round.
+// keep requests reports periodically until the member stops. It calls updated after each round.
 func (r *reports) keep(updated func()) {
 	paceReports(r.life.ctx, r.life.ready, r.returned, func() {
 		r.askAll(r.life.ctx)
@@ -124,9 +125,10 @@ func (r *reports) keep(updated func()) {
 	})
 }
 
-// paceReports calls round until ctx ends: every reportEvery, and sooner after a signal on returned.
-// Until a round has begun with the member ready, it pauses only for reportPause: other members may
-// have to learn this member's address, and an earlier round may have missed members that are up.
+// paceReports calls round every reportEvery, or sooner after a signal on returned, until ctx is
+// canceled. Until a round has started with the member ready, it pauses for only reportPause,
+// because peers may need to learn this member's address and an earlier round may have missed
+// running members.
 func paceReports(ctx context.Context, ready, returned <-chan struct{}, round func()) {
 	for {
 		var rest time.Duration
@@ -150,13 +152,14 @@ func paceReports(ctx context.Context, ready, returned <-chan struct{}, round fun
 	}
 }
 
-// askAll requests reports from all other members at the same time, and returns when each has answered or timed out.
+// askAll requests reports from all other members concurrently, and returns when each has responded
+// or timed out.
 func (r *reports) askAll(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, reportLimit)
 	defer cancel()
 	question, err := json.Marshal(introduction{PeerURLs: r.addresses.own()})
 	if err != nil {
-		r.life.log.Error("the request for reports cannot be encoded", "error", err)
+		r.life.log.Error("failed to encode the report request", "error", err)
 		return
 	}
 	var asking sync.WaitGroup
@@ -169,7 +172,7 @@ func (r *reports) askAll(ctx context.Context) {
 func (r *reports) ask(ctx context.Context, id uint64, question []byte) {
 	begin := time.Now()
 	answer, err := r.replica.Call(ctx, id, methodReport, question)
-	answers := err == nil || fault.From(err).Kind == fault.Unsupported // an older release without reports answers with this fault
+	answers := err == nil || fault.From(err).Kind == fault.Unsupported // older releases without reports return Unsupported
 	if answers {
 		r.roundTrips.WithLabelValues(strconv.FormatUint(id, 16)).Observe(time.Since(begin).Seconds())
 	}
@@ -177,7 +180,7 @@ func (r *reports) ask(ctx context.Context, id uint64, question []byte) {
 	if err == nil {
 		report, err = decodeReport(answer)
 		if err != nil {
-			r.life.log.Warn("a member's report cannot be read", "member", HexID(id), "error", err)
+			r.life.log.Warn("failed to decode a member's report", "member", HexID(id), "error", err)
 		}
 	}
 	r.contacts.update(id, func(x *contact) {
@@ -191,13 +194,14 @@ func (r *reports) ask(ctx context.Context, id uint64, question []byte) {
 	}
 }
 
-// learn stores the addresses that another member knows. Two members that have both moved find each other only through a third one.
+// learn stores the peer addresses that another member has reported. Two members that have both
+// moved can find each other only through a third member.
 func (r *reports) learn(moved map[string][]string) {
 	for _, p := range r.replica.Status().Peers {
 		urls := moved[HexID(p.ID)]
 		if len(urls) > 0 && len(urls) <= maxAddresses {
 			r.contacts.update(p.ID, func(x *contact) {
-				if !x.answers { // otherwise it sends its address itself
+				if !x.answers { // a reachable member reports its own address
 					x.urls = urls
 				}
 			})
@@ -205,7 +209,7 @@ func (r *reports) learn(moved map[string][]string) {
 	}
 }
 
-var errReport = errors.New("not a report of a member")
+var errReport = errors.New("invalid member report")
 
 // decodeReport decodes a member's report.
 func decodeReport(data []byte) (*memberReport, error) {
@@ -216,7 +220,8 @@ func decodeReport(data []byte) (*memberReport, error) {
 	if err := json.Unmarshal(data, r); err != nil {
 		return nil, fmt.Errorf("%w: %w", errReport, err)
 	}
-	// Status prints these texts, so they must be plain words: without TLS, any host could send a report.
+	// The status prints these strings, and without TLS any host could send a report, so only plain
+	// words are accepted.
 	if !isWord(strings.ReplaceAll(r.Version, ".", "")) {
 		return nil, errReport
 	}
@@ -229,7 +234,8 @@ func decodeReport(data []byte) (*memberReport, error) {
 	return r, nil
 }
 
-// validEndpoints keeps the first addresses that have the form HOST:PORT. Hosts get them with their certificates.
+// validEndpoints returns the valid HOST:PORT values among the first maxAddresses addresses. They
+// are passed on to hosts along with their certificates.
 func validEndpoints(addresses []string) []string {
 	return slices.DeleteFunc(addresses[:min(len(addresses), maxAddresses)], func(p string) bool {
 		host, port, err := net.SplitHostPort(p)
@@ -243,7 +249,7 @@ func isWord(s string) bool {
 	})
 }
 
-// decodeIntroduction decodes a member's addresses.
+// decodeIntroduction decodes a report request and returns the sender's addresses.
 func decodeIntroduction(data []byte) ([]string, error) {
 	var i introduction
 	if len(data) > maxReport {
@@ -260,14 +266,14 @@ func decodeIntroduction(data []byte) ([]string, error) {
 	return i.PeerURLs, nil
 }
 
-// serve answers another member's request for a report.
+// serve handles a report request from another member.
 func (r *reports) serve(ctx context.Context, from policy.Principal, question []byte) ([]byte, error) {
 	if from.Kind() != policy.Member {
 		return nil, state.ErrPermissionDenied
 	}
 	urls, err := decodeIntroduction(question)
 	if err != nil {
-		return nil, fault.New(fault.Invalid, "not a request of a member")
+		return nil, fault.New(fault.Invalid, "invalid report request")
 	}
 	r.contacts.update(replica.Caller(ctx), func(x *contact) { x.urls = urls })
 	if !r.contacts.of(replica.Caller(ctx)).answers {
@@ -279,12 +285,13 @@ func (r *reports) serve(ctx context.Context, from policy.Principal, question []b
 	return json.Marshal(r.self.report())
 }
 
-// reserveOf returns the free disk space below which a member with this configuration raises NOSPACE; negative: it never does.
+// reserveOf returns the free disk space below which a member with this configuration raises
+// NOSPACE. A negative value disables the check.
 func reserveOf(c *config.Config) int64 {
 	return core.Limits{ReserveBytes: c.Limits.ReserveBytes}.Reserve()
 }
 
-// backups returns the progress of scheduled backups that the leader has last reported; nil: there is none.
+// backups returns the progress of scheduled backups as last reported by the leader, or nil.
 func (r *reports) backups() *backup.Progress {
 	for _, p := range r.replica.Status().Peers {
 		if c := r.contacts.of(p.ID); c.answers && c.report != nil && c.report.Backups != nil {

@@ -21,33 +21,34 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// revisionGap is more revisions than any cluster can have written since its backup. The restored cluster continues this far above the backup.
+// revisionGap is added to the backup's revision in a restored cluster. It exceeds the number of
+// revisions that any cluster can have written since its backup.
 const revisionGap = 1_000_000_000
 
 // Restored describes the result of a restore.
 type Restored struct {
 	*restore.Loaded
 	Cluster, Member uint64
-	RootKey         bool   // the backup contained the key of the cluster's root, and this member has it now
-	BackedUpTo      string // place of the former cluster's scheduled backups; empty: it had no schedule
+	RootKey         bool   // the cluster's root key was restored from the backup
+	BackedUpTo      string // the previous cluster's backup destination, if it had a schedule
 
 	// Only Restore sets the fields below.
 	Carried         *restore.Carried
-	FromCRLs        int              // revocations that only RestoreOptions.CRLs had
-	ScheduleCommand string           // sets the former cluster's last schedule again; empty: it had none
-	Standbys        []string         // of the former cluster, sorted
-	Recovery        *backup.Recovery // the recovery code in force; nil: there is none
+	FromCRLs        int              // revocations found only in RestoreOptions.CRLs
+	ScheduleCommand string           // command that recreates the previous cluster's last schedule, if any
+	Standbys        []string         // the previous cluster's standbys, sorted
+	Recovery        *backup.Recovery // the current recovery code, or nil
 	WasReadOnly     bool
 }
 
-// RestoreOptions say which revocations after the restored moment a restore keeps.
+// RestoreOptions selects which revocations made after the recovery point are preserved.
 type RestoreOptions struct {
-	CRLs                 [][]byte // contents of files with CRLs, whose certificates are revoked too
-	SkipLaterRevocations bool     // leave out those in later backups
+	CRLs                 [][]byte // contents of CRL files whose entries are also revoked
+	SkipLaterRevocations bool     // ignore revocations in later backups
 }
 
-// Restore creates the first member of a new cluster from a backup, in an empty data directory.
-// o may be nil. Restore does not start the member.
+// Restore creates the first member of a new cluster from a backup, in an empty data directory. It
+// does not start the member. The options may be nil.
 func Restore(ctx context.Context, c *config.Config, env Env, from *restore.Source, o *RestoreOptions) (r *Restored, err error) {
 	n, err := openForFilling(c, env)
 	if err != nil {
@@ -76,18 +77,18 @@ func Restore(ctx context.Context, c *config.Config, env Env, from *restore.Sourc
 	return r, n.finish(origin)
 }
 
-// conversion says how a new cluster differs from the former one.
+// conversion describes how a new cluster differs from the previous cluster.
 type conversion struct {
-	gap         int64  // how far above the former revisions the new ones begin
+	gap         int64  // offset added to the previous cluster's revision
 	readOnlyFor string // if not empty, the new cluster is read-only and names this successor
-	successor   bool   // it takes over from the former one, which is no more; otherwise it may be a trial beside that
+	successor   bool   // it replaces the previous cluster; otherwise it may be a test alongside it
 }
 
-// convertState turns the state in e into that of a new cluster, and creates the files of its only member. If it was interrupted, it can be
-// called again.
+// convertState turns the state in e into the state of a new cluster, and creates the files of its
+// only member. It is safe to call again after an interruption.
 func (n *filledMember) convertState(e *storage.Engine, f *bootstrap.Member, r *Restored, how conversion) error {
 	if made := config.Mode(r.Info.Mode); made != n.disk.config.Mode {
-		return fault.New(fault.Invalid, "the backup comes from another kind of cluster").WithHint("it was made by `holdfast %s`", made)
+		return fault.New(fault.Invalid, "the backup is from a different server mode").WithHint("it was created by `holdfast %s`", made)
 	}
 	member := state.Member{ID: f.Member, Name: n.disk.config.Name, PeerURLs: n.disk.config.Advertise.Peer.Strings()}
 	if err := state.NewCluster(e, f.Cluster, member, how.gap); err != nil {
@@ -110,7 +111,8 @@ func (n *filledMember) convertState(e *storage.Engine, f *bootstrap.Member, r *R
 	return errors.Join(err, m.Close())
 }
 
-// carryOver writes the forward-only state of later backups and of CRLs into the restored state in e.
+// carryOver copies state that must never be rolled back, such as revocations, from later backups
+// and CRLs into the restored state in e.
 func (r *Restored) carryOver(e *storage.Engine, o *RestoreOptions) (err error) {
 	options, err := r.Options()
 	if err != nil {
@@ -138,7 +140,8 @@ func (r *Restored) carryOver(e *storage.Engine, o *RestoreOptions) (err error) {
 	return r.describe(restore.RowsOf(m))
 }
 
-// describe notes what the former cluster had and the new one lacks, and the recovery code in force.
+// describe records the previous cluster's standbys and backup schedule, which the new cluster
+// lacks, and the current recovery code.
 func (r *Restored) describe(rows func(storage.Span) ([]mvcc.KV, error)) error {
 	schedule, err1 := rows(storage.KeySpan(backup.ScheduleRows()[0]))
 	recovery, err2 := rows(storage.KeySpan([]byte(backup.RecoveryRow)))
@@ -154,7 +157,7 @@ func (r *Restored) describe(rows func(storage.Span) ([]mvcc.KV, error)) error {
 	r.Standbys = slices.Compact(r.Standbys)
 	if len(recovery) > 0 {
 		if err := json.Unmarshal(recovery[0].Value, &r.Recovery); err != nil {
-			return fmt.Errorf("the row %s: %w", backup.RecoveryRow, err)
+			return fmt.Errorf("decoding row %s: %w", backup.RecoveryRow, err)
 		}
 	}
 	row := r.Carried.Schedule
@@ -169,9 +172,9 @@ func (r *Restored) describe(rows func(storage.Span) ([]mvcc.KV, error)) error {
 	return errors.Join(err1, err2)
 }
 
-// firstEntry applies the first entry of the new cluster. It deletes the join tokens of the former
-// cluster and what that knew of standbys, skips CRL numbers, and deletes the backup schedule unless
-// the cluster takes over.
+// firstEntry applies the first entry of the new cluster. The entry deletes the previous cluster's
+// join tokens and standby records, and advances the CRL numbers. It also deletes the backup
+// schedule, except in a failover.
 func (n *filledMember) firstEntry(m *state.Machine, member uint64, how conversion) error {
 	gone := []storage.Span{authority.TokenSpan(), backup.StandbySpan()}
 	if !how.successor {
@@ -214,7 +217,8 @@ func (n *filledMember) firstEntry(m *state.Machine, member uint64, how conversio
 	return err
 }
 
-// createIdentity issues the certificates of a `holdfast server` member from the restored authority, and stores them with the cluster's secrets.
+// createIdentity issues the certificates of a `holdfast server` member from the restored CA, and
+// stores them along with the cluster's secrets.
 func (n *filledMember) createIdentity(m *state.Machine, f *bootstrap.Member, r *Restored) error {
 	row := func(key []byte) ([]byte, error) {
 		kvs, err := restore.RowsOf(m)(storage.KeySpan(key))
@@ -249,7 +253,7 @@ func (n *filledMember) createIdentity(m *state.Machine, f *bootstrap.Member, r *
 		}
 		key, err := backup.OpenRootKey(sealed, r.Decrypt)
 		if err != nil {
-			n.disk.env.Log.Warn("the backup has no key of the cluster's root for this recovery code; the cluster works without it until its issuers have to be renewed", "row", name, "error", err)
+			n.disk.env.Log.Warn("the backup contains no cluster root key for this recovery code; the cluster works without that key until its issuers need renewal", "row", name, "error", err)
 			continue
 		}
 		if err := n.disk.data.Store(file, key); err != nil {

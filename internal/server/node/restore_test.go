@@ -145,7 +145,7 @@ func TestBackupAndRestore(t *testing.T) {
 	fourth.config.Join = next.token()
 	fourth.start()
 	wantKey(t, fourth.client(), "k", "v")
-	if strings.Contains(next.log.String(), "audit record of this member is gone") {
+	if strings.Contains(next.log.String(), "this member's audit log is missing") {
 		t.Error("the restored member misses its audit record")
 	}
 }
@@ -395,9 +395,9 @@ func TestLeftoverMember(t *testing.T) {
 	check(t, os.RemoveAll(one.config.DataDir))
 	one.restored(restore.Options{From: file, Keys: backupfile.Keys{Code: code}})
 	one.start()
-	two.refuses("the join token is of another cluster than the data directory")
+	two.refuses("the join token and the data directory belong to different clusters")
 	two.config.Join = one.token()
-	two.refuses("the join token is of another cluster than the data directory")
+	two.refuses("the join token and the data directory belong to different clusters")
 	check(t, os.RemoveAll(two.config.DataDir))
 	two.start()
 }

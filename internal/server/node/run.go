@@ -67,7 +67,7 @@ func (n *Node) run() {
 			config: n.config, env: n.env, disk: n.disk, core: n.core, replica: n.replica, authority: n.authority,
 			binder: n.binder(), identity: n.ids.discovery, answers: n.answers, tracer: n.tracer, life: n.life, opened: &n.gossiping,
 		}
-		d.binder.Sockets = nil // socket options are for etcd's ports
+		d.binder.Sockets = nil // the socket options apply only to etcd's ports
 		n.life.work.Go(d.run)
 	}
 	go func() {
@@ -83,7 +83,7 @@ func (n *Node) run() {
 			err = cause
 		}
 		if err == nil && !n.life.isStopping() {
-			err = errors.New("the log ended by itself")
+			err = errors.New("the Raft loop exited unexpectedly")
 		}
 		n.end(err, replicaDone)
 	}()
@@ -95,7 +95,7 @@ const (
 	slowPeriod         = time.Second
 )
 
-// runClock calls the tick methods of all parts that have no clock of their own.
+// runClock calls the tick methods of the components that have no timer of their own.
 func (n *Node) runClock() {
 	tick := time.NewTicker(clockPeriod)
 	defer tick.Stop()
@@ -124,10 +124,10 @@ func (n *Node) runClock() {
 	}
 }
 
-// housekeep deletes compacted data and compares hashes, in a goroutine of its own.
+// housekeep deletes compacted data and compares hashes. It runs in its own goroutine.
 func (n *Node) housekeep() {
 	if err := n.core.Janitor.Housekeep(n.life.ctx); err != nil && n.life.ctx.Err() == nil {
-		n.log.Error("housekeeping ended", "error", err)
+		n.log.Error("housekeeping stopped", "error", err)
 	}
 }
 
@@ -155,8 +155,8 @@ func (m timedMachine) Apply(entries []replica.Entry) ([]replica.Decision, error)
 	return decisions, err
 }
 
-// becomeReady brings a started member to the point where it serves. Under `holdfast server` it also creates the authority, or has this member
-// promoted.
+// becomeReady makes a started member ready to serve. Under `holdfast server` it also creates the CA
+// or requests this member's promotion.
 func (n *Node) becomeReady() {
 	n.addresses.compare()
 	a := &arrival{
@@ -165,14 +165,14 @@ func (n *Node) becomeReady() {
 	}
 	if n.pki != nil {
 		a.prepare = func(ctx context.Context) error {
-			if err := n.secret.follow(ctx); err != nil { // before this member seals anything
+			if err := n.secret.follow(ctx); err != nil { // before this member encrypts anything
 				return err
 			}
 			if err := n.renewal.setUp(ctx); err != nil {
 				return err
 			}
 			n.pki.staple(ctx)
-			if err := n.core.ConfirmTrust(ctx); err != nil { // a member that is ready answers everybody
+			if err := n.core.ConfirmTrust(ctx); err != nil { // a ready member must be able to serve all clients
 				return err
 			}
 			return n.encryption.declare(ctx, n.core, n.disk.store.Member(), n.pki.secret)

@@ -20,7 +20,7 @@ func TestNamesForAddresses(t *testing.T) {
 	first.start()
 	first.stop()
 	first.start()
-	if strings.Contains(first.log.String(), "another address than the list") {
+	if strings.Contains(first.log.String(), "differs from its address in the member list") {
 		t.Errorf("the member takes its name for another address:\n%s", first.log)
 	}
 	cl := dial(t, first)
@@ -33,7 +33,7 @@ func TestNamesForAddresses(t *testing.T) {
 	late.config.Bootstrap.InitialCluster = strings.Split(initial, ",")[1]
 	late.refuses("cannot fetch cluster info from peer urls")
 	late.config.Bootstrap.InitialCluster = initial + ",m7=http://127.0.0.1:1"
-	late.refuses("start this one with --initial-cluster=")
+	late.refuses("start this member with --initial-cluster=")
 	late.config.Bootstrap.InitialCluster = initial
 	late.start()
 	wantKey(t, dial(t, late), "k", "v")

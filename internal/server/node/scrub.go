@@ -8,18 +8,20 @@ import (
 	"holdfast.dev/holdfast/internal/security/seal"
 )
 
-// scrubPause is the time between two scrubs.
+// scrubPause is the interval between scrubs.
 const scrubPause = time.Hour
 
-// scrub reads every sealed file regularly and slowly, to find damage before the data is needed. It logs damage, counts it in a metric, and status
-// shows it. If a file of the state is damaged, the member replaces its state by that of another member. With other damaged files it goes on,
-// because damaged data is never served: a read of it stops the member.
+// scrub periodically reads every encrypted file at a limited rate, to detect corruption before the
+// data is needed. Corruption is logged, counted in a metric and shown in the status. If a state
+// file is corrupt, the member replaces its state with a copy from another member. If any other file
+// is corrupt, the member keeps running. Corrupt data is never served, because reading it stops the
+// member.
 func (r *repairs) scrub(metrics *prometheus.Registry) {
 	gauge := prometheus.NewGaugeFunc(prometheus.GaugeOpts{
-		Name: "holdfast_damaged_files", Help: "Files of the data directory that did not verify when the scrub last read them.",
+		Name: "holdfast_damaged_files", Help: "The number of files in the data directory that failed verification in the last scrub.",
 	}, func() float64 { return float64(r.damages.count()) })
 	if err := metrics.Register(gauge); err != nil {
-		r.life.log.Warn("the scrub's metric cannot be registered", "error", err)
+		r.life.log.Warn("failed to register the scrub metric", "error", err)
 	}
 	for r.life.ctx.Err() == nil {
 		r.scrubOnce()
@@ -37,9 +39,9 @@ func (r *repairs) scrubOnce() {
 		r.damages.add(f.Path)
 		hint := scrubHint
 		if r.keeper.Scrubbed(r.disk.store, f) && len(r.replica.Status().Peers) > 0 {
-			hint = "the member takes a new state from another one by itself"
+			hint = "the member will automatically replace its state with a copy from another member"
 		}
-		r.life.log.Error("the scrub found a damaged file", "path", f.Path, "offset", f.Offset, "kind", f.Kind, "error", f.Err, "hint", hint)
+		r.life.log.Error("the scrub found a corrupt file", "path", f.Path, "offset", f.Offset, "kind", f.Kind, "error", f.Err, "hint", hint)
 	})
 	if r.life.ctx.Err() != nil {
 		return
@@ -49,8 +51,8 @@ func (r *repairs) scrubOnce() {
 		return
 	}
 	r.damages.set(found)
-	r.life.log.Debug("the scrub has read every sealed file", "damaged", len(found))
+	r.life.log.Debug("the scrub finished", "damaged", len(found))
 }
 
-const scrubHint = "the member stops when it needs the damaged data; before that, remove it from its cluster, move the data directory away and let it join as a new member; " +
-	"if it is the only member, add a second one first, or copy the data with a client"
+const scrubHint = "the member will exit when it needs the corrupt data. Before that happens, remove it from its cluster, move the data directory away and join it as a new member. " +
+	"If it is the only member, add a second member first, or copy the data with a client"

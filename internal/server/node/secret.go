@@ -25,9 +25,10 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// clusterSecret is the secret under which replicated secrets are sealed. It is replaced in three steps: each member gets the next one over its
-// connection to another member, a row names it as the one that seals, and the leader seals anew what is in the state. It is never in the log.
-// Members keep former ones, to open backups and entries of the log from before.
+// clusterSecret manages the secret that encrypts all replicated secrets. A rotation has three
+// steps: each member receives the new secret over a peer connection, a row marks that secret as
+// active, and the leader re-encrypts the secrets in the state. The cluster secret is never written
+// to the Raft log. Members keep previous secrets in order to decrypt older backups and log entries.
 type clusterSecret struct {
 	keys      *seal.Boxes
 	data      *datadir.Dir
@@ -36,15 +37,16 @@ type clusterSecret struct {
 	life      *lifetime
 	core      *core.Core
 	authority *authority.Authority
-	replica   atomic.Pointer[replica.Replica] // nil: the member is being opened
+	replica   atomic.Pointer[replica.Replica] // nil while the member is starting
 
-	storing sync.Mutex // held while the file of secrets is written: several members may call at once
+	storing sync.Mutex // serializes writes to the secrets file, since peers may call concurrently
 }
 
-// methodSecret is a call between members: both sides send the secrets that they have, and the answer ends with the one that seals there.
+// methodSecret is the peer call in which both sides send all the secrets that they have. The last
+// secret in the response is the responder's active secret.
 const methodSecret = "node/secret"
 
-// serve answers another member.
+// serve handles a methodSecret call from another member.
 func (s *clusterSecret) serve(_ context.Context, _ policy.Principal, sent []byte) ([]byte, error) {
 	if err := s.learn(sent); err != nil {
 		return nil, err
@@ -52,7 +54,7 @@ func (s *clusterSecret) serve(_ context.Context, _ policy.Principal, sent []byte
 	return s.keys.Keys(), nil
 }
 
-// learn stores secrets that are new to this member before it counts on them.
+// learn stores any new secrets on disk before it makes them available for use.
 func (s *clusterSecret) learn(sent []byte) error {
 	s.storing.Lock()
 	defer s.storing.Unlock()
@@ -70,7 +72,8 @@ func (s *clusterSecret) learn(sent []byte) error {
 	return err
 }
 
-// exchange has this member and another one know the same secrets. It returns the name of the one that seals there.
+// exchange synchronizes the secrets of this member and another member. It returns the name of the
+// other member's active secret.
 func (s *clusterSecret) exchange(ctx context.Context, member uint64) (seals string, err error) {
 	answer, err := s.replica.Load().Call(ctx, member, methodSecret, s.keys.Keys())
 	if err != nil {
@@ -83,7 +86,8 @@ func (s *clusterSecret) exchange(ctx context.Context, member uint64) (seals stri
 	return theirs.Seals(), s.learn(answer)
 }
 
-// exchangeAll exchanges secrets with every other member. It returns those that do not answer, and those that seal under another one than this.
+// exchangeAll exchanges secrets with every other member. It returns the members that are
+// unreachable and the members whose active secret differs from this member's.
 func (s *clusterSecret) exchangeAll(ctx context.Context) (away, others []string, err error) {
 	ctx, cancel := context.WithTimeout(ctx, 5*time.Second)
 	defer cancel()
@@ -110,7 +114,8 @@ func (s *clusterSecret) exchangeAll(ctx context.Context) (away, others []string,
 	return away, others, nil
 }
 
-// exchangeUnlessAway tries until a member answers or counts as silent: one that has just ended does neither for a moment.
+// exchangeUnlessAway retries until the member responds or is considered unreachable. For a short
+// time after a member exits, neither is true.
 func (s *clusterSecret) exchangeUnlessAway(ctx context.Context, m state.Member) (seals string, answers bool, err error) {
 	for m.Name != "" && !slices.ContainsFunc(s.core.Membership.Silent(), func(x state.Member) bool { return x.ID == m.ID }) {
 		if seals, err = s.exchange(ctx, m.ID); err == nil {
@@ -125,21 +130,22 @@ func (s *clusterSecret) exchangeUnlessAway(ctx context.Context, m state.Member) 
 	return "", false, nil
 }
 
-// replace makes a new cluster secret. The rest is the work of follow, on every member.
+// replace starts a rotation by creating a new cluster secret. Every member then switches to it in
+// follow.
 func (s *clusterSecret) replace(ctx context.Context, who policy.Principal) (answer adminapi.SecretRotation, err error) {
 	status, err := s.core.Status(ctx, system)
 	if err != nil {
 		return answer, err
 	}
 	if status.FeatureLevel < state.SecretLevel {
-		return answer, state.ErrFeatureLevel.WithHint("every member has to run this release, and the upgrade has to be finished: holdfast upgrade status")
+		return answer, state.ErrFeatureLevel.WithHint("upgrade every member to this release and finish the upgrade; check the progress with: holdfast upgrade status")
 	}
 	row, revision, err := s.authority.SecretRow(ctx, false)
 	if err != nil {
 		return answer, err
 	}
 	if row != nil && !row.Done {
-		return answer, authority.ErrSecretMoves.WithHint("see: holdfast rotate status")
+		return answer, authority.ErrSecretMoves.WithHint("check the progress with: holdfast rotate status")
 	}
 	next := make([]byte, bootstrap.SecretSize)
 	if _, err := io.ReadFull(s.env.Rand, next); err != nil {
@@ -152,8 +158,8 @@ func (s *clusterSecret) replace(ctx context.Context, who policy.Principal) (answ
 	if err := s.learn(next); err != nil {
 		return answer, err
 	}
-	if _, _, err := s.exchangeAll(ctx); err != nil { // a secret that no row names seals nothing
-		return answer, fmt.Errorf("nothing was replaced: %w", err)
+	if _, _, err := s.exchangeAll(ctx); err != nil { // a secret is not used until a row names it
+		return answer, fmt.Errorf("the cluster secret was not rotated: %w", err)
 	}
 	if err := s.authority.SharedSecrets.PutSecretRow(ctx, revision, authority.SecretRow{Key: name.Seals(), Since: s.env.Now().UTC(), By: who.String()}); err != nil {
 		return answer, err
@@ -164,7 +170,7 @@ func (s *clusterSecret) replace(ctx context.Context, who policy.Principal) (answ
 	return s.describe(ctx)
 }
 
-// describe tells how far the replacement is.
+// describe returns the progress of the rotation.
 func (s *clusterSecret) describe(ctx context.Context) (answer adminapi.SecretRotation, err error) {
 	row, _, err := s.authority.SecretRow(ctx, false)
 	if err != nil || row == nil {
@@ -177,9 +183,9 @@ func (s *clusterSecret) describe(ctx context.Context) (answer adminapi.SecretRot
 	return answer, nil
 }
 
-var errNoSecret = fault.New(fault.Unavailable, "the cluster secret was replaced, and no member that answers has told this one the new one yet")
+var errNoSecret = fault.New(fault.Unavailable, "the cluster secret was rotated, but no reachable member has sent the new secret to this member yet")
 
-// follow has this member seal under the secret that the state names.
+// follow switches this member to the secret that the state marks as active.
 func (s *clusterSecret) follow(ctx context.Context) error {
 	row, _, err := s.authority.SecretRow(ctx, true)
 	if err != nil || row == nil || row.Key == s.keys.Seals() {
@@ -196,15 +202,16 @@ func (s *clusterSecret) follow(ctx context.Context) error {
 	if err != nil {
 		return err
 	}
-	s.env.Log.Info("the cluster secret was replaced", "by", row.By)
-	if _, err := s.core.EncryptionInForce(); err != nil { // this start read it before it had the secret
-		s.env.Log.Warn("the encryption configuration could not be opened before; the member is started again", "error", err)
+	s.env.Log.Info("the cluster secret was rotated", "by", row.By)
+	if _, err := s.core.EncryptionInForce(); err != nil { // it was read at startup, before the secret was available
+		s.env.Log.Warn("restarting the member because the encryption configuration could not be decrypted at startup", "error", err)
 		s.life.cancel(ErrStartAgain)
 	}
 	return nil
 }
 
-// reseal has the leader seal anew what is sealed under a former secret, once every member that answers uses the new one.
+// reseal re-encrypts everything that is encrypted with a previous secret. It runs on the leader,
+// once every reachable member uses the new secret.
 func (s *clusterSecret) reseal(ctx context.Context) error {
 	row, revision, err := s.authority.SecretRow(ctx, true)
 	if err != nil || row == nil || row.Done || row.Key != s.keys.Seals() || !s.replica.Load().Status().Self {
@@ -215,17 +222,17 @@ func (s *clusterSecret) reseal(ctx context.Context) error {
 	}
 	changed, err := s.authority.SharedSecrets.Reseal(ctx, s.keys, sealedRows())
 	if err != nil || changed > 0 {
-		return err // the next pass finds nothing, or what was written meanwhile
+		return err // the next pass picks up concurrent writes
 	}
 	row.Done = true
 	if err := s.authority.SharedSecrets.PutSecretRow(ctx, revision, *row); err != nil {
 		return err
 	}
-	s.env.Log.Info("nothing is sealed under a former cluster secret any more")
+	s.env.Log.Info("finished re-encrypting data with the new cluster secret")
 	return nil
 }
 
-// sealedRows lists all rows with secrets that are sealed under the cluster secret.
+// sealedRows lists all rows that are encrypted with the cluster secret.
 func sealedRows() []authority.SealedRows {
 	rows := slices.Concat(authority.OwnSealedRows(), acme.SealedRows())
 	for key, purpose := range backup.SealedRows() {
@@ -234,7 +241,7 @@ func sealedRows() []authority.SealedRows {
 	return rows
 }
 
-// run follows each second.
+// run calls follow and reseal every second until the member stops.
 func (s *clusterSecret) run() {
 	if !s.life.awaitReady() {
 		return
@@ -258,13 +265,13 @@ func (s *clusterSecret) run() {
 			said = ""
 		} else if text := err.Error(); text != said && s.life.ctx.Err() == nil {
 			said = text
-			s.env.Log.Warn("the replacement of the cluster secret waits; trying again each second", "error", err, "hint", fault.From(err).Hint)
+			s.env.Log.Warn("the cluster secret rotation is blocked; retrying every second", "error", err, "hint", fault.From(err).Hint)
 		}
 	}
 }
 
-// unseal opens rows that Apply needs. Every member has to come to the same result, so one that was off while the secret was replaced waits for
-// another member that tells it the new one.
+// unseal decrypts rows that Apply needs. Every member must reach the same result, so a member that
+// was down during a rotation blocks until a peer sends it the new secret.
 func (s *clusterSecret) unseal(purpose, place string, sealed []byte) ([]byte, error) {
 	plain, err := s.keys.Open(purpose, place, sealed)
 	for waits := 0; err != nil; waits++ {
@@ -273,13 +280,13 @@ func (s *clusterSecret) unseal(purpose, place string, sealed []byte) ([]byte, er
 			return nil, state.ErrSecretPending
 		}
 		if s.askPeers(r) {
-			return s.keys.Open(purpose, place, sealed) // nobody knows more
+			return s.keys.Open(purpose, place, sealed) // no peer has any more secrets
 		}
 		if plain, err = s.keys.Open(purpose, place, sealed); err == nil {
 			break
 		}
 		if waits%100 == 0 {
-			s.env.Log.Warn("this member was off while the cluster secret was replaced, and waits until another one tells it", "row", place)
+			s.env.Log.Warn("this member was down during a cluster secret rotation and is waiting for a peer to send the new secret", "row", place)
 		}
 		select {
 		case <-s.life.ctx.Done():
@@ -289,7 +296,7 @@ func (s *clusterSecret) unseal(purpose, place string, sealed []byte) ([]byte, er
 	return plain, err
 }
 
-// askPeers exchanges secrets with the members that this one is connected to. It reports whether these are all.
+// askPeers exchanges secrets with each connected peer. It reports whether all peers responded.
 func (s *clusterSecret) askPeers(r *replica.Replica) (all bool) {
 	all = true
 	for _, p := range r.Status().Peers {

@@ -12,7 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// self is what a running member knows of itself.
+// self collects a running member's information about itself.
 type self struct {
 	config   *config.Config
 	env      Env
@@ -21,7 +21,7 @@ type self struct {
 	replica  *replica.Replica
 	ids      identities
 	contacts *contacts
-	backups  *backup.Service // nil: it has none
+	backups  *backup.Service // may be nil
 	record   *audit.Record
 	exports  *auditexport.Exporter
 	etcd     *etcdDir // only under `holdfast etcd`

@@ -160,7 +160,7 @@ func TestNeverInTheClear(t *testing.T) {
 	m.config.Seal.KEK = "file:" + key[0]
 	m.refuses("`holdfast server`")
 	check(t, os.Remove(filepath.Join(m.config.DataDir, "pki", "member")))
-	m.refuses("no file pki/member")
+	m.refuses("without the file pki/member")
 	check(t, os.RemoveAll(filepath.Join(m.config.DataDir, "audit"))) // as if it had crashed before it wrote who it is
 	m.refuses("`holdfast server`")
 	check(t, os.RemoveAll(filepath.Join(m.config.DataDir, "pki")))
@@ -224,7 +224,7 @@ func TestForceNewServer(t *testing.T) {
 	t.Parallel()
 	one, two := server(t, "one"), server(t, "two")
 	two.config.Bootstrap.ForceNewCluster = true
-	two.refuses("--force-new-cluster goes on with the data of a member")
+	two.refuses("--force-new-cluster requires the data of an existing member")
 	two.config.Bootstrap.ForceNewCluster = false
 	one.start()
 	put(t, one.client(), "k", "v")
@@ -233,13 +233,13 @@ func TestForceNewServer(t *testing.T) {
 	one.stop()
 	two.stop()
 	two.launch()
-	two.logs("this member is connected to no other one")
+	two.logs("this member is not connected to any peer")
 	two.stop()
 	var next *member
 	for i, sole := range []*member{one, two} {
 		sole.config.Join, sole.config.Bootstrap.ForceNewCluster = "", true
 		if i == 1 {
-			sole.refuses("another member of the cluster answers")
+			sole.refuses("another member of the cluster is running")
 			one.stop()
 			next.stop()
 		}

@@ -20,8 +20,9 @@ import (
 	"holdfast.dev/holdfast/internal/server/bootstrap"
 )
 
-// signing serves named authorities over CFSSL, each on its own URLs, because the client (a Docker swarm) accepts only a server certificate from that
-// same authority. A URL opens as soon as its authority exists.
+// signing serves named CAs over the CFSSL protocol. Each CA has its own URLs, because the client (a
+// Docker swarm) only accepts a server certificate from that same CA. A URL is opened as soon as its
+// CA exists.
 type signing struct {
 	config    *config.Config
 	env       Env
@@ -36,20 +37,21 @@ type signing struct {
 	work      sync.WaitGroup
 }
 
-// signingListener is one authority's endpoint.
+// signingListener is the endpoint of one CA.
 type signingListener struct {
 	name     string
 	urls     config.URLs
 	identity *authn.Identity // nil until it has a certificate
 	renew    time.Time
 	server   authn.Pair
-	callers  string // the CAs whose certificates come in, the authority's own first
+	callers  string // key digests of the accepted client CAs, this CA first
 	waiting  string // the last logged reason why it is not open
 	gates    []*authn.Gate
 	webs     []*http.Server
 }
 
-// signingLook is how often to check for new authorities, for certificates to renew, and for swarms that move in.
+// signingLook is how often to check for new CAs, certificates due for renewal, and migrating
+// swarms.
 const signingLook = 2 * time.Second
 
 // run keeps the endpoints open until the member stops.
@@ -75,7 +77,8 @@ func (s *signing) run() {
 	}
 }
 
-// keep opens an endpoint, renews its certificate, or lets managers in of a swarm that moves to the authority.
+// keep opens an endpoint, renews its certificate, and admits the managers of a swarm that is
+// migrating to the CA.
 func (s *signing) keep(d *signingListener) {
 	ctx, cancel := context.WithTimeout(s.life.ctx, 10*time.Second)
 	defer cancel()
@@ -85,7 +88,7 @@ func (s *signing) keep(d *signingListener) {
 	}
 	if text := err.Error(); text != d.waiting {
 		d.waiting = text
-		s.env.Log.Warn("an authority is not served over CFSSL yet", "authority", d.name, "urls", d.urls.String(), "error", err)
+		s.env.Log.Warn("cannot serve a CA over CFSSL yet", "authority", d.name, "urls", d.urls.String(), "error", err)
 	}
 }
 
@@ -100,7 +103,7 @@ func (s *signing) open(ctx context.Context, d *signingListener) error {
 	d.gates, d.waiting = gates, ""
 	h := s.admin.CFSSLHandler(d.name, authn.SubjectFromContext)
 	for _, g := range gates {
-		web := newWebServer(h, authn.PublicSide, s.config, s.env.Log) // with the limits for clients that are not authenticated yet
+		web := newWebServer(h, authn.PublicSide, s.config, s.env.Log) // use the limits for unauthenticated clients
 		d.webs = append(d.webs, web)
 		s.work.Go(func() { s.life.watchWeb(web.Serve(g.Web())) })
 		s.work.Go(func() { s.life.watchGate(g.Serve()) })
@@ -109,18 +112,19 @@ func (s *signing) open(ctx context.Context, d *signingListener) error {
 	return nil
 }
 
-// certify gets a certificate for d, unless it has one that is still good: so an endpoint whose port is in use does not request one each time.
+// certify gets a certificate for d unless its current certificate is still usable. This keeps an
+// endpoint whose port is in use from requesting a certificate on every attempt.
 func (s *signing) certify(ctx context.Context, d *signingListener) error {
 	named, roots, err := s.authority.Swarms.SwarmIssuers(ctx, d.name)
 	if err != nil {
 		if errors.Is(err, authority.ErrNoSuchAuthority) {
-			err = fmt.Errorf("%w; make it with `holdfast ca init %s`", err, d.name)
+			err = fmt.Errorf("%w; create it with `holdfast ca init %s`", err, d.name)
 		}
 		return err
 	}
 	own := named.Certificate()
 	if own == nil {
-		return fmt.Errorf("the authority waits for its certificate; see `holdfast ca accept %s`", d.name)
+		return fmt.Errorf("the CA is waiting for its certificate; install it with `holdfast ca accept %s`", d.name)
 	}
 	issuers, callers := []authn.Issuer{}, ""
 	for _, c := range append([]*x509.Certificate{own}, roots...) {
@@ -148,7 +152,8 @@ func (s *signing) certify(ctx context.Context, d *signingListener) error {
 	return err
 }
 
-// issue issues a certificate for the endpoint from its own authority, with a new key that stays in memory.
+// issue issues a certificate for the endpoint from the CA that it serves. The new key is kept only
+// in memory.
 func (s *signing) issue(ctx context.Context, d *signingListener) (pair authn.Pair, err error) {
 	key, err := certs.GenerateKey(s.env.Rand)
 	if err != nil {
@@ -162,7 +167,7 @@ func (s *signing) issue(ctx context.Context, d *signingListener) (pair authn.Pai
 	}
 	signed, err := s.authority.Signing.Enrol(ctx, system, authority.SignRequest{Authority: d.name, Profile: "server", CSR: csr, Hosts: hosts})
 	if err != nil {
-		return pair, fmt.Errorf("its endpoint needs a certificate of the profile server: %w", err)
+		return pair, fmt.Errorf("issuing the endpoint's certificate with the server profile: %w", err)
 	}
 	return authn.Pair{Chain: signed.Chain[:1], Key: key}, nil
 }
@@ -172,12 +177,12 @@ func (s *signing) close() {
 	for _, d := range s.listeners {
 		for _, g := range d.gates {
 			if err := listeners.IgnoreClosed(g.Close()); err != nil {
-				s.env.Log.Debug("closing a socket", "error", err)
+				s.env.Log.Debug("failed to close a socket", "error", err)
 			}
 		}
 		for _, w := range d.webs {
 			if err := w.Close(); err != nil {
-				s.env.Log.Debug("closing a server", "error", err)
+				s.env.Log.Debug("failed to close a server", "error", err)
 			}
 		}
 	}

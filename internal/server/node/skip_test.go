@@ -17,5 +17,5 @@ func TestSkipEntry(t *testing.T) {
 	}
 	m.config.SkipEntry = "1000000:00000000000000ff"
 	m.start()
-	m.logs("an entry of the log will be skipped")
+	m.logs("a Raft log entry will be skipped")
 }

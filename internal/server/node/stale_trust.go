@@ -8,8 +8,9 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// staleTrust has the leader confirm again and again that this member knows all revocations. When that has failed for the time of --stale-trust,
-// core refuses requests, and staleTrust ends the watches and streams that are open.
+// staleTrust periodically asks the leader to confirm that this member has applied all revocations.
+// If that fails for longer than --stale-trust, core rejects requests and staleTrust closes open
+// watches and streams.
 type staleTrust struct {
 	limit    time.Duration
 	core     *core.Core
@@ -17,16 +18,18 @@ type staleTrust struct {
 	life     *lifetime
 }
 
-// confirm runs until the member stops. One round may take long on a member that is behind, so it does not hold up cut.
+// confirm requests confirmations until the member stops. A round can be slow on a lagging member,
+// so confirm runs separately from cut.
 func (s staleTrust) confirm() {
 	s.life.every(min(slowPeriod, s.limit/5), func(ctx context.Context) {
 		if err := s.core.ConfirmTrust(ctx); err != nil {
-			s.life.log.Debug("no leader confirms that this member knows all revocations", "error", err)
+			s.life.log.Debug("failed to confirm with the leader that this member's revocations are current", "error", err)
 		}
 	})
 }
 
-// cut runs until the member stops.
+// cut closes client connections whenever the revocation data becomes stale. It runs until the
+// member stops.
 func (s staleTrust) cut() {
 	stale := true
 	s.life.every(clockPeriod, func(context.Context) {
@@ -34,18 +37,18 @@ func (s staleTrust) cut() {
 			return
 		}
 		if stale = !stale; !stale {
-			s.life.log.Info("this member knows all revocations and answers every certificate", "stale-trust", s.limit)
+			s.life.log.Info("this member's revocations are current; serving all clients", "stale-trust", s.limit)
 			return
 		}
 		n := s.registry.CutAll(func(l authn.Live) bool { return l.Side != authn.MetricsSide && s.core.CheckTrust(l.Principal) != nil })
-		s.life.log.Warn("--stale-trust is over: until this member has a leader, it answers only admins and health checks", "stale-trust", s.limit, "cut-connections", n)
+		s.life.log.Warn("--stale-trust has elapsed; serving only admins and health checks until this member has a leader", "stale-trust", s.limit, "cut-connections", n)
 	})
 }
 
-// staleTrustNeed is what the status says meanwhile.
+// staleTrustNeed returns the status entry for a member whose revocation data is stale.
 func staleTrustNeed(name string) StatusNeed {
 	return StatusNeed{
-		What:   "member " + name + " answers only admins and health checks: no leader has told it of revocations within its --stale-trust",
-		Remedy: "connect it with a majority of the members again, or start it without --stale-trust",
+		What:   "member " + name + " is serving only admins and health checks, because no leader has confirmed its revocations within --stale-trust",
+		Remedy: "reconnect it to a majority of the members, or restart it without --stale-trust",
 	}
 }

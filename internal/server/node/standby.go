@@ -23,20 +23,23 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Standby is the data directory of a standby: the state of another cluster, sealed with a key of this host, which is kept up to date with
-// that cluster's log. TakeOver turns it into the first member of a new cluster. One goroutine uses it; its notes, the checks, ServeMetrics and
-// Broken are for others too.
+// Standby manages the data directory of a standby. The directory holds a copy of another cluster's
+// state, encrypted with this host's key and kept up to date from that cluster's Raft log. TakeOver
+// turns it into the first member of a new cluster.
+//
+// A Standby must be used from one goroutine. The exceptions are ServeMetrics, Broken, the Check
+// methods and the methods that access standbyNotes.
 type Standby struct {
 	n       *filledMember
 	f       following
-	loaded  *restore.Loaded // the secrets of the state
-	engine  *storage.Engine // nil: there is no state yet
+	loaded  *restore.Loaded // secrets that decrypt the state
+	engine  *storage.Engine // nil until there is a state
 	machine *state.Machine
-	applied state.Position // the newest entry
-	taken   bool           // TakeOver may have changed the state, and has not ended
-	opened  sync.RWMutex   // held while machine changes, and by others who read from it
-	broken  chan error     // the first fault of the storage engine
-	boxes   *seal.Boxes    // the cluster secrets, for those who hold opened
+	applied state.Position // the last applied entry
+	taken   bool           // TakeOver is incomplete and may have modified the state
+	opened  sync.RWMutex   // held to replace machine, and to read it from other goroutines
+	broken  chan error     // the first storage engine error
+	boxes   *seal.Boxes    // the cluster secrets; guarded by machineMu
 
 	noting sync.Mutex
 	notes  standbyNotes
@@ -45,16 +48,17 @@ type Standby struct {
 	servesMetrics bool
 }
 
-// following is a sealed file. While it exists, the data directory belongs to a standby and not to a member.
+// following is stored in an encrypted file whose presence marks the data directory as belonging to
+// a standby rather than a member.
 type following struct {
-	Identity string             `json:"identity"` // age's secret key, for which the followed cluster encrypts
+	Identity string             `json:"identity"` // age identity that the followed cluster encrypts to
 	Signer   []byte             `json:"signer,omitempty"`
-	From     Former             `json:"from"` // where the cluster is
+	From     Former             `json:"from"` // how to reach the cluster
 	Info     backupfile.Info    `json:"info"`
 	Secrets  backupfile.Secrets `json:"secrets"`
 }
 
-// ErrIsMember means that the data directory belongs to a member, perhaps to a standby that has taken over.
+// ErrIsMember means that the data directory belongs to a member, which may be a promoted standby.
 var ErrIsMember = fault.New(fault.Conflict, "the data directory already holds a member")
 
 // ErrNoStandby means that the data directory is empty.
@@ -68,11 +72,12 @@ func (d *disk) refuseStandby() error {
 	if err != nil || !there {
 		return err
 	}
-	return errIsStandby.WithHint("to start the standby, use `holdfast follow`. To fail over to it, run `holdfast follow take-over`. " +
-		"To add this host to a cluster as a member, move the directory away and start `holdfast server --join-file TOKEN`")
+	return errIsStandby.WithHint("to start the standby, run `holdfast follow`. To fail over to it, run `holdfast follow take-over`. " +
+		"To add this host to a cluster as a member, move the directory away and run `holdfast server --join-file TOKEN`")
 }
 
-// HoldsStandby reports whether dir is the data directory of a standby, which may run.
+// HoldsStandby reports whether dir is the data directory of a standby. It works while the standby
+// is running.
 func HoldsStandby(dir string) (bool, error) {
 	_, err := os.Stat(filepath.Join(dir, datadir.SealedFiles, datadir.StandbyName))
 	if errors.Is(err, fs.ErrNotExist) {
@@ -81,9 +86,10 @@ func HoldsStandby(dir string) (bool, error) {
 	return err == nil, err
 }
 
-// OpenStandby opens the data directory of a standby, or makes it. from is the cluster to follow; nil: the one that was followed before.
+// OpenStandby opens or creates the data directory of a standby that follows the cluster from. If
+// from is nil, the standby follows the same cluster as before.
 func OpenStandby(c *config.Config, env Env, from *Former) (*Standby, error) {
-	own := *c // it becomes that of a member later
+	own := *c // later becomes the member's configuration
 	deriveServer(&own)
 	data, err := datadir.Open(&own, env.DataDir())
 	if err != nil {
@@ -91,7 +97,7 @@ func OpenStandby(c *config.Config, env Env, from *Former) (*Standby, error) {
 	}
 	s := &Standby{n: newFilledMember(&own, env, data), broken: make(chan error, 1)}
 	s.n.disk.fail = func(err error) {
-		env.Log.Error("the standby cannot go on", "error", err)
+		env.Log.Error("the standby cannot continue", "error", err)
 		select {
 		case s.broken <- err:
 		default:
@@ -111,11 +117,11 @@ func (s *Standby) open(from *Former) error {
 		return err
 	case there:
 	case !n.disk.data.Fresh():
-		return ErrIsMember.WithHint("choose an empty one: %s was not changed", n.disk.data.Root())
+		return ErrIsMember.WithHint("choose an empty directory; %s was not modified", n.disk.data.Root())
 	case from == nil:
-		return ErrNoStandby.WithHint("start one: holdfast follow --data-dir %s", n.disk.data.Root())
+		return ErrNoStandby.WithHint("start a standby with: holdfast follow --data-dir %s", n.disk.data.Root())
 	default:
-		if err := from.checkFiles(n.disk.env); err != nil { // later the standby waits for them: it can still take over
+		if err := from.checkFiles(n.disk.env); err != nil { // first start only: an existing standby can fail over without them
 			return err
 		}
 		if s.f.Identity, err = backupfile.NewIdentity(); err != nil {
@@ -138,12 +144,12 @@ func (s *Standby) open(from *Former) error {
 		return err
 	}
 	if s.f.Info.Cluster == 0 {
-		return nil // the first state was being written
+		return nil // interrupted while writing the initial state
 	}
 	return s.openState()
 }
 
-// openState opens the state that the directory holds.
+// openState opens the state in the data directory.
 func (s *Standby) openState() error {
 	s.loaded = &restore.Loaded{Secrets: s.f.Secrets}
 	o, err := s.loaded.Options()
@@ -172,10 +178,11 @@ func (s *Standby) openState() error {
 	return nil
 }
 
-// Interrupted reports whether TakeOver has to be called again before anything else. There is no way back then.
+// Interrupted reports whether an earlier TakeOver was interrupted. If so, the failover cannot be
+// undone, and TakeOver must be called again before any other operation.
 func (s *Standby) Interrupted() bool { return s.taken }
 
-// Former returns what an interrupted TakeOver was given.
+// Former returns the cluster that was passed to the interrupted TakeOver.
 func (s *Standby) Former() (*Former, error) {
 	f := new(Former)
 	if ok, err := s.n.disk.data.LoadJSON(formerName, f); err != nil || !ok {
@@ -199,24 +206,27 @@ func (s *Standby) closeState() error {
 	return err
 }
 
-// Recipient returns the public key for which the followed cluster has to encrypt.
+// Recipient returns the public key that the followed cluster must encrypt to.
 func (s *Standby) Recipient() (string, error) {
 	_, recipient, err := backupfile.IdentityKeys(s.f.Identity)
 	return recipient, err
 }
 
-// keys opens what the cluster sends. Whoever sent the first state signs everything that follows, until it names its successor.
+// keys returns the keys that decrypt and verify data from the cluster. The key that signed the
+// initial state must sign all later data, until it designates a successor key.
 func (s *Standby) keys() (backupfile.Keys, error) {
 	k, _, err := backupfile.IdentityKeys(s.f.Identity)
 	k.Signer, k.Successors = s.f.Signer, true
-	k.AnySigner = k.Signer == nil // the connection proves that it is the cluster
+	k.AnySigner = k.Signer == nil // the TLS connection authenticates the cluster
 	return k, err
 }
 
-// Name tells the followed cluster who takes over. There has to be a state.
+// Name returns the name that identifies this standby as the successor of the followed cluster. The
+// standby must have a state.
 func (s *Standby) Name() string { return ownName(s.n.disk.config, s.n.disk.store.Cluster()) }
 
-// ReadOnly reports whether the copy says that the cluster is read-only, and for which successor.
+// ReadOnly reports whether the cluster is read-only according to the copy, and returns its
+// successor.
 func (s *Standby) ReadOnly() (on bool, successor string) {
 	if s.machine == nil || s.machine.ReadOnly() == nil {
 		return false, ""
@@ -224,16 +234,16 @@ func (s *Standby) ReadOnly() (on bool, successor string) {
 	return true, s.machine.ReadOnly().Successor
 }
 
-// IsOwn reports whether a successor is the cluster that this standby becomes. Its address may have
-// changed since.
+// IsOwn reports whether successor names the cluster that this standby becomes in a failover. It
+// ignores the address, which may have changed.
 func (s *Standby) IsOwn(successor string) bool {
 	return s.n.disk.store != nil && new(Former).Successor(successor).Cluster == s.n.disk.store.Cluster()
 }
 
-// Position returns the newest entry that the standby has; zero if it has no state.
+// Position returns the standby's last applied entry, or zero if it has no state.
 func (s *Standby) Position() state.Position { return s.applied }
 
-// Followed describes the cluster as it was when it sent its whole state.
+// Followed describes the cluster at the time of its last full state transfer.
 func (s *Standby) Followed() backupfile.Info { return s.f.Info }
 
 // Revision returns the revision of the etcd space.
@@ -244,7 +254,8 @@ func (s *Standby) Revision() int64 {
 	return s.machine.Space(mvcc.SpaceEtcd).Revision()
 }
 
-// Reached returns the time of the newest entry: what was acknowledged before is here.
+// Reached returns the time of the last applied entry. The standby has every write that was
+// acknowledged before that time.
 func (s *Standby) Reached() time.Time {
 	if s.machine == nil || s.machine.Time() == 0 {
 		return time.Time{}
@@ -252,7 +263,8 @@ func (s *Standby) Reached() time.Time {
 	return time.UnixMilli(s.machine.Time()).UTC()
 }
 
-// Begin reads a whole state, which replaces the present one. If that fails, the present one stays.
+// Begin reads a full state from file and replaces the current state with it. On failure, the
+// current state is kept.
 func (s *Standby) Begin(ctx context.Context, file io.Reader, progress func(int64)) error {
 	keys, err := s.keys()
 	if err != nil {
@@ -267,7 +279,7 @@ func (s *Standby) Begin(ctx context.Context, file io.Reader, progress func(int64
 		return err
 	}
 	if mode != string(config.ModeServer) {
-		return errOnlyServer.WithHint("this one is of `holdfast %s`: `holdfast backup schedule` keeps its data elsewhere", mode)
+		return errOnlyServer.WithHint("this cluster runs `holdfast %s`: use `holdfast backup schedule` to keep a remote copy of its data", mode)
 	}
 	var loaded *restore.Loaded
 	fill := func(e *storage.Engine) (err error) {
@@ -301,13 +313,14 @@ func (s *Standby) Begin(ctx context.Context, file io.Reader, progress func(int64
 	return s.openState()
 }
 
-// errOnlyServer means that the cluster has no authority that could go on elsewhere.
-var errOnlyServer = fault.New(fault.Unsupported, "a standby can follow clusters of `holdfast server` only")
+// errOnlyServer means that the cluster has no CA for a standby to take over.
+var errOnlyServer = fault.New(fault.Unsupported, "a standby can only follow a cluster that runs `holdfast server`")
 
-// errNewerCluster means that this version does not know what the followed cluster does.
+// errNewerCluster means that this version cannot apply the followed cluster's log entries.
 var errNewerCluster = fault.New(fault.Unsupported, "the followed cluster runs a newer version")
 
-// Apply reads one file of the log and applies it. It returns the time up to which the standby has everything that was acknowledged.
+// Apply reads and applies one file of log entries. It returns the time up to which the standby has
+// all acknowledged writes.
 func (s *Standby) Apply(file io.Reader) (covered time.Time, err error) {
 	keys, err := s.keys()
 	if err != nil {
@@ -319,7 +332,7 @@ func (s *Standby) Apply(file io.Reader) (covered time.Time, err error) {
 	}
 	defer r.Close()
 	if r.Info.Kind != backupfile.KindLog || r.Info.Cluster != s.f.Info.Cluster || r.Info.From != s.applied.Index {
-		return covered, backupfile.ErrDamaged.WithHint("it is another part of the log than the next one")
+		return covered, backupfile.ErrDamaged.WithHint("the file does not contain the next part of the log")
 	}
 	var entries []state.Entry
 	for in := backupfile.NewEntries(r, r.Info.From); ; {
@@ -340,7 +353,7 @@ func (s *Standby) Apply(file io.Reader) (covered time.Time, err error) {
 	}
 	if _, err := s.machine.Apply(entries); err != nil {
 		if errors.Is(err, state.ErrDecode) || errors.Is(err, state.ErrLevelUnknown) {
-			return covered, errNewerCluster.WithHint("install the same version here, and start the standby again (%v)", err)
+			return covered, errNewerCluster.WithHint("install the same version on this host and restart the standby (%v)", err)
 		}
 		return covered, err
 	}
@@ -352,7 +365,8 @@ func (s *Standby) Apply(file io.Reader) (covered time.Time, err error) {
 	return r.Info.Time, s.sweep()
 }
 
-// learn keeps the secrets and the signer that came with a part of the log, before that is applied.
+// learn stores the secrets and the signer that arrived with a file of log entries. It must be
+// called before those entries are applied.
 func (s *Standby) learn(sent backupfile.Secrets, signer []byte) error {
 	changed, err := s.loaded.Learn(sent)
 	if err != nil || !changed && bytes.Equal(signer, s.f.Signer) {
@@ -363,11 +377,11 @@ func (s *Standby) learn(sent backupfile.Secrets, signer []byte) error {
 }
 
 const (
-	sweepFor  = 50 * time.Millisecond // how long the standby may stop following for it
-	sweepRows = 2000                  // of one step
+	sweepFor  = 50 * time.Millisecond // maximum time that a sweep pauses replication
+	sweepRows = 2000                  // rows per step
 )
 
-// sweep deletes what compactions have made unreachable. On a member core does that.
+// sweep deletes compacted data. On a member, core does this instead.
 func (s *Standby) sweep() error {
 	end := s.n.disk.env.Now().Add(sweepFor)
 	for _, id := range mvcc.Spaces() {
@@ -384,10 +398,11 @@ func (s *Standby) sweep() error {
 	return nil
 }
 
-// Broken tells of the first fault of the disk. Every other method may hang from then on.
+// Broken returns a channel that receives the first disk error. After that error, any other method
+// may hang.
 func (s *Standby) Broken() <-chan error { return s.broken }
 
-// Flush makes durable what was applied.
+// Flush syncs the applied entries to disk.
 func (s *Standby) Flush() error {
 	if s.engine == nil {
 		return nil

@@ -16,30 +16,30 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// StoppedMember is what `holdfast follow` needs to know about a member's data directory.
+// StoppedMember holds the information that `holdfast follow` needs about a member's data directory.
 type StoppedMember struct {
-	standing
+	clusterView
 	Cluster    uint64
 	WasStandby bool // `holdfast follow` created the member
 }
 
-// standing is a sealed file with the cluster as the member knew it last. The stored state cannot
-// tell that, because it is only complete with the log replayed.
-type standing struct {
+// clusterView is the member's last known view of its cluster, stored in an encrypted file. The
+// stored state cannot provide this, because it is incomplete until the log is replayed.
+type clusterView struct {
 	Members   []string `json:"members,omitempty"`   // client URLs, if there is more than one member
 	Successor string   `json:"successor,omitempty"` // the cluster that has taken over
 }
 
 const standingName = "standing"
 
-// keepStanding keeps the file up to date until the member stops.
+// keepStanding keeps the stored clusterView up to date until the member stops.
 func (c succession) keepStanding(life *lifetime) {
 	if !life.awaitReady() {
 		return
 	}
-	var stored standing
+	var stored clusterView
 	if _, err := c.disk.data.LoadJSON(standingName, &stored); err != nil {
-		life.log.Warn("cannot read the member's notes for `holdfast follow`", "error", err)
+		life.log.Warn("failed to read the cluster information stored for `holdfast follow`", "error", err)
 	}
 	keep := func(ctx context.Context) {
 		members, err := c.core.Membership.Members(ctx, system, false)
@@ -47,7 +47,7 @@ func (c succession) keepStanding(life *lifetime) {
 		if err != nil || serr != nil {
 			return
 		}
-		var now standing
+		var now clusterView
 		for _, m := range members {
 			if len(members) > 1 {
 				now.Members = append(now.Members, m.ClientURLs...)
@@ -60,7 +60,7 @@ func (c succession) keepStanding(life *lifetime) {
 			return
 		}
 		if err := c.disk.data.StoreJSON(standingName, now); err != nil {
-			life.log.Warn("cannot store the member's notes for `holdfast follow`", "error", err)
+			life.log.Warn("failed to store the cluster information for `holdfast follow`", "error", err)
 		}
 		stored = now
 	}
@@ -82,7 +82,7 @@ func InspectMember(c *config.Config, env Env) (m *StoppedMember, err error) {
 		return nil, err
 	}
 	m = &StoppedMember{Cluster: d.info.Cluster}
-	if _, err := data.LoadJSON(standingName, &m.standing); err != nil {
+	if _, err := data.LoadJSON(standingName, &m.clusterView); err != nil {
 		return nil, err
 	}
 	m.WasStandby, err = d.wasStandby()
@@ -90,7 +90,8 @@ func InspectMember(c *config.Config, env Env) (m *StoppedMember, err error) {
 }
 
 // wasStandby reports whether `holdfast follow` created the member. Earlier releases recorded that
-// only in the first audit event. If that event is gone, the member keeps starting as it did then.
+// only in the first audit event. If that event has been deleted, wasStandby returns true so that
+// the member still starts as it did under those releases.
 func (d *disk) wasStandby() (bool, error) {
 	if there, err := d.data.LoadJSON(lineageName, new(lineage)); err != nil || there || !d.data.HasAuditRecord() {
 		return there, err
@@ -106,8 +107,8 @@ func (d *disk) wasStandby() (bool, error) {
 	return first.Action == actionTakeOver || first.Seq > 1, nil
 }
 
-// MarkJoining notes in an empty data directory that `holdfast follow` creates the member that is
-// about to join there. left is as in Former.
+// MarkJoining records in an empty data directory that the member about to join is being created by
+// `holdfast follow`. See RemoteCluster.Left for the meaning of left.
 func MarkJoining(c *config.Config, env Env, left uint64) error {
 	data, err := datadir.Open(c, env.DataDir())
 	if err != nil {
@@ -116,18 +117,18 @@ func MarkJoining(c *config.Config, env Env, left uint64) error {
 	return errors.Join(data.Reserve(), data.StoreJSON(lineageName, lineage{Left: left}), data.Close())
 }
 
-// left returns the cluster that this host belonged to before, whose client context is obsolete.
+// left returns the ID of this host's previous cluster, whose client context is obsolete.
 func (d *disk) left() uint64 {
 	var l lineage
 	if _, err := d.data.LoadJSON(lineageName, &l); err != nil {
-		d.env.Log.Warn("cannot read which cluster this host belonged to before", "error", err)
+		d.env.Log.Warn("failed to read the ID of this host's previous cluster", "error", err)
 	}
 	return cmp.Or(d.info.Left, l.Left)
 }
 
-// CheckWritable waits until the member serves, and has it commit a write. Alarms and the read-only
-// state refuse the write as they refuse a client's, but its condition is false, so it changes no key
-// and no revision.
+// CheckWritable waits until the member is serving and then commits a test write. Alarms and
+// read-only mode reject that write just as they reject a client's. Its condition is always false,
+// so it changes neither a key nor the revision.
 func (n *Node) CheckWritable(ctx context.Context) error {
 	l := n.config.Listen
 	discovers := len(l.Consul) > 0 || l.DNS != "" || l.Gossip != ""

@@ -20,8 +20,9 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// ServeMetrics serves h on the member's metrics ports until ctx ends. An https port behaves as a
-// member's does, with the issuers and revocations in the copy, so it needs a copy first.
+// ServeMetrics serves h on the member's metrics ports until ctx is canceled. An HTTPS port behaves
+// as it does on a member. It uses the issuers and revocations in the copy, so the standby must have
+// a copy first.
 func (s *Standby) ServeMetrics(ctx context.Context, h http.Handler) (err error) {
 	c, env := s.n.disk.config, s.n.disk.env
 	registry := authn.NewRegistry()
@@ -93,7 +94,7 @@ func (s *Standby) revoked(cert policy.Certificate) (bool, error) {
 	return s.machine.Revoked(cert)
 }
 
-// row reads a row of SpaceCA. The caller holds s.opened.
+// row reads a row of SpaceCA. The caller must hold s.machineMu.
 func (s *Standby) row(key []byte) ([]byte, error) {
 	kvs, err := restore.RowsOf(s.machine)(storage.KeySpan(key))
 	if err != nil || len(kvs) == 0 {
@@ -102,8 +103,8 @@ func (s *Standby) row(key []byte) ([]byte, error) {
 	return kvs[0].Value, nil
 }
 
-// serverIdentity issues a server certificate from the copy's CA, as a take-over does. It returns
-// current if that is neither due for renewal nor outdated by a rotation.
+// serverIdentity issues a server certificate from the CA in the copy, as a failover does. It
+// returns current unless that certificate is due for renewal or the CA has been rotated.
 func (s *Standby) serverIdentity(current *authn.Issued) (*authn.Issued, error) {
 	s.opened.RLock()
 	defer s.opened.RUnlock()

@@ -11,15 +11,15 @@ import (
 
 const notesName = "notes"
 
-// standbyNotes is a sealed file with what a standby remembers besides its copy.
+// standbyNotes is the metadata that a standby stores in an encrypted file next to its copy.
 type standbyNotes struct {
-	From     Former `json:"from"`               // its endpoints and files are those of following.From
+	From     Former `json:"from"`               // endpoints and files are taken from following.From
 	Config   []byte `json:"config,omitempty"`   // YAML, as of the last start
 	Diverged string `json:"diverged,omitempty"` // why the standby has stopped following
-	Asked    bool   `json:"asked,omitempty"`    // a take-over has asked a writable cluster to become read-only
+	Asked    bool   `json:"asked,omitempty"`    // a failover has asked a writable cluster to become read-only
 }
 
-// note changes the notes durably.
+// note applies change to the metadata and syncs it to disk.
 func (s *Standby) note(change func(*standbyNotes)) error {
 	s.noting.Lock()
 	defer s.noting.Unlock()
@@ -33,7 +33,7 @@ func (s *Standby) noted() standbyNotes {
 	return s.notes
 }
 
-// openNotes loads the notes. given is the cluster that this start names, if any.
+// openNotes loads the metadata. The given argument is the cluster specified at this start, if any.
 func (s *Standby) openNotes(given *Former) error {
 	there, err := s.n.disk.data.LoadJSON(notesName, &s.notes)
 	if err != nil {
@@ -51,32 +51,33 @@ func (s *Standby) openNotes(given *Former) error {
 	return s.note(func(*standbyNotes) {})
 }
 
-// From returns how the followed cluster is reached.
+// From returns the connection details of the followed cluster.
 func (s *Standby) From() Former { return s.noted().From }
 
-// KeepMembers remembers the client URLs of the followed cluster's members.
+// KeepMembers stores the client URLs of the followed cluster's members.
 func (s *Standby) KeepMembers(urls []string) error {
 	return s.note(func(n *standbyNotes) { n.From.Members = urls })
 }
 
-// Diverged returns why the standby has stopped following for good; empty if it has not.
+// Diverged returns the reason why the standby has permanently stopped following, or "" if it has
+// not.
 func (s *Standby) Diverged() string { return s.noted().Diverged }
 
-// Diverge records that the copy must not be continued or replaced.
+// Diverge records that the copy must no longer be updated or replaced.
 func (s *Standby) Diverge(reason string) error {
 	return s.note(func(n *standbyNotes) { n.Diverged = reason })
 }
 
-// Asked reports whether a take-over may have made the cluster read-only, which the standby has to
-// undo unless it takes over.
+// Asked reports whether a failover attempt may have made the cluster read-only. The standby must
+// undo that unless the failover completes.
 func (s *Standby) Asked() bool { return s.noted().Asked }
 
-// SetAsked records what Asked reports.
+// SetAsked stores the value that ReadOnlyRequested returns.
 func (s *Standby) SetAsked(asked bool) error {
 	return s.note(func(n *standbyNotes) { n.Asked = asked })
 }
 
-// KeepConfig remembers the member's configuration, for a take-over while the standby is stopped.
+// KeepConfig stores the member's configuration, for use in a failover while the standby is stopped.
 func (s *Standby) KeepConfig(c *config.Config) error {
 	text, err := c.YAML()
 	if err != nil {
@@ -85,8 +86,8 @@ func (s *Standby) KeepConfig(c *config.Config) error {
 	return s.note(func(n *standbyNotes) { n.Config = text })
 }
 
-// UseKeptConfig replaces c with the configuration that KeepConfig stored, if there is one. The
-// data directory and its key stay.
+// UseKeptConfig replaces c with the configuration that KeepConfig stored, if any. The data
+// directory and key settings are preserved.
 func (s *Standby) UseKeptConfig(c *config.Config) error {
 	text := s.noted().Config
 	if text == nil {
@@ -94,7 +95,7 @@ func (s *Standby) UseKeptConfig(c *config.Config) error {
 	}
 	kept := config.Server()
 	if err := kept.Read(text); err != nil {
-		return fmt.Errorf("the configuration of the standby's last start: %w", err)
+		return fmt.Errorf("reading the configuration from the standby's last start: %w", err)
 	}
 	kept.DataDir, kept.Seal.KEK = c.DataDir, c.Seal.KEK
 	*c, *s.n.disk.config = *kept, *kept
@@ -102,7 +103,7 @@ func (s *Standby) UseKeptConfig(c *config.Config) error {
 	return nil
 }
 
-// Outline returns a text that changes when the copy's members or issuers change.
+// Outline returns a string that changes whenever the members or issuers in the copy change.
 func (s *Standby) Outline() (string, error) {
 	s.opened.RLock()
 	defer s.opened.RUnlock()

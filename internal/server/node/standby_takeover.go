@@ -22,7 +22,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// The first events of an audit log.
+// Actions of the first event in the audit log of a former standby.
 const (
 	actionTakeOver = "take over"
 	actionSalvage  = "salvage"
@@ -33,8 +33,8 @@ var (
 	errOverQuota = fault.New(fault.Exhausted, "the data exceeds the member's quota")
 )
 
-// CheckStart returns an error if the member that the standby would become could not start or
-// would refuse writes. It changes nothing.
+// CheckStart returns an error if the standby, once promoted to a member, would fail to start or
+// would reject writes. It has no side effects.
 func (s *Standby) CheckStart(ctx context.Context) error {
 	d := s.n.disk
 	if err := s.checkPorts(ctx); err != nil {
@@ -55,10 +55,10 @@ func (s *Standby) CheckStart(ctx context.Context) error {
 		}
 	}
 	if free, err := d.free(); err == nil && free < reserveOf(d.config) {
-		return errDiskFull.WithHint("%d bytes are free, and a member refuses writes below %d: make room", free, reserveOf(d.config))
+		return errDiskFull.WithHint("%d bytes are free, but a member needs %d to accept writes: free up disk space", free, reserveOf(d.config))
 	}
 	if quota := (core.Limits{QuotaBytes: d.config.Limits.QuotaBytes}).Quota(); quota >= 0 && s.size() >= quota {
-		return errOverQuota.WithHint("the copy has %d bytes: raise limits.quota-bytes in the standby's configuration", s.size())
+		return errOverQuota.WithHint("the copy uses %d bytes: raise limits.quota-bytes in the standby's configuration", s.size())
 	}
 	if _, err := s.serverIdentity(nil); err != nil && !errors.Is(err, ErrNothingToTake) {
 		return fmt.Errorf("cannot issue the member's certificate: %w", err)
@@ -66,7 +66,7 @@ func (s *Standby) CheckStart(ctx context.Context) error {
 	return nil
 }
 
-// size returns the bytes of the copy that count against the quota.
+// size returns the number of bytes in the copy that count against the quota.
 func (s *Standby) size() int64 {
 	s.opened.RLock()
 	defer s.opened.RUnlock()
@@ -76,7 +76,7 @@ func (s *Standby) size() int64 {
 	return s.machine.Space(mvcc.SpaceEtcd).Bytes()
 }
 
-// checkPorts opens and closes every port of the member.
+// checkPorts verifies that all of the member's ports can be opened.
 func (s *Standby) checkPorts(ctx context.Context) error {
 	s.ports.Lock()
 	defer s.ports.Unlock()
@@ -111,18 +111,22 @@ func (s *Standby) checkPorts(ctx context.Context) error {
 	return nil
 }
 
-// Salvage makes the directory that of the only member of a separate, read-only cluster. The
-// followed cluster is not touched.
+// Salvage converts the standby into the only member of a separate, read-only cluster. It does not
+// affect the followed cluster.
 func (s *Standby) Salvage() (*Restored, error) {
 	return s.convert(conversion{readOnlyFor: successorName(s.f.From.Endpoints[0], s.f.Info.Cluster)}, nil, nil)
 }
 
-// ErrNothingToTake means that a standby has not received a whole state yet.
-var ErrNothingToTake = fault.New(fault.Conflict, "the standby has not received the whole state of the cluster yet")
+// ErrNothingToTake means that a standby has not received a full state yet.
+var ErrNothingToTake = fault.New(fault.Conflict, "the standby has not received a full copy of the cluster's state yet")
 
-// TakeOver makes the directory that of the first member of a new cluster, which `holdfast server` starts. former is kept until the former
-// cluster is known to be read-only. Nil says that it is and that the standby has everything: then revisions simply go on. With the recovery
-// code of the cluster's backups the new member also gets the key of the cluster's root. If TakeOver is interrupted, it has to be called again.
+// TakeOver converts the standby into the first member of a new cluster, which `holdfast server` can
+// then start. If TakeOver is interrupted, it must be called again.
+//
+// The previous cluster, former, is remembered until it is known to be read-only. A nil former means
+// that it is already read-only and that the standby has all its writes, so revisions continue
+// without a gap. If code is the cluster's backup recovery code, the new member also gets the
+// cluster's root key.
 func (s *Standby) TakeOver(former *Former, code *seal.Secret) (*Restored, error) {
 	if err := s.n.disk.data.StoreJSON(lineageName, lineage{Former: s.f.Info.Cluster, Left: s.From().Left}); err != nil {
 		return nil, err
@@ -180,13 +184,13 @@ func (s *Standby) convert(how conversion, former *Former, code *seal.Secret) (*R
 	return r, n.disk.data.Remove(notesName)
 }
 
-// CheckCode reports whether TakeOver would accept a recovery code.
+// CheckCode returns an error if TakeOver would reject the recovery code.
 func (s *Standby) CheckCode(code *seal.Secret) error {
 	_, err := s.rootOpener(code)
 	return err
 }
 
-// rootOpener returns what opens the key of the cluster's root, which is encrypted for the holder of the recovery code.
+// rootOpener returns a function that decrypts the cluster's root key with the recovery code.
 func (s *Standby) rootOpener(code *seal.Secret) (func([]byte) ([]byte, error), error) {
 	if code == nil {
 		return func([]byte) ([]byte, error) { return nil, backupfile.ErrWrongCode }, nil
@@ -206,4 +210,4 @@ func (s *Standby) rootOpener(code *seal.Secret) (func([]byte) ([]byte, error), e
 	return backup.RootOpener(kvs[0].Value, *code)
 }
 
-var errNoCode = fault.New(fault.NotFound, "the cluster has no recovery code for its backups").WithHint("take over without one")
+var errNoCode = fault.New(fault.NotFound, "the cluster has no backup recovery code").WithHint("fail over without a recovery code")

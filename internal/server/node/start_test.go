@@ -41,7 +41,7 @@ func TestFailbackJoinsOrNothing(t *testing.T) {
 	t.Parallel()
 	one, two := server(t, "one"), server(t, "two")
 	check(t, node.MarkJoining(two.config, two.env(), 1))
-	two.refuses("no empty cluster is created")
+	two.refuses("cannot create an empty cluster")
 	one.start()
 	two.config.Join = one.token()
 	two.start()
@@ -56,7 +56,7 @@ func TestJoinPortTaken(t *testing.T) {
 	for _, urls := range []config.URLs{two.config.Listen.Peer, two.config.Listen.Client, two.config.Listen.Public} {
 		l, err := net.Listen("tcp", urls[0].Host)
 		check(t, err)
-		two.refuses("another program uses that port")
+		two.refuses("another process is using that port")
 		check(t, l.Close())
 	}
 	list, err := one.client().MemberList(timeout(t))
@@ -84,7 +84,7 @@ func TestTokenOfMember(t *testing.T) {
 	one.start()
 	one.stop()
 	check(t, os.WriteFile(file, []byte(foreign), 0o600))
-	one.refuses("the join token is of another cluster")
+	one.refuses("the join token and the data directory belong to different clusters")
 	one.config.JoinFile, one.config.Join = "", foreign
 	one.refuses("empty --data-dir")
 }
@@ -134,7 +134,7 @@ func TestAdminWithoutHome(t *testing.T) {
 	check(t, os.WriteFile(m.user, nil, 0o600))
 	check(t, os.WriteFile(m.config.DataDir+".config", nil, 0o600))
 	m.start()
-	m.logs("nobody can administer this cluster from here")
+	m.logs("the cluster cannot be administered from this host")
 	if n := m.node.RowsForTest(timeout(t), "issued/"); n != 2 {
 		t.Errorf("%d certificates were issued, want the member's own two", n)
 	}

@@ -16,7 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// Status is the answer to a status request. The field names of its JSON form are stable.
+// Status is the response to a status request. Its JSON field names are stable.
 type Status struct {
 	Mode         string               `json:"mode"`
 	Name         string               `json:"name"`
@@ -39,44 +39,45 @@ type Status struct {
 	Certificates []StatusCertificate  `json:"certificates"`
 	Connections  int                  `json:"connections"`
 	Weakenings   []string             `json:"weakenings"`
-	Damage       int64                `json:"damagedFiles"` // found by the scrub and not replaced since
+	Damage       int64                `json:"damagedFiles"` // corrupt files found by the scrub and not yet replaced
 	Encryption   *StatusEncryption    `json:"encryption,omitempty"`
 	Backups      *backup.Status       `json:"backups,omitempty"`
-	Audit        []auditexport.Status `json:"audit,omitempty"` // where this member sends its audit record
+	Audit        []auditexport.Status `json:"audit,omitempty"` // this member's audit log export targets
 	ReadOnly     *StatusReadOnly      `json:"readOnly,omitempty"`
 	TookOverFrom []string             `json:"tookOverFrom,omitempty"` // cluster IDs, oldest first
 	// ReplacedMemberOf is the cluster that this host was a member of before `follow --replace`.
 	ReplacedMemberOf string                `json:"replacedMemberOf,omitempty"`
 	Standbys         []backup.Standby      `json:"standbys,omitempty"`
-	Upgrade          *adminapi.UpgradeInfo `json:"upgrade,omitempty"` // while members of two versions can be in the cluster
-	// Number of commands that all members have refused because they trigger a defect of the release, and the newest entry of the log with
-	// one, as INDEX:HASH.
+	Upgrade          *adminapi.UpgradeInfo `json:"upgrade,omitempty"` // set while the cluster may have mixed versions
+	// Refused is the number of commands that all members rejected because they trigger a bug in
+	// this release. RefusedEntry is the latest log entry with such a command, as INDEX:HASH.
 	Refused      uint64 `json:"refusedCommands"`
 	RefusedEntry string `json:"refusedEntry,omitempty"`
 
-	Needs        []StatusNeed  `json:"needs"`  // problems that an operator has to solve; empty: none
-	Advice       []StatusNeed  `json:"advice"` // useful steps that are not urgent
+	Needs        []StatusNeed  `json:"needs"`  // problems that an operator has to solve
+	Advice       []StatusNeed  `json:"advice"` // recommendations that are not urgent
 	Quorum       StatusQuorum  `json:"quorum"`
 	AlarmDetails []StatusAlarm `json:"alarmDetails"`
-	CutOff       bool          `json:"cutOff"` // this member is not connected to any other one: its status may be old
+	CutOff       bool          `json:"cutOff"` // this member cannot reach any peer, so its status may be stale
 
-	largest     int64 // the largest part of the quota that one request can use
-	provenPeers bool  // under `holdfast etcd`: members show each other certificates of a CA
+	largest     int64 // maximum quota that one request can use
+	provenPeers bool  // under `holdfast etcd`: peers authenticate with CA-signed certificates
 }
 
-// StatusNeed is one problem that an operator has to solve, and what to do.
+// StatusNeed describes a problem or recommendation, together with its remedy.
 type StatusNeed struct {
-	Reason string `json:"reason,omitempty"` // does not change, unlike the text; empty: advice
+	Reason string `json:"reason,omitempty"` // stable identifier; empty for recommendations
 	What   string `json:"what"`
 	Remedy string `json:"remedy"`
 }
 
-// StatusQuorum says how many members may still fail. Voters is 0 if the answer comes from an earlier release.
+// StatusQuorum describes how many more member failures the cluster tolerates. Voters is 0 in
+// responses from earlier releases.
 type StatusQuorum struct {
 	Voters  int    `json:"voters"`
-	Answer  int    `json:"answering"` // of the voters
+	Answer  int    `json:"answering"` // reachable voters
 	Needed  int    `json:"needed"`
-	CanLose int    `json:"canLose"` // how many more voters may fail before writes stop; -1: there is no quorum
+	CanLose int    `json:"canLose"` // voter failures tolerated before writes stop; -1 without a quorum
 	Text    string `json:"text"`
 }
 
@@ -97,11 +98,11 @@ type StatusMember struct {
 	Learner    bool     `json:"learner"`
 	Leader     bool     `json:"leader"`
 
-	Answers      bool       `json:"answers"`             // it answers the member that sends this status
-	LastHeard    *time.Time `json:"lastHeard,omitempty"` // if it does not answer: when any member last heard from it; absent: unknown
+	Answers      bool       `json:"answers"`             // reachable from the reporting member
+	LastHeard    *time.Time `json:"lastHeard,omitempty"` // if unreachable, when any member last heard from it; nil if unknown
 	Version      string     `json:"version,omitempty"`
 	AppliedIndex uint64     `json:"appliedIndex,omitempty"`
-	Repairs      bool       `json:"repairs,omitempty"` // its state is damaged, and it takes that of another member
+	Repairs      bool       `json:"repairs,omitempty"` // replacing its corrupt state with a copy from another member
 }
 
 // StatusCertificate is one of this member's certificates.
@@ -114,19 +115,19 @@ type StatusCertificate struct {
 	RenewsItself bool      `json:"renewsItself"`
 }
 
-// overview answers status requests. It changes nothing.
+// overview serves status requests. It never modifies the cluster.
 type overview struct {
 	*self
 	core       *core.Core
 	registry   *authn.Registry
 	reports    *reports
-	authority  *authority.Authority // nil: a Consul agent runs the member
-	encryption string               // file with the encryption configuration of this member
+	authority  *authority.Authority // nil if a Consul agent runs the member
+	encryption string               // this member's encryption configuration file
 	weaknesses func() []string
-	defects    uint64 // number of commands refused because of a defect before this start
+	defects    uint64 // commands rejected because of a bug before this start
 }
 
-// status returns the member's status. It needs the same right as etcd's Status.
+// status returns the member's status. It requires the same permission as etcd's Status RPC.
 func (o *overview) status(ctx context.Context, who policy.Principal) (*Status, error) {
 	cs, err := o.core.Status(ctx, who)
 	if err != nil {
@@ -136,7 +137,7 @@ func (o *overview) status(ctx context.Context, who policy.Principal) (*Status, e
 	return o.describe(ctx, cs)
 }
 
-// describe returns the member's status by the reports that it has.
+// describe builds the member's status from the reports that it already has.
 func (o *overview) describe(ctx context.Context, cs core.Status) (*Status, error) {
 	members, err := o.core.Membership.Members(ctx, system, false)
 	if err != nil {
@@ -176,8 +177,8 @@ func (o *overview) describe(ctx context.Context, cs core.Status) (*Status, error
 	if s.Refused > o.defects {
 		s.Needs = append(s.Needs, StatusNeed{
 			Reason: needCommand,
-			What:   fmt.Sprintf("%d commands were refused since %s was started, because deciding them meets a defect of this release; the newest is in entry %s", s.Refused-o.defects, s.nameOf(s.Member), s.RefusedEntry),
-			Remedy: "nothing is lost but what they would have done: report the entry, and install a newer release (`holdfast debug raft-log` shows it)",
+			What:   fmt.Sprintf("%d commands were rejected since %s started because they trigger a bug in this release; the latest is in log entry %s", s.Refused-o.defects, s.nameOf(s.Member), s.RefusedEntry),
+			Remedy: "only those commands were lost. Report the bug with the entry that `holdfast debug raft-log` shows, and install a newer release",
 		})
 	}
 	return s, nil
@@ -191,10 +192,10 @@ func (o *overview) encryptionStatus(ctx context.Context) *StatusEncryption {
 	return &StatusEncryption{EncryptionStatus: adminapi.DescribeEncryption(e), File: o.encryption}
 }
 
-// HexID returns an id in the form for messages.
+// HexID formats a cluster or member ID for use in messages.
 func HexID(id uint64) string { return fmt.Sprintf("%016x", id) }
 
-// Version is Holdfast's own.
+// Version is the Holdfast version.
 const Version = "0.1.0"
 
 func readFile(name string) ([]byte, error) { return userfile.ReadFile(name, userfile.MaxConfig) }

@@ -7,11 +7,12 @@ import (
 	"time"
 )
 
-// errStopped is the context's cause after Stop.
+// errStopped is the cancellation cause of the member's context after Stop.
 var errStopped = errors.New("stopped")
 
-// Stop stops the member: it accepts no new connections, transfers the leadership, answers running requests and closes everything. It returns
-// when the member has stopped, or soon after ctx has ended.
+// Stop gracefully stops the member. It stops accepting connections, transfers leadership, finishes
+// in-flight requests and closes all components. It returns when the member has stopped, or shortly
+// after ctx is canceled.
 func (n *Node) Stop(ctx context.Context) error {
 	if n.life.beginStop() {
 		n.log.Info("closing server", "name", n.config.Name, "data-dir", n.data.Root())
@@ -21,17 +22,17 @@ func (n *Node) Stop(ctx context.Context) error {
 		select {
 		case err := <-stopped:
 			if err != nil && ctx.Err() == nil {
-				n.log.Info("the leadership was not transferred", "error", err)
+				n.log.Info("failed to transfer leadership", "error", err)
 			}
-		case <-n.done: // stopped by a fault; the replica may hang
+		case <-n.done: // stopped by a fatal error; the replica may hang
 		}
 		n.life.cancel(errStopped)
 	}
 	return n.Wait()
 }
 
-// end closes everything and stores the reason for the stop. After a fault a part may hang for ever. Then the member counts as stopped without it,
-// and the process must end too.
+// end closes all components and records why the member stopped. After a fatal error a component may
+// hang forever. In that case the member is marked as stopped anyway, and the process must exit.
 func (n *Node) end(err error, replicaDone <-chan error) {
 	n.life.cancel(errStopped)
 	if errors.Is(err, errStopped) {
@@ -39,7 +40,7 @@ func (n *Node) end(err error, replicaDone <-chan error) {
 	}
 	faulty := err != nil && !errors.Is(err, ErrRemoved) && !errors.Is(err, ErrStartAgain)
 	if faulty {
-		n.log.Error("the member stops because of a fault", "error", err)
+		n.log.Error("stopping the member because of a fatal error", "error", err)
 	}
 	closed := make(chan error, 1)
 	go func() {
@@ -54,26 +55,27 @@ func (n *Node) end(err error, replicaDone <-chan error) {
 		select {
 		case closeErr := <-closed:
 			err, closing = errors.Join(Advise(n.disk.advise(err)), closeErr), false
-		case first := <-n.life.broken: // the fault may also occur after Stop, during closing
+		case first := <-n.life.broken: // a fatal error can also occur while closing after Stop
 			err = cmp.Or(err, first)
 			if late == nil {
 				late = time.After(faultLimit)
 			}
 		case <-late:
-			n.log.Error("not everything could be closed after the fault")
+			n.log.Error("timed out closing the member after a fatal error")
 			err, closing = Advise(n.disk.advise(err)), false
 		}
 	}
 	n.fault = err
 }
 
-// faultLimit is the time limit for closing after a fault.
+// faultLimit is the timeout for closing the member after a fatal error.
 const faultLimit = 3 * time.Second
 
-// closeParts closes everything that is open, in reverse order. The replica, which owns the store once it has run, has stopped before.
+// closeParts closes all open components in reverse order. The replica, which owns the store once it
+// has run, must already have stopped.
 func (n *Node) closeParts() error {
 	var errs []error
-	n.life.work.Wait() // cannot hang: their context has ended, and they wait for nothing that is closed below
+	n.life.work.Wait() // cannot hang: their context is canceled, and they depend on nothing closed below
 	if n.core != nil {
 		n.core.Close()
 	}
@@ -104,10 +106,11 @@ func (n *Node) closeParts() error {
 	return errors.Join(errs...)
 }
 
-// stopLimit is the time limit of a graceful stop: etcd's users and its test suite wait no longer.
+// stopLimit is the timeout for a graceful stop. etcd's users and its test suite do not wait any
+// longer than this.
 const stopLimit = 1200 * time.Millisecond
 
-// StopContext returns a context for Stop with the usual time limit.
+// StopContext returns a context for Stop with the default timeout.
 func StopContext() (context.Context, context.CancelFunc) {
 	return context.WithTimeout(context.Background(), stopLimit)
 }

@@ -22,36 +22,36 @@ import (
 )
 
 const (
-	successionKey   = "succession" // of a successionRow, in SpaceCA
-	formerName      = "former"     // a sealed Former, until the member has added it to the row
-	lineageName     = "lineage"    // a sealed lineage
+	successionKey   = "succession" // key of the successionRow in SpaceCA
+	formerName      = "former"     // encrypted file with a RemoteCluster that is not yet in the row
+	lineageName     = "lineage"    // encrypted file with the lineage
 	successionPause = 5 * time.Second
 )
 
 // lineage marks the data directory of a member that `holdfast follow` has created.
 type lineage struct {
-	Former uint64 `json:"former,omitempty"` // the cluster that it took over from; 0: it joined
-	Left   uint64 `json:"left,omitempty"`   // see Former.Left
+	Former uint64 `json:"former,omitempty"` // the cluster that it took over from, or 0 if it joined
+	Left   uint64 `json:"left,omitempty"`   // see RemoteCluster.Left
 }
 
-// successionRow is what a cluster knows about the clusters before and after it. The row is
-// replicated, so it survives the member that took over, and a later take-over inherits it.
+// successionRow records a cluster's predecessors and its successor. The row is replicated, so it
+// outlives the member that performed the failover, and a later failover inherits it.
 type successionRow struct {
-	Cluster   uint64   `json:"cluster"`             // the owner: a restored cluster ignores the row
+	Cluster   uint64   `json:"cluster"`             // owner of the row; a restored cluster ignores it
 	Ancestors []uint64 `json:"ancestors,omitempty"` // oldest first
 	Formers   []Former `json:"formers,omitempty"`   // clusters that may still accept writes
-	Successor *Former  `json:"successor,omitempty"` // with the members that it had last
+	Successor *Former  `json:"successor,omitempty"` // with its last known members
 }
 
-// succession keeps clusters that have taken over from each other from accepting writes at the
-// same time.
+// succession prevents the clusters on both sides of a failover from accepting writes at the same
+// time.
 type succession struct {
 	disk *disk
 	core *core.Core
 }
 
-// load returns the row, with what a take-over has left in the data directory. It also returns the
-// stored row, which is zero if there is none.
+// load returns the row, merged with the files that a failover left in the data directory. It also
+// returns the stored row, which is zero if there is none.
 func (c succession) load(ctx context.Context, serializable bool) (row successionRow, stored mvcc.KV, err error) {
 	q := mvcc.Query{Span: storage.KeySpan([]byte(successionKey)), NoCount: true}
 	page, err := c.core.Range(ctx, system, core.RangeRequest{Space: mvcc.SpaceCA, Serializable: serializable, Query: q})
@@ -88,7 +88,7 @@ func (r *successionRow) drop(cluster uint64) {
 	r.Formers = slices.DeleteFunc(r.Formers, func(f Former) bool { return f.Cluster == cluster })
 }
 
-// update changes the row. It writes nothing if nothing changes.
+// update applies change to the row, and writes the row only if it has changed.
 func (c succession) update(ctx context.Context, change func(*successionRow)) error {
 	for {
 		row, stored, err := c.load(ctx, false)
@@ -118,8 +118,8 @@ func (c succession) update(ctx context.Context, change func(*successionRow)) err
 	}
 }
 
-// run works until the member stops. The leader makes former clusters read-only when they return,
-// and keeps the addresses of a successor up to date.
+// run loops until the member stops. On the leader, it makes previous clusters read-only when they
+// return and keeps the successor's addresses up to date.
 func (c succession) run(life *lifetime, leads func() bool) {
 	if !life.awaitReady() {
 		return
@@ -140,7 +140,7 @@ func (c succession) run(life *lifetime, leads func() bool) {
 		cancel()
 		if err != nil && life.ctx.Err() == nil && err.Error() != said {
 			said = err.Error()
-			life.log.Warn("cannot check the clusters before and after this cluster; trying again", "error", err)
+			life.log.Warn("failed to check this cluster's predecessors and successor; retrying", "error", err)
 		}
 		select {
 		case <-life.ctx.Done():
@@ -168,7 +168,8 @@ func (c succession) withCredentials(f Former) *Former {
 	return &f
 }
 
-// fence makes a former cluster read-only if it answers, so that its clients notice.
+// fence makes a previous cluster read-only if it is reachable, so that its clients notice the
+// failover.
 func (c succession) fence(ctx context.Context, row *successionRow, f Former) error {
 	if f.Rival != "" {
 		return nil
@@ -194,15 +195,15 @@ func (c succession) fence(ctx context.Context, row *successionRow, f Former) err
 			return c.update(ctx, func(r *successionRow) { r.drop(f.Cluster) })
 		}
 		f.Rival = s.ReadOnly.Successor
-		env.Log.Error("another cluster has taken over from the former one too: clients may write to both", "other", f.Rival)
+		env.Log.Error("another cluster has also taken over from the previous cluster; clients may write to both", "other", f.Rival)
 	case err == nil:
 		err := c.update(ctx, func(r *successionRow) { r.drop(f.Cluster) })
-		env.Log.Warn("the former cluster came back and is read-only now: what was written there since the take-over is not here",
+		env.Log.Warn("the previous cluster came back and is now read-only; writes that it accepted since the failover are not in this cluster",
 			"cluster", HexID(f.Cluster), "since", f.Since.UTC().Format(time.RFC3339))
 		return err
 	case errors.As(err, &refusal) && refusal.Kind != fault.Unavailable && f.Refusal != err.Error():
 		f.Refusal = err.Error()
-		env.Log.Error("the former cluster is there, but refuses to become read-only", "error", err, "hint", refusal.Hint)
+		env.Log.Error("the previous cluster is running but refuses to become read-only", "error", err, "hint", refusal.Hint)
 	default:
 		return nil
 	}
@@ -213,7 +214,8 @@ func (c succession) fence(ctx context.Context, row *successionRow, f Former) err
 	})
 }
 
-// absorbed reports whether a failback has made all members of a former cluster members of this one.
+// absorbed reports whether a failback has moved all members of a previous cluster into this
+// cluster.
 func (c succession) absorbed(ctx context.Context, f *Former) bool {
 	members, err := c.core.Membership.Members(ctx, system, false)
 	if err != nil || len(f.Members) == 0 || c.disk.left() != f.Cluster {
@@ -225,10 +227,10 @@ func (c succession) absorbed(ctx context.Context, f *Former) bool {
 }
 
 // dismissalDue reports whether a dismissed successor has returned and must be made read-only. A
-// standby keeps its cluster ID, so it may instead have taken over properly since the dismissal.
+// standby keeps its cluster ID, so the same ID may instead belong to a legitimate later failover.
 func (c succession) dismissalDue(ctx context.Context, f *Former) (bool, error) {
 	s, _, unanswered := f.Locate(ctx, c.disk.env, f.Is)
-	own, err := c.core.ReadOnly(ctx, system, 0) // after the answer: a take-over changes this cluster first
+	own, err := c.core.ReadOnly(ctx, system, 0) // read second, since a failover changes this cluster first
 	switch {
 	case err != nil:
 		return false, err
@@ -240,7 +242,7 @@ func (c succession) dismissalDue(ctx context.Context, f *Former) (bool, error) {
 	return !slices.ContainsFunc(s.Needs, func(n StatusNeed) bool { return n.Reason == needFormer }), nil
 }
 
-// successorOf returns how to reach the named successor.
+// successorOf returns the connection details of the named successor.
 func (c succession) successorOf(row *successionRow, name string) *Former {
 	f := new(Former).Successor(name)
 	if row.Successor != nil && row.Successor.Cluster == f.Cluster {
@@ -249,12 +251,13 @@ func (c succession) successorOf(row *successionRow, name string) *Former {
 	return f
 }
 
-// locateSuccessor asks for the successor, or for a cluster that has in turn taken over from it.
+// locateSuccessor looks for the successor, or for a cluster that has in turn taken over from it.
 func (c succession) locateSuccessor(ctx context.Context, f *Former) (*Status, string, error) {
 	return c.withCredentials(*f).Locate(ctx, c.disk.env, func(s *Status) bool { return f.Is(s) || s.Succeeds(c.disk.store.Cluster()) })
 }
 
-// watchSuccessor records the successor's members, so that it is found after they have changed.
+// watchSuccessor records the successor's members, so that it can still be found after its
+// membership changes.
 func (c succession) watchSuccessor(ctx context.Context, row *successionRow) error {
 	own, err := c.core.Status(ctx, system)
 	if err != nil || own.ReadOnly == nil || own.ReadOnly.Successor == "" {
@@ -276,9 +279,9 @@ func (c succession) watchSuccessor(ctx context.Context, row *successionRow) erro
 	return c.update(ctx, func(r *successionRow) { r.Successor = f })
 }
 
-var errSuccessorAnswers = fault.New(fault.Conflict, "the cluster that took over still answers")
+var errSuccessorAnswers = fault.New(fault.Conflict, "the cluster that took over is still running")
 
-const forceAdvice = "To accept two writable clusters: `holdfast read-only off --force`"
+const forceAdvice = "To accept having two writable clusters, run `holdfast read-only off --force`"
 
 // setReadOnly implements adminapi.Options.SetReadOnly.
 func (c succession) setReadOnly(ctx context.Context, who policy.Principal, r adminapi.ReadOnlyChange) (uint64, error) {
@@ -288,13 +291,13 @@ func (c succession) setReadOnly(ctx context.Context, who policy.Principal, r adm
 		case err != nil:
 			return 0, err
 		case current == nil, r.Withdraw != "" && new(Former).Successor(r.Withdraw).Cluster != new(Former).Successor(current.Successor).Cluster:
-			return 0, nil // an entry could undo a take-over that begins at this moment
-		case r.Withdraw != "": // it may come from a copy of the standby's disk
+			return 0, nil // proposing an entry could undo a concurrent failover
+		case r.Withdraw != "": // the request may come from a copy of the standby's disk
 			brief, cancel := context.WithTimeout(ctx, 2*time.Second)
 			s, address, _ := c.locateSuccessor(brief, new(Former).Successor(current.Successor))
 			cancel()
 			if s != nil {
-				return 0, errSuccessorAnswers.WithHint("cluster %s answers at %s", s.Cluster, address)
+				return 0, errSuccessorAnswers.WithHint("cluster %s is running at %s", s.Cluster, address)
 			}
 		case current.Successor != "" && !r.Force && !faultinject.ReviveFormer.Planted():
 			if err := c.dismiss(ctx, current.Successor); err != nil {
@@ -305,8 +308,8 @@ func (c succession) setReadOnly(ctx context.Context, who policy.Principal, r adm
 	return c.core.SetReadOnly(ctx, who, r.Cluster, &state.SetReadOnly{On: r.On, Successor: r.Successor})
 }
 
-// dismiss returns an error if the successor answers. Otherwise it arranges for the successor to be
-// made read-only when it returns.
+// dismiss returns an error if the successor is reachable. Otherwise it arranges for the successor
+// to be made read-only when it returns.
 func (c succession) dismiss(ctx context.Context, name string) error {
 	row, _, err := c.load(ctx, false)
 	if err != nil {
@@ -316,12 +319,12 @@ func (c succession) dismiss(ctx context.Context, name string) error {
 	s, address, err := c.locateSuccessor(ctx, f)
 	switch {
 	case s != nil:
-		return errSuccessorAnswers.WithHint("cluster %s has taken over and answers at %s; clients could write to both clusters. "+
+		return errSuccessorAnswers.WithHint("cluster %s has taken over and is running at %s, so clients could write to both clusters. "+
 			"To fail back, stop this member and run `holdfast follow --replace` on its host. %s", s.Cluster, address, forceAdvice)
 	case ctx.Err() != nil:
 		return ctx.Err()
 	case fault.From(err).Kind == fault.Denied:
-		return errSuccessorAnswers.WithHint("a server answers at its address, but does not share this cluster's certificates any more (%v). "+
+		return errSuccessorAnswers.WithHint("a server is running at its address but no longer shares this cluster's certificates (%v). "+
 			"Stop that server first. %s", err, forceAdvice)
 	case f.Cluster == 0:
 		return nil
@@ -333,11 +336,11 @@ func (c succession) dismiss(ctx context.Context, name string) error {
 	})
 }
 
-// assess adds the cluster's ancestors to a status, and the clusters that may still accept writes.
+// assess adds to s the cluster's predecessors and any clusters that may still accept writes.
 func (c succession) assess(ctx context.Context, s *Status) {
 	row, _, err := c.load(ctx, true)
 	if err != nil {
-		c.disk.env.Log.Warn("cannot read which clusters this cluster has taken over from", "error", err)
+		c.disk.env.Log.Warn("failed to read this cluster's failover history", "error", err)
 		return
 	}
 	if left := c.disk.left(); left != 0 {
@@ -350,27 +353,27 @@ func (c succession) assess(ctx context.Context, s *Status) {
 		need, at := StatusNeed{Reason: needFormer}, strings.Join(f.Addresses(), ",")
 		switch {
 		case f.Rival != "":
-			need.What = "two clusters have taken over from the same one: this one, and one at " + f.Rival + ". Clients may write to both, and neither has what the other accepts"
-			need.Remedy = "choose one, and stop the other. On the one that stays: `holdfast follow forget former`"
+			need.What = "two clusters have taken over from the same cluster: this cluster and the cluster at " + f.Rival + ". Clients may write to both, and writes are not replicated between them"
+			need.Remedy = "choose one cluster and stop the other. Then run `holdfast follow forget former` on the remaining cluster"
 		case f.Refusal != "":
-			need.What = "the cluster that this one has taken over from is there, does not become read-only, and may accept writes: " + f.Refusal
-			need.Remedy = "`holdfast read-only on` there, or stop it; then `holdfast follow forget former` here"
+			need.What = "the previous cluster is running, refuses to become read-only, and may accept writes: " + f.Refusal
+			need.Remedy = "stop that cluster or run `holdfast read-only on` against it. Then run `holdfast follow forget former` against this cluster"
 		case f.Dismissed:
 			s.Advice = append(s.Advice, StatusNeed{
-				What:   fmt.Sprintf("cluster %s (%s) had taken over from this cluster, and is made read-only if it returns", HexID(f.Cluster), at),
-				Remedy: "if it is gone for good: `holdfast follow forget former`",
+				What:   fmt.Sprintf("cluster %s (%s) previously took over from this cluster and will be made read-only if it returns", HexID(f.Cluster), at),
+				Remedy: "if it is permanently gone, run `holdfast follow forget former`",
 			})
 			continue
 		default:
-			need.What = "the cluster that this one has taken over from (" + at + ") has not answered since: if it comes back, clients could still write there"
-			need.Remedy = "this cluster makes it read-only as soon as it answers. If it is gone for good: `holdfast follow forget former`"
+			need.What = "the previous cluster (" + at + ") has been unreachable since the failover; if it comes back, clients could still write to it"
+			need.Remedy = "this cluster will make it read-only as soon as it responds. If it is permanently gone, run `holdfast follow forget former`"
 		}
 		s.Needs = append(s.Needs, need)
 	}
 }
 
-// forget records that the former clusters never come back. It first tries once more to make them
-// read-only, because one of them may have returned a moment ago.
+// forget records that the previous clusters will never come back. It first makes a final attempt to
+// set them read-only, in case one has just returned.
 func (c succession) forget(ctx context.Context) error {
 	row, _, err := c.load(ctx, false)
 	if err != nil {

@@ -13,7 +13,8 @@ import (
 	"holdfast.dev/holdfast/internal/server/tracing"
 )
 
-// tracesTo returns the host:port to which traces are sent, and whether that is over TLS. It is empty if nothing is traced.
+// tracesTo returns the host:port of the trace collector and whether it uses TLS. The address is
+// empty if tracing is disabled.
 func tracesTo(c *config.Config) (address string, secured bool, err error) {
 	switch {
 	case c.Mode == config.ModeEtcd && c.Tracing.Enabled:
@@ -24,7 +25,7 @@ func tracesTo(c *config.Config) (address string, secured bool, err error) {
 	return "", false, nil
 }
 
-// openTraces prepares traces of requests, if they are to be sent anywhere.
+// openTraces sets up request tracing if a collector is configured.
 func (n *Node) openTraces(ctx context.Context) error {
 	c := n.config.Tracing
 	address, secured, err := tracesTo(n.config)
@@ -60,7 +61,7 @@ func (n *Node) openTraces(ctx context.Context) error {
 	return err
 }
 
-// lastTraces is how long a member that stops waits for the collector.
+// lastTraces is how long a stopping member waits to flush its traces to the collector.
 const lastTraces = 300 * time.Millisecond
 
 func (n *Node) closeTraces() {

@@ -218,7 +218,7 @@ func TestSecuredTraces(t *testing.T) {
 	m.start() // the collector's CA is none of the system's
 	_, err = m.client().Put(timeout(t), "secret-key", "secret-value")
 	check(t, err)
-	m.logs("traces cannot be sent to the collector")
+	m.logs("failed to send traces to the collector")
 	m.logs("certificate signed by unknown authority")
 	m.stop()
 

@@ -20,22 +20,23 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// ErrStartAgain is returned by Wait if the member has ended in order to be started again: it goes over to another cluster then.
-var ErrStartAgain = errors.New("the member has to be started again")
+// ErrStartAgain is returned by Wait if the member stopped in order to be restarted, for example to
+// move to another cluster.
+var ErrStartAgain = errors.New("the member must be restarted")
 
-// The reasons why a member does not go over to another cluster. Nothing has changed then.
+// Errors that prevent a member from moving to another cluster. The member is left unchanged.
 var (
-	errJoinMode   = fault.New(fault.Unsupported, "only a member of `holdfast server` joins another cluster by this command")
-	errBadToken   = fault.New(fault.Invalid, "this is no join token")
-	errOwnToken   = fault.New(fault.Conflict, "the join token is of this member's own cluster")
-	errStartFlags = fault.New(fault.Conflict, "the member was started with options that belong to its present cluster")
-	errUsed       = fault.New(fault.Conflict, "somebody uses the cluster that this member would leave")
-	errTransfers  = fault.New(fault.Conflict, "this member is joining another cluster already")
-	errUnreached  = fault.New(fault.Conflict, "the cluster of the join token does not answer")
-	errNotTaken   = fault.New(fault.Conflict, "the cluster of the join token does not take this member in")
+	errJoinMode   = fault.New(fault.Unsupported, "this command only works on a member that runs `holdfast server`")
+	errBadToken   = fault.New(fault.Invalid, "invalid join token")
+	errOwnToken   = fault.New(fault.Conflict, "the join token belongs to this member's own cluster")
+	errStartFlags = fault.New(fault.Conflict, "the member was started with options that are specific to its current cluster")
+	errUsed       = fault.New(fault.Conflict, "the cluster that this member would leave is in use")
+	errTransfers  = fault.New(fault.Conflict, "this member is already joining another cluster")
+	errUnreached  = fault.New(fault.Conflict, "the cluster in the join token is unreachable")
+	errNotTaken   = fault.New(fault.Conflict, "the cluster in the join token did not admit this member")
 )
 
-// transfer moves a member that nobody has used to another cluster. Its own cluster ends with that.
+// transfer moves an unused member to another cluster. The member's own cluster ceases to exist.
 type transfer struct {
 	config    *config.Config
 	disk      *disk
@@ -46,22 +47,22 @@ type transfer struct {
 	busy      atomic.Bool
 }
 
-// join has the other cluster admit this host and stores the result. The next start makes the new member of it. Until the result is stored,
-// nothing of the present member has changed.
+// join asks the other cluster to admit this host and stores the response, from which the next start
+// creates the new member. The current member is unchanged until the response is stored.
 func (t *transfer) join(ctx context.Context, who policy.Principal, text string, answer func(adminapi.JoinedAnswer)) (err error) {
 	if t.config.Mode != config.ModeServer {
-		return errJoinMode.WithHint("add it there with `etcdctl member add NAME --peer-urls=URL`, and start this one with an empty --data-dir, " +
+		return errJoinMode.WithHint("run `etcdctl member add NAME --peer-urls=URL` against the other cluster, then start this member with an empty --data-dir, " +
 			"--initial-cluster-state=existing and the --initial-cluster that the command prints")
 	}
 	token, err := certs.ParseToken(strings.TrimSpace(text))
 	if err != nil {
-		return errBadToken.WithHint("%v. `holdfast token create` makes one, on a member of the cluster to join", err)
+		return errBadToken.WithHint("%v. Create a token with `holdfast token create` on a member of the cluster that you want to join", err)
 	}
 	if err := t.authority.Administer(who, "join another cluster", token.String()); err != nil {
 		return err
 	}
 	if t.busy.Swap(true) {
-		return errTransfers.WithHint("its log says how far it is")
+		return errTransfers.WithHint("check the member's log for the progress")
 	}
 	defer t.busy.Store(false)
 	if err := t.check(ctx, token); err != nil {
@@ -71,67 +72,67 @@ func (t *transfer) join(ctx context.Context, who policy.Principal, text string, 
 	if err != nil {
 		return notTaken(err)
 	}
-	t.core.Close() // from here on nothing can be written, so the second look is the last one
+	t.core.Close() // blocks all writes, so the second check is final
 	defer func() {
-		if err != nil { // the answer may be lost with the connection
-			t.life.log.Error("this member stays in its own cluster, and is started again for that", "error", err, "member", HexID(next.Answer.Member),
-				"hint", "`holdfast ctl member remove` on the other cluster removes the member that was added for it there")
+		if err != nil { // log it, since the response may be lost with the connection
+			t.life.log.Error("the join failed; restarting this member in its current cluster", "error", err, "member", HexID(next.Answer.Member),
+				"hint", "run `holdfast ctl member remove` on the other cluster to remove the member that was added there")
 		}
 		t.life.cancel(ErrStartAgain)
 	}()
 	if err := t.unused(); err != nil {
-		return fault.Advise(err, errUsed.WithHint("%s. It was written while the other cluster answered. The member added there is %s: `holdfast ctl member remove` removes it",
+		return fault.Advise(err, errUsed.WithHint("%s. The data was written while the join was in progress. Remove member %s from the other cluster with `holdfast ctl member remove`",
 			fault.From(err).Hint, HexID(next.Answer.Member)))
 	}
 	next.Left, next.Term = t.disk.store.Cluster(), t.disk.store.Term()
 	if err := next.Store(t.disk.data); err != nil {
 		return err
 	}
-	t.life.log.Info("this member joins another cluster, and is started again for that", "cluster", HexID(next.Answer.Cluster), "member", HexID(next.Answer.Member))
+	t.life.log.Info("restarting this member to join another cluster", "cluster", HexID(next.Answer.Cluster), "member", HexID(next.Answer.Member))
 	answer(adminapi.JoinedAnswer{Left: HexID(next.Left), Cluster: HexID(next.Answer.Cluster), Member: HexID(next.Answer.Member)})
 	return nil
 }
 
-// reachLimit is the time limit for the first answer of the other cluster.
+// reachLimit is the timeout for the first response from the other cluster.
 const reachLimit = 20 * time.Second
 
-// check returns an error if this member cannot go over to the cluster of the token.
+// check returns an error if this member cannot move to the token's cluster.
 func (t *transfer) check(ctx context.Context, token certs.Token) error {
-	own := slices.ContainsFunc(t.authority.ClusterIssuers.Roots(), func(root *x509.Certificate) bool { return token.PinsRoot(root.Raw) }) // also if the other cluster was restored from a backup of this one
+	own := slices.ContainsFunc(t.authority.ClusterIssuers.Roots(), func(root *x509.Certificate) bool { return token.PinsRoot(root.Raw) }) // also true for a cluster restored from this cluster's backup
 	if own {
 		if cluster, err := t.reach(ctx, token); err != nil || cluster == 0 || cluster == t.disk.store.Cluster() {
-			return errOwnToken.WithHint("this host is a member of that cluster already. For another host, run this command there")
+			return errOwnToken.WithHint("this host is already a member of that cluster. To add another host, run this command on that host")
 		}
 	}
 	if err := t.unused(); err != nil {
 		return err
 	}
 	if b := t.config.Bootstrap; b.ForceNewCluster || t.config.SkipEntry != "" {
-		return errStartFlags.WithHint("start it without --force-new-cluster and --skip-entry first: with them it could not start as a member of the other cluster")
+		return errStartFlags.WithHint("restart it without --force-new-cluster and --skip-entry first; these flags would prevent it from starting in the other cluster")
 	}
 	if text, err := t.config.JoinToken(); err == nil {
 		if had, err := certs.ParseToken(text); err == nil && had.Root != token.Root {
-			return errStartFlags.WithHint("take the join token of the present cluster out of its command line (--join, --join-file, HOLDFAST_JOIN) and start it again: " +
-				"with that token it could not start as a member of the other cluster")
+			return errStartFlags.WithHint("remove the current cluster's join token (--join, --join-file or HOLDFAST_JOIN) and restart the member; " +
+				"that token would prevent it from starting in the other cluster")
 		}
 	}
 	if own {
 		return nil
 	}
 	if _, err := t.reach(ctx, token); err != nil {
-		return errUnreached.WithHint("%v. This host has to reach the public port (2378) of a member there; a token made anew has the present addresses", err)
+		return errUnreached.WithHint("%v. Check that this host can reach the public port (2378) of a member of that cluster. If the addresses have changed, create a new token", err)
 	}
 	return nil
 }
 
-// reach asks where the token leads which cluster takes members in there.
+// reach returns the ID of the cluster that is running at the token's endpoints.
 func (t *transfer) reach(ctx context.Context, token certs.Token) (cluster uint64, err error) {
 	ctx, cancel := context.WithTimeout(ctx, reachLimit)
 	defer cancel()
 	return adminapi.NewClient(adminapi.ClientOptions{Endpoints: token.Endpoints, Env: t.creator.Env}).Cluster(ctx, token)
 }
 
-// notTaken says why the other cluster does not admit this member.
+// notTaken converts the other cluster's rejection into an error for the user.
 func notTaken(err error) error {
 	f := fault.From(err)
 	switch {
@@ -143,7 +144,8 @@ func notTaken(err error) error {
 	return errNotTaken.WithHint("%s: %s", f.Reason, f.Hint)
 }
 
-// unused returns an error that says what this member's cluster holds, if somebody uses it.
+// unused returns an error that lists the contents of this member's cluster if the cluster is in
+// use.
 func (t *transfer) unused() error {
 	var found []string
 	err := t.core.Examine(func(m *state.Machine) (err error) {
@@ -153,5 +155,5 @@ func (t *transfer) unused() error {
 	if err != nil || len(found) == 0 {
 		return err
 	}
-	return errUsed.WithHint("it has %s. What joins another cluster must hold nothing: remove that first, if nobody needs it", strings.Join(found, ", "))
+	return errUsed.WithHint("it has %s. Only an empty member can join another cluster, so delete this data first if you do not need it", strings.Join(found, ", "))
 }

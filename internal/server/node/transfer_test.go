@@ -65,12 +65,12 @@ func TestTransferRefused(t *testing.T) {
 			t.Fatalf("got %d %s; want %q", status, text, want)
 		}
 	}
-	refused("HF1-nonsense", "this is no join token")
+	refused("HF1-nonsense", "invalid join token")
 	refused(two.token(), "this member's own cluster")
 	void := one.token()
 	check(t, one.node.ClaimForTest(t.Context(), void))
 	check(t, removeUnnamed(t, one))
-	refused(void, "does not take this member in")
+	refused(void, "did not admit this member")
 
 	cl := two.client()
 	put(t, cl, "k", "v")
@@ -93,7 +93,7 @@ func TestTransferRefused(t *testing.T) {
 	_, err = cl.UserDelete(timeout(t), "u")
 	check(t, err)
 	two.consul(http.MethodPut, "/v1/kv/app/a", "x")
-	refused(good, "it has a pair of Consul's store.")
+	refused(good, "it has a Consul KV entry.")
 	two.consul(http.MethodDelete, "/v1/kv/app/a", "")
 	two.consul(http.MethodPut, "/v1/agent/service/register", `{"Name":"web","Port":80}`)
 	refused(good, "it has a service.")
@@ -168,7 +168,7 @@ func TestTransferNoAnswer(t *testing.T) {
 	two.start()
 	token := one.token()
 	one.stop()
-	if status, text := two.goOver(token); status != http.StatusConflict || !strings.Contains(text, "does not answer") {
+	if status, text := two.goOver(token); status != http.StatusConflict || !strings.Contains(text, "is unreachable") {
 		t.Errorf("%d %s", status, text)
 	}
 	put(t, two.client(), "k", "v")
@@ -228,7 +228,7 @@ func TestTransfer(t *testing.T) {
 
 	one.stop() // nobody is asked any more
 	lost := errors.New("the power is gone")
-	const done = "this host has left its own cluster"
+	const done = "this host has left its unused cluster"
 	var after *vfs.MemFS
 	tries := 0
 	for cuts, whole := 0, false; !whole; cuts += 1 + cuts/10 {

@@ -13,8 +13,9 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// uses says what people and programs have put into the cluster of m, for messages; empty: nothing that is still there. What a cluster of one
-// member writes by itself does not count. name is that of the member.
+// uses describes, for messages, the data that users and programs have stored in the cluster of m.
+// The result is empty if no such data remains. Data that a single-member cluster writes
+// automatically is ignored. The name argument is the member's name.
 func uses(m *state.Machine, name string) (found []string, err error) {
 	add := func(n int, one, many string) {
 		switch {
@@ -40,10 +41,11 @@ func uses(m *state.Machine, name string) (found []string, err error) {
 	return authorityUses(m, found)
 }
 
-// maxUses is how many things a message names.
+// maxUses is the maximum number of items listed in a message.
 const maxUses = 10
 
-// authorityUses adds to found what the rows of the authority show, up to maxUses things. It reads a page at a time: there may be a million rows.
+// authorityUses appends the items in the CA's rows to found, up to maxUses in total. It reads one
+// page at a time, because there can be a million rows.
 func authorityUses(m *state.Machine, found []string) ([]string, error) {
 	q := mvcc.Query{Limit: 500, NoCount: true}
 	for {
@@ -70,13 +72,15 @@ func authorityUses(m *state.Machine, found []string) ([]string, error) {
 	}
 }
 
-// maxLooked is how many rows catalogUses reads: what it finds is in memory at once.
+// maxLooked is the maximum number of rows that catalogUses reads, because it holds all results in
+// memory.
 const maxLooked = 10_000
 
-// catalogUses counts what is in Consul's part. The member registers its own node there, with the service consul.
+// catalogUses counts the Consul data. It ignores the member's own node and the consul service,
+// which the member registers itself.
 func catalogUses(m *state.Machine, name string, add func(n int, one, many string)) error {
 	if rows := m.Space(mvcc.SpaceConsulKV).Keys() + m.Space(mvcc.SpaceCatalog).Keys(); rows > maxLooked {
-		add(int(rows), "", "%d rows in Consul's store and catalog")
+		add(int(rows), "", "%d rows in the Consul KV store and catalog")
 		return nil
 	}
 	look := func(k catalog.Kind, of string) (catalog.Answer, error) {
@@ -86,7 +90,7 @@ func catalogUses(m *state.Machine, name string, add func(n int, one, many string
 	if err != nil {
 		return err
 	}
-	add(len(pairs.Keys), "a pair of Consul's store", "%d pairs of Consul's store")
+	add(len(pairs.Keys), "a Consul KV entry", "%d Consul KV entries")
 	nodes, err := look(catalog.QueryNodes, "")
 	if err != nil {
 		return err

@@ -11,7 +11,8 @@ import (
 	"holdfast.dev/holdfast/internal/pki/authority"
 )
 
-// This file tells programs on hosts where the cluster is, and where it would be after a failover.
+// This file provides client hosts with the cluster's endpoints, and with the endpoints that it
+// would have after a failover.
 
 // locate implements authority.Options.Locate.
 func (n *Node) locate(ctx context.Context, t *authority.Trust) error {
@@ -48,7 +49,7 @@ func (n *Node) locate(ctx context.Context, t *authority.Trust) error {
 func (n *Node) standbyEndpoints() (endpoints []string) {
 	list, err := n.backups.Standbys(n.life.ctx)
 	if err != nil {
-		n.log.Debug("the standbys cannot be read", "error", err)
+		n.log.Debug("failed to read the standbys", "error", err)
 	}
 	for _, s := range list {
 		endpoints = append(endpoints, validEndpoints(s.Public)...)
@@ -57,14 +58,16 @@ func (n *Node) standbyEndpoints() (endpoints []string) {
 	return slices.Compact(endpoints)
 }
 
-// PublicEndpoints returns HOST:PORT of the public ports that the standby opens when it takes over.
+// PublicEndpoints returns the HOST:PORT of each public port that the standby opens after a
+// failover.
 func (*Standby) PublicEndpoints(c *config.Config) []string {
 	own := *c
 	deriveServer(&own)
 	return publicEndpoints(&own)
 }
 
-// standbyCredentials lists standbys among the credentials. A standby has the access of its admin certificate.
+// standbyCredentials includes standbys in the list of credentials. A standby has the permissions of
+// its admin certificate.
 func standbyCredentials() authority.CredentialRows {
 	return authority.CredentialRows{
 		Prefix: string(backup.StandbySpan().Start), Kinds: []string{"standby"},

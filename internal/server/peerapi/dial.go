@@ -17,12 +17,12 @@ import (
 	"holdfast.dev/holdfast/internal/security/authn"
 )
 
-// Dialer connects to other members as this one.
+// Dialer connects to other members using this member's identity.
 type Dialer struct {
 	Registry *authn.Registry
-	Identity *authn.Identity // nil: this member has no TLS for peers
-	Local    string          // address of this host for the connections; empty: any
-	Secured  bool            // plain text is refused
+	Identity *authn.Identity // nil if peer TLS is not configured
+	Local    string          // local address to connect from; empty means any
+	Secured  bool            // reject plaintext peer URLs
 }
 
 // NewDialer returns the Dialer of a member with this configuration.
@@ -30,7 +30,8 @@ func NewDialer(c *config.Config, r *authn.Registry, id *authn.Identity) Dialer {
 	return Dialer{Registry: r, Identity: id, Local: localAddress(c), Secured: c.Mode == config.ModeServer}
 }
 
-// localAddress returns the local address for connections to peers under etcd's feature gate SetMemberLocalAddr.
+// localAddress returns the local address for peer connections if etcd's SetMemberLocalAddr feature
+// gate is enabled.
 func localAddress(c *config.Config) string {
 	if !c.Gates.SetMemberLocalAddr {
 		return ""
@@ -43,10 +44,11 @@ func localAddress(c *config.Config) string {
 	return ""
 }
 
-var errNoTLS = errors.New("this side has no TLS")
+var errNoTLS = errors.New("peer TLS is not configured on this member")
 
-// errNoAddress is for a member whose entry in the list of members holds no address at present.
-var errNoAddress = errors.New("the list of members has no address of it now")
+// errNoAddress is returned for a member whose entry in the member list has only a placeholder
+// address.
+var errNoAddress = errors.New("the member currently has no address in the member list")
 
 // Dial connects to a member at one of its peer URLs.
 func (d Dialer) Dial(ctx context.Context, member uint64, rawURL string) (net.Conn, error) {
@@ -54,7 +56,7 @@ func (d Dialer) Dial(ctx context.Context, member uint64, rawURL string) (net.Con
 	if err != nil {
 		return nil, err
 	}
-	if strings.HasSuffix(u.Hostname(), ".invalid") { // core.ReplaceMember and members that have moved write such names
+	if strings.HasSuffix(u.Hostname(), ".invalid") { // placeholder for a member that is being replaced or has moved
 		return nil, errNoAddress
 	}
 	dialer := &net.Dialer{Timeout: 5 * time.Second}
@@ -67,7 +69,7 @@ func (d Dialer) Dial(ctx context.Context, member uint64, rawURL string) (net.Con
 	}
 	if !config.Secure(*u) {
 		if d.Secured {
-			return nil, fmt.Errorf("peer URL %s is plaintext: a member of `holdfast server` is reached over TLS only", rawURL)
+			return nil, fmt.Errorf("peer URL %s is plaintext, but `holdfast server` requires TLS between members", rawURL)
 		}
 		return authn.DialPlain(ctx, dialer, authn.PlainTarget{Network: network, Address: address, Registry: d.Registry})
 	}
@@ -77,10 +79,11 @@ func (d Dialer) Dial(ctx context.Context, member uint64, rawURL string) (net.Con
 	return d.Identity.Dial(ctx, dialer, address, authn.Target{Network: network, Host: u.Hostname(), Member: member, Protocols: []string{authn.PeerProtocol}})
 }
 
-// handshakeTime is what ask allows for TLS besides the time to connect.
+// handshakeTime is the time allowed for the TLS handshake, in addition to the connect timeout.
 const handshakeTime = 4 * time.Second
 
-// ask asks a running member on its peer URL, which has to take the connection within connect. A body is sent as JSON.
+// ask sends an HTTP request to a member's peer URL. The member must accept the connection within
+// the connect timeout. A non-nil body is sent as JSON.
 func (d Dialer) ask(ctx context.Context, connect time.Duration, u url.URL, method, path string, body any) (*http.Response, error) {
 	network, address := config.Socket(u)
 	dial := func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -91,7 +94,7 @@ func (d Dialer) ask(ctx context.Context, connect time.Duration, u url.URL, metho
 		if d.Identity == nil {
 			return nil, errNoTLS
 		}
-		// A proxy in front of a member that is not there takes the connection and says nothing.
+		// A proxy in front of a stopped member accepts the connection but never responds.
 		ctx, cancel := context.WithTimeout(ctx, connect+handshakeTime)
 		defer cancel()
 		return d.Identity.Dial(ctx, dialer, address, authn.Target{Network: network, Host: u.Hostname(), Protocols: []string{"http/1.1"}})

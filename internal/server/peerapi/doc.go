@@ -1,10 +1,16 @@
-// Package peerapi is how members find each other at their peer URLs: connections for the log, and what a member without a log asks over HTTP,
-// as etcd's members do.
+// Package peerapi implements communication at peer URLs: it dials the connections for Raft, and
+// provides the HTTP calls that a member without a log uses to find its cluster, as etcd members do.
 //
-// Job: dialing a peer URL as this member; GET /members for a member that joins under `holdfast etcd`; POST /holdfast/v1/replace for one that
-// starts with an empty disk where the cluster knows it; GET /holdfast/v1/standing for one that starts on etcd's data or was added again; both
-// ends of each. Comparing peer URLs.
-// Not its job: who the members are and which may be replaced (Cluster, which node implements); the frames on a connection (replica).
+// It implements both the client and the server side of these calls:
 //
-// Invariants: only a member's connection is answered, and only one that has proven itself with a certificate may take a place.
+//   - GET /members, for a member that joins under `holdfast etcd`
+//   - POST /holdfast/v1/replace, for a known member that starts with an empty disk
+//   - GET /holdfast/v1/standing, for a member that starts on etcd's data or was added again
+//
+// It also compares peer URLs. The Cluster interface, which package node implements, provides the
+// member list and decides which members may be replaced. Package replica defines the frames on a
+// Raft connection.
+//
+// Only connections from members are served, and only a member that has authenticated with a
+// certificate may replace another member.
 package peerapi

@@ -9,25 +9,26 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Cluster is what a running member knows of its cluster.
+// Cluster is a running member's view of its cluster.
 type Cluster interface {
-	// Members lists the members. An error means that this member does not know them now.
+	// Members lists the members. It returns an error if this member does not currently know them.
 	Members(ctx context.Context) ([]state.Member, error)
-	// Standing describes the cluster for a member that starts.
+	// Standing describes the cluster to a starting member.
 	Standing(ctx context.Context) (*Standing, error)
-	// Replace takes a member in anew, for who, if the cluster has met it with another data directory. It returns its new id and all members;
-	// the id is 0 if there is no such member.
+	// Replace readmits, on behalf of who, a member that the cluster has previously seen with a
+	// different data directory. It returns the member's new ID and the member list. The ID is 0 if
+	// there is no such member.
 	Replace(ctx context.Context, who policy.Principal, name string, peerURLs []string) (uint64, []state.Member, error)
 }
 
-// handler answers members that have no log yet.
+// handler serves members that have no log yet.
 type handler struct {
 	cluster uint64
 	asked   Cluster
 	log     *slog.Logger
 }
 
-// NewHandler returns the handler of a member of the cluster with this id.
+// NewHandler returns the peer HTTP handler for a member of the given cluster.
 func NewHandler(cluster uint64, asked Cluster, log *slog.Logger) http.Handler {
 	h := &handler{cluster: cluster, asked: asked, log: log}
 	mux := http.NewServeMux()

@@ -19,9 +19,9 @@ import (
 
 const membersPath = "/members" // as in etcd
 
-// peerMember is one element in the answer to GET /members on a peer URL, in etcd's format.
+// peerMember is one element of the response to GET /members on a peer URL, in etcd's format.
 type peerMember struct {
-	ID         string   `json:"id"` // decimal text, because JSON numbers lose digits
+	ID         string   `json:"id"` // a decimal string, because JSON numbers lose precision
 	Name       string   `json:"name"`
 	PeerURLs   []string `json:"peerURLs"`
 	ClientURLs []string `json:"clientURLs"`
@@ -38,10 +38,10 @@ func peerMembers(members []state.Member) []peerMember {
 	return list
 }
 
-// ErrEtcd means that the peer is etcd. Its IDs are JSON numbers, Holdfast's are strings.
+// ErrEtcd means that the peer is etcd, which encodes IDs as JSON numbers rather than strings.
 var ErrEtcd = errors.New("the peer is etcd")
 
-// Members asks a running member for its cluster.
+// Members asks a running member for its cluster ID and member list.
 func (d Dialer) Members(ctx context.Context, u url.URL) (cluster uint64, members []state.Member, err error) {
 	resp, err := d.ask(ctx, 5*time.Second, u, http.MethodGet, membersPath, nil)
 	if err != nil {
@@ -49,7 +49,7 @@ func (d Dialer) Members(ctx context.Context, u url.URL) (cluster uint64, members
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return 0, nil, fmt.Errorf("it answered %s", resp.Status)
+		return 0, nil, fmt.Errorf("the peer returned %s", resp.Status)
 	}
 	if cluster, err = clusterOf(resp); err != nil {
 		return 0, nil, err
@@ -65,7 +65,7 @@ func decodeMembers(r io.Reader) ([]state.Member, error) {
 		return nil, ErrEtcd
 	}
 	if err != nil {
-		return nil, fmt.Errorf("its answer: %w", err)
+		return nil, fmt.Errorf("cannot decode its answer: %w", err)
 	}
 	return parseMembers(list)
 }
@@ -73,7 +73,7 @@ func decodeMembers(r io.Reader) ([]state.Member, error) {
 func clusterOf(resp *http.Response) (uint64, error) {
 	cluster, err := strconv.ParseUint(resp.Header.Get(clusterHeader), 16, 64)
 	if err != nil {
-		return 0, fmt.Errorf("it named no cluster: %w", err)
+		return 0, fmt.Errorf("the response has no valid cluster ID: %w", err)
 	}
 	return cluster, nil
 }
@@ -82,22 +82,22 @@ func parseMembers(list []peerMember) (members []state.Member, err error) {
 	for _, m := range list {
 		id, err := strconv.ParseUint(m.ID, 10, 64)
 		if err != nil {
-			return nil, fmt.Errorf("its answer: %w", err)
+			return nil, fmt.Errorf("cannot decode its answer: %w", err)
 		}
 		members = append(members, state.Member{ID: id, Name: m.Name, PeerURLs: m.PeerURLs, ClientURLs: m.ClientURLs, Learner: m.IsLearner})
 	}
 	return members, nil
 }
 
-// serveMembers lists the members for a joining member, which does not know its id yet.
+// serveMembers lists the members for a joining member, which does not know its ID yet.
 func (h *handler) serveMembers(w http.ResponseWriter, r *http.Request) {
 	if authn.PrincipalFromContext(r.Context()).Kind() != policy.Member {
-		http.Error(w, "only members may read this", http.StatusForbidden)
+		http.Error(w, "only members may call this endpoint", http.StatusForbidden)
 		return
 	}
 	members, err := h.asked.Members(r.Context())
 	if err != nil {
-		http.Error(w, "the members cannot be listed now", http.StatusServiceUnavailable)
+		http.Error(w, "the member list is currently unavailable", http.StatusServiceUnavailable)
 		return
 	}
 	h.answer(w, peerMembers(members))
@@ -107,6 +107,6 @@ func (h *handler) answer(w http.ResponseWriter, answer any) {
 	w.Header().Set(clusterHeader, strconv.FormatUint(h.cluster, 16))
 	w.Header().Set("Content-Type", "application/json")
 	if err := json.NewEncoder(w).Encode(answer); err != nil {
-		h.log.Debug("a member list could not be sent", "error", err)
+		h.log.Debug("failed to send the member list", "error", err)
 	}
 }

@@ -20,19 +20,19 @@ import (
 const (
 	replacePath = "/holdfast/v1/replace"
 
-	replaceDialTime = time.Second // at the first start of a member most often nobody is there yet
+	replaceDialTime = time.Second // short, since peers are often not running yet at a first start
 	replaceTime     = 10 * time.Second
 	maxReplaceBody  = 64 << 10
 	maxAddresses    = 16
 )
 
-// replaceRequest is what a member with an empty disk asks.
+// replaceRequest is sent by a member with an empty disk.
 type replaceRequest struct {
 	Name     string   `json:"name"`
 	PeerURLs []string `json:"peerURLs"`
 }
 
-// replaceAnswer says what it is from now on.
+// replaceAnswer contains the member's new ID and the member list.
 type replaceAnswer struct {
 	Member  string       `json:"member"` // decimal, as in peerMember
 	Members []peerMember `json:"members"`
@@ -55,22 +55,23 @@ func decodeReplaceAnswer(data []byte) (member uint64, members []state.Member, er
 	}
 	members, err = parseMembers(answer.Members)
 	if err == nil && !slices.ContainsFunc(members, func(m state.Member) bool { return m.ID == member }) {
-		err = errors.New("it lists another cluster's members")
+		err = errors.New("the member list does not contain the new member")
 	}
 	return member, members, err
 }
 
-// serveReplace answers a member that starts with an empty directory. 204: the cluster has not met it before, so that it starts as it was
-// told. 503: not now.
+// serveReplace handles a member that starts with an empty directory. Status 204 means that the
+// cluster has not seen the member before, so it should start as configured. Status 503 means that
+// it should retry later.
 func (h *handler) serveReplace(w http.ResponseWriter, r *http.Request) {
 	who := authn.PrincipalFromContext(r.Context())
-	if _, proven := who.Certificate(); !proven { // in the clear and under auto-tls anybody could be anybody
-		http.Error(w, "only a member with a certificate may ask", http.StatusForbidden)
+	if _, proven := who.Certificate(); !proven { // plaintext and auto-TLS connections do not prove an identity
+		http.Error(w, "this endpoint requires a peer certificate", http.StatusForbidden)
 		return
 	}
 	data, err := io.ReadAll(io.LimitReader(r.Body, maxReplaceBody))
 	if err != nil {
-		return // the connection ended
+		return // the connection was closed
 	}
 	q, err := decodeReplaceRequest(data)
 	if err != nil {
@@ -89,17 +90,18 @@ func (h *handler) serveReplace(w http.ResponseWriter, r *http.Request) {
 	}
 }
 
-// ErrNotAsked is returned for a member that does not answer, and for one that knows nothing of such questions.
-var ErrNotAsked = errors.New("no answer")
+// ErrNotAsked is returned if the peer does not respond or does not support the request.
+var ErrNotAsked = errors.New("no response")
 
-// Replaced is what a member with an empty disk is from now on.
+// Replaced is the new identity of a readmitted member.
 type Replaced struct {
 	Cluster, Member uint64
 	Members         []state.Member
 }
 
-// Replace asks a running member whether the cluster has met this one before, which has an empty disk, and takes it in anew. Nil: it has not
-// met it. An error other than ErrNotAsked is a refusal that may pass.
+// Replace asks a running member to readmit this member, which has an empty disk. It returns nil if
+// the cluster has not seen this member before. Any error other than ErrNoResponse is a rejection
+// that may be temporary.
 func (d Dialer) Replace(ctx context.Context, u url.URL, name string, peerURLs []string) (*Replaced, error) {
 	ctx, cancel := context.WithTimeout(ctx, replaceTime)
 	defer cancel()
@@ -115,7 +117,7 @@ func (d Dialer) Replace(ctx context.Context, u url.URL, name string, peerURLs []
 	case http.StatusServiceUnavailable:
 		text, _ := io.ReadAll(io.LimitReader(resp.Body, 4<<10))
 		return nil, fmt.Errorf("%s: %s", u.String(), text)
-	default: // a former release, or one that this member proves nothing to
+	default: // an earlier release, or a peer that cannot authenticate this member
 		return nil, ErrNotAsked
 	}
 	r := new(Replaced)
@@ -127,7 +129,7 @@ func (d Dialer) Replace(ctx context.Context, u url.URL, name string, peerURLs []
 		r.Cluster, err = clusterOf(resp)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%s: its answer: %w", u.String(), err)
+		return nil, fmt.Errorf("%s: cannot decode its answer: %w", u.String(), err)
 	}
 	return r, nil
 }

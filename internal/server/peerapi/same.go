@@ -11,10 +11,10 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 )
 
-// This file compares peer URLs as etcd does: a host's name and its address count as equal. Names are resolved only if the texts of the URLs
-// differ.
+// This file compares peer URLs as etcd does, treating a host name and its address as equal. Names
+// are resolved only if the URLs differ as strings.
 
-// CheckAdvertised compares this member's URLs in --initial-cluster with those that it advertises.
+// CheckAdvertised checks that this member's URLs in --initial-cluster match its advertised URLs.
 func CheckAdvertised(ctx context.Context, c *config.Config, own config.Peer) error {
 	for _, u := range own.URLs {
 		if !listed(ctx, c.Advertise.Peer, u) {
@@ -29,7 +29,8 @@ func CheckAdvertised(ctx context.Context, c *config.Config, own config.Peer) err
 	return nil
 }
 
-// SamePlaces reports whether a member's URLs in the list of members resolve to the same addresses as urls.
+// SamePlaces reports whether a member's URLs in the member list resolve to the same addresses as
+// urls.
 func SamePlaces(ctx context.Context, members []string, urls config.URLs) bool {
 	known, err := config.ParseURLs(strings.Join(members, ","))
 	within := func(a, b config.URLs) bool {
@@ -46,7 +47,7 @@ func listed(ctx context.Context, urls config.URLs, u url.URL) bool {
 		})
 }
 
-// SameAddress reports whether two HOST:PORT resolve to the same address.
+// SameAddress reports whether two HOST:PORT strings resolve to the same address.
 func SameAddress(ctx context.Context, a, b string) bool {
 	if a == b {
 		return true

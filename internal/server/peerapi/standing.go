@@ -24,7 +24,7 @@ const (
 	maxAnswer    = 1 << 20
 )
 
-// MemberList is a list of members whose JSON is that of GET /members.
+// MemberList is a list of members that uses the JSON format of GET /members.
 type MemberList []state.Member
 
 // MarshalJSON implements json.Marshaler.
@@ -36,44 +36,44 @@ func (l *MemberList) UnmarshalJSON(data []byte) (err error) {
 	return err
 }
 
-// Offer describes the etcd data directory of a member that waits for the others.
+// Offer describes the etcd data directory of a member that is waiting for its peers.
 type Offer struct {
 	Cluster   uint64     `json:"cluster,string"` // as in etcd's files
 	Member    uint64     `json:"member,string"`
 	Members   MemberList `json:"members"`
 	Restored  bool       `json:"restored,omitempty"`  // written by `etcdutl snapshot restore`, and not used since
 	Applied   uint64     `json:"applied"`             // index in etcd's log
-	Unapplied uint64     `json:"unapplied,omitempty"` // the newest write that only its log has
+	Unapplied uint64     `json:"unapplied,omitempty"` // index of the newest write that is only in etcd's log
 	Revision  int64      `json:"revision"`
-	Digest    string     `json:"digest"` // equal digests give equal states
-	// Former is the cluster whose data the member will set aside; 0: none.
+	Digest    string     `json:"digest"` // equal digests imply equal states
+	// Former is the cluster whose data the member will set aside, or 0.
 	Former uint64 `json:"former,omitempty,string"`
 }
 
-// Origin says from which of etcd's data directories a cluster began.
+// Origin identifies the etcd data directory that a cluster was created from.
 type Origin struct {
 	Cluster uint64 `json:"cluster,string"`
 	Seed    Offer  `json:"seed"`
-	// Replaced is the cluster whose data this member has set aside for the import; 0: none.
+	// Replaced is the cluster whose data this member set aside for the import, or 0.
 	Replaced uint64 `json:"replaced,omitempty,string"`
 }
 
-// Standing is what is at a peer URL: a member that waits with an Offer, a running member of
-// Cluster, or etcd.
+// Standing describes the process at a peer URL, which is either a member waiting with an Offer, a
+// running member of Cluster, or etcd.
 type Standing struct {
 	Offer *Offer `json:"offer,omitempty"`
 
 	Cluster uint64     `json:"cluster,omitempty,string"`
 	Members MemberList `json:"members,omitempty"`
 	Met     []uint64   `json:"met,omitempty"`     // members that have run with a data directory
-	Removed []uint64   `json:"removed,omitempty"` // as far as this member has applied the log
+	Removed []uint64   `json:"removed,omitempty"` // according to this member's applied state
 	Origin  *Origin    `json:"origin,omitempty"`
 
 	Etcd bool `json:"-"`
 }
 
-// Standings asks all URLs at once. The result has no entry for a URL that did not answer; failures
-// says why.
+// Standings queries all URLs concurrently. Each URL appears either in answers or, with its error,
+// in failures.
 func (d Dialer) Standings(ctx context.Context, urls []string) (answers map[string]*Standing, failures map[string]error) {
 	ctx, cancel := context.WithTimeout(ctx, standingTime)
 	defer cancel()
@@ -103,7 +103,7 @@ func (d Dialer) standing(ctx context.Context, rawURL string) (*Standing, error) 
 	}
 	resp, err := d.ask(ctx, replaceDialTime, *u, http.MethodGet, standingPath, nil)
 	if wrapped := (*url.Error)(nil); errors.As(err, &wrapped) {
-		err = wrapped.Err // it names a URL that nobody has configured
+		err = wrapped.Err // drop the wrapper, whose URL is not the configured URL
 	}
 	if err != nil {
 		return nil, err
@@ -123,21 +123,21 @@ func (d Dialer) standing(ctx context.Context, rawURL string) (*Standing, error) 
 		}
 		return &Standing{Cluster: cluster, Members: members}, err
 	}
-	return nil, fmt.Errorf("it answered %s", resp.Status)
+	return nil, fmt.Errorf("the peer returned %s", resp.Status)
 }
 
 func decodeStanding(data []byte) (*Standing, error) {
 	s := new(Standing)
 	if err := json.Unmarshal(data, s); err != nil {
-		return nil, fmt.Errorf("its answer: %w", err)
+		return nil, fmt.Errorf("cannot decode its answer: %w", err)
 	}
 	if (s.Offer == nil) == (s.Cluster == 0) {
-		return nil, errors.New("its answer is neither that of a waiting member nor that of a running member")
+		return nil, errors.New("its answer describes neither a waiting member nor a running member")
 	}
 	return s, nil
 }
 
-// NewOfferHandler returns the handler of a member that waits with etcd's data directory.
+// NewOfferHandler returns the handler for a member that is waiting with an etcd data directory.
 func NewOfferHandler(o Offer, log *slog.Logger) http.Handler {
 	h := &handler{cluster: o.Cluster, log: log}
 	mux := http.NewServeMux()
@@ -148,12 +148,12 @@ func NewOfferHandler(o Offer, log *slog.Logger) http.Handler {
 func (h *handler) serveStanding(standing func(context.Context) (*Standing, error)) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if authn.PrincipalFromContext(r.Context()).Kind() != policy.Member {
-			http.Error(w, "only members may read this", http.StatusForbidden)
+			http.Error(w, "only members may call this endpoint", http.StatusForbidden)
 			return
 		}
 		s, err := standing(r.Context())
 		if err != nil {
-			http.Error(w, "the members cannot be listed now", http.StatusServiceUnavailable)
+			http.Error(w, "the member list is currently unavailable", http.StatusServiceUnavailable)
 			return
 		}
 		h.answer(w, s)

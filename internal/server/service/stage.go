@@ -12,20 +12,20 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// Stage is a data directory that root prepares for the unit, beside the current one.
+// Stage is a data directory that root prepares for the unit, next to the current data directory.
 //
-// The unit's user owns the directory around it and could redirect root's writes by renaming it. So
-// the new data is below a directory that only root can enter, and is reached through a descriptor
-// of that directory.
+// The unit's user owns the parent directory and could redirect root's writes by renaming entries in
+// it. The new data is therefore placed in a directory that only root can enter, and is accessed
+// through a file descriptor for that directory.
 type Stage struct {
-	// Dir is where the new data has to be written. It is valid in this process only.
+	// Dir is the path to write the new data to. It is valid only in this process.
 	Dir string
 	// Credentials is a similar directory for the client certificate of a standby.
 	Credentials string
 
 	unit    *Unit
 	target  string   // the unit's data directory
-	parent  *os.File // the directory around target
+	parent  *os.File // the parent directory of target
 	private *os.File
 	stamp   string
 }
@@ -62,7 +62,7 @@ func (u *Unit) Stage(dataDir string) (*Stage, error) {
 	return s, nil
 }
 
-// replaceable returns an error unless the directory that dataDir stands for can be renamed.
+// replaceable returns an error unless the directory that dataDir resolves to can be renamed.
 func (s *Stage) replaceable(dataDir string) error {
 	info, err := os.Lstat(s.pinned(s.target))
 	if errors.Is(err, fs.ErrNotExist) && s.target == dataDir {
@@ -76,7 +76,7 @@ func (s *Stage) replaceable(dataDir string) error {
 	case err != nil:
 		return err
 	case s.target != dataDir && owner(info) != s.unit.uid:
-		return errDataDir.WithHint("%s leads to %s, which does not belong to the unit's user", dataDir, s.target)
+		return errDataDir.WithHint("%s resolves to %s, which is not owned by the unit's user", dataDir, s.target)
 	case device(info) != device(parent), dataDir == s.unit.home:
 		return errDataDir.WithHint("%[1]s is a mount point or a home directory, which cannot be renamed: set data-dir to %[1]s/data in the configuration", dataDir)
 	}
@@ -84,7 +84,7 @@ func (s *Stage) replaceable(dataDir string) error {
 }
 
 func (s *Stage) createPrivate() (err error) {
-	if err := os.RemoveAll(s.privateName()); err != nil { // of a command that was killed
+	if err := os.RemoveAll(s.privateName()); err != nil { // left behind by a killed command
 		return err
 	}
 	if err := os.Mkdir(s.privateName(), 0o700); err != nil {
@@ -94,7 +94,8 @@ func (s *Stage) createPrivate() (err error) {
 	return err
 }
 
-// pinned returns a path to the data directory or a sibling of it that no later link can redirect.
+// pinned returns a path to the data directory, or to a sibling of it, that cannot be redirected by
+// a symbolic link created later.
 func (s *Stage) pinned(path string) string { return through(s.parent, filepath.Base(path)) }
 
 // rename renames the data directory or a sibling of it.
@@ -111,7 +112,7 @@ func (s *Stage) named(what string) string { return s.target + "." + what + "-" +
 // CredentialsTarget returns where Commit puts the files in Credentials. The unit can write there.
 func (s *Stage) CredentialsTarget() string { return filepath.Join(s.unit.home, "standby-"+s.stamp) }
 
-// Close removes what was prepared and not committed.
+// Close removes any staged files that were not committed.
 func (s *Stage) Close() error {
 	return errors.Join(os.RemoveAll(s.Dir), os.RemoveAll(s.Credentials), s.private.Close(), os.Remove(s.privateName()), s.parent.Close())
 }
@@ -146,19 +147,19 @@ func (s *Stage) installCredentials() (err error) {
 	return errors.Join(d.Chown(s.unit.uid, s.unit.gid), d.Sync(), syncPath(s.unit.home))
 }
 
-// through returns a path to name in dir that stays correct if dir is renamed.
+// through returns a path to name in dir that remains valid if dir is renamed.
 func through(dir *os.File, name string) string {
 	return fmt.Sprintf("/proc/self/fd/%d/%s", dir.Fd(), name)
 }
 
-// handOver gives a file or directory to the unit's user and makes it durable.
+// handOver makes the unit's user the owner of a file or directory, and syncs it.
 func (s *Stage) handOver(path string) error {
 	return errors.Join(os.Lchown(path, s.unit.uid, s.unit.gid), syncPath(path))
 }
 
-// Commit stops the unit, renames its data directory, puts the new one in its place and starts the
-// unit. It returns the new name of the previous directory, which is empty if there was none. The
-// error is ErrStillStarting if the new data is in place and ctx ended before the unit was ready.
+// Commit stops the unit, replaces its data directory with the staged directory, and starts the
+// unit. It returns the new path of the previous directory, or "" if there was none. It returns
+// ErrStillStarting if the new data is in place but ctx was canceled before the unit became ready.
 func (s *Stage) Commit(ctx context.Context, once Once) (previous string, err error) {
 	err = filepath.WalkDir(s.Dir, func(path string, _ fs.DirEntry, err error) error {
 		if err != nil {
@@ -184,7 +185,7 @@ func (s *Stage) Commit(ctx context.Context, once Once) (previous string, err err
 			return err
 		}
 		placed = true
-		// Without its list of contexts, the next member makes its own context the current one.
+		// Move the contexts file aside, so that the new member makes its own context current.
 		err := s.unit.renameContexts(contextsFile, contextsFile+".replaced-"+s.stamp)
 		if contextsAside = err == nil; err != nil && !errors.Is(err, fs.ErrNotExist) {
 			return err
@@ -217,11 +218,12 @@ func (s *Stage) Commit(ctx context.Context, once Once) (previous string, err err
 	return previous, err
 }
 
-// contextsFile lists the client contexts, below a user's configuration directory.
+// contextsFile is the path of the client contexts file, relative to a user's configuration
+// directory.
 const contextsFile = "holdfast/client.yaml"
 
-// renameContexts renames a file below ConfigDir. It follows no link out of the directory around
-// ConfigDir.
+// renameContexts renames a file in ConfigDir. It does not follow links that point outside the
+// parent of ConfigDir.
 func (u *Unit) renameContexts(from, to string) error {
 	root, err := os.OpenRoot(filepath.Dir(u.ConfigDir))
 	if err != nil {

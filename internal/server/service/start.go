@@ -19,17 +19,18 @@ type Once struct {
 	Variable string // NAME=VALUE; other users cannot read it
 }
 
-// ErrStillStarting means that the context ended while the unit was starting. The unit continues.
+// ErrStillStarting means that the context was canceled while the unit was starting. The unit
+// continues to start.
 var ErrStillStarting = fault.New(fault.Unavailable, "interrupted while "+Name+" was starting")
 
-// Restart stops the unit, starts it, and returns when it is ready. If the start fails, a unit that
-// was running is started again without once.
+// Restart stops the unit, starts it with the settings in once, and waits until it is ready. If the
+// start fails, a unit that was running before is restarted without those settings.
 func (u *Unit) Restart(ctx context.Context, once Once) error {
 	return u.restart(ctx, once, func() error { return nil }, func() error { return nil })
 }
 
-// restart calls change while the unit is stopped, and undo if change or the start fails. The end of
-// ctx interrupts only the wait for the start.
+// restart calls change while the unit is stopped, and calls undo if change or the start fails.
+// Canceling ctx interrupts only the wait for the start.
 func (u *Unit) restart(ctx context.Context, once Once, change, undo func() error) error {
 	if err := ctx.Err(); err != nil {
 		return fmt.Errorf("interrupted before %s was changed: %w", Name, err)
@@ -49,16 +50,16 @@ func (u *Unit) restart(ctx context.Context, once Once, change, undo func() error
 	if back == nil {
 		back = undo()
 	}
-	if back == nil && u.disabled { // or the next boot would start the previous data
+	if back == nil && u.disabled { // otherwise the next boot would start with the previous data
 		back = u.systemctl(whole, "disable", Name)
 	}
-	if back == nil && u.Running { // a member without a quorum does not become ready
+	if back == nil && u.Running { // do not block: a member without a quorum never becomes ready
 		back = u.systemctl(whole, "start", "--no-block", Name)
 	}
 	if back != nil {
-		return fmt.Errorf("%w; returning to the previous state failed too: %w", err, back)
+		return fmt.Errorf("%w; the rollback also failed: %w", err, back)
 	}
-	return fmt.Errorf("%w; the service has its previous data and settings", err)
+	return fmt.Errorf("%w; the service was rolled back to its previous data and settings", err)
 }
 
 func (u *Unit) start(ctx context.Context, once Once) (err error) {
@@ -83,9 +84,9 @@ func (u *Unit) start(ctx context.Context, once Once) (err error) {
 	return u.startFailure(whole, since)
 }
 
-// startFailure returns the error and the hint with which the member has exited.
+// startFailure returns the error and hint that the member logged before it exited.
 func (u *Unit) startFailure(ctx context.Context, since time.Time) error {
-	f := &fault.Error{Kind: fault.Unavailable, Reason: Name + " did not start", Hint: "the log has the reason: journalctl -u holdfast"}
+	f := &fault.Error{Kind: fault.Unavailable, Reason: Name + " did not start", Hint: "check the log with: journalctl -u holdfast"}
 	if _, err := u.host.Exec(ctx, "journalctl", "--sync"); err != nil {
 		return f
 	}
@@ -104,7 +105,7 @@ func (u *Unit) startFailure(ctx context.Context, since time.Time) error {
 	return f
 }
 
-// override returns the drop-in for Once. Its name sorts after those of an admin's drop-ins.
+// override returns the path of the drop-in for Once. Its name sorts after an admin's drop-ins.
 func (u *Unit) override() string {
 	return filepath.Join(u.host.Runtime, "systemd", "system", Name+".d", "zz-holdfast-once.conf")
 }
@@ -115,7 +116,7 @@ func (u *Unit) writeOverride(ctx context.Context, once Once) error {
 	if once == (Once{}) {
 		return nil
 	}
-	// systemd must not repeat a start that was refused: it might succeed later, unobserved.
+	// Do not let systemd retry a rejected start, which might later succeed unnoticed.
 	text := "[Service]\nRestart=no\n"
 	if once.Flag != "" {
 		text += "ExecStart=\nExecStart=" + u.file.execStart + " " + once.Flag + "\n"

@@ -9,7 +9,7 @@ import (
 	"syscall"
 )
 
-// detach keeps the terminal's Ctrl-C from reaching cmd, so that only its context ends it.
+// detach keeps the terminal's Ctrl-C from reaching cmd, so that only its context can stop it.
 func detach(cmd *exec.Cmd) { cmd.SysProcAttr = &syscall.SysProcAttr{Setpgid: true} }
 
 // lock locks f until it is closed.

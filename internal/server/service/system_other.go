@@ -9,7 +9,7 @@ import (
 	"os/exec"
 )
 
-// systemd runs on Linux only. Elsewhere Open fails in lock.
+// systemd runs only on Linux. On other systems, Open fails when it calls lock.
 
 func detach(*exec.Cmd)                     {}
 func lock(*os.File) error                  { return errors.ErrUnsupported }

@@ -1,11 +1,12 @@
-// Package service changes what holdfast.service, the systemd unit of the packages, runs on.
+// Package service replaces the data and settings of holdfast.service, the systemd unit that the
+// packages install.
 //
-// Job: read the unit's user, command line and credentials, give root a directory in which to
-// prepare new data, and put that data in place. Not its job: what the data is, and asking the
-// member whether it serves.
+// It reads the unit's user, command line and credentials, gives root a directory in which to stage
+// new data, and swaps that data in. The caller produces the data and checks that the member is
+// serving.
 //
-// Invariants: the unit is not stopped before the new data is complete. Previous data is renamed,
-// never deleted. If the unit does not start, the previous data is put back.
+// The unit is not stopped until the new data is complete. Previous data is renamed, never deleted,
+// and is put back if the unit fails to start.
 package service
 
 import (
@@ -32,16 +33,16 @@ const Name = "holdfast.service"
 
 // Host is the system on which the unit runs.
 type Host struct {
-	// Exec runs a program of systemd and returns its standard output.
+	// Exec runs a systemd tool and returns its standard output.
 	Exec func(ctx context.Context, program string, args ...string) ([]byte, error)
-	// Runtime is the directory whose content is lost at a reboot.
+	// Runtime is the runtime directory, which is cleared on reboot.
 	Runtime string
 	// LookupUser finds the user of the unit.
 	LookupUser func(name string) (*user.User, error)
 	Now        func() time.Time
 }
 
-// System returns the Host of this process.
+// System returns the Host backed by the operating system.
 func System() Host {
 	return Host{Exec: execute, Runtime: "/run", LookupUser: user.Lookup, Now: time.Now}
 }
@@ -59,15 +60,15 @@ func execute(ctx context.Context, program string, args ...string) ([]byte, error
 	return out, nil
 }
 
-// Unit is holdfast.service. Only one process at a time has it open.
+// Unit represents holdfast.service. Only one process can have it open at a time.
 type Unit struct {
 	Args       []string // the command line, without the program
-	WorkingDir string   // to which relative paths in Args and in the configuration refer
+	WorkingDir string   // base for relative paths in Args and in the configuration
 	ConfigDir  string   // where the member writes its client context
-	Running    bool     // it had a process, or was about to be restarted, when it was opened
+	Running    bool     // running, or about to be restarted, at the time of Open
 
 	host     Host
-	lock     *os.File // the directory scratch
+	lock     *os.File // lock on the scratch directory
 	file     unitFile
 	home     string
 	uid, gid int
@@ -79,7 +80,7 @@ var (
 	errBusy   = fault.New(fault.Conflict, "another holdfast command is changing "+Name)
 )
 
-// Open reads the unit.
+// Open locks the unit and reads its settings.
 func Open(ctx context.Context, h Host) (*Unit, error) {
 	u := &Unit{host: h}
 	if err := os.MkdirAll(u.scratch(), 0o700); err != nil {
@@ -112,22 +113,22 @@ func (u *Unit) systemctl(ctx context.Context, args ...string) error {
 }
 
 func (u *Unit) load(ctx context.Context) error {
-	if err := u.removeOverride(ctx); err != nil { // of a command that was killed
+	if err := u.removeOverride(ctx); err != nil { // left behind by a killed command
 		return err
 	}
 	out, err := u.host.Exec(ctx, "systemctl", "show", Name,
 		"--property=LoadState,NeedDaemonReload,ActiveState,UnitFileState,User,WorkingDirectory,Environment,ExecStart")
 	if err != nil {
-		return errNoUnit.WithHint("--service needs systemd and the package: %v", err)
+		return errNoUnit.WithHint("--service requires systemd and the Holdfast package: %v", err)
 	}
 	p := properties(string(out))
 	switch {
 	case p["LoadState"] == "masked":
-		return errNoUnit.WithHint("the unit is masked: systemctl unmask holdfast")
+		return errNoUnit.WithHint("the unit is masked; unmask it with: systemctl unmask holdfast")
 	case p["LoadState"] != "loaded":
-		return errNoUnit.WithHint("systemd calls the unit %q: install the package, or omit --service", p["LoadState"])
+		return errNoUnit.WithHint("systemd reports the unit as %q: install the package, or omit --service", p["LoadState"])
 	case p["NeedDaemonReload"] == "yes":
-		return errNoUnit.WithHint("the unit's files have changed: systemctl daemon-reload")
+		return errNoUnit.WithHint("the unit's files have changed; reload them with: systemctl daemon-reload")
 	}
 	if u.Args, err = parseCommandLine(p["ExecStart"]); err != nil {
 		return errNoUnit.WithHint("%v", err)
@@ -138,7 +139,7 @@ func (u *Unit) load(ctx context.Context) error {
 
 	account, err := u.host.LookupUser(cmp.Or(p["User"], "root"))
 	if err != nil {
-		return errNoUnit.WithHint("the unit's user is missing (%v): run lib/holdfast/setup of the installation", err)
+		return errNoUnit.WithHint("the unit's user does not exist (%v): run lib/holdfast/setup from the installation", err)
 	}
 	u.home, u.ConfigDir = account.HomeDir, filepath.Join(account.HomeDir, ".config")
 	for variable := range strings.FieldsSeq(p["Environment"]) {
@@ -160,19 +161,19 @@ func (u *Unit) load(ctx context.Context) error {
 
 func (u *Unit) credentials() string { return filepath.Join(u.scratch(), "credentials") }
 
-var errNoCredential = fault.New(fault.NotFound, "the sealing key of "+Name+" cannot be read")
+var errNoCredential = fault.New(fault.NotFound, "the key encryption key (KEK) of "+Name+" cannot be read")
 
-// Credential copies a credential of the unit, as systemd does at a start. It returns the directory
-// for $CREDENTIALS_DIRECTORY, which exists until Close.
+// Credential copies one of the unit's credentials, as systemd does at startup. It returns the
+// directory to use as $CREDENTIALS_DIRECTORY, which exists until Close.
 func (u *Unit) Credential(ctx context.Context, name string) (string, error) {
 	c, ok := u.file.credentials[name]
 	if !ok || name != filepath.Base(name) || !filepath.IsAbs(c.path) {
-		return "", errNoCredential.WithHint("the configuration names the credential %q: add LoadCredential=%s:/PATH to the unit (systemctl edit holdfast)", name, name)
+		return "", errNoCredential.WithHint("the configuration refers to the credential %q: add LoadCredential=%s:/PATH to the unit (systemctl edit holdfast)", name, name)
 	}
 	key, err := userfile.ReadFile(c.path, userfile.MaxSecret)
 	switch {
 	case errors.Is(err, fs.ErrNotExist) && !c.encrypted:
-		return "", errNoCredential.WithHint("put %[1]s back. If it is lost, create a new key, which does not open the previous data: "+
+		return "", errNoCredential.WithHint("restore %[1]s. If it is lost, you can create a new key, which cannot decrypt the previous data, with: "+
 			"(umask 377; set -C; head -c 32 /dev/urandom | base64 >%[1]s)", c.path)
 	case err == nil && c.encrypted:
 		key, err = u.host.Exec(ctx, "systemd-creds", "decrypt", "--name="+name, c.path, "-")

@@ -15,7 +15,7 @@ func properties(text string) map[string]string {
 	return p
 }
 
-// parseCommandLine returns the arguments in the property ExecStart, without the program. The
+// parseCommandLine returns the arguments in the ExecStart property, without the program. The
 // property has the form "{ path=… ; argv[]=PROGRAM ARG… ; … }".
 func parseCommandLine(property string) ([]string, error) {
 	_, rest, _ := strings.Cut(property, " argv[]=")
@@ -30,7 +30,7 @@ func parseCommandLine(property string) ([]string, error) {
 	return args[1:], nil
 }
 
-// unitFile contains the settings of the unit and its drop-ins as they are written.
+// unitFile holds the raw settings of the unit and its drop-ins.
 type unitFile struct {
 	execStart   string
 	credentials map[string]credential

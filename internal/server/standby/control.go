@@ -20,10 +20,11 @@ import (
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
-// A running standby is asked over a unix socket in its data directory, which only its user opens.
+// A running standby is controlled through a unix socket in its data directory, which only the
+// standby's user can open.
 
-// ErrNotRunning means that the standby of a data directory does not run.
-var ErrNotRunning = fault.New(fault.NotFound, "no standby runs there")
+// ErrNotRunning means that the standby that owns a data directory is not running.
+var ErrNotRunning = fault.New(fault.NotFound, "the standby is not running")
 
 var (
 	errNoStandby = fault.New(fault.NotFound, "there is no standby in the data directory")
@@ -31,7 +32,7 @@ var (
 	errOtherUser = fault.New(fault.Denied, "the standby belongs to another user")
 )
 
-// notRunning says why nobody answers in dir.
+// notRunning returns an error that explains why no standby responds in dir.
 func notRunning(dir string) error {
 	if abs, err := filepath.Abs(dir); err == nil {
 		dir = abs
@@ -39,21 +40,21 @@ func notRunning(dir string) error {
 	standby, err := node.HoldsStandby(dir)
 	switch {
 	case errors.Is(err, fs.ErrPermission):
-		return errOtherUser.WithHint("run this as the user of the standby")
+		return errOtherUser.WithHint("run this command as the user that runs the standby")
 	case err != nil:
 		return err
 	case standby:
-		return ErrNotRunning.WithHint("start it: holdfast follow --data-dir '%s'", dir)
+		return ErrNotRunning.WithHint("start it with: holdfast follow --data-dir '%s'", dir)
 	}
 	if _, err := os.Stat(filepath.Join(dir, "CURRENT")); err == nil {
-		return errMember.WithHint("if this is the standby's host, it has taken over already: `holdfast status` shows its cluster. If not, run this on the standby's host; leave the member here running")
+		return errMember.WithHint("if this is the standby's host, the failover has already happened, and `holdfast status` shows the new cluster. Otherwise, leave this member running and run the command on the standby's host")
 	}
-	return errNoStandby.WithHint("%s is not the directory of a standby. Run this on the standby's host, and give the --data-dir that `holdfast follow` has there", dir)
+	return errNoStandby.WithHint("%s is not a standby's data directory. Run this command on the standby's host, with the same --data-dir as `holdfast follow`", dir)
 }
 
 func socketOf(dir string) string { return filepath.Join(dir, datadir.SocketName) }
 
-// Serve answers the commands of `holdfast follow` on this host until ctx ends.
+// Serve handles the subcommands of `holdfast follow` on this host until ctx is canceled.
 func (f *Follower) Serve(ctx context.Context) error {
 	path := socketOf(f.o.Config.DataDir)
 	if err := os.Remove(path); err != nil && !errors.Is(err, fs.ErrNotExist) {
@@ -61,7 +62,7 @@ func (f *Follower) Serve(ctx context.Context) error {
 	}
 	listener, err := new(net.ListenConfig).Listen(ctx, "unix", path)
 	if err != nil {
-		return fmt.Errorf("the socket for `holdfast follow status` and `holdfast follow take-over`: %w", err)
+		return fmt.Errorf("opening the control socket for `holdfast follow status` and `holdfast follow take-over`: %w", err)
 	}
 	if err := os.Chmod(path, 0o600); err != nil {
 		return errors.Join(err, listener.Close())
@@ -70,7 +71,7 @@ func (f *Follower) Serve(ctx context.Context) error {
 	mux.HandleFunc("GET /status", func(w http.ResponseWriter, _ *http.Request) { answer(w, f.Status(), nil) })
 	mux.HandleFunc("POST /take-over", func(w http.ResponseWriter, r *http.Request) {
 		var t TakeOver
-		body, err := io.ReadAll(io.LimitReader(r.Body, 1<<20)) // only then does the server notice an interrupt
+		body, err := io.ReadAll(io.LimitReader(r.Body, 1<<20)) // the server detects an interrupt only after the body is read
 		if err == nil {
 			err = json.Unmarshal(body, &t)
 		}
@@ -82,7 +83,7 @@ func (f *Follower) Serve(ctx context.Context) error {
 		answer(w, taken, err)
 	})
 	mux.HandleFunc("POST /reseed", func(w http.ResponseWriter, r *http.Request) {
-		io.Copy(io.Discard, io.LimitReader(r.Body, 1<<20)) // only then does the server notice an interrupt
+		io.Copy(io.Discard, io.LimitReader(r.Body, 1<<20)) // the server detects an interrupt only after the body is read
 		reseeded, err := f.Reseed(r.Context())
 		answer(w, reseeded, err)
 	})
@@ -94,16 +95,16 @@ func (f *Follower) Serve(ctx context.Context) error {
 		return err
 	case <-ctx.Done():
 	}
-	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second) // for the answer that ended Run
+	last, cancel := context.WithTimeout(context.WithoutCancel(ctx), 5*time.Second) // time to send the response that ended Run
 	defer cancel()
 	if s.Shutdown(last) != nil {
 		s.Close()
 	}
-	<-failed // the listener has removed its file
+	<-failed // wait until the listener has removed its file
 	return nil
 }
 
-// reply is the JSON form of an answer.
+// reply is the JSON form of a response.
 type reply struct {
 	Value json.RawMessage `json:"value,omitempty"`
 	Kind  fault.Kind      `json:"kind,omitempty"`
@@ -131,16 +132,17 @@ func answer(w http.ResponseWriter, v any, err error) {
 const interruptWait = withdrawWait + 3*time.Second
 
 var (
-	errNoOutcome = fault.New(fault.Unavailable, "interrupted, and the standby has not reported the outcome").
-			WithHint("it abandons the request unless it has already converted its copy; `holdfast follow status` on this host says which")
-	errGone = fault.New(fault.Unavailable, "the standby ended before it answered").
-		WithHint("start it again: it finishes or undoes an interrupted take-over")
-	errEarlierRelease = fault.New(fault.Unsupported, "the running standby is of an earlier release").WithHint("restart it with this release")
+	errNoOutcome = fault.New(fault.Unavailable, "interrupted before the standby reported the outcome").
+			WithHint("the standby abandons the request unless it has already converted its copy; run `holdfast follow status` on this host to see the outcome")
+	errGone = fault.New(fault.Unavailable, "the standby exited before it responded").
+		WithHint("restart the standby; it will finish or undo an interrupted failover")
+	errEarlierRelease = fault.New(fault.Unsupported, "the standby is running an earlier release").WithHint("restart it with this release")
 )
 
-// Ask asks the standby that runs in dir; a nil body makes a GET. It returns ErrNotRunning if dir
-// belongs to a standby that does not run. When ctx ends, Ask withdraws a POST by closing its half
-// of the connection, and waits for the standby to say what it has done.
+// Ask sends a request to the standby that is running in dir: a GET if body is nil, and a POST
+// otherwise. It returns ErrNotRunning if dir belongs to a stopped standby. When ctx is canceled,
+// Ask withdraws a POST by half-closing the connection, and waits for the standby to report the
+// outcome.
 func Ask(ctx context.Context, dir, path string, body, into any) error {
 	interrupt := ctx
 	if body != nil {
@@ -173,7 +175,7 @@ func Ask(ctx context.Context, dir, path string, body, into any) error {
 	case errors.Is(err, fs.ErrNotExist), errors.Is(err, syscall.ECONNREFUSED):
 		return notRunning(dir)
 	case errors.Is(err, fs.ErrPermission):
-		return errOtherUser.WithHint("run this as the user of the standby")
+		return errOtherUser.WithHint("run this command as the user that runs the standby")
 	case err != nil && body != nil && interrupt.Err() != nil:
 		return errNoOutcome
 	case errors.Is(err, io.EOF), errors.Is(err, syscall.ECONNRESET):
@@ -187,7 +189,7 @@ func Ask(ctx context.Context, dir, path string, body, into any) error {
 	}
 	var r reply
 	if err := json.NewDecoder(resp.Body).Decode(&r); err != nil {
-		return fmt.Errorf("the answer of the standby: %w", err)
+		return fmt.Errorf("decoding the standby's response: %w", err)
 	}
 	if r.Error != "" {
 		return &fault.Error{Kind: r.Kind, Reason: r.Error, Hint: r.Hint}

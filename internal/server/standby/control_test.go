@@ -18,7 +18,7 @@ func TestAskNobody(t *testing.T) {
 		hint  string
 	}{
 		{[]string{"KEYRING", "CURRENT", "pki/following"}, ErrNotRunning, "holdfast follow --data-dir"},
-		{[]string{"KEYRING", "CURRENT", "pki/identity"}, errMember, "taken over already"},
+		{[]string{"KEYRING", "CURRENT", "pki/identity"}, errMember, "the failover has already happened"},
 		{nil, errNoStandby, "on the standby's host"},
 	} {
 		dir := t.TempDir()

@@ -1,13 +1,14 @@
-// Package standby is the program `holdfast follow`: a standby that keeps a copy of another cluster
-// and can take over from it.
+// Package standby implements `holdfast follow`, which keeps a copy of another cluster and can take
+// over from it in a failover.
 //
-// Job: stay connected to the cluster through rotations and member changes, put what it sends into
-// the standby's data directory, report progress, and fail over: make the cluster read-only, receive
-// the rest, and start the copy as the first member of a new cluster. Not its job: the data
-// directory (node.Standby), what the cluster sends (backup.Service.Follow), running the member
-// after its first write.
+// A standby stays connected to the cluster across key rotations and membership changes, writes the
+// data that it receives to its data directory, and reports its progress. To fail over, it makes the
+// cluster read-only, receives the remaining writes, and starts the copy as the first member of a
+// new cluster. The data directory is managed by node.Standby, and the data is sent by
+// backup.Service.Follow. After the new member's first write, the caller is responsible for running
+// it.
 //
-// Invariants: a standby leaves the cluster read-only only if it has taken over. It never takes over
-// silently from a cluster that may still accept writes. It never deletes a copy that the cluster's
-// history does not continue.
+// A standby leaves the cluster read-only only if the failover has succeeded. It never silently
+// takes over from a cluster that may still accept writes, and it never deletes a copy that has
+// diverged from the cluster's history.
 package standby

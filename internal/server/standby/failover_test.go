@@ -46,7 +46,7 @@ func TestTakeOverChecksFirst(t *testing.T) {
 	if _, err := b.takeOver(false); err != nil && !errors.Is(err, errMember) || !b.writable() || a.writable() {
 		t.Errorf("the second take-over: %v", err)
 	}
-	if strings.Contains(b.log.String(), "damaged") {
+	if log := b.log.String(); strings.Contains(log, "damaged") || strings.Contains(log, "corrupt") {
 		t.Error("the member reports the standby's socket as corrupt")
 	}
 }
@@ -83,7 +83,7 @@ func TestInterruptedTakeOver(t *testing.T) {
 				return
 			}
 			defer c.Close()
-			if strings.Contains(b.log.String(), "a take-over begins") {
+			if strings.Contains(b.log.String(), "starting a failover") {
 				interrupt()
 			}
 		}
@@ -119,14 +119,14 @@ func TestReadOnlyOff(t *testing.T) {
 	a := newHost(t, "a").serve()
 	b := standbyOf(a, "b")
 	b.mustTakeOver(false)
-	wantText(t, a.setReadOnly(adminapi.ReadOnlyChange{}), "still answers", "--force")
-	wantText(t, a.setReadOnly(adminapi.ReadOnlyChange{Withdraw: a.cluster().ReadOnly.Successor}), "still answers")
+	wantText(t, a.setReadOnly(adminapi.ReadOnlyChange{}), "is still running", "--force")
+	wantText(t, a.setReadOnly(adminapi.ReadOnlyChange{Withdraw: a.cluster().ReadOnly.Successor}), "is still running")
 
 	b.stop()
 	must(t, a.setReadOnly(adminapi.ReadOnlyChange{}))
 	must(t, b.follow(false)) // the same command line starts the member
 	b.until("the successor is read-only after its return", func() bool { return !b.writable() })
-	wantText(t, b.setReadOnly(adminapi.ReadOnlyChange{}), "still answers")
+	wantText(t, b.setReadOnly(adminapi.ReadOnlyChange{}), "is still running")
 	must(t, b.setReadOnly(adminapi.ReadOnlyChange{Force: true}))
 	if !a.writable() || !b.writable() {
 		t.Error("--force has no effect")
@@ -215,7 +215,7 @@ func TestFailback(t *testing.T) {
 
 func TestFailbackWarnsLateHost(t *testing.T) {
 	t.Parallel()
-	const warning = "does not join the cluster"
+	const warning = "instead of joining the cluster"
 	a := newHost(t, "a").serve()
 	late := newHost(t, "late").join(a)
 	b := standbyOf(a, "b")
@@ -308,7 +308,7 @@ func TestDivergedStandbyKeepsItsCopy(t *testing.T) {
 	if s := b.await("it answers", func(Status) bool { return true }); s.State != StateDiverged || s.Index != index || !hasProblem(s, "diverged") {
 		t.Fatalf("after a restart: %+v", s)
 	}
-	wantText(t, Ask(t.Context(), b.config.DataDir, "reseed", struct{}{}, new(Reseeded)), "keeps its copy")
+	wantText(t, Ask(t.Context(), b.config.DataDir, "reseed", struct{}{}, new(Reseeded)), "has kept its copy")
 	a.serve()
 	_, err := b.takeOver(false)
 	wantError(t, err, errDiverged)
@@ -325,7 +325,7 @@ func TestDivergedStandbyKeepsItsCopy(t *testing.T) {
 	if salvaged.serve(); salvaged.writable() || !a.writable() {
 		t.Error("the wrong cluster is writable")
 	}
-	wantText(t, salvaged.setReadOnly(adminapi.ReadOnlyChange{}), "still answers")
+	wantText(t, salvaged.setReadOnly(adminapi.ReadOnlyChange{}), "is still running")
 	salvaged.stop()
 }
 

@@ -13,11 +13,11 @@ import (
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
-// Options are what a Follower needs.
+// Options configures a Follower.
 type Options struct {
-	Config *config.Config // of the member that the standby becomes
+	Config *config.Config // configuration of the member that the standby becomes
 	Env    node.Env
-	// From is the cluster to follow; nil: the one that was followed before.
+	// From is the cluster to follow. If it is nil, the standby follows the same cluster as before.
 	From *node.Former
 	// Replace lets Run set a former member's data aside.
 	Replace bool
@@ -31,29 +31,30 @@ type Follower struct {
 	log      *slog.Logger
 	dir      *node.Standby
 	requests chan request
-	anew     bool // the cluster's log no longer goes on from what is here; only follow uses it
+	anew     bool // a new full copy is needed; used only by follow
 
-	// Only the goroutine of Run uses these.
-	pause    func() error // stops all other users of dir; it may be called again
+	// These fields are used only by the goroutine that calls Run.
+	pause    func() error // stops all other users of dir; idempotent
 	closed   bool         // dir is closed
-	replaced bool         // a new standby has taken the place of dir
+	replaced bool         // a new standby has replaced dir
 
 	mu       sync.Mutex
 	status   Status
-	troubles map[string]string // by background task
+	troubles map[string]string // current problems, by background task
 	changed  chan struct{}     // closed when status has changed
 
-	ended  chan struct{} // closed when Run has ended
-	result outcome       // of Run, from then on
+	ended  chan struct{} // closed when Run returns
+	result outcome       // result of Run; valid once ended is closed
 }
 
 const (
-	flushEvery = 10 * time.Second // what is not durable is asked for again after a crash
+	flushEvery = 10 * time.Second // unflushed entries are requested again after a crash
 	retryPause = time.Second
 	copyPause  = 30 * time.Second
 )
 
-// New opens or creates the data directory of a standby. It returns node.ErrIsMember for a member's.
+// New opens or creates the data directory of a standby. It returns node.ErrIsMember if the
+// directory belongs to a member.
 func New(o Options) (*Follower, error) {
 	dir, err := node.OpenStandby(o.Config, o.Env, o.From)
 	if err != nil {
@@ -78,7 +79,7 @@ func New(o Options) (*Follower, error) {
 	return f, nil
 }
 
-// followed returns the ID of the cluster that is followed; 0 if it is not known yet.
+// followed returns the ID of the followed cluster, or 0 if it is not known yet.
 func (f *Follower) followed() uint64 { return f.dir.From().Cluster }
 
 // client returns a client for the cluster's current members.
@@ -87,7 +88,7 @@ func (f *Follower) client() *adminapi.Client {
 	return from.Client(f.o.Env)
 }
 
-// moved enters how far the directory has come.
+// moved updates the status with the current position of the copy.
 func (f *Follower) moved(covered time.Time) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -103,7 +104,7 @@ func (f *Follower) moved(covered time.Time) {
 		by = ""
 	}
 	if by != s.Successor && by != "" {
-		f.log.Warn("another cluster has taken over from the followed one", "cluster", by, "hint", "to follow that cluster: `holdfast follow reseed`")
+		f.log.Warn("another cluster has taken over from the followed cluster", "cluster", by, "hint", "to follow that cluster, run `holdfast follow reseed`")
 	}
 	s.Successor = by
 	if covered.After(s.Covered) {
@@ -112,7 +113,7 @@ func (f *Follower) moved(covered time.Time) {
 	f.toldLocked()
 }
 
-// toldLocked wakes who waits for a change of the status.
+// toldLocked wakes the goroutines that are waiting for a status change.
 func (f *Follower) toldLocked() {
 	close(f.changed)
 	f.changed = make(chan struct{})
@@ -126,15 +127,15 @@ func (f *Follower) say(state, reason, hint string) {
 }
 
 func (f *Follower) sayDiverged(reason string) {
-	const hint = "the copy is kept: it may contain the only copy of writes that the cluster has lost. " +
-		"`holdfast follow reseed` sets it aside, copies the cluster again, and prints the command that makes those writes readable"
+	const hint = "the copy is preserved, because it may be the only record of writes that the cluster has lost. " +
+		"Run `holdfast follow reseed` to set it aside and copy the cluster again; it also prints the command that makes those writes readable"
 	f.log.Error("the standby has stopped following", "reason", reason, "hint", hint)
 	f.say(StateDiverged, reason, hint)
 }
 
-// request is a take-over or a reseed on its way to Run.
+// request is a failover or reseed request for Run.
 type request struct {
-	ctx      context.Context // ends if the request is withdrawn
+	ctx      context.Context // canceled if the request is withdrawn
 	takeOver TakeOver
 	reseed   bool
 	answer   chan<- outcome
@@ -147,7 +148,7 @@ type outcome struct {
 	err      error
 }
 
-// ask passes a request to Run and waits for the answer.
+// ask passes a request to Run and waits for the outcome.
 func (f *Follower) ask(r request) outcome {
 	answer := make(chan outcome, 1)
 	r.answer = answer
@@ -163,21 +164,21 @@ func (f *Follower) ask(r request) outcome {
 	case <-f.ended:
 	}
 	select {
-	case o := <-answer: // it came first
+	case o := <-answer: // the outcome arrived before Run returned
 		return o
 	default:
 	}
 	if f.result.taken == nil && (f.result.err == nil || errors.Is(f.result.err, errSetAside)) {
 		return outcome{err: errStopped}
 	}
-	return f.result // Run has finished another take-over, or cannot continue
+	return f.result // Run has completed another failover or cannot continue
 }
 
-// errSetAside ends Run when the directory has been replaced by that of a new standby.
+// errSetAside is returned by Run when a new standby has replaced the data directory.
 var errSetAside = errors.New("the standby's copy was set aside")
 
-// Run follows the cluster until ctx ends, which returns nil, or until the data directory belongs
-// to a member. Run closes the directory.
+// Run follows the cluster until the data directory belongs to a member, and returns that member. It
+// returns nil if ctx is canceled first. Run closes the directory.
 func (f *Follower) Run(ctx context.Context) (*Member, error) {
 	defer close(f.ended)
 	done := make(chan outcome, 1)
@@ -191,7 +192,7 @@ func (f *Follower) Run(ctx context.Context) (*Member, error) {
 	}()
 	select {
 	case f.result = <-done:
-	case f.result.err = <-f.dir.Broken(): // nothing can be closed: the process has to end
+	case f.result.err = <-f.dir.Broken(): // nothing can be closed, so the process must exit
 	}
 	return f.result.member, f.result.err
 }
@@ -226,25 +227,26 @@ func (f *Follower) run(ctx context.Context) (o outcome) {
 	return o
 }
 
-// tookOver returns the outcome of a take-over, and logs a failure.
+// tookOver builds the outcome of a failover, and logs it if the failover failed.
 func (f *Follower) tookOver(t *TakenOver, member *node.Node, err error) outcome {
 	if err != nil {
-		f.log.Warn("the take-over failed", "error", err, "hint", fault.From(err).Hint)
+		f.log.Warn("the failover failed", "error", err, "hint", fault.From(err).Hint)
 		return outcome{err: err}
 	}
 	return outcome{taken: t, member: &Member{Node: member}}
 }
 
-// tend reacts to a cluster that is read-only while no take-over runs here.
+// tend handles a cluster that is read-only although this standby is not failing over.
 func (f *Follower) tend(ctx context.Context) (*Member, error) {
 	switch s := f.Status(); {
 	case s.Successor != "":
 		return f.joinSibling(ctx)
 	case s.reserved && s.State == StateFollowing && f.dir.Asked():
-		// The standby was killed during a take-over, or its request arrived after it had given up.
+		// The standby was killed during a failover, or its read-only request arrived after it had
+		// given up.
 		err := f.withdraw(ctx)
 		if f.trouble(troubleWithdraw, err); err == nil {
-			f.log.Warn("the cluster was read-only for a take-over that did not finish; it accepts writes again")
+			f.log.Warn("the cluster was left read-only by an unfinished failover and now accepts writes again")
 		}
 	default:
 		f.trouble(troubleWithdraw, nil)
@@ -252,8 +254,8 @@ func (f *Follower) tend(ctx context.Context) (*Member, error) {
 	return nil, nil
 }
 
-// startTasks starts the goroutines that use the directory, and sets f.pause. The channel is closed
-// when ctx has ended or the standby cannot continue.
+// startTasks starts the goroutines that use the directory, and sets f.pause. The returned channel
+// is closed when ctx is canceled or the standby cannot continue.
 func (f *Follower) startTasks(ctx context.Context) <-chan struct{} {
 	ctx, cancel := context.WithCancel(ctx)
 	var tasks sync.WaitGroup
@@ -275,7 +277,7 @@ func (f *Follower) startTasks(ctx context.Context) <-chan struct{} {
 	return ctx.Done()
 }
 
-// close closes the directory, once.
+// close closes the directory. Later calls do nothing.
 func (f *Follower) close() error {
 	if f.closed {
 		return nil

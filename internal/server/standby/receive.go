@@ -14,7 +14,8 @@ import (
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
-// keepFollowing connects again and again. It returns nil when ctx has ended, or why the standby cannot go on.
+// keepFollowing follows the cluster and reconnects as needed. It returns nil when ctx is canceled,
+// or an error if the standby cannot continue.
 func (f *Follower) keepFollowing(ctx context.Context) error {
 	for f.dir.Diverged() == "" {
 		err := f.follow(ctx)
@@ -51,26 +52,27 @@ func (f *Follower) keepFollowing(ctx context.Context) error {
 	return nil
 }
 
-// copyError is an error while the whole state was copied: the cluster is not asked for it again at once.
+// copyError is an error during a full copy. The standby waits longer before it retries.
 type copyError struct{ error }
 
 func (e copyError) Unwrap() error { return e.error }
 
-// ownError is an error of the standby itself, not of the connection or the cluster: trying again does not help.
+// ownError is an error in the standby itself rather than in the connection or the cluster, so
+// retrying does not help.
 type ownError struct{ error }
 
 func (e ownError) Unwrap() error { return e.error }
 
-// ownPort matches this side's port in the text of a network error. It is another one each time.
+// ownPort matches the local port in a network error message, which differs for each connection.
 var ownPort = regexp.MustCompile(`:[0-9]+->`)
 
-// lost notes why the connection has ended.
+// lost records why the connection was lost.
 func (f *Follower) lost(err error) {
 	before := f.Status()
 	text := oneLine(err)
 	hint := fault.From(err).Hint
 	if errors.Is(err, node.ErrOtherCluster) {
-		hint = "if the followed cluster was restored or has failed over, `holdfast follow reseed` sets this copy aside and follows the cluster that answers"
+		hint = "if the followed cluster was restored or has failed over, run `holdfast follow reseed` to set this copy aside and follow the new cluster"
 	}
 	f.say(StateWaiting, text, hint)
 	if before.State == StateWaiting && ownPort.ReplaceAllString(before.Reason, "") == ownPort.ReplaceAllString(text, "") {
@@ -80,10 +82,10 @@ func (f *Follower) lost(err error) {
 	if hint != "" {
 		args = append(args, "hint", hint)
 	}
-	f.log.Warn("the standby is not connected; trying again", args...)
+	f.log.Warn("the standby is not connected; retrying", args...)
 }
 
-// follow receives what the cluster sends over one connection.
+// follow receives data from the cluster over one connection.
 func (f *Follower) follow(ctx context.Context) error {
 	recipient, err := f.dir.Recipient()
 	if err != nil {
@@ -100,14 +102,14 @@ func (f *Follower) follow(ctx context.Context) error {
 	go func() {
 		defer close(copied)
 		err := f.client().Follow(ctx, r, in)
-		in.CloseWithError(err) // nil is the end
+		in.CloseWithError(err) // nil means EOF
 	}()
 	err = f.receive(ctx, wire.NewPartReader(out), r.After.Index == 0)
 	cancel()
 	out.CloseWithError(context.Canceled)
 	<-copied
 	if errors.Is(err, backup.ErrLogCut) {
-		f.log.Warn("the cluster no longer has the log since the newest entry that is here: the whole state is copied again, and the present copy stays until then")
+		f.log.Warn("the cluster no longer has the log entries that this standby needs, so the full state is being copied again; the current copy is kept until that completes")
 		f.anew = true
 		f.say(StateCopying, "", "")
 		return nil
@@ -115,7 +117,8 @@ func (f *Follower) follow(ctx context.Context) error {
 	return err
 }
 
-// receive puts files into the directory: a whole state first, if there has to be one, then the log.
+// receive applies incoming files to the directory: first a full state if one is needed, and then
+// log entries.
 func (f *Follower) receive(ctx context.Context, in *wire.PartReader, whole bool) error {
 	if whole {
 		if err := in.Next(); err != nil {
@@ -129,14 +132,14 @@ func (f *Follower) receive(ctx context.Context, in *wire.PartReader, whole bool)
 	defer func() {
 		if dirty {
 			if err := f.dir.Flush(); err != nil {
-				f.log.Error("what was received last is not durable yet", "error", err)
+				f.log.Error("failed to flush the most recently received entries", "error", err)
 			}
 		}
 	}()
 	for {
 		if err := in.Next(); err != nil {
 			if errors.Is(err, io.EOF) {
-				return nil // the cluster wants to be asked again
+				return nil // the cluster expects the standby to reconnect
 			}
 			return err
 		}
@@ -147,7 +150,7 @@ func (f *Follower) receive(ctx context.Context, in *wire.PartReader, whole bool)
 		}
 		if f.Status().State != StateFollowing {
 			f.say(StateFollowing, "", "")
-			f.log.Info("the standby follows", "cluster", node.HexID(f.dir.Followed().Cluster), "revision", f.dir.Revision())
+			f.log.Info("the standby is following the cluster", "cluster", node.HexID(f.dir.Followed().Cluster), "revision", f.dir.Revision())
 		}
 		f.moved(covered)
 		after := f.dir.Position()
@@ -161,7 +164,8 @@ func (f *Follower) receive(ctx context.Context, in *wire.PartReader, whole bool)
 	}
 }
 
-// own marks an error that comes from this side: trying again does not help. What the connection or the cluster did wrong may be right next time.
+// own marks err as a localError if it originated in the standby, where retrying does not help.
+// Errors from the connection or the cluster may be transient.
 func own(ctx context.Context, in *wire.PartReader, err error) error {
 	var f *fault.Error
 	if ctx.Err() != nil || in.Err() != nil || errors.As(err, &f) && f.Kind != fault.Unsupported {
@@ -170,10 +174,10 @@ func own(ctx context.Context, in *wire.PartReader, err error) error {
 	return ownError{err}
 }
 
-// begin receives a whole state.
+// begin receives a full state.
 func (f *Follower) begin(ctx context.Context, in io.Reader) error {
 	f.say(StateCopying, "", "")
-	f.log.Info("copying the whole state of the cluster")
+	f.log.Info("copying the cluster's full state")
 	start, total, next := f.o.Env.Now(), int64(0), int64(progressBytes)
 	err := f.dir.Begin(ctx, in, func(n int64) {
 		total += n
@@ -182,7 +186,7 @@ func (f *Follower) begin(ctx context.Context, in io.Reader) error {
 		f.mu.Unlock()
 		if total >= next {
 			next += progressBytes
-			f.log.Info("copying the whole state of the cluster", "received", fmt.Sprintf("%d MiB", total>>20))
+			f.log.Info("copying the cluster's full state", "received", fmt.Sprintf("%d MiB", total>>20))
 		}
 	})
 	if err != nil {
@@ -190,10 +194,10 @@ func (f *Follower) begin(ctx context.Context, in io.Reader) error {
 	}
 	f.anew = false
 	f.moved(f.dir.Followed().Time)
-	f.log.Info("copied the whole state of the cluster", "cluster", node.HexID(f.dir.Followed().Cluster), "revision", f.dir.Revision(),
+	f.log.Info("copied the cluster's full state", "cluster", node.HexID(f.dir.Followed().Cluster), "revision", f.dir.Revision(),
 		"received", fmt.Sprintf("%d KiB", total>>10), "took", f.o.Env.Now().Sub(start).Round(time.Millisecond))
 	return nil
 }
 
-// progressBytes is how much is copied between two lines of the log.
+// progressBytes is the number of bytes copied between progress messages.
 const progressBytes = 512 << 20

@@ -23,13 +23,13 @@ import (
 
 const (
 	refreshEvery = 5 * time.Minute // while nothing changes
-	refreshRetry = 5 * time.Second // while the standby is not connected, or after a failure
-	renewRetry   = time.Minute     // after a refusal, each of which is an audit event
+	refreshRetry = 5 * time.Second // while disconnected, or after a failure
+	renewRetry   = time.Minute     // after a rejection, since each creates an audit event
 	adminIssuer  = "ca/authorities/admin"
 )
 
 // keepAccess keeps the standby's certificate, the cluster's roots and the members' addresses up to
-// date until ctx ends. It asks the cluster as soon as the copy shows a change.
+// date until ctx is canceled. It queries the cluster as soon as the copy shows a change.
 func (f *Follower) keepAccess(ctx context.Context) {
 	if faultinject.StaleStandbyTrust.Planted() {
 		return
@@ -64,28 +64,28 @@ func (f *Follower) keepAccess(ctx context.Context) {
 	}
 }
 
-// access maintains the files with which a standby reaches its cluster, as `holdfast cert agent`
-// does for other programs.
+// access maintains the certificate files that a standby uses to connect to its cluster, as
+// `holdfast cert agent` does for other programs.
 type access struct {
 	env     node.Env
-	tracker *certagent.Tracker // only for check-ins: the copy shows what has changed
+	tracker *certagent.Tracker // used only for check-ins; changes are detected in the copy
 
-	refused *x509.Certificate // could not be renewed
+	refused *x509.Certificate // certificate whose renewal was rejected
 	refusal error
-	again   time.Time // when it is tried again
+	again   time.Time // time of the next attempt
 }
 
 func (a *access) authn() authn.Env {
 	return authn.Env{Now: a.env.Now, Rand: a.env.Rand, Log: a.env.Log}
 }
 
-// refresh updates the files. It returns the members' client URLs if the cluster answers.
+// refresh updates the files. It returns the members' client URLs if the cluster is reachable.
 func (a *access) refresh(ctx context.Context, from *node.Former) (members []string, err error) {
 	status, address, err := from.Locate(ctx, a.env, from.Is)
 	if status != nil {
 		members = status.ClientURLs()
 	} else if fault.From(err).Kind != fault.Denied {
-		return nil, nil // the follower reports that the cluster does not answer
+		return nil, nil // the follower already reports an unreachable cluster
 	}
 	store := certagent.Store{Cert: from.CertFile, Key: from.KeyFile, CA: from.CAFile, Origin: filepath.Join(filepath.Dir(from.CertFile), certagent.OriginFile)}
 	if err := store.CheckWritable(); err != nil {
@@ -100,7 +100,7 @@ func (a *access) refresh(ctx context.Context, from *node.Former) (members []stri
 	if status != nil {
 		member = from.At(address).Client(a.env)
 		replaced, err = adopt(ctx, member, store, leaf)
-	} else { // the standby was off during a rotation, or its certificate has expired
+	} else { // the standby was down during a rotation, or its certificate has expired
 		replaced, err = store.Refresh(ctx, a.authn())
 	}
 	if a.tracker == nil {
@@ -128,7 +128,8 @@ func (a *access) refresh(ctx context.Context, from *node.Former) (members []stri
 	return members, nil
 }
 
-// adopt stores the roots that a member reports, and reports whether leaf's issuer was replaced.
+// adopt stores the roots received from a member, and reports whether the issuer of leaf was
+// rotated.
 func adopt(ctx context.Context, member *adminapi.Client, store certagent.Store, leaf *x509.Certificate) (replaced bool, err error) {
 	var info authority.Info
 	if err := member.Call(ctx, adminIssuer, nil, &info); err != nil {
@@ -141,8 +142,8 @@ func adopt(ctx context.Context, member *adminapi.Client, store certagent.Store, 
 	return leaf.CheckSignatureFrom(chain[0]) != nil, store.Adopt(&info)
 }
 
-// reissue gets a certificate at a client port, with an admin's permission. It serves standbys that
-// cannot reach a public port, or whose certificate was not issued as renewable.
+// reissue requests a certificate on a client port, using admin permissions. It is the fallback for
+// standbys that cannot reach a public port or whose certificate is not renewable.
 func reissue(ctx context.Context, env node.Env, member *adminapi.Client, store certagent.Store, leaf *x509.Certificate, key crypto.Signer) (*adminapi.SignAnswer, error) {
 	csr, err := x509.CreateCertificateRequest(env.Rand, &x509.CertificateRequest{RawSubject: leaf.RawSubject}, key)
 	if err != nil {

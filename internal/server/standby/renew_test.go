@@ -55,7 +55,7 @@ func TestTakeOverDuringRotation(t *testing.T) {
 				a.rotate(step, false)
 			}
 			b.mustTakeOver(false)
-			wantText(t, a.setReadOnly(adminapi.ReadOnlyChange{}), "has taken over and answers")
+			wantText(t, a.setReadOnly(adminapi.ReadOnlyChange{}), "has taken over and is running")
 			c := standbyOf(b, "c")
 			for _, step := range []string{"stage", "apply", "finish"}[len(steps):] {
 				b.rotate(step, false)

@@ -12,14 +12,14 @@ import (
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
-// Reseeded describes a reseed.
+// Reseeded is the result of a reseed.
 type Reseeded struct {
-	SetAside string `json:"setAside,omitempty"` // where the previous copy is; empty: no reseed was needed
-	Cluster  string `json:"cluster,omitempty"`  // that is followed from now on
+	SetAside string `json:"setAside,omitempty"` // path of the previous copy; empty if no reseed was needed
+	Cluster  string `json:"cluster,omitempty"`  // the cluster that is now followed
 }
 
-// Reseed has Run set the copy aside, so that the standby copies the cluster again. It does nothing
-// while the standby follows a cluster that has no successor.
+// Reseed asks Run to set the copy aside, so that the standby copies the cluster again. It does
+// nothing while the standby is following a cluster that has no successor.
 func (f *Follower) Reseed(ctx context.Context) (*Reseeded, error) {
 	o := f.ask(request{ctx: ctx, reseed: true})
 	if o.err == nil && o.reseeded == nil {
@@ -30,7 +30,7 @@ func (f *Follower) Reseed(ctx context.Context) (*Reseeded, error) {
 
 var errNothingToCopy = fault.New(fault.Unavailable, "there is no cluster to copy")
 
-// reseed runs a request of Reseed.
+// reseed executes a request from Reseed.
 func (f *Follower) reseed(ctx context.Context) (*Reseeded, error) {
 	if err := f.await(ctx, connectWait, func(s *Status) bool { return s.State != StateConnecting }); ctx.Err() != nil {
 		return nil, err
@@ -42,10 +42,10 @@ func (f *Follower) reseed(ctx context.Context) (*Reseeded, error) {
 	from.Members = slices.Concat(from.Members, from.Successor(s.Successor).Endpoints)
 	next, status, err := current(ctx, f.o.Env, &from, 0)
 	if err != nil {
-		return nil, fault.Advise(err, errNothingToCopy.WithHint("the standby keeps its copy. To follow a cluster at another address, start `holdfast follow` with its --endpoints first"))
+		return nil, fault.Advise(err, errNothingToCopy.WithHint("the standby has kept its copy. To follow a cluster at another address, first restart `holdfast follow` with that cluster's --endpoints"))
 	}
 	if s.Successor != "" && status.Cluster == s.Cluster && successorOf(status) != "" {
-		return nil, errNothingToCopy.WithHint("the cluster that took over does not answer at %s; the standby keeps its copy", s.Successor)
+		return nil, errNothingToCopy.WithHint("the cluster that took over is unreachable at %s; the standby has kept its copy", s.Successor)
 	}
 	if err := f.close(); err != nil {
 		return nil, err
@@ -58,13 +58,14 @@ func (f *Follower) reseed(ctx context.Context) (*Reseeded, error) {
 	return &Reseeded{SetAside: aside, Cluster: status.Cluster}, nil
 }
 
-// joinSibling continues a failback: when another host of the same former cluster has taken over,
-// the standby sets its copy aside to join that host. It returns nil until then.
+// joinSibling continues a failback. Once another host of the same previous cluster has taken over,
+// the standby sets its copy aside in order to join that host. Until then it returns nil.
 func (f *Follower) joinSibling(ctx context.Context) (*Member, error) {
 	from := f.dir.From()
 	by := from.Successor(f.Status().Successor)
 	sibling := slices.ContainsFunc(by.Endpoints, func(e string) bool { return slices.Contains(from.Siblings, e) })
-	// A member that last ran an earlier release has recorded no siblings, so the successor has to say.
+	// A member that last ran an earlier release has not recorded its siblings, so ask the
+	// successor.
 	if !sibling && (len(from.Siblings) > 0 || from.Left == 0) {
 		return nil, nil
 	}
@@ -84,7 +85,7 @@ func (f *Follower) joinSibling(ctx context.Context) (*Member, error) {
 	if err != nil {
 		return nil, err
 	}
-	f.log.Warn("another former member has taken over: joining its cluster", "cluster", s.Cluster, "copy-set-aside", aside)
+	f.log.Warn("another former member has taken over; joining its cluster", "cluster", s.Cluster, "copy-set-aside", aside)
 	return &Member{Join: answer.Token}, node.MarkJoining(f.o.Config, f.o.Env, from.Left)
 }
 
@@ -94,7 +95,7 @@ var errNotSetAside = fault.New(fault.Conflict, "the data directory is not a copy
 // starts. It returns the copy's revision.
 func Salvage(ctx context.Context, o Options) (revision int64, err error) {
 	if !datadir.IsSetAside(o.Config.DataDir) {
-		return 0, errNotSetAside.WithHint("`holdfast follow reseed` sets a standby's copy aside and prints the directory")
+		return 0, errNotSetAside.WithHint("run `holdfast follow reseed`, which sets the standby's copy aside and prints its path")
 	}
 	dir, err := node.OpenStandby(o.Config, o.Env, nil)
 	if errors.Is(err, node.ErrIsMember) {

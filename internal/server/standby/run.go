@@ -10,14 +10,14 @@ import (
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
-// Member is the member that a data directory belongs to when Run ends.
+// Member is the member that owns the data directory when Run returns.
 type Member struct {
-	Node *node.Node // running; nil: the caller starts the member
-	Join string     // if not empty, the token with which the member joins
+	Node *node.Node // the running member, or nil if the caller must start it
+	Join string     // if not empty, the member's join token
 }
 
-// Run runs the standby in the data directory until ctx ends, which returns nil, or until the
-// directory belongs to a member. It calls ready when the standby has started.
+// Run runs the standby until the data directory belongs to a member, and returns that member. It
+// returns nil if ctx is canceled first. It calls ready once the standby has started.
 func Run(ctx context.Context, o Options, ready func()) (*Member, error) {
 	for {
 		f, err := New(o)
@@ -27,7 +27,7 @@ func Run(ctx context.Context, o Options, ready func()) (*Member, error) {
 				return nil, err
 			}
 			if start {
-				o.Env.Log.Info("the data directory belongs to a member, which is started now", "data-dir", o.Config.DataDir)
+				o.Env.Log.Info("the data directory belongs to a member; starting that member", "data-dir", o.Config.DataDir)
 				return &Member{}, nil
 			}
 			o.From = nil
@@ -41,7 +41,7 @@ func Run(ctx context.Context, o Options, ready func()) (*Member, error) {
 		go func() {
 			defer close(served)
 			if err := f.Serve(serving); err != nil {
-				f.log.Error("the standby cannot be asked while it runs; stop it before `holdfast follow take-over`", "error", err)
+				f.log.Error("the standby's control socket is unavailable; stop the standby before you run `holdfast follow take-over`", "error", err)
 			}
 		}()
 		ready()
@@ -58,11 +58,12 @@ func Run(ctx context.Context, o Options, ready func()) (*Member, error) {
 var (
 	errFormerMember = fault.New(fault.Conflict, "the data directory belongs to a former member")
 	errOwnMember    = fault.New(fault.Conflict, "the data directory belongs to a member that was never a standby")
-	errNoSuccessor  = fault.New(fault.Conflict, "no other cluster answers that this member could follow")
+	errNoSuccessor  = fault.New(fault.Conflict, "found no other running cluster for this member to follow")
 )
 
-// judgeMember decides what `holdfast follow` does with a member's data directory. It reports
-// whether to start the member. If it returns false and no error, the directory is a standby's now.
+// judgeMember decides what `holdfast follow` does with a member's data directory, and reports
+// whether to start the member. If it returns false and no error, the directory now belongs to a
+// standby.
 func judgeMember(ctx context.Context, o Options) (start bool, err error) {
 	m, err := node.InspectMember(o.Config, o.Env)
 	if err != nil {
@@ -73,18 +74,19 @@ func judgeMember(ctx context.Context, o Options) (start bool, err error) {
 		from = *o.From
 		from.Members = from.Successor(m.Successor).Endpoints
 	}
-	// A member that was lost or killed does not know of its successor, but the successor knows.
+	// A member that was lost or killed does not know that it has a successor, so ask the other
+	// cluster.
 	if s, address, _ := from.Locate(ctx, o.Env, func(s *node.Status) bool { return s.Succeeds(m.Cluster) }); s != nil && m.Successor == "" {
 		m.Successor = address + " (cluster " + s.Cluster + ")"
 	}
-	const replace = "To set the member's data aside and follow the other cluster, add --replace. To start the member, use `holdfast server`"
+	const replace = "To set the member's data aside and follow the other cluster, add --replace. To start the member, run `holdfast server`"
 	switch {
 	case m.WasStandby && m.Successor == "":
 		return true, nil
 	case !o.Replace && m.Successor != "":
-		return false, errFormerMember.WithHint("another cluster has taken over from its cluster, at %s. %s", m.Successor, replace)
+		return false, errFormerMember.WithHint("another cluster, at %s, has taken over from this member's cluster. %s", m.Successor, replace)
 	case !o.Replace:
-		return false, errOwnMember.WithHint("%s has data of cluster %s. %s", o.Config.DataDir, node.HexID(m.Cluster), replace)
+		return false, errOwnMember.WithHint("%s contains data of cluster %s. %s", o.Config.DataDir, node.HexID(m.Cluster), replace)
 	case o.From == nil:
 		return false, node.ErrNoStandby
 	}
@@ -96,33 +98,34 @@ func judgeMember(ctx context.Context, o Options) (start bool, err error) {
 	return false, err
 }
 
-// Resolve finds the cluster to follow for a standby that replaces a member of the cluster left.
-// siblings are the client URLs of that cluster's members.
+// Resolve finds the cluster to follow for a standby that replaces a member. The left argument is
+// the ID of that member's cluster, and siblings lists the client URLs of its members.
 func Resolve(ctx context.Context, env node.Env, from *node.Former, left uint64, siblings []string) (*node.Former, error) {
 	next, s, err := current(ctx, env, from, left)
 	if err != nil {
-		return nil, fault.Advise(err, errNoSuccessor.WithHint("nothing was changed. Give the cluster to follow with --endpoints; "+
-			"if it refuses this host's certificate, also --cacert, --cert and --key from `holdfast ca issue admin --name NAME` there"))
+		return nil, fault.Advise(err, errNoSuccessor.WithHint("nothing was changed. Specify the cluster to follow with --endpoints. "+
+			"If that cluster rejects this host's certificate, run `holdfast ca issue admin --name NAME` there and pass the files with --cacert, --cert and --key"))
 	}
 	if left != 0 && from.Successor(successorOf(s)).Cluster == left {
 		return nil, errNoSuccessor.WithHint("this member's cluster has taken over from cluster %s; nothing was changed", s.Cluster)
 	}
 	if failedBack(s, left, siblings) {
-		env.Log.Warn("the failback is already complete: this host becomes a standby and does not join the cluster", "cluster", s.Cluster,
-			"hint", "to make it a member, stop it, move its data directory away, and start `holdfast server --join-file TOKEN`")
+		env.Log.Warn("the failback is already complete, so this host becomes a standby instead of joining the cluster", "cluster", s.Cluster,
+			"hint", "to make this host a member, stop the standby, move its data directory away, and run `holdfast server --join-file TOKEN`")
 	}
 	next.Left, next.Siblings = left, siblings
 	return next, nil
 }
 
-// failedBack reports whether the cluster that sent s is the result of a failback of the cluster
-// left: it runs on one of that cluster's hosts, and another cluster was in between.
+// failedBack reports whether the cluster that sent s resulted from a failback of the cluster with
+// the ID left. That is the case if it runs on one of that cluster's hosts and another cluster
+// served in between.
 func failedBack(s *node.Status, left uint64, siblings []string) bool {
 	return s.Succeeds(left) && s.TookOverFrom[len(s.TookOverFrom)-1] != node.HexID(left) &&
 		slices.ContainsFunc(s.ClientURLs(), func(u string) bool { return slices.Contains(siblings, u) })
 }
 
-// successorOf returns the name of the cluster that has taken over from the one that sent s.
+// successorOf returns the name of the cluster that has taken over from the cluster that sent s.
 func successorOf(s *node.Status) string {
 	if s.ReadOnly == nil {
 		return ""
@@ -130,11 +133,11 @@ func successorOf(s *node.Status) string {
 	return s.ReadOnly.Successor
 }
 
-// maxTakeOvers limits how many successors current follows.
+// maxTakeOvers limits the length of the chain of successors that current follows.
 const maxTakeOvers = 8
 
-// current finds the cluster to follow: the one at from's addresses, or the last of its successors
-// that answers. It skips the cluster with the ID except.
+// current finds the cluster to follow: the cluster at the addresses in from, or its last reachable
+// successor. It skips the cluster with the ID except.
 func current(ctx context.Context, env node.Env, from *node.Former, except uint64) (*node.Former, *node.Status, error) {
 	other := func(s *node.Status) bool { return s.Cluster != node.HexID(except) }
 	s, address, err := from.Locate(ctx, env, func(s *node.Status) bool { return other(s) && successorOf(s) == "" })
@@ -157,14 +160,14 @@ func current(ctx context.Context, env node.Env, from *node.Former, except uint64
 	return found, s, nil
 }
 
-// setAside moves the content of the data directory aside and creates a standby there that has no
-// copy yet. It returns the new path of the data as soon as that has moved, also with an error.
+// setAside moves the contents of the data directory aside and creates an empty standby in their
+// place. Once the data has moved, its new path is returned even if a later step fails.
 func setAside(o Options, from *node.Former) (string, error) {
 	aside, err := datadir.SetAside(o.Config.DataDir, o.Env.Now())
 	if err != nil {
 		return aside, err
 	}
-	o.Env.Log.Warn("set the previous data aside; delete it when you no longer need it", "path", aside)
+	o.Env.Log.Warn("moved the previous data aside; delete it when you no longer need it", "path", aside)
 	dir, err := node.OpenStandby(o.Config, o.Env, from)
 	if err != nil {
 		return aside, err

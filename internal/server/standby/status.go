@@ -17,40 +17,41 @@ import (
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
-// Status describes a standby. The field names of its JSON form are stable.
+// Status describes a standby. Its JSON field names are stable.
 type Status struct {
 	Standby  string    `json:"standby"`
-	Cluster  string    `json:"cluster,omitempty"` // that is followed; empty: it has sent nothing yet
+	Cluster  string    `json:"cluster,omitempty"` // the followed cluster; empty until it has sent data
 	From     []string  `json:"from"`
 	State    string    `json:"state"`
-	Reason   string    `json:"reason,omitempty"` // why it waits or has diverged
-	Hint     string    `json:"hint,omitempty"`   // what to do about it
-	Index    uint64    `json:"index"`            // of the newest entry
+	Reason   string    `json:"reason,omitempty"` // why the standby is waiting or has diverged
+	Hint     string    `json:"hint,omitempty"`   // remedy for Reason
+	Index    uint64    `json:"index"`            // index of the last applied entry
 	Revision int64     `json:"revision"`
-	Covered  time.Time `json:"covered,omitzero"` // all writes up to this time are here
-	// Successor is another cluster that has taken over from the followed one, and where it is.
+	Covered  time.Time `json:"covered,omitzero"` // the copy has all writes up to this time
+	// Successor is the address and ID of another cluster that has taken over from the followed
+	// cluster.
 	Successor string `json:"successor,omitempty"`
 	Copied    int64  `json:"copiedBytes,omitempty"`
 	// Problems lists why the standby is not ready for a failover. Earlier releases omit the field.
 	Problems []string `json:"problems"`
 
-	readOnly bool // the copy says that the cluster is read-only
-	reserved bool // for this standby
+	readOnly bool // the cluster is read-only according to the copy
+	reserved bool // the cluster names this standby as its successor
 }
 
-// The states.
+// Values of Status.State.
 const (
-	StateConnecting = "connecting" // it was started a moment ago
-	StateCopying    = "copying"    // it receives a full copy
-	StateFollowing  = "following"  // it receives what is written
-	StateWaiting    = "waiting"    // the cluster does not answer, or refuses
-	StateDiverged   = "diverged"   // the cluster's history does not continue the copy
+	StateConnecting = "connecting" // just started
+	StateCopying    = "copying"    // receiving a full copy
+	StateFollowing  = "following"  // receiving new writes
+	StateWaiting    = "waiting"    // the cluster is unreachable or rejects the standby
+	StateDiverged   = "diverged"   // the copy has diverged from the cluster's history
 )
 
-// maxLag is how old the copy of a healthy standby may be.
+// maxLag is the maximum replication lag of a healthy standby.
 const maxLag = 30 * time.Second
 
-// Lags returns the problems that follow from the standby's state and progress.
+// Lags returns the problems implied by the standby's state and replication lag.
 func (s *Status) Lags(now time.Time) (problems []string) {
 	switch {
 	case s.State == StateDiverged:
@@ -68,12 +69,12 @@ func (s *Status) Lags(now time.Time) (problems []string) {
 	return problems
 }
 
-// The background tasks that report problems.
+// Messages for the problems that background tasks report.
 const (
 	troubleAccess   = "cannot keep the certificate and the roots up to date"
-	troubleStart    = "the member could not start after a take-over"
+	troubleStart    = "the member would fail to start after a failover"
 	troubleMetrics  = "cannot serve metrics"
-	troubleWithdraw = "cannot make the cluster writable after an unfinished take-over"
+	troubleWithdraw = "cannot make the cluster writable after an unfinished failover"
 	troubleJoin     = "cannot join the cluster that took over"
 )
 
@@ -106,7 +107,7 @@ func (f *Follower) trouble(task string, err error) {
 
 func oneLine(err error) string { return strings.Join(strings.Fields(err.Error()), " ") }
 
-// keepChecking finds out ahead of a failover whether the member could start.
+// keepChecking periodically checks that the member would be able to start after a failover.
 func (f *Follower) keepChecking(ctx context.Context) {
 	for {
 		err := f.dir.CheckStart(ctx)
@@ -126,7 +127,7 @@ func (f *Follower) keepChecking(ctx context.Context) {
 	}
 }
 
-// keepMetrics serves /metrics on the member's metrics ports until ctx ends.
+// keepMetrics serves /metrics on the member's metrics ports until ctx is canceled.
 func (f *Follower) keepMetrics(ctx context.Context) {
 	if len(f.o.Config.Listen.Metrics) == 0 {
 		return
@@ -154,13 +155,13 @@ func (f *Follower) metrics() *prometheus.Registry {
 		name, help string
 		value      func(Status) float64
 	}{
-		{"connected", "Whether the standby receives data from its cluster.",
+		{"connected", "Whether the standby is receiving data from its cluster.",
 			func(s Status) float64 { return truth[s.State == StateFollowing || s.State == StateCopying] }},
-		{"diverged", "Whether the standby has stopped because the cluster's history does not continue its copy.",
+		{"diverged", "Whether the standby has stopped because its copy has diverged from the cluster's history.",
 			func(s Status) float64 { return truth[s.State == StateDiverged] }},
 		{"superseded", "Whether another cluster has taken over from the followed cluster.",
 			func(s Status) float64 { return truth[s.Successor != ""] }},
-		{"covered_timestamp_seconds", "The standby has all writes up to this Unix time; 0 before the first copy.",
+		{"covered_timestamp_seconds", "Unix time up to which the standby has all writes, or 0 before the first copy.",
 			func(s Status) float64 { return float64(max(s.Covered.Unix(), 0)) }},
 		{"revision", "The etcd revision of the standby's copy.",
 			func(s Status) float64 { return float64(s.Revision) }},

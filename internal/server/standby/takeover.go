@@ -13,16 +13,16 @@ import (
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
-// TakeOver says how a standby is to take over.
+// TakeOver holds the options for a failover.
 type TakeOver struct {
-	// Lost accepts losing the writes that the cluster has and the standby lacks.
+	// Lost accepts the loss of any writes that the standby has not received.
 	Lost bool `json:"lost,omitempty"`
-	// Code is the recovery code of the cluster's backups, which opens the key of the cluster's
-	// root. If it is empty, the new cluster does without that key.
+	// Code is the cluster's backup recovery code, which decrypts the cluster's root key. If it is
+	// empty, the new cluster runs without that key.
 	Code string `json:"code,omitempty"`
 }
 
-// code returns the recovery code; nil: there is none.
+// code returns the recovery code, or nil if there is none.
 func (t *TakeOver) code() *seal.Secret {
 	if t.Code == "" {
 		return nil
@@ -30,61 +30,62 @@ func (t *TakeOver) code() *seal.Secret {
 	return new(seal.NewSecret([]byte(t.Code)))
 }
 
-// TakenOver describes a take-over after which the new cluster has accepted a write.
+// TakenOver is the result of a successful failover, after the new cluster has accepted a write.
 type TakenOver struct {
 	Former   string    `json:"former"`  // the cluster that was followed
-	Cluster  string    `json:"cluster"` // the new one
+	Cluster  string    `json:"cluster"` // the new cluster
 	Revision int64     `json:"revision"`
-	Complete bool      `json:"complete"`           // no acknowledged write is missing, and the former cluster is read-only
-	Covered  time.Time `json:"covered,omitzero"`   // if not Complete: later writes may be lost
-	Diverged bool      `json:"diverged,omitempty"` // the former cluster has another history
+	Complete bool      `json:"complete"`           // no acknowledged write is missing, and the previous cluster is read-only
+	Covered  time.Time `json:"covered,omitzero"`   // unless Complete, writes after this time may be lost
+	Diverged bool      `json:"diverged,omitempty"` // the previous cluster has a different history
 	RootKey  bool      `json:"rootKey"`
 	Checked  bool      `json:"checked"` // false only from standbys of earlier releases, which do not wait for the write
 }
 
-// TakeOver has Run take over and waits for the result. If ctx ends before the copy is converted,
-// the take-over is undone.
+// TakeOver asks Run to fail over and waits for the result. If ctx is canceled before the copy is
+// converted, the failover is undone.
 func (f *Follower) TakeOver(ctx context.Context, t TakeOver) (*TakenOver, error) {
 	o := f.ask(request{ctx: ctx, takeOver: t})
 	return o.taken, o.err
 }
 
 var (
-	errStopped  = fault.New(fault.Unavailable, "the standby is being stopped")
-	errCanceled = fault.New(fault.Unavailable, "the take-over was interrupted")
-	errCopying  = fault.New(fault.Conflict, "the standby is copying the whole state of the cluster").
-			WithHint("the cluster would be read-only until that is done: wait until `holdfast follow status` says %q. If the standby does not run, start it: holdfast follow", StateFollowing)
-	errNotAnswering = fault.New(fault.Unavailable, "the cluster does not answer, so that it cannot be made read-only")
+	errStopped  = fault.New(fault.Unavailable, "the standby is stopping")
+	errCanceled = fault.New(fault.Unavailable, "the failover was interrupted")
+	errCopying  = fault.New(fault.Conflict, "the standby is still copying the cluster's full state").
+			WithHint("a failover would leave the cluster read-only until the copy is done: wait until `holdfast follow status` shows %q. If the standby is not running, start it with: holdfast follow", StateFollowing)
+	errNotAnswering = fault.New(fault.Unavailable, "the cluster is unreachable, so it cannot be made read-only")
 	errNotConnected = fault.New(fault.Unavailable, "the standby is not connected to the cluster")
-	errRestMissing  = fault.New(fault.Unavailable, "the rest of what the cluster has acknowledged did not arrive")
+	errRestMissing  = fault.New(fault.Unavailable, "the standby did not receive all writes that the cluster has acknowledged")
 	errDiverged     = fault.New(fault.Conflict, "the standby's copy has diverged from the cluster")
 	errNotLost      = fault.New(fault.Conflict, "the cluster is running and cannot be made read-only")
-	errReopened     = fault.New(fault.Conflict, "an admin made the cluster writable again during the take-over")
+	errReopened     = fault.New(fault.Conflict, "an admin made the cluster writable again during the failover")
 	errCannotStart  = fault.New(fault.Unavailable, "the new member cannot start")
 )
 
-// How long the steps of a take-over wait while nothing happens.
+// Timeouts for the steps of a failover that make no progress.
 const (
-	connectWait  = 5 * time.Second  // for the connection, before the cluster is touched
-	restWait     = 30 * time.Second // for the rest, while the cluster is read-only
+	connectWait  = 5 * time.Second  // for the connection, before the cluster is modified
+	restWait     = 30 * time.Second // for the remaining writes, while the cluster is read-only
 	withdrawWait = 5 * time.Second  // for the cluster to become writable again
 	startWait    = time.Minute      // for the new member's first write
 )
 
-// attempt is one take-over.
+// attempt is the state of one failover attempt.
 type attempt struct {
 	TakeOver
-	former   *node.Former // not nil: writes may be lost
+	former   *node.Former // set if writes may be lost
 	asked    bool         // the cluster may have become read-only
-	stopped  bool         // it has
-	index    uint64       // of the entry that made it read-only
+	stopped  bool         // the cluster is known to be read-only
+	index    uint64       // index of the entry that made it read-only
 	diverged bool
 }
 
-// takeOver runs a request of TakeOver. asker ends when the request is withdrawn, and ctx when the
-// standby stops. The standby can continue unless the directory has been closed.
+// takeOver executes a request from TakeOver. The requestCtx is canceled when the request is
+// withdrawn, and ctx when the standby stops. The standby can continue afterwards unless the
+// directory has been closed.
 func (f *Follower) takeOver(ctx, asker context.Context, t TakeOver) (*TakenOver, *node.Node, error) {
-	f.log.Info("a take-over begins", "lost", t.Lost)
+	f.log.Info("starting a failover", "lost", t.Lost)
 	a := &attempt{TakeOver: t}
 	err := f.check(asker, a)
 	if err == nil {
@@ -102,7 +103,7 @@ func (f *Follower) takeOver(ctx, asker context.Context, t TakeOver) (*TakenOver,
 	return nil, nil, withOutcome(err, "The standby has not taken over. "+f.undo(ctx, a))
 }
 
-// withOutcome adds to the hint of err what has happened to the clusters.
+// withOutcome appends the resulting state of the clusters to the hint of err.
 func withOutcome(err error, outcome string) error {
 	cause := fault.From(err)
 	if cause.Hint != "" {
@@ -111,12 +112,12 @@ func withOutcome(err error, outcome string) error {
 	return fault.Advise(err, cause.WithHint("%s", outcome))
 }
 
-// check returns an error for everything that can be known before the cluster is touched.
+// check runs all the checks that are possible before the cluster is modified.
 func (f *Follower) check(ctx context.Context, a *attempt) error {
 	switch s := f.Status(); {
 	case s.Index == 0:
 		return node.ErrNothingToTake
-	case s.State == StateCopying && a.Code != "": // the state that the code is checked against is being replaced
+	case s.State == StateCopying && a.Code != "": // the state needed to check the code is being replaced
 		return errCopying
 	}
 	if err := f.dir.CheckCode(a.code()); err != nil {
@@ -125,10 +126,10 @@ func (f *Follower) check(ctx context.Context, a *attempt) error {
 	if err := f.dir.CheckStart(ctx); err != nil {
 		return fmt.Errorf("%s: %w", errCannotStart.Reason, err)
 	}
-	if !a.Lost { // a cluster must not be read-only for as long as a standby connects or copies everything
+	if !a.Lost { // do not keep the cluster read-only while the standby connects or copies
 		return f.adviseLost(f.connected(ctx))
 	}
-	// The cluster cannot refuse a second take-over if it is lost, but a successor may be in reach.
+	// A lost cluster cannot reject a second failover, but its successor may be reachable.
 	from, followed := f.dir.From(), f.followed()
 	by := from.Successor(f.Status().Successor)
 	if by.Cluster == 0 && f.Status().State == StateFollowing {
@@ -139,12 +140,12 @@ func (f *Follower) check(ctx context.Context, a *attempt) error {
 		return s.Succeeds(followed) || by.Cluster != 0 && by.Is(s) || by.Cluster == 0 && from.Is(s)
 	})
 	if s != nil && !from.Is(s) {
-		return node.ErrSucceeded.WithHint("cluster %s answers at %s. To follow it: `holdfast follow reseed`", s.Cluster, address)
+		return node.ErrSucceeded.WithHint("cluster %s is running at %s. To follow it, run `holdfast follow reseed`", s.Cluster, address)
 	}
 	return nil
 }
 
-// connected waits for a moment until the standby follows.
+// connected waits briefly for the standby to be following.
 func (f *Follower) connected(ctx context.Context) error {
 	err := f.await(ctx, connectWait, func(s *Status) bool { return s.State != StateWaiting && s.State != StateConnecting })
 	switch s := f.Status(); {
@@ -158,26 +159,26 @@ func (f *Follower) connected(ctx context.Context) error {
 	return err
 }
 
-// adviseLost says what --lost would do about an error.
+// adviseLost adds a hint to err that explains what --lost would do.
 func (f *Follower) adviseLost(err error) error {
 	switch s := f.Status(); {
 	case errors.Is(err, errDiverged):
-		return errDiverged.WithHint("each has writes that the other may lack. To keep the cluster: `holdfast follow reseed`. " +
-			"To keep the standby's copy and make the cluster read-only: --lost")
+		return errDiverged.WithHint("each side may have writes that the other lacks. To keep the cluster's data, run `holdfast follow reseed`. " +
+			"To keep the standby's copy and make the cluster read-only, add --lost")
 	case err == nil || !unanswered(err):
-		return err // a refusal says what to do
+		return err // a rejection already has a hint
 	case s.Successor != "":
-		return fault.Advise(err, errNotAnswering.WithHint("another cluster has taken over from it, at %s: clients belong there. If both are lost: --lost", s.Successor))
+		return fault.Advise(err, errNotAnswering.WithHint("another cluster has taken over from it at %s, so point clients there. If both clusters are lost, add --lost", s.Successor))
 	default:
-		return fault.Advise(err, errNotAnswering.WithHint("if it is lost, take over without it: --lost. What it acknowledged since %s may be lost then", s.Covered.Format(time.RFC3339)))
+		return fault.Advise(err, errNotAnswering.WithHint("if the cluster is lost, add --lost to fail over without it. Writes that it acknowledged after %s may be lost", s.Covered.Format(time.RFC3339)))
 	}
 }
 
-// stopCluster makes the cluster read-only and waits until the standby has everything, or until it
-// is clear what will be lost.
+// stopCluster makes the cluster read-only and waits until the standby has all writes, or until it
+// is known which writes will be lost.
 func (f *Follower) stopCluster(ctx context.Context, a *attempt) error {
 	before, from := f.Status(), f.dir.From()
-	if !before.reserved { // a cluster that an admin has made read-only stays so if this fails
+	if !before.reserved { // on failure, a cluster that an admin made read-only stays read-only
 		if err := f.dir.SetAsked(!before.readOnly); err != nil {
 			return err
 		}
@@ -197,30 +198,31 @@ func (f *Follower) stopCluster(ctx context.Context, a *attempt) error {
 	case errors.Is(err, node.ErrSucceeded):
 		return err
 	case a.Lost && from.Refuses(err):
-		return fault.Advise(err, errNotLost.WithHint("clients could write to both clusters. Remove the cause, or stop the cluster's members, and try again"))
+		return fault.Advise(err, errNotLost.WithHint("clients could write to both clusters. Fix the cause or stop the cluster's members, and try again"))
 	case unanswered(err):
 		err = fmt.Errorf("%w: %w", errNotAnswering, err)
 	}
 	if err == nil || !a.Lost || ctx.Err() != nil {
 		return f.adviseLost(err)
 	}
-	f.log.Warn("taking over without all writes of the former cluster", "error", err)
+	f.log.Warn("failing over without all of the previous cluster's writes", "error", err)
 	a.diverged = errors.Is(err, errDiverged) || before.State == StateDiverged
 	from.Cluster, from.Covered, from.Since = f.followed(), f.Status().Covered, f.o.Env.Now().UTC().Truncate(time.Second)
 	a.former = &from
 	return nil
 }
 
-// unanswered reports whether nobody has decided: no member is reached, or there is no quorum.
+// unanswered reports whether err leaves the outcome unknown, because no member was reachable or
+// there is no quorum.
 func unanswered(err error) bool {
 	var refusal *fault.Error
 	return !errors.As(err, &refusal) || refusal.Kind == fault.Unavailable
 }
 
-var errSilent = errors.New("nothing arrives")
+var errSilent = errors.New("no data received")
 
-// await waits until ok accepts the status. It returns errSilent when no entry has arrived for a
-// while.
+// await waits until ok accepts the status. It returns errNoProgress if no entry arrives within the
+// timeout.
 func (f *Follower) await(ctx context.Context, patience time.Duration, ok func(*Status) bool) error {
 	silent := time.NewTimer(patience)
 	defer silent.Stop()
@@ -245,26 +247,27 @@ func (f *Follower) await(ctx context.Context, patience time.Duration, ok func(*S
 	}
 }
 
-// undo makes the cluster writable again after a failed take-over, and says how that went.
+// undo makes the cluster writable again after a failed failover, and returns a description of the
+// result.
 func (f *Follower) undo(ctx context.Context, a *attempt) string {
 	switch {
 	case !a.asked || f.Status().Successor != "":
 		return "The cluster was not changed"
 	case !f.dir.Asked():
-		return "The cluster was read-only before and stays so"
+		return "The cluster was already read-only and remains read-only"
 	}
 	err := f.withdraw(ctx)
 	if err == nil {
 		return "The cluster accepts writes again"
 	}
-	f.log.Error("the cluster may still be read-only for a take-over that failed", "error", err)
+	f.log.Error("the cluster may still be read-only after a failed failover", "error", err)
 	if f.closed {
-		return "The cluster may still be read-only: run `holdfast read-only off` there"
+		return "The cluster may still be read-only: run `holdfast read-only off` against it"
 	}
-	return "The cluster may be read-only: the running standby undoes that as soon as the cluster answers, and so does `holdfast read-only off` there"
+	return "The cluster may be read-only. The running standby will undo that once the cluster responds, or you can run `holdfast read-only off` against it"
 }
 
-// withdraw makes the cluster writable if it is read-only for this standby.
+// withdraw makes the cluster writable if it was made read-only for this standby.
 func (f *Follower) withdraw(ctx context.Context) error {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), withdrawWait)
 	defer cancel()
@@ -272,8 +275,8 @@ func (f *Follower) withdraw(ctx context.Context) error {
 	return err
 }
 
-// commit converts the copy, starts the member and waits for its first write. If that fails, it
-// gives the cluster back where that is possible. It closes the directory.
+// commit converts the copy, starts the member and waits for its first write. On failure it rolls
+// back to the previous cluster if possible. It closes the directory.
 func (f *Follower) commit(ctx context.Context, a *attempt) (*TakenOver, *node.Node, error) {
 	restored, err := f.dir.TakeOver(a.former, a.code())
 	var member *node.Node
@@ -297,10 +300,10 @@ func (f *Follower) commit(ctx context.Context, a *attempt) (*TakenOver, *node.No
 	return t, member, nil
 }
 
-// resume finishes a take-over whose conversion a crash has interrupted, unless the former cluster
-// has been made writable since. It closes the directory.
+// resume finishes a failover whose conversion was interrupted by a crash, unless the previous
+// cluster has since been made writable. It closes the directory.
 func (f *Follower) resume(ctx context.Context) (*TakenOver, *node.Node, error) {
-	f.log.Warn("the take-over was interrupted: it goes on")
+	f.log.Warn("resuming an interrupted failover")
 	former, err := f.dir.Former()
 	if err != nil {
 		return nil, nil, err
@@ -318,11 +321,11 @@ func (f *Follower) start(ctx context.Context) (*node.Node, error) {
 	if err != nil {
 		return nil, err
 	}
-	ctx, cancel := context.WithTimeoutCause(ctx, startWait, fmt.Errorf("it accepted no write within %s", startWait))
+	ctx, cancel := context.WithTimeoutCause(ctx, startWait, fmt.Errorf("the member did not accept a write within %s", startWait))
 	defer cancel()
 	if err := member.CheckWritable(ctx); err != nil {
 		if stopped := stop(member); stopped != nil {
-			f.log.Warn("the new member has ended", "error", stopped)
+			f.log.Warn("the new member stopped with an error", "error", stopped)
 		}
 		return nil, err
 	}
@@ -335,8 +338,8 @@ func stop(member *node.Node) error {
 	return member.Stop(ctx)
 }
 
-// confirm returns an error if the former cluster is no longer read-only for this standby.
-// `holdfast read-only off` succeeds until the new member answers.
+// confirm returns an error if the previous cluster is no longer read-only for this standby. That
+// can happen because `holdfast read-only off` succeeds until the new member is reachable.
 func (f *Follower) confirm(ctx context.Context, a *attempt) error {
 	if !a.stopped {
 		return nil
@@ -348,10 +351,10 @@ func (f *Follower) confirm(ctx context.Context, a *attempt) error {
 	return nil
 }
 
-// giveBack handles a failure after the conversion has begun. The directory moves aside first, so
-// that no restart brings up a second writable cluster.
+// giveBack rolls back a failover that failed after the conversion began. It moves the directory
+// aside first, so that a restart cannot bring up a second writable cluster.
 func (f *Follower) giveBack(ctx context.Context, a *attempt, cause error) error {
-	const startAgain = "The standby has taken over, but no cluster accepts writes: remove the cause and start `holdfast follow` again"
+	const startAgain = "The standby has taken over, but no cluster accepts writes: fix the cause and run `holdfast follow` again"
 	if !a.stopped {
 		return withOutcome(cause, startAgain)
 	}

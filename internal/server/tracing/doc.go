@@ -1,15 +1,19 @@
-// Package tracing makes OpenTelemetry spans of requests, from the client's call to the member's answer, and sends them to a collector.
+// Package tracing creates OpenTelemetry spans for requests, from the client's call to the member's
+// response, and exports them to a collector.
 //
-// Job: the span of a call, as part of its client's trace (W3C trace context); what becomes of its proposal in this member's log; asking the
-// other members for their spans of the same entry; the exporter. Not its job: what a request is about. The edges, core and replica tell it what
-// happens and when, by interfaces of their own; without a Tracer they do nothing for it.
+// It creates the span of each call as part of the client's trace (W3C trace context), follows the
+// call's proposal through this member's Raft log, and asks the other members to emit their spans
+// for the same entry. It knows nothing about the contents of requests. The API packages, core and
+// replica report events through their own interfaces, and do no tracing work without a Tracer.
 //
-// Invariants: a span has no key, value, user name or address in it, only the name of a method, an index of the log, ids and times. Nothing here
-// delays a request: what cannot be sent is dropped. Members that know no traces, or have them switched off, are asked in vain.
+// A span never contains a key, value, user name or address. It contains only a method name, a log
+// index, IDs and timestamps. Tracing never delays a request: spans that cannot be sent are dropped.
+// Members that do not support tracing, or have it disabled, ignore span requests.
 //
-// How spans of several members become one trace: an entry of the log does not carry trace contexts. Each member remembers when its newest entries
-// were synced, committed and applied. Once a traced request is answered, its member knows the index of its entry, and sends it to the others with
-// the id of the span that theirs belong to.
+// Log entries do not carry trace contexts. Instead, each member remembers when its most recent
+// entries were synced, committed and applied. When a traced request completes, the member that
+// served it sends the entry's index and the parent span ID to the other members, which add their
+// spans to the same trace.
 //
-// Lock order: Tracer.mu is a leaf.
+// No other lock is acquired while Tracer.mu is held.
 package tracing

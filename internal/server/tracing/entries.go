@@ -15,16 +15,17 @@ import (
 	"holdfast.dev/holdfast/internal/store/replica"
 )
 
-// stretch is what happened to entries of the log, and when.
+// stretch records when a range of log entries passed through one processing stage.
 type stretch struct {
 	first, last uint64
 	from, to    time.Time
 }
 
-// kept is how many stretches of each kind a member remembers: those of about a second under full load.
+// kept is the number of intervals that a member remembers for each stage, which covers about a
+// second under full load.
 const kept = 4096
 
-// ring has the newest stretches of one kind.
+// ring holds the most recent intervals of one stage.
 type ring struct {
 	all  [kept]stretch
 	next int
@@ -35,7 +36,8 @@ func (r *ring) add(s stretch) {
 	r.next++
 }
 
-// find returns the newest stretch with an entry: an index may have been used twice, of which only the last was committed.
+// find returns the most recent interval that contains index. An index can be used more than once,
+// and only its last use was committed.
 func (r *ring) find(index uint64) (stretch, bool) {
 	for i := r.next - 1; i >= max(0, r.next-kept); i-- {
 		if s := r.all[i%kept]; s.first <= index && index <= s.last {
@@ -45,7 +47,7 @@ func (r *ring) find(index uint64) (stretch, bool) {
 	return stretch{}, false
 }
 
-// history is what a member remembers of its log.
+// history holds the timing of a member's recent log entries.
 type history struct {
 	placed, synced, committed, applied ring
 	done                               uint64 // index of the last applied entry
@@ -72,7 +74,7 @@ func (t *Tracer) Placed(index uint64, at time.Time) {
 	t.log.placed.add(stretch{index, index, at, at})
 }
 
-// Applied is called when the machine has applied entries.
+// Applied is called after the state machine has applied entries.
 func (t *Tracer) Applied(first, last uint64, began, done time.Time) {
 	t.mu.Lock()
 	t.log.applied.add(stretch{first, last, began, done})
@@ -93,16 +95,17 @@ func (t *Tracer) Applied(first, last uint64, began, done time.Time) {
 	}
 }
 
-// mark is an entry of which spans are wanted, and the span that they belong to.
+// mark identifies an entry for which spans are requested, and their parent span.
 type mark struct {
 	index  uint64
 	parent trace.SpanContext
 }
 
-// mostWaiting bounds the marks of entries that have not come yet: a member may be far behind.
+// mostWaiting limits the number of marks for entries that have not arrived yet, since a member may
+// be far behind.
 const mostWaiting = 1024
 
-// when makes the spans of an entry once this member has applied it.
+// when emits the spans of an entry once this member has applied it.
 func (t *Tracer) when(m mark) {
 	t.mu.Lock()
 	ready := m.index <= t.log.done
@@ -115,7 +118,7 @@ func (t *Tracer) when(m mark) {
 	}
 }
 
-// entry makes the spans of an entry that this member has applied.
+// entry emits the spans of an entry that this member has applied.
 func (t *Tracer) entry(m mark) {
 	t.mu.Lock()
 	synced, isSynced := t.log.synced.find(m.index)
@@ -138,7 +141,7 @@ func (t *Tracer) entry(m mark) {
 // Proposed implements core.Tracer.
 func (t *Tracer) Proposed(ctx context.Context, index uint64, queued, taken time.Time, log replica.Status) {
 	now := t.o.Now()
-	if taken.IsZero() { // the log has never got it
+	if taken.IsZero() { // the proposal never reached the log
 		t.span(ctx, "queue", queued, now)
 		return
 	}
@@ -153,13 +156,13 @@ func (t *Tracer) Proposed(ctx context.Context, index uint64, queued, taken time.
 		end := now
 		if ok && !placed.to.Before(taken) {
 			end = placed.to
-		} else if isCommitted { // the entry came before the answer to the proposal
+		} else if isCommitted { // the entry arrived before the response to the proposal
 			end = committed.to
 		}
 		leaders = t.span(ctx, "forward to leader", taken, end, trace.WithSpanKind(trace.SpanKindClient))
 	}
 	if index == 0 {
-		return // it is not known where it is, or whether it is anywhere
+		return // the entry's index is unknown, and it may not exist
 	}
 	t.when(mark{index, own})
 	for _, p := range log.Peers {
@@ -174,13 +177,13 @@ func (t *Tracer) Proposed(ctx context.Context, index uint64, queued, taken time.
 	}
 }
 
-// letter asks another member for its spans of an entry.
+// letter asks another member to emit its spans for an entry.
 type letter struct {
 	to uint64
 	mark
 }
 
-// mostPosted bounds the outbox; what does not fit is dropped.
+// mostPosted limits the size of the outbox. Further requests are dropped.
 const mostPosted = 1024
 
 func (t *Tracer) post(l letter) {
@@ -196,13 +199,13 @@ func (t *Tracer) post(l letter) {
 	}
 }
 
-// Method is the call with which members ask each other for spans.
+// Method is the peer call that members use to request spans from each other.
 const Method = "trace/entries"
 
-// callTime bounds such a call. Its answer is empty, and comes at once.
+// callTime is the timeout for a call to Method, which returns an empty response immediately.
 const callTime = time.Second
 
-// Run sends letters with call until ctx ends.
+// Run sends the queued span requests through call until ctx is canceled.
 func (t *Tracer) Run(ctx context.Context, call func(ctx context.Context, member uint64, method string, payload []byte) ([]byte, error)) {
 	for {
 		select {
@@ -224,7 +227,7 @@ func (t *Tracer) Run(ctx context.Context, call func(ctx context.Context, member 
 				ctx, cancel := context.WithTimeout(ctx, callTime)
 				defer cancel()
 				if _, err := call(ctx, member, Method, payload); err != nil {
-					t.o.Log.Debug("a member was not told of a trace", "error", err)
+					t.o.Log.Debug("failed to send a span request to a member", "error", err)
 				}
 			})
 		}
@@ -232,14 +235,14 @@ func (t *Tracer) Run(ctx context.Context, call func(ctx context.Context, member 
 	}
 }
 
-// appendMark writes a mark: docs/formats/peer-calls.md.
+// appendMark encodes a mark in the format described in docs/formats/peer-calls.md.
 func appendMark(b []byte, m mark) []byte {
 	b = binary.AppendUvarint(b, m.index)
 	id, span := m.parent.TraceID(), m.parent.SpanID()
 	return append(append(b, id[:]...), span[:]...)
 }
 
-// Serve is the handler of Method.
+// Serve is the handler for Method.
 func (t *Tracer) Serve(_ context.Context, from policy.Principal, payload []byte) ([]byte, error) {
 	if from.Kind() != policy.Member {
 		return nil, errStranger
@@ -253,10 +256,10 @@ func (t *Tracer) Serve(_ context.Context, from policy.Principal, payload []byte)
 
 var (
 	errStranger = fault.New(fault.Denied, "permission denied")
-	errMarks    = fault.New(fault.Invalid, "not a request of a member")
+	errMarks    = fault.New(fault.Invalid, "invalid span request")
 )
 
-// decodeMarks reads what appendMark wrote. Only traces that are recorded are told of.
+// decodeMarks decodes the output of appendMark. Marks are sent only for sampled traces.
 func decodeMarks(b []byte) ([]mark, error) {
 	r := wire.Reader{B: b}
 	var marks []mark

@@ -18,20 +18,20 @@ import (
 	"google.golang.org/grpc"
 )
 
-// Options configure a Tracer. All fields but InstanceID are required.
+// Options configures a Tracer. All fields except InstanceID are required.
 type Options struct {
-	Address string // host:port of a collector that speaks OTLP over gRPC
-	// Dial connects to the collector, with TLS if it has any.
+	Address string // host:port of an OTLP/gRPC collector
+	// Dial connects to the collector, using TLS if it is configured.
 	Dial        func(ctx context.Context, address string) (net.Conn, error)
 	ServiceName string
-	InstanceID  string  // of this member; empty: none
-	Ratio       float64 // of requests without a trace of their own that begin one
+	InstanceID  string  // optional ID of this member
+	Ratio       float64 // sampling ratio for requests that are not part of a trace
 	Member      uint64
 	Log         *slog.Logger
 	Now         func() time.Time
 }
 
-// Tracer makes the spans of one member. Its methods may be called from any goroutine.
+// Tracer creates the spans of one member. It is safe for concurrent use.
 type Tracer struct {
 	o        Options
 	provider *sdk.TracerProvider
@@ -39,21 +39,23 @@ type Tracer struct {
 
 	mu      sync.Mutex
 	log     history
-	waiting []mark // of entries that this member has not applied yet
+	waiting []mark // marks for entries that this member has not applied yet
 	outbox  []letter
-	full    chan struct{} // capacity 1: the outbox has something
+	full    chan struct{} // signals a non-empty outbox; capacity 1
 }
 
-// sendTime is how long the collector may take for a batch, which is tried again until then. After that it is dropped.
+// sendTime is the timeout for exporting a batch, including retries. After that, the batch is
+// dropped.
 const sendTime = 3 * time.Second
 
-// New returns a tracer. It connects to the collector when there are spans, and tries again while there is none.
+// New returns a Tracer. The Tracer connects to the collector when it has spans to send, and retries
+// while the collector is unreachable.
 func New(ctx context.Context, o Options) (*Tracer, error) {
-	exporter, err := otlptracegrpc.New(ctx, otlptracegrpc.WithEndpoint("passthrough:///"+o.Address), otlptracegrpc.WithInsecure(), // Dial does TLS
+	exporter, err := otlptracegrpc.New(ctx, otlptracegrpc.WithEndpoint("passthrough:///"+o.Address), otlptracegrpc.WithInsecure(), // Dial handles TLS
 		otlptracegrpc.WithTimeout(sendTime),
 		otlptracegrpc.WithDialOption(grpc.WithContextDialer(o.Dial)))
 	if err != nil {
-		return nil, fmt.Errorf("the exporter of traces: %w", err)
+		return nil, fmt.Errorf("creating the trace exporter: %w", err)
 	}
 	about := []attribute.KeyValue{attribute.String("service.name", o.ServiceName)}
 	if o.InstanceID != "" {
@@ -69,18 +71,19 @@ func New(ctx context.Context, o Options) (*Tracer, error) {
 	return t, nil
 }
 
-// Close sends what is left, and gives up when ctx ends.
+// Close flushes the remaining spans, giving up when ctx is canceled.
 func (t *Tracer) Close(ctx context.Context) {
 	if err := t.provider.Shutdown(ctx); err != nil {
-		t.o.Log.Debug("the last traces were not sent", "error", err)
+		t.o.Log.Debug("failed to flush the remaining traces", "error", err)
 	}
 }
 
-// reporting logs that a collector does not take spans, and that it takes them again. The library would write to stderr each time.
+// reporting logs when exports start to fail and when they recover. The library would otherwise
+// write every failure to stderr.
 type reporting struct {
 	sdk.SpanExporter
 	log    *slog.Logger
-	failed bool // ExportSpans is never called twice at the same time
+	failed bool // no lock needed: ExportSpans is never called concurrently
 }
 
 // ExportSpans implements sdk.SpanExporter.
@@ -88,28 +91,28 @@ func (r *reporting) ExportSpans(ctx context.Context, spans []sdk.ReadOnlySpan) e
 	err := r.SpanExporter.ExportSpans(ctx, spans)
 	switch {
 	case err != nil && !r.failed:
-		r.log.Warn("traces cannot be sent to the collector: they are dropped until it takes them", "error", err)
+		r.log.Warn("failed to send traces to the collector; dropping them until it recovers", "error", err)
 	case err == nil && r.failed:
-		r.log.Info("the collector takes traces again")
+		r.log.Info("the collector is accepting traces again")
 	}
 	r.failed = err != nil
 	return nil
 }
 
-// carrier reads the trace context out of a request's metadata.
+// carrier reads the trace context from a request's metadata.
 type carrier func(key string) string
 
 // Get implements propagation.TextMapCarrier.
 func (c carrier) Get(key string) string { return c(key) }
 
-// Set implements propagation.TextMapCarrier. Nothing is written.
+// Set implements propagation.TextMapCarrier. It does nothing.
 func (carrier) Set(string, string) {}
 
 // Keys implements propagation.TextMapCarrier.
 func (carrier) Keys() []string { return nil }
 
-// Begin begins the span of a call. get returns a value of the call's metadata, which may have the client's trace. The caller calls end with the
-// outcome.
+// Begin starts the span of a call. The get function looks up values in the call's metadata, which
+// may contain the client's trace context. The caller must call end with the outcome.
 func (t *Tracer) Begin(ctx context.Context, name string, get func(key string) string) (_ context.Context, end func(error)) {
 	if t.o.Ratio == 0 && get("traceparent") == "" {
 		return ctx, func(error) {}
@@ -117,7 +120,7 @@ func (t *Tracer) Begin(ctx context.Context, name string, get func(key string) st
 	ctx, span := t.spans.Start(propagation.TraceContext{}.Extract(ctx, carrier(get)), name, trace.WithSpanKind(trace.SpanKindServer), t.here())
 	return ctx, func(err error) {
 		if err != nil {
-			span.SetStatus(codes.Error, "") // its text may have the client's words
+			span.SetStatus(codes.Error, "") // the error text may contain client data
 		}
 		span.End()
 	}
@@ -133,14 +136,14 @@ func (t *Tracer) Confirmed(ctx context.Context, began time.Time) {
 	t.span(ctx, "confirm read", began, t.o.Now())
 }
 
-// span records something that is over, and returns its context.
+// span records a completed span and returns its context.
 func (t *Tracer) span(ctx context.Context, name string, from, to time.Time, more ...trace.SpanStartOption) trace.SpanContext {
 	_, span := t.spans.Start(ctx, name, append(more, trace.WithTimestamp(from), t.here())...)
 	span.End(trace.WithTimestamp(to))
 	return span.SpanContext()
 }
 
-// here names this member, as `holdfast status` does.
+// here returns the attribute that identifies this member, formatted as in `holdfast status`.
 func (t *Tracer) here() trace.SpanStartEventOption {
 	return trace.WithAttributes(attribute.String("holdfast.member", fmt.Sprintf("%016x", t.o.Member)))
 }
