@@ -36,7 +36,13 @@ func printHosts(w io.Writer, r *authority.Rotation) {
 }
 
 // rootExchange is the manual step for clients that have the cluster's root in a file.
-const rootExchange = "give them the output of `holdfast ca show root --output public`, and then run `holdfast rotate ca --finish`"
+func rootExchange(applied bool) string {
+	const give = "give them the output of `holdfast ca show root --output public`, and then run "
+	if applied {
+		return give + "`holdfast rotate ca --finish`"
+	}
+	return give + "`holdfast rotate ca --apply` and, when hosts have renewed their certificates, `holdfast rotate ca --finish`"
+}
 
 // printPinning lists the ACME, EST and cfssl clients while they need a new root.
 func printPinning(w io.Writer, r *authority.Rotation) {
@@ -50,13 +56,13 @@ func printPinning(w io.Writer, r *authority.Rotation) {
 	if len(r.Clients) == 0 {
 		fmt.Fprintln(w, "  none is configured any more")
 	}
-	fmt.Fprintln(w, rootExchange)
+	fmt.Fprintln(w, rootExchange(r.Phase != authority.Staged))
 }
 
 // planPinning names the clients for which a new root needs the admin.
 func (p *rotationPlan) planPinning(r *authority.Rotation) {
 	if len(r.Clients) > 0 {
-		p.leave("the root in client files", strings.Join(r.Clients, "; ")+" keep the previous root for now: "+rootExchange, nil)
+		p.leave("the root in client files", strings.Join(r.Clients, "; ")+" keep the previous root for now: "+rootExchange(r.Phase == authority.Applied), nil)
 	}
 }
 
