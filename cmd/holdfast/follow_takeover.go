@@ -130,6 +130,7 @@ func sayTakenOver(w io.Writer, t *standby.TakenOver, dataDir string, runs bool) 
 	default:
 		fmt.Fprintf(w, "what the former cluster acknowledged since %s may be lost. If it comes back, it is made read-only\n", t.Covered.Format(time.RFC3339))
 	}
+	fmt.Fprintln(w, tokensInvalid)
 	if !t.Checked {
 		fmt.Fprintln(w, "the standby runs an earlier release, which has not checked that the new member started: run `holdfast status` on this host")
 	}

@@ -175,6 +175,9 @@ func sayUnknown(w io.Writer, c *config.Config, r *node.Restored) {
 	}
 }
 
+// tokensInvalid is true after a restore and after a failover.
+const tokensInvalid = "join tokens, request tokens and cfssl auth keys of the former cluster are invalid"
+
 func sayDifferences(w io.Writer, c *config.Config, r *node.Restored) {
 	fmt.Fprintln(w, "\nwhat else is different:")
 	say := func(format string, args ...any) { fmt.Fprintf(w, "  - "+format+"\n", args...) }
@@ -182,7 +185,7 @@ func sayDifferences(w io.Writer, c *config.Config, r *node.Restored) {
 		say("the former cluster was read-only at that moment, and this one accepts writes: make sure that no cluster that took over is still in use")
 	}
 	if c.Mode == config.ModeServer {
-		say("join tokens, request tokens and cfssl auth keys of the former cluster are invalid")
+		say(tokensInvalid)
 		if !r.RootKey {
 			say("the key of the cluster's root was not in the backup")
 		}
