@@ -188,6 +188,8 @@ type Ending struct {
 	Authority string
 	Over      bool // the authority has ended, so another one has to replace the certificate
 	IssuedInfo
+
+	UngrantedName string // its common name, if its grant does not allow that name and so refuses the renewal
 }
 
 // EndingSoon returns the certificates that people should renew, the one that was due first at the beginning, and how many there are. It reads the
@@ -221,7 +223,12 @@ func (en *endings) EndingSoon(ctx context.Context, limit int64) (list []Ending, 
 		if err != nil && !errors.Is(err, ErrNoSuchAuthority) {
 			return nil, 0, err
 		}
-		list = append(list, Ending{e.Authority, err == nil && n.Ended != nil, IssuedInfo{Serial: c.Serial, Subject: r.DN, Names: r.Hosts, Profile: r.Profile, NotBefore: r.NotBefore, NotAfter: e.NotAfter, By: r.By}})
+		over := err == nil && n.Ended != nil
+		ungranted, err := en.ungrantedName(ctx, n, &r)
+		if err != nil {
+			return nil, 0, err
+		}
+		list = append(list, Ending{e.Authority, over, IssuedInfo{Serial: c.Serial, Subject: r.DN, Names: r.Hosts, Profile: r.Profile, NotBefore: r.NotBefore, NotAfter: e.NotAfter, By: r.By}, ungranted})
 	}
 	return list, page.Count, nil
 }

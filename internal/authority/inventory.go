@@ -181,7 +181,7 @@ func (in *inventory) certificates(n, generation *Named) CredentialRows {
 		renewable := n.certify && n.Ended == nil && r.renewable(n) && !in.o.Now().After(n.Policy.RenewableUntil(r.NotAfter))
 		if renewable && r.Grant != "" {
 			var err error
-			if renewable, err = in.grantRenews(ctx, r.Grant); err != nil {
+			if renewable, err = in.grantRenews(ctx, n, r); err != nil {
 				return nil, err
 			}
 		}
@@ -209,14 +209,14 @@ func (in *inventory) certificates(n, generation *Named) CredentialRows {
 	return CredentialRows{Prefix: string(issuedKey(issuer, "")), Kinds: []string{kind}, Read: read}
 }
 
-// grantRenews reports whether the certificates that were issued with a grant are still renewed.
-func (in *inventory) grantRenews(ctx context.Context, id string) (bool, error) {
-	kv, err := in.look(ctx, grantKey(id), true)
+// grantRenews reports whether the grant of a certificate of the CA n still renews it.
+func (in *inventory) grantRenews(ctx context.Context, n *Named, r *issuedRecord) (bool, error) {
+	kv, err := in.look(ctx, grantKey(r.Grant), true)
 	if err != nil || kv == nil {
 		return false, err
 	}
 	g, err := parseGrant(kv)
-	return err == nil && g.Revoked == nil, err
+	return err == nil && g.Revoked == nil && !r.exceeds(&g.Grant, n), err
 }
 
 func (in *inventory) readGrant(ctx context.Context, id string, value []byte) (*Credential, error) {

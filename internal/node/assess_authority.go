@@ -96,7 +96,7 @@ func rotationAdvice(e *authority.Exposure) StatusNeed {
 		Remedy: "`holdfast rotate --all`, unless nobody can have its disk or memory; `holdfast rotate status` says how far that is",
 	}
 	if len(e.Credentials) > 0 {
-		advice.Remedy += ". Replace these keys, and revoke them with `holdfast credential revoke`: " + strings.Join(e.Credentials[:min(len(e.Credentials), most)], ", ")
+		advice.Remedy += ". Replace these keys, and revoke them with `holdfast credential revoke ID`: " + strings.Join(e.Credentials[:min(len(e.Credentials), most)], ", ")
 	}
 	return advice
 }
@@ -137,6 +137,10 @@ func endingCertificate(e authority.Ending, now time.Time) StatusNeed {
 	way := "on its host: `holdfast ca renew DIR`, or `holdfast cert agent DIR`, which does it by itself"
 	if strings.HasPrefix(e.By, authority.ACMEAccount) {
 		way = "check the ACME client on its host"
+	}
+	if e.UngrantedName != "" {
+		way = fmt.Sprintf("it cannot be renewed, because its grant does not allow its common name. If its holder may use that name, "+
+			"run `holdfast ca grant %s --to WHO --profile %s --name %q`, and request a new certificate with that grant", e.Authority, e.Profile, e.UngrantedName)
 	}
 	if e.Over {
 		way = "that authority has ended: issue one of another authority"

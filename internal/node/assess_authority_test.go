@@ -54,6 +54,10 @@ func TestEndingCertificate(t *testing.T) {
 			t.Errorf("%+v", need)
 		}
 	}
+	e.Profile, e.UngrantedName = "client", "db"
+	if remedy := endingCertificate(e, now).Remedy; !strings.Contains(remedy, `holdfast ca grant web --to WHO --profile client --name "db"`) || strings.Contains(remedy, "ca renew") {
+		t.Errorf("the remedy for a name that the grant does not allow is %q", remedy)
+	}
 	if e.Over = true; !strings.Contains(endingCertificate(e, now).Remedy, "another authority") {
 		t.Error("an authority that has ended renews")
 	}
