@@ -78,26 +78,35 @@ func newEngine(t *testing.T, s *secured) *engine {
 	check(t, os.WriteFile(e.path("rules.yaml"), []byte("users: {ann: all, bob: read-only}\nothers: none\n"), 0o600))
 	check(t, os.WriteFile(e.path("daemon.json"), []byte(`{"authorization-plugins": ["holdfast"]}`), 0o600))
 	e.startPlugin()
-	e.daemon = e.inside("dockerd", "--config-file", e.path("daemon.json"), "--bridge=none", "--iptables=false", "--ip6tables=false", "--storage-driver=vfs",
-		"--data-root", e.path("docker"), "--exec-root", e.path("run"), "--pidfile", e.path("docker.pid"), "--cgroup-parent", e.cgroup(), "-H", e.socket(),
-		"-H", fmt.Sprintf("tcp://127.0.0.1:%d", e.port), "--tlsverify", "--tlscacert", e.path("trusted.pem"), "--tlscert", e.path("engine", "cert.pem"), "--tlskey", e.path("engine", "key.pem"))
-	t.Cleanup(func() { // before the namespaces end, so that it unmounts what it has mounted
-		e.daemon.inner.Signal(syscall.SIGTERM)
-		select {
-		case <-e.daemon.done:
-		case <-time.After(30 * time.Second):
-			t.Error("dockerd does not end")
-		}
+	t.Cleanup(func() {
 		made, err := filepath.Glob("/sys/fs/cgroup/*" + e.cgroup())
 		for _, dir := range append(made, "/sys/fs/cgroup"+e.cgroup()) {
 			os.Remove(dir)
 		}
 		check(t, err)
 	})
-	if !e.daemon.log.wait("API listen on", 60*time.Second) {
-		t.Fatalf("dockerd does not run:\n%s", tail(e.daemon.log.String()))
-	}
+	e.startDaemon()
 	return e
+}
+
+func (e *engine) startDaemon() {
+	e.t.Helper()
+	e.daemon = e.inside("dockerd", "--config-file", e.path("daemon.json"), "--bridge=none", "--iptables=false", "--ip6tables=false", "--storage-driver=vfs",
+		"--data-root", e.path("docker"), "--exec-root", e.path("run"), "--pidfile", e.path("docker.pid"), "--cgroup-parent", e.cgroup(), "-H", e.socket(),
+		"-H", fmt.Sprintf("tcp://127.0.0.1:%d", e.port), "--tlsverify", "--tlscacert", e.path("trusted.pem"), "--tlscert", e.path("engine", "cert.pem"), "--tlskey", e.path("engine", "key.pem"))
+	e.t.Cleanup(e.stopDaemon) // before it is killed and the namespaces end, so that it unmounts what it has mounted
+	if !e.daemon.log.wait("API listen on", 60*time.Second) {
+		e.t.Fatalf("dockerd does not run:\n%s", tail(e.daemon.log.String()))
+	}
+}
+
+func (e *engine) stopDaemon() {
+	e.daemon.inner.Signal(syscall.SIGTERM) // it may have exited
+	select {
+	case <-e.daemon.done:
+	case <-time.After(30 * time.Second):
+		e.t.Error("dockerd does not end")
+	}
 }
 
 func (e *engine) cgroup() string { return fmt.Sprintf("/holdfast-e2e-%d", os.Getpid()) }

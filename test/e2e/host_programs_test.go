@@ -308,7 +308,7 @@ resources:
 	e.client("docker", "bob")
 	dockerd := hostProgram{
 		name: "dockerd", origin: e.path("engine", "renew.yaml"),
-		restart: func() { e.stopPlugin(); e.startPlugin() },
+		restart: func() { e.stopDaemon(); e.stopPlugin(); e.startPlugin(); e.startDaemon() },
 		works: func() error {
 			if out, err := e.docker("ann", e.port, "ps").CombinedOutput(); err != nil {
 				return fmt.Errorf("%w: %s", err, out)
