@@ -158,6 +158,9 @@ func (w *world) checkStatus() {
 	}
 	for _, need := range w.status(w.admin()).Needs {
 		w.followHints(w.admin(), need.Remedy)
+		if strings.Contains(need.Remedy, "`holdfast rotate ca --finish`") {
+			w.endPreviousRoot()
+		}
 	}
 	w.eventually("on %s status --check", w.admin())
 }

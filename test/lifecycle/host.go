@@ -24,8 +24,9 @@ import (
 // host is a machine: a home directory, a binary, ports and at most one long-running process.
 type host struct {
 	name, dir, url string
-	released       bool // it has the released binary
-	etcd           bool // it has the real etcd
+	peer, public   string // HOST:PORT; only in the server mode
+	released       bool   // it has the released binary
+	etcd           bool   // it has the real etcd
 
 	data    string // etcd: the data directory
 	initial string // etcd: the flags of its unit that describe the first cluster

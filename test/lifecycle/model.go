@@ -154,15 +154,6 @@ type certificate struct {
 	renewed         bool // the directory "previous" below it has the certificate before the last renewal
 }
 
-// credential is something else that grants access.
-type credential struct {
-	kind    *credentialKind
-	name    string
-	id, ref string // as `holdfast credential list` shows it, and the shell variable with that
-	changed int    // the step that created or revoked it
-	revoked bool
-}
-
 // ciphertext is a file with a value that was encrypted with a KMS key.
 type ciphertext struct {
 	file, key string

@@ -6,11 +6,11 @@ import (
 )
 
 // issue issues a certificate: of the named CA, of the named CA through a grant, or of an admin.
-// It also creates a credential of another kind.
+// It also creates a credential of every kind.
 func (w *world) issue() {
 	w.newCertificate(w.administer)
 	if !w.released() {
-		w.newCredential()
+		w.issueCredentials()
 	}
 }
 
@@ -67,7 +67,7 @@ func (w *world) renew() {
 	c.changed, c.renewed = w.step, true
 }
 
-// revoke revokes a certificate by its grant, its name or its file, and credentials of other kinds.
+// revoke revokes a certificate by its grant, its name or its file, and a credential of every kind.
 // The invariants show the effect.
 func (w *world) revoke() {
 	c := w.validCertificate()

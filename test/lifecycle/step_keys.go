@@ -81,6 +81,18 @@ func (w *world) rotateCA() {
 	}
 }
 
+// endPreviousRoot stops serving the previous root to ACME and cfssl clients. `holdfast status` asks
+// for that after a member was removed.
+func (w *world) endPreviousRoot() {
+	if w.rotation("").Phase != "" {
+		w.rotateCA()
+		for _, h := range w.standbys {
+			w.awaitStandby(h, w.now())
+		}
+	}
+	w.may("on %s rotate ca --finish", w.admin()) // rotateCA may have done it
+}
+
 func (w *world) rotateNamedCA() { w.completeRotation("web") }
 
 // rotateServices rotates the root above the named CA. A previous rotation ends first: the named CA

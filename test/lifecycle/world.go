@@ -45,6 +45,7 @@ type world struct {
 	histories []*history // all, oldest first
 	ledger    ledger
 	backups   backups
+	issuer    *oidcIssuer // nil until a step needs it
 
 	// Only the etcd and Consul modes use the rest.
 	probes   int       // writes so far that asked which cluster a host serves
@@ -76,6 +77,9 @@ func (w *world) execute(p plan) (passed int, failure violation) {
 		<-stopped
 		for _, h := range w.hosts {
 			h.disconnect()
+		}
+		if w.issuer != nil {
+			w.issuer.server.Close()
 		}
 		if w.settings.private {
 			_ = syscall.Unmount(filepath.Join(w.dir, "disk"), syscall.MNT_DETACH) // fails if it was never mounted
