@@ -44,6 +44,10 @@ type Ending struct {
 	Authority string
 	Over      bool // the authority has ended, so another one has to replace the certificate
 	IssuedInfo
+
+	// UngrantedName is the common name of the certificate if its grant does not allow that name, in
+	// which case the certificate cannot be renewed.
+	UngrantedName string
 }
 
 // Credential is something that gives its holder access now. It contains no secret.

@@ -8,15 +8,15 @@ import (
 	"testing"
 	"testing/iotest"
 
+	"holdfast.dev/holdfast/internal/api/pkitypes"
 	"holdfast.dev/holdfast/internal/backup/backupfile"
-	"holdfast.dev/holdfast/internal/pki/authority"
 )
 
 func TestDecodeCopy(t *testing.T) {
 	t.Parallel()
 	const valid = `{"chain":"c"}` + "\n" + `{"serial":"1"}` + "\n" + `{"serial":"2"}` + "\n"
 	decode := func(r io.Reader) (serials []string, err error) {
-		err = decodeCopy(r, new(authority.Portable), func(r authority.PortableRecord) error {
+		err = decodeCopy(r, new(pkitypes.Portable), func(r pkitypes.PortableRecord) error {
 			serials = append(serials, r.Serial)
 			return nil
 		})

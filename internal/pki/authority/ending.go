@@ -215,7 +215,12 @@ func (en *Expirations) EndingSoon(ctx context.Context, limit int64) (list []pkit
 		if err != nil && !errors.Is(err, pkitypes.ErrNoSuchAuthority) {
 			return nil, 0, err
 		}
-		list = append(list, pkitypes.Ending{Authority: e.Authority, Over: err == nil && n.Ended != nil, IssuedInfo: pkitypes.IssuedInfo{Serial: c.Serial, Subject: r.DN, Names: r.Hosts, Profile: r.Profile, NotBefore: r.NotBefore, NotAfter: e.NotAfter, By: r.By}})
+		over := err == nil && n.Ended != nil
+		ungranted, err := en.ungrantedName(ctx, n, &r)
+		if err != nil {
+			return nil, 0, err
+		}
+		list = append(list, pkitypes.Ending{Authority: e.Authority, Over: over, UngrantedName: ungranted, IssuedInfo: pkitypes.IssuedInfo{Serial: c.Serial, Subject: r.DN, Names: r.Hosts, Profile: r.Profile, NotBefore: r.NotBefore, NotAfter: e.NotAfter, By: r.By}})
 	}
 	return list, page.Count, nil
 }

@@ -100,7 +100,7 @@ func rotationAdvice(e *pkitypes.Exposure) StatusNeed {
 		Remedy: "run `holdfast rotate --all` unless you are sure that its disk and memory cannot be compromised; `holdfast rotate status` shows the progress",
 	}
 	if len(e.Credentials) > 0 {
-		advice.Remedy += ". Also replace these credentials and revoke them with `holdfast credential revoke`: " + strings.Join(e.Credentials[:min(len(e.Credentials), most)], ", ")
+		advice.Remedy += ". Also replace these credentials and revoke them with `holdfast credential revoke ID`: " + strings.Join(e.Credentials[:min(len(e.Credentials), most)], ", ")
 	}
 	return advice
 }
@@ -141,6 +141,10 @@ func endingCertificate(e pkitypes.Ending, now time.Time) StatusNeed {
 	way := "on its host, run `holdfast ca renew DIR`, or run `holdfast cert agent DIR` to renew it automatically"
 	if strings.HasPrefix(e.By, authority.ACMEAccount) {
 		way = "check the ACME client on its host"
+	}
+	if e.UngrantedName != "" {
+		way = fmt.Sprintf("it cannot be renewed, because its grant does not allow its common name. If its holder may use that name, "+
+			"run `holdfast ca grant %s --to WHO --profile %s --name %q`, and request a new certificate with that grant", e.Authority, e.Profile, e.UngrantedName)
 	}
 	if e.Over {
 		way = "that CA no longer issues certificates: request a certificate from another CA"
