@@ -11,7 +11,7 @@ groups:
         annotations:
           summary: "Nothing can be written: too few voting members answer"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/cluster/troubleshooting.md#the-quorum-is-lost-for-good
+          runbook: docs/cluster/disaster-recovery.md#force-a-new-cluster
       - alert: HoldfastNoLeader
         expr: max by (job) (holdfast_needs{reason="no-leader"}) > 0
         labels:
@@ -28,7 +28,7 @@ groups:
         annotations:
           summary: "A member reaches none of the others"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/cluster/alerts.md#cut-off
+          runbook: docs/cluster/alerts.md#isolated-member
       - alert: HoldfastMemberSilent
         expr: max by (job) (holdfast_needs{reason="member-silent"}) > 0
         for: 30s
@@ -37,7 +37,7 @@ groups:
         annotations:
           summary: "A member does not answer"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/cluster/troubleshooting.md#replace-a-member
+          runbook: docs/cluster/membership.md#replace-a-dead-member
       - alert: HoldfastNoSpace
         expr: max by (job) (holdfast_needs{reason="no-space"}) > 0
         labels:
@@ -45,7 +45,7 @@ groups:
         annotations:
           summary: "Writes are refused: the quota or the disk of a member is full"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/cluster/disk-failures.md#no-space
+          runbook: docs/cluster/disk-failures.md#full-disks
       - alert: HoldfastDataDiffers
         expr: max by (job) (holdfast_needs{reason="data-differs"}) > 0
         labels:
@@ -62,7 +62,7 @@ groups:
         annotations:
           summary: "The state of a member is damaged, and no other one has sent it a good one"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/cluster/disk-failures.md#a-damaged-state
+          runbook: docs/cluster/disk-failures.md#automatic-repair
       - alert: HoldfastFilesDamaged
         expr: max by (job) (holdfast_needs{reason="files-damaged"}) > 0
         labels:
@@ -70,7 +70,7 @@ groups:
         annotations:
           summary: "A member has damaged files that it does not replace by itself"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/cluster/disk-failures.md#damaged-files
+          runbook: docs/cluster/disk-failures.md#corrupt-files
       - alert: HoldfastCertificateEnds
         expr: max by (job) (holdfast_needs{reason="certificate-ends"}) > 0
         labels:
@@ -78,7 +78,7 @@ groups:
         annotations:
           summary: "A certificate of a member ends soon, or has ended"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/cluster/alerts.md#certificates
+          runbook: docs/cluster/alerts.md#expiring-member-certificates
       - alert: HoldfastAuthorityEnds
         expr: max by (job) (holdfast_needs{reason="authority-ends"}) > 0
         labels:
@@ -86,7 +86,7 @@ groups:
         annotations:
           summary: "An authority ends soon: whoever trusts it needs another one"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/certificates/managing-cas.md#what-ends-when
+          runbook: docs/certificates/managing-cas.md#lifetimes-and-expiry
       - alert: HoldfastIssuedCertificateEnds
         expr: max by (job) (holdfast_needs{reason="issued-certificate-ends"}) > 0
         labels:
@@ -94,7 +94,7 @@ groups:
         annotations:
           summary: "A certificate that an authority has issued ends soon, and nobody has renewed it"
           description: "`holdfast status` says whose it is, and what to do."
-          runbook: docs/certificates/issuing.md#what-ends-and-who-must-act
+          runbook: docs/certificates/issuing.md#monitor-expiring-certificates
       - alert: HoldfastRemovedHostAccess
         expr: max by (job) (holdfast_needs{reason="removed-host-access"}) > 0
         labels:
@@ -110,7 +110,7 @@ groups:
         annotations:
           summary: "A request met a defect of this release, and was refused"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/cluster/troubleshooting.md#every-member-ends-at-the-same-entry
+          runbook: docs/cluster/troubleshooting.md#a-request-triggers-a-bug
       - alert: HoldfastReadOnly
         expr: max by (job) (holdfast_needs{reason="read-only"}) > 0
         for: 5m
@@ -143,7 +143,7 @@ groups:
         annotations:
           summary: "The schedule's backups fail: new writes are in none"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/cluster/backup.md#monitoring
+          runbook: docs/cluster/backup.md#monitor-backups
       - alert: HoldfastBackupMissing
         expr: max by (job) (holdfast_needs{reason="backup-missing"}) > 0
         labels:
@@ -151,7 +151,7 @@ groups:
         annotations:
           summary: "Files of the schedule's backups are gone from their place"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/cluster/backup.md#monitoring
+          runbook: docs/cluster/backup.md#monitor-backups
       - alert: HoldfastBackupEarlierRelease
         expr: max by (job) (holdfast_needs{reason="backup-earlier-release"}) > 0
         for: 10m
@@ -160,7 +160,7 @@ groups:
         annotations:
           summary: "A member runs an earlier release, which makes no backups while it leads"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/cluster/upgrades.md#the-way-back
+          runbook: docs/cluster/upgrades.md#upgrading-from-9c6d4d8
       - alert: HoldfastAuditLate
         expr: max by (job) (holdfast_needs{reason="audit-late"}) > 0
         for: 5m # a collector that is restarted is no reason to wake anybody
@@ -169,7 +169,7 @@ groups:
         annotations:
           summary: "A member cannot send its audit record"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/security/audit-log.md#what-is-lost-when
+          runbook: docs/security/audit-log.md#delivery-failures
       - alert: HoldfastAuditMissed
         expr: max by (job) (holdfast_needs{reason="audit-missed"}) > 0
         labels:
@@ -177,7 +177,7 @@ groups:
         annotations:
           summary: "Events of an audit record were removed before they could be sent"
           description: "`holdfast status` says which member it is, and what to do."
-          runbook: docs/security/audit-log.md#what-is-lost-when
+          runbook: docs/security/audit-log.md#delivery-failures
 
       - alert: HoldfastAgentsCutOff # each agent knows it of itself only
         expr: count by (job) (holdfast_needs{reason="no-servers"} > 0)
@@ -200,7 +200,7 @@ groups:
           severity: warning
         annotations:
           summary: "{{ $labels.instance }} does not answer Prometheus"
-          runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended
+          runbook: docs/cluster/troubleshooting.md#a-running-member-exits
       - alert: HoldfastAllDown # no member is left that could say that there is no quorum
         expr: 'max by (job) (up and on (job, instance) (count_over_time(holdfast_needs{reason="no-quorum"}[1d]) or ALERTS{alertname="HoldfastDown"})) == 0'
         for: 30s
@@ -208,7 +208,7 @@ groups:
           severity: critical
         annotations:
           summary: "No member answers Prometheus"
-          runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended
+          runbook: docs/cluster/troubleshooting.md#a-running-member-exits
       - alert: HoldfastNoBackupSchedule
         expr: 'max by (job) (holdfast_backup_scheduled) == 0'
         for: 1h
@@ -224,7 +224,7 @@ groups:
           severity: warning
         annotations:
           summary: "The store of {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its quota"
-          runbook: docs/cluster/disk-failures.md#no-space
+          runbook: docs/cluster/disk-failures.md#full-disks
       - alert: HoldfastDiskSlow
         expr: 'histogram_quantile(0.99, sum by (job, instance, le) (rate(etcd_disk_wal_fsync_duration_seconds_bucket[5m]))) > 0.5'
         for: 5m

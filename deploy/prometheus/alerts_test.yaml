@@ -19,7 +19,7 @@ tests:
             exp_annotations:
               summary: A member does not answer
               description: "`holdfast status` says which member it is, and what to do."
-              runbook: docs/cluster/troubleshooting.md#replace-a-member
+              runbook: docs/cluster/membership.md#replace-a-dead-member
       - {eval_time: 40s, alertname: HoldfastNoQuorum, exp_alerts: []}
   - name: a collector of the audit record that is restarted, and one that stays away
     interval: 5s
@@ -36,7 +36,7 @@ tests:
             exp_annotations:
               summary: A member cannot send its audit record
               description: "`holdfast status` says which member it is, and what to do."
-              runbook: docs/security/audit-log.md#what-is-lost-when
+              runbook: docs/security/audit-log.md#delivery-failures
       - {eval_time: 630s, alertname: HoldfastAuditMissed, exp_alerts: []}
       - eval_time: 870s
         alertname: HoldfastAuditMissed
@@ -45,7 +45,7 @@ tests:
             exp_annotations:
               summary: Events of an audit record were removed before they could be sent
               description: "`holdfast status` says which member it is, and what to do."
-              runbook: docs/security/audit-log.md#what-is-lost-when
+              runbook: docs/security/audit-log.md#delivery-failures
   - name: one member that is cut off is no lost quorum
     interval: 5s
     input_series:
@@ -61,7 +61,7 @@ tests:
             exp_annotations:
               summary: "Nothing can be written: too few voting members answer"
               description: "`holdfast status` says which member it is, and what to do."
-              runbook: docs/cluster/troubleshooting.md#the-quorum-is-lost-for-good
+              runbook: docs/cluster/disaster-recovery.md#force-a-new-cluster
   - name: a member that Prometheus does not reach, and another target that is no member
     interval: 5s
     input_series:
@@ -76,7 +76,7 @@ tests:
           - exp_labels: {severity: warning, job: a, instance: "1"}
             exp_annotations:
               summary: 1 does not answer Prometheus
-              runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended
+              runbook: docs/cluster/troubleshooting.md#a-running-member-exits
   - name: all members are down for days, and one of another cluster
     interval: 1m
     input_series:
@@ -94,23 +94,23 @@ tests:
         alertname: HoldfastAllDown
         exp_alerts:
           - exp_labels: {severity: critical, job: a}
-            exp_annotations: {summary: No member answers Prometheus, runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended}
+            exp_annotations: {summary: No member answers Prometheus, runbook: docs/cluster/troubleshooting.md#a-running-member-exits}
       - eval_time: 30h
         alertname: HoldfastDown
         exp_alerts:
           - exp_labels: {severity: warning, job: a, instance: "1"}
-            exp_annotations: {summary: 1 does not answer Prometheus, runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended}
+            exp_annotations: {summary: 1 does not answer Prometheus, runbook: docs/cluster/troubleshooting.md#a-running-member-exits}
           - exp_labels: {severity: warning, job: a, instance: "2"}
-            exp_annotations: {summary: 2 does not answer Prometheus, runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended}
+            exp_annotations: {summary: 2 does not answer Prometheus, runbook: docs/cluster/troubleshooting.md#a-running-member-exits}
           - exp_labels: {severity: warning, job: b, instance: "3"}
-            exp_annotations: {summary: 3 does not answer Prometheus, runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended}
+            exp_annotations: {summary: 3 does not answer Prometheus, runbook: docs/cluster/troubleshooting.md#a-running-member-exits}
       - eval_time: 40h
         alertname: HoldfastDown
         exp_alerts:
           - exp_labels: {severity: warning, job: a, instance: "1"}
-            exp_annotations: {summary: 1 does not answer Prometheus, runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended}
+            exp_annotations: {summary: 1 does not answer Prometheus, runbook: docs/cluster/troubleshooting.md#a-running-member-exits}
           - exp_labels: {severity: warning, job: a, instance: "2"}
-            exp_annotations: {summary: 2 does not answer Prometheus, runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended}
+            exp_annotations: {summary: 2 does not answer Prometheus, runbook: docs/cluster/troubleshooting.md#a-running-member-exits}
   - name: a store that fills, and one without a quota
     interval: 1m
     input_series:
@@ -125,7 +125,7 @@ tests:
           - exp_labels: {severity: warning, job: a, instance: "1"}
             exp_annotations:
               summary: The store of 1 uses 90% of its quota
-              runbook: docs/cluster/disk-failures.md#no-space
+              runbook: docs/cluster/disk-failures.md#full-disks
   - name: a slow disk, and leaders that change
     interval: 30s
     input_series:

@@ -11,7 +11,7 @@ import (
 // Each row of the table in the manual needs its own entry in credentialKinds, with a way to use it.
 func TestEveryCredentialKindIsUsed(t *testing.T) {
 	t.Parallel()
-	page, err := os.ReadFile(filepath.Join(repository, "docs", "operations", "credentials.md"))
+	page, err := os.ReadFile(filepath.Join(repository, "docs", "security", "credentials.md"))
 	if err != nil {
 		t.Fatal(err)
 	}

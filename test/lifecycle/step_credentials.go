@@ -11,7 +11,7 @@ import (
 	"strings"
 )
 
-// credential is a credential of a kind in docs/operations/credentials.md, with what its holder has.
+// credential is a credential of a kind in docs/security/credentials.md, with what its holder has.
 type credential struct {
 	kind    *credentialKind
 	name    string

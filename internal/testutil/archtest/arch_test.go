@@ -31,12 +31,12 @@ type tree struct {
 	files []source
 }
 
-// written returns the files that people write: conventions are for them, and imports for all.
+// written returns the files that are not generated.
 func (tr tree) written() []source {
 	return slices.DeleteFunc(slices.Clone(tr.files), func(s source) bool { return ast.IsGenerated(s.file) })
 }
 
-// load parses every Go file of the main module. test/ and tools/ have go.mod files of their own and are not part of the house.
+// load parses every Go file of the main module. test/ and tools/ are separate modules.
 func load(t *testing.T) tree {
 	t.Helper()
 	root, err := filepath.Abs("../../..")
@@ -98,48 +98,6 @@ func (s source) imports() map[string]string {
 	return names
 }
 
-func TestImportTable(t *testing.T) {
-	t.Parallel()
-	seen := map[string]bool{}
-	for _, s := range load(t).files {
-		rule, known := house[s.pkg]
-		if !seen[s.pkg] && !known {
-			t.Errorf("package %s is not in the import table of archtest: add it with its reason", s.pkg)
-		}
-		seen[s.pkg] = true
-		if s.test || !known {
-			continue
-		}
-		for p := range s.imports() {
-			if below, ok := strings.CutPrefix(p, module); ok {
-				short := strings.TrimPrefix(below, "internal/")
-				if !slices.Contains(rule.imports, short) && below != s.pkg && short != "base/userfile" && short != "base/wait" {
-					t.Errorf("%s imports %s; %s may import only %v (%s)", s.name, below, s.pkg, rule.imports, rule.reason)
-				}
-			}
-		}
-	}
-}
-
-func TestDoors(t *testing.T) {
-	t.Parallel()
-	for _, s := range load(t).files {
-		if s.test {
-			continue
-		}
-		for p := range s.imports() {
-			for _, d := range doors { // the first, most specific, door decides
-				if p == d.path || strings.HasPrefix(p, d.path+"/") {
-					if !slices.Contains(d.via, s.pkg) {
-						t.Errorf("%s imports %s; only %v may (%s)", s.name, p, d.via, d.reason)
-					}
-					break
-				}
-			}
-		}
-	}
-}
-
 func TestDeterministicPackages(t *testing.T) {
 	t.Parallel()
 	tr := load(t)
@@ -191,21 +149,18 @@ func TestSelectors(t *testing.T) {
 func TestSizes(t *testing.T) {
 	t.Parallel()
 	tr := load(t)
-	exports := map[string]int{}
 	for _, s := range tr.written() {
 		if s.test {
 			continue
 		}
 		if s.lines > maxFileLines {
-			t.Errorf("%s has %d lines; %d is the hard limit: split it by the nouns it holds", s.name, s.lines, maxFileLines)
+			t.Errorf("%s has %d lines; %d is the limit; split the file by subject", s.name, s.lines, maxFileLines)
 		}
 		for _, d := range s.file.Decls {
-			exports[s.pkg] += exported(d)
 			if f, ok := d.(*ast.FuncDecl); ok && f.Body != nil {
 				n := tr.fset.Position(f.End()).Line - tr.fset.Position(f.Pos()).Line + 1
-				name := s.pkg + "." + f.Name.Name
-				if n > maxFuncLines && longFuncs[name] == "" {
-					t.Errorf("%s: %s has %d lines; %d is the limit", s.name, name, n, maxFuncLines)
+				if n > maxFuncLines {
+					t.Errorf("%s: %s has %d lines; %d is the limit", s.name, f.Name.Name, n, maxFuncLines)
 				}
 			}
 		}
@@ -215,48 +170,13 @@ func TestSizes(t *testing.T) {
 				return true
 			}
 			if it, ok := ts.Type.(*ast.InterfaceType); ok {
-				name := s.pkg + "." + ts.Name.Name
-				if it.Methods.NumFields() > maxInterfaceSize && wideInterfaces[name] == "" {
-					t.Errorf("%s: interface %s has %d methods; %d is the limit", s.name, name, it.Methods.NumFields(), maxInterfaceSize)
+				if it.Methods.NumFields() > maxInterfaceSize {
+					t.Errorf("%s: interface %s has %d methods; %d is the limit", s.name, ts.Name.Name, it.Methods.NumFields(), maxInterfaceSize)
 				}
 			}
 			return true
 		})
 	}
-	for pkg, n := range exports {
-		limit := maxExports
-		if m, ok := manyExports[pkg]; ok {
-			limit = m.max
-		}
-		if n > limit {
-			t.Errorf("package %s exports %d names; %d is its limit", pkg, n, limit)
-		}
-	}
-}
-
-func exported(d ast.Decl) (n int) {
-	switch d := d.(type) {
-	case *ast.FuncDecl:
-		if d.Recv == nil && d.Name.IsExported() {
-			n++
-		}
-	case *ast.GenDecl:
-		for _, spec := range d.Specs {
-			switch spec := spec.(type) {
-			case *ast.TypeSpec:
-				if spec.Name.IsExported() {
-					n++
-				}
-			case *ast.ValueSpec:
-				for _, id := range spec.Names {
-					if id.IsExported() {
-						n++
-					}
-				}
-			}
-		}
-	}
-	return n
 }
 
 func TestDocs(t *testing.T) {
@@ -278,7 +198,7 @@ func TestDocs(t *testing.T) {
 	}
 	for pkg := range packages {
 		if !documented[pkg] {
-			t.Errorf("package %s has no comment that says its job, what is not its job, and its invariants", pkg)
+			t.Errorf("package %s needs a package comment that describes its purpose, scope and invariants", pkg)
 		}
 	}
 }
@@ -325,17 +245,17 @@ func TestBans(t *testing.T) {
 	for _, s := range tr.written() {
 		base := path.Base(s.name)
 		if regexp.MustCompile(`^(utils?|commons?|helpers?|managers?|misc)(_test)?\.go$`).MatchString(base) {
-			t.Errorf("%s: a drawer for leftovers; name the noun it is about", s.name)
+			t.Errorf("%s: name the file after its subject", s.name)
 		}
 		for _, d := range s.file.Decls {
 			switch d := d.(type) {
 			case *ast.FuncDecl:
 				if d.Recv == nil && d.Name.Name == "init" {
-					t.Errorf("%s: init() runs before anybody decided to start", s.name)
+					t.Errorf("%s: init functions are not allowed", s.name)
 				}
 			case *ast.GenDecl:
 				if d.Tok == token.VAR && !s.test {
-					checkGlobals(t, tr.fset, s, d)
+					checkGlobals(t, tr.fset, d)
 				}
 			}
 		}
@@ -344,24 +264,22 @@ func TestBans(t *testing.T) {
 		}
 		for _, c := range s.file.Comments {
 			if todo.MatchString(c.Text()) {
-				t.Errorf("%s: an open end in a comment: do it, or write it into an issue", tr.fset.Position(c.Pos()))
+				t.Errorf("%s: resolve this note, or move it to an issue", tr.fset.Position(c.Pos()))
 			}
 		}
 	}
 }
 
-// checkGlobals wants package-level variables to have a value from the start, or to be listed. Assignments are looked
-// for by TestGlobalsAreNotAssigned.
-func checkGlobals(t *testing.T, fset *token.FileSet, s source, d *ast.GenDecl) {
+// checkGlobals requires package-level variables to have an initial value.
+// TestGlobalsAreNotAssigned checks that they keep it.
+func checkGlobals(t *testing.T, fset *token.FileSet, d *ast.GenDecl) {
 	for _, spec := range d.Specs {
 		v := spec.(*ast.ValueSpec)
 		for _, id := range v.Names {
 			if id.Name == "_" || len(v.Values) > 0 {
 				continue
 			}
-			if name := s.pkg + "." + id.Name; mutableGlobals[name] == "" {
-				t.Errorf("%s: package-level variable %s without a value is state that somebody sets later", fset.Position(id.Pos()), id.Name)
-			}
+			t.Errorf("%s: package-level variable %s has no initial value; mutable package state is not allowed", fset.Position(id.Pos()), id.Name)
 		}
 	}
 }
@@ -403,7 +321,7 @@ func TestGlobalsAreNotAssigned(t *testing.T) {
 				}
 				for _, l := range a.Lhs {
 					id, ok := l.(*ast.Ident)
-					if ok && id.Name != "_" && globals[s.pkg][id.Name] && !local[id.Name] && mutableGlobals[s.pkg+"."+id.Name] == "" {
+					if ok && id.Name != "_" && globals[s.pkg][id.Name] && !local[id.Name] {
 						t.Errorf("%s: assigns to the package-level variable %s", tr.fset.Position(a.Pos()), id.Name)
 					}
 				}

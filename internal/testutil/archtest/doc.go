@@ -1,6 +1,7 @@
-// Package archtest holds the house's rules as tests: who may import whom, where each engine has its door, and the
-// conventions of docs/ARCHITECTURE.md that a parser can see.
+// Package archtest enforces the project's architecture and conventions with tests: the order of the
+// package groups, the packages that may use each dependency, size limits, fuzz coverage of decoders,
+// and the consistency of the documentation with the source.
 //
-// Job: fail with the rule and its reason when the code leaves the plan. Not its job: style that gofmt, vet and staticcheck
-// already judge. A rule that turns out wrong is changed here, with its reason, in the commit that needs the change.
+// It does not repeat the checks of gofmt, vet and staticcheck. If a rule is wrong, change it in the
+// commit that needs the change, and explain why.
 package archtest

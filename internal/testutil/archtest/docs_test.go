@@ -15,7 +15,7 @@ var (
 	code     = regexp.MustCompile("(?s)```.*?```|`[^`\n]*`")
 	link     = regexp.MustCompile(`\]\(([^)\s]+)\)`)
 	heading  = regexp.MustCompile(`(?m)^#+ +(.+)$`)
-	mention  = regexp.MustCompile(`\bdocs/[\w/.-]+\.(?:md|txt|json)\b`)
+	mention  = regexp.MustCompile(`\b(docs/[\w/.-]+\.(?:md|txt|json))\b(?:#([\w-]+))?`)
 	required = regexp.MustCompile(`(?m)^(?:require)?\s+([\w.-]+\.[\w.-]+/\S+) v\S+$`) // a line with a comment is an indirect requirement
 	tool     = regexp.MustCompile(`(?m)^(?:tool)?\s+([\w.-]+\.[\w.-]+/\S+)$`)
 	onPage   = regexp.MustCompile("`([\\w.-]+\\.\\w+/[^`]+)`")
@@ -27,9 +27,9 @@ func TestLinks(t *testing.T) {
 	texts := repository(t)
 	for name, text := range texts {
 		if path.Ext(name) != ".md" {
-			for _, page := range mention.FindAllString(text, -1) {
-				if !exists(page) {
-					t.Errorf("%s names %s, which is not there", name, page)
+			for _, m := range mention.FindAllStringSubmatch(text, -1) {
+				if !exists(m[1]) || m[2] != "" && !slices.Contains(anchors(texts[m[1]]), m[2]) {
+					t.Errorf("%s refers to %s, which does not exist", name, m[0])
 				}
 			}
 			continue
@@ -52,7 +52,25 @@ func TestLinks(t *testing.T) {
 	}
 }
 
-// TestRunbooks: every alert leads to a section.
+// TestArchitecturePage checks that docs/ARCHITECTURE.md lists every package, and that the files and
+// packages that it names exist.
+func TestArchitecturePage(t *testing.T) {
+	t.Parallel()
+	page := repository(t)["docs/ARCHITECTURE.md"]
+	for _, s := range load(t).files {
+		pkg := local(s.pkg)
+		if !within(pkg, "testutil") && strings.Count(pkg, "/") < 2 && !strings.Contains(page, "`"+pkg+"`") && pkg != "cmd/holdfast" {
+			t.Fatalf("docs/ARCHITECTURE.md does not list the package %s", pkg)
+		}
+	}
+	for _, m := range regexp.MustCompile("`([a-z]+/[a-z0-9_/]+(?:\\.go)?)`").FindAllStringSubmatch(page, -1) {
+		if _, layer := layerOf(m[1]); layer > 0 && !exists("internal/"+m[1]) {
+			t.Errorf("docs/ARCHITECTURE.md names %s, which does not exist", m[1])
+		}
+	}
+}
+
+// TestRunbooks checks that every alert links to an existing section.
 func TestRunbooks(t *testing.T) {
 	t.Parallel()
 	texts := repository(t)
@@ -111,7 +129,8 @@ func repository(t *testing.T) map[string]string {
 			return err
 		case d.IsDir() && (name == ".git" || name == "bin" || name == "dist" || d.Name() == "testdata"):
 			return fs.SkipDir
-		case d.IsDir() || !slices.Contains([]string{".md", ".go", ".mod"}, path.Ext(name)) && name != "Makefile" && !strings.HasPrefix(name, ".ci/"):
+		case d.IsDir() || !slices.Contains([]string{".md", ".go", ".mod"}, path.Ext(name)) && name != "Makefile" &&
+			!within(name, ".ci") && !within(name, "deploy") && !within(name, "tools/package/files"):
 			return nil
 		}
 		text, err := os.ReadFile(filepath.Join("../../..", name))

@@ -33,7 +33,7 @@ var ownFiles = map[string]string{
 	"internal/server/auditexport/file.go":     "syncs a directory",
 	"internal/clients/certagent/file.go":      "syncs a directory",
 	"internal/security/seal/kek_file.go":      "syncs a directory",
-	"cmd/holdfast/new_files.go":               "syncs a directory",
+	"internal/cli/cmdutil/new_files.go":       "syncs a directory",
 }
 
 // TestUserFilesHaveOneReader keeps out readers with limits, encodings and errors of their own.
@@ -60,7 +60,7 @@ func TestUserFilesHaveOneReader(t *testing.T) {
 				}
 			}
 			// A command reads nothing whole but the body of an answer.
-			if call, ok := n.(*ast.CallExpr); ok && strings.HasPrefix(s.pkg, "cmd/") && is(call.Fun, "io", "ReadAll") && !mentions(call, "Body") {
+			if call, ok := n.(*ast.CallExpr); ok && within(s.pkg, "internal/cli") && is(call.Fun, "io", "ReadAll") && !mentions(call, "Body") {
 				t.Errorf("%s: read standard input and files with userfile.Read or ReadTextFrom", tr.fset.Position(n.Pos()))
 			}
 			if sel, ok := n.(*ast.SelectorExpr); ok && sel.Sel.Name == "DurationVar" {
