@@ -3,7 +3,6 @@ package archtest
 import (
 	"go/ast"
 	"slices"
-	"strings"
 	"testing"
 )
 
