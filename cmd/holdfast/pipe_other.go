@@ -1,8 +1,0 @@
-//go:build !linux
-
-package main
-
-import "os"
-
-// awaitReader does nothing: on this system the writer cannot ask how much of a pipe is unread.
-func awaitReader(*os.File) error { return nil }

@@ -1,6 +1,0 @@
-//go:build !unix
-
-package main
-
-// keepPrivate does nothing on systems where files inherit the access rules of their directory.
-func keepPrivate() {}

@@ -1,0 +1,115 @@
+package backupcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+)
+
+// NewBackup returns the command `holdfast backup`.
+func NewBackup() *cobra.Command {
+	var t cmdutil.Target
+	var recipients []string
+	var local bool
+	var output string
+	cmd := &cobra.Command{
+		Use: "backup TO", Short: "Back up the running cluster; recovery code, schedule, verify", Args: cobra.ExactArgs(1),
+		Long: `Write a full backup of the cluster to a new file: keys with their revisions and
+leases, users, Consul KV entries, services, CAs, revocations and KMS keys.
+Clients can continue to work during the backup.
+
+TO is a file that does not exist yet, a directory, s3://BUCKET/PREFIX, or - for
+standard output. A backup never replaces a file. For a file whose name looks
+like a command, write ./NAME.
+
+The file is encrypted for the cluster's backup recovery code, which "holdfast
+backup recovery create" creates once, and for every --recipient. "holdfast
+restore" creates a new cluster from the file and the code.
+
+For point-in-time recovery, use "holdfast backup schedule".`,
+		Example: `  holdfast backup /mnt/backups/
+  holdfast backup s3://backups/production --output json
+
+  # For Consul agents, give the HTTP address of a server.
+  holdfast backup consul.backup --endpoints http://127.0.0.1:8500`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := checkBackupDestination(cmd, args[0]); err != nil {
+				return err
+			}
+			if err := cmdutil.CheckOutput(output); err != nil {
+				return err
+			}
+			if output == "json" && args[0] == "-" {
+				return cmdutil.UsageError(errors.New("--output json needs standard output, so TO cannot be -"))
+			}
+			members, err := t.Client()
+			if err != nil {
+				return err
+			}
+			q := url.Values{"recipient": recipients}
+			if local {
+				q.Set("local", "true")
+			}
+			path := "backup"
+			if text := q.Encode(); text != "" {
+				path += "?" + text
+			}
+			p := cmdutil.NewProgress(cmd.ErrOrStderr(), "written")
+			file, err := WriteBackup(cmd.Context(), args[0], cmd.OutOrStdout(), func(ctx context.Context, begin func() (io.Writer, error)) error {
+				return members.Copy(ctx, path, func() (io.Writer, error) {
+					w, err := begin()
+					return io.MultiWriter(w, p), err
+				})
+			})
+			p.End()
+			if err != nil {
+				return err
+			}
+			if err := printWritten(cmd, file, output); err != nil {
+				return err
+			}
+			var s backup.RecoveryStatus
+			if err := members.Call(cmd.Context(), "backup/recovery", nil, &s); err == nil && s.RootKey == backup.RootKeyMissing {
+				fmt.Fprintln(cmd.ErrOrStderr(), "the key of the cluster's root is not in it: the member that has it has not run since the recovery code was made")
+			}
+			return nil
+		},
+	}
+	t.AddFlags(cmd)
+	t.AddUserFlag(cmd)
+	f := cmd.Flags()
+	f.StringArrayVar(&recipients, "recipient", nil, "also encrypt it for this age public key (age1…); may be given several times")
+	f.BoolVar(&local, "local", false, "copy the state of one member without a quorum: it may lack the newest writes")
+	f.StringVarP(&output, "output", "o", "text", "text or json")
+	cmd.AddCommand(newBackupRecovery(), newBackupSchedule(), newBackupStatus(), newBackupList(), newBackupVerify(), newBackupPrune())
+	return cmd
+}
+
+func printWritten(cmd *cobra.Command, f *writtenBackup, output string) error {
+	w := cmd.ErrOrStderr()
+	if f.Path == "-" {
+		fmt.Fprintf(w, "wrote %s to the standard output\n", cmdutil.FormatSize(f.bytes))
+		return nil
+	}
+	if f.checked {
+		fmt.Fprintf(w, "wrote %s to %s\n", cmdutil.FormatSize(f.bytes), f.Path)
+	} else {
+		fmt.Fprintf(w, "S3 acknowledged %s for %s\nnot checked: these credentials may not read the file (s3:GetObject)\n", cmdutil.FormatSize(f.bytes), f.Path)
+	}
+	fmt.Fprintf(w, "check it: holdfast backup verify %s\n", cmdutil.ShellQuote(f.Path))
+	if output != "json" {
+		return nil
+	}
+	return cmdutil.PrintJSON(cmd.OutOrStdout(), map[string]any{
+		"file": f.Path, "bytes": f.bytes, "sha256": fmt.Sprintf("%x", f.sum.Sum(nil)), "checked": f.checked,
+		"cluster": fmt.Sprintf("%016x", f.info.Cluster), "revision": f.info.Revision, "time": f.info.Time.Format(time.RFC3339Nano),
+	})
+}

@@ -1,0 +1,183 @@
+package backupcmd
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/backup/backupplan"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+)
+
+func newBackupList() *cobra.Command {
+	var t cmdutil.Target
+	var output string
+	cmd := &cobra.Command{
+		Use: "list [FROM]", Short: "List what can be restored from a backup destination", Args: cobra.MaximumNArgs(1),
+		Long: `List the clusters that have backups at a destination, their full backups, the
+time ranges that can be restored, the gaps, and the recovery code or recipients
+that open each range. FROM is a directory or s3://BUCKET/PREFIX. Without FROM,
+a member of the cluster lists the destination of its schedule.
+
+No key is needed. The list shows that the files of a range are all there. To
+check their content, use "holdfast backup verify".`,
+		Example: `  holdfast backup list
+  holdfast backup list s3://backups/production`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := cmdutil.CheckOutput(output); err != nil {
+				return err
+			}
+			l := new(backupplan.Listing)
+			var err error
+			if len(args) == 0 {
+				err = askDestination(cmd.Context(), &t, "backup/list", l)
+			} else {
+				l, err = listBackups(cmd.Context(), args[0])
+			}
+			switch {
+			case errors.Is(err, adminapi.ErrNoRoute):
+				return cmdutil.WithHint(errors.New("the member runs an earlier release, which cannot list backups"), "name the destination: holdfast backup list FROM")
+			case err != nil:
+				return err
+			case output == "json":
+				return cmdutil.PrintJSON(cmd.OutOrStdout(), l)
+			}
+			return printListing(cmd.OutOrStdout(), l)
+		},
+	}
+	t.AddFlags(cmd)
+	t.AddUserFlag(cmd)
+	cmd.Flags().StringVarP(&output, "output", "o", "text", "text or json")
+	return cmd
+}
+
+// askDestination is callAny for a request that makes the member list its backup destination, which
+// may take minutes.
+func askDestination(ctx context.Context, t *cmdutil.Target, path string, into any) error {
+	var answer []byte
+	if err := cmdutil.Call(ctx, t, path, nil, &answer); err != nil {
+		return err
+	}
+	return json.Unmarshal(answer, into)
+}
+
+// openDestination opens a directory or a prefix that must exist already.
+func openDestination(ctx context.Context, destination string) (blobstore.Store, error) {
+	if err := checkDestination(destination); err != nil {
+		return nil, err
+	}
+	store, err := blobstore.At(destination, os.Getenv)
+	if err != nil || blobstore.IsURL(destination) {
+		return store, err
+	}
+	info, err := blobstore.Stat(ctx, destination)
+	switch {
+	case errors.Is(err, fs.ErrNotExist):
+		return nil, backupplan.ErrNothing.WithHint("%q does not exist", destination)
+	case err == nil && !info.IsDir():
+		return nil, cmdutil.UsageError(fmt.Errorf("%q is a file: name its directory, or check the file with `holdfast backup verify`", destination))
+	}
+	return store, err
+}
+
+func listBackups(ctx context.Context, destination string) (*backupplan.Listing, error) {
+	store, err := openDestination(ctx, destination)
+	if err != nil {
+		return nil, err
+	}
+	return backupplan.List(ctx, store, destination, time.Now())
+}
+
+func printListing(out io.Writer, l *backupplan.Listing) error {
+	w := tabwriter.NewWriter(out, 0, 4, 2, ' ', 0)
+	fmt.Fprintf(w, "%s, as of %s\n", cmdutil.Printable(l.Destination), cmdutil.FormatTime(l.Checked))
+	if len(l.Clusters)+len(l.Manual)+len(l.Unusable) == 0 {
+		fmt.Fprintln(w, "there are no backups")
+		return w.Flush()
+	}
+	for _, c := range l.Clusters {
+		which := ""
+		if c.ID == l.Current {
+			which = " (this cluster)"
+		} else if l.Current != "" {
+			which = " (a former cluster, or another one)"
+		}
+		fmt.Fprintf(w, "\ncluster %s%s\n", c.ID, which)
+		for i, h := range c.Histories {
+			which = ""
+			if i > 0 && i == len(c.Histories)-1 {
+				which = ", the newest"
+			}
+			fmt.Fprintf(w, "  history %s%s: %d files, %s\n", h.ID, which, h.Files, cmdutil.FormatSize(h.Bytes))
+			printHistory(w, h)
+		}
+	}
+	if len(l.Manual) > 0 {
+		fmt.Fprintln(w, "\nmanual backups")
+	}
+	for _, f := range l.Manual {
+		fmt.Fprintf(w, "  %s\tcluster %s\t%s\trevision %d\t%s\t%s\n", cmdutil.Printable(f.File), f.Cluster, cmdutil.FormatTime(f.Time), f.Revision, cmdutil.FormatSize(f.Bytes), openedBy(f.Code, f.Recipients))
+	}
+	if len(l.Unusable) > 0 {
+		fmt.Fprintln(w, "\nUNUSABLE files")
+	}
+	for _, f := range l.Unusable {
+		fmt.Fprintf(w, "  %s: %s\n", cmdutil.Printable(f.File), cmdutil.Printable(f.Reason))
+	}
+	fmt.Fprintln(w, "\nThe content of the files was not read. To check it: holdfast backup verify FROM")
+	if len(l.Clusters) > 1 {
+		fmt.Fprintln(w, "Retention does not remove the files of a former cluster. To remove them: holdfast backup prune FROM --cluster ID")
+	}
+	return w.Flush()
+}
+
+// printHistory prints the ranges and gaps of a history in the order of its log.
+func printHistory(w io.Writer, h backupplan.ListedHistory) {
+	gaps := h.Gaps
+	printGaps := func(before uint64) {
+		for ; len(gaps) > 0 && gaps[0].UntilIndex <= before; gaps = gaps[1:] {
+			fmt.Fprintf(w, "    GAP from %s until %s: files are missing or unusable\n", backupplan.Moment(gaps[0].From), backupplan.Moment(gaps[0].Until))
+		}
+	}
+	for _, r := range h.Ranges {
+		printGaps(r.FromIndex)
+		fmt.Fprintf(w, "    restorable from %s until %s\n      opened by %s\n", backupplan.Moment(r.From), backupplan.Moment(r.Until), openedBy(r.Code, r.Recipients))
+		for _, f := range r.Full {
+			fmt.Fprintf(w, "      full backup %s\trevision %d\t%s\n", backupplan.Moment(f.Time), f.Revision, cmdutil.FormatSize(f.Bytes))
+		}
+		fmt.Fprintf(w, "      %s\n", incrementals(r.Incremental))
+	}
+	printGaps(^uint64(0))
+}
+
+func incrementals(n int) string {
+	if n == 1 {
+		return "1 incremental backup"
+	}
+	return fmt.Sprintf("%d incremental backups", n)
+}
+
+func openedBy(code string, recipients []string) string {
+	var keys []string
+	if code != "" {
+		keys = append(keys, "recovery code "+cmdutil.Printable(code))
+	}
+	for _, r := range recipients {
+		keys = append(keys, "recipient "+cmdutil.Printable(r))
+	}
+	if keys == nil {
+		return "recipients that an earlier release did not record"
+	}
+	return strings.Join(keys, ", or ")
+}

@@ -1,0 +1,169 @@
+package backupcmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/backup/backupplan"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/server/node"
+)
+
+// pruning is one run of `holdfast backup prune`.
+type pruning struct {
+	selection
+	t          cmdutil.Target
+	yes, force bool
+	output     string
+}
+
+func newBackupPrune() *cobra.Command {
+	var p pruning
+	cmd := &cobra.Command{
+		Use: "prune FROM --cluster ID", Short: "Delete the scheduled backups of a former cluster", Args: cobra.ExactArgs(1),
+		Long: `Delete the files that the schedule of a former cluster has left at a destination.
+A restore and a failover create a cluster with a new ID, and its retention never
+deletes the files of another cluster. "holdfast backup list" shows the IDs.
+
+The command says what it would delete, and asks before it does. It refuses to
+delete the newest backups at the destination, those of the cluster that the last
+failover or restore created, and those of the cluster in the current context.
+Manual backups are never deleted.`,
+		Example: "  holdfast backup prune s3://backups/production --cluster 6451068f441d1f91",
+		RunE:    func(cmd *cobra.Command, args []string) error { return p.run(cmd, args[0]) },
+	}
+	p.t.AddFlags(cmd)
+	p.t.AddUserFlag(cmd)
+	f := cmd.Flags()
+	f.StringVar(&p.cluster, "cluster", "", "the ID of the cluster whose files are deleted")
+	f.StringVar(&p.history, "history", "", "delete only this history of the cluster")
+	f.BoolVar(&p.yes, "yes", false, "do not ask; required without a terminal")
+	f.BoolVar(&p.force, "force", false, "delete the files even if they are the newest ones, or the cluster still runs")
+	f.StringVarP(&p.output, "output", "o", "text", "text or json")
+	return cmd
+}
+
+func (p *pruning) run(cmd *cobra.Command, destination string) error {
+	if err := cmdutil.CheckOutput(p.output); err != nil {
+		return err
+	}
+	ctx := cmd.Context()
+	id, history, err := p.parse()
+	if err != nil {
+		return err
+	}
+	if id == 0 {
+		return cmdutil.UsageError(fmt.Errorf("--cluster is missing: `holdfast backup list %s` shows the IDs", cmdutil.ShellQuote(destination)))
+	}
+	if history == nil && cmd.Flags().Changed("history") { // an unset variable in a script
+		return cmdutil.UsageError(errors.New("--history is empty: give an ID, or leave the flag out to delete all histories of the cluster"))
+	}
+	store, err := openDestination(ctx, destination)
+	if err != nil {
+		return err
+	}
+	plan, err := backupplan.Read(ctx, store, "")
+	if err != nil {
+		return err
+	}
+	if len(plan.Clusters) == 0 {
+		return backupplan.ErrNothing.WithHint("%q has no files of a schedule", destination)
+	}
+	cluster, _, err := plan.Select(backupplan.Target{Cluster: id, History: history}, time.Time{})
+	if err != nil {
+		return err
+	}
+	histories := cluster.Histories
+	if history != nil {
+		histories = []*backupplan.History{cluster.History(*history)}
+	}
+	if !p.force {
+		if err := p.refuseNeeded(ctx, plan, cluster, histories); err != nil {
+			return err
+		}
+	}
+	var files []*backupplan.File
+	var bytes int64
+	for _, h := range histories {
+		files = append(files, h.Files...)
+	}
+	for _, f := range files {
+		bytes += f.Size
+	}
+	what := fmt.Sprintf("%d files (%s) of cluster %s, written from %s until %s",
+		len(files), cmdutil.FormatSize(bytes), node.HexID(id), cmdutil.FormatTime(files[0].Time), cmdutil.FormatTime(histories[len(histories)-1].Until()))
+	switch {
+	case p.yes:
+	case !cmdutil.OnTerminal(cmd):
+		return cmdutil.WithHint(errors.New("nothing was deleted"), "add --yes to delete "+what)
+	default:
+		if err := cmdutil.Confirm(cmd, "Delete "+what+"?"); err != nil {
+			return err
+		}
+	}
+	return p.remove(cmd, store, files, what)
+}
+
+// refuseNeeded refuses to delete the files that a restore is most likely to need.
+func (p *pruning) refuseNeeded(ctx context.Context, plan *backupplan.Plan, cluster *backupplan.Cluster, doomed []*backupplan.History) error {
+	const hint = "nothing was deleted. If the files are really not needed, add --force"
+	newest := plan.Clusters[len(plan.Clusters)-1].Newest()
+	switch {
+	case slices.Contains(doomed, newest):
+		return cmdutil.WithHint(errors.New("these are the newest backups at the destination"), hint)
+	case len(newest.Full()) == 0:
+		return cmdutil.WithHint(errors.New("the newest backups at the destination have no usable full backup yet"), hint)
+	case !slices.Contains(doomed, cluster.Newest()) && len(cluster.Newest().Full()) == 0:
+		return cmdutil.WithHint(errors.New("the newest history of that cluster has no usable full backup yet"), hint)
+	case !slices.Contains(doomed, cluster.Newest()):
+		return nil
+	}
+	if former := plan.Predecessor(cluster); former != nil {
+		return cmdutil.WithHint(fmt.Errorf("that cluster has continued cluster %s after a failover or a restore, so it may have the newest data", node.HexID(former.ID)), hint)
+	}
+	// Two running clusters may share a destination. There may be no cluster to ask.
+	ctx, cancel := context.WithTimeout(ctx, 3*time.Second)
+	defer cancel()
+	var s backup.Status
+	if cmdutil.Call(ctx, &p.t, "backup/schedule", nil, &s) == nil && s.Cluster == node.HexID(cluster.ID) && s.Schedule != nil {
+		return cmdutil.WithHint(errors.New("that cluster is running and has a backup schedule"), hint)
+	}
+	return nil
+}
+
+// remove deletes the files, and reports what a new listing shows.
+func (p *pruning) remove(cmd *cobra.Command, store blobstore.Store, files []*backupplan.File, what string) error {
+	progress := cmdutil.NewProgress(cmd.ErrOrStderr(), "deleted")
+	progress.Unit = "files"
+	_, err := backupplan.Remove(cmd.Context(), store, files, func(*backupplan.File) { progress.Add(1) })
+	progress.End()
+	var list []blobstore.Object
+	if err == nil {
+		list, err = store.List(cmd.Context())
+	}
+	if err != nil {
+		return cmdutil.WithHint(fmt.Errorf("%d of %d files were deleted: %w", progress.Count, len(files), err), "run the command again to delete the others")
+	}
+	there := map[string]bool{}
+	for _, o := range list {
+		there[o.Name] = true
+	}
+	if left := len(slices.DeleteFunc(slices.Clone(files), func(f *backupplan.File) bool { return !there[f.String()] })); left > 0 {
+		return cmdutil.WithHint(
+			fmt.Errorf("%d of %d files are still there", left, len(files)),
+			"they are under a retention lock, these credentials may not delete, or the cluster still writes them",
+		)
+	}
+	if p.output == "json" {
+		return cmdutil.PrintJSON(cmd.OutOrStdout(), map[string]any{"cluster": node.HexID(files[0].Cluster), "deleted": len(files)})
+	}
+	fmt.Fprintln(cmd.OutOrStdout(), "deleted", what)
+	return nil
+}

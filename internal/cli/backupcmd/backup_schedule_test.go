@@ -1,0 +1,56 @@
+package backupcmd
+
+import (
+	"encoding/json"
+	"net/http"
+	"net/http/httptest"
+	"strings"
+	"sync"
+	"testing"
+
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+)
+
+// TestScheduleOnEarlierRelease talks to a member that can only replace the whole schedule.
+func TestScheduleOnEarlierRelease(t *testing.T) {
+	t.Setenv("HOME", t.TempDir())
+	t.Setenv("XDG_CONFIG_HOME", "")
+	var mu sync.Mutex
+	stored := backup.ScheduleView{To: "/a", Every: 86400, Log: 5, Keep: 90 * 86400, Recipients: []string{"age1x"}}
+	mux := http.NewServeMux()
+	mux.HandleFunc(adminapi.AdminPrefix+"backup/schedule", func(w http.ResponseWriter, r *http.Request) {
+		mu.Lock()
+		defer mu.Unlock()
+		if r.Method == http.MethodPost {
+			stored = backup.ScheduleView{}
+			if err := json.NewDecoder(r.Body).Decode(&stored); err != nil {
+				t.Error(err)
+			}
+		}
+		if err := json.NewEncoder(w).Encode(backup.Status{Schedule: &stored}); err != nil {
+			t.Error(err)
+		}
+	})
+	member := httptest.NewServer(mux)
+	defer member.Close()
+	for _, step := range []struct{ args, prints, stores string }{
+		{"/a", "nothing changed", "/a --every 1d --log-every 5s --keep 90d --recipient age1x"},
+		{"--every 6h", "every from 1d to 6h", "/a --every 6h --log-every 5s --keep 90d --recipient age1x"},
+		{"--recipient none -o json", `"recipients from age1x to none"`, "/a --every 6h --log-every 5s --keep 90d"},
+		{"s3://b --member-credentials", "the backups in /a remain", "s3://b --every 6h --log-every 5s --keep 90d"},
+		{"--keep 30d", "would delete the stored S3 credentials", "s3://b --every 6h --log-every 5s --keep 90d"},
+	} {
+		var out strings.Builder
+		root := cmdutil.NewRoot(NewBackup())
+		root.SetOut(&out)
+		root.SetArgs(strings.Fields("backup schedule --endpoints " + member.URL + " " + step.args))
+		cmdutil.Execute(t.Context(), root, &out)
+		mu.Lock()
+		if got := stored.Command(); !strings.Contains(out.String(), step.prints) || got != "holdfast backup schedule "+step.stores {
+			t.Errorf("%s stores %s and prints:\n%s", step.args, got, out.String())
+		}
+		mu.Unlock()
+	}
+}

@@ -1,0 +1,113 @@
+package backupcmd
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+)
+
+func newBackupStatus() *cobra.Command {
+	var t cmdutil.Target
+	var output string
+	var check bool
+	cmd := &cobra.Command{
+		Use: "status", Short: "Show the schedule and the state of backups", Args: cobra.NoArgs,
+		Long: `Show the backup schedule and the time up to which the cluster's writes are in an
+unbroken chain of files at its destination. Members cannot decrypt backups: to
+check their content, use "holdfast backup verify".
+
+--check is for monitoring and scripts. It makes a member read the destination
+now, prints only the problems, and exits with 1 if there is one. A cluster
+without a schedule is a problem.`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := cmdutil.CheckOutput(output); err != nil {
+				return err
+			}
+			if check {
+				return checkBackups(cmd, &t, output)
+			}
+			var s backup.Status
+			if err := cmdutil.Call(cmd.Context(), &t, "backup/schedule", nil, &s); err != nil {
+				return err
+			}
+			return printBackups(cmd.OutOrStdout(), &s, output)
+		},
+	}
+	t.AddFlags(cmd)
+	t.AddUserFlag(cmd)
+	cmd.Flags().StringVarP(&output, "output", "o", "text", "text or json")
+	cmd.Flags().BoolVar(&check, "check", false, "compare with the files at the destination, print only problems, and exit with 1 if there is one")
+	return cmd
+}
+
+func checkBackups(cmd *cobra.Command, t *cmdutil.Target, output string) error {
+	var c backup.Checked
+	err := askDestination(cmd.Context(), t, "backup/check", &c)
+	if errors.Is(err, adminapi.ErrNoRoute) {
+		return cmdutil.WithHint(errors.New("the member runs an earlier release, which cannot check its backups"), "upgrade it, or run: holdfast backup verify FROM")
+	}
+	if err != nil {
+		return err
+	}
+	w := cmd.OutOrStdout()
+	switch {
+	case output == "json":
+		err = cmdutil.PrintJSON(w, c)
+	case len(c.Problems) == 0:
+		fmt.Fprintf(w, "ok: the writes until %s are in an unbroken chain of files at %s\n", cmdutil.FormatTime(c.Progress.Covered), cmdutil.Printable(c.Schedule.To))
+	default:
+		for _, problem := range c.Problems {
+			fmt.Fprintln(w, "problem:", cmdutil.Printable(problem))
+		}
+	}
+	if err == nil && len(c.Problems) > 0 {
+		return cmdutil.ExitCode(1)
+	}
+	return err
+}
+
+func printBackups(out io.Writer, s *backup.Status, output string) error {
+	if output == "json" {
+		return json.NewEncoder(out).Encode(s)
+	}
+	w := tabwriter.NewWriter(out, 0, 4, 2, ' ', 0)
+	if s.Recovery.Code == "" {
+		fmt.Fprintln(w, "recovery code\tnone: holdfast backup recovery create")
+	} else {
+		fmt.Fprintf(w, "recovery code\t%s, made %s\n", s.Recovery.Code, s.Recovery.Created.Format(time.RFC3339))
+	}
+	if s.Schedule == nil {
+		fmt.Fprintln(w, "schedule\tnone: holdfast backup schedule TO")
+		return w.Flush()
+	}
+	seconds := func(n int64) string { return cmdutil.FormatDuration(time.Duration(n) * time.Second) }
+	fmt.Fprintf(w, "schedule\tto %s: a whole state every %s, the log every %s, kept for %s\n", s.Schedule.To, seconds(s.Schedule.Every), seconds(s.Schedule.Log), seconds(s.Schedule.Keep))
+	if p := s.Progress; p != nil {
+		fmt.Fprintf(w, "newest whole state\t%s\ncovered until\t%s\n", cmdutil.FormatTime(p.State), cmdutil.FormatTime(p.Covered))
+		if !p.Checked.IsZero() {
+			fmt.Fprintf(w, "files last checked\t%s\n", cmdutil.FormatTime(p.Checked))
+		}
+		if !p.Broken.IsZero() {
+			fmt.Fprintf(w, "BROKEN at %s\tfiles are missing or unusable; the leader is taking a new full backup\n", cmdutil.FormatTime(p.Broken))
+		}
+		if !p.Missing.IsZero() {
+			fmt.Fprintf(w, "MISSING\tthe full backup of %s has disappeared from the destination\n", cmdutil.FormatTime(p.Missing))
+		}
+		if p.Gap != nil {
+			fmt.Fprintf(w, "gap\tfrom %s until %s: holdfast backup list\n", cmdutil.FormatTime(p.Gap.From), cmdutil.FormatTime(p.Gap.Until))
+		}
+		if p.Failed != "" {
+			fmt.Fprintf(w, "FAILS since %s\t%s\n", p.Since.Format(time.RFC3339), p.Failed)
+		}
+	}
+	return w.Flush()
+}

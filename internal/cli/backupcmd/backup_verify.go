@@ -1,0 +1,93 @@
+package backupcmd
+
+import (
+	"errors"
+	"fmt"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/restore"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/server/node"
+)
+
+func newBackupVerify() *cobra.Command {
+	var o opening
+	var output string
+	cmd := &cobra.Command{
+		Use: "verify FROM", Short: "Check that a backup can be restored, without restoring it", Args: cobra.ExactArgs(1),
+		Long: `Read every file that "holdfast restore" would use with the same arguments. Check
+that the key decrypts each file, that the cluster has signed it, and that no
+file is missing or corrupt. Nothing is written.
+
+For a schedule, these are the newest full backup before the point in time and
+the incremental backups after it. "holdfast backup list" shows gaps elsewhere.`,
+		Example: `  holdfast backup verify s3://backups/production --code-file code
+  holdfast backup verify /mnt/backups --at "yesterday 14:00" --code-file code`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if err := cmdutil.CheckOutput(output); err != nil {
+				return err
+			}
+			p := cmdutil.NewProgress(cmd.ErrOrStderr(), "read")
+			options, err := o.options(cmd, args[0], p)
+			if err != nil {
+				return err
+			}
+			from, err := restore.Find(cmd.Context(), options)
+			if err != nil {
+				return err
+			}
+			l, err := from.Verify(cmd.Context())
+			p.End()
+			if err != nil {
+				return err
+			}
+			if len(l.Skipped) > 0 && (errors.Is(l.Skipped[0], backupfile.ErrDamaged) || !o.stopAtGap) {
+				return cmdutil.WithHint(fmt.Errorf("a full backup cannot be used: %v", l.Skipped[0]), "a restore still works, from an earlier full backup. If the file is corrupt, move it away")
+			}
+			return printVerified(cmd, l, options, output)
+		},
+	}
+	o.flags(cmd)
+	cmd.Flags().StringVarP(&output, "output", "o", "text", "text or json")
+	return cmd
+}
+
+func printVerified(cmd *cobra.Command, l *restore.Loaded, o restore.Options, output string) error {
+	w := cmd.OutOrStdout()
+	until := l.Known
+	switch {
+	case o.Revision != 0:
+		until = time.Time{} // only a restore finds the time of a revision
+	case !o.Time.IsZero() && o.Time.Before(until):
+		until = o.Time
+	}
+	if output == "json" {
+		out := struct {
+			Cluster  string             `json:"cluster"`
+			History  backupfile.History `json:"history,omitempty"`
+			Full     time.Time          `json:"fullBackup"`
+			Revision int64              `json:"revision,omitempty"` // left out if only a restore can tell
+			Time     time.Time          `json:"time,omitzero"`
+			Files    int                `json:"files"`
+		}{node.HexID(l.Info.Cluster), l.Info.History, l.Info.Time, l.Revision, until.UTC(), l.Files}
+		if l.RevisionUnknown {
+			out.Revision = 0
+		}
+		return cmdutil.PrintJSON(w, out)
+	}
+	fmt.Fprintf(w, "good: cluster %016x, whole state of %s, revision %d", l.Info.Cluster, l.Info.Time.Format(time.RFC3339), l.Info.Revision)
+	if until.After(l.Info.Time) {
+		fmt.Fprintf(w, ", and what was written since until %s", until.UTC().Format(time.RFC3339))
+	}
+	fmt.Fprintln(w)
+	w = cmd.ErrOrStderr() // scripts expect one line
+	fmt.Fprintf(w, "read 1 full backup and %s", incrementals(l.Files-1))
+	if !l.RevisionUnknown {
+		fmt.Fprintf(w, "; they restore revision %d", l.Revision)
+	}
+	fmt.Fprintln(w)
+	return nil
+}

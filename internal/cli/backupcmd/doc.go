@@ -1,0 +1,3 @@
+// Package backupcmd implements backup, restore and import. A restore for the systemd service builds
+// on package clustercmd.
+package backupcmd

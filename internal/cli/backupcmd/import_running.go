@@ -1,0 +1,147 @@
+package backupcmd
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/contexts"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/etcd/etcdimport"
+	"holdfast.dev/holdfast/internal/security/authn"
+)
+
+// importRunning copies a running etcd until the user says that its writers have stopped.
+func importRunning(cmd *cobra.Command, c *config.Config, old *cmdutil.Target, idle time.Duration) error {
+	cl, err := dialEtcd(old)
+	if err != nil {
+		return err
+	}
+	defer cl.Close()
+	ctx, cancel := context.WithCancelCause(cmd.Context())
+	defer cancel(nil)
+	read, follow := cmdutil.NewProgress(cmd.ErrOrStderr(), "read"), newFollowing(cmd.ErrOrStderr(), idle)
+	m := etcdimport.Mirror{Client: cl, Idle: idle, Read: read.Add, Tell: func(l etcdimport.Lag) {
+		read.End()
+		follow.tell(l)
+	}}
+	var asked time.Time
+	if idle == 0 {
+		enter := make(chan struct{})
+		m.CutOver = enter
+		go func() {
+			if err := awaitLine(cmd.InOrStdin()); err != nil {
+				cancel(err)
+				return
+			}
+			asked = time.Now()
+			close(enter)
+		}()
+	}
+	cmd.SetContext(ctx)
+	r, cluster, err := runImport(cmd, c, old.Endpoints, m.Load)
+	follow.end()
+	if err != nil {
+		if cause := context.Cause(ctx); cause != nil {
+			err = cause
+		}
+		return err
+	}
+	w := cmd.OutOrStdout()
+	if !asked.IsZero() {
+		fmt.Fprintf(w, "cut over in %s: every key is what etcd has at revision %d\n", time.Since(asked).Round(time.Millisecond), r.Revision)
+	}
+	said := sayImported(w, c, cluster, r)
+	since, err := m.WrittenSince(ctx, r.Revision)
+	if err == nil && since {
+		return cmdutil.WithHint(errors.New("etcd was written to after the cut-over"), "those writes are only there. Stop the writers, remove "+c.DataDir+" and begin anew")
+	}
+	return said
+}
+
+func dialEtcd(old *cmdutil.Target) (*clientv3.Client, error) {
+	name, password, err := old.Login()
+	if err != nil {
+		return nil, err
+	}
+	if (old.CertFile == "") != (old.KeyFile == "") {
+		return nil, cmdutil.UsageError(errors.New("a client certificate and its key go together: give both or neither"))
+	}
+	conf := clientv3.Config{Endpoints: strings.Split(old.Endpoints, ","), DialTimeout: 5 * time.Second, Username: name, Password: password, Logger: zap.NewNop()}
+	if strings.Contains(old.Endpoints, "https://") {
+		if conf.TLS, err = authn.OutboundConfig(cmdutil.OutboundTLS(contexts.Context{CAFile: old.CAFile, CertFile: old.CertFile, KeyFile: old.KeyFile}), cmdutil.ClientEnv()); err != nil {
+			return nil, err
+		}
+	}
+	cl, err := clientv3.New(conf)
+	if err != nil {
+		return nil, fmt.Errorf("etcd at %s: %w", old.Endpoints, err)
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), 10*time.Second)
+	defer cancel()
+	if _, err := cl.Status(ctx, conf.Endpoints[0]); err != nil {
+		return nil, errors.Join(fmt.Errorf("etcd at %s does not answer: %w", conf.Endpoints[0], err), cl.Close())
+	}
+	return cl, nil
+}
+
+// awaitLine returns when the user has pressed Enter.
+func awaitLine(r io.Reader) error {
+	if _, err := bufio.NewReader(r).ReadString('\n'); err != nil {
+		return cmdutil.UsageError(errors.New("the standard input has ended, so nobody can say that the writers have stopped: leave it open, or give --when-idle"))
+	}
+	return nil
+}
+
+// following shows how far a copy is behind.
+type following struct {
+	w        io.Writer
+	terminal bool
+	idle     time.Duration
+	said     time.Time
+	open     bool
+	compared bool // as it was said last
+}
+
+func newFollowing(w io.Writer, idle time.Duration) *following {
+	f, ok := cmdutil.OutputFile(w)
+	return &following{w: w, terminal: ok && cmdutil.IsTerminal(f), idle: idle}
+}
+
+func (f *following) tell(l etcdimport.Lag) {
+	if !f.terminal && time.Since(f.said) < 10*time.Second && !l.Cutting && l.Compared == f.compared {
+		return
+	}
+	f.compared = l.Compared
+	next := "stop the writers, then press Enter"
+	switch {
+	case !l.Compared:
+		next = "not compared with etcd yet"
+	case l.Cutting:
+		next = "waiting until etcd has no new writes"
+	case f.idle > 0:
+		next = fmt.Sprintf("it ends when nothing was written for %s", f.idle)
+	}
+	line := fmt.Sprintf("revision %d, %d behind, %s: %s", l.Revision, l.Behind, l.Since.Round(time.Second/10), next)
+	if f.said = time.Now(); f.terminal {
+		fmt.Fprintf(f.w, "\r%-100s", line)
+		f.open = true
+		return
+	}
+	fmt.Fprintln(f.w, line)
+}
+
+func (f *following) end() {
+	if f.open {
+		fmt.Fprintln(f.w)
+	}
+}

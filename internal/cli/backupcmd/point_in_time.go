@@ -1,0 +1,209 @@
+package backupcmd
+
+import (
+	"errors"
+	"fmt"
+	"regexp"
+	"strconv"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+)
+
+// pointInTime is the value of --at: either a revision or a time.
+type pointInTime struct {
+	revision int64
+	time     time.Time
+}
+
+// describe says how the value was read.
+func (p pointInTime) describe(now time.Time) string {
+	if p.revision != 0 {
+		return fmt.Sprintf("revision %d", p.revision)
+	}
+	const layout = "2006-01-02 15:04:05.999 MST"
+	text := p.time.UTC().Format(layout)
+	if _, offset := p.time.In(now.Location()).Zone(); offset != 0 {
+		text = p.time.In(now.Location()).Format(layout) + ", which is " + text
+	}
+	if p.time.After(now) {
+		return text + " (in the future)"
+	}
+	return fmt.Sprintf("%s (%s ago)", text, cmdutil.FormatDuration(now.Sub(p.time).Round(time.Second)))
+}
+
+var errPointInTime = errors.New(`expected a revision, or a time such as "5m ago", "14:30", "yesterday 14:30", "2026-12-22 14:30" or 2026-12-22T14:30:00Z`)
+
+// parsePointInTime reads a revision or a time as people type it. A time without a zone is in the
+// location of now. It refuses a text that can mean two times.
+func parsePointInTime(text string, now time.Time) (pointInTime, error) {
+	if len(text) > 100 {
+		return pointInTime{}, errPointInTime
+	}
+	if t, err := time.Parse(time.RFC3339, text); err == nil && !t.IsZero() {
+		return pointInTime{time: t}, nil
+	}
+	text = strings.Join(strings.Fields(strings.ToUpper(strings.ReplaceAll(text, ", ", " "))), " ")
+	if n, err := strconv.ParseInt(text, 10, 64); err == nil && n > 0 {
+		return pointInTime{revision: n}, nil
+	}
+	if seconds, err := strconv.ParseUint(strings.TrimPrefix(text, "@"), 10, 36); err == nil && text[0] == '@' {
+		return pointInTime{time: time.Unix(int64(seconds), 0)}, nil
+	}
+	if d, ok := parseAge(text); ok {
+		return pointInTime{time: now.Add(-d)}, nil
+	}
+	t, err := parseDateTime(text, now)
+	if err == nil && t.Year() < 1970 {
+		err = errPointInTime
+	}
+	return pointInTime{time: t}, err
+}
+
+var agePart = regexp.MustCompile(`^([0-9]{1,5}(?:\.[0-9]{1,3})?|AN? ) ?([A-Z]+) ?`)
+
+// parseAge reads "5m ago", "1 hour 30 minutes ago", "-5m" and "5m".
+func parseAge(text string) (age time.Duration, ok bool) {
+	const day = 24 * time.Hour
+	text = strings.TrimPrefix(strings.TrimSuffix(text, " AGO"), "-")
+	for text != "" {
+		m := agePart.FindStringSubmatch(text)
+		if m == nil {
+			return 0, false
+		}
+		var unit time.Duration
+		switch m[2] {
+		case "S", "SEC", "SECS", "SECOND", "SECONDS":
+			unit = time.Second
+		case "M", "MIN", "MINS", "MINUTE", "MINUTES":
+			unit = time.Minute
+		case "H", "HR", "HRS", "HOUR", "HOURS":
+			unit = time.Hour
+		case "D", "DAY", "DAYS":
+			unit = day
+		case "W", "WEEK", "WEEKS":
+			unit = 7 * day
+		default:
+			return 0, false
+		}
+		n, err := strconv.ParseFloat(m[1], 64)
+		if err != nil {
+			n = 1 // "an hour"
+		}
+		if n*float64(unit)+float64(age) > float64(20_000*day) {
+			return 0, false
+		}
+		age, text, ok = age+time.Duration(n*float64(unit)), text[len(m[0]):], true
+	}
+	return age, ok
+}
+
+var (
+	// clockPart matches a time of day and the zone after it, anywhere in a text.
+	clockPart = regexp.MustCompile(`(?:^| AT | |T)([0-9]{1,2}(?::[0-9]{2}(?::[0-9]{2}(?:[.,][0-9]{1,9})?)?(?: ?[AP]M)?| ?[AP]M))` +
+		`(?: ?((?:UTC|GMT)?[+-][0-9]{2}(?::?[0-9]{2})?(?: [A-Z]{3,5})?|[A-Z]{1,5}))?(?: |$)`)
+	weekday     = regexp.MustCompile(`^(MON|TUE|WED|THU|FRI|SAT|SUN)[A-Z]* `)
+	slashedDate = regexp.MustCompile(`^([0-9]{1,2})/([0-9]{1,2})/([0-9]{4})$`)
+	zoneOffset  = regexp.MustCompile(`^(?:UTC|GMT)?([+-][0-9]{2}):?([0-9]{2})?`)
+)
+
+// parseDateTime reads a date, a time of day, or both. text is in upper case.
+func parseDateTime(text string, now time.Time) (time.Time, error) {
+	for _, layout := range []string{"20060102T150405Z", "20060102T1504Z"} { // as in the names of files
+		if t, err := time.Parse(layout, text); err == nil {
+			return t, nil
+		}
+	}
+	var clock time.Time
+	var zone string
+	if m := clockPart.FindStringSubmatchIndex(text); m != nil {
+		var ok bool
+		if clock, ok = parseAny(strings.ReplaceAll(text[m[2]:m[3]], " ", ""), "15:04:05", "15:04", "3:04:05PM", "3:04PM", "3PM"); !ok {
+			return clock, errPointInTime
+		}
+		if m[4] >= 0 {
+			zone = text[m[4]:m[5]]
+		}
+		text = strings.TrimSpace(text[:m[0]] + " " + text[m[1]:])
+	} else if text == "" {
+		return clock, errPointInTime
+	}
+	location := now.Location()
+	if m := zoneOffset.FindStringSubmatch(zone); m != nil {
+		offset, err := time.Parse("-0700", (m[1] + m[2] + "00")[:5])
+		if err != nil {
+			return clock, errPointInTime
+		}
+		_, seconds := offset.Zone()
+		location, zone = time.FixedZone("", seconds), ""
+	} else if zone == "Z" || zone == "UTC" || zone == "GMT" {
+		location, zone = time.UTC, ""
+	}
+	date, err := parseDate(weekday.ReplaceAllString(text, ""), now.In(location))
+	if err != nil {
+		return date, err
+	}
+	wall := time.Date(date.Year(), date.Month(), date.Day(), clock.Hour(), clock.Minute(), clock.Second(), clock.Nanosecond(), time.UTC)
+	return inLocation(wall, location, zone)
+}
+
+// parseDate reads a date. Only the year, month and day of the result count.
+func parseDate(text string, now time.Time) (time.Time, error) {
+	switch text {
+	case "", "TODAY":
+		return now, nil
+	case "YESTERDAY":
+		return time.Date(now.Year(), now.Month(), now.Day()-1, 0, 0, 0, 0, time.UTC), nil
+	}
+	if slashedDate.MatchString(text) {
+		us, usOK := parseAny(text, "1/2/2006")
+		other, otherOK := parseAny(text, "2/1/2006")
+		if usOK && otherOK && !us.Equal(other) {
+			return us, fmt.Errorf("the date is ambiguous: write %s or %s", us.Format(time.DateOnly), other.Format(time.DateOnly))
+		}
+	}
+	if t, ok := parseAny(text, "2006-1-2", "2006/1/2", "2.1.2006", "1/2/2006", "2/1/2006", "Jan 2 2006", "January 2 2006", "2 Jan 2006", "2 January 2006"); ok {
+		return t, nil
+	}
+	// Logs leave out the year: it is the last one in which the date has come.
+	for year := now.Year(); year >= now.Year()-1; year-- {
+		t, ok := parseAny(fmt.Sprint(text, " ", year), "Jan 2 2006", "January 2 2006", "2 Jan 2006", "2 January 2006")
+		if ok && (year < now.Year() || t.YearDay() <= now.YearDay()) {
+			return t, nil
+		}
+	}
+	return now, errPointInTime
+}
+
+func parseAny(text string, layouts ...string) (time.Time, bool) {
+	for _, layout := range layouts {
+		if t, err := time.Parse(layout, text); err == nil {
+			return t, true
+		}
+	}
+	return time.Time{}, false
+}
+
+// inLocation returns the time at which clocks in a location showed wall, which is given in UTC.
+// abbreviation may be empty, or select one of the location's zones.
+func inLocation(wall time.Time, location *time.Location, abbreviation string) (time.Time, error) {
+	var found []time.Time
+	for _, near := range []time.Time{wall.AddDate(0, 0, -1), wall.AddDate(0, 0, 1)} { // before and after a change of the offset
+		_, offset := near.In(location).Zone()
+		t := wall.Add(-time.Duration(offset) * time.Second).In(location)
+		name, actual := t.Zone()
+		if actual == offset && (abbreviation == "" || strings.EqualFold(abbreviation, name)) && (found == nil || !found[0].Equal(t)) {
+			found = append(found, t)
+		}
+	}
+	switch {
+	case len(found) == 2:
+		return wall, fmt.Errorf("that local time occurred twice: write %s or %s", found[0].Format(time.RFC3339), found[1].Format(time.RFC3339))
+	case len(found) == 1:
+		return found[0], nil
+	case abbreviation != "":
+		return wall, fmt.Errorf("%s is not this host's time zone on that date: write the offset instead, such as +01:00", abbreviation)
+	}
+	return wall, errors.New("that local time was skipped when the clocks changed: add an offset, such as +01:00")
+}

@@ -1,0 +1,211 @@
+package backupcmd
+
+import (
+	"fmt"
+	"io"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/backup/restore"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/security/pemfile"
+	"holdfast.dev/holdfast/internal/server/node"
+)
+
+// restoreFlags say what a restore carries over, and how it reports.
+type restoreFlags struct {
+	crls   []string
+	skip   bool
+	output string
+}
+
+func (f *restoreFlags) define(cmd *cobra.Command) {
+	set := cmd.Flags()
+	set.StringArrayVar(&f.crls, "crl", nil, "file with a CRL of the former cluster that is newer than the backup; may be given several times")
+	set.BoolVar(&f.skip, "skip-later-revocations", false, "leave out what was revoked after the restored moment, to undo a mistake; KMS keys are carried over in any case")
+	set.StringVarP(&f.output, "output", "o", "text", "text or json")
+}
+
+func (f *restoreFlags) options() (*node.RestoreOptions, error) {
+	o := &node.RestoreOptions{SkipLaterRevocations: f.skip}
+	for _, name := range f.crls {
+		text, err := userfile.ReadFile(name, pemfile.MaxSize)
+		if err != nil {
+			return nil, err
+		}
+		o.CRLs = append(o.CRLs, text)
+	}
+	return o, nil
+}
+
+// restoreReport is the output of `restore --output json`.
+type restoreReport struct {
+	Cluster       string    `json:"cluster"`
+	FormerCluster string    `json:"formerCluster"`
+	Time          time.Time `json:"time"`
+	Revision      int64     `json:"revision"`
+	DataDir       string    `json:"dataDir"`
+	*restore.Carried
+	FromCRLs     int                  `json:"revokedFromCRLs"`
+	KnownUntil   time.Time            `json:"knownUntil"`
+	Unreadable   []unreadableInterval `json:"unreadable"`
+	RecoveryCode string               `json:"recoveryCode,omitempty"` // its ID, not the code
+	RootKey      bool                 `json:"rootKey"`
+	WasReadOnly  bool                 `json:"wasReadOnly"`
+	Standbys     []string             `json:"formerStandbys"`
+	Schedule     string               `json:"scheduleCommand,omitempty"`
+}
+
+type unreadableInterval struct {
+	From    time.Time `json:"from,omitzero"`
+	Until   time.Time `json:"until,omitzero"`
+	Reason  string    `json:"reason"`
+	Covered bool      `json:"covered"` // by a later full backup
+}
+
+func newRestoreReport(c *config.Config, r *node.Restored) restoreReport {
+	out := restoreReport{
+		Cluster: node.HexID(r.Cluster), FormerCluster: node.HexID(r.Info.Cluster), Time: r.Moment().UTC(), Revision: r.Revision, DataDir: c.DataDir,
+		Carried: r.Carried, FromCRLs: r.FromCRLs, KnownUntil: r.Known.UTC(), Unreadable: []unreadableInterval{},
+		RootKey: r.RootKey, WasReadOnly: r.WasReadOnly, Standbys: append([]string{}, r.Standbys...), Schedule: r.ScheduleCommand,
+	}
+	for _, i := range r.Unreadable {
+		out.Unreadable = append(out.Unreadable, unreadableInterval{i.From.UTC(), i.Until.UTC(), i.Reason, i.Covered})
+	}
+	if r.Recovery != nil {
+		out.RecoveryCode = r.Recovery.Code
+	}
+	return out
+}
+
+// report says what a restore did, and has sayStart say how to continue. With JSON, the lines of
+// sayStart go to the standard error.
+func (f *restoreFlags) report(cmd *cobra.Command, c *config.Config, r *node.Restored, sayStart func(io.Writer, *config.Config) error) error {
+	w := cmd.OutOrStdout()
+	if f.output == "json" {
+		if err := cmdutil.PrintJSON(w, newRestoreReport(c, r)); err != nil {
+			return err
+		}
+		w = cmd.ErrOrStderr()
+	} else {
+		sayRestored(w, c, r)
+		fmt.Fprintln(w)
+	}
+	return sayStart(w, c)
+}
+
+func sayRestored(w io.Writer, c *config.Config, r *node.Restored) {
+	fmt.Fprintf(w, "restored cluster %s as of %s, revision %d\n", node.HexID(r.Info.Cluster), r.Moment().UTC().Format(time.RFC3339), r.Revision)
+	fmt.Fprintf(w, "it is cluster %s now, in %s\n", node.HexID(r.Cluster), c.DataDir)
+	sayTallies(w, "carried over from after that moment:", r.Carried.Kept)
+	sayTallies(w, "NOT carried over, because of --skip-later-revocations (repeat those that were no mistake):", r.Carried.Skipped)
+	if r.FromCRLs > 0 {
+		fmt.Fprintf(w, "\ncertificates revoked because of --crl: %d\n", r.FromCRLs)
+	}
+	if len(r.Carried.Undone) > 0 {
+		fmt.Fprintln(w, "\nWARNING: the restore has undone these later changes (docs/cluster/restore.md):")
+	}
+	for _, u := range r.Carried.Undone {
+		fmt.Fprintf(w, "  - %s\n", u.Text)
+		for _, command := range u.Commands {
+			fmt.Fprintf(w, "      %s\n", command)
+		}
+	}
+	sayUnknown(w, c, r)
+	sayDifferences(w, c, r)
+}
+
+// namesShown is how many names of one kind the text has. The JSON has more.
+const namesShown = 5
+
+func sayTallies(w io.Writer, title string, list []restore.Tally) {
+	if len(list) > 0 {
+		fmt.Fprintf(w, "\n%s\n", title)
+	}
+	for _, t := range list {
+		names := quoteAll(t.Names[:min(len(t.Names), namesShown)])
+		if t.Count > namesShown {
+			names += ", …"
+		}
+		fmt.Fprintf(w, "  %s: %d (%s)\n", t.Text, t.Count, names)
+	}
+}
+
+func quoteAll(names []string) string {
+	quoted := make([]string, len(names))
+	for i, name := range names {
+		quoted[i] = strconv.Quote(name)
+	}
+	return strings.Join(quoted, ", ")
+}
+
+// sayUnknown names the times whose forward-only state is missing.
+func sayUnknown(w io.Writer, c *config.Config, r *node.Restored) {
+	at := func(t time.Time, otherwise string) string {
+		if t.IsZero() {
+			return otherwise
+		}
+		return t.UTC().Format(time.RFC3339)
+	}
+	if len(r.Unreadable) > 0 {
+		fmt.Fprintln(w, "\nthese later backups could not be read:")
+	}
+	for _, i := range r.Unreadable {
+		effect := "WARNING: revocations and rotations of that time are not known, so repeat them"
+		switch {
+		case i.Covered:
+			effect = "a later full backup had what is carried over from that time"
+		case c.Mode == config.ModeServer:
+			effect += "; a KMS key that was created then is missing, and what it encrypted cannot be decrypted"
+		}
+		fmt.Fprintf(w, "  - from %s until %s: %s\n    %s\n", at(i.From, "an unknown time"), at(i.Until, "an unknown time"), i.Reason, effect)
+	}
+	switch known := at(r.Known, "that moment"); c.Mode {
+	case config.ModeServer:
+		fmt.Fprintf(w, "\nrevocations after %s are not known: repeat them\n", known)
+		fmt.Fprintln(w, "keys that were created after that time are not known either")
+	case config.ModeEtcd:
+		fmt.Fprintf(w, "\nusers and permissions that were removed after %s are back: remove them again\n", known)
+	case config.ModeConsul:
+	}
+}
+
+func sayDifferences(w io.Writer, c *config.Config, r *node.Restored) {
+	fmt.Fprintln(w, "\nwhat else is different:")
+	say := func(format string, args ...any) { fmt.Fprintf(w, "  - "+format+"\n", args...) }
+	if r.WasReadOnly {
+		say("the former cluster was read-only at that moment, and this one accepts writes: make sure that no cluster that took over is still in use")
+	}
+	if c.Mode == config.ModeServer {
+		say("join tokens, request tokens and cfssl auth keys of the former cluster are invalid")
+		if !r.RootKey {
+			say("the key of the cluster's root was not in the backup")
+		}
+	}
+	if len(r.Standbys) > 0 {
+		say("no standby follows this cluster; set up those of the former cluster again: %s", quoteAll(r.Standbys))
+	}
+	if r.Recovery == nil {
+		say("it has no recovery code")
+	} else {
+		say("its backups will need the recovery code with the ID %s, created at %s", r.Recovery.Code, r.Recovery.Created.UTC().Format(time.RFC3339))
+		if slices.ContainsFunc(r.Unreadable, func(i restore.Interval) bool { return !i.Covered }) {
+			say("if that code was replaced in the backups that could not be read, replace it again: holdfast rotate backup")
+		}
+	}
+	if r.ScheduleCommand == "" {
+		say("it has no backup schedule")
+		return
+	}
+	command := r.ScheduleCommand
+	if c.Mode == config.ModeConsul {
+		command += " --endpoints unix://PATH (a socket in addresses.http)"
+	}
+	say("it has no backup schedule, because this may be a test. To back it up like the former cluster: %s", command)
+}

@@ -1,0 +1,80 @@
+package backupcmd
+
+import (
+	"bytes"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"testing"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/backup/restore"
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/server/node"
+)
+
+func TestRestoreReport(t *testing.T) {
+	t.Parallel()
+	at := func(minute int) time.Time { return time.Date(2030, 1, 1, 0, minute, 0, 0, time.UTC) }
+	r := &node.Restored{
+		Loaded: &restore.Loaded{Time: at(1), Revision: 7, Known: at(9), Unreadable: []restore.Interval{
+			{From: at(2), Until: at(3), Reason: "files are missing", Covered: true}, {From: at(4), Until: at(5), Reason: "wrong code"},
+		}},
+		Carried: &restore.Carried{
+			Kept:   []restore.Tally{{Kind: "user", Text: "deleted users", Count: 9, Names: []string{"a\nb", "c", "d", "e", "f", "g"}}},
+			Undone: []restore.Undone{{Text: "it was rotated", Commands: []string{"holdfast rotate ca"}}},
+		},
+		Recovery: &backup.Recovery{}, Standbys: []string{"far"}, ScheduleCommand: "holdfast backup schedule /b --keep 90d",
+	}
+	run := func(output string) (stdout, stderr string) {
+		var out, errs bytes.Buffer
+		cmd := &cobra.Command{}
+		cmd.SetOut(&out)
+		cmd.SetErr(&errs)
+		err := (&restoreFlags{output: output}).report(cmd, config.Server(), r, func(w io.Writer, _ *config.Config) error {
+			_, err := fmt.Fprintln(w, "start it")
+			return err
+		})
+		if err != nil {
+			t.Fatal(err)
+		}
+		return out.String(), errs.String()
+	}
+	text, _ := run("text")
+	for _, want := range []string{
+		"as of 2030-01-01T00:01:00Z, revision 7\n",
+		`deleted users: 9 ("a\nb", "c", "d", "e", "f", …)`,
+		"it was rotated\n      holdfast rotate ca\n",
+		"00:03:00Z: files are missing\n    a later full backup",
+		"00:05:00Z: wrong code\n    WARNING: revocations",
+		"revocations after 2030-01-01T00:09:00Z are not known",
+		`again: "far"`, "--keep 90d\n", "again: holdfast rotate backup\n", "start it",
+	} {
+		if !strings.Contains(text, want) {
+			t.Errorf("the report lacks %q:\n%s", want, text)
+		}
+	}
+	text, rest := run("json")
+	var got restoreReport
+	if err := json.Unmarshal([]byte(text), &got); err != nil || len(got.Unreadable) != 2 || got.Kept[0].Count != 9 || !strings.Contains(rest, "start it") {
+		t.Errorf("%v\n%s\n%s", err, text, rest)
+	}
+}
+
+func TestInterruptedRestoreSaysSo(t *testing.T) {
+	t.Setenv("HOLDFAST_BACKUP_CODE", "unused")
+	ctx, cancel := context.WithCancel(t.Context())
+	cancel()
+	root := cmdutil.NewRoot(NewRestore())
+	root.SetArgs([]string{"restore", t.TempDir(), "--data-dir", t.TempDir()})
+	if err := root.ExecuteContext(ctx); !errors.Is(err, errRestoreInterrupted) {
+		t.Errorf("got %v", err)
+	}
+}

@@ -1,0 +1,52 @@
+package backupcmd
+
+import (
+	"errors"
+	"fmt"
+	"io"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/cli/clustercmd"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/service"
+)
+
+// serviceRestore is a restore for holdfast.service.
+type serviceRestore struct {
+	unit *clustercmd.Service
+	*clustercmd.Replacement
+}
+
+// finish starts the service on the restored data, waits until it serves that cluster, and reports.
+func (s *serviceRestore) finish(cmd *cobra.Command, r *node.Restored, how restoreFlags) error {
+	err := s.Commit(cmd.Context(), service.Once{}, s.unit.Serves(func(status *node.Status) error {
+		if status.Cluster != node.HexID(r.Cluster) {
+			return fmt.Errorf("cluster %s answers instead of the restored cluster", status.Cluster)
+		}
+		return nil
+	}))
+	if err != nil {
+		return err
+	}
+	return how.report(cmd, s.unit.Config, r, s.sayStarted)
+}
+
+func (s *serviceRestore) sayStarted(w io.Writer, _ *config.Config) error {
+	fmt.Fprintf(w, "\n%s runs the restored cluster\n", service.Name)
+	s.PrintPrevious(w)
+	_, err := fmt.Fprint(w, clustercmd.AddMembersHint)
+	return err
+}
+
+// refuseUnusableRestore refuses a restore that the service could not open: into the data directory
+// of unit, with the default sealing key instead of the unit's credential. unit may be nil.
+func refuseUnusableRestore(c, unit *config.Config) error {
+	if c.Seal.KEK != "" || !clustercmd.IsServiceDir(c.DataDir, unit) {
+		return nil
+	}
+	return cmdutil.WithHint(errors.New(c.DataDir+" is the data directory of "+service.Name+", which could not open data that is restored with another sealing key"),
+		"as root, repeat the command with --service instead of --data-dir")
+}

@@ -1,0 +1,167 @@
+package backupcmd
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"os"
+	"strconv"
+	"strings"
+	"time"
+
+	"filippo.io/age"
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/restore"
+	"holdfast.dev/holdfast/internal/base/faultinject"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/security/seal"
+)
+
+// KeyFlags contains the flags for decrypting a backup.
+type KeyFlags struct {
+	codeFiles, identities []string
+	signer                string
+	anySigner             bool
+}
+
+// AddFlags defines the flags on cmd.
+func (k *KeyFlags) AddFlags(cmd *cobra.Command) {
+	f := cmd.Flags()
+	f.StringArrayVar(&k.codeFiles, "code-file", nil, "file with a recovery code of the cluster's backups; may be repeated (default: HOLDFAST_BACKUP_CODE, or a prompt)")
+	f.StringArrayVar(&k.identities, "identity", nil, "file with the age identity of a recipient, as written by age-keygen, instead of the code; may be repeated")
+	f.StringVar(&k.signer, "signed-by", "", "with --identity: the key that must have signed the backup, as printed by \"holdfast backup recovery show\"")
+	f.BoolVar(&k.anySigner, "any-signer", false, "with --identity: accept a backup with any signature")
+}
+
+// Given reports whether any of the flags was given.
+func (k *KeyFlags) Given() bool {
+	return len(k.codeFiles)+len(k.identities) > 0 || k.signer != "" || k.anySigner
+}
+
+// Keys reads the keys that the flags name.
+func (k *KeyFlags) Keys(cmd *cobra.Command, stdinTaken bool) (out backupfile.Keys, err error) {
+	if len(k.identities) == 0 && (k.signer != "" || k.anySigner) {
+		return out, cmdutil.UsageError(errors.New("--signed-by and --any-signer need --identity: with the recovery code the signature is always checked"))
+	}
+	out.AnySigner = k.anySigner
+	for _, name := range k.identities {
+		text, err := userfile.ReadText(name, userfile.MaxSecret)
+		if err != nil {
+			return out, err
+		}
+		list, err := age.ParseIdentities(bytes.NewReader(text))
+		if err != nil {
+			return out, cmdutil.UsageError(fmt.Errorf("--identity %s: %w", name, err))
+		}
+		out.Identities = append(out.Identities, list...)
+	}
+	if k.signer != "" {
+		if out.Signer, err = backupfile.ParseSigner(k.signer); err != nil {
+			return out, err
+		}
+	}
+	var codes []seal.Secret
+	for _, name := range k.codeFiles {
+		code, err := cmdutil.ReadRecoveryCode(name)
+		if err != nil {
+			return out, err
+		}
+		// A mistyped code must not pass for one that merely does not fit a later file.
+		if _, err := seal.RecoveryKEK(code); err != nil {
+			return out, cmdutil.WithHint(fmt.Errorf("--code-file %s: %w", name, err), "each file holds one code; repeat --code-file for several")
+		}
+		codes = append(codes, code)
+	}
+	if len(codes)+len(out.Identities) == 0 {
+		code, err := askCode(cmd, stdinTaken)
+		if err != nil {
+			return out, err
+		}
+		codes = append(codes, code)
+	}
+	if len(codes) > 0 {
+		out.Code, out.MoreCodes = &codes[0], codes[1:]
+	}
+	return out, nil
+}
+
+func askCode(cmd *cobra.Command, stdinTaken bool) (seal.Secret, error) {
+	if text := os.Getenv("HOLDFAST_BACKUP_CODE"); text != "" {
+		return seal.NewSecret([]byte(strings.TrimSpace(text))), nil
+	}
+	if stdinTaken || !cmdutil.IsTerminal(os.Stdin) {
+		return seal.Secret{}, cmdutil.UsageError(errors.New("the recovery code is missing: give --code-file, or HOLDFAST_BACKUP_CODE"))
+	}
+	text, err := cmdutil.AskSecret(cmd.Context(), os.Stdin, cmd.ErrOrStderr(), "recovery code of the cluster's backups")
+	return seal.NewSecret(bytes.TrimSpace(text)), err
+}
+
+// selection contains the flags that select some of the files at a destination.
+type selection struct{ cluster, history string }
+
+func (s *selection) parse() (cluster uint64, history *backupfile.History, err error) {
+	if s.cluster != "" {
+		if cluster, err = strconv.ParseUint(s.cluster, 16, 64); err != nil || cluster == 0 {
+			return 0, nil, cmdutil.UsageError(fmt.Errorf("--cluster %q: an id has 16 hexadecimal digits", s.cluster))
+		}
+	}
+	if s.history != "" {
+		history = new(backupfile.History)
+		if err := history.UnmarshalText([]byte(s.history)); err != nil {
+			return 0, nil, cmdutil.UsageError(fmt.Errorf("--history: %w", err))
+		}
+	}
+	return cluster, history, nil
+}
+
+// opening contains the flags for finding and decrypting a backup.
+type opening struct {
+	KeyFlags
+	selection
+	at        string
+	least     int64
+	stopAtGap bool
+}
+
+func (o *opening) flags(cmd *cobra.Command) {
+	o.KeyFlags.AddFlags(cmd)
+	f := cmd.Flags()
+	f.StringVar(&o.at, "at", "", `the point in time: a revision, or a time such as "5m ago", "2026-12-22 14:00" (local) or 2026-12-22T14:00:00Z (default: the newest state)`)
+	f.StringVar(&o.cluster, "cluster", "", "the ID of the cluster, if the destination has backups of several clusters")
+	f.StringVar(&o.history, "history", "", "the ID of a history, as \"holdfast backup list\" shows it (default: the one that contains the point in time)")
+	f.BoolVar(&o.stopAtGap, "stop-at-gap", false, "if a file is missing or corrupt, accept the newest state before it")
+	f.Int64Var(&o.least, "min-revision", 0, "refuse a backup that ends before this revision")
+}
+
+// options returns the options from the flags, with the keys that they name. Progress goes to p.
+func (o *opening) options(cmd *cobra.Command, from string, p *cmdutil.Progress) (out restore.Options, err error) {
+	out = restore.Options{
+		From: from, Stdin: cmd.InOrStdin(), Getenv: os.Getenv, Least: o.least, StopAtGap: o.stopAtGap || faultinject.IgnoreGap.Planted(),
+		Progress: p.Add, Files: p.Files, Note: p.Note,
+	}
+	if _, err := os.Stat(from); err != nil { // an earlier release may have written to a mistyped URL
+		if err := checkDestination(from); err != nil {
+			return out, err
+		}
+	}
+	if out.Cluster, out.History, err = o.parse(); err != nil {
+		return out, err
+	}
+	if cmd.Flags().Changed("at") {
+		now := time.Now()
+		at, err := parsePointInTime(o.at, now)
+		if err != nil && o.at != "" {
+			return out, cmdutil.UsageError(fmt.Errorf("--at %q: %w", o.at, err))
+		}
+		if out.Revision, out.Time = at.revision, at.time; err == nil {
+			p.Note(fmt.Sprintf("--at %q is %s", o.at, at.describe(now)))
+		} else {
+			p.Note("--at is empty: using the newest state")
+		}
+	}
+	out.Keys, err = o.Keys(cmd, from == "-")
+	return out, err
+}

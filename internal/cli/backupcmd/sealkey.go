@@ -1,0 +1,43 @@
+package backupcmd
+
+import (
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"os/user"
+	"path/filepath"
+	"strconv"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/server/datadir"
+)
+
+// sayKey says where the sealing key of a new data directory is. People restore as root and give the directory to the user of a service
+// afterwards, who has another place for keys.
+func sayKey(w io.Writer, c *config.Config) error {
+	d, err := datadir.OpenExisting(c, datadir.System(slog.New(slog.DiscardHandler)))
+	if err != nil {
+		return err
+	}
+	key := d.Sealing().Key
+	if err := d.Close(); err != nil {
+		return err
+	}
+	fmt.Fprintf(w, "its sealing key is %s: the member has to run as a user who can read it\n", key)
+	dir, err := filepath.Abs(c.DataDir)
+	if err != nil {
+		return err
+	}
+	uid, ok := ownerOf(filepath.Dir(dir))
+	if !ok || os.Geteuid() != 0 || uid == 0 {
+		return nil
+	}
+	name := strconv.Itoa(uid)
+	if u, err := user.LookupId(name); err == nil {
+		name = u.Username
+	}
+	fmt.Fprintf(w, "CAUTION: you are root, and %s belongs to %s. If the member is to run as that user, remove the new directory and do this as that user: runuser -u %s -- holdfast …\n",
+		filepath.Dir(dir), name, name)
+	return nil
+}

@@ -1,0 +1,138 @@
+package clustercmd
+
+import (
+	"encoding/json"
+	"fmt"
+	"io"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/base/contexts"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/security/pemfile"
+)
+
+// NewContext returns the command `holdfast context`.
+func NewContext() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "context", Short: "Choose the cluster for ctl, status and the other commands",
+		Long: `A client context contains the endpoints of a cluster and a client certificate for it. "holdfast server" writes one for the user
+who starts it, and renews it while it runs. Without --context, commands use the current context. That is the first one that was
+written, until "holdfast context use" selects another one or a new server uses the same addresses.
+
+Contexts are in the user's configuration directory ($XDG_CONFIG_HOME or ~/.config). While root has none, root's commands use those
+of the service that the packages install, in ` + contexts.ServiceDir + `. A service user without a home directory has them in a
+directory that the server's log shows: XDG_CONFIG_HOME=DIR holdfast context list.`,
+	}
+	cmd.AddCommand(newContextList(), newContextUse(), newContextRemove())
+	return cmd
+}
+
+// contextInfo is one context in the output of `holdfast context list`.
+type contextInfo struct {
+	Name      string    `json:"name"`
+	Current   bool      `json:"current"`
+	Endpoints []string  `json:"endpoints"`
+	Until     time.Time `json:"until,omitzero"` // the end of its certificate
+}
+
+func newContextList() *cobra.Command {
+	var output string
+	cmd := &cobra.Command{
+		Use: "list", Short: "List the client contexts", Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := cmdutil.CheckOutput(output); err != nil {
+				return err
+			}
+			f, err := cmdutil.VisibleContexts(cmdutil.ContextDirs())
+			if err != nil {
+				return err
+			}
+			list := []contextInfo{}
+			for _, c := range f.Contexts {
+				list = append(list, contextInfo{Name: c.Name, Current: c.Name == f.Current, Endpoints: c.Endpoints, Until: endOf(c.CertFile)})
+			}
+			return printContexts(cmd.OutOrStdout(), list, output)
+		},
+	}
+	cmd.Flags().StringVarP(&output, "output", "o", "text", "text or json")
+	return cmd
+}
+
+func printContexts(w io.Writer, list []contextInfo, output string) error {
+	if output == "json" {
+		enc := json.NewEncoder(w)
+		enc.SetIndent("", "  ")
+		return enc.Encode(list)
+	}
+	if len(list) == 0 {
+		_, err := fmt.Fprintln(w, "no client context: `holdfast server` writes one for the user who starts it")
+		return err
+	}
+	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
+	fmt.Fprintln(tw, "CURRENT\tNAME\tCERTIFICATE UNTIL\tENDPOINTS")
+	for _, c := range list {
+		current, until := "", "cannot be read"
+		if c.Current {
+			current = "*"
+		}
+		if !c.Until.IsZero() {
+			until = c.Until.Local().Format("2006-01-02 15:04")
+		}
+		fmt.Fprintf(tw, "%s\t%s\t%s\t%s\n", current, c.Name, until, strings.Join(c.Endpoints, ","))
+	}
+	return tw.Flush()
+}
+
+// endOf returns when the certificate in a file expires; zero if there is none.
+func endOf(file string) (end time.Time) {
+	data, err := userfile.ReadFile(file, pemfile.MaxSize)
+	if err != nil {
+		return end
+	}
+	if certificates, err := certs.ParseCertificates(data); err == nil && len(certificates) > 0 {
+		end = certificates[0].NotAfter
+	}
+	return end
+}
+
+func newContextUse() *cobra.Command {
+	return &cobra.Command{
+		Use: "use NAME", Short: "Make a context the current one; the beginning of its name is enough", Args: cobra.ExactArgs(1),
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return changeContext(cmd, args[0], contexts.Use, "%s is the current context: %s\n")
+		},
+	}
+}
+
+func newContextRemove() *cobra.Command {
+	return &cobra.Command{
+		Use: "remove NAME", Short: "Remove a context and its certificate", Args: cobra.ExactArgs(1),
+		Long: `Remove a context with its certificate and key from this host. The certificate stays valid until it expires or is revoked
+(holdfast ca revoke). A server that runs as this user writes its context again within a minute.`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			return changeContext(cmd, args[0], contexts.Remove, "%s is removed; it led to %s\n")
+		},
+	}
+}
+
+func changeContext(cmd *cobra.Command, name string, change func(dir, name string) (contexts.Context, error), done string) error {
+	if name == "" {
+		return cmdutil.UsageError(fmt.Errorf("the name is empty; holdfast context list shows them"))
+	}
+	dir, err := contexts.UserDir()
+	if err != nil {
+		return err
+	}
+	c, err := change(dir, name)
+	if err != nil {
+		return cmdutil.ExplainServiceContext(err, name, cmdutil.ContextDirs())
+	}
+	_, err = fmt.Fprintf(cmd.OutOrStdout(), done, c.Name, strings.Join(c.Endpoints, ","))
+	return err
+}

@@ -1,0 +1,150 @@
+package clustercmd
+
+import (
+	"context"
+	"crypto/x509"
+	"errors"
+	"net"
+	"os"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/base/contexts"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/security/authn"
+)
+
+// NewCtl returns the command `holdfast ctl`.
+func NewCtl() *cobra.Command {
+	return &cobra.Command{
+		Use:   "ctl [etcdctl's commands and flags]",
+		Short: "All of etcdctl, with endpoints and certificates from the client context",
+		Long: `All of etcdctl. Endpoints and certificates come from the client context that "holdfast server" has written, unless flags or
+ETCDCTL_* variables set others. --context NAME, as the first argument, selects another context than the current one ("holdfast
+context list" shows them). The context's certificates are used only for servers of its cluster: --endpoints HOST:PORT of another
+server means plain text, as with etcdctl.
+
+  holdfast ctl put foo bar
+  holdfast ctl get --prefix "" --keys-only
+  holdfast ctl member list -w table
+  holdfast ctl --endpoints http://127.0.0.1:2379 endpoint status`,
+		DisableFlagParsing: true,
+		RunE: func(_ *cobra.Command, args []string) error {
+			name := ""
+			if len(args) > 0 {
+				if v, ok := strings.CutPrefix(args[0], "--context="); ok {
+					name, args = v, args[1:]
+				} else if args[0] == "--context" && len(args) > 1 {
+					name, args = args[1], args[2:]
+				}
+			}
+			env, err := CtlEnv(name, args, os.Environ())
+			if err != nil {
+				return err
+			}
+			return becomeEtcdctl(args, env)
+		},
+	}
+}
+
+// CtlEnv adds values from the client context that neither flags nor variables set. It uses the context's certificates only for the context's
+// own cluster. Other endpoints work as in etcdctl: without a scheme they mean plain text.
+func CtlEnv(name string, args, env []string) ([]string, error) {
+	_, endpointsGiven := given("endpoints", args, env)
+	certs := false
+	for _, flag := range []string{"cacert", "cert", "key", "insecure-skip-tls-verify"} {
+		_, is := given(flag, args, env)
+		certs = certs || is
+	}
+	c, err := cmdutil.CurrentContext(name)
+	if err != nil {
+		if name == "" && (endpointsGiven || certs || !needsServer(args)) {
+			return env, nil
+		}
+		return nil, err
+	}
+	if endpoints, is := given("endpoints", args, env); !is {
+		env = append(env, "ETCDCTL_ENDPOINTS="+strings.Join(c.Endpoints, ","))
+	} else if !certs && needsServer(args) && !ofContext(c, strings.Split(endpoints, ",")) {
+		return env, nil
+	}
+	if !certs {
+		env = append(env, "ETCDCTL_CACERT="+c.CAFile, "ETCDCTL_CERT="+c.CertFile, "ETCDCTL_KEY="+c.KeyFile)
+	}
+	return env, nil
+}
+
+// given returns the value of an etcdctl flag or of its variable.
+func given(flag string, args, env []string) (value string, ok bool) {
+	for i, a := range args {
+		if v, is := strings.CutPrefix(a, "--"+flag+"="); is {
+			value, ok = v, true
+		} else if a == "--"+flag {
+			if ok = true; i+1 < len(args) {
+				value = args[i+1]
+			}
+		}
+	}
+	for _, e := range env {
+		if v, is := strings.CutPrefix(e, "ETCDCTL_"+strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))+"="); is && !ok {
+			value, ok = v, true
+		}
+	}
+	return value, ok
+}
+
+// ofContext reports whether the endpoints belong to the cluster of a context: the context lists them, or the first server that answers has a
+// certificate of that cluster. It sends no client certificate to any other server. If no server answers, it returns true, and etcdctl reports
+// the problem.
+func ofContext(own contexts.Context, endpoints []string) bool {
+	host := func(endpoint string) string {
+		_, rest, ok := strings.Cut(endpoint, "://")
+		if !ok {
+			rest = endpoint
+		}
+		return strings.TrimSpace(rest)
+	}
+	if slices.ContainsFunc(endpoints, func(e string) bool {
+		return slices.ContainsFunc(own.Endpoints, func(o string) bool { return host(o) == host(e) })
+	}) {
+		return true
+	}
+	ctx, cancel := context.WithTimeout(context.Background(), probeLimit)
+	defer cancel()
+	for _, e := range endpoints {
+		if strings.HasPrefix(e, "unix") {
+			return true
+		}
+		if c, err := (&net.Dialer{}).DialContext(ctx, "tcp", host(e)); err == nil {
+			defer c.Close()
+			return provesOwn(ctx, own, c, host(e))
+		}
+	}
+	return true
+}
+
+// provesOwn reports whether the server at the other end of c has a certificate of the context's cluster.
+func provesOwn(ctx context.Context, own contexts.Context, c net.Conn, address string) bool {
+	host, _, err := net.SplitHostPort(address)
+	if err != nil {
+		return false
+	}
+	stop := context.AfterFunc(ctx, func() { c.Close() })
+	defer stop()
+	_, err = authn.SecureForeign(ctx, c, cmdutil.OutboundTLS(own), authn.Target{Host: host}, cmdutil.ClientEnv())
+	var name x509.HostnameError
+	return err == nil || errors.As(err, &name) // etcdctl reports a wrong host name
+}
+
+// probeLimit is the time limit for finding out whose server an endpoint is.
+const probeLimit = 2 * time.Second
+
+// needsServer reports whether an etcdctl command line connects to a server at all.
+func needsServer(args []string) bool {
+	return !slices.ContainsFunc(args, func(a string) bool {
+		return a == "help" || a == "--help" || a == "-h" || a == "version" || a == "completion" || a == "options"
+	}) && len(args) > 0
+}

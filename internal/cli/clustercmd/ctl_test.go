@@ -1,0 +1,89 @@
+package clustercmd
+
+import (
+	"crypto/rand"
+	"crypto/x509"
+	"encoding/pem"
+	"math/big"
+	"net"
+	"net/http"
+	"slices"
+	"strconv"
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/contexts"
+	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+)
+
+// TestGiven: flags win over variables, in both spellings.
+func TestGiven(t *testing.T) {
+	t.Parallel()
+	env := []string{"ETCDCTL_ENDPOINTS=v:1", "ETCDCTL_INSECURE_SKIP_TLS_VERIFY=true", "HOME=/"}
+	for args, want := range map[string]string{"get a": "v:1", "--endpoints f:1 get a": "f:1", "get a --endpoints=f:2": "f:2"} {
+		if got, ok := given("endpoints", strings.Fields(args), env); !ok || got != want {
+			t.Errorf("%s: %q %t, want %q", args, got, ok, want)
+		}
+	}
+	if _, ok := given("insecure-skip-tls-verify", nil, env); !ok {
+		t.Error("a variable with underscores is not seen")
+	}
+	if _, ok := given("cacert", []string{"--cacertx=1"}, env); ok {
+		t.Error("another flag was taken for it")
+	}
+}
+
+// TestForeignEndpoint: the certificates of a context are not sent to servers of other clusters.
+func TestForeignEndpoint(t *testing.T) {
+	home := t.TempDir()
+	t.Setenv("XDG_CONFIG_HOME", home)
+	if env, err := CtlEnv("", []string{"--endpoints", "127.0.0.1:1", "get", "a"}, nil); err != nil || len(env) != 0 {
+		t.Errorf("without a context: %v %v", env, err)
+	}
+	plain := strconv.Itoa(testkit.FreePort(t))
+	saveContext(t, home, "https://127.0.0.1:1")
+	stop := servePlain(t, "127.0.0.1:"+plain)
+	defer stop()
+	for endpoint, certified := range map[string]bool{"127.0.0.1:" + plain: false, "127.0.0.1:1": true, "https://127.0.0.1:1": true} {
+		env, err := CtlEnv("", []string{"--endpoints=" + endpoint, "get", "a"}, nil)
+		if has := slices.ContainsFunc(env, func(e string) bool { return strings.HasPrefix(e, "ETCDCTL_CERT=") }); err != nil || has != certified {
+			t.Errorf("%s: %v %v, want certificates: %t", endpoint, env, err, certified)
+		}
+	}
+}
+
+// saveContext writes a context with a certificate of a throw-away authority.
+func saveContext(t *testing.T, dir, endpoint string) {
+	t.Helper()
+	key, err := certs.GenerateKey(rand.Reader)
+	if err != nil {
+		t.Fatal(err)
+	}
+	template := &x509.Certificate{SerialNumber: big.NewInt(1), NotAfter: time.Now().Add(time.Hour), IsCA: true, BasicConstraintsValid: true}
+	der, err := x509.CreateCertificate(rand.Reader, template, template, key.Public(), key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	text, err := certs.EncodeKey(key)
+	if err != nil {
+		t.Fatal(err)
+	}
+	cert := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE", Bytes: der})
+	if err := contexts.Save(dir, contexts.Context{Name: "aa", Endpoints: []string{endpoint}}, contexts.Credentials{CA: cert, Cert: cert, Key: text}); err != nil {
+		t.Fatal(err)
+	}
+}
+
+// servePlain serves plain text.
+func servePlain(t *testing.T, address string) (stop func()) {
+	t.Helper()
+	l, err := net.Listen("tcp", address)
+	if err != nil {
+		t.Fatal(err)
+	}
+	s := &http.Server{ReadHeaderTimeout: time.Second}
+	go s.Serve(l) //nolint:errcheck // it ends with the test
+	return func() { s.Close() }
+}

@@ -1,0 +1,99 @@
+package clustercmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"os"
+	"os/signal"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/etcd/etcdflags"
+	"holdfast.dev/holdfast/internal/server/logs"
+	"holdfast.dev/holdfast/internal/server/node"
+)
+
+// NewEtcd returns the command `holdfast etcd`.
+func NewEtcd(revision string) *cobra.Command {
+	return &cobra.Command{
+		Use:   "etcd [etcd's flags]",
+		Short: "Run in place of etcd, with its flags, ETCD_* variables and configuration file",
+		Long:  etcdflags.Help(),
+		// etcd's flags use Go's syntax, not cobra's: they are passed on unchanged.
+		DisableFlagParsing: true,
+		RunE: func(_ *cobra.Command, args []string) error {
+			if code := RunEtcd(args, revision); code != 0 {
+				return cmdutil.ExitCode(code)
+			}
+			return nil
+		},
+	}
+}
+
+// RunEtcd runs `etcd` with its arguments. It writes all messages to the log, in etcd's format.
+func RunEtcd(args []string, revision string) int {
+	if len(args) > 0 && (args[0] == "gateway" || args[0] == "grpc-proxy") {
+		fmt.Fprintf(os.Stderr, "error: %q is not in this build\nhint: use a TCP load balancer, or clients that know every endpoint\n", args[0])
+		return 1
+	}
+	stdout := cmdutil.NewCheckedOutput(os.Stdout)
+	result, err := etcdflags.Parse(args, etcdflags.Options{
+		Environ: os.Environ(), Stdout: stdout, Stderr: os.Stderr, ReadFile: userfile.ReadConfig, DefaultHost: node.DefaultHost, Build: revision,
+	})
+	var exit etcdflags.ExitError
+	if errors.As(err, &exit) {
+		return stdout.Exit(exit.Code, os.Stderr)
+	}
+	streams := logs.Streams{Stdout: os.Stdout, Stderr: os.Stderr, Now: time.Now}
+	log, logErr := logs.Open(result.Config.Log, streams)
+	if logErr != nil {
+		// The configured log cannot be opened: report that in the default one.
+		log, _ = logs.Open(config.Etcd().Log, streams)
+		err = errors.Join(err, logErr)
+	}
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	for _, m := range result.Messages {
+		log.LogAttrs(ctx, m.Level, m.Text, m.Attrs...)
+	}
+	if err == nil {
+		log.LogAttrs(ctx, slog.LevelInfo, "starting an etcd server", append([]slog.Attr{
+			slog.String("etcd-version", etcdflags.Version), slog.String("holdfast-version", node.Version)}, result.Settings...)...)
+		err = serve(ctx, result.Config, node.System(log.Logger))
+	} else {
+		log.LogAttrs(ctx, slog.LevelWarn, "failed to verify flags", slog.Any("error", err))
+	}
+	if err != nil {
+		logEnd(ctx, log.Logger, err)
+	}
+	if closeErr := log.Close(); err == nil {
+		err = closeErr
+	}
+	if err != nil {
+		return 1
+	}
+	return 0
+}
+
+// logEnd logs why the process ends, with the hint.
+func logEnd(ctx context.Context, log *slog.Logger, err error) {
+	attrs := []slog.Attr{slog.Any("error", err)}
+	var shadowed *etcdflags.ShadowedError
+	if errors.As(err, &shadowed) {
+		log.LogAttrs(ctx, logs.LevelFatal, err.Error(), slog.String("environment-variable", shadowed.Variable))
+		return
+	}
+	var f *fault.Error
+	if errors.As(err, &f) && f.Hint != "" {
+		attrs = append(attrs, slog.String("hint", f.Hint))
+	}
+	log.LogAttrs(ctx, logs.LevelFatal, "the server stops", attrs...)
+}

@@ -1,0 +1,203 @@
+package clustercmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/security/pemfile"
+	"holdfast.dev/holdfast/internal/server/logs"
+	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/service"
+	"holdfast.dev/holdfast/internal/server/standby"
+)
+
+// followService runs `holdfast follow --service`.
+func followService(cmd *cobra.Command, t *cmdutil.Target, replace bool) error {
+	return WithService(cmd, nil, func(p *Service) error {
+		if t.Endpoints == "" && t.Context == "" { // the default would be this host's own member
+			return cmdutil.UsageError(errors.New("--service requires --endpoints: the client URLs of the cluster to follow"))
+		}
+		if !p.orStandby {
+			return cmdutil.WithHint(errors.New("the service cannot run a standby"), "add --or-standby to its ExecStart= with `systemctl edit holdfast`")
+		}
+		from, err := followedCluster(t)
+		if err != nil {
+			return err
+		}
+		return p.Replace(cmd, replace, func(r *Replacement) error { return p.follow(cmd, r, from) })
+	})
+}
+
+// follow copies the cluster at from, and then has the service continue as its standby.
+func (p *Service) follow(cmd *cobra.Command, r *Replacement, from *node.Former) error {
+	ctx := cmd.Context()
+	log, err := logs.Open(config.Log{Level: "error", Format: "text"}, logs.Streams{Stdout: cmd.ErrOrStderr(), Stderr: cmd.ErrOrStderr(), Now: time.Now})
+	if err != nil {
+		return err
+	}
+	env := node.System(log.Logger)
+	if err := copyCredentials(from, r.Credentials); err != nil { // the standby renews its copies
+		return err
+	}
+	if from, err = p.resolve(ctx, env, from); err != nil {
+		return err
+	}
+	r.Config.Listen.Metrics = nil // the service may be using the port
+	if err := copyCluster(ctx, standby.Options{Config: r.Config, Env: env, From: from}, cmd.ErrOrStderr()); err != nil {
+		return fmt.Errorf("copying the cluster: %w; the service was not changed", err)
+	}
+	for name, path := range credentialFiles(from) {
+		*path = filepath.Join(r.CredentialsTarget(), name)
+	}
+	dir, err := node.OpenStandby(r.Config, env, from) // stores the new paths
+	if err != nil {
+		return err
+	}
+	if err := dir.Close(); err != nil {
+		return err
+	}
+	var s standby.Status
+	err = r.Commit(ctx, service.Once{}, func(ctx context.Context) error {
+		err := standby.Ask(ctx, p.Config.DataDir, "status", nil, &s)
+		if err == nil && s.State != standby.StateFollowing {
+			err = fmt.Errorf("the standby's state is %q: %s", s.State, s.Reason)
+		}
+		return err
+	})
+	if err != nil {
+		return err
+	}
+	w := cmd.OutOrStdout()
+	fmt.Fprintf(w, "%s runs a standby of cluster %s at %s, at revision %d\n", service.Name, s.Cluster, strings.Join(s.From, ","), s.Revision)
+	r.PrintPrevious(w)
+	_, err = fmt.Fprintln(w, "\ncheck it: holdfast follow status\nfail over: holdfast follow take-over")
+	return err
+}
+
+// resolve finds the cluster to follow in place of the service's member.
+func (p *Service) resolve(ctx context.Context, env node.Env, from *node.Former) (*node.Former, error) {
+	var cluster string
+	var siblings []string
+	if s, err := p.status(ctx); err == nil {
+		if cluster = s.Cluster; len(s.Members) > 1 {
+			siblings = s.ClientURLs()
+		}
+	} else if c, err := p.context(); err == nil && len(c.Endpoints) > 0 { // the member is stopped
+		cluster, siblings = c.Name, c.Endpoints[1:]
+	}
+	left, _ := strconv.ParseUint(cluster, 16, 64) // 0 if there is no member
+	next, err := standby.Resolve(ctx, env, from, left, siblings)
+	if err != nil {
+		if s, _, _ := from.Locate(ctx, env, func(s *node.Status) bool { return s.Cluster == cluster }); s != nil {
+			return nil, cmdutil.WithHint(fmt.Errorf("this host is a member of cluster %s, which it would follow; nothing was changed", cluster), "give the addresses of the other cluster, or run this on the standby's host")
+		}
+		return nil, err
+	}
+	if slices.Contains(from.Endpoints, next.Endpoints[0]) {
+		next.Endpoints = from.Endpoints // they may be names that outlast the members
+	}
+	return next, nil
+}
+
+// copyCluster runs a standby until it has a complete copy. It gives up at the first error.
+func copyCluster(ctx context.Context, o standby.Options, progress io.Writer) (err error) {
+	f, err := standby.New(o)
+	if err != nil {
+		return err
+	}
+	running, stop := context.WithCancel(ctx)
+	ended := make(chan error, 1)
+	go func() { _, err := f.Run(running); ended <- err }()
+	defer func() { stop(); err = errors.Join(err, <-ended) }()
+	p := cmdutil.NewProgress(progress, "copied")
+	defer p.End()
+	for copied := int64(0); ; {
+		s := f.Status()
+		p.Add(s.Copied - copied)
+		copied = s.Copied
+		switch s.State {
+		case standby.StateFollowing:
+			return nil
+		case standby.StateConnecting, standby.StateCopying:
+		default:
+			if s.Hint == "" {
+				return errors.New(s.Reason)
+			}
+			return cmdutil.WithHint(errors.New(s.Reason), s.Hint)
+		}
+		select {
+		case err := <-ended:
+			ended <- err
+			return cmp.Or(ctx.Err(), errors.New("the standby stopped"))
+		case <-time.After(50 * time.Millisecond):
+		}
+	}
+}
+
+// credentialFiles returns the paths in from, by the name that the service's copy of each file has.
+func credentialFiles(from *node.Former) map[string]*string {
+	files := map[string]*string{"ca.pem": &from.CAFile, "cert.pem": &from.CertFile, "key.pem": &from.KeyFile}
+	maps.DeleteFunc(files, func(_ string, path *string) bool { return *path == "" })
+	return files
+}
+
+// copyCredentials copies the files of from to dir, and has from name the copies.
+func copyCredentials(from *node.Former, dir string) error {
+	for name, path := range credentialFiles(from) {
+		content, err := userfile.ReadFile(*path, pemfile.MaxSize)
+		if err != nil {
+			return err
+		}
+		*path = filepath.Join(dir, name)
+		if err := os.WriteFile(*path, content, 0o600); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// defaultsToService reports whether a command about the standby of this host means the service:
+// it names no data directory, the default directory does not exist, and the host has the package.
+func defaultsToService(cmd *cobra.Command) bool {
+	if cmd.Flags().Changed("data-dir") || cmd.Flags().Changed("config") {
+		return false
+	}
+	_, err := os.Stat(config.Server().DataDir)
+	return errors.Is(err, os.ErrNotExist) && ServiceDefaults() != nil
+}
+
+var errServiceStopped = cmdutil.WithHint(errors.New("the standby of "+service.Name+" is not running"), "start it first: systemctl start holdfast")
+
+// askLocal is like standby.Ask. If the service's standby is stopped, it returns errServiceStopped
+// instead of standby.ErrNotRunning, because only the service has the right user and key.
+func askLocal(ctx context.Context, dir, path string, body, into any) error {
+	err := standby.Ask(ctx, dir, path, body, into)
+	if errors.Is(err, standby.ErrNotRunning) && IsServiceDir(dir, ServiceDefaults()) {
+		return errServiceStopped
+	}
+	return err
+}
+
+// useServiceKey changes the settings for serving a copy that the service has set aside.
+func useServiceKey(c *config.Config, env *node.Env) {
+	dir, _, aside := strings.Cut(c.DataDir, ".replaced-")
+	if aside && c.Seal.KEK == "" && IsServiceDir(dir, ServiceDefaults()) {
+		c.Seal.KEK = "file:" + packagedKey
+		env.UserConfigDir = "" // a context of root's own would hide the service's context
+	}
+}

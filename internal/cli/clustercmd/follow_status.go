@@ -1,0 +1,120 @@
+package clustercmd
+
+import (
+	"cmp"
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/server/standby"
+)
+
+// localFlags are the flags of commands that act on the standby of this host.
+type localFlags struct {
+	server serverFlags
+	given  *config.Config
+	output string
+}
+
+// define defines a member's flags. Most are hidden: they matter only if the standby is stopped.
+func (l *localFlags) define(cmd *cobra.Command) {
+	l.given = config.Server()
+	l.server.define(cmd.Flags(), l.given)
+	cmd.Flags().VisitAll(func(fl *pflag.Flag) {
+		fl.Hidden = fl.Name != "data-dir" && fl.Name != "seal-kek" && fl.Name != "config"
+	})
+	cmd.Flags().StringVarP(&l.output, "output", "o", "text", "text or json")
+}
+
+// config returns the configuration that the flags describe.
+func (l *localFlags) config(cmd *cobra.Command) (*config.Config, error) {
+	if err := cmdutil.CheckOutput(l.output); err != nil {
+		return nil, err
+	}
+	if defaultsToService(cmd) {
+		l.server.file = packagedConfig
+	}
+	return l.server.finish(cmd, l.given)
+}
+
+func newFollowStatus() *cobra.Command {
+	var l localFlags
+	var check bool
+	cmd := &cobra.Command{
+		Use: "status", Short: "Show the state of the standby on this host", Args: cobra.NoArgs,
+		Example: "  holdfast follow status --check --data-dir standby.data",
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			c, err := l.config(cmd)
+			if err != nil {
+				return err
+			}
+			ctx, cancel := context.WithTimeoutCause(cmd.Context(), 10*time.Second, errors.New("the standby does not answer"))
+			defer cancel()
+			var s standby.Status
+			if err := askLocal(ctx, c.DataDir, "status", nil, &s); err != nil {
+				return err
+			}
+			if s.Problems == nil { // the standby runs an earlier release
+				s.Problems = append([]string{}, s.Lags(time.Now())...)
+			}
+			if l.output == "json" {
+				err = json.NewEncoder(cmd.OutOrStdout()).Encode(s)
+			} else {
+				err = printStandby(cmd.OutOrStdout(), &s, c.DataDir, time.Now())
+			}
+			if err == nil && check && len(s.Problems) > 0 {
+				return cmdutil.ExitCode(1)
+			}
+			return err
+		},
+	}
+	l.define(cmd)
+	cmd.Flags().BoolVar(&check, "check", false, "exit with 1 unless the standby is up to date and ready to take over")
+	return cmd
+}
+
+func printStandby(w io.Writer, s *standby.Status, dataDir string, now time.Time) error {
+	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
+	fmt.Fprintf(tw, "follows\t%s at %s\n", cmp.Or(s.Cluster, "a cluster that has sent nothing yet"), strings.Join(s.From, ","))
+	switch s.State {
+	case standby.StateCopying:
+		fmt.Fprintf(tw, "state\tcopying the whole state: %s\n", cmdutil.FormatSize(s.Copied))
+	case standby.StateWaiting:
+		fmt.Fprintf(tw, "state\tNOT CONNECTED: %s\n", s.Reason)
+	case standby.StateDiverged:
+		fmt.Fprintf(tw, "state\tDIVERGED: %s\n", s.Reason)
+	default:
+		fmt.Fprintf(tw, "state\t%s\n", s.State)
+	}
+	if s.Hint != "" {
+		fmt.Fprintf(tw, "what to do\t%s\n", withDataDir(s.Hint, dataDir))
+	}
+	if s.Successor != "" {
+		fmt.Fprintf(tw, "NOT NEEDED\tanother cluster has taken over, at %s. %s\n", s.Successor, withDataDir("To follow it: `holdfast follow reseed`", dataDir))
+	}
+	if !s.Covered.IsZero() {
+		fmt.Fprintf(tw, "revision\t%d\nhas everything until\t%s (%s ago)\n", s.Revision, s.Covered.Format(time.RFC3339), now.Sub(s.Covered).Round(time.Second))
+	}
+	for _, p := range s.Problems {
+		fmt.Fprintf(tw, "problem\t%s\n", p)
+	}
+	return tw.Flush()
+}
+
+// withDataDir completes the commands in a standby's hint that need the data directory.
+func withDataDir(hint, dataDir string) string {
+	for _, command := range []string{"`holdfast follow reseed", "`holdfast follow status"} {
+		hint = strings.ReplaceAll(hint, command+"`", command+" --data-dir "+cmdutil.ShellQuote(dataDir)+"`")
+	}
+	return hint
+}

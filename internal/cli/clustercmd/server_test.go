@@ -1,0 +1,79 @@
+package clustercmd
+
+import (
+	"context"
+	"fmt"
+	"log/slog"
+	"path/filepath"
+	"reflect"
+	"strings"
+	"testing"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/testutil/testkit"
+)
+
+// TestServerFlags: each flag of `holdfast server` reaches the configuration.
+func TestServerFlags(t *testing.T) {
+	values := map[string]string{
+		"name": "x", "data-dir": "x", "join": "x", "join-file": "x", "peers": "a=https://127.0.0.1:1", "advertise-host": "x",
+		"listen-client": "https://127.0.0.1:1", "listen-peer": "https://127.0.0.1:1", "listen-public": "https://127.0.0.1:1",
+		"listen-metrics": "http://127.0.0.1:1", "listen-consul": "https://127.0.0.1:1", "listen-pki": "http://127.0.0.1:1", "listen-dns": "127.0.0.1:1", "listen-gossip": "127.0.0.1:1",
+		"listen-cfssl": "a=https://127.0.0.1:1", "seal-kek": "file:/x", "encryption-provider-config": "x", "encryption-etcd-prefix": "x",
+		"skip-entry": "x", "audit-to": "syslog:", "force-new-cluster": "true", "log-level": "debug", "log-format": "json",
+		"tracing-endpoint": "http://127.0.0.1:1", "tracing-sampling-rate": "1", "stale-trust": "1m",
+	}
+	final := func(args ...string) *config.Config {
+		t.Helper()
+		cmd, c, f := &cobra.Command{}, config.Server(), serverFlags{}
+		f.define(cmd.Flags(), c)
+		if err := cmd.ParseFlags(args); err != nil {
+			t.Fatal(err)
+		}
+		out, err := f.finish(cmd, c)
+		if err != nil {
+			t.Fatal(err)
+		}
+		return out
+	}
+	without := final()
+	NewServer().Flags().VisitAll(func(f *pflag.Flag) {
+		switch value, ok := values[f.Name]; {
+		case f.Name == "config", f.Name == "print-config":
+		case f.Name == "service", f.Name == "replace", f.Name == "or-standby": // they select what runs
+		case !ok:
+			t.Errorf("--%s needs a value here", f.Name)
+		case reflect.DeepEqual(final("--"+f.Name+"="+value), without):
+			t.Errorf("--%s changes nothing: load has no line for it", f.Name)
+		}
+	})
+}
+
+// TestStopDuringTheStart: SIGTERM is no failure, also while a member still looks for its cluster.
+func TestStopDuringTheStart(t *testing.T) {
+	t.Parallel()
+	url := func() string { return fmt.Sprintf("http://127.0.0.1:%d", testkit.FreePort(t)) }
+	c, log := config.Etcd(), &testkit.Log{}
+	c.DataDir, c.Listen.Client, c.Listen.Peer = filepath.Join(t.TempDir(), "data"), config.MustURLs(url()), config.MustURLs(url())
+	c.Advertise.Client, c.Advertise.Peer = c.Listen.Client, c.Listen.Peer
+	c.Bootstrap.State, c.Bootstrap.InitialCluster = "existing", c.Name+"="+c.Listen.Peer.String()+",other="+url()
+	ctx, stop := context.WithCancel(t.Context())
+	stop()
+	if err := serve(ctx, c, node.System(slog.New(slog.NewTextHandler(log, nil)))); err != nil || !strings.Contains(log.String(), "stopped during the start") {
+		t.Errorf("%v\n%s", err, log)
+	}
+}
+
+// TestKeysOfEtcdFlags: the keys that the error names are in the configuration file.
+func TestKeysOfEtcdFlags(t *testing.T) {
+	for flag, path := range keysOfEtcdFlags {
+		section, key, _ := strings.Cut(path, ".")
+		if err := config.Server().Read(fmt.Appendf(nil, "%s: {%s: null}", section, key)); err != nil {
+			t.Errorf("--%s: %v", flag, err)
+		}
+	}
+}

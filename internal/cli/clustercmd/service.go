@@ -1,0 +1,280 @@
+package clustercmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/contexts"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/server/datadir"
+	"holdfast.dev/holdfast/internal/server/node"
+	"holdfast.dev/holdfast/internal/server/service"
+)
+
+// The configuration file and the sealing key of the unit that the packages install.
+const (
+	packagedConfig = "/etc/holdfast/holdfast.yaml"
+	packagedKey    = "/etc/holdfast/sealing.key"
+)
+
+// Service is the member or standby that holdfast.service runs. Commands with --service change it.
+type Service struct {
+	*service.Unit
+	Config    *config.Config // as the unit's command line yields it
+	orStandby bool           // the unit can run a standby
+}
+
+// WithService calls f with the service of this host. The unit's own settings apply, so it refuses
+// the flags of a member, except those in allowed.
+func WithService(cmd *cobra.Command, allowed []string, f func(*Service) error) (err error) {
+	member := pflag.NewFlagSet("", pflag.ContinueOnError)
+	new(serverFlags).define(member, config.Server())
+	cmd.Flags().Visit(func(fl *pflag.Flag) {
+		if (member.Lookup(fl.Name) != nil || fl.Name == "peer-urls" || fl.Name == "or-standby") && !slices.Contains(allowed, fl.Name) {
+			err = cmdutil.UsageError(fmt.Errorf("--%s cannot be combined with --service, which uses the service's settings: change them in %s", fl.Name, packagedConfig))
+		}
+	})
+	if err != nil {
+		return err
+	}
+	if os.Geteuid() != 0 {
+		return cmdutil.WithHint(errors.New("--service requires root"), "run the same command with sudo")
+	}
+	unit, err := service.Open(cmd.Context(), service.System())
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, unit.Close()) }()
+	p := &Service{Unit: unit}
+	if p.Config, p.orStandby, err = unitConfig(unit.Args[1:], unit.WorkingDir); err != nil {
+		return fmt.Errorf("the settings of %s: %v", service.Name, err) // not a usage error of this command
+	}
+	return f(p)
+}
+
+// unitConfig returns the configuration of `holdfast server` with args, started in dir.
+func unitConfig(args []string, dir string) (c *config.Config, orStandby bool, err error) {
+	cmd, flags, f, s := &cobra.Command{}, config.Server(), serverFlags{}, serviceFlags{}
+	f.define(cmd.Flags(), flags)
+	s.define(cmd.Flags())
+	if err := cmd.ParseFlags(args); err != nil {
+		return nil, false, err
+	}
+	if err := cobra.NoArgs(cmd, cmd.Flags().Args()); err != nil {
+		return nil, false, err
+	}
+	absolute := func(path string) string {
+		if path == "" || filepath.IsAbs(path) {
+			return path
+		}
+		return filepath.Join(dir, path)
+	}
+	f.file = absolute(f.file)
+	if c, err = f.load(cmd, flags); err != nil {
+		return nil, false, err
+	}
+	// ~ is the home directory of the unit's user, not that of root, who runs this command.
+	if err := c.EachPath(func(path *string) error {
+		if _, err := os.Stat(absolute(*path)); err != nil && strings.HasPrefix(*path, "~") {
+			return fmt.Errorf("%s depends on the user who reads it: write the full path", *path)
+		}
+		return nil
+	}); err != nil {
+		return nil, false, err
+	}
+	c.DataDir = filepath.Clean(absolute(c.DataDir))
+	_, err = c.Validate()
+	return c, s.orStandby, err
+}
+
+// context returns the client context that the service's member has written.
+func (p *Service) context() (contexts.Context, error) {
+	f, err := contexts.Load(p.ConfigDir)
+	if err != nil {
+		return contexts.Context{}, err
+	}
+	return f.Get("")
+}
+
+// status returns the status of the service's own member.
+func (p *Service) status(ctx context.Context) (*node.Status, error) {
+	c, err := p.context()
+	if err != nil {
+		return nil, err
+	}
+	c.Endpoints = c.Endpoints[:min(1, len(c.Endpoints))] // the rest belong to other members
+	ctx, cancel := context.WithTimeout(ctx, 10*time.Second)
+	defer cancel()
+	s := new(node.Status)
+	return s, adminapi.NewClient(cmdutil.ClientOptions(c)).Status(ctx, s)
+}
+
+// content describes what the service's data directory contains. It is empty if there is nothing.
+func (p *Service) content(ctx context.Context) string {
+	if names, err := os.ReadDir(p.Config.DataDir); len(names) == 0 && (err == nil || errors.Is(err, os.ErrNotExist)) {
+		return ""
+	}
+	if standby, _ := node.HoldsStandby(p.Config.DataDir); standby {
+		return "a standby's copy of a cluster"
+	}
+	s, err := p.status(ctx)
+	if err != nil {
+		return "the data of a member that does not answer"
+	}
+	return fmt.Sprintf("a running member of cluster %s (members: %d, revision: %d)", s.Cluster, len(s.Members), s.Revision)
+}
+
+// agree returns nil if the service has no data, or if the operator agrees to set it aside.
+func (p *Service) agree(cmd *cobra.Command, replace bool) error {
+	if replace {
+		return nil
+	}
+	content, dir := p.content(cmd.Context()), p.Config.DataDir
+	if content == "" {
+		return nil
+	}
+	if !cmdutil.OnTerminal(cmd) {
+		return cmdutil.WithHint(fmt.Errorf("%s contains %s; nothing was changed", dir, content),
+			fmt.Sprintf("to stop the service and keep that directory as %s.replaced-TIME, repeat the command with --replace", dir))
+	}
+	return cmdutil.Confirm(cmd, fmt.Sprintf("%s contains %s.\nStop the service and keep that directory as %[1]s.replaced-TIME?", dir, content))
+}
+
+// Replacement is a new data directory for the service.
+type Replacement struct {
+	*service.Stage
+	Config   *config.Config // the service's, with the new directory
+	previous string         // after commit: where the previous data is; empty if there was none
+}
+
+// Replace calls f with an empty data directory. The service is not changed unless f commits it.
+func (p *Service) Replace(cmd *cobra.Command, agreed bool, f func(*Replacement) error) (err error) {
+	if p.Config.Joins() {
+		return cmdutil.WithHint(errors.New("the service is configured to join a cluster"), "remove the join token from its configuration: a member does not need it after joining")
+	}
+	if err := p.useKey(cmd.Context()); err != nil {
+		return err
+	}
+	if err := p.agree(cmd, agreed); err != nil {
+		return err
+	}
+	stage, err := p.Stage(p.Config.DataDir)
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, stage.Close()) }()
+	c := *p.Config
+	c.DataDir, c.Bootstrap.ForceNewCluster = stage.Dir, false
+	return f(&Replacement{Stage: stage, Config: &c})
+}
+
+// useKey makes the service's sealing key available to this process.
+func (p *Service) useKey(ctx context.Context) error {
+	switch kind, at, _ := strings.Cut(p.Config.Seal.KEK, ":"); {
+	case kind == "credential":
+		dir, err := p.Credential(ctx, at)
+		if err != nil {
+			return err
+		}
+		return os.Setenv("CREDENTIALS_DIRECTORY", dir)
+	case (kind == "file" || kind == "passphrase-file") && filepath.IsAbs(at) && !datadir.Within(p.Config.DataDir, at):
+		if _, err := os.Stat(at); err != nil { // a key that root creates would be unreadable for the service
+			return fmt.Errorf("the sealing key of %s: %w", service.Name, err)
+		}
+		return nil
+	}
+	return cmdutil.WithHint(fmt.Errorf("--service cannot use the sealing key %q", p.Config.Seal.KEK),
+		"set seal.kek to credential:sealing-key in "+packagedConfig+", or to an absolute path outside the data directory")
+}
+
+// Commit starts the service on the new directory, and waits until observe confirms that it works.
+func (r *Replacement) Commit(ctx context.Context, once service.Once, observe func(context.Context) error) (err error) {
+	r.previous, err = r.Stage.Commit(ctx, once)
+	if err != nil && !errors.Is(err, service.ErrStillStarting) {
+		return err
+	}
+	if err == nil {
+		err = awaitService(ctx, observe)
+	}
+	if err == nil {
+		return nil
+	}
+	done := "the service was started on its new data directory"
+	if r.previous != "" {
+		done += ", and the previous data is in " + r.previous
+	}
+	return cmdutil.WithHint(fmt.Errorf("%s, but it was not seen working: %v", done, err), "check it with `systemctl status holdfast` and `journalctl -u holdfast`")
+}
+
+// awaitService calls observe until it succeeds, and returns its last error after joinedLimit.
+func awaitService(ctx context.Context, observe func(context.Context) error) error {
+	ctx, cancel := context.WithTimeout(ctx, joinedLimit)
+	defer cancel()
+	for {
+		err := observe(ctx)
+		if err == nil {
+			return nil
+		}
+		select {
+		case <-ctx.Done():
+			return err
+		case <-time.After(200 * time.Millisecond):
+		}
+	}
+}
+
+// Serves returns a check that the service's member votes in a cluster with a leader, and that ok
+// accepts its status.
+func (p *Service) Serves(ok func(*node.Status) error) func(context.Context) error {
+	return func(ctx context.Context) error {
+		s, err := p.status(ctx)
+		switch {
+		case err != nil:
+			return err
+		case s.Leader == "" || s.Learner:
+			return errors.New("the member has no leader or does not vote yet")
+		}
+		return ok(s)
+	}
+}
+
+// PrintPrevious prints where the previous data is, and warns if root's commands will not reach the
+// service.
+func (r *Replacement) PrintPrevious(w io.Writer) {
+	if r.previous != "" {
+		fmt.Fprintf(w, "the previous data is in %s; delete it when you no longer need it\n", r.previous)
+	}
+	if dirs := cmdutil.ContextDirs(); len(dirs) > 1 {
+		if own, err := contexts.Load(dirs[0]); err == nil && len(own.Contexts) > 0 {
+			fmt.Fprintf(w, "root has its own client contexts; to reach the service, set XDG_CONFIG_HOME=%s\n", contexts.ServiceDir)
+		}
+	}
+}
+
+// ServiceDefaults returns the configuration in packagedConfig, or nil if this host has none.
+func ServiceDefaults() *config.Config {
+	c := config.Server()
+	if c.ReadFile(packagedConfig) != nil || !filepath.IsAbs(c.DataDir) {
+		return nil
+	}
+	return c
+}
+
+// IsServiceDir reports whether dir is the data directory of unit, and only the service has its key.
+// unit may be nil.
+func IsServiceDir(dir string, unit *config.Config) bool {
+	abs, err := filepath.Abs(dir)
+	return err == nil && unit != nil && abs == filepath.Clean(unit.DataDir) && strings.HasPrefix(unit.Seal.KEK, "credential:")
+}

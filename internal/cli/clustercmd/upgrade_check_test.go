@@ -1,0 +1,70 @@
+package clustercmd
+
+import (
+	"context"
+	"errors"
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/server/node"
+)
+
+func TestSpare(t *testing.T) {
+	t.Parallel()
+	for _, c := range []struct {
+		name                   string
+		voters, answer, needed int
+		learner, ok            bool
+	}{
+		{"alone", 1, 1, 1, false, true},
+		{"one of two", 2, 2, 2, false, true},
+		{"one of three", 3, 3, 2, false, true},
+		{"one of three, another is silent", 3, 2, 2, false, false},
+		{"a learner of a cluster that can lose none", 3, 2, 2, true, true},
+		{"one of three, the others are silent", 3, 1, 2, false, true},
+		{"one of five, another is silent", 5, 4, 3, false, true},
+		{"one of five, two are silent", 5, 3, 3, false, false},
+		{"a member of a release that does not count", 0, 0, 0, false, true},
+	} {
+		s := node.Status{Learner: c.learner, Quorum: node.StatusQuorum{Voters: c.voters, Answer: c.answer, Needed: c.needed}}
+		if err := spare(&s); (err == nil) != c.ok {
+			t.Errorf("%s: %v", c.name, err)
+		}
+	}
+}
+
+// TestAwaitSpare: a member that is being restarted comes back, and the next one may go.
+func TestAwaitSpare(t *testing.T) {
+	t.Parallel()
+	silent := node.Status{Quorum: node.StatusQuorum{Voters: 3, Answer: 2, Needed: 2}}
+	whole := node.Status{Quorum: node.StatusQuorum{Voters: 3, Answer: 3, Needed: 2}}
+	asked := 0
+	err := awaitSpare(t.Context(), time.Hour, time.Microsecond, func(context.Context) (node.Status, error) {
+		switch asked++; asked {
+		case 1:
+			return node.Status{}, errors.New("no member answers")
+		case 2:
+			return silent, nil
+		}
+		return whole, nil
+	})
+	if err != nil || asked != 3 {
+		t.Errorf("after %d answers: %v", asked, err)
+	}
+	err = awaitSpare(t.Context(), 0, time.Hour, func(context.Context) (node.Status, error) { return silent, nil })
+	if err == nil || !strings.Contains(err.Error(), "2 of 3") {
+		t.Errorf("without waiting: %v", err)
+	}
+}
+
+// TestWaitingMembersHaveNames: an ID alone does not say which host is to be upgraded.
+func TestWaitingMembersHaveNames(t *testing.T) {
+	var text strings.Builder
+	printUpgrade(&text, &adminapi.UpgradeInfo{Level: 3, Waiting: []string{"0a", "0b"}, Names: []string{"one", ""}})
+	printUpgrade(&text, &adminapi.UpgradeInfo{Level: 3, Waiting: []string{"0c"}})
+	if s := text.String(); !strings.Contains(s, "  0a  one\n  0b\n") || !strings.HasSuffix(s, "  0c\n") {
+		t.Error(s)
+	}
+}

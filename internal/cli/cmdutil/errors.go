@@ -1,0 +1,57 @@
+package cmdutil
+
+import (
+	"errors"
+	"fmt"
+	"io"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+)
+
+// hinted is an error with a hint.
+type hinted struct {
+	error
+	hint string
+}
+
+func (h *hinted) Unwrap() error { return h.error }
+
+// WithHint returns err with a hint that tells the user what to do about it.
+func WithHint(err error, hint string) error { return &hinted{err, hint} }
+
+// ExitCode is the error of a command that has already printed everything.
+type ExitCode int
+
+func (c ExitCode) Error() string { return fmt.Sprintf("exit code %d", int(c)) }
+
+// ErrUsage is in the chain of errors about flags and arguments.
+var ErrUsage = errors.New("wrong usage")
+
+// usageError marks an error as one about flags and arguments, without changing its text.
+type usageError struct{ error }
+
+func (usageError) Is(target error) bool { return target == ErrUsage }
+
+// UsageError marks err as an error about flags or arguments. The command then exits with code 2.
+func UsageError(err error) error { return usageError{err} }
+
+// PrintError prints an error and its hint.
+func PrintError(w io.Writer, err error) {
+	fmt.Fprintf(w, "error: %v\n", err)
+	if hint := HintOf(err); hint != "" {
+		fmt.Fprintf(w, "hint: %s\n", hint)
+	}
+}
+
+// HintOf returns the hint of an error; empty if it has none.
+func HintOf(err error) string {
+	var f *fault.Error
+	var h *hinted
+	switch {
+	case errors.As(err, &f) && f.Hint != "":
+		return f.Hint
+	case errors.As(err, &h):
+		return h.hint
+	}
+	return ""
+}

@@ -1,0 +1,141 @@
+package cmdutil
+
+import (
+	"errors"
+	"fmt"
+	"io/fs"
+	"os"
+	"path/filepath"
+	"runtime"
+	"syscall"
+)
+
+// PendingFiles are files that a command creates before it requests their content, so that no certificate is issued that cannot be written.
+type PendingFiles struct {
+	Files []*os.File
+	dirs  []string // directories that were created for them, the innermost first
+}
+
+// ErrFileExists is returned if a file that a command would create already exists.
+var ErrFileExists = errors.New("nothing is overwritten: choose another name, or move it away")
+
+// CreateFiles creates files in dir, which must not exist yet, and, if mkdir is set, dir with its parents. The caller must then call write or
+// discard.
+func CreateFiles(dir string, mkdir bool, mode os.FileMode, names ...string) (_ *PendingFiles, err error) {
+	n := &PendingFiles{}
+	defer func() {
+		if err != nil {
+			n.Discard()
+		}
+	}()
+	if mkdir {
+		for d := filepath.Clean(dir); ; d = filepath.Dir(d) {
+			if _, err := os.Lstat(d); !errors.Is(err, fs.ErrNotExist) {
+				break
+			}
+			n.dirs = append(n.dirs, d)
+		}
+		if err := os.MkdirAll(dir, 0o700); err != nil {
+			return nil, err
+		}
+	}
+	for _, name := range names {
+		f, err := os.OpenFile(filepath.Join(dir, name), os.O_WRONLY|os.O_CREATE|os.O_EXCL, mode)
+		if errors.Is(err, fs.ErrExist) {
+			return nil, fmt.Errorf("%s exists, and %w", filepath.Join(dir, name), ErrFileExists)
+		}
+		if err != nil {
+			return nil, err
+		}
+		n.Files = append(n.Files, f)
+	}
+	return n, nil
+}
+
+// CreateFile is makeNewFiles for one file in an existing directory. With an empty name it creates no file.
+func CreateFile(name string, mode os.FileMode) (*PendingFiles, error) {
+	if name == "" {
+		return &PendingFiles{}, nil
+	}
+	return CreateFiles(filepath.Dir(name), false, mode, filepath.Base(name))
+}
+
+// Write writes the files, in the order of their names in makeNewFiles, and keeps them.
+func (n *PendingFiles) Write(contents ...[]byte) error {
+	for i, f := range n.Files {
+		if _, err := f.Write(contents[i]); err != nil {
+			return err
+		}
+		if err := f.Sync(); err != nil { // a key or a recovery code is nowhere else
+			return err
+		}
+		if err := SyncParent(f.Name()); err != nil {
+			return err
+		}
+	}
+	return n.Keep()
+}
+
+// Keep closes the files. After that, discard does not delete them.
+func (n *PendingFiles) Keep() error {
+	for _, f := range n.Files {
+		if err := f.Close(); err != nil {
+			return err
+		}
+	}
+	*n = PendingFiles{}
+	return nil
+}
+
+// Discard deletes the files and directories that were created and not written.
+func (n *PendingFiles) Discard() {
+	for _, f := range n.Files {
+		f.Close()
+		os.Remove(f.Name())
+	}
+	for _, d := range n.dirs {
+		os.Remove(d) // fails if the directory is not empty any more
+	}
+	*n = PendingFiles{}
+}
+
+// CheckWritableDir returns an error if no file can be created in dir.
+func CheckWritableDir(dir string) error {
+	f, err := os.CreateTemp(dir, ".try-")
+	if err != nil {
+		return err
+	}
+	return errors.Join(f.Close(), os.Remove(f.Name()))
+}
+
+// UnwrittenCertificate returns the error for a certificate that was issued but could not be written.
+func UnwrittenCertificate(err error, authority, which string) error {
+	return WithHint(err, fmt.Sprintf("the certificate was issued all the same; revoke it: holdfast ca revoke %s %s", authority, which))
+}
+
+// WriteSynced is os.WriteFile for a key that exists nowhere else.
+func WriteSynced(name string, data []byte) error {
+	f, err := os.OpenFile(name, os.O_WRONLY|os.O_CREATE|os.O_TRUNC, 0o600)
+	if err != nil {
+		return err
+	}
+	_, err = f.Write(data)
+	return errors.Join(err, f.Sync(), f.Close())
+}
+
+// SyncParent makes the name of a new file durable. Windows cannot sync a directory, and a
+// directory that may be written but not read cannot be opened; the file itself is synced then.
+func SyncParent(name string) error {
+	d, err := os.Open(filepath.Dir(name))
+	if errors.Is(err, fs.ErrPermission) {
+		return nil
+	}
+	if err != nil {
+		return err
+	}
+	defer d.Close()
+	if err := d.Sync(); err != nil && runtime.GOOS != "windows" && !errors.Is(err, syscall.EINVAL) {
+		return err
+	}
+	return nil
+}

@@ -1,0 +1,40 @@
+package cmdutil
+
+import (
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"holdfast.dev/holdfast/internal/backup/blobstore"
+)
+
+// checkPathFlags makes the flags that name a local file or directory to create refuse a URL, and
+// makes --out refuse the values of --output, in cmd and all commands below it.
+func checkPathFlags(cmd *cobra.Command) {
+	for _, name := range []string{"out", "csr-out", "code-out"} {
+		if f := cmd.Flags().Lookup(name); f != nil {
+			f.Value = pathValue{f.Value}
+		}
+	}
+	for _, sub := range cmd.Commands() {
+		checkPathFlags(sub)
+	}
+}
+
+type pathValue struct{ pflag.Value }
+
+// Set implements pflag.Value.
+func (v pathValue) Set(text string) error {
+	switch {
+	case text == "json" || text == "text":
+		return fmt.Errorf("did you mean --output %s? For a path of that name, write ./%[1]s", text)
+	case text == "~" || strings.HasPrefix(text, "~") && strings.Contains(text, "/"):
+		return errors.New("the shell did not expand ~: write the full path")
+	case blobstore.IsURL(text) || strings.HasPrefix(strings.ToLower(text), "s3:") || strings.Contains(text, ":/") && blobstore.CheckDestination(text) != nil:
+		return errors.New("expected a path on this host")
+	}
+	return v.Value.Set(text)
+}

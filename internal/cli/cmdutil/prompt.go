@@ -1,0 +1,82 @@
+package cmdutil
+
+import (
+	"bufio"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"os"
+	"runtime"
+	"strings"
+
+	"github.com/spf13/cobra"
+	"golang.org/x/term"
+)
+
+var errPromptInterrupted = errors.New("interrupted at the prompt")
+
+// AskSecret reads a line from a terminal without showing it. Ctrl-C only ends ctx, not the read: that is left behind, for the process ends.
+func AskSecret(ctx context.Context, terminal *os.File, w io.Writer, prompt string) ([]byte, error) {
+	fd := int(terminal.Fd())
+	before, err := term.GetState(fd)
+	if err != nil {
+		return nil, err
+	}
+	if ctx.Err() != nil {
+		return nil, errPromptInterrupted
+	}
+	fmt.Fprint(w, prompt+": ")
+	defer fmt.Fprintln(w)
+	var text []byte
+	done := make(chan error, 1)
+	go func() {
+		var err error
+		text, err = term.ReadPassword(fd)
+		runtime.KeepAlive(terminal)
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return text, err
+	case <-ctx.Done():
+		return nil, errors.Join(errPromptInterrupted, term.Restore(fd, before))
+	}
+}
+
+// OnTerminal reports whether the command can ask its user a question.
+func OnTerminal(cmd *cobra.Command) bool {
+	in, inOK := cmd.InOrStdin().(*os.File)
+	out, outOK := OutputFile(cmd.ErrOrStderr())
+	return inOK && outOK && IsTerminal(in) && IsTerminal(out)
+}
+
+// ErrDeclined is returned if the user answers a confirmation with no.
+var ErrDeclined = errors.New("not confirmed: nothing was changed")
+
+// Confirm asks a question on the terminal and returns an error unless the answer is yes. Without a
+// terminal it asks nothing and returns nil.
+func Confirm(cmd *cobra.Command, question string) error {
+	if !OnTerminal(cmd) {
+		return nil
+	}
+	fmt.Fprint(cmd.ErrOrStderr(), question+" [y/N] ")
+	answer := make(chan string, 1)
+	go func() { // as in askSecret, Ctrl-C does not end the read
+		lines := bufio.NewScanner(cmd.InOrStdin())
+		lines.Scan()
+		answer <- strings.ToLower(strings.TrimSpace(lines.Text()))
+	}()
+	select {
+	case text := <-answer:
+		if text == "y" || text == "yes" {
+			return nil
+		}
+	case <-cmd.Context().Done():
+		fmt.Fprintln(cmd.ErrOrStderr())
+	}
+	return ErrDeclined
+}
+
+// IsTerminal reports whether f is a terminal.
+func IsTerminal(f *os.File) bool { return term.IsTerminal(int(f.Fd())) }

@@ -1,0 +1,226 @@
+package cmdutil
+
+import (
+	"bytes"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/http/httptrace"
+	"os"
+	"slices"
+	"sync/atomic"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/base/faultinject"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/security/seal"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+)
+
+// The routes that create recovery codes.
+const (
+	PathBackupCode   = "backup/recovery"
+	PathBackupRotate = "backup/rotate"
+	PathKeyringCode  = "recovery"
+)
+
+// WithdrawTimeout limits how long a command tries to settle a commit that failed or was interrupted.
+const WithdrawTimeout = 15 * time.Second
+
+// CodeChange creates a recovery code: it checks, writes the code, commits it, and verifies that the
+// code is in force. Every command that creates a recovery code uses it.
+type CodeChange struct {
+	cmd  *cobra.Command
+	path string // one of the routes above
+	// call sends a request as callAny does.
+	Call func(ctx context.Context, path string, body, into any) error
+	yes  bool // replace a code without a question
+
+	File     *PendingFiles // not nil: the code goes to this file instead of standard output
+	FileName string
+	AsJSON   bool // standard output is {"code": …}
+
+	before  adminapi.CodeState
+	earlier bool // the member runs a release that creates a code in one step
+}
+
+// NewCodeChange returns a codeChange that calls the members of t.
+func NewCodeChange(cmd *cobra.Command, t *Target, path string, yes bool) *CodeChange {
+	return &CodeChange{cmd: cmd, path: path, yes: yes, Call: func(ctx context.Context, path string, body, into any) error {
+		return Call(ctx, t, path, body, into)
+	}}
+}
+
+// AddYesFlag adds --yes to a command that replaces the recovery code of backups.
+func AddYesFlag(cmd *cobra.Command, yes *bool) {
+	cmd.Flags().BoolVar(yes, "yes", false, "replace the recovery code without asking")
+}
+
+// Run calls Prepare and then Apply.
+func (c *CodeChange) Run(ctx context.Context) error {
+	if err := c.Prepare(ctx); err != nil {
+		return err
+	}
+	return c.Apply(ctx)
+}
+
+// Prepare checks that the change can succeed and that the admin wants it. It changes nothing.
+func (c *CodeChange) Prepare(ctx context.Context) error {
+	err := c.Call(ctx, c.path+"/prepare", adminapi.CodeStep{}, &c.before)
+	if c.earlier = errors.Is(err, adminapi.ErrNoRoute); c.earlier {
+		err = c.prepareEarlier(ctx)
+	}
+	if ctx.Err() != nil {
+		return errors.New("interrupted: no recovery code was created, and nothing was changed")
+	}
+	if err != nil {
+		return err
+	}
+	replaces := c.path != PathKeyringCode && len(c.before.InForce) > 0
+	if c.File == nil && discards(c.cmd.OutOrStdout()) {
+		if replaces && !c.yes {
+			return WithHint(
+				errors.New("the new recovery code would be discarded, so the current code stays in force"),
+				"redirect standard output to a file; --yes replaces the code anyway",
+			)
+		}
+		fmt.Fprintf(c.cmd.ErrOrStderr(), "warning: the recovery code is written to %s; create another code and keep it\n", os.DevNull)
+	}
+	if !replaces || c.yes {
+		return nil
+	}
+	return Confirm(c.cmd, fmt.Sprintf("The recovery code %s will not open future backups. Replace it?", c.before.InForce[0]))
+}
+
+// prepareEarlier is the check for a member that does not know the steps.
+func (c *CodeChange) prepareEarlier(ctx context.Context) error {
+	if c.path == PathKeyringCode {
+		return nil
+	}
+	var current struct{ Code string }
+	err := c.Call(ctx, PathBackupCode, nil, &current)
+	if current.Code != "" {
+		c.before.InForce = []string{current.Code}
+	}
+	return err
+}
+
+// Apply writes a new code and then puts it in force.
+func (c *CodeChange) Apply(ctx context.Context) error {
+	if c.earlier {
+		return c.applyEarlier(ctx)
+	}
+	secret, key, err := seal.NewRecoveryCode()
+	if err != nil {
+		return err
+	}
+	code := string(secret.Reveal())
+	if err := c.write(ctx, code); err != nil && !faultinject.CommitUnwrittenCode.Planted() {
+		return WithHint(
+			fmt.Errorf("the new recovery code could not be written: %w", err),
+			"nothing was changed, and the new code is not in force; run the command again",
+		)
+	}
+	var connected atomic.Bool
+	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { connected.Store(true) }})
+	var after adminapi.CodeState
+	err = c.Call(traced, c.path+"/commit", adminapi.CodeStep{Ticket: c.before.Ticket, Code: code}, &after)
+	switch {
+	case err == nil && slices.Contains(after.InForce, key.ID()):
+		return nil
+	case err == nil:
+		return c.notInForce(errors.New("another recovery code replaced it at once"))
+	case ctx.Err() != nil:
+		err = ErrInterrupted
+	}
+	if !connected.Load() {
+		return c.notInForce(err)
+	}
+	return c.settle(ctx, key.ID(), err)
+}
+
+// settle finds out whether a commit that failed with cause took effect, and ensures that it does
+// not take effect later.
+func (c *CodeChange) settle(ctx context.Context, id string, cause error) error {
+	fmt.Fprintln(c.cmd.ErrOrStderr(), "the change was not confirmed; checking which recovery code is in force")
+	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), WithdrawTimeout)
+	defer cancel()
+	var after adminapi.CodeState
+	if err := c.Call(ctx, c.path+"/withdraw", adminapi.CodeStep{Ticket: c.before.Ticket}, &after); err != nil {
+		show := "holdfast backup recovery show"
+		if c.path == PathKeyringCode {
+			show = "holdfast seal status"
+		}
+		return WithHint(
+			fmt.Errorf("cannot tell whether the new recovery code is or will be in force: %v; the check failed too: %v", cause, err),
+			fmt.Sprintf("keep the new code (%s) and the previous code; when the cluster answers again, `%s` shows which is in force", id, show),
+		)
+	}
+	if slices.Contains(after.InForce, id) {
+		return nil
+	}
+	return c.notInForce(cause)
+}
+
+// notInForce returns the error for a code that was written but will never take effect.
+func (c *CodeChange) notInForce(cause error) error {
+	hint := "discard the printed code and keep the previous one; run the command again"
+	if c.File != nil {
+		hint = "keep the previous code, and run the command again"
+		if err := os.Remove(c.FileName); err != nil {
+			hint = fmt.Sprintf("delete %s, %s", ShellQuote(c.FileName), hint)
+		}
+	}
+	return WithHint(fmt.Errorf("the new recovery code is NOT in force: %v", cause), hint)
+}
+
+// applyEarlier has a member of an earlier release create the code, which takes effect at once.
+func (c *CodeChange) applyEarlier(ctx context.Context) error {
+	const again = "the member runs an earlier release, which puts a code in force before it is written: run the command again now"
+	var answer adminapi.RecoveryAnswer
+	if err := c.Call(ctx, c.path, struct{}{}, &answer); err != nil {
+		if ctx.Err() != nil {
+			return WithHint(errors.New("interrupted: a recovery code that was not written may be in force"), again)
+		}
+		return err
+	}
+	if err := c.write(context.WithoutCancel(ctx), answer.Code); err != nil {
+		return WithHint(fmt.Errorf("the new recovery code is in force, but could not be written: %w", err), again)
+	}
+	return nil
+}
+
+func (c *CodeChange) write(ctx context.Context, code string) (err error) {
+	text := code + "\n"
+	if c.File != nil {
+		return c.File.Write([]byte(text))
+	}
+	if c.AsJSON {
+		if text, err = JSONText(adminapi.RecoveryAnswer{Code: code}); err != nil {
+			return err
+		}
+	}
+	return WriteSecret(ctx, c.cmd.OutOrStdout(), text)
+}
+
+// ReadRecoveryCode reads a file with a recovery code.
+func ReadRecoveryCode(name string) (seal.Secret, error) {
+	data, err := userfile.ReadFile(name, userfile.MaxSecret)
+	return seal.NewSecret(bytes.TrimSpace(userfile.TextOrBinary(data))), err
+}
+
+// ShowRecoveryCode prints the recovery code of a new data directory.
+func ShowRecoveryCode(w io.Writer, code string) {
+	fmt.Fprintf(w, `
+  Recovery code, shown once:
+
+      %s
+
+  Write it down and keep it apart from this host. With it the data directory opens when the key file is lost;
+  without either, nothing does.
+
+`, code)
+}

@@ -1,0 +1,77 @@
+package cmdutil
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/server/adminapi"
+)
+
+// NewRoot returns a root command with the given subcommands. All commands below it report
+// wrong flags and arguments as usage errors, and check paths and addresses before they run.
+func NewRoot(commands ...*cobra.Command) *cobra.Command {
+	root := &cobra.Command{Use: "holdfast", SilenceErrors: true, SilenceUsage: true, PersistentPreRunE: checkInput}
+	root.SetFlagErrorFunc(flagError)
+	root.AddCommand(commands...)
+	strictArgs(root)
+	checkPathFlags(root)
+	return root
+}
+
+// Execute runs a command, prints its error and returns the exit code.
+func Execute(ctx context.Context, root *cobra.Command, stderr io.Writer) (status int) {
+	stdout := NewCheckedOutput(root.OutOrStdout())
+	root.SetOut(stdout)
+	defer func() { status = stdout.Exit(status, stderr) }()
+	cmd, err := root.ExecuteContextC(ctx)
+	var code ExitCode
+	switch {
+	case err == nil:
+		return 0
+	case errors.As(err, &code):
+		return int(code)
+	}
+	PrintError(stderr, err)
+	if errors.Is(err, ErrUsage) || errors.Is(err, adminapi.ErrEndpoint) {
+		fmt.Fprintf(stderr, "hint: %s --help\n", cmd.CommandPath())
+		return 2
+	}
+	return 1
+}
+
+// flagError makes a usage error of a bad flag. Behind a mistyped command all of its flags are unknown, so the command is named instead.
+func flagError(cmd *cobra.Command, err error) error {
+	if args := cmd.Flags().Args(); cmd.HasSubCommands() && len(args) > 0 && len(SimilarCommands(cmd, args[0])) > 0 {
+		return unknownCommand(cmd, args)
+	}
+	return UsageError(err)
+}
+
+// strictArgs turns a wrong number of arguments and an unknown command into usage errors.
+func strictArgs(c *cobra.Command) {
+	switch inner := c.Args; {
+	case inner != nil:
+		c.Args = func(cmd *cobra.Command, args []string) error {
+			if inner(cmd, args) == nil {
+				return nil
+			}
+			// A command such as `holdfast backup TO` takes arguments of its own: then the first one is a mistyped command only if one is like it.
+			takesArgs := len(args) > 0 && inner(cmd, args[:1]) == nil
+			if cmd.HasSubCommands() && len(args) > 0 && (!takesArgs || len(SimilarCommands(cmd, args[0])) > 0) {
+				return unknownCommand(cmd, args)
+			}
+			return UsageError(fmt.Errorf("wrong number of arguments (%d): %s", len(args), strings.TrimSuffix(cmd.UseLine(), " [flags]")))
+		}
+	case c.HasSubCommands() && !c.Runnable(): // cobra would print the help and exit with 0
+		c.Args, c.DisableFlagsInUseLine = unknownCommand, true
+		c.RunE = func(cmd *cobra.Command, _ []string) error { return cmd.Help() }
+	}
+	for _, sub := range c.Commands() {
+		strictArgs(sub)
+	}
+}

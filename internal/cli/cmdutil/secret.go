@@ -1,0 +1,80 @@
+package cmdutil
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"io/fs"
+	"os"
+	"os/signal"
+	"syscall"
+)
+
+// ErrInterrupted is returned if a signal interrupts a command.
+var ErrInterrupted = errors.New("interrupted")
+
+// WriteSecret writes text, which contains a secret that is shown only once. It returns nil only if
+// the text has arrived as far as a writer can tell: a regular file is synced, and a pipe was not
+// closed with the text unread.
+func WriteSecret(ctx context.Context, w io.Writer, text string) error {
+	if ctx.Err() != nil {
+		return ErrInterrupted
+	}
+	// Without a handler, a closed pipe kills the process before it can say what was done.
+	broken := make(chan os.Signal, 1)
+	signal.Notify(broken, syscall.SIGPIPE)
+	defer signal.Stop(broken)
+	done := make(chan error, 1)
+	go func() { // a write to a full pipe or a stopped terminal ignores ctx
+		_, err := io.WriteString(w, text)
+		if f, ok := OutputFile(w); ok && err == nil {
+			err = flush(f)
+		}
+		done <- err
+	}()
+	select {
+	case err := <-done:
+		return err
+	case <-ctx.Done():
+		return ErrInterrupted
+	}
+}
+
+// flush waits until the bytes that were written to f have left the kernel's buffers.
+func flush(f *os.File) error {
+	info, err := f.Stat()
+	switch {
+	case err != nil:
+		return err
+	case info.Mode().IsRegular():
+		return f.Sync()
+	case info.Mode()&fs.ModeNamedPipe != 0:
+		return awaitReader(f)
+	}
+	return nil
+}
+
+// discards reports whether w is the null device. The Go runtime also opens that device in place of
+// a closed standard output.
+func discards(w io.Writer) bool {
+	f, ok := OutputFile(w)
+	if !ok {
+		return false
+	}
+	info, err := f.Stat()
+	null, nullErr := os.Stat(os.DevNull)
+	return err == nil && nullErr == nil && os.SameFile(info, null)
+}
+
+// PrintCredential prints a new credential, such as a token, with writeSecret. Unlike a recovery code,
+// a credential replaces nothing, so the cluster creates it first. what names it in an error.
+func PrintCredential(ctx context.Context, w io.Writer, what, text string) error {
+	if err := WriteSecret(ctx, w, text); err != nil {
+		return WithHint(
+			fmt.Errorf("the %s was created, but could not be written: %w", what, err),
+			"it cannot be shown again; correct the output and run the command again for a new one",
+		)
+	}
+	return nil
+}

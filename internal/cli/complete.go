@@ -1,0 +1,358 @@
+package cli
+
+import (
+	"context"
+	"encoding/json"
+	"fmt"
+	"os"
+	"os/exec"
+	"slices"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"holdfast.dev/holdfast/internal/cli/clustercmd"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/cli/consulcmd"
+	"holdfast.dev/holdfast/internal/clients/doctor"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+)
+
+func newCompletion() *cobra.Command {
+	plain := false
+	cmd := &cobra.Command{
+		Use:   "completion bash|zsh|fish|powershell",
+		Short: "Print the script that completes holdfast's commands in your shell",
+		Long: `Print the script that completes holdfast's commands in your shell: commands and flags, all of ctl, and the names of contexts,
+authorities, profiles, certificates and members. Names come from the cluster of the context, if it answers within a second.
+
+These lines put it in place, for the shells that start from then on:
+
+  bash        holdfast completion bash > ~/.local/share/bash-completion/completions/holdfast
+              (make the directory first; it needs the package bash-completion)
+  zsh         holdfast completion zsh > "${fpath[1]}/_holdfast"
+              (in ~/.zshrc: autoload -U compinit; compinit)
+  fish        holdfast completion fish > ~/.config/fish/completions/holdfast.fish
+  PowerShell  holdfast completion powershell >> $PROFILE`,
+		Args: cobra.ExactArgs(1), ValidArgs: []string{"bash", "zsh", "fish", "powershell"}, DisableFlagsInUseLine: true,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			root, out := cmd.Root(), cmd.OutOrStdout()
+			switch args[0] {
+			case "bash":
+				return root.GenBashCompletionV2(out, !plain)
+			case "zsh":
+				if plain {
+					return root.GenZshCompletionNoDesc(out)
+				}
+				return root.GenZshCompletion(out)
+			case "fish":
+				return root.GenFishCompletion(out, !plain)
+			case "powershell":
+				if plain {
+					return root.GenPowerShellCompletion(out)
+				}
+				return root.GenPowerShellCompletionWithDesc(out)
+			}
+			return cmdutil.UsageError(fmt.Errorf("unknown shell %q: bash, zsh, fish or powershell", args[0]))
+		},
+	}
+	cmd.Flags().BoolVar(&plain, "no-descriptions", false, "complete without descriptions")
+	return cmd
+}
+
+// completer returns what can follow args on the command line of cmd. A description may stand behind a tab.
+type completer func(ctx context.Context, cmd *cobra.Command, args []string) []string
+
+// completeLimit is how long completing may take. A shell waits for it.
+const completeLimit = 800 * time.Millisecond
+
+// function returns f for cobra. It never fails: there are no completions then.
+func (f completer) function() cobra.CompletionFunc {
+	return func(cmd *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
+		ctx, cancel := context.WithTimeout(context.Background(), completeLimit)
+		defer cancel()
+		found := make(chan []string, 1)
+		go func() { found <- f(ctx, cmd, args) }()
+		select {
+		case all := <-found:
+			return slices.DeleteFunc(all, func(s string) bool { return !strings.HasPrefix(s, word) }), cobra.ShellCompDirectiveNoFileComp
+		case <-ctx.Done():
+			return nil, cobra.ShellCompDirectiveNoFileComp
+		}
+	}
+}
+
+// first limits f to the first argument.
+func (f completer) first() completer {
+	return func(ctx context.Context, cmd *cobra.Command, args []string) []string {
+		if len(args) > 0 {
+			return nil
+		}
+		return f(ctx, cmd, args)
+	}
+}
+
+// addCompletions says for the whole tree what completes arguments and the values of flags.
+func addCompletions(root *cobra.Command) {
+	arguments := map[string]completer{
+		"context use": completer(completeContexts).first(), "context remove": completer(completeContexts).first(),
+		"ca show": completer(completeAuthorities).first(), "ca accept": completer(completeAuthorities).first(), "ca issue": completer(completeAuthorities).first(),
+		"rotate ca": completer(completeAuthorities).first(), "rotate status": completer(completeAuthorities).first(),
+		"ca policy": completer(completeAuthorities).first(), "ca end": completer(completeAuthorities).first(),
+		"ca grant": completer(completeAuthorities).first(), "ca acme": completer(completeAuthorities).first(), "ca est": completer(completeAuthorities).first(), "ca grants": completer(completeAuthorities).first(),
+		"ca delta": completer(completeAuthorities).first(),
+		"ca sign":  completer(completeAuthorities).first(), "ca certs": completer(completeAuthorities).first(), "ca crl": completer(completeAuthorities).first(),
+		"ca revoke": completeRevoked, "swarm bootstrap": completer(completeAuthorities).first(),
+		"swarm move": completer(completeAuthorities).first(), "swarm leave": completer(completeAuthorities).first(),
+		"ca export": completer(completeAuthorities).first(),
+		"consul":    completer(completeConsul).first(),
+	}
+	flags := map[string]completer{"context": completeContexts, "profile": completeProfiles, "profiles": completeForms, "accept": completeFindings}
+	var add func(*cobra.Command)
+	add = func(cmd *cobra.Command) {
+		path := strings.TrimPrefix(cmd.CommandPath(), root.Name()+" ")
+		switch f := arguments[path]; {
+		case f != nil:
+			cmd.ValidArgsFunction = f.function()
+		case path == "ctl":
+			cmd.ValidArgsFunction = completeCtl
+		case cmd.ValidArgs == nil && !cmd.DisableFlagParsing && cmd.Args != nil && cmd.Args(cmd, []string{"x"}) != nil:
+			cmd.ValidArgsFunction = cobra.NoFileCompletions // it takes none
+		}
+		cmd.Flags().VisitAll(func(flag *pflag.Flag) {
+			f := flags[flag.Name]
+			if path == "ca revoke" && flag.Name == "name" {
+				f = completeCommonNames
+			}
+			if words := choices(flag.Usage); f == nil && len(words) > 0 {
+				f = func(context.Context, *cobra.Command, []string) []string { return words }
+			}
+			if f != nil {
+				cmd.RegisterFlagCompletionFunc(flag.Name, f.function()) //nolint:errcheck // the flag exists, and has none yet
+			}
+		})
+		for _, sub := range cmd.Commands() {
+			add(sub)
+		}
+	}
+	add(root)
+}
+
+// choices returns the words of a flag's usage that consists only of them, such as "text or json": the flag takes one of them.
+func choices(usage string) []string {
+	words := strings.Split(strings.ReplaceAll(usage, " or ", ", "), ", ")
+	if len(words) < 2 || slices.ContainsFunc(words, func(w string) bool {
+		return w == "" || strings.ContainsFunc(w, func(r rune) bool { return r != '-' && (r < 'a' || r > 'z') && (r < '0' || r > '9') })
+	}) {
+		return nil
+	}
+	return words
+}
+
+func completeContexts(context.Context, *cobra.Command, []string) (out []string) {
+	f, err := cmdutil.VisibleContexts(cmdutil.ContextDirs())
+	if err != nil {
+		return nil
+	}
+	for _, c := range f.Contexts {
+		out = append(out, c.Name+"\t"+strings.Join(c.Endpoints, ","))
+	}
+	return out
+}
+
+// askForNames gets path from the cluster of the context that the command line selects. Whoever names endpoints means another cluster.
+func askForNames(ctx context.Context, cmd *cobra.Command, path string, into any) bool {
+	if f := cmd.Flags().Lookup("endpoints"); f != nil && f.Changed {
+		return false
+	}
+	name := ""
+	if f := cmd.Flags().Lookup("context"); f != nil {
+		name = f.Value.String()
+	}
+	c, err := cmdutil.CurrentContext(name)
+	return err == nil && adminapi.NewClient(cmdutil.ClientOptions(c)).Call(ctx, path, nil, into) == nil
+}
+
+func authorities(ctx context.Context, cmd *cobra.Command) []authority.Info {
+	var answer struct {
+		Authorities []authority.Info `json:"authorities"`
+	}
+	if !askForNames(ctx, cmd, "ca/authorities", &answer) {
+		return nil
+	}
+	return answer.Authorities
+}
+
+func completeAuthorities(ctx context.Context, cmd *cobra.Command, _ []string) (out []string) {
+	for _, a := range authorities(ctx, cmd) {
+		out = append(out, a.Name+"\t"+a.Subject)
+	}
+	return out
+}
+
+// completeProfiles returns the profiles that the authority in args has.
+func completeProfiles(ctx context.Context, cmd *cobra.Command, args []string) []string {
+	if len(args) > 0 {
+		for _, a := range authorities(ctx, cmd) {
+			if a.Name == args[0] {
+				return a.Policy.Profiles
+			}
+		}
+	}
+	return certs.FormNames()
+}
+
+func completeFindings(context.Context, *cobra.Command, []string) []string { return doctor.Findings() }
+
+func completeForms(context.Context, *cobra.Command, []string) []string { return certs.FormNames() }
+
+// certificates returns the first certificates that an authority has issued.
+func certificates(ctx context.Context, cmd *cobra.Command, name string) []authority.IssuedInfo {
+	var page authority.IssuedPage
+	if !askForNames(ctx, cmd, cmdutil.AuthorityPath(name, "/certs"), &page) {
+		return nil
+	}
+	return page.Certificates
+}
+
+// completeRevoked returns the authorities, and then the serial numbers of the certificates that the authority has issued.
+func completeRevoked(ctx context.Context, cmd *cobra.Command, args []string) (out []string) {
+	switch len(args) {
+	case 0:
+		return completeAuthorities(ctx, cmd, args)
+	case 1:
+		for _, c := range certificates(ctx, cmd, args[0]) {
+			if c.Status == "valid" {
+				out = append(out, c.Serial+"\t"+c.Subject)
+			}
+		}
+	}
+	return out
+}
+
+func completeCommonNames(ctx context.Context, cmd *cobra.Command, args []string) (out []string) {
+	if len(args) == 0 {
+		return nil
+	}
+	for _, c := range certificates(ctx, cmd, args[0]) {
+		if c.Status != "valid" {
+			continue
+		}
+		if name := commonName(c.Subject); name != "" && !slices.Contains(out, name) {
+			out = append(out, name)
+		}
+	}
+	return out
+}
+
+// commonName returns the common name in a subject as `holdfast ca certs` shows it; empty: there is none.
+func commonName(subject string) string {
+	dn, err := certs.ParseDN(subject)
+	if err != nil {
+		return ""
+	}
+	for _, f := range dn {
+		if f.Name == "commonName" {
+			return f.Value
+		}
+	}
+	return ""
+}
+
+func completeConsul(context.Context, *cobra.Command, []string) []string {
+	return consulcmd.Completions()
+}
+
+// completeCtl lets etcdctl complete its command line. The ids of members are added, which etcdctl does not know.
+func completeCtl(_ *cobra.Command, args []string, word string) ([]string, cobra.ShellCompDirective) {
+	ctx, cancel := context.WithTimeout(context.Background(), completeLimit)
+	defer cancel()
+	name := ""
+	switch {
+	case len(args) == 1 && args[0] == "--context":
+		return completer(completeContexts).function()(nil, nil, word)
+	case len(args) > 1 && args[0] == "--context":
+		name, args = args[1], args[2:]
+	case len(args) > 0 && strings.HasPrefix(args[0], "--context="):
+		name, args = strings.TrimPrefix(args[0], "--context="), args[1:]
+	}
+	if at := memberArgument(args); at >= 0 && !strings.HasPrefix(word, "-") {
+		return completer(func(ctx context.Context, _ *cobra.Command, _ []string) []string {
+			return memberIDs(ctx, name, args[:at])
+		}).function()(nil, nil, word)
+	}
+	out, err := etcdctl(ctx, nil, append(append([]string{cobra.ShellCompRequestCmd}, args...), word)...)
+	if err != nil {
+		return nil, cobra.ShellCompDirectiveNoFileComp
+	}
+	lines := strings.Split(strings.TrimSpace(out), "\n")
+	directive := cobra.ShellCompDirectiveDefault
+	if _, err := fmt.Sscanf(lines[len(lines)-1], ":%d", &directive); err != nil {
+		return nil, cobra.ShellCompDirectiveNoFileComp
+	}
+	lines = lines[:len(lines)-1]
+	if len(args) == 0 && strings.HasPrefix("--context", word) && word != "" {
+		lines = append(lines, "--context\tclient context (default: the current one)")
+	}
+	return lines, directive
+}
+
+// memberArgument reports whether the id of a member follows args: then it returns where the command begins, else -1.
+func memberArgument(args []string) int {
+	n := len(args)
+	switch {
+	case n >= 2 && args[n-2] == "member" && slices.Contains([]string{"remove", "update", "promote"}, args[n-1]):
+		return n - 2
+	case n >= 1 && args[n-1] == "move-leader":
+		return n - 1
+	}
+	return -1
+}
+
+// memberIDs lists the members. flags are those of etcdctl that were given. A user without a password would be asked for it.
+func memberIDs(ctx context.Context, context string, flags []string) (out []string) {
+	env := slices.DeleteFunc(os.Environ(), func(v string) bool {
+		return strings.HasPrefix(v, "ETCDCTL_USER=") || strings.HasPrefix(v, "ETCDCTL_WRITE_OUT=")
+	})
+	if slices.ContainsFunc(flags, func(f string) bool { return strings.HasPrefix(f, "--user") }) {
+		return nil
+	}
+	args := append(slices.Clone(flags), "member", "list", "--write-out=json", "--hex")
+	env, err := clustercmd.CtlEnv(context, args, env)
+	if err != nil {
+		return nil
+	}
+	text, err := etcdctl(ctx, env, args...)
+	if err != nil {
+		return nil
+	}
+	var list struct {
+		Members []struct {
+			ID   json.RawMessage `json:"ID"`
+			Name string          `json:"name"`
+		} `json:"members"`
+	}
+	if json.Unmarshal([]byte(text), &list) != nil {
+		return nil
+	}
+	for _, m := range list.Members {
+		out = append(out, strings.Trim(string(m.ID), `"`)+"\t"+m.Name)
+	}
+	return out
+}
+
+// etcdctl runs etcdctl, which is this binary under that name, without a terminal. It returns what it prints.
+func etcdctl(ctx context.Context, env []string, args ...string) (string, error) {
+	self, err := os.Executable()
+	if err != nil {
+		return "", err
+	}
+	cmd := exec.CommandContext(ctx, self, args...)
+	cmd.Args[0], cmd.Env = "etcdctl", env
+	out, err := cmd.Output()
+	return string(out), err
+}

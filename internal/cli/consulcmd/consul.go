@@ -1,0 +1,293 @@
+package consulcmd
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"log/slog"
+	"os"
+	"os/signal"
+	"slices"
+	"strings"
+	"syscall"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/consul/consulconf"
+	"holdfast.dev/holdfast/internal/server/consulagent"
+	"holdfast.dev/holdfast/internal/server/discovery"
+	"holdfast.dev/holdfast/internal/server/gctune"
+	"holdfast.dev/holdfast/internal/server/logs"
+	"holdfast.dev/holdfast/internal/server/node"
+)
+
+// NewConsul returns the command `holdfast consul`.
+func NewConsul(revision string) *cobra.Command {
+	return &cobra.Command{
+		Use:   "consul COMMAND",
+		Short: "Run in place of a Consul agent, with its configuration keys, flags and commands",
+		Long:  consulHelp(),
+		// Consul's flags use Go's syntax, not cobra's: they are passed on unchanged.
+		DisableFlagParsing: true,
+		RunE: func(_ *cobra.Command, args []string) error {
+			if code := Run(args, revision); code != 0 {
+				return cmdutil.ExitCode(code)
+			}
+			return nil
+		},
+	}
+}
+
+// consulCommand is one command of `holdfast consul`.
+type consulCommand struct {
+	name, what string
+	run        func(args []string, std streams) error
+}
+
+// streams are where a command reads and writes.
+type streams struct {
+	in       io.Reader
+	out, err io.Writer
+}
+
+// fail prints a message of Consul, which scripts may match, and returns exit code 1.
+func (s streams) fail(text string) error {
+	fmt.Fprintln(s.err, text)
+	return cmdutil.ExitCode(1)
+}
+
+// failWith is like fail for a message that is followed by an error and its hint.
+func (s streams) failWith(text string, err error) error {
+	text += ": " + err.Error()
+	if hint := cmdutil.HintOf(err); hint != "" {
+		text += "\nhint: " + hint
+	}
+	return s.fail(text)
+}
+
+func consulCommands(revision string) []consulCommand {
+	return []consulCommand{
+		{"agent", "run an agent (see `holdfast consul agent -help`)", consulAgent},
+		{"catalog", "list data centers, nodes or services", consulCatalog},
+		{"event", "fire a user event: -name NAME [PAYLOAD]", consulEvent},
+		{"force-leave", "make a failed member leave: NODE", consulForceLeave},
+		{"info", "show the agent's information about itself", consulInfo},
+		{"join", "make the agent join others: ADDRESS...", consulJoin},
+		{"keygen", "create a gossip key", consulKeygen},
+		{"keyring", "list and change the gossip keys: -list, -install, -use, -remove", consulKeyring},
+		{"kv", "get, put, delete and list keys", consulKV},
+		{"leave", "make the agent leave its cluster and stop", consulLeave},
+		{"lock", "run a command while holding a lock: PREFIX COMMAND...", consulLock},
+		{"maint", "enable, disable or show maintenance mode", consulMaint},
+		{"members", "list the agents of the data center", consulMembers},
+		{"operator", "show and change the servers: raft, autopilot", consulOperator},
+		{"reload", "make the agent reload its configuration", consulReload},
+		{"services", "register or deregister services of the agent", consulServices},
+		{"snapshot", "save, restore or inspect a snapshot: save|restore|inspect FILE", consulSnapshot},
+		{"validate", "check configuration files and directories: PATH...", consulValidate},
+		{"version", "print the version; -format=json", func(args []string, std streams) error { return consulVersion(args, std, revision) }},
+		{"watch", "print data, or run a handler when it changes: -type TYPE", consulWatch},
+	}
+}
+
+// Completions returns the commands of `holdfast consul` for shell completion. A tab separates
+// each name from its description.
+func Completions() (out []string) {
+	for _, c := range consulCommands("") {
+		out = append(out, c.name+"\t"+c.what)
+	}
+	return out
+}
+
+func consulHelp() string {
+	var b strings.Builder
+	b.WriteString("Usage: holdfast consul COMMAND [flags] [arguments]\n\nLinked as \"consul\" the binary behaves as \"holdfast consul\".\n\nCommands:\n")
+	for _, c := range consulCommands("") {
+		fmt.Fprintf(&b, "  %-12s %s\n", c.name, c.what)
+	}
+	b.WriteString("\nCommands that connect to an agent accept -http-addr, -ca-file, -client-cert and -client-key, or CONSUL_HTTP_ADDR, CONSUL_HTTP_SSL,\n" +
+		"CONSUL_CACERT, CONSUL_CLIENT_CERT and CONSUL_CLIENT_KEY (default: http://127.0.0.1:8500).\n")
+	return b.String()
+}
+
+// Run runs `consul` with its arguments.
+func Run(args []string, revision string) (status int) {
+	stdout := cmdutil.NewCheckedOutput(os.Stdout)
+	defer func() { status = stdout.Exit(status, os.Stderr) }()
+	std := streams{os.Stdin, stdout, os.Stderr}
+	if len(args) == 0 || args[0] == "-h" || args[0] == "-help" || args[0] == "--help" || args[0] == "help" {
+		fmt.Fprint(std.err, consulHelp())
+		if len(args) == 0 {
+			return 1
+		}
+		return 0
+	}
+	if args[0] == "-v" || args[0] == "-version" || args[0] == "--version" {
+		args = []string{"version"}
+	}
+	for _, c := range consulCommands(revision) {
+		if c.name != args[0] {
+			continue
+		}
+		err := c.run(args[1:], std)
+		var code cmdutil.ExitCode
+		switch {
+		case err == nil, errors.Is(err, flag.ErrHelp):
+			return 0
+		case errors.As(err, &code):
+			return int(code)
+		}
+		cmdutil.PrintError(std.err, err)
+		return 1
+	}
+	fmt.Fprintf(std.err, "error: %q is not a command of this build\nhint: %s\n", args[0], insteadOf(args[0]))
+	return 127
+}
+
+// runGroup runs the subcommand that args name. Without one it prints the help and fails, as
+// Consul does.
+func runGroup(group string, args []string, std streams, commands []consulCommand) error {
+	if len(args) > 0 && !slices.Contains([]string{"-h", "-help", "--help", "help"}, args[0]) {
+		for _, c := range commands {
+			if c.name == args[0] {
+				return c.run(args[1:], std)
+			}
+		}
+		return cmdutil.WithHint(fmt.Errorf("%q is not a command of consul %s", args[0], group), "holdfast consul "+group+" -help")
+	}
+	fmt.Fprintf(std.err, "Usage: holdfast consul %s COMMAND [flags]\n\nCommands:\n", group)
+	for _, c := range commands {
+		fmt.Fprintf(std.err, "  %-16s %s\n", c.name, c.what)
+	}
+	if len(args) == 0 {
+		return cmdutil.ExitCode(1)
+	}
+	return flag.ErrHelp
+}
+
+// insteadOf returns a replacement for a command of Consul that this build does not have.
+func insteadOf(command string) string {
+	if command == "tls" {
+		return "certificates are made with openssl or `holdfast ca`"
+	}
+	return "holdfast consul -help lists those that are"
+}
+
+// consulAgent runs an agent until a signal stops it.
+func consulAgent(args []string, std streams) error {
+	o := consulconf.System()
+	o.DefaultHost = node.DefaultHost
+	result, err := consulconf.Parse(args, o)
+	var f *fault.Error
+	switch {
+	case err == nil:
+	case errors.Is(err, flag.ErrHelp), errors.As(err, &f) && f.Hint != "":
+		return err
+	default:
+		return cmdutil.WithHint(err, "holdfast consul agent -help, or holdfast consul validate FILE")
+	}
+	if result.Scratch != "" {
+		if err := os.Mkdir(result.Scratch, 0o700); err != nil {
+			return fmt.Errorf("a directory for -dev: %w", err)
+		}
+		defer os.RemoveAll(result.Scratch)
+	}
+	log, err := logs.Open(result.Config.Log, logs.Streams{Stdout: std.out, Stderr: std.err, Now: time.Now})
+	if err != nil {
+		return err
+	}
+	defer log.Close()
+	for _, w := range result.Warnings {
+		log.Warn(w)
+	}
+	env := node.System(log.Logger)
+	if cmdutil.IsTerminal(os.Stderr) {
+		env.ShowRecoveryCode = func(code string) { cmdutil.ShowRecoveryCode(std.err, code) }
+	}
+	log.Info("starting a Consul agent", "consul-version", discovery.ConsulVersion, "holdfast-version", node.Version, "node", result.Config.Name, "data-dir", result.Config.DataDir)
+	signals := make(chan os.Signal, 4)
+	signal.Notify(signals, os.Interrupt, syscall.SIGTERM, syscall.SIGHUP)
+	defer signal.Stop(signals)
+	defer gctune.Pace()()
+	a, err := consulagent.Start(context.Background(), result.Config, env, consulagent.Hooks{
+		Reread: func() (*config.Config, error) {
+			again, err := consulconf.Parse(args, o)
+			if err != nil {
+				return nil, err
+			}
+			return again.Config, nil
+		},
+		SetLevel: log.SetLevel,
+	})
+	if err == nil {
+		err = awaitConsul(a, result.Config.Consul, signals, log.Logger)
+	}
+	if err != nil {
+		attrs := []slog.Attr{slog.Any("error", err)}
+		if errors.As(err, &f) && f.Hint != "" {
+			attrs = append(attrs, slog.String("hint", f.Hint))
+		}
+		log.LogAttrs(context.Background(), logs.LevelFatal, "the agent stops", attrs...)
+		return cmdutil.ExitCode(1)
+	}
+	return nil
+}
+
+// consulStopLimit is the time limit for stopping an agent: Consul's users and its test suite wait at most 10 s.
+const consulStopLimit = 8 * time.Second
+
+// awaitConsul waits until the agent has stopped. Signals stop it or make it reload its configuration.
+func awaitConsul(a *consulagent.Agent, c *config.Consul, signals <-chan os.Signal, log *slog.Logger) error {
+	ready := a.Ready()
+	for {
+		select {
+		case <-ready:
+			ready = nil
+			cmdutil.NotifySystemd("READY=1")
+		case <-a.Ending():
+			return a.Wait()
+		case s := <-signals:
+			if s == syscall.SIGHUP {
+				if err := a.Reload(context.Background()); err != nil {
+					log.Error("the configuration was not reloaded; the old one stays in force", "error", err)
+				}
+				continue
+			}
+			cmdutil.NotifySystemd("STOPPING=1")
+			log.Info("caught a signal", "signal", s.String())
+			stop, cancel := context.WithTimeout(context.Background(), consulStopLimit)
+			defer cancel()
+			leave := c.LeaveOnInt
+			if s == syscall.SIGTERM {
+				leave = c.LeaveOnTerm
+			}
+			done := make(chan error, 1)
+			go func() { done <- a.Stop(stop, leave) }()
+			return awaitStop(stop, done, signals)
+		}
+	}
+}
+
+// awaitStop waits until the agent has stopped, the time limit is over, or a second signal comes. A signal right after the first one does not
+// count as the second: timeout(1) and many supervisors signal the process and then its group, and closing a terminal also sends SIGHUP.
+func awaitStop(stop context.Context, done <-chan error, signals <-chan os.Signal) error {
+	asked := time.Now()
+	for {
+		select {
+		case err := <-done:
+			return err
+		case s := <-signals:
+			if s != syscall.SIGHUP && time.Since(asked) >= time.Second {
+				return errors.New("stopped at the second signal, before everything was closed")
+			}
+		case <-stop.Done():
+			return errors.New("not everything could be closed in time")
+		}
+	}
+}

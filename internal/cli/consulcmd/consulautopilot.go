@@ -1,0 +1,230 @@
+package consulcmd
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"maps"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"text/tabwriter"
+
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/clients/consulclient"
+)
+
+const autopilotPath = "/v1/operator/autopilot/"
+
+func consulAutopilot(args []string, std streams) error {
+	return runGroup("operator autopilot", args, std, []consulCommand{
+		{"get-config", "show the Autopilot configuration", consulGetAutopilot},
+		{"health", "show one line per server; exit code 2 if a server is unhealthy", consulAutopilotHealth},
+		{"set-config", "change the Autopilot configuration", consulSetAutopilot},
+		{"state", "show the health of the cluster and of each server", consulAutopilotState},
+	})
+}
+
+// autopilotConfig is the body of operator/autopilot/configuration.
+type autopilotConfig struct {
+	CleanupDeadServers, DisableUpgradeMigration   bool
+	LastContactThreshold, ServerStabilizationTime string
+	MaxTrailingLogs, MinQuorum                    uint64
+	RedundancyZoneTag, UpgradeVersionTag          string
+	ModifyIndex                                   uint64
+}
+
+func consulGetAutopilot(args []string, std streams) error {
+	set, c := clientFlags("operator autopilot get-config")
+	if err := parse(set, args, std, "operator autopilot get-config [flags]", 0, 0); err != nil {
+		return err
+	}
+	var a autopilotConfig
+	if err := c.askFor(autopilotPath+"configuration", &a); err != nil {
+		return fmt.Errorf("querying the Autopilot configuration: %w", err)
+	}
+	fmt.Fprintf(std.out, "CleanupDeadServers = %t\nLastContactThreshold = %s\nMaxTrailingLogs = %d\nMinQuorum = %d\nServerStabilizationTime = %s\n",
+		a.CleanupDeadServers, a.LastContactThreshold, a.MaxTrailingLogs, a.MinQuorum, a.ServerStabilizationTime)
+	fmt.Fprintf(std.out, "RedundancyZoneTag = %q\nDisableUpgradeMigration = %t\nUpgradeVersionTag = %q\n", a.RedundancyZoneTag, a.DisableUpgradeMigration, a.UpgradeVersionTag)
+	return nil
+}
+
+// consulSetAutopilot changes the settings that are given and keeps the others.
+func consulSetAutopilot(args []string, std streams) error {
+	set, c := clientFlags("operator autopilot set-config")
+	var a autopilotConfig
+	var changes []func()
+	changeFlag(set, &changes, &a.CleanupDeadServers, parseSwitch, "cleanup-dead-servers", "`true|false`: remove a dead server when another one takes its place")
+	changeFlag(set, &changes, &a.LastContactThreshold, parsePeriod, "last-contact-threshold", "the `duration` for which a healthy server may leave heartbeats unanswered")
+	changeFlag(set, &changes, &a.MaxTrailingLogs, parseCount, "max-trailing-logs", "the `number` of entries that a healthy server may be behind")
+	changeFlag(set, &changes, &a.MinQuorum, parseCount, "min-quorum", "the `number` of voters below which no dead server is removed")
+	changeFlag(set, &changes, &a.ServerStabilizationTime, parsePeriod, "server-stabilization-time", "the `duration` for which a new server must be healthy before it votes")
+	const enterprise = "a setting of Consul Enterprise: it is stored, and has no effect"
+	text := func(s string) (string, error) { return s, nil }
+	changeFlag(set, &changes, &a.RedundancyZoneTag, text, "redundancy-zone-tag", enterprise)
+	changeFlag(set, &changes, &a.DisableUpgradeMigration, parseSwitch, "disable-upgrade-migration", enterprise)
+	changeFlag(set, &changes, &a.UpgradeVersionTag, text, "upgrade-version-tag", enterprise)
+	if err := parse(set, args, std, "operator autopilot set-config [flags]", 0, 0); err != nil {
+		return err
+	}
+	c.stale = false // the current configuration is needed
+	if err := c.askFor(autopilotPath+"configuration", &a); err != nil {
+		return fmt.Errorf("querying the Autopilot configuration: %w", err)
+	}
+	for _, change := range changes {
+		change()
+	}
+	body, err := json.Marshal(a)
+	if err != nil {
+		return err
+	}
+	answer, err := c.ask(http.MethodPut, autopilotPath+"configuration", url.Values{"cas": {strconv.FormatUint(a.ModifyIndex, 10)}}, body)
+	if err != nil {
+		return fmt.Errorf("setting the Autopilot configuration: %w", err)
+	}
+	if string(bytes.TrimSpace(answer)) != "true" {
+		return cmdutil.WithHint(errors.New("the configuration was changed by another client at the same time"), "run the command again")
+	}
+	fmt.Fprintln(std.out, "Configuration updated!")
+	return nil
+}
+
+// changeFlag declares a flag that, if it is given, adds the assignment of its value to changes. As in
+// Consul, a boolean may stand without a value.
+func changeFlag[T any](set *flag.FlagSet, changes *[]func(), field *T, parse func(string) (T, error), name, usage string) {
+	declare := set.Func
+	if _, ok := any(field).(*bool); ok {
+		declare = set.BoolFunc
+	}
+	declare(name, usage, func(text string) error {
+		value, err := parse(text)
+		*changes = append(*changes, func() { *field = value })
+		return err
+	})
+}
+
+func parseSwitch(text string) (bool, error) {
+	on, err := strconv.ParseBool(text)
+	if err != nil {
+		return false, errors.New("expected true or false")
+	}
+	return on, nil
+}
+
+func parseCount(text string) (uint64, error) {
+	n, err := strconv.ParseUint(text, 10, 64)
+	if err != nil {
+		return 0, errors.New("expected a whole number, 0 or more")
+	}
+	return n, nil
+}
+
+func parsePeriod(text string) (string, error) {
+	d, err := userfile.ParseDuration(text)
+	if err != nil || d < 0 {
+		return "", errors.New("expected a duration such as 200ms or 10s")
+	}
+	return d.String(), nil
+}
+
+// autopilotServer is a server in the answers of operator/autopilot/state and health.
+type autopilotServer struct {
+	ID, Name, Address, Version, LastContact  string
+	Status, NodeType, NodeStatus, SerfStatus string
+	Healthy, Leader, Voter                   bool
+	LastTerm, LastIndex                      uint64
+	Meta                                     map[string]string
+}
+
+// askAutopilot runs the common part of state and health. It fills into, and prints the answer
+// itself if -format=json is given; pretty is false then.
+func askAutopilot(name string, args []string, std streams, into any) (pretty bool, err error) {
+	set, c := clientFlags("operator autopilot " + name)
+	format := set.String("format", "pretty", "pretty or json")
+	if err := parse(set, args, std, "operator autopilot "+name+" [flags]", 0, 0); err != nil {
+		return false, err
+	}
+	if *format != "pretty" && *format != "json" {
+		return false, fmt.Errorf("-format %q: expected pretty or json", *format)
+	}
+	data, err := c.ask(http.MethodGet, autopilotPath+name, nil, nil)
+	if status := (*consulclient.StatusError)(nil); errors.As(err, &status) && status.Code == http.StatusTooManyRequests && json.Valid([]byte(status.Text)) {
+		data, err = []byte(status.Text), nil // a server is unhealthy
+	}
+	if err == nil {
+		err = json.Unmarshal(data, into)
+	}
+	if err != nil {
+		return false, fmt.Errorf("querying the Autopilot %s: %w", name, err)
+	}
+	if *format == "json" {
+		return false, cmdutil.PrintJSON(std.out, json.RawMessage(data))
+	}
+	return true, nil
+}
+
+func consulAutopilotState(args []string, std streams) error {
+	var state struct {
+		Healthy                                      bool
+		FailureTolerance, OptimisticFailureTolerance int
+		Leader                                       string
+		Voters                                       []string
+		Servers                                      map[string]autopilotServer
+	}
+	if pretty, err := askAutopilot("state", args, std, &state); !pretty {
+		return err
+	}
+	fmt.Fprintf(std.out, "%-30s%t\n%-30s%d\n%-30s%d\n%-30s%s\nVoters:\n", "Healthy:", state.Healthy, "Failure Tolerance:", state.FailureTolerance,
+		"Optimistic Failure Tolerance:", state.OptimisticFailureTolerance, "Leader:", cmdutil.Printable(state.Leader))
+	for _, id := range state.Voters {
+		fmt.Fprintf(std.out, "   %s\n", cmdutil.Printable(id))
+	}
+	fmt.Fprintln(std.out, "Servers:")
+	for _, id := range slices.Sorted(maps.Keys(state.Servers)) {
+		printAutopilotServer(std.out, state.Servers[id])
+	}
+	return nil
+}
+
+func printAutopilotServer(w io.Writer, s autopilotServer) {
+	fmt.Fprintf(w, "   %s\n", cmdutil.Printable(s.ID))
+	for _, row := range [][2]any{
+		{"Name:", s.Name}, {"Address:", s.Address}, {"Version:", s.Version}, {"Status:", s.Status}, {"Node Type:", s.NodeType}, {"Node Status:", s.NodeStatus},
+		{"Healthy:", s.Healthy}, {"Last Contact:", s.LastContact}, {"Last Term:", s.LastTerm}, {"Last Index:", s.LastIndex},
+	} {
+		fmt.Fprintf(w, "      %-17s%s\n", row[0], cmdutil.Printable(fmt.Sprint(row[1])))
+	}
+	if len(s.Meta) > 0 {
+		fmt.Fprintln(w, "      Meta")
+	}
+	for _, key := range slices.Sorted(maps.Keys(s.Meta)) {
+		fmt.Fprintf(w, "         %q: %q\n", key, s.Meta[key])
+	}
+}
+
+func consulAutopilotHealth(args []string, std streams) error {
+	var health struct {
+		Healthy          bool
+		FailureTolerance int
+		Servers          []autopilotServer
+	}
+	pretty, err := askAutopilot("health", args, std, &health)
+	if pretty {
+		fmt.Fprintf(std.out, "Healthy: %t\nFailureTolerance: %d\n\n", health.Healthy, health.FailureTolerance)
+		w := tabwriter.NewWriter(std.out, 0, 0, 2, ' ', 0)
+		fmt.Fprintln(w, "Name\tID\tAddress\tSerfStatus\tLeader\tVoter\tHealthy\tLastContact\tLastIndex")
+		for _, s := range health.Servers {
+			fmt.Fprintf(w, "%s\t%s\t%s\t%s\t%t\t%t\t%t\t%s\t%d\n", cmdutil.Printable(s.Name), cmdutil.Printable(s.ID), cmdutil.Printable(s.Address), s.SerfStatus, s.Leader, s.Voter, s.Healthy, s.LastContact, s.LastIndex)
+		}
+		err = w.Flush()
+	}
+	if err == nil && !health.Healthy {
+		return cmdutil.ExitCode(2)
+	}
+	return err
+}

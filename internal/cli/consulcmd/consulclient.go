@@ -1,0 +1,400 @@
+package consulcmd
+
+import (
+	"bytes"
+	"context"
+	"crypto/rand"
+	"encoding/base64"
+	"encoding/json"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"io/fs"
+	"log/slog"
+	"maps"
+	"net"
+	"net/http"
+	"net/url"
+	"os"
+	"path/filepath"
+	"slices"
+	"strconv"
+	"strings"
+	"syscall"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/clients/consulclient"
+	"holdfast.dev/holdfast/internal/consul/consulconf"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/server/consulagent"
+	"holdfast.dev/holdfast/internal/server/discovery"
+	"holdfast.dev/holdfast/internal/server/logs"
+	"holdfast.dev/holdfast/internal/server/node"
+)
+
+// consulClient calls an agent over its HTTP API.
+type consulClient struct {
+	address, caFile, certFile, keyFile, serverName, datacenter string
+	caPath, token, tokenFile, namespace, partition             string
+	tls, skip, stale                                           bool
+	client                                                     *http.Client
+}
+
+// clientFlags declares the flags of commands that connect to an agent.
+func clientFlags(name string) (*flag.FlagSet, *consulClient) {
+	c := &consulClient{
+		address: os.Getenv("CONSUL_HTTP_ADDR"), caFile: os.Getenv("CONSUL_CACERT"), certFile: os.Getenv("CONSUL_CLIENT_CERT"),
+		keyFile: os.Getenv("CONSUL_CLIENT_KEY"), serverName: os.Getenv("CONSUL_TLS_SERVER_NAME"), caPath: os.Getenv("CONSUL_CAPATH"),
+	}
+	c.tls, _ = strconv.ParseBool(os.Getenv("CONSUL_HTTP_SSL")) // anything but true is false, as in Consul
+	if v, err := strconv.ParseBool(os.Getenv("CONSUL_HTTP_SSL_VERIFY")); err == nil {
+		c.skip = !v
+	}
+	set := flag.NewFlagSet("consul "+name, flag.ContinueOnError)
+	set.StringVar(&c.address, "http-addr", c.address, "the agent's address: HOST:PORT, http://…, https://… or unix://PATH")
+	set.StringVar(&c.caFile, "ca-file", c.caFile, "the CA of the agent's certificate")
+	set.StringVar(&c.certFile, "client-cert", c.certFile, "the client certificate")
+	set.StringVar(&c.keyFile, "client-key", c.keyFile, "its key")
+	set.StringVar(&c.serverName, "tls-server-name", c.serverName, "the expected name in the agent's certificate")
+	set.StringVar(&c.datacenter, "datacenter", "", "the data center; there is only one")
+	set.BoolVar(&c.stale, "stale", false, "any server may answer")
+	set.StringVar(&c.caPath, "ca-path", c.caPath, "a directory of CA certificates, in place of -ca-file")
+	set.StringVar(&c.token, "token", "", "an ACL token for an agent of Consul; Holdfast's agents ignore it (default: CONSUL_HTTP_TOKEN)")
+	set.StringVar(&c.tokenFile, "token-file", "", "a file with that token (default: CONSUL_HTTP_TOKEN_FILE)")
+	set.StringVar(&c.namespace, "namespace", "", "the namespace; Holdfast has only default")
+	set.StringVar(&c.partition, "partition", "", "the partition; Holdfast has only default")
+	return set, c
+}
+
+// parse parses the flags of a command and checks the number of its arguments; a negative most allows any number. usage is the command line
+// after "consul".
+func parse(set *flag.FlagSet, args []string, std streams, usage string, least, most int) error {
+	set.SetOutput(io.Discard) // the caller prints the error
+	set.Usage = func() {}
+	err := set.Parse(args)
+	switch n := set.NArg(); {
+	case errors.Is(err, flag.ErrHelp):
+		fmt.Fprintf(std.err, "Usage: holdfast consul %s\n\n", usage)
+		set.SetOutput(std.err)
+		set.PrintDefaults()
+	case err == nil && (n < least || most >= 0 && n > most):
+		err = fmt.Errorf("wrong number of arguments (%d): holdfast consul %s", n, usage)
+	}
+	if err != nil && !errors.Is(err, flag.ErrHelp) {
+		err = cmdutil.WithHint(err, "holdfast "+set.Name()+" -help")
+	}
+	return err
+}
+
+// open builds the HTTP client.
+func (c *consulClient) open() error {
+	if c.client != nil {
+		return nil
+	}
+	if err := c.findToken(); err != nil {
+		return err
+	}
+	if c.caFile == "" && c.caPath != "" {
+		c.caFile = filepath.Join(c.caPath, "*")
+	}
+	if c.address == "" {
+		c.address = "127.0.0.1:8500"
+	}
+	transport := &http.Transport{DisableKeepAlives: true}
+	if path, ok := strings.CutPrefix(c.address, "unix://"); ok {
+		transport.DialContext = func(ctx context.Context, _, _ string) (net.Conn, error) {
+			return (&net.Dialer{}).DialContext(ctx, "unix", path)
+		}
+		c.address = "http://unix"
+	}
+	if !strings.Contains(c.address, "://") {
+		scheme := "http://"
+		if c.tls {
+			scheme = "https://"
+		}
+		c.address = scheme + c.address
+	}
+	if strings.HasPrefix(c.address, "https://") {
+		config, err := authn.OutboundConfig(authn.Outbound{CAFile: c.caFile, CertFile: c.certFile, KeyFile: c.keyFile, SkipVerify: c.skip}, authn.Env{Now: time.Now})
+		if err != nil {
+			return err
+		}
+		config.ServerName = c.serverName
+		transport.TLSClientConfig = config
+	}
+	c.client = &http.Client{Transport: transport}
+	return nil
+}
+
+// findToken sets the token. Flags override variables, and within each a file overrides a value.
+func (c *consulClient) findToken() (err error) {
+	if c.token == "" && c.tokenFile == "" {
+		c.token, c.tokenFile = os.Getenv("CONSUL_HTTP_TOKEN"), os.Getenv("CONSUL_HTTP_TOKEN_FILE")
+	}
+	if c.tokenFile != "" {
+		c.token, err = userfile.ReadSecret(c.tokenFile)
+	}
+	return err
+}
+
+// request sends one request with the common parameters. The caller closes the body of the answer.
+func (c *consulClient) request(ctx context.Context, method, path string, query url.Values, body io.Reader) (*http.Response, error) {
+	if err := c.open(); err != nil {
+		return nil, err
+	}
+	all := url.Values{}
+	maps.Copy(all, query)
+	for name, value := range map[string]string{"dc": c.datacenter, "ns": c.namespace, "partition": c.partition} {
+		if value != "" {
+			all.Set(name, value)
+		}
+	}
+	if c.stale {
+		all.Set("stale", "")
+	}
+	target := c.address + path
+	if len(all) > 0 {
+		target += "?" + all.Encode()
+	}
+	r, err := http.NewRequestWithContext(ctx, method, target, body)
+	if err != nil {
+		return nil, err
+	}
+	if c.token != "" {
+		r.Header.Set("Authorization", "Bearer "+c.token) // unlike X-Consul-Token, it does not follow a redirect to another host
+	}
+	answer, err := c.client.Do(r)
+	if err != nil {
+		return nil, c.explain(err)
+	}
+	return answer, nil
+}
+
+// Do implements consulclient.Agent. After a first request it is safe for concurrent use.
+func (c *consulClient) Do(ctx context.Context, method, path string, query url.Values, body []byte) (consulclient.Answer, error) {
+	r, err := c.request(ctx, method, path, query, bytes.NewReader(body))
+	if err != nil {
+		return consulclient.Answer{}, err
+	}
+	defer r.Body.Close()
+	a := consulclient.Answer{Status: r.StatusCode}
+	a.Index, _ = strconv.ParseUint(r.Header.Get("X-Consul-Index"), 10, 64) // most answers have none
+	a.Body, err = io.ReadAll(r.Body)
+	return a, err
+}
+
+// ask sends one request and returns the body of the answer.
+func (c *consulClient) ask(method, path string, query url.Values, body []byte) ([]byte, error) {
+	a, err := c.Do(context.Background(), method, path, query, body)
+	if err == nil && a.Status != http.StatusOK {
+		err = &consulclient.StatusError{Code: a.Status, Text: string(a.Body)}
+	}
+	return a.Body, err
+}
+
+// askJSON sends one request and decodes the answer.
+func askJSON[T any](c *consulClient, method, path string, query url.Values, body []byte) (v T, err error) {
+	data, err := c.ask(method, path, query, body)
+	if err != nil {
+		return v, err
+	}
+	return consulclient.Decode[T](data)
+}
+
+// reach fails a command that would otherwise wait, if no agent answers.
+func (c *consulClient) reach(std streams) error {
+	if _, err := c.ask(http.MethodGet, "/v1/agent/self", nil, nil); err != nil {
+		return std.failWith("Error querying Consul agent", err)
+	}
+	return nil
+}
+
+// explain adds a hint to the error of a request.
+func (c *consulClient) explain(err error) error {
+	what := fmt.Errorf("asking the agent: %w", err)
+	switch {
+	case errors.Is(err, syscall.ECONNREFUSED):
+		return cmdutil.WithHint(what, "no agent listens there: start one, or give another address with -http-addr or CONSUL_HTTP_ADDR")
+	case errors.Is(err, io.EOF) && strings.HasPrefix(c.address, "http://"):
+		return cmdutil.WithHint(what, "the port seems to speak TLS: -http-addr https"+strings.TrimPrefix(c.address, "http"))
+	case strings.Contains(err.Error(), "unknown authority"):
+		return cmdutil.WithHint(what, "give the CA of the agent's certificate: -ca-file or CONSUL_CACERT")
+	case strings.Contains(err.Error(), "certificate required"):
+		return cmdutil.WithHint(what, "the agent wants a client certificate: -client-cert and -client-key")
+	}
+	return what
+}
+
+// askFor decodes a JSON answer.
+func (c *consulClient) askFor(path string, into any) error {
+	data, err := c.ask(http.MethodGet, path, nil, nil)
+	if err != nil {
+		return err
+	}
+	return json.Unmarshal(data, into)
+}
+
+// simple parses the command line of a command without flags of its own.
+func simple(usage string, args []string, std streams, least, most int) (*consulClient, []string, error) {
+	name, _, _ := strings.Cut(usage, " ")
+	set, c := clientFlags(name)
+	if err := parse(set, args, std, usage, least, most); err != nil {
+		return nil, nil, err
+	}
+	return c, set.Args(), nil
+}
+
+func consulJoin(args []string, std streams) error {
+	c, addresses, err := simple("join [flags] ADDRESS...", args, std, 1, -1)
+	if err != nil {
+		return err
+	}
+	var errs []error
+	joined := 0
+	for _, a := range addresses {
+		if _, err := c.ask(http.MethodPut, "/v1/agent/join/"+url.PathEscape(a), nil, nil); err != nil {
+			errs = append(errs, fmt.Errorf("joining %s: %w", a, err))
+			continue
+		}
+		joined++
+	}
+	if joined > 0 {
+		fmt.Fprintf(std.out, "Successfully joined cluster by contacting %d nodes.\n", joined)
+	}
+	return errors.Join(errs...)
+}
+
+func consulLeave(args []string, std streams) error {
+	c, _, err := simple("leave [flags]", args, std, 0, 0)
+	if err != nil {
+		return err
+	}
+	if _, err := c.ask(http.MethodPut, "/v1/agent/leave", nil, nil); err != nil {
+		return err
+	}
+	fmt.Fprintln(std.out, "Graceful leave complete")
+	return nil
+}
+
+func consulForceLeave(args []string, std streams) error {
+	set, c := clientFlags("force-leave")
+	prune := set.Bool("prune", false, "forget the member")
+	if err := parse(set, args, std, "force-leave [flags] NODE", 1, 1); err != nil {
+		return err
+	}
+	q := url.Values{}
+	if *prune {
+		q.Set("prune", "1")
+	}
+	_, err := c.ask(http.MethodPut, "/v1/agent/force-leave/"+url.PathEscape(set.Arg(0)), q, nil)
+	return err
+}
+
+func consulReload(args []string, std streams) error {
+	c, _, err := simple("reload [flags]", args, std, 0, 0)
+	if err != nil {
+		return err
+	}
+	if _, err := c.ask(http.MethodPut, "/v1/agent/reload", nil, nil); err != nil {
+		return err
+	}
+	fmt.Fprintln(std.out, "Configuration reload triggered")
+	return nil
+}
+
+func consulInfo(args []string, std streams) error {
+	c, _, err := simple("info [flags]", args, std, 0, 0)
+	if err != nil {
+		return err
+	}
+	var self struct{ Stats map[string]map[string]string }
+	if err := c.askFor("/v1/agent/self", &self); err != nil {
+		return err
+	}
+	for _, group := range slices.Sorted(maps.Keys(self.Stats)) {
+		fmt.Fprintf(std.out, "%s:\n", group)
+		for _, k := range slices.Sorted(maps.Keys(self.Stats[group])) {
+			fmt.Fprintf(std.out, "\t%s = %s\n", k, self.Stats[group][k])
+		}
+	}
+	return nil
+}
+
+func consulKeygen(args []string, std streams) error {
+	set := flag.NewFlagSet("consul keygen", flag.ContinueOnError)
+	cluster := set.Bool("cluster", false, "instead of creating a key, show that of the \"holdfast server\" cluster in the client context, for its agents")
+	if err := parse(set, args, std, "keygen [-cluster]", 0, 0); err != nil {
+		return err
+	}
+	if *cluster {
+		var answer adminapi.KeyAnswer
+		if err := cmdutil.Call(context.Background(), &cmdutil.Target{}, "gossip-key", nil, &answer); err != nil {
+			return err
+		}
+		fmt.Fprintln(std.out, answer.Key)
+		return nil
+	}
+	key := make([]byte, 32)
+	if _, err := io.ReadFull(rand.Reader, key); err != nil {
+		return err
+	}
+	return cmdutil.WriteSecret(context.Background(), std.out, base64.StdEncoding.EncodeToString(key)+"\n")
+}
+
+func consulVersion(args []string, std streams, revision string) error {
+	set := flag.NewFlagSet("consul version", flag.ContinueOnError)
+	format := set.String("format", "pretty", "pretty or json")
+	if err := parse(set, args, std, "version [-format pretty|json]", 0, 0); err != nil {
+		return err
+	}
+	switch *format {
+	case "json":
+		return json.NewEncoder(std.out).Encode(struct {
+			Version, Revision, HumanVersion, Holdfast string
+		}{discovery.ConsulVersion, revision, discovery.ConsulVersion, node.Version})
+	case "pretty":
+		fmt.Fprintf(std.out, "Consul v%s\nserved by Holdfast %s\n", discovery.ConsulVersion, node.Version)
+		return nil
+	}
+	return fmt.Errorf("-format %q: expected pretty or json", *format)
+}
+
+func consulValidate(args []string, std streams) error {
+	set := flag.NewFlagSet("consul validate", flag.ContinueOnError)
+	quiet := set.Bool("quiet", false, "print nothing if the configuration is valid")
+	plaintext := set.Bool("insecure-allow-plaintext", false, "as the agent's flag of that name")
+	format := set.String("config-format", "", "json or hcl; default: by the names of the files")
+	if err := parse(set, args, std, "validate [-quiet] [-config-format FORMAT] [-insecure-allow-plaintext] PATH...", 1, -1); err != nil {
+		return err
+	}
+	o := consulconf.System()
+	o.Format, o.AllowPlaintext = *format, *plaintext
+	o.DefaultHost = node.DefaultHost
+	result, err := consulconf.ParseFiles(set.Args(), o)
+	if err == nil {
+		err = logs.CheckFacility(result.Config.Log.Syslog)
+	}
+	if err == nil {
+		err = consulagent.Check(context.Background(), result.Config, node.System(slog.New(slog.DiscardHandler)))
+		if errors.Is(err, fs.ErrNotExist) { // the file may exist only on the agent's host
+			result.Warnings = append(result.Warnings, fmt.Sprintf("the agent would not start on this host: %v", err))
+			err = nil
+		}
+	}
+	if err != nil {
+		//lint:ignore ST1005 Consul's text
+		return fmt.Errorf("Config validation failed: %w", err)
+	}
+	if *quiet {
+		return nil
+	}
+	for _, w := range result.Warnings {
+		fmt.Fprintf(std.err, "warning: %s\n", w)
+	}
+	fmt.Fprintln(std.out, "Configuration is valid!")
+	return nil
+}

@@ -1,0 +1,79 @@
+package consulcmd
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"maps"
+	"net/http"
+	"slices"
+)
+
+// consulRing is an element of the answer of operator/keyring.
+type consulRing struct {
+	WAN               bool
+	Datacenter        string
+	Messages          map[string]string
+	Keys, PrimaryKeys map[string]int
+	NumNodes          int
+}
+
+// consulKeyring changes the gossip keys of a running cluster: install, use, remove.
+func consulKeyring(args []string, std streams) error {
+	set, c := clientFlags("keyring")
+	install := set.String("install", "", "give this key to every agent, which then understands it")
+	use := set.String("use", "", "have every agent encrypt with this key, which is installed")
+	remove := set.String("remove", "", "remove this key, which is not in use")
+	list := set.Bool("list", false, "list the installed keys, and how many agents have each")
+	primary := set.Bool("list-primary", false, "list the keys that agents encrypt with")
+	if err := parse(set, args, std, "keyring [flags]", 0, 0); err != nil {
+		return err
+	}
+	given := 0
+	for _, is := range []bool{*install != "", *use != "", *remove != "", *list, *primary} {
+		if is {
+			given++
+		}
+	}
+	if given != 1 {
+		return errors.New("only one of -install, -use, -remove, -list and -list-primary must be given")
+	}
+	change := func(method, what, key string) error {
+		fmt.Fprintln(std.out, "==> "+what)
+		body, err := json.Marshal(struct{ Key string }{key})
+		if err == nil {
+			_, err = c.ask(method, "/v1/operator/keyring", nil, body)
+		}
+		return err
+	}
+	switch {
+	case *install != "":
+		return change(http.MethodPost, "Installing new gossip encryption key...", *install)
+	case *use != "":
+		return change(http.MethodPut, "Changing primary gossip encryption key...", *use)
+	case *remove != "":
+		return change(http.MethodDelete, "Removing gossip encryption key...", *remove)
+	}
+	fmt.Fprintln(std.out, "==> Gathering installed encryption keys...")
+	var rings []consulRing
+	if err := c.askFor("/v1/operator/keyring", &rings); err != nil {
+		return err
+	}
+	for _, r := range rings {
+		pool, keys := r.Datacenter+" (LAN)", r.Keys
+		if r.WAN {
+			pool = "WAN"
+		}
+		if *primary {
+			keys = r.PrimaryKeys
+		}
+		fmt.Fprintf(std.out, "\n%s:\n", pool)
+		for _, node := range slices.Sorted(maps.Keys(r.Messages)) {
+			fmt.Fprintf(std.out, "  %s: %s\n", node, r.Messages[node])
+		}
+		for _, key := range slices.Sorted(maps.Keys(keys)) {
+			fmt.Fprintf(std.out, "  %s [%d/%d]\n", key, keys[key], r.NumNodes)
+		}
+	}
+	return nil
+}

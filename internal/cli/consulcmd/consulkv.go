@@ -1,0 +1,208 @@
+package consulcmd
+
+import (
+	"cmp"
+	"encoding/base64"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"slices"
+	"strconv"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/clients/consulclient"
+)
+
+const kvHelp = `Usage: holdfast consul kv COMMAND [flags] [arguments]
+
+  get KEY            print the value; -recurse everything below a prefix, -keys names only
+  put KEY [VALUE]    write; @FILE and - (standard input) read the value
+  delete KEY         remove; -recurse everything below a prefix
+  export [PREFIX]    print everything below a prefix, in the format of Consul's own export
+  import FILE        write pairs from an export: @FILE, - (standard input) or the text itself; -prefix P is added before each key
+
+put and delete take -cas -modify-index N: only if the key was not changed since.
+`
+
+// kvOptions are the flags of get and put.
+type kvOptions struct {
+	recurse, keys, detailed, base64, acquire, release bool
+	separator, session                                string
+	flags                                             uint64
+}
+
+func (o *kvOptions) define(set *flag.FlagSet) {
+	set.BoolVar(&o.recurse, "recurse", false, "everything below a prefix (get, delete)")
+	set.BoolVar(&o.keys, "keys", false, "names only (get)")
+	set.StringVar(&o.separator, "separator", "/", "with -keys and without -recurse: list names only up to this text (get)")
+	set.BoolVar(&o.detailed, "detailed", false, "also indexes, flags and session (get)")
+	set.BoolVar(&o.base64, "base64", false, "the value is in base64 (get, put)")
+	set.Uint64Var(&o.flags, "flags", 0, "a number to store with the value (put)")
+	set.BoolVar(&o.acquire, "acquire", false, "lock the key for -session (put)")
+	set.BoolVar(&o.release, "release", false, "unlock the key, which -session holds (put)")
+	set.StringVar(&o.session, "session", "", "the ID of a session (put)")
+}
+
+// consulKV reads and writes keys: kv get|put|delete|export|import.
+func consulKV(args []string, std streams) error {
+	usage := map[string]string{"get": "kv get [flags] KEY", "put": "kv put [flags] KEY [VALUE]", "delete": "kv delete [flags] KEY", "export": "kv export [flags] [PREFIX]", "import": "kv import [flags] [DATA]"}
+	if len(args) == 0 || usage[args[0]] == "" {
+		if len(args) > 0 && slices.Contains([]string{"-h", "-help", "--help", "help"}, args[0]) {
+			fmt.Fprint(std.err, kvHelp)
+			return nil
+		}
+		return cmdutil.WithHint(errors.New("expected consul kv get, put, delete, export or import"), "holdfast consul kv -help")
+	}
+	set, c := clientFlags("kv " + args[0])
+	var o kvOptions
+	o.define(set)
+	cas := set.Bool("cas", false, "only if the key was not changed since -modify-index (put, delete)")
+	index := set.Uint64("modify-index", 0, "with -cas; 0: only if the key does not exist")
+	prefix := set.String("prefix", "", "prefix to add to each key (import)")
+	most := 1
+	if args[0] == "put" {
+		most = 2
+	}
+	if err := parse(set, args[1:], std, usage[args[0]], 0, most); err != nil {
+		return err
+	}
+	switch args[0] {
+	case "export":
+		return c.kvExport(strings.TrimPrefix(set.Arg(0), "/"), std.out)
+	case "import":
+		return c.kvImport(set.Arg(0), *prefix, std)
+	}
+	if everything := (o.recurse || o.keys) && args[0] != "put"; set.NArg() == 0 && !everything {
+		return cmdutil.WithHint(errors.New("KEY is missing: holdfast consul "+usage[args[0]]), "holdfast consul kv -help")
+	}
+	key := strings.TrimPrefix(set.Arg(0), "/")
+	path := consulclient.KVPath(set.Arg(0))
+	q := url.Values{}
+	if *cas {
+		q.Set("cas", strconv.FormatUint(*index, 10))
+	}
+	switch args[0] {
+	case "get":
+		return c.kvGet(path, key, o, std.out)
+	case "put":
+		return c.kvPut(path, q, o, set.Args(), std)
+	case "delete":
+		if o.recurse {
+			q.Set("recurse", "")
+		}
+		data, err := c.ask(http.MethodDelete, path, q, nil)
+		if err == nil && strings.TrimSpace(string(data)) != "true" {
+			err = errors.New("not deleted: the key was changed")
+		}
+		if err == nil {
+			fmt.Fprintf(std.out, "Success! Deleted key%s: %s\n", map[bool]string{true: "s with prefix"}[o.recurse], key)
+		}
+		return err
+	}
+	return nil
+}
+
+func (c *consulClient) kvGet(path, key string, o kvOptions, out io.Writer) error {
+	q := url.Values{}
+	switch {
+	case o.keys && o.recurse:
+		q.Set("keys", "")
+	case o.keys:
+		q = url.Values{"keys": {""}, "separator": {o.separator}}
+	case o.recurse:
+		q.Set("recurse", "")
+	}
+	data, err := c.ask(http.MethodGet, path, q, nil)
+	if status, ok := errors.AsType[*consulclient.StatusError](err); ok && status.Code == http.StatusNotFound {
+		if o.keys || o.recurse {
+			return nil
+		}
+		return fmt.Errorf("no key exists at: %s", key)
+	}
+	if err != nil {
+		return err
+	}
+	if o.keys {
+		names, err := consulclient.Decode[[]string](data)
+		for _, name := range names {
+			fmt.Fprintln(out, name)
+		}
+		return err
+	}
+	pairs, err := consulclient.Decode[[]consulclient.Pair](data)
+	for i, p := range pairs {
+		value := string(p.Value)
+		if o.base64 {
+			value = base64.StdEncoding.EncodeToString(p.Value)
+		}
+		switch {
+		case o.detailed:
+			if i > 0 {
+				fmt.Fprintln(out)
+			}
+			fmt.Fprintf(out, "CreateIndex      %d\nFlags            %d\nKey              %s\nLockIndex        %d\nModifyIndex      %d\nSession          %s\nValue            %s\n",
+				p.CreateIndex, p.Flags, p.Key, p.LockIndex, p.ModifyIndex, cmp.Or(p.Session, "-"), value)
+		case o.recurse:
+			fmt.Fprintf(out, "%s:%s\n", p.Key, value)
+		default:
+			fmt.Fprintln(out, value)
+		}
+	}
+	return err
+}
+
+// givenData is what an argument of `consul kv` stands for: the standard input
+// for -, a file for @FILE, else its own text.
+func givenData(arg string, in io.Reader) ([]byte, error) {
+	if arg == "-" {
+		return userfile.Read(in, cmdutil.StandardInput, userfile.MaxData)
+	}
+	if name, ok := strings.CutPrefix(arg, "@"); ok {
+		return userfile.ReadFile(name, userfile.MaxData)
+	}
+	return []byte(arg), nil
+}
+
+func (c *consulClient) kvPut(path string, q url.Values, o kvOptions, args []string, std streams) error {
+	if (o.acquire || o.release) && o.session == "" {
+		return errors.New("-acquire and -release need -session")
+	}
+	var value []byte
+	var err error
+	if len(args) == 2 {
+		value, err = givenData(args[1], std.in)
+	}
+	if err != nil {
+		return err
+	}
+	if o.base64 {
+		if value, err = base64.StdEncoding.DecodeString(string(value)); err != nil {
+			return fmt.Errorf("-base64: %w", err)
+		}
+	}
+	if o.flags != 0 {
+		q.Set("flags", strconv.FormatUint(o.flags, 10))
+	}
+	done, refused := "Data written to", "not written: the key was changed"
+	if o.acquire {
+		q.Set("acquire", o.session)
+		done, refused = "Lock acquired on", "lock not acquired: another session holds it, or its lock-delay has not passed"
+	}
+	if o.release {
+		q.Set("release", o.session)
+		done, refused = "Lock released on", "lock not released: the session does not hold it"
+	}
+	data, err := c.ask(http.MethodPut, path, q, value)
+	if err == nil && strings.TrimSpace(string(data)) != "true" {
+		err = errors.New(refused)
+	}
+	if err == nil {
+		fmt.Fprintf(std.out, "Success! %s: %s\n", done, args[0])
+	}
+	return err
+}

@@ -1,0 +1,138 @@
+package consulcmd
+
+import (
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"net/http"
+	"net/url"
+	"strconv"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/clients/consulclient"
+)
+
+// filedPair is a pair in the files of `consul kv export`. Namespace and Partition come from Consul Enterprise.
+type filedPair struct {
+	Key       string `json:"key"`
+	Flags     uint64 `json:"flags"`
+	Value     []byte `json:"value"`
+	Namespace string `json:"namespace,omitempty"`
+	Partition string `json:"partition,omitempty"`
+}
+
+// kvExport prints everything below a prefix, as `consul kv export` does.
+func (c *consulClient) kvExport(prefix string, out io.Writer) error {
+	data, err := c.ask(http.MethodGet, "/v1/kv/"+(&url.URL{Path: prefix}).EscapedPath(), url.Values{"recurse": {""}}, nil)
+	var status *consulclient.StatusError
+	if errors.As(err, &status) && status.Code == http.StatusNotFound {
+		data, err = []byte("[]"), nil
+	}
+	if err != nil {
+		return err
+	}
+	var have []struct {
+		Key   string
+		Flags uint64
+		Value []byte
+	}
+	if err := json.Unmarshal(data, &have); err != nil {
+		return err
+	}
+	pairs := make([]filedPair, len(have))
+	for i, p := range have {
+		pairs[i] = filedPair{Key: p.Key, Flags: p.Flags, Value: p.Value}
+		if p.Value == nil {
+			pairs[i].Value = []byte{}
+		}
+	}
+	enc := json.NewEncoder(out)
+	enc.SetEscapeHTML(false)
+	enc.SetIndent("", "\t")
+	return enc.Encode(pairs)
+}
+
+// The limits of one transaction: number of operations, and bytes of its body.
+const (
+	importOps   = 64
+	importBytes = 400 << 10
+)
+
+// kvImport writes the pairs in a file of `consul kv export` below a prefix.
+func (c *consulClient) kvImport(from, prefix string, std streams) error {
+	if from == "" {
+		from = "-"
+	}
+	text, err := givenData(from, std.in)
+	if err != nil {
+		return err
+	}
+	var pairs []filedPair
+	name := "the argument"
+	if file, ok := strings.CutPrefix(from, "@"); ok {
+		name = file
+	} else if from == "-" {
+		name = cmdutil.StandardInput
+	}
+	unknown, err := userfile.DecodeJSON(text, &pairs)
+	if err != nil {
+		return cmdutil.WithHint(fmt.Errorf("this is not a file of `consul kv export`: %s: %w", name, err), "give @FILE, or - for the standard input")
+	}
+	for _, key := range unknown {
+		fmt.Fprintf(std.err, "warning: %s: %s is not imported: an entry has key, flags and value\n", name, key)
+	}
+	for i, p := range pairs {
+		if p.Key == "" {
+			return fmt.Errorf("pair %d has no key; nothing was written", i+1)
+		}
+		if p.Namespace != "" && p.Namespace != "default" || p.Partition != "" && p.Partition != "default" {
+			return fmt.Errorf("%s is in namespace %q, partition %q, which exist in Consul Enterprise only; nothing was written", p.Key, p.Namespace, p.Partition)
+		}
+	}
+	for len(pairs) > 0 {
+		n, bytes := 0, 0
+		for n < len(pairs) && n < importOps && (n == 0 || bytes+len(pairs[n].Value)*4/3+len(pairs[n].Key) < importBytes) {
+			bytes += len(pairs[n].Value)*4/3 + len(pairs[n].Key)
+			n++
+		}
+		if err := c.write(pairs[:n], prefix); err != nil {
+			return fmt.Errorf("%s was not written, nor what follows: %w", prefix+pairs[0].Key, err)
+		}
+		for _, p := range pairs[:n] {
+			fmt.Fprintf(std.out, "Imported: %s\n", prefix+p.Key)
+		}
+		pairs = pairs[n:]
+	}
+	return nil
+}
+
+// write writes a few pairs, all or none.
+func (c *consulClient) write(pairs []filedPair, prefix string) error {
+	if len(pairs) == 1 {
+		q := url.Values{"flags": {strconv.FormatUint(pairs[0].Flags, 10)}}
+		data, err := c.ask(http.MethodPut, "/v1/kv/"+(&url.URL{Path: prefix + pairs[0].Key}).EscapedPath(), q, pairs[0].Value)
+		if err == nil && strings.TrimSpace(string(data)) != "true" {
+			err = errors.New("the agent refused it")
+		}
+		return err
+	}
+	type set struct {
+		Verb  string
+		Key   string
+		Flags uint64
+		Value []byte
+	}
+	ops := make([]struct{ KV set }, len(pairs))
+	for i, p := range pairs {
+		ops[i].KV = set{"set", prefix + p.Key, p.Flags, p.Value}
+	}
+	body, err := json.Marshal(ops)
+	if err != nil {
+		return err
+	}
+	_, err = c.ask(http.MethodPut, "/v1/txn", nil, body)
+	return err
+}

@@ -1,0 +1,117 @@
+package consulcmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/http"
+	"net/url"
+	"slices"
+	"text/tabwriter"
+
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/clients/consulclient"
+)
+
+func consulOperator(args []string, std streams) error {
+	return runGroup("operator", args, std, []consulCommand{
+		{"autopilot", "show the health of the servers, and show or change the Autopilot configuration", consulAutopilot},
+		{"raft", "list and remove servers, and transfer leadership", consulRaft},
+	})
+}
+
+func consulRaft(args []string, std streams) error {
+	return runGroup("operator raft", args, std, []consulCommand{
+		{"list-peers", "list the servers and their votes; -stale works without a leader", consulListPeers},
+		{"remove-peer", "remove a server: -address IP:PORT or -id ID", consulRemovePeer},
+		{"transfer-leader", "make another server the leader; -id ID chooses it", consulTransferLeader},
+	})
+}
+
+// raftPeer is a server in the answer of operator/raft/configuration.
+type raftPeer struct {
+	ID, Node, Address, ProtocolVersion string
+	Leader, Voter                      bool
+	LastIndex                          uint64
+}
+
+func consulListPeers(args []string, std streams) error {
+	set, c := clientFlags("operator raft list-peers")
+	detailed := set.Bool("detailed", false, "also show how far each server is behind the leader")
+	if err := parse(set, args, std, "operator raft list-peers [flags]", 0, 0); err != nil {
+		return err
+	}
+	var raft struct{ Servers []raftPeer }
+	if err := c.askFor("/v1/operator/raft/configuration", &raft); err != nil {
+		err = fmt.Errorf("getting peers: %w", err)
+		if status := (*consulclient.StatusError)(nil); errors.As(err, &status) && status.Code == http.StatusInternalServerError && !c.stale {
+			return cmdutil.WithHint(err, "with -stale, a server answers without the leader")
+		}
+		return err
+	}
+	slices.SortFunc(raft.Servers, func(a, b raftPeer) int { return cmp.Or(cmp.Compare(a.Node, b.Node), cmp.Compare(a.ID, b.ID)) })
+	var newest uint64
+	for _, s := range raft.Servers {
+		newest = max(newest, s.LastIndex)
+	}
+	w := tabwriter.NewWriter(std.out, 0, 0, 2, ' ', 0)
+	fmt.Fprint(w, "Node\tID\tAddress\tState\tVoter\tRaftProtocol")
+	if *detailed {
+		fmt.Fprint(w, "\tCommit Index\tTrails Leader By")
+	}
+	for _, s := range raft.Servers {
+		state, trails := "follower", fmt.Sprintf("%d commits", newest-s.LastIndex)
+		if s.Leader {
+			state, trails = "leader", "-"
+		}
+		if c.stale || s.LastIndex == 0 { // only the leader knows
+			trails = "-"
+		}
+		fmt.Fprintf(w, "\n%s\t%s\t%s\t%s\t%t\t%s", cmdutil.Printable(s.Node), cmdutil.Printable(s.ID), cmdutil.Printable(s.Address), state, s.Voter, s.ProtocolVersion)
+		if *detailed {
+			fmt.Fprintf(w, "\t%d\t%s", s.LastIndex, trails)
+		}
+	}
+	fmt.Fprintln(w)
+	return w.Flush()
+}
+
+func consulRemovePeer(args []string, std streams) error {
+	set, c := clientFlags("operator raft remove-peer")
+	address := set.String("address", "", "the IP:PORT of the server, as list-peers shows it")
+	id := set.String("id", "", "the ID of the server, as list-peers shows it")
+	if err := parse(set, args, std, "operator raft remove-peer -address IP:PORT | -id ID", 0, 0); err != nil {
+		return err
+	}
+	by, name := "address", *address
+	switch {
+	case *address == "" && *id == "":
+		return cmdutil.WithHint(errors.New("an address or id is required for the peer to remove"), "`consul operator raft list-peers` shows both")
+	case *address != "" && *id != "":
+		return errors.New("cannot give both an address and id")
+	case *id != "":
+		by, name = "id", *id
+	}
+	if _, err := c.ask(http.MethodDelete, "/v1/operator/raft/peer", url.Values{by: {name}}, nil); err != nil {
+		return fmt.Errorf("removing peer: %w", err)
+	}
+	fmt.Fprintf(std.out, "Removed peer with %s %q\n", by, name)
+	return nil
+}
+
+func consulTransferLeader(args []string, std streams) error {
+	set, c := clientFlags("operator raft transfer-leader")
+	id := set.String("id", "", "the ID of the next leader; default: the most up-to-date follower")
+	if err := parse(set, args, std, "operator raft transfer-leader [-id ID]", 0, 0); err != nil {
+		return err
+	}
+	query := url.Values{}
+	if *id != "" {
+		query.Set("id", *id)
+	}
+	if _, err := c.ask(http.MethodPost, "/v1/operator/raft/transfer-leader", query, nil); err != nil {
+		return fmt.Errorf("transferring leadership: %w", err)
+	}
+	fmt.Fprintln(std.out, "Success")
+	return nil
+}

@@ -1,0 +1,167 @@
+package consulcmd
+
+import (
+	"context"
+	"errors"
+	"flag"
+	"fmt"
+	"io"
+	"io/fs"
+	"maps"
+	"math"
+	"net/http"
+	"os"
+	"path/filepath"
+	"slices"
+	"text/tabwriter"
+
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/clients/consulclient"
+	"holdfast.dev/holdfast/internal/consul/consulfile"
+	"holdfast.dev/holdfast/internal/store/catalog"
+)
+
+const snapshotUsage = `snapshot save|restore|inspect [flags] FILE`
+
+const snapshotHelp = `
+save     writes pairs, catalog and sessions to FILE, in plain text: whoever reads it has every value
+restore  puts what is in FILE into the running cluster, in place of what is there
+inspect  shows what is in FILE; it needs no agent
+
+A backup that is encrypted, and becomes a new cluster: holdfast backup
+`
+
+// consulSnapshot saves, restores and inspects snapshots of Consul.
+func consulSnapshot(args []string, std streams) error {
+	err := runSnapshot(args, std)
+	if errors.Is(err, flag.ErrHelp) {
+		fmt.Fprint(std.err, snapshotHelp)
+	}
+	return err
+}
+
+func runSnapshot(args []string, std streams) error {
+	set, c := clientFlags("snapshot")
+	usage := func() error { return parse(set, nil, std, snapshotUsage, 1, 1) }
+	if len(args) == 0 {
+		return usage()
+	}
+	switch args[0] {
+	case "save", "restore", "inspect":
+	default:
+		return parse(set, args, std, snapshotUsage, math.MaxInt, -1)
+	}
+	if err := parse(set, args[1:], std, snapshotUsage, 1, 1); err != nil {
+		return err
+	}
+	switch name := set.Arg(0); args[0] {
+	case "save":
+		return c.saveSnapshot(name, std)
+	case "restore":
+		return c.restoreSnapshot(name, std)
+	default:
+		return inspectSnapshot(name, std)
+	}
+}
+
+// saveSnapshot writes a snapshot to a file, which appears only when it is complete and its sums are right.
+func (c *consulClient) saveSnapshot(name string, std streams) (err error) {
+	answer, err := c.send(http.MethodGet, "/v1/snapshot", nil)
+	if err != nil {
+		return err
+	}
+	defer answer.Body.Close()
+	part, err := os.CreateTemp(filepath.Dir(name), filepath.Base(name)+".*.part") // 0600: it is plain text
+	var failed *fs.PathError
+	if errors.As(err, &failed) {
+		return fmt.Errorf("%s cannot be written: %w", name, failed.Err)
+	}
+	if err != nil {
+		return err
+	}
+	defer func() { err = errors.Join(err, ignoreNotExist(os.Remove(part.Name()))) }()
+	_, err = io.Copy(part, answer.Body)
+	if err = errors.Join(err, part.Sync(), part.Close()); err != nil {
+		return fmt.Errorf("receiving the snapshot: %w", err)
+	}
+	s, err := snapshotIn(part.Name())
+	if err != nil {
+		return err
+	}
+	if err := os.Rename(part.Name(), name); err != nil {
+		return err
+	}
+	fmt.Fprintf(std.out, "Saved and verified snapshot to index %d\n", s.Meta.Index)
+	return nil
+}
+
+func ignoreNotExist(err error) error {
+	if errors.Is(err, os.ErrNotExist) {
+		return nil
+	}
+	return err
+}
+
+func (c *consulClient) restoreSnapshot(name string, std streams) error {
+	f, err := userfile.Open(name)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	answer, err := c.send(http.MethodPut, "/v1/snapshot", f)
+	if err != nil {
+		return err
+	}
+	defer answer.Body.Close()
+	if _, err := io.Copy(std.err, answer.Body); err != nil {
+		return err
+	}
+	fmt.Fprintln(std.out, "Restored snapshot")
+	return nil
+}
+
+// send sends a request whose body or answer may be large. The caller closes the body of the answer.
+func (c *consulClient) send(method, path string, body io.Reader) (*http.Response, error) {
+	answer, err := c.request(context.Background(), method, path, nil, body)
+	if err != nil {
+		return nil, err
+	}
+	if answer.StatusCode != http.StatusOK {
+		defer answer.Body.Close()
+		text, err := io.ReadAll(io.LimitReader(answer.Body, 64<<10))
+		return nil, errors.Join(&consulclient.StatusError{Code: answer.StatusCode, Text: string(text)}, err)
+	}
+	return answer, nil
+}
+
+func snapshotIn(name string) (*consulfile.Snapshot, error) {
+	f, err := userfile.Open(name)
+	if err != nil {
+		return nil, err
+	}
+	defer f.Close()
+	return consulfile.Read(f, math.MaxInt64)
+}
+
+func inspectSnapshot(name string, std streams) error {
+	s, err := snapshotIn(name)
+	if err != nil {
+		return err
+	}
+	w := tabwriter.NewWriter(std.out, 0, 2, 6, ' ', 0)
+	fmt.Fprintf(w, "ID\t%s\nSize\t%d\nIndex\t%d\nTerm\t%d\nVersion\t%d\n\nType\tCount\n----\t----\n", s.Meta.ID, s.Meta.Size, s.Meta.Index, s.Meta.Term, s.Meta.Version)
+	count := map[catalog.Verb]int{}
+	for i := range s.Ops {
+		count[s.Ops[i].Verb]++
+	}
+	for _, of := range []struct {
+		verb catalog.Verb
+		name string
+	}{{catalog.NodeSet, "nodes"}, {catalog.ServiceSet, "services"}, {catalog.CheckSet, "checks"}, {catalog.SessionCreate, "sessions"}, {catalog.KVSet, "pairs"}} {
+		fmt.Fprintf(w, "%s\t%d\n", of.name, count[of.verb])
+	}
+	for _, what := range slices.Sorted(maps.Keys(s.LeftOut)) {
+		fmt.Fprintf(w, "%s\t%d, which Holdfast leaves out\n", what, s.LeftOut[what])
+	}
+	return w.Flush()
+}

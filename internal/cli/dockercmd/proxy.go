@@ -1,0 +1,183 @@
+package dockercmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"log/slog"
+	"net"
+	"os"
+	"path/filepath"
+	"strings"
+	"sync"
+	"sync/atomic"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/clients/certagent"
+	"holdfast.dev/holdfast/internal/clients/crlwatch"
+	"holdfast.dev/holdfast/internal/clients/dockerauthz"
+	"holdfast.dev/holdfast/internal/clients/proxy"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/security/policy"
+)
+
+// proxyFlags are the flags of `holdfast proxy`.
+type proxyFlags struct {
+	followFlags
+	listen, to string
+	clients    []string
+	names      []string
+}
+
+// NewProxy returns the command `holdfast proxy`.
+func NewProxy() *cobra.Command {
+	var f proxyFlags
+	cmd := &cobra.Command{
+		Use: "proxy DIR --listen HOST:PORT --to ADDRESS", Short: "Serve a local socket over mutual TLS, and cut clients when they are revoked", Args: cobra.ExactArgs(1),
+		Long: `Be the front of a program that does not check certificates, or not well: clients come over TLS with a certificate, and their bytes go
+to a unix socket or a port on this host, whatever protocol they are. DIR has the proxy's certificate, as "holdfast ca issue --out DIR"
+wrote it, and clients need one of the same authority.
+
+  holdfast proxy /etc/docker/tls --listen 0.0.0.0:2376 --to unix:///run/docker.sock
+  holdfast proxy /etc/holdfast/db --listen 0.0.0.0:6432 --to 127.0.0.1:6432 --name billing --name reports
+
+When a certificate is revoked, its connections are cut within a second, streams too; and when it expires. While the cluster does not answer
+for longer than --grace, clients are refused, and connections are cut. Clients that speak HTTP/1.1 are told why. Renewed certificates are
+read without a restart: "holdfast cert agent DIR" renews them.
+
+The program behind the proxy does not know who the client is: its own socket must not be open to others. With --rules the proxy reads the
+requests of docker clients, and decides about each.
+
+` + rulesHelp,
+		RunE: func(cmd *cobra.Command, args []string) error { return runProxy(cmd, &f, args[0]) },
+	}
+	s := cmd.Flags()
+	s.StringVar(&f.listen, "listen", "", "HOST:PORT for clients")
+	s.StringVar(&f.to, "to", "", "what is behind the proxy: unix:///PATH, or HOST:PORT on loopback")
+	s.StringArrayVar(&f.clients, "clients", nil, "`directory` with ca.pem and renew.yaml of another authority whose clients are let in too (repeatable)")
+	s.StringArrayVar(&f.names, "name", nil, "common name that is let in (repeatable; default: all)")
+	f.flags(cmd)
+	return cmd
+}
+
+// service returns network and address of --to.
+func (f *proxyFlags) service() (network, address string, err error) {
+	if path, ok := strings.CutPrefix(f.to, "unix://"); ok && strings.HasPrefix(path, "/") && path != "/" {
+		return "unix", path, nil
+	}
+	host, _, err := net.SplitHostPort(f.to)
+	if ip := net.ParseIP(host); err != nil || host != "localhost" && (ip == nil || !ip.IsLoopback()) {
+		return "", "", cmdutil.UsageError(fmt.Errorf("--to %q: expected unix:///PATH, or HOST:PORT on loopback, because the way there is not encrypted", f.to))
+	}
+	return "tcp", f.to, nil
+}
+
+func runProxy(cmd *cobra.Command, f *proxyFlags, dir string) error {
+	network, address, err := f.service()
+	if err != nil {
+		return err
+	}
+	if _, _, err := net.SplitHostPort(f.listen); err != nil {
+		return cmdutil.UsageError(fmt.Errorf("--listen %q: expected HOST:PORT", f.listen))
+	}
+	if err := f.check(); err != nil {
+		return err
+	}
+	log := slog.New(slog.NewTextHandler(cmd.ErrOrStderr(), nil))
+	o := proxy.Options{Registry: authn.NewRegistry(), Network: network, Address: address, Now: time.Now, Log: log}
+	var rules atomic.Pointer[dockerauthz.Rules]
+	if f.rules != "" {
+		r, err := f.readRules()
+		if err != nil {
+			return err
+		}
+		rules.Store(r)
+		o.Allow = func(user, method, uri string) bool { return rules.Load().Allow(user, method, uri) }
+	}
+	var p *proxy.Proxy
+	follower, err := f.follower(append([]string{dir}, f.clients...), log, func() { p.Recheck() })
+	if err != nil {
+		return err
+	}
+	o.Check = follower.Check
+	identity, err := f.identity(dir, o, follower)
+	if err != nil {
+		return err
+	}
+	l, err := new(net.ListenConfig).Listen(cmd.Context(), "tcp", f.listen)
+	if err != nil {
+		return err
+	}
+	if o.Gate, err = authn.NewGate(l, authn.GateOptions{
+		Side: authn.ClientSide, Routes: authn.ServeStream, TLS: identity, Registry: o.Registry, Log: log, Now: time.Now,
+	}); err != nil {
+		return errors.Join(err, l.Close())
+	}
+	p = proxy.New(o)
+	ctx, stop := context.WithCancel(cmd.Context())
+	var work sync.WaitGroup
+	defer work.Wait()
+	defer stop()
+	f.runFollower(ctx, &work, follower, log)
+	work.Go(func() { f.keepRules(ctx, log, func(r *dockerauthz.Rules) { rules.Store(r) }) })
+	work.Go(func() {
+		tick := time.NewTicker(time.Second)
+		defer tick.Stop()
+		for {
+			select {
+			case <-ctx.Done():
+				return
+			case now := <-tick.C:
+				identity.Tick(now)
+			}
+		}
+	})
+	log.Info("serving", "listen", l.Addr().String(), "to", f.to)
+	cmdutil.NotifySystemd("READY=1")
+	err = p.Serve(ctx)
+	cmdutil.NotifySystemd("STOPPING=1")
+	return err
+}
+
+// identity returns the TLS of the proxy, which reads its files again when they change.
+func (f *proxyFlags) identity(dir string, o proxy.Options, follower *crlwatch.Follower) (*authn.Identity, error) {
+	files := certagent.In(dir)
+	var more []string
+	for _, other := range f.clients {
+		if info, err := os.Stat(other); err != nil {
+			return nil, err
+		} else if !info.IsDir() {
+			return nil, cmdutil.UsageError(fmt.Errorf("--clients %s: expected a directory with %s and %s", other, certagent.CAFile, certagent.OriginFile))
+		}
+		more = append(more, filepath.Join(other, certagent.CAFile))
+	}
+	env := cmdutil.HostEnv()
+	env.Log, env.Registry = o.Log, o.Registry
+	env.Revoked = func(c policy.Certificate) (bool, error) {
+		switch err := follower.Check(c); {
+		case errors.Is(err, crlwatch.ErrRevoked):
+			return true, nil
+		case errors.Is(err, crlwatch.ErrSilent): // let in for as long as it takes to say why not
+			return false, nil
+		default:
+			return false, err
+		}
+	}
+	return authn.New(authn.Config{
+		Side: authn.ClientSide, CertFile: files.Cert, KeyFile: files.Key, TrustedCAFile: files.CA, MoreCAFiles: more, ClientCertAuth: true, AllowedCNs: f.names,
+		Flag: func(name string) string {
+			switch name {
+			case "client-cert-allowed-cn":
+				return "--name"
+			case "trusted-ca-file":
+				return certagent.CAFile
+			case "cert-file":
+				return certagent.CertFile
+			}
+			return name
+		},
+	}, env)
+}

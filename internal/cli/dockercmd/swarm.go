@@ -1,0 +1,129 @@
+package dockercmd
+
+import (
+	"crypto/rand"
+	"encoding/pem"
+	"errors"
+	"fmt"
+	"io"
+	"math/big"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+)
+
+// NewSwarm returns the command `holdfast swarm`.
+func NewSwarm() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "swarm", Short: "Docker swarms whose CA is an authority of this cluster",
+		Long: `Docker swarms whose CA is an authority of this cluster. The server serves it with
+
+  holdfast server --listen-cfssl swarm=https://ca.example.com:8888`,
+	}
+	cmd.AddCommand(newSwarmBootstrap(), newSwarmMove(), newSwarmLeave())
+	return cmd
+}
+
+func newSwarmBootstrap() *cobra.Command {
+	var t cmdutil.Target
+	var dir, cluster, endpoint, output string
+	cmd := &cobra.Command{
+		Use: "bootstrap NAME --url URL", Short: "Prepare an engine so that its new swarm has the authority NAME as its CA from the start", Args: cobra.ExactArgs(1),
+		Long: `Prepare a Docker engine so that its new swarm has the authority NAME as its CA from the start. "docker swarm init" alone ignores
+--external-ca and creates its own CA. It accepts an external CA only if the engine's directory contains the certificates of the CA
+and of the first manager. This command writes them: swarm-root-ca.crt, swarm-node.crt and swarm-node.key (0600). Run it as root on
+the engine's host, while the engine is not in a swarm, then run the docker command that it prints.`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if endpoint == "" {
+				return cmdutil.UsageError(errors.New("--url is missing: the URL of the authority on the server, as in --listen-cfssl"))
+			}
+			if !strings.HasPrefix(endpoint, "https://") {
+				return cmdutil.UsageError(fmt.Errorf("--url %q: a swarm uses only https", endpoint))
+			}
+			if cluster == "" {
+				var err error
+				if cluster, err = swarmID(rand.Reader); err != nil {
+					return err
+				}
+			}
+			return bootstrapSwarm(cmd, &t, output, args[0], dir, cluster, strings.TrimSuffix(endpoint, "/"))
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&dir, "dir", "/var/lib/docker/swarm/certificates", "the engine's directory of swarm certificates")
+	f.StringVar(&cluster, "cluster", "", "id of the swarm, 25 letters and digits (default: a new one)")
+	f.StringVar(&endpoint, "url", "", "URL of the authority, such as https://ca.example.com:8888")
+	t.AddFlags(cmd)
+	cmdutil.AddOutputFlag(cmd, &output, "text", "json")
+	return cmd
+}
+
+// swarmID returns a random id in the format of swarms: 25 digits of base 36.
+func swarmID(r io.Reader) (string, error) {
+	limit := new(big.Int).Exp(big.NewInt(36), big.NewInt(25), nil)
+	n, err := rand.Int(r, limit)
+	if err != nil {
+		return "", err
+	}
+	return fmt.Sprintf("%025s", n.Text(36)), nil
+}
+
+// swarmFiles are the names that an engine looks for.
+var swarmFiles = [...]string{"swarm-root-ca.crt", "swarm-node.crt", "swarm-node.key"}
+
+func bootstrapSwarm(cmd *cobra.Command, t *cmdutil.Target, output, authority, dir, cluster, endpoint string) error {
+	files, err := cmdutil.CreateFiles(dir, true, 0o600, swarmFiles[:]...)
+	if errors.Is(err, cmdutil.ErrFileExists) {
+		return fmt.Errorf("%w: this engine is or was in a swarm (docker swarm leave)", err)
+	}
+	if err != nil {
+		return err
+	}
+	defer files.Discard()
+	node, err := swarmID(rand.Reader)
+	if err != nil {
+		return err
+	}
+	src := certs.Source{Now: time.Now(), Rand: rand.Reader}
+	key, err := certs.GenerateKey(src.Rand)
+	if err != nil {
+		return err
+	}
+	subject := certs.DN{{Name: "organizationName", Value: cluster}, {Name: "organizationalUnitName", Value: "swarm-manager"}, {Name: "commonName", Value: node}}
+	csr, err := certs.NewLeafRequest(src, key, subject, []string{"swarm-manager", node, "swarm-ca"})
+	if err != nil {
+		return err
+	}
+	encoded, err := certs.EncodeKey(key)
+	if err != nil {
+		return err
+	}
+	var root adminapi.SwarmRoot
+	if err := cmdutil.Call(cmd.Context(), t, cmdutil.AuthorityPath(authority, "/swarm-root"), nil, &root); err != nil {
+		return err
+	}
+	request := pem.EncodeToMemory(&pem.Block{Type: "CERTIFICATE REQUEST", Bytes: csr})
+	var answer adminapi.SignAnswer
+	if err := cmdutil.Call(cmd.Context(), t, cmdutil.AuthorityPath(authority, "/sign"), adminapi.SignBody{Profile: "swarm-node", CSR: string(request)}, &answer); err != nil {
+		return err
+	}
+	chain, err := certs.ParseCertificates([]byte(answer.Certificate))
+	if err != nil {
+		return fmt.Errorf("the server's answer: %w", err)
+	}
+	if err := files.Write([]byte(root.Root), certs.EncodeCertificates(chain[0]), encoded); err != nil {
+		return cmdutil.UnwrittenCertificate(err, authority, answer.Serial)
+	}
+	if output == "json" {
+		return cmdutil.PrintJSON(cmd.OutOrStdout(), map[string]string{"cluster": cluster, "node": node, "directory": dir, "serial": answer.Serial})
+	}
+	fmt.Fprintf(cmd.OutOrStdout(), `wrote %s into %s: swarm %s, first manager %s
+next: docker swarm init --external-ca protocol=cfssl,url=%s/api/v1/cfssl/sign
+`, strings.Join(swarmFiles[:], ", "), dir, cluster, node, endpoint)
+	return nil
+}

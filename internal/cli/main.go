@@ -1,0 +1,45 @@
+package cli
+
+import (
+	"context"
+	"os"
+	"os/signal"
+	"path/filepath"
+	"slices"
+	"strings"
+	"syscall"
+
+	"go.etcd.io/etcd/etcdctl/v3/ctlv3"
+
+	"holdfast.dev/holdfast/internal/cli/clustercmd"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/cli/consulcmd"
+)
+
+// Main runs the command line of this process and returns its exit code. builtFrom is the source
+// revision that the linker has recorded, or empty.
+func Main(builtFrom string) int {
+	revision := sourceRevision(builtFrom)
+	if args, ok := consulcmd.WrapperArgs(os.Args); ok {
+		return consulcmd.Run(args, revision)
+	}
+	keepOutOfDumps()
+	if len(os.Args) > 1 && slices.Contains([]string{"/usr/local/bin/etcd", "/usr/local/bin/etcdctl"}, os.Args[1]) {
+		os.Args = os.Args[1:] // what people give etcd's image to run comes after the program of ours
+	}
+	switch strings.TrimSuffix(filepath.Base(os.Args[0]), ".exe") {
+	case "etcdctl":
+		ctlv3.MustStart() // exits the process if it fails
+		return 0
+	case "etcd":
+		keepPrivate()
+		return clustercmd.RunEtcd(os.Args[1:], revision)
+	case "consul":
+		keepPrivate()
+		return consulcmd.Run(os.Args[1:], revision)
+	}
+	keepPrivate()
+	ctx, stop := signal.NotifyContext(context.Background(), os.Interrupt, syscall.SIGTERM)
+	defer stop()
+	return cmdutil.Execute(ctx, newRoot(revision), os.Stderr)
+}

@@ -1,0 +1,190 @@
+package pkicmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"net/netip"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/pki/acme"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+)
+
+func newCAACME() *cobra.Command {
+	var t authorityTarget
+	var f acmeFlags
+	var key bool
+	var rootOut string
+	cmd := &cobra.Command{
+		Use: "acme NAME", Short: "Let programs prove host names to an authority and get certificates (ACME)", Args: cobra.ExactArgs(1),
+		Long: `Show or change how an authority serves ACME, the protocol of certbot, lego, Caddy and others. It is off until --on. Without flags the
+command shows the settings and the addresses for clients.
+
+  holdfast ca acme web --on                              whoever proves a name that the policy allows gets a certificate for it
+  holdfast ca acme web --on --external                   only accounts with a key from --new-key; those that exist keep working
+  holdfast ca acme web --new-key                         a key for one account, shown once
+  holdfast ca acme web --on --network 10.0.0.0/8         names have to lead into this network
+  holdfast ca acme web --on --profile server,client      clients may also order client certificates; the first is the default
+  holdfast credential list --kind acme-account           list the accounts; "holdfast credential revoke" revokes one
+
+Only the settings that are given change, and --off keeps the others for the next
+--on. --network and --profile replace the stored list. To remove a setting, give
+--external=false, --network none, --profile none or --resolver none.`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			path, given := cmdutil.AuthorityPath(args[0], "/acme"), cmd.Flags().Changed
+			changes := f.on || f.off || given("external") || given("network") || given("resolver") || given("profile")
+			if f.on && f.off || key && (changes || rootOut != "") {
+				return cmdutil.UsageError(errors.New("give one of --on, --off and --new-key; --new-key changes no setting"))
+			}
+			if key {
+				return newACMEKey(cmd, &t, path)
+			}
+			if _, err := f.apply(cmd, acme.Settings{}); err != nil {
+				return err
+			}
+			roots, err := cmdutil.CreateFile(rootOut, 0o644)
+			if err != nil {
+				return err
+			}
+			defer roots.Discard()
+			var now adminapi.ACMEAnswer
+			if err := cmdutil.Call(cmd.Context(), &t.Target, path, nil, &now); err != nil {
+				return err
+			}
+			if changes {
+				before := acmeSettings(now.Settings)
+				to, err := f.apply(cmd, now.Settings)
+				if err != nil {
+					return err
+				}
+				now = adminapi.ACMEAnswer{}
+				if err := cmdutil.Call(cmd.Context(), &t.Target, path, to, &now); err != nil {
+					return err
+				}
+				cmdutil.PrintChanges(t.notes(cmd), "the ACME settings of "+args[0], cmdutil.SettingChanges(before, acmeSettings(now.Settings)))
+			}
+			if err := writeRoots(roots, &now); err != nil {
+				return err
+			}
+			if t.output == "json" {
+				return cmdutil.PrintJSON(cmd.OutOrStdout(), now)
+			}
+			return printACME(cmd, args[0], &now, rootOut)
+		},
+	}
+	fl := cmd.Flags()
+	fl.BoolVar(&f.on, "on", false, "serve ACME")
+	fl.BoolVar(&f.off, "off", false, "stop serving ACME; accounts and settings stay")
+	fl.BoolVar(&f.external, "external", false, "new accounts need a key that an admin has made (external account binding)")
+	fl.StringArrayVar(&f.networks, "network", nil, "the network in which names have to be (repeatable; none: all but loopback, link-local and metadata addresses)")
+	fl.StringVar(&f.resolver, "resolver", "", "IP:PORT of the DNS server that members ask about names (none: their own)")
+	fl.StringSliceVar(&f.profiles, "profile", nil, "profiles that clients can order, the default first (none: only server)")
+	fl.StringVar(&rootOut, "root-out", "", rootOutHelp)
+	fl.BoolVar(&key, "new-key", false, "make a key that admits one account")
+	t.flags(cmd, "text", "json")
+	return cmd
+}
+
+// acmeFlags are the flags that change the ACME settings.
+type acmeFlags struct {
+	on, off, external  bool
+	networks, profiles []string
+	resolver           string
+}
+
+// apply returns s with the values of the flags that were given.
+func (f *acmeFlags) apply(cmd *cobra.Command, s acme.Settings) (acme.Settings, error) {
+	given := cmd.Flags().Changed
+	s.On = f.on || s.On && !f.off
+	if given("external") {
+		s.External = f.external
+	}
+	if given("resolver") {
+		if s.Resolver = f.resolver; s.Resolver == "none" {
+			s.Resolver = ""
+		}
+	}
+	if given("profile") {
+		var err error
+		if s.Profiles, err = cmdutil.ListFromFlag("profile", f.profiles); err != nil {
+			return s, err
+		}
+	}
+	if !given("network") {
+		return s, nil
+	}
+	networks, err := cmdutil.ListFromFlag("network", f.networks)
+	s.Networks = nil
+	for _, text := range networks {
+		p, err := netip.ParsePrefix(text)
+		if err != nil {
+			return s, cmdutil.UsageError(fmt.Errorf("--network %q: such as 10.0.0.0/8", text))
+		}
+		s.Networks = append(s.Networks, p.Masked())
+	}
+	return s, err
+}
+
+func acmeSettings(s acme.Settings) []cmdutil.Setting {
+	return []cmdutil.Setting{
+		{Name: "ACME", Value: cmdutil.OnOff(s.On)}, {Name: "external", Value: cmdutil.OnOff(s.External)},
+		{Name: "networks", Value: strings.Trim(fmt.Sprint(s.Networks), "[]")}, {Name: "resolver", Value: s.Resolver}, {Name: "profiles", Value: strings.Join(s.Profiles, ", ")},
+	}
+}
+
+// newACMEKey creates and prints a key for external account binding.
+func newACMEKey(cmd *cobra.Command, t *authorityTarget, path string) (err error) {
+	var made acme.ExternalKey
+	if err := cmdutil.Call(cmd.Context(), &t.Target, path+"/keys", struct{}{}, &made); err != nil {
+		return err
+	}
+	text := fmt.Sprintf("key id   %s\nHMAC key %s\n", made.ID, made.Key)
+	if t.output == "json" {
+		if text, err = cmdutil.JSONText(made); err != nil {
+			return err
+		}
+	}
+	return cmdutil.PrintCredential(cmd.Context(), cmd.OutOrStdout(), "account key", text)
+}
+
+const rootOutHelp = "write the roots that ACME clients need for the public port to this new `file`"
+
+// writeRoots writes what ACME clients must trust, if a file was named.
+func writeRoots(file *cmdutil.PendingFiles, served *adminapi.ACMEAnswer) error {
+	if len(file.Files) > 0 && served.Roots == "" {
+		return cmdutil.WithHint(errors.New("the member runs an earlier release, which does not send its roots"), "run `holdfast ca show root --output ca`")
+	}
+	return file.Write([]byte(served.Roots))
+}
+
+// printACME prints the settings. rootFile has the roots for clients, unless it is empty.
+func printACME(cmd *cobra.Command, name string, now *adminapi.ACMEAnswer, rootFile string) error {
+	w := cmd.OutOrStdout()
+	if !now.On {
+		fmt.Fprintf(w, "ACME is off for %s; turn it on: holdfast ca acme %s --on\n", name, name)
+		return nil
+	}
+	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
+	for _, d := range now.Directories {
+		fmt.Fprintf(tw, "directory\t%s\n", d)
+	}
+	accounts, to, resolver := "everybody", "all but loopback, link-local and metadata addresses", "the members' own"
+	if now.External {
+		accounts = "with a key from --new-key"
+	}
+	if len(now.Networks) > 0 {
+		to = strings.Trim(fmt.Sprint(now.Networks), "[]")
+	}
+	if now.Resolver != "" {
+		resolver = now.Resolver
+	}
+	fmt.Fprintf(tw, "accounts\t%s\nnetworks\t%s\nDNS server\t%s\n", accounts, to, resolver)
+	fmt.Fprintf(tw, "profiles\t%s\n", cmp.Or(strings.Join(now.Profiles, ", "), "server"))
+	fmt.Fprintf(tw, "clients trust\t%s\n", cmp.Or(rootFile, "the output of `holdfast ca show root --output public`"))
+	return tw.Flush()
+}

@@ -1,0 +1,308 @@
+package pkicmd
+
+import (
+	"bytes"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"maps"
+	"net/url"
+	"slices"
+	"strings"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+)
+
+// certSearch are the flags that select certificates.
+type certSearch struct{ within, name, by string }
+
+func (s *certSearch) values() (url.Values, error) {
+	query := url.Values{}
+	within, err := parseLife("--expiring", s.within)
+	if err != nil {
+		return nil, err
+	}
+	if within > 0 {
+		query.Set("within", within.String())
+	}
+	for key, value := range map[string]string{"name": s.name, "by": s.by} {
+		if value != "" {
+			query.Set(key, value)
+		}
+	}
+	return query, nil
+}
+
+func newCACerts() *cobra.Command {
+	var t authorityTarget
+	var s certSearch
+	var connected bool
+	cmd := &cobra.Command{
+		Use: "certs [NAME]", Short: "List issued certificates, of one authority or of all", Args: cobra.MaximumNArgs(1),
+		Long: `List the certificates that an authority has issued, by serial number, or those of all authorities:
+
+  holdfast ca certs web                          all of web
+  holdfast ca certs --expiring 30d               valid ones that end within 30 days, also those that were renewed since
+  holdfast ca certs --name db.example.com        for a common name, host, address, mail address or URI
+  holdfast ca certs web --by ci                  those that somebody has asked for; the id of a grant works too
+  holdfast ca certs --connected                  those that are in use at a port of a member now, and from where
+
+--output openssl-index prints the database of "openssl ca" (index.txt), for "openssl ca -status" and "openssl ocsp -index". If a subject has
+more than one certificate, as after a renewal, they also need a file index.txt.attr with the line: unique_subject = no. json includes the
+certificates themselves.`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			query, err := s.values()
+			if err != nil {
+				return err
+			}
+			if len(args) == 0 && t.output == "openssl-index" {
+				return cmdutil.UsageError(errors.New("--output openssl-index is for one authority: name it"))
+			}
+			names, path := args, "/certs"
+			if len(query) > 0 {
+				path = "/certs/search"
+			}
+			if t.output != "openssl-index" { // that is of one key
+				if names, err = searched(cmd, &t.Target, args); err != nil {
+					return err
+				}
+			}
+			if t.output == "json" {
+				query.Set("pem", "1")
+			}
+			var live *adminapi.Connected
+			if connected {
+				if live, err = askConnected(cmd, &t.Target); err != nil {
+					return err
+				}
+				if len(args) == 0 {
+					names = slices.Sorted(maps.Keys(live.Certificates))
+				}
+			}
+			out := newCertPrinter(cmd.OutOrStdout(), t.output, len(args) == 0, connected)
+			for _, name := range names {
+				each := func(page []authority.IssuedInfo) error {
+					if connected {
+						page = inUse(page, live.Certificates[name])
+					}
+					return out.print(name, page)
+				}
+				if err := eachIssued(cmd, &t.Target, cmdutil.AuthorityPath(name, path), query, each); err != nil {
+					return err
+				}
+			}
+			return out.end()
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&s.within, "expiring", "", "only valid ones that end within this time, such as 30d")
+	f.StringVar(&s.name, "name", "", "only those with this common name, host name, address, mail address or URI")
+	f.StringVar(&s.by, "by", "", "only those that this admin, client or holder of a grant has asked for")
+	f.BoolVar(&connected, "connected", false, "only those with live connections to members, and these")
+	t.flags(cmd, "text", "json", "openssl-index")
+	return cmd
+}
+
+// askConnected returns the live connections of all members, and warns of those that have not told theirs.
+func askConnected(cmd *cobra.Command, t *cmdutil.Target) (*adminapi.Connected, error) {
+	var live adminapi.Connected
+	if err := cmdutil.Call(cmd.Context(), t, "connections", nil, &live); err != nil {
+		return nil, err
+	}
+	for _, name := range slices.Sorted(maps.Keys(live.Missing)) {
+		fmt.Fprintf(cmd.ErrOrStderr(), "warning: the connections of member %q are missing: %s\n", name, live.Missing[name])
+	}
+	return &live, nil
+}
+
+// inUse returns the certificates of page that have connections, with these.
+func inUse(page []authority.IssuedInfo, bySerial map[string][]authority.Connections) (used []authority.IssuedInfo) {
+	for _, c := range page {
+		if c.Connections = bySerial[c.Serial]; c.Connections != nil {
+			used = append(used, c)
+		}
+	}
+	return used
+}
+
+// searched returns the authorities to search: that of args with those that it has replaced, or all.
+func searched(cmd *cobra.Command, t *cmdutil.Target, args []string) (names []string, err error) {
+	var all struct {
+		Authorities []authority.Info `json:"authorities"`
+	}
+	if err := cmdutil.Call(cmd.Context(), t, "ca/authorities", nil, &all); err != nil {
+		return nil, err
+	}
+	add := func(name string) {
+		if !slices.Contains(names, name) {
+			names = append(names, name)
+		}
+	}
+	for _, i := range all.Authorities {
+		if len(args) == 0 || i.Name == args[0] || strings.HasPrefix(i.Name, args[0]+".") {
+			add(i.Name)
+			for former := range i.Generation {
+				add(fmt.Sprint(i.Name, ".", former))
+			}
+		}
+	}
+	if len(names) == 0 && len(args) > 0 {
+		return args, nil // the cluster says what is wrong with it
+	}
+	return names, nil
+}
+
+// eachIssued calls do with one page of an index after the other.
+func eachIssued(cmd *cobra.Command, t *cmdutil.Target, path string, query url.Values, do func([]authority.IssuedInfo) error) error {
+	query = maps.Clone(query)
+	for {
+		var page authority.IssuedPage
+		if err := cmdutil.Call(cmd.Context(), t, path+"?"+query.Encode(), nil, &page); err != nil {
+			return err
+		}
+		if err := do(page.Certificates); err != nil || page.Next == "" {
+			return err
+		}
+		query.Set("from", page.Next)
+	}
+}
+
+// certPrinter prints certificates as they come, so that memory does not grow with their number.
+type certPrinter struct {
+	w      io.Writer
+	table  *tabwriter.Writer
+	output string
+	names  bool // of authorities
+	count  int  // printed elements of an array, or waiting lines of a table
+}
+
+// tableLines is how many lines of a table are aligned with each other at least, if there are so many.
+const tableLines = 500
+
+func newCertPrinter(w io.Writer, output string, names, connections bool) *certPrinter {
+	p := &certPrinter{w: w, table: tabwriter.NewWriter(w, 0, 4, 2, ' ', 0), output: output, names: names}
+	if output == "text" {
+		if names {
+			fmt.Fprint(p.table, "AUTHORITY\t")
+		}
+		fmt.Fprint(p.table, "SERIAL\tSTATUS\tPROFILE\tSUBJECT\tNAMES\tUNTIL")
+		if connections {
+			fmt.Fprint(p.table, "\tCONNECTIONS")
+		}
+		fmt.Fprintln(p.table)
+	}
+	return p
+}
+
+func (p *certPrinter) print(name string, page []authority.IssuedInfo) error {
+	switch p.output {
+	case "openssl-index":
+		return printIndex(p.w, page)
+	case "json":
+		for _, c := range page {
+			if p.names {
+				c.Authority = name
+			}
+			if err := p.element(c); err != nil {
+				return err
+			}
+		}
+		return nil
+	}
+	if p.names {
+		name += "\t"
+	} else {
+		name = ""
+	}
+	printIssued(p.table, name, page)
+	if p.count += len(page); p.count < tableLines {
+		return nil
+	}
+	p.count = 0
+	return p.table.Flush()
+}
+
+// element prints one element of the array that printJSON would print.
+func (p *certPrinter) element(c authority.IssuedInfo) error {
+	var b bytes.Buffer
+	enc := json.NewEncoder(&b)
+	enc.SetIndent("  ", "  ")
+	enc.SetEscapeHTML(false)
+	if err := enc.Encode(c); err != nil {
+		return err
+	}
+	before := ",\n  "
+	if p.count++; p.count == 1 {
+		before = "[\n  "
+	}
+	_, err := fmt.Fprintf(p.w, "%s%s", before, bytes.TrimSpace(b.Bytes()))
+	return err
+}
+
+func (p *certPrinter) end() error {
+	if p.output != "json" {
+		return p.table.Flush()
+	}
+	if p.count == 0 {
+		return cmdutil.PrintJSON(p.w, []authority.IssuedInfo{})
+	}
+	_, err := io.WriteString(p.w, "\n]\n")
+	return err
+}
+
+// printIssued prints lines of a table; first is the beginning of each.
+func printIssued(w io.Writer, first string, list []authority.IssuedInfo) {
+	for _, c := range list {
+		status := c.Status
+		if c.RevokedAt != nil {
+			status += " " + c.RevokedAt.UTC().Format("2006-01-02") + " " + c.Reason
+		}
+		fmt.Fprintf(w, "%s%s\t%s\t%s\t%s\t%s\t%s", first, c.Serial, status, c.Profile, c.Subject, strings.Join(c.Names, ","), c.NotAfter.UTC().Format("2006-01-02"))
+		before := "\t"
+		for _, l := range c.Connections {
+			fmt.Fprintf(w, "%s%d from %s to %s (%s)", before, l.Count, l.From, l.Member, l.Port)
+			before = ", "
+		}
+		fmt.Fprintln(w)
+	}
+}
+
+// printIndex prints certificates as `openssl ca` keeps them: status, end, revocation, serial number, file, subject.
+func printIndex(w io.Writer, list []authority.IssuedInfo) error {
+	for _, c := range list {
+		flag, revoked := "V", ""
+		switch {
+		case c.RevokedAt != nil:
+			flag, revoked = "R", opensslTime(*c.RevokedAt)
+			if c.Reason != "unspecified" {
+				revoked += "," + c.Reason
+			}
+		case c.Status == "expired":
+			flag = "E"
+		}
+		serial := strings.ToUpper(c.Serial)
+		if len(serial)%2 == 1 {
+			serial = "0" + serial
+		}
+		line := strings.NewReplacer(`\/`, "/", `\+`, "+", `\\`, `\`).Replace(c.Subject)
+		if _, err := fmt.Fprintf(w, "%s\t%s\t%s\t%s\tunknown\t%s\n", flag, opensslTime(c.NotAfter), revoked, serial, line); err != nil {
+			return err
+		}
+	}
+	return nil
+}
+
+// opensslTime is ASN.1's UTCTime, or GeneralizedTime from 2050 on.
+func opensslTime(t time.Time) string {
+	if t = t.UTC(); t.Year() < 2050 {
+		return t.Format("060102150405Z")
+	}
+	return t.Format("20060102150405Z")
+}

@@ -1,0 +1,30 @@
+package pkicmd
+
+import (
+	"bytes"
+	"testing"
+
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/pki/authority"
+)
+
+// TestCertsJSON: certificates that are printed one by one are the same text as a whole array.
+func TestCertsJSON(t *testing.T) {
+	t.Parallel()
+	all := []authority.IssuedInfo{{Serial: "1a", Names: []string{"a", "<b>"}, Subject: "/CN=x\ny"}, {Serial: "2b"}, {Serial: "3c", PEM: "-----\n"}}
+	for n := range len(all) + 1 {
+		var whole, single bytes.Buffer
+		if err := cmdutil.PrintJSON(&whole, all[:n]); err != nil {
+			t.Fatal(err)
+		}
+		p := newCertPrinter(&single, "json", false, false)
+		for _, c := range all[:n] {
+			if err := p.print("web", []authority.IssuedInfo{c}); err != nil {
+				t.Fatal(err)
+			}
+		}
+		if err := p.end(); err != nil || single.String() != whole.String() {
+			t.Errorf("%d certificates: %v\n%s\nwant\n%s", n, err, &single, &whole)
+		}
+	}
+}

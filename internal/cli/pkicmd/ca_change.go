@@ -1,0 +1,181 @@
+package pkicmd
+
+import (
+	"bytes"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+	"go.yaml.in/yaml/v3"
+
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+)
+
+func newCAPolicy() *cobra.Command {
+	var t authorityTarget
+	var p policyFlags
+	var set string
+	var dry bool
+	cmd := &cobra.Command{
+		Use: "policy NAME", Short: "Show or change the policy of an authority", Args: cobra.ExactArgs(1),
+		Long: `Print the policy of an authority as the file that --set takes (and "holdfast ca init --policy"), or change it:
+
+  holdfast ca policy web > web.yaml                    edit it, then:
+  holdfast ca policy web --set web.yaml --dry-run      which certificates would not be issued any more as they are
+  holdfast ca policy web --set web.yaml                put it in force
+  holdfast ca policy web --max-life 90d                change single values
+
+What was issued stays valid. Renewals follow the policy that is in force then, so a name that it does not allow any more is not renewed.
+A file replaces the whole policy; values that it does not name are those of a new authority. The audit record has each change.`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			var i authority.Info
+			if err := cmdutil.Call(cmd.Context(), &t.Target, cmdutil.AuthorityPath(args[0], ""), nil, &i); err != nil {
+				return err
+			}
+			next, err := p.next(cmd, set, i.Policy)
+			if err != nil {
+				return err
+			}
+			switch {
+			case next == nil && dry:
+				return cmdutil.UsageError(errors.New("--dry-run: say what to change, with --set FILE or single values"))
+			case next == nil:
+				return printPolicy(cmd.OutOrStdout(), t.output, &i)
+			case dry:
+				return tryPolicy(cmd, &t, args[0], next)
+			}
+			changes, err := i.Policy.Changes(next)
+			if err != nil {
+				return err
+			}
+			var now authority.Info
+			if err := cmdutil.Call(cmd.Context(), &t.Target, cmdutil.AuthorityPath(args[0], "/policy"), adminapi.PolicyBody{Policy: *next, Revision: i.Revision}, &now); err != nil {
+				return err
+			}
+			cmdutil.PrintChanges(t.notes(cmd), "the policy of "+now.Name, changes)
+			if t.output == "json" {
+				return cmdutil.PrintJSON(cmd.OutOrStdout(), now.Policy)
+			}
+			return nil
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&set, "set", "", "file with the new policy, YAML or JSON; - is standard input")
+	f.BoolVar(&dry, "dry-run", false, "change nothing; list the valid certificates that the policy would refuse")
+	p.values(cmd)
+	t.flags(cmd, "text", "json")
+	return cmd
+}
+
+// next returns the policy that the command line asks for; nil if it asks for none.
+func (p *policyFlags) next(cmd *cobra.Command, file string, present certs.Policy) (*certs.Policy, error) {
+	var own policyFlags
+	single := &cobra.Command{}
+	own.values(single)
+	asked := file != ""
+	single.Flags().VisitAll(func(f *pflag.Flag) { asked = asked || cmd.Flags().Changed(f.Name) })
+	if !asked {
+		return nil, nil
+	}
+	if file != "" {
+		data, err := cmdutil.ReadText(cmd.InOrStdin(), file, userfile.MaxConfig)
+		if err != nil {
+			return nil, err
+		}
+		if strings.TrimSpace(string(data)) == "" { // what a command that failed leaves behind its > or |
+			return nil, cmdutil.UsageError(fmt.Errorf("--set %s is empty, and nothing was changed. For the policy of a new authority, write {} into it", file))
+		}
+		if present, err = readPolicy(data); err != nil {
+			return nil, fmt.Errorf("--set %s: %w", file, err)
+		}
+	}
+	return p.apply(cmd, present)
+}
+
+func printPolicy(w io.Writer, output string, i *authority.Info) error {
+	if output == "json" {
+		return cmdutil.PrintJSON(w, i.Policy)
+	}
+	var b bytes.Buffer
+	enc := yaml.NewEncoder(&b)
+	enc.SetIndent(2)
+	if err := enc.Encode(i.Policy); err != nil {
+		return err
+	}
+	_, err := b.WriteTo(w)
+	return err
+}
+
+// tryPolicy prints what a policy would refuse, a page at a time.
+func tryPolicy(cmd *cobra.Command, t *authorityTarget, name string, next *certs.Policy) error {
+	w := cmd.OutOrStdout()
+	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
+	all := authority.Trial{Refused: []authority.Refusal{}}
+	refused := 0
+	for from := ""; ; {
+		var page authority.Trial
+		if err := cmdutil.Call(cmd.Context(), &t.Target, cmdutil.AuthorityPath(name, "/policy/try"), adminapi.PolicyBody{Policy: *next, From: from}, &page); err != nil {
+			return err
+		}
+		all.Checked += page.Checked
+		if t.output == "json" {
+			all.Refused = slices.Concat(all.Refused, page.Refused)
+		}
+		for _, r := range page.Refused {
+			if refused++; refused == 1 && t.output == "text" {
+				fmt.Fprintln(tw, "SERIAL\tPROFILE\tSUBJECT\tNAMES\tUNTIL\tWHY")
+			}
+			if t.output == "text" {
+				fmt.Fprintf(tw, "%s\t%s\t%s\t%s\t%s\t%s\n", r.Serial, r.Profile, r.Subject, strings.Join(r.Names, ","), r.NotAfter.UTC().Format("2006-01-02"), r.Why)
+			}
+		}
+		if err := tw.Flush(); err != nil {
+			return err
+		}
+		if from = page.Next; from == "" {
+			break
+		}
+	}
+	if t.output == "json" {
+		return cmdutil.PrintJSON(w, all)
+	}
+	_, err := fmt.Fprintf(w, "%d of %d valid certificates would not be issued any more as they are; nothing was changed\n", refused, all.Checked)
+	return err
+}
+
+func newCAEnd() *cobra.Command {
+	var t authorityTarget
+	var undo bool
+	cmd := &cobra.Command{
+		Use: "end NAME", Short: "Have an authority issue nothing any more", Args: cobra.ExactArgs(1),
+		Long: `Have an authority issue and renew nothing any more. What it has issued stays valid until its end and can be revoked, and the
+revocation list is renewed until the authority's own certificate ends. Nothing is deleted: --undo has it issue again.`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			var i authority.Info
+			if err := cmdutil.Call(cmd.Context(), &t.Target, cmdutil.AuthorityPath(args[0], "/end"), adminapi.EndBody{Undo: undo}, &i); err != nil {
+				return err
+			}
+			if t.output == "json" {
+				return cmdutil.PrintJSON(cmd.OutOrStdout(), i)
+			}
+			text := "issues nothing any more; what it has issued stays valid and can be revoked"
+			if undo {
+				text = "issues certificates"
+			}
+			_, err := fmt.Fprintf(cmd.OutOrStdout(), "the authority %s %s\n", i.Name, text)
+			return err
+		},
+	}
+	cmd.Flags().BoolVar(&undo, "undo", false, "have an authority that has ended issue certificates again")
+	t.flags(cmd, "text", "json")
+	return cmd
+}

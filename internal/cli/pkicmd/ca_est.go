@@ -1,0 +1,74 @@
+package pkicmd
+
+import (
+	"cmp"
+	"errors"
+	"fmt"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+)
+
+func newCAEST() *cobra.Command {
+	var t authorityTarget
+	var on, off bool
+	var profile string
+	cmd := &cobra.Command{
+		Use: "est NAME", Short: "Let devices and programs get and renew certificates over EST", Args: cobra.ExactArgs(1),
+		Long: `Show or change how an authority serves EST (RFC 7030), the protocol of network devices, strongSwan and others. It is off until --on. Without
+flags the command shows the settings and the addresses for clients.
+
+  holdfast ca est web --on                               first certificates are for servers
+  holdfast ca grant web --to router-7 --uses 1 > token   who may have one: the token is the password of the client
+
+Holders of a certificate of the authority renew it with that certificate, and need no token.
+
+Only the settings that are given change, and --off keeps the profile.`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if on && off {
+				return cmdutil.UsageError(errors.New("give one of --on and --off"))
+			}
+			path := cmdutil.AuthorityPath(args[0], "/est")
+			var now adminapi.ESTAnswer
+			if err := cmdutil.Call(cmd.Context(), &t.Target, path, nil, &now); err != nil {
+				return err
+			}
+			if before := now.ESTSettings; on || off || profile != "" {
+				to := authority.ESTSettings{On: on || before.On && !off, Profile: cmp.Or(profile, before.Profile)}
+				now = adminapi.ESTAnswer{}
+				if err := cmdutil.Call(cmd.Context(), &t.Target, path, to, &now); err != nil {
+					return err
+				}
+				cmdutil.PrintChanges(t.notes(cmd), "the EST settings of "+args[0], cmdutil.SettingChanges(estSettings(before), estSettings(now.ESTSettings)))
+			}
+			w := cmd.OutOrStdout()
+			if t.output == "json" {
+				return cmdutil.PrintJSON(w, now)
+			}
+			if !now.On {
+				_, err := fmt.Fprintf(w, "EST is off for %s; turn it on: holdfast ca est %s --on\n", args[0], args[0])
+				return err
+			}
+			tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
+			for _, address := range now.Addresses {
+				fmt.Fprintf(tw, "address\t%s\n", address)
+			}
+			fmt.Fprintf(tw, "profile\t%s\n", now.Profile)
+			return tw.Flush()
+		},
+	}
+	f := cmd.Flags()
+	f.BoolVar(&on, "on", false, "serve EST")
+	f.BoolVar(&off, "off", false, "stop that; certificates stay valid")
+	f.StringVar(&profile, "profile", "", "what first certificates are for, where the grant allows it; otherwise they get the grant's first profile (at first: server)")
+	t.flags(cmd, "text", "json")
+	return cmd
+}
+
+func estSettings(s authority.ESTSettings) []cmdutil.Setting {
+	return []cmdutil.Setting{{Name: "EST", Value: cmdutil.OnOff(s.On)}, {Name: "profile", Value: s.Profile}}
+}

@@ -1,0 +1,97 @@
+package pkicmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"os"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/backup/backupfile"
+	"holdfast.dev/holdfast/internal/backup/blobstore"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/cli/backupcmd"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/certs"
+)
+
+func newCAExport() *cobra.Command {
+	var t authorityTarget
+	var recipients []string
+	var out string
+	cmd := &cobra.Command{
+		Use: "export NAME --out FILE", Short: "Write an encrypted copy of an authority, for the safe", Args: cobra.ExactArgs(1),
+		Long: `Write an encrypted copy of an authority of yours: its key, certificates, policy, what it has issued and what it has revoked.
+"holdfast ca import" brings it into any cluster.
+
+The member encrypts it, in the format of age, as it does a backup: for the recovery code of the cluster's backups ("holdfast backup
+recovery create"), and for every --recipient. Whoever opens it can sign as the authority. The audit record says who has asked, and for
+which recipients.`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if out == "" || out == "-" || blobstore.IsURL(out) {
+				return cmdutil.UsageError(errors.New("--out FILE names a new file on this host"))
+			}
+			if _, err := os.Lstat(out); err == nil {
+				return fmt.Errorf("%s exists, and %w", out, cmdutil.ErrFileExists)
+			}
+			members, err := t.Client()
+			if err != nil {
+				return err
+			}
+			var i authority.Info
+			if err := members.Call(cmd.Context(), cmdutil.AuthorityPath(args[0], ""), nil, &i); err != nil {
+				return err
+			}
+			p := cmdutil.NewProgress(cmd.ErrOrStderr(), "written")
+			file, err := backupcmd.WriteBackup(cmd.Context(), out, nil, func(ctx context.Context, begin func() (io.Writer, error)) error {
+				return members.Copy(ctx, cmdutil.AuthorityPath(args[0], "/export?"+url.Values{"recipient": recipients}.Encode()), func() (io.Writer, error) {
+					w, err := begin()
+					return io.MultiWriter(w, p), err
+				})
+			})
+			if p.End(); err != nil {
+				return err
+			}
+			if anchors, err := certs.ParseCertificates([]byte(i.CA)); err == nil && len(anchors) > 1 {
+				fmt.Fprintf(cmd.ErrOrStderr(), "note: %s is being replaced, and the copy has the key that signs now. Export the other one by its name in: holdfast ca list\n", i.Name)
+			}
+			return sayExported(cmd.OutOrStdout(), t.output, i.Name, file.Path, recipients)
+		},
+	}
+	cmd.Flags().StringVar(&out, "out", "", "new file for the copy")
+	cmd.Flags().StringArrayVar(&recipients, "recipient", nil, "also encrypt it for this age public key (age1…); may be given several times")
+	t.flags(cmd, "text", "json")
+	return cmd
+}
+
+func sayExported(w io.Writer, output, name, file string, recipients []string) error {
+	f, err := userfile.Open(file)
+	if err != nil {
+		return err
+	}
+	defer f.Close()
+	info, err := backupfile.ReadInfo(f)
+	if err != nil {
+		return err
+	}
+	signer := backupfile.SignerText(info.Signer)
+	if output == "json" {
+		return cmdutil.PrintJSON(w, map[string]any{"authority": name, "file": file, "time": info.Time, "code": info.Code, "recipients": append([]string{}, recipients...), "signer": signer})
+	}
+	fmt.Fprintf(w, "wrote the authority %s as of %s to %s\n", name, info.Time.Format(time.RFC3339), file)
+	if info.Code != "" {
+		fmt.Fprintf(w, "it opens with the recovery code %s of the cluster's backups: keep the two apart\n", info.Code)
+	}
+	if len(recipients) > 0 {
+		fmt.Fprintf(w, "recipients open it with --identity FILE --signed-by=%s: write that down\n", signer)
+	}
+	name, _, _ = strings.Cut(name, ".")
+	fmt.Fprintf(w, "check it: holdfast ca import %s %s --dry-run\n", name, cmdutil.ShellQuote(file))
+	return nil
+}

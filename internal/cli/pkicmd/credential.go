@@ -1,0 +1,306 @@
+package pkicmd
+
+import (
+	"cmp"
+	"context"
+	"errors"
+	"fmt"
+	"io"
+	"net/url"
+	"slices"
+	"strings"
+	"syscall"
+	"text/tabwriter"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+)
+
+// NewCredential returns the command `holdfast credential`.
+func NewCredential() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "credential", Aliases: []string{"credentials"}, Short: "List and revoke everything that grants access",
+		Long: `List and revoke everything that grants access: certificates, join tokens, grants,
+cfssl keys, ACME accounts and their keys, KMS identities, and standbys.`,
+	}
+	cmd.AddCommand(newCredentialList(), newCredentialRevoke())
+	return cmd
+}
+
+func newCredentialList() *cobra.Command {
+	var t authorityTarget
+	var kind, by string
+	cmd := &cobra.Command{
+		Use: "list", Short: "List the credentials that grant access now", Args: cobra.NoArgs,
+		Long: `List the credentials that grant access now, with their creator and their last
+use. An expired certificate is listed while it can be renewed. Certificates of
+named CAs are listed only with --kind certificate or --by. The time of the last
+use can be up to 11 minutes early.
+
+The kinds are:
+
+  admin, client, agent, kms   certificates of the cluster's own issuers
+  certificate                 certificates of named CAs
+  join-token, standby
+  request-token, client-grant, cfssl-key, oidc-grant
+  acme-account, acme-key`,
+		Example: `  holdfast credential list
+  holdfast credential list --kind acme-account
+  holdfast credential list --by ann`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			list, err := listCredentials(cmd.Context(), &t.Target, url.Values{"kind": {kind}, "by": {by}})
+			switch {
+			case err != nil:
+				return err
+			case t.output == "json":
+				return cmdutil.PrintJSON(cmd.OutOrStdout(), list)
+			case len(list) == 0:
+				fmt.Fprintln(cmd.OutOrStdout(), "no such credential grants access")
+				return nil
+			}
+			return printCredentials(cmd.OutOrStdout(), list)
+		},
+	}
+	cmd.Flags().StringVar(&kind, "kind", "", "only credentials of this kind")
+	cmd.Flags().StringVar(&by, "by", "", "only credentials whose creator has this name")
+	t.flags(cmd, "text", "json")
+	return cmd
+}
+
+// listCredentials reads all pages of a query.
+func listCredentials(ctx context.Context, t *cmdutil.Target, query url.Values) ([]authority.Credential, error) {
+	all := []authority.Credential{}
+	for {
+		var page authority.CredentialPage
+		if err := cmdutil.Call(ctx, t, "credentials?"+query.Encode(), nil, &page); err != nil {
+			return nil, err
+		}
+		if all = append(all, page.Credentials...); page.Next == "" {
+			return all, nil
+		}
+		query.Set("from", page.Next)
+	}
+}
+
+func printCredentials(w io.Writer, list []authority.Credential) error {
+	date := func(t time.Time) string {
+		if t.IsZero() {
+			return "-"
+		}
+		return t.UTC().Format("2006-01-02 15:04")
+	}
+	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
+	fmt.Fprintln(tw, "ID\tKIND\tSUBJECT\tCREATED BY\tEXPIRES (UTC)\tLAST USED (UTC)")
+	for _, c := range list {
+		by := c.By
+		if c.Via == "host" && c.Member != "" {
+			by = "member " + c.Member
+		}
+		fmt.Fprintf(tw, "%s\t%s\t%s\t%s\t%s\t%s\n", cell(c.ID), c.Kind, cell(c.Subject), cell(by), date(c.Expires), date(c.LastUsed))
+	}
+	return tw.Flush()
+}
+
+// cell returns a name for a table in a terminal. A name with unprintable characters is quoted.
+func cell(name string) string { return cmp.Or(cmdutil.Printable(name), "-") }
+
+// revocation is `holdfast credential revoke`, and its result.
+type revocation struct {
+	t            authorityTarget
+	reason       string
+	force        bool
+	certificates bool
+
+	ID      string              `json:"id"`
+	Revoked []authority.Revoked `json:"revoked"`
+	// Remaining are the credentials that a revoked admin has created.
+	Remaining []authority.Credential `json:"remaining,omitempty"`
+}
+
+func newCredentialRevoke() *cobra.Command {
+	r := revocation{Revoked: []authority.Revoked{}}
+	cmd := &cobra.Command{
+		Use: "revoke ID", Short: "Revoke a credential", Args: cobra.ExactArgs(1),
+		PostRunE: r.t.checkRevocation,
+		Long: `Revoke a credential by the ID that "holdfast credential list" shows. Revoking a
+certificate also revokes its predecessors and renewals, and closes their
+connections. Revoking a standby revokes its admin certificate.
+
+Certificates that a grant or an ACME account has obtained stay valid until they
+expire, unless --certificates revokes them too. They are not renewed.`,
+		Example: `  holdfast credential revoke join-token/5f0c1e9a7b3d2c41
+  holdfast credential revoke grant/93b1d07c55e2a6f1 --certificates`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			r.ID = args[0]
+			effect, err := r.run(cmd)
+			if err != nil {
+				return err
+			}
+			w := cmd.OutOrStdout()
+			if r.t.output == "json" {
+				return cmdutil.PrintJSON(w, r)
+			}
+			printRevoked(w, r.Revoked)
+			if effect != "" {
+				fmt.Fprintf(w, "revoked %s: %s\n", cell(r.ID), effect)
+			}
+			return printRemaining(w, r.Remaining)
+		},
+	}
+	f := cmd.Flags()
+	f.StringVar(&r.reason, "reason", "", "the reason in the CRL, such as keyCompromise (default: unspecified)")
+	f.BoolVar(&r.certificates, "certificates", false, "also revoke the certificates of a grant or an ACME account")
+	f.BoolVar(&r.force, "force", false, "revoke even the last admin certificate")
+	r.t.flags(cmd, "text", "json")
+	return cmd
+}
+
+// run revokes the credential, and describes the effect beyond r.Revoked.
+func (r *revocation) run(cmd *cobra.Command) (effect string, err error) {
+	ctx, t := cmd.Context(), &r.t.Target
+	if _, err := certs.ParseReason(r.reason); err != nil {
+		return "", err
+	}
+	kind, rest, _ := strings.Cut(r.ID, "/")
+	obtains, isCertificate := kind == "grant" || kind == "acme-account", kind == "certificate" || kind == "standby"
+	effect = map[string]string{
+		"grant": "it obtains and renews no more certificates", "acme-account": "it orders no more certificates",
+		"join-token": "it admits no member", "acme-key": "it admits no account",
+	}[kind]
+	switch {
+	case rest == "" || effect == "" && !isCertificate:
+		return "", cmdutil.UsageError(fmt.Errorf("%q is not the ID of a credential: see `holdfast credential list`", r.ID))
+	case r.certificates && !obtains:
+		return "", cmdutil.UsageError(errors.New("--certificates is for a grant or an ACME account"))
+	case r.force && !isCertificate:
+		return "", cmdutil.UsageError(errors.New("--force is for a certificate or a standby"))
+	case r.reason != "" && !isCertificate && !r.certificates:
+		return "", cmdutil.UsageError(errors.New("--reason is for certificates: omit it, or add --certificates for a grant or an ACME account"))
+	case obtains && !r.certificates:
+		effect += "; --certificates also revokes those that it has"
+	}
+	switch kind {
+	case "certificate":
+		name, serial, _ := strings.Cut(rest, "/")
+		return "", r.certificate(cmd, name, serial)
+	case "standby":
+		return "it no longer follows the cluster; its copy of the data remains on its host", r.standby(cmd, rest)
+	case "grant":
+		_, r.Revoked, err = revokeGrant(ctx, t, rest, r.certificates, r.reason)
+		return effect, err
+	}
+	b := adminapi.RevokeCredentialBody{ID: r.ID, Certificates: r.certificates, RevokeGrantBody: adminapi.RevokeGrantBody{Reason: r.reason}}
+	for more := true; more; more = b.From != "" {
+		var page authority.RevokedPage
+		if err := cmdutil.Call(ctx, t, "credentials/revoke", b, &page); err != nil {
+			return "", err
+		}
+		b.From, r.Revoked = page.Next, append(r.Revoked, page.Revoked...)
+	}
+	return effect, nil
+}
+
+func (r *revocation) certificate(cmd *cobra.Command, name, serial string) error {
+	answer, err := revokeCertificates(cmd.Context(), &r.t.Target, name, adminapi.RevokeBody{Serial: serial, Reason: r.reason, Force: r.force})
+	if err != nil {
+		return err
+	}
+	r.Revoked, r.Remaining = answer.Revoked, createdByRevoked(cmd, &r.t.Target, name, answer.Revoked)
+	return nil
+}
+
+func (r *revocation) standby(cmd *cobra.Command, name string) error {
+	list, err := listCredentials(cmd.Context(), &r.t.Target, url.Values{"kind": {"standby"}})
+	if err != nil {
+		return err
+	}
+	for _, c := range list {
+		if c.ID != r.ID {
+			continue
+		}
+		if c.Serial == "" {
+			return cmdutil.WithHint(errors.New("the standby's certificate is not on record, because it has not followed this release yet"),
+				"find it with `holdfast credential list --kind admin`, revoke it, and run `holdfast follow forget "+cmdutil.ShellQuote(name)+"`")
+		}
+		if err := r.certificate(cmd, "admin", c.Serial); err != nil {
+			return err
+		}
+		r.Remaining = slices.DeleteFunc(r.Remaining, func(c authority.Credential) bool { return c.ID == r.ID })
+		members, err := r.t.Client()
+		if err == nil {
+			err = members.ForgetStandby(cmd.Context(), name)
+		}
+		if err != nil {
+			return cmdutil.WithHint(fmt.Errorf("the standby's certificate is revoked, but the standby is still listed: %w", err), "run `holdfast follow forget "+cmdutil.ShellQuote(name)+"`")
+		}
+		return nil
+	}
+	return cmdutil.WithHint(fmt.Errorf("there is no standby %q", name), "see: holdfast credential list --kind standby")
+}
+
+func revokeCertificates(ctx context.Context, t *cmdutil.Target, name string, b adminapi.RevokeBody) (answer adminapi.RevokeAnswer, err error) {
+	err = cmdutil.Call(ctx, t, cmdutil.AuthorityPath(name, "/revoke"), b, &answer)
+	if issuer, _, _ := strings.Cut(name, "."); issuer == "admin" && (errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) || errors.Is(err, syscall.ECONNRESET)) {
+		err = cmdutil.WithHint(err, "revoking the certificate with which this command connects closes its connection before the answer; "+
+			"another admin can check with `holdfast credential list --kind admin`")
+	}
+	return answer, err
+}
+
+// checkRevocation fails a revocation that was made on a cluster from which another has taken over.
+// No answer is no failure: the command may have revoked its own certificate.
+func (t *authorityTarget) checkRevocation(cmd *cobra.Command, _ []string) error {
+	var trust authority.Trust
+	if cmdutil.Call(cmd.Context(), &t.Target, "trust", nil, &trust) != nil || !trust.TakenOver {
+		return nil
+	}
+	return cmdutil.WithHint(
+		fmt.Errorf("the revocation holds only on this cluster, and the cluster %s has taken over from it", trust.Successor),
+		"repeat the command on that cluster; `holdfast status` shows its address",
+	)
+}
+
+func printRevoked(w io.Writer, list []authority.Revoked) {
+	for _, r := range list {
+		switch {
+		case r.Expired:
+			fmt.Fprintf(w, "ended the renewal of %s %s, which has expired (%s)\n", r.Serial, cell(r.Subject), r.Reason)
+		case r.Already:
+			fmt.Fprintf(w, "revoked %s %s (%s, already at %s)\n", r.Serial, cell(r.Subject), r.Reason, r.At.UTC().Format(time.DateTime))
+		default:
+			fmt.Fprintf(w, "revoked %s %s (%s)\n", r.Serial, cell(r.Subject), r.Reason)
+		}
+	}
+}
+
+// createdByRevoked returns the credentials that revoked admins have created. The revocation has
+// succeeded by then, so a failure is only a note: the command may have revoked its own certificate.
+func createdByRevoked(cmd *cobra.Command, t *cmdutil.Target, issuer string, revoked []authority.Revoked) []authority.Credential {
+	query := url.Values{}
+	for _, r := range revoked {
+		if name, _, _ := strings.Cut(issuer, "."); name == "admin" && r.Reason != "superseded" {
+			query.Add("admin", r.Serial)
+		}
+	}
+	if len(query) == 0 {
+		return nil
+	}
+	list, err := listCredentials(cmd.Context(), t, query)
+	if err != nil {
+		fmt.Fprintln(cmd.ErrOrStderr(), "note: what this admin has created still works, and could not be listed; another admin can run `holdfast credential list --by NAME`")
+	}
+	return list
+}
+
+func printRemaining(w io.Writer, list []authority.Credential) error {
+	if len(list) == 0 {
+		return nil
+	}
+	fmt.Fprintln(w, "\nThis admin has created these credentials, which still work (holdfast credential revoke ID):")
+	return printCredentials(w, list)
+}

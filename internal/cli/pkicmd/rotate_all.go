@@ -1,0 +1,240 @@
+package pkicmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"strings"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/backup"
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+)
+
+// What becomes of a secret in `holdfast rotate --all`.
+const (
+	outcomePlanned  = "planned"
+	outcomeReplaced = "replaced"
+	outcomeBegun    = "begun"
+	outcomeUnderWay = "under-way"
+	outcomeYours    = "your-turn"
+	outcomeUnused   = "unused"
+	outcomeFailed   = "failed"
+)
+
+// rotationItem is one secret of the cluster.
+type rotationItem struct {
+	What    string `json:"what"`
+	Outcome string `json:"outcome"`
+	Text    string `json:"text"`
+
+	do func(context.Context) (outcome, text string, err error) // nil: nothing is done
+}
+
+// rotationPlan is `holdfast rotate --all`.
+type rotationPlan struct {
+	t       *cmdutil.Target
+	dryRun  bool
+	codeOut string
+	yes     bool
+	code    *cmdutil.CodeChange // for the keys of backups
+	items   []rotationItem
+}
+
+// run begins to replace everything that can be replaced, and says of the rest whose turn it is. What fails does not hold up the others.
+func (p *rotationPlan) run(cmd *cobra.Command, output string) error {
+	ctx, w := cmd.Context(), cmd.OutOrStdout()
+	file, err := cmdutil.CreateFile(p.codeOut, 0o600)
+	if errors.Is(err, cmdutil.ErrFileExists) {
+		return fmt.Errorf("--code-out %s exists: name another file, and keep this one for the backups from before", p.codeOut)
+	}
+	if err != nil {
+		return err
+	}
+	defer file.Discard()
+	p.code = cmdutil.NewCodeChange(cmd, p.t, cmdutil.PathBackupRotate, p.yes || p.dryRun)
+	p.code.File, p.code.FileName = file, p.codeOut
+	if err := p.plan(ctx); err != nil {
+		return err
+	}
+	failed := 0
+	for k := range p.items {
+		i := &p.items[k]
+		if i.do != nil && !p.dryRun {
+			i.perform(ctx)
+		}
+		if i.Outcome == outcomeFailed {
+			failed++
+		}
+		if output != "json" && i.Outcome != outcomeUnused {
+			fmt.Fprintf(w, "%-24s %s\n", i.What, i.Text)
+		}
+	}
+	switch {
+	case output == "json":
+		err = cmdutil.PrintJSON(w, map[string]any{"secrets": p.items})
+	case p.dryRun:
+		fmt.Fprintln(w, "\nNothing was changed; do it without --dry-run")
+	default:
+		fmt.Fprintln(w, "\nAuthorities change by themselves as certificates end: holdfast rotate status [NAME]")
+	}
+	if failed > 0 {
+		return fmt.Errorf("%d of them could not be replaced", failed)
+	}
+	return err
+}
+
+// perform does the item, unless the command was interrupted.
+func (i *rotationItem) perform(ctx context.Context) {
+	if ctx.Err() != nil {
+		i.set("", "", cmdutil.ErrInterrupted)
+		return
+	}
+	outcome, text, err := i.do(ctx)
+	if i.set(outcome, text, err); errors.Is(err, context.Canceled) || err != nil && errors.Is(err, context.Cause(ctx)) {
+		i.Text = "INTERRUPTED: the cluster may have begun to replace it; see holdfast rotate status"
+	}
+}
+
+func (i *rotationItem) set(outcome, text string, err error) {
+	switch {
+	case errors.Is(err, authority.ErrRotating), errors.Is(err, authority.ErrSecretMoves):
+		outcome, text = outcomeUnderWay, "is being replaced already"
+	case err != nil:
+		outcome, text = outcomeFailed, "NOT REPLACED: "+err.Error()
+		if hint := cmdutil.HintOf(err); hint != "" {
+			text += " (" + hint + ")"
+		}
+	}
+	i.Outcome, i.Text = outcome, text
+}
+
+// will adds what the command does.
+func (p *rotationPlan) will(what, text string, do func(context.Context) (string, string, error)) {
+	p.items = append(p.items, rotationItem{what, outcomePlanned, text, do})
+}
+
+// leave adds what it does not: the operator has to act, or err is in the way.
+func (p *rotationPlan) leave(what, text string, err error) {
+	i := rotationItem{What: what}
+	i.set(outcomeYours, text, err)
+	p.items = append(p.items, i)
+}
+
+// plan only reads.
+func (p *rotationPlan) plan(ctx context.Context) error {
+	var all struct {
+		Authorities []authority.Info `json:"authorities"`
+	}
+	if err := cmdutil.Call(ctx, p.t, "ca/authorities", nil, &all); err != nil {
+		return err
+	}
+	p.will("the cluster secret", "would be replaced", p.secret) // first: new keys are sealed under it
+	if hasInternal(all.Authorities) {                           // before those that it certifies
+		p.will("the services root", "would be replaced, unless authorities still have to leave a former one", p.stage(servicesRoot))
+	}
+	for _, i := range all.Authorities {
+		switch what := "authority " + i.Name; {
+		case i.Mode == authority.ModeRole || i.Ended != nil || strings.Contains(i.Name, "."):
+		case i.Mode == authority.ModeExternal:
+			p.leave(what, "is certified by your CA: `holdfast ca init NEW --mode external --csr-out FILE`, have it signed, `holdfast ca accept NEW`, issue anew from that, `holdfast ca end "+i.Name+"`", nil)
+		default:
+			p.planAuthority(ctx, what, i.Name)
+		}
+	}
+	p.will("keys for API servers", "a new key would be used; former ones decrypt", func(ctx context.Context) (string, string, error) {
+		return outcomeReplaced, "a new key is in use; former ones decrypt", cmdutil.Call(ctx, p.t, "kms/rotate", struct{}{}, new(authority.KeyStatus))
+	})
+	p.will("gossip key", "would be replaced, if this member gossips", p.gossip)
+	if err := p.planBackups(ctx); err != nil {
+		return err
+	}
+	p.planShared(ctx)
+	p.planAuthority(ctx, "the cluster's own CA") // last: the certificate of this command may be refused seconds later
+	return nil
+}
+
+func (p *rotationPlan) planAuthority(ctx context.Context, what string, args ...string) {
+	var r authority.Rotation
+	err := cmdutil.Call(ctx, p.t, pathRotation(args), nil, &r)
+	if p.planPinning(&r); err == nil && r.Phase != authority.Idle {
+		err = authority.ErrRotating
+	}
+	if err == nil && len(args) > 0 {
+		err = cmdutil.Call(ctx, p.t, pathRotation(args)+withHolders, nil, &r)
+	}
+	switch {
+	case err != nil:
+		p.leave(what, "", err)
+	case len(r.Swarms) > 0:
+		p.leave(what, swarmSteps(args[0], r.Swarms), nil)
+	default:
+		p.will(what, "would be staged: trusted at once, signing when nobody is cut off by that", p.stage(args...))
+	}
+}
+
+func swarmSteps(name string, swarms []string) string {
+	return fmt.Sprintf("is the CA of the swarm %s: on a manager `holdfast swarm leave %s`, `holdfast rotate ca %[2]s`, `holdfast swarm move %[2]s --url URL`", strings.Join(swarms, ", "), name)
+}
+
+// planBackups replaces their keys only on request: a new recovery code that nobody keeps would cost every later backup.
+// It returns an error if the admin does not confirm the new code.
+func (p *rotationPlan) planBackups(ctx context.Context) error {
+	const what = "keys of backups"
+	var s backup.Status
+	unread := cmdutil.Call(ctx, p.t, "backup/schedule", nil, &s)
+	if s.Schedule != nil && strings.HasPrefix(s.Schedule.To, "s3:") {
+		p.leave("backup destination", "has an access key that every member knows: create a new key at the provider, run `holdfast backup schedule` with it, and delete the previous key", nil)
+	}
+	if p.codeOut != "" {
+		switch err := p.code.Prepare(ctx); {
+		case errors.Is(err, cmdutil.ErrDeclined):
+			return err
+		case err != nil:
+			p.leave(what, "", err)
+			return nil
+		}
+		p.will(what, "would be replaced, with a new recovery code in "+p.codeOut, func(ctx context.Context) (string, string, error) {
+			return outcomeReplaced, "are replaced, with a new recovery code in " + p.codeOut + ": " + keepCodes, p.code.Apply(ctx)
+		})
+		return nil
+	}
+	if unread != nil || s.Recovery.Code != "" || s.Schedule != nil {
+		p.leave(what, "need a new recovery code, which you have to keep: `holdfast rotate backup`, or --code-out FILE here", unread)
+	}
+	return nil
+}
+
+func (p *rotationPlan) stage(args ...string) func(context.Context) (string, string, error) {
+	return func(ctx context.Context) (string, string, error) {
+		return outcomeBegun, "begun", cmdutil.Call(ctx, p.t, pathRotation(args), adminapi.RotationBody{Step: "stage"}, new(authority.Rotation))
+	}
+}
+
+func (p *rotationPlan) secret(ctx context.Context) (outcome, text string, err error) {
+	var s adminapi.SecretRotation
+	if err = cmdutil.Call(ctx, p.t, secretPath, struct{}{}, &s); err == nil {
+		err = settleSecret(ctx, p.t, &s)
+	}
+	if !s.Done {
+		return outcomeBegun, "begun; the log of the leader says what it waits for", err
+	}
+	return outcomeReplaced, "is replaced", err
+}
+
+func (p *rotationPlan) gossip(ctx context.Context) (outcome, text string, err error) {
+	var g adminapi.GossipRotation
+	err = rotateGossip(ctx, p.t, false, &g)
+	if err != nil && fault.From(err).Kind == fault.Conflict {
+		return outcomeUnused, "this member does not gossip", nil
+	}
+	text = fmt.Sprintf("%d agents use the new one", g.Agents)
+	if g.Former > 0 {
+		return outcomeBegun, text + "; the former one is kept for " + strings.Join(g.Away, ", ") + " until `holdfast rotate gossip --finish`", err
+	}
+	return outcomeReplaced, text, err
+}

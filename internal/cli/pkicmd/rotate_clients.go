@@ -1,0 +1,76 @@
+package pkicmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/url"
+	"slices"
+	"strings"
+	"time"
+
+	"holdfast.dev/holdfast/internal/pki/authority"
+)
+
+// This file tells an admin which hosts and clients a rotation concerns.
+
+// hostWait is how long a step waits for programs on hosts, which ask the cluster every five seconds.
+const hostWait = 15 * time.Second
+
+// hostsRun reports whether a host is behind that has reported recently enough to be running.
+func hostsRun(r *authority.Rotation) bool {
+	return slices.ContainsFunc(r.Hosts, func(h authority.Host) bool { return time.Since(h.Seen) < authority.CheckInEvery+time.Minute })
+}
+
+func printHosts(w io.Writer, r *authority.Rotation) {
+	if r.HostsBehind == 0 {
+		return
+	}
+	fmt.Fprintf(w, "hosts that have not caught up (%d); a running certificate agent, KMS plugin or standby does so within seconds:\n", r.HostsBehind)
+	for _, h := range r.Hosts {
+		fmt.Fprintf(w, "  %s %s at %s lacks %s; last report %s\n", h.Authority, cell(h.Subject), h.Address, h.Lacks, h.Seen.Local().Format("2006-01-02 15:04"))
+	}
+	if more := r.HostsBehind - len(r.Hosts); more > 0 {
+		fmt.Fprintf(w, "  and %d more\n", more)
+	}
+}
+
+// rootExchange is the manual step for clients that have the cluster's root in a file.
+const rootExchange = "give them the output of `holdfast ca show root --output public`, and then run `holdfast rotate ca --finish`"
+
+// printPinning lists the ACME, EST and cfssl clients while they need a new root.
+func printPinning(w io.Writer, r *authority.Rotation) {
+	if !r.PreviousServed && (!r.NewRoot || len(r.Clients) == 0) {
+		return
+	}
+	fmt.Fprintln(w, "these clients have the cluster's root in a file, and the public port serves them the previous root until --finish:")
+	for _, c := range r.Clients {
+		fmt.Fprintf(w, "  %s\n", c)
+	}
+	if len(r.Clients) == 0 {
+		fmt.Fprintln(w, "  none is configured any more")
+	}
+	fmt.Fprintln(w, rootExchange)
+}
+
+// planPinning names the clients for which a new root needs the admin.
+func (p *rotationPlan) planPinning(r *authority.Rotation) {
+	if len(r.Clients) > 0 {
+		p.leave("the root in client files", strings.Join(r.Clients, "; ")+" keep the previous root for now: "+rootExchange, nil)
+	}
+}
+
+// planShared names the secrets that every member can read, and that only their holders can replace.
+func (p *rotationPlan) planShared(ctx context.Context) {
+	list, err := listCredentials(ctx, p.t, url.Values{"shared": {""}})
+	if err != nil {
+		p.leave("cfssl and ACME keys", "could not be listed, and are not replaced: see `holdfast ca grants`", nil)
+	}
+	for _, c := range list {
+		what, create := "ACME account key", "a new key (`holdfast ca acme "+c.Authority+" --new-key`)"
+		if c.Kind == "cfssl-key" {
+			what, create = "cfssl key of "+cell(c.Subject), "a new cfssl grant with the same limits (`holdfast ca grants "+c.Authority+"` shows them)"
+		}
+		p.leave(what, fmt.Sprintf("is known to every member: give its holder %s, and then run `holdfast credential revoke %s`", create, c.ID), nil)
+	}
+}

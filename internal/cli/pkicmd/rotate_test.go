@@ -1,0 +1,108 @@
+package pkicmd
+
+import (
+	"fmt"
+	"io"
+	"net/http"
+	"net/http/httptest"
+	"slices"
+	"strings"
+	"sync/atomic"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+)
+
+func TestPrintRotation(t *testing.T) {
+	t.Parallel()
+	since, until := time.Date(2026, 1, 2, 3, 4, 0, 0, time.Local), time.Now().Add(time.Hour)
+	for _, c := range []struct {
+		r    authority.Rotation
+		args []string
+		want []string // one for each line
+	}{
+		{authority.Rotation{}, nil, []string{"the cluster's own authority has never been replaced; do it with `holdfast rotate ca`"}},
+		{authority.Rotation{}, []string{"web"}, []string{"web has never been replaced; do it with `holdfast rotate ca web`"}},
+		{authority.Rotation{Since: &since}, []string{"web"}, []string{"web is not being replaced; nothing of the former one is accepted since 2026-01-02 03:04"}},
+		{
+			authority.Rotation{Since: &since, Phase: authority.Staged, NewRoot: true, Waiting: []string{"two"}, Holders: 1, Until: &until}, nil,
+			[]string{"staged since 2026-01-02 03:04: new keys for the root and the issuers", "waits for these members to follow: two", "(there are 1)", "; then holdfast rotate ca --apply"},
+		},
+		{
+			authority.Rotation{Since: &since, Phase: authority.Applied, Holders: 3, Until: &until}, []string{"web"},
+			[]string{"applied since 2026-01-02 03:04: the new keys of web sign", "(there are 3)", "; then holdfast rotate ca web --finish"},
+		},
+	} {
+		var b strings.Builder
+		if err := printRotation(&b, &c.r, c.args, "text"); err != nil {
+			t.Fatal(err)
+		}
+		lines := strings.Split(strings.TrimSuffix(b.String(), "\n"), "\n")
+		if !slices.EqualFunc(lines, c.want, strings.Contains) {
+			t.Errorf("%+v %v: %q, want %q", c.r, c.args, lines, c.want)
+		}
+	}
+}
+
+func TestBeingReplaced(t *testing.T) {
+	t.Parallel()
+	all := []authority.Info{
+		{Name: "client", Mode: authority.ModeRole}, {Name: "client.0", Mode: authority.ModeRole}, {Name: "api", Mode: authority.ModeInternal},
+		{Name: "db", Mode: authority.ModeInternal}, {Name: "db.next", Mode: authority.ModeInternal},
+		{Name: "web", Mode: authority.ModeSelfSigned}, {Name: "web.3", Mode: authority.ModeSelfSigned},
+	}
+	if names := beingReplaced(all); !slices.Equal(names, []string{"db", "web"}) {
+		t.Errorf("%q", names)
+	}
+}
+
+func TestFinishWaitsForMembers(t *testing.T) {
+	t.Parallel()
+	var asked atomic.Int32
+	member := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
+		switch {
+		case r.Method == http.MethodPost && asked.Load() < 2:
+			t.Error("the rotation was finished before the member had its new certificates")
+			fallthrough
+		case r.Method == http.MethodPost:
+			io.WriteString(w, `{"generation":1}`)
+		case asked.Add(1) < 2:
+			io.WriteString(w, `{"generation":1,"phase":"applied","waiting":["m1"]}`)
+		default:
+			io.WriteString(w, `{"generation":1,"phase":"applied"}`)
+		}
+	}))
+	defer member.Close()
+	var out strings.Builder
+	root := cmdutil.NewRoot(NewRotate())
+	root.SetOut(&out)
+	root.SetArgs([]string{"rotate", "ca", "--finish", "--endpoints", member.URL})
+	if code := cmdutil.Execute(t.Context(), root, &out); code != 0 {
+		t.Errorf("exit code %d: %s", code, out.String())
+	}
+}
+
+func TestRotateGossipOutlastsStoppedAgent(t *testing.T) {
+	t.Parallel()
+	var asked atomic.Int32
+	member := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
+		if asked.Add(1) > 2 {
+			io.WriteString(w, `{"agents":1}`)
+			return
+		}
+		w.WriteHeader(http.StatusServiceUnavailable)
+		fmt.Fprintf(w, `{"kind":%d,"error":%q}`, fault.Unavailable, adminapi.ErrGossipIncomplete.Reason)
+	}))
+	defer member.Close()
+	var out strings.Builder
+	root := cmdutil.NewRoot(NewRotate())
+	root.SetOut(&out)
+	root.SetArgs([]string{"rotate", "gossip", "--endpoints", member.URL})
+	if code := cmdutil.Execute(t.Context(), root, &out); code != 0 {
+		t.Errorf("exit code %d: %s", code, out.String())
+	}
+}

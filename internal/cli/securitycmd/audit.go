@@ -1,0 +1,278 @@
+package securitycmd
+
+import (
+	"context"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"regexp"
+	"slices"
+	"strconv"
+	"strings"
+	"sync"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/security/audit"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+)
+
+// NewAudit returns the command `holdfast audit`.
+func NewAudit() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "audit", Short: "Read the audit record of running members, and prove that it is whole",
+		Long: `Each member keeps its own audit record: what it refused, changes to rights, keys and members, and logins. These commands read the
+records of all members behind the endpoints. Only admins may do that, and it is recorded itself.
+
+  holdfast audit show --since 2h         what happened, all members together, the oldest first
+  holdfast audit show --follow           the newest events, and those that come
+  holdfast audit verify                  prove that the records are whole
+  holdfast audit verify FILE             prove lines that members have sent to syslog, a file or a collector (server --audit-to)
+
+For a cluster of Consul agents, give the HTTP address of each server: --endpoints http://10.0.0.1:8500,http://10.0.0.2:8500
+For a stopped member there is ` + "`holdfast debug audit`.",
+	}
+	cmd.AddCommand(newAuditShow(), newAuditVerify(), newAuditKeys())
+	return cmd
+}
+
+// auditMember is a member whose record is read.
+type auditMember struct {
+	client *adminapi.Client
+	adminapi.AuditReport
+}
+
+// String returns the member's name and id.
+func (m auditMember) String() string { return m.Name + " (" + m.Member + ")" }
+
+// findAuditMembers returns the members behind the endpoints, each once. missing has the endpoints that did not answer.
+func findAuditMembers(ctx context.Context, t *cmdutil.Target) (found []auditMember, missing []error, err error) {
+	c, err := t.Resolve()
+	if err != nil {
+		return nil, nil, err
+	}
+	if len(c.Endpoints) == 0 {
+		return nil, nil, cmdutil.UsageError(errors.New("no member to connect to: give a client context or --endpoints"))
+	}
+	all, errs := make([]auditMember, len(c.Endpoints)), make([]error, len(c.Endpoints))
+	var asking sync.WaitGroup
+	for i, endpoint := range c.Endpoints {
+		one := c
+		one.Endpoints = []string{endpoint}
+		client, err := t.ClientFor(one)
+		if err != nil {
+			return nil, nil, err
+		}
+		asking.Go(func() {
+			all[i].client = client
+			all[i].AuditReport, errs[i] = client.AuditKey(ctx)
+		})
+	}
+	asking.Wait()
+	for i, m := range all {
+		switch {
+		case errs[i] != nil:
+			missing = append(missing, errs[i])
+		case !slices.ContainsFunc(found, func(f auditMember) bool { return f.Key == m.Key }):
+			found = append(found, m)
+		}
+	}
+	if len(found) == 0 {
+		return nil, nil, errors.Join(missing...)
+	}
+	return found, missing, nil
+}
+
+// errAuditPart says that the output is not everything. The reasons have been printed.
+var errAuditPart = errors.New("this is not everything: the records above are missing")
+
+func printMissing(w io.Writer, missing []error) error {
+	if len(missing) == 0 {
+		return nil
+	}
+	for _, err := range missing {
+		fmt.Fprintf(w, "no record from %v\n", err)
+	}
+	return errAuditPart
+}
+
+func newAuditShow() *cobra.Command {
+	var t cmdutil.Target
+	var since, output string
+	var follow bool
+	cmd := &cobra.Command{
+		Use: "show", Short: "Print the audit records of all members, the oldest event first", Args: cobra.NoArgs,
+		Long: `Print the audit records of all members behind the endpoints, sorted by time: time, member and number of the event, who, action,
+what it was about, and the outcome. "asked" means recorded before it was done.
+
+--output json prints one object a line, signed by the member: ` + "`holdfast audit verify FILE`" + ` proves such a file on any host.
+The exit code is 1 if a member does not answer.`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			q := adminapi.AuditQuery{Follow: follow, Signed: output == "json"}
+			if err := cmdutil.CheckOutput(output); err != nil {
+				return err
+			}
+			if err := parseSince(since, time.Now(), &q); err != nil {
+				return cmdutil.UsageError(err)
+			}
+			if follow && since == "" {
+				q.Last = 10
+			}
+			members, missing, err := findAuditMembers(cmd.Context(), &t)
+			if err != nil {
+				return err
+			}
+			show := printEvent
+			if output == "json" {
+				show = func(w io.Writer, e auditEvent) error { _, err := fmt.Fprintf(w, "%s\n", e.text); return err }
+			}
+			failed, err := mergeAudits(cmd.Context(), members, q, func(e auditEvent) error { return show(cmd.OutOrStdout(), e) })
+			if err != nil || follow && cmd.Context().Err() != nil {
+				return err
+			}
+			return printMissing(cmd.ErrOrStderr(), append(missing, failed...))
+		},
+	}
+	t.AddFlags(cmd)
+	t.AddUserFlag(cmd)
+	cmd.Flags().StringVar(&since, "since", "", "only events from here on: a number of the record, a time (2026-01-31 14:00, RFC 3339), or how long ago (2h, 7d)")
+	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "go on with events as they come; without --since it begins with the last ten")
+	cmd.Flags().StringVarP(&output, "output", "o", "text", "text or json")
+	return cmd
+}
+
+// parseSince reads --since.
+func parseSince(text string, now time.Time, q *adminapi.AuditQuery) error {
+	if text == "" {
+		return nil
+	}
+	if n, err := strconv.ParseUint(text, 10, 64); err == nil {
+		q.From = n
+		return nil
+	}
+	for _, layout := range []string{time.RFC3339Nano, "2006-01-02 15:04:05", "2006-01-02 15:04", time.DateOnly} {
+		if at, err := time.ParseInLocation(layout, text, time.Local); err == nil {
+			q.Since = at
+			return nil
+		}
+	}
+	ago, err := userfile.ParseDuration(text)
+	if err != nil || ago <= 0 {
+		return fmt.Errorf("--since %q: expected a number, a time such as 2026-01-31 14:00, or a duration such as 2h", text)
+	}
+	q.Since = now.Add(-ago)
+	return nil
+}
+
+// auditEvent is an event as a member has sent it.
+type auditEvent struct {
+	audit.Line
+	text []byte
+}
+
+// mergeAudits reads the records of all members at the same time and calls f with their events in the order of time; with AuditQuery.Follow, in
+// the order in which they come. failed says which records end too early.
+func mergeAudits(ctx context.Context, members []auditMember, q adminapi.AuditQuery, f func(auditEvent) error) (failed []error, err error) {
+	ctx, cancel := context.WithCancel(ctx)
+	defer cancel()
+	errs := make([]error, len(members))
+	streams := make([]chan auditEvent, len(members))
+	if q.Follow {
+		streams = streams[:1]
+	}
+	for i := range streams {
+		streams[i] = make(chan auditEvent, 64)
+	}
+	var reading sync.WaitGroup
+	for i, m := range members {
+		to := streams[min(i, len(streams)-1)]
+		reading.Go(func() {
+			errs[i] = m.read(ctx, q, to)
+			if !q.Follow {
+				close(to)
+			}
+		})
+	}
+	if q.Follow {
+		go func() { reading.Wait(); close(streams[0]) }()
+	}
+	heads := make([]*auditEvent, len(streams))
+	for err == nil {
+		oldest := -1
+		for i, s := range streams {
+			if heads[i] == nil {
+				if e, ok := <-s; ok {
+					heads[i] = &e
+				}
+			}
+			if heads[i] != nil && (oldest < 0 || heads[i].Time.Before(heads[oldest].Time)) {
+				oldest = i
+			}
+		}
+		if oldest < 0 {
+			break
+		}
+		err = f(*heads[oldest])
+		heads[oldest] = nil
+	}
+	cancel()
+	reading.Wait()
+	for i, e := range errs {
+		if e != nil {
+			failed = append(failed, fmt.Errorf("%s: %w", members[i], e))
+		}
+	}
+	return failed, err
+}
+
+// read sends the member's events to a channel. With AuditQuery.Follow it goes on where it was when the member comes back.
+func (m auditMember) read(ctx context.Context, q adminapi.AuditQuery, to chan<- auditEvent) error {
+	for {
+		_, err := m.client.Audit(ctx, q, func(text []byte) error {
+			e := auditEvent{text: slices.Clone(text)}
+			if err := json.Unmarshal(text, &e.Line); err != nil {
+				return fmt.Errorf("the answer of %s: %w", m, err)
+			}
+			select {
+			case to <- e:
+				q.From, q.Last, q.Since = e.Seq+1, 0, time.Time{}
+				return nil
+			case <-ctx.Done():
+				return ctx.Err()
+			}
+		})
+		if !q.Follow || ctx.Err() != nil || err != nil && fault.From(err).Kind == fault.Denied {
+			return err
+		}
+		select {
+		case <-ctx.Done():
+			return ctx.Err()
+		case <-time.After(time.Second):
+		}
+	}
+}
+
+// issuerDigest is the digest of an issuer's key before a certificate's serial number. Beside the serial number its first digits are enough for people.
+var issuerDigest = regexp.MustCompile(`\b([0-9a-f]{8})[0-9a-f]{56}/`)
+
+// printEvent prints an event as text.
+func printEvent(w io.Writer, e auditEvent) error {
+	who := cmdutil.Printable(e.Who)
+	switch {
+	case e.User != "" && e.User != e.Who:
+		who = strings.TrimSpace(who + " as user " + cmdutil.Printable(e.User))
+	case who == "":
+		who = "-"
+	}
+	text := fmt.Sprintf("%s  %s/%d  %s  %s", e.Time.Local().Format("2006-01-02 15:04:05.000"), cmdutil.Printable(e.Name), e.Seq, who, cmdutil.Printable(e.Action))
+	if e.Subject != "" {
+		text += "  " + issuerDigest.ReplaceAllString(cmdutil.Printable(e.Subject), "$1…/")
+	}
+	_, err := fmt.Fprintf(w, "%s: %s\n", text, cmdutil.Printable(e.Outcome))
+	return err
+}

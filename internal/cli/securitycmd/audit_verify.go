@@ -1,0 +1,258 @@
+package securitycmd
+
+import (
+	"bufio"
+	"bytes"
+	"context"
+	"crypto/ed25519"
+	"encoding/hex"
+	"errors"
+	"fmt"
+	"io"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/base/userfile"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/security/audit"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+)
+
+func newAuditVerify() *cobra.Command {
+	var t cmdutil.Target
+	var keys string
+	cmd := &cobra.Command{
+		Use: "verify [FILE]...", Short: "Prove that the records of running members, or the lines in files, are whole",
+		Long: `Without FILE, each member behind the endpoints verifies its whole record: every file authenticates and follows the one before, no
+number is missing, and the end is where the member has written last. The oldest files are removed by rotation, so a record need not
+begin with number 1.
+
+With FILE (- is standard input), this command verifies lines that members have sent elsewhere: each has the signature of its member,
+between the first and the last number none is missing, and none is there in two versions. Lines may be repeated or in another order, and
+other lines in the files do not matter. What is missing before the first and after the last number, no file can tell: compare the last
+number with that of the member.
+
+The keys that prove lines come from the members or, with --keys, from a file that ` + "`holdfast audit keys`" + ` has written: then no member is
+needed. The exit code is 1 if something is not whole.`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) > 0 {
+				return verifyLines(cmd, &t, keys, args)
+			}
+			if keys != "" {
+				return cmdutil.UsageError(errors.New("--keys is for lines in files: name a FILE"))
+			}
+			members, missing, err := findAuditMembers(cmd.Context(), &t)
+			if err != nil {
+				return err
+			}
+			for _, m := range members {
+				r, err := m.client.Audit(cmd.Context(), adminapi.AuditQuery{Verify: true}, func([]byte) error { return nil })
+				if err != nil {
+					missing = append(missing, fmt.Errorf("%s: %w", m, err))
+					continue
+				}
+				fmt.Fprintf(cmd.OutOrStdout(), "%s: whole, %d events, numbers %d to %d, from %s to %s\n", m, r.Events, r.First, r.Last, r.Begin.Format(time.RFC3339), r.End.Format(time.RFC3339))
+			}
+			return printMissing(cmd.ErrOrStderr(), missing)
+		},
+	}
+	t.AddFlags(cmd)
+	t.AddUserFlag(cmd)
+	cmd.Flags().StringVar(&keys, "keys", "", "file with the keys of the members, as \"holdfast audit keys\" prints them (default: ask the members)")
+	return cmd
+}
+
+func newAuditKeys() *cobra.Command {
+	var t cmdutil.Target
+	cmd := &cobra.Command{
+		Use: "keys", Short: "Print the keys that prove lines of the audit record elsewhere", Args: cobra.NoArgs,
+		Long: `Print the public key of each member's audit record, with the member's id and name. Keep them where the exported lines are:
+
+  holdfast audit keys > audit.keys
+  holdfast audit verify --keys audit.keys /var/log/holdfast-audit.log
+
+A new member, and one whose record was begun anew, has another key: add it. The exit code is 1 if a member does not answer.`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			members, missing, err := findAuditMembers(cmd.Context(), &t)
+			if err != nil {
+				return err
+			}
+			for _, m := range members {
+				fmt.Fprintf(cmd.OutOrStdout(), "%s %s %s\n", m.Key, m.Member, cmdutil.Printable(m.Name))
+			}
+			return printMissing(cmd.ErrOrStderr(), missing)
+		},
+	}
+	t.AddFlags(cmd)
+	t.AddUserFlag(cmd)
+	return cmd
+}
+
+// auditKeys are the keys of records, by Line.Record.
+type auditKeys map[string]ed25519.PublicKey
+
+func (k auditKeys) add(text string) error {
+	key, err := hex.DecodeString(text)
+	if err != nil || len(key) != ed25519.PublicKeySize {
+		return fmt.Errorf("%.16q is not a key of `holdfast audit keys`", text)
+	}
+	k[strings.ToLower(text)[:16]] = key
+	return nil
+}
+
+// readAuditKeys reads what `holdfast audit keys` has printed.
+func readAuditKeys(data []byte) (auditKeys, error) {
+	keys := auditKeys{}
+	for i, line := range strings.Split(string(data), "\n") {
+		fields := strings.Fields(line)
+		if len(fields) == 0 || strings.HasPrefix(fields[0], "#") {
+			continue
+		}
+		if err := keys.add(fields[0]); err != nil {
+			return nil, fmt.Errorf("line %d: %w", i+1, err)
+		}
+	}
+	if len(keys) == 0 {
+		return nil, errors.New("there is no key in it")
+	}
+	return keys, nil
+}
+
+// findAuditKeys returns the keys in a file, or those of the members. newest has the members' newest numbers, by key.
+func findAuditKeys(ctx context.Context, t *cmdutil.Target, file string) (keys auditKeys, newest map[string]uint64, err error) {
+	if file != "" {
+		data, err := userfile.ReadConfig(file)
+		if err == nil {
+			if keys, err = readAuditKeys(data); err != nil {
+				err = fmt.Errorf("%s: %w", file, err)
+			}
+		}
+		if err != nil {
+			return nil, nil, fmt.Errorf("--keys: %w", err)
+		}
+		return keys, nil, nil
+	}
+	members, _, err := findAuditMembers(ctx, t) // a key that is missing is noticed
+	if err != nil {
+		return nil, nil, err
+	}
+	keys, newest = auditKeys{}, map[string]uint64{}
+	for _, m := range members {
+		if err := keys.add(m.Key); err != nil {
+			return nil, nil, fmt.Errorf("%s: %w", m, err)
+		}
+		newest[m.Key[:16]] = m.Newest
+	}
+	return keys, newest, nil
+}
+
+// errNotWhole is returned when everything was printed.
+var errNotWhole = fault.New(fault.Corrupt, "the lines are not whole")
+
+func verifyLines(cmd *cobra.Command, t *cmdutil.Target, keyFile string, files []string) error {
+	keys, newest, err := findAuditKeys(cmd.Context(), t, keyFile)
+	if err != nil {
+		return err
+	}
+	out, bad := cmd.OutOrStdout(), 0
+	proof := audit.Proof{Key: func(record string) ed25519.PublicKey { return keys[record] }}
+	for _, name := range files {
+		n, err := addLines(cmd.InOrStdin(), name, &proof, func(number int, err error) {
+			if bad++; bad <= 20 {
+				fmt.Fprintf(out, "%s:%d: %v\n", name, number, err)
+			}
+		})
+		if err != nil {
+			return err
+		}
+		if n == 0 {
+			fmt.Fprintf(out, "%s is empty\n", name)
+		}
+	}
+	if bad > 20 {
+		fmt.Fprintf(out, "… and %d more lines\n", bad-20)
+	}
+	proven := proof.Proven()
+	for _, p := range proven {
+		printProven(out, p, newest)
+		if !p.Whole() {
+			bad++
+		}
+	}
+	if proof.Other > 0 {
+		fmt.Fprintf(out, "%d lines hold no whole event of an audit record\n", proof.Other)
+	}
+	if len(proven) == 0 && bad == 0 {
+		return fault.New(fault.NotFound, "there is no event of an audit record in the files").WithHint("members send them with --audit-to; `holdfast audit show --output json` prints them too")
+	}
+	if bad > 0 {
+		return errNotWhole.WithHint("\"Proof\" in docs/security/audit-log.md says what each message means")
+	}
+	return nil
+}
+
+// addLines adds the lines of a file to the proof, and returns how many there are.
+func addLines(stdin io.Reader, name string, proof *audit.Proof, refused func(number int, err error)) (n int, err error) {
+	in := stdin
+	if name != "-" {
+		f, err := userfile.Open(name)
+		if err != nil {
+			return 0, err
+		}
+		defer f.Close()
+		in = f
+	}
+	lines := bufio.NewScanner(userfile.TextStream(in))
+	lines.Buffer(make([]byte, 64<<10), userfile.MaxConfig)
+	for lines.Scan() {
+		if n++; len(bytes.TrimSpace(lines.Bytes())) > 0 {
+			if err := proof.Add(lines.Bytes()); err != nil {
+				refused(n, err)
+			}
+		}
+	}
+	if err = lines.Err(); errors.Is(err, bufio.ErrTooLong) {
+		err = fmt.Errorf("the line is %w: the limit is %d MiB; check that it is the right file", userfile.ErrTooLarge, userfile.MaxConfig>>20)
+	}
+	if err != nil {
+		return n, fmt.Errorf("%s: line %d: %w", name, n+1, err)
+	}
+	return n, nil
+}
+
+func printProven(w io.Writer, p audit.Proven, newest map[string]uint64) {
+	name := fmt.Sprintf("%s (%s)", cmdutil.Printable(p.Newest.Name), cmdutil.Printable(p.Newest.Member))
+	state := "whole"
+	if !p.Whole() {
+		state = "NOT WHOLE"
+	}
+	fmt.Fprintf(w, "%s: %s, %d events, numbers %d to %d", name, state, p.Events, p.First, p.Newest.Seq)
+	if p.Repeated > 0 {
+		fmt.Fprintf(w, ", %d lines repeated", p.Repeated)
+	}
+	if n, ok := newest[p.Newest.Record]; ok && n > p.Newest.Seq {
+		fmt.Fprintf(w, "; the member has come to %d", n)
+	}
+	fmt.Fprintln(w)
+	for i, s := range p.Missing {
+		if i == 20 {
+			fmt.Fprintf(w, "  … and %d more gaps\n", len(p.Missing)-i)
+			break
+		}
+		if s.First == s.Last {
+			fmt.Fprintf(w, "  missing: %d\n", s.First)
+			continue
+		}
+		fmt.Fprintf(w, "  missing: %d to %d\n", s.First, s.Last)
+	}
+	for i, n := range p.Differ {
+		if i == 20 {
+			fmt.Fprintf(w, "  … and %d more\n", len(p.Differ)-i)
+			break
+		}
+		fmt.Fprintf(w, "  two different events have number %d\n", n)
+	}
+}

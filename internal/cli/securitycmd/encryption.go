@@ -1,0 +1,346 @@
+package securitycmd
+
+import (
+	"context"
+	"encoding/hex"
+	"encoding/json"
+	"errors"
+	"fmt"
+	"io"
+	"slices"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+)
+
+func newEncryption() *cobra.Command {
+	cmd := &cobra.Command{
+		Use: "encryption", Short: "The EncryptionConfiguration in force: status, audit, forget",
+		Long: `Everything on disk is always sealed. In addition, an EncryptionConfiguration of Kubernetes (holdfast server
+--encryption-provider-config FILE) encrypts values in kube-apiserver's format, so that they are also encrypted in backups, snapshots
+and copies of the store. "holdfast seal reencrypt" encrypts the existing values with it.`,
+	}
+	cmd.AddCommand(newEncryptionStatus(), newEncryptionAudit(), newEncryptionForget())
+	return cmd
+}
+
+func newEncryptionStatus() *cobra.Command {
+	var t cmdutil.Target
+	cmd := &cobra.Command{
+		Use: "status", Short: "Show which encryption configuration is in force", Args: cobra.NoArgs,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			var s adminapi.EncryptionStatus
+			if err := cmdutil.Call(cmd.Context(), &t, "encryption/status", nil, &s); err != nil {
+				return err
+			}
+			w := cmd.OutOrStdout()
+			switch {
+			case !s.Declared:
+				fmt.Fprintln(w, "no encryption configuration: values are stored as they are written")
+			case s.Failure != "":
+				return fmt.Errorf("the configuration that member %s declared cannot be opened: %s", s.Member, s.Failure)
+			case s.InForce == 0:
+				fmt.Fprintln(w, "the encryption configuration was withdrawn: values are stored as they are written, encrypted ones cannot be read")
+			default:
+				fmt.Fprintf(w, "configuration  %d, declared by member %s\nkeys           %s...\nmembers        %d declare a configuration, %d of them this one\n",
+					s.InForce, s.Member, s.Prefix, s.Members, s.Same)
+			}
+			return nil
+		},
+	}
+	t.AddFlags(cmd)
+	return cmd
+}
+
+func newEncryptionAudit() *cobra.Command {
+	var t cmdutil.Target
+	var output string
+	cmd := &cobra.Command{
+		Use: "audit", Short: "Count how values are stored: by resource, provider and key", Args: cobra.NoArgs,
+		Long: `Count how the newest version of every key is encrypted, at one revision: by resource, provider and encryption key. "stale" values are
+those that a write would encrypt differently now. Values that cannot be read are listed with the reason and one of the keys, and
+the exit code is 1. The command decrypts each value to check it.`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if err := cmdutil.CheckOutput(output); err != nil {
+				return err
+			}
+			a, err := auditAll(cmd.Context(), &t)
+			if err != nil {
+				return err
+			}
+			if output == "json" {
+				enc := json.NewEncoder(cmd.OutOrStdout())
+				enc.SetIndent("", "  ")
+				err = enc.Encode(a)
+			} else {
+				err = a.print(cmd.OutOrStdout())
+			}
+			if err == nil && a.failed() > 0 {
+				err = fmt.Errorf("%d values cannot be read", a.failed())
+			}
+			return err
+		},
+	}
+	t.AddFlags(cmd)
+	cmd.Flags().StringVarP(&output, "output", "o", "text", "text or json")
+	return cmd
+}
+
+func newEncryptionForget() *cobra.Command {
+	var t cmdutil.Target
+	var unknown bool
+	cmd := &cobra.Command{
+		Use: "forget", Short: "Delete the record that there was an encryption configuration", Args: cobra.NoArgs,
+		Long: `Delete the record that there was an encryption configuration. While the record
+exists, the store refuses a value that names one of its keys unless it can
+decrypt the value. The command is refused while a member declares a
+configuration, or while a value that the store has encrypted is left. So first
+put "identity: {}" first in the file, run "holdfast seal reencrypt", and start
+every member without the file.
+
+Use --unknown-keys if the store refuses values that kube-apiserver encrypted.
+Every value whose key is not in the configuration in force is then served as it
+is stored; a configuration in force stays in force. No value is changed. If the
+store did encrypt such a value, start a member with its key to read it again.`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			if unknown {
+				if inForce, err := forgetKeys(cmd, &t); err != nil || inForce {
+					return err
+				}
+			}
+			if err := cmdutil.Call(cmd.Context(), &t, "encryption/forget", struct{}{}, &struct{}{}); err != nil {
+				return err
+			}
+			fmt.Fprintln(cmd.OutOrStdout(), "forgotten: values are stored and served as they are written")
+			return nil
+		},
+	}
+	cmd.Flags().BoolVar(&unknown, "unknown-keys", false, "serve values as stored if the configuration in force lacks their key")
+	t.AddFlags(cmd)
+	return cmd
+}
+
+// forgetKeys has the store forget the keys that are not in force, and prints how values are read
+// afterwards. inForce reports whether a configuration is in force.
+func forgetKeys(cmd *cobra.Command, t *cmdutil.Target) (inForce bool, err error) {
+	if err := cmdutil.Call(cmd.Context(), t, "encryption/forget-keys", struct{}{}, &struct{}{}); err != nil {
+		return false, err
+	}
+	a, err := auditAll(cmd.Context(), t)
+	if err != nil {
+		return false, fmt.Errorf("the unknown keys are forgotten, but checking the values failed: %w", err)
+	}
+	if err := a.print(cmd.OutOrStdout()); err != nil {
+		return false, err
+	}
+	fmt.Fprintln(cmd.ErrOrStderr(), `note: values "encrypted by a client" are served as stored; if a key above is the store's, start a member with that key again`)
+	if n := a.failed(); n > 0 {
+		return false, cmdutil.WithHint(
+			fmt.Errorf("the unknown keys are forgotten, but %d values still cannot be read", n),
+			"if kube-apiserver and the store have a key of the same name, rotate the store's key to another name, then run this command again",
+		)
+	}
+	if a.InForce != 0 {
+		fmt.Fprintln(cmd.OutOrStdout(), "all values can be read; the configuration stays in force")
+	}
+	return a.InForce != 0, nil
+}
+
+// audited is the result of a whole audit.
+type audited struct {
+	InForce  int64            `json:"inForce"`
+	Revision int64            `json:"revision"`
+	Keys     int64            `json:"keys"`
+	Counts   []adminapi.Count `json:"counts"`
+}
+
+func auditAll(ctx context.Context, t *cmdutil.Target) (*audited, error) {
+	a := &audited{Counts: []adminapi.Count{}}
+	var req adminapi.StepRequest
+	for {
+		var s adminapi.Step
+		if err := cmdutil.Call(ctx, t, "encryption/audit", req, &s); err != nil {
+			return nil, err
+		}
+		if a.Revision != 0 && s.InForce != a.InForce {
+			return nil, errMoved
+		}
+		a.InForce, a.Revision, a.Keys = s.InForce, s.Revision, a.Keys+s.Keys
+		for _, c := range s.Counts {
+			a.add(c)
+		}
+		if len(s.Next) == 0 {
+			slices.SortFunc(a.Counts, func(x, y adminapi.Count) int {
+				return strings.Compare(x.Resource+"\x00"+x.Stored+"\x00"+x.Failure, y.Resource+"\x00"+y.Stored+"\x00"+y.Failure)
+			})
+			return a, nil
+		}
+		req = adminapi.StepRequest{From: s.Next, Revision: s.Revision}
+	}
+}
+
+// errMoved ends an audit if the configuration changes during it.
+var errMoved = fault.New(fault.Conflict, "the encryption configuration has changed during the command").WithHint("run it again")
+
+func (a *audited) add(c adminapi.Count) {
+	for i := range a.Counts {
+		have := &a.Counts[i]
+		if have.Resource == c.Resource && have.Stored == c.Stored && have.Stale == c.Stale && have.Foreign == c.Foreign && have.Failure == c.Failure {
+			have.Keys += c.Keys
+			return
+		}
+	}
+	a.Counts = append(a.Counts, c)
+}
+
+func (a *audited) stale() (n int64) {
+	for _, c := range a.Counts {
+		if c.Stale {
+			n += c.Keys
+		}
+	}
+	return n
+}
+
+func (a *audited) failed() (n int64) {
+	for _, c := range a.Counts {
+		if c.Failure != "" {
+			n += c.Keys
+		}
+	}
+	return n
+}
+
+func (a *audited) print(w io.Writer) error {
+	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
+	fmt.Fprintln(tw, "RESOURCE\tSTORED AS\tVALUES\tSTATE")
+	for _, c := range a.Counts {
+		resource, state := c.Resource, "as configured"
+		if resource == "" {
+			resource = "(no object)"
+		}
+		switch {
+		case c.Failure != "":
+			state = fmt.Sprintf("CANNOT BE READ: %s, for instance %s", c.Failure, c.Example)
+		case c.Stale:
+			state = "stale"
+		case c.Foreign:
+			state = "encrypted by a client"
+		}
+		fmt.Fprintf(tw, "%s\t%s\t%d\t%s\n", resource, c.Stored, c.Keys, state)
+	}
+	if len(a.Counts) == 0 {
+		fmt.Fprintln(tw, "(no keys)")
+	}
+	return tw.Flush()
+}
+
+func newReencrypt() *cobra.Command {
+	var t cmdutil.Target
+	cmd := &cobra.Command{
+		Use: "reencrypt", Short: "Encrypt every value with the encryption configuration in force", Args: cobra.NoArgs,
+		Long: `Encrypt every value again that the encryption configuration in force would encrypt differently: values in plain text, and those
+with another provider or key than the first. A value is not overwritten if a client changes it at the same time. Leases stay.
+Watchers see a modification with the same value. The command may be stopped and run again at any time.
+
+At the end it checks every value again. Only if no value is stale, and all can be read, does it say that former keys may be
+removed from the file.`,
+		RunE: func(cmd *cobra.Command, _ []string) error { return reencrypt(cmd, &t) },
+	}
+	t.AddFlags(cmd)
+	return cmd
+}
+
+// rewriteRounds limits how often the command goes through all keys. Once is enough, unless the configuration changes at the same time.
+const rewriteRounds = 3
+
+func reencrypt(cmd *cobra.Command, t *cmdutil.Target) error {
+	ctx := cmd.Context()
+	var status adminapi.EncryptionStatus
+	if err := cmdutil.Call(ctx, t, "encryption/status", nil, &status); err != nil {
+		return err
+	}
+	switch {
+	case !status.Declared:
+		return fault.New(fault.Conflict, "no encryption configuration was ever declared").WithHint("start a member with --encryption-provider-config FILE")
+	case status.InForce == 0:
+		return fault.New(fault.Conflict, "no encryption configuration is in force").WithHint("start a member with --encryption-provider-config FILE; to store everything in plain text, with `identity: {}` first in it")
+	}
+	for round := 1; ; round++ {
+		written, err := rewriteAll(cmd, t)
+		if err != nil {
+			return err
+		}
+		a, err := auditAll(ctx, t)
+		if err != nil {
+			return err
+		}
+		if a.stale() > 0 && round < rewriteRounds {
+			continue
+		}
+		return concludeRewrite(cmd, status, a, written)
+	}
+}
+
+func rewriteAll(cmd *cobra.Command, t *cmdutil.Target) (written int64, err error) {
+	var req adminapi.StepRequest
+	var keys int64
+	inForce := int64(-1)
+	for {
+		var s adminapi.Step
+		if err := cmdutil.Call(cmd.Context(), t, "encryption/rewrite", req, &s); err != nil {
+			return written, errors.Join(err, errors.New("what is written is written; run it again to go on"))
+		}
+		if inForce >= 0 && s.InForce != inForce {
+			return written, errMoved
+		}
+		inForce, keys, written = s.InForce, keys+s.Keys, written+s.Written
+		if len(s.Next) == 0 {
+			return written, nil
+		}
+		fmt.Fprintf(cmd.ErrOrStderr(), "%d keys looked at, %d values re-encrypted\n", keys, written)
+		req.From = s.Next
+	}
+}
+
+func concludeRewrite(cmd *cobra.Command, status adminapi.EncryptionStatus, a *audited, written int64) error {
+	w := cmd.OutOrStdout()
+	fmt.Fprintf(w, "re-encrypted %d of %d values\n", written, a.Keys)
+	if err := a.print(w); err != nil {
+		return err
+	}
+	if n := a.failed(); n > 0 {
+		return fault.New(fault.Corrupt, fmt.Sprintf("%d values cannot be read: keep every key that the configuration has", n)).
+			WithHint("put the provider that they were stored with into the configuration, or delete them; if kube-apiserver encrypted them: holdfast seal encryption forget --unknown-keys")
+	}
+	if n := a.stale(); n > 0 {
+		return fault.New(fault.Conflict, fmt.Sprintf("%d values are still stored otherwise: keep every key that the configuration has", n)).WithHint("run it again")
+	}
+	fmt.Fprintf(w, "verified at revision %d: no value is stale, none cannot be read\n", a.Revision)
+	fmt.Fprintln(w, "providers and keys after the first of each resource are not used any more and may be removed from the file")
+	if status.Same < status.Members {
+		fmt.Fprintf(w, "but %d members were started with another file, which comes in force when this one is withdrawn: give them this one first\n", status.Members-status.Same)
+	}
+	fmt.Fprintf(w, "former versions stay as they were stored until they are compacted: holdfast ctl compact %d\n", a.Revision)
+	return nil
+}
+
+// printStored prints a key of the store with its value as stored.
+func printStored(cmd *cobra.Command, t *cmdutil.Target, key string) error {
+	var s adminapi.Stored
+	if err := cmdutil.Call(cmd.Context(), t, "encryption/stored", adminapi.StoredRequest{Key: []byte(key)}, &s); err != nil {
+		return err
+	}
+	w := cmd.OutOrStdout()
+	fmt.Fprintf(w, "%s: revision %d, version %d, %d bytes as stored\n", key, s.Revision, s.Version, len(s.Value))
+	d := hex.Dumper(w)
+	if _, err := d.Write(s.Value); err != nil {
+		return err
+	}
+	return d.Close()
+}

@@ -1,0 +1,48 @@
+package securitycmd
+
+import (
+	"bytes"
+	"crypto/ed25519"
+	"strings"
+	"testing"
+	"time"
+
+	"holdfast.dev/holdfast/internal/security/audit"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+)
+
+// FuzzSince parses any text as the value of --since.
+func FuzzSince(f *testing.F) {
+	for _, s := range []string{"", "90d", "36h", "-1d", "99999d", "%"} {
+		f.Add(s)
+	}
+	f.Fuzz(func(t *testing.T, text string) {
+		now, q := time.Unix(1_700_000_000, 0), adminapi.AuditQuery{}
+		if err := parseSince(text, now, &q); err != nil && q != (adminapi.AuditQuery{}) {
+			t.Errorf("%q is refused, and is %+v", text, q)
+		}
+	})
+}
+
+// FuzzAuditKeys reads any text as the file of --keys.
+func FuzzAuditKeys(f *testing.F) {
+	key := strings.Repeat("ab", ed25519.PublicKeySize)
+	f.Add([]byte("# two\n" + key + " 00000000000000aa a\n\n" + strings.ToUpper(key) + "\n"))
+	f.Add([]byte("abc"))
+	f.Fuzz(func(t *testing.T, data []byte) {
+		keys, err := readAuditKeys(data)
+		for record, k := range keys {
+			if len(record) != 16 || len(k) != ed25519.PublicKeySize {
+				t.Errorf("%s: %x", record, k)
+			}
+		}
+		if err == nil && len(keys) == 0 {
+			t.Error("no key is no error")
+		}
+		proof := audit.Proof{Key: func(string) ed25519.PublicKey { return nil }}
+		n, err := addLines(bytes.NewReader(data), "-", &proof, func(int, error) {})
+		if err != nil || n != bytes.Count(append(data[:len(data):len(data)], '\n'), []byte("\n")) && !bytes.HasSuffix(data, []byte("\n")) && len(data) > 0 {
+			t.Errorf("%d lines, %v", n, err)
+		}
+	})
+}

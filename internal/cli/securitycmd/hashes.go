@@ -1,0 +1,104 @@
+package securitycmd
+
+import (
+	"context"
+	"fmt"
+	"io"
+	"net/url"
+	"strconv"
+	"strings"
+	"text/tabwriter"
+
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/base/fault"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+)
+
+func newDebugHashes() *cobra.Command {
+	var t cmdutil.Target
+	cmd := &cobra.Command{
+		Use: "hashes", Short: "Compare the data of the members, space by space", Args: cobra.NoArgs,
+		Long: `Get checksums over the whole state from every endpoint and compare them: for each space (etcd, consul-kv, catalog, ca, system) at
+the newest revision that all members have applied, and for everything together, with users, roles and members, if all have applied
+the same entries of the log. The exit code is 1 if members differ. Each member reads all of its data. Only admins may do this.`,
+		RunE: func(cmd *cobra.Command, _ []string) error {
+			members, err := t.Client()
+			if err != nil {
+				return err
+			}
+			hashes, err := compareHashes(cmd.Context(), members)
+			if err != nil {
+				return err
+			}
+			return printHashes(cmd.OutOrStdout(), hashes)
+		},
+	}
+	t.AddFlags(cmd)
+	t.AddUserFlag(cmd)
+	return cmd
+}
+
+// compareHashes calls each member twice: first for its revisions, then for the checksums at the lowest revision of all members.
+func compareHashes(ctx context.Context, members *adminapi.Client) ([]adminapi.HashesAnswer, error) {
+	first, err := members.Hashes(ctx, nil)
+	if err != nil {
+		return nil, err
+	}
+	at := url.Values{}
+	for i, s := range first[0].Spaces {
+		lowest := s.Revision
+		for _, h := range first {
+			lowest = min(lowest, h.Spaces[i].Revision)
+		}
+		if lowest > 0 {
+			at.Set(s.Space, strconv.FormatInt(lowest, 10))
+		}
+	}
+	return members.Hashes(ctx, at)
+}
+
+func printHashes(w io.Writer, all []adminapi.HashesAnswer) error {
+	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', 0)
+	head := []string{"SPACE", "REVISION"}
+	for _, h := range all {
+		head = append(head, h.Member)
+	}
+	fmt.Fprintln(tw, strings.Join(head, "\t"))
+	var differ []string
+	for i, s := range all[0].Spaces {
+		line := []string{s.Space, strconv.FormatInt(s.HashRevision, 10)}
+		equal := true
+		for _, h := range all {
+			line = append(line, h.Spaces[i].Hash)
+			equal = equal && h.Spaces[i].Hash == s.Hash
+		}
+		if !equal {
+			differ = append(differ, s.Space)
+			line = append(line, "DIFFERENT")
+		}
+		fmt.Fprintln(tw, strings.Join(line, "\t"))
+	}
+	same, equal := all[0].Applied != 0, true
+	for _, h := range all {
+		same = same && h.Applied == all[0].Applied
+		equal = equal && h.All == all[0].All
+	}
+	if err := tw.Flush(); err != nil {
+		return err
+	}
+	switch {
+	case !same:
+		fmt.Fprintln(w, "everything: not compared, the members have not applied the same entries; try again while nothing is written")
+	case equal:
+		fmt.Fprintf(w, "everything: equal at entry %d\n", all[0].Applied)
+	default:
+		fmt.Fprintf(w, "everything: DIFFERENT at entry %d\n", all[0].Applied)
+		differ = append(differ, "everything")
+	}
+	if len(differ) > 0 {
+		return fault.New(fault.Corrupt, "members differ in "+strings.Join(differ, ", ")).WithHint("docs/cluster/troubleshooting.md says how to rejoin a member; keep its directory")
+	}
+	return nil
+}

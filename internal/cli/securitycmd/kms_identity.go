@@ -1,0 +1,104 @@
+package securitycmd
+
+import (
+	"crypto/rand"
+	"crypto/x509"
+	"crypto/x509/pkix"
+	"log/slog"
+	"os"
+	"path/filepath"
+	"slices"
+	"strings"
+
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/clients/certagent"
+	"holdfast.dev/holdfast/internal/pki/authority"
+	"holdfast.dev/holdfast/internal/security/certs"
+	"holdfast.dev/holdfast/internal/server/adminapi"
+)
+
+// The files of an identity directory. Certificate and key are one file, so that a renewal replaces both at once.
+const (
+	identityFile  = "identity.pem"
+	caFile        = "ca.pem"
+	endpointsFile = "endpoints"
+)
+
+// kmsIdentity is the directory of a KMS plugin. It implements certagent.ClientPort.
+type kmsIdentity struct {
+	*adminapi.KeyClient
+	dir     string
+	fixed   bool     // --endpoints names the members
+	cluster string   // that the endpoints belong to; empty: not known
+	stored  []string // the content of endpointsFile
+}
+
+// agent returns the agent that renews the certificate, and keeps roots and endpoints current.
+func (k *kmsIdentity) agent(log *slog.Logger) *certagent.Agent {
+	pair := filepath.Join(k.dir, identityFile)
+	store := certagent.Store{Cert: pair, Key: pair, CA: filepath.Join(k.dir, caFile), Origin: filepath.Join(k.dir, certagent.OriginFile)}
+	if o, err := certagent.ReadOrigin(store.Origin); err == nil {
+		k.cluster = o.Cluster
+	}
+	return certagent.NewOwn(store, "kms", k, cmdutil.HostEnv(), log)
+}
+
+// Learned implements certagent.ClientPort.
+func (k *kmsIdentity) Learned(t *authority.Trust) error {
+	if k.fixed || len(t.Endpoints) == 0 {
+		return nil
+	}
+	endpoints := k.Follow(t.Endpoints, k.cluster == t.Cluster || k.cluster == "" && len(t.Ancestors) == 0)
+	if k.cluster = t.Cluster; slices.Equal(endpoints, k.stored) {
+		return nil
+	}
+	err := replaceFiles(k.dir, map[string][]byte{endpointsFile: endpointsText(endpoints)})
+	if err == nil {
+		k.stored = endpoints
+	}
+	return err
+}
+
+func endpointsText(endpoints []string) []byte { return []byte(strings.Join(endpoints, "\n") + "\n") }
+
+// newRequest creates a key and its signing request.
+func newRequest(name string) (key, csr []byte, err error) {
+	signer, err := certs.GenerateKey(rand.Reader)
+	if err != nil {
+		return nil, nil, err
+	}
+	if key, err = certs.EncodeKey(signer); err != nil {
+		return nil, nil, err
+	}
+	csr, err = x509.CreateCertificateRequest(rand.Reader, &x509.CertificateRequest{Subject: pkix.Name{CommonName: name}}, signer)
+	return key, csr, err
+}
+
+// writeIdentity writes the files of a new identity.
+func writeIdentity(dir string, key []byte, answer authority.EnrolAnswer) error {
+	chain, roots, err := answer.PEM()
+	if err != nil {
+		return err
+	}
+	files := map[string][]byte{identityFile: append(chain, key...), caFile: roots, endpointsFile: endpointsText(answer.Endpoints)}
+	if answer.Renew != nil {
+		if files[certagent.OriginFile], err = answer.Renew.Text(); err != nil {
+			return err
+		}
+	}
+	return replaceFiles(dir, files)
+}
+
+// replaceFiles replaces files in a directory, each atomically.
+func replaceFiles(dir string, files map[string][]byte) error {
+	for name, data := range files {
+		temp := filepath.Join(dir, name+".new")
+		if err := cmdutil.WriteSynced(temp, data); err != nil {
+			return err
+		}
+		if err := os.Rename(temp, filepath.Join(dir, name)); err != nil {
+			return err
+		}
+	}
+	return cmdutil.SyncParent(filepath.Join(dir, identityFile))
+}

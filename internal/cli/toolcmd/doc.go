@@ -1,0 +1,3 @@
+// Package toolcmd implements bench, doctor and demo. The demo builds on package clustercmd to run a
+// member.
+package toolcmd
