@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"cmp"
 	"context"
 	"encoding/json"
 	"fmt"
@@ -20,13 +21,14 @@ import (
 	"holdfast.dev/holdfast/internal/pki/authority"
 	"holdfast.dev/holdfast/internal/security/certs"
 	"holdfast.dev/holdfast/internal/server/adminapi"
+	"holdfast.dev/holdfast/internal/server/node"
 )
 
 func newCompletion() *cobra.Command {
 	plain := false
 	cmd := &cobra.Command{
 		Use:   "completion bash|zsh|fish|powershell",
-		Short: "Print the script that completes holdfast's commands in your shell",
+		Short: "Print the completion script for a shell",
 		Long: `Print the script that completes holdfast's commands in your shell: commands and flags, all of ctl, and the names of contexts,
 authorities, profiles, certificates and members. Names come from the cluster of the context, if it answers within a second.
 
@@ -39,6 +41,10 @@ These lines put it in place, for the shells that start from then on:
   fish        holdfast completion fish > ~/.config/fish/completions/holdfast.fish
   PowerShell  holdfast completion powershell >> $PROFILE`,
 		Args: cobra.ExactArgs(1), ValidArgs: []string{"bash", "zsh", "fish", "powershell"}, DisableFlagsInUseLine: true,
+		Example: `  # Enable completions in the current bash session.
+  source <(holdfast completion bash)
+
+  holdfast completion fish > ~/.config/fish/completions/holdfast.fish`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			root, out := cmd.Root(), cmd.OutOrStdout()
 			switch args[0] {
@@ -108,13 +114,15 @@ func addCompletions(root *cobra.Command) {
 		"ca sign":  completer(completeAuthorities).first(), "ca certs": completer(completeAuthorities).first(), "ca crl": completer(completeAuthorities).first(),
 		"ca revoke": completeRevoked, "swarm bootstrap": completer(completeAuthorities).first(),
 		"swarm move": completer(completeAuthorities).first(), "swarm leave": completer(completeAuthorities).first(),
-		"ca export": completer(completeAuthorities).first(),
-		"consul":    completer(completeConsul).first(),
+		"ca export":     completer(completeAuthorities).first(),
+		"member remove": completer(completeMembers).first(),
+		"consul":        completer(completeConsul).first(),
 	}
 	flags := map[string]completer{"context": completeContexts, "profile": completeProfiles, "profiles": completeForms, "accept": completeFindings}
 	var add func(*cobra.Command)
 	add = func(cmd *cobra.Command) {
 		path := strings.TrimPrefix(cmd.CommandPath(), root.Name()+" ")
+		path = cmp.Or(cmdutil.AliasOf(cmd), path)
 		switch f := arguments[path]; {
 		case f != nil:
 			cmd.ValidArgsFunction = f.function()
@@ -204,6 +212,18 @@ func completeProfiles(ctx context.Context, cmd *cobra.Command, args []string) []
 		}
 	}
 	return certs.FormNames()
+}
+
+// completeMembers returns the names of the members, or the ID of a member that has no name yet.
+func completeMembers(ctx context.Context, cmd *cobra.Command, _ []string) (out []string) {
+	var s node.Status
+	if !askForNames(ctx, cmd, "status", &s) {
+		return nil
+	}
+	for _, m := range s.Members {
+		out = append(out, cmp.Or(m.Name, m.ID)+"\t"+m.ID)
+	}
+	return out
 }
 
 func completeFindings(context.Context, *cobra.Command, []string) []string { return doctor.Findings() }

@@ -1,6 +1,7 @@
 package cli
 
 import (
+	"encoding/json"
 	"fmt"
 	"io"
 	"os"
@@ -41,7 +42,7 @@ func TestScripts(t *testing.T) {
 			}
 			return nil
 		},
-		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){"waitlog": waitLog, "completes": completes},
+		Cmds: map[string]func(ts *testscript.TestScript, neg bool, args []string){"waitlog": waitLog, "completes": completes, "json": printsJSON, "capture": capture},
 		Condition: func(name string) (bool, error) {
 			if name != "bash-completion" {
 				return false, fmt.Errorf("unknown condition %s", name)
@@ -83,6 +84,29 @@ func completes(ts *testscript.TestScript, neg bool, args []string) {
 		}
 	}
 	ts.Fatalf("%q: no completion matches %s", args[1:], args[0])
+}
+
+// printsJSON runs holdfast with -o json and requires that it prints one JSON value: json WORD...
+func printsJSON(ts *testscript.TestScript, neg bool, args []string) {
+	if neg {
+		ts.Fatalf("usage: json WORD...")
+	}
+	ts.Check(ts.Exec("holdfast", append(args, "-o", "json")...))
+	if !json.Valid([]byte(ts.ReadFile("stdout"))) {
+		ts.Fatalf("the output is not one JSON value")
+	}
+}
+
+// capture sets a variable to the first group of a match in the last output: capture NAME PATTERN.
+func capture(ts *testscript.TestScript, neg bool, args []string) {
+	if neg || len(args) != 2 {
+		ts.Fatalf("usage: capture NAME PATTERN")
+	}
+	m := regexp.MustCompile(args[1]).FindStringSubmatch(ts.ReadFile("stdout"))
+	if len(m) < 2 {
+		ts.Fatalf("nothing matches %s", args[1])
+	}
+	ts.Setenv(args[0], m[1])
 }
 
 // waitLog waits until a file holds a text: waitlog FILE TEXT.

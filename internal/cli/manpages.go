@@ -18,7 +18,8 @@ import (
 func newManPages() *cobra.Command {
 	return &cobra.Command{
 		Use: "man-pages DIR", Short: "Write a man page for each command into a directory", Args: cobra.ExactArgs(1), Hidden: true,
-		RunE: func(cmd *cobra.Command, args []string) error { return writeManPages(cmd.Root(), args[0]) },
+		Example: "  holdfast man-pages /usr/local/share/man/man1",
+		RunE:    func(cmd *cobra.Command, args []string) error { return writeManPages(cmd.Root(), args[0]) },
 	}
 }
 
@@ -117,10 +118,8 @@ func roffFlags(b *bytes.Buffer, title string, flags *pflag.FlagSet) {
 		if f.Hidden {
 			return
 		}
-		alone := pflag.NewFlagSet("", pflag.ContinueOnError)
-		alone.AddFlag(f)
-		name, usage, _ := strings.Cut(strings.TrimSpace(alone.FlagUsages()), "   ") // three spaces end the longest name, which is the only one
-		fmt.Fprintf(b, ".TP\n\\fB%s\\fP\n%s\n", roff(name), roff(strings.TrimSpace(usage)))
+		name, usage := describeFlag(f)
+		fmt.Fprintf(b, ".TP\n\\fB%s\\fP\n%s\n", roff(name), roff(usage))
 	})
 }
 

@@ -13,36 +13,98 @@ import (
 	"holdfast.dev/holdfast/internal/cli/toolcmd"
 )
 
+// commandGroup is one section of `holdfast --help`. Its commands are listed in this order.
+type commandGroup struct {
+	title, about string
+	commands     []*cobra.Command
+}
+
+func commandGroups(revision string) []commandGroup {
+	return []commandGroup{
+		{"Cluster", "run and monitor members, rolling upgrades, failover to a standby", []*cobra.Command{
+			clustercmd.NewServer(), clustercmd.NewStatus(), clustercmd.NewMember(), clustercmd.NewToken(),
+			clustercmd.NewJoin(), clustercmd.NewUpgrade(), clustercmd.NewStandby(), clustercmd.NewFollow(),
+			clustercmd.NewContext(),
+		}},
+		{"Data", "read and write keys, backups, point-in-time recovery, migration from etcd", []*cobra.Command{
+			clustercmd.NewCtl(), backupcmd.NewBackup(), backupcmd.NewRestore(), backupcmd.NewImport(),
+			clustercmd.NewReadOnly(),
+		}},
+		{"Certificates", "CAs, issuing, ACME, revocation, mutual TLS for Docker", []*cobra.Command{
+			pkicmd.NewCA(), pkicmd.NewCert(), pkicmd.NewCredential(), dockercmd.NewDocker(),
+			dockercmd.NewSwarm(), dockercmd.NewProxy(),
+		}},
+		{"Encryption", "encryption at rest, Kubernetes KMS, rotation of keys and CAs", []*cobra.Command{
+			securitycmd.NewSeal(), securitycmd.NewKMS(), pkicmd.NewRotate(),
+		}},
+		{"Compatibility", "run in place of etcd or Consul, with their flags and files", []*cobra.Command{
+			clustercmd.NewEtcd(revision), consulcmd.NewConsul(revision),
+		}},
+		{"Diagnostics", "audit log, security checks, troubleshooting, benchmarks", []*cobra.Command{
+			securitycmd.NewAudit(), toolcmd.NewDoctor(), securitycmd.NewDebug(), toolcmd.NewBench(),
+			toolcmd.NewDemo(), newVersion(revision), newCompletion(),
+		}},
+	}
+}
+
 // newRoot returns the command tree. revision is the source revision that version commands print.
 func newRoot(revision string) *cobra.Command {
-	root := cmdutil.NewRoot(clustercmd.NewServer(), clustercmd.NewEtcd(revision), consulcmd.NewConsul(revision), clustercmd.NewCtl(), clustercmd.NewContext(), clustercmd.NewStatus(), clustercmd.NewUpgrade(), securitycmd.NewAudit(), clustercmd.NewToken(), clustercmd.NewJoin(), pkicmd.NewCA(), pkicmd.NewCredential(), pkicmd.NewCert(), pkicmd.NewRotate(), dockercmd.NewDocker(), dockercmd.NewSwarm(), dockercmd.NewProxy(), securitycmd.NewSeal(), backupcmd.NewBackup(), backupcmd.NewRestore(), clustercmd.NewFollow(), clustercmd.NewReadOnly(), backupcmd.NewImport(), securitycmd.NewKMS(), toolcmd.NewBench(), securitycmd.NewDebug(), toolcmd.NewDoctor(), toolcmd.NewDemo(), newCompletion(), newVersion(revision), newManPages())
-	root.Short = "A secure control plane for a cluster: store, service discovery, certificate authorities, keys"
-	root.Long = `Holdfast is one binary that gives a cluster its secure control plane: a store that speaks etcd v3, service discovery that
-speaks Consul, certificate authorities, and encryption at rest with Kubernetes' KMS v2. All data is in one replicated, sealed state.
-
-  holdfast server              start a secured member: own CA, mutual TLS, sealed disk; no flags needed
-  holdfast ctl put foo bar     all of etcdctl, with endpoints and certificates from the context that the server has written
-  holdfast status              members, leader, sealing, certificates, weakenings in force
-  holdfast audit show          who has done what; audit verify proves that nothing is missing
-  holdfast context list        the clusters that this user has certificates for; context use selects one
-  holdfast token create        admit another member: holdfast server --join-file FILE
-  holdfast join                the same for a member that runs already, and that nobody has used yet
-  holdfast ca init web         a certificate authority in the cluster; then ca issue, sign, revoke, crl, certs
-  holdfast credential list     everything that grants access; credential revoke ends it
-  holdfast cert agent DIR      keep certificates on a host fresh, for programs that only read files
-  holdfast docker authz DIR    have dockerd refuse revoked clients; holdfast proxy serves a local socket over mutual TLS
-  holdfast backup TO           write all data of the cluster to a file; holdfast restore makes a cluster from it
-  holdfast seal ...            keys of the disk, recovery codes, encryption of values with a Kubernetes EncryptionConfiguration
-  holdfast kms ...             serve a kube-apiserver's KMS v2 requests with keys of the cluster
-  holdfast doctor etcd         say what is open in the etcd, Consul, Docker or Kubernetes that you run today
-  holdfast bench put           measure this cluster, or any etcd endpoint, under load
-  holdfast completion bash     completions for your shell; --help has the lines that put them in place
-  holdfast etcd ...            run in place of etcd, with etcd's flags, ETCD_* variables and configuration file
-  holdfast consul agent ...    run in place of a Consul agent, with Consul's flags and configuration files
-
-Linked as "etcd" the binary behaves as "holdfast etcd", linked as "consul" as "holdfast consul", linked as "etcdctl" as etcdctl.`
+	groups := commandGroups(revision)
+	commands := []*cobra.Command{newManPages()}
+	for _, g := range groups {
+		for _, cmd := range g.commands {
+			cmd.GroupID = g.title
+			commands = append(commands, cmd)
+		}
+	}
+	root := cmdutil.NewRoot(commands...)
+	for _, g := range groups {
+		root.AddGroup(&cobra.Group{ID: g.title, Title: g.title})
+	}
+	root.Short = "A secure store with the etcd and Consul APIs and built-in CAs"
+	root.Long = `Holdfast is a replicated key-value store with the etcd v3 and Consul APIs,
+certificate authorities (CAs) and encryption at rest, in one binary.`
+	root.Example = `  holdfast server                # start a member with mutual TLS and encryption
+  holdfast ctl put color blue    # write a key
+  holdfast status                # check the health of the cluster`
 	root.Version = versionText(revision)
 	root.SetVersionTemplate("{{.Version}}")
+	setHelp(root, groups)
+	addSuggestions(root)
 	addCompletions(root)
 	return root
+}
+
+// addSuggestions maps the words that users know from other tools to commands.
+func addSuggestions(root *cobra.Command) {
+	for _, word := range []string{
+		"get", "put", "del", "watch", "txn", "lease", "lock", "elect", "user", "role", "auth",
+		"endpoint", "alarm", "defrag", "compaction", "move-leader",
+	} {
+		cmdutil.Suggest(root, word, "ctl "+word)
+	}
+	for _, word := range []string{"kv", "catalog", "services", "operator", "keygen"} {
+		cmdutil.Suggest(root, word, "consul "+word)
+	}
+	cmdutil.Suggest(root, "set write", "ctl put")
+	cmdutil.Suggest(root, "read", "ctl get")
+	cmdutil.Suggest(root, "delete rm", "ctl del")
+	cmdutil.Suggest(root, "compact", "ctl compaction")
+	cmdutil.Suggest(root, "users rbac acl", "ctl user", "ctl role")
+	cmdutil.Suggest(root, "start run serve", "server")
+	cmdutil.Suggest(root, "agent", "consul agent", "cert agent")
+	cmdutil.Suggest(root, "config", "server --print-config", "context")
+	cmdutil.Suggest(root, "health healthcheck check info cluster leader", "status")
+	cmdutil.Suggest(root, "members nodes peers", "member list")
+	cmdutil.Suggest(root, "failover fail-over takeover take-over promote", "standby promote")
+	cmdutil.Suggest(root, "replica replicate mirror dr", "standby run")
+	cmdutil.Suggest(root, "downgrade rollback", "upgrade status")
+	cmdutil.Suggest(root, "snapshot save dump", "backup", "ctl snapshot save")
+	cmdutil.Suggest(root, "recover pitr", "restore")
+	cmdutil.Suggest(root, "migrate", "import etcd")
+	cmdutil.Suggest(root, "revoke", "cert revoke", "credential revoke")
+	cmdutil.Suggest(root, "certs certificate certificates", "cert list")
+	cmdutil.Suggest(root, "pki tls", "ca", "cert")
+	cmdutil.Suggest(root, "encrypt unseal", "seal status")
+	cmdutil.Suggest(root, "log logs events", "audit show", "debug raft-log")
 }

@@ -2,24 +2,29 @@ package cli
 
 import (
 	"fmt"
-	"io"
 	"runtime"
 	"runtime/debug"
 
 	"github.com/spf13/cobra"
 
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
 	"holdfast.dev/holdfast/internal/etcd/etcdflags"
 	"holdfast.dev/holdfast/internal/server/node"
 )
 
 func newVersion(revision string) *cobra.Command {
-	return &cobra.Command{
+	cmd := &cobra.Command{
 		Use: "version", Short: "Print the version", Args: cobra.NoArgs,
+		Example: "  holdfast version -o json",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			_, err := io.WriteString(cmd.OutOrStdout(), versionText(revision))
-			return err
+			return cmdutil.PrintResult(cmd, map[string]string{
+				"version": node.Version, "etcdAPI": etcdflags.Version, "revision": revision,
+				"go": runtime.Version(), "platform": runtime.GOOS + "/" + runtime.GOARCH,
+			}, "%s", versionText(revision))
 		},
 	}
+	cmdutil.AddResultFlag(cmd)
+	return cmd
 }
 
 // versionText returns the output of `holdfast version` and `holdfast --version`.

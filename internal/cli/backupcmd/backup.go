@@ -21,7 +21,7 @@ func NewBackup() *cobra.Command {
 	var local bool
 	var output string
 	cmd := &cobra.Command{
-		Use: "backup TO", Short: "Back up the running cluster; recovery code, schedule, verify", Args: cobra.ExactArgs(1),
+		Use: "backup TO", Short: "Back up the cluster, once or on a schedule", Args: cobra.ExactArgs(1),
 		Long: `Write a full backup of the cluster to a new file: keys with their revisions and
 leases, users, Consul KV entries, services, CAs, revocations and KMS keys.
 Clients can continue to work during the backup.
@@ -42,9 +42,6 @@ For point-in-time recovery, use "holdfast backup schedule".`,
   holdfast backup consul.backup --endpoints http://127.0.0.1:8500`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := checkBackupDestination(cmd, args[0]); err != nil {
-				return err
-			}
-			if err := cmdutil.CheckOutput(output); err != nil {
 				return err
 			}
 			if output == "json" && args[0] == "-" {
@@ -88,7 +85,7 @@ For point-in-time recovery, use "holdfast backup schedule".`,
 	f := cmd.Flags()
 	f.StringArrayVar(&recipients, "recipient", nil, "also encrypt it for this age public key (age1…); may be given several times")
 	f.BoolVar(&local, "local", false, "copy the state of one member without a quorum: it may lack the newest writes")
-	f.StringVarP(&output, "output", "o", "text", "text or json")
+	cmdutil.AddOutputFlag(cmd, &output)
 	cmd.AddCommand(newBackupRecovery(), newBackupSchedule(), newBackupStatus(), newBackupList(), newBackupVerify(), newBackupPrune())
 	return cmd
 }

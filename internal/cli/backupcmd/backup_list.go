@@ -35,9 +35,6 @@ check their content, use "holdfast backup verify".`,
 		Example: `  holdfast backup list
   holdfast backup list s3://backups/production`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := cmdutil.CheckOutput(output); err != nil {
-				return err
-			}
 			l := new(backupplan.Listing)
 			var err error
 			if len(args) == 0 {
@@ -58,11 +55,11 @@ check their content, use "holdfast backup verify".`,
 	}
 	t.AddFlags(cmd)
 	t.AddUserFlag(cmd)
-	cmd.Flags().StringVarP(&output, "output", "o", "text", "text or json")
+	cmdutil.AddOutputFlag(cmd, &output)
 	return cmd
 }
 
-// askDestination is callAny for a request that makes the member list its backup destination, which
+// askDestination is cmdutil.Call for a request that makes the member list its backup destination, which
 // may take minutes.
 func askDestination(ctx context.Context, t *cmdutil.Target, path string, into any) error {
 	var answer []byte

@@ -46,14 +46,11 @@ Manual backups are never deleted.`,
 	f.StringVar(&p.history, "history", "", "delete only this history of the cluster")
 	f.BoolVar(&p.yes, "yes", false, "do not ask; required without a terminal")
 	f.BoolVar(&p.force, "force", false, "delete the files even if they are the newest ones, or the cluster still runs")
-	f.StringVarP(&p.output, "output", "o", "text", "text or json")
+	cmdutil.AddOutputFlag(cmd, &p.output)
 	return cmd
 }
 
 func (p *pruning) run(cmd *cobra.Command, destination string) error {
-	if err := cmdutil.CheckOutput(p.output); err != nil {
-		return err
-	}
 	ctx := cmd.Context()
 	id, history, err := p.parse()
 	if err != nil {

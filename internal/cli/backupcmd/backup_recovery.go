@@ -13,7 +13,11 @@ import (
 )
 
 func newBackupRecovery() *cobra.Command {
-	cmd := &cobra.Command{Use: "recovery", Short: "The recovery code of the cluster's backups"}
+	cmd := &cobra.Command{
+		Use: "recovery", Short: "The recovery code of the cluster's backups",
+		Example: `  holdfast backup recovery create > code
+  holdfast backup recovery show`,
+	}
 	var t, shown cmdutil.Target
 	var yes bool
 	create := &cobra.Command{
@@ -35,11 +39,13 @@ A member's data directory has a different code: holdfast seal recovery create.`,
 			return nil
 		},
 	}
+	cmdutil.AddResultFlag(create)
 	cmdutil.AddYesFlag(create, &yes)
 	t.AddFlags(create)
 	t.AddUserFlag(create)
 	show := &cobra.Command{
 		Use: "show", Short: "Show which code is in force, and the key that signs backups", Args: cobra.NoArgs,
+		Example: "  holdfast backup recovery show",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var s backup.RecoveryStatus
 			if err := cmdutil.Call(cmd.Context(), &shown, "backup/recovery", nil, &s); err != nil {
@@ -47,6 +53,9 @@ A member's data directory has a different code: holdfast seal recovery create.`,
 			}
 			if s.Code == "" {
 				return fault.New(fault.NotFound, "there is no recovery code").WithHint("create one: holdfast backup recovery create")
+			}
+			if cmdutil.WantsJSON(cmd) {
+				return cmdutil.PrintJSON(cmd.OutOrStdout(), s)
 			}
 			w := tabwriter.NewWriter(cmd.OutOrStdout(), 0, 4, 2, ' ', 0)
 			fmt.Fprintf(w, "code\t%s\nmade\t%s by %s\nsigner\t%s\n", s.Code, s.Created.Format(time.RFC3339), s.By, s.Signer)
@@ -59,6 +68,7 @@ A member's data directory has a different code: holdfast seal recovery create.`,
 			return w.Flush()
 		},
 	}
+	cmdutil.AddResultFlag(show)
 	shown.AddFlags(show)
 	shown.AddUserFlag(show)
 	cmd.AddCommand(create, show)

@@ -69,14 +69,11 @@ unix:///PATH).`,
 	cmdutil.DurationVar(f, &o.keep, "keep", backup.DefaultKeep, "retention period, within which every moment can be restored")
 	f.StringArrayVar(&o.recipients, "recipient", nil, "also encrypt for this age public key (repeatable); replaces the stored list, and none clears it")
 	f.BoolVar(&o.memberCredentials, "member-credentials", false, "use the S3 credentials in the environment of each member")
-	f.StringVarP(&o.output, "output", "o", "text", "text or json")
+	cmdutil.AddOutputFlag(cmd, &o.output)
 	return cmd
 }
 
 func (o *scheduleFlags) run(cmd *cobra.Command, t *cmdutil.Target, args []string) error {
-	if err := cmdutil.CheckOutput(o.output); err != nil {
-		return err
-	}
 	anySetting := o.memberCredentials || slices.ContainsFunc([]string{"every", "log-every", "keep", "recipient"}, cmd.Flags().Changed)
 	switch end := len(args) == 1 && args[0] == "none"; {
 	case end && anySetting:

@@ -1,7 +1,6 @@
 package backupcmd
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -28,10 +27,11 @@ check their content, use "holdfast backup verify".
 --check is for monitoring and scripts. It makes a member read the destination
 now, prints only the problems, and exits with 1 if there is one. A cluster
 without a schedule is a problem.`,
+		Example: `  holdfast backup status
+
+  # For monitoring: exit with 1 if there is a problem.
+  holdfast backup status --check`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := cmdutil.CheckOutput(output); err != nil {
-				return err
-			}
 			if check {
 				return checkBackups(cmd, &t, output)
 			}
@@ -44,7 +44,7 @@ without a schedule is a problem.`,
 	}
 	t.AddFlags(cmd)
 	t.AddUserFlag(cmd)
-	cmd.Flags().StringVarP(&output, "output", "o", "text", "text or json")
+	cmdutil.AddOutputFlag(cmd, &output)
 	cmd.Flags().BoolVar(&check, "check", false, "compare with the files at the destination, print only problems, and exit with 1 if there is one")
 	return cmd
 }
@@ -77,7 +77,7 @@ func checkBackups(cmd *cobra.Command, t *cmdutil.Target, output string) error {
 
 func printBackups(out io.Writer, s *backup.Status, output string) error {
 	if output == "json" {
-		return json.NewEncoder(out).Encode(s)
+		return cmdutil.PrintJSON(out, s)
 	}
 	w := tabwriter.NewWriter(out, 0, 4, 2, ' ', 0)
 	if s.Recovery.Code == "" {

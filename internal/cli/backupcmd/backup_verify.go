@@ -27,9 +27,6 @@ the incremental backups after it. "holdfast backup list" shows gaps elsewhere.`,
 		Example: `  holdfast backup verify s3://backups/production --code-file code
   holdfast backup verify /mnt/backups --at "yesterday 14:00" --code-file code`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := cmdutil.CheckOutput(output); err != nil {
-				return err
-			}
 			p := cmdutil.NewProgress(cmd.ErrOrStderr(), "read")
 			options, err := o.options(cmd, args[0], p)
 			if err != nil {
@@ -51,7 +48,7 @@ the incremental backups after it. "holdfast backup list" shows gaps elsewhere.`,
 		},
 	}
 	o.flags(cmd)
-	cmd.Flags().StringVarP(&output, "output", "o", "text", "text or json")
+	cmdutil.AddOutputFlag(cmd, &output)
 	return cmd
 }
 

@@ -22,7 +22,7 @@ import (
 // writes to the result.
 type copier func(ctx context.Context, begin func() (io.Writer, error)) error
 
-// writtenBackup is a file that writeBackup writes.
+// writtenBackup is a file that WriteBackup writes.
 type writtenBackup struct {
 	Path    string
 	checked bool // the file was read at the destination

@@ -21,7 +21,10 @@ import (
 
 // NewImport returns the command `holdfast import`.
 func NewImport() *cobra.Command {
-	cmd := &cobra.Command{Use: "import", Short: "Take over what another store has kept"}
+	cmd := &cobra.Command{
+		Use: "import", Short: "Migrate data from etcd",
+		Example: "  holdfast import etcd snapshot.db --as server --data-dir holdfast.data",
+	}
 	cmd.AddCommand(newImportEtcd())
 	return cmd
 }
@@ -69,15 +72,17 @@ start "holdfast etcd" on the same directories, or on what "etcdutl snapshot rest
 Keys come with their revisions, versions and leases, and with the history that etcd still had, so that clients which watch go on from
 the revision that they know. Users come with their passwords, roles with their permissions.
 
-  holdfast import etcd backup.db --data-dir infra0.holdfast --name infra0 --peer-urls https://10.0.1.10:2380
-  holdfast etcd --data-dir infra0.holdfast --name infra0 ...
-
 With --from it copies a running etcd while its clients go on writing, and says how far it is behind. Stop the writers, press Enter, and
-start the member that was made:
-
-  holdfast import etcd --from https://old:2379 --cacert ca.crt --cert client.crt --key client.key --data-dir infra0.holdfast
+start the member that was made.
 
 Other members join the one that was made, with empty directories: "etcdctl member add", or "holdfast token create" with --as server.`,
+		Example: `  # Import a snapshot, and then start the member.
+  holdfast import etcd backup.db --data-dir infra0.holdfast --name infra0 \
+      --peer-urls https://10.0.1.10:2380
+
+  # Copy a running etcd.
+  holdfast import etcd --from https://old:2379 --data-dir infra0.holdfast \
+      --cacert ca.crt --client-cert client.crt --client-key client.key`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			c, err := t.config()
 			if err != nil {
@@ -90,6 +95,7 @@ Other members join the one that was made, with empty directories: "etcdctl membe
 				old.Endpoints = from
 				return importRunning(cmd, c, &old, idle)
 			}
+			cmdutil.WarnUnused(cmd, "without --from")
 			return importFile(cmd, c, args[0], walDir)
 		},
 	}
@@ -97,9 +103,11 @@ Other members join the one that was made, with empty directories: "etcdctl membe
 	f := cmd.Flags()
 	f.StringVar(&walDir, "wal-dir", "", "of a stopped etcd: its --wal-dir, if it had one")
 	f.StringVar(&from, "from", "", "client URLs of a running etcd, comma-separated")
-	f.StringVar(&old.CAFile, "cacert", "", "with --from: CA bundle of its servers")
-	f.StringVar(&old.CertFile, "cert", "", "with --from: client certificate")
-	f.StringVar(&old.KeyFile, "key", "", "with --from: key of the client certificate")
+	old.AddTLSFlags(cmd)
+	for _, name := range []string{"cacert", "client-cert", "client-key"} {
+		f.Lookup(name).Usage = "with --from: " + f.Lookup(name).Usage
+	}
+	cmdutil.AddResultFlag(cmd)
 	old.AddUserFlag(cmd)
 	cmdutil.DurationVar(f, &idle, "when-idle", 0, "with --from: do not wait for Enter, but until nothing was written for so long (10s)")
 	return cmd
@@ -119,7 +127,7 @@ func importFile(cmd *cobra.Command, c *config.Config, from, walDir string) error
 	if err = errors.Join(err, db.Close()); err != nil {
 		return err
 	}
-	return sayImported(cmd.OutOrStdout(), c, cluster, r)
+	return reportImport(cmd, c, cluster, r)
 }
 
 func runImport(cmd *cobra.Command, c *config.Config, source string, load func(context.Context, *storage.Engine) (*etcdimport.Imported, error)) (r *etcdimport.Imported, cluster uint64, err error) {
@@ -132,6 +140,17 @@ func runImport(cmd *cobra.Command, c *config.Config, source string, load func(co
 		return err
 	})
 	return r, cluster, err
+}
+
+// reportImport prints the result of an import. With JSON, the next steps go to standard error.
+func reportImport(cmd *cobra.Command, c *config.Config, cluster uint64, r *etcdimport.Imported) error {
+	if err := sayImported(cmdutil.Notes(cmd), c, cluster, r); err != nil {
+		return err
+	}
+	return cmdutil.PrintIfJSON(cmd, map[string]any{
+		"cluster": node.HexID(cluster), "dataDir": c.DataDir, "revision": r.Revision,
+		"keys": r.Keys, "bytes": r.Bytes, "leases": r.Leases, "users": r.Users, "roles": r.Roles,
+	})
 }
 
 func sayImported(w io.Writer, c *config.Config, cluster uint64, r *etcdimport.Imported) error {

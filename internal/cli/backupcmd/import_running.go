@@ -56,11 +56,10 @@ func importRunning(cmd *cobra.Command, c *config.Config, old *cmdutil.Target, id
 		}
 		return err
 	}
-	w := cmd.OutOrStdout()
 	if !asked.IsZero() {
-		fmt.Fprintf(w, "cut over in %s: every key is what etcd has at revision %d\n", time.Since(asked).Round(time.Millisecond), r.Revision)
+		fmt.Fprintf(cmdutil.Notes(cmd), "cut over in %s: every key is what etcd has at revision %d\n", time.Since(asked).Round(time.Millisecond), r.Revision)
 	}
-	said := sayImported(w, c, cluster, r)
+	said := reportImport(cmd, c, cluster, r)
 	since, err := m.WrittenSince(ctx, r.Revision)
 	if err == nil && since {
 		return cmdutil.WithHint(errors.New("etcd was written to after the cut-over"), "those writes are only there. Stop the writers, remove "+c.DataDir+" and begin anew")
@@ -73,8 +72,8 @@ func dialEtcd(old *cmdutil.Target) (*clientv3.Client, error) {
 	if err != nil {
 		return nil, err
 	}
-	if (old.CertFile == "") != (old.KeyFile == "") {
-		return nil, cmdutil.UsageError(errors.New("a client certificate and its key go together: give both or neither"))
+	if err := old.CheckKeyPair(); err != nil {
+		return nil, err
 	}
 	conf := clientv3.Config{Endpoints: strings.Split(old.Endpoints, ","), DialTimeout: 5 * time.Second, Username: name, Password: password, Logger: zap.NewNop()}
 	if strings.Contains(old.Endpoints, "https://") {

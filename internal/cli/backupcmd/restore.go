@@ -67,7 +67,7 @@ func NewRestore() *cobra.Command {
 		return how.report(cmd, c, r, m.sayStart)
 	}
 	cmd := &cobra.Command{
-		Use: "restore FROM", Short: "Create the first member of a new cluster from a backup", Args: cobra.ExactArgs(1),
+		Use: "restore FROM", Short: "Restore a backup or a point in time as a new cluster", Args: cobra.ExactArgs(1),
 		Long: `Create the first member of a new cluster from a backup, in an empty data directory. FROM is a file, - for the standard input, or the
 directory or s3://BUCKET/PREFIX of a schedule, from which any moment that is kept can be restored (--at). Only the recovery code of the
 cluster's backups is needed.
@@ -89,13 +89,11 @@ A backup of Consul agents becomes the data directory of a server: holdfast consu
 		Example: `  # As root on a host with the package:
   holdfast restore s3://backups/production --service
 
-  # Elsewhere:
-  holdfast restore s3://backups/production --data-dir holdfast.data
+  # Elsewhere, to a point in time:
+  holdfast restore s3://backups/production --at "10m ago" \
+      --code-file code --data-dir holdfast.data
   holdfast server --data-dir holdfast.data`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := cmdutil.CheckOutput(how.output); err != nil {
-				return err
-			}
 			switch {
 			case replace && !forService:
 				return clustercmd.ErrReplaceAlone

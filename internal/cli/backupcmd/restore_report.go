@@ -29,7 +29,7 @@ func (f *restoreFlags) define(cmd *cobra.Command) {
 	set := cmd.Flags()
 	set.StringArrayVar(&f.crls, "crl", nil, "file with a CRL of the former cluster that is newer than the backup; may be given several times")
 	set.BoolVar(&f.skip, "skip-later-revocations", false, "leave out what was revoked after the restored moment, to undo a mistake; KMS keys are carried over in any case")
-	set.StringVarP(&f.output, "output", "o", "text", "text or json")
+	cmdutil.AddOutputFlag(cmd, &f.output)
 }
 
 func (f *restoreFlags) options() (*node.RestoreOptions, error) {

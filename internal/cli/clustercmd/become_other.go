@@ -6,6 +6,8 @@ import (
 	"errors"
 	"os"
 	"os/exec"
+
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
 )
 
 // becomeEtcdctl runs etcdctl, which is this binary under that name, and passes its exit code on.
@@ -18,7 +20,7 @@ func becomeEtcdctl(args, env []string) error {
 	err = cmd.Run()
 	var exit *exec.ExitError
 	if errors.As(err, &exit) {
-		return exitCode(exit.ExitCode())
+		return cmdutil.ExitCode(exit.ExitCode())
 	}
 	return err
 }

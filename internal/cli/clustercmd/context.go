@@ -1,7 +1,6 @@
 package clustercmd
 
 import (
-	"encoding/json"
 	"fmt"
 	"io"
 	"strings"
@@ -20,7 +19,7 @@ import (
 // NewContext returns the command `holdfast context`.
 func NewContext() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "context", Short: "Choose the cluster for ctl, status and the other commands",
+		Use: "context", Short: "Select the cluster that commands connect to",
 		Long: `A client context contains the endpoints of a cluster and a client certificate for it. "holdfast server" writes one for the user
 who starts it, and renews it while it runs. Without --context, commands use the current context. That is the first one that was
 written, until "holdfast context use" selects another one or a new server uses the same addresses.
@@ -28,6 +27,8 @@ written, until "holdfast context use" selects another one or a new server uses t
 Contexts are in the user's configuration directory ($XDG_CONFIG_HOME or ~/.config). While root has none, root's commands use those
 of the service that the packages install, in ` + contexts.ServiceDir + `. A service user without a home directory has them in a
 directory that the server's log shows: XDG_CONFIG_HOME=DIR holdfast context list.`,
+		Example: `  holdfast context list
+  holdfast context use 6451`,
 	}
 	cmd.AddCommand(newContextList(), newContextUse(), newContextRemove())
 	return cmd
@@ -45,10 +46,8 @@ func newContextList() *cobra.Command {
 	var output string
 	cmd := &cobra.Command{
 		Use: "list", Short: "List the client contexts", Args: cobra.NoArgs,
+		Example: "  holdfast context list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := cmdutil.CheckOutput(output); err != nil {
-				return err
-			}
 			f, err := cmdutil.VisibleContexts(cmdutil.ContextDirs())
 			if err != nil {
 				return err
@@ -60,15 +59,13 @@ func newContextList() *cobra.Command {
 			return printContexts(cmd.OutOrStdout(), list, output)
 		},
 	}
-	cmd.Flags().StringVarP(&output, "output", "o", "text", "text or json")
+	cmdutil.AddOutputFlag(cmd, &output)
 	return cmd
 }
 
 func printContexts(w io.Writer, list []contextInfo, output string) error {
 	if output == "json" {
-		enc := json.NewEncoder(w)
-		enc.SetIndent("", "  ")
-		return enc.Encode(list)
+		return cmdutil.PrintJSON(w, list)
 	}
 	if len(list) == 0 {
 		_, err := fmt.Fprintln(w, "no client context: `holdfast server` writes one for the user who starts it")
@@ -102,23 +99,29 @@ func endOf(file string) (end time.Time) {
 }
 
 func newContextUse() *cobra.Command {
-	return &cobra.Command{
+	cmd := &cobra.Command{
 		Use: "use NAME", Short: "Make a context the current one; the beginning of its name is enough", Args: cobra.ExactArgs(1),
+		Example: "  holdfast context use 6451",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return changeContext(cmd, args[0], contexts.Use, "%s is the current context: %s\n")
 		},
 	}
+	cmdutil.AddResultFlag(cmd)
+	return cmd
 }
 
 func newContextRemove() *cobra.Command {
-	return &cobra.Command{
+	cmd := &cobra.Command{
 		Use: "remove NAME", Short: "Remove a context and its certificate", Args: cobra.ExactArgs(1),
 		Long: `Remove a context with its certificate and key from this host. The certificate stays valid until it expires or is revoked
 (holdfast ca revoke). A server that runs as this user writes its context again within a minute.`,
+		Example: "  holdfast context remove 6451068f441d1f91",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			return changeContext(cmd, args[0], contexts.Remove, "%s is removed; it led to %s\n")
 		},
 	}
+	cmdutil.AddResultFlag(cmd)
+	return cmd
 }
 
 func changeContext(cmd *cobra.Command, name string, change func(dir, name string) (contexts.Context, error), done string) error {
@@ -133,6 +136,5 @@ func changeContext(cmd *cobra.Command, name string, change func(dir, name string
 	if err != nil {
 		return cmdutil.ExplainServiceContext(err, name, cmdutil.ContextDirs())
 	}
-	_, err = fmt.Fprintf(cmd.OutOrStdout(), done, c.Name, strings.Join(c.Endpoints, ","))
-	return err
+	return cmdutil.PrintResult(cmd, map[string]any{"name": c.Name, "endpoints": c.Endpoints}, done, c.Name, strings.Join(c.Endpoints, ","))
 }

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/x509"
 	"errors"
+	"fmt"
 	"net"
 	"os"
 	"slices"
@@ -21,18 +22,22 @@ import (
 func NewCtl() *cobra.Command {
 	return &cobra.Command{
 		Use:   "ctl [etcdctl's commands and flags]",
-		Short: "All of etcdctl, with endpoints and certificates from the client context",
+		Short: "Run etcdctl with the endpoints and certificates of the context",
 		Long: `All of etcdctl. Endpoints and certificates come from the client context that "holdfast server" has written, unless flags or
 ETCDCTL_* variables set others. --context NAME, as the first argument, selects another context than the current one ("holdfast
 context list" shows them). The context's certificates are used only for servers of its cluster: --endpoints HOST:PORT of another
-server means plain text, as with etcdctl.
-
-  holdfast ctl put foo bar
+server means plain text, as with etcdctl.`,
+		DisableFlagParsing: true,
+		Example: `  holdfast ctl put foo bar
   holdfast ctl get --prefix "" --keys-only
   holdfast ctl member list -w table
-  holdfast ctl --endpoints http://127.0.0.1:2379 endpoint status`,
-		DisableFlagParsing: true,
-		RunE: func(_ *cobra.Command, args []string) error {
+  holdfast ctl --endpoints http://127.0.0.1:2379 endpoint status
+  holdfast ctl --client-cert alice/cert.pem --client-key alice/key.pem get foo`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			if len(args) == 0 || len(args) == 1 && cmdutil.IsHelpArgument(args[0]) { // etcdctl's help follows
+				fmt.Fprintf(cmd.OutOrStdout(), "%s\n\nExamples:\n%s\n\n", cmd.Long, cmd.Example)
+			}
+			args = etcdctlArgs(args)
 			name := ""
 			if len(args) > 0 {
 				if v, ok := strings.CutPrefix(args[0], "--context="); ok {
@@ -48,6 +53,20 @@ server means plain text, as with etcdctl.
 			return becomeEtcdctl(args, env)
 		},
 	}
+}
+
+// etcdctlArgs replaces --client-cert and --client-key with etcdctl's names for these flags.
+func etcdctlArgs(args []string) []string {
+	args = slices.Clone(args)
+	for i, arg := range args {
+		if arg == "--" {
+			break
+		}
+		if name, _, _ := strings.Cut(arg, "="); name == "--client-cert" || name == "--client-key" {
+			args[i] = "--" + strings.TrimPrefix(arg, "--client-")
+		}
+	}
+	return args
 }
 
 // CtlEnv adds values from the client context that neither flags nor variables set. It uses the context's certificates only for the context's

@@ -25,13 +25,18 @@ import (
 func NewEtcd(revision string) *cobra.Command {
 	return &cobra.Command{
 		Use:   "etcd [etcd's flags]",
-		Short: "Run in place of etcd, with its flags, ETCD_* variables and configuration file",
+		Short: "Run in place of etcd, with its flags and configuration",
 		Long:  etcdflags.Help(),
 		// etcd's flags use Go's syntax, not cobra's: they are passed on unchanged.
 		DisableFlagParsing: true,
-		RunE: func(_ *cobra.Command, args []string) error {
+		Example: `  holdfast etcd --name infra0 --data-dir infra0.etcd
+  holdfast etcd --config-file /etc/etcd/etcd.yaml`,
+		RunE: func(cmd *cobra.Command, args []string) error {
 			if code := RunEtcd(args, revision); code != 0 {
 				return cmdutil.ExitCode(code)
+			}
+			if len(args) > 0 && cmdutil.IsHelpArgument(args[len(args)-1]) {
+				fmt.Fprintf(cmd.OutOrStdout(), "\nExamples:\n%s\n", cmd.Example)
 			}
 			return nil
 		},

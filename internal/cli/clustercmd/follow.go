@@ -3,7 +3,6 @@ package clustercmd
 import (
 	"context"
 	"errors"
-	"fmt"
 	"path/filepath"
 
 	"github.com/spf13/cobra"
@@ -24,12 +23,19 @@ type standbyFlags struct {
 
 // NewFollow returns the command `holdfast follow`.
 func NewFollow() *cobra.Command {
+	cmd := newStandbyRun()
+	cmd.AddCommand(newFollowStatus(), newTakeOver(), newReseed(), newSalvage(), newForgetStandby())
+	cmdutil.Suggest(cmd, "promote failover fail-over", "follow take-over")
+	return cmd
+}
+
+func newStandbyRun() *cobra.Command {
 	c := config.Server()
 	var f serverFlags
 	var t standbyFlags
 	cmd := &cobra.Command{
 		Use:   "follow",
-		Short: "Run a standby that follows a cluster and can take over from it",
+		Short: "Run a standby that replicates a cluster for failover",
 		Long: `Run a standby for failover. It copies a cluster of "holdfast server" over mutual
 TLS and then receives every write, usually within a second. The copy is
 encrypted at rest with a key of this host. The standby is not a member: the
@@ -42,16 +48,18 @@ then starts that member.
 To fail back, stop the former members and run this command with --replace on
 each of their hosts. It sets the member's data aside and follows the cluster
 that took over. After a take-over on one of these hosts, the others join it.`,
-		Example: `  holdfast ca issue admin --name standby --out standby    # on a member's host
-  holdfast follow --endpoints https://a:2379 --data-dir standby.data \
-      --cacert standby/ca.pem --cert standby/cert.pem --key standby/key.pem
-  holdfast follow status --data-dir standby.data
-  holdfast follow take-over --data-dir standby.data
-
-  # As root on a host with the package; the subcommands then need no --data-dir:
-  holdfast follow --service --replace --endpoints https://a:2379 \
-      --cacert standby/ca.pem --cert standby/cert.pem --key standby/key.pem`,
 		Args: cobra.NoArgs,
+		Example: `  # On a member's host, issue a certificate and copy it to the standby's host.
+  holdfast ca issue admin --name standby --out standby
+
+  holdfast follow --endpoints https://a:2379 --data-dir standby.data \
+      --cacert standby/ca.pem \
+      --client-cert standby/cert.pem --client-key standby/key.pem
+
+  # As root on a host with the package. Other commands then need no --data-dir.
+  holdfast follow --service --replace --endpoints https://a:2379 \
+      --cacert standby/ca.pem \
+      --client-cert standby/cert.pem --client-key standby/key.pem`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if t.service {
 				return followService(cmd, &t.Target, t.replace)
@@ -64,7 +72,6 @@ that took over. After a take-over on one of these hosts, the others join it.`,
 	t.AddFlags(cmd)
 	cmd.Flags().BoolVar(&t.replace, "replace", false, "set a former member's data directory aside and follow the cluster that took over")
 	cmd.Flags().BoolVar(&t.service, "service", false, "as root: copy the cluster, have holdfast.service continue as its standby, and exit")
-	cmd.AddCommand(newFollowStatus(), newTakeOver(), newReseed(), newSalvage(), newForgetStandby())
 	return cmd
 }
 
@@ -152,6 +159,7 @@ func newForgetStandby() *cobra.Command {
 again. Revoke its certificate too, if nobody is to use it: holdfast ca revoke.
 
 On a cluster that has taken over, "holdfast follow forget former" says that the former cluster never comes back.`,
+		Example: "  holdfast follow forget site-b",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			members, err := t.Client()
 			if err != nil {
@@ -160,10 +168,10 @@ On a cluster that has taken over, "holdfast follow forget former" says that the 
 			if err := members.ForgetStandby(cmd.Context(), args[0]); err != nil {
 				return err
 			}
-			_, err = fmt.Fprintf(cmd.OutOrStdout(), "%s is forgotten\n", args[0])
-			return err
+			return cmdutil.PrintResult(cmd, map[string]string{"forgotten": args[0]}, "%s is forgotten\n", args[0])
 		},
 	}
+	cmdutil.AddResultFlag(cmd)
 	t.AddFlags(cmd)
 	return cmd
 }

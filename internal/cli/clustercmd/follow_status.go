@@ -3,7 +3,6 @@ package clustercmd
 import (
 	"cmp"
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -33,14 +32,11 @@ func (l *localFlags) define(cmd *cobra.Command) {
 	cmd.Flags().VisitAll(func(fl *pflag.Flag) {
 		fl.Hidden = fl.Name != "data-dir" && fl.Name != "seal-kek" && fl.Name != "config"
 	})
-	cmd.Flags().StringVarP(&l.output, "output", "o", "text", "text or json")
+	cmdutil.AddOutputFlag(cmd, &l.output)
 }
 
 // config returns the configuration that the flags describe.
 func (l *localFlags) config(cmd *cobra.Command) (*config.Config, error) {
-	if err := cmdutil.CheckOutput(l.output); err != nil {
-		return nil, err
-	}
 	if defaultsToService(cmd) {
 		l.server.file = packagedConfig
 	}
@@ -68,7 +64,7 @@ func newFollowStatus() *cobra.Command {
 				s.Problems = append([]string{}, s.Lags(time.Now())...)
 			}
 			if l.output == "json" {
-				err = json.NewEncoder(cmd.OutOrStdout()).Encode(s)
+				err = cmdutil.PrintJSON(cmd.OutOrStdout(), s)
 			} else {
 				err = printStandby(cmd.OutOrStdout(), &s, c.DataDir, time.Now())
 			}

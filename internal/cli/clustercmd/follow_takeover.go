@@ -2,7 +2,6 @@ package clustercmd
 
 import (
 	"context"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -59,7 +58,7 @@ with a token of the new cluster.`,
 				return err
 			}
 			if l.output == "json" {
-				return json.NewEncoder(cmd.OutOrStdout()).Encode(taken)
+				return cmdutil.PrintJSON(cmd.OutOrStdout(), taken)
 			}
 			return sayTakenOver(cmd.OutOrStdout(), taken, c.DataDir, runs)
 		},
@@ -171,7 +170,7 @@ The previous copy is never deleted. "holdfast follow salvage" makes it readable.
 			w := cmd.OutOrStdout()
 			switch {
 			case l.output == "json":
-				return json.NewEncoder(w).Encode(r)
+				return cmdutil.PrintJSON(w, r)
 			case r.SetAside == "":
 				_, err = fmt.Fprintln(w, "nothing was changed: the standby can follow its cluster with the copy that it has")
 				return err
@@ -219,7 +218,8 @@ Unless flags say otherwise, the peer and public ports are free loopback ports.`,
 		Example: `  holdfast follow salvage --data-dir standby.data.replaced-20260102T030405Z \
       --listen-client https://127.0.0.1:12379
   holdfast ctl --endpoints https://127.0.0.1:12379 get --prefix "" \
-      --cacert standby/ca.pem --cert standby/cert.pem --key standby/key.pem`,
+      --cacert standby/ca.pem \
+      --client-cert standby/cert.pem --client-key standby/key.pem`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if err := useFreePorts(cmd, "listen-peer", "listen-public"); err != nil {
 				return err

@@ -22,12 +22,9 @@ func NewJoin() *cobra.Command {
 	var file string
 	cmd := &cobra.Command{
 		Use:   "join [TOKEN]",
-		Short: "Have a running member that nobody has used join another cluster",
+		Short: "Move a running, unused member into another cluster",
 		Long: `Have the running member of this host join another cluster. That is for members that a package or a unit has started: each has
 founded a cluster of its own, which nobody has used. The command line of the member stays as it is.
-
-  holdfast token create > token          on a member of the cluster to join
-  holdfast join --token-file token       on this host; --token-file - reads standard input
 
 The token can also be in HOLDFAST_JOIN or an argument, but other users of the host can see arguments.
 
@@ -35,6 +32,11 @@ The member first makes sure that its own cluster holds nothing and that the othe
 nothing has changed. Then the member is started again, in the same process, as one of the other cluster. Its sealing key, its recovery
 codes and its audit record stay. The client context leads to the joined cluster.`,
 		Args: cobra.MaximumNArgs(1),
+		Example: `  # On a member of the cluster to join:
+  holdfast token create > token
+
+  # On this host:
+  holdfast join --token-file token`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			token, err := joinToken(file, args, cmd.InOrStdin())
 			if err != nil {
@@ -51,11 +53,15 @@ codes and its audit record stay. The client context leads to the joined cluster.
 			fmt.Fprintf(cmd.ErrOrStderr(), "cluster %s has admitted this host as member %s; the member is started again for that\n", joined.Cluster, joined.Member)
 			if t.Endpoints != "" || t.CertFile != "" {
 				fmt.Fprintln(cmd.ErrOrStderr(), "its log says when it serves")
-				return nil
+				return cmdutil.PrintIfJSON(cmd, joined)
 			}
-			return awaitJoined(cmd.Context(), cmd.OutOrStdout(), joined)
+			if err := awaitJoined(cmd.Context(), cmdutil.Notes(cmd), joined); err != nil {
+				return err
+			}
+			return cmdutil.PrintIfJSON(cmd, joined)
 		},
 	}
+	cmdutil.AddResultFlag(cmd)
 	t.AddFlags(cmd)
 	cmd.Flags().StringVar(&file, "token-file", "", "file with the join token; - for standard input")
 	return cmd

@@ -2,7 +2,6 @@ package clustercmd
 
 import (
 	"errors"
-	"fmt"
 
 	"github.com/spf13/cobra"
 
@@ -14,12 +13,14 @@ import (
 // NewReadOnly returns the command `holdfast read-only`.
 func NewReadOnly() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "read-only", Short: "Make a cluster read-only for clients, or writable again",
+		Use: "read-only", Short: "Make the cluster read-only, or writable again",
 		Long: `In a read-only cluster, keys, leases, Consul KV entries, services, sessions and
 users do not change. Reads, certificates, rotations, backups and membership
 changes continue. "holdfast follow take-over" makes the former cluster
 read-only. When a cluster is writable again, its leases and sessions restart
 with their full TTL.`,
+		Example: `  holdfast read-only on
+  holdfast read-only off`,
 	}
 	cmd.AddCommand(newReadOnlyChange(true, "on", "Refuse writes from clients"))
 	off := newReadOnlyChange(false, "off", "Accept writes from clients")
@@ -35,6 +36,7 @@ func newReadOnlyChange(on bool, use, short string) *cobra.Command {
 	change := adminapi.ReadOnlyChange{On: on}
 	cmd := &cobra.Command{
 		Use: use, Short: short, Args: cobra.NoArgs,
+		Example: "  holdfast read-only " + use,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			members, err := t.Client()
 			if err != nil {
@@ -53,10 +55,10 @@ func newReadOnlyChange(on bool, use, short string) *cobra.Command {
 			} else if members.Status(cmd.Context(), &s) == nil && len(s.AlarmDetails) > 0 {
 				done = "the cluster is no longer read-only, but an alarm blocks writes: see `holdfast status`"
 			}
-			_, err = fmt.Fprintln(cmd.OutOrStdout(), done)
-			return err
+			return cmdutil.PrintResult(cmd, map[string]bool{"readOnly": on, "alarm": len(s.AlarmDetails) > 0}, "%s\n", done)
 		},
 	}
+	cmdutil.AddResultFlag(cmd)
 	t.AddFlags(cmd)
 	t.AddUserFlag(cmd)
 	if !on {

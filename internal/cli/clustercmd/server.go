@@ -37,14 +37,12 @@ func NewServer() *cobra.Command {
 	var s serviceFlags
 	cmd := &cobra.Command{
 		Use:   "server",
-		Short: "Start a secured member",
+		Short: "Start a member with mutual TLS and encryption at rest",
 		Long: `Start a secured member. With an empty data directory it creates its own certificate authority. It uses TLS on every port, and
 mutual TLS on every port that serves data, seals everything on disk, and writes a client context for the user who started it, so
 that "holdfast ctl" and "holdfast status" work at once.
 
-A second member needs a token that "holdfast token create" prints on the first one:
-
-  holdfast server --join-file token
+A second member needs a token that "holdfast token create" prints on the first one.
 
 Ports: 2379 clients, 2380 members, 2378 public (the root certificate, joining, liveness, revocation lists). Consul's discovery,
 CFSSL, signed objects and separate metrics are served only if a --listen-... flag is given. The key for the data directory is in the
@@ -52,12 +50,18 @@ user's configuration directory, unless --seal-kek sets another place.
 
 All settings can be in one strict YAML file (--config); flags override the file. --print-config checks the effective
 configuration and prints it in that format, every key with its value.`,
-		Example: `  # As root on a host with the package, after the quorum is lost permanently:
+		Args: cobra.NoArgs,
+		Example: `  # Bootstrap a cluster, or restart this member.
+  holdfast server
+
+  # Join a cluster with a token from "holdfast token create".
+  holdfast server --join-file token
+
+  # As root on a host with the package, after the quorum is lost permanently:
   holdfast server --service --force-new-cluster
 
   # Set the service's data aside and join a cluster as a new member:
   holdfast server --service --join-file token`,
-		Args: cobra.NoArgs,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			switch {
 			case s.service:

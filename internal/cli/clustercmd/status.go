@@ -1,7 +1,6 @@
 package clustercmd
 
 import (
-	"encoding/json"
 	"fmt"
 	"io"
 	"strings"
@@ -21,7 +20,7 @@ func NewStatus() *cobra.Command {
 	var check bool
 	cmd := &cobra.Command{
 		Use:   "status",
-		Short: "Show members, leader, size, sealing, certificates and weakenings in force",
+		Short: "Show the health of the cluster and any problems",
 		Long: `Show the problems that you have to solve, and then the status of a member and its cluster: members, which of them answer and how
 many more may fail, leader, revision and size, how the data directory is sealed, certificates and when they expire, and every
 weakening in force.
@@ -31,10 +30,11 @@ The member that answers also contacts the others. If it cannot reach any, the co
 --check is for monitoring and scripts: it prints only the problems, and exits with 1 if there is one or if no member answers.
 --output json prints everything as JSON; its field names are stable.`,
 		Args: cobra.NoArgs,
+		Example: `  holdfast status
+
+  # For monitoring: print only problems, and exit with 1 if there are any.
+  holdfast status --check`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := cmdutil.CheckOutput(output); err != nil {
-				return err
-			}
 			members, err := t.Client()
 			if err != nil {
 				return err
@@ -45,9 +45,7 @@ The member that answers also contacts the others. If it cannot reach any, the co
 			}
 			switch {
 			case output == "json":
-				enc := json.NewEncoder(cmd.OutOrStdout())
-				enc.SetIndent("", "  ")
-				err = enc.Encode(s)
+				err = cmdutil.PrintJSON(cmd.OutOrStdout(), s)
 			case check:
 				err = printNeeds(cmd.OutOrStdout(), &s)
 			default:
@@ -61,7 +59,7 @@ The member that answers also contacts the others. If it cannot reach any, the co
 	}
 	t.AddFlags(cmd)
 	t.AddUserFlag(cmd)
-	cmd.Flags().StringVarP(&output, "output", "o", "text", "text or json")
+	cmdutil.AddOutputFlag(cmd, &output)
 	cmd.Flags().BoolVar(&check, "check", false, "print only problems that you have to solve, and exit with 1 if there is one")
 	return cmd
 }

@@ -17,17 +17,17 @@ import (
 
 // NewToken returns the command `holdfast token`.
 func NewToken() *cobra.Command {
-	cmd := &cobra.Command{Use: "token", Short: "Join tokens"}
+	cmd := &cobra.Command{
+		Use: "token", Short: "Create join tokens for new members",
+		Example: "  holdfast token create > token",
+	}
 	var t cmdutil.Target
 	var ttl time.Duration
 	create := &cobra.Command{
 		Use:   "create",
 		Short: "Create a join token",
 		Long: `Create a join token. It pins the cluster's root certificate and contains a secret that admits one member, once. The cluster
-stores only its hash. Copy it to the other host in a secure way, as a file:
-
-  holdfast token create > token
-  holdfast server --join-file token
+stores only its hash. Copy it to the other host in a secure way, as a file.
 
 A member that runs already, and that nobody has used, joins with "holdfast join --token-file token".
 
@@ -36,6 +36,10 @@ A member that runs already, and that nobody has used, joins with "holdfast join 
 If a member does not answer, a host that joins with the token under its name or its address takes its place for good. The command then names
 that member. A host has the name of its machine unless --name gives it another one.`,
 		Args: cobra.NoArgs,
+		Example: `  holdfast token create --ttl 12h > token
+
+  # On the new host:
+  holdfast server --join-file token`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if ttl < time.Second {
 				return cmdutil.UsageError(fmt.Errorf("--ttl %s: at least a second", ttl))
@@ -44,7 +48,14 @@ that member. A host has the name of its machine unless --name gives it another o
 			if err := cmdutil.Call(cmd.Context(), &t, "tokens", map[string]int64{"ttl": int64(ttl / time.Second)}, &answer); err != nil {
 				return err
 			}
-			if err := cmdutil.PrintCredential(cmd.Context(), cmd.OutOrStdout(), "join token", answer.Token+"\n"); err != nil {
+			text := answer.Token + "\n"
+			if cmdutil.WantsJSON(cmd) {
+				var err error
+				if text, err = cmdutil.JSONText(answer); err != nil {
+					return err
+				}
+			}
+			if err := cmdutil.PrintCredential(cmd.Context(), cmd.OutOrStdout(), "join token", text); err != nil {
 				return err
 			}
 			fmt.Fprintf(cmd.ErrOrStderr(), "admits one member until %s; on that host: holdfast server --join-file FILE with the line above; if a member runs there that nobody has used: holdfast join --token-file FILE\n", answer.Expires.Local().Format(time.RFC1123))
@@ -59,6 +70,7 @@ that member. A host has the name of its machine unless --name gives it another o
 			return nil
 		},
 	}
+	cmdutil.AddResultFlag(create)
 	t.AddFlags(create)
 	cmdutil.DurationVar(create.Flags(), &ttl, "ttl", time.Hour, "how long the token is valid, such as 12h or 7d, at most 30d")
 	cmd.AddCommand(create)

@@ -15,42 +15,50 @@ import (
 func NewUpgrade() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "upgrade",
-		Short: "Show or finish the upgrade of a cluster to a new version",
+		Short: "Check and finish a rolling upgrade",
 		Long: `Members are upgraded one after the other. For a day after the last one, new features of the log and the state are not used, so
 that every member can go back to the earlier version. Then the feature level is raised, and no member can go back.
 
-  holdfast upgrade status     show until when members can go back
-  holdfast upgrade finish     raise the feature level now
-  holdfast upgrade check      before a member is restarted: whether the others can do without it
-
 For a cluster of Consul agents, give the HTTP address of a server: --endpoints http://127.0.0.1:8500`,
+		Example: `  # Before you restart each member, check that the others keep the quorum.
+  holdfast upgrade check
+
+  # Show until when a downgrade is possible, or end that period now.
+  holdfast upgrade status
+  holdfast upgrade finish`,
 	}
 	var t cmdutil.Target
 	status := &cobra.Command{
 		Use: "status", Short: "Show the feature level, and until when members can go back", Args: cobra.NoArgs,
+		Example: "  holdfast upgrade status",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var s adminapi.UpgradeStatus
 			if err := cmdutil.Call(cmd.Context(), &t, "upgrade", nil, &s); err != nil {
 				return err
+			}
+			if cmdutil.WantsJSON(cmd) {
+				return cmdutil.PrintJSON(cmd.OutOrStdout(), s)
 			}
 			fmt.Fprintf(cmd.OutOrStdout(), "feature level %d\n", s.FeatureLevel)
 			printUpgrade(cmd.OutOrStdout(), s.Upgrade)
 			return nil
 		},
 	}
+	cmdutil.AddResultFlag(status)
 	finish := &cobra.Command{
 		Use: "finish", Short: "Raise the feature level now: no member can go back to the earlier version", Args: cobra.NoArgs,
 		Long: `Raise the feature level now, if every member runs this version. From then on new features are used, and the earlier version
 refuses the members' data directories. Only admins may do this.`,
+		Example: "  holdfast upgrade finish",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var s adminapi.UpgradeStatus
 			if err := cmdutil.Call(cmd.Context(), &t, "upgrade/finish", struct{}{}, &s); err != nil {
 				return err
 			}
-			fmt.Fprintf(cmd.OutOrStdout(), "feature level %d is in force on every member\n", s.FeatureLevel)
-			return nil
+			return cmdutil.PrintResult(cmd, s, "feature level %d is in force on every member\n", s.FeatureLevel)
 		},
 	}
+	cmdutil.AddResultFlag(finish)
 	t.AddFlags(status)
 	t.AddFlags(finish)
 	t.AddUserFlag(status)

@@ -1,6 +1,7 @@
 package clustercmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"time"
@@ -22,17 +23,24 @@ refuse.
 
 The packages ask this before they restart a member with its new version. With --wait the command waits for the members that do not answer:
 they may be starting again themselves.`,
+		Example: "  holdfast upgrade check --wait 1m && systemctl restart holdfast",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			members, err := t.Client()
 			if err != nil {
 				return err
 			}
-			return awaitSpare(cmd.Context(), wait, time.Second, func(ctx context.Context) (node.Status, error) {
+			err = awaitSpare(cmd.Context(), wait, time.Second, func(ctx context.Context) (node.Status, error) {
 				var s node.Status
 				return s, members.Status(ctx, &s)
 			})
+			result := map[string]any{"safe": err == nil}
+			if err != nil {
+				result["reason"] = err.Error()
+			}
+			return cmp.Or(err, cmdutil.PrintIfJSON(cmd, result))
 		},
 	}
+	cmdutil.AddResultFlag(cmd)
 	t.AddFlags(cmd)
 	t.AddUserFlag(cmd)
 	cmdutil.DurationVar(cmd.Flags(), &wait, "wait", 0, "how long to wait for members that do not answer")

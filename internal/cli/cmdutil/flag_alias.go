@@ -12,6 +12,25 @@ func AddFlagAlias(f *pflag.FlagSet, alias, name string) {
 	})
 }
 
+// AliasedFlag returns the name of the flag that f is an alias of, or "" if f is not an alias.
+func AliasedFlag(f *pflag.Flag) string {
+	if a, ok := f.Value.(aliasValue); ok {
+		return a.flag.Name
+	}
+	return ""
+}
+
+// TypedFlag returns the flag name as the user typed it, with its dashes, for an error message.
+func TypedFlag(f *pflag.FlagSet, name string) string {
+	typed := name
+	f.Visit(func(given *pflag.Flag) {
+		if AliasedFlag(given) == name {
+			typed = given.Name
+		}
+	})
+	return "--" + typed
+}
+
 // aliasValue forwards the value of an alias to its flag.
 type aliasValue struct {
 	set  *pflag.FlagSet

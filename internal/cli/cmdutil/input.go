@@ -27,7 +27,7 @@ func ReadInput(stdin io.Reader, file string, limit int64) ([]byte, error) {
 	return userfile.ReadFile(file, limit)
 }
 
-// ReadText is like readInput for text.
+// ReadText is like ReadInput for text.
 func ReadText(stdin io.Reader, file string, limit int64) ([]byte, error) {
 	if file == "-" {
 		return userfile.ReadTextFrom(stdin, StandardInput, limit)
@@ -48,6 +48,9 @@ var (
 // and refuses addresses with leading zeros.
 func checkInput(cmd *cobra.Command, args []string) (err error) {
 	cmd.Flags().Visit(func(f *pflag.Flag) {
+		if AliasedFlag(f) != "" { // the flag that it stands for is visited too
+			return
+		}
 		if flagErr := checkFlag(cmd, f); flagErr != nil {
 			err = errors.Join(err, UsageError(fmt.Errorf("--%s: %w", f.Name, flagErr)))
 		}
@@ -107,7 +110,7 @@ func ExpandPaths(cmd *cobra.Command, paths ...*string) error {
 	return nil
 }
 
-// ExpandConfig is like expandPaths for all paths in c.
+// ExpandConfig is like ExpandPaths for all paths in c.
 func ExpandConfig(cmd *cobra.Command, c *config.Config) error {
 	return c.EachPath(func(path *string) error { return ExpandPaths(cmd, path) })
 }

@@ -52,7 +52,7 @@ func CreateFiles(dir string, mkdir bool, mode os.FileMode, names ...string) (_ *
 	return n, nil
 }
 
-// CreateFile is makeNewFiles for one file in an existing directory. With an empty name it creates no file.
+// CreateFile is CreateFiles for one file in an existing directory. With an empty name it creates no file.
 func CreateFile(name string, mode os.FileMode) (*PendingFiles, error) {
 	if name == "" {
 		return &PendingFiles{}, nil
@@ -60,7 +60,7 @@ func CreateFile(name string, mode os.FileMode) (*PendingFiles, error) {
 	return CreateFiles(filepath.Dir(name), false, mode, filepath.Base(name))
 }
 
-// Write writes the files, in the order of their names in makeNewFiles, and keeps them.
+// Write writes the files, in the order of their names in CreateFiles, and keeps them.
 func (n *PendingFiles) Write(contents ...[]byte) error {
 	for i, f := range n.Files {
 		if _, err := f.Write(contents[i]); err != nil {

@@ -35,7 +35,7 @@ const WithdrawTimeout = 15 * time.Second
 type CodeChange struct {
 	cmd  *cobra.Command
 	path string // one of the routes above
-	// call sends a request as callAny does.
+	// call sends a request as Call does.
 	Call func(ctx context.Context, path string, body, into any) error
 	yes  bool // replace a code without a question
 
@@ -47,9 +47,9 @@ type CodeChange struct {
 	earlier bool // the member runs a release that creates a code in one step
 }
 
-// NewCodeChange returns a codeChange that calls the members of t.
+// NewCodeChange returns a CodeChange that calls the members of t.
 func NewCodeChange(cmd *cobra.Command, t *Target, path string, yes bool) *CodeChange {
-	return &CodeChange{cmd: cmd, path: path, yes: yes, Call: func(ctx context.Context, path string, body, into any) error {
+	return &CodeChange{cmd: cmd, path: path, yes: yes, AsJSON: WantsJSON(cmd), Call: func(ctx context.Context, path string, body, into any) error {
 		return Call(ctx, t, path, body, into)
 	}}
 }

@@ -25,7 +25,7 @@ type fullDisk struct{}
 
 func (fullDisk) Write([]byte) (int, error) { return 0, syscall.ENOSPC }
 
-// codeMember answers the requests of a codeChange.
+// codeMember answers the requests of a CodeChange.
 type codeMember struct {
 	inForce string
 	steps   []string

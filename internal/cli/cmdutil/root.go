@@ -46,8 +46,11 @@ func Execute(ctx context.Context, root *cobra.Command, stderr io.Writer) (status
 
 // flagError makes a usage error of a bad flag. Behind a mistyped command all of its flags are unknown, so the command is named instead.
 func flagError(cmd *cobra.Command, err error) error {
-	if args := cmd.Flags().Args(); cmd.HasSubCommands() && len(args) > 0 && len(SimilarCommands(cmd, args[0])) > 0 {
-		return unknownCommand(cmd, args)
+	if args := cmd.Flags().Args(); cmd.HasSubCommands() && len(args) > 0 {
+		refused := cmd.ValidateArgs(args[:1]) != nil
+		if len(SimilarCommands(cmd, args[0])) > 0 || refused && len(suggestions(cmd, args[0])) > 0 {
+			return unknownCommand(cmd, args)
+		}
 	}
 	return UsageError(err)
 }
@@ -74,4 +77,9 @@ func strictArgs(c *cobra.Command) {
 	for _, sub := range c.Commands() {
 		strictArgs(sub)
 	}
+}
+
+// IsHelpArgument reports whether arg asks for help. It is for commands that parse their own flags.
+func IsHelpArgument(arg string) bool {
+	return arg == "-h" || arg == "-help" || arg == "--help" || arg == "help"
 }

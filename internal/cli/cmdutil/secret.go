@@ -67,7 +67,7 @@ func discards(w io.Writer) bool {
 	return err == nil && nullErr == nil && os.SameFile(info, null)
 }
 
-// PrintCredential prints a new credential, such as a token, with writeSecret. Unlike a recovery code,
+// PrintCredential prints a new credential, such as a token, with WriteSecret. Unlike a recovery code,
 // a credential replaces nothing, so the cluster creates it first. what names it in an error.
 func PrintCredential(ctx context.Context, w io.Writer, what, text string) error {
 	if err := WriteSecret(ctx, w, text); err != nil {

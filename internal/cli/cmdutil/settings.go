@@ -9,7 +9,7 @@ import (
 )
 
 // A command that changes stored settings changes only the settings whose flags were given, and
-// prints the difference with printChanges.
+// prints the difference with PrintChanges.
 
 // Setting is one stored setting as a command shows it. An empty value is shown as "none". The
 // value is never a secret.
@@ -33,7 +33,7 @@ func SettingChanges(before, after []Setting) (lines []string) {
 	return lines
 }
 
-// PrintChanges prints the lines of settingChanges. what names the settings, such as "the backup
+// PrintChanges prints the lines of SettingChanges. what names the settings, such as "the backup
 // schedule". With --output json, w is standard error.
 func PrintChanges(w io.Writer, what string, lines []string) {
 	if len(lines) == 0 {

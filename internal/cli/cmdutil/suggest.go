@@ -3,6 +3,7 @@ package cmdutil
 import (
 	"errors"
 	"fmt"
+	"slices"
 	"strings"
 
 	"github.com/spf13/cobra"
@@ -14,10 +15,55 @@ func unknownCommand(cmd *cobra.Command, args []string) error {
 		return nil
 	}
 	text := fmt.Sprintf("unknown command %q for %q", args[0], cmd.CommandPath())
-	if names := SimilarCommands(cmd, args[0]); len(names) > 0 {
+	if names := suggestions(cmd, args[0]); len(names) > 0 {
 		text += ": did you mean " + strings.Join(names, " or ") + "?"
 	}
 	return UsageError(errors.New(text))
+}
+
+const suggestAnnotation = "holdfast/suggest/"
+
+// Suggest records the command lines that cmd proposes if one of words is given as its subcommand.
+// The words are separated by spaces, and the command lines omit the program name.
+func Suggest(cmd *cobra.Command, words string, commands ...string) {
+	for word := range strings.FieldsSeq(words) {
+		annotate(cmd, suggestAnnotation+word, "holdfast "+strings.Join(commands, " or holdfast "))
+	}
+}
+
+// maxSuggestions keeps the message for a common word, such as "list", on about one line.
+const maxSuggestions = 4
+
+// suggestions returns what the user may have meant by word, which is not a subcommand of cmd.
+func suggestions(cmd *cobra.Command, word string) []string {
+	word = strings.ToLower(word)
+	if known := cmd.Annotations[suggestAnnotation+word]; known != "" {
+		return []string{known}
+	}
+	var found []string
+	for _, sub := range cmd.Commands() {
+		found = append(found, commandsNamed(sub, word)...)
+	}
+	if found = append(found, SimilarCommands(cmd, word)...); len(found) == 0 && cmd.HasParent() {
+		if known := cmd.Root().Annotations[suggestAnnotation+word]; known != "" {
+			return []string{known}
+		}
+		found = commandsNamed(cmd.Root(), word)
+	}
+	return found[:min(len(found), maxSuggestions)]
+}
+
+// commandsNamed returns the paths of the commands below cmd that have a name, the nearest first.
+func commandsNamed(cmd *cobra.Command, name string) (paths []string) {
+	for queue := slices.Clone(cmd.Commands()); len(queue) > 0; queue = queue[1:] {
+		if c := queue[0]; c.IsAvailableCommand() {
+			if c.Name() == name {
+				paths = append(paths, c.CommandPath())
+			}
+			queue = append(queue, c.Commands()...)
+		}
+	}
+	return paths
 }
 
 // SimilarCommands returns the subcommands whose names are like word.

@@ -4,6 +4,7 @@ import (
 	"context"
 	"crypto/rand"
 	"errors"
+	"fmt"
 	"log/slog"
 	"net/url"
 	"os"
@@ -11,6 +12,7 @@ import (
 	"time"
 
 	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
 
 	"holdfast.dev/holdfast/internal/base/contexts"
 	"holdfast.dev/holdfast/internal/base/faultinject"
@@ -24,24 +26,29 @@ type Target struct {
 	CAFile, CertFile, KeyFile string
 	user                      string // of etcd, NAME:PASSWORD
 
-	asked *adminapi.Client // see members
+	asked *adminapi.Client // see Client
 }
 
 // AddFlags defines the connection flags. Call it after the command's own flags are defined: see
-// tlsFlags.
+// AddTLSFlags.
 func (t *Target) AddFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
 	f.StringVar(&t.Context, "context", "", "client context (default: the current one)")
 	f.StringVar(&t.Endpoints, "endpoints", "", "client URLs, comma-separated (default: those of the context)")
 	t.AddTLSFlags(cmd)
+	for _, name := range []string{"context", "endpoints", "cacert", "client-cert", "client-key"} {
+		markConnectionFlag(f.Lookup(name))
+	}
+	f.Lookup("cacert").Usage += " (default: that of the context)"
+	f.Lookup("client-cert").Usage += " (default: that of the context)"
 }
 
 // AddTLSFlags defines --cacert, --client-cert and --client-key. It also defines --cert and --key as
 // hidden synonyms, except for a name that the command already uses for another purpose.
 func (t *Target) AddTLSFlags(cmd *cobra.Command) {
 	f := cmd.Flags()
-	f.StringVar(&t.CAFile, "cacert", "", "CA bundle for the servers' certificates (default: that of the context)")
-	f.StringVar(&t.CertFile, "client-cert", "", "client certificate (default: that of the context)")
+	f.StringVar(&t.CAFile, "cacert", "", "CA bundle for the servers' certificates")
+	f.StringVar(&t.CertFile, "client-cert", "", "client certificate")
 	f.StringVar(&t.KeyFile, "client-key", "", "key of the client certificate")
 	if f.Lookup("cert") == nil {
 		AddFlagAlias(f, "cert", "client-cert")
@@ -54,6 +61,40 @@ func (t *Target) AddTLSFlags(cmd *cobra.Command) {
 // AddUserFlag adds --user, for commands that etcd users may run.
 func (t *Target) AddUserFlag(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&t.user, "user", "", "etcd user with the role root, if authentication is on: NAME:PASSWORD, or NAME with the password in ETCDCTL_PASSWORD")
+	markConnectionFlag(cmd.Flags().Lookup("user"))
+}
+
+// connectionAnnotation marks the flags that the help and the reference list as connection flags.
+const connectionAnnotation = "holdfast/connection"
+
+func markConnectionFlag(f *pflag.Flag) {
+	f.Annotations = map[string][]string{connectionAnnotation: nil}
+}
+
+// IsConnectionFlag reports whether AddFlags or AddUserFlag has defined f.
+func IsConnectionFlag(f *pflag.Flag) bool {
+	_, ok := f.Annotations[connectionAnnotation]
+	return ok
+}
+
+// WarnUnused prints a warning for each connection flag that was given although the command does not
+// use it. when completes the message, as in "with --data-dir". It is not an error, because scripts
+// pass the same connection flags to all commands.
+func WarnUnused(cmd *cobra.Command, when string) {
+	for _, name := range []string{"context", "endpoints", "cacert", "client-cert", "client-key", "user"} {
+		if cmd.Flags().Changed(name) {
+			fmt.Fprintf(cmd.ErrOrStderr(), "warning: %s has no effect %s\n", TypedFlag(cmd.Flags(), name), when)
+		}
+	}
+}
+
+// CheckKeyPair returns a usage error if only one of the client certificate and its key is given.
+func (t *Target) CheckKeyPair() error {
+	if (t.CertFile == "") == (t.KeyFile == "") {
+		return nil
+	}
+	err := UsageError(errors.New("a client certificate and its key go together: give both or neither"))
+	return WithHint(err, "use --client-cert and --client-key")
 }
 
 // Login splits --user.
@@ -137,8 +178,8 @@ func (t *Target) Resolve() (contexts.Context, error) {
 	if t.Endpoints != "" {
 		c.Endpoints = strings.Split(t.Endpoints, ",")
 	}
-	if (t.CertFile == "") != (t.KeyFile == "") {
-		return c, UsageError(errors.New("a client certificate and its key go together: give both or neither"))
+	if err := t.CheckKeyPair(); err != nil {
+		return c, err
 	}
 	if t.CAFile != "" {
 		c.CAFile = t.CAFile

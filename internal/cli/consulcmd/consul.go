@@ -31,10 +31,11 @@ import (
 func NewConsul(revision string) *cobra.Command {
 	return &cobra.Command{
 		Use:   "consul COMMAND",
-		Short: "Run in place of a Consul agent, with its configuration keys, flags and commands",
+		Short: "Run in place of Consul, with its commands and configuration",
 		Long:  consulHelp(),
 		// Consul's flags use Go's syntax, not cobra's: they are passed on unchanged.
 		DisableFlagParsing: true,
+		Example:            overviewExamples,
 		RunE: func(_ *cobra.Command, args []string) error {
 			if code := Run(args, revision); code != 0 {
 				return cmdutil.ExitCode(code)
@@ -122,7 +123,7 @@ func Run(args []string, revision string) (status int) {
 	defer func() { status = stdout.Exit(status, os.Stderr) }()
 	std := streams{os.Stdin, stdout, os.Stderr}
 	if len(args) == 0 || args[0] == "-h" || args[0] == "-help" || args[0] == "--help" || args[0] == "help" {
-		fmt.Fprint(std.err, consulHelp())
+		fmt.Fprintf(std.err, "%s\nExamples:\n%s\n", consulHelp(), overviewExamples)
 		if len(args) == 0 {
 			return 1
 		}
@@ -138,7 +139,10 @@ func Run(args []string, revision string) (status int) {
 		err := c.run(args[1:], std)
 		var code cmdutil.ExitCode
 		switch {
-		case err == nil, errors.Is(err, flag.ErrHelp):
+		case err == nil:
+			return 0
+		case errors.Is(err, flag.ErrHelp):
+			printExamples(std.err, args)
 			return 0
 		case errors.As(err, &code):
 			return int(code)

@@ -54,7 +54,7 @@ func consulKV(args []string, std streams) error {
 	if len(args) == 0 || usage[args[0]] == "" {
 		if len(args) > 0 && slices.Contains([]string{"-h", "-help", "--help", "help"}, args[0]) {
 			fmt.Fprint(std.err, kvHelp)
-			return nil
+			return flag.ErrHelp
 		}
 		return cmdutil.WithHint(errors.New("expected consul kv get, put, delete, export or import"), "holdfast consul kv -help")
 	}

@@ -30,9 +30,10 @@ import (
 // NewDocker returns the command `holdfast docker`.
 func NewDocker() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "docker", Short: "Docker Engine with certificates of an authority of yours",
+		Use: "docker", Short: "Make Docker Engine reject revoked client certificates",
 		Long: `Docker Engine with certificates of an authority of yours. "holdfast ca issue --profile docker-engine" makes an engine's certificate,
 "holdfast swarm" is about the CA of a swarm, and "holdfast proxy" is a front for an engine that also cuts live streams.`,
+		Example: "  holdfast docker authz /etc/docker/tls",
 	}
 	cmd.AddCommand(newDockerAuthz())
 	return cmd
@@ -160,8 +161,6 @@ who comes over TLS with a certificate that is revoked or has expired is refused,
 as "holdfast ca issue --profile docker-engine --out DIR" wrote it; its clients have certificates of the same authority. For clients of
 another one add a file of "holdfast ca show NAME --output renew".
 
-  holdfast docker authz /etc/docker/tls
-
 Then have the engine ask, in /etc/docker/daemon.json, and restart it:
 
   {"authorization-plugins": ["holdfast"]}
@@ -175,6 +174,8 @@ A request that runs already, such as "docker events", runs on: "holdfast proxy" 
 to the builder without asking any plugin: only "holdfast proxy" keeps revoked clients from building.
 
 ` + rulesHelp,
+		Example: `  holdfast docker authz /etc/docker/tls
+  holdfast docker authz /etc/docker/tls --rules /etc/docker/rules.yaml`,
 		RunE: func(cmd *cobra.Command, args []string) error { return runDockerAuthz(cmd, &f, listen, args) },
 	}
 	cmd.Flags().StringVar(&listen, "listen", "unix:///run/docker/plugins/holdfast.sock", "socket for dockerd; its name is that of the plugin")

@@ -36,13 +36,10 @@ type proxyFlags struct {
 func NewProxy() *cobra.Command {
 	var f proxyFlags
 	cmd := &cobra.Command{
-		Use: "proxy DIR --listen HOST:PORT --to ADDRESS", Short: "Serve a local socket over mutual TLS, and cut clients when they are revoked", Args: cobra.ExactArgs(1),
+		Use: "proxy DIR --listen HOST:PORT --to ADDRESS", Short: "Serve a local socket over mutual TLS, with revocation checks", Args: cobra.ExactArgs(1),
 		Long: `Be the front of a program that does not check certificates, or not well: clients come over TLS with a certificate, and their bytes go
 to a unix socket or a port on this host, whatever protocol they are. DIR has the proxy's certificate, as "holdfast ca issue --out DIR"
 wrote it, and clients need one of the same authority.
-
-  holdfast proxy /etc/docker/tls --listen 0.0.0.0:2376 --to unix:///run/docker.sock
-  holdfast proxy /etc/holdfast/db --listen 0.0.0.0:6432 --to 127.0.0.1:6432 --name billing --name reports
 
 When a certificate is revoked, its connections are cut within a second, streams too; and when it expires. While the cluster does not answer
 for longer than --grace, clients are refused, and connections are cut. Clients that speak HTTP/1.1 are told why. Renewed certificates are
@@ -52,6 +49,10 @@ The program behind the proxy does not know who the client is: its own socket mus
 requests of docker clients, and decides about each.
 
 ` + rulesHelp,
+		Example: `  holdfast proxy /etc/docker/tls --listen 0.0.0.0:2376 \
+      --to unix:///run/docker.sock
+  holdfast proxy /etc/holdfast/db --listen 0.0.0.0:6432 --to 127.0.0.1:5432 \
+      --name billing --name reports`,
 		RunE: func(cmd *cobra.Command, args []string) error { return runProxy(cmd, &f, args[0]) },
 	}
 	s := cmd.Flags()

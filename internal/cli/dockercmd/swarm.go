@@ -20,10 +20,10 @@ import (
 // NewSwarm returns the command `holdfast swarm`.
 func NewSwarm() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "swarm", Short: "Docker swarms whose CA is an authority of this cluster",
-		Long: `Docker swarms whose CA is an authority of this cluster. The server serves it with
-
-  holdfast server --listen-cfssl swarm=https://ca.example.com:8888`,
+		Use: "swarm", Short: "Use a Holdfast CA as the external CA of a Docker swarm",
+		Long: `Docker swarms whose CA is an authority of this cluster. The server serves it with --listen-cfssl.`,
+		Example: `  holdfast server --listen-cfssl swarm=https://ca.example.com:8888
+  holdfast swarm move swarm --url https://ca.example.com:8888`,
 	}
 	cmd.AddCommand(newSwarmBootstrap(), newSwarmMove(), newSwarmLeave())
 	return cmd
@@ -38,6 +38,7 @@ func newSwarmBootstrap() *cobra.Command {
 --external-ca and creates its own CA. It accepts an external CA only if the engine's directory contains the certificates of the CA
 and of the first manager. This command writes them: swarm-root-ca.crt, swarm-node.crt and swarm-node.key (0600). Run it as root on
 the engine's host, while the engine is not in a swarm, then run the docker command that it prints.`,
+		Example: "  holdfast swarm bootstrap swarm --url https://ca.example.com:8888",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if endpoint == "" {
 				return cmdutil.UsageError(errors.New("--url is missing: the URL of the authority on the server, as in --listen-cfssl"))
@@ -59,7 +60,7 @@ the engine's host, while the engine is not in a swarm, then run the docker comma
 	f.StringVar(&cluster, "cluster", "", "id of the swarm, 25 letters and digits (default: a new one)")
 	f.StringVar(&endpoint, "url", "", "URL of the authority, such as https://ca.example.com:8888")
 	t.AddFlags(cmd)
-	cmdutil.AddOutputFlag(cmd, &output, "text", "json")
+	cmdutil.AddOutputFlag(cmd, &output)
 	return cmd
 }
 

@@ -29,7 +29,6 @@ const cfsslSign = "/api/v1/cfssl/sign"
 // mover takes one swarm to an authority, or away from it: at the cluster, which allows it, and at a manager of the swarm.
 type mover struct {
 	cmdutil.Target
-	output   string
 	name     string // of the authority
 	socket   string
 	manager  *swarm.Manager
@@ -39,7 +38,7 @@ type mover struct {
 func (m *mover) flags(cmd *cobra.Command) {
 	cmd.Flags().StringVar(&m.socket, "docker", defaultSocket(), "the manager's socket")
 	m.Target.AddFlags(cmd)
-	cmdutil.AddOutputFlag(cmd, &m.output, "text")
+	cmdutil.AddResultFlag(cmd)
 }
 
 // defaultSocket is where docker connects to, if that is a local socket.
@@ -70,6 +69,8 @@ the end, but nothing else: start it, or remove it with "docker node rm --force".
 goes on, and the same command waits again. Join tokens are new afterwards.
 
 Of a swarm that has the authority already, it changes the URLs.`,
+		Example: `  holdfast swarm move swarm --url https://a.example.com:8888 \
+      --url https://b.example.com:8888`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(urls) == 0 {
 				return cmdutil.UsageError(errors.New("--url is missing: the URL of the authority on the server, as in --listen-cfssl"))
@@ -84,7 +85,7 @@ Of a swarm that has the authority already, it changes the URLs.`,
 			if err := m.open(cmd, args[0]); err != nil {
 				return err
 			}
-			return m.moveIn(cmd.Context(), urls, cmd.OutOrStdout())
+			return m.moveIn(cmd, urls)
 		},
 	}
 	cmd.Flags().StringSliceVar(&urls, "url", nil, "URL of the authority, such as https://ca.example.com:8888; several, or the flag several times")
@@ -102,11 +103,12 @@ needs an admin's certificate. As with "holdfast swarm move", every node gets a n
 authority revokes those that it had issued to the nodes.
 
 An authority is replaced (holdfast rotate ca NAME) while no swarm has it: leave, replace it, and move again.`,
+		Example: "  holdfast swarm leave swarm",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if err := m.open(cmd, args[0]); err != nil {
 				return err
 			}
-			return m.moveAway(cmd.Context(), shared, cmd.OutOrStdout())
+			return m.moveAway(cmd, shared)
 		},
 	}
 	cmd.Flags().BoolVar(&shared, "shared", false, "also if other swarms have the authority as their CA, and the managers of this one may do everything in them")
@@ -138,7 +140,8 @@ func (m *mover) allow(ctx context.Context, s *swarm.Swarm, b adminapi.SwarmBody)
 	}
 }
 
-func (m *mover) moveIn(ctx context.Context, urls []string, out io.Writer) error {
+func (m *mover) moveIn(cmd *cobra.Command, urls []string) error {
+	ctx, out := cmd.Context(), cmdutil.Notes(cmd)
 	s, err := m.manager.Look(ctx)
 	if err != nil {
 		return err
@@ -180,10 +183,11 @@ func (m *mover) moveIn(ctx context.Context, urls []string, out io.Writer) error 
 	if !here {
 		fmt.Fprintln(out, "its join tokens are new: docker swarm join-token worker")
 	}
-	return nil
+	return cmdutil.PrintIfJSON(cmd, map[string]any{"swarm": s.ID, "authority": m.name, "nodes": len(s.Nodes), "urls": urls})
 }
 
-func (m *mover) moveAway(ctx context.Context, shared bool, out io.Writer) error {
+func (m *mover) moveAway(cmd *cobra.Command, shared bool) error {
+	ctx := cmd.Context()
 	s, err := m.manager.Look(ctx)
 	if err != nil {
 		return err
@@ -215,8 +219,8 @@ func (m *mover) moveAway(ctx context.Context, shared bool, out io.Writer) error 
 	if err := m.allow(ctx, s, adminapi.SwarmBody{Way: authority.SwarmGone}); err != nil {
 		return err
 	}
-	fmt.Fprintf(out, "the swarm %s has a CA of its own; its join tokens are new\n", s.ID)
-	return nil
+	result := map[string]any{"swarm": s.ID, "nodes": len(s.Nodes)}
+	return cmdutil.PrintResult(cmd, result, "the swarm %s has a CA of its own; its join tokens are new\n", s.ID)
 }
 
 // wait waits until every node has a certificate of the root that there reports, and says what it waits for.

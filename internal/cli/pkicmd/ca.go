@@ -25,26 +25,30 @@ import (
 // NewCA returns the command `holdfast ca`.
 func NewCA() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "ca", Short: "Certificate authorities: create, issue, sign, revoke, revocation lists",
+		Use: "ca", Short: "Manage certificate authorities, their policies, CRLs and ACME",
 		Long: `Certificate authorities of the cluster. Their keys are sealed in the cluster and never leave it unencrypted. Every certificate
 is recorded in the replicated log before it is issued, and a revocation cuts its connections on every member at once.
 
-  holdfast ca init web --mode self-signed               create an authority that is its own root
-  holdfast ca import web /root/ca                       or take over one of openssl ca or easy-rsa
-  holdfast ca issue web --profile server --name db --host db.example.com --out db/
-  holdfast ca sign web --profile server --csr db.csr    for a key that was created elsewhere
-  holdfast ca renew db/                                 on the host that has it, without an admin; holdfast cert agent does it by itself
-  holdfast ca certs web                                 list the issued certificates
-  holdfast ca revoke web --cert db/cert.pem --reason keyCompromise
-  holdfast ca crl web --out web.crl
-  holdfast ca grant web --to ci --host '*.ci.example.com' > token      others may request certificates, within limits
-  holdfast ca policy web --max-life 90d --dry-run       what a stricter policy would refuse; without --dry-run it is in force
-
 The cluster's own issuers are authorities too: "holdfast ca issue client --name alice" issues a certificate for a client of the
 store, "admin" one for an administrator. Revoking such a certificate ends its connections.`,
+		Example: `  # Create a root CA, or import a CA of openssl ca or easy-rsa.
+  holdfast ca init web --mode self-signed
+  holdfast ca import web /root/ca
+
+  # Issue, list and revoke certificates.
+  holdfast ca issue web --profile server --name db --host db.example.com
+  holdfast ca certs web
+  holdfast ca revoke web --cert cert.pem --reason keyCompromise
+
+  # Let Caddy, certbot and other ACME clients request certificates.
+  holdfast ca acme web --on`,
 	}
 	cmd.AddCommand(newCAInit(), newCAAccept(), newCAList(), newCAShow(), newCAIssue(), newCASign(), newCARenew(), newCARevoke(), newCACRL(), newCACerts(), newCALog(), newCAPolicy(), newCAEnd(), newCAACME(), newCAEST(), newCAGrant(), newCAGrants(), newCADelta(), newCARevokeGrant())
 	cmd.AddCommand(newCAImport(), newCAExport(), newCAPKCS12())
+	cmd.AddCommand(cmdutil.Alias(newCAInit(), "ca init", "ca create"), cmdutil.Alias(newCAEnd(), "ca end", "ca disable"))
+	cmdutil.Suggest(cmd, "delete remove rm stop", "ca disable")
+	cmdutil.Suggest(cmd, "new add", "ca create")
+	cmdutil.Suggest(cmd, "get info status describe", "ca show")
 	return cmd
 }
 
@@ -54,10 +58,12 @@ type authorityTarget struct {
 	output string
 }
 
-// flags adds the flags; outputs are the output formats, the default first.
+// flags defines the connection flags and --output, whose formats are as for cmdutil.AddOutputFlag.
 func (t *authorityTarget) flags(cmd *cobra.Command, outputs ...string) {
 	t.Target.AddFlags(cmd)
 	cmdutil.AddOutputFlag(cmd, &t.output, outputs...)
+	// With "--cert FILE --key FILE", a command that has its own --key would misread the second file.
+	cmd.PreRunE = func(*cobra.Command, []string) error { return t.CheckKeyPair() }
 }
 
 // readCertificates reads the certificates in the file that a flag names.
@@ -110,6 +116,14 @@ func newCAInit() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "init NAME", Short: "Create an authority", Args: cobra.ExactArgs(1),
 		Long: caInitHelp(),
+		Example: `  # Create a CA for one domain, whose certificates are valid for 30 days.
+  holdfast ca init web --san 'dns:**.example.com' --cert-ttl 30d
+
+  # Create a root CA that is valid for 10 years.
+  holdfast ca init vpn --mode self-signed --ttl 3650d
+
+  # Create an intermediate CA below your own root.
+  holdfast ca init corp --mode external --csr-out corp.csr`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			b.Name = args[0]
 			policy, err := p.policy(cmd)
@@ -117,10 +131,10 @@ func newCAInit() *cobra.Command {
 				return err
 			}
 			b.Policy = policy
-			if b.Life, err = parseLife("--valid-for", life); err != nil {
+			if b.Life, err = parseLife(cmdutil.TypedFlag(cmd.Flags(), "ttl"), life); err != nil {
 				return err
 			}
-			if b.CRLLife, err = parseLife("--crl-life", crlLife); err != nil {
+			if b.CRLLife, err = parseLife(cmdutil.TypedFlag(cmd.Flags(), "crl-ttl"), crlLife); err != nil {
 				return err
 			}
 			if pkiURL != "" {
@@ -174,19 +188,21 @@ func newCAInit() *cobra.Command {
 	f.StringVar((*string)(&b.Mode), "mode", string(authority.ModeInternal), "internal, self-signed or external")
 	f.StringVar(&b.Subject, "subject", "", "its subject, as /C=DE/ST=Bayern/O=Example/CN=Example CA (default: /CN=NAME)")
 	f.StringVar(&b.Key, "key", "p256", "its key: "+strings.Join(certs.KeyKinds(), ", "))
-	f.StringVar(&life, "valid-for", "", "lifetime of its own certificate, such as 3650d (default: 5 years for internal, 10 for self-signed)")
+	f.StringVar(&life, "ttl", "", "lifetime of its own certificate, such as 3650d (default: 5 years for internal, 10 for self-signed)")
+	cmdutil.AddFlagAlias(f, "valid-for", "ttl")
 	f.StringArrayVar(&b.CRLURLs, "crl-url", nil, "URL of its revocation list, which is written into certificates (repeatable)")
 	f.StringArrayVar(&b.IssuerURLs, "issuer-url", nil, "URL of its own certificate (DER), which is written into certificates (repeatable)")
 	f.StringArrayVar(&b.OCSPURLs, "ocsp-url", nil, "URL of its OCSP answers, which is written into certificates (repeatable)")
 	f.StringVar(&pkiURL, "pki-url", "", "http://HOST:PORT at which members serve all three (holdfast server --listen-pki): sets --crl-url, --issuer-url and --ocsp-url")
-	f.StringVar(&crlLife, "crl-life", "", "lifetime of a revocation list; it is renewed after half of that (default: 7d)")
+	f.StringVar(&crlLife, "crl-ttl", "", "lifetime of a revocation list; it is renewed after half of that (default: 7d)")
+	cmdutil.AddFlagAlias(f, "crl-life", "crl-ttl")
 	f.StringSliceVar(&b.Names.Permitted, "permit", nil, "name constraint: only these dns:, ip:, email: or uri: names (repeatable)")
 	f.StringSliceVar(&b.Names.Excluded, "exclude", nil, "name constraint: none of these names (repeatable)")
 	f.StringVar(&csrOut, "csr-out", "", "external: write the request into this new file instead of printing it")
 	f.BoolVar(&serveACME, "acme", false, "serve ACME, as \"holdfast ca acme NAME --on\" does")
 	f.StringVar(&rootOut, "root-out", "", rootOutHelp)
 	p.flags(cmd)
-	t.flags(cmd, "text", "json")
+	t.flags(cmd)
 	return cmd
 }
 
@@ -230,6 +246,7 @@ func newCAAccept() *cobra.Command {
 certificate first, then those above it. Only certificates are sent, even if the file contains more. The cluster checks the key,
 CA:TRUE, keyUsage (keyCertSign and cRLSign), path lengths, signatures, key identifiers, name constraints and validity. A renewed
 certificate for the same key and subject is installed the same way, if certificates that were issued before still verify with it.`,
+		Example: "  holdfast ca accept corp --cert chain.pem",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if file == "" {
 				return cmdutil.UsageError(errors.New("--cert FILE is missing"))
@@ -253,7 +270,7 @@ certificate for the same key and subject is installed the same way, if certifica
 		},
 	}
 	cmd.Flags().StringVar(&file, "cert", "", "the chain, PEM, the authority's own certificate first")
-	t.flags(cmd, "text", "json")
+	t.flags(cmd)
 	return cmd
 }
 
@@ -261,6 +278,7 @@ func newCAList() *cobra.Command {
 	var t authorityTarget
 	cmd := &cobra.Command{
 		Use: "list", Short: "List the authorities", Args: cobra.NoArgs,
+		Example: "  holdfast ca list",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var all struct {
 				Authorities []authority.Info `json:"authorities"`
@@ -289,7 +307,7 @@ func newCAList() *cobra.Command {
 			return tw.Flush()
 		},
 	}
-	t.flags(cmd, "text", "json")
+	t.flags(cmd)
 	return cmd
 }
 
@@ -301,6 +319,10 @@ func newCAShow() *cobra.Command {
 those above it up to the root; csr prints the signing request of an external authority; renew prints the file renew.yaml, which says
 where certificates of the authority are renewed, for a host that does not have it; spiffe prints its SPIFFE trust bundle.
 "holdfast ca show root --output public" prints the roots that ACME, EST and cfssl clients need for the public port.`,
+		Example: `  holdfast ca show web
+
+  # Write the certificate that clients must trust.
+  holdfast ca show web -o ca > ca.pem`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var i authority.Info
 			if err := cmdutil.Call(cmd.Context(), &t.Target, cmdutil.AuthorityPath(args[0], ""), nil, &i); err != nil {
@@ -465,13 +487,4 @@ func parseLife(flag, text string) (certs.Duration, error) {
 		return 0, cmdutil.UsageError(fmt.Errorf("%s %q: such as 90d or 36h", flag, text))
 	}
 	return d, nil
-}
-
-// notes returns the writer for text that accompanies the result: standard error if the result is
-// JSON, otherwise standard output.
-func (t *authorityTarget) notes(cmd *cobra.Command) io.Writer {
-	if t.output == "json" {
-		return cmd.ErrOrStderr()
-	}
-	return cmd.OutOrStdout()
 }

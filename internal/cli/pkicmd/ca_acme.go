@@ -25,16 +25,24 @@ func newCAACME() *cobra.Command {
 		Long: `Show or change how an authority serves ACME, the protocol of certbot, lego, Caddy and others. It is off until --on. Without flags the
 command shows the settings and the addresses for clients.
 
-  holdfast ca acme web --on                              whoever proves a name that the policy allows gets a certificate for it
-  holdfast ca acme web --on --external                   only accounts with a key from --new-key; those that exist keep working
-  holdfast ca acme web --new-key                         a key for one account, shown once
-  holdfast ca acme web --on --network 10.0.0.0/8         names have to lead into this network
-  holdfast ca acme web --on --profile server,client      clients may also order client certificates; the first is the default
-  holdfast credential list --kind acme-account           list the accounts; "holdfast credential revoke" revokes one
-
 Only the settings that are given change, and --off keeps the others for the next
 --on. --network and --profile replace the stored list. To remove a setting, give
 --external=false, --network none, --profile none or --resolver none.`,
+		Example: `  # Serve ACME, and write the root that clients such as Caddy must trust.
+  holdfast ca acme web --on --root-out root.pem
+
+  # Require external account binding, and create a key for one account.
+  holdfast ca acme web --on --external
+  holdfast ca acme web --new-key
+
+  # Accept only names that resolve to one network.
+  holdfast ca acme web --on --network 10.0.0.0/8
+
+  # Offer client certificates too. The first profile is the default.
+  holdfast ca acme web --on --profile server,client
+
+  # List the accounts. "holdfast credential revoke" revokes an account.
+  holdfast credential list --kind acme-account`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			path, given := cmdutil.AuthorityPath(args[0], "/acme"), cmd.Flags().Changed
 			changes := f.on || f.off || given("external") || given("network") || given("resolver") || given("profile")
@@ -66,7 +74,7 @@ Only the settings that are given change, and --off keeps the others for the next
 				if err := cmdutil.Call(cmd.Context(), &t.Target, path, to, &now); err != nil {
 					return err
 				}
-				cmdutil.PrintChanges(t.notes(cmd), "the ACME settings of "+args[0], cmdutil.SettingChanges(before, acmeSettings(now.Settings)))
+				cmdutil.PrintChanges(cmdutil.Notes(cmd), "the ACME settings of "+args[0], cmdutil.SettingChanges(before, acmeSettings(now.Settings)))
 			}
 			if err := writeRoots(roots, &now); err != nil {
 				return err
@@ -86,7 +94,7 @@ Only the settings that are given change, and --off keeps the others for the next
 	fl.StringSliceVar(&f.profiles, "profile", nil, "profiles that clients can order, the default first (none: only server)")
 	fl.StringVar(&rootOut, "root-out", "", rootOutHelp)
 	fl.BoolVar(&key, "new-key", false, "make a key that admits one account")
-	t.flags(cmd, "text", "json")
+	t.flags(cmd)
 	return cmd
 }
 

@@ -2,7 +2,6 @@ package pkicmd
 
 import (
 	"bytes"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -46,17 +45,24 @@ func newCACerts() *cobra.Command {
 	var connected bool
 	cmd := &cobra.Command{
 		Use: "certs [NAME]", Short: "List issued certificates, of one authority or of all", Args: cobra.MaximumNArgs(1),
-		Long: `List the certificates that an authority has issued, by serial number, or those of all authorities:
-
-  holdfast ca certs web                          all of web
-  holdfast ca certs --expiring 30d               valid ones that end within 30 days, also those that were renewed since
-  holdfast ca certs --name db.example.com        for a common name, host, address, mail address or URI
-  holdfast ca certs web --by ci                  those that somebody has asked for; the id of a grant works too
-  holdfast ca certs --connected                  those that are in use at a port of a member now, and from where
+		Long: `List the certificates that an authority has issued, by serial number, or those of all authorities.
 
 --output openssl-index prints the database of "openssl ca" (index.txt), for "openssl ca -status" and "openssl ocsp -index". If a subject has
 more than one certificate, as after a renewal, they also need a file index.txt.attr with the line: unique_subject = no. json includes the
 certificates themselves.`,
+		Example: `  holdfast ca certs web
+
+  # List valid certificates that expire within 30 days, even if renewed.
+  holdfast ca certs --expiring 30d
+
+  # Search by common name, host, IP address, email address or URI.
+  holdfast ca certs --name db.example.com
+
+  # Search by requester or grant ID.
+  holdfast ca certs web --by ci
+
+  # List the certificates that are connected to a member now.
+  holdfast ca certs --connected`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			query, err := s.values()
 			if err != nil {
@@ -229,12 +235,11 @@ func (p *certPrinter) print(name string, page []authority.IssuedInfo) error {
 	return p.table.Flush()
 }
 
-// element prints one element of the array that printJSON would print.
+// element prints one element of the array that PrintJSON would print.
 func (p *certPrinter) element(c authority.IssuedInfo) error {
 	var b bytes.Buffer
-	enc := json.NewEncoder(&b)
+	enc := cmdutil.JSONLines(&b)
 	enc.SetIndent("  ", "  ")
-	enc.SetEscapeHTML(false)
 	if err := enc.Encode(c); err != nil {
 		return err
 	}

@@ -27,15 +27,17 @@ func newCAPolicy() *cobra.Command {
 	var dry bool
 	cmd := &cobra.Command{
 		Use: "policy NAME", Short: "Show or change the policy of an authority", Args: cobra.ExactArgs(1),
-		Long: `Print the policy of an authority as the file that --set takes (and "holdfast ca init --policy"), or change it:
-
-  holdfast ca policy web > web.yaml                    edit it, then:
-  holdfast ca policy web --set web.yaml --dry-run      which certificates would not be issued any more as they are
-  holdfast ca policy web --set web.yaml                put it in force
-  holdfast ca policy web --max-life 90d                change single values
+		Long: `Print the policy of an authority as the file that --set takes (and "holdfast ca init --policy"), or change it.
 
 What was issued stays valid. Renewals follow the policy that is in force then, so a name that it does not allow any more is not renewed.
 A file replaces the whole policy; values that it does not name are those of a new authority. The audit record has each change.`,
+		Example: `  # Edit the policy, see which certificates it would refuse, and apply it.
+  holdfast ca policy web > web.yaml
+  holdfast ca policy web --set web.yaml --dry-run
+  holdfast ca policy web --set web.yaml
+
+  # Change a single value.
+  holdfast ca policy web --max-ttl 90d`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var i authority.Info
 			if err := cmdutil.Call(cmd.Context(), &t.Target, cmdutil.AuthorityPath(args[0], ""), nil, &i); err != nil {
@@ -61,7 +63,7 @@ A file replaces the whole policy; values that it does not name are those of a ne
 			if err := cmdutil.Call(cmd.Context(), &t.Target, cmdutil.AuthorityPath(args[0], "/policy"), adminapi.PolicyBody{Policy: *next, Revision: i.Revision}, &now); err != nil {
 				return err
 			}
-			cmdutil.PrintChanges(t.notes(cmd), "the policy of "+now.Name, changes)
+			cmdutil.PrintChanges(cmdutil.Notes(cmd), "the policy of "+now.Name, changes)
 			if t.output == "json" {
 				return cmdutil.PrintJSON(cmd.OutOrStdout(), now.Policy)
 			}
@@ -72,7 +74,7 @@ A file replaces the whole policy; values that it does not name are those of a ne
 	f.StringVar(&set, "set", "", "file with the new policy, YAML or JSON; - is standard input")
 	f.BoolVar(&dry, "dry-run", false, "change nothing; list the valid certificates that the policy would refuse")
 	p.values(cmd)
-	t.flags(cmd, "text", "json")
+	t.flags(cmd)
 	return cmd
 }
 
@@ -159,6 +161,10 @@ func newCAEnd() *cobra.Command {
 		Use: "end NAME", Short: "Have an authority issue nothing any more", Args: cobra.ExactArgs(1),
 		Long: `Have an authority issue and renew nothing any more. What it has issued stays valid until its end and can be revoked, and the
 revocation list is renewed until the authority's own certificate ends. Nothing is deleted: --undo has it issue again.`,
+		Example: `  holdfast ca end web
+
+  # Let the CA issue certificates again.
+  holdfast ca end web --undo`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var i authority.Info
 			if err := cmdutil.Call(cmd.Context(), &t.Target, cmdutil.AuthorityPath(args[0], "/end"), adminapi.EndBody{Undo: undo}, &i); err != nil {
@@ -176,6 +182,6 @@ revocation list is renewed until the authority's own certificate ends. Nothing i
 		},
 	}
 	cmd.Flags().BoolVar(&undo, "undo", false, "have an authority that has ended issue certificates again")
-	t.flags(cmd, "text", "json")
+	t.flags(cmd)
 	return cmd
 }

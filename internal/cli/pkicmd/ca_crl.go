@@ -34,6 +34,8 @@ revocation is missing in it. The public port serves it too, without a client cer
   der   etcd, Java, Windows: one list
 
 Without --output a new file is DER if its name ends in .crl or .der; an existing file keeps its format.`,
+		Example: `  holdfast ca crl web --out web.crl
+  holdfast ca crl web -o pem --out /etc/nginx/crl.pem`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if t.output == "json" && out != "" {
 				return cmdutil.UsageError(errors.New("--out takes pem or der; json describes the list"))

@@ -20,13 +20,12 @@ func newCADelta() *cobra.Command {
 		Long: `A delta list has only the latest revocations. Programs that know such lists fetch the full list every few days, and the short one as
 often as they like. With --on the full list says where the delta list is; it still has every revocation, and certificates do not change.
 
-  holdfast ca delta web --on
-  holdfast ca crl web --delta --out delta.pem
-
 OpenSSL needs -extended_crl and -use_deltas. Without the first it takes a delta list for the full one, and accepts what was revoked earlier.
 So do not give one to nginx, haproxy or curl, and leave this off if such programs fetch lists over a network that you do not trust.
 
 The addresses change only with --pki-url, and --off keeps them for the next --on.`,
+		Example: `  holdfast ca delta web --on
+  holdfast ca crl web --delta --out delta.pem`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var err error
 			if s.PKIURLs, err = cmdutil.ListFromFlag("pki-url", s.PKIURLs); err != nil {
@@ -52,7 +51,7 @@ The addresses change only with --pki-url, and --off keeps them for the next --on
 						return err
 					}
 				}
-				cmdutil.PrintChanges(t.notes(cmd), "the delta CRL settings of "+args[0], cmdutil.SettingChanges(before, deltaSettings(&i)))
+				cmdutil.PrintChanges(cmdutil.Notes(cmd), "the delta CRL settings of "+args[0], cmdutil.SettingChanges(before, deltaSettings(&i)))
 			}
 			w := cmd.OutOrStdout()
 			if t.output == "json" {
@@ -70,7 +69,7 @@ The addresses change only with --pki-url, and --off keeps them for the next --on
 	f.BoolVar(&s.On, "on", false, "make delta lists, and name them in the full list")
 	f.BoolVar(&off, "off", false, "make none any more")
 	f.StringArrayVar(&s.PKIURLs, "pki-url", nil, "http://HOST:PORT at which members serve lists (repeatable; none, and at first: as in the authority's CRL URLs)")
-	t.flags(cmd, "text", "json")
+	t.flags(cmd)
 	return cmd
 }
 

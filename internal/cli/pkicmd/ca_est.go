@@ -22,12 +22,14 @@ func newCAEST() *cobra.Command {
 		Long: `Show or change how an authority serves EST (RFC 7030), the protocol of network devices, strongSwan and others. It is off until --on. Without
 flags the command shows the settings and the addresses for clients.
 
-  holdfast ca est web --on                               first certificates are for servers
-  holdfast ca grant web --to router-7 --uses 1 > token   who may have one: the token is the password of the client
-
 Holders of a certificate of the authority renew it with that certificate, and need no token.
 
 Only the settings that are given change, and --off keeps the profile.`,
+		Example: `  # Serve EST. First certificates have the server profile.
+  holdfast ca est web --on
+
+  # Create a token, which the client sends as its password.
+  holdfast ca grant web --to router-7 --uses 1 > token`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if on && off {
 				return cmdutil.UsageError(errors.New("give one of --on and --off"))
@@ -43,7 +45,7 @@ Only the settings that are given change, and --off keeps the profile.`,
 				if err := cmdutil.Call(cmd.Context(), &t.Target, path, to, &now); err != nil {
 					return err
 				}
-				cmdutil.PrintChanges(t.notes(cmd), "the EST settings of "+args[0], cmdutil.SettingChanges(estSettings(before), estSettings(now.ESTSettings)))
+				cmdutil.PrintChanges(cmdutil.Notes(cmd), "the EST settings of "+args[0], cmdutil.SettingChanges(estSettings(before), estSettings(now.ESTSettings)))
 			}
 			w := cmd.OutOrStdout()
 			if t.output == "json" {
@@ -65,7 +67,7 @@ Only the settings that are given change, and --off keeps the profile.`,
 	f.BoolVar(&on, "on", false, "serve EST")
 	f.BoolVar(&off, "off", false, "stop that; certificates stay valid")
 	f.StringVar(&profile, "profile", "", "what first certificates are for, where the grant allows it; otherwise they get the grant's first profile (at first: server)")
-	t.flags(cmd, "text", "json")
+	t.flags(cmd)
 	return cmd
 }
 

@@ -33,6 +33,7 @@ func newCAExport() *cobra.Command {
 The member encrypts it, in the format of age, as it does a backup: for the recovery code of the cluster's backups ("holdfast backup
 recovery create"), and for every --recipient. Whoever opens it can sign as the authority. The audit record says who has asked, and for
 which recipients.`,
+		Example: "  holdfast ca export web --out web.age",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if out == "" || out == "-" || blobstore.IsURL(out) {
 				return cmdutil.UsageError(errors.New("--out FILE names a new file on this host"))
@@ -66,7 +67,7 @@ which recipients.`,
 	}
 	cmd.Flags().StringVar(&out, "out", "", "new file for the copy")
 	cmd.Flags().StringArrayVar(&recipients, "recipient", nil, "also encrypt it for this age public key (age1…); may be given several times")
-	t.flags(cmd, "text", "json")
+	t.flags(cmd)
 	return cmd
 }
 

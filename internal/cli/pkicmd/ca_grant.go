@@ -25,26 +25,15 @@ func newCAGrant() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "grant NAME --to WHO", Short: "Let a host, a job or a team request certificates from an authority", Args: cobra.ExactArgs(1),
 		Long: `Let somebody who is no admin request certificates from one authority. The command prints a request token, once: the cluster keeps only
-its hash. Copy it in a secure way, as a file:
-
-  holdfast ca grant web --to ci --profile server --host '*.ci.example.com' --max-life 7d > token
-  holdfast ca issue web --token-file token --profile server --name a.ci.example.com --host a.ci.example.com --out a
+its hash. Copy it in a secure way, as a file.
 
 With --client there is no token: WHO is the common name of a client certificate ("holdfast ca issue client --name WHO"), whose holder runs
 "holdfast ca issue" like an admin.
 
-With --cfssl it prints a configuration for cfssl instead, with a secret auth key. Its holder may also revoke what was issued with it:
-
-  holdfast ca grant web --to ci --cfssl --profile server > cfssl.json
-  holdfast ca show root --output public > root.pem
-  cfssl gencert -config cfssl.json -tls-remote-ca root.pem csr.json | cfssljson -bare a
+With --cfssl it prints a configuration for cfssl instead, with a secret auth key. Its holder may also revoke what was issued with it.
 
 With --oidc-issuer there is no secret: workloads show an OIDC token, such as that of a Kubernetes service account or a CI job. The
-command prints where the cluster is. {CLAIM} in --name and --host stands for a claim of the token:
-
-  holdfast ca grant web --to shop --profile server --oidc-issuer https://oidc.example.com --audience holdfast \
-    --claim kubernetes.io/namespace=shop --host '{kubernetes.io/serviceaccount/name}.shop.svc' > origin.yaml
-  holdfast ca issue web --oidc-token-file TOKEN --origin origin.yaml --profile server --name cart.shop.svc --host cart.shop.svc
+command prints where the cluster is. {CLAIM} in --name and --host stands for a claim of the token.
 
 A grant can only narrow the authority's policy, as that is at each request. Without a flag it allows the hosts, profiles and lifetimes that
 the policy allows today. The common name has to be WHO or one of the certified hosts, unless --name allows others. In a client certificate
@@ -52,8 +41,27 @@ the common name is a user, so there a host counts only if --host names its domai
 sets them, and fields that have to match the authority's are filled in. --subject '/serialNumber=FOC*' lets devices keep a serial number
 that matches.
 
-The holders renew their certificates without the token, also after the grant has expired, but not once it is revoked; and not if --max-life
+The holders renew their certificates without the token, also after the grant has expired, but not once it is revoked; and not if --max-ttl
 is below the authority's usual life: then they request new ones.`,
+		Example: `  # Create a token, and request a certificate with it.
+  holdfast ca grant web --to ci --profile server --host '*.ci.example.com' \
+      --max-ttl 7d > token
+  holdfast ca issue web --token-file token --profile server \
+      --name a.ci.example.com --host a.ci.example.com --out a
+
+  # Create a configuration for cfssl.
+  holdfast ca grant web --to ci --cfssl --profile server > cfssl.json
+  holdfast ca show root --output public > root.pem
+  cfssl gencert -config cfssl.json -tls-remote-ca root.pem csr.json |
+      cfssljson -bare a
+
+  # Trust the service accounts of one Kubernetes namespace.
+  holdfast ca grant web --to shop --profile server \
+      --oidc-issuer https://oidc.example.com --audience holdfast \
+      --claim kubernetes.io/namespace=shop \
+      --host '{kubernetes.io/serviceaccount/name}.shop.svc' > origin.yaml
+  holdfast ca issue web --oidc-token-file token --origin origin.yaml \
+      --profile server --name cart.shop.svc --host cart.shop.svc`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if b.To == "" {
 				return cmdutil.UsageError(errors.New("--to WHO is missing: a name for the holder, such as ci"))
@@ -62,7 +70,7 @@ is below the authority's usual life: then they request new ones.`,
 			if b.Life, err = parseLife("--ttl", life); err != nil {
 				return err
 			}
-			if b.Limits.MaxLife, err = parseLife("--max-life", maxLife); err != nil {
+			if b.Limits.MaxLife, err = parseLife(cmdutil.TypedFlag(cmd.Flags(), "max-ttl"), maxLife); err != nil {
 				return err
 			}
 			if b.OIDC, err = oidc.read(); err != nil {
@@ -87,11 +95,12 @@ is below the authority's usual life: then they request new ones.`,
 	f.StringSliceVar(&b.Limits.Hosts, "host", nil, "patterns of hosts and addresses, such as *.example.com or 10.0.0.0/8, or as in a policy (default: those of the policy)")
 	f.StringSliceVar(&b.Limits.Names, "name", nil, "common names besides the hosts; * stands for any text (default: WHO)")
 	f.StringVar(&b.Limits.Subject, "subject", "", "the other fields of every subject, such as /O=Example/OU=ci")
-	f.StringVar(&maxLife, "max-life", "", "maximum lifetime of a certificate (default: that of the policy)")
+	f.StringVar(&maxLife, "max-ttl", "", "maximum lifetime of a certificate (default: that of the policy)")
+	cmdutil.AddFlagAlias(f, "max-life", "max-ttl")
 	f.StringVar(&life, "ttl", "30d", "how long the grant is valid, at most 3650d")
 	f.IntVar(&b.Uses, "uses", 0, "how many certificates may be issued (default: any number)")
 	oidc.flags(cmd)
-	t.flags(cmd, "text", "json")
+	t.flags(cmd)
 	return cmd
 }
 
@@ -159,6 +168,8 @@ func newCAGrants() *cobra.Command {
 	var every bool
 	cmd := &cobra.Command{
 		Use: "grants [NAME]", Short: "List who may request certificates", Args: cobra.MaximumNArgs(1),
+		Example: `  holdfast ca grants web
+  holdfast ca grants --all`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			query, now := url.Values{}, time.Now()
 			if len(args) > 0 {
@@ -210,7 +221,7 @@ func newCAGrants() *cobra.Command {
 		},
 	}
 	cmd.Flags().BoolVar(&every, "all", false, "those that are revoked, expired or used up too")
-	t.flags(cmd, "text", "json")
+	t.flags(cmd)
 	return cmd
 }
 
@@ -223,6 +234,7 @@ func newCARevokeGrant() *cobra.Command {
 		PostRunE: t.checkRevocation,
 		Long: `Revoke a grant: nothing is issued with it any more, and certificates that were issued with it are not renewed. They stay valid until their
 end, unless --certificates revokes them too, with all that were renewed from them.`,
+		Example: "  holdfast ca revoke-grant 93b1d07c55e2a6f1 --certificates",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if reason != "" && !issued {
 				return cmdutil.UsageError(errors.New("--reason is for the certificates: give --certificates too"))
@@ -247,7 +259,7 @@ end, unless --certificates revokes them too, with all that were renewed from the
 	}
 	cmd.Flags().BoolVar(&issued, "certificates", false, "revoke every certificate that was issued with it, too")
 	cmd.Flags().StringVar(&reason, "reason", "", "the reason for that (default: unspecified)")
-	t.flags(cmd, "text", "json")
+	t.flags(cmd)
 	return cmd
 }
 

@@ -53,15 +53,19 @@ func newCAImport() *cobra.Command {
 		Use: "import NAME [DIR|FILE]", Short: "Take over an authority of openssl or easy-rsa, from PKCS #12, or from its copy", Args: cobra.RangeArgs(1, 2),
 		Long: `Take over an authority that exists, with its key, what it has issued and what it has revoked. Nobody has to trust anything new.
 
-  holdfast ca import corp /root/ca --dry-run            read and check everything; no cluster is asked
-  holdfast ca import corp /root/ca                      a directory of openssl ca or easy-rsa, a root or an intermediate
-  holdfast ca import corp --cert ca.pem --key ca-key.pem --issued server.pem
-  holdfast ca import corp ca.p12
-  holdfast ca import corp corp.age --crl newest.crl     a copy of "holdfast ca export"
-
 Rules for subjects and lifetimes come from openssl.cnf; flags override them. Numbers of revocation lists go on. Notes say what is not taken
 over. The files are not changed. The authority appears when all of its records are in the cluster: after an interruption run the command
 again. If the authority is there already, the command adds the certificates and revocations that it lacks, and takes back none.`,
+		Example: `  # Check a directory of openssl ca or easy-rsa offline, and then import it.
+  holdfast ca import corp /root/ca --dry-run
+  holdfast ca import corp /root/ca
+
+  # Import PEM files, or a PKCS #12 file.
+  holdfast ca import corp --cert ca.pem --key ca-key.pem --issued server.pem
+  holdfast ca import corp ca.p12
+
+  # Import a file of "holdfast ca export".
+  holdfast ca import corp corp.age --crl newest.crl`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 2 {
 				c.from.From = args[1]
@@ -86,10 +90,11 @@ again. If the authority is there already, the command adds the certificates and 
 	f.StringArrayVar(&c.urls.IssuerURLs, "issuer-url", nil, "the same for its own certificate")
 	f.StringArrayVar(&c.urls.OCSPURLs, "ocsp-url", nil, "the same for its OCSP answers")
 	f.StringVar(&c.pkiURL, "pki-url", "", "http://HOST:PORT at which members serve all three (holdfast server --listen-pki)")
-	f.StringVar(&c.crlLife, "crl-life", "", "lifetime of a revocation list (default: as before, or 7d)")
+	f.StringVar(&c.crlLife, "crl-ttl", "", "lifetime of a revocation list (default: as before, or 7d)")
+	cmdutil.AddFlagAlias(f, "crl-life", "crl-ttl")
 	c.keys.AddFlags(cmd)
 	c.policy.flags(cmd)
-	c.flags(cmd, "text", "json")
+	c.flags(cmd)
 	return cmd
 }
 
@@ -173,7 +178,7 @@ func (c *caImport) override(cmd *cobra.Command, name string, p *authority.Portab
 		}
 	}
 	if c.crlLife != "" {
-		p.CRLLife, err = parseLife("--crl-life", c.crlLife)
+		p.CRLLife, err = parseLife(cmdutil.TypedFlag(cmd.Flags(), "crl-ttl"), c.crlLife)
 	}
 	return err
 }

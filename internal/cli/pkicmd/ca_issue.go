@@ -47,11 +47,12 @@ func (o *order) flags(cmd *cobra.Command) {
 	f.StringVar(&o.profile, "profile", "", "purpose of the certificate; the cluster's own issuers have only one each and need no flag")
 	f.StringVar(&o.subject, "subject", "", "its subject, as /O=Example/CN=name")
 	f.StringSliceVar(&o.hosts, "host", nil, "host names, addresses and SPIFFE ids, comma-separated or repeated")
-	f.StringVar(&o.life, "valid-for", "", "its lifetime, such as 90d (default: from the policy); with less than that, its holder cannot renew it")
+	f.StringVar(&o.life, "ttl", "", "its lifetime, such as 90d (default: from the policy); with less than that, its holder cannot renew it")
+	cmdutil.AddFlagAlias(f, "valid-for", "ttl")
 	f.StringVar(&o.token, "token-file", "", "file with a request token of \"holdfast ca grant\"; no client context or certificate is needed then. - is standard input")
 	f.StringVar(&o.oidcToken, "oidc-token-file", "", "file with an OIDC token that a grant trusts, such as that of a Kubernetes service account; needs --origin. - is standard input")
 	f.StringVar(&o.origin, "origin", "", "with --oidc-token-file: file that says where the cluster is, as \"holdfast ca grant\" has printed it")
-	o.authorityTarget.flags(cmd, "text", "json")
+	o.authorityTarget.flags(cmd)
 }
 
 func newCAIssue() *cobra.Command {
@@ -71,6 +72,11 @@ func newCAIssue() *cobra.Command {
 All are new files with mode 0600; existing files are not overwritten. The profiles:
 
 ` + profileHelp(),
+		Example: `  holdfast ca issue web --profile server --name db --host db.example.com \
+      --out db
+
+  # Issue a certificate for a client of the store.
+  holdfast ca issue client --name alice --ttl 30d --out alice`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if o.subject == "" && name != "" {
 				o.subject = certs.DN{{Name: "commonName", Value: name}}.String()
@@ -153,7 +159,7 @@ func (o *order) issue(cmd *cobra.Command, authority, kind string) (*adminapi.Sig
 
 // sign sends a signing request.
 func (o *order) sign(cmd *cobra.Command, authority string, csr []byte, b adminapi.SignBody) (*adminapi.SignAnswer, error) {
-	life, err := parseLife("--valid-for", o.life)
+	life, err := parseLife(cmdutil.TypedFlag(cmd.Flags(), "ttl"), o.life)
 	if err != nil {
 		return nil, err
 	}
@@ -162,6 +168,7 @@ func (o *order) sign(cmd *cobra.Command, authority string, csr []byte, b adminap
 	case (o.oidcToken == "") != (o.origin == "") || o.oidcToken != "" && o.token != "":
 		return nil, cmdutil.UsageError(errors.New("give --oidc-token-file and --origin together, and without --token-file"))
 	case o.oidcToken != "":
+		cmdutil.WarnUnused(cmd, "with --oidc-token-file")
 		origin, err := certagent.ReadOrigin(o.origin)
 		if err != nil {
 			return nil, err
@@ -176,6 +183,7 @@ func (o *order) sign(cmd *cobra.Command, authority string, csr []byte, b adminap
 		}
 		return adminapi.RequestAsWorkload(cmd.Context(), cmdutil.HostEnv(), origin, adminapi.RequestBody{OIDCToken: token, Authority: authority, SignBody: b})
 	case o.token != "":
+		cmdutil.WarnUnused(cmd, "with --token-file")
 		text, err := cmdutil.ReadText(cmd.InOrStdin(), o.token, userfile.MaxSecret)
 		if err != nil {
 			return nil, err
@@ -221,6 +229,7 @@ others in the request are left out with a note, and CA:TRUE is refused. The cert
 request within a minute gets the same certificate. The profiles:
 
 ` + profileHelp(),
+		Example: "  holdfast ca sign web --profile server --csr db.csr --out db.pem",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if file == "" {
 				return cmdutil.UsageError(errors.New("--csr FILE is missing"))
@@ -271,6 +280,12 @@ AACompromise. A certificate cannot be put on hold: a revocation is permanent.
 
 The predecessors and renewals of a certificate are revoked with it, unless the reason is superseded. A key that is revoked as
 keyCompromise is never certified again. After revoking an admin, the command lists the credentials that this admin has created.`,
+		Example: `  # Revoke all certificates of a lost laptop.
+  holdfast ca revoke vpn --name ann-laptop --reason keyCompromise
+
+  # Revoke one certificate, by its file or its serial number.
+  holdfast ca revoke web --cert db/cert.pem
+  holdfast ca revoke web 5f0c1e9a7b3d2c41`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) == 2 {
 				b.Serial = args[1]
@@ -309,6 +324,6 @@ keyCompromise is never certified again. After revoking an admin, the command lis
 	f.StringVar(&b.CommonName, "name", "", "revoke every certificate with this common name")
 	f.StringVar(&b.Reason, "reason", "", "the reason (default: unspecified)")
 	f.BoolVar(&b.Force, "force", false, "revoke even the last admin, or members without which there is no majority")
-	t.flags(cmd, "text", "json")
+	t.flags(cmd)
 	return cmd
 }

@@ -2,7 +2,6 @@ package pkicmd
 
 import (
 	"crypto/x509"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -23,12 +22,10 @@ func newCALog() *cobra.Command {
 	cmd := &cobra.Command{
 		Use: "log", Short: "The append-only log of all issued certificates, with proofs",
 		Long: `Every certificate that the cluster issues goes into a log, a Merkle tree as in Certificate Transparency. Keep a checkpoint of it outside
-the cluster: then nobody can remove or change what was issued until then without you noticing. These commands verify all proofs on this host.
-
-  holdfast ca log checkpoint > checkpoint                      once
-  holdfast ca log verify checkpoint --update                   regularly: the log has only grown
-  holdfast ca log list --since checkpoint                      what was issued since
-  holdfast ca log prove db/cert.pem --checkpoint checkpoint    this certificate is in it`,
+the cluster: then nobody can remove or change what was issued until then without you noticing. These commands verify all proofs on this host.`,
+		Example: `  # Save a checkpoint once, and verify the log against it regularly.
+  holdfast ca log checkpoint > checkpoint
+  holdfast ca log verify checkpoint --update`,
 	}
 	cmd.AddCommand(newCALogCheckpoint(), newCALogVerify(), newCALogList(), newCALogProve())
 	return cmd
@@ -78,6 +75,7 @@ func newCALogCheckpoint() *cobra.Command {
 	var t authorityTarget
 	cmd := &cobra.Command{
 		Use: "checkpoint", Short: "Print the signed checkpoint of the log, to keep it outside the cluster", Args: cobra.NoArgs,
+		Example: "  holdfast ca log checkpoint > checkpoint",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			v, err := viewLog(cmd, &t, "", false)
 			if err != nil {
@@ -93,7 +91,7 @@ func newCALogCheckpoint() *cobra.Command {
 			return nil
 		},
 	}
-	t.flags(cmd, "text", "json")
+	t.flags(cmd)
 	return cmd
 }
 
@@ -102,6 +100,7 @@ func newCALogVerify() *cobra.Command {
 	var update bool
 	cmd := &cobra.Command{
 		Use: "verify FILE", Short: "Verify that the log has only grown since a checkpoint", Args: cobra.ExactArgs(1),
+		Example: "  holdfast ca log verify checkpoint --update",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			v, err := viewLog(cmd, &t, args[0], true)
 			if err == nil && update {
@@ -121,7 +120,7 @@ func newCALogVerify() *cobra.Command {
 		},
 	}
 	cmd.Flags().BoolVar(&update, "update", false, "then replace FILE by the new checkpoint")
-	t.flags(cmd, "text", "json")
+	t.flags(cmd)
 	return cmd
 }
 
@@ -133,6 +132,8 @@ func newCALogList() *cobra.Command {
 		Use: "list", Short: "Print the entries of the log, each verified", Args: cobra.NoArgs,
 		Long: `Print the entries of the log in their order, one a line, also with --output json. Each is verified before it is printed, and
 none can be left out.`,
+		Example: `  # List the certificates that were issued after the checkpoint.
+  holdfast ca log list --since checkpoint`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if update && since == "" {
 				return cmdutil.UsageError(errors.New("--update needs --since FILE"))
@@ -143,7 +144,7 @@ none can be left out.`,
 			}
 			err = v.members.LogEntries(cmd.Context(), v.now, v.kept.Size, func(e certlog.Entry) error {
 				if t.output == "json" {
-					return json.NewEncoder(cmd.OutOrStdout()).Encode(describeEntry(e))
+					return cmdutil.JSONLines(cmd.OutOrStdout()).Encode(describeEntry(e))
 				}
 				_, err := fmt.Fprintln(cmd.OutOrStdout(), describeEntry(e))
 				return err
@@ -160,7 +161,7 @@ none can be left out.`,
 	}
 	cmd.Flags().StringVar(&since, "since", "", "file with a checkpoint: verify that the log continues it, and print only what is new")
 	cmd.Flags().BoolVar(&update, "update", false, "then replace that file by the new checkpoint")
-	t.flags(cmd, "text", "json")
+	t.flags(cmd)
 	return cmd
 }
 
@@ -223,8 +224,10 @@ func newCALogProve() *cobra.Command {
 		Use: "prove FILE", Short: "Prove that a certificate is in the log", Args: cobra.ExactArgs(1),
 		Long: `Prove that the first certificate in FILE is in the log. That says that it was issued, not that it is still valid.
 
---output json prints the proof. Anybody who has a checkpoint of the log can verify that later, without the cluster:
+--output json prints the proof. Anybody who has a checkpoint of the log can verify that later, without the cluster.`,
+		Example: `  holdfast ca log prove db/cert.pem --checkpoint checkpoint
 
+  # Save a proof, and verify it later without the cluster.
   holdfast ca log prove cert.pem --output json > proof.json
   holdfast ca log prove cert.pem --proof proof.json --checkpoint checkpoint`,
 		RunE: func(cmd *cobra.Command, args []string) error {
@@ -239,6 +242,7 @@ func newCALogProve() *cobra.Command {
 			var v logView
 			var e certlog.Entry
 			if cmd.Flags().Changed("proof") {
+				cmdutil.WarnUnused(cmd, "with --proof")
 				v.now, e, err = savedProof(saved, kept, chain[0])
 			} else if v, err = viewLog(cmd, &t, kept, cmd.Flags().Changed("checkpoint")); err == nil {
 				e, err = v.members.LogEntry(cmd.Context(), v.now, chain[0])
@@ -255,7 +259,7 @@ func newCALogProve() *cobra.Command {
 	}
 	cmd.Flags().StringVar(&kept, "checkpoint", "", "file with a checkpoint that the log has to continue; with --proof, whose key has to have signed the proof")
 	cmd.Flags().StringVar(&saved, "proof", "", "file with a proof: verify that, and do not ask the cluster")
-	t.flags(cmd, "text", "json")
+	t.flags(cmd)
 	return cmd
 }
 

@@ -51,15 +51,13 @@ func newCAPKCS12() *cobra.Command {
 		Long: `Write an issued certificate with its key and chain as PKCS #12 (.p12, .pfx), and what is trusted as a trust store for Java. DIR is what
 "holdfast ca issue --out DIR" has written; for a certificate from elsewhere name its file, and the key with --key. No cluster is asked.
 
-  holdfast ca pkcs12 db/ --out db.p12 --truststore trust.p12
+After "holdfast ca renew" run it again, with --replace. The agent does both by itself.`,
+		Example: `  holdfast ca pkcs12 db --out db.p12 --truststore trust.p12
 
-After "holdfast ca renew" run it again, with --replace. The agent does both by itself:
-
-  holdfast cert agent db/ --copy pkcs12=db.p12 --copy truststore=trust.p12 --password-file password`,
+  # Renew the certificate and rewrite both files automatically.
+  holdfast cert agent db --copy pkcs12=db.p12 --copy truststore=trust.p12 \
+      --password-file password`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if output != "text" && output != "json" {
-				return cmdutil.UsageError(fmt.Errorf("--output %q: text, json", output))
-			}
 			s, err := storeAt(args[0], key, "")
 			if err != nil {
 				return err
@@ -103,7 +101,7 @@ After "holdfast ca renew" run it again, with --replace. The agent does both by i
 	f.StringVar(&passwordFile, "password-file", "", "file whose first line is the password; - is standard input (default: a prompt)")
 	f.BoolVar(&p.Legacy, "legacy", false, "use 3DES and SHA-1, for programs that do not read AES in PKCS #12")
 	f.BoolVar(&replace, "replace", false, "replace files that exist")
-	f.StringVarP(&output, "output", "o", "text", "text, json")
+	cmdutil.AddOutputFlag(cmd, &output)
 	return cmd
 }
 

@@ -59,8 +59,10 @@ func (p *policyFlags) values(cmd *cobra.Command) {
 	f.StringSliceVar(&p.keys, "allow-key", nil, "allowed kinds of keys: rsa, p256, p384, p521, ed25519 (replaces the list)")
 	f.IntVar(&p.minRSABits, "min-rsa-bits", 0, "minimum size of RSA keys, at least 2048")
 	f.StringVar(&p.minHash, "min-hash", "", "minimum hash of signatures: sha256, sha384 or sha512")
-	f.StringVar(&p.usual, "life", "", "default lifetime of a certificate, such as 90d")
-	f.StringVar(&p.atTheMost, "max-life", "", "maximum lifetime of a certificate")
+	f.StringVar(&p.usual, "cert-ttl", "", "default lifetime of a certificate, such as 90d")
+	cmdutil.AddFlagAlias(f, "life", "cert-ttl")
+	f.StringVar(&p.atTheMost, "max-ttl", "", "maximum lifetime of a certificate")
+	cmdutil.AddFlagAlias(f, "max-life", "max-ttl")
 	f.StringVar(&p.grace, "renew-grace", "", "how long after its end the holder can still renew a certificate; 0 for never (default: 400d)")
 	f.StringSliceVar(&p.profiles, "profiles", nil, "allowed profiles (replaces the list): "+strings.Join(certs.FormNames(), ", "))
 }
@@ -116,12 +118,12 @@ func (p *policyFlags) apply(cmd *cobra.Command, policy certs.Policy) (*certs.Pol
 	if changed("profiles") {
 		policy.Profiles = p.profiles
 	}
-	for flag, to := range map[string]*certs.Duration{"life": &policy.Life, "max-life": &policy.MaxLife} {
+	for flag, to := range map[string]*certs.Duration{"cert-ttl": &policy.Life, "max-ttl": &policy.MaxLife} {
 		if !changed(flag) {
 			continue
 		}
 		var err error
-		if *to, err = parseLife("--"+flag, cmd.Flags().Lookup(flag).Value.String()); err != nil {
+		if *to, err = parseLife(cmdutil.TypedFlag(cmd.Flags(), flag), cmd.Flags().Lookup(flag).Value.String()); err != nil {
 			return nil, err
 		}
 	}
@@ -131,7 +133,7 @@ func (p *policyFlags) apply(cmd *cobra.Command, policy certs.Policy) (*certs.Pol
 			return nil, cmdutil.UsageError(fmt.Errorf("--renew-grace %q: such as 400d or 0", p.grace))
 		}
 	}
-	if !changed("life") && policy.Life > policy.MaxLife { // the default of --life must not conflict with a given --max-life
+	if !changed("cert-ttl") && policy.Life > policy.MaxLife { // the default of --cert-ttl must not conflict with a given --max-ttl
 		policy.Life = policy.MaxLife
 	}
 	return &policy, policy.Check()

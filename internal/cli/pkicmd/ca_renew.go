@@ -28,10 +28,9 @@ one stays valid until its end. One that has ended is renewed too, for 400 days i
 A revoked one is not, nor any that was renewed from it or to it, nor one that was issued for less than the authority's usual life.
 
 The program that uses the files has to read them again: "holdfast cert agent" does all of that by itself.`,
+		Example: `  holdfast ca renew /etc/nginx/tls
+  holdfast ca renew site.crt --key site.key --new-key`,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if output != "text" && output != "json" {
-				return cmdutil.UsageError(fmt.Errorf("--output %q: text, json", output))
-			}
 			s, err := storeAt(args[0], key, origin)
 			if err != nil {
 				return err
@@ -57,7 +56,7 @@ The program that uses the files has to read them again: "holdfast cert agent" do
 	f.StringVar(&key, "key", "", "file with the key, if CERT is a file that does not have it")
 	f.StringVar(&origin, "origin", "", "file that says where the certificate is renewed (default: renew.yaml beside it)")
 	f.BoolVar(&newKey, "new-key", false, "create a new key of the same kind")
-	f.StringVarP(&output, "output", "o", "text", "text, json")
+	cmdutil.AddOutputFlag(cmd, &output)
 	return cmd
 }
 

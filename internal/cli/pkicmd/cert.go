@@ -22,10 +22,22 @@ import (
 // NewCert returns the command `holdfast cert`.
 func NewCert() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "cert", Short: "Certificates on this host",
-		Long: `Certificates on this host. "holdfast ca" is about the authorities that issue them.`,
+		Use: "cert", Short: "Issue, list, renew and revoke certificates",
+		Long: `Issue, list, renew and revoke certificates, or renew them automatically with an
+agent. To manage the CAs that issue them, use "holdfast ca".`,
+		Example: `  holdfast cert issue client --name alice --out alice
+  holdfast cert list --expiring 30d
+  holdfast cert revoke client --name alice`,
 	}
-	cmd.AddCommand(newCertAgent())
+	cmd.AddCommand(
+		newCertAgent(),
+		cmdutil.Alias(newCAIssue(), "ca issue", "cert issue"),
+		cmdutil.Alias(newCACerts(), "ca certs", "cert list"),
+		cmdutil.Alias(newCARenew(), "ca renew", "cert renew"),
+		cmdutil.Alias(newCARevoke(), "ca revoke", "cert revoke"),
+	)
+	cmdutil.Suggest(cmd, "create new get request", "cert issue")
+	cmdutil.Suggest(cmd, "delete remove rm", "cert revoke")
 	return cmd
 }
 
@@ -45,9 +57,6 @@ func newCertAgent() *cobra.Command {
 		Long: `Keep certificates fresh for programs that only read files: etcd, Consul, dockerd, nginx, haproxy, kube-apiserver. DIR is what
 "holdfast ca issue --out DIR" has written.
 
-  holdfast cert agent /etc/nginx/tls --reload "nginx -s reload"
-  holdfast cert agent /etc/holdfast/web --copy combined=/etc/haproxy/site.pem --group haproxy --mode 0640 --reload "systemctl reload haproxy"
-
 The agent renews a certificate after two thirds of its life, also one that has ended while the host was off. It takes over what is
 trusted (ca.pem) when that changes, writes all files, each in one step, and then runs the reload command, again and again until it
 succeeds. While the cluster is away, the files stay as they are. The agent needs no certificate but those that it renews.
@@ -55,6 +64,9 @@ succeeds. While the cluster is away, the files stay as they are. The agent needs
 For several certificates use --config FILE, with these keys (SIGHUP reads the file again):
 
 ` + indent(agentExample),
+		Example: `  holdfast cert agent /etc/nginx/tls --reload "nginx -s reload"
+  holdfast cert agent /etc/holdfast/web --copy combined=/etc/haproxy/site.pem \
+      --group haproxy --mode 0640 --reload "systemctl reload haproxy"`,
 		RunE: func(cmd *cobra.Command, args []string) error { return runCertAgent(cmd, &f, args) },
 	}
 	s := cmd.Flags()

@@ -24,9 +24,11 @@ import (
 // NewCredential returns the command `holdfast credential`.
 func NewCredential() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "credential", Aliases: []string{"credentials"}, Short: "List and revoke everything that grants access",
+		Use: "credential", Aliases: []string{"credentials"}, Short: "List and revoke certificates, tokens and other credentials",
 		Long: `List and revoke everything that grants access: certificates, join tokens, grants,
 cfssl keys, ACME accounts and their keys, KMS identities, and standbys.`,
+		Example: `  holdfast credential list
+  holdfast credential revoke join-token/5f0c1e9a7b3d2c41`,
 	}
 	cmd.AddCommand(newCredentialList(), newCredentialRevoke())
 	return cmd
@@ -68,7 +70,7 @@ The kinds are:
 	}
 	cmd.Flags().StringVar(&kind, "kind", "", "only credentials of this kind")
 	cmd.Flags().StringVar(&by, "by", "", "only credentials whose creator has this name")
-	t.flags(cmd, "text", "json")
+	t.flags(cmd)
 	return cmd
 }
 
@@ -156,7 +158,7 @@ expire, unless --certificates revokes them too. They are not renewed.`,
 	f.StringVar(&r.reason, "reason", "", "the reason in the CRL, such as keyCompromise (default: unspecified)")
 	f.BoolVar(&r.certificates, "certificates", false, "also revoke the certificates of a grant or an ACME account")
 	f.BoolVar(&r.force, "force", false, "revoke even the last admin certificate")
-	r.t.flags(cmd, "text", "json")
+	r.t.flags(cmd)
 	return cmd
 }
 

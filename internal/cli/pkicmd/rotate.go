@@ -22,20 +22,19 @@ func NewRotate() *cobra.Command {
 	var all bool
 	plan := rotationPlan{t: &t.Target}
 	cmd := &cobra.Command{
-		Use: "rotate", Short: "Replace certificate authorities, the cluster secret and other keys while everything works",
+		Use: "rotate", Short: "Rotate CAs, the cluster secret and other keys without downtime",
 		Long: `Replace the secrets on which the cluster stands, while it works.
-
-  holdfast rotate ca          a new root and new issuers for the cluster, step by step; nobody is cut off
-  holdfast rotate ca web      the same for the authority web; "services" is the root above the internal ones
-  holdfast rotate secret      a new cluster secret, under which the keys of authorities and others are sealed
-  holdfast rotate gossip      a new key for the gossip between members and agents
-  holdfast rotate backup      new keys for backups, and a new recovery code
-  holdfast rotate status      how far it is, and what it waits for
-  holdfast rotate --all       begin with all of them, once a year or after a member was lost to somebody
 
 --all --dry-run shows what it would do. It includes the keys for API servers (alone: holdfast kms rotate), and with --code-out those of backups.
 Docker swarms and external authorities need you: it names each with its next step.`,
 		Args: cobra.NoArgs,
+		Example: `  # Rotate everything, once a year or after a member was compromised.
+  holdfast rotate --all --dry-run
+  holdfast rotate --all
+
+  # Rotate one CA, and check the progress.
+  holdfast rotate ca web
+  holdfast rotate status web`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if !all && (plan.dryRun || plan.codeOut != "" || plan.yes) {
 				return cmdutil.UsageError(errors.New("--yes, --dry-run and --code-out need --all"))
@@ -50,7 +49,7 @@ Docker swarms and external authorities need you: it names each with its next ste
 	cmd.Flags().BoolVar(&plan.dryRun, "dry-run", false, "show what --all would do, and change nothing")
 	cmd.Flags().StringVar(&plan.codeOut, "code-out", "", "with --all: replace the keys of backups too, and write their recovery code to this new `FILE`")
 	cmdutil.AddYesFlag(cmd, &plan.yes)
-	t.flags(cmd, "text", "json")
+	t.flags(cmd)
 	cmd.AddCommand(newRotateCA(), newRotateSecret(), newRotateGossip(), newRotateBackup(), newRotateStatus())
 	return cmd
 }
@@ -79,6 +78,10 @@ func newRotateStatus() *cobra.Command {
 		Use: "status [NAME]", Short: "Show how far authorities are replaced, and what that waits for", Args: cobra.MaximumNArgs(1),
 		Long: `Show how far the cluster's own authority is replaced and what that waits for, and then the same of each other one that is being replaced; or of
 the authority NAME alone. --output json has one: the cluster's own, or NAME.`,
+		Example: `  holdfast rotate status
+
+  # List the certificates that have not been renewed yet.
+  holdfast rotate status web --holders`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			var r authority.Rotation
 			path := pathRotation(args)
@@ -104,7 +107,7 @@ the authority NAME alone. --output json has one: the cluster's own, or NAME.`,
 		},
 	}
 	cmd.Flags().BoolVar(&holders, "holders", false, "name the certificates that --finish would cut off, or the swarms that have to leave first")
-	t.flags(cmd, "text", "json")
+	t.flags(cmd)
 	return cmd
 }
 
@@ -191,6 +194,13 @@ one goes when none is left below it, or with --finish.
 
 With --issuers the root stays, so clients need no new ca.pem, and the first wait is none. Only the member that has the root's key can do that:
 the one that has founded the cluster, or has replaced the root last.`,
+		Example: `  # Rotate the cluster's root and issuers.
+  holdfast rotate ca
+
+  # Rotate a named CA, and later reject its previous certificates.
+  holdfast rotate ca web
+  holdfast rotate ca web --apply
+  holdfast rotate ca web --finish`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			b := adminapi.RotationBody{Step: "stage", KeepRoot: issuers}
 			given := 0
@@ -229,7 +239,7 @@ the one that has founded the cluster, or has replaced the root last.`,
 	f.BoolVar(&apply, "apply", false, "have the new ones sign now, although others hold certificates from before")
 	f.BoolVar(&finish, "finish", false, "refuse the former certificates now, although others hold some")
 	f.BoolVar(&cancel, "cancel", false, "forget new ones that do not sign yet")
-	t.flags(cmd, "text", "json")
+	t.flags(cmd)
 	return cmd
 }
 
@@ -354,6 +364,7 @@ them until --finish.
 
 Agents keep the new key over restarts, also if their configuration names the former one. An agent that was away when the former key was removed, and
 new agents, need the present one: "holdfast consul keygen -cluster". For a cluster of "holdfast consul agent": "holdfast consul keyring".`,
+		Example: "  holdfast rotate gossip",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var answer adminapi.GossipRotation
 			if err := rotateGossip(cmd.Context(), &t.Target, finish, &answer); err != nil {
@@ -371,7 +382,7 @@ new agents, need the present one: "holdfast consul keygen -cluster". For a clust
 		},
 	}
 	cmd.Flags().BoolVar(&finish, "finish", false, "make no new key, but remove the former ones")
-	t.flags(cmd, "text", "json")
+	t.flags(cmd)
 	return cmd
 }
 

@@ -22,6 +22,7 @@ A schedule makes a new whole state at once, and standbys go on following. Whoeve
 
 The keys change only after the new code was written. On a terminal, the command
 asks before it replaces a code.`,
+		Example: "  holdfast rotate backup --code-out new-code",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			file, err := cmdutil.CreateFile(out, 0o600)
 			if err != nil {
@@ -29,7 +30,7 @@ asks before it replaces a code.`,
 			}
 			defer file.Discard()
 			change := cmdutil.NewCodeChange(cmd, &t.Target, cmdutil.PathBackupRotate, yes)
-			if change.AsJSON = t.output == "json"; out != "" {
+			if out != "" {
 				change.File, change.FileName = file, out
 			}
 			switch err := change.Run(cmd.Context()); {
@@ -48,7 +49,7 @@ asks before it replaces a code.`,
 	}
 	cmd.Flags().StringVar(&out, "code-out", "", "new `FILE` for the recovery code, instead of printing it")
 	cmdutil.AddYesFlag(cmd, &yes)
-	t.flags(cmd, "text", "json")
+	t.flags(cmd)
 	t.AddUserFlag(cmd)
 	return cmd
 }

@@ -26,6 +26,7 @@ Members tell each other the new one over their own connections, then everything 
 when it is back. Members keep the former one, which opens older backups.
 
 After a member was lost to somebody, this is the first step: he had the secret and the keys too, so replace these as well, with "holdfast rotate --all".`,
+		Example: "  holdfast rotate secret",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var s adminapi.SecretRotation
 			if err := cmdutil.Call(cmd.Context(), &t.Target, secretPath, struct{}{}, &s); err != nil {
@@ -41,7 +42,7 @@ After a member was lost to somebody, this is the first step: he had the secret a
 			return nil
 		},
 	}
-	t.flags(cmd, "text", "json")
+	t.flags(cmd)
 	return cmd
 }
 

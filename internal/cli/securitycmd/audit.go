@@ -25,17 +25,14 @@ import (
 // NewAudit returns the command `holdfast audit`.
 func NewAudit() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "audit", Short: "Read the audit record of running members, and prove that it is whole",
+		Use: "audit", Short: "Read and verify the audit log",
 		Long: `Each member keeps its own audit record: what it refused, changes to rights, keys and members, and logins. These commands read the
 records of all members behind the endpoints. Only admins may do that, and it is recorded itself.
 
-  holdfast audit show --since 2h         what happened, all members together, the oldest first
-  holdfast audit show --follow           the newest events, and those that come
-  holdfast audit verify                  prove that the records are whole
-  holdfast audit verify FILE             prove lines that members have sent to syslog, a file or a collector (server --audit-to)
-
 For a cluster of Consul agents, give the HTTP address of each server: --endpoints http://10.0.0.1:8500,http://10.0.0.2:8500
 For a stopped member there is ` + "`holdfast debug audit`.",
+		Example: `  holdfast audit show --since 2h
+  holdfast audit verify`,
 	}
 	cmd.AddCommand(newAuditShow(), newAuditVerify(), newAuditKeys())
 	return cmd
@@ -112,11 +109,13 @@ what it was about, and the outcome. "asked" means recorded before it was done.
 
 --output json prints one object a line, signed by the member: ` + "`holdfast audit verify FILE`" + ` proves such a file on any host.
 The exit code is 1 if a member does not answer.`,
+		Example: `  # Show the last two hours of all members, oldest first.
+  holdfast audit show --since 2h
+
+  # Show new events as they occur.
+  holdfast audit show --follow`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			q := adminapi.AuditQuery{Follow: follow, Signed: output == "json"}
-			if err := cmdutil.CheckOutput(output); err != nil {
-				return err
-			}
 			if err := parseSince(since, time.Now(), &q); err != nil {
 				return cmdutil.UsageError(err)
 			}
@@ -142,7 +141,7 @@ The exit code is 1 if a member does not answer.`,
 	t.AddUserFlag(cmd)
 	cmd.Flags().StringVar(&since, "since", "", "only events from here on: a number of the record, a time (2026-01-31 14:00, RFC 3339), or how long ago (2h, 7d)")
 	cmd.Flags().BoolVarP(&follow, "follow", "f", false, "go on with events as they come; without --since it begins with the last ten")
-	cmd.Flags().StringVarP(&output, "output", "o", "text", "text or json")
+	cmdutil.AddOutputFlag(cmd, &output)
 	return cmd
 }
 

@@ -3,6 +3,7 @@ package securitycmd
 import (
 	"bufio"
 	"bytes"
+	"cmp"
 	"context"
 	"crypto/ed25519"
 	"encoding/hex"
@@ -37,6 +38,11 @@ number with that of the member.
 
 The keys that prove lines come from the members or, with --keys, from a file that ` + "`holdfast audit keys`" + ` has written: then no member is
 needed. The exit code is 1 if something is not whole.`,
+		Example: `  # Verify the audit logs of the running members.
+  holdfast audit verify
+
+  # Verify events that members have exported with --audit-to.
+  holdfast audit verify --keys audit.keys /var/log/holdfast-audit.log`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if len(args) > 0 {
 				return verifyLines(cmd, &t, keys, args)
@@ -48,17 +54,22 @@ needed. The exit code is 1 if something is not whole.`,
 			if err != nil {
 				return err
 			}
+			verified := []adminapi.AuditReport{}
 			for _, m := range members {
 				r, err := m.client.Audit(cmd.Context(), adminapi.AuditQuery{Verify: true}, func([]byte) error { return nil })
 				if err != nil {
 					missing = append(missing, fmt.Errorf("%s: %w", m, err))
 					continue
 				}
-				fmt.Fprintf(cmd.OutOrStdout(), "%s: whole, %d events, numbers %d to %d, from %s to %s\n", m, r.Events, r.First, r.Last, r.Begin.Format(time.RFC3339), r.End.Format(time.RFC3339))
+				r.Member, r.Name, r.Key = m.Member, m.Name, m.Key
+				verified = append(verified, r)
+				fmt.Fprintf(cmdutil.Notes(cmd), "%s: whole, %d events, numbers %d to %d, from %s to %s\n", m, r.Events, r.First, r.Last, r.Begin.Format(time.RFC3339), r.End.Format(time.RFC3339))
 			}
-			return printMissing(cmd.ErrOrStderr(), missing)
+			result := map[string]any{"complete": len(missing) == 0, "members": verified}
+			return cmp.Or(printMissing(cmd.ErrOrStderr(), missing), cmdutil.PrintIfJSON(cmd, result))
 		},
 	}
+	cmdutil.AddResultFlag(cmd)
 	t.AddFlags(cmd)
 	t.AddUserFlag(cmd)
 	cmd.Flags().StringVar(&keys, "keys", "", "file with the keys of the members, as \"holdfast audit keys\" prints them (default: ask the members)")
@@ -69,23 +80,26 @@ func newAuditKeys() *cobra.Command {
 	var t cmdutil.Target
 	cmd := &cobra.Command{
 		Use: "keys", Short: "Print the keys that prove lines of the audit record elsewhere", Args: cobra.NoArgs,
-		Long: `Print the public key of each member's audit record, with the member's id and name. Keep them where the exported lines are:
-
-  holdfast audit keys > audit.keys
-  holdfast audit verify --keys audit.keys /var/log/holdfast-audit.log
+		Long: `Print the public key of each member's audit record, with the member's id and name. Keep them where the exported lines are.
 
 A new member, and one whose record was begun anew, has another key: add it. The exit code is 1 if a member does not answer.`,
+		Example: `  holdfast audit keys > audit.keys
+  holdfast audit verify --keys audit.keys /var/log/holdfast-audit.log`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			members, missing, err := findAuditMembers(cmd.Context(), &t)
 			if err != nil {
 				return err
 			}
+			var keys []map[string]string
+			var text strings.Builder
 			for _, m := range members {
-				fmt.Fprintf(cmd.OutOrStdout(), "%s %s %s\n", m.Key, m.Member, cmdutil.Printable(m.Name))
+				keys = append(keys, map[string]string{"key": m.Key, "member": m.Member, "name": m.Name})
+				fmt.Fprintf(&text, "%s %s %s\n", m.Key, m.Member, cmdutil.Printable(m.Name))
 			}
-			return printMissing(cmd.ErrOrStderr(), missing)
+			return cmp.Or(cmdutil.PrintResult(cmd, keys, "%s", &text), printMissing(cmd.ErrOrStderr(), missing))
 		},
 	}
+	cmdutil.AddResultFlag(cmd)
 	t.AddFlags(cmd)
 	t.AddUserFlag(cmd)
 	return cmd
@@ -153,11 +167,14 @@ func findAuditKeys(ctx context.Context, t *cmdutil.Target, file string) (keys au
 var errNotWhole = fault.New(fault.Corrupt, "the lines are not whole")
 
 func verifyLines(cmd *cobra.Command, t *cmdutil.Target, keyFile string, files []string) error {
+	if keyFile != "" {
+		cmdutil.WarnUnused(cmd, "with --keys")
+	}
 	keys, newest, err := findAuditKeys(cmd.Context(), t, keyFile)
 	if err != nil {
 		return err
 	}
-	out, bad := cmd.OutOrStdout(), 0
+	out, bad := cmdutil.Notes(cmd), 0
 	proof := audit.Proof{Key: func(record string) ed25519.PublicKey { return keys[record] }}
 	for _, name := range files {
 		n, err := addLines(cmd.InOrStdin(), name, &proof, func(number int, err error) {
@@ -175,7 +192,7 @@ func verifyLines(cmd *cobra.Command, t *cmdutil.Target, keyFile string, files []
 	if bad > 20 {
 		fmt.Fprintf(out, "… and %d more lines\n", bad-20)
 	}
-	proven := proof.Proven()
+	proven, rejected := proof.Proven(), bad
 	for _, p := range proven {
 		printProven(out, p, newest)
 		if !p.Whole() {
@@ -184,6 +201,10 @@ func verifyLines(cmd *cobra.Command, t *cmdutil.Target, keyFile string, files []
 	}
 	if proof.Other > 0 {
 		fmt.Fprintf(out, "%d lines hold no whole event of an audit record\n", proof.Other)
+	}
+	result := map[string]any{"complete": bad == 0 && len(proven) > 0, "members": provenResults(proven), "rejectedLines": rejected, "otherLines": proof.Other}
+	if err := cmdutil.PrintIfJSON(cmd, result); err != nil {
+		return err
 	}
 	if len(proven) == 0 && bad == 0 {
 		return fault.New(fault.NotFound, "there is no event of an audit record in the files").WithHint("members send them with --audit-to; `holdfast audit show --output json` prints them too")
@@ -221,6 +242,23 @@ func addLines(stdin io.Reader, name string, proof *audit.Proof, refused func(num
 		return n, fmt.Errorf("%s: line %d: %w", name, n+1, err)
 	}
 	return n, nil
+}
+
+// provenResults returns the JSON form of what the lines prove about each member's audit log.
+func provenResults(proven []audit.Proven) []map[string]any {
+	results := []map[string]any{}
+	for _, p := range proven {
+		missing := []map[string]uint64{}
+		for _, s := range p.Missing {
+			missing = append(missing, map[string]uint64{"first": s.First, "last": s.Last})
+		}
+		results = append(results, map[string]any{
+			"member": p.Newest.Member, "name": p.Newest.Name, "complete": p.Whole(),
+			"events": p.Events, "first": p.First, "last": p.Newest.Seq, "repeated": p.Repeated,
+			"missing": missing, "conflicting": append([]uint64{}, p.Differ...),
+		})
+	}
+	return results
 }
 
 func printProven(w io.Writer, p audit.Proven, newest map[string]uint64) {

@@ -2,7 +2,6 @@ package securitycmd
 
 import (
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -19,9 +18,11 @@ import (
 // NewDebug returns the command `holdfast debug`.
 func NewDebug() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "debug", Short: "Look into the data directory of a stopped member, or see how members store data",
+		Use: "debug", Short: "Inspect a data directory, or compare the data of members",
 		Long: `Look into the data directory of a stopped member, or see how running members store data. Output from a data directory is
 decrypted: protect it like the data itself. Secrets that the cluster stores encrypted stay encrypted.`,
+		Example: `  holdfast debug scrub --data-dir holdfast.data
+  holdfast debug hashes`,
 	}
 	cmd.AddCommand(newDebugLog(), newDebugRows(), newDebugAudit(), newDebugScrub(), newDebugHashes())
 	return cmd
@@ -51,6 +52,8 @@ func newDebugRows() *cobra.Command {
 
 With --stored KEY instead of --data-dir, a running member returns how it stores the newest version of that key of the store:
 values that an encryption configuration encrypts are shown as ciphertext.`,
+		Example: `  holdfast debug raw-get --data-dir holdfast.data --limit 10
+  holdfast debug raw-get --stored /registry/secrets/default/db`,
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if name != "" {
 				if o.dataDir != "" || len(args) > 0 {
@@ -58,6 +61,7 @@ values that an encryption configuration encrypts are shown as ciphertext.`,
 				}
 				return printStored(cmd, &t, name)
 			}
+			cmdutil.WarnUnused(cmd, "without --stored")
 			var span storage.Span
 			if len(args) == 1 {
 				prefix, err := hex.DecodeString(args[0])
@@ -68,12 +72,17 @@ values that an encryption configuration encrypts are shown as ciphertext.`,
 			}
 			return withDirectory(&o, cmd, func(d *datadir.Dir) error {
 				return d.Rows(cmd.Context(), span, limit, func(key, value []byte) error {
+					if cmdutil.WantsJSON(cmd) {
+						row := map[string]string{"key": hex.EncodeToString(key), "value": hex.EncodeToString(value)}
+						return cmdutil.JSONLines(cmd.OutOrStdout()).Encode(row)
+					}
 					_, err := fmt.Fprintf(cmd.OutOrStdout(), "%x %x\n", key, value)
 					return err
 				})
 			})
 		},
 	}
+	cmdutil.AddResultFlag(cmd)
 	o.flags(cmd, "the data directory")
 	t.AddFlags(cmd)
 	cmd.Flags().StringVar(&name, "stored", "", "show how a running member stores this key")
@@ -97,8 +106,9 @@ func newDebugAudit() *cobra.Command {
 	var o offline
 	cmd := &cobra.Command{
 		Use: "audit", Short: "Print the audit record, one event a line, as JSON, and verify its chain", Args: cobra.NoArgs,
+		Example: "  holdfast debug audit --data-dir holdfast.data",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			enc := json.NewEncoder(cmd.OutOrStdout())
+			enc := cmdutil.JSONLines(cmd.OutOrStdout())
 			return withDirectory(&o, cmd, func(d *datadir.Dir) error {
 				report, err := d.ReadAudit(func(e audit.Event) error { return enc.Encode(e) })
 				if err != nil {
@@ -108,6 +118,7 @@ func newDebugAudit() *cobra.Command {
 			})
 		},
 	}
+	cmdutil.AddResultFlag(cmd, "json")
 	o.flags(cmd, "the data directory")
 	return cmd
 }
@@ -123,20 +134,25 @@ func newDebugScrub() *cobra.Command {
 		Use: "scrub", Short: "Verify every sealed file", Args: cobra.NoArgs,
 		Long: `Verify every sealed file of the data directory: tables, log, audit record, markers, keyring. Each damaged file is one line:
 path, offset, kind, reason. The exit code is 1 if there is one. Nothing is changed.`,
+		Example: "  holdfast debug scrub --data-dir holdfast.data",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			damaged := 0
+			damaged := []map[string]any{}
 			err := withDirectory(&o, cmd, func(d *datadir.Dir) error {
 				return d.Scrub(cmd.Context(), datadir.Unlimited, func(f seal.Finding) {
-					damaged++
-					fmt.Fprintf(cmd.OutOrStdout(), "%s\t%d\t%s\t%v\n", f.Path, f.Offset, f.Kind, f.Err)
+					damaged = append(damaged, map[string]any{"path": f.Path, "offset": f.Offset, "kind": f.Kind, "reason": fmt.Sprint(f.Err)})
+					fmt.Fprintf(cmdutil.Notes(cmd), "%s\t%d\t%s\t%v\n", f.Path, f.Offset, f.Kind, f.Err)
 				})
 			})
-			if err == nil && damaged > 0 {
-				return fmt.Errorf("%d damaged files", damaged)
+			if err == nil {
+				err = cmdutil.PrintIfJSON(cmd, map[string]any{"damaged": damaged})
+			}
+			if err == nil && len(damaged) > 0 {
+				return fmt.Errorf("%d damaged files", len(damaged))
 			}
 			return err
 		},
 	}
+	cmdutil.AddResultFlag(cmd)
 	o.flags(cmd, "the data directory")
 	return cmd
 }

@@ -65,12 +65,13 @@ received a snapshot instead of them. "committed" is what this log shows; the mem
 leader. "refused" marks requests that are in the log but are not applied: a "duplicate" of an earlier batch, or a proposal of a
 "removed member" after its removal. (The log does not show whether a removal was itself refused because too few members would have
 been left.)`,
+		Example: "  holdfast debug raft-log --data-dir holdfast.data",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if o.dataDir == "" {
 				return cmdutil.UsageError(errors.New("--data-dir is required"))
 			}
 			out := bufio.NewWriter(cmd.OutOrStdout())
-			p := &logPrinter{enc: json.NewEncoder(out), seen: map[state.Proposal]bool{}, removed: map[uint64]bool{}}
+			p := &logPrinter{enc: cmdutil.JSONLines(out), seen: map[state.Proposal]bool{}, removed: map[uint64]bool{}}
 			var print func(replica.Logged) error
 			switch format {
 			case "json":
@@ -83,6 +84,7 @@ been left.)`,
 			return errors.Join(o.readLog(cmd.ErrOrStderr(), print), out.Flush())
 		},
 	}
+	cmdutil.AddResultFlag(cmd, "json")
 	o.flags(cmd, "the data directory")
 	cmd.Flags().StringVar(&format, "format", "json", "json or etcd-requests")
 	return cmd

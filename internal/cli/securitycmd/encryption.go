@@ -1,9 +1,9 @@
 package securitycmd
 
 import (
+	"cmp"
 	"context"
 	"encoding/hex"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -24,6 +24,8 @@ func newEncryption() *cobra.Command {
 		Long: `Everything on disk is always sealed. In addition, an EncryptionConfiguration of Kubernetes (holdfast server
 --encryption-provider-config FILE) encrypts values in kube-apiserver's format, so that they are also encrypted in backups, snapshots
 and copies of the store. "holdfast seal reencrypt" encrypts the existing values with it.`,
+		Example: `  holdfast seal encryption status
+  holdfast seal encryption audit`,
 	}
 	cmd.AddCommand(newEncryptionStatus(), newEncryptionAudit(), newEncryptionForget())
 	return cmd
@@ -33,10 +35,17 @@ func newEncryptionStatus() *cobra.Command {
 	var t cmdutil.Target
 	cmd := &cobra.Command{
 		Use: "status", Short: "Show which encryption configuration is in force", Args: cobra.NoArgs,
+		Example: "  holdfast seal encryption status",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var s adminapi.EncryptionStatus
 			if err := cmdutil.Call(cmd.Context(), &t, "encryption/status", nil, &s); err != nil {
 				return err
+			}
+			if cmdutil.WantsJSON(cmd) {
+				// A configuration that cannot be opened fails the command in both formats.
+				if err := cmdutil.PrintJSON(cmd.OutOrStdout(), s); err != nil || !s.Declared || s.Failure == "" {
+					return err
+				}
 			}
 			w := cmd.OutOrStdout()
 			switch {
@@ -53,6 +62,7 @@ func newEncryptionStatus() *cobra.Command {
 			return nil
 		},
 	}
+	cmdutil.AddResultFlag(cmd)
 	t.AddFlags(cmd)
 	return cmd
 }
@@ -65,18 +75,14 @@ func newEncryptionAudit() *cobra.Command {
 		Long: `Count how the newest version of every key is encrypted, at one revision: by resource, provider and encryption key. "stale" values are
 those that a write would encrypt differently now. Values that cannot be read are listed with the reason and one of the keys, and
 the exit code is 1. The command decrypts each value to check it.`,
+		Example: "  holdfast seal encryption audit",
 		RunE: func(cmd *cobra.Command, _ []string) error {
-			if err := cmdutil.CheckOutput(output); err != nil {
-				return err
-			}
 			a, err := auditAll(cmd.Context(), &t)
 			if err != nil {
 				return err
 			}
 			if output == "json" {
-				enc := json.NewEncoder(cmd.OutOrStdout())
-				enc.SetIndent("", "  ")
-				err = enc.Encode(a)
+				err = cmdutil.PrintJSON(cmd.OutOrStdout(), a)
 			} else {
 				err = a.print(cmd.OutOrStdout())
 			}
@@ -87,7 +93,7 @@ the exit code is 1. The command decrypts each value to check it.`,
 		},
 	}
 	t.AddFlags(cmd)
-	cmd.Flags().StringVarP(&output, "output", "o", "text", "text or json")
+	cmdutil.AddOutputFlag(cmd, &output)
 	return cmd
 }
 
@@ -107,19 +113,27 @@ Use --unknown-keys if the store refuses values that kube-apiserver encrypted.
 Every value whose key is not in the configuration in force is then served as it
 is stored; a configuration in force stays in force. No value is changed. If the
 store did encrypt such a value, start a member with its key to read it again.`,
+		Example: `  holdfast seal encryption forget
+
+  # If the store refuses values that kube-apiserver has encrypted:
+  holdfast seal encryption forget --unknown-keys`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if unknown {
-				if inForce, err := forgetKeys(cmd, &t); err != nil || inForce {
+				inForce, err := forgetKeys(cmd, &t)
+				if err != nil {
 					return err
+				}
+				if inForce {
+					return cmdutil.PrintIfJSON(cmd, map[string]bool{"configurationInForce": true})
 				}
 			}
 			if err := cmdutil.Call(cmd.Context(), &t, "encryption/forget", struct{}{}, &struct{}{}); err != nil {
 				return err
 			}
-			fmt.Fprintln(cmd.OutOrStdout(), "forgotten: values are stored and served as they are written")
-			return nil
+			return cmdutil.PrintResult(cmd, map[string]bool{"configurationInForce": false}, "forgotten: values are stored and served as they are written\n")
 		},
 	}
+	cmdutil.AddResultFlag(cmd)
 	cmd.Flags().BoolVar(&unknown, "unknown-keys", false, "serve values as stored if the configuration in force lacks their key")
 	t.AddFlags(cmd)
 	return cmd
@@ -135,7 +149,7 @@ func forgetKeys(cmd *cobra.Command, t *cmdutil.Target) (inForce bool, err error)
 	if err != nil {
 		return false, fmt.Errorf("the unknown keys are forgotten, but checking the values failed: %w", err)
 	}
-	if err := a.print(cmd.OutOrStdout()); err != nil {
+	if err := a.print(cmdutil.Notes(cmd)); err != nil {
 		return false, err
 	}
 	fmt.Fprintln(cmd.ErrOrStderr(), `note: values "encrypted by a client" are served as stored; if a key above is the store's, start a member with that key again`)
@@ -146,7 +160,7 @@ func forgetKeys(cmd *cobra.Command, t *cmdutil.Target) (inForce bool, err error)
 		)
 	}
 	if a.InForce != 0 {
-		fmt.Fprintln(cmd.OutOrStdout(), "all values can be read; the configuration stays in force")
+		fmt.Fprintln(cmdutil.Notes(cmd), "all values can be read; the configuration stays in force")
 	}
 	return a.InForce != 0, nil
 }
@@ -250,8 +264,10 @@ Watchers see a modification with the same value. The command may be stopped and 
 
 At the end it checks every value again. Only if no value is stale, and all can be read, does it say that former keys may be
 removed from the file.`,
-		RunE: func(cmd *cobra.Command, _ []string) error { return reencrypt(cmd, &t) },
+		Example: "  holdfast seal reencrypt",
+		RunE:    func(cmd *cobra.Command, _ []string) error { return reencrypt(cmd, &t) },
 	}
+	cmdutil.AddResultFlag(cmd)
 	t.AddFlags(cmd)
 	return cmd
 }
@@ -283,7 +299,8 @@ func reencrypt(cmd *cobra.Command, t *cmdutil.Target) error {
 		if a.stale() > 0 && round < rewriteRounds {
 			continue
 		}
-		return concludeRewrite(cmd, status, a, written)
+		err = concludeRewrite(cmd, status, a, written)
+		return cmp.Or(err, cmdutil.PrintIfJSON(cmd, map[string]any{"reencrypted": written, "complete": err == nil, "audit": a}))
 	}
 }
 
@@ -309,7 +326,7 @@ func rewriteAll(cmd *cobra.Command, t *cmdutil.Target) (written int64, err error
 }
 
 func concludeRewrite(cmd *cobra.Command, status adminapi.EncryptionStatus, a *audited, written int64) error {
-	w := cmd.OutOrStdout()
+	w := cmdutil.Notes(cmd)
 	fmt.Fprintf(w, "re-encrypted %d of %d values\n", written, a.Keys)
 	if err := a.print(w); err != nil {
 		return err
@@ -335,6 +352,9 @@ func printStored(cmd *cobra.Command, t *cmdutil.Target, key string) error {
 	var s adminapi.Stored
 	if err := cmdutil.Call(cmd.Context(), t, "encryption/stored", adminapi.StoredRequest{Key: []byte(key)}, &s); err != nil {
 		return err
+	}
+	if cmdutil.WantsJSON(cmd) {
+		return cmdutil.PrintJSON(cmd.OutOrStdout(), s)
 	}
 	w := cmd.OutOrStdout()
 	fmt.Fprintf(w, "%s: revision %d, version %d, %d bytes as stored\n", key, s.Revision, s.Version, len(s.Value))

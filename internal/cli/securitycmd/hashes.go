@@ -1,6 +1,7 @@
 package securitycmd
 
 import (
+	"cmp"
 	"context"
 	"fmt"
 	"io"
@@ -23,6 +24,7 @@ func newDebugHashes() *cobra.Command {
 		Long: `Get checksums over the whole state from every endpoint and compare them: for each space (etcd, consul-kv, catalog, ca, system) at
 the newest revision that all members have applied, and for everything together, with users, roles and members, if all have applied
 the same entries of the log. The exit code is 1 if members differ. Each member reads all of its data. Only admins may do this.`,
+		Example: "  holdfast debug hashes",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			members, err := t.Client()
 			if err != nil {
@@ -32,9 +34,11 @@ the same entries of the log. The exit code is 1 if members differ. Each member r
 			if err != nil {
 				return err
 			}
-			return printHashes(cmd.OutOrStdout(), hashes)
+			err = printHashes(cmdutil.Notes(cmd), hashes)
+			return cmp.Or(err, cmdutil.PrintIfJSON(cmd, map[string]any{"differ": err != nil, "members": hashes}))
 		},
 	}
+	cmdutil.AddResultFlag(cmd)
 	t.AddFlags(cmd)
 	t.AddUserFlag(cmd)
 	return cmd

@@ -29,7 +29,7 @@ type kmsFlags struct {
 func NewKMS() *cobra.Command {
 	var f kmsFlags
 	cmd := &cobra.Command{
-		Use: "kms --listen unix:///PATH --identity DIR", Short: "Run as the KMS v2 plugin of a kube-apiserver: keys stay in the cluster",
+		Use: "kms --listen unix:///PATH --identity DIR", Short: "Run the KMS v2 plugin for kube-apiserver, and manage its keys",
 		Long: `Serve Kubernetes' KMS v2 protocol on a unix socket. The keys stay on the members, where they are replicated and sealed; this
 process has none and forwards each request over mutual TLS. kube-apiserver's configuration contains the socket:
 
@@ -42,12 +42,12 @@ process has none and forwards each request over mutual TLS. kube-apiserver's con
 Before that, create an identity with an admin's client context: a certificate that may only use these keys. The plugin
 renews it, and follows new members, CA rotations and failovers. The package has the unit holdfast-kms.service.
 
-  holdfast kms enroll control-plane-1 --out /etc/holdfast/kms
-  holdfast kms --listen unix:///run/holdfast/kms.sock --identity /etc/holdfast/kms
-
 Only the socket's owner and root can connect. A socket that another process serves is not replaced. unix:///@NAME is a name in
 Linux' abstract namespace; connections of other users are refused there too.`,
 		Args: cobra.NoArgs,
+		Example: `  holdfast kms enroll control-plane-1 --out /etc/holdfast/kms
+  holdfast kms --listen unix:///run/holdfast/kms.sock \
+      --identity /etc/holdfast/kms`,
 		RunE: func(cmd *cobra.Command, _ []string) error { return runKMS(cmd, &f) },
 	}
 	cmd.Flags().StringVar(&f.listen, "listen", "", "unix:///PATH or unix:///@NAME")
@@ -110,7 +110,7 @@ func runKMS(cmd *cobra.Command, f *kmsFlags) error {
 	return err
 }
 
-// resolve returns the client context of target.resolve, or that of an identity directory.
+// resolve returns the client context of Target.Resolve, or that of an identity directory.
 func (f *kmsFlags) resolve() (contexts.Context, error) {
 	if f.identity == "" {
 		return f.Target.Resolve()
@@ -137,6 +137,7 @@ func newKMSEnroll() *cobra.Command {
 		Use: "enroll NAME --out DIR", Short: "Create an identity for `holdfast kms`", Args: cobra.ExactArgs(1),
 		Long: `Create a key on this host, get a certificate with the role kms for it, and write identity.pem, ca.pem, endpoints and renew.yaml to
 DIR (mode 0700). The certificate may only use the key management and renew itself. Needs an admin's client context.`,
+		Example: "  holdfast kms enroll control-plane-1 --out /etc/holdfast/kms",
 		RunE: func(cmd *cobra.Command, args []string) error {
 			if out == "" {
 				return cmdutil.UsageError(errors.New("--out is required"))
@@ -157,10 +158,10 @@ DIR (mode 0700). The certificate may only use the key management and renew itsel
 			if err := errors.Join(writeIdentity(out, key, answer), place.Keep()); err != nil {
 				return cmdutil.UnwrittenCertificate(err, "kms", "--name "+args[0])
 			}
-			fmt.Fprintf(cmd.OutOrStdout(), "%s may use the keys of this cluster: holdfast kms --listen unix:///PATH --identity %s\n", args[0], out)
-			return nil
+			return cmdutil.PrintResult(cmd, map[string]string{"name": args[0], "directory": out}, "%s may use the keys of this cluster: holdfast kms --listen unix:///PATH --identity %s\n", args[0], out)
 		},
 	}
+	cmdutil.AddResultFlag(cmd)
 	t.AddFlags(cmd)
 	cmd.Flags().StringVar(&out, "out", "", "directory for the files")
 	return cmd
@@ -172,15 +173,16 @@ func newKMSRotate() *cobra.Command {
 		Use: "rotate", Short: "Create a new key and make it the present one", Args: cobra.NoArgs,
 		Long: `Create a new key and make it the present one, on all members at the same moment. API servers notice it within a minute and use it
 for new writes; older values stay readable.`,
+		Example: "  holdfast kms rotate",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var s authority.KeyStatus
 			if err := cmdutil.Call(cmd.Context(), &t, "kms/rotate", struct{}{}, &s); err != nil {
 				return err
 			}
-			fmt.Fprintf(cmd.OutOrStdout(), "present key  %s (number %d)\n", s.KeyID, s.Number)
-			return nil
+			return cmdutil.PrintResult(cmd, s, "present key  %s (number %d)\n", s.KeyID, s.Number)
 		},
 	}
+	cmdutil.AddResultFlag(cmd)
 	t.AddFlags(cmd)
 	return cmd
 }
@@ -189,15 +191,16 @@ func newKMSStatus() *cobra.Command {
 	var t cmdutil.Target
 	cmd := &cobra.Command{
 		Use: "status", Short: "Show the present key", Args: cobra.NoArgs,
+		Example: "  holdfast kms status",
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var s authority.KeyStatus
 			if err := cmdutil.Call(cmd.Context(), &t, "kms/status", nil, &s); err != nil {
 				return err
 			}
-			fmt.Fprintf(cmd.OutOrStdout(), "present key  %s (number %d)\ncreated      %s\n", s.KeyID, s.Number, s.Created.Local().Format(time.RFC1123))
-			return nil
+			return cmdutil.PrintResult(cmd, s, "present key  %s (number %d)\ncreated      %s\n", s.KeyID, s.Number, s.Created.Local().Format(time.RFC1123))
 		},
 	}
+	cmdutil.AddResultFlag(cmd)
 	t.AddFlags(cmd)
 	return cmd
 }

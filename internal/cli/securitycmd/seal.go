@@ -61,9 +61,11 @@ func (o *offline) open(stderr io.Writer) (*datadir.Dir, error) {
 // NewSeal returns the command `holdfast seal`.
 func NewSeal() *cobra.Command {
 	cmd := &cobra.Command{
-		Use: "seal", Short: "Encryption at rest: status, recovery codes, EncryptionConfiguration, re-encryption",
+		Use: "seal", Short: "Manage encryption at rest and its recovery codes",
 		Long: `Everything in the data directory is encrypted and authenticated. The key that decrypts its keyring (KEYRING) is outside of the
 directory: in a file, a variable, a pass phrase, a systemd credential, or a recovery code on paper.`,
+		Example: `  holdfast seal status
+  holdfast seal recovery create > code`,
 	}
 	cmd.AddCommand(newSealStatus(), newSealRecovery(), newEncryption(), newReencrypt())
 	return cmd
@@ -76,6 +78,10 @@ func newSealStatus() *cobra.Command {
 		Use: "status", Short: "Show which key opens a data directory and what this protects against", Args: cobra.NoArgs,
 		Long: `Show which key opens a data directory and what this protects against. Without --data-dir a running member answers; with it, the
 directory of a stopped member is read.`,
+		Example: `  holdfast seal status
+
+  # For a stopped member:
+  holdfast seal status --data-dir holdfast.data`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			var s datadir.Sealing
 			if o.dataDir == "" {
@@ -85,6 +91,7 @@ directory of a stopped member is read.`,
 				}
 				s = all.Sealing
 			} else {
+				cmdutil.WarnUnused(cmd, "with --data-dir")
 				d, err := o.open(cmd.ErrOrStderr())
 				if err != nil {
 					return err
@@ -94,6 +101,9 @@ directory of a stopped member is read.`,
 					return err
 				}
 			}
+			if cmdutil.WantsJSON(cmd) {
+				return cmdutil.PrintJSON(cmd.OutOrStdout(), s)
+			}
 			w := cmd.OutOrStdout()
 			fmt.Fprintf(w, "fingerprint  %s\ngeneration   %d\nopened by    %s\nprotection   %s\n", s.Fingerprint, s.Generation, s.Key, s.Protects)
 			for _, slot := range s.Slots {
@@ -102,13 +112,17 @@ directory of a stopped member is read.`,
 			return nil
 		},
 	}
+	cmdutil.AddResultFlag(cmd)
 	t.AddFlags(cmd)
 	o.flags(cmd, "read this data directory instead of calling a running member")
 	return cmd
 }
 
 func newSealRecovery() *cobra.Command {
-	cmd := &cobra.Command{Use: "recovery", Short: "Recovery codes"}
+	cmd := &cobra.Command{
+		Use: "recovery", Short: "Recovery codes",
+		Example: "  holdfast seal recovery create > code",
+	}
 	var t cmdutil.Target
 	var o offline
 	create := &cobra.Command{
@@ -118,9 +132,14 @@ stopped one. The code is printed once and not stored. To open a data directory w
 with --seal-kek recovery-file:PATH.
 
 The code takes effect only after it was written. Earlier codes remain valid.`,
+		Example: `  holdfast seal recovery create > code
+
+  # If the key is lost, start the member with the code.
+  holdfast server --seal-kek recovery-file:code`,
 		RunE: func(cmd *cobra.Command, _ []string) (err error) {
 			change := cmdutil.NewCodeChange(cmd, &t, cmdutil.PathKeyringCode, false)
 			if o.dataDir != "" {
+				cmdutil.WarnUnused(cmd, "with --data-dir")
 				d, openErr := o.open(cmd.ErrOrStderr())
 				if openErr != nil {
 					return openErr
@@ -135,13 +154,14 @@ The code takes effect only after it was written. Earlier codes remain valid.`,
 			return nil
 		},
 	}
+	cmdutil.AddResultFlag(create)
 	t.AddFlags(create)
 	o.flags(create, "read this data directory instead of calling a running member")
 	cmd.AddCommand(create)
 	return cmd
 }
 
-// keyringSteps answers the requests of a codeChange from the keyring of a stopped member.
+// keyringSteps answers the requests of a CodeChange from the keyring of a stopped member.
 func keyringSteps(d *datadir.Dir) func(ctx context.Context, path string, body, into any) error {
 	return func(ctx context.Context, _ string, body, into any) error {
 		if step, _ := body.(adminapi.CodeStep); step.Code != "" {

@@ -4,7 +4,6 @@ import (
 	"context"
 	"crypto/rand"
 	"encoding/binary"
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -26,18 +25,9 @@ import (
 func NewBench() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "bench",
-		Short: "Put load on an endpoint with the etcd v3 API, and measure throughput and latency",
+		Short: "Measure the throughput and latency of an etcd v3 endpoint",
 		Long: `Put load on an endpoint with the etcd v3 API (of Holdfast, or of etcd itself) and measure throughput and latency. If the
 server's processes run on this host, their resource use is measured too.
-
-  holdfast bench put                                    64 clients, 10 seconds, on the cluster of the current context
-  holdfast bench put --rate 2000                        2000 requests a second, whatever becomes of them
-  holdfast bench range --clients 1 --total 10000        the latency of a single client
-  holdfast bench list --keys 100000 --limit 500         lists in pages, as Kubernetes reads them
-  holdfast bench watch --watchers 1000 --rate 200       how fast a thousand watchers receive each write
-  holdfast bench lease expire --leases 10000 --ttl 5    how late leases expire
-  holdfast bench connect                                full TLS handshakes
-  holdfast bench put --endpoints http://127.0.0.1:2379  any other endpoint, without TLS here
 
 There are two kinds of loops. Without --rate the loop is closed: each of --clients sends a request, waits for the answer, and
 sends the next one. So a server that stalls gets fewer requests, and only a few of them show the stall in their latency. With
@@ -55,8 +45,22 @@ generator runs on the same machine, it uses part of the processors: then CPU per
 
 The keys are --prefix, the name of the load, a slash and digits. They are deleted at the end, unless --keep is given. The writes
 are real, and count against the quota until they are compacted: on a cluster in use, watch its quota and its other clients.`,
+		Example: `  # Run 64 clients for 10 seconds against the cluster of the current context.
+  holdfast bench put
+
+  # Send 2000 requests per second, whatever becomes of them.
+  holdfast bench put --rate 2000
+
+  # Measure the latency of a single client.
+  holdfast bench range --clients 1 --total 10000
+
+  # Measure any other endpoint, here without TLS.
+  holdfast bench put --endpoints http://127.0.0.1:2379`,
 	}
-	lease := &cobra.Command{Use: "lease", Short: "Leases: grant, keep alive, revoke, expire"}
+	lease := &cobra.Command{
+		Use: "lease", Short: "Leases: grant, keep alive, revoke, expire",
+		Example: "  holdfast bench lease expire --leases 10000 --ttl 5",
+	}
 	for _, b := range []benchLoad{benchLeaseGrant, benchLeaseKeepAlive, benchLeaseRevoke, benchLeaseExpire} {
 		lease.AddCommand(newBenchLoad(b))
 	}
@@ -80,7 +84,8 @@ func newBenchLoad(b benchLoad) *cobra.Command {
 	r := &benchRun{Options: loadgen.Options{Load: b.load}}
 	cmd := &cobra.Command{
 		Use: b.use, Short: b.short, Long: b.long, Args: cobra.NoArgs,
-		RunE: func(cmd *cobra.Command, _ []string) error { return r.run(cmd) },
+		Example: "  holdfast bench " + b.example,
+		RunE:    func(cmd *cobra.Command, _ []string) error { return r.run(cmd) },
 	}
 	f := cmd.Flags()
 	r.target.AddFlags(cmd)
@@ -92,7 +97,7 @@ func newBenchLoad(b benchLoad) *cobra.Command {
 	f.BoolVar(&r.Keep, "keep", false, "do not delete the written keys")
 	f.IntSliceVar(&r.ServerPIDs, "server-pid", nil, "local process whose CPU, memory and writes are shown; may be repeated (default: those that listen on loopback endpoints)")
 	f.Uint64Var(&r.Seed, "seed", 0, "seed for the choice of keys and values (default: a new one each time)")
-	f.StringVarP(&r.output, "output", "o", "text", "text or json")
+	cmdutil.AddOutputFlag(cmd, &r.output)
 	f.BoolVar(&r.progress, "progress", false, "print a line each second, also if stderr is not a terminal")
 	if !b.once {
 		cmdutil.DurationVar(f, &r.Length, "duration", 10*time.Second, "length of the measurement")
@@ -104,9 +109,6 @@ func newBenchLoad(b benchLoad) *cobra.Command {
 }
 
 func (r *benchRun) run(cmd *cobra.Command) error {
-	if err := cmdutil.CheckOutput(r.output); err != nil {
-		return err
-	}
 	if err := r.fill(cmd.Flags()); err != nil {
 		return err
 	}
@@ -117,9 +119,7 @@ func (r *benchRun) run(cmd *cobra.Command) error {
 		return explainBench(err)
 	}
 	if r.output == "json" {
-		enc := json.NewEncoder(out)
-		enc.SetIndent("", "  ")
-		err = enc.Encode(report)
+		err = cmdutil.PrintJSON(out, report)
 	} else {
 		err = report.Table(out)
 	}
@@ -251,11 +251,10 @@ func newBenchFloor() *cobra.Command {
 the same value. Its cost per request is the minimum for any server on grpc-go; what a real server needs above that is the cost
 of the store.
 
-  holdfast bench floor --listen 127.0.0.1:9999 &
-  holdfast bench put --endpoints http://127.0.0.1:9999
-
 It cannot count, list, compare or watch: "bench put", "bench range" and "bench mixed" work, other loads report wrong answers.`,
 		Args: cobra.NoArgs,
+		Example: `  holdfast bench floor --listen 127.0.0.1:9999 &
+  holdfast bench put --endpoints http://127.0.0.1:9999`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			if (cert == "") != (key == "") || ca != "" && cert == "" {
 				return cmdutil.UsageError(errors.New("--cert and --key go together, and --client-ca needs both"))

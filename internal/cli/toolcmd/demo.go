@@ -30,7 +30,7 @@ func NewDemo() *cobra.Command {
 	members := 1
 	cmd := &cobra.Command{
 		Use:   "demo",
-		Short: "Start a secured server on an empty directory, put and read a key, and show how to connect",
+		Short: "Try Holdfast with a temporary cluster",
 		Long: `Start a secured server on an empty temporary directory, put and read a key through it over mutual TLS, print how to connect,
 and stay up until Ctrl-C. The directory and its key are removed at the end; your own client contexts are not touched.
 The usual ports are used if they are free, otherwise others.
@@ -38,6 +38,8 @@ The usual ports are used if they are free, otherwise others.
 With --members 3 it starts a cluster, each member a process of its own, and writes to it all the time. Kill one, and see what becomes
 of the writes; it is started again after ten seconds.`,
 		Args: cobra.NoArgs,
+		Example: `  holdfast demo
+  holdfast demo --members 3`,
 		RunE: func(cmd *cobra.Command, _ []string) error {
 			switch {
 			case members == 1:

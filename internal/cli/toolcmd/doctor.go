@@ -1,7 +1,6 @@
 package toolcmd
 
 import (
-	"encoding/json"
 	"errors"
 	"fmt"
 	"io"
@@ -18,7 +17,7 @@ import (
 func NewDoctor() *cobra.Command {
 	cmd := &cobra.Command{
 		Use:   "doctor",
-		Short: "Check the security configuration of etcd, Consul, Docker, Kubernetes or Holdfast",
+		Short: "Check the security of etcd, Consul, Docker, Kubernetes or Holdfast",
 		Long: `Read units, manifests, compose files, scripts, configuration files and
 certificates, and report each weakness: where it is, why it matters, the line
 to change, and how Holdfast does it. Nothing is changed or run.
@@ -51,18 +50,18 @@ docs/guides/doctor.md has the table of findings.`,
 func newDoctorOf(system, places string) *cobra.Command {
 	var o doctor.Options
 	var output string
+	var etcd cmdutil.Target
 	cmd := &cobra.Command{
 		Use:   system + " [FILE...]",
 		Short: "Say what is open in " + system + ": without a file, on this host",
 		Long: fmt.Sprintf(`Say what is open in %s. Without a file the command looks where this host has it: %s.
 
 --accept takes the names of findings that are decided: they are listed, but do not count for the exit code.`, system, places),
-		Args: cobra.ArbitraryArgs,
+		Example: fmt.Sprintf("  holdfast doctor %s\n  holdfast doctor %[1]s --root /mnt/image -o json", system),
+		Args:    cobra.ArbitraryArgs,
 		RunE: func(cmd *cobra.Command, args []string) error {
-			if err := cmdutil.CheckOutput(output); err != nil {
-				return err
-			}
 			o.Files, o.Now = args, time.Now()
+			o.Endpoints.CAFile, o.Endpoints.CertFile, o.Endpoints.KeyFile = etcd.CAFile, etcd.CertFile, etcd.KeyFile
 			if o.Root != "" && len(args) > 0 {
 				return cmdutil.UsageError(errors.New("--root is for a whole host: leave the files out"))
 			}
@@ -74,10 +73,7 @@ func newDoctorOf(system, places string) *cobra.Command {
 				return cmdutil.UsageError(err)
 			}
 			if output == "json" {
-				enc := json.NewEncoder(cmd.OutOrStdout())
-				enc.SetIndent("", "  ")
-				enc.SetEscapeHTML(false)
-				err = enc.Encode(r)
+				err = cmdutil.PrintJSON(cmd.OutOrStdout(), r)
 			} else {
 				err = printFindings(cmd.OutOrStdout(), r)
 			}
@@ -92,16 +88,15 @@ func newDoctorOf(system, places string) *cobra.Command {
 			return nil
 		},
 	}
-	cmd.Flags().StringVarP(&output, "output", "o", "text", "text or json")
+	cmdutil.AddOutputFlag(cmd, &output)
 	cmd.Flags().StringSliceVar(&o.Accept, "accept", nil, "names of findings that are decided, separated by commas; may be repeated")
 	cmd.Flags().StringVar(&o.Root, "root", "", "directory with the files of another host, such as a mounted disk or an image")
 	if system != "holdfast" {
 		cmd.Flags().StringSliceVar(&o.Endpoints.URLs, "endpoints", nil, "servers to ask what they answer to strangers; none other is contacted")
 	}
 	if system == "etcd" || system == "kubernetes" {
-		cmd.Flags().StringVar(&o.Endpoints.CAFile, "cacert", "", "CA of etcd, to count Secrets in plain text there")
-		cmd.Flags().StringVar(&o.Endpoints.CertFile, "cert", "", "client certificate for etcd")
-		cmd.Flags().StringVar(&o.Endpoints.KeyFile, "key", "", "its key")
+		etcd.AddTLSFlags(cmd)
+		cmd.Flags().Lookup("cacert").Usage = "CA of etcd, to count Secrets in plain text there"
 	}
 	return cmd
 }

@@ -1,0 +1,138 @@
+package clustercmd
+
+import (
+	"context"
+	"errors"
+	"fmt"
+	"slices"
+	"strconv"
+	"strings"
+	"time"
+
+	"github.com/spf13/cobra"
+	"go.etcd.io/etcd/api/v3/v3rpc/rpctypes"
+	clientv3 "go.etcd.io/etcd/client/v3"
+	"go.uber.org/zap"
+
+	"holdfast.dev/holdfast/internal/base/config"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/security/authn"
+	"holdfast.dev/holdfast/internal/server/node"
+)
+
+// removeTimeout limits the request that removes a member.
+const removeTimeout = 15 * time.Second
+
+func newMemberRemove() *cobra.Command {
+	var t cmdutil.Target
+	cmd := &cobra.Command{
+		Use: "remove NAME|ID", Short: "Remove a member from the cluster permanently", Args: cobra.ExactArgs(1),
+		Long: `Remove a member from the cluster permanently, as "holdfast ctl member remove"
+does. A running member exits, and its data directory cannot be used again. The
+cluster refuses a removal that would leave it without a quorum.`,
+		Example: `  holdfast member remove node-3
+  holdfast member remove 8e9e05c52164694d`,
+		RunE: func(cmd *cobra.Command, args []string) error {
+			s, err := clusterStatus(cmd, &t)
+			if err != nil {
+				return err
+			}
+			if config.Mode(s.Mode) == config.ModeConsul {
+				return cmdutil.WithHint(errors.New("this is a cluster of Consul agents"), "run `holdfast consul operator raft remove-peer`")
+			}
+			m, err := findMember(s.Members, args[0])
+			if err != nil {
+				return err
+			}
+			remaining, err := removeMember(cmd.Context(), &t, m)
+			if err != nil {
+				return explainRemoval(err)
+			}
+			result := map[string]any{"cluster": s.Cluster, "id": m.ID, "name": m.Name, "remaining": remaining}
+			return cmdutil.PrintResult(cmd, result, "%s", removalText(s, m, remaining))
+		},
+	}
+	cmdutil.AddResultFlag(cmd)
+	t.AddFlags(cmd)
+	t.AddUserFlag(cmd)
+	return cmd
+}
+
+// findMember returns the only member that has the given name or hexadecimal ID. Leading zeros of an
+// ID are optional, because etcdctl omits them.
+func findMember(members []node.StatusMember, nameOrID string) (node.StatusMember, error) {
+	id, notID := strconv.ParseUint(nameOrID, 16, 64)
+	found := slices.DeleteFunc(slices.Clone(members), func(m node.StatusMember) bool {
+		return (nameOrID == "" || m.Name != nameOrID) && (notID != nil || m.ID != node.HexID(id))
+	})
+	const hint = "`holdfast member list` shows the names and IDs"
+	switch len(found) {
+	case 0:
+		return node.StatusMember{}, cmdutil.WithHint(fmt.Errorf("no member has the name or ID %q", nameOrID), hint)
+	case 1:
+		return found[0], nil
+	}
+	return node.StatusMember{}, cmdutil.WithHint(fmt.Errorf("%q matches %d members", nameOrID, len(found)), "give the ID; "+hint)
+}
+
+// removeMember calls etcd's MemberRemove, and returns the number of members that remain.
+func removeMember(ctx context.Context, t *cmdutil.Target, m node.StatusMember) (remaining int, err error) {
+	id, err := strconv.ParseUint(m.ID, 16, 64)
+	if err != nil {
+		return 0, fmt.Errorf("the cluster reports an invalid member ID: %w", err)
+	}
+	c, err := t.Resolve()
+	if err != nil {
+		return 0, err
+	}
+	ctx, cancel := context.WithTimeout(ctx, removeTimeout)
+	defer cancel()
+	conf := clientv3.Config{Context: ctx, Logger: zap.NewNop()}
+	// The removed member may exit before it answers, so prefer the other members.
+	conf.Endpoints = slices.DeleteFunc(slices.Clone(c.Endpoints), func(e string) bool { return slices.Contains(m.ClientURLs, e) })
+	if len(conf.Endpoints) == 0 {
+		conf.Endpoints = c.Endpoints
+	}
+	if conf.Username, conf.Password, err = t.Login(); err != nil {
+		return 0, err
+	}
+	if strings.HasPrefix(conf.Endpoints[0], "https://") {
+		if conf.TLS, err = authn.OutboundConfig(cmdutil.OutboundTLS(c), cmdutil.ClientEnv()); err != nil {
+			return 0, err
+		}
+	}
+	client, err := clientv3.New(conf)
+	if err != nil {
+		return 0, err
+	}
+	defer client.Close()
+	answer, err := client.MemberRemove(ctx, id)
+	if err != nil {
+		return 0, err
+	}
+	return len(answer.Members), nil
+}
+
+// explainRemoval adds a hint to the error of a removal.
+func explainRemoval(err error) error {
+	hint := "check whether the member was removed: holdfast member list"
+	if errors.Is(err, rpctypes.ErrUnhealthy) || errors.Is(err, rpctypes.ErrMemberNotEnoughStarted) {
+		hint = "the remaining members must form a quorum and must have been connected for a few seconds; check them with `holdfast member list`"
+	}
+	return cmdutil.WithHint(fmt.Errorf("cannot remove the member: %w", err), hint)
+}
+
+// removalText says what was removed and what to do next.
+func removalText(s *node.Status, m node.StatusMember, remaining int) string {
+	name := m.ID
+	if m.Name != "" {
+		name = fmt.Sprintf("%s (%s)", cmdutil.Printable(m.Name), m.ID)
+	}
+	text := fmt.Sprintf("removed member %s from cluster %s; members left: %d\n", name, s.Cluster, remaining)
+	text += "its data directory cannot be used again: disable its service, so that it does not restart\n"
+	if config.Mode(s.Mode) != config.ModeServer {
+		return text + "to add a replacement: holdfast ctl member add NAME --peer-urls URL\n"
+	}
+	return text + "to add a replacement: holdfast token create\n" +
+		"if you no longer trust its host, rotate the cluster's keys: holdfast rotate --all\n"
+}

@@ -1,0 +1,123 @@
+package cli
+
+import (
+	"cmp"
+	"fmt"
+	"io"
+	"strings"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+)
+
+const (
+	helpWidth  = 80 // columns of the help
+	flagColumn = 28 // where the usage of a flag begins
+)
+
+// setHelp replaces cobra's help, which wraps nothing and needs a line for each command.
+func setHelp(root *cobra.Command, groups []commandGroup) {
+	root.SetHelpFunc(func(cmd *cobra.Command, _ []string) {
+		if cmd.HasParent() {
+			printHelp(cmd.OutOrStdout(), cmd)
+		} else {
+			printOverview(cmd.OutOrStdout(), cmd, groups)
+		}
+	})
+	root.InitDefaultHelpCmd()
+	for _, cmd := range root.Commands() {
+		if cmd.Name() == "help" {
+			cmd.Long, cmd.Example = "Show the help of a command.", "  holdfast help backup schedule"
+		}
+	}
+}
+
+// printOverview prints the help of the root command, which fits on one screen.
+func printOverview(w io.Writer, root *cobra.Command, groups []commandGroup) {
+	fmt.Fprintf(w, "%s\n\n", root.Long)
+	for _, g := range groups {
+		fmt.Fprintf(w, "%s: %s\n", g.title, g.about)
+		for _, cmd := range g.commands {
+			fmt.Fprintf(w, "  %s", cmd.Name())
+		}
+		fmt.Fprintln(w)
+	}
+	fmt.Fprintf(w, "\nExamples:\n%s\n\n", root.Example)
+	fmt.Fprintln(w, `Run "holdfast COMMAND --help" for the flags and examples of a command.`)
+}
+
+// printHelp prints the help of a command other than the root.
+func printHelp(w io.Writer, cmd *cobra.Command) {
+	fmt.Fprintf(w, "%s\n\nUsage:\n", strings.TrimSpace(cmp.Or(cmd.Long, cmd.Short+".")))
+	if !isGroup(cmd) {
+		fmt.Fprintf(w, "  %s\n", cmd.UseLine())
+	}
+	if cmd.HasAvailableSubCommands() {
+		fmt.Fprintf(w, "  %s COMMAND\n\nCommands:\n", cmd.CommandPath())
+	}
+	for _, sub := range cmd.Commands() {
+		if sub.IsAvailableCommand() {
+			io.WriteString(w, hangingIndent("  "+sub.Name(), sub.Short, sub.NamePadding()+4))
+		}
+	}
+	fmt.Fprintf(w, "\nExamples:\n%s\n", cmd.Example)
+	io.WriteString(w, flagSections(cmd))
+}
+
+// isGroup reports whether cmd only has subcommands and does nothing itself. cmdutil.NewRoot hides
+// the flags in the usage line of such commands.
+func isGroup(cmd *cobra.Command) bool { return cmd.HasSubCommands() && cmd.DisableFlagsInUseLine }
+
+// flagSections returns the part of the help that lists the flags of cmd.
+func flagSections(cmd *cobra.Command) (text string) {
+	var own, connection strings.Builder
+	cmd.Flags().VisitAll(func(f *pflag.Flag) {
+		if f.Hidden || f.Name == "help" {
+			return
+		}
+		section := &own
+		if cmdutil.IsConnectionFlag(f) {
+			section = &connection
+		}
+		name, usage := describeFlag(f)
+		section.WriteString(hangingIndent("  "+name, usage, flagColumn))
+	})
+	if own.Len() > 0 {
+		text += "\nFlags:\n" + own.String()
+	}
+	if connection.Len() > 0 {
+		text += "\nConnection flags:\n" + connection.String()
+	}
+	return text
+}
+
+// describeFlag returns the names of a flag with its type, and its usage with its default.
+func describeFlag(f *pflag.Flag) (name, usage string) {
+	alone := pflag.NewFlagSet("", pflag.ContinueOnError)
+	alone.AddFlag(f)
+	// Three spaces end the longest name, which is the only one.
+	name, usage, _ = strings.Cut(strings.TrimSpace(alone.FlagUsages()), "   ")
+	return name, strings.TrimSpace(usage)
+}
+
+// hangingIndent returns label followed by text, which begins at column and wraps at helpWidth. If
+// the label is too long, the text begins on the next line.
+func hangingIndent(label, text string, column int) string {
+	var b strings.Builder
+	if len(label)+2 > column {
+		b.WriteString(label + "\n")
+		label = ""
+	}
+	line := fmt.Sprintf("%-*s", column-1, label)
+	for i, word := range strings.Fields(text) {
+		if i > 0 && utf8.RuneCountInString(line+" "+word) > helpWidth {
+			b.WriteString(line + "\n")
+			line = strings.Repeat(" ", column-1)
+		}
+		line += " " + word
+	}
+	return b.String() + line + "\n"
+}

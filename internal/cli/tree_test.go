@@ -1,0 +1,238 @@
+package cli
+
+import (
+	"errors"
+	"io"
+	"slices"
+	"strings"
+	"testing"
+	"unicode/utf8"
+
+	"github.com/spf13/cobra"
+	"github.com/spf13/pflag"
+
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+)
+
+// allCommands returns cmd and all commands below it, each before its subcommands.
+func allCommands(cmd *cobra.Command) []*cobra.Command {
+	all := []*cobra.Command{cmd}
+	for _, sub := range cmd.Commands() {
+		all = append(all, allCommands(sub)...)
+	}
+	return all
+}
+
+// pathOf returns the path of cmd without the program name.
+func pathOf(cmd *cobra.Command) string { return strings.TrimPrefix(cmd.CommandPath(), "holdfast ") }
+
+func checkWidth(t *testing.T, what, text string) {
+	t.Helper()
+	for line := range strings.SplitSeq(text, "\n") {
+		if n := utf8.RuneCountInString(line); n > helpWidth {
+			t.Errorf("%s: %d columns: %s", what, n, line)
+		}
+	}
+}
+
+// runLine runs a command line in this process, and returns its standard output.
+func runLine(t *testing.T, line string) (string, error) {
+	var out strings.Builder
+	root := newRoot("")
+	root.SetArgs(strings.Fields(line))
+	root.SetOut(&out)
+	root.SetErr(io.Discard)
+	err := root.ExecuteContext(t.Context())
+	return out.String(), err
+}
+
+func TestRootHelp(t *testing.T) {
+	t.Parallel()
+	help, err := runLine(t, "--help")
+	if lines := strings.Count(help, "\n"); err != nil || lines > 24 {
+		t.Errorf("%d lines, %v", lines, err)
+	}
+	checkWidth(t, "holdfast --help", help)
+	root := newRoot("")
+	var titles []string
+	for _, g := range root.Groups() {
+		titles = append(titles, g.Title)
+	}
+	if got := strings.Join(titles, " "); got != "Cluster Data Certificates Encryption Compatibility Diagnostics" {
+		t.Errorf("the groups are %s", got)
+	}
+	for _, cmd := range root.Commands() {
+		if !cmd.IsAvailableCommand() {
+			continue
+		}
+		_, section, _ := strings.Cut(help, "\n"+cmd.GroupID+": ")
+		if lines := strings.Split(section, "\n"); len(lines) < 2 || !slices.Contains(strings.Fields(lines[1]), cmd.Name()) {
+			t.Errorf("the help does not list %s in its group %q", cmd.Name(), cmd.GroupID)
+		}
+		checkWidth(t, cmd.CommandPath(), cmd.Short+".")
+	}
+}
+
+func TestFlagUsagesWrap(t *testing.T) {
+	t.Parallel()
+	for _, cmd := range allCommands(newRoot("")) {
+		flags := flagSections(cmd)
+		checkWidth(t, cmd.CommandPath(), flags)
+		cmd.Flags().VisitAll(func(f *pflag.Flag) {
+			if !f.Hidden && !strings.Contains(flags, "--"+f.Name) {
+				t.Errorf("the help of %s lacks --%s", cmd.CommandPath(), f.Name)
+			}
+		})
+	}
+}
+
+func TestConnectionFlags(t *testing.T) {
+	t.Parallel()
+	// These commands test what a server reveals to a client without credentials.
+	anonymous := []string{"doctor consul", "doctor docker"}
+	for _, cmd := range allCommands(newRoot("")) {
+		f := cmd.Flags()
+		if f.Lookup("endpoints") == nil && f.Lookup("cacert") == nil || slices.Contains(anonymous, pathOf(cmd)) {
+			continue
+		}
+		for short, name := range map[string]string{"cert": "client-cert", "key": "client-key"} {
+			if f.Lookup(name) == nil || f.Lookup(name).Hidden || f.Lookup(short) == nil || f.Lookup("cacert") == nil {
+				t.Errorf("%s lacks --cacert, --%s or --%s", cmd.CommandPath(), name, short)
+				continue
+			}
+			ownMeaning := slices.Contains([]string{
+				"ca accept --cert", "ca revoke --cert", "cert revoke --cert", "ca import --cert", "ca import --key",
+				"ca init --key", "ca create --key", "ca issue --key", "cert issue --key",
+			}, pathOf(cmd)+" --"+short)
+			if err := f.Set(short, "file"); err != nil || (f.Lookup(name).Value.String() == "file") == ownMeaning {
+				t.Errorf("%s: --%s sets --%s to %q (%v)", cmd.CommandPath(), short, name, f.Lookup(name).Value, err)
+			}
+		}
+	}
+	// --key is the kind of the new key here, so the key of the client certificate is missing.
+	if _, err := runLine(t, "ca issue web --name a --cert a.pem --key a.key"); !strings.Contains(cmdutil.HintOf(err), "--client-key") {
+		t.Errorf("got %v", err)
+	}
+}
+
+// withoutJSON lists the commands that have no -o json, with the reason.
+var withoutJSON = map[string]string{
+	"server":          "runs until it is stopped",
+	"follow":          "runs until it is stopped",
+	"follow salvage":  "runs until it is stopped",
+	"standby run":     "runs until it is stopped",
+	"standby salvage": "runs until it is stopped",
+	"cert agent":      "runs until it is stopped",
+	"docker authz":    "runs until it is stopped",
+	"proxy":           "runs until it is stopped",
+	"kms":             "runs until it is stopped",
+	"bench floor":     "runs until it is stopped",
+	"demo":            "runs until it is stopped",
+	"completion":      "prints the content of a file",
+	"man-pages":       "writes files and prints nothing",
+	"help":            "prints a help text",
+	"etcd":            "keeps the syntax of etcd",
+	"ctl":             "keeps the syntax of etcdctl, which has -w json",
+	"consul":          "keeps the syntax of Consul",
+}
+
+// TestOutputFlag checks the flag. testdata/json.txt checks the output against a server.
+func TestOutputFlag(t *testing.T) {
+	t.Parallel()
+	exempt := 0
+	for _, cmd := range allCommands(newRoot("")) {
+		f := cmd.Flags().ShorthandLookup("o")
+		switch reason := withoutJSON[pathOf(cmd)]; {
+		case reason != "" && f == nil:
+			exempt++
+		case isGroup(cmd):
+		case f == nil || f.Name != "output" || !strings.Contains(f.Usage, "json"):
+			t.Errorf("%s has no -o json", cmd.CommandPath())
+		default:
+			f.Value.Set("xml")
+			if err := cmd.RunE(cmd, nil); !errors.Is(err, cmdutil.ErrUsage) || !strings.Contains(err.Error(), `--output "xml"`) {
+				t.Errorf("%s -o xml: %v", cmd.CommandPath(), err)
+			}
+		}
+	}
+	if exempt != len(withoutJSON) {
+		t.Errorf("only %d of %d exemptions are needed", exempt, len(withoutJSON))
+	}
+}
+
+func TestLifetimeFlags(t *testing.T) {
+	t.Parallel()
+	previous := map[string]string{"ttl": "valid-for", "cert-ttl": "life", "max-ttl": "max-life", "crl-ttl": "crl-life"}
+	alwaysTTL := []string{"token create", "ca grant", "bench lease grant", "bench lease keepalive", "bench lease revoke", "bench lease expire"}
+	for _, cmd := range allCommands(newRoot("")) {
+		flags := cmd.Flags()
+		flags.VisitAll(func(f *pflag.Flag) {
+			if !f.Hidden && (strings.Contains(f.Name, "life") || strings.Contains(f.Name, "valid")) {
+				t.Errorf("%s --%s: the name of a lifetime ends in ttl", cmd.CommandPath(), f.Name)
+			}
+			old := previous[f.Name]
+			if old == "" || f.Name == "ttl" && slices.Contains(alwaysTTL, pathOf(cmd)) {
+				return
+			}
+			if err := flags.Set(old, "7d"); err != nil || !f.Changed || f.Value.String() != "7d" {
+				t.Errorf("%s: --%s does not set --%s (%v)", cmd.CommandPath(), old, f.Name, err)
+			}
+		})
+	}
+}
+
+func TestAliases(t *testing.T) {
+	t.Parallel()
+	root := newRoot("")
+	for alias, original := range map[string]string{
+		"standby run": "follow", "standby status": "follow status", "standby promote": "follow take-over",
+		"cert issue": "ca issue", "cert list": "ca certs", "cert renew": "ca renew", "cert revoke": "ca revoke",
+		"ca create": "ca init", "ca disable": "ca end",
+	} {
+		a, rest := resolve(root, strings.Fields(alias))
+		o, _ := resolve(root, strings.Fields(original))
+		if len(rest) > 0 || !a.IsAvailableCommand() || cmdutil.AliasOf(a) != original || flagSections(a) != flagSections(o) {
+			t.Errorf("%s is not an alias of %s", alias, original)
+		}
+		if (a.ValidArgsFunction == nil) != (o.ValidArgsFunction == nil) {
+			t.Errorf("%s and %s complete differently", alias, original)
+		}
+	}
+}
+
+func TestSuggestions(t *testing.T) {
+	t.Parallel()
+	for line, want := range map[string]string{
+		"failover":            "holdfast standby promote?",
+		"snapshot save x":     "holdfast backup or holdfast ctl snapshot save?",
+		"revoke --name a":     "holdfast cert revoke or",
+		"logs":                "holdfast audit show",
+		"get a --prefix":      "holdfast ctl get?",
+		"put a b":             "holdfast ctl put?",
+		"members":             "holdfast member list?",
+		"health":              "holdfast status?",
+		"stauts":              "mean status?",
+		"issue":               "holdfast ca issue or holdfast cert issue?",
+		"seal forget":         "holdfast seal encryption forget?",
+		"cert crl":            "holdfast ca crl?",
+		"token members":       "holdfast member list?",
+		"member add":          "holdfast token create?",
+		"standby take-over":   "holdfast standby promote?",
+		"status --nonsense":   "unknown flag",
+		"backup get --nonsen": "unknown flag",
+	} {
+		if _, err := runLine(t, line); !errors.Is(err, cmdutil.ErrUsage) || !strings.Contains(err.Error(), want) {
+			t.Errorf("holdfast %s: %v, want %q", line, err, want)
+		}
+	}
+	root := newRoot("")
+	for _, cmd := range allCommands(root) {
+		for _, text := range cmd.Annotations {
+			for _, args := range commandLines(strings.ReplaceAll(text, " or ", "\n")) {
+				if err := checkNames(root, args); err != nil {
+					t.Errorf("%s suggests %q: %v", cmd.CommandPath(), text, err)
+				}
+			}
+		}
+	}
+}
