@@ -41,6 +41,7 @@ generate: ## Generate Go code from the .proto files
 		--go_out=paths=source_relative:. --go-grpc_out=paths=source_relative:. --grpc-gateway_out=paths=source_relative:. *.proto
 
 docs: ## Rewrite the generated documentation pages
+	$(GOTEST) -count=1 -run '^Test(Commands|Configuration)Page$$' ./internal/cli -rewrite
 	$(GOTEST) -count=1 -run '^TestFlagsPage$$' ./internal/etcd/etcdflags -rewrite
 	$(GOTEST) -count=1 -run '^TestPage$$' ./internal/consul/consulconf ./internal/clients/doctor -rewrite
 

@@ -1,0 +1,110 @@
+package cli
+
+import (
+	"github.com/spf13/cobra"
+
+	"holdfast.dev/holdfast/internal/cli/backupcmd"
+	"holdfast.dev/holdfast/internal/cli/clustercmd"
+	"holdfast.dev/holdfast/internal/cli/cmdutil"
+	"holdfast.dev/holdfast/internal/cli/consulcmd"
+	"holdfast.dev/holdfast/internal/cli/dockercmd"
+	"holdfast.dev/holdfast/internal/cli/pkicmd"
+	"holdfast.dev/holdfast/internal/cli/securitycmd"
+	"holdfast.dev/holdfast/internal/cli/toolcmd"
+)
+
+// commandGroup is one section of `holdfast --help`. Its commands are listed in this order.
+type commandGroup struct {
+	title, about string
+	commands     []*cobra.Command
+}
+
+func commandGroups(revision string) []commandGroup {
+	return []commandGroup{
+		{"Cluster", "run and monitor members, rolling upgrades, failover to a standby", []*cobra.Command{
+			clustercmd.NewServer(), clustercmd.NewStatus(), clustercmd.NewMember(), clustercmd.NewToken(),
+			clustercmd.NewJoin(), clustercmd.NewUpgrade(), clustercmd.NewStandby(), clustercmd.NewFollow(),
+			clustercmd.NewContext(),
+		}},
+		{"Data", "read and write keys, backups, point-in-time recovery, migration from etcd", []*cobra.Command{
+			clustercmd.NewCtl(), backupcmd.NewBackup(), backupcmd.NewRestore(), backupcmd.NewImport(),
+			clustercmd.NewReadOnly(),
+		}},
+		{"Certificates", "CAs, issuing, ACME, revocation, mutual TLS for Docker", []*cobra.Command{
+			pkicmd.NewCA(), pkicmd.NewCert(), pkicmd.NewCredential(), dockercmd.NewDocker(),
+			dockercmd.NewSwarm(), dockercmd.NewProxy(),
+		}},
+		{"Encryption", "encryption at rest, Kubernetes KMS, rotation of keys and CAs", []*cobra.Command{
+			securitycmd.NewSeal(), securitycmd.NewKMS(), pkicmd.NewRotate(),
+		}},
+		{"Compatibility", "run in place of etcd or Consul, with their flags and files", []*cobra.Command{
+			clustercmd.NewEtcd(revision), consulcmd.NewConsul(revision),
+		}},
+		{"Diagnostics", "audit log, security checks, troubleshooting, benchmarks", []*cobra.Command{
+			securitycmd.NewAudit(), toolcmd.NewDoctor(), securitycmd.NewDebug(), toolcmd.NewBench(),
+			toolcmd.NewDemo(), newVersion(revision), newCompletion(),
+		}},
+	}
+}
+
+// newRoot returns the command tree. revision is the source revision that version commands print.
+func newRoot(revision string) *cobra.Command {
+	groups := commandGroups(revision)
+	commands := []*cobra.Command{newManPages()}
+	for _, g := range groups {
+		for _, cmd := range g.commands {
+			cmd.GroupID = g.title
+			commands = append(commands, cmd)
+		}
+	}
+	root := cmdutil.NewRoot(commands...)
+	for _, g := range groups {
+		root.AddGroup(&cobra.Group{ID: g.title, Title: g.title})
+	}
+	root.Short = "A secure store with the etcd and Consul APIs and built-in CAs"
+	root.Long = `Holdfast is a replicated key-value store with the etcd v3 and Consul APIs,
+certificate authorities (CAs) and encryption at rest, in one binary.`
+	root.Example = `  holdfast server                # start a member with mutual TLS and encryption
+  holdfast ctl put color blue    # write a key
+  holdfast status                # check the health of the cluster`
+	root.Version = versionText(revision)
+	root.SetVersionTemplate("{{.Version}}")
+	setHelp(root, groups)
+	addSuggestions(root)
+	addCompletions(root)
+	return root
+}
+
+// addSuggestions maps the words that users know from other tools to commands.
+func addSuggestions(root *cobra.Command) {
+	for _, word := range []string{
+		"get", "put", "del", "watch", "txn", "lease", "lock", "elect", "user", "role", "auth",
+		"endpoint", "alarm", "defrag", "compaction", "move-leader",
+	} {
+		cmdutil.Suggest(root, word, "ctl "+word)
+	}
+	for _, word := range []string{"kv", "catalog", "services", "operator", "keygen"} {
+		cmdutil.Suggest(root, word, "consul "+word)
+	}
+	cmdutil.Suggest(root, "set write", "ctl put")
+	cmdutil.Suggest(root, "read", "ctl get")
+	cmdutil.Suggest(root, "delete rm", "ctl del")
+	cmdutil.Suggest(root, "compact", "ctl compaction")
+	cmdutil.Suggest(root, "users rbac acl", "ctl user", "ctl role")
+	cmdutil.Suggest(root, "start run serve", "server")
+	cmdutil.Suggest(root, "agent", "consul agent", "cert agent")
+	cmdutil.Suggest(root, "config", "server --print-config", "context")
+	cmdutil.Suggest(root, "health healthcheck check info cluster leader", "status")
+	cmdutil.Suggest(root, "members nodes peers", "member list")
+	cmdutil.Suggest(root, "failover fail-over takeover take-over promote", "standby promote")
+	cmdutil.Suggest(root, "replica replicate mirror dr", "standby run")
+	cmdutil.Suggest(root, "downgrade rollback", "upgrade status")
+	cmdutil.Suggest(root, "snapshot save dump", "backup", "ctl snapshot save")
+	cmdutil.Suggest(root, "recover pitr", "restore")
+	cmdutil.Suggest(root, "migrate", "import etcd")
+	cmdutil.Suggest(root, "revoke", "cert revoke", "credential revoke")
+	cmdutil.Suggest(root, "certs certificate certificates", "cert list")
+	cmdutil.Suggest(root, "pki tls", "ca", "cert")
+	cmdutil.Suggest(root, "encrypt unseal", "seal status")
+	cmdutil.Suggest(root, "log logs events", "audit show", "debug raft-log")
+}
