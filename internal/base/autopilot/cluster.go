@@ -5,32 +5,33 @@ import (
 	"time"
 )
 
-// Server is one member as the leader sees it.
+// Server is the leader's view of one member.
 type Server struct {
 	ID      uint64
-	Name    string // empty until it has started
-	Address string // host:port of its RPC
+	Name    string // empty until the member has started
+	Address string // host:port of the server's RPC endpoint
 	Voter   bool
 	Leader  bool
 
-	// Answered is set if the server has answered the current leader, and is still connected.
+	// Answered is set if the server has responded to the current leader and is still connected.
 	Answered bool
-	// Silent is how long the server has left heartbeats unanswered. It starts at 0 with every new
-	// leader, which cannot know how long a server has been away.
+	// Silent is how long the server has been missing heartbeats. It restarts at 0 with every new
+	// leader, which cannot know how long the server was unreachable before.
 	Silent time.Duration
 	// Index is the last entry that the server is known to have.
 	Index uint64
-	// Receiving is set while the server is connected and needs a copy of the state.
+	// Receiving is set while the server is connected and needs a snapshot.
 	Receiving bool
-	// Left is set if gossip says that the server has left, or was forced to.
+	// Left is set if gossip reports that the server has left, voluntarily or by force-leave.
 	Left bool
 
-	// Healthy and StableSince, the time at which Healthy last changed, are set by Assess.
+	// Healthy and StableSince are set by Assess. StableSince is the time at which Healthy last
+	// changed.
 	Healthy     bool
 	StableSince time.Time
 }
 
-// Cluster is everything that a decision depends on.
+// Cluster holds all inputs to an Autopilot decision.
 type Cluster struct {
 	Config    Stored
 	Servers   []Server
@@ -38,7 +39,7 @@ type Cluster struct {
 	Committed uint64
 	Now       time.Time
 	Election  time.Duration // the election timeout
-	Expect    int           // the largest bootstrap_expect among the servers; 0: none has one
+	Expect    int           // the largest bootstrap_expect among the servers; 0 if none sets it
 }
 
 // Gossip is what the leader's agent knows about the servers from gossip.
@@ -47,8 +48,8 @@ type Gossip struct {
 	Left   []string // names of the servers that have left
 }
 
-// Assess sets Healthy and StableSince of all servers. earlier is the result of the previous
-// assessment in the same term, if there was one.
+// Assess sets Healthy and StableSince for all servers. The earlier argument is the result of the
+// previous assessment in the same term, if any.
 func (c *Cluster) Assess(earlier []Server) {
 	for i := range c.Servers {
 		s := &c.Servers[i]
@@ -93,17 +94,18 @@ func (c *Cluster) find(id uint64) (Server, bool) {
 	return c.Servers[i], true
 }
 
-// answers reports whether s counts toward the quorum now. Unlike health, this does not depend on
-// the configuration, so no setting can make a change unsafe.
+// answers reports whether s currently counts toward the quorum. Unlike health, this does not depend
+// on the Autopilot configuration, so no setting can make a change unsafe.
 func (c *Cluster) answers(s Server) bool {
 	return s.Leader || s.Answered && s.Silent <= c.Election
 }
 
-// leastDeadTime is longer than the restart of a process.
+// leastDeadTime is the minimum silence before a server is considered dead. It is longer than a
+// process restart.
 const leastDeadTime = 10 * time.Second
 
-// dead reports whether s has been silent for so long that another server may take its place. A
-// learner gets more time: it is added before it starts, and its absence costs nothing.
+// dead reports whether s has been unresponsive long enough to be replaced. A learner gets more
+// time, because it is added before it starts and its absence does not affect the quorum.
 func (c *Cluster) dead(s Server) bool {
 	limit := max(leastDeadTime, 3*c.Election, c.Config.LastContactThreshold)
 	if !s.Voter {

@@ -8,19 +8,21 @@ import (
 
 // Config is the Autopilot configuration of a cluster. Its JSON form is stored in the cluster.
 type Config struct {
-	// CleanupDeadServers removes a dead server when another one takes its place.
+	// CleanupDeadServers removes a dead server when another server replaces it.
 	CleanupDeadServers bool `json:"cleanup_dead_servers"`
-	// LastContactThreshold is how long a healthy server may leave heartbeats unanswered.
+	// LastContactThreshold is how long a server may miss heartbeats and still be considered
+	// healthy.
 	LastContactThreshold time.Duration `json:"last_contact_threshold"`
-	// MaxTrailingLogs is how many entries a healthy server may be behind.
+	// MaxTrailingLogs is the number of log entries by which a healthy server may lag.
 	MaxTrailingLogs uint64 `json:"max_trailing_logs"`
 	// MinQuorum is the number of voters below which no dead server is removed.
 	MinQuorum uint64 `json:"min_quorum"`
-	// ServerStabilizationTime is how long a new server must be healthy before it votes.
+	// ServerStabilizationTime is how long a new server must be healthy before it is promoted to
+	// voter.
 	ServerStabilizationTime time.Duration `json:"server_stabilization_time"`
 
-	// The settings of Consul Enterprise. As in Consul's community edition, they are only stored:
-	// tools that manage the configuration expect to read back what they wrote.
+	// These are Consul Enterprise settings. As in Consul's community edition, they are stored but
+	// have no effect, because configuration management tools expect to read back what they wrote.
 	RedundancyZoneTag       string `json:"redundancy_zone_tag,omitempty"`
 	DisableUpgradeMigration bool   `json:"disable_upgrade_migration,omitempty"`
 	UpgradeVersionTag       string `json:"upgrade_version_tag,omitempty"`
@@ -31,26 +33,26 @@ func Defaults() Config {
 	return Config{CleanupDeadServers: true, LastContactThreshold: 200 * time.Millisecond, MaxTrailingLogs: 250, ServerStabilizationTime: 10 * time.Second}
 }
 
-// maxTag is the length of the longest key of node metadata, which is what the tags name.
+// maxTag is the maximum length of a tag. Tags name node metadata keys, so they share that limit.
 const maxTag = 128
 
 var errConfig = fault.New(fault.Invalid, "invalid Autopilot configuration")
 
-// Validate returns an error if c cannot be used.
+// Validate returns an error if c is invalid.
 func (c Config) Validate() error {
 	switch {
 	case c.LastContactThreshold < 0:
-		return errConfig.WithHint("the last contact threshold cannot be negative: give a duration such as 200ms")
+		return errConfig.WithHint("the last contact threshold cannot be negative; use a duration such as 200ms")
 	case c.ServerStabilizationTime < 0:
-		return errConfig.WithHint("the server stabilization time cannot be negative: give a duration such as 10s")
+		return errConfig.WithHint("the server stabilization time cannot be negative; use a duration such as 10s")
 	case len(c.RedundancyZoneTag) > maxTag || len(c.UpgradeVersionTag) > maxTag:
-		return errConfig.WithHint("a tag has at most %d bytes", maxTag)
+		return errConfig.WithHint("use a tag of at most %d bytes", maxTag)
 	}
 	return nil
 }
 
-// Stored is a configuration with the indexes of its first and latest write. They are 0 until the
-// first leader has stored the configuration from its files.
+// Stored is a configuration with the indexes of its first and latest writes. The indexes are 0
+// until the first leader has stored the configuration from its files.
 type Stored struct {
 	Config
 	CreateIndex, ModifyIndex uint64

@@ -7,28 +7,28 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// Change is one change of the membership. Changes are applied one at a time, in order.
+// Change is a membership change. Changes are applied one at a time, in order.
 type Change struct {
 	Server  Server
-	Promote bool   // otherwise the server is removed
-	Reason  string // of a removal, for the log
+	Promote bool   // if false, the server is removed
+	Reason  string // reason for a removal, for logging
 }
 
 // ErrUnknownServer means that the Raft configuration has no such server.
 var ErrUnknownServer = fault.New(fault.NotFound, "the server was not found in the Raft configuration")
 
 var (
-	errNotYet   = fault.New(fault.Conflict, "this server does not get its vote yet")
-	errQuorum   = fault.New(fault.Conflict, "removing this server would cost the quorum")
+	errNotYet   = fault.New(fault.Conflict, "this server cannot be promoted to voter yet")
+	errQuorum   = fault.New(fault.Conflict, "removing this server would break quorum")
 	errTransfer = fault.New(fault.Conflict, "leadership cannot be transferred")
 )
 
-// smallestSize is the smallest number of voters that tolerates a failure.
+// smallestSize is the minimum number of voters that can tolerate a failure.
 const smallestSize = 3
 
-// Promotion returns the changes that give a learner its vote, or why it has to wait. If the learner
-// takes the place of a dead voter, that voter is removed first, because a promotion could raise the
-// quorum. Only min_quorum reverses the order.
+// Promotion returns the changes that promote a learner to voter, or an error that explains why it
+// must wait. If the learner replaces a dead voter, that voter is removed first, because a promotion
+// could increase the quorum size. The order is reversed only if min_quorum requires it.
 func (c *Cluster) Promotion(id uint64) ([]Change, error) {
 	learner, ok := c.find(id)
 	if !ok {
@@ -37,12 +37,12 @@ func (c *Cluster) Promotion(id uint64) ([]Change, error) {
 	voters := c.voters()
 	switch wait := c.Config.ServerStabilizationTime; {
 	case !c.answers(learner) || !learner.Healthy:
-		return nil, errNotYet.WithHint("it is not healthy: it must answer the leader within last_contact_threshold (%s) and be at most max_trailing_logs (%d) entries behind",
+		return nil, errNotYet.WithHint("the server is not healthy; it must respond to the leader within last_contact_threshold (%s) and be at most max_trailing_logs (%d) entries behind",
 			c.Config.LastContactThreshold, c.Config.MaxTrailingLogs)
 	case c.Now.Sub(learner.StableSince) < wait:
-		return nil, errNotYet.WithHint("no action is needed: it must first be healthy for server_stabilization_time (%s)", wait)
+		return nil, errNotYet.WithHint("no action is needed; the server must first be healthy for server_stabilization_time (%s)", wait)
 	case c.countVoters(c.answers) < quorum(voters):
-		return nil, errNotYet.WithHint("too few voters answer the leader: start the servers that are down")
+		return nil, errNotYet.WithHint("too few voters are responding to the leader; start the servers that are down")
 	}
 	promote := Change{Server: learner, Promote: true}
 	old, ok := c.predecessor(learner)
@@ -50,17 +50,18 @@ func (c *Cluster) Promotion(id uint64) ([]Change, error) {
 		return []Change{promote}, nil
 	}
 	if !c.dead(old) {
-		return nil, errNotYet.WithHint("no action is needed: the server %q is silent, and the leader waits to see whether it returns", old.Name)
+		return nil, errNotYet.WithHint("no action is needed; server %q is not responding, and the leader is waiting to see whether it returns", old.Name)
 	}
-	remove := Change{Server: old, Reason: "it is dead, and a new server takes its place"}
+	remove := Change{Server: old, Reason: "the server is dead and a new server is replacing it"}
 	if uint64(voters) == c.Config.MinQuorum {
 		return []Change{promote, remove}, nil
 	}
 	return []Change{remove, promote}, nil
 }
 
-// predecessor returns the silent voter whose place a learner would take: the one with its name,
-// which is the same server without its data, or else the one that has been silent longest.
+// predecessor returns the unresponsive voter that a learner would replace. It prefers a voter with
+// the same name, which means that the learner is that server after losing its data. Otherwise it
+// picks the voter that has been unresponsive the longest.
 func (c *Cluster) predecessor(learner Server) (Server, bool) {
 	silent := c.silent()
 	if i := slices.IndexFunc(silent, func(s Server) bool { return s.Voter && sameName(s, learner) }); i >= 0 {
@@ -72,7 +73,8 @@ func (c *Cluster) predecessor(learner Server) (Server, bool) {
 	return Server{}, false
 }
 
-// silent returns the servers that do not answer, the longest silence first.
+// silent returns the unresponsive servers, starting with the server that has been silent the
+// longest.
 func (c *Cluster) silent() []Server {
 	silent := slices.DeleteFunc(slices.Clone(c.Servers), c.answers)
 	slices.SortStableFunc(silent, func(a, b Server) int { return cmp.Compare(b.Silent, a.Silent) })
@@ -81,7 +83,8 @@ func (c *Cluster) silent() []Server {
 
 func sameName(a, b Server) bool { return a.ID != b.ID && a.Name != "" && a.Name == b.Name }
 
-// Cleanup returns the next removal that needs no learner; ok is false if there is none.
+// Cleanup returns the next removal that does not depend on a learner. It returns false if there is
+// none.
 func (c *Cluster) Cleanup() (change Change, ok bool) {
 	if c.countVoters(c.answers) < quorum(c.voters()) {
 		return Change{}, false
@@ -94,25 +97,27 @@ func (c *Cluster) Cleanup() (change Change, ok bool) {
 	return Change{}, false
 }
 
-// whyRemove returns why a silent server is removed; empty if it stays.
+// whyRemove returns the reason to remove an unresponsive server, or an empty string if the server
+// should stay.
 func (c *Cluster) whyRemove(s Server) string {
 	voters := c.voters()
 	switch {
 	case s.Left && s.Silent > c.Election:
-		return "it has left"
+		return "the server has left"
 	case !c.dead(s):
 	case !s.Voter && c.Config.CleanupDeadServers:
-		return "it is dead, and has no vote"
+		return "the server is a dead non-voter"
 	case !s.Voter || uint64(voters) <= c.Config.MinQuorum:
 	case c.countVoters(func(other Server) bool { return sameName(s, other) && c.answers(other) }) > 0:
-		return "it is dead, and another voter has its name"
+		return "the server is dead and another voter has the same name"
 	case c.Config.CleanupDeadServers && voters > max(smallestSize, c.Expect):
-		return "it is dead, and enough voters remain"
+		return "the server is dead and enough voters remain"
 	}
 	return ""
 }
 
-// Removal returns the change that removes a server on request, or why that is unsafe.
+// Removal returns the change that removes a server on request, or an error if the removal is
+// unsafe.
 func (c *Cluster) Removal(id uint64) (Change, error) {
 	s, ok := c.find(id)
 	if !ok {
@@ -122,33 +127,33 @@ func (c *Cluster) Removal(id uint64) (Change, error) {
 		remaining := c.voters() - 1
 		answering := c.countVoters(func(other Server) bool { return other.ID != id && c.answers(other) })
 		if remaining == 0 {
-			return Change{}, errQuorum.WithHint("it is the only voter")
+			return Change{}, errQuorum.WithHint("the server is the only voter")
 		}
 		if answering < quorum(remaining) {
-			return Change{}, errQuorum.WithHint("only %d of the other %d voters answer the leader: start or remove the silent ones first", answering, remaining)
+			return Change{}, errQuorum.WithHint("only %d of the other %d voters are responding to the leader; start or remove the unresponsive voters first", answering, remaining)
 		}
 	}
-	return Change{Server: s, Reason: "its removal was requested"}, nil
+	return Change{Server: s, Reason: "removal was requested"}, nil
 }
 
-// Successor returns the voter that should become the leader: id, or with 0 the most up-to-date
-// follower.
+// Successor returns the voter that should become the leader: the server with the given ID or, if id
+// is 0, the most up-to-date follower.
 func (c *Cluster) Successor(id uint64) (Server, error) {
 	if id != 0 {
 		switch s, ok := c.find(id); {
 		case !ok:
 			return Server{}, ErrUnknownServer
 		case !s.Voter:
-			return Server{}, errTransfer.WithHint("the server %q has no vote yet", s.Name)
+			return Server{}, errTransfer.WithHint("server %q is not a voter yet", s.Name)
 		case !c.answers(s):
-			return Server{}, errTransfer.WithHint("the server %q does not answer the leader", s.Name)
+			return Server{}, errTransfer.WithHint("server %q is not responding to the leader", s.Name)
 		default:
 			return s, nil
 		}
 	}
 	followers := slices.DeleteFunc(slices.Clone(c.Servers), func(s Server) bool { return s.Leader || !s.Voter || !c.answers(s) })
 	if len(followers) == 0 {
-		return Server{}, errTransfer.WithHint("no other voter answers the leader")
+		return Server{}, errTransfer.WithHint("no other voter is responding to the leader")
 	}
 	return slices.MinFunc(followers, func(a, b Server) int {
 		return cmp.Or(cmp.Compare(a.Silent, b.Silent), cmp.Compare(b.Index, a.Index))

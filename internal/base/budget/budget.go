@@ -1,17 +1,23 @@
-// Package budget bounds the memory of large answers that are sent as one message. Such an answer is in memory until its reader, the client,
-// has received it. Readers may be slow, so without a bound all answers together could use up the memory of the process.
+// Package budget limits the memory used by large responses that are sent as a single message. Such
+// a response stays in memory until the client has received it. Clients can be slow, so without a
+// limit the pending responses could exhaust the process's memory.
 //
-// The rules, in order of precedence:
-//   - An answer reserves its bytes while it grows, before it allocates the memory. While there is room, no answer waits.
-//   - Answers get room in the order in which they began. Only a few answers are built at the same time. They have priority over
-//     answers that have not begun, so that they can be finished.
-//   - An answer that is larger than the whole budget is built alone: the first answer may exceed the budget once all finished
-//     answers have been read. So the maximum in use is the budget and one answer.
-//   - While an answer waits for room, the readers of finished answers must read: at least Pace bytes in each Patience, or the
-//     rest. The connection of a slower reader is closed. A reader with several answers may read them in any order, unless it
-//     reads as much as the whole budget from others while one makes no progress. While no answer waits, readers may be slow.
+// The rules, in order of precedence, are:
+//   - A response reserves bytes as it grows, before it allocates the memory. No response waits
+//     while the budget has capacity.
+//   - Reservations are granted in the order in which the responses began. Only a few responses are
+//     built concurrently, and they take priority over responses that have not started, so that they
+//     can finish.
+//   - A response that is larger than the whole budget is built alone: the oldest response may
+//     exceed the budget once all finished responses have been read. Peak usage is therefore the
+//     budget plus one response.
+//   - While any response is waiting, each client must read at least Pace bytes of a finished
+//     response, or all that remains, in every PaceWindow. The connection of a slower client is
+//     closed. A client with several responses may read them in any order, unless it reads a whole
+//     budget's worth from the others while one makes no progress. While no response is waiting,
+//     clients may read at any speed.
 //
-// Lock order: Budget.mu and spare.mu are leaves. Neither is held while a reader is closed.
+// Budget.mu and regionPool.mu are leaf locks. Neither is held while a connection is closed.
 package budget
 
 import (
@@ -23,50 +29,50 @@ import (
 	"time"
 )
 
-// Defaults of Options.
+// Default values for Options.
 const (
 	DefaultBytes    = 256 << 20
 	DefaultPace     = 4 << 20
 	DefaultPatience = 10 * time.Second
 )
 
-// Options configure a Budget; zero fields take the defaults.
+// Options configures a Budget. Zero fields select the defaults.
 type Options struct {
 	Bytes    int64
 	Pace     int64
 	Patience time.Duration
-	Making   int                                    // answers that are built at the same time; the number of processors, at least 2
-	Now      func() time.Time                       // nil: time.Now
-	After    func(d time.Duration) <-chan time.Time // nil: time.After
+	Making   int                                    // responses built concurrently; defaults to the number of processors, at least 2
+	Now      func() time.Time                       // defaults to time.Now
+	After    func(d time.Duration) <-chan time.Time // defaults to time.After
 }
 
-// Budget is the room for large answers of one member. Its methods may be called from any goroutine.
+// Budget is a member's memory budget for large responses. It is safe for concurrent use.
 type Budget struct {
 	o     Options
 	spare spare
 
 	mu      sync.Mutex
 	used    int64
-	last    uint64 // number of the newest answer
+	last    uint64 // sequence number of the latest response
 	making  []*Answer
 	unread  map[*Answer]bool
-	waiting []*waiter // sorted in the order in which they get room
+	waiting []*waiter // sorted in grant order
 	looked  time.Time
-	swept   time.Time // when the garbage collector last ran for waiting answers, or when the first of them began to wait
+	swept   time.Time // time of the last forced garbage collection, or when the first waiter arrived
 	cut     uint64
 	waited  uint64
 }
 
-// waiter is an answer that waits for room.
+// waiter is a response that is waiting for a reservation.
 type waiter struct {
 	*Answer
 	bytes   int64
-	begins  bool // it has reserved nothing yet
+	begins  bool // the response has not reserved anything yet
 	granted chan struct{}
 }
 
-// compare orders waiters. Answers that have already reserved something come first: an older answer that has not begun may be waiting until
-// just these answers are finished.
+// compare orders waiters. Responses that already hold a reservation come first, because an older
+// response that has not started may be waiting for exactly those responses to finish.
 func (w *waiter) compare(x *waiter) int {
 	if w.begins != x.begins {
 		if x.begins {
@@ -77,32 +83,32 @@ func (w *waiter) compare(x *waiter) int {
 	return cmp.Compare(w.number, x.number)
 }
 
-// Reader is the connection to the client that receives an answer.
+// Reader is the connection to the client that receives a response.
 type Reader interface {
 	Close() error // closes the connection
 	Closed() bool // reports whether either end has closed it
 }
 
-// reading counts what one reader has received of all its answers.
+// reading counts the bytes that one client has received across all of its responses.
 type reading struct{ taken int64 }
 
-// Answer is the part of the budget that one answer uses. Create it with Begin.
+// Answer is one response's share of the budget. Create it with Begin.
 type Answer struct {
 	b      *Budget
 	number uint64
-	reader Reader // nil: it cannot be closed
+	reader Reader // nil if the connection cannot be closed
 
 	// Guarded by b.mu.
-	pieces map[*Piece]bool // those that count in held
+	pieces map[*Piece]bool // the pieces counted in reserved
 	held   int64
 	taken  int64 // bytes that the reader has received
 	all    *reading
 	since  time.Time
-	mark   int64 // value of taken at since
-	allAt  int64 // value of all.taken at since
+	mark   int64 // value of taken at the start of the window
+	allAt  int64 // value of all.taken at the start of the window
 	made   bool
-	slow   bool // its reader is too slow; it is closed if that is still so after the garbage collector has run
-	over   bool // its reader was closed
+	slow   bool // the client is too slow and is disconnected if it is still slow after a garbage collection
+	over   bool // the client was disconnected
 }
 
 // New returns an empty budget.
@@ -118,21 +124,22 @@ func New(o Options) *Budget {
 	return &Budget{o: o, unread: map[*Answer]bool{}}
 }
 
-// Stats are numbers for monitoring.
+// Stats holds monitoring statistics.
 type Stats struct {
 	Bytes, Used int64
 	Waiting     int
-	Waited, Cut uint64 // since the start
+	Waited, Cut uint64 // totals since startup
 }
 
-// Stats returns the current numbers.
+// Stats returns the current statistics.
 func (b *Budget) Stats() Stats {
 	b.mu.Lock()
 	defer b.mu.Unlock()
 	return Stats{Bytes: b.o.Bytes, Used: b.used, Waiting: len(b.waiting), Waited: b.waited, Cut: b.cut}
 }
 
-// Begin returns a new answer that has reserved nothing. The caller must call End, unless it releases everything with Release.
+// Begin returns a new Answer with no reservation. The caller must call End, unless it releases
+// everything with Release.
 func (b *Budget) Begin(reader Reader) *Answer {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -140,7 +147,7 @@ func (b *Budget) Begin(reader Reader) *Answer {
 	return &Answer{b: b, number: b.last, reader: reader, all: new(reading)}
 }
 
-// Held returns how many bytes the answer has reserved.
+// Held returns the number of bytes that the response has reserved.
 func (a *Answer) Held() int64 {
 	a.b.mu.Lock()
 	defer a.b.mu.Unlock()
@@ -154,7 +161,7 @@ func (a *Answer) TryGrow(bytes int64) bool {
 	return len(a.b.waiting) == 0 && a.b.takeLocked(a, bytes)
 }
 
-// Grow reserves bytes. It waits for them until ctx ends.
+// Grow reserves bytes, waiting until they are available or ctx is done.
 func (a *Answer) Grow(ctx context.Context, bytes int64) error {
 	if a.TryGrow(bytes) {
 		return nil
@@ -162,7 +169,7 @@ func (a *Answer) Grow(ctx context.Context, bytes int64) error {
 	b := a.b
 	w := &waiter{Answer: a, bytes: bytes, granted: make(chan struct{})}
 	b.mu.Lock()
-	if len(b.waiting) == 0 { // from now on readers must keep up the pace
+	if len(b.waiting) == 0 { // clients must keep up the minimum pace from now on
 		now := b.o.Now()
 		b.swept = now
 		for x := range b.unread {
@@ -209,7 +216,7 @@ func (b *Budget) takeLocked(a *Answer, bytes int64) bool {
 	if begins {
 		b.making = append(b.making, a)
 		slices.SortFunc(b.making, func(x, y *Answer) int { return cmp.Compare(x.number, y.number) })
-		for _, w := range b.waiting { // an answer may wait in several calls
+		for _, w := range b.waiting { // a response may be waiting in several calls
 			w.begins = w.begins && w.Answer != a
 		}
 		slices.SortStableFunc(b.waiting, (*waiter).compare)
@@ -230,7 +237,7 @@ func (b *Budget) grantLocked() {
 	}
 }
 
-// Made says that the answer is complete. From now on its reader must read it.
+// Made marks the response as complete. From now on, the client is expected to read it.
 func (a *Answer) Made() {
 	b := a.b
 	b.mu.Lock()
@@ -252,12 +259,13 @@ func (a *Answer) Made() {
 	b.grantLocked()
 }
 
-// markLocked begins a new period of Patience.
+// markLocked starts a new PaceWindow.
 func (a *Answer) markLocked(now time.Time) {
 	a.since, a.mark, a.allAt, a.slow = now, a.taken, a.all.taken, false
 }
 
-// behindLocked reports whether the answer makes too little progress only because its reader is reading other answers fast enough.
+// behindLocked reports whether the response is stalled only because its client is reading other
+// responses at a sufficient pace.
 func (a *Answer) behindLocked(now time.Time) bool {
 	taken := a.all.taken - a.allAt
 	return taken/a.b.o.Pace >= int64(now.Sub(a.since)/a.b.o.Patience) && taken < a.b.o.Bytes
@@ -269,7 +277,7 @@ func (b *Budget) notMakingLocked(a *Answer) {
 	}
 }
 
-// Taken says that the reader has received bytes that are still in memory.
+// Taken records that the client has received bytes that are still in memory.
 func (a *Answer) Taken(bytes int64) {
 	a.b.mu.Lock()
 	defer a.b.mu.Unlock()
@@ -301,7 +309,7 @@ func (a *Answer) releaseLocked(bytes int64) {
 	b.grantLocked()
 }
 
-// End returns everything to the budget. It may be called more than once.
+// End releases the entire reservation. It may be called more than once.
 func (a *Answer) End() {
 	b := a.b
 	b.mu.Lock()
@@ -311,14 +319,14 @@ func (a *Answer) End() {
 	a.releaseLocked(a.held)
 }
 
-// look is called from time to time by waiting answers. It closes readers that are too slow. It also runs the garbage collector, which
-// returns the memory of answers that were lost: because the connection ended, the call was given up while the answer was being sent, or it
-// ended in a panic.
+// look is called periodically by waiting responses. It disconnects clients that are too slow. It
+// also runs the garbage collector to reclaim the memory of leaked responses, which result from a
+// closed connection, a call canceled during sending, or a panic.
 func (b *Budget) look() {
 	var slow []*Answer
 	b.mu.Lock()
 	now := b.o.Now()
-	if now.Sub(b.looked) < b.o.Patience/20 { // another waiter has just done it
+	if now.Sub(b.looked) < b.o.Patience/20 { // another waiter has just checked
 		b.mu.Unlock()
 		return
 	}
@@ -334,7 +342,7 @@ func (b *Budget) look() {
 		case a.taken-a.mark >= b.o.Pace:
 			a.markLocked(now)
 		case !a.slow:
-			a.slow, collect = true, true // gRPC may have dropped the answer, and then the reader is not at fault
+			a.slow, collect = true, true // gRPC may have dropped the response, in which case the client is not at fault
 		case !a.behindLocked(now):
 			a.over = true
 			b.cut++

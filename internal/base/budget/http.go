@@ -6,10 +6,12 @@ import (
 	"sync"
 )
 
-// webPiece is how much of an HTTP answer is written at once. When the write returns, the piece counts as received.
+// webPiece is the size of each write of an HTTP response. The data counts as received when the
+// write returns.
 const webPiece = 64 << 10
 
-// request is the answer to one HTTP request. Its part of the budget is returned when the request ends.
+// request wraps the response to one HTTP request. Its reservation is released when the request
+// ends.
 type request struct {
 	http.ResponseWriter
 	b    *Budget
@@ -17,7 +19,7 @@ type request struct {
 	read func(context.Context) Reader
 
 	mu    sync.Mutex // a handler may use several goroutines
-	share *Answer    // nil until it is needed
+	share *Answer    // created on first use
 }
 
 func (q *request) shared() *Answer {
@@ -28,8 +30,8 @@ func (q *request) shared() *Answer {
 
 type requestKey struct{}
 
-// Handler returns a handler that calls h. In h, OfRequest returns the Answer of the request. reader returns the connection of a request; if
-// it returns nil, slow readers are not closed.
+// Handler wraps h so that OfRequest returns the request's Answer. The reader function returns a
+// request's connection; if it returns nil, a slow client is not disconnected.
 func (b *Budget) Handler(reader func(context.Context) Reader, h http.Handler) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		q := &request{ResponseWriter: w, b: b, ctx: r.Context(), read: reader}
@@ -42,7 +44,7 @@ func (b *Budget) Handler(reader func(context.Context) Reader, h http.Handler) ht
 	})
 }
 
-// OfRequest returns the Answer of the HTTP request to which ctx belongs; nil if there is none.
+// OfRequest returns the Answer for the HTTP request that ctx belongs to, or nil if there is none.
 func OfRequest(ctx context.Context) *Answer {
 	q, ok := ctx.Value(requestKey{}).(*request)
 	if !ok {
@@ -83,5 +85,5 @@ func (q *request) Flush() {
 	}
 }
 
-// Unwrap is for http.ResponseController.
+// Unwrap returns the underlying ResponseWriter for http.ResponseController.
 func (q *request) Unwrap() http.ResponseWriter { return q.ResponseWriter }

@@ -2,7 +2,8 @@ package budget
 
 import "syscall"
 
-// mapped returns n bytes outside of Go's heap; nil if that fails, and the heap has to be used.
+// mapped allocates n bytes outside the Go heap. It returns nil on failure, in which case the caller
+// must use the heap.
 func mapped(n int) []byte {
 	region, err := syscall.Mmap(-1, 0, n, syscall.PROT_READ|syscall.PROT_WRITE, syscall.MAP_ANON|syscall.MAP_PRIVATE)
 	if err != nil {
@@ -17,7 +18,8 @@ func unmap(region []byte) {
 	}
 }
 
-// discard gives the pages of region back to the system and leaves it mapped. It reports whether it did.
+// discard returns the pages of region to the operating system but leaves the region mapped. It
+// reports whether it succeeded.
 func discard(region []byte) bool {
 	return region != nil && syscall.Madvise(region, syscall.MADV_DONTNEED) == nil
 }

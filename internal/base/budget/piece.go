@@ -7,11 +7,12 @@ import (
 	"time"
 )
 
-// PieceBytes is the size of memory pieces that are reused. An answer should use pieces of this size.
+// PieceBytes is the size of pooled memory pieces. Responses should allocate pieces of this size.
 const PieceBytes = 1 << 20
 
-// Piece is a part of an answer's memory. It is outside of Go's heap: on the heap it would allow the heap to grow to twice its size before
-// the garbage collector runs, and the process would keep the memory for minutes after the answer was read.
+// Piece is a chunk of a response's memory, allocated outside the Go heap. On the heap, it would let
+// the heap grow by twice its size before the next garbage collection, and the process would retain
+// that memory for minutes after the response was read.
 type Piece struct {
 	answer   *Answer
 	region   []byte
@@ -20,9 +21,9 @@ type Piece struct {
 	released atomic.Bool
 }
 
-// NewPiece returns an empty slice with room for n bytes, which the answer must already have reserved. Put of the returned piece frees the
-// memory and the reserved bytes. If the pointer to the slice is lost, for example because the connection broke, the garbage collector frees
-// them.
+// NewPiece returns an empty slice with capacity n, which the response must already have reserved.
+// Calling Put on the returned Piece frees the memory and the reservation. If the pointer to the
+// slice is leaked, for example because the connection failed, the garbage collector frees them.
 func (a *Answer) NewPiece(n int) (*[]byte, *Piece) {
 	p := &Piece{answer: a, region: a.b.spare.take(n), bytes: int64(n)}
 	room := p.region
@@ -40,10 +41,10 @@ func (a *Answer) NewPiece(n int) (*[]byte, *Piece) {
 	return &b, p
 }
 
-// Get only completes gRPC's interface of a pool. It does not use the piece.
+// Get exists only to satisfy gRPC's buffer pool interface. It does not use the piece.
 func (p *Piece) Get(n int) *[]byte { b := make([]byte, n); return &b }
 
-// Put frees the piece. Its memory must not be used any more.
+// Put frees the piece. Its memory must not be used afterward.
 func (p *Piece) Put(b *[]byte) {
 	p.cleanup.Stop()
 	p.release()
@@ -57,7 +58,7 @@ func (p *Piece) release() {
 	a := p.answer
 	a.b.mu.Lock()
 	counts := a.pieces[p]
-	delete(a.pieces, p) // before another answer can get the region
+	delete(a.pieces, p) // must happen before another response can reuse the region
 	a.b.mu.Unlock()
 	a.b.spare.put(p.region)
 	if counts {
@@ -65,8 +66,9 @@ func (p *Piece) release() {
 	}
 }
 
-// abandonLocked frees the memory of an answer whose connection is closed. The garbage collector may not find it for as long as the deadline of
-// the call lasts: a stopped timer of gRPC can keep the connection's buffers reachable. So their addresses stay valid, and read as zeros.
+// abandonLocked frees the memory of a response whose connection is closed. The garbage collector
+// may not reclaim it until the call's deadline, because a stopped gRPC timer can keep the
+// connection's buffers reachable. The buffers therefore stay mapped and read as zeros.
 func (a *Answer) abandonLocked() {
 	for p := range a.pieces {
 		if discard(p.region) {
@@ -76,16 +78,17 @@ func (a *Answer) abandonLocked() {
 	}
 }
 
-// spare keeps some freed memory for a while, because new memory from the system costs as much time as filling it.
+// spare caches freed regions for a short time, because getting new memory from the operating system
+// costs as much as filling it.
 type spare struct {
 	mu      sync.Mutex
-	regions [][]byte // of PieceBytes
+	regions [][]byte // each of size PieceBytes
 	timer   *time.Timer
 }
 
 const (
 	sparePieces = 64
-	spareTime   = 5 * time.Second // after the last piece was freed
+	spareTime   = 5 * time.Second // idle time after which the cached regions are unmapped
 )
 
 func (s *spare) take(n int) []byte {

@@ -10,32 +10,36 @@ import (
 	"strings"
 )
 
-// Audit says which accesses to keys are recorded, and where the record is sent. Refusals, logins and control operations are always recorded.
+// Audit configures which key accesses are written to the audit log and where the log is forwarded.
+// Denied requests, logins and administrative operations are always logged.
 type Audit struct {
-	// Prefixes lists prefixes of keys whose reads and writes are recorded, without their values. Default: none.
+	// Prefixes lists the key prefixes for which reads and writes are written to the audit log.
+	// Values are never logged. Default: none.
 	Prefixes []string `yaml:"prefixes"`
-	// To lists where the record is sent as it grows: syslog:, syslog+tls://HOST:PORT, syslog+tcp://, syslog+udp://, file:///PATH,
-	// https://HOST/PATH. Options follow a #, which is never sent: ca=FILE, cert=FILE, key=FILE, token-file=FILE,
-	// insecure-allow-plaintext. docs/security/audit-log.md has the details. Default: none.
+	// To lists the destinations to which audit events are forwarded: syslog:,
+	// syslog+tls://HOST:PORT, syslog+tcp://HOST:PORT, syslog+udp://HOST:PORT, file:///PATH or
+	// https://HOST/PATH. Options follow a # and are never sent to the destination: ca=FILE,
+	// cert=FILE, key=FILE, token-file=FILE and insecure-allow-plaintext. See
+	// docs/security/audit-log.md for details. Default: none.
 	To []string `yaml:"to"`
 }
 
-// AuditTarget is a place to which the audit record is sent.
+// AuditTarget is a destination to which the audit log is forwarded.
 type AuditTarget struct {
 	Name    string // the URL without options
 	Kind    AuditKind
-	Address string // HOST:PORT, or the path of a file or socket; for AuditHTTP the URL
-	Host    string // of Address, without the port
+	Address string // HOST:PORT, a file or socket path, or the URL for AuditHTTP
+	Host    string // host part of Address
 
 	CAFile, CertFile, KeyFile string
-	TokenFile                 string // a bearer token
-	Clear                     bool   // other hosts can read what is sent, and the operator has insisted
+	TokenFile                 string // file that contains a bearer token
+	Clear                     bool   // the operator explicitly allowed plaintext to another host
 }
 
-// AuditKind is how a target is spoken to.
+// AuditKind is the protocol of an audit target.
 type AuditKind string
 
-// The kinds of targets.
+// Audit target protocols.
 const (
 	AuditLocal AuditKind = "syslog"
 	AuditTCP   AuditKind = "syslog+tcp"
@@ -45,7 +49,7 @@ const (
 	AuditHTTP  AuditKind = "https"
 )
 
-// Targets reads To.
+// Targets parses To.
 func (a Audit) Targets() (list []AuditTarget, err error) {
 	for _, text := range a.To {
 		t, err := parseAuditTarget(text)
@@ -53,7 +57,7 @@ func (a Audit) Targets() (list []AuditTarget, err error) {
 			return nil, fmt.Errorf("--audit-to (audit.to): %w", err)
 		}
 		if slices.ContainsFunc(list, func(o AuditTarget) bool { return o.Name == t.Name }) {
-			return nil, fmt.Errorf("--audit-to (audit.to): %s is there twice", t.Name)
+			return nil, fmt.Errorf("--audit-to (audit.to): %s is listed twice", t.Name)
 		}
 		list = append(list, t)
 	}
@@ -65,11 +69,11 @@ const auditForms = "expected syslog:, syslog+tls://HOST:PORT, syslog+tcp://HOST:
 func parseAuditTarget(text string) (t AuditTarget, err error) {
 	name, options, _ := strings.Cut(text, "#")
 	u, err := url.Parse(name)
-	if err != nil { // the text may hold a password
+	if err != nil { // do not echo the text, which may contain a password
 		return t, errors.New("a target is not a URL: " + auditForms)
 	}
 	if u.User != nil {
-		return t, fmt.Errorf("%s: user and password would be shown by status: put a token into a file, and add #token-file=FILE", u.Redacted())
+		return t, fmt.Errorf("%s: a user name and password in the URL would appear in status output; store a token in a file and add #token-file=FILE", u.Redacted())
 	}
 	t = AuditTarget{Name: name, Kind: AuditKind(u.Scheme), Address: u.Host, Host: u.Hostname()}
 	if err := t.place(u); err != nil {
@@ -82,19 +86,19 @@ func parseAuditTarget(text string) (t AuditTarget, err error) {
 	plain := t.Kind == AuditTCP || t.Kind == AuditUDP || u.Scheme == "http"
 	switch {
 	case plain && !Loopback(*u) && !insists:
-		return t, fmt.Errorf("%s: everybody on the way could read and change the record; use %s, or insist with %s#insecure-allow-plaintext", name, secured(u.Scheme), name)
+		return t, fmt.Errorf("%s: anyone on the network path could read or modify the audit log; use %s, or allow plaintext with %s#insecure-allow-plaintext", name, secured(u.Scheme), name)
 	case (plain || t.Kind == AuditLocal || t.Kind == AuditFile) && t.CAFile+t.CertFile+t.KeyFile != "":
-		return t, fmt.Errorf("%s: ca, cert and key are for targets with TLS", name)
+		return t, fmt.Errorf("%s: the ca, cert and key options require a TLS target", name)
 	case (t.CertFile == "") != (t.KeyFile == ""):
-		return t, fmt.Errorf("%s: cert and key go together: give both or neither", name)
+		return t, fmt.Errorf("%s: the cert and key options must be set together", name)
 	case t.TokenFile != "" && t.Kind != AuditHTTP:
-		return t, fmt.Errorf("%s: token-file is for https", name)
+		return t, fmt.Errorf("%s: the token-file option requires an https target", name)
 	}
 	t.Clear = plain && !Loopback(*u)
 	return t, nil
 }
 
-// secured names the scheme that keeps others from reading.
+// secured returns the TLS counterpart of a plaintext scheme.
 func secured(scheme string) string {
 	if scheme == "http" {
 		return "https"
@@ -102,7 +106,7 @@ func secured(scheme string) string {
 	return string(AuditTLS)
 }
 
-// place sets the address of a target.
+// place validates u and sets the target's address from it.
 func (t *AuditTarget) place(u *url.URL) error {
 	port := "514"
 	switch t.Kind {
@@ -112,19 +116,19 @@ func (t *AuditTarget) place(u *url.URL) error {
 			t.Address = path
 		}
 		if u.Host != "" || !filepath.IsAbs(t.Address) {
-			return fmt.Errorf("%s: syslog: is this host's own, syslog:/PATH another socket; for another host use syslog+tls://HOST:PORT", t.Name)
+			return fmt.Errorf("%s: use syslog: for the local syslog, syslog:/PATH for another local socket, or syslog+tls://HOST:PORT for a remote host", t.Name)
 		}
 		return nil
 	case AuditFile:
 		t.Address = u.Path
 		if u.Host != "" || u.RawQuery != "" || !filepath.IsAbs(u.Path) || strings.HasSuffix(u.Path, "/") {
-			return fmt.Errorf("%s: expected file:///PATH of a file", t.Name)
+			return fmt.Errorf("%s: expected file:///PATH, where PATH is a file", t.Name)
 		}
 		return nil
 	case AuditHTTP, "http":
 		t.Kind, t.Address = AuditHTTP, u.String()
 		if u.Hostname() == "" {
-			return fmt.Errorf("%s: there is no host", t.Name)
+			return fmt.Errorf("%s: the URL has no host", t.Name)
 		}
 		return nil
 	case AuditTLS:
@@ -142,7 +146,7 @@ func (t *AuditTarget) place(u *url.URL) error {
 	return nil
 }
 
-// options reads what follows the #.
+// options parses the options that follow the #.
 func (t *AuditTarget) options(text string) (insists bool, err error) {
 	for option := range strings.SplitSeq(text, "&") {
 		name, value, _ := strings.Cut(option, "=")
@@ -152,7 +156,7 @@ func (t *AuditTarget) options(text string) (insists bool, err error) {
 		case option == "insecure-allow-plaintext":
 			insists = true
 		case to == nil:
-			return false, fmt.Errorf("%s: there is no option %q: ca, cert, key, token-file, insecure-allow-plaintext", t.Name, name)
+			return false, fmt.Errorf("%s: unknown option %q; valid options are ca, cert, key, token-file and insecure-allow-plaintext", t.Name, name)
 		case value == "":
 			return false, fmt.Errorf("%s: expected %s=FILE", t.Name, name)
 		default:

@@ -29,22 +29,22 @@ func TestAuditTargets(t *testing.T) {
 		"":                             "expected syslog:",
 		"/var/log/a":                   "expected syslog:",
 		"tcp://x":                      "expected syslog:",
-		"syslog://logs":                "for another host use syslog+tls",
+		"syslog://logs":                "syslog+tls://HOST:PORT for a remote host",
 		"syslog:dev":                   "syslog:/PATH",
 		"file://a":                     "expected file:///PATH",
-		"file:///var/log/":             "of a file",
+		"file:///var/log/":             "where PATH is a file",
 		"https://":                     "no host",
 		"syslog+tls://":                "HOST:PORT",
 		"syslog+tls://a/b":             "HOST:PORT",
-		"http://c/x":                   "everybody on the way",
-		"syslog+tcp://logs":            "use syslog+tls, or insist with syslog+tcp://logs#insecure-allow-plaintext",
-		"syslog+udp://10.0.0.1:514":    "everybody on the way",
+		"http://c/x":                   "anyone on the network path",
+		"syslog+tcp://logs":            "use syslog+tls, or allow plaintext with syslog+tcp://logs#insecure-allow-plaintext",
+		"syslog+udp://10.0.0.1:514":    "anyone on the network path",
 		"https://u:secret@c/x":         "token-file",
 		"https://c/x#tokenfile=/t":     `no option "tokenfile"`,
 		"https://c/x#ca=":              "expected ca=FILE",
-		"https://c/x#cert=/c":          "cert and key go together",
-		"file:///a#ca=/x":              "for targets with TLS",
-		"syslog+tls://c#token-file=/t": "for https",
+		"https://c/x#cert=/c":          "cert and key options must be set together",
+		"file:///a#ca=/x":              "require a TLS target",
+		"syslog+tls://c#token-file=/t": "requires an https target",
 		"https://u:secret@c/%zz":       "not a URL",
 	} {
 		_, err := Audit{To: []string{text}}.Targets()
@@ -52,7 +52,7 @@ func TestAuditTargets(t *testing.T) {
 			t.Errorf("%s: %v, want %q", text, err, want)
 		}
 	}
-	if _, err := (Audit{To: []string{"syslog:", "https://c/x#ca=/a", "https://c/x"}}).Targets(); err == nil || !strings.Contains(err.Error(), "there twice") {
+	if _, err := (Audit{To: []string{"syslog:", "https://c/x#ca=/a", "https://c/x"}}).Targets(); err == nil || !strings.Contains(err.Error(), "listed twice") {
 		t.Errorf("a target twice: %v", err)
 	}
 }

@@ -1,11 +1,14 @@
-// Package config is the configuration of a Holdfast member. Every command that starts one uses it.
+// Package config defines the configuration of a Holdfast member. Every command that starts a member
+// uses it.
 //
-// Job: name every setting once, with its default, its unit and its bounds; read the strict YAML file of `holdfast
-// server`; say what is wrong with a configuration before anything is opened. The comments on the struct fields are the
-// reference documentation. Not its job: etcd's flag surface (package etcdflags fills the same Config), opening anything.
+// The package defines each setting once, with its default, unit and limits. It reads the strict
+// YAML file of `holdfast server` and validates a configuration before any resource is opened. The
+// comments on the struct fields are the source of the configuration reference, so they are written
+// for operators. etcd's flags are handled by package etcdflags, which fills in the same Config.
 //
-// Invariants: an unknown key is an error. The zero Config is invalid: start from Server or Etcd. Fields with the tag `yaml:"-"`
-// cannot be set in the server's file, because `holdfast server` decides about them itself; only `holdfast etcd` sets them.
+// An unknown key is an error. The zero Config is invalid; start from Server or Etcd. Fields tagged
+// `yaml:"-"` cannot be set in the configuration file, because `holdfast server` controls them
+// itself. They exist mainly for `holdfast etcd`.
 package config
 
 import (
@@ -20,14 +23,15 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
-// Mode is the command that started the member. It decides the defaults, the rights while user authentication is off, and the log format.
+// Mode identifies the command that started the member. It determines the defaults, the permissions
+// that apply while user authentication is disabled, and the log format.
 type Mode string
 
-// The modes.
+// Server modes.
 const (
-	ModeServer Mode = "server" // secure with no flags: own CA, mutual TLS everywhere
-	ModeEtcd   Mode = "etcd"   // a drop-in for etcd: its flags, its defaults, its rule "auth off = all"
-	ModeConsul Mode = "consul" // a drop-in for a Consul agent: its keys, its defaults, its rule "ACL off = all"
+	ModeServer Mode = "server" // secure by default, with a built-in CA and mutual TLS everywhere
+	ModeEtcd   Mode = "etcd"   // drop-in for etcd, with its flags and defaults; everything is allowed while auth is disabled
+	ModeConsul Mode = "consul" // drop-in for a Consul agent, with its keys and defaults; everything is allowed while ACLs are disabled
 )
 
 // Config is the configuration of one member.
@@ -35,315 +39,373 @@ type Config struct {
 	// Mode is set by the subcommand, never by the file.
 	Mode Mode `yaml:"-"`
 
-	// Name is this member's name, as `member list` shows it. Default: the host name (server), "default" (etcd).
+	// Name is the member's name, as shown by `member list`. Default: the host name (server),
+	// "default" (etcd).
 	Name string `yaml:"name"`
 
-	// DataDir is the directory for all data of this member, which is sealed. Default: holdfast.data (server), NAME.etcd (etcd), in
-	// the working directory.
+	// DataDir is the directory that stores all of the member's data, encrypted at rest. Default:
+	// holdfast.data (server), NAME.etcd (etcd), in the working directory.
 	DataDir string `yaml:"data-dir"`
 
-	// Listen has the addresses on which this member listens.
+	// Listen configures the addresses on which the member listens.
 	Listen Listen `yaml:"listen"`
 
-	// Advertise has the URLs of this member for others.
+	// Advertise configures the addresses that clients and peers use to reach the member.
 	Advertise Advertise `yaml:"advertise"`
 
-	// Join is the token of an existing cluster that an empty member joins (`holdfast token create` prints one). It is
-	// ignored once the member has joined. A token is a secret until it has been used: prefer --join-file or
-	// HOLDFAST_JOIN over writing it here.
+	// Join is the token with which a new member joins an existing cluster. Create it with `holdfast
+	// token create`. It is ignored once the member has joined. An unused token is a secret, so
+	// prefer --join-file or HOLDFAST_JOIN to storing it in the configuration file.
 	Join string `yaml:"join"`
 
-	// JoinFile is a file with the token. It has precedence over Join. Default: none.
+	// JoinFile is the path of a file that contains the join token. It takes precedence over join.
+	// Default: none.
 	JoinFile string `yaml:"join-file"`
 
-	// MustJoin says that a token was given on the command line or in HOLDFAST_JOIN, even an empty one. Then an empty member never
-	// creates a new cluster.
+	// MustJoin is set if a token, even an empty one, was given on the command line or in
+	// HOLDFAST_JOIN. An empty member then never bootstraps a new cluster.
 	MustJoin bool `yaml:"-"`
 
 	// Seal configures encryption at rest.
 	Seal Seal `yaml:"seal"`
-	// Audit says which accesses to keys are recorded, in addition to the events that are always recorded, and where the record is sent.
+	// Audit configures which key accesses are written to the audit log, in addition to the events
+	// that are always logged, and where the log is forwarded.
 	Audit Audit `yaml:"audit"`
 
-	// Raft holds consensus timing and membership rules.
+	// Raft configures consensus timing, log retention and membership rules.
 	Raft Raft `yaml:"raft"`
 
-	// Limits has the limits for clients.
+	// Limits configures storage quotas and request limits.
 	Limits Limits `yaml:"limits"`
 
-	// Keepalive holds gRPC keep-alive rules.
+	// Keepalive configures gRPC keepalive pings.
 	Keepalive Keepalive `yaml:"keepalive"`
 
-	// Compaction holds automatic compaction.
+	// Compaction configures the automatic compaction of key history.
 	Compaction Compaction `yaml:"compaction"`
 
-	// Auth holds user authentication.
+	// Auth configures user authentication.
 	Auth Auth `yaml:"auth"`
 
-	// TLS holds protocol versions, suites and, under `holdfast etcd`, certificate files.
+	// TLS configures protocol versions and cipher suites and, for `holdfast etcd`, certificate
+	// files.
 	TLS TLS `yaml:"tls"`
 
-	// Watch holds watch settings.
+	// Watch configures watches.
 	Watch Watch `yaml:"watch"`
 
-	// Checks holds consistency checks between members.
+	// Checks configures consistency checks between members and warnings about slow requests.
 	Checks Checks `yaml:"checks"`
 
-	// Web holds the HTTP side: gateway, metrics, profiling.
+	// Web configures the HTTP endpoints: the JSON gateway, metrics and profiling.
 	Web Web `yaml:"web"`
 
-	// Log holds logging.
+	// Log configures logging.
 	Log Log `yaml:"log"`
 
-	// Tracing says where traces of requests are sent.
+	// Tracing configures the export of request traces.
 	Tracing Tracing `yaml:"tracing"`
 
-	// SkipEntry is INDEX:HASH of a log entry that must be skipped because members crash when they apply it. It is only a flag,
-	// because it is needed for one start.
+	// SkipEntry is the INDEX:HASH of a log entry to skip because applying it crashes the members.
+	// It is available only as a flag, because it is needed for a single start.
 	SkipEntry string `yaml:"-"`
 
-	// Bootstrap says how an empty member of `holdfast etcd` finds its cluster.
+	// Bootstrap configures how an empty `holdfast etcd` member finds its cluster.
 	Bootstrap Bootstrap `yaml:"-"`
 
-	// Gates has those feature gates of etcd that have an effect here.
+	// Gates holds the etcd feature gates that Holdfast implements.
 	Gates Gates `yaml:"-"`
 
-	// Consul is the configuration of `holdfast consul agent`; nil for other commands.
+	// Consul is the configuration of `holdfast consul agent`. It is nil for other commands.
 	Consul *Consul `yaml:"-"`
 
-	file *file // what ReadFile has read; nil: no file
+	file *file // the file loaded by ReadFile; nil if there is none
 }
 
-// Listen has the addresses on which a member listens. Schemes: http, https, unix, unixs. URLs with http and unix are served without TLS, and are
-// possible only with `holdfast etcd`.
+// Listen configures the addresses on which a member listens. URLs can use the schemes http, https,
+// unix and unixs. The http and unix schemes serve plaintext; `holdfast server` accepts them only
+// for listen.pki and for listen.metrics on the local host.
 type Listen struct {
-	// Client serves the data APIs: gRPC, and the JSON gateway and /health, /metrics, … unless HTTP is set.
+	// Client lists the URLs that serve the gRPC API to clients. Unless listen.http is set, they
+	// also serve the JSON gateway and HTTP endpoints such as /health and /metrics.
 	Client URLs `yaml:"client"`
-	// HTTP, if set, serves the gateway, /health and /metrics, which Client then does not serve.
+	// HTTP lists separate URLs for the JSON gateway, /health and /metrics. If it is set, the client
+	// URLs no longer serve these endpoints.
 	HTTP URLs `yaml:"http"`
-	// Metrics serves /metrics and /health in addition.
+	// Metrics lists additional URLs that serve /metrics and /health. With `holdfast server`, a
+	// plaintext URL must be a loopback address or a Unix socket.
 	Metrics URLs `yaml:"metrics"`
-	// Peer serves the other members.
+	// Peer lists the URLs that accept connections from other members.
 	Peer URLs `yaml:"peer"`
-	// Public serves everything that needs no client certificate: the root certificate, joining, liveness. `holdfast server` only.
+	// Public lists the URLs for requests that need no client certificate: downloading the root
+	// certificate, joining the cluster, and liveness checks. It applies only to `holdfast server`.
 	Public URLs `yaml:"public"`
-	// Consul serves Consul's HTTP API over mutual TLS. Default: empty, not served. `holdfast server` only.
+	// Consul lists the URLs that serve Consul's HTTP API over mutual TLS. It applies only to
+	// `holdfast server`. Default: empty (disabled).
 	Consul URLs `yaml:"consul"`
-	// DNS is the host:port on which the catalog is served over DNS (udp and tcp). Default: empty, not served.
+	// DNS is the ADDRESS:PORT on which the service catalog is served over DNS, using both UDP and
+	// TCP. Default: empty (disabled).
 	DNS string `yaml:"dns"`
-	// Gossip is the host:port (udp and tcp) of encrypted gossip, with which members and agents detect each other's failure. The
-	// cluster generates the key. Default: empty, no gossip.
+	// Gossip is the ADDRESS:PORT (UDP and TCP) for encrypted gossip, which members and agents use
+	// for failure detection. The cluster generates the gossip key. Default: empty (disabled).
 	Gossip string `yaml:"gossip"`
-	// CFSSL serves named certificate authorities (`holdfast ca init NAME`) over the CFSSL protocol, which Docker swarms use for an
-	// external CA. It maps the authority's name to https URLs. `holdfast server` only.
+	// CFSSL maps the name of a CA created with `holdfast ca init NAME` to the https URLs that serve
+	// it over the CFSSL protocol, which Docker Swarm uses for external CAs. It applies only to
+	// `holdfast server`.
 	CFSSL map[string]URLs `yaml:"cfssl"`
-	// PKI serves what the authorities have signed, over plain HTTP and to everybody: revocation lists, the authorities' certificates, and
-	// OCSP answers. Default: empty, not served. `holdfast server` only.
+	// PKI lists the plain HTTP URLs that serve certificate revocation lists (CRLs), CA certificates
+	// and OCSP responses without authentication. It applies only to `holdfast server`. Default:
+	// empty (disabled).
 	PKI URLs `yaml:"pki"`
-	// ReusePort sets SO_REUSEPORT, ReuseAddress SO_REUSEADDR on every TCP listener.
+	// ReusePort and ReuseAddress set SO_REUSEPORT and SO_REUSEADDR on every TCP listener.
 	ReusePort    bool `yaml:"-"`
 	ReuseAddress bool `yaml:"-"`
 }
 
-// Advertise has the URLs of this member for others. With `holdfast server` a missing URL is derived from the listen URL and Host.
+// Advertise configures the addresses that clients and peers use to reach a member. `holdfast
+// server` derives any URL that is not set from the listen URL and advertise.host.
 type Advertise struct {
-	// Host is the name or address that others use for this host. The certificates include it from the next start on. From a URL or
-	// HOST:PORT only the host is used. Default: the address of the first interface that is not loopback, or 127.0.0.1.
+	// Host is the DNS name or IP address that clients and peers use to reach this host. It is added
+	// to the member's certificates at the next start. If it is given as a URL or HOST:PORT, only
+	// the host part is used. Default: the address of the first non-loopback interface, or
+	// 127.0.0.1.
 	Host string `yaml:"host"`
-	// Client and Peer replace what is derived from Host.
+	// Client lists the URLs advertised to clients. Default: derived from listen.client and
+	// advertise.host.
 	Client URLs `yaml:"client"`
-	Peer   URLs `yaml:"peer"`
+	// Peer lists the URLs advertised to other members. Default: derived from listen.peer and
+	// advertise.host.
+	Peer URLs `yaml:"peer"`
 }
 
 // Seal configures encryption at rest.
 type Seal struct {
-	// KEK names the key-encryption key: file:PATH, env:VARIABLE, passphrase-file:PATH, recovery-file:PATH (a recovery code) or credential:NAME (a systemd
-	// credential). Default: a file outside the data directory that is created on the first start: under the user's
-	// configuration directory (server), DATA-DIR.kek (etcd).
+	// KEK is the location of the key encryption key (KEK): file:PATH, env:VARIABLE,
+	// passphrase-file:PATH, recovery-file:PATH (a recovery code) or credential:NAME (a systemd
+	// credential). Default: a file outside the data directory that is created on the first start,
+	// in the user's configuration directory (server) or at DATA-DIR.kek (etcd).
 	KEK string `yaml:"kek"`
-	// Scrub is the pace of the background scrub in bytes per second; 0 turns it off. Default: 4 MiB.
+	// ScrubBytesPerSecond is the rate, in bytes per second, at which the background scrub reads
+	// encrypted files to detect corruption. A value of 0 disables the scrub. Default: 4 MiB.
 	ScrubBytesPerSecond int64 `yaml:"scrub-bytes-per-second" unit:"bytes"`
-	// EncryptionConfig is a file with an EncryptionConfiguration of Kubernetes, which says how values of its resources are stored.
-	// Server only. A member declares it to the cluster when it starts. The newest declared one is in force on every member. A member
-	// that is started without one withdraws its declaration. Default: none.
+	// EncryptionConfig is the path of a Kubernetes EncryptionConfiguration file, which specifies
+	// how the values of Kubernetes resources are encrypted. It applies only to `holdfast server`. A
+	// member declares the configuration to the cluster at startup, and the most recently declared
+	// configuration applies to all members. Starting a member without the file withdraws that
+	// member's declaration. Default: none.
 	EncryptionConfig string `yaml:"encryption-provider-config"`
-	// EncryptionPrefix is the prefix of the keys to which the configuration applies: kube-apiserver's --etcd-prefix. Default:
-	// /registry.
+	// EncryptionPrefix is the key prefix to which the EncryptionConfiguration applies. It must
+	// match kube-apiserver's --etcd-prefix. Default: /registry.
 	EncryptionPrefix string `yaml:"encryption-etcd-prefix"`
 }
 
-// Raft holds consensus timing and membership rules.
+// Raft configures consensus timing, log retention and membership rules.
 type Raft struct {
-	// Heartbeat is the leader's heartbeat. Default: 100ms.
+	// Heartbeat is the interval between the leader's heartbeats. It must be at least 1ms. Default:
+	// 100ms.
 	Heartbeat time.Duration `yaml:"heartbeat"`
-	// Election is how long a follower waits without a heartbeat. At least 5 heartbeats, at most 50s. Default: 1s.
+	// Election is how long a follower waits without a heartbeat before it may start an election. It
+	// must be at least 5 heartbeat intervals and at most 50s. Default: 1s.
 	Election time.Duration `yaml:"election"`
-	// SnapshotCount, if not 0, is the number of applied entries after which the state is made durable, so that they can be removed
-	// from the log. Default: 0, only the size in bytes matters.
+	// SnapshotCount is the number of applied entries after which the state is flushed to disk, so
+	// that those entries can be removed from the Raft log. With 0, flushes are triggered by size.
+	// Default: 0.
 	SnapshotCount uint64 `yaml:"snapshot-count"`
-	// CatchUpEntries, if not 0, is the number of older entries that the log keeps for slow members. Default: 0, the log keeps up to
-	// 128 MiB.
+	// CatchUpEntries is the number of older entries that the Raft log retains so that slow members
+	// can catch up without a snapshot. With 0, the log retains up to 128 MiB. Default: 0.
 	CatchUpEntries uint64 `yaml:"snapshot-catchup-entries"`
-	// StrictReconfig refuses membership changes that would cost the quorum. Default: true.
+	// StrictReconfig rejects membership changes that would break quorum. Default: true.
 	StrictReconfig bool `yaml:"strict-reconfig"`
-	// MaxLearners is the largest number of learners in the cluster; 0 allows none. Default: 1.
+	// MaxLearners is the maximum number of learners (non-voting members) in the cluster. A value of
+	// 0 allows none. Default: 1.
 	MaxLearners int `yaml:"max-learners"`
 }
 
-// Limits has the limits for clients.
+// Limits configures storage quotas and request limits.
 type Limits struct {
-	// QuotaBytes is the logical size (live and not yet compacted) beyond which the NOSPACE alarm is raised; 0 means
-	// 2 GiB, a negative number none.
+	// QuotaBytes is the storage quota in bytes. The NOSPACE alarm is raised when the logical size
+	// of the store, including uncompacted history, exceeds it. A value of 0 means 2 GiB, and a
+	// negative value disables the quota.
 	QuotaBytes int64 `yaml:"quota-bytes" unit:"bytes"`
-	// ReserveBytes is the free disk space below which the NOSPACE alarm is raised; it is cleared again at twice that. 0 means
-	// 128 MiB, a negative number turns it off.
+	// ReserveBytes is the amount of free disk space, in bytes, below which the NOSPACE alarm is
+	// raised. The alarm is cleared when twice that amount is free. A value of 0 means 128 MiB, and
+	// a negative value disables the check.
 	ReserveBytes int64 `yaml:"reserve-bytes" unit:"bytes"`
-	// MaxTxnOps bounds the operations of one transaction. Default: 128.
+	// MaxTxnOps is the maximum number of operations in one transaction. It must be at least 1.
+	// Default: 128.
 	MaxTxnOps uint `yaml:"max-txn-ops"`
-	// MaxRequestBytes bounds one request. Default: 1572864; at most 262144000.
+	// MaxRequestBytes is the maximum size of one request in bytes. It must be between 1 and
+	// 262144000 (250 MiB). Default: 1572864 (1.5 MiB).
 	MaxRequestBytes uint `yaml:"max-request-bytes" unit:"bytes"`
-	// MaxConcurrentStreams bounds the open streams of one connection. Default: 10000; etcd's, for `holdfast etcd`, is 4294967295.
+	// MaxConcurrentStreams is the maximum number of concurrent streams on one client connection.
+	// Default: 10000 (server), 4294967295 (etcd).
 	MaxConcurrentStreams uint32 `yaml:"max-concurrent-streams"`
 }
 
-// Keepalive holds gRPC keep-alive rules.
+// Keepalive configures gRPC keepalive pings.
 type Keepalive struct {
-	// MinTime is the shortest interval at which a client may ping. Default: 5s.
+	// MinTime is the minimum interval that a client must leave between keepalive pings. Default:
+	// 5s.
 	MinTime time.Duration `yaml:"min-time"`
-	// Interval is how long a connection may be silent before the server pings it; 0 turns it off. Default: 2h.
+	// Interval is how long a connection may be idle before the server pings it. A value of 0
+	// selects the default. Default: 2h.
 	Interval time.Duration `yaml:"interval"`
-	// Timeout is how long the answer to a ping may take; 0 turns it off. Default: 20s.
+	// Timeout is how long the server waits for the response to a ping before it closes the
+	// connection. A value of 0 selects the default. Default: 20s.
 	Timeout time.Duration `yaml:"timeout"`
 }
 
-// Compaction holds automatic compaction.
+// Compaction configures the automatic compaction of key history.
 type Compaction struct {
-	// Mode is periodic or revision. Default: periodic.
+	// Mode selects how compaction.retention is interpreted: periodic retains history by age, and
+	// revision retains a number of revisions. Default: periodic.
 	Mode string `yaml:"mode"`
-	// Retention is how much history is kept: a duration (or a number of hours) with periodic, a number of revisions
-	// with revision. Default: 0, no automatic compaction.
+	// Retention is the amount of key history to retain. In periodic mode, it is a duration or a
+	// number of hours. In revision mode, it is a number of revisions. A value of 0 disables
+	// automatic compaction. Default: 0.
 	Retention string `yaml:"retention"`
-	// BatchLimit, if not 0, is how many compacted rows are processed in one batch that removes them. Default: 0, which means
-	// 128, and more while clients write much; with a SleepInterval 1000.
+	// BatchLimit is the number of rows processed in each batch when compacted history is deleted.
+	// With 0, the batch size starts at 128 and grows with the write load, or is 1000 if
+	// compaction.sleep-interval is set. Default: 0.
 	BatchLimit uint64 `yaml:"batch-limit"`
-	// SleepInterval is the pause after each of those batches. Default: 0: while clients write, a pause is as long as the batch before it.
+	// SleepInterval is the pause between batches when compacted history is deleted. With 0, each
+	// pause lasts as long as the preceding batch while clients are writing. Default: 0.
 	SleepInterval time.Duration `yaml:"sleep-interval"`
 }
 
-// Auth holds user authentication.
+// Auth configures user authentication.
 type Auth struct {
-	// Token is simple, or jwt,pub-key=FILE,priv-key=FILE,sign-method=METHOD,ttl=DURATION. Default: simple.
+	// Token selects the type of authentication token: simple, or
+	// jwt,pub-key=FILE,priv-key=FILE,sign-method=METHOD,ttl=DURATION. Default: simple.
 	Token string `yaml:"token"`
-	// TokenTTL is the life of a simple token: seconds, or a duration. Default: 300.
+	// TokenTTL is the lifetime of a simple token, given in seconds or as a duration. Default: 300.
 	TokenTTL uint `yaml:"token-ttl" unit:"seconds"`
-	// BcryptCost is the cost of hashing a password, 4 to 31. Default: 10.
+	// BcryptCost is the bcrypt cost factor for hashing passwords. It must be between 4 and 31.
+	// Default: 10.
 	BcryptCost uint `yaml:"bcrypt-cost"`
 }
 
-// TLS holds protocol versions, suites and certificate files.
+// TLS configures protocol versions, cipher suites and certificate files.
 type TLS struct {
-	// MinVersion is TLS1.2 or TLS1.3. Default: TLS1.3 (server), TLS1.2 (etcd).
+	// MinVersion is the minimum TLS version, either TLS1.2 or TLS1.3. Default: TLS1.3 (server),
+	// TLS1.2 (etcd).
 	MinVersion string `yaml:"min-version"`
-	// MaxVersion is TLS1.2 or TLS1.3; empty: the newest. Default: empty.
+	// MaxVersion is the maximum TLS version, either TLS1.2 or TLS1.3. If it is empty, the latest
+	// supported version is allowed. Default: empty.
 	MaxVersion string `yaml:"max-version"`
-	// CipherSuites restricts the suites of TLS 1.2, by Go's names. Default: Go's choice.
+	// CipherSuites lists the allowed TLS 1.2 cipher suites by their names in Go's crypto/tls. It
+	// cannot be set if the minimum version is TLS1.3. Default: Go's default suites.
 	CipherSuites []string `yaml:"cipher-suites"`
-	// StaleTrust is how long a member of `holdfast server` without a leader answers holders of certificates other than admins, although it
-	// hears of no revocation. Default: 0, which is no limit.
+	// StaleTrust is how long a `holdfast server` member that has no leader keeps serving clients
+	// other than admins. Without a leader, the member cannot learn about revoked certificates. A
+	// nonzero value must be at least 5 election timeouts. Default: 0 (no limit).
 	StaleTrust time.Duration `yaml:"stale-trust"`
-	// CloseExpired closes a client's connections when its certificate expires. `holdfast server` always does; etcd and Consul never do.
+	// CloseExpired closes a client's connections when its certificate expires. `holdfast server`
+	// always does this; etcd and Consul never do.
 	CloseExpired bool `yaml:"-"`
-	// Client and Peer are the files of the two sides.
+	// Client and Peer hold the TLS files for client and peer connections.
 	Client TLSFiles `yaml:"-"`
 	Peer   TLSFiles `yaml:"-"`
-	// SelfSignedYears is the life of the certificates that AutoTLS makes, in years. Default: 1.
+	// SelfSignedYears is the lifetime, in years, of the certificates that AutoTLS generates.
+	// Default: 1.
 	SelfSignedYears uint `yaml:"-"`
 }
 
-// TLSFiles names the PEM files of one side and who may connect to it. All of them are read again when they change.
+// TLSFiles holds the PEM files and access restrictions for client or peer connections. The files
+// are reloaded when they change.
 type TLSFiles struct {
 	CertFile, KeyFile             string   // the certificate for incoming connections
-	ClientCertFile, ClientKeyFile string   // the certificate for outgoing connections; empty: CertFile, KeyFile
+	ClientCertFile, ClientKeyFile string   // the certificate for outgoing connections; defaults to CertFile and KeyFile
 	ClientCertAuth                bool     // require a client certificate
-	TrustedCAFile                 string   // the trusted CAs; even without ClientCertAuth it requires a client certificate
-	CRLFile                       string   // PEM or DER, several lists possible
-	AllowedCNs                    []string // common names that may connect; empty: all
-	AllowedHostnames              []string // subject alternative names that may connect; empty: all
-	SkipClientSANVerify           bool     // peer side: do not compare the certificate's SANs with the remote address
+	TrustedCAFile                 string   // the trusted CAs; setting it requires client certificates even without ClientCertAuth
+	CRLFile                       string   // PEM or DER; may contain several CRLs
+	AllowedCNs                    []string // common names that may connect; empty allows all
+	AllowedHostnames              []string // subject alternative names that may connect; empty allows all
+	SkipClientSANVerify           bool     // peers only: do not check the certificate's SANs against the remote address
 	AutoTLS                       bool     // use a self-signed certificate if none is given
 }
 
 // Given reports whether a certificate or key file is set.
 func (t TLSFiles) Given() bool { return t.CertFile != "" || t.KeyFile != "" }
 
-// Watch holds watch settings.
+// Watch configures watches.
 type Watch struct {
-	// ProgressInterval is the time between progress notifications. Default: 10m.
+	// ProgressInterval is the interval between progress notifications for watches that request
+	// them. Default: 10m.
 	ProgressInterval time.Duration `yaml:"progress-interval"`
 }
 
-// Checks holds consistency checks between members and the warnings about slow requests.
+// Checks configures consistency checks between members and warnings about slow requests.
 type Checks struct {
-	// CorruptCheckInterval is the time between comparisons of the members' hashes; 0 turns them off. Default: 0.
+	// CorruptCheckInterval is the interval at which the members' data hashes are compared to detect
+	// corruption. A value of 0 disables the check. Default: 0.
 	CorruptCheckInterval time.Duration `yaml:"corrupt-check-interval"`
-	// WarnUnary is how long a unary request may take before it is logged. Default: 300ms.
+	// WarnUnary is the duration above which a unary request is logged as slow. Default: 300ms.
 	WarnUnary time.Duration `yaml:"warn-unary"`
-	// WarnApply is how long applying may take before it is logged. Default: 100ms.
+	// WarnApply is the duration above which applying a request is logged as slow. Default: 100ms.
 	WarnApply time.Duration `yaml:"warn-apply"`
 }
 
-// Web holds the HTTP side.
+// Web configures the HTTP endpoints.
 type Web struct {
-	// Gateway serves the JSON gateway under /v3. Default: true.
+	// Gateway enables the JSON gateway under /v3. Default: true.
 	Gateway bool `yaml:"gateway"`
-	// Pprof serves /debug/pprof. Default: false.
+	// Pprof enables the profiling endpoints under /debug/pprof. Default: false.
 	Pprof bool `yaml:"pprof"`
-	// MetricsLevel is basic or extensive (adds latency histograms of the gRPC methods). Default: basic.
+	// MetricsLevel is the level of detail of the metrics, either basic or extensive. The extensive
+	// level adds latency histograms for gRPC methods. Default: basic.
 	MetricsLevel string `yaml:"metrics-level"`
-	// CORS lists the origins from which browsers may send requests; * means all. Empty: all for `holdfast etcd`, otherwise only the
-	// port's own origin.
+	// CORS lists the origins from which browsers may send requests, where * allows all. If it is
+	// empty, `holdfast etcd` allows all origins, and the other modes allow only same-origin
+	// requests.
 	CORS []string `yaml:"-"`
-	// HostWhitelist lists the allowed host names in plaintext HTTP requests; * or empty: all.
+	// HostWhitelist lists the host names allowed in plaintext HTTP requests. An empty list or *
+	// allows all.
 	HostWhitelist []string `yaml:"-"`
 }
 
-// Log holds logging.
+// Log configures logging.
 type Log struct {
-	// Level is debug, info, warn or error (etcd's panic and fatal mean error). Default: info.
+	// Level is the minimum level of logged messages: debug, info, warn or error. The etcd levels
+	// panic and fatal are treated as error. Default: info.
 	Level string `yaml:"level"`
-	// Format is text (server's default), json (etcd's default) or console.
+	// Format is the log format: text, json or console. Default: text (server), json (etcd).
 	Format string `yaml:"format"`
-	// Outputs lists stderr, stdout, default (stderr) and files. Default: stderr.
+	// Outputs lists the log destinations. Each is stderr, stdout, default (which means stderr) or
+	// a file path. Default: stderr.
 	Outputs []string `yaml:"outputs"`
-	// Rotate turns on the rotation of one output file, as Rotation says.
+	// Rotate enables rotation of a single log file, as configured by Rotation.
 	Rotate bool `yaml:"-"`
-	// Rotation is etcd's rotation object as JSON.
+	// Rotation is etcd's log rotation configuration in JSON.
 	Rotation string `yaml:"-"`
-	// Syslog is the facility (LOCAL0, DAEMON, …) for logging to this host's syslog too; empty: no syslog.
+	// Syslog is the facility, such as LOCAL0 or DAEMON, for additional logging to the local syslog.
+	// If it is empty, syslog is not used.
 	Syslog string `yaml:"-"`
 }
 
-// Bootstrap says how an empty member of `holdfast etcd` finds its cluster, and where a member with data finds the others.
+// Bootstrap configures how an empty `holdfast etcd` member finds its cluster, and where a member
+// with data finds its peers.
 type Bootstrap struct {
-	// InitialCluster is name=url,name=url,…
+	// InitialCluster lists the initial members as comma-separated name=url pairs.
 	InitialCluster string
-	// State is new or existing.
+	// State is "new" or "existing".
 	State string
-	// Token distinguishes clusters with equal URLs.
+	// Token distinguishes clusters that use the same URLs.
 	Token string
-	// ForceNewCluster makes this member the only one of its cluster, keeping its data.
+	// ForceNewCluster makes this member the only member of its cluster and keeps its data.
 	ForceNewCluster bool
-	// WALDir is where etcd has kept its write-ahead log, if not in the data directory. Only the import reads it.
+	// WALDir is the location of etcd's write-ahead log, if it was outside the data directory. It is
+	// read only during an import.
 	WALDir string
-	// Restore says that the empty directory gets the data of a backup.
+	// Restore indicates that the empty data directory is being restored from a backup.
 	Restore bool
-	// Discovery is etcd's v3 discovery through another cluster.
+	// Discovery configures etcd's v3 discovery, which uses another cluster.
 	Discovery Discovery
-	// SRVDomain and SRVName find the cluster through DNS SRV records.
+	// SRVDomain and SRVName configure cluster discovery through DNS SRV records.
 	SRVDomain, SRVName string
 }
 
-// Discovery is etcd's v3 discovery through another cluster.
+// Discovery configures etcd's v3 discovery, which uses another cluster.
 type Discovery struct {
 	Endpoints                             []string
 	Token                                 string
@@ -354,9 +416,9 @@ type Discovery struct {
 	User, Password                        string
 }
 
-// Gates has those feature gates of etcd that have an effect here.
+// Gates holds the etcd feature gates that Holdfast implements.
 type Gates struct {
-	// SetMemberLocalAddr dials peers from the first advertised address that is not loopback.
+	// SetMemberLocalAddr dials peers from the first advertised non-loopback address.
 	SetMemberLocalAddr bool
 	// NotServingOnDefrag makes the gRPC health service return NOT_SERVING during a defragmentation.
 	NotServingOnDefrag bool
@@ -380,7 +442,7 @@ func Server() *Config {
 	return c
 }
 
-// Etcd returns the defaults of `holdfast etcd`, which are etcd's.
+// Etcd returns the defaults of `holdfast etcd`, which match etcd's defaults.
 func Etcd() *Config {
 	c := common()
 	c.Mode = ModeEtcd
@@ -434,7 +496,8 @@ func common() *Config {
 	}
 }
 
-// ConsulAgent returns those defaults of `holdfast consul agent` that do not depend on other settings.
+// ConsulAgent returns the defaults of `holdfast consul agent`, except for defaults that depend on
+// other settings.
 func ConsulAgent() *Config {
 	c := common()
 	c.Mode = ModeConsul
@@ -463,12 +526,13 @@ func (c *Config) YAML() ([]byte, error) {
 	return yaml.Marshal(&shown)
 }
 
-// Joins reports whether an empty member has to join a cluster instead of creating one.
+// Joins reports whether an empty member must join an existing cluster instead of bootstrapping a
+// new cluster.
 func (c *Config) Joins() bool { return c.MustJoin || c.Join != "" || c.JoinFile != "" }
 
-// JoinToken returns the join token, or an error that names the source without one.
+// JoinToken returns the join token. If the token is empty, the error names its source.
 func (c *Config) JoinToken() (string, error) {
-	text, from := c.Join, "the token of --join or HOLDFAST_JOIN"
+	text, from := c.Join, "the token in --join or HOLDFAST_JOIN"
 	if c.JoinFile != "" {
 		token, err := userfile.ReadSecret(c.JoinFile)
 		if err != nil {

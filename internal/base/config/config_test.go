@@ -189,10 +189,10 @@ func TestInitialCluster(t *testing.T) {
 func TestURLsThatAreNone(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
-		"127.0.0.1:2379":       "write https://127.0.0.1:2379",
-		"localhost:2379":       "write https://localhost:2379",
-		":2379":                "write https://:2379",
-		"https://a:1,[::1]:99": "write https://[::1]:99",
+		"127.0.0.1:2379":       "use https://127.0.0.1:2379",
+		"localhost:2379":       "use https://localhost:2379",
+		":2379":                "use https://:2379",
+		"https://a:1,[::1]:99": "use https://[::1]:99",
 		"//a:1":                "URL scheme must be http, https, unix, or unixs",
 		"tcp://a:1":            "URL scheme must be http, https, unix, or unixs",
 		"https://a":            `"host:port"`,
@@ -256,13 +256,13 @@ func TestTracing(t *testing.T) {
 		{Tracing{Endpoint: "http://127.0.0.1:4317"}, ""},
 		{Tracing{Endpoint: "http://[::1]:4317/", SamplingRate: AllRequests}, ""},
 		{Tracing{Endpoint: "https://collector.example:4317", CAFile: "ca.pem"}, ""},
-		{Tracing{Endpoint: "http://collector.example:4317"}, "plaintext and on another host"},
+		{Tracing{Endpoint: "http://collector.example:4317"}, "plaintext to another host"},
 		{Tracing{Endpoint: "collector.example:4317"}, "expected https://HOST:PORT"},
 		{Tracing{Endpoint: "https://collector.example"}, "expected https://HOST:PORT"},
 		{Tracing{Endpoint: "https://collector.example:4318/v1/traces"}, "expected https://HOST:PORT"},
-		{Tracing{Endpoint: "http://127.0.0.1:4317", SamplingRate: AllRequests + 1}, "is too much"},
-		{Tracing{Endpoint: "http://127.0.0.1:4317", CAFile: "ca.pem"}, "needs tracing.endpoint with https"},
-		{Tracing{SamplingRate: 1}, "needs tracing.endpoint"},
+		{Tracing{Endpoint: "http://127.0.0.1:4317", SamplingRate: AllRequests + 1}, "cannot exceed"},
+		{Tracing{Endpoint: "http://127.0.0.1:4317", CAFile: "ca.pem"}, "requires an https tracing.endpoint"},
+		{Tracing{SamplingRate: 1}, "requires tracing.endpoint"},
 	} {
 		s := Server()
 		s.Tracing = c.tracing

@@ -12,133 +12,148 @@ import (
 type Consul struct {
 	// Datacenter is the name of this data center. Default: dc1.
 	Datacenter string
-	// Domain is the domain of this cluster's names in DNS. Default: consul.
+	// Domain is the DNS domain of the cluster. Default: consul.
 	Domain string
-	// AltDomain is a second one; empty: none.
+	// AltDomain is an optional additional DNS domain.
 	AltDomain string
-	// NodeID is a UUID; empty: a random one is generated at the first start and stored.
+	// NodeID is a UUID. If it is empty, a random ID is generated and stored on the first start.
 	NodeID string
 	// NodeMeta and TaggedAddresses are shown in the catalog.
 	NodeMeta, TaggedAddresses map[string]string
 
 	// Server makes this agent a server, which runs a member of the replicated state.
 	Server bool
-	// Bootstrap makes an empty server create a cluster of one.
+	// Bootstrap makes an empty server bootstrap a single-server cluster.
 	Bootstrap bool
-	// Expect, if not 0, is the number of servers that create a cluster together when they see each other.
+	// Expect, if nonzero, is the number of servers that must discover each other before they
+	// bootstrap a cluster.
 	Expect int
-	// Autopilot is the Autopilot configuration of a cluster that has none yet.
+	// Autopilot is the initial Autopilot configuration, used if the cluster has none yet.
 	Autopilot autopilot.Config
 
-	// Bind is the address of gossip and RPC; Host is the one that others use.
+	// Bind is the address that gossip and RPC bind to, and Host is the advertised address.
 	Bind, Host string
-	// Gossip and RPC are the addresses on which this agent listens, host:port.
+	// Gossip and RPC are the host:port addresses on which this agent listens.
 	Gossip, RPC string
-	// GossipPort and RPCPort are the ports that others use.
+	// GossipPort and RPCPort are the advertised ports.
 	GossipPort, RPCPort int
-	// HTTP and HTTPS serve the HTTP API, as http://, https:// and unix:// URLs; DNS is host:port.
+	// HTTP and HTTPS list the http://, https:// and unix:// URLs that serve the HTTP API. DNS lists
+	// host:port addresses.
 	HTTP, HTTPS []string
 	DNS         []string
 	// Rules apply to all callers of the HTTP API.
 	Rules HTTPRules
-	// Sockets has the owner and mode of unix sockets.
+	// Sockets sets the owner and mode of Unix sockets.
 	Sockets Sockets
 
-	// Retry lists the agents that are tried until one is reached.
+	// Retry lists the agents to join. They are retried until one responds.
 	Retry []string
-	// RetryInterval is the time between two attempts.
+	// RetryInterval is the interval between join attempts.
 	RetryInterval time.Duration
 
-	// GossipKey is 16, 24 or 32 bytes in base64; empty: the stored key of an earlier start or, if there is none, plain text.
+	// GossipKey is a base64-encoded key of 16, 24 or 32 bytes. If it is empty, the key stored by an
+	// earlier start is used; if there is none, gossip is unencrypted.
 	GossipKey string
-	// GossipSealed forbids plain text, because other hosts can reach the gossip port and plain text was not explicitly allowed.
+	// GossipSealed requires encrypted gossip. It is set if other hosts can reach the gossip port
+	// and plaintext was not explicitly allowed.
 	GossipSealed bool
-	// RPCFiles and HTTPSFiles are the TLS of the two sides.
+	// RPCFiles and HTTPSFiles configure TLS for RPC and for the HTTP API.
 	RPCFiles, HTTPSFiles ConsulTLS
 	// AllowPlaintext allows gossip, RPC and HTTP without TLS on addresses that other hosts can reach.
 	AllowPlaintext bool
 
-	// Scripts allows every registered check to run a program; LocalScripts allows it only for checks in this agent's own files.
+	// Scripts allows any registered check to run a program. LocalScripts allows this only for
+	// checks defined in the agent's configuration files.
 	Scripts, LocalScripts bool
-	// ChecksWithTLS makes HTTP checks use the certificate of the HTTPS side.
+	// ChecksWithTLS makes HTTP checks use the certificate in HTTPSFiles.
 	ChecksWithTLS bool
-	// LeaveOnTerm and LeaveOnInt make the agent leave the cluster at SIGTERM and SIGINT.
+	// LeaveOnTerm and LeaveOnInt make the agent leave the cluster on SIGTERM and SIGINT,
+	// respectively.
 	LeaveOnTerm, LeaveOnInt bool
-	// Rejoin makes an agent that has left try its former members.
+	// Rejoin makes an agent that has left the cluster try to rejoin its previously known members.
 	Rejoin bool
-	// PidFile is the file with the process id. It is written at start and removed at the end.
+	// PidFile is the file to which the process ID is written at startup. It is removed on exit.
 	PidFile string
 
-	// OnlyPassing omits instances with warnings from DNS answers.
+	// OnlyPassing omits instances in the warning state from DNS responses.
 	OnlyPassing bool
-	// NodeTTL and ServiceTTL (by service name, * for the others) are the TTLs of DNS answers. UDPAnswers is the largest number of
-	// records in a UDP answer to clients without EDNS.
+	// NodeTTL and ServiceTTL are the TTLs of DNS responses. ServiceTTL is keyed by service name,
+	// with * as the fallback. UDPAnswers is the maximum number of records in a UDP response to a
+	// client without EDNS.
 	NodeTTL    time.Duration
 	ServiceTTL map[string]time.Duration
 	UDPAnswers int
-	// Recursors are the DNS servers for other domains. RecursorTime is the timeout for each; 0: 2 s.
+	// Recursors are the upstream DNS servers for other domains. RecursorTime is the timeout for
+	// each server; 0 means 2s.
 	Recursors    []string
 	RecursorTime time.Duration
-	// AddressLimit is the largest number of addresses in a DNS answer; 0: as many as fit. WithoutTexts omits the metadata of nodes
-	// unless the query asks for it. SOA has the numbers of that record, in seconds.
+	// AddressLimit is the maximum number of addresses in a DNS response; 0 means as many as fit.
+	// OmitMetaTXT omits node metadata unless the query asks for it. SOA holds the timers of the SOA
+	// record, in seconds.
 	AddressLimit int
 	WithoutTexts bool
 	SOA          struct{ Refresh, Retry, Expire, MinTTL int }
 
-	// MaxStale is how old a DNS answer may be; 0: the leader is always asked. Truncate sets TC when UDPAnswers has shortened an answer.
+	// MaxStale is the maximum staleness of a DNS response; 0 means that every query goes to the
+	// leader. Truncate sets the TC flag when UDPAnswers has shortened a response.
 	MaxStale time.Duration
 	Truncate bool
-	// UpdateInterval is how long a changed output of a check may wait if its status stays the same; 0: it does not wait.
+	// UpdateInterval is how long a change in a check's output may be deferred if the status is
+	// unchanged. If it is 0, changes are synced immediately.
 	UpdateInterval time.Duration
 
-	// Connect enables connect/ca/roots. ConnectID is the trust domain there; empty: derived from the cluster.
+	// Connect enables the connect/ca/roots endpoint. ConnectID is the trust domain that it reports;
+	// if empty, it is derived from the cluster.
 	Connect   bool
 	ConnectID string
 
-	// Telemetry says which metrics the agent keeps.
+	// Telemetry configures which metrics the agent collects.
 	Telemetry Telemetry
 
-	// Services and Checks are definitions with the JSON of the HTTP API.
+	// Services and Checks are definitions in the JSON format of the HTTP API.
 	Services, Checks []json.RawMessage
 }
 
 // HTTPRules are restrictions and headers for all callers of an agent's HTTP API.
 type HTTPRules struct {
-	Headers    map[string]string // added to every answer
-	Blocked    []string          // prefixes of paths that are refused
-	WritesFrom []netip.Prefix    // networks from which writes are allowed; empty: all
+	Headers    map[string]string // added to every response
+	Blocked    []string          // path prefixes that are blocked
+	WritesFrom []netip.Prefix    // networks from which writes are allowed; empty allows all
 }
 
 // Telemetry configures the metrics of an agent. Its zero value is Consul's default.
 type Telemetry struct {
-	// Prefix begins every name; empty: consul.
+	// Prefix is prepended to every metric name. Default: consul.
 	Prefix string
-	// DisableHostname leaves the host's name out of the names of gauges.
+	// DisableHostname omits the host name from gauge names.
 	DisableHostname bool
-	// Allowed and Blocked are beginnings of names, of which the longest counts. OnlyAllowed drops the names that neither has.
+	// Allowed and Blocked are metric name prefixes, and the longest match wins. OnlyAllowed drops
+	// metrics that match neither list.
 	Allowed, Blocked []string
 	OnlyAllowed      bool
-	// Retention is how long a metric that does not change is kept for Prometheus; 0: nothing is served to it.
+	// Retention is how long an unchanged metric is retained for Prometheus. If it is 0, Prometheus
+	// metrics are disabled.
 	Retention time.Duration
 }
 
-// Sockets has the owner and mode of unix sockets. Empty fields change nothing.
+// Sockets holds the owner and mode of Unix sockets. Empty fields keep the defaults.
 type Sockets struct {
 	User, Group, Mode string
 }
 
-// ConsulTLS is the TLS of one side of a Consul agent.
+// ConsulTLS is the TLS configuration for one interface of a Consul agent, either RPC or HTTPS.
 type ConsulTLS struct {
 	CAFile, CertFile, KeyFile string
 	// VerifyIncoming requires a certificate from clients.
 	VerifyIncoming bool
-	// VerifyOutgoing requires that servers have a certificate from a CA in CAFile. If CAFile is set, that is always so.
+	// VerifyOutgoing requires servers to present a certificate from a CA in CAFile. It is implied
+	// if CAFile is set.
 	VerifyOutgoing bool
-	// ServerName, if not empty, is the name that must be in the certificates of servers.
+	// ServerName, if set, is the name that server certificates must contain.
 	ServerName   string
 	MinVersion   string // TLS1.2 or TLS1.3
 	CipherSuites []string
 }
 
-// Given reports whether this side has TLS.
+// Given reports whether TLS is configured.
 func (t ConsulTLS) Given() bool { return t.CAFile != "" || t.CertFile != "" }

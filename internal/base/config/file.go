@@ -10,15 +10,16 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
-// file is a configuration file of `holdfast server`. It is kept for messages about its settings.
+// file is a parsed configuration file of `holdfast server`. It is retained so that messages can
+// refer to the location of a setting.
 type file struct {
 	name     string
 	settings []setting
 }
 
-// setting is a key of the file with its value.
+// setting is a key in the file and its value.
 type setting struct {
-	section string // empty: the key is at the top
+	section string // empty for a top-level key
 	userfile.Entry
 }
 
@@ -29,8 +30,8 @@ func (s setting) place() userfile.Key {
 	return userfile.Key{Line: s.Key.Line, Path: s.section + "." + s.Key.Value}
 }
 
-// ReadFile reads the YAML file of `holdfast server` into c. Settings that are not in the file stay
-// unchanged. An unknown or repeated key is an error that names it.
+// ReadFile reads the YAML file of `holdfast server` into c. Settings that are absent from the file
+// are left unchanged. An unknown or duplicate key causes an error that names the key.
 func (c *Config) ReadFile(path string) error {
 	data, err := userfile.ReadConfig(path)
 	if err != nil {
@@ -40,7 +41,7 @@ func (c *Config) ReadFile(path string) error {
 		return fmt.Errorf("%s: %w", path, err)
 	}
 	c.file = &file{name: path}
-	docs, _ := userfile.YAML(data) // Read has reported any error
+	docs, _ := userfile.YAML(data) // Read has already reported any error
 	for _, doc := range docs {
 		sections, _ := userfile.Entries(doc)
 		for _, section := range sections {
@@ -56,21 +57,21 @@ func (c *Config) ReadFile(path string) error {
 	return nil
 }
 
-// Read does the same with the content of such a file.
+// Read is like ReadFile, but takes the content of the file.
 func (c *Config) Read(data []byte) error { return userfile.DecodeYAML(data, c) }
 
-// warnings returns what is valid YAML, but is probably not meant that way.
+// warnings returns warnings about values that are valid YAML but probably unintended.
 func (f *file) warnings() (warnings []string) {
 	for _, s := range f.settings {
 		if at := s.place(); at.Path == "data-dir" && s.Value.Value == "~" && s.Value.ShortTag() == "!!null" {
-			warnings = append(warnings, fmt.Sprintf("%s: %s: ~ means no value in YAML, so the key has no effect: write a path such as ~/holdfast.data", f.name, at))
+			warnings = append(warnings, fmt.Sprintf("%s: %s: ~ means no value in YAML, so the key has no effect; use a path such as ~/holdfast.data", f.name, at))
 		}
 	}
 	return warnings
 }
 
-// locate adds file, line and key to an error of Validate, if the file alone causes that error. The
-// key is the first one without which the error is gone or different.
+// locate adds the file name, line and key to a validation error, provided that the file alone
+// causes the error. It blames the first key whose removal eliminates or changes the error.
 func (f *file) locate(err error) error {
 	causes := func(settings []setting) bool {
 		c := Server()
@@ -109,7 +110,7 @@ func expanded(n *yaml.Node) *yaml.Node {
 	return out
 }
 
-// trimmed is an error without a prefix that the caller has already printed.
+// trimmed wraps an error and strips a prefix that the caller has already printed.
 type trimmed struct {
 	error
 	prefix string

@@ -9,16 +9,16 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
-// Source splits KEK into its provider and the path or name after it.
+// Source splits KEK into the provider and the path or name that follows it.
 func (s Seal) Source() (provider, at string, err error) {
 	provider, at, ok := strings.Cut(s.KEK, ":")
 	if !ok || at == "" || !slices.Contains([]string{"file", "env", "passphrase-file", "credential", "recovery-file"}, provider) {
-		return "", "", errors.New("seal key: expected file:PATH, env:VARIABLE, passphrase-file:PATH, recovery-file:PATH or credential:NAME")
+		return "", "", errors.New("invalid key encryption key (KEK) location: expected file:PATH, env:VARIABLE, passphrase-file:PATH, recovery-file:PATH or credential:NAME")
 	}
 	return provider, at, nil
 }
 
-// EachPath calls visit for each local path that is set in c. visit may change the path.
+// EachPath calls visit for each local path that is set in c. The function may modify the path.
 func (c *Config) EachPath(visit func(path *string) error) error {
 	d := &c.Bootstrap.Discovery
 	paths := []*string{&c.DataDir, &c.Bootstrap.WALDir, &c.JoinFile, &c.Seal.EncryptionConfig, &c.Tracing.CAFile, &d.CertFile, &d.KeyFile, &d.CACertFile}
@@ -60,8 +60,8 @@ func (c *Config) EachPath(visit func(path *string) error) error {
 	return err
 }
 
-// eachOption calls visit for the values of the named options in text. The options follow the first
-// begin, have the form NAME=VALUE, and are joined by separator.
+// eachOption calls visit for the values of the named options in text. The options start after the
+// first occurrence of begin, have the form NAME=VALUE, and are joined by separator.
 func eachOption(text *string, begin, separator string, names []string, visit func(path *string) error) error {
 	head, rest, ok := strings.Cut(*text, begin)
 	options := strings.Split(rest, separator)
@@ -79,7 +79,8 @@ func eachOption(text *string, begin, separator string, names []string, visit fun
 	return nil
 }
 
-// ExpandPaths expands ~ in all paths. It returns a warning for each path that stays literal.
+// ExpandPaths expands ~ in all paths. It returns a warning for each path in which ~ is kept
+// literally.
 func (c *Config) ExpandPaths() (warnings []string, err error) {
 	err = c.EachPath(func(p *string) error {
 		path, warning, err := userfile.Path(*p)
@@ -94,7 +95,8 @@ func (c *Config) ExpandPaths() (warnings []string, err error) {
 	return warnings, err
 }
 
-// Files lists the paths of files in c. They may be in the data directory.
+// Files returns the absolute paths of the files that c refers to, some of which may be inside the
+// data directory.
 func (c *Config) Files() (files []string) {
 	add := func(path string) {
 		if abs, err := filepath.Abs(path); err == nil {

@@ -7,35 +7,39 @@ import (
 	"net/url"
 )
 
-// Tracing says where traces of requests are sent, by OTLP over gRPC.
+// Tracing configures the export of request traces using OTLP over gRPC.
 type Tracing struct {
-	// Endpoint is the collector: https://HOST:PORT, or http://HOST:PORT on a loopback address. Default: empty, nothing is traced. For
-	// `holdfast etcd` it is HOST:PORT, without TLS.
+	// Endpoint is the address of the OTLP collector: https://HOST:PORT, or http://HOST:PORT for a
+	// loopback address. For `holdfast etcd`, it is HOST:PORT and does not use TLS. Default: empty
+	// (tracing is disabled).
 	Endpoint string `yaml:"endpoint"`
-	// CAFile has the CAs that may have signed the collector's certificate. Default: those of the system.
+	// CAFile is the path of a file with the CA certificates used to verify the collector. It
+	// requires an https endpoint. Default: the system's trust store.
 	CAFile string `yaml:"ca-file"`
-	// ServiceName is the service that the spans are of. Default: holdfast (server), etcd (etcd).
+	// ServiceName is the service name reported in spans. Default: holdfast (server), etcd (etcd).
 	ServiceName string `yaml:"service-name"`
-	// InstanceID tells this member from the others. Default: its name (server), none (etcd).
+	// InstanceID identifies this member in spans. Default: the member's name (server), none (etcd).
 	InstanceID string `yaml:"instance-id"`
-	// SamplingRate is how many of a million requests begin a trace. A request that comes with a trace of its client is part of it anyway, if
-	// the client records that. Default: 0.
+	// SamplingRate is the number of requests per million that start a new trace, from 0 to 1000000.
+	// A request that belongs to a trace sampled by the client is always traced. Default: 0.
 	SamplingRate uint `yaml:"sampling-rate"`
-	// Enabled is etcd's switch; `holdfast server` has Endpoint for that.
+	// Enabled turns on tracing for `holdfast etcd`. `holdfast server` enables tracing whenever
+	// Endpoint is set.
 	Enabled bool `yaml:"-"`
 }
 
-// AllRequests is the largest SamplingRate.
+// AllRequests is the maximum SamplingRate, at which every request is traced.
 const AllRequests = 1_000_000
 
-// ParseCollector returns the host:port in the Endpoint of `holdfast server`, and whether it has TLS.
+// ParseCollector parses the Endpoint of `holdfast server`. It returns the host:port and whether to
+// use TLS.
 func ParseCollector(endpoint string) (address string, secured bool, err error) {
 	u, err := url.Parse(endpoint)
 	if err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Port() == "" || u.Hostname() == "" || u.User != nil || u.RawQuery != "" || u.Path != "" && u.Path != "/" {
-		return "", false, errors.New("tracing.endpoint: expected https://HOST:PORT, the address at which a collector takes OTLP over gRPC (usually port 4317)")
+		return "", false, errors.New("tracing.endpoint: expected https://HOST:PORT, the collector's address for OTLP over gRPC (usually port 4317)")
 	}
 	if u.Scheme == "http" && !Loopback(*u) {
-		return "", false, fmt.Errorf("tracing.endpoint: %s is plaintext and on another host; use https, or a collector on this host", endpoint)
+		return "", false, fmt.Errorf("tracing.endpoint: %s uses plaintext to another host; use https or a collector on this host", endpoint)
 	}
 	return u.Host, u.Scheme == "https", nil
 }
@@ -43,7 +47,7 @@ func ParseCollector(endpoint string) (address string, secured bool, err error) {
 func (c *Config) validateTracing() error {
 	t := c.Tracing
 	if c.Mode == ModeEtcd {
-		if !t.Enabled { // as in etcd, the other flags may be anything then
+		if !t.Enabled { // as in etcd, the other tracing flags are not validated in that case
 			return nil
 		}
 		if _, _, err := net.SplitHostPort(t.Endpoint); err != nil {
@@ -51,7 +55,7 @@ func (c *Config) validateTracing() error {
 		}
 	}
 	if t.SamplingRate > AllRequests {
-		return fmt.Errorf("the sampling rate of traces is how many of %d requests begin one: %d is too much", AllRequests, t.SamplingRate)
+		return fmt.Errorf("the trace sampling rate is the number of traces per %d requests and cannot exceed that number (set to %d)", AllRequests, t.SamplingRate)
 	}
 	if c.Mode == ModeEtcd {
 		return nil
@@ -64,10 +68,10 @@ func (c *Config) validateTracing() error {
 		}
 	}
 	if t.Endpoint == "" && t.SamplingRate != 0 {
-		return errors.New("tracing.sampling-rate needs tracing.endpoint, to which the traces are sent")
+		return errors.New("tracing.sampling-rate requires tracing.endpoint")
 	}
 	if t.CAFile != "" && !secured {
-		return errors.New("tracing.ca-file needs tracing.endpoint with https")
+		return errors.New("tracing.ca-file requires an https tracing.endpoint")
 	}
 	return nil
 }

@@ -13,11 +13,12 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// URLs is a list of listen or advertise URLs, without duplicates, in etcd's order (sorted).
+// URLs is a list of listen or advertise URLs, deduplicated and sorted as in etcd.
 type URLs []url.URL
 
-// ParseURLs parses a comma-separated list and ignores superfluous commas. Each URL must have the scheme http, https, unix or unixs and no path,
-// except unix URLs, where the path is part of the socket's name.
+// ParseURLs parses a comma-separated list, ignoring extra commas. Each URL must use the scheme
+// http, https, unix or unixs. Only Unix socket URLs may have a path, which is part of the socket's
+// name.
 func ParseURLs(list string) (URLs, error) {
 	var out URLs
 	for s := range strings.SplitSeq(list, ",") {
@@ -51,18 +52,19 @@ func parseURL(s string) (*url.URL, error) {
 		}
 	case "unix", "unixs":
 		if u.Host+u.Path == "" {
-			return nil, fmt.Errorf("URL names no socket: %s", s)
+			return nil, fmt.Errorf("URL has no socket path: %s", s)
 		}
 	default:
 		return nil, orNoScheme(s, fmt.Errorf("URL scheme must be http, https, unix, or unixs: %s", s))
 	}
 	if u.User != nil || u.RawQuery != "" || u.Fragment != "" {
-		return nil, fmt.Errorf("URL must be scheme and address only: write %s://%s", u.Scheme, u.Host)
+		return nil, fmt.Errorf("URL must contain only a scheme and an address; use %s://%s", u.Scheme, u.Host)
 	}
 	return u, nil
 }
 
-// orNoScheme returns a clear error if s only lacks its scheme, because the text of net/url does not help there. Otherwise it returns err.
+// orNoScheme returns a specific error if s is only missing its scheme, because the message from
+// net/url is unhelpful in that case. Otherwise it returns err.
 func orNoScheme(s string, err error) error {
 	if strings.Contains(s, "://") {
 		return err
@@ -70,10 +72,10 @@ func orNoScheme(s string, err error) error {
 	if _, other := parseURL("https://" + s); other != nil {
 		return err
 	}
-	return fmt.Errorf("URL has no scheme: %s: write https://%s", s, s)
+	return fmt.Errorf("URL has no scheme: %s; use https://%s", s, s)
 }
 
-// MustURLs is ParseURLs for constants.
+// MustURLs is like ParseURLs but panics on error. It is intended for constants.
 func MustURLs(list string) URLs {
 	u, err := ParseURLs(list)
 	if err != nil {
@@ -82,7 +84,7 @@ func MustURLs(list string) URLs {
 	return u
 }
 
-// Strings returns each URL as text.
+// Strings returns the URLs as strings.
 func (u URLs) Strings() []string {
 	out := make([]string, len(u))
 	for i := range u {
@@ -113,11 +115,12 @@ func (u *URLs) UnmarshalYAML(n *yaml.Node) error {
 // MarshalYAML writes a list of strings.
 func (u URLs) MarshalYAML() (any, error) { return u.Strings(), nil }
 
-// Secure reports whether traffic on the URL is TLS.
+// Secure reports whether the URL uses TLS.
 func Secure(u url.URL) bool { return u.Scheme == "https" || u.Scheme == "unixs" }
 
-// Socket returns the network and address to listen on or dial. As in etcd a unix URL names its socket by host and path
-// together, so unix://localhost:23 is the file localhost:23 in the working directory.
+// Socket returns the network and address to listen on or dial. As in etcd, the socket name of a
+// unix URL is the host followed by the path, so unix://localhost:23 refers to the file localhost:23
+// in the working directory.
 func Socket(u url.URL) (network, address string) {
 	if u.Scheme == "unix" || u.Scheme == "unixs" {
 		return "unix", u.Host + u.Path
@@ -138,7 +141,8 @@ func Loopback(u url.URL) bool {
 	return err == nil && addr.IsLoopback()
 }
 
-// checkBind returns an error if the host of a listen URL is a name, because its address could change while the server runs.
+// checkBind returns an error if a listen URL uses a host name, because the name's address could
+// change while the server is running.
 func checkBind(urls URLs) error {
 	for _, u := range urls {
 		if network, _ := Socket(u); network == "unix" || u.Hostname() == "localhost" {
@@ -163,7 +167,8 @@ func checkHosts(urls URLs) error {
 // hostPattern matches host names for --advertise-host, which can also be an IP address.
 var hostPattern = regexp.MustCompile(`^[A-Za-z0-9_]([A-Za-z0-9_-]*[A-Za-z0-9_])?(\.[A-Za-z0-9_]([A-Za-z0-9_-]*[A-Za-z0-9_])?)*$`)
 
-// plainHost returns the host of a URL or HOST:PORT. It returns an empty host for an address that no host can dial, such as 0.0.0.0.
+// plainHost extracts the host from a URL or HOST:PORT. It returns an empty string for an address
+// that cannot be dialed, such as 0.0.0.0.
 func plainHost(text string) (string, error) {
 	host := strings.TrimSpace(text)
 	if _, rest, ok := strings.Cut(host, "://"); ok {
@@ -180,7 +185,7 @@ func plainHost(text string) (string, error) {
 		return host, nil
 	}
 	if !hostPattern.MatchString(host) {
-		return "", errors.New("advertise.host: expected one name or address under which others reach this host, such as db1.example.com or 10.0.0.1")
+		return "", errors.New("advertise.host: expected one name or address at which clients and peers can reach this host, such as db1.example.com or 10.0.0.1")
 	}
 	return host, nil
 }
@@ -191,8 +196,8 @@ type Peer struct {
 	URLs URLs
 }
 
-// ParseInitialCluster parses name=url,name=url,…. A name may occur several times, and superfluous commas are ignored. The result is sorted by
-// name.
+// ParseInitialCluster parses a comma-separated list of name=url pairs. A name may occur several
+// times, and extra commas are ignored. The result is sorted by name.
 func ParseInitialCluster(s string) ([]Peer, error) {
 	lists := map[string][]string{}
 	for part := range strings.SplitSeq(s, ",") {
@@ -222,7 +227,7 @@ func ParseInitialCluster(s string) ([]Peer, error) {
 	}
 	slices.SortFunc(peers, func(a, b Peer) int { return strings.Compare(a.Name, b.Name) })
 	if len(peers) == 0 {
-		return nil, errors.New("--initial-cluster names no member")
+		return nil, errors.New("--initial-cluster must list at least one member")
 	}
 	return peers, nil
 }

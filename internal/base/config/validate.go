@@ -19,13 +19,14 @@ import (
 
 const maxElection = 50 * time.Second
 
-// Errors whose texts etcd's users and tests know.
+// These errors use etcd's messages, which users and tests rely on.
 var (
 	ErrConflictingBootstrap = errors.New(`multiple discovery or bootstrap flags are set. Choose one of "initial-cluster", "discovery" or "discovery-srv"`)
 	ErrNoAdvertiseClient    = errors.New("--advertise-client-urls is required when --listen-client-urls is set explicitly")
 )
 
-// Validate returns an error if c is invalid, with etcd's text if etcd has the same error. Warnings do not prevent the start.
+// Validate returns an error if c is invalid, using etcd's message where etcd has an equivalent
+// error. Warnings do not prevent startup.
 func (c *Config) Validate() (warnings []string, err error) {
 	warnings, err = c.validate()
 	switch {
@@ -51,9 +52,9 @@ func (c *Config) validate() (warnings []string, err error) {
 				return nil, err
 			}
 			if c.Advertise.Host = host; host == "" {
-				warnings = append(warnings, "advertise.host: no other host can dial 0.0.0.0 or ::; this host's first address is used")
+				warnings = append(warnings, "advertise.host: other hosts cannot connect to 0.0.0.0 or ::; using this host's first address instead")
 			} else if host != given {
-				warnings = append(warnings, "advertise.host takes a name or address without scheme and port: taken for "+host+"; ports are those of the listen URLs, or of advertise.client and advertise.peer")
+				warnings = append(warnings, "advertise.host takes a name or address without a scheme or port; using "+host+" with the ports of the listen URLs, or of advertise.client and advertise.peer")
 			}
 			warnings = append(warnings, c.unadvertised()...)
 		}
@@ -66,15 +67,15 @@ func (c *Config) validate() (warnings []string, err error) {
 		}
 	}
 	if !c.Raft.StrictReconfig {
-		warnings = append(warnings, "strict-reconfig-check is off: a membership change can cost the cluster its quorum")
+		warnings = append(warnings, "strict-reconfig-check is off; a membership change can break quorum")
 	}
 	if _, err := strconv.ParseInt(c.Compaction.Retention, 10, 64); err != nil && c.Compaction.Retention != "" && c.Compaction.Mode == "revision" {
-		warnings = append(warnings, "auto-compaction-retention is a duration, which the mode revision takes for one revision per nanosecond, as etcd does: write a number of revisions, or use the mode periodic")
+		warnings = append(warnings, "auto-compaction-retention is a duration, which revision mode interprets as one revision per nanosecond, as etcd does; specify a number of revisions or use periodic mode")
 	}
 	return warnings, nil
 }
 
-// validateAddresses refuses mistyped IP addresses, which would be taken for host names.
+// validateAddresses rejects mistyped IP addresses, which would otherwise be treated as host names.
 func (c *Config) validateAddresses() error {
 	all := []string{c.Advertise.Host, c.Listen.DNS, c.Listen.Gossip, c.Bootstrap.InitialCluster, c.Tracing.Endpoint}
 	for _, urls := range []URLs{c.Advertise.Client, c.Advertise.Peer, c.Listen.Client, c.Listen.HTTP, c.Listen.Metrics, c.Listen.Peer, c.Listen.Public, c.Listen.Consul, c.Listen.PKI} {
@@ -83,8 +84,8 @@ func (c *Config) validateAddresses() error {
 	return userfile.CheckHost(strings.Join(slices.Concat(all, c.Audit.To, c.Bootstrap.Discovery.Endpoints), ","))
 }
 
-// unadvertised warns about listen URLs with an address of their own, which is advertised in place
-// of Advertise.Host.
+// unadvertised warns about listen URLs that are bound to a specific address, because that address
+// is advertised instead of Advertise.Host.
 func (c *Config) unadvertised() (warnings []string) {
 	host := c.Advertise.Host
 	for _, side := range []struct {
@@ -98,8 +99,8 @@ func (c *Config) unadvertised() (warnings []string) {
 		if host == "" || len(side.advertise) > 0 || slices.ContainsFunc(side.listen, advertises) {
 			continue
 		}
-		warnings = append(warnings, fmt.Sprintf("--advertise-host %s is not the advertised %s address, because --listen-%[2]s has an address of its own: %[3]s is advertised. "+
-			"To advertise %[1]s, listen on 0.0.0.0, or write `advertise: {%[2]s: \"https://%[4]s\"}` into the file of --config",
+		warnings = append(warnings, fmt.Sprintf("--advertise-host %s is not the advertised %s address, because --listen-%[2]s is bound to a specific address; %[3]s is advertised instead. "+
+			"To advertise %[1]s, listen on 0.0.0.0 or add `advertise: {%[2]s: \"https://%[4]s\"}` to the --config file",
 			host, side.name, side.listen, net.JoinHostPort(host, side.listen[0].Port())))
 	}
 	return warnings
@@ -125,7 +126,7 @@ func (c *Config) validateServer() error {
 		}
 	}
 	if i := slices.IndexFunc(c.Listen.PKI, func(u url.URL) bool { return u.Scheme != "http" }); i >= 0 {
-		return fmt.Errorf("listen.pki: %s is not http://ADDRESS:PORT: clients read revocation lists and OCSP answers over plain HTTP, and verify the signature in them", c.Listen.PKI[i].String())
+		return fmt.Errorf("listen.pki: %s is not http://ADDRESS:PORT; clients fetch CRLs and OCSP responses over plain HTTP and verify their signatures", c.Listen.PKI[i].String())
 	}
 	for key, at := range map[string]string{"listen.dns": c.Listen.DNS, "listen.gossip": c.Listen.Gossip} {
 		if at == "" {
@@ -158,7 +159,7 @@ func (c *Config) validateEtcd() (warnings []string, err error) {
 		return warnings, err
 	}
 	if c.Mode == ModeEtcd && (len(c.Listen.Client) == 0 || len(c.Listen.Peer) == 0) {
-		return warnings, errors.New("--listen-client-urls and --listen-peer-urls must name a URL each")
+		return warnings, errors.New("--listen-client-urls and --listen-peer-urls must each contain at least one URL")
 	}
 	if len(c.Listen.Client) > 0 && len(c.Advertise.Client) == 0 {
 		return warnings, ErrNoAdvertiseClient
@@ -169,7 +170,8 @@ func (c *Config) validateEtcd() (warnings []string, err error) {
 	return append(warnings, c.ignoredTLS()...), nil
 }
 
-// ignoredTLS returns warnings about TLS settings that have no effect on plaintext URLs, with etcd's texts if it has them.
+// ignoredTLS returns warnings about TLS settings that have no effect on plaintext URLs, using
+// etcd's messages where they exist.
 func (c *Config) ignoredTLS() (warnings []string) {
 	for _, side := range []struct {
 		name, prefix, scheme string
@@ -194,14 +196,15 @@ func (c *Config) ignoredTLS() (warnings []string) {
 				warn("--"+side.prefix+"client-cert-auth is enabled", "client cert auth for this URL")
 			}
 			if names := side.files.judging(side.prefix, side.crl); len(names) > 0 {
-				warn(strings.Join(names, ", ")+" is set", "it for this URL: clients need no certificate there")
+				warn(strings.Join(names, ", ")+" is set", "it for this URL, where clients need no certificate")
 			}
 		}
 	}
 	return warnings
 }
 
-// judging returns the names of the given flags that restrict the certificates of others.
+// judging returns the names of the flags that are set and that restrict which certificates are
+// accepted.
 func (t TLSFiles) judging(prefix, crl string) (names []string) {
 	cn, hostname := allowFlags(prefix)
 	for _, f := range []struct {
@@ -218,7 +221,8 @@ func (t TLSFiles) judging(prefix, crl string) (names []string) {
 	return names
 }
 
-// allowFlags returns the names of the flags with allowed names on one side. On the client side etcd's names have another prefix.
+// allowFlags returns the names of the allowed-CN and allowed-hostname flags for clients or peers.
+// etcd uses a different prefix for the client flags.
 func allowFlags(prefix string) (cn, hostname string) {
 	if prefix == "" {
 		prefix = "client-"
@@ -281,7 +285,7 @@ func (c *Config) validateRaft() error {
 
 func (c *Config) validateTLS() error {
 	if least := 5 * c.Raft.Election; c.TLS.StaleTrust != 0 && c.TLS.StaleTrust < least {
-		return fmt.Errorf("--stale-trust %s would cut clients off at every election: give %s or more, or 0 for no limit", c.TLS.StaleTrust, least)
+		return fmt.Errorf("--stale-trust %s would disconnect clients during every election; use %s or more, or 0 for no limit", c.TLS.StaleTrust, least)
 	}
 	minimum, maximum, err := c.TLS.Versions()
 	if err != nil {
@@ -299,7 +303,7 @@ func (c *Config) validateTLS() error {
 		}
 	}
 	peer := c.TLS.Peer
-	if !slices.ContainsFunc(c.Listen.Peer, Secure) { // the certificate is still used for connections to peers with TLS; the other settings have no effect
+	if !slices.ContainsFunc(c.Listen.Peer, Secure) { // the certificate is still used to dial TLS peers; the other settings have no effect
 		peer = TLSFiles{CertFile: peer.CertFile, KeyFile: peer.KeyFile}
 	}
 	if err := peer.validate("peer-"); err != nil {
@@ -308,7 +312,8 @@ func (c *Config) validateTLS() error {
 	return c.validateSchemes()
 }
 
-// SecuresClients reports whether any port for clients uses TLS. If none does, the files of that side have no effect.
+// SecuresClients reports whether any client port uses TLS. If none does, the client TLS files have
+// no effect.
 func (c *Config) SecuresClients() bool {
 	return slices.ContainsFunc(slices.Concat(c.Listen.Client, c.Listen.HTTP, c.Listen.Metrics), Secure)
 }
@@ -322,10 +327,10 @@ func (t TLSFiles) validate(prefix string) error {
 	case len(t.AllowedCNs) > 0 && len(t.AllowedHostnames) > 0:
 		return fmt.Errorf("AllowedCNs and AllowedHostnames are mutually exclusive (cns=%q, hostnames=%q)", t.AllowedCNs, t.AllowedHostnames)
 	case t.ClientCertAuth && t.TrustedCAFile == "" && !t.AutoTLS:
-		return fmt.Errorf("--%sclient-cert-auth needs --%strusted-ca-file: without it every certificate of any public CA would be accepted", prefix, prefix)
+		return fmt.Errorf("--%sclient-cert-auth needs --%strusted-ca-file; otherwise, certificates from any public CA would be accepted", prefix, prefix)
 	case (len(t.AllowedCNs) > 0 || len(t.AllowedHostnames) > 0 || t.CRLFile != "") && t.TrustedCAFile == "":
 		cn, hostname := allowFlags(prefix)
-		return fmt.Errorf("%s, %s and the CRL file restrict client certificates: they need --%strusted-ca-file", cn, hostname, prefix)
+		return fmt.Errorf("%s, %s and the CRL file restrict client certificates, so they need --%strusted-ca-file", cn, hostname, prefix)
 	}
 	return nil
 }
@@ -362,10 +367,10 @@ func (c *Config) validateRest() error {
 		return fmt.Errorf("--bcrypt-cost must be between 4 and 31 (set to %d)", c.Auth.BcryptCost)
 	}
 	if m := c.Web.MetricsLevel; m != "basic" && m != "extensive" {
-		return fmt.Errorf("unknown metrics level %q: basic or extensive", m)
+		return fmt.Errorf("unknown metrics level %q: expected basic or extensive", m)
 	}
 	if c.Seal.EncryptionConfig != "" && c.Mode != ModeServer {
-		return errors.New("seal.encryption-provider-config: only `holdfast server` takes one: its keys are replicated, and only authenticated members may have them")
+		return errors.New("seal.encryption-provider-config: only `holdfast server` supports this setting, because its keys are replicated and must reach only authenticated members")
 	}
 	if p := c.Seal.EncryptionPrefix; p != "" && (p[0] != '/' || strings.Trim(p, "/") == "") {
 		return fmt.Errorf("seal.encryption-etcd-prefix: %q: expected a path such as /registry", p)
@@ -374,7 +379,7 @@ func (c *Config) validateRest() error {
 		return err
 	}
 	if uint64(c.Auth.TokenTTL) > uint64(math.MaxInt64/time.Second) {
-		return fmt.Errorf("--auth-token-ttl (auth.token-ttl) is too long: write %d seconds or less", math.MaxInt64/time.Second)
+		return fmt.Errorf("--auth-token-ttl (auth.token-ttl) is too long; the maximum is %d seconds", math.MaxInt64/time.Second)
 	}
 	if c.Seal.ScrubBytesPerSecond < 0 {
 		return errors.New("seal.scrub-bytes-per-second must not be negative")
@@ -383,14 +388,14 @@ func (c *Config) validateRest() error {
 		return errors.New("--max-request-bytes and --max-txn-ops must be >0")
 	}
 	if c.Limits.MaxRequestBytes > limits.MaxRequest {
-		return fmt.Errorf("--max-request-bytes (limits.max-request-bytes) is %d, but members can send each other only requests of up to %d bytes: set it to that or less",
+		return fmt.Errorf("--max-request-bytes (limits.max-request-bytes) is %d, but members can replicate only requests of up to %d bytes; set it to that value or less",
 			c.Limits.MaxRequestBytes, limits.MaxRequest)
 	}
 	return nil
 }
 
-// Keep parses Mode and Retention. It returns a duration for periodic, and a number of revisions for revision. Both are zero without automatic
-// compaction.
+// Keep parses Mode and Retention. It returns a duration in periodic mode and a number of revisions
+// in revision mode. Both are zero if automatic compaction is disabled.
 func (a Compaction) Keep() (period time.Duration, revisions int64, err error) {
 	switch a.Mode {
 	case "periodic", "revision":
@@ -409,13 +414,13 @@ func (a Compaction) Keep() (period time.Duration, revisions int64, err error) {
 	case numErr == nil && a.Mode == "revision":
 		return 0, n, nil
 	case numErr == nil && n > int64(math.MaxInt64/time.Hour):
-		return 0, 0, fmt.Errorf("auto-compaction-retention %d is too many hours: for a number of revisions, set the mode to revision", n)
+		return 0, 0, fmt.Errorf("auto-compaction-retention %d is too many hours; to retain a number of revisions, set the mode to revision", n)
 	case numErr == nil:
 		return time.Duration(n) * time.Hour, 0, nil
 	}
 	d, err := userfile.ParseDuration(a.Retention)
 	if err != nil || d < 0 {
-		return 0, 0, fmt.Errorf("error parsing auto-compaction-retention %q: a number or a duration, such as 12h or 7d", a.Retention)
+		return 0, 0, fmt.Errorf("error parsing auto-compaction-retention %q: expected a number or a duration, such as 12h or 7d", a.Retention)
 	}
 	if a.Mode == "revision" {
 		return 0, int64(d), nil
@@ -423,7 +428,8 @@ func (a Compaction) Keep() (period time.Duration, revisions int64, err error) {
 	return d, 0, nil
 }
 
-// Versions returns MinVersion and MaxVersion as crypto/tls numbers; a maximum of 0 means the newest.
+// Versions returns MinVersion and MaxVersion as crypto/tls constants. A maximum of 0 means the
+// latest version.
 func (t TLS) Versions() (minimum, maximum uint16, err error) {
 	parse := func(s string, empty uint16) (uint16, error) {
 		switch s {

@@ -1,10 +1,12 @@
-// Package contexts keeps the client contexts of one user: the addresses of a cluster and the certificate for it. So `holdfast ctl` works
-// without flags for the user who started the server.
+// Package contexts stores a user's client contexts. A context holds the endpoints of a cluster and
+// the certificate used to access it, so that `holdfast ctl` works without flags for the user who
+// started the server.
 //
-// Job: the file client.yaml under the user's configuration directory and the PEM files beside it, all 0600. Not its job:
-// issuing the certificates (authority), connecting (cmd).
+// The package manages the file client.yaml in the user's configuration directory and the PEM files
+// next to it, all with mode 0600. It does not issue certificates or open connections.
 //
-// Invariants: the name of a context is its cluster's id. Files are replaced atomically. An unknown key is an error.
+// A context is named after its cluster ID. Files are replaced atomically, and an unknown key is an
+// error.
 package contexts
 
 import (
@@ -25,13 +27,14 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
-// Context is what one user needs to connect to one cluster.
+// Context holds the settings that a user needs to connect to one cluster.
 type Context struct {
-	// Name is the cluster's id, 16 hex digits.
+	// Name is the cluster ID as 16 hex digits.
 	Name string `yaml:"name"`
 	// Endpoints are client URLs.
 	Endpoints []string `yaml:"endpoints"`
-	// CAFile, CertFile and KeyFile are PEM files: the cluster's root, the certificate chain, its key.
+	// CAFile, CertFile and KeyFile are the PEM files for the cluster's root certificate, the client
+	// certificate chain, and its private key.
 	CAFile   string `yaml:"ca-file"`
 	CertFile string `yaml:"cert-file"`
 	KeyFile  string `yaml:"key-file"`
@@ -45,15 +48,16 @@ type File struct {
 }
 
 // ErrNone means that there is no context yet.
-var ErrNone = errors.New("no client context: run this as the user who started `holdfast server` on this host (root, if a package's service runs it), or give --endpoints, --cacert, a client certificate and its key; a service without a home directory logs where its context is")
+var ErrNone = errors.New("no client context: run this command as the user who started `holdfast server` on this host (root, if it runs as the packaged service), or pass --endpoints, --cacert, a client certificate and its key; a service without a home directory logs the location of its context")
 
 const fileName = "client.yaml"
 
-// ServiceDir is the configuration directory of the user that the packages create for the service. Root's commands look there for contexts too.
+// ServiceDir is the configuration directory of the service user that the OS packages create.
+// Commands run as root also look for contexts there.
 const ServiceDir = "/var/lib/holdfast/.config"
 
-// UserDir returns the configuration directory of the user who runs this process. It uses the environment or, because a service may have no
-// HOME, the home directory in the system's user database.
+// UserDir returns the current user's configuration directory. It uses the environment and falls
+// back to the home directory in the user database, because a service may run without HOME.
 func UserDir() (string, error) {
 	dir, err := os.UserConfigDir()
 	if err == nil {
@@ -66,7 +70,8 @@ func UserDir() (string, error) {
 	return filepath.Join(u.HomeDir, ".config"), nil
 }
 
-// Load reads the contexts below dir, the user's configuration directory. A missing file is an empty one.
+// Load reads the contexts under dir, the user's configuration directory. A missing file is treated
+// as empty.
 func Load(dir string) (File, error) {
 	var f File
 	data, err := userfile.ReadConfig(filepath.Join(dir, "holdfast", fileName))
@@ -82,7 +87,8 @@ func Load(dir string) (File, error) {
 	return f, nil
 }
 
-// Get returns the context of that name. The beginning of a name is enough if it is unique. An empty name means the current context.
+// Get returns the context with the given name or unique name prefix. An empty name selects the
+// current context.
 func (f File) Get(name string) (Context, error) {
 	if name == "" {
 		name = f.Current
@@ -106,15 +112,15 @@ func (f File) Get(name string) (Context, error) {
 	case len(have) == 0:
 		have = []string{"none"}
 	case name == "":
-		return Context{}, fmt.Errorf("there is no current client context: choose one with `holdfast context use NAME`; there are: %s", strings.Join(have, ", "))
+		return Context{}, fmt.Errorf("no current client context; select one with `holdfast context use NAME` (available: %s)", strings.Join(have, ", "))
 	}
-	return Context{}, fmt.Errorf("no client context %q; there are: %s", name, strings.Join(have, ", "))
+	return Context{}, fmt.Errorf("no client context %q (available: %s)", name, strings.Join(have, ", "))
 }
 
-// Credentials are the PEM texts of a context.
+// Credentials holds the PEM data of a context.
 type Credentials struct{ CA, Cert, Key []byte }
 
-// Prepare creates the directories below dir and checks that contexts can be written there.
+// Prepare creates the directories under dir and checks that they are writable.
 func Prepare(dir string) error {
 	own := filepath.Join(dir, "holdfast")
 	if err := os.MkdirAll(own, 0o700); err != nil {
@@ -127,14 +133,15 @@ func Prepare(dir string) error {
 	return errors.Join(f.Close(), os.Remove(f.Name()))
 }
 
-// Save writes c with its credentials. It sets the file names of c. Each set of credentials has a directory of its own, so that certificate
-// and key always match, even for a program that is reading them at that moment.
+// Save writes c and its credentials, filling in the file names. Each set of credentials gets its
+// own directory, so that the certificate and key always match, even for a program that reads them
+// concurrently.
 func Save(dir string, c Context, p Credentials) error {
 	f, err := Load(dir)
 	if err != nil {
 		return err
 	}
-	before, _ := f.Get(c.Name) //nolint:errcheck // there may be none yet
+	before, _ := f.Get(c.Name) //nolint:errcheck // the context may not exist yet
 	sum := sha256.Sum256(p.Cert)
 	all := filepath.Join(dir, "holdfast", "contexts", c.Name)
 	base := filepath.Join(all, hex.EncodeToString(sum[:6]))
@@ -170,8 +177,8 @@ func prune(all string, keep ...string) error {
 	return err
 }
 
-// SaveOrigin writes renew.yaml beside the certificate of a context, so that `holdfast ca renew` works
-// on that directory, and on copies of it.
+// SaveOrigin writes renew.yaml next to a context's certificate, so that `holdfast ca renew` works
+// on that directory and on copies of it.
 func SaveOrigin(dir, name string, text []byte) error {
 	f, err := Load(dir)
 	if err != nil {
@@ -212,8 +219,9 @@ func (f File) put(dir string, c Context) error {
 	return f.write(dir)
 }
 
-// yields reports whether c should become the current context. That is so if there is none, or if c has the address of the current one, whose
-// member no longer exists then. A second server on the host does not change the current context.
+// yields reports whether c should become the current context. It should if there is no current
+// context, or if c has the same address as the current context, whose member must then be gone.
+// Starting a second server on the host does not change the current context.
 func (f File) yields(c Context) bool {
 	i := slices.IndexFunc(f.Contexts, func(o Context) bool { return o.Name == f.Current })
 	if i < 0 {
@@ -223,7 +231,7 @@ func (f File) yields(c Context) bool {
 	return f.Current != c.Name && (len(now) == 0 || len(c.Endpoints) > 0 && now[0] == c.Endpoints[0])
 }
 
-// Use makes the context of that name the current one. The beginning of a name is enough if it is unique.
+// Use makes the context with the given name or unique name prefix the current context.
 func Use(dir, name string) (Context, error) {
 	f, err := Load(dir)
 	if err != nil {
@@ -237,7 +245,8 @@ func Use(dir, name string) (Context, error) {
 	return c, f.write(dir)
 }
 
-// Remove removes a context with its certificates. If it was the current one and only one other is left, that becomes the current one.
+// Remove removes a context and its certificates. If it was the current context and exactly one
+// context remains, that context becomes current.
 func Remove(dir, name string) (Context, error) {
 	f, err := Load(dir)
 	if err != nil {
@@ -258,12 +267,13 @@ func Remove(dir, name string) (Context, error) {
 		return c, err
 	}
 	if c.Name == "" || c.Name == "." || c.Name == ".." || filepath.Base(c.Name) != c.Name {
-		return c, nil // a name written by hand: the server uses only cluster ids
+		return c, nil // the name was edited by hand; the server uses only cluster IDs
 	}
 	return c, os.RemoveAll(filepath.Join(dir, "holdfast", "contexts", c.Name))
 }
 
-// Replace removes the context of a cluster that has ended. If it was the current one, that of the successor becomes it.
+// Replace removes the context of a cluster that no longer exists. If it was the current context,
+// the successor's context becomes current.
 func Replace(dir, gone, successor string) error {
 	f, err := Load(dir)
 	if err != nil || !slices.ContainsFunc(f.Contexts, func(c Context) bool { return c.Name == gone }) {
@@ -286,7 +296,7 @@ func (f File) write(dir string) error {
 	return replace(filepath.Join(dir, "holdfast", fileName), data)
 }
 
-// replace replaces a private file atomically.
+// replace atomically replaces a file that only its owner can read.
 func replace(path string, data []byte) (err error) {
 	tmp, err := os.CreateTemp(filepath.Dir(path), "."+filepath.Base(path)+"-*")
 	if err != nil {

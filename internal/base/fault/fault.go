@@ -1,11 +1,13 @@
-// Package fault defines the errors that may cross core: a small, closed set of kinds and the reasons under them.
+// Package fault defines the errors that package core and the layers below it expose: a small,
+// closed set of kinds, each with specific reasons.
 //
-// Job: give every layer below the edge one error type, so that each adapter needs one exhaustive table from reason
-// or kind to its own codes. Not its job: formatting for people, stack traces, retry rules.
+// Because all of these layers share one error type, each protocol adapter needs only one exhaustive
+// table that maps reasons or kinds to its own codes. The package does not format errors for
+// display, record stack traces, or define retry policy.
 //
-// Invariants: a Reason is a stable, lower-case sentence fragment; it never contains bytes that a user wrote. Two faults
-// are the same error when their reasons are equal, also after a trip over the peer protocol. The zero Kind is Internal:
-// an error whose kind nobody set is not shown to users.
+// A Reason is a stable, lowercase phrase that never contains user input. Two faults are the same
+// error if their kinds and reasons are equal, even after being sent over the peer protocol. The
+// zero Kind is Internal, so an error without an explicit kind is not shown to users.
 package fault
 
 import (
@@ -16,19 +18,19 @@ import (
 // Kind is the class of a fault. Adapters fall back to it when they have no entry for the reason.
 type Kind uint8
 
-// The kinds. Their numbers travel between members, so the order never changes.
+// Fault kinds. Their values are sent between members, so the order must never change.
 const (
-	Internal        Kind = iota // a bug or a broken disk; the text is hidden from users
+	Internal        Kind = iota // a bug or a disk failure; the message is hidden from users
 	Invalid                     // the request can never succeed as written
-	NotFound                    // the named thing does not exist
-	Conflict                    // the request clashes with the state as it is now
-	OutOfRange                  // a revision or number outside what is kept
-	Denied                      // the principal is known and may not
-	Unauthenticated             // the principal is not known, or its token is not good any more
+	NotFound                    // the named object does not exist
+	Conflict                    // the request conflicts with the current state
+	OutOfRange                  // a revision or number is outside the retained range
+	Denied                      // the principal is authenticated but lacks permission
+	Unauthenticated             // the principal is unknown, or its token is no longer valid
 	Exhausted                   // a quota or a queue is full
-	Unavailable                 // no leader, stopping, or timed out: the outcome may be unknown
-	Corrupt                     // stored bytes do not verify
-	Unsupported                 // this build or this member does not do that
+	Unavailable                 // no leader, shutting down, or timed out; the outcome may be unknown
+	Corrupt                     // stored data failed verification
+	Unsupported                 // this release or member does not support the request
 	numKinds
 )
 
@@ -57,14 +59,14 @@ func Kinds() []Kind {
 // Error is a fault. Compare with errors.Is against the sentinels that packages declare with New.
 type Error struct {
 	Kind   Kind
-	Reason string // stable text, without user bytes
-	Hint   string // what to do about it; may be empty
+	Reason string // stable text that contains no user input
+	Hint   string // how to resolve the error; may be empty
 }
 
-// New declares a fault.
+// New returns a fault with the given kind and reason.
 func New(kind Kind, reason string) *Error { return &Error{Kind: kind, Reason: reason} }
 
-// WithHint returns a copy of e that tells the reader what to do.
+// WithHint returns a copy of e with a hint that tells the user what to do.
 func (e *Error) WithHint(format string, args ...any) *Error {
 	return &Error{Kind: e.Kind, Reason: e.Reason, Hint: fmt.Sprintf(format, args...)}
 }
@@ -72,13 +74,13 @@ func (e *Error) WithHint(format string, args ...any) *Error {
 // Error returns the reason.
 func (e *Error) Error() string { return e.Reason }
 
-// Is reports whether target is the same fault: same kind and same reason.
+// Is reports whether target is a fault with the same kind and reason.
 func (e *Error) Is(target error) bool {
 	t, ok := target.(*Error)
 	return ok && t.Kind == e.Kind && t.Reason == e.Reason
 }
 
-// advised is an error beside which stands what to do about it.
+// advised is an error annotated with a fault that carries a hint.
 type advised struct {
 	error
 	fault *Error
@@ -86,11 +88,13 @@ type advised struct {
 
 func (a *advised) Unwrap() []error { return []error{a.fault, a.error} }
 
-// Advise gives err the kind, reason and hint of f. Its text and what it wraps stay.
+// Advise attaches the kind, reason and hint of f to err. The message of err and the errors that it
+// wraps are preserved.
 func Advise(err error, f *Error) error { return &advised{err, f} }
 
-// From returns the fault in err's chain. An error without one is Internal with a fixed reason, so that its text
-// cannot reach a user by accident; nil stays nil.
+// From returns the fault in err's chain, or nil if err is nil. If the chain contains no fault, From
+// returns an Internal fault with a fixed reason, so that the original message cannot reach a user
+// by accident.
 func From(err error) *Error {
 	if err == nil {
 		return nil

@@ -7,9 +7,10 @@ import (
 	"unsafe"
 )
 
-// Step returns t as read from a clock that was stepped by Skew: the wall time is wrong, but the monotonic reading is right. Package time
-// cannot make such a value, so Step writes to the fields of time.Time, whose layout has been the same since Go 1.9. If the layout is
-// different, the result has no monotonic reading.
+// Step returns t as if read from a clock that was stepped by Skew: the wall time is shifted, but
+// the monotonic reading is not. Package time cannot construct such a value, so Step writes directly
+// to the fields of time.Time, whose layout has not changed since Go 1.9. If the layout differs, the
+// result has no monotonic reading.
 func Step(t time.Time) time.Time { return step(t, Skew()) }
 
 func step(t time.Time, skew time.Duration) time.Time {
@@ -17,7 +18,7 @@ func step(t time.Time, skew time.Duration) time.Time {
 		return t
 	}
 	want := t.Round(0).Add(skew)
-	const monotonic = 1 << 63 // of wall: 33 bits of seconds and 30 of nanoseconds follow
+	const monotonic = 1 << 63 // flag in wall, followed by 33 bits of seconds and 30 bits of nanoseconds
 	raw := (*struct {
 		wall uint64
 		ext  int64

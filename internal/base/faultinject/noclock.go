@@ -4,5 +4,6 @@ package faultinject
 
 import "time"
 
-// Step returns t as read from a clock that was stepped by Skew: t itself, in this build.
+// Step returns t as if read from a clock that was stepped by Skew. It returns t unchanged in this
+// build.
 func Step(t time.Time) time.Time { return t }

@@ -10,30 +10,30 @@ import (
 	"time"
 )
 
-// Built reports whether this is a laboratory build.
+// Built reports whether this is a fault injection build.
 const Built = true
 
-// The environment of a laboratory build.
+// Environment variables of a fault injection build.
 const (
-	plantVariable = "HOLDFAST_LAB_PLANT"    // the name of the bug to plant
-	clockVariable = "HOLDFAST_LAB_CLOCK"    // a file with the number of nanoseconds by which the wall clock is wrong; read whenever the clock is read
-	keepVariable  = "HOLDFAST_LAB_KEEP_LOG" // if set, segments are moved aside instead of removed, so that a dump of the log is complete
+	plantVariable = "HOLDFAST_LAB_PLANT"    // name of the bug to enable
+	clockVariable = "HOLDFAST_LAB_CLOCK"    // file containing the wall clock offset in nanoseconds; reread on every clock read
+	keepVariable  = "HOLDFAST_LAB_KEEP_LOG" // if set, trimmed segments are retained so that a log dump is complete
 )
 
-// Planted reports whether the bug is planted.
+// Planted reports whether the bug is enabled.
 func (b Bug) Planted() bool { return string(b) == environment().plant }
 
-// KeepLog reports whether log segments are moved aside instead of removed.
+// KeepLog reports whether trimmed log segments are moved aside instead of being removed.
 func KeepLog() bool { return environment().keep }
 
-// Failpoint reports whether a value recovered from a panic comes from a failpoint (go.etcd.io/gofail). Such a panic must kill the process
-// like an unknown bug, without an orderly end.
+// Failpoint reports whether a recovered panic value came from a failpoint (go.etcd.io/gofail). Such
+// a panic must crash the process like an unexpected bug, without a clean shutdown.
 func Failpoint(panicked any) bool {
 	text, ok := panicked.(string)
 	return ok && strings.HasPrefix(text, "failpoint panic")
 }
 
-// Skew returns the error of the wall clock.
+// Skew returns the injected wall clock offset.
 func Skew() time.Duration {
 	name := environment().clock
 	if name == "" {
@@ -45,7 +45,7 @@ func Skew() time.Duration {
 	}
 	n, err := strconv.ParseInt(strings.TrimSpace(string(data)), 10, 64)
 	if err != nil {
-		return 0 // written only in part
+		return 0 // partially written
 	}
 	return time.Duration(n)
 }

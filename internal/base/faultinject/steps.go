@@ -14,12 +14,15 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs/errorfs"
 )
 
-// killVariable names a file. Once it is there, with a number n in it, the process removes it and kills itself instead of its nth step.
-// A step is a change of a file; of many equal ones, such as the writes of a large file, the first two are steps. So a test can kill a
-// program at each of its steps, one after the other.
+// killVariable is the environment variable that names the kill file. Once that file exists and
+// contains a number n, the process removes it and kills itself instead of performing its nth step
+// from then on. A step is a file modification; in a run of identical modifications, such as the
+// writes to a large file, only the first two count. This lets a test kill a program at each of its
+// steps in turn.
 const killVariable = "HOLDFAST_LAB_KILL"
 
-// FS returns fs, whose changes are steps if killVariable is set.
+// FS wraps fs so that each modification counts as a step. It returns fs unchanged if killVariable
+// is not set.
 func FS(fs vfs.FS) vfs.FS {
 	if counted().file == "" {
 		return fs
@@ -39,18 +42,19 @@ var changes = map[errorfs.OpKind]string{
 	errorfs.OpFileSyncTo: "syncing", errorfs.OpFileFlush: "flushing",
 }
 
-// steps counts down to the one that is not done.
+// steps counts down to the step at which the process is killed.
 type steps struct {
 	mu   sync.Mutex
 	file string
-	left int // 0: nobody has said yet when it ends
+	left int // steps remaining; 0 until the kill file has been read
 	last string
-	same int // so often what was last has come one after the other
+	same int // number of consecutive repetitions of last
 }
 
 var counted = sync.OnceValue(func() *steps { return &steps{file: os.Getenv(killVariable)} })
 
-// KillBefore kills the process if its time has come. what says what it was going to do.
+// KillBefore counts a step and kills the process if the countdown has reached zero. The what
+// argument describes the operation that was about to run.
 func KillBefore(what string) {
 	s := counted()
 	if s.file == "" {
@@ -61,7 +65,7 @@ func KillBefore(what string) {
 	if s.left == 0 {
 		text, err := os.ReadFile(s.file)
 		if err != nil {
-			return // not yet
+			return // the kill file does not exist yet
 		}
 		n, err := strconv.Atoi(strings.TrimSpace(string(text)))
 		if err != nil || n < 1 || os.Remove(s.file) != nil {

@@ -1,51 +1,62 @@
-// Package limits holds the sizes that must fit each other although different rooms keep them: a request that one member
-// accepts goes into its log, over the links to all others, into their logs, and later into a snapshot as a row. Each of
-// these must take what the one before gives out, whatever limit the members were started with. So they are all derived
-// here, from one value.
+// Package limits defines size limits that are enforced by different packages but must be consistent
+// with each other. A request that one member accepts is written to its log, sent to every peer,
+// written to their logs, and later included in a snapshot as a row. Each stage must accept whatever
+// the previous stage produces, regardless of how the members are configured, so all limits are
+// derived here from one value.
 package limits
 
-// SealedFrame is the largest payload of one frame of a sealed stream, which the log is: the one value. It is part of the
-// format.
+// SealedFrame is the maximum payload of one frame in an encrypted stream, such as the log. It is
+// part of the file format, and the other limits must fit within it.
 const SealedFrame = 256 << 20
 
-// room is more than a request grows by on its way: the caller's name, the frame around it, the other fields of a row.
+// room is an upper bound on the overhead added to a request at each stage, such as the caller's
+// name, the framing, and the other fields of a row.
 const room = 1 << 20
 
 const (
-	// MaxRequest is the largest request that a member may be told to accept from clients.
+	// MaxRequest is the highest value to which a member's request size limit can be set.
 	MaxRequest = 250 << 20
-	// Entry is the largest entry of the log: one request of MaxRequest, or a batch of smaller ones.
+	// Entry is the maximum size of a log entry: one request of size MaxRequest, or a batch of
+	// smaller requests.
 	Entry = MaxRequest + room
-	// Frame is the largest frame of the peer protocol: an entry, in a message that may follow some small ones.
+	// Frame is the maximum size of a peer protocol frame: a message with one entry, possibly
+	// preceded by small messages.
 	Frame = Entry + 2*room
-	// SnapshotFrame is the largest frame of a state's stream: a row whose value came in one request, after small ones.
+	// SnapshotFrame is the maximum size of a frame in a snapshot stream: a row whose value came
+	// from one request, possibly preceded by small rows.
 	SnapshotFrame = MaxRequest + room
 
-	// FirstMaxRequest is MaxRequest for members that do not know state.LargeRequestLevel: they take no larger entry and no
-	// larger row.
+	// FirstMaxRequest replaces MaxRequest for members that predate state.LargeRequestLevel, which
+	// reject larger entries and rows.
 	FirstMaxRequest = 63 << 20
 )
 
-// DefaultQuota is the logical size of the store above which a member raises the alarm for it, where nobody has set another. Whoever
-// fills a store tells that it is above.
+// DefaultQuota is the default logical size of the store above which a member raises the NOSPACE
+// alarm. An import also uses it to warn that the data is near or above the quota.
 const DefaultQuota = 2 << 30
 
-const _ = uint(SealedFrame - Entry - room) // does not compile if an entry has no room in a frame of the log
+const _ = uint(SealedFrame - Entry - room) // fails to compile if an entry does not fit in a log frame
 
-// Queue returns how many bytes of requests may wait for the log when the largest has request bytes: several of them.
+// Queue returns the number of bytes of requests that may wait for the log, given the maximum
+// request size. The queue always fits several requests of that size.
 func Queue(request int64) int64 { return max(64<<20, 4*request) }
 
-// Message returns the largest gRPC message of a client when the largest request has request bytes; etcd's rule.
+// Message returns the maximum size of a client's gRPC message, given the maximum request size. It
+// uses the same formula as etcd.
 func Message(request int) int { return request + 512<<10 }
 
-// The settings of gRPC that a member shares with the empty server that it is measured against.
+// gRPC settings shared by a member and the no-op server that benchmarks use as a baseline.
 const (
-	// CallWorkers is how many goroutines wait for calls; further calls get new ones. To grow a new one's stack is a tenth of a request.
+	// CallWorkers is the number of pooled goroutines that serve calls; additional calls get new
+	// goroutines. Growing the stack of a new goroutine accounts for a tenth of the cost of a
+	// request.
 	CallWorkers = 256
-	// WriteBuffer is how much of a connection's answers leaves with one system call. A connection has the buffer only while it writes.
+	// WriteBuffer is the amount of response data that a connection sends per system call. A
+	// connection holds the buffer only while it is writing.
 	WriteBuffer = 64 << 10
-	// The windows of HTTP/2 are fixed, because gRPC otherwise measures the line with a ping after nearly every request. It widens that of a
-	// stream for a larger message, and that of the connection takes no memory.
+	// The HTTP/2 flow control windows are fixed, because otherwise gRPC estimates the bandwidth
+	// with a ping after nearly every request. gRPC enlarges the stream window for a larger message,
+	// and the connection window uses no memory.
 	StreamWindow     = 64 << 10
 	ConnectionWindow = 16 << 20
 )

@@ -1,20 +1,21 @@
-// Package ordered keeps values in order while they come in any order.
+// Package ordered provides a sorted set that supports insertion in any order.
 //
-// Job: a set from which a walk can begin anywhere, at the cost of a search, after every insertion. Not its job: removing,
-// finding one value, concurrency.
+// A range scan can start anywhere, after any insertion, for the cost of one search. The set does
+// not support removal, point lookups or concurrent use.
 //
-// Invariant: the same insertions give the same walks. An insertion costs O(log n) comparisons and the move of at most one
-// chunk; a walk costs O(log n) comparisons and then one step for each value.
+// The same insertions always produce the same scans. An insertion takes O(log n) comparisons and
+// moves at most one chunk. A scan takes O(log n) comparisons plus one step per value.
 package ordered
 
 import "sort"
 
-// chunk is how many values lie together: what an insertion may have to move.
+// chunk is the maximum number of values stored contiguously, and therefore the most that an
+// insertion has to move.
 const chunk = 512
 
 // Set holds values in order. The zero Set is empty.
 type Set[T any] struct {
-	chunks [][]T // none is empty
+	chunks [][]T // no chunk is empty
 	n      int
 }
 
@@ -32,11 +33,12 @@ func (s *Set[T]) Reset() {
 	s.n = 0
 }
 
-// Insert adds v, which must not be in the set. less reports whether a value of the set lies below v.
+// Insert adds v, which must not already be in the set. The less function reports whether a value in
+// the set sorts before v.
 func (s *Set[T]) Insert(v T, less func(T) bool) {
 	s.n++
 	i := sort.Search(len(s.chunks), func(i int) bool { return !less(s.chunks[i][len(s.chunks[i])-1]) })
-	if i == len(s.chunks) { // above all: ascending insertions fill chunks
+	if i == len(s.chunks) { // v sorts after all values; ascending insertions fill chunks completely
 		if i == 0 || len(s.chunks[i-1]) == chunk {
 			s.append(v)
 			return
@@ -63,7 +65,7 @@ func (s *Set[T]) Insert(v T, less func(T) bool) {
 	s.chunks[i] = c
 }
 
-// append begins a chunk, in the memory that Reset kept if there is some.
+// append starts a new chunk, reusing memory retained by Reset if possible.
 func (s *Set[T]) append(v T) {
 	if n := len(s.chunks); n < cap(s.chunks) {
 		s.chunks = s.chunks[:n+1]
@@ -73,7 +75,7 @@ func (s *Set[T]) append(v T) {
 	s.chunks = append(s.chunks, []T{v})
 }
 
-// seek returns the place of the first value that is not below what is sought.
+// seek returns the position of the first value for which less returns false.
 func (s *Set[T]) seek(less func(T) bool) (i, j int) {
 	i = sort.Search(len(s.chunks), func(i int) bool { return !less(s.chunks[i][len(s.chunks[i])-1]) })
 	if i < len(s.chunks) {
@@ -82,8 +84,8 @@ func (s *Set[T]) seek(less func(T) bool) (i, j int) {
 	return i, j
 }
 
-// Walk returns a cursor over the values from the first that is not below the start up to the last that is below the end;
-// a nil end is no bound.
+// Walk returns a cursor over the values for which belowStart is false and belowEnd is true. A nil
+// belowEnd means no upper bound.
 func (s *Set[T]) Walk(belowStart, belowEnd func(T) bool) Cursor[T] {
 	i, j := s.seek(belowStart)
 	to, end := len(s.chunks), 0
@@ -102,14 +104,15 @@ func (s *Set[T]) Walk(belowStart, belowEnd func(T) bool) Cursor[T] {
 	return Cursor[T]{chunks: s.chunks[i:to], at: j, end: end}
 }
 
-// Cursor walks over a part of a set. It is good until the next insertion. The zero Cursor has ended.
+// Cursor iterates over a range of a set. It is valid until the next insertion. The zero Cursor is
+// exhausted.
 type Cursor[T any] struct {
-	chunks [][]T // that are left; none: the end
-	at     int   // in the first of them
-	end    int   // of the last of them
+	chunks [][]T // remaining chunks; empty when the cursor is exhausted
+	at     int   // position in the first chunk
+	end    int   // end position in the last chunk
 }
 
-// Value returns the value under the cursor; false at the end.
+// Value returns the current value, or false if the cursor is exhausted.
 func (c *Cursor[T]) Value() (v T, ok bool) {
 	if len(c.chunks) == 0 {
 		return v, false

@@ -1,12 +1,13 @@
-// Package userfile is the front end for every file, pipe and value that users write or name.
+// Package userfile reads and parses the files, pipes and values that users supply.
 //
-// Job: limits on size and nesting; byte-order marks, UTF-16 and line ends; ~ in paths; YAML and
-// JSON with errors that name the line, the key and what to write; sizes and durations. Not its
-// job: the meaning of a setting, PEM (package pemfile), and files that only Holdfast writes.
+// It enforces limits on size and nesting; handles byte-order marks, UTF-16 and line endings;
+// expands ~ in paths; parses sizes and durations; and decodes YAML and JSON with errors that give
+// the line, the key and a suggested fix. It does not interpret settings, parse PEM (see package
+// pemfile), or read files that only Holdfast writes.
 //
-// Invariants: nothing is silently dropped, truncated or rounded. ReadFile, Read and Open never
-// change a byte. Errors may quote a key but never a value from a file, because it may be a secret.
-// Only the functions that take a path use the file system; all others are pure.
+// Input is never silently dropped, truncated or rounded. ReadFile, Read and Open return the bytes
+// unmodified. Errors may quote a key but never a value from a file, because the value may be a
+// secret. Only functions that take a path access the file system; all others are pure.
 package userfile
 
 import (
@@ -20,14 +21,14 @@ import (
 	"unicode"
 )
 
-// The size limits, in bytes as stored.
+// Size limits in bytes, before any encoding conversion.
 const (
 	MaxSecret = 1 << 20   // tokens, keys, codes and passwords
 	MaxConfig = 16 << 20  // configuration files, policies and rules
-	MaxData   = 512 << 20 // exports and other bulk data that is loaded whole
+	MaxData   = 512 << 20 // exports and other bulk data that is loaded into memory
 )
 
-// ErrTooLarge is in the chain of the error about input above a limit.
+// ErrTooLarge is wrapped by errors for input that exceeds a limit.
 var ErrTooLarge = errors.New("too large")
 
 // Open opens a file or pipe that is read as a stream, such as a snapshot. It expands ~ like Path.
@@ -42,13 +43,13 @@ func Open(name string) (*os.File, error) {
 	}
 	if info, err := f.Stat(); err == nil && info.IsDir() {
 		_ = f.Close()
-		return nil, fmt.Errorf("%s is a directory: name a file", name)
+		return nil, fmt.Errorf("%s is a directory; specify a file", name)
 	}
 	return f, nil
 }
 
-// ReadFile returns the exact bytes of a file or pipe of at most limit bytes. It is for values and
-// binary files. Its errors name the file.
+// ReadFile returns the unmodified content of a file or pipe, which must not exceed limit bytes. Use
+// it for values and binary files. Errors include the file name.
 func ReadFile(name string, limit int64) ([]byte, error) {
 	f, err := Open(name)
 	if err != nil {
@@ -58,7 +59,8 @@ func ReadFile(name string, limit int64) ([]byte, error) {
 	return Read(f, name, limit)
 }
 
-// Read is like ReadFile for an open file or a stream. name is for errors: "standard input".
+// Read is like ReadFile, but reads an open file or stream. The name, such as "standard input", is
+// used in errors.
 func Read(r io.Reader, name string, limit int64) ([]byte, error) {
 	tooLarge := func() error {
 		return fmt.Errorf("%s is %w: the limit is %s; check that it is the right file", name, ErrTooLarge, formatSize(limit))
@@ -91,7 +93,8 @@ func Read(r io.Reader, name string, limit int64) ([]byte, error) {
 	return nil, tooLarge()
 }
 
-// fill is like io.ReadFull, but keeps the end of r apart from an io.ErrUnexpectedEOF of r itself.
+// fill is like io.ReadFull, but distinguishes the end of r from an io.ErrUnexpectedEOF returned by
+// r itself.
 func fill(r io.Reader, buf []byte) (n int, err error) {
 	for n < len(buf) && err == nil {
 		var more int
@@ -101,7 +104,7 @@ func fill(r io.Reader, buf []byte) (n int, err error) {
 	return n, err
 }
 
-// ReadText reads a text file and converts it with Text. Its errors name the file.
+// ReadText reads a text file and converts it with Text. Errors include the file name.
 func ReadText(name string, limit int64) ([]byte, error) {
 	f, err := Open(name)
 	if err != nil {
@@ -111,7 +114,7 @@ func ReadText(name string, limit int64) ([]byte, error) {
 	return ReadTextFrom(f, name, limit)
 }
 
-// ReadTextFrom is like ReadText for an open file or a stream.
+// ReadTextFrom is like ReadText, but reads an open file or stream.
 func ReadTextFrom(r io.Reader, name string, limit int64) ([]byte, error) {
 	data, err := Read(r, name, limit)
 	if err != nil {
@@ -124,17 +127,17 @@ func ReadTextFrom(r io.Reader, name string, limit int64) ([]byte, error) {
 	return text, nil
 }
 
-// ReadConfig is ReadText with the limit MaxConfig, in the shape of os.ReadFile.
+// ReadConfig calls ReadText with the limit MaxConfig. It has the same signature as os.ReadFile.
 func ReadConfig(name string) ([]byte, error) { return ReadText(name, MaxConfig) }
 
-// ReadSecret returns the token or code in a text file, without the white space around it.
+// ReadSecret returns the token or code in a text file, with surrounding white space removed.
 func ReadSecret(name string) (string, error) {
 	text, err := ReadText(name, MaxSecret)
 	return Trim(string(text)), err
 }
 
-// Trim removes white space and byte-order marks around a token. A variable or an argument that was
-// filled with $(cat FILE) has them too.
+// Trim removes white space and byte-order marks around a token. These also occur in variables and
+// arguments that were set with $(cat FILE).
 func Trim(text string) string {
 	return strings.TrimFunc(text, func(c rune) bool { return unicode.IsSpace(c) || c == '\ufeff' })
 }

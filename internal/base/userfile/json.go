@@ -13,16 +13,17 @@ import (
 	"unicode/utf8"
 )
 
-// CheckJSON checks the syntax and the limits of one JSON value in text, which Text has converted.
-// It returns the keys that occur a second time in their object; encoding/json uses the last value.
+// CheckJSON checks the syntax and limits of a single JSON value in text, which must already have
+// been converted by Text. It returns the keys that are duplicated within an object; encoding/json
+// uses the last value of such a key.
 func CheckJSON(text []byte) (repeated []Key, err error) {
 	w, err := walkJSON(text, nil)
 	return w.repeated, err
 }
 
-// DecodeJSON decodes one JSON value into the value to which v points, as encoding/json does. A
-// repeated key, text after the value and invalid UTF-8 are errors. It returns the keys for which v
-// has no field, each at its first place; the caller warns about them or refuses them.
+// DecodeJSON decodes a single JSON value into v, like encoding/json. Duplicate keys, trailing data
+// and invalid UTF-8 are errors. It returns the first occurrence of each key for which v has no
+// field, so that the caller can warn about them or reject them.
 func DecodeJSON(data []byte, v any) (unknown []Key, err error) {
 	text, err := Text(data)
 	if err != nil {
@@ -30,14 +31,14 @@ func DecodeJSON(data []byte, v any) (unknown []Key, err error) {
 	}
 	if !utf8.Valid(text) {
 		lines := bytes.Split(text, []byte("\n"))
-		return nil, fmt.Errorf("line %d: a character is not UTF-8: save the file as UTF-8", 1+slices.IndexFunc(lines, func(l []byte) bool { return !utf8.Valid(l) }))
+		return nil, fmt.Errorf("line %d: a character is not UTF-8; save the file as UTF-8", 1+slices.IndexFunc(lines, func(l []byte) bool { return !utf8.Valid(l) }))
 	}
 	w, err := walkJSON(text, reflect.TypeOf(v))
 	if err != nil {
 		return nil, err
 	}
 	if len(w.repeated) > 0 {
-		return nil, w.repeated[0].errorf("the key is written twice: keep one of them")
+		return nil, w.repeated[0].errorf("the key is written twice; remove the duplicate")
 	}
 	err = json.Unmarshal(text, v)
 	if typed := (*json.UnmarshalTypeError)(nil); errors.As(err, &typed) {
@@ -50,14 +51,14 @@ func DecodeJSON(data []byte, v any) (unknown []Key, err error) {
 	return w.unknown, err
 }
 
-// jsonWalk reads the tokens of a value beside the type that will receive it.
+// jsonWalk walks the tokens of a JSON value in parallel with the type that it will be decoded into.
 type jsonWalk struct {
 	text              []byte
 	dec               *json.Decoder
 	size              Nesting
 	offset, line      int // the end of the last token
 	repeated, unknown []Key
-	reported          map[string]bool // the names in unknown
+	reported          map[string]bool // names already added to unknown
 }
 
 func walkJSON(text []byte, t reflect.Type) (*jsonWalk, error) {
@@ -71,7 +72,7 @@ func walkJSON(text []byte, t reflect.Type) (*jsonWalk, error) {
 		return w, err
 	}
 	if rest := bytes.TrimLeft(text[w.offset:], " \t\r\n"); len(rest) > 0 {
-		return w, fmt.Errorf("line %d: there is more after the JSON value: join the parts or remove the rest", lineAt(text, len(text)-len(rest)))
+		return w, fmt.Errorf("line %d: unexpected data after the JSON value; merge it into the value or remove it", lineAt(text, len(text)-len(rest)))
 	}
 	return w, nil
 }
@@ -79,10 +80,10 @@ func walkJSON(text []byte, t reflect.Type) (*jsonWalk, error) {
 func (w *jsonWalk) token() (json.Token, error) {
 	token, err := w.dec.Token()
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return nil, fmt.Errorf("line %d: the JSON is cut short: a closing quote or bracket is missing", lineAt(w.text, len(w.text)-1))
+		return nil, fmt.Errorf("line %d: the JSON is truncated; a closing quote or bracket is missing", lineAt(w.text, len(w.text)-1))
 	}
 	if err != nil {
-		// The offset in an error of Token is not relative to the text.
+		// Errors from Token carry an offset that is not relative to the start of the text.
 		if syntax := (*json.SyntaxError)(nil); errors.As(json.Unmarshal(w.text, new(struct{})), &syntax) {
 			w.line, err = lineAt(w.text, int(syntax.Offset)-1), syntax
 		}
@@ -93,7 +94,7 @@ func (w *jsonWalk) token() (json.Token, error) {
 	return token, nil
 }
 
-// syntaxAdvice returns the usual cause of a syntax error of encoding/json.
+// syntaxAdvice returns advice on the most likely cause of an encoding/json syntax error.
 func syntaxAdvice(message string) string {
 	has := func(part string) bool { return strings.Contains(message, part) }
 	switch {
@@ -102,14 +103,14 @@ func syntaxAdvice(message string) string {
 	case has("in string"):
 		return `a closing quote is missing; inside a string, write a line break as \n and a tab as \t`
 	case has("'/'"), has("'#'"), has("']' looking"), has("'}' looking"):
-		return "JSON has no comments and no comma before a closing bracket"
+		return "JSON does not allow comments or a comma before a closing bracket"
 	case has("looking for"), has("in literal"):
-		return `write keys and text in straight double quotes, as in {"key": "text"}`
+		return `enclose keys and strings in straight double quotes, as in {"key": "text"}`
 	}
-	return "check the commas, colons, quotes and brackets up to there"
+	return "check the commas, colons, quotes and brackets up to that line"
 }
 
-// value reads one value. t is nil if any keys are allowed.
+// value reads one value. If t is nil, any keys are allowed.
 func (w *jsonWalk) value(t reflect.Type, path string, depth int) error {
 	token, err := w.token()
 	if err != nil {

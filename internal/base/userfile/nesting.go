@@ -13,34 +13,34 @@ const (
 	maxValues = 1_000_000
 )
 
-// Nesting applies the limits on depth and on the number of values to a structured file, before a
-// parser builds its tree. The zero value is ready to use.
+// Nesting enforces the limits on depth and number of values in a structured file before a parser
+// builds its tree. The zero value is ready to use.
 type Nesting struct {
 	values int
 }
 
-// Add counts one value that is enclosed by depth lists and blocks.
+// Add counts one value at the given nesting depth.
 func (n *Nesting) Add(line, depth int) error {
 	if depth > maxDepth {
 		return tooDeep(fmt.Sprint("line ", line))
 	}
 	if n.values++; n.values > maxValues {
-		return fmt.Errorf("line %d: %w: more than %d values: split the file", line, ErrTooLarge, maxValues)
+		return fmt.Errorf("line %d: %w: more than %d values; split the file", line, ErrTooLarge, maxValues)
 	}
 	return nil
 }
 
 func tooDeep(line string) error {
-	return fmt.Errorf("%s: the nesting is %w: the limit is %d levels; check for brackets that are not closed", line, ErrTooLarge, maxDepth)
+	return fmt.Errorf("%s: the nesting is %w: the limit is %d levels; check for unclosed brackets", line, ErrTooLarge, maxDepth)
 }
 
-// Key is the place of a key in a file.
+// Key is the location of a key in a file.
 type Key struct {
 	Line int
 	Path string // such as limits.quota-bytes or services[2].port; safe to print
 }
 
-// String returns "line 3: limits.quota-bytes".
+// String formats the location, for example as "line 3: limits.quota-bytes".
 func (k Key) String() string {
 	if k.Path == "" {
 		return fmt.Sprintf("line %d", k.Line)
@@ -52,7 +52,8 @@ func (k Key) errorf(format string, args ...any) error {
 	return fmt.Errorf("%s: %w", k, fmt.Errorf(format, args...))
 }
 
-// below returns the path of a key in the section path. A long or unprintable key is cut and quoted.
+// below returns the path of key within the section at path. A long key is truncated, and an
+// unprintable key is quoted.
 func below(path, key string) string {
 	const most = 60
 	if len(key) > most {
@@ -67,7 +68,7 @@ func below(path, key string) string {
 	return path + "." + key
 }
 
-// Expected says what a user has to write for a value of type t.
+// Expected describes the syntax of a value of type t for use in error messages.
 func Expected(t reflect.Type) string {
 	switch t.Kind() {
 	case reflect.Pointer:
@@ -84,21 +85,21 @@ func Expected(t reflect.Type) string {
 		return "a number"
 	case reflect.Slice, reflect.Array:
 		if t.Elem().Kind() == reflect.Uint8 {
-			return "text in base64"
+			return "base64-encoded text"
 		}
 		return "a list, such as [a, b]"
 	}
 	return "keys with values"
 }
 
-// field is a key of a struct.
+// field describes a struct field and the key that sets it.
 type field struct {
 	name string
 	typ  reflect.Type
 	unit string
 }
 
-// fieldsOf returns the keys of a struct in the format yaml or json.
+// fieldsOf returns the fields of a struct for the given format, "yaml" or "json".
 func fieldsOf(t reflect.Type, format string) (fields []field) {
 	for i := range t.NumField() {
 		f := t.Field(i)

@@ -7,11 +7,12 @@ import (
 	"strings"
 )
 
-// Path expands a leading ~ or ~USER, which no shell does in a file or after "--flag=".
+// Path expands a leading ~ or ~USER, because the shell does not expand it in a file or after
+// "--flag=".
 //
-// Earlier versions took the ~ literally, so data or a key may be in a directory of that name. If
-// the literal path exists and is not an empty directory, Path returns it, with a warning. The
-// result never begins with ~, unless it is a plain file name such as ~draft.
+// Earlier releases treated ~ literally, so data or keys may exist in a directory with that name. If
+// the literal path exists and is not an empty directory, Path returns it with a warning. The result
+// never begins with ~ unless it is a plain file name such as ~draft.
 func Path(name string) (path, warning string, err error) {
 	if !strings.HasPrefix(name, "~") {
 		return name, "", nil
@@ -23,11 +24,11 @@ func Path(name string) (path, warning string, err error) {
 	}
 	if holdsData(name) {
 		cwd, _ := os.Getwd()
-		return "./" + name, fmt.Sprintf("%s exists below a directory that is literally named %s, so that path is used and not the home directory: write it as %s/%[1]s",
+		return "./" + name, fmt.Sprintf("%s exists in a directory that is literally named %s, so that path is used instead of the home directory; specify it as %s/%[1]s",
 			name, first, strings.TrimSuffix(cwd, "/")), nil
 	}
 	if err != nil {
-		return "", "", fmt.Errorf("%s: the home directory for %s is not known: write the full path", name, first)
+		return "", "", fmt.Errorf("%s: cannot determine the home directory for %s; specify the full path", name, first)
 	}
 	if below {
 		home = strings.TrimSuffix(home, "/")
@@ -35,7 +36,7 @@ func Path(name string) (path, warning string, err error) {
 	return home + name[len(first):], "", nil
 }
 
-// homeOf returns the home directory of a user; of the current user if name is empty.
+// homeOf returns the home directory of the named user, or of the current user if name is empty.
 func homeOf(name string) (string, error) {
 	if name == "" {
 		return os.UserHomeDir()
@@ -55,7 +56,7 @@ func holdsData(path string) bool {
 	if _, err := os.Lstat(path); err != nil {
 		first, _, _ := strings.Cut(path, "/")
 		_, outer := os.Lstat(first)
-		return outer == nil && os.IsPermission(err) // it may: never start empty somewhere else
+		return outer == nil && os.IsPermission(err) // assume that it holds data, to avoid starting empty elsewhere
 	}
 	entries, err := os.ReadDir(path)
 	return err != nil || len(entries) > 0

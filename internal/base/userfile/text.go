@@ -13,11 +13,11 @@ import (
 
 const byteOrderMark = "\ufeff"
 
-var errUTF16 = errors.New("the file begins like UTF-16, but is cut short or mixed with another encoding: save it as UTF-8")
+var errUTF16 = errors.New("the file starts as UTF-16 but is truncated or mixed with another encoding; save it as UTF-8")
 
-// Text converts text to UTF-8 without byte-order marks and with LF line ends. It refuses binary
-// data. Bytes of other encodings, such as Latin-1, are passed on for the parser to judge. The
-// result may share memory with data.
+// Text converts text to UTF-8 with LF line endings and no byte-order marks. It rejects binary data.
+// Bytes in other encodings, such as Latin-1, are passed through for the parser to handle. The
+// result may alias data.
 func Text(data []byte) ([]byte, error) {
 	if wideOrder(data) != nil {
 		var b bytes.Buffer
@@ -37,15 +37,15 @@ func Text(data []byte) ([]byte, error) {
 		data = bytes.ReplaceAll(data, []byte("\r"), []byte("\n"))
 	}
 	if i := bytes.IndexByte(data, 0); i >= 0 {
-		return nil, fmt.Errorf("line %d: a zero byte: this is not text, or only a part of it is UTF-16: save it as UTF-8", lineAt(data, i))
+		return nil, fmt.Errorf("line %d: found a zero byte, so the file is binary or partly UTF-16; save it as UTF-8", lineAt(data, i))
 	}
-	if joined := []byte("\n" + byteOrderMark); bytes.Contains(data, joined) { // after `cat a b`
+	if joined := []byte("\n" + byteOrderMark); bytes.Contains(data, joined) { // left by concatenating files, as in `cat a b`
 		data = bytes.ReplaceAll(data, joined, []byte("\n"))
 	}
 	return data, nil
 }
 
-// TextOrBinary is like Text for a file that may also be binary, which it returns unchanged.
+// TextOrBinary is like Text, but returns binary data unchanged.
 func TextOrBinary(data []byte) []byte {
 	if text, err := Text(data); err == nil && utf8.Valid(text) {
 		return text
@@ -53,7 +53,8 @@ func TextOrBinary(data []byte) []byte {
 	return data
 }
 
-// withoutCR removes the CRs at the end of each line. A file that was converted twice has two.
+// withoutCR removes all CRs at the end of each line. A file that was converted twice has two per
+// line.
 func withoutCR(data []byte) []byte {
 	out := make([]byte, 0, len(data))
 	for line := range bytes.Lines(data) {
@@ -70,8 +71,8 @@ func lineAt(data []byte, offset int) int {
 	return 1 + bytes.Count(data[:max(0, min(offset, len(data)))], []byte("\n"))
 }
 
-// wideOrder returns the byte order of text in UTF-16, and nil for other data. Without a byte-order
-// mark, the first two characters must be ASCII.
+// wideOrder returns the byte order of UTF-16 text, or nil if the data is not UTF-16. Without a
+// byte-order mark, UTF-16 is detected only if the first two characters are ASCII.
 func wideOrder(head []byte) binary.ByteOrder {
 	for _, order := range []binary.ByteOrder{binary.LittleEndian, binary.BigEndian} {
 		ascii := func(at int) bool { c := order.Uint16(head[at:]); return c >= '\t' && c <= '~' }
@@ -82,9 +83,9 @@ func wideOrder(head []byte) binary.ByteOrder {
 	return nil
 }
 
-// TextStream converts a stream to UTF-8 without a leading byte-order mark. It is for text that is
-// too long to load whole. Line ends are left to the caller's bufio.Scanner, which also limits the
-// length of a line.
+// TextStream converts a stream to UTF-8 without a leading byte-order mark. Use it for text that is
+// too large to load into memory. Line endings are left to the caller's bufio.Scanner, which also
+// limits the line length.
 func TextStream(r io.Reader) io.Reader {
 	in := bufio.NewReader(r)
 	head, err := in.Peek(4)

@@ -11,7 +11,7 @@ import (
 	"time"
 )
 
-const maxNumber = 64 // characters
+const maxNumber = 64 // maximum length of a number, in characters
 
 var (
 	sizePattern = regexp.MustCompile(`^([-+]?(?:[0-9][0-9_]*\.?[0-9]*|\.[0-9]+)(?:[eE][-+]?[0-9]{1,2})?) ?([A-Za-z]*)$`)
@@ -25,12 +25,12 @@ var (
 	errTooLong  = errors.New("the duration is too long: the limit is 106751d")
 	errWhole    = errors.New("expected a whole number")
 	errRange    = errors.New("the number is too large")
-	errZero     = errors.New("a leading zero can mean an octal number: write the number without it")
+	errZero     = errors.New("a leading zero can indicate an octal number; remove it")
 )
 
-// ParseSize parses a number of bytes, with an optional unit: KiB, MiB, GiB, TiB and PiB (also Ki,
-// Mi, …) are powers of 1024; kB, MB, GB, TB and PB are powers of 1000. It refuses a fraction of a
-// byte, and the units K, M and G, which other programs read in both ways.
+// ParseSize parses a number of bytes with an optional unit. KiB, MiB, GiB, TiB and PiB (also Ki, Mi
+// and so on) are powers of 1024; kB, MB, GB, TB and PB are powers of 1000. It rejects fractional
+// bytes and the units K, M and G, which other programs interpret inconsistently.
 func ParseSize(text string) (int64, error) {
 	n, unit, err := parseNumber(text)
 	if errors.Is(err, errWhole) {
@@ -44,7 +44,7 @@ func ParseSize(text string) (int64, error) {
 		base := map[string]int64{"IB": 1024, "I": 1024, "B": 1000}[unit[1:]]
 		switch {
 		case power > 0 && len(unit) == 1:
-			return 0, fmt.Errorf("the unit %s is ambiguous: write %[1]siB (powers of 1024) or %[1]sB (powers of 1000)", unit)
+			return 0, fmt.Errorf("the unit %s is ambiguous; use %[1]siB (powers of 1024) or %[1]sB (powers of 1000)", unit)
 		case power == 0 || base == 0:
 			return 0, errSize
 		}
@@ -52,14 +52,14 @@ func ParseSize(text string) (int64, error) {
 	}
 	switch {
 	case !n.IsInt():
-		return 0, errors.New("the size is not a whole number of bytes: write a whole number, with a smaller unit if necessary")
+		return 0, errors.New("the size is not a whole number of bytes; use a whole number, with a smaller unit if necessary")
 	case !n.Num().IsInt64():
 		return 0, errRange
 	}
 	return n.Num().Int64(), nil
 }
 
-// parseNumber parses an exact number and the letters after it.
+// parseNumber parses a number without rounding and returns it with its unit suffix.
 func parseNumber(text string) (n *big.Rat, unit string, err error) {
 	if text = strings.TrimSpace(text); len(text) > maxNumber {
 		return nil, "", errWhole
@@ -83,7 +83,7 @@ func parseNumber(text string) (n *big.Rat, unit string, err error) {
 	return n, m[2], nil
 }
 
-// formatSize writes a size in the largest binary unit that divides it.
+// formatSize formats a size in the largest binary unit that divides it evenly.
 func formatSize(n int64) string {
 	unit := "bytes"
 	for _, next := range []string{"KiB", "MiB", "GiB"} {
@@ -95,7 +95,7 @@ func formatSize(n int64) string {
 	return strconv.FormatInt(n, 10) + " " + unit
 }
 
-// ParseDuration accepts the syntax of time.ParseDuration and days of 24 hours: 7d, 1.5d, 1d12h.
+// ParseDuration is like time.ParseDuration, but also accepts 24-hour days, as in 7d, 1.5d or 1d12h.
 func ParseDuration(text string) (time.Duration, error) {
 	text = strings.TrimSpace(text)
 	unsigned, negative := strings.CutPrefix(text, "-")
@@ -124,9 +124,9 @@ func ParseDuration(text string) (time.Duration, error) {
 	return 24*hours + rest, nil
 }
 
-// CheckHost refuses a host that looks like an IPv4 address but is none, such as 010.0.0.1. It
-// would be taken for a DNS name here, and for an octal or a decimal address by other programs.
-// text may also be HOST:PORT, a URL, NAME=URL, or a list of them with commas.
+// CheckHost rejects a host that resembles an IPv4 address but is not valid, such as 010.0.0.1.
+// Holdfast would treat it as a DNS name, while other programs would parse it as an octal or decimal
+// address. The text may also be HOST:PORT, a URL, NAME=URL, or a comma-separated list of these.
 func CheckHost(text string) error {
 	for item := range strings.SplitSeq(text, ",") {
 		if _, rest, ok := strings.Cut(item, "://"); ok {
@@ -154,7 +154,7 @@ func checkQuad(host string) error {
 		parts[i] = strings.TrimLeft(p[:len(p)-1], "0") + p[len(p)-1:]
 	}
 	if addr, err := netip.ParseAddr(strings.Join(parts, ".")); err == nil {
-		return fmt.Errorf("the address %s has leading zeros, which some programs read as octal: write %s", host, addr)
+		return fmt.Errorf("the address %s has leading zeros, which some programs read as octal; use %s", host, addr)
 	}
 	return fmt.Errorf("%s is not an IP address: each of its four numbers must be between 0 and 255", host)
 }

@@ -38,7 +38,7 @@ func TestEncodingsGiveTheSameText(t *testing.T) {
 		}
 	}
 	for form, want := range map[string]string{
-		"a\n" + wide("b\r\n", false): "line 2: a zero byte", "\xff\xfea\x00b": "cut short", "\xff\xfe\x00\xd8a\x00": "cut short",
+		"a\n" + wide("b\r\n", false): "line 2: found a zero byte", "\xff\xfea\x00b": "truncated", "\xff\xfe\x00\xd8a\x00": "truncated",
 	} {
 		_, err := Text([]byte(form))
 		wantError(t, form, err, want)
@@ -74,7 +74,7 @@ func TestSizeLimit(t *testing.T) {
 		t.Errorf("a missing file: %v", err)
 	}
 	_, err = ReadSecret(filepath.Dir(name))
-	wantError(t, "a directory", err, "is a directory: name a file")
+	wantError(t, "a directory", err, "is a directory; specify a file")
 }
 
 func TestPath(t *testing.T) {
@@ -94,10 +94,10 @@ func TestPath(t *testing.T) {
 		}
 	}
 	_, _, err := Path("~no-such-user/data")
-	wantError(t, "an unknown user", err, "write the full path")
+	wantError(t, "an unknown user", err, "specify the full path")
 	t.Setenv("HOME", "")
 	_, _, err = Path("~/new")
-	wantError(t, "no home", err, "write the full path")
+	wantError(t, "no home", err, "specify the full path")
 	if got, _, err := Path("~/data"); got != "./~/data" {
 		t.Errorf("literal data without a home directory: %q, %v", got, err)
 	}
@@ -113,7 +113,7 @@ func TestUnits(t *testing.T) {
 		}
 	}
 	for text, want := range map[string]string{
-		"1.5": "whole number of bytes", "0.1KiB": "whole number of bytes", "8G": "write GiB", "8192PiB": "too large", "9223372036854775808": "too large",
+		"1.5": "whole number of bytes", "0.1KiB": "whole number of bytes", "8G": "use GiB", "8192PiB": "too large", "9223372036854775808": "too large",
 		"010": "leading zero", "8,5GB": "such as 8GiB", "": "such as 8GiB", "8XB": "such as 8GiB",
 	} {
 		_, err := ParseSize(text)
@@ -152,8 +152,8 @@ func TestDecodeYAML(t *testing.T) {
 		"name: a\n---\nname: b\n":               "line 3: more than one YAML document",
 		"name: a\nname: b\n":                    "line 2: name: the key is written twice",
 		"limits:\n  quota-bytes: 1.5\n":         "line 2: limits.quota-bytes: the size is not a whole number",
-		"limits:\n  quota_bytes: 1\n":           "line 2: field limits.quota_bytes is not known: write quota-bytes",
-		"limits.quota-bytes: 1\n":               "write quota-bytes, indented below limits",
+		"limits:\n  quota_bytes: 1\n":           "line 2: field limits.quota_bytes is not known: use quota-bytes",
+		"limits.quota-bytes: 1\n":               "use quota-bytes, indented under limits",
 		"count: 256":                            "line 1: count: expected a whole number between 0 and 255",
 		"count: 2.5":                            "count: expected a whole number",
 		"count: 010":                            "count: a leading zero",
@@ -163,14 +163,14 @@ func TestDecodeYAML(t *testing.T) {
 		"list: SECRET":                          "list: expected a list",
 		"list: [a, ~]":                          "list[1]: ~ and null mean no value",
 		"limits: SECRET":                        "limits: expected keys with values",
-		"{name:SECRET}":                         "name: write a colon and a space",
-		"on: true\nname: *SECRET":               "line 2: an alias without an anchor",
+		"{name:SECRET}":                         "name: separate the key and its value with a colon and a space",
+		"on: true\nname: *SECRET":               "line 2: an alias has no matching anchor",
 		"name: !SECRET a":                       "name: YAML drops a word",
 		"limits:\n\tquota-bytes: 1":             "line 2: found character that cannot start any token: indent with spaces",
 		"on: true\nname: caf\xe9":               "line 2: a character is not UTF-8",
 		"\"\\e[2J\": 1":                         `line 1: field "\x1b[2J" is not known`,
 		"list: &a [*a]":                         "aliases",
-		bomb:                                    "with its aliases expanded the document is too large",
+		bomb:                                    "the document is too large when its aliases are expanded",
 		strings.Repeat("[", 20000):              "the nesting is too large",
 		"list: [" + strings.Repeat("a,", 1<<20): "more than 1000000 values",
 		strings.Repeat("[", 200) + strings.Repeat("]", 200): "the nesting is too large",
@@ -195,18 +195,18 @@ func TestDecodeJSON(t *testing.T) {
 	for text, want := range map[string]string{
 		"{\"name\": \"a\",\n\"NAME\": \"b\"}": "line 2: NAME: the key is written twice",
 		"{\"limits\":\n{\"quota\": 1.5}}":     "line 2: limits.quota: expected a whole number",
-		"{\n\"value\": \"not base64\"}":       "line 2: value: expected text in base64",
+		"{\n\"value\": \"not base64\"}":       "line 2: value: expected base64-encoded text",
 		"{\"on\": true,\n\n}":                 "line 3: invalid character",
 		`{"name": "C:\consul"}`:               "each backslash twice",
 		`{"name": "C:\users"}`:                "each backslash twice",
 		"{\"name\": \"a\n}":                   "a closing quote is missing",
 		`{name: "a"}`:                         "straight double quotes",
 		`{"name": “a”}`:                       "straight double quotes",
-		`{"name": "a" // b`:                   "JSON has no comments",
-		`{"list": ["a",]}`:                    "no comma before a closing bracket",
+		`{"name": "a" // b`:                   "JSON does not allow comments",
+		`{"list": ["a",]}`:                    "or a comma before a closing bracket",
 		`{"name": "a" "on": true}`:            "check the commas",
-		"{}\n{}":                              "line 2: there is more",
-		"{\n\"list\": [":                      "line 2: the JSON is cut short",
+		"{}\n{}":                              "line 2: unexpected data after the JSON value",
+		"{\n\"list\": [":                      "line 2: the JSON is truncated",
 		"{\"name\": \"caf\xe9\"}":             "line 1: a character is not UTF-8",
 		"[]":                                  "line 1: expected keys with values",
 		" \n":                                 "empty",

@@ -11,9 +11,9 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// YAML parses text and returns the top node of each document that is not empty. The limits on
-// depth and values hold with all aliases expanded, so callers can follow aliases without a budget.
-// After a syntax error it also returns the documents that precede the error.
+// YAML parses data and returns the root node of each nonempty document. The limits on depth and
+// number of values are checked with all aliases expanded, so callers can follow aliases safely. On
+// a syntax error, it also returns the documents that precede the error.
 func YAML(data []byte) ([]*yaml.Node, error) {
 	text, err := Text(data)
 	if err != nil {
@@ -42,21 +42,21 @@ func YAML(data []byte) ([]*yaml.Node, error) {
 	}
 }
 
-// checkCharacters finds what the parser would report without a line. It also estimates the number
-// of values, because the parser needs about 200 bytes for each.
+// checkCharacters detects invalid characters, which the parser would report without a line number.
+// It also limits the estimated number of values, because the parser uses about 200 bytes for each.
 func checkCharacters(text []byte) error {
 	var size Nesting
 	number := 0
 	for line := range bytes.Lines(text) {
 		number++
 		if !utf8.Valid(line) {
-			return fmt.Errorf("line %d: a character is not UTF-8: save the file as UTF-8", number)
+			return fmt.Errorf("line %d: a character is not UTF-8; save the file as UTF-8", number)
 		}
 		comment := bytes.HasPrefix(bytes.TrimSpace(line), []byte("#"))
 		for i, c := range line {
 			switch {
 			case c < ' ' && c != '\t' && c != '\n' && c != '\r', c == 0x7f:
-				return fmt.Errorf("line %d: a control character: remove it", number)
+				return fmt.Errorf("line %d: a control character is not allowed; remove it", number)
 			case comment && c != ',':
 			case c == ',', c == '[', c == '{', (c == '-' || c == ':' || c == '?') && i+1 < len(line) && line[i+1] <= ' ':
 				if err := size.Add(number, 0); err != nil {
@@ -68,19 +68,19 @@ func checkCharacters(text []byte) error {
 	return nil
 }
 
-// syntaxError adds what to write to an error of the parser.
+// syntaxError adds a suggested fix to a parser error.
 func syntaxError(text []byte, err error) error {
 	message := strings.TrimPrefix(err.Error(), "yaml: ")
 	if rest, ok := strings.CutPrefix(message, "unknown anchor '"); ok {
 		name, _, _ := strings.Cut(rest, "'")
-		return fmt.Errorf("line %d: an alias without an anchor: put quotes around a value that begins with *", lineAt(text, bytes.Index(text, []byte("*"+name))))
+		return fmt.Errorf("line %d: an alias has no matching anchor; put quotes around a value that begins with *", lineAt(text, bytes.Index(text, []byte("*"+name))))
 	}
 	if strings.Contains(message, "control characters") {
 		at := bytes.IndexFunc(text, func(c rune) bool { return c >= 0x80 && c < 0xa0 && c != 0x85 || c == 0xfffe || c == 0xffff })
-		return fmt.Errorf("line %d: a control character: remove it", lineAt(text, at))
+		return fmt.Errorf("line %d: a control character is not allowed; remove it", lineAt(text, at))
 	}
 	if !strings.HasPrefix(message, "line ") {
-		message = "line 1: " + message // the parser leaves out the first line's number
+		message = "line 1: " + message // the parser omits the line number for the first line
 	}
 	advice := "check the indentation, quotes and brackets in this line and the next"
 	switch {
@@ -106,7 +106,7 @@ type expansion struct {
 func (e *expansion) add(n *yaml.Node, depth int) error {
 	if n.Kind == yaml.AliasNode {
 		if e.add(n.Alias, depth) != nil {
-			return fmt.Errorf("line %d: with its aliases expanded the document is %w, or the aliases contain each other: write the values out", n.Line, ErrTooLarge)
+			return fmt.Errorf("line %d: the document is %w when its aliases are expanded, or the aliases are recursive; replace the aliases with their values", n.Line, ErrTooLarge)
 		}
 		return nil
 	}
@@ -133,15 +133,15 @@ func target(n *yaml.Node) *yaml.Node {
 	return n
 }
 
-// Entry is a key of a YAML mapping with its value. Neither is an alias.
+// Entry is a key in a YAML mapping and its value, with aliases resolved.
 type Entry struct {
 	Key, Value *yaml.Node
-	Merged     bool // it comes from another mapping, through <<
-	Repeated   bool // the same mapping has the key in an earlier line, whose value is not returned
+	Merged     bool // merged from another mapping with <<
+	Repeated   bool // the key also occurs earlier in the same mapping; that value is not returned
 }
 
-// Entries returns the keys of a mapping from YAML in order, followed by the keys that << merges.
-// A mapping's own keys override merged keys, and earlier merged keys override later ones.
+// Entries returns the entries of a mapping from YAML in order, followed by the entries merged with
+// <<. A mapping's own keys override merged keys, and earlier merged keys override later ones.
 func Entries(mapping *yaml.Node) ([]Entry, error) {
 	return mergeInto(nil, map[string]int{}, target(mapping), false)
 }
@@ -157,7 +157,7 @@ func mergeInto(entries []Entry, index map[string]int, mapping *yaml.Node, inner 
 		at, known := index[e.Key.Value]
 		switch {
 		case e.Key.Kind != yaml.ScalarNode:
-			return nil, fmt.Errorf("line %d: a key must be plain text: fill in a template's {{ }}, or put quotes around it", e.Key.Line)
+			return nil, fmt.Errorf("line %d: a key must be plain text; replace any {{ }} template placeholder, or put quotes around it", e.Key.Line)
 		case e.Key.ShortTag() == "!!merge" && e.Value.Kind == yaml.SequenceNode:
 			merged = append(merged, e.Value.Content...)
 		case e.Key.ShortTag() == "!!merge":
@@ -171,7 +171,7 @@ func mergeInto(entries []Entry, index map[string]int, mapping *yaml.Node, inner 
 	}
 	for _, m := range merged {
 		if target(m).Kind != yaml.MappingNode {
-			return nil, fmt.Errorf("line %d: << merges mappings only", m.Line)
+			return nil, fmt.Errorf("line %d: << can only merge mappings", m.Line)
 		}
 		var err error
 		if entries, err = mergeInto(entries, index, target(m), true); err != nil {

@@ -14,41 +14,42 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// ErrUnknownKey is in the chain of an error of DecodeYAML if all known keys were decoded.
+// ErrUnknownKey is wrapped by the error that DecodeYAML returns for an unknown key. All known keys
+// have been decoded in that case.
 var ErrUnknownKey = errors.New("is not known")
 
-// DecodeYAML decodes a file of one YAML document into the value to which v points. Missing keys
-// keep their values. An unknown or repeated key, a further document and a number that does not fit
-// exactly are errors.
+// DecodeYAML decodes a single YAML document into v. Fields whose keys are absent keep their values.
+// Unknown keys, duplicate keys, additional documents and numbers that do not fit exactly are
+// errors.
 //
-// A time.Duration is read by ParseDuration. An integer with the tag unit:"bytes" is read by
-// ParseSize, and one with the tag unit:"seconds" can also be written as a duration.
+// A time.Duration is parsed by ParseDuration. An integer tagged unit:"bytes" is parsed by
+// ParseSize, and an integer tagged unit:"seconds" may also be written as a duration.
 func DecodeYAML(data []byte, v any) error {
 	docs, err := YAML(data)
 	if err != nil || len(docs) == 0 {
 		return err
 	}
 	if len(docs) > 1 {
-		return fmt.Errorf("line %d: more than one YAML document in the file: remove the --- and join the documents", docs[1].Line)
+		return fmt.Errorf("line %d: more than one YAML document in the file; remove the --- and merge the documents", docs[1].Line)
 	}
 	var d decoder
 	n, err := d.prepare(docs[0], field{typ: reflect.TypeOf(v)}, "")
 	if err != nil {
 		return err
 	}
-	if n.Decode(v) != nil { // prepare has tried every value; the library's text would name Go types
-		return fmt.Errorf("line %d: the document cannot be read: write it without tags such as !!binary", n.Line)
+	if n.Decode(v) != nil { // prepare has checked every value, and the library's message would mention Go types
+		return fmt.Errorf("line %d: the document cannot be decoded; remove tags such as !!binary", n.Line)
 	}
 	return d.unknown
 }
 
 // decoder prepares a document for the YAML library.
 type decoder struct {
-	unknown error // about the first unknown key
+	unknown error // error for the first unknown key
 }
 
-// prepare checks n against the field that receives it. It returns a copy without aliases, in
-// which sizes and durations are written as the YAML library reads them.
+// prepare checks n against the field that it will be decoded into. It returns a copy with aliases
+// resolved and with sizes and durations converted to a form that the YAML library accepts.
 func (d *decoder) prepare(n *yaml.Node, f field, path string) (*yaml.Node, error) {
 	n = target(n)
 	t, at := concrete(f.typ), Key{n.Line, path}
@@ -56,8 +57,8 @@ func (d *decoder) prepare(n *yaml.Node, f field, path string) (*yaml.Node, error
 		return n, nil
 	}
 	for i, item := range n.Content {
-		if n.Kind == yaml.SequenceNode && isNull(target(item)) && target(item).Value != "" { // the library would leave it out
-			return nil, Key{item.Line, fmt.Sprintf("%s[%d]", path, i)}.errorf("~ and null mean no value in YAML: remove the item, or put quotes around it")
+		if n.Kind == yaml.SequenceNode && isNull(target(item)) && target(item).Value != "" { // the library would silently drop the item
+			return nil, Key{item.Line, fmt.Sprintf("%s[%d]", path, i)}.errorf("~ and null mean no value in YAML; remove the item or put quotes around it")
 		}
 	}
 	switch u := reflect.New(t).Interface().(type) {
@@ -93,7 +94,7 @@ func (d *decoder) prepare(n *yaml.Node, f field, path string) (*yaml.Node, error
 	case n.Kind != yaml.ScalarNode || n.Decode(reflect.New(t).Interface()) != nil:
 		return nil, at.errorf("expected %s", Expected(t))
 	case !strings.HasPrefix(n.ShortTag(), "!!"):
-		return nil, at.errorf("YAML drops a word that begins with !: put quotes around the value")
+		return nil, at.errorf("YAML drops a word that begins with !; put quotes around the value")
 	}
 	return n, nil
 }
@@ -130,7 +131,7 @@ func (d *decoder) prepareMapping(n *yaml.Node, t reflect.Type, path string) (*ya
 		var f field
 		switch i := slices.IndexFunc(fields, func(f field) bool { return f.name == e.Key.Value }); {
 		case e.Repeated:
-			return nil, at.errorf("the key is written twice: keep one of them")
+			return nil, at.errorf("the key is written twice; remove the duplicate")
 		case t.Kind() == reflect.Map:
 			f.typ = t.Elem()
 		case i < 0:
@@ -152,12 +153,12 @@ func (d *decoder) prepareMapping(n *yaml.Node, t reflect.Type, path string) (*ya
 
 func unknownKey(key *yaml.Node, path string, fields []field) error {
 	if i := strings.IndexAny(key.Value, ":="); i > 0 { // the rest is a value, which may be a secret
-		return Key{key.Line, below(path, key.Value[:i])}.errorf("write a colon and a space between the key and its value")
+		return Key{key.Line, below(path, key.Value[:i])}.errorf("separate the key and its value with a colon and a space")
 	}
 	return fmt.Errorf("line %d: field %s %w: %s", key.Line, below(path, key.Value), ErrUnknownKey, meant(key.Value, fields))
 }
 
-// meant says what to write in place of an unknown key.
+// meant suggests a replacement for an unknown key.
 func meant(key string, fields []field) string {
 	plain := func(s string) string {
 		return strings.ToLower(strings.NewReplacer("-", "", "_", "", ".", "").Replace(s))
@@ -165,7 +166,7 @@ func meant(key string, fields []field) string {
 	var names []string
 	for _, f := range fields {
 		if plain(f.name) == plain(key) {
-			return "write " + f.name
+			return "use " + f.name
 		}
 		names = append(names, f.name)
 	}
@@ -175,11 +176,11 @@ func meant(key string, fields []field) string {
 		}
 		for _, inner := range fieldsOf(concrete(f.typ), "yaml") {
 			if plain(f.name+inner.name) == plain(key) || len(key) > 8 && plain(inner.name) == plain(key) {
-				return fmt.Sprintf("write %s, indented below %s", inner.name, f.name)
+				return fmt.Sprintf("use %s, indented under %s", inner.name, f.name)
 			}
 		}
 	}
-	return "the keys here are " + strings.Join(names, ", ")
+	return "valid keys are " + strings.Join(names, ", ")
 }
 
 func prepareNumber(n *yaml.Node, t reflect.Type, unit string) (*yaml.Node, error) {

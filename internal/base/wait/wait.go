@@ -1,8 +1,7 @@
-// Package wait has the pause that a context can end.
+// Package wait provides a sleep that a context can cancel.
 //
-// Job: wait between two attempts without delaying a shutdown. Not its job: deciding when to try again.
-//
-// Invariant: no timer outlives the call.
+// It lets callers wait between retries without delaying shutdown. Retry policy is left to the
+// caller. No timer outlives a call.
 package wait
 
 import (
@@ -10,7 +9,7 @@ import (
 	"time"
 )
 
-// For waits until d has passed or ctx is done. It reports whether ctx is still alive.
+// For waits until d has elapsed or ctx is done. It returns false if ctx is done.
 func For(ctx context.Context, d time.Duration) bool {
 	timer := time.NewTimer(d)
 	defer timer.Stop()

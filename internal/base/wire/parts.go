@@ -7,11 +7,11 @@ import (
 	"io"
 )
 
-// maxPart is the most that one part of a file holds.
+// maxPart is the maximum size of one part of a file.
 const maxPart = 1 << 20
 
-// PartWriter sends files one after the other over one connection. A file is a sequence of parts (u32 length, bytes) and ends with a part of
-// length 0.
+// PartWriter sends a sequence of files over one connection. Each file is a sequence of parts (a u32
+// length followed by that many bytes), terminated by a part of length 0.
 type PartWriter struct {
 	w   io.Writer
 	buf []byte
@@ -38,7 +38,7 @@ func (p *PartWriter) Write(b []byte) (n int, err error) {
 	return n, nil
 }
 
-// send sends what is in the buffer as one part.
+// send writes the buffered data as one part.
 func (p *PartWriter) send() error {
 	binary.BigEndian.PutUint32(p.buf, uint32(len(p.buf)-4))
 	_, err := p.w.Write(p.buf)
@@ -46,7 +46,7 @@ func (p *PartWriter) send() error {
 	return err
 }
 
-// End ends the present file.
+// End terminates the current file.
 func (p *PartWriter) End() error {
 	if len(p.buf) > 4 {
 		if err := p.send(); err != nil {
@@ -56,22 +56,23 @@ func (p *PartWriter) End() error {
 	return p.send()
 }
 
-// PartReader reads what a PartWriter has sent.
+// PartReader reads the files sent by a PartWriter.
 type PartReader struct {
 	r    io.Reader
-	left int64 // of the present part
-	file bool  // within a file
-	err  error // of the connection
+	left int64 // bytes remaining in the current part
+	file bool  // true while inside a file
+	err  error // connection error
 }
 
 // NewPartReader returns a PartReader that reads from r.
 func NewPartReader(r io.Reader) *PartReader { return &PartReader{r: r} }
 
-// Err returns why the connection ended; nil if it did not, or ended after a whole file.
+// Err returns the error that ended the connection. It returns nil if the connection is still open
+// or was closed after a complete file.
 func (p *PartReader) Err() error { return p.err }
 
-// Next waits for the next file, which Read returns then. It returns io.EOF if the connection ended after a whole file. What is left of the
-// present file is skipped.
+// Next skips the rest of the current file and waits for the next file, which can then be read with
+// Read. It returns io.EOF if the connection was closed after a complete file.
 func (p *PartReader) Next() error {
 	if p.file {
 		if _, err := io.Copy(io.Discard, p); err != nil {
@@ -93,12 +94,12 @@ func (p *PartReader) part() error {
 		return err
 	}
 	if p.left = int64(binary.BigEndian.Uint32(size[:])); p.left > maxPart {
-		return fmt.Errorf("a part claims %d bytes", p.left)
+		return fmt.Errorf("part length %d exceeds the limit", p.left)
 	}
 	return nil
 }
 
-// Read implements io.Reader. It returns io.EOF at the end of the present file.
+// Read implements io.Reader. It returns io.EOF at the end of the current file.
 func (p *PartReader) Read(b []byte) (int, error) {
 	if !p.file || len(b) == 0 {
 		return 0, io.EOF

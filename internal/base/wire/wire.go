@@ -1,26 +1,29 @@
-// Package wire takes binary fields from the front of bytes that somebody else wrote: log entries, rows, frames, calls between members.
+// Package wire decodes binary fields from untrusted input, such as log entries, rows, frames and
+// calls between members.
 //
-// Job: bounds and shortest forms, in one place. Not its job: what the fields mean, and limits of a format.
+// It centralizes bounds checks and the enforcement of canonical encodings. The meaning of fields
+// and format-specific limits are left to the caller.
 //
-// Invariants: no input makes a Reader panic or allocate more than a small multiple of what it was given; after the first failure every
-// field is zero and Bad stays set; a number has one form only, so that what is decoded and encoded again is the same bytes.
+// No input can make a Reader panic or allocate more than a small multiple of the input size. After
+// the first failure, Bad stays set and every read returns a zero value. Each number has exactly one
+// valid encoding, so decoding and re-encoding yields the same bytes.
 package wire
 
 import "encoding/binary"
 
-// Reader takes fields from the front of B.
+// Reader consumes fields from the front of B.
 type Reader struct {
 	B   []byte
-	Bad bool // something did not fit: nothing that was read counts
+	Bad bool // the input is malformed, so all decoded values must be discarded
 }
 
-// Fail says that something does not fit.
+// Fail marks the input as malformed.
 func (r *Reader) Fail() { r.B, r.Bad = nil, true }
 
-// Done reports whether everything fitted and nothing is left.
+// Done reports whether the input was well-formed and has been fully consumed.
 func (r *Reader) Done() bool { return !r.Bad && len(r.B) == 0 }
 
-// Byte takes one byte.
+// Byte reads one byte.
 func (r *Reader) Byte() byte {
 	if len(r.B) == 0 {
 		r.Fail()
@@ -31,7 +34,7 @@ func (r *Reader) Byte() byte {
 	return v
 }
 
-// Flags takes a byte that may have only the bits of mask set.
+// Flags reads a byte in which only the bits in mask may be set.
 func (r *Reader) Flags(mask byte) byte {
 	v := r.Byte()
 	if v&^mask != 0 {
@@ -41,7 +44,7 @@ func (r *Reader) Flags(mask byte) byte {
 	return v
 }
 
-// Fixed32 takes a number of four bytes, the highest first.
+// Fixed32 reads a big-endian 32-bit integer.
 func (r *Reader) Fixed32() uint32 {
 	if len(r.B) < 4 {
 		r.Fail()
@@ -52,7 +55,7 @@ func (r *Reader) Fixed32() uint32 {
 	return v
 }
 
-// Fixed64 takes a number of eight bytes, the highest first.
+// Fixed64 reads a big-endian 64-bit integer.
 func (r *Reader) Fixed64() uint64 {
 	if len(r.B) < 8 {
 		r.Fail()
@@ -63,15 +66,15 @@ func (r *Reader) Fixed64() uint64 {
 	return v
 }
 
-// Uvarint takes a number as binary.AppendUvarint writes it.
+// Uvarint reads an integer encoded by binary.AppendUvarint.
 func (r *Reader) Uvarint() uint64 {
-	if len(r.B) > 0 && r.B[0] < 0x80 { // most are small
+	if len(r.B) > 0 && r.B[0] < 0x80 { // fast path for small values
 		v := uint64(r.B[0])
 		r.B = r.B[1:]
 		return v
 	}
 	v, n := binary.Uvarint(r.B)
-	if n <= 0 || r.B[n-1] == 0 { // a last byte of zero: not the shortest form
+	if n <= 0 || r.B[n-1] == 0 { // a trailing zero byte is not the shortest encoding
 		r.Fail()
 		return 0
 	}
@@ -79,7 +82,7 @@ func (r *Reader) Uvarint() uint64 {
 	return v
 }
 
-// Uvarint32 takes a number that fits into 32 bits.
+// Uvarint32 reads a uvarint that must fit in 32 bits.
 func (r *Reader) Uvarint32() uint32 {
 	v := r.Uvarint()
 	if v > 1<<32-1 {
@@ -89,13 +92,14 @@ func (r *Reader) Uvarint32() uint32 {
 	return uint32(v)
 }
 
-// Varint takes a number as binary.AppendVarint writes it.
+// Varint reads an integer encoded by binary.AppendVarint.
 func (r *Reader) Varint() int64 {
 	u := r.Uvarint()
 	return int64(u>>1) ^ -int64(u&1)
 }
 
-// Count takes how many things follow, of which each has at least size bytes.
+// Count reads an element count. It fails unless the remaining input can hold that many elements of
+// at least size bytes each.
 func (r *Reader) Count(size int) int {
 	n := r.Uvarint()
 	if n > uint64(len(r.B)/size) {
@@ -105,7 +109,7 @@ func (r *Reader) Count(size int) int {
 	return int(n)
 }
 
-// Take takes n bytes. They are those of the input.
+// Take reads n bytes. The result aliases the input.
 func (r *Reader) Take(n uint64) []byte {
 	if n > uint64(len(r.B)) {
 		r.Fail()
@@ -116,7 +120,8 @@ func (r *Reader) Take(n uint64) []byte {
 	return v
 }
 
-// Bytes takes bytes behind their number, nil if there are none. They are those of the input.
+// Bytes reads a length-prefixed byte slice, which aliases the input. It returns nil if the length
+// is zero.
 func (r *Reader) Bytes() []byte {
 	if v := r.Take(r.Uvarint()); len(v) > 0 {
 		return v
@@ -124,16 +129,16 @@ func (r *Reader) Bytes() []byte {
 	return nil
 }
 
-// Text takes a string behind its length.
+// Text reads a length-prefixed string.
 func (r *Reader) Text() string { return string(r.Take(r.Uvarint())) }
 
-// Texts takes a list of strings behind their number.
+// Texts reads a count followed by that many strings.
 func (r *Reader) Texts() []string {
 	n := r.Count(1)
 	if n == 0 {
 		return nil
 	}
-	list := make([]string, 0, min(n, 64)) // a string takes one byte at the least but 16 in memory
+	list := make([]string, 0, min(n, 64)) // a string can be one byte in the input but takes 16 bytes in memory
 	for range n {
 		text := r.Text()
 		if r.Bad {

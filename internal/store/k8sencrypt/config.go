@@ -10,7 +10,8 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// The kinds and API versions of the file. The legacy kind has the same content, and kube-apiserver accepts it too.
+// The accepted kinds and API versions. The legacy kind has the same content and is also accepted by
+// kube-apiserver.
 const (
 	configVersion = "apiserver.config.k8s.io/v1"
 	configKind    = "EncryptionConfiguration"
@@ -18,33 +19,34 @@ const (
 	legacyKind    = "EncryptionConfig"
 )
 
-// Config is an EncryptionConfiguration that has passed every check.
+// Config is a validated EncryptionConfiguration.
 type Config struct {
 	rules    []rule
 	file     configFile
 	warnings []string // from Parse
 }
 
-// rule is one element of the list of resources.
+// rule is one element of the resources list.
 type rule struct {
 	resources []GroupResource
 	providers []provider
 }
 
-// text is a string that must be written as a string: a number is an error, as in JSON. A date is accepted, because it is a string for
-// Kubernetes.
+// text is a YAML scalar that must be a string. A number is an error, as in JSON. A date is
+// accepted, because Kubernetes treats it as a string.
 type text string
 
 // UnmarshalYAML implements yaml.Unmarshaler.
 func (t *text) UnmarshalYAML(n *yaml.Node) error {
 	if n.Kind != yaml.ScalarNode || n.Tag != "!!str" && n.Tag != "!!timestamp" {
-		return errors.New("expected a string: write it in quotes")
+		return errors.New("expected a string; enclose the value in quotes")
 	}
 	*t = text(n.Value)
 	return nil
 }
 
-// configFile is the content of the file. Its JSON encoding is the canonical form: fields in this order, without those that are not set.
+// configFile is the content of the file. Its JSON encoding, with fields in this order and unset
+// fields omitted, is the canonical form.
 type configFile struct {
 	Kind       text           `yaml:"kind" json:"kind"`
 	APIVersion text           `yaml:"apiVersion" json:"apiVersion"`
@@ -73,7 +75,7 @@ type keyFile struct {
 	Secret text `yaml:"secret" json:"secret"`
 }
 
-// kmsFile is parsed only for a clear error message.
+// kmsFile is parsed only to produce a clear error message.
 type kmsFile struct {
 	APIVersion text `yaml:"apiVersion" json:"apiVersion,omitempty"`
 	Name       text `yaml:"name" json:"name,omitempty"`
@@ -85,10 +87,10 @@ type kmsFile struct {
 func (c *Config) check() error {
 	kind, version := string(c.file.Kind), string(c.file.APIVersion)
 	if (kind != configKind || version != configVersion) && (kind != legacyKind || version != legacyVersion) {
-		return fmt.Errorf("kind %q of apiVersion %q: expected %s of %s", kind, version, configKind, configVersion)
+		return fmt.Errorf("unexpected kind %q with apiVersion %q: expected %s with apiVersion %s", kind, version, configKind, configVersion)
 	}
 	if len(c.file.Resources) == 0 {
-		return errors.New("resources: at least one element is needed")
+		return errors.New("resources: at least one element is required")
 	}
 	var errs []error
 	for i := range c.file.Resources {
@@ -108,7 +110,7 @@ func (c *Config) check() error {
 
 func checkResources(at string, names []text) ([]GroupResource, error) {
 	if len(names) == 0 {
-		return nil, fmt.Errorf("%s: at least one resource is needed", at)
+		return nil, fmt.Errorf("%s: at least one resource is required", at)
 	}
 	var list []GroupResource
 	var errs []error
@@ -122,23 +124,23 @@ func checkResources(at string, names []text) ([]GroupResource, error) {
 	return list, errors.Join(append(errs, checkOverlaps(at, list))...)
 }
 
-// unfit returns the reason why a name is not a valid resource, or an empty string.
+// unfit returns the reason why name is not a valid resource, or an empty string if it is valid.
 func unfit(name string, r GroupResource) string {
 	switch {
 	case name == "":
-		return "a resource needs a name"
+		return "the resource name must not be empty"
 	case strings.ToLower(name) != name:
-		return "resources are written in small letters"
+		return "resource names must be lowercase"
 	case name == "*":
-		return `write "*." for every resource of the core group, or "*.*" for every resource`
+		return `use "*." for all resources in the core group, or "*.*" for all resources`
 	case name == "apiserveripinfo" || name == "serviceipallocations" || name == "servicenodeportallocations":
-		return "it is no resource of the API, so it cannot be encrypted"
+		return "not a REST API resource, so it cannot be encrypted"
 	case r.Group == "events.k8s.io":
-		return `its objects are stored as those of the core group: write "events"`
+		return `objects in this group are stored in the core group; use "events"`
 	case r.Group == "extensions":
-		return "the group extensions does not exist any more"
+		return "the extensions group has been removed"
 	case r.Group == "*" && r.Resource != "*":
-		return "one resource over all groups is not possible"
+		return "a single resource cannot be matched across all groups"
 	}
 	return ""
 }
@@ -157,10 +159,10 @@ func checkOverlaps(at string, list []GroupResource) error {
 	}
 	var errs []error
 	if duplicate {
-		errs = append(errs, fmt.Errorf("%s: a resource is there twice", at))
+		errs = append(errs, fmt.Errorf("%s: a resource is listed twice", at))
 	}
 	if overlap {
-		errs = append(errs, fmt.Errorf("%s: a resource and a wildcard that includes it are in one list", at))
+		errs = append(errs, fmt.Errorf("%s: the list contains both a resource and a wildcard that matches it", at))
 	}
 	return errors.Join(errs...)
 }
@@ -183,7 +185,7 @@ func (c *Config) checkMasks() error {
 
 func checkProviders(at string, list []providerFile) ([]provider, error) {
 	if len(list) == 0 {
-		return nil, fmt.Errorf("%s: at least one provider is needed", at)
+		return nil, fmt.Errorf("%s: at least one provider is required", at)
 	}
 	var out []provider
 	var errs []error
@@ -195,8 +197,8 @@ func checkProviders(at string, list []providerFile) ([]provider, error) {
 	return out, errors.Join(errs...)
 }
 
-// ErrKMS is returned for a configuration that names a plugin.
-var ErrKMS = errors.New("this store calls no KMS plugin")
+// ErrKMS is returned for a configuration that uses a KMS plugin.
+var ErrKMS = errors.New("KMS providers are not supported")
 
 func checkProvider(at string, p *providerFile) (provider, error) {
 	found := 0
@@ -207,7 +209,7 @@ func checkProvider(at string, p *providerFile) (provider, error) {
 	}
 	switch {
 	case found == 0:
-		return provider{}, fmt.Errorf("%s: none of the providers identity, aescbc, aesgcm, secretbox", at)
+		return provider{}, fmt.Errorf("%s: one of the providers identity, aescbc, aesgcm or secretbox is required", at)
 	case found > 1:
 		return provider{}, fmt.Errorf("%s: more than one provider in one element; write a separate element for each", at)
 	case p.KMS != nil:
@@ -215,7 +217,7 @@ func checkProvider(at string, p *providerFile) (provider, error) {
 		if version == "" {
 			version = "v1"
 		}
-		return provider{}, fmt.Errorf("%s: kms %s %q: %w; its own keys are sealed already. For kube-apiserver, `holdfast kms` is a KMS v2 plugin itself", at, version, string(p.KMS.Name), ErrKMS)
+		return provider{}, fmt.Errorf("%s: kms %s %q: %w, because the store's own keys are already encrypted at rest; for kube-apiserver, run `holdfast kms` as a KMS v2 plugin", at, version, string(p.KMS.Name), ErrKMS)
 	case p.AESGCM != nil:
 		return aesProvider(at+".aesgcm", kindGCM, p.AESGCM.Keys)
 	case p.AESCBC != nil:
@@ -226,24 +228,24 @@ func checkProvider(at string, p *providerFile) (provider, error) {
 	return provider{kind: kindIdentity}, nil
 }
 
-// checkKeys returns the secrets of keys. Each must have one of the sizes.
+// checkKeys decodes and returns the secrets of keys. Each secret must have one of the given sizes.
 func checkKeys(at string, keys []keyFile, sizes ...int) ([][]byte, error) {
 	if len(keys) == 0 {
-		return nil, fmt.Errorf("%s.keys: at least one key is needed", at)
+		return nil, fmt.Errorf("%s.keys: at least one key is required", at)
 	}
 	var secrets [][]byte
 	var errs []error
 	for i, k := range keys {
 		here := fmt.Sprintf("%s.keys[%d]", at, i)
 		if k.Name == "" {
-			errs = append(errs, fmt.Errorf("%s.name: a key needs a name", here))
+			errs = append(errs, fmt.Errorf("%s.name: the key name is required", here))
 		}
 		secret, err := base64.StdEncoding.DecodeString(string(k.Secret))
 		switch {
 		case k.Secret == "":
-			errs = append(errs, fmt.Errorf("%s.secret: a key needs a secret", here))
+			errs = append(errs, fmt.Errorf("%s.secret: the secret is required", here))
 		case err != nil:
-			errs = append(errs, fmt.Errorf("%s.secret: it is not base64 (the standard alphabet, with padding)", here))
+			errs = append(errs, fmt.Errorf("%s.secret: not base64 (expected the standard alphabet with padding)", here))
 		case !slices.Contains(sizes, len(secret)):
 			errs = append(errs, fmt.Errorf("%s.secret: %d bytes; expected one of %v", here, len(secret), sizes))
 		}
@@ -263,9 +265,9 @@ func (c *Config) Warnings() []string {
 		list := strings.Join(names, ", ")
 		switch r.providers[0].kind {
 		case kindIdentity:
-			out = append(out, "values of "+list+" are stored in plain text: identity stands first")
+			out = append(out, "values of "+list+" are stored in plain text because identity is the first provider")
 		case kindCBC:
-			out = append(out, "values of "+list+" are encrypted with aescbc, which does not notice changed bytes; aesgcm and secretbox do")
+			out = append(out, "values of "+list+" are encrypted with aescbc, which does not detect tampering; use aesgcm or secretbox instead")
 		}
 	}
 	return out

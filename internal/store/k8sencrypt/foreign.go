@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// KeyPrefixes returns what the values of each key of s begin with, such as
-// "k8s:enc:aesgcm:v1:key1:", sorted. After Passing it includes the previous keys.
+// KeyPrefixes returns the sorted value prefixes of the encryption keys in s, such as
+// "k8s:enc:aesgcm:v1:key1:". For a Set returned by WithPassthrough, it includes the previous keys.
 func (s *Set) KeyPrefixes() []string {
 	prefixes := append([]string{}, s.own...)
 	for _, list := range s.rules {
@@ -20,23 +20,24 @@ func (s *Set) KeyPrefixes() []string {
 	return slices.Compact(prefixes)
 }
 
-// AnyKey returns the argument of Passing for a store whose previous keys are unknown. Only the
-// values of a kms provider are then foreign, because the store has no such provider.
+// AnyKey returns the argument to WithPassthrough for a store whose previous keys are unknown. With
+// it, only values from a kms provider count as foreign, because the store has no such provider.
 func AnyKey() []string {
 	return []string{kindCBC.prefix(), kindGCM.prefix(), kindSecretbox.prefix()}
 }
 
-// Passing returns a Set that stores and returns foreign values unchanged, so that they never
-// depend on the store's configuration. previous are the KeyPrefixes of all earlier configurations:
-// a value of a key that was removed is an error, not a foreign value.
+// Passing returns a Set that stores and returns foreign values unchanged, so that they never depend
+// on the store's configuration. The previous argument holds the KeyPrefixes of all earlier
+// configurations, so that a value encrypted with a removed key causes an error instead of being
+// treated as foreign.
 func (s *Set) Passing(previous []string) *Set {
 	out := &Set{prefix: s.prefix, rules: s.rules, passing: true, own: previous}
 	out.own = out.KeyPrefixes()
 	return out
 }
 
-// Foreign reports whether a client, such as kube-apiserver, has encrypted value with a key that
-// the store never had. It is always false unless s is the result of Passing.
+// Foreign reports whether value was encrypted by a client, such as kube-apiserver, with a key that
+// the store has never had. It always returns false unless s was returned by WithPassthrough.
 func (s *Set) Foreign(value []byte) bool {
 	return s.passing && bytes.HasPrefix(value, []byte(encPrefix)) && !slices.ContainsFunc(s.own, func(prefix string) bool {
 		return len(value) >= len(prefix) && string(value[:len(prefix)]) == prefix

@@ -20,10 +20,11 @@ const (
 	kindSecretbox
 )
 
-// encPrefix is the beginning of every encrypted value. The identity provider refuses to read such values.
+// encPrefix is the prefix of every encrypted value. The identity provider refuses to read such
+// values.
 const encPrefix = "k8s:enc:"
 
-// prefix returns the beginning of the values that a provider of this kind has stored.
+// prefix returns the prefix of values stored by a provider of this kind.
 func (k providerKind) prefix() string {
 	switch k {
 	case kindCBC:
@@ -48,13 +49,15 @@ type namedKey struct {
 	sealer sealer
 }
 
-// sealer encrypts and decrypts the body of a value, which follows the prefix, with one key. path is the value's key in the store.
+// sealer encrypts and decrypts the body of a value, that is, the part after the prefix, with one
+// encryption key. The path argument is the value's key in the store.
 type sealer interface {
 	seal(rand io.Reader, plain, path []byte) ([]byte, error)
 	open(body, path []byte) ([]byte, error)
 }
 
-// The reasons why a body cannot be decrypted. They are exactly kube-apiserver's texts, because operators search for them.
+// Decryption errors. They match kube-apiserver's messages exactly, because operators search for
+// them.
 var (
 	errShort      = errors.New("the stored data was shorter than the required size")
 	errBlockSize  = errors.New("the stored data is not a multiple of the block size")
@@ -101,7 +104,8 @@ func secretboxProvider(at string, keys []keyFile) (provider, error) {
 	return p, nil
 }
 
-// gcm is AES-GCM: nonce, ciphertext, tag. The path is associated data, so a value is only valid under its own key of the store.
+// gcm implements AES-GCM. The body consists of the nonce, ciphertext and tag. The path is used as
+// associated data, so a value is valid only under its own store key.
 type gcm struct{ aead cipher.AEAD }
 
 func (g gcm) seal(rand io.Reader, plain, path []byte) ([]byte, error) {
@@ -121,7 +125,7 @@ func (g gcm) open(body, path []byte) ([]byte, error) {
 	return g.aead.Open(nil, body[:n], body[n:], path)
 }
 
-// cbc is AES-CBC with PKCS#7 padding. It does not detect changed bytes.
+// cbc implements AES-CBC with PKCS#7 padding. It does not detect tampering.
 type cbc struct{ block cipher.Block }
 
 func (c cbc) seal(rand io.Reader, plain, _ []byte) ([]byte, error) {
@@ -145,7 +149,7 @@ func (c cbc) open(body, _ []byte) ([]byte, error) {
 		return nil, errShort
 	case len(body)%aes.BlockSize != 0:
 		return nil, errBlockSize
-	case len(body) == aes.BlockSize: // only the IV: kube-apiserver panics here
+	case len(body) == aes.BlockSize: // the body is only an IV; kube-apiserver panics on this input
 		return nil, errNotPadded
 	}
 	plain := make([]byte, len(body)-aes.BlockSize)
@@ -163,7 +167,8 @@ func (c cbc) open(body, _ []byte) ([]byte, error) {
 	return plain[:size], nil
 }
 
-// box is NaCl's secretbox: a nonce and the box. It detects changed bytes, but does not bind a value to its key of the store.
+// box implements NaCl secretbox. The body consists of the nonce and the box. It detects tampering
+// but does not bind a value to its store key.
 type box struct{ key [32]byte }
 
 const boxNonce = 24

@@ -13,13 +13,14 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
-// Parse parses and checks a configuration in YAML or JSON. It uses the same libraries as kube-apiserver's strict decoder, so it accepts the
-// same files with the same meaning. It also accepts files that are valid only in YAML 1.2, with a warning. Errors name the place in the
-// file, and never a secret.
+// Parse parses and validates a configuration in YAML or JSON. It uses the same libraries as
+// kube-apiserver's strict decoder, so it accepts the same files and interprets them in the same
+// way. It also accepts, with a warning, files that are valid only in YAML 1.2. Errors give the
+// location in the file and never include a secret.
 func Parse(data []byte) (*Config, error) {
 	data, err := userfile.Text(data)
 	if err != nil {
-		return nil, fmt.Errorf("the encryption configuration: %w", err)
+		return nil, fmt.Errorf("invalid encryption configuration: %w", err)
 	}
 	if len(bytes.TrimSpace(data)) == 0 {
 		return nil, errors.New("the encryption configuration is empty")
@@ -28,27 +29,28 @@ func Parse(data []byte) (*Config, error) {
 	if !isJSON(data) { // the canonical form, which members parse when they apply the log, is JSON
 		docs, err := userfile.YAML(data)
 		if errors.Is(err, userfile.ErrTooLarge) {
-			return nil, fmt.Errorf("the encryption configuration: %w", err)
+			return nil, fmt.Errorf("invalid encryption configuration: %w", err)
 		}
 		if len(docs) > 1 || len(docs) == 1 && err != nil {
-			c.warnings = append(c.warnings, "only the first YAML document has an effect, as in kube-apiserver: remove the --- and join the lists of resources")
+			c.warnings = append(c.warnings, "only the first YAML document is used, as in kube-apiserver; remove the --- and merge the resources lists")
 		}
 	}
 	if !c.readAsKubernetes(data) {
 		c.file = configFile{}
 		if err := userfile.DecodeYAML(data, &c.file); err != nil {
-			return nil, fmt.Errorf("the encryption configuration: %w", err)
+			return nil, fmt.Errorf("invalid encryption configuration: %w", err)
 		}
-		c.warnings = append(c.warnings, "kube-apiserver would refuse this file: it needs quotes around yes, on and no, does not allow a merged field twice, and reads a file that begins with { as JSON")
+		c.warnings = append(c.warnings, "kube-apiserver would reject this file: it requires quotes around yes, on and no, does not allow a merged field to appear twice, and parses a file that begins with { as JSON")
 	}
 	if err := c.check(); err != nil {
-		return nil, fmt.Errorf("the encryption configuration: %w", err)
+		return nil, fmt.Errorf("invalid encryption configuration: %w", err)
 	}
 	return c, nil
 }
 
-// readAsKubernetes parses the file like the strict serializer of k8s.io/apimachinery. A file that begins with a brace is JSON. Otherwise the
-// first YAML 1.1 document is converted to JSON. In the JSON, each field must have its exact name and occur only once.
+// readAsKubernetes parses the file like the strict serializer in k8s.io/apimachinery. A file that
+// begins with a brace is parsed as JSON; otherwise, the first YAML 1.1 document is converted to
+// JSON. Field names must match exactly and must not be repeated.
 func (c *Config) readAsKubernetes(data []byte) bool {
 	if !isJSON(data) {
 		var err error
@@ -62,8 +64,8 @@ func (c *Config) readAsKubernetes(data []byte) bool {
 
 func isJSON(data []byte) bool { return bytes.HasPrefix(bytes.TrimSpace(data), []byte("{")) }
 
-// Canonical returns the configuration as JSON. Files with the same meaning have the same canonical form. Parse accepts it. It includes the
-// keys.
+// Canonical returns the configuration as JSON that Parse accepts. Equivalent files have the same
+// canonical form. The result includes the secret keys.
 func (c *Config) Canonical() []byte {
 	file := c.file
 	file.Kind, file.APIVersion = configKind, configVersion
@@ -74,7 +76,8 @@ func (c *Config) Canonical() []byte {
 	return escape(data)
 }
 
-// escape escapes characters that are allowed in JSON but not in YAML, because members of earlier versions parse the canonical form as YAML.
+// escape escapes characters that are allowed in JSON but not in YAML, because members running older
+// releases parse the canonical form as YAML.
 func escape(text []byte) []byte {
 	out := make([]byte, 0, len(text))
 	for _, r := range string(text) {

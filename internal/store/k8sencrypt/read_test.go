@@ -25,7 +25,7 @@ func TestNames(t *testing.T) {
 		if got := string(c.file.Resources[0].Providers[0].AESGCM.Keys[0].Name); got != want {
 			t.Errorf("%s is %q, want %q", name, got, want)
 		}
-		if warned := strings.Contains(strings.Join(c.Warnings(), "\n"), "kube-apiserver would refuse"); warned != (name == "yes") {
+		if warned := strings.Contains(strings.Join(c.Warnings(), "\n"), "kube-apiserver would reject"); warned != (name == "yes") {
 			t.Errorf("%s: warnings %q", name, c.Warnings())
 		}
 		// Members of earlier versions read the canonical form with the other reader.
@@ -35,7 +35,7 @@ func TestNames(t *testing.T) {
 		}
 	}
 	for _, name := range []string{"20250508", "1.5", "true"} {
-		if _, err := Parse([]byte(named(name))); err == nil || !strings.Contains(err.Error(), "line 8: resources[0].providers[0].aesgcm.keys[0].name: expected a string: write it in quotes") {
+		if _, err := Parse([]byte(named(name))); err == nil || !strings.Contains(err.Error(), "line 8: resources[0].providers[0].aesgcm.keys[0].name: expected a string; enclose the value in quotes") {
 			t.Errorf("%s: %v", name, err)
 		}
 	}

@@ -5,12 +5,14 @@ import (
 	"strings"
 )
 
-// GroupResource names a kind of objects of Kubernetes' API. The core group is the empty one; "*" is a wildcard.
+// GroupResource identifies a Kubernetes API resource. The core group is the empty string, and "*"
+// is a wildcard.
 type GroupResource struct{ Group, Resource string }
 
 var anyResource = GroupResource{Group: "*", Resource: "*"}
 
-// String returns the name as in a configuration: "secrets", "deployments.apps", "*." or "*.*".
+// String returns the name as written in a configuration, such as "secrets", "deployments.apps",
+// "*." or "*.*".
 func (g GroupResource) String() string {
 	if g.Group == "" && g.Resource != "*" {
 		return g.Resource
@@ -18,7 +20,7 @@ func (g GroupResource) String() string {
 	return g.Resource + "." + g.Group
 }
 
-// ParseGroupResource parses a name as in a configuration.
+// ParseGroupResource parses a name as written in a configuration.
 func ParseGroupResource(s string) GroupResource {
 	resource, group, _ := strings.Cut(s, ".")
 	return GroupResource{Group: group, Resource: resource}
@@ -27,7 +29,8 @@ func ParseGroupResource(s string) GroupResource {
 // DefaultPrefix is the default of kube-apiserver's --etcd-prefix.
 const DefaultPrefix = "/registry"
 
-// cleanPrefix returns a prefix with one slash before and after it, as in keys.
+// cleanPrefix returns prefix with exactly one leading and one trailing slash, as it appears in
+// keys.
 func cleanPrefix(prefix string) []byte {
 	trimmed := strings.Trim(prefix, "/")
 	if trimmed == "" {
@@ -36,8 +39,8 @@ func cleanPrefix(prefix string) []byte {
 	return []byte("/" + trimmed + "/")
 }
 
-// resourceOf returns the resource of a key. rest is the key without the prefix. ok is false if the key is not that of an API object; such
-// values are never encrypted.
+// resourceOf returns the resource of a key, given the key without its prefix. It returns false if
+// the key does not belong to an API object; such values are never encrypted.
 func resourceOf(rest []byte) (GroupResource, bool) {
 	first, after, _ := bytes.Cut(rest, []byte{'/'})
 	second, _, _ := bytes.Cut(after, []byte{'/'})
@@ -53,7 +56,8 @@ func resourceOf(rest []byte) (GroupResource, bool) {
 		}
 		return GroupResource{Resource: "services"}, true
 	}
-	// A group with a dot comes before the resource: custom resources, and the API's own registrations.
+	// For custom resources and API registrations, the key starts with the group, which contains a
+	// dot.
 	if bytes.IndexByte(first, '.') >= 0 {
 		return GroupResource{Group: string(first), Resource: string(second)}, true
 	}

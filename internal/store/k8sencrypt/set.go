@@ -9,7 +9,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// The reasons why no provider can read a stored value. They are exactly kube-apiserver's texts.
+// Reasons why no provider can read a stored value. They match kube-apiserver's messages exactly.
 const (
 	reasonIdentity = "identity transformer tried to read encrypted data"
 	reasonNoPrefix = "no matching prefix found"
@@ -17,19 +17,20 @@ const (
 
 // ErrReserved is returned by Encrypt for a value that would be stored in plain text but looks like an encrypted one.
 var ErrReserved = fault.New(fault.Invalid, "a value that begins with k8s:enc: cannot be stored in plain text").
-	WithHint("it looks encrypted with a key of the store: give kube-apiserver's keys and the store's keys different names, and see `holdfast seal encryption forget --help`")
+	WithHint("the value appears to be encrypted with one of the store's keys; give kube-apiserver's keys and the store's keys different names, and see `holdfast seal encryption forget --help`")
 
-// Set applies a configuration to the keys below one prefix.
+// Set applies a configuration to the keys under one prefix.
 type Set struct {
 	prefix []byte
 	rules  map[GroupResource][]provider
 
-	passing bool     // foreign values are stored and returned unchanged: see Passing
-	own     []string // what the values of the store's own keys begin with
+	passing bool     // foreign values are stored and returned unchanged; see WithPassthrough
+	own     []string // value prefixes of the store's own encryption keys
 }
 
-// NewSet returns the Set of c for the keys below prefix ("": DefaultPrefix). If c is nil, the configuration was removed: everything is
-// stored in plain text, and encrypted values are refused.
+// NewSet returns a Set that applies c to the keys under prefix, which defaults to DefaultPrefix. A
+// nil c means that the configuration was removed: all values are stored in plain text, and
+// encrypted values are rejected.
 func NewSet(c *Config, prefix string) *Set {
 	if prefix == "" {
 		prefix = DefaultPrefix
@@ -52,7 +53,8 @@ func (s *Set) Prefix() []byte { return bytes.Clone(s.prefix) }
 // Covers reports whether key has the prefix of s.
 func (s *Set) Covers(key []byte) bool { return bytes.HasPrefix(key, s.prefix) }
 
-// Resource returns the resource of key. ok is false if s does not cover key, or if it is not the key of an API object.
+// Resource returns the resource of key. It returns false if s does not cover key or if key does not
+// belong to an API object.
 func (s *Set) Resource(key []byte) (gr GroupResource, ok bool) {
 	if !s.Covers(key) {
 		return GroupResource{}, false
@@ -60,7 +62,7 @@ func (s *Set) Resource(key []byte) (gr GroupResource, ok bool) {
 	return resourceOf(key[len(s.prefix):])
 }
 
-// providers returns the list of providers for a key; nil means only identity.
+// providers returns the providers for a key. A nil result means that only identity applies.
 func (s *Set) providers(key []byte) []provider {
 	gr, ok := s.Resource(key)
 	if !ok {
@@ -74,7 +76,8 @@ func (s *Set) providers(key []byte) []provider {
 	return nil
 }
 
-// Writes returns the prefix of values that Encrypt returns for key, such as "k8s:enc:aesgcm:v1:key1:"; "" for plain text.
+// Writes returns the prefix of the values that Encrypt produces for key, such as
+// "k8s:enc:aesgcm:v1:key1:", or "" for plain text.
 func (s *Set) Writes(key []byte) string {
 	list := s.providers(key)
 	if len(list) == 0 || list[0].kind == kindIdentity {
@@ -83,7 +86,8 @@ func (s *Set) Writes(key []byte) string {
 	return list[0].kind.prefix() + list[0].keys[0].name + ":"
 }
 
-// Encrypt returns the stored form of the value plain of key. It uses the first provider with its first key.
+// Encrypt returns the form in which plain is stored under key. It uses the first key of the first
+// provider.
 func (s *Set) Encrypt(rand io.Reader, key, plain []byte) ([]byte, error) {
 	if !s.Covers(key) || s.Foreign(plain) {
 		return plain, nil
@@ -104,8 +108,9 @@ func (s *Set) Encrypt(rand io.Reader, key, plain []byte) ([]byte, error) {
 	return append(append(make([]byte, 0, len(prefix)+len(body)), prefix...), body...), nil
 }
 
-// Decrypt returns the plain value. stale is true if Encrypt would use another provider or key today. It tries every provider whose prefix
-// matches, in order. The errors are faults with kube-apiserver's texts as reasons.
+// Decrypt returns the plaintext of a stored value. It tries every provider whose prefix matches, in
+// order. If stale is true, Encrypt would now use a different provider or key. Errors are faults
+// whose reasons are kube-apiserver's error messages.
 func (s *Set) Decrypt(key, stored []byte) (plain []byte, stale bool, err error) {
 	if !s.Covers(key) || s.Foreign(stored) {
 		return stored, false, nil
@@ -165,11 +170,11 @@ func (p *provider) open(body, path []byte) (plain []byte, stale bool, err error)
 	return nil, false, errNoAESKey
 }
 
-// reasons collects the reasons why a value could not be read: each once, in order.
+// reasons collects the distinct reasons why a value could not be read, in order.
 type reasons struct{ list []string }
 
 func (r *reasons) add(err error) {
-	// Split the reasons that a provider has collected itself, because kube-apiserver's list is flat.
+	// Flatten the list of reasons from a provider, as kube-apiserver does.
 	for _, reason := range strings.Split(strings.Trim(err.Error(), "[]"), ", ") {
 		if !contains(r.list, reason) {
 			r.list = append(r.list, reason)
@@ -198,20 +203,22 @@ func unreadable(reason string) error {
 	f := fault.New(fault.Corrupt, reason)
 	switch reason {
 	case reasonIdentity:
-		return f.WithHint("the value was encrypted, and no encryption configuration in force covers its resource: start a member with the --encryption-provider-config with which it was stored; if kube-apiserver encrypted it: holdfast seal encryption forget --unknown-keys")
+		return f.WithHint("the value is encrypted, but the current encryption configuration does not cover its resource; start a member with the --encryption-provider-config that was used to store it or, if kube-apiserver encrypted it, run: holdfast seal encryption forget --unknown-keys")
 	case reasonNoPrefix:
-		return f.WithHint("no provider of the configuration in force reads the value: values in plain text need `identity: {}` in the list, others the provider with which they were stored")
+		return f.WithHint("no provider in the current configuration can read the value; add `identity: {}` to the list for plain text values, or add the provider that was used to store the value")
 	}
-	return f.WithHint("the value does not verify with the keys of the configuration in force: a key has another secret than it had, or the stored bytes were changed")
+	return f.WithHint("the keys in the current configuration cannot decrypt the value; either a key's secret has changed or the stored data was modified")
 }
 
-// Label says how a value is stored, according to its first bytes: "aesgcm:key1", "kms:v2:name", or "identity" for plain text.
+// Label describes how a value is stored, based on its prefix: for example "aesgcm:key1",
+// "kms:v2:name", or "identity" for plain text.
 func Label(stored []byte) string {
 	rest, ok := bytes.CutPrefix(stored, []byte(encPrefix))
 	if !ok {
 		return "identity"
 	}
-	// Kind, version and name, and then the body. The length of the name is limited, so that the label never shows a part of a body.
+	// The prefix holds the kind, version and key name. Limit its length so that the label never
+	// includes part of the body.
 	const longest = 128
 	parts := bytes.SplitN(rest[:min(len(rest), longest)], []byte{':'}, 4)
 	if len(parts) < 4 {

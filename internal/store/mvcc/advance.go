@@ -6,9 +6,10 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Advance raises a space's revision without a write and compacts the space there. It is for a state that was restored from a backup
-// and is not served yet: clients may have seen revisions that the backup lacks, so the next revision must be above all of them, and
-// a watch from an older revision must fail, so that the client reads everything again.
+// Advance raises a space's revision without a write and compacts the space at that revision. It is
+// used on a state that was restored from a backup and is not being served yet. Clients may have
+// seen revisions that the backup lacks, so the next revision must be higher than all of them, and a
+// watch from an older revision must fail so that the client relists.
 func Advance(r storage.Reader, b *storage.Batch, id SpaceID, revision int64) error {
 	m := freshMeta()
 	var buf [3]byte
@@ -21,7 +22,7 @@ func Advance(r storage.Reader, b *storage.Batch, id SpaceID, revision int64) err
 		return fmt.Errorf("mvcc: advance space %d: %w", id, err)
 	}
 	if revision <= m.revision {
-		return fmt.Errorf("mvcc: space %d is at revision %d already", id, m.revision)
+		return fmt.Errorf("mvcc: space %d is already at revision %d", id, m.revision)
 	}
 	m.revision, m.compacted, m.freed = revision, revision, m.garbage
 	b.Set(key, m.append(nil))

@@ -1,43 +1,51 @@
-// Package mvcc keeps revisioned keyspaces in ordered storage.
+// Package mvcc implements revisioned keyspaces on top of ordered storage.
 //
-// Job: the semantics of etcd's store (revisions, versions, history, compaction, leases and the keys attached to them,
-// exact counts) for several spaces that share one engine, in structures that live on disk only. Not its job: who may do
-// what, the clock of leases, the log, delivering events to watchers.
+// It provides the semantics of etcd's store (revisions, versions, history, compaction, leases with
+// their attached keys, and exact counts) for several spaces that share one engine, using data
+// structures that live entirely on disk. Authorization, lease expiry, the Raft log, and event
+// delivery to watchers are handled by other packages.
 //
 // # Invariants
 //
-//   - A space is changed by one Writer at a time, whose changes become visible by Engine.Apply and then Publish. The same
-//     calls in the same order give the same rows, results, events, sizes and hashes on every member.
-//   - The exception is Sweep, which removes rows that a compaction made unreachable. Each member calls it when it has
-//     time; no read, size, event or hash depends on its progress.
-//   - The newest version of a key changes only through Publish while a Space is open: its cache relies on that (newest.go).
-//   - A reader uses one iterator, or one entry of that cache, and so reads one state; it skips versions above the published revision. A state
-//     without the rows that a Sweep removed always includes the compaction before it.
-//   - Memory does not grow with the number of keys, and opening reads one row.
-//   - A revision has at least one row in the revision log until it is compacted: there are no gaps.
+//   - A space is modified by one Writer at a time. Its changes become visible after Engine.Apply
+//     followed by Publish. The same calls in the same order produce the same rows, results, events,
+//     sizes and hashes on every member.
+//   - The exception is Sweep, which removes rows that a compaction has made unreachable. Each
+//     member sweeps at its own pace, and no read, size, event or hash depends on its progress.
+//   - While a Space is open, the latest version of a key changes only through Publish. The cache in
+//     newest.go relies on this.
+//   - A reader uses a single iterator or a single cache entry, so it sees one consistent state. It
+//     skips versions above the published revision. A state from which Sweep has removed rows always
+//     includes the compaction that made those rows unreachable.
+//   - Memory use does not grow with the number of keys, and opening a space reads one row.
+//   - Every revision has at least one row in the revision log until it is compacted, so the log has
+//     no gaps.
 //
 // # Sizes
 //
-// Bytes is the logical size: the size of all readable versions, old ones included, with their share of the log and the
-// index. It falls at the moment of a compaction, not when Sweep removes the rows: the revision log has a running sum. There
-// is no free space inside that could be released, so BytesInUse is the same number.
+// Bytes is the logical size: the size of all readable versions, including historical versions, plus
+// their share of the log and the index. Because the revision log keeps a running sum, the size
+// drops at the moment of a compaction and not when Sweep removes the rows. There is no internal
+// free space to reclaim, so BytesInUse returns the same number.
 //
 // # Key schema
 //
-// A key begins with the SpaceID and a table byte. Numbers are big-endian, "uv" is an unsigned varint, "esc(key)" has
-// 00 replaced by 00 ff and ends with 00 01. docs/formats/mvcc.md has the values.
+// Each key begins with the SpaceID and a table byte. Numbers are big-endian, "uv" is an unsigned
+// varint, and "esc(key)" is the key with 00 replaced by 00 ff and terminated by 00 01. The values
+// are described in docs/formats/mvcc.md.
 //
-//	d  esc(key) ^revision(8) ^sub(4)   one version of key; the newest comes first
-//	l  revision(8) sub(4)              what happened, and which version it replaced
-//	k  key                             key exists now
-//	n  level(1) 00 upper | level(1) 01 counted index over k: how many keys lie below upper and not below the row before;
-//	                                   01 stands for no upper bound
-//	x  revision(8) sub(4)              key was created or deleted
-//	e  lease id(8)                     lease
-//	a  lease id(8) key                 key is attached to the lease
-//	m  r | s                           meta row of the space; progress of this member's Sweep
+//	d  esc(key) ^revision(8) ^sub(4)     one version of key, newest first
+//	l  revision(8) sub(4)                a change and the version that it replaced
+//	k  key                               key currently exists
+//	n  level(1) 00 upper | level(1) 01   counted index over k: the number of keys from the previous
+//	                                     row's bound up to upper; 01 means no upper bound
+//	x  revision(8) sub(4)                a key was created or deleted
+//	e  lease id(8)                       a lease
+//	a  lease id(8) key                   key is attached to the lease
+//	m  r | s                             the space's meta row (r); this member's Sweep progress (s)
 //
 // # Lock order
 //
-// Space.sweepMu is held over a whole Sweep call; nothing else is locked under it. newestCache.mu is a leaf. Everything else is atomics.
+// Space.sweepMu is held for a whole Sweep call, and no other lock is taken under it. newestCache.mu
+// is a leaf lock. All other shared state uses atomics.
 package mvcc

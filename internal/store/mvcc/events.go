@@ -6,22 +6,28 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// maxEventRows bounds the log rows that one call of Events reads after its first revision, so that the call returns soon even if the
-// keys of the span rarely change.
+// maxEventRows limits the number of log rows that one Events call reads after its first revision,
+// so that the call returns promptly even if the keys in the span rarely change.
 const maxEventRows = 20_000
 
-// After quietRows rows of other keys, Events looks at the versions of the span for its next change, if it has at most quietKeys keys. After an
-// outage thousands of clients watch their few keys again from where they were, and each would read the whole log since then.
+// After skipping quietRows log rows for other keys, Events searches the versions of the span for
+// its next change, provided that the span has at most quietKeys keys. After an outage, thousands of
+// clients resume watches on a few keys each, and every one of them would otherwise scan the entire
+// log since its last revision.
 const (
 	quietRows = 256
 	quietKeys = 256
-	seekRows  = 16 // a seek costs as much as so many rows of the log
+	seekRows  = 16 // cost of one seek, measured in log rows
 )
 
-// Events returns the events of the keys of span at the revisions from <= rev <= to. It returns whole revisions, and omits those without
-// such events. It stops after maxRevs revisions with events, after the revision that reaches maxBytes of keys and values (<= 0: no
-// bound), or after maxEventRows. next is the first revision that was not read: call Events again while next <= to. It returns
-// ErrCompacted if from is below the compact revision, and next is the compact revision then.
+// Events returns the events for the keys in span at revisions from <= rev <= to. It returns whole
+// revisions and omits revisions that have no matching events. It stops after maxRevs revisions with
+// events, after the revision at which keys and values reach maxBytes (unlimited if <= 0), or after
+// maxEventRows rows.
+//
+// The result next is the first revision that was not read; call Events again while next <= to. If
+// from is below the compact revision, Events returns ErrCompacted and sets next to the compact
+// revision.
 func (s *Space) Events(r storage.Reader, span storage.Span, from, to int64, maxRevs, maxBytes int) (events []RevisionEvents, next int64, err error) {
 	published := s.Revision()
 	log, err := r.NewIter(storage.Span{})
@@ -32,7 +38,7 @@ func (s *Space) Events(r storage.Reader, span storage.Span, from, to int64, maxR
 	if err != nil {
 		return nil, 0, firstError(err, log.Close())
 	}
-	m, err := readMeta(values, s.id) // the newer state of the two: what it has not compacted, both have
+	m, err := readMeta(values, s.id) // values has the newer state, so whatever it has not compacted is visible to both iterators
 	if err == nil && from < m.compacted {
 		next, err = m.compacted, ErrCompacted
 	}
@@ -58,7 +64,7 @@ func firstError(errs ...error) error {
 	return nil
 }
 
-// catchUp is one call of Events.
+// catchUp holds the state of one Events call.
 type catchUp struct {
 	s           *Space
 	log, values *storage.Iterator
@@ -99,7 +105,7 @@ func (c *catchUp) run(from, to int64) ([]RevisionEvents, int64, error) {
 				switch {
 				case next == 0:
 					next, patience = row.rev, math.MaxInt
-				case next-row.rev < int64(max(quietRows, cost)): // the log would have been the shorter way
+				case next-row.rev < int64(max(quietRows, cost)): // scanning the log would have been cheaper
 					patience *= 2
 				default:
 					patience = quietRows
@@ -121,8 +127,9 @@ func (c *catchUp) run(from, to int64) ([]RevisionEvents, int64, error) {
 	return c.events, to + 1, c.log.Err()
 }
 
-// nextChange returns the first revision from from on that changes a key of the span, or math.MaxInt64. from is above the compact revision, so
-// all those versions are there. If the span has too many keys, it returns 0. cost is in rows of the log.
+// nextChange returns the first revision at or after from that changes a key in the span, or
+// math.MaxInt64 if there is none. Because from is above the compact revision, all such versions
+// still exist. It returns 0 if the span has too many keys. The cost is measured in log rows.
 func (c *catchUp) nextChange(from int64) (next int64, cost int, err error) {
 	it := c.values
 	walk := scanner{id: c.s.id, it: it}
@@ -142,7 +149,7 @@ func (c *catchUp) nextChange(from int64) (next int64, cost int, err error) {
 		}
 		cost += 2 * seekRows
 		key := userKey(nil, row)
-		if !it.SeekLT(appendNewestKey(c.seek[:0], c.s.id, key, from-1)) { // newer versions come first: this is the oldest from from on
+		if !it.SeekLT(appendNewestKey(c.seek[:0], c.s.id, key, from-1)) { // versions sort newest first, so this finds the oldest version at or after from
 			break
 		}
 		rev, _ := versionStamp(it.Key())
@@ -178,8 +185,9 @@ func (c *catchUp) add(row *logRow) error {
 	return nil
 }
 
-// KeyAt returns the version of key that was written at modRevision. It returns false if there is none, if that was a deletion, or if
-// the version was already replaced at the compact revision: such a version is not readable at any revision, even if Sweep has not
+// KeyAt returns the version of key that was written at modRevision. It returns false if there is no
+// such version, if that change was a deletion, or if the version had already been replaced at the
+// compact revision. A replaced version is not readable at any revision, even if Sweep has not
 // removed it yet.
 func (s *Space) KeyAt(r storage.Reader, key []byte, modRevision int64) (KV, bool, error) {
 	published := s.Revision()
@@ -204,7 +212,7 @@ func (s *Space) keyAt(it *storage.Iterator, key []byte, modRevision, published i
 	}
 	rec.value = append([]byte{}, rec.value...)
 	if modRevision < m.compacted {
-		// It is readable only as the newest version at the compact revision.
+		// An older version is readable only if it is the latest version at the compact revision.
 		var newest record
 		if err := lookup(it, &newest, appendNewestKey(seek[:0], s.id, key, m.compacted)); err != nil {
 			return KV{}, false, err

@@ -5,8 +5,8 @@ import (
 	"slices"
 )
 
-// Compact makes revisions below rev unreadable. It returns ErrCompacted if they are already, and ErrFutureRevision if rev is in the
-// future.
+// Compact makes revisions below rev unreadable. It returns ErrCompacted if they already are, and
+// ErrFutureRevision if rev is in the future.
 func (w *Writer) Compact(rev int64) error {
 	switch {
 	case rev <= w.m.compacted:
@@ -22,7 +22,7 @@ func (w *Writer) Compact(rev int64) error {
 	return nil
 }
 
-// garbageAt returns the bytes of the versions that were obsolete at rev.
+// garbageAt returns the total size of the versions that were obsolete at rev.
 func (w *Writer) garbageAt(rev int64) (int64, error) {
 	if i := rev - w.base.revision - 1; i >= 0 {
 		return w.history[i].garbage, nil
@@ -45,10 +45,11 @@ func (w *Writer) garbageAt(rev int64) (int64, error) {
 	return row.garbage, nil
 }
 
-// Finish completes the batch and returns its events. After that the writer can only be passed to Publish.
+// Finish completes the batch and returns its events. Afterward, the writer may only be passed to
+// Publish.
 func (w *Writer) Finish() ([]RevisionEvents, error) {
 	if w.sub > 0 {
-		return nil, fmt.Errorf("mvcc: Finish inside a request")
+		return nil, fmt.Errorf("mvcc: Finish called inside a request")
 	}
 	if err := w.finishNet(); err != nil {
 		return nil, err
@@ -75,8 +76,8 @@ func (w *Writer) Finish() ([]RevisionEvents, error) {
 	return out, nil
 }
 
-// finishNet writes the rows that depend only on the state before and after the batch: live keys and their index, and keys attached to
-// leases.
+// finishNet writes the rows that depend only on the net effect of the batch: live keys, their
+// index, and lease attachments.
 func (w *Writer) finishNet() error {
 	var changed []liveChange
 	for i := range w.overlay.entries {

@@ -7,9 +7,10 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Hash returns a checksum over everything that can be read at rev (<= 0: the newest), together with the revision and the
-// compact revision it was taken at. A compaction at or below rev does not change it, so members that have compacted at
-// different revisions can be compared. It walks the whole space.
+// Hash returns a checksum of everything that is readable at rev (the latest revision if rev <= 0),
+// along with the current revision and the compact revision. A compaction at or below rev does not
+// change the checksum, so members that have compacted at different revisions can be compared. Hash
+// scans the whole space.
 func (s *Space) Hash(r storage.Reader, rev int64) (hash uint32, current, compacted int64, err error) {
 	published := s.Revision()
 	it, err := r.NewIter(storage.Span{})
@@ -26,7 +27,7 @@ func (s *Space) Hash(r storage.Reader, rev int64) (hash uint32, current, compact
 	return hash, current, compacted, firstError(err, it.Close())
 }
 
-// hashVersions covers the newest version of each key at rev, unless it is a tombstone.
+// hashVersions hashes the latest version of each key at rev, skipping tombstones.
 func hashVersions(it *storage.Iterator, id SpaceID, rev int64) (uint32, error) {
 	it.SetBounds(tableSpan(id, tableVersions))
 	table := crc32.MakeTable(crc32.Castagnoli)

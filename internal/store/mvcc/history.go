@@ -9,21 +9,22 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// historyRoom is how much memory one walk over a History takes, beside the largest change.
+// historyRoom is the memory budget for one scan of a History, not counting the largest change.
 const historyRoom = 32 << 20
 
-// Change is one change of one key.
+// Change is a single change to a key.
 type Change struct {
-	KV             // of a deletion Key and ModRevision only
-	Sub     uint32 // place among the changes of the revision, from 0
+	KV             // only Key and ModRevision are set for a deletion
+	Sub     uint32 // zero-based position within the revision
 	Deleted bool
 }
 
-// History is what can still be read of a space, in the order in which it was written: each key as it was at the compact revision,
-// the deletions of that revision, and every change since.
+// History provides the readable history of a space in write order: each key as of the compact
+// revision, the deletions at that revision, and every later change.
 //
-// Below the compact revision the rows of a space are in the order of keys only, and there may be more of them than fit into
-// memory. So they are looked at as often as necessary: each time those are kept that come next, as many as there is room for.
+// Below the compact revision, rows are ordered only by key, and they may not fit in memory. History
+// therefore scans them repeatedly. Each pass collects as many of the next changes as fit in the
+// memory budget.
 type History struct {
 	r         storage.Reader
 	id        SpaceID
@@ -32,7 +33,7 @@ type History struct {
 	room      int
 }
 
-// OpenHistory returns the history of a space in r, which must not change while it is read.
+// OpenHistory returns the history of a space in r, which must not change while the history is read.
 func OpenHistory(r storage.Reader, id SpaceID) (*History, error) {
 	s, err := OpenSpace(r, id)
 	if err != nil {
@@ -41,7 +42,7 @@ func OpenHistory(r storage.Reader, id SpaceID) (*History, error) {
 	return &History{r: r, id: id, revision: s.Revision(), compacted: s.CompactRevision(), room: historyRoom}, nil
 }
 
-// Changes calls f with each change. What it gets is valid during the call only.
+// Changes calls f with each change. The change is valid only during the call.
 func (h *History) Changes(ctx context.Context, f func(*Change) error) error {
 	values, err := h.r.NewIter(storage.Span{})
 	if err != nil {
@@ -68,8 +69,9 @@ func (h *History) Changes(ctx context.Context, f func(*Change) error) error {
 	return firstError(err, values.Close())
 }
 
-// Sizes calls f for each change, in the same order, with what size has returned for it. size is called in any order and gets the
-// whole change; f gets its revision, its place there and whether it is a deletion.
+// Sizes calls f for each change, in the same order as Changes, with the value that size returned
+// for it. The size function is called in arbitrary order and receives the whole change; f receives
+// only the revision, Sub and Deleted.
 func (h *History) Sizes(ctx context.Context, size func(*Change) (int, error), f func(c *Change, size int) error) error {
 	measure := func(c *Change, dst []byte) ([]byte, error) {
 		n, err := size(c)
@@ -81,7 +83,7 @@ func (h *History) Sizes(ctx context.Context, size func(*Change) (int, error), f 
 	})
 }
 
-// walk calls f for each change, in order, with what keep has appended for it.
+// walk calls f for each change, in order, with the bytes that keep appended for it.
 func (h *History) walk(ctx context.Context, keep func(c *Change, dst []byte) ([]byte, error), f func(c *Change, kept []byte) error) error {
 	w := window{room: h.room}
 	for {
@@ -105,10 +107,10 @@ func (h *History) walk(ctx context.Context, keep func(c *Change, dst []byte) ([]
 	}
 }
 
-// stepsBetweenLooks is how many rows are read before the context is looked at.
+// stepsBetweenLooks is the number of rows read between checks for context cancellation.
 const stepsBetweenLooks = 4096
 
-// collect fills w with the changes that come next.
+// collect fills w with the next changes.
 func (h *History) collect(ctx context.Context, w *window, keep func(c *Change, dst []byte) ([]byte, error)) error {
 	it, err := h.r.NewIter(tableSpan(h.id, tableVersions))
 	if err != nil {
@@ -124,7 +126,8 @@ func (h *History) collect(ctx context.Context, w *window, keep func(c *Change, d
 		if err := decodeVersion(&rec, row, it.Value()); err != nil {
 			return firstError(err, it.Close())
 		}
-		// Of the versions up to the compact revision only the newest counts, and the log knows whether it is a deletion there.
+		// Of the versions up to the compact revision, only the latest matters. Deletions at that
+		// revision are read from the log instead.
 		if old := rec.mod <= h.compacted; w.wants(rec.mod, rec.sub) && rec.mod <= h.revision && (rec.live || !old) {
 			key = userKey(key[:0], row)
 			c := Change{KV: rec.kv(key), Sub: rec.sub, Deleted: !rec.live}
@@ -144,7 +147,8 @@ func (h *History) collect(ctx context.Context, w *window, keep func(c *Change, d
 	return h.collectDeleted(w, keep)
 }
 
-// collectDeleted adds the deletions of the compact revision: a watch may start there, but their versions may have been swept.
+// collectDeleted adds the deletions at the compact revision. A watch may start at that revision,
+// but their tombstones may already have been swept.
 func (h *History) collectDeleted(w *window, keep func(c *Change, dst []byte) ([]byte, error)) error {
 	if h.compacted < 0 {
 		return nil
@@ -164,13 +168,13 @@ func (h *History) collectDeleted(w *window, keep func(c *Change, dst []byte) ([]
 	return firstError(err, it.Close())
 }
 
-// window holds the changes that come next, as many as there is room for.
+// window holds as many of the next changes as fit in the memory budget.
 type window struct {
 	room    int
-	from    windowEntry // what is below has had its turn
-	end     windowEntry // what is not below comes later; a zero one: nothing does
+	from    windowEntry // inclusive lower bound; earlier changes were already returned
+	end     windowEntry // exclusive upper bound; zero means unbounded
 	entries []windowEntry
-	data    []byte // for each entry: uv length<<1 | deleted, and what is kept of it
+	data    []byte // for each entry: uv(length<<1 | deleted), then the retained bytes
 	spare   []byte
 	scratch []byte
 }
@@ -178,7 +182,7 @@ type window struct {
 type windowEntry struct {
 	rev  int64
 	sub  uint32
-	data uint32 // offset
+	data uint32 // offset into window.data
 }
 
 const windowEntryBytes = 16
@@ -187,7 +191,7 @@ func (e windowEntry) compare(x windowEntry) int {
 	return cmp.Or(cmp.Compare(e.rev, x.rev), cmp.Compare(e.sub, x.sub))
 }
 
-// wants reports whether a change belongs into the window.
+// wants reports whether a change falls within the window.
 func (w *window) wants(rev int64, sub uint32) bool {
 	e := windowEntry{rev: rev, sub: sub}
 	return e.compare(w.from) >= 0 && (w.end.rev == 0 || e.compare(w.end) < 0)
@@ -211,7 +215,7 @@ func (w *window) add(c *Change, keep func(c *Change, dst []byte) ([]byte, error)
 	return nil
 }
 
-// halve leaves the later half of the entries to a later window.
+// halve defers the later half of the entries to a subsequent window.
 func (w *window) halve() {
 	w.sort()
 	half := len(w.entries) / 2
@@ -235,7 +239,7 @@ func (w *window) kept(e windowEntry) (kept []byte, deleted bool) {
 	return w.data[int(e.data)+n:][:head>>1], head&1 != 0
 }
 
-// next empties the window for what comes after it. It is false if nothing does.
+// next clears the window and advances it. It returns false if no changes remain.
 func (w *window) next() bool {
 	more := w.end.rev != 0
 	w.from, w.end = w.end, windowEntry{}

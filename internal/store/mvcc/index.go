@@ -7,23 +7,25 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// The counted index is a tree over table k. A node is named by its upper bound: it covers the keys from the bound of the
-// node before it up to its own, which it excludes; the last node of a level has no bound. Level 0 counts rows of k, level
-// n+1 counts nodes of level n. Every bound of a level is a bound of the level below. The nodes of the highest level are
-// the children of the root, which lives in the meta row; with few keys there is no level at all.
+// The counted index is a tree over table k. Each node is keyed by its upper bound and covers the
+// keys from the previous node's bound (inclusive) to its own bound (exclusive). The last node of a
+// level is unbounded. Level 0 counts rows of k, and level n+1 counts nodes of level n. Every bound
+// on a level is also a bound on the level below. The nodes of the top level are the children of the
+// root, which is stored in the meta row. A space with few keys has no levels at all.
 //
-// Because nodes are named by their upper bound, one forward seek finds the node of a key. Rows of the index are rewritten often, so
-// iterators move over them and over the rows of k with NextPrefix, which skips the older versions of a row.
+// Because nodes are keyed by their upper bound, one forward seek finds the node that covers a key.
+// Index rows are rewritten often, so iterators step over them, and over the rows of k, with
+// NextPrefix, which skips the older versions of a row.
 const (
-	maxLeaf   = 512 // keys below a node of level 0
-	maxFanout = 256 // nodes below a node of a higher level
+	maxLeaf   = 512 // maximum number of keys under a level 0 node
+	maxFanout = 256 // maximum number of children of a higher-level node
 )
 
-// indexLimits are maxLeaf and maxFanout outside of tests. They decide where nodes are split, so they are the same on
-// every member.
+// indexLimits holds maxLeaf and maxFanout, which only tests override. The limits determine where
+// nodes split, so they must be the same on every member.
 type indexLimits struct{ leaf, fanout int64 }
 
-// of returns how many children a node of that level may have.
+// of returns the maximum number of children of a node on the given level.
 func (l indexLimits) of(level int) int64 {
 	if level == 0 {
 		return l.leaf
@@ -34,11 +36,11 @@ func (l indexLimits) of(level int) int64 {
 // indexRoot is the root of the counted index.
 type indexRoot struct {
 	count    int64 // live keys
-	children int64 // nodes of the highest level, or live keys if there is no level
-	height   int   // levels
+	children int64 // nodes on the top level, or live keys if there are no levels
+	height   int   // number of levels
 }
 
-// bound is the upper bound of a node: a key, or nothing.
+// bound is the upper bound of a node. If last is set, the node is unbounded.
 type bound struct {
 	key  []byte
 	last bool
@@ -61,8 +63,8 @@ func appendAboveKey(dst []byte, id SpaceID, level int, key []byte) []byte {
 // node is a row of the index.
 type node struct {
 	upper    bound
-	count    int64 // live keys below it
-	children int64 // rows directly below it
+	count    int64 // live keys under this node
+	children int64 // direct children of this node
 }
 
 func (n *node) appendValue(dst []byte) []byte {
@@ -90,7 +92,8 @@ func (n *node) decode(row, value []byte) error {
 	return nil
 }
 
-// indexReader counts live keys in the state of one iterator, which must be free to move over the whole space.
+// indexReader counts live keys in an iterator's state. The iterator must be able to move over the
+// whole space.
 type indexReader struct {
 	id   SpaceID
 	it   *storage.Iterator
@@ -153,7 +156,8 @@ func (x *indexReader) rank(key []byte) (int64, error) {
 	return total, x.it.Err()
 }
 
-// seekNode moves to the first node of the level whose bound is above lower, or to the first at all.
+// seekNode moves to the first node on the level whose bound is above lower, or to the level's first
+// node if has is false.
 func (x *indexReader) seekNode(level int, lower []byte, has bool) bool {
 	if has {
 		x.buf = appendAboveKey(x.buf[:0], x.id, level, lower)
@@ -168,7 +172,7 @@ func (x *indexReader) onLevel(level int) bool {
 	return inTable(row, x.id, tableIndex) && len(row) > 3 && int(row[2]) == level
 }
 
-// broken returns the iterator's error, or says that a node is missing.
+// broken returns the iterator's error or, if there is none, a corruption error for a missing node.
 func (x *indexReader) broken() error {
 	if err := x.it.Err(); err != nil {
 		return err
@@ -176,8 +180,8 @@ func (x *indexReader) broken() error {
 	return corrupt(tableIndex, "node missing")
 }
 
-// lowerBound returns the bound of the node before the one with bound upper, on that level or a lower one; has is false if it is the first.
-// The result is freshly allocated.
+// lowerBound returns the bound of the node that precedes the node with bound upper on the given
+// level. If that node is the first, has is false. The result is newly allocated.
 func (x *indexReader) lowerBound(level int, upper bound) (lower []byte, has bool, err error) {
 	for l := x.root.height - 1; l >= level; l-- {
 		ok := x.seekNode(l, lower, has)
@@ -199,8 +203,9 @@ func (x *indexReader) lowerBound(level int, upper bound) (lower []byte, has bool
 	return lower, has, nil
 }
 
-// countAt returns the number of live keys in span at revision rev, which must be readable. m is the state's meta row. The result is the
-// present count, minus the keys created since rev, plus those deleted since.
+// countAt returns the number of live keys in span at revision rev, which must be readable. The
+// argument m is the state's meta row. The result is the current count, minus the keys created since
+// rev, plus the keys deleted since rev.
 func (x *indexReader) countAt(span storage.Span, m *meta, rev int64) (int64, error) {
 	now, err := x.count(span)
 	if err != nil || rev >= m.revision {
@@ -228,13 +233,14 @@ func (x *indexReader) countAt(span storage.Span, m *meta, rev int64) (int64, err
 	return now, x.it.Err()
 }
 
-// Walking the versions of a key costs about as much as this many rows of table x.
+// Scanning the versions of one key costs about as much as reading keyEventsPerKey rows of table x.
 const (
 	birthsPerKey = 8
 	birthsSlack  = 256
 )
 
-// countByWalk counts by reading every key of span. It is faster for a narrow span in a space that has changed much since rev.
+// countByWalk counts by reading every key in span. This is faster for a narrow span in a space that
+// has changed heavily since rev.
 func (x *indexReader) countByWalk(span storage.Span, rev int64) (int64, error) {
 	defer x.it.SetBounds(storage.Span{})
 	sc := scanner{id: x.id, it: x.it, rev: rev, keysOnly: true}

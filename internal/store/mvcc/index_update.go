@@ -6,7 +6,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// liveChange says that a key was created or deleted by a batch as a whole.
+// liveChange records that the net effect of a batch was to create or delete a key.
 type liveChange struct {
 	key     []byte
 	created bool
@@ -18,15 +18,16 @@ type nodeChange struct {
 	removed bool
 }
 
-// delta is a change of the number of keys or nodes below a node.
+// delta is a change in the number of keys or children under a node.
 type delta struct {
 	at              []byte // the key, or the bound of the changed node
-	last            bool   // instead of at: the node without a bound
+	last            bool   // the unbounded node changed; at is unused
 	count, children int64
 }
 
-// indexUpdate applies the changes of one batch to the counted index, level by level from below. The engine's rows are
-// those before the batch; below holds what the batch changed on the level below, in order.
+// indexUpdate applies the changes of one batch to the counted index, level by level from the bottom
+// up. The engine still contains the rows from before the batch, so the below field holds the
+// batch's changes to the previous level, in order.
 type indexUpdate struct {
 	w      *Writer
 	x      *indexReader
@@ -36,7 +37,7 @@ type indexUpdate struct {
 	below  []nodeChange
 }
 
-// updateIndex counts the changes, which are sorted by key.
+// updateIndex updates the counted index for the changes, which must be sorted by key.
 func (w *Writer) updateIndex(changed []liveChange) error {
 	it, err := w.walkIter()
 	if err != nil {
@@ -88,7 +89,7 @@ func (u *indexUpdate) updateLevel(level int, deltas []delta) (up []delta, err er
 		n.count += d.count
 		switch {
 		case n.count < 0 || n.children < 0:
-			return nil, corrupt(tableIndex, "count below zero")
+			return nil, corrupt(tableIndex, "negative count")
 		case n.count == 0:
 			removed, err := u.remove(level, n.upper)
 			if err != nil {
@@ -120,8 +121,9 @@ func (u *indexUpdate) updateLevel(level int, deltas []delta) (up []delta, err er
 	return up, nil
 }
 
-// covers reports whether the node with bound b covers d, given that no node before it does. At level 0 a delta is at a key;
-// higher up it is at a bound of the level below, which is the highest position that its node covers.
+// covers reports whether the node with bound b covers d, given that no earlier node does. On level
+// 0, a delta is located at a key. On higher levels, it is located at the upper bound of a node on
+// the level below.
 func covers(level int, b bound, d *delta) bool {
 	switch {
 	case b.last:
@@ -140,9 +142,9 @@ func (u *indexUpdate) covering(level int, d *delta) (node, error) {
 	switch {
 	case d.last:
 		x.buf = appendNodeKey(x.buf[:0], x.id, level, bound{last: true})
-	case level == 0: // a key: the first bound above it
+	case level == 0: // d is at a key: find the first bound above it
 		x.buf = appendAboveKey(x.buf[:0], x.id, level, d.at)
-	default: // a bound of the level below: the first bound at or above it
+	default: // d is at a bound of the level below: find the first bound at or above it
 		x.buf = appendNodeKey(x.buf[:0], x.id, level, bound{key: d.at})
 	}
 	if !x.it.SeekGE(x.buf) || !x.onLevel(level) {
@@ -168,8 +170,9 @@ func (u *indexUpdate) drop(level int, b bound) {
 	u.w.b.Delete(u.x.buf)
 }
 
-// remove drops an empty node and the empty nodes below it that have the same bound. The node after it takes its keys
-// over. A node whose bound is one of the level above has to stay until that node is empty too.
+// remove deletes an empty node and the empty nodes below it that share its bound. The next node
+// takes over its key range. A node whose bound is also a bound on the level above must stay until
+// that parent is empty too.
 func (u *indexUpdate) remove(level int, b bound) (bool, error) {
 	if b.last {
 		return false, nil
@@ -190,7 +193,8 @@ func (u *indexUpdate) remove(level int, b bound) (bool, error) {
 	return true, nil
 }
 
-// split divides the rows below a node that has too many among new nodes. The last one keeps the bound.
+// split distributes the children of an overfull node among new nodes. The last new node keeps the
+// original bound.
 func (u *indexUpdate) split(level int, n node) ([]node, error) {
 	var parts []child
 	lower, has, err := u.x.lowerBound(level, n.upper)
@@ -208,13 +212,13 @@ func (u *indexUpdate) split(level int, n node) ([]node, error) {
 	return partition(u.limits.of(level), level, parts, n)
 }
 
-// child is a row below a node to split: a live key, or a node of the level below.
+// child is a child of a node being split: a live key, or a node on the level below.
 type child struct {
 	key   []byte // the live key, or the node's bound
 	count int64
 }
 
-// partition makes nodes of about half the allowed size.
+// partition groups children into nodes of about half the maximum size.
 func partition(limit int64, level int, parts []child, n node) ([]node, error) {
 	total := int64(0)
 	for _, c := range parts {
@@ -242,7 +246,7 @@ func partition(limit int64, level int, parts []child, n node) ([]node, error) {
 	return nodes, nil
 }
 
-// liveKeys lists the live keys from lower up to upper as they are after the batch.
+// liveKeys returns the keys from lower up to upper that are live after the batch.
 func (u *indexUpdate) liveKeys(lower []byte, upper bound) ([]child, error) {
 	x := u.x
 	changed := u.live
@@ -254,7 +258,7 @@ func (u *indexUpdate) liveKeys(lower []byte, upper bound) ([]child, error) {
 	x.buf = appendLiveKey(x.buf[:0], x.id, lower)
 	ok := x.it.SeekGE(x.buf)
 	for {
-		var key []byte // the next one in the engine
+		var key []byte // the next row in the engine
 		if ok {
 			if row := x.it.Key(); inTable(row, x.id, tableLive) && upper.above(row[2:]) {
 				key = row[2:]
@@ -271,7 +275,7 @@ func (u *indexUpdate) liveKeys(lower []byte, upper bound) ([]child, error) {
 		if !ok {
 			return parts, x.it.Err()
 		}
-		if len(changed) > 0 && bytes.Equal(changed[0].key, key) { // it was there before, so it was deleted
+		if len(changed) > 0 && bytes.Equal(changed[0].key, key) { // the key existed before the batch, so the change is a deletion
 			changed = changed[1:]
 		} else {
 			parts = append(parts, child{keys.copy(key), 1})
@@ -280,7 +284,8 @@ func (u *indexUpdate) liveKeys(lower []byte, upper bound) ([]child, error) {
 	}
 }
 
-// nodesBelow lists the nodes of a level above lower, up to and including upper, as they are after the batch.
+// nodesBelow returns the nodes on a level with bounds in (lower, upper], as of the end of the
+// batch.
 func (u *indexUpdate) nodesBelow(level int, lower []byte, has bool, upper bound) ([]child, error) {
 	x := u.x
 	inside := func(b bound) bool {
@@ -293,7 +298,7 @@ func (u *indexUpdate) nodesBelow(level int, lower []byte, has bool, upper bound)
 	var parts []child
 	ok := x.seekNode(level, lower, has)
 	for {
-		var n node // the next one in the engine
+		var n node // the next row in the engine
 		if ok = ok && x.onLevel(level); ok {
 			if err := n.decode(x.it.Key(), x.it.Value()); err != nil {
 				return nil, err
@@ -340,7 +345,7 @@ func compareBounds(a, b bound) int {
 	return bytes.Compare(a.key, b.key)
 }
 
-// grow adds levels until the root does not have too many children.
+// grow adds levels until the root is within its child limit.
 func (u *indexUpdate) grow() error {
 	for u.root.children > u.limits.of(u.root.height) {
 		level := u.root.height
@@ -371,7 +376,7 @@ func (u *indexUpdate) grow() error {
 	return nil
 }
 
-// clear drops the nodes without a bound, the only ones left of an empty index.
+// clear deletes the unbounded nodes, which are the only nodes left in an empty index.
 func (u *indexUpdate) clear() {
 	for level := range u.root.height {
 		u.drop(level, bound{last: true})

@@ -12,7 +12,7 @@ import (
 type Lease struct {
 	ID        int64
 	TTL       int64
-	Remaining int64 // last checkpoint; 0: none, the whole TTL
+	Remaining int64 // remaining TTL at the last checkpoint; 0 means the full TTL
 }
 
 func (l *Lease) append(dst []byte) []byte {
@@ -41,7 +41,8 @@ type leaseState struct {
 	exists bool
 }
 
-// Leases returns up to limit leases with ID >= from, by ID. limit <= 0: all of them.
+// Leases returns up to limit leases with ID >= from, in ID order. If limit <= 0, it returns all of
+// them.
 func (s *Space) Leases(r storage.Reader, from int64, limit int) (leases []Lease, err error) {
 	it, err := r.NewIter(tableSpan(s.id, tableLeases))
 	if err != nil {
@@ -60,7 +61,7 @@ func (s *Space) Leases(r storage.Reader, from int64, limit int) (leases []Lease,
 	return leases, err
 }
 
-// LeaseInfo returns one lease.
+// LeaseInfo returns the lease with the given ID.
 func (s *Space) LeaseInfo(r storage.Reader, id int64) (Lease, bool, error) {
 	key := appendLeaseKey(nil, s.id, id)
 	row, ok, err := r.Get(key, nil)
@@ -87,7 +88,8 @@ func (s *Space) LeaseKeys(r storage.Reader, id int64) ([][]byte, error) {
 	return keys, err
 }
 
-// attached calls f for every key attached to a lease in the iterator's state. It leaves bounds on the iterator.
+// attached calls f for every key attached to a lease in the iterator's state. It leaves the
+// iterator's bounds modified.
 func (s *Space) attached(it *storage.Iterator, id int64, f func(key []byte)) error {
 	start := appendAttachedKey(nil, s.id, id, nil)
 	it.SetBounds(storage.Span{Start: start, End: prefixEnd(start)})
@@ -107,7 +109,7 @@ func prefixEnd(p []byte) []byte {
 	return end
 }
 
-// Lease returns a lease, with the changes of the batch so far.
+// Lease returns a lease, including the batch's pending changes.
 func (w *Writer) Lease(id int64) (Lease, bool, error) {
 	if l, ok := w.leases[id]; ok {
 		return l.Lease, l.exists, nil
@@ -142,7 +144,7 @@ func (w *Writer) writeLease(l Lease) {
 	w.b.Set(appendLeaseKey(nil, w.s.id, l.ID), l.append(nil))
 }
 
-// GrantLease creates a lease, or returns ErrLeaseExists. It makes no new revision.
+// GrantLease creates a lease, or returns ErrLeaseExists. It does not create a revision.
 func (w *Writer) GrantLease(id, ttl int64) error {
 	if _, ok, err := w.Lease(id); err != nil {
 		return err
@@ -153,7 +155,8 @@ func (w *Writer) GrantLease(id, ttl int64) error {
 	return nil
 }
 
-// CheckpointLease records the remaining seconds of a lease, or returns ErrLeaseNotFound. It makes no new revision.
+// CheckpointLease records the remaining TTL of a lease in seconds, or returns ErrLeaseNotFound. It
+// does not create a revision.
 func (w *Writer) CheckpointLease(id, remaining int64) error {
 	l, ok, err := w.Lease(id)
 	if err != nil {
@@ -197,7 +200,8 @@ func (w *Writer) RevokeLease(id int64) (deleted int64, err error) {
 	return int64(len(keys)), nil
 }
 
-// LeaseKeys returns the keys attached to a lease, in key order, with the changes of the batch so far.
+// LeaseKeys returns the keys attached to a lease, in key order, including the batch's pending
+// changes.
 func (w *Writer) LeaseKeys(id int64) ([][]byte, error) {
 	it, err := w.walkIter()
 	if err != nil {

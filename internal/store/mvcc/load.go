@@ -7,55 +7,58 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// ErrHistory says that revisions or versions are missing: whoever kept them has lost some.
+// ErrHistory means that the history being loaded is missing revisions or versions.
 var ErrHistory = errors.New("revisions or versions are missing")
 
-// Version is one change of a key from another store, with that store's revisions.
+// Version is a change to a key imported from another store, with that store's revisions.
 type Version struct {
-	KV      // without CreateRevision, Version and Lease if it is a deletion
+	KV      // CreateRevision, Version and Lease are unset for a deletion
 	Sub     uint32
 	Deleted bool
 }
 
-// Loader fills a new space with the versions of another store, in the order of their revisions, before the space is served. Up to the
-// compact revision versions may be missing, after it none. Readers see what was added after Flush.
+// Loader populates a new space with versions from another store, in revision order, before the
+// space is served. Versions may be missing up to the compact revision, but not after it. Added
+// versions become visible to readers after Flush.
 type Loader struct {
 	e   *storage.Engine
 	s   *Space
 	b   *storage.Batch
 	w   *Writer
-	sub uint32 // of the newest version
+	sub uint32 // sub-revision of the latest version
 
-	compacted int64 // compact revision of the other store
-	started   bool  // the space's revision is that of the newest version
+	compacted int64 // compact revision of the source store
+	started   bool  // the space's revision is the revision of the last added version
 }
 
 const (
-	loadBytes = 8 << 20 // a batch goes to storage when it has grown to this
-	loadRows  = 20_000  // or holds so many versions
+	loadBytes = 8 << 20 // a batch is flushed when it reaches this size
+	loadRows  = 20_000  // a batch is also flushed when it holds this many versions
 )
 
-// NewLoader begins to fill a fresh space. Versions up to compacted may have gaps; -1: nothing was ever compacted.
+// NewLoader returns a Loader for an empty space. The history may have gaps up to the revision
+// compacted, which is -1 if the source was never compacted.
 func NewLoader(e *storage.Engine, id SpaceID, compacted int64) (*Loader, error) {
 	s, err := OpenSpace(e, id)
 	if err != nil {
 		return nil, err
 	}
 	if s.Revision() != 1 || s.Keys() != 0 {
-		return nil, fmt.Errorf("mvcc: space %d is not fresh", id)
+		return nil, fmt.Errorf("mvcc: space %d is not empty", id)
 	}
 	l := &Loader{e: e, s: s, b: e.NewBatch(), compacted: compacted}
 	l.w = s.NewWriter(e, l.b)
 	return l, nil
 }
 
-// Space is what has been filled up to the last Flush.
+// Space returns the space, which reflects everything added before the last Flush.
 func (l *Loader) Space() *Space { return l.s }
 
 // Revision returns the revision of the newest version.
 func (l *Loader) Revision() int64 { return l.w.m.revision }
 
-// Add adds a version. Its key and value must not change before the next Flush. ErrHistory: it is not the one that follows.
+// Add adds a version. Its key and value must not be modified before the next Flush. Add returns
+// ErrHistory if v does not follow the previous version.
 func (l *Loader) Add(v Version) error {
 	m := &l.w.m
 	if v.ModRevision > l.compacted {
@@ -90,7 +93,8 @@ func (l *Loader) reachCompacted() {
 	m.compacted, m.freed, l.w.dirty = l.compacted, m.garbage, true
 }
 
-// load writes a version with its own revisions. If whole is set, it must be the next version of its key.
+// load writes a version with its original revisions. If whole is set, it must be the direct
+// successor of the key's current version.
 func (w *Writer) load(v *Version, whole bool) error {
 	n, err := w.touch(v.Key, false)
 	if err != nil {
@@ -116,7 +120,7 @@ func (w *Writer) load(v *Version, whole bool) error {
 		w.m.garbage += versionBytes(v.Key, cur.valueLen)
 	}
 	w.writeVersion(v.Key, &rec, &cur)
-	w.sub, w.events = 0, w.events[:0] // nobody watches
+	w.sub, w.events = 0, w.events[:0] // there are no watchers during a load
 	w.overlay.push(&w.overlay.entries[n], rec)
 	return nil
 }
@@ -132,16 +136,16 @@ func follows(rec, cur *record) bool {
 	return rec.create == rec.mod && rec.version == 1
 }
 
-// Lease adds a lease, or gives one another remaining time.
+// Lease adds a lease or updates its remaining TTL.
 func (l *Loader) Lease(lease Lease) { l.w.writeLease(lease) }
 
-// DropLease removes a lease whose keys are gone.
+// DropLease removes a lease whose keys have already been deleted.
 func (l *Loader) DropLease(id int64) {
 	l.w.remember(id, leaseState{})
 	l.b.Delete(appendLeaseKey(nil, l.s.id, id))
 }
 
-// Flush writes what was added, and shows it to readers of Space.
+// Flush writes the added versions and makes them visible to readers of Space.
 func (l *Loader) Flush() error {
 	if _, err := l.w.Finish(); err != nil {
 		return err
@@ -155,11 +159,12 @@ func (l *Loader) Flush() error {
 	return nil
 }
 
-// Close ends the filling: what is there is whole up to the newest version, or up to the compact revision if that is newer.
+// Close finishes the load. The space is then complete up to the latest version or the compact
+// revision, whichever is higher.
 func (l *Loader) Close() error {
 	l.reachCompacted()
 	return firstError(l.Flush(), l.Abandon())
 }
 
-// Abandon gives back what the loader holds. What was added since the last Flush is not there.
+// Abandon releases the loader's resources and discards everything added since the last Flush.
 func (l *Loader) Abandon() error { return firstError(l.w.close(), l.b.Close()) }

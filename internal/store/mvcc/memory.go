@@ -2,14 +2,15 @@ package mvcc
 
 import "sync"
 
-// pageMemory is the memory of one page, which the next one can use again. Without that, lists make more garbage than anything else.
+// pageMemory holds the buffers of one page for reuse by a later page. Without reuse, range reads
+// would be the largest source of garbage.
 type pageMemory struct {
 	kvs  []KV
 	data []byte
-	used int // bytes of keys and values that the last page had, in data or not
+	used int // total size of the last page's keys and values, even if they did not fit in data
 }
 
-// A larger page is rare, and its memory is not kept.
+// Pages above these sizes are rare, so their memory is not pooled.
 const (
 	reusedBytes = 1 << 20
 	reusedKVs   = 4096
@@ -17,7 +18,7 @@ const (
 
 var pageMemories = sync.Pool{New: func() any { return new(pageMemory) }}
 
-// reuse has c collect into the memory of an earlier page.
+// reuse makes c collect into the pooled memory of an earlier page.
 func (c *collector) reuse() *pageMemory {
 	m := pageMemories.Get().(*pageMemory)
 	if m.used > len(m.data) {
@@ -27,8 +28,8 @@ func (c *collector) reuse() *pageMemory {
 	return m
 }
 
-// Release gives the memory of a page that was read with Query.Borrow to a later one. Nothing may refer to its keys and values any more,
-// nor to a copy of the page. It need not be called.
+// Release returns the memory of a page that was read with Query.Borrow to the pool. Its keys and
+// values, and any copies of the page, must not be used afterward. Calling Release is optional.
 func (p *Page) Release() {
 	m := p.memory
 	p.memory, p.KVs = nil, nil

@@ -6,15 +6,16 @@ import (
 	"holdfast.dev/holdfast/internal/base/ordered"
 )
 
-// merger iterates over the visible versions of a span. Versions from earlier requests of a Writer's batch replace those of the engine.
-// Without a Writer there are only those of the engine.
+// merger iterates over the visible versions in a span. Versions written by earlier requests in a
+// Writer's batch take precedence over the engine's versions. Without a Writer, it returns only the
+// engine's versions.
 type merger struct {
 	scan *scanner
 
 	w       *Writer
-	touched ordered.Cursor[int32] // of w, inside the span
+	touched ordered.Cursor[int32] // the entries of w's overlay within the span
 	ahead   bool                  // scan is on a key that has not been returned yet
-	ended   bool                  // scan is at its end
+	ended   bool                  // scan is exhausted
 
 	key []byte
 	rec record

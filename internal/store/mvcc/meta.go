@@ -11,11 +11,11 @@ const metaVersion = 1
 // meta is the only row that is read to open a space. It is the same on every member.
 type meta struct {
 	revision  int64
-	compacted int64 // -1: never
+	compacted int64 // -1 if never compacted
 	written   int64 // bytes of all versions ever written
-	garbage   int64 // of these, bytes made obsolete; compaction frees what was obsolete at its revision
-	freed     int64 // of these, bytes freed by compaction
-	ordinal   int64 // last used in table x
+	garbage   int64 // written bytes that are obsolete; a compaction frees what was obsolete at its revision
+	freed     int64 // obsolete bytes that compactions have freed
+	ordinal   int64 // last ordinal used in table x
 	root      indexRoot
 }
 
@@ -57,7 +57,7 @@ func (m *meta) decode(row []byte) error {
 	return nil
 }
 
-// readMeta finds the meta row of the iterator's state.
+// readMeta reads the meta row from the iterator's state.
 func readMeta(it *storage.Iterator, id SpaceID) (meta, error) {
 	it.Scratch = appendMetaKey(it.Scratch[:0], id, 'r')
 	m := freshMeta()
@@ -67,8 +67,9 @@ func readMeta(it *storage.Iterator, id SpaceID) (meta, error) {
 	return m, m.decode(it.Value())
 }
 
-// sweepMark is the progress of this member's Sweep; other members have their own. All rows below cut are removed. Sweep is working
-// towards the compact revision target, and has processed the log rows from cut up to rev, sub; rev is 0 before the first of them.
+// sweepMark records the progress of Sweep, which is local to each member. All rows below cut have
+// been removed. Sweep is working toward the compact revision target and has processed the log rows
+// from cut through (rev, sub). Before the first of those rows, rev is 0.
 type sweepMark struct {
 	rev    int64
 	sub    uint32

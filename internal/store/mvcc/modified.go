@@ -2,13 +2,15 @@ package mvcc
 
 import "holdfast.dev/holdfast/internal/store/storage"
 
-// LastModified returns the newest revision at which a key of span was changed; 0 if there is none. Deletions count only above the compact
-// revision: older ones may be swept on one member and not yet on another. It reads every key of span that exists or was deleted since.
+// LastModified returns the latest revision at which a key in span changed, or 0 if there is none.
+// Deletions count only above the compact revision, because older tombstones may have been swept on
+// some members but not on others. It reads every key in span that exists or was deleted since the
+// compaction.
 func (s *Space) LastModified(r storage.Reader, span storage.Span) (int64, error) {
 	if span.Empty() {
 		return 0, nil
 	}
-	published := s.now.Load().revision // loaded before the state is taken, as in readState
+	published := s.now.Load().revision // must be loaded before the iterator is created, as in readState
 	it, err := r.NewIter(storage.Span{})
 	if err != nil {
 		return 0, err
@@ -44,7 +46,7 @@ func (s *Space) lastModified(it *storage.Iterator, span storage.Span, published 
 	for ok := it.First(); ok; {
 		row := it.Key()
 		if mod, _ := versionStamp(row); mod > current {
-			ok = it.Next() // an older version of the key, or the newest of the next
+			ok = it.Next() // an older version of this key, or the latest version of the next key
 			continue
 		}
 		if err := decodeVersion(&rec, row, it.Value()); err != nil {
@@ -56,7 +58,8 @@ func (s *Space) lastModified(it *storage.Iterator, span storage.Span, published 
 	return newest, it.Err()
 }
 
-// modified returns when the version was written, 0 for a deletion that compaction made unreadable.
+// modified returns the revision at which the version was written, or 0 for a deletion that
+// compaction has made unreadable.
 func (r *record) modified(compacted int64) int64 {
 	if !r.live && r.mod <= compacted {
 		return 0

@@ -7,28 +7,30 @@ import (
 )
 
 const (
-	newestBytes    = 4 << 20 // of one generation
-	newestValue    = 2 << 10 // a longer value is not kept: to send it costs more than to find it
-	newestKey      = 1 << 10 // nothing is kept of a longer key
-	newestOverhead = 80      // what the map needs for an entry
+	newestBytes    = 4 << 20 // size of one generation
+	newestValue    = 2 << 10 // longer values are not cached, because sending them costs more than looking them up
+	newestKey      = 1 << 10 // longer keys are not cached
+	newestOverhead = 80      // map overhead per entry
 )
 
-// newestCache has the newest versions of live keys that were written or read lately. Every put needs the version that it replaces, and a
-// seek through the engine's levels costs more than the rest of its Apply.
+// newestCache caches the latest versions of live keys that were recently written or read. Every put
+// needs the version that it replaces, and a seek through the engine's levels costs more than the
+// rest of applying the put.
 //
-// What it has is right as of revision; what it lacks, the engine has. It has two generations: when the young one is full, the old one is
-// dropped. There are no pointers in them, so the garbage collector does not scan them.
+// Cached entries are accurate as of the revision field, and misses fall through to the engine. The
+// cache has two generations: when the young generation is full, the old generation is dropped.
+// Neither contains pointers, so the garbage collector does not scan them.
 type newestCache struct {
-	mu         sync.RWMutex // a leaf
+	mu         sync.RWMutex // leaf lock
 	seed       maphash.Seed
 	revision   int64
 	young, old generation
 }
 
 type generation struct {
-	entries map[uint64]cached // by the hash of the key
+	entries map[uint64]cached // indexed by key hash
 	data    []byte
-	size    int // data, and the overhead of every entry that was added
+	size    int // length of data plus the overhead of every entry ever added
 }
 
 // cached is a record whose key and value are in generation.data.
@@ -36,12 +38,13 @@ type cached struct {
 	mod, create, version, lease int64
 	sub, valueLen               uint32
 	at                          uint32
-	keyLen, room                uint16 // room: for key and value
+	keyLen, room                uint16 // capacity is the space reserved for the key and value
 }
 
 func (c *newestCache) setup(revision int64) { c.seed, c.revision = maphash.MakeSeed(), revision }
 
-// get finds the newest version of key. If withValue is set, it finds only a version with its value, which belongs to the caller.
+// get looks up the latest version of key. If withValue is set, it succeeds only if the value is
+// cached too, and returns a copy that the caller owns.
 func (c *newestCache) get(key []byte, withValue bool) (rec record, ok bool) {
 	hash := maphash.Bytes(c.seed, key)
 	c.mu.RLock()
@@ -67,7 +70,7 @@ func (c *newestCache) find(hash uint64) (*generation, cached) {
 	return nil, cached{}
 }
 
-// offer takes the version that a reader has found at revision, unless the space has gone on since.
+// offer caches a version that a reader found at revision, unless the space has advanced since then.
 func (c *newestCache) offer(key []byte, rec *record, revision int64) {
 	if !rec.live || !c.mu.TryLock() { // readers never wait for each other
 		return
@@ -78,7 +81,8 @@ func (c *newestCache) offer(key []byte, rec *record, revision int64) {
 	}
 }
 
-// advance takes the changes of a batch. It is called before readers see its revision.
+// advance applies the changes of a batch to the cache. It is called before the batch's revision is
+// published.
 func (c *newestCache) advance(o *overlay, revision int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -117,7 +121,7 @@ func (c *newestCache) setLocked(key []byte, rec *record) {
 	g.entries[hash] = e
 }
 
-// allocateLocked returns a new entry with room for size bytes.
+// allocateLocked returns a new entry with space for size bytes.
 func (c *newestCache) allocateLocked(size int) (*generation, cached) {
 	g := &c.young
 	if g.size+size+newestOverhead > newestBytes {

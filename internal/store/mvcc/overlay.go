@@ -7,32 +7,33 @@ import (
 	"holdfast.dev/holdfast/internal/base/ordered"
 )
 
-// overlay holds the changes of one batch so far, by key. Later requests of the batch look here first. The next batch reuses its memory.
+// overlay holds the pending changes of one batch, indexed by key. Later requests in the batch
+// consult it before the engine. Its memory is reused by the next batch.
 type overlay struct {
 	entries  []touched
 	versions []version
-	slots    []int32 // open addressing; 0: free, otherwise index+1 into entries
+	slots    []int32 // open-addressed hash table; 0 is a free slot, otherwise index+1 into entries
 	seed     maphash.Seed
 	sorted   ordered.Set[int32] // entries in key order, as of the last ordered access
 }
 
-// touched is one key that the batch has read or changed.
+// touched is a key that the batch has read or modified.
 type touched struct {
 	key  []byte
 	hash uint64
-	base record // newest version in the engine, with its value only if a request needed it
-	head int32  // newest version of the batch: index+1 into versions; 0: unchanged
+	base record // latest version in the engine; includes the value only if a request needed it
+	head int32  // latest version in the batch, as index+1 into versions; 0 if unmodified
 }
 
 // version is one version that the batch wrote.
 type version struct {
 	record
-	before int32 // the one before it in the batch: index+1; 0: the engine's
+	before int32 // previous version in the batch, as index+1; 0 if the previous version is in the engine
 }
 
 func (o *overlay) reset() {
 	const keep = 1024           // slots that are cleared and kept for the next batch
-	const keepEntries = 1 << 16 // a larger batch is rare, so its memory is freed
+	const keepEntries = 1 << 16 // larger batches are rare, so their memory is released
 	if cap(o.entries) > keepEntries || cap(o.versions) > keepEntries {
 		*o = overlay{seed: o.seed}
 		return
@@ -105,7 +106,8 @@ func (o *overlay) push(t *touched, r record) {
 	t.head = int32(len(o.versions))
 }
 
-// visible returns the batch's version of t as of rev; false if the batch has none that old.
+// visible returns the batch's version of t as of rev. It returns false if the batch has no version
+// at or below rev.
 func (o *overlay) visible(t *touched, rev int64) (*record, bool) {
 	for n := t.head; n != 0; n = o.versions[n-1].before {
 		if v := &o.versions[n-1]; v.mod <= rev {
@@ -115,7 +117,8 @@ func (o *overlay) visible(t *touched, rev int64) (*record, bool) {
 	return nil, false
 }
 
-// ordered returns a walk over the entries in [start, end) in key order; a nil end is no bound.
+// ordered returns a cursor over the entries in [start, end) in key order. A nil end means no upper
+// bound.
 func (o *overlay) ordered(start, end []byte) ordered.Cursor[int32] {
 	below := func(key []byte) func(int32) bool {
 		return func(i int32) bool { return bytes.Compare(o.entries[i].key, key) < 0 }

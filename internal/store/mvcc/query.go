@@ -8,8 +8,9 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Read answers q from r: the Engine for the newest state, or a Snapshot. The keys and values of the answer belong to the
-// caller; a single key is the query's own slice.
+// Read executes q against r, which is the Engine for the latest state or a Snapshot. The caller
+// owns the returned keys and values, except that a single-key query returns the query's own key
+// slice.
 func (s *Space) Read(r storage.Reader, q Query) (Page, error) {
 	if _, live := r.(*storage.Engine); live && q.Span.SingleKey() {
 		return s.readNewest(r, &q)
@@ -35,7 +36,8 @@ func (s *Space) readNewest(r storage.Reader, q *Query) (Page, error) {
 		if err != nil {
 			return Page{}, err
 		}
-		// A sweep begins only after its compaction was published. So if the iterator shows effects of a sweep, this sees the compaction.
+		// A sweep starts only after its compaction is published. If the iterator reflects a sweep,
+		// this load therefore sees the compaction.
 		if then := s.now.Load(); rev < then.compacted {
 			now = then
 			if err := it.Close(); err != nil {
@@ -44,7 +46,7 @@ func (s *Space) readNewest(r storage.Reader, q *Query) (Page, error) {
 			continue
 		}
 		if err = s.readKey(it, key, rev, &rec); err == nil {
-			if rec.valueLen <= newestValue { // otherwise the next read comes here anyway
+			if rec.valueLen <= newestValue { // a larger value is not cached, so the next read would miss anyway
 				s.newest.offer(key, &rec, rev)
 			}
 			page.single(q, key, &rec)
@@ -56,7 +58,7 @@ func (s *Space) readNewest(r storage.Reader, q *Query) (Page, error) {
 	}
 }
 
-// readRevision returns the revision at which a query is answered.
+// readRevision returns the revision at which a query is executed.
 func readRevision(want, current, compacted int64) (int64, error) {
 	switch {
 	case want <= 0:
@@ -69,20 +71,20 @@ func readRevision(want, current, compacted int64) (int64, error) {
 	return want, nil
 }
 
-// readKey finds the version of key that is visible at rev. Its value is in the iterator's memory.
+// readKey finds the version of key that is visible at rev. The value aliases the iterator's memory.
 func (s *Space) readKey(it *storage.Iterator, key []byte, rev int64, rec *record) error {
 	it.Scratch = appendNewestKey(it.Scratch[:0], s.id, key, rev)
 	return lookup(it, rec, it.Scratch)
 }
 
-// single fills in the page for a query of one key, with a copy of the value.
+// single fills in the page for a single-key query, copying the value.
 func (p *Page) single(q *Query, key []byte, rec *record) {
 	copied := *rec
 	copied.own(!q.KeysOnly && !q.CountOnly)
 	p.take(q, key, &copied)
 }
 
-// take is single for a record whose value the page may keep.
+// take is like single, but retains the record's value instead of copying it.
 func (p *Page) take(q *Query, key []byte, rec *record) {
 	if !rec.live {
 		return
@@ -100,8 +102,8 @@ func (p *Page) take(q *Query, key []byte, rec *record) {
 	p.KVs = []KV{kv}
 }
 
-// strip removes what an answer with keys only does not have. etcd reads such an answer from its index, which has no leases, unless it
-// sorts by value.
+// strip clears the fields that a keys-only response omits. etcd serves such a query from its index,
+// which has no leases, unless the query sorts by value.
 func (q *Query) strip(kv *KV) {
 	kv.Value = nil
 	if q.Target != SortByValue {
@@ -109,7 +111,7 @@ func (q *Query) strip(kv *KV) {
 	}
 }
 
-// accepts reports whether a version is within the query's bounds on revisions.
+// accepts reports whether a version passes the query's revision filters.
 func (q *Query) accepts(r *record) bool {
 	return (q.MinModRevision == 0 || r.mod >= q.MinModRevision) &&
 		(q.MaxModRevision == 0 || r.mod <= q.MaxModRevision) &&
@@ -121,9 +123,9 @@ func (q *Query) filtered() bool {
 	return q.MinModRevision != 0 || q.MaxModRevision != 0 || q.MinCreateRevision != 0 || q.MaxCreateRevision != 0
 }
 
-// readState answers q from the state of r.
+// readState executes q against the state of r.
 func (s *Space) readState(r storage.Reader, q Query) (Page, error) {
-	published := s.now.Load().revision // loaded before the state is taken, so that the state includes this revision
+	published := s.now.Load().revision // must be loaded before the iterator is created, so that its state includes this revision
 	it, err := r.NewIter(storage.Span{})
 	if err != nil {
 		return Page{}, err
@@ -138,7 +140,7 @@ func (s *Space) readState(r storage.Reader, q Query) (Page, error) {
 	return page, err
 }
 
-// pageReader answers queries over many keys. Its buffers are reused.
+// pageReader executes range queries. Its buffers are reused between queries.
 type pageReader struct {
 	index indexReader
 	scan  scanner
@@ -156,7 +158,7 @@ func (p *pageReader) read(s *Space, it *storage.Iterator, q *Query, published in
 		return Page{}, err
 	}
 	current := min(published, m.revision)
-	if current < m.compacted { // compacted while the batch that did it is not published yet
+	if current < m.compacted { // the state includes a compaction that is not published yet
 		current = m.revision
 	}
 	rev, err := readRevision(q.Revision, current, m.compacted)
@@ -190,13 +192,15 @@ func (p *pageReader) read(s *Space, it *storage.Iterator, q *Query, published in
 	return page, err
 }
 
-// collect fills in the page for a query over many keys. It calls count only if it has not read all keys itself.
+// collect fills in the page for a range query. It calls count only if it stopped before reading
+// every key.
 func collect(page *Page, m *merger, q *Query, count func() (int64, error)) error {
 	order := q.Order
 	if q.Target != SortByKey && order == SortNone {
 		order = SortAscend
 	}
-	// As in etcd: with the order left open the limit is applied to the walk by key, even if the target says to sort.
+	// As in etcd, if no sort order is given, the limit applies to the scan in key order even if the
+	// sort target calls for sorting.
 	all := q.filtered() || !(q.Order == SortNone || (q.Target == SortByKey && q.Order == SortAscend))
 	sorts := q.Target != SortByKey || order == SortDescend
 
@@ -238,22 +242,23 @@ func collect(page *Page, m *merger, q *Query, count func() (int64, error)) error
 	return nil
 }
 
-// collector gathers the versions of an answer.
+// collector accumulates the results of a query.
 type collector struct {
 	q       *Query
 	sorts   bool
 	compare func(a, b *KV) int
 	kvs     []KV
 	bytes   int64
-	cut     bool // there are more versions than the limit
+	cut     bool // the limit truncated the results
 	arena   arena
 }
 
-// quirk reports whether the request has a sort target but no sort order. In that case one key above the limit takes part in the sort,
-// as in etcd.
+// quirk reports whether the request has a sort target but no sort order. In that case, as in etcd,
+// one key beyond the limit is included in the sort.
 func (c *collector) quirk() bool { return c.sorts && c.q.Order == SortNone && !c.q.filtered() }
 
-// full reports whether reading in the order of the answer can stop, because the limit is reached and there is another key.
+// full reports whether a scan in result order can stop, because the limit has been reached and
+// another key follows.
 func (c *collector) full() bool {
 	if c.quirk() {
 		return c.q.Limit > 0 && int64(len(c.kvs)) > c.q.Limit
@@ -261,7 +266,7 @@ func (c *collector) full() bool {
 	return (c.q.Limit > 0 && int64(len(c.kvs)) >= c.q.Limit) || (c.q.MaxBytes > 0 && c.bytes >= c.q.MaxBytes)
 }
 
-// firstRoom is the largest initial capacity: a client's limit may be any number.
+// firstRoom caps the initial capacity of the result slice, because a client can request any limit.
 const firstRoom = 1024
 
 func (c *collector) add(key []byte, rec *record) {
@@ -278,7 +283,8 @@ func (c *collector) add(key []byte, rec *record) {
 	c.kvs = append(c.kvs, kv)
 }
 
-// trim drops versions that cannot be in the answer any more, so that a small limit over many keys needs little memory.
+// trim drops versions that can no longer be in the result, so that a small limit over many keys
+// uses little memory.
 func (c *collector) trim() {
 	if (int64(len(c.kvs))-512)/2 < c.q.Limit {
 		return
@@ -288,7 +294,7 @@ func (c *collector) trim() {
 	c.kvs, c.cut = c.kvs[:c.q.Limit], true
 }
 
-// sort is stable: equal targets stay in key order.
+// sort sorts the results. It is stable, so versions with equal sort targets stay in key order.
 func (c *collector) sort() {
 	slices.SortStableFunc(c.kvs, func(a, b KV) int { return c.compare(&a, &b) })
 }
@@ -337,7 +343,8 @@ func comparison(target SortTarget, order SortOrder) func(a, b *KV) int {
 	return f
 }
 
-// arena makes copies that share allocations, so that an answer with many keys needs few.
+// arena copies byte slices into shared chunks, which reduces allocations for responses with many
+// keys.
 type arena struct {
 	free []byte
 	next int
@@ -348,7 +355,8 @@ const (
 	maxChunk = 64 << 10
 )
 
-// copy returns a copy of b that cannot grow into its neighbour. A nil slice becomes an empty one.
+// copy returns a copy of b with its capacity clipped, so that appending cannot overwrite its
+// neighbor. A nil slice becomes an empty slice.
 func (a *arena) copy(b []byte) []byte {
 	if len(b) == 0 {
 		return []byte{}

@@ -8,23 +8,25 @@ import (
 )
 
 const (
-	remainingLists = 128     // lists in pages that are remembered at once
-	remainingKey   = 1 << 10 // nothing is remembered of longer keys
+	remainingLists = 128     // number of paginated lists tracked at a time
+	remainingKey   = 1 << 10 // lists with longer keys are not tracked
 )
 
-// remainingCounts remembers how many keys follow the pages that were read last. Each page says exactly how many keys its span has, and to
-// count them costs up to a third of the page. But a list asks for the rest of its span at the same revision, where the number cannot change.
+// remainingCounts caches the number of keys that follow recently read pages. Every page reports the
+// exact number of keys in its span, and counting them accounts for up to a third of the cost of a
+// page. A paginated list requests the rest of its span at the same revision, where the count cannot
+// change.
 type remainingCounts struct {
-	mu    sync.Mutex // a leaf
+	mu    sync.Mutex // leaf lock
 	lists [remainingLists]remaining
 	next  int // the entry that is replaced next
 }
 
 // remaining is the number of keys that a span had at a revision.
 type remaining struct {
-	revision, count int64 // revision 0: the entry is unused
+	revision, count int64 // revision is 0 if the entry is unused
 	start, end      []byte
-	open            bool // the span has no end
+	open            bool // the span has no upper bound
 }
 
 // find returns the number of keys in span at revision, if it is known.
@@ -40,7 +42,7 @@ func (c *remainingCounts) find(span storage.Span, revision int64) (count int64, 
 	return 0, false
 }
 
-// note remembers what follows page, which answers q at revision.
+// note caches the number of keys that follow page, which is the result of q at revision.
 func (c *remainingCounts) note(q *Query, revision int64, page *Page) {
 	if !page.More || len(page.KVs) == 0 || q.NoCount || q.filtered() || q.Target != SortByKey || q.Order == SortDescend {
 		return

@@ -8,7 +8,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// The tables of a space. The bytes are on disk.
+// The tables of a space. These bytes are part of the on-disk format.
 const (
 	tableVersions = 'd'
 	tableLog      = 'l'
@@ -21,24 +21,25 @@ const (
 )
 
 const (
-	suffixLen = 12 // of a version row's key: ^revision, ^sub
+	suffixLen = 12 // suffix of a version row's key: ^revision, ^sub
 	stampLen  = 12 // revision, sub
 
-	flagTombstone = 1 << 0 // versions
-	flagLease     = 1 << 1 // versions
-	flagDelete    = 1 << 0 // log
-	flagPrev      = 1 << 1 // log
+	flagTombstone = 1 << 0 // in version rows
+	flagLease     = 1 << 1 // in version rows
+	flagDelete    = 1 << 0 // in log rows
+	flagPrev      = 1 << 1 // in log rows
 )
 
-// versionOverhead is what a version adds to the logical size besides its value and twice its key (one for its own row, one for its row
-// in the log or in the table of live keys).
+// versionOverhead is the fixed amount that each version adds to the logical size. The version also
+// adds its value and its key twice: once for its own row, and once for its row in the log or the
+// live key table.
 const versionOverhead = 64
 
 func versionBytes(key []byte, valueLen int) int64 {
 	return int64(2*len(key) + valueLen + versionOverhead)
 }
 
-// corrupt returns the error for a row that does not decode.
+// corrupt returns the error for a row that cannot be decoded.
 func corrupt(table byte, what string) error {
 	return fmt.Errorf("mvcc: table %c: %s: %w", table, what, storage.ErrCorrupt)
 }
@@ -47,7 +48,7 @@ func corrupt(table byte, what string) error {
 type record struct {
 	mod, create, version, lease int64
 	sub                         uint32
-	live                        bool // false: a tombstone, or no version
+	live                        bool // false for a tombstone or a missing version
 	hasValue                    bool // value is set
 	valueLen                    int
 	value                       []byte
@@ -66,7 +67,8 @@ func (r *record) own(withValue bool) {
 	}
 }
 
-// Split cuts the revision off the key of a version row and leaves every other key whole; see storage.Options.
+// Split returns the length of the prefix of key, which excludes the revision for a version row and
+// is the whole key for any other row. See storage.Options.
 func Split(key []byte) int {
 	if len(key) < 2 || key[1] != tableVersions || key[0] == 0 {
 		return len(key)
@@ -112,8 +114,9 @@ func appendNewestKey(dst []byte, id SpaceID, key []byte, rev int64) []byte {
 
 const minVersionKeyLen = 2 + 2 + suffixLen
 
-// versionStamp returns the revision and sub of a version row's key. For a key that is too short it returns 0, which decodeVersion
-// refuses. Such rows may come in a snapshot from a peer.
+// versionStamp returns the revision and sub-revision in a version row's key. It returns zeros for a
+// key that is too short, which decodeVersion then rejects. Such rows can arrive in a snapshot from
+// a peer.
 func versionStamp(row []byte) (rev int64, sub uint32) {
 	if len(row) < minVersionKeyLen {
 		return 0, 0
@@ -135,8 +138,8 @@ func userKey(dst, row []byte) []byte {
 	}
 }
 
-// versionValueLen and appendVersionValue: flags, then uv(mod-create) uv(version) [lease(8)] value; a tombstone is flags
-// only.
+// versionValueLen returns the length of a version row's value as encoded by appendVersionValue:
+// flags uv(mod-create) uv(version) [lease(8)] value. A tombstone has only the flags.
 func versionValueLen(r *record) int {
 	n := 1 + uvarintLen(uint64(r.mod-r.create)) + uvarintLen(uint64(r.version)) + len(r.value)
 	if r.lease != 0 {
@@ -193,14 +196,15 @@ func decodeVersion(r *record, row, value []byte) error {
 	return nil
 }
 
-// appendStampKey appends the key of a row of the log or of the table of births and deaths.
+// appendStampKey appends the key of a row in the revision log or in table x, which records key
+// creations and deletions.
 func appendStampKey(dst []byte, id SpaceID, table byte, rev int64, sub uint32) []byte {
 	dst = append(dst, byte(id), table)
 	dst = binary.BigEndian.AppendUint64(dst, uint64(rev))
 	return binary.BigEndian.AppendUint32(dst, sub)
 }
 
-// rowStamp returns the revision and sub of such a row.
+// rowStamp returns the revision and sub-revision of a key built by appendStampKey.
 func rowStamp(row []byte) (rev int64, sub uint32) {
 	return int64(binary.BigEndian.Uint64(row[2:])), binary.BigEndian.Uint32(row[10:])
 }
@@ -213,7 +217,7 @@ type logRow struct {
 	hasPrev bool
 	prevRev int64
 	prevSub uint32
-	garbage int64 // bytes of all versions that this row and the rows before it made obsolete
+	garbage int64 // total size of the versions made obsolete by this row and all earlier rows
 	key     []byte
 }
 
@@ -270,8 +274,9 @@ func (l *logRow) decode(row, value []byte) error {
 	return nil
 }
 
-// birthRow is a row of table x: one byte (1 created, 0 deleted), uv(ordinal), key. The ordinal numbers the rows of the
-// space from 1, so that the distance between two rows is known without walking.
+// birthRow is a row of table x: one byte (1 for created, 0 for deleted), uv(ordinal), and the key.
+// Ordinals number the space's rows from 1, so the distance between two rows is known without
+// scanning.
 type birthRow struct {
 	created bool
 	ordinal int64
@@ -288,7 +293,7 @@ func (b *birthRow) appendValue(dst []byte) []byte {
 	return append(binary.AppendUvarint(append(dst, kind), uint64(b.ordinal)), b.key...)
 }
 
-// decode reads such a row. b.key aliases value.
+// decode reads a row of table x. b.key aliases value.
 func (b *birthRow) decode(value []byte) error {
 	if len(value) < 2 {
 		return corrupt(tableBirths, "short row")
@@ -305,7 +310,7 @@ func appendLiveKey(dst []byte, id SpaceID, key []byte) []byte {
 	return append(append(dst, byte(id), tableLive), key...)
 }
 
-// appendLeaseID appends a lease id so that ids sort as signed numbers.
+// appendLeaseID appends a lease ID, encoded so that IDs sort as signed numbers.
 func appendLeaseID(dst []byte, lease int64) []byte {
 	return binary.BigEndian.AppendUint64(dst, uint64(lease)^(1<<63))
 }
@@ -323,7 +328,7 @@ func tableSpan(id SpaceID, table byte) storage.Span {
 	return storage.Span{Start: []byte{byte(id), table}, End: []byte{byte(id), table + 1}}
 }
 
-// inTable reports whether row is of the table.
+// inTable reports whether row belongs to the given table.
 func inTable(row []byte, id SpaceID, table byte) bool {
 	return len(row) >= 2 && row[0] == byte(id) && row[1] == table
 }

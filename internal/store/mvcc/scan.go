@@ -6,13 +6,14 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// scanner iterates, in key order, over the version of each key that is visible at rev. It sets the bounds of its iterator. key and rec
-// are valid until the next call of next; rec.value aliases the iterator's memory.
+// scanner iterates in key order over the version of each key that is visible at rev. It sets the
+// bounds of its iterator. The key and rec fields are valid until the next call to next, and
+// rec.value aliases the iterator's memory.
 type scanner struct {
 	id       SpaceID
 	it       *storage.Iterator
 	rev      int64
-	keysOnly bool // key is not needed either: only the number of keys
+	keysOnly bool // do not decode keys; the caller only counts them
 
 	key []byte
 	rec record
@@ -24,9 +25,9 @@ type scanner struct {
 	seek    []byte
 }
 
-// start begins a walk over span.
+// start begins a scan of span.
 func (sc *scanner) start(span storage.Span) {
-	sc.lower = appendPrefix(sc.lower[:0], sc.id, span.Start) // below every version of the key
+	sc.lower = appendPrefix(sc.lower[:0], sc.id, span.Start) // sorts before every version of the key
 	if span.End != nil {
 		sc.upper = appendPrefix(sc.upper[:0], sc.id, span.End)
 	} else {
@@ -55,7 +56,8 @@ func (sc *scanner) next() bool {
 	for steps := 0; ok; {
 		row := sc.it.Key()
 		if mod, _ := versionStamp(row); mod > sc.rev {
-			// The next row may belong to the next key; then it is that key's newest version.
+			// The next row may belong to the next key, in which case it is that key's latest
+			// version.
 			if steps < stepsBeforeSeek {
 				steps++
 				ok = sc.it.Next()
@@ -85,11 +87,13 @@ func (sc *scanner) next() bool {
 	return false
 }
 
-// stop tells the engine how far the walk has got. At the end of the span next calls it.
+// stop reports to the engine how far the scan got. It is called automatically when next reaches the
+// end of the span.
 func (sc *scanner) stop() { sc.it.Walked(sc.lower, sc.upper) }
 
-// lookup finds the version of key visible at rev with one seek. The iterator must be free to move over the space.
-// rec.live is false if there is none; rec.value aliases the iterator's memory.
+// lookup finds the version of a key that is visible at a revision, using one seek. The iterator
+// must be able to move over the whole space. If there is no such version, rec.live is false.
+// rec.value aliases the iterator's memory.
 func lookup(it *storage.Iterator, rec *record, seek []byte) error {
 	*rec = record{}
 	if !it.SeekPrefixGE(seek) {

@@ -12,12 +12,13 @@ import (
 // ErrKeyNotFound is returned for a Put that keeps the value or lease of a key that does not exist.
 var ErrKeyNotFound = fault.New(fault.Invalid, "key not found")
 
-// published is the state of a space that readers may see. Publish replaces it as a whole.
+// published is the state of a space that is visible to readers. Publish replaces it atomically.
 type published struct {
 	revision, compacted, bytes, keys int64
 }
 
-// Space is one revisioned keyspace. Reads may run at the same time as other reads, one Writer and Sweep.
+// Space is a revisioned keyspace. Reads may run concurrently with other reads, one Writer, and
+// Sweep.
 type Space struct {
 	id     SpaceID
 	now    atomic.Pointer[published]
@@ -34,7 +35,8 @@ type Space struct {
 	swept   atomic.Int64
 }
 
-// OpenSpace reads the space's meta row. In a fresh engine the space has revision 1 and compact revision -1.
+// OpenSpace opens a space by reading its meta row. In a new engine, the space has revision 1 and
+// compact revision -1.
 func OpenSpace(r storage.Reader, id SpaceID) (*Space, error) {
 	s := &Space{id: id, meta: freshMeta(), limits: indexLimits{maxLeaf, maxFanout}}
 	s.readers.New = func() any { return new(pageReader) }
@@ -56,41 +58,43 @@ func (s *Space) publish() {
 	s.now.Store(&published{revision: m.revision, compacted: m.compacted, bytes: m.bytes(), keys: m.root.count})
 }
 
-// ID returns the space's id.
+// ID returns the space's ID.
 func (s *Space) ID() SpaceID { return s.id }
 
-// Revision returns the newest revision that readers may see.
+// Revision returns the latest revision that is visible to readers.
 func (s *Space) Revision() int64 { return s.now.Load().revision }
 
-// CompactRevision returns the revision of the last compaction, which is the lowest that can be read; -1 if there was
-// none.
+// CompactRevision returns the revision of the last compaction, which is the lowest readable
+// revision, or -1 if the space has never been compacted.
 func (s *Space) CompactRevision() int64 { return s.now.Load().compacted }
 
 // Bytes returns the logical size; see the package comment.
 func (s *Space) Bytes() int64 { return s.now.Load().bytes }
 
-// BytesInUse returns the same as Bytes, because there is no free space; see the package comment.
+// BytesInUse returns the same value as Bytes, because a space has no internal free space. See the
+// package comment.
 func (s *Space) BytesInUse() int64 { return s.now.Load().bytes }
 
 // Keys returns the number of keys at Revision.
 func (s *Space) Keys() int64 { return s.now.Load().keys }
 
-// Metrics are a space's numbers for monitoring.
+// Metrics holds a space's monitoring statistics.
 type Metrics struct {
 	Keys, Bytes, Compacted int64
-	Puts, Deletes          uint64 // operations since the space was opened; a deletion of a span is one
-	Changes                uint64 // the keys that they have written or deleted
+	Puts, Deletes          uint64 // operations since the space was opened; a range deletion counts as one
+	Changes                uint64 // keys written or deleted by those operations
 }
 
-// Metrics returns the space's numbers.
+// Metrics returns the space's statistics.
 func (s *Space) Metrics() Metrics {
 	return Metrics{Keys: s.Keys(), Bytes: s.Bytes(), Compacted: s.CompactRevision(), Puts: s.puts.Load(), Deletes: s.deletes.Load(), Changes: s.changes.Load()}
 }
 
-// Publish makes the state that w has finished visible to readers. The batch must have been applied.
+// Publish makes the changes of the finished writer w visible to readers. The batch must already
+// have been applied.
 func (s *Space) Publish(w *Writer) {
 	if w.s != s || !w.finished {
-		panic("mvcc: Publish of a writer before Finish")
+		panic("mvcc: Publish called before Finish")
 	}
 	w.finished = false
 	s.meta = w.m

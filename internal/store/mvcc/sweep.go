@@ -4,9 +4,10 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Sweep removes rows that the published compaction made unreachable. It processes at most budget rows of the revision log and reports
-// whether there is more to do. It may run at the same time as readers and a Writer. Its progress is stored in the engine and is this
-// member's own; no answer depends on it.
+// Sweep removes rows that the published compaction has made unreachable. It processes at most
+// budget rows of the revision log and reports whether work remains. It may run concurrently with
+// readers and a Writer. Its progress is stored in the engine and is local to this member; no result
+// depends on it.
 func (s *Space) Sweep(e *storage.Engine, budget int) (more bool, err error) {
 	s.sweepMu.Lock()
 	defer s.sweepMu.Unlock()
@@ -22,7 +23,7 @@ func (s *Space) Sweep(e *storage.Engine, budget int) (more bool, err error) {
 		return false, err
 	}
 	target := compacted
-	if mark.rev != 0 && mark.target > mark.cut { // a sweep that followed every new compaction might never get to remove the log's rows
+	if mark.rev != 0 && mark.target > mark.cut { // finish the current target first; chasing every new compaction might never remove the log rows
 		target = mark.target
 	}
 	b := e.NewBatch()
@@ -46,10 +47,11 @@ func (s *Space) Sweep(e *storage.Engine, budget int) (more bool, err error) {
 	return more && err == nil, firstError(err, b.Close())
 }
 
-// Swept returns the revision of the last compaction whose sweep has ended since the space was opened; 0 if there is none.
+// Swept returns the revision of the last compaction that has been fully swept since the space was
+// opened, or 0 if there is none.
 func (s *Space) Swept() int64 { return s.swept.Load() }
 
-// sweepTo is the limit of one call.
+// sweepTo holds the limits of one Sweep call.
 type sweepTo struct {
 	compacted int64
 	budget    int
@@ -57,7 +59,7 @@ type sweepTo struct {
 
 func (s *Space) sweepInto(e *storage.Engine, b *storage.Batch, mark *sweepMark, to sweepTo) (more bool, err error) {
 	span := tableSpan(s.id, tableLog)
-	if mark.rev == 0 { // the rows of the last compact revision are processed once more, see below
+	if mark.rev == 0 { // reprocess the rows of the previous compact revision; see below
 		span.Start = appendStampKey(nil, s.id, tableLog, mark.cut, 0)
 	} else {
 		span.Start = append(appendStampKey(nil, s.id, tableLog, mark.rev, mark.sub), 0)
@@ -80,15 +82,15 @@ func (s *Space) sweepInto(e *storage.Engine, b *storage.Batch, mark *sweepMark, 
 		}
 		mark.rev, mark.sub = row.rev, row.sub
 		if row.rev == to.compacted && row.hasPrev && row.prevRev == row.rev {
-			// Events of the compact revision can still be read, so its versions stay for now, and so do the versions that hide them from
-			// readers.
+			// Events at the compact revision are still readable, so keep its versions for now,
+			// along with the versions that shadow them.
 			continue
 		}
 		if row.hasPrev {
 			key = appendVersionKey(key[:0], s.id, row.key, row.prevRev, row.prevSub)
 			b.Delete(key)
 		}
-		if row.deleted { // there is no older version left, so the tombstone is not needed
+		if row.deleted { // no older version remains, so the tombstone is unnecessary
 			key = appendVersionKey(key[:0], s.id, row.key, row.rev, row.sub)
 			b.Delete(key)
 		}
@@ -96,7 +98,7 @@ func (s *Space) sweepInto(e *storage.Engine, b *storage.Batch, mark *sweepMark, 
 	if err := it.Close(); err != nil || more {
 		return more, err
 	}
-	// The rows of the compact revision itself stay: a watch may start there.
+	// Keep the rows of the compact revision itself, because a watch may start there.
 	b.DeleteRange(storage.Span{
 		Start: appendStampKey(nil, s.id, tableLog, mark.cut, 0), End: appendStampKey(nil, s.id, tableLog, to.compacted, 0),
 	})

@@ -5,11 +5,11 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// SpaceID names one of the separate keyspaces that share a log. It is the first byte of every storage key of the space, and it is in the
-// Raft log. The numbers never change.
+// SpaceID identifies one of the keyspaces that share the Raft log. It is the first byte of every
+// storage key in the space and is recorded in the log, so the values must never change.
 type SpaceID byte
 
-// The spaces. What an etcd client deletes, compacts, hashes, watches or snapshots is SpaceEtcd only.
+// The keyspaces. etcd clients can delete, compact, hash, watch and snapshot only SpaceEtcd.
 const (
 	SpaceEtcd     SpaceID = 1
 	SpaceConsulKV SpaceID = 2
@@ -26,11 +26,11 @@ func Spaces() []SpaceID {
 // KV is one version of a key.
 type KV struct {
 	Key            []byte
-	Value          []byte // nil when only the key was asked for
+	Value          []byte // nil if only the key was requested
 	CreateRevision int64
 	ModRevision    int64
 	Version        int64 // 1 at creation
-	Lease          int64 // 0: none
+	Lease          int64 // 0 if the key has no lease
 }
 
 // EventType says whether a key was written or deleted.
@@ -41,20 +41,20 @@ const (
 	EventDelete
 )
 
-// Event is one change of one key. A delete carries Key and ModRevision only.
+// Event is a change to a single key. A delete event carries only Key and ModRevision.
 type Event struct {
 	Type         EventType
 	KV           KV
-	PrevRevision int64 // ModRevision of the version this one replaced; 0 if there was none
+	PrevRevision int64 // ModRevision of the replaced version; 0 if there was none
 }
 
-// RevisionEvents holds all events of one revision, in the order of the operations that made them.
+// RevisionEvents holds all events of one revision, in operation order.
 type RevisionEvents struct {
 	Revision int64
 	Events   []Event
 }
 
-// SortTarget and SortOrder are etcd's.
+// SortTarget and SortOrder have the same meaning as in etcd.
 type (
 	SortTarget uint8
 	SortOrder  uint8
@@ -77,33 +77,33 @@ const (
 // Query selects versions of the keys in Span.
 type Query struct {
 	Span     storage.Span
-	Revision int64 // <= 0: the newest
-	Limit    int64 // <= 0: no limit
-	MaxBytes int64 // <= 0: no bound; otherwise stop after the key that reaches it (More is set)
-	Borrow   bool  // the caller will Release the page, so it may get the memory of an earlier one
+	Revision int64 // the latest revision if <= 0
+	Limit    int64 // unlimited if <= 0
+	MaxBytes int64 // stop after the key that reaches this size and set More; unlimited if <= 0
+	Borrow   bool  // use pooled memory; the caller will Release the page
 
-	KeysOnly  bool // no values (and, as in etcd 3.7, no lease unless sorted by value)
+	KeysOnly  bool // omit values and, as in etcd 3.7, leases unless sorting by value
 	CountOnly bool
-	NoCount   bool // Count is not needed and stays 0
+	NoCount   bool // skip counting and leave Count at 0
 
 	Target SortTarget
 	Order  SortOrder
 
-	// Bounds on the revisions of the versions found; 0: no bound. They do not change Count.
+	// These fields filter the results by revision; 0 means no bound. They do not affect Count.
 	MinModRevision, MaxModRevision, MinCreateRevision, MaxCreateRevision int64
 }
 
-// Page is the answer to a Query.
+// Page is the result of a Query.
 type Page struct {
 	KVs      []KV
-	Count    int64 // keys in the span at the revision, without limit and filters
-	More     bool  // the limit cut the answer
-	Revision int64 // the space's revision when it was read
+	Count    int64 // keys in the span at the revision, ignoring the limit and filters
+	More     bool  // the limit truncated the result
+	Revision int64 // the space's revision at the time of the read
 
-	memory *pageMemory // with Query.Borrow
+	memory *pageMemory // set if Query.Borrow was used
 }
 
-// The errors of reads and writes in a space.
+// Errors returned by reads and writes.
 var (
 	ErrCompacted      = fault.New(fault.OutOfRange, "required revision has been compacted")
 	ErrFutureRevision = fault.New(fault.OutOfRange, "required revision is a future revision")

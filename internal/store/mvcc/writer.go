@@ -4,51 +4,54 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// PutOptions modify a Put.
+// PutOptions modifies the behavior of Put.
 type PutOptions struct {
-	Lease       int64 // 0: none
+	Lease       int64 // 0 for no lease
 	PrevKV      bool  // return the replaced version
-	IgnoreValue bool  // keep the present value; the key must exist
-	IgnoreLease bool  // keep the present lease; the key must exist
+	IgnoreValue bool  // keep the current value; the key must exist
+	IgnoreLease bool  // keep the current lease; the key must exist
 }
 
-// Writer collects the changes that one batch of requests makes to one space. A request sees the changes of the requests before it. Keys
-// and values that are passed to it must not be modified later: its events and answers refer to them. After an error that is not one of
-// this package's (ErrKeyNotFound, ErrLeaseNotFound, …) the batch must be discarded. It is not safe for concurrent use.
+// Writer accumulates the changes that one batch of requests makes to one space. Each request sees
+// the changes of earlier requests. Keys and values passed to a Writer must not be modified
+// afterward, because its events and results refer to them. After any error other than this
+// package's sentinel errors (such as ErrKeyNotFound and ErrLeaseNotFound), the batch must be
+// discarded. A Writer is not safe for concurrent use.
 type Writer struct {
 	s    *Space
 	r    storage.Reader
 	b    *storage.Batch
-	base meta // of the engine
-	m    meta // with the changes of the batch so far
+	base meta // as stored in the engine
+	m    meta // including the batch's pending changes
 
-	sub      uint32 // changes of the running request
+	sub      uint32 // number of changes made by the current request
 	dirty    bool   // the meta row has to be written
 	finished bool
 
-	puts, deletes, changes uint64 // of the batch, for Metrics
+	puts, deletes, changes uint64 // counts for this batch, for Metrics
 
 	overlay overlay
 	leases  map[int64]leaseState
-	history []revisionEnd // of the revisions made in the batch, in order: they are consecutive
+	history []revisionEnd // one element for each of the batch's consecutive revisions
 	events  []Event
-	lastLen int // number of events in the previous batch, which is how many to allocate
+	lastLen int // number of events in the previous batch, used as a capacity hint
 
-	point *storage.Iterator // for lookups: unbounded
-	walk  *storage.Iterator // for walks
+	point *storage.Iterator // unbounded iterator for point lookups
+	walk  *storage.Iterator // iterator for range scans
 	scan  scanner
 	index indexReader
 	seek  []byte
 }
 
-// revisionEnd says where a revision of the batch ends.
+// revisionEnd marks the end of one revision in the batch.
 type revisionEnd struct {
-	events  int   // end of its events
-	garbage int64 // meta.garbage after it
+	events  int   // end offset of the revision's events
+	garbage int64 // meta.garbage after the revision
 }
 
-// NewWriter returns a writer on top of the engine's newest state that writes into b. A space has one writer at a time. Call NewWriter
-// again only after Publish, or after the batch was discarded: the next writer reuses the memory.
+// NewWriter returns a writer that builds on the engine's latest state and writes into b. A space
+// has only one writer at a time. Because the next writer reuses its memory, call NewWriter again
+// only after Publish or after discarding the batch.
 func (s *Space) NewWriter(r storage.Reader, b *storage.Batch) *Writer {
 	w := &s.writer
 	w.close()
@@ -76,19 +79,20 @@ func (w *Writer) close() error {
 	return err
 }
 
-// Revision returns the revision of the last request that ended.
+// Revision returns the revision of the last completed request.
 func (w *Writer) Revision() int64 { return w.m.revision }
 
-// CompactRevision returns the compact revision, with the changes of the batch so far.
+// CompactRevision returns the compact revision, including the batch's pending changes.
 func (w *Writer) CompactRevision() int64 { return w.m.compacted }
 
-// Bytes returns the logical size, with the changes of the batch so far.
+// Bytes returns the logical size, including the batch's pending changes.
 func (w *Writer) Bytes() int64 { return w.m.bytes() }
 
 // Begin starts a request.
 func (w *Writer) Begin() { w.sub = 0 }
 
-// End ends a request and returns its revision: a new one only if something changed since Begin.
+// End ends a request and returns its revision. The revision is incremented only if something
+// changed since Begin.
 func (w *Writer) End() (revision int64) {
 	if w.sub > 0 {
 		w.sub = 0
@@ -98,7 +102,7 @@ func (w *Writer) End() (revision int64) {
 	return w.m.revision
 }
 
-// current returns the revision that reads of the current request see.
+// current returns the revision that is visible to reads in the current request.
 func (w *Writer) current() int64 {
 	if w.sub > 0 {
 		return w.m.revision + 1
@@ -128,8 +132,8 @@ func (w *Writer) walkIter() (*storage.Iterator, error) {
 	return w.walk, nil
 }
 
-// touch returns the index of key's overlay entry. The first time it reads the key from the engine. If withValue is set, the entry has the
-// newest version's value too.
+// touch returns the index of key's overlay entry, loading the key from the engine on first use. If
+// withValue is set, the entry includes the value of the latest version.
 func (w *Writer) touch(key []byte, withValue bool) (int32, error) {
 	n, hash := w.overlay.find(key)
 	if n >= 0 {
@@ -165,8 +169,9 @@ func (w *Writer) stored(key []byte, withValue bool) (record, error) {
 	return rec, nil
 }
 
-// Get returns the newest version of key, with the changes of the batch so far; the value only if withValue is set. It is the cheapest
-// read. KV.Key is key itself, not a copy.
+// Get returns the latest version of key, including the batch's pending changes. The value is
+// included only if withValue is set. Get is the cheapest way to read. The returned KV.Key aliases
+// key.
 func (w *Writer) Get(key []byte, withValue bool) (kv KV, ok bool, err error) {
 	n, err := w.touch(key, withValue)
 	if err != nil {
@@ -183,7 +188,8 @@ func (w *Writer) Get(key []byte, withValue bool) (kv KV, ok bool, err error) {
 	return kv, true, nil
 }
 
-// Read answers q, with the changes of the batch so far. Page.Revision is the request's own revision if the request has changed something.
+// Read executes q, including the batch's pending changes. If the current request has made changes,
+// Page.Revision is that request's own revision.
 func (w *Writer) Read(q Query) (Page, error) {
 	rev, err := readRevision(q.Revision, w.current(), w.m.compacted)
 	if err != nil {
@@ -212,7 +218,7 @@ func (w *Writer) Read(q Query) (Page, error) {
 	return page, err
 }
 
-// readKey answers a query for one key.
+// readKey executes a single-key query.
 func (w *Writer) readKey(q *Query, rev int64, page *Page) error {
 	key := q.Span.Start
 	if rev == w.current() {
@@ -256,7 +262,7 @@ func (w *Writer) merged(span storage.Span, rev int64) (merger, error) {
 	return m, nil
 }
 
-// countAt counts the keys of span at rev.
+// countAt counts the keys in span at rev.
 func (w *Writer) countAt(span storage.Span, rev int64) (int64, error) {
 	it, err := w.walkIter()
 	if err != nil {
@@ -284,8 +290,8 @@ func (w *Writer) countAt(span storage.Span, rev int64) (int64, error) {
 	}
 }
 
-// Put writes one key. prev is the replaced version if o.PrevKV is set and there was one. After ErrKeyNotFound and ErrLeaseNotFound
-// nothing has changed.
+// Put writes a key. It returns the replaced version if o.PrevKV is set and the key existed. If it
+// returns ErrKeyNotFound or ErrLeaseNotFound, nothing was changed.
 func (w *Writer) Put(key, value []byte, o PutOptions) (prev *KV, err error) {
 	n, err := w.touch(key, o.PrevKV || o.IgnoreValue)
 	if err != nil {
@@ -331,7 +337,7 @@ func (w *Writer) Put(key, value []byte, o PutOptions) (prev *KV, err error) {
 	return prev, nil
 }
 
-// writeVersion adds the rows and the event of a change: rec follows cur.
+// writeVersion adds the rows and the event for a change in which rec replaces cur.
 func (w *Writer) writeVersion(key []byte, rec, cur *record) {
 	id := w.s.id
 	if rec.live {
@@ -410,7 +416,7 @@ func (w *Writer) DeleteSpan(span storage.Span, wantPrev bool) (prev []KV, delete
 	return prev, int64(len(found)), nil
 }
 
-// liveIn returns the entries of all live keys of span in key order.
+// liveIn returns the overlay entries of all live keys in span, in key order.
 func (w *Writer) liveIn(span storage.Span, withValue bool) ([]int32, error) {
 	if span.SingleKey() {
 		n, err := w.touch(span.Start, withValue)
@@ -423,7 +429,7 @@ func (w *Writer) liveIn(span storage.Span, withValue bool) ([]int32, error) {
 	if err != nil {
 		return nil, err
 	}
-	var found []int32 // entries that are added meanwhile are in order only at the next iteration
+	var found []int32 // entries added during this loop are sorted only on the next ordered access
 	var keys arena
 	for m.next() {
 		n, hash := w.overlay.find(m.key)

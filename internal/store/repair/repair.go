@@ -1,7 +1,9 @@
-// Package repair decides what a member does when its state does not verify.
+// Package repair decides how a member responds when its state is corrupt.
 //
-// Job: who notices damage tells a Keeper, which has the state replaced by that of another member; a member whose state does not open starts
-// without one. Not its job: to find damage (the storage engine, the scrub), or the replacement itself (replica.Repair).
+// Components that detect corruption notify a Keeper, which arranges for the state to be replaced
+// with a copy from another member. A member whose state cannot be opened starts with an empty
+// placeholder. Corruption is detected by the storage engine and the scrubber, and the replacement
+// itself is performed by replica.Repair.
 package repair
 
 import (
@@ -22,46 +24,46 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Damage is a state directory in which something does not verify.
+// Damage describes a state directory that contains corrupt data.
 type Damage struct {
 	Dir    string
 	Err    error
-	Needed bool // something has asked for what is damaged: without a new state the member has to end
+	Needed bool // the corrupt data was requested, so the member must stop unless it gets a new state
 }
 
-// errFoundBefore is why a state is replaced that was to be when the member ended.
-var errFoundBefore = fault.New(fault.Corrupt, "the state was found to be damaged in an earlier run")
+// errFoundBefore is the cause reported when a repair from an earlier run is resumed.
+var errFoundBefore = fault.New(fault.Corrupt, "the state was found to be corrupt in an earlier run")
 
-// Keeper has the damaged state of one member replaced.
+// Keeper initiates the replacement of a member's corrupt state.
 type Keeper struct {
 	noticed chan Damage
 }
 
-// NewKeeper returns the keeper of a member that is not open yet.
+// NewKeeper returns a Keeper for a member whose state is not open yet.
 func NewKeeper() *Keeper { return &Keeper{noticed: make(chan Damage, 1)} }
 
-// Notice is told of damage. It does not block.
+// Notice reports corruption. It does not block.
 func (k *Keeper) Notice(d Damage) {
 	select {
 	case k.noticed <- d:
-	default: // the one that waits says the same, or whoever meets this one again will
+	default: // a report is already queued; any other corruption will be reported again when next encountered
 	}
 }
 
-// Start says how a member opens its state.
+// Start describes how a member opens its state.
 type Start struct {
 	Store  *replica.Store
-	Open   func() (*state.Machine, error)                  // opens the state that Store names
-	Use    func(e *storage.Engine) (*state.Machine, error) // opens an empty state in its place
+	Open   func() (*state.Machine, error)                  // opens the state that Store points to
+	Use    func(e *storage.Engine) (*state.Machine, error) // opens an empty placeholder state instead
 	Self   state.Member                                    // this member
-	Secure bool                                            // as state.Bootstrap has it
-	Alone  bool                                            // no other member may be asked for its state
-	Fail   func(error)                                     // ends the member
+	Secure bool                                            // passed to state.Bootstrap
+	Alone  bool                                            // do not request a state from other members
+	Fail   func(error)                                     // stops the member
 	Logger *slog.Logger
 }
 
-// Open opens the state of a member. If it is damaged, and another member may have a good one, Open returns an empty state and reports that
-// it has none: see replica.Options.Damaged.
+// Open opens a member's state. If the state is corrupt and another member may have an intact copy,
+// Open returns an empty placeholder and sets stateless; see replica.Options.StateCorrupt.
 func (k *Keeper) Open(s *Start) (m *state.Machine, stateless bool, err error) {
 	m, err = s.open()
 	switch {
@@ -79,28 +81,31 @@ func (k *Keeper) Open(s *Start) (m *state.Machine, stateless bool, err error) {
 
 var errOlder = fault.New(fault.Corrupt, "the state is older than the beginning of the log")
 
-// open opens the state, or says that it is not the one that the log goes on from. A bit that flips at the end of the engine's manifest looks
-// as if the last tables had never been written: that is how a crash leaves it.
+// open opens the state, and returns an error if the state is too old for the log to continue from
+// it. This can indicate corruption: a bit flip at the end of the engine's manifest looks like a
+// crash before the last tables were written.
 func (s *Start) open() (*state.Machine, error) {
 	m, err := s.Open()
 	if errors.Is(err, state.ErrNotBootstrapped) {
 		return nil, fmt.Errorf("%w: %w", errOlder, err)
 	}
 	if err != nil || s.Store.GoesOnFrom(m.Applied()) || s.Store.Sole() || s.Alone {
-		return m, err // where no other state can be had, replica.New says what to do
+		return m, err // if no other state is available, replica.New reports the error with a hint
 	}
 	e, at := m.Engine(), m.Applied()
-	return nil, errors.Join(errOlder.WithHint("it ends at entry %d", at), m.Close(), e.Close())
+	return nil, errors.Join(errOlder.WithHint("the state ends at entry %d", at), m.Close(), e.Close())
 }
 
-// replaceable reports whether err says that the state is damaged, and another member may have a good one.
+// replaceable reports whether err indicates a corrupt state that another member may be able to
+// replace.
 func (s *Start) replaceable(err error) bool {
 	return fault.From(err).Kind == fault.Corrupt && !errors.Is(err, seal.ErrRolledBack) && !s.Store.Sole() && !s.Alone
 }
 
-// empty makes the state of a member that waits for a good one: it is in memory and holds nothing but the member itself.
+// empty creates the placeholder state for a member that is waiting for an intact state. The
+// placeholder is in memory and contains only the member itself.
 func (s *Start) empty(reason error) (*state.Machine, error) {
-	s.Logger.Error("the state does not open: this member serves nobody until another one has sent its state", "dir", s.Store.StateDir(), "error", reason)
+	s.Logger.Error("cannot open the state; this member will not serve clients until it receives a state from another member", "dir", s.Store.StateDir(), "error", reason)
 	e, err := storage.Open(storage.Options{FS: vfs.NewMem(), Dir: "empty", Split: mvcc.Split, Logger: s.Logger, OnFatal: s.Fail})
 	if err != nil {
 		return nil, err
@@ -119,14 +124,14 @@ func (s *Start) empty(reason error) (*state.Machine, error) {
 	return m, nil
 }
 
-// Member is what a Keeper needs of a member that runs.
+// Member holds the parts of a running member that a Keeper needs.
 type Member struct {
 	Store   *replica.Store
 	Replica *replica.Replica
-	Fail    func(error) // ends the member
+	Fail    func(error) // stops the member
 }
 
-// Run has damaged states replaced until ctx ends.
+// Run starts a repair for each reported corruption until ctx is done.
 func (k *Keeper) Run(ctx context.Context, m Member) {
 	for {
 		select {
@@ -138,7 +143,8 @@ func (k *Keeper) Run(ctx context.Context, m Member) {
 	}
 }
 
-// Step does what Run does about damage that was noticed. It is for a simulation, which decides when.
+// Step handles one pending report, like one iteration of Run. It is used by simulations, which
+// control the timing.
 func (k *Keeper) Step(m Member) (noticed bool) {
 	select {
 	case d := <-k.noticed:
@@ -155,7 +161,8 @@ func (m Member) repair(d Damage) {
 	}
 }
 
-// Scrubbed is told of a damaged file that a scrub has found. It reports whether the file belongs to the member's state.
+// Scrubbed handles a corrupt file found by the scrubber. It reports whether the file belongs to the
+// member's state.
 func (k *Keeper) Scrubbed(s *replica.Store, f seal.Finding) bool {
 	dir := s.StateDir()
 	if !strings.HasPrefix(f.Path, dir+string(filepath.Separator)) {

@@ -16,7 +16,7 @@ func (t *transport) accept(l net.Listener) {
 		conn, err := l.Accept()
 		if t.ctx.Err() != nil {
 			if err == nil {
-				_ = conn.Close() // the transport was closed meanwhile
+				_ = conn.Close() // the transport is already closed
 			}
 			return
 		}
@@ -25,7 +25,7 @@ func (t *transport) accept(l net.Listener) {
 				t.r.halt(fmt.Errorf("the peer listener was closed: %w", err))
 				return
 			}
-			t.logger.Warn("accept a peer", "err", err)
+			t.logger.Warn("failed to accept a peer connection", "err", err)
 			select {
 			case <-t.r.o.Clock.After(minBackoff):
 			case <-t.ctx.Done():
@@ -39,14 +39,14 @@ func (t *transport) accept(l net.Listener) {
 		}
 		t.mu.Unlock()
 		if full {
-			_ = conn.Close() // too many connections have not said who they are; peers will dial again
+			_ = conn.Close() // too many handshakes in progress; peers will redial
 			continue
 		}
 		t.workers.Go(func() { t.serve(conn) })
 	}
 }
 
-// serve answers the hello on an accepted connection and serves it.
+// serve performs the handshake on an accepted connection and then serves it.
 func (t *transport) serve(conn net.Conn) {
 	stop := context.AfterFunc(t.ctx, func() { _ = conn.Close() }) // unblocks reads and writes
 	defer stop()
@@ -59,7 +59,7 @@ func (t *transport) serve(conn net.Conn) {
 		return // the transport was closed
 	}
 	if err != nil {
-		t.logger.Warn("refused a peer connection", "addr", addrOf(conn), "err", err)
+		t.logger.Warn("rejected a peer connection", "addr", addrOf(conn), "err", err)
 		return
 	}
 	if h.kind == linkSnapshots {
@@ -69,7 +69,7 @@ func (t *transport) serve(conn net.Conn) {
 	l := t.newLink(t.ctx, conn, h.from, who, peer.run)
 	t.takeInbound(l)
 	if err := l.run(); err != nil && t.ctx.Err() == nil {
-		t.logger.Debug("a peer's connection ended", "peer", hex(h.from), "err", err)
+		t.logger.Debug("peer connection closed", "peer", hex(h.from), "err", err)
 	}
 	t.mu.Lock()
 	if t.inbound[h.from] == l {
@@ -79,7 +79,7 @@ func (t *transport) serve(conn net.Conn) {
 	t.unreachable(h.from)
 }
 
-// takeInbound makes l the link that its member has dialed.
+// takeInbound registers l as the inbound link from its member, replacing any previous link.
 func (t *transport) takeInbound(l *link) {
 	t.mu.Lock()
 	old := t.inbound[l.member]
@@ -94,7 +94,7 @@ func (t *transport) takeInbound(l *link) {
 		p.dialNow() // the peer is reachable again
 	}
 	if removed {
-		l.cancel() // it was removed after its hello was answered
+		l.cancel() // the peer was removed after its handshake
 	}
 	t.r.box.wake()
 }
@@ -124,7 +124,7 @@ func (t *transport) answerHello(conn net.Conn) (h hello, peer introduction, who 
 		if known == welcome {
 			known = t.keepDirectory(h.from, introduction{})
 		}
-		if known != welcome { // an old build does not know the verdicts about directories
+		if known != welcome { // older releases do not know the data directory verdicts
 			v, text = refusedIdentity, known.String()
 		}
 	}
@@ -145,23 +145,23 @@ func (t *transport) answerHello(conn net.Conn) (h hello, peer introduction, who 
 func (t *transport) checkHello(conn net.Conn, h hello) (verdict, policy.Principal, string) {
 	var nobody policy.Principal
 	if h.cluster != t.cluster {
-		return refusedCluster, nobody, fmt.Sprintf("member %x of cluster %x came to cluster %x", h.from, h.cluster, t.cluster)
+		return refusedCluster, nobody, fmt.Sprintf("member %x of cluster %x tried to connect to cluster %x", h.from, h.cluster, t.cluster)
 	}
 	if h.to == t.self && h.from == t.self && h.version >= introducingVersion {
-		return refusedDuplicate, nobody, "this member runs here"
+		return refusedDuplicate, nobody, "this member is already running here"
 	}
 	if h.to != t.self || h.from == t.self {
 		return refusedMember, nobody, fmt.Sprintf("this is member %x, not %x", t.self, h.to)
 	}
 	if t.r.o.Identify == nil {
-		return refusedIdentity, nobody, "this member accepts no peers"
+		return refusedIdentity, nobody, "this member does not accept peer connections"
 	}
 	who, err := t.r.o.Identify(conn, h.from)
 	if errors.Is(err, ErrRemoved) {
 		return refusedRemoved, nobody, hex(h.from)
 	}
 	if err != nil {
-		t.logger.Warn("a connection is not from the member that it claims to be", "claims", hex(h.from), "addr", addrOf(conn), "err", err)
+		t.logger.Warn("failed to verify the identity of a peer", "claims", hex(h.from), "addr", addrOf(conn), "err", err)
 		return refusedIdentity, nobody, ""
 	}
 	t.mu.Lock()

@@ -7,7 +7,8 @@ func (p position) before(q position) bool {
 	return p.term < q.term || p.term == q.term && p.index < q.index
 }
 
-// SetAcked takes a peer's word that this member once acknowledged an entry. It reports whether the member's log lacks it.
+// SetAcked records a peer's report that this member has acknowledged an entry. It returns true if
+// that entry is missing from the member's log.
 func (m *Member) SetAcked(acked position) (lacks bool) {
 	if !m.acked.before(acked) {
 		return false
@@ -15,18 +16,20 @@ func (m *Member) SetAcked(acked position) (lacks bool) {
 	m.acked = acked
 	if m.lacksAcked() {
 		m.cfg.Logger.Warningf("this data directory is an older copy: its log ends at %d, but this member has acknowledged entry %d; "+
-			"until it has that entry again, it does not lead and votes only for members that have it", m.last, acked.index)
+			"until it recovers that entry, it will not campaign and will vote only for candidates that have the entry", m.last, acked.index)
 		return true
 	}
 	return false
 }
 
-// lacksAcked reports whether the log lacks an entry that this member has acknowledged, because its directory is an older copy.
-// Such a member must not help another to lead that lacks the entry too.
+// lacksAcked reports whether the log is missing an entry that this member has acknowledged, which
+// happens when the data directory is restored from an older copy. Such a member must not vote for a
+// candidate that is also missing the entry.
 func (m *Member) lacksAcked() bool { return position{m.last, m.lastTerm}.before(m.acked) }
 
-// abstains reports whether this member must ignore a message that asks for its help to elect a member: because both lack an
-// acknowledged entry, or because this member has forgotten which leader it follows.
+// abstains reports whether this member must ignore an election message. It must do so if both it
+// and the candidate are missing an acknowledged entry, or if it has just restarted raft and no
+// longer knows which leader it was following.
 func (m *Member) abstains(msg *pb.Message) bool {
 	switch msg.GetType() {
 	case pb.MsgVote, pb.MsgPreVote:
@@ -37,7 +40,8 @@ func (m *Member) abstains(msg *pb.Message) bool {
 	return false
 }
 
-// acked returns index and term of an entry that some member has on its disk; zeros if this log has lost the term.
+// acked returns the index and term of an entry that some member has persisted. It returns zeros if
+// the term is no longer available from this log.
 func (r *Replica) acked(index uint64) (uint64, uint64) {
 	term, err := r.log.Term(index)
 	if err != nil || term == 0 {

@@ -9,10 +9,11 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// Handle registers the handler of a method. It is called before Run.
+// Handle registers the handler for a method. It must be called before Run.
 func (r *Replica) Handle(method string, h Handler) { r.peers.handlers[method] = h }
 
-// Call sends a request to another member and returns its answer. Without a connection it fails at once.
+// Call sends a request to another member and returns the response. It fails immediately if there is
+// no connection to that member.
 func (r *Replica) Call(ctx context.Context, member uint64, method string, payload []byte) ([]byte, error) {
 	l := r.peers.link(member)
 	if l == nil {
@@ -21,7 +22,7 @@ func (r *Replica) Call(ctx context.Context, member uint64, method string, payloa
 	return l.call(ctx, method, payload)
 }
 
-// The calls between replicas themselves.
+// Methods that replicas use internally.
 const (
 	methodConf     = "replica/conf"
 	methodTransfer = "replica/transfer"

@@ -13,7 +13,7 @@ import (
 
 var errMalformed = errors.New("malformed")
 
-// reader adds the fields that only frames and log records have.
+// reader extends wire.Reader with the field types used only in frames and log records.
 type reader struct{ wire.Reader }
 
 // bounded returns a length-prefixed string of at most limit bytes, aliasing the input.
@@ -25,7 +25,7 @@ func (r *reader) bounded(limit int) []byte {
 	return r.Take(n)
 }
 
-// ids returns a counted list of member ids.
+// ids reads a length-prefixed list of member IDs.
 func (r *reader) ids() []uint64 {
 	n := r.Uvarint()
 	if n > uint64(len(r.B)) || n > maxMembers {
@@ -39,7 +39,7 @@ func (r *reader) ids() []uint64 {
 	return ids
 }
 
-// end returns an error unless everything was read and well-formed.
+// end returns an error if the input was malformed or was not fully consumed.
 func (r *reader) end(what string) error {
 	if !r.Done() {
 		return fmt.Errorf("%s: %w", what, errMalformed)
@@ -59,18 +59,20 @@ func appendIDs(b []byte, ids []uint64) []byte {
 	return b
 }
 
-// maxMembers bounds the lists of members that are decoded.
+// maxMembers limits the length of a decoded member list.
 const maxMembers = 1024
 
-// entryBox holds the values that a decoded entry points to, so that one allocation is enough.
+// entryBox holds a decoded entry together with the values it points to, so that decoding needs only
+// one allocation.
 type entryBox struct {
 	e           pb.Entry
 	term, index uint64
 	typ         pb.EntryType
 }
 
-// appendEntries appends entries: count, index of the first (0: none has an index), and for each its term, type and
-// data. Entries that have indexes are consecutive.
+// appendEntries appends the encoding of entries to b: the count, the index of the first entry (0 if
+// the entries have no indexes yet), and the term, type and data of each entry. Indexes, if set,
+// must be consecutive.
 func appendEntries(b []byte, entries []*pb.Entry) []byte {
 	b = binary.AppendUvarint(b, uint64(len(entries)))
 	if len(entries) == 0 {
@@ -93,13 +95,13 @@ func entriesSize(entries []*pb.Entry) int {
 	return n
 }
 
-// entries reads what appendEntries wrote. The entries' data alias the input.
+// entries decodes the output of appendEntries. The data of the returned entries aliases the input.
 func (r *reader) entries() []*pb.Entry {
 	n := r.Uvarint()
 	if n == 0 {
 		return nil
 	}
-	if n > uint64(len(r.B))/3 { // an entry takes three bytes or more
+	if n > uint64(len(r.B))/3 { // an entry takes at least three bytes
 		r.Fail()
 		return nil
 	}
@@ -142,7 +144,8 @@ type messageBox struct {
 	reject                                                   bool
 }
 
-// appendMessage appends a message between members. Snapshots have a connection of their own and never come here.
+// appendMessage appends the encoding of a raft message to b. It is not used for snapshots, which
+// are sent over a separate connection.
 func appendMessage(b []byte, m *pb.Message) []byte {
 	b = append(b, byte(m.GetType()))
 	if m.GetReject() {
@@ -161,8 +164,8 @@ func messageSize(m *pb.Message) int {
 	return 2 + 9*binary.MaxVarintLen64 + len(m.GetContext()) + entriesSize(m.GetEntries())
 }
 
-// decodeMessage reads what appendMessage wrote. It refuses messages that would make raft panic, and those that members never
-// send over a link. The message's bytes alias b.
+// decodeMessage decodes the output of appendMessage. It rejects messages that would make raft panic
+// and message types that members never send over a link. The returned message aliases b.
 func decodeMessage(b []byte) (*pb.Message, error) {
 	r := reader{wire.Reader{B: b}}
 	x := new(messageBox)
@@ -188,14 +191,14 @@ func decodeMessage(b []byte) (*pb.Message, error) {
 	return m, checkMessage(m)
 }
 
-// maxContext bounds the context of a message: a read's id or a campaign's type.
+// maxContext limits the size of a message's context, which holds a read ID or a campaign type.
 const maxContext = 64
 
-// checkMessage refuses a message that raft would not have sent.
+// checkMessage returns an error for a message that raft could not have sent.
 func checkMessage(m *pb.Message) error {
 	bad := func(what string) error { return fmt.Errorf("%s: %s: %w", m.GetType(), what, errMalformed) }
 	if m.GetTo() == 0 || m.GetFrom() == 0 || raft.IsLocalMsgTarget(m.GetFrom()) || raft.IsLocalMsgTarget(m.GetTo()) {
-		return bad("to or from")
+		return bad("sender or recipient")
 	}
 	n := len(m.GetEntries())
 	switch m.GetType() {
@@ -215,7 +218,7 @@ func checkMessage(m *pb.Message) error {
 		}
 	case pb.MsgAppResp, pb.MsgVote, pb.MsgVoteResp, pb.MsgPreVote, pb.MsgPreVoteResp, pb.MsgTimeoutNow:
 	default:
-		return bad("not a message between members")
+		return bad("unexpected message type")
 	}
 	if n != 0 {
 		return bad("entries")

@@ -2,22 +2,23 @@ package replica
 
 import pb "go.etcd.io/raft/v3/raftpb"
 
-// contact is when a member last answered the leader. It is counted in the leader's ticks, so a
-// leader that was paused does not blame the others for the pause.
+// contact records when a member last responded to the leader. Time is measured in the leader's
+// ticks, so that a pause of the leader is not mistaken for unresponsive followers.
 type contact struct {
-	tick     int  // of the last answer; before the first one, when the leader began to expect it
-	answered bool // in this term
+	tick     int  // tick of the last response, or the tick at which the leader started waiting for the first
+	answered bool // whether the member has responded in this term
 }
 
-// noteAnswer records a message of the current term that answers this member as the leader.
+// noteAnswer records a follower's response to a heartbeat or append in the current term.
 func (m *Member) noteAnswer(msg *pb.Message) {
 	if t := msg.GetType(); msg.GetTerm() == m.term && (t == pb.MsgHeartbeatResp || t == pb.MsgAppResp) {
 		m.contacts[msg.GetFrom()] = contact{m.ticks, true}
 	}
 }
 
-// silence returns how many heartbeats in a row a member has not answered, without the newest one,
-// and whether it has answered in this term at all. Only the leader calls it, at every tick.
+// silence returns the number of consecutive heartbeats that a member has missed, not counting the
+// most recent heartbeat, and whether the member has responded at all in this term. The leader calls
+// it on every tick.
 func (m *Member) silence(id uint64) (missed int, answered bool) {
 	c, known := m.contacts[id]
 	if !known {

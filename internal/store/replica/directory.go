@@ -11,27 +11,30 @@ import (
 	"holdfast.dev/holdfast/internal/security/seal"
 )
 
-// directoryName is the file that holds the ids of data directories. Its name begins like the marker's because an operator may go
-// back to a former build, which refuses a directory with other names that it does not know.
+// directoryName is the name of the file that stores data directory IDs. It shares the marker's
+// prefix so that downgrades work: older releases reject a data directory that contains unknown file
+// names.
 const directoryName = markerName + ".ids"
 
-// directories are the ids of data directories: this member's own, and the first one that it has seen of each peer. If the disk of
-// a member is emptied, its new directory gets a new id, even if name, address and certificate stay the same.
+// directories tracks data directory IDs: this member's own ID and the first ID seen for each peer.
+// If a member's disk is wiped, its new data directory gets a new ID even if the member's name,
+// address and certificate are unchanged.
 type directories struct {
-	mu sync.Mutex // held while the file is written
-	known
+	mu sync.Mutex // held while writing the file
+	directoryFile
 }
 
-// known is the content of the file directoryName.
-type known struct {
+// directoryFile is the content of the directoryName file.
+type directoryFile struct {
 	own  uint64
-	peer map[uint64]uint64 // by member
-	// acked is the newest entry that this member has acknowledged but lacks, as a peer said: its directory is an older copy. It is zero
-	// if no peer has said so.
+	peer map[uint64]uint64 // directory ID by member ID
+	// acked is the latest entry that this member has acknowledged, according to a peer, but that is
+	// missing because the data directory is an older copy. It is zero if no peer has reported such
+	// an entry.
 	acked position
 }
 
-func (k known) encode() []byte {
+func (k directoryFile) encode() []byte {
 	b := binary.BigEndian.AppendUint64([]byte{1}, k.own)
 	b = binary.AppendUvarint(b, uint64(len(k.peer)))
 	for _, id := range slices.Sorted(maps.Keys(k.peer)) {
@@ -40,10 +43,10 @@ func (k known) encode() []byte {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(b, k.acked.index), k.acked.term)
 }
 
-func decodeKnown(b []byte) (k known, err error) {
+func decodeKnown(b []byte) (k directoryFile, err error) {
 	r := reader{wire.Reader{B: b}}
 	if version := r.Byte(); version != 1 {
-		return k, fmt.Errorf("%s is of version %d, which this build does not know", directoryName, version)
+		return k, fmt.Errorf("%s has format version %d, which this release does not support", directoryName, version)
 	}
 	k.own, k.peer = r.Fixed64(), map[uint64]uint64{}
 	for n := r.Uvarint(); n > 0 && !r.Bad; n-- {
@@ -52,22 +55,22 @@ func decodeKnown(b []byte) (k known, err error) {
 	}
 	k.acked = position{index: r.Fixed64(), term: r.Fixed64()}
 	if err := r.end(directoryName); err != nil {
-		return known{}, err
+		return directoryFile{}, err
 	}
 	if k.own == 0 {
-		return known{}, fmt.Errorf("%s: %w", directoryName, errMalformed)
+		return directoryFile{}, fmt.Errorf("%s: %w", directoryName, errMalformed)
 	}
 	return k, nil
 }
 
-// readDirectories reads the ids, if the file exists.
+// readDirectories loads the directory IDs if the file exists.
 func (s *Store) readDirectories() error {
 	data, err := seal.ReadFile(s.fs, s.ring, s.path(directoryName))
 	if isNotExist(err) {
 		return nil
 	}
 	if err == nil {
-		s.ids.known, err = decodeKnown(data)
+		s.ids.directoryFile, err = decodeKnown(data)
 	}
 	if err != nil {
 		return fmt.Errorf("read %s: %w", directoryName, err)
@@ -75,63 +78,67 @@ func (s *Store) readDirectories() error {
 	return nil
 }
 
-// createDirectoryID gives the directory its id when its member first runs with a build that knows of ids. The id is durable before
-// any peer gets it, so a crash in between does no harm.
+// createDirectoryID assigns an ID to the data directory the first time the member runs a release
+// that supports directory IDs. The ID is persisted before it is sent to any peer, so a crash in
+// between is harmless.
 func (s *Store) createDirectoryID(draw func() uint64) error {
 	s.ids.mu.Lock()
 	defer s.ids.mu.Unlock()
 	if s.ids.own != 0 {
 		return nil
 	}
-	k := s.ids.known
+	k := s.ids.directoryFile
 	k.own = max(draw(), 1)
 	return s.writeKnownLocked(k)
 }
 
-func (s *Store) writeKnownLocked(k known) error {
+func (s *Store) writeKnownLocked(k directoryFile) error {
 	if err := seal.WriteFile(s.fs, s.ring, s.path(directoryName), k.encode()); err != nil {
 		return fmt.Errorf("write %s: %w", directoryName, err)
 	}
-	s.ids.known = k
+	s.ids.directoryFile = k
 	return nil
 }
 
-// acknowledged returns the entry that this member has acknowledged but lacks, as peers said; zero if none has said so.
+// acknowledged returns the missing entry that, according to peers, this member has acknowledged. It
+// returns zero if no peer has reported one.
 func (s *Store) acknowledged() position {
 	s.ids.mu.Lock()
 	defer s.ids.mu.Unlock()
 	return s.ids.acked
 }
 
-// acknowledge stores that entry, so that the member still knows of it when it starts again while those peers are away. Zero removes
-// it.
+// acknowledge persists the position of a missing acknowledged entry, so that the member remembers
+// it after a restart even if the reporting peers are down. A zero position clears it.
 func (s *Store) acknowledge(acked position) error {
 	s.ids.mu.Lock()
 	defer s.ids.mu.Unlock()
 	if s.ids.acked == acked || acked != (position{}) && acked.before(s.ids.acked) {
 		return nil
 	}
-	k := s.ids.known
+	k := s.ids.directoryFile
 	k.acked = acked
 	return s.writeKnownLocked(k)
 }
 
-// directory returns the id of this member's data directory; 0 before createDirectoryID.
+// directory returns the ID of this member's data directory, or 0 if createDirectoryID has not
+// assigned one yet.
 func (s *Store) directory() uint64 {
 	s.ids.mu.Lock()
 	defer s.ids.mu.Unlock()
 	return s.ids.own
 }
 
-// peerDirectory returns the first directory id that this member has seen of a peer; 0 if it has seen none.
+// peerDirectory returns the first directory ID seen for a peer, or 0 if none has been seen.
 func (s *Store) peerDirectory(member uint64) uint64 {
 	s.ids.mu.Lock()
 	defer s.ids.mu.Unlock()
 	return s.ids.peer[member]
 }
 
-// keepPeerDirectory stores the id of a peer's directory unless one is stored, and returns the stored one, which is durable. The id 0
-// removes the stored one. The ids of members for which gone returns true are removed too.
+// keepPeerDirectory persists a peer's directory ID unless one is already stored, and returns the
+// stored ID. Passing 0 deletes the stored ID. It also deletes the IDs of members for which gone
+// returns true.
 func (s *Store) keepPeerDirectory(member, directory uint64, gone func(member uint64) bool) (uint64, error) {
 	s.ids.mu.Lock()
 	defer s.ids.mu.Unlock()
@@ -147,12 +154,13 @@ func (s *Store) keepPeerDirectory(member, directory uint64, gone func(member uin
 	if directory != 0 {
 		peer[member] = directory
 	}
-	k := s.ids.known
+	k := s.ids.directoryFile
 	k.peer = peer
 	return directory, s.writeKnownLocked(k)
 }
 
-// forgetDirectories removes the ids. It is called when a new member is created in the directory.
+// forgetDirectories deletes the stored directory IDs. It is called when a new member is created in
+// the directory.
 func (s *Store) forgetDirectories() error {
 	if err := s.fs.Remove(s.path(directoryName)); err != nil && !isNotExist(err) {
 		return err

@@ -1,58 +1,75 @@
-// Package replica is one member of the Raft group: a sealed log, elections, replication, membership, snapshots between
-// members, reads confirmed by a quorum, and the connections between members. It is the only importer of
-// go.etcd.io/raft.
+// Package replica implements one member of the Raft group: the encrypted log, elections,
+// replication, membership changes, snapshot transfer, linearizable reads, and the connections
+// between members. It is the only package that imports go.etcd.io/raft.
 //
-// Job: hand the same entries in the same order to every member's Machine; never lose an entry that a Machine has seen;
-// carry requests between members.
+// The package delivers the same entries in the same order to every member's Machine, never loses an
+// entry that a Machine has seen, and carries requests between members. It does not interpret
+// entries (see Machine) or check permissions (see package core). TLS and certificates are handled
+// by package authn: connections come from Options.Dial and Options.Listener and are verified by
+// Options.Identify. Time comes from Options.Clock.
 //
-// Not its job: the meaning of entries (Machine), rights (core), TLS and certificates (authn: connections come from
-// Options.Dial and Options.Listener, and Options.Identify checks them), the clock (Options.Clock).
+// # Usage
 //
-// How core and node use it:
+// Packages core and node use it as follows:
 //
-//	store, err := replica.Create(so, boot, build)       // once: build(dir) makes the first state, flushed, at applied index 1 (0 for a joiner)
-//	store, err := replica.Open(so)                      // afterwards; refuses a directory that was rolled back or tampered with
-//	engine := storage.Open(… store.StateDir() …)        // node opens the state where the marker says it is
-//	r, err := replica.New(store, replica.Options{…})    // Machine, Source, Stamp, Dial, Listener, Identify, callbacks
-//	r.Handle("method", h)                               // before Run
-//	err = r.Run(ctx)                                    // until ctx ends, Stop is called, the member is removed (ErrRemoved) or a fault is fatal
+//	store, err := replica.Create(so, boot, build) // first start: build(dir) writes and flushes the initial state at index 1 (0 when joining)
+//	store, err := replica.Open(so)                // later starts: rejects a directory that was rolled back or tampered with
+//	engine := storage.Open(… store.StateDir() …)  // node opens the state directory that the marker points to
+//	r, err := replica.New(store, replica.Options{…}) // Machine, Source, Stamp, Dial, Listener, Identify, callbacks
+//	r.Handle("method", h)                         // before Run
+//	err = r.Run(ctx)                              // until ctx is done, Stop is called, the member is removed (ErrRemoved) or a fatal error occurs
 //
-// ReadLog shows a member's log. While the member does not run, Store.Force turns it into a cluster of its own.
+// ReadLog reads a member's log for inspection. Store.Force turns a stopped member into a
+// single-member cluster.
 //
-// From any goroutine, also before Run:
+// The following methods may be called from any goroutine, even before Run:
 //
-//	Wake()                                              // Source has new proposals; never blocks
-//	ReadIndex(ctx) (index, error)                       // confirmed by a quorum; the machine has already applied it when it returns
-//	ProposeConf(ctx, Change) error                      // waits until it is applied; the Machine's refusal is the error; forwarded to the leader
-//	TransferLeader(ctx, to) error                       // asks the leader, waits until to leads
-//	Call(ctx, member, method, payload) ([]byte, error)  // returns the handler's fault unchanged
-//	Status() Status                                     // cheap, never blocks
-//	Stop(ctx) error                                     // hands leadership over, then stops; Run returns nil
+//	Wake()                                   // signals that Source has new proposals; never blocks
+//	ReadIndex(ctx) (index, error)            // returns once a quorum has confirmed the index and the machine has applied it
+//	ProposeConf(ctx, Change) error           // forwards to the leader and waits until applied; returns the Machine's error if rejected
+//	TransferLeader(ctx, to) error            // asks the leader to transfer and waits until to is the leader
+//	Call(ctx, member, method, payload) ([]byte, error) // returns the handler's fault unchanged
+//	Status() Status                          // cheap; never blocks
+//	Stop(ctx) error                          // transfers leadership, then stops; Run returns nil
 //
-// A simulation uses a Stepper in place of Run: the same loop, appender and applier, one step at a time. The simulation itself carries
-// what is sent over links.
+// Simulations use a Stepper instead of Run. It runs the same loop, appender and applier one step at
+// a time, and leaves the delivery of messages to the simulation.
 //
-// A proposal is a batch that Source.Next returns when the log has room (group commit). On the leader it is stamped
-// (Options.Stamp) and appended; on a follower it is forwarded, and the leader stamps it. It is never proposed twice. A
-// batch that is in no log, or whose outcome is unknown, is returned through Source.Lost.
+// A proposal is a batch that Source.Next returns when the log has capacity (group commit). The
+// leader timestamps a batch (Options.Stamp) and appends it; a follower forwards it to the leader,
+// which does the same. A batch is never proposed twice. If it was dropped or its outcome is
+// unknown, it is returned through Source.Lost.
 //
-// Invariants:
-//   - No message that promises durability leaves before the fdatasync it depends on. A failed write or fsync is fatal:
-//     the member stops at once, nothing is retried (the rule is in docs/formats/raft-log.md).
-//   - Apply sees every index once, in order, and only entries that are durable on this member and committed.
-//   - The log is cut only below what the Machine says is durable.
-//   - A message is accepted only from the member that the connection was identified as.
-//   - A state directory becomes valid by one write: the sealed marker CURRENT.
+// # Invariants
 //
-// Goroutines: the loop (owns Member and raft), the appender (owns log writes and snapshot installation), the applier
-// (the only caller of Machine.Apply), for each peer one that dials and reads and one that writes, two for each accepted
-// connection, one for each call being served, at most one snapshot sender per peer and one snapshot receiver. Run waits
-// for all of them. A sole voter with little to do appends and applies on the loop itself, which spares two wake-ups a
-// write; neither worker has work then, so Machine.Apply still has one caller at a time.
+//   - A message that promises durability is never sent before the fdatasync it depends on. A failed
+//     write or fsync is fatal: the member stops immediately and does not retry (see
+//     docs/formats/raft-log.md).
+//   - Apply sees every index exactly once, in order, and sees only entries that are committed and
+//     durable on this member.
+//   - The log is trimmed only below the index that the Machine reports as durable.
+//   - A message is accepted only if its sender is the member that the connection was authenticated
+//     as.
+//   - A state directory becomes valid with a single write, that of the encrypted marker file
+//     CURRENT.
 //
-// Lock order: transport.mu > link.mu. Replica.mu, Replica.randMu, raftLog.mu, mailbox.mu and queue.mu are leaves. None
-// is held across a call of Machine, Source, a callback or a Handler, nor across file and network input or output.
+// # Concurrency
 //
-// Files, below the data directory: CURRENT (marker), log/ (segments), state-N/ (the Machine's). Formats:
-// docs/formats/raft-log.md and docs/formats/peer.md.
+// The loop goroutine owns Member and raft. The appender owns log writes and snapshot installation.
+// The applier is the only caller of Machine.Apply. Each peer has one goroutine that dials and reads
+// and one that writes; each accepted connection has two, and each call being served has one. There
+// is at most one snapshot sender per peer and at most one snapshot receiver. Run waits for all of
+// these goroutines.
+//
+// A lightly loaded sole voter appends and applies on the loop itself, which saves two wakeups per
+// write. Both workers are idle at that point, so Machine.Apply still has one caller at a time.
+//
+// The lock order is transport.mu, then link.mu. Replica.mu, Replica.randMu, raftLog.mu, mailbox.mu
+// and queue.mu are leaf locks. None of these locks is held during a call to Machine, Source, a
+// callback or a Handler, or during file or network I/O.
+//
+// # Files
+//
+// The data directory contains CURRENT (the marker), log/ (the segments) and state-N/ (the Machine's
+// files). The formats are described in docs/formats/raft-log.md and docs/formats/peer.md.
 package replica

@@ -12,28 +12,32 @@ import (
 	"holdfast.dev/holdfast/internal/security/seal"
 )
 
-// logPlace says where a log to be read is.
+// logPlace identifies the log to read.
 type logPlace struct {
 	fs   vfs.FS
 	dir  string // the data directory
 	ring *seal.Keyring
 }
 
-// Logged is one result of ReadLog: an entry or, if Missing is not 0, a gap. The entries from Index to Missing are not in the log
-// then: they were removed below a snapshot, or the member has received a snapshot in their place.
+// Logged is one result of ReadLog: an entry or, if Missing is nonzero, a gap. A gap means that the
+// entries from Index to Missing are not in the log, because they were trimmed or because the member
+// received a snapshot instead.
 type Logged struct {
 	Entry
 	Committed bool // whether this log shows that the entry is committed
 	Missing   uint64
 }
 
-// ReadLog calls f, in order, with every entry that is valid in the log of the data directory dir. It is for people who look into a
-// log: it changes nothing, and the member may run meanwhile; ReadLog then sees the log as of some moment after the call. Entries that
-// a received snapshot replaces are missing, except those that the log already held and knew to be committed. Segments that a
-// laboratory build kept are read as if they had never been removed.
+// ReadLog calls f with every valid entry in the log of the data directory dir, in order. It is
+// meant for inspection tools and modifies nothing. If the member is running, ReadLog sees the log
+// as of some point after the call began.
+//
+// Entries replaced by a received snapshot are reported as missing, unless the log already contained
+// them and knew them to be committed. Segments retained by a fault injection build are read as if
+// they had never been removed.
 func ReadLog(fs vfs.FS, dir string, ring *seal.Keyring, f func(Logged) error) error {
 	l := logPlace{fs, dir, ring}
-	const tries, moves = 5, 100 // a running member may write to the newest segment while it is read, or remove the oldest
+	const tries, moves = 5, 100 // a running member may append to the newest segment or remove the oldest during the read
 	for n := 1; ; n++ {
 		d, err := readDump(l)
 		if err == nil {
@@ -45,7 +49,7 @@ func ReadLog(fs vfs.FS, dir string, ring *seal.Keyring, f func(Logged) error) er
 	}
 }
 
-// dump is a log that is being read. Its pieces follow each other without a gap or an overlap.
+// dump is a log that is being read. Its pieces are contiguous and do not overlap.
 type dump struct {
 	id      logID
 	readers []*seal.StreamReader
@@ -53,7 +57,8 @@ type dump struct {
 	commit  uint64
 }
 
-// piece is the entries [from, to] of one frame. If it has no reader, they are missing.
+// piece describes the entries [from, to] of one frame. A nil reader means that the entries are
+// missing.
 type piece struct {
 	from, to uint64
 	reader   *seal.StreamReader
@@ -92,14 +97,14 @@ func readDump(l logPlace) (_ *dump, err error) {
 	return d, d.align(m.start)
 }
 
-// take reads one segment.
+// take reads one segment and adds its frames to the dump.
 func (d *dump) take(r *seal.StreamReader, first bool, confs *confTrail) error {
 	id, base, err := decodeContext(r.Context())
 	if err != nil {
 		return err
 	}
 	if id != d.id {
-		return fmt.Errorf("it belongs to member %x of cluster %x, but the marker to member %x of cluster %x: %w", id.member, id.cluster, d.id.member, d.id.cluster, errMalformed)
+		return fmt.Errorf("the segment belongs to member %x of cluster %x, but the marker belongs to member %x of cluster %x: %w", id.member, id.cluster, d.id.member, d.id.cluster, errMalformed)
 	}
 	if first {
 		d.skipTo(base.index)
@@ -118,7 +123,7 @@ func (d *dump) take(r *seal.StreamReader, first bool, confs *confTrail) error {
 		}
 		confs.take(c.entries)
 		if c.kind == recordReset {
-			d.reset(c.prev.index) // before the entries below the snapshot are marked as committed
+			d.reset(c.prev.index) // must precede marking the entries below the snapshot as committed
 		}
 		if c.hasHard {
 			d.commit = max(d.commit, c.hard.commit)
@@ -140,14 +145,14 @@ func (d *dump) last() uint64 {
 	return 0
 }
 
-// skipTo notes that the entries up to index are missing.
+// skipTo marks the entries up to index as missing.
 func (d *dump) skipTo(index uint64) {
 	if last := d.last(); last < index {
 		d.pieces = append(d.pieces, piece{from: last + 1, to: index})
 	}
 }
 
-// truncate drops the entries from index on.
+// truncate drops the entries at and after index.
 func (d *dump) truncate(index uint64) {
 	for n := len(d.pieces); n > 0 && d.pieces[n-1].to >= index; n-- {
 		if p := &d.pieces[n-1]; p.from < index {
@@ -158,15 +163,16 @@ func (d *dump) truncate(index uint64) {
 	}
 }
 
-// reset is called for a snapshot at index. Entries that were not known to be committed are dropped: the snapshot may stand for others.
+// reset handles a snapshot at index. It drops entries that were not known to be committed, because
+// the snapshot may reflect different entries.
 func (d *dump) reset(index uint64) {
 	d.truncate(min(d.commit, index) + 1)
 	d.skipTo(index)
 	d.commit = max(d.commit, index)
 }
 
-// align does what the next start of a member does that crashed after it had switched to a received snapshot and before it reset its
-// log.
+// align mirrors the recovery that a member performs after crashing between switching to a received
+// snapshot and resetting its log.
 func (d *dump) align(start position) error {
 	if d.last() < start.index {
 		d.reset(start.index)
@@ -200,7 +206,7 @@ func (d *dump) each(f func(Logged) error) error {
 		p := &d.pieces[i]
 		if p.reader == nil {
 			l := Logged{Entry: Entry{Index: p.from}, Committed: p.to <= d.commit, Missing: p.to}
-			if p.to == 1 { // the creation of the cluster, which is no entry
+			if p.to == 1 { // index 1 is the cluster bootstrap, which has no log entry
 				l = Logged{Entry: Entry{Index: 1, Term: 1}, Committed: true}
 			}
 			if err := f(l); err != nil {
@@ -238,12 +244,13 @@ func (d *dump) close() (err error) {
 	return err
 }
 
-// logView is a file system that shows the kept segments at their old paths, and a newest segment that does not change.
+// logView is a file system view that presents retained segments at their original paths and a
+// frozen copy of the newest segment.
 type logView struct {
 	vfs.FS
-	kept   map[string]string // by the path where the segment was
+	kept   map[string]string // current path by original path
 	newest string
-	frozen vfs.FS // holds newest
+	frozen vfs.FS // holds the copy of the newest segment
 }
 
 // Open opens a file for reading.
@@ -257,7 +264,7 @@ func (v *logView) Open(name string, o ...vfs.OpenOption) (vfs.File, error) {
 	return v.FS.Open(name, o...)
 }
 
-// viewLog returns the segments of a log, the kept ones among them.
+// viewLog returns a view of a log and the paths of its segments, including retained segments.
 func viewLog(l logPlace) (*logView, []string, error) {
 	dir := l.fs.PathJoin(l.dir, logName)
 	numbers, err := listSegments(l.fs, dir)
@@ -265,7 +272,7 @@ func viewLog(l logPlace) (*logView, []string, error) {
 		return nil, nil, err
 	}
 	if len(numbers) == 0 {
-		return nil, nil, ErrRolledBack.WithHint("there is no segment in %s; %s", dir, rejoinHint)
+		return nil, nil, ErrRolledBack.WithHint("%s contains no log segments; %s", dir, rejoinHint)
 	}
 	v := &logView{FS: l.fs, kept: map[string]string{}, newest: l.fs.PathJoin(dir, segmentName(numbers[len(numbers)-1]))}
 	for first := numbers[0]; first > 1; first-- {
@@ -286,14 +293,15 @@ func viewLog(l logPlace) (*logView, []string, error) {
 	return v, paths, err
 }
 
-// freeze copies a segment to which the member may be writing. It copies from the end to the beginning: the member writes in order, so
-// everything before the copied end is complete.
+// freeze copies a segment that the member may still be writing. It copies backward from the end:
+// because the member writes sequentially, everything before the last copied byte of data is then
+// complete.
 func freeze(fs vfs.FS, dir, path string) (vfs.FS, error) {
 	in, err := fs.Open(path)
 	if err != nil {
 		return nil, err
 	}
-	defer in.Close() // nothing was written to it
+	defer in.Close() // opened read-only
 	info, err := in.Stat()
 	if err != nil {
 		return nil, err
@@ -319,14 +327,15 @@ func freeze(fs vfs.FS, dir, path string) (vfs.FS, error) {
 	return mem, errors.Join(err, out.Close())
 }
 
-// Segments that a laboratory build is told to keep are in a directory of their own, under a name that the scrub takes for a
-// temporary file: they would not verify, because they are sealed for another path.
+// A fault injection build can retain trimmed segments. They are moved to a separate directory and
+// named like temporary files so that the scrubber skips them. They would fail verification there,
+// because their encryption is bound to the original path.
 const (
 	keptName   = "kept"
 	keptSuffix = ".tmp"
 )
 
-// keepSegment moves a segment aside that would otherwise be removed.
+// keepSegment moves a segment to the directory of retained segments instead of removing it.
 func keepSegment(fs vfs.FS, path string) error {
 	dir := fs.PathJoin(fs.PathDir(path), keptName)
 	if err := fs.MkdirAll(dir, 0o700); err != nil {

@@ -10,13 +10,16 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-var errNothingToForce = fault.New(fault.Conflict, "a member that never had a leader has no cluster to continue").
-	WithHint("this member has not received the cluster's data. Continue with a member that has it, or restore a backup")
+var errNothingToForce = fault.New(fault.Conflict, "cannot force a new cluster from a member that has never had a leader").
+	WithHint("this member has not received the cluster's data; use a member that has the data, or restore a backup")
 
-// Force appends changes to the log of a member that does not run, as if a quorum had agreed to them: the way out when a
-// quorum is lost for good. Everything that the log holds counts as committed from then on, so that nothing that was
-// acknowledged is lost. Every other member of the old cluster must never run again with its old data: the member goes on in the
-// next epoch, by which it and all that join it later refuse those of the one before.
+// Force appends membership changes to the log of a stopped member as if a quorum had committed
+// them. It is used to recover from permanent quorum loss. Every entry in the log is treated as
+// committed, so that no acknowledged write in it is lost.
+//
+// The other members of the old cluster must never run again with their old data. To enforce this,
+// Force starts a new epoch. This member, and every member that joins later, rejects members from an
+// earlier epoch.
 func (s *Store) Force(changes []Change) error {
 	hard := s.log.hard
 	last, err := s.log.LastIndex()
@@ -31,7 +34,7 @@ func (s *Store) Force(changes []Change) error {
 	for i, c := range changes {
 		kind, ok := confKind(c.Kind)
 		if !ok || c.Member == 0 {
-			return fmt.Errorf("replica: change %d is not a change of the membership", i)
+			return fmt.Errorf("replica: change %d is not a valid membership change", i)
 		}
 		data, err := proto.Marshal(&pb.ConfChangeV2{
 			Changes: []*pb.ConfChangeSingle{{Type: kind.Enum(), NodeId: &c.Member}}, Context: confID{}.context(c.Data),
@@ -49,13 +52,13 @@ func (s *Store) Force(changes []Change) error {
 	if err := s.log.sync(); err != nil {
 		return err
 	}
-	return s.acknowledge(position{}) // entries that this directory lacks are lost with the other members
+	return s.acknowledge(position{}) // entries missing from this directory were lost with the other members
 }
 
-// Position says how far a log has come.
+// Position describes the end of a log.
 type Position struct {
-	Epoch       uint64 // how often the cluster was forced to continue with one member, as far as this member knows
-	Term, Index uint64 // of the last entry; zero: the member has not received the state yet
+	Epoch       uint64 // number of times a new cluster was forced, as far as this member knows
+	Term, Index uint64 // term and index of the last entry; zero until the member has received the state
 }
 
 // Last returns the position of the log. It may be called from any goroutine.
@@ -65,15 +68,18 @@ func (s *Store) Last() Position {
 	return Position{Epoch: epochOf(s.log.hard.term), Term: s.log.termLocked(s.log.last), Index: s.log.last}
 }
 
-// epochShift is where a term has its epoch: how often the cluster was forced to go on with one member. Terms travel with everything
-// that raft says and are on the disk before it is answered, so whoever has heard of a leader knows its epoch. No cluster elects
-// 2^32 leaders in one epoch.
+// epochShift is the bit offset of the epoch within a term. The epoch counts how many times a new
+// cluster was forced from one member. Every raft message carries a term, and a member persists the
+// term before it responds, so any member that has heard from a leader knows that leader's epoch. No
+// cluster holds 2^32 elections in one epoch.
 const epochShift = 32
 
 func epochOf(term uint64) uint64 { return term >> epochShift }
 
-// compareEpochs judges a member that is in a term, where this one knows its own. It is refused if the cluster was forced to go on without it; if
-// that has happened to this one, this one ends. Zero is the term of a member that has not heard of a leader yet, or does not say.
+// compareEpochs compares the epoch in a peer's term with this member's epoch. It rejects a peer
+// from an earlier epoch, and stops this member if the peer is in a later epoch. The check is
+// skipped if either term is zero, which means that the member has not heard from a leader yet or
+// does not send its term.
 func (t *transport) compareEpochs(member, term uint64) verdict {
 	own := t.r.term.Load()
 	switch {

@@ -169,7 +169,7 @@ func FuzzHello(f *testing.F) {
 // FuzzIntroduction: what a peer says of itself, and the file that keeps what peers have said.
 func FuzzIntroduction(f *testing.F) {
 	f.Add(introduction{directory: 1, run: 2, acked: position{300, 3}}.encode())
-	f.Add(known{own: 7, peer: map[uint64]uint64{1: 2, 3: 4}, acked: position{9, 2}}.encode())
+	f.Add(directoryFile{own: 7, peer: map[uint64]uint64{1: 2, 3: 4}, acked: position{9, 2}}.encode())
 	f.Fuzz(func(t *testing.T, b []byte) {
 		if i, err := readIntroduction(bytes.NewReader(b)); err == nil && !bytes.HasPrefix(b[1:], i.encode()[1:]) {
 			t.Fatalf("%+v does not encode to what it was", i)

@@ -17,24 +17,26 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// introduction is what both sides send once the hello has been answered: the id of the sender's data directory, and the newest entry
-// that the receiver is known to have acknowledged. A member of a former build sends none, which is the zero value.
+// introduction is what each side sends after the hello is accepted. It carries the sender's data
+// directory ID and the latest entry that the receiver is known to have acknowledged. Older releases
+// send no introduction, which is represented by the zero value.
 type introduction struct {
 	directory uint64
-	run       uint64   // random for each start: two values at the same time mean two processes
-	acked     position // by the receiver
-	term      uint64   // of the sender, which tells its epoch (force.go); 0: it has none yet, or its build does not send it
+	run       uint64   // random per start; two concurrent values indicate two processes
+	acked     position // latest entry acknowledged by the receiver
+	term      uint64   // sender's term, including its epoch (see force.go); 0 if it has none or its release omits it
 }
 
 const (
-	introductionSize = 5 * 8 // a later build may say more
-	shortestSize     = 4 * 8 // what the first build that introduced itself said
+	introductionSize = 5 * 8 // later releases may append fields
+	shortestSize     = 4 * 8 // size in the first release that sent introductions
 )
 
-// refusal is what a dialer sends in place of its introduction if the other end has the wrong data directory.
+// refusal returns what a dialer sends instead of its introduction if the peer has the wrong data
+// directory.
 func refusal(v verdict) []byte { return []byte{1, byte(v)} }
 
-// refusedError is a refusal that the other end has sent.
+// refusedError is a refusal received from the peer.
 type refusedError verdict
 
 // Error implements error.
@@ -82,8 +84,8 @@ func (t *transport) introduce(to uint64) introduction {
 	return i
 }
 
-// setAcked takes note of the newest entry that this member has acknowledged, as a peer knows it. A directory that was restored from
-// an older copy may lack it.
+// setAcked records the latest entry that this member has acknowledged, as reported by a peer. A
+// data directory restored from an older copy may be missing that entry.
 func (t *transport) setAcked(acked position) {
 	if acked.index > 0 && !faultinject.TrustDisk.Planted() {
 		t.r.box.put(event{do: func() {
@@ -100,8 +102,9 @@ func (t *transport) setAcked(acked position) {
 	}
 }
 
-// recognize compares the introduction of another member with the directory id that the cluster knows of it. As long as the
-// replicated state has none, it compares with the first id that this member has seen (see keepDirectory).
+// recognize checks a peer's introduction against the directory ID that the cluster has recorded for
+// it. Until the replicated state has an ID, it checks against the first ID that this member has
+// seen (see pinDirectory).
 func (t *transport) recognize(member uint64, i introduction) verdict {
 	if v := t.compareEpochs(member, i.term); v != welcome {
 		return v
@@ -116,7 +119,7 @@ func (t *transport) recognize(member uint64, i introduction) verdict {
 	case faultinject.TrustDisk.Planted():
 		return welcome
 	case i.directory == 0 && known.Directory != 0:
-		return refusedDirectory // the cluster knows an id, so the member once ran a newer build: this is an older build on a new disk
+		return refusedDirectory // a recorded ID means the peer once ran a newer release, so this is an older release on a new disk
 	case i.directory == 0:
 		return welcome
 	}
@@ -129,9 +132,11 @@ func (t *transport) recognize(member uint64, i introduction) verdict {
 	return welcome
 }
 
-// keepDirectory stores the directory id of a peer after both sides have accepted each other. It is durable before any message of the
-// peer counts. A member that was refused stores nothing: it may have been set up anew, and if the others are set up anew too, it has to
-// accept their new ids. A former build sends no id, and may run on another disk than the one whose id is stored.
+// keepDirectory stores a peer's directory ID after both sides have accepted each other. The ID is
+// persisted before any message from the peer is processed. A rejected member stores nothing: it may
+// have been reinitialized, and it must accept the new IDs of its peers if they are reinitialized
+// too. An older release sends no ID and may be running on a different disk from the one whose ID is
+// stored.
 func (t *transport) keepDirectory(member uint64, i introduction) verdict {
 	members := t.r.o.Machine.State().Members
 	place := func(id uint64) int { return slices.IndexFunc(members, func(p Peer) bool { return p.ID == id }) }
@@ -144,13 +149,13 @@ func (t *transport) keepDirectory(member uint64, i introduction) verdict {
 		t.r.halt(err)
 		return refusedBusy
 	case first != i.directory:
-		return refusedDirectory // a member with another directory was accepted meanwhile
+		return refusedDirectory // the same member was concurrently accepted with a different directory
 	}
 	return welcome
 }
 
-// runsElsewhere reports whether a process other than the one of run answers as the member. Links to a process that does not answer are
-// closed: it died without closing them.
+// runsElsewhere reports whether a process other than the one identified by run is responding as the
+// member. It closes links to unresponsive processes, which must have died without closing them.
 func (t *transport) runsElsewhere(member, run uint64) bool {
 	t.mu.Lock()
 	links := []*link{t.inbound[member]}
@@ -170,13 +175,13 @@ func (t *transport) runsElsewhere(member, run uint64) bool {
 	return false
 }
 
-// methodRun asks a member for the number of its run. An answer shows that its process is alive.
+// methodRun asks a member for its run ID. A response shows that its process is alive.
 const methodRun = "replica/run"
 
-// answerTime is how long a process may take to answer methodRun.
+// answerTime is the timeout for a methodRun call.
 const answerTime = time.Second
 
-// answersCall reports whether the process at the other end answers a call.
+// answersCall reports whether the peer process responds to a call.
 func (l *link) answersCall() bool {
 	ctx, cancel := context.WithTimeout(l.ctx, answerTime)
 	defer cancel()
@@ -184,9 +189,10 @@ func (l *link) answersCall() bool {
 	return err == nil
 }
 
-// RunsAt reports whether the process at the other end of conn runs as this store's member. It is asked before the start of a member
-// that can lead alone: if its directory is a copy, no peer would stop it before it accepts writes. Members of a former build answer as
-// any other server does.
+// RunsAt reports whether the process at the other end of conn is running as this store's member. It
+// is called before starting a member that forms a quorum on its own: if the data directory is a
+// copy, no peer would stop that member from accepting writes. RunsAt cannot tell an older release
+// of this member from any other server.
 func (s *Store) RunsAt(conn net.Conn) bool { return s.knock(conn) == refusedDuplicate }
 
 // AnswersAt reports whether any member of this store's cluster is at the other end of conn.
@@ -195,8 +201,8 @@ func (s *Store) AnswersAt(conn net.Conn) bool {
 	return v != welcome && v != refusedCluster
 }
 
-// knock sends a hello from this member to itself, which every member refuses, and returns the refusal. It returns welcome if there was
-// no answer.
+// knock sends a hello addressed from this member to itself, which every member rejects, and returns
+// the verdict. It returns verdictAccepted if there was no response.
 func (s *Store) knock(conn net.Conn) verdict {
 	self := hello{version: peerVersion, kind: linkMessages, cluster: s.Cluster(), from: s.Member(), to: s.Member()}
 	if _, err := conn.Write(self.encode()); err != nil {
@@ -209,17 +215,18 @@ func (s *Store) knock(conn net.Conn) verdict {
 	return v
 }
 
-// obeyVerdict ends this member if a peer's verdict is final: the peer knows what this member cannot know by itself.
+// obeyVerdict stops this member if a peer's verdict is fatal. Such verdicts report conditions that
+// this member cannot detect on its own.
 func (t *transport) obeyVerdict(peer uint64, v verdict) {
 	switch v {
 	case refusedRemoved:
 		t.mu.Lock()
 		gone := t.removed[peer]
 		t.mu.Unlock()
-		if gone { // each was forced into a new cluster without the other
+		if gone { // each member was forced into a new cluster without the other
 			return
 		}
-		t.logger.Warn("a peer says that this member has been removed from the cluster", "peer", hex(peer))
+		t.logger.Warn("a peer reports that this member has been removed from the cluster", "peer", hex(peer))
 		t.r.halt(ErrRemoved)
 	case refusedDirectory:
 		t.r.halt(ErrOtherDirectory)
@@ -228,12 +235,13 @@ func (t *transport) obeyVerdict(peer uint64, v verdict) {
 	}
 }
 
-// greet sends a hello on a dialed connection and reads the answer; then both sides send their introductions.
+// greet performs the handshake on a dialed connection: it sends a hello, reads the verdict, and
+// exchanges introductions.
 func (t *transport) greet(conn net.Conn, id uint64, kind byte) (policy.Principal, introduction, error) {
 	var nobody policy.Principal
 	who, err := t.r.o.Identify(conn, id)
 	if err != nil {
-		return nobody, introduction{}, fmt.Errorf("it is not member %x: %w", id, err)
+		return nobody, introduction{}, fmt.Errorf("the peer is not member %x: %w", id, err)
 	}
 	h := hello{version: peerVersion, kind: kind, cluster: t.cluster, from: t.self, to: id}
 	if _, err := conn.Write(h.encode()); err != nil {
@@ -251,9 +259,9 @@ func (t *transport) greet(conn net.Conn, id uint64, kind byte) (policy.Principal
 	}
 	if v := t.recognize(id, peer); v != welcome {
 		if version >= introducingVersion {
-			_, _ = conn.Write(refusal(v)) // if this write fails, the next connection tells the peer
+			_, _ = conn.Write(refusal(v)) // if this write fails, the peer is notified on the next connection
 		}
-		return nobody, introduction{}, fmt.Errorf("member %x is not taken for what it was: %s", id, v)
+		return nobody, introduction{}, fmt.Errorf("rejected member %x: %s", id, v)
 	}
 	if version >= introducingVersion {
 		if _, err := conn.Write(t.introduce(id).encode()); err != nil {
@@ -265,12 +273,13 @@ func (t *transport) greet(conn net.Conn, id uint64, kind byte) (policy.Principal
 		t.setAcked(peer.acked)
 	}
 	if v := t.keepDirectory(id, peer); v != welcome {
-		return nobody, introduction{}, fmt.Errorf("member %x is not taken for what it was: %s", id, v)
+		return nobody, introduction{}, fmt.Errorf("rejected member %x: %s", id, v)
 	}
 	return who, peer, nil
 }
 
-// expectWelcome reads a verdict and returns the version that the peer speaks. Every verdict but welcome is an error.
+// expectWelcome reads a verdict and returns the peer's protocol version. It returns an error for
+// any verdict other than verdictAccepted.
 func (t *transport) expectWelcome(conn net.Conn, peer uint64) (version uint16, err error) {
 	v, version, text, err := readVerdict(conn)
 	if err != nil {
@@ -283,7 +292,8 @@ func (t *transport) expectWelcome(conn net.Conn, peer uint64) (version uint16, e
 	return version, nil
 }
 
-// exchangeIntroductions sends this member's introduction, reads the dialer's, and answers it with a verdict.
+// exchangeIntroductions sends this member's introduction, reads the dialer's introduction, and
+// responds with a verdict.
 func (t *transport) exchangeIntroductions(conn net.Conn, h hello) (introduction, error) {
 	if _, err := conn.Write(t.introduce(h.from).encode()); err != nil {
 		return introduction{}, err

@@ -21,47 +21,47 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// The bounds of a link.
+// Limits and timeouts of a link.
 const (
-	linkQueueBytes = 64 << 20 // that wait to be written; above it, messages are dropped
+	linkQueueBytes = 64 << 20 // bytes queued for writing; further messages are dropped
 	linkWriteBytes = 256 << 10
 	linkKeepBuffer = 1 << 20
-	linkPiece      = 1 << 20 // large writes are split into pieces of this size; linkDeadline holds for each
-	maxBusyCalls   = 256     // calls of one peer that are served at the same time
+	linkPiece      = 1 << 20 // large writes are split into chunks of this size, each with its own linkDeadline
+	maxBusyCalls   = 256     // concurrent calls served per peer
 	maxMethod      = 128
 	callTimeout    = 30 * time.Second // for calls without a deadline
-	callSlack      = time.Second      // the callee gives up later than the caller, whose error says more
+	callSlack      = time.Second      // makes the caller time out before the callee, because its error is more informative
 	pingEvery      = 2 * time.Second
-	linkDeadline   = 10 * time.Second // a peer that sends nothing, or reads nothing, for so long is taken for dead
+	linkDeadline   = 10 * time.Second // a peer that sends or reads nothing for this long is considered dead
 )
 
-// link is one connection between two members that have identified each other. Messages, proposals, calls and their answers go
-// both ways. It has a goroutine that reads and one that writes.
+// link is a connection between two members that have authenticated each other. It carries messages,
+// proposals, calls and responses in both directions, using one reader and one writer goroutine.
 type link struct {
 	t       *transport
 	conn    countedConn
 	member  uint64
 	who     policy.Principal
 	since   time.Time
-	process uint64 // number of the peer's run; 0 if it sends none
+	process uint64 // the peer's run ID; 0 if it sends none
 	notify  chan struct{}
 	ctx     context.Context
 	cancel  context.CancelFunc
 	served  sync.WaitGroup
-	ticket  uint64      // of the last proposal that came in; only the reading goroutine uses it
-	alive   func() bool // reports whether the process at the other end still answers
+	ticket  uint64      // ticket of the last proposal received; used only by the reader goroutine
+	alive   func() bool // reports whether the peer process still responds
 
 	mu       sync.Mutex
 	out      []outgoing
 	outBytes int
 	closed   bool
 	calls    map[uint64]chan callReply
-	forwards map[uint64]bool // tickets of proposals sent and not answered
+	forwards map[uint64]bool // tickets of forwarded proposals that await a response
 	nextCall uint64
 	busy     int
 }
 
-// outgoing is one thing to be written: a message, a proposal, or a whole frame.
+// outgoing is an item in the write queue: a message, a proposal, or a complete frame.
 type outgoing struct {
 	message *pb.Message
 	forward *Forward
@@ -80,7 +80,8 @@ func (t *transport) newLink(ctx context.Context, conn net.Conn, member uint64, w
 	return l
 }
 
-// leadsTo reports whether the connection goes to the address of one of urls. It knows no names of hosts.
+// leadsTo reports whether the connection's remote address matches one of urls. It does not resolve
+// host names.
 func (l *link) leadsTo(urls []string) bool {
 	at := l.conn.RemoteAddr()
 	return at != nil && slices.ContainsFunc(urls, func(text string) bool {
@@ -89,7 +90,7 @@ func (l *link) leadsTo(urls []string) bool {
 	})
 }
 
-// run serves the link until it breaks, and returns why.
+// run serves the link until it fails and returns the cause.
 func (l *link) run() error {
 	stop := context.AfterFunc(l.ctx, func() { _ = l.conn.Close() }) // unblocks reads and writes
 	defer stop()
@@ -105,7 +106,7 @@ func (l *link) run() error {
 
 func (l *link) close() {
 	l.cancel()
-	_ = l.conn.Close() // the link is over either way
+	_ = l.conn.Close() // the link is finished regardless of the error
 	l.mu.Lock()
 	if !l.closed {
 		l.conn.counts.broken.Add(1)
@@ -137,7 +138,7 @@ func (l *link) send(o outgoing) bool {
 		size = len(o.forward.Data)
 	}
 	l.mu.Lock()
-	if l.closed || l.outBytes > linkQueueBytes { // the last one may be of any size
+	if l.closed || l.outBytes > linkQueueBytes { // the last item queued may exceed the limit by any amount
 		l.mu.Unlock()
 		return false
 	}
@@ -154,14 +155,15 @@ func (l *link) send(o outgoing) bool {
 	return true
 }
 
-// mustSend queues a frame for which the other side waits. If that fails, it closes the link.
+// mustSend queues a frame that the peer is waiting for. It closes the link if the frame cannot be
+// queued.
 func (l *link) mustSend(frame []byte) {
 	if !l.send(outgoing{frame: frame}) {
 		l.cancel()
 	}
 }
 
-// pending reports whether frames wait to be written, or will come from calls that are being served.
+// pending reports whether any frames are queued or any calls are still being served.
 func (l *link) pending() bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -202,7 +204,8 @@ func (l *link) write() {
 	}
 }
 
-// writePieces writes b in pieces, with a deadline for each, so that a slow but living peer can take any size.
+// writePieces writes b in chunks, each with its own deadline, so that a slow but live peer can
+// receive data of any size.
 func (l *link) writePieces(b []byte) error {
 	for len(b) > 0 {
 		if err := l.conn.SetWriteDeadline(l.t.r.o.Clock.Now().Add(linkDeadline)); err != nil {
@@ -227,8 +230,8 @@ func outgoingSize(o outgoing) int {
 	return len(o.frame)
 }
 
-// encodeOutgoing appends frames until b is large enough for a write, and returns what is left. Consecutive messages share
-// a frame.
+// encodeOutgoing appends frames to b until it is large enough for one write, and returns b and the
+// remaining items. Consecutive messages share a frame.
 func encodeOutgoing(b []byte, out []outgoing) ([]byte, []outgoing) {
 	for len(out) > 0 && len(b) < linkWriteBytes {
 		switch o := out[0]; {
@@ -261,7 +264,7 @@ func appendMessages(b []byte, out []outgoing, size int) []byte {
 	b, at := beginFrame(b, frameMessages)
 	b = binary.AppendUvarint(b, uint64(len(out)))
 	for _, o := range out {
-		// Four bytes for the length leave room to write the message in place.
+		// Use a fixed four-byte length so that the message can be encoded in place.
 		mark := len(b)
 		b = append(b, 0, 0, 0, 0)
 		b = appendMessage(b, o.message)
@@ -311,11 +314,11 @@ func (l *link) read() error {
 	}
 }
 
-// patient reads from a link, with a deadline for each read and not for a whole frame. Heartbeats of the peer wait behind a large
-// frame, so patient tells the loop that one is arriving.
+// patient reads from a link with a deadline per read instead of per frame. Because a large frame
+// delays the peer's heartbeats, the reader also notifies the loop that data is still arriving.
 type patient struct {
 	*link
-	came  int  // bytes since the last frame ended, or since the loop was last told
+	came  int  // bytes read since the end of the last frame or the last notification
 	heard bool // the last read returned data
 }
 
@@ -348,7 +351,8 @@ func (l *link) dispatch(t frameType, payload []byte) error {
 	case frameForward:
 		f := &Forward{To: l.member, Ticket: r.Uvarint(), Data: r.B}
 		if r.Bad || f.Ticket <= l.ticket {
-			// If the same proposal came twice, one could be accepted and the other refused, and the refusal would be wrong.
+			// If the same proposal arrived twice, one copy could be accepted and the other
+			// rejected, and the sender would wrongly conclude that it was dropped.
 			return fmt.Errorf("forward: %w", errMalformed)
 		}
 		l.ticket = f.Ticket
@@ -364,7 +368,7 @@ func (l *link) dispatch(t frameType, payload []byte) error {
 		delete(l.forwards, a.Ticket)
 		l.mu.Unlock()
 		if !asked {
-			return fmt.Errorf("answer to a proposal that was not forwarded: %w", errMalformed)
+			return fmt.Errorf("response to a proposal that was not forwarded: %w", errMalformed)
 		}
 		l.t.r.box.put(event{answer: a})
 		return nil
@@ -373,13 +377,13 @@ func (l *link) dispatch(t frameType, payload []byte) error {
 	case frameReply:
 		return l.takeReply(&r)
 	}
-	return fmt.Errorf("frame of type %d: %w", t, errMalformed)
+	return fmt.Errorf("unexpected frame type %d: %w", t, errMalformed)
 }
 
-// deliver hands a message to the loop. It drops a message whose sender is not the member of this link.
+// deliver passes a message to the loop. It drops the message if the sender is not this link's peer.
 func (l *link) deliver(m *pb.Message, size int) error {
 	if m.GetFrom() != l.member || m.GetTo() != l.t.self {
-		l.t.logger.Warn("dropped a message with a false sender", "peer", hex(l.member), "from", hex(m.GetFrom()), "to", hex(m.GetTo()), "type", m.GetType().String())
+		l.t.logger.Warn("dropped a message with a mismatched sender or recipient", "peer", hex(l.member), "from", hex(m.GetFrom()), "to", hex(m.GetTo()), "type", m.GetType().String())
 		return nil
 	}
 	l.t.r.box.put(event{message: m, size: size + entryOverhead})
@@ -394,7 +398,7 @@ func answerFrame(a Answer) []byte {
 	return endFrame(b, at)
 }
 
-// call sends a request and waits for its answer.
+// call sends a request and waits for the response.
 func (l *link) call(ctx context.Context, method string, payload []byte) ([]byte, error) {
 	done := make(chan callReply, 1)
 	l.mu.Lock()
@@ -451,16 +455,16 @@ func (l *link) takeReply(r *reader) error {
 	done := l.calls[id]
 	delete(l.calls, id)
 	l.mu.Unlock()
-	if done != nil { // nil: the caller has given up
+	if done != nil { // nil if the caller has stopped waiting
 		done <- reply
 	}
 	return nil
 }
 
-// errCallTimeout is the answer to a call whose handler ran out of time.
+// errCallTimeout is returned to the caller when a handler times out.
 var errCallTimeout = fault.New(fault.Unavailable, "request timed out")
 
-// errBusyCalls is the answer to a peer that has too many calls open.
+// errBusyCalls is returned to a peer that has too many calls in flight.
 var errBusyCalls = fault.New(fault.Exhausted, "too many requests")
 
 func (l *link) serveCall(r *reader) error {
@@ -479,7 +483,7 @@ func (l *link) serveCall(r *reader) error {
 	l.mu.Unlock()
 	switch {
 	case h == nil:
-		l.mustSend(replyFrame(id, nil, fault.New(fault.Unsupported, "the member does not know this request")))
+		l.mustSend(replyFrame(id, nil, fault.New(fault.Unsupported, "the member does not support this request")))
 		return nil
 	case busy:
 		l.mustSend(replyFrame(id, nil, errBusyCalls))
@@ -518,7 +522,7 @@ func replyFrame(id uint64, payload []byte, err error) []byte {
 
 type callerKey struct{}
 
-// Caller returns the id of the member whose call a Handler's ctx belongs to.
+// Caller returns the ID of the calling member from a Handler's context.
 func Caller(ctx context.Context) uint64 {
 	id, _ := ctx.Value(callerKey{}).(uint64)
 	return id

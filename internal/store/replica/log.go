@@ -19,9 +19,9 @@ import (
 	"holdfast.dev/holdfast/internal/security/seal"
 )
 
-// raftLog is the sealed log, and raft's Storage. One goroutine at a time, the appender, calls append, sync, reset and
-// cut; every other method may be called from any goroutine. After an error of append, sync or reset it must not be used
-// any more: what is on disk is not known.
+// raftLog is the encrypted log. It implements raft.Storage. Only the appender may call append,
+// sync, reset and cut; all other methods are safe for concurrent use. After append, sync or reset
+// fails, the contents of the disk are unknown and the log must not be used again.
 type raftLog struct {
 	fs     vfs.FS
 	dir    string
@@ -30,23 +30,23 @@ type raftLog struct {
 	id     logID
 	logger *slog.Logger
 
-	// used only by the appender
+	// These fields are used only by the appender.
 	writer    *seal.StreamWriter
 	preparing sync.WaitGroup
 	prepared  atomic.Int32
-	fresh     bool // nothing has been written to the newest segment
+	fresh     bool // true if nothing has been written to the newest segment
 	synced    bool
 	inSegment uint64 // entries in the newest segment
-	zeroed    int64  // size of the newest segment with its preallocated zeros
+	zeroed    int64  // size of the newest segment, including preallocated zeros
 	buf       []byte
 
 	mu       sync.Mutex
-	start    position // the entry before the first one that is held
+	start    position // the entry before the first entry in the log
 	last     uint64
 	hard     hardState
-	written  hardState  // what the newest frame with a hard state says
+	written  hardState  // the last hard state written to a frame
 	terms    []position // the first entry of each term
-	segments []*segment // the last one is written to
+	segments []*segment // the last segment is the active one
 	cache    []*pb.Entry
 	cacheLen int64 // bytes in cache
 	snapshot *pb.Snapshot
@@ -56,11 +56,12 @@ type raftLog struct {
 
 type logLimits struct {
 	segment, keep, cache      int64  // bytes
-	frame                     int64  // size of the largest frame in bytes, unless one entry is larger
-	keepEntries, flushEntries uint64 // 0: only the limits in bytes hold
+	frame                     int64  // maximum frame size in bytes, unless a single entry is larger
+	keepEntries, flushEntries uint64 // if 0, only the byte limits apply
 }
 
-// rollEntries returns how many entries a segment holds at most; 0 means that only its size is limited.
+// rollEntries returns the maximum number of entries in a segment, or 0 if segments are limited only
+// by size.
 func (l logLimits) rollEntries() uint64 {
 	if l.keepEntries == 0 {
 		return 0
@@ -68,8 +69,9 @@ func (l logLimits) rollEntries() uint64 {
 	return max(l.keepEntries/2, leastEntries())
 }
 
-// leastEntries returns the smallest number of entries in a segment of a log that is bounded in entries. A laboratory build that keeps
-// removed segments uses smaller ones, so that tests see many of them.
+// leastEntries returns the minimum number of entries per segment when the log is limited by entry
+// count. A fault injection build that retains trimmed segments uses a lower number, so that tests
+// produce many segments.
 func leastEntries() uint64 {
 	if faultinject.KeepLog() {
 		return 4
@@ -77,12 +79,12 @@ func leastEntries() uint64 {
 	return 16
 }
 
-// logID names the member that a log belongs to. It is in every segment's context.
+// logID identifies the member that a log belongs to. It is stored in every segment's context.
 type logID struct{ cluster, member uint64 }
 
 type logCounters struct{ appends, bytes, syncs, cut uint64 }
 
-// entryOverhead is about what an entry takes in memory besides its data.
+// entryOverhead is the approximate memory used by an entry in addition to its data.
 const entryOverhead = 128
 
 func (id logID) context(base position) []byte {
@@ -102,19 +104,21 @@ func decodeContext(b []byte) (id logID, base position, err error) {
 		return logID{}, position{}, err
 	}
 	if version != 1 {
-		return logID{}, position{}, fmt.Errorf("segment context of version %d: %w", version, errMalformed)
+		return logID{}, position{}, fmt.Errorf("unsupported segment context version %d: %w", version, errMalformed)
 	}
 	return id, base, nil
 }
 
-// frameRoom is an upper bound of what a frame takes besides its record, and segmentRoom of what comes before the first record.
+// frameRoom is an upper bound on the size of a frame excluding its record, and segmentOverhead is
+// an upper bound on the bytes that precede a segment's first record.
 const (
 	frameRoom   = 64
 	segmentRoom = 1 << 10
 )
 
-// startSegment creates the segment after prev, with room for a frame of need bytes, and makes its name durable. Frames are written
-// only over zeros that were there before: a crash leaves zeros, so everything else after the last frame is damage.
+// startSegment creates the segment after prev, with space for a frame of need bytes, and syncs its
+// directory entry. Frames are only ever written over preallocated zeros. A crash therefore leaves
+// zeros after the last frame, and any other data there indicates corruption.
 func (l *raftLog) startSegment(number uint64, prev seal.PrevSegment, need int64) error {
 	l.mu.Lock()
 	base := position{l.last, l.termLocked(l.last)}
@@ -140,7 +144,7 @@ func (l *raftLog) startSegment(number uint64, prev seal.PrevSegment, need int64)
 	return nil
 }
 
-// The states of raftLog.prepared.
+// Values of raftLog.prepared.
 const (
 	preparedNone = iota
 	preparedBusy
@@ -149,21 +153,22 @@ const (
 
 func (l *raftLog) preparedPath() string { return l.fs.PathJoin(l.dir, "next.zero") }
 
-// prepare fills the file of the next segment with zeros, so that rolling does not have to wait for it.
+// prepare zero-fills the next segment's file in the background, so that roll does not have to wait
+// for it.
 func (l *raftLog) prepare() {
 	if !l.prepared.CompareAndSwap(preparedNone, preparedBusy) {
 		return
 	}
 	l.preparing.Go(func() {
 		if err := seal.PrepareStream(l.fs, l.preparedPath(), l.limits.segment); err != nil {
-			l.logger.Warn("preparing a log segment failed", "err", err)
+			l.logger.Warn("failed to preallocate a log segment", "err", err)
 			return // prepared stays busy, and roll creates the file itself
 		}
 		l.prepared.Store(preparedReady)
 	})
 }
 
-// roll ends the newest segment and starts the next one, with room for a frame of need bytes.
+// roll finishes the newest segment and starts the next, with space for a frame of need bytes.
 func (l *raftLog) roll(need int64) error {
 	if err := l.sync(); err != nil {
 		return err
@@ -171,7 +176,7 @@ func (l *raftLog) roll(need int64) error {
 	l.mu.Lock()
 	old := l.segments[len(l.segments)-1]
 	l.mu.Unlock()
-	// The old writer stays open as the reader of its frames, until the segment is cut.
+	// The old writer stays open to serve reads until its segment is removed.
 	former := l.writer
 	if err := l.startSegment(old.number+1, former.End(), need); err != nil {
 		return err
@@ -180,9 +185,13 @@ func (l *raftLog) roll(need int64) error {
 	return nil
 }
 
-// append writes the hard state, if it is not nil, and entries as one frame. They are durable after sync. If only the commit index of
-// a hard state is new, nothing is written: the next frame carries it, even if that frame is for entries only. Raft counts on that: an entry that changes the configuration must not be in the log without the knowledge
-// that the change before it is committed, or a member that starts again could elect itself by a configuration two changes old.
+// append writes the entries and the hard state, if non-nil, as one frame. They are durable after
+// sync.
+//
+// If only the commit index has changed, nothing is written; the next frame carries the new commit
+// index even if it would otherwise contain only entries. Raft relies on this. A configuration
+// change must not be in the log without a record that the previous change is committed, or a
+// restarted member could elect itself using a configuration that is two changes old.
 func (l *raftLog) append(hard *hardState, entries []*pb.Entry) error {
 	l.mu.Lock()
 	c := record{kind: recordAppend, hard: l.hard, entries: entries}
@@ -195,7 +204,7 @@ func (l *raftLog) append(hard *hardState, entries []*pb.Entry) error {
 		first := entries[0].GetIndex()
 		if first <= l.start.index || first > l.last+1 {
 			l.mu.Unlock()
-			return fmt.Errorf("append entry %d to a log that holds [%d,%d]", first, l.start.index+1, l.last)
+			return fmt.Errorf("cannot append entry %d to a log that contains [%d,%d]", first, l.start.index+1, l.last)
 		}
 		c.prev = position{first - 1, l.termLocked(first - 1)}
 		if err := c.consecutive(); err != nil {
@@ -223,7 +232,7 @@ func (l *raftLog) write(c *record) error {
 		}
 	}
 	if l.fresh {
-		c.hasHard = true // older segments may be removed only if this one has a hard state
+		c.hasHard = true // older segments can be removed only if this segment contains a hard state
 	}
 	if need := c.size(); cap(l.buf) < need {
 		l.buf = make([]byte, 0, need+need/4)
@@ -252,8 +261,8 @@ func (l *raftLog) write(c *record) error {
 	return nil
 }
 
-// writeParts writes a record whose entries do not fit into one frame as several records. A crash between them leaves a valid log: the
-// commit index of each record is at most its last entry.
+// writeParts splits a record that is too large for one frame into several records. A crash between
+// them leaves a valid log, because the commit index of each record is capped at its last entry.
 func (l *raftLog) writeParts(c *record) error {
 	for rest := c.entries; len(rest) > 0; {
 		n := len(limitBytes(rest, uint64(l.limits.frame/2)))
@@ -271,7 +280,7 @@ func (l *raftLog) writeParts(c *record) error {
 	return nil
 }
 
-// sync makes everything appended durable.
+// sync makes all appended records durable.
 func (l *raftLog) sync() error {
 	if l.synced {
 		return nil
@@ -290,7 +299,8 @@ func (l *raftLog) sync() error {
 	return nil
 }
 
-// reset drops every entry: the log starts after p. On return this is durable, and the older segments are removed.
+// reset drops every entry and restarts the log after p. When it returns, the reset is durable and
+// the older segments have been removed.
 func (l *raftLog) reset(p position, hard *hardState) error {
 	if err := l.roll(0); err != nil {
 		return err
@@ -312,7 +322,7 @@ func (l *raftLog) reset(p position, hard *hardState) error {
 	return l.cut(math.MaxUint64, 0)
 }
 
-// takeLocked updates the structures in memory for a record that is in s at ref.
+// takeLocked updates the in-memory state for a record stored in s at ref.
 func (l *raftLog) takeLocked(c *record, s *segment, ref seal.FrameRef) {
 	if c.hasHard {
 		l.hard, l.written = c.hard, c.hard
@@ -329,7 +339,7 @@ func (l *raftLog) takeLocked(c *record, s *segment, ref seal.FrameRef) {
 	if first <= l.last {
 		l.truncateLocked(first)
 	}
-	if first <= l.start.index { // only on recovery, when the segment with the replaced entries has been removed
+	if first <= l.start.index { // happens only during recovery, if the segment with the replaced entries was removed
 		l.start = c.prev
 	}
 	s.frames = append(s.frames, frame{first: first, count: uint32(len(c.entries)), ref: ref})
@@ -348,7 +358,7 @@ func (l *raftLog) takeLocked(c *record, s *segment, ref seal.FrameRef) {
 	}
 }
 
-// truncateLocked drops the entries from index on.
+// truncateLocked drops the entries at and after index.
 func (l *raftLog) truncateLocked(index uint64) {
 	for i := len(l.segments) - 1; i >= 0; i-- {
 		s := l.segments[i]
@@ -365,11 +375,12 @@ func (l *raftLog) truncateLocked(index uint64) {
 		keep--
 		l.cacheLen -= int64(len(l.cache[keep].GetData())) + entryOverhead
 	}
-	l.cache = slices.Clone(l.cache[:keep]) // a clone, because callers may still read the replaced entries
+	l.cache = slices.Clone(l.cache[:keep]) // clone because callers may still be reading the replaced entries
 	l.last = min(l.last, max(index, 1)-1)
 }
 
-// cut removes the oldest segments while the log is larger than keep bytes and they hold nothing above durable.
+// cut removes the oldest segments as long as the log exceeds keep bytes and the segment contains no
+// entry above durable.
 func (l *raftLog) cut(durable uint64, keep int64) error {
 	for {
 		s := l.cutOne(durable, keep)
@@ -433,8 +444,9 @@ func (l *raftLog) cutTermsLocked(index uint64) {
 	l.terms = slices.Insert(slices.Clone(l.terms), 0, position{index + 1, next})
 }
 
-// bytesLocked returns the size of the log. A segment that has ended counts with its zeros: each start ends one, so a member that is
-// restarted again and again would fill its disk with a log that seems empty.
+// bytesLocked returns the size of the log. A finished segment counts with its preallocated size.
+// Every restart finishes a segment, so a crash-looping member would otherwise fill its disk with a
+// log that appears empty.
 func (l *raftLog) bytesLocked() (n int64) {
 	for i, s := range l.segments {
 		if i < len(l.segments)-1 {
@@ -446,21 +458,22 @@ func (l *raftLog) bytesLocked() (n int64) {
 	return n
 }
 
-// newest returns the number of the segment to which frames are written.
+// newest returns the number of the active segment.
 func (l *raftLog) newest() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.segments[len(l.segments)-1].number
 }
 
-// size returns the bytes on disk and in memory.
+// size returns the size of the log on disk and in memory, and its counters.
 func (l *raftLog) size() (disk, cached int64, c logCounters) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.bytesLocked(), l.cacheLen, l.counters
 }
 
-// release ends a use of s and closes it if it was dropped and this was the last use.
+// release drops a reference to s. It closes s if the segment has been removed and this was the last
+// reference.
 func (l *raftLog) release(s *segment) {
 	l.mu.Lock()
 	s.readers--
@@ -468,12 +481,13 @@ func (l *raftLog) release(s *segment) {
 	l.mu.Unlock()
 	if closing {
 		if err := s.handle.Close(); err != nil {
-			l.logger.Warn("close a removed log segment", "err", err)
+			l.logger.Warn("failed to close a removed log segment", "err", err)
 		}
 	}
 }
 
-// close writes the commit index, so that the next start knows it at once, and closes every segment.
+// close writes the commit index, so that it is known immediately after a restart, and closes every
+// segment.
 func (l *raftLog) close() error {
 	l.mu.Lock()
 	c := record{kind: recordAppend, hasHard: true, hard: l.hard, prev: position{l.last, l.termLocked(l.last)}}

@@ -8,7 +8,7 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
-// InitialState implements raft.Storage. The configuration is the machine's: see setConf.
+// InitialState implements raft.Storage. The configuration comes from the machine; see setConf.
 func (l *raftLog) InitialState() (*pb.HardState, *pb.ConfState, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -50,7 +50,7 @@ func (l *raftLog) Term(index uint64) (uint64, error) {
 	return l.termLocked(index), nil
 }
 
-// holds reports whether the entry at p is in the log, or is the one before its first entry.
+// holds reports whether the entry at p is in the log or immediately precedes its first entry.
 func (l *raftLog) holds(p position) bool {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -62,7 +62,7 @@ func (l *raftLog) termLocked(index uint64) uint64 {
 	if index <= l.start.index {
 		return l.start.term
 	}
-	for i := len(l.terms) - 1; i >= 0; i-- { // nearly always the last one
+	for i := len(l.terms) - 1; i >= 0; i-- { // the last term nearly always matches
 		if l.terms[i].index <= index {
 			return l.terms[i].term
 		}
@@ -70,8 +70,8 @@ func (l *raftLog) termLocked(index uint64) uint64 {
 	return l.start.term
 }
 
-// Snapshot implements raft.Storage. The result only tells raft that a snapshot is available: the stream that a peer gets has a
-// position of its own, at which the state was pinned.
+// Snapshot implements raft.Storage. The result only tells raft that a snapshot is available. The
+// stream sent to a peer carries its own position, at which the state was pinned.
 func (l *raftLog) Snapshot() (*pb.Snapshot, error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -81,18 +81,19 @@ func (l *raftLog) Snapshot() (*pb.Snapshot, error) {
 	return l.snapshot, nil
 }
 
-// setSnapshot sets what Snapshot returns: the machine has applied index, and conf is the configuration at that index.
+// setSnapshot sets the metadata that Snapshot returns: the machine's applied index and the
+// configuration at that index.
 func (l *raftLog) setSnapshot(index uint64, conf *pb.ConfState) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	if index < l.start.index || index > l.last {
-		return // a reset is under way, which has removed the former snapshot
+		return // a reset is in progress and has invalidated the previous snapshot
 	}
 	term := l.termLocked(index)
 	l.snapshot = &pb.Snapshot{Metadata: &pb.SnapshotMetadata{Index: &index, Term: &term, ConfState: conf}}
 }
 
-// Entries implements raft.Storage. It reads recent entries from memory and older ones from the disk.
+// Entries implements raft.Storage. It reads recent entries from memory and older entries from disk.
 func (l *raftLog) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 	l.mu.Lock()
 	switch {
@@ -115,7 +116,7 @@ func (l *raftLog) Entries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 	return l.readEntries(lo, hi, maxSize)
 }
 
-// limitBytes returns the longest prefix that is at most maxSize, and at least one entry.
+// limitBytes returns the longest prefix of entries that fits in maxSize, but at least one entry.
 func limitBytes(entries []*pb.Entry, maxSize uint64) []*pb.Entry {
 	var size uint64
 	for i, e := range entries {
@@ -127,10 +128,11 @@ func limitBytes(entries []*pb.Entry, maxSize uint64) []*pb.Entry {
 	return entries
 }
 
-// entryWire is about the size that raft counts for an entry besides its data.
+// entryWire approximates the size that raft counts for an entry in addition to its data.
 const entryWire = 16
 
-// readEntries reads entries that are older than the cache from the disk, frame by frame. The caller has checked the bounds.
+// readEntries reads entries that are no longer cached from disk, frame by frame. The caller must
+// have checked the bounds.
 func (l *raftLog) readEntries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 	var out []*pb.Entry
 	var size uint64
@@ -158,7 +160,7 @@ func (l *raftLog) readEntries(lo, hi, maxSize uint64) ([]*pb.Entry, error) {
 func (l *raftLog) readFrame(index uint64) ([]*pb.Entry, error) {
 	s, f, ok := l.acquire(index)
 	if !ok {
-		return nil, raft.ErrCompacted // cut meanwhile
+		return nil, raft.ErrCompacted // trimmed concurrently
 	}
 	payload, err := s.handle.ReadFrame(f.ref)
 	l.release(s)
@@ -170,7 +172,7 @@ func (l *raftLog) readFrame(index uint64) ([]*pb.Entry, error) {
 		return nil, err
 	}
 	if len(c.entries) < int(f.count) || c.entries[0].GetIndex() != f.first {
-		return nil, fmt.Errorf("log frame does not hold entries [%d,%d): %w", f.first, f.first+uint64(f.count), errMalformed)
+		return nil, fmt.Errorf("log frame does not contain entries [%d,%d): %w", f.first, f.first+uint64(f.count), errMalformed)
 	}
 	return c.entries[:f.count], nil
 }

@@ -7,11 +7,11 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
-// event is one thing that the loop must handle. Exactly one field besides link and size is set.
+// event is a unit of work for the loop. Exactly one field other than link and size is set.
 type event struct {
 	message   *pb.Message // from another member
 	forward   *Forward    // from another member; To is the sender
-	link      *link       // the link that brought forward; its answer goes there
+	link      *link       // the link on which forward arrived and on which its response is sent
 	answer    *Answer     // from the leader; To is the sender
 	appended  *pb.Message
 	installed *installed
@@ -20,10 +20,10 @@ type event struct {
 	size      int // bytes that count against the mailbox's limit
 }
 
-// mailbox is the queue of events for the loop. When it is full, put blocks for events of other members. It never blocks for events of
-// this member: the work that the loop has given out bounds their number.
+// mailbox is the loop's event queue. When it is full, put blocks for events from other members. It
+// never blocks for local events, whose number is bounded by the work that the loop has dispatched.
 type mailbox struct {
-	notify chan struct{} // has one token while the mailbox is not empty
+	notify chan struct{} // holds a token while the mailbox is not empty
 
 	mu     sync.Mutex
 	room   sync.Cond
@@ -32,7 +32,7 @@ type mailbox struct {
 	closed bool
 }
 
-// mailboxBytes bounds the messages of other members that wait for the loop.
+// mailboxBytes limits the total size of queued messages from other members.
 const mailboxBytes = 64 << 20
 
 func newMailbox() *mailbox {
@@ -41,7 +41,7 @@ func newMailbox() *mailbox {
 	return b
 }
 
-// put adds an event. It reports false after close.
+// put adds an event. It returns false if the mailbox is closed.
 func (b *mailbox) put(e event) bool {
 	b.mu.Lock()
 	for e.size > 0 && b.bytes > mailboxBytes && !b.closed {
@@ -65,7 +65,7 @@ func (b *mailbox) wake() {
 	}
 }
 
-// take returns all events, and gives the mailbox buf for the next ones.
+// take removes and returns all events. The mailbox reuses buf for subsequent events.
 func (b *mailbox) take(buf []event) []event {
 	clear(buf)
 	b.mu.Lock()
@@ -89,7 +89,8 @@ func (b *mailbox) close() {
 	b.room.Broadcast()
 }
 
-// queue passes work from the loop to one worker. It never blocks and has no bound: raft bounds the work that is under way.
+// queue passes work from the loop to one worker. Adding work never blocks. The queue is unbounded
+// because raft already limits the work in flight.
 type queue[T any] struct {
 	mu     sync.Mutex
 	ready  sync.Cond
@@ -110,8 +111,8 @@ func (q *queue[T]) put(items ...T) {
 	q.ready.Signal()
 }
 
-// take waits for work and returns all of it. buf is used for the next items. ok is false when the queue is closed; items that were
-// left in it are dropped.
+// take waits for work and returns all queued items. The queue reuses buf for subsequent items. If
+// the queue is closed, ok is false and any remaining items are dropped.
 func (q *queue[T]) take(buf []T) (items []T, ok bool) {
 	clear(buf)
 	q.mu.Lock()

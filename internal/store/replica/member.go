@@ -16,18 +16,19 @@ import (
 // MemberConfig configures a Member.
 type MemberConfig struct {
 	ID      uint64
-	Storage raft.Storage // its InitialState's configuration is the one at Applied
+	Storage raft.Storage // InitialState must return the configuration at Applied
 	Applied uint64
 
 	ElectionTicks int
-	Intn          func(n int) int // randomness: election jitter
-	Run           uint64          // random for every run of the member, so that answers to the reads of another run never match
+	Intn          func(n int) int // source of randomness for election jitter
+	Run           uint64          // random per run, so that responses to reads from another run never match
 	Stamp         func(data []byte) bool
 	Logger        raft.Logger
 }
 
-// Member is the deterministic step machine: events go in through its methods, effects come out of Take. It has no
-// goroutine, clock, disk, network or randomness of its own, and is not safe for concurrent use.
+// Member is the deterministic state machine around raft. Its methods accept events, and Take
+// returns the resulting effects. It has no goroutines, clock, I/O or randomness of its own, and is
+// not safe for concurrent use.
 type Member struct {
 	cfg MemberConfig
 	rn  *raft.RawNode
@@ -35,28 +36,28 @@ type Member struct {
 	ticks     int
 	elapsed   int // ticks since the last message from a leader, or the last vote
 	timeout   int
-	votesFrom int  // ticks from which this member votes: before, it may have confirmed a leader that counts on that
-	followsAt int  // tick from which Arriving sends an answer again
-	heard     bool // a leader sent something, or this member led, since the driver last looked
+	votesFrom int  // tick at which voting may start; until then, a leader may still rely on this member's support
+	followsAt int  // earliest tick at which Receiving may send another response
+	heard     bool // heard from a leader, or was the leader, since the driver last checked
 	term      uint64
 	vote      uint64
 	commit    uint64
 	last      uint64
-	lastTerm  uint64   // of the entry at last
-	acked     position // newest entry that this member has acknowledged, as a peer said
+	lastTerm  uint64   // term of the entry at last
+	acked     position // latest entry that this member has acknowledged, according to a peer
 	lead      uint64
 	role      raft.StateType
 	applied   uint64
 	conf      *pb.ConfState
-	announce  Leadership // the last one in Effects
+	announce  Leadership // last value reported in Effects
 
-	termStart   uint64 // index of the first entry of the present term, if this member leads; 0: not appended yet
+	termStart   uint64 // on the leader, index of the first entry of the current term; 0 until it is appended
 	transferee  uint64
 	transferEnd int
 	confIndex   uint64 // a configuration change may be proposed once this index is applied
-	restored    uint64 // index of the newest snapshot that raft accepted: raft uses its configuration even before it is installed
+	restored    uint64 // index of the latest snapshot accepted by raft, which uses its configuration even before installation
 
-	contacts map[uint64]contact // while this member leads
+	contacts map[uint64]contact // used only on the leader
 
 	asking []asking
 	reads  reads
@@ -64,17 +65,20 @@ type Member struct {
 	out    Effects
 }
 
-// asking holds a candidate's requests for votes until its own term and vote are durable. Raft would send them at once, and a
-// candidate could become leader with nothing on its disk. After a crash it could then be elected in the same term again, and
-// send different entries with the same indexes and term.
+// asking holds back a candidate's vote requests until its own term and vote are durable. Raft would
+// send them immediately, so a candidate could become leader without having persisted anything.
+// After a crash it could then be elected again in the same term and send different entries with the
+// same indexes and term.
 type asking struct {
-	vote     *pb.Message // the append that carries term and vote
+	vote     *pb.Message // the append that persists the term and vote
 	requests []*pb.Message
 }
 
-// Effects is what the caller has to do, in this order: report Leadership, Lost, Reads and Answers; send Forwards and Messages;
-// write each message of Append to the log, in order, and pass it to Appended; apply each message of Apply, in order, and pass
-// it to Applied.
+// Effects lists the actions that the caller must perform, in this order:
+//  1. Report Leadership, Lost, Reads and Answers.
+//  2. Send Forwards and Messages.
+//  3. Write each message in Append to the log, in order, and pass it to Appended.
+//  4. Apply each message in Apply, in order, and pass it to Applied.
 type Effects struct {
 	Messages   []*pb.Message
 	Append     []*pb.Message
@@ -93,26 +97,30 @@ type Forward struct {
 	Data       []byte
 }
 
-// Answer tells another member what became of its forwarded proposal. If Index is 0, it is in no log.
+// Answer is the leader's response to a forwarded proposal. An Index of 0 means that the proposal
+// was not appended to any log.
 type Answer struct {
 	To, Ticket  uint64
 	Index, Term uint64
 }
 
-// ReadDone confirms that every write acknowledged before the tickets' reads is at or below Index.
+// ReadDone confirms that every write acknowledged before the reads in Tickets began has an index of
+// at most Index.
 type ReadDone struct {
 	Index   uint64
 	Tickets []uint64
 }
 
-// LostProposal is a proposal that will not be applied (Certain), or that may or may not be.
+// LostProposal is a proposal that will never be applied (if Certain is set) or whose outcome is
+// unknown.
 type LostProposal struct {
 	Ticket  uint64
 	Certain bool
 }
 
-// The limits of raft. A message holds at most maxMessage bytes unless its first entry is larger. maxApplying bounds the bytes of
-// entries that are being applied, and maxUncommitted those of the log's uncommitted tail.
+// Raft's flow control limits. A message contains at most maxMessage bytes unless its first entry is
+// larger. maxApplying limits the total size of the entries being applied, and maxUncommitted limits
+// the size of the log's uncommitted tail.
 const (
 	maxMessage     = 1 << 20
 	maxInflight    = 256
@@ -121,7 +129,7 @@ const (
 	maxUncommitted = 256 << 20
 )
 
-// NewMember returns a member in the state of its log and its machine.
+// NewMember returns a Member initialized from its log and the machine's applied index.
 func NewMember(c MemberConfig) (*Member, error) {
 	hard, conf, err := c.Storage.InitialState()
 	if err != nil {
@@ -137,8 +145,9 @@ func NewMember(c MemberConfig) (*Member, error) {
 	}
 	rn, err := raft.NewRawNode(&raft.Config{
 		ID: c.ID, Storage: c.Storage, Applied: c.Applied, Logger: c.Logger,
-		// Tick below times elections. Raft's own timer never fires, because on followers only TickQuiesced moves its clock:
-		// raft takes the jitter of that timer from crypto/rand, and no other source can be injected.
+		// Member.Tick implements the election timer. Raft's own timer never fires, because
+		// followers advance raft's clock only through TickQuiesced. That timer cannot be used
+		// because its jitter comes from crypto/rand, and no other source can be injected.
 		ElectionTick: c.ElectionTicks, HeartbeatTick: 1,
 		AsyncStorageWrites: true, PreVote: true, CheckQuorum: true, StepDownOnRemoval: true,
 		ReadOnlyOption: raft.ReadOnlySafe, DisableProposalForwarding: true,
@@ -156,7 +165,7 @@ func NewMember(c MemberConfig) (*Member, error) {
 	return m, nil
 }
 
-// Tick moves the clock by one heartbeat interval.
+// Tick advances the clock by one heartbeat interval.
 func (m *Member) Tick() {
 	m.ticks++
 	if m.transferee != 0 && m.ticks >= m.transferEnd {
@@ -175,8 +184,9 @@ func (m *Member) Tick() {
 	m.reads.retry(m.ticks - max(m.cfg.ElectionTicks/4, 2))
 }
 
-// Campaign starts an election now if this member is a voter and may lead. A member with an empty log may not: it lacks the
-// cluster's first state, which is in no log, and a majority of such members would elect it.
+// Campaign starts an election immediately if this member is a voter and is eligible to lead. A
+// member with an empty log is not eligible: it lacks the cluster's initial state, which is not part
+// of any log, and a majority of such members could otherwise elect it.
 func (m *Member) Campaign() {
 	m.resetTimer()
 	if m.role == raft.StateLeader || !slices.Contains(m.conf.GetVoters(), m.cfg.ID) || m.last == 0 || m.lacksAcked() {
@@ -197,16 +207,17 @@ func (m *Member) sole() bool {
 	return len(v) == 1 && v[0] == m.cfg.ID && len(m.conf.GetVotersOutgoing()) == 0
 }
 
-// alone reports whether this member is the only member of the cluster: there are no learners either.
+// alone reports whether this member is the only member of the cluster, counting learners.
 func (m *Member) alone() bool { return m.sole() && len(m.conf.GetLearners()) == 0 }
 
-// Step handles a message from another member. An error is fatal: the leader relies on entries that this log has lost.
+// Step handles a message from another member. An error is fatal: it means that the leader relies on
+// entries that this log has lost.
 func (m *Member) Step(msg *pb.Message) error {
 	if m.abstains(msg) {
 		return nil
 	}
 	if msg.GetType() == pb.MsgProp {
-		return nil // members never send one: proposals come through Forwarded, which returns their index
+		return nil // members never send MsgProp; proposals arrive through Forwarded, which reports their index
 	}
 	m.noteAnswer(msg)
 	if msg.GetTerm() >= m.term {
@@ -221,7 +232,7 @@ func (m *Member) Step(msg *pb.Message) error {
 		}
 	}
 	if err := m.rn.Step(msg); err != nil && !errors.Is(err, raft.ErrStepPeerNotFound) && !errors.Is(err, raft.ErrProposalDropped) {
-		m.cfg.Logger.Warningf("%s of %x: %v", msg.GetType(), msg.GetFrom(), err)
+		m.cfg.Logger.Warningf("failed to process %s from %x: %v", msg.GetType(), msg.GetFrom(), err)
 	}
 	if msg.GetType() == pb.MsgSnap {
 		m.takeReady() // sets m.restored before anything else is applied
@@ -229,8 +240,9 @@ func (m *Member) Step(msg *pb.Message) error {
 	return nil
 }
 
-// Arriving is called while a large message from another member is being received. If that member is the leader, its heartbeats
-// wait behind the message. So this member counts the message as a heartbeat, and answers as if it were one now and then.
+// Arriving is called while a large message from another member is being received. If the sender is
+// the leader, its heartbeats are queued behind that message, so this member treats the incoming
+// data as a heartbeat and periodically sends a heartbeat response.
 func (m *Member) Arriving(from uint64) {
 	if from != m.lead || from == m.cfg.ID {
 		return
@@ -246,12 +258,14 @@ func (m *Member) Arriving(from uint64) {
 // Leads reports whether this member is the leader and is not transferring leadership.
 func (m *Member) Leads() bool { return m.role == raft.StateLeader && m.transferee == 0 }
 
-// Accepts reports whether a proposal can be made: this member leads or knows the leader.
+// Accepts reports whether a proposal can be made, that is, whether this member is the leader or
+// knows the leader.
 func (m *Member) Accepts() bool {
 	return m.Leads() || m.role != raft.StateLeader && m.lead != 0 && m.lead != m.cfg.ID
 }
 
-// Transfer begins to transfer leadership to another voter. It reports false if this member does not lead or to is not a voter.
+// Transfer starts a leadership transfer to another voter. It returns false if this member is not
+// the leader or if to is not a voter.
 func (m *Member) Transfer(to uint64) bool {
 	if m.role != raft.StateLeader || !slices.Contains(m.conf.GetVoters(), to) || to == m.cfg.ID {
 		return false
@@ -275,15 +289,16 @@ func (m *Member) BestTransferee() (best uint64) {
 	return best
 }
 
-// Progress calls visit with what the leader knows of each member, in order of their ids. On other members it does nothing.
+// Progress calls visit with the leader's replication progress for each member, in ID order. It does
+// nothing if this member is not the leader.
 func (m *Member) Progress(visit func(id uint64, p tracker.Progress)) {
 	if m.role == raft.StateLeader {
 		m.rn.WithProgress(func(id uint64, _ raft.ProgressType, p tracker.Progress) { visit(id, p) })
 	}
 }
 
-// ProposeConf proposes one change with a context. It fails with ErrNoLeader if this member does not lead and with
-// ErrBusy while an earlier change is not applied.
+// ProposeConf proposes a membership change with the given context. It returns ErrNoLeader if this
+// member is not the leader, and ErrBusy if an earlier change has not been applied yet.
 func (m *Member) ProposeConf(c Change, context []byte) error {
 	if !m.Leads() {
 		return ErrNoLeader
@@ -293,7 +308,7 @@ func (m *Member) ProposeConf(c Change, context []byte) error {
 	}
 	kind, ok := confKind(c.Kind)
 	if !ok || c.Member == 0 || raft.IsLocalMsgTarget(c.Member) {
-		return fault.New(fault.Invalid, "not a change of the membership")
+		return fault.New(fault.Invalid, "invalid membership change")
 	}
 	data, err := proto.Marshal(&pb.ConfChangeV2{Changes: []*pb.ConfChangeSingle{{Type: kind.Enum(), NodeId: &c.Member}}, Context: context})
 	if err != nil {
@@ -304,7 +319,7 @@ func (m *Member) ProposeConf(c Change, context []byte) error {
 		return ErrDropped
 	}
 	m.confIndex = m.appended().index
-	if entries[0].GetType() != pb.EntryConfChangeV2 { // raft replaces a change that it refuses by an empty entry
+	if entries[0].GetType() != pb.EntryConfChangeV2 { // raft replaces a rejected change with an empty entry
 		return ErrBusy
 	}
 	return nil
@@ -327,7 +342,7 @@ func confKind(k ChangeKind) (pb.ConfChangeType, bool) {
 // Unreachable reports to raft that messages to a peer may have been lost.
 func (m *Member) Unreachable(id uint64) { m.rn.ReportUnreachable(id) }
 
-// hasWork reports whether Take would return something.
+// hasWork reports whether Take would return any effects.
 func (m *Member) hasWork() bool { return m.rn.HasReady() }
 
 // SnapshotSent reports to raft whether a snapshot was sent.
@@ -368,8 +383,9 @@ func (m *Member) local(r *pb.Message) {
 	}
 }
 
-// Applied is called with a message of Effects.Apply that has been applied, and with the machine's decisions on the configuration
-// changes in it. It reports whether the configuration has changed. An error is fatal: the machine has allowed an impossible change.
+// Applied is called after a message from Effects.Apply has been applied, with the machine's
+// decisions on any configuration changes in it. It reports whether the configuration changed. An
+// error is fatal: it means that the machine accepted an impossible change.
 func (m *Member) Applied(msg *pb.Message, decisions []Decision) (changed bool, err error) {
 	entries := msg.GetEntries()
 	for _, e := range entries {
@@ -396,8 +412,9 @@ func (m *Member) applyConf(e *pb.Entry, decisions []Decision) (bool, error) {
 		return false, nil
 	}
 	if e.GetIndex() <= m.restored {
-		// Raft already uses the configuration of a snapshot that is being installed, which is newer than this change. Applying
-		// the change again could bring back a removed member, or turn a voter into a learner.
+		// Raft is already using the configuration of a snapshot that is being installed and that is
+		// newer than this change. Reapplying the change could bring back a removed member or demote
+		// a voter to a learner.
 		return true, nil
 	}
 	cc, _, err := decodeConf(e)
@@ -414,7 +431,7 @@ func (m *Member) applyConf(e *pb.Entry, decisions []Decision) (bool, error) {
 		}
 	}
 	if len(voters) == 0 && len(m.conf.GetVoters()) > 0 {
-		return false, fmt.Errorf("the machine allowed the change at index %d, which leaves no voter", e.GetIndex())
+		return false, fmt.Errorf("the state machine accepted the change at index %d, which leaves no voters", e.GetIndex())
 	}
 	m.conf = m.rn.ApplyConfChange(cc)
 	if lead := m.lead; lead != 0 && lead != m.cfg.ID && !slices.Contains(voters, lead) {
@@ -423,7 +440,8 @@ func (m *Member) applyConf(e *pb.Entry, decisions []Decision) (bool, error) {
 	return true, nil
 }
 
-// electSoon shortens the election timeout after the leader has been removed: it will not come back, so there is no need to wait.
+// electSoon shortens the election timeout after the leader has been removed. A removed leader will
+// not return, so there is no reason to wait for it.
 func (m *Member) electSoon() {
 	if err := m.rn.ForgetLeader(); err != nil {
 		m.cfg.Logger.Warningf("forget the leader: %v", err)
@@ -431,7 +449,7 @@ func (m *Member) electSoon() {
 	m.elapsed, m.timeout = 0, 1+m.cfg.Intn(max(m.cfg.ElectionTicks/3, 1))
 }
 
-// decodeConf returns a configuration change and its context.
+// decodeConf decodes a configuration change and returns it with its context.
 func decodeConf(e *pb.Entry) (*pb.ConfChangeV2, []byte, error) {
 	cc := new(pb.ConfChangeV2)
 	if err := proto.Unmarshal(e.GetData(), cc); err != nil {
@@ -526,8 +544,8 @@ func (m *Member) take(rd raft.Ready) {
 	}
 	switch {
 	case len(vote.requests) == 0:
-	case vote.vote == nil || vote.vote.Vote == nil: // raft returns both in one Ready; if it did not, another election would follow
-		m.cfg.Logger.Warningf("dropped requests for votes that came without a vote to write")
+	case vote.vote == nil || vote.vote.Vote == nil: // raft returns both in one Ready; otherwise, the next election recovers
+		m.cfg.Logger.Warningf("dropped vote requests that were not accompanied by a vote to persist")
 	default:
 		m.asking = append(m.asking, vote)
 	}

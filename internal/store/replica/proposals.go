@@ -6,17 +6,17 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
-// proposals tracks every proposal until its entry is applied, so that a lost one is reported soon, and with as much certainty as
-// possible.
+// proposals tracks every proposal until its entry is applied, so that a lost proposal is reported
+// promptly and as definitively as possible.
 //
-// A proposal has its index and term from the moment in which raft accepts it, even if this leader is replaced in the same turn: the
-// message that carries the entry to the others may still be sent. Only the entry that is applied at that index shows whether the
-// proposal was committed.
+// A proposal has an index and term as soon as raft accepts it, even if this leader is deposed in
+// the same loop iteration, because the message that replicates the entry may still be sent. Only
+// the entry that is eventually applied at that index shows whether the proposal was committed.
 type proposals struct {
 	fresh     int        // entries that raft has appended on this leader since the last Ready
 	inLog     []proposal // this member's proposals whose index and term in the leader's log are known
 	forwarded []forwarded
-	done      position // of the last entry that this member has applied in this run
+	done      position // position of the last entry applied in this run
 }
 
 type proposal struct {
@@ -26,7 +26,8 @@ type proposal struct {
 
 type forwarded struct{ to, ticket uint64 }
 
-// Propose proposes a batch of this member, or forwards it to the leader. If it reports false, the batch is in no log.
+// Propose proposes a local batch, or forwards it to the leader. If it returns false, the batch was
+// not appended to any log.
 func (m *Member) Propose(ticket uint64, data []byte) bool {
 	if m.Leads() {
 		place, ok := m.append(m.cfg.ID, data)
@@ -43,8 +44,8 @@ func (m *Member) Propose(ticket uint64, data []byte) bool {
 	return true
 }
 
-// Forwarded proposes a batch that another member forwarded. The answer has its index and term in the log, or zeros if it is refused.
-// There is one answer for each call, in the same order.
+// Forwarded proposes a batch forwarded by another member. Each call produces one Answer, in call
+// order, which holds the entry's index and term, or zeros if the batch was rejected.
 func (m *Member) Forwarded(from, ticket uint64, data []byte) bool {
 	var place position
 	ok := m.Leads()
@@ -55,10 +56,11 @@ func (m *Member) Forwarded(from, ticket uint64, data []byte) bool {
 	return ok
 }
 
-// append gives a batch to raft and returns its index and term. If raft refuses the batch, it is in no log.
+// append passes a batch to raft and returns its index and term. If raft rejects the batch, it was
+// not appended to any log.
 func (m *Member) append(from uint64, data []byte) (position, bool) {
 	if len(data) == 0 || !m.cfg.Stamp(data) {
-		m.cfg.Logger.Warningf("a proposal of %x is not a batch", from)
+		m.cfg.Logger.Warningf("proposal from %x is not a valid batch", from)
 		return position{}, false
 	}
 	if err := m.rn.Propose(data); err != nil {
@@ -67,18 +69,20 @@ func (m *Member) append(from uint64, data []byte) (position, bool) {
 	return m.appended(), true
 }
 
-// appended returns index and term of the entry that raft has just appended on this leader. Raft does not return them, but it appends
-// nothing else between two Readys, and it would have refused the entry if it did not lead.
+// appended returns the index and term of the entry that raft has just appended on this leader. Raft
+// does not report them, but they can be computed: raft appends nothing else between two Ready
+// batches, and it would have rejected the entry if this member were not the leader.
 func (m *Member) appended() position {
 	m.props.fresh++
 	return position{m.last + uint64(m.props.fresh), m.term}
 }
 
-// Answered handles the leader's answer to a Forward: the index and term in its log, or index 0 for a refusal.
+// Answered handles the leader's response to a Forward: the index and term in the leader's log, or
+// index 0 if the proposal was rejected.
 func (m *Member) Answered(from, ticket, index, term uint64) {
 	i := slices.Index(m.props.forwarded, forwarded{from, ticket})
 	if i < 0 {
-		return // the proposal was given up before
+		return // the proposal was already abandoned
 	}
 	m.props.forwarded = slices.Delete(m.props.forwarded, i, i+1)
 	if index == 0 {
@@ -93,7 +97,7 @@ func (m *Member) Answered(from, ticket, index, term uint64) {
 		m.props.inLog = append(m.props.inLog, proposal{ticket, position{index, term}})
 		return
 	}
-	switch there, err := m.cfg.Storage.Term(index); { // it was applied before the answer came
+	switch there, err := m.cfg.Storage.Term(index); { // the index was applied before the response arrived
 	case err != nil:
 		m.out.Lost = append(m.out.Lost, LostProposal{ticket, false})
 	case there != term:
@@ -103,15 +107,17 @@ func (m *Member) Answered(from, ticket, index, term uint64) {
 	}
 }
 
-// ForwardFailed is called when the connection breaks before the answer to a Forward has come.
+// ForwardFailed is called when the connection fails before the response to a Forward arrives.
 func (m *Member) ForwardFailed(to, ticket uint64) {
 	m.props.give(&m.out, func(x forwarded) bool { return x == forwarded{to, ticket} })
 }
 
-// excludes reports whether the committed entry at p rules out an entry at the later position x: terms never decrease along a log.
+// excludes reports whether the committed entry at p rules out an entry at the later position x. It
+// relies on the fact that terms never decrease along a log.
 func (p position) excludes(x position) bool { return x.index > p.index && x.term < p.term }
 
-// applied resolves the proposals whose entries were applied, and reports those as lost that can never be applied after them.
+// applied resolves the proposals whose entries were applied. It reports proposals that can no
+// longer be applied as lost.
 func (p *proposals) applied(entries []*pb.Entry, out *Effects) {
 	first, last := entries[0].GetIndex(), entries[len(entries)-1]
 	p.done = position{last.GetIndex(), last.GetTerm()}
@@ -132,7 +138,8 @@ func (p *proposals) applied(entries []*pb.Entry, out *Effects) {
 	})
 }
 
-// skippedTo gives up the proposals that a snapshot may or may not contain, and those that can never be applied after it.
+// skippedTo abandons the proposals that a snapshot may or may not contain, and the proposals that
+// can never be applied after it.
 func (p *proposals) skippedTo(to position, out *Effects) {
 	p.done = to
 	p.inLog = slices.DeleteFunc(p.inLog, func(x proposal) bool {
@@ -145,8 +152,8 @@ func (p *proposals) skippedTo(to position, out *Effects) {
 	})
 }
 
-// leaderChanged gives up the proposals that were forwarded to another leader and not answered. While there is no leader, the
-// former one may still answer.
+// leaderChanged abandons unanswered proposals that were forwarded to a different leader. It does
+// nothing while there is no leader, because the previous leader may still respond.
 func (p *proposals) leaderChanged(lead uint64, out *Effects) {
 	if lead == 0 {
 		return

@@ -7,8 +7,9 @@ import (
 	"go.etcd.io/raft/v3"
 )
 
-// Read asks for a confirmed index. The answer is a ReadDone with the returned ticket; it comes even if the leader changes. Reads
-// that begin before the next round share that round and its ticket.
+// Read requests a read index. The result is a ReadDone with the returned ticket, which is delivered
+// even if the leader changes. All reads that begin before the next round share that round and its
+// ticket.
 func (m *Member) Read() (ticket uint64) {
 	if m.reads.open == 0 {
 		m.reads.tickets++
@@ -18,13 +19,13 @@ func (m *Member) Read() (ticket uint64) {
 	return m.reads.open
 }
 
-// startReads begins a round for all waiting reads, if one may begin.
+// startReads starts a ReadIndex round for all waiting reads, if possible.
 func (m *Member) startReads() {
 	if len(m.reads.waiting) == 0 || len(m.reads.rounds) >= maxReadRounds || m.lead == 0 {
 		return
 	}
-	// Raft answers a sole voter at once, even before it has committed an entry of its term; but until then it may not
-	// know of everything that was acknowledged before a restart.
+	// Raft responds to a sole voter immediately, even before it has committed an entry in its term.
+	// Until then, however, the voter may not know about every write acknowledged before a restart.
 	if m.role == raft.StateLeader && (m.termStart == 0 || m.commit < m.termStart) {
 		return
 	}
@@ -33,13 +34,13 @@ func (m *Member) startReads() {
 
 const maxReadRounds = 4
 
-// reads holds the tickets that wait for a round, and the rounds under way.
+// reads holds the tickets that are waiting for a round and the rounds in progress.
 type reads struct {
 	waiting []uint64
 	rounds  []readRound
 	number  uint64
 	tickets uint64
-	open    uint64 // the ticket that a new read joins; 0: it gets a new one
+	open    uint64 // the ticket that new reads share; 0 if the next read needs a new ticket
 }
 
 type readRound struct {
@@ -55,10 +56,10 @@ func (r *reads) start(run uint64, now int) (context []byte) {
 	return binary.BigEndian.AppendUint64(binary.BigEndian.AppendUint64(nil, run), r.number)
 }
 
-// restart makes every ticket wait for a new round, with a new number.
+// restart abandons all rounds in progress and queues their tickets for a new round.
 func (r *reads) restart() { r.retry(int(^uint(0) >> 1)) }
 
-// retry does the same for the rounds that began at or before a tick.
+// retry is like restart, but affects only the rounds that started at or before the tick until.
 func (r *reads) retry(until int) {
 	r.rounds = slices.DeleteFunc(r.rounds, func(x readRound) bool {
 		if x.started > until {
@@ -69,7 +70,8 @@ func (r *reads) retry(until int) {
 	})
 }
 
-// done ends the round that s confirms. It ignores answers to an earlier run of this member.
+// done completes the round that s confirms. It ignores responses addressed to an earlier run of
+// this member.
 func (r *reads) done(run uint64, s raft.ReadState, out *Effects) {
 	if len(s.RequestCtx) != 16 || binary.BigEndian.Uint64(s.RequestCtx) != run {
 		return

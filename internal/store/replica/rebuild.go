@@ -2,8 +2,8 @@ package replica
 
 import "errors"
 
-// Rebuild makes another first state for a member that has never run, in the place of the present one. build is called as by Create. After
-// a crash the member has the one or the other.
+// Rebuild replaces the initial state of a member that has never run. It calls build in the same way
+// as Create. After a crash, the member has either the old or the new state.
 func (s *Store) Rebuild(build func(stateDir string) error) error {
 	former := s.StateDir()
 	next := s.marker

@@ -9,21 +9,23 @@ import (
 	"holdfast.dev/holdfast/internal/base/wire"
 )
 
-// The kinds of records. One frame of a segment holds one record.
+// Record kinds. Each frame of a segment contains one record.
 const (
-	recordAppend = 1 // entries; they replace earlier ones from their first index on
-	recordReset  = 2 // all earlier records are void: the log starts after prev
+	recordAppend = 1 // entries, which replace any existing entries at or after their first index
+	recordReset  = 2 // invalidates all earlier records; the log starts after prev
 )
 
 const flagHardState = 1
 
-// hardState is what a member must not forget: its term and its vote. The commit index in it may be older than the last one known.
+// hardState is the raft state that a member must persist: its term and vote. The commit index may
+// lag behind the latest known value.
 type hardState struct{ term, vote, commit uint64 }
 
-// position names an entry.
+// position identifies a log entry.
 type position struct{ index, term uint64 }
 
-// record is the payload of one frame: kind, flags, hard state, the position before the first entry, entries.
+// record is the payload of one frame: the kind, flags, hard state, position before the first entry,
+// and entries.
 type record struct {
 	kind    byte
 	hard    hardState
@@ -64,12 +66,12 @@ func decodeRecord(b []byte) (record, error) {
 		return record{}, err
 	}
 	if flags&^flagHardState != 0 || c.kind != recordAppend && (c.kind != recordReset || len(c.entries) > 0) {
-		return record{}, fmt.Errorf("log record of kind %d, flags %#x: %w", c.kind, flags, errMalformed)
+		return record{}, fmt.Errorf("log record with kind %d and flags %#x: %w", c.kind, flags, errMalformed)
 	}
 	return c, c.consecutive()
 }
 
-// consecutive returns an error unless the entries follow prev and each other without a gap.
+// consecutive returns an error unless the entries are consecutive and immediately follow prev.
 func (c *record) consecutive() error {
 	term := c.prev.term
 	for i, e := range c.entries {

@@ -13,7 +13,8 @@ import (
 
 func isNotExist(err error) bool { return errors.Is(err, os.ErrNotExist) }
 
-// Open opens a member that Create made. It refuses one whose marker, log and state do not match.
+// Open opens a store created by Create. It returns an error if the marker, log and state are
+// inconsistent.
 func Open(o StoreOptions) (*Store, error) {
 	s := newStore(o)
 	data, err := seal.ReadFile(s.fs, s.ring, s.path(markerName))
@@ -40,7 +41,8 @@ func Open(o StoreOptions) (*Store, error) {
 	return s, s.removeLeftovers()
 }
 
-// recoverLog reads every segment, starts a new one, and makes the log start where the marker says.
+// recoverLog replays every segment, starts a new segment, and aligns the start of the log with the
+// marker.
 func (s *Store) recoverLog() error {
 	l := s.log
 	numbers, err := listSegments(s.fs, l.dir)
@@ -67,7 +69,7 @@ func (s *Store) recoverLog() error {
 		}
 	}
 	if n := len(readers); n == 0 || numbers[n-1] < s.marker.segment {
-		return ErrRolledBack.WithHint("segment %s was never finished; %s", segmentName(s.marker.segment), rejoinHint)
+		return ErrRolledBack.WithHint("segment %s is incomplete; %s", segmentName(s.marker.segment), rejoinHint)
 	}
 	for i, r := range readers {
 		l.segments = append(l.segments, &segment{number: numbers[i], path: paths[i], handle: r})
@@ -80,9 +82,10 @@ func (s *Store) recoverLog() error {
 		}
 	}
 	l.hard.commit = max(l.hard.commit, confs.committed)
-	// What was read may never have been synced. From here on it counts as durable, and the next segment attests it.
+	// The replayed data may never have been synced. Sync it now, because it is treated as durable
+	// from here on and the next segment's header attests to it.
 	if err := readers[len(readers)-1].MakeDurable(s.fs); err != nil {
-		return fmt.Errorf("make the log durable: %w", err)
+		return fmt.Errorf("sync the recovered log: %w", err)
 	}
 	if err := l.startSegment(numbers[len(readers)-1]+1, end, 0); err != nil {
 		return err
@@ -90,17 +93,18 @@ func (s *Store) recoverLog() error {
 	return s.alignLog()
 }
 
-// confTrail tracks the configuration changes in a log that is being read. A leader proposes a change only after it has applied the
-// previous one, so a change in the log proves that the previous one is committed. Logs of older builds have no other proof of it.
+// confTrail tracks configuration changes while a log is read. A leader proposes a change only after
+// applying the previous change, so each change in the log proves that its predecessor is committed.
+// Logs written by older releases contain no other evidence of this.
 type confTrail struct {
-	indexes   []uint64 // of the changes that are still in the log
+	indexes   []uint64 // indexes of the changes that are still in the log
 	committed uint64
 }
 
 func (t *confTrail) take(entries []*pb.Entry) {
 	for _, e := range entries {
 		for n := len(t.indexes); n > 0 && t.indexes[n-1] >= e.GetIndex(); n-- {
-			t.indexes = t.indexes[:n-1] // replaced
+			t.indexes = t.indexes[:n-1] // overwritten by e
 		}
 		if e.GetType() == pb.EntryNormal {
 			continue
@@ -119,7 +123,7 @@ func (l *raftLog) replay(s *segment, r *seal.StreamReader, confs *confTrail) (se
 		return seal.PrevSegment{}, err
 	}
 	if id != l.id {
-		return seal.PrevSegment{}, ErrRolledBack.WithHint("the log belongs to member %x of cluster %x, but the marker to member %x of cluster %x",
+		return seal.PrevSegment{}, ErrRolledBack.WithHint("the log belongs to member %x of cluster %x, but the marker belongs to member %x of cluster %x",
 			id.member, id.cluster, l.id.member, l.id.cluster)
 	}
 	if s == l.segments[0] {
@@ -156,7 +160,7 @@ func (l *raftLog) fits(c *record) error {
 		return nil
 	}
 	if c.prev.index > l.last {
-		return fmt.Errorf("a gap in the log: entry %d follows entry %d: %w", c.prev.index+1, l.last, errMalformed)
+		return fmt.Errorf("gap in the log: entry %d follows entry %d: %w", c.prev.index+1, l.last, errMalformed)
 	}
 	if c.prev.index >= l.start.index && l.termLocked(c.prev.index) != c.prev.term {
 		return fmt.Errorf("entry %d follows %v, which is not in the log: %w", c.prev.index+1, c.prev, errMalformed)
@@ -164,13 +168,14 @@ func (l *raftLog) fits(c *record) error {
 	return nil
 }
 
-// alignLog writes the first record of the new segment. If the marker names a start that is not in the log, the member crashed after
-// it had switched to a received snapshot and before it had reset the log. Then the log is reset now.
+// alignLog writes the first record of the new segment. If the marker's start position is not in the
+// log, the member crashed after switching to a received snapshot but before resetting the log, so
+// alignLog completes the reset.
 func (s *Store) alignLog() error {
 	l, m := s.log, s.marker
 	known := l.start.index >= m.start.index || l.last >= m.start.index && l.termLocked(m.start.index) == m.start.term
 	if !known {
-		s.logger.Info("finishing the installation of a snapshot", "index", m.start.index, "term", m.start.term)
+		s.logger.Info("completing an interrupted snapshot installation", "index", m.start.index, "term", m.start.term)
 		if err := l.reset(m.start, nil); err != nil {
 			return err
 		}
@@ -187,7 +192,8 @@ func (s *Store) alignLog() error {
 	return s.writeMarker(m)
 }
 
-// removeLeftovers removes unused state directories: received ones to which the member never switched, and former ones.
+// removeLeftovers removes unused state directories: states that were received but never installed,
+// and previous states.
 func (s *Store) removeLeftovers() error {
 	names, err := s.fs.List(s.dir)
 	if err != nil {
@@ -195,7 +201,7 @@ func (s *Store) removeLeftovers() error {
 	}
 	for _, name := range names {
 		if isStateName(name) && s.path(name) != s.StateDir() || name == creatingName {
-			s.logger.Info("removing a leftover", "name", name)
+			s.logger.Info("removing leftover files", "name", name)
 			if err := s.fs.RemoveAll(s.path(name)); err != nil {
 				return err
 			}
@@ -204,7 +210,8 @@ func (s *Store) removeLeftovers() error {
 	return nil
 }
 
-// check returns an error if log and state do not match. It says which of them is too old.
+// check returns an error if the log and the state are inconsistent. The error says which of them is
+// too old.
 func (l *raftLog) check(applied uint64) error {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -214,7 +221,7 @@ func (l *raftLog) check(applied uint64) error {
 	case applied > l.last:
 		return ErrRolledBack.WithHint("the log ends at index %d, but the state is at %d: the log was rolled back; %s", l.last, applied, rejoinHint)
 	}
-	// The stored commit index may be old, but everything that was applied was committed.
+	// The stored commit index may be stale, but every applied entry is known to be committed.
 	l.hard.commit = max(l.hard.commit, applied, l.start.index)
 	if l.hard.commit > l.last {
 		return ErrRolledBack.WithHint("the log ends at index %d, but index %d was committed; %s", l.last, l.hard.commit, rejoinHint)

@@ -20,53 +20,60 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// A member whose state does not verify takes a whole new one from another member. Log and vote stay, so everything that it has
-// promised holds. The state comes as a snapshot does and is installed in the same steps. Two things differ, because raft did not ask
-// for it and would refuse it:
+// A member whose state fails verification fetches a complete state from another member. It keeps
+// its log and vote, so all of its promises to other members still hold. The state is transferred
+// and installed like a snapshot, with two differences, because raft did not request it and would
+// reject it:
 //
-//   - If the state is older than what this member has applied, the entries in between are applied to it from the log.
-//   - Raft is started anew on the state and the log, as after a restart of the process (rejoin). Until then the loop is aside: it
-//     neither steps messages nor proposes.
+//   - If the state is older than this member's applied index, the missing entries are replayed from
+//     the log.
+//   - Raft is restarted on the new state and the log, as after a process restart (see restartRaft).
+//     Until then the loop is paused: it neither steps messages nor proposes.
 //
-// As long as the damaged state can be applied to, the member goes on meanwhile. If it cannot, the applier is stalled: entries are
-// written to the log and counted for the quorum, but no linearizable read or write is answered here.
+// The member keeps running during the repair as long as entries can be applied to the corrupt
+// state. Otherwise the applier stalls: entries are still written to the log and count toward the
+// quorum, but the member serves no linearizable reads or writes.
 
-// methodState asks a member for its whole state, at the index in the payload or later. The answer comes when it is installed.
+// methodState asks a member for its complete state, at or after the index in the payload. The call
+// returns once the state is installed.
 const methodState = "replica/state"
 
 const (
-	repairPause = 10 // ticks between rounds of questions, at first
-	// repairPatience is for how many ticks a member that needs a new state goes on while no other one can be hoped to have it.
+	repairPause = 10 // initial number of ticks between rounds of requests
+	// repairPatience is the number of ticks for which a member that requires a new state keeps
+	// running while no peer appears able to provide one.
 	repairPatience = 600
-	stateTimeout   = 9 * time.Minute // for one question; a state that takes longer still arrives
+	stateTimeout   = 9 * time.Minute // timeout for one request; a transfer that takes longer still completes
 )
 
 var (
-	// errDamagedToo is the answer of a member that has no good state itself.
+	// errDamagedToo is returned by a member whose own state is also corrupt. Peers compare its
+	// text, so the text must not change.
 	errDamagedToo = fault.New(fault.Conflict, "the state of this member is damaged too")
 	errReceiving  = errors.New("another snapshot is being received")
-	errSending    = fault.New(fault.Exhausted, "a snapshot is being sent to that member")
+	errSending    = fault.New(fault.Exhausted, "a snapshot is already being sent to that member")
 )
 
-// repair is how it stands with a state that does not verify.
+// repair tracks the replacement of a corrupt state.
 type repair struct {
-	wanted  atomic.Bool   // a new state is taken from whoever sends one
-	stalled atomic.Bool   // nothing can be applied to the damaged state, or there is none
-	needed  atomic.Bool   // the member cannot go on for long without a new one
-	hold    atomic.Uint64 // the log is not cut above it meanwhile
-	before  atomic.Uint64 // where the applier stalled last: if it does so again, a new state does not help
+	wanted  atomic.Bool   // accept a new state from any member that sends one
+	stalled atomic.Bool   // entries cannot be applied, because the state is corrupt or absent
+	needed  atomic.Bool   // the member must stop soon unless it gets a new state
+	hold    atomic.Uint64 // entries above this index are retained during the repair
+	before  atomic.Uint64 // index of the last stall; a second stall there means that a new state does not help
 
-	since time.Time // under Replica.mu, like waits; zero: there is nothing to repair
+	since time.Time // guarded by Replica.mu, as is waitReason; zero if no repair is in progress
 	waits string
 
-	aside bool     // the loop's, like acked: raft stands still
-	acked position // what peers have said meanwhile that this member has acknowledged
+	aside bool     // raft is paused; owned by the loop, as is acked
+	acked position // entry that peers reported as acknowledged by this member while raft was paused
 }
 
-// damagedName is the file that says which state is damaged while it is being replaced: a member that is started again goes on with that.
+// damagedName is the name of the file that identifies the corrupt state while it is being replaced,
+// so that a restarted member resumes the repair.
 const damagedName = markerName + ".damaged"
 
-// noteDamage writes that file; forgetDamage removes it.
+// noteDamage writes the corruptMarkerName file. clearCorruptMark removes it.
 func (s *Store) noteDamage() error {
 	return seal.WriteFile(s.fs, s.ring, s.path(damagedName), binary.BigEndian.AppendUint64([]byte{1}, s.state.Load()))
 }
@@ -78,24 +85,27 @@ func (s *Store) forgetDamage() error {
 	return nil
 }
 
-// Damaged reports whether the state was found to be damaged in an earlier run and is still the same.
+// Damaged reports whether the current state was found to be corrupt in an earlier run.
 func (s *Store) Damaged() bool {
 	data, err := seal.ReadFile(s.fs, s.ring, s.path(damagedName))
 	if err != nil || len(data) != 9 || data[0] != 1 {
-		return false // there is none, or it is damaged itself: then the damage is found again
+		return false // the file is missing or corrupt; any corruption of the state will be detected again
 	}
 	return binary.BigEndian.Uint64(data[1:]) == s.state.Load()
 }
 
-// GoesOnFrom reports whether the log has what comes after a state at an index. If it has not, the state is older than the one that was there.
+// GoesOnFrom reports whether the log contains the entries that follow a state at the given index.
+// If it does not, that state is older than the state the member last had.
 func (s *Store) GoesOnFrom(applied uint64) bool {
 	s.log.mu.Lock()
 	defer s.log.mu.Unlock()
 	return applied >= s.log.start.index
 }
 
-// Repair has this member take a new state from another one, because the present one does not verify. It does not wait. needed says
-// that the member has to end if it gets none: something has asked for what is damaged. It reports false if there is no other member, or Options.Repairs is false.
+// Repair starts replacing this member's corrupt state with a copy from another member, and returns
+// without waiting. Setting needed means that the corrupt data has been requested, so the member
+// must stop if it cannot get a new state. Repair returns false if there are no other members or if
+// Options.Repairs is false.
 func (r *Replica) Repair(reason error, needed bool) bool {
 	if !r.o.Repairs || r.Status().alone() && !r.o.Damaged {
 		return false
@@ -113,7 +123,7 @@ func (r *Replica) Repair(reason error, needed bool) bool {
 	if underWay {
 		return true
 	}
-	r.logger.Warn("the state of this member is damaged: it takes a new one from another member, and keeps its log and its vote", "error", reason)
+	r.logger.Warn("this member's state is corrupt; fetching a new state from another member and keeping the log and vote", "error", reason)
 	r.peers.workers.Go(func() { r.askForState(reason) })
 	return true
 }
@@ -121,14 +131,15 @@ func (r *Replica) Repair(reason error, needed bool) bool {
 // alone reports whether the cluster has no other member.
 func (s Status) alone() bool { return len(s.Peers) == 0 }
 
-// stall reports whether the member can go on though entries cannot be applied: the state is damaged, and another member may have a
-// good one. Whoever applies calls it.
+// stall reports whether the member can keep running even though entries cannot be applied. This is
+// the case if the state is corrupt and another member may have an intact copy. It is called by the
+// goroutine that applies entries.
 func (r *Replica) stall(err error) bool {
 	at := r.applied.Load() + 1
 	if !errors.Is(err, storage.ErrCorrupt) || r.repair.before.Swap(at) == at || !r.Repair(err, true) {
 		return false
 	}
-	r.logger.Warn("nothing can be applied to the damaged state: this member answers no linearizable read and no write until it has a new one", "entry", at)
+	r.logger.Warn("cannot apply entries to the corrupt state; this member will not serve linearizable reads or writes until the state is replaced", "entry", at)
 	r.repair.stalled.Store(true)
 	return true
 }
@@ -149,13 +160,13 @@ func (r *Replica) askForState(reason error) {
 				return
 			}
 			waits = fmt.Sprintf("member %x: %v", id, err)
-			if errors.Is(err, errDamagedToo) { // it has read its state up to there: not every second
+			if errors.Is(err, errDamagedToo) { // back off, because each request makes the peer read its state up to the corruption
 				damagedToo = true
 				pause = min(2*pause, r.o.Tick*repairPatience/2)
 			}
 			f := fault.From(err)
 			if f.Kind == fault.Unsupported {
-				waits = fmt.Sprintf("member %x is of a release that cannot send its state on request: update it", id)
+				waits = fmt.Sprintf("member %x runs a release that cannot send its state on request; upgrade that member", id)
 			}
 			if f.Kind == fault.Unsupported || f.Kind == fault.Exhausted || errors.Is(err, context.DeadlineExceeded) {
 				hope = r.o.Clock.Now()
@@ -167,11 +178,11 @@ func (r *Replica) askForState(reason error) {
 			if err == nil || !r.repair.wanted.Load() {
 				return
 			}
-			waits = fmt.Sprintf("no member has a whole good state, and none could be composed: %v", err)
+			waits = fmt.Sprintf("no member has an intact state, and assembling one from several members failed: %v", err)
 		}
 		r.sayRepairWaits(waits)
 		if r.repair.needed.Load() && r.o.Clock.Now().Sub(hope) > repairPatience*r.o.Tick {
-			r.halt(fmt.Errorf("the state is damaged, and no other member has sent a good one (%s): %w", waits, reason))
+			r.halt(fmt.Errorf("the state is corrupt, and no other member has sent an intact copy (%s): %w", waits, reason))
 		}
 		select {
 		case <-r.o.Clock.After(pause):
@@ -181,7 +192,8 @@ func (r *Replica) askForState(reason error) {
 	}
 }
 
-// stepDown hands leadership over: who leads has to apply. If nobody else can lead, this member goes on.
+// stepDown transfers leadership away, because a leader must be able to apply entries. If no other
+// member can take over, this member remains the leader.
 func (r *Replica) stepDown() {
 	if !r.Status().Self {
 		return
@@ -189,11 +201,11 @@ func (r *Replica) stepDown() {
 	ctx, cancel := context.WithTimeout(r.peers.ctx, 2*r.o.Tick*time.Duration(r.o.ElectionTicks))
 	defer cancel()
 	if err := r.handOver(ctx); err != nil {
-		r.logger.Info("leadership was not handed over", "error", err)
+		r.logger.Info("failed to transfer leadership", "error", err)
 	}
 }
 
-// sayRepairWaits notes why there is no new state yet, and logs it when that has changed.
+// sayRepairWaits records why no new state has arrived yet, and logs the reason when it changes.
 func (r *Replica) sayRepairWaits(why string) {
 	r.mu.Lock()
 	same := r.repair.since.IsZero() || r.repair.waits == why
@@ -202,11 +214,12 @@ func (r *Replica) sayRepairWaits(why string) {
 	}
 	r.mu.Unlock()
 	if !same {
-		r.logger.Warn("no new state yet", "reason", why)
+		r.logger.Warn("still waiting for a new state", "reason", why)
 	}
 }
 
-// sources are the members that can be asked. One whose state was not opened knows nobody's address, but the others come to it.
+// sources returns the connected members, which can be asked for their state. A member that could
+// not open its state knows no peer addresses, but its peers still dial it.
 func (r *Replica) sources() []uint64 {
 	t := r.peers
 	t.mu.Lock()
@@ -221,7 +234,7 @@ func (r *Replica) sources() []uint64 {
 	return slices.DeleteFunc(slices.Sorted(maps.Keys(all)), func(id uint64) bool { return t.linkLocked(id) == nil })
 }
 
-// askState asks a member for its state and returns when it is installed here, or why it is not.
+// askState requests a member's state and waits until it is installed locally or the attempt fails.
 func (r *Replica) askState(id uint64) error {
 	least, _ := r.log.FirstIndex() // never fails
 	least = max(least-1, r.o.Machine.State().Applied)
@@ -232,7 +245,7 @@ func (r *Replica) askState(id uint64) error {
 	return err
 }
 
-// serveState sends this member's state to the one that asks, and waits until it is installed there.
+// serveState sends this member's state to the caller and waits until the caller has installed it.
 func (r *Replica) serveState(ctx context.Context, _ policy.Principal, payload []byte) ([]byte, error) {
 	d := reader{wire.Reader{B: payload}}
 	least := d.Uvarint()
@@ -268,7 +281,7 @@ func (r *Replica) serveState(ctx context.Context, _ policy.Principal, payload []
 	}
 }
 
-// composeState installs a state that is made of what several members can still read.
+// composeState installs a state assembled from the readable parts of several members' states.
 func (r *Replica) composeState() error {
 	if r.o.Compose == nil {
 		return errDamagedToo
@@ -283,7 +296,7 @@ func (r *Replica) composeState() error {
 	}
 	state := s.State()
 	conf := confState(state.Members)
-	r.logger.Info("composing a state of what several members can read", "index", state.Applied)
+	r.logger.Info("assembling a state from the intact data of several members", "index", state.Applied)
 	rec := &received{number: r.store.marker.state + 1, done: make(chan error, 1)}
 	rec.head = snapshotHead{term, position{state.Applied, term}, conf.Voters, conf.Learners}
 	in, out := io.Pipe()
@@ -295,9 +308,10 @@ func (r *Replica) composeState() error {
 	return errors.Join(err, in.Close(), s.Close())
 }
 
-// replaceState has the appender exchange the machine's state for a received one. From here on raft stands still.
+// replaceState pauses raft and tells the appender to replace the machine's state with the received
+// state.
 func (r *Replica) replaceState(rec *received) {
-	if _, err := r.carryOut(0); err != nil { // nothing that was decided is forgotten
+	if _, err := r.carryOut(0); err != nil { // carry out pending effects so that none are lost
 		r.halt(err)
 		return
 	}
@@ -306,11 +320,12 @@ func (r *Replica) replaceState(rec *received) {
 	r.appends.put(appendWork{received: rec})
 }
 
-// exchange installs a state that raft did not ask for. The appender calls it while nothing is being applied.
+// exchange installs a state that raft did not request. The appender calls it while the applier is
+// idle.
 func (r *Replica) exchange(w *appendWork) error {
 	err := r.forward(w.received.staged)
 	if err != nil {
-		w.received.done <- err // the receiver throws it away
+		w.received.done <- err // the receiver discards the state
 	} else if _, err := r.install(w); err != nil {
 		return fmt.Errorf("install a new state: %w", err)
 	} else if err := r.store.forgetDamage(); err != nil {
@@ -318,13 +333,13 @@ func (r *Replica) exchange(w *appendWork) error {
 	}
 	r.box.put(event{do: func() {
 		if err := r.rejoin(err == nil); err != nil {
-			r.halt(fmt.Errorf("go on with a new state: %w", err))
+			r.halt(fmt.Errorf("resume with the new state: %w", err))
 		}
 	}})
 	return nil
 }
 
-// forward applies to a received state what the log holds after it, up to where this member is.
+// forward replays log entries onto a received state until it reaches this member's applied index.
 func (r *Replica) forward(s Staged) error {
 	for {
 		at := s.State().Applied
@@ -333,7 +348,7 @@ func (r *Replica) forward(s Staged) error {
 		}
 		entries, ok, err := r.AppliedAfter(at, maxMessage)
 		if err == nil && !ok {
-			err = fmt.Errorf("the log does not reach back to entry %d any more", at)
+			err = fmt.Errorf("the log no longer reaches back to entry %d", at)
 		}
 		if err == nil {
 			err = s.Apply(entries)
@@ -344,8 +359,8 @@ func (r *Replica) forward(s Staged) error {
 	}
 }
 
-// rejoin starts raft anew on the machine's state and the log. What was under way is open, as after a restart. repaired says that the
-// state is a new one.
+// rejoin restarts raft on the machine's state and the log. As after a process restart, the outcome
+// of in-flight proposals is unknown. The repaired argument says whether the state was replaced.
 func (r *Replica) rejoin(repaired bool) error {
 	state := r.o.Machine.State()
 	if err := r.log.check(state.Applied); err != nil {
@@ -363,7 +378,7 @@ func (r *Replica) rejoin(repaired bool) error {
 	}
 	clear(r.groups)
 	if repaired {
-		r.logger.Info("the damaged state has been replaced", "applied", state.Applied, "took", r.o.Clock.Now().Sub(r.repair.since))
+		r.logger.Info("replaced the corrupt state", "applied", state.Applied, "took", r.o.Clock.Now().Sub(r.repair.since))
 		r.repair.since, r.repair.waits = time.Time{}, ""
 		r.counters.Repairs++
 		r.repair.wanted.Store(false)
@@ -373,7 +388,7 @@ func (r *Replica) rejoin(repaired bool) error {
 	}
 	r.mu.Unlock()
 	r.appending--
-	r.applying = 0 // what the stalled applier was given never came back
+	r.applying = 0 // work given to the stalled applier never completed
 	r.repair.aside = false
 	r.peers.setAcked(r.repair.acked)
 	r.setMembers(state)
@@ -382,8 +397,8 @@ func (r *Replica) rejoin(repaired bool) error {
 	return nil
 }
 
-// startWithoutState makes a member that waits for a state: it votes for nobody and takes no entry, because it does not know who the
-// members are.
+// startWithoutState creates a paused Member that waits for a state. It neither votes nor accepts
+// entries, because it does not know the cluster membership.
 func (r *Replica) startWithoutState() error {
 	r.repair.stalled.Store(true)
 	r.repair.aside = true

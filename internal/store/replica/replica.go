@@ -18,7 +18,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/faultinject"
 )
 
-// Replica runs one member: it drives a Member with a log, a machine and connections.
+// Replica runs one member of the cluster. It connects a Member to its log, state machine and peers.
 type Replica struct {
 	o      Options
 	store  *Store
@@ -26,7 +26,7 @@ type Replica struct {
 	member *Member // owned by the loop
 	peers  *transport
 	logger *slog.Logger
-	rand   *rand.Rand // under randMu
+	rand   *rand.Rand // guarded by randMu
 	run    uint64
 	randMu sync.Mutex
 
@@ -35,50 +35,50 @@ type Replica struct {
 	applies  *queue[applyWork]
 	stop     chan struct{} // closed by halt
 	stopOnce sync.Once
-	done     chan struct{} // closed when Run has ended or can no longer begin
+	done     chan struct{} // closed when Run has returned or can no longer start
 	fatal    error         // set once, before stop is closed
 
 	started   atomic.Bool
 	receiving atomic.Bool // a snapshot is being received
-	solo      atomic.Bool // reads need no round: see updateSolo
+	solo      atomic.Bool // reads need no quorum round; see updateSolo
 	applied   atomic.Uint64
 	term      atomic.Uint64
-	hold      atomic.Uint64 // entries above it are kept for who copies the log; 0: nobody does
+	hold      atomic.Uint64 // entries above this index are retained for a log reader; 0 if there is none
 
-	// used only by the loop
-	events     []event // being handled
+	// These fields are used only by the loop.
+	events     []event // the events currently being handled
 	tickets    uint64
 	held       map[uint64][]byte // batches whose outcome is not known yet, by ticket
 	heldBytes  int
-	origins    []*link // the links on which the next Answers have to be sent, in order
+	origins    []*link // the links on which to send the next Answers, in order
 	appending  int     // appends that the appender has not finished
 	applying   int
-	staged     *received // a received snapshot that raft may accept in this turn
+	staged     *received // a received snapshot that raft may accept in this iteration
 	groups     map[uint64][]*readWaiter
 	confs      map[confID]*confWaiter
 	confQueue  []*confWaiter
 	confSeq    uint64
 	flushing   bool
-	sinceCut   int    // bytes
+	sinceCut   int    // bytes applied since the last trim
 	trimmed    uint64 // applied index at the last trim of the log
 	leadSince  time.Time
 	lostSince  time.Time
-	heardAt    time.Time // when the last message from a leader came
+	heardAt    time.Time // time of the last message from a leader
 	leadership Leadership
 
 	repair repair
 	disk   diskWatch
 
 	mu       sync.Mutex
-	reading  []*readWaiter // wait for the loop to take them into a group
-	indexed  []*readWaiter // wait for index to be applied
+	reading  []*readWaiter // readers that the loop has not yet assigned to a round
+	indexed  []*readWaiter // readers waiting for their index to be applied
 	status   Status
 	counters Counters
 	members  []Peer
 }
 
-// New returns a replica that does not run yet. It refuses a store whose log does not match the machine's state. From now on the
-// replica owns the store.
+// New returns a Replica, which is started with Run and takes ownership of the store. It returns an
+// error if the store's log does not match the machine's state.
 func New(s *Store, o Options) (*Replica, error) {
 	if o.Machine == nil || o.Source == nil || o.Stamp == nil || o.Clock == nil || o.Rand == nil {
 		return nil, fault.New(fault.Internal, "replica: Machine, Source, Stamp, Clock and Rand are required")
@@ -124,7 +124,7 @@ func New(s *Store, o Options) (*Replica, error) {
 	return r, nil
 }
 
-// startMember makes the member that raft runs in, as of an entry that the machine has applied.
+// startMember creates the Member that runs raft, starting from the machine's applied index.
 func (r *Replica) startMember(log raft.Storage, applied uint64) error {
 	run := r.run
 	if r.member != nil {
@@ -141,7 +141,7 @@ func (r *Replica) startMember(log raft.Storage, applied uint64) error {
 	}
 	r.member = member
 	r.term.Store(member.term)
-	if !faultinject.TrustDisk.Planted() && log == raft.Storage(r.log) { // otherwise it has no entries to compare
+	if !faultinject.TrustDisk.Planted() && log == raft.Storage(r.log) { // a placeholder log has no entries to compare
 		member.SetAcked(r.store.acknowledged())
 	}
 	r.log.setSnapshot(applied, member.conf)
@@ -154,11 +154,12 @@ func (r *Replica) intn(n int) int {
 	return r.rand.IntN(n)
 }
 
-// Run runs the member until it ends. It returns nil after ctx ended or Stop was called, ErrRemoved if the cluster has removed the
-// member, and otherwise the error that ended it. After such an error the process must not use the data directory any more.
+// Run runs the member until it stops. It returns nil if ctx is done or Stop was called, ErrRemoved
+// if the member was removed from the cluster, and otherwise the fatal error. After a fatal error,
+// the process must not use the data directory again.
 func (r *Replica) Run(ctx context.Context) error {
 	if !r.started.CompareAndSwap(false, true) {
-		return errors.New("replica: Run is called once")
+		return errors.New("replica: Run called more than once")
 	}
 	defer close(r.done)
 	var workers sync.WaitGroup
@@ -184,7 +185,7 @@ func (r *Replica) Run(ctx context.Context) error {
 	return errors.Join(err, r.log.abandon())
 }
 
-// halt ends Run. If it is called several times, Run returns the first error.
+// halt makes Run return err. Only the first call has an effect.
 func (r *Replica) halt(err error) {
 	r.stopOnce.Do(func() {
 		r.fatal = err
@@ -192,11 +193,11 @@ func (r *Replica) halt(err error) {
 	})
 }
 
-// Stop transfers leadership if this member leads and another voter can take over, and then ends Run, at the latest when ctx ends.
-// It returns after Run has returned.
+// Stop stops the member and waits for Run to return. If this member is the leader and another voter
+// can take over, Stop first transfers leadership, waiting at most until ctx is done.
 func (r *Replica) Stop(ctx context.Context) error {
 	if !r.started.Load() {
-		return errors.New("replica: Stop before Run")
+		return errors.New("replica: Stop called before Run")
 	}
 	err := r.handOver(ctx)
 	r.halt(nil)
@@ -207,8 +208,8 @@ func (r *Replica) Stop(ctx context.Context) error {
 // Wake tells the member that Source has new proposals. It never blocks.
 func (r *Replica) Wake() { r.box.wake() }
 
-// loop handles events until the member stops. Raft panics when its assumptions are broken. That is as fatal as other errors, but the
-// panic is turned into an error so that the other goroutines end in order.
+// loop handles events until the member stops. Raft panics when its invariants are violated. Such a
+// panic is fatal, but loop converts it to an error so that the other goroutines shut down cleanly.
 func (r *Replica) loop() (err error) {
 	defer recovered(&err)
 	r.begin()
@@ -229,19 +230,20 @@ func (r *Replica) loop() (err error) {
 	}
 }
 
-// onTime counts a tick if this member leads and the tick is so late that heartbeats are late too. It returns the time of the tick.
+// onTime increments LateHeartbeats if this member is the leader and the tick is late enough to
+// delay heartbeats. It returns the time of the tick.
 func (r *Replica) onTime(last time.Time) time.Time {
 	now := r.o.Clock.Now()
 	if late := now.Sub(last) - r.o.Tick; late > r.o.Tick && r.leadership.Self && !r.member.sole() {
 		r.count(func(c *Counters) { c.LateHeartbeats++ })
-		if late > r.o.Tick*time.Duration(r.o.ElectionTicks)/2 { // others may elect another leader soon
-			r.logger.Warn("heartbeats of this leader are late: its disk or processor is overloaded", "late", late)
+		if late > r.o.Tick*time.Duration(r.o.ElectionTicks)/2 { // the followers may soon elect another leader
+			r.logger.Warn("the leader is sending heartbeats late; its disk or CPU is overloaded", "late", late)
 		}
 	}
 	return now
 }
 
-// recovered turns a panic into an error.
+// recovered converts a panic to an error. It must be deferred.
 func recovered(err *error) {
 	if p := recover(); p != nil {
 		if faultinject.Failpoint(p) {
@@ -251,14 +253,14 @@ func recovered(err *error) {
 	}
 }
 
-// begin is what the loop does first.
+// begin runs before the first loop iteration. A sole voter campaigns immediately.
 func (r *Replica) begin() {
 	if r.member.sole() {
 		r.member.Campaign()
 	}
 }
 
-// turn handles all waiting events and their effects.
+// turn runs one loop iteration, which handles all queued events and their effects.
 func (r *Replica) turn(ticked bool) error {
 	if ticked && !r.repair.aside {
 		r.member.Tick()
@@ -282,7 +284,8 @@ func (r *Replica) turn(ticked bool) error {
 	return r.advance()
 }
 
-// inlineRounds is how often advance may append and apply before the loop checks its clock and its mailbox again.
+// inlineRounds is the number of times advance may append and apply before the loop checks its clock
+// and mailbox again.
 const inlineRounds = 32
 
 // advance carries out effects and pulls proposals until there is nothing left to do without a new event.
@@ -302,9 +305,9 @@ func (r *Replica) advance() error {
 
 func (r *Replica) handle(e *event) error {
 	switch {
-	case r.repair.aside && e.message != nil: // it will come again
+	case r.repair.aside && e.message != nil: // dropped; raft retransmits
 	case r.repair.aside && e.forward != nil:
-		e.link.mustSend(answerFrame(Answer{To: e.forward.To, Ticket: e.forward.Ticket})) // in no log
+		e.link.mustSend(answerFrame(Answer{To: e.forward.To, Ticket: e.forward.Ticket})) // reject the proposal
 	case e.message != nil:
 		return r.member.Step(e.message)
 	case e.appended != nil:
@@ -337,16 +340,16 @@ func (r *Replica) handle(e *event) error {
 	return nil
 }
 
-// maxHeld bounds the bytes of batches whose outcome is not known yet. inlineBytes is the largest batch that a sole voter appends and
-// applies on the loop.
+// maxHeld limits the total size of batches whose outcome is not yet known. inlineBytes is the size
+// of the largest batch that a sole voter appends and applies on the loop.
 const (
 	maxHeld     = 64 << 20
 	inlineBytes = 16 << 10
 )
 
-// pull takes batches from Source while there is room for them, and returns their size.
+// pull takes batches from Source while there is capacity, and returns their total size.
 func (r *Replica) pull() (bytes int) {
-	// Source relies on Status, so a change of leadership has to be published before Source is asked.
+	// Source relies on Status, so a leadership change must be published before Source is called.
 	for r.member.leadership() == r.leadership && r.member.Accepts() && r.reachesLeader() && r.appending+r.member.pendingBatches() < r.o.AppendsPending && r.heldBytes < maxHeld {
 		data, ok := r.o.Source.Next(r.o.BatchBytes)
 		if !ok {
@@ -356,7 +359,7 @@ func (r *Replica) pull() (bytes int) {
 		r.tickets++
 		if !r.member.Propose(r.tickets, data) {
 			r.lost(data, ErrDropped)
-			return bytes // this member does not lead any more, or has too many uncommitted entries: the next Ready will tell
+			return bytes // no longer the leader, or too many uncommitted entries; the next Ready shows which
 		}
 		r.held[r.tickets] = data
 		r.heldBytes += len(data)
@@ -382,13 +385,13 @@ func (r *Replica) takeHeld(ticket uint64) ([]byte, bool) {
 	return data, ok
 }
 
-// carryOut carries out the member's effects. It reports whether there may be more of them at once. pulled is the size of the batches
-// that were pulled just before.
+// carryOut executes the member's effects and reports whether more may be available immediately. The
+// pulled argument is the size of the batches just taken from Source.
 func (r *Replica) carryOut(pulled int) (more bool, err error) {
 	out := r.member.Take()
 	if out.Leadership != nil {
 		r.leadershipChanged(*out.Leadership)
-		r.box.wake() // requests that wait in Source may be proposed now
+		r.box.wake() // requests waiting in Source can now be proposed
 	}
 	for _, l := range out.Lost {
 		if data, ok := r.takeHeld(l.Ticket); ok {
@@ -406,13 +409,13 @@ func (r *Replica) carryOut(pulled int) (more bool, err error) {
 		r.readsDone(d)
 	}
 	for i, a := range out.Answers {
-		r.origins[i].mustSend(answerFrame(a)) // if this fails, the link is closed, and the proposer gives up by itself
+		r.origins[i].mustSend(answerFrame(a)) // on failure the link is closed, which makes the proposer abandon the proposal
 	}
 	clear(r.origins)
 	r.origins = r.origins[:0]
 	for _, f := range out.Forwards {
 		if !r.peers.forward(f) {
-			r.box.put(event{answer: &Answer{To: f.To, Ticket: f.Ticket}}) // it was never sent, so it is certainly in no log
+			r.box.put(event{answer: &Answer{To: f.To, Ticket: f.Ticket}}) // never sent, so definitely not in any log
 		}
 	}
 	if r.member.role == raft.StateLeader {
@@ -458,7 +461,8 @@ func carriesSnapshot(appends []*pb.Message) bool {
 	return false
 }
 
-// carryOutInline appends and applies on the loop. Both workers are idle then, and only the loop gives them work.
+// carryOutInline appends and applies on the loop. This is safe because both workers are idle and
+// only the loop gives them work.
 func (r *Replica) carryOutInline(appends, applies []*pb.Message) error {
 	work := make([]applyWork, 0, 1)
 	for _, m := range applies {

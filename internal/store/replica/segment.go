@@ -11,26 +11,28 @@ import (
 	"holdfast.dev/holdfast/internal/security/seal"
 )
 
-// segment is one file of the log. frames lists those that hold valid entries, without overlap and in order.
+// segment is one file of the log. Its frames field lists the frames that contain valid entries, in
+// order and without overlap.
 type segment struct {
 	number uint64
 	path   string
 	frames []frame
 	bytes  int64
 
-	// guarded by raftLog.mu
+	// These fields are guarded by raftLog.mu.
 	handle  frameReader
 	readers int  // goroutines that are reading a frame
 	dropped bool // the last reader closes handle
 }
 
-// frameReader is a *seal.StreamWriter for a segment of this run, and a *seal.StreamReader for one of an earlier run.
+// frameReader is a *seal.StreamWriter for a segment created in this run, and a *seal.StreamReader
+// for a segment from an earlier run.
 type frameReader interface {
 	ReadFrame(ref seal.FrameRef) ([]byte, error)
 	Close() error
 }
 
-// frame says where the entries [first, first+count) are.
+// frame locates the entries [first, first+count).
 type frame struct {
 	first uint64
 	count uint32
@@ -46,7 +48,7 @@ func (s *segment) last() (index uint64, ok bool) {
 	return f.first + uint64(f.count) - 1, true
 }
 
-// truncate drops the entries from index on.
+// truncate drops the entries at and after index.
 func (s *segment) truncate(index uint64) {
 	for len(s.frames) > 0 {
 		f := &s.frames[len(s.frames)-1]
@@ -111,7 +113,7 @@ func syncDir(fs vfs.FS, dir string) error {
 		return err
 	}
 	if err := d.Sync(); err != nil {
-		_ = d.Close() // the sync's error is the one that counts
+		_ = d.Close() // report the sync error instead
 		return err
 	}
 	return d.Close()

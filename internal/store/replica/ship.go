@@ -7,19 +7,19 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
-// heldBytes is the size up to which the log is kept for a reader that copies it, see Hold.
+// heldBytes is the maximum size to which the log may grow because of Hold.
 const heldBytes = 512 << 20
 
-// AppliedAfter returns the applied entries after index: at most about maxBytes of them, but at least one if there is any. ok is false
-// if the log no longer reaches back that far. A caller that copies the log passes the last index it has copied to Hold, so that the
-// entries after it are kept.
+// AppliedAfter returns the applied entries after index, up to about maxBytes but at least one if
+// any exist. If the log no longer reaches back that far, ok is false. A caller that copies the log
+// should pass the last copied index to Hold, so that later entries are retained.
 func (r *Replica) AppliedAfter(index, maxBytes uint64) (entries []Entry, ok bool, err error) {
 	applied := r.applied.Load()
 	if index >= applied {
 		return nil, true, nil
 	}
 	list, err := r.log.Entries(index+1, applied+1, maxBytes)
-	if err == raft.ErrCompacted { //nolint:errorlint // raft's interface returns it as it is
+	if err == raft.ErrCompacted { //nolint:errorlint // raft.Storage returns this error unwrapped
 		return nil, false, nil
 	}
 	if err != nil {
@@ -41,11 +41,13 @@ func (r *Replica) AppliedAfter(index, maxBytes uint64) (entries []Entry, ok bool
 	return out, true, nil
 }
 
-// Hold keeps the entries after index in the log, unless the log has become very large. Hold(0) ends that.
+// Hold retains the entries after index, unless the log grows beyond maxHoldBytes. Hold(0) releases
+// them.
 func (r *Replica) Hold(index uint64) { r.hold.Store(index) }
 
-// cutTo returns the index up to which the log may be cut: entries that are durable in the machine, not held by Hold, and not needed to
-// bring a received state up to date.
+// cutTo returns the index up to which the log may be trimmed. Entries can be trimmed if they are
+// durable in the machine, not retained by Hold, and not needed to bring a received state up to
+// date.
 func (r *Replica) cutTo(durable uint64, disk int64) uint64 {
 	if needed := r.repair.hold.Load(); needed != 0 {
 		durable = min(durable, needed)

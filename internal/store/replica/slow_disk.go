@@ -7,15 +7,17 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 )
 
-// diskWatch finds a leader whose disk holds the cluster up. Such a leader goes on sending heartbeats, so nobody would elect another one.
+// diskWatch detects a leader whose disk slows down the cluster. Such a leader keeps sending
+// heartbeats, so the followers would never replace it.
 type diskWatch struct {
-	began atomic.Pointer[time.Time] // of the append that is under way; nil: none is
-	took  atomic.Int64              // the last sync, in nanoseconds
-	ticks int                       // in which the others were ahead of a slow disk, less those in which they were not; only the loop uses it
+	began atomic.Pointer[time.Time] // start of the append in progress; nil if there is none
+	took  atomic.Int64              // duration of the last sync, in nanoseconds
+	ticks int                       // slow ticks with the followers ahead, minus those without; used only by the loop
 }
 
-// watchDisk hands leadership over when this member's appends have been slow for two election timeouts, and a majority without it was faster.
-// If all disks are slow, or the majority needs this one, another leader would not help.
+// watchDisk transfers leadership if this member's appends have been slow for two election timeouts
+// and a majority that excludes it was faster. If all disks are slow, or if the majority depends on
+// this member, a different leader would not help.
 func (r *Replica) watchDisk() {
 	w, m := &r.disk, r.member
 	var running time.Duration
@@ -29,7 +31,7 @@ func (r *Replica) watchDisk() {
 	}
 	step := 0
 	if running >= slow {
-		step = -1 // the others have had their time
+		step = -1 // the followers have had enough time to get ahead
 	}
 	m.Progress(func(id uint64, p tracker.Progress) {
 		if id == m.cfg.ID && p.Match < m.commit {
@@ -41,6 +43,6 @@ func (r *Replica) watchDisk() {
 	}
 	if to := m.BestTransferee(); to != 0 && m.Transfer(to) {
 		w.ticks = 0
-		r.logger.Warn("transferring leadership: this member's disk is slower than those of the others", "to", hex(to), "append", took)
+		r.logger.Warn("transferring leadership because this member's disk is slower than its peers' disks", "to", hex(to), "append", took)
 	}
 }

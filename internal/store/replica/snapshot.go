@@ -16,15 +16,16 @@ import (
 	"holdfast.dev/holdfast/internal/base/wire"
 )
 
-// The bounds of a snapshot's connection.
+// Limits and timeouts of a snapshot connection.
 const (
 	chunkBytes       = 128 << 10
 	maxSnapshotHead  = 64 << 10
-	snapshotDeadline = time.Minute // without a byte moving
-	snapshotPause    = time.Second // before raft is told of a failure, and tries again
+	snapshotDeadline = time.Minute // idle timeout
+	snapshotPause    = time.Second // delay before a failure is reported to raft, which then retries
 )
 
-// snapshotHead begins a snapshot's stream: the sender's term, and the position and configuration of the state.
+// snapshotHead is the header of a snapshot stream. It holds the sender's term and the position and
+// configuration of the state.
 type snapshotHead struct {
 	term uint64
 	position
@@ -61,13 +62,13 @@ func (h snapshotHead) conf() *pb.ConfState {
 // received is a state that has been received and is durable, but is not installed yet.
 type received struct {
 	staged Staged
-	number uint64 // of its directory
+	number uint64 // number of its state directory
 	head   snapshotHead
-	done   chan error  // capacity 1; nil once it is installed
+	done   chan error  // capacity 1; receives nil once the state is installed
 	taken  atomic.Bool // set by the appender, to install it, or by the receiver, to discard it
 }
 
-var errNotNeeded = errors.New("the snapshot is not needed any more")
+var errNotNeeded = errors.New("the snapshot is no longer needed")
 
 // discardStaged discards a received state that raft did not ask to install.
 func (r *Replica) discardStaged() {
@@ -77,7 +78,7 @@ func (r *Replica) discardStaged() {
 	}
 }
 
-// send sends a raft message, or begins to send a snapshot.
+// send sends a raft message or starts a snapshot transfer.
 func (r *Replica) send(m *pb.Message) {
 	if m.GetType() != pb.MsgSnap {
 		r.peers.send(m)
@@ -94,7 +95,8 @@ func (r *Replica) send(m *pb.Message) {
 	})
 }
 
-// takeSending returns a member that no snapshot is being sent to, and notes that one is now; nil: it is unknown, or gets one.
+// takeSending marks a peer as receiving a snapshot and returns it. It returns nil if the peer is
+// unknown or is already receiving a snapshot.
 func (r *Replica) takeSending(id uint64) *peer {
 	t := r.peers
 	t.mu.Lock()
@@ -107,7 +109,8 @@ func (r *Replica) takeSending(id uint64) *peer {
 	return p
 }
 
-// startSending begins to send the machine's state to p. done is told how that ended. The loop calls it.
+// startSending starts sending the machine's state to p and calls done with the result. It must be
+// called from the loop.
 func (r *Replica) startSending(p *peer, term uint64, done func(error)) {
 	t := r.peers
 	pinned := make(chan func() (Snapshot, error), 1)
@@ -125,7 +128,7 @@ func (r *Replica) startSending(p *peer, term uint64, done func(error)) {
 			err = ErrStopped
 		}
 		if err != nil {
-			r.logger.Warn("sending a snapshot failed", "peer", hex(p.id), "err", err)
+			r.logger.Warn("failed to send a snapshot", "peer", hex(p.id), "err", err)
 			select {
 			case <-r.o.Clock.After(snapshotPause):
 			case <-r.stop:
@@ -149,7 +152,7 @@ func (r *Replica) sendSnapshot(p *peer, term uint64, pinned func() (Snapshot, er
 	state := s.State()
 	at := position{index: state.Applied}
 	if at.term, err = r.log.Term(at.index); err != nil {
-		return fmt.Errorf("term of index %d: %w", at.index, err)
+		return fmt.Errorf("look up the term of index %d: %w", at.index, err)
 	}
 	conf := confState(state.Members)
 	conn, _, _, err := r.peers.dial(r.peers.ctx, p, linkSnapshots)
@@ -171,7 +174,7 @@ func (r *Replica) sendSnapshot(p *peer, term uint64, pinned func() (Snapshot, er
 	return w.verdict()
 }
 
-// chunkWriter cuts a snapshot into frames.
+// chunkWriter splits a snapshot into frames.
 type chunkWriter struct {
 	r    *Replica
 	conn net.Conn
@@ -235,18 +238,18 @@ func (w *chunkWriter) verdict() error {
 		switch {
 		case err != nil:
 			return err
-		case t == framePing: // it is still installing
+		case t == framePing: // the peer is still installing
 		case t != frameDone:
-			return fmt.Errorf("verdict on a snapshot: %w", errMalformed)
+			return fmt.Errorf("response to a snapshot: %w", errMalformed)
 		case len(text) > 0:
-			return fmt.Errorf("the peer did not take the snapshot: %q", text)
+			return fmt.Errorf("the peer rejected the snapshot: %q", text)
 		default:
 			return nil
 		}
 	}
 }
 
-// chunkReader reads what chunkWriter wrote, up to the end frame.
+// chunkReader reads the output of a chunkWriter, up to the end frame.
 type chunkReader struct {
 	r    *Replica
 	conn net.Conn
@@ -285,15 +288,15 @@ func (c *chunkReader) next() error {
 	case frameEnd:
 		r := reader{wire.Reader{B: b}}
 		size, sum := r.Uvarint(), r.Uvarint()
-		if err := r.end("end of a snapshot"); err != nil {
+		if err := r.end("snapshot trailer"); err != nil {
 			return err
 		}
 		if size != c.size || sum != uint64(c.sum) {
-			return fmt.Errorf("the snapshot was damaged on its way: %w", errMalformed)
+			return fmt.Errorf("the snapshot was corrupted in transit: %w", errMalformed)
 		}
 		return io.EOF
 	}
-	return fmt.Errorf("frame of type %d in a snapshot: %w", t, errMalformed)
+	return fmt.Errorf("unexpected frame type %d in a snapshot: %w", t, errMalformed)
 }
 
 // receiveSnapshot serves a connection over which a peer sends a snapshot.
@@ -305,7 +308,7 @@ func (r *Replica) receiveSnapshot(conn net.Conn, from uint64) {
 	err := r.receive(conn, from)
 	r.receiving.Store(false)
 	if err != nil {
-		r.logger.Warn("receiving a snapshot failed", "peer", hex(from), "err", err)
+		r.logger.Warn("failed to receive a snapshot", "peer", hex(from), "err", err)
 	}
 	r.verdictOn(conn, err)
 }
@@ -317,7 +320,7 @@ func (r *Replica) verdictOn(conn net.Conn, verdict error) {
 		b = append(b, text[:min(len(text), 1024)]...)
 	}
 	if err := conn.SetDeadline(r.o.Clock.Now().Add(linkDeadline)); err != nil {
-		return // without an answer, the peer assumes a failure
+		return // the peer treats a missing response as a failure
 	}
 	_, _ = conn.Write(endFrame(b, at)) // as above
 }
@@ -331,7 +334,7 @@ func (r *Replica) receive(conn net.Conn, from uint64) error {
 		return err
 	}
 	if t != frameSnapshot {
-		return fmt.Errorf("frame of type %d before a snapshot: %w", t, errMalformed)
+		return fmt.Errorf("unexpected frame type %d before a snapshot: %w", t, errMalformed)
 	}
 	head, err := decodeSnapshotHead(b)
 	if err != nil {
@@ -342,7 +345,7 @@ func (r *Replica) receive(conn net.Conn, from uint64) error {
 		return errNotNeeded
 	}
 	if first, _ := r.log.FirstIndex(); repairs && head.index+1 < first {
-		return fmt.Errorf("the log of this member begins after entry %d: %w", first-1, errNotNeeded)
+		return fmt.Errorf("this member's log begins after entry %d: %w", first-1, errNotNeeded)
 	}
 	r.logger.Info("receiving a snapshot", "peer", hex(from), "index", head.index)
 	rec := &received{number: r.store.marker.state + 1, head: head, done: make(chan error, 1)}
@@ -352,13 +355,13 @@ func (r *Replica) receive(conn net.Conn, from uint64) error {
 	}
 	return r.adopt(&chunkReader{r: r, conn: conn}, rec, decide, func() {
 		if conn.SetDeadline(r.o.Clock.Now().Add(snapshotDeadline)) == nil {
-			_, _ = conn.Write(pingFrame()) // an error shows at the next read or write
+			_, _ = conn.Write(pingFrame()) // an error surfaces on the next read or write
 		}
 	})
 }
 
-// adopt stages a state, has the loop decide on it, and waits until it is installed or refused. ping is called now and then meanwhile. If
-// the state is not installed, nothing of it is left.
+// adopt stages a state, lets the loop decide whether to install it, and waits for the result,
+// calling ping periodically. If the state is not installed, all of its files are removed.
 func (r *Replica) adopt(in io.Reader, rec *received, decide, ping func()) error {
 	dir := r.store.stateDir(rec.number)
 	err := r.stage(in, dir, rec)
@@ -379,7 +382,7 @@ func (r *Replica) adopt(in io.Reader, rec *received, decide, ping func()) error 
 	return err
 }
 
-// stage has the machine build a state from the stream.
+// stage makes the machine build a state from the stream.
 func (r *Replica) stage(in io.Reader, dir string, rec *received) (err error) {
 	if err := r.store.fs.RemoveAll(dir); err != nil && !isNotExist(err) {
 		return err
@@ -388,7 +391,7 @@ func (r *Replica) stage(in io.Reader, dir string, rec *received) (err error) {
 		return fmt.Errorf("build the received state: %w", err)
 	}
 	if n, err := io.Copy(io.Discard, in); err != nil || n > 0 {
-		return fmt.Errorf("%d bytes after the end of the received state: %w", n, err)
+		return fmt.Errorf("%d unexpected bytes after the received state: %w", n, err)
 	}
 	s := rec.staged.State()
 	conf := confState(s.Members)
@@ -398,7 +401,7 @@ func (r *Replica) stage(in io.Reader, dir string, rec *received) (err error) {
 	return syncDir(r.store.fs, r.store.dir)
 }
 
-// tellRaft returns the function that tells raft of a staged state.
+// tellRaft returns a function that presents a staged state to raft as a snapshot.
 func (r *Replica) tellRaft(rec *received, from uint64) func() {
 	index, term := rec.head.index, rec.head.position.term
 	m := &pb.Message{
@@ -408,7 +411,7 @@ func (r *Replica) tellRaft(rec *received, from uint64) func() {
 	return func() { r.staged = rec; r.stepStaged(m) }
 }
 
-// offer has the loop decide on a staged state, and waits until it is installed or refused.
+// offer runs decide on the loop and waits until the staged state is installed or rejected.
 func (r *Replica) offer(rec *received, decide, ping func()) error {
 	if !r.box.put(event{do: decide}) {
 		return ErrStopped
@@ -420,7 +423,7 @@ func (r *Replica) offer(rec *received, decide, ping func()) error {
 		case <-r.stop:
 			return ErrStopped
 		case <-r.o.Clock.After(linkDeadline):
-			ping() // if the connection is broken, the snapshot may still be installed: wait for the result
+			ping() // keep waiting even if the connection is broken; the snapshot may still be installed
 		}
 	}
 }
@@ -431,12 +434,13 @@ func (r *Replica) stepStaged(m *pb.Message) {
 	}
 }
 
-// install switches to a received state. The appender calls it while nothing is being applied. The order makes a crash at every step
-// safe: the state is durable; the marker names it; the log is reset; the machine switches; the former state is removed.
+// install switches to a received state. The appender calls it while the applier is idle. The order
+// of the steps makes it crash-safe: the state is already durable, then the marker is pointed to it,
+// the log is reset, the machine switches over, and finally the previous state is removed.
 func (r *Replica) install(w *appendWork) (State, error) {
 	rec := w.received
 	if rec == nil {
-		return State{}, errors.New("raft asks for a snapshot that was not received")
+		return State{}, errors.New("raft requested installation of a snapshot that was not received")
 	}
 	if !rec.taken.CompareAndSwap(false, true) {
 		return State{}, ErrStopped // the receiver has given up
@@ -453,7 +457,7 @@ func (r *Replica) install(w *appendWork) (State, error) {
 
 	// gofail: var raftBeforeApplySnap struct{}
 	if w.message == nil && r.log.holds(rec.head.position) {
-		// The log goes on after a state that replaces a damaged one.
+		// Keep the log: it continues after a state that replaces a corrupt state.
 	} else if err := r.log.reset(rec.head.position, hardOf(w.message)); err != nil {
 		return State{}, err
 	}
@@ -464,7 +468,7 @@ func (r *Replica) install(w *appendWork) (State, error) {
 		return State{}, err
 	}
 	if err := r.store.fs.RemoveAll(former); err != nil {
-		r.logger.Warn("removing the former state failed", "dir", former, "err", err) // the next start tries again
+		r.logger.Warn("failed to remove the previous state", "dir", former, "err", err) // retried at the next start
 	}
 	state := r.o.Machine.State()
 	r.appliedTo(state.Applied)

@@ -12,7 +12,7 @@ import (
 	"go.etcd.io/raft/v3/tracker"
 )
 
-// Wall is the operating system's clock.
+// Wall is a Clock that uses the system clock.
 type Wall struct{}
 
 // Now implements Clock.
@@ -115,7 +115,8 @@ func (r *Replica) onLoop(ctx context.Context, f func()) error {
 	}
 }
 
-// TransferLeader hands leadership to a voter and waits until it leads. A member that does not lead asks the leader to.
+// TransferLeader transfers leadership to a voter and waits until that voter is the leader. If this
+// member is not the leader, it forwards the request to the leader.
 func (r *Replica) TransferLeader(ctx context.Context, to uint64) error {
 	lead := r.Status().Leader
 	switch lead {
@@ -155,7 +156,7 @@ func (r *Replica) transferHere(ctx context.Context, to uint64) error {
 	})
 }
 
-// waitLeader calls f with the current leadership again and again until f returns true.
+// waitLeader polls f with the current leadership until f returns true.
 func (r *Replica) waitLeader(ctx context.Context, f func(Leadership) (bool, error)) error {
 	for {
 		if done, err := f(r.Status().Leadership); done {
@@ -171,7 +172,8 @@ func (r *Replica) waitLeader(ctx context.Context, f func(Leadership) (bool, erro
 	}
 }
 
-// handOver transfers leadership to the best voter before a stop. It is no error if there is none.
+// handOver transfers leadership to the most up-to-date voter before the member stops. It returns
+// nil if there is no such voter.
 func (r *Replica) handOver(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -181,9 +183,9 @@ func (r *Replica) handOver(ctx context.Context) error {
 			to = r.member.BestTransferee()
 		}
 	}); err != nil || to == 0 {
-		return nil // stopping already, or nothing to hand over
+		return nil // already stopping, or nothing to transfer
 	}
-	r.logger.Info("transferring leadership before the stop", "to", hex(to))
+	r.logger.Info("transferring leadership before stopping", "to", hex(to))
 	return r.transferHere(ctx, to)
 }
 
@@ -208,8 +210,8 @@ func confState(members []Peer) *pb.ConfState {
 	return conf
 }
 
-// raftLogger passes raft's log lines to ours. It panics where raft expects its logger to panic; the loop turns that into the error
-// that ends the member.
+// raftLogger adapts a slog.Logger for raft. It panics where raft expects its logger to panic, and
+// the loop converts the panic to a fatal error.
 type raftLogger struct{ l *slog.Logger }
 
 func (r raftLogger) log(level slog.Level, v []any) {
@@ -224,7 +226,7 @@ func (r raftLogger) logf(level slog.Level, format string, v []any) {
 	}
 }
 
-// Raft logs every vote at level info; here that is debug.
+// Raft logs every vote at info level, so its info messages are demoted to debug.
 func (r raftLogger) Debug(v ...any)                 {}
 func (r raftLogger) Debugf(format string, v ...any) {}
 func (r raftLogger) Info(v ...any)                  { r.log(slog.LevelDebug, v) }

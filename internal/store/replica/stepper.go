@@ -9,19 +9,21 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
-// Stepper drives a Replica in a simulation, in place of Run: the simulation decides when its loop, appender and applier do a step,
-// and carries the frames of its links. Only goroutines that wait for these steps run by themselves: callers, handlers of calls, the
-// sender and the receiver of a snapshot, a flush of the machine.
+// Stepper drives a Replica in a simulation, in place of Run. The simulation decides when the loop,
+// appender and applier take a step, and delivers the frames sent over links. The only goroutines
+// that run independently are those that wait for these steps: callers, call handlers, snapshot
+// senders and receivers, and machine flushes.
 //
-// The methods are called from one goroutine. An error means that the member has ended, as the end of Run would.
+// All methods must be called from one goroutine. An error means that the member has stopped, just
+// as if Run had returned.
 type Stepper struct {
 	r       *Replica
 	pending []appendWork // taken from the appender's queue
 	written []*pb.Message
 }
 
-// NewStepper is New for a simulation. The Replica's Listener is not used; its Dial is, for connections that bring a
-// snapshot.
+// NewStepper is like New, but for simulations. Options.Listener is ignored, and Options.Dial is
+// used only for snapshot connections.
 func NewStepper(s *Store, o Options) (*Stepper, error) {
 	r, err := New(s, o)
 	if err != nil {
@@ -31,10 +33,10 @@ func NewStepper(s *Store, o Options) (*Stepper, error) {
 	return &Stepper{r: r}, nil
 }
 
-// Replica returns the member. Run must not be called.
+// Replica returns the underlying Replica. Its Run method must not be called.
 func (s *Stepper) Replica() *Replica { return s.r }
 
-// Begin does what Run does first.
+// Begin performs the startup steps of Run.
 func (s *Stepper) Begin() error {
 	return s.step(func() error {
 		s.r.begin()
@@ -42,7 +44,7 @@ func (s *Stepper) Begin() error {
 	})
 }
 
-// Turn lets the loop handle its waiting events, after a tick of the clock if ticked is set.
+// Turn runs one loop iteration. If ticked is set, the clock advances by one tick first.
 func (s *Stepper) Turn(ticked bool) error {
 	select {
 	case <-s.r.box.notify:
@@ -51,7 +53,7 @@ func (s *Stepper) Turn(ticked bool) error {
 	return s.step(func() error { return s.r.turn(ticked) })
 }
 
-// Waiting reports whether something waits for the loop.
+// Waiting reports whether the loop has pending work.
 func (s *Stepper) Waiting() bool {
 	select {
 	case <-s.r.box.notify:
@@ -62,18 +64,17 @@ func (s *Stepper) Waiting() bool {
 	}
 }
 
-// Appends, Unsynced and Applies count what waits to be written to the log, what was written and not synced, and what waits to
-// be applied.
+// Appends returns the number of items waiting to be written to the log.
 func (s *Stepper) Appends() int { return len(s.pending) + s.r.appends.len() }
 
-// Unsynced is described at Appends.
+// Unsynced returns the number of appends that were written but not yet synced.
 func (s *Stepper) Unsynced() int { return len(s.written) }
 
-// Applies is described at Appends.
+// Applies returns the number of items waiting to be applied.
 func (s *Stepper) Applies() int { return s.r.applies.len() }
 
-// Write does the first piece of work that waits for the appender, usually an append to the log. If it is a snapshot, everything that
-// waits is synced and applied first, and then the snapshot is installed.
+// Write performs the appender's next work item, usually a log append. If the item is a snapshot,
+// Write first syncs and applies all pending work and then installs the snapshot.
 func (s *Stepper) Write() error {
 	if len(s.pending) == 0 {
 		s.pending = s.r.appends.poll(math.MaxInt)
@@ -104,7 +105,7 @@ func (s *Stepper) Write() error {
 	})
 }
 
-// Sync makes everything that was written durable.
+// Sync makes all written appends durable.
 func (s *Stepper) Sync() error {
 	if len(s.written) == 0 {
 		return nil
@@ -122,7 +123,7 @@ func (s *Stepper) Sync() error {
 	})
 }
 
-// Apply does the first n pieces of work that wait for the applier.
+// Apply performs the applier's next n work items.
 func (s *Stepper) Apply(n int) error {
 	work := s.r.applies.poll(n)
 	if len(work) == 0 {
@@ -140,7 +141,7 @@ func (s *Stepper) Apply(n int) error {
 	})
 }
 
-// step calls f unless the member has ended, and ends the member if f fails.
+// step calls f unless the member has stopped, and stops the member if f fails.
 func (s *Stepper) step(f func() error) error {
 	if ended, err := s.Ended(); ended {
 		return err
@@ -158,7 +159,8 @@ func (s *Stepper) step(f func() error) error {
 	return nil
 }
 
-// Ended reports whether the member has ended, and why: ErrRemoved, a fatal error, or ErrStopped.
+// Ended reports whether the member has stopped and returns the cause: ErrRemoved, ErrStopped, or a
+// fatal error.
 func (s *Stepper) Ended() (bool, error) {
 	select {
 	case <-s.r.stop:
@@ -171,7 +173,8 @@ func (s *Stepper) Ended() (bool, error) {
 	}
 }
 
-// Accept serves a connection that another member's Dial has made. It returns when the connection has ended.
+// Accept serves a connection created by another member's Dial. It returns when the connection is
+// closed.
 func (s *Stepper) Accept(conn net.Conn) {
 	t := s.r.peers
 	t.mu.Lock()
@@ -180,8 +183,8 @@ func (s *Stepper) Accept(conn net.Conn) {
 	t.serve(conn)
 }
 
-// Kill ends the member as if its process had been killed: nothing more is written, and waiting callers get an error. It returns when
-// no goroutine of the member is left.
+// Kill stops the member as if its process had been killed: nothing more is written, and waiting
+// callers get an error. It returns after all of the member's goroutines have exited.
 func (s *Stepper) Kill() error {
 	r := s.r
 	r.halt(nil)
@@ -216,10 +219,10 @@ func (s *Stepper) Kill() error {
 	return r.log.abandon()
 }
 
-// errSevered is why a link of a simulation ends.
+// errSevered is the error for a closed link in a simulation.
 var errSevered = errors.New("severed")
 
-// Wire is one end of a link between two members of a simulation.
+// Wire is one end of a link between two simulated members.
 type Wire struct {
 	link   *link
 	dialed bool
@@ -227,17 +230,17 @@ type Wire struct {
 
 // Parcel is one frame or message that a member sends over a link.
 type Parcel struct {
-	Text  string // for a trace: what it is, without data
-	Raft  bool   // a raft message, which may be lost, duplicated or delayed by itself; anything else can only be lost together with its link
+	Text  string // description for traces, without the payload
+	Raft  bool   // a raft message, which may be lost, duplicated or delayed individually; other parcels are lost only with their link
 	kind  frameType
 	bytes []byte // the frame's payload
 }
 
-// Size returns the bytes of the parcel.
+// Size returns the size of the parcel in bytes.
 func (p Parcel) Size() int { return len(p.bytes) }
 
-// Connect makes the two ends of a link that dialer has dialed. If there is an earlier link between the two, it is closed, and so are
-// its wires.
+// Connect creates a link from dialer to acceptor and returns its two ends. Any earlier link between
+// the two members is closed, along with its wires.
 func Connect(dialer, acceptor *Stepper) (at, to *Wire, err error) {
 	from, id := dialer.r.peers, acceptor.r.peers.self
 	from.mu.Lock()
@@ -299,7 +302,7 @@ func (s *Stepper) lives() bool {
 // Closed reports whether the member has closed this end.
 func (w *Wire) Closed() bool { return w.link.ctx.Err() != nil }
 
-// Sever closes the link at this end.
+// Sever closes this end of the link.
 func (w *Wire) Sever() {
 	l, t := w.link, w.link.t
 	l.close()
@@ -314,7 +317,7 @@ func (w *Wire) Sever() {
 	t.unreachable(l.member)
 }
 
-// Take returns what the member has sent since the last call.
+// Take returns the parcels that the member has sent since the last call.
 func (w *Wire) Take() []Parcel {
 	l := w.link
 	l.mu.Lock()
@@ -340,7 +343,8 @@ func parcelOf(one []outgoing) Parcel {
 	return p
 }
 
-// Deliver gives this end's member a parcel that the other end has sent. An error means that the link must be closed.
+// Deliver delivers a parcel from the other end to the member at this end. If it returns an error,
+// the link must be closed.
 func (w *Wire) Deliver(p Parcel) error {
 	if w.Closed() {
 		return errSevered

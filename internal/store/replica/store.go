@@ -26,17 +26,18 @@ const (
 	statePrefix  = "state-"
 )
 
-// rejoinHint says what to do with a member whose data directory cannot be trusted.
-const rejoinHint = "this member may have lost votes or entries that it has acknowledged, so it must not start again with this data: " +
+// rejoinHint tells the operator how to recover a member whose data directory cannot be trusted.
+const rejoinHint = "this member may have lost acknowledged votes or entries and must not restart with this data: " +
 	"remove it from the cluster, move the data directory away and join as a new member; " +
-	"a cluster of one member is restored from its backup: `holdfast restore`"
+	"for a single-member cluster, restore a backup with `holdfast restore`"
 
-// marker is the content of the file that says which state is valid and where the log starts.
+// marker is the content of the CURRENT file, which records the valid state directory and the start
+// of the log.
 type marker struct {
 	id       logID
 	state    uint64   // number of the state directory
-	start    position // the entry before the log's first one when the state was created or received
-	segment  uint64   // the newest segment when the marker was written: this one or a newer one must exist
+	start    position // the entry before the log's first entry, as of when the state was created or received
+	segment  uint64   // the newest segment when the marker was written; it or a later segment must exist
 	voters   []uint64
 	learners []uint64
 }
@@ -53,26 +54,27 @@ func decodeMarker(b []byte) (marker, error) {
 	r := reader{wire.Reader{B: b}}
 	version := r.Byte()
 	if version != 1 {
-		return marker{}, fmt.Errorf("%s is of version %d, which this build does not know", markerName, version)
+		return marker{}, fmt.Errorf("%s has format version %d, which this release does not support", markerName, version)
 	}
 	m := marker{id: logID{r.Fixed64(), r.Fixed64()}, state: r.Fixed64(), start: position{r.Fixed64(), r.Fixed64()}, segment: r.Fixed64()}
 	m.voters, m.learners = r.ids(), r.ids()
 	return m, r.end(markerName)
 }
 
-// Store is the durable part of one member: the marker, the log, and the directory of the state. One Replica uses it.
+// Store is a member's persistent storage: the marker, the log, and the state directory. It is used
+// by a single Replica.
 type Store struct {
 	fs     vfs.FS
 	dir    string
 	ring   *seal.Keyring
 	logger *slog.Logger
 	marker marker
-	state  atomic.Uint64 // marker.state, for StateDir
+	state  atomic.Uint64 // copy of marker.state for StateDir
 	log    *raftLog
 	ids    directories
 }
 
-// Exists reports whether dir holds a member, even an incomplete one.
+// Exists reports whether dir contains a member's data, even if the data is incomplete.
 func Exists(fs vfs.FS, dir string) (bool, error) {
 	names, err := fs.List(dir)
 	if isNotExist(err) {
@@ -88,20 +90,21 @@ func ownName(name string) bool {
 	return name == markerName || name == logName || isStateName(name)
 }
 
-// isStateName reports whether a Store uses name for the directory of a state. Other names, such as the copy state-1.bak that a person
-// has made, are ignored.
+// isStateName reports whether name is the name of a state directory. Other names, such as a manual
+// copy called state-1.bak, are ignored.
 func isStateName(name string) bool {
 	digits, ok := strings.CutPrefix(name, statePrefix)
 	n, err := strconv.ParseUint(digits, 10, 64)
 	return ok && err == nil && digits == strconv.FormatUint(n, 10)
 }
 
-// Create makes a new member in a directory that has none. It calls build to make the first state in stateDir, which does not exist
-// yet. That state has applied index 1 and the initial configuration; for a member that joins it is empty, with applied index 0. It
-// must be durable when build returns. After a crash in between, Create can be called again.
+// Create creates a new member in a directory that does not contain one. It calls build to create
+// the initial state in stateDir, which does not exist yet. The initial state has applied index 1
+// and the initial configuration, or is empty with applied index 0 for a joining member. It must be
+// durable when build returns. If the process crashes during Create, Create can be called again.
 func Create(o StoreOptions, boot Bootstrap, build func(stateDir string) error) (*Store, error) {
 	if boot.Cluster == 0 || boot.Member == 0 {
-		return nil, fault.New(fault.Invalid, "a member needs a cluster id and a member id")
+		return nil, fault.New(fault.Invalid, "a member requires a cluster id and a member id")
 	}
 	if len(boot.Voters) > 0 && !slices.Contains(boot.Voters, boot.Member) {
 		return nil, fault.New(fault.Invalid, "the initial voters do not include this member")
@@ -120,7 +123,7 @@ func Create(o StoreOptions, boot Bootstrap, build func(stateDir string) error) (
 		return nil, err
 	}
 	if err := build(s.StateDir()); err != nil {
-		return nil, fmt.Errorf("build the first state: %w", err)
+		return nil, fmt.Errorf("build the initial state: %w", err)
 	}
 	logDir := s.path(logName)
 	if err := s.fs.MkdirAll(logDir, 0o700); err != nil {
@@ -157,7 +160,8 @@ func (s *Store) finishCreate() error {
 	return syncDir(s.fs, s.dir)
 }
 
-// clearForCreate removes what a crashed Create has left. It refuses a directory that holds a member.
+// clearForCreate removes files left by an interrupted Create. It returns an error if the directory
+// contains a member.
 func (s *Store) clearForCreate() error {
 	names, err := s.fs.List(s.dir)
 	if err != nil {
@@ -185,11 +189,11 @@ func newStore(o StoreOptions) *Store {
 
 func (s *Store) newLog(o StoreOptions) *raftLog {
 	limits := logLimits{segment: o.SegmentBytes, keep: o.KeepBytes, cache: o.CacheBytes, frame: limits.SealedFrame}
-	const never = 1 << 62 // people write the largest number for that, which must not overflow when an index is added
+	const never = 1 << 62 // users set the maximum integer to mean never; cap it so that adding an index cannot overflow
 	limits.keepEntries, limits.flushEntries = min(o.KeepEntries, never), min(o.FlushEntries, never)
 	if roll := limits.rollEntries(); roll > 0 {
 		limits.flushEntries = cmp.Or(limits.flushEntries, 10_000)            // etcd's --snapshot-count
-		orDefault(&limits.segment, max(1<<20, int64(min(roll, 2048))*8<<10)) // such segments are short: do not preallocate more than they use
+		orDefault(&limits.segment, max(1<<20, int64(min(roll, 2048))*8<<10)) // these segments are short, so preallocate less
 	}
 	orDefault(&limits.segment, 16<<20)
 	orDefault(&limits.keep, 128<<20)
@@ -219,20 +223,22 @@ func (s *Store) stateDir(number uint64) string {
 // StateDir returns the directory of the valid state. It may be called from any goroutine.
 func (s *Store) StateDir() string { return s.stateDir(s.state.Load()) }
 
-// Cluster returns the cluster's id. As Member, it may be called from any goroutine: a marker is replaced with every state, the log stays.
+// Cluster returns the cluster ID. Like Member, it is safe for concurrent use, because it reads the
+// ID from the log and not from the marker, which is replaced with every new state.
 func (s *Store) Cluster() uint64 { return s.log.id.cluster }
 
-// Member returns this member's id.
+// Member returns this member's ID.
 func (s *Store) Member() uint64 { return s.log.id.member }
 
-// Term returns the term that this member has reached. Each start of a sole member begins a new one.
+// Term returns this member's current term. A sole member starts a new term on every restart.
 func (s *Store) Term() uint64 {
 	s.log.mu.Lock()
 	defer s.log.mu.Unlock()
 	return s.log.hard.term
 }
 
-// Sole reports whether this member has never known another one, as far as can be told without the state.
+// Sole reports whether this member has never had any peers, as far as can be determined without
+// opening the state.
 func (s *Store) Sole() bool {
 	s.ids.mu.Lock()
 	defer s.ids.mu.Unlock()
@@ -240,7 +246,7 @@ func (s *Store) Sole() bool {
 	return len(s.ids.peer) == 0 && !slices.ContainsFunc(s.marker.voters, other) && !slices.ContainsFunc(s.marker.learners, other)
 }
 
-// Close releases the files of a store that was not given to New, or whose Replica never ran.
+// Close closes the files of a store that was not passed to New, or whose Replica never ran.
 func (s *Store) Close() error { return s.log.abandon() }
 
 func (s *Store) writeMarker(m marker) error {

@@ -6,16 +6,16 @@ import (
 	"time"
 )
 
-// traffic counts what this member and another one have sent each other since the start, over links in both directions. Its fields are
-// atomic so that links need no lock to count.
+// traffic counts the traffic exchanged with one peer since startup, over both inbound and outbound
+// links. Its fields are atomic so that links can update them without locking.
 type traffic struct {
 	sent, received atomic.Uint64 // bytes
 	garbled        atomic.Uint64 // connections that were closed because of malformed data
-	broken         atomic.Uint64 // links that have ended
-	heard          atomic.Int64  // when the last frame came, in nanoseconds of Unix time; 0: never
+	broken         atomic.Uint64 // links that have been closed
+	heard          atomic.Int64  // arrival time of the last frame, in Unix nanoseconds; 0 if none has arrived
 }
 
-// trafficOf returns the counters of a member.
+// trafficOf returns the traffic counters for a member.
 func (t *transport) trafficOf(id uint64) *traffic {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -27,7 +27,7 @@ func (t *transport) trafficOf(id uint64) *traffic {
 	return c
 }
 
-// countedConn counts the bytes of a connection.
+// countedConn is a net.Conn that counts the bytes sent and received.
 type countedConn struct {
 	net.Conn
 	counts *traffic
@@ -51,7 +51,7 @@ func (c countedConn) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// describe writes the counters into s.
+// describe copies the counters into s.
 func (c *traffic) describe(s *PeerStatus) {
 	s.SentBytes, s.ReceivedBytes = c.sent.Load(), c.received.Load()
 	s.ReceiveFailures, s.Disconnects = c.garbled.Load(), c.broken.Load()

@@ -15,7 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// The timing of connections.
+// Connection timeouts and limits.
 const (
 	helloTimeout   = 5 * time.Second
 	minBackoff     = 50 * time.Millisecond
@@ -24,10 +24,11 @@ const (
 	maxHandshaking = 64          // accepted connections whose hello has not been read yet
 )
 
-// transport holds the connections to the other members. Each member dials the published addresses of every other, and sends its
-// messages over the link that it has dialed. Over a link that the other member has dialed, it sends only the answers to what came over
-// it. The exception is a member whose address is not known: everything goes over its link then. So a member that has just joined
-// can take part, although it knows no addresses.
+// transport manages the connections to the other members. Each member dials the advertised
+// addresses of every peer and sends its messages over that outbound link. An inbound link is used
+// only to respond to requests that arrived on it, unless the peer's address is unknown, in which
+// case it carries all traffic. This lets a member that has just joined participate before it knows
+// any addresses.
 type transport struct {
 	r        *Replica
 	self     uint64
@@ -47,17 +48,17 @@ type transport struct {
 	handling int
 }
 
-// peer is one other member, and the goroutine that keeps a link to it.
+// peer represents another member and the goroutine that maintains the link to it.
 type peer struct {
 	id      uint64
 	cancel  context.CancelFunc
-	kick    chan struct{} // dial now
-	urls    []string      // under transport.mu, like what follows
+	kick    chan struct{} // triggers an immediate dial
+	urls    []string      // this field and the following fields are guarded by transport.mu
 	link    *link
 	dropped uint64
 	sending bool // a snapshot is being sent
 	state   string
-	leaving bool // the member was removed: do not dial it again
+	leaving bool // the member was removed and must not be dialed again
 }
 
 func newTransport(r *Replica) *transport {
@@ -69,7 +70,7 @@ func newTransport(r *Replica) *transport {
 	return t
 }
 
-// start begins to dial and to accept.
+// start starts dialing peers and accepting connections.
 func (t *transport) start(ctx context.Context) {
 	t.mu.Lock()
 	t.started = true
@@ -79,11 +80,11 @@ func (t *transport) start(ctx context.Context) {
 	t.mu.Unlock()
 	if l := t.r.o.Listener; l != nil {
 		t.workers.Go(func() { t.accept(l) })
-		context.AfterFunc(t.ctx, func() { _ = l.Close() }) // Accept returns an error then
+		context.AfterFunc(t.ctx, func() { _ = l.Close() }) // unblocks Accept
 	}
 }
 
-// close closes every connection, after its queue has been written or half a second has passed.
+// close closes every connection after waiting up to half a second for the queues to drain.
 func (t *transport) close() {
 	deadline := t.r.o.Clock.After(500 * time.Millisecond)
 	for t.anyPending() {
@@ -114,7 +115,7 @@ func (t *transport) anyPending() bool {
 	return false
 }
 
-// update adds and removes peers as the state says.
+// update adds and removes peers to match the membership in s.
 func (t *transport) update(s State) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -148,7 +149,7 @@ func (t *transport) update(s State) {
 		} else if !slices.Equal(p.urls, m.URLs) {
 			p.urls = m.URLs
 			if p.link != nil && p.link.leadsTo(m.URLs) {
-				continue // Dial had found it there before the list said so; a new link would cost what is on its way over this one
+				continue // Dial already found the new address; reconnecting would lose in-flight messages
 			}
 			if p.link != nil {
 				p.link.cancel()
@@ -158,8 +159,8 @@ func (t *transport) update(s State) {
 	}
 }
 
-// soonLocked calls cancel after lingerTime. Until then calls under way can still be answered, such as the one that asked for the
-// removal.
+// soonLocked calls cancel after lingerTime. The delay lets in-flight calls complete, such as the
+// call that requested the removal.
 func (t *transport) soonLocked(cancel func()) {
 	t.workers.Go(func() {
 		select {
@@ -183,7 +184,7 @@ func (p *peer) dialNow() {
 	}
 }
 
-// keepLink dials a peer again and again, and serves the link while there is one.
+// keepLink maintains the link to a peer, redialing with backoff whenever it fails.
 func (t *transport) keepLink(ctx context.Context, p *peer) {
 	backoff := minBackoff
 	for ctx.Err() == nil {
@@ -193,7 +194,7 @@ func (t *transport) keepLink(ctx context.Context, p *peer) {
 			t.mu.Lock()
 			p.link = l
 			t.mu.Unlock()
-			t.r.box.wake() // proposals may wait for this link
+			t.r.box.wake() // proposals may be waiting for this link
 			err = l.run()
 			t.mu.Lock()
 			p.link = nil
@@ -220,7 +221,7 @@ func (t *transport) keepLink(ctx context.Context, p *peer) {
 	}
 }
 
-// logState logs the state of a peer's link when it has changed.
+// logState logs the state of a peer's link if it has changed.
 func (t *transport) logState(p *peer, what string) {
 	t.mu.Lock()
 	same := p.state == what
@@ -239,9 +240,10 @@ func (t *transport) dialPeer(ctx context.Context, p *peer) (*link, error) {
 	return t.newLink(ctx, conn, p.id, who, peer.run), nil
 }
 
-var errNoAddress = errors.New("no address known")
+var errNoAddress = errors.New("no known address")
 
-// dial connects to one of a peer's addresses, says hello, and makes sure that it is the peer.
+// dial connects to one of a peer's addresses, performs the handshake, and verifies the peer's
+// identity.
 func (t *transport) dial(ctx context.Context, p *peer, kind byte) (net.Conn, policy.Principal, introduction, error) {
 	t.mu.Lock()
 	urls := p.urls
@@ -270,13 +272,13 @@ func (t *transport) dialURL(ctx context.Context, id uint64, url string, kind byt
 	if err != nil {
 		return nil, policy.Principal{}, introduction{}, err
 	}
-	stop := context.AfterFunc(ctx, func() { _ = conn.Close() }) // unblocks greet below
+	stop := context.AfterFunc(ctx, func() { _ = conn.Close() }) // unblocks the handshake below
 	who, peer, err := t.greet(conn, id, kind)
 	if !stop() && err == nil {
 		err = ctx.Err()
 	}
 	if err != nil {
-		_ = conn.Close() // greet's error is the one to return
+		_ = conn.Close() // report the handshake error instead
 		return nil, policy.Principal{}, introduction{}, err
 	}
 	return conn, who, peer, nil
@@ -289,8 +291,9 @@ func (t *transport) link(id uint64) *link {
 	return t.linkLocked(id)
 }
 
-// linkLocked returns the dialed link. While that is down, the link that the peer has dialed is not used in its place: a member that
-// can be reached in one direction only would seem healthy, and should be seen as isolated.
+// linkLocked returns the outbound link to a member, or the inbound link if the member has no known
+// address. It does not fall back to the inbound link when the outbound link is down, because a
+// member that is reachable in only one direction should appear isolated, not healthy.
 func (t *transport) linkLocked(id uint64) *link {
 	if p := t.peers[id]; p != nil && len(p.urls) > 0 {
 		return p.link
@@ -298,7 +301,7 @@ func (t *transport) linkLocked(id uint64) *link {
 	return t.inbound[id]
 }
 
-// send queues a raft message, or drops it: raft repeats what is needed.
+// send queues a raft message. It may drop the message, because raft retransmits as needed.
 func (t *transport) send(m *pb.Message) {
 	id := m.GetTo()
 	if l := t.link(id); l != nil && l.send(outgoing{message: m}) {
@@ -318,8 +321,8 @@ func (t *transport) unreachable(id uint64) {
 	t.r.box.put(event{do: func() { t.r.member.Unreachable(id) }})
 }
 
-// forward sends a proposal to the leader. It reports false if the proposal was not sent. If the link breaks before the answer comes,
-// the proposal is given up: see Member.ForwardFailed.
+// forward sends a proposal to the leader and reports whether it was sent. If the link fails before
+// the response arrives, the proposal is abandoned; see Member.ForwardFailed.
 func (t *transport) forward(f Forward) bool {
 	l := t.link(f.To)
 	return l != nil && l.send(outgoing{forward: &f})

@@ -54,11 +54,11 @@ func TestHelloRefusals(t *testing.T) {
 		change func(*hello)
 		want   verdict
 	}{
-		"another cluster": {func(h *hello) { h.cluster++ }, refusedCluster},
-		"another member":  {func(h *hello) { h.to = 2 }, refusedMember},
-		"itself":          {func(h *hello) { h.from = 1 }, refusedMember},
-		"its copy":        {func(h *hello) { h.from, h.version = 1, peerVersion }, refusedDuplicate},
-		"fine":            {func(h *hello) {}, welcome},
+		"member of another cluster": {func(h *hello) { h.cluster++ }, refusedCluster},
+		"another member":            {func(h *hello) { h.to = 2 }, refusedMember},
+		"itself":                    {func(h *hello) { h.from = 1 }, refusedMember},
+		"its copy":                  {func(h *hello) { h.from, h.version = 1, peerVersion }, refusedDuplicate},
+		"fine":                      {func(h *hello) {}, welcome},
 	}
 	for name, x := range cases {
 		t.Run(name, func(t *testing.T) {

@@ -9,86 +9,97 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// The errors of replica. Those that etcd has too have etcd's texts.
+// Errors returned by this package. Errors that also exist in etcd use etcd's text.
 var (
-	// ErrRemoved is what Run returns when the cluster has removed this member. Its data is no longer needed.
+	// ErrRemoved is returned by Run when this member has been removed from the cluster. Its data is
+	// no longer needed.
 	ErrRemoved = fault.New(fault.Unavailable, "the member has been permanently removed from the cluster")
-	// ErrStopped is returned by calls that were under way when Run ended.
+	// ErrStopped is returned by calls that were in progress when Run returned.
 	ErrStopped = fault.New(fault.Unavailable, "server stopped")
-	// ErrLeaderChanged means that the outcome is unknown: the leader changed or became unreachable while the request was
-	// under way.
+	// ErrLeaderChanged means that the outcome of a request is unknown, because the leader changed
+	// or became unreachable while the request was in flight.
 	ErrLeaderChanged = fault.New(fault.Unavailable, "leader changed")
-	// ErrDropped means that the request is in no log and never will be: it is safe to try again.
+	// ErrDropped means that the request was not appended to any log and never will be, so it is
+	// safe to retry.
 	ErrDropped = fault.New(fault.Unavailable, "leader changed before the request entered a log")
 	// ErrNoLeader means that no leader is known.
 	ErrNoLeader = fault.New(fault.Unavailable, "no leader")
-	// ErrBusy means that another change of the membership is under way.
-	ErrBusy = fault.New(fault.Conflict, "another configuration change is under way")
-	// ErrBadTransferee means that leadership cannot go to that member: it is unknown, or a learner.
+	// ErrBusy means that another membership change is in progress.
+	ErrBusy = fault.New(fault.Conflict, "another configuration change is in progress")
+	// ErrBadTransferee means that leadership cannot be transferred to the member, because it is
+	// unknown or is a learner.
 	ErrBadTransferee = fault.New(fault.Conflict, "bad leader transferee")
 	// ErrUnknownMember means that there is no such peer.
 	ErrUnknownMember = fault.New(fault.NotFound, "member not found")
-	// ErrUnreachable means that the peer could not be reached or the connection to it broke; a call may have been served.
+	// ErrUnreachable means that the peer could not be reached or that the connection failed. The
+	// call may still have been served.
 	ErrUnreachable = fault.New(fault.Unavailable, "the member cannot be reached")
-	// ErrOtherDirectory means that the cluster knows this member with another data directory. The votes and entries that the member
-	// has acknowledged are not in this one.
-	ErrOtherDirectory = fault.New(fault.Conflict, "this member has lived before, with another data directory")
-	// ErrDuplicateMember means that another process answers as this member.
-	ErrDuplicateMember = fault.New(fault.Conflict, "another process runs as this member")
-	// ErrRolledBack means that the log and the state in the data directory do not fit together, or do not fit the marker.
+	// ErrOtherDirectory means that the cluster has recorded a different data directory for this
+	// member. The current directory does not contain the votes and entries that the member has
+	// acknowledged.
+	ErrOtherDirectory = fault.New(fault.Conflict, "this member ID was previously used with a different data directory")
+	// ErrDuplicateMember means that another process is running with this member's ID.
+	ErrDuplicateMember = fault.New(fault.Conflict, "another process is already running as this member")
+	// ErrRolledBack means that the log, state and marker in the data directory are inconsistent
+	// with each other.
 	ErrRolledBack = fault.New(fault.Corrupt, "part of the data directory is older than the rest")
 )
 
-// Entry is one committed entry of the log. Data is a batch of Source with the leader's stamp; it is empty in the entry with which a new
-// leader begins its term. Conf is the Data of a Change; it is not nil in configuration changes, and only there.
+// Entry is a committed log entry. Data is a batch from Source, timestamped by the leader; it is
+// empty in the entry that a new leader appends at the start of its term. Conf is the Data of a
+// Change, and is non-nil only for configuration changes.
 type Entry struct {
 	Index, Term uint64
 	Data, Conf  []byte
 }
 
-// Machine is the replicated state machine, implemented by core. Snapshot and Staged.Install are never called at the same
-// time as Apply; Flush and Stage may run at the same time as Apply; State may be called from any goroutine.
+// Machine is the replicated state machine, implemented by package core. Snapshot and Staged.Install
+// are never called concurrently with Apply. Flush and Stage may run concurrently with Apply, and
+// State may be called from any goroutine.
 //
-// An error of any method except Stage and Snapshot ends the member. There is one exception: if Apply returns storage.ErrCorrupt, the
-// member takes a new state from another member.
+// An error from any method other than Stage and Snapshot stops the member, with one exception: if
+// Apply returns storage.ErrCorrupt, the member fetches a new state from another member.
 type Machine interface {
-	// Apply applies entries in order, each index once. A configuration change comes alone. The answer holds one
-	// Decision for each entry with Conf; a change without one, or with an Err, is not carried out. The entries' bytes
-	// are read-only and may be kept.
+	// Apply applies entries in order, each index exactly once. A configuration change is always
+	// passed on its own. The result must contain one Decision for each entry with Conf; a change
+	// that has no Decision, or whose Decision has an Err, does not take effect. Apply may retain
+	// the entries' data but must not modify it.
 	Apply(entries []Entry) ([]Decision, error)
 	// State describes the state as of the last applied entry.
 	State() State
-	// Flush makes everything that was applied durable before it returns. It is called when the log has grown long.
+	// Flush makes all applied entries durable. It is called when the log has grown large.
 	Flush() error
 	// Snapshot pins the state at its applied index. It must not block Apply for long.
 	Snapshot() (Snapshot, error)
-	// Stage reads what Snapshot.WriteTo wrote, builds a state of its own in dir (which does not exist yet), flushes and
-	// fsyncs it, the directory included, without changing the current state. It runs at the same time as Apply. On error the
-	// caller removes dir.
+	// Stage builds a separate state in dir, which does not exist yet, from the output of
+	// Snapshot.WriteTo. It flushes and syncs that state, including the directory, and leaves the
+	// current state unchanged. It runs concurrently with Apply. If it fails, the caller removes
+	// dir.
 	Stage(dir string, r io.Reader) (Staged, error)
 }
 
-// State is what replica needs to know about a machine at its applied index.
+// State describes a machine at its applied index.
 type State struct {
-	Applied uint64 // index of the last applied entry; 0 for a joiner that has not received a snapshot yet
+	Applied uint64 // index of the last applied entry; 0 for a joining member that has not received a snapshot yet
 	Durable uint64 // index of the last applied entry that survives a crash
-	Members []Peer // the configuration at Applied, every voter and learner
+	Members []Peer // all voters and learners as of Applied
 	Removed []uint64
 }
 
-// Peer is one member of the cluster. A member that is removed and added again gets a new ID.
+// Peer describes a member of the cluster. A member that is removed and added again gets a new ID.
 type Peer struct {
 	ID      uint64
-	URLs    []string // the addresses of its peer listener; may be empty for members that have not started yet
+	URLs    []string // peer listener addresses; may be empty if the member has not started yet
 	Learner bool
 
-	Directory uint64 // id of its data directory; 0 if the cluster does not know it yet
-	// Acked and AckedTerm name the newest entry that the member is known to have made durable. In a PeerStatus they are what the
-	// leader knows at present.
+	Directory uint64 // ID of the member's data directory; 0 if the cluster has not recorded it yet
+	// Acked and AckedTerm identify the latest entry that the member is known to have persisted. In
+	// a PeerStatus they reflect the leader's current knowledge.
 	Acked, AckedTerm uint64
 }
 
-// Decision is the machine's decision on a configuration change. The caller of ProposeConf gets Err.
+// Decision is the machine's decision on a configuration change. Err is returned to the caller of
+// ProposeConf.
 type Decision struct {
 	Index uint64
 	Err   error
@@ -104,28 +115,33 @@ type Snapshot interface {
 // Staged is a received state that is durable but not yet in use.
 type Staged interface {
 	State() State
-	// Apply brings it forward by entries that the member has applied already: nobody is told of what follows from them.
+	// Apply replays entries that the member has already applied. It does not report their results
+	// or trigger notifications.
 	Apply(entries []Entry) error
-	// Install makes it the machine's state and closes the former one. The marker already names it.
+	// Install makes this the machine's state and closes the previous state. The marker already
+	// points to the new state.
 	Install() error
-	// Discard closes it without installing it; the caller removes the directory.
+	// Discard closes the state without installing it. The caller removes the directory.
 	Discard() error
 }
 
-// Source is where proposals come from, implemented by core.
+// Source supplies proposals. It is implemented by package core.
 type Source interface {
-	// Next returns one encoded batch of at most maxBytes, unless its first request alone is larger. It is called from
-	// one goroutine at a time, and only while a leader is known. Replica owns the bytes afterwards.
+	// Next returns one encoded batch of at most maxBytes, unless its first request alone is larger.
+	// It is called from one goroutine at a time, and only while a leader is known. The Replica
+	// takes ownership of the returned bytes.
 	Next(maxBytes int) (data []byte, ok bool)
-	// Lost returns a batch of Next that was not applied as far as this member knows. err is ErrDropped if the batch is in no log
-	// and never will be, and ErrLeaderChanged if it may still be applied. Lost must not block.
+	// Lost hands back a batch from Next that, as far as this member knows, was not applied. The
+	// error is ErrDropped if the batch will never be applied, and ErrLeaderChanged if it may still
+	// be applied. Lost must not block.
 	Lost(data []byte, err error)
 }
 
-// ChangeKind is what a Change does.
+// ChangeKind is the type of a membership change.
 type ChangeKind uint8
 
-// The changes. AddVoter also promotes a learner; Update leaves the configuration as it is.
+// Kinds of membership change. AddVoter also promotes a learner. Update leaves the raft
+// configuration unchanged.
 const (
 	AddVoter ChangeKind = iota + 1
 	AddLearner
@@ -133,87 +149,89 @@ const (
 	Update
 )
 
-// Change is one change of the membership. Data travels with it and comes back as Entry.Conf.
+// Change is a membership change. Data is replicated with it and passed to the machine as
+// Entry.Conf.
 type Change struct {
 	Kind   ChangeKind
 	Member uint64
 	Data   []byte
 }
 
-// Handler answers a Call. from is the calling member's principal, as its connection was identified. If the error is not a *fault.Error,
-// the caller gets an internal error without its text.
+// Handler serves a Call. The from argument is the authenticated principal of the calling member. If
+// the error is not a *fault.Error, the caller receives a generic internal error instead.
 type Handler = func(ctx context.Context, from policy.Principal, payload []byte) ([]byte, error)
 
-// Clock is injected time. Wall reads the operating system's clock.
+// Clock is an injectable source of time. Wall implements it with the system clock.
 type Clock interface {
 	Now() time.Time
-	// After delivers once after d.
+	// After returns a channel that receives one value after d has elapsed.
 	After(d time.Duration) <-chan time.Time
 }
 
-// Leadership says who leads, as far as this member knows.
+// Leadership describes the current leader, as far as this member knows.
 type Leadership struct {
-	Leader uint64 // 0: none known
+	Leader uint64 // 0 if no leader is known
 	Term   uint64
-	Self   bool // this member leads, and has applied an entry of its own term
+	Self   bool // this member is the leader and has applied an entry from its own term
 }
 
-// Status is a snapshot of the member's status. Sizes are in bytes.
+// Status is a point-in-time view of the member. Sizes are in bytes.
 type Status struct {
 	Leadership
 	Vote          uint64
 	Transferee    uint64
 	Committed     uint64
 	Applied       uint64
-	First, Last   uint64 // indexes of the log's first and last entry; Last may not be durable yet
-	LastTerm      uint64 // of the entry at Last
+	First, Last   uint64 // indexes of the log's first and last entries; Last may not be durable yet
+	LastTerm      uint64 // term of the entry at Last
 	Learner       bool
-	LeaderSince   time.Time // when the present leader was first seen; zero while there is none
-	NoLeaderSince time.Time // when the last leader was lost; zero while there is one
-	LeaderContact time.Time // when this member last led or got a message from the leader, to the tick; zero: never
+	LeaderSince   time.Time // when the current leader was first seen; zero if there is no leader
+	NoLeaderSince time.Time // when the last leader was lost; zero if there is a leader
+	LeaderContact time.Time // when this member last was the leader or heard from it, accurate to a tick; zero if never
 	LeaderChanges uint64
-	Directory     uint64 // id of this member's data directory
-	Acked         uint64 // the newest entry that it has applied, which is therefore on its disk, to the tick
+	Directory     uint64 // ID of this member's data directory
+	Acked         uint64 // latest applied, and therefore durable, entry; updated every tick
 	AckedTerm     uint64
-	RepairSince   time.Time // since when the state is damaged and a new one is awaited; zero: it is not
-	RepairWaits   string    // why no other member has sent one yet; empty: one is being asked
-	Stalled       bool      // nothing can be applied meanwhile: no linearizable read and no write is answered here
+	RepairSince   time.Time // when the repair of a corrupt state began; zero if no repair is in progress
+	RepairWaits   string    // why no peer has sent a new state yet; empty during the first request
+	Stalled       bool      // entries cannot be applied, so no linearizable reads or writes are served
 	Peers         []PeerStatus
 	Counters      Counters
 }
 
-// PeerStatus is how this member sees another one.
+// PeerStatus is this member's view of another member.
 type PeerStatus struct {
 	Peer
-	Match       uint64    // on the leader: last index known to be durable there
-	Active      bool      // on the leader: the member has answered during the last election timeout
-	Snapshot    bool      // on the leader: the member needs a snapshot
-	ActiveSince time.Time // when the present connection to it began; zero: not connected
-	Reaches     bool      // it has a connection to this member
+	Match       uint64    // leader only: last index known to be durable on the peer
+	Active      bool      // leader only: the peer responded within the last election timeout
+	Snapshot    bool      // leader only: the peer needs a snapshot
+	ActiveSince time.Time // when the current connection to the peer was established; zero if not connected
+	Reaches     bool      // the peer has an inbound connection to this member
 	Dropped     uint64    // messages dropped because the queue was full or there was no connection
-	HeardAt     time.Time // when this member last got anything from it, to a few seconds; zero: never in this run
+	HeardAt     time.Time // when data last arrived from the peer, accurate to a few seconds; zero if none since startup
 
-	Answered bool          // on the leader: the member has answered in this term
-	Silent   time.Duration // on the leader: how long the member has left heartbeats unanswered, in this term
+	Answered bool          // leader only: the peer has responded in this term
+	Silent   time.Duration // leader only: how long the peer has been missing heartbeats in this term
 
-	SentBytes, ReceivedBytes uint64 // over all connections, snapshots too
+	SentBytes, ReceivedBytes uint64 // totals over all connections, including snapshots
 	ReceiveFailures          uint64 // connections closed because of malformed data
-	Disconnects              uint64 // connections that have ended
+	Disconnects              uint64 // connections that have been closed
 }
 
-// Counters only grow, except LogBytes, QueuedBytes and Cached.
+// Counters holds the member's statistics. All fields except LogBytes, QueuedBytes and Cached
+// increase monotonically.
 type Counters struct {
 	Proposals, ProposalBytes       uint64 // batches pulled from Source
 	ProposalsLost                  uint64
-	Appends, AppendBytes, Syncs    uint64 // frames written to the log, payload bytes in them, fdatasyncs
+	Appends, AppendBytes, Syncs    uint64 // frames written to the log, their payload bytes, and fdatasync calls
 	SyncSeconds                    float64
 	Inline                         uint64 // appends done on the loop, without the appender
-	Applies, Applied               uint64 // calls of Machine.Apply, entries in them
-	ReadRounds, Reads              uint64 // rounds of ReadIndex, readers that they served
+	Applies, Applied               uint64 // calls to Machine.Apply and the entries passed to them
+	ReadRounds, Reads              uint64 // ReadIndex rounds and the reads they served
 	SnapshotsSent, SnapshotsTaken  uint64
-	Repairs                        uint64 // damaged states that were replaced
-	LogBytes, QueuedBytes, Cached  uint64 // log on disk, events not yet handled, entries held in memory
+	Repairs                        uint64 // corrupt states that were replaced
+	LogBytes, QueuedBytes, Cached  uint64 // bytes of log on disk, of queued events, and of cached entries
 	SegmentsCut                    uint64
-	LateHeartbeats                 uint64 // ticks that came so late on this leader that its heartbeats were late too
-	ForwardedIn, RefusedForwarders uint64 // proposals of other members that were appended here, and that were refused
+	LateHeartbeats                 uint64 // ticks on the leader that were late enough to delay heartbeats
+	ForwardedIn, RefusedForwarders uint64 // forwarded proposals that were appended and that were rejected
 }

@@ -12,15 +12,16 @@ import (
 	"holdfast.dev/holdfast/internal/base/faultinject"
 )
 
-// readWaiter is one caller of ReadIndex.
+// readWaiter represents a blocked caller of ReadIndex.
 type readWaiter struct {
-	done  chan uint64 // capacity 1; the index
-	index uint64      // confirmed, but not applied here yet
-	gone  bool        // the caller has given up; guarded by Replica.mu
+	done  chan uint64 // capacity 1; receives the read index
+	index uint64      // confirmed by a quorum but not yet applied locally
+	gone  bool        // the caller has stopped waiting; guarded by Replica.mu
 }
 
-// ReadIndex returns an index that covers every write that any member acknowledged before the call. It returns after a quorum has
-// confirmed the index and this member's machine has applied it. If the leader changes, it goes on waiting until ctx ends.
+// ReadIndex returns an index that covers every write acknowledged by any member before the call. It
+// returns once a quorum has confirmed the index and the local machine has applied it. If the leader
+// changes, it keeps waiting until ctx is done.
 func (r *Replica) ReadIndex(ctx context.Context) (uint64, error) {
 	if r.solo.Load() || faultinject.LocalRead.Planted() {
 		return r.applied.Load(), nil
@@ -61,7 +62,7 @@ func (r *Replica) takeReaders() {
 	}
 	ticket := r.member.Read()
 	group := append(r.groups[ticket], readers...)
-	if len(group) >= 1024 && r.member.lead == 0 { // while there is no leader, no round ends and the group only grows
+	if len(group) >= 1024 && r.member.lead == 0 { // without a leader, no round completes and the group keeps growing
 		r.mu.Lock()
 		group = slices.DeleteFunc(group, func(w *readWaiter) bool { return w.gone })
 		r.mu.Unlock()
@@ -90,7 +91,8 @@ func (r *Replica) readsDone(d ReadDone) {
 	}
 }
 
-// appliedTo wakes the readers that wait for index to be applied. The goroutine that has applied it calls this.
+// appliedTo wakes the readers that are waiting for index to be applied. It is called by the
+// goroutine that applied the entry.
 func (r *Replica) appliedTo(index uint64) {
 	r.applied.Store(index)
 	r.mu.Lock()
@@ -107,12 +109,13 @@ func (r *Replica) appliedTo(index uint64) {
 	})
 }
 
-// updateSolo records whether reads need no round. That is so while this member is the only voter, leads, and has applied an entry of
-// its term, and so everything that was acknowledged before. No other member can commit anything without this member's vote, and it
-// votes on the loop, after this state has ended.
+// updateSolo records whether reads can skip the quorum round. They can while this member is the
+// only voter, is the leader, and has applied an entry from its own term, and therefore every
+// previously acknowledged write. No other member can commit anything without this member's vote,
+// which is cast on the loop only after the flag is cleared.
 func (r *Replica) updateSolo() { r.solo.Store(r.member.sole() && r.member.leadership().Self) }
 
-// confID names one proposed configuration change: the run of the member that proposed it, and a number.
+// confID identifies a proposed configuration change by the proposer's run ID and a sequence number.
 type confID struct{ run, number uint64 }
 
 type confWaiter struct {
@@ -133,7 +136,8 @@ func (id confID) context(data []byte) []byte {
 	return append(binary.BigEndian.AppendUint64(b, id.number), data...)
 }
 
-// splitConfContext returns the id that ProposeConf has put before the change's data, and the data, which is never nil.
+// splitConfContext splits a change's context into the ID that ProposeConf prepended and the
+// change's data, which is never nil.
 func splitConfContext(context []byte) (confID, []byte) {
 	if len(context) < 16 {
 		return confID{}, []byte{}
@@ -141,9 +145,10 @@ func splitConfContext(context []byte) (confID, []byte) {
 	return confID{binary.BigEndian.Uint64(context), binary.BigEndian.Uint64(context[8:])}, context[16:]
 }
 
-// ProposeConf proposes a change of the membership on the leader, and waits until it is applied there and here. If the machine refuses
-// the change, its error is returned as it is. While there is no leader, or another change is under way, it waits.
-// ErrLeaderChanged, ErrUnreachable and errors of ctx leave the outcome unknown.
+// ProposeConf proposes a membership change on the leader and waits until both the leader and this
+// member have applied it. If the machine rejects the change, its error is returned unchanged.
+// ProposeConf waits while there is no leader or another change is in progress. After
+// ErrLeaderChanged, ErrUnreachable or a context error, the outcome is unknown.
 func (r *Replica) ProposeConf(ctx context.Context, c Change) error {
 	for {
 		var index uint64
@@ -166,7 +171,8 @@ func (r *Replica) ProposeConf(ctx context.Context, c Change) error {
 	}
 }
 
-// errNotLeader is the answer of a member that does not lead to a request for the leader. The request has had no effect.
+// errNotLeader is returned when a follower receives a request meant for the leader. The request had
+// no effect.
 var errNotLeader = fault.New(fault.Conflict, "not leader")
 
 func (r *Replica) proposeHere(ctx context.Context, c Change) (uint64, error) {
@@ -184,7 +190,8 @@ func (r *Replica) proposeHere(ctx context.Context, c Change) (uint64, error) {
 	}
 }
 
-// proposeConfs proposes the waiting changes as far as raft accepts them: one at a time.
+// proposeConfs proposes the queued changes. Raft accepts only one at a time, so the others stay
+// queued.
 func (r *Replica) proposeConfs() {
 	r.confQueue = slices.DeleteFunc(r.confQueue, func(w *confWaiter) bool {
 		select {
@@ -209,7 +216,7 @@ func (r *Replica) proposeConfs() {
 	})
 }
 
-// confsApplied answers the callers whose changes were applied, and proposes the next one.
+// confsApplied notifies the callers whose changes were applied, and proposes the next change.
 func (r *Replica) confsApplied(a *applied) {
 	if a.state == nil {
 		return
@@ -220,7 +227,7 @@ func (r *Replica) confsApplied(a *applied) {
 		}
 		_, context, err := decodeConf(e)
 		if err != nil {
-			continue // applyConf has already refused it
+			continue // applyConf has already rejected it
 		}
 		id, _ := splitConfContext(context)
 		w := r.confs[id]
@@ -237,9 +244,10 @@ func (r *Replica) confsApplied(a *applied) {
 	r.proposeConfs()
 }
 
-var errUndecided = fault.New(fault.Internal, "the machine did not decide on a configuration change")
+var errUndecided = fault.New(fault.Internal, "the state machine returned no decision for a configuration change")
 
-// failConfs answers the callers whose changes were proposed in an earlier term: the outcome is unknown.
+// failConfs fails the changes that were proposed in an earlier term, because their outcome is
+// unknown.
 func (r *Replica) failConfs() {
 	for id, w := range r.confs {
 		if w.term != r.member.term || !r.member.Leads() {
@@ -286,7 +294,8 @@ func (r *Replica) waitTick(ctx context.Context) error {
 	}
 }
 
-// failWaiters returns every batch with an unknown outcome to Source. Waiting callers notice by themselves that Run has ended.
+// failWaiters returns every batch with an unknown outcome to Source. Blocked callers need no
+// notification, because they detect when Run returns.
 func (r *Replica) failWaiters() {
 	for ticket := range r.held {
 		data, _ := r.takeHeld(ticket)

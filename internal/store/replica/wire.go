@@ -10,16 +10,18 @@ import (
 	"holdfast.dev/holdfast/internal/base/wire"
 )
 
-// The peer protocol: docs/formats/peer.md. A connection starts with a hello of fixed size and its answer. From version 2 on, both
-// sides then send an introduction. After that they send frames: length (4 bytes, of type and payload), type (1 byte), payload.
+// The peer protocol is described in docs/formats/peer.md. A connection starts with a fixed-size
+// hello and its response. Since version 2, both sides then send an introduction. The rest of the
+// stream consists of frames, each with a 4-byte length (covering the type and payload), a 1-byte
+// type, and the payload.
 const (
-	helloMagic   = "\x89HFPEER\n" // the first byte is no letter, which distinguishes it from HTTP
+	helloMagic   = "\x89HFPEER\n" // the first byte is not a letter, which distinguishes the protocol from HTTP
 	helloSize    = len(helloMagic) + 2 + 1 + 8 + 8 + 8
 	welcomeSize  = 4
-	peerVersion  = 2 // a peer of version 1 accepts this hello too, and answers with its own version
+	peerVersion  = 2 // a version 1 peer also accepts this hello and responds with its own version
 	maxHelloText = 255
 
-	introducingVersion = 2 // from this version on, both sides send the id of their data directory
+	introducingVersion = 2 // first version in which both sides send their data directory ID
 
 	linkMessages  = 1 // raft messages, forwarded proposals, calls
 	linkSnapshots = 2 // one snapshot
@@ -35,14 +37,14 @@ const (
 	frameAnswer                        // ticket, index, term
 	frameCall                          // id, timeout in ms, method, payload
 	frameReply                         // id, then 0 and the payload, or 1 and a fault
-	framePing                          // nothing
+	framePing                          // no payload
 	frameSnapshot                      // term, position, voters, learners
 	frameChunk                         // bytes of a snapshot
 	frameEnd                           // length and CRC-32C of the whole snapshot
-	frameDone                          // the receiver's verdict: empty, or a text
+	frameDone                          // the receiver's result: empty on success, otherwise an error message
 )
 
-// hello opens a connection.
+// hello is the first message on a connection.
 type hello struct {
 	version  uint16
 	kind     byte
@@ -77,7 +79,7 @@ func decodeHello(b []byte) (hello, error) {
 	return h, nil
 }
 
-// verdict is the answer to a hello.
+// verdict is the response to a hello.
 type verdict byte
 
 const (
@@ -97,24 +99,24 @@ func (v verdict) String() string {
 	case welcome:
 		return "welcome"
 	case refusedCluster:
-		return "another cluster"
+		return "member of another cluster"
 	case refusedMember:
-		return "another member listens there"
+		return "a different member is listening at that address"
 	case refusedRemoved:
 		return "removed from the cluster"
 	case refusedIdentity:
-		return "the connection does not prove who it is"
+		return "the peer's identity could not be verified"
 	case refusedBusy:
 		return "busy"
 	case refusedDirectory:
-		return "it has another data directory than the member had"
+		return "the member ID was previously used with a different data directory"
 	case refusedDuplicate:
-		return "another process answers as this member"
+		return "another process is already running as this member"
 	}
 	return fmt.Sprintf("verdict %d", byte(v))
 }
 
-// encodeVerdict returns the answer to a hello of the given version.
+// encodeVerdict encodes the response to a hello of the given version.
 func encodeVerdict(v verdict, version uint16, text string) []byte {
 	text = text[:min(len(text), maxHelloText)]
 	b := append(make([]byte, 0, welcomeSize+len(text)), byte(v))
@@ -122,7 +124,8 @@ func encodeVerdict(v verdict, version uint16, text string) []byte {
 	return append(append(b, byte(len(text))), text...)
 }
 
-// readVerdict reads the answer to a hello or to an introduction, and the version that the peer speaks.
+// readVerdict reads the response to a hello or an introduction, including the peer's protocol
+// version.
 func readVerdict(r io.Reader) (v verdict, version uint16, text string, err error) {
 	var head [welcomeSize]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
@@ -133,11 +136,11 @@ func readVerdict(r io.Reader) (v verdict, version uint16, text string, err error
 		return 0, 0, "", err
 	}
 	if verdict(head[0]) >= numVerdicts {
-		return 0, 0, "", fmt.Errorf("answer to hello: %w", errMalformed)
+		return 0, 0, "", fmt.Errorf("response to hello: %w", errMalformed)
 	}
 	version = binary.BigEndian.Uint16(head[1:])
 	if verdict(head[0]) == welcome && (version == 0 || version > peerVersion) {
-		return 0, 0, "", fmt.Errorf("the peer speaks version %d of the protocol", version)
+		return 0, 0, "", fmt.Errorf("the peer uses unsupported protocol version %d", version)
 	}
 	return verdict(head[0]), version, string(rest), nil
 }
@@ -158,10 +161,10 @@ func pingFrame() []byte {
 	return endFrame(b, at)
 }
 
-var errFrameTooLarge = errors.New("frame is larger than allowed")
+var errFrameTooLarge = errors.New("frame exceeds the size limit")
 
-// readFrame reads one frame whose payload is at most limit bytes. The payload belongs to the caller. Memory is allocated as the bytes
-// arrive, because the length may be wrong.
+// readFrame reads one frame with a payload of at most limit bytes. The caller owns the payload.
+// Memory is allocated as the data arrives, because the declared length is untrusted.
 func readFrame(r io.Reader, limit int) (frameType, []byte, error) {
 	var head [frameHeader]byte
 	if _, err := io.ReadFull(r, head[:]); err != nil {
@@ -197,7 +200,8 @@ func noEOF(err error) error {
 	return err
 }
 
-// appendFault appends the encoding of an error: kind, reason, hint. An error that is not a *fault.Error is encoded as an internal one.
+// appendFault appends the kind, reason and hint of err to b. An error that is not a *fault.Error is
+// encoded as an internal error.
 func appendFault(b []byte, err error) []byte {
 	f := fault.From(err)
 	b = append(b, byte(f.Kind))
@@ -205,13 +209,13 @@ func appendFault(b []byte, err error) []byte {
 	return appendBytes(b, []byte(f.Hint))
 }
 
-// fault reads what appendFault wrote.
+// fault decodes the output of appendFault.
 func (r *reader) fault() *fault.Error {
 	f := &fault.Error{Kind: fault.Kind(r.Byte())}
 	f.Reason = string(r.bounded(4096))
 	f.Hint = string(r.bounded(4096))
 	if int(f.Kind) >= len(fault.Kinds()) {
-		f.Kind = fault.Internal // a kind that only a newer build knows
+		f.Kind = fault.Internal // a kind added by a newer release
 	}
 	return f
 }

@@ -8,26 +8,26 @@ import (
 	pb "go.etcd.io/raft/v3/raftpb"
 )
 
-// appendWork is one piece of work for the appender: a raft message, or the function do.
+// appendWork is a work item for the appender: a raft message or the function do.
 type appendWork struct {
 	message  *pb.Message
-	received *received // the staged state that belongs to message's snapshot, or, without a message, replaces a damaged one
+	received *received // staged state for the message's snapshot or, if message is nil, the replacement for a corrupt state
 	do       func() error
 }
 
-// applyWork is one piece of work for the applier: a raft message, or the function do, which must not run at the same time as
-// Machine.Apply.
+// applyWork is a work item for the applier: a raft message, or a function do that must not run
+// concurrently with Machine.Apply.
 type applyWork struct {
 	message *pb.Message
 	do      func()
-	quiet   bool // the loop did not ask for do and does not wait for it
+	quiet   bool // the loop did not request do and is not waiting for it
 }
 
 // applied is a raft message that the machine has applied.
 type applied struct {
 	message   *pb.Message
 	decisions []Decision
-	state     *State // after a configuration change
+	state     *State // set after a configuration change
 	do        bool   // the work was a function, not a message
 }
 
@@ -37,7 +37,8 @@ type installed struct {
 	state   State
 }
 
-// runAppender writes to the log. It takes all waiting work, writes a frame for each message and syncs once.
+// runAppender writes to the log. It takes all queued work, writes one frame per message, and syncs
+// once.
 func (r *Replica) runAppender() {
 	var work []appendWork
 	var messages []*pb.Message
@@ -89,8 +90,8 @@ func (r *Replica) special(w *appendWork) error {
 	if w.do != nil {
 		return w.do()
 	}
-	// The second time the loop has heard of everything that was applied before: what the applier has done is told after all that it
-	// took at once.
+	// Wait for the applier twice. It reports results only after finishing a whole batch of work, so
+	// only the second wait guarantees that all earlier results have been sent to the loop.
 	for range 2 {
 		idle := make(chan struct{})
 		r.applies.put(applyWork{do: func() { close(idle) }, quiet: true})
@@ -116,7 +117,8 @@ func (r *Replica) installStaged(w *appendWork) error {
 	return nil
 }
 
-// appendAll makes messages durable: one frame for each that needs one, one sync for all.
+// appendAll persists messages. It writes one frame for each message that needs one and then syncs
+// once.
 func (r *Replica) appendAll(messages []*pb.Message) error {
 	// gofail: var raftBeforeSave struct{}
 
@@ -138,8 +140,9 @@ func (r *Replica) appendAll(messages []*pb.Message) error {
 	return nil
 }
 
-// span returns the indexes of the first and the last entry in messages; zeros if there is none. After a change of the leader the first may be
-// above the last of an earlier message: then it is the lowest.
+// span returns the indexes of the first and last entries in messages, or zeros if there are none.
+// After a leader change, a later message may overwrite earlier entries, so first is the lowest
+// index in any message.
 func span(messages []*pb.Message) (first, last uint64) {
 	for _, m := range messages {
 		if entries := m.GetEntries(); len(entries) > 0 {
@@ -167,13 +170,14 @@ func (r *Replica) syncLog() error {
 		r.o.OnSync(took)
 	}
 	if took > slowSync {
-		r.logger.Warn("the log's disk is slow", "sync", took)
+		r.logger.Warn("slow log sync; the disk may be overloaded", "sync", took)
 	}
 	// gofail: var raftAfterSave struct{}
 	return nil
 }
 
-// slowSync is how long a sync may take before it is logged. Slow syncs delay heartbeats, so the leader may lose its leadership.
+// slowSync is the sync duration above which a warning is logged. Slow syncs delay heartbeats and
+// can cost the leader its leadership.
 const slowSync = 500 * time.Millisecond
 
 // hardOf returns the hard state that an append carries, or nil.
@@ -184,7 +188,8 @@ func hardOf(m *pb.Message) *hardState {
 	return &hardState{m.GetTerm(), m.GetVote(), m.GetCommit()}
 }
 
-// runApplier applies entries. It gives the machine all waiting entries in one call, but each configuration change alone.
+// runApplier applies entries. It passes all queued entries to the machine in one call, except that
+// each configuration change is passed on its own.
 func (r *Replica) runApplier() {
 	var work []applyWork
 	for {
@@ -234,7 +239,7 @@ func (r *Replica) applyAll(work []applyWork) ([]applied, error) {
 		}
 	}
 	err := r.applyRun(run)
-	if r.repair.stalled.Load() { // raft is not told of what could not be applied
+	if r.repair.stalled.Load() { // do not report unapplied entries to raft
 		done = slices.DeleteFunc(done, func(a applied) bool {
 			return !a.do && a.message.GetEntries()[len(a.message.GetEntries())-1].GetIndex() > r.applied.Load()
 		})
@@ -250,10 +255,10 @@ func (r *Replica) applyRun(run []Entry) error {
 	return err
 }
 
-// applyConf gives the machine one configuration change and records its decision.
+// applyConf passes one configuration change to the machine and records its decision.
 func (r *Replica) applyConf(e *pb.Entry, done *applied) error {
 	if e.GetType() != pb.EntryConfChangeV2 {
-		return fmt.Errorf("entry %d is of type %s, which no member proposes", e.GetIndex(), e.GetType())
+		return fmt.Errorf("entry %d has unexpected type %s", e.GetIndex(), e.GetType())
 	}
 	_, context, err := decodeConf(e)
 	if err != nil {
@@ -271,7 +276,8 @@ func (r *Replica) applyConf(e *pb.Entry, done *applied) error {
 	return nil
 }
 
-// apply applies entries, unless the state is damaged so that it cannot be done.
+// apply applies entries to the machine. It does nothing while the applier is stalled by a corrupt
+// state.
 func (r *Replica) apply(entries []Entry) ([]Decision, error) {
 	if r.repair.stalled.Load() {
 		return nil, nil
@@ -288,7 +294,7 @@ func (r *Replica) apply(entries []Entry) ([]Decision, error) {
 	return decisions, nil
 }
 
-// takeApplied tells raft and the transport what was applied.
+// takeApplied reports applied entries to raft and the transport.
 func (r *Replica) takeApplied(a *applied) error {
 	if a.do {
 		return nil
@@ -306,7 +312,7 @@ func (r *Replica) takeApplied(a *applied) error {
 	}
 	r.log.setSnapshot(r.member.applied, r.member.conf)
 	if changed {
-		r.publish() // whether this member votes decides what it answers
+		r.publish() // which requests this member serves depends on whether it is a voter
 	}
 	r.updateSolo()
 	for _, e := range a.message.GetEntries() {
@@ -341,13 +347,13 @@ func (r *Replica) everyTick() {
 	}
 }
 
-// trim removes segments below the machine's durable index. If the log has grown to twice the size to keep because the machine has not
-// flushed, it asks the machine to flush.
+// trim removes segments below the machine's durable index. If the log has grown to twice its
+// retention size because the machine has not flushed, trim asks the machine to flush.
 func (r *Replica) trim() {
 	limits := r.log.limits
 	durable, disk, cut := r.trimLog()
 	stale := limits.flushEntries > 0 && r.applied.Load() >= durable+limits.flushEntries
-	if (disk > 2*r.keepBytes() && cut == durable || stale) && !r.flushing { // a flush does not help where the log is held
+	if (disk > 2*r.keepBytes() && cut == durable || stale) && !r.flushing { // flushing does not help if a hold prevents trimming
 		r.flushing = true
 		r.peers.workers.Go(func() {
 			if err := r.o.Machine.Flush(); err != nil {
@@ -356,22 +362,23 @@ func (r *Replica) trim() {
 			r.box.put(event{do: func() {
 				r.flushing = false
 				if limits.keepEntries > 0 {
-					r.trimLog() // the next flush can wait: a damaged state does not say what is durable, however often it is flushed
+					r.trimLog() // do not flush again yet: a corrupt state never reports a durable index, however often it is flushed
 				}
 			}})
 		})
 	}
 }
 
-// keepBytes is the size of the log to keep.
+// keepBytes returns the number of bytes of log to retain.
 func (r *Replica) keepBytes() int64 {
-	if limits := r.log.limits; r.member.alone() { // no member lags, and a new one receives a snapshot
+	if limits := r.log.limits; r.member.alone() { // no member can lag, and a new member receives a snapshot
 		return min(limits.keep, limits.segment)
 	}
 	return r.log.limits.keep
 }
 
-// trimLog removes segments if there are more than to keep. It returns what is durable, the size of the log, and where it was cut.
+// trimLog removes segments in excess of the retention limits. It returns the machine's durable
+// index, the size of the log, and the index up to which the log may be trimmed.
 func (r *Replica) trimLog() (durable uint64, disk int64, cut uint64) {
 	disk, _, _ = r.log.size()
 	keep := r.keepBytes()

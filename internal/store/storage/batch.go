@@ -6,8 +6,9 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// Batch collects changes that Engine.Apply makes visible at once. Within a batch the later change of a key wins. It is
-// not safe for concurrent use. Keys and values are copied.
+// Batch accumulates changes that Engine.Apply makes visible atomically. If a batch changes a key
+// more than once, the last change wins. Keys and values are copied. A Batch is not safe for
+// concurrent use.
 type Batch struct {
 	b *pebble.Batch
 }
@@ -19,14 +20,15 @@ func (b *Batch) Set(key, value []byte) {
 	copy(v, value)
 }
 
-// Reserve stores a key and value of the given lengths and returns both to be filled in by the caller before the next
-// call to the batch: rows that are built in place need no buffer of their own.
+// Reserve adds a key and value of the given lengths and returns their buffers, which the caller
+// must fill before the next call on the batch. This lets callers build rows in place without a
+// separate buffer.
 func (b *Batch) Reserve(keyLen, valueLen int) (key, value []byte) {
 	op := b.b.SetDeferred(keyLen, valueLen)
 	return op.Key, op.Value
 }
 
-// Delete removes key. It need not exist.
+// Delete removes key. It is not an error if the key does not exist.
 func (b *Batch) Delete(key []byte) { copy(b.b.DeleteDeferred(len(key)).Key, key) }
 
 // DeleteRange removes every key in s.
@@ -43,7 +45,7 @@ func (b *Batch) DeleteRange(s Span) {
 // Len returns the number of changes.
 func (b *Batch) Len() int { return int(b.b.Count()) }
 
-// Bytes returns the size of the batch as it is held in memory.
+// Bytes returns the in-memory size of the batch.
 func (b *Batch) Bytes() int { return b.b.Len() }
 
 // Reset empties the batch and keeps its memory.
@@ -57,7 +59,7 @@ func (b *Batch) Close() error {
 	return nil
 }
 
-// upper returns the end of the span as pebble wants it: never nil.
+// upper returns the end of the span as a non-nil key, which Pebble requires.
 func (s Span) upper() []byte {
 	if s.End == nil {
 		return []byte{0xff}

@@ -13,27 +13,31 @@ const (
 	cacheSteps  = 6
 )
 
-// shardBytes is what pebble's shards of one processor need, so that an index or a filter fits into each.
+// shardBytes is the cache size needed per processor so that each of Pebble's shards can hold an
+// index or filter block.
 const shardBytes = 16 << 20
 
-// blockCache is a cache that grows with the tables. Every seek needs their indexes and filters, a hundredth of their size: once those do not
-// fit, a read of one key loads and decrypts hundreds of kilobytes. Pebble's cache has a fixed size, so what is not needed yet is reserved.
+// blockCache is a block cache that grows with the size of the tables. Every seek needs their index
+// and filter blocks, which are about 1% of their size. If those blocks do not fit, reading one key
+// loads and decrypts hundreds of kilobytes. Pebble's cache has a fixed size, so it is created at
+// its maximum and the part that is not needed yet is reserved.
 type blockCache struct {
 	*pebble.Cache
 
 	mu       sync.Mutex
-	tables   int64    // bytes
-	reserved []func() // each releases a step
+	tables   int64    // total table size in bytes
+	reserved []func() // each function releases one cacheStep
 }
 
-// newBlockCache returns a cache of that size; 0: one that begins with DefaultCacheBytes.
+// newBlockCache returns a cache of the given size. If size is 0, the cache starts at
+// DefaultCacheBytes and grows.
 func newBlockCache(size int64, processors int) *blockCache {
 	if size != 0 {
 		return &blockCache{Cache: pebble.NewCache(size)}
 	}
 	const most = DefaultCacheBytes + cacheSteps*cacheStep
 	c, least := &blockCache{Cache: pebble.NewCache(most)}, DefaultCacheBytes
-	if sharded := processors * shardBytes; sharded <= most { // otherwise pebble makes only a few shards
+	if sharded := processors * shardBytes; sharded <= most { // otherwise Pebble creates only a few shards
 		least = max(least, sharded)
 	}
 	for range (most - least) / cacheStep {
@@ -42,7 +46,8 @@ func newBlockCache(size int64, processors int) *blockCache {
 	return c
 }
 
-// count is told of the bytes by which the tables have grown or shrunk. The cache never shrinks.
+// count records a change in the total table size and grows the cache if needed. The cache never
+// shrinks.
 func (c *blockCache) count(bytes int64) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

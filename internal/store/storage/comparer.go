@@ -7,10 +7,11 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// comparerName is written into the directory; a change of the key order or of the rule for prefixes needs a new name.
+// comparerName is recorded on disk. It must be changed if the key order or the prefix rule changes.
 const comparerName = "holdfast.1"
 
-// newComparer returns a comparer with the order of bytes.Compare. split returns the length of a key's prefix.
+// newComparer returns a comparer that orders keys like bytes.Compare. The split function returns
+// the length of a key's prefix.
 func newComparer(split func([]byte) int) *pebble.Comparer {
 	if split == nil {
 		split = func(key []byte) int { return len(key) }
@@ -32,7 +33,7 @@ func newComparer(split func([]byte) int) *pebble.Comparer {
 			}
 			n := len(dst)
 			dst = byteOrder.Separator(dst, pa, pb)
-			if bytes.Equal(dst[n:], pa) { // not shortened: it sorts before every longer key that begins with it
+			if bytes.Equal(dst[n:], pa) { // the prefix was not shortened, and on its own it would sort before a
 				return append(dst[:n], a...)
 			}
 			return dst
@@ -52,17 +53,17 @@ func newComparer(split func([]byte) int) *pebble.Comparer {
 			if split(dst[n:]) == len(a)+1 {
 				return dst
 			}
-			dst = dst[:len(dst)-1] // keys with the prefix a may have suffixes, so the successor is the prefix with its last byte raised
+			dst = dst[:len(dst)-1] // keys with prefix a may have suffixes, so increment the last byte of the prefix instead
 			dst[len(dst)-1]++
 			return dst
 		},
 	}
 }
 
-// formatKey hides keys in pebble's log lines: they hold what users wrote.
+// formatKey redacts keys in Pebble's log messages, because they contain user data.
 func formatKey(key []byte) fmt.Formatter { return hiddenKey(len(key)) }
 
-// hiddenKey prints as the length of the key it stands for.
+// hiddenKey is a redacted key. It prints only the key's length.
 type hiddenKey int
 
 // Format implements fmt.Formatter.

@@ -6,8 +6,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// directories is a file system that reports a failed sync of a directory to Options.OnFatal. Pebble would panic when it switches to a
-// new MANIFEST, at the start or on its own goroutine, and a stack trace would hide the reason.
+// directories is a file system wrapper that reports a failed directory sync to Options.OnFatal.
+// Otherwise Pebble would panic while switching to a new MANIFEST, at startup or on one of its own
+// goroutines, and the stack trace would obscure the cause.
 type directories struct {
 	vfs.FS
 	e *Engine
@@ -27,12 +28,12 @@ type directory struct {
 	e *Engine
 }
 
-// Sync implements vfs.File. After an error it never returns: see Options.OnFatal.
+// Sync implements vfs.File. If the sync fails, Sync never returns; see Options.OnFatal.
 func (d *directory) Sync() error {
 	err := d.File.Sync()
 	if err == nil {
 		return nil
 	}
-	d.e.fatal(fmt.Errorf("storage: sync of a directory: %w", err))
+	d.e.fatal(fmt.Errorf("storage: sync directory: %w", err))
 	select {}
 }

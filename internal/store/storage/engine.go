@@ -1,20 +1,28 @@
-// Package storage keeps ordered bytes on disk. It is the only importer of pebble.
+// Package storage is an ordered key-value store on disk. It is the only package that imports
+// Pebble.
 //
-// Job: atomic batches, point reads, iterators that know the prefix of a key, snapshots, and reads of what is already durable. Not its
-// job: what the bytes mean, encryption (the FS given to Open does that), and a write-ahead log: the Raft log is the only one, so a batch
-// is atomic and visible when Apply returns, but durable only after the next Flush.
+// It provides atomic batches, point reads, prefix-aware iterators, snapshots, and reads of the
+// durable state. It does not interpret the data, and encryption is done by the FS passed to Open.
+// It has no write-ahead log, because the Raft log serves that purpose: a batch is atomic and
+// visible when Apply returns, but is durable only after the next Flush.
 //
-// Invariants:
-//   - After a crash the engine holds the state after some batch in the order of Apply, never a part of one and never a
-//     later batch without an earlier one.
-//   - Keys are ordered as by bytes.Compare. They start with a byte below 0xff.
-//   - Options.OnFatal is called once after a failed background write or a failed sync, and Options.OnCorrupt after a corrupt
-//     block. Nothing that was read from a corrupt block is returned.
+// # Invariants
 //
-// Key shape: Options.Split says how much of a key is its prefix. Filters are built on prefixes, SeekPrefixGE looks
-// inside one prefix, NextPrefix leaves it. A key without a suffix is its own prefix. See Options.Split for the rules.
+//   - After a crash, the engine contains the state as of some batch in Apply order. It never
+//     contains a partial batch, or a later batch without an earlier one.
+//   - Keys are ordered by bytes.Compare and must start with a byte below 0xff.
+//   - Options.OnFatal is called once after a failed background write or sync, and Options.OnCorrupt
+//     is called when a corrupt block is found. Data from a corrupt block is never returned.
 //
-// Lock order: the locks of the iterator pool, of the cache and of the waste tracker are leaves.
+// # Prefixes
+//
+// Options.Split defines the prefix of a key and documents the rules for prefixes. Filters are built
+// on prefixes, SeekPrefixGE searches within one prefix, and NextPrefix skips to the next prefix. A
+// key without a suffix is its own prefix.
+//
+// # Lock order
+//
+// The locks of the iterator pool, the cache and the waste tracker are leaf locks.
 package storage
 
 import (
@@ -39,7 +47,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// Sizes used when Options leaves them 0, in bytes.
+// Default sizes in bytes, used when the corresponding option is 0.
 const (
 	DefaultCacheBytes    = 64 << 20
 	DefaultMemTableBytes = 16 << 20
@@ -47,59 +55,63 @@ const (
 
 const (
 	formatVersion  = pebble.FormatTableFormatV6
-	blockBytes     = 8 << 10 // a point read loads and decrypts one block: small blocks halve its cost, and hardly slow down long scans
+	blockBytes     = 8 << 10 // a point read loads and decrypts one block; small blocks halve that cost and barely slow long scans
 	filterBits     = bloom.FilterPolicy(10)
 	baseTableBytes = 4 << 20
 	maxOpenFiles   = 1000
 
-	// Flushed tables overlap, so their compaction rewrites all that is in the level below them. With half as many of them, and a quarter
-	// of that level, twice the bytes are written.
+	// Flushed tables overlap, so compacting them rewrites the entire base level. Halving the number
+	// of sublevels and quartering the base level size would double the bytes written.
 	compactSublevels = 4
 	baseLevelBytes   = 256 << 20
 
-	// Writes wait while there are so many unflushed tables, or levels of tables that no compaction has taken in.
+	// Writes stall at this many unflushed memtables or uncompacted L0 sublevels.
 	stopMemTables = 4
 	stopSublevels = 24
 )
 
-// ErrCorrupt is in the chain of every error that stems from stored bytes that do not verify.
+// ErrCorrupt is wrapped by every error caused by stored data that fails verification.
 var ErrCorrupt = fault.New(fault.Corrupt, "stored data is corrupt")
 
-// Options say where an engine keeps its files and how much memory it may use.
+// Options configures an engine's location, memory limits and callbacks.
 type Options struct {
-	FS  vfs.FS // nil: the operating system's
+	FS  vfs.FS // defaults to the operating system's file system
 	Dir string
 
-	CacheBytes    int64 // block cache; 0: DefaultCacheBytes, and more as the tables grow
-	MemTableBytes int64 // unflushed bytes after which a flush starts; 0: DefaultMemTableBytes
+	CacheBytes    int64 // block cache size; if 0, it starts at DefaultCacheBytes and grows with the tables
+	MemTableBytes int64 // unflushed bytes that trigger a flush; defaults to DefaultMemTableBytes
 
-	// Split returns the length of the prefix of key. If it is nil, the prefix is the whole key. A prefix that has suffixes
-	// must not be the beginning of another prefix and must not end in 0xff, and Split must return its whole length also
-	// when its last byte is raised by one. Split is part of the key format: it must never change for a directory.
+	// Split returns the length of the prefix of key. If it is nil, the prefix is the whole key. A
+	// prefix that has suffixes must not be a prefix of another prefix and must not end in 0xff, and
+	// Split must still return its full length when its last byte is incremented. Split is part of
+	// the key format and must never change for an existing directory.
 	Split func(key []byte) int
 
-	Logger *slog.Logger // nil: slog.Default()
+	Logger *slog.Logger // defaults to slog.Default()
 
-	// OnFatal is called at most once, with the reason why the engine can no longer guarantee durability or correctness. It
-	// should end the process. It runs on an engine goroutine and must not call the engine. Afterwards that goroutine may
-	// block forever while it holds pebble's locks; then every other call may block too, even Close, so the owner must not
-	// wait for any. If OnFatal is nil, the engine panics.
+	// OnFatal is called at most once, when the engine can no longer guarantee durability or
+	// correctness. It should terminate the process. It runs on an engine goroutine and must not
+	// call the engine. That goroutine may then block forever while holding Pebble's locks, so any
+	// other call, including Close, may block too, and the owner must not wait for such calls. If
+	// OnFatal is nil, the engine panics.
 	OnFatal func(error)
 
-	// OnCorrupt is called each time that a stored byte does not verify. What needs that byte fails with ErrCorrupt, now and later; the
-	// rest can still be read and written. It must not call the engine, and must not block. If it is nil, OnFatal is called.
+	// OnCorrupt is called whenever stored data fails verification. Operations that need that data
+	// keep failing with ErrCorrupt, but the remaining data can still be read and written. OnCorrupt
+	// must not call the engine or block. If it is nil, OnFatal is called instead.
 	OnCorrupt func(error)
 
-	// MakeDurable, if set, is called at the start with the path of each file that lists the current tables, and has to make its
-	// content durable. A former process may have failed to sync it, and another sync does not help then (see seal.Rewrite). Pebble
-	// relies on these files when it reports what has been flushed.
+	// MakeDurable, if set, is called during Open with the path of each MANIFEST file and must make
+	// that file's content durable. A previous process may have failed to sync the file, in which
+	// case syncing again is not enough (see seal.Rewrite). Pebble relies on these files when it
+	// reports what has been flushed.
 	MakeDurable func(path string) error
 
 	// OnFlushed, if set, is called after each flush has become durable. It must not call the engine.
 	OnFlushed func()
 }
 
-// Engine is one open directory. Its methods may be called concurrently.
+// Engine is an open storage directory. It is safe for concurrent use.
 type Engine struct {
 	db        *pebble.DB
 	cache     *blockCache
@@ -109,7 +121,7 @@ type Engine struct {
 	onFlushed func()
 	fatalOnce sync.Once
 
-	watcher        io.Closer // of the disk
+	watcher        io.Closer // disk health checker
 	slowOperations atomic.Int64
 
 	// generation changes whenever an older iterator would miss new data or keep removed files open.
@@ -118,7 +130,7 @@ type Engine struct {
 
 	scheduler *scheduler
 	waste     *wasteTracker
-	applied   atomic.Int64 // bytes of all batches
+	applied   atomic.Int64 // total size of all applied batches in bytes
 }
 
 // Open opens the directory, creating it if it does not exist.
@@ -135,16 +147,16 @@ func Open(o Options) (*Engine, error) {
 	}
 	if err := o.makeDurable(); err != nil {
 		e.cache.Unref()
-		return nil, fmt.Errorf("storage: make the files of a former run durable: %w", err)
+		return nil, fmt.Errorf("storage: sync the files from the previous run: %w", err)
 	}
-	// Pebble checks the health of the disk only for its own file system.
+	// Pebble enables disk health checks only for its default file system.
 	watched, watcher := vfs.WithDiskHealthChecks(o.FS, slowOperation, nil, e.slow)
 	e.watcher = watcher
 	o.FS = &directories{&pacedTables{watched, e}, e}
 	db, err := pebble.Open(o.Dir, e.pebbleOptions(o))
 	if err != nil {
 		e.cache.Unref()
-		if errors.Is(err, os.ErrNotExist) { // a table that the MANIFEST names: the directory itself is created
+		if errors.Is(err, os.ErrNotExist) { // a table listed in the MANIFEST is missing; a missing directory would have been created
 			err = fmt.Errorf("%w: %w", ErrCorrupt, err)
 		}
 		return nil, errors.Join(fmt.Errorf("storage: open: %w", corruptError(err)), watcher.Close())
@@ -187,7 +199,7 @@ func (e *Engine) pebbleOptions(o Options) *pebble.Options {
 		MemTableSize:                uint64(o.MemTableBytes),
 		MemTableStopWritesThreshold: stopMemTables,
 		MaxOpenFiles:                maxOpenFiles,
-		L0CompactionThreshold:       2 * compactSublevels, // pebble counts each twice
+		L0CompactionThreshold:       2 * compactSublevels, // Pebble counts each sublevel twice
 		L0StopWritesThreshold:       stopSublevels,
 		LBaseMaxBytes:               baseLevelBytes,
 		CompactionConcurrencyRange:  func() (int, int) { return 1, 2 },
@@ -209,8 +221,9 @@ func (e *Engine) pebbleOptions(o Options) *pebble.Options {
 	return po
 }
 
-// allocatorClasses returns the size classes of Go's allocator that are close to the block size: a block that is slightly larger than a
-// class wastes memory in the cache. In a binary built with cgo the cache uses malloc, which fragments more: build without cgo.
+// allocatorClasses returns the size classes of Go's allocator near the block size. A block that is
+// slightly larger than a size class wastes cache memory. With cgo, the cache uses malloc instead,
+// which fragments more, so the binary should be built without cgo.
 func allocatorClasses() []int {
 	return []int{6144, 6528, 6784, 6912, 8192, 9472, 9728, 10240, 10880, 12288, 13568, 14336, 16384}
 }
@@ -250,24 +263,25 @@ func (e *Engine) listener() *pebble.EventListener {
 			e.cache.count(tableBytes(info.Output.Tables))
 		},
 		WriteStallBegin: func(info pebble.WriteStallBeginInfo) {
-			e.log.Warn("writes wait for the storage engine", "reason", info.Reason)
+			e.log.Warn("writes are stalled by the storage engine", "reason", info.Reason)
 		},
 	}
 }
 
-// slowOperation is how long one write or sync may take. A longer one is reported every two seconds until it is done.
+// slowOperation is the duration above which a write or sync is considered slow. A slow operation is
+// reported every two seconds until it completes.
 const slowOperation = time.Second
 
-// slow is called for a slow operation that is not done yet.
+// slow is called while a slow disk operation is still in progress.
 func (e *Engine) slow(info vfs.DiskSlowInfo) {
 	e.slowOperations.Add(1)
 	e.log.Warn("disk is slow", "operation", info.OpType.String(), "file", filepath.Base(info.Path), "duration", info.Duration)
 }
 
-// fatal reports err to the owner, the first time.
+// fatal reports err to Options.OnFatal. Only the first call has an effect.
 func (e *Engine) fatal(err error) {
 	e.fatalOnce.Do(func() {
-		e.log.Error("storage cannot go on", "error", err)
+		e.log.Error("fatal storage error", "error", err)
 		if e.onFatal == nil {
 			panic(err)
 		}
@@ -275,7 +289,8 @@ func (e *Engine) fatal(err error) {
 	})
 }
 
-// report tells the owner of corrupt bytes, with which the engine goes on, or of what is fatal.
+// report passes corruption errors, which the engine survives, to OnCorrupt, and treats all other
+// errors as fatal.
 func (e *Engine) report(err error) {
 	if e.onCorrupt == nil || fault.From(err).Kind != fault.Corrupt {
 		e.fatal(err)
@@ -284,7 +299,7 @@ func (e *Engine) report(err error) {
 	e.onCorrupt(err)
 }
 
-// check passes err on; corruption is reported on the way.
+// check returns err, first reporting it if it indicates corruption.
 func (e *Engine) check(err error) error {
 	if err == nil {
 		return nil
@@ -296,7 +311,8 @@ func (e *Engine) check(err error) error {
 	return err
 }
 
-// corruptError puts ErrCorrupt into the chain of what pebble, or the file system below it, says of bytes that do not verify.
+// corruptError wraps err with ErrCorrupt if Pebble or the underlying file system reports that data
+// failed verification.
 func corruptError(err error) error {
 	if err != nil && (pebble.IsCorruptionError(err) || fault.From(err).Kind == fault.Corrupt) && !errors.Is(err, ErrCorrupt) {
 		return fmt.Errorf("%w: %w", ErrCorrupt, err)
@@ -304,7 +320,7 @@ func corruptError(err error) error {
 	return err
 }
 
-// Get looks key up. The value is appended to buf[:0]; ok is false if there is none.
+// Get appends the value of key to buf[:0] and returns it. If the key does not exist, ok is false.
 func (e *Engine) Get(key, buf []byte) (value []byte, ok bool, err error) {
 	value, ok, err = get(e.db, key, buf)
 	return value, ok, e.check(err)
@@ -322,7 +338,8 @@ func get(r pebble.Reader, key, buf []byte) ([]byte, bool, error) {
 	return value, true, closer.Close()
 }
 
-// Durable looks key up in the durable state, which is what a crash would leave. The value is freshly allocated.
+// Durable looks up key in the durable state, that is, the state that would survive a crash. The
+// value is newly allocated.
 func (e *Engine) Durable(key []byte) (value []byte, ok bool, err error) {
 	it, err := e.db.NewIter(&pebble.IterOptions{OnlyReadGuaranteedDurable: true})
 	if err != nil {
@@ -344,7 +361,8 @@ func (e *Engine) Durable(key []byte) (value []byte, ok bool, err error) {
 // NewBatch returns an empty batch. It must be closed.
 func (e *Engine) NewBatch() *Batch { return &Batch{b: e.db.NewBatch()} }
 
-// Apply makes the batch visible, all of it or, on error, nothing. The batch can be Reset and used again afterwards.
+// Apply makes the batch visible atomically. On error, none of it is applied. The batch can then be
+// Reset and reused.
 func (e *Engine) Apply(b *Batch) error {
 	if err := e.scheduler.crowded(e.db); err != nil {
 		return fmt.Errorf("storage: apply: %w", err)
@@ -367,15 +385,15 @@ func (e *Engine) Flush() error {
 	return nil
 }
 
-// Compact rewrites the tables that hold keys of s, so that deleted bytes are removed from the disk. Reads and writes may run at the same
-// time. It stops early when ctx ends.
+// Compact rewrites the tables that contain keys in s, so that deleted data is removed from disk.
+// Reads and writes may run concurrently. It stops early if ctx is done.
 func (e *Engine) Compact(ctx context.Context, s Span) error {
 	if s.Empty() {
 		return nil
 	}
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
-	damaged := e.scheduler.sound // a compaction that is asked for would wait for those that begin again and again
+	damaged := e.scheduler.sound // after corruption, a manual compaction would wait forever behind compactions that keep retrying
 	defer context.AfterFunc(damaged, func() { cancel(context.Cause(damaged)) })()
 	if err := e.db.Compact(ctx, s.Start, s.upper(), false); err != nil {
 		if damaged.Err() != nil {
@@ -388,11 +406,11 @@ func (e *Engine) Compact(ctx context.Context, s Span) error {
 	return nil
 }
 
-// DiskBytes returns the space that the engine's files take.
+// DiskBytes returns the disk space used by the engine's files.
 func (e *Engine) DiskBytes() int64 { return e.Metrics().DiskBytes }
 
-// Close waits for background work and closes the files. Batches that were not flushed are lost. Every iterator, snapshot and batch must
-// be closed before.
+// Close waits for background work and closes the files. Unflushed batches are lost. All iterators,
+// snapshots and batches must be closed first.
 func (e *Engine) Close() error {
 	e.waste.close()
 	e.generation.Add(1)
@@ -405,28 +423,28 @@ func (e *Engine) Close() error {
 	return nil
 }
 
-// Metrics are an engine's numbers for monitoring.
+// Metrics holds an engine's monitoring statistics.
 type Metrics struct {
-	DiskBytes          int64 // space that all files take
-	MemTableBytes      int64 // not yet flushed or still in use
-	CacheBytes         int64 // blocks in memory
+	DiskBytes          int64 // disk space used by all files
+	MemTableBytes      int64 // memtables that are unflushed or still in use
+	CacheBytes         int64 // size of the cached blocks
 	CacheHits          int64
 	CacheMisses        int64
 	Tables             int64
-	ReadAmplification  int   // tables that a seek may have to look at
+	ReadAmplification  int   // number of tables that a seek may have to read
 	CompactionDebt     int64 // bytes that compactions still have to rewrite
 	Flushes            int64
 	Compactions        int64
 	BytesFlushed       int64
 	BytesCompacted     int64
 	OpenIterators      int64
-	SlowOperations     int64 // how often a disk operation was found to take longer than a second
-	ObsoleteTableBytes int64 // of DiskBytes: replaced, about to be deleted or held by iterators and snapshots
+	SlowOperations     int64 // number of reports of a disk operation taking longer than a second
+	ObsoleteTableBytes int64 // part of DiskBytes in replaced tables that await deletion or are pinned by iterators and snapshots
 }
 
-// Metrics returns the engine's numbers.
+// Metrics returns the engine's statistics.
 func (e *Engine) Metrics() Metrics {
-	e.pool.drain() // idle iterators must not keep replaced tables on the disk
+	e.pool.drain() // idle iterators must not pin replaced tables on disk
 	m := e.db.Metrics()
 	out := Metrics{
 		DiskBytes:          int64(m.DiskSpaceUsage()),
@@ -451,7 +469,7 @@ func (e *Engine) Metrics() Metrics {
 	return out
 }
 
-// logAdapter passes pebble's log lines to slog.
+// logAdapter forwards Pebble's log messages to slog.
 type logAdapter struct{ e *Engine }
 
 // Infof implements pebble.Logger.
@@ -464,7 +482,8 @@ func (l logAdapter) Infof(format string, args ...any) {
 // Errorf implements pebble.Logger.
 func (l logAdapter) Errorf(format string, args ...any) { l.e.log.Warn(fmt.Sprintf(format, args...)) }
 
-// Fatalf implements pebble.Logger: it does not return. A panic here would hide the reason behind a trace.
+// Fatalf implements pebble.Logger. It reports a fatal error and never returns. It does not panic,
+// because the stack trace would obscure the cause.
 func (l logAdapter) Fatalf(format string, args ...any) {
 	err := &fatalError{text: fmt.Sprintf("storage: "+format, args...)}
 	for _, a := range args {
@@ -476,7 +495,7 @@ func (l logAdapter) Fatalf(format string, args ...any) {
 	select {}
 }
 
-// fatalError is why pebble cannot go on.
+// fatalError is a fatal error reported by Pebble.
 type fatalError struct {
 	text  string
 	cause error

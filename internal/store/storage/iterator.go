@@ -7,39 +7,45 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// Reader reads from a state of the engine. It is the Engine itself, with the newest state at each call, or a Snapshot.
+// Reader reads from a state of the engine. It is implemented by Engine, which reads the latest
+// state on each call, and by Snapshot.
 type Reader interface {
-	// Get looks key up. The value is appended to buf[:0]; ok is false if there is none.
+	// Get appends the value of key to buf[:0] and returns it. If the key does not exist, ok is
+	// false.
 	Get(key, buf []byte) (value []byte, ok bool, err error)
-	// NewIter returns an iterator over s, not yet positioned. It shows one state. It must be closed.
+	// NewIter returns an unpositioned iterator over a consistent view of s. The iterator must be
+	// closed.
 	NewIter(s Span) (*Iterator, error)
 }
 
-// Iterator walks the keys of a Span in order. It is not safe for concurrent use. Key and Value stay valid until the next
-// move. Each move reports whether the iterator is on a key then. If it is not, Err returns the error, if there was one.
+// Iterator iterates over the keys of a Span in order. It is not safe for concurrent use. The
+// results of Key and Value are valid until the next move. Each move reports whether the iterator is
+// positioned at a key; if it is not, check Err.
 type Iterator struct {
 	it      *pebble.Iterator
 	e       *Engine
 	gen     uint64
-	pooled  bool // may go back to the engine's pool
+	pooled  bool // may be returned to the engine's pool
 	bounded bool
 	err     error
 
-	valueBytes uint64 // that Value has returned since BeginWalk
+	valueBytes uint64 // bytes returned by Value since BeginWalk
 
-	// Scratch is a buffer in which the user of the iterator can build seek keys. Start with Scratch[:0]. The next user gets it too.
+	// Scratch is a buffer in which callers can build seek keys, starting from Scratch[:0]. It is
+	// retained when the iterator is reused.
 	Scratch []byte
 }
 
-// iteratorOptions returns the options of an iterator over s. Looking for a prefix that does not exist is common (when a key is created),
-// so filters are used in the last level too.
+// iteratorOptions returns the options for an iterator over s. Filters are enabled for the last
+// level too, because lookups of nonexistent prefixes are common: one happens whenever a key is
+// created.
 func iteratorOptions(s Span) *pebble.IterOptions {
 	return &pebble.IterOptions{LowerBound: s.Start, UpperBound: s.End, UseL6Filters: true}
 }
 
-// NewIter returns an iterator over s that shows the newest state.
+// NewIter returns an iterator over s in the latest state.
 func (e *Engine) NewIter(s Span) (*Iterator, error) {
-	gen := e.generation.Load() // loaded before the state is taken: if the number is too old, the iterator is only not reused
+	gen := e.generation.Load() // must be loaded before the iterator is created; a stale value only prevents reuse
 	if it := e.pool.take(gen); it != nil {
 		it.err = nil
 		it.SetBounds(s)
@@ -52,7 +58,7 @@ func (e *Engine) NewIter(s Span) (*Iterator, error) {
 	return &Iterator{it: pit, e: e, gen: gen, pooled: true, bounded: s.Start != nil || s.End != nil}, nil
 }
 
-// SetBounds moves the iterator to another span of the same state. It is then not positioned.
+// SetBounds changes the iterator's span within the same state and leaves the iterator unpositioned.
 func (it *Iterator) SetBounds(s Span) {
 	if s.Start == nil && s.End == nil && !it.bounded {
 		return
@@ -70,8 +76,8 @@ func (it *Iterator) Last() bool { return it.it.Last() }
 // SeekGE moves to the first key at or after key.
 func (it *Iterator) SeekGE(key []byte) bool { return it.it.SeekGE(key) }
 
-// SeekPrefixGE moves to the first key at or after key that has key's prefix. Filters make it cheap where there is none.
-// Until the next absolute move Next stays inside the prefix.
+// SeekPrefixGE moves to the first key at or after key that has the same prefix. Filters make it
+// cheap if there is no such key. Until the next absolute move, Next stays within that prefix.
 func (it *Iterator) SeekPrefixGE(key []byte) bool { return it.it.SeekPrefixGE(key) }
 
 // SeekLT moves to the last key before key.
@@ -80,19 +86,21 @@ func (it *Iterator) SeekLT(key []byte) bool { return it.it.SeekLT(key) }
 // Next moves to the next key.
 func (it *Iterator) Next() bool { return it.it.Next() }
 
-// NextPrefix moves to the first key whose prefix is above the current one, however many keys share the current one.
+// NextPrefix moves to the first key with a greater prefix, regardless of how many keys share the
+// current prefix.
 func (it *Iterator) NextPrefix() bool { return it.it.NextPrefix() }
 
-// Prev moves to the key before.
+// Prev moves to the previous key.
 func (it *Iterator) Prev() bool { return it.it.Prev() }
 
-// Valid reports whether the iterator stands on a key.
+// Valid reports whether the iterator is positioned at a key.
 func (it *Iterator) Valid() bool { return it.it.Valid() }
 
 // Key returns the current key.
 func (it *Iterator) Key() []byte { return it.it.Key() }
 
-// Value returns the current value. If it cannot be read it is nil and Err tells why.
+// Value returns the current value. If the value cannot be read, it returns nil and Err returns the
+// cause.
 func (it *Iterator) Value() []byte {
 	v, err := it.it.ValueAndErr()
 	if err != nil {
@@ -103,7 +111,7 @@ func (it *Iterator) Value() []byte {
 	return v
 }
 
-// Err returns the first error met.
+// Err returns the first error encountered.
 func (it *Iterator) Err() error {
 	if it.err != nil {
 		return it.e.check(it.err)
@@ -111,7 +119,7 @@ func (it *Iterator) Err() error {
 	return it.e.check(it.it.Error())
 }
 
-// Close ends the use of the iterator and returns Err.
+// Close releases the iterator and returns any error that it encountered.
 func (it *Iterator) Close() error {
 	if it.pooled && it.err == nil && it.it.Error() == nil && it.e.pool.put(it) {
 		return nil
@@ -126,7 +134,8 @@ func (it *Iterator) Close() error {
 // maxPooled bounds the iterators that are kept for reuse.
 const maxPooled = 32
 
-// iteratorPool keeps iterators of the newest state for reuse: to open one costs more than most reads.
+// iteratorPool caches iterators over the latest state, because opening an iterator costs more than
+// most reads.
 type iteratorPool struct {
 	mu   sync.Mutex
 	free []*Iterator
@@ -152,7 +161,7 @@ func (p *iteratorPool) take(gen uint64) *Iterator {
 	return nil
 }
 
-// put keeps the iterator for reuse if it still shows the newest state and there is room.
+// put keeps the iterator for reuse if it still reflects the latest state and the pool is not full.
 func (p *iteratorPool) put(it *Iterator) bool {
 	p.mu.Lock()
 	defer p.mu.Unlock()
@@ -163,7 +172,7 @@ func (p *iteratorPool) put(it *Iterator) bool {
 	return true
 }
 
-// drain closes the iterators of former generations.
+// drain closes the iterators from earlier generations.
 func (p *iteratorPool) drain() {
 	p.mu.Lock()
 	var stale [maxPooled]*Iterator
@@ -181,27 +190,28 @@ func (p *iteratorPool) drain() {
 	p.mu.Unlock()
 	for _, it := range stale[:n] {
 		if err := it.it.Close(); err != nil {
-			it.e.log.Warn("closing an idle iterator", "error", it.e.check(err))
+			it.e.log.Warn("failed to close an idle iterator", "error", it.e.check(err))
 		}
 	}
 }
 
-// Snapshot is the state of the engine at one moment. It keeps replaced bytes on disk until it is closed.
+// Snapshot is a point-in-time view of the engine. It keeps overwritten data on disk until it is
+// closed.
 type Snapshot struct {
 	s *pebble.Snapshot
 	e *Engine
 }
 
-// NewSnapshot returns the present state. It must be closed.
+// NewSnapshot returns a snapshot of the current state. The snapshot must be closed.
 func (e *Engine) NewSnapshot() *Snapshot { return &Snapshot{s: e.db.NewSnapshot(), e: e} }
 
-// Get looks key up. The value is appended to buf[:0]; ok is false if there is none.
+// Get appends the value of key to buf[:0] and returns it. If the key does not exist, ok is false.
 func (s *Snapshot) Get(key, buf []byte) (value []byte, ok bool, err error) {
 	value, ok, err = get(s.s, key, buf)
 	return value, ok, s.e.check(err)
 }
 
-// NewIter returns an iterator over span that shows the snapshot's state.
+// NewIter returns an iterator over span in the snapshot's state.
 func (s *Snapshot) NewIter(span Span) (*Iterator, error) {
 	pit, err := s.s.NewIter(iteratorOptions(span))
 	if err != nil {

@@ -7,15 +7,18 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// The writer of a table may rest when it has written paceBytes and worked for paceWork since its last rest.
+// A table writer may pause for pacePause once it has written paceBytes and worked for paceWork
+// since its last pause.
 const (
 	paceBytes = 64 << 10
 	paceWork  = 500 * time.Microsecond
 	paceRest  = 500 * time.Microsecond
 )
 
-// pacedTables is a file system on which flushes and compactions leave room for requests. Go lets a goroutine run for 10 ms at a time, and
-// looks at the network hardly more often while all processors are busy: so on a small machine requests wait that long, several times each.
+// pacedTables is a file system wrapper that makes flushes and compactions yield to requests. Go
+// lets a goroutine run for 10 ms at a time, and polls the network hardly more often than that while
+// all processors are busy. Without pacing, each request on a small machine would wait that long
+// several times.
 type pacedTables struct {
 	vfs.FS
 	e *Engine
@@ -45,17 +48,18 @@ func (t *pacedTable) Write(b []byte) (int, error) {
 	return t.File.Write(b)
 }
 
-// pace decides when the writer of one table rests.
+// pace decides when the writer of a table pauses.
 type pace struct {
-	since           time.Time // the last rest
-	written, rested int64     // bytes of the table: now, and at the last rest
-	appliedBefore   int64     // bytes that the engine had been given when the table was begun
+	since           time.Time // time of the last pause
+	written, rested int64     // table size now and at the last pause
+	appliedBefore   int64     // bytes applied to the engine when the table was started
 }
 
 func newPace(now time.Time, applied int64) pace { return pace{since: now, appliedBefore: applied} }
 
-// rests is told of n more bytes. There is no rest while nobody writes, nor if batches come half as fast as the table grows: they would soon
-// have to wait for it.
+// rests records n more written bytes and reports whether the writer should pause. It does not pause
+// if no batches are being applied, or if batches arrive at more than half the rate at which the
+// table grows, because they would soon stall.
 func (p *pace) rests(now time.Time, n, applied int64) bool {
 	p.written += n
 	came := applied - p.appliedBefore

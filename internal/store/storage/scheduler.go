@@ -10,29 +10,31 @@ import (
 )
 
 const (
-	// corruptPause is the time between two attempts to compact once stored bytes did not verify. Pebble begins a failed compaction again
-	// at once, which would keep a processor busy for as long as the damage is there.
+	// corruptPause is the delay between compaction attempts after corruption is found. Pebble
+	// retries a failed compaction immediately, which would keep a CPU busy for as long as the
+	// corruption exists.
 	corruptPause = 10 * time.Second
-	// compactionPoll is how often the scheduler looks whether a compaction that waits may begin.
+	// compactionPoll is how often the scheduler checks whether a waiting compaction can start.
 	compactionPoll = 100 * time.Millisecond
 )
 
-// scheduler lets as many compactions run as pebble asks for. It lets none run for a while after one has met a corrupt block, and none before
-// the engine is open: pebble.Open would wait for those that a crash has left undone, which takes seconds.
+// scheduler runs as many compactions as Pebble requests, with two exceptions. It suspends
+// compactions for a while after one encounters a corrupt block. It also runs none until the engine
+// is open, because pebble.Open would spend seconds waiting for compactions left over from a crash.
 type scheduler struct {
 	db      pebble.DBForCompaction
 	wake    chan struct{}
 	stop    chan struct{}
 	stopped chan struct{}
 	open    atomic.Bool
-	waiting atomic.Bool  // a compaction may wait for permission
-	grown   atomic.Bool  // there may be more tables since, and a corrupt block
-	pause   atomic.Int64 // no compaction begins before that time, in unix nanoseconds
+	waiting atomic.Bool  // a compaction may be waiting for permission
+	grown   atomic.Bool  // corruption was found, and tables may have been added since the last check
+	pause   atomic.Int64 // no compaction starts before this time, in Unix nanoseconds
 
-	sound context.Context //nolint:containedctx // ends with the reason when a compaction has met a corrupt block
+	sound context.Context //nolint:containedctx // canceled with the cause when a compaction finds corruption
 	spoil context.CancelCauseFunc
 
-	mu      sync.Mutex // a leaf
+	mu      sync.Mutex // leaf lock
 	running int
 	closed  bool
 }
@@ -43,28 +45,29 @@ func newScheduler() *scheduler {
 	return s
 }
 
-// opened lets compactions begin.
+// opened allows compactions to start.
 func (s *scheduler) opened() {
 	s.open.Store(true)
 	s.poke()
 }
 
-// corrupt is told of a compaction that has met a corrupt block.
+// corrupt records that a compaction has encountered a corrupt block.
 func (s *scheduler) corrupt(err error) {
 	s.pause.Store(time.Now().Add(corruptPause).UnixNano())
 	s.spoil(err)
 	s.grown.Store(true)
 }
 
-// flushed is told of a new table.
+// flushed records that a flush has added a table.
 func (s *scheduler) flushed() {
 	if s.sound.Err() != nil {
 		s.grown.Store(true)
 	}
 }
 
-// crowded returns the reason why no batch can be applied any more: compactions that fail leave no room for new tables. Pebble would have the
-// batch wait for ever, and a new state, which is installed between two batches, with it.
+// crowded returns an error if no more batches can be applied because failing compactions have left
+// no capacity for new tables. Pebble would block the batch forever, which would also block the
+// installation of a replacement state, since that happens between batches.
 func (s *scheduler) crowded(db *pebble.DB) error {
 	if !s.grown.Swap(false) || db.Metrics().Levels[0].Sublevels < stopSublevels-stopMemTables {
 		return nil
@@ -73,7 +76,8 @@ func (s *scheduler) crowded(db *pebble.DB) error {
 	return context.Cause(s.sound)
 }
 
-// behind reports whether so much is left to compact that pebble asks for more than one compaction at a time.
+// behind reports whether the compaction backlog is large enough that Pebble requests concurrent
+// compactions.
 func (s *scheduler) behind() bool { return s.db.GetAllowedWithoutPermission() > 1 }
 
 // Register implements pebble.CompactionScheduler.
@@ -117,7 +121,7 @@ func (s *scheduler) poke() {
 	}
 }
 
-// run begins compactions that had to wait.
+// run starts compactions that were deferred.
 func (s *scheduler) run() {
 	defer close(s.stopped)
 	for {

@@ -11,26 +11,28 @@ import (
 	"github.com/cockroachdb/pebble/v2"
 )
 
-// Waste is counted in rows that were stepped over; rowBytes of their values cost as much as one.
+// Waste is measured in skipped rows. Every rowBytes of skipped values count as one more row.
 const (
 	rowBytes     = 512
-	leastWaste   = 1000      // of one walk: less is not noted
-	wasteFactor  = 8         // nor is less than so many rows for each that the walk has seen
-	compactWaste = 1_000_000 // of all walks over a span, some tenths of a second: then it is compacted
-	wasteSpans   = 64        // that are remembered
-	// After such a compaction there is none for so many times as long as it took: an open snapshot keeps the rows, however often it is done.
+	leastWaste   = 1000      // a scan with less waste is ignored
+	wasteFactor  = 8         // a scan that reads fewer rows than this per visible row is ignored
+	compactWaste = 1_000_000 // total waste that triggers compaction of a span; a few tenths of a second
+	wasteSpans   = 64        // number of spans tracked
+	// After such a compaction, the tracker waits this many times as long as the compaction took. An
+	// open snapshot pins the deleted rows no matter how often they are compacted.
 	wasteRest = 10
 )
 
-// BeginWalk says that a walk begins, which Walked ends.
+// BeginWalk marks the start of a scan, which is ended by Walked.
 func (it *Iterator) BeginWalk() {
 	it.it.ResetStats()
 	it.valueBytes = 0
 }
 
-// Walked says that the moves since BeginWalk have gone forward from start, at most to limit. Deleted rows stay in the tables until a
-// compaction happens to meet them, which takes long in a store with few writes, and every walk steps over them meanwhile. So the engine
-// compacts a span where walks keep doing that, as those over a queue or a lock do.
+// Walked reports that the moves since BeginWalk scanned forward from start, up to at most limit.
+// Deleted rows stay in the tables until a compaction happens to reach them, which can take a long
+// time in a store with few writes, and every scan has to skip them until then. The engine therefore
+// compacts spans in which scans keep skipping deleted rows, as is typical for queues and locks.
 func (it *Iterator) Walked(start, limit []byte) {
 	stats := it.it.Stats()
 	seen := uint64(stats.ForwardStepCount[pebble.InterfaceCall] + stats.ForwardSeekCount[pebble.InterfaceCall])
@@ -47,16 +49,17 @@ func (it *Iterator) Walked(start, limit []byte) {
 	it.e.waste.note(Span{Start: start, End: end}, waste)
 }
 
-// wasteTracker adds up what walks have wasted, and compacts where it is worth it.
+// wasteTracker accumulates the work that scans waste on deleted rows, and compacts the spans where
+// it is significant.
 type wasteTracker struct {
 	compact func(context.Context, Span)
-	life    context.Context //nolint:containedctx // ends when the engine is closed
+	life    context.Context //nolint:containedctx // canceled when the engine is closed
 	end     context.CancelFunc
 	work    sync.WaitGroup
 
-	mu    sync.Mutex // a leaf
+	mu    sync.Mutex // leaf lock
 	spans []wastedSpan
-	busy  bool // a compaction runs, or the rest after it
+	busy  bool // a compaction or its cooldown is in progress
 }
 
 type wastedSpan struct {
@@ -70,7 +73,7 @@ func newWasteTracker(compact func(context.Context, Span)) *wasteTracker {
 	return t
 }
 
-// note adds waste to s, which has an end, and to the spans that it overlaps.
+// note adds waste to s, which must have an upper bound, merging it with any overlapping spans.
 func (t *wasteTracker) note(s Span, waste uint64) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -90,7 +93,7 @@ func (t *wasteTracker) note(s Span, waste uint64) {
 	if sum.waste < compactWaste {
 		t.spans = append(t.spans, sum)
 		slices.SortStableFunc(t.spans, func(a, b wastedSpan) int { return cmp.Compare(b.waste, a.waste) })
-		t.spans = t.spans[:min(len(t.spans), wasteSpans)] // the worst stay, so that one after the other gets its turn
+		t.spans = t.spans[:min(len(t.spans), wasteSpans)] // keep the worst spans, so that each is eventually compacted
 		return
 	}
 	t.busy = true
@@ -109,7 +112,7 @@ func (t *wasteTracker) run(s Span) {
 	t.busy = false
 }
 
-// close waits for a compaction that runs.
+// close cancels any running compaction and waits for it.
 func (t *wasteTracker) close() {
 	t.mu.Lock()
 	t.end()
@@ -117,12 +120,13 @@ func (t *wasteTracker) close() {
 	t.work.Wait()
 }
 
-// compactWasted compacts s. Faults of the disk are reported by the engine's own ways; otherwise walks only stay slow.
+// compactWasted compacts s. It only logs errors: the engine reports disk faults separately, and any
+// other failure just leaves scans slow.
 func (e *Engine) compactWasted(ctx context.Context, s Span) {
 	if e.scheduler.sound.Err() != nil {
-		return // it would fail, but flush first, and so use up the room that is left for new tables
+		return // the compaction would fail, and its initial flush would use up the remaining capacity for new tables
 	}
 	if err := e.Compact(ctx, s); err != nil && ctx.Err() == nil {
-		e.log.Warn("deleted rows that slow down reads could not be removed", "error", err)
+		e.log.Warn("failed to compact deleted rows that slow down reads", "error", err)
 	}
 }

@@ -7,9 +7,10 @@ import (
 	"strings"
 )
 
-// Extremes sets each field below v to every extreme value of its type, one after the other, and calls try each time; path names the field. v
-// is a pointer to a struct; afterwards it is as before. So fields that are added later are tested without a change of any test. Extremes
-// uses only exported fields, because others cannot come from a client.
+// Extremes sets each field reachable from v to every extreme value of its type in turn, and calls
+// try with the field's path each time. The argument v must point to a struct and is restored
+// afterward. Fields that are added later are therefore covered without changes to any test.
+// Unexported fields are skipped, because clients cannot set them.
 func Extremes(v any, try func(path string)) {
 	visit(reflect.ValueOf(v).Elem(), "", try)
 }
@@ -45,7 +46,7 @@ func visit(v reflect.Value, path string, try func(string)) {
 			return
 		}
 		if v.Len() > 0 {
-			with(reflect.AppendSlice(v.Slice3(0, v.Len(), v.Len()), v)) // everything twice
+			with(reflect.AppendSlice(v.Slice3(0, v.Len(), v.Len()), v)) // duplicate every element
 		}
 		for i := range v.Len() {
 			visit(v.Index(i), fmt.Sprintf("%s[%d]", path, i), try)
@@ -61,7 +62,8 @@ func visit(v reflect.Value, path string, try func(string)) {
 	}
 }
 
-// edges returns the extreme values of a type; none for a struct, because visit handles its fields.
+// edges returns the extreme values of a type. It returns none for a struct, because visit handles
+// the fields.
 func edges(t reflect.Type) []reflect.Value {
 	var list []any
 	switch t.Kind() {

@@ -1,9 +1,12 @@
-// Package fuzztest has the checks that fuzz targets make for every decoder, besides that it does not panic.
+// Package fuzztest provides the checks that fuzz targets apply to every decoder, beyond the absence
+// of panics.
 //
-// Job: limits on memory and time for one input, and rules for errors. Not its job: the inputs, which each target has itself.
+// It enforces memory and time limits per input and checks the quality of errors. Each fuzz target
+// supplies its own inputs.
 //
-// Invariants: the limits are far above the needs of a decoder and far below what harms a member. They do not find slow code, but decoders
-// that allocate memory for a size in the input before the bytes have come, and work that grows faster than the input.
+// The limits are far above what a decoder needs and far below what would harm a member. They are
+// not meant to detect slow code. They catch decoders that allocate based on a declared size before
+// the data has arrived, and work that grows faster than the input.
 package fuzztest
 
 import (
@@ -16,8 +19,8 @@ import (
 )
 
 const (
-	roomAnyway  = 4 << 20         // bytes that one call may allocate for any input: buffers, tables that are built once, other goroutines
-	roomPerByte = 1 << 10         // bytes that it may allocate in addition for each byte of input
+	roomAnyway  = 4 << 20         // bytes that any call may allocate, for buffers, one-time tables and other goroutines
+	roomPerByte = 1 << 10         // additional bytes allowed per byte of input
 	timeAnyway  = 5 * time.Second // enough for a busy machine
 )
 
@@ -27,7 +30,8 @@ func allocated() uint64 {
 	return s[0].Value.Uint64()
 }
 
-// Bounded calls decode, whose input has size bytes, and fails the test if it uses too much memory or time for that.
+// Bounded calls decode and fails the test if it uses too much memory or time for an input of size
+// bytes.
 func Bounded(t testing.TB, size int, decode func()) {
 	t.Helper()
 	start, before := time.Now(), allocated()
@@ -40,16 +44,17 @@ func Bounded(t testing.TB, size int, decode func()) {
 	}
 }
 
-// Typed fails the test unless err has a fault in its chain that tells the caller what is wrong: it must have a reason and not be internal.
+// Typed fails the test unless err wraps a fault that can be shown to users, that is, one that has a
+// reason and is not internal.
 func Typed(t testing.TB, err error) {
 	t.Helper()
 	var f *fault.Error
 	if !errors.As(err, &f) || f.Kind == fault.Internal || f.Reason == "" {
-		t.Errorf("the error is not a fault for users: %#v", err)
+		t.Errorf("the error is not a user-facing fault: %#v", err)
 	}
 }
 
-// Hinted fails the test unless err is typed and says what to do.
+// Hinted fails the test unless err passes Typed and has a hint.
 func Hinted(t testing.TB, err error) {
 	t.Helper()
 	Typed(t, err)

@@ -1,11 +1,8 @@
-// Package testkit helps tests that run whole members and agents: a log to read, free ports, and waiting for a condition.
+// Package testkit provides helpers for tests that run complete members and agents: a log buffer,
+// free ports, and polling for a condition. It does not start any processes or servers.
 //
-// Job: that. Not its job: starting anything.
-//
-// Invariants: FreePort returns no port that a running test of any process has. There are no fixed
-// sleeps.
-//
-// Lock order: Log.mu is a leaf. Key schema: none.
+// FreePort never returns a port that is claimed by a running test in any process. The helpers use
+// no fixed sleeps. Log.mu is a leaf lock.
 package testkit
 
 import (
@@ -19,7 +16,7 @@ import (
 	"time"
 )
 
-// Log keeps what was written to it.
+// Log is a log buffer that is safe for concurrent use.
 type Log struct {
 	mu sync.Mutex
 	b  bytes.Buffer
@@ -32,17 +29,17 @@ func (l *Log) Write(p []byte) (int, error) {
 	return l.b.Write(p)
 }
 
-// String returns all of it.
+// String returns everything written so far.
 func (l *Log) String() string {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	return l.b.String()
 }
 
-// claims keeps the listeners of ClaimPort from the garbage collector, which would close them.
+// claims keeps ClaimPort's listeners reachable, so that the garbage collector does not close them.
 var claims = new(sync.Map)
 
-// FreePort returns a port that is not in use, and that no other test gets until t has ended.
+// FreePort returns an unused port and reserves it until t finishes.
 func FreePort(t testing.TB) int {
 	t.Helper()
 	port, release, err := ClaimPort()
@@ -53,14 +50,14 @@ func FreePort(t testing.TB) int {
 	return port
 }
 
-// ClaimPort is FreePort for code without a testing.TB. No other test can claim the port until
-// release is called or this process exits.
+// ClaimPort is like FreePort, but for code without a testing.TB. No other test can claim the port
+// until release is called or this process exits.
 func ClaimPort() (port int, release func(), err error) {
 	for range 1000 {
-		// Below the range from which the kernel picks the ports of outgoing connections.
+		// Stay below the kernel's ephemeral port range.
 		port := 10_000 + rand.IntN(20_000)
-		// Tests of other packages run at the same time, and the port looks free to them until it
-		// is used and whenever its member is down.
+		// Claim the port with an abstract socket. Tests of other packages run concurrently, and
+		// would otherwise see the port as free before it is used and whenever its member is down.
 		claim, err := net.Listen("unix", fmt.Sprintf("@holdfast-test-port-%d", port))
 		if err != nil {
 			continue
@@ -76,7 +73,8 @@ func ClaimPort() (port int, release func(), err error) {
 	return 0, nil, errors.New("no free port")
 }
 
-// Until waits until holds returns true, a minute at most. If that does not happen, the test fails and shows the log.
+// Until waits up to a minute for condition to return true. On timeout, it fails the test and prints
+// the log.
 func Until(t testing.TB, what string, log *Log, holds func() bool) {
 	t.Helper()
 	deadline := time.NewTimer(time.Minute)
@@ -87,7 +85,7 @@ func Until(t testing.TB, what string, log *Log, holds func() bool) {
 		select {
 		case <-tick.C:
 		case <-deadline.C:
-			t.Fatalf("did not happen: %s\n%s", what, log)
+			t.Fatalf("timed out waiting for: %s\n%s", what, log)
 		}
 	}
 }

@@ -1,6 +1,8 @@
-// Package storagetest is the contract of package storage as a test suite, to be run over every FS that an engine is given.
+// Package storagetest is a conformance suite for package storage. Run it on every FS implementation
+// that an engine uses.
 //
-// Job: what callers of storage rely on, checked against a sorted map. Not its job: the faults of a particular FS.
+// It checks the behavior that callers of storage rely on against a sorted map. It does not test the
+// failure modes of any particular FS.
 package storagetest
 
 import (
@@ -16,8 +18,9 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Split is the key shape of the suite: what follows the first '/' is the suffix, except in keys that begin with 'w', which
-// are whole. '/' itself belongs to the prefix, so that no prefix with suffixes is the beginning of another.
+// Split is the suite's prefix function. The suffix is everything after the first '/', except that
+// keys beginning with 'w' have no suffix. The '/' belongs to the prefix, so that no prefix with
+// suffixes is a prefix of another prefix.
 func Split(key []byte) int {
 	if len(key) > 0 && key[0] == 'w' {
 		return len(key)
@@ -136,7 +139,7 @@ func testBatches(t *testing.T, h *harness) {
 		copy(v, "cc")
 		set(b, "empty", "")
 		if b.Len() != 7 || b.Bytes() == 0 {
-			t.Errorf("batch of %d changes, %d bytes", b.Len(), b.Bytes())
+			t.Errorf("batch has %d changes and %d bytes", b.Len(), b.Bytes())
 		}
 	})
 	h.want("a", h.get(h.e, "a"), "2")
@@ -153,7 +156,7 @@ func testBatches(t *testing.T, h *harness) {
 	})
 	h.want("after DeleteRange", h.all(h.e, storage.Span{}), "c=cc empty= ")
 	h.apply(func(b *storage.Batch) { b.DeleteRange(storage.Span{Start: []byte("d")}) })
-	h.want("after an open DeleteRange", h.all(h.e, storage.Span{}), "c=cc ")
+	h.want("after an unbounded DeleteRange", h.all(h.e, storage.Span{}), "c=cc ")
 }
 
 func testBatchReuse(t *testing.T, h *harness) {
@@ -162,7 +165,7 @@ func testBatchReuse(t *testing.T, h *harness) {
 	h.must(h.e.Apply(b))
 	b.Reset()
 	if b.Len() != 0 {
-		t.Fatal("Reset left something")
+		t.Fatal("batch is not empty after Reset")
 	}
 	h.apply(func(b *storage.Batch) { b.Delete([]byte("first")) })
 	set(b, "second", "2")
@@ -181,14 +184,14 @@ func testIterator(t *testing.T, h *harness) {
 	h.must(err)
 	at := func(ok bool) string {
 		if ok != it.Valid() {
-			t.Fatal("a move and Valid disagree")
+			t.Fatal("the result of a move disagrees with Valid")
 		}
 		if !ok {
 			h.must(it.Err())
 			return "end"
 		}
 		if string(it.Value()) != "v"+string(it.Key()) {
-			t.Fatalf("%s has the value %s", it.Key(), it.Value())
+			t.Fatalf("key %s has unexpected value %s", it.Key(), it.Value())
 		}
 		return string(it.Key())
 	}
@@ -198,9 +201,9 @@ func testIterator(t *testing.T, h *harness) {
 	h.want("Prev", at(it.Prev()), "b/1")
 	h.want("SeekPrefixGE", at(it.SeekPrefixGE([]byte("a/2"))), "a/2")
 	h.want("Next in the prefix", at(it.Next()), "a/3")
-	h.want("Next at its end", at(it.Next()), "end")
+	h.want("Next at the end of the prefix", at(it.Next()), "end")
 	h.want("SeekPrefixGE absent", at(it.SeekPrefixGE([]byte("a/9"))), "end")
-	h.want("SeekPrefixGE of a whole key", at(it.SeekPrefixGE([]byte("w/1"))), "w/1")
+	h.want("SeekPrefixGE of a key without a suffix", at(it.SeekPrefixGE([]byte("w/1"))), "w/1")
 	h.want("SeekPrefixGE absent", at(it.SeekPrefixGE([]byte("q/"))), "end")
 	h.want("SeekLT", at(it.SeekLT([]byte("b/1"))), "a/3")
 	h.want("Last", at(it.Last()), "w/2")
@@ -214,7 +217,7 @@ func testIterator(t *testing.T, h *harness) {
 	h.must(it.Close())
 }
 
-// testFreshness: the engine reuses iterators, and no caller may notice that.
+// testFreshness checks that iterator reuse is invisible to callers.
 func testFreshness(t *testing.T, h *harness) {
 	for i := range 50 {
 		old, err := h.e.NewIter(storage.Span{Start: []byte("k")})
@@ -227,7 +230,7 @@ func testFreshness(t *testing.T, h *harness) {
 		}
 		h.want("new iterator", h.all(h.e, storage.Span{}), fmt.Sprintf("k=%d ", i))
 		if ok := old.First(); ok != (i > 0) || ok && string(old.Value()) != fmt.Sprint(i-1) {
-			t.Fatalf("an iterator from before change %d shows %v", i, ok)
+			t.Fatalf("iterator created before change %d sees the wrong state: First returned %v", i, ok)
 		}
 		h.must(old.Close())
 		h.must(bounded.Close())
@@ -262,18 +265,18 @@ func testDurable(t *testing.T, h *harness) {
 	h.want("after the flush", durable("k"), "1")
 	h.apply(func(b *storage.Batch) { set(b, "k", "2") })
 	h.want("before the second flush", durable("k"), "1")
-	h.want("a key that continues it", durable("kk"), "<none>")
+	h.want("a longer key with the same prefix", durable("kk"), "<none>")
 	h.reopen()
-	h.want("what was not flushed", h.get(h.e, "k"), "1")
+	h.want("unflushed write after reopening", h.get(h.e, "k"), "1")
 	if h.e.DiskBytes() <= 0 {
-		t.Error("no bytes on disk")
+		t.Error("DiskBytes is not positive")
 	}
 }
 
 func testLargeBatch(_ *testing.T, h *harness) {
 	value := bytes.Repeat([]byte("v"), 1000)
 	h.apply(func(b *storage.Batch) {
-		for i := range 2000 { // several times the memtable
+		for i := range 2000 { // several times the memtable size
 			b.Set(fmt.Appendf(nil, "k%05d", i), value)
 		}
 	})
@@ -286,7 +289,7 @@ func testLargeBatch(_ *testing.T, h *harness) {
 	h.want("changed", h.get(h.e, "k00001"), "later")
 }
 
-// testRandom compares with a sorted map.
+// testRandom compares the engine with a sorted map under random operations.
 func testRandom(t *testing.T, h *harness) {
 	r := rand.New(rand.NewPCG(5, 6))
 	m := map[string]string{}
@@ -325,7 +328,7 @@ func testRandom(t *testing.T, h *harness) {
 	}
 }
 
-// compare makes random moves over the engine and over the sorted keys of m.
+// compare makes random iterator moves and checks them against the sorted keys of m.
 func (h *harness) compare(r *rand.Rand, m map[string]string, key func() string) {
 	t := h.t
 	keys := slices.Sorted(maps.Keys(m))

@@ -11,7 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Log commits and applies every proposal at once, on the proposer's goroutine.
+// Log commits and applies every proposal immediately, on the proposer's goroutine.
 type Log struct {
 	core  *core.Core
 	clock func() time.Time
@@ -27,7 +27,7 @@ type Log struct {
 	held          uint64
 }
 
-// Wake applies the waiting proposals. If another goroutine is already doing that, it leaves them to it.
+// Wake applies the pending proposals, unless another goroutine is already applying them.
 func (l *Log) Wake() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -46,7 +46,7 @@ func (l *Log) Wake() {
 			}
 			state.StampBatch(data, l.clock().UnixMilli())
 			if _, err := l.apply(replica.Entry{Data: data}); err != nil {
-				panic(err) // the machine refused what core proposed: a fuzz target has found a bug
+				panic(err) // the machine rejected a proposal from core, so the fuzz target has found a bug
 			}
 		}
 		l.mu.Lock()
@@ -99,14 +99,14 @@ func (l *Log) Elect() {
 	}
 }
 
-// Depose makes Status report that the member does not lead.
+// Depose makes Status report that the member is not the leader.
 func (l *Log) Depose() {
 	l.mu.Lock()
 	defer l.mu.Unlock()
 	l.deposed = true
 }
 
-// AppliedAfter is like the method of replica.Replica, without a limit on the size.
+// AppliedAfter is like replica.Replica.AppliedAfter, but has no size limit.
 func (l *Log) AppliedAfter(index, _ uint64) (entries []replica.Entry, ok bool, err error) {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -133,7 +133,7 @@ func (l *Log) Hold(index uint64) {
 	l.held = index
 }
 
-// Held returns the index of the last call of Hold.
+// Held returns the index passed to the last call to Hold.
 func (l *Log) Held() uint64 {
 	l.mu.Lock()
 	defer l.mu.Unlock()

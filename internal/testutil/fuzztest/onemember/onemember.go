@@ -1,7 +1,8 @@
-// Package onemember runs a core on a log that commits at once: a member without disk, network and peers. It is fast enough for fuzz targets of
-// the edges, which send thousands of requests a second.
+// Package onemember runs a Core on a log that commits immediately, forming a member without disk,
+// network or peers. It is fast enough for API fuzz targets, which send thousands of requests per
+// second.
 //
-// Job: a Core that answers. Not its job: replication, durability and the passing of time, which have tests of their own.
+// It does not model replication, durability or the passage of time, which are tested separately.
 package onemember
 
 import (
@@ -22,7 +23,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// The ids of the cluster and its member.
+// The IDs of the cluster and its only member.
 const (
 	Cluster = 0x123
 	Member  = 0xabc
@@ -31,15 +32,15 @@ const (
 // Now returns the member's time, which never changes.
 func Now() time.Time { return time.Date(2030, 1, 2, 3, 4, 5, 0, time.UTC) }
 
-// Start returns the core of a new cluster of one member. It is closed at the end of the test.
+// Start returns the Core of a new single-member cluster. The Core is closed when the test finishes.
 func Start(t testing.TB) *core.Core {
 	t.Helper()
 	return start(t, &Log{clock: Now, term: 2}, 1)
 }
 
-// StartAfter is like Start, but the member first applies entries, as if it ran from a copy of
-// another member's data, and then wins the next term. Its log keeps the entries, and stamps them
-// with the time of clock.
+// StartAfter is like Start, but the member first applies entries, as if it had started from a copy
+// of another member's data, and then wins the next term. Its log retains entries and timestamps
+// them using clock.
 func StartAfter(t testing.TB, entries []replica.Entry, clock func() time.Time) (*core.Core, *Log) {
 	t.Helper()
 	l := &Log{clock: clock, term: 1, keep: true}
@@ -90,14 +91,14 @@ func start(t testing.TB, l *Log, boot uint64) *core.Core {
 	return c
 }
 
-// deaf is an audit record that stores nothing.
+// deaf is an audit log that discards all events.
 type deaf struct{}
 
 func (deaf) Commit(audit.Event) error { return nil }
 func (deaf) Note(audit.Event)         {}
 func (deaf) Err() error               { return nil }
 
-// alone implements the calls to peers for a cluster of one member.
+// alone is a stub peer transport for a single-member cluster.
 type alone struct{}
 
 func (alone) Call(context.Context, uint64, string, []byte) ([]byte, error) {
