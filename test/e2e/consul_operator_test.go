@@ -92,8 +92,8 @@ func TestConsulOperator(t *testing.T) {
 		return status == http.StatusTooManyRequests && strings.Contains(body, `"FailureTolerance":0`)
 	})
 	c.cli(client, "operator autopilot health", false, `(?m)^n3 .* false +true +false `)
-	c.cli(client, "operator raft remove-peer -id "+peers[1].ID, false, `would cost the quorum`)
-	c.cli(client, "operator raft transfer-leader -id "+peers[2].ID, false, `does not answer the leader`)
+	c.cli(client, "operator raft remove-peer -id "+peers[1].ID, false, `would break quorum`)
+	c.cli(client, "operator raft transfer-leader -id "+peers[2].ID, false, `is not responding to the leader`)
 	c.cli(client, "operator raft remove-peer -id "+peers[2].ID, true, `^Removed peer with id "`)
 	c.awaitPeers(client, 0, 1)
 

@@ -105,7 +105,7 @@ func TestStoppedEtcdCluster(t *testing.T) {
 	before, err := c.dial(1).Status(t.Context(), c.endpoint(1))
 	check(t, err)
 
-	c.refusesStart(0, "a peer is a running etcd")
+	c.refusesStart(0, "a peer is running etcd")
 	_, _ = c.members[1].stop(), c.members[2].stop()
 	c.restart(0)
 	c.says(0, "waiting for the other members")
@@ -156,7 +156,7 @@ func TestRestoreInPlace(t *testing.T) {
 	c.restart(2) // after the others have begun
 	for i := range 3 {
 		c.ready(i)
-		c.says(i, "set the previous data aside")
+		c.says(i, "moved the previous data aside")
 		c.awaitLeader(i)
 		got, _ := dump(t, c.dial(i))
 		sameDump(t, fmt.Sprint("member ", i), got, want)

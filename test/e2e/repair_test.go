@@ -19,8 +19,8 @@ import (
 
 // The lines of a member's log at which a repair begins and ends.
 const (
-	repairBegins = "the state of this member is damaged"
-	repairEnds   = "the damaged state has been replaced"
+	repairBegins = "this member's state is corrupt"
+	repairEnds   = "replaced the corrupt state"
 )
 
 // TestRepairs flips one random bit in a file of the state of one of three members, which runs or does not, and lets the member help

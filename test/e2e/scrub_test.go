@@ -28,7 +28,7 @@ func TestScrubRuns(t *testing.T) {
 	check(t, os.WriteFile(path, data, 0o600))
 	c.restart(0)
 	c.ready(0)
-	if log := c.members[0].log; !log.wait("the scrub found a damaged file", 30*time.Second) || !strings.Contains(log.String(), path) {
+	if log := c.members[0].log; !log.wait("the scrub found a corrupt file", 30*time.Second) || !strings.Contains(log.String(), path) {
 		t.Fatalf("the scrub did not name the file:\n%s", tail(log.String()))
 	}
 	web := &http.Client{Transport: &http.Transport{TLSClientConfig: c.tls(c.client)}, Timeout: 10 * time.Second}

@@ -50,7 +50,7 @@ func newStandby(t *testing.T, s *secured) *standby {
 func (b *standby) start(t *testing.T) {
 	t.Helper()
 	b.process = spawn(t, b.s.env(9), b.args...)
-	if !b.log.wait("the standby follows", time.Minute) {
+	if !b.log.wait("the standby is following the cluster", time.Minute) {
 		t.Fatalf("the standby does not follow:\n%s", tail(b.log.String()))
 	}
 }
@@ -172,10 +172,10 @@ func takeOver(t *testing.T) time.Duration {
 	// The unit keeps its command line.
 	check(t, b.stop())
 	b.process = start(t, s.env(9), b.args...)
-	if out := s.must("status", "--check=false"); !strings.Contains(out, "another one has taken over, at "+b.endpoint) {
+	if out := s.must("status", "--check=false"); !strings.Contains(out, "another cluster has taken over at "+b.endpoint) {
 		t.Errorf("status of the former cluster:\n%s", out)
 	}
-	if out, err := s.run("read-only", "off"); err == nil || !strings.Contains(out, "still answers") {
+	if out, err := s.run("read-only", "off"); err == nil || !strings.Contains(out, "is still running") {
 		t.Errorf("read-only off beside the successor: %v\n%s", err, out)
 	}
 	s.must("read-only", "off", "--force")
@@ -214,19 +214,19 @@ func TestLostCluster(t *testing.T) {
 	if len(r.Kvs) != 1 || string(r.Kvs[0].Value) != "v1" || r.Header.Revision < 1_000_000_000 {
 		t.Errorf("%+v at revision %d", r.Kvs, r.Header.Revision)
 	}
-	if out, _ := b.run("status", "--check"); !strings.Contains(out, "has not answered since") {
+	if out, _ := b.run("status", "--check"); !strings.Contains(out, "has been unreachable since the failover") {
 		t.Errorf("status does not say that the former cluster may come back:\n%s", out)
 	}
 
 	check(t, os.RemoveAll(filepath.Join(s.dir, "standby-cert"))) // or it has expired
 	back := start(t, s.env(0), s.members[0].cmd.Args[1:]...)
-	if !b.log.wait("the former cluster came back and is read-only now", time.Minute) {
+	if !b.log.wait("the previous cluster came back and is now read-only", time.Minute) {
 		t.Fatalf("nobody stops the former cluster:\n%s", tail(b.log.String()))
 	}
 	if out, err := s.run("ctl", "put", "k", "v2"); err == nil {
 		t.Errorf("the former cluster accepts a write:\n%s", out)
 	}
-	if out, _ := b.run("status", "--check"); strings.Contains(out, "has not answered since") {
+	if out, _ := b.run("status", "--check"); strings.Contains(out, "has been unreachable since the failover") {
 		t.Errorf("status still waits for the former cluster:\n%s", out)
 	}
 	check(t, back.stop())

@@ -106,7 +106,7 @@ func TestRepairsEverywhere(t *testing.T) {
 			if !m.repairs(time.Minute, m.gone(damaged[i])) {
 				t.Fatalf("round %d: %s of %s is not repaired\n%s", done, damaged[i], m.config.Name, c.logs())
 			}
-			composed += strings.Count(m.log.String(), "composing a state")
+			composed += strings.Count(m.log.String(), "assembling a state")
 		}
 		c.verify(l, done)
 	}
@@ -228,7 +228,7 @@ func (m *member) damageAndRepair(t *testing.T, l *ledger, rng *rand.Rand, runnin
 func (m *member) repairs(limit time.Duration, gone func() bool) bool {
 	until := time.Now().Add(limit)
 	for !gone() {
-		if time.Now().After(until) || limit < time.Minute && !strings.Contains(m.log.String(), "the state of this member is damaged") {
+		if time.Now().After(until) || limit < time.Minute && !strings.Contains(m.log.String(), "this member's state is corrupt") {
 			return false
 		}
 		pause(5 * time.Millisecond)

@@ -245,7 +245,7 @@ func TestTornWrites(t *testing.T) {
 						step()
 						if j.garbage {
 							garbage.Add(1)
-							if strings.Contains(wrong, "the file that is named is damaged") {
+							if strings.Contains(wrong, "the named file is corrupt") {
 								refused.Add(1)
 								continue
 							}

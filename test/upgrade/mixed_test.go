@@ -80,7 +80,7 @@ func TestNewFeatures(t *testing.T) {
 	check(t, damage(two.path("data")))
 	check(t, two.Start(r.args[1]))
 	check(t, two.await("the damaged state is replaced", func() error { // at the start, or when a check of the whole disk finds it
-		if !strings.Contains(two.log.String(), "the damaged state has been replaced") {
+		if !strings.Contains(two.log.String(), "replaced the corrupt state") {
 			return errors.New(two.log.tail())
 		}
 		return nil
@@ -97,7 +97,7 @@ func TestNewFeatures(t *testing.T) {
 	must(one, "backup", "schedule", one.path("backups"))
 	r.change(2, before, false)
 	check(t, one.await("status says that the schedule may stand still", func() error {
-		if out, _ := one.run(append([]string{"status"}, r.endpoints(one)...)...); !strings.Contains(out, "makes no backups: while it leads") {
+		if out, _ := one.run(append([]string{"status"}, r.endpoints(one)...)...); !strings.Contains(out, "scheduled backups stop while it is the leader") {
 			return errors.New(out)
 		}
 		return nil

@@ -424,8 +424,8 @@ discovery-config:
 	}
 	for file, want := range map[string]string{
 		"peer-transport-security: 7": "invalid peer-transport-security",
-		"a: &a {<<: *a}\n<<: *a":     "contain each other",
-		"<<: 1":                      "merges mappings only",
+		"a: &a {<<: *a}\n<<: *a":     "aliases are recursive",
+		"<<: 1":                      "can only merge mappings",
 		"- a":                        "must be a mapping",
 		"heartbeat-interval: soon":   "invalid value",
 		"watch-progress-notify-interval: [1, {a: b}]": "plain values",

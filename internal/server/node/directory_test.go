@@ -117,7 +117,7 @@ func TestCopyOfSoleMember(t *testing.T) {
 		one.stop()
 		check(t, os.CopyFS(second.config.DataDir, os.DirFS(one.config.DataDir)))
 		one.start()
-		second.refuses("another process runs as this member")
+		second.refuses("another process is already running as this member")
 		one.stop()
 		second.start() // the first one is gone: this is the member, moved
 	}

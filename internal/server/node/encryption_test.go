@@ -202,7 +202,7 @@ func TestWrongEncryptionConfig(t *testing.T) {
 	t.Parallel()
 	for text, want := range map[string]string{
 		`{"kind":"EncryptionConfiguration","apiVersion":"apiserver.config.k8s.io/v1","resources":[{"resources":["secrets"],"providers":[{"aesgcm":{"keys":[{"name":"k","secret":"c2VjcmV0"}]}}]}]}`:        "6 bytes",
-		`{"kind":"EncryptionConfiguration","apiVersion":"apiserver.config.k8s.io/v1","resources":[{"resources":["secrets"],"providers":[{"kms":{"apiVersion":"v2","name":"k","endpoint":"unix:///x"}}]}]}`: "calls no KMS plugin",
+		`{"kind":"EncryptionConfiguration","apiVersion":"apiserver.config.k8s.io/v1","resources":[{"resources":["secrets"],"providers":[{"kms":{"apiVersion":"v2","name":"k","endpoint":"unix:///x"}}]}]}`: "KMS providers are not supported",
 	} {
 		m := server(t, "one")
 		m.config.Seal.EncryptionConfig = filepath.Join(t.TempDir(), "encryption.json")
@@ -214,7 +214,7 @@ func TestWrongEncryptionConfig(t *testing.T) {
 	}
 	c := config.Etcd()
 	c.Seal.EncryptionConfig = "x"
-	if _, err := c.Validate(); err == nil || !strings.Contains(err.Error(), "only `holdfast server` takes one") {
+	if _, err := c.Validate(); err == nil || !strings.Contains(err.Error(), "only `holdfast server` supports this setting") {
 		t.Errorf("%v", err)
 	}
 }

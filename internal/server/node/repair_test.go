@@ -93,7 +93,7 @@ func TestDamagedStateAtStart(t *testing.T) {
 		hurt.start()
 		wantKey(t, dial(t, hurt), "meanwhile", name)
 		wantFilled(t, hurt, 300)
-		hurt.logs("the damaged state has been replaced")
+		hurt.logs("replaced the corrupt state")
 		if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
 			t.Errorf("%s is still there: %v", path, err)
 		}
@@ -112,7 +112,7 @@ func TestDamageFoundByScrub(t *testing.T) {
 	hurt.start()
 	put(t, dial(t, hurt), "meanwhile", "v")
 	hurt.logs("the scrub found a corrupt file")
-	hurt.logs("the damaged state has been replaced")
+	hurt.logs("replaced the corrupt state")
 	wantFilled(t, hurt, 300)
 	if _, err := os.Stat(path); !errors.Is(err, os.ErrNotExist) {
 		t.Errorf("%s is still there: %v", path, err)
@@ -131,7 +131,7 @@ func TestDamageIsRead(t *testing.T) {
 		flipBit(t, hurt, ".sst")
 		hurt.start()
 		wantFilled(t, hurt, 300)
-		hurt.logs("the damaged state has been replaced")
+		hurt.logs("replaced the corrupt state")
 	}
 }
 
@@ -153,9 +153,9 @@ func TestDamageEverywhere(t *testing.T) {
 	}
 	composed := 0
 	for _, m := range members {
-		m.logs("the damaged state has been replaced")
+		m.logs("replaced the corrupt state")
 		wantFilled(t, m, 300)
-		composed += strings.Count(m.log.String(), "composing a state")
+		composed += strings.Count(m.log.String(), "assembling a state")
 	}
 	if composed == 0 {
 		t.Error("no state was composed: some member had a whole good one")

@@ -10,7 +10,7 @@ func TestSkipEntry(t *testing.T) {
 	check(t, err)
 	m.stop()
 	for text, want := range map[string]string{
-		"812": "--skip-entry: not the name of an entry", "1:00000000000000ff": "an entry that is applied already cannot be skipped",
+		"812": "--skip-entry: invalid entry ID", "1:00000000000000ff": "cannot skip an entry that has already been applied",
 	} {
 		m.config.SkipEntry = text
 		m.refuses(want)

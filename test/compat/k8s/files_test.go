@@ -69,7 +69,7 @@ func TestFiles(t *testing.T) {
 			case theirErr == nil && ourErr != nil:
 				t.Fatalf("kube-apiserver takes it, Holdfast does not: %v", ourErr)
 			case theirErr != nil && ourErr == nil:
-				if !strings.Contains(fmt.Sprint(ours.Warnings()), "kube-apiserver would refuse") {
+				if !strings.Contains(fmt.Sprint(ours.Warnings()), "kube-apiserver would reject") {
 					t.Errorf("only Holdfast takes it, without a word: %v", theirErr)
 				}
 				return
