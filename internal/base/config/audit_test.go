@@ -40,7 +40,7 @@ func TestAuditTargets(t *testing.T) {
 		"syslog+tcp://logs":            "use syslog+tls, or allow plaintext with syslog+tcp://logs#insecure-allow-plaintext",
 		"syslog+udp://10.0.0.1:514":    "anyone on the network path",
 		"https://u:secret@c/x":         "token-file",
-		"https://c/x#tokenfile=/t":     `no option "tokenfile"`,
+		"https://c/x#tokenfile=/t":     `unknown option "tokenfile"`,
 		"https://c/x#ca=":              "expected ca=FILE",
 		"https://c/x#cert=/c":          "cert and key options must be set together",
 		"file:///a#ca=/x":              "require a TLS target",

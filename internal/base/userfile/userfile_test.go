@@ -132,7 +132,7 @@ func TestUnits(t *testing.T) {
 		t.Error(err)
 	}
 	for _, text := range []string{"010.0.0.1", "10.0.0.001:53", "ok,a=https://u:p@10.00.0.1:2380/x"} {
-		wantError(t, text, CheckHost(text), "write 10.0.0.1")
+		wantError(t, text, CheckHost(text), "use 10.0.0.1")
 	}
 }
 

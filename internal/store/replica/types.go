@@ -25,7 +25,7 @@ var (
 	// ErrNoLeader means that no leader is known.
 	ErrNoLeader = fault.New(fault.Unavailable, "no leader")
 	// ErrBusy means that another membership change is in progress.
-	ErrBusy = fault.New(fault.Conflict, "another configuration change is in progress")
+	ErrBusy = fault.New(fault.Conflict, "another configuration change is under way")
 	// ErrBadTransferee means that leadership cannot be transferred to the member, because it is
 	// unknown or is a learner.
 	ErrBadTransferee = fault.New(fault.Conflict, "bad leader transferee")
