@@ -13,11 +13,11 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// errAuditCut says that an answer has no end.
-var errAuditCut = fault.New(fault.Unavailable, "the member stopped in the middle of its audit record").WithHint("ask again")
+// errAuditCut is returned if the response ends without a final report.
+var errAuditCut = fault.New(fault.Unavailable, "the member stopped sending its audit log before the end").WithHint("run the command again")
 
-// Audit reads the audit record of the first member that answers, and calls f with each line. With AuditQuery.Follow it returns when ctx or
-// the member ends.
+// Audit reads the audit log of the first member that responds, and calls f for each line. With
+// AuditQuery.Follow, it returns when ctx is done or the member stops.
 func (c *Client) Audit(ctx context.Context, q admintypes.AuditQuery, f func(line []byte) error) (admintypes.AuditReport, error) {
 	lines := &auditLines{f: f}
 	err := c.Copy(ctx, "audit?"+q.Encode(), func() (io.Writer, error) { return lines, nil })
@@ -30,19 +30,20 @@ func (c *Client) Audit(ctx context.Context, q admintypes.AuditQuery, f func(line
 	return *lines.report, nil
 }
 
-// AuditKey returns the key of the first member that answers, and the number of its newest event.
+// AuditKey returns the audit log verification key of the first member that responds, and the
+// sequence number of its latest event.
 func (c *Client) AuditKey(ctx context.Context) (r admintypes.AuditReport, err error) {
 	return r, c.Call(ctx, "audit/key", nil, &r)
 }
 
-// auditLines splits an answer into lines.
+// auditLines splits a response into lines.
 type auditLines struct {
 	f      func(line []byte) error
 	rest   []byte
 	report *admintypes.AuditReport
 }
 
-// maxAuditLine limits the memory for a line that does not end.
+// maxAuditLine limits the memory used to buffer an unterminated line.
 const maxAuditLine = 8 << 20
 
 // Write implements io.Writer.
@@ -73,7 +74,7 @@ func (l *auditLines) line(text []byte) error {
 	case bytes.HasPrefix(text, []byte(`{"report":`)):
 		var end admintypes.AuditEnd
 		if err := json.Unmarshal(text, &end); err != nil || end.Report == nil {
-			return fmt.Errorf("the end of the audit record cannot be read: %w", errors.Join(err, errAuditCut))
+			return fmt.Errorf("cannot parse the last line of the audit log: %w", errors.Join(err, errAuditCut))
 		}
 		l.report = end.Report
 		return nil

@@ -21,50 +21,58 @@ import (
 	"holdfast.dev/holdfast/internal/security/authn"
 )
 
-// Options contain the members that a Client calls, and its identity.
+// Options specify the members that a Client calls and the credentials that it uses.
 type Options struct {
-	// Endpoints are the URLs of client ports: https://HOST:PORT, http://HOST:PORT or unix://PATH. Without a scheme it is http.
+	// Endpoints are the URLs of client ports: https://HOST:PORT, http://HOST:PORT or unix://PATH.
+	// The default scheme is http.
 	Endpoints []string
-	// TLS is for https. Its files are read for each request, because they may have been renewed.
+	// TLS configures https endpoints. Its files are read for each request, because they may have
+	// been renewed.
 	TLS authn.Outbound
-	// CurrentTLS, if not nil, is used in place of TLS for credentials that move to other files when
-	// they are renewed, as those of a client context do. It is called for each request.
+	// CurrentTLS, if not nil, is called for each request and overrides TLS. It supports credentials
+	// whose file names change on renewal, such as those of a client context.
 	CurrentTLS func() authn.Outbound
-	// User and Password are those of an etcd user. Without them the certificate identifies the caller.
+	// User and Password are the credentials of an etcd user. If they are empty, the client
+	// certificate identifies the caller.
 	User, Password string
 	Env            authn.Env
 }
 
-// Client sends a request to the members of a cluster in turn, until one answers. Commands, `holdfast kms` and joining members all use it.
-// Its rules are:
+// Client sends a request to the members of a cluster in turn until one responds. It is used by the
+// commands, by `holdfast kms` and by joining members. It follows these rules:
 //
-//   - It starts with the endpoint that answered last. The others follow in the order of Options.
-//   - A refusal that every member would give is final. The client tries the next endpoint if a member cannot be reached, takes too long,
-//     sends an invalid answer, or refuses for a reason that may be its own (see decided).
-//   - Each member has the same time, usually 10 seconds. The context limits all of them together.
-//   - A request is repeated even if a member may have received it. Reading changes nothing, signing and joining recognize a request that
-//     was answered before, so does the commit of a recovery code, and one more token or key does no harm. If the lost answer was about a new authority, the next
-//     member answers that it exists.
-//   - A request that fails while the credentials are being replaced is repeated with the new credentials.
+//   - It starts with the endpoint that responded last, and tries the others in the order given in
+//     Options.
+//   - An error that every member would return is final. The client tries the next endpoint if a
+//     member is unreachable, times out, sends an invalid response, or returns an error that may be
+//     specific to that member (see isFinal).
+//   - Each member gets the same timeout, usually 10 seconds. The context limits the total time.
+//   - A request is retried even if a member may have received it. Reads have no side effects.
+//     Signing, joining and committing a recovery code detect duplicate requests. An extra token or
+//     key is harmless. If the response to creating a CA is lost, the next member reports that the
+//     CA already exists.
+//   - A request that fails while the credentials are being renewed is retried with the new
+//     credentials.
 //   - Redirects are not followed, because the request may contain a secret.
-//   - If no endpoint answers, the error lists each endpoint with its reason.
+//   - If no endpoint responds, the error lists each endpoint and why it failed.
 //
-// Safe for concurrent use.
+// A Client is safe for concurrent use.
 type Client struct {
 	o       Options
-	timeout time.Duration          // of one member
-	pins    func(root []byte) bool // not nil: the endpoints are HOST:PORT of public ports whose root it accepts
+	timeout time.Duration          // per member
+	pins    func(root []byte) bool // if set, the endpoints are public ports (HOST:PORT), and pins verifies their root
 	dial    func(ctx context.Context, network, address string) (net.Conn, error)
-	first   atomic.Uint32 // index of the endpoint that answered last
+	first   atomic.Uint32 // index of the endpoint that responded last
 
 	mu     sync.Mutex
-	tokens map[string]string // of User, by endpoint
+	tokens map[string]string // auth tokens of o.User, by endpoint
 }
 
-// commandTimeout is the timeout of one member for commands.
+// commandTimeout is the per-member timeout for commands.
 const commandTimeout = 10 * time.Second
 
-// listTimeout is that for a revocation list, whose millions of lines the member may have to sign first.
+// listTimeout is the per-member timeout for a CRL, because the member may first have to sign
+// millions of entries.
 const listTimeout = 5 * time.Minute
 
 // New returns a Client.
@@ -72,7 +80,7 @@ func New(o Options) *Client {
 	return &Client{o: o, timeout: commandTimeout, dial: new(net.Dialer).DialContext, tokens: map[string]string{}}
 }
 
-// ErrEndpoint is in the chain of errors about invalid endpoints.
+// ErrEndpoint is wrapped by all errors caused by an invalid endpoint.
 var ErrEndpoint = errors.New("bad endpoint")
 
 // endpointError marks an error with ErrEndpoint without changing its text.
@@ -80,20 +88,23 @@ type endpointError struct{ error }
 
 func (endpointError) Is(target error) bool { return target == ErrEndpoint }
 
-// Limits of answers, in bytes.
+// Response size limits, in bytes.
 const (
 	maxAnswer = 8 << 20
-	maxList   = 1 << 30 // for answers that are not JSON: revocation lists
+	maxList   = 1 << 30 // for CRLs, the only non-JSON responses
 )
 
-// Call sends a request for path, which is below AdminPrefix: a GET if body is nil, otherwise a POST with body as JSON. It decodes the JSON
-// answer into into; if that is a *[]byte, it stores the answer unchanged.
+// Call sends a request for path, which is relative to AdminPrefix. The request is a GET if body is
+// nil, and otherwise a POST with body encoded as JSON. Call decodes the JSON response and stores
+// the result in into. If into is a *[]byte, it receives the raw response.
 func (c *Client) Call(ctx context.Context, path string, body, into any) error {
 	return advise(path, c.call(ctx, newClientRequest(path, body, into)))
 }
 
-// Copy sends a GET for path as Call does. When a member begins to answer, it calls begin and copies the answer to the returned writer; then it
-// tries no other member. Size and duration are not limited, but Copy fails if the member sends nothing for a minute.
+// Copy sends a GET request for path, like Call. When a member starts to respond, Copy calls begin
+// and copies the response to the writer that begin returns. After that point it does not try other
+// members. There is no limit on size or duration, but Copy fails if the member sends nothing for a
+// minute.
 func (c *Client) Copy(ctx context.Context, path string, begin func() (io.Writer, error)) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -118,12 +129,12 @@ func (c *Client) Copy(ctx context.Context, path string, begin func() (io.Writer,
 	return advise(path, err)
 }
 
-// silence is how long a member may pause while it sends an answer.
+// silence is how long a member may pause while it sends a response.
 const silence = time.Minute
 
-var errSilent = fault.New(fault.Unavailable, "the member has stopped sending its answer")
+var errSilent = fault.New(fault.Unavailable, "the member stopped sending its response")
 
-// reading calls tell after each read.
+// reading is a reader that calls onRead after each read.
 type reading struct {
 	io.Reader
 	tell func()
@@ -137,9 +148,10 @@ func (r reading) Read(p []byte) (int, error) {
 }
 
 // errCutOff makes Status try the next member.
-var errCutOff = errors.New("the member does not reach the others")
+var errCutOff = errors.New("the member cannot reach the other members")
 
-// Status returns the status of the first member that is connected to the others. If there is none, it returns the first answer.
+// Status returns the status of the first member that is connected to the other members. If no
+// member is connected, it returns the first response.
 func (c *Client) Status(ctx context.Context, into any) error {
 	var answer []byte
 	err := c.call(ctx, clientRequest{path: admintypes.AdminPrefix + admintypes.PathStatus, limit: maxAnswer, take: func(data []byte) error {
@@ -166,14 +178,14 @@ func (c *Client) Status(ctx context.Context, into any) error {
 // clientRequest is one request to a member.
 type clientRequest struct {
 	path  string
-	body  any // nil: a GET
+	body  any // nil for a GET request
 	limit int64
-	long  bool                       // the answer may take listTimeout, once the member is connected
-	take  func(answer []byte) error  // decodes the answer; after an error the next member is tried
-	copy  func(body io.Reader) error // used instead of limit and take: its error is final
+	long  bool                       // allow crlTimeout for the response once connected
+	take  func(answer []byte) error  // decodes the response; on error, the next member is tried
+	copy  func(body io.Reader) error // if set, replaces limit and decode; its error is final
 }
 
-// copied is an error of clientRequest.copy.
+// copied wraps an error returned by clientRequest.copy.
 type copied struct{ error }
 
 func (c copied) Unwrap() error { return c.error }
@@ -189,12 +201,12 @@ func newClientRequest(path string, body, into any) clientRequest {
 	return q
 }
 
-// publicRequest returns a request to a public port. Its answer is JSON.
+// publicRequest returns a request to a public port that expects a JSON response.
 func publicRequest(path string, body, into any) clientRequest {
 	return clientRequest{path: path, body: body, limit: admintypes.MaxBody, take: func(answer []byte) error { return json.Unmarshal(answer, into) }}
 }
 
-// answered returns the endpoint that answered last, or the first.
+// answered returns the endpoint that responded last, or the first endpoint if none has responded.
 func (c *Client) answered() string { return c.o.Endpoints[c.first.Load()] }
 
 // credentials returns the TLS settings for the next request.
@@ -205,7 +217,8 @@ func (c *Client) credentials() authn.Outbound {
 	return c.o.TLS
 }
 
-// call sends a request. Its error is a final refusal, or unanswered.
+// call sends a request. It returns a member's final error, or an endpointErrors if no member
+// handled the request.
 func (c *Client) call(ctx context.Context, q clientRequest) error {
 	for used := c.credentials(); ; {
 		err := c.tryAll(ctx, q)
@@ -223,10 +236,10 @@ func (c *Client) call(ctx context.Context, q clientRequest) error {
 	}
 }
 
-// tryAll tries one endpoint after the other.
+// tryAll tries each endpoint in turn.
 func (c *Client) tryAll(ctx context.Context, q clientRequest) error {
 	if len(c.o.Endpoints) == 0 {
-		return endpointError{errors.New("there is no endpoint")}
+		return endpointError{errors.New("no endpoint is configured")}
 	}
 	var failed unanswered
 	start := int(c.first.Load())
@@ -249,8 +262,8 @@ func (c *Client) tryAll(ctx context.Context, q clientRequest) error {
 	return failed
 }
 
-// decided reports whether err is a refusal that every member would give. Refusals of a learner, of an overloaded member and of a broken one
-// are not.
+// decided reports whether err is an error that every member would return. Errors from a learner, an
+// overloaded member or a faulty member are not final.
 func decided(err error) bool {
 	var refusal *fault.Error
 	if !errors.As(err, &refusal) || errors.Is(refusal, admintypes.ErrLearner) || errors.Is(refusal, admintypes.ErrTooManyRequests) {
@@ -259,7 +272,7 @@ func decided(err error) bool {
 	return refusal.Kind != fault.Unavailable && refusal.Kind != fault.Internal && refusal.Kind != fault.Corrupt
 }
 
-// try sends the request to one member. Its error is a fault if the member has refused.
+// try sends the request to one member. If the member rejects the request, the error is a fault.
 func (c *Client) try(ctx context.Context, endpoint string, q clientRequest) error {
 	member, base, err := c.open(endpoint)
 	if err != nil {
@@ -294,12 +307,12 @@ func (c *Client) try(ctx context.Context, endpoint string, q clientRequest) erro
 		return admintypes.DecodeFault(status, answer)
 	}
 	if err := q.take(answer); err != nil {
-		return fmt.Errorf("the answer of %s: %w", base, err)
+		return fmt.Errorf("invalid response from %s: %w", base, err)
 	}
 	return nil
 }
 
-// open returns the HTTP client for an endpoint, and the beginning of its URLs.
+// open returns the HTTP client and the base URL for an endpoint.
 func (c *Client) open(endpoint string) (member *http.Client, base string, err error) {
 	transport := &http.Transport{DisableKeepAlives: true, DialContext: c.dial}
 	member = &http.Client{
@@ -356,9 +369,9 @@ func (c *Client) login(ctx context.Context, member *http.Client, endpoint, base 
 	case status == http.StatusNotFound:
 		return "", errNoLogin
 	case answer.Message != "":
-		return "", fault.New(fault.Denied, "--user: "+answer.Message).WithHint("a user with the role root may do this: `holdfast ctl user get NAME`")
+		return "", fault.New(fault.Denied, "--user: "+answer.Message).WithHint("this requires a user with the root role; check the user's roles with `holdfast ctl user get NAME`")
 	case err != nil || status != http.StatusOK || answer.Token == "":
-		return "", fmt.Errorf("--user: %s did not answer with a token (%d %s)", base, status, http.StatusText(status))
+		return "", fmt.Errorf("--user: %s did not return a token (%d %s)", base, status, http.StatusText(status))
 	}
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -366,7 +379,8 @@ func (c *Client) login(ctx context.Context, member *http.Client, endpoint, base 
 	return answer.Token, nil
 }
 
-// copyFrom is exchange for an answer of any size and duration. The usual timeout applies only to the beginning of the answer.
+// copyFrom is like exchange, but for a response of any size and duration. The usual timeout applies
+// only until the response headers arrive.
 func copyFrom(ctx context.Context, member *http.Client, from, token string, take func(io.Reader) error) error {
 	r, err := http.NewRequestWithContext(ctx, http.MethodGet, from, nil)
 	if err != nil {
@@ -399,7 +413,8 @@ func copyFrom(ctx context.Context, member *http.Client, from, token string, take
 	return admintypes.DecodeFault(response.StatusCode, answer)
 }
 
-// send sends a request. Its error names the URL without the query, which may be thousands of characters long.
+// send sends a request. Errors include the URL without its query, which may be thousands of
+// characters long.
 func send(member *http.Client, r *http.Request) (*http.Response, error) {
 	response, err := member.Do(r)
 	var failed *url.Error
@@ -409,7 +424,7 @@ func send(member *http.Client, r *http.Request) (*http.Response, error) {
 	return response, err
 }
 
-// exchange sends a request and returns at most limit bytes of the answer.
+// exchange sends a request and returns at most limit bytes of the response.
 func exchange(ctx context.Context, member *http.Client, to, token string, body any, limit int64) (status int, answer []byte, err error) {
 	method, payload := http.MethodGet, io.Reader(nil)
 	if body != nil {

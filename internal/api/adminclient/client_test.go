@@ -157,16 +157,16 @@ func TestUnansweredRequest(t *testing.T) {
 		text    []string // what the error says of each
 		hint    string
 	}{
-		{[]string{"down"}, "x", []string{"connection refused"}, "nobody listens there"},
-		{[]string{"down", "down"}, "x", []string{"connection refused", "connection refused"}, "nobody listens there"},
+		{[]string{"down"}, "x", []string{"connection refused"}, "nothing is listening"},
+		{[]string{"down", "down"}, "x", []string{"connection refused", "connection refused"}, "nothing is listening"},
 		{[]string{"down", "no leader"}, "x", []string{"connection refused", "no leader"}, "`holdfast status`"},
-		{[]string{"no leader", "down"}, "status", []string{"no leader", "connection refused"}, "nobody listens there"},
-		{[]string{"down"}, "x?recipient=" + strings.Repeat("x", 5000), []string{"/x\": dial tcp"}, "nobody listens there"},
-		{[]string{"resets"}, "x", []string{"connection reset"}, "speak TLS"},
-		{[]string{"redirects"}, "x", []string{"redirects"}, "no client port"},
+		{[]string{"no leader", "down"}, "status", []string{"no leader", "connection refused"}, "nothing is listening"},
+		{[]string{"down"}, "x?recipient=" + strings.Repeat("x", 5000), []string{"/x\": dial tcp"}, "nothing is listening"},
+		{[]string{"resets"}, "x", []string{"connection reset"}, "appears to use TLS"},
+		{[]string{"redirects"}, "x", []string{"responded with a redirect"}, "check that this is the client port of a Holdfast member"},
 		{[]string{"learner", "busy"}, "x", []string{"not supported for learner", "too many requests"}, ""},
-		{[]string{"wants a certificate"}, "x", []string{"certificate required"}, "wants a client certificate"},
-		{[]string{"no member"}, "x", []string{"the answer of"}, ""},
+		{[]string{"wants a certificate"}, "x", []string{"certificate required"}, "requires a client certificate"},
+		{[]string{"no member"}, "x", []string{"invalid response from"}, ""},
 		{[]string{"hangs"}, "x", []string{"Client.Timeout exceeded"}, "`holdfast status`"},
 		{[]string{"hangs"}, "status", []string{"Client.Timeout exceeded"}, ""},
 	} {

@@ -14,27 +14,27 @@ import (
 )
 
 const (
-	listDial  = 3 * time.Second // until a member is connected, and again until it begins to answer
+	listDial  = 3 * time.Second // timeout for connecting, and separately for the response headers
 	listWhole = 30 * time.Second
 )
 
-var errNotCurrent = fault.New(fault.Unavailable, "the member has no leader, belongs to a cluster that was taken over, or is of an earlier release: it may not know the latest revocations")
+var errNotCurrent = fault.New(fault.Unavailable, "the member may not know the latest revocations, because it has no leader, its cluster was replaced in a failover, or it runs an earlier release")
 
-// Lister reads revocation lists at the public ports of a cluster, again and again over the same connection. It needs no certificate: anybody may
-// read the lists, and they are signed. Not safe for concurrent use.
+// Lister polls CRLs from the public ports of a cluster over a persistent connection. It needs no
+// client certificate, because CRLs are public and signed. It is not safe for concurrent use.
 type Lister struct {
 	public *Renewer
 	web    *http.Client
-	first  int // index of the member that answered last
+	first  int // index of the member that responded last
 }
 
-// ListVersion distinguishes the lists that are served under one name.
+// ListVersion identifies a version of the CRL served under a given name.
 type ListVersion struct{ Number, Made string }
 
-// NewLister returns a Lister. Members have to prove who they are as for NewRenewer.
+// NewLister returns a CRLClient. It authenticates members in the same way as NewRenewer.
 func NewLister(env authn.Env, o pkitypes.Origin) *Lister {
 	l := &Lister{public: NewRenewer(env, o)}
-	var any [1]byte // many hosts have the same list of members: each begins with another one
+	var any [1]byte // many hosts share the same member list, so start at a random member
 	if _, err := io.ReadFull(env.Rand, any[:]); err == nil && len(o.Members) > 0 {
 		l.first = int(any[0]) % len(o.Members)
 	}
@@ -53,10 +53,11 @@ func NewLister(env authn.Env, o pkitypes.Origin) *Lister {
 	return l
 }
 
-// Trust returns the certificates of the authority, and the names of the lists that count for it.
+// Trust returns the CA's certificates and the names of the CRLs that apply to it.
 func (l *Lister) Trust(ctx context.Context) (pkitypes.Trust, error) { return l.public.Trust(ctx) }
 
-// List returns a revocation list, DER, of the first member that answers and has a leader. If that list is the known one, der is nil.
+// List returns the DER-encoded CRL from the first member that responds and has a leader. If the
+// CRL's version equals known, der is nil.
 func (l *Lister) List(ctx context.Context, name string, known ListVersion) (der []byte, now ListVersion, err error) {
 	var failed unanswered
 	members := l.public.origin.Members
@@ -97,7 +98,7 @@ func (l *Lister) listOf(ctx context.Context, member, name string, known ListVers
 		return nil, known, errNotCurrent
 	case response.StatusCode == http.StatusOK:
 		return body, now, nil
-	case now != known: // another authority has this name now, and its list has the same number
+	case now != known: // a different CA now has this name, and its CRL has the same number
 		return l.listOf(ctx, member, name, ListVersion{})
 	}
 	return nil, known, nil

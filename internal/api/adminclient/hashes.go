@@ -8,8 +8,8 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 )
 
-// Hashes calls every endpoint, because no member can answer for another. at has the revision for each space to compare; the default is the
-// newest.
+// Hashes fetches the checksums from every endpoint, because each member can report only its own. at
+// specifies the revision to compare for each key space, and defaults to the latest revision.
 func (c *Client) Hashes(ctx context.Context, at url.Values) ([]admintypes.HashesAnswer, error) {
 	all, path := make([]admintypes.HashesAnswer, len(c.o.Endpoints)), "hashes"
 	if len(at) > 0 {
@@ -20,7 +20,7 @@ func (c *Client) Hashes(ctx context.Context, at url.Values) ([]admintypes.Hashes
 			return nil, advise(path, unanswered{{e, adviseRefused(err)}})
 		}
 		if len(all[i].Spaces) != len(all[0].Spaces) {
-			return nil, fmt.Errorf("%s has other spaces than %s", e, c.o.Endpoints[0])
+			return nil, fmt.Errorf("%s reports different key spaces than %s", e, c.o.Endpoints[0])
 		}
 	}
 	return all, nil

@@ -11,11 +11,12 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 )
 
-// Import sends an authority with its records. each calls its argument with every one of them, count in all.
+// Import uploads a CA and its certificate records. each must call its argument once per record, and
+// count is the total number of records.
 func (c *Client) Import(ctx context.Context, name string, p pkitypes.Portable, count int64, each func(func(pkitypes.PortableRecord) error) error) (*pkitypes.Import, error) {
 	for _, e := range c.o.Endpoints {
 		if !strings.HasPrefix(e, "https://") && !strings.HasPrefix(e, "unix://") {
-			return nil, endpointError{fmt.Errorf("endpoint %s: the key of an authority is not sent in plain text; use https://", e)}
+			return nil, endpointError{fmt.Errorf("endpoint %s: refusing to send a CA key in plain text; use https://", e)}
 		}
 	}
 	path, state := "ca/authorities/"+url.PathEscape(name)+"/import", new(pkitypes.Import)

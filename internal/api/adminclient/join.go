@@ -10,11 +10,12 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// joinTimeout is how long a member may take to admit another one: it has to write to the log several times.
+// joinTimeout is how long a member may take to admit a new member, which requires several writes to
+// the Raft log.
 const joinTimeout = 30 * time.Second
 
-// Join sends a join request to the endpoints in a token, as a Client does, to each at most once. A server has to authenticate with a
-// certificate under the root that the token pins.
+// Join sends a join request to the endpoints in a token. Like a Client, it tries them in turn, each
+// at most once. A server must present a certificate that chains to the root pinned by the token.
 func Join(ctx context.Context, env authn.Env, token certs.Token, r pkitypes.JoinRequest) (*pkitypes.JoinAnswer, error) {
 	c := New(Options{Endpoints: token.Endpoints, Env: env})
 	c.timeout, c.pins = joinTimeout, token.PinsRoot
@@ -26,8 +27,9 @@ func Join(ctx context.Context, env authn.Env, token certs.Token, r pkitypes.Join
 	return answer, nil
 }
 
-// Cluster returns the id of the cluster that takes members in where a token leads. A restored cluster has the root of the former one, but another
-// id. Earlier versions do not tell.
+// Cluster returns the ID of the cluster that accepts new members at the token's endpoints. A
+// restored cluster has the same root as the original but a different ID. Earlier releases do not
+// report the ID.
 func (c *Client) Cluster(ctx context.Context, token certs.Token) (uint64, error) {
 	c.pins = token.PinsRoot
 	var answer admintypes.ClusterAnswer
@@ -35,10 +37,12 @@ func (c *Client) Cluster(ctx context.Context, token certs.Token) (uint64, error)
 	return answer.Cluster, err
 }
 
-// goOverTimeout is how long that may take: the other cluster may have to wait for other new members.
+// goOverTimeout is the timeout for JoinCluster. The target cluster may first have to wait for other
+// joining members.
 const goOverTimeout = 2 * time.Minute
 
-// GoOver has the member that answers, whose cluster nobody has used, join the cluster that the token is of.
+// GoOver tells the responding member to join the cluster that issued the token. The member's
+// current cluster must be unused.
 func (c *Client) GoOver(ctx context.Context, token string) (admintypes.JoinedAnswer, error) {
 	c.timeout = goOverTimeout
 	var answer admintypes.JoinedAnswer

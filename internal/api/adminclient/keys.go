@@ -13,7 +13,8 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// KeyClient uses the cluster's keys through its members, as a Client does.
+// KeyClient performs KMS operations with the cluster's keys. Like a Client, it tries the members in
+// turn.
 type KeyClient struct{ members atomic.Pointer[Client] }
 
 // NewKeyClient returns a KeyClient.
@@ -31,8 +32,9 @@ func (f *KeyClient) use(o Options) {
 	f.members.Store(c)
 }
 
-// Follow uses the client URLs that a cluster has reported, and returns the resulting endpoints. With
-// keep, the endpoint that answered last stays first: it may be the only one that this host can reach.
+// Follow switches to the client URLs that the cluster has reported, and returns the resulting
+// endpoints. If keep is set, the endpoint that responded last stays first, because it may be the
+// only one that this host can reach.
 func (f *KeyClient) Follow(reported []string, keep bool) []string {
 	c := f.members.Load()
 	o := c.o
@@ -49,13 +51,15 @@ func (f *KeyClient) Follow(reported []string, keep bool) []string {
 	return o.Endpoints
 }
 
-// Trust returns what the public ports say about the issuer of this client's certificate.
+// Trust returns the trust bundle for the issuer of this client's certificate, as served on the
+// public ports.
 func (f *KeyClient) Trust(ctx context.Context) (answer pkitypes.Trust, err error) {
 	err = f.call(ctx, admintypes.PathOwnTrust, nil, &answer)
 	return answer, err
 }
 
-// keyTimeout is the timeout of one member if there are others: API servers wait only 3 seconds for the whole request.
+// keyTimeout is the per-member timeout when there are several members. Kubernetes API servers wait
+// only 3 seconds for the whole request.
 const keyTimeout = 1200 * time.Millisecond
 
 func (f *KeyClient) call(ctx context.Context, path string, body, into any) error {
@@ -67,16 +71,16 @@ func (f *KeyClient) call(ctx context.Context, path string, body, into any) error
 	return adviseRefused(err)
 }
 
-// errUnreachable is the fault that every unreachable wraps.
+// errUnreachable is the fault that every unreachableError wraps.
 var errUnreachable = fault.New(fault.Unavailable, "no member of the cluster answers")
 
-// unreachable is the error if no member has answered. It contains each member's reason.
+// unreachable is returned if no member responded. It contains the error of each member.
 type unreachable struct{ why error }
 
-// Error returns all of the reasons.
+// Error returns a message that includes the error of each member.
 func (u *unreachable) Error() string { return fmt.Sprintf("%v: %v", errUnreachable, u.why) }
 
-// Unwrap returns only the general fault. The reasons of the members are in the text.
+// Unwrap returns only errUnreachable. The members' errors appear only in the message.
 func (u *unreachable) Unwrap() error { return errUnreachable }
 
 // Status implements kmsapi.Backend.
@@ -98,7 +102,7 @@ func (f *KeyClient) Decrypt(ctx context.Context, sealed pkitypes.Sealed) ([]byte
 	return answer.Plaintext, err
 }
 
-// Renew requests a new certificate with the same name for another key.
+// Renew requests a certificate with the same name for a new key.
 func (f *KeyClient) Renew(ctx context.Context, csr []byte) (answer pkitypes.EnrolAnswer, err error) {
 	err = f.call(ctx, "kms/certificate", pkitypes.EnrolRequest{CSR: csr}, &answer)
 	return answer, err

@@ -11,24 +11,26 @@ import (
 )
 
 const (
-	// locateLimit is how long one member may take to say where its cluster is.
+	// locateLimit is the per-member timeout for Locate.
 	locateLimit = 3 * time.Second
 	// maxFailovers bounds how many failovers one call of Locate follows.
 	maxFailovers = 4
 )
 
-// located is the answer of one public port.
+// located is the response from one public port.
 type located struct {
 	trust   pkitypes.Trust
 	address string
 }
 
-// Locate asks the cluster of an origin, or the cluster that has taken over from it, what a host
-// should trust. It also returns the origin with what it has learned, even after an error.
+// Locate fetches the trust bundle for a host from the origin's cluster, or from its successor after
+// a failover. It also returns the origin, updated with what it has learned, even if it returns an
+// error.
 //
-// A member without a leader is never believed. A standby is believed only if it has taken over from
-// the origin's cluster. Standbys are asked while the members answer too: a cluster that was cut off
-// does not know of the failover. The former cluster is believed only if an admin has undone the failover.
+// A response from a member without a leader is never accepted. A standby's response is accepted
+// only if the origin's cluster has failed over to it. Standbys are queried even while the members
+// respond, because a partitioned cluster does not know about the failover. The previous cluster's
+// response is accepted only if an admin has undone the failover.
 func Locate(ctx context.Context, env authn.Env, o pkitypes.Origin) (pkitypes.Trust, pkitypes.Origin, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -56,16 +58,16 @@ func Locate(ctx context.Context, env authn.Env, o pkitypes.Origin) (pkitypes.Tru
 		}
 	}
 	return pkitypes.Trust{}, o, pkitypes.ErrTakenOver.WithHint(
-		"its successor does not answer at the addresses %q; an admin there can print a new renew.yaml: holdfast ca show %s --output renew", o.Standbys, o.Authority)
+		"its successor does not respond at %q; ask an admin of the successor to print a new renew.yaml: holdfast ca show %s --output renew", o.Standbys, o.Authority)
 }
 
-// Learn returns an origin with what a member has said. answered, if not empty, is the address of that
-// member: it stays, even if the cluster knows the member by another address.
+// Learn returns o updated with a member's response. If answered is not empty, it is the address of
+// that member, and it is kept even if the cluster knows the member by a different address.
 func Learn(o pkitypes.Origin, t *pkitypes.Trust, answered string) pkitypes.Origin {
 	if len(t.Roots) > 0 {
 		o.Roots = t.Roots
 	}
-	if t.Cluster == "" { // an earlier release
+	if t.Cluster == "" { // the member runs an earlier release
 		return o
 	}
 	var members []string
@@ -75,7 +77,7 @@ func Learn(o pkitypes.Origin, t *pkitypes.Trust, answered string) pkitypes.Origi
 		}
 	}
 	add(answered)
-	for _, known := range o.Members { // in their order, so that the file does not change without a reason
+	for _, known := range o.Members { // preserve the order to avoid needless changes to the file
 		if slices.Contains(t.Members, known) || t.Partial && (o.Cluster == "" || o.Cluster == t.Cluster) {
 			add(known)
 		}
@@ -91,7 +93,7 @@ func Learn(o pkitypes.Origin, t *pkitypes.Trust, answered string) pkitypes.Origi
 	return o
 }
 
-// askMembers returns the answer of the first member that has a leader.
+// askMembers returns the response of the first member that has a leader.
 func askMembers(ctx context.Context, env authn.Env, o pkitypes.Origin) (*located, error) {
 	r := NewRenewer(env, o)
 	var failed unanswered
@@ -105,17 +107,19 @@ func askMembers(ctx context.Context, env authn.Env, o pkitypes.Origin) (*located
 	return nil, r.advise(failed)
 }
 
-// succeeds returns the test for a cluster that has taken over from another, and has not handed back.
+// succeeds returns a predicate that matches a cluster that replaced the given cluster in a failover
+// and has not failed back.
 func succeeds(cluster string) func(*pkitypes.Trust) bool {
 	return func(t *pkitypes.Trust) bool { return slices.Contains(t.Ancestors, cluster) && t.Successor != cluster }
 }
 
-// askAll asks several addresses at once. The channel gets the first answer that is wanted, or nil.
+// askAll queries several addresses concurrently. The channel receives the first response that
+// satisfies wanted, or nil if there is none.
 func askAll(ctx context.Context, env authn.Env, o pkitypes.Origin, addresses []string, wanted func(*pkitypes.Trust) bool) <-chan *located {
 	answers, result := make(chan *located, len(addresses)), make(chan *located, 1)
 	for _, address := range addresses {
 		go func() {
-			found, _ := NewRenewer(env, o).trustAt(ctx, address) // a standby normally does not answer
+			found, _ := NewRenewer(env, o).trustAt(ctx, address) // a standby normally does not respond
 			answers <- found
 		}()
 	}

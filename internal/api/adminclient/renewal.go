@@ -18,16 +18,18 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-var errForeignRoot = fault.New(fault.Unavailable, "a server is there, but it is not of the cluster that the certificate is from")
+var errForeignRoot = fault.New(fault.Unavailable, "the server does not belong to the cluster that issued the certificate")
 
-// Renewer renews certificates at the public ports of a cluster. It needs no other certificate than the one to renew.
+// Renewer renews certificates through the public ports of a cluster. It needs only the certificate
+// being renewed.
 type Renewer struct {
 	members *Client
 	origin  pkitypes.Origin
-	foreign atomic.Bool // a server had another root
+	foreign atomic.Bool // set if a server presented an unknown root
 }
 
-// NewRenewer returns a Renewer. A member has to prove that its certificate ends with one of the roots in the origin.
+// NewRenewer returns a Renewer. Members must present a certificate that chains to one of the
+// origin's roots.
 func NewRenewer(env authn.Env, o pkitypes.Origin) *Renewer {
 	r := &Renewer{members: New(Options{Endpoints: o.Members, Env: env}), origin: o}
 	r.members.pins = func(root []byte) bool {
@@ -39,14 +41,15 @@ func NewRenewer(env authn.Env, o pkitypes.Origin) *Renewer {
 	return r
 }
 
-// Trust returns what is trusted now.
+// Trust returns the current trust bundle.
 func (r *Renewer) Trust(ctx context.Context) (pkitypes.Trust, error) {
 	var t pkitypes.Trust
 	err := r.members.call(ctx, publicRequest(admintypes.PathTrust+r.origin.Authority, nil, &t))
 	return t, r.advise(err)
 }
 
-// Renew gets a certificate that replaces cert, whose key is key. csr is the request for the new one, DER.
+// Renew obtains a certificate to replace cert. key is the private key of cert, and csr is the
+// DER-encoded CSR for the new certificate.
 func (r *Renewer) Renew(ctx context.Context, cert *x509.Certificate, key crypto.Signer, csr []byte) (*admintypes.SignAnswer, error) {
 	answer := new(admintypes.SignAnswer)
 	var failed unanswered
@@ -63,7 +66,8 @@ func (r *Renewer) Renew(ctx context.Context, cert *x509.Certificate, key crypto.
 	return nil, r.advise(failed)
 }
 
-// renewAt gets the nonce from the member that also gets the request: so the clocks of members need not agree.
+// renewAt gets the nonce from the same member that receives the request, so the members' clocks do
+// not need to agree.
 func (r *Renewer) renewAt(ctx context.Context, member string, cert *x509.Certificate, key crypto.Signer, csr []byte, answer *admintypes.SignAnswer) error {
 	var n admintypes.NonceAnswer
 	err := r.members.try(ctx, member, publicRequest(admintypes.PathRenew, nil, &n))
@@ -80,14 +84,15 @@ func (r *Renewer) renewAt(ctx context.Context, member string, cert *x509.Certifi
 			return err
 		}
 		chain, err := certs.ParseCertificates([]byte(answer.Certificate))
-		if err == nil && chain[0].Subject.String() != cert.Subject.String() { // the encodings can differ
-			err = pkitypes.ErrBadRequest.WithHint("the member sent a certificate of another name")
+		if err == nil && chain[0].Subject.String() != cert.Subject.String() { // compare as strings, because the encodings can differ
+			err = pkitypes.ErrBadRequest.WithHint("the member returned a certificate with a different subject")
 		}
 		return err
 	}})
 }
 
-// CheckIn reports what the host of a certificate trusts: Trust.Digest. An earlier release answers with ErrNoRoute.
+// CheckIn reports the digest (Trust.Digest) of the trust bundle installed on a certificate's host.
+// It returns ErrNoRoute if the member runs an earlier release.
 func (r *Renewer) CheckIn(ctx context.Context, cert *x509.Certificate, key crypto.Signer, trusted []byte) error {
 	var n admintypes.NonceAnswer
 	if err := r.members.call(ctx, publicRequest(admintypes.PathRenew, nil, &n)); err != nil {
@@ -107,12 +112,12 @@ func (r *Renewer) advise(err error) error {
 	if !errors.As(err, &none) {
 		return err
 	}
-	hint := "members are asked at their public ports (2378 by default): does one run, and can this host reach it?"
+	hint := "check that a member is running and that this host can reach its public port (2378 by default)"
 	switch {
 	case r.foreign.Load():
-		return fault.Advise(err, errForeignRoot.WithHint("its certificate does not end with a root that renew.yaml names; an admin can print that file anew: holdfast ca show %s --output renew", r.origin.Authority))
+		return fault.Advise(err, errForeignRoot.WithHint("the server's certificate does not chain to a root in renew.yaml; ask an admin to print a new file: holdfast ca show %s --output renew", r.origin.Authority))
 	case errors.As(err, new(x509.CertificateInvalidError)):
-		hint = "if the certificate of the server is good, the clocks of the two hosts differ: compare them"
+		hint = "if the server's certificate is valid, the clocks of the two hosts differ: compare them"
 	}
 	return fault.Advise(err, errNoAnswer.WithHint("%s", hint))
 }

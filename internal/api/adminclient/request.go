@@ -11,7 +11,8 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// RequestAsWorkload gets a certificate with an OIDC token from the cluster of an origin, or from its successor.
+// RequestAsWorkload uses an OIDC token to obtain a certificate from the origin's cluster or its
+// successor.
 func RequestAsWorkload(ctx context.Context, env authn.Env, o pkitypes.Origin, b admintypes.RequestBody) (*admintypes.SignAnswer, error) {
 	_, o, err := Locate(ctx, env, o)
 	if err != nil {
@@ -21,8 +22,9 @@ func RequestAsWorkload(ctx context.Context, env authn.Env, o pkitypes.Origin, b 
 	return answer, NewRenewer(env, o).members.call(ctx, publicRequest(admintypes.PathRequest, b, answer))
 }
 
-// Request gets a certificate with a request token, at the endpoints that the token names, as a Client does. A server has to authenticate with a
-// certificate under the root that the token pins.
+// Request uses a request token to obtain a certificate. Like a Client, it tries the token's
+// endpoints in turn. A server must present a certificate that chains to the root pinned by the
+// token.
 func Request(ctx context.Context, env authn.Env, token certs.Token, b admintypes.RequestBody) (*admintypes.SignAnswer, error) {
 	c := New(Options{Endpoints: token.Endpoints, Env: env})
 	c.pins, b.Token = token.PinsRoot, token.Text()
@@ -30,7 +32,7 @@ func Request(ctx context.Context, env authn.Env, token certs.Token, b admintypes
 	err := c.call(ctx, publicRequest(admintypes.PathRequest, b, answer))
 	var none unanswered
 	if errors.As(err, &none) {
-		err = fault.Advise(err, errNoAnswer.WithHint("the token names the members' public ports, and the root of the cluster when it was made: does one run, can this host reach it, and was that root replaced since (holdfast rotate ca)? Then an admin has to make another token"))
+		err = fault.Advise(err, errNoAnswer.WithHint("check that a member is running and that this host can reach the public ports listed in the token. If the cluster's root was rotated after the token was created (holdfast rotate ca), ask an admin for a new token"))
 	}
 	return answer, err
 }

@@ -8,18 +8,19 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 )
 
-// ForgetStandby tells the cluster that a standby is gone for good.
+// ForgetStandby tells the cluster that a standby is permanently gone.
 func (c *Client) ForgetStandby(ctx context.Context, name string) error {
 	err := c.Call(ctx, "standbys/forget", admintypes.ForgetRequest{Standby: name}, &struct{}{})
-	if errors.Is(err, admintypes.ErrNoFormer) { // an answer, although Call has passed on to the other members
-		return admintypes.ErrNoFormer.WithHint("there is nothing to do unless `holdfast status` names a former cluster that has not answered")
+	if errors.Is(err, admintypes.ErrNoFormer) { // a definitive result, even though Call went on to try the other members
+		return admintypes.ErrNoFormer.WithHint("no action is needed unless `holdfast status` reports a former cluster that has not responded")
 	}
 	return err
 }
 
-// SetReadOnly makes a change. With On it returns the last log entry that can have changed data.
+// SetReadOnly makes the cluster read-only or writable. If r.On is set, it returns the index of the
+// last log entry that may have changed data.
 func (c *Client) SetReadOnly(ctx context.Context, r admintypes.ReadOnlyChange) (index uint64, err error) {
-	path := "read-only" // options go into the query: earlier releases refuse unknown JSON fields
+	path := "read-only" // pass options in the query, because earlier releases reject unknown JSON fields
 	switch {
 	case r.Force:
 		path += "?force"

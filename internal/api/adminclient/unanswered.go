@@ -15,16 +15,16 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// attempt is an endpoint that has not answered, and the reason.
+// attempt records an endpoint that failed, and its error.
 type attempt struct {
 	endpoint string
 	why      error
 }
 
-// unanswered is the error of a request that no endpoint has answered.
+// unanswered is returned when a request failed on every endpoint.
 type unanswered []attempt
 
-// Error returns a line for each endpoint.
+// Error returns one line per endpoint.
 func (u unanswered) Error() string {
 	lines := make([]string, len(u))
 	for i, a := range u {
@@ -33,7 +33,7 @@ func (u unanswered) Error() string {
 	return strings.Join(lines, "\n")
 }
 
-// Unwrap returns the reasons.
+// Unwrap returns the error of each endpoint.
 func (u unanswered) Unwrap() []error {
 	reasons := make([]error, len(u))
 	for i, a := range u {
@@ -42,7 +42,8 @@ func (u unanswered) Unwrap() []error {
 	return reasons
 }
 
-// distrusted reports whether a member is there, but client and member do not accept each other's certificates.
+// distrusted reports whether the member was reachable but either side rejected the other's
+// certificate.
 func (a attempt) distrusted() bool {
 	var alert *net.OpError
 	return errors.As(a.why, new(*tls.CertificateVerificationError)) || errors.As(a.why, &alert) && alert.Op == "remote error"
@@ -50,12 +51,12 @@ func (a attempt) distrusted() bool {
 
 var (
 	errNoAnswer = fault.New(fault.Unavailable, "no endpoint answered")
-	errNoTrust  = fault.New(fault.Denied, "a member is there, but client and member do not accept each other's certificates")
-	errRedirect = errors.New("the server redirects the request to another place")
-	errNoLogin  = errors.New("--user: nobody can log in there")
+	errNoTrust  = fault.New(fault.Denied, "the member is reachable, but TLS certificate verification failed")
+	errRedirect = errors.New("the server responded with a redirect")
+	errNoLogin  = errors.New("--user: the endpoint does not support login")
 )
 
-// advise adds a hint to an error of Client.call.
+// advise adds a hint to an error returned by Client.call.
 func advise(path string, err error) error {
 	var none unanswered
 	if !errors.As(err, &none) {
@@ -66,7 +67,7 @@ func advise(path string, err error) error {
 	}
 	hint := ""
 	if path != admintypes.PathStatus && slices.ContainsFunc(none, attempt.unavailable) {
-		hint = "a member runs there, but the cluster cannot do this now: `holdfast status` says what it lacks, and what to do"
+		hint = "a member is running, but the cluster cannot serve this request now: run `holdfast status` to see the cause and the remedy"
 	}
 	for _, a := range none {
 		if hint == "" {
@@ -74,9 +75,9 @@ func advise(path string, err error) error {
 		}
 	}
 	if hint == "" && path != admintypes.PathStatus && slices.ContainsFunc(none, attempt.late) {
-		hint = "if a member runs there, `holdfast status` says what the cluster lacks, and what to do"
+		hint = "if a member is running at this endpoint, run `holdfast status` to see the cause and the remedy"
 	}
-	if slices.ContainsFunc(none, attempt.distrusted) { // a cluster that is there is not lost
+	if slices.ContainsFunc(none, attempt.distrusted) { // the cluster is reachable, so do not report it as unavailable
 		return fault.Advise(err, errNoTrust.WithHint("%s", hint))
 	}
 	if hint == "" {
@@ -85,29 +86,30 @@ func advise(path string, err error) error {
 	return fault.Advise(err, errNoAnswer.WithHint("%s", hint))
 }
 
-// adviseRefused adds a hint to a refusal: which callers have the right.
+// adviseRefused adds a hint to a permission error that explains which credentials are required.
 func adviseRefused(err error) error {
 	var refusal *fault.Error
 	if errors.As(err, &refusal) && refusal.Hint == "" && (refusal.Kind == fault.Denied || errors.Is(refusal, admintypes.ErrUserEmpty)) {
-		return refusal.WithHint("this needs an admin's certificate: run it as the user who started a member, or with one of `holdfast ca issue admin --name NAME`; " +
-			"under `holdfast etcd` with authentication on, a user with the role root: --user NAME:PASSWORD, where the command has that")
+		return refusal.WithHint("this requires an admin certificate: run the command as the user who started a member, or use a certificate from `holdfast ca issue admin --name NAME`; " +
+			"under `holdfast etcd` with authentication enabled, log in as a user with the root role: --user NAME:PASSWORD, if the command supports it")
 	}
 	return err
 }
 
-// unavailable reports whether the member has answered that it cannot do this now.
+// unavailable reports whether the member responded that it is temporarily unable to serve the
+// request.
 func (a attempt) unavailable() bool {
 	var refusal *fault.Error
 	return errors.As(a.why, &refusal) && refusal.Kind == fault.Unavailable && refusal.Hint == ""
 }
 
-// late reports whether the time for an answer has ended.
+// late reports whether the attempt timed out.
 func (a attempt) late() bool {
 	var timed interface{ Timeout() bool }
 	return errors.As(a.why, &timed) && timed.Timeout()
 }
 
-// hint returns what to do about the failed attempt; empty if the error is clear enough.
+// hint returns advice for the failed attempt, or "" if the error needs no explanation.
 func (a attempt) hint() string {
 	var refusal *fault.Error
 	plain, host := true, a.endpoint
@@ -118,22 +120,22 @@ func (a attempt) hint() string {
 	case errors.As(a.why, &refusal):
 		return refusal.Hint
 	case plain && (errors.Is(a.why, io.EOF) || errors.Is(a.why, syscall.ECONNRESET) || strings.Contains(text, "malformed HTTP response")):
-		return "the port seems to speak TLS: try https://" + host
+		return "the port appears to use TLS: try https://" + host
 	case strings.Contains(text, "certificate required"):
-		return "the port wants a client certificate that its members issued; is it a client port (2379 by default)?"
+		return "the port requires a client certificate issued by its cluster; check that it is a client port (2379 by default)"
 	case strings.Contains(text, "bad certificate"), strings.Contains(text, "unknown certificate authority"), strings.Contains(text, "expired certificate"):
-		return "the member refuses this certificate: it was revoked, it has expired, or it is not of this cluster; the member's log says which"
+		return "the member rejected this certificate because it is revoked, expired or from another cluster; check the member's log for the reason"
 	case errors.Is(a.why, errNoLogin):
-		return "it needs etcd's JSON gateway on this port (--enable-grpc-gateway, on by default)"
+		return "logging in requires etcd's JSON gateway on this port (--enable-grpc-gateway, on by default)"
 	case errors.Is(a.why, errRedirect), strings.Contains(text, "Not Found"):
-		return "this is no client port of a Holdfast member (2379 by default), or a Consul agent's, which knows `holdfast audit`, `holdfast backup` and `holdfast upgrade` only, or the member runs an earlier release that does not know the command: ask another one, or upgrade it"
+		return "check that this is the client port of a Holdfast member (2379 by default). A Consul agent supports only `holdfast audit`, `holdfast backup` and `holdfast upgrade`. If the member runs an earlier release that lacks this command, use another member or upgrade it"
 	case errors.As(a.why, new(x509.UnknownAuthorityError)):
-		return "the server there is of another cluster than the CA that this command trusts. `holdfast context list` shows the clusters that you have " +
-			"certificates for, --context NAME takes one of them; for any other give its CA and a client certificate (--help has the flags)"
+		return "the server is a member of another cluster, whose CA this command does not trust. Run `holdfast context list` to see the clusters that you have " +
+			"certificates for, and select one with --context NAME. For any other cluster, specify its CA and a client certificate (see --help)"
 	case errors.As(a.why, new(x509.CertificateInvalidError)):
-		return "if the certificate of the server is good, the clocks of the two hosts differ: compare them"
+		return "if the server's certificate is valid, the clocks of the two hosts differ: compare them"
 	case errors.Is(a.why, syscall.ECONNREFUSED):
-		return "nobody listens there: is the member running, and is this its client port (2379 by default)?"
+		return "nothing is listening at this address: check that the member is running and that this is its client port (2379 by default)"
 	}
 	return ""
 }

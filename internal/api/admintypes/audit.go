@@ -8,21 +8,21 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 )
 
-// AuditQuery says what to read of a member's audit record. The zero value is all of it.
+// AuditQuery selects events from a member's audit log. The zero value selects all events.
 type AuditQuery struct {
-	From   uint64    // number of the first event
+	From   uint64    // sequence number of the first event
 	Since  time.Time // events at or after this time
-	Last   uint64    // only so many of the newest events; 0: all
-	Follow bool      // go on with events as they come
-	Signed bool      // send lines that can be proven elsewhere
-	Verify bool      // read and verify the whole record, and send only the report
+	Last   uint64    // return only this many of the latest events; 0 means all
+	Follow bool      // keep streaming new events
+	Signed bool      // send signed lines that can be verified offline
+	Verify bool      // verify the entire log and send only the report
 }
 
-// AuditReport says what was read of the audit record of a member, or what it has.
+// AuditReport summarizes a member's audit log, or the part of it that was read.
 type AuditReport struct {
 	Member string `json:"member"`
 	Name   string `json:"name"`
-	Key    string `json:"key"` // hexadecimal; it proves signed lines
+	Key    string `json:"key"` // hexadecimal key that verifies signed lines
 	Newest uint64 `json:"newest"`
 
 	Files  int       `json:"files,omitempty"`
@@ -50,7 +50,7 @@ func (q AuditQuery) Encode() string {
 	return v.Encode()
 }
 
-// ParseAuditQuery reads what Encode has written.
+// ParseAuditQuery parses a query produced by Encode.
 func ParseAuditQuery(v url.Values) (q AuditQuery, err error) {
 	for name := range v {
 		text := v.Get(name)
@@ -68,19 +68,19 @@ func ParseAuditQuery(v url.Values) (q AuditQuery, err error) {
 		case "verify":
 			q.Verify, err = strconv.ParseBool(text)
 		default:
-			return q, pkitypes.ErrBadRequest.WithHint("there is no parameter %q", name)
+			return q, pkitypes.ErrBadRequest.WithHint("unknown parameter %q", name)
 		}
 		if err != nil {
-			return q, pkitypes.ErrBadRequest.WithHint("%s=%q cannot be read", name, text)
+			return q, pkitypes.ErrBadRequest.WithHint("cannot parse %s=%q", name, text)
 		}
 	}
 	if q.Verify && (q.From != 0 || q.Last != 0 || q.Follow || !q.Since.IsZero()) {
-		return q, pkitypes.ErrBadRequest.WithHint("verify is about the whole record")
+		return q, pkitypes.ErrBadRequest.WithHint("verify applies to the entire audit log and cannot be combined with from, since, last or follow")
 	}
 	return q, nil
 }
 
-// AuditEnd is the last line of an answer.
+// AuditEnd is the last line of an audit log response.
 type AuditEnd struct {
 	Report *AuditReport `json:"report"`
 }

@@ -5,7 +5,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// CreateBody is the request for a new authority.
+// CreateBody is the request to create a CA.
 type CreateBody struct {
 	Name    string         `json:"name"`
 	Mode    pkitypes.Mode  `json:"mode"`
@@ -22,30 +22,30 @@ type CreateBody struct {
 	Names certs.Constraints `json:"names,omitzero"`
 }
 
-// AcceptBody contains the certificate that an external CA has issued for an authority.
+// AcceptBody contains the certificate that an external CA has issued for a named CA.
 type AcceptBody struct {
 	Chain string `json:"chain"` // PEM
 }
 
-// PolicyBody is a policy that replaces an authority's, or that is only tried.
+// PolicyBody is the request to replace a CA's policy, or to test a policy in a dry run.
 type PolicyBody struct {
 	Policy   certs.Policy `json:"policy"`
-	Revision int64        `json:"revision,omitempty"` // of the Info that the policy was made from; 0: any
-	From     string       `json:"from,omitempty"`     // for a trial: the serial number where the page starts
+	Revision int64        `json:"revision,omitempty"` // revision of the Info that the policy is based on; 0 skips the check
+	From     string       `json:"from,omitempty"`     // for a dry run, the serial number at which the page starts
 }
 
-// EndBody ends an authority, or undoes that.
+// EndBody is the request to stop a CA from issuing certificates, or to undo that.
 type EndBody struct {
 	Undo bool `json:"undo,omitempty"`
 }
 
-// ESTAnswer says how an authority serves EST.
+// ESTAnswer describes the EST settings and endpoints of a CA.
 type ESTAnswer struct {
 	pkitypes.ESTSettings
-	Addresses []string `json:"addresses,omitempty"` // one for each member
+	Addresses []string `json:"addresses,omitempty"` // one per member
 }
 
-// The bodies of the steps of an import.
+// Request bodies for the steps of a CA import.
 type (
 	ImportBegin struct {
 		Authority pkitypes.Portable `json:"authority"`
@@ -57,25 +57,25 @@ type (
 	}
 )
 
-// RotationBody is a step of replacing the cluster's own authority.
+// RotationBody is the request for one step of a CA rotation.
 type RotationBody struct {
 	Step     string `json:"step"` // stage, apply, finish or cancel
 	KeepRoot bool   `json:"keepRoot,omitempty"`
 }
 
-// SwarmBody is a step of a Docker swarm that moves to an authority, or away.
+// SwarmBody is the request for one step of migrating a Docker swarm to or from a CA.
 type SwarmBody struct {
 	Way    pkitypes.SwarmWay `json:"way"`
-	Roots  string            `json:"roots,omitempty"`  // PEM: the swarm's present CA, for the way in
-	Shared bool              `json:"shared,omitempty"` // away, although other swarms have the authority as their CA
+	Roots  string            `json:"roots,omitempty"`  // the swarm's current CA in PEM, when migrating to this CA
+	Shared bool              `json:"shared,omitempty"` // migrate away even if other swarms use this CA
 }
 
-// SwarmAnswer is the answer to a step.
+// SwarmAnswer is the response to a SwarmBody.
 type SwarmAnswer struct {
-	More bool `json:"more,omitempty"` // the same step is to be sent again
+	More bool `json:"more,omitempty"` // the client must repeat the step
 }
 
-// SwarmRoot is the certificate that a swarm gets as its root.
+// SwarmRoot contains the certificate that a swarm uses as its root.
 type SwarmRoot struct {
 	Root string `json:"root"` // PEM
 }

@@ -12,26 +12,27 @@ import (
 type SignBody struct {
 	Profile string         `json:"profile"`
 	CSR     string         `json:"csr"`               // PEM
-	Subject string         `json:"subject,omitempty"` // empty: the one in the CSR
-	Hosts   []string       `json:"hosts,omitempty"`   // empty: those in the CSR
+	Subject string         `json:"subject,omitempty"` // defaults to the subject in the CSR
+	Hosts   []string       `json:"hosts,omitempty"`   // defaults to the hosts in the CSR
 	Life    certs.Duration `json:"life,omitempty"`
 }
 
-// SignAnswer contains the certificate.
+// SignAnswer contains an issued certificate.
 type SignAnswer struct {
-	Certificate string    `json:"certificate"` // PEM, leaf first, then the issuers below the root
-	CA          string    `json:"ca"`          // PEM: the authority's own certificate, for relying parties
+	Certificate string    `json:"certificate"` // PEM chain, leaf first, without the root
+	CA          string    `json:"ca"`          // PEM certificate of the CA, for relying parties
 	Subject     string    `json:"subject"`
 	Serial      string    `json:"serial"`
 	NotBefore   time.Time `json:"notBefore"`
 	NotAfter    time.Time `json:"notAfter"`
 	Notes       []string  `json:"notes,omitempty"`
 	Repeated    bool      `json:"repeated,omitempty"`
-	// Renew says where the holder renews the certificate; nil: nowhere.
+	// Renew tells the holder where to renew the certificate. It is nil if the certificate cannot be
+	// renewed.
 	Renew *pkitypes.Origin `json:"renew,omitempty"`
 }
 
-// RevokeBody selects the certificates to revoke, with one of Serial, Certificate and CommonName.
+// RevokeBody selects the certificates to revoke by one of Serial, Certificate or CommonName.
 type RevokeBody struct {
 	Serial      string `json:"serial,omitempty"`
 	Certificate string `json:"certificate,omitempty"` // PEM
@@ -45,16 +46,17 @@ type RevokeAnswer struct {
 	Revoked []pkitypes.Revoked `json:"revoked"`
 }
 
-// Connected tells which certificates are in use at the members' ports.
+// Connected lists the certificates that have open connections to the members.
 type Connected struct {
-	// Certificates has their connections by authority and serial number. Members tell each other the digest of the issuer's key for the authority.
+	// Certificates holds the connections by CA and serial number. Between members, the CA is
+	// identified by the digest of the issuer's key.
 	Certificates map[string]map[string][]pkitypes.Connections `json:"certificates"`
-	// Missing are the members that have not told theirs, each with the reason.
+	// Missing maps each member that did not report its connections to the reason.
 	Missing map[string]string `json:"missing,omitempty"`
 }
 
-// RevokeCredentialBody revokes a join token, an ACME account or an external account key. Certificates
-// and grants have routes of their own.
+// RevokeCredentialBody is the request to revoke a join token, an ACME account or an external
+// account key. Certificates and grants have separate routes.
 type RevokeCredentialBody struct {
 	ID string `json:"id"`
 	// Certificates also revokes a page of the certificates that an ACME account has ordered.
@@ -62,28 +64,28 @@ type RevokeCredentialBody struct {
 	RevokeGrantBody
 }
 
-// GrantBody is the request for a grant of one authority.
+// GrantBody is the request to create a grant for a CA.
 type GrantBody struct {
 	To     string          `json:"to"`
-	Client bool            `json:"client,omitempty"` // To is the common name of a client certificate; otherwise the answer has a token
-	CFSSL  bool            `json:"cfssl,omitempty"`  // the answer has an auth key for cfssl instead
-	OIDC   *idtoken.Issuer `json:"oidc,omitempty"`   // the holders show tokens of this issuer; the answer has no secret
+	Client bool            `json:"client,omitempty"` // To is the common name of a client certificate; otherwise the response contains a token
+	CFSSL  bool            `json:"cfssl,omitempty"`  // return a cfssl auth key instead of a token
+	OIDC   *idtoken.Issuer `json:"oidc,omitempty"`   // holders present tokens from this issuer; the response contains no secret
 	Limits certs.Limits    `json:"limits"`
 	Life   certs.Duration  `json:"life"`
 	Uses   int             `json:"uses,omitempty"`
 }
 
-// RevokeGrantBody revokes a page of the certificates that were issued with a grant.
+// RevokeGrantBody is the request to revoke a page of the certificates issued under a grant.
 type RevokeGrantBody struct {
 	Reason string `json:"reason,omitempty"`
 	From   string `json:"from,omitempty"`
 }
 
-// RequestBody is the request for a certificate by the holder of a token.
+// RequestBody is a certificate request that is authenticated by a token.
 type RequestBody struct {
 	Token     string `json:"token,omitempty"`
-	OIDCToken string `json:"oidcToken,omitempty"` // in place of Token
-	Authority string `json:"authority,omitempty"` // empty: that of the token
+	OIDCToken string `json:"oidcToken,omitempty"` // alternative to Token
+	Authority string `json:"authority,omitempty"` // defaults to the token's CA
 	SignBody
 }
 

@@ -4,15 +4,15 @@ import (
 	"time"
 )
 
-// HashesAnswer contains a member's checksums over its whole state, to compare them with those of another member.
+// HashesAnswer contains checksums of a member's entire state, for comparison with other members.
 type HashesAnswer struct {
 	Member  string      `json:"member"`
-	Applied uint64      `json:"applied"` // log index of All; 0: All cannot be compared
-	All     string      `json:"all"`     // over users, roles, members, alarms and every space
+	Applied uint64      `json:"applied"` // log index at which All was computed; 0 if All is not comparable
+	All     string      `json:"all"`     // covers users, roles, members, alarms and every key space
 	Spaces  []SpaceHash `json:"spaces"`
 }
 
-// SpaceHash is the checksum of everything that can be read in a space at HashRevision.
+// SpaceHash is the checksum of all readable data in a key space at HashRevision.
 type SpaceHash struct {
 	Space           string `json:"space"`
 	Revision        int64  `json:"revision"`
@@ -23,43 +23,44 @@ type SpaceHash struct {
 
 // TokenRequest is the request for a join token.
 type TokenRequest struct {
-	TTL int64 `json:"ttl,omitempty"` // seconds; 0: an hour
+	TTL int64 `json:"ttl,omitempty"` // in seconds; 0 means one hour
 }
 
-// TokenAnswer is a join token, which is a secret.
+// TokenAnswer contains a join token, which is a secret.
 type TokenAnswer struct {
 	Token   string    `json:"token"`
 	Expires time.Time `json:"expires"`
-	// Silent are the names of the members that do not answer, by id. A host that joins with the token under such a name takes that member's place.
+	// Silent maps the IDs of unresponsive members to their names. A host that joins with the token
+	// under one of these names replaces that member.
 	Silent map[string]string `json:"silent,omitempty"`
 }
 
-// ClusterAnswer tells which cluster takes members in at an address.
+// ClusterAnswer identifies the cluster that accepts new members at an address.
 type ClusterAnswer struct {
 	Cluster uint64 `json:"cluster,string"`
 }
 
-// GoOverRequest is the request to a member to join another cluster.
+// GoOverRequest tells a member to join another cluster.
 type GoOverRequest struct {
 	Token string `json:"token"`
 }
 
-// JoinedAnswer says what a member becomes that goes over to another cluster.
+// JoinedAnswer describes a member that has moved to another cluster.
 type JoinedAnswer struct {
-	Left    string `json:"left"`    // the cluster that it leaves
-	Cluster string `json:"cluster"` // the one that it joins
-	Member  string `json:"member"`  // its id there
+	Left    string `json:"left"`    // the cluster that the member left
+	Cluster string `json:"cluster"` // the cluster that it joined
+	Member  string `json:"member"`  // its member ID in the new cluster
 }
 
 // UpgradeInfo describes an upgrade in progress. Level is 0 if there is none.
 type UpgradeInfo struct {
 	Level   uint32     `json:"level,omitempty"`   // the new feature level
-	Until   *time.Time `json:"until,omitempty"`   // until this time members can go back to the earlier version
-	Waiting []string   `json:"waiting,omitempty"` // ids of members that have not published that they know the level
+	Until   *time.Time `json:"until,omitempty"`   // members can be downgraded until this time
+	Waiting []string   `json:"waiting,omitempty"` // IDs of members that have not announced support for the level
 	Names   []string   `json:"names,omitempty"`   // their names, in the same order; empty for a member that has never started
 }
 
-// UpgradeStatus is the feature level in force, and the upgrade in progress.
+// UpgradeStatus contains the current feature level and any upgrade in progress.
 type UpgradeStatus struct {
 	FeatureLevel uint32       `json:"featureLevel"`
 	Upgrade      *UpgradeInfo `json:"upgrade,omitempty"`

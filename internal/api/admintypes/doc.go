@@ -6,5 +6,5 @@
 // change.
 //
 // Types that the certificate authority itself accepts or returns belong in api/pkitypes. A body
-// that contains a type of a higher group stays with that type or with its handler.
+// that contains a type from a higher layer is defined next to that type or its handler.
 package admintypes

@@ -1,18 +1,19 @@
 package admintypes
 
-// EncryptionStatus describes the encryption configuration in force.
+// EncryptionStatus describes the active encryption configuration.
 type EncryptionStatus struct {
-	Declared bool   `json:"declared"`         // a configuration was declared at some time
-	InForce  int64  `json:"inForce"`          // revision of the one in force; 0: none
+	Declared bool   `json:"declared"`         // whether a configuration was ever declared
+	InForce  int64  `json:"inForce"`          // revision of the active configuration, or 0 if there is none
 	Member   string `json:"member,omitempty"` // the member that declared it
 	Members  int    `json:"members"`          // number of members that declare a configuration
-	Same     int    `json:"same"`             // number of members that declare the one in force
-	Prefix   string `json:"prefix,omitempty"` // of the keys that it covers
+	Same     int    `json:"same"`             // number of members that declare the active configuration
+	Prefix   string `json:"prefix,omitempty"` // prefix of the keys that it covers
 	Failure  string `json:"failure,omitempty"`
 }
 
-// StepRequest is the request for one step of an audit or re-encryption. The step starts at a key (empty: at the first) and reads at a
-// revision (0: the newest).
+// StepRequest is the request for one step of an audit or re-encryption. The step starts at the key
+// From, or at the first key if From is empty. It reads at Revision, or at the latest revision if
+// Revision is 0.
 type StepRequest struct {
 	From     []byte `json:"from,omitempty"`
 	Revision int64  `json:"revision,omitempty"`
@@ -22,14 +23,14 @@ type StepRequest struct {
 type Step struct {
 	InForce  int64   `json:"inForce"`
 	Revision int64   `json:"revision"`
-	Next     []byte  `json:"next,omitempty"` // empty: this was the last step
+	Next     []byte  `json:"next,omitempty"` // empty after the last step
 	Keys     int64   `json:"keys"`
 	Counts   []Count `json:"counts"`
 	Written  int64   `json:"written,omitempty"`
 	Changed  int64   `json:"changed,omitempty"`
 }
 
-// Count counts the keys of one resource that are encrypted with the same key.
+// Count is the number of keys of one resource that are encrypted with the same encryption key.
 type Count struct {
 	Resource string `json:"resource,omitempty"`
 	Stored   string `json:"stored"`
@@ -40,12 +41,12 @@ type Count struct {
 	Example  []byte `json:"example,omitempty"`
 }
 
-// StoredRequest is the request for a key with its value as stored.
+// StoredRequest is the request for the stored form of a key's value.
 type StoredRequest struct {
 	Key []byte `json:"key"`
 }
 
-// Stored is a key with its value as stored, without decrypting it.
+// Stored is a key's value as it is stored, without decryption.
 type Stored struct {
 	Value    []byte `json:"value"`
 	Revision int64  `json:"revision"`

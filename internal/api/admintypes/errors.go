@@ -9,15 +9,16 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// ErrNoFormer means that there is no former cluster to forget. Its kind makes clients ask the next
-// member, because in earlier releases only the member that took over knows the former cluster.
+// ErrNoFormer means that there is no previous cluster to forget. Its kind makes clients try the
+// next member, because in earlier releases only the member that performed the failover knows the
+// previous cluster.
 var ErrNoFormer = fault.New(fault.Unavailable, "this member waits for no former cluster")
 
-// ErrGossipIncomplete means that an agent that counts as alive did not confirm a key operation.
+// ErrGossipIncomplete means that an agent that is considered alive did not confirm a key operation.
 var ErrGossipIncomplete = fault.New(fault.Unavailable, "an agent did not confirm the change of the gossip key").
-	WithHint("an agent that has just stopped counts as alive for some seconds; run the command again")
+	WithHint("an agent that has just stopped is still considered alive for a few seconds; run the command again")
 
-// The client recognizes these errors of the store without importing it. Faults are equal if their
+// Store errors that the client recognizes without importing the store. Faults are equal if their
 // kinds and reasons are equal, and these reasons are etcd's texts, which never change.
 var (
 	ErrLearner         = fault.New(fault.Unsupported, "rpc not supported for learner")
@@ -32,11 +33,11 @@ type Problem struct {
 	Hint  string `json:"hint,omitempty"`
 }
 
-// ErrNoRoute is in the chain of errors of a server that does not know a request, such as a member
-// of an earlier release.
+// ErrNoRoute is wrapped by the error returned when a server does not support a route, for example
+// because it runs an earlier release.
 var ErrNoRoute = errors.New("the server answered Not Found")
 
-// DecodeFault reads an error answer of PublicHandler or AdminHandler.
+// DecodeFault decodes an error response from PublicHandler or AdminHandler.
 func DecodeFault(status int, body []byte) error {
 	var p Problem
 	if err := json.Unmarshal(body, &p); err != nil || p.Error == "" {

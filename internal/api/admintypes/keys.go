@@ -4,31 +4,31 @@ import (
 	"time"
 )
 
-// CodeStep is the request for one step of putting a recovery code in force.
+// CodeStep is the request for one step of activating a recovery code.
 type CodeStep struct {
-	Ticket string `json:"ticket,omitempty"` // from the answer to prepare
-	Code   string `json:"code,omitempty"`   // for commit: the new recovery code, a secret
+	Ticket string `json:"ticket,omitempty"` // returned by the prepare step
+	Code   string `json:"code,omitempty"`   // the new recovery code, a secret; commit step only
 }
 
-// CodeState is the answer to a CodeStep. It contains no secret.
+// CodeState is the response to a CodeStep. It contains no secrets.
 type CodeState struct {
 	Ticket  string   `json:"ticket"`
-	InForce []string `json:"inForce"` // the IDs of the recovery codes, read after the step
+	InForce []string `json:"inForce"` // IDs of the active recovery codes after the step
 }
 
-// KeyAnswer is a gossip key in base64, which is a secret.
+// KeyAnswer contains a base64-encoded gossip key, which is a secret.
 type KeyAnswer struct {
 	Key string `json:"key"`
 }
 
-// GossipRotation is the answer to a new gossip key.
+// GossipRotation is the result of a gossip key rotation.
 type GossipRotation struct {
-	Agents int      `json:"agents"`           // that use the new key
-	Away   []string `json:"away,omitempty"`   // agents that do not answer
-	Former int      `json:"former,omitempty"` // keys that are kept for them
+	Agents int      `json:"agents"`           // number of agents that use the new key
+	Away   []string `json:"away,omitempty"`   // agents that did not respond
+	Former int      `json:"former,omitempty"` // number of previous keys kept for those agents
 }
 
-// RecoveryAnswer is a recovery code, which is a secret.
+// RecoveryAnswer contains a recovery code, which is a secret.
 type RecoveryAnswer struct {
 	Code string `json:"code"`
 }
@@ -38,10 +38,10 @@ type Plain struct {
 	Plaintext []byte `json:"plaintext"`
 }
 
-// SecretRotation tells how far the replacement of the cluster secret is.
+// SecretRotation reports the progress of a cluster secret rotation.
 type SecretRotation struct {
-	Since *time.Time `json:"since,omitempty"` // nil: it has never been replaced
+	Since *time.Time `json:"since,omitempty"` // nil if the secret has never been rotated
 	By    string     `json:"by,omitempty"`
-	Done  bool       `json:"done"`           // nothing in the present state is sealed under a former one
-	Away  []string   `json:"away,omitempty"` // members that do not answer: they get the new one when they are back
+	Done  bool       `json:"done"`           // no current state is encrypted with a previous secret
+	Away  []string   `json:"away,omitempty"` // unresponsive members, which receive the new secret when they return
 }

@@ -1,21 +1,22 @@
 package admintypes
 
-// PathRequest is the path at PublicHandler for requests with a token.
+// PathRequest is the PublicHandler path for token-based certificate requests.
 const PathRequest = "/v1/sign"
 
 // MaxBody is the size limit of a JSON request body, in bytes.
 const MaxBody = 1 << 20
 
-// AdminPrefix is the path below which AdminHandler serves.
+// AdminPrefix is the prefix of all AdminHandler paths.
 const AdminPrefix = "/holdfast/v1/"
 
-// PathJoin is the path for joining at PublicHandler; PathStatus, below AdminPrefix, is the path of a member's status.
+// PathJoin is the PublicHandler path for joining a cluster. PathStatus is the path of a member's
+// status, relative to AdminPrefix.
 const (
 	PathJoin   = "/v1/join"
 	PathStatus = "status"
 )
 
-// PathGoOver is the path, below AdminPrefix, by which a member that nobody uses goes over to another cluster.
+// PathGoOver is the path, relative to AdminPrefix, that moves an unused member to another cluster.
 const PathGoOver = "join"
 
 // Prefixes of the paths that KeyAPI serves.
@@ -24,19 +25,21 @@ const (
 	EncryptionPrefix = AdminPrefix + "encryption/"
 )
 
-// HeaderCurrent is in the answer with a revocation list if the member has a leader, and no other cluster
-// has taken over. Otherwise the member may not hear of new revocations.
+// HeaderCurrent is set on a CRL response if the member has a leader and its cluster has not been
+// replaced in a failover. Without it, the CRL may be missing recent revocations.
 const HeaderCurrent = "Holdfast-Current"
 
-// QueryPresent asks for the list of the key that signs now, also at an address that is in certificates of the former one.
+// QueryPresent requests the CRL of the current signing key, even at a URL that appears in
+// certificates issued by the previous key.
 const QueryPresent = "present"
 
-// PathRenew and PathTrust are the paths for renewals at PublicHandler.
+// PathRenew and PathTrust are the PublicHandler paths used for renewals.
 const (
 	PathRenew   = "/v1/renew"
 	PathTrust   = "/v1/trust/"
 	PathCheckIn = "/v1/check-in"
 )
 
-// PathOwnTrust is below AdminPrefix.
+// PathOwnTrust is the path, relative to AdminPrefix, of the trust bundle for the caller's
+// certificate.
 const PathOwnTrust = "trust"

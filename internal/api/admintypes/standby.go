@@ -1,6 +1,6 @@
 package admintypes
 
-// ForgetRequest names a standby that is gone.
+// ForgetRequest names a standby that is permanently gone.
 type ForgetRequest struct {
 	Standby string `json:"standby"`
 }
@@ -12,16 +12,16 @@ type ReadOnlyRequest struct {
 	Successor string `json:"successor,omitempty"`
 }
 
-// ReadOnlyAnswer contains the index of the last log entry that can have changed data.
+// ReadOnlyAnswer contains the index of the last log entry that may have changed data.
 type ReadOnlyAnswer struct {
 	Index uint64 `json:"index,string"`
 }
 
 // ReadOnlyChange makes a cluster read-only for clients, or writable again.
 type ReadOnlyChange struct {
-	Cluster   uint64 // 0: whichever cluster answers
+	Cluster   uint64 // expected cluster ID; 0 matches any cluster
 	On        bool
-	Successor string // with On: the cluster that takes over
-	Force     bool   // without On: also if the successor answers
-	Withdraw  string // without On: only if this is the successor, which gives up its take-over
+	Successor string // if On, the cluster to fail over to
+	Force     bool   // if not On, proceed even if the successor responds
+	Withdraw  string // if not On, proceed only if this names the successor, which is abandoning its failover
 }

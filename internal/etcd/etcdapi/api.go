@@ -28,7 +28,7 @@ const (
 	StorageVersion = "3.7.0"
 )
 
-// Defaults of Options; they are etcd's.
+// Default values of Options, which match etcd's defaults.
 const (
 	DefaultMaxRequestBytes   = 1536 << 10
 	DefaultMaxTxnOps         = 128
@@ -38,18 +38,20 @@ const (
 	DefaultWarnAfter         = 300 * time.Millisecond
 )
 
-// maxHeaderBytes limits the metadata of a call. The largest part of it is a token.
+// maxHeaderBytes limits the size of a call's metadata. The auth token is usually its largest part.
 const maxHeaderBytes = 64 << 10
 
-// Options configure an API. Core, Principal, Report and Logger are required; in other fields zero means etcd's default.
+// Options configure an API. Core, Principal, Report and Logger are required. For all other fields,
+// the zero value selects etcd's default.
 type Options struct {
 	Core *core.Core
 	// Principal returns the principal of the connection that a call's context belongs to (authn.PrincipalFromContext).
 	Principal func(context.Context) policy.Principal
-	// Report returns the member's status without checking rights, for metrics and health checks.
+	// Report returns the member's status without checking permissions. It is used for metrics and
+	// health checks.
 	Report func() core.Status
 	Logger *slog.Logger
-	Now    func() time.Time // nil: time.Now
+	Now    func() time.Time // defaults to time.Now
 
 	MaxRequestBytes      int
 	MaxTxnOps            int
@@ -57,39 +59,42 @@ type Options struct {
 	KeepaliveMinTime     time.Duration
 	KeepaliveInterval    time.Duration
 	KeepaliveTimeout     time.Duration
-	WarnAfter            time.Duration // calls that take longer are logged; negative: none are
+	WarnAfter            time.Duration // threshold for logging slow calls; negative disables the log
 	DetailedMetrics      bool          // latency histograms for each method
 
-	// Tracer makes spans of unary calls; nil: there are none.
+	// Tracer creates spans for unary calls. If it is nil, tracing is disabled.
 	Tracer Tracer
 
-	// Opened is closed when the member is ready to serve. Until then calls wait, and only health checks and metrics are answered. Nil:
-	// it is ready from the start.
+	// Opened is closed when the member is ready to serve. Until then, calls block and only health
+	// checks and metrics are served. If Opened is nil, the member is ready immediately.
 	Opened <-chan struct{}
 
-	// Budget limits the memory of large answers; nil: the API creates its own.
+	// Budget limits the memory used by large responses. If it is nil, the API creates its own
+	// budget.
 	Budget *budget.Budget
-	// Reader returns the connection of a call. It is closed if its client does not read a large answer while others wait for memory;
-	// nil: no connection is closed for that.
+	// Reader returns the connection of a call. The connection is closed if its client stops reading
+	// a large response while other calls are waiting for memory. If Reader is nil, such connections
+	// stay open.
 	Reader func(context.Context) budget.Reader
 
-	// SnapshotPatience is how long the reader of a snapshot may take nothing before it is cut, since replaced files stay on the
-	// disk meanwhile; 1 min.
+	// SnapshotPatience is how long a client may stop reading a snapshot before the stream is
+	// aborted. The limit is needed because obsolete files stay on disk while a snapshot is open.
+	// The default is one minute.
 	SnapshotPatience time.Duration
 
-	// NotServingOnDefrag makes the gRPC health service say NOT_SERVING while Defragment runs (etcd's feature gate
-	// StopGRPCServiceOnDefrag).
+	// NotServingOnDefrag makes the gRPC health service report NOT_SERVING while Defragment runs
+	// (etcd's feature gate StopGRPCServiceOnDefrag).
 	NotServingOnDefrag bool
 }
 
-// Tracer makes spans of calls.
+// Tracer creates trace spans for calls.
 type Tracer interface {
-	// Begin begins the span of a call. get returns a value of the call's metadata, which may have the client's trace. The span ends when end is
-	// called with the call's error.
+	// Begin starts the span of a call. get looks up a value in the call's metadata, which may carry
+	// the client's trace context. The span ends when end is called with the call's error.
 	Begin(ctx context.Context, name string, get func(key string) string) (_ context.Context, end func(error))
 }
 
-// API is the etcd v3 API over one core. Its methods may be called from any goroutine.
+// API implements the etcd v3 API on top of a core.Core. Its methods are safe for concurrent use.
 type API struct {
 	o        Options
 	core     *core.Core
@@ -99,10 +104,10 @@ type API struct {
 	services []service
 	methods  map[string]*method // by full name: /service/method
 
-	open           atomic.Bool // Opened is closed
+	open           atomic.Bool // set once Opened is closed
 	received, sent atomic.Uint64
 	goroutines     sync.WaitGroup
-	ended          context.Context //nolint:containedctx // ends with Wait: a websocket lives longer than the server that accepted it
+	ended          context.Context //nolint:containedctx // canceled by Wait, because a websocket outlives the server that accepted it
 	end            context.CancelFunc
 	webGRPC        sync.Once // logs the slow path once
 }
@@ -113,7 +118,7 @@ type service struct {
 	impl any
 }
 
-// New returns the API over o.Core.
+// New returns an API backed by o.Core.
 func New(o Options) (*API, error) {
 	if o.Core == nil || o.Principal == nil || o.Report == nil || o.Logger == nil {
 		return nil, errors.New("etcdapi: Core, Principal, Report and Logger must be set")
@@ -198,7 +203,8 @@ func (a *API) NewGRPCServer(extra ...grpc.ServerOption) *grpc.Server {
 	return s
 }
 
-// Wait closes the websockets and waits until all goroutines of calls have ended. Call it after the servers have stopped.
+// Wait closes all websockets and waits for the goroutines started by calls to exit. Call it after
+// the servers have stopped.
 func (a *API) Wait() {
 	a.end()
 	a.goroutines.Wait()
@@ -206,13 +212,14 @@ func (a *API) Wait() {
 
 func (a *API) codec() codec { return codec{received: &a.received, sent: &a.sent, panicked: a.panicked} }
 
-// header returns the header of an answer without a revision of its own: it has the current revision.
+// header returns a response header with the current revision, for responses that have no revision
+// of their own.
 func (a *API) header() header {
 	h := a.core.Header(mvcc.SpaceEtcd)
 	return header{cluster: h.Cluster, member: h.Member, revision: h.Revision, term: h.Term}
 }
 
-// headerAt returns the header of an answer at a revision; 0 means the current one.
+// headerAt returns a response header for the given revision. Zero means the current revision.
 func (a *API) headerAt(revision int64) header {
 	h := a.header()
 	if revision != 0 {

@@ -10,13 +10,13 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// authServer is etcd's Auth service.
+// authServer implements etcd's Auth service.
 type authServer struct {
 	*API
 	pb.UnsafeAuthServer
 }
 
-// change makes one change of the user store.
+// change applies a single change to the auth store.
 func (s authServer) change(ctx context.Context, c *state.AuthChange) (*pb.ResponseHeader, error) {
 	who, err := s.identify(ctx)
 	if err != nil {
@@ -44,7 +44,8 @@ func (s authServer) AuthDisable(ctx context.Context, _ *pb.AuthDisableRequest) (
 	return &pb.AuthDisableResponse{Header: h}, nil
 }
 
-// AuthStatus needs no token: as in etcd, every client may read whether authentication is on.
+// AuthStatus does not require a token. As in etcd, any client may check whether authentication is
+// enabled.
 func (s authServer) AuthStatus(ctx context.Context, _ *pb.AuthStatusRequest) (*pb.AuthStatusResponse, error) {
 	enabled, revision, err := s.core.Users.AuthStatus(ctx, s.o.Principal(ctx))
 	if err != nil {
@@ -53,7 +54,8 @@ func (s authServer) AuthStatus(ctx context.Context, _ *pb.AuthStatusRequest) (*p
 	return &pb.AuthStatusResponse{Header: s.header().proto(), Enabled: enabled, AuthRevision: revision}, nil
 }
 
-// Authenticate needs no token: it returns one.
+// Authenticate verifies the user's credentials and returns a token. The call itself does not
+// require a token.
 func (s authServer) Authenticate(ctx context.Context, r *pb.AuthenticateRequest) (*pb.AuthenticateResponse, error) {
 	token, err := s.core.Logins.Authenticate(ctx, s.o.Principal(ctx), r.Name, r.Password)
 	if err != nil {
@@ -197,7 +199,8 @@ func (s authServer) RoleRevokePermission(ctx context.Context, r *pb.AuthRoleRevo
 	return &pb.AuthRoleRevokePermissionResponse{Header: h}, nil
 }
 
-// permissionOf translates p. As in etcd, an empty key and a range without keys are refused.
+// permissionOf converts p to a state.Permission. As in etcd, an empty key or an empty range is
+// rejected.
 func permissionOf(p *authpb.Permission) (state.Permission, error) {
 	if p == nil {
 		return state.Permission{}, rpctypes.ErrGRPCPermissionNotGiven

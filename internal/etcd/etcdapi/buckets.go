@@ -19,9 +19,10 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// This file says what is in each bucket of etcd's file, as etcd 3.7 writes them (docs/formats/etcd-file.md).
+// This file generates the contents of each bucket in etcd's database file, in the format that etcd
+// 3.7 writes (docs/formats/etcd-file.md).
 
-// storeBuckets returns the buckets of the store, in ascending order of their names.
+// storeBuckets returns the buckets of the store, sorted by name.
 func storeBuckets(ctx context.Context, s *state.StoreCopy) ([]etcdfile.Bucket, error) {
 	alarms, err := alarmRows(s.Alarms)
 	if err != nil {
@@ -68,7 +69,8 @@ func textRow(key string, value []byte) etcdfile.Row {
 
 func fixed64(v uint64) []byte { return binary.BigEndian.AppendUint64(nil, v) }
 
-// appendRevision appends the key of a change: revision and place within it, and a mark on deletions.
+// appendRevision appends the bucket key of a change: the main revision, the sub-revision and, for a
+// deletion, the tombstone marker.
 func appendRevision(b []byte, revision int64, sub uint32, deleted bool) []byte {
 	b = binary.BigEndian.AppendUint64(b, uint64(revision))
 	b = binary.BigEndian.AppendUint64(append(b, '_'), uint64(sub))
@@ -78,7 +80,7 @@ func appendRevision(b []byte, revision int64, sub uint32, deleted bool) []byte {
 	return b
 }
 
-// keyBucket holds every change that can still be read.
+// keyBucket returns the bucket that contains every key version that is still readable.
 func keyBucket(ctx context.Context, s *state.StoreCopy) etcdfile.Bucket {
 	stored := func(v *mvcc.Change) *mvcc.KV {
 		if v.Deleted {
@@ -105,10 +107,11 @@ func keyBucket(ctx context.Context, s *state.StoreCopy) etcdfile.Bucket {
 	}
 }
 
-// leasePage is how many leases are read at a time.
+// leasePage is the number of leases read at a time.
 const leasePage = 1000
 
-// leaseBucket holds the leases by their ids as unsigned numbers: negative ones come last.
+// leaseBucket returns the bucket of leases. IDs are ordered as unsigned numbers, so negative IDs
+// come last.
 func leaseBucket(s *state.StoreCopy) etcdfile.Bucket {
 	rows := func(add func(key, value []byte) error) error {
 		for _, ids := range [...]struct{ from, to int64 }{{0, math.MaxInt64}, {math.MinInt64, -1}} {
@@ -165,7 +168,7 @@ func authRows(v *state.AuthView) (users, roles []etcdfile.Row, err error) {
 	}
 	for _, name := range v.Roles() {
 		role := &authpb.Role{Name: []byte(name)}
-		if name != state.RootName { // it may do everything without saying so
+		if name != state.RootName { // root has all permissions implicitly
 			perms, _ := v.Role(name)
 			for _, p := range perms {
 				role.KeyPermission = append(role.KeyPermission, permissionProto(p))
@@ -203,7 +206,7 @@ func memberRows(s *state.StoreCopy) (members, removed []etcdfile.Row, err error)
 	return members, removed, nil
 }
 
-// storedVoters is raft's configuration as etcd stores it.
+// storedVoters is the Raft configuration as etcd stores it.
 type storedVoters struct {
 	Voters    []uint64 `json:"voters,omitempty"`
 	Learners  []uint64 `json:"learners,omitempty"`

@@ -10,7 +10,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// clusterServer is etcd's Cluster service. Its answers contain no revision.
+// clusterServer implements etcd's Cluster service. Its response headers contain no revision.
 type clusterServer struct {
 	*API
 	pb.UnsafeClusterServer
@@ -22,7 +22,7 @@ func (s clusterServer) noRevision() *pb.ResponseHeader {
 	return h.proto()
 }
 
-// peerURLs returns urls as etcd writes them, sorted.
+// peerURLs returns urls sorted and normalized to etcd's format.
 func peerURLs(urls []string) ([]string, error) {
 	parsed, err := types.NewURLs(urls)
 	if err != nil {

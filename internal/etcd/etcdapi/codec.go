@@ -14,15 +14,17 @@ import (
 // codec is the gRPC codec of the server. The messages of frequent calls have hand-written encodings; the protobuf library handles all
 // others. The bytes on the wire are the same.
 type codec struct {
-	received, sent *atomic.Uint64 // bytes of messages
-	// panicked turns the result of recover into an error. The codec must recover by itself, because gRPC calls it outside of the handlers.
+	received, sent *atomic.Uint64 // total message bytes
+	// panicked converts the result of recover to an error. The codec needs its own panic recovery
+	// because gRPC calls it outside the handlers.
 	panicked func(what string, p any) error
 }
 
 // Name returns the same content-subtype as the protobuf codec, so that clients see no difference.
 func (codec) Name() string { return "proto" }
 
-// spliceAt is the size from which an encoded event is passed to the transport without copying it.
+// spliceAt is the minimum size at which an encoded event is passed to the transport without being
+// copied.
 const spliceAt = 2 << 10
 
 // Marshal encodes v. The buffers belong to the caller.
@@ -57,11 +59,12 @@ func marshalWire(m wireMessage) mem.BufferSlice {
 	return fill(n, m.appendWire)
 }
 
-// answers is the pool of buffers for large answers. gRPC's own pool has no sizes between 32 KiB and 1 MiB and clears the whole buffer each
-// time. So one page of a list would clear a megabyte, and keep it until the client has read the page.
+// answers is the buffer pool for large responses. gRPC's default pool has no size classes between
+// 32 KiB and 1 MiB and zeroes the whole buffer on each use. With that pool, each page of a list
+// would zero a megabyte and hold it until the client had read the page.
 var answers = mem.NewTieredBufferPool(4<<10, 8<<10, 16<<10, 32<<10, 64<<10, 96<<10, 128<<10, 192<<10, 256<<10, 384<<10, 512<<10, 768<<10, 1<<20)
 
-// fill returns n bytes that write writes, in a pooled buffer if n is large.
+// fill returns the n bytes produced by write, using a pooled buffer if n is large.
 func fill(n int, write func([]byte) []byte) mem.BufferSlice {
 	if mem.IsBelowBufferPoolingThreshold(n) {
 		return mem.BufferSlice{mem.SliceBuffer(write(make([]byte, 0, n)))}
@@ -167,8 +170,8 @@ type wireRequest interface {
 	decode(b []byte) error
 }
 
-// The calls are the requests with hand-written decoders, as their handlers get them: decoded, with their own copy of the bytes, and with
-// their size on the wire.
+// The call types are the requests with hand-written decoders, in the form that handlers receive.
+// Each is decoded, owns a copy of its bytes and records its wire size.
 type (
 	rangeCall struct{ rangeRequest }
 	putCall   struct {
@@ -239,8 +242,8 @@ func (c *txnCall) decode(b []byte) error {
 	return nil
 }
 
-// ownPair copies a and b into one allocation. If b is empty, a zero byte follows a within its capacity: spanOf uses it for the end of a
-// single key's span.
+// ownPair copies a and b into a single allocation. If b is empty, a is followed by a zero byte
+// within its capacity, which spanOf uses to form the end of a single-key span.
 func ownPair(a, b []byte) ([]byte, []byte) {
 	if len(b) == 0 {
 		own := make([]byte, len(a)+1)

@@ -19,22 +19,24 @@ import (
 	"holdfast.dev/holdfast/internal/store/watch"
 )
 
-// electionServer is etcd's Election service. Each candidate has a key NAME/LEASE, and the oldest key wins. clientv3/concurrency uses the
-// same keys, so programs with that package take part in the same elections.
+// electionServer implements etcd's Election service. Each candidate has a key NAME/LEASE, and the
+// oldest key wins. clientv3/concurrency uses the same keys, so programs that use that package take
+// part in the same elections.
 type electionServer struct {
 	*API
 	lockpb.UnsafeElectionServer
 }
 
-// sessionTTL is the TTL in seconds of the lease that a caller without a lease gets, as in etcd. Nobody renews it.
+// sessionTTL is the TTL, in seconds, of the lease granted to a caller that does not provide a
+// lease, as in etcd. The lease is never renewed.
 const sessionTTL = 60
 
-// Errors that etcd sends without a code of their own.
+// Errors that etcd returns with the gRPC code Unknown.
 func errNotLeader() error     { return status.Error(codes.Unknown, "election: not leader") }
 func errNoElected() error     { return status.Error(codes.Unknown, "election: no leader") }
 func errLeaderMissing() error { return status.Error(codes.Unknown, `"leader" field must be provided`) }
 
-// A queue is the set of keys under one name, for one caller.
+// A queue is the set of keys under one election or lock name, accessed on behalf of one caller.
 type queue struct {
 	a      *API
 	who    policy.Principal
@@ -48,14 +50,15 @@ func (a *API) queue(ctx context.Context, name []byte) (queue, error) {
 
 func (q queue) span() storage.Span { return storage.Span{Start: q.prefix, End: prefixEnd(q.prefix)} }
 
-// prefixEnd returns the end of the span of the keys that start with prefix, which is not empty and ends in '/'.
+// prefixEnd returns the exclusive upper bound of the keys that start with prefix. prefix must end
+// in '/'.
 func prefixEnd(prefix []byte) []byte {
 	end := append([]byte(nil), prefix...)
 	end[len(end)-1]++
 	return end
 }
 
-// place returns the caller's key. It grants a lease if the caller has none.
+// place returns the caller's key in the queue. It grants a lease if the caller did not provide one.
 func (q queue) place(ctx context.Context, lease int64) (key []byte, id int64, err error) {
 	if lease == 0 {
 		if lease, _, err = q.a.core.Leases.LeaseGrant(ctx, q.who, 0, sessionTTL); err != nil {
@@ -88,8 +91,8 @@ func (q queue) read(ctx context.Context, query mvcc.Query) (mvcc.Page, error) {
 	return q.a.core.Range(ctx, q.who, core.RangeRequest{Space: mvcc.SpaceEtcd, Query: query})
 }
 
-// join adds the caller's key to the queue if it is not there yet. It returns the revision at which the key was created, and the key's
-// present value if it was there already.
+// join adds the caller's key to the queue unless it already exists. It returns the key's creation
+// revision and, if the key already existed, its current value.
 func (q queue) join(ctx context.Context, key, value []byte, lease int64, also ...state.Op) (res *state.TxnResult, rev int64, had *mvcc.KV, err error) {
 	put := state.Op{Put: &state.Put{Space: mvcc.SpaceEtcd, Key: key, Value: value, Lease: lease}}
 	res, err = q.txn(ctx, absent(key), append([]state.Op{put}, also...), append([]state.Op{readKey(key)}, also...))
@@ -122,7 +125,8 @@ func (q queue) awaitDelete(ctx context.Context, key []byte, from int64) error {
 	return q.follow(ctx, w, func(*watch.Event) (bool, error) { return true, nil })
 }
 
-// follow calls each with the events of a watch until each returns done.
+// follow passes the events of a watch to the callback each until the callback reports that it is
+// done.
 func (q queue) follow(ctx context.Context, r watch.Request, each func(*watch.Event) (done bool, err error)) error {
 	stream := q.a.core.NewWatchStream(q.who, mvcc.SpaceEtcd)
 	defer stream.Close()
@@ -145,14 +149,14 @@ func (q queue) follow(ctx context.Context, r watch.Request, each func(*watch.Eve
 	}
 }
 
-// leave deletes the caller's key if it is still the one that was created at rev. It does not use the caller's context, because it is also
-// called after that has ended.
+// leave deletes the caller's key if its creation revision is still rev. It does not use the
+// caller's context, because it is also called after that context is canceled.
 func (q queue) leave(ctx context.Context, key []byte, rev int64) (*state.TxnResult, error) {
 	del := state.Op{Delete: &state.Delete{Space: mvcc.SpaceEtcd, Span: storage.KeySpan(key)}}
 	return q.txn(context.WithoutCancel(ctx), createdAt(key, rev), []state.Op{del}, nil)
 }
 
-// proclaim writes value if the key is still the one that was created at rev.
+// proclaim writes value to the leader's key if the key's creation revision is unchanged.
 func (q queue) proclaim(ctx context.Context, leader *lockpb.LeaderKey, value []byte) (*state.TxnResult, error) {
 	put := state.Op{Put: &state.Put{Space: mvcc.SpaceEtcd, Key: leader.Key, Value: value, Lease: leader.Lease}}
 	res, err := q.txn(ctx, createdAt(leader.Key, leader.Rev), []state.Op{put}, nil)
@@ -184,7 +188,7 @@ func (s electionServer) Campaign(ctx context.Context, r *lockpb.CampaignRequest)
 	}
 	if err != nil {
 		if _, left := q.leave(ctx, key, rev); left != nil {
-			s.log.Warn("the key of a canceled candidate was not deleted; it ends with its lease", "error", left)
+			s.log.Warn("failed to delete the key of a canceled candidate; it will be deleted when its lease expires", "error", left)
 		}
 		return nil, err
 	}
@@ -236,7 +240,8 @@ func (s electionServer) Resign(ctx context.Context, r *lockpb.ResignRequest) (*l
 	return &lockpb.ResignResponse{Header: s.headerAt(res.Revision).proto()}, nil
 }
 
-// Observe sends the head of the queue, each of its values, and then the next head.
+// Observe streams the current leader and each value that it proclaims, and then does the same for
+// each subsequent leader.
 func (s electionServer) Observe(r *lockpb.LeaderRequest, ss lockpb.Election_ObserveServer) error {
 	ctx := ss.Context()
 	q, err := s.queue(ctx, r.Name)
@@ -255,7 +260,7 @@ func (s electionServer) Observe(r *lockpb.LeaderRequest, ss lockpb.Election_Obse
 			err = q.follow(ctx, w, func(*watch.Event) (bool, error) { return true, nil })
 		}
 		if errors.Is(err, mvcc.ErrCompacted) {
-			continue // read the present state again
+			continue // reread the current state
 		}
 		if err != nil {
 			return err
@@ -263,7 +268,8 @@ func (s electionServer) Observe(r *lockpb.LeaderRequest, ss lockpb.Election_Obse
 	}
 }
 
-// observeLeader sends the leader that page holds and its proclamations until its key is deleted.
+// observeLeader sends the leader in page, followed by its proclamations, until the leader's key is
+// deleted.
 func (s electionServer) observeLeader(ctx context.Context, q queue, ss lockpb.Election_ObserveServer, page mvcc.Page) error {
 	leader := &page.KVs[0]
 	send := func(kv *mvcc.KV, revision int64) error {

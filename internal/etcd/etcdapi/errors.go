@@ -13,10 +13,11 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Clients of etcd recognize an error by its text and decide by its code whether to retry: both are part of the API. byReason is the whole
-// table. A reason is the text without "etcdserver: " and without "mvcc: ".
+// etcd clients recognize an error by its text and use its code to decide whether to retry, so both
+// are part of the API. byReason contains the complete mapping. A reason is the error text without
+// the "etcdserver: " and "mvcc: " prefixes.
 
-// byReason returns etcd's error for the reason of a fault; nil if etcd has none.
+// byReason returns the etcd error for a fault's reason, or nil if etcd has no such error.
 func byReason(reason string) error {
 	switch reason {
 	case "key is not provided":
@@ -67,7 +68,7 @@ func byReason(reason string) error {
 	return clusterByReason(reason)
 }
 
-// memberByReason is the part of the table about the membership.
+// memberByReason maps the reasons related to cluster membership.
 func memberByReason(reason string) error {
 	switch reason {
 	case "member ID already exist":
@@ -106,7 +107,7 @@ func memberByReason(reason string) error {
 	return nil
 }
 
-// authByReason is the part of the table about users, roles and tokens.
+// authByReason maps the reasons related to users, roles and tokens.
 func authByReason(reason string) error {
 	switch reason {
 	case "root user does not exist":
@@ -147,7 +148,7 @@ func authByReason(reason string) error {
 	return nil
 }
 
-// clusterByReason is the part of the table about the state of the cluster.
+// clusterByReason maps the reasons related to the state of the cluster.
 func clusterByReason(reason string) error {
 	switch reason {
 	case "no leader":
@@ -178,15 +179,16 @@ func clusterByReason(reason string) error {
 	return nil
 }
 
-// errDamaged makes clients ask another member: only this member's copy of the data is damaged, and the member replaces it.
-var errDamaged = status.Error(codes.Unavailable, "etcdserver: this member's copy of the data is damaged")
+// errDamaged makes clients retry on another member. Only this member's copy of the data is corrupt,
+// and the member will replace it.
+var errDamaged = status.Error(codes.Unavailable, "etcdserver: this member's copy of the data is corrupt")
 
-// unknown returns err with the code Unknown. etcd sends two of its errors like this, because it uses their client-side form, which has no
-// code.
+// unknown returns err with the code Unknown. etcd returns two of its errors this way because it
+// uses their client-side form, which has no code.
 func unknown(err error) error { return status.Error(codes.Unknown, status.Convert(err).Message()) }
 
-// byKind returns the code of a fault for which etcd has no error. ok is false for an unknown kind; TestEveryKindHasACode ensures that there
-// is none.
+// byKind returns the gRPC code for a fault that has no etcd equivalent. ok is false for an unknown
+// kind. TestEveryKindHasACode verifies that all kinds are covered.
 func byKind(k fault.Kind) (code codes.Code, ok bool) {
 	switch k {
 	case fault.Internal:
@@ -215,11 +217,11 @@ func byKind(k fault.Kind) (code codes.Code, ok bool) {
 	return codes.Internal, false
 }
 
-// errInternal is what clients see instead of an error without a kind.
+// errInternal is returned to clients in place of an error that has no fault kind.
 func errInternal() error { return status.Error(codes.Internal, "etcdserver: internal error") }
 
-// grpcError returns the gRPC error for etcd's clients. If err is not a fault, a gRPC status or the end of a context, the client sees
-// errInternal, and clientError logs err.
+// grpcError converts err to the gRPC error that etcd clients expect. If err is not a fault, a gRPC
+// status or a context error, the client receives errInternal and clientError logs err.
 func grpcError(err error) error {
 	if err == nil {
 		return nil

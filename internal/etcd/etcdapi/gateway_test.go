@@ -257,7 +257,7 @@ func TestGatewayMessageSize(t *testing.T) {
 	if err == nil {
 		t.Error("a websocket message without end was taken")
 	}
-	if text := log.String(); !strings.Contains(text, "larger than a request may be") { // written before the socket is closed
+	if text := log.String(); !strings.Contains(text, "exceeds the maximum request size") { // written before the socket is closed
 		t.Errorf("nothing says so: %s", text)
 	}
 }

@@ -26,7 +26,7 @@ import (
 
 // This file handles what all calls have in common: metadata, the caller's identity, counters, panics and errors.
 
-// firstValue returns the first value of a key of the metadata that came with a call.
+// firstValue returns the first value for key in the call's incoming metadata.
 func firstValue(ctx context.Context, key string) (string, bool) {
 	v := metadata.ValueFromIncomingContext(ctx, key)
 	if len(v) == 0 {
@@ -67,7 +67,8 @@ func requiresLeader(ctx context.Context) bool {
 	return ok && v == rpctypes.MetadataHasLeader
 }
 
-// leaderLost returns a channel that is closed when a stream that requires a leader has to end; nil if the stream does not require one.
+// leaderLost returns a channel that is closed when a stream that requires a leader must be
+// terminated. It returns nil if the stream does not require a leader.
 func (a *API) leaderLost(ctx context.Context) <-chan struct{} {
 	if !requiresLeader(ctx) {
 		return nil
@@ -99,7 +100,7 @@ func (a *API) serves() bool {
 	}
 }
 
-// Methods that a learner answers. It answers only serializable ranges; core checks that.
+// Methods that a learner serves. Core ensures that a learner serves only serializable ranges.
 const (
 	rangeMethod    = "/etcdserverpb.KV/Range"
 	statusMethod   = "/etcdserverpb.Maintenance/Status"
@@ -149,7 +150,8 @@ func (a *API) serve(ctx context.Context, m *method, req any, h grpc.UnaryHandler
 	return h(ctx, req)
 }
 
-// trace begins the span of a call. It is a function of its own so that a call that is not traced allocates nothing for it.
+// trace starts the span of a call. It is a separate function so that untraced calls do not allocate
+// for tracing.
 func (a *API) trace(ctx context.Context, m *method) (context.Context, func(error)) {
 	return a.o.Tracer.Begin(ctx, m.name[1:], func(key string) string {
 		v, _ := firstValue(ctx, key)
@@ -172,11 +174,11 @@ func (a *API) panicked(name string, p any) error {
 		panic(p)
 	}
 	a.metrics.panics.Add(1)
-	a.log.Error("a request panicked", "method", name, "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
+	a.log.Error("recovered from a panic in a request handler", "method", name, "panic", fmt.Sprint(p), "stack", string(debug.Stack()))
 	return fault.New(fault.Internal, "panic")
 }
 
-// finish counts a finished call and logs it if it was slow. It logs no data of users.
+// finish counts a finished call and logs it if it was slow. It does not log user data.
 func (a *API) finish(ctx context.Context, m *method, start time.Time, err error) {
 	code := status.Code(err)
 	m.handled[min(int(code), len(m.handled)-1)].Add(1)
@@ -195,7 +197,7 @@ func (a *API) finish(ctx context.Context, m *method, start time.Time, err error)
 		slog.String("remote", remote), slog.String("response type", m.name), slog.String("code", code.String()))
 }
 
-// interceptUnary serves the calls whose handlers are generated.
+// interceptUnary is the interceptor for unary calls with generated handlers.
 func (a *API) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServerInfo, h grpc.UnaryHandler) (any, error) {
 	m := a.methods[info.FullMethod]
 	if m == nil {
@@ -204,7 +206,7 @@ func (a *API) interceptUnary(ctx context.Context, req any, info *grpc.UnaryServe
 	return a.serve(ctx, m, req, h)
 }
 
-// interceptStream serves every stream.
+// interceptStream is the interceptor for all streaming calls.
 func (a *API) interceptStream(srv any, ss grpc.ServerStream, info *grpc.StreamServerInfo, h grpc.StreamHandler) (err error) {
 	m := a.methods[info.FullMethod]
 	if m == nil {
@@ -255,8 +257,9 @@ func (s countedStream) RecvMsg(m any) error {
 	return err
 }
 
-// receive runs loop, which reads from a stream or from the store, in its own goroutine. A blocked RecvMsg returns only after the handler has returned, so the
-// handler cannot wait for this goroutine. API.Wait does.
+// receive runs loop, which reads from a stream or from the store, in a new goroutine. A blocked
+// RecvMsg returns only after the handler has returned, so the handler cannot wait for this
+// goroutine. API.Wait waits for it instead.
 func (a *API) receive(name string, loop func() error) <-chan error {
 	ended := make(chan error, 1)
 	a.goroutines.Go(func() {
@@ -272,7 +275,7 @@ func (a *API) receive(name string, loop func() error) <-chan error {
 	return ended
 }
 
-// streamEnd returns the error of a stream whose context has ended.
+// streamEnd returns the error for a stream whose context is done.
 func streamEnd(ctx context.Context) error {
 	if errors.Is(ctx.Err(), context.Canceled) {
 		return context.Canceled

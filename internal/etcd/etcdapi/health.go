@@ -18,13 +18,16 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// healthTimeout limits a check that needs the cluster, because probes do not wait long. Without a leader the check fails at once.
+// healthTimeout limits health checks that involve other members, because probes have short
+// timeouts. If there is no leader, the check fails immediately.
 const healthTimeout = 3 * time.Second
 
-// errNotOpen is the reason why a member is unhealthy while it starts, even if it can already answer reads.
-var errNotOpen = fault.New(fault.Unavailable, "the member does not serve yet")
+// errNotOpen is reported by health checks while the member is starting, even if it can already
+// serve reads.
+var errNotOpen = fault.New(fault.Unavailable, "the member is not ready to serve")
 
-// check runs one health check and returns when ctx ends at the latest: core itself may wait longer for the log.
+// check runs one health check. It returns as soon as ctx is done, even if core is still waiting for
+// the Raft log.
 func (a *API) check(ctx context.Context, c core.HealthCheck) error {
 	if c == core.HealthLinearizable && !a.serves() {
 		if _, lost := a.core.NoLeaderSince(); lost {
@@ -62,7 +65,7 @@ func (a *API) handleHealth(mux *http.ServeMux) {
 		core.HealthCorruption, core.HealthSerializable, core.HealthLinearizable, core.HealthNonLearner})
 }
 
-// get refuses other methods than GET, as etcd does.
+// get wraps h to reject methods other than GET, as etcd does.
 func get(h http.HandlerFunc) http.HandlerFunc {
 	return func(w http.ResponseWriter, r *http.Request) {
 		if r.Method != http.MethodGet {
@@ -74,7 +77,7 @@ func get(h http.HandlerFunc) http.HandlerFunc {
 	}
 }
 
-// querySet returns the values of a query parameter that are not empty.
+// querySet returns the non-empty values of a query parameter.
 func querySet(r *http.Request, name string) map[string]bool {
 	set := make(map[string]bool)
 	for _, v := range r.URL.Query()[name] {
@@ -105,11 +108,12 @@ func (a *API) serveHealth(w http.ResponseWriter, r *http.Request) {
 	}
 	a.metrics.healthOK.Inc()
 	if _, err := w.Write(body); err != nil {
-		a.log.Debug("the answer of /health was not read", "error", err)
+		a.log.Debug("failed to write the /health response", "error", err)
 	}
 }
 
-// unhealthy returns why the member is unhealthy, in etcd's words; empty if it is healthy.
+// unhealthy returns the reason why the member is unhealthy, using etcd's wording. It returns "" if
+// the member is healthy.
 func (a *API) unhealthy(ctx context.Context, exclude map[string]bool, serializable bool) string {
 	ctx, cancel := context.WithTimeout(ctx, healthTimeout)
 	defer cancel()
@@ -140,7 +144,7 @@ func plain(err error) string {
 	return text
 }
 
-// failure returns why a check failed, in etcd's words.
+// failure returns the reason why a check failed, using etcd's wording.
 func failure(c core.HealthCheck, err error) string {
 	switch {
 	case c == core.HealthCorruption && errors.Is(err, state.ErrCorrupt):
@@ -151,7 +155,8 @@ func failure(c core.HealthCheck, err error) string {
 	return plain(err)
 }
 
-// handleChecks serves /kind, which runs all checks except those in ?exclude=, and /kind/CHECK for each single check.
+// handleChecks registers /kind, which runs all checks except those listed in ?exclude=, and
+// /kind/CHECK for each individual check.
 func (a *API) handleChecks(mux *http.ServeMux, kind string, checks []core.HealthCheck) {
 	mux.HandleFunc("/"+kind, get(func(w http.ResponseWriter, r *http.Request) {
 		exclude := querySet(r, "exclude")
@@ -203,6 +208,6 @@ func (a *API) serveChecks(w http.ResponseWriter, r *http.Request, kind string, c
 		text = report.String() + text
 	}
 	if _, err := w.Write([]byte(text)); err != nil {
-		a.log.Debug("the answer of a health check was not read", "error", err)
+		a.log.Debug("failed to write a health check response", "error", err)
 	}
 }

@@ -71,7 +71,8 @@ func (l *loopback) Invoke(ctx context.Context, method string, args, reply any, _
 	return transcode(resp, reply)
 }
 
-// pass transfers a request as the network would: it encodes it, checks its size and decodes it.
+// pass simulates sending a request over the network: it encodes the request, checks its size and
+// decodes it.
 func (l *loopback) pass(from, to any) error {
 	m, ok := from.(proto.Message)
 	if !ok {
@@ -90,7 +91,7 @@ func (l *loopback) pass(from, to any) error {
 	return nil
 }
 
-// transcode reads an answer into the message that the caller wants.
+// transcode converts a response to the message type that the caller expects.
 func transcode(from, to any) error {
 	m, ok := to.(proto.Message)
 	if !ok {
@@ -127,7 +128,8 @@ func (h *headerSink) SetHeader(metadata.MD) error  { return nil }
 func (h *headerSink) SendHeader(metadata.MD) error { return nil }
 func (h *headerSink) SetTrailer(metadata.MD) error { return nil }
 
-// NewStream opens a streaming call. Its handler runs until it returns or ctx ends; Wait waits for it.
+// NewStream opens a streaming call. The handler runs until it returns or ctx is done. API.Wait
+// waits for the handler.
 func (l *loopback) NewStream(ctx context.Context, _ *grpc.StreamDesc, method string, _ ...grpc.CallOption) (grpc.ClientStream, error) {
 	t, ok := l.streams[method]
 	if !ok {
@@ -151,7 +153,7 @@ type pipe struct {
 	up    chan any      // client to server
 	upEnd chan struct{} // closed by CloseSend
 	down  chan any      // server to client
-	done  chan struct{} // closed when the handler has returned err
+	done  chan struct{} // closed after the handler has returned and err is set
 	err   error
 }
 
@@ -173,10 +175,10 @@ func (c clientEnd) SendMsg(m any) error {
 	case c.up <- proto.Clone(m.(proto.Message)):
 		return nil
 	case <-c.done:
-		return io.EOF // the answer is in RecvMsg
+		return io.EOF // RecvMsg returns the handler's result
 	case <-c.ctx.Done():
 		select {
-		case <-c.done: // the end of the handler also ends ctx: its result comes first
+		case <-c.done: // ctx is also canceled when the handler returns; prefer the handler's result
 			return io.EOF
 		default:
 		}
@@ -192,7 +194,7 @@ func (c clientEnd) RecvMsg(m any) error {
 		return c.ended(m)
 	case <-c.ctx.Done():
 		select {
-		case <-c.done: // the end of the handler also ends ctx: its result comes first
+		case <-c.done: // ctx is also canceled when the handler returns; prefer the handler's result
 			return c.ended(m)
 		default:
 		}

@@ -62,7 +62,8 @@ func (a *API) rangeKV(ctx context.Context, c *rangeCall) (wireMessage, error) {
 	return a.wholeRange(ctx, who, core.RangeRequest{Space: mvcc.SpaceEtcd, Query: c.query(), Serializable: c.serializable})
 }
 
-// rangeStream sends a range in chunks. Only the last chunk has a header, the count and the field more.
+// rangeStream sends a range in chunks. Only the last chunk carries the header and the count and
+// more fields.
 func (a *API) rangeStream(ss grpc.ServerStream) error {
 	var c rangeCall
 	if err := ss.RecvMsg(&c); err != nil {
@@ -85,7 +86,8 @@ func (a *API) rangeStream(ss grpc.ServerStream) error {
 		return ss.SendMsg(m)
 	}
 	if req.Query.Target != mvcc.SortByKey {
-		// A sort target without an order: etcd sorts each chunk by itself. Here a sorted range is sent in one piece.
+		// The request has a sort target but no sort order. etcd sorts each chunk separately,
+		// whereas Holdfast sends the sorted range as a single chunk.
 		m, err := a.sorted(ctx, who, req, func(page mvcc.Page) wireMessage {
 			return &rangeStreamResponse{rangeResponse{header: a.headerAt(page.Revision), kvs: page.KVs, more: page.More, count: page.Count}}
 		})
@@ -97,7 +99,7 @@ func (a *API) rangeStream(ss grpc.ServerStream) error {
 	return a.core.RangeStream(ctx, who, req, int64(min(a.o.MaxRequestBytes, DefaultMaxRequestBytes)), send)
 }
 
-// fits refuses a request that is larger than an entry of the log may be.
+// fits returns an error if a request exceeds the maximum size of a Raft log entry.
 func (a *API) fits(size int) error {
 	if size > a.o.MaxRequestBytes {
 		return rpctypes.ErrGRPCRequestTooLarge
@@ -186,7 +188,7 @@ func (a *API) compact(ctx context.Context, r *pb.CompactionRequest) (*pb.Compact
 	return &pb.CompactionResponse{Header: a.headerAt(rev).proto()}, nil
 }
 
-// proto returns h as a protobuf message, for answers without a hand-written encoding.
+// proto returns h as a protobuf message, for responses without a hand-written encoding.
 func (h header) proto() *pb.ResponseHeader {
 	return &pb.ResponseHeader{ClusterId: h.cluster, MemberId: h.member, Revision: h.revision, RaftTerm: h.term}
 }

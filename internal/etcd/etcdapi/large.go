@@ -10,26 +10,27 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
-// This file encodes large answers that are one message. Their memory counts against the member's budget: it is reserved before it is
-// used, and released piece by piece while the client reads the answer. Small answers do not use this code.
+// This file encodes large single-message responses. Their memory counts against the member's
+// budget. It is reserved before use and released piece by piece as the client reads the response.
+// Small responses do not use this code.
 
-// largeBytes is the size from which an answer counts as large, and the size of its pieces.
+// largeBytes is the threshold for a large response, and also the size of its pieces.
 const largeBytes = budget.PieceBytes
 
-// largeAnswer is a response that is encoded already.
+// largeAnswer is a large response that is already encoded.
 type largeAnswer struct {
-	ctx    context.Context //nolint:containedctx // of the call: encoding may have to wait for memory
+	ctx    context.Context //nolint:containedctx // the call's context, needed because encoding may wait for memory
 	share  *budget.Answer
-	credit int64 // bytes that are reserved for further pieces
+	credit int64 // bytes reserved for future pieces
 	pieces mem.BufferSlice
 	open   *[]byte // the piece that is being filled
 	piece  *budget.Piece
 	size   int
-	lost   runtime.Cleanup // releases the memory if the call ends with a panic
+	lost   runtime.Cleanup // releases the memory if the call panics
 }
 
 func (a *API) newLarge(ctx context.Context) *largeAnswer {
-	share := budget.OfRequest(ctx) // the gateway's share, if the call comes from there
+	share := budget.OfRequest(ctx) // non-nil if the call came through the gateway
 	if share == nil {
 		var reader budget.Reader
 		if a.o.Reader != nil {
@@ -42,7 +43,7 @@ func (a *API) newLarge(ctx context.Context) *largeAnswer {
 	return l
 }
 
-// room returns a buffer with room for n more bytes.
+// room returns a buffer with capacity for n more bytes.
 func (l *largeAnswer) room(n int) (*[]byte, error) {
 	if l.open != nil && cap(*l.open)-len(*l.open) >= n {
 		return l.open, nil
@@ -58,11 +59,11 @@ func (l *largeAnswer) room(n int) (*[]byte, error) {
 	return l.open, nil
 }
 
-// finish closes the piece that is being filled and adds it to the pieces.
+// finish closes the current piece and appends it to l.pieces.
 func (l *largeAnswer) finish() {
 	if l.open != nil {
 		l.size += len(*l.open)
-		l.pieces = append(l.pieces, mem.NewBuffer(l.open, l.piece)) // a piece is never small: NewBuffer would not keep the pool of a small one
+		l.pieces = append(l.pieces, mem.NewBuffer(l.open, l.piece)) // pieces are never small, which matters because NewBuffer ignores the pool for small buffers
 		l.open, l.piece = nil, nil
 	}
 }
@@ -79,7 +80,7 @@ func (l *largeAnswer) take() mem.BufferSlice {
 	return pieces
 }
 
-// drop releases all memory of an answer that will not be sent.
+// drop releases all memory of a response that will not be sent.
 func (l *largeAnswer) drop() {
 	l.lost.Stop()
 	l.finish()
@@ -88,19 +89,20 @@ func (l *largeAnswer) drop() {
 	l.share.End()
 }
 
-// jsonFactor is how much memory an answer needs while the gateway turns it into JSON, as a multiple of its size: for the encoded form, the
-// message, and the values in base64.
+// jsonFactor is the memory that the gateway needs to convert a response to JSON, as a multiple of
+// the response size. It covers the wire encoding, the decoded message and the base64-encoded
+// values.
 const jsonFactor = 5
 
-// forJSON returns the whole answer for the gateway, and reserves the memory for turning it into JSON. The gateway releases that when its
-// request ends.
+// forJSON returns the complete response for the gateway and reserves memory for converting it to
+// JSON. The gateway releases the memory when its request completes.
 func (l *largeAnswer) forJSON() ([]byte, error) {
 	l.lost.Stop()
 	l.finish()
 	defer func() {
 		l.pieces.Free()
 		l.pieces = nil
-		if budget.OfRequest(l.ctx) != l.share { // no gateway will end it
+		if budget.OfRequest(l.ctx) != l.share { // the gateway does not own this reservation, so release it here
 			l.share.End()
 		}
 	}()
@@ -133,7 +135,7 @@ func (l *largeAnswer) appendWire(b []byte) []byte {
 	return b
 }
 
-// raw appends the n bytes that write writes.
+// raw appends the n bytes produced by write.
 func (l *largeAnswer) raw(n int, write func([]byte) []byte) error {
 	if n == 0 {
 		return nil
@@ -156,7 +158,7 @@ func (l *largeAnswer) kvs(field byte, kvs []mvcc.KV) error {
 	return nil
 }
 
-// add appends the encoding of m, with the same bytes as m.appendWire.
+// add appends the encoding of m. It produces the same bytes as m.appendWire.
 func (l *largeAnswer) add(m wireMessage) error {
 	switch m := m.(type) {
 	case *rangeResponse:

@@ -11,12 +11,14 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// This file reads the data of large answers. A call that waits for the budget keeps at most one piece of that data in memory.
+// This file reads the data for large responses. A call that is waiting for the memory budget holds
+// at most one piece of that data.
 
-// restarts limits how often an answer is started again because its revision was compacted while it was built.
+// restarts limits how many times a response is restarted because its revision was compacted while
+// it was being built.
 const restarts = 5
 
-// wholeRange answers a range with one message.
+// wholeRange returns the result of a range request as a single message.
 func (a *API) wholeRange(ctx context.Context, who policy.Principal, r core.RangeRequest) (wireMessage, error) {
 	pieces, limit := r.InPieces(), r.Query.Limit
 	if !pieces && !r.Query.CountOnly && !r.Query.Span.SingleKey() && (limit <= 0 || limit > fewKeys) {
@@ -47,11 +49,12 @@ type pageResponse struct {
 	page mvcc.Page
 }
 
-// fewKeys is the limit of a query up to which a sorted answer is built without measuring it first: locks and elections read one key.
+// fewKeys is the largest query limit for which a sorted response is built without being measured
+// first. This benefits locks and elections, which read a single key.
 const fewKeys = 64
 
-// largeValues reports whether kvs are a large answer. If bounded is set, reading stopped at largeBytes, so only the last value can make it
-// large.
+// largeValues reports whether kvs make up a large response. If bounded is set, reading stopped at
+// largeBytes, so only the last value can make the response large.
 func largeValues(kvs []mvcc.KV, bounded bool) bool {
 	if bounded && len(kvs) > 0 {
 		kvs = kvs[len(kvs)-1:]
@@ -63,10 +66,11 @@ func largeValues(kvs []mvcc.KV, bounded bool) bool {
 	return sum >= largeBytes
 }
 
-// largeRange reads r in pieces, all at one revision, and encodes them into one answer. page is the first piece.
+// largeRange reads r in pieces, all at the same revision, and encodes them into a single response.
+// page is the first piece.
 func (a *API) largeRange(ctx context.Context, who policy.Principal, r core.RangeRequest, page mvcc.Page) (wireMessage, error) {
 	l := a.newLarge(ctx)
-	r.Continues, r.Serializable = true, true // the first piece is in the audit record, and later reads on this member are never older
+	r.Continues, r.Serializable = true, true // the first read was already audited, and later reads on this member cannot be staler
 	for begun := 1; ; begun++ {
 		if l.share.TryGrow(largeBytes) {
 			l.credit = largeBytes
@@ -94,7 +98,8 @@ func (a *API) largeRange(ctx context.Context, who policy.Principal, r core.Range
 		if begun == restarts {
 			return nil, core.ErrTimeout
 		}
-		// The client wants the newest revision and did not name one, so it must not get an error about a compacted revision: start again.
+		// The client asked for the latest revision, not a specific one, so it must not receive a
+		// compaction error. Start over.
 		l = a.newLarge(ctx)
 		if page, err = a.core.Range(ctx, who, r); err != nil {
 			l.drop()
@@ -135,7 +140,7 @@ func (a *API) fillRange(ctx context.Context, who policy.Principal, r core.RangeR
 		})
 }
 
-// sorted answers a range that is sorted or filtered. This needs all keys in memory at once.
+// sorted serves a sorted or filtered range, which requires all keys to be in memory at once.
 func (a *API) sorted(ctx context.Context, who policy.Principal, r core.RangeRequest, respond func(mvcc.Page) wireMessage) (wireMessage, error) {
 	bytes, err := a.measure(ctx, who, r, []*mvcc.Query{&r.Query})
 	for begun := 1; err != nil; begun++ {
@@ -151,7 +156,7 @@ func (a *API) sorted(ctx context.Context, who policy.Principal, r core.RangeRequ
 	if err != nil {
 		return nil, err
 	}
-	r.Serializable = true // measure has already made this member catch up; a call must not wait for a quorum while it has memory reserved
+	r.Serializable = true // measure has already caught up; never wait for a quorum while holding reserved memory
 	page, err := a.core.Range(ctx, who, r)
 	if err != nil {
 		return nil, l.refused(err)
@@ -159,10 +164,11 @@ func (a *API) sorted(ctx context.Context, who policy.Principal, r core.RangeRequ
 	return a.encoded(l, respond(page))
 }
 
-// measure returns the number of bytes that the queries read now, but at least largeBytes. Unless r is serializable, this member first
-// catches up with all writes before the call.
+// measure returns the number of bytes that the queries would currently read, but at least
+// largeBytes. Unless r is serializable, this member first catches up with all writes that preceded
+// the call.
 func (a *API) measure(ctx context.Context, who policy.Principal, r core.RangeRequest, queries []*mvcc.Query) (sum int64, err error) {
-	r.Continues = true // the read after this one is recorded
+	r.Continues = true // only the actual read that follows is audited
 	for _, q := range queries {
 		r.Query = mvcc.Query{Span: q.Span, Revision: q.Revision, KeysOnly: q.KeysOnly && q.Target != mvcc.SortByValue, NoCount: true, MaxBytes: largeBytes}
 		page, err := a.core.Range(ctx, who, r)
@@ -187,8 +193,8 @@ func (a *API) measure(ctx context.Context, who policy.Principal, r core.RangeReq
 	return max(sum, largeBytes), nil
 }
 
-// reserve reserves memory for an answer of that many bytes: for the data that is read and for its encoding. It returns nil for a small
-// answer.
+// reserve reserves memory for a response of the given size, covering both the data read and its
+// encoding. It returns nil for a small response.
 func (a *API) reserve(ctx context.Context, bytes int64) (*largeAnswer, error) {
 	if bytes <= largeBytes {
 		return nil, nil
@@ -233,7 +239,8 @@ func answering(t *state.Txn, into []*mvcc.Query) []*mvcc.Query {
 	return into
 }
 
-// reserveTxn reserves memory for the answer of a transaction. An answer with a few single keys counts as small.
+// reserveTxn reserves memory for the response to a transaction. A response with only a few
+// individual keys is considered small.
 func (a *API) reserveTxn(ctx context.Context, who policy.Principal, t *state.Txn) (*largeAnswer, error) {
 	queries := answering(t, nil)
 	spans := 0
@@ -247,10 +254,10 @@ func (a *API) reserveTxn(ctx context.Context, who policy.Principal, t *state.Txn
 	}
 	bytes, err := a.measure(ctx, who, core.RangeRequest{Space: t.Space, Serializable: true}, queries)
 	if err != nil {
-		return nil, nil // ignore the error: the transaction itself returns the right one
+		return nil, nil // ignore the error; the transaction will report the correct one
 	}
 	return a.reserve(ctx, bytes)
 }
 
-// fewAnswers is how many single keys a transaction may return without being measured.
+// fewAnswers is the number of individual keys that a transaction may return without being measured.
 const fewAnswers = 8

@@ -76,7 +76,7 @@ func TestBeforeOpening(t *testing.T) {
 	opened := make(chan struct{})
 	m := startMember(t, memberOptions{api: func(o *Options) { o.Opened = opened }})
 	for path, want := range map[string]string{
-		"/livez": "ok\n", "/health?serializable=true": `"health":"true"`, "/health": "the member does not serve yet", "/readyz": "[-]linearizable_read failed: etcdserver: the member does not serve yet",
+		"/livez": "ok\n", "/health?serializable=true": `"health":"true"`, "/health": "the member is not ready to serve", "/readyz": "[-]linearizable_read failed: etcdserver: the member is not ready to serve",
 	} {
 		if _, body := m.get(path); !strings.Contains(body, want) {
 			t.Errorf("%s: %s", path, body)

@@ -12,7 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
-// leaseServer is etcd's Lease service.
+// leaseServer implements etcd's Lease service.
 type leaseServer struct {
 	*API
 	pb.UnsafeLeaseServer
@@ -42,7 +42,8 @@ func (s leaseServer) LeaseRevoke(ctx context.Context, r *pb.LeaseRevokeRequest) 
 	return &pb.LeaseRevokeResponse{Header: s.headerAt(revision).proto()}, nil
 }
 
-// LeaseKeepAlive renews the leases whose ids the client sends, one after the other, until the client closes the stream.
+// LeaseKeepAlive renews each lease whose ID the client sends, in order, until the client closes the
+// stream.
 func (s leaseServer) LeaseKeepAlive(ss pb.Lease_LeaseKeepAliveServer) error {
 	ctx, cancel := context.WithCancel(ss.Context())
 	defer cancel()
@@ -70,7 +71,8 @@ func (s leaseServer) renewals(ctx context.Context, ss pb.Lease_LeaseKeepAliveSer
 		if err != nil {
 			return err
 		}
-		// The header is created before the renewal: at a later revision the lease may be deleted already.
+		// Create the header before the renewal, because the lease may no longer exist at a later
+		// revision.
 		h := s.header()
 		ttl, err := s.core.Leases.LeaseRenew(ctx, who, r.ID)
 		if errors.Is(err, mvcc.ErrLeaseNotFound) {
@@ -85,7 +87,8 @@ func (s leaseServer) renewals(ctx context.Context, ss pb.Lease_LeaseKeepAliveSer
 	}
 }
 
-// leaderless returns etcd's error for a call that only the leader answers: if it has timed out for lack of a leader, the error says so.
+// leaderless converts the error of a call that only the leader can serve. If the call timed out
+// because there is no leader, it returns etcd's "no leader" error.
 func (s leaseServer) leaderless(err error) error {
 	if _, lost := s.core.NoLeaderSince(); lost && errors.Is(err, core.ErrTimeout) {
 		return core.ErrNoLeader

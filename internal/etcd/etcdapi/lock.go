@@ -12,7 +12,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// lockServer is etcd's Lock service. The first key in a queue holds the lock, as in an election.
+// lockServer implements etcd's Lock service. As in an election, the first key in the queue holds
+// the lock.
 type lockServer struct {
 	*API
 	lockpb.UnsafeLockServer
@@ -41,7 +42,7 @@ func (s lockServer) Lock(ctx context.Context, r *lockpb.LockRequest) (*lockpb.Lo
 	}
 	if err != nil {
 		if _, left := q.leave(ctx, key, rev); left != nil {
-			s.log.Warn("the key of a canceled lock request was not deleted; it ends with its lease", "error", left)
+			s.log.Warn("failed to delete the key of a canceled lock request; it will be deleted when its lease expires", "error", left)
 		}
 		return nil, err
 	}

@@ -10,9 +10,11 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// LoggedRequests translates a request in the log into the entries that etcd would have in its log: encoded InternalRaftRequests, one for
-// each change that etcd applies separately. It returns none for requests that do not change SpaceEtcd or its leases: those about other
-// spaces, users, alarms and members, and checkpoints of leases. An encrypted write keeps its encrypted values.
+// LoggedRequests translates a request from the Raft log into the entries that etcd would have
+// logged: one encoded InternalRaftRequest for each change that etcd applies separately. It returns
+// no entries for requests that do not change SpaceEtcd or its leases, such as lease checkpoints and
+// requests for other spaces, users, alarms or members. The values of an encrypted write remain
+// encrypted.
 func LoggedRequests(r state.Request) ([][]byte, error) {
 	var out []*pb.InternalRaftRequest
 	switch r := r.(type) {
@@ -49,7 +51,7 @@ func LoggedRequests(r state.Request) ([][]byte, error) {
 	for i, m := range out {
 		var err error
 		if encoded[i], err = (proto.MarshalOptions{Deterministic: true}).Marshal(m); err != nil {
-			return nil, fmt.Errorf("encode a request: %w", err)
+			return nil, fmt.Errorf("encode request: %w", err)
 		}
 	}
 	return encoded, nil
@@ -105,7 +107,7 @@ func loggedOps(ops []state.Op) ([]*pb.RequestOp, error) {
 			}
 			o.Request = &pb.RequestOp_RequestTxn{RequestTxn: t}
 		default:
-			return nil, fmt.Errorf("an operation of a transaction is empty")
+			return nil, fmt.Errorf("transaction contains an empty operation")
 		}
 		out = append(out, o)
 	}
@@ -127,7 +129,7 @@ func loggedCompare(c *state.Compare) (*pb.Compare, error) {
 	case state.CompareLease:
 		out.Target, out.TargetUnion = pb.Compare_LEASE, &pb.Compare_Lease{Lease: c.Number}
 	default:
-		return nil, fmt.Errorf("comparison of target %d", c.Target)
+		return nil, fmt.Errorf("unsupported comparison target %d", c.Target)
 	}
 	return out, nil
 }

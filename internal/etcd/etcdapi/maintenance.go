@@ -15,7 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// maintenanceServer is etcd's Maintenance service.
+// maintenanceServer implements etcd's Maintenance service.
 type maintenanceServer struct {
 	*API
 	pb.UnsafeMaintenanceServer
@@ -92,7 +92,7 @@ func (s maintenanceServer) Status(ctx context.Context, _ *pb.StatusRequest) (*pb
 		RaftTerm:         st.Header.Term,
 		RaftAppliedIndex: st.AppliedIndex,
 		Errors:           st.Errors,
-		DbSizeInUse:      max(st.DBSizeInUse, 1), // JSON leaves a zero out, and etcd never has one
+		DbSizeInUse:      max(st.DBSizeInUse, 1), // etcd never reports zero, and JSON would omit it
 		IsLearner:        st.Learner,
 		StorageVersion:   StorageVersion,
 		DbSizeQuota:      st.Quota,
@@ -100,7 +100,7 @@ func (s maintenanceServer) Status(ctx context.Context, _ *pb.StatusRequest) (*pb
 	}, nil
 }
 
-// Defragment and MoveLeader answer without a header, as in etcd.
+// Defragment and MoveLeader respond without a header, as in etcd.
 func (s maintenanceServer) Defragment(ctx context.Context, _ *pb.DefragmentRequest) (*pb.DefragmentResponse, error) {
 	who, err := s.identify(ctx)
 	if err != nil {
@@ -128,7 +128,8 @@ func (s maintenanceServer) Hash(ctx context.Context, _ *pb.HashRequest) (*pb.Has
 	return &pb.HashResponse{Header: s.headerAt(h.Header.Revision).proto(), Hash: h.Hash}, nil
 }
 
-// emptyHash is etcd's hash of a store without keys. It stands in for 0, which is Holdfast's, and which JSON would leave out.
+// emptyHash is etcd's hash of an empty store. It is reported in place of Holdfast's value, 0, which
+// JSON would omit.
 const emptyHash = 1084519789
 
 func (s maintenanceServer) HashKV(ctx context.Context, r *pb.HashKVRequest) (*pb.HashKVResponse, error) {
@@ -172,5 +173,5 @@ func (s maintenanceServer) Downgrade(ctx context.Context, r *pb.DowngradeRequest
 	if err != nil {
 		return nil, err
 	}
-	return nil, s.core.Downgrade(ctx, who, action, r.Version) // always an error: there is no version to go back to
+	return nil, s.core.Downgrade(ctx, who, action, r.Version) // always fails, because there is no earlier version to downgrade to
 }

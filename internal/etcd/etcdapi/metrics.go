@@ -12,12 +12,14 @@ import (
 	"google.golang.org/grpc/codes"
 )
 
-// This file counts calls and exports them and core's numbers as metrics, with etcd's names.
+// This file counts calls and exports the counts, along with core's statistics, under etcd's metric
+// names.
 
-// method is one gRPC method and its counters. The counters are plain so that a call costs a few additions.
+// method holds the counters of one gRPC method. They are plain atomics, so counting a call costs
+// only a few additions.
 type method struct {
 	service, short, kind string
-	name                 string // full
+	name                 string // full method name
 	started              atomic.Uint64
 	received, sent       atomic.Uint64                            // messages
 	handled              [codes.Unauthenticated + 1]atomic.Uint64 // by code
@@ -41,7 +43,7 @@ const maxClientVersions = 64
 
 // clientCounts counts calls by the version that the client sends.
 type clientCounts struct {
-	mu     sync.Mutex // for adding
+	mu     sync.Mutex // held while adding a version
 	counts atomic.Pointer[map[string]*clientCount]
 }
 
@@ -76,7 +78,7 @@ func (c *clientCounts) of(version string) *clientCount {
 	return n
 }
 
-// metrics is the registry of one API and the counters that are not a method's.
+// metrics holds the registry of an API and the counters that are not specific to a method.
 type metrics struct {
 	a        *API
 	registry *prometheus.Registry
@@ -110,13 +112,14 @@ func newMetrics(a *API) *metrics {
 	return m
 }
 
-// Registry returns the registry for the metrics of the whole member, so that one page shows them all.
+// Registry returns the registry for all of the member's metrics, so that a single endpoint serves
+// them.
 func (a *API) Registry() *prometheus.Registry { return a.metrics.registry }
 
-// Describe sends nothing, because the metrics depend on the clients.
+// Describe sends no descriptors, because the set of metrics depends on the clients.
 func (m *metrics) Describe(chan<- *prometheus.Desc) {}
 
-// Collect sends the metrics that are not objects of the prometheus library.
+// Collect sends the metrics that are not backed by Prometheus collectors.
 func (m *metrics) Collect(out chan<- prometheus.Metric) {
 	e := emitter{out}
 	for _, method := range m.a.methods {
@@ -132,8 +135,8 @@ func (m *metrics) Collect(out chan<- prometheus.Metric) {
 	}
 	e.counter("etcd_network_client_grpc_received_bytes_total", "The total number of bytes received from grpc clients.", m.a.received.Load())
 	e.counter("etcd_network_client_grpc_sent_bytes_total", "The total number of bytes sent to grpc clients.", m.a.sent.Load())
-	e.counter("holdfast_request_panics_total", "Requests that ended in a panic.", m.panics.Load())
-	e.counter("holdfast_web_grpc_requests_total", "gRPC calls that came through net/http because their client offers http/1.1 too.", m.slowGRPC.Load())
+	e.counter("holdfast_request_panics_total", "Total number of requests that caused a panic.", m.panics.Load())
+	e.counter("holdfast_web_grpc_requests_total", "Total number of gRPC calls served through net/http because the client also offers http/1.1.", m.slowGRPC.Load())
 	m.collectBudget(e)
 	e.gauge("etcd_server_version", "Which version is running. 1 for 'server_version' label with current version.", 1, "server_version", ServerVersion)
 	e.gauge("etcd_server_go_version", "Which Go version server is running with. 1 for 'server_go_version' label with current version.",
@@ -158,14 +161,14 @@ func (m *metrics) collectMethod(e emitter, c *method) {
 
 func (m *metrics) collectBudget(e emitter) {
 	s := m.a.o.Budget.Stats()
-	e.gauge("holdfast_answers_budget_bytes", "Memory that large answers may take together.", float64(s.Bytes))
-	e.gauge("holdfast_answers_bytes", "Memory of large answers that are being built or not yet read.", float64(s.Used))
-	e.gauge("holdfast_answers_waiting", "Large answers that wait for memory.", float64(s.Waiting))
-	e.counter("holdfast_answers_waited_total", "Times that a large answer had to wait for memory.", s.Waited)
-	e.counter("holdfast_answers_cut_total", "Readers that were cut because they did not read their answer while others waited.", s.Cut)
+	e.gauge("holdfast_answers_budget_bytes", "Total memory budget for large responses, in bytes.", float64(s.Bytes))
+	e.gauge("holdfast_answers_bytes", "Memory held by large responses that are being built or have not been read yet, in bytes.", float64(s.Used))
+	e.gauge("holdfast_answers_waiting", "Number of large responses waiting for memory.", float64(s.Waiting))
+	e.counter("holdfast_answers_waited_total", "Total number of times that a large response had to wait for memory.", s.Waited)
+	e.counter("holdfast_answers_cut_total", "Total number of clients disconnected for not reading a response while other responses were waiting for memory.", s.Cut)
 }
 
-// collectCore sends the member's status. It checks no rights.
+// collectCore sends the member's status metrics. It does not check permissions.
 func (m *metrics) collectCore(e emitter) {
 	st := m.a.o.Report()
 	e.gauge("etcd_server_id", "Server or member ID in hexadecimal format. 1 for 'server_id' label with current ID.",
@@ -179,7 +182,7 @@ func (m *metrics) collectCore(e emitter) {
 	e.gauge("etcd_server_quota_backend_bytes", "Current backend storage quota size in bytes.", float64(st.Quota))
 	e.gauge("etcd_mvcc_db_total_size_in_bytes", "Total size of the underlying database physically allocated in bytes.", float64(st.DBSize))
 	e.gauge("etcd_mvcc_db_total_size_in_use_in_bytes", "Total size of the underlying database logically in use in bytes.", float64(st.DBSizeInUse))
-	e.counter("holdfast_refused_commands_total", "Commands that all members refused because they trigger a defect.", st.Refusals.Count)
+	e.counter("holdfast_refused_commands_total", "Total number of commands that all members rejected because they trigger a bug.", st.Refusals.Count)
 	e.gauge("etcd_debugging_mvcc_current_revision", "The current revision of store.", float64(st.Header.Revision))
 }
 

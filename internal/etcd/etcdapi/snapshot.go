@@ -13,12 +13,12 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// blobBytes is how much of the file one message of a snapshot holds, as in etcd.
+// blobBytes is the number of file bytes in each snapshot message, as in etcd.
 const blobBytes = 32 << 10
 
-var errSnapshotUnread = fault.New(fault.Unavailable, "the reader of a snapshot has taken nothing for too long")
+var errSnapshotUnread = fault.New(fault.Unavailable, "timed out waiting for the client to read the snapshot")
 
-// Snapshot streams the store as a file of etcd, and the SHA-256 of it after that.
+// Snapshot streams the store as an etcd database file, followed by the file's SHA-256 digest.
 func (s maintenanceServer) Snapshot(_ *pb.SnapshotRequest, ss pb.Maintenance_SnapshotServer) error {
 	ctx, cancel := context.WithCancel(ss.Context())
 	defer cancel()
@@ -26,7 +26,8 @@ func (s maintenanceServer) Snapshot(_ *pb.SnapshotRequest, ss pb.Maintenance_Sna
 	if err != nil {
 		return err
 	}
-	// Another goroutine reads the store: it has to let go of it when the state is replaced, even if the client does not read.
+	// Read the store in a separate goroutine, so that it can be released when the state is replaced
+	// even if the client has stopped reading.
 	messages := make(chan *pb.SnapshotResponse)
 	ended := s.receive(snapshotMethod, func() error {
 		defer close(messages)
@@ -60,13 +61,13 @@ func (s maintenanceServer) writeStore(ctx context.Context, store *state.StoreCop
 	return w.finish()
 }
 
-// blobWriter cuts the file into messages.
+// blobWriter splits the file into messages.
 type blobWriter struct {
-	ctx      context.Context //nolint:containedctx // of one call
+	ctx      context.Context //nolint:containedctx // scoped to one call
 	out      chan<- *pb.SnapshotResponse
 	patience time.Duration
 	digest   hash.Hash
-	left     int64 // bytes of the file that were not sent
+	left     int64 // file bytes not yet sent
 	blob     []byte
 }
 
@@ -74,7 +75,7 @@ type blobWriter struct {
 func (w *blobWriter) Write(p []byte) (int, error) {
 	for rest := p; len(rest) > 0; {
 		if w.blob == nil {
-			w.blob = make([]byte, 0, min(blobBytes, w.left)) // a new one each time: who sends the message may still be at it
+			w.blob = make([]byte, 0, min(blobBytes, w.left)) // do not reuse the buffer, because the sender may still be using it
 		}
 		n := min(len(rest), cap(w.blob)-len(w.blob))
 		w.blob, rest = append(w.blob, rest[:n]...), rest[n:]

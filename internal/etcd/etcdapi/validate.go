@@ -15,10 +15,12 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// This file translates requests for core. It checks, in etcd's order, everything that can be checked without the state.
+// This file translates requests for core. It performs all validation that does not depend on the
+// state, in the same order as etcd.
 
-// spanOf translates etcd's encoding of ranges: no end means a single key, and the end "\x00" means all keys from key on. No other code
-// knows this encoding: both the check of rights and the read use the same storage.Span.
+// spanOf converts etcd's range encoding to a span. An empty end means a single key, and the end
+// "\x00" means all keys greater than or equal to key. No other code interprets this encoding, so
+// the permission check and the read use the same storage.Span.
 func spanOf(key, end []byte) storage.Span {
 	switch {
 	case len(end) == 1 && end[0] == 0:
@@ -28,7 +30,8 @@ func spanOf(key, end []byte) storage.Span {
 	}
 	n := len(key)
 	if cap(key) > n {
-		// If a zero byte follows the key in memory, key plus zero is the end. This is safe, because the bytes of a request never change.
+		// If the key is followed by a zero byte in memory, use the key plus that byte as the end.
+		// This is safe because the bytes of a request are never modified.
 		if next := key[:n+1]; next[n] == 0 {
 			return storage.Span{Start: next[:n:n], End: next}
 		}
@@ -36,7 +39,7 @@ func spanOf(key, end []byte) storage.Span {
 	return storage.KeySpan(key)
 }
 
-// rangeOf is the reverse of spanOf.
+// rangeOf is the inverse of spanOf.
 func rangeOf(s storage.Span) (key, end []byte) {
 	switch {
 	case s.SingleKey():
@@ -47,7 +50,7 @@ func rangeOf(s storage.Span) (key, end []byte) {
 	return s.Start, s.End
 }
 
-// check returns an error if r is invalid in any state.
+// check returns an error if r is invalid regardless of the store's state.
 func (r *rangeRequest) check() error {
 	if len(r.key) == 0 {
 		return rpctypes.ErrGRPCEmptyKey
@@ -76,8 +79,9 @@ func (r *rangeRequest) checkStream() error {
 	return nil
 }
 
-// noLimit is more keys than any store has. Some clients send the largest number for "no limit". A transaction with that number would
-// crash members that know only feature level 2, because their calculation overflows.
+// noLimit exceeds the number of keys in any store. Some clients send the maximum integer to mean
+// "no limit". In a transaction, that value would overflow and crash members that support only
+// feature level 2.
 const noLimit = 1 << 40
 
 // query translates r, which must have been checked. As in etcd, a sort target other than the key sorts even without an order. But the limit
@@ -142,8 +146,9 @@ func (r *deleteRequest) delete() *state.Delete {
 	return &state.Delete{Space: mvcc.SpaceEtcd, Span: spanOf(r.key, r.end), PrevKV: r.prevKV}
 }
 
-// check returns an error if r is invalid in any state. budget is the number of operations allowed here. Nested transactions get what the
-// longest list at this level leaves, so the depth is limited too.
+// check returns an error if r is invalid regardless of the store's state. budget is the number of
+// operations allowed at this level. Nested transactions get the budget that remains after
+// subtracting the longest list at this level, which also limits the nesting depth.
 func (r *txnRequest) check(budget int) error {
 	used := max(len(r.compare), len(r.success), len(r.failure))
 	if used > budget {
@@ -164,7 +169,8 @@ func (r *txnRequest) check(budget int) error {
 	return nil
 }
 
-// check refuses what etcd refuses. It also refuses unknown targets and results, which etcd treats as comparisons that are always true.
+// check rejects the comparisons that etcd rejects. It also rejects unknown targets and results,
+// which etcd treats as always true.
 func (c *compare) check() error {
 	if len(c.key) == 0 {
 		return rpctypes.ErrGRPCEmptyKey
@@ -191,16 +197,18 @@ func (o *requestOp) check(budget int) error {
 	return rpctypes.ErrGRPCKeyNotFound // etcd's error for an empty operation
 }
 
-// checkOverlap refuses a list of operations that writes a key twice, by etcd's rules: two puts of a key, or a put of a key that a delete
-// covers, in this list and in nested transactions. The two branches of one transaction may use the same keys, because only one of them
-// runs, and deletes may overlap. A delete without an upper end is not checked: etcd reads its end as the key "\x00" here, so clients can
-// delete everything and write again in one transaction.
+// checkOverlap rejects a list of operations that writes a key twice. Following etcd's rules, it
+// looks for two puts of the same key, or a put of a key covered by a delete, in the list and its
+// nested transactions. The two branches of a transaction may use the same keys, because only one of
+// them runs, and deletes may overlap. A delete without an upper bound is not checked, because etcd
+// interprets its end as the literal key "\x00" here. Clients can therefore delete everything and
+// write new keys in one transaction.
 func checkOverlap(ops []requestOp) error {
 	_, _, err := overlaps(ops)
 	return err
 }
 
-// keySet is a set of keys; spanSet is a set of disjoint spans in order.
+// keySet is a set of keys, and spanSet is a sorted set of disjoint spans.
 type (
 	keySet  map[string]struct{}
 	spanSet []storage.Span
@@ -217,7 +225,7 @@ func overlaps(ops []requestOp) (puts keySet, dels spanSet, err error) {
 		}
 	}
 	if writes <= 1 && len(ops) > 0 && !slices.ContainsFunc(ops, func(o requestOp) bool { return o.txn != nil }) {
-		// A single write cannot conflict in this list, but the lists around it need to know its keys.
+		// A single write cannot conflict within this list, but the enclosing lists need its keys.
 		for i := range ops {
 			if p := ops[i].put; p != nil {
 				puts = keySet{string(p.key): {}}
@@ -272,7 +280,7 @@ func mergeNested(t *txnRequest, puts keySet, dels spanSet) (spanSet, error) {
 	return slices.Concat(dels, thenDels, elseDels).normal(), nil
 }
 
-// normal returns s sorted and merged, without empty spans and spans without an end.
+// normal returns s sorted and merged, with empty and unbounded spans removed.
 func (s spanSet) normal() spanSet {
 	s = slices.DeleteFunc(s, func(p storage.Span) bool { return p.End == nil || p.Empty() })
 	if len(s) < 2 {
@@ -296,8 +304,9 @@ func (s spanSet) contains(key []byte) bool {
 	return found || i > 0 && s[i-1].Contains(key)
 }
 
-// txn translates r, which must have been checked. serializable says whether etcd would serve it from this member alone: there is at least
-// one operation, and all are serializable ranges.
+// txn translates r, which must have been checked. serializable reports whether etcd would serve the
+// transaction locally, which requires at least one operation and that all operations are
+// serializable ranges.
 func (r *txnRequest) txn() (t *state.Txn, serializable bool) {
 	t = &state.Txn{Space: mvcc.SpaceEtcd}
 	if len(r.compare) > 0 {
@@ -337,7 +346,8 @@ func opsOf(ops []requestOp, serializable *bool) []state.Op {
 	return out
 }
 
-// compare translates c, which must have been checked. If the value in the union is not that of the target, zero is used.
+// compare translates c, which must have been checked. If the union field does not match the target,
+// the zero value is used.
 func (c *compare) compare() state.Compare {
 	s := state.Compare{Span: spanOf(c.key, c.end)}
 	want := unionVersion

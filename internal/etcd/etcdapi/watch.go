@@ -19,10 +19,11 @@ import (
 
 const watchService = "etcdserverpb.Watch"
 
-// everyWatch is the id in responses that are not about one watch: a refused creation, or the progress of the whole stream.
+// everyWatch is the watch ID in responses that do not refer to a specific watch: a rejected create
+// request, or a progress notification for the whole stream.
 const everyWatch = -1
 
-// Reasons for refusing a watch that etcd sends as plain text.
+// Reasons for rejecting a watch, which etcd sends as plain text.
 const (
 	reasonDuplicateID = "mvcc: duplicate watch ID provided on the WatchStream"
 	reasonEmptyRange  = "mvcc: watcher range is empty"
@@ -40,23 +41,24 @@ func (a *API) watchServiceDesc() *grpc.ServiceDesc {
 	}
 }
 
-// watchSession is one Watch call. mu is held while responses are written, and while anything happens that decides their order. A watch is
-// created and answered under one lock of mu, so its events cannot come before the answer.
+// watchSession is the state of one Watch call. mu is held while responses are written and during
+// any operation that affects their order. A watch is created and acknowledged in a single critical
+// section, so its events cannot precede the acknowledgment.
 type watchSession struct {
 	a    *API
 	ss   grpc.ServerStream
 	name string
 
 	mu     sync.Mutex
-	stream *watch.Stream // opened for who; nil until the first watch is created
+	stream *watch.Stream // authorized as s.who; nil until the first watch is created
 	who    policy.Principal
-	byID   map[int64]*clientWatch // by the id that the client knows
-	// The session gives core other ids than the client's, and never reuses them. So a late event of a canceled watch cannot be mistaken
-	// for one of a new watch with the same client id.
+	byID   map[int64]*clientWatch // keyed by the client's watch ID
+	// The session uses its own watch IDs with core and never reuses them, so a late event for a
+	// canceled watch cannot be attributed to a new watch with the same client ID.
 	byInner   map[int64]*clientWatch
 	nextID    int64
 	nextInner int64
-	failed    chan error // capacity 1: the error that ended core's stream
+	failed    chan error // receives the error that terminated core's stream; capacity 1
 }
 
 // clientWatch is one watch of a session.
@@ -78,7 +80,7 @@ func (a *API) watch(ss grpc.ServerStream) error {
 		select {
 		case err := <-requests:
 			if err == nil {
-				requests = nil // the client sends no more requests; events go on
+				requests = nil // the client closed its send side; keep sending events
 				continue
 			}
 			return watchEnd(err)
@@ -107,7 +109,7 @@ func (s *watchSession) close() {
 	}
 }
 
-// fail ends the session with the error of stream, unless another stream has replaced it.
+// fail terminates the session with err, unless stream has been replaced by another stream.
 func (s *watchSession) fail(stream *watch.Stream, err error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -149,7 +151,8 @@ func (s *watchSession) requests(ctx context.Context) error {
 	}
 }
 
-// create starts a watch and answers the client. It returns only errors of the stream; errors of the request are in the answer.
+// create starts a watch and responds to the client. It returns only stream errors. Errors in the
+// request are reported in the response.
 func (s *watchSession) create(ctx context.Context, r *pb.WatchCreateRequest) error {
 	key := r.Key
 	if len(key) == 0 {
@@ -165,8 +168,9 @@ func (s *watchSession) create(ctx context.Context, r *pb.WatchCreateRequest) err
 	return s.ss.SendMsg(&watchResponse{header: h, id: w.id, created: true})
 }
 
-// startLocked starts a watch. Unless the request has a start revision, the watch begins after revision now. If the watch is refused,
-// startLocked returns the reason for the client.
+// startLocked starts a watch. Unless the request has a start revision, the watch begins after the
+// revision given by now. If the watch is rejected, startLocked returns the reason to send to the
+// client.
 func (s *watchSession) startLocked(ctx context.Context, r *pb.WatchCreateRequest, key []byte, now int64) (*clientWatch, string) {
 	if r.StartRevision < 0 {
 		return nil, rpctypes.ErrCompacted.Error()
@@ -176,7 +180,8 @@ func (s *watchSession) startLocked(ctx context.Context, r *pb.WatchCreateRequest
 	}
 	req := watch.Request{Span: spanOf(key, r.RangeEnd), StartRevision: r.StartRevision, PrevKV: r.PrevKv, ProgressNotify: r.ProgressNotify}
 	if req.StartRevision == 0 {
-		// A client that reconnects continues from the revision in the answer, so the watch has to begin right after it.
+		// A client that reconnects resumes from the revision in the response, so the watch must
+		// begin immediately after that revision.
 		req.StartRevision = now + 1
 	}
 	if req.Span.Empty() {
@@ -213,8 +218,9 @@ func (s *watchSession) startLocked(ctx context.Context, r *pb.WatchCreateRequest
 	return w, ""
 }
 
-// openLocked makes sure that core's stream belongs to the present caller. It identifies the caller again for each watch, because the user
-// may have been created or deleted since the stream was opened.
+// openLocked ensures that core's stream belongs to the current caller. It identifies the caller
+// again for each watch, because the user may have been created or deleted since the stream was
+// opened.
 func (s *watchSession) openLocked(ctx context.Context) error {
 	who, err := s.a.identify(ctx)
 	if err != nil {
@@ -239,12 +245,13 @@ func (s *watchSession) openLocked(ctx context.Context) error {
 	return nil
 }
 
-// sameCaller reports whether a and b are the same principal with the same user, at any revisions of the user store.
+// sameCaller reports whether a and b are the same principal with the same user, ignoring the auth
+// revision.
 func sameCaller(a, b policy.Principal) bool {
 	return a.User() == b.User() && a.WithUser("", 0, false) == b.WithUser("", 0, false)
 }
 
-// cancel ends a watch. It does not answer if the id is unknown.
+// cancel cancels a watch. It sends no response if the ID is unknown.
 func (s *watchSession) cancel(id int64) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -270,7 +277,7 @@ func (s *watchSession) progress() {
 	}
 }
 
-// events writes the messages of stream to the client until stream or ctx ends.
+// events writes the messages of stream to the client until stream is closed or ctx is done.
 func (s *watchSession) events(ctx context.Context, stream *watch.Stream) (err error) {
 	defer func() {
 		if p := recover(); p != nil {
@@ -295,7 +302,7 @@ func (s *watchSession) events(ctx context.Context, stream *watch.Stream) (err er
 // received. A progress message does not cover watches that were created later. But the client would apply it to all watches, and after
 // reconnecting it would miss events of the new ones. So in this case deliver drops the message and requests progress again.
 func (s *watchSession) deliver(stream *watch.Stream, m *watch.Message, created int64) error {
-	// Encode before taking the lock for writing: it may read a replaced version from disk.
+	// Encode before locking for the write, because encoding may read a previous version from disk.
 	s.mu.Lock()
 	w := s.byInner[m.ID]
 	s.mu.Unlock()

@@ -24,9 +24,10 @@ import (
 
 // WebOptions configure the HTTP side of a client port.
 type WebOptions struct {
-	GRPC *grpc.Server // serves gRPC calls of clients that also offer http/1.1; nil: they are refused
-	// CORS lists the origins, besides the port itself, whose pages may send requests. HostWhitelist lists the Host headers that a port
-	// without TLS accepts. "*" allows all; an empty list allows none.
+	GRPC *grpc.Server // serves gRPC clients that also offer http/1.1; if nil, they are rejected
+	// CORS lists the origins, other than the server's own, that may send requests. HostWhitelist
+	// lists the Host headers that a port without TLS accepts. "*" allows all values, and an empty
+	// list allows none.
 	CORS, HostWhitelist []string
 	DisableGateway      bool
 	Pprof               bool // serve /debug/pprof to every client
@@ -91,9 +92,9 @@ func (h *webHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	case h.cors[origin]:
 		allowOrigin(w, origin)
 	case origin != "" && !sameOrigin(origin, r.Host):
-		// It is not enough that the page cannot read the answer: the browser would still send the request, or open the websocket, with
-		// its user's certificate.
-		http.Error(w, "requests from pages of this origin are not allowed", http.StatusForbidden)
+		// Preventing the page from reading the response is not enough. The browser would still send
+		// the request, or open the websocket, with its user's certificate.
+		http.Error(w, "requests from this origin are not allowed", http.StatusForbidden)
 		return
 	}
 	if r.Method == http.MethodOptions {
@@ -106,18 +107,18 @@ func (h *webHandler) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 // serveGRPC serves a gRPC call through net/http, which is correct but slow.
 func (h *webHandler) serveGRPC(w http.ResponseWriter, r *http.Request) {
 	if h.grpc == nil || r.ProtoMajor < 2 {
-		http.Error(w, "gRPC needs HTTP/2 on a port that serves it", http.StatusHTTPVersionNotSupported)
+		http.Error(w, "gRPC requires HTTP/2 and a port that serves gRPC", http.StatusHTTPVersionNotSupported)
 		return
 	}
 	h.a.metrics.slowGRPC.Add(1)
 	h.a.webGRPC.Do(func() {
-		h.a.log.Warn("a gRPC client offers http/1.1 beside h2 and is served the slow way, at several times the CPU;"+
-			" let it offer h2 alone (HAProxy: alpn h2; Envoy: alpn_protocols: [h2])", "remote", r.RemoteAddr)
+		h.a.log.Warn("a gRPC client offers http/1.1 in addition to h2 and is served on a slow path that uses several times more CPU;"+
+			" configure the client to offer only h2 (HAProxy: alpn h2; Envoy: alpn_protocols: [h2])", "remote", r.RemoteAddr)
 	})
 	h.grpc.ServeHTTP(w, r)
 }
 
-// sameOrigin reports whether host itself served the page of origin.
+// sameOrigin reports whether origin refers to host.
 func sameOrigin(origin, host string) bool {
 	_, from, ok := strings.Cut(origin, "://")
 	return ok && strings.EqualFold(from, host)
@@ -162,7 +163,7 @@ func (a *API) serveVersion(w http.ResponseWriter, _ *http.Request) {
 	}
 	w.Header().Set("Content-Type", "application/json")
 	if _, err := w.Write(body); err != nil {
-		a.log.Debug("the answer of /version was not read", "error", err)
+		a.log.Debug("failed to write the /version response", "error", err)
 	}
 }
 

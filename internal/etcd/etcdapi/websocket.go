@@ -14,13 +14,14 @@ import (
 	"holdfast.dev/holdfast/internal/base/limits"
 )
 
-// This file serves the gateway's streams over websockets, as etcd does: each message of the client is one JSON request, and each line of
-// the answer is one message to the client.
+// This file serves the gateway's streams over websockets, as etcd does. Each message from the
+// client is one JSON request, and each line of the response is sent as one message.
 
 // tokenCookie is the cookie that replaces the Authorization header, which a page cannot set for a websocket.
 const tokenCookie = "token"
 
-// websockets serves websockets with next, and passes all other requests to next unchanged. The origin has been checked before.
+// websockets adapts websocket requests for next, and passes all other requests to next unchanged.
+// The caller must have checked the origin.
 func (a *API) websockets(next http.Handler) http.Handler {
 	upgrader := websocket.Upgrader{ReadBufferSize: 1024, WriteBufferSize: 1024, CheckOrigin: func(*http.Request) bool { return true }}
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -34,7 +35,7 @@ func (a *API) websockets(next http.Handler) http.Handler {
 		}
 		conn, err := upgrader.Upgrade(w, r, answer)
 		if err != nil {
-			a.log.Debug("a websocket was not opened", "remote", r.RemoteAddr, "error", err)
+			a.log.Debug("failed to open a websocket", "remote", r.RemoteAddr, "error", err)
 			return
 		}
 		a.serveWebsocket(conn, r, next)
@@ -46,7 +47,7 @@ func (a *API) serveWebsocket(conn *websocket.Conn, r *http.Request, next http.Ha
 	ctx, cancel := context.WithCancel(r.Context())
 	defer cancel()
 	defer context.AfterFunc(a.ended, cancel)()
-	defer context.AfterFunc(ctx, func() { conn.Close() })() // the client has disconnected, or the server stops
+	defer context.AfterFunc(ctx, func() { conn.Close() })() // the client disconnected, or the server is stopping
 	defer conn.Close()
 	conn.SetReadLimit(a.bodyLimit())
 	asked, ask := io.Pipe()
@@ -57,7 +58,7 @@ func (a *API) serveWebsocket(conn *websocket.Conn, r *http.Request, next http.Ha
 		defer asked.Close()
 		defer func() {
 			if p := recover(); p != nil {
-				a.clientError(r.URL.Path, a.panicked(r.URL.Path, p)) //nolint:errcheck // logged; the client sees the end
+				a.clientError(r.URL.Path, a.panicked(r.URL.Path, p)) //nolint:errcheck // already logged; the client sees the stream close
 			}
 		}()
 		next.ServeHTTP(&streamAnswer{body: answer}, req)
@@ -72,7 +73,7 @@ func (a *API) serveWebsocket(conn *websocket.Conn, r *http.Request, next http.Ha
 			}
 			if err != nil {
 				if errors.Is(err, websocket.ErrReadLimit) {
-					a.log.Warn("a websocket message is larger than a request may be", "remote", r.RemoteAddr)
+					a.log.Warn("websocket message exceeds the maximum request size", "remote", r.RemoteAddr)
 				}
 				return
 			}
@@ -155,17 +156,18 @@ func (a *API) bounded(h http.Handler) http.Handler {
 	})
 }
 
-var errMessageTooLarge = errors.New("a message of the stream is too large")
+var errMessageTooLarge = errors.New("stream message is too large")
 
-// messages is a stream of JSON objects. None may be larger than limit, because the decoder keeps a whole object in memory.
+// messages is a stream of JSON objects. Each object is limited in size, because the decoder buffers
+// a whole object in memory.
 type messages struct {
 	body   io.ReadCloser
 	limit  int64
-	giveUp func() // ends the stream
+	giveUp func() // cancels the stream
 	ended  bool   // the client has sent its last message
 
-	size            int64 // since the last object ended
-	depth           int   // open objects and arrays
+	size            int64 // bytes read since the end of the last object
+	depth           int   // nesting depth of objects and arrays
 	quoted, escaped bool
 }
 
@@ -199,8 +201,9 @@ func (m *messages) Read(b []byte) (int, error) {
 // messagesKey is the context key for a stream's messages.
 type messagesKey struct{}
 
-// abandoned ends the stream of ctx if its messages are not read any more, although more may come, because one of them was invalid.
-// Otherwise the server would not notice that the client has disconnected.
+// abandoned cancels the stream of ctx when the gateway has stopped reading it because of an invalid
+// message, and the client may still send more. Otherwise the server would not notice when the
+// client disconnects.
 func abandoned(ctx context.Context) {
 	if m, ok := ctx.Value(messagesKey{}).(*messages); ok && !m.ended {
 		m.giveUp()

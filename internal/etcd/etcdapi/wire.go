@@ -9,7 +9,8 @@ import (
 // This file computes sizes and appends single fields in protobuf's wire format, for the hand-written encodings. As in proto3, a field with
 // its zero value takes no bytes.
 
-// Wire tags: field number << 3 | wire type. Field numbers above 15 would need two bytes; none of these messages has one.
+// A wire tag is field number << 3 | wire type. Field numbers above 15 would need two bytes, but
+// these messages have no such fields.
 const (
 	typeVarint = 0
 	typeBytes  = 2
@@ -43,7 +44,8 @@ func sizeData[T []byte | string](v T) int {
 	return sizeMessage(len(v))
 }
 
-// sizeMessage is the size of an embedded message field whose content has n bytes; unlike a scalar it is written when empty.
+// sizeMessage returns the size of an embedded message field with n bytes of content. Unlike a
+// scalar, the field is written even when it is empty.
 func sizeMessage(n int) int { return 1 + sizeUvarint(uint64(n)) + n }
 
 func appendUvarint(b []byte, v uint64) []byte {
@@ -113,7 +115,7 @@ func appendKV(b []byte, field byte, kv *mvcc.KV) []byte {
 	return appendKVFields(appendMessageHead(b, field, sizeKV(kv)), kv)
 }
 
-// appendKVFields appends kv as a mvccpb.KeyValue by itself.
+// appendKVFields appends kv as a mvccpb.KeyValue, without a field tag or length.
 func appendKVFields(b []byte, kv *mvcc.KV) []byte {
 	b = appendData(b, 1, kv.Key)
 	b = appendInt(b, 2, kv.CreateRevision)

@@ -12,7 +12,7 @@ import (
 //
 // The byte slices of a request point into the buffer it was read from.
 
-// maxFastDepth is the nesting of transactions up to which the hand-written reader is used.
+// maxFastDepth is the maximum transaction nesting depth that the hand-written reader handles.
 const maxFastDepth = 32
 
 // rangeRequest is etcdserverpb.RangeRequest.
@@ -51,7 +51,8 @@ type requestOp struct {
 	txn *txnRequest
 }
 
-// compare is etcdserverpb.Compare. union is the field number of the member of target_union that is set, 0 for none.
+// compare is etcdserverpb.Compare. union is the field number of the target_union member that is
+// set, or 0 if none is set.
 type compare struct {
 	result, target int32
 	key, end       []byte
@@ -69,7 +70,8 @@ const (
 	unionLease   protowire.Number = 8
 )
 
-// A field is one field of a message on the wire: number holds a varint, data the content of a length-prefixed one.
+// A field is one field of a message on the wire. number holds the value of a varint field, and data
+// holds the content of a length-prefixed field.
 type field struct {
 	num    protowire.Number
 	typ    protowire.Type
@@ -77,7 +79,7 @@ type field struct {
 	data   []byte
 }
 
-// nextField reads one field from b. ok is false if b does not start with a well-formed one.
+// nextField reads one field from b. ok is false if b does not start with a well-formed field.
 func nextField(b []byte) (f field, rest []byte, ok bool) {
 	num, typ, n := protowire.ConsumeTag(b)
 	if n < 0 || num > protowire.MaxValidNumber {
@@ -99,8 +101,9 @@ func nextField(b []byte) (f field, rest []byte, ok bool) {
 	return f, b[n:], true
 }
 
-// key returns one value for the pair of number and type, to switch on: the number of a varint field, the negated number of a
-// length-prefixed field, and 0 for all others. As in the protobuf library, a field with another type than in the schema is skipped as
+// key combines the field number and wire type into a single value for use in a switch. It returns
+// the number for a varint field, the negated number for a length-prefixed field, and 0 for all
+// others. As in the protobuf library, a field whose type does not match the schema is skipped as
 // unknown.
 func (f *field) key() int {
 	if f.num > 64 {

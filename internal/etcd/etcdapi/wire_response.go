@@ -109,11 +109,11 @@ type txnResponse struct {
 // wireOp is etcdserverpb.ResponseOp: field is the number of the member of the oneof that is set.
 type wireOp struct {
 	field byte
-	size  int // of message
+	size  int // encoded size of wireMessage
 	wireMessage
 }
 
-// newTxnResponse translates res.
+// newTxnResponse converts res to a txnResponse.
 func newTxnResponse(h header, res *state.TxnResult) *txnResponse {
 	r := &txnResponse{header: h, succeeded: res.Succeeded, responses: make([]wireOp, len(res.Results))}
 	for i := range res.Results {

@@ -1,10 +1,13 @@
-// Package etcdfile writes the file that etcd keeps its data in, which is one of bbolt.
+// Package etcdfile writes etcd's database file, which is in bbolt format.
 //
-// Job: pages out of buckets whose keys come in order, once to learn how large the file is and once to write it, in memory that does
-// not grow with the file. Non-job: what is in the buckets, reading such a file, changing one.
+// The package builds pages from buckets whose keys are supplied in order. It makes two passes, the
+// first to compute the size of the file and the second to write it. Memory use does not grow with
+// the size of the file. The package does not define the contents of the buckets, and it cannot read
+// or modify an existing file.
 //
-// The file begins with the two meta pages, which name the last one, and an empty list of free pages. Every bucket follows with its
-// leaves and branches as they fill up, a branch after its children, and at the end the page that lists the buckets. No page is free.
+// The file begins with the two meta pages, which point to the last page, and an empty freelist. The
+// leaf and branch pages of each bucket follow in the order in which they fill up, with each branch
+// after its children. The page that lists the buckets comes last. The file has no free pages.
 package etcdfile
 
 import (
@@ -15,17 +18,18 @@ import (
 	"io"
 )
 
-// Bucket is a named part of the file. Its two functions go through the same keys, in ascending order, and stop at an error of add.
+// Bucket is a named bbolt bucket. Sizes and Rows must iterate over the same keys in ascending
+// order, and stop if add returns an error.
 type Bucket struct {
 	Name  string
 	Sizes func(add func(key []byte, valueBytes int) error) error
 	Rows  func(add func(key, value []byte) error) error
 }
 
-// Row is a key with its value.
+// Row is a key-value pair.
 type Row struct{ Key, Value []byte }
 
-// NewBucket returns a bucket whose rows are in memory, in ascending order.
+// NewBucket returns a bucket backed by rows, which must be sorted by key.
 func NewBucket(name string, rows []Row) Bucket {
 	return Bucket{
 		Name: name,
@@ -48,17 +52,17 @@ func NewBucket(name string, rows []Row) Bucket {
 	}
 }
 
-// ErrChanged says that a bucket had other rows when it was written than when it was measured.
-var ErrChanged = errors.New("etcdfile: a bucket has changed while it was written")
+// ErrChanged is returned if the rows of a bucket changed between measuring and writing the file.
+var ErrChanged = errors.New("etcdfile: bucket changed while the file was being written")
 
-// File is a file that has been measured.
+// File is a database file that has been measured and is ready to be written.
 type File struct {
 	buckets []Bucket
 	root    uint64 // page that lists the buckets
 	pages   uint64
 }
 
-// New measures the file with these buckets, which must be in ascending order of their names.
+// New measures a file that contains the given buckets, which must be sorted by name.
 func New(buckets []Bucket) (*File, error) {
 	f := &File{buckets: buckets}
 	var err error
@@ -66,7 +70,7 @@ func New(buckets []Bucket) (*File, error) {
 	return f, err
 }
 
-// Size returns how many bytes the file has.
+// Size returns the size of the file in bytes.
 func (f *File) Size() int64 { return int64(f.pages) * pageBytes }
 
 // Write writes the file to w.
@@ -83,7 +87,8 @@ func (f *File) Write(w io.Writer) error {
 	return err
 }
 
-// lay goes through all buckets. Without a writer it only counts.
+// lay lays out the pages of all buckets and writes them to w. If w is nil, it only counts the
+// pages.
 func (f *File) lay(w io.Writer) (root, pages uint64, err error) {
 	p := &pager{out: w, next: 2, end: f.pages}
 	if _, err := p.write(flagFreelist, nil, nil, 0); err != nil {
@@ -115,8 +120,9 @@ func (f *File) lay(w io.Writer) (root, pages uint64, err error) {
 	return root, p.next, err
 }
 
-// bucketValue is what the list of buckets says about one: its root page and a counter that etcd does not use. A bucket without keys
-// has no page of its own: an empty leaf is part of the value.
+// bucketValue returns a bucket's entry in the list of buckets: its root page and a sequence counter
+// that etcd does not use. An empty bucket has no page of its own, so an empty leaf is stored inline
+// in the value.
 func bucketValue(root uint64) []byte {
 	b := binary.LittleEndian.AppendUint64(nil, root)
 	b = binary.LittleEndian.AppendUint64(b, 0)
@@ -131,7 +137,8 @@ const (
 	version = 2
 )
 
-// meta returns one of the two meta pages. They differ in the number of the transaction: readers take the higher one.
+// meta returns one of the two meta pages. They have different transaction IDs, and readers use the
+// page with the higher ID.
 func (f *File) meta(id uint64) []byte {
 	b := appendPageHeader(make([]byte, 0, pageBytes), id, flagMeta, 0, 0)
 	for _, v := range [...]uint32{magic, version, pageBytes, 0} {

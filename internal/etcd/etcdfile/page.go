@@ -7,18 +7,19 @@ import (
 	"io"
 )
 
-// The numbers of bbolt's format. Integers are little-endian, as on every machine that etcd is built for.
+// Constants of the bbolt format. Integers are little-endian, as on every platform that etcd is
+// built for.
 const (
 	pageBytes       = 4096
 	pageHeaderBytes = 16
-	elementBytes    = 16 // in front of the keys and values of a page, one for each
+	elementBytes    = 16 // size of each element header; the headers precede the keys and values
 
 	flagBranch   = 0x01
 	flagLeaf     = 0x02
 	flagMeta     = 0x04
 	flagFreelist = 0x10
 
-	bucketElement = 0x01 // the value of a leaf's element is a bucket
+	bucketElement = 0x01 // marks a leaf element whose value is a bucket
 )
 
 func appendPageHeader(b []byte, id uint64, flags uint16, count, overflow int) []byte {
@@ -28,24 +29,25 @@ func appendPageHeader(b []byte, id uint64, flags uint16, count, overflow int) []
 	return binary.LittleEndian.AppendUint32(b, uint32(overflow))
 }
 
-// pager gives pages their numbers and writes them.
+// pager assigns page IDs and writes pages.
 type pager struct {
-	out  io.Writer // nil: they are only counted
+	out  io.Writer // if nil, pages are only counted
 	next uint64
-	end  uint64 // what is written must end before it
+	end  uint64 // exclusive upper bound on the IDs of written pages
 	head []byte
-	zero [pageBytes]byte // what fills a page up
+	zero [pageBytes]byte // padding
 }
 
 // element is one key of a page.
 type element struct {
-	key, value int // bytes
+	key, value int // sizes in bytes
 	flags      uint32
-	child      uint64 // of a branch
+	child      uint64 // child page ID, for branch elements
 }
 
-// write writes a page, or several in a row if there is too much for one. data holds keys and values, dataBytes in all; a page that
-// is only counted may lack it.
+// write writes a page, followed by overflow pages if the content does not fit. data holds the keys
+// and values, and dataBytes is their total size. data may be incomplete if pages are only being
+// counted.
 func (p *pager) write(flags uint16, elements []element, data []byte, dataBytes int) (id uint64, err error) {
 	size := pageHeaderBytes + len(elements)*elementBytes + dataBytes
 	pages := (size + pageBytes - 1) / pageBytes
@@ -58,7 +60,7 @@ func (p *pager) write(flags uint16, elements []element, data []byte, dataBytes i
 		return 0, ErrChanged
 	}
 	b := appendPageHeader(p.head[:0], id, flags, len(elements), pages-1)
-	at := len(elements) * elementBytes // from the element to its key
+	at := len(elements) * elementBytes // offset from the element header to its key
 	for _, e := range elements {
 		if flags == flagBranch {
 			b = binary.LittleEndian.AppendUint32(b, uint32(at))
@@ -81,22 +83,22 @@ func (p *pager) write(flags uint16, elements []element, data []byte, dataBytes i
 	return id, nil
 }
 
-// tree makes the pages of one bucket, each as soon as it is full.
+// tree builds the B+tree of one bucket, writing each page as soon as it is full.
 type tree struct {
 	p      *pager
-	flags  uint32 // of its elements
+	flags  uint32 // flags for each leaf element
 	last   []byte
 	levels []*level // leaves first
 }
 
-// level is the page of a level that is being filled.
+// level holds the page that is currently being filled at one level of the tree.
 type level struct {
 	elements []element
 	data     []byte
-	bytes    int    // of keys and values, whether or not they are in data
-	first    []byte // key
-	written  int    // pages before this one
-	page     uint64 // the last of them
+	bytes    int    // total size of keys and values, including any omitted from data
+	first    []byte // first key of the page
+	written  int    // number of pages already written at this level
+	page     uint64 // ID of the last page written
 }
 
 func newTree(p *pager, flags uint32) *tree { return &tree{p: p, flags: flags, levels: []*level{{}}} }
@@ -115,9 +117,9 @@ func (l *level) put(e element, key, value []byte) {
 	l.data = append(append(l.data, key...), value...)
 }
 
-var errOrder = errors.New("etcdfile: the keys of a bucket must ascend, and none may be empty")
+var errOrder = errors.New("etcdfile: bucket keys must be non-empty and in ascending order")
 
-// add appends a key. Without its value the page can only be counted.
+// add appends a key and its value. value may be nil if pages are only being counted.
 func (t *tree) add(key, value []byte, valueBytes int) error {
 	if bytes.Compare(key, t.last) <= 0 {
 		return errOrder
@@ -133,14 +135,15 @@ func (t *tree) add(key, value []byte, valueBytes int) error {
 	return nil
 }
 
-// addChild appends a page to the branch above it. The branch keeps at least two children, however long the keys are.
+// addChild appends a page to its parent branch. Every branch has at least two children, regardless
+// of key length.
 func (t *tree) addChild(height int, key []byte, child uint64) error {
 	if height == len(t.levels) {
 		t.levels = append(t.levels, &level{})
 	}
 	branch := t.levels[height]
 	if n := len(branch.elements); n > 2 && !branch.fits(len(key)) {
-		if err := t.flush(height, n-1); err != nil { // the last one stays, for the next page not to be left with a single child
+		if err := t.flush(height, n-1); err != nil { // keep the last element so that the next page has at least two children
 			return err
 		}
 	}
@@ -160,7 +163,7 @@ func (t *tree) flush(height, n int) error {
 		bytes += e.key + e.value
 	}
 	data := l.data
-	if height > 0 || t.p.out != nil { // a leaf that is only counted lacks values
+	if height > 0 || t.p.out != nil { // when only counting, a leaf's data does not include the values
 		data = data[:bytes]
 	}
 	page, err := t.p.write(flags, l.elements[:n], data, bytes)
@@ -176,11 +179,11 @@ func (t *tree) flush(height, n int) error {
 	l.elements = append(l.elements[:0], l.elements[n:]...)
 	l.data = append(l.data[:0], rest...)
 	l.bytes -= bytes
-	l.first = append(l.first[:0], l.data...) // of the one element that may be left, a child
+	l.first = append(l.first[:0], l.data...) // at most one branch element remains, so data is its key
 	return nil
 }
 
-// finish writes what is left and returns the root page; 0 if there are no keys.
+// finish writes the remaining pages and returns the ID of the root page, or 0 if there are no keys.
 func (t *tree) finish() (root uint64, err error) {
 	if len(t.levels[0].elements) == 0 {
 		return 0, nil

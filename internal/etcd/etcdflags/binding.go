@@ -18,7 +18,7 @@ import (
 type binding interface {
 	String() string
 	Set(string) error
-	target() any // the pointer to the field of the Config; nil if the flag has none
+	target() any // pointer to the Config field, or nil if the flag has none
 }
 
 // field binds a Config field with a parser and a printer.
@@ -27,9 +27,9 @@ type field[T any] struct {
 	parse  func(string) (T, error)
 	print  func(T) string
 	bool   bool
-	number bool          // its text is printed as a number
-	given  *string       // of an integer: the text that it was set to
-	unit   time.Duration // unit of a plain number in a configuration file; 0: the value is not a duration
+	number bool          // the value is printed as a number
+	given  *string       // for an integer, the original text of the value
+	unit   time.Duration // unit of a plain number in a configuration file; 0 if the value is not a duration
 }
 
 func (f field[T]) String() string {
@@ -50,7 +50,7 @@ func (f field[T]) Set(s string) error {
 	return nil
 }
 
-// octal reports whether a leading zero has changed the value of a number.
+// octal reports whether a leading zero changed the value by making it an octal number.
 func (f field[T]) octal() bool {
 	if f.given == nil {
 		return false
@@ -85,7 +85,8 @@ type integer interface {
 	~int | ~int64 | ~uint | ~uint32 | ~uint64
 }
 
-// parseInteger reads a number as etcd does. If s is none, withUnit reads it, unless that is nil.
+// parseInteger parses an integer as etcd does. If s is not a plain integer and withUnit is not nil,
+// withUnit parses it instead.
 func parseInteger[T integer](s string, withUnit func(string) (int64, error)) (T, error) {
 	unsigned := T(0)-1 > 0
 	if n, err := strconv.ParseUint(s, 0, 64); err == nil && unsigned && uint64(T(n)) == n {
@@ -94,7 +95,7 @@ func parseInteger[T integer](s string, withUnit func(string) (int64, error)) (T,
 	n, err := strconv.ParseInt(s, 0, 64)
 	switch {
 	case errors.Is(err, strconv.ErrSyntax) && withUnit == nil:
-		return 0, errors.New("parse error: expected a whole number")
+		return 0, errors.New("parse error: expected an integer")
 	case errors.Is(err, strconv.ErrSyntax):
 		if n, err = withUnit(s); err != nil {
 			return 0, err
@@ -121,7 +122,7 @@ func size[T integer](p *T) binding { return measured(p, userfile.ParseSize) }
 // seconds binds a number of seconds, which may also be written as a duration.
 func seconds(p *uint) binding { return measured(p, whole(time.Second, "seconds")) }
 
-// whole returns a parser of durations whose result is a whole number of units.
+// whole returns a parser that converts a duration to a whole number of units.
 func whole(unit time.Duration, name string) func(string) (int64, error) {
 	return func(s string) (int64, error) {
 		d, err := userfile.ParseDuration(s)
@@ -136,12 +137,12 @@ func duration(p *time.Duration) binding {
 	return field[time.Duration]{ptr: p, parse: userfile.ParseDuration, print: time.Duration.String, unit: time.Nanosecond}
 }
 
-// shownAs binds a duration whose default is 0, where etcd's default is shown.
+// shownAs binds a duration that defaults to 0 but displays etcd's default.
 func shownAs(p *time.Duration, shown time.Duration) binding {
 	return field[time.Duration]{ptr: p, parse: userfile.ParseDuration, print: func(d time.Duration) string { return cmp.Or(d, shown).String() }, unit: time.Nanosecond}
 }
 
-// milliseconds binds a duration that etcd's flag has as a number of milliseconds.
+// milliseconds binds a duration that etcd's flag expresses in milliseconds.
 func milliseconds(p *time.Duration) binding {
 	return field[time.Duration]{
 		ptr: p, given: new(string),
@@ -153,8 +154,9 @@ func milliseconds(p *time.Duration) binding {
 	}
 }
 
-// entries binds a number of log entries. Without the flag, etcd's default is shown, but the field stays 0 and only sizes in bytes matter. If
-// negative is set, etcd accepts a negative number, which means the default.
+// entries binds a number of log entries. If the flag is not set, etcd's default is displayed, but
+// the field remains 0 and only the byte limits apply. If negative is true, a negative number is
+// accepted and selects the default, as in etcd.
 func entries(p *uint64, shown uint64, negative bool) binding {
 	return field[uint64]{
 		ptr: p, given: new(string), parse: func(s string) (uint64, error) {

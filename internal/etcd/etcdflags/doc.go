@@ -1,9 +1,12 @@
-// Package etcdflags converts the configuration of an etcd (flags, ETCD_* variables, a configuration file) to a config.Config.
+// Package etcdflags converts an etcd configuration (flags, ETCD_* environment variables or a
+// configuration file) to a config.Config.
 //
-// Job: all flags of etcd 3.7.3. One table has a class for every name: honoured, ignored with a message, or refused with a message. Messages
-// that clients, units and test suites know have etcd's texts. Not its job: validating the configuration (package config) and using it
-// (package node).
+// It supports all flags of etcd 3.7.3. A single table assigns each flag a class: honoured, ignored
+// with a message, or refused with a message. Messages that clients, systemd units and test suites
+// depend on use etcd's wording. Package config validates the resulting configuration, and package
+// node uses it.
 //
-// Invariants: no flag is ignored without a message. A configuration file replaces flags and variables. A flag and its variable together are
-// an error. The syntax is that of Go's flags: -x and --x mean the same, and --bool needs no value.
+// No flag is silently ignored. A configuration file overrides all flags and environment variables.
+// Setting both a flag and its variable is an error. The syntax is that of Go's flag package: -x and
+// --x are equivalent, and a boolean flag needs no value.
 package etcdflags

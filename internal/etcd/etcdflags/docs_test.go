@@ -66,7 +66,7 @@ func className(c class) string {
 	case refused:
 		return "refused"
 	case action:
-		return "acts at once"
+		return "action"
 	}
 	return "NO CLASS"
 }
@@ -77,7 +77,7 @@ func flagsPage() string {
 	b.WriteString(flagsHead)
 	p := newParser(Options{Stderr: &b})
 	for _, section := range sections() {
-		fmt.Fprintf(&b, "\n## %s\n\n| flag | class | default | what it does, or why it does nothing |\n|---|---|---|---|\n", section)
+		fmt.Fprintf(&b, "\n## %s\n\n| Flag | Class | Default | Description |\n|---|---|---|---|\n", section)
 		for _, s := range table() {
 			if s.section != section {
 				continue
@@ -96,7 +96,7 @@ func flagsPage() string {
 			fmt.Fprintf(&b, "| `--%s` | %s | %s | %s |\n", s.name, className(s.class), cell(def), cell(text))
 		}
 	}
-	b.WriteString("\n## Old names that are ignored\n\nEach logs a warning: etcd dropped it long ago and ignores it too.\n\n")
+	b.WriteString("\n## Ignored legacy flags\n\nThese flags are obsolete, and etcd also ignores them. Each logs a warning.\n\n")
 	var names []string
 	for _, s := range table() {
 		if s.section == legacy {
@@ -104,7 +104,7 @@ func flagsPage() string {
 		}
 	}
 	b.WriteString(strings.Join(names, ", ") + "\n")
-	b.WriteString("\n## Old names that are taken for newer ones\n\nEach logs a warning that names the newer flag or gate. These lose `experimental-`:\n\n")
+	b.WriteString("\n## Renamed flags\n\nEach of these flags logs a warning that names the replacement flag or feature gate. The following flags are treated as the same name without the `experimental-` prefix:\n\n")
 	others := ""
 	names = nil
 	for _, a := range aliases() {
@@ -117,13 +117,13 @@ func flagsPage() string {
 			others += fmt.Sprintf("| `--%s` | `--%s` |\n", a.old, a.name)
 		}
 	}
-	b.WriteString(strings.Join(names, ", ") + "\n\n| flag | is taken for |\n|---|---|\n" + others)
-	b.WriteString("\n## Old names that are refused\n\nThe flag ends the start with exit code 2 and this text, unless it is a boolean that is set to false. A variable or a key in the file only logs a warning.\n\n| flag | text |\n|---|---|\n")
+	b.WriteString(strings.Join(names, ", ") + "\n\n| Flag | Treated as |\n|---|---|\n" + others)
+	b.WriteString("\n## Removed flags\n\nUsing one of these flags makes the server exit with code 2 and the message shown, unless the flag is a boolean set to false. The corresponding environment variable or configuration file key only logs a warning.\n\n| Flag | Message |\n|---|---|\n")
 	gone := removed()
 	for _, name := range slices.Sorted(maps.Keys(gone)) {
 		fmt.Fprintf(&b, "| `--%s` | %s |\n", name, cell(gone[name]))
 	}
-	b.WriteString("\n## Feature gates\n\nAn unknown gate is an error, as in etcd. `AllAlpha` and `AllBeta` set those that are not named.\n\n| gate | stage | default | here |\n|---|---|---|---|\n")
+	b.WriteString("\n## Feature gates\n\nAn unknown gate is an error, as in etcd. `AllAlpha` and `AllBeta` apply to the gates that are not set explicitly.\n\n| Gate | Stage | Default | Behaviour in Holdfast |\n|---|---|---|---|\n")
 	for _, g := range knownGates() {
 		note := g.note
 		if g.set != nil {
@@ -141,19 +141,20 @@ func cell(text string) string {
 
 const flagsHead = `# The flags of ` + "`holdfast etcd`" + `
 
-Every flag has its ` + "`ETCD_*`" + ` variable and its key in the configuration file, as in etcd: ` + "`--data-dir`, `ETCD_DATA_DIR`, `data-dir`" + `. Keys of TLS and discovery stand in etcd's sections of the file.
-This page is made from the tables in internal/etcd/etcdflags, and a test keeps them equal.
+Every flag has a corresponding ` + "`ETCD_*`" + ` environment variable and configuration file key, as in etcd: ` + "`--data-dir`, `ETCD_DATA_DIR`, `data-dir`" + `. TLS and discovery keys belong in the same sections of the file as in etcd.
+This page is generated from the tables in internal/etcd/etcdflags, and a test checks that it is up to date.
 
-| class | meaning |
+| Class | Meaning |
 |---|---|
-| honoured | it does what etcd's flag does, or what the text says |
-| ignored | accepted; when it is set, a warning says that it has no effect, and the text |
-| refused | the flag ends the start with the text; a variable or a key in the file only logs a warning, as in etcd |
+| honoured | The flag behaves as in etcd, except where the description says otherwise. |
+| ignored | The flag is accepted but has no effect. Setting it logs a warning with the reason shown. |
+| refused | Startup fails with the message shown. The corresponding environment variable or configuration file key only logs a warning, as in etcd. |
+| action | The flag takes effect while the command line is parsed. |
 
-What etcd accepts is accepted here too, with a warning if it has no effect:
+Holdfast accepts any configuration that etcd accepts, and logs a warning for settings that have no effect. This includes:
 
-- unknown variables that begin with ` + "`ETCD_`" + `: their names are logged, never their values;
-- unknown keys in the file, and keys that are given twice, of which the last one counts. ` + "`<<`" + ` merges sections; a section with an anchor is no unknown key;
-- too many commas in lists, capitals in log levels and in keys of the file, ` + "`yes`, `no`, `on`, `off`" + ` for booleans in the file;
-- TLS files for a listener in plain text.
+- Unknown environment variables that begin with ` + "`ETCD_`" + `. Their names are logged, but not their values.
+- Unknown and duplicate keys in the configuration file. For a duplicate key, the last value is used. ` + "`<<`" + ` merges sections, and a section with an anchor is not reported as unknown.
+- Extra commas in lists, upper case in log levels and configuration file keys, and ` + "`yes`, `no`, `on`, `off`" + ` as booleans in the file.
+- TLS files for a plaintext listener.
 `

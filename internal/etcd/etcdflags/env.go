@@ -24,8 +24,8 @@ func variable(flag string) string {
 	return envPrefix + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-// fromEnv sets flags that are not on the command line from ETCD_* variables. A variable without a flag may belong to another program or to a
-// former release, so it only causes a log line.
+// fromEnv sets flags that are not on the command line from ETCD_* variables. A variable that
+// matches no flag may belong to another program or an earlier release, so it is only logged.
 func (p *parser) fromEnv(env map[string]string) error {
 	used := map[string]bool{"ETCD_CONFIG_FILE": true, "ETCD_UNSUPPORTED_ARCH": true, "ETCD_VERIFY": true}
 	if env["ETCD_VERSION"] != "" {
@@ -56,7 +56,7 @@ func (p *parser) fromEnv(env map[string]string) error {
 	if shadowed != "" {
 		return &ShadowedError{Variable: shadowed}
 	}
-	for _, a := range aliases() { // etcd no longer knows these names: a wrong value, or the new name in addition, is no error
+	for _, a := range aliases() { // etcd ignores these old names, so an invalid value or a conflict with the new name is not an error
 		key := variable(a.old)
 		if env[key] == "" || p.explicit[a.name] || p.explicit[a.old] {
 			continue
@@ -83,7 +83,8 @@ func (p *parser) setVariable(name, key, value string) error {
 	return nil
 }
 
-// nameUnused logs the names of ETCD_* variables that etcd does not know either. Their values are not logged, because they may be secrets.
+// nameUnused logs the names of ETCD_* variables that etcd does not recognize either. Their values
+// are not logged, because they may be secrets.
 func (p *parser) nameUnused(env map[string]string, used map[string]bool) {
 	gone := map[string]string{}
 	for name, why := range removed() {
@@ -100,16 +101,16 @@ func (p *parser) nameUnused(env map[string]string, used map[string]bool) {
 		}
 		attrs := []slog.Attr{slog.String("environment-variable", key)}
 		if why := gone[key]; why != "" && env[key] != "" {
-			attrs = append(attrs, slog.String("hint", "if it was meant for etcd: "+why))
+			attrs = append(attrs, slog.String("hint", "if this variable is intended for etcd: "+why))
 		}
 		p.note(slog.LevelWarn, "unrecognized environment variable", attrs...)
 	}
 }
 
-// ShadowedError says that a variable and its flag are both set.
+// ShadowedError is returned when a flag and its environment variable are both set.
 type ShadowedError struct{ Variable string }
 
-// Error is etcd's text.
+// Error returns the same message as etcd.
 func (e *ShadowedError) Error() string {
 	return "conflicting environment variable is shadowed by corresponding command-line flag (either unset environment variable or disable flag))"
 }

@@ -44,7 +44,7 @@ func (p *parser) readFile(data []byte) error {
 		return fmt.Errorf("line %d: the file must be a mapping of keys to values", first.Line)
 	}
 	if head := strings.SplitAfterN(string(data), "\n", first.Line); strings.Count("\n"+strings.Join(head[:len(head)-1], ""), "\n---") > 1 {
-		return fmt.Errorf("line %d: the first YAML document is empty, and etcd reads no other: remove the --- above this line", first.Line)
+		return fmt.Errorf("line %d: the first YAML document is empty, and etcd reads only the first: remove the --- above this line", first.Line)
 	}
 	const ignored = "only the first YAML document of the configuration file has an effect"
 	switch {
@@ -68,7 +68,7 @@ func (p *parser) eachKey(n *yaml.Node, visit func(key string, value *yaml.Node) 
 	if err != nil {
 		return err
 	}
-	counts := map[string]int{} // the index of the entry that counts for each key
+	counts := map[string]int{} // for each key, the index of the entry that takes effect
 	for i, e := range entries {
 		name := strings.ToLower(e.Key.Value)
 		_, twice := counts[name]
@@ -76,7 +76,7 @@ func (p *parser) eachKey(n *yaml.Node, visit func(key string, value *yaml.Node) 
 			continue
 		}
 		if counts[name] = i; twice || e.Repeated {
-			p.note(slog.LevelWarn, fmt.Sprintf("%s is given twice in the configuration file; the last one counts", name), slog.Int("line", e.Key.Line))
+			p.note(slog.LevelWarn, fmt.Sprintf("%s is given twice in the configuration file; using the last value", name), slog.Int("line", e.Key.Line))
 		}
 	}
 	for i, e := range entries {
@@ -87,7 +87,7 @@ func (p *parser) eachKey(n *yaml.Node, visit func(key string, value *yaml.Node) 
 		if err := visit(name, e.Value); err != nil {
 			var placed *placedError
 			if errors.As(err, &placed) {
-				return err // it already has the line of an inner mapping
+				return err // already has a line number from a nested mapping
 			}
 			return &placedError{line: e.Key.Line, err: err}
 		}
@@ -95,7 +95,7 @@ func (p *parser) eachKey(n *yaml.Node, visit func(key string, value *yaml.Node) 
 	return nil
 }
 
-// placedError is an error with its line in the file.
+// placedError is an error annotated with a line number in the configuration file.
 type placedError struct {
 	line int
 	err  error
@@ -138,7 +138,7 @@ func (p *parser) fileKey(key string, value *yaml.Node) error {
 	for _, a := range aliases() {
 		if a.old == key {
 			if s, err := scalar(value); !isNull(value) && !p.explicit[a.name] && (err != nil || (&aliasValue{p: p, alias: a}).Set(p.bare(a.name, s)) != nil) {
-				p.note(slog.LevelWarn, fmt.Sprintf("%s in the configuration file has no effect: it was removed in etcd 3.7, and its value is wrong", key))
+				p.note(slog.LevelWarn, fmt.Sprintf("%s in the configuration file has no effect: it was removed in etcd 3.7, and its value is invalid", key))
 			}
 			return nil
 		}
@@ -150,7 +150,8 @@ func (p *parser) fileKey(key string, value *yaml.Node) error {
 	return p.unknownKey(key, value)
 }
 
-// unknownKey logs a key that etcd ignores. A key with an anchor causes no message, because other keys refer to it.
+// unknownKey logs a key that etcd ignores. A key with a YAML anchor is not logged, because other
+// keys refer to it.
 func (p *parser) unknownKey(key string, value *yaml.Node) error {
 	if value.Anchor != "" {
 		return nil
@@ -161,17 +162,17 @@ func (p *parser) unknownKey(key string, value *yaml.Node) error {
 		section, name = key[:i+1], key[i+1:]
 	}
 	if near := strings.ReplaceAll(name, "_", "-"); near != name {
-		text += fmt.Sprintf("; is %q meant?", section+near)
+		text += fmt.Sprintf("; did you mean %q?", section+near)
 	}
 	p.note(slog.LevelWarn, text, slog.Int("line", value.Line))
 	return nil
 }
 
-// setKey sets the flag of that name. A null keeps the default.
+// setKey sets the named flag. A null value keeps the default.
 func (p *parser) setKey(name string, n *yaml.Node) error {
 	if isNull(n) {
 		if name == "data-dir" && n.Value == "~" {
-			p.note(slog.LevelWarn, "data-dir: ~ means no value in YAML, so the key has no effect: write a path such as ~/default.etcd", slog.Int("line", n.Line))
+			p.note(slog.LevelWarn, "data-dir: ~ means null in YAML, so the key has no effect: use a path such as ~/default.etcd", slog.Int("line", n.Line))
 		}
 		return nil
 	}
@@ -232,7 +233,7 @@ func scalar(n *yaml.Node) (string, error) {
 	return "", errors.New("expected a plain value or a list of plain values")
 }
 
-// bare converts a plain number for a duration to nanoseconds, because that is its meaning in etcd's file.
+// bare interprets a duration without a unit as nanoseconds, as etcd does in its configuration file.
 func (p *parser) bare(name, s string) string {
 	d, isField := p.bindings[name].(interface{ bareUnit() time.Duration })
 	isDuration := isField && d.bareUnit() != 0
@@ -242,7 +243,7 @@ func (p *parser) bare(name, s string) string {
 	}
 	if n, err := strconv.ParseInt(s, 10, 64); isDuration && err == nil {
 		if n > 0 && n < int64(time.Millisecond) {
-			p.note(slog.LevelWarn, fmt.Sprintf("%s: a number without a unit means nanoseconds in the configuration file, as in etcd: write a unit, such as %ds", name, n))
+			p.note(slog.LevelWarn, fmt.Sprintf("%s: a number without a unit means nanoseconds in the configuration file, as in etcd: add a unit, such as %ds", name, n))
 		}
 		return time.Duration(n).String()
 	}
@@ -292,7 +293,7 @@ func (p *parser) discoveryKey(key string, n *yaml.Node) error {
 	case "max-request-bytes", "max-recv-bytes":
 		p.note(slog.LevelWarn, "discovery-config."+key+" has no effect: discovery messages are small")
 		return nil
-	case "client": // etcd has all of these there except the token
+	case "client": // etcd nests all discovery settings except the token under this key
 		return p.eachKey(n, p.discoveryKey)
 	case "secure":
 		return p.eachKey(n, func(k string, v *yaml.Node) error {

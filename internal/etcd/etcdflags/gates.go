@@ -14,18 +14,18 @@ type gate struct {
 	name  string
 	def   bool
 	stage string
-	note  string                     // the warning when it is set to a value that has no effect; empty: it is honoured
-	set   func(*config.Config, bool) // nil: it has no effect
+	note  string                     // warning logged if the gate is set but has no effect; empty if the gate is honoured
+	set   func(*config.Config, bool) // nil if the gate has no effect
 }
 
 func knownGates() []gate {
 	return []gate{
 		{name: "CompactHashCheck", stage: "ALPHA", note: "has no effect: --corrupt-check-time compares the members' hashes"},
-		{name: "FastLeaseKeepAlive", def: true, stage: "BETA", note: "has no effect: renewals never wait for the log"},
-		{name: "InitialCorruptCheck", stage: "ALPHA", note: "has no effect: everything stored is authenticated when it is read, and --corrupt-check-time compares the members' hashes"},
-		{name: "LeaseCheckpoint", stage: "ALPHA", note: "has no effect: remaining lease times are always checkpointed"},
-		{name: "LeaseCheckpointPersist", stage: "ALPHA", note: "has no effect: remaining lease times are always checkpointed"},
-		{name: "PriorityRequest", stage: "ALPHA", note: "has no effect: expiry of leases has its own place in every batch"},
+		{name: "FastLeaseKeepAlive", def: true, stage: "BETA", note: "has no effect: lease renewals never wait for the Raft log"},
+		{name: "InitialCorruptCheck", stage: "ALPHA", note: "has no effect: all stored data is authenticated when it is read, and --corrupt-check-time compares the members' hashes"},
+		{name: "LeaseCheckpoint", stage: "ALPHA", note: "has no effect: remaining lease TTLs are always checkpointed"},
+		{name: "LeaseCheckpointPersist", stage: "ALPHA", note: "has no effect: remaining lease TTLs are always checkpointed"},
+		{name: "PriorityRequest", stage: "ALPHA", note: "has no effect: every batch reserves capacity for lease expirations"},
 		{name: "SetMemberLocalAddr", stage: "ALPHA", set: func(c *config.Config, on bool) { c.Gates.SetMemberLocalAddr = on }},
 		{name: "StopGRPCServiceOnDefrag", stage: "ALPHA", set: func(c *config.Config, on bool) { c.Gates.NotServingOnDefrag = on }},
 		{name: "TxnModeWriteWithSharedBuffer", def: true, stage: "BETA", note: "has no effect: transactions have no such mode"},

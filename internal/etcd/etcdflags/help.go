@@ -8,7 +8,7 @@ import (
 const usageLine = `Usage:
 
   etcd [flags]
-    Start an etcd server (Holdfast in etcd's place: the store is sealed, everything else is as you know it).
+    Start an etcd server (Holdfast as a drop-in replacement for etcd, with data encrypted at rest).
 
   etcd --version
     Show the version of etcd.
@@ -18,10 +18,10 @@ const usageLine = `Usage:
 
   etcd --config-file
     Path to the server configuration file. Note that if a configuration file is provided, other command line flags and environment variables will be ignored.
-    A bare number for a duration is in nanoseconds, as in etcd; "10m" is understood too.
+    A duration without a unit is in nanoseconds, as in etcd. Values such as "10m" are also accepted.
 `
 
-// Help returns the text for --help: every flag with its default, by section.
+// Help returns the text for --help, which lists every flag and its default by section.
 func Help() string {
 	var b strings.Builder
 	b.WriteString(usageLine)

@@ -6,23 +6,26 @@ import (
 	"strings"
 )
 
-// Setting is the text that an invocation of etcd gives to one flag, and where it does so.
+// Setting is the value that an etcd invocation gives to one flag, and the source of that value.
 type Setting struct {
 	Value    string
-	Arg      int    // the index of the argument with the flag; -1: it is not from an argument
-	Variable string // the ETCD_* variable; empty: it is not from a variable
-	Line     int    // the line in the configuration file; 0: it is not from the file
+	Arg      int    // index of the command-line argument, or -1 if not set by an argument
+	Variable string // name of the ETCD_* variable, or empty if not set by a variable
+	Line     int    // line in the configuration file, or 0 if not set in the file
 }
 
-// Settings is what an invocation of etcd sets, by the flags' names without hyphens before them.
+// Settings holds the settings of an etcd invocation, keyed by flag name without the leading
+// hyphens.
 type Settings struct {
 	Set  map[string]Setting
-	File string // the configuration file, which replaces all arguments and variables; empty: there is none
+	File string // path of the configuration file, if any, which overrides all arguments and variables
 }
 
-// Inspect returns the settings of an invocation without judging them, for somebody who looks at the configuration of an etcd of any release:
-// a flag that is unknown, removed or has an invalid value is no error. A flag wins over its variable, as in etcd before 3.4; later ones do not
-// start with both. Of o only Environ and ReadFile are used. An error means that the configuration file cannot be read.
+// Inspect returns the settings of an invocation without validating them, so that callers can
+// examine the configuration of any etcd release. Unknown flags, removed flags and invalid values
+// are not errors. A flag takes precedence over its variable, as in etcd before 3.4; later releases
+// do not start if both are set. Only o.Environ and o.ReadFile are used. Inspect returns an error
+// only if the configuration file cannot be read.
 func Inspect(args []string, o Options) (*Settings, error) {
 	o.Stdout, o.Stderr = io.Discard, io.Discard
 	p := newParser(o)
@@ -45,7 +48,7 @@ func Inspect(args []string, o Options) (*Settings, error) {
 		}
 		return s, nil
 	}
-	names := map[string]string{} // by variable
+	names := map[string]string{} // flag names, keyed by variable name
 	for name := range p.specs {
 		names[variable(name)] = name
 	}
@@ -60,7 +63,7 @@ func Inspect(args []string, o Options) (*Settings, error) {
 	return s, nil
 }
 
-// inspectArgs reads arguments as package flag does, and passes over what it would refuse.
+// inspectArgs parses arguments as package flag does, but skips any that package flag would reject.
 func (p *parser) inspectArgs(args []string, set map[string]Setting) {
 	for i := 0; i < len(args); i++ {
 		name, ok := strings.CutPrefix(args[i], "-")

@@ -15,26 +15,26 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 )
 
-// Version is the etcd release with whose behaviour and flags Holdfast is compatible.
+// Version is the etcd release whose behaviour and flags Holdfast is compatible with.
 const Version = "3.7.3"
 
 const envPrefix = "ETCD_"
 
-// Options are the environment of one invocation.
+// Options describe the environment of an invocation.
 type Options struct {
 	Environ []string  // NAME=value, as os.Environ
-	Stdout  io.Writer // version and help
-	Stderr  io.Writer // usage errors
+	Stdout  io.Writer // receives version and help output
+	Stderr  io.Writer // receives usage errors
 	// ReadFile reads the configuration file.
 	ReadFile func(path string) ([]byte, error)
 	// DefaultHost returns this host's address on its default route. It is used for advertise URLs when the listen URL is a
 	// wildcard. ok is false if there is none.
 	DefaultHost func() (host string, ok bool)
-	// Build is the source revision for --version; empty: unknown.
+	// Build is the source revision printed by --version, or empty if it is unknown.
 	Build string
 }
 
-// Message is a log line for later, when the log is open.
+// Message is a log entry that is deferred until the log is open.
 type Message struct {
 	Level slog.Level
 	Text  string
@@ -45,13 +45,13 @@ type Message struct {
 type Result struct {
 	Config   *config.Config
 	Messages []Message
-	Settings []slog.Attr // every flag with its effective value, without secrets, for the log
+	Settings []slog.Attr // effective value of every flag, redacted for logging
 }
 
-// ExitError ends the process with an exit code. All output has already been printed.
+// ExitError tells the caller to exit with Code. All output has already been printed.
 type ExitError struct{ Code int }
 
-// Error returns text with the code.
+// Error returns a message that contains the exit code.
 func (e ExitError) Error() string { return fmt.Sprintf("exit code %d", e.Code) }
 
 // parser parses one invocation.
@@ -69,8 +69,9 @@ type parser struct {
 	inspected map[string]Setting // if not nil, keys of the file are collected here instead of being set
 }
 
-// Parse parses args (without the program's name) and the environment. After an ExitError the caller only has to exit. Any other error has to be
-// logged, and the exit code is 1. The Result is valid even then, so that the log can be opened as configured.
+// Parse parses args, which excludes the program name, and the environment. If it returns an
+// ExitError, the caller only needs to exit. The caller must log any other error and exit with code 1.
+// The Result is valid even in that case, so that the log can be opened as configured.
 func Parse(args []string, o Options) (*Result, error) {
 	p := newParser(o)
 	err := p.run(args)
@@ -87,12 +88,12 @@ func newParser(o Options) *parser {
 	return p
 }
 
-// reset sets everything to the defaults.
+// reset restores all settings to their defaults.
 func (p *parser) reset() {
 	*p = parser{o: p.o, config: config.Etcd(), specs: map[string]flagSpec{}, bindings: map[string]binding{}, explicit: map[string]bool{}}
 	p.set = flag.NewFlagSet("etcd", flag.ContinueOnError)
 	p.set.SetOutput(p.o.Stderr)
-	p.set.Usage = func() {} // Help prints it instead
+	p.set.Usage = func() {} // the usage text comes from Help
 	for _, s := range table() {
 		p.specs[s.name] = s
 		switch {
@@ -172,7 +173,8 @@ func (p *parser) run(args []string) error {
 	return err
 }
 
-// VersionText returns the text for --version: etcd's four lines, so that scripts and etcd's test suite can parse them.
+// VersionText returns the text for --version. It has the same four lines as etcd's, so that scripts
+// and etcd's test suite can parse it.
 func VersionText(build string) string {
 	if build == "" {
 		build = "Not provided (use ./build instead of go build)"
@@ -193,7 +195,7 @@ func (p *parser) judge() error {
 			continue // an alias, which logged its message when it was set
 		}
 		if b, ok := p.bindings[name].(interface{ octal() bool }); ok && b.octal() {
-			p.note(slog.LevelWarn, fmt.Sprintf("--%s has a leading zero, so it is the octal number for %s, as in etcd: write it without the zero", name, p.bindings[name]))
+			p.note(slog.LevelWarn, fmt.Sprintf("--%s has a leading zero, so it is the octal number for %s, as in etcd: remove the leading zero", name, p.bindings[name]))
 		}
 		switch s.class {
 		case refused:
@@ -279,7 +281,7 @@ func (p *parser) settings() []slog.Attr {
 }
 
 func shown(name string, b binding) any {
-	if name == "v2-deprecation" { // what is in force, whatever was given
+	if name == "v2-deprecation" { // report the enforced value, regardless of user input
 		return v2Default
 	}
 	if n, ok := b.(interface{ isNumber() bool }); ok && n.isNumber() {
@@ -318,7 +320,7 @@ type aliasValue struct {
 
 func (a *aliasValue) String() string { return "" }
 
-// IsBoolFlag reports whether the alias needs no value, because the new flag is a boolean.
+// IsBoolFlag reports whether the new flag is a boolean, in which case the alias needs no value.
 func (a *aliasValue) IsBoolFlag() bool {
 	if a.p == nil {
 		return false
@@ -336,7 +338,7 @@ func (a *aliasValue) Set(s string) error {
 		if err := a.p.bindings["feature-gates"].(*gates).add(a.alias.gate, s); err != nil {
 			return err
 		}
-		a.p.note(slog.LevelWarn, fmt.Sprintf("%s was removed in etcd 3.7; it is taken for --feature-gates=%s=%s", old, a.alias.gate, s))
+		a.p.note(slog.LevelWarn, fmt.Sprintf("%s was removed in etcd 3.7; treating it as --feature-gates=%s=%s", old, a.alias.gate, s))
 		return nil
 	}
 	if s != "" {
@@ -345,11 +347,11 @@ func (a *aliasValue) Set(s string) error {
 		}
 		a.p.explicit[a.alias.name] = true
 	}
-	a.p.note(slog.LevelWarn, fmt.Sprintf("%s was removed in etcd 3.7; it is taken for --%s", old, a.alias.name))
+	a.p.note(slog.LevelWarn, fmt.Sprintf("%s was removed in etcd 3.7; treating it as --%s", old, a.alias.name))
 	return nil
 }
 
-// removedValue is the value of a flag of an older release. Setting it is an error.
+// removedValue is the value of a flag that etcd has removed. Setting it is an error.
 type removedValue struct {
 	why  string
 	bool bool

@@ -8,7 +8,7 @@ import (
 
 const notShown = "(not shown)"
 
-// isSecret reports whether the value of a flag, a variable or a key must not be in the log.
+// isSecret reports whether the value of a flag, variable or key must not be logged.
 func isSecret(name string) bool {
 	name = strings.ToLower(strings.ReplaceAll(name, "_", "-"))
 	for _, end := range []string{"discovery-password", "discovery-user", "discovery-token", "seal-kek"} {
@@ -19,21 +19,21 @@ func isSecret(name string) bool {
 	return false
 }
 
-// userInfo finds name and password in URLs.
+// userInfo matches the user name and password in a URL.
 var userInfo = regexp.MustCompile(`://[^/@,\s"]*@`)
 
-// redact returns value without secrets, for the log.
+// redact returns value with secrets removed, for logging.
 func redact(name, value string) string {
 	if isSecret(name) {
 		return notShown
 	}
 	if name = strings.ToLower(strings.ReplaceAll(name, "_", "-")); strings.HasSuffix(name, "auth-token") && value != "simple" && !strings.HasPrefix(value, "jwt,") {
-		return notShown // it may be a variable of another program with a token
+		return notShown // the variable may belong to another program and contain a token
 	}
 	return userInfo.ReplaceAllLiteralString(value, "://"+notShown+"@")
 }
 
-// redactArgs returns args without secrets, for the log.
+// redactArgs returns args with secrets removed, for logging.
 func redactArgs(args []string) []string {
 	out := slices.Clone(args)
 	name := ""

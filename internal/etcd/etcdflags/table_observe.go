@@ -11,19 +11,19 @@ func observeFlags() []flagSpec {
 		{name: "metrics", section: profile, class: honoured, usage: "Set level of detail for exported metrics, 'basic' or 'extensive'.", bind: func(c *cfg) binding { return text(&c.Web.MetricsLevel) }},
 		{name: "listen-metrics-urls", section: profile, class: honoured, usage: "List of URLs to listen on for the /metrics and /health endpoints. For https, the client URL TLS info is used.", bind: func(c *cfg) binding { return urlList(&c.Listen.Metrics) }},
 
-		{name: "logger", section: logging, class: ignored, def: "zap", free: loggerWords, usage: "Ignored: the format of zap is the only one.", why: "--logger has no effect: log lines have the format of zap"},
-		{name: "log-outputs", section: logging, class: honoured, usage: "Comma-separated list of 'stdout', 'stderr', 'default' (stderr) and files. 'systemd/journal' is taken for stderr, which a unit sends there.", bind: func(c *cfg) binding { return list(&c.Log.Outputs) }},
-		{name: "log-level", section: logging, class: honoured, usage: "Configures log level. Only supports debug, info, warn, error, panic, or fatal, in small letters or capitals.", bind: func(c *cfg) binding { return text(&c.Log.Level) }},
+		{name: "logger", section: logging, class: ignored, def: "zap", free: loggerWords, usage: "Ignored: only the zap format is supported.", why: "--logger has no effect: logs always use the zap format"},
+		{name: "log-outputs", section: logging, class: honoured, usage: "Comma-separated list of 'stdout', 'stderr', 'default' (stderr) and files. 'systemd/journal' is treated as stderr, which systemd sends to the journal.", bind: func(c *cfg) binding { return list(&c.Log.Outputs) }},
+		{name: "log-level", section: logging, class: honoured, usage: "Configures log level. Only supports debug, info, warn, error, panic, or fatal, in lower or upper case.", bind: func(c *cfg) binding { return text(&c.Log.Level) }},
 		{name: "log-format", section: logging, class: honoured, usage: "Configures log format. Only supports json, console.", bind: func(c *cfg) binding { return text(&c.Log.Format) }},
 		{name: "enable-log-rotation", section: logging, class: honoured, usage: "Enable log rotation of a single log-outputs file target.", bind: func(c *cfg) binding { return boolean(&c.Log.Rotate) }},
 		{name: "log-rotation-config-json", section: logging, class: honoured, usage: "Configures log rotation if enabled: maxsize (MB), maxage (days, 0=no limit), maxbackups (0=no limit), localtime, compress (gzip).", bind: func(c *cfg) binding { return text(&c.Log.Rotation) }},
 		{name: "warning-unary-request-duration", section: logging, class: honoured, usage: "Set time duration after which a warning is logged if a unary request takes more than this duration.", bind: func(c *cfg) binding { return duration(&c.Checks.WarnUnary) }},
 
 		{name: "enable-distributed-tracing", section: tracing, class: honoured, usage: "Enable distributed tracing using OpenTelemetry protocol.", bind: func(c *cfg) binding { return boolean(&c.Tracing.Enabled) }},
-		{name: "distributed-tracing-address", section: tracing, class: honoured, usage: "Address (host:port) of the collector, which takes OTLP over gRPC without TLS.", bind: func(c *cfg) binding { return text(&c.Tracing.Endpoint) }},
-		{name: "distributed-tracing-service-name", section: tracing, class: honoured, usage: "Name of the service that the spans are of: the same on all members.", bind: func(c *cfg) binding { return text(&c.Tracing.ServiceName) }},
-		{name: "distributed-tracing-instance-id", section: tracing, class: honoured, usage: "Id that tells this member from the others in the spans.", bind: func(c *cfg) binding { return text(&c.Tracing.InstanceID) }},
-		{name: "distributed-tracing-sampling-rate", section: tracing, class: honoured, usage: "How many of a million requests begin a trace. Those that are part of a client's trace are always recorded.", bind: func(c *cfg) binding { return number(&c.Tracing.SamplingRate) }},
+		{name: "distributed-tracing-address", section: tracing, class: honoured, usage: "Address (host:port) of the collector, which must accept OTLP over gRPC without TLS.", bind: func(c *cfg) binding { return text(&c.Tracing.Endpoint) }},
+		{name: "distributed-tracing-service-name", section: tracing, class: honoured, usage: "Service name reported in spans. Must be the same on all members.", bind: func(c *cfg) binding { return text(&c.Tracing.ServiceName) }},
+		{name: "distributed-tracing-instance-id", section: tracing, class: honoured, usage: "Instance ID that identifies this member in spans.", bind: func(c *cfg) binding { return text(&c.Tracing.InstanceID) }},
+		{name: "distributed-tracing-sampling-rate", section: tracing, class: honoured, usage: "Number of requests per million that start a trace. Requests that are part of a client's trace are always recorded.", bind: func(c *cfg) binding { return number(&c.Tracing.SamplingRate) }},
 	}
 }
 
@@ -41,19 +41,19 @@ func loggerWords() *unbound {
 
 func featureFlags() []flagSpec {
 	return []flagSpec{
-		{name: "corrupt-check-time", section: features, class: honoured, usage: "Duration of time between cluster corruption check passes (0: none).", bind: func(c *cfg) binding { return duration(&c.Checks.CorruptCheckInterval) }},
-		{name: "compact-hash-check-time", section: features, class: ignored, def: "1m0s", free: positiveDuration, usage: "Ignored: --corrupt-check-time compares members at any revision.", why: "--compact-hash-check-time has no effect: --corrupt-check-time compares the members at a revision that all of them have"},
-		{name: "compaction-batch-limit", section: features, class: honoured, usage: "Number of compacted rows that are processed in one batch (by default 1000 is shown, but without --compaction-sleep-interval 128 is used, and more while clients write much).", bind: func(c *cfg) binding { return entries(&c.Compaction.BatchLimit, 1000, true) }},
-		{name: "compaction-sleep-interval", section: features, class: honoured, usage: "Pause after each of those batches (by default 10ms is shown, but a pause is as long as its batch took, and there is none while nobody writes).", bind: func(c *cfg) binding { return shownAs(&c.Compaction.SleepInterval, 10*time.Millisecond) }},
+		{name: "corrupt-check-time", section: features, class: honoured, usage: "Duration of time between cluster corruption check passes (0 to disable).", bind: func(c *cfg) binding { return duration(&c.Checks.CorruptCheckInterval) }},
+		{name: "compact-hash-check-time", section: features, class: ignored, def: "1m0s", free: positiveDuration, usage: "Ignored: --corrupt-check-time compares members at any revision.", why: "--compact-hash-check-time has no effect: --corrupt-check-time compares the members at a common revision"},
+		{name: "compaction-batch-limit", section: features, class: honoured, usage: "Number of rows processed in each compaction batch. If unset, 1000 is displayed, but unless --compaction-sleep-interval is set, batches have 128 rows, or more under heavy write load.", bind: func(c *cfg) binding { return entries(&c.Compaction.BatchLimit, 1000, true) }},
+		{name: "compaction-sleep-interval", section: features, class: honoured, usage: "Pause after each compaction batch. If unset, 10ms is displayed, but each pause lasts as long as the preceding batch, and there is no pause while there are no writes.", bind: func(c *cfg) binding { return shownAs(&c.Compaction.SleepInterval, 10*time.Millisecond) }},
 		{name: "watch-progress-notify-interval", section: features, class: honoured, usage: "Duration of periodical watch progress notification.", bind: func(c *cfg) binding { return duration(&c.Watch.ProgressInterval) }},
 		{name: "warning-apply-duration", section: features, class: honoured, usage: "Warning is generated if requests take more than this duration.", bind: func(c *cfg) binding { return duration(&c.Checks.WarnApply) }},
-		{name: "bootstrap-defrag-threshold-megabytes", section: features, class: ignored, def: "0", free: flagNumber, usage: "Ignored: space is given back without defragmentation.", why: "Skipping defragmentation: --bootstrap-defrag-threshold-megabytes has no effect, space is given back in the background"},
+		{name: "bootstrap-defrag-threshold-megabytes", section: features, class: ignored, def: "0", free: flagNumber, usage: "Ignored: disk space is reclaimed without defragmentation.", why: "Skipping defragmentation: --bootstrap-defrag-threshold-megabytes has no effect, because disk space is reclaimed in the background"},
 		{name: "max-learners", section: features, class: honoured, usage: "Set the max number of learner members allowed in the cluster membership.", bind: func(c *cfg) binding { return number(&c.Raft.MaxLearners) }},
 		{name: "downgrade-check-time", section: features, class: ignored, def: "5s", free: flagDuration, usage: "Ignored: members follow the replicated feature level.", why: "--downgrade-check-time has no effect: members follow the replicated feature level"},
-		{name: "snapshot-catchup-entries", section: features, class: honoured, usage: "Number of entries for a slow follower to catch up after the log was cut (by default 5000 is shown, but the log keeps up to 128 MiB).", bind: func(c *cfg) binding { return entries(&c.Raft.CatchUpEntries, 5000, false) }},
+		{name: "snapshot-catchup-entries", section: features, class: honoured, usage: "Number of entries retained after log truncation so that a slow follower can catch up. If unset, 5000 is displayed, but the log retains up to 128 MiB.", bind: func(c *cfg) binding { return entries(&c.Raft.CatchUpEntries, 5000, false) }},
 
-		{name: "unsafe-no-fsync", section: unsafe, class: ignored, quiet: true, def: "false", free: flagBool, usage: "Ignored: an acknowledged write is never lost.", why: "--unsafe-no-fsync has no effect: an acknowledged write is never lost here; for throw-away clusters put the data directory on a tmpfs"},
-		{name: "force-new-cluster", section: unsafe, class: honoured, usage: "Force to create a new one-member cluster from this member's data. It counts once, and is refused while another member answers.", bind: func(c *cfg) binding { return boolean(&c.Bootstrap.ForceNewCluster) }},
+		{name: "unsafe-no-fsync", section: unsafe, class: ignored, quiet: true, def: "false", free: flagBool, usage: "Ignored: acknowledged writes are always durable.", why: "--unsafe-no-fsync has no effect: acknowledged writes are always durable; for a disposable cluster, put the data directory on a tmpfs"},
+		{name: "force-new-cluster", section: unsafe, class: honoured, usage: "Force the creation of a new one-member cluster from this member's data. Takes effect only once, and fails if another member responds.", bind: func(c *cfg) binding { return boolean(&c.Bootstrap.ForceNewCluster) }},
 	}
 }
 
@@ -71,19 +71,19 @@ func positiveDuration() *unbound {
 
 func ownFlags() []flagSpec {
 	return []flagSpec{
-		{name: "config-file", section: own, class: action, usage: "Path to the server configuration file, in etcd's form. It replaces all other flags and ETCD_* variables."},
+		{name: "config-file", section: own, class: action, usage: "Path to the server configuration file, in etcd's format. If set, all other flags and ETCD_* variables are ignored."},
 		{name: "version", section: own, class: action, usage: "Print the version and exit."},
-		{name: "seal-kek", section: own, class: honoured, usage: "Where the key that opens the data directory is: file:PATH, env:VARIABLE, passphrase-file:PATH or credential:NAME or recovery-file:PATH (default: file:DATA-DIR.kek).", bind: func(c *cfg) binding { return text(&c.Seal.KEK) }},
+		{name: "seal-kek", section: own, class: honoured, usage: "Location of the key encryption key (KEK) for the data directory: file:PATH, env:VARIABLE, passphrase-file:PATH, credential:NAME or recovery-file:PATH (default: file:DATA-DIR.kek).", bind: func(c *cfg) binding { return text(&c.Seal.KEK) }},
 		{name: "close-expired-connections", section: own, class: honoured, usage: "Close a client's connections when its certificate expires. etcd keeps them open.", bind: func(c *cfg) binding { return boolean(&c.TLS.CloseExpired) }},
-		{name: "skip-entry", section: own, class: honoured, usage: "INDEX:HASH of a log entry at which members crash: it is skipped. Needed for one start of every member.", bind: func(c *cfg) binding { return text(&c.SkipEntry) }},
-		{name: "audit-prefixes", section: own, class: honoured, usage: "Comma-separated prefixes of keys whose reads and writes are in the audit record, without their values.", bind: func(c *cfg) binding { return list(&c.Audit.Prefixes) }},
-		{name: "audit-to", section: own, class: honoured, usage: "Comma-separated places to which the audit record is sent as it grows: syslog:, syslog+tls://HOST:PORT, file:///PATH, https://HOST/PATH (docs/security/audit-log.md).", bind: func(c *cfg) binding { return list(&c.Audit.To) }},
-		{name: "disk-reserve-bytes", section: own, class: honoured, usage: "Free disk below which the NOSPACE alarm is raised; it is lowered again at twice that. 0: 128MiB; negative: off.", bind: func(c *cfg) binding { return size(&c.Limits.ReserveBytes) }},
-		{name: "seal-scrub-bytes-per-second", section: own, class: honoured, usage: "Pace of the background check of every sealed file; 0 turns it off.", bind: func(c *cfg) binding { return size(&c.Seal.ScrubBytesPerSecond) }},
+		{name: "skip-entry", section: own, class: honoured, usage: "INDEX:HASH of a Raft log entry to skip because it crashes members. Start every member once with this flag.", bind: func(c *cfg) binding { return text(&c.SkipEntry) }},
+		{name: "audit-prefixes", section: own, class: honoured, usage: "Comma-separated list of key prefixes whose reads and writes are recorded in the audit log. Values are not recorded.", bind: func(c *cfg) binding { return list(&c.Audit.Prefixes) }},
+		{name: "audit-to", section: own, class: honoured, usage: "Comma-separated list of destinations to which the audit log is streamed: syslog:, syslog+tls://HOST:PORT, file:///PATH, https://HOST/PATH (docs/security/audit-log.md).", bind: func(c *cfg) binding { return list(&c.Audit.To) }},
+		{name: "disk-reserve-bytes", section: own, class: honoured, usage: "Free disk space below which the NOSPACE alarm is raised. The alarm is cleared at twice this value. 0 means 128MiB; a negative value disables the check.", bind: func(c *cfg) binding { return size(&c.Limits.ReserveBytes) }},
+		{name: "seal-scrub-bytes-per-second", section: own, class: honoured, usage: "Read rate of the background integrity check of all encrypted files (0 to disable).", bind: func(c *cfg) binding { return size(&c.Seal.ScrubBytesPerSecond) }},
 	}
 }
 
-// legacyFlags returns the flags that etcd ignores without a message. Here they are ignored with a message.
+// legacyFlags returns the flags that etcd ignores silently. Holdfast ignores them with a warning.
 func legacyFlags() []flagSpec {
 	var flags []flagSpec
 	for _, name := range []string{
@@ -91,7 +91,7 @@ func legacyFlags() []flagSpec {
 		"max-retry-attempts", "peer-heartbeat-interval", "peer-election-timeout", "retry-interval", "snapshot", "v", "vv",
 		"test.coverprofile", "test.outputdir",
 	} {
-		flags = append(flags, flagSpec{name: name, class: ignored, free: func() *unbound { return &unbound{bool: true} }, why: "--" + name + " has no effect: etcd dropped it long ago and ignores it too"})
+		flags = append(flags, flagSpec{name: name, class: ignored, free: func() *unbound { return &unbound{bool: true} }, why: "--" + name + " has no effect: it is obsolete, and etcd also ignores it"})
 	}
 	return flags
 }
@@ -99,7 +99,8 @@ func legacyFlags() []flagSpec {
 // alias is the old name of a flag that etcd has renamed. Its value is used for the new name, with a warning.
 type alias struct{ old, name, gate string }
 
-// aliases returns the experimental flags that etcd 3.7 has removed but that units may still have. An alias with a gate sets that feature gate.
+// aliases returns the experimental flags that etcd 3.7 removed but that existing systemd units may
+// still use. An alias with a gate sets that feature gate.
 func aliases() []alias {
 	var out []alias
 	for _, name := range []string{
@@ -125,8 +126,9 @@ func aliases() []alias {
 	)
 }
 
-// removed maps flags of older releases to a text about their replacement. Such a flag is an error with that text. A variable or a key in the
-// file only causes a warning.
+// removed maps flags from older releases to a message about their replacement. Using such a flag is
+// an error with that message. The corresponding environment variable or configuration file key only
+// causes a warning.
 func removed() map[string]string {
 	return map[string]string{
 		"enable-v2":                "the v2 API was removed in etcd 3.6; move clients to the v3 API",

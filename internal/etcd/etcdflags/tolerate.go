@@ -14,7 +14,8 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 )
 
-// bareURLs removes user, query and fragment from a list of URLs. Etcd ignores them, and every client would see a password in an advertised URL.
+// bareURLs removes the user info, query and fragment from each URL in a list. etcd ignores these
+// parts, and a password in an advertised URL would be visible to every client.
 func bareURLs(list string) string {
 	parts := strings.Split(list, ",")
 	for i, s := range parts {
@@ -29,35 +30,36 @@ func bareURLs(list string) string {
 	return strings.Join(parts, ",")
 }
 
-// tolerate corrects invalid values with which etcd would start nevertheless, and logs the values that are used instead.
+// tolerate corrects invalid values that do not prevent etcd from starting, and logs the values used
+// instead.
 func (p *parser) tolerate() {
 	c := p.config
 	fresh := config.Etcd()
 	instead := func(format string, args ...any) { p.note(slog.LevelWarn, fmt.Sprintf(format, args...)) }
 	if i := slices.Index(c.Log.Outputs, "systemd/journal"); i >= 0 {
 		c.Log.Outputs[i] = "stderr"
-		instead("--log-outputs=systemd/journal is taken for stderr, which a unit sends to the journal")
+		instead("--log-outputs=systemd/journal is treated as stderr, which systemd sends to the journal")
 	}
 	if m := c.Web.MetricsLevel; m != "basic" && m != "extensive" {
 		c.Web.MetricsLevel = fresh.Web.MetricsLevel
-		instead("--metrics knows basic and extensive; anything else is taken for basic")
+		instead("--metrics must be basic or extensive; using basic")
 	}
 	if n := c.Auth.BcryptCost; n < 4 || n > 31 {
 		c.Auth.BcryptCost = fresh.Auth.BcryptCost
-		instead("--bcrypt-cost must be between 4 and 31 (set to %d); %d holds", n, c.Auth.BcryptCost)
+		instead("--bcrypt-cost must be between 4 and 31 (set to %d); using %d", n, c.Auth.BcryptCost)
 	}
 	if c.Limits.MaxTxnOps == 0 {
 		c.Limits.MaxTxnOps = fresh.Limits.MaxTxnOps
-		instead("--max-txn-ops=0 would refuse every transaction; %d holds", c.Limits.MaxTxnOps)
+		instead("--max-txn-ops=0 would reject every transaction; using %d", c.Limits.MaxTxnOps)
 	}
 	if strings.HasPrefix(c.Auth.Token, "simple,") {
 		c.Auth.Token = "simple"
-		instead("--auth-token=simple takes no options; what follows it has no effect")
+		instead("--auth-token=simple takes no options; the text after it has no effect")
 	}
 }
 
-// otherWords converts values with another spelling in YAML 1.1, which etcd's file uses, to text for flags: yes and on mean true, no and off mean
-// false, and 8e9 is an integer.
+// otherWords converts YAML 1.1 spellings, which etcd's configuration file accepts, to flag syntax.
+// For example, yes and on mean true, no and off mean false, and 8e9 is an integer.
 func otherWords(n *yaml.Node) (string, bool) {
 	switch strings.ToLower(n.Value) {
 	case "yes", "on", "y":

@@ -30,8 +30,8 @@ func TestFlagsThatEtcdTakes(t *testing.T) {
 	t.Parallel()
 	for args, want := range map[string]string{
 		"--wal-dir=/x": "", "--wal-dir=": "", "--unsafe-no-fsync": "--unsafe-no-fsync has no effect", "--unsafe-no-fsync=false": "",
-		"--metrics=full": "taken for basic", "--bcrypt-cost=3": "10 holds", "--max-txn-ops=0": "128 holds", "--auth-token=simple,x=y": "takes no options",
-		"--log-outputs=systemd/journal": "taken for stderr", "--compaction-batch-limit=-1": "", "--auto-compaction-retention=": "",
+		"--metrics=full": "using basic", "--bcrypt-cost=3": "using 10", "--max-txn-ops=0": "using 128", "--auth-token=simple,x=y": "takes no options",
+		"--log-outputs=systemd/journal": "treated as stderr", "--compaction-batch-limit=-1": "", "--auto-compaction-retention=": "",
 		"--client-cert-auth": "", "--cert-file=/x": "ignoring", "--peer-client-cert-auth": "ignoring", "--client-crl-file=/x": "ignoring",
 		"--v2-deprecation=gone,write-only": "deprecated", "--log-level=WARN": "",
 		"--force --name=a": "--force has no effect",
@@ -104,7 +104,7 @@ func TestFilesThatEtcdTakes(t *testing.T) {
 	}{
 		"name: n1\nnonsense: 1":                                               {named, `unknown key "nonsense"`},
 		"name: n1\nclient-transport-security: {x: 1}":                         {named, `unknown key "client-transport-security.x"`},
-		"name: n1\npeer_transport_security: {x: 1}":                           {named, `is "peer-transport-security" meant?`},
+		"name: n1\npeer_transport_security: {x: 1}":                           {named, `did you mean "peer-transport-security"?`},
 		"name: n0\nname: n1":                                                  {named, "given twice"},
 		"Name: n1":                                                            {named, ""},
 		"name: n1\nversion: true\nconfig-file: x":                             {named, `unknown key "version"`},
@@ -118,7 +118,7 @@ func TestFilesThatEtcdTakes(t *testing.T) {
 		"enable-pprof: On":                                         {func(c *config.Config) bool { return c.Web.Pprof }, ""},
 		"quota-backend-bytes: 8e9":                                 {func(c *config.Config) bool { return c.Limits.QuotaBytes == 8_000_000_000 }, ""},
 		"discovery: https://x":                                     {func(*config.Config) bool { return true }, "discovery in the configuration file has no effect"},
-		"experimental-corrupt-check-time: often":                   {func(*config.Config) bool { return true }, "its value is wrong"},
+		"experimental-corrupt-check-time: often":                   {func(*config.Config) bool { return true }, "its value is invalid"},
 		"wal-dir: /x\nunsafe-no-fsync: true":                       {func(*config.Config) bool { return true }, "--unsafe-no-fsync has no effect"},
 		"discovery-config: {client: {endpoints: [a:1]}, token: t}": {func(c *config.Config) bool { return len(c.Bootstrap.Discovery.Endpoints) == 1 }, ""},
 	} {

@@ -32,7 +32,7 @@ func TestNothingIsReinterpretedSilently(t *testing.T) {
 		"heartbeat-interval: 1500us":                   "whole milliseconds",
 		"election-timeout: 01750":                      "octal number for 1000",
 		"watch-progress-notify-interval: 5":            "means nanoseconds",
-		"data-dir: ~":                                  "means no value",
+		"data-dir: ~":                                  "means null",
 		"name: a\n---\nname: b":                        "only the first YAML document",
 		"name: a\n---\n]":                              "only the first YAML document",
 		"---\n---\nname: b":                            "line 3: the first YAML document is empty",

@@ -15,14 +15,15 @@ import (
 )
 
 const (
-	compareBytes = 4 << 20 // of keys and values in one question
+	compareBytes = 4 << 20 // maximum size of the keys and values in one request
 	compareKeys  = 10_000
-	nearby       = 20_000 // revisions: a copy that is further behind does not compare keys yet
-	compareOps   = 100    // reads in one transaction: etcd takes 128
+	nearby       = 20_000 // keys are compared only while the copy lags by fewer revisions than this
+	compareOps   = 100    // reads per transaction; etcd allows 128
 )
 
-// compare holds the copy against etcd as of the newest revision here: every key the first time, later those that have changed, and how
-// many there are. It is not done if etcd has compacted that revision meanwhile.
+// compare checks the copy against etcd at the latest copied revision. The first call compares every
+// key, and later calls compare only the changed keys. Every call also compares the key count. done
+// is false if etcd has already compacted that revision.
 func (m *Mirror) compare(ctx context.Context) (done bool, err error) {
 	rev := m.f.l.Revision()
 	if m.compared == 0 {
@@ -49,7 +50,7 @@ func (m *Mirror) compareCount(ctx context.Context, rev int64) error {
 		return fmt.Errorf("counting etcd's keys: %w", err)
 	}
 	if n := m.f.l.Space().Keys(); got.Count != n {
-		return ErrDifferent.WithHint("%d keys at revision %d, etcd has %d. %s", n, rev, got.Count, again)
+		return ErrDifferent.WithHint("the copy has %d keys at revision %d, but etcd has %d; %s", n, rev, got.Count, again)
 	}
 	return nil
 }
@@ -61,7 +62,7 @@ func (m *Mirror) compareAll(ctx context.Context, rev int64) error {
 		if err != nil {
 			return err
 		}
-		end := "\x00" // all that is left: etcd must have no more either
+		end := "\x00" // last page: read to the end to detect extra keys in etcd
 		if page.More {
 			end = string(page.KVs[len(page.KVs)-1].Key) + "\x00"
 		}
@@ -70,7 +71,7 @@ func (m *Mirror) compareAll(ctx context.Context, rev int64) error {
 			return fmt.Errorf("comparing with etcd: %w", err)
 		}
 		if len(got.Kvs) != len(page.KVs) {
-			return ErrDifferent.WithHint("etcd has another number of keys at revision %d. %s", rev, again)
+			return ErrDifferent.WithHint("etcd has a different number of keys at revision %d; %s", rev, again)
 		}
 		for i := range page.KVs {
 			if !same(&page.KVs[i], got.Kvs[i]) {
@@ -90,11 +91,11 @@ func same(kv *mvcc.KV, other *mvccpb.KeyValue) bool {
 }
 
 func different(kv *mvcc.KV, rev int64) error {
-	return ErrDifferent.WithHint("the key that revision %d has written is another one there at revision %d. %s", kv.ModRevision, rev, again)
+	return ErrDifferent.WithHint("the key written at revision %d does not match etcd's at revision %d; %s", kv.ModRevision, rev, again)
 }
 
-// compareChanged compares the keys that have changed since the last time. That happens again and again, so that few are left for the
-// cut-over.
+// compareChanged compares the keys that have changed since the last comparison. It runs repeatedly,
+// so that few keys remain to be compared at cutover.
 func (m *Mirror) compareChanged(ctx context.Context, rev int64) error {
 	changed := map[string]bool{}
 	for next := m.compared + 1; next <= rev; {
@@ -145,7 +146,7 @@ func (m *Mirror) compareKey(key string, there []*mvccpb.KeyValue, rev int64) err
 	}
 	switch {
 	case len(page.KVs) != len(there):
-		return ErrDifferent.WithHint("a key is on one side only at revision %d. %s", rev, again)
+		return ErrDifferent.WithHint("a key exists on only one side at revision %d; %s", rev, again)
 	case len(there) == 1 && !same(&page.KVs[0], there[0]):
 		return different(&page.KVs[0], rev)
 	}

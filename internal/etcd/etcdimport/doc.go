@@ -1,8 +1,10 @@
-// Package etcdimport reads the data of etcd: snapshot files, data directories of stopped members, running clusters.
+// Package etcdimport reads etcd data from snapshot files, data directories of stopped members, and
+// running clusters.
 //
-// Job: recognize the source, check that it is complete, and write all keys with their revisions, the leases and the users into the new
-// state of a member that does not run yet. Non-job: creating that member (node), writing etcd's formats.
+// It detects the type of the source, checks that the source is complete, and writes all keys with
+// their revisions, the leases and the users into the new state of a member that has not started
+// yet. Package node creates that member. This package does not write etcd's formats.
 //
-// Invariants: the source is not changed. Missing revisions end the import, and after an error the caller deletes the state. No write that
-// etcd has acknowledged is left out without an error.
+// The source is never modified. The import fails if revisions are missing, and the caller deletes
+// the state after any error. A write that etcd has acknowledged is never silently omitted.
 package etcdimport

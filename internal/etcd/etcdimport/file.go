@@ -17,38 +17,38 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// Reasons for which a file is not imported.
+// Errors returned when a file cannot be imported.
 var (
-	ErrNotEtcd = fault.New(fault.Invalid, "this is not data of etcd")
-	ErrDamaged = fault.New(fault.Corrupt, "etcd's file is damaged")
-	ErrRunning = fault.New(fault.Conflict, "etcd still runs on this data directory")
-	ErrOldAPI  = fault.New(fault.Invalid, "this directory holds no store of etcd v3")
+	ErrNotEtcd = fault.New(fault.Invalid, "the source is not etcd data")
+	ErrDamaged = fault.New(fault.Corrupt, "the etcd data is corrupt")
+	ErrRunning = fault.New(fault.Conflict, "etcd is still running on this data directory")
+	ErrOldAPI  = fault.New(fault.Invalid, "this directory does not contain an etcd v3 store")
 )
 
-// Database is etcd's database, opened for reading.
+// Database is an etcd database opened for reading.
 type Database struct {
 	db  *bolt.DB
 	f   *os.File
-	dir bool // of a member that was stopped
+	dir bool // opened from the data directory of a stopped member
 }
 
-// Open opens a snapshot file, or the data directory of an etcd that does not run. The write-ahead log of a directory is looked for in
-// its usual place unless walDir names another.
+// Open opens a snapshot file or the data directory of a stopped etcd member. The write-ahead log of
+// a data directory is read from walDir, or from its default location if walDir is empty.
 func Open(from, walDir string) (*Database, error) {
 	info, err := os.Stat(from)
 	switch {
 	case errors.Is(err, fs.ErrNotExist):
-		return nil, fault.New(fault.NotFound, "there is no such file or directory").WithHint("%s does not exist", from)
+		return nil, fault.New(fault.NotFound, "no such file or directory").WithHint("%s does not exist", from)
 	case err != nil:
 		return nil, err
 	case info.IsDir():
 		return openDir(from, walDir)
 	}
 	if dir := filepath.Dir(from); filepath.Base(from) == "db" && filepath.Base(dir) == "snap" && isDir(filepath.Join(dir, "..", "wal")) {
-		return openDir(filepath.Join(dir, ".."), walDir) // what its log holds counts too
+		return openDir(filepath.Join(dir, ".."), walDir) // the write-ahead log must be checked too
 	}
 	if walDir != "" {
-		return nil, fault.New(fault.Invalid, "--wal-dir goes with a data directory").WithHint("%s is a file", from)
+		return nil, fault.New(fault.Invalid, "--wal-dir can only be used with a data directory").WithHint("%s is a file", from)
 	}
 	return openFile(from)
 }
@@ -58,11 +58,12 @@ func isDir(name string) bool {
 	return err == nil && info.IsDir()
 }
 
-// openDir opens a data directory whose database has every write of its log.
+// openDir opens a data directory. It fails unless the database contains every write in the
+// write-ahead log.
 func openDir(dir, walDir string) (*Database, error) {
 	d, m, err := OpenMember(dir, walDir)
 	if err == nil && m.Unapplied > 0 {
-		err = ErrUnapplied.WithHint("the database ends at entry %d, the writes at entry %d: etcd did not end cleanly, or others still wrote. %s", m.Applied, m.Unapplied, StopCleanly)
+		err = ErrUnapplied.WithHint("the database ends at entry %d, but the log has writes up to entry %d: etcd did not end cleanly, or clients were still writing to other members. %s", m.Applied, m.Unapplied, StopCleanly)
 		return nil, errors.Join(err, d.Close())
 	}
 	return d, err
@@ -76,7 +77,8 @@ func openFile(name string) (*Database, error) {
 	return openDatabase(f)
 }
 
-// openDatabase checks what can be checked before a database is read. The file is closed with it.
+// openDatabase opens the database in f and performs basic integrity checks. It takes ownership of
+// f.
 func openDatabase(f *os.File) (*Database, error) {
 	d := &Database{f: f}
 	if err := d.open(); err != nil {
@@ -92,49 +94,50 @@ func (d *Database) open() error {
 		return err
 	}
 	if info.Size() < 4096 {
-		return ErrNotEtcd.WithHint("%s has %d bytes: too few for a database", name, info.Size())
+		return ErrNotEtcd.WithHint("%s has %d bytes, which is too small for a database", name, info.Size())
 	}
 	if err := checkSum(d.f, info.Size()); err != nil {
 		return err
 	}
-	stranger := strangerIn(d.f) // bolt closes the file if it cannot open it
+	stranger := strangerIn(d.f) // must come first: bolt closes the file if Open fails
 	d.db, err = bolt.Open(name, 0o400, &bolt.Options{
 		ReadOnly: true, Timeout: time.Second, OpenFile: func(string, int, os.FileMode) (*os.File, error) { return d.f, nil },
 	})
 	switch {
 	case errors.Is(err, bolterrors.ErrTimeout):
-		return ErrRunning.WithHint("stop it first, take `etcdctl snapshot save` from it and import that file, or import from the running cluster with --from")
+		return ErrRunning.WithHint("stop etcd first, run `etcdctl snapshot save` and import the snapshot, or import from the running cluster with --from")
 	case errors.Is(err, bolterrors.ErrChecksum):
-		return ErrDamaged.WithHint("%s: both of its first pages are damaged", name)
+		return ErrDamaged.WithHint("%s: both meta pages are corrupt", name)
 	case err != nil:
 		return ErrNotEtcd.WithHint("%s: %s", name, cmp.Or(stranger, err.Error()))
 	}
 	return d.view(func(tx *bolt.Tx) error {
 		if tx.Size() > info.Size() {
-			return ErrDamaged.WithHint("%s has %d bytes of %d: copy it again", name, info.Size(), tx.Size())
+			return ErrDamaged.WithHint("%s is truncated (%d of %d bytes): copy it again", name, info.Size(), tx.Size())
 		}
 		if tx.Bucket(bucketKeys) == nil || tx.Bucket(bucketMeta) == nil {
-			return ErrNotEtcd.WithHint("%s is a database of another program", name)
+			return ErrNotEtcd.WithHint("%s is a bbolt database of another program", name)
 		}
 		return nil
 	})
 }
 
-// strangerIn says what somebody has given in place of etcd's data; empty: nobody knows.
+// strangerIn returns a hint if f has a known format other than etcd's, or "" if the format is not
+// recognized.
 func strangerIn(f *os.File) string {
 	head := make([]byte, 32)
-	_, _ = f.ReadAt(head, 0) // an error shows when the database is opened
+	_, _ = f.ReadAt(head, 0) // a read error is reported when the database is opened
 	switch {
 	case bytes.HasPrefix(head, []byte("age-encryption.org/")):
-		return "it looks like a backup of Holdfast: holdfast restore FILE"
+		return "it looks like a Holdfast backup: run holdfast restore FILE"
 	case bytes.HasPrefix(head, []byte("\x1f\x8b")), bytes.HasPrefix(head, []byte("PK\x03\x04")), bytes.HasPrefix(head, []byte("\x28\xb5\x2f\xfd")):
-		return "it is compressed: unpack it first"
+		return "it is compressed: decompress it first"
 	}
 	return ""
 }
 
-// checkSum compares the digest that `etcdctl snapshot save` writes behind the database. Copies of the database itself have none: their
-// size is a multiple of a disk's sector.
+// checkSum verifies the digest that `etcdctl snapshot save` appends to the database. A plain copy
+// of the database has no digest, and is recognized by a size that is a multiple of the sector size.
 func checkSum(f *os.File, size int64) error {
 	const sector = 512
 	if size%sector != sha256.Size {
@@ -149,17 +152,17 @@ func checkSum(f *os.File, size int64) error {
 		return err
 	}
 	if !bytes.Equal(h.Sum(nil), want) {
-		return ErrDamaged.WithHint("%s does not match the digest at its end: copy it again, or take another snapshot", f.Name())
+		return ErrDamaged.WithHint("%s does not match its trailing digest: copy it again, or take another snapshot", f.Name())
 	}
 	return nil
 }
 
-// Close gives the file back.
+// Close closes the database file.
 func (d *Database) Close() error {
 	if d.db != nil {
 		return d.db.Close()
 	}
-	if err := d.f.Close(); !errors.Is(err, fs.ErrClosed) { // bbolt closes what it cannot open
+	if err := d.f.Close(); !errors.Is(err, fs.ErrClosed) { // bbolt closes the file if Open fails
 		return err
 	}
 	return nil

@@ -254,11 +254,11 @@ func TestRefused(t *testing.T) {
 		want error
 		hint string
 	}{
-		{filepath.Join(dir, "nothing"), fault.New(fault.NotFound, "there is no such file or directory"), "does not exist"},
-		{file("empty.db", nil), ErrNotEtcd, "too few"},
+		{filepath.Join(dir, "nothing"), fault.New(fault.NotFound, "no such file or directory"), "does not exist"},
+		{file("empty.db", nil), ErrNotEtcd, "too small"},
 		{file("text.db", []byte(strings.Repeat("text ", 5000))), ErrNotEtcd, "invalid database"},
 		{file("own.backup", []byte("age-encryption.org/v1\n"+strings.Repeat("text ", 5000))), ErrNotEtcd, "holdfast restore"},
-		{file("snapshot.db.gz", []byte("\x1f\x8b"+strings.Repeat("text ", 5000))), ErrNotEtcd, "unpack it"},
+		{file("snapshot.db.gz", []byte("\x1f\x8b"+strings.Repeat("text ", 5000))), ErrNotEtcd, "decompress it"},
 		{foreign.write(t, filepath.Join(dir, "foreign.db")), ErrNotEtcd, "another program"},
 		{file("cut.db", good[:len(good)/8192*4096]), ErrDamaged, "copy it again"},
 		{file("digest.db", digest), ErrDamaged, "digest"},

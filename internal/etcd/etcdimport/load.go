@@ -13,7 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// The buckets that are read.
+// Names of the buckets that the import reads.
 var (
 	bucketKeys   = []byte("key")
 	bucketMeta   = []byte("meta")
@@ -25,17 +25,18 @@ var (
 	bucketMembers = []byte("members")
 )
 
-// Imported says what a state was made of.
+// Imported summarizes the imported data.
 type Imported struct {
 	Revision, Compacted int64 // Compacted is -1 if etcd has never compacted
-	Keys, Bytes         int64 // Bytes is the logical size, which the quota counts
+	Keys, Bytes         int64 // Bytes is the logical size, which counts against the quota
 	Leases              int
 	Users, Roles        int
-	Authentication      bool // is on
-	Members             int  // of the cluster whose member was stopped and read: the others may have newer writes. 0: it was no directory
+	Authentication      bool // whether authentication is enabled
+	Members             int  // size of the source cluster, whose other members may have newer writes; 0 unless the source was a data directory
 }
 
-// view runs f over the database. A damaged page makes bbolt panic, or read where no memory is.
+// view runs f in a read transaction. A corrupt page can make bbolt panic or access unmapped memory,
+// which view reports as an error.
 func (d *Database) view(f func(tx *bolt.Tx) error) error {
 	return d.db.View(func(tx *bolt.Tx) error { return guard(func() error { return f(tx) }) })
 }
@@ -50,8 +51,8 @@ func guard(f func() error) (err error) {
 	return f()
 }
 
-// rows calls f with each row of a bucket, which may be missing. What f gets is good during the call only. A panic of f's own is not
-// taken for damage.
+// rows calls decode and then f for each row of a bucket. A missing bucket is treated as empty. The
+// row data is valid only during the calls. A panic in f itself is not treated as corruption.
 func rows(tx *bolt.Tx, name []byte, decode func(k, v []byte) error, f func() error) error {
 	b := tx.Bucket(name)
 	if b == nil {
@@ -81,7 +82,7 @@ func rows(tx *bolt.Tx, name []byte, decode func(k, v []byte) error, f func() err
 	}
 }
 
-// number reads a row that is one; ok is false if there is no such row.
+// number reads a row that holds a number. ok is false if the row does not exist.
 func number(tx *bolt.Tx, bucket []byte, key string) (n uint64, ok bool) {
 	b := tx.Bucket(bucket)
 	if b == nil {
@@ -90,7 +91,7 @@ func number(tx *bolt.Tx, bucket []byte, key string) (n uint64, ok bool) {
 	return decodeNumber(b.Get([]byte(key)))
 }
 
-// applied is the newest entry of etcd's log that the database has.
+// applied returns the index of the last Raft entry applied to the database.
 func (d *Database) applied() (index uint64, err error) {
 	err = d.view(func(tx *bolt.Tx) error {
 		index, _ = number(tx, bucketMeta, "consistent_index")
@@ -99,7 +100,8 @@ func (d *Database) applied() (index uint64, err error) {
 	return index, err
 }
 
-// compactRevision is the revision below which nothing is kept. etcd writes it down before it removes the rows, and once more afterwards.
+// compactRevision returns the revision below which history has been discarded. etcd records it
+// before it removes the rows, and again afterwards.
 func compactRevision(tx *bolt.Tx) int64 {
 	rev := int64(-1)
 	for _, key := range []string{"scheduledCompactRev", "finishedCompactRev"} {
@@ -110,7 +112,8 @@ func compactRevision(tx *bolt.Tx) int64 {
 	return rev
 }
 
-// Load puts everything into e, whose state has just been made by state.Bootstrap. progress is told of the bytes that were read.
+// Load imports the database into e, whose state must have just been created by state.Bootstrap. It
+// calls progress with the number of bytes read.
 func (d *Database) Load(ctx context.Context, e *storage.Engine, progress func(int64)) (*Imported, error) {
 	f, err := d.begin(ctx, e, progress)
 	if err != nil {
@@ -127,15 +130,15 @@ func (d *Database) Load(ctx context.Context, e *storage.Engine, progress func(in
 	return f.finish()
 }
 
-// filling is a state that is being filled.
+// filling is an import in progress.
 type filling struct {
 	e *storage.Engine
 	l *mvcc.Loader
 	Imported
-	authRevision uint64 // etcd's, of users and roles
+	authRevision uint64 // revision of etcd's auth store
 }
 
-// finish ends the filling and says what is there.
+// finish completes the import and returns its summary.
 func (f *filling) finish() (*Imported, error) {
 	if err := f.l.Close(); err != nil {
 		return nil, err
@@ -146,7 +149,8 @@ func (f *filling) finish() (*Imported, error) {
 	return &f.Imported, err
 }
 
-// begin puts everything into e and leaves the space of keys open for more.
+// begin imports the database into e and leaves the key loader open so that more revisions can be
+// added.
 func (d *Database) begin(ctx context.Context, e *storage.Engine, progress func(int64)) (*filling, error) {
 	f := &filling{e: e}
 	err := d.db.View(func(tx *bolt.Tx) error {
@@ -186,7 +190,7 @@ func (d *Database) begin(ctx context.Context, e *storage.Engine, progress func(i
 	return f, nil
 }
 
-// abandon ends the filling after an error.
+// abandon aborts the import after an error.
 func (f *filling) abandon() error {
 	if f.l == nil {
 		return nil
@@ -201,7 +205,7 @@ func (f *filling) keys(ctx context.Context, tx *bolt.Tx, compacted int64, progre
 		return err
 	}, func() error {
 		progress(int64(len(v.Key) + len(v.Value)))
-		if len(v.Key) == 0 && v.ModRevision <= compacted { // `etcdutl snapshot restore --bump-revision` writes one, for its revision only
+		if len(v.Key) == 0 && v.ModRevision <= compacted { // `etcdutl snapshot restore --bump-revision` writes an empty key only to set the revision
 			return nil
 		}
 		return errors.Join(ctx.Err(), f.l.Add(v))

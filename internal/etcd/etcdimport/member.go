@@ -18,32 +18,34 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Member is what the data directory of a stopped etcd says about its member and cluster.
+// Member describes a stopped etcd member and its cluster, as recorded in its data directory.
 type Member struct {
 	Cluster, ID uint64
 	Members     []state.Member // sorted by ID, without client URLs
-	// Restored says that `etcdutl snapshot restore` wrote the directory and etcd has not used it.
+	// Restored reports whether `etcdutl snapshot restore` wrote the directory and etcd has not used
+	// it since.
 	Restored bool
-	// Applied is the index up to which the database has the effect of every entry.
+	// Applied is the index up to which all entries are reflected in the database.
 	Applied uint64
-	// Unapplied is the newest entry after Applied that may change data; 0 if there is none.
+	// Unapplied is the index of the last entry after Applied that may change data, or 0 if there is
+	// none.
 	Unapplied uint64
 	// LogDir is the directory of the write-ahead log.
 	LogDir string
 }
 
-// OpenMember opens the data directory of a stopped etcd, or its subdirectory member. Unlike Open it
-// accepts unapplied writes, because another member may have applied them.
+// OpenMember opens the data directory of a stopped etcd, or its "member" subdirectory. Unlike Open,
+// it accepts unapplied writes, because another member may have applied them.
 func OpenMember(dir, walDir string) (*Database, *Member, error) {
 	if isDir(filepath.Join(dir, "member")) {
 		dir = filepath.Join(dir, "member")
 	}
 	if !isDir(filepath.Join(dir, "snap")) {
-		return nil, nil, ErrNotEtcd.WithHint("%s has no member/snap. Name the --data-dir of an etcd that is stopped, or a file of `etcdctl snapshot save`", dir)
+		return nil, nil, ErrNotEtcd.WithHint("%s has no member/snap. Specify the --data-dir of a stopped etcd, or a file created by `etcdctl snapshot save`", dir)
 	}
 	name := filepath.Join(dir, "snap", "db")
 	if _, err := os.Stat(name); errors.Is(err, fs.ErrNotExist) {
-		return nil, nil, ErrOldAPI.WithHint("%s does not exist: only etcd v2 has written there. Its keys have to be moved to v3 first, with `etcdctl migrate` of etcd 3.4", name)
+		return nil, nil, ErrOldAPI.WithHint("%s does not exist, so the directory contains only etcd v2 data. The keys must first be moved to v3 with `etcdctl migrate` from etcd 3.4", name)
 	}
 	d, err := openFile(name)
 	if err != nil {
@@ -57,9 +59,9 @@ func OpenMember(dir, walDir string) (*Database, *Member, error) {
 	return d, m, nil
 }
 
-// HasLog reports whether dir contains a write-ahead log of etcd.
+// HasLog reports whether dir contains an etcd write-ahead log.
 func HasLog(dir string) bool {
-	names, _ := segments(dir) // what cannot be listed shows when the log is read
+	names, _ := segments(dir) // a listing error is reported when the log is read
 	return len(names) > 0
 }
 
@@ -90,15 +92,15 @@ func (d *Database) describe(dir, walDir string) (*Member, error) {
 	return m, nil
 }
 
-// members lists the members of the cluster. configured are those of Raft's newest snapshot, if there
-// is one. A restore by etcd 3.4 leaves the previous cluster's members in the database: Raft never
-// knew them.
+// members lists the members of the cluster. configured holds the member IDs in the latest Raft
+// snapshot, if there is one. It is needed because a restore by etcd 3.4 leaves the previous
+// cluster's members in the database, although they are not in the Raft configuration.
 func (d *Database) members(t *tail, configured []uint64) (members []state.Member, err error) {
 	if t.restored() {
 		for _, a := range t.added {
 			m, err := decodeMember(a.member)
 			if err != nil {
-				return nil, ErrDamaged.WithHint("a member in the write-ahead log: %v", err)
+				return nil, ErrDamaged.WithHint("invalid member in the write-ahead log: %v", err)
 			}
 			members = append(members, m)
 		}
@@ -131,7 +133,7 @@ func decodeMember(text []byte) (state.Member, error) {
 }
 
 // newestSnapshot returns the index and the members of the newest Raft snapshot in dir. It returns
-// no members if there is no snapshot that can be read.
+// no members if there is no readable snapshot.
 func newestSnapshot(dir string) (index uint64, members []uint64) {
 	files, _ := os.ReadDir(dir)
 	for _, f := range slices.Backward(files) {
@@ -160,7 +162,7 @@ func decodeSnapshot(file []byte) (index uint64, members []uint64) {
 // the same digest load into the same state.
 func (d *Database) Digest() (digest string, revision int64, err error) {
 	h := sha256.New()
-	h.Write([]byte("holdfast import 1")) // changes when Load makes another state of the same rows
+	h.Write([]byte("holdfast import 1")) // change this if Load starts to produce a different state from the same rows
 	err = d.view(func(tx *bolt.Tx) error {
 		revision = compactRevision(tx)
 		h.Write(binary.BigEndian.AppendUint64(nil, uint64(revision)))

@@ -18,46 +18,48 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Mirror copies a running etcd while its clients go on writing: first a snapshot, then every revision since, until the cut-over.
+// Mirror copies a running etcd while its clients continue to write. It copies a snapshot and then
+// every subsequent revision until the cutover.
 type Mirror struct {
 	Client  *clientv3.Client
-	CutOver <-chan struct{}   // receives when the writers have been stopped
-	Idle    time.Duration     // cut over when nothing was written for so long; 0: never by itself
-	Read    func(bytes int64) // is told of bytes that were read
-	Tell    func(Lag)         // is told every second how far it is
+	CutOver <-chan struct{}   // signals that the writers have been stopped
+	Idle    time.Duration     // cut over automatically after this long without writes; 0 disables
+	Read    func(bytes int64) // called with the number of bytes read
+	Tell    func(Lag)         // called every second with the current lag
 
 	f          *filling
 	changes    clientv3.WatchChan
-	sub        uint32    // of the newest change
-	current    int64     // revision of etcd when it was last asked
-	asked      time.Time // when that was
-	equal      time.Time // when etcd was asked for the newest revision that is here
-	last       time.Time // when a change came
-	compared   int64     // revision at which all keys were the same; 0: they have not been compared
+	sub        uint32    // sub-revision of the latest change
+	current    int64     // etcd's revision at the last poll
+	asked      time.Time // time of the last poll
+	equal      time.Time // time of the last poll whose revision has been copied
+	last       time.Time // time at which the last change arrived
+	compared   int64     // last revision at which all keys matched; 0 before the first comparison
 	usersAsked time.Time
-	rest       time.Time // no comparison before this: following comes first
+	rest       time.Time // earliest time of the next comparison, so that copying has priority
 	cutting    bool
 }
 
-// Lag is how far a Mirror is behind.
+// Lag describes how far a Mirror is behind etcd.
 type Lag struct {
-	Revision int64         // that has been copied
-	Behind   int64         // revisions that have not
-	Since    time.Duration // at most so old is what has been copied
-	Compared bool          // every key has been compared: the cut-over will be short
-	Cutting  bool          // it ends as soon as etcd stands still
+	Revision int64         // latest copied revision
+	Behind   int64         // number of revisions not yet copied
+	Since    time.Duration // upper bound on the staleness of the copy
+	Compared bool          // every key has been compared, so the cutover will be short
+	Cutting  bool          // the cutover has begun and completes once etcd stops changing
 }
 
-// Reasons for which a Mirror has to begin anew.
+// Errors that require a Mirror to start over.
 var (
 	ErrUsersChanged = fault.New(fault.Conflict, "etcd's users or roles have changed since the copy began")
-	ErrFellBehind   = fault.New(fault.Conflict, "etcd has compacted revisions that had not been copied yet")
+	ErrFellBehind   = fault.New(fault.Conflict, "etcd has compacted revisions that were not copied yet")
 	ErrDifferent    = fault.New(fault.Conflict, "the copy differs from etcd")
 )
 
-const again = "run the same command again: it begins anew. Nothing was changed at etcd"
+const again = "run the same command again to start over. etcd was not modified"
 
-// Load copies into e, whose state has just been made by state.Bootstrap, and returns after the cut-over.
+// Load copies etcd's data into e, whose state must have just been created by state.Bootstrap. It
+// returns after the cutover.
 func (m *Mirror) Load(ctx context.Context, e *storage.Engine) (*Imported, error) {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -72,7 +74,8 @@ func (m *Mirror) Load(ctx context.Context, e *storage.Engine) (*Imported, error)
 	return m.f.finish()
 }
 
-// copySnapshot reads etcd's own snapshot, by way of a file without a name: it is gone with this process.
+// copySnapshot downloads and loads an etcd snapshot. It uses an unlinked temporary file, which
+// disappears when the process exits.
 func (m *Mirror) copySnapshot(ctx context.Context, e *storage.Engine) error {
 	file, err := os.CreateTemp("", "holdfast-import-*")
 	if err != nil {
@@ -112,7 +115,8 @@ func (c *counted) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// follow takes over one revision after the other. It ends when it was told to cut over and etcd stands still.
+// follow copies revisions in order. It returns once the cutover has been requested and etcd has
+// stopped changing.
 func (m *Mirror) follow(ctx context.Context) error {
 	tick := time.NewTicker(time.Second)
 	defer tick.Stop()
@@ -122,7 +126,7 @@ func (m *Mirror) follow(ctx context.Context) error {
 			return ctx.Err()
 		case resp, ok := <-m.changes:
 			if !ok {
-				return errors.Join(ctx.Err(), errors.New("etcd has ended the watch"))
+				return errors.Join(ctx.Err(), errors.New("etcd closed the watch"))
 			}
 			if err := m.take(&resp); err != nil {
 				return err
@@ -145,7 +149,7 @@ func (m *Mirror) follow(ctx context.Context) error {
 // take adds the changes of one watch response. A response may end in the middle of a revision.
 func (m *Mirror) take(resp *clientv3.WatchResponse) error {
 	if resp.CompactRevision != 0 {
-		return ErrFellBehind.WithHint("%s. If that happens again, let etcd keep more history meanwhile (--auto-compaction-retention)", again)
+		return ErrFellBehind.WithHint("%s. If this happens again, increase etcd's --auto-compaction-retention during the import", again)
 	}
 	if err := resp.Err(); err != nil {
 		return fmt.Errorf("watching etcd: %w", err)
@@ -159,14 +163,14 @@ func (m *Mirror) take(resp *clientv3.WatchResponse) error {
 		}
 		v.Sub = m.sub
 		if err := m.f.l.Add(v); err != nil {
-			return fmt.Errorf("following etcd: %w", err)
+			return fmt.Errorf("copying a change from etcd: %w", err)
 		}
 		m.last = time.Now()
 	}
 	return m.f.l.Flush()
 }
 
-// look reads etcd's revision, compares changed keys, and reports the progress.
+// look polls etcd's revision, compares the changed keys and reports progress.
 func (m *Mirror) look(ctx context.Context) error {
 	rev := m.f.l.Revision()
 	if m.current <= rev {
@@ -197,25 +201,26 @@ func (m *Mirror) look(ctx context.Context) error {
 	return nil
 }
 
-// ask reads etcd's revision.
+// ask reads etcd's current revision.
 func (m *Mirror) ask(ctx context.Context) error {
 	got, err := m.Client.Get(ctx, "\x00", clientv3.WithCountOnly())
 	if err != nil {
-		return fmt.Errorf("asking etcd for its revision: %w", err)
+		return fmt.Errorf("reading etcd's revision: %w", err)
 	}
 	m.current, m.asked = got.Header.Revision, time.Now()
 	return nil
 }
 
-// users ends the copy if users or roles have changed: no watch tells of them. The question is an entry of etcd's log, so it is rare.
+// users returns an error if etcd's users or roles have changed, which watches do not report. Each
+// check adds an entry to etcd's Raft log, so it is called infrequently.
 func (m *Mirror) users(ctx context.Context) error {
 	m.usersAsked = time.Now()
 	auth, err := m.Client.AuthStatus(ctx)
-	if status.Code(err) == codes.Unimplemented { // by etcd 3.4
+	if status.Code(err) == codes.Unimplemented { // etcd 3.4 does not implement AuthStatus
 		return nil
 	}
 	if err != nil {
-		return fmt.Errorf("asking etcd for the revision of its users: %w", err)
+		return fmt.Errorf("reading etcd's auth revision: %w", err)
 	}
 	if auth.AuthRevision != m.f.authRevision {
 		return ErrUsersChanged.WithHint("%s", again)
@@ -223,8 +228,9 @@ func (m *Mirror) users(ctx context.Context) error {
 	return nil
 }
 
-// cutOver ends the copy if etcd has written nothing meanwhile. Leases that end there once nobody renews them are changes too: it is tried
-// again after each.
+// cutOver completes the copy if etcd's revision has not changed in the meantime. Leases that expire
+// in etcd after their clients have stopped also change the revision, so the cutover is retried
+// after each expiration.
 func (m *Mirror) cutOver(ctx context.Context) (done bool, err error) {
 	if err := m.ask(ctx); err != nil || m.current > m.f.l.Revision() {
 		return false, err
@@ -239,7 +245,8 @@ func (m *Mirror) cutOver(ctx context.Context) (done bool, err error) {
 	return err == nil && m.current == m.f.l.Revision(), err
 }
 
-// leases takes over which leases there are. They begin anew, as they do when etcd's leader changes.
+// leases synchronizes the set of leases with etcd. Their TTLs restart, as they do after a leader
+// change in etcd.
 func (m *Mirror) leases(ctx context.Context) error {
 	list, err := m.Client.Leases(ctx)
 	if err != nil {
@@ -262,7 +269,7 @@ func (m *Mirror) leases(ctx context.Context) error {
 		if err != nil {
 			return fmt.Errorf("etcd's leases: %w", err)
 		}
-		if info.GrantedTTL > 0 { // otherwise it has just ended
+		if info.GrantedTTL > 0 { // otherwise the lease has just expired
 			m.f.l.Lease(mvcc.Lease{ID: int64(l.ID), TTL: info.GrantedTTL})
 		}
 	}
@@ -272,7 +279,8 @@ func (m *Mirror) leases(ctx context.Context) error {
 	return m.f.l.Flush()
 }
 
-// WrittenSince reports whether etcd has been written to after the copy ended, at revision: those writes are only there.
+// WrittenSince reports whether etcd has accepted writes after revision, at which the copy ended.
+// Such writes exist only in etcd.
 func (m *Mirror) WrittenSince(ctx context.Context, revision int64) (bool, error) {
 	if err := m.ask(ctx); err != nil || m.current == revision {
 		return false, err

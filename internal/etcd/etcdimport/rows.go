@@ -15,12 +15,13 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-var errRow = errors.New("a row has another form than etcd's")
+var errRow = errors.New("row is not in etcd's format")
 
-// revisionLen is the length of a revision: eight bytes, '_', eight bytes. A deletion has a 't' behind it.
+// revisionLen is the length of an encoded revision: eight bytes, '_' and eight more bytes. A
+// deletion has a trailing 't'.
 const revisionLen = 17
 
-// decodeVersion reads a row of the bucket of keys.
+// decodeVersion decodes a row of the key bucket.
 func decodeVersion(key, value []byte) (mvcc.Version, error) {
 	deleted := len(key) == revisionLen+1 && key[revisionLen] == 't'
 	if len(key) != revisionLen && !deleted || key[8] != '_' {
@@ -38,7 +39,7 @@ func decodeVersion(key, value []byte) (mvcc.Version, error) {
 	if v.Sub = uint32(sub); !deleted && len(kv.Key) > 0 && v.ModRevision != rev {
 		return mvcc.Version{}, errRow
 	}
-	v.ModRevision = rev // deletions have none in the value
+	v.ModRevision = rev // the value of a deletion has no revision
 	return v, nil
 }
 
@@ -51,7 +52,8 @@ func versionOf(kv *mvccpb.KeyValue, deleted bool) mvcc.Version {
 	return v
 }
 
-// decodeLease reads a row of the bucket of leases: id, TTL, and what a checkpoint has left of it.
+// decodeLease decodes a row of the lease bucket: the ID, the TTL and the checkpointed remaining
+// TTL.
 func decodeLease(value []byte) (mvcc.Lease, error) {
 	var l mvcc.Lease
 	err := fields(value, func(n protowire.Number, v uint64, _ []byte) {
@@ -76,7 +78,7 @@ func decodeLease(value []byte) (mvcc.Lease, error) {
 func decodeUser(value []byte) (state.StoredUser, error) {
 	var u authpb.User
 	if err := proto.Unmarshal(value, &u); err != nil {
-		return state.StoredUser{}, fmt.Errorf("%w: a user", errRow) // the bytes hold a hash
+		return state.StoredUser{}, fmt.Errorf("%w: a user", errRow) // omit the cause, because the row contains a password hash
 	}
 	return state.StoredUser{Name: string(u.Name), Hash: u.Password, NoPassword: u.Options.GetNoPassword(), Roles: u.Roles}, nil
 }
@@ -98,7 +100,7 @@ func decodeRole(value []byte) (name string, out []state.Permission, err error) {
 	return string(r.Name), out, nil
 }
 
-// decodeNumber reads a number, or the first one of a revision.
+// decodeNumber decodes a number, or the main part of an encoded revision.
 func decodeNumber(value []byte) (n uint64, ok bool) {
 	if len(value) < 8 {
 		return 0, false
@@ -106,7 +108,8 @@ func decodeNumber(value []byte) (n uint64, ok bool) {
 	return binary.BigEndian.Uint64(value), true
 }
 
-// spanOf translates etcd's range: no end is one key, a zero byte is no end.
+// spanOf converts an etcd range to a span. An empty end means a single key, and a zero byte means
+// no upper bound.
 func spanOf(key, end []byte) storage.Span {
 	switch {
 	case len(end) == 0:
@@ -117,7 +120,8 @@ func spanOf(key, end []byte) storage.Span {
 	return storage.Span{Start: key, End: end}
 }
 
-// fields calls f with each field of a protobuf message: v is that of a number, b that of bytes.
+// fields calls f for each field of a protobuf message. v holds the value of a varint field, and b
+// holds the value of a bytes field.
 func fields(message []byte, f func(n protowire.Number, v uint64, b []byte)) error {
 	for len(message) > 0 {
 		number, kind, n := protowire.ConsumeTag(message)

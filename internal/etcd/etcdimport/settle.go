@@ -18,8 +18,8 @@ import (
 // stop its log can therefore end with entries that look unapplied: leases, deletions of missing
 // keys, transactions whose comparison failed. This file checks whether the database reflects them.
 
-// settle returns the index up to which the database has the effect of every entry, and the newest
-// later entry that may change data, or 0.
+// settle returns the index up to which all entries are reflected in the database, and the index of
+// the last later entry that may change data, or 0 if there is none.
 func (d *Database) settle(t *tail) (applied, unapplied uint64, err error) {
 	applied = t.applied
 	if t.base > t.applied {
@@ -42,11 +42,11 @@ func (d *Database) settle(t *tail) (applied, unapplied uint64, err error) {
 	return applied, unapplied, nil
 }
 
-// reflects reports whether applying requests would leave the database as it is. As long as no
-// request changes a key, all of them see the keys that the database has now.
+// reflects reports whether applying requests would leave the database unchanged. As long as no
+// request changes a key, every request can be evaluated against the database's current keys.
 func (d *Database) reflects(requests [][]byte) (reflected bool, err error) {
-	granted := map[int64]bool{} // by the last request about each lease
-	var mentioned []int64       // leases that existed at some time, perhaps
+	granted := map[int64]bool{} // whether each lease exists after the last request for it
+	var mentioned []int64       // leases that may have existed at some point
 	var ops []*pb.RequestOp
 	for _, data := range requests {
 		if data == nil {
@@ -57,7 +57,7 @@ func (d *Database) reflects(requests [][]byte) (reflected bool, err error) {
 			return false, nil
 		case r.LeaseGrant != nil:
 			if exists, known := granted[r.LeaseGrant.ID]; known && !exists {
-				return false, nil // the database may have the revoked lease of that ID, with its keys
+				return false, nil // the database may still hold the revoked lease with that ID, and its keys
 			}
 			granted[r.LeaseGrant.ID], mentioned = true, append(mentioned, r.LeaseGrant.ID)
 		case r.LeaseRevoke != nil:
@@ -167,7 +167,8 @@ func (v view) changedBy(ops []*pb.RequestOp) bool {
 	})
 }
 
-// fails evaluates a comparison. A missing key has no value, and all its numbers are zero.
+// fails reports whether a comparison is false. A missing key has no value, and all its numeric
+// fields are zero.
 func (v view) fails(c *pb.Compare) bool {
 	found := v.in(c.Key, c.RangeEnd)
 	if len(found) == 0 {

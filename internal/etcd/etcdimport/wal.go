@@ -16,17 +16,18 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// ErrUnapplied refuses a data directory whose newest writes are only in its write-ahead log.
-var ErrUnapplied = fault.New(fault.Conflict, "etcd's write-ahead log holds writes that its database lacks")
+// ErrUnapplied is returned for a data directory whose latest writes exist only in its write-ahead
+// log.
+var ErrUnapplied = fault.New(fault.Conflict, "etcd's write-ahead log contains writes that are missing from its database")
 
-// StopCleanly is the remedy for ErrUnapplied.
-const StopCleanly = "Start etcd once more, on every member and without clients, wait until it is healthy, and stop it with SIGTERM. " +
-	"With etcd 3.4, write any key before you stop it. Or take `etcdctl snapshot save` from the running etcd and restore that file"
+// StopCleanly is the hint that explains how to resolve ErrUnapplied.
+const StopCleanly = "Start etcd again on every member, without clients, wait until it is healthy, and stop it with SIGTERM. " +
+	"With etcd 3.4, write any key before you stop it. Alternatively, run `etcdctl snapshot save` against the running etcd and restore the snapshot"
 
-// logName is that of a segment: its number, and the index of its first entry.
+// logName matches the file name of a segment: its sequence number and the index of its first entry.
 var logName = regexp.MustCompile(`^[0-9a-f]{16}-([0-9a-f]{16})\.wal$`)
 
-// The kinds of records.
+// Record types in the write-ahead log.
 const (
 	recordIdentity = 1
 	recordEntry    = 2
@@ -35,7 +36,7 @@ const (
 	recordSnapshot = 5
 )
 
-var errNoLog = fault.New(fault.NotFound, "etcd's write-ahead log is not there")
+var errNoLog = fault.New(fault.NotFound, "etcd's write-ahead log was not found")
 
 // segments lists the files of the write-ahead log in dir, oldest first.
 func segments(dir string) (names []string, err error) {
@@ -48,15 +49,15 @@ func segments(dir string) (names []string, err error) {
 	return names, err
 }
 
-// openLog reads the write-ahead log in dir, beginning with the segment that has the entry after
-// from. applied is the newest entry that the database says it has.
+// openLog reads the write-ahead log in dir, starting with the segment that contains the entry after
+// from. applied is the applied index recorded in the database.
 func openLog(dir string, from, applied uint64) (*tail, error) {
 	names, err := segments(dir)
 	if len(names) == 0 {
 		if err == nil {
 			err = fmt.Errorf("%s has no .wal file", dir)
 		}
-		return nil, errNoLog.WithHint("it tells whether the database has every write. Name its directory with --wal-dir, or restore a file of `etcdctl snapshot save` (%v)", err)
+		return nil, errNoLog.WithHint("the log is needed to verify that the database contains every write. Specify its directory with --wal-dir, or restore a file created by `etcdctl snapshot save` (%v)", err)
 	}
 	if err != nil {
 		return nil, err
@@ -70,23 +71,24 @@ func openLog(dir string, from, applied uint64) (*tail, error) {
 	t := &tail{applied: applied, base: applied, used: first > 0}
 	for _, name := range names[first:] {
 		if err := t.segment(filepath.Join(dir, name)); err != nil {
-			return nil, fault.New(fault.Conflict, "etcd's write-ahead log cannot be read to its end").WithHint("%s (%s: %v)", StopCleanly, name, err)
+			return nil, fault.New(fault.Conflict, "cannot read etcd's write-ahead log to the end").WithHint("%s (%s: %v)", StopCleanly, name, err)
 		}
 	}
 	return t, nil
 }
 
-// tail is what a log holds beyond the entry that the database has applied, and whose log it is.
+// tail holds the log entries after the database's applied index, and the identity of the member
+// that wrote the log.
 type tail struct {
 	applied  uint64
-	base     uint64   // the entry before requests; above applied if the database lacks a received snapshot
-	requests [][]byte // one for each entry; nil if it cannot change keys, leases or users
-	commit   uint64   // the newest entry that the member knew to be committed
+	base     uint64   // index preceding requests[0]; greater than applied if the database lacks a received snapshot
+	requests [][]byte // one per entry; nil if the entry cannot change keys, leases or users
+	commit   uint64   // highest index that the member knew to be committed
 
 	cluster, member uint64
 	added           []addition // members that the entries add, applied or not
 	snapshot        uint64     // index of the newest snapshot
-	used            bool       // it has more than the entries that add the first members
+	used            bool       // the log contains more than the entries that add the initial members
 
 	sum uint32
 }
@@ -97,8 +99,9 @@ type addition struct {
 	member []byte // as JSON
 }
 
-// restored reports whether the log is as `etcdutl snapshot restore` writes it: the first members and
-// a snapshot of them. etcd's first leader appends an entry of a later term.
+// restored reports whether the log contains only what `etcdutl snapshot restore` writes: the
+// initial members and a snapshot of them. Once etcd has run, its first leader has appended an entry
+// with a later term.
 func (t *tail) restored() bool {
 	return !t.used && t.snapshot > 0 && t.snapshot == uint64(len(t.added))
 }
@@ -108,7 +111,7 @@ func (t *tail) segment(name string) error {
 	if err != nil {
 		return err
 	}
-	defer f.Close() // it was read only
+	defer f.Close() // read-only, so the error can be ignored
 	info, err := f.Stat()
 	if err != nil {
 		return err
@@ -116,9 +119,10 @@ func (t *tail) segment(name string) error {
 	return t.readRecords(io.NewSectionReader(f, 0, info.Size()), info.Size())
 }
 
-var errLog = errors.New("a record is torn or damaged")
+var errLog = errors.New("a record is torn or corrupt")
 
-// readRecords reads one segment of size bytes. Each record has its length in front, with the padding behind it in the highest byte.
+// readRecords reads one segment of size bytes. Each record is prefixed with its length, whose
+// highest byte holds the size of the padding after the record.
 func (t *tail) readRecords(r io.Reader, size int64) error {
 	var head [8]byte
 	for size >= int64(len(head)) {
@@ -128,7 +132,7 @@ func (t *tail) readRecords(r io.Reader, size int64) error {
 		size -= int64(len(head))
 		field := binary.LittleEndian.Uint64(head[:])
 		if field == 0 {
-			return nil // room that etcd has made in advance
+			return nil // the rest is space that etcd preallocated
 		}
 		length, padding := int64(field&(1<<56-1)), int64(0)
 		if field>>63 != 0 {
@@ -165,7 +169,7 @@ func (t *tail) record(b []byte) error {
 	if err != nil {
 		return errLog
 	}
-	if kind == recordChecksum { // what the segment before ended with
+	if kind == recordChecksum { // the running checksum at the end of the previous segment
 		t.sum = uint32(sum)
 		return nil
 	}
@@ -181,16 +185,17 @@ func (t *tail) record(b []byte) error {
 		t.commit = numberField(data, 3)
 	case recordSnapshot:
 		t.snapshot = max(t.snapshot, numberField(data, 1))
-		if t.snapshot > t.base+uint64(len(t.requests)) { // the leader has sent it
+		if t.snapshot > t.base+uint64(len(t.requests)) { // the snapshot was received from the leader
 			t.base, t.requests = t.snapshot, nil
 		}
 	}
 	return nil
 }
 
-// numberField returns a number in a protobuf message; 0 if it is missing.
+// numberField returns the value of a varint field in a protobuf message, or 0 if the field is
+// missing.
 func numberField(message []byte, field protowire.Number) (value uint64) {
-	_ = fields(message, func(n protowire.Number, v uint64, _ []byte) { // what is malformed is missing
+	_ = fields(message, func(n protowire.Number, v uint64, _ []byte) { // treat a malformed field as missing
 		if n == field {
 			value = v
 		}
@@ -198,7 +203,7 @@ func numberField(message []byte, field protowire.Number) (value uint64) {
 	return value
 }
 
-// bytesField is like numberField for bytes.
+// bytesField is like numberField, but for a bytes field.
 func bytesField(message []byte, field protowire.Number) (value []byte) {
 	_ = fields(message, func(n protowire.Number, _ uint64, b []byte) {
 		if n == field {
@@ -208,7 +213,8 @@ func bytesField(message []byte, field protowire.Number) (value []byte) {
 	return value
 }
 
-// entry takes one of the log's entries. A later one with the same index replaces it and what follows.
+// entry processes one log entry. An entry with an index that was already seen replaces the earlier
+// entry and all entries after it.
 func (t *tail) entry(b []byte) error {
 	var kind, term, index uint64
 	var data []byte
@@ -240,7 +246,7 @@ func (t *tail) entry(b []byte) error {
 	}
 	at := index - t.base - 1
 	if at > uint64(len(t.requests)) {
-		return fmt.Errorf("entries are missing before %d", index)
+		return fmt.Errorf("entries are missing before index %d", index)
 	}
 	writes := false
 	if kind == 0 {
@@ -253,18 +259,19 @@ func (t *tail) entry(b []byte) error {
 	return err
 }
 
-// writesData reports whether a request may change keys, leases or users. One that is not known may.
+// writesData reports whether a request may change keys, leases or users. Unknown requests are
+// assumed to do so.
 func writesData(request []byte) (writes bool, err error) {
 	old := false
 	err = fields(request, func(n protowire.Number, _ uint64, _ []byte) {
 		switch n {
-		case 2: // a request to the store of etcd v2, in which 3.4 keeps its members
+		case 2: // a request to the v2 store, where etcd 3.4 keeps its membership
 			old = true
-		case 1, 100: // ids
+		case 1, 100: // request IDs
 		case 3, 1013, 1102, 1106, 1107, 1202, 9900: // reads
-		case 7: // a compaction: without it there is only more history
-		case 10, 11, 1012: // alarms, time of leases, logins
-		case 1300, 1301, 1302: // the cluster's version and members
+		case 7: // a compaction; skipping it only retains more history
+		case 10, 11, 1012: // alarms, lease checkpoints and authentication
+		case 1300, 1301, 1302: // cluster version and member attributes
 		default:
 			writes = true
 		}

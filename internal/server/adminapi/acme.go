@@ -10,14 +10,14 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// ACMEAnswer says how an authority serves ACME.
+// ACMEAnswer describes the ACME settings and endpoints of a CA.
 type ACMEAnswer struct {
 	acme.Settings
-	Directories []string `json:"directories,omitempty"` // one for each member
-	Roots       string   `json:"roots,omitempty"`       // PEM: what clients must trust to reach the directories
+	Directories []string `json:"directories,omitempty"` // directory URLs, one per member
+	Roots       string   `json:"roots,omitempty"`       // PEM roots that clients must trust to reach the directories
 }
 
-// handleACME serves, below ca/authorities/NAME:
+// handleACME registers these routes under ca/authorities/NAME:
 //
 //	GET  /acme       -> ACMEAnswer
 //	POST /acme       acme.Settings -> ACMEAnswer

@@ -17,16 +17,19 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// audits serves the audit record of a member.
+// audits serves a member's audit log.
 type audits struct {
 	principal func(context.Context) policy.Principal
 	member    func() (*core.Core, *audit.Record, error)
 }
 
-// register adds, for admins:
+// register adds these admin routes:
 //
-//	GET  audit?from=SEQ&since=TIME&last=N&follow=true&signed=true&verify=true   events, a line each; the last line is {"report": AuditReport}, or an error. Empty lines mean nothing
-//	GET  audit/key   -> AuditReport without what was read
+//	GET  audit?from=SEQ&since=TIME&last=N&follow=true&signed=true&verify=true
+//	GET  audit/key   -> AuditReport without the read statistics
+//
+// The first route returns one event per line. Its last line is {"report": AuditReport} or an error.
+// Clients must ignore empty lines.
 func (a audits) register(mux *http.ServeMux) {
 	mux.HandleFunc("GET "+admintypes.AdminPrefix+"audit", a.serve)
 	mux.HandleFunc("GET "+admintypes.AdminPrefix+"audit/key", func(w http.ResponseWriter, r *http.Request) {
@@ -47,7 +50,7 @@ func describeRecord(r *audit.Record) admintypes.AuditReport {
 	return admintypes.AuditReport{Member: member, Name: name, Key: hex.EncodeToString(r.Key()), Newest: r.Last()}
 }
 
-// auditSubject is what the record says about somebody who reads it.
+// auditSubject returns the subject of the audit event that records a read of the audit log.
 func auditSubject(q admintypes.AuditQuery) string {
 	switch {
 	case q.Verify:
@@ -88,22 +91,22 @@ func (a audits) serve(w http.ResponseWriter, r *http.Request) {
 			s.out.Write(append(data, '\n'))
 		}
 	}
-	s.out.Flush() // an error means that the client has gone
+	s.out.Flush() // fails only if the client has disconnected
 }
 
-// auditStream sends the audit record to one client.
+// auditStream streams the audit log to one client.
 type auditStream struct {
 	q      admintypes.AuditQuery
 	record *audit.Record
-	permit func() error // whether the client still may read
+	permit func() error // checks that the client is still authorized
 	out    *bufio.Writer
 	flush  func() error
-	newest uint64 // when the request came
+	newest uint64 // sequence number of the latest event when the request arrived
 	sent   time.Time
 	report admintypes.AuditReport
 }
 
-// auditPause is how long a stream may be silent before it sends an empty line.
+// auditPause is how long a stream may be idle before it sends an empty line as a keepalive.
 const auditPause = 10 * time.Second
 
 func (s *auditStream) send(ctx context.Context) error {
@@ -119,7 +122,7 @@ func (s *auditStream) send(ctx context.Context) error {
 	}
 	defer x.Close()
 	s.report = describeRecord(s.record)
-	if err := s.alive(); err != nil { // the client waits for the beginning only for a while
+	if err := s.alive(); err != nil { // start the response before the client times out
 		return err
 	}
 	for ctx.Err() == nil {
@@ -142,7 +145,7 @@ func (s *auditStream) send(ctx context.Context) error {
 	return ctx.Err()
 }
 
-// wait sends what is buffered and waits for more of the record.
+// wait flushes buffered output and waits for new audit events.
 func (s *auditStream) wait(ctx context.Context, grown <-chan struct{}) error {
 	if err := s.alive(); err != nil {
 		return err
@@ -157,7 +160,7 @@ func (s *auditStream) wait(ctx context.Context, grown <-chan struct{}) error {
 	return s.permit()
 }
 
-// alive sends what is buffered, and an empty line if nothing was sent for a while.
+// alive flushes buffered output, and sends an empty line if the stream has been idle.
 func (s *auditStream) alive() error {
 	if s.out.Buffered() == 0 {
 		if err := s.out.WriteByte('\n'); err != nil {

@@ -11,22 +11,22 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// handleAuthorities serves, to admins:
+// handleAuthorities registers these admin routes:
 //
 //	GET  ca/authorities                    {"authorities": [pkitypes.Info]}
 //	POST ca/authorities                    CreateBody -> pkitypes.Info
 //	GET  ca/authorities/NAME               pkitypes.Info
 //	POST ca/authorities/NAME/accept        AcceptBody -> pkitypes.Info
 //	POST ca/authorities/NAME/policy        PolicyBody -> pkitypes.Info
-//	POST ca/authorities/NAME/policy/try    PolicyBody -> pkitypes.Trial: what the policy would refuse; it changes nothing
+//	POST ca/authorities/NAME/policy/try    PolicyBody -> pkitypes.Trial: a dry run that reports what the policy would reject
 //	POST ca/authorities/NAME/end           EndBody -> pkitypes.Info
 //	POST ca/authorities/NAME/delta         pkitypes.DeltaSettings -> pkitypes.Info
-//	POST ca/authorities/NAME/sign          SignBody -> SignAnswer; also to clients with a grant
+//	POST ca/authorities/NAME/sign          SignBody -> SignAnswer; also open to clients with a grant
 //	POST ca/authorities/NAME/revoke        RevokeBody -> RevokeAnswer
-//	GET  ca/authorities/NAME/crl           the revocation list, DER, renewed first if it is due; with NAME.delta the delta list
-//	GET  ca/authorities/NAME/spiffe        its SPIFFE bundle
+//	GET  ca/authorities/NAME/crl           the DER CRL, reissued first if due; NAME.delta selects the delta CRL
+//	GET  ca/authorities/NAME/spiffe        the SPIFFE bundle
 //	GET  ca/authorities/NAME/certs?from=SERIAL   pkitypes.IssuedPage
-//	GET  ca/authorities/NAME/certs/search?from=SERIAL&within=30d&name=X&by=WHO   the same, for some of them
+//	GET  ca/authorities/NAME/certs/search?from=SERIAL&within=30d&name=X&by=WHO   a filtered pkitypes.IssuedPage
 func (a *API) handleAuthorities(mux *http.ServeMux) {
 	base := admintypes.AdminPrefix + "ca/authorities"
 	get := func(path string, f func(*http.Request) (any, error)) {
@@ -51,13 +51,13 @@ func (a *API) handleAuthorities(mux *http.ServeMux) {
 		q := r.URL.Query()
 		return a.o.Authority.Describer.Index(r.Context(), r.PathValue("name"), q.Get("from"), q.Has("pem"), authority.Search{})
 	})
-	get("/{name}/certs/search", func(r *http.Request) (any, error) { // a path of its own: members that do not know it must not answer with all
+	get("/{name}/certs/search", func(r *http.Request) (any, error) { // a separate path, so that older members do not ignore the filter and return everything
 		q := r.URL.Query()
 		s := authority.Search{Name: q.Get("name"), By: q.Get("by")}
 		if text := q.Get("within"); text != "" {
 			var d certs.Duration
 			if err := d.UnmarshalText([]byte(text)); err != nil || d <= 0 {
-				return nil, pkitypes.ErrBadRequest.WithHint("within is a duration such as 30d")
+				return nil, pkitypes.ErrBadRequest.WithHint("within must be a duration such as 30d")
 			}
 			s.Before = a.o.Now().Add(time.Duration(d))
 		}
@@ -77,7 +77,7 @@ func (a *API) handleAuthorities(mux *http.ServeMux) {
 		}
 		chain, err := certs.ParseCertificates([]byte(b.Chain))
 		if err != nil {
-			writeFault(w, pkitypes.ErrBadRequest.WithHint("the chain: %v", err))
+			writeFault(w, pkitypes.ErrBadRequest.WithHint("invalid certificate chain: %v", err))
 			return
 		}
 		n, err := a.o.Authority.Lifecycle.Accept(r.Context(), a.o.Principal(r.Context()), r.PathValue("name"), chain)
@@ -113,7 +113,7 @@ func (a *API) handleAuthorities(mux *http.ServeMux) {
 	})
 }
 
-// handleChanges serves what changes an authority.
+// handleChanges registers the routes that modify a CA.
 func (a *API) handleChanges(mux *http.ServeMux, base string) {
 	mux.HandleFunc("POST "+base+"/{name}/policy", func(w http.ResponseWriter, r *http.Request) {
 		var b admintypes.PolicyBody
@@ -161,7 +161,7 @@ func (a *API) serveAll(r *http.Request) (any, error) {
 		Authorities []pkitypes.Info `json:"authorities"`
 	}
 	for _, n := range all {
-		if n.Mode == pkitypes.ModeRoot { // not listed: scripts expect that every listed authority can issue
+		if n.Mode == pkitypes.ModeRoot { // omitted because scripts expect every listed CA to be able to issue
 			continue
 		}
 		i, err := a.o.Authority.Describer.Describe(r.Context(), n)
@@ -173,7 +173,7 @@ func (a *API) serveAll(r *http.Request) (any, error) {
 	return out, nil
 }
 
-// info describes n. If err is set, it only returns err.
+// info returns the description of n. If err is not nil, it returns err instead.
 func (a *API) info(ctx context.Context, n *authority.Named, err error) (*pkitypes.Info, error) {
 	if err != nil {
 		return nil, err
@@ -196,7 +196,7 @@ func (a *API) createFrom(ctx context.Context, b admintypes.CreateBody) (*pkitype
 	return a.info(ctx, n, err)
 }
 
-// signRequest returns the request to an authority.
+// signRequest converts b to a signing request for the named CA.
 func signRequest(b admintypes.SignBody, name string) (r authority.SignRequest, err error) {
 	r = authority.SignRequest{Authority: name, Profile: b.Profile, CSR: []byte(b.CSR), Life: time.Duration(b.Life)}
 	if b.Subject != "" {
@@ -227,7 +227,7 @@ func (a *API) revokeFrom(ctx context.Context, name string, b admintypes.RevokeBo
 	if b.Certificate != "" {
 		certificates, err := certs.ParseCertificates([]byte(b.Certificate))
 		if err != nil {
-			return nil, pkitypes.ErrBadRequest.WithHint("the certificate: %v", err)
+			return nil, pkitypes.ErrBadRequest.WithHint("invalid certificate: %v", err)
 		}
 		r.Certificate = certificates[0]
 	}

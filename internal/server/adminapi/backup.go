@@ -13,24 +13,24 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// backups serves the backups of a member.
+// backups serves a member's backup routes.
 type backups struct {
 	principal func(context.Context) policy.Principal
 	service   func() (*backup.Service, error)
 	log       *slog.Logger
 }
 
-// register adds:
+// register adds these routes:
 //
-//	GET  backup?recipient=age1…&local=true   a backup, as a file
+//	GET  backup?recipient=age1…&local=true   a backup file
 //	GET  backup/recovery                     -> backup.RecoveryStatus
-//	POST backup/recovery                     -> RecoveryAnswer: the recovery code of the cluster's backups, shown once
-//	POST backup/rotate                       -> RecoveryAnswer: the same, and another key signs them
+//	POST backup/recovery                     -> RecoveryAnswer: the recovery code for the cluster's backups, shown once
+//	POST backup/rotate                       -> RecoveryAnswer: like backup/recovery, but also rotates the signing key
 //	GET  backup/schedule                     -> backup.Status
 //	GET  backup/check                        -> backup.Checked
 //	GET  backup/list                         -> backupplan.Listing
 //	POST backup/schedule                     backup.ScheduleRequest -> backup.Status
-//	POST backup/recovery/…, backup/rotate/…  the same two changes in steps: see serveCodeSteps
+//	POST backup/recovery/…, backup/rotate/…  two-phase variants: see serveCodeSteps
 //	POST backup/schedule/change              backup.ScheduleChange -> backup.ScheduleResult
 func (b backups) register(mux *http.ServeMux) {
 	mux.HandleFunc("GET "+admintypes.AdminPrefix+"backup", b.serveBackup)
@@ -93,20 +93,20 @@ func (b backups) register(mux *http.ServeMux) {
 	})
 }
 
-// overSocket reports whether a request came over a unix socket.
+// overSocket reports whether a request arrived over a Unix socket.
 func overSocket(ctx context.Context) bool {
 	at, ok := ctx.Value(http.LocalAddrContextKey).(net.Addr)
 	return ok && at.Network() == "unix"
 }
 
-// serveBackup writes a backup. If an error occurs after the first bytes were sent, it cuts the connection, so that the client does not take
-// an incomplete backup for a complete one.
+// serveBackup streams a backup. If an error occurs after the response has started, it aborts the
+// connection so that the client cannot mistake a truncated backup for a complete one.
 func (b backups) serveBackup(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	request := backup.Request{Recipients: q["recipient"], Local: q.Get("local") == "true"}
 	for name := range q {
 		if name != "recipient" && name != "local" {
-			writeFault(w, pkitypes.ErrBadRequest.WithHint("there is no parameter %q", name))
+			writeFault(w, pkitypes.ErrBadRequest.WithHint("unknown parameter %q", name))
 			return
 		}
 	}
@@ -123,15 +123,16 @@ func (b backups) serveBackup(w http.ResponseWriter, r *http.Request) {
 	case out.written == 0:
 		writeFault(w, err)
 	default:
-		b.log.Warn("a backup is incomplete: sending it failed", "remote-addr", r.RemoteAddr, "error", err)
+		b.log.Warn("failed to send a backup; the client's copy is incomplete", "remote-addr", r.RemoteAddr, "error", err)
 		panic(http.ErrAbortHandler)
 	}
 }
 
-// stuckAfter is how long a client may stop reading: during a backup, replaced files stay on the disk.
+// stuckAfter is how long a client may stop reading before the transfer is aborted. The limit is
+// needed because obsolete files stay on disk during a backup.
 const stuckAfter = time.Minute
 
-// deadlineWriter writes to a client until that stops reading for stuckAfter.
+// deadlineWriter writes to a client, and fails if the client stops reading for stallTimeout.
 type deadlineWriter struct {
 	w       http.ResponseWriter
 	control *http.ResponseController

@@ -10,7 +10,8 @@ import (
 	"holdfast.dev/holdfast/internal/pki/certlog"
 )
 
-// handleLog serves the log of certificates to admins. SIZE is that of the client's checkpoint.
+// handleLog registers the admin routes of the certificate log. SIZE is the size of the client's
+// checkpoint.
 //
 //	GET  ca/log/head?size=SIZE             certlog.Head
 //	GET  ca/log/entries?size=SIZE&from=N   entriesAnswer
@@ -43,7 +44,7 @@ func (a *API) handleLog(mux *http.ServeMux) {
 		}
 		cert, err := x509.ParseCertificate(b.Certificate)
 		if err != nil {
-			writeFault(w, pkitypes.ErrBadRequest.WithHint("the certificate: %v", err))
+			writeFault(w, pkitypes.ErrBadRequest.WithHint("invalid certificate: %v", err))
 			return
 		}
 		entry, err := log.Find(r.Context(), size, cert.SerialNumber.Text(16), cert.Raw)
@@ -51,11 +52,12 @@ func (a *API) handleLog(mux *http.ServeMux) {
 	})
 }
 
-// countIn returns a number of the query, or refuses the request.
+// countIn parses the named query parameter as a count. If it is invalid, countIn writes an error
+// response and returns false.
 func countIn(w http.ResponseWriter, r *http.Request, name string) (int64, bool) {
 	n, err := strconv.ParseUint(r.URL.Query().Get(name), 10, 63)
 	if err != nil {
-		writeFault(w, pkitypes.ErrBadRequest.WithHint("the query needs %s, a number of entries", name))
+		writeFault(w, pkitypes.ErrBadRequest.WithHint("the query parameter %s must be a number of entries", name))
 	}
 	return int64(n), err == nil
 }

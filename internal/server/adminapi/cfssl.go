@@ -18,27 +18,27 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// The protocol is that of cfssl, which Docker Swarm uses for an external CA: the leading manager sends the signing request of a joining
-// node, and authenticates with its own node certificate. The subject of that certificate, which this authority has issued, says that it
-// is a manager, and of which swarm.
+// Docker Swarm uses the cfssl protocol for an external CA. The swarm's leader sends the CSR of a
+// joining node and authenticates with its own node certificate. That certificate was issued by this
+// CA, and its subject identifies the manager role and the swarm.
 const (
 	cfsslPrefix  = "/api/v1/cfssl/"
 	swarmProfile = "swarm-node"
 	swarmManager = "swarm-manager"
 	swarmWorker  = "swarm-worker"
 
-	swarmRootProfile = "CA" // what swarms call the profile of their next root
+	swarmRootProfile = "CA" // the profile that a swarm requests for its next root
 )
 
-// Codes of cfssl's errors.
+// cfssl error codes.
 const (
 	cfsslBadRequest = 1000
 	cfsslNotAllowed = 5200
 	cfsslInternal   = 1100
 )
 
-// cfsslRequest is the body of sign. Unknown fields are ignored, because newer engines add some. A request with a value in a known field that
-// this authority does not support is refused.
+// cfsslRequest is the body of a sign request. Unknown fields are ignored, because newer Docker
+// engines add fields. A request that sets a known but unsupported field is rejected.
 type cfsslRequest struct {
 	Hosts      []string        `json:"hosts"`
 	CSR        string          `json:"certificate_request"`
@@ -63,7 +63,7 @@ type cfsslName struct {
 	C, ST, L, O, OU, SerialNumber string
 }
 
-// cfsslAnswer is the envelope of every answer.
+// cfsslAnswer is the envelope of every cfssl response.
 type cfsslAnswer struct {
 	Success  bool           `json:"success"`
 	Result   any            `json:"result"`
@@ -76,13 +76,13 @@ type cfsslMessage struct {
 	Message string `json:"message"`
 }
 
-// CFSSLHandler serves one named authority to a Docker swarm that has it as its external CA:
+// CFSSLHandler serves one named CA to a Docker swarm that uses it as an external CA:
 //
 //	POST /api/v1/cfssl/sign   for managers of the swarm
-//	POST /api/v1/cfssl/info   the authority's certificate
+//	POST /api/v1/cfssl/info   the CA certificate
 //
-// subject returns the subject of the client certificate. The listener must refuse connections without a certificate of this authority, or of the CA of a
-// swarm that moves in.
+// subject returns the subject of the client certificate. The listener must require a client
+// certificate issued by this CA, or by the CA of a swarm that is migrating to it.
 func (a *API) CFSSLHandler(name string, subject func(context.Context) (pkix.Name, bool)) http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("POST "+cfsslPrefix+"sign", func(w http.ResponseWriter, r *http.Request) {
@@ -95,16 +95,16 @@ func (a *API) CFSSLHandler(name string, subject func(context.Context) (pkix.Name
 		shown, ok := subject(r.Context())
 		signed, err := a.signFor(r.Context(), name, who, shown, ok, &req)
 		if err != nil {
-			a.o.Log.Warn("refused a signing request over CFSSL", "authority", name, "by", who.String(), "remote-addr", r.RemoteAddr, "error", err)
+			a.o.Log.Warn("rejected a cfssl signing request from a swarm", "authority", name, "by", who.String(), "remote-addr", r.RemoteAddr, "error", err)
 			cfsslFault(w, err)
 			return
 		}
 		cfsslWrite(w, http.StatusOK, cfsslAnswer{Success: true, Result: map[string]string{
-			"certificate": string(certs.EncodeCertificates(signed)), // without the authority's own certificate: it is the swarm's root, which nodes have
+			"certificate": string(certs.EncodeCertificates(signed)), // omit the CA certificate, which nodes already have as the swarm's root
 		}})
 	})
 	mux.HandleFunc("POST "+cfsslPrefix+"info", func(w http.ResponseWriter, r *http.Request) {
-		io.Copy(io.Discard, http.MaxBytesReader(w, r.Body, admintypes.MaxBody)) //nolint:errcheck // label and profile are ignored: there is only one authority
+		io.Copy(io.Discard, http.MaxBytesReader(w, r.Body, admintypes.MaxBody)) //nolint:errcheck // label and profile are ignored: there is only one CA
 		n, err := a.o.Authority.Directory.Lookup(r.Context(), name)
 		if err == nil && n.Certificate() == nil {
 			err = pkitypes.ErrNoSuchAuthority
@@ -128,7 +128,8 @@ func (a *API) CFSSLHandler(name string, subject func(context.Context) (pkix.Name
 	return mux
 }
 
-// signFor answers a manager of a swarm: with the certificate of a node of the same swarm, or with that of its next root, if it may move away.
+// signFor issues a certificate requested by a swarm manager. The certificate is either for a node
+// of the same swarm or, if the swarm is allowed to migrate away, for its next root.
 func (a *API) signFor(ctx context.Context, name string, who policy.Principal, shown pkix.Name, ok bool, r *cfsslRequest) (*x509.Certificate, error) {
 	manager := ok && len(shown.OrganizationalUnit) == 1 && shown.OrganizationalUnit[0] == swarmManager && len(shown.Organization) == 1
 	if r.Profile == swarmRootProfile && manager {
@@ -143,7 +144,7 @@ func (a *API) signFor(ctx context.Context, name string, who policy.Principal, sh
 	}
 	if !manager || shown.Organization[0] != cluster {
 		a.o.Core.RecordRefusal(who, "certificate issue", pkitypes.ErrNotManager)
-		return nil, pkitypes.ErrNotManager.WithHint("the request is for swarm %q; the certificate shown is for %q as %q", cluster, shown.Organization, shown.OrganizationalUnit)
+		return nil, pkitypes.ErrNotManager.WithHint("the request is for swarm %q, but the client certificate is for swarm %q with role %q", cluster, shown.Organization, shown.OrganizationalUnit)
 	}
 	life := time.Duration(0)
 	if !r.NotAfter.IsZero() {
@@ -159,40 +160,40 @@ func (a *API) signFor(ctx context.Context, name string, who policy.Principal, sh
 	return signed.Chain[0], nil
 }
 
-// root checks a request for the certificate of a swarm's next root. Name and key are in the signing request.
+// root validates a request to certify a swarm's next root. The subject and key come from the CSR.
 func (r *cfsslRequest) root() error {
 	if len(r.Hosts) > 0 || r.CRL != "" || r.Precert || r.Label != "" || asks(r.Serial) || !r.NotBefore.IsZero() || !r.NotAfter.IsZero() {
-		return pkitypes.ErrBadRequest.WithHint("hosts, crl_override, ReturnPrecert, label, serial and dates cannot be chosen for a swarm's root")
+		return pkitypes.ErrBadRequest.WithHint("hosts, crl_override, ReturnPrecert, label, serial and validity dates cannot be set for a swarm's root")
 	}
 	return nil
 }
 
-// asks reports whether a request has a value for a field.
+// asks reports whether a request field has a non-empty value.
 func asks(raw json.RawMessage) bool {
 	return len(raw) > 0 && string(raw) != "null" && string(raw) != "[]"
 }
 
-// node returns the role of the node that the request is for, and its swarm.
+// node validates a request for a node certificate and returns the node's role and swarm ID.
 func (r *cfsslRequest) node() (role, cluster string, err error) {
 	bad := func(format string, args ...any) (string, string, error) {
 		return "", "", pkitypes.ErrBadRequest.WithHint(format, args...)
 	}
 	switch {
 	case r.Profile == swarmRootProfile || asks(r.Extensions):
-		return bad("this authority certifies nodes, and the next root of a swarm that moves away for one of its managers")
+		return bad("this authority certifies only nodes and, at a manager's request, the next root of a swarm that is migrating away")
 	case r.Profile != "" && r.Profile != swarmProfile:
-		return bad("the profile %q is unknown here; leave it out", r.Profile)
+		return bad("unknown profile %q; omit the profile", r.Profile)
 	case r.CRL != "" || r.Precert || r.Label != "" || asks(r.Serial) || !r.NotBefore.IsZero():
-		return bad("crl_override, ReturnPrecert, label, serial and NotBefore cannot be chosen in a request")
+		return bad("crl_override, ReturnPrecert, label, serial and NotBefore cannot be set in a request")
 	case r.Subject == nil || len(r.Subject.Names) != 1 || r.Subject.CN == "":
-		return bad("a swarm's request has one subject: node id, cluster id and role")
+		return bad("a swarm request must have one subject, with the node ID, cluster ID and role")
 	}
 	n := r.Subject.Names[0]
 	if n.C != "" || n.ST != "" || n.L != "" || n.SerialNumber != "" || r.Subject.SerialNumber != "" || n.O == "" {
-		return bad("a swarm's subject has CN, O and OU and nothing else")
+		return bad("a swarm subject must contain only CN, O and OU")
 	}
-	if !authority.IsSwarmID(r.Subject.CN) { // it becomes a host name: a manager must not get a certificate for another host's name
-		return bad("%q is not the id of a swarm node, which has 25 digits and lower-case letters", r.Subject.CN)
+	if !authority.IsSwarmID(r.Subject.CN) { // the CN becomes a host name, and a manager must not obtain a certificate for another host
+		return bad("%q is not a swarm node ID, which consists of 25 digits and lower-case letters", r.Subject.CN)
 	}
 	want := map[string]bool{n.OU: true, r.Subject.CN: true}
 	switch n.OU {
@@ -200,21 +201,22 @@ func (r *cfsslRequest) node() (role, cluster string, err error) {
 	case swarmManager:
 		want["swarm-ca"] = true
 	default:
-		return bad("OU is %q; a node is %s or %s", n.OU, swarmManager, swarmWorker)
+		return bad("OU is %q, but must be %s or %s", n.OU, swarmManager, swarmWorker)
 	}
 	if len(r.Hosts) != len(want) {
-		return bad("the hosts of this node's certificate are its role and its id")
+		return bad("the hosts of a node certificate must be the node's role and ID")
 	}
 	for _, h := range r.Hosts {
 		if !want[h] {
-			return bad("the host %q is neither this node's role nor its id", h)
+			return bad("the host %q is neither this node's role nor its ID", h)
 		}
 		delete(want, h)
 	}
 	return n.OU, n.O, nil
 }
 
-// cfsslFault answers with err. A swarm treats success:false with status 200 as final, and retries after all other errors.
+// cfsslFault writes err as a cfssl error response. A swarm treats success:false with status 200 as
+// final, and retries after all other errors.
 func cfsslFault(w http.ResponseWriter, err error) {
 	f := fault.From(err)
 	text := cfsslText(f)
@@ -247,7 +249,7 @@ func cfsslWrite(w http.ResponseWriter, status int, answer cfsslAnswer) {
 		answer.Messages = []cfsslMessage{}
 	}
 	data, err := json.Marshal(answer)
-	if err != nil { // strings and plain fields always marshal
+	if err != nil { // marshaling strings and plain fields cannot fail
 		data, status = []byte(`{"success":false,"result":null,"errors":[],"messages":[]}`), http.StatusInternalServerError
 	}
 	w.Header().Set("Content-Type", "application/json")

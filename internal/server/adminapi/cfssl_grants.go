@@ -22,21 +22,21 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// maxCFSSL bounds a request, which is hashed with every key.
+// maxCFSSL limits the size of a request, because the request is hashed once for every key.
 const maxCFSSL = 64 << 10
 
-// cfsslRemote serves cfssl's API to the holders of grants, at the public port.
+// cfsslRemote serves the cfssl API to grant holders on the public port.
 type cfsslRemote struct {
 	authority *authority.Authority
 	now       func() time.Time
 	log       *slog.Logger
 }
 
-// register serves, below /api/v1/cfssl/:
+// register adds these routes under /api/v1/cfssl/:
 //
-//	POST authsign   a signing request with its HMAC under the grant's key
-//	POST revoke     with the key as the password or bearer token: cfssl's own server lets everybody revoke
-//	POST info       the authority's certificate
+//	POST authsign   a signing request, authenticated by an HMAC with the grant's key
+//	POST revoke     requires the key as the password or bearer token, unlike cfssl's own server
+//	POST info       the CA certificate
 func (c cfsslRemote) register(mux *http.ServeMux) {
 	handle := func(pattern string, serve func(*http.Request) (cfsslAnswer, error)) {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {
@@ -55,12 +55,12 @@ func (c cfsslRemote) register(mux *http.ServeMux) {
 	handle(base+"revoke", c.revoke)
 	handle(base+"info", c.info)
 	mux.HandleFunc(cfsslPrefix, func(w http.ResponseWriter, _ *http.Request) {
-		cfsslProblem(w, http.StatusNotFound, cfsslBadRequest, "here are authsign, revoke and info, by POST; `holdfast ca grant --cfssl` prints a configuration with an auth_remote")
+		cfsslProblem(w, http.StatusNotFound, cfsslBadRequest, "only POST requests to authsign, revoke and info are supported; run `holdfast ca grant --cfssl` to print a configuration with an auth_remote")
 	})
 }
 
 func (c cfsslRemote) refuse(w http.ResponseWriter, r *http.Request, f *fault.Error) {
-	c.log.Warn("refused a request of cfssl", "remote-addr", r.RemoteAddr, "error", f)
+	c.log.Warn("rejected a cfssl request", "remote-addr", r.RemoteAddr, "error", f)
 	c.authority.Refuse(r.Context(), "cfssl request", r.RemoteAddr, f)
 	status, code := f.Kind.HTTPStatus(), cfsslNotAllowed
 	switch {
@@ -74,13 +74,14 @@ func (c cfsslRemote) refuse(w http.ResponseWriter, r *http.Request, f *fault.Err
 
 func readCFSSL(r *http.Request, into any) error {
 	if err := json.NewDecoder(r.Body).Decode(into); err != nil {
-		return pkitypes.ErrBadRequest.WithHint("the body: %v", err)
+		return pkitypes.ErrBadRequest.WithHint("invalid request body: %v", err)
 	}
 	return nil
 }
 
 func (c cfsslRemote) sign(r *http.Request) (answer cfsslAnswer, err error) {
-	// cfssl also sends a time and an address. The token covers neither, so they prove nothing.
+	// cfssl also sends a timestamp and an address. They are ignored because the token does not
+	// authenticate them.
 	var envelope struct{ Token, Request []byte }
 	if err := readCFSSL(r, &envelope); err != nil {
 		return answer, err
@@ -95,7 +96,7 @@ func (c cfsslRemote) sign(r *http.Request) (answer cfsslAnswer, err error) {
 	}
 	var asked cfsslRequest
 	if err := json.Unmarshal(envelope.Request, &asked); err != nil {
-		return answer, pkitypes.ErrBadRequest.WithHint("the request in the body: %v", err)
+		return answer, pkitypes.ErrBadRequest.WithHint("invalid signing request in the body: %v", err)
 	}
 	request, err := asked.under(g, c.now())
 	if err != nil {
@@ -108,14 +109,14 @@ func (c cfsslRemote) sign(r *http.Request) (answer cfsslAnswer, err error) {
 	for _, note := range signed.Notes {
 		answer.Messages = append(answer.Messages, cfsslMessage{Message: note})
 	}
-	answer.Result = map[string]string{"certificate": string(certs.EncodeCertificates(signed.Chain[0]))} // cfssl's tools refuse a chain here
+	answer.Result = map[string]string{"certificate": string(certs.EncodeCertificates(signed.Chain[0]))} // cfssl's tools reject a chain in this field
 	return answer, nil
 }
 
-// under translates the request of the holder of a grant.
+// under converts the request to a signing request under the grant g.
 func (r *cfsslRequest) under(g *authority.Grant, now time.Time) (out authority.SignRequest, err error) {
 	if r.CRL != "" || r.Precert || asks(r.Serial) || asks(r.Extensions) || !r.NotBefore.IsZero() {
-		return out, pkitypes.ErrBadRequest.WithHint("crl_override, ReturnPrecert, serial, extensions and NotBefore cannot be chosen in a request")
+		return out, pkitypes.ErrBadRequest.WithHint("crl_override, ReturnPrecert, serial, extensions and NotBefore cannot be set in a request")
 	}
 	out = authority.SignRequest{Authority: r.Label, CSR: []byte(r.CSR)}
 	if out.Profile, err = r.profile(g.Limits.Profiles); err != nil {
@@ -126,7 +127,7 @@ func (r *cfsslRequest) under(g *authority.Grant, now time.Time) (out authority.S
 	}
 	if !r.NotAfter.IsZero() {
 		if out.Life = r.NotAfter.Sub(now); out.Life <= 0 {
-			return out, pkitypes.ErrBadRequest.WithHint("NotAfter has passed: it is %s here", now.UTC().Format(time.RFC3339))
+			return out, pkitypes.ErrBadRequest.WithHint("NotAfter has passed: the server's time is %s", now.UTC().Format(time.RFC3339))
 		}
 	}
 	if r.Subject != nil {
@@ -135,17 +136,18 @@ func (r *cfsslRequest) under(g *authority.Grant, now time.Time) (out authority.S
 	return out, err
 }
 
-// profile returns the profile of a request. One that names none gets the first that is allowed, as cfssl has a default one.
+// profile returns the profile for a request. If the request does not specify one, the first allowed
+// profile is used, in the same way that cfssl has a default profile.
 func (r *cfsslRequest) profile(allowed []string) (string, error) {
 	for _, p := range allowed {
 		if r.Profile == p || r.Profile == "" || r.Profile == "default" {
 			return p, nil
 		}
 	}
-	return "", pkitypes.ErrBadRequest.WithHint("the profile has to be one of %s", strings.Join(allowed, ", "))
+	return "", pkitypes.ErrBadRequest.WithHint("the profile must be one of %s", strings.Join(allowed, ", "))
 }
 
-// over returns the subject of a signing request, in which the fields that s has are replaced.
+// over returns the subject of a CSR, overridden by the fields that are set in s.
 func (s *cfsslSubject) over(request []byte) (certs.DN, error) {
 	csr, err := certs.ParseRequest(request)
 	if err != nil {
@@ -175,7 +177,8 @@ func (s *cfsslSubject) over(request []byte) (certs.DN, error) {
 	return append(dn, given...), nil
 }
 
-// maxSerialDigits is the length of the largest serial number of RFC 5280 in decimal.
+// maxSerialDigits is the number of decimal digits in the largest serial number that RFC 5280
+// allows.
 const maxSerialDigits = 49
 
 func (c cfsslRemote) revoke(r *http.Request) (answer cfsslAnswer, err error) {
@@ -184,7 +187,7 @@ func (c cfsslRemote) revoke(r *http.Request) (answer cfsslAnswer, err error) {
 		_, shown, ok = r.BasicAuth()
 	}
 	if !ok {
-		return answer, fault.New(fault.Unauthenticated, "revoking needs the auth key of the grant").WithHint("send it as the password of any user, or as a bearer token")
+		return answer, fault.New(fault.Unauthenticated, "revocation requires the grant's auth key").WithHint("send the key as a bearer token, or as the password with any user name")
 	}
 	text := []byte(strings.ToLower(shown))
 	g, err := c.authority.Grants.GrantOfKey(r.Context(), func(key []byte) bool {
@@ -205,7 +208,7 @@ func (c cfsslRemote) revoke(r *http.Request) (answer cfsslAnswer, err error) {
 		_, ok = serial.SetString(b.Serial, 10)
 	}
 	if !ok {
-		return answer, pkitypes.ErrBadRequest.WithHint("serial is a decimal number, as `cfssl certinfo` prints it")
+		return answer, pkitypes.ErrBadRequest.WithHint("serial must be a decimal number, as printed by `cfssl certinfo`")
 	}
 	reason, err := strconv.Atoi(b.Reason)
 	if err != nil || certs.Reasons()[reason] == "" {
@@ -216,7 +219,8 @@ func (c cfsslRemote) revoke(r *http.Request) (answer cfsslAnswer, err error) {
 	return cfsslAnswer{Result: struct{}{}}, c.authority.Revoker.RevokeOwn(r.Context(), g, plainKeyID(b.KeyID), serial, reason)
 }
 
-// plainKeyID removes the colons from a key identifier. `cfssl certinfo` of version 1.2 prints the octets between them without leading zeros.
+// plainKeyID removes the colons from a key identifier. It also handles the output of `cfssl
+// certinfo` 1.2, which prints octets without leading zeros.
 func plainKeyID(text string) string {
 	var b strings.Builder
 	for octet := range strings.SplitSeq(text, ":") {
@@ -233,7 +237,7 @@ func (c cfsslRemote) info(r *http.Request) (answer cfsslAnswer, err error) {
 	if err := readCFSSL(r, &asked); err != nil {
 		return answer, err
 	}
-	n, err := c.authority.Grants.ServedByCFSSL(r.Context(), asked.Label) // cfssl sends no token here
+	n, err := c.authority.Grants.ServedByCFSSL(r.Context(), asked.Label) // cfssl does not authenticate this request
 	if err != nil {
 		return answer, err
 	}
@@ -241,14 +245,14 @@ func (c cfsslRemote) info(r *http.Request) (answer cfsslAnswer, err error) {
 	if err != nil {
 		return answer, err
 	}
-	anchors, err := c.authority.Directory.Anchors(r.Context(), n) // people write it to ca.pem
+	anchors, err := c.authority.Directory.Anchors(r.Context(), n) // users save this as ca.pem
 	form, _ := n.Policy.Form(profile)
 	return cfsslAnswer{Result: map[string]any{
 		"certificate": string(certs.EncodeCertificates(anchors...)), "usages": cfsslUsages(form), "expiry": time.Duration(n.Policy.For(profile).Life).String(),
 	}}, err
 }
 
-// cfsslUsages returns cfssl's words for the usages that every certificate of a profile has.
+// cfsslUsages returns cfssl's names for the usages that all certificates of a profile have.
 func cfsslUsages(f certs.Form) []string {
 	words := map[string]string{
 		"serverAuth": "server auth", "clientAuth": "client auth", "codeSigning": "code signing", "emailProtection": "email protection",

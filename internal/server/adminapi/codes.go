@@ -13,7 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// codeKeeper puts recovery codes in force. Each method returns the state after it.
+// codeKeeper activates recovery codes. Each method returns the resulting state.
 type codeKeeper interface {
 	Prepare(ctx context.Context, who policy.Principal) (ticket string, inForce []string, err error)
 	Commit(ctx context.Context, who policy.Principal, ticket, code string) (inForce []string, err error)
@@ -21,11 +21,11 @@ type codeKeeper interface {
 }
 
 // serveCodeSteps lets a client store a new recovery code before the code takes effect. Each route
-// takes a CodeStep and answers with a CodeState:
+// takes a CodeStep and returns a CodeState:
 //
-//	POST PATH/prepare    checks that the caller can commit, and changes nothing
-//	POST PATH/commit     puts the client's code in force; repeating the request is harmless
-//	POST PATH/withdraw   ensures that no commit with this ticket takes effect afterwards
+//	POST PATH/prepare    checks that the caller can commit, without changing anything
+//	POST PATH/commit     activates the client's code; idempotent
+//	POST PATH/withdraw   ensures that no later commit with this ticket takes effect
 func serveCodeSteps(mux *http.ServeMux, path string, principal func(context.Context) policy.Principal, keeper func() (codeKeeper, error)) {
 	for _, step := range []string{"prepare", "commit", "withdraw"} {
 		mux.HandleFunc("POST "+admintypes.AdminPrefix+path+"/"+step, func(w http.ResponseWriter, r *http.Request) {
@@ -49,7 +49,8 @@ func serveCodeSteps(mux *http.ServeMux, path string, principal func(context.Cont
 	}
 }
 
-// serveCodes adds the steps for the recovery code of backups, with and without a new signing key.
+// serveCodes registers the two-phase routes for the backup recovery code, with and without rotation
+// of the signing key.
 func (b backups) serveCodes(mux *http.ServeMux) {
 	for path, rotate := range map[string]bool{"backup/recovery": false, "backup/rotate": true} {
 		serveCodeSteps(mux, path, b.principal, func() (codeKeeper, error) {
@@ -59,14 +60,14 @@ func (b backups) serveCodes(mux *http.ServeMux) {
 	}
 }
 
-// keyring is the keyring of a member's data directory. *datadir.Dir is one.
+// keyring is the keyring of a member's data directory. It is implemented by *datadir.Dir.
 type keyring interface {
 	AddRecovery() (code string, err error)
 	AddRecoveryCode(code string) error
 	RecoveryCodes() (ids []string)
 }
 
-// keyringCodes is the codeKeeper of this member's keyring.
+// keyringCodes implements codeKeeper for this member's keyring.
 type keyringCodes struct {
 	o *Options
 
@@ -94,7 +95,7 @@ func (k *keyringCodes) Prepare(_ context.Context, who policy.Principal) (string,
 	return k.ticket(), k.o.Keyring.RecoveryCodes(), nil
 }
 
-// allow checks the caller, and that the ticket is one of this member.
+// allow authorizes the caller and checks that this member issued the ticket.
 func (k *keyringCodes) allow(who policy.Principal, action, ticket string) error {
 	if who.IsAdmin() && !strings.HasPrefix(ticket, k.member()+"/") {
 		return errOtherKeyring

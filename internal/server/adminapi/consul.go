@@ -13,12 +13,13 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// errConsulJoin says how a Consul agent joins a cluster.
-var errConsulJoin = fault.New(fault.Unsupported, "only a member of `holdfast server` joins another cluster by this command").
-	WithHint("an agent finds its cluster by itself: name a server in retry_join and start it again; a server that has a cluster of its own needs an empty data_dir for that")
+// errConsulJoin rejects the join command on a Consul agent and explains how agents join.
+var errConsulJoin = fault.New(fault.Unsupported, "only a member started with `holdfast server` can join another cluster with this command").
+	WithHint("a Consul agent joins its cluster automatically: add a server to retry_join and restart the agent; a server that already belongs to a cluster also needs an empty data_dir")
 
-// ConsulHandler serves the part of the administration that a cluster of Consul agents has: upgrades, backups and the audit record. The functions
-// return those of this host's member, or why there is none.
+// ConsulHandler serves the subset of the admin API that is available on Consul agents: upgrades,
+// backups and the audit log. The function arguments return the components of this host's member, or
+// an error that explains why the host has no member.
 func ConsulHandler(principal func(context.Context) policy.Principal, member func() (*core.Core, error), backupsOf func() (*backup.Service, error), recordOf func() (*core.Core, *audit.Record, error), log *slog.Logger) http.Handler {
 	mux := http.NewServeMux()
 	serveUpgrades(mux, principal, member)

@@ -9,7 +9,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 )
 
-// handleCredentials serves, to admins:
+// handleCredentials registers these admin routes:
 //
 //	GET  credentials?kind=KIND&by=NAME&admin=SERIAL&shared&from=NEXT   pkitypes.CredentialPage
 //	POST credentials/revoke                                            RevokeCredentialBody -> pkitypes.RevokedPage
@@ -52,5 +52,5 @@ func (a *API) revokeCredential(ctx context.Context, b admintypes.RevokeCredentia
 	case len(id) == 2 && id[0] == "join-token" && !b.Certificates:
 		return none, a.o.Authority.Joining.RevokeToken(ctx, who, id[1])
 	}
-	return nil, pkitypes.ErrBadRequest.WithHint("expected the ID of a join token, an ACME account or an ACME key; only an account has certificates")
+	return nil, pkitypes.ErrBadRequest.WithHint("expected the ID of a join token, an ACME account or an ACME key; certificates can be revoked only for an account")
 }

@@ -13,14 +13,14 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// handleEncryption serves, to the admin:
+// handleEncryption registers these admin routes:
 //
 //	GET  encryption/status   -> EncryptionStatus
 //	POST encryption/audit    StepRequest -> Step
 //	POST encryption/rewrite  StepRequest -> Step
 //	POST encryption/stored   StoredRequest -> Stored
 //	POST encryption/forget   {} -> {}: deletes the record that a configuration was ever declared
-//	POST encryption/forget-keys   {} -> {}: forgets the names of keys that are not in force
+//	POST encryption/forget-keys   {} -> {}: deletes the names of keys that are not in the active configuration
 func (a *KeyAPI) handleEncryption(mux *http.ServeMux) {
 	mux.HandleFunc("GET "+admintypes.EncryptionPrefix+"status", func(w http.ResponseWriter, r *http.Request) {
 		answer, err := a.encryptionStatus(r.Context(), a.o.Principal(r.Context()))
@@ -32,7 +32,7 @@ func (a *KeyAPI) handleEncryption(mux *http.ServeMux) {
 	})
 	handle(a, mux, admintypes.EncryptionPrefix+"rewrite", func(ctx context.Context, who policy.Principal, r admintypes.StepRequest) (admintypes.Step, error) {
 		if r.Revision != 0 {
-			return admintypes.Step{}, pkitypes.ErrBadRequest.WithHint("re-encryption works on the newest revision: leave revision out")
+			return admintypes.Step{}, pkitypes.ErrBadRequest.WithHint("re-encryption always uses the latest revision: omit the revision field")
 		}
 		step, err := a.o.Core.Encryption.Reencrypt(ctx, who, r.From)
 		return stepOf(step), err
@@ -63,7 +63,7 @@ func (a *KeyAPI) encryptionStatus(ctx context.Context, who policy.Principal) (ad
 	return DescribeEncryption(e), nil
 }
 
-// DescribeEncryption translates e.
+// DescribeEncryption converts e to its API representation.
 func DescribeEncryption(e *state.Encryption) admintypes.EncryptionStatus {
 	out := admintypes.EncryptionStatus{Declared: true, InForce: e.Epoch, Members: e.Declared, Same: e.Same}
 	if e.Epoch != 0 {

@@ -9,7 +9,7 @@ import (
 	"holdfast.dev/holdfast/internal/pki/est"
 )
 
-// handleEST serves, below ca/authorities/NAME:
+// handleEST registers these routes under ca/authorities/NAME:
 //
 //	GET  /est   -> ESTAnswer
 //	POST /est   pkitypes.ESTSettings -> ESTAnswer

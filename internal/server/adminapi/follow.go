@@ -9,11 +9,14 @@ import (
 	"holdfast.dev/holdfast/internal/backup"
 )
 
-// handleStandbys serves:
+// handleStandbys registers these routes:
 //
-//	GET  follow?standby=NAME&recipient=age1…&public=HOST:PORT&cluster=ID&after=INDEX&term=TERM&digest=N&origin=N   what a standby lacks, without end: see backup.Service.Follow
-//	POST standbys/forget                                             forgetRequest -> {}
-//	POST read-only[?force|?withdraw=NAME]                            readOnlyRequest -> readOnlyAnswer
+//	GET  follow?standby=NAME&recipient=age1…&public=HOST:PORT&cluster=ID&after=INDEX&term=TERM&digest=N&origin=N
+//	POST standbys/forget                    ForgetRequest -> {}
+//	POST read-only[?force|?withdraw=NAME]   ReadOnlyRequest -> ReadOnlyAnswer
+//
+// The follow route continuously streams the data that a standby is missing; see
+// backup.Service.Follow.
 func (a *API) handleStandbys(mux *http.ServeMux) {
 	mux.HandleFunc("GET "+admintypes.AdminPrefix+"follow", a.serveFollow)
 	mux.HandleFunc("POST "+admintypes.AdminPrefix+"standbys/forget", func(w http.ResponseWriter, r *http.Request) {
@@ -68,7 +71,7 @@ func (a *API) serveFollow(w http.ResponseWriter, r *http.Request) {
 	case out.written == 0:
 		writeFault(w, err)
 	default:
-		a.o.Log.Info("a standby has to ask again", "remote-addr", r.RemoteAddr, "error", err)
+		a.o.Log.Info("replication stream to a standby was interrupted; the standby must reconnect", "remote-addr", r.RemoteAddr, "error", err)
 		panic(http.ErrAbortHandler)
 	}
 }

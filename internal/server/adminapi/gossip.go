@@ -7,7 +7,8 @@ import (
 	"holdfast.dev/holdfast/internal/api/admintypes"
 )
 
-// serveGossipRotation replaces the gossip key, or with {"finish": true} removes the former ones.
+// serveGossipRotation rotates the gossip key. With {"finish": true}, it removes the previous keys
+// instead.
 func (a *API) serveGossipRotation(w http.ResponseWriter, r *http.Request) {
 	var body struct {
 		Finish bool `json:"finish"`
@@ -23,7 +24,7 @@ func (a *API) serveGossipRotation(w http.ResponseWriter, r *http.Request) {
 	answerJSON(w, answer, err)
 }
 
-// serveGossipKey returns the gossip key to an admin, who configures agents with it.
+// serveGossipKey returns the gossip key to an admin, for use in agent configurations.
 func (a *API) serveGossipKey(w http.ResponseWriter, r *http.Request) {
 	who := a.o.Principal(r.Context())
 	err := a.o.Authority.Administer(who, "gossip key read", "for agents")

@@ -18,18 +18,18 @@ type GrantAnswer struct {
 	authority.Grant
 	Token string `json:"token,omitempty"`
 
-	Key     string   `json:"authKey,omitempty"` // for cfssl, hexadecimal: a secret too
-	Remotes []string `json:"remotes,omitempty"` // where cfssl uses it
+	Key     string   `json:"authKey,omitempty"` // secret cfssl auth key, in hexadecimal
+	Remotes []string `json:"remotes,omitempty"` // addresses at which cfssl can use the key
 
-	Origin *pkitypes.Origin `json:"origin,omitempty"` // of an OIDC grant: where workloads send their requests
+	Origin *pkitypes.Origin `json:"origin,omitempty"` // for an OIDC grant, where workloads send their requests
 }
 
-// handleGrants serves, to admins:
+// handleGrants registers these admin routes:
 //
 //	POST ca/authorities/NAME/grants       GrantBody -> GrantAnswer
 //	GET  ca/grants?authority=NAME&from=ID authority.GrantPage
 //	POST ca/grants/ID/revoke              {} -> authority.Grant
-//	POST ca/grants/ID/certificates        RevokeGrantBody -> pkitypes.RevokedPage: revokes what was issued with a revoked grant
+//	POST ca/grants/ID/certificates        RevokeGrantBody -> pkitypes.RevokedPage: revokes the certificates of a revoked grant
 func (a *API) handleGrants(mux *http.ServeMux) {
 	own := a.o.Authority
 	mux.HandleFunc("POST "+admintypes.AdminPrefix+"ca/authorities/{name}/grants", func(w http.ResponseWriter, r *http.Request) {
@@ -78,7 +78,8 @@ func (a *API) handleGrants(mux *http.ServeMux) {
 	})
 }
 
-// serveRequest serves the holders of request tokens, who need no certificate.
+// serveRequest issues a certificate to the holder of a request token. It does not require a client
+// certificate.
 func (a *API) serveRequest(w http.ResponseWriter, r *http.Request) {
 	var b admintypes.RequestBody
 	if !readJSON(w, r, &b) {
@@ -86,7 +87,7 @@ func (a *API) serveRequest(w http.ResponseWriter, r *http.Request) {
 	}
 	answer, err := a.requestFrom(r.Context(), b)
 	if err != nil {
-		a.o.Log.Warn("refused a certificate to somebody with a token", "remote-addr", r.RemoteAddr, "error", err)
+		a.o.Log.Warn("rejected a token-based certificate request", "remote-addr", r.RemoteAddr, "error", err)
 		a.o.Authority.Refuse(r.Context(), "certificate issue", r.RemoteAddr, err)
 	}
 	answerJSON(w, answer, err)

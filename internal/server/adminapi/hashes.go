@@ -11,14 +11,15 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
-// spaceNames returns the names of the spaces in requests and answers.
+// spaceNames returns the names that requests and responses use for the key spaces.
 func spaceNames() map[mvcc.SpaceID]string {
 	return map[mvcc.SpaceID]string{
 		mvcc.SpaceEtcd: "etcd", mvcc.SpaceConsulKV: "consul-kv", mvcc.SpaceCatalog: "catalog", mvcc.SpaceCA: "ca", mvcc.SpaceSystem: "system",
 	}
 }
 
-// serveHashes answers with the checksums of this member, at the revisions in the query, such as ?catalog=7.
+// serveHashes returns this member's checksums at the revisions given in the query, such as
+// ?catalog=7.
 func (a *API) serveHashes(w http.ResponseWriter, r *http.Request) {
 	names := spaceNames()
 	at := map[mvcc.SpaceID]int64{}
@@ -37,7 +38,7 @@ func (a *API) serveHashes(w http.ResponseWriter, r *http.Request) {
 		query.Del(name)
 	}
 	for name := range query {
-		writeFault(w, pkitypes.ErrBadRequest.WithHint("there is no space %q", name))
+		writeFault(w, pkitypes.ErrBadRequest.WithHint("unknown key space %q", name))
 		return
 	}
 	h, err := a.o.Core.Checksums.Hashes(r.Context(), a.o.Principal(r.Context()), at)

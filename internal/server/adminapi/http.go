@@ -22,7 +22,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// Options are what an API serves; all are required.
+// Options configure an API. All fields are required unless noted otherwise.
 type Options struct {
 	Authority *authority.Authority
 	Core      *core.Core
@@ -33,61 +33,65 @@ type Options struct {
 	Principal func(context.Context) policy.Principal
 	// Keyring is this member's keyring, for recovery codes.
 	Keyring keyring
-	// Join makes this member one of the cluster that the token is of. It calls answer with the result, and then has the member started again.
+	// Join adds this member to the cluster that issued the token. It calls answer with the result
+	// and then restarts the member.
 	Join func(ctx context.Context, who policy.Principal, token string, answer func(admintypes.JoinedAnswer)) error
-	// ForgetFormer says that the cluster that this one has taken over from never comes back.
+	// ForgetFormer records that the cluster that this one replaced in a failover is permanently
+	// gone.
 	ForgetFormer func(context.Context) error
-	// SetReadOnly checks the caller's permission and the successor, and makes the change.
+	// SetReadOnly checks the caller's permission and the successor, and then applies the change.
 	SetReadOnly func(context.Context, policy.Principal, admintypes.ReadOnlyChange) (index uint64, err error)
-	// ACME serves ACME at the public port; nil: it is not served.
+	// ACME serves ACME on the public port. If it is nil, ACME is disabled.
 	ACME *acme.Server
 	// Backups creates and schedules backups.
 	Backups *backup.Service
-	// Record is this member's audit record.
+	// Record is this member's audit log.
 	Record *audit.Record
-	// RotateGossipKey replaces the gossip key of all agents, or removes the former ones.
+	// RotateGossipKey rotates the gossip key of all agents or, if finish is set, removes the
+	// previous keys.
 	RotateGossipKey func(ctx context.Context, finish bool) (admintypes.GossipRotation, error)
-	// ReplaceSecret replaces the cluster secret, SecretReplaced tells how far that is. Nil: members have none.
+	// ReplaceSecret rotates the cluster secret, and SecretReplaced reports the progress of the
+	// rotation. They are nil if the members have no cluster secret.
 	ReplaceSecret  func(ctx context.Context, who policy.Principal) (admintypes.SecretRotation, error)
 	SecretReplaced func(ctx context.Context) (admintypes.SecretRotation, error)
-	// Connected asks all members for their live connections.
+	// Connected queries all members for their open connections.
 	Connected func(ctx context.Context) (*admintypes.Connected, error)
 	// Status returns a description of this member that can be encoded as JSON.
 	Status func(ctx context.Context, who policy.Principal) (any, error)
 }
 
-// API is the administration of one member. Safe for concurrent use.
+// API is the admin API of one member. It is safe for concurrent use.
 type API struct {
 	o     Options
 	codes keyringCodes
-	lists chan struct{} // slots for sending large revocation lists to clients without a certificate
+	lists chan struct{} // limits concurrent transfers of large CRLs to unauthenticated clients
 }
 
-// New returns the administration of a member.
+// New returns the admin API of a member.
 func New(o Options) *API {
 	return &API{o: o, codes: keyringCodes{o: &o}, lists: make(chan struct{}, listTurns)}
 }
 
-// listTurns is how many large revocation lists are sent to clients without a certificate at the same time.
+// listTurns is the maximum number of large CRLs sent concurrently to unauthenticated clients.
 const listTurns = 4
 
 const actionRecovery = "recovery code create"
 
-// PublicHandler serves requests that need no certificate:
+// PublicHandler serves the routes that do not require a client certificate:
 //
-//	GET  /v1/root   the root certificate, PEM; while it is replaced, both, the one that signs first
+//	GET  /v1/root   the PEM root certificate; during a rotation, both roots, with the signing root first
 //	POST /v1/join   JoinRequest -> JoinAnswer
-//	GET  /v1/join   {"cluster": id}: which cluster takes members in here
-//	GET  /v1/crl/NAME.crl   the revocation list of an authority, DER
-//	GET  /v1/trust/NAME     pkitypes.Trust: what relying parties of an authority trust
-//	GET  /v1/spiffe/NAME    the same as a SPIFFE bundle
-//	GET  /v1/renew  {"nonce": base64}, for a renewal within half a minute
+//	GET  /v1/join   {"cluster": id}: the cluster that accepts new members at this address
+//	GET  /v1/crl/NAME.crl   the DER CRL of a CA
+//	GET  /v1/trust/NAME     pkitypes.Trust: the trust bundle for relying parties of a CA
+//	GET  /v1/spiffe/NAME    the trust bundle in SPIFFE format
+//	GET  /v1/renew  {"nonce": base64}, valid for a renewal within 30 seconds
 //	POST /v1/renew  pkitypes.RenewRequest -> SignAnswer
 //	POST /v1/check-in  pkitypes.CheckIn -> {}
-//	POST /v1/sign   RequestBody -> SignAnswer: needs a request token or an OIDC token
-//	     /acme/NAME/directory   the ACME server of an authority
-//	     /.well-known/est/NAME/…   the EST server of an authority
-//	POST /api/v1/cfssl/…    cfssl's API for the holder of a grant: see cfsslRemote
+//	POST /v1/sign   RequestBody -> SignAnswer: requires a request token or an OIDC token
+//	     /acme/NAME/directory   the ACME server of a CA
+//	     /.well-known/est/NAME/…   the EST server of a CA
+//	POST /api/v1/cfssl/…    the cfssl API for grant holders: see cfsslRemote
 //	GET  /livez     "ok"
 func (a *API) PublicHandler() http.Handler {
 	mux := http.NewServeMux()
@@ -111,7 +115,7 @@ func (a *API) PublicHandler() http.Handler {
 		}
 		answer, err := a.o.Authority.Joining.Admit(r.Context(), req)
 		if err != nil {
-			a.o.Log.Warn("refused a joining member", "remote-addr", r.RemoteAddr, "error", err)
+			a.o.Log.Warn("rejected a join request", "remote-addr", r.RemoteAddr, "error", err)
 			a.o.Authority.Refuse(r.Context(), "join token use", r.RemoteAddr, err)
 		}
 		answerJSON(w, answer, err)
@@ -130,18 +134,18 @@ func (a *API) PublicHandler() http.Handler {
 	})
 }
 
-// AdminHandler serves the administration on the data listeners, under /holdfast/v1/:
+// AdminHandler serves the admin API on the data listeners, under /holdfast/v1/:
 //
 //	GET  status     the status of this member
-//	GET  hashes     HashesAnswer: checksums over the whole state of this member, by space
-//	GET  trust      pkitypes.Trust of the issuer of the caller's certificate
+//	GET  hashes     HashesAnswer: checksums of this member's entire state, by key space
+//	GET  trust      pkitypes.Trust for the issuer of the caller's certificate
 //	GET  connections   Connected
 //	upgrade…        see serveUpgrades
 //	POST tokens     {"ttl": seconds} -> {"token": text, "expires": time, "silent": {id: name}}
 //	POST recovery   -> {"code": text}: a recovery code for this member's keyring, shown once
-//	POST recovery/… the same in steps: see serveCodeSteps
-//	POST join       {"token": text} -> JoinedAnswer: this member, whose cluster nobody has used, goes over to the cluster of the token
-//	ca/…            named authorities: see handleAuthorities and handleGrants; the cluster's own: see handleRotation
+//	POST recovery/… two-phase variant: see serveCodeSteps
+//	POST join       {"token": text} -> JoinedAnswer: moves this member from its unused cluster to the token's cluster
+//	ca/…            see handleAuthorities and handleGrants for named CAs, and handleRotation for the cluster CA
 //	credentials…    see handleCredentials
 //	backup…         see backups.register
 //	audit…          see audits.register
@@ -216,7 +220,7 @@ func readJSON(w http.ResponseWriter, r *http.Request, into any) bool {
 	dec := json.NewDecoder(http.MaxBytesReader(w, r.Body, admintypes.MaxBody))
 	dec.DisallowUnknownFields()
 	if err := dec.Decode(into); err != nil {
-		writeFault(w, pkitypes.ErrBadRequest.WithHint("the body: %v", err))
+		writeFault(w, pkitypes.ErrBadRequest.WithHint("invalid request body: %v", err))
 		return false
 	}
 	return true
@@ -239,7 +243,7 @@ func answerJSON(w http.ResponseWriter, v any, err error) {
 func writeFault(w http.ResponseWriter, err error) {
 	f := fault.From(err)
 	data, err := json.Marshal(admintypes.Problem{Kind: uint8(f.Kind), Error: f.Reason, Hint: f.Hint})
-	if err != nil { // three plain fields always marshal
+	if err != nil { // marshaling three plain fields cannot fail
 		data = []byte("{}")
 	}
 	w.Header().Set("Content-Type", "application/json")

@@ -19,12 +19,12 @@ func (a *API) serveGoOver(w http.ResponseWriter, r *http.Request) {
 			writeFault(w, err)
 			return
 		}
-		// The member closes its connections next: the client must have the whole answer by then.
+		// The member is about to close its connections, so send the complete response now.
 		w.Header().Set("Content-Type", "application/json")
 		w.Header().Set("Content-Length", strconv.Itoa(len(data)))
 		w.Write(data)
 		if err := http.NewResponseController(w).Flush(); err != nil {
-			a.o.Log.Warn("the answer could not be sent", "error", err)
+			a.o.Log.Warn("failed to send the join response", "error", err)
 		}
 	})
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 
 const maxKeyBody = 64 << 10
 
-// KeyOptions are the options of a KeyAPI; all are required.
+// KeyOptions configure a KeyAPI. All fields are required.
 type KeyOptions struct {
 	Keys *kmskeys.Keys
 	Core *core.Core
@@ -22,21 +22,22 @@ type KeyOptions struct {
 	Principal func(context.Context) policy.Principal
 }
 
-// KeyAPI is the key management behind `holdfast kms`, and the administration of the encryption configuration.
+// KeyAPI serves the key management operations used by `holdfast kms`, and the admin routes for the
+// encryption configuration.
 type KeyAPI struct{ o KeyOptions }
 
-// NewKeyAPI returns the key management of a member.
+// NewKeyAPI returns the key management API of a member.
 func NewKeyAPI(o KeyOptions) *KeyAPI { return &KeyAPI{o: o} }
 
-// Handler serves, on the data listeners:
+// Handler serves these routes on the data listeners:
 //
 //	GET  kms/status       -> pkitypes.KeyStatus
 //	POST kms/encrypt      Plain -> pkitypes.Sealed
 //	POST kms/decrypt      pkitypes.Sealed -> Plain
 //	POST kms/rotate       {} -> pkitypes.KeyStatus            (admin)
-//	POST kms/certificate  pkitypes.EnrolRequest -> pkitypes.EnrolAnswer   (admin; a holder of the role for its own name)
+//	POST kms/certificate  pkitypes.EnrolRequest -> pkitypes.EnrolAnswer   (admin, or a holder of the role for its own name)
 //
-// and the paths in handleEncryption.
+// It also serves the routes listed at handleEncryption.
 func (a *KeyAPI) Handler() http.Handler {
 	mux := http.NewServeMux()
 	mux.HandleFunc("GET "+admintypes.KeyPrefix+"status", func(w http.ResponseWriter, r *http.Request) {
@@ -61,14 +62,14 @@ func (a *KeyAPI) Handler() http.Handler {
 	})
 }
 
-// handle serves one POST with a JSON body.
+// handle registers a POST route that takes a JSON body.
 func handle[Req, Answer any](a *KeyAPI, mux *http.ServeMux, path string, f func(context.Context, policy.Principal, Req) (Answer, error)) {
 	mux.HandleFunc("POST "+path, func(w http.ResponseWriter, r *http.Request) {
 		var req Req
 		dec := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxKeyBody))
 		dec.DisallowUnknownFields()
 		if err := dec.Decode(&req); err != nil {
-			answerJSON(w, nil, pkitypes.ErrBadRequest.WithHint("the body: %v", err))
+			answerJSON(w, nil, pkitypes.ErrBadRequest.WithHint("invalid request body: %v", err))
 			return
 		}
 		answer, err := f(r.Context(), a.o.Principal(r.Context()), req)

@@ -11,8 +11,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// serveList serves a revocation list to clients without a certificate. Such a request never renews a list, and only a few large lists are
-// sent at the same time.
+// serveList serves a CRL to unauthenticated clients. These requests never cause a CRL to be
+// reissued, and only a few large CRLs are sent concurrently.
 func (a *API) serveList(w http.ResponseWriter, r *http.Request) {
 	name, ok := strings.CutSuffix(r.PathValue("file"), ".crl")
 	if !ok {
@@ -22,7 +22,7 @@ func (a *API) serveList(w http.ResponseWriter, r *http.Request) {
 	a.SendList(w, r, name)
 }
 
-// SendList answers a request of anybody with the present revocation list of an authority.
+// SendList responds to an unauthenticated request with the current CRL of a CA.
 func (a *API) SendList(w http.ResponseWriter, r *http.Request, name string) {
 	if r.URL.RawQuery != admintypes.QueryPresent {
 		name = a.o.Authority.Directory.NameAt(r.Context(), name, r.URL.Path)
@@ -32,13 +32,14 @@ func (a *API) SendList(w http.ResponseWriter, r *http.Request, name string) {
 		writeFault(w, err)
 		return
 	}
-	if a.o.Core.Health(r.Context(), core.HealthLeader) == nil && !a.o.Core.TakenOver() { // whoever follows revocations has to know that this member hears of new ones
+	if a.o.Core.Health(r.Context(), core.HealthLeader) == nil && !a.o.Core.TakenOver() { // tell CRL consumers that this member still learns of new revocations
 		w.Header().Set(admintypes.HeaderCurrent, "true")
 	}
 	a.sendList(w, r, list, a.lists)
 }
 
-// sendList sends a list, unless the client has it. If turns is not nil, a large list needs a free slot in it.
+// sendList sends a CRL unless the client already has it. If turns is not nil, sending a large CRL
+// requires a free slot in it.
 func (a *API) sendList(w http.ResponseWriter, r *http.Request, list *authority.List, turns chan struct{}) {
 	tag := `"` + strconv.FormatInt(list.Number, 10) + `"`
 	known := r.Header.Get("If-None-Match") == tag
@@ -55,7 +56,7 @@ func (a *API) sendList(w http.ResponseWriter, r *http.Request, list *authority.L
 	h := w.Header()
 	h.Set("Content-Type", "application/pkix-crl")
 	h.Set("ETag", tag)
-	h.Set("Last-Modified", list.Made.UTC().Format(http.TimeFormat)) // curl -z compares it with the time of a file
+	h.Set("Last-Modified", list.Made.UTC().Format(http.TimeFormat)) // curl -z compares this header with a file's modification time
 	h.Set("Cache-Control", "max-age=60, must-revalidate")
 	if known {
 		w.WriteHeader(http.StatusNotModified)
@@ -75,7 +76,7 @@ func (a *API) sendList(w http.ResponseWriter, r *http.Request, list *authority.L
 		err = buffered.Flush()
 	}
 	if err != nil {
-		a.o.Log.Warn("a revocation list is incomplete: sending it failed", "authority", list.Authority, "remote-addr", r.RemoteAddr, "error", err)
-		panic(http.ErrAbortHandler) // cut the connection: an incomplete list must not look complete
+		a.o.Log.Warn("failed to send a CRL; the client's copy is incomplete", "authority", list.Authority, "remote-addr", r.RemoteAddr, "error", err)
+		panic(http.ErrAbortHandler) // abort the connection so that a truncated CRL does not look complete
 	}
 }

@@ -8,12 +8,12 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 )
 
-// handleMoves serves, to admins, below ca/authorities/NAME:
+// handleMoves registers these admin routes under ca/authorities/NAME:
 //
-//	POST /import              importBegin -> pkitypes.Import
-//	POST /import/ID/records   importRecords -> pkitypes.Import
+//	POST /import              ImportBegin -> pkitypes.Import
+//	POST /import/ID/records   ImportRecords -> pkitypes.Import
 //	POST /import/ID/finish    pkitypes.Portable -> pkitypes.Import
-//	GET  /export?recipient=age1…   an encrypted copy, as a file
+//	GET  /export?recipient=age1…   an encrypted export file
 func (a *API) handleMoves(mux *http.ServeMux) {
 	path, m := admintypes.AdminPrefix+"ca/authorities/{name}", a.o.Authority.Mover()
 	mux.HandleFunc("POST "+path+"/import", func(w http.ResponseWriter, r *http.Request) {
@@ -40,12 +40,13 @@ func (a *API) handleMoves(mux *http.ServeMux) {
 	mux.HandleFunc("GET "+path+"/export", a.serveExport)
 }
 
-// serveExport writes the copy of an authority. After an error in the middle it cuts the connection, as serveBackup does.
+// serveExport streams an encrypted export of a CA. Like serveBackup, it aborts the connection if an
+// error occurs after the response has started.
 func (a *API) serveExport(w http.ResponseWriter, r *http.Request) {
 	q := r.URL.Query()
 	for name := range q {
 		if name != "recipient" {
-			writeFault(w, pkitypes.ErrBadRequest.WithHint("there is no parameter %q", name))
+			writeFault(w, pkitypes.ErrBadRequest.WithHint("unknown parameter %q", name))
 			return
 		}
 	}
@@ -56,18 +57,18 @@ func (a *API) serveExport(w http.ResponseWriter, r *http.Request) {
 		if file, err = a.o.Backups.BeginAuthority(r.Context(), who, name, q["recipient"], out); err != nil {
 			return nil, err
 		}
-		return file, out.control.Flush() // the client waits only seconds for the answer to begin
+		return file, out.control.Flush() // start the response before the client times out
 	})
 	if err == nil {
 		err = file.Close()
 	}
 	switch {
 	case err == nil:
-		a.o.Log.Info("wrote an encrypted copy of an authority", "name", name, "by", who.String(), "remote-addr", r.RemoteAddr)
+		a.o.Log.Info("exported an encrypted copy of a CA", "name", name, "by", who.String(), "remote-addr", r.RemoteAddr)
 	case out.written == 0:
 		writeFault(w, err)
 	default:
-		a.o.Log.Warn("the copy of an authority is incomplete: sending it failed", "name", name, "remote-addr", r.RemoteAddr, "error", err)
+		a.o.Log.Warn("failed to send a CA export; the client's copy is incomplete", "name", name, "remote-addr", r.RemoteAddr, "error", err)
 		panic(http.ErrAbortHandler)
 	}
 }

@@ -72,7 +72,7 @@ func TestRefusedWithReason(t *testing.T) {
 		status           int
 		reason           string
 	}{
-		{"nothing", "/sign", ``, 400, "the body: EOF"},
+		{"nothing", "/sign", ``, 400, "invalid request body: EOF"},
 		{"half a message", "/sign", `{"profile":"server"`, 400, "unexpected EOF"},
 		{"a list", "/sign", `[]`, 400, "cannot unmarshal array"},
 		{"an unknown field", "/sign", `{"profil":"server","csr":"@CSR@"}`, 400, `unknown field \"profil\"`},

@@ -12,7 +12,8 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// handleRenewals serves the holders of certificates, who may have none that is valid any more.
+// handleRenewals registers the routes for certificate holders, whose certificates may no longer be
+// valid.
 func (a *API) handleRenewals(mux *http.ServeMux) {
 	mux.HandleFunc("GET "+admintypes.PathTrust+"{name}", func(w http.ResponseWriter, r *http.Request) {
 		t, err := a.o.Authority.Describer.Trust(r.Context(), r.PathValue("name"))
@@ -41,7 +42,7 @@ func (a *API) handleRenewals(mux *http.ServeMux) {
 	mux.HandleFunc("POST "+admintypes.PathCheckIn, func(w http.ResponseWriter, r *http.Request) {
 		var report pkitypes.CheckIn
 		if readJSON(w, r, &report) {
-			host, _, _ := net.SplitHostPort(r.RemoteAddr) // empty for a unix socket
+			host, _, _ := net.SplitHostPort(r.RemoteAddr) // empty for a Unix socket
 			err := a.o.Authority.Hosts.CheckIn(r.Context(), report, host)
 			a.o.Authority.Refuse(r.Context(), "host check-in", r.RemoteAddr, err)
 			answerJSON(w, struct{}{}, err)
@@ -49,13 +50,14 @@ func (a *API) handleRenewals(mux *http.ServeMux) {
 	})
 }
 
-// serveOwnTrust tells a client what the public port tells anybody, for hosts that cannot reach that port.
+// serveOwnTrust serves the same trust bundle as the public port, for hosts that cannot reach that
+// port.
 func (a *API) serveOwnTrust(w http.ResponseWriter, r *http.Request) {
 	t, err := a.o.Authority.Describer.Trust(r.Context(), authority.Roles()[a.o.Principal(r.Context()).Role()])
 	answerJSON(w, t, err)
 }
 
-// serialOf returns the serial number in a certificate that somebody has sent, for the log.
+// serialOf returns the serial number of a client-supplied certificate, for logging.
 func serialOf(der []byte) string {
 	cert, err := x509.ParseCertificate(der)
 	if err != nil {
@@ -64,7 +66,7 @@ func serialOf(der []byte) string {
 	return cert.SerialNumber.Text(16)
 }
 
-// signAnswer describes an issued certificate.
+// signAnswer builds the response for an issued certificate.
 func (a *API) signAnswer(ctx context.Context, s *authority.Signed) (*admintypes.SignAnswer, error) {
 	leaf := s.Chain[0]
 	anchors, err := a.o.Authority.Directory.Anchors(ctx, s.Named)

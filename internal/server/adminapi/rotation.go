@@ -9,9 +9,10 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 )
 
-// handleRotation serves, to admins, for the cluster's own authority (ca/rotation) and for one of a name (ca/authorities/NAME/rotation):
+// handleRotation registers the admin routes for rotating the cluster CA (ca/rotation) and a named
+// CA (ca/authorities/NAME/rotation):
 //
-//	GET    pkitypes.Rotation; with ?holders it names who stands in the way of the next step
+//	GET    pkitypes.Rotation; with ?holders, also lists the holders that block the next step
 //	POST   RotationBody -> pkitypes.Rotation
 func (a *API) handleRotation(mux *http.ServeMux) {
 	own := a.o.Authority
@@ -46,7 +47,7 @@ func (a *API) rotate(ctx context.Context, name string, b admintypes.RotationBody
 	if name != "" {
 		to, ok := map[string]pkitypes.Phase{"stage": pkitypes.Staged, "apply": pkitypes.Applied, "finish": pkitypes.Idle, "cancel": pkitypes.Idle}[b.Step]
 		if !ok || b.KeepRoot {
-			return nil, pkitypes.ErrBadRequest.WithHint("the step is stage, apply, finish or cancel, not %q; keepRoot is for the cluster's own authority", b.Step)
+			return nil, pkitypes.ErrBadRequest.WithHint("the step must be stage, apply, finish or cancel (got %q), and keepRoot applies only to the cluster CA", b.Step)
 		}
 		return own.NamedRotation.Replace(ctx, who, pkitypes.ReplaceStep{Name: name, To: to, Cancel: b.Step == "cancel"})
 	}
@@ -60,5 +61,5 @@ func (a *API) rotate(ctx context.Context, name string, b admintypes.RotationBody
 	case "cancel":
 		return own.ClusterRotation.Cancel(ctx, who)
 	}
-	return nil, pkitypes.ErrBadRequest.WithHint("the step is stage, apply, finish or cancel, not %q", b.Step)
+	return nil, pkitypes.ErrBadRequest.WithHint("the step must be stage, apply, finish or cancel, not %q", b.Step)
 }

@@ -8,7 +8,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 )
 
-// serveReplaceSecret gives the members a new cluster secret.
+// serveReplaceSecret rotates the cluster secret.
 func (a *API) serveReplaceSecret(w http.ResponseWriter, r *http.Request) {
 	var body struct{}
 	if !readJSON(w, r, &body) {

@@ -8,7 +8,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// handleSwarms serves, to admins:
+// handleSwarms registers these admin routes:
 //
 //	GET  ca/authorities/NAME/swarm-root   SwarmRoot
 //	POST ca/authorities/NAME/swarms/ID    SwarmBody -> SwarmAnswer
@@ -31,7 +31,7 @@ func (a *API) handleSwarms(mux *http.ServeMux) {
 		var err error
 		if b.Roots != "" {
 			if s.Roots, err = certs.ParseCertificates([]byte(b.Roots)); err != nil {
-				writeFault(w, pkitypes.ErrBadRequest.WithHint("the swarm's root: %v", err))
+				writeFault(w, pkitypes.ErrBadRequest.WithHint("invalid swarm root certificate: %v", err))
 				return
 			}
 		}

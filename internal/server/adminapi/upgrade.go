@@ -10,7 +10,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// DescribeUpgrade translates u; nil if there is no upgrade in progress.
+// DescribeUpgrade converts u to its API representation. It returns nil if no upgrade is in
+// progress.
 func DescribeUpgrade(u core.Upgrade) *admintypes.UpgradeInfo {
 	if u.Until.IsZero() && len(u.Waiting) == 0 {
 		return nil
@@ -26,10 +27,11 @@ func DescribeUpgrade(u core.Upgrade) *admintypes.UpgradeInfo {
 	return i
 }
 
-// serveUpgrades adds the status for callers that may read it, and finish for admins:
+// serveUpgrades registers the upgrade routes. The first requires permission to read the status, and
+// the second requires an admin:
 //
 //	GET  upgrade          -> UpgradeStatus
-//	POST upgrade/finish   -> UpgradeStatus: the feature level is raised now
+//	POST upgrade/finish   -> UpgradeStatus: raises the feature level immediately
 func serveUpgrades(mux *http.ServeMux, principal func(context.Context) policy.Principal, member func() (*core.Core, error)) {
 	serve := func(pattern string, do func(context.Context, *core.Core, policy.Principal) (admintypes.UpgradeStatus, error)) {
 		mux.HandleFunc(pattern, func(w http.ResponseWriter, r *http.Request) {

@@ -1,7 +1,8 @@
 //go:build ignore
 
-// Imports prints what protoc has to know of the .proto files that those of this directory import: one FileDescriptorSet, made
-// of the Go packages in the versions of go.mod, so that no copy of those files is needed. `make generate` runs it.
+// Imports prints a FileDescriptorSet for protoc that describes the files imported by the .proto
+// files in this directory. The set is built from the Go packages at the versions in go.mod, so the
+// imported files do not need to be vendored. `make generate` runs this program.
 package main
 
 import (
@@ -15,7 +16,7 @@ import (
 	"google.golang.org/protobuf/reflect/protoregistry"
 	"google.golang.org/protobuf/types/descriptorpb"
 
-	_ "go.etcd.io/etcd/api/v3/etcdserverpb" // registers its files and all that they import
+	_ "go.etcd.io/etcd/api/v3/etcdserverpb" // registers its .proto files and their imports
 )
 
 func main() {
@@ -32,13 +33,13 @@ func main() {
 	}
 }
 
-// add appends the file called name to the set, after all that it imports.
+// add appends the named file to the set, after its imports.
 func add(set *descriptorpb.FileDescriptorSet, name string) {
 	if slices.ContainsFunc(set.File, func(f *descriptorpb.FileDescriptorProto) bool { return f.GetName() == name }) {
 		return
 	}
 	registered, err := protoregistry.GlobalFiles.FindFileByPath(name)
-	if err != nil { // etcd imports its files by their whole path, and registers them without it
+	if err != nil { // etcd imports its files by full path but registers them without the path
 		registered, err = protoregistry.GlobalFiles.FindFileByPath(path.Base(name))
 	}
 	if err != nil {
