@@ -12,8 +12,9 @@ import (
 
 const actionAuthority = "authority export"
 
-// BeginAuthority begins the file for a copy of one authority. It needs the right to take a backup, and opens for those for whom a backup would: so
-// nobody gets a key by it that a backup would not give him.
+// BeginAuthority starts an export file for one CA. It requires the same permission as a backup and
+// encrypts the file for the same recipients, so an export never discloses a key that a backup would
+// not.
 func (s *Service) BeginAuthority(ctx context.Context, who policy.Principal, name string, recipients []string, w io.Writer) (io.WriteCloser, error) {
 	if err := s.allow(who, actionAuthority, fmt.Sprintf("%s, recipients %q", name, recipients)); err != nil {
 		return nil, err
@@ -22,7 +23,7 @@ func (s *Service) BeginAuthority(ctx context.Context, who policy.Principal, name
 	if err != nil {
 		return nil, err
 	}
-	o.Secrets = backupfile.Secrets{} // the cluster secret would open the keys of all other authorities
+	o.Secrets = backupfile.Secrets{} // the cluster secret would decrypt the keys of all other CAs
 	o.Info.Kind, o.Info.Time = backupfile.KindAuthority, s.o.Now().UTC().Truncate(time.Second)
 	return backupfile.NewWriter(w, o)
 }

@@ -10,33 +10,35 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// chain is the leader's work on a schedule. Only Tend uses it.
+// chain tracks the sequence of backup files that the leader writes for a schedule. It is accessed
+// only from RunDue.
 type chain struct {
 	schedule *Schedule
-	term     uint64 // in which this member leads
+	term     uint64 // Raft term in which this member is the leader
 	keys     uint32 // the backupfile.KeysTag of new files
 	store    blobstore.Store
 
-	history backupfile.History // of new files; 0 until the destination has been read
-	at      state.Position     // the newest entry that was copied; zero: a full backup must come first
-	base    backupfile.Name    // the newest full backup that leads to at; zero: there is none
-	tip     backupfile.Name    // the file that was written or found last
+	history backupfile.History // history of new files; 0 until the destination has been read
+	at      state.Position     // newest entry backed up; zero if a full backup must come first
+	base    backupfile.Name    // newest full backup that the chain continues; zero if none
+	tip     backupfile.Name    // most recently written or discovered file
 
 	retryAt, nextLog time.Time
 	checks           checks
 
-	full      *fullBackup // that is being written; nil: none is
-	nextFull  time.Time   // no full backup starts earlier
+	full      *fullBackup // full backup in progress, or nil
+	nextFull  time.Time   // earliest start of the next full backup
 	fullFails bool        // the last full backup failed
 }
 
 const (
-	retryAfter     = 5 * time.Second // after a failure of the destination
-	retryFullAfter = time.Minute     // after a failed full backup
+	retryAfter     = 5 * time.Second // delay after a destination failure
+	retryFullAfter = time.Minute     // delay after a failed full backup
 	stuckAfter     = 10 * time.Minute
 )
 
-// Tend does what the schedule has due. A single goroutine calls it, about once a second.
+// Tend performs the scheduled backup work that is due. It must be called from a single goroutine,
+// about once per second.
 func (s *Service) Tend(ctx context.Context) {
 	status := s.o.Replica.Status()
 	if !status.Self {
@@ -73,13 +75,14 @@ func (s *Service) Tend(ctx context.Context) {
 	}
 }
 
-// waiting reports whether a deadline is still ahead. A deadline is set at most longest ahead, so
-// one that is further away was set before the clock was turned back, and is void.
+// waiting reports whether deadline is still in the future. Deadlines are never set more than
+// longest ahead, so a more distant deadline means that the clock was set back, and is ignored.
 func waiting(now, deadline time.Time, longest time.Duration) bool {
 	return now.Before(deadline) && deadline.Sub(now) <= longest
 }
 
-// forget is called when this member does not carry out a schedule.
+// forget resets the chain and its progress. It is called when there is no schedule or this member
+// is not the leader.
 func (s *Service) forget() {
 	if s.chain.schedule == nil && s.chain.retryAt.IsZero() {
 		return
@@ -92,7 +95,7 @@ func (s *Service) forget() {
 	s.mu.Unlock()
 }
 
-// prepare starts over if the schedule, the term or the recovery code has changed.
+// prepare reinitializes the chain if the schedule, the term or the recovery code has changed.
 func (s *Service) prepare(ctx context.Context, schedule *Schedule, term uint64) error {
 	code, err := s.code(ctx)
 	if err != nil {
@@ -107,7 +110,7 @@ func (s *Service) prepare(ctx context.Context, schedule *Schedule, term uint64) 
 		return err
 	}
 	if c.schedule != nil && c.schedule.To == schedule.To && c.term == term && c.keys == keys {
-		// The files continue, and so does a full backup that is being written.
+		// The destination is unchanged, so keep the chain and any full backup in progress.
 		c.schedule, c.store, c.checks, c.nextLog, c.nextFull = schedule, store, checks{}, time.Time{}, time.Time{}
 		return nil
 	}
@@ -117,8 +120,8 @@ func (s *Service) prepare(ctx context.Context, schedule *Schedule, term uint64) 
 	return nil
 }
 
-// step does what is due now. asking bounds its own requests, and ctx a full backup, which
-// continues afterwards.
+// step performs the work that is due now. stepCtx bounds the requests made by step itself, while
+// ctx bounds a full backup, which keeps running after step returns.
 func (s *Service) step(ctx, asking context.Context, now time.Time) error {
 	c := &s.chain
 	s.finishFull(asking, now)
@@ -126,7 +129,7 @@ func (s *Service) step(ctx, asking context.Context, now time.Time) error {
 	if err := s.check(asking, now, due); err != nil {
 		return err
 	}
-	// Abs: the clock may have been wrong when the base was written.
+	// Use the absolute age, because the clock may have been wrong when the base was written.
 	if c.full == nil && !waiting(now, c.nextFull, retryFullAfter) && now.Sub(c.base.Time).Abs() >= c.schedule.Every {
 		s.startFull(ctx, asking)
 	}
@@ -137,7 +140,8 @@ func (s *Service) step(ctx, asking context.Context, now time.Time) error {
 	if err != nil || !complete {
 		return err
 	}
-	// Tend is called at intervals that jitter, and a copy must not slip to the call after its time.
+	// Calls to RunDue are subject to jitter. Set the deadline slightly early so that the next
+	// incremental backup is not delayed by a whole tick.
 	c.nextLog = now.Add(c.schedule.Log - 100*time.Millisecond)
 	s.report(func(p *Progress) {
 		if c.base.Index != 0 {
@@ -159,7 +163,7 @@ func (s *Service) destination(ctx context.Context, schedule *Schedule) (blobstor
 	return s.open(schedule.To, getenv)
 }
 
-// environment is what the credentials of a schedule are looked for in.
+// environment returns the getenv function used to look up the schedule's credentials.
 func (s *Service) environment(ctx context.Context) (func(string) string, error) {
 	if s.o.Secrets == nil {
 		return s.o.Getenv, nil

@@ -15,14 +15,15 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Files can disappear without the cluster's knowledge: a disk is not mounted, members see different
-// directories under one path, or a lifecycle rule expires objects. The leader therefore does not
-// trust what it has written. It reads the plan of the destination, and reports only what that shows.
+// Files can disappear without the cluster noticing: a disk may be unmounted, members may see
+// different directories at the same path, or a lifecycle rule may expire objects. The leader
+// therefore does not assume that the files it wrote still exist. It lists the destination and
+// reports only what the listing confirms.
 
-// checks paces the listings of a destination.
+// checks holds the state used to rate-limit listings of a destination.
 type checks struct {
 	chain, all time.Time // when the current chain and the whole destination were last listed
-	// What these listings cost, in files.
+	// chainCost and allCost are the costs of those listings, measured in files.
 	chainCost, allCost int
 
 	broken    time.Time // when the chain was last found broken
@@ -32,32 +33,34 @@ type checks struct {
 
 const (
 	listPage = 1000 // files that S3 returns per request
-	// fullCost is the cost of a full backup in a listing. Its header takes a request of its own.
+	// fullCost is the listing cost of one full backup. Reading its header takes a separate request.
 	fullCost = listPage / 8
 
-	// A listing that costs less than a page precedes every incremental backup. Longer listings take place
-	// at these intervals, and in between only the newest file is checked.
+	// If a listing costs less than one page, it runs before every incremental backup. Larger
+	// listings run at these intervals, and only the newest file is checked in between.
 	checkChainEvery = 30 * time.Second
 	checkAllEvery   = time.Hour
 
-	// A destination that keeps losing files gets a full backup at most this often.
+	// longestPause is the maximum delay between full backups to a destination that keeps losing
+	// files.
 	longestPause = 30 * time.Second
-	// Two clusters that run from copies of one data directory take turns at most this often.
+	// overtakeEvery limits how often two clusters that run from copies of the same data directory
+	// can take the destination over from each other.
 	overtakeEvery = 10 * time.Minute
 )
 
 var errOtherWriter = fault.New(fault.Conflict, "another cluster with the same ID writes to the backup destination").
-	WithHint("it runs from a copy of this cluster's data directory: stop it, or give it another destination")
+	WithHint("the other cluster runs from a copy of this cluster's data directory; stop it, or configure a different destination for it")
 
-// check compares the chain with the files at the destination, and adapts the chain if they differ.
-// copying says that an incremental backup is about to extend it.
+// check compares the chain with the files at the destination and adjusts the chain if they differ.
+// copying indicates that an incremental backup is about to extend the chain.
 func (s *Service) check(ctx context.Context, now time.Time, copying bool) error {
 	c, k := &s.chain, &s.chain.checks
 	switch {
 	case now.Sub(k.all).Abs() >= checkAllEvery || copying && k.allCost < listPage:
 		return s.checkAll(ctx, now)
 	case c.base.Index == 0:
-		return nil // nothing is claimed before the full backup is complete
+		return nil // there is nothing to verify until the full backup is complete
 	case now.Sub(k.chain).Abs() >= checkChainEvery || copying && k.chainCost < listPage:
 		plan, err := s.readPlan(ctx, c.store, backupfile.NamePrefix(s.o.Cluster, c.base.Index))
 		if err != nil {
@@ -88,8 +91,8 @@ func listingCost(p *backupplan.Plan) int {
 	return n
 }
 
-// unbroken reports whether a restore from a cluster's files would start at a full backup and reach
-// an index.
+// unbroken reports whether the cluster's files form an unbroken chain from the full backup base up
+// to index.
 func unbroken(cluster *backupplan.Cluster, base backupfile.Name, index uint64) bool {
 	h := cluster.History(base.History)
 	if h == nil || h != cluster.Newest() {
@@ -108,7 +111,7 @@ func (c *chain) intact(cluster *backupplan.Cluster) bool {
 	return last.Index <= c.at.Index || c.full != nil && last.Name == c.full.name
 }
 
-// checkAll is check with a listing of the whole destination.
+// checkAll is like check, but always lists the whole destination.
 func (s *Service) checkAll(ctx context.Context, now time.Time) error {
 	c, k := &s.chain, &s.chain.checks
 	plan, err := s.readPlan(ctx, c.store, "")
@@ -136,8 +139,8 @@ func (s *Service) checkAll(ctx context.Context, now time.Time) error {
 	return nil
 }
 
-// losses returns the newest gap before the chain, and the newest history that the cluster has left
-// by going back to an older copy of its data. The chain must be intact.
+// losses returns the newest gap before the chain, and the newest history that the cluster abandoned
+// by reverting to an older copy of its data. The chain must be intact.
 func (c *chain) losses(cluster *backupplan.Cluster) (gap *backupplan.Gap, abandoned *backupfile.History) {
 	for i, h := range cluster.Histories {
 		for _, g := range h.Gaps() {
@@ -145,7 +148,8 @@ func (c *chain) losses(cluster *backupplan.Cluster) (gap *backupplan.Gap, abando
 				gap = &g
 			}
 		}
-		// An earlier release continues its own files each time it leads, also after other histories.
+		// An older release appends to history 0 whenever it is the leader, even after other
+		// histories have started.
 		later := cluster.Histories[i+1:]
 		for h.ID == 0 && len(later) > 1 && later[0].Files[0].Time.Before(h.Last().Time) {
 			later = later[1:]
@@ -158,14 +162,14 @@ func (c *chain) losses(cluster *backupplan.Cluster) (gap *backupplan.Gap, abando
 	return gap, abandoned
 }
 
-// resume makes the chain continue the files at the destination, as far as they are unbroken and
-// belong to this cluster's history. Otherwise a full backup comes next.
+// resume continues the chain from the files at the destination, provided that they are unbroken and
+// belong to this cluster's history. Otherwise the next backup is a full backup.
 func (s *Service) resume(ctx context.Context, cluster *backupplan.Cluster, now time.Time) error {
 	c, k := &s.chain, &s.chain.checks
 	if err := s.catchUp(ctx); err != nil {
 		return err
 	}
-	// What the files showed before no longer holds.
+	// The progress reported so far is no longer valid.
 	s.report(func(p *Progress) { p.State, p.Covered, p.Checked, p.Base = time.Time{}, time.Time{}, time.Time{}, "" })
 	h, err := s.ownHistory(ctx, cluster)
 	if err != nil {
@@ -212,7 +216,7 @@ func (s *Service) ownHistory(ctx context.Context, cluster *backupplan.Cluster) (
 		return nil, nil
 	}
 	if h.ID == c.history && last.Index <= c.at.Index {
-		return h, nil // this leader has checked or written all of it
+		return h, nil // this leader has verified or written every file
 	}
 	info, err := backupplan.ReadHeader(ctx, c.store, last.String())
 	if err != nil && backupplan.Unavailable(ctx, err) {
@@ -224,7 +228,7 @@ func (s *Service) ownHistory(ctx context.Context, cluster *backupplan.Cluster) (
 	switch err := s.checkHistory(ctx, positionOf(info)); {
 	case errors.Is(err, ErrDiverged):
 		s.o.Log.Warn("the backups at the destination contain writes that this cluster does not have, because it runs from an older copy of its data; "+
-			"starting a new history with a full backup", "to", c.schedule.To, "previous-history", h.ID.String(), "hint", "both histories can be restored: holdfast backup list")
+			"starting a new history with a full backup", "to", c.schedule.To, "previous-history", h.ID.String(), "hint", "both histories can be restored; to see them, run: holdfast backup list")
 		return nil, nil
 	case errors.Is(err, ErrHistoryUnknown):
 		return nil, nil
@@ -233,7 +237,7 @@ func (s *Service) ownHistory(ctx context.Context, cluster *backupplan.Cluster) (
 	}
 }
 
-// continueFiles takes up the last span of a history, if nothing lies beyond it.
+// continueFiles resumes the chain from the last span of h, unless there are files beyond that span.
 func (s *Service) continueFiles(h *backupplan.History) {
 	c := &s.chain
 	span, ok := h.SpanAt(h.Last().Index)
@@ -241,7 +245,7 @@ func (s *Service) continueFiles(h *backupplan.History) {
 		return
 	}
 	c.at, c.tip = positionOf(*span.End.Header), span.End.Name
-	// One key must open the full backup and everything after it.
+	// The same key must decrypt the full backup and every file after it.
 	base := span.Full[len(span.Full)-1]
 	if base.Keys == c.keys && !slices.ContainsFunc(h.Chain(base.Index), func(f *backupplan.File) bool { return f.Keys != c.keys }) {
 		c.base = base.Name

@@ -1,11 +1,14 @@
-// Package backup takes backups of a running cluster, on request and by a schedule.
+// Package backup takes manual and scheduled backups of a running cluster.
 //
-// Job: the recovery code of the cluster's backups; writing the whole state as one file; a schedule: whole states with retention, and
-// the log in between. Not its job: the format (backupfile), where files are kept (objects), bringing a cluster back (restore), HTTP.
+// It manages the recovery code of the cluster's backups, writes the full state to a single file,
+// and runs the schedule, which consists of full backups, incremental backups of the Raft log, and
+// retention. The file format is implemented by package backupfile, storage by package blobstore,
+// and recovery by package restore. HTTP handling belongs elsewhere.
 //
-// Invariants: nothing is written that nobody could open. Whoever gets a backup for keys of his own has everything, so that needs the
-// admin's right where there are admins. The chain of files of a schedule has no gap: a log file begins where what is there ends, or a
-// whole state comes first.
+// A backup is never written unless at least one key can decrypt it. A backup encrypted for a key of
+// the caller's choice discloses all data, so taking one requires admin permission in clusters that
+// have admins. The files of a schedule form a chain without gaps: each incremental backup starts
+// where the existing files end, and otherwise a full backup is taken first.
 //
-// Rows, all in SpaceCA: docs/formats/backup.md.
+// The rows of this package are stored in SpaceCA and described in docs/formats/backup.md.
 package backup

@@ -23,38 +23,41 @@ import (
 
 const actionFollow = "follow"
 
-// FormerName is no name for a standby: it means the cluster that this one has taken over from.
+// FormerName is a reserved standby name. It refers to the cluster that this cluster replaced in a
+// failover.
 const FormerName = "former"
 
-// FollowRequest says which standby asks for the log, and how far it has come.
+// FollowRequest identifies a standby that requests the log, and its current position.
 type FollowRequest struct {
-	Standby   string   // its name, for people
-	Recipient string   // age's public key of the standby
-	Public    []string // HOST:PORT of the public ports that it opens when it takes over
-	Cluster   uint64   // that it follows; 0: whichever is asked
-	// After is the newest entry that the standby has. Index 0 asks for a full copy first.
+	Standby   string   // display name of the standby
+	Recipient string   // the standby's age public key
+	Public    []string // HOST:PORT of each public listener that it opens after a failover
+	Cluster   uint64   // expected cluster ID; 0 accepts any cluster
+	// After is the newest entry that the standby has. Index 0 requests a full copy first.
 	After state.Position
 }
 
-// Faults of Follow.
+// Errors returned by Follow.
 var (
-	// ErrLogCut means that the standby has to begin with a whole state again.
+	// ErrLogCut means that the log no longer reaches back to the standby's position, so the standby
+	// must start again from a full copy. Standbys match on the text, which must not change.
 	ErrLogCut = fault.New(fault.OutOfRange, "the log does not go on from what the standby has")
 
-	errStandbyName   = fault.New(fault.Invalid, "this is no name for a standby").WithHint("it has 1 to 64 characters, no slash, and is not \"" + FormerName + "\": --name")
-	errNoSuchStandby = fault.New(fault.NotFound, "there is no standby of that name")
+	errStandbyName   = fault.New(fault.Invalid, "invalid standby name").WithHint("set --name to 1 to 64 characters without a slash, other than \"" + FormerName + "\": --name")
+	errNoSuchStandby = fault.New(fault.NotFound, "standby not found")
 )
 
 const (
-	followPause = 20 * time.Millisecond // how long new entries may wait
-	followSure  = time.Second           // how often the standby is told that it has everything
-	followSeen  = time.Minute           // how often the cluster notes that a standby follows
-	followTurn  = time.Hour             // after which the standby has to ask again, so that its rights are checked again
+	followPause = 20 * time.Millisecond // interval between polls for new entries
+	followSure  = time.Second           // interval between confirmations that the standby is up to date
+	followSeen  = time.Minute           // interval between updates of the standby's last-seen time
+	followTurn  = time.Hour             // maximum stream duration; reconnecting rechecks permissions
 )
 
-// Follow sends w what a standby lacks, as long as ctx lasts: backup files one after the other (wire.PartWriter), first a whole state if
-// it has none, then the log. A file of the log has the time up to which the standby has everything that was acknowledged. flush is called
-// after each file.
+// Follow streams the data that a standby is missing to w until ctx is done. The stream is a
+// sequence of backup files framed by wire.PartWriter: a full backup if the standby has no state
+// yet, followed by incremental backups. Each incremental backup carries the time up to which the
+// standby has all acknowledged writes. Follow calls flush after each file.
 func (s *Service) Follow(ctx context.Context, who policy.Principal, r FollowRequest, w io.Writer, flush func() error) error {
 	if err := s.allow(who, actionFollow, fmt.Sprintf("standby %q", r.Standby)); err != nil {
 		return err
@@ -70,7 +73,7 @@ func (s *Service) Follow(ctx context.Context, who policy.Principal, r FollowRequ
 		return err
 	}
 	f := &follower{s: s, r: r, by: who, out: wire.NewPartWriter(w), flush: flush, index: r.After.Index, confirmed: confirmed}
-	defer s.hold(f, 0) // by connection: the next one of the same standby may have begun
+	defer s.hold(f, 0) // holds are per connection, because the standby may already have reconnected
 	if r.After.Index == 0 {
 		if err := f.whole(ctx); err != nil {
 			return err
@@ -78,25 +81,25 @@ func (s *Service) Follow(ctx context.Context, who policy.Principal, r FollowRequ
 	} else if err := f.continues(ctx); err != nil {
 		return err
 	}
-	s.o.Log.Info("a standby follows", "standby", r.Standby, "after-entry", f.index)
+	s.o.Log.Info("standby connected", "standby", r.Standby, "after-entry", f.index)
 	return f.run(ctx)
 }
 
-// follower is one standby that is being served.
+// follower serves the stream of one standby.
 type follower struct {
 	s         *Service
 	r         FollowRequest
 	by        policy.Principal
 	out       *wire.PartWriter
 	flush     func() error
-	index     uint64 // of the newest entry that was sent
+	index     uint64 // index of the newest entry sent
 	confirmed time.Time
 	noted     time.Time
 }
 
-// whole sends a whole state.
+// whole sends a full backup.
 func (f *follower) whole(ctx context.Context) error {
-	f.s.hold(f, f.s.o.Replica.Status().Applied) // the state stands there or later
+	f.s.hold(f, f.s.o.Replica.Status().Applied) // the backup is taken at this index or later
 	info, err := f.s.write(ctx, Request{Recipients: []string{f.r.Recipient}}, f.out, func(backupfile.Info) {})
 	if err == nil {
 		err = f.out.End()
@@ -106,7 +109,7 @@ func (f *follower) whole(ctx context.Context) error {
 	return err
 }
 
-// continues checks that this member's log continues the standby's copy.
+// continues returns an error unless this member's log continues from the standby's position.
 func (f *follower) continues(ctx context.Context) error {
 	f.s.hold(f, f.index)
 	if err := f.s.checkHistory(ctx, f.r.After); err != nil {
@@ -119,7 +122,7 @@ func (f *follower) continues(ctx context.Context) error {
 	return err
 }
 
-// run sends the log until ctx ends, or it is time to ask again.
+// run streams the log until ctx is done or maxFollowDuration has elapsed.
 func (f *follower) run(ctx context.Context) error {
 	turn := time.NewTimer(followTurn)
 	defer turn.Stop()
@@ -153,7 +156,7 @@ func (f *follower) run(ctx context.Context) error {
 	}
 }
 
-// drain sends what this member has applied.
+// drain sends all entries that this member has applied but not yet sent.
 func (f *follower) drain(ctx context.Context) error {
 	for {
 		entries, ok, err := f.s.o.Replica.AppliedAfter(f.index, logBytes)
@@ -169,13 +172,13 @@ func (f *follower) drain(ctx context.Context) error {
 	}
 }
 
-// send sends one file of the log.
+// send sends entries as one incremental backup.
 func (f *follower) send(ctx context.Context, entries []replica.Entry) error {
 	o, err := f.s.fileOptions(ctx, Request{Recipients: []string{f.r.Recipient}, Local: true})
 	if err != nil {
 		return err
 	}
-	o.Recovery = nil // the state has it
+	o.Recovery = nil // already included in the full backup
 	o.Info.Kind, o.Info.From, o.Info.Index, o.Info.Time = backupfile.KindLog, f.index, f.index, f.confirmed.UTC().Truncate(time.Millisecond)
 	if n := len(entries); n > 0 {
 		o.Info.Index, o.Info.Term = entries[n-1].Index, entries[n-1].Term
@@ -195,27 +198,28 @@ func (f *follower) send(ctx context.Context, entries []replica.Entry) error {
 	return f.flush()
 }
 
-// StandbySpan has the rows about standbys in SpaceCA.
+// StandbySpan returns the span of the standby rows in SpaceCA.
 func StandbySpan() storage.Span {
 	return storage.Span{Start: []byte(standbyPrefix), End: []byte("standby0")}
 }
 
 const standbyPrefix = "standby/"
 
-// Standby is what the cluster knows of a standby that follows it.
+// Standby is the cluster's record of a standby.
 type Standby struct {
 	Name        string    `json:"name"`
-	Since       time.Time `json:"since"`                 // the first time
-	Seen        time.Time `json:"seen"`                  // the last time, to the minute
-	By          string    `json:"by"`                    // the certificate or user that it comes with
+	Since       time.Time `json:"since"`                 // when it first connected
+	Seen        time.Time `json:"seen"`                  // when it was last seen, updated every minute
+	By          string    `json:"by"`                    // certificate or user that it authenticates as
 	Certificate string    `json:"certificate,omitempty"` // ISSUER/SERIAL
 	Public      []string  `json:"public,omitempty"`      // see FollowRequest
 }
 
-// maxPublic is how many public ports of a standby are noted.
+// maxPublic is the maximum number of public addresses recorded for a standby.
 const maxPublic = 8
 
-// note writes down that the standby follows, so that status can tell on every member when one no longer does.
+// note records the time at which the standby was last seen, so that the status on any member can
+// report a standby that has stopped following.
 func (f *follower) note(ctx context.Context, now time.Time) {
 	if now.Sub(f.noted) < followSeen {
 		return
@@ -231,11 +235,11 @@ func (f *follower) note(ctx context.Context, now time.Time) {
 		err = f.s.writeJSON(ctx, standbyPrefix+f.r.Standby, row)
 	}
 	if err != nil && ctx.Err() == nil {
-		f.s.o.Log.Warn("that a standby follows cannot be written down", "standby", f.r.Standby, "error", err)
+		f.s.o.Log.Warn("cannot record the standby's last-seen time", "standby", f.r.Standby, "error", err)
 	}
 }
 
-// Standbys lists the standbys that follow the cluster, or did.
+// Standbys lists the standbys that follow the cluster or have followed it in the past.
 func (s *Service) Standbys(ctx context.Context) ([]Standby, error) {
 	page, err := s.o.Core.Range(ctx, s.o.System, core.RangeRequest{Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: StandbySpan(), NoCount: true}})
 	if err != nil {
@@ -250,7 +254,7 @@ func (s *Service) Standbys(ctx context.Context) ([]Standby, error) {
 	return list, nil
 }
 
-// ForgetStandby removes what the cluster knows of a standby that is gone.
+// ForgetStandby deletes the record of a standby that no longer exists.
 func (s *Service) ForgetStandby(ctx context.Context, who policy.Principal, name string) error {
 	if err := s.allow(who, "forget standby", fmt.Sprintf("%q", name)); err != nil {
 		return err
@@ -273,7 +277,7 @@ func (s *Service) ForgetStandby(ctx context.Context, who policy.Principal, name 
 	return errNoSuchStandby.WithHint("the cluster has these standbys: %s", strings.Join(names, ", "))
 }
 
-// confirm is catchUp with the advice for a standby.
+// confirm is like catchUp, but its error carries a hint for the operator of a standby.
 func (s *Service) confirm(ctx context.Context) error {
 	err := s.catchUp(ctx)
 	if errors.Is(err, errNoQuorum) {

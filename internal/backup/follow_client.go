@@ -9,7 +9,8 @@ import (
 	"holdfast.dev/holdfast/internal/api/adminclient"
 )
 
-// FollowCluster writes to w what a standby lacks, until ctx or the connection ends: see Service.Follow.
+// FollowCluster copies the stream for a standby to w until ctx is done or the connection closes.
+// See Service.Follow.
 func FollowCluster(ctx context.Context, c *adminclient.Client, r FollowRequest, w io.Writer) error {
 	return c.Copy(ctx, "follow?"+url.Values{
 		"standby": {r.Standby}, "recipient": {r.Recipient}, "public": r.Public, "cluster": {strconv.FormatUint(r.Cluster, 10)},

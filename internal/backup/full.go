@@ -11,7 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 )
 
-// fullBackup is a full backup of the schedule that is being written.
+// fullBackup is a scheduled full backup in progress.
 type fullBackup struct {
 	name   backupfile.Name
 	cancel context.CancelFunc
@@ -19,12 +19,12 @@ type fullBackup struct {
 	bytes  int64 // valid once done has the result
 }
 
-// startFull starts a full backup, which runs beside the incremental backups until ctx ends. It
-// returns once the position of the backup is known.
+// startFull starts a full backup, which runs concurrently with the incremental backups and is
+// canceled when ctx is done. It returns once the log position of the backup is known.
 func (s *Service) startFull(ctx, asking context.Context) {
 	c := &s.chain
 	if c.at.Index == 0 {
-		s.hold(scheduleHolder, s.o.Replica.Status().Applied) // the backup is taken there or later
+		s.hold(scheduleHolder, s.o.Replica.Status().Applied) // the backup is taken at this index or later
 	}
 	ctx, cancel := context.WithCancel(ctx)
 	f := &fullBackup{cancel: cancel, done: make(chan error, 1)}
@@ -38,9 +38,9 @@ func (s *Service) startFull(ctx, asking context.Context) {
 		f.done <- err
 		close(begun)
 		if err == nil {
-			s.o.Log.Info("made a backup", "to", schedule.To, "revision", info.Revision)
+			s.o.Log.Info("full backup completed", "to", schedule.To, "revision", info.Revision)
 		}
-		// Also after a failure, because the destination may be full.
+		// Clean up even after a failure, because the destination may be full.
 		if err := s.cleanUp(ctx, store, schedule, started); err != nil && ctx.Err() == nil {
 			s.o.Log.Warn("cannot remove expired backups", "to", schedule.To, "error", err)
 		}
@@ -48,7 +48,7 @@ func (s *Service) startFull(ctx, asking context.Context) {
 	select {
 	case info, ok := <-begun:
 		if !ok {
-			return // finishFull finds the error
+			return // finishFull handles the error
 		}
 		if f.name = fullName(info, r.Recipients); c.at.Index == 0 {
 			c.at = positionOf(info)
@@ -65,7 +65,7 @@ func fullName(i backupfile.Info, recipients []string) backupfile.Name {
 	}
 }
 
-// cancelFull abandons the full backup that is being written, if there is one.
+// cancelFull cancels the full backup in progress, if any.
 func (s *Service) cancelFull() {
 	if f := s.chain.full; f != nil {
 		f.cancel()
@@ -73,8 +73,8 @@ func (s *Service) cancelFull() {
 	}
 }
 
-// finishFull makes a full backup the base of the chain, once it is written and the incremental
-// backups have reached it.
+// finishFull makes the pending full backup the base of the chain, once it is complete and the
+// incremental backups have reached its index.
 func (s *Service) finishFull(ctx context.Context, now time.Time) {
 	c := &s.chain
 	f := c.full
@@ -94,25 +94,25 @@ func (s *Service) finishFull(ctx context.Context, now time.Time) {
 	}
 	c.base, c.tip = f.name, f.name
 	s.noteFull(ctx, f.name.String(), f.bytes)
-	c.checks.all, c.nextLog = time.Time{}, time.Time{} // it is reported once it has been seen there
+	c.checks.all, c.nextLog = time.Time{}, time.Time{} // report the backup only after a listing confirms it
 }
 
-// writeTo writes a full backup into a store. It sends the header to begun before the first byte,
-// and counts the bytes in size.
+// writeTo writes a full backup to store. It sends the header to begun before writing the first
+// byte, and counts the bytes written in size.
 func (s *Service) writeTo(ctx context.Context, store blobstore.Store, r Request, begun chan<- backupfile.Info, size *int64) (backupfile.Info, error) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
 	named := make(chan backupfile.Info, 1)
 	out, in := io.Pipe()
-	// The state is pinned while it is written, and its machine cannot be replaced or closed. A
-	// destination that accepts nothing must not keep it pinned.
+	// The state is pinned while it is being written, which prevents the state machine from being
+	// replaced or closed. A stalled destination must not keep it pinned forever.
 	defer context.AfterFunc(ctx, func() { out.CloseWithError(context.Cause(ctx)) })()
 	stuck := time.AfterFunc(stuckAfter, func() { cancel(errStuck) })
 	defer stuck.Stop()
 	wrote := make(chan error, 1)
 	go func() {
 		_, err := s.write(ctx, r, moving{in, stuck, size}, func(i backupfile.Info) { named <- i })
-		in.CloseWithError(err) // nil is the end
+		in.CloseWithError(err) // a nil error signals EOF
 		wrote <- err
 	}()
 	select {
@@ -138,7 +138,7 @@ var (
 	errStuck    = errors.New("the backup destination has accepted no data for ten minutes")
 )
 
-// moving is a writer that resets a timer with each write, and counts the bytes.
+// moving is a writer that counts bytes and resets the stall timer on each write.
 type moving struct {
 	io.Writer
 	stuck *time.Timer
@@ -152,10 +152,12 @@ func (m moving) Write(p []byte) (int, error) {
 	return m.Writer.Write(p)
 }
 
-// abandonedAfter is how long a temporary file of another writer may stay untouched in a directory.
+// abandonedAfter is how long another writer's temporary file in a directory may remain unmodified
+// before it is removed.
 const abandonedAfter = 24 * time.Hour
 
-// cleanUp removes expired files, and the unfinished writes that this cluster began before a time.
+// cleanUp removes expired files, and any unfinished uploads that this cluster started before the
+// given time.
 func (s *Service) cleanUp(ctx context.Context, store blobstore.Store, schedule *Schedule, before time.Time) error {
 	limit, cancel := context.WithTimeoutCause(ctx, stuckAfter, blobstore.ErrNoAnswer)
 	defer cancel()

@@ -8,25 +8,26 @@ import (
 )
 
 var (
-	// ErrDiverged means that a copy of the cluster contains entries that the cluster does not have.
-	// The cluster was started from an older copy of its data.
+	// ErrDiverged means that a backup or standby contains entries that the cluster does not have,
+	// because the cluster was started from an older copy of its data.
 	ErrDiverged = fault.New(fault.Conflict, "the cluster's history differs from that of the copy")
-	// ErrHistoryUnknown means that the cluster cannot tell whether a copy belongs to its history.
+	// ErrHistoryUnknown means that the cluster cannot determine whether a backup or standby belongs
+	// to its history.
 	ErrHistoryUnknown = fault.New(fault.Conflict, "the cluster cannot tell whether the copy belongs to its history")
 )
 
 // checkHistory returns nil if p is a position in this cluster's history. The caller must have
 // confirmed that this member is up to date.
 //
-// A position without a digest was taken below state.HistoryLevel, or by an earlier release. It is
-// only rejected if its index or term is evidently wrong.
+// A position has no digest if it was recorded below state.HistoryLevel or by an older release. Such
+// a position is rejected only if its index or term is clearly wrong.
 func (s *Service) checkHistory(ctx context.Context, p state.Position) error {
 	head, err := s.o.Core.Copies.Head(ctx)
 	switch {
 	case err != nil:
 		return err
 	case p.Index > head.Index:
-		return ErrDiverged.WithHint("the copy ends at log entry %d, the cluster at entry %d", p.Index, head.Index)
+		return ErrDiverged.WithHint("the copy ends at log entry %d, but the cluster's log ends at entry %d", p.Index, head.Index)
 	case p.Digest == 0:
 		entries, _, err := s.o.Replica.AppliedAfter(p.Index-1, 1)
 		if err == nil && len(entries) > 0 && entries[0].Term != p.Term {
@@ -34,7 +35,7 @@ func (s *Service) checkHistory(ctx context.Context, p state.Position) error {
 		}
 		return err
 	}
-	// While the log reaches back to p, the digest decides exactly.
+	// If the log still reaches back to p, comparing digests gives an exact answer.
 	at := p
 	for at.Index < head.Index {
 		entries, _, err := s.o.Replica.AppliedAfter(at.Index, logBytes)
@@ -54,8 +55,9 @@ func (s *Service) checkHistory(ctx context.Context, p state.Position) error {
 	return nil
 }
 
-// checkTerm is checkHistory without the log. A leader writes each index of its term once, so p is
-// in this history if the same leader led its term here, and got at least as far.
+// checkTerm is the fallback of checkHistory for a log that has been truncated. A leader writes each
+// index only once in its term, so p is in this history if the same leader held p's term in this
+// cluster and reached at least p's index.
 func (s *Service) checkTerm(ctx context.Context, p, head state.Position) (err error) {
 	end := head
 	if p.Term != head.Term {
@@ -77,5 +79,5 @@ func (s *Service) checkTerm(ctx context.Context, p, head state.Position) (err er
 }
 
 func divergedAt(p state.Position) error {
-	return ErrDiverged.WithHint("the log entries up to %d are not the same", p.Index)
+	return ErrDiverged.WithHint("the logs differ at or before entry %d", p.Index)
 }

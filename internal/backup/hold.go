@@ -1,9 +1,10 @@
 package backup
 
-// scheduleHolder names the schedule among those that copy the log.
+// scheduleHolder is the key under which the schedule holds the log.
 const scheduleHolder = "schedule"
 
-// hold keeps the log from the entry after index on, for somebody who copies it; 0: he does no longer.
+// hold prevents the log entries after index from being truncated while the reader identified by who
+// copies them. An index of 0 releases the hold.
 func (s *Service) hold(who any, index uint64) {
 	s.holdMu.Lock()
 	defer s.holdMu.Unlock()

@@ -10,11 +10,11 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// logBytes is about how much of the log goes into one file.
+// logBytes is the approximate maximum amount of log data in one incremental backup.
 const logBytes = 8 << 20
 
-// copyLog writes incremental backups of the entries after the chain. It reports whether the files
-// now contain every write that was acknowledged before the call.
+// copyLog writes incremental backups of the entries that are not yet in the chain. It reports
+// whether the files now contain every write that was acknowledged before the call.
 func (s *Service) copyLog(ctx context.Context) (complete bool, err error) {
 	c := &s.chain
 	begun := s.o.Now()
@@ -29,7 +29,7 @@ func (s *Service) copyLog(ctx context.Context) (complete bool, err error) {
 		entries, ok, err := s.o.Replica.AppliedAfter(c.at.Index, logBytes)
 		if err == nil && !ok {
 			s.o.Log.Warn("the log was truncated before it was backed up; taking a new full backup", "after-entry", c.at.Index)
-			s.cancelFull() // the log after it may be gone too
+			s.cancelFull() // the entries that follow it may have been truncated too
 			c.at, c.base = state.Position{}, backupfile.Name{}
 			s.report(func(p *Progress) { p.Broken = begun.UTC() })
 		}
@@ -41,7 +41,7 @@ func (s *Service) copyLog(ctx context.Context) (complete bool, err error) {
 			return false, err
 		}
 		if o.Recovery != nil && backupfile.KeysTag(o.Recovery.Code, c.schedule.Recipients) != c.keys {
-			return false, nil // the recovery code has just changed, and the chain starts over
+			return false, nil // the recovery code just changed, so the chain will restart
 		}
 		entries = entries[:min(uint64(len(entries)), head.Index-c.at.Index)]
 		if err := s.writeIncremental(ctx, o, entries, head, begun); err != nil {
@@ -51,8 +51,8 @@ func (s *Service) copyLog(ctx context.Context) (complete bool, err error) {
 	return true, nil
 }
 
-// writeIncremental writes one file and extends the chain by it. All writes that were acknowledged
-// by the time at are in the log up to head.
+// writeIncremental writes one incremental backup and appends it to the chain. The log up to head
+// must contain all writes acknowledged before the time at.
 func (s *Service) writeIncremental(ctx context.Context, o backupfile.Options, entries []replica.Entry, head state.Head, at time.Time) error {
 	c := &s.chain
 	end := c.at
@@ -61,7 +61,7 @@ func (s *Service) writeIncremental(ctx context.Context, o backupfile.Options, en
 	}
 	i := &o.Info
 	if end.Index == head.Index {
-		end, i.Revision = head.Position, head.Revision // the feature level may have been raised, which starts the digest
+		end, i.Revision = head.Position, head.Revision // a raised feature level may have enabled the digest
 	} else {
 		at = newestTime(entries, c.tip.Time)
 	}
@@ -83,7 +83,8 @@ func (s *Service) writeIncremental(ctx context.Context, o backupfile.Options, en
 	return nil
 }
 
-// newestTime returns the leader's time in the last entry that has one.
+// newestTime returns the leader's timestamp from the last entry that has one, or otherwise if no
+// entry does.
 func newestTime(entries []replica.Entry, otherwise time.Time) time.Time {
 	for i := len(entries) - 1; i >= 0; i-- {
 		if batch, err := state.DecodeBatch(entries[i].Data); err == nil && batch.Time != 0 {

@@ -13,7 +13,7 @@ import (
 )
 
 var (
-	errNothingToList = fault.New(fault.NotFound, "the cluster has no backup schedule").WithHint("name a destination: holdfast backup list FROM")
+	errNothingToList = fault.New(fault.NotFound, "the cluster has no backup schedule").WithHint("specify a destination: holdfast backup list FROM")
 	errUnreadable    = fault.New(fault.Conflict, "the member cannot read the backup destination")
 )
 
@@ -37,15 +37,15 @@ func (s *Service) List(ctx context.Context, who policy.Principal) (*backupplan.L
 	return l, nil
 }
 
-// reader is the store for requests that read the destination. They share it, because a store limits
-// the threads that a hung mount can keep.
+// reader is the store shared by all requests that read the destination. Sharing matters because
+// each store limits the number of threads that a hung mount can block.
 type reader struct {
 	store    blobstore.Store
-	revision int64 // of the schedule
+	revision int64 // revision of the schedule
 }
 
-// readDestination calls read with the destination of the schedule. A listing is expensive, so
-// callers take turns.
+// readDestination calls read with the schedule's destination. Calls are serialized because listing
+// is expensive.
 func (s *Service) readDestination(ctx context.Context, read func(*Schedule, blobstore.Store) error) error {
 	schedule, err := s.Scheduled(ctx)
 	if err != nil {
@@ -81,7 +81,7 @@ type Checked struct {
 	Problems []string `json:"problems"`
 }
 
-// lateAfter is how much later than scheduled an incremental backup may be before Check reports it.
+// lateAfter is how long an incremental backup may be overdue before Check reports it.
 const lateAfter = time.Minute
 
 // Check returns the status, and compares it with the files that are at the destination now.
@@ -95,17 +95,17 @@ func (s *Service) Check(ctx context.Context, who policy.Principal) (*Checked, er
 	p := status.Progress
 	switch {
 	case status.Schedule == nil:
-		add("the cluster has no backup schedule: set one with `holdfast backup schedule TO`")
+		add("the cluster has no backup schedule: create one with `holdfast backup schedule TO`")
 		return out, nil
 	case p == nil:
-		add("no leader reports on the schedule: see `holdfast status`")
+		add("no leader is reporting the progress of the schedule: run `holdfast status`")
 		return out, nil
 	}
 	if p.Failed != "" {
 		add("backups have been failing since %s: %s", p.Since.Format(time.RFC3339), p.Failed)
 	}
 	if !p.Missing.IsZero() {
-		add("the full backup of %s has disappeared from the destination. Mount the destination on every member, "+
+		add("the full backup taken at %s has disappeared from the destination. Mount the destination on every member, "+
 			"or acknowledge the loss with `holdfast backup schedule TO`", p.Missing.UTC().Format(time.RFC3339))
 	}
 	base, ok := backupfile.ParseName(p.Base)
@@ -114,12 +114,12 @@ func (s *Service) Check(ctx context.Context, who policy.Principal) (*Checked, er
 		return out, nil
 	}
 	if s.o.Now().Sub(p.Covered) > time.Duration(status.Schedule.Log)*time.Second+lateAfter {
-		add("the writes since %s are in no backup", p.Covered.Format(time.RFC3339))
+		add("the writes since %s have not been backed up", p.Covered.Format(time.RFC3339))
 	}
 	err = s.readDestination(ctx, func(_ *Schedule, store blobstore.Store) error {
 		plan, err := s.readPlan(ctx, store, backupfile.NamePrefix(base.Cluster, base.Index))
 		if err == nil && !unbroken(plan.Cluster(base.Cluster), base, p.Index) {
-			add("files are missing or unusable between the full backup of %s and the newest write; `holdfast backup list` shows them", base.Time.Format(time.RFC3339))
+			add("files are missing or unusable between the full backup taken at %s and the newest write; run `holdfast backup list` for details", base.Time.Format(time.RFC3339))
 		}
 		return err
 	})

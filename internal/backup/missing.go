@@ -10,18 +10,19 @@ import (
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 )
 
-// A destination that has lost all its files looks like a new one. So the cluster keeps the name of
-// its newest full backup, and reports it if that file disappears.
+// A destination that has lost all its files is indistinguishable from a new destination. The
+// cluster therefore stores the name of its newest full backup and reports a problem if that file
+// disappears.
 
-// newestState is the row that names the newest full backup.
+// newestState is the row that records the newest full backup.
 type newestState struct {
-	Schedule int64  `json:"schedule"`          // revision of the row of the schedule that it was written for
-	State    string `json:"state,omitempty"`   // the file
-	Bytes    int64  `json:"bytes,omitempty"`   // its size; 0: unknown
+	Schedule int64  `json:"schedule"`          // revision of the schedule row that this row refers to
+	State    string `json:"state,omitempty"`   // file name
+	Bytes    int64  `json:"bytes,omitempty"`   // file size; 0 if unknown
 	Missing  string `json:"missing,omitempty"` // the last file that disappeared
 }
 
-// noteFull remembers the full backup that was just written.
+// noteFull records the name and size of the full backup that was just written.
 func (s *Service) noteFull(ctx context.Context, name string, bytes int64) {
 	row := newestState{Schedule: s.chain.schedule.revision}
 	var have newestState
@@ -38,14 +39,15 @@ func (s *Service) noteFull(ctx context.Context, name string, bytes int64) {
 	}
 }
 
-// newestFull returns the newest full backup as it was written.
+// newestFull returns the recorded name and size of the newest full backup.
 func (s *Service) newestFull(ctx context.Context) (blobstore.Object, error) {
 	var row newestState
 	_, err := s.readJSON(ctx, newestRow, true, &row)
 	return blobstore.Object{Name: row.State, Bytes: row.Bytes}, err
 }
 
-// readPlan is backupplan.Read, and also notices if the newest full backup has been truncated.
+// readPlan is like backupplan.Read, but also detects whether the newest full backup has been
+// truncated.
 func (s *Service) readPlan(ctx context.Context, store blobstore.Store, after string) (*backupplan.Plan, error) {
 	newest, err := s.newestFull(ctx)
 	if err != nil {
@@ -54,8 +56,8 @@ func (s *Service) readPlan(ctx context.Context, store blobstore.Store, after str
 	return backupplan.Read(ctx, store, after, newest)
 }
 
-// findMissing returns the time of a full backup that the destination no longer has, or the zero
-// time. cluster is nil if the destination has no file of this cluster.
+// findMissing returns the time of a full backup that has disappeared from the destination, or the
+// zero time if there is none. cluster is nil if the destination has no files from this cluster.
 func (s *Service) findMissing(ctx context.Context, cluster *backupplan.Cluster) (time.Time, error) {
 	var have newestState
 	ok, err := s.readJSON(ctx, newestRow, true, &have)
@@ -68,7 +70,7 @@ func (s *Service) findMissing(ctx context.Context, cluster *backupplan.Cluster) 
 		return h != nil && slices.ContainsFunc(h.Files, func(f *backupplan.File) bool { return f.Name == name })
 	}
 	now := have
-	// A standby that took over has inherited the row. The former cluster's files are not its own.
+	// A promoted standby inherits this row. Ignore the files of the previous cluster.
 	for _, file := range []*string{&now.State, &now.Missing} {
 		if name, _ := backupfile.ParseName(*file); name.Cluster != s.o.Cluster {
 			*file = ""

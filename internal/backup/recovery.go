@@ -16,14 +16,15 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Recovery is what the cluster keeps of its recovery code.
+// Recovery is the cluster's stored record of its recovery code. It does not contain the code
+// itself.
 type Recovery struct {
 	backupfile.Recovery
 	Created time.Time `json:"created"`
 	By      string    `json:"by"`
 }
 
-// code returns the id of the cluster's recovery code; empty: there is none.
+// code returns the ID of the cluster's recovery code, or "" if there is none.
 func (s *Service) code(ctx context.Context) (string, error) {
 	var have Recovery
 	_, err := s.readJSON(ctx, RecoveryRow, true, &have)
@@ -37,7 +38,7 @@ const withdrawnRow = "backup/recovery-withdrawn"
 // store the new code before it takes effect. Earlier backups still need the previous code.
 type CodeChange struct {
 	Service *Service
-	Rotate  bool // replace the key that signs backups too
+	Rotate  bool // also rotate the key that signs backups
 }
 
 // codeRows are the rows on which a CodeChange depends.
@@ -46,7 +47,8 @@ type codeRows struct {
 	inForce             []string // the ID of the recovery code, if there is one
 }
 
-// ticket changes when the recovery code is replaced or a CodeChange is withdrawn.
+// ticket returns a value that changes whenever the recovery code is replaced or a CodeChange is
+// withdrawn.
 func (r codeRows) ticket() string {
 	return fmt.Sprintf("%d/%d", revisionOf(r.recovery), revisionOf(r.withdrawn))
 }
@@ -65,7 +67,8 @@ func (s *Service) codeRows(ctx context.Context) (r codeRows, err error) {
 	return r, err
 }
 
-// begin checks that who may make the change now, and records the action in the audit log.
+// begin checks that the caller is authorized and that the change is currently possible, and records
+// the action in the audit log.
 func (c CodeChange) begin(ctx context.Context, who policy.Principal, action string) (codeRows, error) {
 	if err := c.Service.allow(who, action, ""); err != nil {
 		return codeRows{}, err
@@ -78,7 +81,7 @@ func (c CodeChange) begin(ctx context.Context, who policy.Principal, action stri
 	return c.Service.codeRows(ctx)
 }
 
-// action is the audit log's name for the change.
+// action returns the name of the change in the audit log.
 func (c CodeChange) action() string {
 	if c.Rotate {
 		return actionRotate
@@ -86,16 +89,17 @@ func (c CodeChange) action() string {
 	return actionRecovery
 }
 
-// Prepare checks that Commit can succeed and changes nothing. inForce has the current code's ID.
+// Prepare checks that Commit can succeed, without changing anything. inForce contains the ID of the
+// current code, if any.
 func (c CodeChange) Prepare(ctx context.Context, who policy.Principal) (ticket string, inForce []string, err error) {
 	rows, err := c.begin(ctx, who, "backup recovery code prepare")
 	return rows.ticket(), rows.inForce, err
 }
 
-var errOtherCode = fault.New(fault.Conflict, "another recovery code was made at the same time").WithHint("if nobody has written that one down, try again")
+var errOtherCode = fault.New(fault.Conflict, "another recovery code was created concurrently").WithHint("try again, unless the other code has been saved")
 
-// Commit puts code in force, unless another code was committed or a change was withdrawn since
-// Prepare returned ticket. A client that got no answer may repeat the call on any member.
+// Commit activates code, unless another code was committed or a change was withdrawn since Prepare
+// returned ticket. A client that received no response may retry the call on any member.
 func (c CodeChange) Commit(ctx context.Context, who policy.Principal, ticket, code string) (inForce []string, err error) {
 	rows, err := c.begin(ctx, who, c.action())
 	if err != nil {
@@ -117,8 +121,8 @@ func (c CodeChange) Commit(ctx context.Context, who policy.Principal, ticket, co
 	return rows.inForce, err
 }
 
-// Withdraw invalidates all tickets. A Commit that is still under way has either taken effect, as
-// inForce then shows, or never will.
+// Withdraw invalidates all tickets. When it returns, a concurrent Commit has either taken effect,
+// in which case inForce shows it, or will never take effect.
 func (c CodeChange) Withdraw(ctx context.Context, who policy.Principal, _ string) (inForce []string, err error) {
 	if err := c.Service.allow(who, "backup recovery code withdraw", ""); err != nil {
 		return nil, err
@@ -130,7 +134,8 @@ func (c CodeChange) Withdraw(ctx context.Context, who policy.Principal, _ string
 	return rows.inForce, err
 }
 
-// CreateRecovery creates a recovery code and puts it in force in one step, for earlier clients.
+// CreateRecovery creates and activates a recovery code in a single step. It exists for older
+// clients.
 func (s *Service) CreateRecovery(ctx context.Context, who policy.Principal) (code string, err error) {
 	return CodeChange{Service: s}.atOnce(ctx, who)
 }
@@ -150,7 +155,8 @@ func (c CodeChange) atOnce(ctx context.Context, who policy.Principal) (code stri
 	return string(secret.Reveal()), nil
 }
 
-// replace writes the new keys in one transaction, provided that the rows are still as in before.
+// replace writes the new keys in one transaction, provided that the rows have not changed since
+// before was read.
 func (c CodeChange) replace(ctx context.Context, who policy.Principal, before codeRows, code seal.KEK) error {
 	s, rows := c.Service, map[string][]byte{}
 	signer, err := s.signer(ctx, false)
@@ -175,16 +181,17 @@ func (c CodeChange) replace(ctx context.Context, who policy.Principal, before co
 	if !done {
 		return errOtherCode
 	}
-	s.o.Log.Info("made the recovery code of the cluster's backups", "code", recovery.Code, "signer", backupfile.SignerText(public), "by", who.String())
+	s.o.Log.Info("created a recovery code for the cluster's backups", "code", recovery.Code, "signer", backupfile.SignerText(public), "by", who.String())
 	s.awaitRootKey(ctx, recovery.Code)
 	return nil
 }
 
-// RootOpener returns what opens the key of the cluster's root for who knows the recovery code. row is the value of RecoveryRow.
+// RootOpener returns a function that uses the recovery code to decrypt the key of the cluster's
+// root CA. row is the value of RecoveryRow.
 func RootOpener(row []byte, code seal.Secret) (func(sealed []byte) ([]byte, error), error) {
 	var r Recovery
 	if err := json.Unmarshal(row, &r); err != nil {
-		return nil, fmt.Errorf("the row %s: %w", RecoveryRow, err)
+		return nil, fmt.Errorf("cannot decode row %s: %w", RecoveryRow, err)
 	}
 	return r.Opener(code)
 }

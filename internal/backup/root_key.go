@@ -9,19 +9,20 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// rootKeyWait is how long a new recovery code waits for the member that has the root's key, so that the next backup has it.
+// rootKeyWait is how long the creation of a recovery code waits for the member that holds the root
+// CA key to encrypt it for the new code, so that the next backup includes the key.
 const rootKeyWait = 3 * time.Second
 
 func (s *Service) awaitRootKey(ctx context.Context, code string) {
 	if s.o.Secrets == nil {
-		return // there is no root
+		return // the cluster has no root CA
 	}
 	ctx, cancel := context.WithTimeout(ctx, rootKeyWait)
 	defer cancel()
 	tick := time.NewTicker(rootKeyWait / 30)
 	defer tick.Stop()
 	for {
-		have, next := rootKey{}, rootKey{Code: code} // there may be no next one
+		have, next := rootKey{}, rootKey{Code: code} // there may be no staged root
 		err := s.KeepRootKey(ctx)
 		if err == nil {
 			_, err = s.readJSON(ctx, RootKeyRow, true, &have)
@@ -30,7 +31,7 @@ func (s *Service) awaitRootKey(ctx context.Context, code string) {
 			_, err = s.readJSON(ctx, NextRootKeyRow, true, &next)
 		}
 		if err != nil || have.Code == code && next.Code == code {
-			return // the member that has it tries again
+			return // on error, the member that holds the key retries later
 		}
 		select {
 		case <-tick.C:
@@ -40,17 +41,18 @@ func (s *Service) awaitRootKey(ctx context.Context, code string) {
 	}
 }
 
-// rootKey is the key of the cluster's root, encrypted for the holder of the recovery code.
+// rootKey is the key of the cluster's root CA, encrypted for the holder of the recovery code.
 type rootKey struct {
 	Code   string `json:"code"`
 	Sealed []byte `json:"sealed"`
 }
 
-// rotationRow is the authority's: it changes whenever a root does.
+// rotationRow is owned by package authority. It changes whenever a root CA changes.
 const rotationRow = "rotation/ca"
 
-// KeepRootKey puts the key of the cluster's root, which one member has, where every backup has it too; and so that of a root that is staged. It is
-// called again and again, and writes when there is a new recovery code.
+// KeepRootKey stores an encrypted copy of the root CA key, which only one member holds, in the
+// replicated state so that every backup includes it. It does the same for the key of a staged root.
+// It is called periodically and writes only when the recovery code has changed.
 func (s *Service) KeepRootKey(ctx context.Context) error {
 	if err := s.keepKey(ctx, RootKeyRow, s.o.RootKey); err != nil {
 		return err
@@ -81,18 +83,19 @@ func (s *Service) keepKey(ctx context.Context, row string, key func() ([]byte, b
 	}
 	done, err := s.putIf(ctx, []state.Compare{unchanged(rotationRow, rotation)}, map[string][]byte{row: value})
 	if done {
-		s.o.Log.Info("the key of the cluster's root is in its backups from now on", "code", code, "row", row)
+		s.o.Log.Info("backups now include the key of the cluster's root CA", "code", code, "row", row)
 	}
 	return err
 }
 
-// SealNextRootKey returns the value of NextRootKeyRow for a key; nil if backups cannot have it yet.
+// SealNextRootKey returns the value of NextRootKeyRow for the given key, or nil if backups cannot
+// include the key yet.
 func (s *Service) SealNextRootKey(ctx context.Context, pem []byte) ([]byte, error) {
 	return s.sealRootKey(ctx, NextRootKeyRow, pem)
 }
 
 func (s *Service) sealRootKey(ctx context.Context, row string, pem []byte) ([]byte, error) {
-	if row == NextRootKeyRow { // an earlier release would leave that row behind when the root changes
+	if row == NextRootKeyRow { // an older release would leave this row stale when the root changes
 		if status, err := s.o.Core.Status(ctx, s.o.System); err != nil || status.FeatureLevel < rotationLevel {
 			return nil, err
 		}
@@ -108,11 +111,11 @@ func (s *Service) sealRootKey(ctx context.Context, row string, pem []byte) ([]by
 	return json.Marshal(rootKey{Code: recovery.Code, Sealed: sealed})
 }
 
-// OpenRootKey returns the key that KeepRootKey has put into a row, as PEM.
+// OpenRootKey decrypts a row written by KeepRootKey and returns the key as PEM.
 func OpenRootKey(row []byte, decrypt func([]byte) ([]byte, error)) ([]byte, error) {
 	var r rootKey
 	if err := json.Unmarshal(row, &r); err != nil {
-		return nil, fmt.Errorf("the row %s: %w", RootKeyRow, err)
+		return nil, fmt.Errorf("cannot decode row %s: %w", RootKeyRow, err)
 	}
 	return decrypt(r.Sealed)
 }

@@ -14,13 +14,14 @@ const (
 	successionRow = "backup/succession" // a backupfile.Succession
 	actionRotate  = "backup key replace"
 
-	// rotationLevel is the feature level from which members and standbys follow another signer.
+	// rotationLevel is the lowest feature level at which members and standbys support rotation of
+	// the signing key.
 	rotationLevel = state.SecretLevel
 )
 
-// Rotate replaces both keys of backups in one step, for earlier clients: the key that signs them,
-// and the key that they are encrypted for. It returns the new recovery code. Earlier backups carry
-// their keys with them, wrapped by the code of their time.
+// Rotate rotates both the signing key and the encryption key of backups in a single step, and
+// returns the new recovery code. It exists for older clients. Existing backups contain their own
+// keys, wrapped with the recovery code that was current when they were taken.
 func (s *Service) Rotate(ctx context.Context, who policy.Principal) (code string, err error) {
 	return CodeChange{Service: s, Rotate: true}.atOnce(ctx, who)
 }
@@ -28,12 +29,12 @@ func (s *Service) Rotate(ctx context.Context, who policy.Principal) (code string
 func (s *Service) checkRotationLevel(ctx context.Context) error {
 	status, err := s.o.Core.Status(ctx, s.o.System)
 	if err == nil && status.FeatureLevel < rotationLevel {
-		return state.ErrFeatureLevel.WithHint("every member has to run this release, and the upgrade has to be finished: holdfast upgrade status")
+		return state.ErrFeatureLevel.WithHint("upgrade every member to this release and finish the upgrade; to check the progress, run: holdfast upgrade status")
 	}
 	return err
 }
 
-// nextSigner creates the successor of signer and adds the rows that put it in force to rows.
+// nextSigner generates the successor of signer and adds the rows that activate it to rows.
 func (s *Service) nextSigner(ctx context.Context, signer ed25519.PrivateKey, rows map[string][]byte) (ed25519.PrivateKey, error) {
 	var succession backupfile.Succession
 	if _, err := s.readJSON(ctx, successionRow, true, &succession); err != nil {
@@ -54,7 +55,8 @@ func (s *Service) nextSigner(ctx context.Context, signer ed25519.PrivateKey, row
 	return next, err
 }
 
-// readKeys gives o the keys of one moment: a code opens no file that the signer of another code has signed.
+// readKeys fills o with a consistent set of keys. A recovery code accepts only files signed by its
+// own signing key, so readKeys retries if the code changes while it reads.
 func (s *Service) readKeys(ctx context.Context, local bool, o *backupfile.Options) error {
 	for {
 		kv, err := s.row(ctx, RecoveryRow, local)

@@ -13,8 +13,9 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// A systemd unit has its own view of the file system. A directory that an admin sees in a shell can
-// be read-only or hidden there, or be another directory that systemd deletes when the unit stops.
+// A systemd unit has its own view of the file system. A directory that an admin sees in a shell may
+// be read-only or hidden inside the unit, or may be replaced by a private directory that systemd
+// deletes when the unit stops.
 
 var (
 	errLostAtStop = fault.New(fault.Invalid, "backups in this directory would be lost")
@@ -23,24 +24,26 @@ var (
 
 // mount is a line of /proc/self/mountinfo.
 type mount struct {
-	root     string // the directory of the file system that is mounted
+	root     string // root of the mount within its file system
 	point    string
 	kind     string
 	readOnly bool
 }
 
-// sandbox is the mount table of a process that systemd runs as a service. It is empty for others.
+// sandbox is the mount table of a process that runs as a systemd service. It is empty for other
+// processes.
 type sandbox []mount
 
 // ownSandbox returns the sandbox of this process.
 func ownSandbox() sandbox {
-	// Children inherit the variables. Before version 248, systemd does not set the first one.
+	// Child processes inherit these variables, so check the process IDs too. systemd sets
+	// SYSTEMD_EXEC_PID only since version 248.
 	if os.Getenv("SYSTEMD_EXEC_PID") != strconv.Itoa(os.Getpid()) && (os.Getenv("INVOCATION_ID") == "" || os.Getppid() != 1) {
 		return nil
 	}
 	text, err := os.ReadFile("/proc/self/mountinfo")
 	if err != nil {
-		return nil // the probe still finds a directory that is not writable
+		return nil // the probe still detects a directory that is not writable
 	}
 	return sandboxOf(string(text))
 }
@@ -74,24 +77,25 @@ func (s sandbox) mountOf(dir string) (found mount) {
 
 const elsewhere = "choose a directory on a mounted disk or network share, such as /mnt/backups, or s3://BUCKET/PREFIX"
 
-// refusePrivate refuses a directory that exists only for the current run of the service.
+// refusePrivate returns an error if dir exists only for the current run of the service.
 func (s sandbox) refusePrivate(dir string) error {
 	if m := s.mountOf(dir); strings.Contains(m.root, "/systemd-private-") {
-		return errLostAtStop.WithHint("the service has its own %s (PrivateTmp=), which other programs do not see and systemd deletes when the service stops: %s", m.point, elsewhere)
+		return errLostAtStop.WithHint("the service has a private %s (PrivateTmp=), which is hidden from other programs and deleted when the service stops; %s", m.point, elsewhere)
 	}
 	return nil
 }
 
-// refuse refuses a directory in which the service cannot keep files. dir contains no links.
+// refuse returns an error if the service cannot store files durably in dir. dir must not contain
+// symbolic links.
 func (s sandbox) refuse(dir string) error {
 	if err := s.refusePrivate(dir); err != nil {
 		return err
 	}
 	switch m := s.mountOf(dir); {
 	case strings.Contains(m.root, "/systemd/inaccessible/"):
-		return errSandboxed.WithHint("the unit hides %s from the service (ProtectHome= or InaccessiblePaths=): %s", m.point, elsewhere)
+		return errSandboxed.WithHint("the unit hides %s from the service (ProtectHome= or InaccessiblePaths=); %s", m.point, elsewhere)
 	case m.kind == "tmpfs", m.kind == "ramfs", m.kind == "devtmpfs":
-		return errLostAtStop.WithHint("for the service, %s is in memory: %s", m.point, elsewhere)
+		return errLostAtStop.WithHint("the service sees %s as an in-memory file system; %s", m.point, elsewhere)
 	case m.readOnly:
 		return errSandboxed.WithHint("%[1]q is read-only for the service (ProtectSystem=). On every member and standby, create it with `install -d -o holdfast -m 0700 %[1]q`, "+
 			"add ReadWritePaths=%[1]q to [Service] with `systemctl edit holdfast`, and run `systemctl restart holdfast`", dir)
@@ -99,7 +103,8 @@ func (s sandbox) refuse(dir string) error {
 	return nil
 }
 
-// checkDirectory refuses the destination of a new schedule if the member cannot keep files there.
+// checkDirectory returns an error if the destination of a new schedule is a directory in which the
+// member cannot store files durably.
 func checkDirectory(ctx context.Context, destination, dataDir string, s sandbox) error {
 	if blobstore.IsURL(destination) {
 		return nil
@@ -111,7 +116,7 @@ func checkDirectory(ctx context.Context, destination, dataDir string, s sandbox)
 	ctx, cancel := context.WithTimeout(ctx, probeWait)
 	defer cancel()
 	resolved := make(chan string, 1)
-	go func() { resolved <- withoutLinks(dir) }() // it blocks on a share whose server is down
+	go func() { resolved <- withoutLinks(dir) }() // this blocks if the server of a network share is down
 	select {
 	case dir := <-resolved:
 		return cmp.Or(refuseInside(dir, dataDir), s.refuse(dir))
@@ -120,7 +125,8 @@ func checkDirectory(ctx context.Context, destination, dataDir string, s sandbox)
 	}
 }
 
-// refuseInside refuses a directory in the data directory. dir contains no links.
+// refuseInside returns an error if dir is inside the data directory. dir must not contain symbolic
+// links.
 func refuseInside(dir, dataDir string) error {
 	if dataDir == "" {
 		return nil
@@ -130,7 +136,7 @@ func refuseInside(dir, dataDir string) error {
 		return err
 	}
 	if below, err := filepath.Rel(withoutLinks(data), dir); err == nil && filepath.IsLocal(below) {
-		return errLostAtStop.WithHint("it is in the member's data directory %q, which is emptied or replaced before a restore: %s", data, elsewhere)
+		return errLostAtStop.WithHint("it is in the member's data directory %q, which is emptied or replaced before a restore; %s", data, elsewhere)
 	}
 	return nil
 }
@@ -146,8 +152,9 @@ func withoutLinks(path string) string {
 	return path
 }
 
-// openDestination is like objects.At, but refuses a private temporary directory. A schedule can
-// name one if an earlier release or a member outside systemd has accepted it.
+// openDestination is like blobstore.At, but rejects a private temporary directory. A schedule can
+// refer to such a directory if it was accepted by an older release or by a member that does not run
+// under systemd.
 func openDestination(destination string, getenv func(string) string) (blobstore.Store, error) {
 	if filepath.IsAbs(destination) {
 		if err := ownSandbox().refusePrivate(filepath.Clean(destination)); err != nil {

@@ -34,8 +34,8 @@ func TestSandboxRefuses(t *testing.T) {
 	}{
 		{"/tmp", errLostAtStop, "PrivateTmp="},
 		{"/var/tmp/backups", errLostAtStop, "PrivateTmp="},
-		{"/dev/shm/backups", errLostAtStop, "in memory"},
-		{"/run/backups", errLostAtStop, "in memory"},
+		{"/dev/shm/backups", errLostAtStop, "in-memory file system"},
+		{"/run/backups", errLostAtStop, "in-memory file system"},
 		{"/home/anna/backups", errSandboxed, "ProtectHome="},
 		{"/var/backups", errSandboxed, `ReadWritePaths="/var/backups"`},
 		{"/mnt/backups2", errSandboxed, "ReadWritePaths="},

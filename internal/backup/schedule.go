@@ -15,30 +15,30 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Schedule says where backups go by themselves, and how often.
+// Schedule specifies the destination and frequency of automatic backups.
 type Schedule struct {
-	To         string        `json:"to"`                   // as objects.At takes it
-	Every      time.Duration `json:"every"`                // between whole states
-	Log        time.Duration `json:"log"`                  // between files of the log, and so about what can be lost
-	Keep       time.Duration `json:"keep"`                 // every moment since then can be restored
-	Recipients []string      `json:"recipients,omitempty"` // offline ones
+	To         string        `json:"to"`                   // destination, as accepted by blobstore.At
+	Every      time.Duration `json:"every"`                // interval between full backups
+	Log        time.Duration `json:"log"`                  // interval between incremental backups; roughly the maximum data loss
+	Keep       time.Duration `json:"keep"`                 // retention period for point-in-time recovery
+	Recipients []string      `json:"recipients,omitempty"` // offline recipients
 	By         string        `json:"by"`
 	Created    time.Time     `json:"created"`
 	// Resolved is To with the endpoint and region that are stored with the credentials, if there are
 	// any. It is for display only.
 	Resolved string `json:"resolved,omitempty"`
 
-	revision int64 // of the row that holds it: each change has another one
+	revision int64 // revision of the schedule row, which changes on every update
 }
 
-// The settings of a new schedule.
+// Default settings of a new schedule.
 const (
 	DefaultEvery = 24 * time.Hour
 	DefaultLog   = 5 * time.Second
 	DefaultKeep  = 14 * 24 * time.Hour
 )
 
-// The bounds of a schedule.
+// Minimum intervals of a schedule, and the row that stores its credentials.
 const (
 	leastEvery, leastLog = time.Minute, time.Second
 
@@ -49,32 +49,33 @@ const (
 func (s *Schedule) validate() error {
 	switch {
 	case s.Every < leastEvery:
-		return fault.New(fault.Invalid, "whole states more than once a minute").WithHint("--every takes 1m at least; the log is copied in between")
+		return fault.New(fault.Invalid, "the full backup interval must be at least 1m").WithHint("set --every to 1m or more; writes between full backups are copied by incremental backups")
 	case s.Log < leastLog:
-		return fault.New(fault.Invalid, "the log more than once a second").WithHint("--log-every takes 1s at least")
+		return fault.New(fault.Invalid, "the incremental backup interval must be at least 1s").WithHint("set --log-every to 1s or more")
 	case s.Keep < s.Every:
-		return fault.New(fault.Invalid, "backups would be removed before the next one is made").WithHint("--keep (%s) must be at least --every (%s)", certs.Duration(s.Keep), certs.Duration(s.Every))
+		return fault.New(fault.Invalid, "backups would expire before the next full backup is taken").WithHint("--keep (%s) must be at least --every (%s)", certs.Duration(s.Keep), certs.Duration(s.Every))
 	}
 	_, err := recipients(s.Recipients)
 	return err
 }
 
-// ScheduleRequest replaces the whole schedule, as the commands of earlier releases do. Times are in
-// seconds. Without To it ends the schedule.
+// ScheduleRequest replaces the whole schedule. It is sent by the CLI of older releases. Durations
+// are in seconds. An empty To removes the schedule.
 type ScheduleRequest struct {
 	To         string   `json:"to"`
 	Every      int64    `json:"every,omitempty"`
 	Log        int64    `json:"log,omitempty"`
 	Keep       int64    `json:"keep,omitempty"`
 	Recipients []string `json:"recipients,omitempty"`
-	// Credentials are variables of the environment. They are kept with the schedule where members keep secrets; elsewhere each member needs
-	// them in its own environment.
+	// Credentials holds environment variables. They are stored with the schedule if the cluster can
+	// store secrets. Otherwise each member must have them in its own environment.
 	Credentials map[string]string `json:"credentials,omitempty"`
-	// OverSocket says that the request came over a unix socket: the permissions of that file decide who can send one.
+	// OverSocket is true if the request arrived over a Unix socket, where file permissions control
+	// access.
 	OverSocket bool `json:"-"`
 }
 
-// SetSchedule does what r asks for, and returns how backups stand then.
+// SetSchedule applies r and returns the resulting backup status.
 func (s *Service) SetSchedule(ctx context.Context, who policy.Principal, r ScheduleRequest) (*Status, error) {
 	var err error
 	if r.To == "" {
@@ -88,45 +89,47 @@ func (s *Service) SetSchedule(ctx context.Context, who policy.Principal, r Sched
 	return s.Status(ctx, who)
 }
 
-// errKeepReset answers a request that probably shortens the retention by accident.
+// errKeepReset is returned for a request that probably shortens the retention period by accident.
 var errKeepReset = fault.New(fault.Conflict, "the request would reset the retention period to its default, and older backups would be deleted")
 
 func (r ScheduleRequest) replace(have stored) (draft, error) {
-	// The commands of earlier releases send the default when --keep is not given.
+	// The CLI of older releases sends the default when --keep is omitted.
 	if v := have.view; v != nil && v.To == r.To && r.Keep == seconds(DefaultKeep) && v.Keep > r.Keep {
-		return draft{}, errKeepReset.WithHint("add --keep %s. To shorten it to exactly %s, use the holdfast command of the members' release", durationText(v.Keep), durationText(r.Keep))
+		return draft{}, errKeepReset.WithHint("add --keep %s. To shorten the period to exactly %s, use a holdfast binary of the same release as the members", durationText(v.Keep), durationText(r.Keep))
 	}
 	view := ScheduleView{To: r.To, Every: r.Every, Log: r.Log, Keep: r.Keep, Recipients: r.Recipients}
 	return draft{view: view, settings: r.Credentials, probe: true}, nil
 }
 
-// errUnknownCaller answers somebody whom nothing identifies. He may read and write everything where there are no rights, as with etcd and
-// Consul, but a schedule makes members write files, with their own credentials.
-var errUnknownCaller = fault.New(fault.Denied, "a schedule makes the members write files, and nothing says who asks for it")
+// errUnknownCaller is returned to an unauthenticated caller. Without RBAC, such a caller may read
+// and write all data, as in etcd and Consul. It may not set a schedule, because a schedule makes
+// the members write files with their own credentials.
+var errUnknownCaller = fault.New(fault.Denied, "authentication is required to set a backup schedule, because it makes the members write files")
 
-var errOutdatedLeader = fault.New(fault.Conflict, "the cluster has to be upgraded before it can back itself up")
+var errOutdatedLeader = fault.New(fault.Conflict, "the cluster has to be upgraded before backups can be scheduled")
 
-var errScheduleContended = fault.New(fault.Conflict, "the backup schedule was changed by other commands at the same time").
-	WithHint("this command changed nothing. See `holdfast backup status`, and repeat it")
+var errScheduleContended = fault.New(fault.Conflict, "the backup schedule was changed concurrently by other commands").
+	WithHint("this command changed nothing. Check the schedule with `holdfast backup status`, then try again")
 
-// stored is the schedule and its S3 settings as they were read.
+// stored is a snapshot of the stored schedule and its S3 settings.
 type stored struct {
-	view      *ScheduleView // nil: there is no schedule
+	view      *ScheduleView // nil if there is no schedule
 	settings  blobstore.Settings
-	unchanged []state.Compare // true while both rows are as they were read
+	unchanged []state.Compare // conditions that hold until either row changes
 }
 
-// draft is the schedule that a request asks for.
+// draft is a requested schedule that has not been stored yet.
 type draft struct {
 	view     ScheduleView
 	settings blobstore.Settings
-	probe    bool // the request names a destination or credentials
-	// keepImplied says that the request did not choose the retention period for this destination.
+	probe    bool // the request specifies a destination or credentials
+	// keepImplied is true if the request sets a new destination without specifying a retention
+	// period.
 	keepImplied bool
 }
 
-// putSchedule stores the schedule that edit makes of the stored schedule. If another request
-// changes the schedule in between, it starts again from the new schedule.
+// putSchedule applies edit to the stored schedule and stores the result. If another request changes
+// the schedule concurrently, putSchedule retries with the new schedule.
 func (s *Service) putSchedule(ctx context.Context, who policy.Principal, to string, overSocket bool, edit func(stored) (draft, error)) (*ScheduleResult, error) {
 	subject := fmt.Sprintf("to %q", to)
 	if to == "" {
@@ -137,10 +140,10 @@ func (s *Service) putSchedule(ctx context.Context, who policy.Principal, to stri
 	}
 	if _, shown := who.Certificate(); s.o.Secrets == nil && !shown && who.User() == "" && !overSocket {
 		s.o.Core.RecordRefusal(who, actionSchedule, errUnknownCaller)
-		return nil, errUnknownCaller.WithHint("%s. `holdfast backup TO` needs none of that", s.o.KnownBy)
+		return nil, errUnknownCaller.WithHint("%s. A manual backup with `holdfast backup TO` does not require this", s.o.KnownBy)
 	}
 	if former, ok := s.o.Core.Outdated(0); ok {
-		return nil, errOutdatedLeader.WithHint("member %x (%s) runs an earlier release, which makes no backups when it leads: start this version there. `holdfast backup TO` works already", former.ID, former.Name)
+		return nil, errOutdatedLeader.WithHint("member %x (%s) runs an earlier release, which takes no scheduled backups while it is the leader; upgrade it to this release. Until then, take manual backups with `holdfast backup TO`", former.ID, former.Name)
 	}
 	for range 5 {
 		have, err := s.readSchedule(ctx)
@@ -191,7 +194,7 @@ func (s *Service) readSchedule(ctx context.Context) (have stored, err error) {
 	return have, err
 }
 
-// openSettings decrypts the row of the credentials, which may be nil.
+// openSettings decrypts the credentials row, which may be nil.
 func (s *Service) openSettings(row *mvcc.KV) (settings blobstore.Settings, err error) {
 	if row == nil || s.o.Secrets == nil {
 		return nil, nil
@@ -203,8 +206,9 @@ func (s *Service) openSettings(row *mvcc.KV) (settings blobstore.Settings, err e
 	return settings, err
 }
 
-// writeSchedule writes both rows at once, unless one has changed since have was read. It also
-// writes a schedule that is unchanged: the new revision makes the leader check the destination.
+// writeSchedule writes both rows atomically, unless either has changed since have was read. It
+// writes even an unchanged schedule, because the new revision makes the leader recheck the
+// destination.
 func (s *Service) writeSchedule(ctx context.Context, who policy.Principal, have stored, want draft) (done bool, err error) {
 	schedule := want.view.schedule()
 	schedule.By, schedule.Created = who.String(), s.o.Now().UTC().Truncate(time.Second)
@@ -232,7 +236,7 @@ func (s *Service) writeSchedule(ctx context.Context, who policy.Principal, have 
 	return err == nil && result.Succeeded, err
 }
 
-// endSchedule ends backups by themselves. What has been made stays.
+// endSchedule removes the schedule. Existing backups are kept.
 func (s *Service) endSchedule(ctx context.Context, who policy.Principal) error {
 	if err := s.allow(who, actionSchedule, "none"); err != nil {
 		return err
@@ -245,20 +249,22 @@ func (s *Service) endSchedule(ctx context.Context, who policy.Principal) error {
 	return err
 }
 
-// ScheduleRows are the keys in SpaceCA that hold a schedule, its credentials and what it has written. A restored cluster goes without: it may be a trial beside
-// the former one, whose place is not its own.
+// ScheduleRows returns the keys in SpaceCA that hold the schedule, its credentials and the name of
+// its newest full backup. A restore deletes these rows, because the restored cluster may be a test
+// that runs alongside the original cluster and must not write to its destination.
 func ScheduleRows() [][]byte {
 	return [][]byte{[]byte(scheduleRow), []byte(credentialsRow), []byte(newestRow)}
 }
 
-// ScheduledTo returns where the schedule in a row went.
+// ScheduledTo returns the destination of the schedule stored in row.
 func ScheduledTo(row []byte) (string, error) {
 	var s Schedule
 	err := json.Unmarshal(row, &s)
 	return s.To, err
 }
 
-// ScheduleCommand returns the command that sets the schedule of a row again, with every setting.
+// ScheduleCommand returns the command that recreates the schedule stored in row, including all
+// settings.
 func ScheduleCommand(row []byte) (string, error) {
 	var s Schedule
 	if err := json.Unmarshal(row, &s); err != nil {
@@ -267,7 +273,7 @@ func ScheduleCommand(row []byte) (string, error) {
 	return s.view().Command(), nil
 }
 
-// Scheduled returns the schedule in force; nil if there is none.
+// Scheduled returns the current schedule, or nil if there is none.
 func (s *Service) Scheduled(ctx context.Context) (*Schedule, error) {
 	kv, err := s.row(ctx, scheduleRow, true)
 	if err != nil || kv == nil {
@@ -275,7 +281,7 @@ func (s *Service) Scheduled(ctx context.Context) (*Schedule, error) {
 	}
 	out := Schedule{revision: kv.ModRevision}
 	if err := json.Unmarshal(kv.Value, &out); err != nil {
-		return nil, fmt.Errorf("the row %s: %w", scheduleRow, err)
+		return nil, fmt.Errorf("cannot decode row %s: %w", scheduleRow, err)
 	}
 	return &out, nil
 }

@@ -18,7 +18,8 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// ScheduleChange creates a schedule, or changes the settings that it gives. Times are in seconds.
+// ScheduleChange creates a schedule or updates the specified settings of the existing schedule.
+// Durations are in seconds.
 type ScheduleChange struct {
 	To    string `json:"to,omitempty"`
 	Every *int64 `json:"every,omitempty"`
@@ -30,18 +31,18 @@ type ScheduleChange struct {
 	Credentials blobstore.Settings `json:"credentials,omitempty"`
 	// MemberCredentials deletes the stored access key, so that each member uses its own.
 	MemberCredentials bool `json:"memberCredentials,omitempty"`
-	// OverSocket is as in ScheduleRequest.
+	// OverSocket has the same meaning as in ScheduleRequest.
 	OverSocket bool `json:"-"`
 }
 
-// ScheduleResult is the status after a ScheduleChange, and what the change replaced.
+// ScheduleResult holds the status after a ScheduleChange, and the previous settings.
 type ScheduleResult struct {
 	Status
 	Previous   *ScheduleView     `json:"previous,omitempty"`
 	PreviousS3 blobstore.Summary `json:"previousS3,omitzero"`
 	S3         blobstore.Summary `json:"s3,omitzero"`
 	NewKeys    bool              `json:"newKeys,omitempty"` // the access key, its secret or its token changed
-	// Destination is nil if the change named neither a destination nor credentials.
+	// Destination is nil if the change specified neither a destination nor credentials.
 	Destination *blobstore.Report `json:"destination,omitempty"`
 }
 
@@ -61,7 +62,7 @@ func (s *Service) ChangeSchedule(ctx context.Context, who policy.Principal, c Sc
 		case !c.MemberCredentials:
 			d.settings, err = have.settings.Update(from, d.view.To, c.Credentials, s.o.Getenv)
 		case len(c.Credentials) > 0 || !blobstore.IsURL(d.view.To) && c.To == "":
-			err = fault.New(fault.Invalid, "--member-credentials applies to an S3 destination for which no credentials are given")
+			err = fault.New(fault.Invalid, "--member-credentials requires an S3 destination and cannot be combined with explicit credentials")
 		case d.view.To == from:
 			d.settings = have.settings.WithoutKeys()
 		}
@@ -79,9 +80,9 @@ func (s *Service) ChangeSchedule(ctx context.Context, who policy.Principal, c Sc
 }
 
 var errNoSchedule = fault.New(fault.NotFound, "there is no backup schedule to change").
-	WithHint("name a destination to create one: holdfast backup schedule TO")
+	WithHint("specify a destination to create one: holdfast backup schedule TO")
 
-// Apply returns the schedule that c makes of have, or of the defaults if have is nil.
+// Apply returns the result of applying c to have, or to the defaults if have is nil.
 func (c ScheduleChange) Apply(have *ScheduleView) (ScheduleView, error) {
 	v := ScheduleView{Every: seconds(DefaultEvery), Log: seconds(DefaultLog), Keep: seconds(DefaultKeep)}
 	if have != nil {
@@ -128,37 +129,39 @@ func (v *ScheduleView) schedule() *Schedule {
 
 func seconds(d time.Duration) int64 { return int64(d / time.Second) }
 
-// duration converts seconds without overflow, which could turn a long retention into a short one.
+// duration converts seconds to a Duration. It saturates, because an overflow could turn a long
+// retention period into a short one.
 func duration(n int64) time.Duration {
 	return time.Duration(min(max(n, 0), seconds(math.MaxInt64))) * time.Second
 }
 
 func durationText(seconds int64) string { return certs.Duration(duration(seconds)).String() }
 
-// errPlace answers a schedule to a destination that the member cannot use.
-var errPlace = fault.New(fault.Invalid, "the member cannot write backups there")
+// errPlace is returned for a schedule whose destination the member cannot use.
+var errPlace = fault.New(fault.Invalid, "the member cannot write to the backup destination")
 
-// probeName begins the names of probe files. Each has its own name, because a destination with a
-// retention lock keeps them.
+// probeName is the name prefix of probe files. Each probe uses a unique name, because a destination
+// with a retention lock does not allow the file to be deleted.
 const probeName = "holdfast-probe"
 
-// probeWait is shorter than the 10 seconds that commands give a member to answer.
+// probeWait must be shorter than the CLI's 10-second timeout for a member's response.
 const probeWait = 8 * time.Second
 
-// checkDraft refuses a schedule that could not work, and returns what it observed at the destination.
+// checkDraft rejects a schedule that cannot work, and returns the result of probing the
+// destination.
 func (s *Service) checkDraft(ctx context.Context, want draft) (*blobstore.Report, error) {
 	schedule := want.view.schedule()
 	if err := schedule.validate(); err != nil {
 		return nil, err
 	}
 	if _, err := s.fileOptions(ctx, Request{Recipients: schedule.Recipients}); err != nil {
-		return nil, err // no key could open the files
+		return nil, err // no key could decrypt the backups
 	}
 	if s.o.Secrets == nil && len(want.settings) > 0 {
-		return nil, fault.New(fault.Unsupported, "the members of this cluster keep no secrets").
+		return nil, fault.New(fault.Unsupported, "this cluster cannot store S3 credentials").
 			WithHint("set AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY in the environment of every member, and use --member-credentials")
 	}
-	if !want.probe { // the retention can be extended while the destination is down
+	if !want.probe { // allow extending the retention period while the destination is down
 		return nil, nil
 	}
 	ctx, cancel := context.WithTimeoutCause(ctx, probeWait, blobstore.ErrNoAnswer)
@@ -175,22 +178,22 @@ func (s *Service) checkDraft(ctx context.Context, want draft) (*blobstore.Report
 	case err == nil && want.keepImplied:
 		return report, s.checkImpliedKeep(ctx, store, schedule.Keep)
 	case err != nil && errors.Is(context.Cause(ctx), blobstore.ErrNoAnswer):
-		return nil, blobstore.ErrNoAnswer.WithHint("nothing came back within %s", probeWait)
+		return nil, blobstore.ErrNoAnswer.WithHint("no response within %s", probeWait)
 	case err != nil && !errors.As(err, new(*fault.Error)):
-		return nil, errPlace.WithHint("%v. Each member has to be able to write there, as the user that it runs as", err)
+		return nil, errPlace.WithHint("%v. Make the destination writable on every member for the user that the member runs as", err)
 	}
 	return report, err
 }
 
 var errKeepNeeded = fault.New(fault.Conflict, "the destination may hold backups of this cluster that retention would delete")
 
-// checkImpliedKeep refuses a retention period that the admin did not choose for a destination, if it
-// would delete backups that an earlier schedule has left there. Retention keeps the newest full
-// backup from before the period, so that takes two of them.
+// checkImpliedKeep rejects a retention period that the admin did not specify for this destination
+// if it would delete backups left by an earlier schedule. Retention always keeps the newest full
+// backup from before the period, so files are deleted only if there are at least two such backups.
 func (s *Service) checkImpliedKeep(ctx context.Context, store blobstore.Store, keep time.Duration) error {
 	files, err := store.List(ctx)
 	if err != nil {
-		return errKeepNeeded.WithHint("it could not be listed in time (%v). Repeat the command with --keep", err)
+		return errKeepNeeded.WithHint("the destination could not be listed in time (%v). Repeat the command with --keep", err)
 	}
 	now := s.o.Now()
 	var old []time.Time
@@ -203,6 +206,6 @@ func (s *Service) checkImpliedKeep(ctx context.Context, store blobstore.Store, k
 		return nil
 	}
 	oldest := slices.MinFunc(old, time.Time.Compare)
-	return errKeepNeeded.WithHint("the oldest is from %s. Repeat the command with --keep %dd or more to keep all for now, or with --keep %s to delete the older backups",
+	return errKeepNeeded.WithHint("the oldest backup is from %s. Repeat the command with --keep %dd or more to keep all backups for now, or with --keep %s to delete the older backups",
 		oldest.UTC().Format(time.DateOnly), now.Sub(oldest)/(24*time.Hour)+1, certs.Duration(keep))
 }

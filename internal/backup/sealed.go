@@ -1,6 +1,6 @@
 package backup
 
-// SealedRows returns the rows that are sealed under the cluster secret, with their purposes.
+// SealedRows returns the rows that are encrypted with the cluster secret, mapped to their purposes.
 func SealedRows() map[string]string {
 	return map[string]string{sealedSigner: signerPurpose, credentialsRow: credentialsPurpose}
 }

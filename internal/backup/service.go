@@ -24,13 +24,13 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Secrets seals secrets that are kept in replicated rows. *seal.Box is one.
+// Secrets encrypts secrets that are stored in replicated rows. It is implemented by *seal.Box.
 type Secrets interface {
 	Seal(purpose, place string, secret []byte) ([]byte, error)
 	Open(purpose, place string, sealed []byte) ([]byte, error)
 }
 
-// Log is the replicated log, to be copied. *replica.Replica is one.
+// Log gives access to the replicated log. It is implemented by *replica.Replica.
 type Log interface {
 	ReadIndex(ctx context.Context) (uint64, error)
 	AppliedAfter(index, maxBytes uint64) (entries []replica.Entry, ok bool, err error)
@@ -38,49 +38,52 @@ type Log interface {
 	Status() replica.Status
 }
 
-// Options are what a Service needs; all but Secrets are required.
+// Options configures a Service. All fields except Secrets are required.
 type Options struct {
 	Core    *core.Core
 	Replica Log
 	System  policy.Principal
-	Secrets Secrets       // nil: members do not authenticate each other, and keep no secrets
+	Secrets Secrets       // nil if members do not authenticate each other and so store no secrets
 	Secret  func() []byte // the cluster secret; nil without Secrets
 	Cluster uint64
-	Mode    string // which command made the cluster
+	Mode    string // command that created the cluster
 	Token   string // etcd's cluster token
-	Release string // of this program
-	DataDir string // of the member; a schedule must not write there
+	Release string // version of this binary
+	DataDir string // the member's data directory, which a schedule must not write to
 	Now     func() time.Time
 	Getenv  func(string) string
 	Log     *slog.Logger
-	// KnownBy says what identifies a caller in this kind of cluster, for who is refused a schedule. Without Secrets only.
+	// KnownBy is the hint that tells an unauthenticated caller how to authenticate in order to set
+	// a schedule. It is used only if Secrets is nil.
 	KnownBy string
-	// Reported returns the progress of the schedule as the leader has last told this member; nil: unknown.
+	// Reported returns the progress that the leader last reported to this member, or nil if it is
+	// unknown.
 	Reported func() *Progress
-	// RootKey returns the key of the cluster's root, as PEM; ok is false on members that do not have it.
+	// RootKey returns the key of the cluster's root CA as PEM. ok is false on members that do not
+	// hold the key.
 	RootKey func() (pem []byte, ok bool, err error)
-	// NextRootKey does the same for a root that is staged.
+	// NextRootKey is like RootKey, but returns the key of the staged root.
 	NextRootKey func() (pem []byte, ok bool, err error)
 }
 
-// Service takes the backups of one member. Safe for concurrent use.
+// Service takes backups on one member. It is safe for concurrent use.
 type Service struct {
 	o    Options
-	open func(place string, getenv func(string) string) (blobstore.Store, error) // openDestination
+	open func(place string, getenv func(string) string) (blobstore.Store, error) // openDestination, except in tests
 
 	mu     sync.Mutex
-	chain  chain // of the schedule
+	chain  chain // state of the scheduled backups
 	last   Progress
-	lastOf int64     // the revision of the schedule that last is about
-	asked  time.Time // since when a place has not answered; zero: it has
+	lastOf int64     // revision of the schedule that last describes
+	asked  time.Time // start of the pending request to the destination; zero if none
 
 	reader chan reader // empty while a request reads the destination
 
 	holdMu sync.Mutex
-	held   map[any]uint64 // who copies the log, and the newest entry that he has
+	held   map[any]uint64 // newest entry copied by each reader of the log
 }
 
-// New returns the backups of a member.
+// New returns the backup service of a member.
 func New(o Options) *Service {
 	s := &Service{o: o, open: openDestination, reader: make(chan reader, 1)}
 	s.reader <- reader{}
@@ -89,17 +92,17 @@ func New(o Options) *Service {
 
 // Keys in SpaceCA.
 const (
-	RootKeyRow     = "backup/root-key"      // the key of the cluster's root, for OpenRootKey
-	NextRootKeyRow = "backup/root-key-next" // that of the next root, while it is staged
+	RootKeyRow     = "backup/root-key"      // key of the cluster's root CA; see OpenRootKey
+	NextRootKeyRow = "backup/root-key-next" // key of the next root while it is staged
 	RecoveryRow    = "backup/recovery"      // a Recovery
 )
 
-// The other rows.
+// Rows that are private to this package.
 const (
 	scheduleRow  = "backup/schedule"
 	newestRow    = "backup/newest"
-	openSigner   = "backup/signer"        // where members keep no secrets
-	sealedSigner = "secret/backup/signer" // where they do
+	openSigner   = "backup/signer"        // used if the cluster cannot store secrets
+	sealedSigner = "secret/backup/signer" // used if the cluster can store secrets
 
 	signerPurpose = "backup signer"
 )
@@ -110,10 +113,11 @@ const (
 	actionSchedule = "backup schedule"
 )
 
-// errNotAdmin is etcd's text for a right that is missing.
+// errNotAdmin uses etcd's message for a missing permission.
 var errNotAdmin = fault.New(fault.Denied, "permission denied")
 
-// allow decides who may take backups: an admin; where there are none, whoever may read everything.
+// allow authorizes a backup operation. It requires an admin or, in clusters without admins, read
+// permission on all keys.
 func (s *Service) allow(who policy.Principal, action, subject string) error {
 	if s.o.Secrets == nil {
 		return s.o.Core.Administer(who, policy.SnapshotRead, action, subject)
@@ -125,7 +129,8 @@ func (s *Service) allow(who policy.Principal, action, subject string) error {
 	return s.o.Core.RecordControl(who, action, subject)
 }
 
-// row reads one row, linearizably unless local; nil if there is none.
+// row reads one row and returns nil if it does not exist. The read is linearizable unless local is
+// true.
 func (s *Service) row(ctx context.Context, key string, local bool) (*mvcc.KV, error) {
 	page, err := s.o.Core.Range(ctx, s.o.System, core.RangeRequest{
 		Space: mvcc.SpaceCA, Serializable: local, Query: mvcc.Query{Span: storage.KeySpan([]byte(key)), Limit: 1, NoCount: true},
@@ -136,7 +141,7 @@ func (s *Service) row(ctx context.Context, key string, local bool) (*mvcc.KV, er
 	return &page.KVs[0], nil
 }
 
-// readJSON reads a row; ok is false if there is none.
+// readJSON reads and decodes a row. ok is false if the row does not exist.
 func (s *Service) readJSON(ctx context.Context, key string, local bool, into any) (ok bool, err error) {
 	kv, err := s.row(ctx, key, local)
 	if err != nil || kv == nil {
@@ -147,7 +152,7 @@ func (s *Service) readJSON(ctx context.Context, key string, local bool, into any
 
 func decodeRow(kv *mvcc.KV, into any) error {
 	if err := json.Unmarshal(kv.Value, into); err != nil {
-		return fmt.Errorf("the row %s: %w", kv.Key, err)
+		return fmt.Errorf("cannot decode row %s: %w", kv.Key, err)
 	}
 	return nil
 }
@@ -165,7 +170,8 @@ func (s *Service) put(ctx context.Context, key string, value []byte) error {
 	return err
 }
 
-// unchanged is the condition that a row is as it was read; nil: there was none.
+// unchanged returns a condition that holds if the row has not changed since it was read. read is
+// nil if the row did not exist.
 func unchanged(key string, read *mvcc.KV) state.Compare {
 	return state.Compare{Span: storage.KeySpan([]byte(key)), Target: state.CompareMod, Result: state.CompareEqual, Number: revisionOf(read)}
 }
@@ -187,7 +193,7 @@ func (s *Service) putIf(ctx context.Context, conditions []state.Compare, rows ma
 	return err == nil && result.Succeeded, err
 }
 
-// signer returns the key that signs the cluster's backups. The first who needs it makes it.
+// signer returns the key that signs the cluster's backups, generating it on first use.
 func (s *Service) signer(ctx context.Context, local bool) (ed25519.PrivateKey, error) {
 	name := openSigner
 	if s.o.Secrets != nil {
@@ -206,12 +212,12 @@ func (s *Service) signer(ctx context.Context, local bool) (ed25519.PrivateKey, e
 				}
 			}
 			if len(seed) != ed25519.SeedSize {
-				return nil, fmt.Errorf("the row %s is malformed", name)
+				return nil, fmt.Errorf("row %s is malformed", name)
 			}
 			return ed25519.NewKeyFromSeed(seed), nil
 		}
 		if local {
-			return nil, fault.New(fault.Unavailable, "this cluster has never made a backup, and without a quorum it cannot make the key that signs one")
+			return nil, fault.New(fault.Unavailable, "cannot take the cluster's first backup without a quorum, because the backup signing key has not been created yet")
 		}
 		_, key, err := ed25519.GenerateKey(nil)
 		if err != nil {
@@ -234,15 +240,15 @@ func (s *Service) signer(ctx context.Context, local bool) (ed25519.PrivateKey, e
 	}
 }
 
-// Request says how a backup is to be made.
+// Request holds the parameters of a backup.
 type Request struct {
-	Recipients []string // offline ones, beside the holder of the recovery code
-	Local      bool     // take what this member has, though there may be no quorum
+	Recipients []string // offline recipients, in addition to the recovery code
+	Local      bool     // back up this member's local state, even without a quorum
 
-	history backupfile.History // of a schedule's file
+	history backupfile.History // set for scheduled backups only
 }
 
-// Write writes the whole state to w, as of one moment.
+// Write writes a full backup to w. The backup is a consistent snapshot of the state.
 func (s *Service) Write(ctx context.Context, who policy.Principal, r Request, w io.Writer) (backupfile.Info, error) {
 	if err := s.allow(who, actionCreate, fmt.Sprintf("recipients %q", r.Recipients)); err != nil {
 		return backupfile.Info{}, err
@@ -250,7 +256,8 @@ func (s *Service) Write(ctx context.Context, who policy.Principal, r Request, w 
 	return s.write(ctx, r, w, func(backupfile.Info) {})
 }
 
-// write is Write for who may; named is told what will be in the file, before it is written.
+// write is like Write, but skips authorization. It calls named with the file's header before
+// writing any data.
 func (s *Service) write(ctx context.Context, r Request, w io.Writer, named func(backupfile.Info)) (backupfile.Info, error) {
 	if !r.Local {
 		if err := s.catchUp(ctx); err != nil {
@@ -283,17 +290,17 @@ func (s *Service) write(ctx context.Context, r Request, w io.Writer, named func(
 	return o.Info, err
 }
 
-// errNoQuorum says that nobody knows whether this member has everything that was acknowledged.
+// errNoQuorum means that this member cannot confirm that it has all acknowledged writes.
 var errNoQuorum = fault.New(fault.Unavailable, "there is no quorum: this member may lack writes that were acknowledged").
-	WithHint("start the other members; `holdfast status` names them. If they are lost, --local takes what this member has")
+	WithHint("start the other members, which `holdfast status` lists. If they are lost, pass --local to back up this member's data")
 
-// errFollowQuorum is errNoQuorum for a standby.
-var errFollowQuorum = errNoQuorum.WithHint("start the other members; `holdfast status` names them. If they are lost for good, the standby can take over: `holdfast follow take-over --lost`")
+// errFollowQuorum is errNoQuorum with a hint for the operator of a standby.
+var errFollowQuorum = errNoQuorum.WithHint("start the other members, which `holdfast status` lists. If they are permanently lost, fail over to the standby with `holdfast follow take-over --lost`")
 
-// quorumWait is shorter than the 10 seconds that commands give a member to answer.
+// quorumWait must be shorter than the CLI's 10-second timeout for a member's response.
 const quorumWait = 5 * time.Second
 
-// catchUp returns once this member has everything that was acknowledged before the call.
+// catchUp waits until this member has applied all writes that were acknowledged before the call.
 func (s *Service) catchUp(ctx context.Context) error {
 	limit, cancel := context.WithTimeout(ctx, quorumWait)
 	defer cancel()
@@ -304,11 +311,11 @@ func (s *Service) catchUp(ctx context.Context) error {
 	case errors.Is(err, replica.ErrStopped):
 		return core.ErrStopped
 	}
-	s.o.Log.Info("no backup: there is no quorum", "error", err)
+	s.o.Log.Info("cannot back up: there is no quorum", "error", err)
 	return errNoQuorum
 }
 
-// fileOptions are what every file of this cluster has in common.
+// fileOptions returns the options that are common to all backup files of this cluster.
 func (s *Service) fileOptions(ctx context.Context, r Request) (backupfile.Options, error) {
 	o := backupfile.Options{Info: backupfile.Info{Cluster: s.o.Cluster, Mode: s.o.Mode, Token: s.o.Token, Release: s.o.Release}}
 	var err error
@@ -324,7 +331,7 @@ func (s *Service) fileOptions(ctx context.Context, r Request) (backupfile.Option
 	return o, nil
 }
 
-// recipients parses a list that was checked when it came.
+// recipients parses a list of age recipients.
 func recipients(list []string) (out []age.Recipient, err error) {
 	for _, text := range list {
 		r, err := backupfile.Recipient(text)

@@ -8,14 +8,16 @@ import (
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 )
 
-// A place may stop to answer: a server of NFS that is gone, a bucket behind a firewall that drops everything. Then the schedule has to go on
-// when it answers again, to change when somebody names another place, and to end with the member.
+// A destination can stop responding, for example when an NFS server goes down or a firewall drops
+// all traffic to a bucket. The schedule must still resume when the destination recovers, switch
+// when an admin sets another destination, and stop when the member shuts down.
 
-// errOutdated means that another schedule is in force, or that another member carries it out.
+// errOutdated means that the schedule was replaced or that this member is no longer the leader.
 var errOutdated = errors.New("the schedule has changed")
 
-// whileInForce returns a context for asking the place of a schedule. It ends when the schedule changes, when this member does not lead any
-// more, or when the place has not answered for stuckAfter.
+// whileInForce returns a context for requests to the schedule's destination. The context is
+// canceled when the schedule changes, when this member loses leadership, or when the destination
+// has not responded for stuckAfter.
 func (s *Service) whileInForce(ctx context.Context, schedule *Schedule) (context.Context, context.CancelFunc) {
 	ctx, cancel := context.WithCancelCause(ctx)
 	go func() {
@@ -45,7 +47,7 @@ func (s *Service) inForce(ctx context.Context, schedule *Schedule) bool {
 	return err != nil || now != nil && now.revision == schedule.revision
 }
 
-// silent returns for how long the place has not answered.
+// silent returns how long the current request to the destination has been pending.
 func (s *Service) silent() time.Duration {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -55,7 +57,7 @@ func (s *Service) silent() time.Duration {
 	return s.o.Now().Sub(s.asked)
 }
 
-// turnTo forgets how far the backups of another schedule had come. It reports whether it did.
+// turnTo resets the progress if it belongs to a different schedule, and reports whether it did so.
 func (s *Service) turnTo(schedule *Schedule) bool {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -66,7 +68,7 @@ func (s *Service) turnTo(schedule *Schedule) bool {
 	return true
 }
 
-// progressOf returns how far a schedule has come; zero if it has not begun.
+// progressOf returns the progress of schedule, or the zero value if the schedule has not started.
 func (s *Service) progressOf(schedule *Schedule) Progress {
 	p := s.Progress()
 	s.mu.Lock()

@@ -10,22 +10,23 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// RecoveryStatus says whether there is a recovery code, and who signs backups. It holds no secret.
+// RecoveryStatus describes the recovery code and the key that signs backups. It contains no
+// secrets.
 type RecoveryStatus struct {
-	Code    string    `json:"code,omitempty"` // names the code without telling it; empty: there is none
+	Code    string    `json:"code,omitempty"` // ID of the recovery code; empty if there is none
 	Created time.Time `json:"created,omitzero"`
 	By      string    `json:"by,omitempty"`
-	Signer  string    `json:"signer,omitempty"`  // empty: there was no backup yet
-	RootKey string    `json:"rootKey,omitempty"` // of the cluster's root: RootKeyKept or RootKeyMissing; empty: there is no root
+	Signer  string    `json:"signer,omitempty"`  // empty until the first backup
+	RootKey string    `json:"rootKey,omitempty"` // RootKeyKept or RootKeyMissing; empty if the cluster has no root CA
 }
 
-// What becomes of the key of the cluster's root.
+// Values of RecoveryStatus.RootKey.
 const (
-	RootKeyKept    = "kept"    // it is in every backup
-	RootKeyMissing = "missing" // the member that has it has not run since the recovery code was made
+	RootKeyKept    = "kept"    // every backup includes the root CA key
+	RootKeyMissing = "missing" // the member that holds the key has not run since the recovery code was created
 )
 
-// Recovery describes the recovery code.
+// Recovery returns the status of the recovery code.
 func (s *Service) Recovery(ctx context.Context, who policy.Principal) (RecoveryStatus, error) {
 	if err := s.o.Core.Permit(who, policy.StatusRead); err != nil {
 		return RecoveryStatus{}, err
@@ -59,15 +60,15 @@ func (s *Service) recoveryStatus(ctx context.Context) (RecoveryStatus, error) {
 	return out, nil
 }
 
-// Status says how the backups of a cluster stand.
+// Status is the backup status of a cluster.
 type Status struct {
 	Cluster  string         `json:"cluster,omitempty"`
 	Recovery RecoveryStatus `json:"recovery"`
 	Schedule *ScheduleView  `json:"schedule,omitempty"`
-	Progress *Progress      `json:"progress,omitempty"` // while there is a schedule and a leader
+	Progress *Progress      `json:"progress,omitempty"` // set only if there is a schedule and a leader
 }
 
-// ScheduleView is a schedule for people and scripts: times in seconds.
+// ScheduleView is the API representation of a Schedule. Durations are in seconds.
 type ScheduleView struct {
 	To         string    `json:"to"`
 	Every      int64     `json:"every"`
@@ -79,7 +80,7 @@ type ScheduleView struct {
 	Resolved   string    `json:"resolved,omitempty"` // see Schedule
 }
 
-// Status returns how backups stand, as this member knows it.
+// Status returns the backup status as seen by this member.
 func (s *Service) Status(ctx context.Context, who policy.Principal) (*Status, error) {
 	if err := s.o.Core.Permit(who, policy.StatusRead); err != nil {
 		return nil, err

@@ -1,11 +1,15 @@
-// Package backupfile writes and reads backups: the whole state of a cluster as of one moment, or what the log did since.
+// Package backupfile reads and writes backup files. A file contains either a full snapshot of a
+// cluster's state or the log entries that follow an earlier file.
 //
-// Job: the file format, who can open a file (the holder of the cluster's recovery code, offline recipients), and whether the
-// cluster itself wrote it. Not its job: taking a state (core), where files are kept (objects), making a member of one (node).
+// The package implements the file format, encryption for the cluster's recovery code and for
+// offline recipients, and the signature that proves that the cluster wrote a file. Snapshots are
+// taken by package core, files are stored by package blobstore, and package node turns a restored
+// state into a member.
 //
-// Invariants: a file is written and read in one pass, in memory that does not grow with it. What a Reader has returned counts
-// only after it has returned io.EOF: before that the signature has not been seen. A cluster keeps no key that opens its backups:
-// it has the public half, and the secret half only as the recovery code has wrapped it.
+// Files are read and written in a single pass, in memory that does not grow with the file size.
+// Data returned by a Reader must not be trusted until the Reader returns io.EOF, because the
+// signature is at the end of the file. A cluster cannot decrypt its own backups: it stores the
+// public key, and stores the private key only wrapped with the recovery code.
 //
-// Format: docs/formats/backup.md.
+// The format is specified in docs/formats/backup.md.
 package backupfile

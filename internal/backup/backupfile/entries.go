@@ -9,23 +9,24 @@ import (
 	"holdfast.dev/holdfast/internal/base/limits"
 )
 
-// Entry is one entry of the log as a file of KindLog carries it.
+// Entry is a Raft log entry as stored in a KindLog file.
 type Entry struct {
 	Index, Term uint64
 	Data        []byte // a batch of commands
-	Conf        []byte // a change of the membership; never together with Data
+	Conf        []byte // a membership change; mutually exclusive with Data
 }
 
-const entryConf = 1 // flag
+const entryConf = 1 // flag that marks a membership change
 
-// A file holds about 8 MiB of entries, or a single larger one. Who reads it keeps them until the signature has been checked, so a file that
-// anybody may have made must not ask for more memory. entryRoom is counted for each entry beside its data.
+// A file holds about 8 MiB of entries, or a single larger entry. Readers buffer the entries until
+// the signature has been verified, so maxEntries limits the memory that an untrusted file can
+// consume. entryOverhead is counted for each entry in addition to its data.
 const (
 	maxEntries = limits.SnapshotFrame + 64<<20
 	entryRoom  = 64
 )
 
-// AppendEntry writes an entry.
+// AppendEntry appends the encoding of e to b and returns the extended buffer.
 func AppendEntry(b []byte, e Entry) []byte {
 	flags, data := byte(0), e.Data
 	if e.Conf != nil {
@@ -38,19 +39,19 @@ func AppendEntry(b []byte, e Entry) []byte {
 	return append(b, data...)
 }
 
-// Entries reads the entries of a file of KindLog.
+// Entries reads the entries of a KindLog file.
 type Entries struct {
 	r    *bufio.Reader
 	last uint64
-	size uint64 // of all so far
+	size uint64 // total size of the entries read so far
 }
 
-// NewEntries reads the entries that follow the one at from.
+// NewEntries returns a reader for the entries in r, which must start right after index from.
 func NewEntries(r io.Reader, from uint64) *Entries {
 	return &Entries{r: bufio.NewReader(r), last: from}
 }
 
-// Next returns the next entry; io.EOF after the last one.
+// Next returns the next entry, or io.EOF after the last entry.
 func (e *Entries) Next() (Entry, error) {
 	flags, err := e.r.ReadByte()
 	if err != nil {
@@ -63,12 +64,12 @@ func (e *Entries) Next() (Entry, error) {
 		}
 	}
 	if flags&^entryConf != 0 || v[0] != e.last+1 || v[2] > limits.SnapshotFrame {
-		return Entry{}, ErrDamaged.WithHint("an entry of the log is malformed after entry %d", e.last)
+		return Entry{}, ErrDamaged.WithHint("the log entry after entry %d is malformed", e.last)
 	}
 	if e.size += v[2] + entryRoom; e.size > maxEntries {
-		return Entry{}, ErrDamaged.WithHint("it has more entries of the log than a file holds")
+		return Entry{}, ErrDamaged.WithHint("the log entries exceed the size limit of a file")
 	}
-	// The memory grows with what arrives, not with what the length claims.
+	// Allocate memory as data arrives instead of trusting the declared length.
 	data, err := io.ReadAll(io.LimitReader(e.r, int64(v[2])))
 	if err == nil && uint64(len(data)) < v[2] {
 		err = io.ErrUnexpectedEOF
@@ -88,7 +89,7 @@ func (e *Entries) Next() (Entry, error) {
 
 func entryErr(err error) error {
 	if errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return ErrDamaged.WithHint("it ends within an entry of the log")
+		return ErrDamaged.WithHint("the file is truncated in the middle of a log entry")
 	}
 	return err
 }

@@ -9,48 +9,48 @@ import (
 	"filippo.io/age"
 )
 
-// Kind is what a file holds.
+// Kind identifies the content of a file.
 type Kind string
 
-// The kinds.
+// Kinds of files.
 const (
-	KindState Kind = "state" // a whole state
-	KindLog   Kind = "log"   // what the log did after From
+	KindState Kind = "state" // full backup
+	KindLog   Kind = "log"   // incremental backup of the log entries after From
 
-	KindAuthority Kind = "authority" // one authority, with its key
+	KindAuthority Kind = "authority" // export of one CA, including its key
 )
 
-// Info is what a file says of itself in its header, which anybody can read and the signature covers.
+// Info is the metadata in a file's header. It is not encrypted, but it is covered by the signature.
 type Info struct {
 	Kind     Kind              `json:"kind"`
 	Cluster  uint64            `json:"cluster,string"`
-	Mode     string            `json:"mode"`            // which command made the cluster: server, etcd or consul
+	Mode     string            `json:"mode"`            // command that created the cluster: server, etcd or consul
 	Token    string            `json:"token,omitempty"` // etcd's cluster token
 	Level    uint32            `json:"level"`           // feature level
-	From     uint64            `json:"from,omitempty"`  // KindLog: the entry before the first
-	Index    uint64            `json:"index"`           // of the newest entry
+	From     uint64            `json:"from,omitempty"`  // KindLog only: index that precedes the first entry
+	Index    uint64            `json:"index"`           // index of the newest entry
 	Term     uint64            `json:"term"`
-	Revision int64             `json:"revision"` // of the etcd space after Index; KindLog: 0 if unknown
-	Time     time.Time         `json:"time"`     // of that moment
-	Release  string            `json:"release"`  // that wrote the file
+	Revision int64             `json:"revision"` // etcd revision at Index; 0 if unknown (KindLog only)
+	Time     time.Time         `json:"time"`     // point in time that the file captures
+	Release  string            `json:"release"`  // release that wrote the file
 	Signer   ed25519.PublicKey `json:"signer"`
-	Code     string            `json:"-"` // id of the recovery code that opens the file; empty: none does. Only ReadInfo sets it
+	Code     string            `json:"-"` // ID of the recovery code that decrypts the file, if any; set only by ReadInfo
 
 	// Digest and Origin complete the state.Position of the newest entry. They are 0 below feature level 7.
 	Digest     uint64   `json:"digest,string,omitempty"`
 	Origin     uint64   `json:"origin,string,omitempty"`
-	History    History  `json:"history,omitempty"`    // in the files of a schedule
-	Recipients []string `json:"recipients,omitempty"` // KindState: the offline recipients, as RecipientLabel shortens them
+	History    History  `json:"history,omitempty"`    // scheduled backups only
+	Recipients []string `json:"recipients,omitempty"` // KindState only: offline recipients, shortened by RecipientLabel
 
-	Succession Succession `json:"succession,omitempty"` // once the signer was replaced
+	Succession Succession `json:"succession,omitempty"` // set once the signing key has been rotated
 }
 
-// Secrets are what a state needs beside its rows.
+// Secrets holds the secrets that are needed to use a state in addition to its rows.
 type Secrets struct {
-	Cluster []byte `json:"cluster,omitempty"` // the cluster secret, under which rows are sealed; none where members do not authenticate each other
+	Cluster []byte `json:"cluster,omitempty"` // cluster secret that encrypts rows; empty if members do not authenticate each other
 }
 
-// header is the body of the stanza.
+// header is the body of Holdfast's age stanza.
 type header struct {
 	Info     Info      `json:"info"`
 	Recovery *Recovery `json:"recovery,omitempty"`
@@ -61,7 +61,7 @@ const (
 	stanzaVersion = "1"
 )
 
-// headerStanza carries the header among age's own. It wraps no key.
+// headerStanza embeds the header as an extra stanza in the age header. It does not wrap a key.
 type headerStanza struct{ body []byte }
 
 // Wrap implements age.Recipient.
@@ -69,28 +69,29 @@ func (s headerStanza) Wrap([]byte) ([]*age.Stanza, error) {
 	return []*age.Stanza{{Type: stanzaType, Args: []string{stanzaVersion}, Body: s.body}}, nil
 }
 
-// findHeader reads the header among the stanzas of a file; body is what the signature covers.
+// findHeader finds and decodes the header in a file's stanzas. body is the raw header, which the
+// signature covers.
 func findHeader(stanzas []*age.Stanza) (h header, body []byte, err error) {
 	for _, s := range stanzas {
 		if s.Type != stanzaType {
 			continue
 		}
 		if len(s.Args) != 1 || s.Args[0] != stanzaVersion {
-			return h, nil, ErrNoBackup.WithHint("it has version %q, which this release does not know: restore it with a newer one", s.Args)
+			return h, nil, ErrNoBackup.WithHint("this release does not support format version %q; restore the file with a newer release", s.Args)
 		}
 		if err := json.Unmarshal(s.Body, &h); err != nil || h.Info.Cluster == 0 || len(h.Info.Signer) != ed25519.PublicKeySize {
-			return h, nil, ErrDamaged.WithHint("its header is malformed")
+			return h, nil, ErrDamaged.WithHint("the header is malformed")
 		}
 		return h, s.Body, nil
 	}
-	return h, nil, ErrNoBackup.WithHint("it is a file of age's, but not one that `holdfast backup` made")
+	return h, nil, ErrNoBackup.WithHint("the file is encrypted with age, but was not written by `holdfast backup`")
 }
 
-// ReadInfo reads the header of a file without a key. Nothing of it is authenticated.
+// ReadInfo reads the header of a file without a key. The result is not authenticated.
 func ReadInfo(r io.Reader) (Info, error) {
 	var seen peek
 	src := &source{r: r}
-	_, _ = age.Decrypt(src, &seen) // it opens nothing
+	_, _ = age.Decrypt(src, &seen) // always fails; only the stanzas are needed
 	if src.err != nil {
 		return Info{}, src.err
 	}
@@ -104,7 +105,7 @@ func ReadInfo(r io.Reader) (Info, error) {
 	return h.Info, err
 }
 
-// peek is an identity that opens nothing.
+// peek is an age identity that records the stanzas and never decrypts anything.
 type peek struct{ stanzas []*age.Stanza }
 
 // Unwrap implements age.Identity.

@@ -11,19 +11,19 @@ import (
 	"time"
 )
 
-// Name is the name of a file of a schedule. Names are enough to find the files that lead to a point
-// in time without opening any of them.
+// Name is the parsed name of a scheduled backup file. The names alone are enough to find the files
+// needed to restore a point in time.
 type Name struct {
 	Kind    Kind
 	Cluster uint64
-	Index   uint64 // of the newest entry
-	From    uint64 // KindLog: the entry before the first
+	Index   uint64 // index of the newest entry
+	From    uint64 // KindLog only: index that precedes the first entry
 	Time    time.Time
 
 	// Earlier releases wrote names without the following fields.
 	History History
 	Keys    uint32 // see KeysTag
-	Bytes   uint64 // KindLog: the size of the file
+	Bytes   uint64 // KindLog only: file size
 }
 
 const nameTime = "20060102T150405.000Z"
@@ -44,20 +44,20 @@ func (n Name) String() string {
 	return text + "." + string(n.Kind) + ".age"
 }
 
-// NamePrefix is the beginning of the names of a cluster's files that end at an index.
+// NamePrefix returns the name prefix of the cluster's files that end at index.
 func NamePrefix(cluster, index uint64) string { return fmt.Sprintf("%016x-%016x", cluster, index) }
 
 var nameForm = regexp.MustCompile(`^([0-9a-f]{16})-([0-9a-f]{16})(?:-([0-9a-f]{16}))?-([0-9]{8}T[0-9]{6}\.[0-9]{3}Z)` +
 	`(?:-([0-9a-f]{14})-([0-9a-f]{8})(?:-([0-9]{1,18}))?)?\.(state|log)\.age$`)
 
-// ParseName reads a name. It reports false if String would not have written it.
+// ParseName parses a file name. It returns false unless text is exactly what String would produce.
 func ParseName(text string) (Name, bool) {
 	m := nameForm.FindStringSubmatch(text)
 	if m == nil {
 		return Name{}, false
 	}
 	number := func(text string, base int) uint64 {
-		v, _ := strconv.ParseUint(text, base, 64) // the pattern admits only numbers that fit; an absent one is 0
+		v, _ := strconv.ParseUint(text, base, 64) // the pattern rules out overflow; a missing number yields 0
 		return v
 	}
 	at, err := time.Parse(nameTime, m[4])
@@ -68,8 +68,8 @@ func ParseName(text string) (Name, bool) {
 	return n, err == nil && n.String() == text
 }
 
-// KeysTag identifies the keys that open a file: a recovery code, by its ID, and recipients. Files
-// with the same tag can be restored with the same key.
+// KeysTag returns a tag for the set of keys that decrypt a file, given the ID of the recovery code
+// and the recipients. Files with the same tag can be restored with the same key.
 func KeysTag(code string, recipients []string) uint32 {
 	sum := sha256.Sum256([]byte(code + "\n" + strings.Join(slices.Sorted(slices.Values(recipients)), "\n")))
 	return binary.BigEndian.Uint32(sum[:])

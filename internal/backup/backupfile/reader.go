@@ -19,28 +19,28 @@ import (
 	"holdfast.dev/holdfast/internal/security/seal"
 )
 
-// Keys open files. The recovery code alone is enough. Who opens one with an identity of his own has to say whose signature he
-// takes, or that he takes any.
+// Keys holds the keys used to decrypt and verify files. The recovery code alone is sufficient. A
+// caller that uses an age identity instead must also set Signer or AnySigner.
 type Keys struct {
 	Code       *seal.Secret
 	MoreCodes  []seal.Secret
 	Identities []age.Identity
 	Signer     ed25519.PublicKey
 	AnySigner  bool
-	Successors bool // a key that has replaced Signer counts too
+	Successors bool // also accept the successors of Signer
 }
 
-// Reader reads one file. What it has returned counts only once it returns io.EOF.
+// Reader reads one backup file. The data must not be trusted until Read returns io.EOF.
 type Reader struct {
 	Info    Info
 	Secrets Secrets
 
 	body     *zstd.Decoder
 	signed   *signedReader
-	identity age.Identity // that opened it
+	identity age.Identity // identity that decrypted the file
 }
 
-// Open begins to read a file.
+// Open reads the header of a backup file and returns a Reader for its content.
 func Open(r io.Reader, k Keys) (*Reader, error) {
 	src := &source{r: r}
 	o := &opener{keys: k}
@@ -53,7 +53,7 @@ func Open(r io.Reader, k Keys) (*Reader, error) {
 	case o.head == nil:
 		return nil, src.notAge()
 	case err != nil:
-		return nil, ErrDamaged.WithHint("its header was changed")
+		return nil, ErrDamaged.WithHint("the header was modified")
 	}
 	if err := o.checkSigner(); err != nil {
 		return nil, err
@@ -75,7 +75,7 @@ func (r *Reader) Read(p []byte) (int, error) {
 		return n, err
 	}
 	if err == io.EOF { //nolint:errorlint // likewise
-		return n, ErrDamaged.WithHint("it ends early")
+		return n, ErrDamaged.WithHint("the file is truncated")
 	}
 	if r.signed.err != nil {
 		err = r.signed.err
@@ -84,19 +84,20 @@ func (r *Reader) Read(p []byte) (int, error) {
 	if errors.As(err, &f) || r.signed.raw.err != nil {
 		return n, err
 	}
-	return n, ErrDamaged.WithHint("it does not decompress: %v", err)
+	return n, ErrDamaged.WithHint("decompression failed: %v", err)
 }
 
-// Finish reads what is left and returns nil if the file is whole and the cluster's own.
+// Finish reads the rest of the file and returns nil if the file is complete and its signature is
+// valid.
 func (r *Reader) Finish() error {
 	_, err := io.Copy(io.Discard, r)
 	return err
 }
 
-// Close releases what reading took.
+// Close releases the resources of the Reader.
 func (r *Reader) Close() { r.body.Close() }
 
-// Decrypt opens a small secret that Recovery.Encrypt has made for the same code.
+// Decrypt decrypts a small secret that Recovery.Encrypt encrypted for the same recovery code.
 func (r *Reader) Decrypt(sealed []byte) ([]byte, error) {
 	plain, err := age.Decrypt(bytes.NewReader(sealed), r.identity)
 	if err != nil {
@@ -113,7 +114,7 @@ func readSecrets(r io.Reader) (Secrets, error) {
 	_, err := io.ReadFull(r, size[:])
 	n := binary.BigEndian.Uint32(size[:])
 	if err == nil && n > maxSecrets {
-		return s, ErrDamaged.WithHint("it begins with %d bytes of secrets", n)
+		return s, ErrDamaged.WithHint("the secrets section is too large (%d bytes)", n)
 	}
 	data := make([]byte, n)
 	if err == nil {
@@ -125,12 +126,13 @@ func readSecrets(r io.Reader) (Secrets, error) {
 	}
 	var f *fault.Error
 	if err != nil && !errors.As(err, &f) {
-		err = ErrDamaged.WithHint("it ends within its first bytes")
+		err = ErrDamaged.WithHint("the secrets section is truncated or malformed")
 	}
 	return s, err
 }
 
-// source remembers an error of the file or connection below, so that it is not taken for damage.
+// source records errors from the underlying file or connection, so that they are not mistaken for
+// corruption.
 type source struct {
 	r    io.Reader
 	err  error
@@ -149,13 +151,13 @@ func (s *source) Read(p []byte) (int, error) {
 	return n, err
 }
 
-// opener is the identity that finds the key of a file.
+// opener is an age identity that unwraps the file key with the caller's Keys.
 type opener struct {
 	keys     Keys
 	header   header
-	head     []byte // as it stands in the file
+	head     []byte // raw header as stored in the file
 	identity age.Identity
-	signer   ed25519.PublicKey // that the recovery code vouches for
+	signer   ed25519.PublicKey // signing key authenticated by the recovery code
 	err      error
 }
 
@@ -186,18 +188,18 @@ func (o *opener) unwrap(stanzas []*age.Stanza) ([]byte, error) {
 			return key, nil
 		}
 		if !errors.Is(err, age.ErrIncorrectIdentity) {
-			return nil, ErrDamaged.WithHint("its header: %v", err)
+			return nil, ErrDamaged.WithHint("invalid header: %v", err)
 		}
 	}
 	if len(o.keys.Identities) > 0 {
-		return nil, fault.New(fault.Denied, "the backup was not made for any of these identities")
+		return nil, fault.New(fault.Denied, "the backup is not encrypted for any of these identities")
 	}
 	return nil, errNoKey
 }
 
 func (o *opener) byCode(stanzas []*age.Stanza) ([]byte, error) {
 	if o.header.Recovery == nil {
-		return nil, ErrWrongCode.WithHint("it was made for offline recipients only: open it with the identity of one (--identity FILE)")
+		return nil, ErrWrongCode.WithHint("the backup is encrypted for offline recipients only; pass a recipient's identity with --identity FILE")
 	}
 	v, err := o.header.Recovery.openAny(append([]seal.Secret{*o.keys.Code}, o.keys.MoreCodes...))
 	if err != nil {
@@ -205,17 +207,17 @@ func (o *opener) byCode(stanzas []*age.Stanza) ([]byte, error) {
 	}
 	id, err := age.ParseHybridIdentity(v.Identity)
 	if err != nil {
-		return nil, ErrDamaged.WithHint("the key in its header is malformed")
+		return nil, ErrDamaged.WithHint("the key in the header is malformed")
 	}
 	key, err := id.Unwrap(stanzas)
 	if err != nil {
-		return nil, ErrDamaged.WithHint("its header: %v", err)
+		return nil, ErrDamaged.WithHint("invalid header: %v", err)
 	}
 	o.identity, o.signer = id, v.Signer
 	return key, nil
 }
 
-// checkSigner decides whether the key that the file names may have signed it.
+// checkSigner returns an error unless the signing key in the header is trusted.
 func (o *opener) checkSigner() error {
 	named := o.header.Info.Signer
 	want := o.signer
@@ -228,27 +230,28 @@ func (o *opener) checkSigner() error {
 	case o.keys.Successors && o.header.Info.Succession.last(want).Equal(named):
 		return nil
 	case want != nil:
-		return errForeign.WithHint("its signer is %s, expected was %s", SignerText(named), SignerText(want))
+		return errForeign.WithHint("the file is signed by %s, but the expected signer is %s", SignerText(named), SignerText(want))
 	case o.keys.AnySigner:
 		return nil
 	}
-	return errForeign.WithHint("whoever knows a recipient's public key can make a file that its identity opens. The file names its signer as %s: "+
-		"if that is what `holdfast backup recovery show` printed, give it with --signed-by; --any-signer takes whatever is there", SignerText(named))
+	return errForeign.WithHint("anyone who knows a recipient's public key can create a file for that recipient, so the signer must be verified. The file claims to be signed by %s; "+
+		"if `holdfast backup recovery show` printed this key, pass it with --signed-by. To accept any signer, pass --any-signer", SignerText(named))
 }
 
-// SignerText is a signer's public key as people see it.
+// SignerText formats a signer's public key for display.
 func SignerText(key ed25519.PublicKey) string { return base64.RawURLEncoding.EncodeToString(key) }
 
-// ParseSigner reads what SignerText wrote.
+// ParseSigner parses a public key formatted by SignerText.
 func ParseSigner(text string) (ed25519.PublicKey, error) {
 	key, err := base64.RawURLEncoding.DecodeString(text)
 	if err != nil || len(key) != ed25519.PublicKeySize {
-		return nil, fault.New(fault.Invalid, "this is no signer of backups").WithHint("`holdfast backup recovery show` prints it: 43 letters")
+		return nil, fault.New(fault.Invalid, "invalid backup signer").WithHint("pass the 43-character public key that `holdfast backup recovery show` prints")
 	}
 	return key, nil
 }
 
-// signedReader returns what stands before the signature, and io.EOF only if that is good.
+// signedReader returns the data that precedes the trailing signature. It returns io.EOF only if the
+// signature is valid.
 type signedReader struct {
 	src    *bufio.Reader
 	raw    *source
@@ -279,9 +282,9 @@ func (s *signedReader) end(signature []byte, err error) error {
 	case s.raw.err != nil:
 		return s.raw.err
 	case err != io.EOF || len(signature) != ed25519.SignatureSize: //nolint:errorlint // io.Reader's contract
-		return ErrDamaged.WithHint("it was changed, or it ends early: %v", err)
+		return ErrDamaged.WithHint("the file was modified or truncated: %v", err)
 	case ed25519.VerifyWithOptions(s.signer, s.digest.Sum(nil), signature, signOptions()) != nil:
-		return errForeign.WithHint("its signature does not fit")
+		return errForeign.WithHint("the signature is invalid")
 	}
 	s.good = true
 	return io.EOF

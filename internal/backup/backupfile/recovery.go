@@ -13,25 +13,25 @@ import (
 	"holdfast.dev/holdfast/internal/security/seal"
 )
 
-// Recovery is what a cluster keeps of its recovery code: enough to encrypt for it, and the key that the code alone unwraps. It is
-// no secret.
+// Recovery is the data that a cluster stores for its recovery code: the public key that backups are
+// encrypted for, and the private key wrapped with the code. It is not secret.
 type Recovery struct {
-	Recipient string `json:"recipient"` // age's public key
-	Code      string `json:"code"`      // names the code without telling it
-	Wrapped   []byte `json:"wrapped"`   // vault, wrapped by the code
+	Recipient string `json:"recipient"` // age public key
+	Code      string `json:"code"`      // ID of the code, which does not reveal the code
+	Wrapped   []byte `json:"wrapped"`   // a recoveryKeys value, wrapped with the code
 }
 
-// vault is what the code unwraps.
+// vault holds the keys that are wrapped with the recovery code.
 type vault struct {
-	Identity string            `json:"identity"` // age's secret key
-	Signer   ed25519.PublicKey `json:"signer"`   // the cluster's: a backup that another key has signed is foreign
+	Identity string            `json:"identity"` // age private key
+	Signer   ed25519.PublicKey `json:"signer"`   // the cluster's signing key; backups signed by other keys are rejected
 }
 
-// vaultPlace binds the vault to its recipient.
+// vaultPlace returns the associated data that binds the wrapped keys to their recipient.
 func vaultPlace(recipient string) []byte { return []byte("holdfast backup recovery\x00" + recipient) }
 
-// Generate fills r with a new key for the backups that signer signs. code is the key of the
-// recovery code.
+// Generate fills r with a new encryption key for the backups signed by signer. code is the key
+// derived from the recovery code.
 func (r *Recovery) Generate(ctx context.Context, signer ed25519.PublicKey, code seal.KEK) error {
 	identity, err := age.GenerateHybridIdentity()
 	if err != nil {
@@ -47,7 +47,7 @@ func (r *Recovery) Generate(ctx context.Context, signer ed25519.PublicKey, code 
 	return err
 }
 
-// openAny unwraps the vault with the code that belongs to it.
+// openAny unwraps the keys with whichever of the codes matches.
 func (r *Recovery) openAny(codes []seal.Secret) (v vault, err error) {
 	for _, code := range codes {
 		if v, err = r.open(code); !errors.Is(err, ErrWrongCode) {
@@ -55,12 +55,12 @@ func (r *Recovery) openAny(codes []seal.Secret) (v vault, err error) {
 		}
 	}
 	if len(codes) > 1 {
-		err = ErrWrongCode.WithHint("the backup was made for the code %s, which is none of the %d that were given", r.Code, len(codes))
+		err = ErrWrongCode.WithHint("the backup is encrypted for recovery code %s, which is not among the %d codes given", r.Code, len(codes))
 	}
 	return v, err
 }
 
-// open unwraps the vault.
+// open unwraps the keys with code.
 func (r *Recovery) open(code seal.Secret) (vault, error) {
 	var v vault
 	kek, err := seal.RecoveryKEK(code)
@@ -68,36 +68,36 @@ func (r *Recovery) open(code seal.Secret) (vault, error) {
 		return v, fault.New(fault.Invalid, err.Error())
 	}
 	if kek.ID() != r.Code {
-		return v, ErrWrongCode.WithHint("the backup was made for the code %s, this one is %s. Take the code that belongs to it: each cluster has its own, and what was made before a new code opens with the former one", r.Code, kek.ID())
+		return v, ErrWrongCode.WithHint("the backup is encrypted for recovery code %s, but the given code is %s. Use the matching code: each cluster has its own, and backups taken before a code was replaced need the previous code", r.Code, kek.ID())
 	}
 	plain, err := kek.Unwrap(context.Background(), r.Wrapped, vaultPlace(r.Recipient))
 	if err != nil {
-		return v, ErrDamaged.WithHint("the key in its header does not open: %v", err)
+		return v, ErrDamaged.WithHint("cannot decrypt the key in the header: %v", err)
 	}
 	defer clear(plain)
 	if err := json.Unmarshal(plain, &v); err != nil || len(v.Signer) != ed25519.PublicKeySize {
-		return v, ErrDamaged.WithHint("the key in its header is malformed")
+		return v, ErrDamaged.WithHint("the key in the header is malformed")
 	}
 	return v, nil
 }
 
-// Encrypt encrypts a small secret, such as the key of the root, for the holder of the recovery code.
+// Encrypt encrypts a small secret, such as the root CA key, for the holder of the recovery code.
 func (r *Recovery) Encrypt(secret []byte) ([]byte, error) { return encryptSmall(r.Recipient, secret) }
 
-// Recipient reads the public key of somebody who may open backups offline, in one of age's own formats.
+// Recipient parses the public key of an offline recipient, in one of age's native formats.
 func Recipient(text string) (age.Recipient, error) {
 	if r, err := age.ParseHybridRecipient(text); err == nil {
 		return r, nil
 	}
 	r, err := age.ParseX25519Recipient(text)
 	if err != nil {
-		return nil, fault.New(fault.Invalid, fmt.Sprintf("%q is no recipient", text)).WithHint("a recipient is the public key that `age-keygen` prints: age1…")
+		return nil, fault.New(fault.Invalid, fmt.Sprintf("invalid recipient %q", text)).WithHint("pass the public key that `age-keygen` prints (age1…)")
 	}
 	return r, nil
 }
 
-// RecipientLabel returns a recipient as headers and listings show it. Post-quantum recipients have
-// about 2,000 characters and are shortened.
+// RecipientLabel returns the form of a recipient that is used in headers and listings. Post-quantum
+// recipients are about 2,000 characters long and are shortened.
 func RecipientLabel(recipient string) string {
 	if len(recipient) <= 80 {
 		return recipient
@@ -105,19 +105,19 @@ func RecipientLabel(recipient string) string {
 	return recipient[:24] + "..." + recipient[len(recipient)-16:]
 }
 
-// Faults of backups.
+// Errors related to backup files.
 var (
-	ErrNoRecovery = fault.New(fault.Conflict, "nobody could open the backup").
-			WithHint("make a recovery code for the cluster's backups, once: holdfast backup recovery create. Or name a recipient: --recipient age1…")
+	ErrNoRecovery = fault.New(fault.Conflict, "cannot back up: no recovery code or recipient is configured").
+			WithHint("create a recovery code once with: holdfast backup recovery create. Alternatively, pass --recipient age1…")
 	ErrWrongCode = fault.New(fault.Denied, "the recovery code does not open this backup")
-	ErrDamaged   = fault.New(fault.Corrupt, "the backup is damaged")
+	ErrDamaged   = fault.New(fault.Corrupt, "the backup is corrupt")
 	errForeign   = fault.New(fault.Denied, "the backup was not made by this cluster")
-	ErrNoBackup  = fault.New(fault.Invalid, "this is no backup of Holdfast's")
+	ErrNoBackup  = fault.New(fault.Invalid, "the file is not a Holdfast backup")
 )
 
 var errNoKey = errors.New("no key was given")
 
-// Opener returns a function that opens what Encrypt has made, for who knows the recovery code.
+// Opener returns a function that uses the recovery code to decrypt the output of Encrypt.
 func (r *Recovery) Opener(code seal.Secret) (func(sealed []byte) ([]byte, error), error) {
 	v, err := r.open(code)
 	if err != nil {
@@ -125,12 +125,12 @@ func (r *Recovery) Opener(code seal.Secret) (func(sealed []byte) ([]byte, error)
 	}
 	id, err := age.ParseHybridIdentity(v.Identity)
 	if err != nil {
-		return nil, ErrDamaged.WithHint("the key in its header is malformed")
+		return nil, ErrDamaged.WithHint("the key in the header is malformed")
 	}
 	return (&Reader{identity: id}).Decrypt, nil
 }
 
-// NewIdentity draws a key for a program that reads backups by itself, in age's form.
+// NewIdentity generates an age identity for a program that reads backups unattended.
 func NewIdentity() (string, error) {
 	id, err := age.GenerateHybridIdentity()
 	if err != nil {
@@ -139,7 +139,8 @@ func NewIdentity() (string, error) {
 	return id.String(), nil
 }
 
-// IdentityKeys returns the Keys of what NewIdentity has drawn, and the recipient for which such backups have to be made.
+// IdentityKeys returns the Keys for an identity generated by NewIdentity, and the recipient that
+// backups must be encrypted for.
 func IdentityKeys(identity string) (k Keys, recipient string, err error) {
 	id, err := age.ParseHybridIdentity(identity)
 	if err != nil {

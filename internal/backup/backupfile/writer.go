@@ -15,31 +15,31 @@ import (
 	"github.com/klauspost/compress/zstd"
 )
 
-// signContext is what a signature is for: Ed25519ph of RFC 8032.
+// signContext is the context string of the Ed25519ph signature (RFC 8032).
 const signContext = "holdfast.dev/backup@v1"
 
 func signOptions() *ed25519.Options {
 	return &ed25519.Options{Hash: crypto.SHA512, Context: signContext}
 }
 
-// Options say what a file is, who can open it, and who signs it.
+// Options specifies a file's metadata, recipients and signing key.
 type Options struct {
-	Info       Info // Signer is filled in
+	Info       Info // NewWriter sets Info.Signer
 	Secrets    Secrets
-	Recovery   *Recovery       // nil: there is no recovery code
-	Recipients []age.Recipient // offline
+	Recovery   *Recovery       // nil if there is no recovery code
+	Recipients []age.Recipient // offline recipients
 	Signer     ed25519.PrivateKey
 }
 
-// Writer writes one file. Close finishes it; without that it does not open.
+// Writer writes one backup file. The file is not valid until Close has been called.
 type Writer struct {
-	sealed io.WriteCloser // age's
+	sealed io.WriteCloser // age encryption stream
 	digest hash.Hash
 	body   *zstd.Encoder
 	signer ed25519.PrivateKey
 }
 
-// NewWriter begins a file. What is written to it is compressed, encrypted and signed.
+// NewWriter returns a Writer that compresses, encrypts and signs the data written to it.
 func NewWriter(w io.Writer, o Options) (*Writer, error) {
 	if o.Recovery == nil && len(o.Recipients) == 0 {
 		return nil, ErrNoRecovery
@@ -78,16 +78,17 @@ func NewWriter(w io.Writer, o Options) (*Writer, error) {
 	return out, err
 }
 
-// windowBytes bounds what a reader has to remember to decompress.
+// windowBytes is the zstd window size, which bounds the memory needed for decompression.
 const windowBytes = 4 << 20
 
-// anyKind lets recipients of age's two kinds of keys stand together: whoever names an older one has decided that it is good enough.
+// anyKind allows classic and post-quantum age recipients to be mixed in one file. An admin who
+// configures a classic recipient has accepted its weaker guarantees.
 type anyKind struct{ age.Recipient }
 
 // Write implements io.Writer.
 func (w *Writer) Write(p []byte) (int, error) { return w.body.Write(p) }
 
-// Close signs and ends the file.
+// Close appends the signature and finishes the file.
 func (w *Writer) Close() error {
 	if err := w.body.Close(); err != nil {
 		return err

@@ -8,8 +8,8 @@ import (
 	"holdfast.dev/holdfast/internal/backup/backupfile"
 )
 
-// History is a set of files that are parts of one log. Files of different histories are never
-// combined, even if their indexes fit.
+// History is a set of files that belong to the same log. Files from different histories are never
+// combined, even if their indexes line up.
 type History struct {
 	ID backupfile.History
 	// Files is never empty. It is sorted by index, with a full backup after the incremental backup
@@ -35,9 +35,9 @@ func (h *History) Until() time.Time {
 	return slices.MaxFunc(h.Files, func(a, b *File) int { return a.Time.Compare(b.Time) }).Time
 }
 
-// endTime returns the time up to which the log is known to end at an index. Only files that end
-// there tell: an earlier file with a later time was written by a clock that was ahead. The lists
-// are sorted by index and end at or before it.
+// endTime returns the latest time at which the log is known to have ended at index. Only files that
+// end at index are considered, because an earlier file with a later time was written by a clock
+// that ran ahead. The lists must be sorted by index and must not extend past index.
 func endTime(index uint64, lists ...[]*File) (t time.Time) {
 	for _, files := range lists {
 		for _, f := range slices.Backward(files) {
@@ -69,7 +69,8 @@ func (h *History) Chain(after uint64) []*File {
 	return chain
 }
 
-// follow is Chain for logs, which are sorted by From. It also returns the files beyond the gap.
+// follow implements Chain for logs, which must be sorted by From. It also returns the files after
+// the gap.
 func follow(logs []*File, at uint64) (chain, rest []*File) {
 	for {
 		var best *File

@@ -12,13 +12,13 @@ import (
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 )
 
-// Listing is a plan as `holdfast backup list` shows it.
+// Listing is the view of a plan that `holdfast backup list` prints.
 type Listing struct {
 	Destination string          `json:"destination"`
 	Checked     time.Time       `json:"checked"`           // when the destination was listed
-	Current     string          `json:"current,omitempty"` // the cluster that was asked, if one was
+	Current     string          `json:"current,omitempty"` // ID of the cluster that served the request, if any
 	Clusters    []ListedCluster `json:"clusters"`          // oldest first
-	Manual      []ListedFile    `json:"manual"`            // backups that no schedule has written
+	Manual      []ListedFile    `json:"manual"`            // manual backups
 	Unusable    []UnusableFile  `json:"unusable"`
 }
 
@@ -37,7 +37,7 @@ type ListedHistory struct {
 	Gaps   []Gap              `json:"gaps"`
 }
 
-// Range is a part of a Span that one key restores.
+// Range is a part of a Span that can be restored with a single key.
 type Range struct {
 	From        time.Time    `json:"from"`
 	Until       time.Time    `json:"until"`
@@ -49,7 +49,7 @@ type Range struct {
 	Incremental int          `json:"incrementalBackups"`
 }
 
-// ListedFile is a full backup.
+// ListedFile describes a full backup.
 type ListedFile struct {
 	File       string    `json:"file"`
 	Cluster    string    `json:"cluster"`
@@ -67,8 +67,8 @@ type UnusableFile struct {
 	Reason string `json:"reason"`
 }
 
-// List describes everything that can be restored from a destination. now is the time before the
-// call, and written is as for Read.
+// List describes everything that can be restored from a destination. now is the time just before
+// the call. For written, see Read.
 func List(ctx context.Context, store blobstore.Store, destination string, now time.Time, written ...blobstore.Object) (*Listing, error) {
 	p, err := Read(ctx, store, "", written...)
 	if err != nil {
@@ -102,8 +102,8 @@ func (l *Listing) history(h *History) ListedHistory {
 	return out
 }
 
-// Ranges splits a span where the recovery code or the recipients changed. The entries between two
-// ranges, usually those of a few seconds, can be restored only with the keys of both.
+// Ranges splits a span wherever the recovery code or the recipients changed. The entries between
+// two ranges, usually a few seconds' worth, can be restored only with the keys of both ranges.
 func (s Span) Ranges() (ranges []Range) {
 	chain := s.Chain
 	for full := s.Full; len(full) > 0; {
@@ -141,8 +141,8 @@ func listed(name string, size int64, i *backupfile.Info) ListedFile {
 	}
 }
 
-// Manual reads the headers of the files that no schedule has written, and returns the full backups
-// among them, oldest first.
+// Manual reads the headers of the files that were not written by a schedule, and returns the full
+// backups among them, oldest first.
 func (p *Plan) Manual(ctx context.Context, store blobstore.Store) (manual []ListedFile, unusable []UnusableFile, err error) {
 	type result struct {
 		blobstore.Object

@@ -1,11 +1,11 @@
 // Package backupplan computes what can be restored from the files at a backup destination.
 //
-// It is the only place that decides this. Restore, verify, the listing of backups, the status of a
-// schedule, and retention all start from a Plan. A plan needs no key: it rests on names, sizes and
-// headers, so it shows that a chain of files is unbroken, but not that their content is intact.
-// A caller that finds a file corrupt sets its Problem, and the plan then routes around it.
+// No other package makes this decision: restore, verification, listing, the schedule status and
+// retention all start from a Plan. A plan is built from names, sizes and headers and needs no key.
+// It can therefore show that a chain of files is unbroken, but not that their content is intact. A
+// caller that finds a corrupt file sets its Problem field, and the plan then avoids that file.
 //
-// Reading the content of files is the job of package restore, and writing them that of backup.
+// Package restore reads the content of the files, and package backup writes them.
 package backupplan
 
 import (
@@ -26,8 +26,8 @@ import (
 
 // Plan describes the files at a destination.
 type Plan struct {
-	Clusters []*Cluster         // by the time of their newest file, oldest first
-	Others   []blobstore.Object // files that no schedule has written
+	Clusters []*Cluster         // sorted by the time of their newest file, oldest first
+	Others   []blobstore.Object // files not written by a schedule
 }
 
 // Cluster is the set of files that one cluster has written.
@@ -36,31 +36,32 @@ type Cluster struct {
 	Histories []*History // oldest first; never empty
 }
 
-// File is a file of a schedule.
+// File is a scheduled backup file.
 type File struct {
 	backupfile.Name
 	Size int64
 	// Header is set for full backups and for the last file of each span, unless there is a Problem.
 	// It is not authenticated.
 	Header *backupfile.Info
-	// Problem says why the file cannot be used. It is nil if nothing is known against the file.
+	// Problem is the reason why the file cannot be used, or nil if no problem is known.
 	Problem error
 }
 
 // Full reports whether f is a full backup.
 func (f *File) Full() bool { return f.Kind == backupfile.KindState }
 
-// Matches returns an error unless a header describes the file that the name promises.
+// Matches returns an error unless the header i is consistent with the file's name.
 func (f *File) Matches(i backupfile.Info) error {
 	if i.Kind != f.Kind || i.Cluster != f.Cluster || i.Index != f.Index || i.From != f.From || i.History != f.History || !i.Time.Equal(f.Time) {
-		return backupfile.ErrDamaged.WithHint("its header does not match its name")
+		return backupfile.ErrDamaged.WithHint("the header does not match the file name")
 	}
 	return nil
 }
 
-// Read lists a destination and reads the headers that the plan needs. after is empty to select all
-// files, or a backupfile.NamePrefix to select those of one cluster from an index on. The name of a
-// full backup does not contain its size, so a caller that knows the size passes the file as written.
+// Read lists a destination and reads the headers that the plan needs. If after is empty, all files
+// are selected; if it is a backupfile.NamePrefix, the files of that cluster from that index on are
+// selected. The name of a full backup does not include its size, so a caller that knows the
+// expected size can pass it in written.
 func Read(ctx context.Context, store blobstore.Store, after string, written ...blobstore.Object) (*Plan, error) {
 	cluster, _, _ := strings.Cut(after, "-")
 	list, err := blobstore.ListAfter(ctx, store, cluster, after)
@@ -68,7 +69,8 @@ func Read(ctx context.Context, store blobstore.Store, after string, written ...b
 		return nil, err
 	}
 	p := New(list, written...)
-	// A span whose last file turns out to be unusable ends earlier. Each round looks twice as far back.
+	// If the last file of a span turns out to be unusable, the span ends earlier. Each round looks
+	// twice as far back.
 	var read []*File
 	for depth := 1; ; depth *= 2 {
 		files := p.withoutHeader(depth)
@@ -82,8 +84,8 @@ func Read(ctx context.Context, store blobstore.Store, after string, written ...b
 	}
 }
 
-// inaccessible returns an error if none of the files could even be opened. That is a fault of the
-// destination or of the credentials, and not of the files.
+// inaccessible returns an error if none of the files could be opened. That indicates a problem with
+// the destination or the credentials rather than with the files.
 func inaccessible(files []*File) error {
 	if len(files) == 0 || slices.ContainsFunc(files, func(f *File) bool { return f.Problem == nil || corruptOrGone(f.Problem) }) {
 		return nil
@@ -91,7 +93,7 @@ func inaccessible(files []*File) error {
 	return fmt.Errorf("%s: %w", files[0], files[0].Problem)
 }
 
-// New returns the plan for a listing, without any header. written is as for Read.
+// New returns the plan for a listing without reading any headers. For written, see Read.
 func New(list []blobstore.Object, written ...blobstore.Object) *Plan {
 	p := &Plan{}
 	clusters := map[uint64]map[backupfile.History]*History{}
@@ -126,9 +128,9 @@ func New(list []blobstore.Object, written ...blobstore.Object) *Plan {
 func sizeProblem(size int64, want uint64) error {
 	switch {
 	case size == 0:
-		return backupfile.ErrDamaged.WithHint("it is empty")
+		return backupfile.ErrDamaged.WithHint("the file is empty")
 	case want != 0 && uint64(size) != want:
-		return backupfile.ErrDamaged.WithHint("it has %d bytes instead of %d", size, want)
+		return backupfile.ErrDamaged.WithHint("the file has %d bytes instead of %d", size, want)
 	}
 	return nil
 }
@@ -138,8 +140,8 @@ func newCluster(id uint64, histories []*History) *Cluster {
 		h.sort()
 	}
 	slices.SortFunc(histories, func(a, b *History) int { return cmp.Compare(a.ID, b.ID) })
-	// An earlier release knows no histories. If it led last, after a downgrade or during an upgrade,
-	// its files are the newest.
+	// Older releases do not support histories. If such a release was the last leader, after a
+	// downgrade or during an upgrade, its files are the newest.
 	if old, last := histories[0], histories[len(histories)-1]; old.ID == 0 && old.Last().Index > last.Last().Index && old.Until().After(last.Until()) {
 		histories = append(histories[1:], old)
 	}
@@ -154,7 +156,7 @@ func (p *Plan) Cluster(id uint64) *Cluster {
 	return nil
 }
 
-// Newest returns the history that was begun last.
+// Newest returns the most recently started history.
 func (c *Cluster) Newest() *History { return c.Histories[len(c.Histories)-1] }
 
 // History returns a history by its ID, or nil if there is none. c may be nil.
@@ -168,9 +170,9 @@ func (c *Cluster) History(id backupfile.History) *History {
 	return nil
 }
 
-// withoutHeader returns the files whose header is needed and has not been read: the full backups,
-// and the end of each span that is not confirmed, with up to depth-1 files before it. These need
-// not be in its chain, because any of them may replace an unusable end.
+// withoutHeader returns the files whose headers are needed but have not been read: the full
+// backups, the last file of each unconfirmed span, and up to depth-1 files before that file. The
+// latter need not be in the span's chain, because any of them could replace an unusable last file.
 func (p *Plan) withoutHeader(depth int) (files []*File) {
 	for _, c := range p.Clusters {
 		for _, h := range c.Histories {
@@ -209,8 +211,8 @@ func (f *File) readHeader(ctx context.Context, store blobstore.Store) error {
 	return nil
 }
 
-// Unavailable reports whether an error in reading a file says nothing about that file, because the
-// destination did not respond or the caller gave up.
+// Unavailable reports whether a read error is unrelated to the file itself, because the destination
+// did not respond or ctx is done.
 func Unavailable(ctx context.Context, err error) bool {
 	return ctx.Err() != nil || fault.From(err).Kind == fault.Unavailable || errors.As(err, new(*url.Error))
 }
@@ -219,17 +221,17 @@ func corruptOrGone(err error) bool {
 	return errors.Is(err, backupfile.ErrDamaged) || errors.Is(err, backupfile.ErrNoBackup) || errors.Is(err, blobstore.ErrNotThere)
 }
 
-// ReadHeader reads the header of a backup file. It is not authenticated.
+// ReadHeader reads the header of a backup file. The result is not authenticated.
 func ReadHeader(ctx context.Context, store blobstore.Store, name string) (backupfile.Info, error) {
 	r, err := store.Open(ctx, name)
 	if err != nil {
 		return backupfile.Info{}, err
 	}
-	defer r.Close() // it was only read
+	defer r.Close() // read-only, so the error is irrelevant
 	return backupfile.ReadInfo(r)
 }
 
-// Reason returns an error together with its hint, on one line.
+// Reason formats an error and its hint on one line.
 func Reason(err error) string {
 	if hint := fault.From(err).Hint; hint != "" {
 		return err.Error() + ": " + hint
@@ -237,10 +239,10 @@ func Reason(err error) string {
 	return err.Error()
 }
 
-// requests is how many requests a destination gets at a time.
+// requests is the maximum number of concurrent requests to a destination.
 const requests = 16
 
-// parallel calls do for each item, and starts no further call after the first error.
+// parallel calls do concurrently for each item. It starts no new calls after the first error.
 func parallel[T any](items []T, do func(T) error) error {
 	var (
 		mu      sync.Mutex

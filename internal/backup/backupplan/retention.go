@@ -10,23 +10,25 @@ import (
 	"holdfast.dev/holdfast/internal/backup/blobstore"
 )
 
-// Expired returns the files that no point in time within the retention period needs, oldest first.
-// These are the files before the newest full backup that is at least keep old. every is the regular
-// interval between full backups.
+// Expired returns the files that are not needed to restore any point in time within the retention
+// period, oldest first. These are the files before the newest full backup whose age is at least
+// keep. every is the regular interval between full backups.
 //
-// A wrong clock must not cost backups. The age of a full backup is therefore the sum of the
-// intervals between the later ones, where an interval counts for at most every, and the latest
-// interval that is much longer counts for nothing. A clock that jumps ahead looks like an outage of
-// the schedule: both delay the removal of older files.
+// A wrong clock must not cause backups to be deleted. The age of a full backup is therefore
+// computed as the sum of the intervals between the later full backups. An interval that is much
+// longer than every counts only as every, and the most recent such interval does not count at all.
+// A forward clock jump is thus treated like an outage of the schedule: both delay the removal of
+// older files.
 func (c *Cluster) Expired(now time.Time, keep, every time.Duration) []*File {
 	var files []*File
 	for _, h := range c.Histories {
 		files = append(files, h.Files...)
 	}
 	since := now.Add(-keep)
-	// The clock of a later leader may have been slow: a file is as young as those before it.
+	// A later leader's clock may have been slow, so a file never counts as older than the files
+	// before it.
 	young := slices.IndexFunc(files, func(f *File) bool { return f.Time.After(since) && !f.Time.After(now) })
-	late := every + every/10 + 10*time.Second // a full backup may start this long after the previous one
+	late := every + every/10 + 10*time.Second // longest normal interval between two full backups
 	var age time.Duration
 	later, jumped := now, false
 	for i, f := range slices.Backward(files) {
@@ -49,11 +51,12 @@ func (c *Cluster) Expired(now time.Time, keep, every time.Duration) []*File {
 	return nil
 }
 
-// Remove deletes files, which are sorted oldest first, and calls removed after each. It skips files
-// that the destination protects and returns their number.
+// Remove deletes files, which must be sorted oldest first, and calls removed after each deletion.
+// It skips files that the destination protects and returns their number.
 //
-// Full backups are deleted first. An interrupted removal then leaves incremental backups before the
-// first full backup, which the plan ignores, and not a full backup that is followed by a gap.
+// Full backups are deleted first. If the removal is interrupted, it leaves incremental backups
+// before the first full backup, which the plan ignores, rather than a full backup followed by a
+// gap.
 func Remove(ctx context.Context, store blobstore.Store, files []*File, removed func(*File)) (protected int, err error) {
 	var mu sync.Mutex
 	remove := func(f *File) error {
@@ -80,13 +83,13 @@ func Remove(ctx context.Context, store blobstore.Store, files []*File, removed f
 		}
 	}
 	if protected > 0 {
-		// A full backup that stays is only as useful as the files after it, which are younger and
-		// so are locked for longer.
+		// A retained full backup needs the incremental backups after it. Those are newer, so they
+		// are locked for longer anyway.
 		return protected + len(logs), nil
 	}
 	err = parallel(logs, remove)
 	return protected, err
 }
 
-// removeWait is how long a destination may take to delete one file.
+// removeWait is the timeout for deleting one file.
 const removeWait = 10 * time.Minute

@@ -10,31 +10,31 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// Target selects what is to be restored. The zero value selects the newest state of the only
-// cluster at a destination.
+// Target selects the state to restore. The zero value selects the newest state of the only cluster
+// at a destination.
 type Target struct {
 	Cluster  uint64
 	History  *backupfile.History
 	Time     time.Time
-	Revision int64 // of the etcd space
+	Revision int64 // etcd revision
 }
 
 // Latest reports whether t asks for the newest state instead of a point in time.
 func (t Target) Latest() bool { return t.Time.IsZero() && t.Revision == 0 }
 
 // ErrNothing means that the destination has no backup of the target.
-var ErrNothing = fault.New(fault.NotFound, "there is no such backup")
+var ErrNothing = fault.New(fault.NotFound, "no matching backup was found")
 
 var (
-	errSeveralClusters  = fault.New(fault.Invalid, "backups of several clusters are there")
+	errSeveralClusters  = fault.New(fault.Invalid, "the destination contains backups of several clusters")
 	errSeveralHistories = fault.New(fault.Invalid, "several histories of the cluster match")
 )
 
-// clockSkew is how far the clocks of two leaders may differ before it counts.
+// clockSkew is the tolerated difference between the clocks of two leaders.
 const clockSkew = time.Minute
 
-// Select returns the cluster and the history that contain the target. It refuses to guess between
-// several. p must have a cluster.
+// Select returns the cluster and the history that contain the target. It returns an error if the
+// target is ambiguous. p must contain at least one cluster.
 func (p *Plan) Select(t Target, now time.Time) (*Cluster, *History, error) {
 	if t.Cluster == 0 && t.History != nil {
 		owners := slices.DeleteFunc(slices.Clone(p.Clusters), func(c *Cluster) bool { return c.History(*t.History) == nil })
@@ -49,7 +49,7 @@ func (p *Plan) Select(t Target, now time.Time) (*Cluster, *History, error) {
 	case t.Cluster == 0:
 		return nil, nil, errSeveralClusters.WithHint("choose one with --cluster: %s", p.describe())
 	case c == nil:
-		return nil, nil, ErrNothing.WithHint("these clusters are there: %s", p.describe())
+		return nil, nil, ErrNothing.WithHint("the destination contains backups of these clusters: %s", p.describe())
 	}
 	if t.History != nil {
 		h := c.History(*t.History)
@@ -65,8 +65,8 @@ func (p *Plan) Select(t Target, now time.Time) (*Cluster, *History, error) {
 	return c, matching[0], nil
 }
 
-// matching returns the histories that the target may mean: the last one that begins at or before
-// it, and the earlier ones that reach it too.
+// matching returns the histories that the target may refer to: the last history that begins at or
+// before the target, and any earlier histories that also reach it.
 func (c *Cluster) matching(t Target, now time.Time) (list []*History) {
 	begun := slices.DeleteFunc(slices.Clone(c.Histories), func(h *History) bool { return !h.beginsBy(t) })
 	if len(begun) == 0 {
@@ -79,7 +79,7 @@ func (c *Cluster) matching(t Target, now time.Time) (list []*History) {
 		case t.Revision != 0:
 			also = h.mayDifferAt(t.Revision, last)
 		case t.Latest():
-			also = until.After(last.Until().Add(clockSkew)) && !until.After(now) // a time in the future proves nothing
+			also = until.After(last.Until().Add(clockSkew)) && !until.After(now) // ignore timestamps in the future
 		default:
 			also = !until.Before(t.Time) && until.After(last.Files[0].Time.Add(clockSkew)) && !until.After(now)
 		}
@@ -97,7 +97,7 @@ func (h *History) beginsBy(t Target) bool {
 	return t.Latest() || slices.ContainsFunc(h.Files, func(f *File) bool { return !f.Time.After(t.Time) })
 }
 
-// mayDifferAt reports whether h may contain a revision, with other data than a later history.
+// mayDifferAt reports whether h may contain revision with different data than the history later.
 func (h *History) mayDifferAt(revision int64, later *History) bool {
 	first := later.Full()[0]
 	overlaps := h.Last().Index > first.Index
@@ -118,8 +118,9 @@ func (h *History) Base(t Target) *File {
 	return nil
 }
 
-// After returns the histories that may hold what happened after h: the later histories of its
-// cluster, and then those of the clusters that a restore or a failover may have made from it.
+// After returns the histories that may contain changes made after h: the later histories of the
+// same cluster, followed by the histories of clusters that may have been created from it by a
+// restore or failover.
 func (p *Plan) After(c *Cluster, h *History) []*History {
 	later := slices.Clone(c.Histories[slices.Index(c.Histories, h)+1:])
 	for _, next := range p.laterRelatives(c) {
@@ -128,8 +129,8 @@ func (p *Plan) After(c *Cluster, h *History) []*History {
 	return later
 }
 
-// laterRelatives returns the clusters that begin after c, and sign their first backups with a key of
-// c or of another such cluster.
+// laterRelatives returns the clusters that begin after c and share a signing key with c, either
+// directly or through another such cluster.
 func (p *Plan) laterRelatives(c *Cluster) (later []*Cluster) {
 	signers := c.signers()
 	clusters := slices.SortedFunc(slices.Values(p.Clusters), func(a, b *Cluster) int { return a.begins().Compare(b.begins()) })
@@ -142,12 +143,13 @@ func (p *Plan) laterRelatives(c *Cluster) (later []*Cluster) {
 	return later
 }
 
-// Successor returns the last cluster that a restore or a failover has made from c, or nil if there
-// is none. The times of the newest files do not show this, because a former cluster continues its
-// schedule for as long as it runs.
+// Successor returns the last cluster that was created from c by a restore or failover, or nil if
+// there is none. The times of the newest files cannot be used for this, because the original
+// cluster keeps taking scheduled backups for as long as it runs.
 func (p *Plan) Successor(c *Cluster) *Cluster {
 	for _, next := range slices.Backward(p.laterRelatives(c)) {
-		// After retention, a former cluster can begin later too. Its revisions are lower.
+		// Once retention has removed its oldest files, a predecessor can also appear to begin
+		// later, but its revisions are lower.
 		if next.firstRevision() >= c.firstRevision() {
 			return next
 		}
@@ -155,8 +157,9 @@ func (p *Plan) Successor(c *Cluster) *Cluster {
 	return nil
 }
 
-// Predecessor returns a cluster that c has continued, or nil if there is none or c has a Successor
-// itself. The order in which the clusters begin does not count, because retention changes it.
+// Predecessor returns a cluster from which c was created, or nil if there is none or c itself has a
+// Successor. It ignores the order in which the clusters begin, because retention changes that
+// order.
 func (p *Plan) Predecessor(c *Cluster) *Cluster {
 	if p.Successor(c) != nil {
 		return nil

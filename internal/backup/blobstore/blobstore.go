@@ -1,10 +1,12 @@
-// Package blobstore keeps files by name: in a directory, or in a store that speaks S3.
+// Package blobstore stores named files in a directory or an S3-compatible object store.
 //
-// Job: read where to from a path or URL, write whole files that appear at once or not at all, list, read and remove them.
-// Not its job: what the files hold; credentials beyond those that S3's own tools find.
+// It parses a destination given as a path or URL, and writes, lists, reads and removes files. It
+// does not interpret their content, and supports only credentials that the standard AWS tools would
+// find.
 //
-// Invariants: a name stands for a whole file: one whose writing failed is not listed, and none is overwritten. Nothing is read from an address that the user
-// did not name: credentials come from the environment or a file, never from a cloud's metadata service.
+// Writes are atomic: a file whose write failed is never listed, and an existing file is never
+// overwritten. The package contacts only addresses that the user has configured. In particular,
+// credentials come from the environment or a file, never from a cloud metadata service.
 package blobstore
 
 import (
@@ -19,30 +21,31 @@ import (
 )
 
 var (
-	// ErrNotThere says that there is no file of that name.
+	// ErrNotThere means that the file does not exist.
 	ErrNotThere = fault.New(fault.NotFound, "there is no such file")
-	// ErrExists says that a file was not written because its name is taken.
+	// ErrExists means that a file was not written because its name is already in use.
 	ErrExists = fault.New(fault.Conflict, "a file of that name already exists")
-	// ErrRefused says that the credentials for S3 are wrong or lack a permission.
-	ErrRefused = fault.New(fault.Denied, "S3 refuses the credentials")
-	// ErrProtected says that the destination refused to delete a file, because of a retention lock
-	// or a missing permission. Other files may be deletable, and this file may be so later.
+	// ErrRefused means that the S3 credentials are invalid or lack a permission.
+	ErrRefused = fault.New(fault.Denied, "S3 rejected the credentials")
+	// ErrProtected means that the destination refused to delete a file because of a retention lock
+	// or a missing permission. Deleting other files, or the same file later, may still succeed.
 	ErrProtected = fault.New(fault.Denied, "the backup destination refuses to delete the file")
 )
 
-// Store keeps files. Names have no slashes. A call ends with its context, also where the place does not answer any more.
+// Store stores files by name. Names must not contain slashes. Every method returns when its context
+// is done, even if the destination has stopped responding.
 type Store interface {
-	// Put writes a new file. If the name is taken, it returns ErrExists and changes nothing.
+	// Put writes a new file. If the name is in use, it returns ErrExists and changes nothing.
 	Put(ctx context.Context, name string, content io.Reader) error
-	// Open reads a file from its beginning, or returns ErrNotThere. The caller may close it early.
+	// Open opens a file for reading, or returns ErrNotFound. The caller may close it before EOF.
 	Open(ctx context.Context, name string) (io.ReadCloser, error)
-	// List returns all files, by name.
+	// List returns all files, sorted by name.
 	List(ctx context.Context) ([]Object, error)
-	// Remove removes a file, if it is there. A refusal is ErrProtected.
+	// Remove deletes a file if it exists. It returns ErrProtected if the destination refuses.
 	Remove(ctx context.Context, name string) error
 }
 
-// Object is one file.
+// Object describes a stored file.
 type Object struct {
 	Name     string
 	Bytes    int64
@@ -61,10 +64,11 @@ func ListAfter(ctx context.Context, s Store, prefix, after string) ([]Object, er
 	return slices.DeleteFunc(list, func(o Object) bool { return o.Name <= after || !strings.HasPrefix(o.Name, prefix) }), err
 }
 
-// RemoveUnfinished removes what interrupted calls of Put have left: multipart uploads in a bucket,
-// temporary files in a directory. It cannot tell an abandoned write from a running write, so it
-// removes only those that abandoned selects, and returns their number. The Object has the name that
-// the file would have had, and the time of the last write (in a bucket, of the first write).
+// RemoveUnfinished removes the leftovers of interrupted Put calls: multipart uploads in a bucket,
+// or temporary files in a directory. It cannot distinguish an abandoned write from one in progress,
+// so it removes only those for which abandoned returns true, and returns their number. The Object
+// passed to abandoned has the file's intended name and the time of the last write (for a bucket,
+// the first write).
 func RemoveUnfinished(ctx context.Context, s Store, abandoned func(Object) bool) (int, error) {
 	if s, ok := s.(interface {
 		removeUnfinished(context.Context, func(Object) bool) (int, error)
@@ -74,10 +78,11 @@ func RemoveUnfinished(ctx context.Context, s Store, abandoned func(Object) bool)
 	return 0, nil
 }
 
-// IsURL reports whether a place is a URL rather than a path of this host.
+// IsURL reports whether a destination is a URL rather than a local path.
 func IsURL(place string) bool { return strings.Contains(place, "://") }
 
-// At returns the store at a place: a directory's path, or s3://BUCKET/PREFIX. getenv reads what S3's own tools read.
+// At returns the store for a destination, which is a directory path or s3://BUCKET/PREFIX. getenv
+// is used to look up the standard AWS environment variables.
 func At(place string, getenv func(string) string) (Store, error) {
 	if !IsURL(place) {
 		return directory{place, &calls{}}, nil
@@ -89,7 +94,7 @@ func At(place string, getenv func(string) string) (Store, error) {
 	return newBucket(u, getenv)
 }
 
-// Split takes the place of one file apart: its store's, and its name.
+// Split splits the path or URL of a file into the location of its store and the file name.
 func Split(place string) (store, name string) {
 	query := ""
 	if IsURL(place) {

@@ -21,34 +21,35 @@ import (
 	"holdfast.dev/holdfast/internal/security/authn"
 )
 
-// bucket is a store below a prefix of a bucket.
+// bucket is a Store backed by a prefix in an S3 bucket.
 type bucket struct {
 	client *minio.Core
 	name   string
-	prefix string // with a slash at its end, or empty
+	prefix string // empty, or ends with a slash
 	// unconditional is set once the store has rejected If-None-Match.
 	unconditional atomic.Bool
 	partBytes     int
 }
 
-// lookups are the two ways to name a bucket in a request: in the path, or in the host. By default the endpoint decides.
+// lookups maps the style parameter to path-style or virtual-hosted-style addressing. By default,
+// the style depends on the endpoint.
 var lookups = map[string]minio.BucketLookupType{"": minio.BucketLookupAuto, "path": minio.BucketLookupPath, "virtual": minio.BucketLookupDNS}
 
-// newBucket reads s3://BUCKET/PREFIX?endpoint=URL&region=REGION&style=STYLE, and what the URL does not say from the variables that S3's own tools
-// know.
+// newBucket returns the store for s3://BUCKET/PREFIX?endpoint=URL&region=REGION&style=STYLE.
+// Settings that the URL omits are taken from the standard AWS environment variables.
 func newBucket(u *url.URL, getenv func(string) string) (Store, error) {
 	q := u.Query()
 	for key := range q {
 		if key != "endpoint" && key != "region" && key != "style" {
-			return nil, badPlace("it has no parameter %q: endpoint, region and style are known", key)
+			return nil, badPlace("unknown URL parameter %q; use endpoint, region or style", key)
 		}
 	}
 	lookup, ok := lookups[q.Get("style")]
 	if !ok {
-		return nil, badPlace("style is path (HOST/BUCKET) or virtual (BUCKET.HOST), not %q", q.Get("style"))
+		return nil, badPlace("style must be path (HOST/BUCKET) or virtual (BUCKET.HOST), not %q", q.Get("style"))
 	}
 	if u.Host == "" || u.User != nil {
-		return nil, badPlace("write s3://BUCKET/PREFIX; the credentials come from AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY, or from a profile")
+		return nil, badPlace("use s3://BUCKET/PREFIX, and provide the credentials in AWS_ACCESS_KEY_ID and AWS_SECRET_ACCESS_KEY or in an AWS profile")
 	}
 	p, err := readProfile(getenv)
 	if err != nil {
@@ -58,7 +59,7 @@ func newBucket(u *url.URL, getenv func(string) string) (Store, error) {
 	endpoint := cmp.Or(endpointOf(q, getenv, p), "https://s3."+region+".amazonaws.com")
 	at, err := url.Parse(endpoint)
 	if err != nil || at.Host == "" || at.Scheme != "https" && at.Scheme != "http" || strings.Trim(at.Path, "/") != "" {
-		return nil, badPlace("the endpoint %q is not https://HOST:PORT", endpoint)
+		return nil, badPlace("the endpoint %q must have the form https://HOST:PORT", endpoint)
 	}
 	creds, err := findCredentials(getenv, p)
 	if err != nil {
@@ -85,7 +86,7 @@ func badPlace(format string, args ...any) error { return ErrDestination.WithHint
 func newTransport(getenv func(string) string, p profile) (*http.Transport, error) {
 	t, err := minio.DefaultTransport(true)
 	trusted := authn.Outbound{CAFile: cmp.Or(getenv(caFile), p.caBundle)}
-	if text := getenv(caBundle); text != "" { // it came with the schedule, and goes before what this host has
+	if text := getenv(caBundle); text != "" { // the schedule's CA bundle takes precedence over this host's
 		trusted = authn.Outbound{CAs: []byte(text)}
 	}
 	if err != nil || trusted.CAFile == "" && trusted.CAs == nil {
@@ -107,13 +108,13 @@ func (b *bucket) Open(ctx context.Context, name string) (io.ReadCloser, error) {
 	return &download{body: body, left: info.Size}, nil
 }
 
-// download is the body of a response.
+// download wraps the body of a GET response.
 type download struct {
 	body io.ReadCloser
-	left int64 // negative: unknown
+	left int64 // bytes remaining; negative if unknown
 }
 
-// These errors tell callers that the file is not at fault.
+// These errors tell callers that the failure is not caused by the file.
 var (
 	errConnectionCut = fault.New(fault.Unavailable, "the connection to the backup destination was closed in the middle of a file")
 	errOverloaded    = fault.New(fault.Unavailable, "the backup destination is overloaded or unavailable")
@@ -125,7 +126,7 @@ func (d *download) Read(p []byte) (int, error) {
 	d.left -= int64(n)
 	switch {
 	case err == nil || err == io.EOF: //nolint:errorlint // io.Reader's contract
-	case errors.Is(err, io.ErrUnexpectedEOF): // a caller would take it for a truncated file
+	case errors.Is(err, io.ErrUnexpectedEOF): // a caller would mistake this for a truncated file
 		err = errConnectionCut
 	default:
 		err = fault.Advise(err, errConnectionCut)
@@ -136,7 +137,8 @@ func (d *download) Read(p []byte) (int, error) {
 // unread returns how many bytes are left, or a negative number if that is unknown.
 func (d *download) unread() int64 { return d.left }
 
-// Close implements io.Closer. It reads a short remainder, which costs less than a new connection.
+// Close implements io.Closer. It drains a short remainder of the body, which is cheaper than
+// opening a new connection.
 func (d *download) Close() error {
 	if 0 <= d.left && d.left <= 64<<10 {
 		_, _ = io.Copy(io.Discard, d.body) // after an error the connection is not reused
@@ -200,7 +202,7 @@ func locked(r minio.ErrorResponse) bool {
 
 func (b *bucket) url(name string) string { return "s3://" + b.name + "/" + b.prefix + name }
 
-// explain says what to do about an answer of the store.
+// explain converts an S3 error response into an error with a hint.
 func (b *bucket) explain(err error, name string) error {
 	if err == nil {
 		return nil
@@ -211,19 +213,19 @@ func (b *bucket) explain(err error, name string) error {
 	case "NoSuchKey":
 		return ErrNotThere.WithHint("%s", where)
 	case "NoSuchBucket":
-		return fault.New(fault.NotFound, "there is no such bucket").WithHint("make the bucket %s first", b.name)
+		return fault.New(fault.NotFound, "the S3 bucket does not exist").WithHint("create the bucket %s first", b.name)
 	case "ExpiredToken", "ExpiredTokenException", "TokenRefreshRequired":
-		return fault.New(fault.Denied, "the credentials for S3 have expired").
-			WithHint("they were temporary (AWS_SESSION_TOKEN). A schedule needs permanent ones, or --member-credentials")
+		return fault.New(fault.Denied, "the S3 credentials have expired").
+			WithHint("the credentials were temporary (AWS_SESSION_TOKEN). For a schedule, use permanent credentials or --member-credentials")
 	case "RequestTimeTooSkewed":
-		return fault.New(fault.Denied, "S3 refuses the time of this host").WithHint("its clock and that of %s differ by more than a quarter of an hour: set it", b.client.EndpointURL().Host)
+		return fault.New(fault.Denied, "S3 rejected the request because of clock skew").WithHint("the clocks of this host and %s differ by more than 15 minutes; correct this host's clock", b.client.EndpointURL().Host)
 	case "AuthorizationHeaderMalformed", "PermanentRedirect", "IllegalLocationConstraintException":
 		if r.Region != "" {
 			return fault.New(fault.Invalid, "the bucket is in another region").WithHint("add region=%s to the query of the URL", url.QueryEscape(r.Region))
 		}
 	case "AccessDenied", "InvalidAccessKeyId", "SignatureDoesNotMatch", "InvalidToken", "Unauthorized":
 		return ErrRefused.WithHint("%s: %s", where, r.Message)
-	case "SlowDownRead": // MinIO's status 503 for one object that it can no longer read
+	case "SlowDownRead": // MinIO returns this with status 503 for a single unreadable object
 		return err
 	}
 	switch r.StatusCode {

@@ -85,7 +85,7 @@ func getenvWithout(getenv func(string) string, names ...string) func(string) str
 // TestAnswers: what S3 refuses says what to do.
 func TestAnswers(t *testing.T) {
 	t.Parallel()
-	for code, want := range map[string]string{"ExpiredToken": "--member-credentials", "RequestTimeTooSkewed": "clock", "AccessDenied": "the reason", "NoSuchBucket": "make the bucket"} {
+	for code, want := range map[string]string{"ExpiredToken": "--member-credentials", "RequestTimeTooSkewed": "clock", "AccessDenied": "the reason", "NoSuchBucket": "create the bucket"} {
 		server := httptest.NewServer(http.HandlerFunc(func(w http.ResponseWriter, _ *http.Request) {
 			w.WriteHeader(http.StatusForbidden)
 			fmt.Fprintf(w, "<Error><Code>%s</Code><Message>the reason</Message></Error>", code)

@@ -15,30 +15,32 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
-// The variables that configure S3.
+// Environment variables that configure S3.
 const (
 	keyID, secretKey, sessionToken = "AWS_ACCESS_KEY_ID", "AWS_SECRET_ACCESS_KEY", "AWS_SESSION_TOKEN" //nolint:gosec // names, not values
 	s3Endpoint, anyEndpoint        = "AWS_ENDPOINT_URL_S3", "AWS_ENDPOINT_URL"
 	amazonEndpoint                 = "AWS_IGNORE_CONFIGURED_ENDPOINT_URLS"
 	regionName, defaultRegion      = "AWS_REGION", "AWS_DEFAULT_REGION"
 	caFile                         = "AWS_CA_BUNDLE"
-	// caBundle has the text of caFile, because that file is on the host where the command ran.
+	// caBundle holds the content of caFile, because that file exists only on the host where the
+	// command ran.
 	caBundle = "HOLDFAST_S3_CA_BUNDLE"
 )
 
-// The variables of a group make one setting, so they always come from the same source.
+// The variables in a group form one setting, so they are always taken from the same source.
 var (
 	keyGroup      = []string{keyID, secretKey, sessionToken}
 	endpointGroup = []string{s3Endpoint, anyEndpoint, amazonEndpoint}
 	groups        = [][]string{keyGroup, endpointGroup, {regionName, defaultRegion}, {caBundle, caFile}}
 )
 
-// keys identify a user of S3.
+// keys holds the credentials of an S3 user.
 type keys struct{ id, secret, token string }
 
-var errNoCredentials = fault.New(fault.Unauthenticated, "there are no credentials for S3")
+var errNoCredentials = fault.New(fault.Unauthenticated, "no S3 credentials were found")
 
-// findCredentials looks where the AWS tools do, but asks no metadata service.
+// findCredentials looks for credentials in the same locations as the AWS tools, except that it
+// never queries a metadata service.
 func findCredentials(getenv func(string) string, p profile) (*credentials.Credentials, error) {
 	k := keys{getenv(keyID), getenv(secretKey), getenv(sessionToken)}
 	if (k.id == "") != (k.secret == "") {
@@ -58,7 +60,7 @@ func findCredentials(getenv func(string) string, p profile) (*credentials.Creden
 	} else if name := getenv("AWS_PROFILE"); name != "" {
 		return nil, errNoCredentials.WithHint("AWS_PROFILE names the profile %q, which is neither in ~/.aws/credentials nor in ~/.aws/config", name)
 	}
-	return nil, errNoCredentials.WithHint("set %s and %s, or AWS_PROFILE for a profile of ~/.aws/credentials", keyID, secretKey)
+	return nil, errNoCredentials.WithHint("set %s and %s, or set AWS_PROFILE to a profile in ~/.aws/credentials", keyID, secretKey)
 }
 
 // endpointOf returns the endpoint for a URL with the query q. Empty means Amazon S3.
@@ -72,8 +74,8 @@ func endpointOf(q url.Values, getenv func(string) string, p profile) string {
 // Settings are the S3 settings that a backup schedule stores, as environment variables.
 type Settings map[string]string
 
-// Credentials returns the S3 settings of an environment, for use on other hosts. A profile
-// contributes only if there are keys: its region alone says nothing about a member's own keys.
+// Credentials returns the S3 settings of an environment, for use on other hosts. A profile is used
+// only if credentials are found, because its region may not apply to a member's own credentials.
 func Credentials(getenv func(string) string) (Settings, error) {
 	p, err := readProfile(getenv)
 	if err != nil {
@@ -114,8 +116,9 @@ func (s Settings) has(group []string) bool {
 	return slices.ContainsFunc(group, func(name string) bool { return s[name] != "" })
 }
 
-// Over returns an environment in which s overrides getenv, a whole setting at a time: a stored key
-// never gets the session token of the host, nor anything from the host's profiles.
+// Over returns an environment in which s overrides getenv, one group of variables at a time. A
+// stored access key is therefore never combined with the host's session token or with settings from
+// the host's profiles.
 func (s Settings) Over(getenv func(string) string) func(string) string {
 	return func(name string) string {
 		for _, group := range groups {
@@ -140,8 +143,9 @@ func (s Settings) WithoutKeys() Settings {
 	return out
 }
 
-// Pinned returns s with the endpoint that it has for place in the environment getenv, so that no
-// later change of a member's environment sends the stored key elsewhere.
+// Pinned returns s with the endpoint fixed to the value that it has for the destination under
+// getenv. This prevents a later change to a member's environment from sending the stored key to
+// another endpoint.
 func (s Settings) Pinned(place string, getenv func(string) string) Settings {
 	if _, q := bucketOf(place); !s.HasKeys() || s.has(endpointGroup) || q.Get("endpoint") != "" {
 		return s
@@ -155,14 +159,15 @@ func (s Settings) Pinned(place string, getenv func(string) string) Settings {
 	return out
 }
 
-// Endpoint returns the endpoint of place, without consulting profiles. Empty means Amazon S3.
+// Endpoint returns the endpoint of a destination without consulting profiles. Empty means Amazon
+// S3.
 func (s Settings) Endpoint(place string, getenv func(string) string) string {
 	_, q := bucketOf(place)
 	return strings.ToLower(strings.TrimRight(endpointOf(q, s.Over(getenv), profile{}), "/"))
 }
 
-// Resolve returns place with the endpoint and region of s in its query, unless it has its own. The
-// result names the same destination in any environment.
+// Resolve returns the destination URL with the endpoint and region of s added to its query, unless
+// the query already sets them. The result identifies the same destination in any environment.
 func (s Settings) Resolve(place string) string {
 	_, q := bucketOf(place)
 	summary := s.Summary()
@@ -179,18 +184,20 @@ func (s Settings) Resolve(place string) string {
 	return place
 }
 
-// ErrOtherEndpoint says that a stored access key would be sent to a store that it is not for.
+// ErrOtherEndpoint means that a stored access key would be sent to an endpoint that it was not
+// stored for.
 var ErrOtherEndpoint = fault.New(fault.Invalid, "the stored credentials are for another S3 endpoint")
 
-// Update returns the settings for the destination to, where s was stored for the destination from.
-// What is given replaces what was stored. Nothing stored is carried to another endpoint.
+// Update returns the settings to use when the destination changes from from to to, where s holds
+// the settings stored for from. The settings in given replace the stored settings. Stored settings
+// are never reused for a different endpoint.
 func (s Settings) Update(from, to string, given Settings, getenv func(string) string) (Settings, error) {
 	oldBucket, _ := bucketOf(from)
 	newBucket, _ := bucketOf(to)
 	if newBucket == "" {
 		return nil, nil
 	}
-	// A new key for a new bucket need not be meant for the stored endpoint.
+	// A new key for a different bucket may not be intended for the stored endpoint.
 	if oldBucket == "" || given.HasKeys() && newBucket != oldBucket && !given.has(endpointGroup) {
 		return given, nil
 	}
@@ -211,21 +218,22 @@ func (s Settings) Update(from, to string, given Settings, getenv func(string) st
 	case was == is:
 		return out, nil
 	case s.HasKeys() && !given.HasKeys():
-		return nil, ErrOtherEndpoint.WithHint("they are for %q, not for %q. Set %s and %s for the new endpoint, or use --member-credentials",
+		return nil, ErrOtherEndpoint.WithHint("the credentials are for %q, not for %q. Set %s and %s for the new endpoint, or use --member-credentials",
 			cmp.Or(was, "Amazon S3"), cmp.Or(is, "Amazon S3"), keyID, secretKey)
 	}
 	return given, nil
 }
 
-// Summary describes settings without revealing a secret. An empty field is not stored.
+// Summary describes Settings without revealing secrets. A field is empty if the setting is not
+// stored.
 type Summary struct {
-	Key      string `json:"key,omitempty"` // the end of the access key ID
+	Key      string `json:"key,omitempty"` // last characters of the access key ID
 	Endpoint string `json:"endpoint,omitempty"`
 	Region   string `json:"region,omitempty"`
 	CA       string `json:"ca,omitempty"`
 }
 
-// Summary describes s.
+// Summary returns a description of s that is safe to display.
 func (s Settings) Summary() Summary {
 	out := Summary{Endpoint: cmp.Or(s[s3Endpoint], s[anyEndpoint]), Region: cmp.Or(s[regionName], s[defaultRegion])}
 	if id := s[keyID]; s.HasKeys() {
@@ -242,7 +250,7 @@ func (s Settings) SameKeys(other Settings) bool {
 	return !slices.ContainsFunc(keyGroup, func(name string) bool { return s[name] != other[name] })
 }
 
-// bucketOf returns the bucket and the query of an S3 URL, and nothing for another destination.
+// bucketOf returns the bucket and query of an S3 URL, or zero values for any other destination.
 func bucketOf(place string) (string, url.Values) {
 	u, err := url.Parse(place)
 	if err != nil || u.Scheme != "s3" {

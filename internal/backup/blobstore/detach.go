@@ -12,18 +12,20 @@ import (
 	"holdfast.dev/holdfast/internal/base/wait"
 )
 
-// ErrNoAnswer says that a place does not answer.
-var ErrNoAnswer = fault.New(fault.Unavailable, "the place does not answer")
+// ErrNoAnswer means that the destination is not responding.
+var ErrNoAnswer = fault.New(fault.Unavailable, "the backup destination is not responding")
 
-// calls makes the calls to one file system. A call to a server that is gone may never return, and nothing ends it, not even a signal. So each
-// has a goroutine of its own, and the caller goes on when its context ends.
+// calls tracks the system calls made to one file system. A call to an unreachable file server may
+// block forever and cannot be interrupted, even by a signal. Each call therefore runs in its own
+// goroutine, and the caller abandons it when the context is done.
 type calls struct {
 	mu   sync.Mutex
-	left int       // calls whose callers have gone on, and that have not returned
-	last time.Time // when the last one was left
+	left int       // number of abandoned calls that have not returned
+	last time.Time // when a call was last abandoned
 }
 
-// A call that does not return keeps a thread. So the more there are, the longer a new one has to wait, until one returns.
+// Each blocked call occupies a thread. New calls are therefore rejected for a period that grows
+// with the number of blocked calls.
 const (
 	firstPause   = 5 * time.Second
 	longestPause = time.Hour
@@ -39,10 +41,10 @@ func (c *calls) begin() error {
 	if time.Since(c.last) > pause {
 		return nil
 	}
-	return ErrNoAnswer.WithHint("%d calls to its file system have not returned: is its server gone?", c.left)
+	return ErrNoAnswer.WithHint("%d file system calls have not returned; check that the file server is reachable", c.left)
 }
 
-// leave counts a call that nobody waits for any more, until it has returned; then it calls after.
+// leave counts a call as abandoned until it returns, and then calls after.
 func (c *calls) leave(returned <-chan struct{}, after func()) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -56,7 +58,7 @@ func (c *calls) leave(returned <-chan struct{}, after func()) {
 	}()
 }
 
-// call runs f, unless too many calls have not returned.
+// call is like run, but fails immediately while backing off because of abandoned calls.
 func call[T any](ctx context.Context, c *calls, f func() (T, error), drop func(T)) (T, error) {
 	if err := c.begin(); err != nil {
 		var none T
@@ -65,7 +67,8 @@ func call[T any](ctx context.Context, c *calls, f func() (T, error), drop func(T
 	return run(ctx, c, f, drop)
 }
 
-// run runs f, and returns when f does or when ctx ends. In the second case drop gets what f returns later.
+// run calls f and waits until f returns or ctx is done. If ctx is done first, the eventual result
+// of f is passed to drop.
 func run[T any](ctx context.Context, c *calls, f func() (T, error), drop func(T)) (T, error) {
 	var out T
 	var err error
@@ -93,7 +96,8 @@ type nothing struct{}
 
 func dropNothing(nothing) {}
 
-// loan is the content of a file, which its owner takes back when nobody waits for the file any more.
+// loan wraps a reader so that its owner can revoke access once the call that reads from it has been
+// abandoned.
 type loan struct{ from atomic.Pointer[io.Reader] }
 
 func lend(r io.Reader) *loan {
@@ -113,16 +117,17 @@ func (l *loan) Read(p []byte) (int, error) {
 	return (*r).Read(p)
 }
 
-// How much of a file is read at once. Most files are small, or only their header is read.
+// Buffer sizes for reading a file. The first read is small, because most files are small or only
+// their header is needed.
 const firstChunk, largestChunk = 16 << 10, 256 << 10
 
-// opened is a file that is read with calls.
+// opened is an open file whose reads can be abandoned when the context is done.
 type opened struct {
-	ctx   context.Context //nolint:containedctx // of the Open that returned it
+	ctx   context.Context //nolint:containedctx // context of the Open call
 	calls *calls
 	file  *os.File
-	buf   []byte // a call that was left may still write to it: nothing is read after that
-	have  []byte // the rest of what the last call has read
+	buf   []byte // an abandoned call may still write to buf, so no reads follow one
+	have  []byte // unconsumed data from the last read
 	err   error
 
 	filled bool // the last call filled buf

@@ -13,23 +13,23 @@ import (
 	"holdfast.dev/holdfast/internal/base/faultinject"
 )
 
-// directory is a store in a directory, which is made when the first file comes. It may be on another host, which may be gone: every call ends
-// with its context.
+// directory is a Store backed by a directory, which is created on the first write. The directory
+// may be on an unreachable file server, so every method returns when its context is done.
 type directory struct {
 	path  string
 	calls *calls
 }
 
-// Stat is os.Stat, and ends with ctx.
+// Stat is like os.Stat, but returns early when ctx is done.
 func Stat(ctx context.Context, path string) (fs.FileInfo, error) {
 	return run(ctx, &calls{}, func() (fs.FileInfo, error) { return os.Stat(path) }, func(fs.FileInfo) {})
 }
 
-// partial ends the name of a file that is being written: .NAME.RANDOM.holdfast-part.
+// partial is the suffix of a file that is being written: .NAME.RANDOM.holdfast-part.
 const partial = ".holdfast-part"
 
-// cleanupWait is how long a cancelled Put waits for the removal of its temporary file. A command
-// exits as soon as Put returns.
+// cleanupWait is how long a canceled Put waits for its temporary file to be removed. The wait is
+// needed because a command exits as soon as Put returns.
 const cleanupWait = time.Second
 
 // Put implements Store.
@@ -45,13 +45,13 @@ func (d directory) Put(ctx context.Context, name string, content io.Reader) erro
 
 func (d directory) put(ctx context.Context, name string, content io.Reader) (err error) {
 	path := filepath.Join(d.path, name)
-	if _, err := os.Lstat(path); err == nil { // before the content is read; publish decides
+	if _, err := os.Lstat(path); err == nil { // fail early; publish makes the authoritative check
 		return ErrExists.WithHint("%s", path)
 	}
 	if err := os.MkdirAll(d.path, 0o700); err != nil {
 		return err
 	}
-	f, err := os.CreateTemp(d.path, "."+name+".*"+partial) // 0600
+	f, err := os.CreateTemp(d.path, "."+name+".*"+partial) // mode 0600
 	if err != nil {
 		return err
 	}
@@ -69,7 +69,7 @@ func (d directory) put(ctx context.Context, name string, content io.Reader) (err
 		err = f.Sync()
 	}
 	if err = errors.Join(err, f.Close()); err == nil {
-		err = context.Cause(ctx) // who asked for the file has been told that it is not there
+		err = context.Cause(ctx) // do not publish the file if the caller has already seen a failure
 	}
 	if err != nil {
 		return err
@@ -84,7 +84,7 @@ func (d directory) put(ctx context.Context, name string, content io.Reader) (err
 	return syncDirectory(d.path)
 }
 
-// syncDirectory makes names durable.
+// syncDirectory flushes the entries of a directory to disk.
 func syncDirectory(path string) error {
 	dir, err := os.Open(path)
 	if err != nil {
@@ -130,7 +130,7 @@ func (d directory) list(ctx context.Context, want func(name string) bool) ([]Obj
 				continue
 			}
 			switch info, err := e.Info(); {
-			case errors.Is(err, fs.ErrNotExist): // removed meanwhile
+			case errors.Is(err, fs.ErrNotExist): // removed concurrently
 			case err != nil:
 				return nil, err
 			case info.Mode().IsRegular():
@@ -147,7 +147,7 @@ func (d directory) removeUnfinished(ctx context.Context, abandoned func(Object) 
 	for _, f := range files {
 		temporary := f.Name
 		f.Name = strings.TrimSuffix(temporary[1:], partial)
-		f.Name = strings.TrimSuffix(f.Name, filepath.Ext(f.Name)) // the random part
+		f.Name = strings.TrimSuffix(f.Name, filepath.Ext(f.Name)) // strip the random part
 		if !abandoned(f) {
 			continue
 		}
@@ -172,9 +172,9 @@ func (d directory) Remove(ctx context.Context, name string) error {
 	return err
 }
 
-// bound is a reader that ends with a context.
+// bound is a reader that fails once its context is done.
 type bound struct {
-	ctx context.Context //nolint:containedctx // of one call
+	ctx context.Context //nolint:containedctx // scoped to one call
 	io.Reader
 }
 

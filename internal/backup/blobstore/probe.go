@@ -14,17 +14,18 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// Outcome is what became of one attempt of Probe.
+// Outcome is the result of one operation attempted by Probe.
 type Outcome string
 
-// The outcomes.
+// Values of Outcome.
 const (
 	Allowed Outcome = "allowed"
 	Refused Outcome = "refused"
 	Unknown Outcome = "unknown" // the attempt failed for another reason
 )
 
-// Report is what Probe observed, besides that a file can be written, read and listed.
+// Report describes the capabilities that Probe detected in addition to writing, reading and
+// listing.
 type Report struct {
 	Delete Outcome `json:"delete"`
 	// S3 is nil for a directory.
@@ -33,14 +34,14 @@ type Report struct {
 
 // BucketReport is the part of a Report that only applies to S3.
 type BucketReport struct {
-	// ConditionalWrites says that the store refused to replace a file under If-None-Match.
+	// ConditionalWrites is true if the store refused to replace a file when If-None-Match was set.
 	ConditionalWrites bool `json:"conditionalWrites"`
 	// Overwrite is the outcome of replacing a file without If-None-Match, as an attacker would.
 	Overwrite Outcome `json:"overwrite"`
-	// Versioning says that the file got a version ID.
+	// Versioning is true if the store assigned a version ID to the file.
 	Versioning bool `json:"versioning"`
-	// ObjectLock is the retention mode of the file, or the bucket's default. It is also empty if the
-	// credentials may see neither.
+	// ObjectLock is the retention mode of the file, or else the bucket's default mode. It is empty
+	// if there is none or the credentials are not allowed to read either.
 	ObjectLock  string    `json:"objectLock,omitempty"`
 	LockedUntil time.Time `json:"lockedUntil,omitzero"`
 	// AbortUploads is the outcome of listing multipart uploads and aborting one.
@@ -49,8 +50,9 @@ type BucketReport struct {
 
 const probeContent = "Holdfast wrote this file to test a backup destination. It may be deleted.\n"
 
-// Probe tries everything that a backup schedule does on a new file of the given name. It fails if
-// backups could not be written, read or listed. The file remains if it cannot be deleted.
+// Probe tests every operation that a backup schedule needs, using a new file with the given name.
+// It fails if the file cannot be written, read or listed. The file is left behind if it cannot be
+// deleted.
 func Probe(ctx context.Context, s Store, name string) (*Report, error) {
 	if err := s.Put(ctx, name, strings.NewReader(probeContent)); err != nil {
 		return nil, needs(err, "s3:PutObject")
@@ -73,7 +75,7 @@ func Probe(ctx context.Context, s Store, name string) (*Report, error) {
 	return r, nil
 }
 
-// needs adds the name of a permission to the hint of a refusal.
+// needs adds the name of the required permission to the hint of an ErrRefused error.
 func needs(err error, permission string) error {
 	if errors.Is(err, ErrRefused) {
 		return ErrRefused.WithHint("%s (this step needs %s)", fault.From(err).Hint, permission)
@@ -93,7 +95,7 @@ func (b *bucket) probe(ctx context.Context, name string) (*BucketReport, error) 
 	r := &BucketReport{Versioning: info.VersionID != "" && info.VersionID != "null"}
 	if mode := info.Metadata.Get("X-Amz-Object-Lock-Mode"); minio.RetentionMode(mode).IsValid() {
 		r.ObjectLock = mode
-		r.LockedUntil, _ = time.Parse(time.RFC3339, info.Metadata.Get("X-Amz-Object-Lock-Retain-Until-Date")) // zero: not shown
+		r.LockedUntil, _ = time.Parse(time.RFC3339, info.Metadata.Get("X-Amz-Object-Lock-Retain-Until-Date")) // zero if the header is absent
 	} else {
 		r.ObjectLock, r.LockedUntil = b.defaultRetention(ctx, info.LastModified)
 	}
@@ -119,7 +121,8 @@ func (b *bucket) probe(ctx context.Context, name string) (*BucketReport, error) 
 	return r, nil
 }
 
-// defaultRetention returns how the bucket locks a file that was written at the given time, or nothing.
+// defaultRetention returns the bucket's default retention mode and the time until which it locks a
+// file written at the given time. It returns zero values if there is no default.
 func (b *bucket) defaultRetention(ctx context.Context, written time.Time) (string, time.Time) {
 	_, mode, period, unit, err := b.client.GetObjectLockConfig(ctx, b.name)
 	switch {
@@ -138,7 +141,7 @@ func (b *bucket) probeListing(ctx context.Context, key string) error {
 			return b.explain(o.Err, "")
 		}
 	}
-	return errors.New("a file that was just written is not listed")
+	return errors.New("a file that was just written does not appear in the listing")
 }
 
 func outcomeOf(err error) Outcome {
@@ -151,11 +154,10 @@ func outcomeOf(err error) Outcome {
 	return Unknown
 }
 
-// ErrDiffers says that a file is not what was written.
-var ErrDiffers = fault.New(fault.Conflict, "the file at the backup destination is not what was written")
+// ErrDiffers means that a stored file does not match the data that was written.
+var ErrDiffers = fault.New(fault.Conflict, "the file at the backup destination does not match the data that was written")
 
-// Confirm reads the beginning of a file, and checks that it is head and that the file has the given
-// size.
+// Confirm verifies that a file starts with head and has the given size.
 func Confirm(ctx context.Context, s Store, name string, head []byte, size int64) error {
 	f, err := s.Open(ctx, name)
 	if err != nil {
@@ -179,7 +181,7 @@ func Confirm(ctx context.Context, s Store, name string, head []byte, size int64)
 		return ErrDiffers.WithHint("%q has %d bytes instead of %d", name, found, size)
 	}
 	if !bytes.Equal(got, head) {
-		return ErrDiffers.WithHint("%q has other content", name)
+		return ErrDiffers.WithHint("%q has different content", name)
 	}
 	return nil
 }

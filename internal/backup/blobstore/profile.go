@@ -37,8 +37,8 @@ func readProfile(getenv func(string) string) (profile, error) {
 	}
 	maps.Copy(settings, config["profile "+name])
 	maps.Copy(settings, own)
-	if s := settings["services"]; s != "" && config["services "+s] == nil { // or its keys would go to Amazon S3
-		return profile{}, fmt.Errorf("the AWS profile %q names the services section %q, which the config file does not have", name, s)
+	if s := settings["services"]; s != "" && config["services "+s] == nil { // otherwise the profile's keys would be sent to Amazon S3
+		return profile{}, fmt.Errorf("the AWS profile %q refers to the services section %q, which is missing from the config file", name, s)
 	}
 	p := profile{
 		exists: len(settings) > 0 || config["profile "+name] != nil || own != nil, region: settings["region"], caBundle: settings["ca_bundle"],
@@ -50,8 +50,9 @@ func readProfile(getenv func(string) string) (profile, error) {
 	return p, nil
 }
 
-// readAWSFile reads the file that a variable names, or the file of that name in ~/.aws. A missing
-// file is empty, and so is one in a home directory that this process cannot enter.
+// readAWSFile reads the file named by an environment variable or, if the variable is unset, the
+// named file in ~/.aws. A file that is missing, or is in a home directory that this process cannot
+// access, is treated as empty.
 func readAWSFile(getenv func(string) string, variable, name string) (sections, error) {
 	path := getenv(variable)
 	if home := getenv("HOME"); path == "" && home != "" {
@@ -74,10 +75,11 @@ func readAWSFile(getenv func(string) string, variable, name string) (sections, e
 // value is named PARENT.KEY.
 type sections map[string]map[string]string
 
-// parseAWSFile parses the INI dialect of AWS. An error never quotes the text, which has secrets.
+// parseAWSFile parses the AWS dialect of INI. Errors never quote the text, because it contains
+// secrets.
 func parseAWSFile(text string) (sections, error) {
 	out := sections{}
-	section := map[string]string{} // takes keys that precede all sections
+	section := map[string]string{} // collects keys that precede the first section
 	parent, parentIndent := "", 0
 	for i, raw := range strings.Split(text, "\n") {
 		line := strings.TrimSpace(raw)
@@ -98,7 +100,7 @@ func parseAWSFile(text string) (sections, error) {
 		}
 		indent := strings.Index(raw, line)
 		at := strings.IndexAny(line, "=:")
-		if at < 0 && indent > 0 { // continues a value that is of no interest here
+		if at < 0 && indent > 0 { // continuation of a value that is not needed here
 			continue
 		} else if at < 0 {
 			return nil, fmt.Errorf("line %d: expected KEY = VALUE", i+1)

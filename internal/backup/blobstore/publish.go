@@ -21,26 +21,26 @@ func publish(from, to string) (err error) {
 // linkAndRemove works on NFS, which has no RENAME_NOREPLACE.
 func linkAndRemove(from, to string) error {
 	if err := os.Link(from, to); err != nil {
-		// A request that NFS sent twice fails although it had its effect.
+		// A retransmitted NFS request can report an error even though the link was created.
 		a, errA := os.Lstat(from)
 		b, errB := os.Lstat(to)
 		if errA != nil || errB != nil || !os.SameFile(a, b) {
 			return err
 		}
 	}
-	_ = os.Remove(from) // the file is published; RemoveUnfinished finds the second name
+	_ = os.Remove(from) // the file is published; RemoveUnfinished cleans up if this fails
 	return nil
 }
 
-// reserveAndRename works on file systems without hard links, such as many FUSE mounts. A file that
-// is created exclusively keeps other writers away between the check and the rename.
+// reserveAndRename works on file systems without hard links, such as many FUSE mounts. An
+// exclusively created lock file keeps other writers out between the check and the rename.
 func reserveAndRename(from, to string) error {
 	reservation := filepath.Join(filepath.Dir(to), "."+filepath.Base(to)+".reserved"+partial)
 	f, err := os.OpenFile(reservation, os.O_WRONLY|os.O_CREATE|os.O_EXCL, 0o600)
 	if err != nil {
 		return err
 	}
-	defer func() { _ = os.Remove(reservation) }() // RemoveUnfinished finds it otherwise
+	defer func() { _ = os.Remove(reservation) }() // RemoveUnfinished cleans up if this fails
 	if err := f.Close(); err != nil {
 		return err
 	}

@@ -16,14 +16,16 @@ import (
 	"github.com/minio/minio-go/v7"
 )
 
-// partBytes is how much of a file is held in memory. S3 accepts 10,000 parts, so 312 GiB.
+// partBytes is the size of an upload part, which is buffered in memory. S3 allows 10,000 parts, so
+// a file can be up to 312 GiB.
 const partBytes = 32 << 20
 
-// abortWait limits the attempt to abort an upload that failed, which outlives the caller's context.
+// abortWait is the timeout for aborting a failed upload. The abort runs even if the caller's
+// context is done.
 const abortWait = 5 * time.Second
 
-// Put implements Store. Some stores ignore If-None-Match, so it also looks for the name first.
-// Every request carries Content-MD5, which buckets with Object Lock require.
+// Put implements Store. Some stores ignore If-None-Match, so Put also checks first whether the file
+// exists. Every request carries Content-MD5, which buckets with Object Lock require.
 func (b *bucket) Put(ctx context.Context, name string, content io.Reader) error {
 	if err := b.checkFree(ctx, name); err != nil {
 		return err
@@ -41,33 +43,35 @@ func (b *bucket) Put(ctx context.Context, name string, content io.Reader) error 
 	})
 }
 
-// checkFree returns ErrExists if the file is there. Credentials that may only write cannot tell;
-// If-None-Match alone protects the file then.
+// checkFree returns ErrExists if the file exists. With write-only credentials this check is not
+// possible, and only If-None-Match protects the file.
 func (b *bucket) checkFree(ctx context.Context, name string) error {
 	_, err := b.client.StatObject(ctx, b.name, b.prefix+name, minio.StatObjectOptions{})
 	if err == nil {
 		return ErrExists.WithHint("%s", b.url(name))
 	}
-	// The response to HEAD has no body. If the cause also affects writing, PUT reports it better.
+	// A HEAD response has no body. If the problem also affects writes, the PUT returns a more
+	// useful error.
 	if status := minio.ToErrorResponse(err).StatusCode; status >= 300 && status < 500 && status != http.StatusTooManyRequests {
 		return nil
 	}
 	return b.explain(err, name)
 }
 
-// upload is one call of Put.
+// upload holds the state of one Put call.
 type upload struct {
 	*bucket
 	file    string
 	content io.Reader
 
 	part bytes.Buffer
-	last bool      // the content ends with part
+	last bool      // part is the last part
 	sent hash.Hash // SHA-256 of all parts so far
 	size int64
 }
 
-// next reads the next part. Only io.EOF is the end: a cut connection gives io.ErrUnexpectedEOF.
+// next reads the next part. Only io.EOF marks the end of the content; a dropped connection yields
+// io.ErrUnexpectedEOF.
 func (u *upload) next() error {
 	u.part.Reset()
 	n, err := u.part.ReadFrom(io.LimitReader(u.content, int64(u.partBytes)))
@@ -93,7 +97,7 @@ func (u *upload) inParts(ctx context.Context) (err error) {
 		if err != nil {
 			ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), abortWait)
 			defer cancel()
-			_ = u.client.AbortMultipartUpload(ctx, u.name, key, id) // RemoveUnfinished finds it otherwise
+			_ = u.client.AbortMultipartUpload(ctx, u.name, key, id) // RemoveUnfinished cleans up if this fails
 		}
 	}()
 	var parts []minio.CompletePart
@@ -121,13 +125,13 @@ func (u *upload) inParts(ctx context.Context) (err error) {
 	})
 }
 
-// commit makes the request that creates the file.
+// commit sends the request that creates the file.
 func (u *upload) commit(ctx context.Context, send func(minio.PutObjectOptions) error) error {
 	err := u.conditionally(send)
 	r := minio.ToErrorResponse(err)
 	taken := r.StatusCode == http.StatusPreconditionFailed || r.Code == "PreconditionFailed" || locked(r)
-	// The client repeats a request whose response was lost, and the repetition then collides with
-	// the first attempt.
+	// The client retries a request whose response was lost, and the retry then conflicts with the
+	// first attempt.
 	if (taken || r.Code == "NoSuchUpload" || r.Code == "AccessDenied" || r.StatusCode == http.StatusConflict) && u.arrived(ctx) {
 		return nil
 	}
@@ -157,7 +161,8 @@ func ifAbsent() (o minio.PutObjectOptions) {
 	return o
 }
 
-// rejectsCondition reports whether err is how a store says that it has no conditional writes.
+// rejectsCondition reports whether err indicates that the store does not support conditional
+// writes.
 func rejectsCondition(err error) bool {
 	r := minio.ToErrorResponse(err)
 	return r.StatusCode == http.StatusNotImplemented || r.Code == "NotImplemented" ||
@@ -200,7 +205,7 @@ func (b *bucket) removeUnfinished(ctx context.Context, abandoned func(Object) bo
 			return removed, nil
 		}
 		if page.NextKeyMarker == keyMarker && page.NextUploadIDMarker == idMarker {
-			return removed, errors.New("the list of multipart uploads repeats a page")
+			return removed, errors.New("the listing of multipart uploads returned the same page twice")
 		}
 		keyMarker, idMarker = page.NextKeyMarker, page.NextUploadIDMarker
 	}

@@ -14,48 +14,48 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// Options say what is to be restored.
+// Options specifies what to restore.
 type Options struct {
 	From  string // a file, a directory, s3://BUCKET/PREFIX, or - for Stdin
 	Stdin io.Reader
 	Keys  backupfile.Keys
 
-	Cluster  uint64              // 0: the only cluster at the destination
-	History  *backupfile.History // nil: the history that contains the point in time
-	Time     time.Time           // the point in time; zero: the newest state
-	Revision int64               // the point in time as a revision of the etcd space; 0: none
-	Least    int64               // refuse what ends before this revision
-	// StopAtGap accepts the newest state before a gap, although later files exist.
+	Cluster  uint64              // 0 selects the only cluster at the destination
+	History  *backupfile.History // nil selects the history that contains the target
+	Time     time.Time           // target time; zero selects the newest state
+	Revision int64               // target etcd revision; 0 if unset
+	Least    int64               // fail if the restored revision is lower than this
+	// StopAtGap allows restoring the newest state before a gap, even though later files exist.
 	StopAtGap bool
 
 	Getenv func(string) string
-	Now    func() time.Time // nil: time.Now
-	// The following functions may be nil. They are called from one goroutine at a time.
-	Progress func(bytes int64)     // is told how much has been read
-	Files    func(done, total int) // is told how many incremental backups have been read
-	Note     func(text string)     // is told what the operator should know about the files
+	Now    func() time.Time // defaults to time.Now
+	// The following callbacks are optional. They are never called concurrently.
+	Progress func(bytes int64)     // called with the number of bytes just read
+	Files    func(done, total int) // called after each incremental backup is read
+	Note     func(text string)     // called with messages for the operator
 }
 
 func (o *Options) target() backupplan.Target {
 	return backupplan.Target{Cluster: o.Cluster, History: o.History, Time: o.Time, Revision: o.Revision}
 }
 
-// Source is what Find has found: either the files of a schedule, or a single file.
+// Source is the result of Find: either the files of a schedule or a single file.
 type Source struct {
 	o     Options
 	store blobstore.Store
 
 	plan    *backupplan.Plan
 	cluster *backupplan.Cluster
-	history *backupplan.History // nil: a single file
+	history *backupplan.History // nil when restoring a single file
 
-	single io.ReadCloser // the single file
+	single io.ReadCloser // set when restoring a single file
 }
 
-// ErrNothing means that there is no backup of that point in time.
+// ErrNothing means that no backup covers the requested point in time.
 var ErrNothing = backupplan.ErrNothing
 
-// Find locates the files that lead to the point in time that o asks for.
+// Find locates the files needed to restore the point in time that o specifies.
 func Find(ctx context.Context, o Options) (*Source, error) {
 	if o.Progress == nil {
 		o.Progress = func(int64) {}
@@ -93,10 +93,10 @@ func Find(ctx context.Context, o Options) (*Source, error) {
 		return nil, err
 	}
 	if len(plan.Clusters) == 0 {
-		if blobstore.IsURL(o.From) && len(plan.Others) == 0 { // perhaps the URL of one file
+		if blobstore.IsURL(o.From) && len(plan.Others) == 0 { // the URL may refer to a single file
 			return single(ctx, o)
 		}
-		return nil, ErrNothing.WithHint("%s has none of a schedule. If `holdfast backup` wrote a file there, name the file; `holdfast backup list FROM` lists them", o.From)
+		return nil, ErrNothing.WithHint("%s contains no scheduled backups. To restore a file that `holdfast backup` wrote there, specify the file; `holdfast backup list FROM` lists such files", o.From)
 	}
 	s := &Source{o: o, store: store, plan: plan}
 	if s.cluster, s.history, err = plan.Select(o.target(), o.Now()); err != nil {
@@ -110,12 +110,12 @@ func Find(ctx context.Context, o Options) (*Source, error) {
 
 func (o *Options) checkSingle() error {
 	if !o.target().Latest() || o.History != nil {
-		return fault.New(fault.Invalid, "one file holds one moment").WithHint("name the directory or the prefix of a schedule to restore another point in time")
+		return fault.New(fault.Invalid, "a single backup file contains only one point in time").WithHint("for point-in-time recovery, specify the directory or S3 prefix of a backup schedule")
 	}
 	return nil
 }
 
-// single opens one file that the user has named.
+// single opens the single file that the user specified.
 func single(ctx context.Context, o Options) (*Source, error) {
 	place, name := blobstore.Split(o.From)
 	store, err := blobstore.At(place, o.Getenv)
@@ -135,8 +135,8 @@ func single(ctx context.Context, o Options) (*Source, error) {
 	return &Source{o: o, single: f}, nil
 }
 
-// Mode returns which command created the cluster. The result is not authenticated, but Load fails
-// if it is wrong.
+// Mode returns the command that created the cluster. The result is not authenticated, but Load
+// fails if it was tampered with.
 func (s *Source) Mode(ctx context.Context) (string, error) {
 	if s.history != nil {
 		base := s.history.Base(s.o.target())
@@ -151,7 +151,7 @@ func (s *Source) Mode(ctx context.Context) (string, error) {
 	return info.Mode, err
 }
 
-// again is a file whose beginning has been read.
+// again is a file whose already consumed beginning is replayed from a buffer.
 type again struct {
 	io.Reader
 	io.Closer

@@ -13,61 +13,65 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Interval is a time after the restored moment whose backups could not be read.
+// Interval is a period after the restore point whose backups could not be read.
 type Interval struct {
 	From, Until time.Time
 	Reason      string
-	Covered     bool // a later full backup was read, which has the outcome of the interval
+	Covered     bool // a later full backup was read that includes the changes of this period
 }
 
-// Later collects the forward-only state from the backups after the restored moment.
+// Later collects forward-only state, such as keys and revocations, from the backups after the
+// restore point.
 //
-// The log contains requests, not their results. So Later replays it on a copy of the control state
-// in memory (the shadow), and compares the outcome with the restored state. A later full backup
-// replaces the shadow. Between a gap and the next full backup no condition can be decided: there
-// every write counts as a change that is not certain. rowKinds says what becomes of each change.
+// The log contains requests, not their results. Later therefore replays the log on an in-memory
+// copy of the control state (the shadow), and compares the outcome with the restored state. A later
+// full backup replaces the shadow. Between a gap and the next full backup, transaction conditions
+// cannot be evaluated, so every write is recorded as an unconfirmed change. rowKinds defines how
+// each change is handled.
 type Later struct {
 	loaded   *Loaded
 	restored *storage.Engine
 
-	last   uint64         // the newest entry of the current history that was seen
-	other  bool           // the current history is not the restored one
-	gap    bool           // entries up to last are missing
-	shadow *state.Machine // the control state at last; nil before it is needed, and in a gap
+	last   uint64         // newest entry seen in the current history
+	other  bool           // the current history differs from the restored history
+	gap    bool           // some entries before last are missing
+	shadow *state.Machine // control state as of last; nil until needed and during a gap
 	copied int64          // the revision of SpaceCA at which shadow was copied from restored, or 0
 
-	// What the current history is known to have had, to tell changes and deletions.
+	// rows and users are the last known state of the current history, used to detect changes and
+	// deletions.
 	rows  map[string][]byte // the rows of the tracked kinds; nil until they are needed
 	users *state.AuthView
 
 	found   []changes // oldest first
-	assumed changes   // of the current gap
-	failed  error     // of NextHistory, for finish
+	assumed changes   // unconfirmed changes since the current gap began
+	failed  error     // error from NextHistory, returned by finish
 }
 
-// changes is what one part of a history has changed.
+// changes holds the changes made in one part of a history.
 type changes struct {
-	certain bool // the cluster is known to have made them
+	certain bool // the changes are known to have taken effect
 	rows    []change
-	users   []state.AuthChange // those that take access away
+	users   []state.AuthChange // changes that remove access
 }
 
-// change is one changed row of SpaceCA. Nil stands for a row that does not exist.
+// change is a change to one row of SpaceCA. A nil value means that the row does not exist.
 type change struct {
 	key           string
 	before, after []byte // before is set for tracked kinds only
 }
 
-// newLater returns the collector for the state that l describes, which is being restored into e.
-// The engine must hold the restored moment by the first call of AddEntry, AddState or NextHistory.
+// newLater returns the collector for the state described by l, which is being restored into e. The
+// engine must have reached the restore point before the first call to AddEntry, AddState or
+// NextHistory.
 func newLater(e *storage.Engine, l *Loaded) *Later {
 	return &Later{loaded: l, restored: e, last: l.Info.Index}
 }
 
-// applied notes that the restored state contains all of the entry with this index.
+// applied records that the entry at index has been fully applied to the restored state.
 func (l *Later) applied(index uint64) { l.last = index }
 
-// AddEntry reads a log entry after the restored moment. Entries may overlap and may have gaps.
+// AddEntry processes a log entry after the restore point. Entries may be repeated or missing.
 func (l *Later) AddEntry(e backupfile.Entry) error {
 	if e.Index <= l.last {
 		return nil
@@ -76,7 +80,7 @@ func (l *Later) AddEntry(e backupfile.Entry) error {
 	if len(e.Data) > 0 {
 		var err error
 		if batch, err = state.DecodeBatch(e.Data); err != nil {
-			return err // the next entry finds the gap
+			return err // the next entry detects the gap
 		}
 	}
 	if e.Index != l.last+1 {
@@ -101,8 +105,8 @@ func (l *Later) AddEntry(e backupfile.Entry) error {
 	return l.assume(calls)
 }
 
-// replay applies an entry to the shadow. It reports false, and applies nothing, if the entry was
-// made for another state.
+// replay applies an entry to the shadow. It returns false without applying anything if the entry
+// does not match the shadow's state.
 func (l *Later) replay(e backupfile.Entry, batch state.Batch, calls []state.Call) (bool, error) {
 	if l.shadow == nil {
 		m, err := l.openShadow(func(to *storage.Engine) error { return state.CopyControl(l.restored, to) })
@@ -129,9 +133,9 @@ func (l *Later) replay(e backupfile.Entry, batch state.Batch, calls []state.Call
 	return err == nil, err
 }
 
-// fits reports whether the shadow has had every row version that the conditions of calls name.
-// Otherwise it has left the cluster's history, as in files of releases without a history digest,
-// and would refuse transactions that succeeded.
+// fits reports whether every row version that the conditions of calls refer to has existed in the
+// shadow. If not, the shadow has diverged from the cluster's history and would reject transactions
+// that actually succeeded. This can happen with files from releases without a history digest.
 func (l *Later) fits(calls []state.Call) (bool, error) {
 	for _, call := range calls {
 		txn, ok := call.Request.(*state.Txn)
@@ -156,7 +160,7 @@ func (l *Later) fits(calls []state.Call) (bool, error) {
 	return true, nil
 }
 
-// AddState reads a later full backup. It takes nothing from a stream that does not end with io.EOF.
+// AddState processes a later full backup. It discards the data unless the stream ends with io.EOF.
 func (l *Later) AddState(r io.Reader) error {
 	m, err := l.openShadow(func(to *storage.Engine) error {
 		if _, err := state.ReadControl(r, to); err != nil {
@@ -168,29 +172,29 @@ func (l *Later) AddState(r io.Reader) error {
 	if err != nil {
 		return err
 	}
-	if !l.gap && m.Applied() < l.last { // the log has told the same, and more
+	if !l.gap && m.Applied() < l.last { // the replayed log is already ahead of this backup
 		return closeShadow(m)
 	}
 	if m.Applied() < l.last || l.rows == nil {
 		l.keepAssumed()
 	}
-	l.assumed = changes{} // m shows which of them were made
+	l.assumed = changes{} // m shows which of the assumed changes took effect
 	err = closeShadow(l.shadow)
 	l.shadow, l.copied, l.last, l.gap = m, 0, m.Applied(), false
-	if l.other { // what it lacks may have been made after the histories parted
+	if l.other { // rows missing from m may have been created after the histories diverged
 		return errors.Join(err, l.startFrom(m.Engine()))
 	}
 	return errors.Join(err, l.startFrom(l.restored))
 }
 
-// NextHistory announces that the files that follow belong to another history of the cluster.
+// NextHistory signals that the following files belong to another history of the cluster.
 func (l *Later) NextHistory() {
 	l.failed = errors.Join(l.failed, l.beginGap())
 	l.keepAssumed()
 	l.last, l.other, l.rows, l.users = 0, true, nil, nil
 }
 
-// finish releases what reading needed. No file can be added afterwards.
+// finish releases the resources used for reading. No files can be added afterwards.
 func (l *Later) finish() error {
 	l.NextHistory()
 	return l.failed
@@ -224,7 +228,8 @@ func closeShadow(m *state.Machine) error {
 	return errors.Join(m.Close(), m.Engine().Close())
 }
 
-// startFrom takes the state in e as the beginning of the current history, unless that has one.
+// startFrom uses the state in e as the baseline of the current history, unless a baseline is
+// already set.
 func (l *Later) startFrom(e *storage.Engine) error {
 	if l.rows != nil {
 		return nil
@@ -245,7 +250,7 @@ func (l *Later) startFrom(e *storage.Engine) error {
 	return errors.Join(err, m.Close())
 }
 
-// beginGap notes what the shadow has changed, and discards the shadow.
+// beginGap records the changes in the shadow and then discards the shadow.
 func (l *Later) beginGap() error {
 	m := l.shadow
 	if l.shadow, l.gap = nil, true; m == nil {
@@ -254,7 +259,7 @@ func (l *Later) beginGap() error {
 	return errors.Join(l.compare(m), closeShadow(m))
 }
 
-// compare notes how m differs from what was known.
+// compare records the differences between m and the last known state.
 func (l *Later) compare(m *state.Machine) error {
 	restored, err := mvcc.OpenSpace(l.restored, mvcc.SpaceCA)
 	if err != nil {
@@ -289,7 +294,7 @@ func (l *Later) compare(m *state.Machine) error {
 	return nil
 }
 
-// assume notes what calls change if they succeed.
+// assume records the changes that calls would make if they succeeded.
 func (l *Later) assume(calls []state.Call) error {
 	if !l.other {
 		if err := l.startFrom(l.restored); err != nil {
@@ -301,7 +306,7 @@ func (l *Later) assume(calls []state.Call) error {
 		var ops []state.Op
 		switch r := c.Request.(type) {
 		case *state.AuthChange:
-			own := *r // without references to the entry
+			own := *r // copy, to avoid retaining the entry's memory
 			own.Hash, own.Permission.Span = bytes.Clone(r.Hash), cloneSpan(r.Permission.Span)
 			found.users = append(found.users, own)
 		case *state.Put:
@@ -341,10 +346,10 @@ func cloneSpan(s storage.Span) storage.Span {
 	return storage.Span{Start: bytes.Clone(s.Start), End: bytes.Clone(s.End)}
 }
 
-// present returns a copy of a value that is not nil, even if it is empty.
+// present returns a copy of value that is non-nil even if value is empty.
 func present(value []byte) []byte { return append([]byte{}, value...) }
 
-// readRow returns the value of a row; nil if there is none.
+// readRow returns the value of a row, or nil if the row does not exist.
 func readRow(space *mvcc.Space, e *storage.Engine, key string) ([]byte, error) {
 	page, err := space.Read(e, mvcc.Query{Span: storage.KeySpan([]byte(key)), Limit: 1, NoCount: true})
 	if err != nil || len(page.KVs) == 0 {
@@ -353,7 +358,7 @@ func readRow(space *mvcc.Space, e *storage.Engine, key string) ([]byte, error) {
 	return present(page.KVs[0].Value), nil
 }
 
-// scan calls each with the rows of SpaceCA in a span, a page at a time.
+// scan calls each for every row of SpaceCA in span, reading one page at a time.
 func scan(m *state.Machine, span storage.Span, each func(*mvcc.KV) error) error {
 	for {
 		page, err := m.Space(mvcc.SpaceCA).Read(m.Engine(), mvcc.Query{Span: span, Limit: 1000, NoCount: true})

@@ -12,14 +12,15 @@ import (
 	"holdfast.dev/holdfast/internal/api/pkitypes"
 )
 
-// rotation says how far a CA is rotated.
+// rotation is the progress of a CA rotation.
 type rotation struct {
 	Generation int
 	Phase      pkitypes.Phase
 	Since      time.Time
 }
 
-// step counts the steps of all rotations: stage, apply, finish.
+// step returns the total number of rotation steps completed. Each rotation has three: stage, apply
+// and finish.
 func (r rotation) step() int {
 	switch r.Phase {
 	case pkitypes.Staged:
@@ -31,7 +32,8 @@ func (r rotation) step() int {
 	}
 }
 
-// reportRotation names the commands that repeat the later steps of a rotation.
+// reportRotation reports the rotation steps that the restore undid, with the commands to repeat
+// them.
 func (c *carry) reportRotation(name, subject, command string, have, after rotation) {
 	from, to := have.step(), after.step()
 	if after.Since.Before(have.Since) || to == from {
@@ -39,20 +41,21 @@ func (c *carry) reportRotation(name, subject, command string, have, after rotati
 	}
 	if to < from {
 		if have.Phase == pkitypes.Staged && to == from-1 {
-			c.undo("ca-rotation", name, "the rotation of "+subject+" was canceled later, and is staged again", command+" --cancel")
+			c.undo("ca-rotation", name, "the rotation of "+subject+" was canceled after the restore point, and is staged again", command+" --cancel")
 		}
 		return
 	}
-	// The keys of a later rotation are not those of the restored one: one whole rotation after the
-	// one under way retires every key that the former cluster has retired.
+	// New rotations generate different keys than the rotations that were undone. Finishing the
+	// rotation in progress and running one more is enough to retire every key that the original
+	// cluster had retired.
 	to = min(to, (from+2)/3*3+3)
 	var commands []string
 	for step := from; step < to; step++ {
 		commands = append(commands, command+[]string{"", " --apply", " --finish"}[step%3])
 	}
-	text := "the rotation of " + subject + " continued later: keys that it retired are trusted again"
+	text := "the rotation of " + subject + " continued after the restore point, so the keys that it retired are trusted again"
 	if to > (from+2)/3*3 {
-		text = subject + " was rotated later: the previous keys are trusted again, and hosts that trust only the later keys or have certificates from them need new ones"
+		text = subject + " was rotated after the restore point, so the previous keys are trusted again. Hosts that trust only the newer keys, or have certificates signed by them, need new certificates"
 	}
 	c.undo("ca-rotation", name, text, commands...)
 }
@@ -68,19 +71,19 @@ func (c *carry) clusterCARotation(r change) error {
 func (c *carry) servicesRotation(r change) error {
 	have, after, err := versions[rotation](c, r)
 	if err == nil && after.Generation > have.Generation {
-		c.undo("ca-rotation", "services", "the services root was rotated later, and the previous key signs again", "holdfast rotate ca services")
+		c.undo("ca-rotation", "services", "the services root was rotated after the restore point, so the previous key is in use again", "holdfast rotate ca services")
 	}
 	return err
 }
 
-// namedCA keeps a CA ended, and reports its other changes.
+// namedCA keeps a disabled CA disabled, and reports all other changes to a named CA.
 func (c *carry) namedCA(r change) error {
 	name := r.name(1)
 	if r.after == nil || strings.Contains(name, ".") { // a previous or the next generation
 		return nil
 	}
 	if c.have(r.key) == nil {
-		c.undo("ca", name, fmt.Sprintf("the CA %q was created later and is gone: import its export or create it again", name))
+		c.undo("ca", name, fmt.Sprintf("the CA %q was created after the restore point and no longer exists; import it from an export or create it again", name))
 		return nil
 	}
 	type record struct {
@@ -94,7 +97,7 @@ func (c *carry) namedCA(r change) error {
 		return err
 	}
 	c.reportRotation(name, fmt.Sprintf("the CA %q", name), "holdfast rotate ca "+name, have.Rotation, after.Rotation)
-	policy := func(of record) fields { // an ended CA keeps its profiles elsewhere
+	policy := func(of record) fields { // a disabled CA stores its profiles in Ended
 		p := maps.Clone(of.Policy)
 		if of.Ended != nil && p != nil {
 			p["profiles"] = of.Ended["profiles"]
@@ -105,9 +108,9 @@ func (c *carry) namedCA(r change) error {
 		return maps.EqualFunc(policy(a), policy(b), func(x, y json.RawMessage) bool { return bytes.Equal(x, y) })
 	}
 	if !same(after, before) && !same(after, have) {
-		c.undo("ca-policy", name, fmt.Sprintf("the policy of the CA %q was changed later, and is the previous one again", name), "holdfast ca policy "+name)
+		c.undo("ca-policy", name, fmt.Sprintf("the policy of the CA %q was changed after the restore point and has been reverted", name), "holdfast ca policy "+name)
 	}
-	if after.Ended == nil || before.Ended != nil || have.Ended != nil || !c.revoke(topic{"ended-ca", "ended CAs"}, name) {
+	if after.Ended == nil || before.Ended != nil || have.Ended != nil || !c.revoke(topic{"ended-ca", "disabled CAs"}, name) {
 		return nil
 	}
 	if have.Policy == nil {
@@ -121,18 +124,18 @@ func (c *carry) namedCA(r change) error {
 	if changed["policy"], err = json.Marshal(have.Policy); err != nil {
 		return err
 	}
-	if next := r.key + ".next"; c.have(next) != nil { // it would issue again once it is applied
+	if next := r.key + ".next"; c.have(next) != nil { // otherwise the staged generation could issue once it is applied
 		err = c.set(next, changed)
 	}
 	return errors.Join(err, c.set(r.key, changed))
 }
 
-// enrollmentSettings reports later settings of ACME or EST.
+// enrollmentSettings reports later changes to ACME or EST settings.
 func (c *carry) enrollmentSettings(r change) error {
 	protocol, _, _ := strings.Cut(r.key, "/")
 	name := r.key[strings.LastIndex(r.key, "/")+1:]
 	if r.after != nil && r.changed() && !bytes.Equal(r.after, c.have(r.key)) && c.have("authority/"+name) != nil {
-		text := fmt.Sprintf("the %s settings of the CA %q were changed later, and are the previous ones again", strings.ToUpper(protocol), name)
+		text := fmt.Sprintf("the %s settings of the CA %q were changed after the restore point and have been reverted", strings.ToUpper(protocol), name)
 		c.undo(protocol+"-settings", name, text, "holdfast ca "+protocol+" "+name)
 	}
 	return nil

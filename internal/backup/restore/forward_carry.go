@@ -21,14 +21,14 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Carried says what a restore did with the changes after the restored moment.
+// Carried reports how a restore handled the changes made after the restore point.
 type Carried struct {
 	Kept    []Tally  `json:"carriedOver"`
-	Skipped []Tally  `json:"skipped"` // revocations that were left out on request
+	Skipped []Tally  `json:"skipped"` // revocations skipped at the admin's request
 	Undone  []Undone `json:"undone"`
 
-	Schedule []byte   `json:"-"` // the row of the last backup schedule, if it was changed later
-	Standbys []string `json:"-"` // that followed the cluster later
+	Schedule []byte   `json:"-"` // newest backup schedule row, if it changed after the restore point
+	Standbys []string `json:"-"` // standbys that followed the cluster after the restore point
 }
 
 // Tally counts the changes of one kind.
@@ -36,10 +36,10 @@ type Tally struct {
 	Kind  string   `json:"kind"`
 	Text  string   `json:"text"`
 	Count int      `json:"count"`
-	Names []string `json:"names"` // the first maxNames, sorted
+	Names []string `json:"names"` // the first maxNames names in sorted order
 }
 
-// Undone is a later change that the restored cluster lacks, and that an admin may have to repeat.
+// Undone is a change that the restore reverted and that an admin may need to repeat.
 type Undone struct {
 	Kind     string   `json:"kind"`
 	Name     string   `json:"name,omitempty"`
@@ -75,24 +75,25 @@ func (t tallies) list() []Tally {
 type carry struct {
 	m       *state.Machine
 	who     policy.Principal
-	keys    *seal.Boxes     // nil: the cluster has no secrets
-	issuers map[string]bool // of the restored state
-	skip    bool            // leave out revocations
+	keys    *seal.Boxes     // nil if the cluster has no secrets
+	issuers map[string]bool // issuers in the restored state
+	skip    bool            // skip revocations
 
 	batch      []change // the changes that are being merged
-	certain    bool     // the cluster is known to have made them
-	nextCode   bool     // their recovery code was taken
-	kmsCurrent []change // the versions of the row that names the current KMS key
+	certain    bool     // the batch is known to have taken effect
+	nextCode   bool     // the batch's recovery code was carried over
+	kmsCurrent []change // versions of the row that identifies the current KMS key
 
-	rows          map[string][]byte // to be written; nil deletes
+	rows          map[string][]byte // pending writes; a nil value deletes the row
 	kept, skipped tallies
 	undone        map[[2]string]Undone
 	report        Carried
-	failed        error // of reading the restored state
+	failed        error // first error from reading the restored state
 }
 
-// CarryOver writes the forward-only state into m, the restored state before it becomes a new
-// cluster. who is the cluster itself. With skipRevocations it takes keys and records only.
+// CarryOver writes the forward-only state into m, which is the restored state before it becomes a
+// new cluster. who is the cluster's system principal. If skipRevocations is true, only keys and
+// records are carried over.
 func (l *Later) CarryOver(m *state.Machine, who policy.Principal, skipRevocations bool) (*Carried, error) {
 	c := &carry{
 		m: m, who: who, skip: skipRevocations, issuers: map[string]bool{}, rows: map[string][]byte{},
@@ -131,7 +132,7 @@ func (l *Later) CarryOver(m *state.Machine, who policy.Principal, skipRevocation
 		return nil, err
 	}
 	if c.keys != nil {
-		l.loaded.Secrets.Cluster = c.keys.Keys() // another one may seal now
+		l.loaded.Secrets.Cluster = c.keys.Keys() // the active cluster secret may have changed
 	}
 	undone := slices.AppendSeq([]Undone{}, maps.Values(c.undone))
 	slices.SortFunc(undone, func(a, b Undone) int { return cmp.Or(cmp.Compare(a.Kind, b.Kind), cmp.Compare(a.Name, b.Name)) })
@@ -140,10 +141,10 @@ func (l *Later) CarryOver(m *state.Machine, who policy.Principal, skipRevocation
 	return &report, nil
 }
 
-// merge reports a row that cannot be merged: it must not cost the restore.
+// merge merges one row using how. A failure is added to the report instead of failing the restore.
 func (c *carry) merge(how func(*carry, change) error, r change) {
 	if err := how(c, r); err != nil {
-		c.undo("unreadable-row", r.key, fmt.Sprintf("the later row %q could not be carried over: %v", r.key, err))
+		c.undo("unreadable-row", r.key, fmt.Sprintf("the row %q was changed after the restore point and could not be carried over: %v", r.key, err))
 	}
 }
 
@@ -166,11 +167,11 @@ func (c *carry) writeRows() error {
 	return Commit(c.m, c.who, requests...)
 }
 
-// entryBytes bounds the entries of Commit.
+// entryBytes limits the size of the entries that Commit applies.
 const entryBytes = 1 << 20
 
-// Commit applies any number of requests to a restored state before it becomes a new cluster, which
-// forgets these entries. It returns an error if a request is refused.
+// Commit applies requests to a restored state before it becomes a new cluster. The entries do not
+// appear in the new cluster's log. Commit returns an error if any request is rejected.
 func Commit[R state.Request](m *state.Machine, who policy.Principal, requests ...R) error {
 	for len(requests) > 0 {
 		var calls []state.Call
@@ -188,7 +189,7 @@ func Commit[R state.Request](m *state.Machine, who policy.Principal, requests ..
 			return err
 		}
 		if len(out.Batches) == 0 {
-			return errors.New("the restored state has dropped an entry")
+			return errors.New("the restored state machine did not apply an entry")
 		}
 		for _, result := range out.Batches[0].Results {
 			if result.Err != nil {
@@ -199,7 +200,7 @@ func Commit[R state.Request](m *state.Machine, who policy.Principal, requests ..
 	return nil
 }
 
-// RowsOf returns a function that reads SpaceCA of a state whose member does not run.
+// RowsOf returns a function that reads SpaceCA directly from m, for use while no member is running.
 func RowsOf(m *state.Machine) func(storage.Span) ([]mvcc.KV, error) {
 	return func(span storage.Span) ([]mvcc.KV, error) {
 		page, err := m.Space(mvcc.SpaceCA).Read(m.Engine(), mvcc.Query{Span: span, NoCount: true})
@@ -207,7 +208,8 @@ func RowsOf(m *state.Machine) func(storage.Span) ([]mvcc.KV, error) {
 	}
 }
 
-// have returns a row with the changes so far; nil if there is none.
+// have returns the value of a row including the changes merged so far, or nil if the row does not
+// exist.
 func (c *carry) have(key string) []byte {
 	if value, ok := c.rows[key]; ok {
 		return value
@@ -227,22 +229,23 @@ func (c *carry) revoke(what topic, name string) bool {
 	return true
 }
 
-// undo reports a later change that is not carried over. It replaces an earlier report of the same.
+// undo reports a later change that is not carried over. It replaces any earlier report with the
+// same kind and name.
 func (c *carry) undo(kind, name, text string, commands ...string) {
 	c.undone[[2]string{kind, name}] = Undone{kind, name, text, commands}
 }
 
-// fields is a row of JSON whose fields are kept as they are.
+// fields is a JSON object whose values are preserved verbatim.
 type fields map[string]json.RawMessage
 
-// set changes fields of a row that exists. A nil value removes the field.
+// set updates fields of an existing row. A nil value removes the field.
 func (c *carry) set(key string, changed fields) error {
 	var row fields
 	if err := json.Unmarshal(c.have(key), &row); err != nil {
 		return err
 	}
 	if row == nil {
-		return errors.New("the row is not an object")
+		return errors.New("the row is not a JSON object")
 	}
 	for name, value := range changed {
 		if row[name] = value; value == nil {
@@ -256,7 +259,8 @@ func (c *carry) set(key string, changed fields) error {
 	return err
 }
 
-// versions decodes the merged and the later version of a row. A missing one is the zero value.
+// versions decodes the version of a row merged so far and its later version. A missing version
+// decodes as the zero value.
 func versions[T any](c *carry, r change) (have, after T, err error) {
 	err = errors.Join(decode(c.have(r.key), &have), decode(r.after, &after))
 	return have, after, err
@@ -269,12 +273,12 @@ func decode(value []byte, into any) error {
 	return json.Unmarshal(value, into)
 }
 
-// changed reports whether the history has changed the row.
+// changed reports whether the row changed within its history.
 func (r change) changed() bool {
 	return r.after == nil || r.before == nil || !bytes.Equal(r.before, r.after)
 }
 
-// name returns the key without its first n parts.
+// name returns the key without its first n path segments.
 func (r change) name(n int) string {
 	parts := strings.SplitN(r.key, "/", n+1)
 	return parts[len(parts)-1]
@@ -296,6 +300,6 @@ func (c *carry) standby(r change) error {
 
 func (c *carry) unknownRow(r change) error {
 	kind, _, _ := strings.Cut(r.key, "/")
-	c.undo("unknown-row", kind, fmt.Sprintf("later rows of the kind %q are unknown to this release and were not carried over: restore with the release that wrote the backups", kind))
+	c.undo("unknown-row", kind, fmt.Sprintf("this release does not recognize rows of kind %q written after the restore point, and did not carry them over; restore with the release that wrote the backups", kind))
 	return nil
 }

@@ -10,7 +10,8 @@ import (
 	"time"
 )
 
-// revocation adds a revocation, also of a certificate or issuer that the restored state lacks.
+// revocation carries over a revocation, even if the restored state does not contain the certificate
+// or its issuer.
 func (c *carry) revocation(r change) error {
 	_, serial, _ := strings.Cut(r.name(1), "/")
 	if c.have(r.key) == nil && c.revoke(topic{"revocation", "certificate revocations"}, shortIssuer(r.name(1))+"/"+serial) {
@@ -19,7 +20,8 @@ func (c *carry) revocation(r change) error {
 	return nil
 }
 
-// compromisedKey keeps a key from being certified again.
+// compromisedKey carries over the record that prevents a compromised key from being certified
+// again.
 func (c *carry) compromisedKey(r change) error {
 	if c.have(r.key) == nil && c.revoke(topic{"compromised-key", "keys that were revoked as compromised"}, shortIssuer(r.name(1))) {
 		c.rows[r.key] = r.after
@@ -27,14 +29,14 @@ func (c *carry) compromisedKey(r change) error {
 	return nil
 }
 
-// shortIssuer returns the first digits of the issuer in ISSUER/SERIAL.
+// shortIssuer returns the abbreviated issuer of a name of the form ISSUER/SERIAL.
 func shortIssuer(name string) string {
 	issuer, _, _ := strings.Cut(name, "/")
 	return issuer[:min(len(issuer), 16)]
 }
 
-// renewals merges the row of a certificate and its renewals. A revocation ends all of them, also
-// those that have expired and are in no CRL.
+// renewals merges the row that tracks a certificate and its renewals. A revocation applies to all
+// of them, including expired certificates that appear in no CRL.
 func (c *carry) renewals(r change) error {
 	type live struct {
 		Issuer   string    `json:"issuer"`
@@ -67,8 +69,8 @@ func (c *carry) renewals(r change) error {
 	return err
 }
 
-// grant keeps a grant revoked, and its uses spent. A grant that was made later is gone, which
-// refuses the renewal of its certificates too.
+// grant carries over a grant's revocation and use count. A grant created after the restore point is
+// lost, so its certificates can no longer be renewed.
 func (c *carry) grant(r change) error {
 	have, after, err := versions[struct {
 		To                 string
@@ -82,7 +84,7 @@ func (c *carry) grant(r change) error {
 		if key := [2]string{"grant", r.name(1)}; after.Revoked != nil {
 			delete(c.undone, key)
 		} else {
-			c.undo(key[0], key[1], fmt.Sprintf("the grant %s to %q was made later and is gone, so its certificates are not renewed", key[1], after.To))
+			c.undo(key[0], key[1], fmt.Sprintf("the grant %s to %q was created after the restore point and no longer exists, so its certificates cannot be renewed", key[1], after.To))
 		}
 		return nil
 	}
@@ -99,7 +101,8 @@ func (c *carry) grant(r change) error {
 	return c.set(r.key, changed)
 }
 
-// acmeAccount keeps an account deactivated, revoked or deleted, and its previous key refused.
+// acmeAccount carries over the deactivation, revocation or deletion of an account, and any key
+// rollover, so that the previous key stays invalid.
 func (c *carry) acmeAccount(r change) error {
 	type account struct{ Status, Key json.RawMessage }
 	have, after, err := versions[account](c, r)
@@ -120,7 +123,7 @@ func (c *carry) acmeAccount(r change) error {
 	changed := fields{}
 	if !bytes.Equal(after.Key, before.Key) && !bytes.Equal(after.Key, have.Key) {
 		changed["key"] = after.Key
-		c.kept.add(topic{"acme-account-key", "changed keys of ACME accounts"}, r.name(2))
+		c.kept.add(topic{"acme-account-key", "ACME account key changes"}, r.name(2))
 	}
 	const valid = `"valid"`
 	if string(after.Status) != valid && string(have.Status) == valid && c.revoke(ended, r.name(2)) {
@@ -132,7 +135,7 @@ func (c *carry) acmeAccount(r change) error {
 	return c.set(r.key, changed)
 }
 
-// acmeKey takes the row by which a restored account is found from its later key.
+// acmeKey carries over the index row that maps a newer account key to a restored account.
 func (c *carry) acmeKey(r change) error {
 	var id string
 	if err := decode(r.after, &id); err != nil || r.after == nil || !r.changed() {
@@ -144,7 +147,7 @@ func (c *carry) acmeKey(r change) error {
 	return nil
 }
 
-// acmeExternalKey keeps an external account binding (EAB) key used up.
+// acmeExternalKey ensures that a used external account binding (EAB) key cannot be used again.
 func (c *carry) acmeExternalKey(r change) error {
 	have, after, err := versions[struct{ Account json.RawMessage }](c, r)
 	if err != nil || c.have(r.key) == nil || have.Account != nil || after.Account == nil {
@@ -154,16 +157,16 @@ func (c *carry) acmeExternalKey(r change) error {
 	return c.set(r.key, fields{"account": after.Account})
 }
 
-// swarmMove keeps a swarm's permission to move withdrawn.
+// swarmMove carries over the withdrawal of a swarm's permission to migrate.
 func (c *carry) swarmMove(r change) error {
-	if r.after == nil && c.have(r.key) != nil && c.revoke(topic{"swarm-move", "ended permissions of swarms to move"}, r.name(1)) {
+	if r.after == nil && c.have(r.key) != nil && c.revoke(topic{"swarm-move", "withdrawn swarm migration permissions"}, r.name(1)) {
 		c.rows[r.key] = nil
 	}
 	return nil
 }
 
-// swarmNode takes the newest certificate of a node, whose revocation refuses the node. It never
-// replaces a revoked certificate with one that is not.
+// swarmNode carries over the newest certificate of a swarm node; the node is rejected if that
+// certificate is revoked. An unconfirmed change never replaces a revoked certificate.
 func (c *carry) swarmNode(r change) error {
 	if r.after == nil || !r.changed() {
 		return nil
@@ -178,12 +181,12 @@ func (c *carry) swarmNode(r change) error {
 func (c *carry) certificate(r change) error {
 	if issuer, serial, _ := strings.Cut(r.name(1), "/"); c.issuers[issuer] && c.have(r.key) == nil {
 		c.rows[r.key] = r.after
-		c.kept.add(topic{"certificate", "records of certificates that were issued later"}, shortIssuer(issuer)+"/"+serial)
+		c.kept.add(topic{"certificate", "records of certificates issued after the restore point"}, shortIssuer(issuer)+"/"+serial)
 	}
 	return nil
 }
 
-// certificateIndex adds a row whose key ends with ISSUER/SERIAL.
+// certificateIndex carries over an index row whose key ends with ISSUER/SERIAL.
 func (c *carry) certificateIndex(r change) error {
 	parts := strings.Split(r.key, "/")
 	if c.issuers[parts[len(parts)-2]] && c.have(r.key) == nil {
@@ -192,7 +195,7 @@ func (c *carry) certificateIndex(r change) error {
 	return nil
 }
 
-// latestCertificate takes the certificate that has replaced others with the same names.
+// latestCertificate carries over the row that identifies the newest certificate for a set of names.
 func (c *carry) latestCertificate(r change) error {
 	have, after, err := versions[struct{ NotAfter time.Time }](c, r)
 	if issuer, _, _ := strings.Cut(r.name(1), "/"); err == nil && c.issuers[issuer] && after.NotAfter.After(have.NotAfter) {
@@ -201,7 +204,7 @@ func (c *carry) latestCertificate(r change) error {
 	return err
 }
 
-// crlNumber raises the floor of an issuer's CRL numbers.
+// crlNumber raises the lower bound of an issuer's CRL numbers.
 func (c *carry) crlNumber(r change) error {
 	r.key = "crl-floor/" + r.name(1)
 	have, after, err := versions[struct{ Number int64 }](c, r)

@@ -19,9 +19,9 @@ const (
 	successionRow   = "backup/succession"
 )
 
-var errUnknownSecret = errors.New("it is encrypted with a cluster secret that no readable backup contains")
+var errUnknownSecret = errors.New("it is encrypted with a cluster secret that is not in any readable backup")
 
-// open decrypts a row that is sealed under a cluster secret.
+// open decrypts a row that is encrypted with a cluster secret.
 func (c *carry) open(key string, sealed []byte) ([]byte, error) {
 	purpose, place := backup.SealedRows()[key], key
 	for _, rows := range authority.OwnSealedRows() {
@@ -41,7 +41,7 @@ func (c *carry) open(key string, sealed []byte) ([]byte, error) {
 	return plain, nil
 }
 
-// kmsKey adds a key. An ID contains random bits, so no two keys have the same one.
+// kmsKey carries over a KMS key. Key IDs contain random bits, so they cannot collide.
 func (c *carry) kmsKey(r change) error {
 	if c.have(r.key) != nil {
 		return nil
@@ -49,7 +49,7 @@ func (c *carry) kmsKey(r change) error {
 	key, err := c.open(r.key, r.after)
 	clear(key)
 	if id := r.name(2); err != nil {
-		c.undo("kms-key", id, fmt.Sprintf("the KMS key %s is missing, so what it encrypted cannot be decrypted: %v", id, err), "holdfast kms rotate")
+		c.undo("kms-key", id, fmt.Sprintf("the KMS key %s is missing, so data encrypted with it cannot be decrypted: %v", id, err), "holdfast kms rotate")
 		return nil
 	}
 	delete(c.undone, [2]string{"kms-key", r.name(2)})
@@ -58,14 +58,15 @@ func (c *carry) kmsKey(r change) error {
 	return nil
 }
 
-// currentKMSKey notes a candidate for the current key. chooseKMSKey decides when all keys are known.
+// currentKMSKey records a candidate for the current key. chooseKMSKey picks one after all keys are
+// known.
 func (c *carry) currentKMSKey(r change) error {
 	c.kmsCurrent = append(c.kmsCurrent, r)
 	return nil
 }
 
-// chooseKMSKey makes the key with the highest number current. Of two rotations that raced for a
-// number, the first in the log has won.
+// chooseKMSKey makes the key with the highest number the current key. If two rotations raced for
+// the same number, the first in the log wins.
 func (c *carry) chooseKMSKey(r change) error {
 	have, after, err := versions[struct {
 		ID     string
@@ -77,15 +78,15 @@ func (c *carry) chooseKMSKey(r change) error {
 	return err
 }
 
-// clusterSecret makes a later cluster secret the one that seals. The row says that the rotation is
-// not done, so the new leader encrypts the restored secrets again.
+// clusterSecret activates a later cluster secret. It marks the rotation as unfinished, so that the
+// new leader re-encrypts the restored secrets.
 func (c *carry) clusterSecret(r change) error {
 	have, after, err := versions[authority.SecretRow](c, r)
 	if err != nil || after.Key == have.Key || !after.Since.After(have.Since) {
 		return err
 	}
 	if c.keys == nil || !c.keys.Use(after.Key) {
-		c.undo("cluster-secret", "", "the cluster secret was rotated later, and the previous one is in force again", "holdfast rotate secret")
+		c.undo("cluster-secret", "", "the cluster secret was rotated after the restore point, and the previous secret is in use again", "holdfast rotate secret")
 		return nil
 	}
 	delete(c.undone, [2]string{"cluster-secret", ""})
@@ -94,7 +95,7 @@ func (c *carry) clusterSecret(r change) error {
 	return c.set(r.key, fields{"done": nil})
 }
 
-// gossipKey takes the key that the agents have installed since.
+// gossipKey carries over a gossip key that the agents installed after the restore point.
 func (c *carry) gossipKey(r change) error {
 	if r.after == nil || !r.changed() {
 		return nil
@@ -102,11 +103,11 @@ func (c *carry) gossipKey(r change) error {
 	after, err := c.open(r.key, r.after)
 	for _, sealed := range [][]byte{r.before, c.have(r.key)} {
 		if key, _ := c.open(r.key, sealed); err == nil && bytes.Equal(key, after) {
-			return nil // only encrypted again
+			return nil // same key, only re-encrypted
 		}
 	}
 	if err != nil || !c.certain {
-		c.undo("gossip-key", "", "the gossip key was rotated later, and the previous one is in force again", "holdfast rotate gossip")
+		c.undo("gossip-key", "", "the gossip key was rotated after the restore point, and the previous key is in use again", "holdfast rotate gossip")
 		return nil
 	}
 	delete(c.undone, [2]string{"gossip-key", ""})
@@ -115,14 +116,16 @@ func (c *carry) gossipKey(r change) error {
 	return nil
 }
 
-// recoveryCode takes a later recovery code, and with it the key that signs backups. It does so only
-// if the code is certain to have been in force: the code of a failed request was never printed.
+// recoveryCode carries over a later recovery code together with the backup signing key. It does so
+// only if the code is known to have taken effect, because the code of a failed request was never
+// shown to the admin.
 func (c *carry) recoveryCode(r change) error {
 	have, after, err := versions[struct {
 		Code    string
 		Created time.Time
 	}](c, r)
-	// Only between histories does the time decide: a clock may be wrong, and a code can be withdrawn.
+	// Rely on timestamps only across histories, because a clock may be wrong and a code can be
+	// withdrawn.
 	later := r.before != nil && bytes.Equal(r.before, c.have(r.key)) || after.Created.After(have.Created)
 	if err != nil || r.after == nil || after.Code == have.Code || !later {
 		return err
@@ -135,7 +138,7 @@ func (c *carry) recoveryCode(r change) error {
 		}
 	}
 	if !usable {
-		c.undo("recovery-code", "", "the recovery code was replaced later, and the previous code and backup keys are in force again", "holdfast rotate backup")
+		c.undo("recovery-code", "", "the recovery code was replaced after the restore point, and the previous code and backup keys are in use again", "holdfast rotate backup")
 		return nil
 	}
 	delete(c.undone, [2]string{"recovery-code", ""})
@@ -144,7 +147,8 @@ func (c *carry) recoveryCode(r change) error {
 	return nil
 }
 
-// withRecoveryCode takes a row that belongs to the recovery code, whose key sorts first.
+// withRecoveryCode carries over a row if the recovery code that it belongs to was carried over. The
+// recovery code's row sorts first, so it has already been merged.
 func (c *carry) withRecoveryCode(r change) error {
 	if c.nextCode {
 		c.rows[r.key] = r.after

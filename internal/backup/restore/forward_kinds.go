@@ -6,22 +6,23 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// rowKind says what a restore does with one kind of row in SpaceCA.
+// rowKind defines how a restore handles one kind of row in SpaceCA.
 type rowKind struct {
 	prefix string
-	// merge combines a later version of a row with the restored one. Nil: the row goes back to the
-	// restored moment. It may be called with versions in any order and with the same one twice.
+	// merge combines a later version of a row with the restored version. If merge is nil, the row
+	// reverts to the restore point. merge must tolerate versions in any order, and duplicates.
 	merge func(*carry, change) error
-	// tracked kinds have few rows, whose changes are not monotonic. merge also gets their deletions,
-	// and the version that the same history had before.
+	// tracked marks kinds that have few rows and whose changes are not monotonic. For these kinds,
+	// merge also receives deletions and the row's previous version in the same history.
 	tracked bool
 }
 
-// rowKinds defines which state only moves forward. docs/cluster/restore.md has the same
-// for operators, and forward_users.go has the rules for users and roles. Every row of SpaceCA needs
-// a line here: TestEveryRowIsClassified fails otherwise. The first line that matches counts.
+// rowKinds defines which state is forward-only. docs/cluster/restore.md describes the same rules
+// for operators, and forward_users.go has the rules for users and roles. Every row of SpaceCA must
+// have an entry here, which TestEveryRowIsClassified enforces. The first matching entry applies.
 var rowKinds = []rowKind{
-	// Keys. Data outside the cluster depends on them, or the previous ones may be compromised.
+	// Keys are carried over, because data outside the cluster depends on them or the previous keys
+	// may be compromised.
 	{prefix: "secret/kms/", merge: (*carry).kmsKey},
 	{prefix: "kms/current", merge: (*carry).currentKMSKey},
 	{prefix: "rotation/secret", merge: (*carry).clusterSecret},
@@ -31,7 +32,7 @@ var rowKinds = []rowKind{
 	{prefix: sealedSignerRow, merge: (*carry).withRecoveryCode, tracked: true},
 	{prefix: successionRow, merge: (*carry).withRecoveryCode, tracked: true},
 
-	// Revocations, and credentials that were used up.
+	// Revocations and the consumption of credentials are carried over.
 	{prefix: "revoked/", merge: (*carry).revocation},
 	{prefix: "compromised/", merge: (*carry).compromisedKey},
 	{prefix: "line/", merge: (*carry).renewals},
@@ -43,8 +44,8 @@ var rowKinds = []rowKind{
 	{prefix: "swarm-node/", merge: (*carry).swarmNode, tracked: true},
 	{prefix: "authority/", merge: (*carry).namedCA, tracked: true},
 
-	// Certificates stay valid whether or not the cluster remembers them. With their records they can
-	// be listed, renewed, and revoked by name, grant or member.
+	// Certificates stay valid whether or not the cluster has a record of them. Carrying the records
+	// over allows them to be listed, renewed, and revoked by name, grant or member.
 	{prefix: "issued/", merge: (*carry).certificate},
 	{prefix: "granted/", merge: (*carry).certificateIndex},
 	{prefix: "of/", merge: (*carry).certificateIndex},
@@ -52,43 +53,45 @@ var rowKinds = []rowKind{
 	{prefix: "acme/issued/", merge: (*carry).certificateIndex},
 	{prefix: "latest/", merge: (*carry).latestCertificate},
 
-	// Relying parties keep the CRL with the highest number.
+	// CRL numbers must not decrease, because relying parties keep the CRL with the highest number.
 	{prefix: "crl/", merge: (*carry).crlNumber},
 	{prefix: "delta/", merge: (*carry).crlNumber},
 	{prefix: "crl-floor/", merge: (*carry).crlNumber},
 
-	// These go back, and the report says what to do again. A CA rotation is a sequence of steps that
-	// hosts outside the cluster follow, and a setting may be what the restore is meant to undo.
+	// These rows are reverted, and the report lists what to repeat. A CA rotation is a sequence of
+	// steps that involves hosts outside the cluster, and a changed setting may be the very thing
+	// that the restore is meant to undo.
 	{prefix: "rotation/ca", merge: (*carry).clusterCARotation},
 	{prefix: "rotation/services", merge: (*carry).servicesRotation},
 	{prefix: "acme/settings/", merge: (*carry).enrollmentSettings, tracked: true},
 	{prefix: "est/", merge: (*carry).enrollmentSettings, tracked: true},
 
-	// These go back with the rotation that they belong to.
+	// These rows are reverted together with the rotation that they belong to.
 	{prefix: "root/"}, {prefix: "secret/issuer/"}, {prefix: "secret/root/"}, {prefix: "secret/authority/"},
-	{prefix: "backup/root-key"}, // the member encrypts it again for the recovery code in force
+	{prefix: "backup/root-key"}, // the member re-encrypts it for the current recovery code
 
-	// These go back with the data that they describe or encrypt.
+	// These rows are reverted together with the data that they describe or encrypt.
 	{prefix: "secret/encryption/"}, {prefix: "encryption/"},
 	{prefix: "log/"}, {prefix: "secret/log"}, // later certificates are appended again
 	{prefix: "grantee/"}, {prefix: "oidc/"}, {prefix: "used/"}, {prefix: "host/"}, {prefix: "rotation/spared"}, {prefix: "delta-at/"}, {prefix: "delta-kept/"}, {prefix: "import/"},
-	{prefix: "changed/"}, {prefix: "journal/"}, // a carried revocation makes the CRL stale by itself
+	{prefix: "changed/"}, {prefix: "journal/"}, // a carried-over revocation already marks the CRL as stale
 
-	// These expire within hours. A nonce or an order is useless without the key of its account.
+	// These rows expire within hours. A nonce or an order is useless without its account's key.
 	{prefix: "request/"}, {prefix: "acme/order/"}, {prefix: "acme/nonce/"},
 
-	// These are about the former cluster or its members, all of which count as removed.
+	// These rows describe the original cluster or its members, all of which are treated as removed.
 	{prefix: "pin/"}, {prefix: "adopted/"}, {prefix: "gossip-address/"}, {prefix: "rotation/removed"},
 	{prefix: "succession"},
 
-	// The first entry of the new cluster deletes these. token/ has join and request tokens and the
-	// auth keys of cfssl. The report names the last schedule and all standbys.
+	// The first entry of the new cluster deletes these rows. token/ holds join tokens, request
+	// tokens and cfssl auth keys. The report lists the last schedule and all standbys.
 	{prefix: "backup/schedule", merge: (*carry).schedule, tracked: true},
 	{prefix: "standby/", merge: (*carry).standby, tracked: true},
 	{prefix: "token/"}, {prefix: "backup/newest"}, {prefix: "secret/backup/credentials"},
 }
 
-// kindOf returns the kind of a row. A row of a later release is reported.
+// kindOf returns the kind of a row. An unknown row, written by a newer release, gets a kind that
+// only reports it.
 func kindOf(key string) rowKind {
 	for _, kind := range rowKinds {
 		if strings.HasPrefix(key, kind.prefix) {

@@ -9,11 +9,11 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Users and roles go back to the restored moment, except that access which was taken away later
-// stays away: deleted users and roles, revoked roles and permissions, and previous passwords.
+// Users and roles revert to the restore point, except that access removed later stays removed. This
+// covers deleted users and roles, revoked roles and permissions, and replaced passwords.
 
-// accessRemoved returns the changes that take from before what after lacks. A RoleGrant stands for
-// what is left of a permission.
+// accessRemoved returns the changes that remove any access that is in before but not in after. A
+// RoleGrant represents the remaining part of a reduced permission.
 func accessRemoved(before, after *state.AuthView) []state.AuthChange {
 	var out []state.AuthChange
 	if after.Enabled() && !before.Enabled() {
@@ -63,14 +63,14 @@ func accessRemoved(before, after *state.AuthView) []state.AuthChange {
 	return out
 }
 
-// removeAccess makes those of the changes that take access away from the restored users and roles.
+// removeAccess applies the changes in list that remove access from the restored users and roles.
 func (c *carry) removeAccess(list []state.AuthChange) error {
 	for _, change := range list {
 		what, name, ok := c.removes(&change)
 		if !ok || !c.revoke(what, name) {
 			continue
 		}
-		if c.m.ReadOnly() != nil { // the new cluster is writable in any case
+		if c.m.ReadOnly() != nil { // the new cluster starts writable anyway
 			if err := Commit(c.m, c.who, &state.SetReadOnly{}); err != nil {
 				return err
 			}
@@ -82,18 +82,18 @@ func (c *carry) removeAccess(list []state.AuthChange) error {
 	return nil
 }
 
-// removes reports whether a change takes access away and can be made. It reduces a RoleGrant to
-// what the role has already.
+// removes reports whether change removes access and can be applied. It narrows a RoleGrant to the
+// access that the role already has.
 func (c *carry) removes(change *state.AuthChange) (what topic, name string, ok bool) {
 	v := c.m.Auth()
 	user, isUser := v.User(change.User)
 	permissions, isRole := v.Role(change.Role)
-	// While authentication is on, the user root and its role must exist.
+	// While authentication is enabled, the root user and the root role must exist.
 	rootUser, rootRole := v.Enabled() && change.User == state.RootName, v.Enabled() && change.Role == state.RootName
 	switch change.Op {
 	case state.AuthEnable:
-		if !v.Enabled() { // the users that it was meant for may be missing
-			c.undo("authentication", "", "user authentication was turned on later, and is off again", "holdfast ctl auth enable")
+		if !v.Enabled() { // do not enable it, because the users that it needs may be missing
+			c.undo("authentication", "", "user authentication was enabled after the restore point, and is disabled again", "holdfast ctl auth enable")
 		}
 	case state.UserDelete:
 		return topic{"user", "deleted users"}, change.User, isUser && !rootUser

@@ -11,17 +11,17 @@ import (
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 )
 
-// readLater passes everything after the restored point in time to l.Later: the rest of the restored
-// history from an index on, the histories that follow it, and a manual backup that is later still.
-// What cannot be read goes to l.Unreadable.
+// readLater passes all data after the restore point to l.Later: the rest of the restored history
+// after the given index, the histories that follow it, and the newest manual backup if it is later
+// than those. Periods that cannot be read are added to l.Unreadable.
 func (s *Source) readLater(ctx context.Context, l *Loaded, after uint64) error {
 	keys := s.o.Keys
-	keys.Successors = true // `holdfast rotate backup` may have replaced the signer since
+	keys.Successors = true // `holdfast rotate backup` may have rotated the signing key since
 	clusters := []uint64{s.cluster.ID}
 	for i, h := range append([]*backupplan.History{s.history}, s.plan.After(s.cluster, s.history)...) {
 		if id := h.Last().Cluster; !slices.Contains(clusters, id) {
 			clusters = append(clusters, id)
-			s.o.Note(fmt.Sprintf("also reading the backups of cluster %016x, which continued this cluster, for later keys and revocations", id))
+			s.o.Note(fmt.Sprintf("also reading the backups of cluster %016x, a successor of this cluster, to carry over later keys and revocations", id))
 		}
 		w := laterWalk{s: s, l: l, keys: keys, at: after, first: len(l.Unreadable)}
 		if i > 0 {
@@ -35,8 +35,8 @@ func (s *Source) readLater(ctx context.Context, l *Loaded, after uint64) error {
 	return s.readLaterManual(ctx, l, clusters, keys)
 }
 
-// readLaterManual reads the newest manual backup of some clusters, if it is later than all
-// scheduled files that could be read.
+// readLaterManual reads the newest manual backup of the given clusters, if it is newer than all
+// readable scheduled backups.
 func (s *Source) readLaterManual(ctx context.Context, l *Loaded, clusters []uint64, keys backupfile.Keys) error {
 	manual, _, err := s.plan.Manual(ctx, s.store)
 	if err != nil {
@@ -46,7 +46,7 @@ func (s *Source) readLaterManual(ctx context.Context, l *Loaded, clusters []uint
 		if !f.Time.After(l.Known) || !slices.ContainsFunc(clusters, func(id uint64) bool { return fmt.Sprintf("%016x", id) == f.Cluster }) {
 			continue
 		}
-		l.Later.NextHistory() // its name does not say which history it belongs to
+		l.Later.NextHistory() // the name of a manual backup does not identify its history
 		file, fileErr := s.store.Open(ctx, f.File)
 		if fileErr == nil {
 			fileErr, err = s.readFull(ctx, file, keys, l.addState)
@@ -71,19 +71,19 @@ func (l *Loaded) addState(r *backupfile.Reader) error {
 	return l.learnIf(r.Secrets, func() error { return l.Later.AddState(r) })
 }
 
-// laterWalk reads the later files of one history. It prefers incremental backups, and reads a full
-// backup only to make up for entries that it could not read.
+// laterWalk reads the files of one history after the restore point. It prefers incremental backups,
+// and reads a full backup only to make up for entries that it could not read.
 type laterWalk struct {
 	s    *Source
 	l    *Loaded
 	keys backupfile.Keys
 
 	at    uint64             // the newest entry that was read
-	full  []*backupplan.File // full backups that have not been passed yet
-	first int                // the first of l.Unreadable that belongs to this history
-	fresh bool               // nothing of this history has been read yet
+	full  []*backupplan.File // full backups that the walk has not reached yet
+	first int                // index of this history's first interval in l.Unreadable
+	fresh bool               // no file of this history has been read yet
 	lacks bool               // entries were skipped since the last full backup that was read
-	cause error              // of the first file that failed since at
+	cause error              // error of the first file that failed after at
 }
 
 func (w *laterWalk) run(ctx context.Context, h *backupplan.History) error {
@@ -147,8 +147,8 @@ func (w *laterWalk) reached(i backupfile.Info) {
 	}
 }
 
-// catchUp passes the full backups up to the index limit. If entries up to the index need are
-// lacking, it reads the newest of them that it can.
+// catchUp advances past the full backups up to index limit. If any entries up to index need are
+// missing, it reads the newest readable backup among them.
 func (w *laterWalk) catchUp(ctx context.Context, need, limit uint64) error {
 	n := 0
 	for n < len(w.full) && w.full[n].Index <= limit {
@@ -196,7 +196,7 @@ func (w *laterWalk) failed(f *backupplan.File) {
 	}
 }
 
-// skipped records that the entries from the newest file that was read until a time are lacking.
+// skipped records that the entries between the newest file read and until are missing.
 func (w *laterWalk) skipped(until time.Time) {
 	reason := "files are missing"
 	if w.cause != nil {

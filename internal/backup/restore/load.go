@@ -17,30 +17,33 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Loaded is what a state was made of.
+// Loaded describes a restored state and the files that it was built from.
 type Loaded struct {
-	Info     backupfile.Info // of the whole state that it began with
+	Info     backupfile.Info // header of the full backup that the restore started from
 	Secrets  backupfile.Secrets
-	Revision int64     // of the etcd space
-	Time     time.Time // of the newest entry
-	Known    time.Time // how far the later files reach
-	// Later is the forward-only state of the files after that moment; Unreadable is what they lack.
+	Revision int64     // etcd revision
+	Time     time.Time // time of the newest entry
+	Known    time.Time // time of the newest file read, including files after the restore point
+	// Later is the forward-only state collected from the files after the restore point. Unreadable
+	// lists the periods for which those files could not be read.
 	Later      *Later
 	Unreadable []Interval
-	// Encryption is the encryption configuration in force, a state.EncryptionRow; nil: none is.
+	// Encryption is the active encryption configuration (a state.EncryptionRow), or nil if there is
+	// none.
 	Encryption []byte
-	Decrypt    func(sealed []byte) ([]byte, error) // opens what was encrypted for the holder of the recovery code
+	Decrypt    func(sealed []byte) ([]byte, error) // decrypts data that was encrypted for the recovery code
 	// RevisionUnknown means that Revision is only a lower bound. Only Verify can leave it unknown.
 	RevisionUnknown bool
-	// Files is the number of files that lead to the state. Skipped are the errors of files that were
-	// tried and could not be used.
+	// Files is the number of files used to build the state. Skipped holds the errors of files that
+	// were tried but could not be used.
 	Files   int
 	Skipped []error
 
-	keys *seal.Boxes // over Secrets.Cluster, once Keys was called
+	keys *seal.Boxes // built from Secrets.Cluster by the first call to Keys
 }
 
-// Keys opens replicated secrets of the cluster, also those that come with later calls of Learn; nil where it has none.
+// Keys returns the keys that decrypt the cluster's replicated secrets, or nil if the cluster has
+// none. Later calls to AddSecrets add to the returned keys.
 func (l *Loaded) Keys() (*seal.Boxes, error) {
 	if len(l.Secrets.Cluster) == 0 || l.keys != nil {
 		return l.keys, nil
@@ -50,10 +53,10 @@ func (l *Loaded) Keys() (*seal.Boxes, error) {
 	return l.keys, err
 }
 
-// Learn takes the secrets that came with a part of the log: the cluster secret may have been replaced since the state was taken. It reports
-// whether they are others.
+// Learn adds the secrets of a later backup file, because the cluster secret may have been rotated
+// since the full backup. It reports whether the secrets changed.
 func (l *Loaded) Learn(s backupfile.Secrets) (changed bool, err error) {
-	if len(s.Cluster) == 0 || bytes.Equal(s.Cluster, l.Secrets.Cluster) { // earlier releases send none with the log
+	if len(s.Cluster) == 0 || bytes.Equal(s.Cluster, l.Secrets.Cluster) { // older releases omit secrets from incremental backups
 		return false, nil
 	}
 	sent, err := seal.NewBoxes(s.Cluster)
@@ -72,7 +75,7 @@ func (l *Loaded) Learn(s backupfile.Secrets) (changed bool, err error) {
 	return true, nil
 }
 
-// Options are those for a machine over the state.
+// Options returns the options for opening a state machine on the restored state.
 func (l *Loaded) Options() (o state.Options, err error) {
 	keys, err := l.Keys()
 	if keys != nil {
@@ -81,10 +84,11 @@ func (l *Loaded) Options() (o state.Options, err error) {
 	return o, err
 }
 
-// learnIf is Learn for secrets that are not authenticated before read has returned. read needs them.
+// learnIf adds secrets that read needs but that are not authenticated until read returns. It
+// discards them if read fails.
 func (l *Loaded) learnIf(s backupfile.Secrets, read func() error) error {
 	secrets, keys := l.Secrets, l.keys
-	l.keys = nil // Learn changes a copy
+	l.keys = nil // make AddSecrets work on a copy
 	_, err := l.Learn(s)
 	if err == nil {
 		err = read()
@@ -95,7 +99,7 @@ func (l *Loaded) learnIf(s backupfile.Secrets, read func() error) error {
 	return err
 }
 
-// Moment is the time of the newest thing in the state.
+// Moment returns the point in time that the restored state represents.
 func (l *Loaded) Moment() time.Time {
 	if l.Time.IsZero() {
 		return l.Info.Time
@@ -103,10 +107,10 @@ func (l *Loaded) Moment() time.Time {
 	return l.Time
 }
 
-// Load makes the state in e, which is empty.
+// Load builds the restored state in e, which must be empty.
 func (s *Source) Load(ctx context.Context, e *storage.Engine) (*Loaded, error) {
 	l, err := s.loadBase(ctx, func(r io.Reader) (state.SnapshotInfo, error) {
-		if err := clearEngine(e); err != nil { // a corrupt full backup may have been tried
+		if err := clearEngine(e); err != nil { // remove the remains of an attempt with a corrupt full backup
 			return state.SnapshotInfo{}, err
 		}
 		return state.ReadSnapshot(r, e)
@@ -136,7 +140,8 @@ func (s *Source) Load(ctx context.Context, e *storage.Engine) (*Loaded, error) {
 	return l, nil
 }
 
-// Verify reads and checks the files that Load would use for the state, and stores nothing.
+// Verify reads and verifies the files that Load would use to build the state, without storing
+// anything.
 func (s *Source) Verify(ctx context.Context) (*Loaded, error) {
 	l, err := s.loadBase(ctx, state.CheckSnapshot)
 	if err != nil {
@@ -163,19 +168,19 @@ func clearEngine(e *storage.Engine) error {
 	return e.Apply(b)
 }
 
-// loadBase passes the full backup that the target starts from to read. If that file is unusable, it
-// tries the one before.
+// loadBase calls read with the full backup that the restore starts from. If that file is unusable,
+// it falls back to the previous full backup.
 func (s *Source) loadBase(ctx context.Context, read func(io.Reader) (state.SnapshotInfo, error)) (l *Loaded, err error) {
 	load := func(r *backupfile.Reader) error {
 		if r.Info.Level > state.MaxLevel {
-			return errNewerRelease.WithHint("release %q wrote it at feature level %d: use that release or a later one", r.Info.Release, r.Info.Level)
+			return errNewerRelease.WithHint("release %q wrote the backup at feature level %d; use that release or a newer one", r.Info.Release, r.Info.Level)
 		}
 		if s.o.Cluster != 0 && s.o.Cluster != r.Info.Cluster {
 			return ErrNothing.WithHint("the file is a backup of cluster %016x", r.Info.Cluster)
 		}
 		info, err := read(r)
 		if err == nil && (info.Cluster != r.Info.Cluster || info.Index != r.Info.Index) {
-			err = backupfile.ErrDamaged.WithHint("its header does not match its content")
+			err = backupfile.ErrDamaged.WithHint("the header does not match the content")
 		}
 		l = &Loaded{Info: r.Info, Secrets: r.Secrets, Revision: r.Info.Revision, Known: r.Info.Time, Decrypt: r.Decrypt, Files: 1}
 		return err
@@ -206,7 +211,7 @@ func (s *Source) loadBase(ctx context.Context, read func(io.Reader) (state.Snaps
 
 var errNewerRelease = fault.New(fault.Unsupported, "the backup was written by a newer release")
 
-// replay plays the incremental backups up to the target, and fails if they do not reach it.
+// replay applies the incremental backups up to the target, and fails if they do not reach it.
 func (s *Source) replay(ctx context.Context, p *player) error {
 	for again := s.history != nil; again; {
 		again = false
@@ -218,7 +223,7 @@ func (s *Source) replay(ctx context.Context, p *player) error {
 				if err := blame(ctx, f, in.err); err != nil {
 					return err
 				}
-				again = true // another leader may have copied the same entries
+				again = true // another leader may have backed up the same entries
 				break
 			}
 			if err := p.playFile(in); err != nil {

@@ -8,15 +8,16 @@ import (
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 )
 
-// noteNewer names the backups at the destination that are newer than all files of the selected
-// cluster's schedule, if the target asks for the newest state or for a time beyond those files.
+// noteNewer warns about backups at the destination that are newer than all scheduled backups of the
+// selected cluster. It does so only if the target is the newest state or a time after those
+// backups.
 func (s *Source) noteNewer(ctx context.Context) error {
 	t, until := s.o.target(), s.history.Until()
 	if !t.Latest() && !t.Time.After(until) {
 		return nil
 	}
 	if next := s.plan.Successor(s.cluster); next != nil {
-		s.o.Note(fmt.Sprintf("cluster %016x has continued this cluster after a failover or a restore. Its writes, until %s, are NOT included: select it with --cluster %016[1]x",
+		s.o.Note(fmt.Sprintf("cluster %016x has continued this cluster after a failover or a restore. Its writes, up to %s, are NOT included; to restore them, pass --cluster %016[1]x",
 			next.ID, backupplan.Moment(next.Newest().Until())))
 	}
 	manual, _, err := s.plan.Manual(ctx, s.store)
@@ -25,7 +26,7 @@ func (s *Source) noteNewer(ctx context.Context) error {
 	}
 	for _, f := range slices.Backward(manual) {
 		if f.Cluster == fmt.Sprintf("%016x", s.cluster.ID) && f.Time.After(until) && f.Index != s.history.Last().Index {
-			s.o.Note(fmt.Sprintf("the scheduled backups end at %s. The manual backup %q of %s is newer, and its writes are NOT included: name that file to use it",
+			s.o.Note(fmt.Sprintf("the scheduled backups end at %s. The manual backup %q, taken at %s, is newer, and its writes are NOT included; to restore them, specify that file",
 				backupplan.Moment(until), f.File, backupplan.Moment(f.Time)))
 			break
 		}

@@ -10,14 +10,15 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// player applies log entries up to the target, and passes the rest of that file to Loaded.Later.
-// Without a machine it only decodes them, and takes revisions from the headers of the files.
+// player applies log entries up to the target, and passes the remaining entries of that file to
+// Loaded.Later. Without a state machine, it only decodes the entries and takes revisions from the
+// file headers.
 type player struct {
 	o *Options
 	l *Loaded
-	m *state.Machine // nil: nothing is applied
+	m *state.Machine // nil when only verifying
 
-	at   state.Position // the end of the last file that was played
+	at   state.Position // end of the last file that was replayed
 	past bool           // the target has been passed
 	seq  uint64
 }
@@ -30,15 +31,16 @@ func positionOf(i backupfile.Info) state.Position {
 	return state.Position{Index: i.Index, Term: i.Term, Digest: i.Digest, Origin: i.Origin}
 }
 
-// continues returns an error unless a file continues the entries that have been played.
+// continues returns an error unless the file in follows on from the entries replayed so far.
 func (p *player) continues(in increment) error {
 	end := p.at
 	for _, e := range in.entries[p.at.Index-in.info.From:] {
 		end = end.Next(state.Entry(e))
 	}
-	// A file from the backlog of an upgrade may lack the digest that a full backup before it has.
+	// A file written from the backlog of an upgrade may have no digest, even though an earlier full
+	// backup has one.
 	if end.Digest != 0 && in.info.Digest != 0 && end.Digest != in.info.Digest {
-		return backupfile.ErrDamaged.WithHint("it belongs to another history of the cluster than the files before it")
+		return backupfile.ErrDamaged.WithHint("the file belongs to a different history of the cluster than the preceding files")
 	}
 	return nil
 }
@@ -103,7 +105,7 @@ func (p *player) play(e backupfile.Entry) error {
 
 func (p *player) revision() int64 { return p.m.Space(mvcc.SpaceEtcd).Revision() }
 
-// revisions is how many a batch can take at most.
+// revisions returns the maximum number of revisions that a batch can create.
 func revisions(b state.Batch) int64 {
 	n := int64(len(b.Calls))
 	for _, c := range b.Calls {
@@ -119,7 +121,7 @@ func (p *player) apply(data, conf []byte, term uint64) error {
 	return err
 }
 
-// singly does the requests of an entry one after the other, up to the revision that is wanted.
+// singly applies the requests of an entry one at a time, up to the target revision.
 func (p *player) singly(e backupfile.Entry, batch state.Batch) error {
 	for i, c := range batch.Calls {
 		if p.revision() >= p.o.Revision {
@@ -140,13 +142,13 @@ func (p *player) singly(e backupfile.Entry, batch state.Batch) error {
 		p.l.Time = time.UnixMilli(batch.Time).UTC()
 	}
 	if p.revision() > p.o.Revision {
-		return fault.New(fault.Invalid, "leases that ended together were removed at that revision and the next ones").WithHint("restore revision %d", p.revision())
+		return fault.New(fault.Invalid, "cannot restore this revision, because it falls within a batch of lease expirations").WithHint("restore revision %d instead", p.revision())
 	}
 	p.l.Later.applied(e.Index)
 	return nil
 }
 
-// encode makes a batch of its own of some requests of another.
+// encode encodes a subset of the calls of a batch as a separate batch.
 func (p *player) encode(of state.Batch, calls []state.BatchCall) ([]byte, error) {
 	p.seq++
 	list := make([]state.Call, len(calls))

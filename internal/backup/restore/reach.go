@@ -9,12 +9,14 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// This file decides whether the files reach the point in time that was asked for, and explains why not.
+// This file checks whether the backups reach the requested point in time, and builds the error if
+// they do not.
 
-// ErrGap means that later files exist, but cannot be reached.
+// ErrGap means that later files exist but cannot be applied, because earlier files are missing.
 var ErrGap = fault.New(fault.Conflict, "the backups have a gap")
 
-// checkPlan refuses a restore that the plan already shows to fail, before anything is read.
+// checkPlan fails early, before any content is read, if the plan shows that the restore cannot
+// succeed.
 func (s *Source) checkPlan() error {
 	t := s.o.target()
 	base := s.history.Base(t)
@@ -25,17 +27,17 @@ func (s *Source) checkPlan() error {
 		return s.gapAfter(span)
 	}
 	if n := len(s.cluster.Histories); n > 1 {
-		s.o.Note(fmt.Sprintf("using history %s, one of %d of this cluster; `holdfast backup list FROM` shows them, and --history selects another", s.history.ID, n))
+		s.o.Note(fmt.Sprintf("using history %s, one of this cluster's %d histories; run `holdfast backup list FROM` to list them, and pass --history to select another", s.history.ID, n))
 	}
 	return nil
 }
 
-// noBase explains why no full backup leads to the target.
+// noBase returns an error that explains why there is no full backup for the target.
 func (s *Source) noBase() error {
 	h, t := s.history, s.o.target()
 	other := ""
 	if len(s.cluster.Histories) > 1 {
-		other = ". `holdfast backup list FROM` shows the other histories of this cluster, and --history selects one"
+		other = ". Run `holdfast backup list FROM` to see the other histories of this cluster, and pass --history to select one"
 	}
 	for _, f := range slices.Backward(h.Files) {
 		if f.Full() && f.Problem != nil && (t.Time.IsZero() || !f.Time.After(t.Time)) {
@@ -46,13 +48,14 @@ func (s *Source) noBase() error {
 	case len(full) == 0:
 		return ErrGap.WithHint("history %s has incremental backups until %s, but its full backup is missing%s", h.ID, backupplan.Moment(h.Until()), other)
 	case t.Revision != 0:
-		return ErrNothing.WithHint("the oldest is of revision %d%s", full[0].Header.Revision, other)
+		return ErrNothing.WithHint("the oldest backup is at revision %d%s", full[0].Header.Revision, other)
 	default:
-		return ErrNothing.WithHint("the oldest is of %s%s", backupplan.Moment(full[0].Time), other)
+		return ErrNothing.WithHint("the oldest backup was taken at %s%s", backupplan.Moment(full[0].Time), other)
 	}
 }
 
-// fileError returns the problem of a file, with its name and with more advice after its own hint.
+// fileError returns the file's Problem, prefixed with the file name and with more appended to its
+// hint.
 func fileError(f *backupplan.File, more string) error {
 	err := fmt.Errorf("%s: %w", f, f.Problem)
 	cause := fault.From(f.Problem)
@@ -62,7 +65,8 @@ func fileError(f *backupplan.File, more string) error {
 	return fault.Advise(err, cause.WithHint("%s%s", cause.Hint, more))
 }
 
-// gapAfter refuses to stop at the end of a span, and names the choices.
+// gapAfter returns the error for a restore that would stop at the gap after span. The hint lists
+// the available options.
 func (s *Source) gapAfter(span backupplan.Span) error {
 	h := s.history
 	choices := fmt.Sprintf(". The backups are unbroken until %s, but later files reach %s. ", backupplan.Moment(span.Until), backupplan.Moment(h.Until()))
@@ -78,7 +82,7 @@ func (s *Source) gapAfter(span backupplan.Span) error {
 	return ErrGap.WithHint("files are missing between %s and %s%s", span.End, next, choices)
 }
 
-// checkReached decides whether a replay has reached the target.
+// checkReached returns an error unless the replay has reached the target.
 func (s *Source) checkReached(p *player) error {
 	l, t := p.l, s.o.target()
 	var span backupplan.Span
@@ -101,26 +105,26 @@ func (s *Source) checkReached(p *player) error {
 	case gap && !s.o.StopAtGap:
 		return s.gapAfter(span)
 	case l.RevisionUnknown && l.Revision < max(s.o.Least, t.Revision):
-		return fault.New(fault.Unsupported, "only a restore tells at which revision the log ends").
+		return fault.New(fault.Unsupported, "the final revision cannot be determined without restoring the backup").
 			WithHint("these files record no revision after %d: restore them into a scratch directory instead", l.Revision)
 	case gap:
 		s.o.Note(fmt.Sprintf("stopping at a gap: the writes after %s are not restored, although later files reach %s",
 			backupplan.Moment(span.Until), backupplan.Moment(s.history.Until())))
 	case !reached && t.Revision != 0:
-		return ErrNothing.WithHint("it ends at revision %d", l.Revision)
+		return ErrNothing.WithHint("the backups end at revision %d", l.Revision)
 	case !reached:
-		return ErrNothing.WithHint("what is there ends at %s. A cluster without writes adds no files, so that may be its newest state: to restore it, %s",
+		return ErrNothing.WithHint("the backups end at %s. An idle cluster writes no files, so this may be its newest state; to restore it, %s",
 			backupplan.Moment(span.Until), s.howToGetTheEnd())
 	}
 	if l.Revision < s.o.Least {
-		return ErrNothing.WithHint("it ends at revision %d, and --min-revision wants %d", l.Revision, s.o.Least)
+		return ErrNothing.WithHint("the backups end at revision %d, but --min-revision requires %d", l.Revision, s.o.Least)
 	}
 	s.noteClockChange(p)
 	return nil
 }
 
-// noteClockChange says so if the time that was asked for occurs again after the restored state.
-// Either the clock was ahead before, or it was behind afterwards, and the files do not tell which.
+// noteClockChange warns if the requested time occurs again after the restored state. The clock was
+// either fast before that point or slow after it, and the files do not show which.
 func (s *Source) noteClockChange(p *player) {
 	if s.o.Time.IsZero() || !p.past {
 		return
@@ -129,7 +133,7 @@ func (s *Source) noteClockChange(p *player) {
 	for _, f := range slices.Backward(s.history.Files) {
 		if f.Index > p.at.Index && f.Time.Before(before) {
 			s.o.Note(fmt.Sprintf("WARNING: the cluster's clock was turned back, so that time occurred twice. Using the first occurrence, "+
-				"without the writes in later files such as %s. To select an exact state, give --at a revision", f))
+				"without the writes in later files such as %s. To select an exact state, pass a revision to --at", f))
 			return
 		}
 	}
@@ -137,7 +141,7 @@ func (s *Source) noteClockChange(p *player) {
 
 func (s *Source) howToGetTheEnd() string {
 	if s.history == s.cluster.Newest() {
-		return "leave out --at"
+		return "omit --at"
 	}
-	return "replace --at by --history " + s.history.ID.String()
+	return "replace --at with --history " + s.history.ID.String()
 }

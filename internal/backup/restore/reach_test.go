@@ -28,7 +28,7 @@ func TestGapAfterClockJump(t *testing.T) {
 	s.write("a")
 	b, last := s.write("b"), s.write("c")
 	s.restores(Options{Time: last.time}, "a b c")
-	s.refuses(Options{Time: last.time.Add(time.Hour)}, ErrNothing, "ends at")
+	s.refuses(Options{Time: last.time.Add(time.Hour)}, ErrNothing, "backups end at")
 	check(t, os.Remove(b.file))
 	s.refuses(Options{Time: last.time}, ErrGap, "--stop-at-gap")
 }
@@ -58,7 +58,7 @@ func TestRenamedFile(t *testing.T) {
 	name, _ := backupfile.ParseName(filepath.Base(a.file))
 	name.Time = name.Time.Add(time.Hour)
 	check(t, os.Rename(a.file, filepath.Join(s.dir, name.String())))
-	s.refuses(Options{Time: name.Time}, backupfile.ErrDamaged, "does not match its name")
+	s.refuses(Options{Time: name.Time}, backupfile.ErrDamaged, "does not match the file name")
 }
 
 // TestFileWithoutDigest covers a leader that copies a backlog from before state.HistoryLevel. Only

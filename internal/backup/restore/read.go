@@ -11,10 +11,10 @@ import (
 	"holdfast.dev/holdfast/internal/backup/backupplan"
 )
 
-// readFull decrypts a full backup and passes its state to load. It closes the file. If the file
-// is at fault, the error is returned as fileErr.
+// readFull decrypts a full backup, passes its state to load, and closes the file. Errors caused by
+// the file itself are returned as fileErr.
 func (s *Source) readFull(ctx context.Context, file io.ReadCloser, keys backupfile.Keys, load func(*backupfile.Reader) error) (fileErr, err error) {
-	defer file.Close() // it was only read
+	defer file.Close() // read-only, so the error is irrelevant
 	r, err := backupfile.Open(&counted{r: file, ctx: ctx, tell: s.o.Progress}, keys)
 	if err != nil {
 		return err, nil
@@ -23,19 +23,19 @@ func (s *Source) readFull(ctx context.Context, file io.ReadCloser, keys backupfi
 	switch r.Info.Kind {
 	case backupfile.KindState:
 	case backupfile.KindAuthority:
-		return backupfile.ErrNoBackup.WithHint("it is the copy of one authority: holdfast ca import NAME FILE takes it, and checks it with --dry-run"), nil
+		return backupfile.ErrNoBackup.WithHint("the file is an export of one CA; import it with holdfast ca import NAME FILE, or add --dry-run to check it"), nil
 	default:
-		return backupfile.ErrNoBackup.WithHint("it holds a part of the log: name the directory or prefix that it is in"), nil
+		return backupfile.ErrNoBackup.WithHint("the file is an incremental backup; specify the directory or S3 prefix that contains it"), nil
 	}
 	err = load(r)
-	if fileErr := r.Finish(); fileErr != nil { // it explains an error of load
+	if fileErr := r.Finish(); fileErr != nil { // a corrupt file is the real cause of any error from load
 		return fileErr, nil
 	}
 	return nil, err
 }
 
-// readScheduled is readFull for a file of a schedule. If the file is at fault, it sets the file's
-// Problem and returns no error.
+// readScheduled is like readFull, but for a scheduled backup. If the file itself is bad, it sets
+// the file's Problem and returns nil.
 func (s *Source) readScheduled(ctx context.Context, f *backupplan.File, keys backupfile.Keys, load func(*backupfile.Reader) error) error {
 	var err, mismatch error
 	file, fileErr := s.store.Open(ctx, f.String())
@@ -56,8 +56,8 @@ func (s *Source) readScheduled(ctx context.Context, f *backupplan.File, keys bac
 	return err
 }
 
-// blame records an error as the problem of a file. If the destination is at fault, it returns the
-// error instead.
+// blame records err as the Problem of f. It returns an error only if ctx is done or the failure was
+// caused by the destination.
 func blame(ctx context.Context, f *backupplan.File, err error) error {
 	if ctx.Err() != nil {
 		return context.Cause(ctx)
@@ -68,7 +68,7 @@ func blame(ctx context.Context, f *backupplan.File, err error) error {
 	return nil
 }
 
-// increment is an incremental backup that has been read and authenticated, or has failed to be.
+// increment is the result of reading and authenticating an incremental backup.
 type increment struct {
 	info    backupfile.Info
 	secrets backupfile.Secrets
@@ -76,14 +76,15 @@ type increment struct {
 	err     error
 }
 
-// readAhead is how many incremental backups are fetched and decrypted at a time. Each holds about
-// 8 MiB at most.
+// readAhead is the number of incremental backups that are fetched and decrypted concurrently. Each
+// holds up to about 8 MiB.
 const readAhead = 32
 
 // increments reads files in parallel and yields them in order.
 func (s *Source) increments(ctx context.Context, files []*backupplan.File, keys backupfile.Keys) iter.Seq2[*backupplan.File, increment] {
 	return func(yield func(*backupplan.File, increment) bool) {
-		// Reads in progress are not canceled: a directory takes an abandoned call for a hung mount.
+		// Wait for reads in progress instead of canceling them, because a directory store treats an
+		// abandoned call as a sign of a hung mount.
 		var readers sync.WaitGroup
 		defer readers.Wait()
 		var slots [readAhead]chan increment
@@ -118,7 +119,7 @@ func (s *Source) readIncrement(ctx context.Context, f *backupplan.File, keys bac
 	if err != nil {
 		return err
 	}
-	defer file.Close() // it was only read
+	defer file.Close() // read-only, so the error is irrelevant
 	r, err := backupfile.Open(file, keys)
 	if err != nil {
 		return err
@@ -139,15 +140,15 @@ func (s *Source) readIncrement(ctx context.Context, f *backupplan.File, keys bac
 		into.entries = append(into.entries, e)
 	}
 	if f.From+uint64(len(into.entries)) != f.Index {
-		return backupfile.ErrDamaged.WithHint("it does not contain the log entries that its header names")
+		return backupfile.ErrDamaged.WithHint("the file does not contain the log entries that its header declares")
 	}
 	return nil
 }
 
-// counted reports how much has been read, and stops when its context ends.
+// counted is a reader that reports the number of bytes read and fails once its context is done.
 type counted struct {
 	r    io.Reader
-	ctx  context.Context //nolint:containedctx // of one call
+	ctx  context.Context //nolint:containedctx // scoped to one call
 	tell func(int64)
 }
 

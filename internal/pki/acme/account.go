@@ -12,7 +12,7 @@ import (
 	"holdfast.dev/holdfast/internal/pki/authority"
 )
 
-// The states of accounts, orders and proofs.
+// Status values of accounts, orders, authorizations and challenges.
 const (
 	statusPending     = "pending"
 	statusReady       = "ready"
@@ -23,22 +23,22 @@ const (
 )
 
 const (
-	maxAccounts = 10_000 // of one authority
+	maxAccounts = 10_000 // per CA
 	maxContacts = 10
-	// maxOrders is how many orders an account may begin in a day.
+	// maxOrders is the maximum number of orders that an account may create per day.
 	maxOrders = 2_000
 )
 
-// account is the row of an account.
+// account is the stored form of an ACME account.
 type account struct {
 	Status   string          `json:"status"`
 	Key      json.RawMessage `json:"key"` // JWK
 	Contact  []string        `json:"contact,omitempty"`
 	Created  time.Time       `json:"created"`
-	External string          `json:"external,omitempty"` // the external account that it is bound to
-	By       string          `json:"by,omitempty"`       // the admin who has made that
+	External string          `json:"external,omitempty"` // ID of the external account binding (EAB) key
+	By       string          `json:"by,omitempty"`       // admin who created the EAB key
 	Parent   string          `json:"parent,omitempty"`   // ISSUER/SERIAL of that admin's certificate
-	Day      string          `json:"day,omitempty"`      // when Orders were counted
+	Day      string          `json:"day,omitempty"`      // day that Orders applies to
 	Orders   int             `json:"orders,omitempty"`
 
 	id string
@@ -55,21 +55,22 @@ func (s *Server) answerAccount(c *call, status int, id string, a *account) error
 
 func checkContacts(list []string) error {
 	if len(list) > maxContacts {
-		return malformed("an account has 10 contacts at most")
+		return malformed("an account can have at most 10 contacts")
 	}
 	for _, text := range list {
 		address, ok := strings.CutPrefix(text, "mailto:")
 		if !ok {
-			return refusal(http.StatusBadRequest, "unsupportedContact", "contacts are mailto: addresses")
+			return refusal(http.StatusBadRequest, "unsupportedContact", "only mailto: contacts are supported")
 		}
 		if parsed, err := mail.ParseAddress(address); err != nil || parsed.Address != address || len(text) > 300 {
-			return refusal(http.StatusBadRequest, "invalidContact", "a contact is one mail address, without a name")
+			return refusal(http.StatusBadRequest, "invalidContact", "a contact must be a single email address without a display name")
 		}
 	}
 	return nil
 }
 
-// accountOf finds the account of a key; nil if it has none. A key that an account had before is free: its row stays, and is written over.
+// accountOf returns the account that uses k, or nil if there is none. A key that an account has
+// replaced may be used again: its index row remains and is overwritten.
 func (s *Server) accountOf(c *call, k *key) (row, *account, error) {
 	var id string
 	r, err := s.read(c.ctx, keyRows+c.name+"/"+k.thumbprint(), &id)
@@ -83,7 +84,8 @@ func (s *Server) accountOf(c *call, k *key) (row, *account, error) {
 	return r, a, nil
 }
 
-// newAccount makes an account for the key of the request, or finds the one that it has.
+// newAccount creates an account for the key that signed the request, or returns the key's existing
+// account.
 func (s *Server) newAccount(c *call, _ string) error {
 	var req struct {
 		Contact  []string        `json:"contact"`
@@ -100,12 +102,12 @@ func (s *Server) newAccount(c *call, _ string) error {
 	if there != nil {
 		c.show(there)
 		if there.Status != statusValid {
-			return refusal(http.StatusUnauthorized, "unauthorized", "the account of this key is "+there.Status+": use another key")
+			return refusal(http.StatusUnauthorized, "unauthorized", "the account for this key is "+there.Status+": use another key")
 		}
 		return s.answerAccount(c, http.StatusOK, there.id, there)
 	}
 	if req.Existing {
-		return refusal(http.StatusBadRequest, "accountDoesNotExist", "this key has no account")
+		return refusal(http.StatusBadRequest, "accountDoesNotExist", "no account exists for this key")
 	}
 	if err := checkContacts(req.Contact); err != nil {
 		return err
@@ -124,29 +126,30 @@ func (s *Server) newAccount(c *call, _ string) error {
 		}
 		changes = append(changes, used)
 	case c.settings.External:
-		return refusal(http.StatusForbidden, "externalAccountRequired", "accounts of this authority need a key that an admin has made (holdfast ca acme NAME --new-key)")
+		return refusal(http.StatusForbidden, "externalAccountRequired", "this CA requires external account binding; ask an admin for a key (holdfast ca acme NAME --new-key)")
 	}
 	if n, err := s.count(c.ctx, accountRows+c.name+"/"); err != nil || n >= maxAccounts {
-		return errors.Join(err, refusal(http.StatusTooManyRequests, "rateLimited", "the authority has as many accounts as it can have: use one account for several hosts"))
+		return errors.Join(err, refusal(http.StatusTooManyRequests, "rateLimited", "the CA has reached its limit of accounts; share one account between several hosts"))
 	}
 	if err := s.write(c.ctx, changes...); err != nil {
 		return err
 	}
-	s.o.Log.Info("an ACME account was made", "authority", c.name, "account", id, "external", a.External, "remote-addr", c.r.RemoteAddr)
+	s.o.Log.Info("created an ACME account", "authority", c.name, "account", id, "external", a.External, "remote-addr", c.r.RemoteAddr)
 	return s.answerAccount(c, http.StatusCreated, id, a)
 }
 
-// bind checks that the holder of an external account wants to have this key as an account. It returns the change that uses the external one up.
+// bind verifies the external account binding (EAB) of a new account. It returns the change that
+// marks the EAB key as used.
 func (s *Server) bind(c *call, text json.RawMessage, a *account, id string) (change, error) {
 	bad := func(detail string) (change, error) {
-		return change{}, refusal(http.StatusForbidden, "unauthorized", "the external account: "+detail)
+		return change{}, refusal(http.StatusForbidden, "unauthorized", "invalid external account binding: "+detail)
 	}
 	m, err := parseMessage(text)
 	if err != nil {
 		return bad(err.Error())
 	}
 	if m.header.URL != c.message.header.URL || m.header.Nonce != "" || !validID(m.header.KID) {
-		return bad("its message needs the same url, a key id of this authority as kid, and no nonce")
+		return bad("the JWS must have the same url as the request, a key ID of this CA as kid, and no nonce")
 	}
 	authority.Show(c.ctx, "ACME external account key "+m.header.KID, false)
 	var e external
@@ -155,7 +158,7 @@ func (s *Server) bind(c *call, text json.RawMessage, a *account, id string) (cha
 		return change{}, err
 	}
 	if r.revision == 0 || e.Account != "" {
-		return bad("its key is unknown, revoked or used: an admin makes another one (holdfast ca acme NAME --new-key)")
+		return bad("the key is unknown, revoked or used; ask an admin for a new key (holdfast ca acme NAME --new-key)")
 	}
 	secret, err := s.o.Secrets.Open(externalPurpose, r.key, e.Secret)
 	if err != nil {
@@ -165,20 +168,21 @@ func (s *Server) bind(c *call, text json.RawMessage, a *account, id string) (cha
 		return bad(err.Error())
 	}
 	if k, err := parseKey(m.payload); err != nil || k.thumbprint() != c.key.thumbprint() {
-		return bad("it was signed for another key")
+		return bad("the binding was signed for a different account key")
 	}
 	a.External, a.By, a.Parent, e.Account = m.header.KID, e.By, e.Parent, id
 	return change{r, e}, nil
 }
 
-// show notes the account that has signed a request, for the audit log. Anybody can create an account
-// unless it needs an external key.
+// show records the account that signed the request for the audit log. The account counts as
+// authenticated only if it has an external account binding, because otherwise anyone could have
+// created it.
 func (c *call) show(a *account) { authority.Show(c.ctx, authority.ACMEAccount+a.id, a.External != "") }
 
-// own checks that a path names the account that has signed the request.
+// own returns an error unless id is the account that signed the request.
 func (c *call) own(id string) error {
 	if c.account == nil || c.account.id != id {
-		return refusal(http.StatusForbidden, "unauthorized", "that belongs to another account")
+		return refusal(http.StatusForbidden, "unauthorized", "the resource belongs to another account")
 	}
 	return nil
 }
@@ -198,7 +202,7 @@ func (s *Server) serveAccount(c *call, id string) error {
 		return err
 	}
 	if req.Status != "" && req.Status != statusDeactivated && req.Status != c.account.Status {
-		return malformed("an account can only become deactivated")
+		return malformed("the status of an account can only be changed to deactivated")
 	}
 	if req.Contact != nil {
 		if err := checkContacts(*req.Contact); err != nil {
@@ -215,35 +219,35 @@ func (s *Server) serveAccount(c *call, id string) error {
 	return s.answerAccount(c, http.StatusOK, id, c.account)
 }
 
-// changeKey gives an account another key. The payload is a message that the new key has signed.
+// changeKey handles an account key rollover. The payload is a JWS signed by the new key.
 func (s *Server) changeKey(c *call, _ string) error {
 	m, err := parseMessage(c.message.payload)
 	if err != nil {
-		return malformed("the inner message: " + err.Error())
+		return malformed("invalid inner JWS: " + err.Error())
 	}
 	if m.header.JWK == nil || m.header.Nonce != "" || m.header.URL != c.message.header.URL {
-		return malformed("the inner message needs the new key as jwk, the same url, and no nonce")
+		return malformed("the inner JWS must have the new key as jwk, the same url as the outer JWS, and no nonce")
 	}
 	next, err := parseKey(m.header.JWK)
 	if err != nil {
 		return badKey(err)
 	}
 	if err := m.verify(next); err != nil {
-		return malformed("the inner message: " + err.Error())
+		return malformed("invalid inner JWS: " + err.Error())
 	}
 	var req struct {
 		Account string          `json:"account"`
 		Old     json.RawMessage `json:"oldKey"`
 	}
 	if err := json.Unmarshal(m.payload, &req); err != nil {
-		return malformed("the inner payload: " + err.Error())
+		return malformed("invalid inner payload: " + err.Error())
 	}
 	old, err := parseKey(req.Old)
 	if err != nil || old.thumbprint() != c.key.thumbprint() {
-		return malformed("oldKey is not the present key of the account")
+		return malformed("oldKey is not the current key of the account")
 	}
 	if u, err := url.Parse(req.Account); err != nil || u.Path != Prefix+c.name+"/account/"+c.account.id {
-		return malformed("the inner message names another account")
+		return malformed("the inner JWS refers to a different account")
 	}
 	taken, there, err := s.accountOf(c, next)
 	if err != nil {

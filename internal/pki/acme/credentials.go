@@ -16,7 +16,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
-// This file lists and revokes accounts and external account keys, for admins.
+// This file implements the admin operations that list and revoke accounts and external account
+// keys.
 
 const (
 	kindAccount = "acme-account"
@@ -24,12 +25,12 @@ const (
 )
 
 var (
-	errNoAccount = fault.New(fault.NotFound, "there is no such ACME account").WithHint("see: holdfast credential list --kind " + kindAccount)
-	errNoKey     = fault.New(fault.NotFound, "there is no such ACME external account key").WithHint("see: holdfast credential list --kind " + kindKey)
-	errKeyUsed   = fault.New(fault.Conflict, "the external account key has already admitted its account")
+	errNoAccount = fault.New(fault.NotFound, "ACME account not found").WithHint("to see the valid IDs, run: holdfast credential list --kind " + kindAccount)
+	errNoKey     = fault.New(fault.NotFound, "ACME external account key not found").WithHint("to see the valid IDs, run: holdfast credential list --kind " + kindKey)
+	errKeyUsed   = fault.New(fault.Conflict, "the external account key has already been used to create an account")
 )
 
-// CredentialRows returns the rows of accounts and external account keys.
+// CredentialRows describes the rows that store accounts and external account keys.
 func CredentialRows() []authority.CredentialRows {
 	return []authority.CredentialRows{
 		{Prefix: accountRows, Kinds: []string{kindAccount}, Read: readAccount},
@@ -57,7 +58,8 @@ func readExternal(_ context.Context, name string, value []byte) (*pkitypes.Crede
 	return &pkitypes.Credential{ID: kindKey + "/" + name, Kind: kindKey, Authority: served, Created: e.Created, By: e.By, Parent: e.Parent, Shared: true}, nil
 }
 
-// change reads a row into v, and writes it again after edit. It returns missing if there is no such row.
+// change reads a row into v, calls edit and writes the row back, retrying on conflicts. It returns
+// missing if the row does not exist.
 func (s *Server) change(ctx context.Context, key string, v any, missing error, edit func() error) error {
 	for range 20 {
 		r, err := s.read(ctx, key, v)
@@ -85,14 +87,15 @@ func (s *Server) RevokeKey(ctx context.Context, who policy.Principal, name, id s
 	var e external
 	return s.change(ctx, externalRows+name+"/"+id, &e, errNoKey, func() error {
 		if e.Account != "" && e.Account != statusRevoked {
-			return errKeyUsed.WithHint("revoke the account: holdfast credential revoke %s/%s/%s", kindAccount, name, e.Account)
+			return errKeyUsed.WithHint("revoke the account instead: holdfast credential revoke %s/%s/%s", kindAccount, name, e.Account)
 		}
-		e.Account = statusRevoked // earlier releases and restores take it for used
+		e.Account = statusRevoked // older releases and restores treat the key as used
 		return nil
 	})
 }
 
-// RevokeAccount refuses all further requests of an account. Its certificates stay valid.
+// RevokeAccount revokes an account, so that all its further requests are rejected. Its certificates
+// stay valid.
 func (s *Server) RevokeAccount(ctx context.Context, who policy.Principal, name, id string) error {
 	if err := s.o.Authority.Administer(who, "acme account revoke", name+", "+id); err != nil {
 		return err
@@ -104,15 +107,17 @@ func (s *Server) RevokeAccount(ctx context.Context, who policy.Principal, name, 
 	})
 }
 
-// revokedPage and searchedPage bound one call of RevokeOrdered: each revocation is a write of its own.
+// revokedPage and searchedPage limit the work of one RevokeOrdered call, because each revocation is
+// a separate write.
 const revokedPage, searchedPage = 100, 5_000
 
-// RevokeOrdered revokes the valid certificates that a revoked account has ordered, a page at a time.
+// RevokeOrdered revokes an account and the unexpired certificates that it ordered, one page per
+// call.
 func (s *Server) RevokeOrdered(ctx context.Context, who policy.Principal, name, id, from, reason string) (*pkitypes.RevokedPage, error) {
 	if _, err := certs.ParseReason(reason); err != nil {
 		return nil, err
 	}
-	if err := s.RevokeAccount(ctx, who, name, id); err != nil { // otherwise it could order more meanwhile
+	if err := s.RevokeAccount(ctx, who, name, id); err != nil { // first prevent new orders
 		return nil, err
 	}
 	rest := span(issuedRows)
@@ -130,7 +135,7 @@ func (s *Server) RevokeOrdered(ctx context.Context, who policy.Principal, name, 
 		out.Next = key + "\x00"
 		var o ordered
 		if err := json.Unmarshal(kv.Value, &o); err != nil {
-			return nil, fmt.Errorf("the row %s: %w", kv.Key, err)
+			return nil, fmt.Errorf("cannot decode row %s: %w", kv.Key, err)
 		}
 		if o.Account != id {
 			continue
@@ -151,7 +156,8 @@ func (s *Server) RevokeOrdered(ctx context.Context, who policy.Principal, name, 
 	return out, nil
 }
 
-// Clients describes the clients of each CA that serves ACME, as far as this member has applied.
+// Clients returns a summary of the clients of each CA that has ACME enabled, based on this member's
+// local state.
 func (s *Server) Clients(ctx context.Context) (clients []string, err error) {
 	page, err := s.o.Core.Range(ctx, s.o.System, core.RangeRequest{Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: span(settingsRows), NoCount: true}})
 	if err != nil {
@@ -160,7 +166,7 @@ func (s *Server) Clients(ctx context.Context) (clients []string, err error) {
 	for _, kv := range page.KVs {
 		var settings Settings
 		if err := json.Unmarshal(kv.Value, &settings); err != nil {
-			return nil, fmt.Errorf("the row %s: %w", kv.Key, err)
+			return nil, fmt.Errorf("cannot decode row %s: %w", kv.Key, err)
 		}
 		if !settings.On {
 			continue

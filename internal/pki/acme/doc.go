@@ -1,12 +1,17 @@
-// Package acme is the ACME server (RFC 8555) of named authorities: programs prove that they hold a name, and get certificates for it.
+// Package acme implements an ACME server (RFC 8555) for named CAs. Clients prove control of a name
+// and receive certificates for it.
 //
-// Job: accounts, orders, the proofs http-01, dns-01 and tls-alpn-01, revocation, external accounts, and when to renew (RFC 9773). Not its
-// job: what an authority certifies (authority and its policy), sockets and their limits (listeners, node).
+// The package handles accounts, orders, the http-01, dns-01 and tls-alpn-01 challenges, revocation,
+// external account binding, and renewal information (RFC 9773). Package authority and the CA's
+// policy decide what may be certified. Packages listeners and node own the sockets and their
+// limits.
 //
-// Invariants: everything lives in rows of the cluster, so a client may ask another member for each step. A nonce counts once in the whole
-// cluster. A certificate has only names that the same order has proven and the authority's policy allows. A member connects only to ports 80
-// and 443 of what the order names, never on loopback or where a cloud serves secrets to a host (reachable), and tells nobody what it read
-// there. What strangers can store is bounded, and ends by itself (Clean).
+// All state is stored in replicated rows, so a client may use a different member for each step, and
+// a nonce can be used only once in the whole cluster. A certificate contains only names that were
+// validated in the same order and that the CA's policy allows. To validate a challenge, a member
+// connects only to ports 80 and 443 of the ordered names, never to loopback or cloud metadata
+// addresses (see reachable), and never discloses the response. The data that unauthenticated
+// clients can store is bounded and expires automatically (see Clean).
 //
-// Lock order: none. Key schema: acme/ in SpaceCA, see store.go.
+// The package has no lock order. Its keys are under acme/ in SpaceCA; see store.go.
 package acme

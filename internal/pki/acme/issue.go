@@ -19,10 +19,10 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// ordered is the row of a certificate that was ordered.
+// ordered records which account ordered a certificate.
 type ordered struct {
 	Account  string `json:"account"`
-	Replaced bool   `json:"replaced,omitempty"` // another order has replaced it
+	Replaced bool   `json:"replaced,omitempty"` // another order has replaced the certificate
 }
 
 func issuedKey(cert *x509.Certificate, n *authority.Named) string {
@@ -31,15 +31,15 @@ func issuedKey(cert *x509.Certificate, n *authority.Named) string {
 
 func badCSR(detail string) error { return refusal(http.StatusBadRequest, "badCSR", detail) }
 
-// finalize issues the certificate of an order whose names are all proven.
+// finalize issues the certificate for an order whose authorizations are all valid.
 func (s *Server) finalize(c *call, o *order) error {
 	switch status := o.status(); {
 	case status == statusValid:
-		return s.answerOrder(c, http.StatusOK, o) // the client did not get the first answer
+		return s.answerOrder(c, http.StatusOK, o) // the client missed the first response
 	case status != statusReady:
-		return refusal(http.StatusForbidden, "orderNotReady", "the order is "+status+": its names have to be proven first")
+		return refusal(http.StatusForbidden, "orderNotReady", "the order is "+status+": all of its authorizations must be valid first")
 	case !o.NotAfter.IsZero() && !o.NotAfter.After(s.o.Now()):
-		return malformed("the notAfter of the order has passed: create a new order")
+		return malformed("the order's notAfter is in the past; create a new order")
 	}
 	var req struct {
 		CSR string `json:"csr"`
@@ -49,7 +49,7 @@ func (s *Server) finalize(c *call, o *order) error {
 	}
 	der, err := encoding.DecodeString(req.CSR)
 	if err != nil || bytes.HasPrefix(der, []byte("-----")) {
-		return badCSR("csr is not DER in base64url")
+		return badCSR("csr must be base64url-encoded DER")
 	}
 	csr, err := certs.ParseRequest(der)
 	if err != nil {
@@ -60,7 +60,7 @@ func (s *Server) finalize(c *call, o *order) error {
 		return err
 	}
 	if k, ok := csr.PublicKey.(interface{ Equal(crypto.PublicKey) bool }); ok && k.Equal(c.key.public) {
-		return badCSR("the key of the certificate must not be that of the account")
+		return badCSR("the certificate key must differ from the account key")
 	}
 	n, err := s.o.Authority.Directory.Lookup(c.ctx, c.name)
 	if err != nil {
@@ -75,7 +75,7 @@ func (s *Server) finalize(c *call, o *order) error {
 	}
 	profile := cmp.Or(o.Profile, "server")
 	if !slices.Contains(c.settings.profiles(), profile) {
-		return refusal(http.StatusBadRequest, "invalidProfile", "the profile of the order is no longer offered")
+		return refusal(http.StatusBadRequest, "invalidProfile", "the order's profile is no longer offered")
 	}
 	out, err := s.o.Authority.Signing.Enrol(c.ctx, s.o.Account(c.account.id), authority.SignRequest{
 		Authority: c.name, Profile: profile, CSR: der, Subject: dn, Hosts: names, Life: o.life(s.o.Now()),
@@ -84,7 +84,7 @@ func (s *Server) finalize(c *call, o *order) error {
 		return problemOf(err, "badCSR")
 	}
 	chain := out.Chain
-	if len(chain) == 1 { // certbot and curl want the issuer too, also if it is a root
+	if len(chain) == 1 { // certbot and curl need the issuer in the chain, even if it is a root
 		chain = append(slices.Clone(chain), out.Named.Certificate())
 	}
 	o.Chain = string(certs.EncodeCertificates(chain...))
@@ -105,7 +105,7 @@ func (s *Server) finalize(c *call, o *order) error {
 			changes = append(changes, change{r, was})
 		}
 	}
-	if err := s.write(c.ctx, changes...); errors.Is(err, errMeanwhile) { // the client has sent it twice
+	if err := s.write(c.ctx, changes...); errors.Is(err, errMeanwhile) { // the client sent the request twice
 		if o, err = s.findOrder(c, o.id); err != nil || o.Chain == "" {
 			return errors.Join(err, errMeanwhile)
 		}
@@ -115,7 +115,7 @@ func (s *Server) finalize(c *call, o *order) error {
 	return s.answerOrder(c, http.StatusOK, o)
 }
 
-// checkNames checks that a request has the names of the order, all of them and no others.
+// checkNames checks that the CSR contains exactly the names of the order.
 func checkNames(csr *x509.CertificateRequest, want []string) error {
 	var has []string
 	for _, h := range csr.DNSNames {
@@ -125,7 +125,7 @@ func checkNames(csr *x509.CertificateRequest, want []string) error {
 		has = append(has, ip.String())
 	}
 	if len(csr.EmailAddresses)+len(csr.URIs) > 0 {
-		return badCSR("the request has names that are no hosts")
+		return badCSR("the CSR must not contain email or URI names")
 	}
 	if cn := strings.ToLower(csr.Subject.CommonName); cn != "" && !slices.Contains(has, cn) {
 		has = append(has, cn)
@@ -133,7 +133,7 @@ func checkNames(csr *x509.CertificateRequest, want []string) error {
 	slices.Sort(has)
 	want = slices.Sorted(slices.Values(want))
 	if has = slices.Compact(has); !slices.Equal(has, want) {
-		return badCSR(fmt.Sprintf("the request is for %q, the order for %q", has, want))
+		return badCSR(fmt.Sprintf("the CSR is for %q, but the order is for %q", has, want))
 	}
 	return nil
 }
@@ -151,7 +151,8 @@ func (s *Server) serveCertificate(c *call, id string) error {
 	return err
 }
 
-// revoke revokes a certificate for the account that ordered it, or for who has its key.
+// revoke revokes a certificate. The request must be signed by the account that ordered the
+// certificate or by the certificate's key.
 func (s *Server) revoke(c *call, _ string) error {
 	var req struct {
 		Certificate string `json:"certificate"`
@@ -162,15 +163,15 @@ func (s *Server) revoke(c *call, _ string) error {
 	}
 	der, err := encoding.DecodeString(req.Certificate)
 	if err != nil {
-		return malformed("the certificate is not DER in base64url")
+		return malformed("the certificate must be base64url-encoded DER")
 	}
 	cert, err := x509.ParseCertificate(der)
 	if err != nil {
-		return malformed("the certificate: " + err.Error())
+		return malformed("invalid certificate: " + err.Error())
 	}
 	reason, ok := certs.Reasons()[req.Reason]
 	if !ok {
-		return refusal(http.StatusBadRequest, "badRevocationReason", "the reason is not one of those that revoke for good")
+		return refusal(http.StatusBadRequest, "badRevocationReason", "unsupported revocation reason; only reasons for permanent revocation are accepted")
 	}
 	n, err := s.issuerOf(c, cert.AuthorityKeyId)
 	if err != nil {
@@ -181,7 +182,7 @@ func (s *Server) revoke(c *call, _ string) error {
 		return err
 	}
 	if there == nil || !there.Equal(cert) {
-		return refusal(http.StatusNotFound, "malformed", "the authority has not issued that certificate")
+		return refusal(http.StatusNotFound, "malformed", "the certificate was not issued by this CA")
 	}
 	if c.account != nil {
 		by := new(ordered)
@@ -189,10 +190,10 @@ func (s *Server) revoke(c *call, _ string) error {
 			return err
 		}
 		if by.Account != c.account.id {
-			return refusal(http.StatusForbidden, "unauthorized", "another account has ordered the certificate: use that one, or the key of the certificate")
+			return refusal(http.StatusForbidden, "unauthorized", "the certificate was ordered by another account; sign the request with that account or with the certificate's key")
 		}
 	} else if k, ok := cert.PublicKey.(interface{ Equal(crypto.PublicKey) bool }); !ok || !k.Equal(c.key.public) {
-		return refusal(http.StatusForbidden, "unauthorized", "the request is not signed by the key of the certificate")
+		return refusal(http.StatusForbidden, "unauthorized", "the request is not signed with the certificate's key")
 	}
 	who := s.o.Account("by the key of the certificate")
 	if c.account != nil {
@@ -209,28 +210,29 @@ func (s *Server) revoke(c *call, _ string) error {
 	return nil
 }
 
-// issuerOf returns the generation of the authority that has this key identifier.
+// issuerOf returns the generation of the CA that has the given key identifier.
 func (s *Server) issuerOf(c *call, id []byte) (*authority.Named, error) {
 	all, err := s.o.Authority.Directory.AllApplied(c.ctx)
 	if err != nil {
 		return nil, err
 	}
 	for _, n := range all {
-		name, _, _ := strings.Cut(n.Name, ".") // a former one is NAME.0 and so on
+		name, _, _ := strings.Cut(n.Name, ".") // previous generations are named NAME.0 and so on
 		if name == c.name && n.Certificate() != nil && len(id) > 0 && bytes.Equal(n.Certificate().SubjectKeyId, id) {
 			return n, nil
 		}
 	}
-	return nil, refusal(http.StatusNotFound, "malformed", "another authority has issued that certificate")
+	return nil, refusal(http.StatusNotFound, "malformed", "the certificate was issued by a different CA")
 }
 
-// identified finds the certificate that an identifier of RFC 9773 names: key identifier of the issuer and serial number.
+// identified looks up a certificate by its RFC 9773 identifier, which consists of the issuer's key
+// identifier and the serial number.
 func (s *Server) identified(c *call, id string) (*authority.Named, *x509.Certificate, error) {
 	issuer, serial, ok := strings.Cut(id, ".")
 	keyID, err := encoding.DecodeString(issuer)
 	number, err2 := encoding.DecodeString(serial)
 	if !ok || err != nil || err2 != nil || len(keyID) == 0 || len(number) == 0 || len(number) > 21 {
-		return nil, nil, malformed("the identifier of a certificate is the key identifier of its issuer and its serial number, both in base64url, with a dot between")
+		return nil, nil, malformed("a certificate identifier must be the issuer's key identifier and the serial number, each base64url-encoded, separated by a dot")
 	}
 	n, err := s.issuerOf(c, keyID)
 	if err != nil {
@@ -238,15 +240,16 @@ func (s *Server) identified(c *call, id string) (*authority.Named, *x509.Certifi
 	}
 	cert, err := s.o.Authority.Responder.IssuedCertificate(c.ctx, n, new(big.Int).SetBytes(number))
 	if err == nil && cert == nil {
-		err = refusal(http.StatusNotFound, "malformed", "the authority has not issued that certificate")
+		err = refusal(http.StatusNotFound, "malformed", "the certificate was not issued by this CA")
 	}
 	return n, cert, err
 }
 
-// renewalLook is the longest time that clients wait before they ask again.
+// renewalLook is the maximum Retry-After value in renewal information.
 const renewalLook = 6 * time.Hour
 
-// serveRenewalInfo says when a certificate is to be renewed: in its last third, or now if it is revoked or its authority has been replaced.
+// serveRenewalInfo serves the suggested renewal window of a certificate. The window is in the last
+// third of the lifetime, or in the past if the certificate is revoked or its CA has been rotated.
 func (s *Server) serveRenewalInfo(c *call, id string) error {
 	n, cert, err := s.identified(c, id)
 	if err != nil {
@@ -266,9 +269,10 @@ func (s *Server) serveRenewalInfo(c *call, id string) error {
 	return c.answer(http.StatusOK, map[string]any{"suggestedWindow": map[string]time.Time{"start": start.UTC().Truncate(time.Second), "end": end.UTC().Truncate(time.Second)}})
 }
 
-// replaceable returns the row of the certificate that an order wants to replace. It is empty unless
-// the account has ordered that certificate here: a client with a fresh proof can always order, also
-// after its certificate has expired, after a rotation, or if another CA has issued it.
+// replaceable returns the row key of the certificate that an order asks to replace, or "" unless
+// this account ordered that certificate from this CA. That case is not an error: a client that
+// passes a new challenge can always order, even if its certificate has expired, predates a
+// rotation, or came from another CA.
 func (s *Server) replaceable(c *call, id string) (string, error) {
 	n, cert, err := s.identified(c, id)
 	if errors.As(err, new(*problem)) {
@@ -283,7 +287,7 @@ func (s *Server) replaceable(c *call, id string) (string, error) {
 	case err != nil || r.revision == 0 || by.Account != c.account.id:
 		return "", err
 	case by.Replaced:
-		return "", refusal(http.StatusConflict, "alreadyReplaced", "another order has replaced that certificate")
+		return "", refusal(http.StatusConflict, "alreadyReplaced", "the certificate has already been replaced by another order")
 	}
 	return r.key, nil
 }

@@ -17,7 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// message is a JWS in the flattened form (RFC 7515). RFC 8555 allows no other members.
+// message is a JWS in the flattened JSON serialization (RFC 7515). RFC 8555 allows no other fields.
 type message struct {
 	Protected string `json:"protected"`
 	Payload   string `json:"payload"`
@@ -35,7 +35,7 @@ type header struct {
 	Plain    json.RawMessage `json:"b64"`
 }
 
-// signed is a message that was parsed, but not verified.
+// signed is a message that has been parsed but not yet verified.
 type signed struct {
 	message
 	header  header
@@ -44,61 +44,61 @@ type signed struct {
 
 var encoding = base64.RawURLEncoding.Strict()
 
-// parseMessage reads a JWS.
+// parseMessage parses a JWS without verifying its signature.
 func parseMessage(data []byte) (*signed, error) {
 	s := new(signed)
 	dec := json.NewDecoder(bytes.NewReader(data))
 	dec.DisallowUnknownFields()
 	if err := dec.Decode(&s.message); err != nil {
-		return nil, fmt.Errorf("the body is no flattened JWS: %w", err)
+		return nil, fmt.Errorf("the body is not a flattened JWS: %w", err)
 	}
 	if _, err := dec.Token(); !errors.Is(err, io.EOF) {
-		return nil, errors.New("something follows the JWS")
+		return nil, errors.New("unexpected data after the JWS")
 	}
 	protected, err := encoding.DecodeString(s.Protected)
 	if err == nil {
 		err = json.Unmarshal(protected, &s.header)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("the protected header: %w", err)
+		return nil, fmt.Errorf("invalid protected header: %w", err)
 	}
 	if s.payload, err = encoding.DecodeString(s.Payload); err != nil {
-		return nil, fmt.Errorf("the payload: %w", err)
+		return nil, fmt.Errorf("invalid payload: %w", err)
 	}
 	switch {
 	case s.header.Critical != nil || s.header.Plain != nil:
-		return nil, errors.New("extensions of JWS (crit, b64) are not supported")
+		return nil, errors.New("JWS extensions (crit, b64) are not supported")
 	case (s.header.KID == "") == (s.header.JWK == nil):
-		return nil, errors.New("the protected header needs either kid or jwk")
+		return nil, errors.New("the protected header must contain exactly one of kid and jwk")
 	}
 	return s, nil
 }
 
-// key is a public key of an account.
+// key is an account's public key.
 type key struct {
 	public crypto.PublicKey
-	text   string // the JWK in the form of RFC 7638
+	text   string // canonical JWK, as defined by RFC 7638
 }
 
-// thumbprint identifies the key (RFC 7638).
+// thumbprint returns the JWK thumbprint of the key (RFC 7638).
 func (k *key) thumbprint() string {
 	sum := sha256.Sum256([]byte(k.text))
 	return encoding.EncodeToString(sum[:])
 }
 
-// parseKey reads a JWK.
+// parseKey parses a public JWK.
 func parseKey(data []byte) (*key, error) {
 	var j jose.JSONWebKey
 	if err := j.UnmarshalJSON(data); err != nil {
-		return nil, fmt.Errorf("the key is no JWK of the kind EC, RSA or OKP: %w", err)
+		return nil, fmt.Errorf("the key is not a JWK of type EC, RSA or OKP: %w", err)
 	}
 	if !j.IsPublic() {
-		return nil, errors.New("the JWK has a private key: make another one, this one is known now")
+		return nil, errors.New("the JWK contains a private key, which is now compromised; generate a new key")
 	}
 	if err := certs.CheckKey(j.Key); err != nil {
 		return nil, err
 	}
-	// RFC 7638 wants the required members only, in this order.
+	// RFC 7638 includes only the required fields, in this order.
 	var required struct {
 		Crv string `json:"crv,omitempty"`
 		E   string `json:"e,omitempty"`
@@ -128,12 +128,12 @@ func (k *key) algorithm() jose.SignatureAlgorithm {
 	return jose.EdDSA
 }
 
-// algorithms are those of verify, for clients that have used another one.
+// algorithms returns the algorithms that verify accepts, for use in badSignatureAlgorithm errors.
 func algorithms() []string { return []string{"ES256", "ES384", "ES512", "RS256", "EdDSA"} }
 
 var (
-	errAlgorithm = errors.New("the algorithm does not suit the key")
-	errSignature = errors.New("the signature does not verify: the request was signed by another key, or changed")
+	errAlgorithm = errors.New("the signature algorithm does not match the key")
+	errSignature = errors.New("invalid signature: the request was signed with a different key or was modified")
 )
 
 // verify checks the signature of s.
@@ -144,10 +144,11 @@ func (s *signed) verify(k *key) error {
 	return s.verifyWith(k.algorithm(), k.public)
 }
 
-// verifyShared checks a message that is signed with a secret (HS256), as those about external accounts are.
+// verifyShared verifies a message that is authenticated with a shared secret (HS256), as used for
+// external account binding.
 func (s *signed) verifyShared(secret []byte) error {
 	if s.header.Alg != string(jose.HS256) {
-		return errors.New("the external account has to sign with HS256")
+		return errors.New("the JWS must use HS256")
 	}
 	return s.verifyWith(jose.HS256, secret)
 }

@@ -15,14 +15,15 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Each request writes a row, so strangers must not send any number of them. A certificate takes about 10 requests.
+// Rate limits. Every request writes a row, so untrusted clients must be limited. Issuing one
+// certificate takes about 10 requests.
 const (
-	maxPerMinute        = 12_000 // of all
+	maxPerMinute        = 12_000 // across all clients
 	maxPerAccountMinute = 3_000
-	maxPerAddressMinute = 120 // without an account, such as registrations
+	maxPerAddressMinute = 120 // requests without an account, such as registrations
 )
 
-// rates counts the requests of the present minute.
+// rates counts the requests in the current minute.
 type rates struct {
 	mu     sync.Mutex
 	minute int64
@@ -44,30 +45,31 @@ func (r *rates) allow(now time.Time, who string, limit int) bool {
 	return true
 }
 
-// allow counts a request of an account, or of an address without one.
+// allow applies the rate limit of the request's account or, if there is no account, of its source
+// address.
 func (s *Server) allow(c *call) error {
 	who, limit := "", maxPerAddressMinute
 	if c.account != nil {
 		who, limit = c.account.id, maxPerAccountMinute
 	} else if host, _, err := net.SplitHostPort(c.r.RemoteAddr); err == nil {
 		who = host
-		if at, err := netip.ParseAddr(host); err == nil && at.Is6() && !at.Is4In6() { // one host has as many as it likes
+		if at, err := netip.ParseAddr(host); err == nil && at.Is6() && !at.Is4In6() { // a single host can use a whole /64
 			who = netip.PrefixFrom(at, 64).Masked().String()
 		}
 	}
 	if !s.rates.allow(s.o.Now(), who, limit) {
-		return refusal(http.StatusTooManyRequests, "rateLimited", "too many requests in a minute")
+		return refusal(http.StatusTooManyRequests, "rateLimited", "too many requests per minute")
 	}
 	return nil
 }
 
 const (
 	idleLook = time.Hour
-	// idleLife is how long an account is kept that has never ordered anything.
+	// idleLife is how long an account that has never created an order is kept.
 	idleLife = 30 * 24 * time.Hour
 )
 
-// forgetIdle deletes accounts that were made and never used.
+// forgetIdle deletes accounts that are older than idleAccountTTL and have never created an order.
 func (s *Server) forgetIdle(ctx context.Context) error {
 	for all := span(accountRows); ; {
 		page, err := s.o.Core.Range(ctx, s.o.System, core.RangeRequest{Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: all, Limit: 500, NoCount: true}})

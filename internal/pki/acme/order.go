@@ -18,42 +18,43 @@ import (
 const (
 	orderLife = 24 * time.Hour
 	maxNames  = 100
-	// maxLive is how many orders of all authorities may be there at once.
+	// maxLive is the maximum number of stored orders across all CAs.
 	maxLive = 50_000
 )
 
-// The kinds of proofs.
+// Challenge types.
 const (
 	proofHTTP = "http-01"
 	proofDNS  = "dns-01"
 	proofTLS  = "tls-alpn-01"
 )
 
-// order is the row of an order. It has its authorizations too, so one write changes it as a whole.
+// order is the stored form of an order. It includes the authorizations, so that a single write
+// updates everything atomically.
 type order struct {
 	Authority string    `json:"authority"`
 	Account   string    `json:"account"`
 	Expires   time.Time `json:"expires"`
 	Names     []*proven `json:"names"`
-	Replaces  string    `json:"replaces,omitempty"` // row of the certificate that this one replaces
-	Profile   string    `json:"profile,omitempty"`  // empty: server
-	NotAfter  time.Time `json:"notAfter,omitzero"`  // of the certificate; zero: the policy decides
-	Replaced  string    `json:"replaced,omitempty"` // how the client has named Replaces
-	Chain     string    `json:"chain,omitempty"`    // PEM: the certificate, once there is one
+	Replaces  string    `json:"replaces,omitempty"` // row key of the certificate being replaced
+	Profile   string    `json:"profile,omitempty"`  // empty means "server"
+	NotAfter  time.Time `json:"notAfter,omitzero"`  // requested expiry; if zero, the policy decides
+	Replaced  string    `json:"replaced,omitempty"` // the replaces identifier as the client sent it
+	Chain     string    `json:"chain,omitempty"`    // PEM certificate chain, once issued
 
 	id  string
 	row row
 }
 
-// proven is one name of an order: an authorization.
+// proven is the authorization for one identifier of an order.
 type proven struct {
 	Kind     string    `json:"type"`  // dns or ip
-	Value    string    `json:"value"` // without *.
+	Value    string    `json:"value"` // without the "*." prefix
 	Wildcard bool      `json:"wildcard,omitempty"`
 	Status   string    `json:"status"`
 	Token    string    `json:"token"`
-	Proof    string    `json:"proof,omitempty"` // the kind of the one that was tried
-	At       time.Time `json:"at,omitzero"`     // when it was valid
+	Proof    string    `json:"proof,omitempty"` // type of the challenge that was attempted
+	At       time.Time `json:"at,omitzero"`     // time of successful validation
 	Error    *problem  `json:"error,omitempty"`
 }
 
@@ -62,7 +63,7 @@ type identifier struct {
 	Value string `json:"value"`
 }
 
-// name is the name as it stands in the certificate.
+// name returns the name as it appears in the certificate.
 func (p *proven) name() string {
 	if p.Wildcard {
 		return "*." + p.Value
@@ -70,7 +71,7 @@ func (p *proven) name() string {
 	return p.Value
 }
 
-// proofs are the kinds of proofs that are possible.
+// proofs returns the challenge types that can validate the identifier.
 func (p *proven) proofs() []string {
 	switch {
 	case p.Wildcard:
@@ -103,23 +104,24 @@ func (o *order) status() string {
 	return statusReady
 }
 
-// parseIdentifier reads what a client wants a certificate for, and returns it in its only spelling.
+// parseIdentifier validates an identifier and returns a pending authorization for its canonical
+// form.
 func parseIdentifier(i identifier) (*proven, error) {
 	p := &proven{Kind: i.Type, Status: statusPending}
 	switch i.Type {
 	case "dns":
 		p.Value, p.Wildcard = strings.CutPrefix(strings.ToLower(i.Value), "*.")
 		if _, err := netip.ParseAddr(p.Value); err == nil || strings.Contains(p.Value, "*") || strings.HasSuffix(p.Value, ".") {
-			return nil, malformed("a value of the type dns is no host name")
+			return nil, malformed("an identifier of type dns must be a host name")
 		}
 	case "ip":
 		at, err := netip.ParseAddr(i.Value)
 		if err != nil || at.Zone() != "" || at.Is4In6() {
-			return nil, malformed("a value of the type ip is no address")
+			return nil, malformed("an identifier of type ip must be an IP address")
 		}
 		p.Value = at.String()
 	default:
-		return nil, refusal(http.StatusBadRequest, "unsupportedIdentifier", "identifiers are of the type dns or ip")
+		return nil, refusal(http.StatusBadRequest, "unsupportedIdentifier", "only identifiers of type dns or ip are supported")
 	}
 	return p, nil
 }
@@ -138,9 +140,9 @@ func (s *Server) newOrder(c *call, _ string) error {
 	offered := c.settings.profiles()
 	switch {
 	case len(req.Identifiers) == 0 || len(req.Identifiers) > maxNames:
-		return malformed("an order has 1 to 100 identifiers")
+		return malformed("an order must have 1 to 100 identifiers")
 	case req.Profile != "" && !slices.Contains(offered, req.Profile):
-		return refusal(http.StatusBadRequest, "invalidProfile", "the profiles are "+strings.Join(offered, ", ")+": an admin can offer more (holdfast ca acme NAME --profile)")
+		return refusal(http.StatusBadRequest, "invalidProfile", "the available profiles are "+strings.Join(offered, ", ")+"; an admin can offer more (holdfast ca acme NAME --profile)")
 	}
 	o := &order{Authority: c.name, Account: c.account.id, Expires: s.o.Now().Add(orderLife).UTC().Truncate(time.Second), Profile: cmp.Or(req.Profile, offered[0])}
 	var err error
@@ -178,7 +180,7 @@ func (s *Server) newOrder(c *call, _ string) error {
 		return err
 	}
 	if c.account.Orders++; c.account.Orders > maxOrders || live >= maxLive {
-		return refusal(http.StatusTooManyRequests, "rateLimited", "too many orders in a day: does a program order in a loop?")
+		return refusal(http.StatusTooManyRequests, "rateLimited", "too many orders per day; check whether a client is ordering in a loop")
 	}
 	random, err := s.newID()
 	if err != nil {
@@ -186,7 +188,8 @@ func (s *Server) newOrder(c *call, _ string) error {
 	}
 	o.id = moment(o.Expires) + "-" + random
 	o.row = row{key: orderRows + o.id}
-	// Orders of one account at the same time meet in its row: who comes second counts again.
+	// Concurrent orders from one account conflict on the account's row. The loser rereads the count
+	// and retries.
 	for range 20 {
 		if err = s.write(c.ctx, change{o.row, o}, change{c.row, c.account}); !errors.Is(err, errMeanwhile) {
 			break
@@ -210,28 +213,29 @@ func (s *Server) newOrder(c *call, _ string) error {
 	return s.answerOrder(c, http.StatusCreated, o)
 }
 
-// clockSkew is how far a client's clock may be off when it asks for a notBefore.
+// clockSkew is the tolerated error of a client's clock when it requests a notBefore.
 const clockSkew = 5 * time.Minute
 
-// requestedEnd returns the notAfter of an order; zero if it has none. The step CLI sends the zero time
-// for a date that is not set.
+// requestedEnd validates the requested validity period and returns its notAfter, or the zero time
+// if none was requested. The step CLI sends the zero time for an unset date.
 func requestedEnd(notBefore, notAfter string, now time.Time) (time.Time, error) {
 	var dates [2]time.Time
 	for i, text := range []string{notBefore, notAfter} {
 		if err := dates[i].UnmarshalText([]byte(text)); err != nil && text != "" {
-			return time.Time{}, malformed("notBefore and notAfter are dates in the form of RFC 3339")
+			return time.Time{}, malformed("notBefore and notAfter must be RFC 3339 timestamps")
 		}
 	}
 	switch begin, end := dates[0], dates[1]; {
 	case !begin.IsZero() && (begin.After(now.Add(clockSkew)) || begin.Before(now.Add(-time.Hour-clockSkew))):
-		return time.Time{}, malformed("a certificate is valid from an hour before it is issued: omit notBefore")
+		return time.Time{}, malformed("a certificate is valid from one hour before it is issued; omit notBefore")
 	case !end.IsZero() && !end.After(now):
-		return time.Time{}, malformed("notAfter has passed")
+		return time.Time{}, malformed("notAfter is in the past")
 	}
 	return dates[1].UTC().Truncate(time.Second), nil
 }
 
-// life returns the lifetime that an order asks for if it is finalized now; 0 leaves it to the policy.
+// life returns the lifetime to request if the order is finalized at now. Zero means that the policy
+// decides.
 func (o *order) life(now time.Time) time.Duration {
 	if o.NotAfter.IsZero() {
 		return 0
@@ -239,8 +243,9 @@ func (o *order) life(now time.Time) time.Duration {
 	return max(o.NotAfter.Sub(now), time.Second)
 }
 
-// mayOrder returns an error if the account may not have a certificate for these names. All rules about who may ask for what are here.
-// It sets NotAfter to the date that the certificate will have.
+// mayOrder returns an error unless the account may obtain a certificate for the order's names. All
+// authorization rules for orders are enforced here. It also adjusts NotAfter to the expiry that the
+// certificate will actually have.
 func (s *Server) mayOrder(c *call, o *order) error {
 	n, err := s.o.Authority.Directory.Lookup(c.ctx, c.name)
 	if err != nil {
@@ -290,9 +295,9 @@ func (s *Server) answerOrder(c *call, status int, o *order) error {
 	return c.answer(status, out)
 }
 
-// findOrder reads an order of the account.
+// findOrder reads an order and checks that it belongs to the request's account.
 func (s *Server) findOrder(c *call, id string) (*order, error) {
-	missing := refusal(http.StatusNotFound, "malformed", "there is no such order: it has ended, or was never there")
+	missing := refusal(http.StatusNotFound, "malformed", "the order does not exist or has expired")
 	when, random, ok := strings.Cut(id, "-")
 	if _, err := strconv.ParseUint(when, 16, 64); err != nil || !ok || len(when) != 10 || !validID(random) {
 		return nil, missing
@@ -318,12 +323,12 @@ func (s *Server) serveOrder(c *call, path string) error {
 	case rest == "finalize":
 		return s.finalize(c, o)
 	case rest != "" || !c.read():
-		return malformed("an order is only to be read, and finalized")
+		return malformed("an order can only be read or finalized")
 	}
 	return s.answerOrder(c, http.StatusOK, o)
 }
 
-// findName reads the authorization that a path names: ORDER/NUMBER.
+// findName looks up an authorization by its path, ORDER/NUMBER.
 func (s *Server) findName(c *call, path string) (*order, int, error) {
 	id, number, _ := strings.Cut(path, "/")
 	o, err := s.findOrder(c, id)
@@ -371,7 +376,7 @@ func (s *Server) serveAuthorization(c *call, path string) error {
 			return err
 		}
 		if req.Status != statusDeactivated {
-			return malformed("an authorization can only become deactivated")
+			return malformed("the status of an authorization can only be changed to deactivated")
 		}
 		p.Status = req.Status
 		if err := s.write(c.ctx, change{o.row, o}); err != nil {
@@ -393,11 +398,12 @@ func (s *Server) serveAuthorization(c *call, path string) error {
 	return c.answer(http.StatusOK, out)
 }
 
-// serveChallenge looks the proof up at once: so no member has to remember that it wanted to, and the client gets the result with the answer.
+// serveChallenge validates the challenge synchronously, so that no member has to track pending
+// validations and the client gets the result in the response.
 func (s *Server) serveChallenge(c *call, path string) error {
 	at := strings.LastIndexByte(path, '/')
 	if at < 0 {
-		return malformed("the path names no proof")
+		return malformed("the path does not identify a challenge")
 	}
 	o, i, err := s.findName(c, path[:at])
 	if err != nil {
@@ -405,11 +411,11 @@ func (s *Server) serveChallenge(c *call, path string) error {
 	}
 	kind, p := path[at+1:], o.Names[i]
 	if !slices.Contains(p.proofs(), kind) {
-		return refusal(http.StatusNotFound, "malformed", "that name cannot be proven that way")
+		return refusal(http.StatusNotFound, "malformed", "this challenge type is not available for the identifier")
 	}
 	if !c.read() && p.Status == statusPending {
 		if !json.Valid(c.message.payload) {
-			return malformed("the payload is no JSON")
+			return malformed("the payload is not valid JSON")
 		}
 		failed, err := s.prove(c, p, kind)
 		if err != nil {
@@ -418,7 +424,7 @@ func (s *Server) serveChallenge(c *call, path string) error {
 		p.Proof, p.Status, p.At = kind, statusValid, s.o.Now().UTC().Truncate(time.Second)
 		if failed != nil {
 			p.Status, p.Error, p.At = statusInvalid, failed, time.Time{}
-			s.o.Log.Info("an ACME client has not proven a name", "authority", c.name, "account", c.account.id, "proof", kind, "reason", failed.Detail)
+			s.o.Log.Info("ACME challenge validation failed", "authority", c.name, "account", c.account.id, "proof", kind, "reason", failed.Detail)
 			s.audit(c, kind+" failed")
 		}
 		if err := s.keepProof(c, o, i); err != nil {
@@ -429,7 +435,8 @@ func (s *Server) serveChallenge(c *call, path string) error {
 	return c.answer(http.StatusOK, c.challenge(o, i, kind))
 }
 
-// keepProof writes the result for one name. Clients prove the names of an order at the same time, and each result is a change of the order.
+// keepProof stores the result of one authorization. It retries on conflicts, because clients
+// validate an order's names concurrently and each result updates the same row.
 func (s *Server) keepProof(c *call, o *order, i int) error {
 	result := o.Names[i]
 	for range 2 * maxNames {
@@ -441,7 +448,7 @@ func (s *Server) keepProof(c *call, o *order, i int) error {
 		if err != nil {
 			return err
 		}
-		if now.Names[i].Status != statusPending { // the same proof was looked up twice: the first result counts
+		if now.Names[i].Status != statusPending { // validated twice; the first result wins
 			*o = *now
 			return nil
 		}

@@ -76,7 +76,7 @@ func TestRedirectPorts(t *testing.T) {
 		if h.serve(wellKnown+"moved", ""); strings.HasPrefix(c.to, "http:") {
 			h.serve(wellKnown+"moved", text)
 		}
-		if out := s.accept(one); out.Status != c.want || c.want == statusInvalid && !strings.Contains(out.Error.Detail, "redirects elsewhere") {
+		if out := s.accept(one); out.Status != c.want || c.want == statusInvalid && !strings.Contains(out.Error.Detail, "disallowed redirect") {
 			t.Errorf("%s: %s, %v", c.to, out.Status, out.Error)
 		}
 	}

@@ -8,14 +8,14 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// problem is an error document of RFC 8555 section 6.7.
+// problem is a problem document as defined in RFC 8555, section 6.7.
 type problem struct {
 	Type       string   `json:"type"`
 	Detail     string   `json:"detail"`
 	Status     int      `json:"status,omitempty"`
-	Algorithms []string `json:"algorithms,omitempty"` // with badSignatureAlgorithm
+	Algorithms []string `json:"algorithms,omitempty"` // badSignatureAlgorithm only
 
-	location string // of the resource that is in the way
+	location string // URL of the conflicting resource
 }
 
 // Error implements error.
@@ -29,7 +29,8 @@ func refusal(status int, kind, detail string) *problem {
 
 func malformed(detail string) *problem { return refusal(http.StatusBadRequest, "malformed", detail) }
 
-// problemOf turns any error into a problem. kind is that of a request which can never succeed as it is.
+// problemOf converts any error to a problem. kind is the problem type to use for errors that
+// retrying cannot fix.
 func problemOf(err error, kind string) *problem {
 	var p *problem
 	if errors.As(err, &p) {
@@ -52,9 +53,10 @@ func problemOf(err error, kind string) *problem {
 	case fault.Unavailable:
 		return refusal(f.Kind.HTTPStatus(), "serverInternal", text)
 	case fault.Unauthenticated, fault.Internal, fault.Corrupt:
-		// An ACME client authenticates with its account key, so Unauthenticated is not its error.
+		// An ACME client authenticates with its account key, so Unauthenticated indicates a
+		// server-side error.
 	}
-	return refusal(http.StatusInternalServerError, "serverInternal", "the member could not do that; its log says why")
+	return refusal(http.StatusInternalServerError, "serverInternal", "internal server error; see the member's log for details")
 }
 
 func (p *problem) write(w http.ResponseWriter) {
@@ -67,7 +69,7 @@ func (p *problem) write(w http.ResponseWriter) {
 		h.Set("Retry-After", "5")
 	}
 	data, err := json.Marshal(p)
-	if err != nil { // plain fields always marshal
+	if err != nil { // cannot happen with these field types
 		data = []byte("{}")
 	}
 	w.WriteHeader(p.Status)

@@ -22,18 +22,19 @@ import (
 
 const (
 	maxProofs  = 32
-	proofLimit = 10 * time.Second // clients wait for the answer meanwhile
+	proofLimit = 10 * time.Second // the client waits for the response during this time
 	wellKnown  = "/.well-known/acme-challenge/"
 	maxHops    = 5
 )
 
-// prove looks a proof up. failed says why the name is not proven; err that nothing can be said now.
+// prove validates a challenge. failed is the reason why validation failed. err is set if the result
+// could not be determined.
 func (s *Server) prove(c *call, p *proven, kind string) (failed *problem, err error) {
 	select {
 	case s.proofs <- struct{}{}:
 		defer func() { <-s.proofs }()
 	default:
-		return nil, refusal(http.StatusServiceUnavailable, "rateLimited", "too many proofs are being looked up")
+		return nil, refusal(http.StatusServiceUnavailable, "rateLimited", "too many challenge validations are in progress")
 	}
 	ctx, cancel := context.WithTimeout(c.ctx, proofLimit)
 	defer cancel()
@@ -57,7 +58,7 @@ func (s *Server) prove(c *call, p *proven, kind string) (failed *problem, err er
 	return f, nil
 }
 
-// plain describes an error of the network without what the other end has sent.
+// plain describes a network error without including any data that the remote host sent.
 func plain(err error) string {
 	var dns *net.DNSError
 	var op *net.OpError
@@ -65,20 +66,20 @@ func plain(err error) string {
 	case errors.Is(err, errNever):
 		return errNever.Error()
 	case errors.Is(err, context.DeadlineExceeded):
-		return "no answer within 10 seconds"
+		return "no response within 10 seconds"
 	case errors.As(err, &dns) && dns.IsNotFound:
-		return "the name is unknown to the DNS server of the member"
+		return "the name is unknown to the member's DNS server"
 	case errors.As(err, &dns):
-		return "the DNS server of the member does not answer"
+		return "the member's DNS server is not responding"
 	case errors.As(err, &op) && op.Op == "dial":
 		return "the host cannot be reached: " + op.Err.Error()
 	}
-	return "the host did not answer as the protocol wants"
+	return "the host sent an invalid response"
 }
 
 func wrong(kind, detail string) error { return refusal(http.StatusForbidden, kind, detail) }
 
-// dialer connects to what orders name.
+// dialer connects to the hosts being validated.
 type dialer struct {
 	env         authn.Env
 	http, https string // ports
@@ -97,10 +98,10 @@ func (d dialer) with(s *Settings) dialer {
 	return d
 }
 
-var errNever = errors.New("the name leads to an address that members do not connect to")
+var errNever = errors.New("the name resolves to an address that is not allowed for validation")
 
-// connect connects to a host. The address is checked when the socket is about to connect, after every look-up: a name that leads elsewhere the
-// second time gains nothing.
+// connect dials a host. The address is checked after name resolution, just before the socket
+// connects, which defeats DNS rebinding.
 func (d dialer) connect(ctx context.Context, host, port string) (net.Conn, error) {
 	n := net.Dialer{Resolver: d.resolver, ControlContext: func(_ context.Context, _, address string, _ syscall.RawConn) error {
 		at, err := netip.ParseAddrPort(address)
@@ -114,13 +115,15 @@ func (d dialer) connect(ctx context.Context, host, port string) (net.Conn, error
 		return nil
 	}}
 	if _, err := netip.ParseAddr(host); err != nil {
-		host += "." // otherwise the member's search list could lead to another host
+		host += "." // prevent the member's DNS search list from being applied
 	}
 	return n.DialContext(ctx, "tcp", net.JoinHostPort(host, port))
 }
 
-// reachable reports whether a member may ever connect to an address for a stranger. Private networks are what a private authority is for. But
-// the member's own host, and addresses at which a cloud serves secrets to a single host, trust whoever connects from there.
+// reachable reports whether a member may connect to an address on behalf of an untrusted client.
+// Private networks are allowed, because serving them is the purpose of a private CA. Loopback and
+// cloud metadata addresses are not, because their services trust any connection from the member's
+// host.
 func reachable(to netip.Addr) bool {
 	for _, p := range never() {
 		if p.Contains(to) {
@@ -130,13 +133,14 @@ func reachable(to netip.Addr) bool {
 	return to.IsGlobalUnicast()
 }
 
-// never lists such networks beside what is no global unicast address (loopback, link-local with 169.254.169.254, multicast).
+// never returns the networks that are blocked in addition to all addresses that are not global
+// unicast (loopback, link-local including 169.254.169.254, and multicast).
 func never() []netip.Prefix {
 	var out []netip.Prefix
 	for _, text := range []string{
 		"0.0.0.0/8", "240.0.0.0/4", // this host; reserved
-		"100.100.100.200/32", "168.63.129.16/32", "192.0.0.192/32", "fd00:ec2::/32", "fd20:ce::254/128", // metadata of clouds
-		"64:ff9b::/96", "64:ff9b:1::/48", "2002::/16", "2001::/32", "::/96", // other ways to write an IPv4 address
+		"100.100.100.200/32", "168.63.129.16/32", "192.0.0.192/32", "fd00:ec2::/32", "fd20:ce::254/128", // cloud metadata services
+		"64:ff9b::/96", "64:ff9b:1::/48", "2002::/16", "2001::/32", "::/96", // IPv6 ranges that embed an IPv4 address
 	} {
 		out = append(out, netip.MustParsePrefix(text))
 	}
@@ -149,14 +153,14 @@ func (d dialer) proveHTTP(ctx context.Context, host, token, want string) error {
 			DisableKeepAlives: true, MaxResponseHeaderBytes: 16 << 10, DisableCompression: true,
 			DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) { return d.connect(ctx, host, d.http) },
 			DialTLSContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
-				secured, err := d.secure(ctx, host, host, "http/1.1") // who has no certificate yet has a bad one
+				secured, err := d.secure(ctx, host, host, "http/1.1") // the host may not have a valid certificate yet
 				return secured, err
 			},
 		},
 		CheckRedirect: func(r *http.Request, via []*http.Request) error {
 			usual := r.URL.Port() == "" || r.URL.Port() == map[string]string{"http": "80", "https": "443"}[r.URL.Scheme]
 			if !strings.EqualFold(r.URL.Hostname(), via[0].URL.Hostname()) || !usual || !strings.HasPrefix(r.URL.Path, wellKnown) || len(via) > maxHops || r.URL.User != nil {
-				return wrong("unauthorized", "http-01: the host redirects elsewhere: only redirects to the same host, to its ports 80 and 443 and below "+wellKnown+" are followed")
+				return wrong("unauthorized", "http-01: the host sent a disallowed redirect; only redirects to the same host, on port 80 or 443 and under "+wellKnown+" are followed")
 			}
 			return nil
 		},
@@ -176,14 +180,14 @@ func (d dialer) proveHTTP(ctx context.Context, host, token, want string) error {
 	}
 	defer resp.Body.Close()
 	if resp.StatusCode != http.StatusOK {
-		return wrong("unauthorized", fmt.Sprintf("http-01: the host answered with the status %d at port 80, path %s…", resp.StatusCode, wellKnown))
+		return wrong("unauthorized", fmt.Sprintf("http-01: the host responded with status %d on port 80, path %s…", resp.StatusCode, wellKnown))
 	}
 	body, err := io.ReadAll(io.LimitReader(resp.Body, 1<<10))
 	if err != nil {
 		return err
 	}
 	if !same(strings.TrimRight(string(body), " \t\r\n"), want) {
-		return wrong("unauthorized", "http-01: the host did not answer with the token and the thumbprint of the account's key")
+		return wrong("unauthorized", "http-01: the response does not match the key authorization (the token and the account key's thumbprint)")
 	}
 	return nil
 }
@@ -193,18 +197,18 @@ func same(a, b string) bool { return subtle.ConstantTimeCompare([]byte(a), []byt
 func (d dialer) proveDNS(ctx context.Context, host, want string) error {
 	texts, err := d.resolver.LookupTXT(ctx, "_acme-challenge."+host+".")
 	if err != nil {
-		return refusal(http.StatusBadRequest, "dns", "dns-01: TXT records of _acme-challenge below the name: "+plain(err))
+		return refusal(http.StatusBadRequest, "dns", "dns-01: cannot look up the _acme-challenge TXT records: "+plain(err))
 	}
 	sum := sha256.Sum256([]byte(want))
 	if !slices.ContainsFunc(texts, func(t string) bool { return same(t, encoding.EncodeToString(sum[:])) }) {
-		return wrong("unauthorized", fmt.Sprintf("dns-01: none of the %d TXT records of _acme-challenge below the name is the right one", len(texts)))
+		return wrong("unauthorized", fmt.Sprintf("dns-01: none of the %d _acme-challenge TXT records has the expected value", len(texts)))
 	}
 	return nil
 }
 
 const protocolACME = "acme-tls/1"
 
-// proveTLS is RFC 8737.
+// proveTLS validates a tls-alpn-01 challenge (RFC 8737).
 func (d dialer) proveTLS(ctx context.Context, host, want string) error {
 	name := host
 	if at, err := netip.ParseAddr(host); err == nil {
@@ -217,7 +221,7 @@ func (d dialer) proveTLS(ctx context.Context, host, want string) error {
 	defer c.Close()
 	leaf, protocol := authn.Shown(c)
 	if leaf == nil || protocol != protocolACME {
-		return wrong("unauthorized", "tls-alpn-01: the server at port 443 does not speak acme-tls/1")
+		return wrong("unauthorized", "tls-alpn-01: the server on port 443 did not negotiate acme-tls/1")
 	}
 	sum := sha256.Sum256([]byte(want))
 	digest, err := asn1.Marshal(sum[:])
@@ -227,23 +231,24 @@ func (d dialer) proveTLS(ctx context.Context, host, want string) error {
 	return checkShown(leaf, host, digest)
 }
 
-// checkShown checks the certificate of a proof. digest is the value of its extension.
+// checkShown verifies the certificate presented for a tls-alpn-01 challenge. digest is the expected
+// value of its acmeIdentifier extension.
 func checkShown(leaf *x509.Certificate, host string, digest []byte) error {
 	names := len(leaf.DNSNames) + len(leaf.IPAddresses)
 	at, isIP := netip.ParseAddr(host)
 	if isIP == nil && (names != 1 || len(leaf.IPAddresses) != 1 || !leaf.IPAddresses[0].Equal(at.AsSlice())) ||
 		isIP != nil && (names != 1 || len(leaf.DNSNames) != 1 || !strings.EqualFold(leaf.DNSNames[0], host)) {
-		return wrong("unauthorized", "tls-alpn-01: the certificate is not for this one name")
+		return wrong("unauthorized", "tls-alpn-01: the certificate must contain only the name being validated")
 	}
 	for _, e := range leaf.Extensions {
 		if e.Critical && e.Id.Equal(asn1.ObjectIdentifier{1, 3, 6, 1, 5, 5, 7, 1, 31}) && same(string(e.Value), string(digest)) {
 			return nil
 		}
 	}
-	return wrong("unauthorized", "tls-alpn-01: the certificate lacks the right acmeIdentifier")
+	return wrong("unauthorized", "tls-alpn-01: the certificate lacks the expected acmeIdentifier extension")
 }
 
-// reverse returns the name of an address in the reverse DNS, which stands for it in a handshake (RFC 8738).
+// reverse returns the reverse DNS name of an address, which is used as its SNI value (RFC 8738).
 func reverse(at netip.Addr) string {
 	var b strings.Builder
 	bytes := at.AsSlice()
@@ -261,7 +266,7 @@ func reverse(at netip.Addr) string {
 	return b.String() + "ip6.arpa"
 }
 
-// secure connects to a host with TLS, whatever its certificate.
+// secure opens a TLS connection to a host without verifying its certificate.
 func (d dialer) secure(ctx context.Context, host, name, protocol string) (net.Conn, error) {
 	c, err := d.connect(ctx, host, d.https)
 	if err != nil {

@@ -6,7 +6,7 @@ import (
 	"holdfast.dev/holdfast/internal/pki/authority"
 )
 
-// SealedRows lists the rows with a secret that is sealed under the cluster secret.
+// SealedRows lists the rows that contain a secret encrypted with the cluster secret.
 func SealedRows() []authority.SealedRows {
 	return []authority.SealedRows{{Prefix: externalRows, Purpose: externalPurpose, Change: resealExternal}}
 }

@@ -22,74 +22,75 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// Options configure a Server; all are required.
+// Options configures a Server. All fields are required.
 type Options struct {
 	Authority *authority.Authority
 	Core      *core.Core
-	System    policy.Principal // the cluster itself, which writes the rows
+	System    policy.Principal // the cluster's own principal, used to write rows
 	Secrets   authority.Secrets
-	Env       authn.Env // clock, randomness and TLS of this member
+	Env       authn.Env // this member's clock, random source and TLS settings
 	Log       *slog.Logger
-	// Account returns the principal that records name for what an account has done.
+	// Account returns the principal under which an account's actions are recorded.
 	Account func(id string) policy.Principal
 }
 
 // Server is the ACME server of one member. It is safe for concurrent use.
 type Server struct {
 	o      Options
-	proofs chan struct{} // proofs that are looked up at the same time
+	proofs chan struct{} // semaphore that limits concurrent validations
 	dial   dialer
 
 	rates   rates
 	cleaned atomic.Int64 // Unix time of the last Clean
-	looked  atomic.Int64 // and of the last one that looked for idle accounts
+	looked  atomic.Int64 // Unix time of the last scan for idle accounts
 }
 
-// New returns a server.
+// New returns an ACME server.
 func New(o Options) *Server {
 	return &Server{o: o, proofs: make(chan struct{}, maxProofs), dial: dialer{env: o.Env, http: "80", https: "443", allowed: reachable}}
 }
 
-// Now returns the member's time.
+// Now returns the current time according to the member's clock.
 func (o *Options) Now() time.Time { return o.Env.Now() }
 
-// Prefix is the path below which ServeHTTP serves: /acme/AUTHORITY/directory, and what that names.
+// Prefix is the path prefix of all ACME resources. The directory of a CA is at
+// /acme/AUTHORITY/directory.
 const Prefix = "/acme/"
 
 const (
 	maxBody   = 64 << 10
 	nonceLife = 15 * time.Minute
-	// nonceAhead is how far the clock of the member that made a nonce may be ahead.
+	// nonceAhead is how far ahead the clock of the member that issued a nonce may be.
 	nonceAhead   = 5 * time.Minute
 	noncePurpose = "acme nonce"
 	noncePlace   = "public port"
 )
 
-// call is one request.
+// call holds the state of one request.
 type call struct {
 	ctx      context.Context
 	w        http.ResponseWriter
 	r        *http.Request
-	name     string // of the authority
+	name     string // name of the CA
 	settings *Settings
 
-	// Only of POST requests:
+	// The following fields are set only for POST requests.
 	message *signed
 	key     *key
-	account *account // nil: the request is signed by a key that it shows
-	row     row      // of the account
+	account *account // nil if the request is signed with an embedded JWK
+	row     row      // the account's row
 }
 
-// url returns the address of a resource, at the member that was asked.
+// url returns the URL of a resource on the host that the request was sent to.
 func (c *call) url(path string) string { return "https://" + c.r.Host + Prefix + c.name + "/" + path }
 
-// read reports whether a request only reads (POST-as-GET).
+// read reports whether the request is a POST-as-GET.
 func (c *call) read() bool { return len(c.message.payload) == 0 }
 
-// decode reads the payload. Members that it does not know are ignored, as RFC 8555 wants.
+// decode unmarshals the payload into v. Unknown fields are ignored, as RFC 8555 requires.
 func (c *call) decode(v any) error {
 	if err := json.Unmarshal(c.message.payload, v); err != nil {
-		return malformed("the payload: " + err.Error())
+		return malformed("invalid payload: " + err.Error())
 	}
 	return nil
 }
@@ -105,7 +106,7 @@ func (c *call) answer(status int, v any) error {
 	return nil
 }
 
-// ServeHTTP answers ACME clients.
+// ServeHTTP handles ACME requests.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	name, path, _ := strings.Cut(strings.TrimPrefix(r.URL.Path, Prefix), "/")
 	c := &call{ctx: r.Context(), w: w, r: r, name: name}
@@ -126,12 +127,12 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	p.write(w)
 }
 
-// audit writes a refusal to the audit log. kind is the type of the problem.
+// audit writes a rejected request to the audit log. kind is the problem type.
 func (s *Server) audit(c *call, kind string) {
 	s.o.Authority.Refuse(c.ctx, "acme request", c.r.RemoteAddr, fault.New(fault.Denied, kind))
 }
 
-var errOff = refusal(http.StatusNotFound, "malformed", "there is no ACME server here: an admin turns it on for an authority (holdfast ca acme NAME --on)")
+var errOff = refusal(http.StatusNotFound, "malformed", "ACME is not enabled at this URL; ask an admin to enable it for the CA (holdfast ca acme NAME --on)")
 
 func (s *Server) serve(c *call, path string) (err error) {
 	if c.settings, _, err = s.settings(c.ctx, c.name); err != nil {
@@ -161,7 +162,7 @@ func (s *Server) serve(c *call, path string) (err error) {
 	}
 	if c.r.Method != http.MethodPost {
 		h.Set("Allow", "POST")
-		return refusal(http.StatusMethodNotAllowed, "malformed", "resources are read with signed POST requests (POST-as-GET)")
+		return refusal(http.StatusMethodNotAllowed, "malformed", "use a signed POST request (POST-as-GET) to read this resource")
 	}
 	if err := s.addNonce(c); err != nil {
 		return err
@@ -171,7 +172,7 @@ func (s *Server) serve(c *call, path string) (err error) {
 		"authz": s.serveAuthorization, "challenge": s.serveChallenge, "certificate": s.serveCertificate, "revoke-cert": s.revoke,
 	}[top]
 	if serve == nil {
-		return refusal(http.StatusNotFound, "malformed", "there is no such resource")
+		return refusal(http.StatusNotFound, "malformed", "resource not found")
 	}
 	if err := s.authenticate(c, top == "new-account", top == "revoke-cert"); err != nil {
 		return err
@@ -195,7 +196,8 @@ func (s *Server) serveDirectory(c *call) error {
 	})
 }
 
-// addNonce gives the client a nonce for its next request: this member's time, sealed. Every member can open it.
+// addNonce sets the nonce for the client's next request. The nonce is the current time encrypted
+// with the cluster secret, so any member can verify it.
 func (s *Server) addNonce(c *call) error {
 	nonce, err := s.o.Secrets.Seal(noncePurpose, noncePlace, binary.BigEndian.AppendUint64(nil, uint64(s.o.Now().Unix())))
 	if err == nil {
@@ -206,40 +208,40 @@ func (s *Server) addNonce(c *call) error {
 
 func badNonce(detail string) error { return refusal(http.StatusBadRequest, "badNonce", detail) }
 
-// openNonce returns the row that uses a nonce up.
+// openNonce verifies a nonce and returns the row whose creation marks it as used.
 func (s *Server) openNonce(text string) (row, error) {
 	nonce, err := encoding.DecodeString(text)
 	if err != nil || len(nonce) > 200 {
-		return row{}, badNonce("the nonce is none of this server")
+		return row{}, badNonce("the nonce was not issued by this server")
 	}
 	at, err := s.o.Secrets.Open(noncePurpose, noncePlace, nonce)
 	if err != nil || len(at) != 8 {
-		return row{}, badNonce("the nonce is none of this server")
+		return row{}, badNonce("the nonce was not issued by this server")
 	}
 	made := time.Unix(int64(binary.BigEndian.Uint64(at)), 0)
 	if age := s.o.Now().Sub(made); age > nonceLife || age < -nonceAhead {
-		return row{}, badNonce("the nonce is too old")
+		return row{}, badNonce("the nonce has expired")
 	}
 	sum := sha256.Sum256(nonce)
 	return row{key: nonceRows + moment(made) + "/" + hex.EncodeToString(sum[:16])}, nil
 }
 
-// authenticate reads the message, checks its signature, and uses its nonce up. A request that makes an account shows its key, one that revokes may
-// do so.
+// authenticate parses the request's JWS, verifies its signature and consumes its nonce. A
+// new-account request must embed its key as a JWK, and a revocation request may do so.
 func (s *Server) authenticate(c *call, showsKey, mayShowKey bool) error {
 	if kind, _, _ := strings.Cut(c.r.Header.Get("Content-Type"), ";"); strings.TrimSpace(kind) != "application/jose+json" {
-		return refusal(http.StatusUnsupportedMediaType, "malformed", "the type of the body has to be application/jose+json")
+		return refusal(http.StatusUnsupportedMediaType, "malformed", "Content-Type must be application/jose+json")
 	}
 	body, err := io.ReadAll(http.MaxBytesReader(c.w, c.r.Body, maxBody))
 	if err != nil {
-		return malformed("the body: " + err.Error())
+		return malformed("cannot read the request body: " + err.Error())
 	}
 	if c.message, err = parseMessage(body); err != nil {
 		return malformed(err.Error())
 	}
 	h := &c.message.header
 	if u, err := url.Parse(h.URL); err != nil || u.Scheme != "https" || !strings.EqualFold(u.Host, c.r.Host) || u.Path != c.r.URL.Path || u.RawQuery != "" {
-		return refusal(http.StatusForbidden, "unauthorized", "the request was signed for another URL than the one that it was sent to")
+		return refusal(http.StatusForbidden, "unauthorized", "the url in the JWS header does not match the request URL")
 	}
 	nonce, err := s.openNonce(h.Nonce)
 	if err != nil {
@@ -247,9 +249,9 @@ func (s *Server) authenticate(c *call, showsKey, mayShowKey bool) error {
 	}
 	switch {
 	case h.JWK != nil && !showsKey && !mayShowKey:
-		return malformed("the request has to name its account (kid), not to show a key (jwk)")
+		return malformed("this request must identify its account with kid instead of jwk")
 	case h.JWK == nil && showsKey:
-		return malformed("a request for an account has to show its key (jwk)")
+		return malformed("a new-account request must include its key as jwk")
 	case h.JWK != nil:
 		if c.key, err = parseKey(h.JWK); err != nil {
 			return badKey(err)
@@ -271,7 +273,7 @@ func (s *Server) authenticate(c *call, showsKey, mayShowKey bool) error {
 		if c.show(a); a.Status != statusValid {
 			return refusal(http.StatusUnauthorized, "unauthorized", "the account is "+a.Status)
 		}
-		if a.Day != "" { // an account that has never ordered is deleted later, and must leave no row
+		if a.Day != "" { // an account without orders is deleted later and must not leave a usage row behind
 			s.o.Authority.Usage.NoteUse(c.row.key)
 		}
 	}
@@ -279,7 +281,7 @@ func (s *Server) authenticate(c *call, showsKey, mayShowKey bool) error {
 		return err
 	}
 	if err := s.write(c.ctx, change{nonce, true}); errors.Is(err, errMeanwhile) {
-		return badNonce("the nonce has been used")
+		return badNonce("the nonce has already been used")
 	} else if err != nil {
 		return err
 	}
@@ -294,9 +296,10 @@ func badKey(err error) error {
 	return refusal(http.StatusBadRequest, "badPublicKey", text)
 }
 
-// findAccount finds the account that a request names. The host does not count: the account may have been made at another member.
+// findAccount loads the account identified by kid. The host in the URL is ignored, because the
+// account may have been created on another member.
 func (s *Server) findAccount(c *call, kid string) error {
-	missing := refusal(http.StatusBadRequest, "accountDoesNotExist", "the authority has no such account: register it again")
+	missing := refusal(http.StatusBadRequest, "accountDoesNotExist", "the account does not exist at this CA; register it again")
 	u, err := url.Parse(kid)
 	if err != nil {
 		return missing
@@ -318,7 +321,7 @@ func (s *Server) findAccount(c *call, kid string) error {
 	return err
 }
 
-// newID returns a random name of a row.
+// newID returns a random ID.
 func (s *Server) newID() (string, error) {
 	b := make([]byte, 16)
 	_, err := io.ReadFull(s.o.Env.Rand, b)

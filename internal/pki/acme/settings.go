@@ -16,13 +16,13 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Settings say how an authority serves ACME. The zero value: not at all.
+// Settings holds the ACME settings of a CA. The zero value disables ACME.
 type Settings struct {
 	On       bool           `json:"on"`
-	External bool           `json:"external,omitempty"` // accounts need a key that an admin has made
-	Networks []netip.Prefix `json:"networks,omitempty"` // where names may lead to; empty: everywhere but where members never connect to
-	Resolver string         `json:"resolver,omitempty"` // IP:PORT of a DNS server; empty: the member's own
-	Profiles []string       `json:"profiles,omitempty"` // that clients can choose, the default first; empty: server
+	External bool           `json:"external,omitempty"` // require external account binding
+	Networks []netip.Prefix `json:"networks,omitempty"` // networks that validation may connect to; empty allows all that are not blocked
+	Resolver string         `json:"resolver,omitempty"` // IP:PORT of a DNS server; empty uses the member's resolver
+	Profiles []string       `json:"profiles,omitempty"` // selectable profiles, default first; empty means "server"
 }
 
 // profiles returns the profiles that clients can choose, the default first.
@@ -33,8 +33,8 @@ func (s *Settings) profiles() []string {
 	return s.Profiles
 }
 
-// ErrSettings is returned for settings that cannot work.
-var ErrSettings = fault.New(fault.Invalid, "the settings of ACME cannot be used")
+// ErrSettings is returned for invalid settings.
+var ErrSettings = fault.New(fault.Invalid, "the ACME settings cannot be used")
 
 const (
 	actionSettings  = "acme settings"
@@ -42,13 +42,13 @@ const (
 	externalPurpose = "acme external account"
 )
 
-// external is the row of an external account.
+// external is the stored form of an external account binding (EAB) key.
 type external struct {
-	Secret  []byte    `json:"secret"` // sealed
+	Secret  []byte    `json:"secret"` // encrypted with the cluster secret
 	Created time.Time `json:"created"`
 	By      string    `json:"by"`
-	Parent  string    `json:"parent,omitempty"`  // ISSUER/SERIAL of the certificate of By
-	Account string    `json:"account,omitempty"` // that has used it; statusRevoked if an admin has revoked the key
+	Parent  string    `json:"parent,omitempty"`  // ISSUER/SERIAL of the creator's certificate
+	Account string    `json:"account,omitempty"` // account that used the key; statusRevoked if an admin revoked it
 }
 
 func (s *Server) settings(ctx context.Context, name string) (*Settings, row, error) {
@@ -57,7 +57,7 @@ func (s *Server) settings(ctx context.Context, name string) (*Settings, row, err
 	return out, r, err
 }
 
-// Settings returns the settings of an authority to an admin.
+// Settings returns the ACME settings of a CA. The caller must be an admin.
 func (s *Server) Settings(ctx context.Context, who policy.Principal, name string) (*Settings, error) {
 	if err := s.o.Authority.MayRead(who); err != nil {
 		return nil, err
@@ -69,7 +69,7 @@ func (s *Server) Settings(ctx context.Context, who policy.Principal, name string
 	return out, err
 }
 
-// Change replaces the settings of an authority.
+// Change replaces the ACME settings of a CA.
 func (s *Server) Change(ctx context.Context, who policy.Principal, name string, to Settings) error {
 	if err := s.o.Authority.Administer(who, actionSettings, fmt.Sprintf("%s: %+v", name, to)); err != nil {
 		return err
@@ -80,7 +80,7 @@ func (s *Server) Change(ctx context.Context, who policy.Principal, name string, 
 	}
 	if to.On {
 		if n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot {
-			return ErrSettings.WithHint("%s is the cluster's own: whoever proves a host name must not get into the cluster; make an authority for it (holdfast ca init NAME)", name)
+			return ErrSettings.WithHint("%s is the cluster's own CA, and control of a host name must not grant access to the cluster; create a separate CA for ACME (holdfast ca init NAME)", name)
 		}
 		for _, profile := range to.profiles() {
 			if err := certs.WithName(n.Policy.CheckProven(profile), n.Name); err != nil {
@@ -88,19 +88,19 @@ func (s *Server) Change(ctx context.Context, who policy.Principal, name string, 
 			}
 		}
 	}
-	if len(to.Profiles) > 0 { // a member of an earlier release would issue server certificates instead
+	if len(to.Profiles) > 0 { // a member running an older release would ignore them and issue server certificates
 		if status, err := s.o.Core.Status(ctx, s.o.System); err != nil || status.FeatureLevel < state.HistoryLevel {
-			return cmp.Or[error](err, state.ErrFeatureLevel.WithHint("profiles need a finished upgrade: holdfast upgrade status"))
+			return cmp.Or[error](err, state.ErrFeatureLevel.WithHint("finish the upgrade before setting profiles; to check its progress, run: holdfast upgrade status"))
 		}
 	}
 	if to.Resolver != "" {
 		if at, err := netip.ParseAddrPort(to.Resolver); err != nil || at.Port() == 0 {
-			return ErrSettings.WithHint("the resolver %q is not IP:PORT", to.Resolver)
+			return ErrSettings.WithHint("the resolver %q must have the form IP:PORT", to.Resolver)
 		}
 	}
 	for _, p := range to.Networks {
 		if !p.IsValid() || p.Masked() != p {
-			return ErrSettings.WithHint("%s is no network, such as 10.0.0.0/8", p)
+			return ErrSettings.WithHint("%s is not a valid network; use a prefix such as 10.0.0.0/8", p)
 		}
 	}
 	_, r, err := s.settings(ctx, name)
@@ -110,13 +110,14 @@ func (s *Server) Change(ctx context.Context, who policy.Principal, name string, 
 	return s.write(ctx, change{r, to})
 }
 
-// ExternalKey is what an ACME client needs for an account that an admin allows. It is a secret until it has been used.
+// ExternalKey holds the external account binding (EAB) credentials that an ACME client needs to
+// register. It must be kept secret until it has been used.
 type ExternalKey struct {
 	ID  string `json:"id"`  // certbot: --eab-kid
 	Key string `json:"key"` // certbot: --eab-hmac-key
 }
 
-// NewExternalKey makes a key that admits one account.
+// NewExternalKey creates an EAB key that can be used to register one account.
 func (s *Server) NewExternalKey(ctx context.Context, who policy.Principal, name string) (*ExternalKey, error) {
 	id, err := s.newID()
 	if err != nil {
@@ -127,7 +128,7 @@ func (s *Server) NewExternalKey(ctx context.Context, who policy.Principal, name 
 	}
 	if now, _, err := s.settings(ctx, name); err != nil || !now.On {
 		if err == nil {
-			err = ErrSettings.WithHint("ACME is off for %s: holdfast ca acme %s --on", name, name)
+			err = ErrSettings.WithHint("ACME is off for %s; to enable it, run: holdfast ca acme %s --on", name, name)
 		}
 		return nil, err
 	}

@@ -13,15 +13,16 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// The rows, JSON each, in SpaceCA. TIME is seconds since 1970 in 10 hexadecimal digits: what has ended is one span.
+// Key prefixes of the JSON rows in SpaceCA. TIME is Unix time as 10 hexadecimal digits, so expired
+// rows form a contiguous span.
 const (
 	settingsRows = "acme/settings/" // AUTHORITY
-	externalRows = "acme/external/" // AUTHORITY/ID: secrets of external accounts
+	externalRows = "acme/external/" // AUTHORITY/ID: external account keys
 	accountRows  = "acme/account/"  // AUTHORITY/ID
-	keyRows      = "acme/key/"      // AUTHORITY/THUMBPRINT: the account of a key
-	orderRows    = "acme/order/"    // TIME-RANDOM: until when
-	nonceRows    = "acme/nonce/"    // TIME/HASH: used nonces, by when they were made
-	issuedRows   = "acme/issued/"   // TIME/ISSUER/SERIAL: who ordered a certificate, by its end
+	keyRows      = "acme/key/"      // AUTHORITY/THUMBPRINT: maps a key to its account
+	orderRows    = "acme/order/"    // TIME-RANDOM: orders, by expiry
+	nonceRows    = "acme/nonce/"    // TIME/HASH: used nonces, by issue time
+	issuedRows   = "acme/issued/"   // TIME/ISSUER/SERIAL: ordering account, by certificate expiry
 )
 
 func moment(t time.Time) string { return fmt.Sprintf("%010x", max(t.Unix(), 0)) }
@@ -30,10 +31,10 @@ func span(prefix string) storage.Span {
 	return storage.Span{Start: []byte(prefix), End: append([]byte(prefix[:len(prefix)-1]), prefix[len(prefix)-1]+1)}
 }
 
-// row is what was read of a row, for a later write that must not overwrite another one.
+// row is the key and revision of a row as it was read, for use in a later conditional write.
 type row struct {
 	key      string
-	revision int64 // 0: there is none
+	revision int64 // 0 if the row does not exist
 }
 
 // read decodes a row into v.
@@ -45,7 +46,7 @@ func (s *Server) read(ctx context.Context, key string, v any) (row, error) {
 		return row{key: key}, err
 	}
 	if err := json.Unmarshal(page.KVs[0].Value, v); err != nil {
-		return row{}, fmt.Errorf("the row %s: %w", key, err)
+		return row{}, fmt.Errorf("cannot decode row %s: %w", key, err)
 	}
 	return row{key, page.KVs[0].ModRevision}, nil
 }
@@ -56,15 +57,16 @@ func (s *Server) count(ctx context.Context, prefix string) (int64, error) {
 	return page.Count, err
 }
 
-// change is one row of a write.
+// change is a conditional update of one row.
 type change struct {
 	row   row
-	value any // nil: the row has to be as it was, and stays so
+	value any // nil only checks that the row is unchanged
 }
 
-var errMeanwhile = fault.New(fault.Unavailable, "somebody else has changed the same meanwhile; try again")
+var errMeanwhile = fault.New(fault.Unavailable, "the resource was modified concurrently; try again")
 
-// write writes rows together, if none of them has changed since it was read.
+// write applies the changes atomically, provided that none of the rows has changed since it was
+// read.
 func (s *Server) write(ctx context.Context, changes ...change) error {
 	txn := &state.Txn{Space: mvcc.SpaceCA}
 	for _, c := range changes {
@@ -89,7 +91,7 @@ func (s *Server) write(ctx context.Context, changes ...change) error {
 	return err
 }
 
-// remove deletes a span, if there is something in it.
+// remove deletes the rows in a span. It skips the write if the span is empty.
 func (s *Server) remove(ctx context.Context, gone storage.Span) error {
 	page, err := s.o.Core.Range(ctx, s.o.System, core.RangeRequest{Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: gone, Limit: 1, NoCount: true, KeysOnly: true}})
 	if err != nil || len(page.KVs) == 0 {
@@ -99,7 +101,8 @@ func (s *Server) remove(ctx context.Context, gone storage.Span) error {
 	return err
 }
 
-// Clean deletes what has ended, once a minute. The leader calls it every second.
+// Clean deletes expired rows. The leader calls it every second, but it runs at most once per
+// minute.
 func (s *Server) Clean(ctx context.Context) error {
 	now := s.o.Now()
 	if last := s.cleaned.Load(); now.Unix()-last < 60 && now.Unix() >= last {

@@ -15,36 +15,39 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
-// The errors of verification.
+// Verification errors.
 var (
 	ErrBadCheckpoint = fault.New(fault.Invalid, "not a signed checkpoint of a certificate log")
-	ErrOtherLog      = fault.New(fault.Conflict, "the checkpoint is of another log")
-	ErrRewritten     = fault.New(fault.Conflict, "the log does not continue the checkpoint")
+	ErrOtherLog      = fault.New(fault.Conflict, "the checkpoint belongs to a different log")
+	ErrRewritten     = fault.New(fault.Conflict, "the log is not consistent with the checkpoint")
 	ErrBadProof      = fault.New(fault.Invalid, "the proof does not show that the certificate is in the log")
 )
 
 const (
-	// originPrefix and the log's public key are its name. So whoever keeps a checkpoint has pinned the key.
+	// originPrefix followed by the log's public key forms the log's origin. Saving a checkpoint
+	// therefore pins the key.
 	originPrefix = "holdfast.dev/log/"
-	// maxSize is far more entries than a log can have, and far less than what overflows the arithmetic of tlog.
+	// maxSize is well above any realistic log size and well below the size at which tlog's
+	// arithmetic overflows.
 	maxSize = 1 << 48
 )
 
-// Checkpoint is a state of a log, signed by the key that its origin names.
+// Checkpoint is a signed tree head. The signing key is part of its origin.
 type Checkpoint struct {
 	Origin string    `json:"origin"`
-	Key    string    `json:"key"` // as other programs that verify signed notes want it
+	Key    string    `json:"key"` // verifier key in the format used by signed note tools
 	Size   int64     `json:"size"`
 	Root   tlog.Hash `json:"root"`
 	Text   string    `json:"checkpoint"` // the signed note
 }
 
-// ParseCheckpoint reads a checkpoint and verifies its signature. Anybody can make a log: compare the result with a checkpoint that you trust.
+// ParseCheckpoint parses a checkpoint and verifies its signature. Anyone can create a log, so the
+// caller must compare the result with a trusted checkpoint.
 func ParseCheckpoint(text string) (Checkpoint, error) {
 	bad := func(why string) (Checkpoint, error) {
-		return Checkpoint{}, ErrBadCheckpoint.WithHint("%s; it has to be what holdfast ca log checkpoint has printed, in UTF-8", why)
+		return Checkpoint{}, ErrBadCheckpoint.WithHint("%s; use the unmodified output of holdfast ca log checkpoint, in UTF-8", why)
 	}
-	var plain strings.Builder // without what mail and editors add
+	var plain strings.Builder // text without the whitespace that email clients and editors add
 	for line := range strings.Lines(userfile.Trim(text)) {
 		plain.WriteString(strings.TrimSpace(line))
 		plain.WriteByte('\n')
@@ -55,7 +58,7 @@ func ParseCheckpoint(text string) (Checkpoint, error) {
 	digits, ours := strings.CutPrefix(c.Origin, originPrefix)
 	public, err := hex.DecodeString(digits)
 	if !ours || err != nil || len(public) != ed25519.PublicKeySize {
-		return bad("its first line is not " + originPrefix + "KEY")
+		return bad("the first line is not " + originPrefix + "KEY")
 	}
 	verifier, key, err := verifierOf(public)
 	if err != nil {
@@ -63,17 +66,17 @@ func ParseCheckpoint(text string) (Checkpoint, error) {
 	}
 	signed, err := note.Open([]byte(text), note.VerifierList(verifier))
 	if err != nil {
-		return bad("its signature is missing or does not verify")
+		return bad("the signature is missing or invalid")
 	}
 	lines := strings.Split(signed.Text, "\n")
 	if len(lines) < 4 {
-		return bad("it lacks the size or the hash")
+		return bad("the size or the hash is missing")
 	}
 	if c.Size, err = strconv.ParseInt(lines[1], 10, 64); err != nil || c.Size < 0 || c.Size > maxSize {
-		return bad("its second line is no size")
+		return bad("the second line is not a valid size")
 	}
 	if c.Root, err = tlog.ParseHash(lines[2]); err != nil {
-		return bad("its third line is no hash")
+		return bad("the third line is not a valid hash")
 	}
 	c.Key = key
 	return c, nil
@@ -89,18 +92,19 @@ func verifierOf(public ed25519.PublicKey) (v note.Verifier, key string, err erro
 // SameLog returns an error unless both checkpoints are signed by the same key.
 func (c Checkpoint) SameLog(kept Checkpoint) error {
 	if c.Origin != kept.Origin {
-		return ErrOtherLog.WithHint("it is of %s, and this is %s: is it another cluster (--context), or one that was restored from a backup that is older than its log?", kept.Origin, c.Origin)
+		return ErrOtherLog.WithHint("the checkpoint is from %s, but this log is %s. Check whether this is a different cluster (--context), or was restored from a backup that predates its log", kept.Origin, c.Origin)
 	}
 	return nil
 }
 
-// Head is the newest checkpoint, with the proof that it continues an earlier one.
+// Head is the newest checkpoint, with a consistency proof from an earlier checkpoint.
 type Head struct {
 	Checkpoint  string         `json:"checkpoint"`
 	Consistency tlog.TreeProof `json:"consistency,omitempty"`
 }
 
-// Continues returns the new checkpoint if its log begins with all entries of kept, unchanged.
+// Continues verifies that the log is an append-only extension of kept, and returns the new
+// checkpoint.
 func (h Head) Continues(kept Checkpoint) (Checkpoint, error) {
 	now, err := ParseCheckpoint(h.Checkpoint)
 	if err == nil {
@@ -110,37 +114,39 @@ func (h Head) Continues(kept Checkpoint) (Checkpoint, error) {
 		return Checkpoint{}, err
 	}
 	if kept.Size > 0 && tlog.CheckTree(h.Consistency, now.Size, now.Root, kept.Size, kept.Root) != nil {
-		return Checkpoint{}, ErrRewritten.WithHint("it has %d entries, which do not begin with the %d that it had. If the cluster was restored from an older backup, it has "+
-			"forgotten certificates that are still valid; if not, somebody has changed its state. Keep the file as evidence; holdfast ca log checkpoint prints a new one", now.Size, kept.Size)
+		return Checkpoint{}, ErrRewritten.WithHint("the log has %d entries, which do not begin with the %d entries of the checkpoint. If the cluster was restored from an older backup, it has "+
+			"lost the records of certificates that are still valid; otherwise its state has been tampered with. Keep the file as evidence, and run holdfast ca log checkpoint to get a new checkpoint", now.Size, kept.Size)
 	}
 	return now, nil
 }
 
-// Entry is an entry of the log, with the proof that it is there.
+// Entry is a log entry with its inclusion proof.
 type Entry struct {
 	Index int64            `json:"index"`
-	Leaf  []byte           `json:"leaf"` // the certificate, DER; or see Record
+	Leaf  []byte           `json:"leaf"` // DER certificate, or a placeholder (see Record)
 	Proof tlog.RecordProof `json:"proof"`
 }
 
-// recordLeaf begins the leaf of a record without a certificate. No DER of a certificate begins so.
+// recordLeaf is the prefix of the leaf for a record that has no certificate. A DER certificate
+// never starts with these bytes.
 const recordLeaf = "record "
 
-// Record returns ISSUER/SERIAL if only that is known of the entry's certificate.
+// Record returns ISSUER/SERIAL if the entry is a placeholder for a certificate of which nothing
+// else is known.
 func (e Entry) Record() (name string, ok bool) {
 	rest, ok := bytes.CutPrefix(e.Leaf, []byte(recordLeaf))
 	return string(rest), ok
 }
 
-// Includes returns an error unless the entry is in the log, at its index.
+// Includes verifies the inclusion proof of e against the checkpoint.
 func (c Checkpoint) Includes(e Entry) error {
 	if tlog.CheckRecord(e.Proof, c.Size, c.Root, e.Index, tlog.RecordHash(e.Leaf)) != nil {
-		return ErrBadProof.WithHint("entry %d of %d is another one, or the proof was changed", e.Index, c.Size)
+		return ErrBadProof.WithHint("entry %d of %d is a different certificate, or the proof was modified", e.Index, c.Size)
 	}
 	return nil
 }
 
-// signer is a note.Signer whose name has its key.
+// signer is a note.Signer whose name contains its public key.
 type signer struct {
 	note.Verifier
 	key ed25519.PrivateKey
@@ -149,7 +155,7 @@ type signer struct {
 // Sign implements note.Signer.
 func (s signer) Sign(text []byte) ([]byte, error) { return ed25519.Sign(s.key, text), nil }
 
-// signCheckpoint returns the text that ParseCheckpoint reads.
+// signCheckpoint returns a signed checkpoint in the format that ParseCheckpoint accepts.
 func signCheckpoint(key ed25519.PrivateKey, size int64, root tlog.Hash) (string, error) {
 	v, _, err := verifierOf(ed25519.PublicKey(key[ed25519.SeedSize:]))
 	if err != nil {

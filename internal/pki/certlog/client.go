@@ -8,7 +8,7 @@ import (
 	"holdfast.dev/holdfast/internal/api/adminclient"
 )
 
-// FindBody asks for the entry of a certificate.
+// FindBody is the request body for looking up the log entry of a certificate.
 type FindBody struct {
 	Certificate []byte `json:"certificate"` // DER
 }
@@ -18,7 +18,8 @@ type EntriesAnswer struct {
 	Entries []Entry `json:"entries"`
 }
 
-// FetchCheckpoint returns the newest checkpoint of the certificate log. Unless kept is the zero value, it verifies that the log continues it.
+// FetchCheckpoint returns the newest checkpoint of the certificate log. Unless kept is the zero
+// value, it verifies that the log is consistent with kept.
 func FetchCheckpoint(ctx context.Context, c *adminclient.Client, kept Checkpoint) (Checkpoint, error) {
 	var head Head
 	if err := c.Call(ctx, fmt.Sprintf("ca/log/head?size=%d", kept.Size), nil, &head); err != nil {
@@ -36,11 +37,11 @@ func FetchEntry(ctx context.Context, c *adminclient.Client, in Checkpoint, cert 
 	if err := c.Call(ctx, fmt.Sprintf("ca/log/find?size=%d", in.Size), FindBody{Certificate: cert.Raw}, &e); err != nil {
 		return e, err
 	}
-	e.Leaf = cert.Raw // a proof for another certificate must not count
+	e.Leaf = cert.Raw // reject a proof for a different certificate
 	return e, in.Includes(e)
 }
 
-// FetchEntries calls each with every entry of a checkpoint from an index on, after it has verified the entry.
+// FetchEntries verifies every entry of a checkpoint, starting at index from, and passes it to each.
 func FetchEntries(ctx context.Context, c *adminclient.Client, in Checkpoint, from int64, each func(Entry) error) error {
 	for from < in.Size {
 		var page EntriesAnswer
@@ -48,10 +49,10 @@ func FetchEntries(ctx context.Context, c *adminclient.Client, in Checkpoint, fro
 			return err
 		}
 		if len(page.Entries) == 0 {
-			return ErrBadProof.WithHint("the member does not show entry %d of %d", from, in.Size)
+			return ErrBadProof.WithHint("the member did not return entry %d of %d", from, in.Size)
 		}
 		for _, e := range page.Entries {
-			e.Index = from // so none can be left out
+			e.Index = from // prevent the member from skipping entries
 			if err := in.Includes(e); err != nil {
 				return err
 			}

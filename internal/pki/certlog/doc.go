@@ -1,13 +1,17 @@
-// Package certlog is the append-only log of issued certificates: a Merkle tree as in RFC 6962, with signed checkpoints.
+// Package certlog implements the append-only log of issued certificates: an RFC 6962 Merkle tree
+// with signed checkpoints.
 //
-// Job: append the records of certificates in the order of their commits, sign checkpoints, make proofs, and verify all of that for clients.
-// Not its job: issuing and rights (authority), HTTP (adminapi).
+// It appends certificate records in commit order, signs checkpoints, generates proofs, and verifies
+// checkpoints and proofs for clients. Issuance and authorization belong to package authority, and
+// HTTP handling to package adminapi.
 //
-// Invariants: nobody who issues waits for the log or knows of it: the log follows the history of the records. A
-// checkpoint leaves a member only after it is committed together with its entries, so members never sign two trees of one size. Rows of
-// entries are written once. Verification needs nothing but its arguments.
+// Issuance is independent of the log and never waits for it, because the log is built from the
+// revision history of the records. A member releases a checkpoint only after it has been committed
+// together with its entries, so members never publish two different trees of the same size. Entry
+// rows are written only once. Verification depends only on its arguments.
 //
-// Lock order: it has no locks. Of two that append at the same time, one finds the head changed and writes nothing.
+// The package uses no locks. If two callers append concurrently, one of them finds that the head
+// has changed and writes nothing.
 //
-// Rows and messages: docs/formats/certificate-log.md.
+// The rows and messages are described in docs/formats/certificate-log.md.
 package certlog

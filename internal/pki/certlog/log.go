@@ -21,40 +21,47 @@ import (
 )
 
 var (
-	errBehind  = fault.New(fault.Unavailable, "the certificate log is still taking in earlier certificates")
+	errBehind  = fault.New(fault.Unavailable, "the certificate log is still adding earlier certificates")
 	errDamaged = fault.New(fault.Conflict, "the rows of the certificate log do not match its checkpoint")
 )
 
 const (
-	// level is the feature level at which the log begins. Earlier releases would take its rows for data of users.
+	// level is the feature level at which the log is created. Older releases would mistake its rows
+	// for user data.
 	level = state.SecretLevel
-	// stepBytes is how many bytes of records one transaction appends, and maxSteps how many transactions one call makes: neither the store
-	// nor the leader's other work has to wait for a million records from before.
+	// stepBytes limits the bytes of records that one transaction appends, and maxSteps limits the
+	// transactions per call. This keeps a large backlog from blocking the store or the leader's
+	// other work.
 	stepBytes = 512 << 10
 	maxSteps  = 64
 )
 
-// Secrets seals the log's key under the cluster secret.
+// Secrets encrypts the log's signing key with the cluster secret.
 type Secrets interface {
 	Seal(purpose, place string, secret []byte) ([]byte, error)
 	Open(purpose, place string, sealed []byte) ([]byte, error)
 }
 
-// Log is the cluster's log on one member. It is safe for concurrent use. Its callers check rights.
+// Log provides access to the cluster's certificate log on one member. It is safe for concurrent
+// use. Callers are responsible for authorization.
 type Log struct {
 	rows    rows
 	secrets Secrets
 	rand    io.Reader
-	// through is head.Through, or more if no record was written after that. It is not stored, or an idle cluster would write for ever.
+	// through is head.Through, or a later revision if no records were written since. It is kept
+	// only in memory, because storing it would create a new revision and an idle cluster would
+	// never stop writing.
 	through atomic.Int64
 }
 
-// New returns the log of a cluster. system is the cluster itself, which writes the rows.
+// New returns the certificate log of a cluster. system is the cluster's own principal, used to
+// write rows.
 func New(c *core.Core, system policy.Principal, secrets Secrets, rand io.Reader) *Log {
 	return &Log{rows: rows{c, system}, secrets: secrets, rand: rand}
 }
 
-// Append appends the records that are not in the log yet, or the first of them if they are many. The leader calls it every second.
+// Append adds the records that are not yet in the log. A large backlog takes several calls. The
+// leader calls Append every second.
 func (l *Log) Append(ctx context.Context) error {
 	_, err := l.catchUp(ctx, true)
 	if errors.Is(err, errBehind) || errors.Is(err, state.ErrFeatureLevel) {
@@ -63,14 +70,14 @@ func (l *Log) Append(ctx context.Context) error {
 	return err
 }
 
-// catchUp returns a head that has all records from before the call.
+// catchUp returns a head that includes all records written before the call.
 func (l *Log) catchUp(ctx context.Context, serializable bool) (head, error) {
 	h, goal, err := l.rows.head(ctx, serializable)
 	if err != nil {
 		return h, err
 	}
 	for range maxSteps {
-		through := l.through.Load() // before the head is read, which is then at least as new
+		through := l.through.Load() // load this first, so that the head is at least as new
 		if h, _, err = l.rows.head(ctx, true); err != nil {
 			return h, err
 		}
@@ -87,17 +94,17 @@ func (l *Log) catchUp(ctx context.Context, serializable bool) (head, error) {
 			return h, err
 		}
 	}
-	return h, errBehind.WithHint("it has %d so far, and goes on by itself: try again in a minute", h.Size)
+	return h, errBehind.WithHint("the log has %d entries so far and continues automatically; try again in a minute", h.Size)
 }
 
-// begin makes the key and the empty log.
+// begin creates the signing key and the empty log.
 func (l *Log) begin(ctx context.Context) error {
 	s, err := l.rows.core.Status(ctx, l.rows.system)
 	if err != nil {
 		return err
 	}
 	if s.FeatureLevel < level {
-		return state.ErrFeatureLevel.WithHint("the log begins, with all certificates from before, once the upgrade is finished: holdfast upgrade status")
+		return state.ErrFeatureLevel.WithHint("the log is created, including all earlier certificates, when the upgrade is finished; to check the progress, run: holdfast upgrade status")
 	}
 	_, key, err := ed25519.GenerateKey(l.rand)
 	if err != nil {
@@ -114,12 +121,12 @@ func (l *Log) begin(ctx context.Context) error {
 	return l.rows.commit(ctx, head{Checkpoint: empty}, put([]byte(KeyRow), sealed))
 }
 
-// step appends the next records, up to the revision goal at most.
+// step appends the next records, without going past the revision goal.
 func (l *Log) step(ctx context.Context, h head, goal int64) error {
 	inGap := h.Gap != nil
 	records, err := l.rows.next(ctx, &h, goal)
 	if err != nil {
-		return fmt.Errorf("the records for the certificate log: %w", err)
+		return fmt.Errorf("cannot read the records for the certificate log: %w", err)
 	}
 	if len(records) == 0 && !inGap && h.Gap == nil {
 		l.through.Store(h.Through)
@@ -146,18 +153,19 @@ func (l *Log) step(ctx context.Context, h head, goal int64) error {
 	return l.rows.commit(ctx, h, puts...)
 }
 
-// sign returns the checkpoint of a tree, if that continues the former checkpoint.
+// sign returns a signed checkpoint for the tree, after verifying that the tree is consistent with
+// the previous checkpoint.
 func (l *Log) sign(ctx context.Context, t *tree, size int64, former string) (string, error) {
 	was, err := ParseCheckpoint(former)
 	if err != nil {
-		return "", fmt.Errorf("the row %s: %w", headRow, err)
+		return "", fmt.Errorf("cannot decode row %s: %w", headRow, err)
 	}
 	root, err := tlog.TreeHash(was.Size, t.hashes(ctx))
 	if err != nil {
 		return "", err
 	}
 	if root != was.Root {
-		return "", errDamaged.WithHint("the first %d entries have another hash", was.Size)
+		return "", errDamaged.WithHint("the first %d entries have a different hash", was.Size)
 	}
 	if root, err = tlog.TreeHash(size, t.hashes(ctx)); err != nil {
 		return "", err
@@ -169,11 +177,11 @@ func (l *Log) sign(ctx context.Context, t *tree, size int64, former string) (str
 	var seed []byte
 	if kv != nil {
 		if seed, err = l.secrets.Open(KeyPurpose, KeyRow, kv.Value); err != nil {
-			return "", fmt.Errorf("the key of the certificate log: %w", err)
+			return "", fmt.Errorf("cannot decrypt the key of the certificate log: %w", err)
 		}
 	}
 	if len(seed) != ed25519.SeedSize {
-		return "", errDamaged.WithHint("its key is missing")
+		return "", errDamaged.WithHint("the log's signing key is missing")
 	}
 	return signCheckpoint(ed25519.NewKeyFromSeed(seed), size, root)
 }

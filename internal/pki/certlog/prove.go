@@ -12,17 +12,18 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// The errors of requests for proofs.
+// Errors returned for proof requests.
 var (
 	ErrNotLogged = fault.New(fault.NotFound, "the certificate is not in the log")
 	ErrRange     = fault.New(fault.OutOfRange, "the log has no such entry")
 )
 
-// pageBytes is about how many bytes of leaves and proofs one call of Entries returns.
+// pageBytes is the approximate size limit of the leaves and proofs returned by one call to Entries.
 const pageBytes = 256 << 10
 
-// Head returns a checkpoint that has all certificates that were issued before the call, and proves that it continues the one of the size
-// since. A log that is smaller answers without a proof: its checkpoint is the client's evidence.
+// Head returns a checkpoint that includes all certificates issued before the call, with a
+// consistency proof from the tree of size since. If the log is smaller than since, there is no
+// proof, and the checkpoint is the client's evidence that the log has shrunk.
 func (l *Log) Head(ctx context.Context, since int64) (Head, error) {
 	h, err := l.catchUp(ctx, false)
 	if err != nil {
@@ -36,16 +37,18 @@ func (l *Log) Head(ctx context.Context, since int64) (Head, error) {
 	return out, err
 }
 
-// open returns the tree once this member has size entries: the client's checkpoint may come from another member.
+// open returns the tree after checking that it has at least size entries. The read is linearizable,
+// because the client's checkpoint may come from another member.
 func (l *Log) open(ctx context.Context, size int64) (*tree, error) {
 	h, _, err := l.rows.head(ctx, false)
 	if err == nil && (size < 0 || size > h.Size) {
-		err = ErrRange.WithHint("it has %d entries, not %d", h.Size, size)
+		err = ErrRange.WithHint("the log has %d entries, not %d", h.Size, size)
 	}
 	return &tree{rows: l.rows}, err
 }
 
-// Entries returns some entries from an index on, with proofs for the checkpoint of that size.
+// Entries returns a page of entries starting at index from, with inclusion proofs for the tree of
+// the given size.
 func (l *Log) Entries(ctx context.Context, size, from int64) ([]Entry, error) {
 	t, err := l.open(ctx, size)
 	if err != nil {
@@ -65,20 +68,22 @@ func (l *Log) Entries(ctx context.Context, size, from int64) ([]Entry, error) {
 	return out, nil
 }
 
-// Find returns the entry of a certificate, with a proof for the checkpoint of that size. serial is in lower-case hexadecimal.
+// Find returns the entry of a certificate, with an inclusion proof for the tree of the given size.
+// serial is in lower-case hexadecimal.
 func (l *Log) Find(ctx context.Context, size int64, serial string, der []byte) (Entry, error) {
 	t, err := l.open(ctx, size)
 	if err != nil {
 		return Entry{}, err
 	}
-	// A certificate does not have its issuer's key, by which records are ordered. Issuers are few, so each is tried.
+	// Records are keyed by the issuer's key, which the certificate does not contain. There are few
+	// issuers, so try each of them.
 	for rest := recordSpan(); ; {
 		next, err := l.rows.first(ctx, mvcc.Query{Span: rest, KeysOnly: true})
 		if err != nil {
 			return Entry{}, err
 		}
 		if next == nil {
-			return Entry{}, ErrNotLogged.WithHint("this cluster has not issued it, or was restored from a backup that is older, or has only its serial number on record (holdfast ca log list)")
+			return Entry{}, ErrNotLogged.WithHint("this cluster did not issue the certificate, was restored from a backup that predates it, or has only its serial number on record (holdfast ca log list)")
 		}
 		issuer, _, _ := strings.Cut(nameOf(next), "/")
 		rest.Start = []byte(recordPrefix + issuer + "0")
@@ -99,7 +104,8 @@ func (l *Log) Find(ctx context.Context, size int64, serial string, der []byte) (
 	}
 }
 
-// entry returns an entry as its record was when it was written, as far as the history knows that.
+// entry returns an entry with its proof. It reads the record as originally written, unless that
+// revision has been compacted.
 func (t *tree) entry(ctx context.Context, size, index int64) (Entry, error) {
 	name, revision, err := t.at(ctx, index)
 	if err != nil {
@@ -107,7 +113,7 @@ func (t *tree) entry(ctx context.Context, size, index int64) (Entry, error) {
 	}
 	key := storage.KeySpan([]byte(recordPrefix + name))
 	record, err := t.rows.first(ctx, mvcc.Query{Span: key, Revision: revision})
-	if errors.Is(err, mvcc.ErrCompacted) { // records are not changed; if this one was, its proof fails
+	if errors.Is(err, mvcc.ErrCompacted) { // records are immutable; the proof of a modified record will fail
 		record, err = t.rows.first(ctx, mvcc.Query{Span: key})
 	}
 	if err != nil {

@@ -10,16 +10,18 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// gap is the search for records whose history is gone, as after a restore: those that were written after head.Through and up to Until.
+// gap tracks a scan for records whose revision history has been compacted, for example after a
+// restore. It covers the records written after head.Through, up to and including Until.
 type gap struct {
 	Until int64  `json:"until"`
-	From  string `json:"from"` // the name of the next record to look at
+	From  string `json:"from"` // name of the next record to scan
 }
 
-// gapPage is how many keys one step of that search looks at.
+// gapPage is the number of keys that one step of a gap scan reads.
 const gapPage = 4096
 
-// next returns the next records for the log, ordered by ModRevision and key, and moves h past them. It reads no history after the revision goal.
+// next returns the next records to append, ordered by ModRevision and key, and advances h past
+// them. It does not read history beyond the revision goal.
 func (r rows) next(ctx context.Context, h *head, goal int64) (records []mvcc.KV, err error) {
 	if h.Gap != nil {
 		return r.nextInGap(ctx, h)
@@ -44,7 +46,8 @@ func (r rows) next(ctx context.Context, h *head, goal int64) (records []mvcc.KV,
 	return records, nil
 }
 
-// nextInGap returns records as if all of them had been written at the end of the gap.
+// nextInGap returns the next records of a gap scan, as if they had all been written at the end of
+// the gap.
 func (r rows) nextInGap(ctx context.Context, h *head) (records []mvcc.KV, err error) {
 	span := storage.Span{Start: []byte(recordPrefix + h.Gap.From), End: []byte(recordEnd)}
 	page, err := r.page(ctx, mvcc.Query{Span: span, Limit: gapPage + 1, KeysOnly: true})
@@ -64,7 +67,7 @@ func (r rows) nextInGap(ctx context.Context, h *head) (records []mvcc.KV, err er
 		if err != nil {
 			return nil, err
 		}
-		if record != nil && record.ModRevision == key.ModRevision { // otherwise the history has it
+		if record != nil && record.ModRevision == key.ModRevision { // a newer version will be read from the history
 			record.ModRevision = h.Gap.Until
 			records, room = append(records, *record), room-len(record.Key)-len(record.Value)
 		}

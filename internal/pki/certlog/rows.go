@@ -14,13 +14,13 @@ import (
 
 // The log's rows in SpaceCA.
 const (
-	Rows       = "log/"       // all but KeyRow begin so
-	KeyRow     = "secret/log" // its key, sealed for this place and KeyPurpose
+	Rows       = "log/"       // prefix of all rows except KeyRow
+	KeyRow     = "secret/log" // signing key, encrypted and bound to this row and KeyPurpose
 	KeyPurpose = "certificate log key"
 
 	headRow = Rows + "head"
 
-	// The records of certificates, which authority writes: issued/ISSUER/SERIAL.
+	// Certificate records, which package authority writes as issued/ISSUER/SERIAL.
 	recordPrefix = "issued/"
 	recordEnd    = "issued0"
 )
@@ -31,7 +31,8 @@ func recordSpan() storage.Span {
 
 func nameOf(record *mvcc.KV) string { return string(record.Key[len(recordPrefix):]) }
 
-// leafOf returns what the tree has of a record. One that cannot be read counts as one without a certificate: it must not stop the log for good.
+// leafOf returns the tree leaf for a record. An unreadable record is treated as a record without a
+// certificate, so that it cannot block the log permanently.
 func leafOf(record *mvcc.KV) []byte {
 	var r struct {
 		DER []byte `json:"der"`
@@ -42,14 +43,14 @@ func leafOf(record *mvcc.KV) []byte {
 	return r.DER
 }
 
-// head is the row that says how far the log is.
+// head is the row that stores the current checkpoint and the log's progress.
 type head struct {
 	Checkpoint string `json:"checkpoint"`
 	Size       int64  `json:"size"`
 	Through    int64  `json:"through"` // the records up to this revision are in the log
 	Gap        *gap   `json:"gap,omitempty"`
 
-	written int64 // the revision of the row; 0: the log has not begun
+	written int64 // revision of the row; 0 if the log has not been created
 }
 
 // rows reads and writes SpaceCA.
@@ -58,14 +59,14 @@ type rows struct {
 	system policy.Principal
 }
 
-// page reads the state that this member has applied.
+// page reads rows from this member's local state.
 func (r rows) page(ctx context.Context, q mvcc.Query) ([]mvcc.KV, error) {
 	q.NoCount = true
 	page, err := r.core.Range(ctx, r.system, core.RangeRequest{Space: mvcc.SpaceCA, Serializable: true, Query: q})
 	return page.KVs, err
 }
 
-// first returns the first row of a page; nil if there is none.
+// first returns the first row that matches q, or nil if there is none.
 func (r rows) first(ctx context.Context, q mvcc.Query) (*mvcc.KV, error) {
 	q.Limit = 1
 	kvs, err := r.page(ctx, q)
@@ -84,13 +85,14 @@ func (r rows) head(ctx context.Context, serializable bool) (h head, revision int
 		return h, page.Revision, err
 	}
 	if err := json.Unmarshal(page.KVs[0].Value, &h); err != nil {
-		return h, 0, fmt.Errorf("the row %s: %w", headRow, err)
+		return h, 0, fmt.Errorf("cannot decode row %s: %w", headRow, err)
 	}
 	h.written = page.KVs[0].ModRevision
 	return h, page.Revision, nil
 }
 
-// commit writes the head and other rows. If somebody else has written the head since it was read, it does nothing.
+// commit writes the head and other rows atomically. It does nothing if the head has changed since
+// it was read.
 func (r rows) commit(ctx context.Context, h head, others ...state.Op) error {
 	value, err := json.Marshal(h)
 	if err != nil {

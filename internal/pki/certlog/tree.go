@@ -14,20 +14,21 @@ import (
 const (
 	batchPrefix = Rows + "batch/"
 	batchEnd    = Rows + "batch0"
-	batchSize   = 64 // a proof reads a few dozen batches whole
+	batchSize   = 64 // a proof reads a few dozen whole batches
 )
 
-// batch is the row of entries that follow each other.
+// batch is a row that stores consecutive entries.
 type batch struct {
 	First     int64    `json:"first"`
-	Names     []string `json:"names"`     // of their records: ISSUER/SERIAL
-	Revisions []int64  `json:"revisions"` // at which those were written, or the end of their gap
+	Names     []string `json:"names"`     // record names: ISSUER/SERIAL
+	Revisions []int64  `json:"revisions"` // revision of each record, or of the end of its gap
 	Hashes    []byte   `json:"hashes"`    // tlog.StoredHashes of each entry
 }
 
 func (b *batch) end() int64 { return b.First + int64(len(b.Names)) }
 
-// batchKey names a batch by its last entry, so the batch of an entry is the first row from batchKey(entry) on.
+// batchKey returns the key of the batch whose last entry is last. The batch that contains an entry
+// is therefore the first row at or after batchKey(entry).
 func batchKey(last int64) []byte { return fmt.Appendf(nil, batchPrefix+"%012x", last) }
 
 func parseBatch(value []byte) (*batch, error) {
@@ -37,19 +38,19 @@ func parseBatch(value []byte) (*batch, error) {
 	}
 	if b.First < 0 || b.First > maxSize || len(b.Revisions) != len(b.Names) ||
 		int64(len(b.Hashes)) != (tlog.StoredHashCount(b.end())-tlog.StoredHashCount(b.First))*tlog.HashSize {
-		return nil, fmt.Errorf("the parts of the batch from %d on do not fit each other", b.First)
+		return nil, fmt.Errorf("the batch starting at entry %d is inconsistent", b.First)
 	}
 	return b, nil
 }
 
-// tree reads and extends the tree during one call of Log.
+// tree reads and extends the Merkle tree for the duration of one Log method call.
 type tree struct {
 	rows  rows
 	read  []*batch
 	added []*batch // not committed yet
 }
 
-// batchOf returns the batch that has an entry.
+// batchOf returns the batch that contains entry.
 func (t *tree) batchOf(ctx context.Context, entry int64) (*batch, error) {
 	for _, list := range [][]*batch{t.added, t.read} {
 		for _, b := range list {
@@ -65,7 +66,7 @@ func (t *tree) batchOf(ctx context.Context, entry int64) (*batch, error) {
 	if kv != nil {
 		b, err := parseBatch(kv.Value)
 		if err != nil {
-			return nil, fmt.Errorf("the row %s: %w", kv.Key, err)
+			return nil, fmt.Errorf("cannot decode row %s: %w", kv.Key, err)
 		}
 		if b.First <= entry && entry < b.end() {
 			t.read = append(t.read, b)
@@ -90,7 +91,7 @@ func (t *tree) hashes(ctx context.Context) tlog.HashReaderFunc {
 	}
 }
 
-// add appends an entry to a tree of that size.
+// add appends an entry to the tree, which currently has size entries.
 func (t *tree) add(ctx context.Context, size int64, name string, revision int64, leaf []byte) error {
 	hashes, err := tlog.StoredHashes(size, leaf, t.hashes(ctx))
 	if err != nil {
@@ -107,7 +108,7 @@ func (t *tree) add(ctx context.Context, size int64, name string, revision int64,
 	return nil
 }
 
-// at returns which version of which record an entry is.
+// at returns the name and revision of the record that an entry refers to.
 func (t *tree) at(ctx context.Context, entry int64) (name string, revision int64, err error) {
 	b, err := t.batchOf(ctx, entry)
 	if err != nil {
@@ -116,10 +117,12 @@ func (t *tree) at(ctx context.Context, entry int64) (name string, revision int64
 	return b.Names[entry-b.First], b.Revisions[entry-b.First], nil
 }
 
-// search returns the entry of a record that was written at a revision; -1 if the first size entries do not have it. Entries are ordered by
-// revision and name, so it needs no index, which would be one more row for each certificate.
+// search returns the index of the entry for the record written at revision, or -1 if it is not
+// among the first size entries. Entries are ordered by revision and name, so a binary search avoids
+// the need for an index row per certificate.
 func (t *tree) search(ctx context.Context, size int64, name string, revision int64) (int64, error) {
-	// The entry has that revision, or the one at the end of its gap: the next one in the log either way.
+	// The entry has either that revision or the revision at the end of its gap. In both cases, it
+	// is the log's first revision at or after the given one.
 	index, err := t.seek(ctx, size, "", revision)
 	if err != nil || index == size {
 		return -1, err
@@ -136,7 +139,8 @@ func (t *tree) search(ctx context.Context, size int64, name string, revision int
 	return index, nil
 }
 
-// seek returns the first entry that is not before a revision and name; size if there is none.
+// seek returns the index of the first entry at or after the given revision and name, or size if
+// there is none.
 func (t *tree) seek(ctx context.Context, size int64, name string, revision int64) (low int64, err error) {
 	for high := size; low < high; {
 		middle := (low + high) / 2

@@ -1,8 +1,9 @@
-// Package est is the EST server (RFC 7030, with the clarifications of RFC 8951) of named authorities: devices and programs get certificates with a request
-// token or a client certificate, and renew them with the certificate that they have.
+// Package est implements an EST server (RFC 7030, as clarified by RFC 8951) for named CAs. Clients
+// enroll with a request token or a client certificate, and renew with their current certificate.
 //
-// Job: the HTTP of EST, PKCS #7 that only carries certificates, what a client should ask for, and the binding of requests to their connection. Not its
-// job: who may have what, and what serves EST (authority), sockets and their limits (listeners, node).
+// The package handles the HTTP protocol, certs-only PKCS #7 messages, CSR attributes and channel
+// binding. Package authority decides which CAs serve EST and what a client may obtain, and verifies
+// client certificates. Packages listeners and node own the sockets and their limits.
 //
-// Invariants: nothing is kept here, so a client may ask another member for each step. A certificate that a client shows is verified by the authority.
+// The server is stateless, so a client may use a different member for each request.
 package est

@@ -16,7 +16,7 @@ import (
 func oidSignedData() asn1.ObjectIdentifier { return asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 7, 2} }
 func oidData() asn1.ObjectIdentifier       { return asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 7, 1} }
 
-// contentInfo and signedData are those of CMS (RFC 5652).
+// contentInfo and signedData are the CMS structures defined in RFC 5652.
 type contentInfo struct {
 	Type    asn1.ObjectIdentifier
 	Content signedData `asn1:"explicit,tag:0"`
@@ -30,10 +30,10 @@ type signedData struct {
 	Signers      []asn1.RawValue `asn1:"set"`
 }
 
-// encodeCertificates returns a CMS message that is signed by nobody and only carries certificates.
+// encodeCertificates returns a certs-only CMS message, which has no signers.
 func encodeCertificates(certs []*x509.Certificate) ([]byte, error) {
 	sorted := slices.Clone(certs)
-	slices.SortFunc(sorted, func(a, b *x509.Certificate) int { return slices.Compare(a.Raw, b.Raw) }) // as DER wants of a set
+	slices.SortFunc(sorted, func(a, b *x509.Certificate) int { return slices.Compare(a.Raw, b.Raw) }) // DER requires sets to be sorted
 	bag := asn1.RawValue{Class: asn1.ClassContextSpecific, Tag: 0, IsCompound: true}
 	for _, c := range sorted {
 		bag.Bytes = append(bag.Bytes, c.Raw...)
@@ -43,13 +43,14 @@ func encodeCertificates(certs []*x509.Certificate) ([]byte, error) {
 	return asn1.Marshal(m)
 }
 
-// keyWish is an attribute of RFC 7030 section 4.5.2: the kind of key that the client should make, with its curve or its size.
+// keyWish is a CSR attribute (RFC 7030, section 4.5.2) that tells the client which type of key to
+// generate, including its curve or size.
 type keyWish struct {
 	Type   asn1.ObjectIdentifier
 	Values []any `asn1:"set"`
 }
 
-// encodeAttributes returns what a request should look like: a key and a hash that the policy allows.
+// encodeAttributes returns the CSR attributes for a key type and hash that the policy allows.
 func encodeAttributes(p *certs.Policy) ([]byte, error) {
 	curves := []struct {
 		name string
@@ -59,21 +60,21 @@ func encodeAttributes(p *certs.Policy) ([]byte, error) {
 	for _, c := range curves {
 		if slices.Contains(p.Keys, c.name) {
 			return asn1.Marshal([]any{
-				keyWish{asn1.ObjectIdentifier{1, 2, 840, 10045, 2, 1}, []any{c.id}}, asn1.ObjectIdentifier{1, 2, 840, 10045, 4, 3, 2 + hash}, // ecdsa-with-SHA256 …
+				keyWish{asn1.ObjectIdentifier{1, 2, 840, 10045, 2, 1}, []any{c.id}}, asn1.ObjectIdentifier{1, 2, 840, 10045, 4, 3, 2 + hash}, // ecdsa-with-SHA256, -SHA384 or -SHA512
 			})
 		}
 	}
 	if slices.Contains(p.Keys, "rsa") {
 		return asn1.Marshal([]any{
-			keyWish{asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 1, 1}, []any{p.MinRSABits}}, asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 1, 11 + hash}, // sha256WithRSAEncryption …
+			keyWish{asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 1, 1}, []any{p.MinRSABits}}, asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 1, 11 + hash}, // sha256WithRSAEncryption, or its SHA-384 or SHA-512 variant
 		})
 	}
 	return asn1.Marshal([]any{asn1.ObjectIdentifier{1, 3, 101, 112}}) // Ed25519
 }
 
-var errBinding = fault.New(fault.Denied, "the request was made for another connection")
+var errBinding = fault.New(fault.Denied, "the CSR is bound to a different TLS connection")
 
-// requestInfo is the part of a PKCS #10 request that is signed.
+// requestInfo is the signed part of a PKCS #10 CSR.
 type requestInfo struct {
 	Version    int
 	Subject    asn1.RawValue
@@ -81,8 +82,10 @@ type requestInfo struct {
 	Attributes []asn1.RawValue `asn1:"tag:0"`
 }
 
-// checkBinding checks a request with a challenge password. In EST that is no password: it binds the request to the TLS connection on which the client has
-// proven who it is, so that nobody can pass on the request of somebody else (RFC 7030 section 3.5; RFC 9266 for TLS 1.3).
+// checkBinding verifies the channel binding of a CSR that has a challengePassword. In EST, this
+// attribute is not a password. It binds the CSR to the TLS connection on which the client
+// authenticated, so that an attacker cannot relay another client's CSR (RFC 7030, section 3.5; RFC
+// 9266 for TLS 1.3).
 func checkBinding(der []byte, cs *tls.ConnectionState) error {
 	text, err := challengePassword(der)
 	if err != nil || text == "" {
@@ -99,10 +102,10 @@ func checkBinding(der []byte, cs *tls.ConnectionState) error {
 			}
 		}
 	}
-	return errBinding.WithHint("its challengePassword has to be the tls-unique or tls-exporter value of this connection: leave it out")
+	return errBinding.WithHint("omit challengePassword, or set it to the tls-unique or tls-exporter value of this connection")
 }
 
-// challengePassword returns the challenge password of a request; empty if there is none.
+// challengePassword returns the challengePassword attribute of a CSR, or "" if there is none.
 func challengePassword(der []byte) (string, error) {
 	var request struct {
 		Info      requestInfo
@@ -110,7 +113,7 @@ func challengePassword(der []byte) (string, error) {
 		Signature asn1.RawValue
 	}
 	if rest, err := asn1.Unmarshal(der, &request); err != nil || len(rest) > 0 {
-		return "", errBody.WithHint("openssl req -in FILE -outform DER | openssl base64")
+		return "", errBody.WithHint("encode the CSR with: openssl req -in FILE -outform DER | openssl base64")
 	}
 	for _, raw := range request.Info.Attributes {
 		var a struct {
@@ -118,7 +121,7 @@ func challengePassword(der []byte) (string, error) {
 			Values []asn1.RawValue `asn1:"set"`
 		}
 		if _, err := asn1.Unmarshal(raw.FullBytes, &a); err != nil {
-			return "", errBody.WithHint("an attribute cannot be read")
+			return "", errBody.WithHint("the CSR has a malformed attribute")
 		}
 		if a.Type.Equal(asn1.ObjectIdentifier{1, 2, 840, 113549, 1, 9, 7}) && len(a.Values) > 0 {
 			return strings.TrimSpace(string(a.Values[0].Bytes)), nil

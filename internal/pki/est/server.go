@@ -17,7 +17,8 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// Prefix is the path below which a Server serves: /.well-known/est/AUTHORITY/OPERATION. AUTHORITY and its slash may be missing.
+// Prefix is the path prefix of all EST operations: /.well-known/est/AUTHORITY/OPERATION. The
+// AUTHORITY segment is optional.
 const Prefix = "/.well-known/est/"
 
 const maxBody = 64 << 10
@@ -34,26 +35,26 @@ type Server struct {
 	log       *slog.Logger
 }
 
-// New returns a server.
+// New returns an EST server.
 func New(a *authority.Authority, log *slog.Logger) *Server { return &Server{a, log} }
 
-// The errors of requests.
+// Errors returned for invalid requests.
 var (
-	errOperation = fault.New(fault.NotFound, "there is no such EST operation here")
-	errType      = fault.New(fault.Unsupported, "the type of the body has to be "+typeRequest)
-	errBody      = fault.New(fault.Invalid, "the body is not a PKCS #10 request in DER, in base64")
-	errMethod    = fault.New(fault.Unsupported, "the operation wants another HTTP method")
+	errOperation = fault.New(fault.NotFound, "unsupported EST operation")
+	errType      = fault.New(fault.Unsupported, "Content-Type must be "+typeRequest)
+	errBody      = fault.New(fault.Invalid, "the body is not a base64-encoded PKCS #10 CSR in DER format")
+	errMethod    = fault.New(fault.Unsupported, "the HTTP method is not allowed for this operation")
 	errLarge     = fault.New(fault.OutOfRange, "the request is too large")
 )
 
-// call is one request.
+// call holds the state of one request.
 type call struct {
 	w    http.ResponseWriter
 	r    *http.Request
-	name string // of the authority; empty: the request does not name it
+	name string // name of the CA; empty if the path omits it
 }
 
-// ServeHTTP answers EST clients.
+// ServeHTTP handles EST requests.
 func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	c := &call{w: w, r: r}
 	operation := strings.TrimPrefix(r.URL.Path, Prefix)
@@ -66,12 +67,12 @@ func (s *Server) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		s.refuse(c, operation, err)
 		return
 	}
-	// RFC 8951 does without the second header, and older clients want it.
+	// RFC 8951 drops the Content-Transfer-Encoding header, but older clients require it.
 	body := base64.StdEncoding.EncodeToString(data)
 	w.Header().Set("Content-Type", kind)
 	w.Header().Set("Content-Transfer-Encoding", "base64")
 	w.Header().Set("Content-Length", strconv.Itoa(len(body)))
-	io.WriteString(w, body) //nolint:errcheck // the client sees it
+	io.WriteString(w, body) //nolint:errcheck // the client notices a failed write
 }
 
 func (s *Server) serve(c *call, operation string) (kind string, data []byte, err error) {
@@ -85,9 +86,9 @@ func (s *Server) serve(c *call, operation string) (kind string, data []byte, err
 	case "simplereenroll":
 		method, answer = http.MethodPost, s.renew
 	case "serverkeygen", "fullcmc":
-		return "", nil, errOperation.WithHint("%s is not offered: make the key on the device, and send a request to simpleenroll", operation)
+		return "", nil, errOperation.WithHint("%s is not supported; generate the key on the device and send a CSR to simpleenroll", operation)
 	default:
-		return "", nil, errOperation.WithHint("the address is %sNAME/ and one of cacerts, csrattrs, simpleenroll and simplereenroll", Prefix)
+		return "", nil, errOperation.WithHint("use %sNAME/ followed by cacerts, csrattrs, simpleenroll or simplereenroll", Prefix)
 	}
 	if c.r.Method != method && (method != http.MethodGet || c.r.Method != http.MethodHead) {
 		c.w.Header().Set("Allow", method)
@@ -96,7 +97,7 @@ func (s *Server) serve(c *call, operation string) (kind string, data []byte, err
 	return answer(c)
 }
 
-// served returns the authority of a request that needs no right.
+// served returns the CA for a request that does not require authentication.
 func (s *Server) served(c *call) (n *authority.Named, err error) {
 	if c.name == "" {
 		if c.name, err = s.authority.EST.OnlyEST(c.r.Context()); err != nil {
@@ -128,7 +129,7 @@ func (s *Server) attributes(c *call) (string, []byte, error) {
 	return typeAttributes, data, err
 }
 
-// enrol issues a first certificate.
+// enrol handles simpleenroll, which issues an initial certificate.
 func (s *Server) enrol(c *call) (string, []byte, error) {
 	csr, err := readRequest(c)
 	if err != nil {
@@ -149,7 +150,8 @@ func (s *Server) enrol(c *call) (string, []byte, error) {
 	return issued(s.authority.EST.EnrolHolder(c.r.Context(), c.name, shown, csr))
 }
 
-// renew issues a certificate that replaces the one that the client shows. A client that has none any more can come with a token, as to enrol.
+// renew handles simplereenroll, which replaces the certificate that the client presents. A client
+// that no longer has a certificate can authenticate with a token, as for simpleenroll.
 func (s *Server) renew(c *call) (string, []byte, error) {
 	csr, err := readRequest(c)
 	if err != nil {
@@ -172,7 +174,8 @@ func (s *Server) withToken(c *call, token certs.Token, csr []byte, err error) (s
 	return issued(s.authority.EST.EnrolWithToken(c.r.Context(), c.name, token, csr))
 }
 
-// issued returns the answer with a certificate: that alone, as RFC 7030 wants. Its issuers are among those of cacerts.
+// issued returns the response for an issued certificate. As RFC 7030 requires, it contains only
+// that certificate; clients get the issuers from cacerts.
 func issued(signed *authority.Signed, err error) (string, []byte, error) {
 	if err != nil {
 		return "", nil, err
@@ -182,10 +185,11 @@ func issued(signed *authority.Signed, err error) (string, []byte, error) {
 }
 
 func errNoRight() error {
-	return pkitypes.ErrNoHolder.WithHint("send a token of `holdfast ca grant` as the password (HTTP basic authentication; the user name does not matter), or show a client certificate")
+	return pkitypes.ErrNoHolder.WithHint("send a token from `holdfast ca grant` as the HTTP basic authentication password (the user name is ignored), or present a client certificate")
 }
 
-// tokenOf returns the request token in the password of a request. ok is false if there is no password.
+// tokenOf returns the request token that was sent as the HTTP basic authentication password. ok is
+// false if there is no password.
 func tokenOf(r *http.Request) (token certs.Token, ok bool, err error) {
 	header := r.Header.Get("Authorization")
 	if header == "" {
@@ -194,23 +198,24 @@ func tokenOf(r *http.Request) (token certs.Token, ok bool, err error) {
 	_, password, ok := r.BasicAuth()
 	if !ok {
 		authority.Show(r.Context(), "malformed Authorization header", false)
-		return token, false, pkitypes.ErrNoHolder.WithHint("the header Authorization is not that of basic authentication")
+		return token, false, pkitypes.ErrNoHolder.WithHint("the Authorization header must use basic authentication")
 	}
 	if token, err = certs.ParseRequestPassword(password); err != nil {
 		authority.Show(r.Context(), "malformed request token", false)
-		return token, false, pkitypes.ErrNoGrant.WithHint("the password: %v", err)
+		return token, false, pkitypes.ErrNoGrant.WithHint("invalid password: %v", err)
 	}
 	return token, true, nil
 }
 
-// readRequest returns the PKCS #10 request in a body, DER, after it has checked that it is meant for this connection.
+// readRequest returns the DER-encoded CSR from the request body, after verifying its channel
+// binding.
 func readRequest(c *call) ([]byte, error) {
 	if kind, _, err := mime.ParseMediaType(c.r.Header.Get("Content-Type")); err != nil || kind != typeRequest {
 		return nil, errType
 	}
 	body, err := io.ReadAll(http.MaxBytesReader(c.w, c.r.Body, maxBody))
 	if large := new(http.MaxBytesError); errors.As(err, &large) {
-		return nil, errLarge.WithHint("%d bytes are allowed", maxBody)
+		return nil, errLarge.WithHint("the limit is %d bytes", maxBody)
 	} else if err != nil {
 		return nil, errBody.WithHint("%v", err)
 	}
@@ -221,11 +226,11 @@ func readRequest(c *call) ([]byte, error) {
 	return der, err
 }
 
-// decodeBody decodes base64 with any white space in it, as RFC 8951 wants.
+// decodeBody decodes base64 and ignores whitespace, as RFC 8951 requires.
 func decodeBody(body []byte) ([]byte, error) {
 	text := string(body)
 	if strings.HasPrefix(text, "-----BEGIN") {
-		return nil, errBody.WithHint("it is PEM: openssl req -in FILE -outform DER | openssl base64")
+		return nil, errBody.WithHint("the CSR is in PEM format; convert it with: openssl req -in FILE -outform DER | openssl base64")
 	}
 	der, err := base64.StdEncoding.DecodeString(strings.Map(func(r rune) rune {
 		if strings.ContainsRune(" \t\r\n", r) {
@@ -234,12 +239,12 @@ func decodeBody(body []byte) ([]byte, error) {
 		return r
 	}, text))
 	if err != nil || len(der) == 0 {
-		return nil, errBody.WithHint("openssl req -in FILE -outform DER | openssl base64")
+		return nil, errBody.WithHint("encode the CSR with: openssl req -in FILE -outform DER | openssl base64")
 	}
 	return der, nil
 }
 
-// refuse answers with an error, as plain text for people.
+// refuse writes a human-readable plain-text error response.
 func (s *Server) refuse(c *call, operation string, err error) {
 	f, h := fault.From(err), c.w.Header()
 	s.authority.Refuse(c.r.Context(), "est request", c.r.RemoteAddr, err)
@@ -261,7 +266,7 @@ func (s *Server) refuse(c *call, operation string, err error) {
 	}
 	h.Set("Content-Type", "text/plain; charset=utf-8")
 	c.w.WriteHeader(status)
-	io.WriteString(c.w, text+"\n") //nolint:errcheck // the client sees it
+	io.WriteString(c.w, text+"\n") //nolint:errcheck // the client notices a failed write
 }
 
 func statusOf(f *fault.Error) int {

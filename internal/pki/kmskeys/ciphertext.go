@@ -11,25 +11,26 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// A ciphertext consists of the version, a salt, and the output of AES-256-GCM with its tag. Key and nonce are derived from the key
-// encryption key and the salt. So each ciphertext has its own, and there is no limit on the number of ciphertexts.
+// A ciphertext consists of the version, a salt, and the AES-256-GCM output including its tag. The
+// AES key and nonce are derived from the key encryption key (KEK) and the salt. They are therefore
+// unique to each ciphertext, and there is no limit on the number of ciphertexts per KEK.
 const (
 	ciphertextVersion = 1
 	saltSize          = 32
 	tagSize           = 16
 	nonceSize         = 12
 	keySize           = 32
-	ciphertextLimit   = 1024 // of the KMS v2 protocol
+	ciphertextLimit   = 1024 // limit set by the KMS v2 protocol
 	plaintextLimit    = ciphertextLimit - 1 - saltSize - tagSize
 
 	ciphertextPurpose = "holdfast.dev/kms-ciphertext@v1\x00"
 )
 
 // ErrPlaintextSize is returned for a plaintext whose ciphertext would exceed the limit of KMS v2.
-var ErrPlaintextSize = fault.New(fault.Invalid, "the plaintext is too long for a key management ciphertext").
-	WithHint("at most %d bytes: KMS v2 encrypts seeds of data keys, not data", plaintextLimit)
+var ErrPlaintextSize = fault.New(fault.Invalid, "the plaintext is too long for a KMS ciphertext").
+	WithHint("send at most %d bytes; KMS v2 encrypts the seeds of data keys, not the data itself", plaintextLimit)
 
-// derive returns the cipher and nonce of one ciphertext.
+// derive returns the cipher and nonce for one ciphertext.
 func derive(kek []byte, id string, salt []byte) (cipher.AEAD, []byte, error) {
 	okm, err := hkdf.Key(sha256.New, kek, salt, ciphertextPurpose+id, keySize+nonceSize)
 	if err != nil {

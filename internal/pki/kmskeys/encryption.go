@@ -11,11 +11,12 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// ErrEncryptionInUse is returned by ForgetEncryption while the configuration is needed.
+// ErrEncryptionInUse is returned by ForgetEncryption while the configuration is still needed.
 var ErrEncryptionInUse = fault.New(fault.Conflict, "the encryption configuration is still needed")
 
-// ForgetEncryption removes the encryption configuration from the cluster's state. It works only when no member declares one and no value is
-// encrypted by the store any more. Afterwards values that clients have encrypted themselves are stored and returned unchanged.
+// ForgetEncryption removes the encryption configuration from the cluster's state. It fails if any
+// member still declares a configuration or any value is still encrypted by the store. Afterwards,
+// values that clients encrypted themselves are stored and returned unchanged.
 func (s *Keys) ForgetEncryption(ctx context.Context, who policy.Principal) error {
 	if err := s.mayAdminister(who, "encryption forget"); err != nil {
 		return err
@@ -28,7 +29,7 @@ func (s *Keys) ForgetEncryption(ctx context.Context, who policy.Principal) error
 	case e == nil:
 		return core.ErrNoEncryption
 	case e.Epoch != 0:
-		return ErrEncryptionInUse.WithHint("%d members declare one: start them without --encryption-provider-config", e.Declared)
+		return ErrEncryptionInUse.WithHint("%d members declare an encryption configuration; restart them without --encryption-provider-config", e.Declared)
 	}
 	mark, err := s.row(ctx, state.EncryptionPrefixKey(), false)
 	if err != nil || mark == nil {
@@ -42,7 +43,7 @@ func (s *Keys) ForgetEncryption(ctx context.Context, who policy.Principal) error
 		for _, c := range step.Counts {
 			if c.Stored != "identity" && !c.Foreign {
 				return ErrEncryptionInUse.WithHint("values of %s are stored as %s: put `identity: {}` first in the configuration, run `holdfast seal reencrypt`, then remove the configuration. "+
-					"If kube-apiserver encrypted them, and not the store: holdfast seal encryption forget --unknown-keys", c.Resource, c.Stored)
+					"If kube-apiserver encrypted them rather than the store, run: holdfast seal encryption forget --unknown-keys", c.Resource, c.Stored)
 			}
 		}
 		if from, revision = step.Next, step.Revision; from == nil {
@@ -56,20 +57,20 @@ func (s *Keys) ForgetEncryption(ctx context.Context, who policy.Principal) error
 	res, err := s.o.Core.Txn(ctx, s.o.System, &state.Txn{
 		Space: mvcc.SpaceCA,
 		Compare: []state.Compare{
-			{Span: storage.KeySpan(mark.Key), Target: state.CompareMod, Number: mark.ModRevision}, // each declaration writes it
+			{Span: storage.KeySpan(mark.Key), Target: state.CompareMod, Number: mark.ModRevision}, // every declaration updates this row
 			{Span: rows, Target: state.CompareCreate},
 		},
 		Success: []state.Op{{Delete: &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan(mark.Key)}}},
 	}, false)
 	if err == nil && !res.Succeeded {
-		return ErrEncryptionInUse.WithHint("a member declared one at the same time")
+		return ErrEncryptionInUse.WithHint("a member declared an encryption configuration concurrently")
 	}
 	return err
 }
 
-// ForgetEncryptionKeys makes the store forget the names of all keys that are not in the
-// configuration in force. Values that name other keys then count as encrypted by a client, and are
-// served unchanged. No value is changed, so declaring the keys again reverses this.
+// ForgetEncryptionKeys makes the store forget the names of all keys that are not in the active
+// configuration. Values that refer to other keys are then treated as encrypted by a client and are
+// served unchanged. No values are modified, so declaring the keys again reverses the operation.
 func (s *Keys) ForgetEncryptionKeys(ctx context.Context, who policy.Principal) error {
 	const action = "encryption forget keys"
 	if err := s.mayAdminister(who, action); err != nil {
@@ -88,7 +89,7 @@ func (s *Keys) ForgetEncryptionKeys(ctx context.Context, who policy.Principal) e
 	case e.Set == nil:
 		return state.ErrEncryptionUnreadable
 	case e.Same < e.Declared:
-		return ErrEncryptionInUse.WithHint("members declare different configurations: start all with the same file, or all without one")
+		return ErrEncryptionInUse.WithHint("members declare different configurations; start all members with the same file, or all without one")
 	}
 	if err := s.o.Core.RecordControl(who, action, ""); err != nil {
 		return err
@@ -96,10 +97,10 @@ func (s *Keys) ForgetEncryptionKeys(ctx context.Context, who policy.Principal) e
 	res, err := s.o.Core.Txn(ctx, s.o.System, &state.Txn{
 		Space:   mvcc.SpaceCA,
 		Compare: []state.Compare{{Span: storage.KeySpan(mark.Key), Target: state.CompareMod, Number: mark.ModRevision}},
-		Success: state.EncryptionRecord(e.At(state.EncryptionLevel)), // that Set has no previous keys
+		Success: state.EncryptionRecord(e.At(state.EncryptionLevel)), // e.Set contains no previous keys
 	}, false)
 	if err == nil && !res.Succeeded {
-		return ErrEncryptionInUse.WithHint("a member declared one at the same time")
+		return ErrEncryptionInUse.WithHint("a member declared an encryption configuration concurrently")
 	}
 	return err
 }

@@ -26,38 +26,44 @@ type Secrets interface {
 	Open(purpose, place string, sealed []byte) ([]byte, error)
 }
 
-// Options configure Keys; all but Secrets are required.
+// Options configures Keys. All fields except Secrets are required.
 type Options struct {
 	Core    *core.Core
-	Secrets Secrets          // nil: the cluster has no cluster secret, and Keys refuses everything
-	System  policy.Principal // the cluster itself, which reads and writes the rows
+	Secrets Secrets          // nil if there is no cluster secret, in which case all calls fail
+	System  policy.Principal // the cluster's own principal, used to read and write rows
 	Cluster uint64
 	Now     func() time.Time
 	Rand    io.Reader
 	Log     *slog.Logger
-	// Certify issues a certificate of the role kms.
+	// Certify issues a certificate with the kms role.
 	Certify func(ctx context.Context, who policy.Principal, r pkitypes.EnrolRequest) (pkitypes.EnrolAnswer, error)
 }
 
-// Keys encrypts and decrypts for clients that never get the key; `holdfast kms` uses it for Kubernetes' KMS v2. A key encryption key never
-// leaves the members; it is replicated in sealed form. Keys are never removed and their ids never reused, so every ciphertext can be
-// decrypted as long as the cluster exists. The current key changes only through the log. A client with the role kms may use keys and renew
-// its own certificate, and nothing else. docs/formats/kms.md describes the rows and the ciphertext. Keys is safe for concurrent use.
+// Keys encrypts and decrypts data on behalf of clients, which never see the key. `holdfast kms`
+// uses it to implement Kubernetes KMS v2.
+//
+// A key encryption key (KEK) never leaves the members and is replicated in encrypted form. Keys are
+// never removed and their IDs are never reused, so every ciphertext can be decrypted for as long as
+// the cluster exists. The current key changes only through the Raft log. A client with the kms role
+// may only use the keys and renew its own certificate. docs/formats/kms.md describes the rows and
+// the ciphertext.
+//
+// Keys is safe for concurrent use.
 type Keys struct{ o Options }
 
 // New returns the key service of one member.
 func New(o Options) *Keys { return &Keys{o: o} }
 
-// The errors of the key management.
+// Errors returned by Keys.
 var (
-	errNoKeys     = fault.New(fault.Unsupported, "this cluster keeps no keys for others").WithHint("start it with `holdfast server`: under `holdfast etcd` members do not prove who they are")
-	errUnknownKey = fault.New(fault.NotFound, "the key id is not one of this cluster")
+	errNoKeys     = fault.New(fault.Unsupported, "this cluster does not provide a key management service").WithHint("start the cluster with `holdfast server`; with `holdfast etcd`, members do not authenticate each other")
+	errUnknownKey = fault.New(fault.NotFound, "the key ID does not belong to this cluster")
 	errNotAllowed = fault.New(fault.Denied, "permission denied")
 	errRevoked    = fault.New(fault.Denied, "certificate is revoked")
 )
 
-// KeyPrefix begins the row of each key, and KeyPurpose is the purpose with which Secrets seals it.
-// A rotation of the cluster secret uses both to encrypt the rows again.
+// KeyPrefix is the prefix of the key rows, and KeyPurpose is the purpose that Secrets encrypts them
+// with. A rotation of the cluster secret uses both to re-encrypt the rows.
 const (
 	KeyPurpose = "kms key"
 	KeyPrefix  = "secret/kms/"
@@ -68,7 +74,7 @@ const (
 	rotateTries = 5
 )
 
-// Actions in the audit record.
+// Action names in the audit log.
 const (
 	actionStatus  = "kms status"
 	actionEncrypt = "kms encrypt"
@@ -77,21 +83,22 @@ const (
 	actionEnrol   = "kms certificate issue"
 )
 
-// currentKey is the row that names the current key.
+// currentKey is the row that identifies the current key.
 type currentKey struct {
 	ID      string    `json:"id"`
-	Number  int       `json:"number"` // 1, 2, 3 …: it only grows, so that ids are never reused
+	Number  int       `json:"number"` // increases from 1, so IDs are never reused
 	Created time.Time `json:"created"`
 }
 
 func keyRow(id string) []byte { return []byte(KeyPrefix + id) }
 
-// mayUse returns an error unless who may use keys: the role kms and admins may, but not with a revoked certificate.
+// mayUse returns an error unless who is an admin or has the kms role. A revoked certificate is
+// rejected.
 func (s *Keys) mayUse(who policy.Principal, action string) error {
 	err := error(nil)
 	switch cert, ok := who.Certificate(); {
 	case !who.IsAdmin() && (who.Kind() != policy.Holder || who.Role() != policy.RoleKMS):
-		err = errNotAllowed.WithHint("the key management answers certificates of the role kms: `holdfast kms enroll`")
+		err = errNotAllowed.WithHint("the key management service requires a certificate with the kms role; run `holdfast kms enroll`")
 	case ok:
 		if err := s.o.Core.CheckTrust(who); err != nil {
 			return err
@@ -123,7 +130,7 @@ func (s *Keys) mayAdminister(who policy.Principal, action string) error {
 	return s.mayUse(who, action)
 }
 
-// row reads one row of SpaceCA; nil if there is none.
+// row reads one row of SpaceCA and returns nil if it does not exist.
 func (s *Keys) row(ctx context.Context, key []byte, serializable bool) (*mvcc.KV, error) {
 	page, err := s.o.Core.Range(ctx, s.o.System, core.RangeRequest{
 		Space: mvcc.SpaceCA, Serializable: serializable, Query: mvcc.Query{Span: storage.KeySpan(key), Limit: 1, NoCount: true},
@@ -134,7 +141,8 @@ func (s *Keys) row(ctx context.Context, key []byte, serializable bool) (*mvcc.KV
 	return &page.KVs[0], nil
 }
 
-// current returns the current key and its row, with a linearizable read. It creates the first key.
+// current returns the current key and its row, using a linearizable read. It creates the first key
+// if there is none.
 func (s *Keys) current(ctx context.Context) (currentKey, *mvcc.KV, error) {
 	for {
 		kv, err := s.row(ctx, []byte(currentRow), false)
@@ -145,17 +153,18 @@ func (s *Keys) current(ctx context.Context) (currentKey, *mvcc.KV, error) {
 			if _, err := s.replace(ctx, currentKey{}, nil); err != nil {
 				return currentKey{}, nil, err
 			}
-			continue // read the new key: it is ours, or another member was faster
+			continue // read the new key, which another member may have created first
 		}
 		var c currentKey
 		if err := json.Unmarshal(kv.Value, &c); err != nil {
-			return currentKey{}, nil, fmt.Errorf("the row %s: %w", currentRow, err)
+			return currentKey{}, nil, fmt.Errorf("cannot decode row %s: %w", currentRow, err)
 		}
 		return c, kv, nil
 	}
 }
 
-// replace creates a new current key if former is still the current one. Otherwise done is false.
+// replace creates a new current key, provided that row has not changed since it was read. Otherwise
+// done is false.
 func (s *Keys) replace(ctx context.Context, former currentKey, row *mvcc.KV) (done bool, err error) {
 	var random [keySize + 8]byte
 	if _, err := io.ReadFull(s.o.Rand, random[:]); err != nil {
@@ -187,8 +196,8 @@ func (s *Keys) replace(ctx context.Context, former currentKey, row *mvcc.KV) (do
 	return err == nil && res.Succeeded, err
 }
 
-// key returns a key by its id. Keys never change, so it reads the state that this member has applied, and only if the key is not there it
-// uses a linearizable read.
+// key returns the key with the given ID. Keys are immutable, so it tries this member's local state
+// first and falls back to a linearizable read only if the key is not found.
 func (s *Keys) key(ctx context.Context, id string) ([]byte, error) {
 	if id == "" || len(id) > ciphertextLimit || strings.ContainsAny(id, "/\x00") {
 		return nil, errUnknownKey
@@ -203,17 +212,17 @@ func (s *Keys) key(ctx context.Context, id string) ([]byte, error) {
 		}
 		kek, err := s.o.Secrets.Open(KeyPurpose, string(kv.Key), kv.Value)
 		if err == nil && len(kek) != keySize {
-			err = errors.New("it is not a key")
+			err = errors.New("invalid key length")
 		}
 		if err != nil {
-			return nil, fmt.Errorf("the key %s: %w", id, err)
+			return nil, fmt.Errorf("cannot load key %s: %w", id, err)
 		}
 		return kek, nil
 	}
 	return nil, errUnknownKey
 }
 
-// Status returns the current key, with a linearizable read.
+// Status describes the current key, using a linearizable read.
 func (s *Keys) Status(ctx context.Context, who policy.Principal) (pkitypes.KeyStatus, error) {
 	if err := s.mayUse(who, actionStatus); err != nil {
 		return pkitypes.KeyStatus{}, err
@@ -222,7 +231,7 @@ func (s *Keys) Status(ctx context.Context, who policy.Principal) (pkitypes.KeySt
 	if err != nil {
 		return pkitypes.KeyStatus{}, err
 	}
-	if _, err := s.key(ctx, c.ID); err != nil { // report a member that cannot open the key as failing
+	if _, err := s.key(ctx, c.ID); err != nil { // fail if this member cannot decrypt the key
 		return pkitypes.KeyStatus{}, err
 	}
 	return pkitypes.KeyStatus{KeyID: c.ID, Number: c.Number, Created: c.Created}, nil
@@ -249,7 +258,7 @@ func (s *Keys) Encrypt(ctx context.Context, who policy.Principal, plain []byte) 
 	return pkitypes.Sealed{KeyID: c.ID, Ciphertext: ciphertext}, nil
 }
 
-// Decrypt decrypts a ciphertext of Encrypt, with the current key or a former one.
+// Decrypt decrypts a ciphertext that Encrypt produced with the current key or a previous key.
 func (s *Keys) Decrypt(ctx context.Context, who policy.Principal, sealed pkitypes.Sealed) ([]byte, error) {
 	if err := s.mayUse(who, actionDecrypt); err != nil {
 		return nil, err
@@ -260,14 +269,14 @@ func (s *Keys) Decrypt(ctx context.Context, who policy.Principal, sealed pkitype
 	}
 	plain, err := openCiphertext(kek, sealed.KeyID, sealed.Ciphertext)
 	if err != nil {
-		s.o.Log.Warn("a key management ciphertext does not verify", "by", who.String(), "key", sealed.KeyID)
+		s.o.Log.Warn("a KMS ciphertext failed authentication", "by", who.String(), "key", sealed.KeyID)
 		return nil, err
 	}
 	s.o.Core.RecordUse(who, actionDecrypt, sealed.KeyID)
 	return plain, nil
 }
 
-// Rotate creates a new current key. Former keys stay available for Decrypt.
+// Rotate creates a new current key. Previous keys remain available to Decrypt.
 func (s *Keys) Rotate(ctx context.Context, who policy.Principal) (pkitypes.KeyStatus, error) {
 	if err := s.mayAdminister(who, actionRotate); err != nil {
 		return pkitypes.KeyStatus{}, err
@@ -291,22 +300,22 @@ func (s *Keys) Rotate(ctx context.Context, who policy.Principal) (pkitypes.KeySt
 	return pkitypes.KeyStatus{}, fault.New(fault.Conflict, "another request rotated the key at the same time")
 }
 
-// Enrol issues a certificate of the role kms. An admin may request any name; the holder of such a certificate may renew it for the same
-// name.
+// Enrol issues a certificate with the kms role. An admin may request any name. The holder of such a
+// certificate may renew it for the same name.
 func (s *Keys) Enrol(ctx context.Context, who policy.Principal, r pkitypes.EnrolRequest) (pkitypes.EnrolAnswer, error) {
 	if err := s.mayUse(who, actionEnrol); err != nil {
 		return pkitypes.EnrolAnswer{}, err
 	}
 	if !who.IsAdmin() {
 		if r.Name != "" && r.Name != who.Name() {
-			err := errNotAllowed.WithHint("a certificate of the role kms is renewed for its own name only")
+			err := errNotAllowed.WithHint("a certificate with the kms role can be renewed only for its own name")
 			s.o.Core.RecordRefusal(who, actionEnrol, err)
 			return pkitypes.EnrolAnswer{}, err
 		}
 		r.Name = who.Name()
 	}
 	if r.Name == "" || len(r.Name) > 64 {
-		return pkitypes.EnrolAnswer{}, fault.New(fault.Invalid, "malformed request").WithHint("a name of 1 to 64 bytes is needed")
+		return pkitypes.EnrolAnswer{}, fault.New(fault.Invalid, "malformed request").WithHint("specify a name of 1 to 64 bytes")
 	}
 	return s.o.Certify(ctx, who, r)
 }

@@ -1,11 +1,15 @@
-// Package pkiapi serves what the authorities of the cluster have signed to programs that verify certificates: over plain HTTP, to everybody.
+// Package pkiapi serves signed objects from the cluster's CAs to relying parties, over plain HTTP
+// and without authentication.
 //
-// Job: revocation lists, the authorities' own certificates, and OCSP (RFC 6960, in the form of RFC 5019), each at an address that can be
-// written into certificates. Not its job: signing (authority), sockets and their limits (listeners, node), anything that is not signed by
-// itself: on plain HTTP anybody on the way can change an answer, and only a signature shows it.
+// It serves certificate revocation lists (CRLs), CA certificates and OCSP responses (RFC 6960, with
+// the RFC 5019 profile) at URLs that can be embedded in certificates. Signing belongs to package
+// authority, and sockets and their limits to packages listeners and node. Unsigned data must not be
+// served here, because an attacker on the network can modify a plain HTTP response and only a
+// signature reveals that.
 //
-// Invariants: no request changes the state, and none needs a quorum. An OCSP answer that was made before a revocation is never served after
-// this member has applied the revocation. Strangers cannot keep more than one processor busy with signatures, nor fill the memory.
+// No request changes the state or needs a quorum. Once a member has applied a revocation, it never
+// serves an OCSP response that was generated before it. Untrusted clients cannot keep more than one
+// CPU busy with signing, and cannot exhaust memory.
 //
-// Lock order: API.mu is a leaf. Key schema: none.
+// API.mu is a leaf lock. The package stores no rows.
 package pkiapi

@@ -11,19 +11,19 @@ import (
 	"holdfast.dev/holdfast/internal/pki/authority"
 )
 
-// Options are what an API serves; all are required.
+// Options configures an API. All fields are required.
 type Options struct {
 	Authority *authority.Authority
 	Now       func() time.Time
 	Log       *slog.Logger
-	// SendList answers a request with the revocation list of an authority.
+	// SendList writes the CRL of the named CA as the response to a request.
 	SendList func(w http.ResponseWriter, r *http.Request, name string)
 }
 
 // API serves signed objects. It is safe for concurrent use.
 type API struct {
 	o     Options
-	turns chan struct{} // one request at a time signs or reads the issuers, so that strangers keep one processor busy at most
+	turns chan struct{} // semaphore for signing and loading issuers; limits clients to one CPU
 
 	mu      sync.Mutex
 	issuers issuers
@@ -35,21 +35,21 @@ func New(o Options) *API {
 	return &API{o: o, turns: make(chan struct{}, 1), answers: map[question]answer{}}
 }
 
-// The paths, which certificates contain.
+// URL paths. They are embedded in certificates.
 const (
 	pathLists   = "/crl/"
 	pathIssuers = "/ca/"
 	pathOCSP    = "/ocsp"
 )
 
-// ServeHTTP serves
+// ServeHTTP serves the following routes:
 //
-//	GET  /crl/NAME.crl   the revocation list of an authority, DER; NAME.delta.crl is its delta list
-//	GET  /ca/NAME.crt    its own certificate, DER
-//	POST /ocsp           an OCSP request
-//	GET  /ocsp/BASE64    the same
+//	GET  /crl/NAME.crl   the CRL of a CA, in DER; NAME.delta.crl is the delta CRL
+//	GET  /ca/NAME.crt    the certificate of a CA, in DER
+//	POST /ocsp           an OCSP request in the body
+//	GET  /ocsp/BASE64    an OCSP request in the path
 //
-// It is no http.ServeMux, which redirects a path with two slashes: base64 may have them.
+// It does not use http.ServeMux, which redirects paths that contain a double slash, as base64 may.
 func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 	path, get := r.URL.Path, r.Method == http.MethodGet || r.Method == http.MethodHead
 	name, list := strings.CutPrefix(path, pathLists)
@@ -70,9 +70,9 @@ func (a *API) ServeHTTP(w http.ResponseWriter, r *http.Request) {
 		a.serveIssuer(w, r, own)
 	case status || list || issuer:
 		w.Header().Set("Allow", "GET, HEAD")
-		http.Error(w, "this is only to be read", http.StatusMethodNotAllowed)
+		http.Error(w, "method not allowed: this resource is read-only", http.StatusMethodNotAllowed)
 	default:
-		http.Error(w, "here are /crl/NAME.crl, /ca/NAME.crt and /ocsp", http.StatusNotFound)
+		http.Error(w, "not found: this port serves /crl/NAME.crl, /ca/NAME.crt and /ocsp", http.StatusNotFound)
 	}
 }
 
@@ -88,13 +88,13 @@ func (a *API) serveIssuer(w http.ResponseWriter, r *http.Request, name string) {
 	http.ServeContent(w, r, "", t.NotBefore, strings.NewReader(string(t.Raw)))
 }
 
-// refuse answers with an error in plain text.
+// refuse writes a plain-text error response.
 func refuse(w http.ResponseWriter, err error) {
 	f := fault.From(err)
 	code := f.Kind.HTTPStatus()
 	switch f.Kind {
 	case fault.NotFound, fault.Unavailable:
-	case fault.Conflict, fault.Unsupported: // The CA is not ready or not enabled: no file exists.
+	case fault.Conflict, fault.Unsupported: // The CA is not ready or not enabled, so the file does not exist.
 		code = http.StatusNotFound
 	default: // A relying party cannot change its request. It can only try again later.
 		code = http.StatusServiceUnavailable

@@ -4,7 +4,7 @@ import (
 	"bytes"
 	"context"
 	"crypto"
-	_ "crypto/sha1" // names in requests: most clients hash them with it
+	_ "crypto/sha1" // most OCSP clients hash the issuer with SHA-1
 	"crypto/sha256"
 	_ "crypto/sha512"
 	"crypto/x509/pkix"
@@ -27,54 +27,57 @@ import (
 )
 
 const (
-	// answerLife is how long a client may go by an answer: long enough that web servers which staple it get over a night without a member. Who
-	// keeps an old answer can show it that long for a certificate that is revoked meanwhile.
+	// answerLife is the validity period of an OCSP response. It is long enough for web servers that
+	// staple responses to survive an overnight outage of the cluster. It also bounds how long an
+	// attacker can replay an old response for a revoked certificate.
 	answerLife = 24 * time.Hour
-	// backdate is how far the beginning of an answer lies back: clients whose clock is behind refuse an answer from the future.
+	// backdate is how far thisUpdate is set in the past, because clients with a slow clock reject
+	// responses from the future.
 	backdate = time.Hour
-	// maxRequest is the size of the largest request. One for a certificate has about 100 bytes.
+	// maxRequest is the maximum request size. A request for one certificate is about 100 bytes.
 	maxRequest = 4 << 10
-	// answersKept is how many answers are in memory; each has 300 bytes to 2 KiB.
+	// answersKept is the maximum number of cached responses. Each takes 300 bytes to 2 KiB.
 	answersKept = 20_000
-	// turnWait is how long a request waits for its turn.
+	// turnWait is how long a request waits for the signing semaphore.
 	turnWait = 2 * time.Second
 )
 
-// issuerName is how a request names an issuer.
+// issuerName identifies an issuer in an OCSP request by the hashes of its name and key.
 type issuerName struct {
 	hash      crypto.Hash
 	name, key string
 }
 
-// issuers are the authorities of the cluster by the names that requests may give them.
+// issuers is a cache of the cluster's CAs, indexed by every issuerName that a request may use.
 type issuers struct {
 	at time.Time
 	by map[issuerName]*authority.Named
 }
 
-// issuersLife is how long issuers are used before they are read again.
+// issuersLife is how long the issuer cache is used before it is reloaded.
 const issuersLife = 2 * time.Second
 
-// question is what an answer depends on.
+// question holds the parts of an OCSP request that determine the response.
 type question struct {
 	issuer issuerName
 	serial string
-	nonce  string // the value of the extension; an answer with a nonce is never kept
+	nonce  string // value of the nonce extension; responses with a nonce are never cached
 }
 
-// maxNonce is the size of the largest nonce (RFC 9654).
+// maxNonce is the maximum nonce length (RFC 9654).
 const maxNonce = 128
 
 type answer struct {
 	der        []byte
 	tag        string
-	unknown    bool  // nothing was issued with that serial number
-	revocation int64 // authority.LastRevocation before the standing was read
+	unknown    bool  // no certificate was issued with this serial number
+	revocation int64 // result of LastRevocation before the status was read
 	made       time.Time
 	next       time.Time
 }
 
-// serveStatus answers an OCSP request. OCSP has its own errors, which HTTP sees as success.
+// serveStatus handles an OCSP request. Errors are reported in the OCSP response, with HTTP status
+// 200.
 func (a *API) serveStatus(w http.ResponseWriter, r *http.Request) {
 	h := w.Header()
 	h.Set("Content-Type", "application/ocsp-response")
@@ -85,12 +88,12 @@ func (a *API) serveStatus(w http.ResponseWriter, r *http.Request) {
 	}
 	if err != nil {
 		h.Set("Cache-Control", "no-store")
-		a.o.Log.Debug("a malformed OCSP request", "remote-addr", r.RemoteAddr, "error", err)
+		a.o.Log.Debug("received a malformed OCSP request", "remote-addr", r.RemoteAddr, "error", err)
 		w.Write(ocsp.MalformedRequestErrorResponse)
 		return
 	}
 	found, err := a.answer(r.Context(), q)
-	if q.nonce != "" && errors.Is(err, errBusy) { // RFC 9654 allows an answer without the nonce
+	if q.nonce != "" && errors.Is(err, errBusy) { // RFC 9654 allows a response without the nonce
 		q.nonce = ""
 		found, err = a.answer(r.Context(), q)
 	}
@@ -104,7 +107,7 @@ func (a *API) serveStatus(w http.ResponseWriter, r *http.Request) {
 		w.Write(a.failure(err))
 		return
 	}
-	// As revocation lists: a proxy in between must not hide a revocation for longer than a minute.
+	// As with CRLs, a caching proxy must not hide a revocation for more than a minute.
 	h.Set("Cache-Control", "max-age=60, public, no-transform, must-revalidate")
 	h.Set("Expires", a.o.Now().Add(time.Minute).UTC().Format(http.TimeFormat))
 	if r.Method == http.MethodPost {
@@ -116,8 +119,8 @@ func (a *API) serveStatus(w http.ResponseWriter, r *http.Request) {
 }
 
 var (
-	errNotOurs = errors.New("no authority of this cluster is the issuer")
-	errBusy    = errors.New("too many requests wait for a signature")
+	errNotOurs = errors.New("the issuer is not a CA of this cluster")
+	errBusy    = errors.New("too many requests are waiting for a signature")
 )
 
 func (a *API) failure(err error) []byte {
@@ -127,34 +130,37 @@ func (a *API) failure(err error) []byte {
 	case errors.Is(err, errBusy), errors.Is(err, context.Canceled):
 		return ocsp.TryLaterErrorResponse
 	}
-	a.o.Log.Warn("an OCSP request is not answered", "error", err)
+	a.o.Log.Warn("cannot answer an OCSP request", "error", err)
 	return ocsp.InternalErrorErrorResponse
 }
 
-// requestOf returns the bytes of a request by GET or POST.
+// requestOf extracts the DER-encoded OCSP request from a GET or POST request.
 func requestOf(r *http.Request) ([]byte, error) {
 	if r.Method == http.MethodPost {
 		body, err := io.ReadAll(io.LimitReader(r.Body, maxRequest+1))
 		if err == nil && len(body) > maxRequest {
-			err = errors.New("it is too long")
+			err = errors.New("the request is too long")
 		}
 		return body, err
 	}
-	// Clients differ in what they escape: some nothing, some / and +, some also =. Some double the first slash.
+	// Clients escape the base64 text differently: not at all, only / and +, or = as well. Some also
+	// double the leading slash.
 	text, err := url.PathUnescape(strings.TrimLeft(strings.TrimPrefix(r.URL.EscapedPath(), pathOCSP), "/"))
 	if err != nil || len(text) > maxRequest {
-		return nil, errors.Join(err, errors.New("the path is no request"))
+		return nil, errors.Join(err, errors.New("the path is not a valid OCSP request"))
 	}
 	return base64.StdEncoding.DecodeString(text)
 }
 
-// parseQuestion reads a request for one certificate. Its signature, and extensions other than a nonce, have no effect.
+// parseQuestion parses an OCSP request for a single certificate. The request's signature and all
+// extensions except the nonce are ignored.
 func parseQuestion(der []byte) (question, error) {
 	r, err := ocsp.ParseRequest(der)
 	if err != nil {
 		return question{}, err
 	}
-	// The library returns the first certificate of a request and ignores the others: an answer without them could be taken for theirs.
+	// The library returns only the first certificate of a request. Reject requests for several,
+	// because a client could mistake the response as covering all of them.
 	var whole struct {
 		Body struct {
 			Version int           `asn1:"explicit,tag:0,default:0,optional"`
@@ -168,10 +174,10 @@ func parseQuestion(der []byte) (question, error) {
 		return question{}, err
 	}
 	if len(whole.Body.List) != 1 {
-		return question{}, errors.New("it asks for several certificates: ask for one at a time")
+		return question{}, errors.New("the request must ask for exactly one certificate")
 	}
 	if r.SerialNumber.Sign() < 0 || r.SerialNumber.BitLen() > 160 {
-		return question{}, errors.New("the serial number is none")
+		return question{}, errors.New("invalid serial number")
 	}
 	q := question{issuer: issuerName{r.HashAlgorithm, string(r.IssuerNameHash), string(r.IssuerKeyHash)}, serial: r.SerialNumber.Text(16)}
 	for _, e := range whole.Body.More {
@@ -180,22 +186,22 @@ func parseQuestion(der []byte) (question, error) {
 		}
 		var nonce []byte
 		if rest, err := asn1.Unmarshal(e.Value, &nonce); err != nil || len(rest) > 0 {
-			nonce = e.Value // clients of RFC 2560 omit the inner OCTET STRING
+			nonce = e.Value // RFC 2560 clients omit the inner OCTET STRING
 		}
 		if q.nonce = string(e.Value); len(nonce) == 0 || len(nonce) > maxNonce {
-			return question{}, errors.New("a nonce has 1 to 128 octets")
+			return question{}, errors.New("the nonce must be 1 to 128 octets long")
 		}
 	}
 	return q, nil
 }
 
-// answer returns the present answer to q.
+// answer returns an up-to-date response to q, from the cache if possible.
 func (a *API) answer(ctx context.Context, q question) (answer, error) {
 	n, err := a.issuer(ctx, q.issuer)
 	if err != nil {
 		return answer{}, err
 	}
-	last, err := a.o.Authority.CRLs.LastRevocation(ctx, n) // first, so that an answer is never taken for newer than it is
+	last, err := a.o.Authority.CRLs.LastRevocation(ctx, n) // read this first, so that a response never appears newer than it is
 	if err != nil {
 		return answer{}, err
 	}
@@ -206,20 +212,20 @@ func (a *API) answer(ctx context.Context, q question) (answer, error) {
 		return answer{}, err
 	}
 	defer a.endTurn()
-	if old, ok := a.kept(q, last); ok { // the one before asked the same
+	if old, ok := a.kept(q, last); ok { // another request may have cached it while this one waited
 		return old, nil
 	}
 	made, err := a.sign(ctx, n, q)
 	if err != nil {
 		return answer{}, err
 	}
-	if made.revocation = last; !made.unknown && q.nonce == "" { // serial numbers that nobody has issued have no end
+	if made.revocation = last; !made.unknown && q.nonce == "" { // do not cache unknown serial numbers, which are unbounded
 		a.keep(q, made)
 	}
 	return made, nil
 }
 
-// takeTurn waits until nobody else signs or reads the issuers.
+// takeTurn acquires the semaphore that guards signing and loading issuers.
 func (a *API) takeTurn(ctx context.Context) error {
 	wait := time.NewTimer(turnWait)
 	defer wait.Stop()
@@ -248,7 +254,7 @@ func (a *API) keep(q question, made answer) {
 	defer a.mu.Unlock()
 	if len(a.answers) >= answersKept {
 		drop := answersKept / 10
-		for old := range a.answers { // in no order
+		for old := range a.answers { // evict arbitrary entries
 			if delete(a.answers, old); drop == 0 {
 				break
 			}
@@ -287,13 +293,13 @@ func (a *API) sign(ctx context.Context, n *authority.Named, q question) (answer,
 	return answer{der: der, tag: fmt.Sprintf(`"%x"`, digest[:16]), made: now, next: r.NextUpdate, unknown: !standing.Issued}, err
 }
 
-// namesOf returns the names that requests may give an authority.
+// namesOf returns the issuerName of a CA for each supported hash algorithm.
 func namesOf(n *authority.Named) (out []issuerName) {
 	var info struct {
 		Algorithm pkix.AlgorithmIdentifier
 		Key       asn1.BitString
 	}
-	if _, err := asn1.Unmarshal(n.Certificate().RawSubjectPublicKeyInfo, &info); err != nil { // a parsed certificate has one
+	if _, err := asn1.Unmarshal(n.Certificate().RawSubjectPublicKeyInfo, &info); err != nil { // cannot fail for a parsed certificate
 		return nil
 	}
 	for _, hash := range []crypto.Hash{crypto.SHA1, crypto.SHA256, crypto.SHA384, crypto.SHA512} {
@@ -305,7 +311,7 @@ func namesOf(n *authority.Named) (out []issuerName) {
 	return out
 }
 
-// issuer returns the authority that a request names.
+// issuer returns the CA that name identifies.
 func (a *API) issuer(ctx context.Context, name issuerName) (*authority.Named, error) {
 	a.mu.Lock()
 	known := a.issuers
@@ -313,7 +319,8 @@ func (a *API) issuer(ctx context.Context, name issuerName) (*authority.Named, er
 	if n := known.by[name]; n != nil && a.o.Now().Sub(known.at).Abs() < issuersLife {
 		return n, nil
 	}
-	// An authority that is a moment old must be found: a web server that is refused does not ask again for minutes.
+	// Reload on a cache miss so that a newly created CA is found. A web server that gets an error
+	// does not retry for minutes.
 	if err := a.takeTurn(ctx); err != nil {
 		return nil, err
 	}

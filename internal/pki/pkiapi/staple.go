@@ -8,8 +8,9 @@ import (
 	"golang.org/x/crypto/ocsp"
 )
 
-// Staple returns the present OCSP answer about a certificate and its end, for a listener that sends it in handshakes. It names the issuer by
-// SHA-1, under which clients look for it.
+// Staple returns the current OCSP response for a certificate and the time at which the response
+// expires, for stapling in TLS handshakes. The response identifies the issuer by SHA-1 hashes, as
+// clients expect.
 func (a *API) Staple(ctx context.Context, leaf, issuer *x509.Certificate) (der []byte, until time.Time, err error) {
 	request, err := ocsp.CreateRequest(leaf, issuer, nil)
 	if err != nil {
@@ -21,7 +22,7 @@ func (a *API) Staple(ctx context.Context, leaf, issuer *x509.Certificate) (der [
 	}
 	found, err := a.answer(ctx, q)
 	if err == nil && found.unknown {
-		err = errNotOurs // clients that would not miss an answer refuse this one
+		err = errNotOurs // clients that tolerate a missing staple still reject an unknown status
 	}
 	return found.der, found.next, err
 }

@@ -1,9 +1,8 @@
 // Package s3test provides an S3 server for tests.
 //
-// Job: keep one bucket in memory, and behave like the stores that differ from Amazon S3 in ways
-// that matter for backups. Not its job: checking signatures; being complete.
-//
-// Invariants: only tests import it.
+// The server keeps one bucket in memory and can imitate object stores that differ from Amazon S3 in
+// ways that affect backups. It does not verify signatures and implements only part of the API. Only
+// tests may import this package.
 package s3test
 
 import (
@@ -20,23 +19,25 @@ import (
 	"sync"
 )
 
-// S3 is a bucket of any name, addressed by path. It requires Content-MD5, as a bucket with Object
-// Lock does. Set the fields before the first request.
+// S3 serves a single bucket under any name, with path-style addressing. Like a bucket with Object
+// Lock, it requires Content-MD5. Set the fields before the first request.
 type S3 struct {
-	// Condition is what it does with If-None-Match: "" (honours it), "ignore" or "reject".
+	// Condition selects how If-None-Match is handled: "" (honor it), "ignore" or "reject".
 	Condition string
-	// Locked is the error code with which it refuses to overwrite and delete; "": it allows both.
+	// Locked is the error code returned for overwrites and deletions. If it is empty, both are
+	// allowed.
 	Locked string
 	// Denied lists the actions that the credentials lack, such as "DeleteObject".
 	Denied []string
-	// Header is added to the responses about a file.
+	// Header is added to responses for an object.
 	Header http.Header
-	// LoseResponse makes it fail the first request that creates a file, after creating the file.
+	// LoseResponse makes the first request that creates a file fail after the file has been
+	// created.
 	LoseResponse bool
 
 	mu       sync.Mutex
 	files    map[string][]byte
-	uploads  map[string][]byte // by ID, which is the key, a space and a number
+	uploads  map[string][]byte // keyed by upload ID: the object key, a space and a number
 	requests []*http.Request
 }
 
@@ -170,7 +171,7 @@ func actionOf(r *http.Request, key string) string {
 	return cmp.Or(map[string]string{http.MethodDelete: "DeleteObject", http.MethodGet: "GetObject", http.MethodHead: "GetObject"}[r.Method], "PutObject")
 }
 
-// payload returns the body of a request, without the signatures between its chunks.
+// payload returns the body of a request with the chunk signatures removed.
 func payload(r *http.Request) ([]byte, error) {
 	rest, err := io.ReadAll(r.Body)
 	if err != nil || !strings.HasPrefix(r.Header.Get("X-Amz-Content-Sha256"), "STREAMING") {
