@@ -6,70 +6,71 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// Info describes an authority.
+// Info describes a CA.
 type Info struct {
 	Name      string         `json:"name"`
 	Mode      Mode           `json:"mode"`
-	Waiting   bool           `json:"waiting,omitempty"` // it has no certificate yet
+	Waiting   bool           `json:"waiting,omitempty"` // the CA has no certificate yet
 	Subject   string         `json:"subject,omitempty"`
 	Issuer    string         `json:"issuer,omitempty"`
 	Serial    string         `json:"serial,omitempty"`
 	NotBefore *time.Time     `json:"notBefore,omitempty"`
 	NotAfter  *time.Time     `json:"notAfter,omitempty"`
 	Created   time.Time      `json:"created"`
-	Ended     *time.Time     `json:"ended,omitempty"`    // since then it signs only revocation lists
-	Issues    bool           `json:"issues"`             // certificates on request
-	Revision  int64          `json:"revision,omitempty"` // changes with each change of the authority; 0: one of the cluster's own
+	Ended     *time.Time     `json:"ended,omitempty"`    // when the CA was disabled; a disabled CA signs only CRLs
+	Issues    bool           `json:"issues"`             // the CA issues certificates on request
+	Revision  int64          `json:"revision,omitempty"` // changes whenever the CA is modified; 0 for a built-in CA
 	Policy    certs.Policy   `json:"policy"`
 	CRLURLs   []string       `json:"crlURLs,omitempty"`
 	CRLLife   certs.Duration `json:"crlLife"`
 	CRL       *CRLInfo       `json:"crl,omitempty"`
-	Chain     string         `json:"chain,omitempty"`  // PEM, its own certificate first
-	CA        string         `json:"ca,omitempty"`     // PEM: what relying parties trust
-	Public    string         `json:"public,omitempty"` // PEM, of the cluster's root: what clients of the public port trust
-	Above     string         `json:"above,omitempty"`  // the authority of this cluster that certified it, if that has a revocation list
-	CSR       string         `json:"csr,omitempty"`    // PEM, of an external authority
-	Former    string         `json:"former,omitempty"` // the one that it has replaced, while certificates of that are accepted
-	Renew     *Origin        `json:"renew,omitempty"`  // where holders renew its certificates
+	Chain     string         `json:"chain,omitempty"`  // PEM, CA certificate first
+	CA        string         `json:"ca,omitempty"`     // PEM trust anchors for relying parties
+	Public    string         `json:"public,omitempty"` // cluster root only: PEM trust anchors for clients of the public port
+	Above     string         `json:"above,omitempty"`  // name of the parent CA in this cluster, if it has a CRL
+	CSR       string         `json:"csr,omitempty"`    // PEM; external CA only
+	Former    string         `json:"former,omitempty"` // name of the previous generation, while its certificates are accepted
+	Renew     *Origin        `json:"renew,omitempty"`  // where holders renew the certificates of this CA
 
-	Generation int `json:"generation,omitempty"` // how many it has replaced: NAME.0 and so on, whose certificates can still be renewed
+	Generation int `json:"generation,omitempty"` // number of previous generations (NAME.0 and so on), whose certificates remain renewable
 
 	IssuerURLs []string `json:"issuerURLs,omitempty"`
 	OCSPURLs   []string `json:"ocspURLs,omitempty"`
-	DeltaURLs  []string `json:"deltaURLs,omitempty"` // in its full list
+	DeltaURLs  []string `json:"deltaURLs,omitempty"` // delta CRL URLs listed in the full CRL
 	Delta      *CRLInfo `json:"delta,omitempty"`
 
-	Importing *Import `json:"importing,omitempty"` // an import that adds to it, and is not finished
+	Importing *Import `json:"importing,omitempty"` // an unfinished import into this CA
 
-	Names certs.Constraints `json:"names,omitzero"` // the name constraints in its certificate; while it waits for one, those that it has requested
+	Names certs.Constraints `json:"names,omitzero"` // name constraints of the CA certificate, or of the CSR if there is no certificate yet
 }
 
-// ESTSettings say how an authority serves EST. The zero value: not at all.
+// ESTSettings configures EST for a CA. The zero value disables EST.
 type ESTSettings struct {
 	On      bool   `json:"on"`
-	Profile string `json:"profile,omitempty"` // of first certificates, since requests do not say what they are for
+	Profile string `json:"profile,omitempty"` // profile for initial enrollment, since EST requests cannot select one
 }
 
-// Mode says who certifies a named authority.
+// Mode specifies who signs the certificate of a CA.
 type Mode string
 
-// The modes.
+// The modes of a CA.
 const (
-	ModeRoot       Mode = "root"        // a root of the cluster, above the internal authorities or above the role issuers
-	ModeRole       Mode = "role"        // one of the cluster's own role issuers: member, admin, client, agent …
+	ModeRoot       Mode = "root"        // the cluster root or the services root
+	ModeRole       Mode = "role"        // a built-in issuer: member, admin, client, agent or kms
 	ModeInternal   Mode = "internal"    // an issuing CA under the cluster's services root
-	ModeSelfSigned Mode = "self-signed" // a root of its own
-	ModeExternal   Mode = "external"    // an issuing CA that a CA outside the cluster certified
+	ModeSelfSigned Mode = "self-signed" // a standalone root CA
+	ModeExternal   Mode = "external"    // an issuing CA signed by a CA outside the cluster
 )
 
-// Trial is a page of what a policy would refuse among the certificates of an authority that are valid now.
+// Trial is a page of the results of checking a CA's currently valid certificates against a proposed
+// policy.
 type Trial struct {
 	Checked int       `json:"checked"`
 	Refused []Refusal `json:"refused"`
-	Next    string    `json:"next,omitempty"` // start of the next page; empty on the last one
+	Next    string    `json:"next,omitempty"` // start of the next page; empty on the last page
 }
 
-// Refusal is a certificate that would not be issued again as it is.
+// Refusal describes a certificate that the proposed policy would not allow.
 type Refusal struct {
 	Serial   string    `json:"serial"`
 	Subject  string    `json:"subject"`

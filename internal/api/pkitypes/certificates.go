@@ -4,28 +4,29 @@ import (
 	"time"
 )
 
-// IssuedInfo is one certificate of an authority's index.
+// IssuedInfo describes a certificate that a CA has issued.
 type IssuedInfo struct {
-	Authority string     `json:"authority,omitempty"` // in lists of several
+	Authority string     `json:"authority,omitempty"` // set in listings that cover several CAs
 	Serial    string     `json:"serial"`
 	Status    string     `json:"status"` // valid, expired or revoked
 	Subject   string     `json:"subject"`
 	Names     []string   `json:"names,omitempty"`
 	Profile   string     `json:"profile"`
-	Member    string     `json:"member,omitempty"` // the member that has it, or on whose host it is
+	Member    string     `json:"member,omitempty"` // the member that holds the certificate, or whose host does
 	NotBefore time.Time  `json:"notBefore"`
 	NotAfter  time.Time  `json:"notAfter"`
 	By        string     `json:"by"`
-	Grant     string     `json:"grant,omitempty"` // the id of the grant that it was issued with
+	Grant     string     `json:"grant,omitempty"` // ID of the grant under which it was issued
 	RevokedAt *time.Time `json:"revokedAt,omitempty"`
 	Reason    string     `json:"reason,omitempty"`
 	RevokedBy string     `json:"revokedBy,omitempty"`
 	PEM       string     `json:"pem,omitempty"`
 
-	Connections []Connections `json:"connections,omitempty"` // in lists of those that are in use
+	Connections []Connections `json:"connections,omitempty"` // set in listings of certificates in use
 }
 
-// Connections are the live connections that one host has made to a port of a member with one certificate.
+// Connections counts the open connections from one host to one port of a member that use the same
+// certificate.
 type Connections struct {
 	Member string `json:"member"`
 	Port   string `json:"port"` // client, peer, metrics, discovery or signing
@@ -33,16 +34,17 @@ type Connections struct {
 	Count  int    `json:"count"`
 }
 
-// IssuedPage is a page of an authority's index, by serial number. Next is the start of the next page; it is empty on the last page.
+// IssuedPage is a page of a CA's certificates, ordered by serial number. Next is the start of the
+// next page, and is empty on the last page.
 type IssuedPage struct {
 	Certificates []IssuedInfo `json:"certificates"`
 	Next         string       `json:"next,omitempty"`
 }
 
-// Ending is a certificate that ends soon, or has ended, and that nobody has renewed.
+// Ending is a certificate that expires soon or has expired, and has not been renewed.
 type Ending struct {
 	Authority string
-	Over      bool // the authority has ended, so another one has to replace the certificate
+	Over      bool // the CA is disabled, so another CA must issue the replacement
 	IssuedInfo
 
 	// UngrantedName is the common name of the certificate if its grant does not allow that name, in
@@ -50,34 +52,36 @@ type Ending struct {
 	UngrantedName string
 }
 
-// Credential is something that gives its holder access now. It contains no secret.
+// Credential describes a certificate, token, key or grant that currently gives its holder access.
+// It contains no secret.
 type Credential struct {
 	ID        string    `json:"id"` // the argument of `holdfast credential revoke`
 	Kind      string    `json:"kind"`
 	Subject   string    `json:"subject,omitempty"`
 	Authority string    `json:"authority,omitempty"`
-	Via       string    `json:"obtained,omitempty"` // of a certificate: admin, host, grant, oidc, acme or swarm
+	Via       string    `json:"obtained,omitempty"` // how a certificate was obtained: admin, host, grant, oidc, acme or swarm
 	Created   time.Time `json:"created,omitzero"`
 	By        string    `json:"by,omitempty"`
-	Parent    string    `json:"parent,omitempty"` // ISSUER/SERIAL of the certificate that has created it
+	Parent    string    `json:"parent,omitempty"` // ISSUER/SERIAL of the creator's certificate
 	Expires   time.Time `json:"expires,omitzero"`
 	LastUsed  time.Time `json:"lastUsed,omitzero"`
 	Renewable bool      `json:"renewable,omitempty"`
-	Member    string    `json:"member,omitempty"` // on whose host it is
-	Serial    string    `json:"serial,omitempty"` // of the admin certificate of a standby
+	Member    string    `json:"member,omitempty"` // the member whose host holds the credential
+	Serial    string    `json:"serial,omitempty"` // serial number of a standby's admin certificate
 	Shared    bool      `json:"shared,omitempty"` // every member can read its secret
 }
 
-// CredentialQuery selects credentials. The zero value selects all but the certificates of named CAs.
+// CredentialQuery selects credentials. The zero value selects all credentials except the
+// certificates of named CAs.
 type CredentialQuery struct {
 	Kind   string
 	By     string   // the name of the creator
-	Admins []string // serial numbers of admin certificates: one of them, or a renewal, is the creator
-	Shared bool     // only those that are Credential.Shared
-	From   string   // CredentialPage.Next
+	Admins []string // serial numbers of admin certificates; selects what they or their renewals created
+	Shared bool     // select only credentials with Credential.Shared set
+	From   string   // CredentialPage.Next of the previous page
 }
 
-// CredentialPage is a page of credentials. It can be empty although Next is not.
+// CredentialPage is a page of credentials. A page can be empty even if Next is set.
 type CredentialPage struct {
 	Credentials []Credential `json:"credentials"`
 	Next        string       `json:"next,omitempty"`

@@ -8,13 +8,14 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// CheckInEvery is how often a host reports while nothing changes.
+// CheckInEvery is the interval at which a host checks in when nothing has changed.
 const CheckInEvery = time.Hour
 
-// CheckIn is the report of a host. It is proven like a renewal, with Trusted in place of the CSR.
+// CheckIn is a host's report of what it trusts. It is authenticated like a renewal, with Trusted in
+// place of the CSR.
 type CheckIn struct {
 	Certificate []byte `json:"certificate"` // DER
-	Trusted     []byte `json:"trusted"`     // Trust.Digest of what the host has stored
+	Trusted     []byte `json:"trusted"`     // Trust.Digest of the trust anchors that the host has stored
 	Nonce       []byte `json:"nonce"`
 	Proof       []byte `json:"proof"`
 }
@@ -35,52 +36,57 @@ type Host struct {
 	Lacks     string    `json:"lacks,omitempty"`
 }
 
-// RenewRequest is the request of a holder for a certificate that replaces the present one. The holder needs no other right than the key.
+// RenewRequest asks for a replacement of the sender's current certificate. Possession of the
+// certificate's key is the only authorization required.
 type RenewRequest struct {
-	Certificate []byte `json:"certificate"` // the present one, DER
-	CSR         []byte `json:"csr"`         // DER, for the same key or another one; it needs no names
-	Nonce       []byte `json:"nonce"`       // of RenewalNonce
-	Proof       []byte `json:"proof"`       // ca.SignRenewal with the key of the present certificate
+	Certificate []byte `json:"certificate"` // the current certificate, DER
+	CSR         []byte `json:"csr"`         // DER, for the same key or a new key; names are not required
+	Nonce       []byte `json:"nonce"`       // returned by RenewalNonce
+	Proof       []byte `json:"proof"`       // result of certs.SignRenewal with the current certificate's key
 }
 
-// Origin says where the holder of a certificate renews it. It is not secret.
+// Origin tells the holder of a certificate where to renew it. It is not secret.
 type Origin struct {
 	Authority string   `json:"authority" yaml:"authority"`
 	Members   []string `json:"members" yaml:"members"`                       // HOST:PORT of public ports
-	Roots     []string `json:"roots" yaml:"roots"`                           // SHA-256 of the certificates that the members' own ones end with, hexadecimal
+	Roots     []string `json:"roots" yaml:"roots"`                           // hexadecimal SHA-256 digests of the roots of the members' certificates
 	Cluster   string   `json:"cluster,omitempty" yaml:"cluster,omitempty"`   // the ID of the members' cluster
-	Standbys  []string `json:"standbys,omitempty" yaml:"standbys,omitempty"` // HOST:PORT of public ports that open at a failover
-	Former    []string `json:"former,omitempty" yaml:"former,omitempty"`     // Members before the last failover, which an admin can undo
+	Standbys  []string `json:"standbys,omitempty" yaml:"standbys,omitempty"` // HOST:PORT of public ports that open on failover
+	Former    []string `json:"former,omitempty" yaml:"former,omitempty"`     // the value of Members before the last failover, which an admin can undo
 }
 
 // Text returns the content of renew.yaml.
 func (o Origin) Text() ([]byte, error) {
 	text, err := yaml.Marshal(o)
-	return append([]byte("# Where this certificate is renewed: `holdfast ca renew`, or by itself with `holdfast cert agent`. Not secret.\n"), text...), err
+	return append([]byte("# Renewal settings for this certificate. Renew it with `holdfast ca renew`, or automatically with `holdfast cert agent`. Not secret.\n"), text...), err
 }
 
-// Trust is what a host needs to go on trusting an authority and the members. Anybody may read it.
+// Trust contains what a host needs to keep trusting a CA and the members. It is public.
 type Trust struct {
-	CA    string   `json:"ca"`    // PEM: for relying parties, as in ca.pem
-	Roots []string `json:"roots"` // as in Origin
-	// Lists are the names under which the revocation lists are served that count for certificates of this authority: its own, and that of
-	// the one that it has replaced. Earlier releases do not have the field.
+	CA    string   `json:"ca"`    // PEM trust anchors for relying parties, as in ca.pem
+	Roots []string `json:"roots"` // see Origin.Roots
+	// Lists contains the names of the CRLs that apply to certificates of this CA: the CRL of the
+	// current generation and, during a rotation, the CRL of the previous generation. Earlier
+	// releases do not send this field.
 	Lists []string `json:"lists,omitempty"`
-	// Deltas are those of Lists that have a delta list.
+	// Deltas contains the names in Lists that also have a delta CRL.
 	Deltas []string `json:"deltas,omitempty"`
-	// Replaced has authorities that this one has replaced, PEM. Whoever holds a certificate of theirs should renew it now. They are not to be trusted.
+	// Replaced contains the PEM-encoded certificates of previous generations of this CA. A
+	// certificate issued by one of them should be renewed now. They must not be used as trust
+	// anchors.
 	Replaced string `json:"replaced,omitempty"`
 
-	// The rest says where the cluster is. Earlier releases do not send it.
+	// The remaining fields tell the host how to reach the cluster. Earlier releases do not send
+	// them.
 
 	Cluster   string   `json:"cluster,omitempty"`
-	Members   []string `json:"members,omitempty"`   // as in Origin
-	Standbys  []string `json:"standbys,omitempty"`  // as in Origin
-	Partial   bool     `json:"partial,omitempty"`   // Members lacks members that have not answered since this member started
-	Endpoints []string `json:"endpoints,omitempty"` // client URLs, for the cluster's own issuers only
-	Ancestors []string `json:"ancestors,omitempty"` // the clusters that this cluster has taken over from
-	Stale     bool     `json:"stale,omitempty"`     // the member has no leader, so all of this may be out of date
-	TakenOver bool     `json:"takenOver,omitempty"` // another cluster has taken over
-	Successor string   `json:"successor,omitempty"` // the ID of that cluster
-	Dismissed []string `json:"dismissed,omitempty"` // lost successors, from which an admin has returned to this cluster
+	Members   []string `json:"members,omitempty"`   // see Origin.Roots
+	Standbys  []string `json:"standbys,omitempty"`  // see Origin.Roots
+	Partial   bool     `json:"partial,omitempty"`   // Members omits members that have not responded since this member started
+	Endpoints []string `json:"endpoints,omitempty"` // client URLs; set only for built-in issuers
+	Ancestors []string `json:"ancestors,omitempty"` // IDs of the clusters from which this cluster failed over
+	Stale     bool     `json:"stale,omitempty"`     // the member has no leader, so this response may be out of date
+	TakenOver bool     `json:"takenOver,omitempty"` // this cluster has been replaced in a failover
+	Successor string   `json:"successor,omitempty"` // ID of the cluster that replaced it
+	Dismissed []string `json:"dismissed,omitempty"` // lost successors, from which an admin has failed back to this cluster
 }

@@ -6,50 +6,51 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// Portable is an authority outside a cluster, without its records. It is a secret.
+// Portable is the import and export format of a CA, without its records. It contains the private
+// key.
 type Portable struct {
-	Chain      string         `json:"chain"`            // PEM, its own certificate first
+	Chain      string         `json:"chain"`            // PEM, CA certificate first
 	Key        string         `json:"key"`              // PKCS #8, PEM
-	Anchor     []byte         `json:"anchor,omitempty"` // DER: see ca.NewAnchor
+	Anchor     []byte         `json:"anchor,omitempty"` // DER; see certs.NewAnchor
 	Policy     certs.Policy   `json:"policy"`
 	CRLURLs    []string       `json:"crlURLs,omitempty"`
 	IssuerURLs []string       `json:"issuerURLs,omitempty"`
 	OCSPURLs   []string       `json:"ocspURLs,omitempty"`
 	CRLLife    certs.Duration `json:"crlLife,omitempty"`
 	Ended      *time.Time     `json:"ended,omitempty"`
-	ListNumber int64          `json:"listNumber"`        // its next revocation list has a higher number
-	ListDate   time.Time      `json:"listDate,omitzero"` // and a later date
+	ListNumber int64          `json:"listNumber"`        // the next CRL must have a higher number
+	ListDate   time.Time      `json:"listDate,omitzero"` // the next CRL must have a later date
 }
 
-// Import says how far an import has come.
+// Import describes the progress of an import.
 type Import struct {
 	ID       string    `json:"id"`
 	Since    time.Time `json:"since"`
 	By       string    `json:"by"`
-	Records  int64     `json:"records"`      // announced
-	Done     int64     `json:"done"`         // received
-	Issued   int64     `json:"certificates"` // that the cluster did not know
-	Revoked  int64     `json:"revocations"`  // likewise
-	Existed  bool      `json:"existed"`      // the authority was there, and has kept its settings
+	Records  int64     `json:"records"`      // number of records announced
+	Done     int64     `json:"done"`         // number of records received
+	Issued   int64     `json:"certificates"` // number of certificates that were new to the cluster
+	Revoked  int64     `json:"revocations"`  // number of revocations that were new to the cluster
+	Existed  bool      `json:"existed"`      // the CA already existed and kept its settings
 	Finished bool      `json:"finished"`
 }
 
 // Limits of an import.
 const (
-	MaxImport     = 10_000_000 // records
-	MaxBatch      = 500        // records in one call of Add
+	MaxImport     = 10_000_000 // records per import
+	MaxBatch      = 500        // records per batch
 	MaxListNumber = 1 << 62
 )
 
-// PortableRecord is what an authority knows of one serial number: that it was issued, that it is revoked, or both.
+// PortableRecord records that a CA has issued a serial number, revoked it, or both.
 type PortableRecord struct {
-	Serial string `json:"serial"` // hex
+	Serial string `json:"serial"` // hexadecimal
 
 	DER        []byte    `json:"der,omitempty"`
-	DN         string    `json:"dn,omitempty"`         // without DER
-	CommonName string    `json:"commonName,omitempty"` // without DER
-	NotAfter   time.Time `json:"notAfter,omitzero"`    // without DER; zero: only the revocation is known
-	Profile    string    `json:"profile,omitempty"`    // empty: the one that has its usages
+	DN         string    `json:"dn,omitempty"`         // used only if DER is empty
+	CommonName string    `json:"commonName,omitempty"` // used only if DER is empty
+	NotAfter   time.Time `json:"notAfter,omitzero"`    // used only if DER is empty; zero if only the revocation is known
+	Profile    string    `json:"profile,omitempty"`    // if empty, inferred from the certificate's key usages
 	By         string    `json:"by,omitempty"`
 	Line       string    `json:"line,omitempty"`
 	Grant      string    `json:"grant,omitempty"`

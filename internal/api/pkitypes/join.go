@@ -1,6 +1,6 @@
 package pkitypes
 
-// JoinRequest is the request of a new member.
+// JoinRequest is sent by a new member to join the cluster.
 type JoinRequest struct {
 	Token    string   `json:"token"`
 	Name     string   `json:"name"`
@@ -10,7 +10,7 @@ type JoinRequest struct {
 	ServeCSR []byte   `json:"serveCSR"`
 }
 
-// JoinAnswer is the answer to a JoinRequest.
+// JoinAnswer is the response to a JoinRequest.
 type JoinAnswer struct {
 	Cluster uint64            `json:"cluster,string"`
 	Member  uint64            `json:"member,string"`
@@ -21,10 +21,10 @@ type JoinAnswer struct {
 	Serve   [][]byte          `json:"serve"`
 	Secret  []byte            `json:"secret"` // the cluster secret
 	Level   uint32            `json:"level"`
-	Retired [][]byte          `json:"retired,omitempty"` // DER: roots that were replaced, and issuers below them
+	Retired [][]byte          `json:"retired,omitempty"` // DER; rotated roots and their issuers
 }
 
-// JoinMember is one member in a JoinAnswer.
+// JoinMember describes a member in a JoinResponse.
 type JoinMember struct {
 	ID         uint64   `json:"id,string"`
 	Name       string   `json:"name"`

@@ -15,23 +15,24 @@ type KeyStatus struct {
 	Created time.Time `json:"created"`
 }
 
-// Sealed is a ciphertext and the id of its key.
+// Sealed is a ciphertext and the ID of its key.
 type Sealed struct {
 	KeyID      string `json:"keyID"`
 	Ciphertext []byte `json:"ciphertext"`
 }
 
-// EnrolRequest asks for a certificate of the role kms. The CSR is DER; only its key is used.
+// EnrolRequest requests a certificate with the kms role. CSR is DER-encoded, and only its key is
+// used.
 type EnrolRequest struct {
 	Name string `json:"name,omitempty"`
 	CSR  []byte `json:"csr"`
 }
 
-// EnrolAnswer is the answer to an EnrolRequest.
+// EnrolAnswer is the response to an EnrolRequest.
 type EnrolAnswer struct {
 	Chain     [][]byte `json:"chain"`            // DER, leaf first
 	Root      []byte   `json:"root"`             // DER: the CA to trust
-	Others    [][]byte `json:"others,omitempty"` // DER: to be trusted too, while the root is replaced
+	Others    [][]byte `json:"others,omitempty"` // DER: additional roots to trust during a rotation
 	Endpoints []string `json:"endpoints"`
 	Renew     *Origin  `json:"renew,omitempty"`
 }

@@ -4,39 +4,42 @@ import (
 	"time"
 )
 
-// DeltaSuffix makes the name of an authority's delta list out of that of its full list.
+// DeltaSuffix is appended to the name of a CA's full CRL to form the name of its delta CRL.
 const DeltaSuffix = ".delta"
 
-// DeltaSettings say whether an authority makes delta lists, and where its full lists say that they are.
+// DeltaSettings specifies whether a CA publishes delta CRLs, and which URLs its full CRLs list for
+// them.
 type DeltaSettings struct {
 	On      bool     `json:"on"`
-	PKIURLs []string `json:"pkiURLs,omitempty"` // http://HOST:PORT at which members serve signed objects; empty: as before, at first as in the authority's CRL URLs
-	// Default discards the stored addresses in favour of those in the authority's CRL URLs.
+	PKIURLs []string `json:"pkiURLs,omitempty"` // http://HOST:PORT of the members' PKI ports; default: the stored URLs, or else the CA's CRL URLs
+	// Default discards the stored URLs and derives new URLs from the CA's CRL URLs.
 	Default bool `json:"default,omitempty"`
 }
 
-// CRLInfo describes a revocation list.
+// CRLInfo describes a certificate revocation list (CRL).
 type CRLInfo struct {
 	Number     int64     `json:"number"`
 	ThisUpdate time.Time `json:"thisUpdate"`
 	NextUpdate time.Time `json:"nextUpdate"`
 	Revoked    int64     `json:"revoked"`
-	Base       int64     `json:"base,omitempty"` // of a delta list: the number of the oldest full list that it completes
+	Base       int64     `json:"base,omitempty"` // delta CRL only: number of the oldest full CRL that it applies to
 }
 
-// RevokedPage says which certificates were revoked. Next is where to go on; it is empty if there are no more.
+// RevokedPage is a page of revoked certificates. Next is the start of the next page, and is empty
+// on the last page.
 type RevokedPage struct {
 	Revoked []Revoked `json:"revoked"`
 	Next    string    `json:"next,omitempty"`
 }
 
-// Revoked is one certificate of a RevokeRequest, which is revoked now.
+// Revoked describes a certificate that a revocation request selected and that is now revoked.
 type Revoked struct {
 	Serial  string    `json:"serial"`
 	Subject string    `json:"subject"`
 	At      time.Time `json:"at"`
 	Reason  string    `json:"reason"`
-	Already bool      `json:"already,omitempty"` // it was already revoked before
-	// Expired is true for a certificate that had expired, and could still be renewed. It is on no CRL.
+	Already bool      `json:"already,omitempty"` // the certificate was already revoked
+	// Expired is true for a certificate that had expired but was still renewable. It is not added
+	// to a CRL.
 	Expired bool `json:"expired,omitempty"`
 }

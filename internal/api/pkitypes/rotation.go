@@ -5,55 +5,57 @@ import (
 	"time"
 )
 
-// Phase says how far the cluster's authority is replaced.
+// Phase is the phase of a CA rotation.
 type Phase string
 
-// The phases, in their order. Each step is one transaction, and the leader takes it by itself once nobody is cut off by it.
+// The phases of a rotation, in order. Each step is one transaction, which the leader performs
+// automatically once it would not lock out any member or client.
 const (
-	Idle    Phase = ""        // one generation
-	Staged  Phase = "staged"  // the next one exists and is accepted; it signs nothing yet
-	Applied Phase = "applied" // it signs; what the former one has signed is still accepted
+	Idle    Phase = ""        // no rotation is in progress
+	Staged  Phase = "staged"  // the next generation is trusted, but does not sign yet
+	Applied Phase = "applied" // the new generation signs, and the previous generation is still trusted
 )
 
-// Rotation describes how far the cluster's authority is replaced.
+// Rotation describes the status of a CA rotation.
 type Rotation struct {
 	Generation int        `json:"generation"`
-	Phase      Phase      `json:"phase"` // empty: nothing is under way
+	Phase      Phase      `json:"phase"` // empty if no rotation is in progress
 	Since      *time.Time `json:"since,omitempty"`
 	By         string     `json:"by,omitempty"`
 	NewRoot    bool       `json:"newRoot,omitempty"`
 	Holders    int        `json:"holders,omitempty"`
 	Until      *time.Time `json:"until,omitempty"`
 	Waiting    []string   `json:"waiting,omitempty"` // members that have not adopted the phase yet
-	Silent     []string   `json:"silent,omitempty"`  // members that do not answer: they catch up when they are back
+	Silent     []string   `json:"silent,omitempty"`  // unreachable members, which catch up when they return
 
-	Imported  bool     `json:"imported,omitempty"`  // the key that is replaced: it may have more holders than are on record
-	Addresses []string `json:"addresses,omitempty"` // in certificates of the new key, and not in those of the former one
-	Below     []string `json:"below,omitempty"`     // of the services root: the authorities that a former one has certified
+	Imported  bool     `json:"imported,omitempty"`  // the old key was imported and may have unrecorded certificates
+	Addresses []string `json:"addresses,omitempty"` // URLs that appear only in certificates of the new key
+	Below     []string `json:"below,omitempty"`     // services root only: CAs that are still signed by a previous root
 
-	// Of the cluster's own CA: the ACME, EST and cfssl clients, which have its root in a file, and whether
-	// the public port serves them a certificate below the previous root until the rotation is finished.
+	// These fields are set only for the cluster CA. Clients describes the ACME, EST and cfssl
+	// clients, which keep the root in a file. PreviousServed is true if the public port serves them
+	// a certificate that chains to the previous root until the rotation is finished.
 	Clients        []string `json:"clients,omitempty"`
 	PreviousServed bool     `json:"previousServed,omitempty"`
 
-	// AddHosts sets these.
+	// These fields are set by Hosts.AddHosts in package authority.
 	HostsBehind int    `json:"hostsBehind,omitempty"`
-	Hosts       []Host `json:"hosts,omitempty"` // the first of them
+	Hosts       []Host `json:"hosts,omitempty"` // the first hosts counted in HostsBehind
 
-	// Only RotationHolders sets these.
-	Unrenewed int          `json:"unrenewed,omitempty"` // valid certificates of the former one that were not renewed by the present one
-	First     []IssuedInfo `json:"first,omitempty"`     // the first of them
-	Swarms    []string     `json:"swarms,omitempty"`    // the first of the Docker swarms that have to leave before it is replaced
+	// These fields are set only by NamedRotation.RotationHolders in package authority.
+	Unrenewed int          `json:"unrenewed,omitempty"` // valid certificates of the previous generation that have not been renewed
+	First     []IssuedInfo `json:"first,omitempty"`     // the first hosts counted in HostsBehind
+	Swarms    []string     `json:"swarms,omitempty"`    // Docker swarms that must leave the CA before it is rotated; may be truncated
 }
 
-// ReplaceStep is one step for an authority of that name.
+// ReplaceStep requests one step in the rotation of the CA called Name.
 type ReplaceStep struct {
 	Name   string
-	To     Phase // Staged, Applied, or Idle: what was replaced is refused
-	Cancel bool  // with Idle: forget the next one, which signs nothing yet
+	To     Phase // target phase; Idle stops trusting the previous generation
+	Cancel bool  // with Idle, discard the staged generation instead
 }
 
-// String describes the step for the audit record.
+// String describes the step for the audit log.
 func (s ReplaceStep) String() string {
 	if s.Cancel {
 		return s.Name + " cancelled"
@@ -61,12 +63,13 @@ func (s ReplaceStep) String() string {
 	return s.Name + " " + string(cmp.Or(s.To, "over"))
 }
 
-// Exposure says what a removed member knew, and the cluster still relies on.
+// Exposure lists the keys that a removed member had access to and that the cluster still uses.
 type Exposure struct {
 	Member string
 	At     time.Time
 	What   []string
-	// Public is true if the member had the key of the issuer that the public port serves for the previous root.
+	// Public is true if the member had the key of the issuer that the public port serves for the
+	// previous root.
 	Public bool
 	// Credentials are the IDs of credentials whose secret the member could read.
 	Credentials []string

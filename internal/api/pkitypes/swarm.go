@@ -4,22 +4,22 @@ import (
 	"crypto/x509"
 )
 
-// SwarmWay says where a swarm goes.
+// SwarmWay is a step in the migration of a Docker swarm between CAs.
 type SwarmWay string
 
-// The ways.
+// The steps of a swarm migration.
 const (
-	SwarmIn    SwarmWay = "in"    // the authority may become its CA
-	SwarmAway  SwarmWay = "away"  // it may get a CA of its own
-	SwarmStays SwarmWay = "stays" // it has the CA that it shall have: nothing is allowed any more
-	SwarmGone  SwarmWay = "gone"  // the same, and what it has from the authority is revoked
+	SwarmIn    SwarmWay = "in"    // allow the swarm to migrate to the CA
+	SwarmAway  SwarmWay = "away"  // allow the swarm to migrate to its own CA
+	SwarmStays SwarmWay = "stays" // withdraw the permission to migrate
+	SwarmGone  SwarmWay = "gone"  // withdraw the permission and revoke the swarm's certificates
 )
 
-// SwarmStep is what an admin allows to a swarm.
+// SwarmStep is an admin's request to start or end the migration of a swarm.
 type SwarmStep struct {
 	Authority string
-	Swarm     string // its id
+	Swarm     string // swarm ID
 	Way       SwarmWay
-	Roots     []*x509.Certificate // SwarmIn: the swarm's present CA
-	Shared    bool                // SwarmAway: also if other swarms have the authority as their CA
+	Roots     []*x509.Certificate // for SwarmIn, the swarm's current CA certificates
+	Shared    bool                // for SwarmAway, proceed even if other swarms use the CA
 }

@@ -11,18 +11,20 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// The addresses in a certificate have to lead to the list and the certificate of the key that has signed it, also while that key is replaced. So the
-// next key gets addresses of its own, and those of the former one stay with it for as long as it signs lists.
+// The URLs in a certificate must lead to the CRL and the certificate of the key that signed it,
+// even during a rotation. The next key therefore gets its own URLs, and the previous key keeps its
+// URLs for as long as it signs CRLs.
 
-// keyMark is between the name of an authority and the beginning of the digest of one of its keys.
+// keyMark separates the name of a CA from the digest prefix of one of its keys.
 const keyMark = ".key-"
 
-// keyedName returns a name that stands for the key of n in every step of a replacement.
+// keyedName returns a name that identifies the key of n in every phase of a rotation.
 func (n *Named) keyedName() string {
 	return n.successor() + keyMark + certs.KeyDigest(n.Certificate())[:12]
 }
 
-// served is lookup for the names of signed objects, which may be keyed.
+// served is like lookup, but also accepts the names that keyedName returns. CRLs and CA
+// certificates are served under these names.
 func (d *Directory) served(ctx context.Context, name string, serializable bool) (*Named, error) {
 	base, _, keyed := strings.Cut(name, keyMark)
 	n, err := d.lookup(ctx, base, serializable)
@@ -42,15 +44,16 @@ func (d *Directory) served(ctx context.Context, name string, serializable bool) 
 			return k, nil
 		}
 	}
-	return nil, pkitypes.ErrNoSuchAuthority.WithHint("%s has no such key, or no longer", base)
+	return nil, pkitypes.ErrNoSuchAuthority.WithHint("CA %s has no such key; it may have been removed by a rotation", base)
 }
 
-// NameAt returns the name of the authority whose object is served at a path with name in it: that of the former key if only certificates of that
-// have the address.
+// NameAt returns the name of the CA whose CRL or certificate is served at the URL path at. The
+// result is name, unless only the certificates of the previous key contain that path. In that case
+// it is the name of the previous generation.
 func (d *Directory) NameAt(ctx context.Context, name, at string) string {
 	n, err := d.lookup(ctx, name, true)
 	if err != nil || n.hasAddress(at) {
-		return name // reading the object tells the error
+		return name // the caller gets the error when it reads the object
 	}
 	if keys, err := d.generations(ctx, n); err == nil && len(keys) > 1 && keys[1].hasAddress(at) {
 		return keys[1].Name
@@ -62,7 +65,8 @@ func (n *Named) hasAddress(at string) bool {
 	return slices.ContainsFunc(slices.Concat(n.CRLURLs, n.IssuerURLs), func(u string) bool { return strings.HasSuffix(u, at) })
 }
 
-// ownDirectory returns an address without its file, if it has the form of those at which members serve the objects of an authority.
+// ownDirectory returns the directory part of a URL, and reports whether the URL has the form under
+// which members serve the CRL or certificate of the given CA.
 func ownDirectory(address, name string) (string, bool) {
 	dir, file := path.Split(address)
 	ext := path.Ext(file)
@@ -70,7 +74,8 @@ func ownDirectory(address, name string) (string, bool) {
 	return dir, base == name && (ext == ".crl" && strings.HasSuffix(dir, "/crl/") || ext == ".crt" && strings.HasSuffix(dir, "/ca/"))
 }
 
-// nextAddresses returns the addresses for certificates of the staged key of n. Those of another form stay: something else serves them.
+// nextAddresses returns the CRL and issuer URLs for certificates that the staged key of n will
+// sign. URLs that are not served by members are returned unchanged.
 func (d *Directory) nextAddresses(ctx context.Context, n *Named) (lists, issuers []string, err error) {
 	s, err := d.o.Core.Status(ctx, d.o.System)
 	if err != nil || s.FeatureLevel < keyedLevel {
@@ -95,14 +100,14 @@ func (d *Directory) nextAddresses(ctx context.Context, n *Named) (lists, issuers
 	return keyed(n.CRLURLs), keyed(n.IssuerURLs), nil
 }
 
-// newAddresses returns those that come with the new key while n is replaced.
+// newAddresses returns the URLs that the new key introduces during a rotation of n.
 func (d *Directory) newAddresses(ctx context.Context, n *Named) (_ []string, err error) {
 	var lists, issuers []string
 	switch n.rotation.Phase {
 	case pkitypes.Idle:
 	case pkitypes.Staged:
 		if lists, issuers, err = d.nextAddresses(ctx, n); errors.Is(err, pkitypes.ErrMoved) {
-			return nil, nil // the leader has just taken the next step
+			return nil, nil // the leader has just advanced the rotation
 		}
 	case pkitypes.Applied:
 		lists, issuers = n.CRLURLs, n.IssuerURLs

@@ -10,11 +10,12 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// anchorLevel is the feature level from which every member tells hosts the same anchor. Below it hosts would write ca.pem anew whenever another
-// member answers.
+// anchorLevel is the feature level from which all members send hosts the same trust anchor. Below
+// this level, hosts would rewrite ca.pem whenever a different member responds.
 const anchorLevel = state.RotationLevel
 
-// trusted returns the certificate for relying parties of n: self-signed, so that every program takes it.
+// trusted returns the certificate that relying parties of n should trust. It is self-signed so that
+// all TLS libraries accept it as a trust anchor.
 func (n *Named) trusted() *x509.Certificate {
 	if n.anchor != nil {
 		return n.anchor
@@ -22,14 +23,15 @@ func (n *Named) trusted() *x509.Certificate {
 	return n.Chain[0]
 }
 
-// readAnchor reads the anchor in the row of an authority. One of a former certificate does not count.
+// readAnchor parses the trust anchor stored in a CA's row. It ignores an anchor that was created
+// for an earlier certificate of the CA.
 func (n *Named) readAnchor(der []byte) error {
 	if der == nil || len(n.Chain) == 0 {
 		return nil
 	}
 	anchor, err := x509.ParseCertificate(der)
 	if err != nil {
-		return fmt.Errorf("the anchor of the authority %s: %w", n.Name, err)
+		return fmt.Errorf("parse the trust anchor of CA %s: %w", n.Name, err)
 	}
 	if certs.AnchorFits(anchor, n.Chain[0]) {
 		n.anchor = anchor
@@ -37,8 +39,8 @@ func (n *Named) readAnchor(der []byte) error {
 	return nil
 }
 
-// keepAnchor makes the anchor of an authority that has another CA above it, if there is none yet. If the authority changes meanwhile, Maintain makes it
-// later.
+// keepAnchor creates the trust anchor of an intermediate CA if it does not have one. If the CA is
+// modified concurrently, Maintain creates the anchor later.
 func (l *Lifecycle) keepAnchor(ctx context.Context, n *Named) error {
 	own := n.Certificate()
 	if own == nil || n.anchor != nil || n.keyless || n.Mode != pkitypes.ModeInternal && n.Mode != pkitypes.ModeExternal || certs.IsRoot(own) || !l.o.Now().Before(own.NotAfter) {
@@ -66,7 +68,8 @@ func (l *Lifecycle) keepAnchor(ctx context.Context, n *Named) error {
 	return err
 }
 
-// anchored returns an authority with its anchor, before the first certificate is issued.
+// anchored looks up a CA and ensures that it has a trust anchor before it issues its first
+// certificate.
 func (l *Lifecycle) anchored(ctx context.Context, name string) (*Named, error) {
 	n, err := l.directory.Lookup(ctx, name)
 	if err == nil {

@@ -19,65 +19,72 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// errNotAdmin has etcd's text for a missing right.
+// errNotAdmin uses etcd's error text for a missing permission.
 var errNotAdmin = fault.New(fault.Denied, "permission denied")
 
 const issuerKeyPurpose = "issuer key"
 
 // Lifetimes of certificates and tokens.
 const (
-	LeafLife   = 30 * 24 * time.Hour       // certificates of members and of the admin; their holders renew them
-	IssuerLife = 5 * 365 * 24 * time.Hour  // issuers
-	RootLife   = 15 * 365 * 24 * time.Hour // the root
-	TokenLife  = time.Hour                 // default of a join token
+	LeafLife   = 30 * 24 * time.Hour       // member and admin certificates, which their holders renew
+	IssuerLife = 5 * 365 * 24 * time.Hour  // built-in issuers
+	RootLife   = 15 * 365 * 24 * time.Hour // cluster root
+	TokenLife  = time.Hour                 // default for join tokens
 )
 
-// Secrets seals secrets for replicated rows, under a key that every voter has. *seal.Box implements it.
+// Secrets encrypts secrets for storage in replicated rows, using a key that every voting member
+// has. *seal.Box implements it.
 type Secrets interface {
 	Seal(purpose, place string, secret []byte) ([]byte, error)
 	Open(purpose, place string, sealed []byte) ([]byte, error)
 }
 
-// Options configure an Authority. They are required unless their comment says otherwise.
+// Options configures an Authority. Fields are required unless they are documented as optional.
 type Options struct {
 	Core    *core.Core
 	Secrets Secrets
-	System  policy.Principal // the cluster itself, which writes the rows
+	System  policy.Principal // the principal under which the cluster writes rows
 	Cluster uint64
 	Member  uint64
 	Now     func() time.Time
 	Rand    io.Reader
 	Log     *slog.Logger
-	// Secret returns the cluster secret, which a new member gets.
+	// Secret returns the cluster secret, which is sent to joining members.
 	Secret func() []byte
-	// Endpoints returns the HOST:PORT of public listeners, for tokens.
+	// Endpoints returns the public listener addresses (HOST:PORT) to embed in tokens.
 	Endpoints func() []string
-	// AllEndpoints returns those of the other members too, as far as they are known: for certificates that are renewed for years.
+	// AllEndpoints is like Endpoints, but includes the known addresses of the other members. It is
+	// used for certificates that will be renewed for years.
 	AllEndpoints func() []string
-	// RootKey returns the key of the cluster's root, PEM, if this member has it. KeepRootKey keeps that of the next root.
+	// RootKey returns the PEM-encoded key of the cluster root, if this member has it. KeepRootKey
+	// stores the key of the next root.
 	RootKey     func() (pem []byte, ok bool, err error)
 	KeepRootKey func(pem []byte) error
-	// BackUpRootKey returns the value of a row by which backups have the key of a root; nil: they cannot have it. It is optional.
+	// BackUpRootKey returns the row value that includes a root key in backups, or nil if backups
+	// cannot include the key. It is optional.
 	BackUpRootKey func(ctx context.Context, pem []byte) ([]byte, error)
 	// Tokens verifies the tokens of OIDC grants.
 	Tokens *idtoken.Verifier
 
-	// The following are optional.
+	// The remaining fields are optional.
 
-	// Refused writes a refusal at the public port to the audit log.
+	// Refused writes a rejected request on the public port to the audit log.
 	Refused func(PublicRefusal)
-	// Credentials are the kinds of credentials that other packages keep.
+	// Credentials describes the kinds of credentials that other packages store.
 	Credentials []CredentialRows
 	// ACMEClients describes the ACME clients of each CA that serves ACME.
 	ACMEClients func(context.Context) ([]string, error)
-	// Standbys returns HOST:PORT of the public ports that standbys open when they take over.
+	// Standbys returns the addresses (HOST:PORT) of the public ports that standbys open on
+	// failover.
 	Standbys func() []string
-	// Locate completes the fields of a Trust that say where the cluster is: Partial, Endpoints and Ancestors.
+	// Locate fills in the fields of a Trust that tell hosts how to reach the cluster: Partial,
+	// Endpoints and Ancestors.
 	Locate func(context.Context, *pkitypes.Trust) error
 }
 
-// Authority is the cluster's certificate authority on one member. It joins the parts that the package comment lists: their exported methods
-// are its own. It is safe for concurrent use.
+// Authority is one member's instance of the cluster's certificate authority. Its exported fields
+// are the parts listed in the package comment. Callers name the part that they use, as in
+// a.Signing.Sign. An Authority is safe for concurrent use.
 type Authority struct {
 	*base
 
@@ -110,11 +117,11 @@ type Authority struct {
 	mover Mover
 }
 
-// New returns an authority. Load reads its rows.
+// New returns an Authority. Call ClusterIssuers.Load to read the cluster CA from the store.
 func New(o Options) *Authority {
 	b := &base{o: o}
 	a := &Authority{base: b}
-	// A part gets only parts that were made before it, so there is no cycle.
+	// Each part receives only parts that were created before it, which rules out cycles.
 	a.ClusterIssuers = &ClusterIssuers{base: b}
 	a.Directory = &Directory{base: b, own: a.ClusterIssuers}
 	a.signers = &signers{base: b, own: a.ClusterIssuers, opened: map[string]heldKey{}}
@@ -154,7 +161,7 @@ func New(o Options) *Authority {
 	return a
 }
 
-// Roles returns the roles that have an issuer of their own, with their names in rows and messages.
+// Roles returns the roles that have a built-in issuer, with the names used in rows and messages.
 func Roles() map[policy.Role]string {
 	return map[policy.Role]string{
 		policy.RoleMember: "member", policy.RoleAdmin: "admin", policy.RoleClient: "client", policy.RoleAgent: "agent",
@@ -162,14 +169,14 @@ func Roles() map[policy.Role]string {
 	}
 }
 
-// Bootstrap holds the cluster's own authority until its rows exist.
+// Bootstrap holds the certificates and keys of a cluster CA before they are stored.
 type Bootstrap struct {
 	Root    *x509.Certificate
 	RootKey crypto.Signer
 	Issuers []certs.Authority
 }
 
-// NewBootstrap makes a root and one issuer for each role.
+// NewBootstrap creates a root and one issuer for each role.
 func NewBootstrap(src certs.Source, cluster uint64) (Bootstrap, error) {
 	var s Bootstrap
 	key, err := certs.GenerateKey(src.Rand)
@@ -183,7 +190,7 @@ func NewBootstrap(src certs.Source, cluster uint64) (Bootstrap, error) {
 	return s, s.newIssuers(src)
 }
 
-// newIssuers makes one issuer for each role, below the root.
+// newIssuers creates one issuer for each role, signed by the root.
 func (s *Bootstrap) newIssuers(src certs.Source) error {
 	root := certs.Authority{Certificate: s.Root, Signer: s.RootKey}
 	for _, role := range []policy.Role{policy.RoleMember, policy.RoleAdmin, policy.RoleClient, policy.RoleAgent, policy.RoleKMS} {
@@ -220,9 +227,12 @@ const (
 	tokenEnd    = "token0"
 )
 
-// Maintain does the periodic work of the authority, every second on the leader. It renews short revocation lists that are due, revokes the
-// certificates of removed members, and removes rows that are no longer needed, those of ending certificates too. If one task fails, it goes on with the others: when a list
-// expires, hosts refuse all certificates of that authority, and the other authorities must not be affected.
+// Maintain performs the periodic work of the CA. The leader calls it every second. It renews small
+// CRLs that are due, revokes the certificates of removed members, and deletes obsolete rows,
+// including expiry reminders.
+//
+// If a task fails, Maintain continues with the remaining tasks. Hosts reject all certificates of a
+// CA whose CRL has expired, so a failure in one CA must not affect the others.
 func (a *Authority) Maintain(ctx context.Context) error {
 	if a.ClusterIssuers.Root() == nil {
 		return nil
@@ -232,14 +242,14 @@ func (a *Authority) Maintain(ctx context.Context) error {
 	errs = append(errs, err)
 	for _, n := range all {
 		if err := a.CRLs.renewShort(ctx, n); err != nil {
-			errs = append(errs, fmt.Errorf("the revocation list of %s: %w", n.Name, err))
+			errs = append(errs, fmt.Errorf("renew the CRL of %s: %w", n.Name, err))
 		}
 	}
-	for _, n := range all { // after their lists: a step may end one of them
+	for _, n := range all { // runs after the CRL renewals, because a rotation step may retire a CA
 		errs = append(errs, a.Lifecycle.keepAnchor(ctx, n), a.NamedRotation.advanceNamed(ctx, n))
 	}
 	return errors.Join(append(errs, a.Signing.forget(ctx), a.Revoker.noteCompromised(ctx), a.Expirations.tendEnding(ctx), a.ClusterRotation.advance(ctx))...)
 }
 
-// Mover returns the mover of authorities.
+// Mover returns the part that imports and exports CAs.
 func (a *Authority) Mover() Mover { return a.mover }

@@ -14,12 +14,13 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// base is what the parts are built on: it reads and commits rows of SpaceCA, and checks rights. A part embeds it. base knows none of the parts.
+// base is embedded in every part. It reads and commits rows of SpaceCA and checks permissions. It
+// does not depend on any part.
 type base struct {
 	o Options
 }
 
-// row returns the value of one row, with a linearizable read; nil if there is none.
+// row returns the value of a row, or nil if the row does not exist. The read is linearizable.
 func (b *base) row(ctx context.Context, key []byte) ([]byte, error) {
 	kv, err := b.kv(ctx, key)
 	if err != nil || kv == nil {
@@ -32,7 +33,7 @@ func (b *base) kv(ctx context.Context, key []byte) (*mvcc.KV, error) {
 	return b.look(ctx, key, false)
 }
 
-// look reads one row; nil if there is none.
+// look returns a row, or nil if it does not exist.
 func (b *base) look(ctx context.Context, key []byte, serializable bool) (*mvcc.KV, error) {
 	page, err := b.page(ctx, key, serializable)
 	if err != nil || len(page.KVs) == 0 {
@@ -41,7 +42,7 @@ func (b *base) look(ctx context.Context, key []byte, serializable bool) (*mvcc.K
 	return &page.KVs[0], nil
 }
 
-// page reads one row.
+// page reads a single key and returns the whole result, including its revision.
 func (b *base) page(ctx context.Context, key []byte, serializable bool) (mvcc.Page, error) {
 	return b.o.Core.Range(ctx, b.o.System, core.RangeRequest{
 		Space: mvcc.SpaceCA, Serializable: serializable, Query: mvcc.Query{Span: storage.KeySpan(key), Limit: 1, NoCount: true},
@@ -50,7 +51,7 @@ func (b *base) page(ctx context.Context, key []byte, serializable bool) (mvcc.Pa
 
 const scanPage = 500
 
-// scan calls each with the rows of a span, in order, a page at a time.
+// scan calls each for every row in span, in key order. It reads the rows one page at a time.
 func (b *base) scan(ctx context.Context, span storage.Span, serializable bool, each func(*mvcc.KV) error) error {
 	for {
 		page, err := b.o.Core.Range(ctx, b.o.System, core.RangeRequest{
@@ -71,7 +72,8 @@ func (b *base) scan(ctx context.Context, span storage.Span, serializable bool, e
 	}
 }
 
-// commit writes rows in the name of who if the conditions hold. If the certificate of who was revoked meanwhile, nothing is written.
+// commit writes rows on behalf of who if the conditions hold. It writes nothing if the certificate
+// of who has been revoked in the meantime.
 func (b *base) commit(ctx context.Context, who policy.Principal, conditions []state.Compare, puts ...*state.Put) (bool, error) {
 	txn := &state.Txn{Space: mvcc.SpaceCA, Compare: conditions}
 	cert, holds := who.Certificate()
@@ -98,7 +100,7 @@ func (b *base) commit(ctx context.Context, who policy.Principal, conditions []st
 	return false, nil
 }
 
-// remove deletes those of the rows that have not changed since they were read.
+// remove deletes the given rows, skipping any that have changed since they were read.
 func (b *base) remove(ctx context.Context, rows []*mvcc.KV) error {
 	for some := range slices.Chunk(rows, scanPage) {
 		txn := &state.Txn{Space: mvcc.SpaceCA}
@@ -119,7 +121,8 @@ func absent(key []byte) state.Compare {
 	return state.Compare{Span: storage.KeySpan(key), Target: state.CompareCreate, Result: state.CompareEqual, Number: 0}
 }
 
-// unchanged returns the condition that a row has not changed since revision. Revision 0 means that there is no such row.
+// unchanged returns the condition that a row has not changed since revision. Revision 0 requires
+// that the row does not exist.
 func unchanged(key []byte, revision int64) state.Compare {
 	c := absent(key)
 	if revision != 0 {
@@ -139,12 +142,13 @@ func putJSON(key []byte, v any) (*state.Put, error) {
 
 func decodeRecord(kv *mvcc.KV, r any) error {
 	if err := json.Unmarshal(kv.Value, r); err != nil {
-		return fmt.Errorf("the row %s: %w", kv.Key, err)
+		return fmt.Errorf("read row %s: %w", kv.Key, err)
 	}
 	return nil
 }
 
-// SecretRow returns the row of the cluster secret and its revision; nil if there is none. A serializable read is of what this member has applied.
+// SecretRow returns the row that describes the cluster secret and its revision, or nil if the row
+// does not exist. A serializable read uses this member's local state.
 func (b *base) SecretRow(ctx context.Context, serializable bool) (*SecretRow, int64, error) {
 	kv, err := b.look(ctx, []byte(secretRowName), serializable)
 	if err != nil || kv == nil {
@@ -152,23 +156,23 @@ func (b *base) SecretRow(ctx context.Context, serializable bool) (*SecretRow, in
 	}
 	var r SecretRow
 	if err := json.Unmarshal(kv.Value, &r); err != nil {
-		return nil, 0, fmt.Errorf("the row %s: %w", secretRowName, err)
+		return nil, 0, fmt.Errorf("read row %s: %w", secretRowName, err)
 	}
 	return &r, kv.ModRevision, nil
 }
 
-// Cluster returns the id of the cluster.
+// Cluster returns the cluster ID.
 func (b *base) Cluster() uint64 { return b.o.Cluster }
 
 func (b *base) needLevel(ctx context.Context, level uint32) error {
 	s, err := b.o.Core.Status(ctx, b.o.System)
 	if err == nil && s.FeatureLevel < level {
-		err = state.ErrFeatureLevel.WithHint("every member has to run this release, and the upgrade has to be finished: holdfast upgrade status")
+		err = state.ErrFeatureLevel.WithHint("upgrade all members to this release and finish the upgrade; see: holdfast upgrade status")
 	}
 	return err
 }
 
-// Actions in the audit record.
+// Actions in the audit log.
 const (
 	actionIssue = "certificate issue"
 	actionLook  = "authority read"
@@ -176,8 +180,8 @@ const (
 	actionAdmit = "join token use"
 )
 
-// Administer returns an error unless who is an admin, and records the action in the audit record before it happens. subject is the object
-// of the action.
+// Administer returns an error unless who is an admin. Otherwise it writes the action to the audit
+// log before the caller performs it. subject is the object of the action.
 func (b *base) Administer(who policy.Principal, action, subject string) error {
 	if err := b.mayAdminister(who, action); err != nil {
 		return err
@@ -185,7 +189,7 @@ func (b *base) Administer(who policy.Principal, action, subject string) error {
 	return b.o.Core.RecordControl(who, action, subject)
 }
 
-// mayAdminister returns an error unless who is an admin, and records the refusal.
+// mayAdminister returns an error and writes an audit event unless who is an admin.
 func (b *base) mayAdminister(who policy.Principal, action string) error {
 	if !who.IsAdmin() {
 		b.o.Core.RecordRefusal(who, action, errNotAdmin)
@@ -194,5 +198,5 @@ func (b *base) mayAdminister(who policy.Principal, action string) error {
 	return nil
 }
 
-// MayRead returns an error unless who may read authorities and the certificates that they have issued.
+// MayRead returns an error unless who may read CAs and the certificates that they have issued.
 func (b *base) MayRead(who policy.Principal) error { return b.mayAdminister(who, actionLook) }

@@ -13,19 +13,22 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// cfssl authenticates a request by an HMAC, so the cluster needs the key of such a grant itself, where a hash is enough for a token. The rows are among
-// those of tokens, which a restored cluster does not accept.
+// cfssl authenticates requests with an HMAC, so the cluster must store the key of a cfssl grant,
+// whereas a hash is enough for a token. The keys are stored under the token prefix, so a restored
+// cluster does not accept them.
 const (
 	authKeyPrefix  = tokenPrefix + "cfssl/"
 	authKeyPurpose = "cfssl auth key"
 )
 
-// maxAuthKeys bounds the work for a request of a stranger: cfssl does not say which key it has used, so all are tried.
+// maxAuthKeys limits the work that an unauthenticated request can cause. A cfssl request does not
+// identify its key, so all keys must be tried.
 const maxAuthKeys = 100
 
-var errAuthKey = fault.New(fault.Unauthenticated, "the auth key is wrong, or its grant is expired or revoked").WithHint("ask an admin for another one (holdfast ca grant --cfssl)")
+var errAuthKey = fault.New(fault.Unauthenticated, "the auth key is invalid, or its grant has expired or been revoked").WithHint("ask an admin for a new key (holdfast ca grant --cfssl)")
 
-// authKeyRecord is the row of a key. It is JSON because joining reads all rows of tokens as that.
+// authKeyRecord is the row of a cfssl auth key. It must be JSON, because Joining decodes every row
+// under the token prefix as JSON.
 type authKeyRecord struct {
 	Grant     string `json:"grant"`
 	Authority string `json:"authority"`
@@ -34,7 +37,7 @@ type authKeyRecord struct {
 
 func parseAuthKey(row []byte) (r authKeyRecord, err error) {
 	if err := json.Unmarshal(row, &r); err != nil {
-		return r, fmt.Errorf("the row of an auth key: %w", err)
+		return r, fmt.Errorf("decode the row of an auth key: %w", err)
 	}
 	return r, nil
 }
@@ -60,7 +63,8 @@ func (gs *Grants) eachAuthKey(ctx context.Context, each func(*mvcc.KV, authKeyRe
 	})
 }
 
-// newAuthKey gives a grant its key, and returns the row of that. It removes the keys of grants that are over.
+// newAuthKey generates the auth key of g and returns the row that stores it. It also deletes the
+// keys of expired and revoked grants.
 func (gs *Grants) newAuthKey(ctx context.Context, g *Grant) (*state.Put, error) {
 	valid := 0
 	err := gs.eachAuthKey(ctx, func(kv *mvcc.KV, r authKeyRecord) error {
@@ -75,11 +79,11 @@ func (gs *Grants) newAuthKey(ctx context.Context, g *Grant) (*state.Put, error) 
 		return nil, err
 	}
 	if valid >= maxAuthKeys {
-		return nil, fault.New(fault.Conflict, "there are too many grants for cfssl").WithHint("a cluster has at most %d: revoke one (holdfast ca grants), or use a token", maxAuthKeys)
+		return nil, fault.New(fault.Conflict, "too many cfssl grants").WithHint("a cluster can have at most %d; revoke a grant (list them with holdfast ca grants), or use a request token", maxAuthKeys)
 	}
 	g.AuthKey = make([]byte, 32)
 	if _, err := io.ReadFull(gs.o.Rand, g.AuthKey); err != nil {
-		return nil, fmt.Errorf("read randomness for an auth key: %w", err)
+		return nil, fmt.Errorf("generate an auth key: %w", err)
 	}
 	sealed, err := gs.o.Secrets.Seal(authKeyPurpose, authKeyPrefix+g.ID, g.AuthKey)
 	if err != nil {
@@ -88,7 +92,8 @@ func (gs *Grants) newAuthKey(ctx context.Context, g *Grant) (*state.Put, error) 
 	return putJSON([]byte(authKeyPrefix+g.ID), authKeyRecord{g.ID, g.Authority, sealed})
 }
 
-// GrantOfKey returns a grant for cfssl. proven reports whether the request shows that its sender has a key.
+// GrantOfKey returns the cfssl grant that authenticates a request. proven reports whether the
+// request proves possession of the given key.
 func (gs *Grants) GrantOfKey(ctx context.Context, proven func(key []byte) bool) (g *Grant, err error) {
 	Show(ctx, "unknown cfssl auth key", false)
 	err = gs.eachAuthKey(ctx, func(_ *mvcc.KV, r authKeyRecord) error {
@@ -110,7 +115,8 @@ func (gs *Grants) GrantOfKey(ctx context.Context, proven func(key []byte) bool) 
 	return g, nil
 }
 
-// ServedByCFSSL returns the authority of a name if it has auth keys; without a name, the only one that has.
+// ServedByCFSSL returns the CA with the given name if it has auth keys. If name is empty, it
+// returns the only CA that has auth keys.
 func (gs *Grants) ServedByCFSSL(ctx context.Context, name string) (*Named, error) {
 	found := ""
 	err := gs.eachAuthKey(ctx, func(_ *mvcc.KV, r authKeyRecord) error {
@@ -118,7 +124,7 @@ func (gs *Grants) ServedByCFSSL(ctx context.Context, name string) (*Named, error
 			return nil
 		}
 		if found != "" && found != r.Authority {
-			return pkitypes.ErrBadRequest.WithHint("there are several authorities: name one with -label")
+			return pkitypes.ErrBadRequest.WithHint("more than one CA serves cfssl; select a CA with -label")
 		}
 		found = r.Authority
 		return nil
@@ -127,7 +133,7 @@ func (gs *Grants) ServedByCFSSL(ctx context.Context, name string) (*Named, error
 		return nil, err
 	}
 	if found == "" {
-		return nil, pkitypes.ErrNoSuchAuthority.WithHint("the label is the name of an authority with a grant for cfssl (holdfast ca grant --cfssl)")
+		return nil, pkitypes.ErrNoSuchAuthority.WithHint("set the label to the name of a CA that has a cfssl grant (holdfast ca grant --cfssl)")
 	}
 	return gs.directory.Lookup(ctx, found)
 }

@@ -14,7 +14,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// This file keeps the keys that were revoked as keyCompromise from being certified again, by any CA.
+// This file prevents every CA from certifying a key again after it was revoked with the reason
+// keyCompromise.
 
 const (
 	compromisedPrefix = "compromised/"
@@ -26,8 +27,8 @@ func compromisedKey(cert *x509.Certificate) []byte {
 	return []byte(compromisedPrefix + certs.KeyDigest(cert))
 }
 
-// refuseCompromised returns an error if the key of a certificate is compromised. It reads what this
-// member has applied, so a commit must compare the row too.
+// refuseCompromised returns an error if the key of cert is compromised. It reads this member's
+// local state, so the caller's commit must also check the row.
 func (rs *records) refuseCompromised(ctx context.Context, cert *x509.Certificate) error {
 	kv, err := rs.look(ctx, compromisedKey(cert), true)
 	if err == nil && kv != nil {
@@ -36,11 +37,12 @@ func (rs *records) refuseCompromised(ctx context.Context, cert *x509.Certificate
 	return err
 }
 
-// compromise returns the rows that are missing for the keys of certificates, each given as DER.
+// compromise returns the rows that mark the keys of the given DER certificates as compromised. It
+// skips keys that are already marked.
 func (rs *records) compromise(ctx context.Context, certs ...[]byte) (rows []*state.Put, err error) {
 	for _, der := range certs {
 		cert, err := x509.ParseCertificate(der)
-		if err != nil { // an old or imported record lacks the certificate
+		if err != nil { // old and imported records may not contain the certificate
 			continue
 		}
 		key := compromisedKey(cert)
@@ -55,20 +57,20 @@ func (rs *records) compromise(ctx context.Context, certs ...[]byte) (rows []*sta
 	return rows, nil
 }
 
-// catchUp is how far noteCompromised has come.
+// catchUp tracks the progress of backfillCompromised.
 type catchUp struct {
 	next []byte
 	done bool
 }
 
-// catchUpPage is how many revocations one call of noteCompromised reads.
+// catchUpPage is the maximum number of revocations that one call of backfillCompromised reads.
 const catchUpPage = 5_000
 
-// noteCompromised adds the keys of revocations that an earlier release has made. A leader reads all
-// revocations once, a page in each call.
+// noteCompromised marks the compromised keys of certificates that an earlier release revoked. Each
+// leader scans all revocations once, reading one page per call.
 func (rv *Revoker) noteCompromised(ctx context.Context) error {
 	if rv.earlier.done || rv.needLevel(ctx, credentialLevel) != nil {
-		return nil // a member of an earlier release may still revoke
+		return nil // a member running an earlier release may still revoke certificates
 	}
 	const prefix = "revoked/"
 	span := storage.Span{Start: []byte(prefix), End: []byte("revoked0")}

@@ -16,7 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Lifetimes of the certificates of named authorities.
+// Default lifetimes of the certificates of named CAs.
 const (
 	InternalLife   = 5 * 365 * 24 * time.Hour
 	SelfSignedLife = 10 * 365 * 24 * time.Hour
@@ -27,57 +27,57 @@ const (
 	actionAccept = "authority accept certificate"
 )
 
-// CreateRequest describes a new authority.
+// CreateRequest describes a CA to create.
 type CreateRequest struct {
 	Name    string
 	Mode    pkitypes.Mode
-	Subject certs.DN      // nil: /CN=NAME
-	KeyKind string        // among ca.KeyKinds; empty: p256
-	Life    time.Duration // of its certificate; 0: InternalLife or SelfSignedLife; not for ModeExternal
-	Policy  *certs.Policy // nil: ca.DefaultPolicy
-	CRLURLs []string      // the addresses of the revocation list, for clients
-	CRLLife time.Duration // 0: 7 days
+	Subject certs.DN      // default: /CN=NAME
+	KeyKind string        // one of certs.KeyKinds; default: p256
+	Life    time.Duration // certificate lifetime; default: InternalLifetime or SelfSignedLifetime; 0 for ModeExternal
+	Policy  *certs.Policy // default: certs.DefaultPolicy
+	CRLURLs []string      // URLs from which clients fetch the CRL
+	CRLLife time.Duration // default: 7 days
 
-	IssuerURLs, OCSPURLs []string // the addresses of its certificate and of its OCSP answers, for clients
+	IssuerURLs, OCSPURLs []string // URLs of the CA certificate and of the OCSP responder
 
-	Names certs.Constraints // the name constraints in its certificate
+	Names certs.Constraints // name constraints in the CA certificate
 }
 
 func (r *CreateRequest) check() error {
 	switch {
 	case !validName(r.Name):
-		return pkitypes.ErrBadRequest.WithHint("a name has 1 to 63 characters: a-z, 0-9, and - between them")
+		return pkitypes.ErrBadRequest.WithHint("use a name of 1 to 63 characters (a-z, 0-9 and -) that does not start or end with -")
 	case r.Name == rootName || r.Name == servicesName || r.Name == "kms":
-		return pkitypes.ErrBadRequest.WithHint("the name %s is the cluster's own", r.Name)
+		return pkitypes.ErrBadRequest.WithHint("the name %s is reserved for a built-in CA; choose another name", r.Name)
 	case r.Mode != pkitypes.ModeInternal && r.Mode != pkitypes.ModeSelfSigned && r.Mode != pkitypes.ModeExternal:
-		return pkitypes.ErrBadRequest.WithHint("the mode %q is not one of internal, self-signed and external", r.Mode)
+		return pkitypes.ErrBadRequest.WithHint("unknown mode %q; use internal, self-signed or external", r.Mode)
 	case r.Mode == pkitypes.ModeExternal && r.Life != 0:
-		return pkitypes.ErrBadRequest.WithHint("the CA that signs an external authority's certificate decides about its lifetime")
+		return pkitypes.ErrBadRequest.WithHint("omit the lifetime: the parent CA sets the lifetime of an external CA's certificate")
 	case r.Life < 0 || r.CRLLife < 0 || r.CRLLife != 0 && r.CRLLife < time.Hour:
-		return pkitypes.ErrBadRequest.WithHint("lifetimes must be positive, and that of a revocation list at least an hour")
+		return pkitypes.ErrBadRequest.WithHint("lifetimes must be positive, and the CRL lifetime must be at least 1h")
 	}
 	for _, word := range Roles() {
 		if r.Name == word {
-			return pkitypes.ErrAuthorityExists.WithHint("%s is one of the cluster's own issuers", r.Name)
+			return pkitypes.ErrAuthorityExists.WithHint("%s is a built-in issuer; choose another name", r.Name)
 		}
 	}
 	return errors.Join(r.Names.Check(), checkURLs("CRL", r.CRLURLs), checkURLs("issuer", r.IssuerURLs), checkURLs("OCSP", r.OCSPURLs))
 }
 
-// checkURLs checks addresses that become part of every certificate.
+// checkURLs validates URLs that will be included in every issued certificate.
 func checkURLs(kind string, urls []string) error {
 	for _, text := range urls {
 		if u, err := url.Parse(text); err != nil || u.Scheme != "http" && u.Scheme != "https" || u.Host == "" || strings.ContainsAny(text, " \t\n") {
-			return pkitypes.ErrBadRequest.WithHint("the %s URL %q is not http://… or https://…", kind, text)
+			return pkitypes.ErrBadRequest.WithHint("the %s URL %q must be a valid http:// or https:// URL", kind, text)
 		}
 	}
 	if len(urls) > 4 {
-		return pkitypes.ErrBadRequest.WithHint("there may be at most 4 %s URLs", kind)
+		return pkitypes.ErrBadRequest.WithHint("specify at most 4 %s URLs", kind)
 	}
 	return nil
 }
 
-// Lifecycle creates named authorities, changes their policies and ends them.
+// Lifecycle creates named CAs, changes their policies and disables them.
 type Lifecycle struct {
 	*base
 	own       *ClusterIssuers
@@ -87,7 +87,8 @@ type Lifecycle struct {
 	lists     *CRLs
 }
 
-// Create makes a new authority. It generates the key and seals it under the cluster secret; the key leaves the cluster only encrypted, as in a backup.
+// Create creates a named CA. It generates the key and encrypts it with the cluster secret. The key
+// leaves the cluster only in encrypted form, for example in a backup.
 func (l *Lifecycle) Create(ctx context.Context, who policy.Principal, r CreateRequest) (*Named, error) {
 	if err := l.own.ready(); err != nil {
 		return nil, err
@@ -172,7 +173,7 @@ func (l *Lifecycle) create(ctx context.Context, who policy.Principal, r CreateRe
 	if !done {
 		return nil, pkitypes.ErrAuthorityExists
 	}
-	l.o.Log.Info("created an authority", "name", r.Name, "mode", string(r.Mode), "by", who.String())
+	l.o.Log.Info("created a CA", "name", r.Name, "mode", string(r.Mode), "by", who.String())
 	n, err := l.anchored(ctx, r.Name)
 	if err != nil {
 		return nil, err
@@ -191,8 +192,9 @@ func orLife(asked, usual time.Duration) time.Duration {
 	return asked
 }
 
-// Accept installs the certificate that another CA has issued for an external authority. chain begins with that certificate; those above
-// it follow. It can be replaced later by another one for the same key and subject.
+// Accept installs the certificate that a parent CA has issued for an external CA. chain starts with
+// that certificate, followed by its issuers. A later call can replace the certificate with another
+// certificate for the same key and subject.
 func (l *Lifecycle) Accept(ctx context.Context, who policy.Principal, name string, chain []*x509.Certificate) (*Named, error) {
 	if err := l.own.ready(); err != nil {
 		return nil, err
@@ -205,11 +207,11 @@ func (l *Lifecycle) Accept(ctx context.Context, who policy.Principal, name strin
 		return nil, err
 	}
 	if n.Mode != pkitypes.ModeExternal {
-		return nil, certs.ErrBadChain.WithHint("%s is not an external authority: its mode is %s", name, n.Mode)
+		return nil, certs.ErrBadChain.WithHint("%s is not an external CA (its mode is %s)", name, n.Mode)
 	}
 	request, err := x509.ParseCertificateRequest(n.Request)
 	if err != nil {
-		return nil, fmt.Errorf("the request of the authority %s: %w", name, err)
+		return nil, fmt.Errorf("parse the CSR of CA %s: %w", name, err)
 	}
 	if err := certs.CheckChain(l.o.Now(), chain, request.PublicKey); err != nil {
 		return nil, err
@@ -218,7 +220,7 @@ func (l *Lifecycle) Accept(ctx context.Context, who policy.Principal, name strin
 		return nil, err
 	}
 	if own := n.Certificate(); own != nil && string(own.RawSubject) != string(chain[0].RawSubject) {
-		return nil, certs.ErrBadChain.WithHint("the certificate is for %q, but the present one is for %q: what was issued would lose its issuer", chain[0].Subject, own.Subject)
+		return nil, certs.ErrBadChain.WithHint("the new certificate's subject %q differs from the current subject %q, so existing certificates would no longer verify", chain[0].Subject, own.Subject)
 	}
 	if err := l.keepIssued(ctx, n, chain); err != nil {
 		return nil, err
@@ -232,7 +234,7 @@ func (l *Lifecycle) Accept(ctx context.Context, who policy.Principal, name strin
 	if err != nil {
 		return nil, err
 	}
-	// The present revocation list may name the issuer by another key identifier, so a new one has to be made.
+	// The current CRL may contain a different authority key identifier, so mark it as stale.
 	done, err := l.commit(ctx, who, []state.Compare{unchanged(row.Key, n.revision)}, row, put(changedKey(certs.KeyDigest(chain[0])), nil))
 	if err != nil {
 		return nil, err
@@ -240,7 +242,7 @@ func (l *Lifecycle) Accept(ctx context.Context, who policy.Principal, name strin
 	if !done {
 		return nil, pkitypes.ErrMoved
 	}
-	l.o.Log.Info("installed the certificate of an authority", "name", name, "issuer", chain[0].Issuer.String(), "by", who.String())
+	l.o.Log.Info("installed a CA certificate", "name", name, "issuer", chain[0].Issuer.String(), "by", who.String())
 	if n, err = l.anchored(ctx, name); err != nil {
 		return nil, err
 	}
@@ -248,7 +250,8 @@ func (l *Lifecycle) Accept(ctx context.Context, who policy.Principal, name strin
 	return n, nil
 }
 
-// keepsConstraints returns an error if name constraints were requested for an authority, and neither its certificate nor one above it has any.
+// keepsConstraints returns an error if the CSR of a CA requests name constraints but no certificate
+// in the chain has any.
 func keepsConstraints(request *x509.CertificateRequest, chain []*x509.Certificate) error {
 	asked, err := certs.RequestedConstraints(request)
 	if err != nil || asked.Empty() {
@@ -259,10 +262,11 @@ func keepsConstraints(request *x509.CertificateRequest, chain []*x509.Certificat
 			return err
 		}
 	}
-	return certs.ErrBadChain.WithHint("the request asks for name constraints, and the certificate has none: have it signed with nameConstraints=critical,%s", asked.OpenSSL())
+	return certs.ErrBadChain.WithHint("the CSR requests name constraints, but the certificate has none; sign the CSR again with nameConstraints=critical,%s", asked.OpenSSL())
 }
 
-// keepIssued returns an error if a certificate that is valid today would not be valid below the new chain.
+// keepIssued returns an error if a currently valid certificate would not verify against the new
+// chain.
 func (l *Lifecycle) keepIssued(ctx context.Context, n *Named, chain []*x509.Certificate) error {
 	if n.Certificate() == nil {
 		return nil
@@ -274,7 +278,7 @@ func (l *Lifecycle) keepIssued(ctx context.Context, n *Named, chain []*x509.Cert
 		}
 		leaf, err := x509.ParseCertificate(r.DER)
 		if err != nil {
-			return false, fmt.Errorf("the row of the certificate %s: %w", serial, err)
+			return false, fmt.Errorf("decode the record of certificate %s: %w", serial, err)
 		}
 		lost := certs.CheckPath(now, leaf, chain)
 		if lost == nil || certs.CheckPath(now, leaf, n.Chain) != nil {
@@ -283,10 +287,10 @@ func (l *Lifecycle) keepIssued(ctx context.Context, n *Named, chain []*x509.Cert
 		if old, err := l.records.revocation(ctx, issuer, serial); err != nil || old != nil {
 			return true, err
 		}
-		way := "have the request signed as before, or revoke those that are not needed"
+		way := "sign the CSR with the same settings as before, or revoke the certificates that are no longer needed"
 		if id := n.Certificate().SubjectKeyId; !bytes.Equal(id, chain[0].SubjectKeyId) {
-			way = fmt.Sprintf("have the request signed with the key identifier of the present certificate (openssl: subjectKeyIdentifier=%X)", id)
+			way = fmt.Sprintf("sign the CSR with the key identifier of the current certificate (openssl: subjectKeyIdentifier=%X)", id)
 		}
-		return false, certs.ErrBadChain.WithHint("clients would refuse certificates that were already issued, such as %s with the serial number %s (%v): %s", r.DN, serial, lost, way)
+		return false, certs.ErrBadChain.WithHint("clients would reject existing certificates, such as %s with serial number %s (%v); %s", r.DN, serial, lost, way)
 	})
 }

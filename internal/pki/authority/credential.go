@@ -14,26 +14,30 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// This file has the path that every new certificate takes into the records, however it was requested.
+// This file contains the code that records every new certificate, regardless of how it was
+// requested.
 
-// credentialLevel is the feature level from which every member refuses compromised keys, and knows
-// the rows of uses, hosts and OIDC grants, and the previous certificate of the public port.
+// credentialLevel is the feature level from which all members reject compromised keys, understand
+// the rows for last use, hosts and OIDC grants, and can serve the previous certificate on the
+// public port.
 const credentialLevel = state.HistoryLevel
 
-// The ways to obtain a certificate. A renewal keeps the way of its predecessor.
+// The methods by which a certificate can be obtained. A renewal inherits the method of its
+// predecessor.
 const (
-	viaAdmin = "admin" // an admin asked for it
-	viaGrant = "grant" // with a request token, a cfssl key or a client certificate
+	viaAdmin = "admin" // requested by an admin
+	viaGrant = "grant" // requested with a request token, a cfssl key or a client certificate
 	viaOIDC  = "oidc"
 	viaACME  = "acme"
-	viaSwarm = "swarm" // a swarm manager asked for it
-	viaHost  = "host"  // a member issued it for its own host
+	viaSwarm = "swarm" // requested by a swarm manager
+	viaHost  = "host"  // issued by a member for its own host
 )
 
-// ACMEAccount begins the name of the principal of an ACME account. The account's ID follows.
+// ACMEAccount is the prefix of an ACME account's principal name. It is followed by the account ID.
 const ACMEAccount = "ACME account "
 
-// via returns how a certificate was obtained. Records of earlier releases imply it.
+// via returns how the certificate was obtained. For records written by earlier releases, it infers
+// the method from other fields.
 func (r *issuedRecord) via() string {
 	switch {
 	case r.Via != "":
@@ -48,21 +52,22 @@ func (r *issuedRecord) via() string {
 	return viaAdmin
 }
 
-// needsProof returns an error if the way by which a certificate was obtained checks something that
-// the certificate's key does not prove.
+// needsProof returns an error if possession of the key is not enough to renew the certificate,
+// because the method that obtained it requires additional proof.
 func (r *issuedRecord) needsProof() error {
 	switch r.via() {
 	case viaACME:
-		return certs.ErrPolicy.WithHint("the certificate was ordered with ACME, and each order needs a new proof of its names: renew it with the ACME client")
+		return certs.ErrPolicy.WithHint("the certificate was ordered through ACME, which validates its names for each order; renew it with the ACME client")
 	case viaOIDC:
 		return certs.ErrPolicy.WithHint("the certificate was requested with an OIDC token: request a new certificate with a current token")
 	case viaSwarm:
-		return certs.ErrPolicy.WithHint("a swarm manager requested the certificate, and only the swarm renews it")
+		return certs.ErrPolicy.WithHint("the certificate was requested by a swarm manager, and only the swarm can renew it")
 	}
 	return nil
 }
 
-// ParentOf returns how records name the certificate with which who acts; empty if who has none.
+// ParentOf returns the ISSUER/SERIAL of the certificate that who authenticated with, or "" if who
+// has no certificate.
 func ParentOf(who policy.Principal) string {
 	if c, ok := who.Certificate(); ok {
 		return nameText(c)
@@ -77,14 +82,14 @@ func parseName(text string) policy.Certificate {
 	return policy.Certificate{Issuer: issuer, Serial: serial}
 }
 
-// issuance is a certificate that is signed, and not yet on record.
+// issuance is a certificate that has been signed but not yet recorded.
 type issuance struct {
 	name       policy.Certificate
 	leaf       *x509.Certificate
 	record     issuedRecord
-	authority  string // if not empty, status reports the certificate under this CA when it expires soon
+	authority  string // CA under which status reports the certificate when it nears expiry; empty: not reported
 	conditions []state.Compare
-	puts       []*state.Put // written with the record
+	puts       []*state.Put // rows to write together with the record
 }
 
 func newIssuance(leaf, issuer *x509.Certificate, profile, via string, by policy.Principal) *issuance {
@@ -97,7 +102,8 @@ func (i *issuance) add(conditions []state.Compare, puts ...*state.Put) {
 	i.conditions, i.puts = append(i.conditions, conditions...), append(i.puts, puts...)
 }
 
-// join adds a new certificate to the line of an earlier one, so that revoking either ends both.
+// join adds a new certificate to the renewal line of an earlier certificate, so that revoking
+// either of them revokes both.
 func (rs *records) join(ctx context.Context, i *issuance, previous policy.Certificate, record *issuedRecord) error {
 	line, err := rs.line(ctx, lineOf(previous, record), false)
 	if err != nil {
@@ -107,7 +113,7 @@ func (rs *records) join(ctx context.Context, i *issuance, previous policy.Certif
 		return pkitypes.ErrRenewRevoked
 	}
 	if line.forget(rs.o.Now()); len(line.Live) >= maxLive {
-		return pkitypes.ErrRenewsTooOften.WithHint("%d certificates that were renewed from one are valid now: does a program renew in a loop?", len(line.Live))
+		return pkitypes.ErrRenewsTooOften.WithHint("%d renewals of the same certificate are currently valid; check whether a client is renewing in a loop", len(line.Live))
 	}
 	line.Live = append(line.Live, liveCertificate{i.name.Issuer, i.name.Serial, i.leaf.NotAfter})
 	row, err := putJSON(lineKey(line.name), line)
@@ -119,7 +125,8 @@ func (rs *records) join(ctx context.Context, i *issuance, previous policy.Certif
 	return nil
 }
 
-// succeed makes a new certificate the renewal of an earlier one, which must not be revoked.
+// succeed marks a new certificate as the renewal of an earlier certificate, which must not be
+// revoked.
 func (rs *records) succeed(ctx context.Context, i *issuance, previous policy.Certificate, record *issuedRecord) error {
 	revoked, err := rs.row(ctx, state.RevokedKey(previous))
 	if err != nil {
@@ -132,15 +139,16 @@ func (rs *records) succeed(ctx context.Context, i *issuance, previous policy.Cer
 		return err
 	}
 	i.record.By, i.record.Via, i.record.Parent, i.record.Grant = record.By, record.via(), record.Parent, record.Grant
-	if record.By == rs.o.System.String() { // it stays on that member's host
+	if record.By == rs.o.System.String() { // the renewal stays on the same member's host
 		i.record.Member = cmp.Or(i.record.Member, record.Member)
 	}
 	i.add([]state.Compare{absent(state.RevokedKey(previous))})
 	return nil
 }
 
-// succeedCaller makes a new certificate the renewal of the certificate with which who acts, if that
-// is on record and matches. A restored cluster may lack the record.
+// succeedCaller marks a new certificate as the renewal of the caller's certificate, if matches
+// accepts the record of the caller's certificate. It does nothing if there is no record, which can
+// happen after a restore.
 func (rs *records) succeedCaller(ctx context.Context, i *issuance, who policy.Principal, matches func(*issuedRecord) bool) error {
 	previous, ok := who.Certificate()
 	if !ok {
@@ -156,8 +164,8 @@ func (rs *records) succeedCaller(ctx context.Context, i *issuance, who policy.Pr
 	return rs.succeed(ctx, i, previous, record)
 }
 
-// keep commits the record of a certificate, after an audit event with this action and subject.
-// done is false if something has changed on which the certificate depends.
+// keep writes an audit event with the given action and subject, and then commits the record of a
+// certificate. done is false if a row that the certificate depends on has changed.
 func (rs *records) keep(ctx context.Context, who policy.Principal, i *issuance, action, subject string) (done bool, err error) {
 	if err := rs.refuseCompromised(ctx, i.leaf); err != nil {
 		return false, err

@@ -18,32 +18,32 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Clients may fetch lists slowly, and must not delay each other. So lists up to listKept bytes, of up to listsKept authorities, are kept
-// in memory once for all clients.
+// A client that downloads a CRL slowly must not delay other clients. Up to maxCachedCRLs CRLs of at
+// most maxCachedCRLBytes each are therefore cached in memory and shared by all clients.
 const (
 	listKept  = 256 << 10
 	listsKept = 16
 )
 
-// List is the present revocation list of an authority.
+// List is the current certificate revocation list (CRL) of a CA.
 type List struct {
 	Authority string
 	Number    int64
 	Made      time.Time
 	Size      int64
-	Whole     []byte // the whole list, DER; nil if it is large: then Write makes it piece by piece
+	Whole     []byte // the encoded CRL; nil for a large CRL, which Write streams instead
 
 	lists *CRLs
 	n     *Named
 	r     *listRecord
 }
 
-// Write writes a list in bounded memory.
+// Write writes the CRL to w using a bounded amount of memory.
 func (l *List) Write(ctx context.Context, w io.Writer) error {
 	return l.lists.writeList(ctx, l.n, l.r, w)
 }
 
-// CRLs signs, renews and serves revocation lists, full and delta.
+// CRLs signs, renews and serves full and delta CRLs.
 type CRLs struct {
 	*base
 	own       *ClusterIssuers
@@ -52,12 +52,12 @@ type CRLs struct {
 
 	kept struct {
 		sync.Mutex
-		lists map[string]keptList // by issuer
+		lists map[string]keptList // keyed by issuer
 	}
 }
 
-// List returns the present list in the state that this member has applied. Anybody may call it, so it never makes a new list. With
-// DeltaSuffix after the name it is the delta list.
+// List returns the current CRL from this member's local state. It never creates a CRL, because
+// unauthenticated clients can call it. If name ends with DeltaSuffix, it returns the delta CRL.
 func (rl *CRLs) List(ctx context.Context, name string) (*List, error) {
 	name, delta := strings.CutSuffix(name, pkitypes.DeltaSuffix)
 	n, err := rl.directory.served(ctx, name, true)
@@ -67,7 +67,7 @@ func (rl *CRLs) List(ctx context.Context, name string) (*List, error) {
 	return rl.openList(ctx, n, delta)
 }
 
-// RenewedList does the same, but makes a new list first if one is due.
+// RenewedList is like Get, but first renews the CRL if it is due.
 func (rl *CRLs) RenewedList(ctx context.Context, name string) (*List, error) {
 	name, delta := strings.CutSuffix(name, pkitypes.DeltaSuffix)
 	n, err := rl.directory.served(ctx, name, false)
@@ -77,7 +77,7 @@ func (rl *CRLs) RenewedList(ctx context.Context, name string) (*List, error) {
 	if n.Certificate() == nil {
 		return nil, pkitypes.ErrWaiting
 	}
-	// After a linearizable read this member has applied every revocation that was committed.
+	// After a linearizable read, this member has applied every committed revocation.
 	if _, err := rl.kv(ctx, changedKey(certs.KeyDigest(n.Certificate()))); err != nil {
 		return nil, err
 	}
@@ -86,7 +86,7 @@ func (rl *CRLs) RenewedList(ctx context.Context, name string) (*List, error) {
 		if err != nil {
 			return nil, err
 		}
-		if r != nil { // otherwise a full list has to come first
+		if r != nil { // nil means that a full CRL must be signed first
 			return rl.openList(ctx, n, delta)
 		}
 	}
@@ -119,13 +119,13 @@ func (rl *CRLs) openList(ctx context.Context, n *Named, delta bool) (*List, erro
 	return l, err
 }
 
-// keptList is a whole list in memory.
+// keptList is an encoded CRL that is cached in memory.
 type keptList struct {
 	record listRecord
 	der    []byte
 }
 
-// wholeList returns the bytes of a list of at most listKept bytes.
+// wholeList returns the DER encoding of a CRL of at most maxCachedCRLBytes.
 func (rl *CRLs) wholeList(ctx context.Context, n *Named, r *listRecord) ([]byte, error) {
 	issuer := certs.KeyDigest(n.Certificate())
 	if r.Base != nil {
@@ -147,34 +147,38 @@ func (rl *CRLs) wholeList(ctx context.Context, n *Named, r *listRecord) ([]byte,
 	return b.Bytes(), nil
 }
 
-// listRecord is the row of the present revocation list. The lines of the list are the revocations up to Revision. With them and the
-// signature every member can write the same list, and none has to store it.
+// listRecord is the row that describes the current CRL. The entries of the CRL are the revocations
+// up to Revision. Every member can reproduce the same CRL from those revocations and the signature,
+// so the CRL itself is not stored.
 type listRecord struct {
 	Number    int64           `json:"number"`
-	Made      time.Time       `json:"made,omitzero"` // lists of older builds do not have this field; they were made at This
+	Made      time.Time       `json:"made,omitzero"` // zero in rows of older releases, which were created at This
 	This      time.Time       `json:"thisUpdate"`
 	Next      time.Time       `json:"nextUpdate"`
-	Revision  int64           `json:"revision"` // of SpaceCA
+	Revision  int64           `json:"revision"` // revision of SpaceCA
 	Count     int64           `json:"count"`
 	Hash      string          `json:"hash"`
-	Capped    bool            `json:"capped,omitempty"`    // no line has a later time than the list
-	Anonymous bool            `json:"anonymous,omitempty"` // the list has no authority key identifier
+	Capped    bool            `json:"capped,omitempty"`    // entry dates are capped at the date of the CRL
+	Anonymous bool            `json:"anonymous,omitempty"` // the CRL has no authority key identifier
 	Signature certs.Signature `json:"signature"`
 
-	Changes  int64     `json:"changes,omitempty"`  // the version of changedKey at Revision
-	Freshest []string  `json:"freshest,omitempty"` // of a full list: the addresses of delta lists
-	Base     *listMark `json:"base,omitempty"`     // of a delta list, whose lines are the journal from there up to Changes
+	Changes  int64     `json:"changes,omitempty"`  // version of the changedKey row at Revision
+	Freshest []string  `json:"freshest,omitempty"` // full CRL only: URLs of the delta CRL
+	Base     *listMark `json:"base,omitempty"`     // delta CRL only: its entries are the journal from Base to Changes
 	NextBase *listMark `json:"nextBase,omitempty"`
 }
 
-// anonymousLevel is the feature level from which every member can write a list without an authority key identifier. Below it, lists of
-// issuers without a key identifier have an empty one, and OpenSSL does not find the issuer's certificate.
+// anonymousLevel is the feature level from which all members can write a CRL without an authority
+// key identifier. Below this level, the CRL of an issuer without a key identifier contains an empty
+// identifier, which prevents OpenSSL from finding the issuer's certificate.
 const anonymousLevel = 3
 
-// cappedLevel is the feature level from which every member can write a list whose lines have no later time than the list.
+// cappedLevel is the feature level from which all members can cap the dates of CRL entries at the
+// date of the CRL.
 const cappedLevel = state.RotationLevel
 
-// From these feature levels on, every member counts delta lists when it numbers a full one, and serves the addresses that name a key.
+// From these feature levels, all members take delta CRLs into account when they number a full CRL,
+// and serve key-specific URLs.
 const (
 	deltaLevel = state.SecretLevel
 	keyedLevel = state.SecretLevel
@@ -182,7 +186,7 @@ const (
 
 func listKey(issuer string) []byte { return []byte("crl/" + issuer) }
 
-// list reads the row of the present list; nil if there is none.
+// list returns the row of the current CRL, or nil if there is none.
 func (rl *CRLs) list(ctx context.Context, issuer string, serializable bool) (*listRecord, *mvcc.KV, error) {
 	return rl.listAt(ctx, listKey(issuer), serializable)
 }
@@ -194,7 +198,7 @@ func (rl *CRLs) listAt(ctx context.Context, key []byte, serializable bool) (*lis
 	}
 	var r listRecord
 	if err := json.Unmarshal(kv.Value, &r); err != nil {
-		return nil, nil, fmt.Errorf("the row of a revocation list: %w", err)
+		return nil, nil, fmt.Errorf("decode the row of a CRL: %w", err)
 	}
 	return &r, kv, nil
 }
@@ -207,7 +211,8 @@ func (r *listRecord) list(n *Named) *certs.List {
 	return l
 }
 
-// lines reads the revocations of an issuer up to a revision, a page at a time, in the state that this member has applied.
+// lines iterates over the revocations of an issuer up to revision. It reads this member's local
+// state one page at a time.
 func (rl *CRLs) lines(ctx context.Context, issuer string, revision int64) certs.Lines {
 	prefix := string(revokedSpan(issuer, "").Start)
 	return func(each func(certs.Revocation) error) error {
@@ -218,14 +223,14 @@ func (rl *CRLs) lines(ctx context.Context, issuer string, revision int64) certs.
 			serial, ok := new(big.Int).SetString(strings.TrimPrefix(string(kv.Key), prefix), 16)
 			r, err := parseRevocation(kv)
 			if err != nil || !ok {
-				return fmt.Errorf("the row %s: %w", kv.Key, err)
+				return fmt.Errorf("read row %s: %w", kv.Key, err)
 			}
 			return each(certs.Revocation{Serial: serial, At: r.At, Reason: r.Reason})
 		})
 	}
 }
 
-// made returns when the list was made; its thisUpdate is an hour earlier.
+// made returns the time at which the CRL was created. Its thisUpdate field is an hour earlier.
 func (r *listRecord) made() time.Time {
 	if r.Made.IsZero() {
 		return r.This
@@ -233,13 +238,14 @@ func (r *listRecord) made() time.Time {
 	return r.Made
 }
 
-// due returns when the list has to be renewed: after half of its life.
+// due returns the time at which the CRL must be renewed, which is halfway through its lifetime.
 func (r *listRecord) due() time.Time {
 	return r.made().Add(r.Next.Sub(r.made()) / 2)
 }
 
-// ListRoot makes the only revocation list of the root above the role issuers: some programs need a list of every CA in a chain. Only the
-// founder has the root's key, so the list is valid for as long as the root.
+// ListRoot creates the only CRL of the cluster root, because some programs require a CRL for every
+// CA in a chain. Only the member that bootstrapped the cluster has the root key, so the CRL is
+// valid until the root expires.
 func (rl *CRLs) ListRoot(ctx context.Context, key crypto.Signer) error {
 	n := rootNamed(rootName, rl.own.Root())
 	issuer := certs.KeyDigest(n.Certificate())
@@ -259,7 +265,7 @@ func (rl *CRLs) ListRoot(ctx context.Context, key crypto.Signer) error {
 	return err
 }
 
-// listedAbove returns the name of the authority of this cluster that certified n, if it has a revocation list.
+// listedAbove returns the name of the CA in this cluster that signed n, if that CA has a CRL.
 func (rl *CRLs) listedAbove(ctx context.Context, n *Named) (string, error) {
 	switch n.Mode {
 	case pkitypes.ModeInternal:

@@ -14,10 +14,12 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// promptLines is the length up to which a revocation renews the full list at once. A longer one is left to RenewLongLists.
+// promptLines is the maximum size of a full CRL, in entries, that is renewed immediately after a
+// revocation. RenewLargeCRLs renews larger CRLs.
 const promptLines = 10_000
 
-// long reports whether the next full list of n has more than promptLines. The present one does not tell, after a restore or an import.
+// long reports whether the next full CRL of n will have more than maxSmallCRLEntries entries. It
+// counts the revocations, because the current CRL may be incomplete after a restore or an import.
 func (rl *CRLs) long(ctx context.Context, n *Named) (bool, error) {
 	page, err := rl.o.Core.Range(ctx, rl.o.System, core.RangeRequest{
 		Space: mvcc.SpaceCA, Serializable: true, Query: mvcc.Query{Span: revokedSpan(certs.KeyDigest(n.Certificate()), ""), CountOnly: true},
@@ -25,14 +27,16 @@ func (rl *CRLs) long(ctx context.Context, n *Named) (bool, error) {
 	return page.Count > promptLines, err
 }
 
-// tryRenewCRL renews the lists after a revocation was committed. If that fails, Maintain does it later.
+// tryRenewCRL renews the CRLs after a revocation has been committed. If it fails, Maintain retries
+// later.
 func (rl *CRLs) tryRenewCRL(ctx context.Context, n *Named) {
 	if err := rl.renewShort(ctx, n); err != nil {
-		rl.o.Log.Warn("the revocation list was not renewed; the next attempt is in a second", "authority", n.Name, "error", err)
+		rl.o.Log.Warn("failed to renew the CRL; retrying in a second", "authority", n.Name, "error", err)
 	}
 }
 
-// renewShort renews what is due and takes no time: the delta list, and the full one unless it is long.
+// renewShort renews the CRLs that are due and cheap to sign: the delta CRL, and the full CRL unless
+// it is large.
 func (rl *CRLs) renewShort(ctx context.Context, n *Named) error {
 	if n.Certificate() == nil || n.keyless {
 		return nil
@@ -48,7 +52,8 @@ func (rl *CRLs) renewShort(ctx context.Context, n *Named) error {
 	return err
 }
 
-// RenewLongLists renews the full lists that Maintain leaves out. They take seconds each, so the leader calls it beside Maintain.
+// RenewLongLists renews the large full CRLs that Maintain skips. Each takes seconds to sign, so the
+// leader calls it concurrently with Maintain.
 func (rl *CRLs) RenewLongLists(ctx context.Context) error {
 	if rl.own.Root() == nil {
 		return nil
@@ -64,13 +69,14 @@ func (rl *CRLs) RenewLongLists(ctx context.Context) error {
 			err = rl.renewCRL(ctx, n)
 		}
 		if err != nil {
-			errs = append(errs, fmt.Errorf("the revocation list of %s: %w", n.Name, err))
+			errs = append(errs, fmt.Errorf("renew the CRL of %s: %w", n.Name, err))
 		}
 	}
 	return errors.Join(errs...)
 }
 
-// renewCRL makes new lists if the present ones are due, or lack a revocation that this member has applied. It does not go on for later ones.
+// renewCRL signs new CRLs if the current CRLs are due or are missing a revocation that this member
+// has applied. It does not repeat the work for revocations that arrive while it runs.
 func (rl *CRLs) renewCRL(ctx context.Context, n *Named) error {
 	if n.Certificate() == nil || n.Name == rootName {
 		return nil
@@ -92,16 +98,18 @@ func (rl *CRLs) renewCRL(ctx context.Context, n *Named) error {
 	return pkitypes.ErrMoved
 }
 
-// outdated reports whether half of the list's life is over, or it is from the future because a clock was ahead: clients refuse such a list, and with it
-// every certificate.
+// outdated reports whether half of the CRL's lifetime has passed, or whether the CRL is dated in
+// the future because a clock was ahead. Clients reject a future CRL, and therefore reject every
+// certificate of the CA.
 func (r *listRecord) outdated(now time.Time) bool { return now.After(r.due()) || r.This.After(now) }
 
-// renewOnce signs and commits the next full list, unless the present one is good and has the revocations up to a revision. It returns false if another
-// member was faster.
+// renewOnce signs and commits the next full CRL, unless the current CRL is up to date and includes
+// the revocations up to the revision needed. It returns false if another member committed a CRL
+// first.
 func (rl *CRLs) renewOnce(ctx context.Context, n *Named, needed int64) (bool, error) {
 	d, now := rl.deltas(n), rl.o.Now()
 	if !now.Before(n.Certificate().NotAfter) {
-		return true, nil // the authority's certificate has expired, so nobody needs the list any more
+		return true, nil // the CA certificate has expired, so the CRL is no longer needed
 	}
 	l, err := d.present(ctx, true)
 	if err != nil {
@@ -119,7 +127,7 @@ func (rl *CRLs) renewOnce(ctx context.Context, n *Named, needed int64) (bool, er
 		return false, err
 	}
 	r, conditions := l.next(now), []state.Compare{l.fullRow, l.deltaRow}
-	if delta != nil { // later delta lists may come meanwhile
+	if delta != nil { // newer delta CRLs may be committed in the meantime
 		r = &listRecord{Number: delta.Number, Made: delta.Made, This: delta.This, Revision: delta.Revision, Changes: delta.Changes}
 		conditions = []state.Compare{l.fullRow}
 	}
@@ -134,7 +142,7 @@ func (rl *CRLs) renewOnce(ctx context.Context, n *Named, needed int64) (bool, er
 	return rl.commit(ctx, rl.o.System, conditions, row)
 }
 
-// signList completes a list that has its number and dates.
+// signList completes and signs a CRL record whose number and issue date are already set.
 func (rl *CRLs) signList(ctx context.Context, n *Named, r *listRecord, life time.Duration, lines certs.Lines) error {
 	key, err := rl.signers.signer(ctx, n)
 	if err != nil {
@@ -156,7 +164,7 @@ func (rl *CRLs) signList(ctx context.Context, n *Named, r *listRecord, life time
 	return err
 }
 
-// LastRevocation returns a number that changes with every revocation by n, once this member has applied it.
+// LastRevocation returns a number that changes whenever this member applies a revocation by n.
 func (rl *CRLs) LastRevocation(ctx context.Context, n *Named) (int64, error) {
 	kv, err := rl.look(ctx, changedKey(certs.KeyDigest(n.Certificate())), true)
 	return revisionOf(kv), err

@@ -17,23 +17,25 @@ import (
 )
 
 const (
-	deltaLife  = 24 * time.Hour // at most
-	deltaLines = 5000           // with more, a later full list becomes the base: every revocation signs them anew
+	deltaLife  = 24 * time.Hour
+	deltaLines = 5000 // above this, a newer full CRL becomes the base, since each revocation re-signs all entries
 )
 
 var (
-	errNoDelta = fault.New(fault.NotFound, "the authority has no delta list").WithHint("see: holdfast ca delta --help")
-	errJournal = errors.New("the journal lacks revocations since the base list, or they are too many")
+	errNoDelta = fault.New(fault.NotFound, "the CA has no delta CRL").WithHint("see: holdfast ca delta --help")
+	errJournal = errors.New("the journal since the base CRL is incomplete or has too many revocations")
 )
 
-// deltas makes the delta lists of one issuer (RFC 5280 section 5.2.4): what was revoked since a full list, the base. Their lines come from a journal,
-// so the work does not depend on the length of the full list.
+// deltas creates the delta CRLs of one issuer (RFC 5280 section 5.2.4). A delta CRL lists the
+// revocations since a full CRL, called the base. Its entries come from a journal, so the cost does
+// not depend on the size of the full CRL.
 //
-// Both kinds share one sequence of numbers. The delta list takes the next one, and the full list follows with the same number, date and revocations.
-// So no delta list waits for a full one that is being signed.
+// Full and delta CRLs share one sequence of CRL numbers. The delta CRL takes the next number, and
+// the full CRL follows with the same number, date and revocations. A delta CRL therefore never
+// waits while a full CRL is being signed.
 type deltas struct {
 	*base
-	lists  *CRLs // it has the rows of full lists, and signs both kinds
+	lists  *CRLs // reads the rows of full CRLs and signs both kinds of CRL
 	n      *Named
 	issuer string
 }
@@ -44,15 +46,16 @@ func (rl *CRLs) deltas(n *Named) deltas {
 
 func deltaKey(issuer string) []byte { return []byte("delta/" + issuer) }
 
-// listMark names a full list.
+// listMark identifies a full CRL.
 type listMark struct {
 	Number  int64     `json:"number"`
-	Changes int64     `json:"changes"` // as in listRecord
-	Seen    time.Time `json:"seen"`    // it was the present one then
+	Changes int64     `json:"changes"` // see crlRecord.Changes
+	Seen    time.Time `json:"seen"`    // a time at which this CRL was current
 }
 
-// journalKey returns the key of the row with the revocations that were written with one version of changedKey. Where there is no such row, something
-// else has written that version: an earlier release, a restore, an import.
+// journalKey returns the key of the row that lists the revocations committed with the given version
+// of the changedKey row. If the journal row is missing, that version was written by an earlier
+// release, a restore or an import.
 func journalKey(issuer string, version int64) []byte {
 	return fmt.Appendf(nil, "journal/%s/%016x", issuer, version)
 }
@@ -70,7 +73,8 @@ func versionOf(kv *mvcc.KV) int64 {
 	return kv.Version
 }
 
-// noteChange returns what has to hold and what is to be written with revocations of an issuer.
+// noteChange returns the condition and the rows that must be committed together with revocations of
+// an issuer.
 func (rl *CRLs) noteChange(ctx context.Context, issuer string, r journalRecord) (state.Compare, []*state.Put, error) {
 	kv, err := rl.look(ctx, changedKey(issuer), true)
 	if err != nil {
@@ -80,7 +84,8 @@ func (rl *CRLs) noteChange(ctx context.Context, issuer string, r journalRecord) 
 	return unchanged(changedKey(issuer), revisionOf(kv)), []*state.Put{put(changedKey(issuer), nil), row}, err
 }
 
-// read returns the lines of a delta list, or errJournal.
+// read returns the entries of a delta CRL. It returns errJournal if the journal is incomplete or
+// too long.
 func (d deltas) read(ctx context.Context, r *listRecord) (lines []certs.Revocation, err error) {
 	missing := r.Changes - r.Base.Changes
 	if missing == 0 {
@@ -90,7 +95,7 @@ func (d deltas) read(ctx context.Context, r *listRecord) (lines []certs.Revocati
 	err = d.scan(ctx, span, true, func(kv *mvcc.KV) error {
 		var j journalRecord
 		if err := json.Unmarshal(kv.Value, &j); err != nil {
-			return fmt.Errorf("the row %s: %w", kv.Key, err)
+			return fmt.Errorf("read row %s: %w", kv.Key, err)
 		}
 		for _, text := range j.Serials {
 			serial, ok := new(big.Int).SetString(text, 16)
@@ -108,15 +113,16 @@ func (d deltas) read(ctx context.Context, r *listRecord) (lines []certs.Revocati
 	return lines, err
 }
 
-// lists are the rows from which the next list of an issuer follows.
+// lists holds the rows that determine the next CRL of an issuer.
 type lists struct {
-	full, delta        *listRecord // nil: there is none
+	full, delta        *listRecord // nil if the CRL does not exist
 	fullRow, deltaRow  state.Compare
-	changes, revision  int64 // the version of changedKey at a revision
+	changes, revision  int64 // version of the changedKey row, and the revision at which it was read
 	imported, restored listFloor
 }
 
-// present reads them. After a linearizable read, every revocation that was committed before is within revision.
+// present reads the CRL state of the issuer. After a linearizable read, the revision in the result
+// covers every previously committed revocation.
 func (d deltas) present(ctx context.Context, serializable bool) (l lists, err error) {
 	l.imported = d.n.record.Lists
 	floor, err := d.look(ctx, listFloorKey(d.issuer), true)
@@ -134,14 +140,14 @@ func (d deltas) present(ctx context.Context, serializable bool) (l lists, err er
 		return l, err
 	}
 	l.fullRow, l.deltaRow = unchanged(listKey(d.issuer), revisionOf(full)), unchanged(deltaKey(d.issuer), revisionOf(delta))
-	page, err := d.page(ctx, changedKey(d.issuer), true) // last, so that no list is ahead of it
+	page, err := d.page(ctx, changedKey(d.issuer), true) // read last, so that neither CRL is newer than this row
 	if l.revision = page.Revision; len(page.KVs) > 0 {
 		l.changes, l.revision = page.KVs[0].Version, max(page.Revision, page.KVs[0].ModRevision)
 	}
 	return l, err
 }
 
-// next begins the list that follows those of both kinds.
+// next returns an unsigned record for the CRL that follows the current full and delta CRLs.
 func (l *lists) next(now time.Time) *listRecord {
 	last := &listRecord{}
 	for _, r := range []*listRecord{l.full, l.delta} {
@@ -153,26 +159,29 @@ func (l *lists) next(now time.Time) *listRecord {
 	return &listRecord{Number: after.Number + 1, Made: now.UTC().Truncate(time.Second), This: certs.ListDate(now, after.This), Revision: l.revision, Changes: l.changes}
 }
 
-// wanted reports whether the issuer has delta lists: only while an admin wants them, since OpenSSL can be made to take one for the full list.
+// wanted reports whether the issuer publishes delta CRLs. An admin must enable them, because
+// OpenSSL can be tricked into accepting a delta CRL as the full CRL.
 func (d deltas) wanted(l lists) bool {
 	return l.full != nil && len(l.full.Freshest) > 0 && !d.n.keyless && d.o.Now().Before(d.n.Certificate().NotAfter)
 }
 
-// served returns the delta list; nil if there is none, or they were turned off.
+// served returns the current delta CRL, or nil if there is none or delta CRLs are disabled.
 func (d deltas) served(ctx context.Context) (*listRecord, error) {
 	l, err := d.present(ctx, true)
 	if err != nil || !d.wanted(l) || l.delta == nil {
 		return nil, err
 	}
-	// One from before the full list is about to be replaced. Until then it must not pass for the latest news.
+	// A delta CRL that is older than the full CRL is about to be replaced. Until then, it must not
+	// be served as current.
 	if l.delta.Changes < l.full.Changes {
 		return nil, nil
 	}
 	return l.delta, nil
 }
 
-// renew returns a delta list with every revocation that this member has applied, and makes one if the present one will not do; nil if there are none,
-// or a full list has to come first. With forFull it is one whose number and date the next full list can take.
+// renew returns a delta CRL that includes every revocation that this member has applied, signing a
+// new one if necessary. It returns nil if delta CRLs are disabled or a full CRL must be signed
+// first. If forFull is true, the next full CRL can reuse the number and date of the result.
 func (d deltas) renew(ctx context.Context, forFull bool) (*listRecord, error) {
 	l, err := d.present(ctx, true)
 	if err != nil {
@@ -209,7 +218,8 @@ func (d deltas) renew(ctx context.Context, forFull bool) (*listRecord, error) {
 	return nil, pkitypes.ErrMoved
 }
 
-// sign signs the next delta list. Its base moves on when all full lists before the next base have ended: so it fits every one that is valid.
+// sign signs the next delta CRL. The base advances only after all full CRLs older than the next
+// base have expired, so the delta CRL applies to every full CRL that is still valid.
 func (d deltas) sign(ctx context.Context, l lists) (*listRecord, error) {
 	r := l.next(d.o.Now())
 	newest := &listMark{Number: l.full.Number, Changes: l.full.Changes, Seen: r.Made}

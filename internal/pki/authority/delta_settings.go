@@ -13,20 +13,22 @@ import (
 
 const actionDelta = "authority delta lists"
 
-// deltaPlacesKey returns the key of the row with the directories in which the delta lists of all keys of an authority are served.
+// deltaPlacesKey returns the key of the row that lists the URL directories in which the delta CRLs
+// of a CA are served. The row applies to all keys of the CA.
 func deltaPlacesKey(n *Named) []byte { return []byte("delta-at/" + n.successor()) }
 
-// deltaKeptKey returns the key of the row that keeps those directories while delta CRLs are off.
+// deltaKeptKey returns the key of the row that saves the URL directories while delta CRLs are
+// disabled.
 func deltaKeptKey(n *Named) []byte { return []byte("delta-kept/" + n.successor()) }
 
-// addresses returns those that the issuer's full list has to name.
+// addresses returns the delta CRL URLs that the issuer's full CRL must contain.
 func (d deltas) addresses(ctx context.Context) (urls []string, err error) {
 	kv, err := d.look(ctx, deltaPlacesKey(d.n), true)
 	if err != nil || kv == nil {
 		return nil, err
 	}
 	if err := json.Unmarshal(kv.Value, &urls); err != nil {
-		return nil, fmt.Errorf("the row %s: %w", kv.Key, err)
+		return nil, fmt.Errorf("read row %s: %w", kv.Key, err)
 	}
 	for i := range urls {
 		urls[i] += d.n.keyedName() + pkitypes.DeltaSuffix + ".crl"
@@ -34,7 +36,7 @@ func (d deltas) addresses(ctx context.Context) (urls []string, err error) {
 	return urls, nil
 }
 
-// describe adds the delta lists to the description of the authority.
+// describe adds information about the delta CRL to i.
 func (d deltas) describe(ctx context.Context, i *pkitypes.Info) error {
 	r, err := d.served(ctx)
 	if err != nil {
@@ -50,7 +52,7 @@ func (d deltas) describe(ctx context.Context, i *pkitypes.Info) error {
 func deltaDirectories(s pkitypes.DeltaSettings, n *Named, stored []string) (dirs []string, err error) {
 	if !s.On {
 		if len(s.PKIURLs) > 0 {
-			err = pkitypes.ErrBadRequest.WithHint("addresses are for turning delta lists on")
+			err = pkitypes.ErrBadRequest.WithHint("specify PKI URLs only when you enable delta CRLs")
 		}
 		return nil, err
 	}
@@ -59,7 +61,7 @@ func deltaDirectories(s pkitypes.DeltaSettings, n *Named, stored []string) (dirs
 	}
 	for _, u := range s.PKIURLs {
 		if len(u) > 1000 || strings.ContainsFunc(u, func(c rune) bool { return c > '~' || c == '?' || c == '#' }) {
-			return nil, pkitypes.ErrBadRequest.WithHint("a PKI URL is http://HOST:PORT, perhaps with a path, in at most 1000 characters of ASCII")
+			return nil, pkitypes.ErrBadRequest.WithHint("a PKI URL must have the form http://HOST:PORT[/PATH] and at most 1000 ASCII characters")
 		}
 		dirs = append(dirs, strings.TrimRight(u, "/")+"/crl/")
 	}
@@ -69,12 +71,12 @@ func deltaDirectories(s pkitypes.DeltaSettings, n *Named, stored []string) (dirs
 		}
 	}
 	if len(dirs) == 0 {
-		return nil, pkitypes.ErrBadRequest.WithHint("the full list has to say where delta lists are served (holdfast server --listen-pki): give --pki-url http://HOST:PORT")
+		return nil, pkitypes.ErrBadRequest.WithHint("the full CRL must contain the URL at which delta CRLs are served (holdfast server --listen-pki); specify --pki-url http://HOST:PORT")
 	}
 	return dirs, checkURLs("PKI", s.PKIURLs)
 }
 
-// SetDelta changes the settings, for an admin.
+// SetDelta changes the delta CRL settings of a CA. who must be an admin.
 func (rl *CRLs) SetDelta(ctx context.Context, who policy.Principal, name string, s pkitypes.DeltaSettings) (*Named, error) {
 	if err := rl.mayAdminister(who, actionDelta); err != nil {
 		return nil, err
@@ -88,13 +90,13 @@ func (rl *CRLs) SetDelta(ctx context.Context, who policy.Principal, name string,
 	case err != nil:
 		return nil, err
 	case n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot:
-		return nil, pkitypes.ErrBadRequest.WithHint("%s is the cluster's own: delta lists are for authorities of `holdfast ca init`", n.Name)
+		return nil, pkitypes.ErrBadRequest.WithHint("%s is a built-in CA; delta CRLs are available only for CAs created with `holdfast ca init`", n.Name)
 	case !n.certify:
-		return nil, pkitypes.ErrBadRequest.WithHint("%s is replaced, or replaces another one: name %s", n.Name, n.successor())
+		return nil, pkitypes.ErrBadRequest.WithHint("%s is a previous or staged generation of a CA; use the name %s instead", n.Name, n.successor())
 	case n.Certificate() == nil:
 		return nil, pkitypes.ErrWaiting
 	case status.FeatureLevel < deltaLevel:
-		return nil, fault.New(fault.Conflict, "members of earlier releases cannot serve delta lists").WithHint("finish the upgrade first; see: holdfast upgrade")
+		return nil, fault.New(fault.Conflict, "members running earlier releases cannot serve delta CRLs").WithHint("finish the upgrade first; see: holdfast upgrade")
 	}
 	stored, err := rl.storedDeltaPlaces(ctx, n)
 	if err != nil {
@@ -122,7 +124,8 @@ func (rl *CRLs) SetDelta(ctx context.Context, who policy.Principal, name string,
 	return n, nil
 }
 
-// storedDeltaPlaces returns the directories of the delta CRLs; while those are off, the last ones.
+// storedDeltaPlaces returns the URL directories of the delta CRLs. If delta CRLs are disabled, it
+// returns the directories that were last used.
 func (rl *CRLs) storedDeltaPlaces(ctx context.Context, n *Named) (dirs []string, err error) {
 	for _, key := range [][]byte{deltaPlacesKey(n), deltaKeptKey(n)} {
 		data, err := rl.row(ctx, key)
@@ -133,7 +136,7 @@ func (rl *CRLs) storedDeltaPlaces(ctx context.Context, n *Named) (dirs []string,
 			continue
 		}
 		if err := json.Unmarshal(data, &dirs); err != nil {
-			return nil, fmt.Errorf("the row %s: %w", key, err)
+			return nil, fmt.Errorf("read row %s: %w", key, err)
 		}
 		if len(dirs) > 0 {
 			break

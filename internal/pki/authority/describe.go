@@ -17,7 +17,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
-// Describer tells admins and hosts about authorities: their state, their index, and what to trust.
+// Describer reports the state, issued certificates and trust anchors of CAs to admins and hosts.
 type Describer struct {
 	*base
 	own       *ClusterIssuers
@@ -25,7 +25,7 @@ type Describer struct {
 	lists     *CRLs
 }
 
-// Describe returns the description of an authority.
+// Describe returns the description of a CA.
 func (d *Describer) Describe(ctx context.Context, n *Named) (*pkitypes.Info, error) {
 	i := &pkitypes.Info{
 		Name: n.Name, Mode: n.Mode, Created: n.Created, Ended: n.Ended, Issues: n.certify && n.Ended == nil, Revision: n.revision, Policy: n.Policy, CRLURLs: n.CRLURLs, CRLLife: certs.Duration(n.CRLLife),
@@ -97,11 +97,11 @@ func (d *Describer) Describe(ctx context.Context, n *Named) (*pkitypes.Info, err
 
 // Search selects certificates. The zero value selects all.
 type Search struct {
-	Before time.Time // those that are valid now and end before this time
-	Name   string    // those with this common name, host name, address, mail address or URI
-	By     string    // those that this one has asked for, or the holder of the grant with this id
+	Before time.Time // currently valid certificates that expire before this time
+	Name   string    // certificates with this common name, host name, IP address, email address or URI
+	By     string    // certificates requested by this principal, or with the grant that has this ID
 
-	page int // how many certificates one call looks at; 0: searchPage
+	page int // number of certificates examined per call; default: searchPage
 }
 
 func (s *Search) selects(r *issuedRecord, now time.Time) bool {
@@ -111,10 +111,12 @@ func (s *Search) selects(r *issuedRecord, now time.Time) bool {
 		(s.By == "" || r.By == s.By || strings.HasPrefix(r.By, s.By+" (") || r.Grant == s.By)
 }
 
-// searchPage is how many certificates one call looks at. So no call takes long, however few are selected among a million.
+// searchPage is the maximum number of certificates that one call examines. It keeps each call short
+// even if a search matches only a few of a million certificates.
 const searchPage = 20_000
 
-// Index returns a page of the certificates that an authority has issued, from a serial number on. A page can be empty although others follow.
+// Index returns a page of the certificates that a CA has issued, starting at the serial number
+// from. A page can be empty even if more pages follow.
 func (d *Describer) Index(ctx context.Context, name, from string, withPEM bool, s Search) (*pkitypes.IssuedPage, error) {
 	n, err := d.directory.lookupRetired(ctx, name)
 	if err != nil {
@@ -131,7 +133,7 @@ func (d *Describer) Index(ctx context.Context, name, from string, withPEM bool, 
 	return d.issuedPage(ctx, certs.KeyDigest(n.Certificate()), from, withPEM, &s)
 }
 
-// issuedPage reads a page of the index, with its revocations.
+// issuedPage reads a page of issued certificates, including their revocation status.
 func (d *Describer) issuedPage(ctx context.Context, issuer, from string, withPEM bool, s *Search) (*pkitypes.IssuedPage, error) {
 	out, seen := &pkitypes.IssuedPage{Certificates: []pkitypes.IssuedInfo{}}, 0
 	prefix := string(issuedKey(issuer, ""))
@@ -143,7 +145,7 @@ func (d *Describer) issuedPage(ctx context.Context, issuer, from string, withPEM
 		}
 		var r issuedRecord
 		if err := json.Unmarshal(kv.Value, &r); err != nil {
-			return fmt.Errorf("the row %s: %w", kv.Key, err)
+			return fmt.Errorf("read row %s: %w", kv.Key, err)
 		}
 		if !s.selects(&r, d.o.Now()) {
 			return nil
@@ -173,7 +175,8 @@ func (d *Describer) issuedPage(ctx context.Context, issuer, from string, withPEM
 	return out, err
 }
 
-// markRevoked adds the revocations to a page of the index. Both are sorted by serial number.
+// markRevoked fills in the revocation status of a page of certificates. The page must be sorted by
+// serial number, like the revocations.
 func (d *Describer) markRevoked(ctx context.Context, issuer string, page []pkitypes.IssuedInfo) error {
 	at := map[string]int{}
 	for k := range page {

@@ -15,13 +15,13 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Directory finds authorities of all modes and generations by their names. It only reads.
+// Directory looks up CAs of all modes and generations by name. It never writes.
 type Directory struct {
 	*base
 	own *ClusterIssuers
 }
 
-// Lookup returns the authority of that name. The result is public.
+// Lookup returns the CA with the given name. The result contains no secrets.
 func (d *Directory) Lookup(ctx context.Context, name string) (*Named, error) {
 	return d.lookup(ctx, name, false)
 }
@@ -48,14 +48,15 @@ func (d *Directory) lookup(ctx context.Context, name string, serializable bool) 
 	}
 	if kv == nil {
 		if i, err := d.unfinishedImport(ctx, name, nil); err == nil && i != nil {
-			return nil, pkitypes.ErrNoSuchAuthority.WithHint("its import is not finished: if that was interrupted, run holdfast ca import again")
+			return nil, pkitypes.ErrNoSuchAuthority.WithHint("the import of this CA has not finished; if it was interrupted, run holdfast ca import again")
 		}
-		return nil, pkitypes.ErrNoSuchAuthority.WithHint("see: holdfast ca list; make one: holdfast ca init NAME")
+		return nil, pkitypes.ErrNoSuchAuthority.WithHint("list the CAs with holdfast ca list, or create a CA with holdfast ca init NAME")
 	}
 	return parseNamed(kv)
 }
 
-// generations returns n, and the one before it while its certificates are accepted.
+// generations returns n, followed by its previous generation if the certificates of that generation
+// are still accepted.
 func (d *Directory) generations(ctx context.Context, n *Named) ([]*Named, error) {
 	if n.former {
 		return []*Named{n}, nil
@@ -74,10 +75,10 @@ func (d *Directory) generations(ctx context.Context, n *Named) ([]*Named, error)
 	return []*Named{n, former}, err
 }
 
-// All returns every authority, those of the cluster first. The result is public.
+// All returns all CAs, starting with the built-in CAs. The result contains no secrets.
 func (d *Directory) All(ctx context.Context) ([]*Named, error) { return d.all(ctx, false) }
 
-// AllApplied does the same in the state that this member has applied, so it needs no quorum.
+// AllApplied is like All, but reads this member's local state, so it does not need a quorum.
 func (d *Directory) AllApplied(ctx context.Context) ([]*Named, error) { return d.all(ctx, true) }
 
 func (d *Directory) all(ctx context.Context, serializable bool) ([]*Named, error) {
@@ -109,8 +110,10 @@ func (d *Directory) all(ctx context.Context, serializable bool) ([]*Named, error
 	return list, err
 }
 
-// Anchors returns the CA certificates that the holder of a certificate of n should trust: the authority's own, self-signed, so that only its certificates
-// are accepted, and while it is replaced the other one too. For the cluster's own issuers it is the cluster's root, which verifies the members.
+// Anchors returns the CA certificates that the holder of a certificate issued by n should trust.
+// For a named CA, this is a self-signed certificate of that CA, so that no other CA's certificates
+// are accepted. During a rotation, the certificate of the other generation is included. For a
+// built-in issuer, it is the cluster root, which verifies the members.
 func (d *Directory) Anchors(ctx context.Context, n *Named) ([]*x509.Certificate, error) {
 	if n.Mode == pkitypes.ModeRole || n.Name == rootName {
 		return d.own.Roots(), nil
@@ -134,7 +137,8 @@ func (d *Directory) Anchors(ctx context.Context, n *Named) ([]*x509.Certificate,
 	return []*x509.Certificate{n.trusted(), o.trusted()}, nil
 }
 
-// servicesRoots returns the services root that signs, then the former ones; none before the first internal authority.
+// servicesRoots returns the current services root, followed by the previous roots. The result is
+// empty until the first internal CA is created.
 func (d *Directory) servicesRoots(ctx context.Context, serializable bool) (list []*Named, err error) {
 	err = d.scan(ctx, storage.Span{Start: rootKey(servicesName), End: rootKey(servicesName + "/")}, serializable, func(kv *mvcc.KV) error {
 		cert, err := certificateOf(kv)
@@ -160,10 +164,10 @@ func (d *Directory) lookupServices(ctx context.Context, name string, serializabl
 	if name != servicesName {
 		return nil, pkitypes.ErrNoSuchAuthority.WithHint("see: holdfast rotate status %s", servicesName)
 	}
-	return nil, pkitypes.ErrNoSuchAuthority.WithHint("it is created with the first internal authority: holdfast ca init NAME")
+	return nil, pkitypes.ErrNoSuchAuthority.WithHint("the services root is created with the first internal CA; run: holdfast ca init NAME")
 }
 
-// servicesAnchors returns what they need who trust all internal authorities as one.
+// servicesAnchors returns the trust anchors for clients that trust all internal CAs.
 func (d *Directory) servicesAnchors(ctx context.Context) (certs []*x509.Certificate, err error) {
 	roots, err := d.servicesRoots(ctx, true)
 	for _, root := range roots {
@@ -172,7 +176,8 @@ func (d *Directory) servicesAnchors(ctx context.Context) (certs []*x509.Certific
 	return certs, err
 }
 
-// servicesAbove returns the name of the services root that has certified n; empty if that is gone.
+// servicesAbove returns the name of the services root that signed n, or "" if that root has been
+// deleted.
 func (d *Directory) servicesAbove(ctx context.Context, n *Named) (string, error) {
 	roots, err := d.servicesRoots(ctx, true)
 	if i := slices.IndexFunc(roots, n.isBelow); i >= 0 {
@@ -181,7 +186,7 @@ func (d *Directory) servicesAbove(ctx context.Context, n *Named) (string, error)
 	return "", err
 }
 
-// importOf reads the row of the last import under a name; nil if there was none.
+// importOf returns the row of the most recent import under name, or nil if there is none.
 func (d *Directory) importOf(ctx context.Context, name string, serializable bool) (*importRow, error) {
 	kv, err := d.look(ctx, importKey(name), serializable)
 	if err != nil || kv == nil {
@@ -189,12 +194,13 @@ func (d *Directory) importOf(ctx context.Context, name string, serializable bool
 	}
 	r := &importRow{revision: kv.ModRevision}
 	if err := json.Unmarshal(kv.Value, r); err != nil {
-		return nil, fmt.Errorf("the row %s: %w", kv.Key, err)
+		return nil, fmt.Errorf("read row %s: %w", kv.Key, err)
 	}
 	return r, nil
 }
 
-// unfinishedImport returns the import that has begun for a name, and not ended; nil if there is none. With own, only one for that key counts.
+// unfinishedImport returns the import in progress for name, or nil if there is none. If own is not
+// nil, only an import of its key is returned.
 func (d *Directory) unfinishedImport(ctx context.Context, name string, own *x509.Certificate) (*pkitypes.Import, error) {
 	r, err := d.importOf(ctx, name, true)
 	if err != nil || r == nil || r.Finished || own != nil && !bytes.Contains(r.Certificate, own.RawSubjectPublicKeyInfo) {

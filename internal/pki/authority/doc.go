@@ -1,56 +1,87 @@
-// Package authority is the cluster's certificate authority: its own issuers, named authorities, joining and revocation.
+// Package authority implements the cluster's certificate authority (CA): the built-in issuers,
+// named CAs, the admission of new members, and revocation.
 //
-// Job: store authorities, issued certificates and revocations as rows of SpaceCA; issue by profile and policy; revoke; make and write
-// revocation lists; admit a new member that has a token. Not its job: making certificates (ca), HTTP (adminapi), closing connections
-// (core's effect, authn's registry), keeping the cluster secret (node provides it as Secrets).
+// The package stores CAs, issued certificates and revocations as rows of SpaceCA. It issues
+// certificates according to profiles and policies, revokes them, signs certificate revocation lists
+// (CRLs), and admits new members that present a join token.
+//
 // The types and errors that clients see are in api/pkitypes, and the KMS keys are in pki/kmskeys.
+// Package certs encodes and signs certificates, and package adminapi serves HTTP. Packages core and
+// authn close the connections of revoked certificates. Package node stores the cluster secret and
+// provides it as [Secrets].
 //
-// Parts: each job has a type of its own, which holds its state and has a field for each part that it needs. All are built on base (base.go),
-// which reads and commits rows and checks rights. A part knows only parts above it in this list, and none knows Authority. Most know
-// ownIssuers and directory; the last column has the others.
+// # Parts
 //
-//	part                file                job                                     also knows
-//	ownIssuers          generation.go       the cluster's own issuers, in memory
-//	directory           directory.go        finds authorities by name
-//	signers             signers.go          opens and seals their keys
-//	records             records.go          reads what was issued and revoked
-//	uses                last_used.go        when credentials were last used
-//	inventory           inventory.go        lists everything that gives access      records, uses
-//	revocationLists     crl.go              full and delta lists                    signers
-//	responder           standing.go         OCSP, certificates for anybody          signers, records
-//	lifecycle           create.go           creates, changes and ends authorities   signers, records, revocationLists
-//	grants              grants.go           who may ask without being an admin
-//	signing             sign.go             certifies requests                      signers, records, grants, uses
-//	renewals            renew.go            the next certificate of a holder        signers, records, grants, signing
-//	revoker             revoke.go           revokes                                 records, revocationLists, grants
-//	removals            rotate_removed.go   what a removed member leaves behind     records, revoker, inventory
-//	memberCertificates  members.go          certificates and pins of members        records
-//	joining             join.go             join tokens, new members                memberCertificates
-//	swarms              swarm.go            Docker swarms                           signers, records, signing, revoker
-//	estEnrolment        est.go              EST                                     grants, signing, renewals
-//	ownRotation         rotate.go           replaces the cluster's own authority    records, removals, grants, estEnrolment
-//	servicesRotation    rotate_services.go  replaces the services root              signers, revocationLists
-//	namedRotation       rotate_named.go     replaces a named authority              signers, records, swarms, both rotations above
-//	sharedSecrets       sealed.go           the gossip key, sealing rows anew       removals
-//	endings             ending.go           certificates that end soon              records
-//	certificateLog      log.go              the log of certificates
-//	describer           describe.go         descriptions, the index, what to trust  revocationLists
-//	hosts               hosts.go            what programs on hosts have reported    records, renewals, describer, uses
-//	Mover               import.go           import and export                       signers, records, revocationLists, lifecycle
+// [Authority] is divided into parts. Each part is a type that holds its own state and has a field
+// for each part that it depends on. The exported parts are named fields of Authority. They are not
+// embedded, so callers name the part that they use, as in a.Signing.Sign. The exception is
+// [Transfers], which is returned by a method. [New] connects the parts, and [Authority.Maintain]
+// runs their periodic work.
 //
-// New connects them. Authority embeds all but servicesRotation and Mover, so their exported methods are its own, and gives them their
-// periodic work (Maintain).
+// Every part embeds base, which reads and commits rows and checks permissions. A part depends only
+// on parts above it in the following table, and never on Authority. Most parts depend on
+// ClusterIssuers and Directory, so the last column omits these two.
 //
-// Every certificate enters the records through records.keep, and becomes the renewal of another through records.join (credential.go).
+//	Part                File                Purpose                         Depends on
+//	ClusterIssuers      generation.go       cluster CA, cached in memory
+//	Directory           directory.go        lookup of CAs by name
+//	signers             signers.go          encryption of CA keys
+//	records             records.go          issued and revoked certificates
+//	Usage               last_used.go        last use of credentials
+//	Inventory           inventory.go        list of active credentials      records, Usage
+//	CRLs                crl.go              full and delta CRLs             signers
+//	Responder           standing.go         OCSP, certificate downloads     signers, records
+//	Lifecycle           create.go           creating and changing CAs       signers, records, CRLs
+//	Grants              grants.go           access for non-admins
+//	Signing             sign.go             issuance from CSRs              signers, records,
+//	                                                                        Grants, Usage
+//	Renewals            renew.go            renewal by the holder           signers, records,
+//	                                                                        Grants, Signing
+//	Revoker             revoke.go           revocation                      records, CRLs, Grants
+//	Removals            rotate_removed.go   cleanup after member removal    records, Revoker,
+//	                                                                        Inventory
+//	MemberCertificates  members.go          member certificates and pins    records
+//	Joining             join.go             join tokens, new members        MemberCertificates
+//	Swarms              swarm.go            Docker swarms                   signers, records,
+//	                                                                        Signing, Revoker
+//	EST                 est.go              EST enrollment                  Grants, Signing,
+//	                                                                        Renewals
+//	ClusterRotation     rotate.go           rotation of the cluster CA      records, Removals,
+//	                                                                        Grants, EST
+//	servicesRotation    rotate_services.go  rotation of the services root   signers, CRLs
+//	NamedRotation       rotate_named.go     rotation of named CAs           signers, records,
+//	                                                                        Swarms, both rotations
+//	SharedSecrets       sealed.go           gossip key, re-encryption       Removals
+//	Expirations         ending.go           expiry warnings                 records
+//	CertificateLog      log.go              certificate log
+//	Describer           describe.go         CA details, trust anchors       CRLs
+//	Hosts               hosts.go            check-ins from hosts            records, Renewals,
+//	                                                                        Describer, Usage
+//	Transfers           import.go           import and export               signers, records,
+//	                                                                        CRLs, Lifecycle
 //
-// Invariants: a certificate is released only after the record of its issue is committed, and that commit fails if the rows on which the
-// decision was based have changed. A revocation is written once and never undone. Every member writes the same bytes of a list. A token
-// admits one key, once; the same key may repeat its request until it gets the answer. The rows have private keys of issuers only in the
-// sealed form of Secrets. The private key of a member or a client never leaves its host: only a signing request is sent.
+// # Records
 //
-// Lock order: ownIssuers.mu, signers.mu, uses.mu and signing.issuingCache are leaves; none is held across a call of core. ownRotation.staging comes
-// before them and is held while a generation is staged. revocationLists.kept is held while the rows of a short list are read, and no other
-// lock of this package is taken under it.
+// Every certificate that the cluster issues is recorded by records.keep. A certificate and its
+// successive renewals form a renewal line, which records.addToLine extends. Both functions are in
+// credential.go. The key schema is documented in docs/formats/pki.md.
 //
-// Key schema, all in SpaceCA: docs/formats/pki.md.
+// # Invariants
+//
+//   - A certificate is returned only after its record is committed. The commit fails if any row
+//     that the decision was based on has changed.
+//   - A revocation is written once and never undone.
+//   - All members produce byte-identical CRLs.
+//   - A join token admits exactly one key. The holder of that key may retry its request until it
+//     receives the response.
+//   - The private keys of CAs are stored only after encryption with Secrets.
+//   - The private key of a member or client never leaves its host. Only a certificate signing
+//     request (CSR) is sent.
+//
+// # Lock order
+//
+// ClusterIssuers.mu, signers.mu, Usage.mu and Signing.issuingCache are leaf locks, and none of them
+// is held during a call to package core. ClusterRotation.staging is acquired before them and is
+// held while a generation is staged. CRLs.cache is held while the rows of a small CRL are read, and
+// no other lock of this package is acquired under it.
 package authority

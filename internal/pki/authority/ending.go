@@ -19,36 +19,41 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// This file finds the certificates that end soon and that nobody has renewed, among a million of others: each has a row whose key begins with the
-// time from which on people should be told. The leader removes the rows of those that need nobody.
+// This file finds certificates that expire soon and have not been renewed, without scanning all
+// issued certificates. Each certificate has a reminder row whose key starts with the time at which
+// warnings should begin. The leader deletes the reminders that need no action.
 
 const (
 	endingPrefix = "ending/"
 	latestPrefix = "latest/"
-	// shortLife is the life below which nobody is told: such certificates are for one job, or renewed by a program.
+	// shortLife is the minimum lifetime for which a reminder is written. Shorter certificates are
+	// used for a single job or renewed automatically.
 	shortLife = 7 * 24 * time.Hour
-	// endedFor is how long people are told about a certificate that has ended.
+	// endedFor is how long a certificate is still reported after it has expired.
 	endedFor = 7 * 24 * time.Hour
-	// endingWait gives the leader the time to look at a row before it is shown.
+	// endingWait gives the leader time to check a reminder before it is reported.
 	endingWait = time.Minute
 	endingPage = 200
-	endingRest = 10 * time.Second // between two rounds
+	endingRest = 10 * time.Second
 )
 
-// endingRecord is the row of a certificate that people are told about when it ends.
+// endingRecord is the row that triggers a warning when a certificate nears expiry.
 type endingRecord struct {
 	Authority string    `json:"authority"`
 	NotAfter  time.Time `json:"notAfter"`
 }
 
-// latestRecord is the row of the newest certificate that an admin has issued for a profile and names: it replaces the ones before it.
+// latestRecord is the row that identifies the newest certificate that an admin has issued for a
+// profile and a set of names. That certificate supersedes the earlier certificates.
 type latestRecord struct {
 	Serial   string    `json:"serial"`
 	NotAfter time.Time `json:"notAfter"`
 }
 
-// tellFrom returns from when on people are told that a certificate ends: a quarter of its life before, or 30 days if that is less, as for the
-// members' own. One that was renewed is renewed by a program, which does so after two thirds: then a sixth.
+// tellFrom returns the time at which expiry warnings for a certificate begin. This is a quarter of
+// its lifetime before it expires, but at most 30 days, as for member certificates. A renewed
+// certificate is assumed to be renewed automatically after two thirds of its lifetime, so its
+// warnings begin when a sixth of the lifetime remains.
 func tellFrom(r *issuedRecord) time.Time {
 	life := r.NotAfter.Sub(r.NotBefore)
 	if r.Line != "" {
@@ -69,9 +74,10 @@ func latestKey(issuer string, r *issuedRecord) []byte {
 	return []byte(latestPrefix + issuer + "/" + hex.EncodeToString(h.Sum(nil)))
 }
 
-// remind returns the rows by which people are told in time that a new certificate ends.
+// remind returns the rows that trigger an expiry warning for a new certificate.
 func remind(authority string, c policy.Certificate, r *issuedRecord) ([]*state.Put, error) {
-	// A swarm renews its nodes' certificates itself, and what cannot be renewed ends as it was meant to.
+	// A swarm renews the certificates of its nodes, and a non-renewable certificate is meant to
+	// expire.
 	renewed := r.Renewable != nil && *r.Renewable || r.Via == viaACME
 	if r.NotAfter.Sub(r.NotBefore) < shortLife || r.Profile == profileSwarmNode || !renewed {
 		return nil, nil
@@ -84,25 +90,26 @@ func remind(authority string, c policy.Certificate, r *issuedRecord) ([]*state.P
 	return []*state.Put{row, latest}, err
 }
 
-// endingSpan returns the rows of certificates that people are told about at a time.
+// endingSpan returns the span of the reminders that are due at the given time.
 func endingSpan(now time.Time) storage.Span {
 	return storage.Span{Start: []byte(endingPrefix), End: fmt.Appendf(nil, endingPrefix+"%012x", max(now.Unix(), 0))}
 }
 
-// Expirations tells which certificates end soon and need somebody to act.
+// Expirations reports certificates that expire soon and need an admin's attention.
 type Expirations struct {
 	*base
 	own       *ClusterIssuers
 	directory *Directory
 	records   *records
 
-	tended struct { // only Maintain uses it
-		at   time.Time // when tendEnding last worked
-		last []byte    // the row where it goes on; nil: it begins again
+	tended struct { // used only by Maintain
+		at   time.Time // time of the last run of pruneReminders
+		last []byte    // last key examined; nil starts a new pass
 	}
 }
 
-// tendEnding removes the rows of certificates that were renewed, replaced or revoked, or that ended long ago. Each call looks at one page.
+// tendEnding deletes the reminders of certificates that were renewed, superseded or revoked, or
+// that expired long ago. Each call examines one page.
 func (en *Expirations) tendEnding(ctx context.Context) error {
 	now := en.o.Now()
 	span := endingSpan(now)
@@ -112,7 +119,7 @@ func (en *Expirations) tendEnding(ctx context.Context) error {
 		return nil
 	}
 	en.tended.at, en.tended.last = now, nil
-	if bytes.Compare(span.Start, span.End) >= 0 { // the clock went back
+	if bytes.Compare(span.Start, span.End) >= 0 { // the clock moved backwards
 		return nil
 	}
 	page, err := en.o.Core.Range(ctx, en.o.System, core.RangeRequest{
@@ -141,12 +148,12 @@ func (en *Expirations) tendEnding(ctx context.Context) error {
 func parseEnding(kv *mvcc.KV) (c policy.Certificate, r endingRecord, err error) {
 	parts := strings.Split(string(kv.Key), "/")
 	if err = json.Unmarshal(kv.Value, &r); err != nil || len(parts) != 4 {
-		return c, r, fmt.Errorf("the row %s: %w", kv.Key, errors.Join(err, pkitypes.ErrNoSuchCertificate))
+		return c, r, fmt.Errorf("read row %s: %w", kv.Key, errors.Join(err, pkitypes.ErrNoSuchCertificate))
 	}
 	return policy.Certificate{Issuer: parts[2], Serial: parts[3]}, r, nil
 }
 
-// needsSomebody reports whether a certificate that ends soon is still to be told about.
+// needsSomebody reports whether an expiring certificate should still be reported.
 func (en *Expirations) needsSomebody(ctx context.Context, kv *mvcc.KV) (bool, error) {
 	c, e, err := parseEnding(kv)
 	if err != nil || en.o.Now().After(e.NotAfter.Add(endedFor)) {
@@ -178,14 +185,16 @@ func (en *Expirations) needsSomebody(ctx context.Context, kv *mvcc.KV) (bool, er
 	}
 	var latest latestRecord
 	if err := json.Unmarshal(kv.Value, &latest); err != nil {
-		return false, fmt.Errorf("the row %s: %w", kv.Key, err)
+		return false, fmt.Errorf("read row %s: %w", kv.Key, err)
 	}
-	// Several hosts may have certificates for the same names from the same day. So a replacement ends later than the time of telling is long.
+	// Several hosts may have certificates for the same names that were issued on the same day. A
+	// certificate therefore counts as superseded only if the newest certificate outlives it by more
+	// than the warning period.
 	return latest.NotAfter.Sub(e.NotAfter) <= e.NotAfter.Sub(tellFrom(record)), nil
 }
 
-// EndingSoon returns the certificates that people should renew, the one that was due first at the beginning, and how many there are. It reads the
-// state that this member has applied.
+// EndingSoon returns up to limit certificates that an admin should renew, ordered by the time at
+// which their reminders became due, and the total count. It reads this member's local state.
 func (en *Expirations) EndingSoon(ctx context.Context, limit int64) (list []pkitypes.Ending, count int64, err error) {
 	if en.own.Root() == nil {
 		return nil, 0, nil
@@ -208,7 +217,7 @@ func (en *Expirations) EndingSoon(ctx context.Context, limit int64) (list []pkit
 		var r issuedRecord
 		if kv != nil {
 			if err := json.Unmarshal(kv.Value, &r); err != nil {
-				return nil, 0, fmt.Errorf("the row %s: %w", kv.Key, err)
+				return nil, 0, fmt.Errorf("read row %s: %w", kv.Key, err)
 			}
 		}
 		n, err := en.directory.lookup(ctx, e.Authority, true)

@@ -21,15 +21,15 @@ import (
 const (
 	actionEST = "est settings"
 	estPrefix = "est/"
-	// mostEST is how many authorities are looked at when a request names none.
+	// mostEST is the number of EST-enabled CAs to look for when a request does not name a CA.
 	mostEST = 2
 )
 
 func errESTOff(name string) error {
-	return pkitypes.ErrESTOff.WithHint("an admin turns it on for an authority: holdfast ca est %s --on", name)
+	return pkitypes.ErrESTOff.WithHint("ask an admin to enable EST: holdfast ca est %s --on", name)
 }
 
-// EST keeps the EST settings of authorities, and enrols and renews by them.
+// EST stores the EST settings of CAs and handles EST enrollment and re-enrollment.
 type EST struct {
 	*base
 	own       *ClusterIssuers
@@ -39,7 +39,7 @@ type EST struct {
 	renewals  *Renewals
 }
 
-// EST returns the settings of an authority.
+// EST returns the EST settings of a CA.
 func (e *EST) EST(ctx context.Context, name string) (pkitypes.ESTSettings, error) {
 	var s pkitypes.ESTSettings
 	if !validName(name) {
@@ -48,13 +48,13 @@ func (e *EST) EST(ctx context.Context, name string) (pkitypes.ESTSettings, error
 	data, err := e.row(ctx, []byte(estPrefix+name))
 	if err == nil && data != nil {
 		if err = json.Unmarshal(data, &s); err != nil {
-			err = fmt.Errorf("the row of EST for %s: %w", name, err)
+			err = fmt.Errorf("decode the EST settings of %s: %w", name, err)
 		}
 	}
 	return s, err
 }
 
-// ChangeEST changes the settings of an authority. An empty profile keeps the stored one.
+// ChangeEST changes the EST settings of a CA. An empty profile leaves the stored profile unchanged.
 func (e *EST) ChangeEST(ctx context.Context, who policy.Principal, name string, to pkitypes.ESTSettings) error {
 	if err := e.mayAdminister(who, actionEST); err != nil {
 		return err
@@ -70,16 +70,16 @@ func (e *EST) ChangeEST(ctx context.Context, who policy.Principal, name string, 
 	to.Profile = cmp.Or(to.Profile, stored.Profile)
 	switch {
 	case n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot:
-		return pkitypes.ErrBadRequest.WithHint("%s is the cluster's own, whose certificates give rights in it: make an authority for EST (holdfast ca init NAME)", n.Name)
+		return pkitypes.ErrBadRequest.WithHint("%s is a built-in CA, whose certificates grant access to the cluster; create a separate CA for EST (holdfast ca init NAME)", n.Name)
 	case !n.certify:
-		return pkitypes.ErrBadRequest.WithHint("%s is replaced, or replaces another one: name %s", n.Name, n.successor())
-	case !to.On && to.Profile == stored.Profile: // the policy may no longer have that profile
+		return pkitypes.ErrBadRequest.WithHint("%s is a previous or staged generation of a CA; use the name %s instead", n.Name, n.successor())
+	case !to.On && to.Profile == stored.Profile: // the policy may no longer allow that profile
 	case to.Profile == "":
 		if to.Profile = "server"; !slices.Contains(n.Policy.Profiles, to.Profile) {
-			return pkitypes.ErrBadRequest.WithHint("say what the certificates are for, with --profile: %s", strings.Join(n.Policy.Profiles, ", "))
+			return pkitypes.ErrBadRequest.WithHint("select a profile for the certificates with --profile: %s", strings.Join(n.Policy.Profiles, ", "))
 		}
 	case !slices.Contains(n.Policy.Profiles, to.Profile):
-		return pkitypes.ErrBadRequest.WithHint("the authority has no profile %q, but %s", to.Profile, strings.Join(n.Policy.Profiles, ", "))
+		return pkitypes.ErrBadRequest.WithHint("the CA has no profile %q; use one of: %s", to.Profile, strings.Join(n.Policy.Profiles, ", "))
 	}
 	if err := e.o.Core.RecordControl(who, actionEST, fmt.Sprintf("%s: %+v", name, to)); err != nil {
 		return err
@@ -92,7 +92,8 @@ func (e *EST) ChangeEST(ctx context.Context, who policy.Principal, name string, 
 	return err
 }
 
-// OnlyEST returns the only authority that serves EST, for requests that name none.
+// OnlyEST returns the name of the only CA that serves EST. It is used for requests that do not name
+// a CA.
 func (e *EST) OnlyEST(ctx context.Context) (string, error) {
 	names, err := e.serveEST(ctx, mostEST)
 	switch {
@@ -101,23 +102,24 @@ func (e *EST) OnlyEST(ctx context.Context) (string, error) {
 	case len(names) == 0:
 		return "", errESTOff("NAME")
 	case len(names) > 1:
-		return "", pkitypes.ErrESTOff.WithHint("several authorities serve EST: name one in the address, /.well-known/est/NAME/…")
+		return "", pkitypes.ErrESTOff.WithHint("more than one CA serves EST; include the CA name in the URL: /.well-known/est/NAME/…")
 	}
 	return names[0], nil
 }
 
-// ServesEST reports whether an authority serves EST, as far as this member knows.
+// ServesEST reports whether any CA serves EST, according to this member's local state.
 func (e *EST) ServesEST(ctx context.Context) bool {
 	names, err := e.serveEST(ctx, 1)
 	return err == nil && len(names) > 0
 }
 
-// serveEST returns the first authorities that serve EST; all if most is 0.
+// serveEST returns the names of the CAs that serve EST. If most is not 0, it limits the number of
+// results.
 func (e *EST) serveEST(ctx context.Context, most int) (names []string, err error) {
 	err = e.scan(ctx, storage.Span{Start: []byte(estPrefix), End: []byte("est0")}, true, func(kv *mvcc.KV) error {
 		var s pkitypes.ESTSettings
 		if err := json.Unmarshal(kv.Value, &s); err != nil {
-			return fmt.Errorf("the row %s: %w", kv.Key, err)
+			return fmt.Errorf("read row %s: %w", kv.Key, err)
 		}
 		if s.On {
 			names = append(names, strings.TrimPrefix(string(kv.Key), estPrefix))
@@ -133,7 +135,8 @@ func (e *EST) serveEST(ctx context.Context, most int) (names []string, err error
 	return names, err
 }
 
-// EnrolWithToken issues a certificate over EST to the holder of a request token. name may be empty: the authority is that of the token.
+// EnrolWithToken issues a certificate over EST to the holder of a request token. If name is empty,
+// the CA of the token's grant is used.
 func (e *EST) EnrolWithToken(ctx context.Context, name string, token certs.Token, csr []byte) (*Signed, error) {
 	g, err := e.grants.GrantOfToken(ctx, token)
 	if err != nil {
@@ -142,13 +145,14 @@ func (e *EST) EnrolWithToken(ctx context.Context, name string, token certs.Token
 	return e.enrol(ctx, name, g, SignRequest{CSR: csr})
 }
 
-// EnrolHolder does the same for the holder of a client certificate of the cluster that has a grant. The caller has checked that shown is in the hands of
-// whoever asks, and nothing else.
+// EnrolHolder is like EnrolWithToken for the holder of a cluster client certificate that has a
+// grant. The caller must have verified that the client holds the key of the presented certificate.
+// EnrolHolder performs all other checks.
 func (e *EST) EnrolHolder(ctx context.Context, name string, shown *x509.Certificate, csr []byte) (*Signed, error) {
 	if err := e.own.ready(); err != nil {
 		return nil, err
 	}
-	refused := pkitypes.ErrNoGrant.WithHint("the certificate %q is none of a client of this cluster with a grant (holdfast ca grant %s --client). To renew a certificate of %s itself, use simplereenroll", shown.Subject, name, name)
+	refused := pkitypes.ErrNoGrant.WithHint("%q is not a client certificate of this cluster with a grant (holdfast ca grant %s --client). To renew a certificate issued by %s, use simplereenroll", shown.Subject, name, name)
 	holder, ok := e.clientCertificate(shown)
 	if showCertificate(ctx, shown, holder); !ok {
 		return nil, refused
@@ -169,8 +173,9 @@ func (e *EST) EnrolHolder(ctx context.Context, name string, shown *x509.Certific
 	return e.enrol(ctx, name, g, SignRequest{CSR: csr, holder: holder})
 }
 
-// enrol requests a certificate with a grant. EST has no way to say what the certificate is for: it gets the profile of the settings, or, where the grant
-// does not allow that, the first that it allows.
+// enrol issues a certificate under a grant. An EST request cannot select a profile, so enrol uses
+// the profile in the EST settings. If the grant does not allow that profile, it uses the first
+// profile that the grant allows.
 func (e *EST) enrol(ctx context.Context, name string, g *Grant, r SignRequest) (*Signed, error) {
 	s, err := e.EST(ctx, g.Authority)
 	if err != nil {
@@ -186,7 +191,8 @@ func (e *EST) enrol(ctx context.Context, name string, g *Grant, r SignRequest) (
 	return e.signing.Request(ctx, policy.Principal{}, g, r)
 }
 
-// clientCertificate returns the name of a certificate if the cluster's issuer of clients has issued it and it is valid now.
+// clientCertificate returns the issuer and serial number of cert if it was issued by the built-in
+// client issuer and is within its validity period.
 func (e *EST) clientCertificate(cert *x509.Certificate) (policy.Certificate, bool) {
 	trust, now := e.own.Trusted(), e.o.Now()
 	generations := []*Generation{&trust.Signs}
@@ -202,8 +208,8 @@ func (e *EST) clientCertificate(cert *x509.Certificate) (policy.Certificate, boo
 	return policy.Certificate{}, false
 }
 
-// RenewShown issues a certificate that replaces one that its holder has shown in a TLS handshake, as Renew does. name may be empty: the authority is that
-// of the certificate.
+// RenewShown is like Renewals.Renew for a certificate that the client presented in a TLS handshake.
+// If name is empty, the certificate's CA is used.
 func (e *EST) RenewShown(ctx context.Context, name string, shown *x509.Certificate, request []byte) (*Signed, error) {
 	if err := e.own.ready(); err != nil {
 		return nil, err
@@ -214,7 +220,7 @@ func (e *EST) RenewShown(ctx context.Context, name string, shown *x509.Certifica
 		return nil, err
 	}
 	if len(shown.Raw) > maxHeld {
-		return nil, pkitypes.ErrBadRequest.WithHint("the certificate has %d bytes; %d are allowed", len(shown.Raw), maxHeld)
+		return nil, pkitypes.ErrBadRequest.WithHint("the certificate is %d bytes long, but the limit is %d", len(shown.Raw), maxHeld)
 	}
 	issuer, err := e.renewals.issuerOf(ctx, shown)
 	if err != nil {
@@ -225,7 +231,7 @@ func (e *EST) RenewShown(ctx context.Context, name string, shown *x509.Certifica
 		own = issuer.successor()
 	}
 	if name != "" && name != own {
-		return nil, pkitypes.ErrForeign.WithHint("%s has not issued it, but %s: renew it there", name, own)
+		return nil, pkitypes.ErrForeign.WithHint("the certificate was not issued by %s; renew it with the CA %s", name, own)
 	}
 	s, err := e.EST(ctx, own)
 	if err != nil {
@@ -237,7 +243,7 @@ func (e *EST) RenewShown(ctx context.Context, name string, shown *x509.Certifica
 	return e.renewals.renewFor(ctx, issuer, shown, csr)
 }
 
-// ServedByEST returns an authority if it serves EST.
+// ServedByEST returns the CA with the given name if it serves EST.
 func (e *EST) ServedByEST(ctx context.Context, name string) (*Named, error) {
 	s, err := e.EST(ctx, name)
 	if err != nil {

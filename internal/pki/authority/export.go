@@ -14,8 +14,9 @@ import (
 
 const actionExport = "authority export"
 
-// Export writes an authority of yours as lines of JSON: a Portable, then its revocations, then its certificates. It has all that was committed
-// before the call. The key is in it, so the writer that begin returns has to encrypt; begin is not called for a refusal.
+// Export writes a named CA as JSON lines: a Portable, then the revocations, then the certificates.
+// The output includes everything that was committed before the call. It contains the private key,
+// so the writer that begin returns must encrypt it. begin is not called if the request is rejected.
 func (m Mover) Export(ctx context.Context, who policy.Principal, name string, begin func() (io.Writer, error)) error {
 	if err := m.mayAdminister(who, actionExport); err != nil {
 		return err
@@ -37,7 +38,8 @@ func (m Mover) Export(ctx context.Context, who policy.Principal, name string, be
 	if err := enc.Encode(p); err != nil {
 		return err
 	}
-	// Revocations first: an import into an authority that is at work must not make a revoked certificate good for a moment.
+	// Write the revocations first, so that an import into an active CA never makes a revoked
+	// certificate briefly valid.
 	span := revokedSpan(issuer, "")
 	err = m.scan(ctx, span, false, func(kv *mvcc.KV) error {
 		r, err := parseRevocation(kv)
@@ -61,9 +63,9 @@ func (m Mover) Export(ctx context.Context, who policy.Principal, name string, be
 func (m Mover) portable(ctx context.Context, n *Named) (*pkitypes.Portable, error) {
 	switch {
 	case n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot:
-		return nil, pkitypes.ErrBadRequest.WithHint("%s is the cluster's own, and is copied only with the cluster: holdfast backup", n.Name)
+		return nil, pkitypes.ErrBadRequest.WithHint("%s is a built-in CA and can be copied only with the whole cluster; use holdfast backup", n.Name)
 	case n.keyless:
-		return nil, pkitypes.ErrBadRequest.WithHint("%s has been replaced, and its key is gone: name %s", n.Name, n.successor())
+		return nil, pkitypes.ErrBadRequest.WithHint("%s has been rotated and its key has been deleted; use the name %s instead", n.Name, n.successor())
 	}
 	key, err := m.signers.signer(ctx, n)
 	if err != nil {

@@ -21,28 +21,31 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// The cluster's own authority is a root and one issuer for each role. It is replaced as a whole, and for a while members accept the
-// certificates of two such generations: the one that signs, and the next or the former one.
+// The cluster CA consists of a root and one issuer for each role, which are rotated together.
+// During a rotation, members accept the certificates of two generations: the current generation,
+// which signs, and either the next or the previous generation.
 
-// Generation has the certificates of one generation.
+// Generation holds the certificates of one generation of the cluster CA.
 type Generation struct {
 	Root    *x509.Certificate
 	Issuers map[policy.Role]*x509.Certificate
 }
 
-// Trusted says whose certificates a member accepts.
+// Trusted lists the CA certificates that a member trusts.
 type Trusted struct {
 	Signs Generation
-	Other *Generation // the next or the former one; nil: there is none
+	Other *Generation // the next or previous generation; nil outside a rotation
 
-	// Retired are roots and issuers of members that sign nothing any more. A member that was off since comes back with a certificate of theirs, and
-	// an old join token names such a root.
+	// Retired holds the roots and member issuers that no longer sign. A member that was offline
+	// during a rotation returns with a certificate from a retired issuer, and an old join token can
+	// refer to a retired root.
 	Retired []*x509.Certificate
-	// Links lead from the issuer of members of each generation to the next, oldest first: a member that was off meanwhile finds the present one.
+	// Links holds cross-certificates from each generation's member issuer to the next, oldest
+	// first. They let a member that was offline verify the current issuer.
 	Links []*x509.Certificate
 }
 
-// Roots returns the roots of both generations, the one that signs first.
+// Roots returns the roots of both generations, starting with the current root.
 func (t *Trusted) Roots() []*x509.Certificate {
 	if t.Signs.Root == nil {
 		return nil
@@ -54,7 +57,7 @@ func (t *Trusted) Roots() []*x509.Certificate {
 	return roots
 }
 
-// Equal reports whether both accept the same.
+// Equal reports whether t and o contain the same certificates.
 func (t *Trusted) Equal(o *Trusted) bool {
 	return slices.EqualFunc(t.all(), o.all(), (*x509.Certificate).Equal)
 }
@@ -74,29 +77,31 @@ func (t *Trusted) all() (out []*x509.Certificate) {
 	return slices.Concat(out, t.Retired, t.Links)
 }
 
-// mostLinks bounds what members add to their chains. One that was off while the authority was replaced more often does not find back.
+// mostLinks limits the number of cross-certificates that members add to their chains. A member that
+// was offline for more rotations than this cannot reconnect.
 const mostLinks = 5
 
-// loaded is the cluster's own authority as its rows had it.
+// loaded is a snapshot of the cluster CA, as read from its rows.
 type loaded struct {
 	issuers  map[policy.Role]certs.Authority
-	former   map[policy.Role]certs.Authority // with their keys: their revocation lists go on
-	retired  []*Named                        // of generations before: what they have issued can still be renewed
-	previous *previousRoot                   // nil: the public port serves the current root only
+	former   map[policy.Role]certs.Authority // previous issuers with their keys, which still sign CRLs
+	retired  []*Named                        // issuers of older generations, whose certificates can still be renewed
+	previous *previousRoot                   // nil if the public port serves only the current root
 	trust    Trusted
 	rotation rotation
-	revision int64 // of the rotation's row
+	revision int64 // revision of the rotation row
 }
 
-// The suffixes of the names in rows: those of the generation that signs have none, those of a former one have its number.
+// In row keys, the names of the current generation have no suffix, the names of the next generation
+// end with nextSuffix, and the names of a previous generation end with its number.
 const nextSuffix = ".next"
 
 func numbered(n int) string { return "." + strconv.Itoa(n) }
 
-// rootRows are the certificates below root/, by the rest of their keys.
+// rootRows holds the certificates stored under root/, indexed by the rest of the key.
 type rootRows map[string]*x509.Certificate
 
-// ClusterIssuers has the cluster's own authority in memory, with the keys of its issuers.
+// ClusterIssuers holds the cluster CA in memory, including the keys of its issuers.
 type ClusterIssuers struct {
 	*base
 
@@ -104,7 +109,7 @@ type ClusterIssuers struct {
 	loaded
 }
 
-// Load reads the authority from its rows. It returns ErrNoAuthority if there are none.
+// Load reads the cluster CA from the store. It returns ErrNoAuthority if the cluster has no CA.
 func (is *ClusterIssuers) Load(ctx context.Context) error {
 	l, err := is.load(ctx)
 	if err != nil {
@@ -116,7 +121,8 @@ func (is *ClusterIssuers) Load(ctx context.Context) error {
 	return nil
 }
 
-// load reads until the keys are those of the certificates: they are replaced together, but cannot be read together.
+// load retries until the keys match the certificates. They are written in one transaction, but
+// cannot be read in one.
 func (is *ClusterIssuers) load(ctx context.Context) (l *loaded, err error) {
 	for range 5 {
 		if l, err = is.loadOnce(ctx); !errors.Is(err, pkitypes.ErrMoved) {
@@ -128,12 +134,12 @@ func (is *ClusterIssuers) load(ctx context.Context) (l *loaded, err error) {
 
 func (is *ClusterIssuers) loadOnce(ctx context.Context) (*loaded, error) {
 	l := &loaded{}
-	kv, err := is.kv(ctx, []byte(rotationKey)) // before the others: Refresh notices a later change
+	kv, err := is.kv(ctx, []byte(rotationKey)) // read first, so that Refresh notices any later change
 	if err == nil && kv != nil {
 		l.revision, err = kv.ModRevision, json.Unmarshal(kv.Value, &l.rotation)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("the row %s: %w", rotationKey, err)
+		return nil, fmt.Errorf("read row %s: %w", rotationKey, err)
 	}
 	rows, err := is.rootRows(ctx)
 	if err != nil {
@@ -190,7 +196,7 @@ func (is *ClusterIssuers) rootRows(ctx context.Context) (rootRows, error) {
 	err := is.scan(ctx, storage.Span{Start: rootKey(""), End: []byte("root0")}, false, func(kv *mvcc.KV) error {
 		cert, err := x509.ParseCertificate(kv.Value)
 		if err != nil {
-			return fmt.Errorf("the certificate %s in the cluster's state: %w", kv.Key, err)
+			return fmt.Errorf("parse the stored certificate %s: %w", kv.Key, err)
 		}
 		rows[strings.TrimPrefix(string(kv.Key), "root/")] = cert
 		return nil
@@ -211,7 +217,7 @@ func (rows rootRows) generation(suffix string) (Generation, error) {
 	return g, nil
 }
 
-// retired describes the issuers of a generation whose keys are gone.
+// retired returns the issuers of a generation whose keys have been deleted.
 func (rows rootRows) retired(suffix string) (list []*Named) {
 	for role, name := range Roles() {
 		if cert := rows[name+suffix]; cert != nil {
@@ -245,7 +251,7 @@ func (is *ClusterIssuers) issuersOf(ctx context.Context, rows rootRows, suffix s
 	return issuers, nil
 }
 
-// Refresh loads the authority again if its rows have changed, in the state that this member has applied.
+// Refresh reloads the cluster CA if its rows have changed in this member's local state.
 func (is *ClusterIssuers) Refresh(ctx context.Context) (changed bool, err error) {
 	kv, err := is.look(ctx, []byte(rotationKey), true)
 	if err != nil {
@@ -260,7 +266,8 @@ func (is *ClusterIssuers) Refresh(ctx context.Context) (changed bool, err error)
 	return true, is.Load(ctx)
 }
 
-// AppliedRoot returns the root that signs in the state that this member has applied: Root may be a moment behind.
+// AppliedRoot returns the current root from this member's local state. The cached value that Root
+// returns may lag slightly behind it.
 func (is *ClusterIssuers) AppliedRoot(ctx context.Context) (*x509.Certificate, error) {
 	root, err := is.appliedCertificate(ctx, rootName)
 	if err == nil && root == nil {
@@ -269,7 +276,8 @@ func (is *ClusterIssuers) AppliedRoot(ctx context.Context) (*x509.Certificate, e
 	return root, err
 }
 
-// StagedRoot returns the root of the next generation in that state; nil if none is staged.
+// StagedRoot returns the root of the next generation from this member's local state, or nil if no
+// generation is staged.
 func (is *ClusterIssuers) StagedRoot(ctx context.Context) (*x509.Certificate, error) {
 	return is.appliedCertificate(ctx, rootName+nextSuffix)
 }
@@ -282,12 +290,13 @@ func (is *ClusterIssuers) appliedCertificate(ctx context.Context, name string) (
 	return certificateOf(kv)
 }
 
-// certificateOf reads a row below root/.
+// certificateOf parses the certificate in a row under root/.
 func certificateOf(kv *mvcc.KV) (*x509.Certificate, error) {
 	return certificateIn(func([]byte) ([]byte, error) { return kv.Value, nil }, strings.TrimPrefix(string(kv.Key), "root/"))
 }
 
-// current returns what was loaded last. Load replaces it as a whole, so its maps and slices are read without the lock.
+// current returns the most recently loaded snapshot. Load replaces the whole snapshot, so its maps
+// and slices can be read without the lock.
 func (is *ClusterIssuers) current() loaded {
 	is.mu.Lock()
 	defer is.mu.Unlock()
@@ -305,24 +314,25 @@ func (is *ClusterIssuers) roleSigner(n *Named) (crypto.Signer, error) {
 	if i := issuers[n.role]; i.Certificate != nil && i.Certificate.Equal(n.Certificate()) {
 		return i.Signer, nil
 	}
-	return nil, pkitypes.ErrMoved // replaced since
+	return nil, pkitypes.ErrMoved // the issuer was rotated after n was looked up
 }
 
-// Trusted returns whose certificates members accept now.
+// Trusted returns the CA certificates that members currently trust.
 func (is *ClusterIssuers) Trusted() Trusted {
 	is.mu.Lock()
 	defer is.mu.Unlock()
 	return is.trust
 }
 
-// Root returns the cluster's root that signs; nil before Load.
+// Root returns the current cluster root, or nil before Load.
 func (is *ClusterIssuers) Root() *x509.Certificate {
 	is.mu.Lock()
 	defer is.mu.Unlock()
 	return is.trust.Signs.Root
 }
 
-// Roots returns what clients should trust: the root, and while it is replaced the other one too.
+// Roots returns the roots that clients should trust: the current root and, during a rotation, the
+// root of the other generation.
 func (is *ClusterIssuers) Roots() []*x509.Certificate {
 	t := is.Trusted()
 	return t.Roots()
@@ -333,7 +343,7 @@ func (is *ClusterIssuers) Issuers() map[policy.Role]*x509.Certificate {
 	return is.Trusted().Signs.Issuers
 }
 
-// Establish writes the rows of a new authority. If the cluster already has one, it does nothing.
+// Establish stores a new cluster CA. It does nothing if the cluster already has a CA.
 func (is *ClusterIssuers) Establish(ctx context.Context, s Bootstrap) error {
 	txn := &state.Txn{Space: mvcc.SpaceCA, Compare: []state.Compare{absent(rootKey("root"))}}
 	add := func(p *state.Put) { txn.Success = append(txn.Success, state.Op{Put: p}) }
@@ -360,16 +370,16 @@ func (is *ClusterIssuers) sealIssuer(name string, i certs.Authority) (*state.Put
 	return put(secretKey("issuer/"+name), wrapped), err
 }
 
-// ready returns an error if the cluster has no authority of its own.
+// ready returns an error if the cluster has no built-in CA.
 func (is *ClusterIssuers) ready() error {
 	if is.Root() == nil {
-		return pkitypes.ErrNoAuthority.WithHint("only a cluster that `holdfast server` has created has one")
+		return pkitypes.ErrNoAuthority.WithHint("only clusters created with `holdfast server` have a built-in CA")
 	}
 	return nil
 }
 
-// roleNamed describes one of the role issuers; nil if there is none with that name. While the authority is replaced, the former issuer of the
-// role client has the name client.0, or another number.
+// roleNamed returns the built-in issuer with the given name, or nil if there is none. During a
+// rotation, the name of a previous issuer includes its generation, for example client.0.
 func (is *ClusterIssuers) roleNamed(name string) *Named {
 	word, _, former := strings.Cut(name, ".")
 	is.mu.Lock()

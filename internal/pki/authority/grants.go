@@ -25,33 +25,34 @@ const (
 	actionRevert = "grant revoke"
 )
 
-// GrantRequest describes the right of somebody who is no admin to request certificates from one authority.
+// GrantRequest describes a grant to create. A grant permits a non-admin to request certificates
+// from one CA.
 type GrantRequest struct {
 	Authority string
-	To        string          // who gets it: a name for people, or the common name of a certificate
-	Client    bool            // To is the common name of a certificate of the cluster's issuer client. Otherwise a token is made
-	CFSSL     bool            // an auth key for cfssl is made instead of a token
-	OIDC      *idtoken.Issuer // the holders are workloads with tokens of this issuer, and no token is made
+	To        string          // the grantee: a descriptive name, or the common name of a certificate
+	Client    bool            // To is the common name of a cluster client certificate, and no token is created
+	CFSSL     bool            // create a cfssl auth key instead of a token
+	OIDC      *idtoken.Issuer // grant access to workloads with tokens from this issuer; no request token is created
 	Limits    certs.Limits
-	Life      time.Duration // of the grant, not of certificates
-	Uses      int           // how many certificates may be issued; 0: any number
+	Life      time.Duration // lifetime of the grant, not of its certificates
+	Uses      int           // maximum number of certificates; 0 means unlimited
 }
 
-// Grant is such a right.
+// Grant permits a non-admin to request certificates from one CA.
 type Grant struct {
 	ID        string          `json:"id"`
 	Authority string          `json:"authority"`
 	To        string          `json:"to"`
 	Client    bool            `json:"client,omitempty"`
 	CFSSL     bool            `json:"cfssl,omitempty"`
-	AuthKey   []byte          `json:"-"` // for cfssl, a secret: only in a grant that was just made
+	AuthKey   []byte          `json:"-"` // cfssl secret; set only when the grant is created
 	OIDC      *idtoken.Issuer `json:"oidc,omitempty"`
 	Limits    certs.Limits    `json:"limits"`
 	Created   time.Time       `json:"created"`
 	By        string          `json:"by"`
-	Parent    string          `json:"parent,omitempty"` // ISSUER/SERIAL of the certificate of By
+	Parent    string          `json:"parent,omitempty"` // ISSUER/SERIAL of the creator's certificate
 	Expires   time.Time       `json:"expires"`
-	Uses      int             `json:"uses,omitempty"` // 0: any number
+	Uses      int             `json:"uses,omitempty"` // 0 means unlimited
 	Used      int             `json:"used,omitempty"` // counted only if Uses is not 0
 	Revoked   *time.Time      `json:"revoked,omitempty"`
 
@@ -64,7 +65,8 @@ type grantRecord struct {
 	RevokedBy string `json:"revokedBy,omitempty"`
 }
 
-// Rows of grants: the grants themselves by id, the id of a client's grant by authority and common name, and the certificates of each grant.
+// These prefixes hold the grants by ID, the IDs of client grants by CA and common name, and the
+// certificates issued under each grant.
 const (
 	grantPrefix   = "grant/"
 	granteePrefix = "grantee/"
@@ -74,8 +76,8 @@ const (
 
 func grantKey(id string) []byte { return []byte(grantPrefix + id) }
 
-// grantTokenKey returns the key of a tokenRecord with the hash of a request token. It is among those of join tokens: a cluster that is restored from a
-// backup accepts neither.
+// grantTokenKey returns the key of the tokenRecord that holds the hash of a request token. Request
+// tokens share a prefix with join tokens, so a cluster restored from a backup accepts neither kind.
 func grantTokenKey(id string) []byte { return []byte(tokenPrefix + "request/" + id) }
 
 func granteeKey(authority, name string) []byte {
@@ -87,7 +89,7 @@ func grantedKey(id string, c policy.Certificate) []byte {
 	return []byte(grantedPrefix + id + "/" + c.Issuer + "/" + c.Serial)
 }
 
-// good returns an error unless certificates can be requested with g now.
+// good returns an error if g has expired or been revoked.
 func (g *Grant) good(now time.Time) error {
 	if g.Revoked != nil || !now.Before(g.Expires) {
 		return noGrant()
@@ -95,24 +97,26 @@ func (g *Grant) good(now time.Time) error {
 	return nil
 }
 
-// open reports whether g is good and not used up.
+// open reports whether g is active and has not reached its certificate limit.
 func (g *Grant) open(now time.Time) bool {
 	return g.good(now) == nil && (g.Uses == 0 || g.Used < g.Uses)
 }
 
 func noGrant() error {
-	return pkitypes.ErrNoGrant.WithHint("ask an admin for another one (holdfast ca grant)")
+	return pkitypes.ErrNoGrant.WithHint("ask an admin for a new grant (holdfast ca grant)")
 }
 
-// Grants keeps who may have certificates without being an admin, and finds a grant by token, client or CFSSL key.
+// Grants stores the grants that let non-admins request certificates, and finds a grant by its
+// token, client certificate or cfssl key.
 type Grants struct {
 	*base
 	own       *ClusterIssuers
 	directory *Directory
 }
 
-// Grant gives somebody the right to request certificates from an authority. The token is empty for the holder of a client certificate or an auth key; of others only
-// the hash is stored. The limits can only narrow the authority's policy, which counts as it is at each request.
+// Grant creates a grant to request certificates from a CA. The returned token is empty for client
+// certificate, cfssl and OIDC grants. Otherwise only the token's hash is stored. The grant's limits
+// can only narrow the CA's policy, which is evaluated again for each request.
 func (gs *Grants) Grant(ctx context.Context, who policy.Principal, r GrantRequest) (*Grant, certs.Token, error) {
 	none := certs.Token{}
 	if err := gs.mayAdminister(who, actionGrant); err != nil {
@@ -124,19 +128,19 @@ func (gs *Grants) Grant(ctx context.Context, who policy.Principal, r GrantReques
 	}
 	switch {
 	case n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot:
-		return nil, none, pkitypes.ErrBadRequest.WithHint("%s is the cluster's own, whose certificates give rights in it: only admins issue them", n.Name)
+		return nil, none, pkitypes.ErrBadRequest.WithHint("%s is a built-in CA, whose certificates grant access to the cluster; only admins can issue them", n.Name)
 	case !n.certify:
-		return nil, none, pkitypes.ErrBadRequest.WithHint("%s is replaced, or replaces another one: name %s", n.Name, n.successor())
+		return nil, none, pkitypes.ErrBadRequest.WithHint("%s is a previous or staged generation of a CA; use the name %s instead", n.Name, n.successor())
 	case n.Ended != nil:
 		return nil, none, pkitypes.ErrEnded
 	case n.Certificate() == nil:
 		return nil, none, pkitypes.ErrWaiting
 	case len(r.To) == 0 || len(r.To) > 64 || strings.ContainsFunc(r.To, func(c rune) bool { return c < ' ' || c == 0x7f }):
-		return nil, none, pkitypes.ErrBadRequest.WithHint("say who gets the right, in 1 to 64 characters")
+		return nil, none, pkitypes.ErrBadRequest.WithHint("specify the grantee as a name of 1 to 64 characters")
 	case r.Life <= 0 || r.Life > maxGrantLife:
-		return nil, none, pkitypes.ErrBadRequest.WithHint("a grant lasts between a second and 10 years")
+		return nil, none, pkitypes.ErrBadRequest.WithHint("the lifetime of a grant must be between 1 second and 10 years")
 	case r.Client && r.CFSSL, r.OIDC != nil && (r.Client || r.CFSSL):
-		return nil, none, pkitypes.ErrBadRequest.WithHint("a grant is for only one of a client certificate, cfssl and an OIDC issuer")
+		return nil, none, pkitypes.ErrBadRequest.WithHint("specify at most one of a client certificate, cfssl and an OIDC issuer")
 	case r.Uses < 0:
 		return nil, none, pkitypes.ErrBadRequest.WithHint("the number of certificates cannot be negative")
 	}
@@ -228,7 +232,8 @@ func (gs *Grants) keepGrant(ctx context.Context, who policy.Principal, r *grantR
 	return &r.Grant, token, err
 }
 
-// FindGrant returns a grant by its id. It does not ask who wants to use it: a caller that has identified a holder by its own means may do so.
+// FindGrant returns the grant with the given ID. It performs no authentication, so a caller that
+// uses the grant must already have identified its holder.
 func (gs *Grants) FindGrant(ctx context.Context, id string) (*Grant, error) {
 	r, err := gs.grant(ctx, id)
 	if err != nil {
@@ -239,7 +244,7 @@ func (gs *Grants) FindGrant(ctx context.Context, id string) (*Grant, error) {
 
 func (gs *Grants) grant(ctx context.Context, id string) (*grantRecord, error) {
 	if len(id) != 16 || strings.Trim(id, "0123456789abcdef") != "" {
-		return nil, pkitypes.ErrNoSuchGrant.WithHint("an id has 16 digits; see: holdfast ca grants")
+		return nil, pkitypes.ErrNoSuchGrant.WithHint("a grant ID has 16 hexadecimal digits; see: holdfast ca grants")
 	}
 	kv, err := gs.kv(ctx, grantKey(id))
 	if err != nil {
@@ -254,10 +259,10 @@ func (gs *Grants) grant(ctx context.Context, id string) (*grantRecord, error) {
 func parseGrant(kv *mvcc.KV) (*grantRecord, error) {
 	r := new(grantRecord)
 	if err := json.Unmarshal(kv.Value, r); err != nil {
-		return nil, fmt.Errorf("the row %s: %w", kv.Key, err)
+		return nil, fmt.Errorf("read row %s: %w", kv.Key, err)
 	}
 	r.revision = kv.ModRevision
-	r.Limits.Named = r.Limits.Named || !slices.Equal(r.Limits.Names, []string{r.To}) // earlier releases do not store it
+	r.Limits.Named = r.Limits.Named || !slices.Equal(r.Limits.Names, []string{r.To}) // earlier releases do not store this field
 	return r, nil
 }
 
@@ -274,7 +279,7 @@ func (gs *Grants) GrantOfToken(ctx context.Context, token certs.Token) (*Grant, 
 	}
 	var record tokenRecord
 	if err := json.Unmarshal(data, &record); err != nil {
-		return nil, fmt.Errorf("the row of %v: %w", token, err)
+		return nil, fmt.Errorf("decode the row of %v: %w", token, err)
 	}
 	if len(record.Hash) != sha256.Size || !token.Matches([sha256.Size]byte(record.Hash)) {
 		return nil, noGrant()
@@ -287,7 +292,7 @@ func (gs *Grants) GrantOfToken(ctx context.Context, token certs.Token) (*Grant, 
 	return g, g.good(gs.o.Now())
 }
 
-// grantOfClient returns the grant of the holder of a client certificate; nil if it has none.
+// grantOfClient returns the grant for the holder of a client certificate, or nil if there is none.
 func (gs *Grants) grantOfClient(ctx context.Context, who policy.Principal, authority string) (*Grant, error) {
 	if who.Kind() != policy.Holder || who.Role() != policy.RoleClient {
 		return nil, nil
@@ -295,7 +300,8 @@ func (gs *Grants) grantOfClient(ctx context.Context, who policy.Principal, autho
 	return gs.grantOfName(ctx, who.Name(), authority)
 }
 
-// grantOfName returns the grant of the holders of client certificates with a common name; nil if there is none.
+// grantOfName returns the grant for client certificates with the given common name, or nil if there
+// is none.
 func (gs *Grants) grantOfName(ctx context.Context, name, authority string) (*Grant, error) {
 	if name == "" || !validName(authority) {
 		return nil, nil
@@ -311,28 +317,8 @@ func (gs *Grants) grantOfName(ctx context.Context, name, authority string) (*Gra
 	return g, nil
 }
 
-// MayHave returns an error unless a grant allows a certificate of a profile for host names and addresses now: before there is a key and a request.
-// Request checks everything again.
-func (gs *Grants) MayHave(ctx context.Context, g *Grant, profile string, hosts []string) error {
-	n, form, err := gs.under(ctx, g, profile)
-	if err != nil {
-		return err
-	}
-	return n.refusal(n.Policy.CheckNames(&g.Limits, form, hosts))
-}
-
-// under returns the authority and the profile for a request with a grant.
-func (gs *Grants) under(ctx context.Context, g *Grant, profile string) (n *Named, form certs.Form, err error) {
-	if err := g.good(gs.o.Now()); err != nil {
-		return nil, form, err
-	}
-	if n, err = gs.directory.Lookup(ctx, g.Authority); err == nil {
-		form, err = n.profile(profile)
-	}
-	return n, form, err
-}
-
-// usable returns the grant with which somebody requests a certificate now; nil if the caller needs none.
+// usable returns the grant with the given ID, or an error if it is not active. It returns nil if id
+// is empty, which means that the caller needs no grant.
 func (gs *Grants) usable(ctx context.Context, id string) (*grantRecord, error) {
 	if id == "" {
 		return nil, nil
@@ -351,7 +337,7 @@ func (r *grantRecord) limits() *certs.Limits {
 	return &r.Limits
 }
 
-// text is the part of an audit line about a certificate that names the grant.
+// text returns the suffix that identifies the grant in an audit event about a certificate.
 func (r *grantRecord) text() string {
 	if r == nil {
 		return ""
@@ -359,14 +345,15 @@ func (r *grantRecord) text() string {
 	return fmt.Sprintf(", for %s with the grant %s", r.To, r.ID)
 }
 
-// spend completes a certificate that is issued with a grant. A grant that counts its certificates
-// changes with each; others do not, so that many can use them at once.
+// spend adds the grant's conditions and rows to the issuance of a certificate. Only a grant with a
+// certificate limit is updated each time, so other grants can be used concurrently without
+// conflicts.
 func (gs *Grants) spend(r *grantRecord, i *issuance, n *Named) error {
 	if r == nil {
 		return nil
 	}
 	i.record.By, i.record.Grant = r.To, r.ID
-	if r.Limits.MaxLife < n.Policy.For(i.record.Profile).Life { // the certificate is meant to end: see SignRequest.Life
+	if r.Limits.MaxLife < n.Policy.For(i.record.Profile).Life { // the certificate is meant to expire; see SignRequest.Life
 		i.record.Renewable = new(bool)
 	}
 	i.add([]state.Compare{unchanged(grantKey(r.ID), r.revision)}, put(grantedKey(r.ID, i.name), nil))
@@ -382,8 +369,8 @@ func (gs *Grants) spend(r *grantRecord, i *issuance, n *Named) error {
 	return err
 }
 
-// inherit completes the renewal of a certificate that was issued with a grant. The grant may have
-// expired, but it must not be revoked, and its limits must allow the certificate.
+// inherit links a renewal to the grant under which the original certificate was issued. The grant
+// may have expired, but it must not be revoked, and its limits must allow the certificate.
 func (gs *Grants) inherit(ctx context.Context, i *issuance, form certs.Form) error {
 	id := i.record.Grant
 	if id == "" {
@@ -391,7 +378,7 @@ func (gs *Grants) inherit(ctx context.Context, i *issuance, form certs.Form) err
 	}
 	r, err := gs.grant(ctx, id)
 	if errors.Is(err, pkitypes.ErrNoSuchGrant) || err == nil && r.Revoked != nil {
-		err = pkitypes.ErrGrantRevoked.WithHint("ask an admin: holdfast ca grant")
+		err = pkitypes.ErrGrantRevoked.WithHint("ask an admin for a new grant: holdfast ca grant")
 	}
 	if err != nil {
 		return err
@@ -400,13 +387,15 @@ func (gs *Grants) inherit(ctx context.Context, i *issuance, form certs.Form) err
 	return r.Limits.AllowRenewal(form, i.leaf)
 }
 
-// GrantPage is a page of grants, by id. Next is the start of the next page; it is empty on the last one.
+// GrantPage is a page of grants, ordered by ID. Next is the start of the next page, and is empty on
+// the last page.
 type GrantPage struct {
 	Grants []Grant `json:"grants"`
 	Next   string  `json:"next,omitempty"`
 }
 
-// Grants lists the grants of an authority, or of all if the name is empty, from an id on.
+// Grants lists the grants of a CA, starting at the ID from. If authority is empty, it lists the
+// grants of all CAs.
 func (gs *Grants) Grants(ctx context.Context, authority, from string) (*GrantPage, error) {
 	out, seen := &GrantPage{Grants: []Grant{}}, 0
 	err := gs.scan(ctx, storage.Span{Start: grantKey(from), End: []byte("grant0")}, false, func(kv *mvcc.KV) error {
@@ -429,12 +418,13 @@ func (gs *Grants) Grants(ctx context.Context, authority, from string) (*GrantPag
 	return out, err
 }
 
-// RevokeGrant ends a grant: nothing is requested with it any more, and what was issued with it is not renewed.
+// RevokeGrant revokes a grant. The grant can no longer be used, and the certificates issued under
+// it can no longer be renewed.
 func (gs *Grants) RevokeGrant(ctx context.Context, who policy.Principal, id string) (*Grant, error) {
 	if err := gs.mayAdminister(who, actionRevert); err != nil {
 		return nil, err
 	}
-	for range 100 { // each certificate that is issued meanwhile may change the row
+	for range 100 { // each concurrent issuance may modify the row
 		r, err := gs.grant(ctx, id)
 		if err != nil || r.Revoked != nil {
 			return &r.orNone().Grant, err
@@ -463,5 +453,6 @@ func (r *grantRecord) orNone() *grantRecord {
 	return r
 }
 
-// grantedPage is how many certificates one call of RevokeGranted looks at: each is a write of its own.
+// grantedPage is the maximum number of certificates that one call of RevokeGranted examines. Each
+// certificate needs a separate write.
 const grantedPage = 100

@@ -18,11 +18,13 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// An OIDC grant has no secret. Its holders are the workloads whose tokens an issuer has signed.
+// An OIDC grant has no secret. It can be used by any workload that has a matching token signed by
+// the grant's issuer.
 
 const (
 	oidcPrefix = "oidc/"
-	// maxOIDCGrants bounds the work for one request: all OIDC grants of a CA are read.
+	// maxOIDCGrants limits the work per request, because each request reads all OIDC grants of the
+	// CA.
 	maxOIDCGrants = 200
 )
 
@@ -31,10 +33,11 @@ var errNoOIDCGrant = fault.New(fault.Denied, "no grant of this CA accepts the OI
 // workload is the verified holder of an OIDC grant.
 type workload struct {
 	subject string
-	limits  certs.Limits // with the token's claims in place of the placeholders
+	limits  certs.Limits // placeholders are replaced with the token's claims
 }
 
-// limitWorkloads completes the limits of an OIDC grant. Its names and hosts may contain {CLAIM}.
+// limitWorkloads validates and normalizes the limits of an OIDC grant, whose names and hosts may
+// contain {CLAIM} placeholders.
 func limitWorkloads(p *certs.Policy, r GrantRequest, own certs.DN) (certs.Limits, error) {
 	if err := r.OIDC.Check(); err != nil {
 		return certs.Limits{}, err
@@ -47,15 +50,15 @@ func limitWorkloads(p *certs.Policy, r GrantRequest, own certs.DN) (certs.Limits
 	if err != nil {
 		return limits, err
 	}
-	for i, host := range r.Limits.Hosts { // Limit has added the kind of each pattern
+	for i, host := range r.Limits.Hosts { // Limit has prefixed each pattern with its type
 		limits.Hosts[i] = strings.TrimSuffix(limits.Hosts[i], sample.Hosts[i]) + host
 	}
 	copy(limits.Names, r.Limits.Names)
 	return limits, nil
 }
 
-// expand replaces the placeholders in limits. A value can never widen a pattern: it contains no star,
-// and in a host name it stands for at most one label.
+// expand replaces the placeholders in l with claims. A claim can never widen a pattern, because it
+// cannot contain a wildcard and fills at most one label of a host name.
 func expand(l certs.Limits, claim func(name string) (string, bool)) (_ certs.Limits, err error) {
 	l.Names, l.Hosts = slices.Clone(l.Names), slices.Clone(l.Hosts)
 	for i := 0; i < len(l.Names) && err == nil; i++ {
@@ -77,7 +80,8 @@ func expand(l certs.Limits, claim func(name string) (string, bool)) (_ certs.Lim
 // beforePath matches the scheme and the host of a URI. The name of a claim may contain a slash.
 var beforePath = regexp.MustCompile(`^[^{]*://(\{[^}]*\}|[^/{])*`)
 
-// oidcGrants returns the OIDC grants of a CA that are in force, and the index rows of the others.
+// oidcGrants returns the usable OIDC grants of a CA, and the index rows of the grants that are no
+// longer usable.
 func (gs *Grants) oidcGrants(ctx context.Context, authority string) (list []*Grant, over []*mvcc.KV, err error) {
 	prefix := oidcPrefix + authority + "/"
 	err = gs.scan(ctx, storage.Span{Start: []byte(prefix), End: []byte(oidcPrefix + authority + "0")}, false, func(index *mvcc.KV) error {
@@ -96,7 +100,8 @@ func (gs *Grants) oidcGrants(ctx context.Context, authority string) (list []*Gra
 	return list, over, err
 }
 
-// indexOIDC returns the row by which a new OIDC grant is found, and deletes those of grants that are over.
+// indexOIDC returns the index row for a new OIDC grant. It also deletes the index rows of grants
+// that are no longer usable.
 func (gs *Grants) indexOIDC(ctx context.Context, g *Grant) (*state.Put, error) {
 	if err := gs.needLevel(ctx, credentialLevel); err != nil {
 		return nil, err
@@ -106,13 +111,13 @@ func (gs *Grants) indexOIDC(ctx context.Context, g *Grant) (*state.Put, error) {
 		return nil, err
 	}
 	if len(list) >= maxOIDCGrants {
-		return nil, fault.New(fault.Conflict, "the CA has too many OIDC grants").WithHint("it may have %d: serve several workloads with one grant, with {CLAIM} in its names", maxOIDCGrants)
+		return nil, fault.New(fault.Conflict, "the CA has too many OIDC grants").WithHint("a CA can have at most %d; use {CLAIM} placeholders in names to cover several workloads with one grant", maxOIDCGrants)
 	}
 	return put([]byte(oidcPrefix+g.Authority+"/"+g.ID), nil), gs.remove(ctx, over)
 }
 
-// RequestAsWorkload issues a certificate to the holder of an OIDC token, with the first grant of the
-// CA that accepts the token and allows the request.
+// RequestAsWorkload issues a certificate to the holder of an OIDC token. It uses the first grant of
+// the CA that accepts the token and allows the request.
 func (s *Signing) RequestAsWorkload(ctx context.Context, token string, r SignRequest) (*Signed, error) {
 	issuer, subject, err := idtoken.Peek(token)
 	Show(ctx, fmt.Sprintf("OIDC token of %.256q from %.256q", subject, issuer), false)

@@ -5,20 +5,21 @@ import (
 	"crypto/x509"
 )
 
-// Earlier releases issued client certificates for a common name that their grant does not allow.
-// They are not renewed, and an admin must learn that before they expire.
+// Earlier releases could issue a client certificate for a common name that its grant does not
+// allow. Such certificates cannot be renewed, so an admin must be warned before they expire.
 
-// exceeds reports whether the limits of its grant refuse the renewal of a certificate of the CA n.
+// exceeds reports whether the limits of g prevent the renewal of a certificate issued by n.
 func (r *issuedRecord) exceeds(g *Grant, n *Named) bool {
 	form, err := n.profile(r.Profile)
-	if err != nil { // the CA refuses first
+	if err != nil { // the CA's policy rejects the renewal first
 		return false
 	}
 	cert, err := x509.ParseCertificate(r.DER)
 	return err == nil && g.Limits.AllowRenewal(form, cert) != nil
 }
 
-// ungrantedName returns the common name of a certificate that exceeds its grant, and otherwise "".
+// ungrantedName returns the common name of a certificate that exceeds the limits of its grant.
+// Otherwise it returns "".
 func (en *Expirations) ungrantedName(ctx context.Context, n *Named, r *issuedRecord) (string, error) {
 	if n == nil || r.Grant == "" {
 		return "", nil

@@ -263,8 +263,9 @@ func TestClientGrant(t *testing.T) {
 	if _, _, err := h.Grants.Grant(t.Context(), h.admin, GrantRequest{Authority: "web", To: "bob", Client: true, Life: time.Hour}); !errors.Is(err, pkitypes.ErrGrantExists) {
 		t.Errorf("a second grant: %v", err)
 	}
-	h.check(h.Grants.MayHave(t.Context(), g, "server", []string{"b.example"}))
-	if err := h.Grants.MayHave(t.Context(), g, "server", []string{"b.test"}); !errors.Is(err, certs.ErrLimits) {
+	_, err = h.Signing.Request(t.Context(), bob, g, order("b.example"))
+	h.check(err)
+	if _, err := h.Signing.Request(t.Context(), bob, g, order("b.test")); !errors.Is(err, certs.ErrLimits) {
 		t.Errorf("%v", err)
 	}
 	_, err = h.Grants.RevokeGrant(t.Context(), h.admin, g.ID)

@@ -14,22 +14,23 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Programs on hosts report what they trust, so that a rotation can name the hosts that are behind.
+// Programs on hosts report which CA certificates they trust, so that the rotation status can list
+// the hosts that are out of date.
 
 const (
 	hostPrefix = "host/"
-	// hostGone is the time without a report after which a host is no longer listed.
+	// hostGone is how long a host remains listed after its last report.
 	hostGone = 30 * 24 * time.Hour
 )
 
-// hostRecord is the row of the last report for a line of certificates.
+// hostRecord is the row that holds the latest report for a renewal line.
 type hostRecord struct {
 	pkitypes.Host
 	Issuer  string `json:"issuer"`
 	Trusted []byte `json:"trusted"`
 }
 
-// Hosts keeps the reports of hosts.
+// Hosts stores the reports that hosts send when they check in.
 type Hosts struct {
 	*base
 	directory *Directory
@@ -39,10 +40,10 @@ type Hosts struct {
 	uses      *Usage
 }
 
-// CheckIn stores the report of a host that has connected from an address.
+// CheckIn stores the report of a host that connected from address.
 func (h *Hosts) CheckIn(ctx context.Context, c pkitypes.CheckIn, address string) error {
 	if len(c.Trusted) != 2*sha256.Size {
-		return pkitypes.ErrBadRequest.WithHint("trusted has %d bytes", 2*sha256.Size)
+		return pkitypes.ErrBadRequest.WithHint("the trusted field must be %d bytes long", 2*sha256.Size)
 	}
 	issuer, cert, err := h.renewals.holder(ctx, c.Certificate, c.Trusted, c.Nonce, c.Proof)
 	if err != nil {
@@ -62,7 +63,7 @@ func (h *Hosts) CheckIn(ctx context.Context, c pkitypes.CheckIn, address string)
 	}
 	h.uses.NoteCertificateUse(name)
 	if h.needLevel(ctx, credentialLevel) != nil {
-		return nil // the host reports again
+		return nil // the host will report again later
 	}
 	return h.keepReport(ctx, []byte(hostPrefix+line), hostRecord{
 		Host:   pkitypes.Host{Authority: issuer.successor(), Subject: record.DN, Serial: name.Serial, Address: address, Seen: h.o.Now().UTC().Truncate(time.Second)},
@@ -70,7 +71,7 @@ func (h *Hosts) CheckIn(ctx context.Context, c pkitypes.CheckIn, address string)
 	})
 }
 
-// keepReport stores a report, unless it repeats one of the last minute.
+// keepReport stores a report, unless an identical report was stored within the last minute.
 func (h *Hosts) keepReport(ctx context.Context, key []byte, report hostRecord) error {
 	var last hostRecord
 	kv, err := h.look(ctx, key, true)
@@ -87,8 +88,8 @@ func (h *Hosts) keepReport(ctx context.Context, key []byte, report hostRecord) e
 	return err
 }
 
-// AddHosts adds the hosts that are behind to the description of a CA's rotation. The root of the
-// cluster concerns all hosts, because they know the members by it.
+// AddHosts adds the hosts that are out of date to the status of a CA's rotation. A rotation of the
+// cluster root affects all hosts, because they use the root to verify the members.
 func (h *Hosts) AddHosts(ctx context.Context, name string, r *pkitypes.Rotation) error {
 	rotated, err := h.directory.lookup(ctx, name, true)
 	if err != nil {

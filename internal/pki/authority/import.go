@@ -21,11 +21,12 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// Mover brings authorities into the cluster, and copies them out.
+// Mover imports CAs into the cluster and exports them.
 //
-// An import has three steps, each of which any member takes, and may be asked for twice. Begin says how many records will come, Add writes them,
-// and Finish writes the authority and its key once all are there. So nothing signs a revocation list from half of the revocations. An import only
-// adds: it changes no record and takes back no revocation.
+// An import has three steps. Any member can perform each step, and each step can be retried. Begin
+// announces the number of records, Add writes them, and Finish stores the CA and its key once all
+// records have arrived. This order ensures that no CRL is signed from an incomplete set of
+// revocations. An import only adds data: it never modifies a record or undoes a revocation.
 type Mover struct {
 	*base
 	own       *ClusterIssuers
@@ -36,21 +37,21 @@ type Mover struct {
 	lifecycle *Lifecycle
 }
 
-// importRow is the row of the last import under a name.
+// importRow is the row of the most recent import under a name.
 type importRow struct {
 	pkitypes.Import
-	Certificate []byte `json:"certificate"` // the authority's, DER
+	Certificate []byte `json:"certificate"` // the CA certificate, DER
 
 	revision int64
 }
 
-// listFloor is the last revocation list that an authority has made elsewhere.
+// listFloor holds the number and date of the last CRL that a CA signed outside this cluster.
 type listFloor struct {
 	Number int64     `json:"number"`
 	This   time.Time `json:"thisUpdate,omitzero"`
 }
 
-// raise returns the higher number and the later date.
+// raise returns f with its number and date raised to at least the given values.
 func (f listFloor) raise(number int64, this time.Time) listFloor {
 	if f.Number = max(f.Number, number); this.After(f.This) {
 		f.This = this
@@ -60,15 +61,17 @@ func (f listFloor) raise(number int64, this time.Time) listFloor {
 
 const (
 	actionImport = "authority import"
-	// importLevel is the feature level from which every member goes on with the numbers of lists, and signs lists for a certificate without keyUsage.
+	// importLevel is the feature level from which all members continue the CRL numbering of an
+	// imported CA, and can sign CRLs for a CA certificate without keyUsage.
 	importLevel = state.SecretLevel
 )
 
-var errImport = fault.New(fault.Conflict, "the import cannot go on")
+var errImport = fault.New(fault.Conflict, "the import cannot continue")
 
 func importKey(name string) []byte { return []byte("import/" + name) }
 
-// CheckPortable returns an error unless p can become an authority of that name in some cluster.
+// CheckPortable returns an error unless p is valid for import under the given name. It performs
+// only the checks that do not depend on a cluster.
 func CheckPortable(p *pkitypes.Portable, name string, now time.Time) error {
 	_, _, err := openPortable(p, name, now)
 	return err
@@ -80,20 +83,21 @@ func openPortable(p *pkitypes.Portable, name string, now time.Time) ([]*x509.Cer
 		return nil, nil, err
 	}
 	if p.ListNumber < 0 || p.ListNumber >= pkitypes.MaxListNumber {
-		return nil, nil, pkitypes.ErrBadRequest.WithHint("the number of a revocation list is between 1 and 2^62")
+		return nil, nil, pkitypes.ErrBadRequest.WithHint("the CRL number must be between 1 and 2^62")
 	}
 	chain, err := certs.ParseCertificates([]byte(p.Chain))
 	if err != nil {
-		return nil, nil, pkitypes.ErrBadRequest.WithHint("the chain: %v", err)
+		return nil, nil, pkitypes.ErrBadRequest.WithHint("invalid certificate chain: %v", err)
 	}
 	key, err := certs.ParseKey([]byte(p.Key))
 	if err != nil {
-		return nil, nil, pkitypes.ErrBadRequest.WithHint("the key is not PKCS #8 in PEM")
+		return nil, nil, pkitypes.ErrBadRequest.WithHint("the key must be in PEM-encoded PKCS #8 format")
 	}
 	return chain, key, certs.CheckAdopted(now, chain, key.Public())
 }
 
-// Begin begins an import of so many records. One that was not finished under that name ends; what it has written stays.
+// Begin starts an import of the given number of records. It aborts any unfinished import under the
+// same name, but keeps the records that the aborted import has written.
 func (m Mover) Begin(ctx context.Context, who policy.Principal, name string, p *pkitypes.Portable, records int64) (*pkitypes.Import, error) {
 	if err := cmp.Or(m.mayAdminister(who, actionImport), m.own.ready()); err != nil {
 		return nil, err
@@ -103,10 +107,10 @@ func (m Mover) Begin(ctx context.Context, who policy.Principal, name string, p *
 		return nil, err
 	}
 	if s.FeatureLevel < importLevel {
-		return nil, errImport.WithHint("it needs every member on this release, and a finished upgrade: holdfast upgrade status")
+		return nil, errImport.WithHint("upgrade all members to this release and finish the upgrade; see: holdfast upgrade status")
 	}
 	if records < 0 || records > pkitypes.MaxImport {
-		return nil, pkitypes.ErrBadRequest.WithHint("an import has at most %d records", pkitypes.MaxImport)
+		return nil, pkitypes.ErrBadRequest.WithHint("an import can contain at most %d records", pkitypes.MaxImport)
 	}
 	chain, _, err := openPortable(p, name, m.o.Now())
 	if err != nil {
@@ -130,12 +134,13 @@ func (m Mover) Begin(ctx context.Context, who policy.Principal, name string, p *
 	return &r.Import, err
 }
 
-// present returns the authority of that name if it has the key of own; nil if neither the name nor the key is in use. Records and lists belong
-// to a key, so no two authorities may share one.
+// present returns the CA with the given name if it has the same key as own, or nil if neither the
+// name nor the key is in use. Records and CRLs are stored by key, so two CAs must never share a
+// key.
 func (m Mover) present(ctx context.Context, name string, own *x509.Certificate) (same *Named, err error) {
 	err = m.scan(ctx, storage.Span{Start: rootKey(""), End: []byte("root0")}, false, func(kv *mvcc.KV) error {
 		if bytes.Contains(kv.Value, own.RawSubjectPublicKeyInfo) {
-			return pkitypes.ErrBadRequest.WithHint("that key is one of the cluster's own")
+			return pkitypes.ErrBadRequest.WithHint("the key belongs to a built-in CA of this cluster")
 		}
 		return nil
 	})
@@ -151,20 +156,21 @@ func (m Mover) present(ctx context.Context, name string, own *x509.Certificate) 
 		c := n.Certificate()
 		switch sameKey := c != nil && certs.KeyDigest(c) == certs.KeyDigest(own); {
 		case sameKey && n.former:
-			return errImport.WithHint("that key was the one of %s, and has been replaced", n.successor())
+			return errImport.WithHint("the key belonged to CA %s and has been rotated out", n.successor())
 		case sameKey && n.Name != name:
-			return errImport.WithHint("the authority %s has that key: import under that name to add what it lacks", n.Name)
+			return errImport.WithHint("the authority %s already has this key; import under that name to add the missing records", n.Name)
 		case sameKey && bytes.Equal(c.RawSubject, own.RawSubject):
 			same = n
 		case n.Name == name:
-			taken = pkitypes.ErrAuthorityExists.WithHint("%s has another key or subject: choose another name", name)
+			taken = pkitypes.ErrAuthorityExists.WithHint("%s has a different key or subject; choose another name", name)
 		}
 		return nil
 	})
 	return same, cmp.Or(err, taken)
 }
 
-// step commits what plan returns, with the changes that it makes in the row of the import. plan returns errStop for a step that was taken before.
+// step commits the conditions and rows that plan returns, together with plan's changes to the
+// import row. plan returns errStop if the step has already been performed.
 func (m Mover) step(ctx context.Context, who policy.Principal, name, id string, plan func(*importRow) ([]state.Compare, []*state.Put, error)) (*pkitypes.Import, error) {
 	if err := m.mayAdminister(who, actionImport); err != nil {
 		return nil, err
@@ -175,7 +181,7 @@ func (m Mover) step(ctx context.Context, who policy.Principal, name, id string, 
 			return nil, err
 		}
 		if r == nil || r.ID != id {
-			return nil, errImport.WithHint("it has not begun, or another one has begun under that name since")
+			return nil, errImport.WithHint("the import was never started, or a newer import under the same name has replaced it")
 		}
 		conditions, puts, err := plan(r)
 		if errors.Is(err, errStop) {
@@ -195,13 +201,13 @@ func (m Mover) step(ctx context.Context, who policy.Principal, name, id string, 
 	return nil, pkitypes.ErrMoved
 }
 
-// Finish ends an import whose records have all come. From then on the authority is there.
+// Finish completes an import after all of its records have arrived, and makes the CA available.
 func (m Mover) Finish(ctx context.Context, who policy.Principal, name, id string, p *pkitypes.Portable) (*pkitypes.Import, error) {
 	out, err := m.step(ctx, who, name, id, func(r *importRow) ([]state.Compare, []*state.Put, error) { return m.finish(ctx, who, name, p, r) })
 	if err != nil {
 		return nil, err
 	}
-	m.o.Log.Info("imported an authority", "name", name, "certificates", out.Issued, "revocations", out.Revoked, "by", who.String())
+	m.o.Log.Info("imported a CA", "name", name, "certificates", out.Issued, "revocations", out.Revoked, "by", who.String())
 	n, err := m.lifecycle.anchored(ctx, name)
 	if err == nil {
 		m.lists.tryRenewCRL(ctx, n)
@@ -215,14 +221,14 @@ func (m Mover) finish(ctx context.Context, who policy.Principal, name string, p 
 	case err != nil:
 		return nil, nil, err
 	case !bytes.Equal(chain[0].Raw, r.Certificate):
-		return nil, nil, errImport.WithHint("it has begun with another certificate")
+		return nil, nil, errImport.WithHint("the import was started with a different certificate")
 	case r.Finished:
 		return nil, nil, errStop
 	case r.Done != r.Records:
-		return nil, nil, errImport.WithHint("%d of %d records have come: import again", r.Done, r.Records)
+		return nil, nil, errImport.WithHint("only %d of %d records have arrived; run the import again", r.Done, r.Records)
 	}
 	changed := changedKey(certs.KeyDigest(chain[0]))
-	before, err := m.kv(ctx, changed) // read first: of two imports of one key under two names, the second must see the first
+	before, err := m.kv(ctx, changed) // read first, so that concurrent imports of one key under two names conflict
 	if err != nil {
 		return nil, nil, err
 	}
@@ -251,7 +257,8 @@ func (m Mover) finish(ctx context.Context, who policy.Principal, name string, p 
 	return []state.Compare{unchanged(row.Key, n.revision), unchanged(changed, revisionOf(before))}, append(puts, row), err
 }
 
-// record returns the row of an imported authority. One that was internal in another cluster is external here: the root above it has stayed there.
+// record returns the row for an imported CA. A CA that was internal in another cluster becomes
+// external, because its services root remains in that cluster.
 func (m Mover) record(ctx context.Context, who policy.Principal, p *pkitypes.Portable, chain []*x509.Certificate, key crypto.Signer) (authorityRecord, error) {
 	src := certs.Source{Now: m.o.Now(), Rand: m.o.Rand}
 	r := authorityRecord{
@@ -264,7 +271,7 @@ func (m Mover) record(ctx context.Context, who policy.Principal, p *pkitypes.Por
 	if p.Anchor != nil {
 		anchor, err := x509.ParseCertificate(p.Anchor)
 		if err != nil || !certs.IsRoot(anchor) || !certs.AnchorFits(anchor, chain[0]) {
-			return r, pkitypes.ErrBadRequest.WithHint("the anchor is not one of this authority")
+			return r, pkitypes.ErrBadRequest.WithHint("the trust anchor does not belong to this CA")
 		}
 		r.Anchor = p.Anchor
 	}

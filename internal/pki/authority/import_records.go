@@ -20,10 +20,11 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// profileImported stands for the profile of a certificate from elsewhere that fits none.
+// profileImported is the profile recorded for an imported certificate that matches no profile.
 const profileImported = "imported"
 
-// Add writes records of an import. from is how many came before them.
+// Add writes a batch of records for an import. from is the number of records sent before this
+// batch.
 func (m Mover) Add(ctx context.Context, who policy.Principal, name, id string, from int64, records []pkitypes.PortableRecord) (*pkitypes.Import, error) {
 	return m.step(ctx, who, name, id, func(r *importRow) ([]state.Compare, []*state.Put, error) {
 		switch end := from + int64(len(records)); {
@@ -32,11 +33,11 @@ func (m Mover) Add(ctx context.Context, who policy.Principal, name, id string, f
 		case end == r.Done:
 			return nil, nil, errStop
 		case from != r.Done || end > r.Records:
-			return nil, nil, errImport.WithHint("%d of %d records have come, and these are %d after %d: import again", r.Done, r.Records, len(records), from)
+			return nil, nil, errImport.WithHint("%d of %d records have arrived, but this batch has %d records at offset %d; run the import again", r.Done, r.Records, len(records), from)
 		}
 		own, err := x509.ParseCertificate(r.Certificate)
 		if err != nil {
-			return nil, nil, fmt.Errorf("the row of the import of %s: %w", name, err)
+			return nil, nil, fmt.Errorf("decode the import row of %s: %w", name, err)
 		}
 		b := &importBatch{base: m.base, records: m.records, name: name, own: own, issuer: certs.KeyDigest(own), count: &r.Import, rows: map[string]*state.Put{}, lines: map[string]*lineRecord{}}
 		revoked := r.Revoked
@@ -55,7 +56,7 @@ func (m Mover) Add(ctx context.Context, who policy.Principal, name, id string, f
 	})
 }
 
-// importBatch collects one transaction of an import.
+// importBatch collects the conditions and rows of one import transaction.
 type importBatch struct {
 	*base
 	records *records
@@ -65,9 +66,9 @@ type importBatch struct {
 	count        *pkitypes.Import
 
 	conditions []state.Compare
-	rows       map[string]*state.Put // by key: a transaction writes none twice
+	rows       map[string]*state.Put // indexed by key, because a transaction cannot write a key twice
 	lines      map[string]*lineRecord
-	victims    []victim // revoked now, and on record before: they may have been renewed here
+	victims    []victim // known certificates that this batch revokes; this cluster may have renewed them
 }
 
 func (b *importBatch) put(rows ...*state.Put) {
@@ -76,7 +77,7 @@ func (b *importBatch) put(rows ...*state.Put) {
 	}
 }
 
-// create writes a row unless it is there.
+// create adds a row to the batch unless the row already exists.
 func (b *importBatch) create(ctx context.Context, key []byte, v any) (bool, error) {
 	there, err := b.look(ctx, key, true)
 	if err != nil || there != nil || b.rows[string(key)] != nil {
@@ -84,7 +85,7 @@ func (b *importBatch) create(ctx context.Context, key []byte, v any) (bool, erro
 	}
 	row, err := putJSON(key, v)
 	if err != nil {
-		return false, pkitypes.ErrBadRequest.WithHint("the record %s: %v", key, err)
+		return false, pkitypes.ErrBadRequest.WithHint("invalid record %s: %v", key, err)
 	}
 	b.put(row)
 	b.conditions = append(b.conditions, absent(key))
@@ -99,7 +100,7 @@ func (b *importBatch) add(ctx context.Context, p *pkitypes.PortableRecord) error
 	c := policy.Certificate{Issuer: b.issuer, Serial: serial}
 	issued, revoked := p.DER != nil || !p.NotAfter.IsZero(), !p.RevokedAt.IsZero()
 	if !issued && !revoked || certs.Reasons()[p.Reason] == "" || revoked && (p.RevokedAt.Year() < 1970 || p.RevokedAt.Year() > 9000) || !revoked && p.Reason != 0 {
-		return pkitypes.ErrBadRequest.WithHint("the record %s is empty, or time or reason of its revocation are not valid", serial)
+		return pkitypes.ErrBadRequest.WithHint("record %s is empty, or has an invalid revocation time or reason", serial)
 	}
 	if revoked {
 		if err := b.addRevocation(ctx, c, p); err != nil {
@@ -136,7 +137,8 @@ func (b *importBatch) revoke(ctx context.Context, c policy.Certificate, r revoke
 	return fresh, err
 }
 
-// by stands for whoever has issued or revoked elsewhere. `holdfast ca certs --by import` finds it.
+// by returns the actor to record for certificates that were issued or revoked outside this cluster.
+// `holdfast ca certs --by import` matches it.
 func (b *importBatch) by() string { return "import (" + b.count.By + ")" }
 
 func (b *importBatch) addIssued(ctx context.Context, c policy.Certificate, p *pkitypes.PortableRecord) error {
@@ -155,7 +157,7 @@ func (b *importBatch) addIssued(ctx context.Context, c policy.Certificate, p *pk
 	if err != nil {
 		return err
 	}
-	b.put(reminder[:min(1, len(reminder))]...) // not the row of the latest: records come in any order
+	b.put(reminder[:min(1, len(reminder))]...) // omit the latestRecord row, because records arrive in any order
 	if r.Line == "" || b.o.Now().After(r.NotAfter) {
 		return nil
 	}
@@ -166,7 +168,7 @@ func (b *importBatch) addIssued(ctx context.Context, c policy.Certificate, p *pk
 		}
 		b.lines[r.Line], b.conditions = l, append(b.conditions, unchanged(lineKey(r.Line), l.revision))
 	}
-	if l.Ended { // by a revocation here, which did not know of this one
+	if l.Ended { // this cluster revoked the line before it knew of this certificate
 		_, err := b.revoke(ctx, c, revokedRecord{At: b.o.Now()})
 		return err
 	}
@@ -176,8 +178,8 @@ func (b *importBatch) addIssued(ctx context.Context, c policy.Certificate, p *pk
 	return err
 }
 
-// addCompromised notes the key of a certificate that is revoked as keyCompromise. An export has the
-// revocation in an earlier record.
+// addCompromised marks the key of a certificate as compromised if the certificate is revoked with
+// the reason keyCompromise. In an export, the revocation is in an earlier record.
 func (b *importBatch) addCompromised(ctx context.Context, c policy.Certificate, p *pkitypes.PortableRecord, der []byte) error {
 	reason := p.Reason
 	if p.RevokedAt.IsZero() {
@@ -202,7 +204,8 @@ func (b *importBatch) addCompromised(ctx context.Context, c policy.Certificate, 
 	return err
 }
 
-// record returns the row of a certificate. What the certificate says itself is taken from it.
+// record returns the row for an imported certificate. Values in the certificate take precedence
+// over the values in p.
 func (b *importBatch) record(c policy.Certificate, p *pkitypes.PortableRecord) (*issuedRecord, error) {
 	r := &issuedRecord{
 		Profile: p.Profile, DN: p.DN, Subject: p.CommonName, NotAfter: p.NotAfter, By: cmp.Or(p.By, b.by()), Line: p.Line, Grant: p.Grant, Renewable: new(bool), Imported: true, DER: p.DER,
@@ -210,7 +213,7 @@ func (b *importBatch) record(c policy.Certificate, p *pkitypes.PortableRecord) (
 	if p.DER != nil {
 		leaf, err := x509.ParseCertificate(p.DER)
 		if err != nil || len(p.DER) > maxHeld || leaf.SerialNumber.Text(16) != c.Serial || !certs.SignedBy(leaf, b.own) {
-			return nil, pkitypes.ErrBadRequest.WithHint("the record %s has no certificate of this authority with that serial number", c.Serial)
+			return nil, pkitypes.ErrBadRequest.WithHint("record %s does not contain a certificate issued by this CA with that serial number", c.Serial)
 		}
 		profile, names := certs.Classify(leaf)
 		r.Profile, r.Hosts, r.NotBefore, r.NotAfter = cmp.Or(p.Profile, profile), names, leaf.NotBefore, leaf.NotAfter
@@ -218,7 +221,8 @@ func (b *importBatch) record(c policy.Certificate, p *pkitypes.PortableRecord) (
 		if dn, err := certs.SubjectOf(leaf); err == nil {
 			r.DN, r.Subject = dn.String(), dn.CommonName()
 		}
-		// One that has ended is on no revocation list, even if its holder has lost the right to renew it since.
+		// An expired certificate is not renewable: it would not be on a CRL even if its holder has
+		// since lost access.
 		*r.Renewable = p.Renewable && r.Profile != "" && !leaf.IsCA && b.o.Now().Before(leaf.NotAfter)
 	}
 	r.Profile, r.DN, r.By = printable(cmp.Or(r.Profile, profileImported)), printable(r.DN), printable(r.By)
@@ -228,7 +232,8 @@ func (b *importBatch) record(c policy.Certificate, p *pkitypes.PortableRecord) (
 	return r, nil
 }
 
-// printable escapes control characters: no policy has checked these names, and lists print them.
+// printable escapes control characters. Imported names have not been checked by a policy, and they
+// are printed in listings.
 func printable(s string) string {
 	if !strings.ContainsFunc(s, unicode.IsControl) {
 		return s
@@ -237,7 +242,8 @@ func printable(s string) string {
 	return s[1 : len(s)-1]
 }
 
-// endLines revokes what this cluster has renewed from the certificates that the batch revokes, as any revocation does.
+// endLines revokes this cluster's renewals of the certificates that the batch revokes, as a regular
+// revocation would.
 func (b *importBatch) endLines(ctx context.Context) error {
 	all, conditions, rows, err := b.records.endLines(ctx, &Named{certify: true}, b.issuer, b.victims, 0)
 	if err != nil {

@@ -15,8 +15,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// CredentialKinds lists the kinds of credentials. Certificates of the cluster's own issuers have the
-// name of their issuer as their kind.
+// CredentialKinds lists the kinds of credentials. The kind of a certificate from a built-in issuer
+// is the name of that issuer.
 func CredentialKinds() []string {
 	return []string{
 		"admin", "client", "agent", "kms", kindCertificate, kindJoinToken, kindRequestToken, kindClientGrant, kindCFSSLKey, kindOIDCGrant,
@@ -25,7 +25,7 @@ func CredentialKinds() []string {
 }
 
 const (
-	kindCertificate  = "certificate" // of a named CA
+	kindCertificate  = "certificate" // issued by a named CA
 	kindJoinToken    = "join-token"
 	kindRequestToken = "request-token"
 	kindClientGrant  = "client-grant"
@@ -33,21 +33,22 @@ const (
 	kindOIDCGrant    = "oidc-grant"
 )
 
-// CredentialRows are the rows of SpaceCA with credentials of some kinds.
+// CredentialRows describes a range of rows in SpaceCA that hold credentials of the given kinds.
 type CredentialRows struct {
 	Prefix string // ends with a slash
 	Kinds  []string
-	Shared bool // some of them are Credential.Shared
-	// Read describes the row whose key ends with name. It returns nil if the row gives no access.
+	Shared bool // the range may contain credentials with Credential.Shared set
+	// Read describes the row whose key is Prefix followed by name. It returns nil if the row does
+	// not grant access.
 	Read func(ctx context.Context, name string, value []byte) (*pkitypes.Credential, error)
 }
 
-// span returns the keys of the rows, without those before from.
+// span returns the key range of the rows, excluding keys before from.
 func (r CredentialRows) span(from string) storage.Span {
 	return storage.Span{Start: []byte(max(r.Prefix, from)), End: []byte(strings.TrimSuffix(r.Prefix, "/") + "0")}
 }
 
-// Inventory lists everything that gives access.
+// Inventory lists all credentials that currently grant access.
 type Inventory struct {
 	*base
 	own       *ClusterIssuers
@@ -59,7 +60,7 @@ type Inventory struct {
 // Credentials returns a page of credentials.
 func (in *Inventory) Credentials(ctx context.Context, q pkitypes.CredentialQuery) (*pkitypes.CredentialPage, error) {
 	if q.Kind != "" && !slices.Contains(CredentialKinds(), q.Kind) {
-		return nil, pkitypes.ErrBadRequest.WithHint("the kinds of credentials are %s", strings.Join(CredentialKinds(), ", "))
+		return nil, pkitypes.ErrBadRequest.WithHint("use one of these credential kinds: %s", strings.Join(CredentialKinds(), ", "))
 	}
 	sources, err := in.sources(ctx, q)
 	if err != nil {
@@ -104,7 +105,7 @@ func (in *Inventory) Credentials(ctx context.Context, q pkitypes.CredentialQuery
 	return out, nil
 }
 
-// sources returns the rows that can have what a query selects, in the order of their keys.
+// sources returns the row ranges that can contain matches for q, in key order.
 func (in *Inventory) sources(ctx context.Context, q pkitypes.CredentialQuery) ([]CredentialRows, error) {
 	all := append(slices.Clone(in.o.Credentials),
 		CredentialRows{Prefix: grantPrefix, Kinds: []string{kindRequestToken, kindClientGrant, kindCFSSLKey, kindOIDCGrant}, Shared: true, Read: in.readGrant},
@@ -134,7 +135,7 @@ func (in *Inventory) sources(ctx context.Context, q pkitypes.CredentialQuery) ([
 	return slices.CompactFunc(all, func(a, b CredentialRows) bool { return a.Prefix == b.Prefix }), nil
 }
 
-// certificates returns the rows of what one generation of the CA n has issued.
+// certificates returns the row range of the certificates issued by one generation of n.
 func (in *Inventory) certificates(n, generation *Named) CredentialRows {
 	issuer, kind := certs.KeyDigest(generation.Certificate()), kindCertificate
 	if n.Mode == pkitypes.ModeRole {
@@ -152,7 +153,7 @@ func (in *Inventory) certificates(n, generation *Named) CredentialRows {
 				return nil, err
 			}
 		}
-		if in.o.Now().After(r.NotAfter) || generation.keyless { // it counts only if it is the one that its holder would renew
+		if in.o.Now().After(r.NotAfter) || generation.keyless { // listed only if it is the certificate that its holder would renew
 			if !renewable {
 				return nil, nil
 			}
@@ -176,7 +177,7 @@ func (in *Inventory) certificates(n, generation *Named) CredentialRows {
 	return CredentialRows{Prefix: string(issuedKey(issuer, "")), Kinds: []string{kind}, Read: read}
 }
 
-// grantRenews reports whether the grant of a certificate of the CA n still renews it.
+// grantRenews reports whether the grant of a certificate issued by n still allows its renewal.
 func (in *Inventory) grantRenews(ctx context.Context, n *Named, r *issuedRecord) (bool, error) {
 	kv, err := in.look(ctx, grantKey(r.Grant), true)
 	if err != nil || kv == nil {
@@ -205,7 +206,7 @@ func (in *Inventory) readGrant(ctx context.Context, id string, value []byte) (*p
 	case g.CFSSL:
 		c.Kind, c.Shared, secret = kindCFSSLKey, true, []byte(authKeyPrefix+id)
 	}
-	if kv, err := in.look(ctx, secret, true); err != nil || kv == nil { // a restore deletes it
+	if kv, err := in.look(ctx, secret, true); err != nil || kv == nil { // a restore deletes the secret
 		return nil, err
 	}
 	return c, nil
@@ -224,7 +225,7 @@ func (in *Inventory) readJoinToken(_ context.Context, id string, value []byte) (
 	}, nil
 }
 
-// createdBy returns the test for the creator that a query names.
+// createdBy returns a predicate that matches the credentials of the creator specified in q.
 func (in *Inventory) createdBy(ctx context.Context, q pkitypes.CredentialQuery) (func(*pkitypes.Credential) (bool, error), error) {
 	if len(q.Admins) == 0 {
 		return func(c *pkitypes.Credential) (bool, error) { return q.By == "" || c.By == q.By, nil }, nil
@@ -247,7 +248,7 @@ func (in *Inventory) createdBy(ctx context.Context, q pkitypes.CredentialQuery) 
 	}
 	parents := map[string]bool{}
 	return func(c *pkitypes.Credential) (bool, error) {
-		if c.Parent == "" { // an earlier release has recorded only the name
+		if c.Parent == "" { // earlier releases recorded only the creator's name
 			return names[c.By] && c.Via != viaGrant && c.Via != viaOIDC, nil
 		}
 		if is, known := parents[c.Parent]; known {
@@ -265,7 +266,8 @@ func (in *Inventory) createdBy(ctx context.Context, q pkitypes.CredentialQuery) 
 	}, nil
 }
 
-// shared lists the credentials whose secret every member can read, as far as this member has applied.
+// shared lists the credentials whose secrets every member can read. It uses this member's local
+// state.
 func (in *Inventory) shared(ctx context.Context) (list []pkitypes.Credential, err error) {
 	sources, err := in.sources(ctx, pkitypes.CredentialQuery{Shared: true})
 	for _, rows := range sources {

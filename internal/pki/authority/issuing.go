@@ -8,21 +8,24 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// issuing is an authority, with what is the same for all certificates that it signs. Requests share it, so nobody changes it.
+// issuing is a CA together with precomputed values that all of its certificates have in common. It
+// is shared between requests and must not be modified.
 type issuing struct {
 	*Named
-	digest string              // of its key
-	sent   []*x509.Certificate // the certificates that follow a leaf
+	digest string              // digest of the CA's key
+	sent   []*x509.Certificate // the chain that is returned after the leaf
 	paths  certs.Paths
 }
 
-// issuingCache has the authorities that have signed, by name. To read a row and verify its chain takes longer than to sign.
+// issuingCache caches the CAs that have signed certificates, by name. Decoding a CA's row and
+// verifying its chain takes longer than signing.
 type issuingCache struct {
 	sync.Mutex
 	byName map[string]*issuing
 }
 
-// issuing is Lookup for signing. The row is read each time, so a change counts at once.
+// issuing is a cached Directory.Lookup for signing. It checks the revision of the CA's row on every
+// call, so changes take effect immediately.
 func (s *Signing) issuing(ctx context.Context, name string) (*issuing, error) {
 	cache := &s.issuingCache
 	cache.Lock()
@@ -42,7 +45,7 @@ func (s *Signing) issuing(ctx context.Context, name string) (*issuing, error) {
 	if n.Certificate() != nil {
 		i.digest, i.sent = certs.KeyDigest(n.Certificate()), below(nil, n.Chain)[1:]
 	}
-	if n.revision != 0 { // the cluster's own issuers have no row
+	if n.revision != 0 { // built-in issuers have no row
 		cache.Lock()
 		defer cache.Unlock()
 		if cache.byName == nil {

@@ -27,23 +27,24 @@ type tokenRecord struct {
 	Hash    []byte    `json:"hash"`
 	Expires time.Time `json:"expires"`
 	By      string    `json:"by"`
-	Parent  string    `json:"parent,omitempty"` // ISSUER/SERIAL of the certificate of By
+	Parent  string    `json:"parent,omitempty"` // ISSUER/SERIAL of the creator's certificate
 	Created time.Time `json:"created,omitzero"`
 	Used    time.Time `json:"used,omitzero"`
 	Key     []byte    `json:"key,omitempty"`    // SHA-256 of the public key that used it
 	Member  string    `json:"member,omitempty"` // the member that joined with it
-	// Silent are the members that did not answer when the token was made. Nil: an earlier version made it, which did not ask.
+	// Silent lists the members that were unreachable when the token was created. It is nil for
+	// tokens created by earlier releases, which did not check.
 	Silent []string `json:"silent"`
 }
 
-// Joining makes join tokens, and admits the members that come with one.
+// Joining creates join tokens and admits new members that present a token.
 type Joining struct {
 	*base
 	own     *ClusterIssuers
 	members *MemberCertificates
 }
 
-// CreateToken makes a join token that is valid for life. The cluster stores only its hash.
+// CreateToken creates a join token with the given lifetime. The cluster stores only its hash.
 func (j *Joining) CreateToken(ctx context.Context, who policy.Principal, life time.Duration) (certs.Token, error) {
 	if err := j.mayAdminister(who, actionToken); err != nil {
 		return certs.Token{}, err
@@ -53,7 +54,7 @@ func (j *Joining) CreateToken(ctx context.Context, who policy.Principal, life ti
 		return certs.Token{}, pkitypes.ErrNoAuthority
 	}
 	if life <= 0 || life > 30*24*time.Hour {
-		return certs.Token{}, pkitypes.ErrBadRequest.WithHint("the lifetime of a token is between a second and 30 days")
+		return certs.Token{}, pkitypes.ErrBadRequest.WithHint("the lifetime of a token must be between 1 second and 30 days")
 	}
 	token, err := certs.NewToken(j.o.Rand, certs.RootDigest(root), j.o.Endpoints())
 	if err != nil {
@@ -74,7 +75,8 @@ func (j *Joining) CreateToken(ctx context.Context, who policy.Principal, life ti
 	return token, nil
 }
 
-// RevokeToken makes a join token expire now. A member that has joined with it stays.
+// RevokeToken expires a join token immediately. It does not remove a member that has already joined
+// with the token.
 func (j *Joining) RevokeToken(ctx context.Context, who policy.Principal, id string) error {
 	if err := j.Administer(who, "join token revoke", id); err != nil {
 		return err
@@ -92,7 +94,7 @@ func (j *Joining) RevokeToken(ctx context.Context, who policy.Principal, id stri
 		if err := decodeRecord(kv, &record); err != nil {
 			return err
 		}
-		record.Expires = time.Unix(0, 0).UTC() // in the past by every member's clock
+		record.Expires = time.Unix(0, 0).UTC() // in the past on every member's clock
 		if done, err := j.replace(ctx, kv.Key, kv.ModRevision, record); err != nil || done {
 			return err
 		}
@@ -100,8 +102,9 @@ func (j *Joining) RevokeToken(ctx context.Context, who policy.Principal, id stri
 	return pkitypes.ErrNoSuchToken.WithHint("see: holdfast credential list --kind join-token")
 }
 
-// Admit admits a new member. It binds the token to the request's key, adds the member as a learner, issues its certificates and returns
-// the cluster secret. A request with the same key can be repeated, for example after a lost answer.
+// Admit admits a new member. It binds the token to the request's key, adds the member as a learner,
+// issues its certificates and returns the cluster secret. A request with the same key can be
+// retried, for example after a lost response.
 func (j *Joining) Admit(ctx context.Context, r pkitypes.JoinRequest) (*pkitypes.JoinAnswer, error) {
 	token, err := certs.ParseToken(r.Token)
 	if err != nil {
@@ -157,7 +160,7 @@ func (j *Joining) claim(ctx context.Context, token certs.Token, key [sha256.Size
 		}
 		var record tokenRecord
 		if err := json.Unmarshal(kv.Value, &record); err != nil || len(record.Hash) != sha256.Size {
-			return nil, fmt.Errorf("the row of %v: %w", token, errors.Join(err, pkitypes.ErrBadToken))
+			return nil, fmt.Errorf("decode the row of %v: %w", token, errors.Join(err, pkitypes.ErrBadToken))
 		}
 		genuine := token.Matches([sha256.Size]byte(record.Hash))
 		if Show(ctx, token.String(), genuine); !genuine || j.o.Now().After(record.Expires) {
@@ -170,7 +173,8 @@ func (j *Joining) claim(ctx context.Context, token certs.Token, key [sha256.Size
 			return &record, nil
 		}
 		record.Key, record.Used = key[:], j.o.Now().UTC().Truncate(time.Second)
-		// A joining member has no certificate yet, so the audit record names the key of its future certificate.
+		// A joining member has no certificate yet, so the audit event identifies it by its public
+		// key.
 		if err := j.o.Core.RecordControl(policy.Principal{}, actionAdmit, fmt.Sprintf("%v for the key %x", token, key)); err != nil {
 			return nil, err
 		}
@@ -184,7 +188,7 @@ func (j *Joining) claim(ctx context.Context, token certs.Token, key [sha256.Size
 	}
 }
 
-// replace writes a row if it has not changed since it was read.
+// replace overwrites a row if it has not changed since it was read.
 func (j *Joining) replace(ctx context.Context, key []byte, revision int64, v any) (bool, error) {
 	data, err := json.Marshal(v)
 	if err != nil {
@@ -202,8 +206,8 @@ func (j *Joining) replace(ctx context.Context, key []byte, revision int64, v any
 	return res.Succeeded, nil
 }
 
-// addOnce adds the member, or returns the one that was added before with this token. A token adds only one member, even if its holder sends
-// several requests at the same time.
+// addOnce adds the member, or returns the member that was already added with this token. A token
+// adds only one member, even if its holder sends concurrent requests.
 func (j *Joining) addOnce(ctx context.Context, r pkitypes.JoinRequest, token certs.Token, record *tokenRecord) (state.Member, []state.Member, error) {
 	members, err := j.o.Core.Membership.Members(ctx, j.o.System, true)
 	if err != nil {
@@ -241,12 +245,12 @@ func (j *Joining) addOnce(ctx context.Context, r pkitypes.JoinRequest, token cer
 		}
 		return madeBy(record, members)
 	}
-	j.o.Log.Info("admitted a member for a join token", "token", token, "member", record.Member, "peer-urls", r.PeerURLs)
+	j.o.Log.Info("admitted a member with a join token", "token", token, "member", record.Member, "peer-urls", r.PeerURLs)
 	return added, members, nil
 }
 
-// adviseTaken adds advice if another member already has the addresses of the new one. Usually that is the same host, which has lost its
-// disk.
+// adviseTaken adds a hint to err if an existing member already has the peer URLs of the joining
+// member. Usually both are the same host, which has lost its disk.
 func adviseTaken(err error, r pkitypes.JoinRequest, members []state.Member) error {
 	if !errors.Is(err, state.ErrPeerURLExists) {
 		return err
@@ -255,10 +259,10 @@ func adviseTaken(err error, r pkitypes.JoinRequest, members []state.Member) erro
 		return slices.ContainsFunc(m.PeerURLs, func(u string) bool { return slices.Contains(r.PeerURLs, u) })
 	})
 	if i < 0 {
-		return err // it was removed meanwhile
+		return err // the member has been removed in the meantime
 	}
-	return state.ErrPeerURLExists.WithHint("member %x is listed with this peer URL, and answers or has never started. If it is lost for good, remove it with "+
-		"`holdfast ctl member remove %x` and start again; otherwise this member needs another address", members[i].ID, members[i].ID)
+	return state.ErrPeerURLExists.WithHint("member %x already has this peer URL, and is either reachable or has never started. If it is permanently lost, remove it with "+
+		"`holdfast ctl member remove %x` and start again; otherwise use a different address for this member", members[i].ID, members[i].ID)
 }
 
 func memberName(id uint64) string { return fmt.Sprintf("%016x", id) }
@@ -273,8 +277,8 @@ func madeBy(record *tokenRecord, members []state.Member) (state.Member, []state.
 	return state.Member{}, nil, pkitypes.ErrBadToken.WithHint("the member that joined with this token has been removed; create another token")
 }
 
-// orphan finds a member with the same addresses that an earlier, interrupted attempt has added. A member that has a name, or that is
-// recorded in a token's row, is not an orphan.
+// orphan finds a member with the same peer URLs that was added by an earlier, interrupted attempt.
+// A member that has a name or is recorded in a token's row is not an orphan.
 func (j *Joining) orphan(ctx context.Context, r pkitypes.JoinRequest, members []state.Member) (state.Member, bool, error) {
 	i := slices.IndexFunc(members, func(m state.Member) bool { return m.Name == "" && sameURLs(m.PeerURLs, r.PeerURLs) })
 	if i < 0 {
@@ -289,7 +293,7 @@ func (j *Joining) orphan(ctx context.Context, r pkitypes.JoinRequest, members []
 	for _, kv := range page.KVs {
 		var other tokenRecord
 		if err := json.Unmarshal(kv.Value, &other); err != nil {
-			return state.Member{}, false, fmt.Errorf("the row %s: %w", kv.Key, err)
+			return state.Member{}, false, fmt.Errorf("read row %s: %w", kv.Key, err)
 		}
 		if other.Member == memberName(members[i].ID) {
 			return state.Member{}, false, pkitypes.ErrBadToken.WithHint("member %s has these peer URLs, was added with another token and has never started. Remove it first (`holdfast ctl member remove %s`), or join with that token", other.Member, other.Member)
@@ -298,7 +302,8 @@ func (j *Joining) orphan(ctx context.Context, r pkitypes.JoinRequest, members []
 	return members[i], true, nil
 }
 
-// recordMember stores member in the token's row. If the row already has a member, first is false and record is the present row.
+// recordMember stores member in the token's row. If the row already has a member, it returns false
+// and sets record to the stored row.
 func (j *Joining) recordMember(ctx context.Context, token certs.Token, record *tokenRecord, member uint64) (first bool, err error) {
 	for {
 		kv, err := j.kv(ctx, tokenKey(token.ID))
@@ -310,7 +315,7 @@ func (j *Joining) recordMember(ctx context.Context, token certs.Token, record *t
 		}
 		var now tokenRecord
 		if err := json.Unmarshal(kv.Value, &now); err != nil {
-			return false, fmt.Errorf("the row of %v: %w", token, err)
+			return false, fmt.Errorf("decode the row of %v: %w", token, err)
 		}
 		if *record = now; now.Member != "" {
 			return false, nil
@@ -327,7 +332,7 @@ func sameURLs(a, b []string) bool {
 	return slices.Equal(x, y)
 }
 
-// answerJoin issues the member's certificates and builds the answer.
+// answerJoin issues the member's certificates and builds the response.
 func (j *Joining) answerJoin(ctx context.Context, r pkitypes.JoinRequest, m state.Member, members []state.Member, peer, serve *x509.CertificateRequest) (*pkitypes.JoinAnswer, error) {
 	answer := &pkitypes.JoinAnswer{Cluster: j.o.Cluster, Member: m.ID, Secret: j.o.Secret(), Issuers: map[string][]byte{}}
 	chain, err := j.members.issueTo(ctx, j.o.System, m.ID, certs.Request{Profile: certs.PeerProfile, CommonName: r.Name, Hosts: r.Hosts, Cluster: j.o.Cluster, Member: m.ID, Key: peer.PublicKey})
@@ -341,7 +346,7 @@ func (j *Joining) answerJoin(ctx context.Context, r pkitypes.JoinRequest, m stat
 	answer.Serve = ders(chain)
 	t := j.own.Trusted()
 	answer.Root, answer.Retired = t.Signs.Root.Raw, ders(t.Retired)
-	for _, root := range t.Roots()[1:] { // the token may name it
+	for _, root := range t.Roots()[1:] { // the token may refer to the other generation's root
 		answer.Retired = append(answer.Retired, root.Raw)
 	}
 	names := Roles()

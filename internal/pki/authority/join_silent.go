@@ -10,11 +10,13 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// A host that joins under the name of a member that does not answer may be that member's new host, or another one that has the same name by
-// accident: names default to the host's, and cloned machines all have one. Who makes a token after a loss wants to mend it, and is told what
-// the token does. With a token from before the loss, a name alone replaces nobody. An address does: no two hosts have the same.
+// A host that joins with the name of an unreachable member may be that member's replacement, or it
+// may have the same name by accident, because names default to the host name and cloned machines
+// share it. An admin who creates a token after a member is lost intends to replace that member, and
+// is told that the token will do so. With a token created before the loss, a matching name alone
+// does not replace a member. A matching address does, because two hosts cannot share an address.
 
-// silent returns the ids of the members that do not answer, as in a token's row.
+// silent returns the IDs of the unreachable members, in the format used in a token's row.
 func (j *Joining) silent() []string {
 	ids := []string{}
 	for _, m := range j.o.Core.Membership.Silent() {
@@ -23,7 +25,8 @@ func (j *Joining) silent() []string {
 	return ids
 }
 
-// nameToReplace returns name if whoever joins with the token takes the place of the member that has it, and otherwise nothing.
+// nameToReplace returns name if a host that joins with this token replaces the member with that
+// name. Otherwise it returns "".
 func (r *tokenRecord) nameToReplace(name string, members []state.Member) string {
 	if r.Silent == nil {
 		return name
@@ -34,7 +37,7 @@ func (r *tokenRecord) nameToReplace(name string, members []state.Member) string 
 	return ""
 }
 
-// adviseSilent adds advice if the cluster takes no further member because one does not answer.
+// adviseSilent adds a hint to err if the cluster rejected the join because a member is unreachable.
 func adviseSilent(err error, r pkitypes.JoinRequest, silent []state.Member) error {
 	if !errors.Is(err, core.ErrUnhealthy) || fault.From(err).Hint != "" || len(silent) == 0 {
 		return err
@@ -44,9 +47,9 @@ func adviseSilent(err error, r pkitypes.JoinRequest, silent []state.Member) erro
 		return core.ErrUnhealthy.WithHint("member %x was added and has never started: start it, or remove it with `holdfast ctl member remove %x`", m.ID, m.ID)
 	}
 	if m.Name == r.Name {
-		return core.ErrUnhealthy.WithHint("member %x has the name %s too, and does not answer. If this host takes its place, start it with a new token, made now (`holdfast token create`). "+
-			"If that one is only switched off, start it first", m.ID, m.Name)
+		return core.ErrUnhealthy.WithHint("member %x is also named %s and is unreachable. If this host replaces it, start it with a new token (`holdfast token create`). "+
+			"If that member is only powered off, start it first", m.ID, m.Name)
 	}
-	return core.ErrUnhealthy.WithHint("member %x (%s) does not answer: start it first. If it is lost for good and this host takes its place, start this one with a new token, made now, and --name %s",
+	return core.ErrUnhealthy.WithHint("member %x (%s) is unreachable; start it first. If it is permanently lost and this host replaces it, start this host with a newly created token and --name %s",
 		m.ID, m.Name, m.Name)
 }

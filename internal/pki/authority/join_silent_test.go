@@ -43,7 +43,7 @@ func TestAdviseSilent(t *testing.T) {
 		want   string
 	}{
 		"the same name":  {[]state.Member{{ID: 2, Name: "debian"}}, "start it with a new token"},
-		"another name":   {[]state.Member{{ID: 2, Name: "b"}}, "made now, and --name b"},
+		"another name":   {[]state.Member{{ID: 2, Name: "b"}}, "a newly created token and --name b"},
 		"has no name":    {[]state.Member{{ID: 2}}, "has never started"},
 		"nobody is away": {nil, ""},
 	} {

@@ -13,21 +13,23 @@ import (
 
 const (
 	usedPrefix = "used/"
-	// usedPrecision is how old the stored time of a use may get before it is written again.
+	// usedPrecision is the minimum interval between updates of a credential's stored last-use time.
 	usedPrecision = 10 * time.Minute
-	// maxPending bounds the uses that wait for KeepUses. A credential beyond it is noted at its next use.
+	// maxPending limits the number of uses waiting for Flush. When the limit is reached, further
+	// uses are dropped, and those credentials are recorded the next time they are used.
 	maxPending = 100_000
 )
 
-// Usage notes when credentials were last used. No request waits for that, and no request needs a quorum for it.
+// Usage tracks when credentials were last used. Uses are stored asynchronously, so requests never
+// wait for the write or need a quorum for it.
 type Usage struct {
 	*base
 
 	mu      sync.Mutex
-	pending map[string]time.Time // by the key of the credential's row
+	pending map[string]time.Time // indexed by the key of the credential's row
 }
 
-// NoteUse notes that the credential with this row is used now.
+// NoteUse records a use of the credential that is stored in the given row.
 func (u *Usage) NoteUse(row string) {
 	u.mu.Lock()
 	defer u.mu.Unlock()
@@ -39,15 +41,16 @@ func (u *Usage) NoteUse(row string) {
 	}
 }
 
-// NoteCertificateUse is NoteUse for a certificate.
+// NoteCertificateUse is like NoteUse for a certificate.
 func (u *Usage) NoteCertificateUse(c policy.Certificate) {
 	u.NoteUse(string(issuedKey(c.Issuer, c.Serial)))
 }
 
-// KeepUses stores the uses that this member has noted. Each member calls it once a minute.
+// KeepUses stores the uses that this member has recorded in memory. Each member calls it once a
+// minute.
 func (u *Usage) KeepUses(ctx context.Context) error {
 	if u.needLevel(ctx, credentialLevel) != nil {
-		return nil // they wait until the upgrade is finished
+		return nil // the uses stay pending until the upgrade is finished
 	}
 	u.mu.Lock()
 	noted := maps.Clone(u.pending)
@@ -81,7 +84,8 @@ func (u *Usage) storedUse(ctx context.Context, row string) (time.Time, error) {
 	return time.Parse(time.RFC3339, string(kv.Value))
 }
 
-// lastUse returns the latest use that is stored, or that this member has noted; zero if there is none.
+// lastUse returns the time of the most recent use, whether stored or pending on this member. It
+// returns the zero time if there is none.
 func (u *Usage) lastUse(ctx context.Context, row string) (time.Time, error) {
 	at, err := u.storedUse(ctx, row)
 	u.mu.Lock()

@@ -13,11 +13,13 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// lineRecord is the row of a line: a certificate and all that were renewed from it, one after the other. It exists from the first renewal on.
-// Whoever had the key of one of them can have renewed it, so a revocation of one ends them all.
+// lineRecord is the row of a renewal line, which consists of a certificate and all of its
+// successive renewals. The row is created by the first renewal. Anyone who had the key of a
+// certificate in the line could have renewed it, so revoking one certificate revokes the whole
+// line.
 type lineRecord struct {
-	Ended bool              `json:"ended,omitempty"` // none of them is renewed any more
-	Live  []liveCertificate `json:"live,omitempty"`  // the renewed ones that were valid at the last change
+	Ended bool              `json:"ended,omitempty"` // no certificate in the line can be renewed
+	Live  []liveCertificate `json:"live,omitempty"`  // renewals that were valid when the row was last written
 
 	name     string
 	revision int64
@@ -33,7 +35,8 @@ const linePrefix = "line/"
 
 func lineKey(name string) []byte { return []byte(linePrefix + name) }
 
-// lineOf returns the name of the line of a certificate: issuer and serial number of its first one.
+// lineOf returns the name of a certificate's renewal line, which is the ISSUER/SERIAL of the first
+// certificate in the line.
 func lineOf(c policy.Certificate, r *issuedRecord) string {
 	if r.Line != "" {
 		return r.Line
@@ -41,7 +44,8 @@ func lineOf(c policy.Certificate, r *issuedRecord) string {
 	return nameText(c)
 }
 
-// line reads a line. It has revision 0 if nothing of it was renewed.
+// line reads the row of a renewal line. The result has revision 0 if the row does not exist because
+// the certificate was never renewed.
 func (rs *records) line(ctx context.Context, name string, serializable bool) (*lineRecord, error) {
 	kv, err := rs.look(ctx, lineKey(name), serializable)
 	if err != nil {
@@ -50,13 +54,13 @@ func (rs *records) line(ctx context.Context, name string, serializable bool) (*l
 	l := &lineRecord{name: name, revision: revisionOf(kv)}
 	if kv != nil {
 		if err := json.Unmarshal(kv.Value, l); err != nil {
-			return nil, fmt.Errorf("the row %s: %w", kv.Key, err)
+			return nil, fmt.Errorf("read row %s: %w", kv.Key, err)
 		}
 	}
 	return l, nil
 }
 
-// ended reports whether a certificate or its line is revoked, as far as this member has applied.
+// ended reports whether a certificate or its renewal line is revoked in this member's local state.
 func (rs *records) ended(ctx context.Context, c policy.Certificate, line string) (bool, error) {
 	if kv, err := rs.look(ctx, state.RevokedKey(c), true); err != nil || kv != nil {
 		return kv != nil, err
@@ -65,19 +69,23 @@ func (rs *records) ended(ctx context.Context, c policy.Certificate, line string)
 	return err == nil && l.Ended, err
 }
 
-// forget removes the certificates that have ended.
+// forget removes expired certificates from the line.
 func (l *lineRecord) forget(now time.Time) {
 	l.Live = slices.DeleteFunc(l.Live, func(c liveCertificate) bool { return now.After(c.NotAfter) })
 }
 
-// renewed reports whether holders renew certificates of n: those of a former authority too, but members' are issued anew.
+// renewed reports whether certificates issued by n can be renewed by their holders. This includes
+// the certificates of a previous generation, except for member certificates, which are reissued
+// instead.
 func (n *Named) renewed() bool { return n.certify || n.former && n.role != policy.RoleMember }
 
-// reasonSuperseded is the reason of RFC 5280 for a certificate whose holder has another one: only this one is revoked.
+// reasonSuperseded is the RFC 5280 reason for a certificate that has been replaced. With this
+// reason, the rest of the renewal line is not revoked.
 const reasonSuperseded = 4
 
-// endLines adds to the victims of a revocation what is valid of their lines, and returns the rows that prevent further renewals. The conditions
-// fail if a renewal was faster.
+// endLines extends the targets of a revocation with the valid certificates in their renewal lines,
+// and returns the rows that prevent further renewals. The returned conditions fail if a renewal
+// commits first.
 func (rs *records) endLines(ctx context.Context, n *Named, issuer string, victims []victim, reason int) ([]victim, []state.Compare, []*state.Put, error) {
 	if reason == reasonSuperseded || !n.renewed() {
 		return victims, nil, nil, nil
@@ -97,7 +105,7 @@ func (rs *records) endLines(ctx context.Context, n *Named, issuer string, victim
 			return nil, nil, nil, err
 		}
 		conditions = append(conditions, unchanged(lineKey(name), l.revision))
-		if l.Ended || l.revision == 0 && !v.over { // without a renewal, the revocation itself is enough
+		if l.Ended || l.revision == 0 && !v.over { // if there were no renewals, the revocation row is sufficient
 			continue
 		}
 		if all, err = rs.relatives(ctx, l, all); err != nil {
@@ -112,18 +120,18 @@ func (rs *records) endLines(ctx context.Context, n *Named, issuer string, victim
 	return all, conditions, puts, nil
 }
 
-// relatives adds the valid certificates of a line that are not revoked.
+// relatives appends the unexpired, unrevoked certificates of a renewal line to the targets.
 func (rs *records) relatives(ctx context.Context, l *lineRecord, victims []victim) ([]victim, error) {
 	all := []policy.Certificate{parseName(l.name)}
 	for _, c := range l.Live {
 		all = append(all, policy.Certificate{Issuer: c.Issuer, Serial: c.Serial})
 	}
-	for _, c := range all { // an authority that was replaced meanwhile has issued some of them with its former key
+	for _, c := range all { // after a rotation, some of them were issued by the CA's previous key
 		if slices.ContainsFunc(victims, func(v victim) bool { return v.serial == c.Serial }) {
 			continue
 		}
 		r, err := rs.issued(ctx, c, false)
-		if errors.Is(err, pkitypes.ErrNoSuchCertificate) { // of a former key, which the copy of an authority does not have
+		if errors.Is(err, pkitypes.ErrNoSuchCertificate) { // issued by a previous key, which an exported CA does not include
 			continue
 		}
 		if err != nil {

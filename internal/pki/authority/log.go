@@ -7,7 +7,8 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// CertificateLog appends what is issued to the log of certificates, and hands that log to who may read it.
+// CertificateLog appends issued certificates to the certificate log and gives authorized callers
+// access to it.
 type CertificateLog struct {
 	*base
 	own *ClusterIssuers
@@ -15,7 +16,7 @@ type CertificateLog struct {
 	issuedLog *certlog.Log
 }
 
-// CertificateLog returns the log of all certificates, if who may read them.
+// CertificateLog returns the certificate log if who is allowed to read it.
 func (c *CertificateLog) CertificateLog(who policy.Principal) (*certlog.Log, error) {
 	if err := c.MayRead(who); err != nil {
 		return nil, err
@@ -23,7 +24,7 @@ func (c *CertificateLog) CertificateLog(who policy.Principal) (*certlog.Log, err
 	return c.issuedLog, c.own.ready()
 }
 
-// AppendLog appends new certificates to that log. The leader calls it regularly.
+// AppendLog appends new certificates to the certificate log. The leader calls it periodically.
 func (c *CertificateLog) AppendLog(ctx context.Context) error {
 	if c.own.Root() == nil {
 		return nil

@@ -17,14 +17,15 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// MemberCertificates issues certificates to members and to programs on their hosts, and pins the keys of members.
+// MemberCertificates issues certificates to members and to programs on their hosts, and pins the
+// keys of members.
 type MemberCertificates struct {
 	*base
 	own     *ClusterIssuers
 	records *records
 }
 
-// The profiles of members' certificates, as rows name them.
+// The profile names of member certificates, as stored in rows.
 const (
 	profileServer = "server"
 	profilePeer   = "peer"
@@ -48,14 +49,14 @@ func profileName(p certs.Profile) (string, policy.Role) {
 	return "", policy.RoleNone
 }
 
-// Issue signs a certificate for this member or for a program on its host. It commits the record of the certificate first and then returns
-// the chain, leaf first.
+// Issue signs a certificate for this member or for a program on its host. It commits the record of
+// the certificate first and then returns the chain, leaf first.
 func (mc *MemberCertificates) Issue(ctx context.Context, by policy.Principal, r certs.Request) ([]*x509.Certificate, error) {
 	return mc.issueTo(ctx, by, mc.o.Member, r)
 }
 
-// Reissue is Issue for the admin certificate on this member's host. If this member has issued the
-// previous one and it is not revoked, the new one is its renewal.
+// Reissue is like Issue for the admin certificate on this member's host. If this member issued the
+// previous certificate and it is not revoked, the new certificate is recorded as its renewal.
 func (mc *MemberCertificates) Reissue(ctx context.Context, previous policy.Certificate, r certs.Request) ([]*x509.Certificate, error) {
 	_, role := profileName(r.Profile)
 	return mc.issueBy(ctx, mc.own.current().issuers[role], mc.o.System, mc.o.Member, r, func(i *issuance) error {
@@ -64,19 +65,20 @@ func (mc *MemberCertificates) Reissue(ctx context.Context, previous policy.Certi
 			err = mc.records.succeed(ctx, i, previous, record)
 		}
 		if errors.Is(err, pkitypes.ErrNoSuchCertificate) || errors.Is(err, pkitypes.ErrRenewRevoked) || errors.Is(err, pkitypes.ErrRenewsTooOften) {
-			return nil // a new line begins
+			return nil // start a new renewal line
 		}
 		return err
 	})
 }
 
-// beganHere reports whether this member has issued the first certificate of a line.
+// beganHere reports whether this member issued the first certificate in a renewal line.
 func (mc *MemberCertificates) beganHere(ctx context.Context, c policy.Certificate, record *issuedRecord) bool {
 	first, err := mc.records.issued(ctx, parseName(lineOf(c, record)), true)
 	return err == nil && first.Member == memberName(mc.o.Member)
 }
 
-// issueTo is Issue for the member holder. A KMS plugin that asks for itself gets a renewal.
+// issueTo is like Issue for the member with the ID holder. If a KMS plugin requests its own
+// certificate, the result is recorded as a renewal.
 func (mc *MemberCertificates) issueTo(ctx context.Context, by policy.Principal, holder uint64, r certs.Request) ([]*x509.Certificate, error) {
 	_, role := profileName(r.Profile)
 	return mc.issueBy(ctx, mc.own.current().issuers[role], by, holder, r, func(i *issuance) error {
@@ -87,7 +89,8 @@ func (mc *MemberCertificates) issueTo(ctx context.Context, by policy.Principal, 
 	})
 }
 
-// issueBy signs and records a certificate. link, if not nil, may make it the renewal of another one.
+// issueBy signs and records a certificate. If link is not nil, it can mark the certificate as the
+// renewal of another certificate.
 func (mc *MemberCertificates) issueBy(ctx context.Context, issuer certs.Authority, by policy.Principal, holder uint64, r certs.Request, link func(*issuance) error) ([]*x509.Certificate, error) {
 	if issuer.Certificate == nil {
 		return nil, pkitypes.ErrNoAuthority
@@ -122,21 +125,23 @@ func (mc *MemberCertificates) issueBy(ctx context.Context, issuer certs.Authorit
 	return nil, pkitypes.ErrMoved
 }
 
-// Issued is a certificate that the founder issued before the log existed.
+// Issued is a certificate that the first member issued during bootstrap, before the Raft log
+// existed.
 type Issued struct {
 	Leaf, Issuer *x509.Certificate
 	Profile      certs.Profile
-	Member       uint64 // the member, if it is a peer certificate
+	Member       uint64 // member ID; set only for a peer certificate
 }
 
-// Record commits the record of such a certificate and, for a peer certificate, the pin of its key.
+// Record commits the record of a certificate that was issued during bootstrap. For a peer
+// certificate, it also pins the key.
 func (mc *MemberCertificates) Record(ctx context.Context, i Issued) error {
 	made, err := mc.describe(i.Leaf, i.Issuer, i.Profile, mc.o.System, mc.o.Member)
 	if err != nil {
 		return err
 	}
 	made.record.Hosts = i.Leaf.DNSNames
-	if _, err := mc.record(ctx, mc.o.System, made); err != nil { // not done: an earlier start has recorded it
+	if _, err := mc.record(ctx, mc.o.System, made); err != nil { // the commit is skipped if an earlier start recorded the certificate
 		return err
 	}
 	if i.Profile != certs.PeerProfile {
@@ -145,14 +150,15 @@ func (mc *MemberCertificates) Record(ctx context.Context, i Issued) error {
 	return mc.pin(ctx, i.Member, i.Leaf)
 }
 
-// pin keeps the digest of a member's public key.
+// pin stores the digest of a member's public key.
 func (mc *MemberCertificates) pin(ctx context.Context, member uint64, leaf *x509.Certificate) error {
 	sum := sha256.Sum256(leaf.RawSubjectPublicKeyInfo)
 	_, err := mc.o.Core.Put(ctx, mc.o.System, &state.Put{Space: mvcc.SpaceCA, Key: pinKey(member), Value: sum[:]})
 	return err
 }
 
-// describe returns the issuance of a certificate. Those on holder's host are revoked when that member is removed.
+// describe returns the issuance for a certificate. Certificates on the host of the member holder
+// are revoked when that member is removed.
 func (mc *MemberCertificates) describe(leaf, issuer *x509.Certificate, profile certs.Profile, by policy.Principal, holder uint64) (*issuance, error) {
 	name, role := profileName(profile)
 	i := newIssuance(leaf, issuer, name, viaAdmin, by)
@@ -171,7 +177,8 @@ func (mc *MemberCertificates) record(ctx context.Context, by policy.Principal, i
 	return mc.records.keep(ctx, by, i, actionIssue, fmt.Sprintf("%s certificate %s of %q", i.record.Profile, nameText(i.name), i.record.Subject))
 }
 
-// Pinned reports whether key is the pinned key of a current member, in the state that this member has applied.
+// Pinned reports whether key is the pinned key of a current member. It reads this member's local
+// state.
 func (mc *MemberCertificates) Pinned(member uint64, key [sha256.Size]byte) bool {
 	ctx, cancel := context.WithTimeout(context.Background(), time.Second)
 	defer cancel()

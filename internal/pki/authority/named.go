@@ -12,32 +12,32 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
-// Named is the present state of a named authority.
+// Named is a snapshot of one CA: a named CA, a built-in issuer or a root.
 type Named struct {
 	Name    string
 	Mode    pkitypes.Mode
-	Chain   []*x509.Certificate // its own certificate, then those above it up to the root; empty while it waits for one
-	Request []byte              // an external authority's signing request, DER
+	Chain   []*x509.Certificate // the CA certificate, then its issuers up to the root; empty until a certificate is installed
+	Request []byte              // CSR of an external CA, DER
 	Policy  certs.Policy
 	CRLURLs []string
 	CRLLife time.Duration
 	Created time.Time
-	Ended   *time.Time // since then it signs only revocation lists; nil: it has not ended
+	Ended   *time.Time // when the CA was disabled, or nil; a disabled CA signs only CRLs
 
-	IssuerURLs, OCSPURLs []string // in what it issues, as CRLURLs
+	IssuerURLs, OCSPURLs []string // included in issued certificates, like CRLURLs
 
-	form     certs.Form // of a role's issuer: its only profile
+	form     certs.Form // the only profile of a built-in issuer
 	certify  bool       // issues certificates on request
 	role     policy.Role
-	former   bool     // it signs no certificates any more: another one has replaced it
-	keyless  bool     // its key is gone too
-	rotation rotation // how far an authority of yours is replaced; the cluster's own have theirs in common
-	revision int64    // of its row; 0: a role's issuer
+	former   bool     // replaced by a rotation; no longer signs certificates
+	keyless  bool     // the key has been deleted
+	rotation rotation // rotation state of a named CA; the built-in issuers share a separate state
+	revision int64    // revision of the CA's row; 0 for a built-in issuer
 	record   authorityRecord
-	anchor   *x509.Certificate // self-signed, for its key; nil: its own certificate is, or there is none yet
+	anchor   *x509.Certificate // self-signed certificate for the CA's key; nil for a root, or if not created yet
 }
 
-// Certificate returns the authority's own certificate; nil for an external one that has none yet.
+// Certificate returns the CA certificate, or nil for an external CA that has no certificate yet.
 func (n *Named) Certificate() *x509.Certificate {
 	if len(n.Chain) == 0 {
 		return nil
@@ -45,7 +45,7 @@ func (n *Named) Certificate() *x509.Certificate {
 	return n.Chain[0]
 }
 
-// profile returns a profile of this authority.
+// profile returns the profile with the given name, or an error if the CA cannot issue it.
 func (n *Named) profile(name string) (certs.Form, error) {
 	f, ok := n.Policy.Form(name)
 	if n.Mode == pkitypes.ModeRole {
@@ -53,24 +53,24 @@ func (n *Named) profile(name string) (certs.Form, error) {
 	}
 	switch {
 	case n.Mode == pkitypes.ModeRoot:
-		return f, certs.ErrPolicy.WithHint("%s certifies authorities only: make one with holdfast ca init NAME", n.Name)
+		return f, certs.ErrPolicy.WithHint("%s signs only CA certificates; create an issuing CA with holdfast ca init NAME", n.Name)
 	case n.Ended != nil:
-		return f, pkitypes.ErrEnded.WithHint("take a certificate of another authority (holdfast ca list)")
+		return f, pkitypes.ErrEnded.WithHint("request a certificate from another CA (holdfast ca list)")
 	case n.former:
-		return f, certs.ErrPolicy.WithHint("%s has been replaced, and signs nothing any more: use %s", n.Name, n.successor())
+		return f, certs.ErrPolicy.WithHint("%s has been rotated out and no longer issues certificates; use %s", n.Name, n.successor())
 	case !n.certify && n.Mode != pkitypes.ModeRole:
-		return f, certs.ErrPolicy.WithHint("%s signs nothing yet: use %s", n.Name, n.successor())
+		return f, certs.ErrPolicy.WithHint("%s is staged and does not issue certificates yet; use %s", n.Name, n.successor())
 	case !n.certify && n.Mode == pkitypes.ModeRole:
 		return f, pkitypes.ErrMembersOnly.WithHint("create a join token: holdfast token create")
 	case name == "" && n.Mode != pkitypes.ModeRole:
-		return f, certs.ErrPolicy.WithHint("say what the certificate is for, with --profile: %s", strings.Join(n.Policy.Profiles, ", "))
+		return f, certs.ErrPolicy.WithHint("select a profile for the certificate with --profile: %s", strings.Join(n.Policy.Profiles, ", "))
 	case !ok:
-		return f, certs.ErrPolicy.WithHint("the authority %s has no profile %q, but %s", n.Name, name, strings.Join(n.Policy.Profiles, ", "))
+		return f, certs.ErrPolicy.WithHint("the authority %s has no profile %q; use one of: %s", n.Name, name, strings.Join(n.Policy.Profiles, ", "))
 	}
 	return f, nil
 }
 
-// refusal completes a refusal of the policy with the command that changes this CA's policy.
+// refusal extends a policy error with the command that changes this CA's policy.
 func (n *Named) refusal(err error) error {
 	if n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot {
 		return certs.WithName(err, "")
@@ -78,24 +78,24 @@ func (n *Named) refusal(err error) error {
 	return certs.WithName(err, n.Name)
 }
 
-// authorityRecord is the row of a named authority.
+// authorityRecord is the row of a named CA.
 type authorityRecord struct {
 	Mode    pkitypes.Mode  `json:"mode"`
 	Created time.Time      `json:"created"`
 	By      string         `json:"by"`
-	Chain   [][]byte       `json:"chain,omitempty"`   // DER, its own certificate first
+	Chain   [][]byte       `json:"chain,omitempty"`   // DER, CA certificate first
 	Request []byte         `json:"request,omitempty"` // DER
 	Policy  certs.Policy   `json:"policy"`
 	CRLURLs []string       `json:"crlURLs,omitempty"`
 	CRLLife certs.Duration `json:"crlLife"`
 	Ended   *endRecord     `json:"ended,omitempty"`
-	Anchor  []byte         `json:"anchor,omitempty"` // DER: see ca.NewAnchor
+	Anchor  []byte         `json:"anchor,omitempty"` // DER; see certs.NewAnchor
 
-	Lists    listFloor `json:"lists,omitzero"`     // of one that was imported
-	Imported bool      `json:"imported,omitempty"` // its key has been elsewhere, and may have signed what is on no record
+	Lists    listFloor `json:"lists,omitzero"`     // last CRL signed before the CA was imported
+	Imported bool      `json:"imported,omitempty"` // the key was used elsewhere and may have signed unrecorded certificates
 
-	Rotation *rotation `json:"rotation,omitempty"` // once it has been replaced, or while it is
-	Keyless  bool      `json:"keyless,omitempty"`  // a former one whose key is gone
+	Rotation *rotation `json:"rotation,omitempty"` // set from the start of the first rotation
+	Keyless  bool      `json:"keyless,omitempty"`  // a previous generation whose key has been deleted
 
 	IssuerURLs []string `json:"issuerURLs,omitempty"`
 	OCSPURLs   []string `json:"ocspURLs,omitempty"`
@@ -112,7 +112,8 @@ const (
 
 func authorityKey(name string) []byte { return []byte(authorityPrefix + name) }
 
-// validName reports whether a new authority may have this name. It becomes part of keys, paths and file names.
+// validName reports whether name is valid for a new CA. The name is used in row keys, URL paths and
+// file names.
 func validName(name string) bool {
 	if len(name) == 0 || len(name) > 63 || name[0] == '-' || name[len(name)-1] == '-' {
 		return false
@@ -141,7 +142,7 @@ func parseNamed(kv *mvcc.KV) (*Named, error) {
 	for _, der := range r.Chain {
 		c, err := x509.ParseCertificate(der)
 		if err != nil {
-			return nil, fmt.Errorf("the certificate of the authority %s: %w", name, err)
+			return nil, fmt.Errorf("parse the certificate of CA %s: %w", name, err)
 		}
 		n.Chain = append(n.Chain, c)
 	}
@@ -152,7 +153,8 @@ func rootNamed(name string, cert *x509.Certificate) *Named {
 	return &Named{Name: name, Mode: pkitypes.ModeRoot, Chain: []*x509.Certificate{cert}, CRLLife: defaultCRLLife, Created: cert.NotBefore}
 }
 
-// successor returns the name under which others go on.
+// successor returns the name of the CA without a generation suffix, which is the name of its
+// current generation.
 func (n *Named) successor() string {
 	name, _, _ := strings.Cut(n.Name, ".")
 	return name

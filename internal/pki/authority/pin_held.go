@@ -9,19 +9,22 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
-// A member's next key is pinned in the log before it is on the member's disk. One that is killed in between comes back with the key before, so
-// that one stays pinned until the member has stored the next.
+// A member's next key is pinned in the Raft log before it is written to the member's disk. A member
+// that crashes between these steps restarts with its previous key, so the previous key stays pinned
+// until the member has stored the next key.
 
 func heldPinKey(member uint64) []byte { return append(pinKey(member), ".held"...) }
 
-// HoldPin keeps the key of this member's stored peer certificate pinned while the member gets another one.
+// HoldPin keeps the key of this member's stored peer certificate pinned while the member obtains a
+// new certificate.
 func (mc *MemberCertificates) HoldPin(ctx context.Context, stored *x509.Certificate) error {
 	sum := sha256.Sum256(stored.RawSubjectPublicKeyInfo)
 	_, err := mc.o.Core.Put(ctx, mc.o.System, put(heldPinKey(mc.o.Member), sum[:]))
 	return err
 }
 
-// ReleasePin ends HoldPin, if the stored peer certificate is the one that was issued last.
+// ReleasePin releases the pin held by HoldPin if the stored peer certificate is the most recently
+// issued certificate.
 func (mc *MemberCertificates) ReleasePin(ctx context.Context, stored *x509.Certificate) error {
 	held, err := mc.look(ctx, heldPinKey(mc.o.Member), true)
 	if err != nil || held == nil {

@@ -23,42 +23,43 @@ const (
 	actionReopen = "authority reopen"
 )
 
-// endRecord is the part of an authority's row that says that it has ended. Its profiles are kept here and removed from the policy: so members of
-// earlier releases, which do not know this record, issue nothing either.
+// endRecord marks a CA as disabled in its row. The CA's profiles are moved here from the policy, so
+// that members running earlier releases, which ignore this record, also stop issuing.
 type endRecord struct {
 	At       time.Time `json:"at"`
 	By       string    `json:"by"`
 	Profiles []string  `json:"profiles"`
 }
 
-// ownProfileLevel is the feature level from which every member keeps a policy's own profiles when it writes the row of the authority.
+// ownProfileLevel is the feature level from which all members preserve the custom profiles of a
+// policy when they write the CA's row.
 const ownProfileLevel = state.SecretLevel
 
-// checkPolicy returns an error unless a policy can be put in force.
+// checkPolicy returns an error if p is invalid or requires a higher feature level.
 func (l *Lifecycle) checkPolicy(ctx context.Context, p *certs.Policy) error {
 	if err := p.Check(); err != nil || len(p.OwnProfiles) == 0 {
 		return err
 	}
 	s, err := l.o.Core.Status(ctx, l.o.System)
 	if err == nil && s.FeatureLevel < ownProfileLevel {
-		err = state.ErrFeatureLevel.WithHint("own-profiles need this release on every member, and a finished upgrade: holdfast upgrade status")
+		err = state.ErrFeatureLevel.WithHint("own-profiles requires this release on all members and a finished upgrade; see: holdfast upgrade status")
 	}
 	return err
 }
 
-// changeable returns an authority that was created by an admin.
+// changeable looks up a CA and returns an error unless it is the current generation of a named CA.
 func (l *Lifecycle) changeable(ctx context.Context, name string) (*Named, error) {
 	n, err := l.directory.Lookup(ctx, name)
 	if err == nil && (n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot) {
-		err = pkitypes.ErrBadRequest.WithHint("%s is the cluster's own, and has a fixed policy", n.Name)
+		err = pkitypes.ErrBadRequest.WithHint("%s is a built-in CA, and its policy cannot be changed", n.Name)
 	}
 	if err == nil && !n.certify {
-		err = pkitypes.ErrBadRequest.WithHint("%s is replaced, or replaces another one: name %s", n.Name, n.successor())
+		err = pkitypes.ErrBadRequest.WithHint("%s is a previous or staged generation of a CA; use the name %s instead", n.Name, n.successor())
 	}
 	return n, err
 }
 
-// change replaces the row of an authority, unless it has changed since it was read.
+// change overwrites the row of a CA, unless the row has changed since it was read.
 func (l *Lifecycle) change(ctx context.Context, who policy.Principal, n *Named, r authorityRecord) (*Named, error) {
 	row, err := putJSON(authorityKey(n.Name), r)
 	if err != nil {
@@ -74,8 +75,8 @@ func (l *Lifecycle) change(ctx context.Context, who policy.Principal, n *Named, 
 	return l.directory.Lookup(ctx, n.Name)
 }
 
-// ChangePolicy replaces the policy of an authority. What was issued stays valid; renewals follow the new policy. If revision is not 0, the authority
-// must be the one that Info.Revision described.
+// ChangePolicy replaces the policy of a CA. Existing certificates stay valid, and renewals follow
+// the new policy. If revision is not 0, it must match the CA's current Info.Revision.
 func (l *Lifecycle) ChangePolicy(ctx context.Context, who policy.Principal, name string, p certs.Policy, revision int64) (*Named, error) {
 	if err := l.mayAdminister(who, actionPolicy); err != nil {
 		return nil, err
@@ -88,10 +89,10 @@ func (l *Lifecycle) ChangePolicy(ctx context.Context, who policy.Principal, name
 		return nil, err
 	}
 	if n.Ended != nil {
-		return nil, pkitypes.ErrEnded.WithHint("no policy can change that; holdfast ca end %s --undo puts it in force again", n.Name)
+		return nil, pkitypes.ErrEnded.WithHint("enable the CA again before you change its policy: holdfast ca end %s --undo", n.Name)
 	}
 	if revision != 0 && revision != n.revision {
-		return nil, pkitypes.ErrPolicyMoved.WithHint("look at it again: holdfast ca policy %s", n.Name)
+		return nil, pkitypes.ErrPolicyMoved.WithHint("review the current policy and try again: holdfast ca policy %s", n.Name)
 	}
 	changes, err := n.Policy.Changes(&p)
 	if err != nil || len(changes) == 0 {
@@ -103,13 +104,14 @@ func (l *Lifecycle) ChangePolicy(ctx context.Context, who policy.Principal, name
 	r := n.record
 	r.Policy = p
 	if n, err = l.change(ctx, who, n, r); err == nil {
-		l.o.Log.Info("changed the policy of an authority", "name", name, "by", who.String())
+		l.o.Log.Info("changed the policy of a CA", "name", name, "by", who.String())
 	}
 	return n, err
 }
 
-// End has an authority sign nothing any more but revocation lists, which go on until its own certificate ends: nothing that it has issued lives
-// longer. Its key stays for them. With undo it issues again.
+// End stops a CA from issuing certificates. The CA keeps its key and continues to sign CRLs until
+// its own certificate expires, which none of its certificates outlives. If undo is true, the CA is
+// enabled again.
 func (l *Lifecycle) End(ctx context.Context, who policy.Principal, name string, undo bool) (*Named, error) {
 	action := actionEnd
 	if undo {
@@ -122,8 +124,8 @@ func (l *Lifecycle) End(ctx context.Context, who policy.Principal, name string, 
 	if err != nil || (n.Ended == nil) == undo {
 		return n, err
 	}
-	if n.rotation.Phase == pkitypes.Staged { // the next one would issue again
-		return nil, pkitypes.ErrRotating.WithHint("cancel that first: holdfast rotate ca %s --cancel", n.Name)
+	if n.rotation.Phase == pkitypes.Staged { // the staged generation would resume issuing
+		return nil, pkitypes.ErrRotating.WithHint("cancel the rotation first: holdfast rotate ca %s --cancel", n.Name)
 	}
 	if err := l.o.Core.RecordControl(who, action, n.Name); err != nil {
 		return nil, err
@@ -136,15 +138,16 @@ func (l *Lifecycle) End(ctx context.Context, who policy.Principal, name string, 
 		r.Policy.Profiles = []string{}
 	}
 	if n, err = l.change(ctx, who, n, r); err == nil {
-		l.o.Log.Info("changed whether an authority issues certificates", "name", name, "ended", !undo, "by", who.String())
+		l.o.Log.Info("disabled or enabled a CA", "name", name, "ended", !undo, "by", who.String())
 	}
 	return n, err
 }
 
-// trialPage is how many certificates one call of TryPolicy looks at.
+// trialPage is the maximum number of certificates that one call of TryPolicy examines.
 const trialPage = 2000
 
-// TryPolicy says which of the certificates that an authority has issued a policy would refuse, from a serial number on. It changes nothing.
+// TryPolicy reports which of a CA's issued certificates the policy p would reject, starting at the
+// serial number from. It does not modify anything.
 func (l *Lifecycle) TryPolicy(ctx context.Context, name string, p certs.Policy, from string) (*pkitypes.Trial, error) {
 	if err := l.checkPolicy(ctx, &p); err != nil {
 		return nil, err
@@ -172,14 +175,14 @@ func (l *Lifecycle) TryPolicy(ctx context.Context, name string, p certs.Policy, 
 		}
 		var r issuedRecord
 		if err := json.Unmarshal(kv.Value, &r); err != nil {
-			return fmt.Errorf("the row %s: %w", kv.Key, err)
+			return fmt.Errorf("read row %s: %w", kv.Key, err)
 		}
-		if r.DER == nil || l.o.Now().After(r.NotAfter) || r.Profile == profileSwarmCA { // no policy decides about that
+		if r.DER == nil || l.o.Now().After(r.NotAfter) || r.Profile == profileSwarmCA { // the policy does not apply to these certificates
 			return nil
 		}
 		why, err := l.refusal(n, &p, &r)
 		if err != nil {
-			return fmt.Errorf("the row %s: %w", kv.Key, err)
+			return fmt.Errorf("read row %s: %w", kv.Key, err)
 		}
 		if why != "" {
 			if old, err := l.records.revocation(ctx, issuer, serial); err != nil || old != nil {
@@ -196,7 +199,8 @@ func (l *Lifecycle) TryPolicy(ctx context.Context, name string, p certs.Policy, 
 	return out, err
 }
 
-// refusal says why a policy would not issue a certificate again; empty: it would.
+// refusal returns the reason why p would not allow a certificate to be issued again, or "" if p
+// allows it.
 func (l *Lifecycle) refusal(n *Named, p *certs.Policy, r *issuedRecord) (string, error) {
 	leaf, err := x509.ParseCertificate(r.DER)
 	if err != nil {

@@ -13,14 +13,15 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// ACME, EST and cfssl clients have the cluster's root in a file, and nothing tells them of a new
-// root. So the public port keeps a certificate below the previous root until an admin finishes the
-// rotation. That root verifies no client for longer than it otherwise would.
+// ACME, EST and cfssl clients keep the cluster root in a file and are not notified of a new root.
+// The public port therefore keeps serving a certificate that chains to the previous root until an
+// admin finishes the rotation. This does not extend the period in which the previous root is
+// trusted for client certificates.
 
 // previousRoot is the generation of the cluster's CA that the public port still serves.
 type previousRoot struct {
 	root   *x509.Certificate
-	issuer certs.Authority // of members
+	issuer certs.Authority // the member issuer
 }
 
 func previousIssuerName(generation int) string {
@@ -42,8 +43,8 @@ func (is *ClusterIssuers) loadPrevious(ctx context.Context, rows rootRows, gener
 	return p, err
 }
 
-// PreviousIssuer returns the issuer of the public port's certificate for clients that have the
-// previous root; nil if there is no such certificate.
+// PreviousIssuer returns the issuer of the certificate that the public port serves to clients with
+// the previous root, or nil if no such certificate is served.
 func (is *ClusterIssuers) PreviousIssuer() *x509.Certificate {
 	if p := is.current().previous; p != nil && is.o.Now().Before(p.issuer.Certificate.NotAfter) {
 		return p.issuer.Certificate
@@ -51,7 +52,8 @@ func (is *ClusterIssuers) PreviousIssuer() *x509.Certificate {
 	return nil
 }
 
-// PublicRoots returns what ACME, EST and cfssl clients must trust, now and after the next step of a rotation.
+// PublicRoots returns the roots that ACME, EST and cfssl clients must trust, both now and after the
+// next step of a rotation.
 func (is *ClusterIssuers) PublicRoots() []*x509.Certificate {
 	l := is.current()
 	roots := l.trust.Roots()
@@ -61,7 +63,7 @@ func (is *ClusterIssuers) PublicRoots() []*x509.Certificate {
 	return roots
 }
 
-// IssuePrevious issues this member's server certificate below PreviousIssuer.
+// IssuePrevious issues a server certificate for this member, signed by PreviousIssuer.
 func (mc *MemberCertificates) IssuePrevious(ctx context.Context, r certs.Request) ([]*x509.Certificate, error) {
 	p := mc.own.current().previous
 	if p == nil {
@@ -71,7 +73,7 @@ func (mc *MemberCertificates) IssuePrevious(ctx context.Context, r certs.Request
 	return mc.issueBy(ctx, p.issuer, mc.o.System, mc.o.Member, r, nil)
 }
 
-// pinningClients describes the clients of the public port that have the cluster's root in a file.
+// pinningClients describes the clients of the public port that keep the cluster root in a file.
 func (ro *ClusterRotation) pinningClients(ctx context.Context) (clients []string, err error) {
 	if ro.o.ACMEClients != nil {
 		if clients, err = ro.o.ACMEClients(ctx); err != nil {
@@ -94,8 +96,9 @@ func (ro *ClusterRotation) pinningClients(ctx context.Context) (clients []string
 	})
 }
 
-// keepPrevious decides, when the root of a generation stops signing, whether the public port keeps
-// serving it. An earlier generation that is still served stays: clients have not replaced it yet.
+// keepPrevious decides whether the public port continues to serve a root after it stops signing. If
+// an even older generation is still served, that generation is kept, because clients have not
+// replaced it yet.
 func (ro *ClusterRotation) keepPrevious(ctx context.Context, r *rotation) error {
 	if !r.NewRoot || r.Public != nil {
 		return nil
@@ -106,12 +109,12 @@ func (ro *ClusterRotation) keepPrevious(ctx context.Context, r *rotation) error 
 	}
 	r.Public = new(r.Generation)
 	if err := ro.needLevel(ctx, credentialLevel); err != nil {
-		return fmt.Errorf("a member of an earlier release would cut off ACME, EST and cfssl clients: %w", err)
+		return fmt.Errorf("a member running an earlier release would lock out ACME, EST and cfssl clients: %w", err)
 	}
 	return nil
 }
 
-// endPrevious stops serving the previous root, between rotations.
+// endPrevious stops serving the previous root while no rotation is in progress.
 func (ro *ClusterRotation) endPrevious(ctx context.Context, l *loaded) (*pkitypes.Rotation, error) {
 	r := l.rotation
 	key := secretKey("issuer/" + previousIssuerName(*r.Public))

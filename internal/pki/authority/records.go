@@ -15,7 +15,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// records reads what has been issued and revoked, and follows a certificate through its renewals.
+// records reads and writes the records of issued and revoked certificates, and tracks renewal
+// lines.
 type records struct {
 	*base
 }
@@ -23,20 +24,20 @@ type records struct {
 // issuedRecord is the row of one issued certificate.
 type issuedRecord struct {
 	Profile   string    `json:"profile"`
-	Subject   string    `json:"subject"` // its common name
+	Subject   string    `json:"subject"` // common name
 	DN        string    `json:"dn,omitempty"`
 	Hosts     []string  `json:"hosts,omitempty"`
-	Member    string    `json:"member,omitempty"` // the member that has it, or on whose host it is
+	Member    string    `json:"member,omitempty"` // the member that holds the certificate, or whose host does
 	NotBefore time.Time `json:"notBefore"`
 	NotAfter  time.Time `json:"notAfter"`
 	By        string    `json:"by"`
-	Via       string    `json:"via,omitempty"`       // how it was obtained: see via
-	Parent    string    `json:"parent,omitempty"`    // ISSUER/SERIAL of the certificate of By
-	Line      string    `json:"line,omitempty"`      // of a renewal: the certificate that its holder began with, see lineOf
-	Grant     string    `json:"grant,omitempty"`     // the id of the grant that it was issued with
-	Swarm     string    `json:"swarm,omitempty"`     // of the next root of a swarm that moves away: the swarm's id
-	Renewable *bool     `json:"renewable,omitempty"` // nil: issued by an earlier release, or to a member
-	Imported  bool      `json:"imported,omitempty"`  // it was issued elsewhere
+	Via       string    `json:"via,omitempty"`       // how the certificate was obtained; see via
+	Parent    string    `json:"parent,omitempty"`    // ISSUER/SERIAL of the requester's certificate
+	Line      string    `json:"line,omitempty"`      // for a renewal, the first certificate in its line; see lineOf
+	Grant     string    `json:"grant,omitempty"`     // ID of the grant under which it was issued
+	Swarm     string    `json:"swarm,omitempty"`     // for the next root of a departing swarm, the swarm ID
+	Renewable *bool     `json:"renewable,omitempty"` // nil if issued by an earlier release or to a member
+	Imported  bool      `json:"imported,omitempty"`  // issued outside this cluster
 	DER       []byte    `json:"der,omitempty"`
 }
 
@@ -47,22 +48,22 @@ func (rs *records) issued(ctx context.Context, c policy.Certificate, serializabl
 		return nil, err
 	}
 	if kv == nil {
-		return nil, pkitypes.ErrNoSuchCertificate.WithHint("its record is missing: the cluster was restored from a backup that is older than the certificate. An admin can issue a new one")
+		return nil, pkitypes.ErrNoSuchCertificate.WithHint("the certificate has no record, because the cluster was restored from a backup taken before it was issued; ask an admin for a new certificate")
 	}
 	r := new(issuedRecord)
 	if err := json.Unmarshal(kv.Value, r); err != nil {
-		return nil, fmt.Errorf("the row of the certificate %s: %w", c.Serial, err)
+		return nil, fmt.Errorf("decode the record of certificate %s: %w", c.Serial, err)
 	}
 	return r, nil
 }
 
-// eachIssued calls each with the certificates of an issuer until each returns false.
+// eachIssued calls each for every certificate of an issuer, and stops when each returns false.
 func (rs *records) eachIssued(ctx context.Context, issuer string, each func(serial string, r *issuedRecord) (bool, error)) error {
 	prefix := string(issuedKey(issuer, ""))
 	err := rs.scan(ctx, issuedSpan(issuer, ""), false, func(kv *mvcc.KV) error {
 		var r issuedRecord
 		if err := json.Unmarshal(kv.Value, &r); err != nil {
-			return fmt.Errorf("the row %s: %w", kv.Key, err)
+			return fmt.Errorf("read row %s: %w", kv.Key, err)
 		}
 		on, err := each(strings.TrimPrefix(string(kv.Key), prefix), &r)
 		if err == nil && !on {
@@ -76,7 +77,7 @@ func (rs *records) eachIssued(ctx context.Context, issuer string, each func(seri
 	return err
 }
 
-// revocation reads the row of a revocation; nil if there is none.
+// revocation returns the revocation record of a certificate, or nil if it is not revoked.
 func (rs *records) revocation(ctx context.Context, issuer, serial string) (*revokedRecord, error) {
 	kv, err := rs.kv(ctx, state.RevokedKey(policy.Certificate{Issuer: issuer, Serial: serial}))
 	if err != nil || kv == nil {
@@ -85,7 +86,8 @@ func (rs *records) revocation(ctx context.Context, issuer, serial string) (*revo
 	return parseRevocation(kv)
 }
 
-// holders counts the valid certificates that others than the cluster itself have got from issuers, and says when the last one ends.
+// holders counts the valid certificates that the given issuers have issued, excluding those that
+// the cluster requested for itself. It also returns the latest expiry time among them.
 func (rs *records) holders(ctx context.Context, issuers map[policy.Role]certs.Authority) (count int, until time.Time, err error) {
 	for role, i := range issuers {
 		if role == policy.RoleMember {

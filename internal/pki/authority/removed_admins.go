@@ -12,37 +12,38 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
-// This file ends the admin certificates that removed members have written on their hosts.
+// This file revokes the admin certificates that removed members wrote to their hosts.
 
 const (
 	sparedKey = "rotation/spared"
-	// sparedRest is the time between two looks at certificates that were spared.
+	// sparedRest is the interval at which spared admin certificates are checked again.
 	sparedRest = 5 * time.Second
 	// reasonCeased is cessationOfOperation in RFC 5280.
 	reasonCeased = 5
 )
 
-// SparedAdmin is the admin certificate on the host of a removed member. It is not revoked, because no
-// other admin certificate is valid.
+// SparedAdmin is the admin certificate on the host of a removed member. It is not revoked, because
+// no other admin certificate is valid.
 type SparedAdmin struct {
 	Member string `json:"member"`
 	Serial string `json:"serial"`
 }
 
-// adminLook is what endRemovedAdmins has seen last.
+// adminLook holds the result of the last run of revokeRemovedAdmins.
 type adminLook struct {
 	at      time.Time
-	removed int // members
+	removed int // number of removed members
 	spared  bool
 }
 
-// hostAdmin is an admin certificate that a member has written on its host.
+// hostAdmin is an admin certificate that a member wrote to its host.
 type hostAdmin struct {
 	issuer *Named
 	SparedAdmin
 }
 
-// SparedAdmins reads the state that this member has applied.
+// SparedAdmins returns the admin certificates of removed members that have not been revoked. It
+// reads this member's local state.
 func (rm *Removals) SparedAdmins(ctx context.Context) ([]SparedAdmin, error) {
 	_, list, err := rm.spared(ctx)
 	return list, err
@@ -55,15 +56,15 @@ func (rm *Removals) spared(ctx context.Context) (kv *mvcc.KV, list []SparedAdmin
 	return kv, list, err
 }
 
-// OfRemovedHost reports whether a removed member has written a certificate on its host.
+// OfRemovedHost reports whether c is a certificate that a removed member wrote to its host.
 func (rm *Removals) OfRemovedHost(ctx context.Context, c policy.Certificate) bool {
 	r, err := rm.records.issued(ctx, c, true)
 	return err == nil && slices.ContainsFunc(rm.o.Core.RemovedMembers(), func(id uint64) bool { return memberName(id) == r.Member })
 }
 
-// endRemovedAdmins revokes the admin certificates of removed members' hosts, with their renewals.
-// The members of a cluster that this one was restored from, or has taken over from, do not count as
-// removed: a failback needs their certificates.
+// endRemovedAdmins revokes the admin certificates on the hosts of removed members, including their
+// renewals. Members of a cluster from which this cluster was restored or failed over do not count
+// as removed, because a failback needs their certificates.
 func (rm *Removals) endRemovedAdmins(ctx context.Context) error {
 	ids, now := rm.o.Core.RemovedMembers(), rm.o.Now()
 	row, before, err := rm.spared(ctx)
@@ -75,7 +76,7 @@ func (rm *Removals) endRemovedAdmins(ctx context.Context) error {
 	for _, id := range ids {
 		removed[memberName(id)] = true
 	}
-	for _, s := range before { // a restore forgets which members were removed
+	for _, s := range before { // a restore clears the list of removed members
 		removed[s.Member] = true
 	}
 	ending, others, err := rm.adminsOf(ctx, removed)
@@ -106,8 +107,9 @@ func (rm *Removals) endRemovedAdmins(ctx context.Context) error {
 	return err
 }
 
-// adminsOf returns one certificate for each line of admin certificates that began on the host of
-// one of the members and still gives access. others is true if another admin certificate is valid.
+// adminsOf returns one certificate for each admin renewal line that started on the host of one of
+// the given members and still grants access. others is true if any other admin certificate is
+// valid.
 func (rm *Removals) adminsOf(ctx context.Context, members map[string]bool) (list []hostAdmin, others bool, err error) {
 	current := rm.own.roleNamed(Roles()[policy.RoleAdmin])
 	if current == nil {
@@ -122,7 +124,7 @@ func (rm *Removals) adminsOf(ctx context.Context, members map[string]bool) (list
 		line string
 	}
 	var all []usable
-	hostOf := map[string]string{} // the member on whose host a line began
+	hostOf := map[string]string{} // maps a renewal line to the member on whose host it started
 	for _, n := range issuers {
 		issuer := certs.KeyDigest(n.Certificate())
 		err = errors.Join(err, rm.records.eachIssued(ctx, issuer, func(serial string, r *issuedRecord) (bool, error) {
@@ -144,7 +146,7 @@ func (rm *Removals) adminsOf(ctx context.Context, members map[string]bool) (list
 	for _, u := range all {
 		u.Member = hostOf[u.line]
 		if u.Member == "" {
-			others = others || !u.issuer.keyless // the certificate of a retired issuer only renews
+			others = others || !u.issuer.keyless // a certificate from a retired issuer can only be used for renewal
 		} else if !listed[u.line] {
 			listed[u.line], list = true, append(list, u.hostAdmin)
 		}
@@ -152,5 +154,5 @@ func (rm *Removals) adminsOf(ctx context.Context, members map[string]bool) (list
 	return list, others, err
 }
 
-// Removals returns how many members have been removed.
+// Removals returns the number of members that have been removed.
 func (rm *Removals) Removals() int { return len(rm.o.Core.RemovedMembers()) }

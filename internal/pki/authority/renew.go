@@ -22,17 +22,20 @@ const (
 	actionRenew  = "certificate renew"
 	noncePurpose = "renewal nonce"
 	noncePlace   = "public port"
-	// nonceLife is how far the clock of a member may be from the one in a nonce. It is half of RepeatWindow: a request that is sent again as
-	// long as its nonce is fresh gets the certificate of the first time.
+	// nonceLife is the maximum difference between a member's clock and the time in a nonce. It is
+	// half of RepeatWindow, so a request that is retried while its nonce is valid gets the same
+	// certificate as the first attempt.
 	nonceLife = RepeatWindow / 2
-	// maxHeld is the size of the largest certificate that is read: anybody may send one. Ours have at most 100 names.
+	// maxHeld is the maximum size of a presented certificate, which unauthenticated clients can
+	// send. Certificates issued by this package have at most 100 names.
 	maxHeld = 64 << 10
-	// maxLive is how many certificates of one line may be valid at the same time. Anybody who has a certificate can renew it, and each
-	// renewal stays on record: so a program that does it in a loop must not fill the store.
+	// maxLive is the maximum number of valid certificates in one renewal line. Any holder can renew
+	// a certificate and every renewal is recorded, so a client that renews in a loop could
+	// otherwise fill the store.
 	maxLive = 100
 )
 
-// Renewals gives the holder of a certificate the next one.
+// Renewals renews certificates for their holders.
 type Renewals struct {
 	*base
 	own       *ClusterIssuers
@@ -43,7 +46,8 @@ type Renewals struct {
 	signing   *Signing
 }
 
-// RenewalNonce returns a nonce for a renewal: this member's time, sealed. So no member has to remember nonces, and all accept them.
+// RenewalNonce returns a nonce for a renewal. The nonce is this member's current time, encrypted
+// with the cluster secret, so every member can verify it without storing it.
 func (rn *Renewals) RenewalNonce() ([]byte, error) {
 	if err := rn.own.ready(); err != nil {
 		return nil, err
@@ -57,14 +61,15 @@ func (rn *Renewals) checkNonce(nonce []byte) error {
 		return pkitypes.ErrStaleNonce
 	}
 	if off := rn.o.Now().Sub(time.UnixMilli(int64(binary.BigEndian.Uint64(at)))); off.Abs() > nonceLife {
-		return pkitypes.ErrStaleNonce.WithHint("it is %s old: send a new request; if that happens again, compare the clocks of the members", off.Round(time.Second))
+		return pkitypes.ErrStaleNonce.WithHint("the nonce is %s old; retry the request, and compare the clocks of the members if the error persists", off.Round(time.Second))
 	}
 	return nil
 }
 
-// Renew issues a certificate that replaces the one that the sender holds: with the same names and profile, and for as long, as far as the
-// authority's policy allows that today. The present certificate stays valid until its end. It may have ended already, as long ago as the policy
-// says. Once a certificate is revoked, none that was renewed from it is renewed again.
+// Renew issues a replacement for the certificate that the sender holds. The new certificate has the
+// same names, profile and lifetime, as far as the CA's current policy allows. The old certificate
+// stays valid until it expires. An expired certificate can be renewed within the grace period set
+// by the policy. Once a certificate is revoked, its renewals cannot be renewed either.
 func (rn *Renewals) Renew(ctx context.Context, r pkitypes.RenewRequest) (*Signed, error) {
 	issuer, old, err := rn.holder(ctx, r.Certificate, r.CSR, r.Nonce, r.Proof)
 	if err != nil {
@@ -77,13 +82,14 @@ func (rn *Renewals) Renew(ctx context.Context, r pkitypes.RenewRequest) (*Signed
 	return rn.renewFor(ctx, issuer, old, csr)
 }
 
-// holder returns a certificate, given as DER, and its issuer, if its key has signed a message with a fresh nonce.
+// holder verifies that proof is a signature over message and a fresh nonce, made with the key of
+// the DER-encoded certificate. It returns the issuer and the parsed certificate.
 func (rn *Renewals) holder(ctx context.Context, der, message, nonce, proof []byte) (*Named, *x509.Certificate, error) {
 	if err := rn.own.ready(); err != nil {
 		return nil, nil, err
 	}
 	if len(der) > maxHeld {
-		return nil, nil, pkitypes.ErrBadRequest.WithHint("the certificate has %d bytes; %d are allowed", len(der), maxHeld)
+		return nil, nil, pkitypes.ErrBadRequest.WithHint("the certificate is %d bytes long, but the limit is %d", len(der), maxHeld)
 	}
 	cert, unreadable := x509.ParseCertificate(der)
 	if unreadable == nil {
@@ -93,7 +99,7 @@ func (rn *Renewals) holder(ctx context.Context, der, message, nonce, proof []byt
 		return nil, nil, err
 	}
 	if unreadable != nil {
-		return nil, nil, pkitypes.ErrBadRequest.WithHint("the certificate: %v", unreadable)
+		return nil, nil, pkitypes.ErrBadRequest.WithHint("invalid certificate: %v", unreadable)
 	}
 	if err := certs.CheckRenewal(cert, message, nonce, proof); err != nil {
 		return nil, nil, err
@@ -102,7 +108,8 @@ func (rn *Renewals) holder(ctx context.Context, der, message, nonce, proof []byt
 	return issuer, cert, err
 }
 
-// renewFor issues a certificate that replaces old, which is in the hands of whoever asks.
+// renewFor issues a replacement for old. The caller must have verified that the requester holds the
+// key of old.
 func (rn *Renewals) renewFor(ctx context.Context, issuer *Named, old *x509.Certificate, csr *x509.CertificateRequest) (*Signed, error) {
 	if err := rn.servesHolders(ctx); err != nil {
 		return nil, err
@@ -116,7 +123,8 @@ func (rn *Renewals) renewFor(ctx context.Context, issuer *Named, old *x509.Certi
 	return nil, pkitypes.ErrMoved
 }
 
-// issuerOf returns the authority that has issued a certificate, whose key the caller has shown to hold.
+// issuerOf returns the CA that issued cert. The requester must already have proven possession of
+// the certificate's key.
 func (rn *Renewals) issuerOf(ctx context.Context, cert *x509.Certificate) (*Named, error) {
 	all, err := rn.directory.all(ctx, true)
 	if err != nil {
@@ -132,12 +140,12 @@ func (rn *Renewals) issuerOf(ctx context.Context, cert *x509.Certificate) (*Name
 			return n, nil
 		}
 	}
-	return nil, pkitypes.ErrForeign.WithHint("it was issued by %q: renew it where it comes from", cert.Issuer)
+	return nil, pkitypes.ErrForeign.WithHint("the certificate was issued by %q; renew it with that CA", cert.Issuer)
 }
 
 func (rn *Renewals) replaceOnce(ctx context.Context, issuer *Named, old *x509.Certificate, csr *x509.CertificateRequest) (out *Signed, again bool, err error) {
 	name := issuer.Name
-	if issuer.former { // the one that has replaced it goes on
+	if issuer.former { // the current generation issues the renewal
 		name = issuer.successor()
 	}
 	n, err := rn.directory.Lookup(ctx, name)
@@ -180,7 +188,8 @@ func (rn *Renewals) replaceOnce(ctx context.Context, issuer *Named, old *x509.Ce
 	if err := rn.signing.remember(i, n, asked, known); err != nil {
 		return nil, false, err
 	}
-	// The holder has no connection of its own here, so the audit event names its certificate.
+	// The holder has no authenticated connection here, so the audit event identifies it by its
+	// certificate.
 	done, err := rn.records.keep(ctx, policy.Principal{}, i, actionRenew,
 		fmt.Sprintf("%s certificate %s of %v by the authority %s, for the holder of %s", form.Name, nameText(i.name), made.Subject, n.Name, present.Serial))
 	if err != nil || !done {
@@ -189,21 +198,22 @@ func (rn *Renewals) replaceOnce(ctx context.Context, issuer *Named, old *x509.Ce
 	return &Signed{Chain: below(made.Leaf, n.Chain), Notes: made.Notes, Named: n, Renewable: true}, false, nil
 }
 
-// mayRenew returns the profile with which the CA n renews a certificate of issuer, or why it does not.
+// mayRenew returns the profile with which n renews a certificate from issuer, or an error if the
+// certificate cannot be renewed.
 func (rn *Renewals) mayRenew(ctx context.Context, n, issuer *Named, old *x509.Certificate, record *issuedRecord) (form certs.Form, err error) {
 	if record.Imported && !record.renewable(n) {
-		return form, certs.ErrPolicy.WithHint("the certificate was imported as one that is not renewed: an admin can issue another one (holdfast ca issue %s)", n.Name)
+		return form, certs.ErrPolicy.WithHint("the certificate was imported as non-renewable; ask an admin for a new certificate (holdfast ca issue %s)", n.Name)
 	}
 	if err := cmp.Or(record.checkShown(old, issuer), record.needsProof()); err != nil {
 		return form, err
 	}
 	if form, err = n.profile(record.Profile); errors.Is(err, pkitypes.ErrMembersOnly) {
-		return form, pkitypes.ErrMembersOnly.WithHint("a member renews its certificates itself")
+		return form, pkitypes.ErrMembersOnly.WithHint("members renew their own certificates automatically")
 	} else if err != nil {
 		return form, err
 	}
 	if !record.renewable(n) {
-		return form, certs.ErrPolicy.WithHint("the certificate was issued for a shorter time than the authority's others, so it ends then: an admin can issue another one (holdfast ca issue %s)", n.Name)
+		return form, certs.ErrPolicy.WithHint("the certificate was issued with a shorter lifetime than the CA's default, so it cannot be renewed; ask an admin for a new certificate (holdfast ca issue %s)", n.Name)
 	}
 	if err := n.Policy.CheckRenewable(old, rn.o.Now()); err != nil {
 		return form, err
@@ -214,19 +224,19 @@ func (rn *Renewals) mayRenew(ctx context.Context, n, issuer *Named, old *x509.Ce
 		return form, err
 	}
 	if over {
-		return form, pkitypes.ErrRenewRevoked.WithHint("an admin can issue a new one: holdfast ca issue %s", n.Name)
+		return form, pkitypes.ErrRenewRevoked.WithHint("ask an admin for a new certificate: holdfast ca issue %s", n.Name)
 	}
 	return form, rn.records.refuseCompromised(ctx, old)
 }
 
-// keepsRole refuses to renew the certificate of a swarm's node if the node has another role by now.
+// keepsRole rejects the renewal of a swarm node's certificate if the node's role has changed.
 func (rn *Renewals) keepsRole(ctx context.Context, n *Named, i *issuance) error {
 	if i.record.Profile != profileSwarmNode {
 		return nil
 	}
 	_, newest, err := rn.records.newestOfNode(ctx, n, i.record.Subject, i)
 	if err == nil && newest != nil && newest.DN != i.record.DN {
-		err = certs.ErrPolicy.WithHint("the node has a newer certificate with another role, and the swarm renews that")
+		err = certs.ErrPolicy.WithHint("the node has a newer certificate with a different role, which the swarm renews")
 	}
 	return err
 }
@@ -238,7 +248,7 @@ func (rn *Renewals) certifyRenewal(ctx context.Context, n *Named, form certs.For
 	}
 	order.IssuerURLs, order.OCSPURLs = n.IssuerURLs, n.OCSPURLs
 	now := rn.o.Now()
-	order.Life = min(order.Life, n.Certificate().NotAfter.Sub(now)) // Certify refuses what an authority cannot give, and says so if it has ended
+	order.Life = min(order.Life, n.Certificate().NotAfter.Sub(now)) // Certify rejects a lifetime beyond the CA's, and reports an expired CA
 	key, err := rn.signers.signer(ctx, n)
 	if err != nil {
 		return nil, err
@@ -247,7 +257,8 @@ func (rn *Renewals) certifyRenewal(ctx context.Context, n *Named, form certs.For
 	return made, n.refusal(err)
 }
 
-// renewable reports whether the holder of a certificate can renew it. One that was asked for with a shorter life than usual ends as it was meant to.
+// renewable reports whether the holder can renew the certificate. A certificate that was requested
+// with a shorter lifetime than the default is meant to expire, and is not renewable.
 func (r *issuedRecord) renewable(n *Named) bool {
 	if r.needsProof() != nil {
 		return false
@@ -258,7 +269,7 @@ func (r *issuedRecord) renewable(n *Named) bool {
 	return r.NotAfter.Sub(r.NotBefore) >= time.Duration(n.Policy.Life)-time.Second
 }
 
-// renewalKey returns the key of the row by which a repeated renewal gets the same certificate.
+// renewalKey returns the key of the row that lets a retried renewal return the same certificate.
 func renewalKey(present policy.Certificate, csr *x509.CertificateRequest) []byte {
 	h := sha256.New()
 	for _, part := range []string{actionRenew, present.Issuer, present.Serial, string(csr.Raw)} {

@@ -12,7 +12,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// retiredIssuers returns the replaced issuers whose keys are gone. What they have issued is still renewed, for hosts that were off.
+// retiredIssuers returns the rotated issuers whose keys have been deleted. Their certificates can
+// still be renewed, so that hosts that were offline can catch up.
 func (d *Directory) retiredIssuers(ctx context.Context) ([]*Named, error) {
 	all := slices.Clone(d.own.current().retired)
 	err := d.scan(ctx, storage.Span{Start: []byte(authorityPrefix), End: []byte(authorityEnd)}, true, func(kv *mvcc.KV) error {
@@ -25,7 +26,7 @@ func (d *Directory) retiredIssuers(ctx context.Context) ([]*Named, error) {
 	return all, err
 }
 
-// lookupRetired is Lookup, but also finds the cluster's own issuers whose keys are gone.
+// lookupRetired is like Lookup, but also finds built-in issuers whose keys have been deleted.
 func (d *Directory) lookupRetired(ctx context.Context, name string) (*Named, error) {
 	retired := d.own.current().retired
 	if i := slices.IndexFunc(retired, func(n *Named) bool { return n.Name == name }); i >= 0 {
@@ -34,7 +35,7 @@ func (d *Directory) lookupRetired(ctx context.Context, name string) (*Named, err
 	return d.Lookup(ctx, name)
 }
 
-// revocable returns the generations of n whose certificates are accepted or renewed.
+// revocable returns the generations of n whose certificates are still accepted or renewable.
 func (d *Directory) revocable(ctx context.Context, n *Named) ([]*Named, error) {
 	all, err := d.generations(ctx, n)
 	if err != nil {
@@ -44,27 +45,28 @@ func (d *Directory) revocable(ctx context.Context, n *Named) ([]*Named, error) {
 	for _, r := range retired {
 		if r.successor() == n.Name && r.renewed() {
 			former := *r
-			former.Policy, former.keyless = n.Policy, true // the present policy says how long they are renewed
+			former.Policy, former.keyless = n.Policy, true // the current policy determines how long they are renewable
 			all = append(all, &former)
 		}
 	}
 	return all, err
 }
 
-// checkShown returns an error unless a certificate is the one on record. The issuer's signature does not prove that: its key may have been
-// replaced because somebody else has it.
+// checkShown returns an error unless the presented certificate matches the record. The issuer's
+// signature is not sufficient proof, because the issuer's key may have been rotated after a
+// compromise.
 func (r *issuedRecord) checkShown(shown *x509.Certificate, issuer *Named) error {
-	if r.DER == nil && !issuer.former { // an old record
+	if r.DER == nil && !issuer.former { // old records do not contain the certificate
 		return nil
 	}
 	if r.DER != nil {
 		recorded, err := x509.ParseCertificate(r.DER)
 		if err != nil {
-			return fmt.Errorf("the row of the certificate %x: %w", shown.SerialNumber, err)
+			return fmt.Errorf("decode the record of certificate %x: %w", shown.SerialNumber, err)
 		}
 		if bytes.Equal(recorded.RawTBSCertificate, shown.RawTBSCertificate) {
 			return nil
 		}
 	}
-	return pkitypes.ErrForeign.WithHint("the record of its serial number does not have this certificate: an admin can issue a new one (holdfast ca issue %s)", issuer.successor())
+	return pkitypes.ErrForeign.WithHint("the certificate does not match the record for its serial number; ask an admin for a new certificate (holdfast ca issue %s)", issuer.successor())
 }

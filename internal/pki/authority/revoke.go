@@ -24,16 +24,17 @@ import (
 
 const actionRevoke = "certificate revoke"
 
-// RevokeRequest names what an admin revokes: exactly one of Serial, Certificate and CommonName is set.
+// RevokeRequest selects the certificates to revoke. Exactly one of Serial, Certificate and
+// CommonName must be set.
 type RevokeRequest struct {
 	Authority   string
-	Serial      string            // hex
-	Certificate *x509.Certificate //
-	CommonName  string            // every certificate of that name that is not revoked and has not expired
-	Reason      string            // RFC 5280's word, such as keyCompromise; empty: unspecified
-	Force       bool              // revoke even the last admin, and members that are needed for a majority
+	Serial      string // hexadecimal
+	Certificate *x509.Certificate
+	CommonName  string // all unexpired, unrevoked certificates with this name
+	Reason      string // RFC 5280 reason name, such as keyCompromise; default: unspecified
+	Force       bool   // revoke even the last admin certificate, or certificates needed for quorum
 
-	grant *grantRecord // whose holder asks; nil: an admin does
+	grant *grantRecord // the requester's grant; nil for an admin
 }
 
 // revokedRecord is the row of a revocation.
@@ -43,8 +44,9 @@ type revokedRecord struct {
 	By     string    `json:"by"`
 }
 
-// changedKey is the key of a row that every revocation of an issuer writes. A revocation list that is older than this row is stale. The row
-// also makes two revocations at the same time conflict, so that each sees the other.
+// changedKey returns the key of a row that every revocation by an issuer writes. A CRL that is
+// older than this row is stale. The row also makes concurrent revocations conflict, so that each
+// revocation sees the result of the previous one.
 func changedKey(issuer string) []byte { return []byte("changed/" + issuer) }
 
 const (
@@ -52,12 +54,13 @@ const (
 	heldByEnd    = "of0"
 )
 
-// heldByKey returns the key of a row that assigns a certificate to a member. When the member is removed, its certificates are revoked.
+// heldByKey returns the key of a row that assigns a certificate to a member. When the member is
+// removed, its certificates are revoked.
 func heldByKey(member uint64, c policy.Certificate) []byte {
 	return fmt.Appendf(nil, heldByPrefix+"%016x/%s/%s", member, c.Issuer, c.Serial)
 }
 
-// revokedSpan returns the span of an issuer's revocations, from a serial number on.
+// revokedSpan returns the span of an issuer's revocations, starting at the serial number from.
 func revokedSpan(issuer, from string) storage.Span {
 	return storage.Span{
 		Start: state.RevokedKey(policy.Certificate{Issuer: issuer, Serial: from}),
@@ -65,16 +68,16 @@ func revokedSpan(issuer, from string) storage.Span {
 	}
 }
 
-// victim is one certificate to be revoked.
+// victim is a certificate to be revoked.
 type victim struct {
 	serial string
 	record issuedRecord
-	old    *revokedRecord // not nil: it is already revoked
-	issuer string         // empty: the one whose certificates are revoked
-	over   bool           // it has ended, and only its renewal has to be prevented
+	old    *revokedRecord // set if the certificate is already revoked
+	issuer string         // empty means the issuer named in the request
+	over   bool           // already expired, so only its renewal must be prevented
 }
 
-// lastOfLine reports whether no other victim of v's line expires later.
+// lastOfLine reports whether v expires last among the targets in its renewal line.
 func (v victim) lastOfLine(issuer string, all []victim) bool {
 	line := func(v victim) string {
 		return lineOf(policy.Certificate{Issuer: cmp.Or(v.issuer, issuer), Serial: v.serial}, &v.record)
@@ -82,10 +85,12 @@ func (v victim) lastOfLine(issuer string, all []victim) bool {
 	return !slices.ContainsFunc(all, func(o victim) bool { return o.record.NotAfter.After(v.record.NotAfter) && line(o) == line(v) })
 }
 
-// maxVictims bounds the number of certificates that one transaction revokes. A name with more certificates needs several.
+// maxVictims limits the number of certificates that one transaction revokes. Revoking a name with
+// more certificates takes several transactions.
 const maxVictims = 50
 
-// Revoker revokes certificates, but spares the last admin and a majority of the members.
+// Revoker revokes certificates. Unless forced, it does not revoke the last admin certificate or
+// certificates that are needed for quorum.
 type Revoker struct {
 	*base
 	own       *ClusterIssuers
@@ -94,11 +99,12 @@ type Revoker struct {
 	lists     *CRLs
 	grants    *Grants
 
-	earlier catchUp // only Maintain uses it
+	earlier catchUp // used only by Maintain
 }
 
-// Revoke revokes certificates. When it returns, the revocation is committed: later commands with these certificates are refused, and each
-// member closes their connections when it applies the entry. Revoking a certificate again changes nothing.
+// Revoke revokes certificates. When it returns, the revocation is committed: later requests with
+// these certificates are rejected, and each member closes their connections when it applies the log
+// entry. Revoking a certificate twice has no effect.
 func (rv *Revoker) Revoke(ctx context.Context, who policy.Principal, r RevokeRequest) ([]pkitypes.Revoked, error) {
 	if err := rv.own.ready(); err != nil {
 		return nil, err
@@ -115,10 +121,10 @@ func (rv *Revoker) Revoke(ctx context.Context, who policy.Principal, r RevokeReq
 		return nil, err
 	}
 	if n.Certificate() == nil {
-		return nil, pkitypes.ErrNoSuchCertificate.WithHint("%s has no certificate yet, so it issued none", n.Name)
+		return nil, pkitypes.ErrNoSuchCertificate.WithHint("%s has no CA certificate yet, so it has not issued any certificates", n.Name)
 	}
 	var all []pkitypes.Revoked
-	var none error // what the first generation says, if it has issued no such certificate
+	var none error // the not-found error from the first generation searched
 	found := false
 	generations, err := rv.directory.revocable(ctx, n)
 	if err != nil {
@@ -144,7 +150,7 @@ func (rv *Revoker) Revoke(ctx context.Context, who policy.Principal, r RevokeReq
 	return all, none
 }
 
-// revokeAll revokes what a request names among the certificates of one issuer.
+// revokeAll revokes the certificates of one issuer that r selects.
 func (rv *Revoker) revokeAll(ctx context.Context, who policy.Principal, n *Named, r RevokeRequest, reason int) (all []pkitypes.Revoked, err error) {
 	for range 1000 {
 		done, again, err := rv.revokeSome(ctx, who, n, r, reason)
@@ -159,7 +165,8 @@ func (rv *Revoker) revokeAll(ctx context.Context, who policy.Principal, n *Named
 	return all, pkitypes.ErrMoved
 }
 
-// revokeSome revokes up to maxVictims certificates. again is true if there are more, or if another revocation interfered.
+// revokeSome revokes up to maxRevocationsPerTxn certificates. again is true if more remain, or if a
+// concurrent revocation caused a conflict.
 func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *Named, r RevokeRequest, reason int) (done []pkitypes.Revoked, again bool, err error) {
 	issuer := certs.KeyDigest(n.Certificate())
 	before, err := rv.kv(ctx, changedKey(issuer)) // must be read first, so that every later revocation is noticed
@@ -191,7 +198,7 @@ func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *Name
 		puts = append(puts, rows...)
 	}
 	now := rv.o.Now().UTC().Truncate(time.Second)
-	changed := map[string][]string{issuer: nil} // serial numbers
+	changed := map[string][]string{issuer: nil} // serial numbers by issuer
 	by := who.String()
 	if r.grant != nil {
 		by = r.grant.To
@@ -242,7 +249,7 @@ func (rv *Revoker) revokeSome(ctx context.Context, who policy.Principal, n *Name
 	return done, more, nil
 }
 
-// victims finds the certificates that a request names.
+// victims finds the certificates that r selects.
 func (rv *Revoker) victims(ctx context.Context, n *Named, issuer string, r RevokeRequest) (list []victim, more bool, err error) {
 	given := 0
 	for _, is := range []bool{r.Serial != "", r.Certificate != nil, r.CommonName != ""} {
@@ -251,7 +258,7 @@ func (rv *Revoker) victims(ctx context.Context, n *Named, issuer string, r Revok
 		}
 	}
 	if given != 1 {
-		return nil, false, pkitypes.ErrBadRequest.WithHint("say what to revoke: a serial number, a certificate, or a common name")
+		return nil, false, pkitypes.ErrBadRequest.WithHint("specify exactly one of a serial number, a certificate and a common name")
 	}
 	if r.CommonName != "" {
 		return rv.victimsNamed(ctx, n, issuer, r.CommonName)
@@ -259,14 +266,15 @@ func (rv *Revoker) victims(ctx context.Context, n *Named, issuer string, r Revok
 	serial := ""
 	if r.Certificate != nil {
 		if err := r.Certificate.CheckSignatureFrom(n.Certificate()); err != nil {
-			return nil, false, pkitypes.ErrNoSuchCertificate.WithHint("that certificate was issued by %q, not by the authority %s", r.Certificate.Issuer, n.Name)
+			return nil, false, pkitypes.ErrNoSuchCertificate.WithHint("the certificate was issued by %q, not by CA %s", r.Certificate.Issuer, n.Name)
 		}
 		serial = r.Certificate.SerialNumber.Text(16)
 	} else if serial, err = cleanSerial(r.Serial); err != nil {
 		return nil, false, err
 	}
 	data, err := rv.row(ctx, issuedKey(issuer, serial))
-	// cfssl, step and Go print decimal serial numbers. Short ones were counted up by openssl: read as decimal, they are those of other certificates.
+	// cfssl, step and Go print serial numbers in decimal. Do not try this for short numbers:
+	// openssl assigns those sequentially, so the decimal value would match a different certificate.
 	if decimal, ok := new(big.Int).SetString(serial, 10); err == nil && data == nil && ok && !decimal.IsInt64() {
 		if data, err = rv.row(ctx, issuedKey(issuer, decimal.Text(16))); data != nil {
 			serial = decimal.Text(16)
@@ -278,7 +286,8 @@ func (rv *Revoker) victims(ctx context.Context, n *Named, issuer string, r Revok
 	v := victim{serial: serial}
 	switch {
 	case data == nil && r.Certificate != nil && !r.Certificate.IsCA:
-		// The authority has signed it, but the cluster was restored from a backup that is older than the record.
+		// The CA signed the certificate, but the cluster was restored from a backup taken before it
+		// was recorded.
 		v.record = issuedRecord{Profile: "unrecorded", DN: printable(r.Certificate.Subject.String()), DER: r.Certificate.Raw}
 		v.old, err = rv.records.revocation(ctx, issuer, serial)
 		return []victim{v}, false, err
@@ -286,25 +295,27 @@ func (rv *Revoker) victims(ctx context.Context, n *Named, issuer string, r Revok
 		return nil, false, rv.otherIssuer(ctx, n, serial)
 	}
 	if err := json.Unmarshal(data, &v.record); err != nil {
-		return nil, false, fmt.Errorf("the row of the certificate %s: %w", serial, err)
+		return nil, false, fmt.Errorf("decode the record of certificate %s: %w", serial, err)
 	}
 	v.old, err = rv.records.revocation(ctx, issuer, serial)
 	return []victim{v}, false, err
 }
 
-// cleanSerial returns the normal form of a serial number in hex. It accepts colons, 0x, leading zeros and openssl's serial=.
+// cleanSerial normalizes a hexadecimal serial number. It accepts colons, a 0x prefix, leading zeros
+// and openssl's serial= prefix.
 func cleanSerial(s string) (string, error) {
 	clean := strings.ToLower(strings.NewReplacer(":", "", " ", "").Replace(s))
 	if clean = strings.TrimPrefix(strings.TrimPrefix(clean, "serial="), "0x"); clean != "" {
-		clean = cmp.Or(strings.TrimLeft(clean, "0"), "0") // openssl ca can begin with 00
+		clean = cmp.Or(strings.TrimLeft(clean, "0"), "0") // openssl ca can start numbering at 00
 	}
 	if len(clean) == 0 || len(clean) > 40 || strings.Trim(clean, "0123456789abcdef") != "" {
-		return "", pkitypes.ErrBadRequest.WithHint("the serial number %q is not hexadecimal; `openssl x509 -noout -serial` and `holdfast ca certs` print it. A common name is given with --name, a file with --cert", s)
+		return "", pkitypes.ErrBadRequest.WithHint("the serial number %q is not hexadecimal; find it with `openssl x509 -noout -serial` or `holdfast ca certs`. To revoke by common name use --name, and to revoke by file use --cert", s)
 	}
 	return clean, nil
 }
 
-// otherIssuer returns the error for a serial number that n has not issued. The hint names the authority that has.
+// otherIssuer returns the error for a serial number that n has not issued. If another CA issued it,
+// the hint names that CA.
 func (rv *Revoker) otherIssuer(ctx context.Context, n *Named, serial string) error {
 	all, err := rv.directory.all(ctx, true)
 	if err != nil {
@@ -316,7 +327,7 @@ func (rv *Revoker) otherIssuer(ctx context.Context, n *Named, serial string) err
 		}
 		if data, err := rv.row(ctx, issuedKey(certs.KeyDigest(other.Certificate()), serial)); err != nil || data != nil {
 			if err == nil {
-				err = pkitypes.ErrNoSuchCertificate.WithHint("the serial number is of the authority %s: holdfast ca revoke %s", other.Name, other.Name)
+				err = pkitypes.ErrNoSuchCertificate.WithHint("the serial number belongs to CA %s; run: holdfast ca revoke %s", other.Name, other.Name)
 			}
 			return err
 		}
@@ -327,12 +338,13 @@ func (rv *Revoker) otherIssuer(ctx context.Context, n *Named, serial string) err
 func parseRevocation(kv *mvcc.KV) (*revokedRecord, error) {
 	var r revokedRecord
 	if err := json.Unmarshal(kv.Value, &r); err != nil {
-		return nil, fmt.Errorf("the row %s: %w", kv.Key, err)
+		return nil, fmt.Errorf("read row %s: %w", kv.Key, err)
 	}
 	return &r, nil
 }
 
-// victimsNamed finds the certificates with a common name that are not revoked, and have not ended or can still be renewed.
+// victimsNamed finds the unrevoked certificates with the given common name that are unexpired or
+// still renewable.
 func (rv *Revoker) victimsNamed(ctx context.Context, n *Named, issuer, name string) (list []victim, more bool, err error) {
 	known := false
 	err = rv.records.eachIssued(ctx, issuer, func(serial string, r *issuedRecord) (bool, error) {
@@ -362,7 +374,7 @@ func (rv *Revoker) victimsNamed(ctx context.Context, n *Named, issuer, name stri
 		return true, nil
 	})
 	if err == nil && !known {
-		err = pkitypes.ErrNoSuchCertificate.WithHint("%s issued none with the common name %q; see: holdfast ca certs %s", n.Name, name, n.Name)
+		err = pkitypes.ErrNoSuchCertificate.WithHint("%s has not issued a certificate with the common name %q; see: holdfast ca certs %s", n.Name, name, n.Name)
 	}
 	return list, more, err
 }
@@ -370,10 +382,11 @@ func (rv *Revoker) victimsNamed(ctx context.Context, n *Named, issuer, name stri
 // errStop ends a scan early.
 var errStop = fault.New(fault.Internal, "stop")
 
-// valid reports whether a certificate is good, also after those of a request are revoked.
+// valid reports whether a certificate will still be valid after the requested revocation.
 type valid func(issuer, serial string, r *issuedRecord) (bool, error)
 
-// checkEssential returns an error if the cluster would lose its last admin or its majority.
+// checkEssential returns an error if the revocation would remove the last admin certificate or
+// break quorum.
 func (rv *Revoker) checkEssential(ctx context.Context, n *Named, victims []victim) error {
 	gone := map[string]bool{}
 	for _, v := range victims {
@@ -418,7 +431,7 @@ func (rv *Revoker) checkLastAdmin(ctx context.Context, issuers []string, good va
 			return err
 		}
 	}
-	return pkitypes.ErrLastAdmin.WithHint("issue another admin certificate first (holdfast ca issue admin --name NAME), or insist with --force; a member's own host gets a new one within a minute")
+	return pkitypes.ErrLastAdmin.WithHint("issue another admin certificate first (holdfast ca issue admin --name NAME), or use --force; each member issues a new admin certificate for its own host within a minute")
 }
 
 func (rv *Revoker) checkMajority(ctx context.Context, issuers []string, good valid) error {
@@ -441,7 +454,7 @@ func (rv *Revoker) checkMajority(ctx context.Context, issuers []string, good val
 		}
 	}
 	if left < voters/2+1 {
-		return pkitypes.ErrMajority.WithHint("%d of %d voting members would still have a certificate, but %d are needed; with --force they are revoked anyway, and the cluster may stop for good", left, voters, voters/2+1)
+		return pkitypes.ErrMajority.WithHint("%d of %d voting members would still have a certificate, but %d are needed; use --force to revoke anyway, which may stop the cluster permanently", left, voters, voters/2+1)
 	}
 	return nil
 }

@@ -15,8 +15,9 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// RevokeOwn revokes a certificate for the holder of a grant, whom the caller has identified: one that was issued with this grant, or renewed from such a
-// one. keyID is the certificate's authority key identifier in hex, or empty.
+// RevokeOwn revokes a certificate on behalf of the holder of g, whom the caller must have
+// authenticated. The certificate must have been issued under g, or renewed from such a certificate.
+// keyID is the certificate's authority key identifier in hexadecimal, or empty.
 func (rv *Revoker) RevokeOwn(ctx context.Context, g *Grant, keyID string, serial *big.Int, reason int) error {
 	n, err := rv.directory.Lookup(ctx, g.Authority)
 	if err != nil {
@@ -39,10 +40,11 @@ func (rv *Revoker) RevokeOwn(ctx context.Context, g *Grant, keyID string, serial
 			return err
 		}
 	}
-	return pkitypes.ErrNoSuchCertificate.WithHint("none with this serial number and authority key id was issued with the grant %s; an admin revokes others: holdfast ca revoke %s", g.ID, g.Authority)
+	return pkitypes.ErrNoSuchCertificate.WithHint("no certificate with this serial number and authority key ID was issued under grant %s; ask an admin to revoke other certificates: holdfast ca revoke %s", g.ID, g.Authority)
 }
 
-// RevokeGranted revokes the certificates that were issued with a revoked grant, and those that were renewed from them, a page at a time.
+// RevokeGranted revokes the certificates that were issued under a revoked grant, including their
+// renewals. Each call processes one page.
 func (rv *Revoker) RevokeGranted(ctx context.Context, who policy.Principal, id, from, reason string) (*pkitypes.RevokedPage, error) {
 	if err := rv.mayAdminister(who, actionRevoke); err != nil {
 		return nil, err
@@ -51,7 +53,7 @@ func (rv *Revoker) RevokeGranted(ctx context.Context, who policy.Principal, id, 
 	if err != nil {
 		return nil, err
 	}
-	if grant.Revoked == nil { // more could be issued meanwhile
+	if grant.Revoked == nil { // an active grant could issue more certificates in the meantime
 		return nil, pkitypes.ErrBadRequest.WithHint("revoke the grant first")
 	}
 	why, err := certs.ParseReason(reason)
@@ -83,11 +85,11 @@ func (rv *Revoker) RevokeGranted(ctx context.Context, who policy.Principal, id, 
 		out.Next = key + "\x00"
 		issuer, serial, ok := strings.Cut(key, "/")
 		if !ok {
-			return nil, fmt.Errorf("the row %s: %w", page.KVs[i].Key, pkitypes.ErrNoSuchCertificate)
+			return nil, fmt.Errorf("read row %s: %w", page.KVs[i].Key, pkitypes.ErrNoSuchCertificate)
 		}
 		g := issuers[issuer]
 		if g == nil {
-			continue // of a key that was replaced, and that nobody trusts any more
+			continue // issued by a retired key that is no longer trusted
 		}
 		record, err := rv.records.issued(ctx, policy.Certificate{Issuer: issuer, Serial: serial}, false)
 		if err != nil {

@@ -27,25 +27,26 @@ const (
 	actionReplace = "authority replace"
 )
 
-// rotation is the row of replacing the authority. It stays after the first time.
+// rotation is the stored state of a CA rotation. It is kept after the rotation finishes.
 type rotation struct {
-	Generation int            `json:"generation"` // of the authority that signs; the cluster began with 0
+	Generation int            `json:"generation"` // number of the current generation, starting at 0
 	Phase      pkitypes.Phase `json:"phase,omitempty"`
-	Since      time.Time      `json:"since,omitzero"` // of the phase
+	Since      time.Time      `json:"since,omitzero"` // start of the phase
 	By         string         `json:"by,omitempty"`
 	NewRoot    bool           `json:"newRoot,omitempty"`
-	Holders    int            `json:"holders,omitempty"`  // certificates in other hands that the next step would cut off
-	Until      time.Time      `json:"until,omitzero"`     // when the last of them ends
-	Imported   bool           `json:"imported,omitempty"` // the key that is replaced: it may have more holders
-	Public     *int           `json:"public,omitempty"`   // the generation that the public port still serves: see previous_root.go
+	Holders    int            `json:"holders,omitempty"`  // number of client-held certificates that the next step would invalidate
+	Until      time.Time      `json:"until,omitzero"`     // when the last of those certificates expires
+	Imported   bool           `json:"imported,omitempty"` // the old key was imported and may have unrecorded certificates
+	Public     *int           `json:"public,omitempty"`   // generation that the public port still serves; see previous_root.go
 }
 
-// mark is what a member writes once it has adopted a phase. After a cancelled one the same phase comes again, with other certificates.
+// mark returns the value that a member writes once it has adopted a phase. It includes the start
+// time, because a cancelled phase can recur with different certificates.
 func (r *rotation) mark() string {
 	return fmt.Sprintf("%d %s %d", r.Generation, r.Phase, r.Since.UnixMilli())
 }
 
-// ClusterRotation replaces the cluster's own authority, step by step.
+// ClusterRotation rotates the cluster CA in phases.
 type ClusterRotation struct {
 	*base
 	own      *ClusterIssuers
@@ -57,13 +58,13 @@ type ClusterRotation struct {
 	staging sync.Mutex // held by Stage
 }
 
-// Stage makes the next generation of the cluster's authority, and has it accepted. With keepRoot the root stays, and only the issuers are new;
-// this member needs the root's key for that.
+// Stage creates the next generation of the cluster CA and makes members trust it. If keepRoot is
+// true, only the issuers are replaced, and this member must have the root key.
 func (ro *ClusterRotation) Stage(ctx context.Context, who policy.Principal, keepRoot bool) (*pkitypes.Rotation, error) {
 	if err := ro.begin(ctx, who, "stage"); err != nil {
 		return nil, err
 	}
-	ro.staging.Lock() // of two at the same time one loses, and must not leave the key of its root in place of the other's
+	ro.staging.Lock() // a concurrent call that loses must not overwrite the winner's root key
 	defer ro.staging.Unlock()
 	l, err := ro.own.load(ctx)
 	if err != nil {
@@ -103,18 +104,20 @@ func (ro *ClusterRotation) Stage(ctx context.Context, who policy.Principal, keep
 	return ro.step(ctx, l, r, ops)
 }
 
-// lastWeek is the time before the end of an authority in which the next one signs already.
+// lastWeek is how long before a CA expires its next generation takes over signing.
 const lastWeek = 7 * 24 * time.Hour
 
-// handOver has a staged authority sign before the present one ends, whoever holds certificates. All of them end with that at the latest, in one
-// moment, and whoever renews in time must get one that lives longer.
+// handOver caps the deadline so that a staged CA starts signing before the current CA expires, even
+// if certificates are outstanding. Those certificates all expire with the current CA at the latest,
+// and a client that renews in time must get a certificate that outlives it.
 func (r *rotation) handOver(end time.Time) {
 	if latest := end.Add(-min(lastWeek, end.Sub(r.Since)/2)).UTC(); r.Until.After(latest) {
 		r.Until = latest
 	}
 }
 
-// begin returns an error unless who may replace the authority now, and records it.
+// begin returns an error unless who may perform a rotation step now. It writes the step to the
+// audit log.
 func (ro *ClusterRotation) begin(ctx context.Context, who policy.Principal, what string) error {
 	if err := ro.own.ready(); err != nil {
 		return err
@@ -125,7 +128,7 @@ func (ro *ClusterRotation) begin(ctx context.Context, who policy.Principal, what
 	if err := ro.needLevel(ctx, state.RotationLevel); err != nil {
 		return err
 	}
-	return ro.removals.revokeRemoved(ctx) // a member that was removed this moment must not count as one that knows the new keys
+	return ro.removals.revokeRemoved(ctx) // a member that was just removed must not be recorded as knowing the new keys
 }
 
 func (ro *ClusterRotation) nextGeneration(l *loaded, keepRoot bool) (next Bootstrap, err error) {
@@ -150,25 +153,25 @@ func (ro *ClusterRotation) nextGeneration(l *loaded, keepRoot bool) (next Bootst
 		}
 	}
 	if next.Root = l.trust.Signs.Root; !ok || !certs.Fits(next.RootKey, next.Root) {
-		return next, pkitypes.ErrNoRootKey.WithHint("ask the member that has founded the cluster, with --endpoints; or replace the root too, without --issuers")
+		return next, pkitypes.ErrNoRootKey.WithHint("use --endpoints to send the request to the member that bootstrapped the cluster, or omit --issuers to rotate the root as well")
 	}
 	return next, next.newIssuers(src)
 }
 
-// openIssuer opens what sealIssuer has sealed.
+// openIssuer decrypts an issuer key that sealIssuer encrypted.
 func openIssuer(secrets Secrets, name string, wrapped []byte) (crypto.Signer, error) {
 	pem, err := secrets.Open(issuerKeyPurpose, "issuer/"+name, wrapped)
 	if err != nil {
-		return nil, fmt.Errorf("the key of the %s issuer: %w", name, err)
+		return nil, fmt.Errorf("load the key of the %s issuer: %w", name, err)
 	}
 	key, err := certs.ParseKey(pem)
 	if err != nil {
-		return nil, fmt.Errorf("the key of the %s issuer: %w", name, err)
+		return nil, fmt.Errorf("load the key of the %s issuer: %w", name, err)
 	}
 	return key, nil
 }
 
-// step takes one step, unless somebody else has taken one since l was read.
+// step commits one step of the rotation. It fails if another step was committed since l was read.
 func (ro *ClusterRotation) step(ctx context.Context, l *loaded, r rotation, ops []state.Op) (*pkitypes.Rotation, error) {
 	row, err := putJSON([]byte(rotationKey), r)
 	if err != nil {
@@ -183,7 +186,7 @@ func (ro *ClusterRotation) step(ctx context.Context, l *loaded, r rotation, ops 
 	if !res.Succeeded {
 		return nil, pkitypes.ErrMoved
 	}
-	ro.o.Log.Info("the cluster's authority is being replaced", "phase", cmp.Or(r.Phase, "over"), "generation", r.Generation, "by", r.By)
+	ro.o.Log.Info("advanced the rotation of the cluster CA", "phase", cmp.Or(r.Phase, "over"), "generation", r.Generation, "by", r.By)
 	return ro.Rotation(ctx)
 }
 
@@ -191,7 +194,7 @@ func deleteRow(key []byte) state.Op {
 	return state.Op{Delete: &state.Delete{Space: mvcc.SpaceCA, Span: storage.KeySpan(key)}}
 }
 
-// Apply has the next generation sign.
+// Apply switches signing to the staged generation.
 func (ro *ClusterRotation) Apply(ctx context.Context, who policy.Principal) (*pkitypes.Rotation, error) {
 	if err := ro.begin(ctx, who, "apply"); err != nil {
 		return nil, err
@@ -205,7 +208,7 @@ func (ro *ClusterRotation) apply(ctx context.Context) (*pkitypes.Rotation, error
 		return nil, err
 	}
 	if l.rotation.Phase != pkitypes.Staged {
-		return nil, pkitypes.ErrNotRotating.WithHint("there is no authority that waits to sign; see: holdfast rotate status")
+		return nil, pkitypes.ErrNotRotating.WithHint("no CA is staged; see: holdfast rotate status")
 	}
 	rows, err := ro.own.rootRows(ctx)
 	if err != nil {
@@ -246,7 +249,7 @@ func (ro *ClusterRotation) apply(ctx context.Context) (*pkitypes.Rotation, error
 		if err != nil {
 			return nil, err
 		}
-		ops = append(ops, putOrDelete(backupRootRow, key), deleteRow([]byte(backupNextRootRow))) // if there is none, the member that has the key writes it
+		ops = append(ops, putOrDelete(backupRootRow, key), deleteRow([]byte(backupNextRootRow))) // if the row is missing, the member that has the key writes it later
 	}
 	if r.Holders, r.Until, err = ro.records.holders(ctx, l.issuers); err != nil {
 		return nil, err
@@ -254,7 +257,8 @@ func (ro *ClusterRotation) apply(ctx context.Context) (*pkitypes.Rotation, error
 	return ro.step(ctx, l, r, ops)
 }
 
-// Finish ends the former generation: what it has signed is refused from then on, and the public port no longer serves its root.
+// Finish retires the previous generation. Its certificates are rejected from then on, and the
+// public port no longer serves its root.
 func (ro *ClusterRotation) Finish(ctx context.Context, who policy.Principal) (*pkitypes.Rotation, error) {
 	if err := ro.begin(ctx, who, "finish"); err != nil {
 		return nil, err
@@ -262,7 +266,8 @@ func (ro *ClusterRotation) Finish(ctx context.Context, who policy.Principal) (*p
 	return ro.finish(ctx, true)
 }
 
-// finish ends the former generation, and with public also its certificate at the public port.
+// finish retires the previous generation. If public is true, the public port also stops serving the
+// previous root.
 func (ro *ClusterRotation) finish(ctx context.Context, public bool) (*pkitypes.Rotation, error) {
 	l, err := ro.own.load(ctx)
 	if err != nil {
@@ -272,11 +277,11 @@ func (ro *ClusterRotation) finish(ctx context.Context, public bool) (*pkitypes.R
 		return ro.endPrevious(ctx, l)
 	}
 	if l.rotation.Phase != pkitypes.Applied {
-		return nil, pkitypes.ErrNotRotating.WithHint("there is no former authority; see: holdfast rotate status")
+		return nil, pkitypes.ErrNotRotating.WithHint("there is no previous CA to retire; see: holdfast rotate status")
 	}
 	kept := numbered(l.rotation.Generation - 1)
 	r := rotation{Generation: l.rotation.Generation, Since: ro.o.Now().UTC(), By: l.rotation.By}
-	gone := map[string]bool{} // by the name of an issuer: whether its key is deleted
+	gone := map[string]bool{} // maps an issuer name to whether its key is deleted
 	for _, name := range Roles() {
 		gone[name+kept] = true
 	}
@@ -291,11 +296,11 @@ func (ro *ClusterRotation) finish(ctx context.Context, public bool) (*pkitypes.R
 			ops = append(ops, deleteRow(secretKey("issuer/"+name)))
 		}
 	}
-	ops = append(ops, state.Op{Delete: &state.Delete{Space: mvcc.SpaceCA, Span: adoptions()}}) // those of members that are gone too
+	ops = append(ops, state.Op{Delete: &state.Delete{Space: mvcc.SpaceCA, Span: adoptions()}}) // includes the rows of removed members
 	return ro.step(ctx, l, r, ops)
 }
 
-// Cancel forgets the next generation, which has signed nothing.
+// Cancel discards the staged generation, which has not signed anything.
 func (ro *ClusterRotation) Cancel(ctx context.Context, who policy.Principal) (*pkitypes.Rotation, error) {
 	if err := ro.begin(ctx, who, "cancel"); err != nil {
 		return nil, err
@@ -305,7 +310,7 @@ func (ro *ClusterRotation) Cancel(ctx context.Context, who policy.Principal) (*p
 		return nil, err
 	}
 	if l.rotation.Phase != pkitypes.Staged {
-		return nil, pkitypes.ErrNotRotating.WithHint("only an authority that signs nothing yet can be forgotten; see: holdfast rotate status")
+		return nil, pkitypes.ErrNotRotating.WithHint("a rotation can be cancelled only while the new CA is staged; see: holdfast rotate status")
 	}
 	ops := []state.Op{deleteRow(rootKey(rootName + nextSuffix)), deleteRow([]byte(backupNextRootRow))}
 	for _, name := range Roles() {
@@ -314,7 +319,7 @@ func (ro *ClusterRotation) Cancel(ctx context.Context, who policy.Principal) (*p
 	return ro.step(ctx, l, rotation{Generation: l.rotation.Generation, Since: ro.o.Now().UTC(), By: who.String(), Public: l.rotation.Public}, ops)
 }
 
-// Rotation describes the present phase.
+// Rotation returns the status of the cluster CA's rotation.
 func (ro *ClusterRotation) Rotation(ctx context.Context) (*pkitypes.Rotation, error) {
 	if err := ro.own.ready(); err != nil {
 		return nil, err
@@ -364,7 +369,8 @@ func (ro *ClusterRotation) phase(ctx context.Context, serializable bool) (*rotat
 	return r, err
 }
 
-// behind lists the members that have not adopted a phase: those that answer, and those that do not.
+// behind returns the members that have not adopted the phase, split into reachable and unreachable
+// members.
 func (ro *ClusterRotation) behind(ctx context.Context, r *rotation) (waiting, silent []state.Member, err error) {
 	members, err := ro.o.Core.Membership.Members(ctx, ro.o.System, false)
 	if err != nil {
@@ -392,7 +398,8 @@ func adoptions() storage.Span {
 	return storage.Span{Start: []byte(adoptedPrefix), End: []byte("adopted0")}
 }
 
-// Adopted records that this member accepts what the present phase says, and has certificates of the generation that signs.
+// Adopted records that this member trusts the CAs of the current phase and has certificates from
+// the current generation.
 func (ro *ClusterRotation) Adopted(ctx context.Context) error {
 	r := ro.own.current().rotation
 	key := []byte(adoptedPrefix + memberName(ro.o.Member))
@@ -404,8 +411,8 @@ func (ro *ClusterRotation) Adopted(ctx context.Context) error {
 	return err
 }
 
-// advance takes the next step once it cuts nobody off: every member that answers has adopted the present phase, and the last certificate that
-// others hold has ended.
+// advance performs the next step once it would not lock anyone out: every reachable member has
+// adopted the current phase, and the last client-held certificate has expired.
 func (ro *ClusterRotation) advance(ctx context.Context) error {
 	r, err := ro.phase(ctx, true)
 	if err != nil || r.Phase == pkitypes.Idle || ro.o.Now().Before(r.Until) {
@@ -426,7 +433,7 @@ func (ro *ClusterRotation) advance(ctx context.Context) error {
 	if l.rotation.Holders, l.rotation.Until, err = ro.records.holders(ctx, l.former); err != nil {
 		return err
 	}
-	if ro.o.Now().Before(l.rotation.Until) { // a member that did not know of the step yet has issued one after they were counted
+	if ro.o.Now().Before(l.rotation.Until) { // a member that had not seen the step yet issued a certificate after the count
 		_, err = ro.step(ctx, l, l.rotation, nil)
 	} else {
 		_, err = ro.finish(ctx, false)

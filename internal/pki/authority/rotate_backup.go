@@ -8,8 +8,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Rows of the package backup. Those with the keys of roots change in the transactions that change the roots, so a backup of any moment has the
-// keys that belong to it.
+// These rows belong to package backup. The rows that hold root keys are updated in the same
+// transactions as the roots, so a backup of any point in time contains the matching keys.
 const (
 	backupRootRow       = "backup/root-key"
 	backupNextRootRow   = "backup/root-key-next"

@@ -9,10 +9,11 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// mostNamed is how many certificates and swarms RotationHolders names.
+// mostNamed is the maximum number of certificates, swarms or hosts that a rotation status lists.
 const mostNamed = 100
 
-// RotationHolders is RotationOf with those who stand in the way of the next step. It reads everything that the authority has issued.
+// RotationHolders is like RotationOf, but also lists the certificates and swarms that block the
+// next step. It reads all certificates that the CA has issued.
 func (nr *NamedRotation) RotationHolders(ctx context.Context, name string) (*pkitypes.Rotation, error) {
 	r, err := nr.RotationOf(ctx, name)
 	if err != nil {
@@ -56,7 +57,8 @@ func (nr *NamedRotation) RotationHolders(ctx context.Context, name string) (*pki
 	return r, nil
 }
 
-// unrenewed adds those to r whose newest certificate is a valid one of former.
+// unrenewed adds to r the valid certificates issued by former that are the newest in their renewal
+// lines.
 func (nr *NamedRotation) unrenewed(ctx context.Context, former *Named, r *pkitypes.Rotation) error {
 	issuer := certs.KeyDigest(former.Certificate())
 	return nr.records.eachIssued(ctx, issuer, func(serial string, c *issuedRecord) (bool, error) {

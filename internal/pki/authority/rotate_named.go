@@ -12,10 +12,11 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// An authority of yours is replaced in the same steps as the cluster's own. The next and the former one have rows of their own beside it: NAME.next, and
-// NAME.0, NAME.1 and so on.
+// A named CA is rotated in the same phases as the cluster CA. The next and previous generations are
+// stored in separate rows, named NAME.next and NAME.0, NAME.1 and so on.
 
-// NamedRotation replaces named authorities. Asked about the services root or the cluster's own, it hands over to their parts.
+// NamedRotation rotates named CAs. It delegates requests about the services root and the cluster CA
+// to the parts that rotate them.
 type NamedRotation struct {
 	*base
 	own         *ClusterIssuers
@@ -27,7 +28,7 @@ type NamedRotation struct {
 	services    *servicesRotation
 }
 
-// Replace takes a step.
+// Replace performs one step of a CA's rotation.
 func (nr *NamedRotation) Replace(ctx context.Context, who policy.Principal, s pkitypes.ReplaceStep) (*pkitypes.Rotation, error) {
 	if err := nr.ownRotation.begin(ctx, who, s.String()); err != nil {
 		return nil, err
@@ -40,13 +41,13 @@ func (nr *NamedRotation) Replace(ctx context.Context, who policy.Principal, s pk
 	case n.Name == servicesName:
 		return nr.services.step(ctx, who, s)
 	case n.Mode == pkitypes.ModeRole || n.Name == rootName:
-		return nil, pkitypes.ErrBadRequest.WithHint("%s is the cluster's own: holdfast rotate ca, without a name", n.Name)
+		return nil, pkitypes.ErrBadRequest.WithHint("%s is part of the cluster CA; run holdfast rotate ca without a name", n.Name)
 	case n.former || !n.certify:
-		return nil, pkitypes.ErrBadRequest.WithHint("%s is replaced, or replaces another one: name %s", n.Name, n.successor())
+		return nil, pkitypes.ErrBadRequest.WithHint("%s is a previous or staged generation of a CA; use the name %s instead", n.Name, n.successor())
 	case n.Ended != nil:
-		return nil, pkitypes.ErrEnded.WithHint("have it issue again first: holdfast ca end %s --undo", n.Name)
+		return nil, pkitypes.ErrEnded.WithHint("enable the CA first: holdfast ca end %s --undo", n.Name)
 	case n.Mode == pkitypes.ModeExternal:
-		return nil, pkitypes.ErrBadRequest.WithHint("your CA certifies %s: make another external authority beside it (holdfast ca init), have both trusted, and issue anew from that", n.Name)
+		return nil, pkitypes.ErrBadRequest.WithHint("%s is signed by an external CA; create a second external CA (holdfast ca init), make clients trust both, and reissue the certificates from the new CA", n.Name)
 	}
 	if err := nr.replaceNamed(ctx, who, n, s); err != nil {
 		return nil, err
@@ -68,7 +69,7 @@ func (nr *NamedRotation) replaceNamed(ctx context.Context, who policy.Principal,
 	return pkitypes.ErrNotRotating.WithHint("see: holdfast rotate status %s", n.Name)
 }
 
-// RotationOf describes how far an authority is replaced.
+// RotationOf returns the status of a CA's rotation.
 func (nr *NamedRotation) RotationOf(ctx context.Context, name string) (*pkitypes.Rotation, error) {
 	n, err := nr.directory.Lookup(ctx, name)
 	if err != nil {
@@ -85,7 +86,7 @@ func (nr *NamedRotation) RotationOf(ctx context.Context, name string) (*pkitypes
 	return r, err
 }
 
-// recordOf returns the row of an authority as it is now.
+// recordOf returns the current row of a CA and its revision.
 func (nr *NamedRotation) recordOf(ctx context.Context, name string) (r authorityRecord, revision int64, err error) {
 	kv, err := nr.kv(ctx, authorityKey(name))
 	if err == nil && kv == nil {
@@ -97,10 +98,10 @@ func (nr *NamedRotation) recordOf(ctx context.Context, name string) (r authority
 	return r, kv.ModRevision, decodeRecord(kv, &r)
 }
 
-// holdersOf counts the valid certificates of an authority.
+// holdersOf counts the valid certificates of n and stores the result in r.
 func (nr *NamedRotation) holdersOf(ctx context.Context, n *Named, r *rotation) (err error) {
 	r.Holders, r.Until, err = nr.records.holders(ctx, map[policy.Role]certs.Authority{policy.RoleNone: {Certificate: n.Certificate()}})
-	if r.Imported = n.record.Imported; r.Imported { // what is on no record can be good for as long as its issuer
+	if r.Imported = n.record.Imported; r.Imported { // unrecorded certificates may be valid until the issuer expires
 		r.Until = n.Certificate().NotAfter.UTC()
 	}
 	return err
@@ -116,7 +117,7 @@ func (nr *NamedRotation) stageNamed(ctx context.Context, who policy.Principal, n
 	}
 	own := n.Certificate()
 	if len(own.ExtKeyUsage)+len(own.UnknownExtKeyUsage) > 0 && !slices.Contains(own.ExtKeyUsage, x509.ExtKeyUsageAny) && n.record.Imported {
-		return pkitypes.ErrBadRequest.WithHint("the certificate of %s is limited to some extended key usages, and a new one would be trusted for all. Make the next one as you made this, and import it beside it", n.Name)
+		return pkitypes.ErrBadRequest.WithHint("the certificate of %s is restricted to certain extended key usages, but a new certificate would be trusted for all usages. Create the next CA the same way as this CA, and import it under another name", n.Name)
 	}
 	subject, err := certs.SubjectOf(own)
 	if err != nil {
@@ -139,7 +140,7 @@ func (nr *NamedRotation) stageNamed(ctx context.Context, who policy.Principal, n
 			return err
 		}
 		chain = []*x509.Certificate{cert, root.Certificate}
-		anchor, err := certs.NewAnchor(src, cert, key) // at once: hosts restart programs for each change of ca.pem
+		anchor, err := certs.NewAnchor(src, cert, key) // create it now, because hosts restart programs whenever ca.pem changes
 		if err != nil {
 			return err
 		}
@@ -192,7 +193,7 @@ func (nr *NamedRotation) applyNamed(ctx context.Context, n *Named) error {
 	if err := nr.holdersOf(ctx, n, &r); err != nil {
 		return err
 	}
-	// The policy may have changed since the next one was made.
+	// The policy may have changed since the next generation was staged.
 	record.Policy, record.OCSPURLs, record.CRLLife, record.Rotation = former.Policy, former.OCSPURLs, former.CRLLife, &r
 	if record.CRLURLs, record.IssuerURLs, err = nr.directory.nextAddresses(ctx, n); err != nil {
 		return err
@@ -202,7 +203,8 @@ func (nr *NamedRotation) applyNamed(ctx context.Context, n *Named) error {
 	return nr.putNamed(ctx, n, revision, ops, map[string]authorityRecord{n.Name: record, kept: former})
 }
 
-// endNamed ends what was begun: the next one is forgotten, or the former one signs no lists any more.
+// endNamed ends a rotation. It either discards the staged generation or deletes the key of the
+// previous generation, which then stops signing CRLs.
 func (nr *NamedRotation) endNamed(ctx context.Context, n *Named) error {
 	record, revision, err := nr.recordOf(ctx, n.Name)
 	if err != nil {
@@ -219,7 +221,7 @@ func (nr *NamedRotation) endNamed(ctx context.Context, n *Named) error {
 		if err != nil {
 			return err
 		}
-		former.Keyless = true // what it has issued can still be renewed
+		former.Keyless = true // its certificates can still be renewed
 		rows[other] = former
 	}
 	record.Rotation = &rotation{Generation: n.rotation.Generation, Since: nr.o.Now().UTC(), By: n.rotation.By}
@@ -227,7 +229,7 @@ func (nr *NamedRotation) endNamed(ctx context.Context, n *Named) error {
 	return nr.putNamed(ctx, n, revision, append(ops, deleteRow(secretKey("authority/"+other))), rows)
 }
 
-// putNamed writes rows unless that of n has changed since revision.
+// putNamed commits ops and rows, unless the row of n has changed since revision.
 func (nr *NamedRotation) putNamed(ctx context.Context, n *Named, revision int64, ops []state.Op, rows map[string]authorityRecord) error {
 	for name, record := range rows {
 		row, err := putJSON(authorityKey(name), record)
@@ -241,12 +243,13 @@ func (nr *NamedRotation) putNamed(ctx context.Context, n *Named, revision int64,
 		err = pkitypes.ErrMoved
 	}
 	if err == nil {
-		nr.o.Log.Info("an authority is being replaced", "name", n.Name, "after", string(n.rotation.Phase))
+		nr.o.Log.Info("advanced the rotation of a CA", "name", n.Name, "after", string(n.rotation.Phase))
 	}
 	return err
 }
 
-// advanceNamed takes the next step for an authority once the last certificate that it would cut off has ended.
+// advanceNamed performs the next step of a CA's rotation once the last certificate that the step
+// would invalidate has expired.
 func (nr *NamedRotation) advanceNamed(ctx context.Context, n *Named) error {
 	r := &n.rotation
 	switch {

@@ -19,23 +19,24 @@ import (
 
 const removalKey = "rotation/removed"
 
-// removal is the row of the member that was removed last. It names the keys of that moment, so no clock decides whether one was replaced since.
+// removal is the row that describes the most recently removed member. It lists the keys that were
+// in use at the time, so detecting a later rotation does not depend on clocks.
 type removal struct {
 	Member string    `json:"member"`
 	At     time.Time `json:"at"`
 	Keys   []string  `json:"keys"`
 }
 
-// keyInUse is a key that every member has.
+// keyInUse is a key that every member can read.
 type keyInUse struct{ id, what string }
 
-// What some keys in use are called.
+// These descriptions identify the keys that ExposedKeys treats specially.
 const (
 	previousKey  = "the public port's issuer from before the rotation"
 	sharedSecret = "cfssl or ACME account keys"
 )
 
-// Removals revokes the certificates of removed members, and notes which keys they have known.
+// Removals revokes the certificates of removed members and records which keys they had access to.
 type Removals struct {
 	*base
 	own       *ClusterIssuers
@@ -44,10 +45,10 @@ type Removals struct {
 	revoker   *Revoker
 	inventory *Inventory
 
-	admins adminLook // only Maintain uses it
+	admins adminLook // used only by Maintain
 }
 
-// keysInUse lists the secrets that every member can read, in the state that this member has applied.
+// keysInUse lists the secrets that every member can read. It uses this member's local state.
 func (rm *Removals) keysInUse(ctx context.Context) ([]keyInUse, error) {
 	keys := []keyInUse{{"secret/", "the cluster secret"}}
 	secret, _, err := rm.SecretRow(ctx, true)
@@ -61,7 +62,7 @@ func (rm *Removals) keysInUse(ctx context.Context) ([]keyInUse, error) {
 	t := rm.own.Trusted()
 	for _, g := range []*Generation{&t.Signs, t.Other} {
 		if g != nil {
-			add(g.Issuers[policy.RoleMember], "the cluster's own authority")
+			add(g.Issuers[policy.RoleMember], "the cluster CA")
 		}
 	}
 	if issuer := rm.own.PreviousIssuer(); issuer != nil {
@@ -88,10 +89,12 @@ func (rm *Removals) keysInUse(ctx context.Context) ([]keyInUse, error) {
 		return keys, err
 	}
 	succession, err := rm.look(ctx, []byte(backupSuccessionRow), true)
-	return append(keys, keyInUse{"backup/" + strconv.FormatInt(revisionOf(succession), 10), "the key that signs backups"}), err
+	return append(keys, keyInUse{"backup/" + strconv.FormatInt(revisionOf(succession), 10), "the backup signing key"}), err
 }
 
-// noteRemoval writes down what a removed member knew. held is the row of one of its certificates: once that is gone, somebody else has done it.
+// noteRemoval records the keys that a removed member had access to. held is the heldByKey row of
+// one of its certificates. If that row has been deleted, another caller has already recorded the
+// removal.
 func (rm *Removals) noteRemoval(ctx context.Context, held *mvcc.KV, member uint64) error {
 	keys, err := rm.keysInUse(ctx)
 	if err != nil {
@@ -108,7 +111,8 @@ func (rm *Removals) noteRemoval(ctx context.Context, held *mvcc.KV, member uint6
 	return err
 }
 
-// Exposure reads the state that this member has applied. It returns nil if everything was replaced since the last removal.
+// Exposure returns the keys that the most recently removed member had access to and that are still
+// in use, or nil if all of them have been rotated. It reads this member's local state.
 func (rm *Removals) Exposure(ctx context.Context) (*pkitypes.Exposure, error) {
 	kv, err := rm.look(ctx, []byte(removalKey), true)
 	if err != nil || kv == nil {
@@ -168,7 +172,8 @@ func (rm *Removals) revokeRemoved(ctx context.Context) error {
 	return nil
 }
 
-// revokeRemovedOne revokes one certificate of a removed member and deletes its heldByKey row, in one transaction.
+// revokeRemovedOne revokes one certificate of a removed member and deletes its heldByKey row, in
+// one transaction.
 func (rm *Removals) revokeRemovedOne(ctx context.Context, row *mvcc.KV, c policy.Certificate, member uint64) error {
 	if err := rm.o.Core.RecordControl(rm.o.System, actionRevoke, fmt.Sprintf("certificate %s/%s of the removed member %016x", c.Issuer, c.Serial, member)); err != nil {
 		return err

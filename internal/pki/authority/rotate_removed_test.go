@@ -30,7 +30,7 @@ func TestExposure(t *testing.T) {
 	_, err = h.ClusterRotation.Stage(ctx, h.admin, false) // before the leader has noticed that there is no such member
 	h.check(err)
 	h.create("later")
-	want("the cluster secret", "the cluster's own authority", "the authority web")
+	want("the cluster secret", "the cluster CA", "the authority web")
 	for range 3 {
 		h.follow()
 	}

@@ -8,8 +8,8 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// AcceptedIssuers returns the issuers whose certificates members accept for a role, from the rows
-// of a state whose member does not run. During a rotation there are two.
+// AcceptedIssuers returns the issuers that members trust for a role. It reads the rows of a stopped
+// member's state. During a rotation, there are two issuers.
 func AcceptedIssuers(row func(key []byte) ([]byte, error), role policy.Role) ([]*x509.Certificate, error) {
 	var r rotation
 	value, err := row([]byte(rotationKey))

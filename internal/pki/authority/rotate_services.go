@@ -11,9 +11,10 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// servicesRotation replaces the root above the internal authorities. The new root certifies new keys only: whoever had the key of the former root had
-// those below it too. So nothing that is issued changes until each authority takes its own steps. A former root is called services.0 and so on,
-// and signs its revocation list until no authority is below it.
+// servicesRotation rotates the services root, which signs the internal CAs. The new root certifies
+// only new keys, because anyone who had the previous root key also had the keys of the CAs below
+// it. Issued certificates are therefore unaffected until each internal CA is rotated. Previous
+// roots are named services.0, services.1 and so on, and sign CRLs until no CA depends on them.
 type servicesRotation struct {
 	*base
 	directory *Directory
@@ -31,14 +32,14 @@ func formerRoots(all []*Named) []*Named {
 	return slices.DeleteFunc(slices.Clone(all), func(n *Named) bool { return n.Mode != pkitypes.ModeRoot || !n.former })
 }
 
-// below returns those of all that one of roots has certified, and whose certificates have not ended.
+// below returns the unexpired CAs in all that were signed by one of roots.
 func (s *servicesRotation) below(all []*Named, roots ...*Named) []*Named {
 	return slices.DeleteFunc(slices.Clone(all), func(n *Named) bool {
 		return !slices.ContainsFunc(roots, n.isBelow) || s.o.Now().After(n.Certificate().NotAfter)
 	})
 }
 
-// read returns the row of the replacement with its revision, and all authorities.
+// read returns the rotation state, its revision and all CAs.
 func (s *servicesRotation) read(ctx context.Context) (r rotation, revision int64, all []*Named, err error) {
 	kv, err := s.kv(ctx, []byte(servicesRotationKey))
 	if err == nil && kv != nil {
@@ -79,7 +80,7 @@ func (s *servicesRotation) describe(ctx context.Context) (*pkitypes.Rotation, er
 }
 
 func (s *servicesRotation) step(ctx context.Context, who policy.Principal, step pkitypes.ReplaceStep) (*pkitypes.Rotation, error) {
-	err := s.needLevel(ctx, state.SecretLevel) // earlier releases renew no list of a former root
+	err := s.needLevel(ctx, state.SecretLevel) // earlier releases do not renew the CRL of a previous root
 	switch {
 	case err != nil:
 	case step.To == pkitypes.Staged:
@@ -87,7 +88,7 @@ func (s *servicesRotation) step(ctx context.Context, who policy.Principal, step 
 	case step.To == pkitypes.Idle && !step.Cancel:
 		err = s.retire(ctx, true)
 	default:
-		err = pkitypes.ErrNotRotating.WithHint("the authorities below the services root take that step, each by its name; see: holdfast rotate status")
+		err = pkitypes.ErrNotRotating.WithHint("perform this step for each internal CA by name, not for the services root; see: holdfast rotate status")
 	}
 	if err != nil {
 		return nil, err
@@ -100,7 +101,7 @@ func (s *servicesRotation) replace(ctx context.Context, who policy.Principal) er
 	if err != nil {
 		return err
 	}
-	if slices.ContainsFunc(s.below(all, formerRoots(all)...), func(n *Named) bool { return n.Ended == nil }) { // one that has ended never moves
+	if slices.ContainsFunc(s.below(all, formerRoots(all)...), func(n *Named) bool { return n.Ended == nil }) { // a disabled CA is never rotated to the new root
 		return pkitypes.ErrRotating.WithHint("see: holdfast rotate status %s", servicesName)
 	}
 	former, err := s.signers.servicesRoot(ctx, who)
@@ -127,19 +128,20 @@ func (s *servicesRotation) replace(ctx context.Context, who policy.Principal) er
 	if err := s.write(ctx, r, revision, ops); err != nil {
 		return err
 	}
-	s.o.Log.Info("the services root was replaced", "generation", r.Generation, "by", r.By)
+	s.o.Log.Info("rotated the services root", "generation", r.Generation, "by", r.By)
 	s.lists.tryRenewCRL(ctx, rootNamed(servicesName, next.Certificate))
 	return nil
 }
 
-// retire deletes the former roots that no authority is below, or with force all of them.
+// retire deletes the previous roots that no CA depends on. If force is true, it deletes all
+// previous roots.
 func (s *servicesRotation) retire(ctx context.Context, force bool) error {
 	r, revision, all, err := s.read(ctx)
 	if err != nil {
 		return err
 	}
 	if force && r.Phase == pkitypes.Idle {
-		return pkitypes.ErrNotRotating.WithHint("there is no former services root")
+		return pkitypes.ErrNotRotating.WithHint("there is no previous services root")
 	}
 	var ops []state.Op
 	over := true

@@ -16,8 +16,9 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// FromRows reads the cluster's own authority out of a state that nobody runs on, as it was put back from a backup. row returns the
-// value of a key of SpaceCA, nil if there is none. The key of the root is not among them.
+// FromRows reads the cluster CA from an offline state that was restored from a backup. row returns
+// the value of a key in SpaceCA, or nil if the key does not exist. The result does not include the
+// root key.
 func FromRows(row func(key []byte) ([]byte, error), secrets Secrets) (Bootstrap, error) {
 	var s Bootstrap
 	var err error
@@ -49,13 +50,15 @@ func certificateIn(row func(key []byte) ([]byte, error), name string) (*x509.Cer
 	}
 	cert, err := x509.ParseCertificate(der)
 	if err != nil {
-		return nil, fmt.Errorf("the certificate of %s in the state: %w", name, err)
+		return nil, fmt.Errorf("parse the stored certificate of %s: %w", name, err)
 	}
 	return cert, nil
 }
 
-// ListedRows returns the rows that revoke what revocation lists name, of issuers that the state knows: for a state that was put back
-// from a backup and lacks the newest revocations. text is a file with lists, PEM or DER. rows returns what SpaceCA holds in a span.
+// ListedRows returns the rows that revoke the certificates listed in the given CRLs, whose issuers
+// must exist in the state. It is used to add the newest revocations to a state that was restored
+// from a backup. text contains the CRLs in PEM or DER format. rows returns the rows of SpaceCA in a
+// span.
 func ListedRows(text []byte, rows func(storage.Span) ([]mvcc.KV, error)) ([]*state.Put, error) {
 	blocks, err := pemfile.Find(text, pemfile.RevocationList, pemfile.Known)
 	if err != nil {
@@ -69,11 +72,11 @@ func ListedRows(text []byte, rows func(storage.Span) ([]mvcc.KV, error)) ([]*sta
 	for _, b := range blocks {
 		list, err := x509.ParseRevocationList(b.Bytes)
 		if err != nil {
-			return nil, fmt.Errorf("the list in line %d: %w", b.Line, err)
+			return nil, fmt.Errorf("parse the CRL at line %d: %w", b.Line, err)
 		}
 		at := slices.IndexFunc(issuers, func(c *x509.Certificate) bool { return list.CheckSignatureFrom(c) == nil })
 		if at < 0 {
-			return nil, pkitypes.ErrBadRequest.WithHint("no authority of the cluster has signed the revocation list of %s", list.Issuer)
+			return nil, pkitypes.ErrBadRequest.WithHint("the CRL of %s was not signed by any CA of this cluster", list.Issuer)
 		}
 		issuer := certs.KeyDigest(issuers[at])
 		for _, e := range list.RevokedCertificateEntries {
@@ -82,7 +85,7 @@ func ListedRows(text []byte, rows func(storage.Span) ([]mvcc.KV, error)) ([]*sta
 			if err != nil {
 				return nil, err
 			}
-			if len(known) > 0 { // its row says who has revoked it
+			if len(known) > 0 { // keep the existing row, which records who revoked the certificate
 				continue
 			}
 			row, err := putJSON(key, revokedRecord{At: e.RevocationTime.UTC(), Reason: e.ReasonCode, By: "a revocation list, when the cluster was restored"})
@@ -95,7 +98,7 @@ func ListedRows(text []byte, rows func(storage.Span) ([]mvcc.KV, error)) ([]*sta
 	return out, nil
 }
 
-// IssuersIn lists the certificates of all authorities of a state.
+// IssuersIn returns the certificates of all CAs in a state.
 func IssuersIn(rows func(storage.Span) ([]mvcc.KV, error)) (out []*x509.Certificate, err error) {
 	own, err := rows(storage.Span{Start: rootKey(""), End: []byte("root0")})
 	if err != nil {
@@ -112,7 +115,7 @@ func IssuersIn(rows func(storage.Span) ([]mvcc.KV, error)) (out []*x509.Certific
 	for _, kv := range named {
 		var r authorityRecord
 		if err := json.Unmarshal(kv.Value, &r); err != nil {
-			return nil, fmt.Errorf("the row %s: %w", kv.Key, err)
+			return nil, fmt.Errorf("read row %s: %w", kv.Key, err)
 		}
 		if len(r.Chain) > 0 {
 			ders = append(ders, r.Chain[0])
@@ -128,7 +131,7 @@ func IssuersIn(rows func(storage.Span) ([]mvcc.KV, error)) (out []*x509.Certific
 	return out, nil
 }
 
-// StaleLists returns the rows by which the lists of the issuers of some revocations are made anew.
+// StaleLists returns the rows that force new CRLs for the issuers of the given revocations.
 func StaleLists(revoked []*state.Put) (out []*state.Put) {
 	seen := map[string]bool{}
 	for _, p := range revoked {
@@ -143,13 +146,14 @@ func StaleLists(revoked []*state.Put) (out []*state.Put) {
 	return out
 }
 
-// listGap is how many numbers of revocation lists a restored cluster leaves out.
+// listGap is the number of CRL numbers that a restored cluster skips.
 const listGap = 1_000_000
 
 func listFloorKey(issuer string) []byte { return []byte("crl-floor/" + issuer) }
 
-// SkipListNumbers returns the rows by which the lists of a restored cluster get higher numbers than those that the former one has made since the
-// backup: readers keep the list with the highest number.
+// SkipListNumbers returns the rows that make a restored cluster use higher CRL numbers than the
+// original cluster has used since the backup. This is necessary because clients keep the CRL with
+// the highest number.
 func SkipListNumbers(rows func(storage.Span) ([]mvcc.KV, error)) (out []*state.Put, err error) {
 	lists, err := rows(storage.Span{Start: listKey(""), End: []byte("crl0")})
 	if err != nil {
@@ -178,5 +182,5 @@ func SkipListNumbers(rows func(storage.Span) ([]mvcc.KV, error)) (out []*state.P
 	return out, nil
 }
 
-// TokenSpan returns where join tokens are kept in SpaceCA.
+// TokenSpan returns the span of SpaceCA in which join tokens are stored.
 func TokenSpan() storage.Span { return storage.Span{Start: []byte(tokenPrefix), End: []byte(tokenEnd)} }

@@ -16,16 +16,17 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// SealedRows are rows of SpaceCA that hold a secret which is sealed under the cluster secret.
+// SealedRows describes rows of SpaceCA that hold a secret encrypted with the cluster secret.
 type SealedRows struct {
 	Prefix  string
 	Purpose string
-	Short   bool // the secret's place is the key without "secret/"; otherwise it is the key
-	// Change seals the secret anew within a row that holds more than that; nil: the row is nothing else.
+	Short   bool // the secret is bound to the row key without its "secret/" prefix, instead of the full key
+	// Change re-encrypts the secret in a row that also holds other data. It is nil if the row holds
+	// only the secret.
 	Change func(row []byte, reseal func(sealed []byte) ([]byte, error)) ([]byte, error)
 }
 
-// OwnSealedRows lists the rows that the authority and the keys for API servers have.
+// OwnSealedRows lists the encrypted rows of the CA and of the KMS keys.
 func OwnSealedRows() []SealedRows {
 	return []SealedRows{
 		{Prefix: "secret/issuer/", Purpose: issuerKeyPurpose, Short: true},
@@ -43,15 +44,17 @@ const (
 	secretRowName = "rotation/secret"
 )
 
-// SecretRow is the row of the cluster secret, once that was replaced.
+// SecretRow describes the current cluster secret. The row exists only after the first rotation of
+// the secret.
 type SecretRow struct {
-	Key   string    `json:"key"` // the name of the one that seals; see seal.Box
+	Key   string    `json:"key"` // name of the current encryption key; see seal.Box
 	Since time.Time `json:"since"`
 	By    string    `json:"by"`
-	Done  bool      `json:"done,omitempty"` // nothing is sealed under a former one any more
+	Done  bool      `json:"done,omitempty"` // no data is encrypted with a previous secret anymore
 }
 
-// SharedSecrets keeps the gossip key and the row of the cluster secret, and seals rows anew when that secret is replaced.
+// SharedSecrets stores the gossip key and the row that describes the cluster secret. It re-encrypts
+// rows when the cluster secret is rotated.
 type SharedSecrets struct {
 	*base
 	removals *Removals
@@ -59,7 +62,7 @@ type SharedSecrets struct {
 
 // PutSecretRow writes the row unless it has changed since revision.
 func (s *SharedSecrets) PutSecretRow(ctx context.Context, revision int64, r SecretRow) error {
-	if err := s.removals.revokeRemoved(ctx); err != nil { // as in begin
+	if err := s.removals.revokeRemoved(ctx); err != nil { // see ClusterRotation.begin
 		return err
 	}
 	row, err := putJSON([]byte(secretRowName), r)
@@ -73,13 +76,14 @@ func (s *SharedSecrets) PutSecretRow(ctx context.Context, revision int64, r Secr
 	return err
 }
 
-// Resealer seals secrets anew. *seal.Boxes is one.
+// Resealer re-encrypts secrets. *seal.Boxes implements it.
 type Resealer interface {
 	Reseal(purpose, place string, sealed []byte) (out []byte, changed bool, err error)
 }
 
-// Reseal seals every secret of the state anew that is not sealed under the present cluster secret. known lists where they are. It returns how
-// many it has changed; after a pass that returns 0 and no error, nothing is sealed under a former one.
+// Reseal re-encrypts every stored secret that is not encrypted with the current cluster secret.
+// known lists the rows that hold secrets. Reseal returns the number of rows that it changed. After
+// a pass that returns 0 and no error, no row is encrypted with a previous secret.
 func (s *SharedSecrets) Reseal(ctx context.Context, keys Resealer, known []SealedRows) (changed int, err error) {
 	n, err := s.resealEncryption(ctx, keys)
 	changed += n
@@ -101,7 +105,7 @@ func (s *SharedSecrets) Reseal(ctx context.Context, keys Resealer, known []Seale
 			}
 			return err
 		}
-		return fmt.Errorf("the row %s holds a secret of a kind that this release does not know", key)
+		return fmt.Errorf("row %s holds a kind of secret that this release does not support", key)
 	}
 	if err := s.scan(ctx, storage.Span{Start: []byte(secretRows), End: []byte("secret0")}, false, each); err != nil {
 		return changed, err
@@ -136,13 +140,14 @@ func (s *SharedSecrets) resealRow(ctx context.Context, keys Resealer, rows Seale
 	if err != nil || !changed {
 		return false, err
 	}
-	// If somebody else writes the row at the same time, the next pass finds what he has left.
+	// If the row is written concurrently, the next pass re-encrypts the new value.
 	_, err = s.commit(ctx, s.o.System, []state.Compare{unchanged(kv.Key, kv.ModRevision)}, put(kv.Key, value))
 	return err == nil, err
 }
 
-// resealEncryption seals the members' encryption configurations anew. The newest row is in force, so their order must not matter: it waits until
-// all members declare the same.
+// resealEncryption re-encrypts the encryption configurations of the members. The most recently
+// written row takes effect, so rewriting the rows is safe only if they are identical. It returns an
+// error until all members declare the same configuration.
 func (s *SharedSecrets) resealEncryption(ctx context.Context, keys Resealer) (changed int, err error) {
 	members, err := s.o.Core.Membership.Members(ctx, s.o.System, false)
 	if err != nil {
@@ -160,7 +165,7 @@ func (s *SharedSecrets) resealEncryption(ctx context.Context, keys Resealer) (ch
 			return err
 		}
 		counts := func(m state.Member) bool { return string(state.EncryptionKey(m.ID)) == string(kv.Key) }
-		if slices.ContainsFunc(members, counts) { // rows of removed members do not
+		if slices.ContainsFunc(members, counts) { // ignore the rows of removed members
 			plain = append(plain, config)
 		}
 		if stale {
@@ -173,7 +178,7 @@ func (s *SharedSecrets) resealEncryption(ctx context.Context, keys Resealer) (ch
 	}
 	for _, p := range plain {
 		if !bytes.Equal(p, plain[0]) {
-			return 0, kmskeys.ErrEncryptionInUse.WithHint("members declare different encryption configurations: start all of them with the same one")
+			return 0, kmskeys.ErrEncryptionInUse.WithHint("members declare different encryption configurations; restart them with the same configuration")
 		}
 	}
 	for i, revision := range at {

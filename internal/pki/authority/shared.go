@@ -16,7 +16,8 @@ const (
 	gossipKeySize = 32
 )
 
-// NextGossipKey replaces the cluster's gossip key by next, which every agent has installed.
+// NextGossipKey replaces the cluster's gossip key with next, which every agent must already have
+// installed.
 func (s *SharedSecrets) NextGossipKey(ctx context.Context, next []byte) error {
 	kv, err := s.kv(ctx, secretKey(gossipPlace))
 	if err != nil {
@@ -43,7 +44,7 @@ func (s *SharedSecrets) GossipKey(ctx context.Context) ([]byte, error) {
 		if wrapped != nil {
 			key, err := s.o.Secrets.Open(gossipPurpose, gossipPlace, wrapped)
 			if err == nil && len(key) != gossipKeySize {
-				err = fmt.Errorf("the cluster's gossip key has %d bytes", len(key))
+				err = fmt.Errorf("the cluster's gossip key has an invalid length of %d bytes", len(key))
 			}
 			return key, err
 		}
@@ -54,7 +55,7 @@ func (s *SharedSecrets) GossipKey(ctx context.Context) ([]byte, error) {
 		if wrapped, err = s.o.Secrets.Seal(gossipPurpose, gossipPlace, key); err != nil {
 			return nil, err
 		}
-		// If another member was faster, the next round reads its key.
+		// If another member commits first, the next iteration reads its key.
 		if _, err := s.commit(ctx, s.o.System, []state.Compare{unchanged(secretKey(gossipPlace), 0)}, put(secretKey(gossipPlace), wrapped)); err != nil {
 			return nil, err
 		}

@@ -21,36 +21,36 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// RepeatWindow is how long a repeated request gets the same certificate again: clients repeat requests without an answer, and Docker Swarm
-// sends each request twice.
+// RepeatWindow is the period in which a repeated request returns the same certificate. Clients
+// retry requests that get no response, and Docker Swarm sends each request twice.
 const RepeatWindow = time.Minute
 
-// SignRequest is a request to an authority for one certificate.
+// SignRequest is a request to a CA for one certificate.
 type SignRequest struct {
 	Authority string
-	Profile   string   // a name for ca.Policy.Form; for a role's issuer the name of the role, or empty
-	CSR       []byte   // PKCS #10, PEM or DER; its names are used only if they are not set here
-	Subject   certs.DN // nil: the request's
-	Hosts     []string // names and addresses; nil: the request's
+	Profile   string   // a name for certs.Policy.Form; for a built-in issuer, the role name or empty
+	CSR       []byte   // PKCS #10, PEM or DER; its names are used only if the fields below are nil
+	Subject   certs.DN // nil means the subject of the CSR
+	Hosts     []string // host names and IP addresses; nil means those in the CSR
 	Life      time.Duration
 
-	via      string             // how it is obtained; empty: an admin asks
-	workload *workload          // of an OIDC grant
-	grant    string             // the id of the grant whose holder asks; empty: the caller may have all that the policy allows
-	holder   policy.Certificate // that the request came with, if the principal does not say so: it must not be revoked
+	via      string             // how the certificate is obtained; empty means viaAdmin
+	workload *workload          // set for an OIDC grant
+	grant    string             // ID of the requester's grant; if empty, only the CA's policy applies
+	holder   policy.Certificate // the requester's certificate, if the principal does not carry it; must not be revoked
 }
 
 // Signed is an issued certificate whose record is committed.
 type Signed struct {
-	Chain    []*x509.Certificate // leaf first, then the issuers below the root
-	Notes    []string            // parts of the request that are not in the certificate, for people
-	Repeated bool                // the request was repeated within RepeatWindow: this is the certificate of the first one
-	Named    *Named              // the authority that has issued it
+	Chain    []*x509.Certificate // leaf first, then its issuers, excluding the root
+	Notes    []string            // human-readable notes on parts of the request that were omitted
+	Repeated bool                // the request was repeated within RepeatWindow, and this is the original certificate
+	Named    *Named              // the issuing CA
 
-	Renewable bool // its holder can renew it
+	Renewable bool // the holder can renew the certificate
 }
 
-// Signing certifies signing requests, for admins and for holders of grants.
+// Signing issues certificates from CSRs for admins and grant holders.
 type Signing struct {
 	*base
 	own       *ClusterIssuers
@@ -61,11 +61,12 @@ type Signing struct {
 	uses      *Usage
 
 	issuingCache issuingCache
-	forgetting   forgetting // only Maintain uses it
+	forgetting   forgetting // used only by Maintain
 }
 
-// Sign issues a certificate on the request of an admin, or of the holder of a client certificate that has a grant. The authority's policy decides, the record is committed, and then the certificate is
-// returned. A repeated request within RepeatWindow gets the same certificate.
+// Sign issues a certificate to an admin, or to the holder of a client certificate that has a grant.
+// It checks the request against the CA's policy and commits the record before it returns the
+// certificate. A request that is repeated within RepeatWindow returns the same certificate.
 func (s *Signing) Sign(ctx context.Context, who policy.Principal, r SignRequest) (*Signed, error) {
 	if err := s.own.ready(); err != nil {
 		return nil, err
@@ -82,9 +83,9 @@ func (s *Signing) Sign(ctx context.Context, who policy.Principal, r SignRequest)
 	return s.sign(ctx, who, r)
 }
 
-// Enrol does the same for an edge that has checked by its own means (an ACME order, a manager's certificate) that who may have this
-// certificate. The record names who as the issuer. It refuses principals with a revoked certificate, and never uses the cluster's own
-// issuers.
+// Enrol is like Sign for a protocol server that has already authorized the request, for example
+// through an ACME order or a swarm manager's certificate. The record names who as the requester.
+// Enrol rejects principals whose certificate is revoked, and never uses the built-in issuers.
 func (s *Signing) Enrol(ctx context.Context, who policy.Principal, r SignRequest) (*Signed, error) {
 	if s.own.roleNamed(r.Authority) != nil {
 		s.o.Core.RecordRefusal(who, actionIssue, errNotAdmin)
@@ -96,7 +97,7 @@ func (s *Signing) Enrol(ctx context.Context, who policy.Principal, r SignRequest
 	return s.sign(ctx, who, r)
 }
 
-// repeatRecord is the row of a request that was answered.
+// repeatRecord is the row that maps a completed request to its certificate.
 type repeatRecord struct {
 	Serial string    `json:"serial"`
 	At     time.Time `json:"at"`
@@ -110,7 +111,7 @@ const (
 
 func issuedKey(issuer, serial string) []byte { return []byte(issuedPrefix + issuer + "/" + serial) }
 
-// issuedSpan returns the span of the certificates of an issuer, from a serial number on.
+// issuedSpan returns the span of an issuer's certificates, starting at the serial number from.
 func issuedSpan(issuer, from string) storage.Span {
 	return storage.Span{Start: issuedKey(issuer, from), End: []byte(issuedPrefix + issuer + "0")}
 }
@@ -126,7 +127,7 @@ func (s *Signing) sign(ctx context.Context, who policy.Principal, r SignRequest)
 	}
 	tries := 5
 	if r.grant != "" {
-		tries = 100 // a grant that counts its certificates changes with each
+		tries = 100 // a grant with a certificate limit changes on every issuance
 	}
 	for range tries {
 		out, again, err := s.signOnce(ctx, who, r, csr)
@@ -164,7 +165,7 @@ func (s *Signing) signOnce(ctx context.Context, who policy.Principal, r SignRequ
 		return nil, false, err
 	}
 	asked := requestKey(issuer, r, csr)
-	known, err := s.look(ctx, asked, true) // if this member is behind, the commit fails, and then it is not
+	known, err := s.look(ctx, asked, true) // if this read is stale, the commit fails and the retry sees the row
 	if err != nil {
 		return nil, false, err
 	}
@@ -190,11 +191,12 @@ func (s *Signing) signOnce(ctx context.Context, who policy.Principal, r SignRequ
 	return &Signed{Chain: append([]*x509.Certificate{made.Leaf}, by.sent...), Notes: made.Notes, Named: n, Renewable: *i.record.Renewable}, false, nil
 }
 
-// issuanceOf describes a certificate that was signed on request, with what it depends on.
+// issuanceOf builds the issuance for a certificate that was signed on request, including its commit
+// conditions.
 func (s *Signing) issuanceOf(ctx context.Context, who policy.Principal, n *Named, form certs.Form, r SignRequest, made *certs.Certificate, grant *grantRecord) (*issuance, error) {
 	i := newIssuance(made.Leaf, n.Certificate(), form.Name, cmp.Or(r.via, viaAdmin), who)
 	i.record.DN, i.record.Subject, i.record.Hosts = made.Subject.String(), made.Subject.CommonName(), made.Names
-	shorter := r.Life != 0 && r.Life < time.Duration(n.Policy.For(form.Name).Life) // who asks for less than usual wants it to end
+	shorter := r.Life != 0 && r.Life < time.Duration(n.Policy.For(form.Name).Life) // a shorter lifetime than the default means that the certificate should expire
 	i.record.Renewable = new(!shorter && i.record.needsProof() == nil)
 	if err := s.grants.spend(grant, i, n); err != nil {
 		return nil, err
@@ -212,7 +214,8 @@ func (s *Signing) issuanceOf(ctx context.Context, who policy.Principal, n *Named
 	return i, nil
 }
 
-// remember makes a certificate of n the answer to repetitions of its request. known is the row asked.
+// remember records i as the result for repetitions of its request. known is the current row at
+// repeatKey, or nil.
 func (s *Signing) remember(i *issuance, n *Named, asked []byte, known *mvcc.KV) error {
 	repeat, err := putJSON(asked, repeatRecord{Serial: i.name.Serial, At: s.o.Now()})
 	i.authority = n.Name
@@ -230,7 +233,7 @@ func revisionOf(kv *mvcc.KV) int64 {
 	return kv.ModRevision
 }
 
-// below returns the leaf and its issuers without the root, which clients already have.
+// below returns the leaf and its issuers, excluding the root, which clients already have.
 func below(leaf *x509.Certificate, chain []*x509.Certificate) []*x509.Certificate {
 	out := []*x509.Certificate{leaf}
 	for _, c := range chain {
@@ -241,7 +244,8 @@ func below(leaf *x509.Certificate, chain []*x509.Certificate) []*x509.Certificat
 	return out
 }
 
-// requestKey returns the key of the row for a request. It depends on everything that affects the certificate.
+// requestKey returns the key of the row for a request. It depends on everything that affects the
+// certificate.
 func requestKey(issuer string, r SignRequest, csr *x509.CertificateRequest) []byte {
 	h := sha256.New()
 	parts := []string{issuer, r.Profile, string(csr.Raw), r.Subject.String(), fmt.Sprint(r.Subject == nil, r.Hosts == nil), strings.Join(r.Hosts, ","), r.Life.String()}
@@ -257,14 +261,15 @@ func requestKey(issuer string, r SignRequest, csr *x509.CertificateRequest) []by
 	return []byte(requestPrefix + hex.EncodeToString(h.Sum(nil)))
 }
 
-// repeated returns the certificate that the same request got within RepeatWindow; nil if there is none.
+// repeated returns the certificate that was issued for the same request within RepeatWindow, or nil
+// if there is none.
 func (s *Signing) repeated(ctx context.Context, n *Named, known *mvcc.KV) (*Signed, error) {
 	if known == nil {
 		return nil, nil
 	}
 	var r repeatRecord
 	if err := json.Unmarshal(known.Value, &r); err != nil {
-		return nil, fmt.Errorf("the row %s: %w", known.Key, err)
+		return nil, fmt.Errorf("read row %s: %w", known.Key, err)
 	}
 	if since := s.o.Now().Sub(r.At); since > RepeatWindow || since < 0 {
 		return nil, nil
@@ -280,25 +285,26 @@ func (s *Signing) repeated(ctx context.Context, n *Named, known *mvcc.KV) (*Sign
 	}
 	var record issuedRecord
 	if err := json.Unmarshal(data, &record); err != nil {
-		return nil, fmt.Errorf("the row of the certificate %s: %w", r.Serial, err)
+		return nil, fmt.Errorf("decode the record of certificate %s: %w", r.Serial, err)
 	}
 	leaf, err := x509.ParseCertificate(record.DER)
 	if err != nil {
-		return nil, fmt.Errorf("the row of the certificate %s: %w", r.Serial, err)
+		return nil, fmt.Errorf("decode the record of certificate %s: %w", r.Serial, err)
 	}
 	return &Signed{Chain: below(leaf, n.Chain), Repeated: true, Named: n, Renewable: record.renewable(n)}, nil
 }
 
-// forgetting is how far forget is in its round over the rows of requests.
+// forgetting tracks the progress of pruneRequests through the request rows.
 type forgetting struct {
-	at   time.Time // when it last worked
-	next string    // the request where it goes on; empty: it begins again
+	at   time.Time // time of the last run
+	next string    // request at which to resume; empty starts a new pass
 }
 
-// forgetPage is how many rows one call of forget looks at: those of several seconds at the highest rate of signing.
+// forgetPage is the maximum number of rows that one call of pruneRequests examines. It covers
+// several seconds of requests at the peak signing rate.
 const forgetPage = 20_000
 
-// forget removes the rows of requests that are older than RepeatWindow.
+// forget deletes the request rows that are older than RepeatWindow.
 func (s *Signing) forget(ctx context.Context) error {
 	now, round := s.o.Now(), &s.forgetting
 	if round.next == "" && now.Sub(round.at).Abs() < RepeatWindow/2 {
@@ -315,7 +321,7 @@ func (s *Signing) forget(ctx context.Context) error {
 		}
 		var r repeatRecord
 		if err := json.Unmarshal(kv.Value, &r); err != nil {
-			return fmt.Errorf("the row %s: %w", kv.Key, err)
+			return fmt.Errorf("read row %s: %w", kv.Key, err)
 		}
 		if now.Sub(r.At) > RepeatWindow {
 			old = append(old, kv)
@@ -328,14 +334,14 @@ func (s *Signing) forget(ctx context.Context) error {
 	return s.remove(ctx, old)
 }
 
-// Request issues a certificate to the holder of a grant, whom the caller has identified: for who, if that is somebody with a certificate. It does what
-// Sign does for admins. An authority in the request must be that of the grant.
+// Request is like Sign for the holder of g, whom the caller must have authenticated. who identifies
+// the holder if it has a certificate. If r names a CA, it must be the CA of the grant.
 func (s *Signing) Request(ctx context.Context, who policy.Principal, g *Grant, r SignRequest) (*Signed, error) {
 	if err := s.own.ready(); err != nil {
 		return nil, err
 	}
 	if r.Authority != "" && r.Authority != g.Authority {
-		err := certs.ErrLimits.WithHint("it is for the authority %s", g.Authority)
+		err := certs.ErrLimits.WithHint("the grant is valid only for CA %s", g.Authority)
 		s.refused(ctx, who, actionIssue, err)
 		return nil, err
 	}

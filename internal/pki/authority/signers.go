@@ -14,26 +14,26 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// signers opens and seals the keys of authorities, and keeps those that it has opened.
+// signers encrypts and decrypts the private keys of CAs, and caches the decrypted keys.
 type signers struct {
 	*base
 	own *ClusterIssuers
 
 	mu     sync.Mutex
-	opened map[string]heldKey // by the name of the authority
+	opened map[string]heldKey // indexed by CA name
 }
 
-// heldKey is the opened key of a named authority.
+// heldKey is the decrypted key of a named CA.
 type heldKey struct {
-	certificate []byte // the public key, DER
+	certificate []byte // DER
 	signer      crypto.Signer
 }
 
-// signer opens the key of an authority.
+// signer returns the private key of a CA.
 func (s *signers) signer(ctx context.Context, n *Named) (crypto.Signer, error) {
 	cert := n.Certificate()
 	if cert == nil {
-		return nil, pkitypes.ErrWaiting.WithHint("have its request signed (holdfast ca show %s --output csr), then: holdfast ca accept %s --cert chain.pem", n.Name, n.Name)
+		return nil, pkitypes.ErrWaiting.WithHint("get the CA's CSR signed (holdfast ca show %s --output csr), then run: holdfast ca accept %s --cert chain.pem", n.Name, n.Name)
 	}
 	if n.Mode == pkitypes.ModeRole {
 		return s.own.roleSigner(n)
@@ -53,7 +53,7 @@ func (s *signers) signer(ctx context.Context, n *Named) (crypto.Signer, error) {
 		return nil, err
 	}
 	if !certs.Fits(key, cert) {
-		return nil, pkitypes.ErrMoved // replaced since
+		return nil, pkitypes.ErrMoved // the CA was rotated after n was looked up
 	}
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -61,7 +61,7 @@ func (s *signers) signer(ctx context.Context, n *Named) (crypto.Signer, error) {
 	return key, nil
 }
 
-// openKey opens a key whose row is below secret/.
+// openKey decrypts a key that is stored under secret/.
 func (s *signers) openKey(ctx context.Context, place string) (crypto.Signer, error) {
 	wrapped, err := s.row(ctx, secretKey(place))
 	if err != nil {
@@ -69,12 +69,12 @@ func (s *signers) openKey(ctx context.Context, place string) (crypto.Signer, err
 	}
 	pem, err := s.o.Secrets.Open(authorityKeyPurpose, place, wrapped)
 	if err != nil {
-		return nil, fmt.Errorf("the key of %s: %w", place, err)
+		return nil, fmt.Errorf("decrypt the key of %s: %w", place, err)
 	}
 	return certs.ParseKey(pem)
 }
 
-// sealKey returns the row for openKey.
+// sealKey encrypts a key and returns the row that openKey reads.
 func (s *signers) sealKey(place string, key crypto.Signer) (*state.Put, error) {
 	pem, err := certs.EncodeKey(key)
 	if err != nil {
@@ -87,7 +87,7 @@ func (s *signers) sealKey(place string, key crypto.Signer) (*state.Put, error) {
 	return put(secretKey(place), wrapped), nil
 }
 
-// servicesRoot returns the root above the internal authorities. It creates the root for the first of them.
+// servicesRoot returns the root that signs the internal CAs. It creates the root on first use.
 func (s *signers) servicesRoot(ctx context.Context, who policy.Principal) (certs.Authority, error) {
 	place := "root/" + servicesName
 	for {
@@ -98,7 +98,7 @@ func (s *signers) servicesRoot(ctx context.Context, who policy.Principal) (certs
 		if der != nil {
 			cert, err := x509.ParseCertificate(der)
 			if err != nil {
-				return certs.Authority{}, fmt.Errorf("the services root in the cluster's state: %w", err)
+				return certs.Authority{}, fmt.Errorf("parse the stored services root: %w", err)
 			}
 			key, err := s.openKey(ctx, place)
 			return certs.Authority{Certificate: cert, Signer: key}, err

@@ -8,21 +8,21 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// SPIFFEBundle returns what relying parties of an authority trust, in SPIFFE's format. Like Trust it is public, and reads the state that this
-// member has applied.
+// SPIFFEBundle returns the trust anchors of a CA as a SPIFFE bundle. Like Trust, it requires no
+// authentication and reads this member's local state.
 func (d *Describer) SPIFFEBundle(ctx context.Context, name string) (json.RawMessage, error) {
 	n, err := d.directory.lookup(ctx, name, true)
 	switch {
 	case err != nil:
 		return nil, err
-	case n.Mode == pkitypes.ModeRole || !n.certify: // a root would vouch for other authorities too
-		return nil, pkitypes.ErrBadRequest.WithHint("%s issues no SPIFFE ids: name an authority that holdfast ca init has made", n.Name)
+	case n.Mode == pkitypes.ModeRole || !n.certify: // a root would also validate the certificates of other CAs
+		return nil, pkitypes.ErrBadRequest.WithHint("%s does not issue SPIFFE IDs; specify a CA created with holdfast ca init", n.Name)
 	case n.Certificate() == nil:
-		return nil, pkitypes.ErrWaiting.WithHint("have its request signed, then: holdfast ca accept %s", n.Name)
+		return nil, pkitypes.ErrWaiting.WithHint("get the CA's CSR signed, then run: holdfast ca accept %s", n.Name)
 	}
 	anchors, err := d.directory.Anchors(ctx, n)
 	if err != nil {
 		return nil, err
 	}
-	return certs.SPIFFEBundle(anchors, n.revision) // each step of a replacement writes the row
+	return certs.SPIFFEBundle(anchors, n.revision) // the revision increases with each rotation step
 }

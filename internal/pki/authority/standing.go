@@ -16,14 +16,15 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Standing is what the state that this member has applied says of a certificate. The zero value: nothing was issued with that serial number.
+// Standing is the status of a certificate in this member's local state. The zero value means that
+// no certificate was issued with the serial number.
 type Standing struct {
 	Issued    bool
-	RevokedAt time.Time // zero: it is not revoked
+	RevokedAt time.Time // zero if not revoked
 	Reason    int       // RFC 5280 section 5.3.1
 }
 
-// Responder has what the public port needs besides lists: the standing of a certificate, signed answers of OCSP, and certificates.
+// Responder provides certificate status, signed OCSP responses and certificates to the public port.
 type Responder struct {
 	*base
 	directory *Directory
@@ -31,7 +32,7 @@ type Responder struct {
 	records   *records
 }
 
-// Standing returns the standing of the certificate with that serial number.
+// Standing returns the status of the certificate with the given serial number.
 func (re *Responder) Standing(ctx context.Context, n *Named, serial *big.Int) (Standing, error) {
 	c := policy.Certificate{Issuer: certs.KeyDigest(n.Certificate()), Serial: serial.Text(16)}
 	kv, err := re.look(ctx, state.RevokedKey(c), true)
@@ -49,8 +50,8 @@ func (re *Responder) Standing(ctx context.Context, n *Named, serial *big.Int) (S
 	return Standing{Issued: kv != nil}, err
 }
 
-// SignStatus signs an OCSP answer with the authority's own key. nonce, if not nil, is the value of
-// the request's nonce extension.
+// SignStatus signs an OCSP response with the CA's key. If nonce is not nil, it is the value of the
+// request's nonce extension.
 func (re *Responder) SignStatus(ctx context.Context, n *Named, r ocsp.Response, nonce []byte) ([]byte, error) {
 	key, err := re.signers.signer(ctx, n)
 	if err != nil {
@@ -60,7 +61,8 @@ func (re *Responder) SignStatus(ctx context.Context, n *Named, r ocsp.Response, 
 		return nil, err
 	}
 	if certs.IsRoot(n.Certificate()) {
-		// nginx looks for the signer only in the answer and in the chain of its own certificate, which has no root.
+		// nginx looks for the signer only in the response and in its own certificate chain, which
+		// does not include the root.
 		r.Certificate = n.Certificate()
 	}
 	signer := key
@@ -72,12 +74,12 @@ func (re *Responder) SignStatus(ctx context.Context, n *Named, r ocsp.Response, 
 		out, err = certs.SignWithNonce(re.o.Rand, out, nonce, key, r.SignatureAlgorithm)
 	}
 	if err != nil {
-		return nil, fmt.Errorf("sign an OCSP answer of %s: %w", n.Name, err)
+		return nil, fmt.Errorf("sign an OCSP response for %s: %w", n.Name, err)
 	}
 	return out, nil
 }
 
-// Certificate returns the own certificate of an authority.
+// Certificate returns the certificate of the CA with the given name.
 func (re *Responder) Certificate(ctx context.Context, name string) (*x509.Certificate, error) {
 	n, err := re.directory.served(ctx, name, true)
 	if err == nil && n.Certificate() == nil {
@@ -89,7 +91,8 @@ func (re *Responder) Certificate(ctx context.Context, name string) (*x509.Certif
 	return n.Certificate(), nil
 }
 
-// IssuedCertificate returns the certificate with that serial number, in the state that this member has applied; nil if n has issued none.
+// IssuedCertificate returns the certificate with the given serial number, or nil if n has not
+// issued it. It reads this member's local state.
 func (re *Responder) IssuedCertificate(ctx context.Context, n *Named, serial *big.Int) (*x509.Certificate, error) {
 	r, err := re.records.issued(ctx, policy.Certificate{Issuer: certs.KeyDigest(n.Certificate()), Serial: serial.Text(16)}, true)
 	if errors.Is(err, pkitypes.ErrNoSuchCertificate) || err == nil && r.DER == nil {

@@ -18,50 +18,55 @@ import (
 	"holdfast.dev/holdfast/internal/store/storage"
 )
 
-// A Docker swarm has an authority as its CA: the leading manager asks for the certificates of nodes, and shows its own, which the authority has issued.
-// A swarm that moves in has its managers' certificates from its former CA, and one that moves away wants its next root certified. An admin allows either
-// for one swarm and for some time.
+// A Docker swarm can use a named CA as its external CA. The leading manager requests the node
+// certificates, and authenticates with its own certificate from that CA. While a swarm migrates to
+// the CA, its managers still have certificates from the swarm's previous CA. While a swarm migrates
+// away, it needs its next root to be cross-signed. An admin allows either migration for one swarm
+// and for a limited time.
 
-// The errors of swarms.
+// Errors related to Docker swarms.
 var (
-	errStays       = fault.New(fault.Denied, "no admin has allowed this swarm to move away")
-	errNodeRevoked = fault.New(fault.Denied, "the certificate of this node was revoked")
-	errSharedSwarm = fault.New(fault.Conflict, "other swarms have this authority as their CA too")
-	errSwarmHere   = fault.New(fault.Conflict, "a Docker swarm has this authority as its CA")
+	errStays       = fault.New(fault.Denied, "no admin has allowed this swarm to leave the CA")
+	errNodeRevoked = fault.New(fault.Denied, "the node's certificate has been revoked")
+	errSharedSwarm = fault.New(fault.Conflict, "other swarms also use this CA")
+	errSwarmHere   = fault.New(fault.Conflict, "a Docker swarm uses this CA")
 )
 
-// swarmMoveLife is how long an admin's permission lasts: a node that is down holds up the whole swarm.
+// swarmMoveLife is how long an admin's permission to migrate lasts. It is long because a single
+// node that is down delays the whole swarm.
 const swarmMoveLife = 7 * 24 * time.Hour
 
 const (
 	actionSwarm    = "swarm move"
-	profileSwarmCA = "swarm-ca" // of a swarm's next root
+	profileSwarmCA = "swarm-ca" // profile of a swarm's next root
 	minSwarmCA     = 366 * 24 * time.Hour
-	swarmPage      = 200 // certificates that one call revokes
+	swarmPage      = 200 // maximum number of certificates revoked per call
 	reasonReplaced = "superseded"
 )
 
-// swarmRecord is the row of a swarm that moves.
+// swarmRecord is the row of a swarm that is migrating.
 type swarmRecord struct {
-	Roots [][]byte  `json:"roots,omitempty"` // DER: its managers may ask with certificates of these
-	Away  bool      `json:"away,omitempty"`  // it may have its next root certified
+	Roots [][]byte  `json:"roots,omitempty"` // DER; managers may authenticate with certificates from these roots
+	Away  bool      `json:"away,omitempty"`  // the swarm may have its next root cross-signed
 	Until time.Time `json:"until"`
 	By    string    `json:"by"`
 }
 
 func swarmKey(authority, swarm string) []byte { return []byte("swarm/" + authority + "/" + swarm) }
 
-// swarmNodeKey returns the key of a row with the newest certificate of a node, as ISSUER/SERIAL.
+// swarmNodeKey returns the key of the row that holds the ISSUER/SERIAL of a node's newest
+// certificate.
 func swarmNodeKey(authority, node string) []byte {
 	return []byte("swarm-node/" + authority + "/" + node)
 }
 
-// IsSwarmID reports whether s has the form of a swarm's random ids: 25 digits of base 36. No host has such a name by chance.
+// IsSwarmID reports whether s has the form of Docker Swarm's random IDs, which are 25 base-36
+// digits. A host name is very unlikely to have this form.
 func IsSwarmID(s string) bool {
 	return len(s) == 25 && strings.Trim(s, "0123456789abcdefghijklmnopqrstuvwxyz") == ""
 }
 
-// Swarms is the external CA of Docker swarms, and moves them in and out.
+// Swarms acts as the external CA of Docker swarms, and migrates swarms to and from a named CA.
 type Swarms struct {
 	*base
 	directory *Directory
@@ -71,7 +76,8 @@ type Swarms struct {
 	revoker   *Revoker
 }
 
-// swarmAuthority returns an authority that can be the CA of a swarm.
+// swarmAuthority looks up a CA and returns an error unless who is an admin and a swarm can use the
+// CA.
 func (sw *Swarms) swarmAuthority(ctx context.Context, who policy.Principal, name string) (*Named, error) {
 	if err := sw.mayAdminister(who, actionSwarm); err != nil {
 		return nil, err
@@ -81,14 +87,15 @@ func (sw *Swarms) swarmAuthority(ctx context.Context, who policy.Principal, name
 	case err != nil:
 		return nil, err
 	case n.Mode == pkitypes.ModeRole || n.Mode == pkitypes.ModeRoot:
-		return nil, pkitypes.ErrBadRequest.WithHint("%s is the cluster's own: make an authority for the swarm (holdfast ca init NAME --profiles swarm-node,server)", n.Name)
+		return nil, pkitypes.ErrBadRequest.WithHint("%s is a built-in CA; create a separate CA for the swarm (holdfast ca init NAME --profiles swarm-node,server)", n.Name)
 	case n.Certificate() == nil:
 		return nil, pkitypes.ErrWaiting
 	}
 	return n, nil
 }
 
-// SwarmRoot returns the certificate that a swarm gets as its root. Each call makes another one for the same key and name.
+// SwarmRoot returns the certificate that a swarm uses as its root. Each call creates a new
+// certificate for the same key and subject.
 func (sw *Swarms) SwarmRoot(ctx context.Context, who policy.Principal, name string) (*x509.Certificate, error) {
 	n, err := sw.swarmAuthority(ctx, who, name)
 	if err != nil {
@@ -101,15 +108,15 @@ func (sw *Swarms) SwarmRoot(ctx context.Context, who policy.Principal, name stri
 	return certs.NewSwarmRoot(certs.Source{Now: sw.o.Now(), Rand: sw.o.Rand}, n.Certificate(), key)
 }
 
-// MoveSwarm allows a swarm to move, or ends that. more is true if certificates of a swarm that has moved away are left to revoke: then the caller calls
-// again.
+// MoveSwarm grants or withdraws a swarm's permission to migrate. more is true if a departed swarm
+// still has certificates to revoke, in which case the caller must call MoveSwarm again.
 func (sw *Swarms) MoveSwarm(ctx context.Context, who policy.Principal, s pkitypes.SwarmStep) (more bool, err error) {
 	n, err := sw.swarmAuthority(ctx, who, s.Authority)
 	if err != nil {
 		return false, err
 	}
 	if !IsSwarmID(s.Swarm) {
-		return false, pkitypes.ErrBadRequest.WithHint("%q is not the id of a swarm, which has 25 digits and lower-case letters (docker info)", s.Swarm)
+		return false, pkitypes.ErrBadRequest.WithHint("%q is not a swarm ID, which consists of 25 digits and lowercase letters (see docker info)", s.Swarm)
 	}
 	record := swarmRecord{Until: sw.o.Now().UTC().Add(swarmMoveLife).Truncate(time.Second), By: who.String()}
 	switch s.Way {
@@ -124,7 +131,7 @@ func (sw *Swarms) MoveSwarm(ctx context.Context, who policy.Principal, s pkitype
 	case pkitypes.SwarmStays, pkitypes.SwarmGone:
 		return sw.settleSwarm(ctx, who, n, s)
 	default:
-		err = pkitypes.ErrBadRequest.WithHint("the way is in, away, stays or gone, not %q", s.Way)
+		err = pkitypes.ErrBadRequest.WithHint("the way field must be in, away, stays or gone, not %q", s.Way)
 	}
 	if err != nil {
 		return false, err
@@ -143,19 +150,20 @@ func (sw *Swarms) MoveSwarm(ctx context.Context, who policy.Principal, s pkitype
 	return false, err
 }
 
-// mayMoveIn returns an error if the swarm could not work with the authority. Docker would find out with half of the nodes changed.
+// mayMoveIn returns an error if the swarm could not work with the CA. Otherwise Docker would detect
+// the problem only after some nodes had already migrated.
 func (sw *Swarms) mayMoveIn(ctx context.Context, n *Named, s pkitypes.SwarmStep) error {
 	own := n.Certificate()
 	if len(s.Roots) == 0 {
-		return pkitypes.ErrBadRequest.WithHint("the swarm's present root is missing (docker swarm ca)")
+		return pkitypes.ErrBadRequest.WithHint("specify the swarm's current root certificate (see docker swarm ca)")
 	}
 	for _, c := range s.Roots {
 		if !c.IsCA || certs.KeyDigest(c) == certs.KeyDigest(own) {
-			return pkitypes.ErrBadRequest.WithHint("the certificate of %q is not the root of a swarm that could move to %s", c.Subject, n.Name)
+			return pkitypes.ErrBadRequest.WithHint("the certificate of %q is not a swarm root that can migrate to %s", c.Subject, n.Name)
 		}
 	}
 	if own.NotAfter.Before(sw.o.Now().Add(minSwarmCA)) {
-		return pkitypes.ErrBadRequest.WithHint("%s ends at %s, and Docker wants a CA that lasts for a year: replace it first (holdfast rotate ca %s)", n.Name, own.NotAfter.UTC().Format(time.RFC3339), n.Name)
+		return pkitypes.ErrBadRequest.WithHint("%s expires at %s, but Docker requires a CA that is valid for at least a year; rotate it first (holdfast rotate ca %s)", n.Name, own.NotAfter.UTC().Format(time.RFC3339), n.Name)
 	}
 	key, err := sw.signers.signer(ctx, n)
 	if err != nil {
@@ -166,7 +174,7 @@ func (sw *Swarms) mayMoveIn(ctx context.Context, n *Named, s pkitypes.SwarmStep)
 		return err
 	}
 	if !slices.Contains(n.Policy.Profiles, profileServer) {
-		return certs.ErrPolicy.WithHint("the endpoint for the swarm needs a certificate of the profile server, which %s does not issue: holdfast ca policy %s --profiles %s,server", n.Name, n.Name, strings.Join(n.Policy.Profiles, ","))
+		return certs.ErrPolicy.WithHint("the swarm's signing endpoint needs a certificate with the server profile, which %s does not issue; run: holdfast ca policy %s --profiles %s,server", n.Name, n.Name, strings.Join(n.Policy.Profiles, ","))
 	}
 	src := certs.Source{Now: sw.o.Now(), Rand: sw.o.Rand}
 	node, err := certs.GenerateKey(src.Rand)
@@ -179,7 +187,7 @@ func (sw *Swarms) mayMoveIn(ctx context.Context, n *Named, s pkitypes.SwarmStep)
 	}
 	id := strings.Repeat("0", 25)
 	subject := certs.DN{{Name: "organizationName", Value: s.Swarm}, {Name: "organizationalUnitName", Value: "swarm-manager"}, {Name: "commonName", Value: id}}
-	made, err := n.Policy.Certify(src, certs.Authority{Certificate: own, Signer: key, Above: n.Chain[1:]}, // nobody gets this certificate
+	made, err := n.Policy.Certify(src, certs.Authority{Certificate: own, Signer: key, Above: n.Chain[1:]}, // this test certificate is discarded
 		certs.Order{Form: form, Request: csr, Subject: subject, Hosts: []string{"swarm-manager", id, "swarm-ca"}})
 	if err != nil {
 		return n.refusal(err)
@@ -187,15 +195,17 @@ func (sw *Swarms) mayMoveIn(ctx context.Context, n *Named, s pkitypes.SwarmStep)
 	return wholeSubject(n, subject, made)
 }
 
-// wholeSubject returns an error if the policy leaves out what makes a node a node: a swarm knows its swarm, role and id by the subject.
+// wholeSubject returns an error if the policy has dropped part of a node's subject. Docker reads
+// the swarm ID, the role and the node ID from the subject.
 func wholeSubject(n *Named, want certs.DN, made *certs.Certificate) error {
 	if made.Subject.String() == want.String() {
 		return nil
 	}
-	return certs.ErrPolicy.WithHint("the certificate of a swarm's node has to say %s, and the policy of %s makes it %s: allow organizationName, organizationalUnitName and commonName (holdfast ca policy %s)", want, n.Name, made.Subject, n.Name)
+	return certs.ErrPolicy.WithHint("a swarm node's certificate must have the subject %s, but the policy of %s changes it to %s; allow organizationName, organizationalUnitName and commonName (holdfast ca policy %s)", want, n.Name, made.Subject, n.Name)
 }
 
-// swarmsOf calls each with the valid certificates of nodes that an authority has issued, and with the swarm that they belong to.
+// swarmsOf calls each for every valid swarm certificate that n has issued, with the ID of the swarm
+// that it belongs to.
 func (sw *Swarms) swarmsOf(ctx context.Context, n *Named, each func(serial, swarm string) (on bool)) error {
 	issuer := certs.KeyDigest(n.Certificate())
 	return sw.records.eachIssued(ctx, issuer, func(serial string, r *issuedRecord) (bool, error) {
@@ -207,9 +217,9 @@ func (sw *Swarms) swarmsOf(ctx context.Context, n *Named, each func(serial, swar
 		}
 		leaf, err := x509.ParseCertificate(r.DER)
 		if err != nil {
-			return false, fmt.Errorf("the row of the certificate %s: %w", serial, err)
+			return false, fmt.Errorf("decode the record of certificate %s: %w", serial, err)
 		}
-		swarm := r.Swarm // of a next root, whose subject does not say it
+		swarm := r.Swarm // the subject of a next root does not contain the swarm ID
 		if len(leaf.Subject.Organization) > 0 {
 			swarm = leaf.Subject.Organization[0]
 		}
@@ -217,8 +227,8 @@ func (sw *Swarms) swarmsOf(ctx context.Context, n *Named, each func(serial, swar
 	})
 }
 
-// checkAlone returns an error if another swarm has the authority as its CA. One that moves away has its next root certified, whose key its managers have:
-// with it they could make nodes of the other swarm.
+// checkAlone returns an error if another swarm uses the CA. A departing swarm has its next root
+// cross-signed, and its managers could use that root's key to create nodes in the other swarm.
 func (sw *Swarms) checkAlone(ctx context.Context, n *Named, swarm string) error {
 	other := ""
 	err := sw.swarmsOf(ctx, n, func(_, s string) bool {
@@ -228,12 +238,13 @@ func (sw *Swarms) checkAlone(ctx context.Context, n *Named, swarm string) error 
 		return other == ""
 	})
 	if err == nil && other != "" {
-		err = errSharedSwarm.WithHint("managers of this swarm could then make themselves nodes of the swarm %s. If they may, add --shared", other)
+		err = errSharedSwarm.WithHint("the managers of this swarm would be able to join the swarm %s as nodes; add --shared if that is acceptable", other)
 	}
 	return err
 }
 
-// checkNoSwarm returns an error if a swarm has the authority as its CA: it would not follow to another key.
+// checkNoSwarm returns an error if a swarm uses the CA, because a swarm cannot follow a key
+// rotation.
 func (sw *Swarms) checkNoSwarm(ctx context.Context, n *Named) error {
 	var swarms []string
 	err := sw.swarmsOf(ctx, n, func(_, s string) bool {
@@ -243,12 +254,13 @@ func (sw *Swarms) checkNoSwarm(ctx context.Context, n *Named) error {
 		return len(swarms) < 10
 	})
 	if err == nil && len(swarms) > 0 {
-		err = errSwarmHere.WithHint("the swarm %s: on a manager of it, `holdfast swarm leave %s`; then replace the authority, and `holdfast swarm move %s` there", strings.Join(swarms, ", "), n.Name, n.Name)
+		err = errSwarmHere.WithHint("on a manager of the swarm %s, run `holdfast swarm leave %s`; then rotate the CA and run `holdfast swarm move %s` on the manager", strings.Join(swarms, ", "), n.Name, n.Name)
 	}
 	return err
 }
 
-// settleSwarm ends what was allowed to a swarm. If it has gone, the certificates of its nodes are revoked, and so is that of its next root.
+// settleSwarm withdraws a swarm's permission to migrate. If the swarm has left the CA, it also
+// revokes the certificates of the swarm's nodes and next root.
 func (sw *Swarms) settleSwarm(ctx context.Context, who policy.Principal, n *Named, s pkitypes.SwarmStep) (more bool, err error) {
 	kv, err := sw.kv(ctx, swarmKey(n.Name, s.Swarm))
 	if err != nil || kv == nil {
@@ -269,7 +281,7 @@ func (sw *Swarms) settleSwarm(ctx context.Context, who policy.Principal, n *Name
 	return false, sw.remove(ctx, []*mvcc.KV{kv})
 }
 
-// revokeSwarm revokes a page of what a swarm has from an authority.
+// revokeSwarm revokes one page of the certificates that n has issued to a swarm.
 func (sw *Swarms) revokeSwarm(ctx context.Context, who policy.Principal, n *Named, swarm string) (more bool, err error) {
 	var serials []string
 	err = sw.swarmsOf(ctx, n, func(serial, s string) bool {
@@ -292,7 +304,7 @@ func (sw *Swarms) revokeSwarm(ctx context.Context, who policy.Principal, n *Name
 func parseSwarm(kv *mvcc.KV) (*swarmRecord, error) {
 	r := new(swarmRecord)
 	if err := json.Unmarshal(kv.Value, r); err != nil {
-		return nil, fmt.Errorf("the row %s: %w", kv.Key, err)
+		return nil, fmt.Errorf("read row %s: %w", kv.Key, err)
 	}
 	return r, nil
 }
@@ -308,8 +320,9 @@ func (r *swarmRecord) certificates() (list []*x509.Certificate, err error) {
 	return list, nil
 }
 
-// SwarmIssuers returns an authority, and the roots of the swarms that move in, in the state that this member has applied: who shows a certificate of one
-// of them may ask, and Node decides.
+// SwarmIssuers returns a CA and the roots of the swarms that are migrating to it, from this
+// member's local state. Clients with a certificate from any of these may send requests, which
+// EnrolNode then authorizes.
 func (sw *Swarms) SwarmIssuers(ctx context.Context, name string) (n *Named, roots []*x509.Certificate, err error) {
 	if n, err = sw.directory.lookup(ctx, name, true); err != nil {
 		return nil, nil, err

@@ -14,8 +14,9 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// manages returns an error unless a manager of a swarm, which has said so by its certificate, may ask the authority: it has that certificate from the
-// authority, or from the CA from which the same swarm moves in.
+// manages returns an error unless who, whose certificate identifies it as a manager of the swarm,
+// may send requests to n. The certificate must have been issued by n, or by the CA from which that
+// swarm is migrating.
 func (sw *Swarms) manages(ctx context.Context, n *Named, who policy.Principal, swarm string) (*swarmRecord, error) {
 	shown, ok := who.Certificate()
 	if !ok || n.Certificate() == nil {
@@ -40,13 +41,14 @@ func (sw *Swarms) manages(ctx context.Context, n *Named, who policy.Principal, s
 		return nil, err
 	}
 	if !slices.ContainsFunc(roots, func(c *x509.Certificate) bool { return certs.KeyDigest(c) == shown.Issuer }) {
-		return nil, pkitypes.ErrNotManager.WithHint("its certificate is of another CA, from which the swarm %s does not move here (holdfast swarm move %s)", swarm, n.Name)
+		return nil, pkitypes.ErrNotManager.WithHint("the manager's certificate is from another CA, and the swarm %s is not migrating from that CA (holdfast swarm move %s)", swarm, n.Name)
 	}
 	return r, nil
 }
 
-// refuseDemoted returns an error if the node of a manager's certificate has another role by now.
-// The certificate is valid until it expires, and could otherwise request its own successor.
+// refuseDemoted returns an error if the node that presented a manager certificate has since been
+// demoted. The certificate stays valid until it expires, so the node could otherwise use it to
+// request a new manager certificate.
 func (sw *Swarms) refuseDemoted(ctx context.Context, n *Named, shown policy.Certificate, swarm string) (err error) {
 	defer func() {
 		if errors.Is(err, pkitypes.ErrNoSuchCertificate) { // a restored cluster may lack a record
@@ -63,12 +65,13 @@ func (sw *Swarms) refuseDemoted(ctx context.Context, n *Named, shown policy.Cert
 	}
 	newest, err := sw.records.issued(ctx, parseName(string(name)), false)
 	if err == nil && newest.DN != own.DN && strings.Contains(newest.DN, "/O="+swarm+"/") {
-		err = pkitypes.ErrNotManager.WithHint("the node has a newer certificate with another role; a manager can promote it again (docker node promote)")
+		err = pkitypes.ErrNotManager.WithHint("the node has a newer certificate with a different role; promote it again on a manager (docker node promote)")
 	}
 	return err
 }
 
-// EnrolNode issues the certificate of a node to a manager of the same swarm, as Enrol does. The caller has read swarm in the manager's certificate.
+// EnrolNode is like Signing.Enrol for a node certificate requested by a manager of the same swarm.
+// The caller must take swarm from the manager's certificate.
 func (sw *Swarms) EnrolNode(ctx context.Context, who policy.Principal, swarm string, r SignRequest) (*Signed, error) {
 	n, err := sw.directory.Lookup(ctx, r.Authority)
 	if err != nil {
@@ -84,7 +87,8 @@ func (sw *Swarms) EnrolNode(ctx context.Context, who policy.Principal, swarm str
 	return sw.signing.Enrol(ctx, who, r)
 }
 
-// CertifySwarm certifies the next root of a swarm that may move away, on the request of one of its managers.
+// CertifySwarm cross-signs the next root of a swarm that is allowed to leave the CA. who must be a
+// manager of the swarm.
 func (sw *Swarms) CertifySwarm(ctx context.Context, who policy.Principal, name, swarm string, request []byte) (*x509.Certificate, error) {
 	n, err := sw.directory.Lookup(ctx, name)
 	if err != nil {
@@ -92,7 +96,7 @@ func (sw *Swarms) CertifySwarm(ctx context.Context, who policy.Principal, name, 
 	}
 	r, err := sw.manages(ctx, n, who, swarm)
 	if err == nil && !r.Away {
-		err = errStays.WithHint("an admin does that on a manager: holdfast swarm leave %s", n.Name)
+		err = errStays.WithHint("ask an admin to run this on a manager: holdfast swarm leave %s", n.Name)
 	}
 	if err != nil {
 		sw.o.Core.RecordRefusal(who, actionIssue, err)
@@ -127,7 +131,8 @@ func (sw *Swarms) CertifySwarm(ctx context.Context, who policy.Principal, name, 
 // profileSwarmNode is the profile of certificates that a Docker swarm renews itself.
 const profileSwarmNode = "swarm-node"
 
-// ofNode makes a certificate the newest one of a swarm's node, and a successor of the one before.
+// ofNode records a certificate as the newest certificate of a swarm node, and adds it to the
+// renewal line of the node's previous certificate.
 func (s *Signing) ofNode(ctx context.Context, n *Named, r SignRequest, made *certs.Certificate, i *issuance) error {
 	if r.Subject != nil {
 		if err := wholeSubject(n, r.Subject, made); err != nil {
@@ -143,15 +148,16 @@ func (s *Signing) ofNode(ctx context.Context, n *Named, r SignRequest, made *cer
 	switch err := s.records.join(ctx, i, newest, record); {
 	case errors.Is(err, pkitypes.ErrRenewRevoked):
 		return nodeRevoked(id)
-	case !errors.Is(err, pkitypes.ErrRenewsTooOften): // then a new line begins: a swarm must not lose a node over that
+	case !errors.Is(err, pkitypes.ErrRenewsTooOften): // if the line is full, start a new line rather than lock out the node
 		return err
 	}
 	return nil
 }
 
-// newestOfNode returns the newest certificate of a swarm's node, and makes i depend on it. record is
-// nil if there is none. A swarm reads no CRLs, and asks again and again for nodes that it knows: so a
-// node whose certificate was revoked gets no other one.
+// newestOfNode returns the newest certificate of a swarm node, and makes the commit of i
+// conditional on it. record is nil if there is none. A swarm does not read CRLs and keeps
+// requesting certificates for the nodes that it knows, so newestOfNode returns an error for a node
+// whose certificate was revoked.
 func (rs *records) newestOfNode(ctx context.Context, n *Named, id string, i *issuance) (newest policy.Certificate, record *issuedRecord, err error) {
 	key := swarmNodeKey(n.Name, id)
 	kv, err := rs.kv(ctx, key)
@@ -180,5 +186,5 @@ func (rs *records) newestOfNode(ctx context.Context, n *Named, id string, i *iss
 }
 
 func nodeRevoked(id string) error {
-	return errNodeRevoked.WithHint("remove the node from the swarm (docker node rm --force %s); as a new one it can join again", id)
+	return errNodeRevoked.WithHint("remove the node from the swarm (docker node rm --force %s); it can then rejoin as a new node", id)
 }

@@ -18,10 +18,10 @@ func (d *Describer) roots() (digests []string) {
 	return digests
 }
 
-// Members returns HOST:PORT of the members' public ports.
+// Members returns the addresses (HOST:PORT) of the members' public ports.
 func (d *Describer) Members() []string { return d.o.AllEndpoints() }
 
-// Origin returns where certificates of n are renewed; nil if they are not.
+// Origin returns where certificates issued by n can be renewed, or nil if they cannot be renewed.
 func (d *Describer) Origin(n *Named) *pkitypes.Origin {
 	members := d.o.AllEndpoints()
 	if !n.certify || n.Ended != nil || len(members) == 0 {
@@ -37,7 +37,8 @@ func (d *Describer) standbys() []string {
 	return d.o.Standbys()
 }
 
-// Trust reads the state that this member has applied.
+// Trust returns the information that a host needs to trust a CA and reach the members. It reads
+// this member's local state.
 func (d *Describer) Trust(ctx context.Context, name string) (*pkitypes.Trust, error) {
 	n, err := d.directory.lookup(ctx, name, true)
 	if err != nil {
@@ -58,7 +59,7 @@ func (d *Describer) Trust(ctx context.Context, name string) (*pkitypes.Trust, er
 	return t, err
 }
 
-// trustIn returns what relying parties of n trust.
+// trustIn returns the trust anchors and CRL names for relying parties of n.
 func (d *Describer) trustIn(ctx context.Context, n *Named) (*pkitypes.Trust, error) {
 	if n.Certificate() == nil {
 		return nil, pkitypes.ErrWaiting
@@ -91,7 +92,7 @@ func (d *Describer) trustIn(ctx context.Context, n *Named) (*pkitypes.Trust, err
 	return t, err
 }
 
-// replacedBy returns the certificates of the last authorities that n has replaced, PEM.
+// replacedBy returns the PEM-encoded certificates of the most recent previous generations of n.
 func (d *Describer) replacedBy(ctx context.Context, n *Named) (string, error) {
 	generation := n.rotation.Generation
 	if n.Mode == pkitypes.ModeRole && !n.former {
@@ -108,7 +109,7 @@ func (d *Describer) replacedBy(ctx context.Context, n *Named) (string, error) {
 			continue
 		}
 		former, err := d.directory.lookup(ctx, n.Name+numbered(g), true)
-		if errors.Is(err, pkitypes.ErrNoSuchAuthority) { // it was replaced in another cluster
+		if errors.Is(err, pkitypes.ErrNoSuchAuthority) { // that rotation happened in another cluster
 			continue
 		}
 		if err != nil {

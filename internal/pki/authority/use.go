@@ -9,8 +9,9 @@ import (
 	"holdfast.dev/holdfast/internal/store/mvcc"
 )
 
-// ownRows are the beginnings of the keys in SpaceCA that a cluster of one member has without anybody's doing, and of those that mean nothing
-// to anybody once the cluster ends: tokens, and what belongs to a backup that was made by hand.
+// ownRows returns the key prefixes in SpaceCA that do not indicate use of the cluster. They cover
+// the rows that a single-member cluster creates automatically, and rows that are meaningless
+// without the cluster, such as tokens and the metadata of manual backups.
 func ownRows() []string {
 	return []string{
 		"root/", "secret/issuer/", "secret/root/", "secret/gossip", "gossip-address/", "pin/", "crl/", "crl-floor/", "changed/", "journal/", heldByPrefix, requestPrefix, tokenPrefix,
@@ -19,8 +20,9 @@ func ownRows() []string {
 	}
 }
 
-// UseOf says what a row of SpaceCA shows that somebody uses the cluster for, as a message names it; empty: it shows nothing. system is the name
-// of the cluster's own doing.
+// UseOf returns a phrase for messages that describes how a row of SpaceCA shows the cluster to be
+// in use, or "" if the row does not indicate use. system is the name of the cluster's own
+// principal.
 func UseOf(kv *mvcc.KV, system string) (string, error) {
 	key := string(kv.Key)
 	for _, own := range ownRows() {
@@ -35,7 +37,7 @@ func UseOf(kv *mvcc.KV, system string) (string, error) {
 	case "issued":
 		var r issuedRecord
 		if err := json.Unmarshal(kv.Value, &r); err != nil {
-			return "", fmt.Errorf("the row %s: %w", key, err)
+			return "", fmt.Errorf("read row %s: %w", key, err)
 		}
 		if r.By == system {
 			return "", nil
@@ -44,7 +46,7 @@ func UseOf(kv *mvcc.KV, system string) (string, error) {
 	case "revoked":
 		var r revokedRecord
 		if err := json.Unmarshal(kv.Value, &r); err != nil {
-			return "", fmt.Errorf("the row %s: %w", key, err)
+			return "", fmt.Errorf("read row %s: %w", key, err)
 		}
 		if r.By == system {
 			return "", nil
@@ -60,10 +62,10 @@ func UseOf(kv *mvcc.KV, system string) (string, error) {
 			return "a backup schedule", nil
 		}
 	case "kms":
-		return "keys for API servers", nil
+		return "KMS keys for API servers", nil
 	case "grant":
-		return "a grant of certificates", nil
-	case "grantee", "granted", "oidc", "compromised", "acme", "est", "secret": // each stands beside a row that was named
+		return "a certificate grant", nil
+	case "grantee", "granted", "oidc", "compromised", "acme", "est", "secret": // each of these accompanies a row that is already reported
 		return "", nil
 	}
 	return "data of the kind " + kind, nil
