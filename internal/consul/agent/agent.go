@@ -14,15 +14,18 @@ import (
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
-// Agent is one agent. Its methods may be called from any goroutine, before, during and after Run.
+// Agent is a service discovery agent. Its methods may be called from any goroutine, before, during
+// and after Run.
 type Agent struct {
 	o Options
 
-	// syncing is a lock for writing this node into the catalog. A value in the channel means that it is held.
+	// syncing is a one-slot semaphore that serializes catalog writes for this node. It is held
+	// while the channel contains a value.
 	syncing chan struct{}
-	// compared says that this node was read from the catalog since the agent started. It is guarded by syncing.
+	// compared is true once this node has been read from the catalog since the agent started. It is
+	// guarded by syncing.
 	compared bool
-	kick     chan struct{} // wakes the sync loop; holds at most one
+	kick     chan struct{} // wakes the sync loop; capacity 1
 
 	mu struct {
 		sync.Mutex
@@ -30,39 +33,40 @@ type Agent struct {
 		checks       map[string]*check
 		goneServices map[string]bool // to be removed from the catalog
 		goneChecks   map[string]bool
-		changed      chan struct{}   // closed and replaced at every change
-		running      context.Context // nil unless Run runs
-		left         bool            // Leave was called: the catalog is not written any more
-		unkept       complaint       // logs that results of checks cannot be stored
+		changed      chan struct{}   // closed and replaced on every change
+		running      context.Context // non-nil only while Run is running
+		left         bool            // set by Leave; stops all catalog writes
+		persistLog   complaint       // logs failures to persist check results
 	}
-	runners sync.WaitGroup // running checks; one is added only under mu and while running is set
+	runners sync.WaitGroup // check goroutines; added to only under mu and while running is set
 
-	random sync.Mutex // over o.Rand
+	random sync.Mutex // guards o.Rand
 
-	dormant index    // stored definitions that were not loaded at start; only New writes it
+	dormant index    // stored definitions that were skipped at startup; written only by New
 	orphans []string // stored checks whose service does not exist; guarded by mu once New has returned
 
-	gossip *gossip // nil: none
+	gossip *gossip // nil if gossip is disabled
 	events *ring
 }
 
-// service is one local service. It is replaced, never changed, except synced, tagged and tags under mu.
+// service is a locally registered service. An update replaces the whole value; only synced,
+// tagsChanged and the tags are modified in place, under mu.
 type service struct {
 	def    ServiceDefinition // without checks
 	s      catalog.Service
-	local  bool // from the configuration
+	local  bool // defined in the configuration
 	synced bool
-	tagged bool // its tags were changed here and are not in the catalog yet: then they win even with EnableTagOverride
+	tagged bool // tags were changed locally and are not synced yet; takes precedence over EnableTagOverride
 }
 
-// New returns a new agent. It loads the definitions from its Store and from the configuration, and opens the sockets of gossip. The caller
-// must call Run or Close.
+// New returns a new agent. It loads the definitions from the Store and the configuration, and opens
+// the gossip sockets. The caller must call Run or Close.
 func New(o Options) (*Agent, error) {
 	switch {
 	case o.Node.Name == "":
-		return nil, errors.New("agent: a node needs a name")
+		return nil, errors.New("agent: a node name is required")
 	case o.Directory == nil, o.Store == nil, o.Log == nil, o.Now == nil, o.Rand == nil:
-		return nil, errors.New("agent: Directory, Store, Log, Now and Rand must be given")
+		return nil, errors.New("agent: Directory, Store, Log, Now and Rand are required")
 	}
 	for _, d := range []struct {
 		value *time.Duration
@@ -94,8 +98,8 @@ func New(o Options) (*Agent, error) {
 	return a, nil
 }
 
-// Run runs checks, anti-entropy and gossip until parent ends, and waits for all of them. Gossip that cannot listen, or a
-// StartJoin that reaches nobody, ends it with an error.
+// Run runs the health checks, anti-entropy and gossip until parent is done, and waits for them to
+// stop. It returns an error if gossip cannot listen or no StartJoin address is reachable.
 func (a *Agent) Run(parent context.Context) error {
 	ctx, cancel := context.WithCancelCause(parent)
 	defer cancel(nil)
@@ -103,7 +107,7 @@ func (a *Agent) Run(parent context.Context) error {
 	a.mu.Lock()
 	if a.mu.running != nil {
 		a.mu.Unlock()
-		return errors.New("agent: it is already running")
+		return errors.New("agent: already running")
 	}
 	a.mu.running = ctx
 	for _, c := range a.mu.checks {
@@ -135,7 +139,8 @@ func (a *Agent) Run(parent context.Context) error {
 	return context.Cause(ctx)
 }
 
-// Close closes what New has opened. It is needed only for an agent that never ran; after Run it does nothing.
+// Close releases the resources that New opened. It is needed only if Run was never called, and is a
+// no-op after Run.
 func (a *Agent) Close() error {
 	if a.gossip == nil {
 		return nil
@@ -144,10 +149,10 @@ func (a *Agent) Close() error {
 	return a.gossip.serf.Shutdown()
 }
 
-// Node returns this agent's node as it registers itself.
+// Node returns the node that this agent registers in the catalog.
 func (a *Agent) Node() catalog.Node { return a.o.Node }
 
-// Services returns the services of this agent by id.
+// Services returns the local services, sorted by ID.
 func (a *Agent) Services() []ServiceState {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -159,7 +164,7 @@ func (a *Agent) Services() []ServiceState {
 	return states
 }
 
-// Service returns one service of this agent.
+// Service returns the local service with the given ID.
 func (a *Agent) Service(id string) (ServiceState, bool) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -170,7 +175,7 @@ func (a *Agent) Service(id string) (ServiceState, bool) {
 	return ServiceState{Service: s.s, Synced: s.synced}, true
 }
 
-// Checks returns the checks of this agent by id, maintenance included.
+// Checks returns the local checks, including maintenance checks, sorted by ID.
 func (a *Agent) Checks() []CheckState {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -202,7 +207,7 @@ func (a *Agent) wake() {
 	}
 }
 
-// stagger returns a random time in [0, d).
+// stagger returns a random duration in [0, d).
 func (a *Agent) stagger(d time.Duration) time.Duration {
 	if d <= 0 {
 		return 0
@@ -216,7 +221,7 @@ func (a *Agent) draw(n int) []byte {
 	defer a.random.Unlock()
 	b := make([]byte, n)
 	if _, err := io.ReadFull(a.o.Rand, b); err != nil {
-		panic(fmt.Sprintf("agent: no randomness: %v", err))
+		panic(fmt.Sprintf("agent: cannot read random bytes: %v", err))
 	}
 	return b
 }

@@ -10,11 +10,11 @@ import (
 )
 
 const (
-	aliasWait  = time.Minute     // after this time the removal of a service without checks is noticed
-	aliasRetry = 5 * time.Second // pause after the catalog did not answer, plus up to as much at random
+	aliasWait  = time.Minute     // maximum delay in noticing that a service without checks was removed
+	aliasRetry = 5 * time.Second // delay after a failed catalog query, plus up to 100% jitter
 )
 
-// runAlias gives a check the status of another service or node.
+// runAlias runs an alias check, which mirrors the status of another service or node.
 func (a *Agent) runAlias(ctx context.Context, c *check) {
 	if c.def.AliasNode != "" && c.def.AliasNode != a.o.Node.Name {
 		a.followRemote(ctx, c)
@@ -26,7 +26,7 @@ func (a *Agent) runAlias(ctx context.Context, c *check) {
 		_, found := a.mu.services[c.def.AliasService]
 		var checks []catalog.Check
 		for id, other := range a.mu.checks {
-			// Skip aliases that belong to the node itself: two of them would depend on each other.
+			// Skip node-level alias checks, because two of them would depend on each other.
 			if id != c.def.ID && (other.c.Type != typeAlias || other.c.ServiceID != "") {
 				checks = append(checks, other.c)
 			}
@@ -44,7 +44,7 @@ func (a *Agent) runAlias(ctx context.Context, c *check) {
 	}
 }
 
-// followRemote watches the catalog.
+// followRemote runs an alias check for another node by watching the catalog.
 func (a *Agent) followRemote(ctx context.Context, c *check) {
 	var index uint64
 	for ctx.Err() == nil {
@@ -76,7 +76,8 @@ func (a *Agent) followRemote(ctx context.Context, c *check) {
 	}
 }
 
-// aliasOf returns the status and output of an alias: those of the worst check of the node or service.
+// aliasOf returns the status and output of an alias check, based on the worst check of the aliased
+// node or service.
 func aliasOf(def *CheckDefinition, node string, found bool, checks []catalog.Check) (status, output string) {
 	if def.AliasService != "" && !found {
 		return Critical, fmt.Sprintf("Service %s could not be found on node %s", def.AliasService, node)

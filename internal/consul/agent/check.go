@@ -9,24 +9,25 @@ import (
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
-// check is one local check. Its definition never changes; the other fields are guarded by Agent.mu.
+// check is a locally registered health check. Its definition is immutable; the other fields are
+// guarded by Agent.mu.
 type check struct {
 	def   *CheckDefinition
-	local bool // from the configuration
+	local bool // defined in the configuration
 	c     catalog.Check
 
-	seen      bool        // the status is a result of the check; otherwise it is only the initial one
-	kept      observation // the stored result
-	dead      time.Time   // since when all results were critical; zero: the last was not, or there is none since the registration or the start
-	lateUntil time.Time   // when a changed output has to be written to the catalog; zero: there is none
-	expires   time.Time   // of a TTL check
+	seen      bool        // the status is an actual result, not the initial status
+	kept      observation // last persisted result
+	dead      time.Time   // start of the current run of critical results since registration or startup; zero if none
+	lateUntil time.Time   // deadline for syncing a deferred output change; zero if none
+	expires   time.Time   // expiry time of a TTL check
 	synced    bool
-	rev       uint64 // counts changes of c, so that a write can tell whether it wrote the newest
+	rev       uint64 // incremented on every change to c, so that a write can detect that it is stale
 
-	successes, failures int // in a row
+	successes, failures int // consecutive results
 
-	cancel context.CancelFunc // ends the check's goroutine; nil: there is none
-	beat   chan struct{}      // TTL: an update came; holds at most one
+	cancel context.CancelFunc // stops the check's goroutine; nil if it is not running
+	beat   chan struct{}      // signals a TTL update; capacity 1
 }
 
 func (c *check) touch() {
@@ -34,7 +35,7 @@ func (c *check) touch() {
 	c.rev++
 }
 
-// probe does a check once.
+// probe runs a health check once.
 type probe func(ctx context.Context) (status, output string)
 
 // startLocked starts the goroutine of a check if the agent is running and the check has none yet.
@@ -66,8 +67,8 @@ func (a *Agent) stopLocked(c *check) {
 	}
 }
 
-// runProbe calls the probe once per interval. It begins after a random part of the first interval, so that checks that were registered
-// together do not run together.
+// runProbe calls the probe once per interval. The first call is delayed by a random fraction of the
+// interval, so that checks registered together do not run at the same time.
 func (a *Agent) runProbe(ctx context.Context, c *check, p probe) {
 	interval := max(time.Duration(c.def.Interval), minInterval)
 	t := time.NewTimer(a.stagger(interval))
@@ -87,7 +88,8 @@ func (a *Agent) runProbe(ctx context.Context, c *check, p probe) {
 	}
 }
 
-// judge counts a result, and changes the status after enough equal results in a row.
+// judge counts a result and changes the status once the threshold of consecutive successes or
+// failures is reached.
 func (a *Agent) judge(c *check, status, output string) {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -115,8 +117,9 @@ func (a *Agent) judge(c *check, status, output string) {
 	a.reportLocked(c, status, output, enough)
 }
 
-// reportLocked sets the result of a check. A changed status is written to the catalog at once, and a changed output after UpdateInterval. If
-// enough is false, there were not enough results in a row yet, and status is the former one.
+// reportLocked sets the result of a check. A status change is synced to the catalog immediately,
+// and an output change after UpdateInterval. If enough is false, the threshold of consecutive
+// results has not been reached and status is the previous status.
 func (a *Agent) reportLocked(c *check, status, output string, enough bool) {
 	if a.mu.checks[c.def.ID] != c {
 		return
@@ -126,8 +129,8 @@ func (a *Agent) reportLocked(c *check, status, output string, enough bool) {
 	}
 	if enough {
 		a.seeLocked(c)
-		a.mu.unkept.say(a.o.Log, a.keepSeen(c, false), true, "the results of checks cannot be stored; after a restart they begin with older results",
-			"the results of checks are stored again")
+		a.mu.persistLog.say(a.o.Log, a.keepSeen(c, false), true, "failed to persist check results; checks will start with stale results after a restart",
+			"resumed persisting check results")
 	}
 }
 
@@ -142,7 +145,7 @@ func (a *Agent) noteLocked(c *check, status, output string) bool {
 	c.rev++
 	a.changedLocked()
 	if same {
-		if a.o.UpdateInterval == 0 || !c.seen && status != Passing { // write the reason at once why a new service does not become healthy
+		if a.o.UpdateInterval == 0 || !c.seen && status != Passing { // immediately publish why a new service is unhealthy
 			c.synced = false
 		} else if c.synced && c.lateUntil.IsZero() {
 			c.lateUntil = now.Add(a.o.UpdateInterval/2 + a.stagger(a.o.UpdateInterval))
@@ -150,11 +153,11 @@ func (a *Agent) noteLocked(c *check, status, output string) bool {
 		return true
 	}
 	c.lateUntil, c.synced = time.Time{}, false
-	a.o.Log.Info("a check changed", "check", c.def.ID, "service", c.def.ServiceID, "status", status)
+	a.o.Log.Info("check status changed", "check", c.def.ID, "service", c.def.ServiceID, "status", status)
 	return true
 }
 
-// cut returns the beginning of an output that is too long, with a note about its size.
+// cut truncates output that exceeds the size limit and appends a note with its original size.
 func cut(output string, size int) string {
 	size = keptOutput(size)
 	if len(output) <= size {
@@ -163,7 +166,8 @@ func cut(output string, size int) string {
 	return fmt.Sprintf("%s ... (captured %d of %d bytes)", output[:size], size, len(output))
 }
 
-// UpdateTTL reports the status of a TTL check, which also starts its TTL again. status is passing, warning or critical.
+// UpdateTTL sets the status of a TTL check and resets its TTL. status must be passing, warning or
+// critical.
 func (a *Agent) UpdateTTL(ctx context.Context, id, status, output string) error {
 	if !validStatus(status) {
 		return invalid("Invalid check status: '%s'", status)
@@ -189,7 +193,7 @@ func (a *Agent) UpdateTTL(ctx context.Context, id, status, output string) error 
 	err := a.keepSeen(c, false)
 	a.mu.Unlock()
 	if err != nil {
-		a.wake() // the result is used although it could not be stored
+		a.wake() // sync the result even though it was not persisted
 		return err
 	}
 	if before != status {
@@ -200,7 +204,7 @@ func (a *Agent) UpdateTTL(ctx context.Context, id, status, output string) error 
 	return nil
 }
 
-// runTTL makes a TTL check critical if no update comes in time.
+// runTTL marks a TTL check critical if it is not updated before the TTL expires.
 func (a *Agent) runTTL(ctx context.Context, c *check) {
 	a.mu.Lock()
 	left := c.expires.Sub(a.o.Now())
@@ -218,13 +222,13 @@ func (a *Agent) runTTL(ctx context.Context, c *check) {
 		left, output := c.expires.Sub(a.o.Now()), c.c.Output
 		expired := left <= 0 && a.mu.checks[c.def.ID] == c
 		if expired {
-			c.expires = a.o.Now().Add(time.Duration(c.def.TTL)) // only so that the timer does not fire again at once
+			c.expires = a.o.Now().Add(time.Duration(c.def.TTL)) // keeps the timer from firing again immediately
 			left = time.Duration(c.def.TTL)
 			if c.c.Status != Critical {
 				a.noteLocked(c, Critical, cut(ttlExpired(output), c.def.OutputMaxSize))
 				a.wake()
 			}
-			a.seeLocked(c) // not stored: after a restart the stored expiry time has the same effect
+			a.seeLocked(c) // no need to persist: the stored expiry time has the same effect after a restart
 		}
 		a.mu.Unlock()
 		t.Reset(max(left, 0))
@@ -238,8 +242,9 @@ func ttlExpired(output string) string {
 	return "TTL expired (last output before timeout follows): " + output
 }
 
-// reapCritical deregisters services whose checks have been critical for longer than they allow. The initial status does not count, so that a
-// service is not removed before it was checked.
+// reapCritical deregisters services with a check that has been critical for longer than its
+// DeregisterCriticalServiceAfter. The initial status is ignored, so a service is never removed
+// before it has been checked.
 func (a *Agent) reapCritical(ctx context.Context) {
 	t := time.NewTicker(a.o.ReapInterval)
 	defer t.Stop()
@@ -259,7 +264,7 @@ func (a *Agent) reapCritical(ctx context.Context) {
 		}
 		for id, check := range doomed {
 			err := a.dropServiceLocked(id)
-			a.o.Log.Info("a service is deregistered because its check stayed critical", "service", id, "check", check, "error", err)
+			a.o.Log.Info("deregistered service because its check stayed critical", "service", id, "check", check, "error", err)
 		}
 		a.mu.Unlock()
 		if len(doomed) > 0 {

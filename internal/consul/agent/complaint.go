@@ -6,13 +6,14 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// complaint logs the failures of a repeated task: each different cause once, and the recovery.
+// complaint logs the failures of a recurring task, suppressing repeats of the same error. It also
+// logs when the task recovers.
 type complaint struct {
-	cause string // the last logged cause; empty: none
+	cause string // last error logged; empty if none
 }
 
-// say handles the result of an attempt. The recovery is logged only if whole is set: an attempt at a part of the task may succeed because
-// there was nothing to do.
+// say logs the result of an attempt. Recovery is logged only if full is set, because a partial
+// attempt may succeed merely by having nothing to do.
 func (c *complaint) say(log *slog.Logger, err error, whole bool, failing, over string) {
 	switch {
 	case err == nil && whole && c.cause != "":

@@ -35,7 +35,7 @@ func (d *Duration) UnmarshalJSON(data []byte) error {
 // MarshalJSON writes the duration as a string.
 func (d Duration) MarshalJSON() ([]byte, error) { return json.Marshal(time.Duration(d).String()) }
 
-// text returns the duration as in the catalog: empty for none.
+// text formats the duration for the catalog. A zero duration is the empty string.
 func (d Duration) text() string {
 	if d == 0 {
 		return ""
@@ -43,20 +43,20 @@ func (d Duration) text() string {
 	return time.Duration(d).String()
 }
 
-// UnmarshalJSON parses Consul's registration of a service.
+// UnmarshalJSON parses a Consul service registration.
 func (s *ServiceDefinition) UnmarshalJSON(data []byte) error {
 	type plain ServiceDefinition
 	return strictly(data, (*plain)(s))
 }
 
-// UnmarshalJSON parses Consul's registration of a check, as in the API or in a configuration file.
+// UnmarshalJSON parses a Consul check registration from the API or a configuration file.
 func (c *CheckDefinition) UnmarshalJSON(data []byte) error {
 	type plain CheckDefinition
 	return strictly(data, (*plain)(c))
 }
 
-// strictly decodes a JSON object into the struct to which into points. Keys match regardless of case and underscores. An unknown key is an
-// error with the text of encoding/json.
+// strictly decodes a JSON object into a pointer to a struct. Key matching ignores case and
+// underscores. An unknown key produces the same error text as in encoding/json.
 func strictly(data []byte, into any) error {
 	if string(bytes.TrimSpace(data)) == "null" {
 		return nil
@@ -76,7 +76,7 @@ func strictly(data []byte, into any) error {
 			return fmt.Errorf("json: unknown field %q", key)
 		}
 		if _, twice := named[name]; twice {
-			return fmt.Errorf("json: field %q is given twice", name)
+			return fmt.Errorf("json: duplicate field %q", name)
 		}
 		named[name] = value
 	}
@@ -91,8 +91,9 @@ func strictly(data []byte, into any) error {
 
 func bare(key string) string { return strings.ToLower(strings.ReplaceAll(key, "_", "")) }
 
-// isZeroJSON reports whether a JSON value has no effect: null, false, 0, "", an empty list, or an object that has only such values. An
-// object in an object counts only if nested is set: {"SidecarService":{}} does request a sidecar.
+// isZeroJSON reports whether a JSON value has no effect: null, false, 0, "", an empty array, or an
+// object that contains only such values. A nested object counts as zero only if nested is set,
+// because {"SidecarService":{}} does request a sidecar.
 func isZeroJSON(data json.RawMessage, nested bool) bool {
 	if len(data) == 0 {
 		return true

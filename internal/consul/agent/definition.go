@@ -7,13 +7,15 @@ import (
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
-// Duration is a time in a definition: "10s" or, as a bare number, nanoseconds.
+// Duration is a duration in a definition, written as a string such as "10s" or as a number of
+// nanoseconds.
 type Duration time.Duration
 
-// ServiceDefinition is the registration of a service, with Consul's JSON. Case and underscores of keys do not matter, so that the API and
-// configuration files can share it. An unknown key is an error.
+// ServiceDefinition is a service registration in Consul's JSON format. Key matching ignores case
+// and underscores, so that the API and configuration files can share the type. An unknown key is an
+// error.
 type ServiceDefinition struct {
-	ID                string                     `json:",omitempty"` // empty: Name
+	ID                string                     `json:",omitempty"` // defaults to Name
 	Name              string                     `json:",omitempty"`
 	Tags              []string                   `json:",omitempty"`
 	Port              int                        `json:",omitempty"`
@@ -21,20 +23,20 @@ type ServiceDefinition struct {
 	SocketPath        string                     `json:",omitempty"`
 	TaggedAddresses   map[string]catalog.Address `json:",omitempty"`
 	Meta              map[string]string          `json:",omitempty"`
-	Weights           *catalog.Weights           `json:",omitempty"` // nil: 1 and 1
-	EnableTagOverride bool                       `json:",omitempty"` // the catalog's tags win over these
-	Locality          *Locality                  `json:",omitempty"` // kept for readers, in catalog.Service.Extra under this name
+	Weights           *catalog.Weights           `json:",omitempty"` // both weights default to 1
+	EnableTagOverride bool                       `json:",omitempty"` // tags in the catalog take precedence
+	Locality          *Locality                  `json:",omitempty"` // informational; stored in catalog.Service.Extra under "Locality"
 	Check             *CheckDefinition           `json:",omitempty"`
 	Checks            []CheckDefinition          `json:",omitempty"`
 
-	// These fields are parsed only for a clear error: Holdfast does not have these features.
+	// These fields belong to unsupported features. They are parsed only to report a clear error.
 	Kind      string          `json:",omitempty"`
 	Proxy     json.RawMessage `json:",omitempty"`
 	Connect   json.RawMessage `json:",omitempty"`
 	Ports     json.RawMessage `json:",omitempty"`
 	Token     string          `json:",omitempty"`
-	Namespace string          `json:",omitempty"` // "default" is the only one
-	Partition string          `json:",omitempty"` // "default" is the only one
+	Namespace string          `json:",omitempty"` // only "default" is accepted
+	Partition string          `json:",omitempty"` // only "default" is accepted
 }
 
 // Locality is where a service runs.
@@ -43,18 +45,19 @@ type Locality struct {
 	Zone   string
 }
 
-// CheckDefinition is the registration of a health check. Exactly one of TTL, HTTP, TCP, UDP, GRPC, Args and the aliases is set.
+// CheckDefinition is a health check registration. It must specify exactly one check type: TTL,
+// HTTP, TCP, UDP, GRPC, Args or an alias.
 type CheckDefinition struct {
-	ID        string `json:",omitempty"` // empty: CheckID or Name, or derived from the service's id
+	ID        string `json:",omitempty"` // defaults to CheckID, Name, or an ID derived from the service ID
 	CheckID   string `json:",omitempty"`
 	Name      string `json:",omitempty"`
 	Notes     string `json:",omitempty"`
-	ServiceID string `json:",omitempty"` // empty: a check of the node
-	Status    string `json:",omitempty"` // initial status; empty: critical
+	ServiceID string `json:",omitempty"` // empty for a node-level check
+	Status    string `json:",omitempty"` // initial status; defaults to critical
 
 	TTL           Duration            `json:",omitempty"`
 	HTTP          string              `json:",omitempty"`
-	Method        string              `json:",omitempty"` // empty: GET
+	Method        string              `json:",omitempty"` // defaults to GET
 	Header        map[string][]string `json:",omitempty"`
 	Body          string              `json:",omitempty"`
 	TCP           string              `json:",omitempty"` // host:port
@@ -63,25 +66,26 @@ type CheckDefinition struct {
 	GRPC          string              `json:",omitempty"` // host:port[/service]
 	GRPCUseTLS    bool                `json:",omitempty"`
 	Args          []string            `json:",omitempty"` // a command and its arguments
-	ScriptArgs    []string            `json:",omitempty"` // the older name of Args
-	AliasNode     string              `json:",omitempty"` // empty: this node
-	AliasService  string              `json:",omitempty"` // id of a service; empty: the node's checks
+	ScriptArgs    []string            `json:",omitempty"` // legacy name of Args
+	AliasNode     string              `json:",omitempty"` // defaults to the local node
+	AliasService  string              `json:",omitempty"` // service ID; if empty, the node's checks are aliased
 	TLSServerName string              `json:",omitempty"`
 	TLSSkipVerify bool                `json:",omitempty"`
 
 	DisableRedirects bool     `json:",omitempty"` // HTTP: do not follow redirects
 	Interval         Duration `json:",omitempty"`
 	Timeout          Duration `json:",omitempty"`
-	OutputMaxSize    int      `json:",omitempty"` // bytes kept of an output, at most 4096; 0: 4096
+	OutputMaxSize    int      `json:",omitempty"` // output limit in bytes; the default and maximum is 4096
 
-	SuccessBeforePassing   int `json:",omitempty"` // in a row
+	SuccessBeforePassing   int `json:",omitempty"` // consecutive successes
 	FailuresBeforeWarning  int `json:",omitempty"`
 	FailuresBeforeCritical int `json:",omitempty"`
 
-	// DeregisterCriticalServiceAfter is how long the check may be critical before its service is removed; at least a minute.
+	// DeregisterCriticalServiceAfter is how long the check may be critical before its service is
+	// deregistered. The minimum is one minute.
 	DeregisterCriticalServiceAfter Duration `json:",omitempty"`
 
-	// These fields are parsed only for a clear error.
+	// These fields belong to unsupported features. They are parsed only to report a clear error.
 	DockerContainerID string `json:",omitempty"`
 	Shell             string `json:",omitempty"`
 	Script            string `json:",omitempty"`

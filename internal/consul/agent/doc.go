@@ -1,25 +1,36 @@
-// Package agent is one agent of service discovery. It manages the services and checks of its own node, runs the checks, writes both to the
-// catalog, and takes part in gossip.
+// Package agent implements a service discovery agent. The agent manages the services and health
+// checks of its node, runs the checks, syncs both to the catalog (anti-entropy), and takes part in
+// gossip.
 //
-// Job: store the definitions that were registered here, run their checks, keep the catalog up to date (anti-entropy), restore definitions
-// and the results of checks after a restart, gossip with the other agents, forward user events, and, on the leader's agent, write the state
-// of gossip members to the catalog. Not its job: HTTP, DNS, configuration files, rights, sessions, the catalog itself.
+// The agent persists locally registered definitions and check results, and restores them after a
+// restart. It also forwards user events. The agent on the leader reconciles the state of gossip
+// members with the catalog. HTTP, DNS, configuration files, permissions, sessions and the catalog
+// itself belong to other packages.
 //
-// Invariants:
+// # Invariants
 //
-//   - For its own node the agent is the source of truth and the catalog is a copy. Services and checks of this node that the
-//     agent does not know are removed from the catalog, except those that the leader writes (serfHealth, the service "consul").
-//   - A check is critical until its first result, unless its definition has another initial status. The last result survives
-//     restarts, new definitions and changes of the check's type.
-//   - A service is never in the catalog without its checks, and is never removed as critical before a check had that result.
-//   - A script runs only if scripts are explicitly enabled for the source of its definition (API or configuration).
-//   - With a key, gossip neither sends nor accepts plain text. The files of serf and memberlist are not used: members and keys
-//     are stored in Store, which seals them.
-//   - If only the output of a check changes, the catalog is updated at most every UpdateInterval. The reason of a first failure
-//     is written at once.
+//   - The agent is the source of truth for its node, and the catalog is a copy. Services and checks
+//     on this node that are unknown to the agent are removed from the catalog, except for the
+//     entries that the leader writes (serfHealth and the "consul" service).
+//   - A check is critical until its first result, unless its definition sets another initial
+//     status. The last result survives restarts, re-registration and changes of the check type.
+//   - A service never appears in the catalog without its checks, and is never deregistered as
+//     critical until a check has actually returned that result.
+//   - A script runs only if scripts are explicitly enabled for the source of its definition (API or
+//     configuration).
+//   - When a key is set, gossip neither sends nor accepts plaintext. The files of serf and
+//     memberlist are not used. Members and keys are saved in Store, which encrypts them at rest.
+//   - If only the output of a check changes, the catalog is updated at most once per
+//     UpdateInterval. The output of a first failure is written immediately.
 //
-// Lock order: Agent.syncing, then Agent.mu; gossip's own locks are leaves. The Directory is never called under mu.
+// # Lock order
 //
-// Keys in Store: "agent-index" (ids of what is stored), "agent-service-<hash of id>", "agent-check-<hash of id>",
-// "agent-ttl-<hash of id>" (the last result of a check of any kind), "agent-gossip-keys", "agent-gossip-members". Each is JSON.
+// Agent.syncing is acquired before Agent.mu. The gossip locks are leaf locks. The Directory is
+// never called while mu is held.
+//
+// # Stored documents
+//
+// The agent saves these JSON documents in Store: "agent-index" (the IDs of the stored definitions),
+// "agent-service-<hash of id>", "agent-check-<hash of id>", "agent-ttl-<hash of id>" (the last
+// result of a check of any type), "agent-gossip-keys" and "agent-gossip-members".
 package agent

@@ -19,7 +19,7 @@ const (
 	eventVersion = 1
 )
 
-// ring holds the newest user events.
+// ring holds the most recent user events.
 type ring struct {
 	mu      sync.Mutex
 	events  []Event // oldest first
@@ -66,7 +66,8 @@ func eventIndex(id string) uint64 {
 	return lower ^ upper
 }
 
-// FireEvent sends a user event to all agents, this one included, and returns it with its ID.
+// FireEvent broadcasts a user event to all agents, including the local agent, and returns the event
+// with its ID set.
 func (a *Agent) FireEvent(e Event) (Event, error) {
 	if a.gossip == nil {
 		return Event{}, noGossip()
@@ -90,8 +91,8 @@ func (a *Agent) FireEvent(e Event) (Event, error) {
 	if err != nil {
 		return Event{}, err
 	}
-	if size := len(eventPrefix) + len(e.Name) + len(wire); size > maxEventSize-64 { // serf's limit includes its own frame
-		return Event{}, &Error{Kind: fault.Invalid, Text: fmt.Sprintf("user event exceeds limit of %d bytes before encoding", maxEventSize-64), Hint: "put what is large into the key-value store and send its key"}
+	if size := len(eventPrefix) + len(e.Name) + len(wire); size > maxEventSize-64 { // serf's limit includes its framing
+		return Event{}, &Error{Kind: fault.Invalid, Text: fmt.Sprintf("user event exceeds limit of %d bytes before encoding", maxEventSize-64), Hint: "store the payload in the KV store and send only its key"}
 	}
 	if err := a.gossip.serf.UserEvent(eventPrefix+e.Name, wire, false); err != nil {
 		return Event{}, &Error{Kind: fault.Unavailable, Text: err.Error()}
@@ -99,7 +100,8 @@ func (a *Agent) FireEvent(e Event) (Event, error) {
 	return e, nil
 }
 
-// wireEvent is a user event in gossip messages. Its name is that of serf's event.
+// wireEvent is the gossip encoding of a user event. The event name is carried in the name of the
+// serf event.
 type wireEvent struct {
 	ID      string
 	Payload []byte `json:",omitempty"`
@@ -109,12 +111,12 @@ type wireEvent struct {
 	Version int
 }
 
-// receive handles an event from gossip. If its filters match this agent, the event is added to the list.
+// receive handles an event from gossip, and records it if its filters match this agent.
 func (a *Agent) receive(name string, ltime uint64, data []byte) {
 	name, ok := strings.CutPrefix(name, eventPrefix)
 	var w wireEvent
 	if !ok || json.Unmarshal(data, &w) != nil {
-		a.o.Log.Warn("a malformed user event is dropped", "event", name)
+		a.o.Log.Warn("dropping malformed user event", "event", name)
 		return
 	}
 	e := Event{ID: w.ID, Name: name, Payload: w.Payload, NodeFilter: w.Node, ServiceFilter: w.Service, TagFilter: w.Tag, Version: w.Version, LTime: ltime}
@@ -143,13 +145,15 @@ func (a *Agent) matches(e Event) bool {
 	return false
 }
 
-// Events returns the newest events, at most 256, oldest first; name selects one kind. The index is that of the newest.
+// Events returns up to 256 of the most recent events, oldest first, and the index of the last
+// event. If name is not empty, only events with that name are returned.
 func (a *Agent) Events(name string) ([]Event, uint64) {
 	events, index, _ := a.events.list(name)
 	return events, index
 }
 
-// AwaitEvents waits until the index of Events(name) differs from index, or ctx ends. Then it returns the result of Events.
+// AwaitEvents waits until the index of Events(name) differs from index or ctx is done, and then
+// returns the result of Events.
 func (a *Agent) AwaitEvents(ctx context.Context, name string, index uint64) ([]Event, uint64) {
 	for {
 		events, now, changed := a.events.list(name)

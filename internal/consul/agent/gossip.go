@@ -26,53 +26,55 @@ const (
 	membersName = "agent-gossip-members"
 	keysName    = "agent-gossip-keys"
 
-	keepEvery      = 5 * time.Second // how often members and keys are stored if they have changed
-	maxEventSize   = 1024            // encoded size of a user event with name, filters and payload
-	eventPrefix    = "event:"        // begins the names of user events in serf
+	keepEvery      = 5 * time.Second // how often changed members and keys are persisted
+	maxEventSize   = 1024            // maximum encoded size of a user event, including name, filters and payload
+	eventPrefix    = "event:"        // prefix of user event names in serf
 	reconnectLimit = 72 * time.Hour  // how long the agent tries to reach a failed member
 )
 
-// gossip is this agent's part in gossip. serf owns its own goroutines; run shuts them down.
+// gossip manages this agent's membership in the gossip pool. serf starts its own goroutines, and
+// run shuts them down.
 type gossip struct {
 	a      *Agent
 	o      GossipOptions
 	serf   *serf.Serf
-	ring   *memberlist.Keyring // nil: plain text
+	ring   *memberlist.Keyring // nil if gossip is unencrypted
 	log    *serfLog
 	events chan serf.Event
 	moved  chan []string // names of members that changed, for reconcile
-	taken  atomic.Bool   // another agent has this one's name; reset when the catalog accepts this agent with the name
+	taken  atomic.Bool   // another agent uses the same node name; cleared when the catalog accepts this agent
 
-	configured  string // hash of the configured key, of this start or an earlier one
+	configured  string // hash of the key configured at this or an earlier startup
 	keptMembers []string
 
 	keysMu   sync.Mutex
-	keptKeys [][]byte // the keys that were stored last
-	unkept   bool     // the last attempt to store them failed
+	keptKeys [][]byte // most recently persisted keys
+	unkept   bool     // the last attempt to persist the keys failed
 }
 
-// keptKeyring is the stored keyring.
+// keptKeyring is the persisted form of the keyring.
 type keptKeyring struct {
-	Configured string   // SHA-256 of the key that was configured when it was stored, hex
-	Keys       [][]byte // the first one encrypts
+	Configured string   // hex SHA-256 of the configured key at the time the keyring was saved
+	Keys       [][]byte // primary key first
 }
 
-// ParseGossipKey decodes the value of the configuration key "encrypt": base64 of 16, 24 or 32 bytes.
+// ParseGossipKey decodes the "encrypt" configuration value, which must be 16, 24 or 32 bytes in
+// base64.
 func ParseGossipKey(text string) ([]byte, error) {
 	key, err := base64.StdEncoding.DecodeString(text)
 	if err == nil {
 		err = memberlist.ValidateKey(key)
 	}
-	if err != nil { // neither error is shown: they could hold a part of the key
-		return nil, &Error{Kind: fault.Invalid, Text: "Invalid gossip encryption key: it must be base64 of 16, 24 or 32 bytes", Hint: "make one with: openssl rand -base64 32"}
+	if err != nil { // do not expose err, which may contain part of the key
+		return nil, &Error{Kind: fault.Invalid, Text: "Invalid gossip encryption key: it must be 16, 24 or 32 bytes in base64", Hint: "generate a key with: openssl rand -base64 32"}
 	}
 	return key, nil
 }
 
-// newGossip listens and starts serf.
+// newGossip opens the gossip listeners and starts serf.
 func newGossip(a *Agent, o GossipOptions) (*gossip, error) {
 	if o.Port == 0 && o.Advertise != "" && o.AdvertisePort == 0 && o.Advertise != o.Bind {
-		return nil, errors.New("with gossip on a random port, no other port can be advertised")
+		return nil, errors.New("cannot advertise a different address when gossip listens on a random port")
 	}
 	g := &gossip{a: a, o: o, events: make(chan serf.Event, 512), moved: make(chan []string, 512)}
 	if o.RetryInterval == 0 {
@@ -88,7 +90,7 @@ func newGossip(a *Agent, o GossipOptions) (*gossip, error) {
 	config.ReconnectTimeout = reconnectLimit
 	config.MinQueueDepth = 4096
 	config.QueueDepthWarning = 1_000_000
-	config.EnableNameConflictResolution = false // if two agents have the same name, the first one keeps it
+	config.EnableNameConflictResolution = false // on a name conflict, the first agent keeps the name
 	config.DisableCoordinates = true
 	config.UserEventSizeLimit = maxEventSize
 	config.Merge = g
@@ -102,7 +104,7 @@ func newGossip(a *Agent, o GossipOptions) (*gossip, error) {
 		m.AdvertisePort = o.Port
 	}
 	m.TCPTimeout = 5 * time.Second
-	m.DeadNodeReclaimTime = 30 * time.Second // an agent that comes back with another address gets its name back
+	m.DeadNodeReclaimTime = 30 * time.Second // lets an agent reclaim its name from a new address
 	m.GossipVerifyIncoming, m.GossipVerifyOutgoing = true, true
 	if o.quick {
 		shortenTimeouts(config)
@@ -120,11 +122,11 @@ func newGossip(a *Agent, o GossipOptions) (*gossip, error) {
 	if err != nil {
 		return nil, fmt.Errorf("gossip on %s: %w", net.JoinHostPort(o.Bind, strconv.Itoa(o.Port)), err)
 	}
-	g.keepKeys() // at once: the next start may have no configured key
+	g.keepKeys() // persist now, because the key may not be configured at the next startup
 	return g, nil
 }
 
-// shortenTimeouts is for tests on one host, where fractions of a second are enough.
+// shortenTimeouts sets sub-second timeouts for tests that run on a single host.
 func shortenTimeouts(c *serf.Config) {
 	m := c.MemberlistConfig
 	m.ProbeInterval, m.ProbeTimeout, m.SuspicionMult, m.SuspicionMaxTimeoutMult = 100*time.Millisecond, 50*time.Millisecond, 1, 1
@@ -134,11 +136,12 @@ func shortenTimeouts(c *serf.Config) {
 	c.QueryTimeoutMult = 100
 }
 
-// errNoKey means that gossip would use plain text although that was not explicitly allowed.
+// errNoKey means that there is no gossip key and plaintext gossip was not explicitly allowed.
 var errNoKey = fault.New(fault.Invalid, "gossip has no key")
 
-// openKeyring creates the keyring. It stays nil if gossip uses plain text. The stored keyring is used if the configured key has not changed,
-// or if none is configured any more: a key has to be configured only once. A different configured key replaces the stored keyring.
+// openKeyring creates the keyring, or leaves it nil if gossip is unencrypted. The stored keyring is
+// used if the configured key is unchanged or no longer set, so a key needs to be configured only
+// once. A different configured key replaces the stored keyring.
 func (g *gossip) openKeyring() error {
 	var kept keptKeyring
 	ok, err := g.a.restored(keysName, &kept)
@@ -150,7 +153,7 @@ func (g *gossip) openKeyring() error {
 	same := func(k []byte) bool { return string(k) == string(g.o.Key) }
 	if g.o.Key != nil {
 		if err := memberlist.ValidateKey(g.o.Key); err != nil {
-			return errors.New("a gossip key must have 16, 24 or 32 bytes")
+			return errors.New("a gossip key must be 16, 24 or 32 bytes long")
 		}
 		g.configured = keyHash(g.o.Key)
 	}
@@ -158,25 +161,25 @@ func (g *gossip) openKeyring() error {
 	case !ok && g.o.Key == nil && g.o.Plaintext:
 		return nil
 	case !ok && g.o.Key == nil:
-		return errNoKey.WithHint("set encrypt to the key of the other agents (`holdfast consul keygen` makes one). None was kept here from an earlier start, " +
-			"and gossip would be in the clear to other hosts: insist on that with -insecure-allow-plaintext")
+		return errNoKey.WithHint("set encrypt to the key that the other agents use (`holdfast consul keygen` generates a new key). No key is stored from an earlier run, " +
+			"so gossip with other hosts would be unencrypted; to allow that, pass -insecure-allow-plaintext")
 	case !ok:
 	case g.o.Key == nil:
 		keys, g.configured = kept.Keys, kept.Configured
-		g.a.o.Log.Info("the gossip key is the one that was kept from an earlier start: the configuration names none")
+		g.a.o.Log.Info("no gossip key is configured; using the key stored by an earlier run")
 	case kept.Configured == g.configured:
 		keys = kept.Keys
 		if !same(keys[0]) {
-			g.a.o.Log.Info("the gossip key in use is the one that the keyring was rotated to, not the one of the configuration")
+			g.a.o.Log.Info("the gossip key was rotated; using the keyring's primary key instead of the configured key")
 		}
 	case slices.ContainsFunc(kept.Keys, same):
 		keys = append(keys, slices.DeleteFunc(kept.Keys, same)...)
 	default:
-		g.a.o.Log.Warn("the configuration has another gossip key than the keyring: the configuration wins, the keyring is dropped")
+		g.a.o.Log.Warn("the configured gossip key is not in the stored keyring; using the configured key and discarding the keyring")
 	}
 	g.ring, err = memberlist.NewKeyring(keys, keys[0])
 	if err != nil {
-		return errors.New("the gossip keyring that was kept holds a key of a wrong length")
+		return errors.New("the stored gossip keyring contains a key with an invalid length")
 	}
 	return nil
 }
@@ -186,7 +189,7 @@ func keyHash(key []byte) string {
 	return hex.EncodeToString(sum[:])
 }
 
-// run serves events until ctx ends, then shuts serf down.
+// run handles serf events until ctx is done, then shuts serf down.
 func (g *gossip) run(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	done := make(chan error, 1)
@@ -234,21 +237,22 @@ func (g *gossip) take(e serf.Event) {
 		for _, m := range e.Members {
 			names = append(names, m.Name)
 		}
-		if e.Type == serf.EventMemberJoin { // it may be the first server that this agent can write to
+		if e.Type == serf.EventMemberJoin { // the new member may be the first reachable server
 			g.a.wake()
 			if slices.ContainsFunc(e.Members, func(m serf.Member) bool { return m.Tags["role"] == "consul" }) {
-				g.keep() // a crash or a leave may come before the next period
+				g.keep() // the agent may crash or leave before the next tick
 			}
 		}
 		select {
 		case g.moved <- names:
-		default: // the periodic reconcile finds them
+		default: // the periodic reconcile picks up these members
 		}
 	}
 }
 
-// join contacts the agents of StartJoin, and then those of RetryJoin until one answers. If no configured agent answers, it also tries the
-// former members. It does not try them earlier: if the agent was moved to another cluster, it would connect the old cluster with the new one.
+// join contacts the StartJoin addresses, and then retries the RetryJoin addresses until an agent
+// responds. Previously known members are tried only if no configured address responds. Trying them
+// first could merge two clusters if the agent has been moved from one to the other.
 func (g *gossip) join(ctx context.Context) error {
 	if len(g.o.StartJoin) > 0 {
 		if _, err := g.serf.Join(g.o.StartJoin, true); err != nil {
@@ -260,7 +264,7 @@ func (g *gossip) join(ctx context.Context) error {
 		if len(g.o.RetryJoin) > 0 {
 			var err error
 			if joined, err = g.serf.Join(g.o.RetryJoin, true); joined == 0 {
-				g.a.o.Log.Warn("no agent could be joined; trying again", "addresses", g.o.RetryJoin, "error", err)
+				g.a.o.Log.Warn("no agent could be joined; retrying", "addresses", g.o.RetryJoin, "error", err)
 			}
 		}
 		if first && joined == 0 && len(g.o.StartJoin) == 0 {
@@ -282,11 +286,11 @@ func (g *gossip) join(ctx context.Context) error {
 	return nil
 }
 
-// rejoin contacts the members that gossip had before the stop, until one answers.
+// rejoin contacts the members known from the previous run until one of them responds.
 func (g *gossip) rejoin(ctx context.Context) {
 	var before []string
 	if _, err := g.a.restored(membersName, &before); err != nil {
-		g.a.o.Log.Warn("the members of the gossip before the stop are not known", "error", err)
+		g.a.o.Log.Warn("failed to load the gossip members of the previous run", "error", err)
 	}
 	for _, address := range before {
 		if ctx.Err() != nil {
@@ -298,7 +302,7 @@ func (g *gossip) rejoin(ctx context.Context) {
 	}
 }
 
-// keepKeys stores the keyring if it has changed.
+// keepKeys persists the keyring if it has changed.
 func (g *gossip) keepKeys() {
 	if g.ring == nil {
 		return
@@ -312,13 +316,13 @@ func (g *gossip) keepKeys() {
 	err := g.a.save(keysName, keptKeyring{Configured: g.configured, Keys: keys})
 	if err == nil {
 		g.keptKeys = slices.Clone(keys)
-	} else if !g.unkept { // every packet brings another attempt
-		g.a.o.Log.Error("the gossip keyring could not be stored: after a restart, this agent may lack the current key", "error", err)
+	} else if !g.unkept { // log only once, because every packet triggers a retry
+		g.a.o.Log.Error("failed to persist the gossip keyring; this agent may lack the current key after a restart", "error", err)
 	}
 	g.unkept = err != nil
 }
 
-// keep stores keys and members if they have changed.
+// keep persists the keys and members if they have changed.
 func (g *gossip) keep() {
 	g.keepKeys()
 	if g.serf.State() != serf.SerfAlive {
@@ -332,16 +336,17 @@ func (g *gossip) keep() {
 	}
 	slices.Sort(addresses)
 	if len(addresses) == 0 || slices.Equal(addresses, g.keptMembers) {
-		return // there is no other member: keep the former ones, which may come back
+		return // with no other live members, keep the previous list, as they may return
 	}
 	if err := g.a.save(membersName, addresses); err != nil {
-		g.a.o.Log.Error("the members of the gossip could not be stored", "error", err)
+		g.a.o.Log.Error("failed to persist the gossip members", "error", err)
 		return
 	}
 	g.keptMembers = addresses
 }
 
-// NotifyMerge refuses members that do not belong to this cluster. serf calls it before it accepts members.
+// NotifyMerge rejects members that do not belong to this cluster. serf calls it before accepting
+// new members.
 func (g *gossip) NotifyMerge(members []*serf.Member) error {
 	own := g.o.Tags
 	for _, m := range members {
@@ -361,24 +366,26 @@ func (g *gossip) NotifyMerge(members []*serf.Member) error {
 			g.o.Heard(toMember(*m))
 		}
 	}
-	if len(members) == 1 { // a member that is alive; the longer list of a join also has failed ones
+	if len(members) == 1 { // a single member is alive, whereas the list from a join also includes failed members
 		g.reportNameConflict(members[0])
 	}
 	return nil
 }
 
-// reportNameConflict logs an error if m is another agent with the name of this one. By default a second agent on the same host has it.
+// reportNameConflict logs an error if m is a different agent with the same node name. This happens
+// when two agents on one host use the default name.
 func (g *gossip) reportNameConflict(m *serf.Member) {
 	id := g.o.Tags["id"]
 	if m.Name != g.a.o.Node.Name || id == "" || m.Tags["id"] == "" || m.Tags["id"] == id || m.Status == serf.StatusLeft || g.taken.Swap(true) {
 		return
 	}
-	g.a.o.Log.Error("another agent has the name of this one, and the first to have it keeps it", "name", m.Name, "other", net.JoinHostPort(m.Addr.String(), strconv.Itoa(int(m.Port))),
-		"hint", "names are unique in a cluster: start the second agent with another -node (node_name)")
+	g.a.o.Log.Error("node name conflict with another agent; the agent that joined first keeps the name", "name", m.Name, "other", net.JoinHostPort(m.Addr.String(), strconv.Itoa(int(m.Port))),
+		"hint", "node names must be unique in a cluster; start the second agent with a different -node (node_name)")
 }
 
-// leave tells the other members that this agent leaves. They identify members by name. So if another agent has the same name, leave says
-// nothing: otherwise the node, services and sessions of that agent would be removed from the catalog.
+// leave announces to the other members that this agent is leaving. It does nothing if another agent
+// has the same name. Members are identified by name, so the announcement would remove that agent's
+// node, services and sessions from the catalog.
 func (g *gossip) leave() error {
 	if g.taken.Load() {
 		return nil

@@ -8,8 +8,9 @@ import (
 	"github.com/hashicorp/memberlist"
 )
 
-// hookedTransport calls beforeSend before each packet. Serf changes the keyring and confirms the
-// change without telling its caller, so this is the only place to store the keys in between.
+// hookedTransport calls beforeSend before each packet. Serf changes the keyring and acknowledges
+// the change without notifying its caller, so this is the only point at which the keys can be
+// persisted before the acknowledgment.
 type hookedTransport struct {
 	*memberlist.NetTransport
 	beforeSend func()
@@ -28,7 +29,7 @@ func listenGossip(m *memberlist.Config, beforeSend func()) error {
 		Logger: log.New(m.LogOutput, "", log.LstdFlags),
 	}
 	t, err := memberlist.NewNetTransport(config)
-	for try := 1; err != nil && m.BindPort == 0 && try < 10; try++ { // the UDP port of a free TCP port may be taken
+	for try := 1; err != nil && m.BindPort == 0 && try < 10; try++ { // the TCP port may be free while the same UDP port is in use
 		t, err = memberlist.NewNetTransport(config)
 	}
 	if err != nil {

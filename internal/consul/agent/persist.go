@@ -16,7 +16,7 @@ import (
 type index struct {
 	Services   []string
 	Checks     []string
-	Configured []string // checks of the configuration: only their results are stored
+	Configured []string // checks defined in the configuration; only their results are stored
 }
 
 const indexName = "agent-index"
@@ -39,10 +39,10 @@ func (a *Agent) save(name string, v any) error {
 
 func notKept(err error) error {
 	return fmt.Errorf("storing the registration: %w", errors.Join(err, fault.New(fault.Unavailable, "the agent cannot store registrations").
-		WithHint("see the agent's log, and check its data directory")))
+		WithHint("check the agent's log and its data directory")))
 }
 
-// restored decodes a document; ok is false if there is none.
+// restored loads and decodes a document; ok is false if the document does not exist.
 func (a *Agent) restored(name string, into any) (ok bool, err error) {
 	data, ok, err := a.o.Store.Load(name)
 	if err != nil || !ok {
@@ -54,7 +54,7 @@ func (a *Agent) restored(name string, into any) (ok bool, err error) {
 	return true, nil
 }
 
-// keepService stores a service. It is called before the service is used.
+// keepService persists a service definition. It is called before the registration takes effect.
 func (a *Agent) keepService(s *service) error {
 	old := a.mu.services[s.s.ID]
 	if err := a.save(keptName("service", s.s.ID), s.def); err != nil {
@@ -77,7 +77,7 @@ func (a *Agent) keepCheck(c *check) error {
 	return a.saveIndex(func(i *index) { i.Checks = append(i.Checks, c.def.ID) })
 }
 
-// saveIndex stores the index with a change.
+// saveIndex builds the index, applies change to it and persists it.
 func (a *Agent) saveIndex(change func(*index)) error {
 	var i index
 	for id, s := range a.mu.services {
@@ -139,7 +139,8 @@ func (a *Agent) forget(kind, id string) error {
 	return nil
 }
 
-// restoreAll loads the services and checks that were registered at run time before the last stop, and those of the configuration.
+// restoreAll loads the services and checks that were registered through the API in earlier runs,
+// and then the definitions from the configuration.
 func (a *Agent) restoreAll() error {
 	var before index
 	if _, err := a.restored(indexName, &before); err != nil {
@@ -152,7 +153,7 @@ func (a *Agent) restoreAll() error {
 		return err
 	}
 	for _, id := range a.orphans {
-		a.o.Log.Warn("a check that was registered before is left out: its service is not there", "check", id)
+		a.o.Log.Warn("skipping persisted check because its service does not exist", "check", id)
 	}
 	changed := false
 	for _, id := range before.Configured {
@@ -172,8 +173,9 @@ func (a *Agent) restoreAll() error {
 	return a.saveIndex(func(*index) {})
 }
 
-// load loads the services and checks that were registered at run time before the last stop. Those that the options no longer allow (scripts)
-// are skipped with a warning, but remain stored.
+// load loads the services and checks that were registered through the API in earlier runs.
+// Definitions that the options no longer allow, such as scripts, are skipped with a warning but
+// remain stored.
 func (a *Agent) load(i index) error {
 	for _, id := range i.Services {
 		var def ServiceDefinition
@@ -186,7 +188,7 @@ func (a *Agent) load(i index) error {
 		}
 		s, _, err := a.service(def, false)
 		if err != nil {
-			a.o.Log.Warn("a service that was registered before is left out", "service", id, "error", err)
+			a.o.Log.Warn("skipping persisted service", "service", id, "error", err)
 			a.dormant.Services = append(a.dormant.Services, id)
 			continue
 		}
@@ -200,7 +202,8 @@ func (a *Agent) load(i index) error {
 	return nil
 }
 
-// loadCheck loads a check that was registered at run time. If it cannot be used now, it remains stored.
+// loadCheck loads a check that was registered through the API. A check that is currently unusable
+// is skipped but remains stored.
 func (a *Agent) loadCheck(id string) error {
 	var def CheckDefinition
 	if ok, err := a.restored(keptName("check", id), &def); err != nil || !ok {
@@ -208,7 +211,7 @@ func (a *Agent) loadCheck(id string) error {
 	}
 	if def.kind() != "" {
 		if err := a.check(&def, false); err != nil {
-			a.o.Log.Warn("a check that was registered before is left out", "check", id, "error", err)
+			a.o.Log.Warn("skipping persisted check", "check", id, "error", err)
 			a.dormant.Checks = append(a.dormant.Checks, id)
 			return nil
 		}
@@ -219,13 +222,13 @@ func (a *Agent) loadCheck(id string) error {
 	}
 	c := a.newCheck(&def, false)
 	if c.kept.Status == "" {
-		c.c.Status = Critical // the initial status from the registration applied only to that moment
+		c.c.Status = Critical // the initial status applies only at registration time
 	}
 	a.mu.checks[id] = c
 	return nil
 }
 
-// adoptLocked loads the orphans, whose service may exist now.
+// adoptLocked retries loading the orphaned checks, because their services may now exist.
 func (a *Agent) adoptLocked() error {
 	orphans := a.orphans
 	a.orphans = nil
@@ -234,7 +237,7 @@ func (a *Agent) adoptLocked() error {
 		switch c := a.mu.checks[id]; {
 		case c == nil:
 			err = a.loadCheck(id)
-		case c.local: // the configuration has a check with that id now
+		case c.local: // the configuration now defines a check with this ID
 			err = a.forget("check", id)
 		}
 		if err != nil {

@@ -14,10 +14,11 @@ import (
 )
 
 func noGossip() *Error {
-	return &Error{Kind: fault.Unsupported, Text: "gossip is not running on this agent", Hint: "give the agent an address to gossip on"}
+	return &Error{Kind: fault.Unsupported, Text: "gossip is not running on this agent", Hint: "configure a gossip address for the agent"}
 }
 
-// Self returns this agent as a gossip member. Without gossip it is built from the node.
+// Self returns this agent as a gossip member. If gossip is disabled, the member is derived from the
+// node.
 func (a *Agent) Self() Member {
 	if a.gossip == nil {
 		return Member{Name: a.o.Node.Name, Addr: a.o.Node.Address, Tags: map[string]string{"dc": a.o.Node.Datacenter, "id": a.o.Node.ID}, Status: MemberAlive}
@@ -25,7 +26,7 @@ func (a *Agent) Self() Member {
 	return toMember(a.gossip.serf.LocalMember())
 }
 
-// Members returns all gossip members, sorted by name, this agent included.
+// Members returns all gossip members, including this agent, sorted by name.
 func (a *Agent) Members() []Member {
 	if a.gossip == nil {
 		return []Member{a.Self()}
@@ -39,23 +40,25 @@ func (a *Agent) Members() []Member {
 	return members
 }
 
-// Encrypted reports whether gossip runs and is encrypted.
+// Encrypted reports whether gossip is enabled and encrypted.
 func (a *Agent) Encrypted() bool { return a.gossip != nil && a.gossip.ring != nil }
 
-// Join contacts other agents and returns how many were reached; an error if none was.
+// Join contacts other agents and returns the number reached. It returns an error if no agent was
+// reached.
 func (a *Agent) Join(addrs []string) (int, error) {
 	if a.gossip == nil {
 		return 0, noGossip()
 	}
 	n, err := a.gossip.serf.Join(addrs, true)
 	if n == 0 && err != nil {
-		return 0, &Error{Kind: fault.Unavailable, Text: err.Error(), Hint: "is the agent running, and does it have the same gossip key and datacenter?"}
+		return 0, &Error{Kind: fault.Unavailable, Text: err.Error(), Hint: "check that the other agent is running and has the same gossip key and datacenter"}
 	}
 	return n, nil
 }
 
-// Leave tells the other agents that this one leaves and stops anti-entropy, so that the leader can deregister the node. It takes a few
-// seconds at most, even if ctx does not end. Run continues until its context ends.
+// Leave announces that this agent is leaving and stops anti-entropy, so that the leader can
+// deregister the node. It takes at most a few seconds, even if ctx is never done. Run continues
+// until its own context is done.
 func (a *Agent) Leave(ctx context.Context) error {
 	if err := ctx.Err(); err != nil {
 		return err
@@ -105,12 +108,13 @@ func (a *Agent) UseKey(key string) (KeyringAnswer, error) {
 	return a.keyed(key, (*serf.KeyManager).UseKey)
 }
 
-// RemoveKey removes a key that is not in use from every member.
+// RemoveKey removes a non-primary key from every member.
 func (a *Agent) RemoveKey(key string) (KeyringAnswer, error) {
 	return a.keyed(key, (*serf.KeyManager).RemoveKey)
 }
 
-// AdoptKey has this agent alone encrypt with a key that the others use already: it has missed the change.
+// AdoptKey makes key the primary key of this agent only. It is used when the agent has missed a
+// rotation that the other members have completed.
 func (a *Agent) AdoptKey(key []byte) error {
 	if a.gossip == nil || a.gossip.ring == nil || bytes.Equal(a.gossip.ring.GetPrimaryKey(), key) {
 		return nil
@@ -125,7 +129,8 @@ func (a *Agent) keyed(key string, do func(*serf.KeyManager, string) (*serf.KeyRe
 	return a.keys(func(k *serf.KeyManager) (*serf.KeyResponse, error) { return do(k, key) })
 }
 
-// keys does a keyring operation on all members. If it fails on some of them, keys returns both an answer and an error.
+// keys runs a keyring operation on all members. If the operation fails on some members, it returns
+// both the responses and an error.
 func (a *Agent) keys(do func(*serf.KeyManager) (*serf.KeyResponse, error)) (KeyringAnswer, error) {
 	if a.gossip == nil {
 		return KeyringAnswer{}, noGossip()
@@ -139,7 +144,7 @@ func (a *Agent) keys(do func(*serf.KeyManager) (*serf.KeyResponse, error)) (Keyr
 	}
 	answer := KeyringAnswer{Keys: r.Keys, PrimaryKeys: r.PrimaryKeys, Messages: r.Messages, NumNodes: r.NumNodes}
 	if err != nil {
-		return answer, &Error{Kind: fault.Unavailable, Text: err.Error(), Hint: "the operation can be repeated"}
+		return answer, &Error{Kind: fault.Unavailable, Text: err.Error(), Hint: "retry the operation"}
 	}
 	return answer, nil
 }

@@ -21,11 +21,11 @@ import (
 
 const (
 	defaultProbeTimeout = 10 * time.Second
-	maxDrained          = 64 << 10 // bytes of a body that are read in addition to the kept ones, to find the size of most bodies
+	maxDrained          = 64 << 10 // bytes read beyond the output limit, enough to report the size of most bodies
 	killGrace           = time.Second
 )
 
-// probe returns the probe for a definition of a type with an interval.
+// probe returns the probe for an interval-based check.
 func (a *Agent) probe(def *CheckDefinition) probe {
 	timeout := time.Duration(def.Timeout)
 	if timeout == 0 {
@@ -54,8 +54,8 @@ func (a *Agent) probe(def *CheckDefinition) probe {
 	}
 }
 
-// outputSize returns how much of a check's output is kept. As in Consul, a definition can lower the agent's own limit but not raise it,
-// because the output may come from an untrusted server.
+// outputSize returns the size limit for a check's output. As in Consul, a definition can lower the
+// agent's limit but not raise it, because the output may come from an untrusted server.
 func outputSize(def *CheckDefinition) int { return keptOutput(def.OutputMaxSize) }
 
 func keptOutput(asked int) int {
@@ -65,7 +65,7 @@ func keptOutput(asked int) int {
 	return defaultOutputSize
 }
 
-// secure returns the dialer for checks with TLS.
+// secure returns the dialer for TLS checks.
 func (a *Agent) secure(def *CheckDefinition, protocols ...string) func(ctx context.Context, network, address string) (net.Conn, error) {
 	return func(ctx context.Context, network, address string) (net.Conn, error) {
 		var d net.Dialer
@@ -122,7 +122,7 @@ func (a *Agent) probeHTTP(def *CheckDefinition) probe {
 		if err != nil {
 			return Critical, err.Error()
 		}
-		defer func() { _ = answer.Body.Close() }() // the answer was taken
+		defer func() { _ = answer.Body.Close() }() // the response has already been read
 		body, err := io.ReadAll(io.LimitReader(answer.Body, int64(outputSize(def)+maxDrained)))
 		if err != nil {
 			body = fmt.Appendf(body, " (reading the body: %v)", err)
@@ -138,7 +138,7 @@ func (a *Agent) probeHTTP(def *CheckDefinition) probe {
 	}
 }
 
-// probeTCP connects to the address. With TLS it also does the handshake.
+// probeTCP connects to the address, and performs a handshake if the check uses TLS.
 func (a *Agent) probeTCP(ctx context.Context, def *CheckDefinition) (string, string) {
 	dial, what := (&net.Dialer{}).DialContext, "TCP connect"
 	if def.TCPUseTLS {
@@ -152,14 +152,14 @@ func (a *Agent) probeTCP(ctx context.Context, def *CheckDefinition) (string, str
 	return Passing, fmt.Sprintf("%s %s: Success", what, def.TCP)
 }
 
-// probeUDP sends an empty datagram. The check is critical only if the host reports that no program listens: UDP servers do not answer an
-// empty datagram.
+// probeUDP sends an empty datagram. UDP servers do not reply to an empty datagram, so the check is
+// critical only if the host reports that the port is closed.
 func probeUDP(ctx context.Context, address string) (string, string) {
 	c, err := (&net.Dialer{}).DialContext(ctx, "udp", address)
 	if err != nil {
 		return Critical, err.Error()
 	}
-	stop := context.AfterFunc(ctx, func() { _ = c.SetReadDeadline(time.Unix(1, 0)) }) // ends the read
+	stop := context.AfterFunc(ctx, func() { _ = c.SetReadDeadline(time.Unix(1, 0)) }) // unblocks the read
 	defer func() { stop(); _ = c.Close() }()
 	if _, err := c.Write(nil); err != nil {
 		return Critical, err.Error()
@@ -179,14 +179,14 @@ func (a *Agent) probeGRPC(ctx context.Context, def *CheckDefinition) (string, st
 	if def.GRPCUseTLS {
 		dial = a.secure(def, "h2")
 	}
-	// The dialer does the TLS handshake itself, so gRPC gets insecure credentials.
+	// The dialer performs the TLS handshake, so gRPC is given insecure credentials.
 	c, err := grpc.NewClient("passthrough:///"+address, grpc.WithTransportCredentials(insecure.NewCredentials()),
 		grpc.WithContextDialer(func(ctx context.Context, address string) (net.Conn, error) { return dial(ctx, "tcp", address) }),
 		grpc.WithUserAgent("Consul Health Check"), grpc.WithDisableServiceConfig())
 	if err != nil {
 		return Critical, err.Error()
 	}
-	defer func() { _ = c.Close() }() // the answer was taken
+	defer func() { _ = c.Close() }() // the response has already been read
 	answer, err := healthpb.NewHealthClient(c).Check(ctx, &healthpb.HealthCheckRequest{Service: service})
 	if err != nil {
 		return Critical, err.Error()
@@ -197,8 +197,8 @@ func (a *Agent) probeGRPC(ctx context.Context, def *CheckDefinition) (string, st
 	return Passing, fmt.Sprintf("gRPC check %s: success", def.GRPC)
 }
 
-// probeScript runs a command: exit status 0 is passing, 1 is warning, everything else is critical. The command runs in a process group of
-// its own, and after the timeout the whole group is killed.
+// probeScript runs a command: exit status 0 is passing, 1 is warning, and anything else is
+// critical. The command runs in its own process group, and the whole group is killed on timeout.
 func probeScript(ctx context.Context, def *CheckDefinition, timeout time.Duration) (string, string) {
 	out := &tail{room: outputSize(def)}
 	cmd := exec.CommandContext(ctx, def.Args[0], def.Args[1:]...)
@@ -224,7 +224,8 @@ func probeScript(ctx context.Context, def *CheckDefinition, timeout time.Duratio
 	return Critical, err.Error()
 }
 
-// tail keeps the last bytes that were written, because a script usually reports the problem at its end.
+// tail retains the last bytes written to it, because a script usually reports errors at the end of
+// its output.
 type tail struct {
 	buf   bytes.Buffer
 	room  int

@@ -15,26 +15,28 @@ import (
 )
 
 const (
-	reconcileEvery  = time.Minute            // between full rounds, while the server of this agent is the leader
-	reconcileRetry  = 5 * time.Second        // after a failure
-	leadershipEvery = 250 * time.Millisecond // how soon the agent of a new leader notices
+	reconcileEvery  = time.Minute            // time between full passes while the local server is the leader
+	reconcileRetry  = 5 * time.Second        // retry delay after a failure
+	leadershipEvery = 250 * time.Millisecond // how often the agent polls for leadership
 	strayDoubt      = time.Minute            // how long a node may be missing from gossip before it becomes critical
-	strayGrace      = 10 * time.Minute       // how long it may be missing before it is deregistered
+	strayGrace      = 10 * time.Minute       // how long a node may be missing before it is deregistered
 	reconcileBatch  = 32                     // members per proposal
 
 	outputAlive  = "Agent alive and reachable"
 	outputFailed = "Agent not live or unreachable"
 )
 
-// reconciler writes the state of gossip members to the catalog. It works only while its server is the leader.
+// reconciler writes the state of gossip members to the catalog. It is active only while the local
+// server is the leader.
 type reconciler struct {
 	g      *gossip
-	strays map[string]time.Time // nodes with serfHealth that gossip does not know -> since when
-	behind complaint            // logs that the catalog cannot be written
-	soon   bool                 // gossip and Raft do not agree about a server yet: check again soon
+	strays map[string]time.Time // when each node with a serfHealth check was first found missing from gossip
+	behind complaint            // logs catalog write failures
+	soon   bool                 // gossip and Raft disagree about a server, so the next pass runs early
 }
 
-// reconcile runs until ctx ends. It handles changed members at once, and all members when leadership begins and then every minute.
+// reconcile runs until ctx is done. It reconciles changed members immediately, and all members when
+// the server becomes leader and every minute after that.
 func (g *gossip) reconcile(ctx context.Context) {
 	if g.a.o.IsLeader == nil {
 		g.drain(ctx)
@@ -43,7 +45,7 @@ func (g *gossip) reconcile(ctx context.Context) {
 	r := &reconciler{g: g}
 	leads := time.NewTicker(leadershipEvery)
 	defer leads.Stop()
-	var due time.Time // time of the next full round; zero: this agent's server is not the leader
+	var due time.Time // time of the next full pass; zero if the local server is not the leader
 	for {
 		var moved []string
 		select {
@@ -76,7 +78,7 @@ func (g *gossip) reconcile(ctx context.Context) {
 			due = now.Add(reconcileRetry)
 		}
 		if ctx.Err() == nil {
-			r.behind.say(g.a.o.Log, err, whole, "what gossip knows is not in the catalog yet; trying again", "what gossip knows is in the catalog again")
+			r.behind.say(g.a.o.Log, err, whole, "failed to reconcile gossip members with the catalog; retrying", "resumed reconciling gossip members with the catalog")
 		}
 	}
 }
@@ -91,7 +93,8 @@ func (g *gossip) drain(ctx context.Context) {
 	}
 }
 
-// moreMoved adds the other waiting names, so that a burst of changes needs only one round.
+// moreMoved appends the names that are already queued, so that a burst of changes needs only one
+// pass.
 func (g *gossip) moreMoved(names []string) []string {
 	for {
 		select {
@@ -125,7 +128,7 @@ func (r *reconciler) some(ctx context.Context, names []string) error {
 	return r.members(ctx, members, servers)
 }
 
-// all reconciles every member, and the nodes that were members before.
+// all reconciles every member, as well as nodes that are no longer members.
 func (r *reconciler) all(ctx context.Context) error {
 	servers, err := r.servers(ctx)
 	if err != nil {
@@ -138,9 +141,9 @@ func (r *reconciler) all(ctx context.Context) error {
 	return r.reap(ctx, members, servers)
 }
 
-// servers returns the names of the nodes that have a vote or will soon have one.
+// servers returns the names of the nodes that are voters or are about to become voters.
 func (r *reconciler) servers(ctx context.Context) (map[string]bool, error) {
-	servers := map[string]bool{r.g.a.o.Node.Name: true} // it is the leader, even if its name is not published yet
+	servers := map[string]bool{r.g.a.o.Node.Name: true} // the local node is the leader, even if its name is not published yet
 	if r.g.a.o.RaftMembers == nil {
 		return servers, nil
 	}
@@ -151,7 +154,8 @@ func (r *reconciler) servers(ctx context.Context) (map[string]bool, error) {
 	return servers, err
 }
 
-// members proposes the changes that the catalog needs for these members. If the catalog refuses one member, the others are still written.
+// members proposes the catalog changes for the given members. If the catalog rejects one member,
+// the others are still written.
 func (r *reconciler) members(ctx context.Context, members []serf.Member, servers map[string]bool) error {
 	type change struct {
 		name string
@@ -189,7 +193,7 @@ func (r *reconciler) members(ctx context.Context, members []serf.Member, servers
 				return err
 			}
 			for _, f := range outcome.Failures {
-				r.g.a.o.Log.Error("the catalog refuses a member of the gossip", "member", c.name, "reason", f.What)
+				r.g.a.o.Log.Error("the catalog rejected a gossip member", "member", c.name, "reason", f.What)
 			}
 		}
 	}
@@ -218,10 +222,11 @@ func (r *reconciler) ops(ctx context.Context, m serf.Member, server bool) ([]cat
 		set := catalog.Op{Verb: catalog.NodeSet, Node: &catalog.Node{ID: m.Tags["id"], Name: m.Name, Address: m.Addr.String(), Datacenter: m.Tags["dc"]}}
 		switch {
 		case !there:
-			set.SkipNodeUpdate = true // if the node has registered itself meanwhile, its own data is more complete and stays
+			set.SkipNodeUpdate = true // if the node has just registered itself, keep its more complete data
 			ops = append(ops, set)
 		case succeeds(set.Node, &found.Nodes[0], vouched):
-			// The check becomes critical first: that frees the name, and ends the sessions of the former node.
+			// Mark the check critical first, which frees the name and invalidates the previous
+			// node's sessions.
 			ops = append(health(m.Name, Critical, outputFailed, vouched), set)
 			vouched = nil
 		}
@@ -237,17 +242,18 @@ func (r *reconciler) ops(ctx context.Context, m serf.Member, server bool) ([]cat
 			return nil, nil
 		}
 		if server {
-			r.g.a.o.Log.Warn("a server has left gossip but still has its vote; its node stays in the catalog as critical", "member", m.Name)
+			r.g.a.o.Log.Warn("server left gossip but is still a voter; keeping its node in the catalog as critical", "member", m.Name)
 			return health(m.Name, Critical, outputFailed, checks.Checks), nil
 		}
-		r.g.a.o.Log.Info("a member left; its node is deregistered", "member", m.Name)
+		r.g.a.o.Log.Info("member left; deregistering its node", "member", m.Name)
 		return []catalog.Op{{Verb: catalog.NodeDelete, Node: &catalog.Node{Name: m.Name}}}, nil
 	}
 	return nil, nil
 }
 
-// succeeds reports whether member may replace node, which has the same name but another id: an agent that has lost its data directory comes
-// back with a new id. That is so if node is not alive. If both are alive, the one at the node's address has the name.
+// succeeds reports whether member may replace node, which has the same name but a different ID.
+// This happens when an agent loses its data directory and returns with a new ID. The member may
+// replace the node if the node has failed or if both have the same address.
 func succeeds(member, node *catalog.Node, checks []catalog.Check) bool {
 	if member.ID == "" || node.ID == "" || strings.EqualFold(member.ID, node.ID) {
 		return false
@@ -280,7 +286,8 @@ func consulService(m serf.Member, server bool, there []catalog.Service) []catalo
 	return []catalog.Op{{Verb: catalog.ServiceSet, Service: s}}
 }
 
-// health returns the operations that set the leader's check of a node; none if the catalog has it already.
+// health returns the operations that set a node's serfHealth check, or nil if the catalog is
+// already up to date.
 func health(node, status, output string, there []catalog.Check) []catalog.Op {
 	for _, c := range there {
 		if c.ID == SerfHealth && c.Status == status && c.Output == output {
@@ -290,9 +297,10 @@ func health(node, status, output string, there []catalog.Check) []catalog.Op {
 	return []catalog.Op{{Verb: catalog.CheckSet, Check: &catalog.Check{Node: node, ID: SerfHealth, Name: serfHealthName, Status: status, Output: output}}}
 }
 
-// reap marks nodes as critical that were gossip members and have been missing for a while, and deregisters them later. They may have died
-// while no server was running. The delay is needed because a leader that has just started does not know all members yet. Servers with a vote
-// stay.
+// reap handles nodes that were once gossip members but are now missing, for example because they
+// died while no server was running. It marks them critical after a delay and deregisters them
+// later. The delay is needed because a leader that has just started does not know all members yet.
+// Voting servers are never deregistered.
 func (r *reconciler) reap(ctx context.Context, members []serf.Member, servers map[string]bool) error {
 	member := map[string]bool{}
 	for _, m := range members {
@@ -313,7 +321,7 @@ func (r *reconciler) reap(ctx context.Context, members []serf.Member, servers ma
 			return err
 		}
 		if !slices.ContainsFunc(checks.Checks, func(c catalog.Check) bool { return c.ID == SerfHealth && c.ServiceID == "" }) {
-			continue // registered by hand, so gossip does not decide about it
+			continue // registered manually, so not managed by gossip
 		}
 		seen[n.Name] = true
 		since, ok := r.strays[n.Name]
@@ -322,7 +330,7 @@ func (r *reconciler) reap(ctx context.Context, members []serf.Member, servers ma
 		case !ok:
 			r.strays[n.Name] = now
 		case now.Sub(since) >= strayGrace && !servers[n.Name]:
-			r.g.a.o.Log.Info("a node that is no longer a gossip member is deregistered", "node", n.Name)
+			r.g.a.o.Log.Info("deregistering node that is no longer a gossip member", "node", n.Name)
 			ops = []catalog.Op{{Verb: catalog.NodeDelete, Node: &catalog.Node{Name: n.Name}}}
 		case now.Sub(since) >= strayDoubt:
 			ops = health(n.Name, Critical, outputFailed, checks.Checks)

@@ -125,7 +125,7 @@ func TestComplaintOnce(t *testing.T) {
 	o.Log = slog.New(slog.NewTextHandler(writer(func(p []byte) (int, error) { mu.Lock(); defer mu.Unlock(); return log.Write(p) }), nil))
 	leading(&o, always, "node-01")
 	start(t, build(t, o))
-	const failing, over = "what gossip knows is not in the catalog yet", "what gossip knows is in the catalog again"
+	const failing, over = "failed to reconcile gossip members with the catalog", "resumed reconciling gossip members with the catalog"
 	until(t, "it tried several times", func() bool { mu.Lock(); defer mu.Unlock(); return refused > 6 })
 	if n := count(failing); n != 1 || count(errDown.Error()) == 0 || count(over) != 0 {
 		t.Errorf("it is in the log %d times, want once with its cause", n)

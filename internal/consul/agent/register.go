@@ -10,12 +10,14 @@ import (
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
-// syncPatience is how long a registration waits for the catalog. After that, anti-entropy does the rest.
+// syncPatience is how long a registration waits for the catalog write before leaving it to
+// anti-entropy.
 const syncPatience = 10 * time.Second
 
-// RegisterService adds or replaces a service and its checks. With replaceChecks, it removes other checks of the service. When it returns,
-// the service is in the catalog. If the catalog cannot be reached, anti-entropy writes the service later. A check keeps the status of a
-// former check with the same id.
+// RegisterService adds or replaces a service and its checks. If replaceChecks is set, the service's
+// other checks are removed. The service is in the catalog when RegisterService returns, unless the
+// catalog is unreachable, in which case anti-entropy writes it later. A check inherits the status
+// of an existing check with the same ID.
 func (a *Agent) RegisterService(ctx context.Context, def ServiceDefinition, replaceChecks bool) error {
 	s, checks, err := a.service(def, false)
 	if err != nil {
@@ -34,17 +36,17 @@ func (a *Agent) addService(def ServiceDefinition, s *catalog.Service, checks []*
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	if s.ID == ConsulService {
-		return invalid("Invalid service: the ID %q is that of the servers, which the leader registers", s.ID)
+		return invalid("Invalid service: the ID %q is reserved for the service that the leader registers for each server", s.ID)
 	}
 	for _, c := range checks {
 		if there, ok := a.mu.checks[c.ID]; ok && there.c.ServiceID != s.ID {
-			return invalid("Invalid check: the ID %q belongs to a check of another service or of the node", c.ID)
+			return invalid("Invalid check: the ID %q is already used by a check of another service or of the node", c.ID)
 		}
 	}
 	entry := &service{def: def, s: *s, local: local}
 	if old, ok := a.mu.services[s.ID]; ok {
 		if old.s.EnableTagOverride && s.EnableTagOverride && slices.Equal(old.def.Tags, def.Tags) {
-			entry.s.Tags, entry.tagged = old.s.Tags, old.tagged // the tags from the catalog
+			entry.s.Tags, entry.tagged = old.s.Tags, old.tagged // keep the tags from the catalog
 		} else {
 			entry.tagged = true
 		}
@@ -54,7 +56,7 @@ func (a *Agent) addService(def ServiceDefinition, s *catalog.Service, checks []*
 		if err := a.keepService(entry); err != nil {
 			return err
 		}
-	} else if err := a.forgetService(s.ID); err != nil { // a definition in the configuration replaces one that was registered at run time
+	} else if err := a.forgetService(s.ID); err != nil { // a definition in the configuration replaces an API registration
 		return err
 	}
 	a.mu.services[s.ID] = entry
@@ -129,7 +131,8 @@ func (a *Agent) dropServiceLocked(id string) error {
 	return nil
 }
 
-// RegisterCheck adds or replaces a check. It keeps the status of a former check with the same id, even one of another type.
+// RegisterCheck adds or replaces a check. The check inherits the status of an existing check with
+// the same ID, even if the type differs.
 func (a *Agent) RegisterCheck(ctx context.Context, def CheckDefinition) error {
 	if err := a.registerCheck(def, false); err != nil {
 		return err
@@ -167,18 +170,18 @@ func (a *Agent) registerCheck(def CheckDefinition, local bool) error {
 // addCheckLocked adds a validated definition and starts the check if the agent is running.
 func (a *Agent) addCheckLocked(def *CheckDefinition, local bool) error {
 	if def.ID == SerfHealth {
-		return invalid("Invalid check: the ID %q is the leader's", def.ID)
+		return invalid("Invalid check: the ID %q is reserved for the check that the leader maintains", def.ID)
 	}
 	c := a.newCheck(def, local)
 	if def.DeregisterCriticalServiceAfter != 0 && time.Duration(def.DeregisterCriticalServiceAfter) < minDeregisterAfter {
-		a.o.Log.Warn("DeregisterCriticalServiceAfter is raised to a minute", "check", def.ID)
+		a.o.Log.Warn("DeregisterCriticalServiceAfter is below the minimum; using one minute", "check", def.ID)
 	}
 	if old, ok := a.mu.checks[def.ID]; ok {
 		a.stopLocked(old)
 		if old.c.ServiceID == c.c.ServiceID {
 			c.c.Status, c.c.Output, c.seen, c.kept, c.lateUntil = old.c.Status, old.c.Output, old.seen, old.kept, old.lateUntil
 			c.synced = old.synced && sameCheck(&old.c, &c.c, true)
-		} else if err := a.forget(seenKind, def.ID); err != nil { // the stored result is that of another service
+		} else if err := a.forget(seenKind, def.ID); err != nil { // the stored result belongs to another service
 			return err
 		}
 	}
@@ -195,13 +198,13 @@ func (a *Agent) addCheckLocked(def *CheckDefinition, local bool) error {
 	return nil
 }
 
-// newCheck returns the check for a validated definition, with its stored result.
+// newCheck creates a check from a validated definition and restores its stored result.
 func (a *Agent) newCheck(def *CheckDefinition, local bool) *check {
 	c := &check{def: def, local: local, c: catalog.Check{
 		Node: a.o.Node.Name, ID: def.ID, Name: def.Name, Status: def.Status, Notes: def.Notes, ServiceID: def.ServiceID,
 		Type: def.kind(), Interval: def.Interval.text(), Timeout: def.Timeout.text(),
 	}}
-	if c.c.Type == "" { // it is only a status, without a probe
+	if c.c.Type == "" { // a maintenance check has a status but no probe
 		c.c.Type = typeMaintenance
 	}
 	if s := a.mu.services[def.ServiceID]; s != nil {
@@ -242,7 +245,8 @@ func (a *Agent) dropCheckLocked(id string) error {
 	return nil
 }
 
-// ServiceMaintenance switches the maintenance mode of a service on or off. An empty reason is replaced by Consul's default text.
+// ServiceMaintenance enables or disables maintenance mode for a service. An empty reason is
+// replaced by Consul's default text.
 func (a *Agent) ServiceMaintenance(ctx context.Context, id string, on bool, reason string) error {
 	if reason == "" {
 		reason = "Maintenance mode is enabled for this service, but no reason was provided. This is a default message."
@@ -256,7 +260,7 @@ func (a *Agent) ServiceMaintenance(ctx context.Context, id string, on bool, reas
 	return a.maintainLocked(&CheckDefinition{ID: ServiceMaintenanceID + id, Name: maintenanceService, ServiceID: id, Notes: reason}, on)
 }
 
-// NodeMaintenance switches the maintenance mode of the node on or off.
+// NodeMaintenance enables or disables maintenance mode for the node.
 func (a *Agent) NodeMaintenance(ctx context.Context, on bool, reason string) error {
 	if reason == "" {
 		reason = "Maintenance mode is enabled for this node, but no reason was provided. This is a default message."
@@ -267,7 +271,7 @@ func (a *Agent) NodeMaintenance(ctx context.Context, on bool, reason string) err
 	return a.maintainLocked(&CheckDefinition{ID: NodeMaintenanceID, Name: maintenanceNode, Notes: reason}, on)
 }
 
-// maintainLocked adds or removes the check of a maintenance mode. It is always critical and has no probe.
+// maintainLocked adds or removes a maintenance check, which is always critical and has no probe.
 func (a *Agent) maintainLocked(def *CheckDefinition, on bool) error {
 	_, there := a.mu.checks[def.ID]
 	if there == on {
@@ -281,7 +285,7 @@ func (a *Agent) maintainLocked(def *CheckDefinition, on bool) error {
 	return a.addCheckLocked(def, false)
 }
 
-// configure adds the definitions of the configuration.
+// configure adds the definitions from the configuration.
 func (a *Agent) configure(services []ServiceDefinition, checks []CheckDefinition) error {
 	for _, def := range services {
 		s, list, err := a.service(def, true)
@@ -289,25 +293,25 @@ func (a *Agent) configure(services []ServiceDefinition, checks []CheckDefinition
 			err = a.addService(def, s, list, true, false) // Reload has already removed checks that are no longer defined
 		}
 		if err != nil {
-			return fmt.Errorf("service %q of the configuration: %w", def.Name, err)
+			return fmt.Errorf("service %q in the configuration: %w", def.Name, err)
 		}
 	}
 	for _, def := range checks {
 		if err := a.registerCheck(def, true); err != nil {
-			return fmt.Errorf("check %q of the configuration: %w", def.Name, err)
+			return fmt.Errorf("check %q in the configuration: %w", def.Name, err)
 		}
 	}
 	return nil
 }
 
-// Reload replaces the definitions of the configuration. Those that were registered at run time stay. All definitions are validated before
-// any is used.
+// Reload replaces the definitions from the configuration. Definitions registered through the API
+// are kept. All definitions are validated before any is applied.
 func (a *Agent) Reload(ctx context.Context, services []ServiceDefinition, checks []CheckDefinition) error {
 	named, namedChecks := map[string]bool{}, map[string]bool{}
 	for _, def := range services {
 		s, list, err := a.service(def, true)
 		if err != nil {
-			return fmt.Errorf("service %q of the configuration: %w", def.Name, err)
+			return fmt.Errorf("service %q in the configuration: %w", def.Name, err)
 		}
 		named[s.ID] = true
 		for _, c := range list {
@@ -320,7 +324,7 @@ func (a *Agent) Reload(ctx context.Context, services []ServiceDefinition, checks
 		}
 		namedChecks[def.ID] = true
 		if err := a.check(&def, true); err != nil {
-			return fmt.Errorf("check %q of the configuration: %w", def.Name, err)
+			return fmt.Errorf("check %q in the configuration: %w", def.Name, err)
 		}
 	}
 	if err := a.dropUnnamed(named, namedChecks); err != nil {
@@ -339,7 +343,7 @@ func (a *Agent) Reload(ctx context.Context, services []ServiceDefinition, checks
 	return nil
 }
 
-// dropUnnamed removes services and checks of the former configuration that are not in the new one.
+// dropUnnamed removes the services and checks that the configuration no longer defines.
 func (a *Agent) dropUnnamed(services, checks map[string]bool) error {
 	a.mu.Lock()
 	defer a.mu.Unlock()

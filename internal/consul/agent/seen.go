@@ -2,19 +2,20 @@ package agent
 
 import "time"
 
-// seenKind begins the names of documents with results of checks. In older versions only TTL checks had one.
+// seenKind is the document kind for check results. It is "ttl" because older versions stored
+// results only for TTL checks.
 const seenKind = "ttl"
 
-// observation is the last result of a check. After a restart it is the check's status.
+// observation is the last result of a check. It restores the check's status after a restart.
 type observation struct {
 	Status  string
 	Output  string
-	Since   time.Time // when it was stored; older versions compute the end of the TTL from it
-	Expires time.Time // when a TTL check becomes critical without another update
-	Service *string   // the service of the check, empty for one of the node; nil: an older version stored it
+	Since   time.Time // time of saving; older versions compute the TTL expiry from it
+	Expires time.Time // when a TTL check becomes critical unless it is updated
+	Service *string   // service ID; empty for a node-level check, nil if written by an older version
 }
 
-// seeLocked records that the status in c.c is a result of the check.
+// seeLocked records that the status in c.c is an actual check result.
 func (a *Agent) seeLocked(c *check) {
 	switch {
 	case c.c.Status != Critical:
@@ -25,8 +26,10 @@ func (a *Agent) seeLocked(c *check) {
 	c.seen = true
 }
 
-// keepSeen stores the result of a check if its status differs from the stored one. For a TTL check it also stores the new expiry time after
-// each quarter of the TTL, so after a restart the check may expire that much too early. With all, it also stores a changed output.
+// keepSeen persists the result of a check if its status differs from the stored status. For a TTL
+// check it also persists the expiry time once it has advanced by a quarter of the TTL, so after a
+// restart the check may expire up to that much early. If all is set, a changed output is persisted
+// too.
 func (a *Agent) keepSeen(c *check, all bool) error {
 	now := observation{Status: c.c.Status, Output: c.c.Output, Since: a.o.Now(), Expires: c.expires, Service: &c.def.ServiceID}
 	later := now.Expires.Sub(c.kept.Expires)
@@ -41,34 +44,35 @@ func (a *Agent) keepSeen(c *check, all bool) error {
 	return nil
 }
 
-// keepAllSeen stores the last results when the agent stops.
+// keepAllSeen persists the latest check results when the agent stops.
 func (a *Agent) keepAllSeen() {
 	a.mu.Lock()
 	defer a.mu.Unlock()
 	for _, id := range known(a.mu.checks) {
 		if err := a.keepSeen(a.mu.checks[id], true); err != nil {
-			a.o.Log.Error("the last results of the checks cannot be stored", "error", err)
+			a.o.Log.Error("failed to persist the latest check results", "error", err)
 			return
 		}
 	}
 }
 
-// restore sets the stored result of a check. A TTL check that has expired meanwhile becomes critical.
+// restore loads the stored result of a check. A TTL check that has expired in the meantime becomes
+// critical.
 func (c *check) restore(a *Agent) {
 	var kept observation
 	ok, err := a.restored(keptName(seenKind, c.def.ID), &kept)
 	if err != nil {
-		a.o.Log.Warn("the stored result of a check is lost; it begins with its initial status", "check", c.def.ID, "error", err)
+		a.o.Log.Warn("failed to load the stored check result; using the initial status", "check", c.def.ID, "error", err)
 	}
 	if !ok || !validStatus(kept.Status) || kept.Service != nil && *kept.Service != c.def.ServiceID {
 		return
 	}
 	c.seen, c.kept, c.c.Status, c.c.Output = true, kept, kept.Status, kept.Output
-	if c.def.TTL == 0 || kept.Expires.IsZero() { // if it has a TTL, the TTL begins now
+	if c.def.TTL == 0 || kept.Expires.IsZero() { // any TTL starts now
 		return
 	}
 	c.expires = kept.Expires
-	if longest := a.o.Now().Add(time.Duration(c.def.TTL)); c.expires.After(longest) { // the stored time is from a longer TTL or from a clock that was ahead
+	if longest := a.o.Now().Add(time.Duration(c.def.TTL)); c.expires.After(longest) { // the TTL was longer or the clock was ahead when the time was stored
 		c.expires = longest
 	}
 	if !kept.Expires.After(a.o.Now()) && kept.Status != Critical {

@@ -7,14 +7,15 @@ import (
 	"sync/atomic"
 )
 
-// serfLog converts the log lines of serf and memberlist to records. They contain addresses and names of members and events, but never keys
-// or payloads. memberlist does not wait for its goroutines at shutdown, so lines that come later are dropped.
+// serfLog converts the log lines of serf and memberlist to slog records. The lines contain
+// addresses, member names and event names, but never keys or payloads. memberlist does not wait for
+// its goroutines at shutdown, so lines written after shutdown are dropped.
 type serfLog struct {
 	log *slog.Logger
 	off atomic.Bool
 }
 
-// Write handles one line: date, time, [LEVEL], text.
+// Write logs one line of the form "date time [LEVEL] text".
 func (s *serfLog) Write(line []byte) (int, error) {
 	if s.off.Load() {
 		return len(line), nil

@@ -5,24 +5,25 @@ import (
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
-// The ids and names of checks and services that agents and leaders register by themselves.
+// IDs and names of the checks and services that agents and the leader register automatically.
 const (
-	SerfHealth           = catalog.SerfHealth         // the leader's check of a node, from gossip
-	ConsulService        = "consul"                   // the service of every server
-	NodeMaintenanceID    = "_node_maintenance"        // the check for the maintenance mode of a node
-	ServiceMaintenanceID = "_service_maintenance:"    // followed by a service's id: the check for its maintenance mode
-	maintenanceNode      = "Node Maintenance Mode"    // names of these checks
-	maintenanceService   = "Service Maintenance Mode" //
+	SerfHealth           = catalog.SerfHealth      // node check that the leader derives from gossip
+	ConsulService        = "consul"                // service registered for every server
+	NodeMaintenanceID    = "_node_maintenance"     // node maintenance check
+	ServiceMaintenanceID = "_service_maintenance:" // service maintenance check; followed by the service ID
+	maintenanceNode      = "Node Maintenance Mode" // check names
+	maintenanceService   = "Service Maintenance Mode"
 	serfHealthName       = "Serf Health Status"
 )
 
-// ServiceState is a service of this agent. Its Service has no indexes, because only the catalog has them.
+// ServiceState is the state of a local service. The indexes in Service are unset, because only the
+// catalog assigns them.
 type ServiceState struct {
 	catalog.Service
-	Synced bool // the catalog has its present state
+	Synced bool // the catalog is up to date
 }
 
-// CheckState is a check of this agent.
+// CheckState is the state of a local check.
 type CheckState struct {
 	catalog.Check
 }
@@ -33,12 +34,12 @@ type Member struct {
 	Addr                                  string
 	Port                                  uint16
 	Tags                                  map[string]string
-	Status                                int // Consul's numbers: 0 none, 1 alive, 2 leaving, 3 left, 4 failed
+	Status                                int // as in Consul: 0 none, 1 alive, 2 leaving, 3 left, 4 failed
 	ProtocolMin, ProtocolMax, ProtocolCur uint8
 	DelegateMin, DelegateMax, DelegateCur uint8
 }
 
-// The states of a Member.
+// Values of Member.Status.
 const (
 	MemberNone = iota // the zero value; only tests refer to it by name
 	MemberAlive
@@ -47,39 +48,41 @@ const (
 	MemberFailed
 )
 
-// Event is a user event. The agent generates the ID. LTime is gossip's logical time at which it was fired; it is 0 in the result of
-// FireEvent.
+// Event is a user event. The agent generates the ID. LTime is the Lamport time at which the event
+// was fired; it is 0 in the result of FireEvent.
 type Event struct {
 	ID            string
 	Name          string
 	Payload       []byte
-	NodeFilter    string // regular expressions; an agent that does not match does not list the event
+	NodeFilter    string // the filters are regular expressions; agents that do not match ignore the event
 	ServiceFilter string
 	TagFilter     string
 	Version       int
 	LTime         uint64
 }
 
-// KeyringAnswer has the answers of all gossip members to a keyring operation. Keys are in base64.
+// KeyringAnswer aggregates the responses of all gossip members to a keyring operation. Keys are
+// base64-encoded.
 type KeyringAnswer struct {
-	Keys        map[string]int    // key -> members that have it installed
-	PrimaryKeys map[string]int    // key -> members that encrypt with it
-	Messages    map[string]string // member -> what went wrong there
-	NumNodes    int               // number of members that were asked
+	Keys        map[string]int    // number of members that have each key installed
+	PrimaryKeys map[string]int    // number of members that use each key as primary
+	Messages    map[string]string // error message by member name
+	NumNodes    int               // number of members queried
 }
 
-// Error is an error with Consul's text. The text may contain input of the caller, so it must not be logged.
-// Kinds: Invalid (400), NotFound (404), Denied (scripts are off: 500), Unsupported, Conflict, Unavailable.
+// Error is an error with a Consul-compatible message. The message may contain caller input, so it
+// must not be logged. Kind is Invalid (400), NotFound (404), Denied (500, when scripts are
+// disabled), Unsupported, Conflict or Unavailable.
 type Error struct {
 	Kind fault.Kind
 	Text string
 	Hint string // may be empty
 }
 
-// Error returns Consul's text.
+// Error returns the Consul-compatible message.
 func (e *Error) Error() string { return e.Text }
 
 // Unwrap returns a fault of the same kind, for callers that only handle faults.
 func (e *Error) Unwrap() error {
-	return fault.New(e.Kind, "the agent refused it").WithHint("%s", e.Hint)
+	return fault.New(e.Kind, "the agent rejected the request").WithHint("%s", e.Hint)
 }

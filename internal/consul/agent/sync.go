@@ -15,27 +15,28 @@ import (
 )
 
 const (
-	syncSoon   = time.Second      // pause after the first failure, plus up to as much at random
-	syncRetry  = 15 * time.Second // the longest pause after a failure
-	syncBatch  = 64               // units in one proposal
-	scaleAbove = 128              // number of nodes above which the interval is longer
+	syncSoon   = time.Second      // delay after the first failure, plus up to 100% jitter
+	syncRetry  = 15 * time.Second // maximum retry delay
+	syncBatch  = 64               // units per proposal
+	scaleAbove = 128              // cluster size above which the sync interval grows
 )
 
-// unit is the change of one service or check that has to be written to the catalog.
+// unit is a pending catalog change for one service or check.
 type unit struct {
 	what    string
 	op      catalog.Op
-	written func() // called under mu after it was written
-	follows bool   // it must be in the same proposal as the previous unit
+	written func() // called under mu after a successful write
+	follows bool   // must be in the same proposal as the previous unit
 }
 
-// keepSynced is the loop of anti-entropy. It writes changes at once, compares everything from time to time, and retries soon after a failure.
+// keepSynced runs the anti-entropy loop. It writes changes immediately, runs a full sync
+// periodically, and retries failures with backoff.
 func (a *Agent) keepSynced(ctx context.Context) {
 	full := time.NewTimer(0)
 	defer full.Stop()
 	late := time.NewTimer(time.Hour)
 	defer late.Stop()
-	failed := 0 // in a row
+	failed := 0 // consecutive failures
 	var behind complaint
 	for {
 		var err error
@@ -59,7 +60,7 @@ func (a *Agent) keepSynced(ctx context.Context) {
 			err = a.syncChanges(ctx)
 		}
 		if ctx.Err() == nil {
-			behind.say(a.o.Log, err, whole, "the catalog does not know everything of this agent yet; trying again", "the catalog knows everything of this agent again")
+			behind.say(a.o.Log, err, whole, "the catalog does not know this agent's current state because the sync failed; retrying", "the catalog is in sync with this agent again")
 		}
 		if err != nil && ctx.Err() == nil {
 			d := wait.Backoff{First: syncSoon, Limit: syncRetry}.Delay(failed)
@@ -72,7 +73,8 @@ func (a *Agent) keepSynced(ctx context.Context) {
 	}
 }
 
-// stretch returns the factor for the interval in a cluster of that many nodes: it grows by one with every doubling above 128.
+// stretch returns the sync interval multiplier for a cluster of the given size. It grows by one
+// each time the size doubles above 128.
 func stretch(nodes int) int {
 	if nodes <= scaleAbove {
 		return 1
@@ -80,7 +82,7 @@ func stretch(nodes int) int {
 	return 1 + bits.Len(uint((nodes-1)/scaleAbove))
 }
 
-// nextLate returns the time until the next waiting output has to be written.
+// nextLate returns the time until the next deferred output change is due.
 func (a *Agent) nextLate() time.Duration {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -93,12 +95,13 @@ func (a *Agent) nextLate() time.Duration {
 	return max(next, 0)
 }
 
-// syncNow writes changes before a registration is answered. If that fails, the sync loop does it later.
+// syncNow writes pending changes before a registration returns. If the write fails, the sync loop
+// retries it.
 func (a *Agent) syncNow(ctx context.Context) {
 	ctx, cancel := context.WithTimeout(ctx, syncPatience)
 	defer cancel()
 	if err := a.syncChanges(ctx); err != nil {
-		a.o.Log.Warn("a registration is not in the catalog yet", "error", err)
+		a.o.Log.Warn("failed to sync a registration to the catalog; will retry", "error", err)
 		a.wake()
 	}
 }
@@ -113,8 +116,9 @@ func (a *Agent) lockSync(ctx context.Context) error {
 	}
 }
 
-// syncChanges writes the known differences to the catalog. Before the first comparison it does nothing: the tags of a service may have been
-// changed in the catalog, and the agent's old tags would overwrite them.
+// syncChanges writes pending changes to the catalog. If no full sync has run yet, it runs one
+// instead, because the agent's stale tags could otherwise overwrite tags that were changed in the
+// catalog.
 func (a *Agent) syncChanges(ctx context.Context) error {
 	if err := a.lockSync(ctx); err != nil {
 		return err
@@ -126,8 +130,9 @@ func (a *Agent) syncChanges(ctx context.Context) error {
 	return a.write(ctx, a.units(), false)
 }
 
-// units collects the changes to write. The checks of the node come first, and those of a service are in the same proposal as the service.
-// Otherwise a service could seem healthy because its checks are not written yet.
+// units collects the pending changes. Node-level checks come first, and service checks go in the
+// same proposal as their service. Otherwise a service could appear healthy because its checks have
+// not been written yet.
 func (a *Agent) units() []unit {
 	a.mu.Lock()
 	defer a.mu.Unlock()
@@ -166,20 +171,20 @@ func (a *Agent) units() []unit {
 	return units
 }
 
-// checkUnit returns the unit that writes the present state of a check.
+// checkUnit returns the unit that writes the current state of a check.
 func (a *Agent) checkUnit(c *check) unit {
 	copied, rev := c.c, c.rev
 	return unit{what: "check " + c.def.ID, op: catalog.Op{Verb: catalog.CheckSet, Check: &copied}, written: func() {
 		c.synced = c.rev == rev || sameCheck(&c.c, &copied, true)
 		c.lateUntil = time.Time{}
-		if c.synced && c.c.Output != copied.Output { // it changed while the write was under way
+		if c.synced && c.c.Output != copied.Output { // the output changed while the write was in flight
 			c.lateUntil = a.o.Now().Add(a.o.UpdateInterval)
 		}
 	}}
 }
 
-// nextBatch returns the number of units in the next proposal. It may exceed syncBatch, because units that follow others must be in the same
-// proposal.
+// nextBatch returns the number of units in the next proposal. It may exceed syncBatch, because a
+// service and its checks are never split across proposals.
 func nextBatch(units []unit) int {
 	n := min(syncBatch, len(units))
 	for n < len(units) && units[n].follows {
@@ -188,8 +193,9 @@ func nextBatch(units []unit) int {
 	return n
 }
 
-// write proposes units, and before them the node, which may have been removed. If the catalog refuses a unit, the others are still written.
-// With node, the node is written even if there are no units.
+// write proposes units, preceded by the node in case it was removed from the catalog. If the
+// catalog rejects a unit, the others are still written. If node is set, the node is written even
+// when there are no units.
 func (a *Agent) write(ctx context.Context, units []unit, node bool) error {
 	if len(units) == 0 && node {
 		return a.propose(ctx, nil)
@@ -213,7 +219,7 @@ func (a *Agent) write(ctx context.Context, units []unit, node bool) error {
 	return first
 }
 
-// writeEach proposes the units of a batch that was refused one by one.
+// writeEach proposes each unit of a rejected batch separately.
 func (a *Agent) writeEach(ctx context.Context, batch []unit) error {
 	var first error
 	for _, u := range batch {
@@ -228,14 +234,14 @@ func (a *Agent) writeEach(ctx context.Context, batch []unit) error {
 	return first
 }
 
-// refusal is the error for a batch that the catalog has refused.
+// refusal is the error returned when the catalog rejects a batch.
 type refusal struct {
-	what string // the service, check or node that was refused
+	what string // the rejected service, check or node
 	text string // the catalog's reason
-	node bool   // the node itself was refused, so its services need not be tried
+	node bool   // the node itself was rejected, so its services need not be tried
 }
 
-func (r *refusal) Error() string { return fmt.Sprintf("the catalog refuses %s: %s", r.what, r.text) }
+func (r *refusal) Error() string { return fmt.Sprintf("the catalog rejected %s: %s", r.what, r.text) }
 
 func (a *Agent) propose(ctx context.Context, batch []unit) error {
 	node := a.o.Node
@@ -272,25 +278,26 @@ func (a *Agent) propose(ctx context.Context, batch []unit) error {
 	return nil
 }
 
-// changeID changes this node's id in the catalog, if it has a former one there. The catalog gives a name to another id only if the check of
-// its node is critical. So the batch makes it critical first, which also ends the sessions of the node.
+// changeID updates this node's ID in the catalog if the catalog has a previous ID. The catalog
+// reassigns a name to another ID only if the node's serfHealth check is critical, so the batch
+// first marks the check critical. This also invalidates the node's sessions.
 func (a *Agent) changeID(ctx context.Context) error {
 	node := a.o.Node
 	found, err := a.o.Directory.Lookup(ctx, a.o.Who, core.LookupRequest{Query: catalog.Query{Kind: catalog.QueryNode, Name: node.Name}})
 	if err != nil || len(found.Nodes) == 0 || !slices.Contains(a.o.FormerIDs, found.Nodes[0].ID) {
 		return err
 	}
-	ops := health(node.Name, Critical, "the node gets another id", nil)
+	ops := health(node.Name, Critical, "the node ID is changing", nil)
 	ops = append(ops, catalog.Op{Verb: catalog.NodeSet, Node: &node})
 	ops = append(ops, health(node.Name, Passing, outputAlive, nil)...)
 	outcome, err := a.o.Directory.Discover(ctx, a.o.Who, ops)
 	if err == nil && len(outcome.Failures) == 0 {
-		a.o.Log.Info("the catalog has this node under its new id", "node", node.Name, "old", found.Nodes[0].ID, "new", node.ID)
+		a.o.Log.Info("updated the node ID in the catalog", "node", node.Name, "old", found.Nodes[0].ID, "new", node.ID)
 	}
 	return err
 }
 
-// syncFull compares everything with the catalog and writes the differences.
+// syncFull compares the local state with the catalog and writes the differences.
 func (a *Agent) syncFull(ctx context.Context) error {
 	if err := a.lockSync(ctx); err != nil {
 		return err
@@ -339,7 +346,7 @@ func (a *Agent) compareServicesLocked(there []catalog.Service) {
 				a.changedLocked()
 			}
 			local.synced = sameService(&local.s, remote)
-		case remote.ID != ConsulService: // the leader manages that one
+		case remote.ID != ConsulService: // the leader manages the consul service
 			a.mu.goneServices[remote.ID] = true
 		}
 	}
@@ -389,7 +396,8 @@ func sameService(x, y *catalog.Service) bool {
 		maps.Equal(x.Meta, y.Meta) && x.Weights == y.Weights && x.EnableTagOverride == y.EnableTagOverride && bytes.Equal(x.Extra, y.Extra)
 }
 
-// sameCheck compares the fields of a check that the agent decides. The catalog itself fills in the name and tags of the service.
+// sameCheck compares the check fields that the agent controls. The catalog fills in the service
+// name and tags.
 func sameCheck(x, y *catalog.Check, butOutput bool) bool {
 	return x.ID == y.ID && x.Name == y.Name && x.Status == y.Status && x.Notes == y.Notes && (butOutput || x.Output == y.Output) &&
 		x.ServiceID == y.ServiceID && x.Type == y.Type && x.Interval == y.Interval && x.Timeout == y.Timeout

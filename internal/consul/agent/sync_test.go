@@ -215,7 +215,7 @@ func TestOneRefusedRegistration(t *testing.T) {
 		}
 		return ""
 	}
-	if err := a.syncChanges(t.Context()); err == nil || err.Error() != "the catalog refuses service s1: not this one" {
+	if err := a.syncChanges(t.Context()); err == nil || err.Error() != "the catalog rejected service s1: not this one" {
 		t.Errorf("error %v", err)
 	}
 	if d.service("node-01", "s0") == nil || d.service("node-01", "s1") != nil || d.check("node-01", "service:s2") == nil {

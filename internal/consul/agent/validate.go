@@ -17,14 +17,14 @@ import (
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
-// The three states of a check.
+// Health check statuses.
 const (
 	Passing  = catalog.Passing
 	Warning  = catalog.Warning
 	Critical = catalog.Critical
 )
 
-// The types of checks in the catalog.
+// Check types, as stored in the catalog.
 const (
 	typeTTL         = "ttl"
 	typeHTTP        = "http"
@@ -37,8 +37,8 @@ const (
 )
 
 const (
-	minInterval        = time.Second // shorter ones are raised to it
-	minDeregisterAfter = time.Minute // shorter ones are raised to it
+	minInterval        = time.Second // shorter values are raised to this minimum
+	minDeregisterAfter = time.Minute // shorter values are raised to this minimum
 	defaultOutputSize  = 4096
 	maxWeight          = 65535
 	maxMetaPairs       = 64
@@ -54,16 +54,18 @@ func unsupported(format string, args ...any) *Error {
 	return &Error{Kind: fault.Unsupported, Text: fmt.Sprintf(format, args...)}
 }
 
-// scriptsRefused returns the error for a script from a source for which scripts are not enabled.
+// scriptsRefused returns the error for a script check whose source (API or configuration) may not
+// run scripts.
 func scriptsRefused(local bool) *Error {
 	text := "Scripts are disabled on this agent from remote calls; to enable, configure 'enable_script_checks' to true"
 	if local {
 		text = "Scripts are disabled on this agent; to enable, configure 'enable_script_checks' or 'enable_local_script_checks' to true"
 	}
-	return &Error{Kind: fault.Denied, Text: text, Hint: "whoever may register a script may run any command on this host"}
+	return &Error{Kind: fault.Denied, Text: text, Hint: "enable script checks with care: any client that can register a script can run arbitrary commands on this host"}
 }
 
-// service converts a definition to the catalog's service and its checks, or returns an error with Consul's text.
+// service validates a definition and converts it to a catalog service and its checks. Errors use
+// Consul's messages.
 func (a *Agent) service(def ServiceDefinition, local bool) (*catalog.Service, []*CheckDefinition, error) {
 	if err := refuseService(def); err != nil {
 		return nil, nil, err
@@ -80,7 +82,7 @@ func (a *Agent) service(def ServiceDefinition, local bool) (*catalog.Service, []
 		s.Weights = *def.Weights
 	}
 	if def.Locality != nil {
-		s.Extra, _ = json.Marshal(map[string]*Locality{"Locality": def.Locality}) // cannot fail: it has only strings
+		s.Extra, _ = json.Marshal(map[string]*Locality{"Locality": def.Locality}) // cannot fail: Locality contains only strings
 	}
 	addLocalAddresses(s)
 	var given []CheckDefinition
@@ -107,7 +109,7 @@ func (a *Agent) service(def ServiceDefinition, local bool) (*catalog.Service, []
 			return nil, nil, prefixed("Invalid check: ", err)
 		}
 		if seen[c.ID] {
-			return nil, nil, invalid("Invalid check: two checks of one service have the ID %q", c.ID)
+			return nil, nil, invalid("Invalid check: the service has more than one check with the ID %q", c.ID)
 		}
 		seen[c.ID] = true
 		checks = append(checks, &c)
@@ -115,7 +117,8 @@ func (a *Agent) service(def ServiceDefinition, local bool) (*catalog.Service, []
 	return s, checks, nil
 }
 
-// prefixed adds words before the text of an error. It does not change the error about scripts, because Consul's clients know its exact text.
+// prefixed adds a prefix to the error message. The error for disabled scripts is left unchanged,
+// because Consul clients match on its exact text.
 func prefixed(words string, err *Error) *Error {
 	if err.Kind == fault.Denied {
 		return err
@@ -131,15 +134,15 @@ func refuseService(def ServiceDefinition) error {
 	case def.Name == "":
 		return invalid("Missing service name")
 	case def.Kind != "":
-		return unsupported("Service kind %q belongs to the service mesh, which Holdfast does not have", def.Kind)
+		return unsupported("Service kind %q requires the service mesh, which Holdfast does not support", def.Kind)
 	case !isZeroJSON(def.Connect, false):
-		return unsupported("Connect belongs to the service mesh, which Holdfast does not have")
+		return unsupported("Connect requires the service mesh, which Holdfast does not support")
 	case !isZeroJSON(def.Proxy, true):
-		return unsupported("Proxy belongs to the service mesh, which Holdfast does not have")
+		return unsupported("Proxy requires the service mesh, which Holdfast does not support")
 	case !isZeroJSON(def.Ports, false):
-		return unsupported("Ports (several named ports of one service) is not supported: register one service for each port")
+		return unsupported("Ports (multiple named ports per service) is not supported: register one service for each port")
 	case strings.ContainsFunc(def.Name+def.ID, unicode.IsControl):
-		return invalid("Invalid service: its name and ID must not hold control characters")
+		return invalid("Invalid service: the name and ID must not contain control characters")
 	case def.Port < 0 || def.Port > 65535:
 		return invalid("Invalid service: port %d is not between 0 and 65535", def.Port)
 	case def.SocketPath != "" && (def.Port != 0 || def.Address != ""):
@@ -168,11 +171,11 @@ func refuseService(def ServiceDefinition) error {
 func refuseForeign(what, namespace, partition, token string) error {
 	switch {
 	case namespace != "" && namespace != "default":
-		return invalid("Invalid %s: namespaces are a feature of Consul Enterprise: there is only \"default\"", what)
+		return invalid("Invalid %s: namespaces are a feature of Consul Enterprise; only \"default\" is supported", what)
 	case partition != "" && partition != "default":
-		return invalid("Invalid %s: partitions are a feature of Consul Enterprise: there is only \"default\"", what)
+		return invalid("Invalid %s: partitions are a feature of Consul Enterprise; only \"default\" is supported", what)
 	case token != "":
-		return unsupported("Invalid %s: a token of its own is not supported: this build has no Consul ACLs", what)
+		return unsupported("Invalid %s: a token in the definition is not supported: this build has no Consul ACLs", what)
 	}
 	return nil
 }
@@ -224,7 +227,7 @@ func (c *CheckDefinition) id() string {
 	return c.CheckID
 }
 
-// empty reports whether the definition has no fields, as in "Check": {}.
+// empty reports whether the definition has no fields set, as in "Check": {}.
 func (c *CheckDefinition) empty() bool { return reflect.ValueOf(*c).IsZero() }
 
 func (c *CheckDefinition) refusedKind() string {
@@ -236,12 +239,12 @@ func (c *CheckDefinition) refusedKind() string {
 	case c.OSService != "":
 		return "OSService checks"
 	case c.Script != "" || c.Shell != "":
-		return "checks by a shell (Script, Shell)"
+		return "shell checks (Script, Shell)"
 	}
 	return ""
 }
 
-// kind returns the type of a check; empty if the definition has none, or more than one.
+// kind returns the check type, or "" if the definition specifies no type or more than one.
 func (c *CheckDefinition) kind() string {
 	kinds := make([]string, 0, 1)
 	for _, k := range []struct {
@@ -269,7 +272,7 @@ func (a *Agent) check(c *CheckDefinition, local bool) *Error {
 	if kind := c.refusedKind(); kind != "" {
 		err := unsupported("%s are not supported", kind)
 		if c.Script != "" {
-			err.Hint = `name the program and its arguments in args, such as ["/bin/sh", "-c", "…"]`
+			err.Hint = `specify the program and its arguments in args, such as ["/bin/sh", "-c", "…"]`
 		}
 		return err
 	}
@@ -290,18 +293,18 @@ func (a *Agent) check(c *CheckDefinition, local bool) *Error {
 		}
 	case typeHTTP:
 		if strings.HasPrefix(strings.ToLower(c.HTTP), "https:") && a.o.Secure == nil {
-			return unsupported("checks over TLS are not set up on this agent")
+			return unsupported("TLS checks are not configured on this agent")
 		}
 	case typeTCP, typeUDP, typeGRPC:
 		if (c.TCPUseTLS || c.GRPCUseTLS) && a.o.Secure == nil {
-			return unsupported("checks over TLS are not set up on this agent")
+			return unsupported("TLS checks are not configured on this agent")
 		}
 	}
 	if err := c.refuseTarget(kind); err != nil {
 		if !local {
 			return err
 		}
-		a.o.Log.Warn("a check of the configuration will always be critical", "check", c.ID, "error", err) // Consul starts with it too
+		a.o.Log.Warn("a check in the configuration has an invalid target and will always be critical", "check", c.ID, "error", err) // Consul also starts with such a check
 	}
 	if c.Status == "" {
 		c.Status = Critical
@@ -317,7 +320,7 @@ func (c *CheckDefinition) refuseTarget(kind string) *Error {
 	switch kind {
 	case typeHTTP:
 		if u, err := url.Parse(c.HTTP); err != nil || u.Host == "" || u.Scheme != "http" && u.Scheme != "https" {
-			return invalid("HTTP must be a URL of http or https")
+			return invalid("HTTP must be an http or https URL")
 		}
 	case typeTCP, typeUDP, typeGRPC:
 		address, _, _ := strings.Cut(c.TCP+c.UDP+c.GRPC, "/")
@@ -341,7 +344,7 @@ func (c *CheckDefinition) refuseNumbers(kind string) *Error {
 	case c.TTL < 0 || kind == "" && c.Interval == 0:
 		return invalid("TTL must be > 0 for TTL checks")
 	case kind == "":
-		return invalid("Interval is given, but nothing to check: HTTP, TCP, UDP, GRPC or Args")
+		return invalid("Interval requires one of HTTP, TCP, UDP, GRPC or Args")
 	case kind != typeTTL && kind != typeAlias && c.Interval <= 0:
 		return invalid("Interval must be > 0 for Script, HTTP, H2PING, TCP, UDP or OSService checks")
 	case c.Timeout < 0 || c.Interval < 0 || c.DeregisterCriticalServiceAfter < 0:

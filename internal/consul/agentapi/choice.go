@@ -8,33 +8,34 @@ import (
 	"holdfast.dev/holdfast/internal/base/wait"
 )
 
-// The back-off from a server that failed.
+// Backoff limits for a server that has failed.
 const (
 	minBackoff = 100 * time.Millisecond
 	maxBackoff = 10 * time.Second
 )
 
-// health is the state of one server.
+// health tracks the recent failures of one server.
 type health struct {
 	failures int
-	until    time.Time // it is not asked before this time
+	until    time.Time // the server is skipped until this time
 }
 
-// choice decides which server is asked. It stays with the server that answered last. If that one fails, it chooses at random among those
-// that have not failed recently, so that the agents of a failed server are spread over the others.
+// choice selects the server to call. It sticks to the server that responded last. If that server
+// fails, it picks at random among the servers that have not failed recently, which spreads the
+// failed server's agents over the others.
 //
-// adminclient.Client has simpler rules, because it makes single requests for a person who waits. Thousands of agents send requests all the time, and
-// their writes must not be done twice.
+// adminclient.Client uses simpler rules, because it makes single interactive requests. Here,
+// thousands of agents send requests continuously, and their writes must not be applied twice.
 type choice struct {
 	now  func() time.Time
 	intn func(int) int
 
 	mu      sync.Mutex
 	current string
-	servers map[string]*health // those that have failed
+	servers map[string]*health // servers that have failed
 }
 
-// pick returns the server to ask, or how long to wait before one may be asked again.
+// pick returns the server to call, or how long to wait if all servers are backing off.
 func (c *choice) pick(known []string) (address string, pause time.Duration) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -64,7 +65,8 @@ func (c *choice) pick(known []string) (address string, pause time.Duration) {
 	return c.current, 0
 }
 
-// order returns the known servers with the one that pick chooses first, and those that have failed last.
+// order sorts the known servers by preference: the result of pick comes first, and failed servers
+// come last.
 func (c *choice) order(known []string) []string {
 	first, _ := c.pick(known)
 	c.mu.Lock()
@@ -81,14 +83,14 @@ func (c *choice) order(known []string) []string {
 	return slices.SortedStableFunc(slices.Values(known), func(a, b string) int { return rank(a) - rank(b) })
 }
 
-// well records that a server has answered.
+// well records that a server responded.
 func (c *choice) well(address string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()
 	delete(c.servers, address)
 }
 
-// failed records that a server has not answered.
+// failed records that a server did not respond.
 func (c *choice) failed(address string) {
 	c.mu.Lock()
 	defer c.mu.Unlock()

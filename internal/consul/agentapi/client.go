@@ -22,22 +22,23 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// The timeouts of a client.
+// Client timeouts.
 const (
 	dialTime    = 5 * time.Second
-	attemptTime = callTime + 2*time.Second // for the answer of one server, in addition to the wait time of a blocking query
+	attemptTime = callTime + 2*time.Second // per attempt, in addition to the wait time of a blocking query
 	holdTime    = 7 * time.Second          // how long failed calls are retried before the error is returned
-	pingTime    = 5 * time.Second          // until a silent server gets a ping, and for the answer to the ping
+	pingTime    = 5 * time.Second          // idle time before a ping is sent, and timeout for the reply
 )
 
 // ClientOptions configure a Client. Servers, Dial, Intn, Now and After are required.
 type ClientOptions struct {
 	// Servers returns the known servers as host:port. It is called before every attempt.
 	Servers func() []string
-	// Dial opens a connection to a server. If the cluster has TLS, it authenticates both ends and offers Protocol.
+	// Dial opens a connection to a server. If the cluster uses TLS, it performs mutual
+	// authentication and offers Protocol through ALPN.
 	Dial func(ctx context.Context, address string) (net.Conn, error)
-	// Plain says that Dial's connections are plain text. It is used for error messages, because a server with TLS closes such
-	// connections without an answer.
+	// Plain is true if Dial returns unencrypted connections. It is used only to improve error
+	// messages, because a TLS server closes such connections without responding.
 	Plain bool
 	// Intn returns a random number in [0, n). It must be safe for concurrent use.
 	Intn  func(n int) int
@@ -46,7 +47,8 @@ type ClientOptions struct {
 	Log   *slog.Logger
 }
 
-// Client calls the RPC of servers. It stays with one server as long as that one answers.
+// Client is the client side of the RPC. It keeps using one server for as long as that server
+// responds.
 type Client struct {
 	o         ClientOptions
 	choice    choice
@@ -54,13 +56,13 @@ type Client struct {
 	conns     conns
 }
 
-// NewClient returns a client. It connects at the first call.
+// NewClient returns a client, which connects on the first call.
 func NewClient(o ClientOptions) *Client {
 	if o.Log == nil {
 		o.Log = slog.New(slog.DiscardHandler)
 	}
 	var protocols http.Protocols
-	protocols.SetUnencryptedHTTP2(true) // "unencrypted" only for net/http: Dial does TLS
+	protocols.SetUnencryptedHTTP2(true) // unencrypted only from net/http's point of view; Dial handles TLS
 	c := &Client{o: o, choice: choice{now: o.Now, intn: o.Intn, servers: map[string]*health{}}}
 	c.transport = &http.Transport{
 		Protocols:              &protocols,
@@ -84,14 +86,14 @@ func (c *Client) dial(ctx context.Context, address string) (net.Conn, error) {
 	return c.conns.add(conn, address)
 }
 
-// Close closes every connection. Calls under way and all later calls fail.
+// Close closes all connections. In-flight and later calls fail.
 func (c *Client) Close() {
 	c.conns.close()
 	c.transport.CloseIdleConnections()
 }
 
-// Discover has a server apply operations: all or none. Once a server may have received the call, it is not repeated, and a failure is
-// ErrUnknownOutcome.
+// Discover applies operations atomically on a server. Once a server may have received the call, it
+// is not retried, and a failure is reported as ErrUnknownOutcome.
 func (c *Client) Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error) {
 	if err := may(who); err != nil {
 		return catalog.Outcome{}, err
@@ -107,7 +109,7 @@ func (c *Client) Discover(ctx context.Context, who policy.Principal, ops []catal
 	return outcome, nil
 }
 
-// Lookup queries the catalog or the key-value store.
+// Lookup queries the catalog or the KV store.
 func (c *Client) Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (found core.Answer, err error) {
 	if err := may(who); err != nil {
 		return core.Answer{}, err
@@ -116,7 +118,7 @@ func (c *Client) Lookup(ctx context.Context, who policy.Principal, r core.Lookup
 	until := c.o.Now().Add(r.Wait)
 	_, err = c.ask(ctx, question{
 		path: pathLookup, until: until,
-		compose: func() ([]byte, time.Duration) { // a repeated blocking query waits only for the remaining time
+		compose: func() ([]byte, time.Duration) { // a retried blocking query waits only for the remaining time
 			q := r
 			if r.Wait > 0 {
 				q.Wait = max(until.Sub(c.o.Now()), time.Millisecond)
@@ -128,7 +130,8 @@ func (c *Client) Lookup(ctx context.Context, who policy.Principal, r core.Lookup
 	return found, err
 }
 
-// RenewSession renews a session. Renewing twice does no harm, so the call is repeated at another server like a query.
+// RenewSession renews a session. Renewal is idempotent, so the call is retried on another server
+// like a query.
 func (c *Client) RenewSession(ctx context.Context, who policy.Principal, id string) (s catalog.Session, err error) {
 	if err := may(who); err != nil {
 		return catalog.Session{}, err
@@ -156,8 +159,8 @@ func (c *Client) Servers(ctx context.Context, who policy.Principal) (servers []c
 	return servers, err
 }
 
-// Join requests to become a member. It is not repeated once a server may have received it, but the caller may repeat it: a second request
-// with the same node id changes nothing.
+// Join requests cluster membership. It is not retried once a server may have received it. The
+// caller may retry safely, because a second request with the same node ID has no effect.
 func (c *Client) Join(ctx context.Context, j JoinRequest) (JoinAnswer, error) {
 	body, err := c.ask(ctx, question{path: pathJoin, body: appendJoin(nil, j), write: true})
 	if err != nil {
@@ -170,7 +173,8 @@ func (c *Client) Join(ctx context.Context, j JoinRequest) (JoinAnswer, error) {
 	return answer, nil
 }
 
-// Free reports whether the server at address belongs to no cluster yet. It returns an error if the server does not answer.
+// Free reports whether the server at address is not yet part of a cluster. It returns an error if
+// the server does not respond.
 func (c *Client) Free(ctx context.Context, address string) (bool, error) {
 	_, err := c.attempt(ctx, address, question{path: pathServers})
 	if errors.Is(err, ErrNotMember) {
@@ -179,35 +183,36 @@ func (c *Client) Free(ctx context.Context, address string) (bool, error) {
 	return false, err
 }
 
-// may returns an error unless who has full rights: servers check only the rights of the agent, not those of its callers.
+// may returns an error unless the principal has full permissions, because servers authorize only
+// the agent and not its callers.
 func may(who policy.Principal) error {
 	if who.Kind() == policy.System || who.OpenWhenAuthOff() {
 		return nil
 	}
-	return ErrNotAllowed.WithHint("the servers know only the agent, not its callers")
+	return ErrNotAllowed.WithHint("the servers authorize only the agent, not its callers; send the request to a server")
 }
 
-// question is one call, and how to handle its failure.
+// question describes one call and its retry policy.
 type question struct {
 	path    string
 	body    []byte
 	compose func() (body []byte, wait time.Duration) // if not nil, builds the body for every attempt
-	until   time.Time                                // end of a blocking query
-	write   bool                                     // do not repeat the call once a server may have received it
-	take    func([]byte) error                       // decodes an answer; if it fails, the answer is ignored
+	until   time.Time                                // deadline of a blocking query
+	write   bool                                     // do not retry once a server may have received the call
+	take    func([]byte) error                       // decodes the response; an error fails the attempt
 
-	// Calls of any size and length; see snapshot.go.
-	file    *sentFile                 // the body of the request
-	receive func(*bufio.Reader) error // takes the result as it comes
-	spent   func() bool               // reports whether the call cannot be repeated any more
+	// These fields are for streaming calls; see snapshot.go.
+	file    *sentFile                 // the request body
+	receive func(*bufio.Reader) error // consumes the streamed result
+	spent   func() bool               // reports whether the call can no longer be retried
 }
 
-// ask asks one server after the other until one has answered.
+// ask tries the servers in turn until one responds.
 func (c *Client) ask(ctx context.Context, q question) ([]byte, error) {
-	var hold <-chan time.Time // starts at the first of several consecutive failures
+	var hold <-chan time.Time // starts at the first of a run of consecutive failures
 	last := error(ErrNoAnswer)
 	var tried []string
-	var held error // the answer of a server that has itself waited for a leader
+	var held error // error from a server that has already waited for a leader
 	for {
 		servers := c.o.Servers()
 		if len(servers) == 0 {
@@ -226,9 +231,9 @@ func (c *Client) ask(ctx context.Context, q question) ([]byte, error) {
 			}
 			last, tried = err, append(tried, address)
 			c.choice.failed(address)
-			c.o.Log.Debug("a server did not answer an agent's call", "server", address, "call", q.path, "error", err)
+			c.o.Log.Debug("agent RPC to server failed", "server", address, "call", q.path, "error", err)
 			if now := c.o.Now(); now.Sub(begun) > holdTime && now.Before(q.until) {
-				hold = nil // the server was fine for a while: it had waited for a change
+				hold = nil // the server held the blocking query for a while, so it was healthy until now
 			} else if now.Sub(begun) > holdTime/2 && errors.Is(err, core.ErrNoLeader) && (hold != nil || !now.Before(q.until)) {
 				held = err
 			}
@@ -252,13 +257,13 @@ func (c *Client) ask(ctx context.Context, q question) ([]byte, error) {
 // failure is the error of a failed attempt.
 type failure struct {
 	err    error
-	unseen bool // no server has started to process the call
+	unseen bool // no server has started processing the call
 }
 
 func (f *failure) Error() string { return f.err.Error() }
 func (f *failure) Unwrap() error { return f.err }
 
-// repeatable reports whether a failed call may be tried at another server.
+// repeatable reports whether a failed call may be retried on another server.
 func repeatable(err error, write bool) bool {
 	var f *failure
 	if !errors.As(err, &f) {
@@ -271,7 +276,7 @@ func repeatable(err error, write bool) bool {
 	return !write && kind == fault.Unavailable
 }
 
-// passOn returns the error for the caller.
+// passOn converts the error of an attempt to the error that the caller sees.
 func passOn(ctx context.Context, err error) error {
 	var f *failure
 	if errors.As(err, &f) {
@@ -283,7 +288,7 @@ func passOn(ctx context.Context, err error) error {
 	return err
 }
 
-// attempt calls one server. Every error is a *failure, or a fault that the server has returned.
+// attempt calls one server. Every error is either a *failure or a fault returned by the server.
 func (c *Client) attempt(ctx context.Context, address string, q question) ([]byte, error) {
 	body, wait := q.body, time.Duration(0)
 	if q.compose != nil {
@@ -298,10 +303,10 @@ func (c *Client) attempt(ctx context.Context, address string, q question) ([]byt
 	traced := httptrace.WithClientTrace(ctx, &httptrace.ClientTrace{GotConn: func(httptrace.GotConnInfo) { sent.Store(true) }})
 	r, err := http.NewRequestWithContext(traced, http.MethodPost, "http://"+address+q.path, bytes.NewReader(body))
 	if err != nil {
-		return nil, ErrNoServers.WithHint("the address of a server is not host:port")
+		return nil, ErrNoServers.WithHint("a server address is not in host:port form")
 	}
 	if q.write {
-		r.GetBody = nil // net/http must not send it twice
+		r.GetBody = nil // keep net/http from retrying the request
 	}
 	if q.file != nil {
 		r.Body, r.ContentLength = q.file, -1
@@ -312,7 +317,7 @@ func (c *Client) attempt(ctx context.Context, address string, q question) ([]byt
 		return nil, &failure{err: err, unseen: true}
 	}
 	if err != nil {
-		c.o.Log.Debug("an agent's call broke", "server", address, "error", err)
+		c.o.Log.Debug("agent RPC transport error", "server", address, "error", err)
 		lost := &failure{err: c.cause(address, err), unseen: !sent.Load()}
 		if errors.Is(err, ErrBadAnswer) || errors.Is(err, ErrTooLarge) {
 			lost.err = err
@@ -326,11 +331,11 @@ func (c *Client) attempt(ctx context.Context, address string, q question) ([]byt
 	return c.judge(q, answer)
 }
 
-// cause returns the reason why a server could not be called.
+// cause returns an error that explains why a server could not be called.
 func (c *Client) cause(address string, err error) error {
 	var d *dialError
 	if alert := c.conns.refusal(address); alert != nil && !errors.As(err, &d) {
-		return ErrRefused.WithHint("%s says %q. It requires a certificate from a CA in its ca_file: set tls.defaults.cert_file and key_file", address, alert.Error())
+		return ErrRefused.WithHint("%s responded with %q. The server requires a certificate from a CA in its ca_file: set tls.defaults.cert_file and key_file", address, alert.Error())
 	}
 	var (
 		unknown x509.UnknownAuthorityError
@@ -338,10 +343,10 @@ func (c *Client) cause(address string, err error) error {
 		other   x509.HostnameError
 	)
 	if errors.As(err, &unknown) || errors.As(err, &invalid) || errors.As(err, &other) {
-		return ErrDistrust.WithHint("%s: %s; see tls.defaults.ca_file", address, plain(err))
+		return ErrDistrust.WithHint("%s: %s; check tls.defaults.ca_file", address, plain(err))
 	}
 	if c.o.Plain && !errors.As(err, &d) {
-		return ErrNoAnswer.WithHint("%s: %s. This agent speaks plain text; if the servers have certificates, it needs them too: tls.defaults.ca_file, cert_file and key_file", address, plain(err))
+		return ErrNoAnswer.WithHint("%s: %s. This agent does not use TLS; if the servers do, set tls.defaults.ca_file, cert_file and key_file", address, plain(err))
 	}
 	return ErrNoAnswer.WithHint("%s: %s", address, plain(err))
 }
@@ -352,16 +357,17 @@ type dialError struct{ err error }
 func (e *dialError) Error() string { return e.err.Error() }
 func (e *dialError) Unwrap() error { return e.err }
 
-// plain returns the text of an error without the prefix of net/http.
+// plain returns the text of an error without the prefix that net/http adds.
 func plain(err error) string {
 	var d *dialError
 	if errors.As(err, &d) {
 		return d.Error()
 	}
-	return "the connection broke"
+	return "the connection was lost"
 }
 
-// exchange sends a request and reads the whole answer, or has receive take the result as it comes.
+// exchange sends a request and reads the whole response. If receive is set, a successful result is
+// streamed to it instead.
 func (c *Client) exchange(r *http.Request, receive func(*bufio.Reader) error) ([]byte, error) {
 	response, err := c.transport.RoundTrip(r)
 	if err != nil {
@@ -372,7 +378,7 @@ func (c *Client) exchange(r *http.Request, receive func(*bufio.Reader) error) ([
 		return nil, errNoCall
 	}
 	if response.StatusCode != http.StatusOK || response.Header.Get("Content-Type") != contentType {
-		return nil, ErrBadAnswer.WithHint("it answered with status %d", response.StatusCode)
+		return nil, ErrBadAnswer.WithHint("the server responded with HTTP status %d", response.StatusCode)
 	}
 	body := bufio.NewReader(response.Body)
 	if receive != nil {
@@ -391,7 +397,7 @@ func (c *Client) exchange(r *http.Request, receive func(*bufio.Reader) error) ([
 	return answer, nil
 }
 
-// judge decodes an answer.
+// judge decodes a response into a result or a failure.
 func (c *Client) judge(q question, answer []byte) ([]byte, error) {
 	r := reader{wire.Reader{B: answer}}
 	switch head := r.Byte(); {

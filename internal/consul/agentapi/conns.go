@@ -8,15 +8,17 @@ import (
 	"time"
 )
 
-// alertWait limits how long a connection whose first writes failed is read for the server's alert.
+// alertWait is how long to wait for the server's TLS alert after the first write on a connection
+// fails.
 const alertWait = time.Second
 
-// conns are the open connections of a client.
+// conns tracks the open connections of a client.
 type conns struct {
-	mu     sync.Mutex // a leaf
+	mu     sync.Mutex // leaf lock
 	open   map[*openConn]struct{}
 	closed bool
-	// refused holds the TLS alerts with which servers refused a connection, by address. In TLS 1.3 they come after the handshake.
+	// refused holds the TLS alert with which each server rejected a connection, by address. In TLS
+	// 1.3, the alert arrives after the handshake.
 	refused map[string]error
 }
 
@@ -28,14 +30,14 @@ type openConn struct {
 	answered atomic.Bool
 }
 
-// Read reads from the connection, and records the reason if the server refuses this agent.
+// Read reads from the connection, and records the TLS alert if the server rejects this agent.
 func (c *openConn) Read(b []byte) (int, error) {
 	n, err := c.Conn.Read(b)
 	if n > 0 {
 		c.answered.Store(true)
 	}
 	var alert *net.OpError
-	if errors.As(err, &alert) && alert.Op == "remote error" { // crypto/tls uses this name for alerts from the other end
+	if errors.As(err, &alert) && alert.Op == "remote error" { // crypto/tls uses this Op for alerts from the peer
 		c.of.mu.Lock()
 		defer c.of.mu.Unlock()
 		if c.of.refused == nil {
@@ -57,14 +59,15 @@ func (c *openConn) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// refusal returns the reason why the server at an address has refused this agent; nil if it has answered since.
+// refusal returns the alert with which the server at address rejected this agent, or nil if the
+// server has responded since then.
 func (s *conns) refusal(address string) error {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	return s.refused[address]
 }
 
-// accepted removes the refusal of a server.
+// accepted clears the recorded alert of a server.
 func (s *conns) accepted(address string) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
@@ -83,7 +86,7 @@ func (s *conns) add(conn net.Conn, address string) (net.Conn, error) {
 	s.mu.Lock()
 	defer s.mu.Unlock()
 	if s.closed {
-		_ = conn.Close() // nothing has been sent on it
+		_ = conn.Close() // nothing has been sent yet
 		return nil, net.ErrClosed
 	}
 	if s.open == nil {
@@ -94,7 +97,7 @@ func (s *conns) add(conn net.Conn, address string) (net.Conn, error) {
 	return c, nil
 }
 
-// close closes every connection, including those that are opened later.
+// close closes all open connections and rejects any that are opened later.
 func (s *conns) close() {
 	s.mu.Lock()
 	s.closed = true

@@ -9,14 +9,15 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// Operator answers the requests of `consul operator`. They are rare, so both bodies are JSON.
+// Operator handles `consul operator` requests. These calls are rare, so requests and responses use
+// JSON.
 type Operator interface {
 	Operate(ctx context.Context, who policy.Principal, r autopilot.Request) (autopilot.Answer, error)
 }
 
-var errNoOperator = fault.New(fault.Unsupported, "only servers of `holdfast consul agent` answer `consul operator`").WithHint("use `holdfast status` and `holdfast ctl member` with an admin certificate")
+var errNoOperator = fault.New(fault.Unsupported, "only servers started with `holdfast consul agent` support `consul operator`").WithHint("use `holdfast status` and `holdfast ctl member` with an admin certificate")
 
-// Operate has a server answer a request of `consul operator`.
+// Operate sends a `consul operator` request to a server.
 func (c *Client) Operate(ctx context.Context, who policy.Principal, r autopilot.Request) (answer autopilot.Answer, err error) {
 	if err := may(who); err != nil {
 		return answer, err

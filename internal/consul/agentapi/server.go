@@ -18,7 +18,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// Directory is the catalog from which a server answers. Core implements it.
+// Directory is the catalog that a server exposes. Package core implements it.
 type Directory interface {
 	Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error)
 	Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (core.Answer, error)
@@ -26,19 +26,20 @@ type Directory interface {
 	Servers(ctx context.Context, who policy.Principal) ([]core.Server, error)
 }
 
-// The timeouts of a server.
+// Server timeouts and limits.
 const (
-	bodyTime     = 15 * time.Second // for reading a request's body
-	answerTime   = time.Minute      // for writing an answer
+	bodyTime     = 15 * time.Second // for reading a request body
+	answerTime   = time.Minute      // for writing a response
 	callTime     = 30 * time.Second // for a call, in addition to the wait time of a blocking query
-	drainTime    = 2 * time.Second  // for calls under way when the server stops
-	idleTime     = 10 * time.Minute // until an idle connection is closed
-	silenceTime  = 30 * time.Second // until a silent connection gets a ping
-	verdictTime  = 15 * time.Second // for the answer to the ping
-	streamsLimit = 1 << 10          // concurrent calls on one connection
+	drainTime    = 2 * time.Second  // for in-flight calls at shutdown
+	idleTime     = 10 * time.Minute // before an idle connection is closed
+	silenceTime  = 30 * time.Second // before a silent connection is pinged
+	verdictTime  = 15 * time.Second // for the reply to a ping
+	streamsLimit = 1 << 10          // concurrent calls per connection
 
-	// Bodies are read before rights are checked. Any number of bodies up to smallBody are read at the same time, but only
-	// largeBodies longer ones. So a client that sends many bodies slowly cannot fill the memory.
+	// Bodies are read before authorization. Any number of bodies up to smallBody bytes may be read
+	// concurrently, but at most largeBodies larger ones. This keeps a client from exhausting memory
+	// by sending many bodies slowly.
 	smallBody   = 64 << 10
 	largeBodies = 32
 )
@@ -46,29 +47,33 @@ const (
 // ServerOptions configure a Server.
 type ServerOptions struct {
 	Directory Directory
-	// Principal returns the principal of an accepted connection. If it is nil, every connection is Nobody.
+	// Principal returns the principal of an accepted connection. If it is nil, every connection is
+	// policy.Nobody.
 	Principal func(net.Conn) policy.Principal
-	// Join admits a new member, if who may become one. If it is nil, every request is refused.
+	// Join admits a new member if the principal is allowed to join. If it is nil, all join requests
+	// are rejected.
 	Join func(ctx context.Context, who policy.Principal, j JoinRequest) (JoinAnswer, error)
-	// Standing answers another server that asks whether this one belongs to a cluster. If it is nil, the call is unknown.
+	// Standing responds to another server that asks whether this server belongs to a cluster. If it
+	// is nil, the call is not registered.
 	Standing func(who policy.Principal, question []byte) ([]byte, error)
-	// Snapshots saves and restores everything at once. If it is nil, every request is refused.
+	// Snapshots saves and restores snapshots of the Consul state. If it is nil, all snapshot
+	// requests are rejected.
 	Snapshots Snapshots
-	// Operator answers `consul operator`. If it is nil, every request is refused.
+	// Operator handles `consul operator` requests. If it is nil, they are rejected.
 	Operator Operator
 	Log      *slog.Logger
 
-	MaxActive   int // concurrent calls on all connections; 0: 1,024
-	MaxBlocking int // blocking queries on all connections; 0: 16,384
+	MaxActive   int // concurrent calls across all connections; defaults to 1,024
+	MaxBlocking int // blocking queries across all connections; defaults to 16,384
 }
 
 // Server serves the RPC.
 type Server struct {
 	o                       ServerOptions
-	active, blocking, large chan struct{} // one token for each call
+	active, blocking, large chan struct{} // semaphores with one token per call
 }
 
-// NewServer returns a server. Serve runs it.
+// NewServer returns a server. Call Serve to run it.
 func NewServer(o ServerOptions) *Server {
 	if o.MaxActive == 0 {
 		o.MaxActive = 1 << 10
@@ -84,20 +89,20 @@ func NewServer(o ServerOptions) *Server {
 
 type callerKey struct{}
 
-// caller holds the values that all calls of one connection share.
+// caller holds the values shared by all calls on one connection.
 type caller struct {
 	who      policy.Principal
 	stopping context.Context
 }
 
-// Serve answers on the connections of l until ctx ends or l fails. It closes l, and returns once every call has ended.
-// It may run for several listeners.
+// Serve handles connections from l until ctx is done or l fails. It closes l and returns after all
+// calls have finished. It may be called for several listeners.
 func (s *Server) Serve(ctx context.Context, l net.Listener) error {
-	stopping, stop := context.WithCancel(ctx) // ends blocking queries
+	stopping, stop := context.WithCancel(ctx) // cancels blocking queries
 	defer stop()
-	work, abandon := context.WithCancel(context.WithoutCancel(ctx)) // ends the other calls, a little later
+	work, abandon := context.WithCancel(context.WithoutCancel(ctx)) // cancels the other calls after the drain period
 	defer abandon()
-	var calls sync.RWMutex // held for reading by every call
+	var calls sync.RWMutex // read-locked by every call
 	handler := s.handler()
 	hs := s.httpServer()
 	hs.Handler = http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
@@ -137,7 +142,7 @@ func (s *Server) Serve(ctx context.Context, l net.Listener) error {
 
 func (s *Server) httpServer() *http.Server {
 	var protocols http.Protocols
-	protocols.SetUnencryptedHTTP2(true) // "unencrypted" only for net/http: the listener does TLS
+	protocols.SetUnencryptedHTTP2(true) // unencrypted only from net/http's point of view; the listener handles TLS
 	return &http.Server{
 		ReadHeaderTimeout: bodyTime,
 		IdleTimeout:       idleTime,
@@ -150,7 +155,8 @@ func (s *Server) httpServer() *http.Server {
 	}
 }
 
-// plainListener hides from net/http that a connection uses TLS: the handshake is already done, and the client is identified.
+// plainListener hides TLS from net/http, because the handshake is already complete and the client
+// is authenticated.
 type plainListener struct{ net.Listener }
 
 func (l plainListener) Accept() (net.Conn, error) {
@@ -163,7 +169,7 @@ func (l plainListener) Accept() (net.Conn, error) {
 
 type plainConn struct{ net.Conn }
 
-// call handles one kind of call: it gets the body of a request and returns the body of the answer.
+// call handles one type of RPC. It takes the request body and returns the response body.
 type call func(ctx context.Context, from caller, body []byte) ([]byte, error)
 
 func (s *Server) handler() http.Handler {
@@ -181,13 +187,13 @@ func (s *Server) handler() http.Handler {
 	return mux
 }
 
-// refusal is the error of a call that the server has not started to process.
+// refusal is the error for a call that the server rejected before it started processing.
 type refusal struct{ err error }
 
 func (r refusal) Error() string { return r.err.Error() }
 func (r refusal) Unwrap() error { return r.err }
 
-// serve does the common work of all calls.
+// serve performs the steps that are common to all calls.
 func (s *Server) serve(w http.ResponseWriter, r *http.Request, c call) {
 	from, _ := r.Context().Value(callerKey{}).(caller)
 	if from.who.Kind() == policy.Nobody {
@@ -211,14 +217,14 @@ func (s *Server) serve(w http.ResponseWriter, r *http.Request, c call) {
 	case errors.Is(err, context.DeadlineExceeded):
 		err = core.ErrTimeout
 	case err == nil && len(result) >= maxAnswer:
-		result, err = nil, ErrTooLarge.WithHint("an answer holds at most %d MiB: ask for a longer prefix", maxAnswer>>20)
+		result, err = nil, ErrTooLarge.WithHint("a response is limited to %d MiB: query a longer prefix", maxAnswer>>20)
 	}
 	s.answer(w, result, err)
 }
 
-// admit reads the body of a request, unless too many calls are running.
+// admit reads the request body, unless too many calls are running.
 func (s *Server) admit(w http.ResponseWriter, r *http.Request) ([]byte, error) {
-	release, err := s.begin(s.active, "are at work")
+	release, err := s.begin(s.active, "are running")
 	if err != nil {
 		return nil, err
 	}
@@ -230,19 +236,19 @@ func (s *Server) admit(w http.ResponseWriter, r *http.Request) ([]byte, error) {
 	return body, nil
 }
 
-// begin takes a token; release returns it.
+// begin acquires a token from a semaphore, and release returns it.
 func (s *Server) begin(tokens chan struct{}, do string) (release func(), err error) {
 	select {
 	case tokens <- struct{}{}:
 		return func() { <-tokens }, nil
 	default:
-		return nil, refusal{ErrBusy.WithHint("%d calls of agents %s at this server; another server may have room", cap(tokens), do)}
+		return nil, refusal{ErrBusy.WithHint("%d agent calls %s on this server; try another server", cap(tokens), do)}
 	}
 }
 
 // work calls f while holding a token of s.active.
 func (s *Server) work(ctx context.Context, f func(context.Context) error) error {
-	release, err := s.begin(s.active, "are at work")
+	release, err := s.begin(s.active, "are running")
 	if err != nil {
 		return err
 	}
@@ -254,7 +260,7 @@ func (s *Server) work(ctx context.Context, f func(context.Context) error) error 
 
 func (s *Server) readRequest(w http.ResponseWriter, r *http.Request) ([]byte, error) {
 	if r.Header.Get("Content-Type") != contentType {
-		return nil, ErrMalformed.WithHint("this port speaks %s between agents; Consul's HTTP API is on the http and https ports", Protocol)
+		return nil, ErrMalformed.WithHint("this port serves the agent protocol %s; Consul's HTTP API is on the http and https ports", Protocol)
 	}
 	control := http.NewResponseController(w)
 	if err := control.SetReadDeadline(time.Now().Add(bodyTime)); err != nil {
@@ -263,7 +269,7 @@ func (s *Server) readRequest(w http.ResponseWriter, r *http.Request) ([]byte, er
 	bounded := http.MaxBytesReader(w, r.Body, maxRequest)
 	body, err := io.ReadAll(io.LimitReader(bounded, smallBody))
 	if err == nil && len(body) == smallBody {
-		release, busy := s.begin(s.large, "bring more than 64 KiB")
+		release, busy := s.begin(s.large, "are uploading more than 64 KiB")
 		if busy != nil {
 			return nil, busy
 		}
@@ -275,9 +281,9 @@ func (s *Server) readRequest(w http.ResponseWriter, r *http.Request) ([]byte, er
 	var large *http.MaxBytesError
 	switch {
 	case errors.As(err, &large):
-		return nil, ErrTooLarge.WithHint("a request holds at most %d MiB", maxRequest>>20)
+		return nil, ErrTooLarge.WithHint("a request is limited to %d MiB", maxRequest>>20)
 	case err != nil:
-		return nil, ErrMalformed.WithHint("its body is incomplete")
+		return nil, ErrMalformed.WithHint("the request body is incomplete")
 	}
 	return body, control.SetReadDeadline(time.Time{})
 }
@@ -290,7 +296,7 @@ func (s *Server) answer(w http.ResponseWriter, result []byte, err error) {
 		head = appendFault([]byte{answerRefused}, unstarted.err)
 	case err != nil:
 		if fault.From(err).Kind == fault.Internal {
-			s.o.Log.Error("a call of an agent failed", "error", err)
+			s.o.Log.Error("agent RPC failed", "error", err)
 		}
 		head = appendFault([]byte{answerFault}, err)
 	}
@@ -338,7 +344,7 @@ func (s *Server) lookup(ctx context.Context, from caller, body []byte) (result [
 		err = s.work(ctx, look)
 		return result, err
 	}
-	release, err := s.begin(s.blocking, "wait for a change")
+	release, err := s.begin(s.blocking, "are waiting in blocking queries")
 	if err != nil {
 		return nil, err
 	}

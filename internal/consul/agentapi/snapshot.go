@@ -14,21 +14,22 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// Snapshots can be of any size, so both ends pass them on as they come. A snapshot that is cut off ends in an error of the HTTP/2 stream.
+// Snapshots can be of any size, so both sides stream them. A truncated snapshot results in an
+// HTTP/2 stream error.
 
-// Snapshots saves and restores everything that Consul has too; see package consulapi.
+// Snapshots saves and restores snapshots of the Consul state; see package consulapi.
 type Snapshots interface {
 	SaveSnapshot(ctx context.Context, who policy.Principal, stale bool, begin func(index uint64) io.Writer) error
 	RestoreSnapshot(ctx context.Context, who policy.Principal, file io.ReadCloser) (leftOut string, err error)
 }
 
 var (
-	errNoSnapshots = fault.New(fault.Denied, "an agent may not save or restore everything").WithHint("ask a server's own HTTP API, as an admin")
-	// errNoCall is the answer of a server that runs an earlier version.
-	errNoCall = fault.New(fault.Unavailable, "the server runs an earlier version, which cannot do this for an agent").WithHint("ask the server itself, or upgrade it")
+	errNoSnapshots = fault.New(fault.Denied, "an agent is not allowed to save or restore snapshots").WithHint("use a server's HTTP API as an admin")
+	// errNoCall means that the server runs an earlier version that lacks the call.
+	errNoCall = fault.New(fault.Unavailable, "the server runs an earlier version that does not support this request from an agent").WithHint("send the request directly to the server, or upgrade the server")
 )
 
-// SaveSnapshot has a server write a snapshot to what begin returns.
+// SaveSnapshot streams a snapshot from a server to the writer that begin returns.
 func (c *Client) SaveSnapshot(ctx context.Context, who policy.Principal, stale bool, begin func(index uint64) io.Writer) error {
 	if err := may(who); err != nil {
 		return err
@@ -49,7 +50,7 @@ func (c *Client) SaveSnapshot(ctx context.Context, who policy.Principal, stale b
 	return err
 }
 
-// RestoreSnapshot has a server replace everything by what a snapshot has.
+// RestoreSnapshot uploads a snapshot to a server, which replaces the Consul state with it.
 func (c *Client) RestoreSnapshot(ctx context.Context, who policy.Principal, file io.ReadCloser) (leftOut string, err error) {
 	if err := may(who); err != nil {
 		return "", err
@@ -60,7 +61,7 @@ func (c *Client) RestoreSnapshot(ctx context.Context, who policy.Principal, file
 	return string(body), err
 }
 
-// longCall admits a call whose request or answer is passed on as it comes.
+// longCall admits a call with a streamed request or response.
 func (s *Server) longCall(r *http.Request) (from caller, release func(), err error) {
 	from, _ = r.Context().Value(callerKey{}).(caller)
 	switch {
@@ -71,7 +72,7 @@ func (s *Server) longCall(r *http.Request) (from caller, release func(), err err
 	case s.o.Snapshots == nil:
 		return from, nil, refusal{errNoSnapshots}
 	}
-	release, err = s.begin(s.active, "are at work")
+	release, err = s.begin(s.active, "are running")
 	return from, release, err
 }
 
@@ -99,7 +100,7 @@ func (s *Server) saveSnapshot(w http.ResponseWriter, r *http.Request) {
 	})
 	switch {
 	case err != nil && out.begun:
-		s.o.Log.Debug("a snapshot for an agent was cut off", "error", err)
+		s.o.Log.Debug("snapshot stream to an agent was interrupted", "error", err)
 		panic(http.ErrAbortHandler)
 	case err != nil && from.stopping.Err() != nil:
 		s.answer(w, nil, refusal{ErrStopping})
@@ -123,7 +124,8 @@ func (s *Server) restoreSnapshot(w http.ResponseWriter, r *http.Request) {
 	s.answer(w, []byte(left), err)
 }
 
-// longAnswer is an answer that begins with the first byte of the result. The caller has answerTime for each part of it.
+// longAnswer is a streamed response whose header is sent with the first byte of the result. Each
+// write must complete within responseTimeout.
 type longAnswer struct {
 	w       http.ResponseWriter
 	control *http.ResponseController
@@ -146,7 +148,7 @@ func (a *longAnswer) Write(b []byte) (int, error) {
 	return a.w.Write(b)
 }
 
-// longRequest is the body of a request. The caller has answerTime for each part of it.
+// longRequest is a streamed request body. Each read must complete within responseTimeout.
 type longRequest struct {
 	body    io.Reader
 	control *http.ResponseController
@@ -160,10 +162,12 @@ func (r *longRequest) Read(b []byte) (int, error) {
 	return r.body.Read(b)
 }
 
-// Close implements io.Closer. What is done with the body may take longer than its last part.
+// Close implements io.Closer. It clears the read deadline, because processing the body may take
+// longer than a single read.
 func (r *longRequest) Close() error { return r.control.SetReadDeadline(time.Time{}) }
 
-// sentFile is a file that can be sent only once. The transport may still try to read it when the call is over.
+// sentFile is a file that can be sent only once. The transport may still try to read it after the
+// call has returned.
 type sentFile struct {
 	io.ReadCloser
 	begun, over atomic.Bool

@@ -8,12 +8,13 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// This file has the calls that a server answers from memory, also without a cluster or a leader. They are not retried.
+// This file contains the calls that a server handles from memory, even without a cluster or a
+// leader. They are not retried.
 
 const (
 	pathStanding = "/agent/1/standing"
 
-	// quickTime is how long one server may take for such a call.
+	// quickTime is the per-server timeout for these calls.
 	quickTime = 3 * time.Second
 )
 
@@ -25,8 +26,8 @@ func (s *Server) standing(ctx context.Context, from caller, body []byte) (result
 	return result, err
 }
 
-// Standing passes a question to ServerOptions.Standing of the server at address. known is false if the server answers, but runs a version
-// without this call.
+// Standing sends body to ServerOptions.Standing on the server at address. known is false if the
+// server responds but runs a version that lacks this call.
 func (c *Client) Standing(ctx context.Context, address string, body []byte) (answer []byte, known bool, err error) {
 	ctx, cancel := context.WithTimeout(ctx, quickTime)
 	defer cancel()
@@ -37,7 +38,7 @@ func (c *Client) Standing(ctx context.Context, address string, body []byte) (ans
 	return answer, err == nil, err
 }
 
-// ServersAt returns the members of the cluster as the server at address knows them, or ErrNotMember.
+// ServersAt returns the cluster members known to the server at address, or ErrNotMember.
 func (c *Client) ServersAt(ctx context.Context, address string) ([]core.Server, error) {
 	ctx, cancel := context.WithTimeout(ctx, quickTime)
 	defer cancel()
@@ -48,8 +49,8 @@ func (c *Client) ServersAt(ctx context.Context, address string) ([]core.Server, 
 	return decodeServers(body)
 }
 
-// ServersNow is like Servers, but asks each server at most once and never pauses. The list is empty if servers answer and none of them
-// belongs to a cluster.
+// ServersNow is like Servers, but tries each server at most once and never backs off. The list is
+// empty if servers respond but none of them belongs to a cluster.
 func (c *Client) ServersNow(ctx context.Context) ([]core.Server, error) {
 	last, answered := error(ErrNoServers), false
 	for _, address := range c.choice.order(c.o.Servers()) {

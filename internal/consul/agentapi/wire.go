@@ -11,7 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// The calls, as paths. Every call is a POST.
+// Request paths. Every call is a POST.
 const (
 	pathDiscover = "/agent/1/discover"
 	pathLookup   = "/agent/1/lookup"
@@ -25,33 +25,33 @@ const (
 	contentType = "application/x-holdfast-agent"
 )
 
-// The values of the first byte of an answer.
+// Values of the first byte of a response.
 const (
 	answerDone    = 0 // the call's result follows
 	answerFault   = 1 // a fault follows; a write may have happened
-	answerRefused = 2 // a fault follows; the server has not started to process the call
+	answerRefused = 2 // a fault follows; the server did not start processing the call
 )
 
-// The size limits of messages.
+// Message size limits.
 const (
-	maxRequest = 4 << 20   // bytes of a request's body
-	maxAnswer  = 128 << 20 // bytes of an answer's body
-	maxText    = 4 << 10   // bytes of a name, an address, a reason
-	maxMembers = 1 << 10   // members or servers in one answer
+	maxRequest = 4 << 20   // request body, in bytes
+	maxAnswer  = 128 << 20 // response body, in bytes
+	maxText    = 4 << 10   // name, address or reason, in bytes
+	maxMembers = 1 << 10   // members or servers per response
 	maxWait    = 11 * time.Minute
 )
 
-// JoinRequest is the request of a server to become a member.
+// JoinRequest is a server's request to join the cluster.
 type JoinRequest struct {
-	Name    string // of the node
-	NodeID  string // UUID; another request with the same one changes nothing
-	Address string // host:port of its RPC for the members
+	Name    string // node name
+	NodeID  string // UUID; repeating a request with the same ID has no effect
+	Address string // host:port at which other members reach the server's RPC
 }
 
-// JoinAnswer has the information that a new member needs.
+// JoinAnswer contains the information that a new member needs.
 type JoinAnswer struct {
 	Cluster uint64
-	Member  uint64 // its own id
+	Member  uint64 // ID of the new member
 	Level   uint32 // the cluster's feature level
 	Members []JoinMember
 }
@@ -60,7 +60,7 @@ type JoinAnswer struct {
 type JoinMember struct {
 	ID      uint64
 	Name    string
-	Address string // host:port of its RPC
+	Address string // host:port of the member's RPC
 	Learner bool
 }
 
@@ -95,7 +95,7 @@ func (r *reader) flag() bool {
 	return c == 1
 }
 
-// count reads the number of following elements, of which each takes at least size bytes.
+// count reads the number of elements that follow, each of which occupies at least size bytes.
 func (r *reader) count(size int) int {
 	n := r.Uvarint()
 	if n > maxMembers || n*uint64(size) > uint64(len(r.B)) {
@@ -212,7 +212,7 @@ func decodeJoinAnswer(b []byte) (JoinAnswer, error) {
 	return a, nil
 }
 
-// appendFault appends the encoding of a fault. It shortens texts that are too long.
+// appendFault appends an encoded fault, truncating a reason or hint that is too long.
 func appendFault(b []byte, err error) []byte {
 	f := fault.From(err)
 	b = append(b, byte(f.Kind))

@@ -11,11 +11,11 @@ import (
 	"holdfast.dev/holdfast/internal/consul/agent"
 )
 
-// agentMetrics answers with the metrics of this agent, as JSON or for Prometheus.
+// agentMetrics returns this agent's metrics in JSON or Prometheus format.
 func (c *call) agentMetrics() error {
 	m := c.api.o.Metrics
 	if m == nil {
-		return refuse(http.StatusNotImplemented, "metrics in Consul's form: a member of `holdfast server` does not serve them; it has its own at --listen-metrics (docs/cluster/alerts.md)")
+		return refuse(http.StatusNotImplemented, "`holdfast server` does not serve metrics in Consul's format; scrape its own metrics at --listen-metrics (docs/cluster/alerts.md)")
 	}
 	if c.query.Get("format") != "prometheus" {
 		summary, err := m.Summary()
@@ -32,7 +32,8 @@ func (c *call) agentMetrics() error {
 	return nil
 }
 
-// agentSelf answers with a description of this agent. Of the configuration it shows only the result of Options.Debug.
+// agentSelf returns a description of this agent. The only configuration that it exposes is the
+// result of Options.Debug.
 func (c *call) agentSelf() error {
 	a := c.api
 	shown := map[string]any{}
@@ -60,7 +61,7 @@ func (c *call) agentSelf() error {
 	})
 }
 
-// agentVersion answers with the version of Consul's API and the commit from which the program was built.
+// agentVersion returns the Consul API version and the commit that the binary was built from.
 func (c *call) agentVersion() error {
 	out := struct{ SHA, BuildDate, HumanVersion, FIPS string }{HumanVersion: c.api.o.Version}
 	if info, ok := debug.ReadBuildInfo(); ok {
@@ -76,16 +77,17 @@ func (c *call) agentVersion() error {
 	return c.ok(out)
 }
 
-// lanOnly refuses requests for the WAN pool, which spans datacenters.
+// lanOnly rejects requests for the WAN pool, which spans datacenters.
 func (c *call) lanOnly() error {
 	wan, err := c.flag("wan")
 	if err == nil && wan {
-		err = refuse(http.StatusBadRequest, "there is no WAN pool: this build knows one datacenter")
+		err = refuse(http.StatusBadRequest, "there is no WAN pool: this build supports only one datacenter")
 	}
 	return err
 }
 
-// agentMembers lists the members of gossip. With one datacenter, the WAN pool consists of its servers, and only servers know it.
+// agentMembers lists the gossip members. With a single datacenter, the WAN pool consists of the
+// local servers and is visible only on servers.
 func (c *call) agentMembers() error {
 	wan, err := c.flag("wan")
 	if err != nil {
@@ -124,7 +126,8 @@ func (c *call) agentJoin() error {
 	return c.done()
 }
 
-// gossipFailed answers with the text of an error of gossip, because it says what could not be reached.
+// gossipFailed passes the text of a gossip error to the client, because it names what could not be
+// reached.
 func (c *call) gossipFailed(err error) error {
 	var own *agent.Error
 	if errors.As(err, &own) {
@@ -140,7 +143,7 @@ func (c *call) agentLeave() error {
 	if err := c.done(); err != nil {
 		return err
 	}
-	_ = http.NewResponseController(c.w).Flush() // the client should get the answer before the listener is closed
+	_ = http.NewResponseController(c.w).Flush() // flush the response before the listener is closed
 	if c.api.o.Left != nil {
 		c.api.o.Left()
 	}
@@ -231,7 +234,7 @@ func (c *call) agentServices() error {
 	return c.ok(out)
 }
 
-// agentService answers with one service. With ?hash it waits until the service has changed.
+// agentService returns one service. With ?hash, it blocks until the service changes.
 func (c *call) agentService() error {
 	if err := c.parseWaiting(); err != nil {
 		return err
@@ -249,7 +252,7 @@ func (c *call) agentService() error {
 		defer cancel()
 	}
 	for {
-		changed := c.api.o.Agent.Changed() // before reading, so that no change is missed
+		changed := c.api.o.Agent.Changed() // subscribe before reading, so that no change is missed
 		s, ok := c.api.o.Agent.Service(c.name)
 		if !ok {
 			return refuse(http.StatusNotFound, "unknown service ID: %s", c.name)
@@ -295,7 +298,7 @@ func (c *call) agentServiceDeregister() error {
 	return c.done()
 }
 
-// ownChecks returns the agent's checks, by id.
+// ownChecks returns the agent's checks, sorted by ID.
 func (c *call) ownChecks() []check {
 	var out []check
 	for _, k := range c.api.o.Agent.Checks() {

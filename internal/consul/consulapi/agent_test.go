@@ -51,7 +51,7 @@ func TestAgentServices(t *testing.T) {
 		{"GET", "/v1/agent/health/service/name/none?format=text", "", 404, "ServiceName none Not Found"},
 		{"GET", "/v1/agent/health/service/name/none", "", 404, "[]"},
 		{"GET", "/v1/agent/health/service/id/none", "", 404, "null"},
-		{"GET", "/v1/agent/health/service/id/web?format=xml", "", 400, "Invalid format: it is json or text"},
+		{"GET", "/v1/agent/health/service/id/web?format=xml", "", 400, "Invalid format: must be json or text"},
 	})
 	for _, x := range []struct {
 		put, body, word string
@@ -239,7 +239,7 @@ func TestEvents(t *testing.T) {
 	}
 	l.run([]exchange{
 		{"PUT", "/v1/event/fire/", "", 400, "Missing name"},
-		{"GET", "/v1/event/list?node=x", "", 400, `Invalid query parameter: "node" - events are listed by name`},
+		{"GET", "/v1/event/list?node=x", "", 400, `Invalid query parameter: "node" - events can be filtered only by name`},
 		{"GET", "/v1/event/list?index=-1", "", 400, "Invalid index"},
 	})
 }
@@ -255,7 +255,7 @@ func TestGossipEndpoints(t *testing.T) {
 	}
 	l.run([]exchange{
 		{"PUT", fmt.Sprintf("/v1/agent/join/127.0.0.1:%d", members[0].Port), "", 200, ""},
-		{"PUT", "/v1/agent/join/127.0.0.1:8301?wan=1", "", 400, "there is no WAN pool: this build knows one datacenter"},
+		{"PUT", "/v1/agent/join/127.0.0.1:8301?wan=1", "", 400, "there is no WAN pool: this build supports only one datacenter"},
 		{"PUT", "/v1/agent/force-leave/dev1?prune", "", 200, ""}, // oneself: nothing happens
 	})
 	if a := l.do("PUT", "/v1/agent/join/127.0.0.1:1", ""); a.status != 500 || a.body == "internal error" || a.body == "" {

@@ -5,14 +5,15 @@ import (
 	"strings"
 )
 
-// ownHealth is the health of one service of this agent.
+// ownHealth is the health of one local service.
 type ownHealth struct {
 	AggregatedStatus string
 	Service          agentService
 	Checks           []check
 }
 
-// ownHealths returns the health of the matching services, sorted by id. The checks of the node count for every service.
+// ownHealths returns the health of the matching local services, sorted by ID. Node-level checks
+// apply to every service.
 func (c *call) ownHealths(match func(s *agentService) bool) []ownHealth {
 	checks := c.ownChecks()
 	out := []ownHealth{}
@@ -33,7 +34,7 @@ func (c *call) ownHealths(match func(s *agentService) bool) []ownHealth {
 	return out
 }
 
-// healthCode returns the HTTP status for a health status, for load balancers.
+// healthCode maps a health status to an HTTP status code for load balancers.
 func healthCode(status string) int {
 	switch status {
 	case "passing":
@@ -44,14 +45,14 @@ func healthCode(status string) int {
 	return http.StatusServiceUnavailable
 }
 
-// answerHealth writes a health status as JSON with its reasons, or as one word with ?format=text.
+// answerHealth writes a health status as JSON with details, or as a single word with ?format=text.
 func (c *call) answerHealth(code int, reason, word string, v any) error {
 	c.w.Header().Set("X-Consul-Reason", reason)
 	text := c.query.Get("format") == "text"
 	switch c.query.Get("format") {
 	case "", "json", "text":
 	default:
-		return refuse(http.StatusBadRequest, "Invalid format: it is json or text")
+		return refuse(http.StatusBadRequest, "Invalid format: must be json or text")
 	}
 	if !c.has("format") && strings.HasPrefix(c.r.Header.Get("Accept"), "text/plain") {
 		text = true
@@ -107,7 +108,7 @@ func healthRank(status string) int {
 	return 2
 }
 
-// headerText returns text of a client in a form that is safe in a header.
+// headerText sanitizes client-supplied text for use in a header.
 func headerText(s string) string {
 	return strings.Map(func(r rune) rune {
 		if r < ' ' || r > '~' {

@@ -10,7 +10,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
-// agentService is a service in the answers of the agent's own endpoints.
+// agentService is the JSON representation of a service in the agent endpoints.
 type agentService struct {
 	Kind              string `json:",omitempty"`
 	ID                string
@@ -42,8 +42,8 @@ func (a *API) wireOwnService(s *catalog.Service) agentService {
 	return out
 }
 
-// contentHash returns the hash for ?hash=. It is the same as Consul's: 64-bit FNV over the names and values of fields. The order of fields
-// does not matter, but the order of tags does.
+// contentHash returns the hash for ?hash=. It matches Consul's algorithm, a 64-bit FNV over field
+// names and values. The order of fields does not matter, but the order of tags does.
 func (s *agentService) contentHash() string {
 	fields := map[string]uint64{
 		"Kind": hashText(s.Kind), "ID": hashText(s.ID), "Service": hashText(s.Service), "Tags": hashList(s.Tags), "Meta": 0,
@@ -118,7 +118,7 @@ type member struct {
 
 func wireMember(m agent.Member) member { return member(m) }
 
-// aggregated returns the worst state of checks: maintenance, critical, warning or passing.
+// aggregated returns the worst status among checks: maintenance, critical, warning or passing.
 func aggregated(checks []check) string {
 	worst := "passing"
 	for _, k := range checks {

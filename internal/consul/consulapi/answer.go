@@ -10,7 +10,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// writeText writes an answer that is not JSON. Like Consul, it uses plain text without a newline.
+// writeText writes a plain text response. As in Consul, it has no trailing newline.
 func writeText(w http.ResponseWriter, status int, text string) {
 	h := w.Header()
 	h.Set("Content-Type", "text/plain; charset=utf-8")
@@ -19,7 +19,7 @@ func writeText(w http.ResponseWriter, status int, text string) {
 	w.Write([]byte(text))
 }
 
-// json writes v as JSON with a status. With ?pretty the JSON is indented.
+// json writes v as JSON with the given status. With ?pretty, the JSON is indented.
 func (c *call) json(status int, v any) error {
 	data, err := json.Marshal(v)
 	if err != nil {
@@ -28,7 +28,7 @@ func (c *call) json(status int, v any) error {
 	return c.encoded(status, data)
 }
 
-// encoded does the same with JSON that is there already.
+// encoded is like json, but takes data that is already encoded.
 func (c *call) encoded(status int, data []byte) error {
 	if c.has("pretty") {
 		var b bytes.Buffer
@@ -48,17 +48,17 @@ func (c *call) encoded(status int, data []byte) error {
 // ok writes v as JSON with status 200.
 func (c *call) ok(v any) error { return c.json(http.StatusOK, v) }
 
-// done answers with status 200 and without a body, as the agent's endpoints do.
+// done responds with status 200 and no body, as the agent endpoints do.
 func (c *call) done() error {
 	c.w.Header().Set("Content-Type", "application/json")
 	c.w.WriteHeader(http.StatusOK)
 	return nil
 }
 
-// ignoreGone drops the error of writing to a client that has disconnected.
+// ignoreGone discards the error from writing to a client that has disconnected.
 func ignoreGone(error) error { return nil }
 
-// meta writes the headers of a read.
+// meta sets the query metadata headers of a read response.
 func (c *call) meta(f core.Answer) {
 	c.metaOf(f.Index, f.KnownLeader, f.LastContact)
 }
@@ -70,7 +70,7 @@ func (c *call) metaOf(index uint64, known bool, contact time.Duration) {
 	h.Set("X-Consul-Lastcontact", strconv.FormatInt(contact.Milliseconds(), 10))
 }
 
-// effective writes the header with the consistency of a read of the catalog.
+// effective sets the header that reports the effective consistency mode of a catalog read.
 func (c *call) effective() {
 	level := "leader"
 	switch {

@@ -14,8 +14,8 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// Directory gives access to the replicated catalog and key-value store. core.Directory implements it, and so does the RPC client of agents
-// without state.
+// Directory provides access to the replicated catalog and KV store. It is implemented by
+// core.Directory and by the RPC client that client agents use.
 type Directory interface {
 	Discover(ctx context.Context, who policy.Principal, ops []catalog.Op) (catalog.Outcome, error)
 	Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (core.Answer, error)
@@ -27,83 +27,89 @@ type Directory interface {
 type Options struct {
 	Directory Directory
 	Agent     *agent.Agent
-	// Principal returns the caller's principal, as the listener has identified it.
+	// Principal returns the caller's principal, as authenticated by the listener.
 	Principal func(ctx context.Context) policy.Principal
-	// Admit, if not nil, may refuse a caller before any endpoint runs, also one that asks the directory nothing.
+	// Admit, if not nil, can reject a caller before the endpoint runs, including endpoints that
+	// never query the directory.
 	Admit func(policy.Principal) error
 	Rand  io.Reader // for session IDs and jitter
 	Log   *slog.Logger
 
 	Node       string // this agent's node name, which is the default for sessions
 	NodeID     string
-	Datacenter string // the only one there is
-	Version    string // for agent/self
+	Datacenter string // the only datacenter
+	Version    string // reported by agent/self
 	Server     bool   // this agent is a server
 
-	// DefaultPolicy is the value of X-Consul-Default-ACL-Policy: "allow" if ACLs are off and all clients have full rights, "deny"
-	// if rights come from certificates. If it is empty, the header is omitted.
+	// DefaultPolicy is the value of X-Consul-Default-ACL-Policy: "allow" if ACLs are disabled and
+	// all clients have full permissions, or "deny" if permissions come from certificates. If it is
+	// empty, the header is omitted.
 	DefaultPolicy string
-	// Debug returns the DebugConfig for agent/self; nil: none. It must not contain secrets.
+	// Debug, if not nil, returns the DebugConfig for agent/self. The result must not contain
+	// secrets.
 	Debug func() map[string]any
-	// Roots returns the root certificates of connect/ca/roots; nil: connect is off.
+	// Roots returns the root certificates for connect/ca/roots. If it is nil, Connect is disabled.
 	Roots func(ctx context.Context) (Roots, error)
-	// Reload reads the configuration again, as SIGHUP does; nil: refused.
+	// Reload reloads the configuration, as SIGHUP does. If it is nil, reload requests are rejected.
 	Reload func(ctx context.Context) error
-	// Snapshots saves and restores everything at once.
+	// Snapshots saves and restores snapshots of the Consul state.
 	Snapshots Snapshots
-	// Operator serves operator/raft and operator/autopilot; nil: they are refused.
+	// Operator serves operator/raft and operator/autopilot. If it is nil, those requests are
+	// rejected.
 	Operator Operator
-	// Stats adds to the Stats of agent/self; nil: nothing is added.
+	// Stats, if not nil, adds entries to the Stats of agent/self.
 	Stats func(stats map[string]map[string]string)
-	// Metrics counts and serves what this agent does; nil: agent/metrics is refused.
+	// Metrics records and serves this agent's metrics. If it is nil, agent/metrics is rejected.
 	Metrics Metrics
-	// Tracer makes spans of requests; nil: there are none.
+	// Tracer, if not nil, creates a span for each request.
 	Tracer Tracer
-	// Left is called after the agent has left the cluster because of agent/leave; nil: the process goes on.
+	// Left, if not nil, is called after agent/leave has removed the agent from the cluster. If it
+	// is nil, the process keeps running.
 	Left func()
 
-	// MaxWaiting is the limit of blocking queries of one client, and MaxWaitingAll that of all clients; 0: 8192 and 65536.
+	// MaxWaiting limits the concurrent blocking queries per client, and MaxWaitingAll limits them
+	// across all clients. The defaults are 8192 and 65536.
 	MaxWaiting    int
 	MaxWaitingAll int
 }
 
-// Tracer makes spans of requests.
+// Tracer creates trace spans for requests.
 type Tracer interface {
-	// Begin begins the span of a request. get returns a header, which may have the client's trace. The span ends when end is called with the
-	// error of the request.
+	// Begin starts the span for a request. get looks up request headers, which may carry the
+	// client's trace context. Calling end with the request's error finishes the span.
 	Begin(ctx context.Context, name string, get func(key string) string) (_ context.Context, end func(error))
 }
 
-// Metrics has the metrics of an agent.
+// Metrics records and serves the metrics of an agent.
 type Metrics interface {
-	// HTTP counts one request. endpoint is its path without the name of a key or service.
+	// HTTP records one request. endpoint is the request path without the key or service name.
 	HTTP(method, endpoint string, began time.Time)
-	// Summary returns the newest whole interval for the JSON form.
+	// Summary returns the most recent complete interval for the JSON format.
 	Summary() (any, error)
-	// Text serves the form for Prometheus; nil: it is switched off.
+	// Text returns the handler for the Prometheus format, or nil if that format is disabled.
 	Text() http.Handler
 }
 
 // Roots holds the root certificates for verifying services.
 type Roots struct {
 	Certificates []*x509.Certificate
-	Active       int    // index of the one that signs now
-	TrustDomain  string // host part of SPIFFE names
+	Active       int    // index of the current signing root
+	TrustDomain  string // host part of SPIFFE IDs
 	Index        uint64 // changes when the roots change; at least 1
 }
 
-// Limits of the protocol. They are Consul's defaults.
+// Protocol limits. The values are Consul's defaults.
 const (
-	maxValue   = 512 << 10 // bytes of a value, and of a transaction's body
-	maxBody    = 1 << 20   // bytes of any other body
-	smallBody  = 64 << 10  // bytes of a body that is read at once; the number of longer ones at the same time is limited
-	maxOps     = 128       // operations of a transaction
-	maxFilter  = 16 << 10  // bytes of a filter expression
+	maxValue   = 512 << 10 // size of a value or a transaction body, in bytes
+	maxBody    = 1 << 20   // size of any other body, in bytes
+	smallBody  = 64 << 10  // size from which bodies are subject to the largeBodies limit
+	maxOps     = 128       // operations per transaction
+	maxFilter  = 16 << 10  // size of a filter expression, in bytes
 	maxWait    = 10 * time.Minute
 	waitUnsaid = 5 * time.Minute
 
-	largeBodies = 64               // long bodies that are read at the same time
-	bodyTime    = 15 * time.Second // how long a long body may wait for its turn, and then how long reading it may take
+	largeBodies = 64               // large bodies that may be read concurrently
+	bodyTime    = 15 * time.Second // timeout for a large body to get a slot, and again for reading it
 )
 
 // API serves Consul's HTTP API.
@@ -112,7 +118,7 @@ type API struct {
 	exact   map[string]*endpoint
 	below   []*endpoint // longest path first
 	waiters waiters
-	large   chan struct{} // one token for each long body that is being read
+	large   chan struct{} // semaphore for large bodies that are being read
 }
 
 // New returns an API with the options o.
@@ -129,5 +135,5 @@ func New(o Options) *API {
 	return a
 }
 
-// Handler returns the API as a handler for /v1/.
+// Handler returns the HTTP handler for /v1/.
 func (a *API) Handler() http.Handler { return http.HandlerFunc(a.serve) }

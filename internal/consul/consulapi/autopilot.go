@@ -10,7 +10,8 @@ import (
 	"holdfast.dev/holdfast/internal/base/autopilot"
 )
 
-// readableDuration is written as "200ms". It is also read from a number of nanoseconds.
+// readableDuration is encoded as a string such as "200ms". Decoding also accepts a number of
+// nanoseconds.
 type readableDuration time.Duration
 
 // MarshalJSON implements json.Marshaler.
@@ -30,10 +31,10 @@ func (d *readableDuration) UnmarshalJSON(data []byte) error {
 			return nil
 		}
 	}
-	return errors.New(`invalid duration: write one such as "200ms"`)
+	return errors.New(`invalid duration: use a value such as "200ms"`)
 }
 
-// autopilotConfig is the JSON of the Autopilot configuration.
+// autopilotConfig is the JSON representation of the Autopilot configuration.
 type autopilotConfig struct {
 	CleanupDeadServers       bool
 	LastContactThreshold     readableDuration
@@ -61,7 +62,8 @@ func (c *call) autopilotGet() error {
 	return c.ok(wireAutopilot(answer.Cluster.Config))
 }
 
-// autopilotSet replaces the whole configuration. A field that the body omits gets its default.
+// autopilotSet replaces the whole configuration. Fields omitted from the body are reset to their
+// defaults.
 func (c *call) autopilotSet() error {
 	data, err := c.body(maxBody)
 	if err != nil {
@@ -70,7 +72,7 @@ func (c *call) autopilotSet() error {
 	w := wireAutopilot(autopilot.Stored{Config: autopilot.Defaults()})
 	if err := decodeStrictly(data, &w); err != nil {
 		if wrong := (*json.UnmarshalTypeError)(nil); errors.As(err, &wrong) {
-			return refuse(http.StatusBadRequest, "Error parsing autopilot config: unexpected %s at %q: send an object like the one that GET returns", wrong.Value, wrong.Field)
+			return refuse(http.StatusBadRequest, "Error parsing autopilot config: unexpected %s at %q: send an object in the format that GET returns", wrong.Value, wrong.Field)
 		}
 		return refuse(http.StatusBadRequest, "Error parsing autopilot config: %v", err)
 	}
@@ -85,7 +87,7 @@ func (c *call) autopilotSet() error {
 	if c.has("cas") {
 		cas, err := strconv.ParseUint(c.query.Get("cas"), 10, 64)
 		if err != nil {
-			return refuse(http.StatusBadRequest, "Error parsing cas value: give the ModifyIndex of the configuration")
+			return refuse(http.StatusBadRequest, "Error parsing cas value: pass the ModifyIndex of the configuration")
 		}
 		r.CAS = &cas
 	}
@@ -111,13 +113,14 @@ func wireHealth(a *autopilot.Answer, s autopilot.Server) serverHealth {
 		ID: n.ID, Name: nameOf(s), Address: s.Address, Version: n.Version, LastContact: readableDuration(s.Silent),
 		LastIndex: s.Index, Healthy: s.Healthy, StableSince: s.StableSince.UTC().Truncate(time.Second),
 	}
-	if s.Index > 0 { // it has acknowledged an entry in this term
+	if s.Index > 0 { // the server has acknowledged an entry in this term
 		h.LastTerm = a.Cluster.Term
 	}
 	return h
 }
 
-// autopilotHealth answers with status 429 if a server is unhealthy, for checks that read no body.
+// autopilotHealth responds with status 429 if any server is unhealthy, for monitors that do not
+// read the body.
 func (c *call) autopilotHealth() error {
 	answer, err := c.operatorRead(autopilot.ReadHealth)
 	if err != nil {

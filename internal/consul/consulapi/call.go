@@ -16,43 +16,44 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// call is one request that is being handled.
+// call holds the state of one HTTP request.
 type call struct {
 	api      *API
 	w        http.ResponseWriter
 	r        *http.Request
-	endpoint string // the path in the table of routes
+	endpoint string // the path in the route table
 	name     string // the rest of the path, unescaped
 	query    url.Values
 	who      policy.Principal
-	read     reading // after parseReading
+	read     reading // set by parseReading
 }
 
-// reading holds the parameters of a read.
+// reading holds the query options of a read.
 type reading struct {
 	stale, consistent bool
-	maxStale          time.Duration // with stale; 0: any
-	index             uint64        // 0: do not block
+	maxStale          time.Duration // staleness limit for stale reads; 0 means no limit
+	index             uint64        // 0 for a non-blocking query
 	wait              time.Duration
 	filter            string
 	nodeMeta          map[string]string
-	near              string // the node that comes first in lists; empty: the order does not change
+	near              string // node to sort first in results; empty keeps the order
 }
 
-// open handles what every call has: parameters, principal, datacenter and namespace.
+// open processes the parts that are common to all requests: query parameters, principal, datacenter
+// and namespace.
 func (c *call) open() error {
 	var err error
 	if c.query, err = url.ParseQuery(c.r.URL.RawQuery); err != nil {
 		return refuse(http.StatusBadRequest, "Invalid query string")
 	}
 	c.who = c.api.o.Principal(c.r.Context())
-	if admit := c.api.o.Admit; admit != nil && !strings.HasPrefix(c.r.URL.Path, "/v1/status/") { // health checks ask for the leader
+	if admit := c.api.o.Admit; admit != nil && !strings.HasPrefix(c.r.URL.Path, "/v1/status/") { // exempt /v1/status/, which health checks use to query the leader
 		if err := admit(c.who); err != nil {
 			return err
 		}
 	}
 	dc := c.query.Get("dc")
-	if long := c.query.Get("datacenter"); long != "" { // it has precedence over ?dc
+	if long := c.query.Get("datacenter"); long != "" { // takes precedence over ?dc
 		dc = long
 	}
 	if err := c.api.inDatacenter(dc); err != nil {
@@ -61,13 +62,13 @@ func (c *call) open() error {
 	for _, p := range [...]struct{ param, header string }{{"ns", "X-Consul-Namespace"}, {"partition", "X-Consul-Partition"}} {
 		for _, said := range []string{c.query.Get(p.param), c.r.Header.Get(p.header)} {
 			if said != "" && said != "default" {
-				return refuse(http.StatusBadRequest, "Invalid query parameter: %q - namespaces and partitions are an Enterprise feature; the only one is \"default\"", p.param)
+				return refuse(http.StatusBadRequest, "Invalid query parameter: %q - namespaces and partitions are an Enterprise feature; only \"default\" is supported", p.param)
 			}
 		}
 	}
 	for _, p := range [...]struct{ param, what string }{{"peer", "cluster peering"}, {"sg", "sameness groups"}} {
 		if c.query.Get(p.param) != "" {
-			return refuse(http.StatusBadRequest, "Invalid query parameter: %q - %s is not supported", p.param, p.what)
+			return refuse(http.StatusBadRequest, "Invalid query parameter: %q - Holdfast does not support %s", p.param, p.what)
 		}
 	}
 	return nil
@@ -85,7 +86,7 @@ func (a *API) inDatacenter(dc string) error {
 func onlyDefault(names ...string) error {
 	for _, n := range names {
 		if n != "" && n != "default" {
-			return refuse(http.StatusBadRequest, "Bad request: namespaces and partitions are an Enterprise feature; the only one is \"default\"")
+			return refuse(http.StatusBadRequest, "Bad request: namespaces and partitions are an Enterprise feature; only \"default\" is supported")
 		}
 	}
 	return nil
@@ -110,7 +111,7 @@ func (c *call) flag(param string) (bool, error) {
 	return on, nil
 }
 
-// needName returns an error with Consul's text if the name is empty.
+// needName returns an error with the given Consul message if the name in the path is empty.
 func (c *call) needName(text string) error {
 	if c.name == "" {
 		return refuse(http.StatusBadRequest, "%s", text)
@@ -118,7 +119,7 @@ func (c *call) needName(text string) error {
 	return nil
 }
 
-// parseReading parses the parameters of a read.
+// parseReading parses the query options of a read.
 func (c *call) parseReading() error {
 	r := &c.read
 	r.stale, r.consistent = c.has("stale"), c.has("consistent")
@@ -130,7 +131,7 @@ func (c *call) parseReading() error {
 		if err != nil || d < 0 {
 			return refuse(http.StatusBadRequest, "Invalid max_stale value %q", s)
 		}
-		if !r.consistent && d > 0 { // 0 means that the answer must not be stale
+		if !r.consistent && d > 0 { // max_stale=0 means that the response must not be stale
 			r.stale, r.maxStale = true, d
 		}
 	}
@@ -151,14 +152,14 @@ func (c *call) parseReading() error {
 	return nil
 }
 
-// parsePlainReading does the same for endpoints without filters.
+// parsePlainReading is like parseReading, for endpoints that do not support filters.
 func (c *call) parsePlainReading() error {
 	if err := c.parseReading(); err != nil {
 		return err
 	}
 	for _, param := range [...]string{"filter", "node-meta"} {
 		if c.query.Get(param) != "" {
-			return refuse(http.StatusBadRequest, "Invalid query parameter: %q - this endpoint cannot filter", param)
+			return refuse(http.StatusBadRequest, "Invalid query parameter: %q - this endpoint does not support filtering", param)
 		}
 	}
 	return nil
@@ -188,7 +189,7 @@ func (c *call) parseWaiting() error {
 	return nil
 }
 
-// body reads the request's body. If it has more than limit bytes, the error has status 413.
+// body reads the request body. A body of more than limit bytes causes an error with status 413.
 func (c *call) body(limit int64) ([]byte, error) {
 	if c.r.ContentLength > limit {
 		c.w.Header().Set("Connection", "close")
@@ -211,11 +212,12 @@ func (c *call) body(limit int64) ([]byte, error) {
 	return data, nil
 }
 
-// errBusy is the answer to a long body while too many others are being read.
-var errBusy = refuse(http.StatusTooManyRequests, "Too many long requests at once: this agent reads %d of more than 64 KiB at a time", largeBodies)
+// errBusy is returned for a large body while too many other large bodies are being read.
+var errBusy = refuse(http.StatusTooManyRequests, "Too many large requests at once: this agent reads at most %d bodies larger than 64 KiB concurrently", largeBodies)
 
-// longBody reads the rest of a body that starts with begun. The number of long bodies at the same time and the time for each are limited.
-// So a client that sends many bodies slowly, before its rights are checked, cannot fill the memory.
+// longBody reads the rest of a large body whose first bytes are in begun. It limits both the number
+// of concurrent reads and their duration. Bodies are read before authorization, so a client could
+// otherwise exhaust memory by sending many of them slowly.
 func (c *call) longBody(begun []byte, rest io.Reader) ([]byte, error) {
 	patience := time.NewTimer(bodyTime)
 	defer patience.Stop()
@@ -238,8 +240,8 @@ func (c *call) longBody(begun []byte, rest io.Reader) ([]byte, error) {
 	return append(begun, more...), control.SetReadDeadline(time.Time{})
 }
 
-// tooLarge returns an error whose text has the words for which clients search: "too large" (Terraform), "Value exceeds" and "is too large"
-// (Vault).
+// tooLarge returns an error whose text contains the phrases that clients match on: "too large"
+// (Terraform), and "Value exceeds" and "is too large" (Vault).
 func tooLarge(size string, limit int64) error {
 	return refuse(http.StatusRequestEntityTooLarge, "Request body(%s bytes) too large, max size: %d bytes. Value exceeds %d byte limit: the request is too large", size, limit, limit)
 }
@@ -267,12 +269,12 @@ func decodeStrictly(data []byte, v any) error {
 		return err
 	}
 	if _, err := dec.Token(); err != io.EOF {
-		return errors.New("there is more than one JSON value")
+		return errors.New("unexpected data after the JSON value")
 	}
 	return nil
 }
 
-// discover passes operations to the directory.
+// discover submits operations to the directory.
 func (c *call) discover(ops ...catalog.Op) (catalog.Outcome, error) {
 	return c.api.o.Directory.Discover(c.r.Context(), c.who, ops)
 }

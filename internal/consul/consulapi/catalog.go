@@ -13,7 +13,7 @@ import (
 
 func (c *call) catalogDatacenters() error { return c.ok([]string{c.api.o.Datacenter}) }
 
-// hasMeta reports whether a node has all the metadata that the call requires.
+// hasMeta reports whether a node matches all node-meta parameters of the request.
 func (c *call) hasMeta(n *catalog.Node) bool {
 	for k, v := range c.read.nodeMeta {
 		if n == nil {
@@ -26,8 +26,8 @@ func (c *call) hasMeta(n *catalog.Node) bool {
 	return true
 }
 
-// nearest moves the entries of the node in ?near to the front. The distance to other nodes is not measured, so the others keep their order,
-// like nodes without coordinates in Consul.
+// nearest moves the entries of the ?near node to the front. Distances are not measured, so the
+// other entries keep their order, like nodes without coordinates in Consul.
 func nearest[T any](c *call, all []T, node func(of *T) string) {
 	if c.read.near == "" {
 		return
@@ -44,7 +44,7 @@ func nearest[T any](c *call, all []T, node func(of *T) string) {
 	})
 }
 
-// answerCatalog writes a read of the catalog.
+// answerCatalog writes the response to a catalog read.
 func (c *call) answerCatalog(found core.Answer, v any) error {
 	c.meta(found)
 	c.effective()
@@ -115,11 +115,14 @@ func (c *call) catalogServices() error {
 	return c.answerCatalog(found, out)
 }
 
-// maxForm is the length of the longest parameters whose answer is kept.
+// maxForm is the maximum length of the cache key for an encoded response. Responses with longer
+// keys are not cached.
 const maxForm = 1 << 10
 
-// answerInstances answers with the instances of the call's service, filtered by the requested tags and node metadata and by ?filter. The order is
-// the same for every endpoint. wire makes the entries; form names it, because all who ask the same get one encoding.
+// answerInstances responds with the instances of the requested service, filtered by tags, node
+// metadata and ?filter. All endpoints use the same order. wire converts the instances to response
+// entries. form identifies that conversion in the cache key, so that identical requests share one
+// encoded response.
 func answerInstances[T any](c *call, form string, wire func([]catalog.Instance) []T) error {
 	found, err := c.lookup(catalog.Query{Kind: catalog.QueryInstances, Name: c.name})
 	if err != nil {
@@ -137,7 +140,7 @@ func answerInstances[T any](c *call, form string, wire func([]catalog.Instance) 
 		return json.Marshal(out)
 	}
 	asked := maps.Clone(c.query)
-	for _, without := range [...]string{"index", "wait", "stale", "consistent", "max_stale", "cached", "pretty", "token"} { // without effect on the entries
+	for _, without := range [...]string{"index", "wait", "stale", "consistent", "max_stale", "cached", "pretty", "token"} { // these parameters do not affect the entries
 		delete(asked, without)
 	}
 	var data []byte
@@ -170,7 +173,7 @@ func (c *call) catalogService() error {
 	})
 }
 
-// nodeAndServices does the query that catalog/node and catalog/node-services share.
+// nodeAndServices runs the query that catalog/node and catalog/node-services share.
 func (c *call) nodeAndServices() (found core.Answer, at *node, services []nodeService, err error) {
 	if err = c.needName("Missing node name"); err != nil {
 		return found, nil, nil, err
@@ -288,7 +291,7 @@ func (c *call) healthService() error {
 	})
 }
 
-// statusLeader and statusPeers answer with the RPC addresses of servers.
+// statusLeader returns the RPC address of the leader.
 func (c *call) statusLeader() error {
 	servers, err := c.api.o.Directory.Servers(c.r.Context(), c.who)
 	if err != nil {

@@ -86,7 +86,7 @@ func TestRegister(t *testing.T) {
 		{"PUT", "/v1/catalog/register", `{"Node":"x","Address":"1.1.1.1","Service":{"ID":"s"}}`, 500, "Must provide service name with ID"},
 		{"PUT", "/v1/catalog/register", `{"Node":"x","Address":"1.1.1.1","Datacenter":"far"}`, 500, "No path to datacenter"},
 		{"PUT", "/v1/catalog/register", `{"Node":"x","Address":"1.1.1.1","Check":{"Node":"y","CheckID":"c"}}`, 500, `check node "y" does not match node "x"`},
-		{"PUT", "/v1/catalog/register", `{"Node":"x","Address":"1.1.1.1","Check":{"CheckID":"c","Status":"fluffy"}}`, 500, `Invalid check status "fluffy": it is passing, warning or critical`},
+		{"PUT", "/v1/catalog/register", `{"Node":"x","Address":"1.1.1.1","Check":{"CheckID":"c","Status":"fluffy"}}`, 500, `Invalid check status "fluffy": must be passing, warning or critical`},
 		{"PUT", "/v1/catalog/register", `{"Node":"x","Address":"1.1.1.1","Check":{"CheckID":"c","ServiceID":"nope"}}`, 500, "Missing service registration"},
 		{"PUT", "/v1/catalog/register", `{"Node":"x","Address":"1.1.1.1","Foo":1}`, 400, `Request decode failed: json: unknown field "Foo"`},
 		{"PUT", "/v1/catalog/register", `{"Node":"x","Address":"1.1.1.1","Service":{"Service":"s","Weights":{"Passing":-1,"Warning":1}}}`, 500, "Invalid weights: Passing must be from 1 to 65535, Warning from 0 to 65535"},

@@ -8,7 +8,7 @@ import (
 	"holdfast.dev/holdfast/internal/consul/agent"
 )
 
-// event is the JSON of a user event.
+// event is the JSON representation of a user event.
 type event struct {
 	ID            string
 	Name          string
@@ -43,15 +43,15 @@ func (c *call) eventFire() error {
 	return c.ok(wireEvent(e))
 }
 
-// eventList answers with the newest events. The index is computed from the ID of the newest one. It only identifies that event and has no
-// order.
+// eventList returns the most recent events. The index is derived from the ID of the latest event,
+// so it identifies that event but is not monotonic.
 func (c *call) eventList() error {
 	if err := c.parseWaiting(); err != nil {
 		return err
 	}
 	for _, param := range [...]string{"node", "service", "tag", "filter"} {
 		if c.query.Get(param) != "" {
-			return refuse(http.StatusBadRequest, "Invalid query parameter: %q - events are listed by name", param)
+			return refuse(http.StatusBadRequest, "Invalid query parameter: %q - events can be filtered only by name", param)
 		}
 	}
 	name := c.query.Get("name")

@@ -9,7 +9,7 @@ import (
 	"github.com/hashicorp/go-bexpr/grammar"
 )
 
-// filter is a compiled ?filter; nil keeps everything.
+// filter is a compiled ?filter expression. A nil filter matches everything.
 type filter struct{ by *bexpr.Evaluator }
 
 // compile parses a filter for values of the same type as like.
@@ -18,10 +18,10 @@ func compile(expression string, like any) (*filter, error) {
 		return nil, nil
 	}
 	if len(expression) > maxFilter {
-		return nil, refuse(http.StatusBadRequest, "Invalid filter: it is longer than %d bytes", maxFilter)
+		return nil, refuse(http.StatusBadRequest, "Invalid filter: the expression is longer than %d bytes", maxFilter)
 	}
 	if !utf8.ValidString(expression) {
-		return nil, refuse(http.StatusBadRequest, "Invalid filter: it is not UTF-8")
+		return nil, refuse(http.StatusBadRequest, "Invalid filter: the expression is not valid UTF-8")
 	}
 	tree, err := grammar.Parse("", []byte(expression), grammar.MaxExpressions(maxExpressions))
 	if err == nil {
@@ -41,8 +41,8 @@ func compile(expression string, like any) (*filter, error) {
 	return &filter{by}, nil
 }
 
-// maxExpressions bounds the work of parsing one filter. Each level of nested parentheses makes it four times as much. Six levels are always
-// within the limit.
+// maxExpressions bounds the work of parsing one filter. Each level of nested parentheses quadruples
+// the work. Six levels are always within the limit.
 const maxExpressions = 2_000_000
 
 // keeps reports whether v matches the filter.
@@ -57,7 +57,7 @@ func (f *filter) keeps(v any) (bool, error) {
 	return ok, nil
 }
 
-// kept returns the elements of all that match a filter.
+// kept returns the elements of all that match the filter expression.
 func kept[T any](expression string, all []T) ([]T, error) {
 	var like T
 	f, err := compile(expression, like)

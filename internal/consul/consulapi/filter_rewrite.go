@@ -11,20 +11,22 @@ import (
 	"github.com/hashicorp/go-bexpr/grammar"
 )
 
-// speller rewrites a filter expression to add two features of Consul's filters that the library lacks. A selector that names no field is an
-// error, even if there is no data. And a selector through a list of structs ("Checks.Status == critical") matches if any element matches.
+// speller rewrites a filter expression to add two features of Consul's filters that the library
+// lacks. First, a selector that names an unknown field is an error even if there is no data.
+// Second, a selector that passes through a list of structs ("Checks.Status == critical") matches if
+// any element matches.
 type speller struct {
 	in    reflect.Type
-	names int // number of new variables; 0: the expression needs no change
+	names int // number of variables introduced; 0 if the expression needs no rewriting
 }
 
-// invalidSelector returns Consul's error.
+// invalidSelector returns Consul's error for an invalid selector.
 func invalidSelector(s grammar.Selector) error {
 	return wrong("Selector %q is not valid", s.String())
 }
 
-// rank returns the precedence of an expression. It is used to omit unnecessary parentheses, because the library's parser backtracks four
-// times at each of them.
+// rank returns the precedence of an expression. It is used to omit unnecessary parentheses, because
+// each pair makes the library's parser backtrack four times.
 func rank(e grammar.Expression) int {
 	switch e := e.(type) {
 	case *grammar.BinaryExpression:
@@ -38,7 +40,7 @@ func rank(e grammar.Expression) int {
 	return 3
 }
 
-// within returns e as text for an operand of an expression with the precedence least.
+// within formats e as an operand, adding parentheses if its precedence is below least.
 func (s *speller) within(e grammar.Expression, least int, bound []string) (string, error) {
 	text, err := s.spell(e, bound)
 	if rank(e) < least {
@@ -47,7 +49,7 @@ func (s *speller) within(e grammar.Expression, least int, bound []string) (strin
 	return text, err
 }
 
-// spell returns e as text. bound has the names that surrounding collection expressions bind.
+// spell formats e as text. bound lists the names bound by enclosing collection expressions.
 func (s *speller) spell(e grammar.Expression, bound []string) (string, error) {
 	switch e := e.(type) {
 	case *grammar.UnaryExpression:
@@ -101,8 +103,8 @@ func (s *speller) match(e *grammar.MatchExpression, bound []string) (string, err
 	return fmt.Sprintf("(any %s as %s { %s })", spelled(e.Selector.Path[:at]), each, inner), nil
 }
 
-// through checks a selector against the fields. If the selector goes through a list of structs without an element, it returns the length of
-// the part that names the list.
+// through validates a selector against the struct fields. If the selector passes through a list of
+// structs without indexing it, the result is the length of the selector prefix that names the list.
 func (s *speller) through(sel grammar.Selector, bound []string) (int, error) {
 	if len(sel.Path) == 0 || slices.Contains(bound, sel.Path[0]) {
 		return 0, nil
@@ -134,7 +136,7 @@ func (s *speller) through(sel grammar.Selector, bound []string) (int, error) {
 			}
 			in, list = field, i
 		case reflect.Interface:
-			return list, nil // the fields below are known only at run time
+			return list, nil // nested fields are known only at run time
 		default:
 			return 0, invalidSelector(sel)
 		}
@@ -142,7 +144,7 @@ func (s *speller) through(sel grammar.Selector, bound []string) (int, error) {
 	return list, nil
 }
 
-// relation returns the text of one comparison of the selector sel.
+// relation formats one comparison on the selector sel.
 func relation(e *grammar.MatchExpression, sel string) string {
 	value := ""
 	if e.Value != nil {
@@ -182,7 +184,7 @@ var (
 	position   = regexp.MustCompile(`^[0-9]+$`)
 )
 
-// spelled returns the text of a selector.
+// spelled formats a selector as text.
 func spelled(parts []string) string {
 	var b strings.Builder
 	for i, p := range parts {

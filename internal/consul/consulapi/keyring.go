@@ -7,7 +7,7 @@ import (
 	"holdfast.dev/holdfast/internal/consul/agent"
 )
 
-// keyring is the JSON of the gossip keys of a data center.
+// keyring is the JSON representation of a datacenter's gossip keys.
 type keyring struct {
 	WAN         bool
 	Datacenter  string
@@ -18,7 +18,7 @@ type keyring struct {
 	NumNodes    int
 }
 
-// keyringList answers with one element: there is no gossip between data centers.
+// keyringList always returns a single keyring, because there is no WAN gossip.
 func (c *call) keyringList() error {
 	answer, err := c.api.o.Agent.ListKeys()
 	if err != nil {
@@ -27,7 +27,7 @@ func (c *call) keyringList() error {
 	return c.ok([]keyring{{Datacenter: c.api.o.Datacenter, Messages: answer.Messages, Keys: answer.Keys, PrimaryKeys: answer.PrimaryKeys, NumNodes: answer.NumNodes}})
 }
 
-// keyringChange returns the handler of an operation with the key in the body.
+// keyringChange returns a handler that applies a keyring operation to the key in the request body.
 func keyringChange(do func(*agent.Agent, string) (agent.KeyringAnswer, error)) handler {
 	return func(c *call) error {
 		data, err := c.body(maxBody)

@@ -8,7 +8,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
-// pair is the JSON of a key-value pair.
+// pair is the JSON representation of a KV entry.
 type pair struct {
 	LockIndex   uint64
 	Key         string
@@ -61,7 +61,8 @@ func (c *call) kvGet() error {
 	return c.ok(out)
 }
 
-// rawValue answers with the bytes of a value, with headers that prevent a browser from showing them as a page of this server.
+// rawValue writes the raw bytes of a value. The headers prevent a browser from rendering them as a
+// page from this origin.
 func (c *call) rawValue(value []byte) error {
 	h := c.w.Header()
 	h.Set("Content-Type", "text/plain")
@@ -86,7 +87,8 @@ func (c *call) exclusive(params ...string) error {
 	return nil
 }
 
-// number parses an unsigned parameter. Like Consul, it answers an invalid one with status 500.
+// number parses an unsigned integer parameter. As in Consul, an invalid value results in status
+// 500.
 func (c *call) number(param string) (uint64, error) {
 	if !c.has(param) {
 		return 0, nil
@@ -148,7 +150,7 @@ func (c *call) kvDelete() error {
 	return c.kvApply(op)
 }
 
-// kvApply does one operation and answers with true, or with false if its condition was not met.
+// kvApply applies one operation and responds with true, or with false if its condition was not met.
 func (c *call) kvApply(op catalog.Op) error {
 	out, err := c.discover(op)
 	if err != nil {

@@ -10,12 +10,13 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// Operator shows and changes the servers of the cluster.
+// Operator inspects and changes the cluster's servers.
 type Operator interface {
 	Operate(ctx context.Context, who policy.Principal, r autopilot.Request) (autopilot.Answer, error)
 }
 
-// operatorRoutes adds the endpoints of `consul operator`. Changes need the rights of force-leave.
+// operatorRoutes adds the endpoints behind `consul operator`. Changes require the same permissions
+// as force-leave.
 func (a *API) operatorRoutes() {
 	if a.o.Operator == nil {
 		return
@@ -30,7 +31,8 @@ func (a *API) operatorRoutes() {
 	a.on(http.MethodGet, pilot+"state", reads((*call).autopilotState))
 }
 
-// operate passes a request to the servers. An unknown server gets Consul's status and text.
+// operate forwards a request to the servers. An unknown server is reported with Consul's status
+// code and message.
 func (c *call) operate(r autopilot.Request) (autopilot.Answer, error) {
 	const maxName = 512
 	answer, err := autopilot.Answer{}, error(autopilot.ErrUnknownServer)
@@ -46,7 +48,8 @@ func (c *call) operate(r autopilot.Request) (autopilot.Answer, error) {
 	return answer, refuse(http.StatusInternalServerError, "address %q was not found in the Raft configuration", r.Address)
 }
 
-// operatorRead passes on a read. Only the leader knows the health, so ?stale does not apply to it.
+// operatorRead forwards a read. Only the leader tracks server health, so ?stale does not apply to
+// health reads.
 func (c *call) operatorRead(verb autopilot.Verb) (autopilot.Answer, error) {
 	if err := c.parsePlainReading(); err != nil {
 		return autopilot.Answer{}, err
@@ -54,7 +57,8 @@ func (c *call) operatorRead(verb autopilot.Verb) (autopilot.Answer, error) {
 	return c.operate(autopilot.Request{Verb: verb, Stale: c.read.stale && verb != autopilot.ReadHealth})
 }
 
-// nameOf returns the name of a server, or Consul's text for one that has not published its name.
+// nameOf returns the name of a server, or Consul's placeholder if the server has not published its
+// name.
 func nameOf(s autopilot.Server) string { return cmp.Or(s.Name, "(unknown)") }
 
 func (c *call) raftConfiguration() error {

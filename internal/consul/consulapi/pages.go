@@ -8,20 +8,21 @@ import (
 	"strings"
 )
 
-// RefusePages wraps the handler of a port without authentication. Requests of a web page in a browser are served only if the Host is an IP
-// address, localhost or one of names. Otherwise a foreign site could let its own name point to this host (DNS rebinding), and the browser
-// would treat its pages and this port as the same origin. Programs may use any name.
+// RefusePages protects the handler of an unauthenticated port against DNS rebinding. Requests from
+// a browser are served only if the Host header is an IP address, localhost or one of names.
+// Otherwise a malicious site could point its own name at this host, and the browser would treat the
+// site and this port as the same origin. Other clients may use any name.
 func RefusePages(h http.Handler, names ...string) http.Handler {
 	return http.HandlerFunc(func(w http.ResponseWriter, r *http.Request) {
 		if fromPage(r.Header) && !ownHost(r.Host, names) {
-			writeText(w, http.StatusForbidden, "Permission denied: a page in a browser asks under the name "+quoteHost(r.Host)+", which is not this host's: use its address or localhost")
+			writeText(w, http.StatusForbidden, "Permission denied: a browser request used the host name "+quoteHost(r.Host)+", which does not belong to this host: use the host's IP address or localhost")
 			return
 		}
 		h.ServeHTTP(w, r)
 	})
 }
 
-// fromPage reports whether the headers of a request look like those of a browser.
+// fromPage reports whether the request headers appear to come from a browser.
 func fromPage(h http.Header) bool {
 	for name := range h {
 		if name == "Origin" || name == "Referer" || strings.HasPrefix(name, "Sec-") {
@@ -31,7 +32,7 @@ func fromPage(h http.Header) bool {
 	return strings.HasPrefix(h.Get("User-Agent"), "Mozilla/")
 }
 
-// ownHost reports whether a Host header can only mean this host.
+// ownHost reports whether a Host header can refer only to this host.
 func ownHost(host string, names []string) bool {
 	if name, _, err := net.SplitHostPort(host); err == nil {
 		host = name
@@ -43,7 +44,7 @@ func ownHost(host string, names []string) bool {
 	return slices.ContainsFunc(names, func(n string) bool { return strings.EqualFold(n, host) })
 }
 
-// quoteHost returns a Host header in a form that is safe in an answer.
+// quoteHost sanitizes a Host header for use in a response.
 func quoteHost(host string) string {
 	return strings.Map(func(r rune) rune {
 		if r <= ' ' || r > '~' {

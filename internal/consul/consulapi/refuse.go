@@ -10,16 +10,16 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// refusal is an error with an HTTP status and Consul's own text.
+// refusal is an error with an HTTP status code and a Consul-compatible message.
 type refusal struct {
 	status int
 	text   string
 }
 
-// Error returns the text.
+// Error returns the message.
 func (r *refusal) Error() string { return r.text }
 
-// refuse returns an error that is answered with status and text.
+// refuse returns an error that is sent to the client with the given status and message.
 func refuse(status int, format string, args ...any) error {
 	if len(args) == 0 {
 		return &refusal{status, format}
@@ -27,8 +27,8 @@ func refuse(status int, format string, args ...any) error {
 	return &refusal{status, fmt.Sprintf(format, args...)}
 }
 
-// fail answers with an error. Consul's clients repeat requests after status 500, so temporary faults get that status. Others get the status
-// that describes them.
+// fail writes an error response. Consul clients retry after status 500, so temporary faults use
+// that status. Other faults use the status for their kind.
 func (c *call) fail(err error) {
 	var r *refusal
 	if errors.As(err, &r) {
@@ -43,7 +43,7 @@ func (c *call) fail(err error) {
 		}
 		status := statusOf(own.Kind)
 		switch own.Kind {
-		case fault.Denied: // scripts are off
+		case fault.Denied: // script checks are disabled
 			status = http.StatusInternalServerError
 		case fault.Unsupported:
 			status = http.StatusBadRequest
@@ -56,7 +56,7 @@ func (c *call) fail(err error) {
 	}
 	f := fault.From(err)
 	if f.Kind == fault.Internal || f.Kind == fault.Corrupt {
-		c.api.o.Log.Error("a request of Consul's API failed", "method", c.r.Method, "endpoint", c.endpoint, "error", err)
+		c.api.o.Log.Error("Consul API request failed", "method", c.r.Method, "endpoint", c.endpoint, "error", err)
 	}
 	writeText(c.w, statusOf(f.Kind), textOf(f))
 }
@@ -64,7 +64,7 @@ func (c *call) fail(err error) {
 // statusOf returns the HTTP status for each kind of fault.
 func statusOf(k fault.Kind) int {
 	switch k {
-	case fault.Unauthenticated: // Consul answers an unknown token with 403.
+	case fault.Unauthenticated: // Consul responds to an unknown token with 403.
 		return http.StatusForbidden
 	case fault.Unavailable: // Consul's clients retry only after status 500.
 		return http.StatusInternalServerError
@@ -73,7 +73,8 @@ func statusOf(k fault.Kind) int {
 	}
 }
 
-// textOf returns the text for a fault. Consul's clients search for "Permission denied" and "No cluster leader".
+// textOf returns the response text for a fault. Consul clients match on "Permission denied" and "No
+// cluster leader".
 func textOf(f *fault.Error) string {
 	text := f.Reason
 	switch f.Kind {

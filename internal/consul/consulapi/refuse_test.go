@@ -32,15 +32,15 @@ func TestRefusals(t *testing.T) {
 		{"PUT", "/v1/agent/token/default", "{}", 401, "ACL support disabled"},
 		{"GET", "/v1/connect/ca/roots", "", 500, "Connect must be enabled in order to use this endpoint"},
 		{"GET", "/v1/agent/connect/ca/roots", "", 500, "Connect must be enabled in order to use this endpoint"},
-		{"GET", "/v1/kv/x?ns=team", "", 400, `Invalid query parameter: "ns" - namespaces and partitions are an Enterprise feature; the only one is "default"`},
-		{"GET", "/v1/kv/x?peer=other", "", 400, `Invalid query parameter: "peer" - cluster peering is not supported`},
+		{"GET", "/v1/kv/x?ns=team", "", 400, `Invalid query parameter: "ns" - namespaces and partitions are an Enterprise feature; only "default" is supported`},
+		{"GET", "/v1/kv/x?peer=other", "", 400, `Invalid query parameter: "peer" - Holdfast does not support cluster peering`},
 		{"GET", "/v1/catalog/nodes?dc=elsewhere", "", 500, "No path to datacenter"},
 		{"GET", "/v1/catalog/nodes?datacenter=elsewhere&dc=dc1", "", 500, "No path to datacenter"},
 		{"PUT", "/v1/kv/x?datacenter=elsewhere", "v", 500, "No path to datacenter"},
 		{"GET", "/v1/kv/x?dc=elsewhere&datacenter=dc1", "", 404, ""},
 		{"GET", "/v1/kv/x?a=%zz", "", 400, "Invalid query string"},
 		{"PUT", "/v1/agent/reload", "", 501, "this agent was not started from configuration files: there is nothing to reload"},
-		{"GET", "/v1/agent/metrics", "", 501, "metrics in Consul's form: a member of `holdfast server` does not serve them; it has its own at --listen-metrics (docs/cluster/alerts.md)"},
+		{"GET", "/v1/agent/metrics", "", 501, "`holdfast server` does not serve metrics in Consul's format; scrape its own metrics at --listen-metrics (docs/cluster/alerts.md)"},
 	})
 	if a := l.do("GET", "/v1/kv/x", "", "X-Consul-Namespace: team"); a.status != 400 {
 		t.Errorf("namespace by header: %d", a.status)
@@ -49,7 +49,7 @@ func TestRefusals(t *testing.T) {
 		"/v1/config/service-defaults", "/v1/peerings", "/v1/coordinate/nodes", "/v1/operator/raft/configuration", "/v1/namespaces", "/v1/partitions",
 		"/v1/agent/metrics/stream", "/v1/agent/monitor", "/v1/agent/host", "/v1/internal/ui/services", "/v1/discovery-chain/web"} {
 		for _, method := range []string{"GET", "PUT", "POST", "DELETE"} {
-			if a := l.do(method, path, ""); a.status != 501 || !strings.Contains(a.body, "does not") {
+			if a := l.do(method, path, ""); a.status != 501 || !strings.Contains(a.body, "not supported in this build") {
 				t.Errorf("%s %s: %d %s", method, path, a.status, a.body)
 			}
 		}

@@ -29,8 +29,8 @@ type registration struct {
 	Locality        json.RawMessage
 }
 
-// serviceBody is the JSON of a service in requests. Fields that only answers have (indexes, hash, datacenter) are accepted without effect,
-// because clients send back what they have read.
+// serviceBody is the JSON representation of a service in requests. Response-only fields (indexes,
+// hash, datacenter) are accepted and ignored, because clients send back what they have read.
 type serviceBody struct {
 	Kind              string
 	ID                string
@@ -56,7 +56,7 @@ type serviceBody struct {
 	ModifyIndex       uint64
 }
 
-// checkBody is the JSON of a check in requests.
+// checkBody is the JSON representation of a check in requests.
 type checkBody struct {
 	Node        string
 	CheckID     string
@@ -79,7 +79,8 @@ type checkBody struct {
 	ModifyIndex uint64
 }
 
-// definition tells external programs how to run a check of the catalog. It is only stored and returned.
+// definition tells external programs how to run a catalog check. Holdfast only stores and returns
+// it.
 type definition struct {
 	Interval                               readable            `json:",omitempty"`
 	Timeout                                readable            `json:",omitempty"`
@@ -111,7 +112,8 @@ type definition struct {
 	SessionName                            string              `json:",omitempty"`
 }
 
-// readable is a duration that is encoded as text. When decoding, it also accepts nanoseconds.
+// readable is a duration that is encoded as a string. Decoding also accepts a number of
+// nanoseconds.
 type readable time.Duration
 
 // MarshalJSON returns text such as "10s".
@@ -137,7 +139,8 @@ func (d *readable) UnmarshalJSON(data []byte) error {
 	return nil
 }
 
-// pack returns the definition's stored form, which is nil for an empty one, and the type of the check.
+// pack returns the stored form of the definition and the check type. The stored form of an empty
+// definition is nil.
 func (d *definition) pack() (data []byte, kind string, err error) {
 	if d == nil {
 		return nil, "", nil
@@ -165,7 +168,8 @@ func (d *definition) pack() (data []byte, kind string, err error) {
 	return data, kind, err
 }
 
-// said returns the decoded value of a field that is stored for readers; nil for null, {}, and objects that have only zero values.
+// said decodes a pass-through field, which is stored and returned but not interpreted. It returns
+// nil for null, {} and objects that contain only zero values.
 func said(raw json.RawMessage) (any, error) {
 	if len(raw) == 0 {
 		return nil, nil
@@ -197,15 +201,16 @@ func saysNothing(v any) bool {
 	return reflect.ValueOf(v).IsZero()
 }
 
-// unspecifiedAddress is the error for an address such as 0.0.0.0, which clients would take for their own host.
-const unspecifiedAddress = "Invalid service address: %s says where the service listens, not where it is reached. Give its address, or none for the node's"
+// unspecifiedAddress is the error message for an address such as 0.0.0.0, which clients would
+// interpret as their own host.
+const unspecifiedAddress = "Invalid service address: %s is a listen address that clients cannot connect to. Specify a reachable address, or omit it to use the node's address"
 
 func isUnspecified(address string) bool {
 	ip, err := netip.ParseAddr(strings.Trim(address, "[]"))
 	return err == nil && ip.Unmap().WithZone("").IsUnspecified()
 }
 
-// service converts the JSON of a service to the catalog's type, or returns an error for the client.
+// service converts a service in a request to the catalog type, or returns an error for the client.
 func (a *API) service(of string, b *serviceBody) (*catalog.Service, error) {
 	switch {
 	case b.Service == "" && b.ID != "":
@@ -239,13 +244,13 @@ func (a *API) service(of string, b *serviceBody) (*catalog.Service, error) {
 		return nil, err
 	}
 	if connect, ok := e.Connect.(map[string]any); ok && !saysNothing(connect["SidecarService"]) {
-		return nil, wrong("Connect.SidecarService belongs to the service mesh, which Holdfast does not have")
+		return nil, wrong("Connect.SidecarService requires the service mesh, which Holdfast does not support")
 	}
 	s.Extra, err = packExtra(e)
 	return s, err
 }
 
-// readerFields decodes the fields that are stored only for readers.
+// readerFields decodes the pass-through fields.
 func readerFields(raw map[string]json.RawMessage) (e extra, err error) {
 	for name, into := range map[string]*any{"Connect": &e.Connect, "Proxy": &e.Proxy, "Ports": &e.Ports, "Locality": &e.Locality} {
 		if *into, err = said(raw[name]); err != nil {
@@ -255,7 +260,7 @@ func readerFields(raw map[string]json.RawMessage) (e extra, err error) {
 	return e, nil
 }
 
-// check converts the JSON of a check to the catalog's type, or returns an error for the client.
+// check converts a check in a request to the catalog type, or returns an error for the client.
 func (a *API) check(of string, b *checkBody) (*catalog.Check, error) {
 	if b.CheckID == "" {
 		b.CheckID = b.Name
@@ -276,7 +281,7 @@ func (a *API) check(of string, b *checkBody) (*catalog.Check, error) {
 		b.Status = "critical"
 	case "passing", "warning", "critical":
 	default:
-		return nil, wrong("Invalid check status %q: it is passing, warning or critical", b.Status)
+		return nil, wrong("Invalid check status %q: must be passing, warning or critical", b.Status)
 	}
 	def, kind, err := b.Definition.pack()
 	if err != nil {
@@ -299,13 +304,13 @@ func checkNodeID(id string) error {
 	return nil
 }
 
-// wrong returns an error about a body, with Consul's text. Like Consul's servers it has status 500; in transactions it appears in the list
-// of errors.
+// wrong returns an error for an invalid request body. As on Consul servers, the status is 500. In a
+// transaction, the error appears in the list of errors instead.
 func wrong(format string, args ...any) error {
 	return refuse(http.StatusInternalServerError, format, args...)
 }
 
-// ops returns the operations of a registration.
+// ops converts a registration to catalog operations.
 func (a *API) ops(reg *registration) ([]catalog.Op, error) {
 	switch {
 	case reg.Node == "":
@@ -401,7 +406,7 @@ func (c *call) catalogDeregister() error {
 		return err
 	}
 	for _, f := range out.Failures {
-		if f.Kind != catalog.Missing { // it is no error if there is nothing to deregister
+		if f.Kind != catalog.Missing { // deregistering a missing entry is not an error
 			return refuse(http.StatusInternalServerError, "%s", f.What)
 		}
 	}

@@ -6,11 +6,13 @@ import (
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
-// The agent writes to the catalog with its own principal. So a caller of the agent's endpoints must have the same rights in the catalog
-// itself. For callers with full rights, and for the certificate of this node, that is known here. About all others the directory decides,
-// which also records refusals.
+// The agent writes to the catalog under its own principal, so a caller of the agent endpoints must
+// hold the equivalent catalog permissions. Callers with full permissions and callers with this
+// node's certificate are authorized locally. All other callers are authorized by the directory,
+// which also audits denials.
 
-// reads wraps an endpoint that reads from this agent. The caller needs the right to read the catalog.
+// reads wraps an endpoint that reads from this agent. The caller needs permission to read the
+// catalog.
 func reads(do handler) handler {
 	return func(c *call) error {
 		if !everything(c.who) && !(c.who.Kind() == policy.Holder && c.who.Role() == policy.RoleAgent) {
@@ -22,7 +24,8 @@ func reads(do handler) handler {
 	}
 }
 
-// changesOwn wraps an endpoint that changes this agent. The caller needs the right to change this agent's node.
+// changesOwn wraps an endpoint that modifies this agent. The caller needs permission to modify this
+// agent's node.
 func changesOwn(do handler) handler {
 	return func(c *call) error {
 		own := c.who.Kind() == policy.Holder && c.who.Role() == policy.RoleAgent && c.who.Name() == c.api.o.Node
@@ -36,7 +39,7 @@ func changesOwn(do handler) handler {
 	}
 }
 
-// changesAll wraps an endpoint that affects other agents. The caller needs full rights.
+// changesAll wraps an endpoint that affects other agents. The caller needs full permissions.
 func changesAll(do handler) handler {
 	return func(c *call) error {
 		if !everything(c.who) {
@@ -48,10 +51,10 @@ func changesAll(do handler) handler {
 	}
 }
 
-// everything reports whether who has full rights.
+// everything reports whether the principal has full permissions.
 func everything(who policy.Principal) bool { return who.IsAdmin() || who.OpenWhenAuthOff() }
 
-// refused reports whether an error is about rights.
+// refused reports whether err is an authentication or authorization failure.
 func refused(err error) bool {
 	f := fault.From(err)
 	return f != nil && (f.Kind == fault.Denied || f.Kind == fault.Unauthenticated)

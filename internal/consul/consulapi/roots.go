@@ -15,11 +15,11 @@ import (
 	"time"
 )
 
-// root is the JSON of a root certificate.
+// root is the JSON representation of a root certificate.
 type root struct {
 	ID                  string // SHA-256 of the certificate
 	Name                string
-	SerialNumber        uint64 // only the last 64 bits, because ours are longer
+	SerialNumber        uint64 // low 64 bits only; Holdfast's serial numbers are longer
 	SigningKeyID        string
 	ExternalTrustDomain string
 	NotBefore           time.Time
@@ -33,10 +33,11 @@ type root struct {
 	ModifyIndex         uint64
 }
 
-// rootsEvery is how often a blocking query of the roots checks for changes.
+// rootsEvery is how often a blocking query for the roots polls for changes.
 const rootsEvery = time.Second
 
-// roots answers with the root certificates for verifying services. No authority signs for services yet, so the root is the cluster's own.
+// roots returns the root certificates for verifying services. No CA issues service certificates
+// yet, so this is the cluster's own root.
 func (c *call) roots() error {
 	if c.api.o.Roots == nil {
 		return refuse(http.StatusInternalServerError, "Connect must be enabled in order to use this endpoint")
@@ -83,7 +84,7 @@ func (c *call) roots() error {
 	return c.ok(out)
 }
 
-// newerRoots returns the roots. If the call is a blocking query, it waits for newer ones.
+// newerRoots returns the roots. For a blocking query, it first waits for them to change.
 func (c *call) newerRoots() (Roots, error) {
 	have, err := c.api.o.Roots(c.r.Context())
 	if err != nil || c.read.index == 0 || have.Index > c.read.index {
@@ -129,7 +130,7 @@ func wireRoot(cert *x509.Certificate, domain string) root {
 	return r
 }
 
-// colons returns bytes as pairs of hex digits with colons between them.
+// colons formats b as colon-separated hex bytes.
 func colons(b []byte) string {
 	return strings.ReplaceAll(strings.TrimSpace(fmt.Sprintf("% x", b)), " ", ":")
 }

@@ -9,20 +9,21 @@ import (
 	"time"
 )
 
-// handler answers one call. If it returns an error, serve writes the answer.
+// handler handles one request. If it returns an error, serve writes the error response.
 type handler func(*call) error
 
-// anyMethod means every method in the table of routes.
+// anyMethod matches every HTTP method in the route table.
 const anyMethod = "*"
 
-// endpoint is one path with the handlers of its methods.
+// endpoint is a path and its handlers, by method.
 type endpoint struct {
 	path    string // ends in "/" if a name follows
 	methods []string
 	by      map[string]handler
 }
 
-// on adds the handler of a method at a path. The Allow header lists methods in the order in which they were added.
+// on registers the handler for a method and path. The Allow header lists methods in registration
+// order.
 func (a *API) on(method, at string, h handler) {
 	e := a.exact[at]
 	if e == nil {
@@ -37,7 +38,8 @@ func (a *API) on(method, at string, h handler) {
 	e.by[method] = h
 }
 
-// find returns the endpoint of an escaped path, and the name that follows the endpoint's own path, still escaped.
+// find returns the endpoint for an escaped path, and the remainder of the path, which is still
+// escaped.
 func (a *API) find(at string) (e *endpoint, name string) {
 	if e := a.exact[at]; e != nil {
 		return e, ""
@@ -78,8 +80,8 @@ func (a *API) serve(w http.ResponseWriter, r *http.Request) {
 		w.WriteHeader(http.StatusTemporaryRedirect)
 		return
 	}
-	if at == "/" { // for load balancers and people
-		writeText(w, http.StatusOK, "Consul Agent: served by Holdfast, without a web interface. The HTTP API is below /v1/")
+	if at == "/" { // landing page for load balancers and browsers
+		writeText(w, http.StatusOK, "Consul Agent: served by Holdfast, which has no web UI. The HTTP API is at /v1/")
 		return
 	}
 	e, escaped := a.find(at)

@@ -50,7 +50,7 @@ func (a *API) routes() {
 	a.on(put, "/v1/event/fire/", changesAll((*call).eventFire))
 	a.on(get, "/v1/event/list", reads((*call).eventList))
 
-	a.on(get, keyringPath, changesAll((*call).keyringList)) // it shows keys
+	a.on(get, keyringPath, changesAll((*call).keyringList)) // the response contains the keys
 	a.on(http.MethodPost, keyringPath, changesAll(keyringChange((*agent.Agent).InstallKey)))
 	a.on(put, keyringPath, changesAll(keyringChange((*agent.Agent).UseKey)))
 	a.on(del, keyringPath, changesAll(keyringChange((*agent.Agent).RemoveKey)))
@@ -63,7 +63,7 @@ func (a *API) routes() {
 	a.refusedRoutes()
 }
 
-// agentRoutes adds the endpoints of this host's agent.
+// agentRoutes adds the endpoints of the local agent.
 func (a *API) agentRoutes() {
 	const get, put = http.MethodGet, http.MethodPut
 
@@ -95,7 +95,8 @@ func (a *API) agentRoutes() {
 	a.on(get, "/v1/agent/health/service/name/", reads((*call).agentHealthByName))
 }
 
-// refusedRoutes adds endpoints of Consul that this build does not support. They return a clear error instead of status 404.
+// refusedRoutes adds the Consul endpoints that this build does not support. They return a
+// descriptive error instead of status 404.
 func (a *API) refusedRoutes() {
 	aclOff := func(*call) error { return refuse(http.StatusUnauthorized, "ACL support disabled") }
 	a.on(anyMethod, "/v1/acl/", aclOff)
@@ -109,11 +110,11 @@ func (a *API) refusedRoutes() {
 		"network coordinates":       {"/v1/coordinate/"},
 		"other operator endpoints":  {"/v1/operator/"},
 		"namespaces and partitions": {"/v1/namespace", "/v1/namespace/", "/v1/namespaces", "/v1/partition", "/v1/partition/", "/v1/partitions"},
-		"a stream of metrics":       {"/v1/agent/metrics/stream"},
+		"metrics streaming":         {"/v1/agent/metrics/stream"},
 		"log streaming over HTTP":   {"/v1/agent/monitor"},
 		"host information":          {"/v1/agent/host"},
 	} {
-		text := what + ": Consul serves this path, this build of Holdfast does not (docs/compat/consul.md)"
+		text := what + ": not supported in this build of Holdfast (see docs/compat/consul.md)"
 		for _, at := range paths {
 			a.on(anyMethod, at, func(*call) error { return refuse(http.StatusNotImplemented, "%s", text) })
 		}

@@ -14,7 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
-// session is the JSON of a session.
+// session is the JSON representation of a session.
 type session struct {
 	ID            string
 	Name          string
@@ -50,8 +50,8 @@ func wireSessions(of []catalog.Session) []session {
 	return out
 }
 
-// sessionRequest is the body of session/create. Fields that only answers have are accepted without effect, because clients use the same
-// structure for both.
+// sessionRequest is the body of session/create. Response-only fields are accepted and ignored,
+// because clients use the same structure for requests and responses.
 type sessionRequest struct {
 	ID            string
 	Name          string
@@ -61,7 +61,7 @@ type sessionRequest struct {
 	TTL           string
 	NodeChecks    checkIDs
 	ServiceChecks []serviceCheck
-	Checks        checkIDs // the older field, for checks of any kind, in addition to NodeChecks
+	Checks        checkIDs // legacy field for checks of any kind; added to NodeChecks
 	Namespace     string
 	Partition     string
 	Datacenter    string
@@ -69,10 +69,11 @@ type sessionRequest struct {
 	ModifyIndex   uint64
 }
 
-// lockDelay is a duration as Consul accepts it: "15s", or a number, which means seconds below 1000 and nanoseconds above.
+// lockDelay is a duration in one of Consul's formats: a string such as "15s", or a number. Numbers
+// below 1000 are seconds, and larger numbers are nanoseconds.
 type lockDelay time.Duration
 
-// UnmarshalJSON accepts both forms.
+// UnmarshalJSON accepts a string or a number.
 func (d *lockDelay) UnmarshalJSON(data []byte) error {
 	var v any
 	dec := json.NewDecoder(bytes.NewReader(data))
@@ -80,7 +81,7 @@ func (d *lockDelay) UnmarshalJSON(data []byte) error {
 		return err
 	}
 	switch v := v.(type) {
-	case nil: // the same as no field
+	case nil: // null is equivalent to a missing field
 		return nil
 	case string:
 		parsed, err := time.ParseDuration(v)
@@ -97,7 +98,7 @@ func (d *lockDelay) UnmarshalJSON(data []byte) error {
 		return fmt.Errorf("invalid lock delay %s", data)
 	}
 	if *d < 0 {
-		return fmt.Errorf("invalid lock delay %s: it is negative", data)
+		return fmt.Errorf("invalid lock delay %s: must not be negative", data)
 	}
 	if *d < 1000 {
 		*d *= lockDelay(time.Second)
@@ -114,7 +115,7 @@ const (
 	behaviorDeletes  = "delete"
 )
 
-// checkTTL returns an error if a session's TTL is invalid. Patroni searches for its text.
+// checkTTL returns an error if a session TTL is invalid. Patroni matches on the error text.
 func checkTTL(text string) error {
 	if text == "" {
 		return nil
@@ -129,7 +130,8 @@ func checkTTL(text string) error {
 	return nil
 }
 
-// checkIDs holds the checks in a field. Null means no checks, like an empty list. That is different from a missing field.
+// checkIDs is a list of check IDs that records whether its field was present. Null and an empty
+// list both mean no checks, which differs from omitting the field.
 type checkIDs struct {
 	said bool
 	ids  []string
@@ -141,8 +143,9 @@ func (c *checkIDs) UnmarshalJSON(data []byte) error {
 	return json.Unmarshal(data, &c.ids)
 }
 
-// nodeChecks returns the checks on which a session depends, besides ServiceChecks. By default serfHealth is one of them, so that the session
-// ends with its node. It is not if NodeChecks is set without it, or if Checks is empty.
+// nodeChecks returns the checks that a session depends on, apart from ServiceChecks. serfHealth is
+// included by default, so that the session is invalidated when its node fails. It is omitted if
+// NodeChecks is set without it or if Checks is explicitly empty.
 func (r *sessionRequest) nodeChecks() []string {
 	ids := slices.Clone(r.NodeChecks.ids)
 	if !r.NodeChecks.said && (!r.Checks.said || len(r.Checks.ids) > 0) {
@@ -206,7 +209,7 @@ func (c *call) sessionCreate() error {
 func (a *API) uuid() (string, error) {
 	var b [16]byte
 	if _, err := io.ReadFull(a.o.Rand, b[:]); err != nil {
-		return "", fmt.Errorf("draw a UUID: %w", err)
+		return "", fmt.Errorf("generating a UUID: %w", err)
 	}
 	b[6], b[8] = b[6]&0x0f|0x40, b[8]&0x3f|0x80
 	return fmt.Sprintf("%x-%x-%x-%x-%x", b[:4], b[4:6], b[6:8], b[8:10], b[10:]), nil

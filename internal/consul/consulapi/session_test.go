@@ -28,7 +28,7 @@ func TestSession(t *testing.T) {
 		{"GET", "/v1/session/info/" + absent, "", 200, "[]"},
 		{"GET", "/v1/session/node/none", "", 200, "[]"},
 		{"GET", "/v1/session/node/", "", 400, "Missing node name"},
-		{"GET", "/v1/session/list?filter=a==b", "", 400, `Invalid query parameter: "filter" - this endpoint cannot filter`},
+		{"GET", "/v1/session/list?filter=a==b", "", 400, `Invalid query parameter: "filter" - this endpoint does not support filtering`},
 	})
 	created := func(body string) string {
 		t.Helper()

@@ -12,21 +12,24 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// Snapshots saves and restores everything that Consul has too, as files in Consul's format. LocalSnapshots does it on a server; the client of
-// package agentapi asks one.
+// Snapshots saves and restores the Consul state in Consul's snapshot format. LocalSnapshots
+// implements it on a server, and the client in package agentapi forwards the calls to a server.
 type Snapshots interface {
-	// SaveSnapshot writes a snapshot to what begin returns. It calls begin once, with the snapshot's index, before the first byte.
+	// SaveSnapshot writes a snapshot to the writer that begin returns. It calls begin once, with
+	// the snapshot's index, before writing any data.
 	SaveSnapshot(ctx context.Context, who policy.Principal, stale bool, begin func(index uint64) io.Writer) error
-	// RestoreSnapshot replaces everything by what a snapshot has, and closes file as soon as it is read. It returns what was left out because
-	// Holdfast does not have it.
+	// RestoreSnapshot replaces the Consul state with the contents of a snapshot, and closes file as
+	// soon as it has been read. It returns a description of the records that were skipped because
+	// Holdfast does not support them.
 	RestoreSnapshot(ctx context.Context, who policy.Principal, file io.ReadCloser) (leftOut string, err error)
 }
 
-// stuckAfter is how long a client may stop reading or sending a snapshot.
+// stuckAfter is how long a client may stall while downloading or uploading a snapshot.
 const stuckAfter = time.Minute
 
-// snapshotSave sends everything that Consul has too. If an error occurs after the first bytes were sent, it cuts the connection, so that the
-// client does not take an incomplete snapshot for a complete one.
+// snapshotSave streams a snapshot of the Consul state. If an error occurs after the first bytes
+// were sent, it aborts the connection, so that the client cannot mistake a partial snapshot for a
+// complete one.
 func (c *call) snapshotSave() error {
 	stale, err := c.flag("stale")
 	if err != nil {
@@ -39,13 +42,13 @@ func (c *call) snapshotSave() error {
 		return out
 	})
 	if err != nil && out.begun {
-		c.api.o.Log.Warn("a snapshot is incomplete: sending it failed", "remote-addr", c.r.RemoteAddr, "error", err)
+		c.api.o.Log.Warn("failed to send a snapshot; the client's copy is incomplete", "remote-addr", c.r.RemoteAddr, "error", err)
 		panic(http.ErrAbortHandler)
 	}
 	return err
 }
 
-// snapshotWriter writes to a client until that stops reading for stuckAfter.
+// snapshotWriter writes to a client, and fails if the client stops reading for stallTimeout.
 type snapshotWriter struct {
 	w       http.ResponseWriter
 	control *http.ResponseController
@@ -61,7 +64,7 @@ func (s *snapshotWriter) Write(b []byte) (int, error) {
 	return s.w.Write(b)
 }
 
-// snapshotReader reads from a client until that stops sending for stuckAfter.
+// snapshotReader reads from a client, and fails if the client stops sending for stallTimeout.
 type snapshotReader struct {
 	r       io.Reader
 	control *http.ResponseController
@@ -75,20 +78,22 @@ func (s *snapshotReader) Read(b []byte) (int, error) {
 	return s.r.Read(b)
 }
 
-// Close implements io.Closer. Deciding a snapshot may take longer than the client has taken to send it.
+// Close implements io.Closer. It clears the deadlines, because committing a snapshot may take
+// longer than uploading it.
 func (s *snapshotReader) Close() error {
 	return errors.Join(s.control.SetReadDeadline(time.Time{}), s.control.SetWriteDeadline(time.Time{}))
 }
 
-// snapshotRestore replaces everything by what a snapshot has. The answer is empty as Consul's, unless something was left out.
+// snapshotRestore replaces the Consul state with the contents of a snapshot. As in Consul, the
+// response is empty, unless records were skipped.
 func (c *call) snapshotRestore() error {
 	left, err := c.api.o.Snapshots.RestoreSnapshot(c.r.Context(), c.who, &snapshotReader{c.r.Body, http.NewResponseController(c.w)})
 	if errors.Is(err, consulfile.ErrLarge) {
-		return refuse(http.StatusRequestEntityTooLarge, "the snapshot is too large to be restored in one step: its pairs and its catalog may take %d MiB. "+
-			"Pairs go in piece by piece with `consul kv import`", limits.FirstMaxRequest>>20)
+		return refuse(http.StatusRequestEntityTooLarge, "the snapshot is too large to be restored in one step: its KV entries and catalog are limited to %d MiB in total. "+
+			"Import the KV entries incrementally with `consul kv import`", limits.FirstMaxRequest>>20)
 	}
 	if err == nil && left != "" {
-		writeText(c.w, http.StatusOK, "restored, without what Holdfast does not have: "+left+"\n")
+		writeText(c.w, http.StatusOK, "restored; skipped records that Holdfast does not support: "+left+"\n")
 	}
 	return err
 }

@@ -18,24 +18,26 @@ import (
 	"holdfast.dev/holdfast/internal/store/state"
 )
 
-// Store reads and replaces everything at once. *core.Copies implements it.
+// Store reads and atomically replaces the whole Consul state. *core.Copies implements it.
 type Store interface {
 	CopyConsul(ctx context.Context, who policy.Principal, stale bool, read func(context.Context, *state.ConsulCopy) error) error
 	MayRestoreConsul(ctx context.Context, who policy.Principal) error
 	RestoreConsul(ctx context.Context, who policy.Principal, ops []catalog.Op) error
 }
 
-// errRestoring answers a second restore at the same time: each takes as much memory as its snapshot.
+// errRestoring rejects a concurrent restore, because each restore holds its whole snapshot in
+// memory.
 var errRestoring = fault.New(fault.Exhausted, "another snapshot is being restored")
 
-// LocalSnapshots implements Snapshots on a server, for its HTTP API and for agents that ask it.
+// LocalSnapshots implements Snapshots on a server, both for its own HTTP API and for client agents.
 type LocalSnapshots struct {
 	store    func() (Store, error)
 	log      *slog.Logger
-	restores chan struct{} // has a token while a snapshot is restored
+	restores chan struct{} // one-slot semaphore held during a restore
 }
 
-// NewLocalSnapshots returns the snapshots of a server. store returns its state, or why there is none yet.
+// NewLocalSnapshots returns the Snapshots implementation for a server. store returns the server's
+// state, or an error if the state is not available yet.
 func NewLocalSnapshots(store func() (Store, error), log *slog.Logger) *LocalSnapshots {
 	return &LocalSnapshots{store, log, make(chan struct{}, 1)}
 }
@@ -88,6 +90,6 @@ func (l *LocalSnapshots) RestoreSnapshot(ctx context.Context, who policy.Princip
 		left = append(left, fmt.Sprintf("%s (%d)", what, s.LeftOut[what]))
 	}
 	leftOut = strings.Join(left, ", ")
-	l.log.Info("restored a snapshot of Consul", "id", s.Meta.ID, "entries", len(s.Ops), "left-out", leftOut)
+	l.log.Info("restored a Consul snapshot", "id", s.Meta.ID, "entries", len(s.Ops), "left-out", leftOut)
 	return leftOut, nil
 }

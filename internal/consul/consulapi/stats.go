@@ -9,7 +9,7 @@ import (
 	"holdfast.dev/holdfast/internal/consul/agent"
 )
 
-// leaderTime is how long agent/self waits to learn the leader. The rest of its answer is local.
+// leaderTime is how long agent/self waits for the leader lookup. The rest of the response is local.
 const leaderTime = time.Second
 
 // stats returns the Stats of agent/self, which `consul info` prints.
@@ -19,7 +19,7 @@ func (c *call) stats() map[string]map[string]string {
 	leads := false
 	ctx, cancel := context.WithTimeout(c.r.Context(), leaderTime)
 	defer cancel()
-	servers, _ := o.Directory.Servers(ctx, c.who) // without an answer, no leader is known
+	servers, _ := o.Directory.Servers(ctx, c.who) // on error, report that no leader is known
 	for _, s := range servers {
 		if s.Leader {
 			consul["leader_addr"], leads = s.Address, s.Name == o.Node

@@ -35,7 +35,7 @@ type txnOp struct {
 	}
 }
 
-// nodeBody is the JSON of a node in requests.
+// nodeBody is the JSON representation of a node in requests.
 type nodeBody struct {
 	ID              string
 	Node            string
@@ -50,7 +50,7 @@ type nodeBody struct {
 	ModifyIndex     uint64
 }
 
-// txnResult is one result. One of the four fields is set.
+// txnResult is the result of one operation. One of the four fields is set.
 type txnResult struct {
 	KV      *pair        `json:",omitempty"`
 	Node    *node        `json:",omitempty"`
@@ -63,13 +63,14 @@ type txnError struct {
 	What    string
 }
 
-// txnAnswer is the answer to a transaction that writes.
+// txnAnswer is the response to a transaction that contains writes.
 type txnAnswer struct {
 	Results []txnResult
 	Errors  []txnError
 }
 
-// txnReading is the answer to a transaction that only reads. It also has the consistency of the read.
+// txnReading is the response to a read-only transaction. It also reports the consistency of the
+// read.
 type txnReading struct {
 	txnAnswer
 	Index                 uint64
@@ -91,13 +92,14 @@ func kvVerb(verb string) (catalog.Verb, bool) {
 	return v, ok
 }
 
-// entryVerb returns the verb of a node, service or check operation. set is the verb that sets one; the others follow it.
+// entryVerb returns the catalog verb for a node, service or check operation. set is the Set verb
+// for that entry type; the other verbs follow it in numeric order.
 func entryVerb(verb string, set catalog.Verb) (catalog.Verb, bool) {
 	at, ok := map[string]catalog.Verb{"set": 0, "cas": 1, "get": 2, "delete": 3, "delete-cas": 4}[verb]
 	return set + at, ok
 }
 
-// op returns the catalog's operation, or an error for the client.
+// op converts a transaction operation to a catalog operation, or returns an error for the client.
 func (a *API) op(o *txnOp) (op catalog.Op, err error) {
 	var known bool
 	switch {
@@ -166,7 +168,7 @@ func (a *API) txnNode(b *nodeBody) (*catalog.Node, error) {
 	return n, err
 }
 
-// txnOps reads the body.
+// txnOps decodes the operations in the request body.
 func (c *call) txnOps() ([]txnOp, error) {
 	data, err := c.body(maxValue)
 	if err != nil {
@@ -230,7 +232,7 @@ func (c *call) txn() error {
 	if !reads {
 		return c.json(status, answer)
 	}
-	// A transaction goes through the log, so its reads are always linearizable.
+	// A transaction goes through the Raft log, so its reads are always linearizable.
 	c.metaOf(out.Index, true, 0)
 	return c.json(status, txnReading{txnAnswer: answer, Index: max(out.Index, 1), KnownLeader: true})
 }

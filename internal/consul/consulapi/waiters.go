@@ -9,19 +9,20 @@ import (
 	"time"
 )
 
-// waiters counts the waiting blocking queries, per client and in total.
+// waiters counts the active blocking queries, per client and in total.
 type waiters struct {
 	mu   sync.Mutex
 	held map[string]int
 	all  int
 }
 
-// enter adds a blocking query of client; release removes it. It returns an error if a limit is exceeded.
+// enter registers a blocking query for client, and release unregisters it. It returns an error if a
+// limit would be exceeded.
 func (w *waiters) enter(client string, each, all int) (release func(), err error) {
 	w.mu.Lock()
 	defer w.mu.Unlock()
 	if w.held[client] >= each || w.all >= all {
-		return nil, refuse(http.StatusTooManyRequests, "Too many blocking queries at once: this agent holds up to %d of one client and %d in all", each, all)
+		return nil, refuse(http.StatusTooManyRequests, "Too many blocking queries at once: this agent allows %d per client and %d in total", each, all)
 	}
 	w.held[client]++
 	w.all++
@@ -35,7 +36,8 @@ func (w *waiters) enter(client string, each, all int) (release func(), err error
 	}, nil
 }
 
-// client returns the key for the limit per client: the certificate of the connection or, without one, its address.
+// client returns the key for the per-client limit, which is the client certificate or, without one,
+// the client address.
 func (c *call) client() string {
 	if cert, ok := c.who.Certificate(); ok {
 		return cert.Issuer + "/" + cert.Serial
@@ -47,8 +49,9 @@ func (c *call) client() string {
 	return host
 }
 
-// jittered adds up to a 32nd of wait at random, so that clients that began together do not return together. Consul adds up to a 16th, and
-// clients such as Patroni do not expect much more. The other half of it is left for the network.
+// jittered adds up to wait/32 of jitter, so that queries that started together do not return
+// together. Consul adds up to wait/16, and clients such as Patroni do not allow for much more.
+// Using half of that leaves the rest for network latency.
 func (a *API) jittered(wait time.Duration) time.Duration {
 	span := uint64(wait / 32)
 	var b [8]byte

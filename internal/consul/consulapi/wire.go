@@ -7,10 +7,10 @@ import (
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
-// The JSON of the catalog. Filters use the names of these fields. The order of fields, null values and omitted fields are the same as in
-// Consul.
+// This file defines the JSON representation of the catalog. Filters refer to these field names.
+// Field order, null values and omitted fields match Consul.
 
-// node is a node of the catalog.
+// node is a catalog node.
 type node struct {
 	ID              string
 	Node            string
@@ -34,7 +34,7 @@ type weights struct {
 	Warning int
 }
 
-// nodeService is a service in the answers of health/service, catalog/node and transactions.
+// nodeService is a service in the responses of health/service, catalog/node and transactions.
 type nodeService struct {
 	Kind              string `json:",omitempty"`
 	ID                string
@@ -56,7 +56,7 @@ type nodeService struct {
 	ModifyIndex       uint64 `bexpr:"-"`
 }
 
-// serviceNode is an instance in the answer of catalog/service.
+// serviceNode is a service instance in the response of catalog/service.
 type serviceNode struct {
 	ID                       string
 	Node                     string
@@ -83,7 +83,7 @@ type serviceNode struct {
 	ModifyIndex              uint64 `bexpr:"-"`
 }
 
-// check is a check of the catalog.
+// check is a catalog check.
 type check struct {
 	Node        string
 	CheckID     string
@@ -110,7 +110,7 @@ type instance struct {
 	Checks  []check
 }
 
-// extra holds the fields that the catalog stores only for readers, in Extra.
+// extra holds the pass-through fields that the catalog stores in Extra without interpreting them.
 type extra struct {
 	Connect  any `json:",omitempty"`
 	Proxy    any `json:",omitempty"`
@@ -121,7 +121,7 @@ type extra struct {
 // readExtra decodes Extra and fills in Consul's defaults.
 func readExtra(data []byte) (e extra) {
 	if len(data) > 0 {
-		_ = json.Unmarshal(data, &e) // packExtra has written it; invalid JSON is treated as empty
+		_ = json.Unmarshal(data, &e) // written by packExtra; invalid JSON is treated as empty
 	}
 	if e.Connect == nil {
 		e.Connect = map[string]any{}
@@ -132,14 +132,14 @@ func readExtra(data []byte) (e extra) {
 	return e
 }
 
-// noProxy is Consul's Proxy field of a service that is not a proxy.
+// noProxy is the value of Consul's Proxy field for a service that is not a proxy.
 type noProxy struct {
 	Mode        string
 	MeshGateway struct{}
 	Expose      struct{}
 }
 
-// packExtra returns the encoded fields; nil if there are none.
+// packExtra encodes the fields, or returns nil if none is set.
 func packExtra(e extra) ([]byte, error) {
 	if e.Connect == nil && e.Proxy == nil && e.Ports == nil && e.Locality == nil {
 		return nil, nil
@@ -147,7 +147,8 @@ func packExtra(e extra) ([]byte, error) {
 	return json.Marshal(e)
 }
 
-// list returns Consul's form of a list: an empty one is [], never null.
+// list converts a nil slice to an empty slice, because Consul encodes an empty list as [], never as
+// null.
 func list(s []string) []string {
 	if s == nil {
 		return []string{}
@@ -155,7 +156,7 @@ func list(s []string) []string {
 	return s
 }
 
-// pairs returns Consul's form of a map of the catalog: an empty one is null.
+// pairs converts an empty map to nil, because Consul encodes an empty catalog map as null.
 func pairs(m map[string]string) map[string]string {
 	if len(m) == 0 {
 		return nil
@@ -220,7 +221,8 @@ func wireChecks(of []catalog.Check) []check {
 	return out
 }
 
-// tagged reports whether a service has all of tags. Like Consul it ignores case.
+// tagged reports whether a service has all of the given tags. As in Consul, the comparison ignores
+// case.
 func tagged(has, tags []string) bool {
 	for _, t := range tags {
 		found := false

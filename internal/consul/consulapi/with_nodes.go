@@ -8,23 +8,25 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// pairing is the answer to a query together with the list of nodes at the same moment.
+// pairing is a query result combined with the node list from the same point in time.
 type pairing struct {
-	core.Answer                          // its index is the newer one of both
-	nodes       map[string]*catalog.Node // by their names in lower case
-	own         [2]uint64                // the separate indexes of the answer and of the nodes
+	core.Answer                          // Index is the higher of the two indexes
+	nodes       map[string]*catalog.Node // keyed by lowercase name
+	own         [2]uint64                // the individual indexes of the result and the node list
 }
 
-// together answers q and lists the nodes. It is for answers that are filtered by the metadata of nodes, and so depend on both. It blocks until
-// either changes.
+// together runs q and lists the nodes. It serves results that are filtered by node metadata and
+// therefore depend on both. A blocking query waits until either changes.
 func (c *call) together(q catalog.Query) (core.Answer, map[string]*catalog.Node, error) {
 	p, err := c.pairUp(q)
 	if err != nil || c.read.index == 0 || p.Index > c.read.index {
 		return p.Answer, p.nodes, err
 	}
-	// Wait for each from its own index, not from the call's index, which is that of the newer one. Once that index is compacted, the
-	// directory answers a query for an older answer at once, because it may have missed a deletion. It would do so again and again. But
-	// if both are older than the call's index now, there may really have been such a deletion, so the call's index is used.
+	// Wait on each query from its own index, not from the request's index, which is the higher of
+	// the two. Once the request's index is compacted, the directory returns an older result
+	// immediately because it may have missed a deletion, and the client would spin. If both indexes
+	// are now below the request's index, such a deletion may really have happened, so use the
+	// request's index.
 	from := p.own
 	if p.Index < c.read.index {
 		from = [2]uint64{c.read.index, c.read.index}
@@ -49,8 +51,9 @@ func (c *call) pairUp(q catalog.Query) (pairing, error) {
 		if again, err = now(q); err != nil {
 			break
 		}
-		// If the answer did not change while the nodes were read, both are of the same moment. If the catalog changes all the time, the older
-		// index is returned: a watcher may wake up once too often, but never misses a change.
+		// If the result did not change while the nodes were read, the two are consistent. If the
+		// catalog keeps changing, return the older index. A watcher may then wake up spuriously,
+		// but it never misses a change.
 		settled := again.Index == found.Index
 		if !settled && tries < 8 {
 			found = again
@@ -68,7 +71,8 @@ func (c *call) pairUp(q catalog.Query) (pairing, error) {
 	return pairing{}, err
 }
 
-// eitherChanges waits until the answer to q or the list of nodes is newer than its index in from, or until the call's wait time has passed.
+// eitherChanges waits until the result of q or the node list is newer than its index in from, or
+// until the request's wait time has passed.
 func (c *call) eitherChanges(q catalog.Query, from [2]uint64) error {
 	release, err := c.api.waiters.enter(c.client(), c.api.o.MaxWaiting, c.api.o.MaxWaitingAll)
 	if err != nil {
@@ -87,6 +91,6 @@ func (c *call) eitherChanges(q catalog.Query, from [2]uint64) error {
 	}
 	first := <-ended
 	cancel()
-	<-ended // it was cancelled; a real error would appear again at the next read
+	<-ended // this query was canceled; a real error would recur on the next read
 	return first
 }

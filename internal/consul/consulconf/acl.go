@@ -9,25 +9,29 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
-// ErrACL means that the configuration asks for ACLs. Without them the agent would serve every request.
-var ErrACL = fault.New(fault.Unsupported, "ACLs are not in this build, and the agent does not run without the access control that its configuration asks for")
+// ErrACL means that the configuration requires ACLs. An agent that ignored the setting would allow
+// every request.
+var ErrACL = fault.New(fault.Unsupported, "ACLs are not supported in this build, and the agent will not run without the access control that its configuration requires")
 
-// localConfig is the variable from which the entry point of Consul's image writes a configuration file. The agent itself does not read it.
+// localConfig is the environment variable that the entrypoint of Consul's container image writes to
+// a configuration file. The agent does not apply the variable itself.
 const localConfig = "CONSUL_LOCAL_CONFIG"
 
-// aclSettings are the keys that decide whether a configuration asks for ACLs. A nil field was not set.
+// aclSettings holds the keys that determine whether a configuration requires ACLs. A nil field is
+// unset.
 type aclSettings struct {
 	enabled           *bool
 	datacenter        *string
 	policy, oldPolicy string
 }
 
-// request returns the key that turns ACLs on or restricts access, whatever acl.enabled = false says; empty if there is none.
+// request returns the key that enables ACLs or restricts access, or "" if there is none. It does
+// not take acl.enabled = false into account.
 func (a aclSettings) request() string {
 	switch policy := cmp.Or(a.policy, a.oldPolicy); {
 	case value(a.enabled):
 		return "acl.enabled"
-	case a.datacenter != nil: // in Consul even an empty value turns ACLs on
+	case a.datacenter != nil: // in Consul, even an empty value enables ACLs
 		return "acl_datacenter"
 	case policy == "" || policy == "allow":
 		return ""
@@ -37,37 +41,39 @@ func (a aclSettings) request() string {
 	return "acl_default_policy"
 }
 
-// off reports whether ACLs are explicitly off. That overrides all other keys except acl_datacenter:
-// Consul's releases disagree about which of the two wins.
+// off reports whether ACLs are explicitly disabled. acl.enabled = false overrides every other key
+// except acl_datacenter, because Consul releases disagree about which of the two takes precedence.
 func (a aclSettings) off() bool { return a.enabled != nil && !*a.enabled && a.datacenter == nil }
 
-// unread notes whether a source that the agent does not obey asks for ACLs. read reads that source.
+// unread records whether a source that the agent ignores requires ACLs. The read function parses
+// that source.
 func (r *reader) unread(source string, read func(*reader) error) {
 	other := newReader()
-	_ = read(other) // an error in one key does not hide the other keys
+	_ = read(other) // an error in one key must not hide the other keys
 	if a := other.settings.acl; !a.off() && a.request() != "" {
 		r.unreadACL = a.request() + " in " + source
 	}
 }
 
-// hidden handles a hidden file in a configuration directory. Consul reads it; Holdfast skips it, because editors and archivers leave such files.
+// hidden handles a hidden file in a configuration directory. Consul reads such files, but Holdfast
+// skips them because editors and archivers leave them behind.
 func (r *reader) hidden(name string, o Options) {
-	r.warn("", fmt.Sprintf("%s is skipped because it is hidden: to use it, remove the dot at the beginning of its name", name))
+	r.warn("", fmt.Sprintf("%s is skipped because it is hidden: to use it, remove the leading dot from its name", name))
 	r.unread(name, func(other *reader) error { return other.read(name, o) })
 }
 
-// replacedACL notes an ACL key that a JSON file has twice. The later value replaces the earlier one,
-// which may have asked for ACLs.
+// replacedACL records an ACL key that occurs twice in a JSON file. The later value replaces the
+// earlier value, which may have required ACLs.
 func (r *reader) replacedACL(name string, data []byte) {
 	repeated, _ := userfile.CheckJSON(data) // the caller has checked the syntax
 	for _, key := range repeated {
 		if strings.HasPrefix(strings.ToLower(key.Path), "acl") && !strings.Contains(key.Path, "token") {
-			r.unreadACL = fmt.Sprintf("%s, written a second time in line %d of %s,", key.Path, key.Line, name)
+			r.unreadACL = fmt.Sprintf("%s, repeated on line %d of %s,", key.Path, key.Line, name)
 		}
 	}
 }
 
-// refuseACLs returns an error if the merged configuration asks for ACLs.
+// refuseACLs returns an error if the merged configuration requires ACLs.
 func (r *reader) refuseACLs(o Options) error {
 	a := r.settings.acl
 	if a.off() {
@@ -83,6 +89,6 @@ func (r *reader) refuseACLs(o Options) error {
 	if key == "" {
 		return nil
 	}
-	return fmt.Errorf("%s is refused: %w", key, ErrACL.WithHint("for access control use `holdfast server --listen-consul`, which requires client certificates. "+
-		"To allow every request of every client that reaches the agent, set acl { enabled = false } and remove any acl_datacenter"))
+	return fmt.Errorf("%s is refused: %w", key, ErrACL.WithHint("for access control, use `holdfast server --listen-consul`, which requires client certificates. "+
+		"To allow all requests from any client that can reach the agent, set acl { enabled = false } and remove any acl_datacenter"))
 }

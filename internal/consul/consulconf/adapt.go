@@ -11,9 +11,11 @@ import (
 	"holdfast.dev/holdfast/internal/consul/agent"
 )
 
-// Consul accepts definitions in files that its HTTP API would refuse. This file turns them into valid ones with the same effect, and warns.
+// Consul accepts some definitions in configuration files that its HTTP API would reject. This file
+// converts them to equivalent valid definitions and emits a warning for each change.
 
-// adapt adapts the definitions of an agent, and stores them in c.
+// adapt converts the agent's service and check definitions to valid definitions and stores them in
+// c.
 func (r *reader) adapt(all *agent.Options, c *config.Consul) (err error) {
 	all.Services = slices.DeleteFunc(all.Services, func(s agent.ServiceDefinition) bool { return r.reserved(cmp.Or(s.ID, s.Name)) })
 	all.Checks = slices.DeleteFunc(all.Checks, func(k agent.CheckDefinition) bool { return r.reserved(k.ServiceID) })
@@ -44,27 +46,28 @@ func encodeAll[T any](definitions []T) (out []json.RawMessage, err error) {
 	return out, nil
 }
 
-// reserved reports whether a service ID is the one that the leader registers for each server.
+// reserved reports whether id is the service ID that the leader registers for each server.
 func (r *reader) reserved(id string) bool {
 	if id == agent.ConsulService {
 		r.warn("", `the service "consul" and its checks are skipped: every server is registered as that service automatically. `+
-			"To register an instance of your own, give it another id")
+			"To register your own instance, give it a different id")
 	}
 	return id == agent.ConsulService
 }
 
-// adaptService adapts a service and its checks. seen has the IDs of the checks that are defined later, and receives those of this service.
+// adaptService adapts a service and its checks. seen contains the IDs of the checks that are
+// defined later; this service's check IDs are added to it.
 func (r *reader) adaptService(s *agent.ServiceDefinition, seen map[string]bool) {
 	r.dropToken(&s.Token)
 	if net.ParseIP(s.Address).IsUnspecified() {
-		r.warn("", fmt.Sprintf("service %q: no client can connect to the address %s: the node's address is used", s.Name, s.Address))
+		r.warn("", fmt.Sprintf("service %q: clients cannot connect to the address %s; using the node's address instead", s.Name, s.Address))
 		s.Address = ""
 	}
 	replaced := func(k *agent.CheckDefinition) bool {
 		r.adaptCheck(k)
 		id := cmp.Or(k.ID, k.CheckID)
 		if seen[id] {
-			r.warn("", fmt.Sprintf("two checks have the id %q: the last one counts, and service %q loses the other one; give each check its own id", id, s.Name))
+			r.warn("", fmt.Sprintf("two checks have the id %q: the last definition is used, and the earlier check is removed from service %q; give each check a unique id", id, s.Name))
 			return true
 		}
 		seen[id] = id != ""
@@ -87,14 +90,14 @@ func (r *reader) adaptCheck(k *agent.CheckDefinition) {
 		k.Shell = ""
 	}
 	if k.HTTP != "" && k.TCP != "" {
-		r.warn("", "tcp has no effect in a check that also has http: define two checks")
+		r.warn("", "tcp has no effect in a check that also sets http: define two separate checks")
 		k.TCP = ""
 	}
 }
 
 func (r *reader) dropToken(token *string) {
 	if *token != "" {
-		r.warn("", "token has no effect in a service or check: ACLs are off")
+		r.warn("", "token has no effect in a service or check: ACLs are disabled")
 		*token = ""
 	}
 }

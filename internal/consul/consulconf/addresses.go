@@ -15,7 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
-// expand returns the addresses in a value. They are separated by spaces, and some may be templates.
+// expand returns the space-separated addresses in a value, after evaluating any templates.
 func expand(key, text string, o Options) ([]string, error) {
 	if !strings.Contains(text, "{{") {
 		return strings.Fields(text), nil
@@ -25,19 +25,19 @@ func expand(key, text string, o Options) ([]string, error) {
 		return nil, fmt.Errorf("%s: %w", key, err)
 	}
 	if strings.TrimSpace(found) == "" {
-		return nil, fmt.Errorf("%s: the template %s finds no address on this host", key, text)
+		return nil, fmt.Errorf("%s: the template %s matches no address on this host", key, text)
 	}
 	return strings.Fields(found), nil
 }
 
-// address returns the only IP address in a value.
+// address parses a value that must contain exactly one IP address.
 func address(key, text string, o Options) (netip.Addr, error) {
 	found, err := expand(key, text, o)
 	if err != nil {
 		return netip.Addr{}, err
 	}
 	if len(found) != 1 {
-		return netip.Addr{}, fmt.Errorf("%s: %d addresses (%s) where one is needed", key, len(found), strings.Join(found, " "))
+		return netip.Addr{}, fmt.Errorf("%s: expected one address, found %d (%s)", key, len(found), strings.Join(found, " "))
 	}
 	ip, err := netip.ParseAddr(strings.TrimSuffix(strings.TrimPrefix(found[0], "["), "]"))
 	if err != nil {
@@ -46,7 +46,7 @@ func address(key, text string, o Options) (netip.Addr, error) {
 	return ip, nil
 }
 
-// addresses sets the addresses on which this agent listens, and those for others.
+// addresses sets the agent's listen and advertise addresses.
 func (r *reader) addresses(s *settings, c *config.Config, o Options) error {
 	a := c.Consul
 	bind, err := address("bind_addr", s.bind, o)
@@ -61,7 +61,7 @@ func (r *reader) addresses(s *settings, c *config.Config, o Options) error {
 			return err
 		}
 		if host.IsUnspecified() {
-			return fmt.Errorf("advertise_addr %q: expected an IP address that others can reach", s.advertise)
+			return fmt.Errorf("advertise_addr %q: expected an IP address that other agents can reach", s.advertise)
 		}
 		a.Host = host.String()
 	case !bind.IsUnspecified():
@@ -79,7 +79,7 @@ func (r *reader) addresses(s *settings, c *config.Config, o Options) error {
 		off  bool
 	}{{"ports.serf_lan", s.portSerf, false}, {"ports.server", s.portServer, !s.server}, {"ports.http", s.portHTTP, true}, {"ports.https", s.portHTTPS, true}, {"ports.dns", s.portDNS, true}} {
 		if p.port > 65535 || p.port < 1 && !p.off {
-			return fmt.Errorf("%s: %d is no port", p.key, p.port)
+			return fmt.Errorf("%s: %d is not a valid port", p.key, p.port)
 		}
 	}
 	if err := tag(s, o); err != nil {
@@ -128,11 +128,11 @@ func collide(a *config.Consul) error {
 		}
 		at, err := netip.ParseAddrPort(l)
 		if err != nil {
-			continue // no RPC, or a unix socket
+			continue // RPC is disabled, or this is a unix socket
 		}
 		for _, other := range taken {
 			if at.Port() == other.Port() && (at.Addr() == other.Addr() || at.Addr().IsUnspecified() || other.Addr().IsUnspecified()) {
-				return fmt.Errorf("ports: two of them are %d on one address", at.Port())
+				return fmt.Errorf("ports: two listeners use port %d on the same address", at.Port())
 			}
 		}
 		taken = append(taken, at)
@@ -140,7 +140,7 @@ func collide(a *config.Consul) error {
 	return nil
 }
 
-// tag adds the other advertised addresses to the node's tagged addresses.
+// tag adds the additional advertise addresses to the node's tagged addresses.
 func tag(s *settings, o Options) error {
 	for _, t := range []struct{ key, tag, text string }{
 		{"advertise_addr_ipv4", "lan_ipv4", s.advertiseMore.v4}, {"advertise_addr_ipv6", "lan_ipv6", s.advertiseMore.v6}, {"advertise_addr_wan", "wan", s.advertiseMore.wan},
@@ -161,7 +161,8 @@ func tag(s *settings, o Options) error {
 	return nil
 }
 
-// listen returns the URLs for addresses and a port. If the port is below 1, there are none.
+// listen returns the listen URLs for the given addresses and port. A port below 1 disables the
+// listener.
 func listen(key, scheme, addresses string, port int, o Options) (out []string, err error) {
 	if port < 1 {
 		return nil, nil
@@ -173,10 +174,10 @@ func listen(key, scheme, addresses string, port int, o Options) (out []string, e
 	for _, a := range found {
 		if path, ok := strings.CutPrefix(a, "unix://"); ok {
 			if scheme == "dns" || path == "" {
-				return nil, fmt.Errorf("%s: %q is no address for it", key, a)
+				return nil, fmt.Errorf("%s: %q is not a valid address for this listener", key, a)
 			}
 			if scheme == "https" {
-				return nil, fmt.Errorf("%s: a unix socket is served without TLS; name it in addresses.http", key)
+				return nil, fmt.Errorf("%s: unix sockets are served without TLS; list the socket in addresses.http", key)
 			}
 			out = append(out, a)
 			continue
@@ -201,9 +202,9 @@ func (r *reader) join(s *settings, c *config.Config, o Options) error {
 	}{{"retry_join", s.retryJoin, &a.Retry}, {"recursors", s.recursors, &a.Recursors}} {
 		for _, text := range l.from {
 			if strings.Contains(text, "provider=") {
-				why := l.key + ": machines are not looked up at cloud providers in this build" // the value may contain credentials
+				why := l.key + ": cloud auto-join is not supported in this build" // the value may contain credentials
 				if !slices.ContainsFunc(l.from, func(other string) bool { return other != "" && !strings.Contains(other, "provider=") }) {
-					return errors.New(why + "; name their addresses")
+					return errors.New(why + "; list the addresses explicitly")
 				}
 				r.warn(l.key, why+"; only the other addresses are used")
 				continue
@@ -213,10 +214,10 @@ func (r *reader) join(s *settings, c *config.Config, o Options) error {
 				return err
 			}
 			if len(found) == 0 {
-				r.warn(l.key, fmt.Sprintf("%s: an address is empty: it is left out", l.key))
+				r.warn(l.key, fmt.Sprintf("%s: ignoring an empty address", l.key))
 			}
 			if len(found) > 1 && slices.ContainsFunc(found, func(part string) bool { return strings.LastIndexByte(part, ':') == 0 }) {
-				r.warn(l.key, fmt.Sprintf("%s: %q contains a space, so host and port count as two addresses: write HOST:PORT", l.key, text))
+				r.warn(l.key, fmt.Sprintf("%s: %q contains a space, so the host and port are read as two addresses: use HOST:PORT", l.key, text))
 			}
 			*l.to = append(*l.to, found...)
 		}
@@ -228,7 +229,7 @@ func (r *reader) join(s *settings, c *config.Config, o Options) error {
 	if s.encrypt != "" {
 		key, err := base64.StdEncoding.DecodeString(s.encrypt)
 		if err != nil || !slices.Contains([]int{16, 24, 32}, len(key)) {
-			return errors.New("encrypt: expected 16, 24 or 32 bytes in base64 (`holdfast consul keygen` makes a key)") // the message must not contain the key
+			return errors.New("encrypt: expected 16, 24 or 32 bytes in base64 (`holdfast consul keygen` generates a key)") // the message must not contain the key
 		}
 	}
 	a.GossipKey = s.encrypt

@@ -21,29 +21,29 @@ func autopilotDefaults() autopilotSettings {
 }
 
 func autopilotKeys() []key {
-	const initial = ". Only the initial value: `consul operator autopilot set-config` changes it"
+	const initial = ". Initial value only; change it with `consul operator autopilot set-config`"
 	return []key{
-		{name: "autopilot.cleanup_dead_servers", class: obeyed, what: "a dead server is removed when another one takes its place; default true" + initial, bind: func(s *settings) any { return &s.autopilot.cleanup }},
-		{name: "autopilot.last_contact_threshold", class: obeyed, what: "how long a healthy server may leave heartbeats unanswered; default 200ms" + initial, bind: func(s *settings) any { return &s.autopilot.contact }},
-		{name: "autopilot.max_trailing_logs", class: obeyed, what: "how many entries a healthy server may be behind; default 250" + initial, bind: func(s *settings) any { return &s.autopilot.trailing }},
-		{name: "autopilot.min_quorum", class: obeyed, what: "the number of voters below which no dead server is removed; default 0" + initial, bind: func(s *settings) any { return &s.autopilot.minQuorum }},
-		{name: "autopilot.server_stabilization_time", class: obeyed, what: "how long a new server must be healthy before it votes; default 10s" + initial, bind: func(s *settings) any { return &s.autopilot.stabilization }},
+		{name: "autopilot.cleanup_dead_servers", class: obeyed, what: "remove a dead server when a replacement joins; default true" + initial, bind: func(s *settings) any { return &s.autopilot.cleanup }},
+		{name: "autopilot.last_contact_threshold", class: obeyed, what: "how long a server may miss heartbeats and still be healthy; default 200ms" + initial, bind: func(s *settings) any { return &s.autopilot.contact }},
+		{name: "autopilot.max_trailing_logs", class: obeyed, what: "how many log entries a server may lag behind and still be healthy; default 250" + initial, bind: func(s *settings) any { return &s.autopilot.trailing }},
+		{name: "autopilot.min_quorum", class: obeyed, what: "the minimum number of voters to keep when removing dead servers; default 0" + initial, bind: func(s *settings) any { return &s.autopilot.minQuorum }},
+		{name: "autopilot.server_stabilization_time", class: obeyed, what: "how long a new server must be healthy before it becomes a voter; default 10s" + initial, bind: func(s *settings) any { return &s.autopilot.stabilization }},
 		{name: "autopilot.*", class: idle, what: "redundancy zones and upgrade migrations are features of Consul Enterprise"},
 	}
 }
 
-// autopilot validates the autopilot block and takes it over.
+// autopilot validates the autopilot block and copies it to the configuration.
 func (r *reader) autopilot(s *settings, c *config.Config, _ Options) error {
 	a := s.autopilot
 	switch {
 	case a.trailing < 0:
-		return fmt.Errorf("autopilot.max_trailing_logs cannot be %d: write a number of entries, such as 250", a.trailing)
+		return fmt.Errorf("autopilot.max_trailing_logs cannot be %d: use a number of entries, such as 250", a.trailing)
 	case a.minQuorum < 0:
-		return fmt.Errorf("autopilot.min_quorum cannot be %d: write a number of servers, such as 3", a.minQuorum)
+		return fmt.Errorf("autopilot.min_quorum cannot be %d: use a number of servers, such as 3", a.minQuorum)
 	case a.contact < 0:
-		return fmt.Errorf(`autopilot.last_contact_threshold cannot be %s: write a duration such as "200ms"`, a.contact)
+		return fmt.Errorf(`autopilot.last_contact_threshold cannot be %s: use a duration such as "200ms"`, a.contact)
 	case a.stabilization < 0:
-		return fmt.Errorf(`autopilot.server_stabilization_time cannot be %s: write a duration such as "10s"`, a.stabilization)
+		return fmt.Errorf(`autopilot.server_stabilization_time cannot be %s: use a duration such as "10s"`, a.stabilization)
 	}
 	c.Consul.Autopilot = autopilot.Config{
 		CleanupDeadServers: a.cleanup, LastContactThreshold: a.contact, ServerStabilizationTime: a.stabilization,

@@ -86,31 +86,31 @@ func TestRefusals(t *testing.T) {
 	for content, want := range map[string]string{
 		`{"bind_addr": "127.0.0.1"}`:                                           "data_dir cannot be empty",
 		with(`"bootstrp": true`):                                               "invalid config key bootstrp",
-		with(`"bind": "127.0.0.1"`):                                            "invalid config key bind: bind_addr is the key",
-		with(`"dns_config": {"only-passing": true}`):                           "invalid config key dns_config.only-passing: dns_config.only_passing is the key",
-		with(`"service": {"name": "a", "port": "http"}`):                       `service 1 ("a"): Port: wrong type: a string, expected a whole number`,
+		with(`"bind": "127.0.0.1"`):                                            "invalid config key bind: did you mean bind_addr?",
+		with(`"dns_config": {"only-passing": true}`):                           "invalid config key dns_config.only-passing: did you mean dns_config.only_passing?",
+		with(`"service": {"name": "a", "port": "http"}`):                       `service 1 ("a"): Port: wrong type: got string, expected a whole number`,
 		with(`"ports": {"htttp": 1}`):                                          "invalid config key ports.htttp",
 		with(`"tls": {"defaults": {"ca": "x"}}`):                               "invalid config key tls.defaults.ca",
 		with(`"node_name": 3`):                                                 "node_name: wrong type",
 		with(`"server": "true"`):                                               "server: wrong type",
 		with(`"ports": 3`):                                                     "ports: expected an object",
-		with(`"ports": {"http": 70000}`):                                       "is no port",
-		with(`"ports": {"http": 8301}`):                                        "two of them are 8301",
-		with(`"ports": {"http": "none"}`):                                      "no whole number",
-		with(`"ports": {"http": 1.5}`):                                         "no whole number",
+		with(`"ports": {"http": 70000}`):                                       "is not a valid port",
+		with(`"ports": {"http": 8301}`):                                        "two listeners use port 8301",
+		with(`"ports": {"http": "none"}`):                                      "is not an integer",
+		with(`"ports": {"http": 1.5}`):                                         "is not an integer",
 		with(`"acl": {"enabled": true}`):                                       "acl.enabled is refused",
 		with(`"acl_default_policy": "deny"`):                                   "acl_default_policy is refused",
 		with(`"partition": "x"`):                                               "partition is refused",
 		with(`"encrypt": "short"`):                                             "16, 24 or 32 bytes",
 		with(`"http_config": {"allow_write_http_from": ["10.0.0.1"]}`):         "expected a network",
-		with(`"bootstrap": true`):                                              "bootstrap requires server",
+		with(`"bootstrap": true`):                                              "bootstrap requires server mode",
 		with(`"server": true, "bootstrap": true, "bootstrap_expect": 3`):       "cannot be used together",
 		with(`"verify_incoming": true`):                                        "VerifyIncoming set but no CA",
 		with(`"verify_outgoing": true`):                                        "VerifyOutgoing set",
-		with(`"cert_file": "x"`):                                               "belong together",
+		with(`"cert_file": "x"`):                                               "must be set together",
 		with(`"tls_min_version": "ssl3"`):                                      "expected TLSv1_2",
-		with(`"server": true, "retry_join_wan": ["192.0.2.9"]`):                "not federated",
-		with(`"retry_join": ["provider=aws tag_key=x"]`):                       "cloud providers",
+		with(`"server": true, "retry_join_wan": ["192.0.2.9"]`):                "WAN federation is not supported",
+		with(`"retry_join": ["provider=aws tag_key=x"]`):                       "cloud auto-join",
 		with(`"advertise_addr": "0.0.0.0"`):                                    "advertise_addr",
 		with(`"performance": {"raft_multiplier": 11}`):                         "raft_multiplier",
 		with(`"log_level": "loud"`):                                            "log_level",
@@ -122,17 +122,17 @@ func TestRefusals(t *testing.T) {
 		"{\n\"server\": true, // one\n}":                                       "line 2: ",
 		`{} {}`:                                                                "there is more",
 		with(`"node_name": "a`):                                                "line 1: the JSON is cut short",
-		`{"data_dir": "/d"}`:                                                   "in the clear to other hosts",
+		`{"data_dir": "/d"}`:                                                   "unencrypted traffic to other hosts",
 		with(`"telemetri": {}`):                                                "invalid config key telemetri",
 		with(`"connection": {}`):                                               "invalid config key connection",
 		with(`"segments": [{"name": "a"}]`):                                    "segments is refused",
-		with(`"Server": true, "server": true`):                                 "server is written twice: as Server and as server",
-		with(`"service": {"name": "a", "check": {"interval": "1s"}}`):          "nothing to check",
+		with(`"Server": true, "server": true`):                                 "server is set twice: as Server and as server",
+		with(`"service": {"name": "a", "check": {"interval": "1s"}}`):          "Interval requires one of",
 		with(`"service": {"name": "a", "connect": {"sidecar_service": [{}]}}`): "service mesh",
 		with(`"service": {"name": "a", "check": {"args": ["true"], "interval": "1s"}}`): "Scripts are disabled",
 		with(`"check": {"name": "a", "ttl": "1s", "service_id": "b"}`):                  "does not exist",
-		with(`"client_addr": "{{ GetInterfaceIP \"eth7\" }}"`):                          "finds no address",
-		with(`"advertise_addr": "{{ GetPrivateInterfaces | join \"address\" \" \" }}"`): "2 addresses",
+		with(`"client_addr": "{{ GetInterfaceIP \"eth7\" }}"`):                          "matches no address",
+		with(`"advertise_addr": "{{ GetPrivateInterfaces | join \"address\" \" \" }}"`): "expected one address, found 2",
 		with(`"advertise_addr": "{{ Broken }}"`):                                        "advertise_addr: ",
 		with(`"ui_config": true`):                                                       "ui_config: expected an object",
 	} {
@@ -397,16 +397,16 @@ func TestPage(t *testing.T) {
 
 func keysPage() string {
 	var b strings.Builder
-	b.WriteString(`# Consul's configuration keys
+	b.WriteString(`# Consul configuration keys
 
-What ` + "`holdfast consul agent`" + ` does with each key and flag of Consul. An unknown key ends the start with its name. This page is made from the tables of internal/consul/consulconf, and a test keeps them equal.
+This page describes how ` + "`holdfast consul agent`" + ` handles each Consul configuration key and flag. An unknown key prevents startup, and the error names the key. The page is generated from the tables in internal/consul/consulconf, and a test keeps it up to date.
 
-- Files are JSON or HCL, by their names: ` + "`.json`, `.hcl`" + `. Several files and directories are merged in the order of the command line: later values win, lists grow, maps are merged, flags win over files.
-- If a key stands twice in one file, the last one counts, with a warning. A repeated ACL key in JSON is refused, unless ` + "`acl.enabled` ends up `false`" + `.
-- Hidden files in a directory are skipped with a warning. If one of them, or the variable CONSUL_LOCAL_CONFIG of Consul's image, asks for ACLs, the start is refused.
-- Keys may have any letter case. A block may be written as a list of one.
-- In the place of an address there may be a [template](https://pkg.go.dev/github.com/hashicorp/go-sockaddr/template) that finds it.
-- ` + "`holdfast consul validate`" + ` refuses what the agent refuses.
+- Files are JSON or HCL, depending on the extension: ` + "`.json`, `.hcl`" + `. Files and directories are merged in command-line order. Later values override earlier values, lists are concatenated, and maps are merged. Flags override files.
+- If a key occurs twice in one file, the agent uses the last value and logs a warning. A repeated ACL key in JSON is refused, unless ` + "`acl.enabled` is `false` after merging" + `.
+- Hidden files in a directory are skipped with a warning. The agent refuses to start if a hidden file requires ACLs. The same applies to the CONSUL_LOCAL_CONFIG variable of Consul's container image.
+- Keys are case-insensitive. A block may be written as a one-element list.
+- An address may be given as a [go-sockaddr template](https://pkg.go.dev/github.com/hashicorp/go-sockaddr/template).
+- ` + "`holdfast consul validate`" + ` rejects the same configurations as the agent.
 `)
 	keys := table()
 	slices.SortStableFunc(keys, func(a, b key) int { return strings.Compare(a.name, b.name) })
@@ -414,21 +414,21 @@ What ` + "`holdfast consul agent`" + ` does with each key and flag of Consul. An
 		class         class
 		title, column string
 	}{
-		{obeyed, "Keys that are obeyed", "what"},
-		{renamed, "Old names that are obeyed, with a warning", "what"},
-		{silent, "Keys that are accepted, because they ask for what is so anyway", "what is so"},
-		{idle, "Keys that have no effect, with a warning", "why"},
-		{judged, "Keys that end the start if the configuration relies on them", "when"},
-		{refused, "Keys that end the start", "why, and which values are accepted all the same"},
+		{obeyed, "Supported keys", "Description"},
+		{renamed, "Deprecated keys that work with a warning", "Replacement"},
+		{silent, "Keys that are accepted without a warning", "Behavior in Holdfast"},
+		{idle, "Keys that are ignored with a warning", "Reason"},
+		{judged, "Keys that prevent startup if the configuration relies on them", "Condition"},
+		{refused, "Keys that prevent startup", "Reason and accepted values"},
 	} {
-		fmt.Fprintf(&b, "\n## %s\n\n| key | %s |\n|---|---|\n", s.title, s.column)
+		fmt.Fprintf(&b, "\n## %s\n\n| Key | %s |\n|---|---|\n", s.title, s.column)
 		writeKeys(&b, slices.DeleteFunc(slices.Clone(keys), func(k key) bool { return k.class != s.class }))
 	}
-	b.WriteString("\n## Definitions of services and checks\n\nThe values of `service`, `services`, `check` and `checks` have the keys of the HTTP API's registrations, in either spelling (`TaggedAddresses`, `tagged_addresses`).\n" +
-		"An unknown key ends the start, and so does one that asks for what is not in this build (mesh, containers).\n" +
-		"As in Consul, the agent starts with a service whose id is `consul` (it is skipped), with a `token` (it has no effect), and with two checks of one id (the last one counts); each causes a warning.\n")
-	b.WriteString("\n## Flags\n\n`holdfast consul agent -help` describes all of them. These do what is said of their key above:\n\n| flag | key |\n|---|---|\n")
-	others := "\nThese have no key:\n\n| flag | what |\n|---|---|\n"
+	b.WriteString("\n## Service and check definitions\n\nThe values of `service`, `services`, `check` and `checks` use the same keys as registrations in the HTTP API, in either spelling (`TaggedAddresses`, `tagged_addresses`).\n" +
+		"An unknown key prevents startup, as does a key for a feature that this build does not support (service mesh, Docker checks).\n" +
+		"As in Consul, the agent still starts if a service has the ID `consul` (the service is skipped), a definition has a `token` (the token is ignored), or two checks share an ID (the last definition is used). Each case causes a warning.\n")
+	b.WriteString("\n## Flags\n\n`holdfast consul agent -help` describes all flags. The following flags set a key that is described above:\n\n| Flag | Key |\n|---|---|\n")
+	others := "\nThe following flags have no equivalent key:\n\n| Flag | Description |\n|---|---|\n"
 	for _, f := range describedFlags() {
 		if f.key == "" {
 			others += fmt.Sprintf("| `-%s` | %s |\n", f.name, f.what)

@@ -21,13 +21,13 @@ import (
 	"holdfast.dev/holdfast/internal/consul/agent"
 )
 
-// definitions reads services and checks, and lets an agent validate them.
+// definitions decodes the services and checks, and validates them with a throwaway agent.
 func (r *reader) definitions(s *settings, c *config.Config, _ Options) error {
 	all := agent.Options{
 		Directory: struct{ agent.Directory }{}, Store: forgetful{}, Log: slog.New(slog.DiscardHandler), Now: time.Now, Rand: rand.Reader,
 		Scripts: s.scripts, LocalScripts: s.scripts || s.localScripts,
 		Secure: func(context.Context, net.Conn, agent.TLSTarget) (net.Conn, error) {
-			return nil, errors.New("no check runs here")
+			return nil, errors.New("checks do not run during validation")
 		},
 	}
 	all.Node.Name = c.Name
@@ -38,7 +38,7 @@ func (r *reader) definitions(s *settings, c *config.Config, _ Options) error {
 		}
 		id := cmp.Or(def.ID, def.Name)
 		if slices.ContainsFunc(all.Services, func(d agent.ServiceDefinition) bool { return cmp.Or(d.ID, d.Name) == id }) {
-			r.warn("", fmt.Sprintf("two services have the id %q: the last one counts; several instances on one node need an id each", id))
+			r.warn("", fmt.Sprintf("two services have the id %q: the last definition is used; give each instance on a node a unique id", id))
 		}
 		all.Services = append(all.Services, def)
 	}
@@ -49,18 +49,19 @@ func (r *reader) definitions(s *settings, c *config.Config, _ Options) error {
 		}
 		id := cmp.Or(def.ID, def.CheckID, def.Name)
 		if slices.ContainsFunc(all.Checks, func(d agent.CheckDefinition) bool { return cmp.Or(d.ID, d.CheckID, d.Name) == id }) {
-			r.warn("", fmt.Sprintf("two checks have the id %q: the last one counts", id))
+			r.warn("", fmt.Sprintf("two checks have the id %q: the last definition is used", id))
 		}
 		all.Checks = append(all.Checks, def)
 	}
 	if err := r.adapt(&all, c.Consul); err != nil {
 		return err
 	}
-	_, err := agent.New(all) // only validates: this agent never runs and stores nothing
+	_, err := agent.New(all) // validation only: this agent never runs and stores nothing
 	return err
 }
 
-// whichOf identifies an invalid definition: by its number among those of all files and, if it has one, its name.
+// whichOf identifies a definition in an error message by its position across all files and by its
+// name, if any.
 func whichOf(i int, m map[string]any) string {
 	for key, value := range m {
 		if name, ok := value.(string); ok && strings.EqualFold(key, "name") {
@@ -70,7 +71,7 @@ func whichOf(i int, m map[string]any) string {
 	return strconv.Itoa(i + 1)
 }
 
-// forgetful is an agent's Store that stores nothing.
+// forgetful is an agent.Store that discards all data.
 type forgetful struct{}
 
 func (forgetful) Load(string) ([]byte, bool, error) { return nil, false, nil }
@@ -83,12 +84,13 @@ func define(m map[string]any, into any) error {
 		err = json.Unmarshal(data, into)
 	}
 	if wrong, ok := errors.AsType[*json.UnmarshalTypeError](err); ok && wrong.Field != "" {
-		err = fmt.Errorf("%s: wrong type: a %s, expected %s", wrong.Field, wrong.Value, userfile.Expected(wrong.Type))
+		err = fmt.Errorf("%s: wrong type: got %s, expected %s", wrong.Field, wrong.Value, userfile.Expected(wrong.Type))
 	}
 	return err
 }
 
-// completeWeights sets a missing weight to its default. In the HTTP API a missing weight means 0.
+// completeWeights sets missing weights to their default. The HTTP API would treat a missing weight
+// as 0.
 func completeWeights(service map[string]any) {
 	for key, v := range service {
 		weights, ok := v.(map[string]any)
@@ -103,8 +105,8 @@ func completeWeights(service map[string]any) {
 	}
 }
 
-// fit converts between a single value and a list of one, as the type needs. In HCL both look the same, and tools that convert HCL to JSON write
-// each block as a list.
+// fit converts between a single value and a one-element list to match the type t. The two look the
+// same in HCL, and tools that convert HCL to JSON write each block as a list.
 func fit(v any, t reflect.Type) any {
 	for t.Kind() == reflect.Pointer {
 		t = t.Elem()
@@ -125,7 +127,7 @@ func fit(v any, t reflect.Type) any {
 		}
 		return out
 	case reflect.Slice:
-		if t.Elem().Kind() == reflect.Uint8 || v == nil { // keep values that are refused later
+		if t.Elem().Kind() == reflect.Uint8 || v == nil { // preserve values that are rejected later
 			return v
 		}
 		if !isList {
@@ -140,7 +142,8 @@ func fit(v any, t reflect.Type) any {
 	return v
 }
 
-// place returns the type of a key's value; nil if it is unknown.
+// place returns the type of the field or map element that key selects in t, or the empty interface
+// type if the key is unknown.
 func place(t reflect.Type, key string) reflect.Type {
 	if t.Kind() == reflect.Map {
 		return t.Elem()

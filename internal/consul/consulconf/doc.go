@@ -1,9 +1,16 @@
-// Package consulconf reads the configuration of `holdfast consul agent`: Consul's own keys and flags.
+// Package consulconf reads the configuration of `holdfast consul agent`, which uses Consul's keys
+// and flags.
 //
-// Job: the strict table of keys, which says what is obeyed, what has no effect, and what is refused and why; merging files and directories in
-// order, and flags after them; definitions of services and checks; the resulting config.Config.
-// Not its job: opening anything, the meaning of a service or check (agent), the HTTP API's own decoding (consulapi).
+// A strict table classifies each key as supported, ignored or rejected, and gives the reason. The
+// package merges files and directories in order, applies flags last, decodes service and check
+// definitions, and produces a config.Config. It opens no listeners or data directories. Package
+// agent defines the meaning of services and checks, and package consulapi decodes HTTP API
+// requests.
 //
-// Invariants: a key that is not in the table is an error that names it. A key in the table is obeyed, or causes a warning or an error at the
-// start. Keys that restrict rights are never ignored. Messages never contain secrets (encrypt, tokens).
+// # Invariants
+//
+//   - A key that is not in the table causes an error that names the key.
+//   - A key in the table is either honored or causes a warning or an error at startup.
+//   - Keys that restrict permissions are never ignored.
+//   - Messages never contain secrets such as the gossip key or tokens.
 package consulconf

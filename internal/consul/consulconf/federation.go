@@ -9,9 +9,10 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 )
 
-// federation refuses a server that would join another data center. Keys of federation that reach no other data center only cause a warning.
+// federation rejects a server that is configured to join another datacenter. Federation keys that
+// would not reach another datacenter cause only a warning.
 func (r *reader) federation(s *settings, c *config.Config, _ Options) error {
-	const why = "data centers are not federated in this build"
+	const why = "WAN federation is not supported in this build"
 	a := c.Consul
 	if primary := cmp.Or(s.primaryDatacenter, value(s.acl.datacenter)); primary != "" && !strings.EqualFold(primary, a.Datacenter) {
 		r.warn("primary_datacenter", fmt.Sprintf("primary_datacenter %q has no effect: %s", primary, why))
@@ -26,7 +27,7 @@ func (r *reader) federation(s *settings, c *config.Config, _ Options) error {
 			case !s.server, address == a.Host, slices.Contains(s.retryJoin, address):
 				r.warn(l.key, fmt.Sprintf("%s has no effect: %s", l.key, why))
 			default:
-				return fmt.Errorf("%s is refused: %s; remove the key to run this data center alone", l.key, why)
+				return fmt.Errorf("%s is refused: %s; remove the key to run this datacenter standalone", l.key, why)
 			}
 		}
 	}

@@ -18,10 +18,11 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// Errors with advice.
+// Errors that are returned with a hint.
 var (
-	// ErrPlaintext means that others on the network could read and change the traffic between agents.
-	ErrPlaintext = fault.New(fault.Invalid, "this agent would speak in the clear to other hosts")
+	// ErrPlaintext means that an attacker on the network could read and modify the traffic between
+	// agents.
+	ErrPlaintext = fault.New(fault.Invalid, "this agent would send unencrypted traffic to other hosts")
 	// ErrNoDataDir means that data_dir is missing.
 	ErrNoDataDir = fault.New(fault.Invalid, "data_dir cannot be empty")
 )
@@ -43,7 +44,7 @@ func (r *reader) finish(o Options) (*Result, error) {
 	c.Seal.KEK, c.SkipEntry, c.Audit.To = s.sealKEK, s.skipEntry, s.auditTo
 	a := c.Consul
 	if len(s.auditTo) > 0 && !s.server {
-		return nil, errors.New("-audit-to: only servers have an audit record")
+		return nil, errors.New("-audit-to: only servers have an audit log")
 	}
 	if _, err := c.Audit.Targets(); err != nil {
 		return nil, err
@@ -73,10 +74,10 @@ func (r *reader) finish(o Options) (*Result, error) {
 	return &Result{Config: c, Warnings: r.warnings, Scratch: scratch}, nil
 }
 
-// develop changes the settings to those of a server for experiments (-dev).
+// develop applies the settings for a development server (-dev).
 func (r *reader) develop(s *settings, scratch string) {
 	if s.dataDir != "" {
-		r.warn("", "data_dir has no effect with -dev: all data is removed when the agent ends")
+		r.warn("", "data_dir has no effect with -dev: all data is removed when the agent exits")
 	}
 	s.dataDir = filepath.Join(scratch, "data")
 	s.server, s.bootstrap, s.bootstrapExpect = true, true, 0
@@ -85,7 +86,7 @@ func (r *reader) develop(s *settings, scratch string) {
 	}
 }
 
-// idleAlone logs warnings about keys that have an effect only with other keys, if those are missing.
+// idleAlone warns about keys that have no effect because a key that they depend on is missing.
 func (r *reader) idleAlone(s *settings, c *config.Config, _ Options) error {
 	for _, k := range []struct {
 		name, needs string
@@ -103,7 +104,7 @@ func (r *reader) idleAlone(s *settings, c *config.Config, _ Options) error {
 	return nil
 }
 
-// telemetry takes over which metrics are kept.
+// telemetry validates the metrics settings and copies them to the configuration.
 func (r *reader) telemetry(s *settings, c *config.Config, _ Options) error {
 	m := s.metrics
 	if m.retention < 0 {
@@ -131,22 +132,22 @@ func (r *reader) names(s *settings, c *config.Config, _ Options) error {
 	a.Datacenter = strings.ToLower(s.datacenter)
 	switch {
 	case s.dataDir == "" && len(r.skipped) > 0:
-		return ErrNoDataDir.WithHint("set data_dir in a file, or -data-dir PATH. In a directory, only names that end in .json or .hcl are read; these were skipped: %q", r.skipped)
+		return ErrNoDataDir.WithHint("set data_dir in a configuration file, or pass -data-dir PATH. In a directory, only .json and .hcl files are read; these were skipped: %q", r.skipped)
 	case s.dataDir == "":
-		return ErrNoDataDir.WithHint("set data_dir in the file, or -data-dir PATH")
+		return ErrNoDataDir.WithHint("set data_dir in a configuration file, or pass -data-dir PATH")
 	case !word.MatchString(a.Datacenter):
 		return fmt.Errorf("datacenter can only contain lowercase alphanumeric, - or _ characters: %q", s.datacenter)
 	case s.nodeID != "" && !id.MatchString(s.nodeID):
-		return fmt.Errorf("node_id %q is no UUID", s.nodeID)
+		return fmt.Errorf("node_id %q is not a valid UUID", s.nodeID)
 	case strings.TrimSpace(c.Name) == "":
 		return errors.New("node_name cannot be empty")
 	}
 	if !host.MatchString(c.Name) {
-		r.warn("", fmt.Sprintf("node name %q is no host name: it will not be discoverable via DNS", c.Name))
+		r.warn("", fmt.Sprintf("node name %q is not a valid host name: it will not be discoverable via DNS", c.Name))
 	}
 	for k, v := range s.nodeMeta {
 		if k == "" || len(k) > 128 || len(v) > 512 || strings.HasPrefix(k, "consul-") || !word.MatchString(k) {
-			return fmt.Errorf("node_meta %q: keys are at most 128 letters, digits, - and _, do not begin with consul-, and values have at most 512 bytes", k)
+			return fmt.Errorf("node_meta %q: a key must be at most 128 letters, digits, - or _ and must not begin with consul-; a value must be at most 512 bytes", k)
 		}
 	}
 	a.NodeID, a.NodeMeta = strings.ToLower(s.nodeID), s.nodeMeta
@@ -157,11 +158,11 @@ func (r *reader) names(s *settings, c *config.Config, _ Options) error {
 func (r *reader) formation(s *settings, c *config.Config, _ Options) error {
 	switch {
 	case s.bootstrap && !s.server:
-		return errors.New("bootstrap requires server")
+		return errors.New("bootstrap requires server mode")
 	case s.forceNewCluster && !s.server:
-		return errors.New("-force-new-cluster requires server")
+		return errors.New("-force-new-cluster requires server mode")
 	case s.bootstrapExpect != 0 && !s.server:
-		return errors.New("bootstrap_expect requires server")
+		return errors.New("bootstrap_expect requires server mode")
 	case s.bootstrap && s.bootstrapExpect > 1:
 		return errors.New("bootstrap and bootstrap_expect cannot be used together")
 	case s.bootstrapExpect < 0:
@@ -174,7 +175,7 @@ func (r *reader) formation(s *settings, c *config.Config, _ Options) error {
 		a.Expect = 0
 	}
 	if s.bootstrapExpect == 2 {
-		r.warn("", "bootstrap_expect=2: a cluster of two servers does not survive the loss of one")
+		r.warn("", "bootstrap_expect=2: a cluster of two servers cannot tolerate a server failure")
 	}
 	return nil
 }
@@ -213,11 +214,11 @@ func (r *reader) logging(s *settings, c *config.Config, _ Options) error {
 
 func (r *reader) raft(s *settings, c *config.Config, _ Options) error {
 	if s.raftMultiplier < 0 || s.raftMultiplier > 10 {
-		return fmt.Errorf("performance.raft_multiplier cannot be %d: 1 to 10, or 0 for the default", s.raftMultiplier)
+		return fmt.Errorf("performance.raft_multiplier cannot be %d: use 1 to 10, or 0 for the default", s.raftMultiplier)
 	}
 	c.Raft.Heartbeat *= time.Duration(max(s.raftMultiplier, 1))
 	c.Raft.Election *= time.Duration(max(s.raftMultiplier, 1))
-	c.Raft.MaxLearners = 8 // so many servers can join at the same time
+	c.Raft.MaxLearners = 8 // the number of servers that can join concurrently
 	a := c.Consul
 	if !a.Server {
 		return nil
@@ -235,7 +236,8 @@ func (r *reader) raft(s *settings, c *config.Config, _ Options) error {
 	return err
 }
 
-// plaintext returns an error if others on the network could read and change the agent's traffic.
+// plaintext returns an error if an attacker on the network could read and modify the agent's
+// traffic.
 func (r *reader) plaintext(s *settings, c *config.Config, o Options) error {
 	a := c.Consul
 	a.AllowPlaintext = s.allowPlaintext
@@ -251,7 +253,7 @@ func (r *reader) plaintext(s *settings, c *config.Config, o Options) error {
 	if reachable(a.Bind) || reachable(a.Host) || reachable(gossip) {
 		a.GossipSealed = true
 		if a.GossipKey == "" && !lived(s.dataDir, o) {
-			clear = append(clear, "gossip on "+a.Gossip+" (set encrypt to a key of `holdfast consul keygen`)")
+			clear = append(clear, "gossip on "+a.Gossip+" (set encrypt to a key from `holdfast consul keygen`)")
 		}
 		if !a.RPCFiles.Given() || a.Server && a.RPCFiles.CertFile == "" {
 			clear = append(clear, "RPC (set ca_file, cert_file, key_file, verify_incoming and verify_outgoing)")
@@ -260,17 +262,18 @@ func (r *reader) plaintext(s *settings, c *config.Config, o Options) error {
 	for _, u := range a.HTTP {
 		if addr, ok := strings.CutPrefix(u, "http://"); ok {
 			if host, _, err := net.SplitHostPort(addr); err != nil || reachable(host) {
-				clear = append(clear, "the HTTP API on "+addr+" (keep it on 127.0.0.1 and serve others with ports.https)")
+				clear = append(clear, "the HTTP API on "+addr+" (keep it on 127.0.0.1 and use ports.https for remote clients)")
 			}
 		}
 	}
 	if len(clear) == 0 {
 		return nil
 	}
-	return ErrPlaintext.WithHint("in the clear would be %s. Or bind everything to 127.0.0.1, or insist with -insecure-allow-plaintext", strings.Join(clear, "; "))
+	return ErrPlaintext.WithHint("enable encryption for %s. Alternatively, bind all listeners to 127.0.0.1, or pass -insecure-allow-plaintext", strings.Join(clear, "; "))
 }
 
-// lived reports whether an agent has already run in a data directory. It may have stored a gossip key there, which only the agent can read.
+// lived reports whether an agent has run in the data directory before. If so, the directory may
+// contain a gossip key, which only the agent can decrypt.
 func lived(dataDir string, o Options) bool {
 	entries, err := o.ReadDir(dataDir)
 	return err == nil && slices.ContainsFunc(entries, func(e fs.DirEntry) bool { return e.Name() == "KEYRING" })

@@ -9,15 +9,16 @@ import (
 	"strings"
 )
 
-// flagSpec is one flag of the command line.
+// flagSpec describes a command-line flag.
 type flagSpec struct {
-	name, what string                             // what: the help text; empty: that of its key
-	key        string                             // the key that it sets
-	on         bool                               // it needs no value
-	set        func(r *reader, text string) error // nil: Parse handles the flag itself
+	name, what string                             // what is the help text; defaults to the key's description
+	key        string                             // the configuration key that the flag sets
+	on         bool                               // boolean flag that needs no value
+	set        func(r *reader, text string) error // nil if Parse handles the flag itself
 }
 
-// text, number and on return a flag that sets its key.
+// text returns a string flag that sets key. number and on do the same for integer and boolean
+// flags.
 func text(name, key, what string) flagSpec {
 	return flagSpec{name: name, key: key, what: what, set: func(r *reader, v string) error { return r.flag(name, key, v) }}
 }
@@ -46,47 +47,47 @@ func flags() []flagSpec { return slices.Concat(commonFlags(), keyFlags(), ownFla
 
 func commonFlags() []flagSpec {
 	return []flagSpec{
-		{name: "config-file", what: "a file of Consul's keys, JSON or HCL; may be repeated, later ones win"},
-		{name: "config-dir", what: "a directory of them (*.json, *.hcl), read in the order of their names"},
-		{name: "config-format", what: "json or hcl: the format of all files, regardless of their names; default: by their names"},
-		{name: "hcl", what: "keys in HCL, read after the files; may be repeated"},
-		{name: "dev", on: true, what: "a server for experiments: on 127.0.0.1, alone, in a directory that is removed at the end", set: func(r *reader, v string) (err error) {
+		{name: "config-file", what: "a Consul configuration file in JSON or HCL; may be repeated, and later files take precedence"},
+		{name: "config-dir", what: "a directory of configuration files (*.json, *.hcl), read in alphabetical order"},
+		{name: "config-format", what: "the format of all configuration files, json or hcl; default: determined by the file extension"},
+		{name: "hcl", what: "an HCL configuration fragment, applied after the files; may be repeated"},
+		{name: "dev", on: true, what: "run a single development server on 127.0.0.1, with a temporary data directory that is removed on exit", set: func(r *reader, v string) (err error) {
 			r.settings.dev, err = strconv.ParseBool(v)
 			return err
 		}},
-		text("node", "node_name", "the name of this agent's node"),
+		text("node", "node_name", "the node name of this agent"),
 		text("node-id", "node_id", "the node's UUID"),
-		text("datacenter", "datacenter", "the name of the data center"),
+		text("datacenter", "datacenter", "the datacenter name"),
 		text("data-dir", "data_dir", "the data directory"),
-		text("bind", "bind_addr", "the IP address of gossip and RPC"),
-		text("advertise", "advertise_addr", "the IP address that others use"),
-		text("client", "client_addr", "the addresses of HTTP, HTTPS and DNS"),
-		text("domain", "domain", "the domain that DNS answers for"),
-		text("encrypt", "encrypt", "the gossip key in base64; once is enough (arguments can be seen by others: prefer a file)"),
-		text("join", "start_join", "an agent to join"),
-		text("retry-join", "retry_join", "an agent to join, tried until it answers"),
-		text("pid-file", "pid_file", "written at start"),
-		text("log-level", "log_level", "trace, debug, info, warn or err"),
+		text("bind", "bind_addr", "the IP address to bind for gossip and RPC"),
+		text("advertise", "advertise_addr", "the IP address to advertise to other agents"),
+		text("client", "client_addr", "the addresses to bind for HTTP, HTTPS and DNS"),
+		text("domain", "domain", "the DNS domain to serve"),
+		text("encrypt", "encrypt", "the gossip key in base64; needed only on the first start (prefer a file, because other users can see arguments)"),
+		text("join", "start_join", "the address of an agent to join"),
+		text("retry-join", "retry_join", "the address of an agent to join, retried until it responds"),
+		text("pid-file", "pid_file", "the file to write the process ID to at startup"),
+		text("log-level", "log_level", "the log level: trace, debug, info, warn or err"),
 		text("log-file", "log_file", "also log to this file"),
-		text("recursor", "recursors", "a server that answers for other domains"),
-		number("bootstrap-expect", "bootstrap_expect", "the number of servers that create a cluster together, once they see each other"),
-		number("http-port", "ports.http", "the port of the HTTP API"),
-		number("https-port", "ports.https", "the port of the HTTPS API"),
-		number("dns-port", "ports.dns", "the port of DNS"),
-		number("serf-lan-port", "ports.serf_lan", "the port of gossip"),
-		number("server-port", "ports.server", "the port of RPC and replication"),
-		text("retry-interval", "retry_interval", "the time between attempts to join"),
-		on("server", "server", "this agent is a server: it holds a replica of the state"),
-		on("bootstrap", "bootstrap", "an empty server creates a cluster of one"),
-		on("syslog", "enable_syslog", "also log to this host's syslog"),
-		on("log-json", "log_json", "one JSON object per line"),
-		on("enable-script-checks", "enable_script_checks", "whoever may register a check can make this agent run any program"),
-		on("enable-local-script-checks", "enable_local_script_checks", "only checks in this agent's own files can run programs"),
-		on("disable-host-node-id", "disable_host_node_id", "accepted: the node's id is always random"),
+		text("recursor", "recursors", "an upstream DNS server for other domains"),
+		number("bootstrap-expect", "bootstrap_expect", "the number of servers to wait for before bootstrapping the cluster"),
+		number("http-port", "ports.http", "the HTTP API port"),
+		number("https-port", "ports.https", "the HTTPS API port"),
+		number("dns-port", "ports.dns", "the DNS port"),
+		number("serf-lan-port", "ports.serf_lan", "the gossip port"),
+		number("server-port", "ports.server", "the RPC and replication port"),
+		text("retry-interval", "retry_interval", "the time between join attempts"),
+		on("server", "server", "run as a server, which holds a replica of the cluster state"),
+		on("bootstrap", "bootstrap", "bootstrap a single-server cluster if this server has no data"),
+		on("syslog", "enable_syslog", "also log to the local syslog"),
+		on("log-json", "log_json", "log one JSON object per line"),
+		on("enable-script-checks", "enable_script_checks", "allow script checks; any client that can register a check can then run arbitrary programs on this host"),
+		on("enable-local-script-checks", "enable_local_script_checks", "allow script checks only in this agent's configuration files"),
+		on("disable-host-node-id", "disable_host_node_id", "accepted for compatibility; the node ID is always random"),
 	}
 }
 
-// keyFlags returns the flags whose help text is that of their key.
+// keyFlags returns the flags that use their key's description as help text.
 func keyFlags() []flagSpec {
 	return []flagSpec{
 		text("advertise-wan", "advertise_addr_wan", ""),
@@ -126,44 +127,44 @@ func keyFlags() []flagSpec {
 	}
 }
 
-// ownFlags returns flags with a special syntax, and Holdfast's own flags.
+// ownFlags returns the flags with special syntax and the Holdfast-specific flags.
 func ownFlags() []flagSpec {
 	return []flagSpec{
-		{name: "node-meta", key: "node_meta", what: "KEY:VALUE; may be repeated", set: func(r *reader, v string) error {
+		{name: "node-meta", key: "node_meta", what: "node metadata as KEY:VALUE; may be repeated", set: func(r *reader, v string) error {
 			k, val, ok := strings.Cut(v, ":")
 			if !ok {
 				return fmt.Errorf("-node-meta %q: expected KEY:VALUE", v)
 			}
 			return r.flag("node-meta", "node_meta", map[string]any{k: val})
 		}},
-		{name: "seal-kek", what: "Holdfast's own: the place of the key that opens the data directory (default: file:DATA_DIR.kek)", set: func(r *reader, v string) error {
+		{name: "seal-kek", what: "Holdfast only: the location of the key encryption key (KEK) for the data directory (default: file:DATA_DIR.kek)", set: func(r *reader, v string) error {
 			r.settings.sealKEK = v
 			return nil
 		}},
-		{name: "skip-entry", what: "Holdfast's own: INDEX:HASH of a log entry at which servers crash: it is skipped; needed for one start of every server", set: func(r *reader, v string) error {
+		{name: "skip-entry", what: "Holdfast only: skip the log entry INDEX:HASH that crashes the servers; start every server once with this flag", set: func(r *reader, v string) error {
 			r.settings.skipEntry = v
 			return nil
 		}},
-		{name: "force-new-cluster", on: true, what: "Holdfast's own, for servers: continue with the data of this server alone, because most servers are lost for good; it counts once, and is refused while another server of the cluster answers", set: func(r *reader, v string) (err error) {
+		{name: "force-new-cluster", on: true, what: "Holdfast only, for servers: form a new cluster from this server's data after a majority of the servers is permanently lost; takes effect once, and is refused while another server of the cluster responds", set: func(r *reader, v string) (err error) {
 			r.settings.forceNewCluster, err = strconv.ParseBool(v)
 			return err
 		}},
-		{name: "audit-to", what: "Holdfast's own, for servers: where the audit record is sent as it grows: syslog:, syslog+tls://HOST:PORT, file:///PATH, https://HOST/PATH; may be repeated", set: func(r *reader, v string) error {
+		{name: "audit-to", what: "Holdfast only, for servers: stream the audit log to syslog:, syslog+tls://HOST:PORT, file:///PATH or https://HOST/PATH; may be repeated", set: func(r *reader, v string) error {
 			r.settings.auditTo = append(r.settings.auditTo, v)
 			return nil
 		}},
-		{name: "close-expired-connections", on: true, what: "Holdfast's own: close a client's connections when its certificate expires", set: func(r *reader, v string) (err error) {
+		{name: "close-expired-connections", on: true, what: "Holdfast only: close a client's connections when its certificate expires", set: func(r *reader, v string) (err error) {
 			r.settings.closeExpired, err = strconv.ParseBool(v)
 			return err
 		}},
-		{name: "insecure-allow-plaintext", on: true, what: "Holdfast's own: serve gossip, RPC and HTTP without TLS on addresses that other hosts reach", set: func(r *reader, v string) (err error) {
+		{name: "insecure-allow-plaintext", on: true, what: "Holdfast only: allow unencrypted gossip, RPC and HTTP on addresses that other hosts can reach", set: func(r *reader, v string) (err error) {
 			r.settings.allowPlaintext, err = strconv.ParseBool(v)
 			return err
 		}},
 	}
 }
 
-// flag sets the key of a flag, as if the key were in a file after all others.
+// flag sets the key of a flag as if the key appeared in a final configuration file.
 func (r *reader) flag(name, key string, v any) error {
 	if err := errors.Join(r.take(key, v)...); err != nil {
 		return fmt.Errorf("-%s: %w", name, err)

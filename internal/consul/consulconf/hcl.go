@@ -15,13 +15,14 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
-// fromHCL parses a file in HCL version 1. The result has the same types as the result of
-// encoding/json. notes has warnings, each with its line.
+// fromHCL parses an HCL version 1 file into the same types that encoding/json produces. notes
+// contains warnings with their line numbers.
 func fromHCL(data []byte) (top map[string]any, notes []string, err error) {
 	defer func() {
-		// The library panics at some invalid values that its parser accepts, such as a number with too many digits.
+		// The library panics on some invalid values that its parser accepts, such as a number with
+		// too many digits.
 		if r := recover(); r != nil {
-			top, notes, err = nil, nil, fmt.Errorf("a value cannot be read: %v", r)
+			top, notes, err = nil, nil, fmt.Errorf("cannot parse a value: %v", r)
 		}
 	}()
 	if err := checkHCLNesting(data); err != nil {
@@ -42,7 +43,8 @@ func fromHCL(data []byte) (top map[string]any, notes []string, err error) {
 	return top, notes, err
 }
 
-// hclAdvice returns the usual cause of an error of the scanner, whose text does not name the character.
+// hclAdvice returns a hint about the likely cause of a scanner error, because the error does not
+// name the offending character.
 func hclAdvice(err error) string {
 	switch err.Error() {
 	case "illegal char escape":
@@ -53,10 +55,11 @@ func hclAdvice(err error) string {
 	return ""
 }
 
-// checkHCLNesting applies the limits before the parser runs, which needs stack for each level.
+// checkHCLNesting enforces the nesting limits before parsing, because the parser recurses for each
+// level.
 func checkHCLNesting(data []byte) error {
 	s := scanner.New(data)
-	s.Error = func(token.Pos, string) {} // the parser reports it
+	s.Error = func(token.Pos, string) {} // the parser reports the error
 	var size userfile.Nesting
 	depth, labels := 0, 0
 	for t := s.Scan(); t.Type != token.EOF; t = s.Scan() {
@@ -108,8 +111,8 @@ func hclObject(list *ast.ObjectList, notes *[]string) (map[string]any, error) {
 	return object, nil
 }
 
-// elements returns the elements of a value for merging. If a key occurs several times, blocks and lists are joined, but a single value replaces
-// the former one; gathers is false then.
+// elements returns the elements of a value for merging. When a key is repeated, blocks and lists
+// are concatenated, but a scalar replaces the previous value. gathers is false for a scalar.
 func elements(v any) (all []any, gathers bool) {
 	switch v := v.(type) {
 	case []any:
@@ -144,10 +147,10 @@ func hclValue(n ast.Node, notes *[]string) (any, error) {
 		case token.NUMBER:
 			i, err := strconv.ParseInt(n.Token.Text, 0, 64) // 0x10 is a number too
 			if err != nil {
-				return nil, fmt.Errorf("line %d: %s is no number in range", n.Pos().Line, n.Token.Text)
+				return nil, fmt.Errorf("line %d: %s is not a valid number or is out of range", n.Pos().Line, n.Token.Text)
 			}
 			if decimal, err := strconv.ParseInt(n.Token.Text, 10, 64); err == nil && decimal != i {
-				*notes = append(*notes, fmt.Sprintf("line %d: %s has a leading zero, so it is the octal number for %d, as in Consul: write it without the zero", n.Pos().Line, n.Token.Text, i))
+				*notes = append(*notes, fmt.Sprintf("line %d: %s has a leading zero, so it is read as octal (%d), as in Consul: remove the zero", n.Pos().Line, n.Token.Text, i))
 			}
 			return json.Number(strconv.FormatInt(i, 10)), nil
 		case token.FLOAT:

@@ -10,19 +10,20 @@ import (
 	"github.com/hashicorp/hcl/hcl/ast"
 )
 
-// Setting is the value of one key, and where it was set last.
+// Setting is the value of a key and the location where it was last set.
 type Setting struct {
 	Value any    // a string, a bool, a json.Number, or a list of them
-	File  string // empty: by a flag
+	File  string // empty if set by a flag
 	Line  int
-	Arg   int // the index of the argument with the flag
+	Arg   int // index of the flag in the arguments
 
 	Unknown bool // Consul refuses to start with this key
 }
 
-// Inspect returns the settings of `consul agent` with these arguments, by the names of the keys with dots between them. It judges nothing: it is
-// for somebody who looks at the configuration of an agent of any release. Definitions of services and checks are left out. Of o only ReadFile,
-// ReadDir and Format are used. An error means that a file cannot be read.
+// Inspect returns the settings that `consul agent` would have with these arguments, indexed by
+// dotted key name. It does not validate them, so that callers can examine the configuration of any
+// Consul release. Service and check definitions are omitted. Only the ReadFile, ReadDir and Format
+// options are used. An error means that a file cannot be read.
 func Inspect(args []string, o Options) (map[string]Setting, error) {
 	r := newReader()
 	r.inspected = map[string]Setting{}
@@ -78,7 +79,8 @@ func Inspect(args []string, o Options) (map[string]Setting, error) {
 	return r.inspected, nil
 }
 
-// collect adds the settings of an object, whose own key is prefix: later values win, lists are joined.
+// collect adds the settings in object under the key prefix. Later values override earlier values,
+// and lists are concatenated.
 func (r *reader) collect(prefix string, object map[string]any, file string, lines map[string]int) {
 	for k, v := range object {
 		name := prefix + strings.ToLower(k)
@@ -103,7 +105,7 @@ func (r *reader) collect(prefix string, object map[string]any, file string, line
 	}
 }
 
-// known reports whether the table has a key, or a group with all its keys.
+// known reports whether name is a key or group in the table, or is covered by a wildcard entry.
 func (r *reader) known(name string) bool {
 	if _, ok := r.keys[name]; ok || r.isGroup(name) {
 		return true
@@ -112,14 +114,15 @@ func (r *reader) known(name string) bool {
 		if _, ok := r.keys[name[:i]+".*"]; ok {
 			return true
 		}
-		if k, ok := r.keys[name[:i]]; ok && k.name == name[:i] { // a map with keys of the user
+		if k, ok := r.keys[name[:i]]; ok && k.name == name[:i] { // a map with user-defined keys
 			return true
 		}
 	}
 	return false
 }
 
-// linesOf returns the line of each key of a file that can be parsed. If a key occurs several times, it is the last one.
+// linesOf returns the line number of each key in a syntactically valid file. For a repeated key, it
+// returns the last occurrence.
 func linesOf(format string, data []byte) map[string]int {
 	lines := map[string]int{}
 	if format == "hcl" {
@@ -155,7 +158,7 @@ func hclLines(prefix string, n ast.Node, lines map[string]int) {
 	}
 }
 
-// lineCounter counts the lines up to offsets that only grow.
+// lineCounter converts increasing byte offsets to line numbers.
 type lineCounter struct {
 	data       []byte
 	seen, line int
@@ -167,7 +170,7 @@ func (c *lineCounter) at(offset int64) int {
 	return c.line
 }
 
-// jsonLines reads one value and notes the lines of the keys in it.
+// jsonLines reads one value and records the line numbers of its keys.
 func jsonLines(dec *json.Decoder, count *lineCounter, prefix string, lines map[string]int) {
 	t, err := dec.Token()
 	if err != nil {

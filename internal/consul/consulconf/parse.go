@@ -22,31 +22,33 @@ import (
 // Result is a parsed configuration.
 type Result struct {
 	Config   *config.Config
-	Warnings []string // in the order for the log
-	// Scratch is a temporary directory for the agent, which is removed at the end (-dev); empty: none.
+	Warnings []string // in the order in which to log them
+	// Scratch is the temporary directory of a -dev agent, which is removed on exit. It is empty
+	// without -dev.
 	Scratch string
 }
 
-// Options are the environment of Parse.
+// Options describe the environment in which Parse runs.
 type Options struct {
 	Stderr   io.Writer
 	ReadFile func(string) ([]byte, error)
 	ReadDir  func(string) ([]fs.DirEntry, error)
-	// Getenv returns a variable of the environment; nil: there are none.
+	// Getenv returns an environment variable. If it is nil, the environment is treated as empty.
 	Getenv func(string) string
 	// DefaultHost returns the address of this host on its default route.
 	DefaultHost func() (host string, ok bool)
-	// Template returns the addresses for a template of go-sockaddr.
+	// Template evaluates a go-sockaddr template and returns the addresses.
 	Template func(string) (string, error)
-	// Format is the format of all files, json or hcl; empty: their names decide.
+	// Format is the format of all files, json or hcl. If it is empty, the file extension determines
+	// the format.
 	Format string
-	// AllowPlaintext does the same for ParseFiles as the flag -insecure-allow-plaintext.
+	// AllowPlaintext is the equivalent of the -insecure-allow-plaintext flag for ParseFiles.
 	AllowPlaintext bool
 	// Scratch is the temporary directory for an agent with -dev.
 	Scratch string
 }
 
-// System returns the Options of this process. The caller has to set DefaultHost.
+// System returns the Options for the current process. The caller must set DefaultHost.
 func System() Options {
 	return Options{
 		Stderr: os.Stderr, ReadFile: userfile.ReadConfig, ReadDir: os.ReadDir, Template: template.Parse, Getenv: os.Getenv,
@@ -100,7 +102,7 @@ func Parse(args []string, o Options) (*Result, error) {
 	return r.result(o)
 }
 
-// ParseFiles reads only files and directories, for `consul validate`.
+// ParseFiles is like Parse but reads only files and directories. It is used by `consul validate`.
 func ParseFiles(paths []string, o Options) (*Result, error) {
 	r := newReader()
 	r.settings.allowPlaintext = o.AllowPlaintext
@@ -110,7 +112,7 @@ func ParseFiles(paths []string, o Options) (*Result, error) {
 	return r.result(o)
 }
 
-// result returns the configuration of all settings that were read.
+// result builds the configuration from the settings read so far.
 func (r *reader) result(o Options) (*Result, error) {
 	s := r.settings
 	for _, key := range []struct {
@@ -133,7 +135,7 @@ func (r *reader) result(o Options) (*Result, error) {
 	return result, nil
 }
 
-// paths reads files. In directories it reads the files in the order of their names.
+// paths reads the named files and directories. Files in a directory are read in alphabetical order.
 func (r *reader) paths(names []string, o Options) error {
 	if o.Format != "" && o.Format != "json" && o.Format != "hcl" {
 		return fmt.Errorf("-config-format %s: expected json or hcl", o.Format)
@@ -184,7 +186,7 @@ func (r *reader) read(name string, o Options) error {
 	}
 	format := o.Format
 	switch {
-	case bytes.HasPrefix(bytes.TrimSpace(data), []byte("{")): // HCL never begins like this, so the file is JSON regardless of its name
+	case bytes.HasPrefix(bytes.TrimSpace(data), []byte("{")): // HCL never starts with a brace, so this is JSON regardless of the file name
 		format = "json"
 	case format == "" && filepath.Ext(name) != ".json":
 		format = "hcl"
@@ -195,14 +197,15 @@ func (r *reader) read(name string, o Options) error {
 // Help returns the help text with all flags.
 func Help() string {
 	var b strings.Builder
-	b.WriteString("Usage: holdfast consul agent [flags]\n\nA Consul agent: Consul's own flags and keys (docs/compat/consul-config.md lists every key).\n\n")
+	b.WriteString("Usage: holdfast consul agent [flags]\n\nRun a Consul-compatible agent. It accepts Consul's flags and configuration keys;\ndocs/compat/consul-config.md lists every key.\n\n")
 	for _, f := range describedFlags() {
 		fmt.Fprintf(&b, "  -%s\n      %s\n", f.name, f.what)
 	}
 	return b.String()
 }
 
-// describedFlags returns all flags by name. Flags without a help text get that of their key.
+// describedFlags returns all flags, sorted by name. A flag without help text gets its key's
+// description.
 func describedFlags() []flagSpec {
 	all, keys := flags(), newReader().keys
 	for i, f := range all {

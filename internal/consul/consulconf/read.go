@@ -20,13 +20,13 @@ type reader struct {
 	keys     map[string]key
 	warnings []string
 	written  map[string]bool
-	source   *source            // the file that is being read; nil for flags
-	sources  map[string]*source // by key: the file that has set it last
+	source   *source            // the file being read; nil for flags
+	sources  map[string]*source // the file that last set each key
 
-	unreadACL string   // a key that asks for ACLs in a source that is not obeyed
-	skipped   []string // files in configuration directories that were not read because of their extension
+	unreadACL string   // a key that requires ACLs in an ignored source
+	skipped   []string // files in configuration directories that were skipped because of their extension
 
-	inspected map[string]Setting // if not nil, the values of all keys are collected here instead of being applied
+	inspected map[string]Setting // if non-nil, values are collected here instead of being applied
 }
 
 func newReader() *reader {
@@ -37,13 +37,13 @@ func newReader() *reader {
 	return r
 }
 
-// each handles the keys of an object, whose own key is prefix. Like Consul it ignores the case of keys.
+// each applies every key of object under the key prefix. As in Consul, keys are case-insensitive.
 func (r *reader) each(prefix string, object map[string]any) (errs []error) {
 	spelt := map[string]string{}
 	for _, k := range slices.Sorted(maps.Keys(object)) {
 		name := prefix + strings.ToLower(k)
 		if other, twice := spelt[name]; twice {
-			errs = append(errs, r.source.at(name, fmt.Errorf("%s is written twice: as %s and as %s", name, other, k)))
+			errs = append(errs, r.source.at(name, fmt.Errorf("%s is set twice: as %s and as %s", name, other, k)))
 			continue
 		}
 		spelt[name] = k
@@ -54,7 +54,8 @@ func (r *reader) each(prefix string, object map[string]any) (errs []error) {
 	return errs
 }
 
-// objects returns the objects in a value. It may be one object or a list, because tools that convert HCL to JSON write blocks as lists.
+// objects returns the objects in v, which may be a single object or a list. Tools that convert HCL
+// to JSON write blocks as lists.
 func objects(v any) ([]map[string]any, bool) {
 	list, ok := v.([]any)
 	if !ok {
@@ -106,7 +107,8 @@ func (r *reader) take(name string, v any) []error {
 	return []error{fmt.Errorf("invalid config key %s%s", name, r.meant(name))}
 }
 
-// meant suggests the right key if a file has the name of a flag, or a hyphen instead of an underscore.
+// meant suggests the correct key when a file uses a flag name, or a hyphen instead of an
+// underscore.
 func (r *reader) meant(name string) string {
 	low := strings.ReplaceAll(name, "-", "_")
 	for _, f := range flags() {
@@ -117,10 +119,10 @@ func (r *reader) meant(name string) string {
 	if _, ok := r.keys[low]; !ok {
 		return ""
 	}
-	return ": " + low + " is the key"
+	return ": did you mean " + low + "?"
 }
 
-// isGroup reports whether keys below name are known.
+// isGroup reports whether the table has keys nested under name.
 func (r *reader) isGroup(name string) bool {
 	for k := range r.keys {
 		if strings.HasPrefix(k, name+".") {
@@ -130,9 +132,9 @@ func (r *reader) isGroup(name string) bool {
 	return false
 }
 
-// apply applies one value as the class of its key says.
+// apply handles a value according to the class of its key.
 func (r *reader) apply(k key, name string, v any) error {
-	if v == nil { // the same as a missing key
+	if v == nil { // null is equivalent to a missing key
 		return nil
 	}
 	nothing := asksNothing(v) || slices.ContainsFunc(k.only, func(o any) bool { return o == v })
@@ -186,7 +188,8 @@ func (r *reader) warn(name, text string) {
 
 var errKind = errors.New("wrong type")
 
-// assign stores a value of encoding/json in the variable to which to points. Its type must be one of those that keys have.
+// assign stores the decoded JSON value v in *to, which must have one of the types used in the key
+// table.
 func assign(to, v any) error {
 	switch to := to.(type) {
 	case *string, *bool, *int, *time.Duration:
@@ -261,7 +264,7 @@ func scalar(to, v any) error {
 		*to = b
 	case *int:
 		n, ok := v.(json.Number)
-		if text, isText := v.(string); isText { // templates of other tools write ports as strings
+		if text, isText := v.(string); isText { // other tools' templates write ports as strings
 			n, ok = json.Number(text), true
 		}
 		if !ok {
@@ -269,7 +272,7 @@ func scalar(to, v any) error {
 		}
 		i, err := n.Int64()
 		if err != nil || i > math.MaxInt32 || i < math.MinInt32 {
-			return fmt.Errorf("%w: %s is no whole number in range", errKind, n)
+			return fmt.Errorf("%w: %s is not an integer or is out of range", errKind, n)
 		}
 		*to = int(i)
 	case *time.Duration:

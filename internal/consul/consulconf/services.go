@@ -8,7 +8,8 @@ import (
 	"holdfast.dev/holdfast/internal/consul/agent"
 )
 
-// Services returns the services that files and directories define, for `consul services`. The agent that receives them validates them.
+// Services returns the services defined in the given files and directories, for `consul services`.
+// Validation is left to the agent that receives them.
 func Services(paths []string, o Options) (services []agent.ServiceDefinition, warnings []string, err error) {
 	r := newReader()
 	if err := r.paths(paths, o); err != nil {
@@ -26,15 +27,15 @@ func Services(paths []string, o Options) (services []agent.ServiceDefinition, wa
 		r.adaptService(&services[i], seen)
 	}
 	if len(services) == 0 {
-		r.warn("", "the files define no service")
+		r.warn("", "the files define no services")
 	}
 	if len(r.settings.checks) > 0 {
-		r.warn("", "checks outside a service are skipped: move them into the definition of their service")
+		r.warn("", "checks outside a service are skipped: move them into the service definition")
 	}
 	return services, r.warnings, nil
 }
 
-// serviceOf decodes the definition with the index i.
+// serviceOf decodes the service definition at index i.
 func serviceOf(i int, m map[string]any) (def agent.ServiceDefinition, err error) {
 	m, _ = fit(m, reflect.TypeOf(def)).(map[string]any)
 	completeWeights(m)

@@ -17,18 +17,18 @@ import (
 	"holdfast.dev/holdfast/internal/consul/agent"
 )
 
-// source is a file, or a value of -hcl.
+// source is a configuration file or the value of an -hcl flag.
 type source struct {
 	name  string
-	lines func() map[string]int // by key, as linesOf returns them
+	lines func() map[string]int // line number of each key, from linesOf
 }
 
-// placedError is an error that names its file and line.
+// placedError is an error that already includes its file and line.
 type placedError struct{ error }
 
 func (e placedError) Unwrap() error { return e.error }
 
-// at adds the file and the line of a key to err, unless err has them already or s is nil.
+// at adds the file and line of a key to err, unless err already has them or s is nil.
 func (s *source) at(key string, err error) error {
 	if _, placed := errors.AsType[placedError](err); placed || s == nil {
 		return err
@@ -39,7 +39,8 @@ func (s *source) at(key string, err error) error {
 	return placedError{fmt.Errorf("%s: %w", s.name, err)}
 }
 
-// locate adds file and line to an error about the merged settings, if it begins with a key.
+// locate adds the file and line to an error about the merged settings if the message starts with a
+// key name.
 func (r *reader) locate(err error) error {
 	if err == nil {
 		return nil
@@ -49,7 +50,8 @@ func (r *reader) locate(err error) error {
 	return r.sources[key].at(key, err)
 }
 
-// file adds the settings of one file to the earlier ones: later values win, lists are joined, maps are merged.
+// file merges one file into the settings. Later values override earlier values, lists are
+// concatenated, and maps are merged.
 func (r *reader) file(name, format string, data []byte) error {
 	read := fromJSON
 	if format == "hcl" {
@@ -66,8 +68,8 @@ func (r *reader) file(name, format string, data []byte) error {
 	if format != "hcl" {
 		r.replacedACL(name, data)
 	}
-	if line := notUTF8(data); line > 0 { // encoding/json replaces it without an error
-		notes = append(notes, fmt.Sprintf("line %d: a character is not UTF-8 and becomes \ufffd: save the file as UTF-8", line))
+	if line := notUTF8(data); line > 0 { // encoding/json silently replaces invalid UTF-8
+		notes = append(notes, fmt.Sprintf("line %d: invalid UTF-8 is replaced with \ufffd: save the file as UTF-8", line))
 	}
 	for _, note := range notes[:min(len(notes), maxNotes)] {
 		r.warn("", name+": "+note)
@@ -83,10 +85,10 @@ func (r *reader) file(name, format string, data []byte) error {
 const maxNotes = 100
 
 func writtenTwice(line int, key string) string {
-	return fmt.Sprintf("line %d: the key %s is written twice: the last one counts", line, key)
+	return fmt.Sprintf("line %d: the key %s is set twice: the last value is used", line, key)
 }
 
-// notUTF8 returns the number of the first line that is not UTF-8; 0 if there is none.
+// notUTF8 returns the number of the first line that is not valid UTF-8, or 0 if there is none.
 func notUTF8(data []byte) int {
 	n := 0
 	for line := range bytes.Lines(data) {
@@ -116,8 +118,8 @@ func fromJSON(data []byte) (top map[string]any, notes []string, err error) {
 	return top, notes, nil
 }
 
-// checkDefinitions checks the types of the values in a file's services and checks, while their
-// lines are known.
+// checkDefinitions type-checks the services and checks in a file while their line numbers are still
+// available.
 func (r *reader) checkDefinitions(top map[string]any) (errs []error) {
 	for _, key := range slices.Sorted(maps.Keys(top)) {
 		name := strings.ToLower(key)
@@ -139,18 +141,19 @@ func (r *reader) checkDefinitions(top map[string]any) (errs []error) {
 	return errs
 }
 
-// nthObject is the key in the result of linesOf for the line of an object, counted from 0 among the
-// objects with the same prefix.
+// nthObject returns the key under which linesOf records the line of the nth object (counting from
+// 0) with the given prefix.
 func nthObject(prefix string, n int) string { return fmt.Sprintf("%s#%d", prefix, n) }
 
-// noteObject notes the line at which an object begins.
+// noteObject records the line on which an object starts.
 func noteObject(lines map[string]int, prefix string, line int) {
 	count := prefix + "#"
 	lines[nthObject(prefix, lines[count])] = line
 	lines[count]++
 }
 
-// durations rewrites the durations in a definition in the syntax of the HTTP API, which has no days.
+// durations rewrites the durations in a definition to the HTTP API's syntax, which has no unit for
+// days.
 func (r *reader) durations(v any, t reflect.Type, key string) (_ any, err error) {
 	for t.Kind() == reflect.Pointer || t.Kind() == reflect.Slice {
 		t = t.Elem()

@@ -14,7 +14,7 @@ func TestMessagesNameThePlace(t *testing.T) {
 		"advertise_addr = \"010.0.0.1\"":                                   "x.hcl: line 3: advertise_addr \"010.0.0.1\": the address 010.0.0.1 has leading zeros",
 		"retry_join = [\"10.0.0.01:8301\"]":                                "x.hcl: line 3: retry_join: the address 10.0.0.01 has leading zeros",
 		"ports { http = 0700 }":                                            "x.hcl: line 3: 0700 has a leading zero",
-		"node_name = \"a\"\nnode_name = \"b\"":                             "x.hcl: line 4: the key node_name is written twice",
+		"node_name = \"a\"\nnode_name = \"b\"":                             "x.hcl: line 4: the key node_name is set twice",
 		"log_file = \"f\"\nlog_rotate_bytes = \"0.1KiB\"":                  "line 4: log_rotate_bytes: the size is not a whole number",
 		"service { name = \"a\" }\nservice {\n name = \"b\"\n tags = 1\n}": `x.hcl: line 4: service 2 ("b"): `,
 		"check { name = \"a\" ttl = \"10\" }":                              `line 3: check 1 ("a"): ttl: expected a duration`,

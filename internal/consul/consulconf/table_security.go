@@ -12,16 +12,16 @@ func tlsKeys() []key {
 		{name: "verify_server_hostname", class: renamed, what: "use tls.internal_rpc.verify_server_hostname", bind: func(s *settings) any { return &s.flat.verifyName }},
 		{name: "tls_min_version", class: renamed, what: "use tls.defaults.tls_min_version", bind: func(s *settings) any { return &s.flat.minVersion }},
 		{name: "tls_cipher_suites", class: renamed, what: "use tls.defaults.tls_cipher_suites", bind: func(s *settings) any { return &s.flat.suites }},
-		{name: "tls_prefer_server_cipher_suites", class: silent, what: "the order of suites is Go's"},
+		{name: "tls_prefer_server_cipher_suites", class: silent, what: "Go's TLS library determines the cipher suite order"},
 		{name: "ca_path", class: renamed, what: "use tls.defaults.ca_path", bind: func(s *settings) any { return &s.flat.caPath }},
-		{name: "server_name", class: idle, what: "certificates are shown as they are"},
-		{name: "enable_agent_tls_for_checks", class: obeyed, what: "HTTP checks use the certificate of tls.https", bind: func(s *settings) any { return &s.checksWithTLS }},
-		{name: "auto_encrypt.allow_tls", class: idle, only: []any{false}, what: "agents do not get certificates automatically in this build; make them with openssl, `holdfast ca`, or use `holdfast server`"},
-		{name: "auto_encrypt.tls", class: refused, only: []any{false}, what: "agents do not get certificates automatically in this build; make them with openssl, `holdfast ca`, or use `holdfast server`"},
-		{name: "auto_encrypt.*", class: idle, what: "agents do not get certificates automatically in this build"},
-		{name: "auto_config.enabled", class: refused, only: []any{false}, what: "agents do not get certificates automatically in this build"},
-		{name: "auto_config.authorization.enabled", class: refused, only: []any{false}, what: "agents do not get certificates automatically in this build"},
-		{name: "auto_config.*", class: idle, what: "agents do not get certificates automatically in this build"},
+		{name: "server_name", class: idle, what: "certificates are presented unchanged, with the names that they contain"},
+		{name: "enable_agent_tls_for_checks", class: obeyed, what: "use the tls.https certificate for HTTP checks", bind: func(s *settings) any { return &s.checksWithTLS }},
+		{name: "auto_encrypt.allow_tls", class: idle, only: []any{false}, what: "automatic agent certificates are not supported in this build; create certificates with openssl or `holdfast ca`, or use `holdfast server`"},
+		{name: "auto_encrypt.tls", class: refused, only: []any{false}, what: "automatic agent certificates are not supported in this build; create certificates with openssl or `holdfast ca`, or use `holdfast server`"},
+		{name: "auto_encrypt.*", class: idle, what: "automatic agent certificates are not supported in this build"},
+		{name: "auto_config.enabled", class: refused, only: []any{false}, what: "automatic agent certificates are not supported in this build"},
+		{name: "auto_config.authorization.enabled", class: refused, only: []any{false}, what: "automatic agent certificates are not supported in this build"},
+		{name: "auto_config.*", class: idle, what: "automatic agent certificates are not supported in this build"},
 	}
 	for _, b := range []struct {
 		name string
@@ -34,30 +34,30 @@ func tlsKeys() []key {
 	} {
 		at, p := b.at, "tls."+b.name+"."
 		keys = append(keys,
-			key{name: p + "ca_file", class: obeyed, what: "the CA that certifies the other end; PEM", bind: func(s *settings) any { return &at(s).caFile }},
-			key{name: p + "cert_file", class: obeyed, what: "the certificate of this side; PEM", bind: func(s *settings) any { return &at(s).certFile }},
-			key{name: p + "key_file", class: obeyed, what: "its key; PEM", bind: func(s *settings) any { return &at(s).keyFile }},
-			key{name: p + "verify_incoming", class: obeyed, what: "clients must have a certificate from a CA in ca_file", bind: func(s *settings) any { return &at(s).verifyIncoming }},
-			key{name: p + "tls_min_version", class: obeyed, what: "TLSv1_2 (default) or TLSv1_3; an older one is raised to TLSv1_2, with a warning", bind: func(s *settings) any { return &at(s).minVersion }},
-			key{name: p + "tls_cipher_suites", class: obeyed, what: "suites of TLS 1.2 by Go's names, separated by commas; insecure ones are left out, with a warning", bind: func(s *settings) any { return &at(s).suites }},
-			key{name: p + "ca_path", class: obeyed, what: "a directory of PEM files in place of ca_file, which overrides it; hidden files and subdirectories are skipped", bind: func(s *settings) any { return &at(s).caPath }},
-			key{name: p + "verify_outgoing", class: obeyed, what: "servers must have a certificate from a CA in ca_file. With ca_file that is always so, even if this is false: Holdfast does not fall back to plain text", bind: func(s *settings) any { return &at(s).verifyOutgoing }},
+			key{name: p + "ca_file", class: obeyed, what: "the PEM file with the CA certificates that verify peers", bind: func(s *settings) any { return &at(s).caFile }},
+			key{name: p + "cert_file", class: obeyed, what: "the PEM file with this agent's certificate", bind: func(s *settings) any { return &at(s).certFile }},
+			key{name: p + "key_file", class: obeyed, what: "the PEM file with this agent's private key", bind: func(s *settings) any { return &at(s).keyFile }},
+			key{name: p + "verify_incoming", class: obeyed, what: "require clients to present a certificate from a CA in ca_file", bind: func(s *settings) any { return &at(s).verifyIncoming }},
+			key{name: p + "tls_min_version", class: obeyed, what: "TLSv1_2 (default) or TLSv1_3; older versions are raised to TLSv1_2, with a warning", bind: func(s *settings) any { return &at(s).minVersion }},
+			key{name: p + "tls_cipher_suites", class: obeyed, what: "comma-separated TLS 1.2 cipher suites, using Go's names; insecure suites are ignored with a warning", bind: func(s *settings) any { return &at(s).suites }},
+			key{name: p + "ca_path", class: obeyed, what: "a directory of PEM files, used if ca_file is not set; hidden files and subdirectories are skipped", bind: func(s *settings) any { return &at(s).caPath }},
+			key{name: p + "verify_outgoing", class: obeyed, what: "require servers to present a certificate from a CA in ca_file. If ca_file is set, this is enforced even when the value is false, because Holdfast never falls back to plaintext", bind: func(s *settings) any { return &at(s).verifyOutgoing }},
 		)
 		if b.rpc {
-			keys = append(keys, key{name: p + "verify_server_hostname", class: obeyed, what: "servers must have a certificate for server.DATACENTER.DOMAIN, for their clients and for each other", bind: func(s *settings) any { return &at(s).verifyName }})
+			keys = append(keys, key{name: p + "verify_server_hostname", class: obeyed, what: "require servers to present a certificate for server.DATACENTER.DOMAIN, both to clients and to each other", bind: func(s *settings) any { return &at(s).verifyName }})
 		}
 	}
 	return append(keys,
-		key{name: "tls.grpc.*", class: idle, what: "there is no gRPC port: the service mesh is not in this build"})
+		key{name: "tls.grpc.*", class: idle, what: "there is no gRPC port, because the service mesh is not supported in this build"})
 }
 
 func aclKeys() []key {
 	const (
-		off  = "ACLs are off"
-		deny = "ACLs are not in this build yet: any value but allow is refused, unless acl.enabled is false"
+		off  = "ACLs are disabled"
+		deny = "ACLs are not yet supported in this build: any value other than allow is refused, unless acl.enabled is false"
 	)
 	return []key{
-		{name: "acl.enabled", class: judged, what: "ACLs are not in this build yet: true is refused; false overrides all other keys of ACLs", bind: func(s *settings) any { return &s.acl.enabled }},
+		{name: "acl.enabled", class: judged, what: "ACLs are not yet supported in this build: true is refused; false overrides all other ACL keys except acl_datacenter", bind: func(s *settings) any { return &s.acl.enabled }},
 		{name: "acl.default_policy", class: judged, what: deny, bind: func(s *settings) any { return &s.acl.policy }},
 		{name: "acl.down_policy", class: idle, what: off},
 		{name: "acl.policy_ttl", class: idle, what: off},
@@ -81,13 +81,13 @@ func aclKeys() []key {
 		{name: "acl_replication_token", class: idle, what: off},
 		{name: "acl_enforce_version_8", class: idle, what: off},
 		{name: "enable_acl_replication", class: idle, what: off},
-		{name: "acl_datacenter", class: judged, what: "it turns ACLs on, which are not in this build yet: refused", bind: func(s *settings) any { return &s.acl.datacenter }},
-		{name: "http_config.block_endpoints", class: obeyed, what: "paths of the HTTP API that begin with one of these are refused with 403", bind: func(s *settings) any { return &s.blocked }},
-		{name: "http_config.allow_write_http_from", class: obeyed, what: "networks (CIDR) from which the HTTP API takes writes; default: all", bind: func(s *settings) any { return &s.writesFrom }},
-		{name: "http_config.response_headers", class: obeyed, what: "headers of every answer of the HTTP API", bind: func(s *settings) any { return &s.headers }},
-		{name: "http_config.*", class: idle, what: "it is for parts of Consul that Holdfast does not have"},
-		{name: "limits.*", class: idle, what: "Holdfast has bounds of its own, which cannot be changed"},
-		{name: "disable_http_unprintable_char_filter", class: idle, only: []any{false}, what: "keys are treated as Consul treats them by default"},
-		{name: "disable_kv_key_validation", class: idle, only: []any{false}, what: "keys are treated as Consul treats them by default"},
+		{name: "acl_datacenter", class: judged, what: "refused, because it enables ACLs, which are not yet supported in this build", bind: func(s *settings) any { return &s.acl.datacenter }},
+		{name: "http_config.block_endpoints", class: obeyed, what: "HTTP API path prefixes that are refused with 403", bind: func(s *settings) any { return &s.blocked }},
+		{name: "http_config.allow_write_http_from", class: obeyed, what: "the networks (CIDR) from which the HTTP API accepts writes; default: all", bind: func(s *settings) any { return &s.writesFrom }},
+		{name: "http_config.response_headers", class: obeyed, what: "headers to add to every HTTP API response", bind: func(s *settings) any { return &s.headers }},
+		{name: "http_config.*", class: idle, what: "it configures Consul features that Holdfast does not have"},
+		{name: "limits.*", class: idle, what: "Holdfast has its own limits, which cannot be changed"},
+		{name: "disable_http_unprintable_char_filter", class: idle, only: []any{false}, what: "KV keys are always validated as in Consul's default configuration"},
+		{name: "disable_kv_key_validation", class: idle, only: []any{false}, what: "KV keys are always validated as in Consul's default configuration"},
 	}
 }

@@ -11,7 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 )
 
-// block merges blocks of TLS keys. Earlier blocks have precedence.
+// block merges blocks of TLS keys. Earlier blocks take precedence.
 func block(blocks ...tlsBlock) (out tlsBlock) {
 	for _, b := range blocks {
 		out.caFile = cmp.Or(out.caFile, b.caFile)
@@ -53,14 +53,14 @@ func (r *reader) tls(s *settings, c *config.Config, _ Options) error {
 			VerifyIncoming: value(side.b.verifyIncoming), VerifyOutgoing: value(side.b.verifyOutgoing), MinVersion: "TLS1.2",
 		}
 		if dir := value(side.b.caPath); t.CAFile == "" && dir != "" {
-			t.CAFile = filepath.Join(dir, "*") // package authn reads this as all files of dir
+			t.CAFile = filepath.Join(dir, "*") // package authn expands this to all files in dir
 		}
 		switch v := value(side.b.minVersion); v {
 		case "", "tls12", "TLSv1_2", "TLS_AUTO":
 		case "tls13", "TLSv1_3":
 			t.MinVersion = "TLS1.3"
 		case "tls10", "tls11", "TLSv1_0", "TLSv1_1":
-			r.warn("", fmt.Sprintf("tls_min_version %s is insecure: TLSv1_2 is used", v))
+			r.warn("", fmt.Sprintf("tls_min_version %s is insecure: using TLSv1_2 instead", v))
 		default:
 			return fmt.Errorf("%s.tls_min_version %q: expected TLSv1_2 or TLSv1_3", side.name, v)
 		}
@@ -69,11 +69,11 @@ func (r *reader) tls(s *settings, c *config.Config, _ Options) error {
 		case t.MinVersion == "TLS1.2":
 			t.CipherSuites = r.secureSuites(suites)
 		default:
-			r.warn("", "tls_cipher_suites has no effect with tls_min_version TLSv1_3: its suites are all secure and cannot be chosen")
+			r.warn("", "tls_cipher_suites has no effect with tls_min_version TLSv1_3: TLS 1.3 cipher suites are all secure and not configurable")
 		}
 		switch {
 		case (t.CertFile == "") != (t.KeyFile == ""):
-			return fmt.Errorf("%s: cert_file and key_file belong together", side.name)
+			return fmt.Errorf("%s: cert_file and key_file must be set together", side.name)
 		case t.VerifyIncoming && t.CAFile == "":
 			return fmt.Errorf("VerifyIncoming set but no CA certificates were provided (%s.ca_file)", side.name)
 		case t.VerifyIncoming && t.CertFile == "" && c.Consul.Server:
@@ -83,30 +83,31 @@ func (r *reader) tls(s *settings, c *config.Config, _ Options) error {
 		}
 		if value(side.b.verifyName) {
 			if t.CAFile == "" {
-				return fmt.Errorf("%s.verify_server_hostname needs %s.ca_file", side.name, side.name)
+				return fmt.Errorf("%s.verify_server_hostname requires %s.ca_file", side.name, side.name)
 			}
 			t.ServerName = "server." + a.Datacenter + "." + a.Domain
 		}
 		switch {
 		case side.to != &a.RPCFiles:
 		case plainRPC(t, a.Server):
-			r.warn("", "RPC is in plain text: for TLS it needs ca_file, and on a server also cert_file and key_file")
+			r.warn("", "RPC is unencrypted: TLS requires ca_file, and on a server also cert_file and key_file")
 			t = config.ConsulTLS{}
 		case a.Server && t.Given() && t.CertFile == "":
 			return fmt.Errorf("%s: a server needs cert_file and key_file for TLS", side.name)
 		case t.CAFile != "" && !t.VerifyOutgoing:
-			r.warn("", "verify_outgoing is off, but servers are verified nevertheless: with ca_file Holdfast never falls back to plain text")
+			r.warn("", "verify_outgoing is off, but servers are still verified: Holdfast never falls back to plaintext when ca_file is set")
 		}
 		*side.to = t
 	}
 	if len(a.HTTPS) > 0 && a.HTTPSFiles.CertFile == "" {
-		r.warn("", "ports.https is set but there is no certificate for it (tls.https.cert_file): the HTTPS port is not opened")
+		r.warn("", "ports.https is set but no certificate is configured (tls.https.cert_file): the HTTPS port is not opened")
 		a.HTTPS = nil
 	}
 	return nil
 }
 
-// secureSuites returns the suites of a list that are not known to be insecure; nil means the default suites.
+// secureSuites returns the cipher suites in list that are not known to be insecure. A nil result
+// selects the default suites.
 func (r *reader) secureSuites(list string) (secure []string) {
 	for name := range strings.SplitSeq(strings.ReplaceAll(list, " ", ""), ",") {
 		if slices.ContainsFunc(tls.InsecureCipherSuites(), func(s *tls.CipherSuite) bool { return s.Name == name }) {
@@ -118,8 +119,8 @@ func (r *reader) secureSuites(list string) (secure []string) {
 	return secure
 }
 
-// plainRPC reports whether the files of t cannot protect RPC, and no key asks them to. Such files are meant for HTTPS; Consul's RPC is in plain
-// text with them too.
+// plainRPC reports whether the files in t are insufficient to secure RPC and no key requires RPC to
+// be secured. Such files are meant for HTTPS, and Consul also leaves RPC unencrypted in this case.
 func plainRPC(t config.ConsulTLS, server bool) bool {
 	return t.Given() && !t.VerifyIncoming && !t.VerifyOutgoing && t.ServerName == "" && (t.CAFile == "" || server && t.CertFile == "")
 }

@@ -132,7 +132,7 @@ service {
 	for args, want := range map[string]string{
 		`-hcl|data_dir = "/x" bind_addr = "127.0.0.1"|-hcl|datacenter = "dc3"`:  "",
 		`-hcl|data_dir = "/x" data_dir { x = 1 }`:                               "data_dir: wrong type",
-		`-hcl|ports { http = 99999999999999999999 }`:                            "no number in range",
+		`-hcl|ports { http = 99999999999999999999 }`:                            "is not a valid number or is out of range",
 		`-hcl|data_dir = "/d`:                                                   "-hcl: ",
 		`-hcl|dat_dir = "x"`:                                                    "invalid config key dat_dir",
 		`-config-format|yaml|-config-dir|` + dir:                                "expected json or hcl",
@@ -166,7 +166,7 @@ func TestSeveralTimes(t *testing.T) {
 			t.Errorf("%s: %s %v %s", c.format, r.Config.Log.Level, a.Retry, a.Services[0])
 		}
 		for _, key := range []string{"log_level", "port"} {
-			want := key + " is written twice: the last one counts"
+			want := key + " is set twice: the last value is used"
 			if !slices.ContainsFunc(r.Warnings, func(w string) bool {
 				return strings.HasPrefix(w, path+": line 1: the key ") && strings.HasSuffix(w, want)
 			}) {
@@ -184,7 +184,7 @@ func TestSaidAtValidate(t *testing.T) {
 		`service { name = "w" id = "w1" } service { name = "w" }`:                  "",
 		`check { name = "c" ttl = "1s" } check { id = "c" name = "d" ttl = "1s" }`: `two checks have the id "c"`,
 		`node_name = "db_1.example.com"`:                                           "",
-		`node_name = "db 1"`:                                                       `node name "db 1" is no host name`,
+		`node_name = "db 1"`:                                                       `node name "db 1" is not a valid host name`,
 	} {
 		r, err := Parse([]string{"-hcl", `data_dir = "/d" bind_addr = "127.0.0.1" ` + text}, options())
 		if err != nil || len(r.Warnings) != min(len(want), 1) || want != "" && !strings.HasPrefix(r.Warnings[0], want) {
@@ -209,7 +209,7 @@ func TestEncodings(t *testing.T) {
 		}
 	}
 	r, err := Parse([]string{"-config-file", latin}, options())
-	if err != nil || len(r.Warnings) != 1 || !strings.HasPrefix(r.Warnings[0], latin+": line 2: a character is not UTF-8") {
+	if err != nil || len(r.Warnings) != 1 || !strings.HasPrefix(r.Warnings[0], latin+": line 2: invalid UTF-8") {
 		t.Errorf("%v %+v", err, r)
 	}
 	if _, err := Parse([]string{"-config-file", utf16}, options()); err != nil {
@@ -221,8 +221,8 @@ func TestEncodings(t *testing.T) {
 func TestNothingAsked(t *testing.T) {
 	t.Parallel()
 	for text, warning := range map[string]string{
-		`"retry_join": ["", "a"]`:      "retry_join: an address is empty: it is left out",
-		`"recursors": [""]`:            "recursors: an address is empty: it is left out",
+		`"retry_join": ["", "a"]`:      "retry_join: ignoring an empty address",
+		`"recursors": [""]`:            "recursors: ignoring an empty address",
 		`"disable_remote_exec": false`: "disable_remote_exec has no effect",
 		`"translate_wan_addrs": true`:  "translate_wan_addrs has no effect",
 	} {
@@ -271,7 +271,7 @@ func TestDev(t *testing.T) {
 			t.Errorf("%v: %s %+v", args, r.Config.DataDir, a)
 		}
 	}
-	if _, err := Parse([]string{"-dev", "-client", "0.0.0.0"}, options()); err == nil || !strings.Contains(err.Error(), "in the clear") {
+	if _, err := Parse([]string{"-dev", "-client", "0.0.0.0"}, options()); err == nil || !strings.Contains(err.Error(), "unencrypted traffic") {
 		t.Errorf("for everybody: %v", err)
 	}
 }

@@ -18,16 +18,16 @@ import (
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
-// The files of the archive.
+// Names of the files in the archive.
 const (
 	metaName  = "meta.json"
 	stateName = "state.bin"
 	sumsName  = "SHA256SUMS"
 )
 
-// Errors of Read.
+// Errors returned by Read.
 var (
-	ErrFormat = fault.New(fault.Invalid, "this is no snapshot of Consul, or it is damaged")
+	ErrFormat = fault.New(fault.Invalid, "the file is not a Consul snapshot, or it is corrupt")
 	ErrLarge  = fault.New(fault.Exhausted, "the snapshot is too large")
 )
 
@@ -39,10 +39,10 @@ type Meta struct {
 	ID      string
 	Index   uint64
 	Term    uint64
-	Size    int64 // of the state
+	Size    int64 // size of the state file in bytes
 }
 
-// meta is Meta with the fields that only Consul's log needs.
+// meta extends Meta with the fields that only Consul's Raft implementation needs.
 type meta struct {
 	Meta
 	Peers              []byte
@@ -50,15 +50,16 @@ type meta struct {
 	ConfigurationIndex uint64
 }
 
-// Source is what Write writes.
+// Source provides the contents of a snapshot for Write.
 type Source struct {
 	Index, Term uint64
 	Time        time.Time
-	// Each calls its argument with all operations, as catalog.Copy does. Write calls it twice: the size of the state comes before it.
+	// Each calls its argument for every operation, as catalog.Copy does. Write calls it twice,
+	// because the archive stores the size of the state before the state itself.
 	Each func(func(*catalog.Op) error) error
 }
 
-// Write writes a snapshot.
+// Write writes a Consul snapshot of s to w.
 func Write(w io.Writer, s Source) error {
 	size, err := s.state(io.Discard)
 	if err != nil {
@@ -96,7 +97,7 @@ func Write(w io.Writer, s Source) error {
 	return errors.Join(archive.Close(), zip.Close())
 }
 
-// state writes the records, and returns their size.
+// state writes the records and returns their total size.
 func (s Source) state(w io.Writer) (size int64, err error) {
 	b := appendUint(appendRaw(appendMap(nil, 1), "LastIndex"), s.Index)
 	var r records
@@ -118,28 +119,30 @@ func (s Source) state(w io.Writer) (size int64, err error) {
 	return size, err
 }
 
-// Snapshot is what Read returns.
+// Snapshot is a decoded Consul snapshot, as returned by Read.
 type Snapshot struct {
 	Meta Meta
-	Ops  []catalog.Op // as Replace of package catalog takes them
-	// LeftOut counts what Holdfast has no place for, by its name.
+	Ops  []catalog.Op // in the form that Replace in package catalog expects
+	// LeftOut counts the records that were skipped because Holdfast does not support them, by
+	// description.
 	LeftOut map[string]int
 }
 
-// Limits of the parts that are small in every snapshot, and of what may be read past.
+// Size limits for the metadata and checksum files, and for the state file including skipped
+// records.
 const (
 	maxSmall = 1 << 20
 	maxState = 64 << 30
 )
 
-// backupMagic is how a file of `holdfast backup` begins.
+// backupMagic is the prefix of a file written by `holdfast backup`.
 const backupMagic = "age-encryption.org/"
 
-// Read reads a whole snapshot and checks it. limit bounds the size of Ops in bytes, about.
+// Read reads and verifies a whole snapshot. limit is the approximate maximum size of Ops in bytes.
 func Read(from io.Reader, limit int64) (*Snapshot, error) {
 	buffered := bufio.NewReader(from)
 	if head, _ := buffered.Peek(len(backupMagic)); string(head) == backupMagic {
-		return nil, damaged("it is a file of `holdfast backup`; `holdfast restore` makes a new cluster of it")
+		return nil, damaged("the file was written by `holdfast backup`; use `holdfast restore` to create a new cluster from it")
 	}
 	zip, err := gzip.NewReader(buffered)
 	if err != nil {
@@ -161,7 +164,7 @@ func Read(from io.Reader, limit int64) (*Snapshot, error) {
 		sum := sha256.New()
 		body := io.TeeReader(archive, sum)
 		if sums[h.Name] != nil || h.Name == sumsName && said != nil {
-			return nil, damaged("it has %s twice", h.Name)
+			return nil, damaged("the archive contains %s twice", h.Name)
 		}
 		switch h.Name {
 		case metaName:
@@ -177,7 +180,7 @@ func Read(from io.Reader, limit int64) (*Snapshot, error) {
 			}
 			continue
 		default:
-			return nil, damaged("it has a file %q", h.Name)
+			return nil, damaged("the archive contains the unexpected file %q", h.Name)
 		}
 		if errors.Is(err, ErrLarge) {
 			return nil, ErrLarge
@@ -187,7 +190,7 @@ func Read(from io.Reader, limit int64) (*Snapshot, error) {
 		}
 		sums[h.Name] = sum
 	}
-	// The rest of the stream holds gzip's checksum.
+	// Read the rest of the stream to verify the gzip checksum.
 	if _, err := io.Copy(io.Discard, io.LimitReader(zip, maxSmall)); err != nil {
 		return nil, damaged("gzip: %v", err)
 	}
@@ -201,12 +204,12 @@ func Read(from io.Reader, limit int64) (*Snapshot, error) {
 func small(r io.Reader) ([]byte, error) {
 	data, err := io.ReadAll(io.LimitReader(r, maxSmall+1))
 	if err == nil && len(data) > maxSmall {
-		err = errors.New("it is too large")
+		err = errors.New("the file is too large")
 	}
 	return data, err
 }
 
-// checkSums compares the sums of the files with those in SHA256SUMS.
+// checkSums verifies the checksums of the files against SHA256SUMS.
 func checkSums(sums map[string]hash.Hash, said []byte) error {
 	want := map[string]string{}
 	for line := range strings.Lines(string(said)) {
@@ -217,20 +220,20 @@ func checkSums(sums map[string]hash.Hash, said []byte) error {
 	for _, name := range []string{metaName, stateName} {
 		switch {
 		case sums[name] == nil:
-			return damaged("it has no %s", name)
+			return damaged("the archive does not contain %s", name)
 		case want[name] != fmt.Sprintf("%x", sums[name].Sum(nil)):
-			return damaged("the sum of %s is wrong", name)
+			return damaged("checksum mismatch for %s", name)
 		}
 	}
 	return nil
 }
 
-// read reads the state.
+// read decodes the state file.
 func (c *collector) read(from io.Reader) error {
 	r := &reader{r: bufio.NewReaderSize(from, 64<<10), left: maxRecord}
 	head, err := r.value(0, true)
 	if _, ok := head.(map[string]any); err != nil || !ok {
-		return errors.Join(errors.New("it has no header"), err)
+		return errors.Join(errors.New("missing header"), err)
 	}
 	for {
 		table, err := r.r.ReadByte()

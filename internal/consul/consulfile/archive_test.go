@@ -129,7 +129,7 @@ pair lock=held 0 held true 1`
 	if strings.Join(got, "\n") != want {
 		t.Errorf("there is\n%s\nwant\n%s", strings.Join(got, "\n"), want)
 	}
-	if left := fmt.Sprint(s.LeftOut); left != "map[checks of services of the mesh:1 prepared queries:1 services of the mesh:1 sessions of services of the mesh:1]" {
+	if left := fmt.Sprint(s.LeftOut); left != "map[mesh service checks:1 mesh service sessions:1 mesh services:1 prepared queries:1]" {
 		t.Errorf("left out %s", left)
 	}
 }
@@ -198,11 +198,11 @@ func TestRefused(t *testing.T) {
 	}{
 		"a file of etcd":        {[]byte("\x00\x00\x00\x00\x00\x00\x00\x00"), "gzip"},
 		"a backup":              {[]byte("age-encryption.org/v1\n-> "), "`holdfast restore`"},
-		"another archive":       {packed(t, [2]string{"etc/passwd", ""}), `it has a file "etc/passwd"`},
-		"no state":              {packed(t, about), "it has no state.bin"},
-		"no metadata":           {packed(t, [2]string{stateName, head}), "it has no meta.json"},
-		"two states":            {packed(t, about, [2]string{stateName, head}, [2]string{stateName, head}), "it has state.bin twice"},
-		"another kind":          {packed(t, about, [2]string{stateName, "hello"}), "it has no header"},
+		"another archive":       {packed(t, [2]string{"etc/passwd", ""}), `contains the unexpected file "etc/passwd"`},
+		"no state":              {packed(t, about), "does not contain state.bin"},
+		"no metadata":           {packed(t, [2]string{stateName, head}), "does not contain meta.json"},
+		"two states":            {packed(t, about, [2]string{stateName, head}, [2]string{stateName, head}), "contains state.bin twice"},
+		"another kind":          {packed(t, about, [2]string{stateName, "hello"}), "missing header"},
 		"half a record":         {packed(t, about, [2]string{stateName, head + "\x02\x81\xa3Key"}), "unexpected EOF"},
 		"a number as a key":     {packed(t, about, [2]string{stateName, head + "\x02\x81\xa3Key\x01"}), "table 2 is malformed"},
 		"a list as a record":    {packed(t, about, [2]string{stateName, head + "\x02\x90"}), "table 2 is malformed"},

@@ -1,12 +1,15 @@
-// Package consulfile reads and writes the snapshots of Consul: a gzipped tar of the metadata, the state and their sums. The state is a sequence
-// of records in MessagePack, each of one table.
+// Package consulfile reads and writes Consul snapshots. A snapshot is a gzipped tar archive of the
+// metadata, the state and their checksums. The state is a sequence of MessagePack records, each of
+// which belongs to one table.
 //
-// Job: the operations of package catalog into such a file, and back. Not its job: HTTP, rights, and the tables that Holdfast does not have.
+// The package converts between snapshots and the operations of package catalog. It does not handle
+// HTTP or permissions, skips the tables that Holdfast does not support, and holds no locks.
+// docs/formats/consul-snapshot.md describes the format and lists the tables that are read and
+// written.
 //
-// Invariants:
+// # Invariants
 //
-//   - Write needs memory for one record, whatever the size of the state.
-//   - Read returns nothing before the sums, the checksum of gzip and the end of the file were good. Its memory is bounded by its limit.
-//
-// The format, and which tables go in and out: docs/formats/consul-snapshot.md. Lock order: none.
+//   - Write needs memory for only one record, regardless of the size of the state.
+//   - Read returns no data until it has verified the file checksums, the gzip checksum and the end
+//     of the file. Its memory use is bounded by its limit argument.
 package consulfile

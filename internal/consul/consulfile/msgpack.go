@@ -9,7 +9,8 @@ import (
 	"math"
 )
 
-// Consul writes MessagePack as it was before strings and bytes became different types: both are "raw". Newer forms are read too.
+// Consul writes the old MessagePack format, in which strings and byte slices share the "raw" type.
+// The reader also accepts the newer format.
 
 func appendMap(b []byte, n int) []byte {
 	if n < 16 {
@@ -64,25 +65,26 @@ func appendBool(b []byte, v bool) []byte {
 	return append(b, 0xc2)
 }
 
-// Limits of one record.
+// Limits for a single record.
 const (
-	maxRecord   = 32 << 20 // memory
-	elementSize = 64       // memory of an element of a list or a map, about
+	maxRecord   = 32 << 20 // memory, in bytes
+	elementSize = 64       // approximate memory per array or map element
 	maxDepth    = 32
 )
 
 var (
-	errValue = errors.New("a value is malformed")
-	errHuge  = errors.New("a record is too large")
+	errValue = errors.New("malformed value")
+	errHuge  = errors.New("record too large")
 )
 
-// reader reads values. left is the memory that the present record may still take.
+// reader decodes MessagePack values. left is the remaining memory budget for the current record.
 type reader struct {
 	r    *bufio.Reader
 	left int64
 }
 
-// value reads one value: nil, bool, int64, uint64, float64, []byte, []any or map[string]any. With keep unset it only reads past it.
+// value reads one value: nil, bool, int64, uint64, float64, []byte, []any or map[string]any. If
+// keep is false, the value is skipped.
 func (r *reader) value(depth int, keep bool) (any, error) {
 	if depth > maxDepth {
 		return nil, errHuge
@@ -109,7 +111,7 @@ func (r *reader) value(depth int, keep bool) (any, error) {
 	return r.long(c, depth, keep)
 }
 
-// long reads the rest of a value whose first byte does not say everything.
+// long reads the rest of a value that is not in one of the compact "fix" formats.
 func (r *reader) long(c byte, depth int, keep bool) (any, error) {
 	switch c {
 	case 0xc0:
@@ -129,10 +131,10 @@ func (r *reader) long(c byte, depth int, keep bool) (any, error) {
 		v, err := r.number(size)
 		shift := 64 - 8*size
 		return int64(v<<shift) >> shift, err
-	case 0xd4, 0xd5, 0xd6, 0xd7, 0xd8: // an extension: its type, its bytes
+	case 0xd4, 0xd5, 0xd6, 0xd7, 0xd8: // fixext: a type byte followed by the data
 		return r.raw(1+1<<(c-0xd4), keep)
 	}
-	// What is left has a length: of 1, 2 or 4 bytes.
+	// The remaining formats have a length prefix of 1, 2 or 4 bytes.
 	var size int
 	switch c {
 	case 0xc4, 0xc7, 0xd9:
@@ -154,7 +156,7 @@ func (r *reader) long(c byte, depth int, keep bool) (any, error) {
 	case 0xde, 0xdf:
 		return r.mapping(n, depth, keep)
 	case 0xc7, 0xc8, 0xc9:
-		n++ // the type
+		n++ // the extension type byte
 	}
 	return r.raw(n, keep)
 }
@@ -174,7 +176,7 @@ func (r *reader) raw(n uint64, keep bool) (any, error) {
 	if r.left -= int64(n); r.left < 0 {
 		return nil, errHuge
 	}
-	var b bytes.Buffer // it grows with the bytes that there are: the length may be a lie
+	var b bytes.Buffer // grow with the data actually read, because the length is untrusted
 	if n < 64<<10 {
 		b.Grow(int(n))
 	}
@@ -221,7 +223,8 @@ func (r *reader) mapping(n uint64, depth int, keep bool) (any, error) {
 	return all, nil
 }
 
-// fields are those of a record or of a part of it. A field that is missing or null is the zero value. bad is set if one has another type.
+// fields holds the fields of a record or nested struct. A missing or null field yields the zero
+// value. bad is set if a field has an unexpected type.
 type fields struct {
 	of  map[string]any
 	bad *bool
@@ -243,7 +246,7 @@ func (f fields) bytes(name string) []byte { return field[[]byte](f, name) }
 func (f fields) text(name string) string  { return string(f.bytes(name)) }
 func (f fields) flag(name string) bool    { return field[bool](f, name) }
 
-// number returns a number of any form that fits.
+// number returns a signed or unsigned integer field that fits in an int64.
 func (f fields) number(name string) int64 {
 	switch v := f.of[name].(type) {
 	case nil:
@@ -271,13 +274,13 @@ func (f fields) unsigned(name string) uint64 {
 	return uint64(v)
 }
 
-// part returns the fields of a struct; ok is false if there is none.
+// part returns the fields of a nested struct; ok is false if the struct is absent.
 func (f fields) part(name string) (p fields, ok bool) {
 	of := field[map[string]any](f, name)
 	return fields{of, f.bad}, of != nil
 }
 
-// parts returns a list of structs.
+// parts returns the fields of each struct in an array.
 func (f fields) parts(name string) (out []fields) {
 	for _, v := range field[[]any](f, name) {
 		of, ok := v.(map[string]any)

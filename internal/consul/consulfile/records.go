@@ -10,32 +10,33 @@ import (
 	"holdfast.dev/holdfast/internal/store/catalog"
 )
 
-// The tables: the byte before each record.
+// Table identifiers, stored in the byte before each record.
 const (
 	tableRegister = 0
 	tablePairs    = 2
 	tableSessions = 3
 )
 
-// leftOut names the tables that Holdfast does not have. Those without a name are Consul's own bookkeeping.
+// leftOut describes the tables that Holdfast does not support. Tables that are not listed hold
+// Consul's internal bookkeeping.
 var leftOut = map[byte]string{
 	4: "ACLs", 11: "ACLs", 17: "ACLs", 19: "ACLs", 23: "ACLs", 25: "ACLs", 27: "ACLs",
 	6: "network coordinates", 7: "prepared queries", 12: "service mesh", 13: "service mesh", 14: "service mesh", 15: "service mesh",
 	22: "configuration entries", 35: "cluster peering", 38: "cluster peering", 40: "cluster peering",
 }
 
-const meshServices = "services of the mesh"
+const meshServices = "mesh services"
 
-// filter leaves out services that belong to the service mesh, with their checks and the sessions that depend on those. Without the mesh they
-// mean nothing.
+// filter drops service mesh services, their checks, and the sessions that depend on those checks.
+// They are meaningless without the mesh.
 type filter struct {
 	node     string
 	services map[string]bool
-	checks   map[[2]string]bool // by node and id
+	checks   map[[2]string]bool // keyed by node and check ID
 }
 
 func (f *filter) keeps(op *catalog.Op) bool {
-	lower := strings.ToLower // names of nodes, services and checks ignore case
+	lower := strings.ToLower // node, service and check names are case-insensitive
 	switch op.Verb {
 	case catalog.ServiceSet:
 		if op.Service.Kind == "" {
@@ -71,10 +72,10 @@ func (f *filter) keeps(op *catalog.Op) bool {
 	return true
 }
 
-// records appends the records of operations.
+// records encodes operations as snapshot records.
 type records struct {
 	filter
-	of catalog.Node // the present one: each record of a service or check repeats it
+	of catalog.Node // the current node, which every service and check record repeats
 }
 
 func (r *records) append(b []byte, op *catalog.Op) []byte {
@@ -104,7 +105,8 @@ func (r *records) append(b []byte, op *catalog.Op) []byte {
 	return b
 }
 
-// register begins a record with the present node and room for more fields.
+// register starts a registration record for the current node. more is the number of fields that the
+// caller will add.
 func (r *records) register(b []byte, more int) []byte {
 	n := &r.of
 	b = appendMap(append(b, tableRegister), 8+more)
@@ -189,7 +191,7 @@ func appendSession(b []byte, s *catalog.Session) []byte {
 	return appendIndexes(b, s.CreateIndex, s.ModifyIndex)
 }
 
-// The fields of a definition, by their type. ScriptArgs and Header come on top.
+// Fields of a check definition, grouped by type. ScriptArgs and Header are handled separately.
 var (
 	definitionTexts     = []string{"HTTP", "TLSServerName", "Method", "Body", "TCP", "UDP", "H2PING", "OSService", "DockerContainerID", "Shell", "GRPC", "AliasNode", "AliasService"}
 	definitionFlags     = []string{"TLSSkipVerify", "DisableRedirects", "TCPUseTLS", "H2PingUseTLS", "GRPCUseTLS"}
@@ -207,7 +209,7 @@ func jsonName(field string) string {
 func appendDefinition(b, data []byte) []byte {
 	var all map[string]json.RawMessage
 	if len(data) > 0 {
-		_ = json.Unmarshal(data, &all) // the catalog's own; without it the definition is empty
+		_ = json.Unmarshal(data, &all) // written by the catalog; invalid JSON yields an empty definition
 	}
 	n, fields := 0, []byte(nil)
 	add := func(name string, into any, encode func([]byte) []byte) {
@@ -226,7 +228,7 @@ func appendDefinition(b, data []byte) []byte {
 	for _, name := range definitionDurations {
 		var v string
 		add(name, &v, func(b []byte) []byte {
-			d, _ := time.ParseDuration(v) // the edge has written it
+			d, _ := time.ParseDuration(v) // written by package consulapi, so it is valid
 			return appendInt(b, int64(d))
 		})
 	}
@@ -243,10 +245,10 @@ func appendDefinition(b, data []byte) []byte {
 	return append(appendMap(b, n), fields...)
 }
 
-// definitionOf returns the JSON of a definition; nil if it is empty.
+// definitionOf returns a check definition as JSON, or nil if it is empty.
 func definitionOf(f fields) ([]byte, error) {
 	out := map[string]any{}
-	utf8 := func(s string) string { return strings.ToValidUTF8(s, "\uFFFD") } // JSON has no other text
+	utf8 := func(s string) string { return strings.ToValidUTF8(s, "\uFFFD") } // JSON strings must be valid UTF-8
 	for _, name := range definitionTexts {
 		if v := utf8(f.text(name)); v != "" {
 			out[jsonName(name)] = v
@@ -291,10 +293,10 @@ type collector struct {
 	last    string // node of the previous record
 	ops     []catalog.Op
 	leftOut map[string]int
-	left    int64 // memory for ops
+	left    int64 // remaining memory budget for ops
 }
 
-// skip counts something that is left out.
+// skip counts a skipped record.
 func (c *collector) skip(what string) { c.leftOut[what]++ }
 
 func (c *collector) add(op catalog.Op, what string) error {
@@ -309,7 +311,7 @@ func (c *collector) add(op catalog.Op, what string) error {
 	return nil
 }
 
-// record takes one record of a table that Holdfast has.
+// record converts one record from a supported table.
 func (c *collector) record(table byte, f fields) error {
 	if ns, part := f.text("Namespace"), f.text("Partition"); ns != "" && ns != "default" || part != "" && part != "default" {
 		c.skip("namespaces and partitions")
@@ -323,7 +325,7 @@ func (c *collector) record(table byte, f fields) error {
 			ID: f.text("ID"), Name: f.text("Name"), Node: f.text("Node"), LockDelay: f.number("LockDelay"), Behavior: f.text("Behavior"), TTL: f.text("TTL"),
 			NodeChecks: f.texts("NodeChecks"),
 		}
-		for _, id := range f.texts("Checks") { // sessions of clients from before Consul 1.7
+		for _, id := range f.texts("Checks") { // sessions created by clients older than Consul 1.7
 			if !slices.Contains(s.NodeChecks, id) {
 				s.NodeChecks = append(s.NodeChecks, id)
 			}
@@ -331,14 +333,15 @@ func (c *collector) record(table byte, f fields) error {
 		for _, p := range f.parts("ServiceChecks") {
 			s.ServiceChecks = append(s.ServiceChecks, catalog.ServiceCheck{ID: p.text("ID"), Namespace: p.text("Namespace")})
 		}
-		return c.add(catalog.Op{Verb: catalog.SessionCreate, Session: &s}, "sessions of services of the mesh")
+		return c.add(catalog.Op{Verb: catalog.SessionCreate, Session: &s}, "mesh service sessions")
 	}
 	return c.add(catalog.Op{Verb: catalog.KVSet, Pair: &catalog.Pair{
 		Key: f.text("Key"), Value: f.bytes("Value"), Flags: f.unsigned("Flags"), Session: f.text("Session"), LockIndex: f.unsigned("LockIndex"),
 	}}, "")
 }
 
-// register takes a record with a node and, perhaps, one of its services or checks.
+// register converts a registration record, which contains a node and optionally one of its services
+// or checks.
 func (c *collector) register(f fields) error {
 	if f.text("PeerName") != "" {
 		c.skip("cluster peering")
@@ -393,7 +396,7 @@ func (c *collector) check(node string, p fields) error {
 	}
 	switch check.Status {
 	case catalog.Passing, catalog.Warning:
-	default: // Consul keeps any text, which counts as critical
+	default: // Consul stores any string and treats unknown values as critical
 		check.Status = catalog.Critical
 	}
 	if d, ok := p.part("Definition"); ok {
@@ -402,5 +405,5 @@ func (c *collector) check(node string, p fields) error {
 			return err
 		}
 	}
-	return c.add(catalog.Op{Verb: catalog.CheckSet, Check: &check}, "checks of services of the mesh")
+	return c.add(catalog.Op{Verb: catalog.CheckSet, Check: &check}, "mesh service checks")
 }

@@ -13,13 +13,13 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// maxChain is how many consecutive CNAMEs are followed within our own domain.
+// maxChain is the maximum number of consecutive CNAMEs that are followed within our own domain.
 const maxChain = 3
 
-// maxHosts is for how many host names in SRV records the addresses are looked up.
+// maxHosts is the maximum number of SRV target host names that are resolved for one response.
 const maxHosts = 5
 
-// sections holds the sections of an answer.
+// sections holds the sections of a DNS response.
 type sections struct {
 	rcode             int
 	answer, ns, extra []dns.RR
@@ -51,7 +51,7 @@ func (s *Server) answer(ctx context.Context, m, r *dns.Msg, network string) {
 		}
 	}
 	if err != nil {
-		s.o.Log.Debug("a query of DNS failed", "type", dns.TypeToString[q.Qtype], "error", err)
+		s.o.Log.Debug("DNS query failed", "type", dns.TypeToString[q.Qtype], "error", err)
 		r.Rcode = dns.RcodeServerFailure
 		if fault.From(err).Kind == fault.Denied {
 			r.Rcode = dns.RcodeRefused
@@ -68,7 +68,7 @@ func (s *Server) answer(ctx context.Context, m, r *dns.Msg, network string) {
 // soa returns the SOA record of a domain.
 func (s *Server) soa(owner, domain string) dns.RR {
 	o := s.o.SOA
-	return &dns.SOA{ // resolvers cache negative answers for the smaller of its TTL and Minttl
+	return &dns.SOA{ // resolvers cache negative responses for the minimum of the SOA's TTL and Minttl
 		Hdr: header(owner, dns.TypeSOA, uint32(o.MinTTL)), Ns: "ns." + domain, Mbox: "hostmaster." + domain,
 		Serial: uint32(s.o.Now().Unix()), Refresh: uint32(o.Refresh), Retry: uint32(o.Retry), Expire: uint32(o.Expire), Minttl: uint32(o.MinTTL),
 	}
@@ -82,7 +82,7 @@ func seconds(d time.Duration) uint32 {
 	return uint32(min(d/time.Second, 1<<31-1))
 }
 
-// resolve answers for a name below our domain. owner is the name as in the query.
+// resolve answers a query for a name in our domain. owner is the name as spelled in the query.
 func (s *Server) resolve(ctx context.Context, p place, owner string, qtype uint16, depth int) (sections, error) {
 	if p.datacenter != "" && p.datacenter != lower(s.o.Datacenter) {
 		p.about = aboutNothing
@@ -90,7 +90,7 @@ func (s *Server) resolve(ctx context.Context, p place, owner string, qtype uint1
 	switch p.about {
 	case aboutApex:
 		return s.apex(ctx, p, owner, qtype)
-	case aboutAbove: // resolvers that query label by label continue only if this name exists (RFC 9156)
+	case aboutAbove: // resolvers that use QNAME minimization continue only if this name exists (RFC 9156)
 		return sections{soa: true}, nil
 	case aboutNode:
 		return s.node(ctx, p, owner, qtype, depth)
@@ -103,13 +103,15 @@ func (s *Server) resolve(ctx context.Context, p place, owner string, qtype uint1
 	return unknown(false), nil
 }
 
-// orNoData returns f, or a NODATA answer if f has no records. That answer needs the SOA, or resolvers could not cache it.
+// orNoData returns f, or a NODATA response if f has no records. NODATA includes the SOA so that
+// resolvers can cache it.
 func orNoData(f sections) sections {
 	f.soa = f.soa || len(f.answer) == 0
 	return f
 }
 
-// unknown returns the answer for a name without records: NXDOMAIN, or NODATA if there are names below it (RFC 8020).
+// unknown returns the response for a name without records: NXDOMAIN, or NODATA if there are names
+// below it (RFC 8020).
 func unknown(below bool) sections {
 	if below {
 		return sections{soa: true}
@@ -117,10 +119,11 @@ func unknown(below bool) sections {
 	return sections{rcode: dns.RcodeNameError, soa: true}
 }
 
-// endsIn reports whether a name is below end.
+// endsIn reports whether name is a subdomain of end.
 func endsIn(name, end string) bool { return strings.HasSuffix(lower(name), "."+end) }
 
-// lookup queries the directory with a stale read. If the answer is older than MaxStale, it asks again without stale.
+// lookup queries the directory with a stale read. If the result is older than MaxStale, it repeats
+// the query as a consistent read.
 func (s *Server) lookup(ctx context.Context, kind catalog.Kind, name string) (core.Answer, error) {
 	r := core.LookupRequest{Query: catalog.Query{Kind: kind, Name: name}, Serializable: s.o.MaxStale > 0}
 	found, err := s.o.Directory.Lookup(ctx, s.o.Who, r)
@@ -149,7 +152,8 @@ func (s *Server) apex(ctx context.Context, p place, owner string, qtype uint16) 
 	return sections{answer: append([]dns.RR{s.soa(owner, p.domain)}, ns...), extra: extra}, nil
 }
 
-// nameServers returns NS records of up to three servers of the cluster: healthy instances of the service "consul".
+// nameServers returns NS records for up to three servers, chosen from the healthy instances of the
+// "consul" service.
 func (s *Server) nameServers(ctx context.Context, p place, owner string) (ns, extra []dns.RR, err error) {
 	found, err := s.lookup(ctx, catalog.QueryInstances, "consul")
 	if err != nil {
@@ -169,7 +173,7 @@ func (s *Server) nameServers(ctx context.Context, p place, owner string) (ns, ex
 	return ns, extra, nil
 }
 
-// nodeName returns the name of a node below domain; empty if it would not be a valid domain name.
+// nodeName returns the DNS name of a node in domain, or "" if that name would be invalid.
 func (s *Server) nodeName(n *catalog.Node, domain string) string {
 	name := n.Name + ".node." + s.o.Datacenter + "." + domain
 	if !isHostName(n.Name) || !isHostName(name) {
@@ -178,7 +182,7 @@ func (s *Server) nodeName(n *catalog.Node, domain string) string {
 	return name
 }
 
-// node answers with the address and the metadata of a node.
+// node answers a node lookup with the node's address and metadata.
 func (s *Server) node(ctx context.Context, p place, owner string, qtype uint16, depth int) (sections, error) {
 	found, err := s.lookup(ctx, catalog.QueryNode, p.name)
 	if err != nil {
@@ -222,7 +226,8 @@ func addressRecords(owner, address string, qtype uint16, ttl uint32) []dns.RR {
 	return nil
 }
 
-// follow returns an answer with records. If they are a CNAME, it adds the records of the target, from the catalog or from a recursor.
+// follow builds a response from records. If they consist of a CNAME, it adds the target's records
+// from the catalog or a recursor.
 func (s *Server) follow(ctx context.Context, records []dns.RR, qtype uint16, depth int) sections {
 	if len(records) != 1 || qtype == dns.TypeCNAME || depth >= maxChain {
 		return sections{answer: records}
@@ -241,7 +246,7 @@ func (s *Server) follow(ctx context.Context, records []dns.RR, qtype uint16, dep
 	return f
 }
 
-// service answers with the healthy instances of a service.
+// service answers a service lookup with the healthy instances.
 func (s *Server) service(ctx context.Context, p place, owner string, qtype uint16, depth int) (sections, error) {
 	found, err := s.lookup(ctx, catalog.QueryInstances, p.name)
 	if err != nil {
@@ -285,7 +290,8 @@ func (s *Server) service(ctx context.Context, p place, owner string, qtype uint1
 	return orNoData(f), nil
 }
 
-// addressOf returns the address of an instance for records of a type: its own or, without one, that of its node.
+// addressOf returns an instance's address for the given record type. It falls back to the node's
+// address if the instance has none.
 func addressOf(i *catalog.Instance, qtype uint16) string {
 	address, own, node := i.Service.Address, i.Service.TaggedAddresses, i.Node.TaggedAddresses
 	if ip, ok := parseAddress(address); address == "" || ok && ip.IsUnspecified() {
@@ -294,7 +300,8 @@ func addressOf(i *catalog.Instance, qtype uint16) string {
 	return ofFamily(qtype, address, own["lan_ipv4"].Address, own["lan_ipv6"].Address)
 }
 
-// ofFamily returns the address for A or AAAA records. A node or service with addresses of both families has both as tagged addresses.
+// ofFamily selects the address for an A or AAAA query. A dual-stack node or service has both
+// addresses among its tagged addresses.
 func ofFamily(qtype uint16, address, v4, v6 string) string {
 	tagged := v4
 	if qtype == dns.TypeAAAA {
@@ -309,7 +316,8 @@ func ofFamily(qtype uint16, address, v4, v6 string) string {
 	return address
 }
 
-// serviceTTL returns the TTL for a service: that of its name, of the longest matching prefix, or of *.
+// serviceTTL returns the TTL for a service. An exact name match takes precedence, then the longest
+// matching prefix, then *.
 func (s *Server) serviceTTL(name string) time.Duration {
 	best, longest := time.Duration(0), -1
 	for pattern, ttl := range s.o.ServiceTTL {
@@ -324,7 +332,7 @@ func (s *Server) serviceTTL(name string) time.Duration {
 	return best
 }
 
-// healthy returns the instances with the tag and without a critical check, shuffled.
+// healthy returns the instances that have the tag and no critical check, in random order.
 func (s *Server) healthy(all []catalog.Instance, tag string) []catalog.Instance {
 	fit := make([]catalog.Instance, 0, len(all))
 	for i := range all {
@@ -341,7 +349,7 @@ func (s *Server) healthy(all []catalog.Instance, tag string) []catalog.Instance 
 	return fit
 }
 
-// statusOf returns the worst status of checks.
+// statusOf returns the worst status among checks.
 func statusOf(checks []catalog.Check) string {
 	status := "passing"
 	for i := range checks {
@@ -371,9 +379,9 @@ func (s *Server) targets(ctx context.Context, instances []catalog.Instance, doma
 		port   int
 	}
 	var f sections
-	var aliases, texts []dns.RR // after all addresses, because HAProxy stops reading at a record of another type
+	var aliases, texts []dns.RR // placed after all addresses, because HAProxy stops reading at the first record of another type
 	seen, described := map[key]bool{}, map[string]bool{}
-	ctx, cancel := context.WithTimeout(ctx, s.o.RecursorTime) // for all lookups together: the answer is useful even without these addresses
+	ctx, cancel := context.WithTimeout(ctx, s.o.RecursorTime) // shared by all lookups, because the response is useful even without these addresses
 	defer cancel()
 	hosts := 0
 	for i := range instances {
@@ -422,7 +430,8 @@ func (s *Server) addressesOf(ctx context.Context, host string) []dns.RR {
 	return nil
 }
 
-// target returns the name of an instance for an SRV record: that of its node, its own address in hexadecimal, or its host name.
+// target returns the SRV target for an instance, which is its node's name, its hex-encoded address
+// or its host name.
 func (s *Server) target(i *catalog.Instance, domain string, ttl uint32) (name string, addresses, meta []dns.RR) {
 	address := addressOf(i, dns.TypeSRV)
 	ip, ok := parseAddress(address)

@@ -1,20 +1,24 @@
-// Package dnsapi answers DNS from the catalog, as Consul does: nodes, services by name and tag, RFC 2782 names, addresses
-// and reverse names, over UDP and TCP.
+// Package dnsapi serves Consul's DNS interface from the catalog, over UDP and TCP. It supports node
+// lookups, service lookups by name and tag, RFC 2782 lookups, address names and reverse lookups.
 //
-// Job: parse names, select healthy instances, build answers that fit, and forward queries for other domains to recursors if there are any.
-// Not its job: rights (DNS has no authentication, so everybody who reaches the port may query; the catalog is read as Options.Who), health
-// checks, caching, prepared queries, DNSSEC, zone transfers.
+// The server parses names, selects healthy instances and builds responses that fit the client's
+// size limit. It forwards queries for other domains to recursors, if any are configured. DNS has no
+// authentication, so any client that can reach the port may query it; the catalog is read as
+// Options.Who. The package does not implement health checks, caching, prepared queries, DNSSEC or
+// zone transfers, and it holds no locks.
 //
-// Invariants:
+// # Invariants
 //
-//   - The catalog answers names below Domain and AltDomain, and reverse names. Queries for other names are refused or forwarded
-//     to a recursor.
-//   - A UDP answer is not larger than the client accepts, and to other hosts at most 8 KiB. If SRV records do not fit, TC is set,
-//     so that the client repeats the query over TCP. If address records do not fit, TC is set only with Options.Truncate.
-//   - If an answer is too large, TXT records are omitted first. Then the addresses of SRV targets are, if all SRV records fit
-//     without them. Otherwise whole instances are, so that each remaining SRV record has its address.
-//   - Concurrent queries and TCP connections are limited. Above the limit, UDP queries are dropped and TCP connections closed.
-//   - Reads are stale reads, so DNS works without a leader. If an answer is older than MaxStale, the leader is asked.
-//
-// Lock order: none.
+//   - Names in Domain and AltDomain, and reverse names, are answered from the catalog. Queries for
+//     other names are refused or forwarded to a recursor.
+//   - A UDP response is never larger than the client accepts, and is at most 8 KiB for remote
+//     clients. If SRV records do not fit, TC is set so that the client retries over TCP. If address
+//     records do not fit, TC is set only with Options.Truncate.
+//   - If a response is too large, TXT records are dropped first. The addresses of SRV targets are
+//     dropped next, provided that all SRV records then fit. Otherwise whole instances are dropped,
+//     so that each remaining SRV record keeps its address.
+//   - Concurrent queries and TCP connections are limited. Above the limit, UDP queries are dropped
+//     and TCP connections are closed.
+//   - Reads are stale reads, so DNS works without a leader. If a result is older than MaxStale, the
+//     leader is queried.
 package dnsapi

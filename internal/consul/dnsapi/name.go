@@ -8,30 +8,30 @@ import (
 	"github.com/miekg/dns"
 )
 
-// subject is the kind of thing that a name below our domain names.
+// subject is the type of lookup that a name in our domain represents.
 type subject uint8
 
 const (
 	aboutNothing subject = iota // no such name
 	aboutApex                   // the domain itself
-	aboutAbove                  // nothing itself, but there may be names below it
+	aboutAbove                  // an empty non-terminal: no records, but possibly names below it
 	aboutNode
 	aboutService
 	aboutAddress
 )
 
-// place is a parsed name.
+// place is a parsed query name.
 type place struct {
 	about      subject
-	domain     string // our domain above it
-	name       string // of the node or service; lower case
-	tag        string // of the service; lower case; empty: any
-	datacenter string // lower case; empty: ours
+	domain     string // the served domain that contains the name
+	name       string // node or service name, in lowercase
+	tag        string // service tag in lowercase; empty matches any tag
+	datacenter string // lowercase; empty means the local datacenter
 	address    netip.Addr
 }
 
-// below reports whether name is domain or below it, and returns the number of labels before the domain. Both are fully qualified; case does
-// not matter.
+// below reports whether name is domain or a subdomain of it, and returns the number of labels
+// before the domain. Both must be fully qualified. The comparison ignores case.
 func below(name, domain string) (labels int, ok bool) {
 	all, own := dns.CountLabel(name), dns.CountLabel(domain)
 	if all < own || dns.CompareDomainName(name, domain) != own {
@@ -40,7 +40,8 @@ func below(name, domain string) (labels int, ok bool) {
 	return all - own, true
 }
 
-// parseName parses a fully qualified name. It returns false if the name is not below one of domains.
+// parseName parses a fully qualified name. It returns false if the name is not in any of the
+// domains.
 func parseName(name string, domains []string) (place, bool) {
 	for _, d := range domains {
 		n, ok := below(name, d)
@@ -93,7 +94,7 @@ func (p *place) read(labels []string) {
 	}
 }
 
-// in parses the labels after the kind: none, or a datacenter.
+// in parses the labels after the kind, which are either absent or name a datacenter.
 func (p *place) in(where []string) bool {
 	switch {
 	case len(where) == 0:
@@ -105,7 +106,7 @@ func (p *place) in(where []string) bool {
 	return true
 }
 
-// above parses a name that has only names below it: [KIND.|_PROTOCOL.][DATACENTER[.dc]].
+// above parses an empty non-terminal: [KIND.|_PROTOCOL.][DATACENTER[.dc]].
 func (p *place) above(labels []string) {
 	if isKind(labels[0]) || strings.HasPrefix(labels[0], "_") {
 		labels = labels[1:]
@@ -115,14 +116,15 @@ func (p *place) above(labels []string) {
 	}
 }
 
-// isRFC2782 reports whether labels begin with a service name of RFC 2782: _NAME._PROTOCOL.
+// isRFC2782 reports whether labels begin with an RFC 2782 service name, _NAME._PROTOCOL.
 func isRFC2782(labels []string) bool {
 	return len(labels) >= 2 && strings.HasPrefix(labels[0], "_") && strings.HasPrefix(labels[1], "_")
 }
 
 func isKind(label string) bool { return label == "node" || label == "service" || label == "addr" }
 
-// service parses [TAG.]NAME, where a tag may have dots, or _NAME._TAG, where _tcp means any tag.
+// service parses [TAG.]NAME or _NAME._TAG. In the first form, the tag may contain dots. In the
+// second, _tcp matches any tag.
 func (p *place) service(what []string) {
 	last := what[len(what)-1]
 	if len(what) == 2 && isRFC2782(what) {
@@ -138,7 +140,8 @@ func (p *place) service(what []string) {
 	}
 }
 
-// hexAddress parses an address in hexadecimal. Answers use such names for instances without another name.
+// hexAddress parses a hex-encoded address. Responses use such names for instances that have no
+// other name.
 func (p *place) hexAddress(what []string) {
 	if len(what) != 1 {
 		return
@@ -176,7 +179,8 @@ func reverse(name string) (netip.Addr, bool) {
 	return a, err == nil && fits && a.Zone() == ""
 }
 
-// aboveReverse reports whether name is not a complete reverse name itself, but has such names below it.
+// aboveReverse reports whether name is an ancestor of complete reverse names, such as
+// 10.in-addr.arpa.
 func aboveReverse(name string) bool {
 	digits := dns.CountLabel(name) - 2
 	for _, all := range [...]int{4, 32} {
@@ -189,7 +193,8 @@ func aboveReverse(name string) bool {
 	return false
 }
 
-// parseAddress parses a registered IP address, which may have brackets. It drops the zone, which has no meaning on other hosts.
+// parseAddress parses a registered IP address, which may be in brackets. It drops the IPv6 zone,
+// which is meaningless on other hosts.
 func parseAddress(text string) (netip.Addr, bool) {
 	ip, err := netip.ParseAddr(strings.Trim(text, "[]"))
 	return ip.Unmap().WithZone(""), err == nil
@@ -206,7 +211,7 @@ func lower(s string) string {
 	return string(b)
 }
 
-// plainLabel undoes the escapes of miekg/dns in one label: \DDD and \X.
+// plainLabel decodes the \DDD and \X escapes that miekg/dns uses in a label.
 func plainLabel(l string) string {
 	if !strings.Contains(l, `\`) {
 		return l
@@ -229,7 +234,7 @@ func plainLabel(l string) string {
 
 func isDigit(c byte) bool { return '0' <= c && c <= '9' }
 
-// isHostName reports whether the name of a node is a valid host name for answers.
+// isHostName reports whether name is a valid host name for use in responses.
 func isHostName(name string) bool {
 	if _, ok := dns.IsDomainName(name); !ok || name == "" {
 		return false

@@ -46,7 +46,8 @@ func chunks(text string) []string {
 // escape escapes backslashes. miekg/dns escapes quotation marks itself.
 func escape(text string) string { return strings.ReplaceAll(text, `\`, `\\`) }
 
-// reversed answers queries for reverse names and for names above them. For other names the answer is empty, even without an SOA.
+// reversed answers queries for reverse names and their ancestors. For any other name, the result is
+// empty and has no SOA.
 func (s *Server) reversed(ctx context.Context, q dns.Question) (sections, error) {
 	no := func(rcode int, zone string) sections {
 		return sections{rcode: rcode, ns: []dns.RR{s.soa(zone, s.domains[0])}}
@@ -59,7 +60,8 @@ func (s *Server) reversed(ctx context.Context, q dns.Question) (sections, error)
 		return sections{}, nil
 	}
 	f, err := s.pointer(ctx, address, q.Name)
-	// The zone is directly above the name, because resolvers ignore an SOA that is not above it.
+	// Use the parent of the name as the zone, because resolvers ignore an SOA that is not an
+	// ancestor of the name.
 	_, zone, _ := strings.Cut(q.Name, ".")
 	switch {
 	case err != nil:
@@ -72,7 +74,8 @@ func (s *Server) reversed(ctx context.Context, q dns.Question) (sections, error)
 	return f, nil
 }
 
-// pointer returns the PTR record for an address: that of a node or, if there is none, of a service.
+// pointer returns the PTR records for an address. It looks for matching nodes first, and for
+// services only if no node matches.
 func (s *Server) pointer(ctx context.Context, address netip.Addr, owner string) (sections, error) {
 	is := func(text string) bool {
 		ip, ok := parseAddress(text)

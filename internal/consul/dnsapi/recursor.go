@@ -10,7 +10,7 @@ import (
 	"github.com/miekg/dns"
 )
 
-// recursorAddress returns the address of a recursor with its port, which is that of DNS by default.
+// recursorAddress returns the host:port of a recursor. The default port is 53.
 func recursorAddress(text string) (string, error) {
 	if ip, err := netip.ParseAddr(strings.Trim(text, "[]")); err == nil {
 		return net.JoinHostPort(ip.String(), "53"), nil
@@ -18,11 +18,12 @@ func recursorAddress(text string) (string, error) {
 	if a, err := netip.ParseAddrPort(text); err == nil && a.Port() != 0 {
 		return a.String(), nil
 	}
-	return "", ErrOptions.WithHint("a recursor is an IP address, with or without a port: 10.0.0.1, 10.0.0.1:53, [::1]:53")
+	return "", ErrOptions.WithHint("specify each recursor as an IP address with an optional port: 10.0.0.1, 10.0.0.1:53, [::1]:53")
 }
 
-// forward has a recursor answer m. It forwards the client's EDNS options about DNSSEC and its network, and returns those of the recursor:
-// without DO there are no signatures, and a client that verifies them would reject every signed name.
+// forward relays m to a recursor. It passes on the client's EDNS settings for DNSSEC and client
+// subnet, and returns the recursor's. Without the DO bit the response would have no signatures, and
+// a validating client would reject every signed name.
 func (s *Server) forward(ctx context.Context, m, r *dns.Msg, network string) {
 	question := &dns.Msg{Question: m.Question}
 	question.Id = uint16(s.o.Intn(1 << 16))
@@ -44,7 +45,8 @@ func (s *Server) forward(ctx context.Context, m, r *dns.Msg, network string) {
 	}
 }
 
-// passedOn returns the options of an OPT record that have one of codes. All others apply only between two neighbors.
+// passedOn returns the options of an OPT record whose code is in codes. All other options are
+// hop-by-hop.
 func passedOn(opt *dns.OPT, codes ...uint16) []dns.EDNS0 {
 	if opt == nil {
 		return nil
@@ -52,7 +54,7 @@ func passedOn(opt *dns.OPT, codes ...uint16) []dns.EDNS0 {
 	return slices.DeleteFunc(slices.Clone(opt.Option), func(o dns.EDNS0) bool { return !slices.Contains(codes, o.Option()) })
 }
 
-// recurse asks the recursors for the records of a name to which one of our CNAMEs points.
+// recurse queries the recursors for the target of one of our CNAMEs.
 func (s *Server) recurse(ctx context.Context, name string, qtype uint16) sections {
 	if len(s.o.Recursors) == 0 {
 		return sections{}
@@ -66,12 +68,13 @@ func (s *Server) recurse(ctx context.Context, name string, qtype uint16) section
 	}
 	f := sections{rcode: answer.Rcode, answer: answer.Answer}
 	if f.rcode != 0 || len(f.answer) == 0 {
-		f.ns = answer.Ns // its SOA says how long the answer may be cached
+		f.ns = answer.Ns // the SOA determines how long the response may be cached
 	}
 	return f
 }
 
-// exchange asks one recursor after the other until one answers. If its UDP answer is truncated, it repeats the query over TCP.
+// exchange tries the recursors in turn until one responds. If a UDP response is truncated, it
+// retries over TCP.
 func (s *Server) exchange(ctx context.Context, question *dns.Msg, network string) *dns.Msg {
 	for _, address := range s.o.Recursors {
 		client, asked := dns.Client{Net: network, UDPSize: maxUDP, Timeout: s.o.RecursorTime}, question
@@ -88,9 +91,9 @@ func (s *Server) exchange(ctx context.Context, question *dns.Msg, network string
 		}
 		switch {
 		case err != nil:
-			s.o.Log.Debug("a recursor did not answer", "recursor", address, "error", err)
+			s.o.Log.Debug("recursor did not respond", "recursor", address, "error", err)
 		case answer.Id != question.Id || len(answer.Question) != 1 || answer.Question[0] != question.Question[0]:
-			s.o.Log.Debug("a recursor answered a different query", "recursor", address)
+			s.o.Log.Debug("recursor response does not match the query", "recursor", address)
 		case answer.Rcode == dns.RcodeServerFailure || answer.Rcode == dns.RcodeRefused:
 		default:
 			return answer
@@ -99,7 +102,8 @@ func (s *Server) exchange(ctx context.Context, question *dns.Msg, network string
 	return nil
 }
 
-// lacksEDNS reports whether an answer means that the server does not support EDNS (RFC 6891, section 7).
+// lacksEDNS reports whether a response indicates that the server does not support EDNS (RFC 6891,
+// section 7).
 func lacksEDNS(answer *dns.Msg) bool {
 	return answer.IsEdns0() == nil && (answer.Rcode == dns.RcodeFormatError || answer.Rcode == dns.RcodeNotImplemented)
 }

@@ -17,19 +17,20 @@ import (
 	"holdfast.dev/holdfast/internal/store/core"
 )
 
-// Directory gives access to the catalog. Core implements it, and so does the client of agentapi.
+// Directory provides access to the catalog. It is implemented by package core and by
+// agentapi.Client.
 type Directory interface {
 	Lookup(ctx context.Context, who policy.Principal, r core.LookupRequest) (core.Answer, error)
 }
 
-// The limits of a server.
+// Server limits.
 const (
-	maxUDP       = 4 << 10 // bytes of a UDP query
-	maxAnswer    = 8 << 10 // bytes of a UDP answer to another host: the largest size that HAProxy's manual recommends
-	maxLocal     = 65507   // bytes of a UDP answer to this host, where senders cannot be forged: the maximum of UDP
+	maxUDP       = 4 << 10 // size of a UDP query, in bytes
+	maxAnswer    = 8 << 10 // size of a UDP response to a remote host; the largest that HAProxy's manual recommends
+	maxLocal     = 65507   // size of a UDP response over loopback, where senders cannot be spoofed; the UDP maximum
 	maxQueries   = 1 << 10 // concurrent queries
 	maxConns     = 256     // open TCP connections
-	maxPerConn   = 1 << 10 // queries on one TCP connection
+	maxPerConn   = 1 << 10 // queries per TCP connection
 	queryTime    = 4 * time.Second
 	readTime     = 2 * time.Second
 	idleTime     = 10 * time.Second
@@ -40,29 +41,31 @@ const (
 // Options configure a Server. Directory, Domain, Datacenter, Intn and Now are required.
 type Options struct {
 	Directory  Directory
-	Who        policy.Principal // the principal for queries of the directory
-	Domain     string           // domain of our names, such as "consul"
-	AltDomain  string           // a second one; empty: none
+	Who        policy.Principal // the principal for directory queries
+	Domain     string           // the domain to serve, such as "consul"
+	AltDomain  string           // an optional second domain
 	Datacenter string
 
-	NodeTTL    time.Duration            // of answers about nodes
-	ServiceTTL map[string]time.Duration // of answers about services: by name, by a prefix with *, or * for the rest
-	// OnlyPassing omits instances with a check in warning. Instances with a critical check are always omitted.
+	NodeTTL    time.Duration            // TTL for node lookups
+	ServiceTTL map[string]time.Duration // TTL for service lookups, keyed by name, by a prefix ending in *, or by * alone
+	// OnlyPassing omits instances with a check in the warning state. Instances with a critical
+	// check are always omitted.
 	OnlyPassing bool
-	UDPAnswers  int           // records in a UDP answer to clients without EDNS; 0: 3
-	MaxStale    time.Duration // how old an answer may be; 0: always ask the leader
-	// Truncate sets TC also if UDPAnswers has shortened an answer or if addresses do not fit.
+	UDPAnswers  int           // maximum records in a UDP response to a client without EDNS; defaults to 3
+	MaxStale    time.Duration // maximum staleness of a result; 0 always queries the leader
+	// Truncate also sets TC when UDPAnswers shortens a response or when address records do not fit.
 	Truncate bool
-	// AddressLimit is the largest number of addresses of a service in an answer; 0: no limit.
+	// AddressLimit is the maximum number of service addresses in a response. Zero means no limit.
 	AddressLimit int
-	// WithoutTexts omits the metadata of nodes unless the query asks for TXT records.
+	// WithoutTexts omits node metadata unless the query asks for TXT records.
 	WithoutTexts bool
 	SOA          SOA
 
-	Recursors    []string      // host or host:port of the servers for other domains; empty: queries for other domains are refused
-	RecursorTime time.Duration // timeout for one of them; 0: 2 s
+	Recursors    []string      // upstream servers for other domains, as host or host:port; if empty, such queries are refused
+	RecursorTime time.Duration // timeout per recursor; defaults to 2s
 
-	// Answered is told of each answer about our own domains, or about an address if reverse is set; nil: nobody is told.
+	// Answered, if not nil, is called after each query for a served domain and after each reverse
+	// lookup. reverse distinguishes the two.
 	Answered func(reverse bool, began time.Time)
 
 	Intn func(n int) int // returns a random number in [0, n); must be safe for concurrent use
@@ -70,10 +73,11 @@ type Options struct {
 	Log  *slog.Logger
 }
 
-// SOA holds the numbers of the SOA record, in seconds. MinTTL is how long resolvers cache negative answers.
+// SOA holds the timer values of the SOA record, in seconds. MinTTL is how long resolvers cache
+// negative responses.
 type SOA struct{ Refresh, Retry, Expire, MinTTL int }
 
-// DefaultSOA returns Consul's default, with which negative answers are not cached.
+// DefaultSOA returns Consul's default values, which disable negative caching.
 func DefaultSOA() SOA { return SOA{Refresh: 3600, Retry: 600, Expire: 86400} }
 
 // AnyAge is Consul's default for MaxStale: ten years.
@@ -83,35 +87,35 @@ const AnyAge = 10 * 365 * 24 * time.Hour
 type Server struct {
 	o       Options
 	domains []string
-	room    chan struct{} // one token for each running query
+	room    chan struct{} // semaphore for running queries
 }
 
 // ErrOptions is returned by New for invalid options.
-var ErrOptions = fault.New(fault.Invalid, "DNS cannot be served so")
+var ErrOptions = fault.New(fault.Invalid, "invalid DNS configuration")
 
-// New returns a server. Serve runs it.
+// New returns a server. Call Serve to run it.
 func New(o Options) (*Server, error) {
 	s := &Server{o: o, room: make(chan struct{}, maxQueries)}
 	if o.Directory == nil || o.Intn == nil || o.Now == nil {
-		return nil, fmt.Errorf("dnsapi: directory, randomness and clock are required: %w", ErrOptions)
+		return nil, fmt.Errorf("dnsapi: Directory, Intn and Now are required: %w", ErrOptions)
 	}
 	for _, d := range []string{o.Domain, o.AltDomain} {
 		if d == "" && len(s.domains) > 0 {
 			continue
 		}
 		if !isHostName(d) || d == "." {
-			return nil, ErrOptions.WithHint("domain and alt_domain must be domain names such as consul, of letters, digits and hyphens")
+			return nil, ErrOptions.WithHint("domain and alt_domain must be domain names such as consul, consisting of letters, digits and hyphens")
 		}
 		s.domains = append(s.domains, dns.Fqdn(d))
 	}
 	if o.Datacenter == "" {
-		return nil, ErrOptions.WithHint("the datacenter needs a name")
+		return nil, ErrOptions.WithHint("datacenter must not be empty")
 	}
 	if o.NodeTTL < 0 || o.UDPAnswers < 0 || o.MaxStale < 0 || o.AddressLimit < 0 || o.RecursorTime < 0 {
 		return nil, ErrOptions.WithHint("node_ttl, udp_answer_limit, a_record_limit, max_stale and recursor_timeout must not be negative")
 	}
 	if min(o.SOA.Refresh, o.SOA.Retry, o.SOA.Expire, o.SOA.MinTTL) < 0 {
-		return nil, ErrOptions.WithHint("the numbers of soa must not be negative")
+		return nil, ErrOptions.WithHint("the soa values must not be negative")
 	}
 	for _, ttl := range o.ServiceTTL {
 		if ttl < 0 {
@@ -138,8 +142,9 @@ func New(o Options) (*Server, error) {
 	return s, nil
 }
 
-// Serve answers on both sockets until ctx ends or one of them fails. It closes them, and returns once every query has been
-// answered. It may run for several pairs.
+// Serve handles queries on both sockets until ctx is done or either socket fails. It closes the
+// sockets and returns after all queries have been answered. It may be called for several pairs of
+// sockets.
 func (s *Server) Serve(ctx context.Context, udp net.PacketConn, tcp net.Listener) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -184,7 +189,7 @@ func (s *Server) handle(ctx context.Context, w dns.ResponseWriter, m *dns.Msg, n
 		defer func() { <-s.room }()
 	default:
 		if network == "tcp" {
-			_ = w.Close() // the client sees that there will be no answer
+			_ = w.Close() // signals to the client that no response will come
 		}
 		return
 	}
@@ -195,11 +200,11 @@ func (s *Server) handle(ctx context.Context, w dns.ResponseWriter, m *dns.Msg, n
 		room = maxLocal
 	}
 	if err := w.WriteMsg(s.reply(ctx, m, network, room)); err != nil {
-		s.o.Log.Debug("a DNS answer could not be sent", "network", network, "error", err)
+		s.o.Log.Debug("failed to send DNS response", "network", network, "error", err)
 	}
 }
 
-// reply returns the answer to a query. Over UDP it has at most room bytes.
+// reply builds the response to a query. A UDP response is at most maxSize bytes.
 func (s *Server) reply(ctx context.Context, m *dns.Msg, network string, room int) *dns.Msg {
 	r := new(dns.Msg).SetReply(m)
 	r.Compress = true
@@ -220,13 +225,14 @@ func (s *Server) reply(ctx context.Context, m *dns.Msg, network string, room int
 		s.answer(ctx, m, r, network)
 	}
 	if opt != nil && r.IsEdns0() == nil {
-		r.SetEdns0(maxUDP, opt.Do()) // RFC 3225 requires the same DO bit in the answer
+		r.SetEdns0(maxUDP, opt.Do()) // RFC 3225 requires the DO bit to be copied to the response
 	}
 	s.fit(r, opt, network, room)
 	return r
 }
 
-// bounded is a listener with a limit of open connections. It closes new connections above the limit.
+// bounded is a listener that limits the number of open connections. It closes new connections above
+// the limit.
 type bounded struct {
 	net.Listener
 	room chan struct{}
@@ -243,7 +249,7 @@ func (b *bounded) Accept() (net.Conn, error) {
 		case b.room <- struct{}{}:
 			return &boundedConn{Conn: c, leave: sync.OnceFunc(func() { <-b.room })}, nil
 		default:
-			_ = c.Close() // the client may try again
+			_ = c.Close() // the client may retry
 		}
 	}
 }
@@ -253,7 +259,7 @@ type boundedConn struct {
 	leave func()
 }
 
-// Close closes the connection and makes room.
+// Close closes the connection and releases its slot.
 func (c *boundedConn) Close() error {
 	defer c.leave()
 	return c.Conn.Close()

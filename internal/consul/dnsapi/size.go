@@ -7,10 +7,11 @@ import (
 	"github.com/miekg/dns"
 )
 
-// minRecord is the smallest size of a record in bytes: the name of the root, type, class, TTL and length.
+// minRecord is the minimum size of a record in bytes: the root name, type, class, TTL and length.
 const minRecord = 11
 
-// fit shortens an answer to the size that the client accepts. Over UDP it has at most room bytes.
+// fit truncates a response to the size that the client accepts. A UDP response is at most maxSize
+// bytes.
 func (s *Server) fit(r *dns.Msg, opt *dns.OPT, network string, room int) {
 	size := dns.MaxMsgSize - 1
 	if network == "udp" {
@@ -23,7 +24,7 @@ func (s *Server) fit(r *dns.Msg, opt *dns.OPT, network string, room int) {
 		}
 	}
 	plain := *r
-	plain.Compress = false // then the length is only a sum
+	plain.Compress = false // the uncompressed length is cheap to compute
 	if plain.Len() <= size || r.Len() <= size {
 		return
 	}
@@ -37,15 +38,15 @@ func (s *Server) fit(r *dns.Msg, opt *dns.OPT, network string, room int) {
 		*r = bare
 		return
 	}
-	// Some answers have to be omitted. The others keep the addresses of their targets: load balancers use these addresses, and would
-	// need a separate query for each missing one.
+	// Some answer records must be dropped. Keep the target addresses of the remaining records,
+	// because load balancers use them and would need a separate query for each missing address.
 	r.Extra = slices.DeleteFunc(slices.Clone(r.Extra), func(rr dns.RR) bool { return !isAddress(rr) && !isOPT(rr) })
 	all := r.Answer
-	*r = *first(r, min(len(all), size/minRecord)) // a cheap upper bound, because there may be thousands
+	*r = *first(r, min(len(all), size/minRecord)) // apply a cheap upper bound first, because there may be thousands of records
 	n := most(len(r.Answer), func(n int) bool { return first(r, n).Len() <= size })
 	*r = *first(r, n)
-	// A client can use any of a service's addresses, and HAProxy ignores an answer with addresses and TC. So for addresses TC is set only
-	// where Consul sets it.
+	// A client can use any subset of a service's addresses, and HAProxy ignores an address response
+	// with TC set. For addresses, TC is therefore set only when Consul would set it.
 	someAddresses := r.Authoritative && 0 < n && n < len(all) && isAddress(all[n-1]) && isAddress(all[n])
 	r.Truncated = r.Truncated || s.o.Truncate || !someAddresses
 	if r.Len() > size {
@@ -53,7 +54,8 @@ func (s *Server) fit(r *dns.Msg, opt *dns.OPT, network string, room int) {
 	}
 }
 
-// help adds as many additional records to m as fit, besides its OPT record. It does not set TC if some do not fit.
+// help adds as many additional records to m as fit alongside its OPT record. It does not set TC if
+// some do not fit.
 func help(m *dns.Msg, records []dns.RR, size int) {
 	opt, all := m.Extra, slices.DeleteFunc(slices.Clone(records), isOPT)
 	n := most(len(all), func(n int) bool {
@@ -63,7 +65,8 @@ func help(m *dns.Msg, records []dns.RR, size int) {
 	m.Extra = slices.Concat(all[:n], opt)
 }
 
-// most returns the largest number up to n for which fits returns true. If a number fits, all smaller ones must fit too; 0 always fits.
+// most returns the largest number up to n for which fits returns true. fits must be monotonic: if a
+// number fits, so do all smaller numbers. Zero always fits.
 func most(n int, fits func(int) bool) int {
 	return sort.Search(n, func(i int) bool { return !fits(i + 1) })
 }

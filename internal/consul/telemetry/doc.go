@@ -1,8 +1,11 @@
-// Package telemetry holds the metrics of a Consul agent: with Consul's names and units, in the two forms of /v1/agent/metrics.
+// Package telemetry collects the metrics of a Consul agent, using Consul's names and units. It
+// provides the two formats of /v1/agent/metrics, JSON and Prometheus.
 //
-// Job: names with prefix, host name and filter as the configuration has them; the last minute in memory for the JSON form, everything that is
-// kept for Prometheus. Not its job: what is measured (consulagent, and the gossip library, which reports to the metrics of its process), and
-// who may read it (consulapi).
+// The package applies the configured prefix, host name and filter to metric names. It keeps the
+// last minute in memory for the JSON format, and all retained metrics for Prometheus. Package
+// consulagent and the gossip library, which reports to the process-wide sink, decide what is
+// measured. Package consulapi decides who may read the metrics.
 //
-// Invariants: a name is used only with the meaning that Consul's reference gives it. A value that is no number is never in the JSON form.
+// A metric name is used only with the meaning that Consul's documentation gives it. NaN values
+// never appear in the JSON format.
 package telemetry

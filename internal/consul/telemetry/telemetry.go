@@ -15,7 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/config"
 )
 
-// The intervals of the JSON form. They are Consul's.
+// Aggregation intervals of the JSON format, as in Consul.
 const (
 	interval = 10 * time.Second
 	kept     = time.Minute
@@ -25,12 +25,13 @@ const (
 type Metrics struct {
 	emit   *metrics.Metrics
 	memory *metrics.InmemSink
-	text   http.Handler // nil: there is no form for Prometheus
+	text   http.Handler // nil if the Prometheus format is disabled
 	now    func() time.Time
 }
 
-// New returns the metrics of this process's agent. The gossip library reports to the ones that were made last, because it knows only one set in
-// a process. others returns metrics of other kinds, which are served beside Consul's in the form for Prometheus.
+// New returns the metrics for the agent in this process. The gossip library supports only one sink
+// per process, so it reports to the most recently created Metrics. others returns additional
+// metrics to serve alongside Consul's in the Prometheus format.
 func New(c config.Telemetry, now func() time.Time, others func() []prometheus.Gatherer) (*Metrics, error) {
 	m := &Metrics{memory: metrics.NewInmemSink(interval, kept), now: now}
 	sinks := metrics.FanoutSink{numbers{m.memory}}
@@ -48,33 +49,35 @@ func New(c config.Telemetry, now func() time.Time, others func() []prometheus.Ga
 	}
 	o := metrics.DefaultConfig(cmp.Or(c.Prefix, "consul"))
 	o.EnableHostname = !c.DisableHostname
-	o.EnableRuntimeMetrics = false // it would start a goroutine that never ends: Runtime is called instead
+	o.EnableRuntimeMetrics = false // this would start a goroutine that never exits; callers use Runtime instead
 	o.AllowedPrefixes, o.BlockedPrefixes, o.FilterDefault = c.Allowed, c.Blocked, !c.OnlyAllowed
 	var err error
 	m.emit, err = metrics.NewGlobal(o, sinks)
 	return m, err
 }
 
-// Count adds n to a counter. With 0 the counter exists before the first event, so that a rule can see it grow.
+// Count adds n to a counter. Adding 0 creates the counter before the first event, so that an
+// alerting rule can detect the first increase.
 func (m *Metrics) Count(n int, name string) {
 	m.emit.IncrCounter(strings.Split(name, "."), float32(n))
 }
 
-// Gauge sets a value. Labels are pairs of name and value.
+// Gauge sets a gauge. labels contains alternating names and values.
 func (m *Metrics) Gauge(v float64, name string, labels ...string) {
 	m.emit.SetPrecisionGaugeWithLabels(strings.Split(name, "."), v, pairs(labels))
 }
 
-// Since adds the time since began to a timer, in milliseconds.
+// Since records the time elapsed since began in a timer, in milliseconds.
 func (m *Metrics) Since(began time.Time, name string, labels ...string) {
 	took := m.now().Sub(began)
 	m.emit.AddSampleWithLabels(strings.Split(name, "."), float32(took.Seconds()*1000), pairs(labels))
 }
 
-// Runtime reports memory, goroutines and garbage collection.
+// Runtime emits memory, goroutine and garbage collection metrics.
 func (m *Metrics) Runtime() { m.emit.EmitRuntimeStats() }
 
-// HTTP implements consulapi.Metrics. Like Consul, it has an underscore in place of the name of a key or service.
+// HTTP implements consulapi.Metrics. As in Consul, an underscore replaces the key or service name
+// in the path.
 func (m *Metrics) HTTP(method, endpoint string, began time.Time) {
 	path := strings.ReplaceAll(strings.Trim(endpoint, "/"), "/", ".")
 	if strings.HasSuffix(endpoint, "/") {
@@ -96,7 +99,8 @@ func pairs(labels []string) (out []metrics.Label) {
 	return out
 }
 
-// numbers leaves out gauges that are not a number, which JSON cannot have. In the form for Prometheus they say that a value is not known.
+// numbers is a sink that drops NaN gauges, which JSON cannot represent. In the Prometheus format,
+// NaN means that the value is unknown.
 type numbers struct{ *metrics.InmemSink }
 
 // SetPrecisionGaugeWithLabels implements metrics.PrecisionGaugeMetricSink. It keeps all gauges in one list, as Consul's clients expect.
