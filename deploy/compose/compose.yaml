@@ -1,22 +1,24 @@
-# A secured member in a container: docker compose up -d
+# Runs a secure Holdfast member in a container. Start it with: docker compose up -d
 # Load the image first: docker load -i holdfast-0.1.0-linux-amd64.oci.tar
-# Then: docker compose exec holdfast holdfast status
+# Check the member with: docker compose exec holdfast holdfast status
 services:
   holdfast:
     image: holdfast:${HOLDFAST_VERSION:-0.1.0}
-    # ADVERTISE_HOST is the name or address by which other hosts reach this one.
+    # ADVERTISE_HOST is the name or address that other hosts use to reach this host.
     hostname: ${MEMBER_NAME:-member1}
     command: server --advertise-host ${ADVERTISE_HOST:-127.0.0.1}
-    # On the second and the third host: HOLDFAST_JOIN=$(docker compose exec -T holdfast holdfast token create), made on the first one.
+    # On the second and third hosts, set HOLDFAST_JOIN to a join token. Create the token on the first host:
+    # docker compose exec -T holdfast holdfast token create
     environment:
       - HOLDFAST_JOIN
     ports:
-      - "2378:2378" # joining, revocation lists, /livez
-      - "2379:2379" # clients
-      - "2380:2380" # members
+      - "2378:2378" # public port: joins, CRLs, /livez
+      - "2379:2379" # client port
+      - "2380:2380" # peer port
     volumes:
       - data:/var/lib/holdfast
-      # The sealing key and the admin's certificate. Whoever has a copy of both volumes can read the data: keep copies apart.
+      # Holds the key encryption key (KEK) and the admin certificate. Anyone with both volumes can read the data,
+      # so store their backups separately.
       - keys:/var/lib/holdfast/.config
     read_only: true
     cap_drop: [ALL]

@@ -1,5 +1,5 @@
-# kubeadm's control plane stores everything in a Holdfast that runs on other hosts: kubeadm init --config kubeadm-external.yaml
-# The three files come from "holdfast ca issue" (docs/cluster/containers.md). Write the names of your members.
+# Configures a kubeadm control plane to use an external Holdfast cluster. Usage: kubeadm init --config kubeadm-external.yaml
+# Create the three files with "holdfast ca issue" (see docs/cluster/containers.md), and replace the endpoints with your members.
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
 etcd:

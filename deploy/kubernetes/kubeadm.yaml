@@ -1,6 +1,6 @@
-# kubeadm runs Holdfast in place of etcd on its control plane nodes: kubeadm init --config kubeadm.yaml
-# Before that, on each of these nodes (docs/cluster/containers.md): load the image under the name below, and copy patches/etcd.yaml to
-# /etc/kubernetes/patches.
+# Configures kubeadm to run Holdfast instead of etcd on the control plane nodes. Usage: kubeadm init --config kubeadm.yaml
+# First, on each control plane node, load the image under the name below and copy patches/etcd.yaml to
+# /etc/kubernetes/patches. See docs/cluster/containers.md.
 apiVersion: kubeadm.k8s.io/v1beta4
 kind: ClusterConfiguration
 etcd:
@@ -8,7 +8,7 @@ etcd:
     imageRepository: localhost # the image is localhost/etcd:0.1.0
     imageTag: "0.1.0"
     extraArgs:
-      # The key that opens the data directory. It is made at the first start; keep a copy elsewhere.
+      # The key encryption key (KEK) for the data directory. It is generated on first start. Keep a copy in a safe place.
       - name: seal-kek
         value: file:/etc/kubernetes/pki/etcd/sealing.key
 ---

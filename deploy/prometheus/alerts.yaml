@@ -1,24 +1,24 @@
-# Alert rules for Prometheus. docs/cluster/alerts.md says how members are scraped, and what each alert means.
+# Prometheus alert rules. See docs/cluster/alerts.md for the scrape configuration and the meaning of each alert.
 
 groups:
-  # What `holdfast status` names, too. Every member knows it of the whole cluster, so one alert comes for each job.
+  # Problems that `holdfast status` also reports. Every member reports them for the whole cluster, so alerts are aggregated by job.
   - name: holdfast-needs
     rules:
-      - alert: HoldfastNoQuorum # a member that is cut off cannot know; if every member says one or the other, there is none
+      - alert: HoldfastNoQuorum # an isolated member cannot tell, so fire only if every member reports no-quorum or cut-off
         expr: min by (job) (sum by (job, instance) (holdfast_needs{reason=~"no-quorum|cut-off"})) > 0
         labels:
           severity: critical
         annotations:
-          summary: "Nothing can be written: too few voting members answer"
-          description: "`holdfast status` says which member it is, and what to do."
+          summary: "Writes are failing because the cluster has lost quorum"
+          description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/troubleshooting.md#the-quorum-is-lost-for-good
       - alert: HoldfastNoLeader
         expr: max by (job) (holdfast_needs{reason="no-leader"}) > 0
         labels:
           severity: critical
         annotations:
-          summary: "Nothing can be written: there has been no leader for 10 seconds"
-          description: "`holdfast status` says which member it is, and what to do."
+          summary: "Writes are failing because the cluster has had no leader for 10 seconds"
+          description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/alerts.md#no-leader
       - alert: HoldfastMemberCutOff
         expr: max by (job) (holdfast_needs{reason="cut-off"}) > 0
@@ -26,8 +26,8 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A member reaches none of the others"
-          description: "`holdfast status` says which member it is, and what to do."
+          summary: "A member cannot reach any other member"
+          description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/alerts.md#cut-off
       - alert: HoldfastMemberSilent
         expr: max by (job) (holdfast_needs{reason="member-silent"}) > 0
@@ -35,24 +35,24 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A member does not answer"
-          description: "`holdfast status` says which member it is, and what to do."
+          summary: "A member is not responding"
+          description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/troubleshooting.md#replace-a-member
       - alert: HoldfastNoSpace
         expr: max by (job) (holdfast_needs{reason="no-space"}) > 0
         labels:
           severity: critical
         annotations:
-          summary: "Writes are refused: the quota or the disk of a member is full"
-          description: "`holdfast status` says which member it is, and what to do."
+          summary: "Writes are rejected because a member has exceeded its quota or its disk is full"
+          description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/disk-failures.md#no-space
       - alert: HoldfastDataDiffers
         expr: max by (job) (holdfast_needs{reason="data-differs"}) > 0
         labels:
           severity: critical
         annotations:
-          summary: "The data of a member differs from that of the others"
-          description: "`holdfast status` says which member it is, and what to do."
+          summary: "A member's data is inconsistent with the other members"
+          description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/disk-failures.md#older-copies
       - alert: HoldfastStateDamaged
         expr: max by (job) (holdfast_needs{reason="state-damaged"}) > 0
@@ -60,56 +60,56 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The state of a member is damaged, and no other one has sent it a good one"
-          description: "`holdfast status` says which member it is, and what to do."
+          summary: "A member's state is corrupt and has not been repaired from another member"
+          description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/disk-failures.md#a-damaged-state
       - alert: HoldfastFilesDamaged
         expr: max by (job) (holdfast_needs{reason="files-damaged"}) > 0
         labels:
           severity: warning
         annotations:
-          summary: "A member has damaged files that it does not replace by itself"
-          description: "`holdfast status` says which member it is, and what to do."
+          summary: "A member has corrupt files that it cannot repair automatically"
+          description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/disk-failures.md#damaged-files
       - alert: HoldfastCertificateEnds
         expr: max by (job) (holdfast_needs{reason="certificate-ends"}) > 0
         labels:
           severity: warning
         annotations:
-          summary: "A certificate of a member ends soon, or has ended"
-          description: "`holdfast status` says which member it is, and what to do."
+          summary: "A member certificate has expired or expires soon"
+          description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/alerts.md#certificates
       - alert: HoldfastAuthorityEnds
         expr: max by (job) (holdfast_needs{reason="authority-ends"}) > 0
         labels:
           severity: warning
         annotations:
-          summary: "An authority ends soon: whoever trusts it needs another one"
-          description: "`holdfast status` says which member it is, and what to do."
+          summary: "A CA expires soon, and clients that trust it need a replacement"
+          description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/certificates/managing-cas.md#what-ends-when
       - alert: HoldfastIssuedCertificateEnds
         expr: max by (job) (holdfast_needs{reason="issued-certificate-ends"}) > 0
         labels:
           severity: warning
         annotations:
-          summary: "A certificate that an authority has issued ends soon, and nobody has renewed it"
-          description: "`holdfast status` says whose it is, and what to do."
+          summary: "An issued certificate expires soon and has not been renewed"
+          description: "Run `holdfast status` for the affected certificates and the recommended action."
           runbook: docs/certificates/issuing.md#what-ends-and-who-must-act
       - alert: HoldfastRemovedHostAccess
         expr: max by (job) (holdfast_needs{reason="removed-host-access"}) > 0
         labels:
           severity: warning
         annotations:
-          summary: "The host of a removed member is still an admin, or can pose as the public port"
-          description: "`holdfast status` says which member it is, and what to do."
+          summary: "The host of a removed member still has admin access or can impersonate the public port"
+          description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/alerts.md#a-removed-host-has-access
       - alert: HoldfastCommandRefused
         expr: max by (job) (holdfast_needs{reason="command-refused"}) > 0
         labels:
           severity: warning
         annotations:
-          summary: "A request met a defect of this release, and was refused"
-          description: "`holdfast status` says which member it is, and what to do."
+          summary: "A request was rejected because it triggered a bug in this release"
+          description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/troubleshooting.md#every-member-ends-at-the-same-entry
       - alert: HoldfastReadOnly
         expr: max by (job) (holdfast_needs{reason="read-only"}) > 0
@@ -118,39 +118,39 @@ groups:
           severity: warning
         annotations:
           summary: "The cluster is read-only"
-          description: "`holdfast status` says which member it is, and what to do."
+          description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/failover.md#fail-over
       - alert: HoldfastStandbyMissing
         expr: max by (job) (holdfast_needs{reason="standby-missing"}) > 0
         labels:
           severity: warning
         annotations:
-          summary: "A standby does not follow any more"
-          description: "`holdfast status` says which member it is, and what to do."
+          summary: "A standby has stopped replicating"
+          description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/failover.md#monitor-a-standby
       - alert: HoldfastFormerCluster
         expr: max by (job) (holdfast_needs{reason="former-cluster"}) > 0
         labels:
           severity: critical
         annotations:
-          summary: "Clients may still write to the cluster that this one has taken over from"
-          description: "`holdfast status` says which member it is, and what to do."
+          summary: "Clients may still be writing to the previous cluster after a failover"
+          description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/failover.md#fail-over
       - alert: HoldfastBackupFails
         expr: max by (job) (holdfast_needs{reason="backup-fails"}) > 0
         labels:
           severity: critical
         annotations:
-          summary: "The schedule's backups fail: new writes are in none"
-          description: "`holdfast status` says which member it is, and what to do."
+          summary: "Scheduled backups are failing, so new writes are not backed up"
+          description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/backup.md#monitoring
       - alert: HoldfastBackupMissing
         expr: max by (job) (holdfast_needs{reason="backup-missing"}) > 0
         labels:
           severity: critical
         annotations:
-          summary: "Files of the schedule's backups are gone from their place"
-          description: "`holdfast status` says which member it is, and what to do."
+          summary: "Scheduled backup files are missing from the backup destination"
+          description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/backup.md#monitoring
       - alert: HoldfastBackupEarlierRelease
         expr: max by (job) (holdfast_needs{reason="backup-earlier-release"}) > 0
@@ -158,56 +158,56 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "A member runs an earlier release, which makes no backups while it leads"
-          description: "`holdfast status` says which member it is, and what to do."
+          summary: "A member runs an older release that takes no backups while it is the leader"
+          description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/cluster/upgrades.md#the-way-back
       - alert: HoldfastAuditLate
         expr: max by (job) (holdfast_needs{reason="audit-late"}) > 0
-        for: 5m # a collector that is restarted is no reason to wake anybody
+        for: 5m # do not page for a collector restart
         labels:
           severity: warning
         annotations:
-          summary: "A member cannot send its audit record"
-          description: "`holdfast status` says which member it is, and what to do."
+          summary: "A member cannot export its audit log"
+          description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/security/audit-log.md#what-is-lost-when
       - alert: HoldfastAuditMissed
         expr: max by (job) (holdfast_needs{reason="audit-missed"}) > 0
         labels:
           severity: critical
         annotations:
-          summary: "Events of an audit record were removed before they could be sent"
-          description: "`holdfast status` says which member it is, and what to do."
+          summary: "Audit events were deleted before they could be exported"
+          description: "Run `holdfast status` for the affected members and the recommended action."
           runbook: docs/security/audit-log.md#what-is-lost-when
 
-      - alert: HoldfastAgentsCutOff # each agent knows it of itself only
+      - alert: HoldfastAgentsCutOff # each agent reports only its own state
         expr: count by (job) (holdfast_needs{reason="no-servers"} > 0)
         for: 30s
         labels:
           severity: warning
         annotations:
-          summary: "{{ $value }} Consul agents get no answer of any server"
-          description: 'holdfast_needs{reason="no-servers"} says which.'
+          summary: "{{ $value }} Consul agents cannot reach any server"
+          description: 'Query holdfast_needs{reason="no-servers"} to list the affected agents.'
           runbook: docs/cluster/alerts.md#agents-without-servers
 
-  # What only the course of time shows.
+  # Problems that are visible only over time.
   - name: holdfast-trends
     rules:
       - alert: HoldfastDown
-        # What was a member within a day. The alert itself remembers it for longer, so it does not end before the member is back.
+        # Matches targets that were members within the last day. The alert also matches itself, so it keeps firing until the member is back.
         expr: 'up == 0 and on (job, instance) (count_over_time(holdfast_needs{reason="no-quorum"}[1d]) or ALERTS{alertname="HoldfastDown"})'
         for: 30s
         labels:
           severity: warning
         annotations:
-          summary: "{{ $labels.instance }} does not answer Prometheus"
+          summary: "{{ $labels.instance }} is not responding to Prometheus scrapes"
           runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended
-      - alert: HoldfastAllDown # no member is left that could say that there is no quorum
+      - alert: HoldfastAllDown # no member is left to report the loss of quorum
         expr: 'max by (job) (up and on (job, instance) (count_over_time(holdfast_needs{reason="no-quorum"}[1d]) or ALERTS{alertname="HoldfastDown"})) == 0'
         for: 30s
         labels:
           severity: critical
         annotations:
-          summary: "No member answers Prometheus"
+          summary: "No member is responding to Prometheus scrapes"
           runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended
       - alert: HoldfastNoBackupSchedule
         expr: 'max by (job) (holdfast_backup_scheduled) == 0'
@@ -223,7 +223,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The store of {{ $labels.instance }} uses {{ $value | humanizePercentage }} of its quota"
+          summary: "The store on {{ $labels.instance }} is using {{ $value | humanizePercentage }} of its quota"
           runbook: docs/cluster/disk-failures.md#no-space
       - alert: HoldfastDiskSlow
         expr: 'histogram_quantile(0.99, sum by (job, instance, le) (rate(etcd_disk_wal_fsync_duration_seconds_bucket[5m]))) > 0.5'
@@ -231,17 +231,17 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "One in a hundred writes waits {{ $value | humanizeDuration }} for the disk of {{ $labels.instance }}"
+          summary: "The 99th percentile WAL fsync latency on {{ $labels.instance }} is {{ $value | humanizeDuration }}"
           runbook: docs/cluster/disk-failures.md#slow-disks
       - alert: HoldfastLeaderChanges
         expr: 'max by (job) (increase(etcd_server_leader_changes_seen_total[15m])) >= 4'
         labels:
           severity: warning
         annotations:
-          summary: "The leader has changed {{ $value | humanize }} times in 15 minutes: each time nobody could write for a second"
+          summary: "The leader has changed {{ $value | humanize }} times in 15 minutes; each change blocks writes for about a second"
           runbook: docs/cluster/alerts.md#leader-changes
 
-  # From standbys (`holdfast follow --listen-metrics`).
+  # Alerts on standby metrics (`holdfast follow --listen-metrics`).
   - name: holdfast-standbys
     rules:
       - alert: HoldfastStandbyDiverged
@@ -249,7 +249,7 @@ groups:
         labels:
           severity: critical
         annotations:
-          summary: "The standby {{ $labels.instance }} has stopped following: it may have writes that its cluster has lost"
+          summary: "The standby {{ $labels.instance }} has stopped replicating because it may contain writes that its cluster has lost"
           runbook: docs/cluster/failover.md#a-diverged-standby
       - alert: HoldfastStandbyDisconnected
         expr: 'holdfast_standby_connected == 0 unless holdfast_standby_diverged == 1'
@@ -273,7 +273,7 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The standby {{ $labels.instance }} follows, but `holdfast follow status` lists a problem"
+          summary: "The standby {{ $labels.instance }} is replicating, but `holdfast follow status` reports a problem"
           runbook: docs/cluster/failover.md#monitor-a-standby
       - alert: HoldfastStandbyDown
         expr: 'up == 0 and on (job, instance) (count_over_time(holdfast_standby_connected[1d]) or ALERTS{alertname="HoldfastStandbyDown"}) unless on (job, instance) ALERTS{alertname="HoldfastDown"}'
@@ -281,5 +281,5 @@ groups:
         labels:
           severity: warning
         annotations:
-          summary: "The standby {{ $labels.instance }} does not answer Prometheus"
+          summary: "The standby {{ $labels.instance }} is not responding to Prometheus scrapes"
           runbook: docs/cluster/failover.md#monitor-a-standby

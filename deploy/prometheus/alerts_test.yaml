@@ -3,7 +3,7 @@ rule_files:
   - alerts.yaml
 evaluation_interval: 5s
 tests:
-  - name: one alert for a cluster, although every member knows it
+  - name: one alert per cluster, although every member reports the problem
     interval: 5s
     input_series:
       - {series: 'holdfast_needs{job="a", instance="1", reason="member-silent"}', values: '0 0 1x60'}
@@ -17,11 +17,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: a}
             exp_annotations:
-              summary: A member does not answer
-              description: "`holdfast status` says which member it is, and what to do."
+              summary: A member is not responding
+              description: "Run `holdfast status` for the affected members and the recommended action."
               runbook: docs/cluster/troubleshooting.md#replace-a-member
       - {eval_time: 40s, alertname: HoldfastNoQuorum, exp_alerts: []}
-  - name: a collector of the audit record that is restarted, and one that stays away
+  - name: an audit log collector that restarts, and a collector that stays down
     interval: 5s
     input_series:
       - {series: 'holdfast_needs{job="a", instance="1", reason="audit-late"}', values: '0 1x30 0x30 1x120'}
@@ -34,8 +34,8 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: a}
             exp_annotations:
-              summary: A member cannot send its audit record
-              description: "`holdfast status` says which member it is, and what to do."
+              summary: A member cannot export its audit log
+              description: "Run `holdfast status` for the affected members and the recommended action."
               runbook: docs/security/audit-log.md#what-is-lost-when
       - {eval_time: 630s, alertname: HoldfastAuditMissed, exp_alerts: []}
       - eval_time: 870s
@@ -43,10 +43,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: a}
             exp_annotations:
-              summary: Events of an audit record were removed before they could be sent
-              description: "`holdfast status` says which member it is, and what to do."
+              summary: Audit events were deleted before they could be exported
+              description: "Run `holdfast status` for the affected members and the recommended action."
               runbook: docs/security/audit-log.md#what-is-lost-when
-  - name: one member that is cut off is no lost quorum
+  - name: one isolated member does not mean that quorum is lost
     interval: 5s
     input_series:
       - {series: 'holdfast_needs{job="a", instance="1", reason="cut-off"}', values: '1x60'}
@@ -59,10 +59,10 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: a}
             exp_annotations:
-              summary: "Nothing can be written: too few voting members answer"
-              description: "`holdfast status` says which member it is, and what to do."
+              summary: "Writes are failing because the cluster has lost quorum"
+              description: "Run `holdfast status` for the affected members and the recommended action."
               runbook: docs/cluster/troubleshooting.md#the-quorum-is-lost-for-good
-  - name: a member that Prometheus does not reach, and another target that is no member
+  - name: an unreachable member, and an unreachable target that is not a member
     interval: 5s
     input_series:
       - {series: 'up{job="a", instance="1"}', values: '1x6 0x60'}
@@ -75,9 +75,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: a, instance: "1"}
             exp_annotations:
-              summary: 1 does not answer Prometheus
+              summary: 1 is not responding to Prometheus scrapes
               runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended
-  - name: all members are down for days, and one of another cluster
+  - name: all members are down for days, as is one member of another cluster
     interval: 1m
     input_series:
       - {series: 'up{job="a", instance="1"}', values: '1x10 0x3000'}
@@ -94,24 +94,24 @@ tests:
         alertname: HoldfastAllDown
         exp_alerts:
           - exp_labels: {severity: critical, job: a}
-            exp_annotations: {summary: No member answers Prometheus, runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended}
+            exp_annotations: {summary: No member is responding to Prometheus scrapes, runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended}
       - eval_time: 30h
         alertname: HoldfastDown
         exp_alerts:
           - exp_labels: {severity: warning, job: a, instance: "1"}
-            exp_annotations: {summary: 1 does not answer Prometheus, runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended}
+            exp_annotations: {summary: 1 is not responding to Prometheus scrapes, runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended}
           - exp_labels: {severity: warning, job: a, instance: "2"}
-            exp_annotations: {summary: 2 does not answer Prometheus, runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended}
+            exp_annotations: {summary: 2 is not responding to Prometheus scrapes, runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended}
           - exp_labels: {severity: warning, job: b, instance: "3"}
-            exp_annotations: {summary: 3 does not answer Prometheus, runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended}
+            exp_annotations: {summary: 3 is not responding to Prometheus scrapes, runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended}
       - eval_time: 40h
         alertname: HoldfastDown
         exp_alerts:
           - exp_labels: {severity: warning, job: a, instance: "1"}
-            exp_annotations: {summary: 1 does not answer Prometheus, runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended}
+            exp_annotations: {summary: 1 is not responding to Prometheus scrapes, runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended}
           - exp_labels: {severity: warning, job: a, instance: "2"}
-            exp_annotations: {summary: 2 does not answer Prometheus, runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended}
-  - name: a store that fills, and one without a quota
+            exp_annotations: {summary: 2 is not responding to Prometheus scrapes, runbook: docs/cluster/troubleshooting.md#a-member-that-ran-has-ended}
+  - name: a store that is nearly full, and a store without a quota
     interval: 1m
     input_series:
       - {series: 'etcd_mvcc_db_total_size_in_use_in_bytes{job="a", instance="1"}', values: '90x30'}
@@ -124,9 +124,9 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: a, instance: "1"}
             exp_annotations:
-              summary: The store of 1 uses 90% of its quota
+              summary: The store on 1 is using 90% of its quota
               runbook: docs/cluster/disk-failures.md#no-space
-  - name: a slow disk, and leaders that change
+  - name: a slow disk, and frequent leader changes
     interval: 30s
     input_series:
       - {series: 'etcd_disk_wal_fsync_duration_seconds_bucket{job="a", instance="1", le="0.512"}', values: '0+90x60'}
@@ -139,16 +139,16 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: a, instance: "1"}
             exp_annotations:
-              summary: One in a hundred writes waits 972.8ms for the disk of 1
+              summary: The 99th percentile WAL fsync latency on 1 is 972.8ms
               runbook: docs/cluster/disk-failures.md#slow-disks
       - eval_time: 15m
         alertname: HoldfastLeaderChanges
         exp_alerts:
           - exp_labels: {severity: warning, job: a}
             exp_annotations:
-              summary: "The leader has changed 8 times in 15 minutes: each time nobody could write for a second"
+              summary: "The leader has changed 8 times in 15 minutes; each change blocks writes for about a second"
               runbook: docs/cluster/alerts.md#leader-changes
-  - name: agents that have lost their servers, among others and servers
+  - name: disconnected agents among healthy agents and servers
     interval: 5s
     input_series:
       - {series: 'holdfast_needs{job="consul", instance="1", reason="no-servers"}', values: '0 0 1x60'}
@@ -163,11 +163,11 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: consul}
             exp_annotations:
-              summary: 2 Consul agents get no answer of any server
-              description: 'holdfast_needs{reason="no-servers"} says which.'
+              summary: 2 Consul agents cannot reach any server
+              description: 'Query holdfast_needs{reason="no-servers"} to list the affected agents.'
               runbook: docs/cluster/alerts.md#agents-without-servers
       - {eval_time: 50s, alertname: HoldfastNoQuorum, exp_alerts: []}
-  - name: each fault of a standby has one alert
+  - name: each standby failure triggers exactly one alert
     interval: 1m
     input_series:
       - {series: 'holdfast_standby_connected{job="s", instance="healthy"}', values: '1x20'}
@@ -199,7 +199,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: s, instance: diverged}
             exp_annotations:
-              summary: "The standby diverged has stopped following: it may have writes that its cluster has lost"
+              summary: "The standby diverged has stopped replicating because it may contain writes that its cluster has lost"
               runbook: docs/cluster/failover.md#a-diverged-standby
       - eval_time: 15m
         alertname: HoldfastStandbyDisconnected
@@ -220,14 +220,14 @@ tests:
         exp_alerts:
           - exp_labels: {severity: warning, job: s, instance: blocked}
             exp_annotations:
-              summary: "The standby blocked follows, but `holdfast follow status` lists a problem"
+              summary: "The standby blocked is replicating, but `holdfast follow status` reports a problem"
               runbook: docs/cluster/failover.md#monitor-a-standby
       - eval_time: 15m
         alertname: HoldfastStandbyDown
         exp_alerts:
           - exp_labels: {severity: warning, job: s, instance: dead}
             exp_annotations:
-              summary: "The standby dead does not answer Prometheus"
+              summary: "The standby dead is not responding to Prometheus scrapes"
               runbook: docs/cluster/failover.md#monitor-a-standby
   - name: a new cluster has an hour to get a backup schedule
     interval: 1m

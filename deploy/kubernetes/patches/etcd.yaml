@@ -1,4 +1,5 @@
-# A patch for kubeadm: its certificates and data directory for etcd belong to root, and the image runs as another user.
+# This kubeadm patch runs the container as root. The image defaults to a non-root user, but kubeadm's etcd
+# certificates and data directory are owned by root.
 apiVersion: v1
 kind: Pod
 metadata:

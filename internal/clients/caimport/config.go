@@ -12,12 +12,12 @@ import (
 )
 
 const (
-	maxConfig      = 1 << 20 // bytes of all files, and of all that variables add
+	maxConfig      = 1 << 20 // total bytes in all files, including variable expansion
 	maxIncludes    = 100
 	defaultSection = "default"
 )
 
-// config is a configuration file of OpenSSL, see config(5).
+// config is an OpenSSL configuration file; see config(5).
 type config struct {
 	sections map[string]map[string]setting
 	env      func(string) (string, bool)
@@ -28,7 +28,8 @@ type config struct {
 	bytes, includes int
 }
 
-// setting is one value. Its error counts only if it is needed: files have variables of the environment for requests, which are not set now.
+// setting is one configuration value. Its error is reported only if the value is used, because
+// files often reference environment variables that are set only when creating a CSR.
 type setting struct {
 	value string
 	err   error
@@ -38,7 +39,7 @@ func newConfig(env func(string) (string, bool)) *config {
 	return &config{sections: map[string]map[string]setting{defaultSection: {}}, env: env, section: defaultSection}
 }
 
-// loadConfig reads a file with those that it includes.
+// loadConfig reads a configuration file and the files that it includes.
 func loadConfig(name string, env func(string) (string, bool)) (*config, error) {
 	c := newConfig(env)
 	c.include = func(file string) error {
@@ -51,7 +52,7 @@ func loadConfig(name string, env func(string) (string, bool)) (*config, error) {
 		}
 		for _, file := range files {
 			if c.includes++; c.includes > maxIncludes {
-				return fmt.Errorf("%s: more than %d files are included: does one include itself?", file, maxIncludes)
+				return fmt.Errorf("%s: more than %d files are included; make sure that a file does not include itself", file, maxIncludes)
 			}
 			text, err := userfile.ReadText(file, maxConfig)
 			if err != nil {
@@ -66,9 +67,9 @@ func loadConfig(name string, env func(string) (string, bool)) (*config, error) {
 	return c, c.include(filepath.Base(name))
 }
 
-// configsIn lists the files of a directory that are named like configurations.
+// configsIn lists the files in a directory whose names suggest an OpenSSL configuration.
 func configsIn(dir string) (files []string) {
-	entries, _ := os.ReadDir(dir) // the caller says what is missing
+	entries, _ := os.ReadDir(dir) // the caller reports missing files
 	for _, e := range entries {
 		if ext := filepath.Ext(e.Name()); !e.IsDir() && (ext == ".cnf" || ext == ".conf" || ext == ".cfg") {
 			files = append(files, filepath.Join(dir, e.Name()))
@@ -92,7 +93,7 @@ func (c *config) parse(file, text string) error {
 			return err
 		}
 		if whole.Reset(); c.bytes > maxConfig {
-			return fmt.Errorf("%s: with its variables and included files it has more than %d bytes", file, maxConfig)
+			return fmt.Errorf("%s: the configuration has more than %d bytes after expanding variables and includes", file, maxConfig)
 		}
 	}
 	return nil
@@ -106,7 +107,7 @@ func (c *config) line(file string, n int, line string) error {
 	if line[0] == '[' {
 		name, _, ok := strings.Cut(line[1:], "]")
 		if !ok {
-			return at(errors.New("the ] is missing"))
+			return at(errors.New("missing closing ]"))
 		}
 		c.section = strings.TrimSpace(name)
 		return nil
@@ -130,7 +131,7 @@ func (c *config) line(file string, n int, line string) error {
 		return at(errors.New("expected NAME = VALUE, or [ SECTION ]"))
 	}
 	value, err := c.expand(strings.TrimSpace(text))
-	if err != nil && errors.Unwrap(err) == nil { // that of a variable has its place already
+	if err != nil && errors.Unwrap(err) == nil { // an error from a referenced variable already has a location
 		err = at(err)
 	}
 	section, name := c.qualified(strings.TrimSpace(name))
@@ -148,11 +149,11 @@ func (c *config) qualified(name string) (section, rest string) {
 	return c.section, name
 }
 
-// expand returns a value without its quotes, escapes and comment, and with its variables replaced.
+// expand removes quotes, escapes and the trailing comment from a value, and expands its variables.
 func (c *config) expand(text string) (string, error) {
 	var out []byte
 	var quote byte
-	kept := 0 // blanks after this are those before a comment
+	kept := 0 // whitespace beyond this offset is trailing and is trimmed
 	for i := 0; i < len(text) && c.bytes <= maxConfig; i++ {
 		switch b := text[i]; {
 		case b == '\\' && i+1 < len(text):
@@ -174,7 +175,7 @@ func (c *config) expand(text string) (string, error) {
 			name, size := variableAt(text[i+1:])
 			s, ok := c.lookup(c.qualified(name))
 			if !ok || s.err != nil {
-				return "", cmp.Or(s.err, fmt.Errorf("the variable %.64q has no value: set it as you do for openssl", name))
+				return "", cmp.Or(s.err, fmt.Errorf("the variable %.64q is not set; set it as you would for openssl", name))
 			}
 			out, i, c.bytes = append(out, s.value...), i+size, c.bytes+len(s.value)
 		default:
@@ -187,7 +188,7 @@ func (c *config) expand(text string) (string, error) {
 	return string(out[:kept]), nil
 }
 
-// variableAt returns the name that follows a $, and how many bytes it takes.
+// variableAt returns the variable name that follows a $, and the number of bytes that it occupies.
 func variableAt(text string) (name string, size int) {
 	if strings.HasPrefix(text, "{") || strings.HasPrefix(text, "(") {
 		if end := strings.IndexAny(text, "})"); end > 0 {
@@ -205,7 +206,7 @@ func variableAt(text string) (name string, size int) {
 	return text[:size], size
 }
 
-// lookup finds a value in its section, or before the first section.
+// lookup looks up a value in the given section, and then in the default section.
 func (c *config) lookup(section, name string) (setting, bool) {
 	if s, ok := c.sections[section][name]; ok {
 		return s, true
@@ -219,7 +220,7 @@ func (c *config) lookup(section, name string) (setting, bool) {
 	return s, ok
 }
 
-// section reads the values of one section, and keeps the first error.
+// section reads the values of one section and records the first error.
 type section struct {
 	c    *config
 	name string

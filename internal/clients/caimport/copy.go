@@ -16,7 +16,8 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// listsSince returns more than the number of revocation lists that an authority is likely to have made since its copy.
+// listsSince returns a generous estimate of the number of CRLs that a CA has issued since it was
+// exported.
 func listsSince(copied, now time.Time) int64 {
 	return 1_000_000 + max(0, int64(now.Sub(copied)/time.Second))
 }
@@ -33,10 +34,11 @@ func isAge(name string) bool {
 	return err == nil && string(head) == begin
 }
 
-// openCopy reads a file of `holdfast ca export`, all of it: nothing in it counts before its signature.
+// openCopy reads a file written by `holdfast ca export`. It reads the entire file, because the
+// contents cannot be trusted until the signature is verified.
 func (s *Source) openCopy(name string) error {
 	if s.o.Cert != "" || s.o.Key != "" || s.o.Chain != "" || s.o.Renewable && len(s.o.Issued) == 0 {
-		return fmt.Errorf("%s is a copy of an authority, which says all that itself: leave out --cert, --key, --chain and --renewable", name)
+		return fmt.Errorf("%s is a self-contained CA export; omit --cert, --key, --chain and --renewable", name)
 	}
 	keys, err := s.o.Keys()
 	if err != nil {
@@ -54,10 +56,10 @@ func (s *Source) openCopy(name string) error {
 		}
 		defer r.Close()
 		if r.Info.Kind != backupfile.KindAuthority {
-			return fmt.Errorf("%s is a backup of a whole cluster: holdfast restore takes it", name)
+			return fmt.Errorf("%s is a cluster backup, not a CA export; use holdfast restore instead", name)
 		}
 		if s.Copied = cmp.Or(s.Copied, r.Info.Time); !s.Copied.Equal(r.Info.Time) {
-			return fmt.Errorf("%s has changed meanwhile", name)
+			return fmt.Errorf("%s changed during the import", name)
 		}
 		return decodeCopy(r, head, each)
 	}
@@ -74,7 +76,7 @@ func (s *Source) openCopy(name string) error {
 	return nil
 }
 
-// decodeCopy reads the lines of a copy. With a nil each, records are passed over.
+// decodeCopy decodes the lines of a CA export. If each is nil, it skips the records.
 func decodeCopy(r io.Reader, head *pkitypes.Portable, each func(pkitypes.PortableRecord) error) error {
 	lines := bufio.NewScanner(r)
 	lines.Buffer(nil, maxFile)
@@ -82,12 +84,12 @@ func decodeCopy(r io.Reader, head *pkitypes.Portable, each func(pkitypes.Portabl
 		dec := json.NewDecoder(bytes.NewReader(lines.Bytes()))
 		dec.DisallowUnknownFields()
 		if err := dec.Decode(into); err != nil {
-			return cmp.Or(lines.Err(), fmt.Errorf("the copy is damaged, or of a later release: %w", err))
+			return cmp.Or(lines.Err(), fmt.Errorf("the CA export is corrupt or was written by a newer release: %w", err))
 		}
 		return nil
 	}
 	if !lines.Scan() {
-		return cmp.Or(lines.Err(), errors.New("the copy is empty"))
+		return cmp.Or(lines.Err(), errors.New("the CA export is empty"))
 	}
 	if err := take(head); err != nil {
 		return err

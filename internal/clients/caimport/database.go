@@ -20,7 +20,7 @@ import (
 
 const maxCertificate = 64 << 10
 
-// tally counts records that have something in common, and keeps one as an example.
+// tally counts the records in one category and keeps an example.
 type tally struct {
 	count   int64
 	example string
@@ -28,15 +28,15 @@ type tally struct {
 
 func (t *tally) add(serial string) { t.count, t.example = t.count+1, serial }
 
-// findings are what people should know about the records.
+// findings holds the observations about the records that are reported to the user.
 type findings struct {
 	good, missing, unreadable, foreign, held, dated, authorities, bound, unfit tally
 
-	unindexed int64             // files of certificates that the index does not name
-	newest    *x509.Certificate // of those that name addresses
+	unindexed int64             // certificate files that are not in the index
+	newest    *x509.Certificate // newest certificate that contains CRL, OCSP or issuer URLs
 }
 
-// openDatabase reads what openssl ca keeps beside the key.
+// openDatabase reads the index, CRL number and CRLs that openssl ca maintains.
 func (s *Source) openDatabase(l layout) error {
 	for _, name := range slices.Compact(l.lists) {
 		if name == "" {
@@ -57,22 +57,22 @@ func (s *Source) openDatabase(l layout) error {
 	}
 	if l.index == "" {
 		if len(s.lists)+len(s.o.Lists) == 0 {
-			s.note("there is no index and no revocation list, so NOTHING IS REVOKED by this import: name the directory of openssl ca, or its last list with --crl FILE")
+			s.note("no index or CRL was found, so NOTHING IS REVOKED by this import. Specify the openssl ca directory, or pass its latest CRL with --crl FILE")
 		}
 		if len(s.o.Issued) == 0 {
-			s.note("there is no index: certificates from before stay good, but are not listed, and OCSP does not know them. --issued FILE puts them on record")
+			s.note("no index was found: existing certificates remain valid, but are not listed and are unknown to OCSP. Use --issued FILE to record them")
 		}
 		return nil
 	}
 	if l.serial != "" {
-		s.note("%s does not go on: new serial numbers are random, of 128 bits, and never one that is on record", l.serial)
+		s.note("the counter in %s is not used: new serial numbers are random 128-bit values that never match an existing record", l.serial)
 	}
 	s.Files, s.found.unindexed = append(s.Files, l.index), countCertificates(l.newCerts)
 	var before []byte
 	s.records = append(s.records, func(each func(pkitypes.PortableRecord) error) error {
 		sum, err := s.eachIndexed(l, each)
 		if err == nil && before != nil && !bytes.Equal(sum, before) {
-			return fmt.Errorf("%s has changed meanwhile: stop what uses openssl ca, and import again", l.index)
+			return fmt.Errorf("%s changed during the import; stop any process that uses openssl ca, and import again", l.index)
 		}
 		before = sum
 		return err
@@ -85,7 +85,7 @@ func (s *Source) loadNumber(name string) (*big.Int, error) {
 	if err != nil {
 		return nil, err
 	}
-	n, err := parseHex("0" + userfile.Trim(string(text))) // guides create it empty
+	n, err := parseHex("0" + userfile.Trim(string(text))) // some tutorials create an empty file
 	if err != nil {
 		return nil, fmt.Errorf("%s: %w", name, err)
 	}
@@ -93,7 +93,8 @@ func (s *Source) loadNumber(name string) (*big.Int, error) {
 	return n, nil
 }
 
-// countCertificates counts the files of a directory that are named as openssl ca names certificates.
+// countCertificates counts the files in a directory whose names follow the openssl ca convention
+// for certificates.
 func countCertificates(dir string) (n int64) {
 	d, err := os.Open(dir)
 	if err != nil {
@@ -112,7 +113,8 @@ func countCertificates(dir string) (n int64) {
 	return n
 }
 
-// eachIndexed reads the index with the certificates that it names, and returns its digest.
+// eachIndexed calls each for every index entry, with its certificate attached, and returns a digest
+// of the index.
 func (s *Source) eachIndexed(l layout, each func(pkitypes.PortableRecord) error) ([]byte, error) {
 	f, err := userfile.Open(l.index)
 	if err != nil {
@@ -157,7 +159,7 @@ func (s *Source) eachIndexed(l layout, each func(pkitypes.PortableRecord) error)
 	return sum.Sum(nil), err
 }
 
-// eachLoose reads the certificates that were named one by one.
+// eachLoose calls each for every certificate that the user specified individually.
 func (s *Source) eachLoose(each func(pkitypes.PortableRecord) error) error {
 	for _, name := range s.o.Issued {
 		certificates, err := loadCertificates(name)
@@ -166,11 +168,11 @@ func (s *Source) eachLoose(each func(pkitypes.PortableRecord) error) error {
 		}
 		for i, c := range certificates {
 			own := certs.SignedBy(c, s.Certificate)
-			if c.Equal(s.Certificate) || !own && i > 0 && c.IsCA { // the chain that follows a certificate
+			if c.Equal(s.Certificate) || !own && i > 0 && c.IsCA { // skip the CA chain that follows a certificate
 				continue
 			}
 			if !own {
-				return fmt.Errorf("%s: the authority has not signed the certificate of %q", name, c.Subject)
+				return fmt.Errorf("%s: the certificate for %q was not signed by this CA", name, c.Subject)
 			}
 			r := pkitypes.PortableRecord{Serial: c.SerialNumber.Text(16)}
 			s.attach(&r, c)
@@ -182,7 +184,7 @@ func (s *Source) eachLoose(each func(pkitypes.PortableRecord) error) error {
 	return nil
 }
 
-// attach gives a record its certificate.
+// attach adds a certificate to its record.
 func (s *Source) attach(r *pkitypes.PortableRecord, c *x509.Certificate) {
 	f := &s.found
 	r.DER, r.Renewable = c.Raw, s.o.Renewable
@@ -203,33 +205,33 @@ func (s *Source) attach(r *pkitypes.PortableRecord, c *x509.Certificate) {
 	}
 }
 
-// report turns the findings into notes.
+// report converts the findings to notes.
 func (s *Source) report() error {
 	f := &s.found
 	if f.foreign.count > 0 && f.good.count == 0 {
-		return fmt.Errorf("%q has signed none of the certificates in the index: name the certificate and key that belong to it (--cert, --key)", s.Certificate.Subject)
+		return fmt.Errorf("%q has signed none of the certificates in the index; specify the matching CA certificate and key with --cert and --key", s.Certificate.Subject)
 	}
 	for _, n := range []struct {
 		tally
 		what, then string
 	}{
-		{f.missing, "certificates without a file", "They are on record as the index has them"},
-		{f.unreadable, "certificates whose file cannot be read or verified", "They are on record as the index has them"},
-		{f.foreign, "certificates whose file is of another issuer or serial number", "They are on record as the index has them"},
-		{f.held, "certificates on hold", "They are revoked for good, without a reason"},
-		{f.dated, "revocations with the time of the compromise", "They keep their own time and their reason only"},
-		{f.authorities, "certificates of other CAs", "They stay good and can be revoked, but Holdfast issues no such ones: keep the key to renew them"},
-		{f.bound, "certificates that name the serial number of their issuer", "OpenSSL does not verify them with the ca.pem of holdfast ca issue: keep the CA file that you have, which verifies new ones too"},
-		{f.unfit, "certificates whose extended key usages fit no profile", "They are not renewed: issue them anew"},
+		{f.missing, "certificates without a file", "They are recorded using the data in the index"},
+		{f.unreadable, "certificates whose file cannot be read or verified", "They are recorded using the data in the index"},
+		{f.foreign, "certificates whose file has a different issuer or serial number", "They are recorded using the data in the index"},
+		{f.held, "certificates on hold", "They are revoked permanently, without a reason code"},
+		{f.dated, "revocations that include a time of compromise", "Only the revocation time and reason are kept"},
+		{f.authorities, "subordinate CA certificates", "They remain valid and can be revoked, but Holdfast does not issue such certificates. Keep the CA key to renew them"},
+		{f.bound, "certificates that reference their issuer's serial number", "OpenSSL cannot verify them with the ca.pem from holdfast ca issue. Keep your existing CA file, which also verifies new certificates"},
+		{f.unfit, "certificates whose extended key usages match no profile", "They cannot be renewed; issue new certificates instead"},
 	} {
 		if n.count > 0 {
 			s.note("%s: %d, such as %s. %s", n.what, n.count, strings.ToUpper(n.example), n.then)
 		}
 	}
 	if f.unindexed > 0 {
-		s.note("files of certificates that the index does not name: %d. If lines of it were lost, so were their revocations. --issued FILE puts them on record", f.unindexed)
+		s.note("certificate files that are not in the index: %d. If index entries were lost, their revocations were lost too. Use --issued FILE to record these certificates", f.unindexed)
 	}
-	if c := f.newest; c != nil && s.Copied.IsZero() { // guides have the addresses in sections that only the command line names
+	if c := f.newest; c != nil && s.Copied.IsZero() { // tutorials often put the URLs in sections that are selected only on the command line
 		s.takeURLs(c.CRLDistributionPoints, c.IssuingCertificateURL, c.OCSPServer)
 	}
 	return nil

@@ -1,8 +1,10 @@
-// Package caimport reads an authority that was kept elsewhere: a directory of `openssl ca` or easy-rsa, a certificate with its key, a PKCS #12 file,
-// or a copy that `holdfast ca export` has written.
+// Package caimport reads an external CA for import. It supports an `openssl ca` or easy-rsa
+// directory, a certificate with its key, a PKCS #12 file, and a file written by `holdfast ca
+// export`.
 //
-// Job: find the files, check all of them before anything is sent, and say what will not be as it was. Not its job: the cluster.
+// The package locates the files, validates all of them before anything is sent, and reports what
+// will behave differently after the import. It does not modify files or contact the cluster.
 //
-// Invariants: it changes no file. A revocation that cannot be read is an error, never a note. Records are read one at a time, so memory does not grow
-// with an index; revocation lists are read whole.
+// An unreadable revocation is always an error, never just a note. Records are streamed, so memory
+// use does not grow with the size of the index. CRLs are read into memory in full.
 package caimport

@@ -21,18 +21,18 @@ const maxLine = 16 << 10
 // entry is a line of index.txt.
 type entry struct {
 	pkitypes.PortableRecord
-	file  string // the serial number as it is in names of files
-	held  bool   // its revocation was not meant to be final
-	dated bool   // its revocation says since when the key is compromised
+	file  string // serial number as it appears in file names
+	held  bool   // whether the certificate is on hold rather than permanently revoked
+	dated bool   // whether the revocation includes a time of compromise
 }
 
-// scanIndex calls each with the lines of an index.
+// scanIndex calls each for every entry in an index.
 func scanIndex(name string, r io.Reader, each func(entry) error) error {
 	lines := bufio.NewScanner(userfile.TextStream(r))
 	lines.Buffer(nil, maxLine)
 	n := 1
 	for ; lines.Scan(); n++ {
-		line := strings.TrimLeft(lines.Text(), "\ufeff ") // joined files have more marks
+		line := strings.TrimLeft(lines.Text(), "\ufeff ") // concatenated files may contain several byte-order marks
 		if strings.TrimSpace(line) == "" || line[0] == '#' && !strings.Contains(line, "\r") {
 			continue
 		}
@@ -45,7 +45,7 @@ func scanIndex(name string, r io.Reader, each func(entry) error) error {
 		}
 	}
 	if errors.Is(lines.Err(), bufio.ErrTooLong) {
-		return fmt.Errorf("%s, line %d: it has more than %d bytes", name, n, maxLine)
+		return fmt.Errorf("%s, line %d: the line has more than %d bytes", name, n, maxLine)
 	}
 	if err := lines.Err(); err != nil {
 		return fmt.Errorf("%s, line %d: %w", name, n, err)
@@ -55,18 +55,18 @@ func scanIndex(name string, r io.Reader, each func(entry) error) error {
 
 func parseEntry(line string) (e entry, err error) {
 	if strings.Contains(line, "\x00") {
-		return e, errors.New("a zero byte: this is not text, or only a part of it is UTF-16: save it as UTF-8")
+		return e, errors.New("unexpected NUL byte: the file is binary or partly UTF-16; save it as UTF-8")
 	}
 	f := strings.Split(strings.ReplaceAll(line, "\\\t", " "), "\t")
 	if len(f) < 6 || strings.TrimSpace(strings.Join(f[6:], "")) != "" {
-		return e, fmt.Errorf("%d fields, and an index has 6 with tabs between them: status, end, revocation, serial number, file, subject. Has an editor replaced tabs or line ends?", len(f))
+		return e, fmt.Errorf("%d fields instead of 6 tab-separated fields (status, expiration, revocation, serial number, file, subject); check whether an editor replaced tabs or line endings", len(f))
 	}
 	for i := range f {
 		f[i] = strings.TrimSpace(f[i])
 	}
 	serial, err := parseHex(f[3])
 	if err != nil {
-		return e, fmt.Errorf("the serial number: %w", err)
+		return e, fmt.Errorf("invalid serial number: %w", err)
 	}
 	e.Serial, e.file, e.DN = serial.Text(16), strings.ToUpper(f[3]), unescape(f[5])
 	if _, rest, ok := strings.Cut(e.DN, "/CN="); ok {
@@ -76,7 +76,7 @@ func parseEntry(line string) (e entry, err error) {
 		e.CommonName = dn.CommonName()
 	}
 	if e.NotAfter, err = parseTime(f[1]); err != nil {
-		return e, fmt.Errorf("the end: %w", err)
+		return e, fmt.Errorf("invalid expiration time: %w", err)
 	}
 	switch {
 	case f[0] == "R":
@@ -84,16 +84,16 @@ func parseEntry(line string) (e entry, err error) {
 	case f[0] != "V" && f[0] != "E":
 		err = fmt.Errorf("the status %.16q is not V, R or E", f[0])
 	case f[2] != "":
-		err = fmt.Errorf("the status is %s, but it has a revocation: make the status R, or empty the third field", f[0])
+		err = fmt.Errorf("the status is %s, but the entry has a revocation; change the status to R, or clear the third field", f[0])
 	}
 	return e, err
 }
 
-// parseRevocation reads TIME[,REASON[,DETAIL]].
+// parseRevocation parses TIME[,REASON[,DETAIL]].
 func (e *entry) parseRevocation(text string) (err error) {
 	at, rest, _ := strings.Cut(text, ",")
 	if e.RevokedAt, err = parseTime(at); err != nil {
-		return fmt.Errorf("the revocation: %w", err)
+		return fmt.Errorf("invalid revocation time: %w", err)
 	}
 	word, _, _ := strings.Cut(rest, ",")
 	switch strings.ToLower(word) {
@@ -113,10 +113,10 @@ func (e *entry) parseRevocation(text string) (err error) {
 			return nil
 		}
 	}
-	return fmt.Errorf("%.32q is no reason of a revocation, such as keyCompromise", word)
+	return fmt.Errorf("%.32q is not a valid revocation reason, such as keyCompromise", word)
 }
 
-// parseTime reads ASN.1's UTCTime or GeneralizedTime.
+// parseTime parses an ASN.1 UTCTime or GeneralizedTime.
 func parseTime(text string) (time.Time, error) {
 	century := ""
 	if len(text) == len("YYMMDDhhmmssZ") {
@@ -126,7 +126,7 @@ func parseTime(text string) (time.Time, error) {
 	}
 	t, err := time.Parse("20060102150405Z", century+text)
 	if err != nil || t.Year() < 1970 {
-		return t, fmt.Errorf("%.32q is no time such as 261231235959Z", text)
+		return t, fmt.Errorf("%.32q is not a timestamp such as 261231235959Z", text)
 	}
 	return t, nil
 }
@@ -140,7 +140,7 @@ func parseHex(text string) (*big.Int, error) {
 	return nil, fmt.Errorf("%.48q is not a number of at most 40 hexadecimal digits", text)
 }
 
-// unescape turns the \xC3\xA4 of a subject into text, if it is UTF-8.
+// unescape decodes escapes such as \xC3\xA4 in a subject, if the result is valid UTF-8.
 func unescape(text string) string {
 	var out []byte
 	for i := 0; i < len(text); i++ {

@@ -16,10 +16,10 @@ import (
 	"holdfast.dev/holdfast/internal/security/pemfile"
 )
 
-var errPassword = errors.New("the password does not open it")
+var errPassword = errors.New("the password does not decrypt the key")
 
-// openKey is parseKey with more tries: openssl on Unix takes a CR and a byte-order mark in a
-// password file for parts of the password.
+// openKey is like parseKey, but also tries variants of the password. On Unix, openssl treats a
+// carriage return or byte-order mark in a password file as part of the password.
 func openKey(data []byte, password func() (string, error)) (crypto.Signer, []*x509.Certificate, error) {
 	password = sync.OnceValues(password)
 	key, certs, err := parseKey(data, password)
@@ -34,20 +34,21 @@ func openKey(data []byte, password func() (string, error)) (crypto.Signer, []*x5
 	return key, certs, err
 }
 
-// parseKey reads a private key in any of OpenSSL's forms, or a PKCS #12 file with its certificates. password is called if one is needed.
+// parseKey parses a private key in any OpenSSL format, or a PKCS #12 file with its certificates. It
+// calls password only if a password is needed.
 func parseKey(data []byte, password func() (string, error)) (_ crypto.Signer, certs []*x509.Certificate, err error) {
 	defer func() {
-		if recover() != nil { // both libraries hand lengths from the file to crypto/cipher, which panics at wrong ones
-			err = errors.New("the encrypted key is damaged")
+		if recover() != nil { // both libraries pass untrusted lengths to crypto/cipher, which panics on invalid input
+			err = errors.New("the encrypted key is corrupt")
 		}
 	}()
 	if bytes.HasPrefix(data, []byte{0xfe, 0xed, 0xfe, 0xed}) {
-		return nil, nil, errors.New("it is in Java's JKS: keytool -importkeystore -srckeystore FILE -destkeystore NEW.p12 makes PKCS #12 of it")
+		return nil, nil, errors.New("the Java JKS format is not supported; convert it to PKCS #12 with keytool -importkeystore -srckeystore FILE -destkeystore NEW.p12")
 	}
 	var key any
 	var outer struct{ First asn1.RawValue }
 	_, notDER := asn1.Unmarshal(data, &outer)
-	if notDER == nil && string(outer.First.FullBytes) == "\x02\x01\x03" || len(data) > 1 && data[0] == 0x30 && data[1] == 0x80 { // its version, or BER
+	if notDER == nil && string(outer.First.FullBytes) == "\x02\x01\x03" || len(data) > 1 && data[0] == 0x30 && data[1] == 0x80 { // PKCS #12 is recognized by its version number or by BER encoding
 		key, certs, err = openPKCS12(data, password)
 	} else {
 		var b pemfile.Block
@@ -76,7 +77,7 @@ func openPKCS12(data []byte, password func() (string, error)) (any, []*x509.Cert
 	case errors.Is(err, pkcs12.ErrIncorrectPassword):
 		return nil, nil, errPassword
 	case err != nil:
-		return nil, nil, fmt.Errorf("%w: it has to have one key, with its certificate. `openssl pkcs12 -in FILE -out ca.pem` writes what is in it as PEM, which can be imported", err)
+		return nil, nil, fmt.Errorf("%w: the file must contain exactly one key and its certificate. Convert it with `openssl pkcs12 -in FILE -out ca.pem` and import the PEM file", err)
 	}
 	return key, append(others, cert), nil
 }
@@ -100,7 +101,7 @@ func openBlock(b pemfile.Block, password func() (string, error)) (any, error) {
 		}
 	}
 	if err != nil {
-		return nil, fmt.Errorf("%w. If it is the right one, the cipher or the kind of key is not known here: `openssl pkey -in KEY -aes256 -out NEW` changes the cipher", errPassword)
+		return nil, fmt.Errorf("%w. If the password is correct, the cipher or key type is not supported; change the cipher with `openssl pkey -in KEY -aes256 -out NEW`", errPassword)
 	}
 	return key, nil
 }
@@ -115,5 +116,5 @@ func plainKey(der []byte) (any, error) {
 	if key, err := x509.ParseECPrivateKey(der); err == nil {
 		return key, nil
 	}
-	return nil, errors.New("it is damaged, or neither PKCS #12 nor a key of RSA, P-256, P-384 or P-521 (a curve has to be named, not given by explicit parameters)")
+	return nil, errors.New("the file is corrupt, or is neither PKCS #12 nor an RSA, P-256, P-384 or P-521 key (explicit curve parameters are not supported)")
 }

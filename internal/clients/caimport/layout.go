@@ -10,14 +10,15 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
-// layout names the files of an authority. Those that it does not have are empty.
+// layout holds the paths of a CA's files. A field is empty if the CA has no such file.
 type layout struct {
 	cert, key, index, serial, crlNumber string
 	newCerts                            string
-	lists                               []string // where revocation lists may be
+	lists                               []string // candidate CRL files
 }
 
-// first returns the first of some files below dir that is there, or that may be there and cannot be looked at.
+// first returns the first of the named files in dir that exists, or whose existence cannot be
+// determined.
 func first(dir string, names ...string) string {
 	for _, name := range names {
 		name = filepath.Join(dir, name)
@@ -28,7 +29,8 @@ func first(dir string, names ...string) string {
 	return ""
 }
 
-// usualLayout finds files by the names that OpenSSL, easy-rsa, cfssl and the guides give them.
+// usualLayout finds files by the conventional names that OpenSSL, easy-rsa, cfssl and common
+// tutorials use.
 func usualLayout(dir string) layout {
 	return layout{
 		cert:  first(dir, "cacert.pem", "ca.crt", "ca.pem", "certs/ca.cert.pem", "certs/intermediate.cert.pem", "certs/cacert.pem", "certs/ca.crt"),
@@ -39,7 +41,7 @@ func usualLayout(dir string) layout {
 	}
 }
 
-// findLayout finds the files in a directory, and takes over the settings of its configuration.
+// findLayout locates a CA's files in a directory, and imports the settings from its configuration.
 func (s *Source) findLayout(dir string) (layout, error) {
 	name := s.o.Config
 	if name == "" {
@@ -53,9 +55,9 @@ func (s *Source) findLayout(dir string) (layout, error) {
 	}
 	if name == "" {
 		if s.o.Section != "" {
-			return layout{}, fmt.Errorf("%s has no configuration for --section: name it with --config FILE", dir)
+			return layout{}, fmt.Errorf("--section requires a configuration file, but %s has none; specify one with --config FILE", dir)
 		}
-		s.note("%s has no configuration of openssl ca, so no policy is taken over: --config FILE names one, such as /etc/ssl/openssl.cnf", dir)
+		s.note("%s has no openssl ca configuration, so no policy is imported. Use --config FILE to specify one, such as /etc/ssl/openssl.cnf", dir)
 		return usualLayout(cmp.Or(first(dir, "demoCA"), dir)), nil
 	}
 	env, err := s.environment(dir)
@@ -72,7 +74,7 @@ func (s *Source) findLayout(dir string) (layout, error) {
 		own.name = own.in("ca", "default_ca")
 	}
 	if own.get("database") == "" {
-		return layout{}, cmp.Or(own.err, fmt.Errorf("%s: the section %q has no database: name the authority's with --section, as with openssl ca -name", name, own.name))
+		return layout{}, cmp.Or(own.err, fmt.Errorf("%s: section %q has no database setting; select the CA's section with --section, as with openssl ca -name", name, own.name))
 	}
 	if err := s.takeSettings(own); err != nil {
 		return layout{}, cmp.Or(own.err, fmt.Errorf("%s: %w", name, err))
@@ -85,12 +87,12 @@ func (s *Source) findLayout(dir string) (layout, error) {
 		lists: append(usual.lists, first("", place(own.get("crl")))),
 	}
 	if _, err := os.Stat(l.index); err != nil && own.err == nil {
-		return l, fmt.Errorf("the index that %s names is not in %s either: %w. Name the directory in which openssl ca is run: DIR --config %[1]s", name, dir, err)
+		return l, fmt.Errorf("the index configured in %s was not found in %s either: %w. Specify the directory in which you run openssl ca: DIR --config %[1]s", name, dir, err)
 	}
 	return l, own.err
 }
 
-// findConfig returns the configuration of an authority in dir; empty if there is none.
+// findConfig returns the path of the CA configuration in dir, or an empty string if there is none.
 func findConfig(dir string) (string, error) {
 	if name := first(dir, "openssl-easyrsa.cnf"); name != "" {
 		return name, nil
@@ -106,20 +108,22 @@ func findConfig(dir string) (string, error) {
 		}
 	}
 	if len(found) > 1 {
-		return "", fmt.Errorf("there are several configurations (%s): choose with --config FILE", strings.Join(found, ", "))
+		return "", fmt.Errorf("found several configuration files (%s); select one with --config FILE", strings.Join(found, ", "))
 	}
 	return cmp.Or(found...), nil
 }
 
-// relocation returns a function that finds the files of a configuration. It names them from where openssl was run, or as they were on another host.
-// What is in dir comes first: the original of a copy may still be there, and differ.
+// relocation returns a function that resolves the paths in a configuration. These paths may be
+// relative to the directory where openssl ran, or may refer to another host. Files in dir take
+// precedence, because dir may be a copy whose original still exists with different contents.
 func relocation(dir, database, certificate string) func(string) string {
 	below := func(home, name string) (string, bool) {
 		rel, err := filepath.Rel(home, name)
 		return rel, err == nil && filepath.IsLocal(rel)
 	}
 	moved := map[string]string{}
-	// The directory that has the index and the certificate, if there is one; otherwise that of the index.
+	// Prefer the directory that contains both the index and the certificate. Fall back to the
+	// directory of the index.
 	homes := []string{filepath.Dir(database)}
 	for home := homes[0]; certificate != ""; home = filepath.Dir(home) {
 		if _, ok := below(home, certificate); ok {
@@ -152,7 +156,8 @@ func relocation(dir, database, certificate string) func(string) string {
 	}
 }
 
-// environment returns the variables for a configuration: the user's, and those that easy-rsa sets from its file vars.
+// environment returns a lookup function for configuration variables. It covers the user's
+// environment and the variables that easy-rsa sets from its vars file.
 func (s *Source) environment(dir string) (func(string) (string, bool), error) {
 	vars := map[string]string{"EASYRSA_PKI": dir, "EASYRSA_CERT_EXPIRE": "825", "EASYRSA_CRL_DAYS": "180", "EASYRSA_DIGEST": "sha256"}
 	if name := first(dir, "vars", "../vars"); name != "" && first(dir, "openssl-easyrsa.cnf") != "" {

@@ -14,20 +14,20 @@ import (
 	"holdfast.dev/holdfast/internal/security/pemfile"
 )
 
-// list is what counts of a revocation list.
+// list holds the parts of a CRL that the import needs.
 type list struct {
-	number  *big.Int // nil: it has none
+	number  *big.Int // nil if the CRL has no number
 	this    time.Time
-	partial bool // a delta, or one of several parts
+	partial bool // whether this is a delta CRL or a partitioned CRL
 	lines   []certs.Revocation
 }
 
-// parseList reads a revocation list; nil if own has not signed it.
+// parseList parses a CRL. It returns nil if the CRL was not signed by own.
 func parseList(der []byte, own *x509.Certificate) (*list, error) {
 	//lint:ignore SA1019 its successor refuses version 1, which openssl ca writes without crlnumber
 	crl, err := x509.ParseDERCRL(der)
 	if err != nil {
-		return nil, errors.New("it is no revocation list, or a damaged one")
+		return nil, errors.New("not a valid CRL")
 	}
 	//lint:ignore SA1019 likewise
 	if own.CheckCRLSignature(crl) != nil {
@@ -38,7 +38,7 @@ func parseList(der []byte, own *x509.Certificate) (*list, error) {
 		switch e.Id.String() {
 		case "2.5.29.20":
 			if _, err := asn1.Unmarshal(e.Value, &l.number); err != nil {
-				return nil, fmt.Errorf("its number: %w", err)
+				return nil, fmt.Errorf("invalid CRL number: %w", err)
 			}
 		case "2.5.29.27", "2.5.29.28":
 			l.partial = true
@@ -50,21 +50,22 @@ func parseList(der []byte, own *x509.Certificate) (*list, error) {
 			switch e.Id.String() {
 			case "2.5.29.21":
 				if _, err := asn1.Unmarshal(e.Value, &reason); err != nil {
-					return nil, fmt.Errorf("the reason for %X: %w", line.SerialNumber, err)
+					return nil, fmt.Errorf("invalid reason code for serial number %X: %w", line.SerialNumber, err)
 				}
 			case "2.5.29.29":
-				return nil, errors.New("it is an indirect list, with certificates of other issuers")
+				return nil, errors.New("indirect CRLs with certificates from other issuers are not supported")
 			}
 		}
 		if line.SerialNumber.Sign() < 0 || line.SerialNumber.BitLen() > 160 {
-			return nil, errors.New("a serial number in it is negative, or has more than 20 bytes")
+			return nil, errors.New("the CRL contains a serial number that is negative or longer than 20 bytes")
 		}
 		l.lines = append(l.lines, certs.Revocation{Serial: line.SerialNumber, At: line.RevocationTime, Reason: int(reason)})
 	}
 	return l, nil
 }
 
-// addLists reads the authority's lists in a file, which may have those of the CAs above too. One that the user has named must have some.
+// addLists reads the CA's CRLs from a file, which may also contain CRLs of parent CAs. A file that
+// the user specified must contain at least one CRL from this CA.
 func (s *Source) addLists(name string, named bool) error {
 	text, err := userfile.ReadFile(name, pemfile.MaxSize)
 	if err != nil || len(text) == 0 && !named {
@@ -91,9 +92,9 @@ func (s *Source) addLists(name string, named bool) error {
 	case len(s.lists) > before:
 		s.Files = append(s.Files, name)
 	case named:
-		return fmt.Errorf("%s has no revocation list that %q has signed", name, s.Certificate.Subject)
+		return fmt.Errorf("%s contains no CRL signed by %q", name, s.Certificate.Subject)
 	default:
-		s.note("%s is left out: the authority has not signed it", name)
+		s.note("%s was skipped because it is not signed by this CA", name)
 	}
 	return nil
 }
@@ -109,7 +110,7 @@ func (s *Source) addList(name string, l *list) error {
 		}
 	}
 	if held > 0 {
-		s.note("certificates on hold in %s: %d. They are revoked for good, without a reason", name, held)
+		s.note("certificates on hold in %s: %d. They are revoked permanently, without a reason code", name, held)
 	}
 	if l.number == nil {
 		return nil
@@ -122,18 +123,18 @@ func (s *Source) addList(name string, l *list) error {
 	return s.listAbove(name, l.number)
 }
 
-// listAbove has the next list get a higher number than one that a file has.
+// listAbove ensures that the next CRL number is greater than number, which was read from file.
 func (s *Source) listAbove(file string, number *big.Int) error {
 	switch {
 	case number.IsInt64() && number.Int64() < pkitypes.MaxListNumber:
 		s.Authority.ListNumber = max(s.Authority.ListNumber, number.Int64())
 	case s.o.NextList == 0:
-		return fmt.Errorf("%s: numbers of revocation lists go up to 2^62 here, and this one is higher: begin anew with --crl-number 1; clients that compare numbers then have to forget the former list", file)
+		return fmt.Errorf("%s: the CRL number exceeds the supported maximum of 2^62; restart the numbering with --crl-number 1, and clear the previous CRL from clients that compare CRL numbers", file)
 	}
 	return nil
 }
 
-// listAfter has the next list get a later date than t.
+// listAfter ensures that the next CRL is dated later than t.
 func (s *Source) listAfter(t time.Time) {
 	if t.After(s.Authority.ListDate) {
 		s.Authority.ListDate = t

@@ -11,7 +11,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// takeSettings takes policy, lifetimes and addresses from the section of an authority.
+// takeSettings imports the policy, lifetimes and URLs from a CA section.
 func (s *Source) takeSettings(own *section) error {
 	p := &s.Authority.Policy
 	var life certs.Duration
@@ -23,7 +23,7 @@ func (s *Source) takeSettings(own *section) error {
 		if text := own.get(d.name); text != "" {
 			n, err := strconv.ParseUint(text, 10, 16)
 			if err != nil {
-				return fmt.Errorf("%s: %.32q is not a number up to 65535", d.name, text)
+				return fmt.Errorf("%s: %.32q is not a number between 0 and 65535", d.name, text)
 			}
 			*d.to += certs.Duration(time.Duration(n) * d.unit)
 		}
@@ -35,13 +35,13 @@ func (s *Source) takeSettings(own *section) error {
 		return err
 	}
 	if md := strings.ToLower(own.get("default_md")); md != "" && md != "default" && md != "sha256" {
-		s.note("default_md = %.16q is not taken over: the hash suits the key, and is SHA-256 at least. --min-hash asks for more, of requests too", md)
+		s.note("default_md = %.16q is not imported: the hash is chosen to match the key and is at least SHA-256. Use --min-hash to require a stronger hash, which also applies to CSRs", md)
 	}
 	if own.get("unique_subject") == "yes" || own.get("preserve") == "yes" {
-		s.note("unique_subject and preserve are not taken over: a subject can have several certificates, and has only the fields that the policy names")
+		s.note("unique_subject and preserve are not imported: a subject can have several certificates, and contains only the fields listed in the policy")
 	}
 	if name := own.get("x509_extensions"); name != "" {
-		s.note("profiles take the place of the extensions in %.64q: holdfast ca issue --help lists them", name)
+		s.note("the extensions in %.64q are replaced by profiles; run holdfast ca issue --help to list the profiles", name)
 		access := own.items(own.in(name, "authorityInfoAccess"))
 		s.takeURLs(urlsIn(own.items(own.in(name, "crlDistributionPoints")), "URI"), urlsIn(access, "caIssuers;URI"), urlsIn(access, "OCSP;URI"))
 	}
@@ -51,19 +51,19 @@ func (s *Source) takeSettings(own *section) error {
 func (s *Source) takePolicy(own *section) error {
 	name := own.get("policy")
 	if len(own.c.sections[name]) == 0 {
-		s.note("the configuration has no rules for subjects (policy = %.64q): a common name is needed, and other fields are optional", name)
+		s.note("the configuration has no subject policy (policy = %.64q), so a common name is required and other fields are optional", name)
 		return nil
 	}
 	rules := map[string]certs.Rule{}
 	for _, field := range slices.Sorted(maps.Keys(own.c.sections[name])) {
 		rule := certs.Rule(own.in(name, field))
 		if rule != certs.RuleMatch && rule != certs.RuleSupplied && rule != certs.RuleOptional {
-			return fmt.Errorf("the rule for %.64q is %.32q, not match, supplied or optional", field, rule)
+			return fmt.Errorf("the policy for %.64q is %.32q; expected match, supplied or optional", field, rule)
 		}
-		if dn, err := certs.ParseDN("/" + field + "=XX"); err == nil && len(dn) == 1 && slices.Contains(certs.PolicyFields(), dn[0].Name) { // it knows short names too
+		if dn, err := certs.ParseDN("/" + field + "=XX"); err == nil && len(dn) == 1 && slices.Contains(certs.PolicyFields(), dn[0].Name) { // ParseDN also accepts short names
 			rules[dn[0].Name] = rule
 		} else {
-			s.note("the rule %.64q = %s is not taken over: new certificates do not have that field", field, rule)
+			s.note("the policy rule %.64q = %s is not imported: new certificates will not contain this field", field, rule)
 		}
 	}
 	if own.get("email_in_dn") == "no" {
@@ -73,7 +73,8 @@ func (s *Source) takePolicy(own *section) error {
 	return nil
 }
 
-// items returns the KIND:VALUE of an extension, which stand in its line or in a section that it names.
+// items returns the KIND:VALUE items of an extension, which are either inline or in a referenced
+// section.
 func (s *section) items(text string) (out []string) {
 	name := strings.TrimPrefix(text, "@")
 	for _, key := range slices.Sorted(maps.Keys(s.c.sections[name])) {
@@ -95,7 +96,7 @@ func urlsIn(items []string, kind string) (urls []string) {
 	return urls
 }
 
-// takeURLs sets the addresses that new certificates name, where none are known yet.
+// takeURLs sets the CRL, issuer and OCSP URLs for new certificates, unless they are already set.
 func (s *Source) takeURLs(lists, issuers, ocsp []string) {
 	take := func(to *[]string, urls []string) {
 		if len(*to) > 0 {
@@ -105,7 +106,7 @@ func (s *Source) takeURLs(lists, issuers, ocsp []string) {
 			if strings.HasPrefix(url, "http://") || strings.HasPrefix(url, "https://") {
 				*to = append(*to, url)
 			} else {
-				s.note("new certificates do not name %.200q: only HTTP is taken over", url)
+				s.note("new certificates will not contain %.200q: only HTTP URLs are imported", url)
 			}
 		}
 	}

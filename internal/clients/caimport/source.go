@@ -19,46 +19,46 @@ import (
 	"holdfast.dev/holdfast/internal/security/pemfile"
 )
 
-// Options say where an authority is. The functions and Now are required.
+// Options specifies where to find a CA. Now and all function fields are required.
 type Options struct {
-	From            string   // a directory or a file; may be empty with Cert or Config
-	Config, Section string   // as -config and -name of openssl ca
-	Cert, Key       string   // in the place of those that From has
-	Chain           string   // certificates above the authority's
-	Lists, Issued   []string // more revocation lists and certificates
-	NextList        int64    // the number of the next revocation list; 0: the one that follows
-	Renewable       bool     // holders may renew what is valid
+	From            string   // directory or file; optional if Cert or Config is set
+	Config, Section string   // equivalent to the -config and -name options of openssl ca
+	Cert, Key       string   // override the certificate and key found in From
+	Chain           string   // certificates of the parent CAs
+	Lists, Issued   []string // additional CRL and certificate files
+	NextList        int64    // next CRL number; 0 continues the existing sequence
+	Renewable       bool     // allow holders to renew valid certificates
 
 	Password func(file string) (string, error)
-	Keys     func() (backupfile.Keys, error) // for a copy
+	Keys     func() (backupfile.Keys, error) // returns the keys for a CA export
 	Env      func(string) (string, bool)
 	Progress func() // called for each record
 	Now      time.Time
 }
 
-// Source is an authority whose files have all been read once.
+// Source is a CA whose files have been read and validated.
 type Source struct {
 	Authority   pkitypes.Portable
 	Certificate *x509.Certificate
-	Files       []string // that were read, but for those of single certificates
-	Notes       []string // what is not as it was, for people
+	Files       []string // files that were read, excluding individual certificates
+	Notes       []string // human-readable notes on what changes with the import
 
-	Records, Issued, Revoked int64 // Issued and Revoked without Lists
-	Listed                   int64 // the lines of revocation lists
+	Records, Issued, Revoked int64 // Issued and Revoked exclude CRL entries
+	Listed                   int64 // number of CRL entries
 
-	// Of a copy only:
-	Copied   time.Time // when it was made
-	Known    time.Time // until when revocations are known
-	CaughtUp bool      // a revocation list was given that is not older than the copy's
+	// The following fields are set only for a CA export.
+	Copied   time.Time // time of the export
+	Known    time.Time // time up to which revocations are known
+	CaughtUp bool      // whether a supplied CRL is at least as recent as the export
 
 	o          Options
 	lists      []*list
-	copiedList int64 // the number of the list that was in force when a copy was made
+	copiedList int64 // current CRL number at the time of the export
 	records    []func(each func(pkitypes.PortableRecord) error) error
 	found      findings
 }
 
-const maxFile = 1 << 20 // of keys and certificates
+const maxFile = 1 << 20 // size limit for key and certificate files
 
 func loadCertificates(name string) ([]*x509.Certificate, error) {
 	data, err := userfile.ReadFile(name, maxFile)
@@ -76,7 +76,7 @@ func (s *Source) note(format string, args ...any) {
 	s.Notes = append(s.Notes, fmt.Sprintf(format, args...))
 }
 
-// Open reads an authority, and checks all of its records.
+// Open reads a CA and validates all of its records.
 func Open(ctx context.Context, o Options) (*Source, error) {
 	s := &Source{o: o, Authority: pkitypes.Portable{Policy: certs.DefaultPolicy()}}
 	if err := s.open(); err != nil {
@@ -121,7 +121,7 @@ func (s *Source) open() error {
 		s.o.Config = from
 		l, err = s.findLayout(dir)
 	case s.o.Config != "" || s.o.Section != "":
-		err = fmt.Errorf("--config and --section are for a directory, and %s is a file", from)
+		err = fmt.Errorf("--config and --section require a directory, but %s is a file", from)
 	case info.Mode().IsRegular() && isAge(from):
 		return s.openCopy(from)
 	}
@@ -129,7 +129,7 @@ func (s *Source) open() error {
 		return err
 	}
 	if l.cert, l.key = cmp.Or(s.o.Cert, l.cert), cmp.Or(s.o.Key, l.key); l.cert == "" || l.key == "" {
-		return fmt.Errorf("%s has no certificate and key of an authority under the usual names: give --config FILE, or --cert FILE and --key FILE", from)
+		return fmt.Errorf("%s contains no CA certificate and key under the usual names; specify --config FILE, or --cert FILE and --key FILE", from)
 	}
 	if err := s.openPair(l); err != nil {
 		return err
@@ -137,18 +137,18 @@ func (s *Source) open() error {
 	return s.openDatabase(l)
 }
 
-// openPair reads the key, its certificate, and those above.
+// openPair reads the CA's key, certificate and chain.
 func (s *Source) openPair(l layout) error {
 	data, err := userfile.ReadFile(l.key, maxFile)
 	if errors.Is(err, os.ErrNotExist) {
-		return fmt.Errorf("%w: name the authority's key with --key FILE", err)
+		return fmt.Errorf("%w; specify the CA key with --key FILE", err)
 	}
 	if err != nil {
 		return err
 	}
 	key, certificates, err := openKey(data, func() (string, error) { return s.o.Password(l.key) })
 	if err != nil && l.key == l.cert && bytes.Contains(data, []byte("CERTIFICATE")) && !bytes.Contains(data, []byte("PRIVATE KEY")) {
-		return fmt.Errorf("%s has no key: name it with --key FILE", l.key)
+		return fmt.Errorf("%s contains no key; specify the key with --key FILE", l.key)
 	}
 	if err != nil {
 		return fmt.Errorf("%s: %w", l.key, err)
@@ -156,7 +156,7 @@ func (s *Source) openPair(l layout) error {
 	if certificates == nil || l.cert != l.key {
 		more, err := loadCertificates(l.cert)
 		if err != nil {
-			return fmt.Errorf("%w (--cert FILE names the authority's certificate)", err)
+			return fmt.Errorf("%w (specify the CA certificate with --cert FILE)", err)
 		}
 		certificates = append(more, certificates...)
 	}
@@ -164,7 +164,7 @@ func (s *Source) openPair(l layout) error {
 	certificates = s.validFirst(certificates)
 	at := slices.IndexFunc(certificates, func(c *x509.Certificate) bool { return certs.Fits(key, c) })
 	if at < 0 {
-		return fmt.Errorf("%s is not the key of a certificate in %s: name the two that belong together with --cert and --key", l.key, l.cert)
+		return fmt.Errorf("%s is not the key for any certificate in %s; specify a matching certificate and key with --cert and --key", l.key, l.cert)
 	}
 	s.Certificate = certificates[at]
 	chain, err := s.chain(certificates, filepath.Dir(l.cert))
@@ -175,14 +175,15 @@ func (s *Source) openPair(l layout) error {
 		return err
 	}
 	for _, f := range certs.StrictFaults(chain) {
-		s.note("%s: clients that verify strictly, as Python from 3.13 on, refuse what is below it, as they did before", f)
+		s.note("%s: clients with strict verification, such as Python 3.13 and later, will continue to reject certificates issued under it", f)
 	}
 	text, err := certs.EncodeKey(key)
 	s.Authority.Chain, s.Authority.Key = string(certs.EncodeCertificates(chain...)), string(text)
 	return err
 }
 
-// validFirst puts the certificates that are valid before the others: a file often keeps the former one of a CA that was renewed with its key.
+// validFirst moves currently valid certificates to the front. If a CA was renewed with the same
+// key, its file often still contains the previous certificate.
 func (s *Source) validFirst(certs []*x509.Certificate) []*x509.Certificate {
 	var valid, others []*x509.Certificate
 	for _, c := range certs {
@@ -195,7 +196,8 @@ func (s *Source) validFirst(certs []*x509.Certificate) []*x509.Certificate {
 	return append(valid, others...)
 }
 
-// chain returns the authority's certificate and those above it: from known, the option, and where guides keep them.
+// chain builds the CA's certificate chain from known, the Chain option, and conventional file
+// locations.
 func (s *Source) chain(known []*x509.Certificate, dir string) ([]*x509.Certificate, error) {
 	if s.o.Chain != "" {
 		given, err := loadCertificates(s.o.Chain)
@@ -215,10 +217,10 @@ func (s *Source) chain(known []*x509.Certificate, dir string) ([]*x509.Certifica
 	for last := chain[0]; !certs.SignedBy(last, last); last = chain[len(chain)-1] {
 		at := slices.IndexFunc(known, func(c *x509.Certificate) bool { return !slices.ContainsFunc(chain, c.Equal) && certs.SignedBy(last, c) })
 		if at < 0 && s.o.Chain != "" && len(chain) == 1 {
-			return nil, fmt.Errorf("%s does not have the certificate of %q that has signed the authority's", s.o.Chain, last.Issuer)
+			return nil, fmt.Errorf("%s does not contain the certificate of %q, which signed the CA certificate", s.o.Chain, last.Issuer)
 		}
 		if at < 0 {
-			s.note("the certificate of %q, above the authority, was not found, so its constraints are not checked: --chain FILE names it", last.Issuer)
+			s.note("the certificate of the parent CA %q was not found, so its constraints are not checked. Specify it with --chain FILE", last.Issuer)
 			break
 		}
 		chain = append(chain, known[at])
@@ -226,7 +228,8 @@ func (s *Source) chain(known []*x509.Certificate, dir string) ([]*x509.Certifica
 	return chain, nil
 }
 
-// Each reads the records again. Those of lists come last: lists are backdated, and do not say who has revoked.
+// Each rereads the records and calls each for every record. CRL entries come last, because CRLs are
+// backdated and do not record who revoked a certificate.
 func (s *Source) Each(each func(pkitypes.PortableRecord) error) error {
 	if err := s.eachKept(each); err != nil {
 		return err
@@ -243,19 +246,19 @@ func (s *Source) eachKept(each func(pkitypes.PortableRecord) error) error {
 	return nil
 }
 
-// survey counts the records, and notes what it finds in them.
+// survey counts the records and adds notes about its findings.
 func (s *Source) survey(ctx context.Context) error {
 	s.Records = s.Listed
 	err := s.eachKept(func(r pkitypes.PortableRecord) error {
 		if s.Records++; s.Records > pkitypes.MaxImport {
-			return fmt.Errorf("there are more than %d records: leave out those of certificates that have ended", pkitypes.MaxImport)
+			return fmt.Errorf("there are more than %d records; omit the records of expired certificates", pkitypes.MaxImport)
 		}
 		if r.DER != nil || !r.NotAfter.IsZero() {
 			s.Issued++
 		}
 		if !r.RevokedAt.IsZero() {
 			s.Revoked++
-			s.listAfter(r.RevokedAt) // a list has no later time in it than its own
+			s.listAfter(r.RevokedAt) // a CRL must not predate any of its entries
 		}
 		s.o.Progress()
 		return ctx.Err()

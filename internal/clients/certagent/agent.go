@@ -26,16 +26,17 @@ import (
 )
 
 const (
-	// maxRest is the longest time between two looks at a certificate's files while the cluster's answers stay the same.
+	// maxRest is the maximum interval between checks of a certificate's files while the cluster
+	// reports no changes.
 	maxRest = 5 * time.Minute
-	// loadedFile has the digest of the files that the program was last told to read.
+	// loadedFile stores the digest of the files as of the last successful reload.
 	loadedFile = ".loaded"
-	reloadRest = 20 * time.Second // after a reload that failed
+	reloadRest = 20 * time.Second // retry delay after a failed reload
 	askLimit   = 30 * time.Second
-	maxOutput  = 2 << 10 // bytes of a reload command's output in the log
+	maxOutput  = 2 << 10 // maximum bytes of reload command output to log
 )
 
-// Agent keeps certificates fresh.
+// Agent renews certificates automatically.
 type Agent struct {
 	env     authn.Env
 	log     *slog.Logger
@@ -43,7 +44,7 @@ type Agent struct {
 	metrics *metrics
 }
 
-// New returns an agent for a configuration that Check has accepted.
+// New returns an Agent. The configuration must have passed Check.
 func New(c *Config, env authn.Env, log *slog.Logger) (*Agent, error) {
 	a := &Agent{env: env, log: log, metrics: newMetrics()}
 	for _, one := range c.Certificates {
@@ -65,8 +66,9 @@ func (a *Agent) newKeeper(c Certificate, s Store) *keeper {
 	return k
 }
 
-// Run keeps the certificates fresh until ctx ends. It calls ready when each was looked at once, and renewed if it had to be: a program that starts
-// after that finds files that are as good as they can be.
+// Run renews the certificates until ctx is done. It calls ready once every certificate has been
+// checked and, if necessary, renewed. A program that starts after that sees the most recent files
+// available.
 func (a *Agent) Run(ctx context.Context, ready func()) {
 	var first, work sync.WaitGroup
 	first.Add(len(a.keepers))
@@ -82,31 +84,31 @@ func (a *Agent) Run(ctx context.Context, ready func()) {
 	work.Wait()
 }
 
-// keeper keeps one certificate fresh.
+// keeper manages the renewal of one certificate.
 type keeper struct {
 	Certificate
 	store      Store
-	attributes Attributes // of the files that the program reads
+	attributes Attributes // owner and mode of the files that the program reads
 	tracker    *Tracker
-	port       ClientPort // see NewOwn; otherwise nil
-	issuer     string     // with port
+	port       ClientPort // set only by NewOwn
+	issuer     string     // set together with port
 	agent      *Agent
 	log        *slog.Logger
 
-	adopted *pkitypes.Trust // what the files have; nil: the last attempt failed
+	adopted *pkitypes.Trust // trust data in the files; nil if the last update failed
 
-	refused string // the serial number of a certificate that must not be renewed
+	refused string // serial number of a certificate that the cluster refused to renew
 	again   time.Time
-	told    map[string]complaint // by step
+	told    map[string]complaint // last logged error for each step
 }
 
-// complaint is an error that is in the log.
+// complaint records an error that has been logged.
 type complaint struct {
 	text string
 	at   time.Time
 }
 
-// The steps that can fail, as they are in metrics.
+// Steps that can fail. The values are used as metric labels.
 const (
 	stepRead    = "read"
 	stepRenew   = "renew"
@@ -130,8 +132,9 @@ func (k *keeper) keep(ctx context.Context, looked func()) {
 	}
 }
 
-// pause keeps track of the cluster until rest has passed, or the cluster reports something that the
-// files lack. loaded says whether the program has read the files. It returns false if ctx has ended.
+// pause polls the cluster until rest has elapsed or the cluster reports a change that the files do
+// not reflect. loaded indicates whether the program has reloaded the files. pause returns false if
+// ctx is done.
 func (k *keeper) pause(ctx context.Context, rest time.Duration, loaded bool) bool {
 	for end := time.Now().Add(rest); ; {
 		if loaded && k.adopted != nil && k.told[stepWrite].text == "" {
@@ -147,7 +150,7 @@ func (k *keeper) pause(ctx context.Context, rest time.Duration, loaded bool) boo
 	}
 }
 
-// learned passes an answer of the cluster on to the program, and returns what could not be stored.
+// learned passes a response from the cluster to the program, and returns any error from storing it.
 func (k *keeper) learned(t *pkitypes.Trust) error {
 	if k.port == nil || t.Cluster == "" || t.Stale || t.TakenOver {
 		return k.tracker.Unsaved()
@@ -155,7 +158,7 @@ func (k *keeper) learned(t *pkitypes.Trust) error {
 	return errors.Join(k.port.Learned(t), k.tracker.Unsaved())
 }
 
-// refresh stores what the cluster says to trust.
+// refresh fetches and stores the cluster's current trust data.
 func (k *keeper) refresh(ctx context.Context, h *held) error {
 	k.adopted = nil
 	t, err := k.trust(ctx)
@@ -168,7 +171,8 @@ func (k *keeper) refresh(ctx context.Context, h *held) error {
 	return errors.Join(err, k.learned(&t))
 }
 
-// look renews the certificate if it is time, refreshes what is trusted, and writes the copies. It returns how long to wait.
+// look renews the certificate if it is due, refreshes the trust data, and writes the copies. It
+// returns the time until the next check.
 func (k *keeper) look(ctx context.Context) time.Duration {
 	h, err := k.store.load()
 	if err == nil && k.port == nil {
@@ -178,11 +182,11 @@ func (k *keeper) look(ctx context.Context) time.Duration {
 	if err != nil {
 		return maxRest / 10
 	}
-	k.report(ctx, stepRefresh, k.refresh(ctx, h)) // first, so that a renewal goes to the current cluster
+	k.report(ctx, stepRefresh, k.refresh(ctx, h)) // refresh first, so that a renewal is sent to the current cluster
 	renewed, err := k.renewIfDue(ctx, h)
 	k.report(ctx, stepRenew, err)
 	if err != nil && h.replaced && !final(err) {
-		k.adopted = nil // try again at the next answer of the cluster
+		k.adopted = nil // retry after the next response from the cluster
 	}
 	if renewed {
 		if h, err = k.store.load(); err != nil {
@@ -195,7 +199,8 @@ func (k *keeper) look(ctx context.Context) time.Duration {
 	return k.rest(h)
 }
 
-// rest returns the time until the next look: short for certificates that live for minutes. Agents that were started together drift apart.
+// rest returns the time until the next check, which is shorter for short-lived certificates. It
+// adds jitter so that agents that started together do not stay synchronized.
 func (k *keeper) rest(h *held) time.Duration {
 	rest := min(max(h.leaf().NotAfter.Sub(h.issued)/30, time.Second), maxRest)
 	var b [1]byte
@@ -205,14 +210,15 @@ func (k *keeper) rest(h *held) time.Duration {
 	return rest - rest*time.Duration(b[0])/1024
 }
 
-// due returns when to renew: after two thirds of the life or a little earlier, so that certificates of one day do not come back at one moment.
+// due returns the renewal time, which is at or slightly before two thirds of the lifetime. The
+// jitter keeps certificates that were issued together from being renewed at the same moment.
 func (k *keeper) due(h *held) time.Time {
 	leaf := h.leaf()
 	life := leaf.NotAfter.Sub(h.issued)
-	serial := append([]byte{0}, leaf.SerialNumber.Bytes()...) // that of an imported certificate can be 0
+	serial := append([]byte{0}, leaf.SerialNumber.Bytes()...) // an imported certificate can have serial number 0
 	at := h.issued.Add(life/3*2 - life/15*time.Duration(serial[len(serial)-1])/256)
 	if early := leaf.NotAfter.Add(-time.Duration(k.RenewBefore)); k.RenewBefore != 0 && early.Before(at) {
-		if early.Before(h.issued.Add(life / 10)) { // it would be renewed at every look
+		if early.Before(h.issued.Add(life / 10)) { // avoid renewing on every check
 			early = h.issued.Add(life / 10)
 		}
 		return early
@@ -227,7 +233,7 @@ func (k *keeper) renewIfDue(ctx context.Context, h *held) (bool, error) {
 	}
 	answer, err := k.renew(ctx, h)
 	if err != nil {
-		if final(err) { // another certificate in the directory is tried at once
+		if final(err) { // if the certificate file is replaced, renewal is retried immediately
 			k.refused, k.again = serial, now.Add(min(time.Hour, h.leaf().NotAfter.Sub(h.issued)/10))
 		}
 		return false, err
@@ -236,13 +242,14 @@ func (k *keeper) renewIfDue(ctx context.Context, h *held) (bool, error) {
 	return true, nil
 }
 
-// final reports whether the cluster has refused the certificate.
+// final reports whether err means that the cluster refuses to renew the certificate.
 func final(err error) bool {
 	var refusal *fault.Error
 	return errors.As(err, &refusal) && (refusal.Kind == fault.Denied || refusal.Kind == fault.NotFound || refusal.Kind == fault.Exhausted)
 }
 
-// copy gives the copies the content of the store. The key comes before the certificate: where the key stays the same, they fit at every moment.
+// copy updates the copies from the store. It writes the key before the certificate. If the key is
+// unchanged, the two files match at all times.
 func (k *keeper) copy(h *held) error {
 	chain, err := userfile.ReadFile(k.store.Cert, pemfile.MaxSize)
 	if err != nil {
@@ -267,11 +274,11 @@ func (k *keeper) copy(h *held) error {
 	return k.copyPKCS12(h)
 }
 
-// digest is over all files that a program may read.
+// digest returns a hash of all files that the program may read.
 func (k *keeper) digest() (string, error) {
 	h := sha256.New()
 	names := []string{k.store.Cert, k.store.Key, k.store.CA}
-	if k.PasswordFile != "" { // these change with the password too
+	if k.PasswordFile != "" { // the PKCS #12 files also change when the password changes
 		names = append(names, k.Copy.PKCS12, k.Copy.TrustStore)
 	}
 	for _, name := range names {
@@ -285,8 +292,8 @@ func (k *keeper) digest() (string, error) {
 	return hex.EncodeToString(h.Sum(nil)), nil
 }
 
-// reload runs the command if the program has not been told about the present files. It tries again at each look until the command succeeds, also
-// after a restart of the agent.
+// reload runs the reload command if the files have changed since the last successful reload. A
+// failed command is retried on every check, even after the agent restarts.
 func (k *keeper) reload(ctx context.Context) error {
 	command := k.Reload
 	if k.ReloadShell != "" {
@@ -311,17 +318,18 @@ func (k *keeper) reload(ctx context.Context) error {
 	output, err := c.CombinedOutput()
 	if err != nil {
 		if ctx.Err() != nil {
-			err = fmt.Errorf("it took longer than %s: %w", k.reloadLimit(), err)
+			err = fmt.Errorf("the command took longer than %s: %w", k.reloadLimit(), err)
 		}
 		text := strings.TrimSpace(string(output[max(0, len(output)-maxOutput):]))
 		return fmt.Errorf("%s: %w: %s", command[0], err, text)
 	}
-	k.log.Info("the program was told to read its files again", "command", command[0])
+	k.log.Info("ran the reload command", "command", command[0])
 	_, err = replace(mark, []byte(now), Attributes{}, 0o600)
 	return err
 }
 
-// report counts a step, and logs its error: a lasting one once an hour.
+// report records the result of a step in the metrics and logs any error. A persistent error is
+// logged once per hour.
 func (k *keeper) report(ctx context.Context, step string, err error) {
 	if ctx.Err() != nil {
 		return
@@ -330,7 +338,7 @@ func (k *keeper) report(ctx context.Context, step string, err error) {
 	if err == nil {
 		k.agent.metrics.success.WithLabelValues(k.Dir, step).Set(float64(now.Unix()))
 		if last.text != "" {
-			k.log.Info("it works again", "step", step)
+			k.log.Info("certificate maintenance recovered", "step", step)
 		}
 		delete(k.told, step)
 		return
@@ -344,5 +352,5 @@ func (k *keeper) report(ctx context.Context, step string, err error) {
 	if hint := fault.From(err).Hint; hint != "" {
 		args = append(args, "hint", hint)
 	}
-	k.log.Warn("a certificate is not kept fresh", args...)
+	k.log.Warn("certificate maintenance failed", args...)
 }

@@ -328,7 +328,7 @@ func TestConfig(t *testing.T) {
 		"certificates: [{}]":                     "no dir",
 		"certificates: [{dir: a, own: b}]":       "own is not known",
 		"certificates: [{dir: a, mode: 640}]":    "", // YAML reads a number as text
-		"certificates: [{dir: a, mode: '0644'}]": "everybody",
+		"certificates: [{dir: a, mode: '0644'}]": "world-readable",
 		"certificates: [{dir: a, mode: rw}]":     "octal",
 		"certificates: [{dir: a, owner: nobody-has-this-name}]":  "no user",
 		"certificates: [{dir: a, group: nobody-has-this-name}]":  "no group",

@@ -17,36 +17,36 @@ import (
 
 // Config is the configuration of the agent.
 type Config struct {
-	Metrics      string        `yaml:"metrics"` // HOST:PORT on loopback; empty: off
+	Metrics      string        `yaml:"metrics"` // loopback HOST:PORT; empty disables metrics
 	Certificates []Certificate `yaml:"certificates"`
 }
 
-// Certificate is one certificate that the agent keeps fresh.
+// Certificate configures one certificate that the agent renews.
 type Certificate struct {
-	Dir         string         `yaml:"dir"`          // as `holdfast ca issue --out` has written it
-	Copy        Copies         `yaml:"copy"`         // more files with the same content
-	Owner       string         `yaml:"owner"`        // user name or id; empty: files keep theirs
-	Group       string         `yaml:"group"`        // likewise; empty, with an owner: the owner's
-	Mode        string         `yaml:"mode"`         // octal, such as "0640"; empty: files keep theirs
-	NewKey      bool           `yaml:"new-key"`      // a new key with each renewal
-	RenewBefore certs.Duration `yaml:"renew-before"` // renew when so much is left, if that is before two thirds of the life
-	Reload      []string       `yaml:"reload"`       // a command and its arguments, without a shell
-	ReloadShell string         `yaml:"reload-shell"` // a line for sh -c
-	ReloadLimit certs.Duration `yaml:"reload-limit"` // 0: a minute
+	Dir         string         `yaml:"dir"`          // directory written by `holdfast ca issue --out`
+	Copy        Copies         `yaml:"copy"`         // additional files to keep in sync
+	Owner       string         `yaml:"owner"`        // user name or ID; empty preserves the current owner
+	Group       string         `yaml:"group"`        // group name or ID; defaults to the primary group of Owner, if set
+	Mode        string         `yaml:"mode"`         // octal, such as "0640"; empty preserves the current mode
+	NewKey      bool           `yaml:"new-key"`      // generate a new key for each renewal
+	RenewBefore certs.Duration `yaml:"renew-before"` // renew this long before expiry, if that is earlier than two thirds of the lifetime
+	Reload      []string       `yaml:"reload"`       // command and arguments, run without a shell
+	ReloadShell string         `yaml:"reload-shell"` // command line for sh -c
+	ReloadLimit certs.Duration `yaml:"reload-limit"` // reload timeout; defaults to one minute
 
-	PasswordFile string `yaml:"password-file"` // of the copies in PKCS #12
+	PasswordFile string `yaml:"password-file"` // password file for the PKCS #12 copies
 	Legacy       bool   `yaml:"legacy"`        // see PKCS12
 }
 
-// Copies are files that a program reads, named as it wants.
+// Copies lists additional paths at which a program expects the files.
 type Copies struct {
 	Cert     string `yaml:"cert"`
 	Key      string `yaml:"key"`
 	CA       string `yaml:"ca"`
 	Combined string `yaml:"combined"` // certificates and key in one file
 
-	PKCS12     string `yaml:"pkcs12"`     // the same in PKCS #12
-	TrustStore string `yaml:"truststore"` // CA in PKCS #12
+	PKCS12     string `yaml:"pkcs12"`     // certificates and key in PKCS #12 format
+	TrustStore string `yaml:"truststore"` // CA bundle in PKCS #12 format
 }
 
 func (c Copies) names() (out []string) {
@@ -58,10 +58,10 @@ func (c Copies) names() (out []string) {
 	return out
 }
 
-// ErrConfig is in the chain of errors about the configuration.
-var ErrConfig = errors.New("the configuration of the certificate agent")
+// ErrConfig is wrapped by all configuration errors.
+var ErrConfig = errors.New("invalid certificate agent configuration")
 
-// ReadConfig reads a configuration file. Unknown keys are errors.
+// ReadConfig parses a configuration file. It rejects unknown keys.
 func ReadConfig(data []byte) (*Config, error) {
 	c := new(Config)
 	if err := userfile.DecodeYAML(data, c); err != nil {
@@ -70,7 +70,7 @@ func ReadConfig(data []byte) (*Config, error) {
 	return c, c.Check()
 }
 
-// Paths returns the fields that are paths.
+// Paths returns pointers to the fields that contain file paths.
 func (c *Config) Paths() (paths []*string) {
 	for i := range c.Certificates {
 		one := &c.Certificates[i]
@@ -80,7 +80,7 @@ func (c *Config) Paths() (paths []*string) {
 	return paths
 }
 
-// Check returns an error that says what is wrong.
+// Check validates the configuration.
 func (c *Config) Check() error {
 	bad := func(format string, args ...any) error {
 		return fmt.Errorf("%w: %s", ErrConfig, fmt.Sprintf(format, args...))
@@ -91,22 +91,22 @@ func (c *Config) Check() error {
 			return bad("metrics: %q is not HOST:PORT", c.Metrics)
 		}
 		if ip := net.ParseIP(host); host != "localhost" && (ip == nil || !ip.IsLoopback()) {
-			return bad("metrics: %s: the port knows neither encryption nor rights, so it is on loopback only, such as 127.0.0.1:2382", c.Metrics)
+			return bad("metrics: %s: the port has no encryption or access control, so it must use a loopback address such as 127.0.0.1:2382", c.Metrics)
 		}
 	}
 	if len(c.Certificates) == 0 {
-		return bad("there is no certificate: give the directory that `holdfast ca issue --out DIR` has written")
+		return bad("no certificate is configured; specify a directory written by `holdfast ca issue --out DIR`")
 	}
 	taken := map[string]string{}
 	for i := range c.Certificates {
 		one := &c.Certificates[i]
 		if one.Dir == "" {
-			return bad("certificate %d has no dir: the directory that `holdfast ca issue --out DIR` has written", i+1)
+			return bad("certificate %d has no dir; set it to a directory written by `holdfast ca issue --out DIR`", i+1)
 		}
 		for _, name := range append(one.Copy.names(), filepath.Join(one.Dir, CertFile)) {
 			name = filepath.Clean(name)
 			if other, ok := taken[name]; ok {
-				return bad("%s is written for %s and for %s", name, other, one.Dir)
+				return bad("%s would be written for both %s and %s", name, other, one.Dir)
 			}
 			taken[name] = one.Dir
 		}
@@ -119,10 +119,10 @@ func (c *Config) Check() error {
 
 func (c *Certificate) check() error {
 	if len(c.Reload) > 0 && c.ReloadShell != "" {
-		return errors.New("give reload or reload-shell, not both")
+		return errors.New("specify reload or reload-shell, not both")
 	}
 	if wanted := c.Copy.PKCS12 != "" || c.Copy.TrustStore != ""; wanted != (c.PasswordFile != "") || c.Legacy && !wanted {
-		return errors.New("the copies pkcs12 and truststore need password-file; that and legacy are for them only")
+		return errors.New("the pkcs12 and truststore copies require password-file, and password-file and legacy apply only to those copies")
 	}
 	if c.RenewBefore < 0 || c.ReloadLimit < 0 {
 		return errors.New("renew-before and reload-limit must not be negative")
@@ -131,15 +131,15 @@ func (c *Certificate) check() error {
 	return err
 }
 
-// attributes looks up owner and group.
+// attributes resolves the configured owner, group and mode.
 func (c *Certificate) attributes() (a Attributes, err error) {
 	if c.Mode != "" {
 		mode, err := strconv.ParseUint(c.Mode, 8, 9)
 		if err != nil || mode&0o400 == 0 {
-			return a, fmt.Errorf("mode %q: octal and readable for the owner, such as \"0640\"", c.Mode)
+			return a, fmt.Errorf("mode %q: expected an octal mode that lets the owner read the file, such as \"0640\"", c.Mode)
 		}
 		if mode&0o007 != 0 {
-			return a, fmt.Errorf("mode %q: everybody on the host could read the key", c.Mode)
+			return a, fmt.Errorf("mode %q would make the key world-readable", c.Mode)
 		}
 		a.Mode = fs.FileMode(mode)
 	}

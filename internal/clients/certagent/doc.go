@@ -1,11 +1,12 @@
-// Package certagent keeps certificates on a host fresh, for programs that only read files.
+// Package certagent renews certificates on a host for programs that read them from files.
 //
-// Job: keep track of the cluster, for all programs on hosts (Tracker); renew the certificate in a directory that `holdfast ca issue` has written; refresh what is trusted; copy the files to where a program wants
-// them, with owner and mode; run the command by which the program reads them again; metrics. Not its job: what may be renewed (authority), the
-// requests (adminapi), flags and signals (cmd).
+// The agent renews the certificate in a directory written by `holdfast ca issue` and refreshes the
+// CA bundle. It copies the files to the paths that a program expects, sets their owner and mode,
+// runs a reload command, and exports metrics. The package also provides Tracker, which all
+// host-side programs use to locate their cluster. The cluster decides what may be renewed, and the
+// caller handles flags and signals.
 //
-// Invariants: a file is replaced in one step and is on disk before that. A certificate is requested only if it can be written. While the cluster
-// does not answer, everything stays as it is. Whatever a crash has interrupted is finished at the next start.
-//
-// Lock order: none. Key schema: none.
+// Files are synced to disk and then replaced atomically. A certificate is requested only if it can
+// be written. While the cluster is unreachable, the files are left unchanged. An update that a
+// crash interrupted is completed at the next start.
 package certagent

@@ -11,15 +11,16 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
-// Attributes are owner and mode of a file. The zero value leaves them as they are.
+// Attributes specifies the owner and mode of a file. The zero value leaves both unchanged.
 type Attributes struct {
-	Owned    bool // UID and GID count
+	Owned    bool // whether UID and GID are set
 	UID, GID int
-	Mode     fs.FileMode // 0: unchanged
+	Mode     fs.FileMode // 0 leaves the mode unchanged
 }
 
-// replace gives a file new content in one step. The file keeps its owner and mode, except for what is in a; a new one has the mode fresh. Where name
-// is a link, the file behind it is replaced. It reports whether anything has changed.
+// replace atomically replaces the contents of a file, and reports whether anything changed. An
+// existing file keeps its owner and mode unless a overrides them. The default mode for a new file
+// is fresh. If name is a symbolic link, its target is replaced.
 func replace(name string, data []byte, a Attributes, fresh fs.FileMode) (bool, error) {
 	if behind, err := filepath.EvalSymlinks(name); err == nil {
 		name = behind
@@ -28,7 +29,7 @@ func replace(name string, data []byte, a Attributes, fresh fs.FileMode) (bool, e
 	info, err := os.Stat(name)
 	switch {
 	case err == nil && !info.Mode().IsRegular():
-		return false, fmt.Errorf("%s is not a file", name)
+		return false, fmt.Errorf("%s is not a regular file", name)
 	case err == nil:
 		mode = info.Mode().Perm()
 		if !a.Owned {
@@ -48,15 +49,15 @@ func replace(name string, data []byte, a Attributes, fresh fs.FileMode) (bool, e
 	return true, write(name, data, a, mode)
 }
 
-// owned reports whether a file has the owner in a.
+// owned reports whether a file has the owner that a specifies.
 func owned(info fs.FileInfo, a Attributes) bool {
 	uid, gid, ok := ownerOf(info)
 	return !a.Owned || ok && uid == a.UID && gid == a.GID
 }
 
-// write writes a new file beside name, and puts it in its place when it is on disk.
+// write writes a temporary file in the same directory as name, syncs it, and renames it to name.
 func write(name string, data []byte, a Attributes, mode fs.FileMode) (err error) {
-	f, err := os.CreateTemp(filepath.Dir(name), "."+filepath.Base(name)+".new-") // 0600
+	f, err := os.CreateTemp(filepath.Dir(name), "."+filepath.Base(name)+".new-") // created with mode 0600
 	if err != nil {
 		return err
 	}
@@ -75,11 +76,11 @@ func write(name string, data []byte, a Attributes, mode fs.FileMode) (err error)
 		}
 		if !owned(info, a) {
 			if err := f.Chown(a.UID, a.GID); err != nil {
-				return fmt.Errorf("%s: owner and group %d:%d: %w", name, a.UID, a.GID, err)
+				return fmt.Errorf("%s: cannot set owner and group to %d:%d: %w", name, a.UID, a.GID, err)
 			}
 		}
 	}
-	if err := errors.Join(f.Chmod(mode), f.Sync()); err != nil { // the mode comes after the owner: nobody else reads a key in between
+	if err := errors.Join(f.Chmod(mode), f.Sync()); err != nil { // set the mode after the owner, so that the key is never readable by the wrong user
 		return err
 	}
 	if err := os.Rename(f.Name(), name); err != nil {
@@ -96,7 +97,7 @@ func syncDir(name string) error {
 	return errors.Join(d.Sync(), d.Close())
 }
 
-// mustTake returns an error if no file can be created in dir.
+// mustTake returns an error if dir is not writable.
 func mustTake(dir string) error {
 	f, err := os.CreateTemp(dir, ".try-")
 	if err != nil {

@@ -14,7 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// The methods in this file serve programs that keep their own certificate, such as a standby.
+// The methods in this file are for programs that manage their own certificate, such as a standby.
 
 // Pair returns the certificate and its key.
 func (s Store) Pair() (*x509.Certificate, crypto.Signer, error) {
@@ -25,7 +25,7 @@ func (s Store) Pair() (*x509.Certificate, crypto.Signer, error) {
 	return h.leaf(), h.key, nil
 }
 
-// CheckWritable returns an error if a renewal or a root rotation could not be written.
+// CheckWritable returns an error if the files cannot be updated for a renewal or a root rotation.
 func (s Store) CheckWritable() error {
 	for _, name := range []string{s.Cert, s.CA, s.Origin} {
 		if name == "" {
@@ -55,13 +55,13 @@ func (s Store) Put(chain []byte) error {
 		return err
 	}
 	if _, err := parse(chain, h.keyText); err != nil {
-		return fmt.Errorf("the member's answer: %w", err)
+		return fmt.Errorf("invalid response from the member: %w", err)
 	}
 	return s.keep(chain, h.keyText)
 }
 
 // Refresh stores the members and roots that the cluster's public ports report. It also reports
-// whether a rotation has replaced the certificate's issuer.
+// whether the certificate's issuer has been rotated.
 func (s Store) Refresh(ctx context.Context, env authn.Env) (replaced bool, err error) {
 	h, err := s.load()
 	if err != nil {
@@ -75,12 +75,13 @@ func (s Store) Refresh(ctx context.Context, env authn.Env) (replaced bool, err e
 	return h.replaced, err
 }
 
-// adopt stores the CA bundle of an answer, and notes in h whether its issuer was replaced.
+// adopt stores the CA bundle from a response, and records in h whether the certificate's issuer has
+// been rotated.
 func (s Store) adopt(t *pkitypes.Trust, h *held) error {
 	if t.Replaced != "" {
 		former, err := certs.ParseCertificates([]byte(t.Replaced))
 		if err != nil {
-			return fmt.Errorf("the member's answer: the former authorities: %w", err)
+			return fmt.Errorf("invalid previous CA certificates in the member's response: %w", err)
 		}
 		h.replaced = slices.ContainsFunc(former, func(c *x509.Certificate) bool { return h.leaf().CheckSignatureFrom(c) == nil })
 	}

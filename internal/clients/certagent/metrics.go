@@ -22,18 +22,18 @@ func newMetrics() *metrics {
 	m := &metrics{
 		registry: prometheus.NewRegistry(),
 		expiry: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "holdfast_agent_certificate_expiry_timestamp_seconds", Help: "When the certificate in a directory ends.",
+			Name: "holdfast_agent_certificate_expiry_timestamp_seconds", Help: "Expiry time of the certificate in a directory, in seconds since the Unix epoch.",
 		}, []string{"dir"}),
 		success: prometheus.NewGaugeVec(prometheus.GaugeOpts{
-			Name: "holdfast_agent_last_success_timestamp_seconds", Help: "When a step last succeeded, or had nothing to do.",
+			Name: "holdfast_agent_last_success_timestamp_seconds", Help: "Time when a step last succeeded or had nothing to do, in seconds since the Unix epoch.",
 		}, []string{"dir", "step"}),
-		failures: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "holdfast_agent_failures_total", Help: "How often a step has failed."}, []string{"dir", "step"}),
+		failures: prometheus.NewCounterVec(prometheus.CounterOpts{Name: "holdfast_agent_failures_total", Help: "Total number of failures of a step."}, []string{"dir", "step"}),
 	}
 	m.registry.MustRegister(m.expiry, m.success, m.failures)
 	return m
 }
 
-// ServeMetrics serves /metrics until ctx ends.
+// ServeMetrics serves /metrics until ctx is done.
 func (a *Agent) ServeMetrics(ctx context.Context, l net.Listener) error {
 	mux := http.NewServeMux()
 	mux.Handle("GET /metrics", promhttp.HandlerFor(a.metrics.registry, promhttp.HandlerOpts{}))

@@ -13,19 +13,20 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// ClientPort reaches a cluster with a program's own certificate. It serves hosts that cannot reach the
-// public ports, and directories from before renew.yaml.
+// ClientPort connects to a cluster's client port with the program's own certificate. It is the
+// fallback for hosts that cannot reach the public ports, and for directories that predate
+// renew.yaml.
 type ClientPort interface {
-	// Trust returns what the public ports would answer.
+	// Trust returns the same trust data as the public ports.
 	Trust(ctx context.Context) (pkitypes.Trust, error)
-	// Renew returns a certificate for a CSR, which is DER.
+	// Renew returns a certificate for a DER-encoded CSR.
 	Renew(ctx context.Context, csr []byte) (pkitypes.EnrolAnswer, error)
-	// Learned is called with each current answer of the cluster.
+	// Learned is called with each up-to-date response from the cluster.
 	Learned(t *pkitypes.Trust) error
 }
 
-// NewOwn returns an agent for the certificate with which a program reaches its cluster. issuer is
-// one of the cluster's own. Each renewal creates a new key.
+// NewOwn returns an Agent for the certificate that a program uses to connect to its cluster. issuer
+// must be one of the cluster's built-in CAs. Each renewal generates a new key.
 func NewOwn(s Store, issuer string, port ClientPort, env authn.Env, log *slog.Logger) *Agent {
 	a := &Agent{env: env, log: log, metrics: newMetrics()}
 	k := a.newKeeper(Certificate{Dir: filepath.Dir(s.Cert), NewKey: true}, s)
@@ -33,7 +34,7 @@ func NewOwn(s Store, issuer string, port ClientPort, env authn.Env, log *slog.Lo
 	return a
 }
 
-// trust asks the public ports, and then the client port.
+// trust fetches trust data from the public ports, and falls back to the client port.
 func (k *keeper) trust(ctx context.Context) (pkitypes.Trust, error) {
 	t, err := k.tracker.Look(ctx)
 	if err == nil || k.port == nil || errors.Is(err, pkitypes.ErrTakenOver) {
@@ -54,8 +55,8 @@ func (k *keeper) trust(ctx context.Context) (pkitypes.Trust, error) {
 	return t, nil
 }
 
-// renew renews the certificate at the public ports, or at the client port. That port also renews a
-// valid certificate whose record a restore has lost.
+// renew renews the certificate through the public ports or the client port. The client port can
+// also renew a valid certificate whose record was lost in a restore.
 func (k *keeper) renew(ctx context.Context, h *held) (*admintypes.SignAnswer, error) {
 	public, cancel := context.WithTimeout(ctx, askLimit)
 	defer cancel()

@@ -14,25 +14,26 @@ import (
 	"holdfast.dev/holdfast/internal/security/pemfile"
 )
 
-// PKCS12 names files in PKCS #12. Either may be empty.
+// PKCS12 describes the PKCS #12 files to write. Either path may be empty.
 type PKCS12 struct {
 	KeyStore   string // the key and its certificates
-	TrustStore string // what relying parties trust, marked so for Java
+	TrustStore string // CA certificates, marked as trusted for Java
 	Password   string
-	Legacy     bool // 3DES and SHA-1, for programs that know nothing newer
+	Legacy     bool // use 3DES and SHA-1, for programs that support nothing newer
 }
 
-// Password returns the first line of text, as openssl's -passin file: does.
+// Password returns the first line of text, like the openssl option "-passin file:".
 func Password(text []byte) (string, error) {
 	const limit = 1024
 	line, _, _ := strings.Cut(string(text), "\n")
 	if len(line) >= limit {
-		return "", fmt.Errorf("a password is a line of UTF-8 with less than %d bytes", limit)
+		return "", fmt.Errorf("the password must be a single line of UTF-8 shorter than %d bytes", limit)
 	}
 	return line, nil
 }
 
-// WritePKCS12 writes what the store has, each file in one step.
+// WritePKCS12 writes the contents of the store in PKCS #12 format. Each file is replaced
+// atomically.
 func (s Store) WritePKCS12(p PKCS12) error {
 	h, err := s.loadPair()
 	if err != nil {
@@ -43,12 +44,12 @@ func (s Store) WritePKCS12(p PKCS12) error {
 
 func (p PKCS12) write(h *held, caFile string, a Attributes) error {
 	if p.Password == "" {
-		return errors.New("the password for PKCS #12 is empty: programs differ in how they read such a file")
+		return errors.New("the PKCS #12 password must not be empty, because programs handle empty passwords inconsistently")
 	}
 	if p.TrustStore != "" {
 		data, err := p.trusted(h, caFile)
 		if err == nil {
-			_, err = replace(p.TrustStore, data, a, 0o600) // not for everybody: the password of the key could be guessed from it
+			_, err = replace(p.TrustStore, data, a, 0o600) // not world-readable, because the file could be used to brute-force the key's password
 		}
 		if err != nil {
 			return err
@@ -74,15 +75,16 @@ func (p PKCS12) trusted(h *held, caFile string) ([]byte, error) {
 		return nil, fmt.Errorf("%s: %w", caFile, err)
 	}
 	var entries []pkcs12.TrustStoreEntry
-	for _, c := range certificates { // Java keeps one entry of a name, and an authority that is being replaced has two certificates with one subject
+	for _, c := range certificates { // Java keeps one entry per alias, but a CA has two certificates with the same subject during a rotation
 		sum := sha256.Sum256(c.Raw)
 		entries = append(entries, pkcs12.TrustStoreEntry{Cert: c, FriendlyName: fmt.Sprintf("ca-%x", sum[:8])})
 	}
 	return p.encoder(h, text).EncodeTrustStoreEntries(entries, p.Password)
 }
 
-// encoder derives salts from the private key and all that goes into the file. Nobody can foresee them, and the same content gives the same bytes:
-// so a file is written, and its program reloaded, only when something has changed.
+// encoder returns an encoder whose salts are derived from the private key and the file's contents.
+// The salts are unpredictable but deterministic, so a file is rewritten and its program reloaded
+// only when the contents change.
 func (p PKCS12) encoder(h *held, content []byte) *pkcs12.Encoder {
 	salts := sha3.NewSHAKE256()
 	fmt.Fprintf(salts, "holdfast pkcs12 salts %t %q %q %q", p.Legacy, h.keyText, p.Password, content)
@@ -92,7 +94,7 @@ func (p PKCS12) encoder(h *held, content []byte) *pkcs12.Encoder {
 	return pkcs12.Modern2023.WithRand(salts)
 }
 
-// copyPKCS12 writes the copies in PKCS #12.
+// copyPKCS12 writes the PKCS #12 copies.
 func (k *keeper) copyPKCS12(h *held) error {
 	if k.PasswordFile == "" {
 		return nil

@@ -26,7 +26,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/pemfile"
 )
 
-// The names of the files in a directory of `holdfast ca issue`.
+// File names in a directory written by `holdfast ca issue`.
 const (
 	KeyFile    = "key.pem"
 	CertFile   = "cert.pem"
@@ -34,35 +34,35 @@ const (
 	OriginFile = "renew.yaml"
 )
 
-// ErrNoKey is in the chain of errors about a file that should have a private key.
+// ErrNoKey is wrapped by errors about a file that does not contain a usable private key.
 var ErrNoKey = errors.New("no usable key")
 
-// Store is a certificate with its key, in files that it is renewed in.
+// Store is the set of files that hold a renewable certificate and its key.
 type Store struct {
-	Cert, Key string // Key is the same as Cert, if that file has both
-	CA        string // what relying parties trust; empty: not kept
-	Origin    string // an pkitypes.Origin, as YAML
+	Cert, Key string // identical if one file contains both
+	CA        string // CA bundle for relying parties; empty if it is not maintained
+	Origin    string // YAML file that contains a pkitypes.Origin
 	Attributes
 }
 
-// In returns the store in a directory that `holdfast ca issue` has written.
+// In returns the Store for a directory written by `holdfast ca issue`.
 func In(dir string) Store {
 	return Store{Cert: filepath.Join(dir, CertFile), Key: filepath.Join(dir, KeyFile), CA: filepath.Join(dir, CAFile), Origin: filepath.Join(dir, OriginFile)}
 }
 
-// held is what a store has.
+// held is the certificate chain and key loaded from a Store.
 type held struct {
 	chain   []*x509.Certificate
 	key     crypto.Signer
 	keyText []byte    // PEM
-	issued  time.Time // when the certificate was issued, as far as one can tell
+	issued  time.Time // estimated time of issuance
 
-	replaced bool // another authority has replaced its issuer: others will soon refuse it, or do already
+	replaced bool // the issuer was rotated, so peers reject the certificate or soon will
 }
 
 func (h *held) leaf() *x509.Certificate { return h.chain[0] }
 
-// loadPair reads certificate and key. It first finishes what a crash has interrupted.
+// loadPair reads the certificate and key, after completing any update that a crash interrupted.
 func (s Store) loadPair() (*held, error) {
 	if err := s.finish(); err != nil {
 		return nil, err
@@ -119,8 +119,9 @@ func parse(text, keyText []byte) (*held, error) {
 	return &held{chain: chain, key: key, keyText: block.Text()}, nil
 }
 
-// issuedAt estimates when a certificate was issued. It begins up to an hour earlier, which counts if it lives for hours only: so the time of its
-// file decides within that hour.
+// issuedAt estimates when a certificate was issued. NotBefore is backdated by up to an hour, which
+// matters for a certificate that is valid for only a few hours. The file's modification time is
+// used to narrow the estimate within that hour.
 func issuedAt(leaf *x509.Certificate, written time.Time) time.Time {
 	latest := leaf.NotBefore.Add(time.Hour)
 	switch {
@@ -132,29 +133,30 @@ func issuedAt(leaf *x509.Certificate, written time.Time) time.Time {
 	return written
 }
 
-// ReadOrigin reads a file that says where a certificate is renewed.
+// ReadOrigin reads the file that specifies where to renew a certificate.
 func ReadOrigin(name string) (pkitypes.Origin, error) {
 	var o pkitypes.Origin
 	data, err := userfile.ReadConfig(name)
 	if errors.Is(err, fs.ErrNotExist) {
-		return o, fault.Advise(err, fault.New(fault.NotFound, "it is not known where the certificate is renewed").
-			WithHint("%s is missing: an admin prints it with `holdfast ca show AUTHORITY --output renew`", name))
+		return o, fault.Advise(err, fault.New(fault.NotFound, "cannot determine where to renew the certificate").
+			WithHint("%s is missing; ask an admin to generate it with `holdfast ca show AUTHORITY --output renew`", name))
 	}
 	if err != nil {
 		return o, err
 	}
-	// A later release may write more keys, and they must not stop renewals.
+	// Ignore unknown keys, so that a file from a newer release does not block renewals.
 	if err := userfile.DecodeYAML(data, &o); err != nil && !errors.Is(err, userfile.ErrUnknownKey) {
 		return o, fmt.Errorf("%s: %w", name, err)
 	}
 	if o.Authority == "" || len(o.Members) == 0 || len(o.Roots) == 0 {
-		return o, fmt.Errorf("%s: authority, members and roots are needed", name)
+		return o, fmt.Errorf("%s: the keys authority, members and roots are required", name)
 	}
 	return o, nil
 }
 
-// Renew replaces the certificate by a new one with the same names. With newKey it gets a new key of the same kind; otherwise the key stays, so
-// that certificate and key belong together at every moment.
+// Renew replaces the certificate with a new certificate for the same names. If newKey is true, it
+// generates a new key of the same type. Otherwise it reuses the key, so that the certificate and
+// key files match at all times.
 func (s Store) Renew(ctx context.Context, env authn.Env, newKey bool) (*admintypes.SignAnswer, error) {
 	h, err := s.load()
 	if err != nil {
@@ -175,9 +177,9 @@ func (s Store) Renew(ctx context.Context, env authn.Env, newKey bool) (*admintyp
 	return s.renew(ctx, t, h, newKey)
 }
 
-// request returns the key of a renewal, as PEM, and its CSR.
+// request returns the PEM-encoded key and the CSR for a renewal.
 func (s Store) request(env authn.Env, h *held, newKey bool) (keyText, csr []byte, err error) {
-	for _, name := range []string{s.Cert, s.Key, s.Origin} { // before a certificate is issued that cannot be written
+	for _, name := range []string{s.Cert, s.Key, s.Origin} { // check first, to avoid issuing a certificate that cannot be written
 		if err := mustTake(filepath.Dir(name)); err != nil {
 			return nil, nil, err
 		}
@@ -210,11 +212,11 @@ func (s Store) renew(ctx context.Context, t *Tracker, h *held, newKey bool) (*ad
 		return nil, err
 	}
 	if _, err := parse([]byte(answer.Certificate), keyText); err != nil {
-		return nil, fmt.Errorf("the member's answer: %w", err)
+		return nil, fmt.Errorf("invalid response from the member: %w", err)
 	}
-	if o := answer.Renew; o != nil { // it does not say whether it names all members, so none is dropped
+	if o := answer.Renew; o != nil { // the member list may be incomplete, so no member is removed
 		origin.Authority = o.Authority
-		if o.Cluster == "" { // an earlier release tells of its members only here
+		if o.Cluster == "" { // older releases report their members only in this response
 			origin = *o
 		}
 		t.keep(adminclient.Learn(origin, &pkitypes.Trust{Roots: o.Roots, Cluster: o.Cluster, Members: o.Members, Standbys: o.Standbys, Partial: true}, ""))
@@ -228,7 +230,7 @@ func (s Store) renew(ctx context.Context, t *Tracker, h *held, newKey bool) (*ad
 	return answer, s.keep([]byte(answer.Certificate), keyText)
 }
 
-// another makes a new key of the same kind.
+// another generates a new key of the same type as key.
 func another(src certs.Source, key crypto.Signer) (crypto.Signer, error) {
 	switch k := key.Public().(type) {
 	case ed25519.PublicKey:
@@ -243,7 +245,7 @@ func another(src certs.Source, key crypto.Signer) (crypto.Signer, error) {
 	case *ecdsa.PublicKey:
 		return certs.GenerateKeyOf(src, fmt.Sprintf("p%d", k.Curve.Params().BitSize))
 	}
-	return nil, errors.New("a key of an unknown kind")
+	return nil, errors.New("unsupported key type")
 }
 
 func (s Store) keepCA(text []byte) error {
@@ -251,16 +253,18 @@ func (s Store) keepCA(text []byte) error {
 		return nil
 	}
 	if _, err := certs.ParseCertificates(text); err != nil {
-		return fmt.Errorf("the member's answer: the CA: %w", err)
+		return fmt.Errorf("invalid CA bundle in the member's response: %w", err)
 	}
 	_, err := replace(s.CA, text, s.Attributes, 0o644)
 	return err
 }
 
-// pending is the file that has both a new certificate and its new key, until they are in their places.
+// pending returns the path of the file that holds a new certificate and its new key until both are
+// installed.
 func (s Store) pending() string { return s.Cert + ".renewed" }
 
-// keep puts certificate and key in their places. If the key is another one, a crash in between is mended by finish.
+// keep installs a certificate and key. If the key changes and a crash occurs between the two
+// writes, finish completes the update.
 func (s Store) keep(chain, key []byte) error {
 	if s.Key == s.Cert {
 		_, err := replace(s.Cert, slices.Concat(chain, key), s.Attributes, 0o600)
@@ -278,7 +282,7 @@ func (s Store) keep(chain, key []byte) error {
 	return s.finish()
 }
 
-// finish puts a pending certificate and its key in their places.
+// finish installs a pending certificate and its key.
 func (s Store) finish() error {
 	text, err := userfile.ReadFile(s.pending(), pemfile.MaxSize)
 	if errors.Is(err, fs.ErrNotExist) {

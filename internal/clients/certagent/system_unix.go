@@ -16,7 +16,7 @@ func ownerOf(info fs.FileInfo) (uid, gid int, ok bool) {
 	return int(s.Uid), int(s.Gid), true
 }
 
-// ownGroup lets the end of a command also end what it has started.
+// ownGroup runs a command in its own process group, so that canceling it also kills its children.
 func ownGroup(c *exec.Cmd) {
 	c.SysProcAttr = &syscall.SysProcAttr{Setpgid: true}
 	c.Cancel = func() error { return syscall.Kill(-c.Process.Pid, syscall.SIGKILL) }

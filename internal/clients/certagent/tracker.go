@@ -18,18 +18,19 @@ import (
 	"holdfast.dev/holdfast/internal/security/pemfile"
 )
 
-// trackEvery is the time between two looks at the cluster.
+// trackEvery is the interval for polling the cluster.
 const trackEvery = 5 * time.Second
 
-// Tracker is how every program on a host keeps track of its cluster: the members, the roots, and the
-// successor after a failover. It stores what it learns in renew.yaml, and uses it even if that file
-// cannot be written. Several programs may share the file. It is safe for concurrent use.
+// Tracker tracks a cluster's members, its roots, and its successor after a failover, on behalf of a
+// host-side program. It stores this information in renew.yaml, and keeps using it from memory if
+// the file cannot be written. Several programs may share the file. A Tracker is safe for concurrent
+// use.
 type Tracker struct {
 	env  authn.Env
 	file string
 
 	mu      sync.Mutex
-	stored  pkitypes.Origin // as last read from the file, or written to it
+	stored  pkitypes.Origin // value last read from or written to the file
 	current pkitypes.Origin
 	unsaved error
 
@@ -37,10 +38,11 @@ type Tracker struct {
 	reportedAt time.Time
 }
 
-// NewTracker returns a Tracker for a file with an pkitypes.Origin.
+// NewTracker returns a Tracker for a file that contains a pkitypes.Origin.
 func NewTracker(env authn.Env, file string) *Tracker { return &Tracker{env: env, file: file} }
 
-// Origin returns where the cluster is. If somebody else has changed the file, the file counts.
+// Origin returns the location of the cluster. If another process has changed the file, the file
+// takes precedence.
 func (t *Tracker) Origin() (pkitypes.Origin, error) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -61,7 +63,7 @@ func sameOrigin(a, b pkitypes.Origin) bool {
 	return reflect.DeepEqual(a, b)
 }
 
-// Look asks the cluster what to trust, and learns where the cluster is.
+// Look fetches the cluster's trust data and updates the cluster's location.
 func (t *Tracker) Look(ctx context.Context) (pkitypes.Trust, error) {
 	before, err := t.Origin()
 	if err != nil {
@@ -74,7 +76,7 @@ func (t *Tracker) Look(ctx context.Context) (pkitypes.Trust, error) {
 	return trust, err
 }
 
-// keep uses an origin from now on, and writes it to the file.
+// keep makes o the current origin and writes it to the file.
 func (t *Tracker) keep(o pkitypes.Origin) {
 	t.mu.Lock()
 	defer t.mu.Unlock()
@@ -86,16 +88,17 @@ func (t *Tracker) keep(o pkitypes.Origin) {
 	}
 }
 
-// Unsaved returns why the file lacks what the tracker has learned; nil if it does not.
+// Unsaved returns the error that prevented the tracker from updating its file, or nil if the file
+// is current.
 func (t *Tracker) Unsaved() error {
 	t.mu.Lock()
 	defer t.mu.Unlock()
 	return t.unsaved
 }
 
-// CheckIn tells the cluster what the files of a host trust, so that a rotation can name the hosts that
-// are behind. It sends nothing while the files are unchanged and the last report is recent, or if
-// the program cannot read the key. Only one goroutine may call it.
+// CheckIn reports the host's CA bundle to the cluster, so that a rotation can identify hosts that
+// are out of date. It sends nothing if the files are unchanged and the last report is recent, or if
+// the program cannot read the key. It must be called from a single goroutine.
 func (t *Tracker) CheckIn(ctx context.Context, s Store, log *slog.Logger) {
 	origin, err := t.Origin()
 	if err != nil {
@@ -105,7 +108,7 @@ func (t *Tracker) CheckIn(ctx context.Context, s Store, log *slog.Logger) {
 	if err != nil {
 		return
 	}
-	bundle, _ := userfile.ReadFile(s.CA, pemfile.MaxSize) // a host without the file is behind
+	bundle, _ := userfile.ReadFile(s.CA, pemfile.MaxSize) // a host without the file counts as out of date
 	t.mu.Lock()
 	digest := (&pkitypes.Trust{Roots: t.stored.Roots, CA: string(bundle)}).Digest()
 	t.mu.Unlock()
@@ -119,26 +122,27 @@ func (t *Tracker) CheckIn(ctx context.Context, s Store, log *slog.Logger) {
 	t.reported, t.reportedAt = state, now
 	switch err := adminclient.NewRenewer(t.env, origin).CheckIn(ctx, h.leaf(), h.key, digest); {
 	case err == nil && changed:
-		log.Info("reported to the cluster what this host trusts")
+		log.Info("reported this host's trusted CAs to the cluster")
 	case err != nil && !final(err) && !errors.Is(err, admintypes.ErrNoRoute):
-		t.reportedAt = now.Add(reloadRest - pkitypes.CheckInEvery) // soon again
-		log.Debug("the cluster was not told what this host trusts", "error", err)
+		t.reportedAt = now.Add(reloadRest - pkitypes.CheckInEvery) // retry soon
+		log.Debug("failed to report this host's trusted CAs to the cluster", "error", err)
 	}
 }
 
-// Run looks at the cluster until ctx ends, and checks in with the certificate beside the file. It is
-// for programs that need nothing but Origin, and that report themselves when the cluster does not answer.
+// Run polls the cluster until ctx is done, and checks in with the certificate in the same directory
+// as the file. It is intended for programs that need only Origin and that report an unreachable
+// cluster on their own.
 func (t *Tracker) Run(ctx context.Context, log *slog.Logger) {
 	warned := false
 	for again := true; again; again = wait.For(ctx, trackEvery) {
 		if _, err := t.Look(ctx); err != nil {
-			log.Debug("the cluster cannot be located", "file", t.file, "error", err)
+			log.Debug("cannot locate the cluster", "file", t.file, "error", err)
 		} else if own := In(filepath.Dir(t.file)); own.Origin == t.file {
 			t.CheckIn(ctx, own, log)
 		}
 		err := t.Unsaved()
 		if err != nil && !warned {
-			log.Warn("the cluster's current addresses cannot be stored, so they are lost at the next start", "error", err,
+			log.Warn("cannot save the cluster's current addresses; they will be lost on restart", "error", err,
 				"hint", "allow this program to write to the directory, or run `holdfast cert agent` on it")
 		}
 		warned = err != nil

@@ -17,20 +17,20 @@ import (
 // Command describes the child process of a lock or a watch.
 type Command struct {
 	Args           []string
-	Shell          bool // Args are joined to one script for $SHELL
+	Shell          bool // join Args into one script and run it with $SHELL
 	Stdin          io.Reader
 	Stdout, Stderr io.Writer
 }
 
-// Child is a child process that was started. It stays in the process group of its parent, so it can use the terminal, and a signal to the
-// group reaches it.
+// Child is a running child process. It stays in its parent's process group, so it can use the
+// terminal and receives signals sent to the group.
 type Child struct {
 	process *os.Process
 	done    chan struct{}
 	err     error
 }
 
-// Start starts the command with one more variable in its environment.
+// Start starts the command with one additional environment variable.
 func (c Command) Start(variable string) (*Child, error) {
 	args := c.Args
 	if c.Shell {
@@ -56,7 +56,7 @@ func (c Command) Start(variable string) (*Child, error) {
 // Pid returns the process ID.
 func (c *Child) Pid() int { return c.process.Pid }
 
-// Done is closed when the process has exited.
+// Done returns a channel that is closed when the process exits.
 func (c *Child) Done() <-chan struct{} { return c.done }
 
 // Wait waits for the process, and returns an error unless its exit code is 0.
@@ -65,16 +65,17 @@ func (c *Child) Wait() error {
 	return c.err
 }
 
-// Stop sends the process a signal, then SIGTERM, and kills it after the grace period. A shell does not pass signals on, so on Linux the
-// descendants that outlive the process are stopped too, within the same period.
+// Stop sends the process the given signal, then SIGTERM, and kills it after the grace period.
+// Shells do not forward signals, so on Linux Stop also terminates any descendants that outlive the
+// process, within the same grace period.
 func (c *Child) Stop(first os.Signal, grace time.Duration) {
 	family := descendants(c.Pid())
 	over := time.After(grace)
 	if first != syscall.SIGTERM {
-		_ = c.process.Signal(first) // a failure shows at the next signal
+		_ = c.process.Signal(first) // any failure is detected when sending the next signal
 	}
 	if c.process.Signal(syscall.SIGTERM) != nil {
-		over = time.After(0) // it has exited, or the system has no signals
+		over = time.After(0) // the process has exited, or the platform does not support signals
 	}
 	defer func() {
 		select {
@@ -83,7 +84,7 @@ func (c *Child) Stop(first os.Signal, grace time.Duration) {
 			family = append(descendants(c.Pid()), family...)
 		}
 		for _, p := range append([]*os.Process{c.process}, family...) {
-			_ = p.Kill() // most have exited
+			_ = p.Kill() // most descendants have already exited
 		}
 		<-c.done
 	}()
@@ -93,7 +94,7 @@ func (c *Child) Stop(first os.Signal, grace time.Duration) {
 		return
 	}
 	for _, p := range family {
-		_ = p.Signal(syscall.SIGTERM) // it may have exited
+		_ = p.Signal(syscall.SIGTERM) // the process may have exited
 	}
 	for slices.ContainsFunc(family, func(p *os.Process) bool { return parentOf(p.Pid) != 0 }) {
 		select {
@@ -104,10 +105,10 @@ func (c *Child) Stop(first os.Signal, grace time.Duration) {
 	}
 }
 
-// descendants returns the processes below pid; none on a system without /proc. On Linux an os.Process cannot reach a later process with
-// the same ID.
+// descendants returns the descendants of pid, or nil on a system without /proc. On Linux,
+// os.Process is safe against PID reuse.
 func descendants(pid int) (family []*os.Process) {
-	names, _ := os.ReadDir("/proc") // none if it fails
+	names, _ := os.ReadDir("/proc") // empty on error
 	children := map[int][]int{}
 	for _, name := range names {
 		if id, err := strconv.Atoi(name.Name()); err == nil {
@@ -126,13 +127,13 @@ func descendants(pid int) (family []*os.Process) {
 	return family
 }
 
-// parentOf returns the parent of a process; 0 if the process has exited.
+// parentOf returns the parent PID of a process, or 0 if the process has exited.
 func parentOf(pid int) int {
-	stat, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat") // empty if it is gone
+	stat, _ := os.ReadFile("/proc/" + strconv.Itoa(pid) + "/stat") // empty if the process has exited
 	fields := bytes.Fields(stat[bytes.LastIndexByte(stat, ')')+1:])
 	if len(fields) < 2 || string(fields[0]) == "Z" {
 		return 0
 	}
-	parent, _ := strconv.Atoi(string(fields[1])) // the kernel writes a number
+	parent, _ := strconv.Atoi(string(fields[1])) // this field is always numeric
 	return parent
 }

@@ -1,9 +1,12 @@
-// Package consulclient has the long-running clients of Consul's HTTP API: `consul lock` and `consul watch`.
+// Package consulclient implements the long-running clients of Consul's HTTP API, `consul lock` and
+// `consul watch`.
 //
-// Job: sessions, locks and semaphores in the layout of Consul's Go client, so that both can share a lock; blocking queries; the child
-// processes of both commands. Not its job: flags, connections and TLS, which the caller provides as an Agent.
+// It manages sessions, locks, semaphores, blocking queries and the child processes of both
+// commands. Locks and semaphores use the same KV layout as Consul's Go client, so the two can share
+// a lock. The caller handles flags, and provides connections and TLS through an Agent.
 //
-// Invariants: a lock that cannot be confirmed counts as lost. A lock is released only after the child process has ended.
+// A lock that cannot be confirmed is treated as lost. A lock is released only after the child
+// process has exited.
 package consulclient
 
 import (
@@ -17,30 +20,30 @@ import (
 	"time"
 )
 
-// Agent sends requests to a Consul agent. An answer with an error status is no error of Do.
+// Agent sends requests to a Consul agent. Do does not return an error for an HTTP error status.
 type Agent interface {
 	Do(ctx context.Context, method, path string, query url.Values, body []byte) (Answer, error)
 }
 
-// Answer is the answer of an agent.
+// Answer is an agent's HTTP response.
 type Answer struct {
 	Status int
 	Index  uint64 // X-Consul-Index
 	Body   []byte
 }
 
-// StatusError is an answer with an unexpected status.
+// StatusError reports a response with an unexpected HTTP status.
 type StatusError struct {
 	Code int
 	Text string
 }
 
-// Error returns the status and the agent's text.
+// Error returns the status code and the response body.
 func (e *StatusError) Error() string {
 	return fmt.Sprintf("unexpected response code: %d (%s)", e.Code, strings.TrimSpace(e.Text))
 }
 
-// Pair is a KV entry. Its JSON is that of Consul's Go client.
+// Pair is a KV entry. Its JSON encoding matches Consul's Go client.
 type Pair struct {
 	Key                                 string
 	CreateIndex, ModifyIndex, LockIndex uint64
@@ -50,7 +53,7 @@ type Pair struct {
 }
 
 const (
-	requestTimeout = 15 * time.Second // for a request, in addition to the time that it blocks
+	requestTimeout = 15 * time.Second // per request, in addition to the blocking time
 	longWait       = 5 * time.Minute
 	retryPause     = time.Second
 )
@@ -60,8 +63,8 @@ func KVPath(key string) string {
 	return "/v1/kv/" + (&url.URL{Path: strings.TrimPrefix(key, "/")}).EscapedPath()
 }
 
-// get sends a query that blocks for at most wait while its index is still index; with index 0 it does not block. Status 404 of a KV
-// query is an empty list.
+// get sends a blocking query that waits up to wait for the index to change. If index is 0, the
+// query does not block. A 404 response to a KV query is treated as an empty list.
 func get(ctx context.Context, agent Agent, path string, query url.Values, index uint64, wait time.Duration) (Answer, error) {
 	q := url.Values{}
 	for name, values := range query {
@@ -84,11 +87,12 @@ func get(ctx context.Context, agent Agent, path string, query url.Values, index 
 	case a.Status != http.StatusOK:
 		return a, &StatusError{a.Status, string(a.Body)}
 	}
-	a.Index = max(a.Index, 1) // the next query has to block
+	a.Index = max(a.Index, 1) // ensure that the next query blocks
 	return a, nil
 }
 
-// write sends a change and decodes its answer. It is not interrupted when ctx ends, so that the caller knows what it has to undo.
+// write sends a write request and decodes the response. It ignores cancellation of ctx, so that the
+// caller always knows what to undo.
 func write[T any](ctx context.Context, agent Agent, method, path string, query url.Values, body []byte) (result T, err error) {
 	ctx, cancel := context.WithTimeout(context.WithoutCancel(ctx), requestTimeout)
 	defer cancel()
@@ -102,10 +106,10 @@ func write[T any](ctx context.Context, agent Agent, method, path string, query u
 	return Decode[T](a.Body)
 }
 
-// Decode decodes the JSON of an answer.
+// Decode decodes a JSON response body.
 func Decode[T any](body []byte) (v T, err error) {
 	if err := json.Unmarshal(body, &v); err != nil {
-		return v, fmt.Errorf("unexpected answer of the agent: %w", err)
+		return v, fmt.Errorf("unexpected response from the agent: %w", err)
 	}
 	return v, nil
 }

@@ -15,43 +15,45 @@ import (
 	"holdfast.dev/holdfast/internal/base/wait"
 )
 
-// The flags with which Consul's client marks the entries of a lock and of a semaphore.
+// Consul's client marks lock and semaphore entries with these flags.
 const (
 	mutexFlags     = 0x2ddccbc058a50c18
 	semaphoreFlags = 0xe0f69a2baa414de0
 )
 
-// ErrNotAcquired means that the timeout has passed or the context has ended before the lock was free.
+// ErrNotAcquired means that the timeout expired or the context was canceled before the lock became
+// available.
 var ErrNotAcquired = errors.New("the lock was not acquired")
 
-var errTaken = errors.New("the session does not hold it any more")
+var errTaken = errors.New("the session no longer holds the lock")
 
-// LockOptions describe a lock.
+// LockOptions describes a lock.
 type LockOptions struct {
 	Prefix         string
-	Limit          int           // number of holders; above 1 the lock is a semaphore
-	Name           string        // of the session
-	Timeout        time.Duration // for the wait; 0: none. One attempt is always made
-	MonitorRetries int           // server errors in a row that do not count as the loss of the lock
+	Limit          int           // maximum number of holders; a value above 1 selects a semaphore
+	Name           string        // session name
+	Timeout        time.Duration // maximum wait, or 0 for no limit; at least one attempt is always made
+	MonitorRetries int           // consecutive server errors to tolerate before the lock counts as lost
 }
 
 // Key returns the key of the lock's main entry.
 func (o LockOptions) Key() string { return path.Join(strings.Trim(o.Prefix, "/"), ".lock") }
 
-// protocol is the difference between a mutex and a semaphore. Its methods decide on entries, which were read from the lock.
+// protocol abstracts the differences between a mutex and a semaphore. Its methods operate on the
+// lock's KV entries, which the caller has read.
 type protocol interface {
-	// held reports whether this session is a holder, and whether there is room for another. An error means that the entries are not those
-	// of this kind of lock.
+	// held reports whether this session holds the lock and whether a slot is free. It returns an
+	// error if the entries belong to a different kind of lock.
 	held(entries []Pair) (held, free bool, err error)
-	// take tries once to become a holder.
+	// take makes one attempt to acquire the lock.
 	take(ctx context.Context, entries []Pair) (bool, error)
-	// give gives up this session's place, if it has one.
+	// give releases this session's slot, if it holds one.
 	give(ctx context.Context) error
 	// unused reports whether the lock has no holder.
 	unused(entries []Pair) bool
 }
 
-// Lock is a mutex or a place in a semaphore, with its session.
+// Lock is a held mutex or semaphore slot, together with its session.
 type Lock struct {
 	agent   Agent
 	o       LockOptions
@@ -63,7 +65,8 @@ type Lock struct {
 	owned sync.WaitGroup
 }
 
-// Acquire waits for a lock. The caller has to call Release. After an error nothing is left to release.
+// Acquire blocks until it acquires the lock. On success, the caller must call Release. On error,
+// there is nothing to release.
 func Acquire(ctx context.Context, agent Agent, o LockOptions) (*Lock, error) {
 	session, err := createSession(ctx, agent, o.Name)
 	if err != nil {
@@ -89,7 +92,7 @@ func Acquire(ctx context.Context, agent Agent, o LockOptions) (*Lock, error) {
 		l.owned.Go(func() { l.lose(l.monitor(l.alive)) })
 		return l, nil
 	}
-	_ = l.Release(ctx) // what remains ends with the session's TTL
+	_ = l.Release(ctx) // anything left over expires with the session
 	return nil, err
 }
 
@@ -109,7 +112,7 @@ func (l *Lock) await(ctx context.Context) error {
 			return err
 		}
 		index, wait = next, longWait
-		if free { // another contender was faster, or the lock-delay of an ended session runs: its end changes no entry
+		if free { // another contender won, or a lock-delay is in effect, whose expiry does not wake a blocking query
 			wait = retryPause
 		}
 		if l.o.Timeout > 0 {
@@ -141,7 +144,7 @@ func (l *Lock) monitor(ctx context.Context) error {
 	}
 }
 
-// entries reads the main entry and, for a semaphore, the entries of the contenders beside it.
+// entries reads the main entry and, for a semaphore, the contender entries.
 func (l *Lock) entries(ctx context.Context, index uint64, wait time.Duration) ([]Pair, uint64, error) {
 	key, q := l.o.Key(), url.Values{"consistent": {""}}
 	if l.o.Limit > 1 {
@@ -164,23 +167,23 @@ func (l *Lock) main(entries []Pair) Pair {
 	return Pair{}
 }
 
-// put writes an entry under a condition: acquire, release or cas.
+// put writes an entry conditionally. The condition is acquire, release or cas.
 func (l *Lock) put(ctx context.Context, key string, flags uint64, condition, operand string, value []byte) (bool, error) {
 	return write[bool](ctx, l.agent, http.MethodPut, KVPath(key), url.Values{"flags": {strconv.FormatUint(flags, 10)}, condition: {operand}}, value)
 }
 
-// Lost is closed when the lock is lost, or can no longer be confirmed.
+// Lost returns a channel that is closed when the lock is lost or can no longer be confirmed.
 func (l *Lock) Lost() <-chan struct{} { return l.alive.Done() }
 
-// Cause returns why Lost was closed.
+// Cause returns the reason why the lock was lost.
 func (l *Lock) Cause() error { return context.Cause(l.alive) }
 
-// Release gives the lock up and ends its session. It is not interrupted when ctx ends.
+// Release releases the lock and destroys its session. It ignores cancellation of ctx.
 func (l *Lock) Release(ctx context.Context) error {
 	ctx = context.WithoutCancel(ctx)
 	l.lose(nil)
 	l.owned.Wait()
-	err := l.kind.give(ctx) // first, because a session that ends with a lock blocks the key for its lock-delay
+	err := l.kind.give(ctx) // release first: destroying a session that holds a lock triggers the lock-delay
 	_, ended := write[bool](ctx, l.agent, http.MethodPut, "/v1/session/destroy/"+url.PathEscape(l.session), nil, nil)
 	if err != nil {
 		return err

@@ -12,8 +12,9 @@ import (
 	"strconv"
 )
 
-// semaphore is a lock with several holders. Its main entry lists them and is changed by check-and-set. Each holder has also acquired an entry
-// with the name of its session, so that the others see when that session ends.
+// semaphore is a lock with several holders. Its main entry lists the holders and is updated with
+// check-and-set. Each holder also acquires an entry named after its session, so that other
+// contenders can detect when the session is invalidated.
 type semaphore struct{ *Lock }
 
 // holders is the value of a semaphore's main entry.
@@ -24,7 +25,7 @@ type holders struct {
 
 func (s semaphore) contender() string { return path.Join(path.Dir(s.o.Key()), s.session) }
 
-// holders returns the value of the main entry, without holders whose session has ended.
+// holders returns the value of the main entry, omitting holders whose sessions were invalidated.
 func (s semaphore) holders(entries []Pair) (holders, error) {
 	main, h := s.main(entries), holders{Limit: s.o.Limit}
 	if main.ModifyIndex != 0 && main.Flags != semaphoreFlags {
@@ -34,7 +35,7 @@ func (s semaphore) holders(entries []Pair) (holders, error) {
 	if len(main.Value) > 0 {
 		var err error
 		if h, err = Decode[holders](main.Value); err != nil {
-			return h, fmt.Errorf("the value of %s is not that of a semaphore: %w", main.Key, err)
+			return h, fmt.Errorf("%s does not contain a valid semaphore: %w", main.Key, err)
 		}
 	}
 	if h.Limit != s.o.Limit {

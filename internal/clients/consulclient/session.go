@@ -14,7 +14,7 @@ import (
 
 const sessionTTL = 15 * time.Second
 
-var errSessionEnded = errors.New("the session has ended")
+var errSessionEnded = errors.New("the session was invalidated")
 
 func createSession(ctx context.Context, agent Agent, name string) (id string, err error) {
 	body, err := json.Marshal(struct{ Name, TTL string }{name, sessionTTL.String()})
@@ -23,7 +23,7 @@ func createSession(ctx context.Context, agent Agent, name string) (id string, er
 	}
 	created, err := write[struct{ ID string }](ctx, agent, http.MethodPut, "/v1/session/create", nil, body)
 	if err == nil && created.ID == "" {
-		err = errors.New("the answer has no ID")
+		err = errors.New("the response contains no session ID")
 	}
 	if err != nil {
 		return "", fmt.Errorf("failed to create session: %w", err)
@@ -31,8 +31,9 @@ func createSession(ctx context.Context, agent Agent, name string) (id string, er
 	return created.ID, nil
 }
 
-// keepSession renews a session until ctx ends, the session has ended, or its TTL has passed without a renewal. Servers wait twice the TTL, so
-// a holder that is cut off stops its child before the lock is given to another.
+// keepSession renews a session until ctx is done, the session is invalidated, or one TTL passes
+// without a successful renewal. Servers wait twice the TTL, so a partitioned holder stops its child
+// process before another contender can acquire the lock.
 func keepSession(ctx context.Context, agent Agent, id string) error {
 	expires, next := time.Now().Add(sessionTTL), sessionTTL/3
 	for wait.For(ctx, next) {

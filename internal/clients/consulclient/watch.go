@@ -19,18 +19,19 @@ import (
 
 const longestPause = 30 * time.Second
 
-// Watch follows one view of an agent's data. It is not safe for concurrent use.
+// Watch monitors one view of an agent's data. It is not safe for concurrent use.
 type Watch struct {
 	kind, path string
 	query      url.Values
 
 	index     uint64
-	last      []byte // the previous view; nil before the first
+	last      []byte // previous view; nil until the first response
 	lastEvent string
 }
 
-// NewWatch returns a watch of one of Consul's types. params has Consul's parameters: key, prefix, service, tag, passingonly, state, name and
-// filter. A parameter that the type does not take is an error.
+// NewWatch returns a watch of the given Consul watch type. params holds Consul's parameters: key,
+// prefix, service, tag, passingonly, state, name and filter. NewWatch returns an error for a
+// parameter that the type does not support.
 func NewWatch(kind string, params url.Values) (*Watch, error) {
 	w := &Watch{kind: kind, query: url.Values{}}
 	required, optional := "", []string{"filter"}
@@ -76,13 +77,14 @@ func NewWatch(kind string, params url.Values) (*Watch, error) {
 	return w, nil
 }
 
-// consulText is an error with Consul's text.
+// consulText is an error whose message matches Consul's.
 type consulText string
 
 func (t consulText) Error() string { return string(t) }
 
-// Next returns the view as compact JSON, and its index: at once the first time, afterwards when the view has changed. It reports temporary
-// errors to retrying and tries again.
+// Next returns the view as compact JSON, along with its index. The first call returns immediately,
+// and later calls block until the view changes. On a temporary error, Next calls retrying and tries
+// again.
 func (w *Watch) Next(ctx context.Context, agent Agent, retrying func(err error, after time.Duration)) (view []byte, index uint64, err error) {
 	backoff := wait.Backoff{First: retryPause, Limit: longestPause}
 	for failures := 0; ; {
@@ -112,7 +114,8 @@ func (w *Watch) Next(ctx context.Context, agent Agent, retrying func(err error, 
 	}
 }
 
-// view converts an answer to the JSON that Consul gives to a handler; nil if there is no new event.
+// view converts a response to the JSON that Consul passes to a watch handler. It returns nil if
+// there are no new events.
 func (w *Watch) view(body []byte) ([]byte, error) {
 	switch w.kind {
 	case "key", "keyprefix":
@@ -134,7 +137,7 @@ func (w *Watch) view(body []byte) ([]byte, error) {
 	return json.Marshal(view)
 }
 
-// newEvents returns the events that follow the last one that was returned.
+// newEvents returns the events that have not been returned yet.
 func (w *Watch) newEvents(body []byte) ([]byte, error) {
 	ids, err := Decode[[]struct{ ID string }](body)
 	if err != nil {

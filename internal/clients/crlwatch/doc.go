@@ -1,11 +1,14 @@
-// Package crlwatch follows the revocations of authorities from a host outside the cluster, for programs that let clients in by certificates.
+// Package crlwatch tracks certificate revocations from a host outside the cluster, for programs
+// that authenticate clients by certificate.
 //
-// Job: read the signed revocation lists at the members' public ports, say of a certificate whether it is revoked, and tell when a list has
-// changed or nothing was heard for too long. The lists are public, so the host needs neither a right nor a certificate in the cluster. Not its
-// job: verifying chains (authn, or the program itself), requests and connections (adminapi), cutting connections (who follows).
+// A Follower polls signed CRLs from the members' public ports. It reports whether a certificate is
+// revoked, when a CRL changes, and when the cluster has been unreachable for too long. CRLs are
+// public, so the host needs no permissions or client certificate. The caller verifies certificate
+// chains, provides the HTTP client, and closes connections that use revoked certificates.
 //
-// Invariants: the zero answer is a refusal: a certificate passes only while the list of its issuer is known and was confirmed within the limit. A
-// list counts only if its issuer has signed it, and an older one never replaces a newer one.
+// The package fails closed: it accepts a certificate only if the issuer's CRL is known and was
+// confirmed within Options.Limit. A CRL must be signed by its issuer, and an older CRL never
+// replaces a newer one.
 //
-// Lock order: Follower.mu only, and no hook is called under it.
+// Follower.mu is the only lock. Callbacks are never invoked while it is held.
 package crlwatch

@@ -19,62 +19,63 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// The reasons why a certificate does not pass.
+// Errors returned for a rejected certificate.
 var (
 	ErrRevoked = fault.New(fault.Denied, "the certificate is revoked")
-	// ErrForeign is returned for an issuer whose revocations are not followed.
-	ErrForeign = fault.New(fault.Denied, "the certificate is of an authority whose revocations are not followed here")
-	// ErrSilent is returned while nothing was heard of the cluster for too long.
-	ErrSilent = fault.New(fault.Unavailable, "the Holdfast cluster does not answer, so it is not known whether the certificate is revoked")
+	// ErrForeign is returned for a certificate from an issuer whose CRLs are not tracked.
+	ErrForeign = fault.New(fault.Denied, "the certificate is from a CA whose revocations this host does not track")
+	// ErrSilent is returned while the cluster has been unreachable for longer than the limit.
+	ErrSilent = fault.New(fault.Unavailable, "the Holdfast cluster is not responding, so the revocation status of the certificate is unknown")
 )
 
 const (
-	// Limit is how long an answer of the cluster counts, by default.
+	// Limit is the default time for which a response from the cluster remains valid.
 	Limit = 30 * time.Second
 
-	pollEvery  = 400 * time.Millisecond // between two looks at a list; most answers are "not modified"
-	trustEvery = time.Minute            // between two looks at the names and certificates of an authority
-	pauseAfter = time.Second            // after a failure
+	pollEvery  = 400 * time.Millisecond // CRL polling interval; most responses are "not modified"
+	trustEvery = time.Minute            // refresh interval for a CA's names and certificates
+	pauseAfter = time.Second            // retry delay after a failure
 )
 
-// Source reads the lists of one authority. *adminclient.Lister is one.
+// Source fetches the CRLs of one CA. It is implemented by *adminclient.Lister.
 type Source interface {
 	Trust(ctx context.Context) (pkitypes.Trust, error)
 	List(ctx context.Context, name string, known adminclient.ListVersion) (der []byte, now adminclient.ListVersion, err error)
 	Close()
 }
 
-// Options configure a Follower. All fields are required but Changed.
+// Options configures a Follower. All fields except Changed are required.
 type Options struct {
-	// Origins say where each authority is. They are called before each look, because members come and go.
+	// Origins return the location of each CA. They are called before every poll, because cluster
+	// membership can change.
 	Origins []func() (pkitypes.Origin, error)
 	Open    func(pkitypes.Origin) Source
 	Limit   time.Duration
-	Now     func() time.Time // with a monotonic clock
+	Now     func() time.Time // must include a monotonic clock reading
 	Log     *slog.Logger
-	Changed func() // called when certificates were revoked
+	Changed func() // called when new revocations are detected
 }
 
-// Follower knows what some authorities have revoked. Safe for concurrent use.
+// Follower tracks the revocations of a set of CAs. It is safe for concurrent use.
 type Follower struct {
 	o       Options
 	started time.Time
 
 	mu      sync.RWMutex
-	issuers map[string]*issuer // by ca.KeyDigest
-	reasons []error            // why an authority does not answer now, by the index of Origins; nil: it does
+	issuers map[string]*issuer // keyed by certs.KeyDigest
+	reasons []error            // current error for each entry in Origins; nil if the CA is reachable
 }
 
-// issuer is what is known of an issuing certificate.
+// issuer holds the revocation state of one issuing certificate.
 type issuer struct {
-	*list           // the full one
-	delta *list     // nil: none was read
-	later serials   // from delta lists, and not in the full one
-	from  int       // index of Origins
-	heard time.Time // when a member last confirmed that these are all
+	*list           // full CRL
+	delta *list     // nil if no delta CRL has been read
+	later serials   // serial numbers that appear only in delta CRLs
+	from  int       // index into Origins
+	heard time.Time // when a member last confirmed that the CRLs are current
 }
 
-// New returns a Follower. Run lets it follow.
+// New returns a Follower. Call Run to start it.
 func New(o Options) *Follower {
 	f := &Follower{o: o, started: o.Now(), issuers: map[string]*issuer{}, reasons: make([]error, len(o.Origins))}
 	for i := range f.reasons {
@@ -83,9 +84,10 @@ func New(o Options) *Follower {
 	return f
 }
 
-var errStarting = fault.New(fault.Unavailable, "no member was reached yet")
+var errStarting = fault.New(fault.Unavailable, "no member has been reached yet")
 
-// Run follows until ctx ends. It calls ready when each authority has answered, or has failed to once.
+// Run polls the CAs until ctx is done. It calls ready once the first attempt for every CA has
+// succeeded or failed.
 func (f *Follower) Run(ctx context.Context, ready func()) {
 	var first, work sync.WaitGroup
 	first.Add(len(f.o.Origins))
@@ -99,14 +101,15 @@ func (f *Follower) Run(ctx context.Context, ready func()) {
 	work.Wait()
 }
 
-// Check returns nil if a certificate is not revoked, as far as a cluster that answered within the limit knows.
+// Check returns nil if the cluster has responded within the limit and the certificate is not
+// revoked.
 func (f *Follower) Check(c policy.Certificate) error {
 	f.mu.RLock()
 	defer f.mu.RUnlock()
 	now := f.o.Now()
 	i := f.issuers[c.Issuer]
 	if i == nil {
-		if slices.ContainsFunc(f.reasons, func(why error) bool { return why != nil }) { // the issuer may be of an authority that was not reached yet
+		if slices.ContainsFunc(f.reasons, func(why error) bool { return why != nil }) { // the issuer may belong to a CA that has not been reached yet
 			return silent(now.Sub(f.started))
 		}
 		return ErrForeign
@@ -123,12 +126,12 @@ func (f *Follower) Check(c policy.Certificate) error {
 	return nil
 }
 
-// silent returns ErrSilent. The reason is in the log only: clients see this text.
+// silent returns ErrClusterUnreachable. Clients see this error, so the cause is only logged.
 func silent(since time.Duration) error {
-	return ErrSilent.WithHint("no answer for %s", since.Round(time.Second))
+	return ErrSilent.WithHint("no response for %s", since.Round(time.Second))
 }
 
-// CheckLeaf does the same for a certificate whose issuer is found by its signature.
+// CheckLeaf is like Check, but identifies the issuer by verifying the certificate's signature.
 func (f *Follower) CheckLeaf(cert *x509.Certificate) error {
 	f.mu.RLock()
 	var named []*x509.Certificate
@@ -143,26 +146,26 @@ func (f *Follower) CheckLeaf(cert *x509.Certificate) error {
 			return f.Check(certs.Name(cert, issuer))
 		}
 	}
-	return f.Check(policy.Certificate{}) // of no issuer that is known
+	return f.Check(policy.Certificate{}) // unknown issuer
 }
 
-// link is what is known of one authority.
+// link holds the polling state for one CA.
 type link struct {
-	at     int // index of Origins
+	at     int // index into Origins
 	origin pkitypes.Origin
 	source Source
 	lists  map[string]known // by name
 }
 
-// known is the list that was last served under a name.
+// known identifies the CRL that was last served under a name.
 type known struct {
 	version adminclient.ListVersion
-	signer  string // ca.KeyDigest
+	signer  string // certs.KeyDigest of the signer
 	delta   adminclient.ListVersion
-	base    string // of that delta list
+	base    string // base of the last delta CRL
 }
 
-// follow reads the lists of one authority.
+// follow polls the CRLs of one CA.
 func (f *Follower) follow(ctx context.Context, at int, looked func()) {
 	l := &link{at: at, lists: map[string]known{}}
 	for ctx.Err() == nil {
@@ -178,7 +181,7 @@ func (f *Follower) follow(ctx context.Context, at int, looked func()) {
 	}
 }
 
-// report keeps the reason of a failure, and logs each once.
+// report records the latest error for a CA, and logs each distinct error once.
 func (f *Follower) report(ctx context.Context, at int, err error) {
 	if ctx.Err() != nil {
 		return
@@ -189,13 +192,13 @@ func (f *Follower) report(ctx context.Context, at int, err error) {
 	f.mu.Unlock()
 	switch {
 	case err != nil && (before == nil || before.Error() != err.Error()):
-		f.o.Log.Warn("revocations cannot be followed now; if that lasts, clients are refused", "limit", f.o.Limit, "error", err, "hint", fault.From(err).Hint)
+		f.o.Log.Warn("cannot fetch CRLs; clients will be rejected if this persists", "limit", f.o.Limit, "error", err, "hint", fault.From(err).Hint)
 	case err == nil && before != nil:
-		f.o.Log.Info("following revocations", "authority", at+1)
+		f.o.Log.Info("tracking revocations", "authority", at+1)
 	}
 }
 
-// session follows an authority for trustEvery, or until something fails.
+// session polls a CA until trustEvery has elapsed or an error occurs.
 func (f *Follower) session(ctx context.Context, l *link, looked func()) error {
 	origin, err := f.o.Origins[l.at]()
 	if err != nil {
@@ -216,20 +219,20 @@ func (f *Follower) session(ctx context.Context, l *link, looked func()) error {
 	}
 	certificates, err := certs.ParseCertificates([]byte(trust.CA))
 	if err != nil {
-		return fmt.Errorf("the certificates of %s: %w", origin.Authority, err)
+		return fmt.Errorf("CA certificates of %s: %w", origin.Authority, err)
 	}
 	for end := f.o.Now().Add(trustEvery); f.o.Now().Before(end) && ctx.Err() == nil; wait.For(ctx, pollEvery) {
 		if now, err := f.o.Origins[l.at](); err == nil && !reflect.DeepEqual(now, origin) {
-			return nil // members have changed, or another cluster has taken over
+			return nil // the membership changed, or a failover occurred
 		}
 		var signers []string
 		for _, name := range trust.Lists {
 			before := l.lists[name]
 			if err := f.update(ctx, l, name, slices.Contains(trust.Deltas, name), certificates); err != nil {
-				return fmt.Errorf("the revocation list of %s: %w", name, err)
+				return fmt.Errorf("CRL of %s: %w", name, err)
 			}
 			if signer := l.lists[name].signer; before.signer != "" && before.signer != signer {
-				return nil // the authority was replaced: the names have changed
+				return nil // the CA was rotated, which changes the CRL names
 			}
 			signers = append(signers, l.lists[name].signer)
 		}
@@ -240,7 +243,8 @@ func (f *Follower) session(ctx context.Context, l *link, looked func()) error {
 	return nil
 }
 
-// update reads what is new of the lists of a name. With delta lists, it reads the full one only when their base changes.
+// update fetches any changes to the named CRL. If delta CRLs are enabled, it fetches the full CRL
+// only when their base changes.
 func (f *Follower) update(ctx context.Context, l *link, name string, deltas bool, certificates []*x509.Certificate) error {
 	now := l.lists[name]
 	defer func() { l.lists[name] = now }()
@@ -263,11 +267,12 @@ func (f *Follower) update(ctx context.Context, l *link, name string, deltas bool
 		if delta.base == nil {
 			return errKind
 		}
-		complete, err := f.add(delta) // at once: the full list may take seconds
+		complete, err := f.add(delta) // apply immediately, because fetching the full CRL may take seconds
 		if err != nil {
 			return err
 		}
-		// Numbers alone do not show that another base fits: a restored cluster uses them again.
+		// CRL numbers alone do not prove that the base matches, because a restored cluster reuses
+		// them.
 		if !complete || now.signer != certs.KeyDigest(delta.cert) || now.base != delta.base.String() {
 			if err := f.updateFull(ctx, l, name, &now, certificates); err != nil {
 				return err
@@ -282,7 +287,7 @@ func (f *Follower) update(ctx context.Context, l *link, name string, deltas bool
 	return nil
 }
 
-// updateFull reads the full list of a name, if it is not the known one.
+// updateFull fetches the named full CRL if it has changed.
 func (f *Follower) updateFull(ctx context.Context, l *link, name string, now *known, certs []*x509.Certificate) error {
 	der, version, err := l.source.List(ctx, name, now.version)
 	if err != nil || der == nil {
@@ -296,14 +301,14 @@ func (f *Follower) updateFull(ctx context.Context, l *link, name string, now *kn
 }
 
 var (
-	errEarlier = fault.New(fault.Unsupported, "the member is of an earlier release, which does not say what its revocation lists are").WithHint("upgrade the cluster first")
-	errSigner  = fault.New(fault.Unavailable, "it is not signed by an authority of yours")
-	errOlder   = fault.New(fault.Unavailable, "the member has an older one than is known already")
-	errKind    = fault.New(fault.Unavailable, "a delta list came for a full one, or the other way round")
-	errBase    = fault.New(fault.Unavailable, "the delta list does not fit the full one")
+	errEarlier = fault.New(fault.Unsupported, "the member runs an older release that does not advertise its CRLs").WithHint("upgrade the cluster first")
+	errSigner  = fault.New(fault.Unavailable, "the CRL is not signed by a named CA")
+	errOlder   = fault.New(fault.Unavailable, "the member served an older CRL than the one already loaded")
+	errKind    = fault.New(fault.Unavailable, "received a delta CRL instead of a full CRL, or vice versa")
+	errBase    = fault.New(fault.Unavailable, "the delta CRL does not match the full CRL")
 )
 
-// take puts a full list in force, and returns the digest of its issuer.
+// take applies a full CRL and returns the key digest of its issuer.
 func (f *Follower) take(at int, der []byte, certificates []*x509.Certificate) (string, error) {
 	full, err := parseList(der, certificates)
 	if err != nil {
@@ -315,7 +320,7 @@ func (f *Follower) take(at int, der []byte, certificates []*x509.Certificate) (s
 	digest := certs.KeyDigest(full.cert)
 	f.mu.Lock()
 	i := f.issuers[digest]
-	if i == nil { // nothing passes before confirm
+	if i == nil { // certificates are rejected until confirm is called
 		i = &issuer{later: serials{}}
 		f.issuers[digest] = i
 	}
@@ -337,7 +342,8 @@ func (f *Follower) take(at int, der []byte, certificates []*x509.Certificate) (s
 	return digest, nil
 }
 
-// add puts the revocations of a delta list in force, and reports whether it completes the full list that is known.
+// add applies the revocations in a delta CRL, and reports whether the loaded full CRL is a valid
+// base for it.
 func (f *Follower) add(delta *list) (complete bool, err error) {
 	f.mu.Lock()
 	i := f.issuers[certs.KeyDigest(delta.cert)]
@@ -362,7 +368,7 @@ func (f *Follower) add(delta *list) (complete bool, err error) {
 	return complete, err
 }
 
-// confirm notes that a member has just confirmed the list of an issuer.
+// confirm records that a member has just confirmed an issuer's CRL.
 func (f *Follower) confirm(digest string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()
@@ -371,7 +377,7 @@ func (f *Follower) confirm(digest string) {
 	}
 }
 
-// keepOnly forgets the issuers that the authority has replaced for good.
+// keepOnly removes the issuers that the CA has retired after a rotation.
 func (f *Follower) keepOnly(at int, digests []string) {
 	f.mu.Lock()
 	defer f.mu.Unlock()

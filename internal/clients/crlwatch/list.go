@@ -13,9 +13,10 @@ import (
 	tags "golang.org/x/crypto/cryptobyte/asn1"
 )
 
-var errMalformed = errors.New("malformed revocation list")
+var errMalformed = errors.New("malformed CRL")
 
-// serials is a set of serial numbers, by digests of their text in policy.Certificate: those have one size and no pointers.
+// serials is a set of serial numbers. It stores digests of the text form used in
+// policy.Certificate, because digests have a fixed size and contain no pointers.
 type serials map[[16]byte]struct{}
 
 func digestOf(serial []byte) [16]byte {
@@ -28,22 +29,23 @@ func (s serials) has(serial string) bool {
 	return ok
 }
 
-// list is a revocation list whose signature is good.
+// list is a CRL whose signature has been verified.
 type list struct {
-	cert    *x509.Certificate // of its issuer
+	cert    *x509.Certificate // issuer certificate
 	number  *big.Int
-	base    *big.Int // of a delta list: the number of the oldest full list that it completes
+	base    *big.Int // for a delta CRL, the number of the oldest full CRL that it applies to
 	made    time.Time
 	serials serials
 }
 
-// olderThan compares number and date. A cluster that was restored from a backup may have a lower number, but then its list is younger.
+// olderThan reports whether l is older than other by both number and date. After a restore from
+// backup, a newer CRL may have a lower number, but it has a later date.
 func (l *list) olderThan(other *list) bool {
 	number, date := l.number.Cmp(other.number), l.made.Compare(other.made)
 	return number <= 0 && date <= 0 && (number < 0 || date < 0)
 }
 
-// parseList reads a list that one of certs has signed.
+// parseList parses a CRL and verifies that one of certs signed it.
 func parseList(der []byte, certs []*x509.Certificate) (*list, error) {
 	head, lines, err := splitList(der)
 	if err != nil {
@@ -51,7 +53,7 @@ func parseList(der []byte, certs []*x509.Certificate) (*list, error) {
 	}
 	k := slices.IndexFunc(certs, func(c *x509.Certificate) bool { return head.CheckSignatureFrom(c) == nil })
 	if k < 0 {
-		return nil, errSigner.WithHint("the cluster's own issuers cannot be followed: use an authority of `holdfast ca init`")
+		return nil, errSigner.WithHint("the cluster's built-in CAs are not supported; use a CA created with `holdfast ca init`")
 	}
 	l := &list{cert: certs[k], number: head.Number, made: head.ThisUpdate, serials: serials{}}
 	for _, e := range head.Extensions {
@@ -74,7 +76,8 @@ func parseList(der []byte, certs []*x509.Certificate) (*list, error) {
 	return l, nil
 }
 
-// splitList has x509 parse a list without its lines, for each of which it would keep hundreds of bytes.
+// splitList separates the entries from a CRL and parses only the remainder with crypto/x509, which
+// would allocate hundreds of bytes per entry.
 func splitList(der cryptobyte.String) (head *x509.RevocationList, lines cryptobyte.String, err error) {
 	var outer, signed, body cryptobyte.String
 	if !der.ReadASN1(&outer, tags.SEQUENCE) || !outer.ReadASN1Element(&signed, tags.SEQUENCE) {
@@ -105,6 +108,6 @@ func splitList(der cryptobyte.String) (head *x509.RevocationList, lines cryptoby
 	if head.Number == nil || head.NextUpdate.IsZero() || len(head.RevokedCertificateEntries) > 0 {
 		return nil, nil, errMalformed
 	}
-	head.RawTBSRevocationList = signed // the signature is over the lines too
+	head.RawTBSRevocationList = signed // the signature also covers the entries
 	return head, lines, nil
 }

@@ -1,10 +1,11 @@
-// Package dockerauthz is an authorization plugin for Docker Engine: dockerd asks it about every request.
+// Package dockerauthz implements an authorization plugin for Docker Engine. dockerd consults the
+// plugin for every request, using JSON over a Unix socket.
 //
-// Job: dockerd's plugin protocol, which is JSON over a unix socket; refuse TLS clients whose certificate has expired, is revoked, or may not be known
-// to be good; rules for each user. Not its job: revocations themselves (revoked), the socket, its permissions and the files (cmd).
+// The plugin applies per-user rules, and denies TLS clients whose certificate is expired, is
+// revoked, or has an unknown revocation status. Package crlwatch tracks revocations. The caller
+// creates the socket and loads the files.
 //
-// Invariants: what cannot be decided is refused, with a reason that docker shows. Requests without a certificate come from the engine's local socket:
-// whoever may open it is root anyway, so they pass, also while the cluster is away, and are logged.
-//
-// Lock order: none.
+// The plugin fails closed, with a reason that the Docker client displays. Requests without a
+// certificate come from the engine's local socket, and access to that socket is already equivalent
+// to root. Such requests are logged and allowed, even while the cluster is unreachable.
 package dockerauthz

@@ -16,14 +16,14 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// Options are what a Plugin asks. All fields are required.
+// Options configures a Plugin. All fields are required.
 type Options struct {
-	Revoked func(leaf *x509.Certificate) error // nil: it is not revoked
+	Revoked func(leaf *x509.Certificate) error // returns nil if the certificate is not revoked
 	Now     func() time.Time
 	Log     *slog.Logger
 }
 
-// Plugin decides about the requests to an engine. Safe for concurrent use.
+// Plugin authorizes requests to a Docker Engine. It is safe for concurrent use.
 type Plugin struct {
 	o     Options
 	rules atomic.Pointer[Rules]
@@ -32,10 +32,10 @@ type Plugin struct {
 // New returns a plugin that has no rules yet.
 func New(o Options) *Plugin { return &Plugin{o: o} }
 
-// SetRules replaces the rules; nil: every client with a good certificate may do everything.
+// SetRules replaces the rules. If r is nil, every client with a valid certificate has full access.
 func (p *Plugin) SetRules(r *Rules) { p.rules.Store(r) }
 
-// request is the part of dockerd's question that counts.
+// request holds the fields of dockerd's authorization request that the plugin uses.
 type request struct {
 	User                    string // common name
 	UserAuthNMethod         string // "TLS" or empty
@@ -51,7 +51,8 @@ type answer struct {
 
 const (
 	mediaType = "application/vnd.docker.plugins.v1.2+json"
-	// maxQuestion bounds a question: dockerd sends bodies of up to 1 MiB along, in base64.
+	// maxQuestion limits the size of an authorization request. dockerd includes base64-encoded
+	// request bodies of up to 1 MiB.
 	maxQuestion = 8 << 20
 )
 
@@ -64,13 +65,13 @@ func (p *Plugin) Handler() http.Handler {
 	mux.HandleFunc("POST /AuthZPlugin.AuthZReq", func(w http.ResponseWriter, r *http.Request) {
 		var q request
 		if err := json.NewDecoder(http.MaxBytesReader(w, r.Body, maxQuestion)).Decode(&q); err != nil {
-			p.o.Log.Error("dockerd's question cannot be read", "error", err)
-			reply(w, answer{Msg: "dockerd's question to the plugin cannot be read: " + err.Error()})
+			p.o.Log.Error("the authorization request from dockerd cannot be read", "error", err)
+			reply(w, answer{Msg: "the authorization request from dockerd cannot be read: " + err.Error()})
 			return
 		}
 		reply(w, p.decide(q))
 	})
-	mux.HandleFunc("POST /AuthZPlugin.AuthZRes", func(w http.ResponseWriter, r *http.Request) { // the request was allowed before
+	mux.HandleFunc("POST /AuthZPlugin.AuthZRes", func(w http.ResponseWriter, r *http.Request) { // the request has already been authorized
 		io.Copy(io.Discard, r.Body) //nolint:errcheck // dockerd waits for its question to be read
 		reply(w, answer{Allow: true})
 	})
@@ -82,11 +83,12 @@ func reply(w http.ResponseWriter, v any) {
 	json.NewEncoder(w).Encode(v) //nolint:errcheck // dockerd refuses a request without an answer
 }
 
-// decide answers one question, and logs it unless a known user only looks.
+// decide authorizes one request. It logs the decision, except for allowed read-only requests from
+// authenticated users.
 func (p *Plugin) decide(q request) answer {
 	log := p.o.Log.With("method", q.RequestMethod, "uri", cut(q.RequestURI))
 	at, _ := routed(q.RequestURI)
-	ping := at == "/_ping" // docker's client sends several before each command
+	ping := at == "/_ping" // the Docker client sends several pings before each command
 	if len(q.RequestPeerCertificates) == 0 && q.User == "" && q.UserAuthNMethod == "" {
 		if !ping {
 			log.Info("allowed", "from", "local socket")
@@ -104,7 +106,7 @@ func (p *Plugin) decide(q request) answer {
 	}
 	log = log.With("user", who)
 	if err == nil && !p.rules.Load().Allow(who, q.RequestMethod, q.RequestURI) {
-		err = fmt.Errorf("the rules of this engine do not let %s do this (%s %s)", cmp.Or(who, "a client without a common name"), q.RequestMethod, cut(q.RequestURI))
+		err = fmt.Errorf("this engine's rules do not allow %s to make this request (%s %s)", cmp.Or(who, "a client without a common name"), q.RequestMethod, cut(q.RequestURI))
 	}
 	if err != nil {
 		text := err.Error()
@@ -122,7 +124,8 @@ func (p *Plugin) decide(q request) answer {
 	return answer{Allow: true}
 }
 
-// cut shortens what a client wrote, and removes the query: it may contain secrets, such as build arguments.
+// cut truncates a client-supplied URI and removes its query string, which may contain secrets such
+// as build arguments.
 func cut(uri string) string {
 	uri, _, _ = strings.Cut(uri, "?")
 	const most = 200
@@ -132,24 +135,26 @@ func cut(uri string) string {
 	return uri
 }
 
-// leafOf returns the client's certificate, whose chain dockerd has verified at the handshake.
+// leafOf returns the client certificate. dockerd has already verified its chain during the
+// handshake.
 func leafOf(q request) (*x509.Certificate, error) {
 	if len(q.RequestPeerCertificates) == 0 {
 		return nil, errNoCertificate
 	}
 	certificates, err := certs.ParseCertificates(q.RequestPeerCertificates[0])
 	if err != nil {
-		return nil, fmt.Errorf("the client's certificate: %w", err)
+		return nil, fmt.Errorf("invalid client certificate: %w", err)
 	}
 	return certificates[0], nil
 }
 
-var errNoCertificate = fault.New(fault.Denied, "dockerd does not show the client's certificate").WithHint("it is too old for this plugin")
+var errNoCertificate = fault.New(fault.Denied, "dockerd did not provide the client certificate").WithHint("this version of Docker Engine is too old for the plugin; upgrade it")
 
-// check refuses a certificate that is not good any more. dockerd verifies dates only when a connection begins.
+// check rejects an expired or revoked certificate. dockerd checks the validity period only when a
+// connection is established.
 func (p *Plugin) check(leaf *x509.Certificate) error {
 	if now := p.o.Now(); now.After(leaf.NotAfter) {
-		return fault.New(fault.Denied, "the certificate has expired").WithHint("at %s; its holder renews it: holdfast ca renew DIR", leaf.NotAfter.UTC().Format(time.RFC3339))
+		return fault.New(fault.Denied, "the certificate has expired").WithHint("it expired at %s; to renew it, run on the client: holdfast ca renew DIR", leaf.NotAfter.UTC().Format(time.RFC3339))
 	}
 	return p.o.Revoked(leaf)
 }

@@ -82,9 +82,9 @@ func TestRules(t *testing.T) {
 		t.Errorf("an empty file: %v", err)
 	}
 	for text, want := range map[string]string{
-		"user: {ann: all}": "user is not known", "users: {ann: admin}": "write all, read-only", "users: {ann: [read]}": "write a method",
-		"users: {ann: [GET /v1.41/info]}": "leave out the version", "users: {ann: [GET /a/../b]}": "must not", "users: {ann: [get /info]}": "write a method",
-		"users: {ann: {a: b}}": "write all, read-only", `users: {"": all}`: "without a name", "users: [": "did not find",
+		"user: {ann: all}": "user is not known", "users: {ann: admin}": "expected all, read-only", "users: {ann: [read]}": "expected a method",
+		"users: {ann: [GET /v1.41/info]}": "omit the API version", "users: {ann: [GET /a/../b]}": "must not", "users: {ann: [get /info]}": "expected a method",
+		"users: {ann: {a: b}}": "expected all, read-only", `users: {"": all}`: "user name is empty", "users: [": "did not find",
 	} {
 		if _, err := ReadRules([]byte(text)); !errors.Is(err, ErrRules) || !strings.Contains(err.Error(), want) {
 			t.Errorf("%s: %v", text, err)
@@ -140,8 +140,8 @@ func TestDecide(t *testing.T) {
 		{"ping", map[string]any{"RequestMethod": "HEAD", "RequestUri": "/_ping"}, "", ""},
 		{"all", map[string]any{"User": "ann", "UserAuthNMethod": "TLS", "RequestMethod": "POST", "RequestUri": "/containers/create", "RequestPeerCertificates": [][]byte{certificate(t, "ann", later)}}, "", "user=ann"},
 		{"look", map[string]any{"User": "ann", "UserAuthNMethod": "TLS", "RequestMethod": "GET", "RequestUri": "/info", "RequestPeerCertificates": [][]byte{certificate(t, "ann", later)}}, "", ""},
-		{"rule", map[string]any{"User": "bob", "UserAuthNMethod": "TLS", "RequestMethod": "POST", "RequestUri": "/containers/create", "RequestPeerCertificates": [][]byte{certificate(t, "bob", later)}}, "do not let bob do this (POST /containers/create)", "user=bob"},
-		{"name", map[string]any{"User": "ann", "UserAuthNMethod": "TLS", "RequestMethod": "POST", "RequestUri": "/containers/create", "RequestPeerCertificates": [][]byte{certificate(t, "bob", later)}}, "do not let bob", "user=bob"},
+		{"rule", map[string]any{"User": "bob", "UserAuthNMethod": "TLS", "RequestMethod": "POST", "RequestUri": "/containers/create", "RequestPeerCertificates": [][]byte{certificate(t, "bob", later)}}, "do not allow bob to make this request (POST /containers/create)", "user=bob"},
+		{"name", map[string]any{"User": "ann", "UserAuthNMethod": "TLS", "RequestMethod": "POST", "RequestUri": "/containers/create", "RequestPeerCertificates": [][]byte{certificate(t, "bob", later)}}, "do not allow bob", "user=bob"},
 		{"revoked", map[string]any{"User": "mallory", "UserAuthNMethod": "TLS", "RequestMethod": "GET", "RequestUri": "/info", "RequestPeerCertificates": [][]byte{certificate(t, "mallory", later)}}, "it is revoked", "serial=7"},
 		{"expired", map[string]any{"User": "ann", "UserAuthNMethod": "TLS", "RequestMethod": "GET", "RequestUri": "/info", "RequestPeerCertificates": [][]byte{certificate(t, "ann", past)}}, "has expired", "expired"},
 		{"no certificate", map[string]any{"User": "ann", "UserAuthNMethod": "TLS", "RequestMethod": "GET", "RequestUri": "/info"}, "too old", "refused"},

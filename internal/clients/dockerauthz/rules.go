@@ -15,26 +15,27 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
-// Rules say what each user may do at an engine. Users are the common names of client certificates. A nil *Rules lets everybody do everything.
+// Rules defines which Docker Engine requests each user may make. A user is identified by the common
+// name of the client certificate. A nil *Rules allows all requests.
 type Rules struct {
 	Users  map[string]Rule `yaml:"users"`
-	Others Rule            `yaml:"others"` // of those who are not named
+	Others Rule            `yaml:"others"` // applies to users who are not listed
 }
 
-// Rule is what one user may do. The zero value allows nothing.
+// Rule defines which requests one user may make. The zero value allows nothing.
 type Rule struct {
 	all   bool
 	calls []call
 }
 
-// call is a method with a pattern for paths.
+// call is an HTTP method and a path pattern.
 type call struct {
-	method string   // empty: every method
-	path   []string // segments; "*" is any one, "**" one or more
+	method string   // empty matches any method
+	path   []string // path segments; "*" matches one segment, "**" matches one or more
 }
 
-// readOnly are the calls that show how the engine is. Those that also read are not among them if they get files out of containers or images, keys of
-// a swarm, or a terminal (attach/ws is a GET).
+// readOnly lists the calls that inspect the engine's state. It excludes reads that expose files
+// from containers or images, swarm keys, or a terminal (attach/ws is a GET).
 var readOnly = mustCalls(
 	"/version", "/info", "/events", "/system/df",
 	"/containers/json", "/containers/*/json", "/containers/*/top", "/containers/*/logs", "/containers/*/stats", "/containers/*/changes", "/exec/*/json",
@@ -53,22 +54,22 @@ func mustCalls(paths ...string) (calls []call) {
 
 func segments(p string) []string { return strings.Split(strings.TrimPrefix(p, "/"), "/") }
 
-// ErrRules is in the chain of errors about a file with rules.
-var ErrRules = errors.New("the rules for users of the engine")
+// ErrRules is wrapped by all errors about a rules file.
+var ErrRules = errors.New("invalid Docker authorization rules")
 
-// ReadRules reads a file with rules. Unknown keys are errors.
+// ReadRules parses a rules file. It rejects unknown keys.
 func ReadRules(data []byte) (*Rules, error) {
 	r := new(Rules)
 	if err := userfile.DecodeYAML(data, r); err != nil {
 		return nil, fmt.Errorf("%w: %w", ErrRules, err)
 	}
 	if r.Users[""].all || len(r.Users[""].calls) > 0 {
-		return nil, fmt.Errorf("%w: a user without a name", ErrRules)
+		return nil, fmt.Errorf("%w: a user name is empty", ErrRules)
 	}
 	return r, nil
 }
 
-// UnmarshalYAML reads all, read-only, none, or a list of calls.
+// UnmarshalYAML accepts "all", "read-only", "none", or a list of calls.
 func (r *Rule) UnmarshalYAML(n *yaml.Node) error {
 	var word string
 	if n.Kind == yaml.ScalarNode && n.Decode(&word) == nil {
@@ -85,7 +86,7 @@ func (r *Rule) UnmarshalYAML(n *yaml.Node) error {
 	}
 	var list []string
 	if n.Kind != yaml.SequenceNode || n.Decode(&list) != nil {
-		return errors.New("write all, read-only, none, or a list such as [GET /info, POST /containers/*/restart]")
+		return errors.New("expected all, read-only, none, or a list such as [GET /info, POST /containers/*/restart]")
 	}
 	for _, text := range list {
 		c, err := parseCall(text)
@@ -99,7 +100,7 @@ func (r *Rule) UnmarshalYAML(n *yaml.Node) error {
 
 var methods = []string{http.MethodGet, http.MethodHead, http.MethodPost, http.MethodPut, http.MethodDelete}
 
-// parseCall reads a method or *, and a path; or read-only.
+// parseCall parses either "read-only" or a method (or *) followed by a path.
 func parseCall(text string) ([]call, error) {
 	if text == "read-only" {
 		return readOnly, nil
@@ -108,11 +109,11 @@ func parseCall(text string) ([]call, error) {
 	p = strings.TrimSpace(p)
 	switch {
 	case method != "*" && !slices.Contains(methods, method), !strings.HasPrefix(p, "/"):
-		return nil, fmt.Errorf("%q: write a method or *, and a path, such as POST /containers/*/restart", text)
+		return nil, fmt.Errorf("%q: expected a method or * followed by a path, such as POST /containers/*/restart", text)
 	case version.MatchString(p):
-		return nil, fmt.Errorf("%q: leave out the version: the rule is for all", text)
+		return nil, fmt.Errorf("%q: omit the API version, because rules apply to all versions", text)
 	case p != path.Clean(p) || strings.Contains(p, "?"):
-		return nil, fmt.Errorf("%q: the path must not have a query, an empty part, or . and .. in it", text)
+		return nil, fmt.Errorf("%q: the path must not contain a query, an empty segment, or a . or .. segment", text)
 	}
 	if method == "*" {
 		method = ""
@@ -120,10 +121,11 @@ func parseCall(text string) ([]call, error) {
 	return []call{{method, segments(p)}}, nil
 }
 
-// version is what clients write before a path, as dockerd's router knows it.
+// version matches the API version prefix of a path, in the same way as dockerd's router.
 var version = regexp.MustCompile(`^/v[0-9.]+/`)
 
-// Allow reports whether a user may send a request to dockerd. uri is as in the request line.
+// Allow reports whether a user may send a request to dockerd. uri is the unmodified target from the
+// request line.
 func (r *Rules) Allow(user, method, uri string) bool {
 	if r == nil {
 		return true
@@ -139,14 +141,15 @@ func (r *Rules) Allow(user, method, uri string) bool {
 	if !ok || len(rule.calls) == 0 {
 		return false
 	}
-	if at == "/_ping" { // clients ask for the version with it before everything else
+	if at == "/_ping" { // clients use it to negotiate the API version before any other request
 		return true
 	}
 	parts := segments(at)
 	return slices.ContainsFunc(rule.calls, func(c call) bool { return (c.method == "" || c.method == method) && match(c.path, parts) })
 }
 
-// routed returns the path of a request as dockerd's router sees it, without the version. Paths that the router would rewrite are refused.
+// routed returns the request path as dockerd's router sees it, without the API version. It returns
+// false for paths that the router would rewrite.
 func routed(uri string) (string, bool) {
 	u, err := url.ParseRequestURI(uri)
 	if err != nil || !strings.HasPrefix(u.Path, "/") || path.Clean(u.Path) != u.Path {

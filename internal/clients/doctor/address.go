@@ -5,12 +5,12 @@ import (
 	"strings"
 )
 
-// address is one address of a list, as it is written: it may have variables in it.
+// address is a network address as written in the input. It may contain variables.
 type address struct {
 	scheme, host, port string
 }
 
-// String returns the address without user and password.
+// String returns the address without any user name or password.
 func (a address) String() string {
 	text := a.host
 	if a.port != "" {
@@ -22,7 +22,7 @@ func (a address) String() string {
 	return text
 }
 
-// addressOf splits SCHEME://HOST:PORT/PATH, of which only the host must be there.
+// addressOf parses SCHEME://HOST:PORT/PATH. Only the host is required.
 func addressOf(text string) address {
 	var a address
 	rest := strings.TrimSpace(text)
@@ -44,7 +44,7 @@ func addressOf(text string) address {
 	return a
 }
 
-// addressesOf splits a list with commas.
+// addressesOf parses a comma-separated list of addresses.
 func addressesOf(list string) []address {
 	var out []address
 	for text := range strings.SplitSeq(list, ",") {
@@ -55,7 +55,8 @@ func addressesOf(list string) []address {
 	return out
 }
 
-// local reports whether only this host reaches the address. A variable in place of a host stands for an address that others know.
+// local reports whether the address is reachable only from this host. If the host is a variable, it
+// is assumed to be reachable from other hosts.
 func (a address) local() bool {
 	switch a.scheme {
 	case "unix", "unixs", "fd", "npipe":

@@ -11,10 +11,10 @@ import (
 	"go.yaml.in/yaml/v3"
 )
 
-// composeNames lists the files that compose reads if none is named.
+// composeNames lists the files that Compose reads by default.
 const composeNames = "compose.yaml compose.yml docker-compose.yaml docker-compose.yml"
 
-// composeFile is a compose file, or one service in it.
+// composeFile is a Compose file or a single service in it.
 type composeFile struct {
 	name string
 	node *yaml.Node
@@ -41,7 +41,8 @@ func isCompose(doc *yaml.Node) bool {
 	return false
 }
 
-// servicesOf returns the services of a compose file. In the first format they are at its top.
+// servicesOf returns the services in a Compose file. In format version 1, they are at the top
+// level.
 func servicesOf(doc *yaml.Node) *yaml.Node {
 	if services := in(doc, "services"); services != nil {
 		return services
@@ -54,19 +55,19 @@ func servicesOf(doc *yaml.Node) *yaml.Node {
 	return doc
 }
 
-// project is a compose file with the variables of its .env file.
+// project is a Compose file together with the variables from its .env file.
 type project struct {
 	x      *exam
 	file   composeFile
-	values *process // nil: the file's format has no interpolation
+	values *process // nil if the file format does not support interpolation
 }
 
-// compose examines the services of a compose file, with the file that overrides it.
+// compose checks the services in a Compose file, after applying its override file.
 func (x *exam) compose(f composeFile) {
 	j := project{x, f, x.hostProcess(place{f.name, 1})}
 	if dotEnv := filepath.Join(filepath.Dir(x.onDisk(j.values.at).file), ".env"); x.regular(dotEnv) {
 		j.readVariables(j.values, word{".env", j.values.at})
-		x.sourced = nil // it serves all services
+		x.sourced = nil // the .env file is shared by all services
 	}
 	var override composeFile
 	if base := filepath.Base(f.name); among(base, composeNames) {
@@ -79,7 +80,7 @@ func (x *exam) compose(f composeFile) {
 	}
 	for _, item := range listOf(in(f.node, "include")) {
 		if in(item, "env_file") != nil || len(listOf(in(item, "path"))) > 1 {
-			x.doubt(notUnderstood, place{f.name, item.Line}, "an include with several files or its own variables is not applied: name the output of `docker compose config`")
+			x.doubt(notUnderstood, place{f.name, item.Line}, "an include with several files or its own variables is not supported; pass the output of `docker compose config` instead")
 		}
 		for _, ref := range listOf(cmp.Or(in(item, "path"), item)) {
 			if other, ok := j.load(j.word(f.name, ref)); ok {
@@ -104,8 +105,8 @@ func (x *exam) compose(f composeFile) {
 	}
 }
 
-// withBase puts a service without an image on top of the service of that name in another compose
-// file of its directory, as `docker compose -f BASE -f THIS` does.
+// withBase merges a service that has no image with the service of the same name from another
+// Compose file in the same directory, as `docker compose -f BASE -f THIS` does.
 func (j project) withBase(name string, layers []composeFile) []composeFile {
 	complete := func(l composeFile) bool { return in(l.node, "image") != nil || in(l.node, "build") != nil }
 	if slices.ContainsFunc(layers, complete) {
@@ -121,11 +122,11 @@ func (j project) withBase(name string, layers []composeFile) []composeFile {
 	return layers
 }
 
-// load reads another compose file.
+// load reads a referenced Compose file.
 func (j project) load(ref word) (composeFile, bool) {
 	name, ok := j.x.locate(j.x.hostProcess(ref.at), ref)
 	if !ok {
-		j.x.doubt(notRead, ref.at, "some services are in "+ref.text+": name that too")
+		j.x.doubt(notRead, ref.at, "some services are defined in "+ref.text+"; pass that file as an argument too")
 		return composeFile{}, false
 	}
 	if data, ok := j.x.open(name); ok {
@@ -136,7 +137,7 @@ func (j project) load(ref word) (composeFile, bool) {
 	return composeFile{}, false
 }
 
-// layers returns a service of a file after the services that it extends.
+// layers returns the services that a service extends, followed by the service itself.
 func (j project) layers(service, file composeFile, depth int) []composeFile {
 	extends := in(service.node, "extends")
 	if extends == nil {
@@ -149,7 +150,7 @@ func (j project) layers(service, file composeFile, depth int) []composeFile {
 	base := in(servicesOf(file.node), j.word(service.name, cmp.Or(in(extends, "service"), extends)).text)
 	if base == nil || depth > maxDepth {
 		if ok {
-			j.x.doubt(notRead, place{service.name, extends.Line}, "the service that this one extends does not exist, or extends itself")
+			j.x.doubt(notRead, place{service.name, extends.Line}, "the extended service does not exist, or extends itself")
 		}
 		return []composeFile{service}
 	}
@@ -157,7 +158,7 @@ func (j project) layers(service, file composeFile, depth int) []composeFile {
 	return append(j.layers(composeFile{file.name, base}, file, depth+1), service)
 }
 
-// word returns a scalar with its variables replaced.
+// word returns a scalar with its variables expanded.
 func (j project) word(file string, n *yaml.Node) word {
 	w := wordOf(file, n)
 	if j.values == nil {
@@ -174,7 +175,7 @@ func (j project) word(file string, n *yaml.Node) word {
 	return w
 }
 
-// readVariables applies a file of variables, whose values may refer to earlier ones.
+// readVariables applies an environment file. Values may reference variables defined earlier.
 func (j project) readVariables(p *process, ref word) {
 	probe := j.x.hostProcess(ref.at)
 	all := j.x.definitions(probe, ref)
@@ -201,7 +202,7 @@ func (j project) readVariables(p *process, ref word) {
 	}
 }
 
-// pass sets a variable that has its value from the environment of compose.
+// pass sets a variable whose value is inherited from the environment of Compose.
 func (j project) pass(p *process, name word) {
 	if j.values == nil {
 		p.set(name.text, word{unknown(name.text), name.at})
@@ -210,7 +211,8 @@ func (j project) pass(p *process, name word) {
 	passVariable(p, j.values, name)
 }
 
-// variables applies a mapping, or a list of NAME=VALUE or of name and value.
+// variables applies environment variables given as a mapping, a list of NAME=VALUE strings, or a
+// list of objects with name and value fields.
 func (j project) variables(p *process, file string, n *yaml.Node) {
 	for k, v := range pairs(n) {
 		if at := (place{file, k.Line}); isNull(v) {
@@ -228,7 +230,7 @@ func (j project) variables(p *process, file string, n *yaml.Node) {
 		case in(item, "name") != nil:
 			p.set(textOf(in(item, "name")), word{supplied(textOf(in(item, "name"))), w.at})
 		case item.Kind != yaml.ScalarNode || unresolved(name):
-			p.hide(fmt.Sprintf("the variable in line %d", item.Line))
+			p.hide(fmt.Sprintf("the variable on line %d", item.Line))
 		case hasValue:
 			p.assign(w)
 		default:
@@ -236,14 +238,14 @@ func (j project) variables(p *process, file string, n *yaml.Node) {
 		}
 	}
 	if textOf(n) != "" {
-		p.hide(fmt.Sprintf("the variables in line %d", n.Line))
+		p.hide(fmt.Sprintf("the variables on line %d", n.Line))
 	}
 }
 
-// commandOf splits a command that is written as one text.
+// commandOf splits a command that is written as a single string.
 func commandOf(text word) []word {
 	p := &passage{}
-	if strings.ContainsAny(text.text, `"'`) { // a script in quotes needs its line ends
+	if strings.ContainsAny(text.text, `"'`) { // preserve newlines in a quoted script
 		p.add(strings.ReplaceAll(text.text, "\\\n", ""), text.at)
 		return p.words()
 	}
@@ -268,7 +270,8 @@ func (j project) command(file string, n *yaml.Node) (out []word) {
 	return out
 }
 
-// values returns the values of a key in the layers of a service, from the last that resets it.
+// values returns the values of a key across the layers of a service, starting at the last layer
+// that resets it.
 func values(layers []composeFile, keys ...string) (all []composeFile) {
 	for _, l := range layers {
 		for _, key := range keys {
@@ -284,7 +287,7 @@ func values(layers []composeFile, keys ...string) (all []composeFile) {
 	return all
 }
 
-// service examines the container of a service. Later layers override earlier ones.
+// service checks the container of a service. Later layers override earlier layers.
 func (j project) service(name string, layers []composeFile) {
 	top := layers[len(layers)-1]
 	p := newProcess(place{top.name, top.node.Line}, &view{inside: true})
@@ -325,7 +328,7 @@ func (j project) service(name string, layers []composeFile) {
 	before := j.x.outcomes
 	if j.x.startContainer(p, c); p.related || j.x.outcomes > before {
 		for _, v := range values(layers, "post_start") {
-			j.x.doubt(notUnderstood, place{v.name, v.node.Line}, "this post_start hook may start or reconfigure "+j.x.report.System+": ask the running server with --endpoints")
+			j.x.doubt(notUnderstood, place{v.name, v.node.Line}, "this post_start hook may start or reconfigure "+j.x.report.System+"; check the running server with --endpoints")
 		}
 	}
 	for _, l := range layers {
@@ -337,11 +340,12 @@ func (j project) service(name string, layers []composeFile) {
 	}
 }
 
-// serviceKeys lists the keys of a service that are applied, or that start nothing.
+// serviceKeys lists the service keys that doctor evaluates or that cannot start a program.
 const serviceKeys = `image name build extends env_file environment env variables entrypoint command args working_dir
 	volumes configs secrets healthcheck depends_on networks container_name`
 
-// built returns the container of a service's Dockerfile. Without that file nothing is known.
+// built returns the container that a service's Dockerfile defines. If the Dockerfile is
+// unavailable, the container is unknown.
 func (j project) built(p *process, build composeFile) container {
 	context := j.word(build.name, cmp.Or(in(build.node, "context"), build.node))
 	file := word{cmp.Or(j.word(build.name, in(build.node, "dockerfile")).text, "Dockerfile"), context.at}
@@ -398,17 +402,18 @@ func (j project) mounts(p *process, layers []composeFile) {
 	}
 }
 
-// looseContainer examines a mapping with an image or a command in another format: a service of a
-// workflow, or a task of Ansible.
+// looseContainer checks a mapping that has an image or a command in a format other than Compose,
+// such as a workflow service or an Ansible task.
 func (x *exam) looseContainer(file, key string, n *yaml.Node) {
 	j := project{x: x, file: composeFile{name: file}}
 	if options := j.word(file, in(n, "options")); strings.Contains(options.text, "--entrypoint") && x.mentions(textOf(in(n, "image"))) {
-		x.doubt(notUnderstood, options.at, "the options of this container are not applied")
+		x.doubt(notUnderstood, options.at, "doctor does not evaluate the options of this container")
 	}
 	j.service(key, []composeFile{{file, n}})
 }
 
-// ciService examines a service of GitLab CI, which gets the variables of the file and of the job.
+// ciService checks a GitLab CI service, which inherits the global variables and the job's
+// variables.
 func (x *exam) ciService(file string, service *yaml.Node, variables ...*yaml.Node) {
 	var layers []composeFile
 	with := func(key string, value *yaml.Node) {

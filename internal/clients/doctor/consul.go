@@ -15,7 +15,7 @@ import (
 	"holdfast.dev/holdfast/internal/consul/consulconf"
 )
 
-// consul examines agents of Consul, and Holdfast in their place.
+// consul checks Consul agents, including Holdfast running as a Consul agent.
 type consul struct{}
 
 var consulSigns = signs{
@@ -39,7 +39,7 @@ func (c consul) host(x *exam) {
 func (c consul) variables(x *exam, p *process) {
 	if options := p.options(); x.signs.setting.MatchString("agent " + joined(options)) {
 		p.args, p.partial = options, true
-		p.lacks(notRead, "the unit or the container that uses these variables")
+		p.lacks(notRead, "the unit or container that uses these variables")
 		c.judge(x, p)
 	}
 }
@@ -51,19 +51,19 @@ type agent struct {
 	x        *exam
 	p        *process
 	settings map[string]consulconf.Setting
-	whole    bool // it is the configuration of an agent, not a part of one: then a missing key has its default
+	whole    bool // the configuration is complete, so missing keys have their default values
 }
 
 func (c consul) judge(x *exam, p *process) {
 	if len(p.args) > 0 && p.args[0].text == "agent" {
 		p.args = p.args[1:]
 	} else if p.program != "" && (len(p.args) == 0 || !unresolved(p.args[0].text)) {
-		return // another command of consul
+		return // a consul subcommand other than agent
 	}
 	p.resolveArguments()
 	settings, ok := c.settings(x, p)
 	if ok && p.partial && len(p.missing) == 0 && foreign(settings) == "" && !slices.ContainsFunc(sortedKeys(settings), decisiveKey.MatchString) {
-		return // services, checks and the like
+		return // only definitions such as services and checks
 	}
 	x.outcomes++
 	defer x.reportGaps(p, "this agent")
@@ -72,12 +72,12 @@ func (c consul) judge(x *exam, p *process) {
 	}
 	if key := foreign(settings); key != "" {
 		s := settings[key]
-		x.doubt(notUnderstood, place{cmp.Or(s.File, p.at.file), s.Line}, "Consul does not know the key "+key+": is this a file of another program?")
+		x.doubt(notUnderstood, place{cmp.Or(s.File, p.at.file), s.Line}, "unknown Consul configuration key "+key+"; this file may belong to another program")
 		return
 	}
 	a := &agent{x: x, p: p, settings: settings}
 	if p.partial && len(p.missing) == 0 && !a.has("data_dir") && !(a.has("server") && (a.has("retry_join") || a.has("bootstrap_expect") || a.has("start_join"))) {
-		p.lacks(notRead, "its other files or its command (there is no data_dir here)")
+		p.lacks(notRead, "its other files or its command line (this file has no data_dir)")
 	}
 	a.whole = len(p.missing) == 0
 	for _, key := range sortedKeys(settings) {
@@ -90,7 +90,7 @@ func (c consul) judge(x *exam, p *process) {
 		}
 	}
 	if nested, flat := a.text("acl.default_policy"), a.text("acl_default_policy"); nested == "deny" && flat != "" && flat != nested {
-		x.doubt(notUnderstood, a.place("acl_default_policy"), "acl_default_policy contradicts acl.default_policy, and may override it: remove acl_default_policy")
+		x.doubt(notUnderstood, a.place("acl_default_policy"), "acl_default_policy conflicts with acl.default_policy and may override it; remove acl_default_policy")
 	}
 	a.gossip()
 	a.rpc()
@@ -98,12 +98,12 @@ func (c consul) judge(x *exam, p *process) {
 	a.files()
 }
 
-// switchKey matches the keys that are true or false and decide a finding.
+// switchKey matches the Boolean keys that affect findings.
 var switchKey = regexp.MustCompile(`^(server|acl\.enabled|enable_script_checks|auto_encrypt\.tls)$|verify_`)
 
 func (a *agent) has(key string) bool { return a.text(key) != "" }
 
-// text returns the first of the keys that is set, as text.
+// text returns the string value of the first key that is set.
 func (a *agent) text(keys ...string) string {
 	for _, key := range keys {
 		if s, ok := a.settings[key]; ok {
@@ -127,7 +127,8 @@ func (a *agent) on(keys ...string) bool {
 	return b
 }
 
-// place returns where the first of the keys that is set is, or where the agent is configured.
+// place returns the location of the first key that is set, or else the location of the agent's
+// configuration.
 func (a *agent) place(keys ...string) place {
 	for _, key := range keys {
 		switch s, ok := a.settings[key]; {
@@ -141,8 +142,8 @@ func (a *agent) place(keys ...string) place {
 	return a.p.at
 }
 
-// write returns lines that set keys, in the language of the agent's files. Keys of TLS are written as the agent has them: in blocks, or flat as
-// before Consul 1.12.
+// write suggests a fix that sets the given keys, in the format of the agent's files. TLS keys
+// follow the agent's existing style: either blocks, or the flat keys used before Consul 1.12.
 func (a *agent) write(pairs ...string) func(*Finding) {
 	blocks := true
 	for _, key := range []string{"ca_file", "cert_file", "verify_incoming", "verify_outgoing"} {
@@ -158,7 +159,7 @@ func (a *agent) write(pairs ...string) func(*Finding) {
 		into := &flat
 		switch {
 		case !blocks:
-		case key == "verify_server_hostname": // Consul does not start with it among the defaults
+		case key == "verify_server_hostname": // Consul rejects this key in the defaults block
 			into = &rpc
 		case strings.HasSuffix(key, "_file") || strings.HasPrefix(key, "verify_"):
 			into = &defaults
@@ -171,13 +172,13 @@ func (a *agent) write(pairs ...string) func(*Finding) {
 	if len(rpc) > 0 {
 		tls = append(tls, fmt.Sprintf(group, "internal_rpc", strings.Join(rpc, between)))
 	}
-	if len(tls) > 0 { // one block: Consul does not start with two
+	if len(tls) > 0 { // use a single tls block, because Consul rejects duplicates
 		flat = append(flat, fmt.Sprintf(group, "tls", strings.Join(tls, between)))
 	}
 	return change(strings.Join(flat, "  "))
 }
 
-// reachable reports whether other hosts reach the ports of gossip and RPC.
+// reachable reports whether other hosts can reach the gossip and RPC ports.
 func (a *agent) reachable() bool {
 	for _, key := range []string{"serf_lan", "serf_wan"} {
 		if a.has(key) && !addressOf(a.text(key)).local() {
@@ -190,42 +191,43 @@ func (a *agent) reachable() bool {
 	return !a.on("dev")
 }
 
-// publishedKeys are gossip keys that stand in manuals and guides: everybody has them.
+// publishedKeys lists example gossip keys from public documentation and tutorials.
 var publishedKeys = []string{"cg8StVXbQJ0gPvMd9o7yrg==", "X4SYOinf2pTAcAHRhpj7dA==", "pUqJrVyVRj5jsiYEkM/tFQYfWyJIv4s3XkvDwy7Cu5s="}
 
 func (a *agent) gossip() {
 	key := a.text("encrypt")
 	if key == "" {
 		if a.whole && a.reachable() && !a.keyring() {
-			a.x.add("consul-gossip-plaintext", a.p.at, "gossip has no key (encrypt)", a.write("encrypt", `"KEY"`))
+			a.x.add("consul-gossip-plaintext", a.p.at, "gossip is not encrypted (encrypt is not set)", a.write("encrypt", `"KEY"`))
 		}
 		return
 	}
 	if slices.Contains(publishedKeys, key) {
-		a.x.add("known-key", a.place("encrypt"), "the gossip key is one that is printed in public manuals")
+		a.x.add("known-key", a.place("encrypt"), "the gossip key is an example from public documentation")
 	} else if typed(key) {
-		a.x.add("known-key", a.place("encrypt"), "the gossip key is a text in base64, not random bytes")
+		a.x.add("known-key", a.place("encrypt"), "the gossip key is base64-encoded text instead of random bytes")
 	}
 	for _, k := range []string{"encrypt_verify_incoming", "encrypt_verify_outgoing"} {
 		if a.has(k) && !a.on(k) {
-			a.x.add("consul-gossip-verify-off", a.place(k), k+" is false: gossip in plain text is still possible", a.write(k, "true"))
+			a.x.add("consul-gossip-verify-off", a.place(k), k+" is false, so plaintext gossip is still possible", a.write(k, "true"))
 		}
 	}
 	if s := a.settings["encrypt"]; s.File == "" && !a.p.view.inside || s.File == "" && !unresolved(key) {
-		a.x.add("secret-in-arguments", a.p.at, "the gossip key is an argument of the command", a.write("encrypt", `"KEY"`))
+		a.x.add("secret-in-arguments", a.p.at, "the gossip key is passed on the command line", a.write("encrypt", `"KEY"`))
 	} else if s.File != "" && s.File != "-hcl" {
 		a.x.readable(place{s.File, s.Line}, "the gossip key")
 	}
 }
 
-// keyring reports whether the agent has stored a key at an earlier start.
+// keyring reports whether the agent has a keyring file from a previous run.
 func (a *agent) keyring() bool {
 	ref := word{path.Join(a.text("data_dir"), "serf", "local.keyring"), a.p.at}
 	name, ok := a.x.locate(a.p, ref)
 	return ok && a.has("data_dir") && !a.on("disable_keyring_file") && a.x.installed(a.x.onDisk(a.p.at).file) && a.x.regular(name)
 }
 
-// typed reports whether a key in base64 is a text that somebody has typed. Of random keys of 16 bytes one in ten millions looks like that.
+// typed reports whether a base64-encoded key decodes to human-typed text. The false positive rate
+// for random 16-byte keys is one in ten million.
 func typed(key string) bool {
 	data, err := base64.StdEncoding.DecodeString(strings.TrimSpace(key))
 	return err == nil && len(data) >= 16 && !slices.ContainsFunc(data, func(b byte) bool { return (b < ' ' || b > '~') && b != '\n' && b != '\r' })
@@ -235,8 +237,9 @@ func rpcKeys(name string) []string {
 	return []string{"tls.internal_rpc." + name, "tls.defaults." + name, name}
 }
 
-// incomingKeys returns the keys that decide whether a port asks for a certificate. The first one
-// that is set wins, as in Consul 1.12 and later. Holdfast ignores a flat key that is false.
+// incomingKeys returns the keys that control whether a port requires client certificates. The first
+// key that is set takes precedence, as in Consul 1.12 and later. Holdfast ignores a flat key that
+// is false.
 func (a *agent) incomingKeys(block, flat string) []string {
 	keys := []string{"tls." + block + ".verify_incoming", flat, "tls.defaults.verify_incoming", "verify_incoming"}
 	if a.x.own && !a.on(flat) {
@@ -245,7 +248,7 @@ func (a *agent) incomingKeys(block, flat string) []string {
 	return keys
 }
 
-// requireCertificates returns the change that turns verify_incoming on for the port of these keys.
+// requireCertificates suggests a fix that enables verify_incoming for the port that keys control.
 func (a *agent) requireCertificates(keys []string) func(*Finding) {
 	if i := slices.IndexFunc(keys, a.has); i >= 0 && a.on(keys[i+1:]...) {
 		return change("remove " + keys[i] + ", which overrides verify_incoming")
@@ -266,22 +269,22 @@ func (a *agent) rpc() {
 	off := func(name string) bool { return a.whole || a.text(rpcKeys(name)...) == "false" }
 	if !given && !automatic && !incoming && !outgoing {
 		if a.whole {
-			a.x.add("consul-rpc-plaintext", a.p.at, "RPC between agents and servers has no TLS",
+			a.x.add("consul-rpc-plaintext", a.p.at, "RPC between agents and servers does not use TLS",
 				a.write("ca_file", `"CA.crt"`, "cert_file", `"AGENT.crt"`, "key_file", `"AGENT.key"`, "verify_incoming", "true", "verify_outgoing", "true", "verify_server_hostname", "true"))
 		}
 		return
 	}
 	if a.on("server") && !incoming && off("verify_incoming") {
-		a.x.add("consul-verify-incoming-off", a.place(verify...), "this server takes RPC without a certificate (verify_incoming is off)", a.requireCertificates(verify))
+		a.x.add("consul-verify-incoming-off", a.place(verify...), "this server accepts RPC without a client certificate (verify_incoming is off)", a.requireCertificates(verify))
 	}
 	if !outgoing && off("verify_outgoing") {
-		a.x.add("consul-verify-outgoing-off", a.place(rpcKeys("verify_outgoing")...), "this agent asks servers without TLS (verify_outgoing is off)", a.write("verify_outgoing", "true"))
+		a.x.add("consul-verify-outgoing-off", a.place(rpcKeys("verify_outgoing")...), "this agent connects to servers without TLS (verify_outgoing is off)", a.write("verify_outgoing", "true"))
 	} else if outgoing && !byName && off("verify_server_hostname") {
-		a.x.add("consul-verify-hostname-off", a.place(append(rpcKeys("verify_server_hostname"), rpcKeys("verify_outgoing")...)...), "every certificate of the CA passes for a server's (verify_server_hostname is off)", a.write("verify_server_hostname", "true"))
+		a.x.add("consul-verify-hostname-off", a.place(append(rpcKeys("verify_server_hostname"), rpcKeys("verify_outgoing")...)...), "any certificate from the CA is accepted as a server certificate (verify_server_hostname is off)", a.write("verify_server_hostname", "true"))
 	}
 }
 
-// open reports whether callers without a token may do everything.
+// open reports whether clients without a token have full access.
 func (a *agent) open() bool {
 	if a.on("acl.enabled") || a.has("acl_datacenter") && !a.has("acl.enabled") {
 		return a.text("acl.default_policy", "acl_default_policy") != "deny"
@@ -289,7 +292,7 @@ func (a *agent) open() bool {
 	return true
 }
 
-// served returns the first address that other hosts reach of a port of the agent.
+// served returns the first address of an agent port that is reachable from other hosts.
 func (a *agent) served(name, port string) (address, bool) {
 	if p := a.text("ports." + name); p != "" {
 		port = p
@@ -315,19 +318,19 @@ func (a *agent) api() {
 	at := a.place("addresses.http", "client_addr")
 	if reached && a.whole {
 		if a.open() {
-			a.x.add("consul-api-plaintext", at, fmt.Sprintf("the HTTP API is served in plain text at %s, and nobody needs a token", plain))
+			a.x.add("consul-api-plaintext", at, fmt.Sprintf("the HTTP API is served in plaintext at %s and does not require a token", plain))
 		} else {
-			a.x.add("consul-api-plaintext", at, fmt.Sprintf("the HTTP API is served in plain text at %s: tokens can be read on the way", plain), severity(Medium))
+			a.x.add("consul-api-plaintext", at, fmt.Sprintf("the HTTP API is served in plaintext at %s, so tokens can be intercepted", plain), severity(Medium))
 		}
 	}
 	https := a.incomingKeys("https", "verify_incoming_https")
 	if tls, ok := a.served("https", "-1"); ok && a.whole && a.open() && !a.on(https...) {
-		a.x.add("consul-api-no-auth", a.place("addresses.https", "ports.https"), fmt.Sprintf("the HTTPS API at %s asks nobody for a certificate or a token", tls), a.requireCertificates(https))
+		a.x.add("consul-api-no-auth", a.place("addresses.https", "ports.https"), fmt.Sprintf("the HTTPS API at %s requires neither a client certificate nor a token", tls), a.requireCertificates(https))
 	}
 	if a.whole && a.on("server") && a.open() && a.reachable() {
-		what := "ACLs are off"
+		what := "ACLs are disabled"
 		if a.on("acl.enabled") {
-			what = "ACLs allow what no rule forbids (default_policy)"
+			what = "ACLs allow all requests by default (default_policy)"
 		}
 		a.x.add("consul-acl-off", a.place("acl.default_policy", "acl.enabled"), what)
 	}
@@ -336,7 +339,7 @@ func (a *agent) api() {
 	}
 	implicit := []string{"acl.tokens.default", "acl_token"}
 	if token := a.text(implicit...); token != "" && !a.open() && token == a.text("acl.tokens.initial_management", "acl.tokens.master", "acl_master_token") {
-		a.x.add("consul-acl-off", a.place(implicit...), "the default token is the management token: a request without a token may do everything", change("a default token with few permissions, or none"))
+		a.x.add("consul-acl-off", a.place(implicit...), "the default token is the management token, so requests without a token have full access", change("use a default token with minimal permissions, or remove it"))
 	}
 	writers := a.text("http_config.allow_write_http_from")
 	if a.on("enable_script_checks") && a.open() && (writers == "" || strings.Contains(writers, "/0")) {
@@ -344,7 +347,7 @@ func (a *agent) api() {
 		if reached {
 			s = High
 		}
-		a.x.add("consul-script-checks", a.place("enable_script_checks"), "whoever reaches the HTTP API can make this agent run any program", severity(s))
+		a.x.add("consul-script-checks", a.place("enable_script_checks"), "anyone who can reach the HTTP API can make this agent run arbitrary programs", severity(s))
 	}
 }
 

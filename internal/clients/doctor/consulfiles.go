@@ -13,18 +13,19 @@ import (
 	"holdfast.dev/holdfast/internal/consul/consulconf"
 )
 
-// settingsOf returns the settings of one file.
+// settingsOf returns the settings in one configuration file.
 func (consul) settingsOf(name string, data []byte) (map[string]consulconf.Setting, error) {
 	return inspect([]string{"-config-file=" + name}, func(string) ([]byte, error) { return data, nil })
 }
 
-// inspect returns the settings of arguments in which each -config-file names a file.
+// inspect returns the settings that result from an agent's arguments. Each -config-file argument
+// must refer to a file.
 func inspect(args []string, read func(string) ([]byte, error)) (map[string]consulconf.Setting, error) {
 	return consulconf.Inspect(args, consulconf.Options{ReadFile: read, ReadDir: func(string) ([]fs.DirEntry, error) { return nil, fs.ErrInvalid }})
 }
 
-// isSettings reports whether a file is a configuration file of an agent. In a directory, one with
-// unknown keys and no key that decides belongs to another program.
+// isSettings reports whether a file is an agent configuration file. When scanning a directory, a
+// file with unknown keys and no security-relevant key is assumed to belong to another program.
 func (c consul) isSettings(x *exam, name string, data []byte, asked bool) bool {
 	ext := strings.ToLower(filepath.Ext(name))
 	_, inside := x.embedded[name]
@@ -42,8 +43,9 @@ func namesAgent(s map[string]consulconf.Setting) bool {
 	return has(s, "data_dir") || has(s, "node_name")
 }
 
-// agents groups files of settings. They belong to one agent, unless several of them name a node or
-// a data directory: then those of each directory do, or else each file is an agent.
+// agents groups configuration files by agent. All files belong to one agent unless several of them
+// set a node name or data directory. In that case the files are grouped by directory, and if a
+// directory is still ambiguous, each of its files is a separate agent.
 func (c consul) agents(x *exam, names []string) (groups [][]string) {
 	count := func(names []string) (n int) {
 		for _, name := range names {
@@ -70,7 +72,7 @@ func (c consul) agents(x *exam, names []string) (groups [][]string) {
 	return groups
 }
 
-// together examines the files of settings that no command at hand uses.
+// together checks the configuration files that no known command uses.
 func (c consul) together(x *exam) {
 	names := slices.DeleteFunc(x.loose, func(name string) bool { return x.used[name] })
 	x.loose = nil
@@ -90,7 +92,7 @@ func (c consul) together(x *exam) {
 		}
 		before := x.outcomes
 		c.judge(x, p)
-		for _, name := range group { // a file of services alone has no outcome
+		for _, name := range group { // a file that defines only services produces no result
 			if x.outcomes > before {
 				x.credit(name)
 			}
@@ -98,8 +100,8 @@ func (c consul) together(x *exam) {
 	}
 }
 
-// siblings records a file beside the only named one that belongs to the same agent, because an
-// agent reads all of a directory.
+// siblings records a gap if the user passed only one file and its directory contains another file
+// for the same agent. An agent reads its entire configuration directory.
 func (c consul) siblings(x *exam, p *process, name string) {
 	this, _ := c.settingsOf(name, x.contents[name])
 	entries, _ := x.list(filepath.Dir(name)) // an embedded file has no directory
@@ -114,16 +116,17 @@ func (c consul) siblings(x *exam, p *process, name string) {
 			continue
 		}
 		if err != nil || slices.ContainsFunc(sortedKeys(s), decisiveKey.MatchString) {
-			p.lacks(notRead, "the files beside it, such as "+f.Name())
+			p.lacks(notRead, "other files in the same directory, such as "+f.Name())
 			return
 		}
 	}
 }
 
-// decisiveKey matches the keys on which the findings about an agent depend.
+// decisiveKey matches the keys that affect the findings for an agent.
 var decisiveKey = regexp.MustCompile(`^(data_dir|server|encrypt.*|ca_file|verify_.*|tls\..*|acl\.(enabled|default_policy)|acl_(datacenter|default_policy)|client_addr|bind_addr|serf_lan|(ports|addresses)\.https?|enable_script_checks)$`)
 
-// foreign returns a key that Consul does not know: then the file is of another program, such as Nomad, whose files look alike.
+// foreign returns a key that is unknown to Consul. Such a key suggests that the file belongs to a
+// program with a similar format, such as Nomad.
 func foreign(s map[string]consulconf.Setting) string {
 	for _, key := range sortedKeys(s) {
 		if s[key].Unknown {
@@ -140,7 +143,7 @@ func isManifest(data []byte) bool {
 
 func has(s map[string]consulconf.Setting, key string) bool { _, ok := s[key]; return ok }
 
-// configuration returns the files that -config-file or -config-dir names.
+// configuration returns the files that a -config-file or -config-dir argument refers to.
 func (c consul) configuration(x *exam, p *process, ref word, anyName bool) (names []string) {
 	files, complete := x.filesIn(p, ref)
 	if name, ok := x.locate(p, ref); ok && !complete && len(files) == 0 {
@@ -162,7 +165,8 @@ func (c consul) configuration(x *exam, p *process, ref word, anyName bool) (name
 	if complete {
 		return names
 	}
-	// Files of one agent on the command line stand for a directory that is not at hand.
+	// If the directory is unavailable, substitute the agent's files that the user passed as
+	// arguments.
 	named := slices.DeleteFunc(slices.Clone(x.loose), func(name string) bool { return !slices.Contains(x.o.Files, name) || slices.Contains(names, name) })
 	if len(named) == 0 || among(path.Ext(ref.text), ".json .hcl") || len(c.agents(x, named)) > 1 {
 		p.lacks(notRead, ref.text)
@@ -203,7 +207,7 @@ func (c consul) settings(x *exam, p *process) (map[string]consulconf.Setting, bo
 		return shown(text) != text
 	}
 	if err != nil && slices.ContainsFunc(args, marked) {
-		x.doubt(notResolved, p.at, "the configuration of this agent contains variables whose values no file at hand contains, and is not valid without them")
+		x.doubt(notResolved, p.at, "this agent's configuration is invalid without the values of variables that no input file defines")
 	} else if err != nil {
 		x.doubt(notRead, p.at, embeddedName.ReplaceAllString(err.Error(), ": "))
 	}

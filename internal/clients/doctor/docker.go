@@ -14,7 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
-// docker examines engines.
+// docker checks Docker Engine.
 type docker struct{}
 
 var dockerSigns = signs{
@@ -25,14 +25,14 @@ var dockerSigns = signs{
 
 func (docker) signs() signs { return dockerSigns }
 
-// engine is what decides about one engine: the options of its command and daemon.json.
+// engine is the configuration of one Docker Engine, from its command line and daemon.json.
 type engine struct {
 	x       *exam
 	p       *process
 	hosts   []word
-	options map[string]word // by the names that flags and file have in common
-	fromAll bool            // both the command and the file are known
-	inFile  bool            // it is configured in daemon.json
+	options map[string]word // keyed by the name shared by the flag and the daemon.json key
+	fromAll bool            // both the command line and daemon.json are known
+	inFile  bool            // the engine is configured in daemon.json
 }
 
 func (docker) host(x *exam) {
@@ -42,7 +42,7 @@ func (docker) host(x *exam) {
 
 const daemonFile = "/etc/docker/daemon.json"
 
-// judge examines an engine with its daemon.json, if that is at hand.
+// judge checks an engine, including its daemon.json if available.
 func (docker) judge(x *exam, p *process) {
 	if len(p.args) > 0 && among(p.args[0].text, "--version -v --help --validate") {
 		return
@@ -67,7 +67,7 @@ func (docker) judge(x *exam, p *process) {
 	e.judge()
 }
 
-// variables examines options in variables, as /etc/default/docker has them.
+// variables checks options stored in environment variables, as in /etc/default/docker.
 func (d docker) variables(x *exam, p *process) {
 	known := slices.ContainsFunc(sortedKeys(p.env), func(name string) bool { return strings.HasPrefix(name, "DOCKER_") })
 	if p.args = p.options(); len(p.args) > 0 && (known || strings.Contains(p.at.file, "docker") || strings.Contains(joined(p.args), "tcp://")) {
@@ -75,7 +75,8 @@ func (d docker) variables(x *exam, p *process) {
 	}
 }
 
-// owns recognizes daemon.json by its name or its keys. A request for a certificate has hosts too.
+// owns recognizes daemon.json by its name or its keys. The hosts key alone is not enough, because
+// cfssl CSR files have it too.
 func (docker) owns(x *exam, name string, doc *yaml.Node) (func(), bool) {
 	own := strings.HasPrefix(filepath.Base(name), "daemon.json")
 	for key, value := range pairs(doc) {
@@ -91,7 +92,7 @@ func (docker) owns(x *exam, name string, doc *yaml.Node) (func(), bool) {
 	}, own && in(doc, "kind") == nil
 }
 
-// socket examines the ports that systemd opens for the engine. Their connections have no TLS.
+// socket checks the ports that systemd opens for the engine. These ports do not use TLS.
 func (docker) socket(x *exam, name string, ports []entry) {
 	if len(x.o.Files) == 0 && !strings.Contains(filepath.Base(name), "docker") {
 		return
@@ -108,18 +109,18 @@ func (docker) socket(x *exam, name string, ports []entry) {
 		switch a := addressOf(text); {
 		case strings.ContainsAny(text[:1], "/%@"):
 		case a.local():
-			x.add("docker-local-port", s.at, "every account on this host that reaches "+a.String()+" controls the engine", change("ListenStream=/run/docker.sock"))
+			x.add("docker-local-port", s.at, "any local user who can reach "+a.String()+" controls the engine", change("ListenStream=/run/docker.sock"))
 		default:
-			x.add("docker-open", s.at, "systemd opens "+a.String()+" for the engine, without TLS", change("ListenStream=/run/docker.sock"))
+			x.add("docker-open", s.at, "systemd listens on "+a.String()+" for the engine without TLS", change("ListenStream=/run/docker.sock"))
 		}
 	}
 }
 
-// arguments reads the options of the command.
+// arguments parses the command-line options.
 func (e *engine) arguments() {
 	for i := 0; i < len(e.p.args); i++ {
 		w := e.p.args[i]
-		if rest, ok := strings.CutPrefix(w.text, "-DH"); ok { // -D -H in one word
+		if rest, ok := strings.CutPrefix(w.text, "-DH"); ok { // -D and -H combined
 			w.text = "-H" + rest
 		}
 		name, value, hasValue := strings.Cut(strings.TrimLeft(w.text, "-"), "=")
@@ -163,10 +164,10 @@ func (e *engine) settings(name string, data []byte) bool {
 		return true
 	}
 	if _, err := userfile.CheckJSON(data); err != nil {
-		e.x.doubt(notRead, place{file: name}, err.Error()+": dockerd does not start with this file")
+		e.x.doubt(notRead, place{file: name}, err.Error()+"; dockerd cannot start with this file")
 		return false
 	}
-	docs, err := documents(data) // JSON is YAML, whose nodes have lines
+	docs, err := documents(data) // parse the JSON as YAML to get line numbers
 	if err != nil || len(docs) == 0 || docs[0].Kind != yaml.MappingNode {
 		e.x.doubt(notRead, place{file: name}, "expected a JSON object")
 		return false
@@ -185,12 +186,12 @@ func (e *engine) settings(name string, data []byte) bool {
 	return true
 }
 
-// registry reports a registry whose images nobody verifies on the way.
+// registry reports an insecure registry.
 func (e *engine) registry(w word) {
 	if w.text == "" || addressOf(w.text).local() {
 		return
 	}
-	e.x.add("docker-insecure-registry", w.at, "images of "+addressOf(w.text).String()+" are taken without TLS, or from a server that nobody verifies")
+	e.x.add("docker-insecure-registry", w.at, "images from "+addressOf(w.text).String()+" are pulled without TLS or without verifying the server")
 }
 
 func (e *engine) judge() {
@@ -218,28 +219,28 @@ func (e *engine) judge() {
 		if a.scheme != "tcp" {
 			continue
 		}
-		local := a.local() || a.host == "" && a.port == "" // releases differ on a port without a host
+		local := a.local() || a.host == "" && a.port == "" // Docker releases differ in how they treat a port without a host
 		switch {
 		case verify && plugin.text != "" && !local:
-			e.x.add("docker-plugin-bypass", plugin.at, "BuildKit requests to "+a.String()+" do not pass the authorization plugin")
+			e.x.add("docker-plugin-bypass", plugin.at, "BuildKit requests to "+a.String()+" bypass the authorization plugin")
 		case verify:
 		case tls && !decided:
 			if !local {
-				e.x.add("docker-tls-implied", h.at, "the engine is served at "+a.String()+" with tls, but without tlsverify", change(fix))
+				e.x.add("docker-tls-implied", h.at, "the engine listens on "+a.String()+" with tls but without tlsverify", change(fix))
 			}
 		case local && !tls:
-			e.x.add("docker-local-port", h.at, "every account on this host that reaches "+a.String()+" controls the engine", change("remove "+a.String()+": the socket /var/run/docker.sock is enough"))
+			e.x.add("docker-local-port", h.at, "any local user who can reach "+a.String()+" controls the engine", change("remove "+a.String()+" and use the socket /var/run/docker.sock instead"))
 		case local:
-			e.x.add("docker-local-port", h.at, "with tlsverify off, every account on this host that reaches "+a.String()+" controls the engine", change(fix))
+			e.x.add("docker-local-port", h.at, "with tlsverify off, any local user who can reach "+a.String()+" controls the engine", change(fix))
 		case tls:
-			e.x.add("docker-no-auth", h.at, "the engine is served at "+a.String()+" with TLS, but asks nobody for a certificate", change(fix))
+			e.x.add("docker-no-auth", h.at, "the engine listens on "+a.String()+" with TLS but does not require client certificates", change(fix))
 		case len(e.p.missing) > 0:
 		case !e.fromAll && !e.inFile && a.port == "2376":
-			e.x.doubt(notRead, h.at, "whether "+a.String()+" has TLS is in daemon.json or another file: name that too")
+			e.x.doubt(notRead, h.at, "whether "+a.String()+" uses TLS depends on daemon.json or another file; pass that file as an argument too")
 		case "--host="+h.text == dindPlainHost && e.p.image.entrypoint != nil && e.p.env["DOCKER_TLS_CERTDIR"].text == "":
-			e.x.add("docker-open", h.at, "with an empty DOCKER_TLS_CERTDIR the engine serves everybody in plain text on port 2375", change("DOCKER_TLS_CERTDIR=/certs"))
+			e.x.add("docker-open", h.at, "DOCKER_TLS_CERTDIR is empty, so the engine accepts unauthenticated plaintext connections on port 2375", change("DOCKER_TLS_CERTDIR=/certs"))
 		default:
-			e.x.add("docker-open", h.at, "the engine is served in plain text at "+a.String(), change(fix))
+			e.x.add("docker-open", h.at, "the engine listens without TLS on "+a.String(), change(fix))
 		}
 	}
 	e.x.pair(e.p, e.options["tlscert"], e.options["tlskey"], forServer)

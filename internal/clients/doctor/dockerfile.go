@@ -7,7 +7,7 @@ import (
 	"strings"
 )
 
-// dockerfile examines the container of a Dockerfile that nothing at hand builds.
+// dockerfile checks the container defined by a Dockerfile that no other input file builds.
 func (x *exam) dockerfile(name string, data []byte) {
 	p := newProcess(place{name, 1}, &view{inside: true})
 	if c, ok := x.build(p, name, data, filepath.Dir(name), nil); ok {
@@ -34,8 +34,8 @@ func instructionsOf(name string, data []byte) (all []entry) {
 	return all
 }
 
-// build applies the last stage of a Dockerfile to a process, and returns its container. Context is
-// the directory from which it copies; arguments override the defaults of ARG.
+// build applies the last stage of a Dockerfile to a process, and returns the resulting container.
+// context is the build context directory, and arguments overrides the ARG defaults.
 func (x *exam) build(p *process, name string, data []byte, context string, arguments map[string]word) (c container, ok bool) {
 	if x.signs.name.Match(data) && !x.rendered(name, data) {
 		return c, false
@@ -88,7 +88,7 @@ func (x *exam) build(p *process, name string, data []byte, context string, argum
 			p.dir = p.path(words[0].text)
 		case "COPY", "ADD":
 			x.copyIntoImage(p, e, words, context)
-		case "RUN": // it may write configuration files, but what it starts does not stay
+		case "RUN": // RUN may write configuration files, but its processes do not outlive the build
 			step := p.child()
 			step.at, step.related = e.at, false
 			x.shell(step, word{e.value.String(), e.at}, nil)
@@ -102,7 +102,8 @@ func (x *exam) build(p *process, name string, data []byte, context string, argum
 	return c, true
 }
 
-// execForm returns the words of ENTRYPOINT or CMD: a JSON list, or a line for a shell.
+// execForm returns the words of an ENTRYPOINT or CMD instruction, in either exec form or shell
+// form.
 func execForm(e entry) []word {
 	var list []string
 	if json.Unmarshal(e.value.text, &list) != nil {

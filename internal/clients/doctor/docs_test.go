@@ -37,7 +37,7 @@ func TestPage(t *testing.T) {
 func findingsTable() string {
 	var b strings.Builder
 	cell := func(text string) string { return strings.ReplaceAll(text, "|", `\|`) }
-	b.WriteString("| name | in | | what | why it matters | change there | with Holdfast |\n|---|---|---|---|---|---|---|\n")
+	b.WriteString("| Name | Systems | Severity | Finding | Risk | Fix | With Holdfast |\n|---|---|---|---|---|---|---|\n")
 	for _, r := range rules() {
 		fmt.Fprintf(&b, "| `%s` | %s | %s | %s | %s | %s | %s |\n", r.name, r.systems, r.severity, cell(r.what), cell(r.why), cell(r.change), cell(r.holdfast))
 	}

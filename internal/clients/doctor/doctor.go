@@ -1,17 +1,19 @@
-// Package doctor checks the security configuration of etcd, Consul, a Docker engine, a Kubernetes
+// Package doctor checks the security configuration of etcd, Consul, Docker Engine, a Kubernetes
 // control plane or Holdfast.
 //
-// Job: find the command lines, variables and files that decide, and report each weakness with its
-// place, its reason and the line to change. Not its job: output and exit codes (cmd/holdfast), and
-// a running member (`holdfast status`).
+// It finds the relevant command lines, environment variables and files, and reports each finding
+// with its location, its risk and a suggested fix. The caller handles output and exit codes. Use
+// `holdfast status` to check a running member.
 //
-// Each format (unit.go, compose.go, pod.go, dockerfile.go, shell.go) turns a file into processes.
-// launch.go follows a process through shells, wrappers and images to a program, and the file of
-// that system judges it. The table of findings is in rules.go.
+// A parser for each format (unit.go, compose.go, pod.go, dockerfile.go, shell.go) converts a file
+// to a set of processes. launch.go traces each process through shells, wrappers and images to a
+// program, which the checker for that system then evaluates. rules.go contains the table of
+// findings.
 //
-// Invariants: it changes and runs nothing, and contacts only the endpoints that the caller names.
-// Whatever may decide and cannot be read or resolved is a finding, so a report without findings
-// means that everything relevant was understood. No report contains a secret or a control character.
+// The package does not modify files or run programs, and contacts only the endpoints that the
+// caller specifies. Any relevant input that cannot be read or resolved produces a finding, so an
+// empty report means that the audit was complete. Reports never contain secrets or control
+// characters.
 package doctor
 
 import (
@@ -31,20 +33,20 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
-// Systems lists what can be examined.
+// Systems returns the names of the supported systems.
 func Systems() []string { return []string{"etcd", "consul", "docker", "kubernetes", "holdfast"} }
 
-// Severity says how bad a finding is.
+// Severity is the severity of a finding.
 type Severity string
 
-// The severities.
+// Severity levels.
 const (
-	High   Severity = "high"   // whoever reaches a port, or has an account on the host, gets everything
-	Medium Severity = "medium" // one more condition stands between a stranger and the data, or an outage is near
-	Low    Severity = "low"    // a protection that should be there is missing
+	High   Severity = "high"   // anyone who can reach a port or log in to the host gets full access
+	Medium Severity = "medium" // an attack requires one more condition, or an outage is imminent
+	Low    Severity = "low"    // a recommended protection is missing
 )
 
-// Finding is one weakness at one place.
+// Finding is a security problem at a specific location.
 type Finding struct {
 	Name     string   `json:"name"`
 	Severity Severity `json:"severity"`
@@ -57,7 +59,8 @@ type Finding struct {
 	Accepted bool     `json:"accepted,omitempty"`
 }
 
-// Doubt is something that could not be judged. It is also among the findings, under its name.
+// Doubt describes input that could not be evaluated. The report also lists it as a Finding with the
+// same name.
 type Doubt struct {
 	Name     string `json:"name"`
 	File     string `json:"file"`
@@ -66,12 +69,12 @@ type Doubt struct {
 	Accepted bool   `json:"accepted,omitempty"`
 }
 
-// IsDoubt reports whether the finding is about something that could not be judged.
+// IsDoubt reports whether the finding is about input that could not be evaluated.
 func (f Finding) IsDoubt() bool {
 	return slices.Contains([]string{notRead, notResolved, notUnderstood, nothingFound}, f.Name)
 }
 
-// Report is the result of an examination.
+// Report is the result of an audit.
 type Report struct {
 	System     string    `json:"system"`
 	LookedAt   []string  `json:"looked_at"`
@@ -79,7 +82,7 @@ type Report struct {
 	Unreadable []Doubt   `json:"unreadable"`
 }
 
-// Open returns the number of weaknesses that are not accepted.
+// Open returns the number of security findings that are not accepted.
 func (r *Report) Open() (n int) {
 	for _, f := range r.Findings {
 		if !f.Accepted && !f.IsDoubt() {
@@ -89,7 +92,7 @@ func (r *Report) Open() (n int) {
 	return n
 }
 
-// Unjudged returns the number of doubts that are not accepted.
+// Unjudged returns the number of unevaluated inputs that are not accepted.
 func (r *Report) Unjudged() (n int) {
 	for _, d := range r.Unreadable {
 		if !d.Accepted {
@@ -99,23 +102,23 @@ func (r *Report) Unjudged() (n int) {
 	return n
 }
 
-// Options says where to look.
+// Options specifies what to audit.
 type Options struct {
-	Files  []string // files and directories; empty: where the system keeps its files on a host, unless there are endpoints
-	Root   string   // the directory with the host's files; empty: /
+	Files  []string // files and directories; if empty and there are no endpoints, the system's default locations are used
+	Root   string   // root of the host's file system; defaults to /
 	Now    time.Time
-	Accept []string // names of findings that are decided
+	Accept []string // names of findings to accept
 
-	Endpoints Endpoints // servers to ask; without them none is contacted
+	Endpoints Endpoints // servers to probe; no other server is contacted
 }
 
-// place is a line of a file.
+// place identifies a line in a file.
 type place struct {
 	file string
 	line int
 }
 
-// exam is one examination.
+// exam holds the state of one audit.
 type exam struct {
 	o        Options
 	report   *Report
@@ -126,31 +129,31 @@ type exam struct {
 	stat     func(string) (fs.FileInfo, error)
 	dial     func(ctx context.Context, network, address string) (net.Conn, error)
 	reported map[Finding]bool
-	judged   map[string]bool // certificates and keys that were examined
-	own      bool            // the program is Holdfast in the place of another
+	judged   map[string]bool // certificates and keys that have been checked
+	own      bool            // the program is Holdfast acting as a drop-in replacement
 
-	given    map[string][]string // the files of Options.Files by their base names
-	contents map[string][]byte   // files that were read, and embedded ones
+	given    map[string][]string // Options.Files, keyed by base name
+	contents map[string][]byte   // contents of files that have been read, including embedded files
 	parsed   map[string][]*yaml.Node
-	embedded map[string]place  // files inside files, with the place of their first line
+	embedded map[string]place  // location of the first line of each embedded file
 	parents  map[string]string // the file that contains each embedded file
-	fruitful map[string]bool   // files of which a part had an outcome or was used
-	views    map[string]*view  // the host as the commands of a file see it
-	used     map[string]bool   // files that something else names: they are judged there
+	fruitful map[string]bool   // files that produced a result or were used, at least in part
+	views    map[string]*view  // host file system as seen by the commands in each file
+	used     map[string]bool   // files that are evaluated as part of the input that references them
 	waiting  [ranks][]func()
 	objects  map[string][]object // ConfigMaps and Secrets by kind and name
 	composed []composeFile
-	loose    []string // files with settings of Consul
+	loose    []string // Consul configuration files
 
-	outcomes  int // programs, configurations and certificates that were judged, and doubts
+	outcomes  int // number of programs, configurations and certificates evaluated, plus unevaluated inputs
 	steps     int
-	following map[string]bool // scripts that are being followed
-	watching  int             // the number of calls of watch that have not returned
-	sourced   []string        // files of variables that the current container or unit has read
-	suspects  []word          // unknown commands of the current container or unit
+	following map[string]bool // scripts that are currently being traced
+	watching  int             // nesting depth of traceWith calls
+	sourced   []string        // environment files that the current container or unit has read
+	suspects  []word          // unknown commands in the current container or unit
 }
 
-// Examine looks at the files and endpoints of one system.
+// Examine audits the files and endpoints of one system.
 func Examine(ctx context.Context, system string, o Options) (*Report, error) {
 	return newExam(system, o).run(ctx)
 }
@@ -171,12 +174,12 @@ func (x *exam) run(ctx context.Context) (*Report, error) {
 	systems := map[string]system{"etcd": etcd{}, "consul": consul{}, "docker": docker{}, "kubernetes": kubernetes{}, "holdfast": holdfast{}}
 	s, ok := systems[x.report.System]
 	if !ok {
-		return nil, fmt.Errorf("unknown system %q: one of %s", x.report.System, strings.Join(Systems(), ", "))
+		return nil, fmt.Errorf("unknown system %q: expected one of %s", x.report.System, strings.Join(Systems(), ", "))
 	}
 	x.system, x.signs = s, s.signs()
 	for _, name := range x.o.Accept {
 		if _, ok := ruleOf(name); !ok {
-			return nil, fmt.Errorf("no finding has the name %q%s", name, similar(name))
+			return nil, fmt.Errorf("unknown finding %q%s", name, similar(name))
 		}
 	}
 	x.endpoints(ctx)
@@ -184,13 +187,13 @@ func (x *exam) run(ctx context.Context) (*Report, error) {
 	case len(x.o.Files) > 0:
 		x.files()
 		if x.outcomes == before {
-			x.doubt(nothingFound, place{file: x.o.Files[0]}, "nothing of "+x.report.System+" in it")
+			x.doubt(nothingFound, place{file: x.o.Files[0]}, "found no "+x.report.System+" configuration in this input")
 		}
 	case len(x.o.Endpoints.URLs) == 0:
 		s.host(x)
 		x.finish()
 		if x.outcomes == before {
-			x.doubt(nothingFound, place{}, "nothing of "+x.report.System+" is at its usual places on this host: name a unit, a manifest or a configuration file")
+			x.doubt(nothingFound, place{}, "found no "+x.report.System+" configuration in the default locations on this host; pass a unit, manifest or configuration file")
 		}
 	}
 	r := x.report
@@ -205,32 +208,33 @@ func (x *exam) run(ctx context.Context) (*Report, error) {
 	return r, nil
 }
 
-// system is one of the systems that can be examined.
+// system is the checker for one supported system.
 type system interface {
 	signs() signs
-	// host examines what is at the system's usual places.
+	// host checks the system's default locations.
 	host(x *exam)
-	// judge examines a process that runs one of the system's programs.
+	// judge checks a process that runs one of the system's programs.
 	judge(x *exam, p *process)
-	// variables examines a process of which only variables are known, if they are the system's.
+	// variables checks a process for which only environment variables are known, if they belong to
+	// the system.
 	variables(x *exam, p *process)
-	// owns reports whether a document is in one of the system's own formats, and returns the
-	// function that examines it.
+	// owns reports whether a document uses one of the system's own formats. If so, it also returns
+	// a function that checks the document.
 	owns(x *exam, name string, doc *yaml.Node) (examine func(), ok bool)
 }
 
-// signs are the texts by which a system is recognized.
+// signs holds the patterns that identify a system.
 type signs struct {
 	program *regexp.Regexp // the base name of a program
 	name    *regexp.Regexp // the name of an image, a container, a unit or a script
-	setting *regexp.Regexp // a setting, which must not remain unjudged wherever it occurs
+	setting *regexp.Regexp // a setting that must be evaluated or reported wherever it occurs
 }
 
-// add reports a finding. Fields that are empty get the text of its rule.
+// add reports a finding. The finding's rule provides the default texts and severity.
 func (x *exam) add(name string, at place, what string, more ...func(*Finding)) {
 	r, ok := ruleOf(name)
 	if !ok {
-		panic("no rule has the name " + name)
+		panic("unknown rule " + name)
 	}
 	if x.own && slices.Contains(notInHoldfast, name) {
 		return
@@ -255,29 +259,30 @@ func severity(s Severity) func(*Finding) { return func(f *Finding) { f.Severity 
 
 func change(text string) func(*Finding) { return func(f *Finding) { f.Change = text } }
 
-// doubt reports something that could not be judged.
+// doubt reports input that could not be evaluated.
 func (x *exam) doubt(name string, at place, text string) {
 	x.outcomes++
 	x.add(name, at, text)
 }
 
-// maxSteps limits the work on commands. Scripts that call each other can need any amount.
+// maxSteps limits the work spent on tracing commands, which is otherwise unbounded for scripts that
+// call each other.
 const maxSteps = 4_000_000
 
-// spend counts work, and reports whether the limit allows it.
+// spend adds steps to the work done so far, and reports whether the total is within maxSteps.
 func (x *exam) spend(steps int, at place) bool {
 	if x.steps > maxSteps {
 		x.outcomes++ // the limit has been reported
 		return false
 	}
 	if x.steps += steps; x.steps > maxSteps {
-		x.doubt(notRead, at, "too many commands: those from here on, and those of later files, were not followed; name fewer files at a time")
+		x.doubt(notRead, at, "too many commands: the rest of this file and all later files were not evaluated; pass fewer files at a time")
 	}
 	return x.steps <= maxSteps
 }
 
-// Plain returns text that a terminal shows as it is: on one line, of limited length, and with other characters in place of those that control
-// something.
+// Plain sanitizes text for display in a terminal. It joins lines, limits the length, and replaces
+// control characters.
 func Plain(text string) string {
 	const most = 500
 	var b strings.Builder

@@ -167,7 +167,7 @@ func TestDocker(t *testing.T) {
 		{"TLS in a file that is not at hand", "docker", map[string]string{"docker.service": "[Service]\nExecStart=/usr/bin/dockerd -H tcp://0.0.0.0:2376\n"}, []string{"? docker.service:2"}},
 		{"daemon.json", "docker", map[string]string{"daemon.json": "{\n  \"hosts\": [\n    \"fd://\",\n    \"tcp://0.0.0.0:2375\"],\n  \"insecure-registries\": [\"registry:5000\", \"127.0.0.1:5000\"]\n}"}, []string{"docker-insecure-registry daemon.json:5", "docker-open daemon.json:4"}},
 		{"a plugin on a TLS port", "docker", map[string]string{"daemon.json": `{"hosts": ["tcp://0.0.0.0:2376"], "tlsverify": true, "authorization-plugins": ["holdfast"]}`}, []string{"docker-plugin-bypass daemon.json:1"}},
-		{"tls without tlsverify", "docker", map[string]string{"daemon.json": `{"hosts": ["tcp://0.0.0.0:2376"], "tls": true, "tlscert": "c", "tlskey": "k"}`}, []string{"docker-tls-implied daemon.json:1"}},
+		{"tls is set without tlsverify", "docker", map[string]string{"daemon.json": `{"hosts": ["tcp://0.0.0.0:2376"], "tls": true, "tlscert": "c", "tlskey": "k"}`}, []string{"docker-tls-implied daemon.json:1"}},
 		{"tlsverify off", "docker", map[string]string{"daemon.json": `{"hosts": ["tcp://0.0.0.0:2376"], "tlsverify": false}`}, []string{"docker-no-auth daemon.json:1"}},
 		{"loopback", "docker", map[string]string{"daemon.json": `{"hosts": ["tcp://127.0.0.1:2375"]}`}, []string{"docker-local-port daemon.json:1"}},
 		{"no JSON", "docker", map[string]string{"daemon.json": "{\n  \"a\": 1,\n}"}, []string{"? daemon.json:0"}},

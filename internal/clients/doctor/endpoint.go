@@ -16,7 +16,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/authn"
 )
 
-// Endpoints are servers that the caller names, and what to show them.
+// Endpoints lists the servers to probe and the credentials to use.
 type Endpoints struct {
 	URLs                      []string
 	CAFile, CertFile, KeyFile string
@@ -29,7 +29,8 @@ const (
 	maxSecrets  = 1000
 )
 
-// endpoints asks each endpoint what it answers to somebody without a certificate, and an etcd how Secrets are stored.
+// endpoints probes each endpoint as an unauthenticated client. For etcd, it also checks how
+// Kubernetes Secrets are stored.
 func (x *exam) endpoints(ctx context.Context) {
 	for _, text := range x.o.Endpoints.URLs {
 		a := addressOf(text)
@@ -52,14 +53,15 @@ func (x *exam) endpoints(ctx context.Context) {
 	}
 }
 
-// endpoint is one server.
+// endpoint is a server to probe.
 type endpoint struct {
 	x       *exam
 	address address
 	at      place
 }
 
-// client returns a client that contacts this server only: it uses no proxy and follows no redirect.
+// client returns an HTTP client that contacts only this server. It does not use proxies or follow
+// redirects.
 func (e *endpoint) client(o authn.Outbound, shown func(certificates [][]byte)) (*http.Client, error) {
 	config, err := authn.OutboundConfig(o, authn.Env{Now: func() time.Time { return e.x.o.Now }})
 	if err != nil {
@@ -76,7 +78,7 @@ func (e *endpoint) client(o authn.Outbound, shown func(certificates [][]byte)) (
 	}, nil
 }
 
-// call sends one request and returns the status and the body of the answer.
+// call sends one request and returns the response status and body.
 func (e *endpoint) call(ctx context.Context, c *http.Client, method, path string, body []byte) (status int, data []byte, err error) {
 	r, err := http.NewRequestWithContext(ctx, method, e.address.String()+path, bytes.NewReader(body))
 	if err != nil {
@@ -91,9 +93,9 @@ func (e *endpoint) call(ctx context.Context, c *http.Client, method, path string
 	return answer.StatusCode, data, err
 }
 
-// strangers judges what the server answers to somebody without a certificate or a token.
+// strangers checks how the server responds to a client without a certificate or token.
 func (e *endpoint) strangers(ctx context.Context) {
-	probes := map[string]struct{ path, sign, plain, tls string }{ // sign is in every answer of the system, and in no other's
+	probes := map[string]struct{ path, sign, plain, tls string }{ // sign is a substring that identifies the system's responses
 		"etcd":       {"/version", "etcdserver", "etcd-client-plaintext", "etcd-client-no-auth"},
 		"kubernetes": {"/version", "etcdserver", "etcd-client-plaintext", "etcd-client-no-auth"},
 		"consul":     {"/v1/agent/self", `"Datacenter"`, "consul-api-plaintext", "consul-api-no-auth"},
@@ -101,7 +103,7 @@ func (e *endpoint) strangers(ctx context.Context) {
 	}
 	probe, ok := probes[e.x.report.System]
 	if !ok {
-		e.x.doubt(notRead, e.at, "ask a member of Holdfast with `holdfast status`")
+		e.x.doubt(notRead, e.at, "to check a running Holdfast member, use `holdfast status`")
 		return
 	}
 	c, err := e.client(authn.Outbound{SkipVerify: true}, func(raw [][]byte) {
@@ -116,25 +118,26 @@ func (e *endpoint) strangers(ctx context.Context) {
 	status, data, err := e.call(ctx, c, http.MethodGet, probe.path, nil)
 	switch {
 	case err != nil && e.address.scheme == "https" && strings.Contains(err.Error(), "remote error: tls: "):
-		return // it wants a certificate
+		return // the server requires a client certificate
 	case err != nil:
-		e.x.doubt(notRead, e.at, "no answer: "+err.Error())
-	case status == http.StatusForbidden && bytes.Contains(data, []byte("Permission denied")): // Consul's ACLs
+		e.x.doubt(notRead, e.at, "no response: "+err.Error())
+	case status == http.StatusForbidden && bytes.Contains(data, []byte("Permission denied")): // denied by Consul ACLs
 		if e.address.scheme == "http" && !e.address.local() {
-			e.x.add(probe.plain, e.at, "the server answers in plain text: tokens can be read on the way", severity(Medium))
+			e.x.add(probe.plain, e.at, "the server responds in plaintext, so tokens can be intercepted", severity(Medium))
 		}
 	case status != http.StatusOK || !bytes.Contains(data, []byte(probe.sign)):
-		e.x.doubt(notRead, e.at, fmt.Sprintf("status %d, and not the answer that is expected at %s: is this another server?", status, probe.path))
+		e.x.doubt(notRead, e.at, fmt.Sprintf("unexpected response with status %d from %s; this may be a different kind of server", status, probe.path))
 	case e.address.scheme == "https":
-		e.x.add(probe.tls, e.at, "the server answers somebody without a certificate")
+		e.x.add(probe.tls, e.at, "the server accepts clients without a certificate")
 	case e.address.local() && probe.plain == "docker-open":
-		e.x.add("docker-local-port", e.at, "the engine answers everybody on this host")
+		e.x.add("docker-local-port", e.at, "the engine accepts requests from any local user")
 	case !e.address.local():
-		e.x.add(probe.plain, e.at, "the server answers everybody in plain text")
+		e.x.add(probe.plain, e.at, "the server accepts unauthenticated plaintext requests")
 	}
 }
 
-// secrets counts the Secrets of a Kubernetes in an etcd that are stored in plain text. It looks at the beginning of each value only.
+// secrets counts the Kubernetes Secrets that etcd stores in plaintext. It inspects only the
+// beginning of each value.
 func (e *endpoint) secrets(ctx context.Context) {
 	o := e.x.o.Endpoints
 	c, err := e.client(authn.Outbound{CertFile: o.CertFile, KeyFile: o.KeyFile, CAFile: o.CAFile}, func([][]byte) {})
@@ -148,7 +151,7 @@ func (e *endpoint) secrets(ctx context.Context) {
 		body := fmt.Sprintf(`{"key":%q,"range_end":%q,"limit":%d}`, base64.StdEncoding.EncodeToString(from), base64.StdEncoding.EncodeToString([]byte(end)), secretsPage)
 		status, data, err := e.call(ctx, c, http.MethodPost, "/v3/kv/range", []byte(body))
 		if err == nil && status != http.StatusOK {
-			err = fmt.Errorf("it answers with status %d", status)
+			err = fmt.Errorf("the server returned status %d", status)
 		}
 		var p page
 		if err == nil {
@@ -156,7 +159,7 @@ func (e *endpoint) secrets(ctx context.Context) {
 		}
 		if err != nil {
 			if o.CertFile != "" || e.x.report.System == "kubernetes" && len(e.x.report.Unreadable) == 0 {
-				e.x.doubt(notRead, e.at, "the Secrets cannot be read: "+err.Error()+"; give --cacert, --cert and --key of a client of etcd")
+				e.x.doubt(notRead, e.at, "cannot read Secrets: "+err.Error()+"; specify etcd client credentials with --cacert, --client-cert and --client-key")
 			}
 			return
 		}
@@ -167,15 +170,15 @@ func (e *endpoint) secrets(ctx context.Context) {
 		from = append(p.last, 0)
 	}
 	if plain > 0 {
-		e.x.add("kube-secrets-plaintext", e.at, fmt.Sprintf("%d of %d Secrets in this etcd are in plain text", plain, all),
+		e.x.add("kube-secrets-plaintext", e.at, fmt.Sprintf("%d of %d Secrets in this etcd cluster are stored in plaintext", plain, all),
 			change("--encryption-provider-config=FILE, then: kubectl get secrets -A -o json | kubectl replace -f -"))
 	}
 }
 
-// page is what an answer of etcd says about Secrets.
+// page summarizes the Secrets in one etcd range response.
 type page struct {
 	values, plain int
-	last          []byte // the key of the last one
+	last          []byte // key of the last Secret
 }
 
 func decodePage(data []byte) (p page, err error) {
@@ -183,7 +186,7 @@ func decodePage(data []byte) (p page, err error) {
 		KVs []struct{ Key, Value []byte }
 	}
 	if err := json.Unmarshal(data, &answer); err != nil {
-		return p, errors.New("the answer is none of etcd's")
+		return p, errors.New("not a valid etcd response")
 	}
 	for _, kv := range answer.KVs {
 		p.values, p.last = p.values+1, kv.Key

@@ -13,7 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/etcd/etcdflags"
 )
 
-// etcd examines members of etcd, and Holdfast in etcd's place.
+// etcd checks etcd members, including Holdfast running as a replacement for etcd.
 type etcd struct{}
 
 var (
@@ -32,7 +32,7 @@ func (etcd) host(x *exam) {
 	x.hostUnits()
 	x.hostDirectory("/etc/kubernetes/manifests")
 	if x.finish(); x.outcomes > before {
-		return // they have said which files count
+		return // the units and static pods determine which files apply
 	}
 	for _, path := range []string{"/etc/default/etcd", "/etc/etcd/etcd.conf", "/etc/etcd.env", "/etc/etcd/etcd.conf.yml", "/etc/etcd/etcd.conf.yaml", "/etc/etcd/etcd.yml", "/etc/etcd/etcd.yaml"} {
 		x.hostFile(path)
@@ -49,7 +49,7 @@ func (e etcd) variables(x *exam, p *process) {
 	e.judge(x, p)
 }
 
-// owns recognizes etcd's configuration file, and the etcd that kubeadm starts.
+// owns recognizes etcd configuration files and the etcd section of a kubeadm configuration.
 func (e etcd) owns(x *exam, name string, doc *yaml.Node) (func(), bool) {
 	if extra := in(doc, "etcd", "local", "extraArgs"); extra != nil {
 		own := []string{"--listen-client-urls=https://0.0.0.0:2379", "--listen-peer-urls=https://0.0.0.0:2380"}
@@ -74,18 +74,18 @@ func (e etcd) owns(x *exam, name string, doc *yaml.Node) (func(), bool) {
 	return nil, false
 }
 
-// member is one configuration of etcd.
+// member is the configuration of one etcd member.
 type member struct {
 	x        *exam
 	p        *process
 	settings *etcdflags.Settings
-	file     string // its configuration file
+	file     string // configuration file
 	ignored  []ignored
 }
 
-// ignored is a setting that looks like protection and has no effect.
+// ignored is a setting that appears to add security but has no effect.
 type ignored struct {
-	name string // of the flag
+	name string // flag name
 	at   place
 	why  string
 }
@@ -95,7 +95,7 @@ func (e etcd) judge(x *exam, p *process) {
 		return
 	}
 	x.outcomes++
-	defer x.reportGaps(p, "this etcd")
+	defer x.reportGaps(p, "this etcd member")
 	p.resolveArguments()
 	if len(p.args) > 0 && among(p.args[0].text, "gateway grpc-proxy") {
 		e.proxy(x, p)
@@ -103,7 +103,7 @@ func (e etcd) judge(x *exam, p *process) {
 	}
 	for i, w := range p.args {
 		if !strings.HasPrefix(w.text, "-") && !isValue(p.args, i) && len(p.missing) == 0 {
-			x.doubt(notUnderstood, w.at, "etcd does not start with an argument that is no flag: write --flag=true, and fill in placeholders")
+			x.doubt(notUnderstood, w.at, "etcd rejects arguments that are not flags; use the form --flag=true, and fill in any placeholders")
 		}
 	}
 	m := &member{x: x, p: p}
@@ -112,34 +112,34 @@ func (e etcd) judge(x *exam, p *process) {
 	}
 	for _, name := range []string{"addr", "bind-addr", "peer-addr", "peer-bind-addr"} {
 		if w, set := m.get(name); set {
-			x.doubt(notUnderstood, w.at, "--"+name+" is a flag of etcd 2.0 and earlier, which doctor does not judge")
+			x.doubt(notUnderstood, w.at, "--"+name+" is a flag from etcd 2.0 or earlier, which doctor does not support")
 		}
 	}
 	if _, set := m.get("listen-client-urls"); !set && m.settings.File == "" && p.guessed {
-		p.lacks(notUnderstood, "the defaults of the image (set --listen-client-urls)")
+		p.lacks(notUnderstood, "the image's defaults (set --listen-client-urls)")
 	} else if !set && m.settings.File == "" && p.partial && len(p.missing) == 0 && !x.installed(p.at.file) {
-		p.lacks(notRead, "the unit or the container that uses these variables")
+		p.lacks(notRead, "the unit or container that uses these variables")
 	}
-	m.side("", "client", "clients are served", "SERVER", "listen-client-urls", "listen-client-http-urls")
-	m.side("peer-", "peer", "members talk", "PEER", "listen-peer-urls")
+	m.side("", "client", "client traffic is served", "SERVER", "listen-client-urls", "listen-client-http-urls")
+	m.side("peer-", "peer", "peer traffic is served", "PEER", "listen-peer-urls")
 	m.files()
 }
 
-// proxy judges `etcd grpc-proxy`, which uses its own certificate for its clients' requests. A
-// gateway only passes connections on.
+// proxy checks `etcd grpc-proxy`, which authenticates its clients' requests with its own
+// certificate. A gateway needs no check, because it only forwards connections.
 func (etcd) proxy(x *exam, p *process) {
 	flags := flagsOf(p.args)
 	listen := last(flags["listen-addr"])
 	switch a := addressOf(listen.text); {
 	case p.args[0].text == "gateway" || listen.text == "" || a.local():
 	case flags["cert-file"] == nil && flags["auto-tls"] == nil:
-		x.add("etcd-client-plaintext", listen.at, "the gRPC proxy serves clients in plain text at "+a.String(), change("--cert-file=SERVER.crt  --key-file=SERVER.key  --trusted-ca-file=CA.crt"))
+		x.add("etcd-client-plaintext", listen.at, "the gRPC proxy serves clients in plaintext at "+a.String(), change("--cert-file=SERVER.crt  --key-file=SERVER.key  --trusted-ca-file=CA.crt"))
 	case flags["cert-file"] == nil || last(flags["trusted-ca-file"]).text == "":
-		x.add("etcd-client-no-auth", listen.at, "the gRPC proxy has TLS, but asks nobody for a certificate", change("--trusted-ca-file=CA.crt"))
+		x.add("etcd-client-no-auth", listen.at, "the gRPC proxy uses TLS but does not require client certificates", change("--trusted-ca-file=CA.crt"))
 	}
 }
 
-// read finds the member's settings, and reports whether they are known.
+// read loads the member's settings, and reports whether they could be determined.
 func (m *member) read() bool {
 	x, p := m.x, m.p
 	var data []byte
@@ -177,8 +177,8 @@ func (m *member) read() bool {
 	return true
 }
 
-// sections takes the TLS settings of a configuration file from where etcd reads them, and notes
-// those that are somewhere else.
+// sections reads the TLS settings from the configuration file sections that etcd uses, and records
+// misplaced settings as ignored.
 func (m *member) sections(doc *yaml.Node) {
 	const keys = "cert-file key-file client-cert-auth trusted-ca-file ca-file auto-tls"
 	flags := flagsOf(m.p.args)
@@ -189,20 +189,20 @@ func (m *member) sections(doc *yaml.Node) {
 		for k, v := range pairs(doc) {
 			name := strings.ToLower(k.Value)
 			if key, ok := strings.CutPrefix(name, prefix); ok && among(key, keys) {
-				m.ignored = append(m.ignored, ignored{name, place{m.file, k.Line}, "etcd reads " + key + " only below " + section})
+				m.ignored = append(m.ignored, ignored{name, place{m.file, k.Line}, "etcd reads " + key + " only under " + section})
 			}
 			for k, v := range pairs(v) {
 				key := strings.ToLower(k.Value)
 				if name == section && among(key, keys) {
 					m.settings.Set[prefix+key] = etcdflags.Setting{Value: textOf(v), Line: k.Line}
 				} else if name == section && among(strings.TrimPrefix(strings.ReplaceAll(key, "_", "-"), "peer-"), keys) {
-					m.ignored = append(m.ignored, ignored{prefix + strings.TrimPrefix(key, "peer-"), place{m.file, k.Line}, "etcd does not know the key " + key + " below " + section})
+					m.ignored = append(m.ignored, ignored{prefix + strings.TrimPrefix(key, "peer-"), place{m.file, k.Line}, "etcd does not recognize the key " + key + " under " + section})
 				}
 			}
 		}
 		name := prefix + "client-cert-auth"
 		if w := cmp.Or(last(flags[name]), m.p.env[variableOf(name)]); w.text != "" {
-			m.ignored = append(m.ignored, ignored{name, w.at, "with a configuration file etcd ignores all flags and variables, also --" + name})
+			m.ignored = append(m.ignored, ignored{name, w.at, "with a configuration file, etcd ignores all flags and environment variables, including --" + name})
 		}
 	}
 }
@@ -211,8 +211,8 @@ func variableOf(flag string) string {
 	return "ETCD_" + strings.ToUpper(strings.ReplaceAll(flag, "-", "_"))
 }
 
-// get returns a setting with its place. If it is not set, its value is empty: every default that
-// is judged is off, or a loopback address.
+// get returns a setting and its location. An unset setting has an empty value, which is safe
+// because every relevant default is either off or a loopback address.
 func (m *member) get(name string) (w word, set bool) {
 	s, ok := m.settings.Set[name]
 	switch {
@@ -226,7 +226,7 @@ func (m *member) get(name string) (w word, set bool) {
 	return word{s.Value, m.p.args[s.Arg].at}, true
 }
 
-// on returns the value of a switch, and whether it is known.
+// on returns the value of a Boolean setting, and whether the value is known.
 func (m *member) on(name string) (on, known bool) {
 	w, set := m.get(name)
 	if text := strings.ToLower(w.text); m.file != "" && among(text, "yes y on no n off") {
@@ -236,7 +236,8 @@ func (m *member) on(name string) (on, known bool) {
 	return on, m.x.decided(!set || err == nil, "--"+name, w)
 }
 
-// write returns lines that set flags, in the way in which this member is configured.
+// write suggests a fix that sets the given flags, in the same style as the member's existing
+// configuration.
 func (m *member) write(pairs ...string) func(*Finding) {
 	var out []string
 	for i := 0; i+1 < len(pairs); i += 2 {
@@ -259,8 +260,9 @@ func (m *member) write(pairs ...string) func(*Finding) {
 	return change(strings.Join(out, "  "))
 }
 
-// asVariable reports whether a flag is to be set by its variable: if it is now, or if it is not set, but the addresses that it belongs to are.
-// etcd does not start with a flag that is in its command line and in a variable.
+// asVariable reports whether a fix should set a flag through its environment variable. This is the
+// case if the flag already comes from a variable, or if it is unset and the related listen URLs
+// come from a variable. etcd fails to start if a setting is given both as a flag and as a variable.
 func (m *member) asVariable(name string) bool {
 	s, ok := m.settings.Set[name]
 	if !ok {
@@ -276,7 +278,7 @@ func (m *member) asVariable(name string) bool {
 	return s.Variable != ""
 }
 
-// withTLS returns a list of addresses with https in place of http, and without passwords.
+// withTLS rewrites a list of addresses to use https instead of http, and removes any passwords.
 func withTLS(list string) string {
 	var out []string
 	for _, a := range addressesOf(list) {
@@ -288,8 +290,8 @@ func withTLS(list string) string {
 	return strings.Join(out, ",")
 }
 
-// exposed returns the addresses of a flag that other hosts reach and that have no TLS, and whether
-// there are others with TLS.
+// exposed returns the plaintext addresses in a flag that are reachable from other hosts, and
+// reports whether any other reachable address uses TLS.
 func (m *member) exposed(flag string, urls word) (plain []string, tls bool) {
 	for _, a := range addressesOf(urls.text) {
 		switch {
@@ -304,7 +306,7 @@ func (m *member) exposed(flag string, urls word) (plain []string, tls bool) {
 	return plain, tls
 }
 
-// side judges the port for clients or the port for peers.
+// side checks either the client port or the peer port.
 func (m *member) side(prefix, side, who, file string, flags ...string) {
 	open, secured := false, place{}
 	for _, flag := range flags {
@@ -312,7 +314,7 @@ func (m *member) side(prefix, side, who, file string, flags ...string) {
 		plain, tls := m.exposed(flag, urls)
 		if len(plain) > 0 {
 			open = true
-			m.x.add("etcd-"+side+"-plaintext", urls.at, who+" in plain text at "+strings.Join(plain, " and "),
+			m.x.add("etcd-"+side+"-plaintext", urls.at, who+" in plaintext at "+strings.Join(plain, " and "),
 				m.write(flag, withTLS(urls.text), prefix+"cert-file", file+".crt", prefix+"key-file", file+".key", prefix+"client-cert-auth", "true", prefix+"trusted-ca-file", "CA.crt"))
 		}
 		if tls {
@@ -331,7 +333,8 @@ func (m *member) side(prefix, side, who, file string, flags ...string) {
 	}
 }
 
-// authenticated judges who may connect to a side with TLS, and reports whether nothing is wrong.
+// authenticated checks client authentication on a TLS port, and reports whether it is configured
+// correctly.
 func (m *member) authenticated(prefix, side string, at place) bool {
 	trusted, ca := m.get(prefix + "trusted-ca-file")
 	removed, oldCA := m.get(prefix + "ca-file")
@@ -341,28 +344,28 @@ func (m *member) authenticated(prefix, side string, at place) bool {
 	set := m.write(prefix+"client-cert-auth", "true", prefix+"trusted-ca-file", "CA.crt")
 	oldRelease := m.p.program == "etcd2" || m.p.image.known && m.p.image.before(3, 4)
 	if oldCA && !oldRelease {
-		m.ignored = append(m.ignored, ignored{prefix + "ca-file", removed.at, prefix + "ca-file was removed in etcd 3.4: as a variable or in a file it is ignored, and with the flag etcd does not start"})
+		m.ignored = append(m.ignored, ignored{prefix + "ca-file", removed.at, prefix + "ca-file was removed in etcd 3.4: etcd ignores it in a variable or file, and fails to start if it is passed as a flag"})
 	}
 	switch {
 	case !authKnown || !cert && !autoKnown || !m.x.decided(!mayBeEmpty(trusted.text), "--"+prefix+"trusted-ca-file", trusted):
-	case !cert && !auto: // etcd does not start like this: its certificate is named elsewhere
+	case !cert && !auto: // etcd cannot start like this, so the certificate must be configured elsewhere
 		if len(m.p.missing) == 0 {
-			m.p.lacks(notRead, "another file (there is no --"+prefix+"cert-file here)")
+			m.p.lacks(notRead, "another file (--"+prefix+"cert-file is not set here)")
 		}
 	case auth && ca && (cert || m.x.own), cert && oldCA && oldRelease:
 		return true
 	case len(m.p.missing) > 0:
 	case !cert:
 		if auth {
-			m.ignored = append(m.ignored, ignored{prefix + "client-cert-auth", m.place(prefix + "client-cert-auth"), "with --" + prefix + "auto-tls etcd discards --" + prefix + "client-cert-auth and the CA"})
+			m.ignored = append(m.ignored, ignored{prefix + "client-cert-auth", m.place(prefix + "client-cert-auth"), "with --" + prefix + "auto-tls, etcd ignores --" + prefix + "client-cert-auth and the CA"})
 		}
-		m.x.add("etcd-"+side+"-auto-tls", m.place(prefix+"auto-tls"), "--"+prefix+"auto-tls encrypts with a certificate that nobody can verify, and lets everybody in")
+		m.x.add("etcd-"+side+"-auto-tls", m.place(prefix+"auto-tls"), "--"+prefix+"auto-tls uses a certificate that cannot be verified, and accepts all clients")
 	case auth:
-		m.x.add("etcd-auth-public-cas", m.place(prefix+"client-cert-auth"), "--"+prefix+"client-cert-auth is set, but not --"+prefix+"trusted-ca-file", m.write(prefix+"trusted-ca-file", "CA.crt"))
+		m.x.add("etcd-auth-public-cas", m.place(prefix+"client-cert-auth"), "--"+prefix+"client-cert-auth is set without --"+prefix+"trusted-ca-file", m.write(prefix+"trusted-ca-file", "CA.crt"))
 	case ca:
-		m.x.add("etcd-auth-implied", trusted.at, "--"+prefix+"trusted-ca-file is set, but not --"+prefix+"client-cert-auth", m.write(prefix+"client-cert-auth", "true"))
+		m.x.add("etcd-auth-implied", trusted.at, "--"+prefix+"trusted-ca-file is set without --"+prefix+"client-cert-auth", m.write(prefix+"client-cert-auth", "true"))
 	default:
-		m.x.add("etcd-"+side+"-no-auth", at, "the "+side+" port has TLS, but asks nobody for a certificate", set)
+		m.x.add("etcd-"+side+"-no-auth", at, "the "+side+" port uses TLS but does not require client certificates", set)
 	}
 	return false
 }
@@ -372,7 +375,7 @@ func (m *member) place(name string) place {
 	return w.at
 }
 
-// files examines the certificates and keys that are at hand.
+// files checks the member's certificates and keys, if they are available.
 func (m *member) files() {
 	for _, prefix := range []string{"", "peer-"} {
 		cert, _ := m.get(prefix + "cert-file")

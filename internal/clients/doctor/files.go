@@ -14,12 +14,12 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
-// rank orders the work: a file that names others is examined before them, so that they are judged
-// as a part of its process and not alone.
+// rank determines the order in which files are checked. A file is checked before the files that it
+// references, so that they are evaluated as part of its process instead of in isolation.
 type rank int
 
 const (
-	rankManifest rank = iota // also units
+	rankManifest rank = iota // includes systemd units
 	rankDockerfile
 	rankScript
 	rankEmbedded
@@ -28,7 +28,8 @@ const (
 	ranks
 )
 
-// later has a file examined in its turn, unless something has used it by then.
+// later queues a file to be checked at the given rank. The file is skipped if another input has
+// used it by then.
 func (x *exam) later(r rank, name string, examine func()) {
 	x.waiting[r] = append(x.waiting[r], func() {
 		if !x.used[name] {
@@ -37,7 +38,7 @@ func (x *exam) later(r rank, name string, examine func()) {
 	})
 }
 
-// finish does the work that waits, and the work that this adds.
+// finish runs the queued checks, including any that they add to the queue.
 func (x *exam) finish() {
 	for r := rank(0); r < ranks; r++ {
 		if len(x.waiting[r]) > 0 {
@@ -49,10 +50,10 @@ func (x *exam) finish() {
 	}
 }
 
-// maxFiles is the number of files and directories that are read below the named directories.
+// maxFiles limits the number of entries that are read from the input directories.
 const maxFiles = 20_000
 
-// files examines the named files, and all files below the named directories.
+// files checks the input files, and all files in the input directories recursively.
 func (x *exam) files() {
 	var all []string
 	asked, left := map[string]bool{}, maxFiles
@@ -64,7 +65,7 @@ func (x *exam) files() {
 		}
 		found := x.filesBelow(name, &left)
 		if len(found) == 0 {
-			x.doubt(nothingFound, place{file: name}, "this directory has no files")
+			x.doubt(nothingFound, place{file: name}, "this directory contains no files")
 		}
 		all = append(all, found...)
 		x.give(name)
@@ -84,7 +85,7 @@ func (x *exam) files() {
 	x.finish()
 }
 
-// give adds a name to those of the command line, and reports whether it is new.
+// give registers a file as a command-line input, and reports whether it is new.
 func (x *exam) give(name string) bool {
 	base := filepath.Base(name)
 	if slices.Contains(x.given[base], name) {
@@ -94,13 +95,14 @@ func (x *exam) give(name string) bool {
 	return true
 }
 
-// filesBelow returns the regular files below a directory, and reports everything that it skips.
+// filesBelow returns the regular files in a directory tree, and reports a finding for anything that
+// it skips.
 func (x *exam) filesBelow(dir string, left *int) (names []string) {
 	for _, e := range x.entriesIn(dir) {
 		name := filepath.Join(dir, e.Name())
 		if *left--; *left < 0 {
 			if *left == -1 {
-				x.doubt(notRead, place{file: name}, fmt.Sprintf("more than %d files: this one and the following ones were skipped; name smaller directories", maxFiles))
+				x.doubt(notRead, place{file: name}, fmt.Sprintf("more than %d files: this file and all later files were skipped; pass smaller directories", maxFiles))
 			}
 			return names
 		}
@@ -112,25 +114,25 @@ func (x *exam) filesBelow(dir string, left *int) (names []string) {
 		case e.IsDir():
 			names = append(names, x.filesBelow(name, left)...)
 		case info.IsDir():
-			x.doubt(notRead, place{file: name}, "a link to a directory is not followed: name it too")
+			x.doubt(notRead, place{file: name}, "symbolic links to directories are not followed; pass the directory as an argument")
 		case info.Mode().IsRegular():
 			names = append(names, name)
 		case info.Mode()&fs.ModeNamedPipe != 0:
-			x.doubt(notRead, place{file: name}, "a pipe in a directory is not read: name it too")
+			x.doubt(notRead, place{file: name}, "named pipes in directories are not read; pass the pipe as an argument")
 		}
 	}
 	return names
 }
 
-// passedOver reports whether a file of a directory is not examined, because of its name.
-// Documentation and pictures configure nothing. An archive may, and is reported.
+// passedOver reports whether a file in a directory is skipped because of its name. Documentation
+// and images are skipped silently. An archive may contain configuration, so it produces a finding.
 func (x *exam) passedOver(name string) bool {
 	ext := strings.ToLower(filepath.Ext(name))
 	if among(filepath.Base(name), "README LICENSE NOTICE CHANGELOG") {
 		return true
 	}
 	if among(ext, ".tgz .gz .tar .zip .xz .bz2 .zst") {
-		x.doubt(notRead, place{file: name}, "an archive is not read: unpack it")
+		x.doubt(notRead, place{file: name}, "archives are not read; extract the files first")
 		return true
 	}
 	return among(ext, ".md .rst .adoc .html .pdf .png .jpg .jpeg .gif .svg .ico .webp .woff .woff2 .ttf .css .p12 .jks")
@@ -145,8 +147,8 @@ func (x *exam) entriesIn(dir string) []fs.DirEntry {
 	return entries
 }
 
-// file examines a file in its turn. If that has no outcome, a file that the user has asked for or
-// that contains a setting of the system is reported.
+// file queues a file to be checked. If the check produces no result, it reports a finding for a
+// file that the user passed explicitly or that contains one of the system's settings.
 func (x *exam) file(name string, data []byte, asked bool) {
 	r, examine := x.readerOf(name, data, asked)
 	x.later(r, name, func() {
@@ -162,23 +164,24 @@ func (x *exam) file(name string, data []byte, asked bool) {
 			if line := x.settingLine(data); line > 0 && x.parsed[name] == nil {
 				x.doubt(notUnderstood, place{name, line}, x.straySetting())
 			} else if asked && !x.isKubernetes(name) {
-				x.doubt(nothingFound, place{file: name}, "nothing of "+x.report.System+" in it: expected a unit, a manifest, a script, a configuration file or a certificate")
+				x.doubt(nothingFound, place{file: name}, "found no "+x.report.System+" configuration in this file; expected a unit, manifest, script, configuration file or certificate")
 			}
 		})
 	})
 }
 
 func (x *exam) straySetting() string {
-	return "this looks like a setting of " + x.report.System + ", but doctor found no command that uses it"
+	return "this looks like a setting for " + x.report.System + ", but doctor found no command that uses it"
 }
 
-// isKubernetes reports whether a file has manifests. Those of a cluster are named together, also
-// if only some of them concern the system.
+// isKubernetes reports whether a file contains Kubernetes manifests. Users typically pass all
+// manifests of a cluster, even if only some concern the system.
 func (x *exam) isKubernetes(name string) bool {
 	return slices.ContainsFunc(x.parsed[name], func(doc *yaml.Node) bool { return in(doc, "kind") != nil })
 }
 
-// settingLine returns the first line with a setting of the system that is no comment, or 0.
+// settingLine returns the number of the first non-comment line that contains one of the system's
+// settings, or 0 if there is none.
 func (x *exam) settingLine(data []byte) int {
 	number := 0
 	for line := range bytes.Lines(data) {
@@ -211,7 +214,8 @@ var (
 	pemStart  = regexp.MustCompile(`(?m)^-----BEGIN `)
 )
 
-// readerOf chooses the reader of a file by its content, and by its name where that is ambiguous.
+// readerOf selects a parser for a file based on its content, or on its name if the content is
+// ambiguous.
 func (x *exam) readerOf(name string, data []byte, asked bool) (rank, func()) {
 	ext, first := strings.ToLower(filepath.Ext(name)), firstLine(data)
 	_, inside := x.embedded[name]
@@ -226,7 +230,7 @@ func (x *exam) readerOf(name string, data []byte, asked bool) (rank, func()) {
 			}
 		}
 	case isUnit(data) && ext == ".conf":
-		return rankScript, func() { x.unit(name, data) } // a drop-in: its unit comes first
+		return rankScript, func() { x.unit(name, data) } // check a drop-in after its unit
 	case isUnit(data):
 		return rankManifest, func() { x.unit(name, data) }
 	case fromLine.MatchString(first):
@@ -252,7 +256,7 @@ func isCertificate(data []byte) bool {
 // runsCommand matches a line that begins with an assignment and continues with a command.
 var runsCommand = regexp.MustCompile(`(?m)^(export +)?\w+=("[^"\n]*"|'[^'\n]*'|[^\s"']*)[ \t]*(;|&&|[ \t][^\s#])|\$\(|` + "`")
 
-// isVariables reports whether a file consists of NAME=VALUE.
+// isVariables reports whether a file consists of NAME=VALUE lines.
 func isVariables(data []byte) bool {
 	if !strings.Contains(firstLine(data), "=") && !sectionLine.MatchString(firstLine(data)) {
 		return false
@@ -261,7 +265,7 @@ func isVariables(data []byte) bool {
 	return other == 0 && len(all) > 0 && !slices.ContainsFunc(all, func(d definition) bool { return d.bare }) && !runsCommand.Match(data)
 }
 
-// variablesFile examines a file of variables that nothing at hand refers to.
+// variablesFile checks an environment file that no other input references.
 func (x *exam) variablesFile(name string, data []byte) {
 	if x.settingLine(data) > 0 && !x.rendered(name, data) {
 		return
@@ -274,7 +278,7 @@ func (x *exam) variablesFile(name string, data []byte) {
 	x.system.variables(x, p)
 }
 
-// open reads a file that must be there and must not be empty.
+// open reads a file that must exist and must not be empty.
 func (x *exam) open(name string) ([]byte, bool) {
 	data, err := x.content(name)
 	if err != nil {
@@ -304,7 +308,7 @@ func (x *exam) optional(name string) ([]byte, bool) {
 	return data, err == nil && len(bytes.TrimSpace(data)) > 0
 }
 
-// hostFile examines a file of the host if it exists.
+// hostFile checks a file on the host, if it exists.
 func (x *exam) hostFile(path string) {
 	name := x.onHost(path)
 	if x.used[name] {
@@ -315,7 +319,8 @@ func (x *exam) hostFile(path string) {
 	}
 }
 
-// hostDirectory examines the files of a directory of the host, as a kubelet reads its manifests.
+// hostDirectory checks the files in a host directory, selecting them as the kubelet selects static
+// pod manifests.
 func (x *exam) hostDirectory(dir string) {
 	for _, f := range x.entriesIn(x.onHost(dir)) {
 		if !f.IsDir() && !strings.HasPrefix(f.Name(), ".") {
@@ -324,7 +329,7 @@ func (x *exam) hostDirectory(dir string) {
 	}
 }
 
-// reason returns an error's text without the name of the file, which stands beside it.
+// reason returns an error message without the file name, which the report shows separately.
 func reason(name string, err error) string {
 	if p, ok := errors.AsType[*fs.PathError](err); ok {
 		return p.Err.Error()
@@ -332,10 +337,10 @@ func reason(name string, err error) string {
 	return strings.Replace(err.Error(), name+" is", "the file is", 1)
 }
 
-// notText is the error about a file that cannot be converted to text.
+// notText is the error for a file that cannot be decoded as text.
 type notText struct {
 	error
-	foreign bool // neither its name nor its content suggests a configuration
+	foreign bool // neither the name nor the content suggests a configuration file
 }
 
 func (x *exam) regular(name string) bool {
@@ -343,8 +348,8 @@ func (x *exam) regular(name string) bool {
 	return err == nil && info.Mode().IsRegular()
 }
 
-// content reads a file as text, unless it is a certificate in DER. Only a file of the command line
-// may be a pipe: opening one that another file names could wait forever.
+// content reads a file as text, unless it is a DER certificate. Only files passed on the command
+// line may be pipes, because opening a pipe that another file references could block forever.
 func (x *exam) content(name string) ([]byte, error) {
 	if data, ok := x.contents[name]; ok {
 		return data, nil
@@ -369,7 +374,7 @@ func (x *exam) content(name string) ([]byte, error) {
 	return data, nil
 }
 
-// inner examines an embedded file in its turn, if it has to do with the system.
+// inner queues an embedded file to be checked, if it is relevant to the system.
 func (x *exam) inner(name string) {
 	data := x.contents[name]
 	if x.signs.setting.Match(data) || x.signs.name.Match(data) || x.mentions(filepath.Base(name)) {

@@ -11,7 +11,8 @@ import (
 	"holdfast.dev/holdfast/internal/base/contexts"
 )
 
-// holdfast examines members and agents of Holdfast. What a running member knows of itself is in `holdfast status`.
+// holdfast checks the configuration of Holdfast members and agents. `holdfast status` covers the
+// state of a running member.
 type holdfast struct{}
 
 var holdfastSigns = signs{
@@ -24,8 +25,8 @@ func (holdfast) signs() signs { return holdfastSigns }
 
 func (holdfast) variables(*exam, *process) {}
 
-// owns recognizes the configuration file of `holdfast server`: by its name, or as a named file that
-// is in no other format.
+// owns recognizes the configuration file of `holdfast server`, either by its name or because the
+// user passed it explicitly and it matches no other format.
 func (h holdfast) owns(x *exam, name string, doc *yaml.Node) (func(), bool) {
 	own := (slices.Contains(x.o.Files, name) || strings.HasPrefix(filepath.Base(name), "holdfast.")) && in(doc, "kind") == nil && !isCompose(doc)
 	return func() { h.settings(x, x.hostProcess(place{name, 1}), name, x.contents[name]) }, own
@@ -47,7 +48,7 @@ func (h holdfast) host(x *exam) {
 	}
 }
 
-// keysBelow examines who may read the keys in a directory.
+// keysBelow checks the permissions of the key files in a directory tree.
 func (x *exam) keysBelow(dir string, depth int) {
 	if depth == 0 {
 		return
@@ -60,18 +61,19 @@ func (x *exam) keysBelow(dir string, depth int) {
 		switch {
 		case f.IsDir():
 			x.keysBelow(name, depth-1)
-		case strings.HasSuffix(name, ".kek") || f.Name() == "sealing.key": // the latter is that of the packages
-			x.readable(place{file: name}, "the key that opens the data directory")
+		case strings.HasSuffix(name, ".kek") || f.Name() == "sealing.key": // the second name is used by the OS packages
+			x.readable(place{file: name}, "the key encryption key (KEK) for the data directory")
 		case strings.Contains(f.Name(), "key"):
 			x.readable(place{file: name}, "a client's private key")
 		}
 	}
 }
 
-// notInHoldfast are findings about settings that Holdfast refuses, does not have, or makes up for.
+// notInHoldfast lists the findings that do not apply to Holdfast, because it rejects, lacks or
+// compensates for the setting.
 var notInHoldfast = []string{"consul-acl-off", "consul-gossip-verify-off", "consul-verify-outgoing-off", "etcd-auth-implied", "etcd-auth-public-cas"}
 
-// judge examines a command of holdfast.
+// judge checks a holdfast command.
 func (h holdfast) judge(x *exam, p *process) {
 	x.own = true
 	defer func() { x.own = false }()
@@ -107,10 +109,10 @@ func (h holdfast) judge(x *exam, p *process) {
 		switch name {
 		case "join":
 			if value != "" && !unresolved(value) {
-				x.add("secret-in-arguments", w.at, "a join token is an argument of the command", change("--join-file=FILE"))
+				x.add("secret-in-arguments", w.at, "a join token is passed on the command line", change("--join-file=FILE"))
 			}
 		case "insecure-allow-plaintext":
-			x.add("holdfast-plaintext-allowed", w.at, "this agent may speak in plain text to other hosts")
+			x.add("holdfast-plaintext-allowed", w.at, "this agent allows plaintext traffic to other hosts")
 		case "seal-kek":
 			h.sealingKey(x, p, word{value, w.at})
 		case "encryption-provider-config":
@@ -127,27 +129,27 @@ func (h holdfast) judge(x *exam, p *process) {
 		}
 	}
 	if w, ok := p.env["HOLDFAST_JOIN"]; ok && w.text != "" && !p.view.inside {
-		x.add("secret-in-arguments", w.at, "a join token is in the unit's environment, which every account can read", change("--join-file=FILE"))
+		x.add("secret-in-arguments", w.at, "a join token is in the unit's environment, which every local user can read", change("--join-file=FILE"))
 	}
 }
 
-// sealingKey examines the place of the key that opens the data directory.
+// sealingKey checks where the key encryption key (KEK) is stored.
 func (h holdfast) sealingKey(x *exam, p *process, w word) {
 	kind, at, _ := strings.Cut(w.text, ":")
 	switch kind {
 	case "file", "passphrase-file", "recovery-file":
-		x.secret(p, word{at, w.at}, "the key that opens the data directory")
+		x.secret(p, word{at, w.at}, "the key encryption key (KEK) for the data directory")
 	case "env":
 		if v, ok := p.env[at]; ok && !p.view.inside {
-			x.add("secret-in-arguments", v.at, "the sealing key is in the unit's environment, which every account can read", change("LoadCredentialEncrypted=holdfast:FILE  and  --seal-kek=credential:holdfast"))
+			x.add("secret-in-arguments", v.at, "the key encryption key (KEK) is in the unit's environment, which every local user can read", change("LoadCredentialEncrypted=holdfast:FILE  and  --seal-kek=credential:holdfast"))
 		}
 	}
 }
 
-// quotedValue finds values in errors of the YAML parser. They may be secrets.
+// quotedValue matches the values quoted in YAML parser errors, which may be secrets.
 var quotedValue = regexp.MustCompile("`[^`]*`")
 
-// settings examines the configuration file of `holdfast server`.
+// settings checks the configuration file of `holdfast server`.
 func (h holdfast) settings(x *exam, p *process, name string, data []byte) {
 	x.outcomes++
 	c := config.Server()
@@ -156,7 +158,7 @@ func (h holdfast) settings(x *exam, p *process, name string, data []byte) {
 		return
 	}
 	if _, err := c.Validate(); err != nil {
-		x.doubt(notRead, place{file: name}, err.Error()+": `holdfast server` does not start with this file")
+		x.doubt(notRead, place{file: name}, err.Error()+"; `holdfast server` cannot start with this file")
 	}
 	if c.Join != "" {
 		x.readable(place{file: name}, "the join token")

@@ -9,15 +9,15 @@ import (
 	"strings"
 )
 
-// image is what doctor knows about a container image.
+// image describes the known behavior of a container image.
 type image struct {
-	name, tag  string // the name is the last part of the repository
+	name, tag  string // name is the last component of the repository path
 	entrypoint []string
 	command    []string
 	env        map[string]string
 	empty      string // a configuration directory that is empty in the image
-	known      bool   // the fields above are its publisher's, and no guess from its name
-	// script follows a command if it is one of the image's own scripts.
+	known      bool   // the fields above come from the publisher and are not guessed from the name
+	// script traces a command if it is one of the image's own scripts.
 	script func(x *exam, p *process, words []word) bool
 }
 
@@ -28,7 +28,7 @@ var (
 	releaseTag    = regexp.MustCompile(`^v?(\d+)(?:\.(\d+))?`)
 )
 
-// imageOf returns what is known about the image of a container with these variables.
+// imageOf returns the known behavior of an image, given the container's environment.
 func imageOf(ref string, env map[string]word) image {
 	repository, _, _ := strings.Cut(ref, "@")
 	tag := ""
@@ -64,7 +64,7 @@ func imageOf(ref string, env map[string]word) image {
 	return m
 }
 
-// before reports whether the image's tag is that of an earlier release.
+// before reports whether the image's tag is a release older than major.minor.
 func (m image) before(major, minor int) bool {
 	v := releaseTag.FindStringSubmatch(m.tag)
 	if v == nil {
@@ -75,14 +75,15 @@ func (m image) before(major, minor int) bool {
 	return a < major || a == major && err == nil && b < minor
 }
 
-// container is a container as a file describes it.
+// container is a container definition from an input file.
 type container struct {
 	name, image         string
 	entrypoint, command []word
-	replaced            bool // the entry point replaces the image's, even if it is empty
+	replaced            bool // entrypoint overrides the image's entry point, even if it is empty
 }
 
-// startContainer follows a container, whose variables and mounts are in p, to its program.
+// startContainer traces a container to the program that it runs. p holds the container's
+// environment and mounts.
 func (x *exam) startContainer(p *process, c container) {
 	m := imageOf(c.image, p.env)
 	p.image = m
@@ -111,8 +112,8 @@ func (x *exam) startContainer(p *process, c container) {
 	})
 }
 
-// unknownImage follows a container whose entry point is not known. Its command is either a whole
-// command, or the arguments of the entry point.
+// unknownImage traces a container whose entry point is unknown. Its command may be either a
+// complete command or arguments for the entry point.
 func (x *exam) unknownImage(p *process, c container) {
 	entry := word{"the entry point of the image " + c.image, p.at}
 	if c.image == "" {
@@ -131,8 +132,9 @@ func (x *exam) unknownImage(p *process, c container) {
 	}
 }
 
-// imageProgram stands for the entry point of an image that runs its program if there is no other
-// command. Releases differ in whether the program is the entry point or the default command.
+// imageProgram is a placeholder entry point for an image that runs its main program unless another
+// command is given. Depending on the release, that program is either the entry point or the default
+// command.
 const imageProgram = "the image's program"
 
 func programScript(program string) func(*exam, *process, []word) bool {
@@ -149,7 +151,8 @@ func programScript(program string) func(*exam, *process, []word) bool {
 	}
 }
 
-// imageScript returns the name of a script of the image. A mount may have replaced it.
+// imageScript returns the name of the image script that a command runs. It returns an empty string
+// for any other command, or if a mount has replaced the script.
 func imageScript(p *process, command word) string {
 	if _, _, covered := p.view.covering(p.path(command.text)); covered {
 		return ""
@@ -163,7 +166,8 @@ func imageScript(p *process, command word) string {
 	return path.Base(command.text)
 }
 
-// bitnamiVariables applies NAME_FILE, with which Bitnami's images read a variable from a file.
+// bitnamiVariables applies the NAME_FILE convention, which Bitnami images use to read a variable
+// from a file.
 func bitnamiVariables(x *exam, p *process, names string) {
 	p.readsEnvironment()
 	for name := range strings.FieldsSeq(names) {
@@ -199,7 +203,7 @@ func bitnamiEtcd(x *exam, p *process, words []word) bool {
 	if _, ok := files["etcd.yaml"]; ok {
 		command = append(command, word{"--config-file=/opt/bitnami/etcd/conf/etcd.yaml", p.at})
 	} else if _, ok := files["etcd.conf.yml"]; ok && p.env["ETCD_CONFIG_FILE"].text == "" {
-		p.lacks(notUnderstood, "etcd.conf.yml (only some releases of the image use it: set ETCD_CONFIG_FILE)")
+		p.lacks(notUnderstood, "etcd.conf.yml (only some releases of the image use it; set ETCD_CONFIG_FILE)")
 	}
 	x.launch(p, append(command, words[1:]...))
 	return true

@@ -13,7 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/store/k8sencrypt"
 )
 
-// kubernetes examines control planes: API servers, their EncryptionConfiguration, and their etcd.
+// kubernetes checks a control plane: its API servers, their EncryptionConfiguration, and etcd.
 type kubernetes struct{}
 
 var kubernetesSigns = signs{
@@ -70,7 +70,7 @@ func (k kubernetes) owns(x *exam, name string, doc *yaml.Node) (func(), bool) {
 	}, true
 }
 
-// kubeadm examines the cluster that kubeadm makes of its configuration.
+// kubeadm checks the cluster that kubeadm would create from a configuration.
 func (k kubernetes) kubeadm(x *exam, name string, doc *yaml.Node) {
 	extra := cmp.Or(in(doc, "apiServer", "extraArgs"), in(doc, "apiServerExtraArgs"), &yaml.Node{Line: doc.Line})
 	p := x.flagsProcess(name, extra)
@@ -86,7 +86,7 @@ func (k kubernetes) kubeadm(x *exam, name string, doc *yaml.Node) {
 	}
 }
 
-// joining examines how nodes get into a cluster of kubeadm.
+// joining checks how nodes join a kubeadm cluster.
 func (k kubernetes) joining(x *exam, name string, doc *yaml.Node) {
 	tokens := []*yaml.Node{in(doc, "discovery", "bootstrapToken", "token"), in(doc, "discovery", "tlsBootstrapToken")}
 	for _, t := range itemsOf(in(doc, "bootstrapTokens")) {
@@ -94,7 +94,7 @@ func (k kubernetes) joining(x *exam, name string, doc *yaml.Node) {
 	}
 	for _, t := range tokens {
 		if textOf(t) == "abcdef.0123456789abcdef" {
-			x.add("known-key", place{name, t.Line}, "the bootstrap token is the one of the manual: whoever reaches the API server can join as a node", change("kubeadm token create"))
+			x.add("known-key", place{name, t.Line}, "the bootstrap token is the example from the documentation, so anyone who can reach the API server can join as a node", change("kubeadm token create"))
 		}
 	}
 	if skip := in(doc, "discovery", "bootstrapToken", "unsafeSkipCAVerification"); textOf(skip) == "true" {
@@ -102,7 +102,8 @@ func (k kubernetes) joining(x *exam, name string, doc *yaml.Node) {
 	}
 }
 
-// variables examines options in variables, as the configuration files of some distributions have them.
+// variables checks options stored in environment variables, as in the configuration files of some
+// distributions.
 func (k kubernetes) variables(x *exam, p *process) {
 	if options := p.options(); flagsOf(options)["etcd-servers"] != nil {
 		p.args = options
@@ -112,7 +113,7 @@ func (k kubernetes) variables(x *exam, p *process) {
 	etcd{}.variables(x, p)
 }
 
-// referenced returns the first document of a file that a process needs.
+// referenced returns the first document in a file that a process references.
 func (x *exam) referenced(p *process, ref word) (name string, doc *yaml.Node) {
 	name, data, ok := x.needed(p, ref)
 	if !ok || !x.rendered(name, data) {
@@ -125,8 +126,8 @@ func (x *exam) referenced(p *process, ref word) (name string, doc *yaml.Node) {
 	return name, cmp.Or(append(docs, nil)...)
 }
 
-// apiServer examines the options of a kube-apiserver. The last value of a flag wins, but lists are
-// joined.
+// apiServer checks the options of a kube-apiserver. For a repeated flag, the last value applies,
+// except that lists are concatenated.
 func (k kubernetes) apiServer(x *exam, p *process) {
 	x.outcomes++
 	defer x.reportGaps(p, "this API server")
@@ -140,12 +141,12 @@ func (k kubernetes) apiServer(x *exam, p *process) {
 			k.encryption(x, name, doc)
 		}
 	} else if complete {
-		x.add("kube-secrets-plaintext", p.at, "this API server stores Secrets in etcd in plain text (no --encryption-provider-config)")
+		x.add("kube-secrets-plaintext", p.at, "this API server stores Secrets in etcd in plaintext (--encryption-provider-config is not set)")
 	}
 	for _, modes := range flags["authorization-mode"] {
 		for mode := range strings.SplitSeq(modes.text, ",") {
 			if x.decided(among(mode, "AlwaysAllow AlwaysDeny ABAC Webhook RBAC Node"), "--authorization-mode", modes) && mode == "AlwaysAllow" {
-				x.add("kube-always-allow", modes.at, "--authorization-mode has AlwaysAllow")
+				x.add("kube-always-allow", modes.at, "--authorization-mode includes AlwaysAllow")
 			}
 		}
 	}
@@ -157,15 +158,15 @@ func (k kubernetes) apiServer(x *exam, p *process) {
 			}
 		}
 	} else if flags["authorization-mode"] == nil && complete {
-		x.add("kube-always-allow", p.at, "there is no --authorization-mode: the default is AlwaysAllow")
+		x.add("kube-always-allow", p.at, "--authorization-mode is not set and defaults to AlwaysAllow")
 	}
 	if bind := cmp.Or(set["insecure-bind-address"], set["address"]); bind.text != "" && !addressOf(bind.text).local() && set["insecure-port"].text != "0" {
-		x.add("kube-insecure-port", bind.at, "the API is served without TLS and without authentication at "+addressOf(bind.text).String())
+		x.add("kube-insecure-port", bind.at, "the API is served without TLS or authentication at "+addressOf(bind.text).String())
 	}
 	for _, servers := range flags["etcd-servers"] {
 		for _, a := range addressesOf(servers.text) {
 			if x.decided(among(a.scheme, "http https unix unixs"), "--etcd-servers", servers) && a.scheme == "http" && !a.local() {
-				x.add("kube-etcd-plaintext", servers.at, "the API server talks to etcd in plain text at "+a.String(),
+				x.add("kube-etcd-plaintext", servers.at, "the API server connects to etcd in plaintext at "+a.String(),
 					change("--etcd-servers="+withTLS(servers.text)+"  --etcd-cafile=CA.crt  --etcd-certfile=CLIENT.crt  --etcd-keyfile=CLIENT.key"))
 				break
 			}
@@ -175,10 +176,10 @@ func (k kubernetes) apiServer(x *exam, p *process) {
 	x.pair(p, set["etcd-certfile"], set["etcd-keyfile"], forClient)
 	x.pair(p, set["kubelet-client-certificate"], set["kubelet-client-key"], forClient)
 	x.pair(p, set["client-ca-file"], word{}, forTrust)
-	x.secret(p, set["service-account-signing-key-file"], "the key that signs service accounts' tokens")
+	x.secret(p, set["service-account-signing-key-file"], "the service account signing key")
 }
 
-// encryption examines an EncryptionConfiguration.
+// encryption checks an EncryptionConfiguration.
 func (k kubernetes) encryption(x *exam, name string, doc *yaml.Node) {
 	data := x.contents[name]
 	alone := len(x.parsed[name]) == 1 && x.parsed[name][0] == doc
@@ -201,7 +202,7 @@ func (k kubernetes) encryption(x *exam, name string, doc *yaml.Node) {
 					secret := in(key, "secret")
 					open = open || k.placeholder(textOf(secret))
 					if secret != nil && typed(textOf(secret)) {
-						x.add("known-key", place{name, secret.Line}, fmt.Sprintf("the key %s is a text in base64, not random bytes", textOf(in(key, "name"))))
+						x.add("known-key", place{name, secret.Line}, fmt.Sprintf("the key %s is base64-encoded text instead of random bytes", textOf(in(key, "name"))))
 					}
 				}
 			}
@@ -211,10 +212,10 @@ func (k kubernetes) encryption(x *exam, name string, doc *yaml.Node) {
 	if keys {
 		x.readable(place{file: name}, "the keys that encrypt Secrets")
 	}
-	if alone && !open { // what kube-apiserver refuses is worth a word
+	if alone && !open { // also report a file that kube-apiserver would reject
 		if _, err := k8sencrypt.Parse(data); err != nil && !errors.Is(err, k8sencrypt.ErrKMS) {
 			text := regexp.MustCompile(`field (\S+) not found in type \S+`).ReplaceAllString(err.Error(), "unknown field $1")
-			x.doubt(notRead, place{file: name}, "kube-apiserver refuses this file: "+text)
+			x.doubt(notRead, place{file: name}, "kube-apiserver would reject this file: "+text)
 		}
 	}
 }
@@ -224,7 +225,7 @@ func (k kubernetes) placeholder(secret string) bool {
 	return unresolved(secret) || strings.ContainsAny(secret, "<>[] ") || strings.Trim(secret, "=") == ""
 }
 
-// secretsIn judges how Secrets are stored.
+// secretsIn checks how Secrets are stored.
 func (k kubernetes) secretsIn(x *exam, name string, doc *yaml.Node, covered map[string]*yaml.Node) {
 	at := place{name, doc.Line}
 	var first *yaml.Node
@@ -235,20 +236,20 @@ func (k kubernetes) secretsIn(x *exam, name string, doc *yaml.Node, covered map[
 	}
 	switch {
 	case first == nil:
-		x.add("kube-secrets-not-covered", at, "no rule has secrets: they are stored in plain text")
+		x.add("kube-secrets-not-covered", at, "no rule covers secrets, so they are stored in plaintext")
 	case in(first, "identity") != nil:
-		x.add("kube-identity-first", place{name, first.Line}, "identity is the first provider of secrets: new ones are stored in plain text")
+		x.add("kube-identity-first", place{name, first.Line}, "identity is the first provider for secrets, so new Secrets are stored in plaintext")
 	case in(first, "aescbc") != nil:
-		x.add("kube-aescbc", place{name, first.Line}, "secrets are encrypted with aescbc, which does not notice changed bytes")
+		x.add("kube-aescbc", place{name, first.Line}, "secrets are encrypted with aescbc, which does not detect tampering")
 	}
 }
 
-// kubelet examines a KubeletConfiguration alone.
+// kubelet checks a standalone KubeletConfiguration.
 func (k kubernetes) kubelet(x *exam, name string, doc *yaml.Node) {
 	k.kubeletSettings(x, kubeletFile(name, doc))
 }
 
-// kubeletFile returns the settings of a KubeletConfiguration by the names of their flags.
+// kubeletFile returns the settings in a KubeletConfiguration, keyed by the equivalent flag names.
 func kubeletFile(name string, doc *yaml.Node) map[string]word {
 	return map[string]word{
 		"anonymous-auth":     wordOf(name, in(doc, "authentication", "anonymous", "enabled")),
@@ -257,7 +258,8 @@ func kubeletFile(name string, doc *yaml.Node) map[string]word {
 	}
 }
 
-// kubeletCommand examines a kubelet. Without --config its defaults are open.
+// kubeletCommand checks a kubelet command line. Without --config, the kubelet's defaults are
+// insecure.
 func (k kubernetes) kubeletCommand(x *exam, p *process) {
 	x.outcomes++
 	defer x.reportGaps(p, "this kubelet")
@@ -284,9 +286,9 @@ func (k kubernetes) kubeletSettings(x *exam, set map[string]word) {
 		}
 	}
 	if mode := set["authorization-mode"]; mode.text == "AlwaysAllow" && among(strings.ToLower(set["anonymous-auth"].text), "true yes on 1") {
-		x.add("kubelet-open", mode.at, "this kubelet lets everybody run commands in its containers")
+		x.add("kubelet-open", mode.at, "this kubelet allows unauthenticated clients to run commands in its containers")
 	}
 	if port := set["read-only-port"]; port.text != "0" && port.text != "" {
-		x.add("kubelet-read-only-port", port.at, "the kubelet shows its pods in plain text and without authentication on port "+port.text)
+		x.add("kubelet-read-only-port", port.at, "the kubelet exposes pod information without TLS or authentication on port "+port.text)
 	}
 }

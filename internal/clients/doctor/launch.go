@@ -8,10 +8,10 @@ import (
 	"strings"
 )
 
-// maxDepth is how many shells, wrappers, functions and containers may be around a command.
+// maxDepth is the maximum nesting depth of shells, wrappers, functions and containers.
 const maxDepth = 48
 
-// harmless lists commands that start no other program.
+// harmless lists commands that do not start other programs.
 const harmless = `: . [ true false test echo printf cat tee cp mv ln install rm rmdir mkdir touch chmod chown chgrp chcon
 	ls pwd stat df du id whoami uname date sleep wait kill pkill killall trap read umask ulimit which type hash hostname
 	sed awk grep egrep cut tr sort uniq head tail wc seq expr basename dirname readlink realpath mktemp base64 jq yq envsubst
@@ -21,10 +21,10 @@ const harmless = `: . [ true false test echo printf cat tee cp mv ln install rm 
 
 const shells = "sh bash dash ash ksh zsh"
 
-// wrapper is a command that starts the command in its arguments.
+// wrapper describes a command that runs another command, given in its arguments.
 type wrapper struct {
-	valued   string // its options that have a value in the next word
-	operands int    // the words between its options and the command
+	valued   string // options that take a separate value
+	operands int    // number of arguments between the options and the wrapped command
 }
 
 var wrappers = map[string]wrapper{
@@ -38,7 +38,8 @@ var wrappers = map[string]wrapper{
 	"timeout": {valued: "-s -k", operands: 1}, "flock": {valued: "-w -E", operands: 1},
 }
 
-// tool matches the names of programs and images that have a system in their name and are not it.
+// tool matches auxiliary programs and images whose names contain the name of a system, such as
+// etcdctl.
 var tool = regexp.MustCompile(`(?i)etcd(ctl|utl|keeper|adm)|envconsul|exporter|operator|backup|restore|snapshot|defrag|browser|viewer|workbench|manage\b|[-_]ui\b|consul[-_](template|k8s|dataplane|envoy|esm|alerts|registrator|replicate|terraform)|registrator|cert-agent`)
 
 // mentions reports whether a name suggests one of the system's programs.
@@ -46,18 +47,18 @@ func (x *exam) mentions(name string) bool {
 	return x.signs.name.MatchString(name) && !tool.MatchString(name)
 }
 
-// configures reports whether a process has a variable with a setting of the system.
+// configures reports whether a process has an environment variable that configures the system.
 func (x *exam) configures(p *process) bool {
 	return slices.ContainsFunc(p.environ(), x.signs.setting.MatchString)
 }
 
-// start follows the command of a unit, a container or a script. If that looks as if it starts one
-// of the programs and none was found, the first unknown command is reported.
+// start traces the command of a unit, container or script. If the command appears to start one of
+// the system's programs but none is found, start reports the first unknown command.
 func (x *exam) start(p *process, words []word) {
 	x.watch(p, func() { x.launch(p, words) })
 }
 
-// watch is like start for any way to follow commands.
+// watch is like start, but calls follow to trace the commands.
 func (x *exam) watch(p *process, follow func()) {
 	outer, before := x.suspects, x.outcomes
 	x.suspects = nil
@@ -73,7 +74,7 @@ func (x *exam) watch(p *process, follow func()) {
 	if x.watching--; x.watching > 0 {
 		return
 	}
-	for _, name := range x.sourced { // variables that served only other programs are judged alone
+	for _, name := range x.sourced { // environment files that only other programs used are checked separately
 		x.judged["variables in "+name] = x.judged["variables in "+name] || x.outcomes > before
 		if !x.judged["variables in "+name] && x.settingLine(x.contents[name]) > 0 {
 			x.used[name], x.fruitful[name] = false, false
@@ -83,10 +84,11 @@ func (x *exam) watch(p *process, follow func()) {
 }
 
 func (x *exam) unknownCommand(p *process, command word) {
-	x.doubt(notUnderstood, cmp.Or(command.at, p.at), commandName(command)+" may start "+x.report.System+", and doctor cannot read it: name the script too, or ask the running server with --endpoints")
+	x.doubt(notUnderstood, cmp.Or(command.at, p.at), commandName(command)+" may start "+x.report.System+", but doctor cannot analyze it; pass the script as an argument too, or check the running server with --endpoints")
 }
 
-// commandName returns a command for a report, without what may be its arguments.
+// commandName returns a command's name for use in a report, omitting anything that may be an
+// argument.
 func commandName(command word) string {
 	if strings.HasPrefix(command.text, "the ") {
 		return command.text
@@ -96,7 +98,7 @@ func commandName(command word) string {
 	return "the command " + name
 }
 
-// launch follows a command to the program that it starts. It may change p.
+// launch traces a command to the program that it starts. It may modify p.
 func (x *exam) launch(p *process, words []word) {
 	if len(words) == 0 || !x.spend(len(words)+len(p.env), p.at) || !x.descend(p) {
 		return
@@ -130,15 +132,15 @@ func (x *exam) launch(p *process, words []word) {
 
 func (x *exam) descend(p *process) bool {
 	if p.depth++; p.depth > maxDepth {
-		x.doubt(notRead, p.at, "commands are nested too deeply here, and were not followed")
+		x.doubt(notRead, p.at, "commands are nested too deeply here and were not evaluated")
 	}
 	return p.depth <= maxDepth
 }
 
-// command returns the command that a wrapper starts, and applies its changes to the variables.
+// command returns the wrapped command, and applies the wrapper's changes to the environment.
 func (w wrapper) command(p *process, name string, args []word) []word {
 	if name == "sudo" && !slices.ContainsFunc(args, func(a word) bool { return a.text == "-E" || a.text == "--preserve-env" }) {
-		for key, value := range p.env { // whether they pass depends on sudo's configuration
+		for key, value := range p.env { // whether variables are preserved depends on the sudo configuration
 			p.env[key] = word{unknown(key), value.at}
 		}
 	}
@@ -169,10 +171,11 @@ func (w wrapper) command(p *process, name string, args []word) []word {
 	return nil
 }
 
-// splitOption matches env's -S and --split-string, with the switches before it and its value.
+// splitOption matches the -S and --split-string options of env, including any preceding short flags
+// and the value.
 var splitOption = regexp.MustCompile(`(?s)^(?:-([iv]*)S|--s[a-z-]*=?)(.*)`)
 
-// splitString returns the command of env that has the words of the string in place of -S STRING.
+// splitString returns the env command with -S STRING replaced by the words in STRING.
 func splitString(p *process, args []word) []word {
 	m := splitOption.FindStringSubmatch(args[0].text)
 	line, rest := word{m[2], args[0].at}, args[1:]
@@ -180,7 +183,7 @@ func splitString(p *process, args []word) []word {
 		line, rest = rest[0], rest[1:]
 	}
 	if strings.ContainsAny(line.text, `\#`) { // env has its own escapes and comments
-		p.lacks(notUnderstood, "the string of env -S")
+		p.lacks(notUnderstood, "the argument of env -S")
 	}
 	command := wordsAt(line.at, "env")
 	if strings.Contains(m[1], "i") {
@@ -189,7 +192,8 @@ func splitString(p *process, args []word) []word {
 	return slices.Concat(command, wordsOf(line.text, line.at), rest)
 }
 
-// installsChart reports whether helm's arguments deploy or render a chart that may be the system's.
+// installsChart reports whether a helm command installs or renders a chart that may deploy the
+// system.
 func (x *exam) installsChart(args []word) bool {
 	verb := slices.IndexFunc(args, func(w word) bool { return among(w.text, "install upgrade template") })
 	for i := verb + 1; verb >= 0 && i < len(args); i++ {
@@ -200,8 +204,8 @@ func (x *exam) installsChart(args []word) bool {
 	return false
 }
 
-// opaque handles a command that doctor does not know. If its arguments contain one of the programs
-// or their settings, those are judged too, but the command may add others.
+// opaque handles an unknown command. If the arguments contain one of the system's programs or
+// settings, they are still evaluated, although the command may add further settings.
 func (x *exam) opaque(p *process, words []word) {
 	name := commandName(words[0])
 	for i, w := range words[1:] {
@@ -229,8 +233,8 @@ func (x *exam) opaque(p *process, words []word) {
 	}
 }
 
-// looksStarted reports whether a word among the arguments of an unknown command begins a command
-// that is worth following, and is not the name of a user or a package.
+// looksStarted reports whether an argument of an unknown command is likely the start of a nested
+// command, rather than a user or package name.
 func (x *exam) looksStarted(program string, args []word) bool {
 	base := path.Base(program)
 	if len(args) == 0 || !x.signs.program.MatchString(base) {
@@ -241,7 +245,7 @@ func (x *exam) looksStarted(program string, args []word) bool {
 		strings.Contains(program, "bin/") && (strings.HasPrefix(first, "-") || mayBeEmpty(first))
 }
 
-// shellCommand follows `sh -c SCRIPT`, `sh FILE` and a shell that reads its standard input.
+// shellCommand traces `sh -c SCRIPT`, `sh FILE`, or a shell that reads from standard input.
 func (x *exam) shellCommand(p *process, words []word) {
 	args, inline := words[1:], false
 	for len(args) > 0 && len(args[0].text) > 1 && strings.ContainsAny(args[0].text[:1], "-+") && !strings.ContainsAny(args[0].text, " \n") {
@@ -270,7 +274,7 @@ func (x *exam) shellCommand(p *process, words []word) {
 	}
 }
 
-// script follows a command if it is a shell script that is at hand.
+// script traces a command if it is a shell script that is available.
 func (x *exam) script(p *process, words []word) bool {
 	base := path.Base(words[0].text)
 	if among(base, "etcd-wrapper dockerd-rootless.sh") || !strings.Contains(words[0].text, "/") && path.Ext(base) != ".sh" {
@@ -282,12 +286,12 @@ func (x *exam) script(p *process, words []word) bool {
 	}
 	data, known := x.contents[name]
 	if info, err := x.stat(name); !known && err == nil && info.Mode().IsRegular() && info.Size() <= maxScript {
-		data, _ = x.read(name) // what cannot be read is an unknown command
+		data, _ = x.read(name) // an unreadable script is treated as an unknown command
 	}
 	return (shebang.Match(data) || path.Ext(base) == ".sh") && x.follow(p, name, words)
 }
 
-// follow runs the script in a file, unless that is already running.
+// follow traces the script in a file, unless that script is already being traced.
 func (x *exam) follow(p *process, name string, words []word) bool {
 	data, err := x.content(name)
 	if err != nil || x.following[name] {
@@ -327,11 +331,11 @@ func (x *exam) effects(p *process, words []word) {
 		}
 	}
 	if among(path.Base(words[0].text), "sed yq kubectl systemctl trap") && x.signs.setting.MatchString(joined(words)) {
-		x.doubt(notUnderstood, words[0].at, commandName(words[0])+" writes a setting of "+x.report.System+": name the resulting file")
+		x.doubt(notUnderstood, words[0].at, commandName(words[0])+" writes a setting for "+x.report.System+"; pass the resulting file as an argument")
 	}
 }
 
-// copy records copies of files. The target may be a file or a directory, so both are recorded.
+// copy records a file copy. The target may be a file or a directory, so both cases are recorded.
 func (x *exam) copy(p *process, sources []word, target word) {
 	for _, source := range sources {
 		m := mount{state: generated}
@@ -346,7 +350,8 @@ func (x *exam) copy(p *process, sources []word, target word) {
 	}
 }
 
-// write records that a command writes an embedded file to a path; if there is none, unknown text.
+// write records that a command writes to a path. content is the name of an embedded file, or is
+// empty if the written text is unknown.
 func (x *exam) write(p *process, target word, content string, appends bool) {
 	if strings.HasPrefix(target.text, "/dev/") {
 		return
@@ -355,7 +360,7 @@ func (x *exam) write(p *process, target word, content string, appends bool) {
 	if _, inside := x.embedded[content]; !inside && content != "" && !appends {
 		m.outside, m.state = content, mounted // a copy of a file
 	} else if inside {
-		x.used[content] = true // it is examined under the name of the target
+		x.used[content] = true // the file is checked under the target's name
 		name := x.embed(target.text, word{string(x.contents[content]), place{content, 1}})
 		if x.inner(name); !appends && !mayBeEmpty(string(x.contents[name])) {
 			m.outside, m.state = name, mounted

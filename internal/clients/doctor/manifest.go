@@ -16,12 +16,12 @@ import (
 )
 
 var (
-	// leftover finds what template engines leave in a text that was not rendered.
+	// leftover matches unrendered template syntax.
 	leftover = regexp.MustCompile(`\{\{|\{%|<%|%\{`)
-	// ownTemplate matches the templates that programs fill in themselves: Consul's addresses, and
-	// the formats of docker's output and logs.
+	// ownTemplate matches templates that programs expand at run time: Consul address templates and
+	// Docker output and log formats.
 	ownTemplate = regexp.MustCompile(`\{\{-? *\(?Get(Private|Public|Interface|All|Default)\w*[^}]*\}\}|(--format|inspect.* -f|tag)[= ]*\\?["']?[^{]{0,20}(\{\{[^}]*\}\}[^{ ]*)+`)
-	// beside finds lines of units that do not start the program.
+	// beside matches the Exec lines in a unit that do not start the program.
 	beside = regexp.MustCompile(`^Exec(Stop|StopPost|Reload|Condition)[ \t]*=`)
 )
 
@@ -29,7 +29,8 @@ func isTemplate(text string) bool {
 	return leftover.MatchString(text) && leftover.MatchString(ownTemplate.ReplaceAllString(text, ""))
 }
 
-// template returns the first line that a template engine would replace; 0 if there is none.
+// template returns the number of the first line that contains template syntax, or 0 if there is
+// none.
 func template(data []byte) int {
 	number := 0
 	for line := range bytes.Lines(data) {
@@ -41,7 +42,8 @@ func template(data []byte) int {
 	return 0
 }
 
-// rendered reports whether a file is no template. Otherwise it reports the first line with one.
+// rendered reports whether a file is free of template syntax. If it is not, rendered adds a finding
+// for the first such line.
 func (x *exam) rendered(name string, data []byte) bool {
 	line := template(data)
 	if line > 0 {
@@ -50,9 +52,9 @@ func (x *exam) rendered(name string, data []byte) bool {
 	return line == 0
 }
 
-const notRendered = "this is a template ({{ … }}): render it first, for instance with `helm template`, and name the result"
+const notRendered = "this is a template ({{ … }}); render it first, for example with `helm template`, and pass the result"
 
-// documents parses YAML or JSON documents, and replaces aliases and merge keys by what they mean.
+// documents parses YAML or JSON documents, and resolves aliases and merge keys.
 func documents(data []byte) ([]*yaml.Node, error) {
 	docs, err := userfile.YAML(data)
 	done := map[*yaml.Node]bool{}
@@ -86,7 +88,7 @@ func documents(data []byte) ([]*yaml.Node, error) {
 	return docs, err
 }
 
-// documentsOf returns the documents of a file, or reports what is wrong with it.
+// documentsOf returns the documents in a file, or adds a finding if the file cannot be parsed.
 func (x *exam) documentsOf(name string, data []byte) ([]*yaml.Node, bool) {
 	if docs, ok := x.parsed[name]; ok {
 		return docs, true
@@ -100,14 +102,14 @@ func (x *exam) documentsOf(name string, data []byte) ([]*yaml.Node, bool) {
 		}
 		text := err.Error()
 		if bytes.Contains(data, []byte("```")) {
-			text = "remove the lines with ```: " + text
+			text = "remove the ``` code fence lines: " + text
 		}
 		x.doubt(notRead, place{file: name}, text)
 	}
 	return docs, err == nil
 }
 
-// in returns the value of a path of keys, or nil.
+// in returns the node at a path of keys, or nil if it does not exist.
 func in(n *yaml.Node, keys ...string) *yaml.Node {
 	for _, key := range keys {
 		var next *yaml.Node
@@ -138,7 +140,7 @@ func textOf(n *yaml.Node) string {
 	return n.Value
 }
 
-// wordOf returns a scalar with the place at which its text begins.
+// wordOf returns a scalar together with the location where its text starts.
 func wordOf(name string, n *yaml.Node) word {
 	if n == nil {
 		return word{}
@@ -165,8 +167,8 @@ func listOf(n *yaml.Node) []*yaml.Node {
 	return itemsOf(n)
 }
 
-// yamlFile returns the reader of a file of YAML or JSON documents. It registers at once what other
-// files may refer to. Errors are reported only for a file that must be understood.
+// yamlFile returns a function that checks a YAML or JSON file. It immediately registers any objects
+// that other files may reference. Parse errors are reported only if must is true.
 func (x *exam) yamlFile(name string, data []byte, must bool) (rank, func()) {
 	docs, err := documents(data)
 	if err != nil && !must {
@@ -186,7 +188,7 @@ func (x *exam) yamlFile(name string, data []byte, must bool) (rank, func()) {
 	if len(docs) > 0 && isCompose(docs[0]) {
 		x.composed = append(x.composed, composeFile{name, docs[0]})
 		if strings.Contains(filepath.Base(name), ".override.") {
-			r = rankDockerfile // after the file that it overrides
+			r = rankDockerfile // check an override file after its base file
 		}
 	}
 	return r, func() {
@@ -197,13 +199,13 @@ func (x *exam) yamlFile(name string, data []byte, must bool) (rank, func()) {
 	}
 }
 
-// walker finds what the documents of a file start. Each value is either a part of something that
-// is examined, or is searched for settings of the system, so that none is passed over.
+// walker finds the programs that the documents in a file start. Every value is either evaluated as
+// part of a known construct or searched for the system's settings, so that no setting is missed.
 type walker struct {
 	x         *exam
 	name      string
 	namespace string
-	variables *yaml.Node // those of all jobs in a file of GitLab CI
+	variables *yaml.Node // global variables in a GitLab CI file
 }
 
 func (w *walker) document(doc *yaml.Node) {
@@ -215,7 +217,7 @@ func (w *walker) document(doc *yaml.Node) {
 	if textOf(in(doc, "kind")) == "Kustomization" || strings.HasPrefix(filepath.Base(w.name), "kustomization.") {
 		for key := range pairs(doc) {
 			if strings.HasPrefix(key.Value, "patches") || strings.HasSuffix(key.Value, "Generator") || among(key.Value, "images replacements helmCharts components") {
-				w.x.doubt(notResolved, place{w.name, key.Line}, "kustomize changes the manifests: name the output of `kubectl kustomize`")
+				w.x.doubt(notResolved, place{w.name, key.Line}, "kustomize modifies the manifests; pass the output of `kubectl kustomize` instead")
 				return
 			}
 		}
@@ -223,7 +225,7 @@ func (w *walker) document(doc *yaml.Node) {
 	w.node("", doc)
 }
 
-// node examines the value of a key.
+// node checks the value of a key.
 func (w *walker) node(key string, n *yaml.Node) {
 	switch {
 	case among(key, "annotations managedFields status description labels matchLabels selector openAPIV3Schema"):
@@ -246,7 +248,7 @@ func (w *walker) node(key string, n *yaml.Node) {
 	}
 }
 
-const notRenderedChart = "a chart or an operator makes the manifests of this program: name those, from `helm template` or `kubectl get -o yaml`"
+const notRenderedChart = "a chart or operator generates the manifests for this program; pass the output of `helm template` or `kubectl get -o yaml` instead"
 
 func (w *walker) scalar(key string, n *yaml.Node) {
 	switch text := wordOf(w.name, n); {
@@ -261,7 +263,8 @@ func (w *walker) scalar(key string, n *yaml.Node) {
 	}
 }
 
-// script follows the lines of a CI job or a cloud-config, and reports whether the value is that.
+// script traces the script lines of a CI job or cloud-config file, and reports whether n is such a
+// script.
 func (w *walker) script(n *yaml.Node) bool {
 	var lines []string
 	for _, item := range listOf(n) {
@@ -278,10 +281,10 @@ func (w *walker) script(n *yaml.Node) bool {
 	return true
 }
 
-// workflowExpression matches ${{ … }} of GitHub's workflows.
+// workflowExpression matches a ${{ … }} expression in a GitHub Actions workflow.
 var workflowExpression = regexp.MustCompile(`\$\{\{[^}]*\}\}`)
 
-// mapping examines a mapping that has a known meaning, and reports whether it has one.
+// mapping checks a mapping if it has a known structure, and reports whether it does.
 func (w *walker) mapping(key string, n *yaml.Node) bool {
 	x := w.x
 	if examine, ok := x.system.owns(x, w.name, n); ok && (key == "" || in(n, "kind") != nil) {
@@ -298,7 +301,7 @@ func (w *walker) mapping(key string, n *yaml.Node) bool {
 	case itemsOf(in(n, "containers")) != nil || itemsOf(in(n, "initContainers")) != nil:
 		x.pod(w.name, w.namespace, n)
 	case among(key, "etcd2 etcd") && x.signs.program.MatchString("etcd") && (in(n, "listen-client-urls") != nil || in(n, "listen_client_urls") != nil || in(n, "addr") != nil):
-		etcd{}.judge(x, x.flagsProcess(w.name, n)) // Container Linux
+		etcd{}.judge(x, x.flagsProcess(w.name, n)) // Container Linux Config
 	case textOf(content) != "" && textOf(cmp.Or(in(n, "path"), in(n, "dest"), in(n, "name"))) != "":
 		w.file(n, content)
 		if dropIns := cmp.Or(in(n, "dropins"), in(n, "drop-ins")); dropIns != nil {
@@ -321,22 +324,22 @@ func (w *walker) mapping(key string, n *yaml.Node) bool {
 	return true
 }
 
-// file registers a file or a unit that a cloud-config, Ignition or Ansible writes.
+// file registers a file or unit that cloud-config, Ignition or Ansible writes.
 func (w *walker) file(n, content *yaml.Node) {
 	target := wordOf(w.name, cmp.Or(in(n, "path"), in(n, "dest"), in(n, "name")))
 	text := wordOf(w.name, content)
 	if encoding := textOf(in(n, "encoding")); encoding != "" && encoding != "text/plain" {
 		data, err := base64.StdEncoding.DecodeString(strings.Join(strings.Fields(text.text), ""))
 		if text.text = string(data); err != nil || !among(encoding, "b64 base64") {
-			w.x.doubt(notRead, text.at, "this file is compressed or not valid base64, and was not read")
+			w.x.doubt(notRead, text.at, "this file was not read because it is compressed or is not valid base64")
 			return
 		}
 	}
 	w.x.write(w.x.hostProcess(target.at), target, w.x.embed("input", text), textOf(in(n, "append")) == "true")
 }
 
-// flagsProcess returns a process whose flags are a mapping, or a list of name and value, as in
-// kubeadm's extraArgs. Its own arguments are before them.
+// flagsProcess returns a process whose flags come from a mapping or a list of name-value objects,
+// as in kubeadm's extraArgs. The arguments in own precede those flags.
 func (x *exam) flagsProcess(name string, flags *yaml.Node, own ...string) *process {
 	p := newProcess(place{name, flags.Line}, &view{})
 	p.args = wordsAt(p.at, own...)

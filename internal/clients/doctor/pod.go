@@ -17,7 +17,7 @@ import (
 type object struct {
 	file, namespace string
 	node            *yaml.Node
-	keys            map[string]string // the embedded file of each key
+	keys            map[string]string // embedded file for each key
 }
 
 func isData(n *yaml.Node) bool {
@@ -28,7 +28,7 @@ func objectKey(n *yaml.Node) string {
 	return textOf(in(n, "kind")) + " " + textOf(in(n, "metadata", "name"))
 }
 
-// register makes the ConfigMaps and Secrets of a document known to the pods of all files.
+// register makes the ConfigMaps and Secrets in a document available to the pods in all files.
 func (x *exam) register(name string, doc *yaml.Node) {
 	for _, item := range itemsOf(cmp.Or(in(doc, "items"), in(doc, "objects"))) {
 		x.register(name, item)
@@ -52,11 +52,11 @@ func (x *exam) register(name string, doc *yaml.Node) {
 	x.objects[objectKey(doc)] = append(x.objects[objectKey(doc)], o)
 }
 
-// unusedData examines the values of a ConfigMap or Secret, unless a pod at hand uses them.
+// unusedData checks the values of a ConfigMap or Secret that no pod in the input uses.
 func (x *exam) unusedData(name string, n *yaml.Node) {
 	all := x.objects[objectKey(n)]
 	i := slices.IndexFunc(all, func(o object) bool { return o.node == n })
-	if i < 0 { // it is nested in a resource of another kind
+	if i < 0 { // the object is nested in a resource of another kind
 		x.register(name, n)
 		all, i = x.objects[objectKey(n)], len(all)
 	}
@@ -71,15 +71,15 @@ func (x *exam) unusedData(name string, n *yaml.Node) {
 	}
 }
 
-// pod is the specification of a pod.
+// pod is a pod specification.
 type pod struct {
 	x               *exam
 	file, namespace string
 	spec            *yaml.Node
 }
 
-// object returns the keys of a ConfigMap or Secret. Of several, the one in the same file counts,
-// then the one in the same directory.
+// object returns the keys of a ConfigMap or Secret. If several objects match, it prefers an object
+// in the same file, and then an object in the same directory.
 func (d pod) object(kind string, name *yaml.Node) (keys map[string]string, ok bool) {
 	for _, near := range []func(string) bool{
 		func(file string) bool { return file == d.file },
@@ -96,7 +96,7 @@ func (d pod) object(kind string, name *yaml.Node) (keys map[string]string, ok bo
 	return nil, false
 }
 
-// pod examines the containers of a pod.
+// pod checks the containers in a pod.
 func (x *exam) pod(name, namespace string, spec *yaml.Node) {
 	d := pod{x, name, namespace, spec}
 	for _, n := range slices.Concat(itemsOf(in(spec, "initContainers")), itemsOf(in(spec, "containers")), itemsOf(in(spec, "ephemeralContainers"))) {
@@ -118,25 +118,26 @@ func (x *exam) pod(name, namespace string, spec *yaml.Node) {
 	}
 }
 
-// postStart follows the hook of a container. It runs at the same time as the container's program,
-// so what it changes about one of the system's cannot be decided.
+// postStart traces a container's postStart hook. The hook runs concurrently with the container's
+// program, so its effect on that program cannot be determined.
 func (d pod) postStart(p *process, command *yaml.Node) {
 	var words []word
-	for _, item := range listOf(command) { // Kubernetes does not replace $(NAME) here
+	for _, item := range listOf(command) { // Kubernetes does not expand $(NAME) here
 		words = append(words, wordOf(d.file, item))
 	}
 	if len(words) == 0 {
 		return
 	}
 	if p.at = words[0].at; p.related {
-		d.x.doubt(notUnderstood, p.at, "this postStart hook may start or reconfigure "+d.x.report.System+": ask the running server with --endpoints")
+		d.x.doubt(notUnderstood, p.at, "this postStart hook may start or reconfigure "+d.x.report.System+"; check the running server with --endpoints")
 	}
 	d.x.launch(p, words)
 }
 
 var podReference = regexp.MustCompile(`\$\$|\$\([A-Za-z_][\w.-]*\)`)
 
-// expand replaces $(NAME). One that is not defined stays, and may be a command for a shell.
+// expand expands $(NAME) references. An undefined reference is left as is, because it may be a
+// shell command substitution.
 func (d pod) expand(p *process, w word) word {
 	size := 0
 	w.text = podReference.ReplaceAllStringFunc(w.text, func(ref string) string {
@@ -170,7 +171,8 @@ func (d pod) words(p *process, n *yaml.Node) (out []word) {
 	return out
 }
 
-// variables sets the variables of a container, and returns the embedded files that they come from.
+// variables sets a container's environment variables, and returns the embedded files that they come
+// from.
 func (d pod) variables(p *process, n *yaml.Node) (taken []string) {
 	take := func(name, file string) {
 		p.set(name, word{string(d.x.contents[file]), place{file, 1}})
@@ -245,8 +247,8 @@ func (d pod) mounts(p *process, n *yaml.Node) {
 	}
 }
 
-// projected returns the files of a volume that consists of ConfigMaps and Secrets, and whether
-// these are all of its files.
+// projected returns the files in a volume made up of ConfigMaps and Secrets, and reports whether
+// the list is complete.
 func (d pod) projected(volume *yaml.Node) (files map[string]string, complete bool) {
 	files, complete = map[string]string{}, true
 	sources := itemsOf(in(volume, "projected", "sources"))

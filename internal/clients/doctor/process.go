@@ -8,35 +8,36 @@ import (
 	"strings"
 )
 
-// process is a program as something starts it.
+// process describes an invocation of a program.
 type process struct {
 	at       place
 	program  string
 	args     []word
 	env      map[string]word
-	hidden   []string        // sources of variables that are not at hand
-	firm     map[string]bool // variables that none of those sources overrides
-	missing  []gap           // what may change the arguments or settings and is not at hand
+	hidden   []string        // unavailable sources of environment variables
+	firm     map[string]bool // variables that no unavailable source can override
+	missing  []gap           // unavailable inputs that may change the arguments or settings
 	view     *view
-	dir      string // the working directory; empty: that of the file, or of the image
-	input    string // the embedded file on its standard input
-	fed      bool   // a pipe or a file is on its standard input
+	dir      string // working directory; empty means the directory of the file, or the image's default
+	input    string // embedded file connected to standard input
+	fed      bool   // standard input is a pipe or a file
 	image    image
-	related  bool // a name or a variable suggests that it starts one of the programs
-	partial  bool // only a configuration file is known, and no command
-	guessed  bool // the program is inferred from the name of an image, which may have other defaults
-	reported bool // the unknown command that starts it has been reported
-	depth    int  // the number of shells, wrappers and containers around it
+	related  bool // a name or variable suggests that the process starts one of the system's programs
+	partial  bool // only a configuration file is known, not the command line
+	guessed  bool // the program is inferred from the name of an image, which may have different defaults
+	reported bool // the unknown command that starts the process has been reported
+	depth    int  // number of enclosing shells, wrappers and containers
 }
 
-// gap is something that is not known about a process.
+// gap describes missing information about a process.
 type gap struct{ finding, text string }
 
 func newProcess(at place, v *view) *process {
 	return &process{at: at, env: map[string]word{}, firm: map[string]bool{}, view: v}
 }
 
-// hostProcess returns a process outside containers. It sees what the commands of its file write.
+// hostProcess returns a process that runs outside any container. It sees the files written by other
+// commands in the same input file.
 func (x *exam) hostProcess(at place) *process {
 	file := x.onDisk(at).file
 	if x.views[file] == nil {
@@ -45,7 +46,7 @@ func (x *exam) hostProcess(at place) *process {
 	return newProcess(at, x.views[file])
 }
 
-// child returns a copy that shares only the view of files.
+// child returns a copy of p that shares only the file system view.
 func (p *process) child() *process {
 	c := *p
 	c.env, c.firm = maps.Clone(p.env), maps.Clone(p.firm)
@@ -62,10 +63,11 @@ func (p *process) assign(w word) {
 	}
 }
 
-// maxGaps is the number of gaps that a report names for one process.
+// maxGaps is the maximum number of gaps reported for one process.
 const maxGaps = 8
 
-// hide records a source of variables that is not at hand. It may override all earlier ones.
+// hide records an unavailable source of environment variables, which may override any variable set
+// earlier.
 func (p *process) hide(source string) {
 	if !slices.Contains(p.hidden, source) && len(p.hidden) < maxGaps {
 		p.hidden = append(p.hidden, source)
@@ -103,7 +105,7 @@ func (p *process) environ() []string {
 	return out
 }
 
-// options returns the words of all variables that hold options of a command.
+// options returns the words of all variables that contain command-line options.
 func (p *process) options() []word {
 	var out []word
 	for _, key := range sortedKeys(p.env) {
@@ -115,9 +117,9 @@ func (p *process) options() []word {
 }
 
 var (
-	// switchFlag matches the flags of the programs that take no value in the next word.
+	// switchFlag matches the flags that do not take a separate value.
 	switchFlag = regexp.MustCompile(`^--?(server|bootstrap|dev|ui|rejoin|syslog|debug|D|d|daemon|tls|tlsverify|experimental|live-restore|selinux-enabled|profiling|pre-vote|force-new-cluster|strict-reconfig-check|allow-privileged|or-standby|log-json|insecure-allow-plaintext|.*(client-cert-auth|auto-tls|anonymous-auth|verification)|(enable|disable)-(v2|pprof|grpc-gateway|.*script-checks|host-node-id|keyring-file|bootstrap-token-auth|aggregator-routing))$`)
-	// holdsOptions matches the names of variables that have several arguments.
+	// holdsOptions matches the names of variables that typically hold several arguments.
 	holdsOptions = regexp.MustCompile(`(?i)opt(s|ions)|args|flags|params|extra|@`)
 )
 
@@ -130,7 +132,8 @@ func isValue(args []word, i int) bool {
 	return strings.HasPrefix(flag, "-") && flag != "--" && !strings.Contains(flag, "=") && !switchFlag.MatchString(flag)
 }
 
-// resolveArguments removes the arguments that may stand for any flags, and records them as gaps.
+// resolveArguments removes the arguments that could expand to arbitrary flags, and records them as
+// gaps.
 func (p *process) resolveArguments() {
 	var known []word
 	for i, w := range p.args {
@@ -150,8 +153,8 @@ func (p *process) resolveArguments() {
 
 var plainPlaceholder = regexp.MustCompile(`^\$[{(]?[\w@]+[})]?$`)
 
-// variableName returns the first placeholder of a text for a report. A default value or a command
-// in it may contain a secret.
+// variableName describes the first placeholder in text for use in a report. It omits default values
+// and commands, which may contain secrets.
 func variableName(text string) string {
 	if name := shown(placeholder.FindString(text)); plainPlaceholder.MatchString(name) {
 		return name
@@ -162,12 +165,13 @@ func variableName(text string) string {
 	return "an expression"
 }
 
-// reportGaps reports what is not known about a process. What is its name in a sentence.
+// reportGaps reports the missing information about a process. what is a noun phrase that identifies
+// the process in messages.
 func (x *exam) reportGaps(p *process, what string) {
 	for _, kind := range [][3]string{
-		{notRead, "some settings of %s are in %s", ": name that too"},
-		{notResolved, "some settings of %s come from %s", ", whose value no file at hand contains"},
-		{notUnderstood, "some settings of %s may come from %s", ", which doctor cannot read"},
+		{notRead, "some settings for %s are in %s", "; pass that file as an argument too"},
+		{notResolved, "some settings for %s come from %s", ", whose value is not defined in any input file"},
+		{notUnderstood, "some settings for %s may come from %s", ", which doctor cannot analyze"},
 	} {
 		var texts []string
 		for _, g := range p.missing {
@@ -181,19 +185,20 @@ func (x *exam) reportGaps(p *process, what string) {
 	}
 }
 
-// decided reports whether the value of a setting is known well enough. Otherwise it reports a doubt.
+// decided returns known. If known is false, it also reports that the setting could not be
+// evaluated.
 func (x *exam) decided(known bool, setting string, value word) bool {
 	switch {
 	case known:
 	case unresolved(value.text):
-		x.doubt(notResolved, value.at, "the value of "+setting+" comes from "+variableName(value.text)+", whose value no file at hand contains")
+		x.doubt(notResolved, value.at, "the value of "+setting+" comes from "+variableName(value.text)+", whose value is not defined in any input file")
 	default:
-		x.doubt(notUnderstood, value.at, "the value of "+setting+" is not valid: if it is a placeholder, fill it in first")
+		x.doubt(notUnderstood, value.at, "the value of "+setting+" is invalid; if it is a placeholder, fill it in first")
 	}
 	return known
 }
 
-// flagsOf returns all values of each flag, for programs whose flags have two hyphens.
+// flagsOf returns all values of each flag, for programs that use double-hyphen flags.
 func flagsOf(args []word) map[string][]word {
 	flags := map[string][]word{}
 	for i := 0; i < len(args); i++ {
@@ -217,7 +222,7 @@ func flagsOf(args []word) map[string][]word {
 	return flags
 }
 
-// last returns the value that counts of a flag that may be repeated.
+// last returns the effective value of a flag that may be repeated.
 func last(values []word) word {
 	if len(values) == 0 {
 		return word{}

@@ -5,25 +5,26 @@ import (
 	"strings"
 )
 
-// rule is one row of the table of findings. What it says is the default for each finding, which may name the line more exactly.
+// rule is one row in the table of findings. It provides default texts, which an individual finding
+// may override with more specific texts.
 type rule struct {
 	name     string
-	systems  string // where it can be found
+	systems  string // systems that the rule applies to
 	severity Severity
-	what     string // for the page
+	what     string // description for the documentation
 	why      string
 	change   string
 	holdfast string
 }
 
 const (
-	serverDoes = "`holdfast server` has TLS with client certificates on every port that serves data, without a flag"
-	caDoes     = "`holdfast ca issue` makes certificates with names, on P-256, and `holdfast ca revoke` ends them"
-	renews     = "certificates of `holdfast server` renew themselves; `holdfast status` names those that you gave it"
-	agentDoes  = "`holdfast consul agent` does not start like this on an address that other hosts reach"
+	serverDoes = "`holdfast server` uses mutual TLS by default on every port that serves data"
+	caDoes     = "`holdfast ca issue` issues P-256 certificates with subject alternative names, and `holdfast ca revoke` revokes them"
+	renews     = "`holdfast server` renews its own certificates automatically; `holdfast status` reports expiring certificates that you supplied"
+	agentDoes  = "`holdfast consul agent` refuses to start with this configuration on an address that other hosts can reach"
 )
 
-// rules returns the table of findings. docs/guides/doctor.md has the same, held by a test.
+// rules returns the table of findings. A test keeps docs/guides/doctor.md in sync with it.
 func rules() []rule {
 	return slices.Concat(etcdRules(), consulRules(), dockerRules(), kubernetesRules(), commonRules(), doubtRules())
 }
@@ -47,7 +48,8 @@ func ruleOf(name string) (rule, bool) {
 	return all[i], true
 }
 
-// similar suggests names of findings that have every word of a wrong one.
+// similar returns a suggestion for an unknown finding name. It lists the findings whose names
+// contain every word of name.
 func similar(name string) string {
 	var near []string
 	for _, r := range rules() {
@@ -62,81 +64,81 @@ func similar(name string) string {
 	if len(near) == 0 {
 		return ""
 	}
-	return ": is " + strings.Join(near, " or ") + " meant?"
+	return ": did you mean " + strings.Join(near, " or ") + "?"
 }
 
 func etcdRules() []rule {
 	return []rule{
-		{"etcd-client-plaintext", "etcd, kubernetes", High, "clients are served over http on an address that others reach", "whoever reaches the port can read and change every key, and whoever is on the way can read along", "--listen-client-urls=https://…, with the flags of the next row", serverDoes},
-		{"etcd-client-no-auth", "etcd, kubernetes", High, "the client port has TLS, but asks nobody for a certificate", "whoever reaches the port can read and change every key, unless etcd's own users are on (`etcdctl auth status`)", "--client-cert-auth=true --trusted-ca-file=CA.crt", serverDoes},
-		{"etcd-client-auto-tls", "etcd, kubernetes", High, "--auto-tls on the client port", "clients cannot tell the server from an impostor, and whoever reaches the port can read and change every key", "--cert-file, --key-file, --client-cert-auth=true, --trusted-ca-file in place of --auto-tls", "`holdfast server` makes its own CA, and clients verify it"},
-		{"etcd-peer-plaintext", "etcd, kubernetes", High, "members talk over http on an address that others reach", "whoever reaches the peer port can copy all data and act as a member", "--listen-peer-urls=https://…, with the flags of the next row", serverDoes},
-		{"etcd-peer-no-auth", "etcd, kubernetes", High, "the peer port has TLS, but asks nobody for a certificate", "whoever reaches the peer port can copy all data and act as a member", "--peer-client-cert-auth=true --peer-trusted-ca-file=CA.crt", serverDoes},
-		{"etcd-peer-auto-tls", "etcd, kubernetes", High, "--peer-auto-tls", "members do not verify each other: whoever reaches the peer port can act as one", "--peer-cert-file, --peer-key-file, --peer-client-cert-auth=true, --peer-trusted-ca-file in place of --peer-auto-tls", "`holdfast server` gives every member a certificate that names it"},
-		{"etcd-auth-public-cas", "etcd, kubernetes", Medium, "client certificates are asked for, but no CA is named", "a certificate of any public CA gets in", "--trusted-ca-file=CA.crt", "`holdfast etcd` refuses to start like this"},
-		{"etcd-auth-implied", "etcd, kubernetes", Low, "a CA for clients is named, but --client-cert-auth is not set", "etcd 3.3 and older ask nobody for a certificate then; newer ones do", "--client-cert-auth=true", "`holdfast etcd` asks for one in both cases"},
+		{"etcd-client-plaintext", "etcd, kubernetes", High, "client traffic uses HTTP on an address that other hosts can reach", "anyone who can reach the port can read and modify every key, and an attacker on the network can read the traffic", "--listen-client-urls=https://…, with the flags for etcd-client-no-auth", serverDoes},
+		{"etcd-client-no-auth", "etcd, kubernetes", High, "the client port uses TLS but does not require client certificates", "anyone who can reach the port can read and modify every key, unless etcd authentication is enabled (`etcdctl auth status`)", "--client-cert-auth=true --trusted-ca-file=CA.crt", serverDoes},
+		{"etcd-client-auto-tls", "etcd, kubernetes", High, "the client port uses --auto-tls", "clients cannot verify the server's identity, and anyone who can reach the port can read and modify every key", "replace --auto-tls with --cert-file, --key-file, --client-cert-auth=true and --trusted-ca-file", "`holdfast server` creates its own CA, which clients use to verify the server"},
+		{"etcd-peer-plaintext", "etcd, kubernetes", High, "peer traffic uses HTTP on an address that other hosts can reach", "anyone who can reach the peer port can copy all data and impersonate a member", "--listen-peer-urls=https://…, with the flags for etcd-peer-no-auth", serverDoes},
+		{"etcd-peer-no-auth", "etcd, kubernetes", High, "the peer port uses TLS but does not require client certificates", "anyone who can reach the peer port can copy all data and impersonate a member", "--peer-client-cert-auth=true --peer-trusted-ca-file=CA.crt", serverDoes},
+		{"etcd-peer-auto-tls", "etcd, kubernetes", High, "--peer-auto-tls", "members do not verify each other, so anyone who can reach the peer port can impersonate a member", "replace --peer-auto-tls with --peer-cert-file, --peer-key-file, --peer-client-cert-auth=true and --peer-trusted-ca-file", "`holdfast server` issues each member a certificate that identifies it"},
+		{"etcd-auth-public-cas", "etcd, kubernetes", Medium, "client certificates are required, but no CA is configured", "a certificate from any public CA is accepted", "--trusted-ca-file=CA.crt", "`holdfast etcd` refuses to start with this configuration"},
+		{"etcd-auth-implied", "etcd, kubernetes", Low, "a client CA is configured, but --client-cert-auth is not set", "etcd 3.3 and older do not require client certificates with this configuration; newer versions do", "--client-cert-auth=true", "`holdfast etcd` requires client certificates with or without the flag"},
 	}
 }
 
 func consulRules() []rule {
 	return []rule{
-		{"consul-gossip-plaintext", "consul", High, "gossip without a key", "whoever reaches port 8301 can join, read the members and mark nodes as failed", "encrypt = \"KEY\", of `consul keygen`", agentDoes},
-		{"consul-gossip-verify-off", "consul", Medium, "encrypt_verify_incoming or encrypt_verify_outgoing is false", "the key does not keep anybody out while plain text is accepted; it is meant for the time of a change only", "encrypt_verify_incoming = true, encrypt_verify_outgoing = true", "an agent with a key takes nothing else"},
-		{"consul-rpc-plaintext", "consul", High, "RPC without TLS", "all data and tokens cross the network in plain text, and whoever reaches port 8300 can ask a server", "ca_file, cert_file, key_file, verify_incoming = true, verify_outgoing = true, verify_server_hostname = true", agentDoes},
-		{"consul-verify-incoming-off", "consul", High, "a server with verify_incoming off", "whoever reaches port 8300 can ask a server without a certificate", "verify_incoming = true; with auto_encrypt, for internal_rpc", "servers ask every agent for a certificate"},
-		{"consul-verify-outgoing-off", "consul", High, "verify_outgoing is off although there are certificates", "the agent asks servers in plain text, and takes any answer", "verify_outgoing = true", "with ca_file, agents never fall back to plain text"},
-		{"consul-verify-hostname-off", "consul", Medium, "verify_server_hostname is off", "every agent with a certificate of the CA can act as a server, and gets all data", "verify_server_hostname = true, with server certificates for server.DATACENTER.DOMAIN", "in `holdfast server` the certificate says what its holder is"},
-		{"consul-api-plaintext", "consul", High, "the HTTP API in plain text on an address that others reach; medium if ACLs deny by default", "whoever reaches port 8500 can change services and keys; tokens can be read on the way", "client_addr = \"127.0.0.1\", or ports { http = -1 https = 8501 }", agentDoes},
-		{"consul-api-no-auth", "consul", High, "the HTTPS API without client certificates and without ACLs", "whoever reaches the port can change services and keys", "tls { https { verify_incoming = true } }", "`holdfast server --listen-consul` asks for a certificate"},
-		{"consul-acl-off", "consul", Medium, "a server without ACLs, or with the default policy allow", "every host with an agent can change all services and keys", "acl { enabled = true default_policy = \"deny\" }", "in `holdfast server` certificates decide: an agent's may write its own node only"},
-		{"consul-script-checks", "consul", Medium, "enable_script_checks without ACLs; high if others reach the HTTP API", "whoever may register a check runs any program as the agent's user", "enable_local_script_checks = true in its place", "the same key exists, and is printed as a weakness at the start"},
+		{"consul-gossip-plaintext", "consul", High, "gossip is not encrypted", "anyone who can reach port 8301 can join the cluster, list its members and mark nodes as failed", "encrypt = \"KEY\", with a key from `consul keygen`", agentDoes},
+		{"consul-gossip-verify-off", "consul", Medium, "encrypt_verify_incoming or encrypt_verify_outgoing is false", "the gossip key provides no access control while plaintext is accepted; these settings are intended only for a migration to encryption", "encrypt_verify_incoming = true, encrypt_verify_outgoing = true", "an agent with a gossip key accepts only encrypted gossip"},
+		{"consul-rpc-plaintext", "consul", High, "RPC does not use TLS", "all data and tokens cross the network in plaintext, and anyone who can reach port 8300 can send requests to a server", "ca_file, cert_file, key_file, verify_incoming = true, verify_outgoing = true, verify_server_hostname = true", agentDoes},
+		{"consul-verify-incoming-off", "consul", High, "verify_incoming is off on a server", "anyone who can reach port 8300 can send requests to a server without a certificate", "verify_incoming = true (with auto_encrypt, set it for internal_rpc)", "servers require a certificate from every agent"},
+		{"consul-verify-outgoing-off", "consul", High, "verify_outgoing is off although certificates are configured", "the agent connects to servers in plaintext and does not verify their identity", "verify_outgoing = true", "if ca_file is set, agents never fall back to plaintext"},
+		{"consul-verify-hostname-off", "consul", Medium, "verify_server_hostname is off", "any agent with a certificate from the CA can impersonate a server and obtain all data", "verify_server_hostname = true, with server certificates for server.DATACENTER.DOMAIN", "`holdfast server` determines a peer's role from its certificate"},
+		{"consul-api-plaintext", "consul", High, "the HTTP API is served in plaintext on an address that other hosts can reach (medium severity if ACLs deny by default)", "anyone who can reach port 8500 can modify services and keys, and tokens can be intercepted", "client_addr = \"127.0.0.1\", or ports { http = -1 https = 8501 }", agentDoes},
+		{"consul-api-no-auth", "consul", High, "the HTTPS API uses neither client certificates nor ACLs", "anyone who can reach the port can modify services and keys", "tls { https { verify_incoming = true } }", "`holdfast server --listen-consul` requires client certificates"},
+		{"consul-acl-off", "consul", Medium, "a server has ACLs disabled, or its default policy is allow", "any host that runs an agent can modify all services and keys", "acl { enabled = true default_policy = \"deny\" }", "`holdfast server` authorizes by certificate, and an agent can write only its own node"},
+		{"consul-script-checks", "consul", Medium, "enable_script_checks is set without ACLs (high severity if other hosts can reach the HTTP API)", "anyone who can register a check can run arbitrary programs as the agent's user", "use enable_local_script_checks = true instead", "Holdfast supports the same key and reports it as an insecure setting at startup"},
 	}
 }
 
 func dockerRules() []rule {
 	return []rule{
-		{"docker-open", "docker", High, "the engine on a TCP port without TLS", "whoever reaches the port is root on this host", "\"tlsverify\": true, \"tlscacert\", \"tlscert\", \"tlskey\"", "`holdfast ca issue --profile docker-engine` and `docker-client` make the certificates"},
-		{"docker-no-auth", "docker", High, "tlsverify is false", "TLS encrypts, but whoever reaches the port is root on this host", "\"tlsverify\": true, \"tlscacert\": \"CA.pem\"", "`holdfast ca issue --profile docker-client` makes the clients' certificates"},
-		{"docker-tls-implied", "docker", Medium, "tls without tlsverify", "engines up to 20.10 ask nobody for a certificate then, and whoever reaches the port is root on this host; newer ones ask", "\"tlsverify\": true, \"tlscacert\": \"CA.pem\"", "`holdfast ca issue --profile docker-client` makes the clients' certificates"},
-		{"docker-local-port", "docker", Medium, "the engine on a loopback port without TLS", "every account and every program on this host can become root by it; the socket has an owner and a group", "remove tcp:// from hosts", "no part of Holdfast is open to all accounts of a host without being named in `holdfast status`"},
-		{"docker-plugin-bypass", "docker", Low, "an authorization plugin guards a TCP port", "current engines pass BuildKit's gRPC requests to the builder without asking any plugin, so a client that the plugin refuses can still build", "remove tcp:// from hosts, and put a proxy that checks clients in front of the socket", "only `holdfast proxy` closes it; `holdfast docker authz` does not"},
-		{"docker-insecure-registry", "docker", Medium, "insecure-registries", "whoever is on the way can exchange images, and what is in them runs here", "the registry's CA in /etc/docker/certs.d/HOST:PORT/ca.crt", "`holdfast ca issue` makes a certificate for the registry"},
+		{"docker-open", "docker", High, "the engine listens on a TCP port without TLS", "anyone who can reach the port has root access to this host", "\"tlsverify\": true, \"tlscacert\", \"tlscert\", \"tlskey\"", "`holdfast ca issue --profile docker-engine` and the `docker-client` profile issue the certificates"},
+		{"docker-no-auth", "docker", High, "tlsverify is false", "traffic is encrypted, but anyone who can reach the port has root access to this host", "\"tlsverify\": true, \"tlscacert\": \"CA.pem\"", "`holdfast ca issue --profile docker-client` issues client certificates"},
+		{"docker-tls-implied", "docker", Medium, "tls is set without tlsverify", "unlike newer versions, Docker Engine 20.10 and older do not require client certificates with this configuration, so anyone who can reach the port has root access to this host", "\"tlsverify\": true, \"tlscacert\": \"CA.pem\"", "`holdfast ca issue --profile docker-client` issues client certificates"},
+		{"docker-local-port", "docker", Medium, "the engine listens on a loopback port without TLS", "any user or program on this host can use the port to become root; the Unix socket is protected by file permissions", "remove tcp:// from hosts", "`holdfast status` reports any part of Holdfast that is accessible to all local users"},
+		{"docker-plugin-bypass", "docker", Low, "a TCP port relies on an authorization plugin", "current engines forward BuildKit gRPC requests to the builder without consulting any plugin, so a client that the plugin denies can still build images", "remove tcp:// from hosts, and put an authenticating proxy in front of the socket", "`holdfast proxy` prevents this bypass; `holdfast docker authz` does not"},
+		{"docker-insecure-registry", "docker", Medium, "insecure-registries", "an attacker on the network can substitute images and run code on this host", "install the registry's CA certificate as /etc/docker/certs.d/HOST:PORT/ca.crt", "`holdfast ca issue` issues a certificate for the registry"},
 	}
 }
 
 func kubernetesRules() []rule {
-	const encrypts = "`holdfast kms` is a KMS v2 plugin whose keys never leave the cluster; `holdfast server` seals the disk in any case"
+	const encrypts = "`holdfast kms` is a KMS v2 plugin whose keys never leave the cluster; `holdfast server` encrypts data at rest with or without it"
 	return []rule{
-		{"kube-secrets-plaintext", "kubernetes", Medium, "an API server without --encryption-provider-config", "whoever reads etcd, its disk or its backup has every Secret", "--encryption-provider-config=FILE", encrypts},
-		{"kube-identity-first", "kubernetes", High, "identity is the first provider of secrets", "the first provider writes: new Secrets are stored in plain text, although the file looks like encryption", "move identity to the end of providers, then: kubectl get secrets -A -o json | kubectl replace -f -", "`holdfast seal encryption audit` counts values in plain text, `holdfast seal reencrypt` encrypts them"},
-		{"kube-secrets-not-covered", "kubernetes", Medium, "an EncryptionConfiguration without secrets", "whoever reads etcd, its disk or its backup has every Secret", "secrets in the list of resources", encrypts},
-		{"kube-aescbc", "kubernetes", Low, "secrets are encrypted with aescbc", "it does not notice changed bytes: whoever can write to etcd can try out changes", "kms (v2) or secretbox as the first provider, aescbc after it until all Secrets are written again", encrypts},
-		{"kube-always-allow", "kubernetes", High, "the authorization mode AlwaysAllow, which is the default", "whoever can log in may do everything", "--authorization-mode=Node,RBAC", "rights are on in `holdfast server`"},
-		{"kube-insecure-port", "kubernetes", High, "--insecure-bind-address for others", "whoever reaches the port is admin of the cluster", "--insecure-port=0", serverDoes},
-		{"kube-etcd-plaintext", "kubernetes", High, "--etcd-servers with http to another host", "every Secret crosses the network in plain text, and etcd lets everybody in", "--etcd-servers=https://…, --etcd-cafile, --etcd-certfile, --etcd-keyfile", serverDoes},
-		{"kube-join-unverified", "kubernetes", Medium, "unsafeSkipCAVerification in a JoinConfiguration", "whoever is on the way can pose as the control plane, and gets the node", "discovery.bootstrapToken.caCertHashes: [sha256:…] in its place", "a join token names the cluster's root, and the new member verifies it"},
-		{"kubelet-open", "kubernetes", High, "a kubelet with anonymous access and AlwaysAllow", "whoever reaches port 10250 runs commands in every container of the node", "authentication.anonymous.enabled: false, authorization.mode: Webhook", serverDoes},
-		{"kubelet-read-only-port", "kubernetes", Medium, "readOnlyPort is open", "whoever reaches the port can read what runs on the node, environment included", "readOnlyPort: 0", serverDoes},
+		{"kube-secrets-plaintext", "kubernetes", Medium, "an API server runs without --encryption-provider-config", "anyone who can read etcd, its disk or its backups can read every Secret", "--encryption-provider-config=FILE", encrypts},
+		{"kube-identity-first", "kubernetes", High, "identity is the first provider for secrets", "writes use the first provider, so new Secrets are stored in plaintext although encryption appears to be configured", "move identity to the end of providers, then run: kubectl get secrets -A -o json | kubectl replace -f -", "`holdfast seal encryption audit` counts plaintext values, and `holdfast seal reencrypt` encrypts them"},
+		{"kube-secrets-not-covered", "kubernetes", Medium, "an EncryptionConfiguration does not cover secrets", "anyone who can read etcd, its disk or its backups can read every Secret", "add secrets to the list of resources", encrypts},
+		{"kube-aescbc", "kubernetes", Low, "secrets are encrypted with aescbc", "aescbc does not detect tampering, so an attacker who can write to etcd can probe with modified ciphertexts", "make kms (v2) or secretbox the first provider, and keep aescbc after it until all Secrets are rewritten", encrypts},
+		{"kube-always-allow", "kubernetes", High, "the authorization mode is AlwaysAllow, which is the default", "every authenticated user has full access", "--authorization-mode=Node,RBAC", "`holdfast server` enables RBAC by default"},
+		{"kube-insecure-port", "kubernetes", High, "--insecure-bind-address is reachable from other hosts", "anyone who can reach the port has admin access to the cluster", "--insecure-port=0", serverDoes},
+		{"kube-etcd-plaintext", "kubernetes", High, "--etcd-servers uses HTTP to reach another host", "every Secret crosses the network in plaintext, and etcd accepts unauthenticated clients", "--etcd-servers=https://…, --etcd-cafile, --etcd-certfile, --etcd-keyfile", serverDoes},
+		{"kube-join-unverified", "kubernetes", Medium, "a JoinConfiguration sets unsafeSkipCAVerification", "an attacker on the network can impersonate the control plane and take control of the node", "use discovery.bootstrapToken.caCertHashes: [sha256:…] instead", "a join token pins the cluster's root CA, which the new member verifies"},
+		{"kubelet-open", "kubernetes", High, "a kubelet allows anonymous access and uses AlwaysAllow", "anyone who can reach port 10250 can run commands in every container on the node", "authentication.anonymous.enabled: false, authorization.mode: Webhook", serverDoes},
+		{"kubelet-read-only-port", "kubernetes", Medium, "readOnlyPort is enabled", "anyone who can reach the port can list the pods on the node, including their environment variables", "readOnlyPort: 0", serverDoes},
 	}
 }
 
 func commonRules() []rule {
 	return []rule{
-		{"setting-ignored", "all", Medium, "a setting that looks like protection, but has no effect", "the program was told to check something and does not", "the setting that the finding names in its place", "Holdfast refuses a setting that has no effect, or logs a warning"},
-		{"secret-readable", "all", High, "every account on the host can read a private key, or a file with keys or tokens", "who has the key can act as its owner, and nobody notices", "chmod o-rwx FILE", "keys are made with mode 0600, and `holdfast status` names wider ones"},
-		{"secret-in-arguments", "consul, holdfast", Low, "a key or a token in a command line or a unit's environment", "every account on the host can read arguments (`ps`) and units", "put it into a file that only the service can read", "--join-file and --seal-kek take files and credentials"},
-		{"known-key", "consul, kubernetes", High, "a key or token that is printed in manuals, or a text in base64", "whoever tries known keys and words has it", "a random one: `consul keygen`, or head -c 32 /dev/urandom | base64", "keys are drawn at random; `holdfast server` makes its gossip key itself"},
-		{"certificate-sha1", "all", Medium, "a certificate that is signed with SHA-1 or MD5", "certificates with such signatures can be forged; programs written in Go, etcd and Consul among them, refuse it", "sign it again with SHA-256", caDoes},
-		{"certificate-short-key", "all", Medium, "an RSA key below 2048 bits, or an ECDSA key below 256", "the key can be computed from the certificate", "a new key and certificate: openssl ecparam -name prime256v1 -genkey -noout", caDoes},
-		{"certificate-ended", "all", High, "a certificate that has ended", "connections with it fail, or somebody has turned verification off", "a new certificate", renews},
-		{"certificate-ends-soon", "all", Medium, "a certificate that ends within 30 days; if it lives shorter than 300, within a tenth of its life", "connections fail from that day on", "a new certificate", renews},
-		{"certificate-without-names", "all", Medium, "a server's certificate without a subject alternative name", "clients written in Go, etcdctl and docker among them, refuse it; others cannot tell servers apart", "subjectAltName=DNS:HOST,IP:ADDRESS", caDoes},
-		{"certificate-wildcard", "all", Low, "a certificate for every host of a domain", "one stolen key passes for every server", "a certificate and a key for each host", "each member and each `holdfast ca issue` has a key of its own"},
-		{"holdfast-plaintext-allowed", "holdfast", High, "-insecure-allow-plaintext", "gossip, RPC and HTTP may go in plain text to other hosts", "certificates and a gossip key in place of the flag", agentDoes},
+		{"setting-ignored", "all", Medium, "a setting appears to add security but has no effect", "the program does not perform a check that it appears to be configured for", "use the setting that the finding suggests instead", "Holdfast rejects a setting that has no effect, or logs a warning"},
+		{"secret-readable", "all", High, "a private key, or a file that contains keys or tokens, is world-readable", "anyone who has the key can impersonate its owner without being detected", "chmod o-rwx FILE", "Holdfast creates keys with mode 0600, and `holdfast status` reports more permissive modes"},
+		{"secret-in-arguments", "consul, holdfast", Low, "a key or token appears on a command line or in a unit's environment", "every local user can read command-line arguments (`ps`) and systemd units", "store the secret in a file that only the service can read", "--join-file and --seal-kek accept files and systemd credentials"},
+		{"known-key", "consul, kubernetes", High, "a key or token is an example from public documentation, or is base64-encoded text", "an attacker can guess it by trying known keys and common words", "generate a random key with `consul keygen` or head -c 32 /dev/urandom | base64", "Holdfast generates random keys; `holdfast server` creates its own gossip key"},
+		{"certificate-sha1", "all", Medium, "a certificate is signed with SHA-1 or MD5", "such certificates can be forged, and Go programs, including etcd and Consul, reject them", "reissue the certificate with SHA-256", caDoes},
+		{"certificate-short-key", "all", Medium, "an RSA key is shorter than 2048 bits, or an ECDSA key is shorter than 256 bits", "an attacker may be able to compute the private key from the certificate", "reissue the certificate with a new key: openssl ecparam -name prime256v1 -genkey -noout", caDoes},
+		{"certificate-ended", "all", High, "a certificate has expired", "connections that use the certificate fail, unless verification has been disabled", "renew the certificate", renews},
+		{"certificate-ends-soon", "all", Medium, "a certificate expires within 30 days, or within 10% of its lifetime if that lifetime is under 300 days", "connections will fail once the certificate expires", "renew the certificate", renews},
+		{"certificate-without-names", "all", Medium, "a server certificate has no subject alternative name", "Go clients, including etcdctl and docker, reject the certificate, and other clients cannot distinguish between servers", "subjectAltName=DNS:HOST,IP:ADDRESS", caDoes},
+		{"certificate-wildcard", "all", Low, "a wildcard certificate covers every host in a domain", "a single stolen key can impersonate every server", "use a separate certificate and key for each host", "each member has its own key, as does each certificate from `holdfast ca issue`"},
+		{"holdfast-plaintext-allowed", "holdfast", High, "-insecure-allow-plaintext", "gossip, RPC and HTTP traffic to other hosts may be sent in plaintext", "remove the flag, and configure certificates and a gossip key", agentDoes},
 	}
 }
 
-// The names of findings about what could not be judged.
+// Names of the findings for input that could not be evaluated.
 const (
 	notRead       = "not-read"
 	notResolved   = "not-resolved"
@@ -145,11 +147,11 @@ const (
 )
 
 func doubtRules() []rule {
-	const why, status = "what was not judged may be open", "`holdfast status` shows the insecure settings of a running member"
+	const why, status = "settings that were not evaluated may be insecure", "`holdfast status` shows the insecure settings of a running member"
 	return []rule{
-		{notRead, "all", Medium, "a file or server that is missing, invalid, skipped or above a limit", why, "name the file too, or correct it", status},
-		{notResolved, "all", Medium, "a template, or a variable without a known value where it decides", why, "render the template, or name the file that sets the variable", status},
-		{notUnderstood, "all", Medium, "a command, an image or a setting that may start or configure the program in an unknown way", why, "name the script too, or ask the running server with --endpoints", status},
-		{nothingFound, "all", Medium, "no program, configuration or certificate of the system", why, "name a unit, a manifest, a script or a configuration file", status},
+		{notRead, "all", Medium, "a file or server is missing, is invalid, was skipped or exceeds a limit", why, "pass the file as an argument, or correct it", status},
+		{notResolved, "all", Medium, "a relevant setting depends on a template or on a variable with an unknown value", why, "render the template, or pass the file that sets the variable", status},
+		{notUnderstood, "all", Medium, "a command, image or setting may start or configure the program in an unknown way", why, "pass the script as an argument, or check the running server with --endpoints", status},
+		{nothingFound, "all", Medium, "the input contains no program, configuration or certificate for the selected system", why, "pass a unit, manifest, script or configuration file", status},
 	}
 }

@@ -6,14 +6,14 @@ import (
 	"strings"
 )
 
-// runSwitches lists the long options of `docker run` and its relatives that have no value.
+// runSwitches lists the long options of `docker run` and similar commands that take no value.
 const runSwitches = `--rm --detach --interactive --tty --privileged --init --read-only --publish-all --no-healthcheck --quiet
 	--oom-kill-disable --sig-proxy --disable-content-trust --replace --rmi --no-hosts --read-only-tmpfs --http-proxy --tls-verify --env-host`
 
-// runtime follows a command of docker, podman or nerdctl.
+// runtime traces a docker, podman or nerdctl command.
 func (x *exam) runtime(p *process, name string, args []word) {
 	whole := slices.Concat(wordsAt(p.at, name), args)
-	if len(args) > 0 && name == "docker" && among(args[0].text, "daemon -d --daemon") { // before there was dockerd
+	if len(args) > 0 && name == "docker" && among(args[0].text, "daemon -d --daemon") { // legacy syntax that predates dockerd
 		x.launch(p, slices.Concat(wordsAt(args[0].at, "dockerd"), args[1:]))
 		return
 	}
@@ -42,7 +42,7 @@ func (x *exam) runtime(p *process, name string, args []word) {
 	}
 }
 
-// composeCommand examines the files of `docker compose up`.
+// composeCommand checks the files that `docker compose up` uses.
 func (x *exam) composeCommand(p *process, command word, args []word) {
 	if !slices.ContainsFunc(args, func(w word) bool { return among(w.text, "up start run") }) {
 		return
@@ -68,11 +68,11 @@ func (x *exam) composeCommand(p *process, command word, args []word) {
 			}
 		}
 		if !ok && slices.Contains(files, ref) {
-			x.suspects = append(x.suspects, word{"the compose file " + ref.text, ref.at})
+			x.suspects = append(x.suspects, word{"the Compose file " + ref.text, ref.at})
 		}
 	}
 	if !found && len(files) == 0 {
-		x.suspects = append(x.suspects, word{"the compose file of " + command.text, command.at})
+		x.suspects = append(x.suspects, word{"the Compose file used by " + command.text, command.at})
 	}
 }
 
@@ -95,12 +95,12 @@ func runOption(args []word) (option string, value word, rest []word) {
 	return option, value, rest
 }
 
-// runContainer follows `docker run`.
+// runContainer traces `docker run`.
 func (x *exam) runContainer(host *process, whole, args []word) {
 	p := newProcess(host.at, &view{inside: true})
 	p.depth = host.depth
 	var c container
-	var variables []word // they win over files, wherever they stand
+	var variables []word // these override environment files, regardless of argument order
 	for len(args) > 0 {
 		if text := args[0].text; mayBeEmpty(text) && len(args) > 1 && (holdsOptions.MatchString(text) || among(args[1].text, "-e -v -p -d --env --name --rm") || x.hasImage(args[1:])) {
 			p.lacks(notResolved, variableName(text))
@@ -167,11 +167,12 @@ func (x *exam) runContainer(host *process, whole, args []word) {
 		x.startContainer(p, c)
 	}
 	if x.outcomes == before && p.image.entrypoint == nil && x.hasImage(whole) {
-		x.unknownCommand(host, whole[0]) // an option that doctor does not know may hide the image
+		x.unknownCommand(host, whole[0]) // an unknown option may have obscured the image argument
 	}
 }
 
-// hasImage reports whether arguments contain a known image of the system with its registry or tag.
+// hasImage reports whether args contains a known image of the system, qualified by a registry or
+// tag.
 func (x *exam) hasImage(args []word) bool {
 	return slices.ContainsFunc(args, func(w word) bool {
 		m := imageOf(w.text, nil)
@@ -179,7 +180,7 @@ func (x *exam) hasImage(args []word) bool {
 	})
 }
 
-// passVariable gives a container a variable of the process that starts it.
+// passVariable passes an environment variable from the host process to a container.
 func passVariable(p, host *process, name word) {
 	value, set := host.lookup(name.text)
 	if !set {
@@ -188,10 +189,11 @@ func passVariable(p, host *process, name word) {
 	p.set(name.text, value)
 }
 
-// volume adds SOURCE:TARGET:OPTIONS to a view. A named volume is not at hand.
+// volume adds a SOURCE:TARGET:OPTIONS mount to a view. The contents of named volumes are
+// unavailable.
 func (x *exam) volume(into *view, host *process, spec word) {
 	parts := strings.Split(spec.text, ":")
-	if len(parts) > 2 && len(parts[0]) == 1 && parts[0] != "." { // a drive of Windows
+	if len(parts) > 2 && len(parts[0]) == 1 && parts[0] != "." { // Windows drive letter
 		parts = append([]string{unknown("drive")}, parts[2:]...)
 	}
 	switch {

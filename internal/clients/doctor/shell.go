@@ -11,20 +11,20 @@ import (
 	"mvdan.cc/sh/v3/syntax"
 )
 
-// maxScript is the size of the largest script that is parsed.
+// maxScript is the maximum size of a script that doctor parses.
 const maxScript = 256 << 10
 
-// shell follows a script without running anything. It takes every branch whose condition it cannot
-// decide, and afterwards a variable on which the branches differ is unknown.
+// shell traces a script without executing it. If a condition cannot be evaluated, it follows every
+// branch, and variables that differ between the branches become unknown.
 type shell struct {
 	x         *exam
-	p         *process        // its variables include those that are not exported
-	local     map[string]bool // the variables that are not exported
+	p         *process        // its env also includes unexported variables
+	local     map[string]bool // unexported variables
 	functions map[string]*function
 	jumps     *[]*shell // the state at each break and continue of the current loop
-	origin    place     // of the script's first line
+	origin    place     // location of the script's first line
 	exportAll bool      // set -a
-	ended     bool      // by exit, exec or return
+	ended     bool      // terminated by exit, exec or return
 }
 
 type function struct {
@@ -33,7 +33,7 @@ type function struct {
 	called bool
 }
 
-// scriptFile examines a script that nothing at hand starts.
+// scriptFile checks a script that no other input runs.
 func (x *exam) scriptFile(name string, data []byte, asked bool) {
 	if !asked && !x.signs.name.Match(data) && !x.signs.setting.Match(data) {
 		return
@@ -56,12 +56,12 @@ func isVariablesOnly(data []byte) bool {
 	return other == 0
 }
 
-// shell follows a script with its arguments.
+// shell traces a script with the given arguments.
 func (x *exam) shell(p *process, script word, args []word) *shell {
 	s := &shell{x: x, p: p, local: map[string]bool{}, functions: map[string]*function{}}
 	s.setArguments(args, script.at)
 	s.source(script)
-	for _, name := range sortedKeys(s.functions) { // an init system may call them
+	for _, name := range sortedKeys(s.functions) { // an init system may call these functions
 		if f := s.functions[name]; !f.called {
 			s.fork().call(f, wordsAt(f.origin, unknown("@")))
 		}
@@ -69,7 +69,7 @@ func (x *exam) shell(p *process, script word, args []word) *shell {
 	return s
 }
 
-// source follows a script in this shell.
+// source traces a script in the current shell.
 func (s *shell) source(script word) {
 	if !s.x.spend(len(script.text)/8, script.at) {
 		return
@@ -79,7 +79,7 @@ func (s *shell) source(script word) {
 	}
 	if len(script.text) > maxScript {
 		if relevant() {
-			s.x.doubt(notRead, script.at, "this script is too long, and was not followed")
+			s.x.doubt(notRead, script.at, "this script is too long and was not evaluated")
 		}
 		return
 	}
@@ -93,7 +93,7 @@ func (s *shell) source(script word) {
 			if e, ok := errors.AsType[syntax.ParseError](err); ok {
 				at.line += int(e.Pos.Line()) - 1
 			}
-			s.x.doubt(notRead, at, "this is not valid in a shell script, or is nested too deeply")
+			s.x.doubt(notRead, at, "invalid shell syntax, or the script is nested too deeply")
 		}
 		return
 	}
@@ -103,8 +103,9 @@ func (s *shell) source(script word) {
 	s.origin = outer
 }
 
-// parseScript parses a script. The parser continues a command after a comment that ends with a
-// backslash. A shell ends the command there and so drops its remaining flags.
+// parseScript parses a script, and works around a difference between the parser and real shells.
+// The parser continues a command after a comment that ends with a backslash, whereas a shell ends
+// the command there and drops its remaining flags.
 func parseScript(text string) (*syntax.File, error) {
 	file, err := syntax.NewParser(syntax.KeepComments(true)).Parse(shallow{strings.NewReader(text)}, "")
 	if err != nil {
@@ -126,8 +127,9 @@ func parseScript(text string) (*syntax.File, error) {
 	return syntax.NewParser().Parse(shallow{strings.NewReader(string(plain))}, "")
 }
 
-// shallow fails when its caller's stack is deep. The parser is recursive and has no limit on
-// nesting, but it reads its input in small pieces as it descends.
+// shallow is a reader that fails when the call stack is too deep. The parser is recursive and has
+// no nesting limit, but it reads its input in small chunks as it descends, so the reader can
+// enforce a limit.
 type shallow struct{ io.Reader }
 
 func (r shallow) Read(p []byte) (int, error) {
@@ -149,7 +151,8 @@ func (s *shell) fork() *shell {
 	return &c
 }
 
-// either follows alternatives, and continues with what those that do not end have in common.
+// either traces alternative branches, and continues with the state common to the branches that do
+// not terminate.
 func (s *shell) either(alternatives ...func(*shell)) {
 	var result *shell
 	for _, follow := range alternatives {
@@ -172,8 +175,8 @@ func (s *shell) either(alternatives ...func(*shell)) {
 
 func skip(*shell) {}
 
-// loop follows the body of a loop until another pass changes nothing. A variable on which the
-// passes differ is then unknown, also to the commands before its assignment.
+// loop traces a loop body until the state reaches a fixed point. A variable that differs between
+// iterations becomes unknown, even for commands that precede its assignment.
 func (s *shell) loop(body []*syntax.Stmt) {
 	for s.x.steps <= maxSteps {
 		before := s.fork()
@@ -222,7 +225,7 @@ func (s *shell) merge(other *shell) {
 	}
 }
 
-// common returns the beginning that two values share, followed by an unknown rest.
+// common returns the common prefix of two values, followed by an unknown suffix.
 func common(name, a, b string) string {
 	const between = " \t\n," + separator
 	if a == b {
@@ -255,7 +258,8 @@ func (s *shell) list(statements []*syntax.Stmt) {
 	}
 }
 
-// statement follows one statement. If piped, it returns the embedded file with its output.
+// statement traces one statement. If piped is true, it returns the embedded file that holds the
+// statement's output.
 func (s *shell) statement(st *syntax.Stmt, piped bool) (output string) {
 	depth, input, fed := s.p.depth, s.p.input, s.p.fed
 	defer func() { s.p.depth, s.p.input, s.p.fed = depth, input, fed }()
@@ -333,7 +337,7 @@ func (s *shell) compound(command syntax.Command) {
 	}
 }
 
-// chain returns the statements that one kind of operator joins.
+// chain flattens a sequence of statements joined by the same operator.
 func chain(c *syntax.BinaryCmd) []*syntax.Stmt {
 	all := []*syntax.Stmt{c.Y}
 	for {
@@ -374,7 +378,7 @@ func (s *shell) binary(c *syntax.BinaryCmd) {
 }
 
 func (s *shell) conditional(c *syntax.IfClause) {
-	holds, known := len(c.Cond) == 0, len(c.Cond) == 0 // else
+	holds, known := len(c.Cond) == 0, len(c.Cond) == 0 // an else branch has no condition
 	if len(c.Cond) == 1 {
 		holds, known = s.truth(c.Cond[0])
 	}
@@ -395,7 +399,8 @@ func (s *shell) conditional(c *syntax.IfClause) {
 	}
 }
 
-// truth decides the tests that guard an optional file or option: -f FILE, -n TEXT and -z TEXT.
+// truth evaluates the tests that typically guard an optional file or option: -f FILE, -n TEXT and
+// -z TEXT.
 func (s *shell) truth(st *syntax.Stmt) (holds, known bool) {
 	var operator string
 	var operand *syntax.Word
@@ -414,7 +419,7 @@ func (s *shell) truth(st *syntax.Stmt) (holds, known bool) {
 		return false, false
 	}
 	value := s.text(operand)
-	if among(operator, "-n -z") { // the caller of a script may set a variable that is empty here
+	if among(operator, "-n -z") { // the script's caller may set a variable that is empty here
 		return (operator == "-n") != st.Negated, value.text != "" && !mayBeEmpty(value.text)
 	}
 	name, found := s.x.locate(s.p, value)

@@ -10,8 +10,8 @@ import (
 	"mvdan.cc/sh/v3/syntax"
 )
 
-// simple follows a command with its assignments. If its output is wanted and known, it returns the
-// embedded file that contains it.
+// simple traces a simple command and its assignments. If wanted is true and the output is known, it
+// returns the embedded file that holds the output.
 func (s *shell) simple(c *syntax.CallExpr, wanted bool) (output string) {
 	words := s.fields(c.Args...)
 	if len(words) == 0 {
@@ -41,7 +41,7 @@ func (s *shell) simple(c *syntax.CallExpr, wanted bool) (output string) {
 		s.x.inner(output)
 		return output
 	case name == "printf" && wanted && s.x.signs.setting.MatchString(joined(words)):
-		s.x.doubt(notUnderstood, words[0].at, "the command printf writes a setting of "+s.x.report.System+": name the resulting file")
+		s.x.doubt(notUnderstood, words[0].at, "the command printf writes a setting for "+s.x.report.System+"; pass the resulting file as an argument")
 	}
 	child := s.fork()
 	for _, a := range c.Assigns {
@@ -63,14 +63,15 @@ func (s *shell) call(f *function, args []word) {
 	s.origin, s.p.env["@"], s.ended = origin, arguments, false
 }
 
-// builtin follows a command that changes the shell itself, and reports whether it is one.
+// builtin traces a builtin that changes the shell's state, and reports whether words is such a
+// command.
 func (s *shell) builtin(words []word) bool {
 	args := words[1:]
 	switch words[0].text {
 	case "exit":
 		s.ended = true
-	case "return": // what follows may run or not, so it is followed
-	case "break", "continue": // the same, but the loop may also go on from here
+	case "return": // later commands may still run, so keep tracing
+	case "break", "continue": // keep tracing, and also record the state at the jump
 		if s.jumps != nil {
 			*s.jumps = append(*s.jumps, s.fork())
 		}
@@ -113,7 +114,7 @@ func (s *shell) builtin(words []word) bool {
 		s.assign(args[1].text, word{unknown(args[1].text), args[1].at})
 	case "eval":
 		if text := joined(args); mayBeEmpty(text) {
-			s.p.hide("what eval runs")
+			s.p.hide("the code that eval runs")
 			s.x.suspects = append(s.x.suspects, words[0])
 		} else {
 			s.source(word{text, words[0].at})
@@ -128,7 +129,7 @@ func (s *shell) builtin(words []word) bool {
 	return true
 }
 
-// include follows a file in this shell. One that is not at hand may set any variable.
+// include traces a sourced file in the current shell. An unavailable file may set any variable.
 func (s *shell) include(ref word) {
 	probe := &process{view: s.p.view, dir: s.p.dir}
 	name, data, ok := s.x.needed(probe, ref)

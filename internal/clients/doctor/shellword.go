@@ -9,8 +9,8 @@ import (
 	"mvdan.cc/sh/v3/syntax"
 )
 
-// separator stands between the elements of an array, which is kept as one text. The arguments of a
-// script are the array @.
+// separator delimits the elements of an array, which is stored as a single string. A script's
+// arguments are stored as the array "@".
 const separator = "\x1f"
 
 func (s *shell) setArguments(args []word, at place) {
@@ -21,7 +21,7 @@ func (s *shell) setArguments(args []word, at place) {
 	s.local["@"] = true
 }
 
-// assign sets a variable. A new one is exported only after set -a.
+// assign sets a variable. A new variable is exported only if set -a is in effect.
 func (s *shell) assign(name string, value word) {
 	if _, exists := s.p.env[name]; !exists || s.exportAll {
 		s.local[name] = !s.exportAll
@@ -57,7 +57,7 @@ func (s *shell) assignment(a *syntax.Assign) {
 	s.assign(name, value)
 }
 
-// declare follows export, declare, local and readonly.
+// declare traces export, declare, local and readonly.
 func (s *shell) declare(c *syntax.DeclClause) {
 	exports, unexports := c.Variant.Value == "export", false
 	for _, a := range c.Args {
@@ -73,7 +73,7 @@ func (s *shell) declare(c *syntax.DeclClause) {
 				case strings.HasPrefix(name, "-"):
 					exports, unexports = exports || strings.Contains(name, "x"), exports && name == "-n"
 				case unresolved(name):
-					s.p.hide("the variables that " + c.Variant.Value + " sets in line " + strconv.Itoa(s.x.onDisk(w.at).line))
+					s.p.hide("the variables that " + c.Variant.Value + " sets on line " + strconv.Itoa(s.x.onDisk(w.at).line))
 				case hasValue:
 					s.assign(name, word{value, w.at})
 					fallthrough
@@ -97,7 +97,7 @@ func (s *shell) declare(c *syntax.DeclClause) {
 type splitter struct {
 	fields []word
 	text   []byte
-	open   bool // a field has begun, which may be empty
+	open   bool // a field, possibly empty, has been started
 	at     place
 }
 
@@ -110,7 +110,7 @@ func (f *splitter) end() {
 	f.text, f.open = f.text[:0], false
 }
 
-// split adds a text in which each of some characters ends a field.
+// split appends text, and ends a field at each character that occurs in between.
 func (f *splitter) split(text, between string) {
 	for text != "" {
 		i := strings.IndexAny(text, between)
@@ -172,7 +172,7 @@ func (s *shell) hereDocument(r *syntax.Redirect) word {
 
 var leadingTabs = regexp.MustCompile(`(?m)^\t+`)
 
-// quoting is the context of a part of a word.
+// quoting is the quoting context of a part of a word.
 type quoting uint8
 
 const (
@@ -240,7 +240,8 @@ func (s *shell) expand(f *splitter, parts []syntax.WordPart, context quoting) {
 	}
 }
 
-// isArray reports whether a word is "$@" or "${NAME[@]}", which is no field if it is empty.
+// isArray reports whether a word is "$@" or "${NAME[@]}", which expands to no fields if the array
+// is empty.
 func isArray(q *syntax.DblQuoted) bool {
 	if len(q.Parts) != 1 {
 		return false
@@ -301,7 +302,7 @@ func (s *shell) variable(name string) (value word, set bool) {
 	return s.p.lookup(name)
 }
 
-// substitution follows the commands of $(…) and returns what is known about their output.
+// substitution traces the commands in $(…) and returns their output, as far as it is known.
 func (s *shell) substitution(c *syntax.CmdSubst) string {
 	s.fork().list(c.Stmts)
 	if len(c.Stmts) == 1 {

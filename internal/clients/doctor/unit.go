@@ -9,7 +9,7 @@ import (
 	"strings"
 )
 
-// entry is one setting of a unit.
+// entry is one setting in a systemd unit.
 type entry struct {
 	section, key string
 	value        passage
@@ -22,16 +22,17 @@ var (
 	unitKey     = regexp.MustCompile(`^[A-Z][a-z]+[A-Za-z]*[ \t]*=`)
 )
 
-// isUnit reports whether a file is a unit or a part of one, and not a script that contains one.
+// isUnit reports whether a file is a systemd unit or a unit fragment, as opposed to a script that
+// contains a unit.
 func isUnit(data []byte) bool {
 	line := firstLine(data)
 	return (sectionLine.MatchString(line) || unitKey.MatchString(line)) && unitLine.Match(data)
 }
 
-// entriesOf reads a unit. A line that ends with a backslash continues, also across comments.
+// entriesOf parses a unit. A trailing backslash continues a line, even across comment lines.
 func entriesOf(name string, data []byte) []entry {
 	var out []entry
-	section, open := "Service", false // a part of a unit may begin without its section
+	section, open := "Service", false // a unit fragment may lack a section header
 	for i, line := range strings.Split(string(data), "\n") {
 		at := place{name, i + 1}
 		text := strings.TrimSpace(line)
@@ -39,7 +40,7 @@ func entriesOf(name string, data []byte) []entry {
 			continue
 		}
 		goesOn := strings.HasSuffix(text, `\`)
-		text = strings.TrimRight(text, `\`) // templates for heredocs have two backslashes
+		text = strings.TrimRight(text, `\`) // units written for here-documents use two backslashes
 		switch {
 		case open:
 			out[len(out)-1].value.add(strings.TrimSpace(text), at)
@@ -66,12 +67,12 @@ func (x *exam) unitEntries(name string, data []byte) []entry {
 		directories = x.unitDirectories()
 	}
 	base := filepath.Base(name)
-	dropIns := map[string]string{} // by base name: the first directory wins
+	dropIns := map[string]string{} // keyed by base name; the first directory takes precedence
 	for _, dir := range directories {
 		instances, _ := x.list(dir)
 		for _, d := range instances {
 			if before, _, ok := strings.Cut(base, "@."); ok && strings.HasPrefix(d.Name(), before+"@") && strings.HasSuffix(d.Name(), ".d") && d.Name() != base+".d" {
-				x.doubt(notRead, place{file: filepath.Join(dir, d.Name())}, "the drop-ins of one instance of a unit are not applied: name the output of `systemctl cat` for that instance")
+				x.doubt(notRead, place{file: filepath.Join(dir, d.Name())}, "drop-ins for a single instance of a template unit are not evaluated; pass the output of `systemctl cat` for that instance")
 			}
 		}
 		dir = filepath.Join(dir, base+".d")
@@ -91,7 +92,7 @@ func (x *exam) unitEntries(name string, data []byte) []entry {
 	return entries
 }
 
-// unit is a service, or a container of Podman, with its drop-ins applied.
+// unit is a systemd service or Podman container unit, with its drop-ins applied.
 type unit struct {
 	x       *exam
 	name    string
@@ -99,7 +100,7 @@ type unit struct {
 	entries map[string][]entry // by section and key
 }
 
-// unit examines the commands of a unit.
+// unit checks the commands in a unit.
 func (x *exam) unit(name string, data []byte) {
 	if !x.rendered(name, data) {
 		return
@@ -133,13 +134,13 @@ func (x *exam) unit(name string, data []byte) {
 		x.start(p, u.quadlet(p, image[len(image)-1]))
 	}
 	if p := u.process(u.at); x.outcomes == before && len(u.entries["Service.ExecStart"]) == 0 {
-		p.lacks(notRead, "the unit to which this belongs")
+		p.lacks(notRead, "the unit that this fragment belongs to")
 		x.system.variables(x, p)
 	}
 }
 
-// process returns a process with the unit's variables. Files win over Environment=, and are read
-// for each command, because an earlier command may write them.
+// process returns a process with the unit's environment. Environment files override Environment=.
+// They are reread for each command, because an earlier command may write them.
 func (u *unit) process(at place) *process {
 	p := u.x.hostProcess(at)
 	for _, e := range u.entries["Service.WorkingDirectory"] {
@@ -168,7 +169,7 @@ func (u *unit) process(at place) *process {
 			if !d.exported && !d.bare {
 				p.set(d.name, d.value)
 			} else if d.exported && u.x.signs.name.MatchString(d.name) {
-				u.x.add("setting-ignored", d.value.at, "systemd ignores a line of an EnvironmentFile that begins with export: "+d.name+" is not set", change("remove the word export"))
+				u.x.add("setting-ignored", d.value.at, "systemd ignores EnvironmentFile lines that start with export, so "+d.name+" is not set", change("remove the word export"))
 			}
 		}
 	}
@@ -182,7 +183,7 @@ func (u *unit) process(at place) *process {
 	return p
 }
 
-// specifiers replaces the parts of the unit's name in a path.
+// specifiers expands the unit name specifiers in a path.
 func (u *unit) specifiers(text string) string {
 	full := filepath.Base(u.name)
 	name := strings.TrimSuffix(full, filepath.Ext(full))
@@ -193,7 +194,7 @@ func (u *unit) specifiers(text string) string {
 
 var wholeVariable = regexp.MustCompile(`^\$(?:([A-Za-z_]\w*)|\{([A-Za-z_]\w*)\})$`)
 
-// commandsOf returns the commands of a setting. A semicolon as a word separates them.
+// commandsOf returns the commands in a setting. They are separated by a standalone semicolon.
 func commandsOf(e entry) [][]word {
 	commands := [][]word{nil}
 	for _, w := range e.value.words() {
@@ -206,17 +207,17 @@ func commandsOf(e entry) [][]word {
 	return commands
 }
 
-// command returns the words of a command with the variables replaced.
+// command returns the words of a command with variables expanded.
 func (u *unit) command(p *process, words []word) []word {
 	if len(words) == 0 {
 		return nil
 	}
 	program := strings.TrimLeft(words[0].text, "@-:+!|")
 	if prefix := strings.TrimSuffix(words[0].text, program); strings.Contains(prefix, "@") && len(words) > 1 {
-		words = words[1:] // the second word is only the name of the process
+		words = words[1:] // the second word only sets argv[0]
 	}
 	words[0].text = program
-	// Where all of the unit's variables are known, one that is not set is empty.
+	// If the unit's environment is fully known, an unset variable expands to an empty string.
 	complete := len(p.hidden) == 0 && (len(u.x.o.Files) == 0 || len(u.entries["Service.EnvironmentFile"]) > 0)
 	var out []word
 	for _, w := range words {
@@ -239,7 +240,7 @@ func (u *unit) command(p *process, words []word) []word {
 	return out
 }
 
-// quadlet returns the command that Podman makes of a [Container] section.
+// quadlet returns the command that Podman generates from a [Container] section.
 func (u *unit) quadlet(p *process, image entry) []word {
 	words := wordsAt(image.at, "podman", "run", "--name="+filepath.Base(u.name))
 	for _, o := range [][2]string{{"Environment", "--env="}, {"EnvironmentFile", "--env-file="}, {"Volume", "--volume="}, {"Mount", "--mount="}, {"Entrypoint", "--entrypoint="}, {"Secret", "--secret="}, {"PodmanArgs", ""}} {
@@ -258,7 +259,7 @@ func (u *unit) quadlet(p *process, image entry) []word {
 	return words
 }
 
-// unitDirectories returns the places of units on the host. The first ones win.
+// unitDirectories returns the host's unit directories in order of precedence.
 func (x *exam) unitDirectories() (dirs []string) {
 	for _, d := range []string{"/etc/systemd/system", "/run/systemd/system", "/etc/containers/systemd", "/usr/local/lib/systemd/system", "/usr/lib/systemd/system", "/lib/systemd/system"} {
 		dirs = append(dirs, x.onHost(d))
@@ -266,7 +267,7 @@ func (x *exam) unitDirectories() (dirs []string) {
 	return dirs
 }
 
-// hostUnits examines each unit of the host that has the system in its name or in a command.
+// hostUnits checks each unit on the host whose name or command refers to the system.
 func (x *exam) hostUnits() {
 	seen := map[string]bool{}
 	for _, dir := range x.unitDirectories() {
@@ -286,12 +287,13 @@ func (x *exam) hostUnits() {
 	}
 }
 
-// commandMentions reports whether a unit's command names a program or an image of the system.
+// commandMentions reports whether a unit's command refers to one of the system's programs or
+// images.
 func (x *exam) commandMentions(name string) bool {
 	if !x.regular(name) {
 		return false
 	}
-	data, _ := x.read(name) // a unit of another program that cannot be read is not relevant
+	data, _ := x.read(name) // ignore unreadable units that belong to other programs
 	return x.signs.setting.Match(data) || slices.ContainsFunc(entriesOf(name, data), func(e entry) bool {
 		return among(e.key, "ExecStart Image") && slices.ContainsFunc(e.value.words(), func(w word) bool {
 			base, _, _ := strings.Cut(path.Base(w.text), ":")

@@ -14,14 +14,15 @@ import (
 
 // view is the file system as a process sees it.
 type view struct {
-	inside bool // of a container: a path that no mount covers is not at hand
+	inside bool // the view belongs to a container, so paths outside its mounts are unavailable
 	mounts []mount
 }
 
-// mount says what is at a path. Of those that cover a path the longest counts, then the last.
+// mount describes what is mounted at a path. If several mounts cover a path, the longest match
+// takes precedence, and then the most recent mount.
 type mount struct {
 	inside  string
-	outside string // a file, a directory or an embedded file; empty: it is not at hand
+	outside string // source file, directory or embedded file; empty if unavailable
 	state   mountState
 }
 
@@ -30,7 +31,7 @@ type mountState uint8
 const (
 	mounted   mountState = iota
 	emptied              // a directory that contains only other mounts
-	generated            // a command writes it, and its content is not known
+	generated            // written by a command, with unknown content
 )
 
 func (v *view) add(m mount) {
@@ -55,7 +56,7 @@ func below(name, dir string) (rest string, ok bool) {
 	return strings.CutPrefix(name, strings.TrimSuffix(dir, "/")+"/")
 }
 
-// path returns a path that the process names, from its working directory.
+// path resolves ref relative to the working directory of the process.
 func (p *process) path(ref string) string {
 	if path.IsAbs(ref) || p.dir == "" && !p.view.inside {
 		return path.Clean(ref)
@@ -63,7 +64,8 @@ func (p *process) path(ref string) string {
 	return path.Join(cmp.Or(p.dir, "/"), ref)
 }
 
-// locate returns the name of a file or directory that a process refers to, if it is at hand.
+// locate returns the local name of a file or directory that a process references, if it is
+// available.
 func (x *exam) locate(p *process, ref word) (name string, ok bool) {
 	if ref.text == "" || !x.spend(len(p.view.mounts), ref.at) {
 		return "", false
@@ -93,7 +95,8 @@ func (x *exam) locate(p *process, ref word) (name string, ok bool) {
 	return other, isNamed
 }
 
-// outside returns the name of a path on the host. A relative path begins at the file that has it.
+// outside returns the local name of a host path. A relative path is resolved against the directory
+// of the file that contains it.
 func (x *exam) outside(ref string, from place) string {
 	if filepath.IsAbs(ref) {
 		return x.onHost(ref)
@@ -101,7 +104,7 @@ func (x *exam) outside(ref string, from place) string {
 	return filepath.Join(filepath.Dir(x.onDisk(from).file), ref)
 }
 
-// onHost returns the name of a file of the host.
+// onHost returns the local name of a host file, taking Options.Root into account.
 func (x *exam) onHost(path string) string {
 	if x.o.Root == "" {
 		return path
@@ -109,8 +112,9 @@ func (x *exam) onHost(path string) string {
 	return filepath.Join(x.o.Root, path)
 }
 
-// named returns the file or directory of the command line that stands for a path: the only one
-// with its base name, or the only one that also has its directory's name or lies beside from.
+// named returns the command-line argument that corresponds to a path. The argument must be the only
+// one with the same base name, or the only such argument that also has the same parent directory
+// name or is in the same directory as from.
 func (x *exam) named(ref string, from place) (string, bool) {
 	file := x.onDisk(from).file
 	all := slices.DeleteFunc(slices.Clone(x.given[filepath.Base(ref)]), func(name string) bool { return name == file })
@@ -126,7 +130,7 @@ func (x *exam) named(ref string, from place) (string, bool) {
 	return "", false
 }
 
-// installed reports whether a file is part of this host's configuration, not of a working copy.
+// installed reports whether a file is part of this host's configuration rather than a working copy.
 func (x *exam) installed(name string) bool {
 	name, err := filepath.Abs(name)
 	return len(x.o.Files) == 0 || err == nil && slices.ContainsFunc([]string{"/etc", "/run", "/lib", "/usr/lib", "/usr/local/lib", "/usr/local/etc", "/usr/bin", "/usr/local/bin"}, func(dir string) bool {
@@ -135,19 +139,22 @@ func (x *exam) installed(name string) bool {
 	})
 }
 
-// borrowed reports whether a file of this host is named by a file that may be for another host.
+// borrowed reports whether a file on this host is referenced by a file that may be intended for
+// another host.
 func (x *exam) borrowed(name string, from place) bool {
 	return filepath.IsAbs(name) && x.installed(name) && !x.installed(x.onDisk(from).file) && !slices.Contains(x.given[filepath.Base(name)], name)
 }
 
-// absent reports whether a file is known not to exist. A working copy does not show that.
+// absent reports whether a file is known not to exist. This cannot be determined from a working
+// copy.
 func (x *exam) absent(p *process, ref word) bool {
 	_, _, covered := p.view.covering(p.path(ref.text))
 	_, found := x.locate(p, ref)
 	return !found && !covered && !p.view.inside && !unresolved(ref.text) && !strings.Contains(ref.text, "*") && x.installed(x.onDisk(ref.at).file)
 }
 
-// needed returns a file with settings of a process. If it is not at hand, the process lacks it.
+// needed returns a configuration file that a process requires. If the file is unavailable, it
+// records a gap for the process.
 func (x *exam) needed(p *process, ref word) (name string, data []byte, ok bool) {
 	name, ok = x.locate(p, ref)
 	if !ok {
@@ -163,23 +170,24 @@ func (x *exam) needed(p *process, ref word) (name string, data []byte, ok bool) 
 	return name, data, true
 }
 
-// use records that a file is judged as a part of a process.
+// use records that a file is evaluated as part of a process.
 func (x *exam) use(p *process, name string, ref word) {
 	x.used[name] = true
 	x.credit(name)
 	if x.borrowed(name, ref.at) {
-		p.lacks(notRead, ref.text+" (read from this host, which may be another one)")
+		p.lacks(notRead, ref.text+" (read from this host, which may not be the target host)")
 	}
 }
 
-// credit records that a file and the files around it have a part in the report.
+// credit records that a file and the files that embed it contributed to the report.
 func (x *exam) credit(name string) {
 	for ; name != "" && !x.fruitful[name]; name = x.parents[name] {
 		x.fruitful[name] = true
 	}
 }
 
-// definitions returns the variables of a file. If it is not at hand, it is hidden from the process.
+// definitions returns the variables in an environment file. If the file is unavailable, it is
+// recorded as an unknown source for the process.
 func (x *exam) definitions(p *process, ref word) []definition {
 	probe := &process{view: p.view, dir: p.dir}
 	name, data, ok := x.needed(probe, ref)
@@ -198,7 +206,8 @@ func (x *exam) definitions(p *process, ref word) []definition {
 	return all
 }
 
-// bind makes a path of a process visible in the view of a container that it starts.
+// bind mounts a path from the view of a process into the view of a container that the process
+// starts.
 func (x *exam) bind(into *view, p *process, source word, inside string) {
 	from := p.path(source.text)
 	m, rest, covered := p.view.covering(from)
@@ -216,8 +225,9 @@ func (x *exam) bind(into *view, p *process, source word, inside string) {
 	}
 }
 
-// filesIn returns the files of a directory that a process sees, by their names there. The name of
-// a file that is not at hand is empty. Complete says whether there can be no others.
+// filesIn returns the files that a process sees in a directory, as a map from base name to local
+// name. The local name is empty if the file is unavailable. complete reports whether the directory
+// is known to contain no other files.
 func (x *exam) filesIn(p *process, dir word) (files map[string]string, complete bool) {
 	files = map[string]string{}
 	target := p.path(dir.text)
@@ -240,7 +250,7 @@ func (x *exam) filesIn(p *process, dir word) (files map[string]string, complete 
 	return files, complete
 }
 
-// embed returns a name for a file that is written inside another one, beginning at a place.
+// embed registers text that is embedded in another file, and returns a synthetic file name for it.
 func (x *exam) embed(base string, text word) string {
 	at := x.onDisk(text.at)
 	name := filepath.Join(fmt.Sprintf("%s#%d", at.file, len(x.embedded)+1), path.Base("/"+base))
@@ -250,10 +260,11 @@ func (x *exam) embed(base string, text word) string {
 	return name
 }
 
-// embeddedName matches what stands between a file and the base name of a file in it.
+// embeddedName matches the separator between the name of a file and the base name of a file
+// embedded in it.
 var embeddedName = regexp.MustCompile(`#\d+/`)
 
-// onDisk returns where a place is written, also if it is in an embedded file.
+// onDisk maps a location, which may be in an embedded file, to the corresponding location on disk.
 func (x *exam) onDisk(at place) place {
 	if first, ok := x.embedded[at.file]; ok {
 		return place{first.file, first.line + max(at.line-1, 0)}

@@ -9,13 +9,13 @@ import (
 	"strings"
 )
 
-// word is a word of a command line or the value of a variable, with its place.
+// word is a command-line word or variable value, together with its location.
 type word struct {
 	text string
 	at   place
 }
 
-// passage is a text of several lines that was joined, with the place of each part.
+// passage is text that was joined from several lines. It records the location of each part.
 type passage struct {
 	text  []byte
 	parts []part
@@ -36,12 +36,13 @@ func (p *passage) add(text string, at place) {
 
 func (p *passage) String() string { return string(p.text) }
 
-// place returns the place of an offset.
+// place returns the location of an offset in the text.
 func (p *passage) place(offset int) place {
 	return p.parts[sort.Search(len(p.parts), func(i int) bool { return p.parts[i].from > offset })-1].at
 }
 
-// words splits a command line as systemd and shells do: at blanks, with quotes and backslashes.
+// words splits a command line at whitespace, honoring quotes and backslashes as systemd and shells
+// do.
 func (p *passage) words() []word {
 	var out []word
 	var b strings.Builder
@@ -66,7 +67,7 @@ func (p *passage) words() []word {
 			quote = c
 		case c == '\\' && quote != '\'' && i+1 < len(p.text):
 			if i++; quote != 0 && p.text[i] != quote && p.text[i] != c {
-				b.WriteByte(c) // for the shell that gets this word
+				b.WriteByte(c) // preserve it for the shell that receives this word
 			}
 			b.WriteByte(p.text[i])
 		default:
@@ -85,9 +86,9 @@ func wordsOf(text string, at place) []word {
 	return p.words()
 }
 
-// A value that no file contains stays in a text as a name between two marks, which no later
-// expansion takes for a variable. An unknown value may be empty. A supplied value exists when the
-// program runs: a pod's address, or a key from a Secret.
+// A value that no input file defines is represented by its name between two marker characters, so
+// that later expansions do not mistake it for a variable. An unknown value may be empty. A supplied
+// value, such as a pod's address or a key from a Secret, is guaranteed to exist at run time.
 const (
 	unknownMark  = "\ue000"
 	suppliedMark = "\ue001"
@@ -99,26 +100,26 @@ func supplied(name string) string { return suppliedMark + name + endMark }
 
 var marks = strings.NewReplacer(unknownMark, "${", suppliedMark, "${", endMark, "}")
 
-// shown returns a text with ${NAME} for each value that is not known.
+// shown formats text for display, with ${NAME} for each unknown value.
 func shown(text string) string { return marks.Replace(text) }
 
 var (
-	// placeholder matches a marked value, or a variable that a tool such as envsubst is to replace.
+	// placeholder matches a marked value, or a variable that a tool such as envsubst would expand.
 	placeholder = regexp.MustCompile(`[\x{e000}\x{e001}][^\x{e002}]*\x{e002}|\$\{[^}]*\}|\$\([^)]*\)|\$[A-Za-z_]\w*`)
 	assignment  = regexp.MustCompile(`^[A-Za-z_]\w*=`)
 	reference   = regexp.MustCompile(`^\$(?:([A-Za-z_]\w*)|\{([A-Za-z_]\w*)(\}|:?[-+?]))`)
 )
 
-// unresolved reports whether a part of a text is not known.
+// unresolved reports whether any part of text is unknown.
 func unresolved(text string) bool { return placeholder.MatchString(text) || isTemplate(text) }
 
-// mayBeEmpty reports whether a text consists of unknown values only.
+// mayBeEmpty reports whether text consists only of unknown values.
 func mayBeEmpty(text string) bool {
 	return text != "" && !strings.Contains(text, suppliedMark) && strings.TrimSpace(placeholder.ReplaceAllString(text, "")) == ""
 }
 
-// interpolate replaces $NAME, ${NAME}, ${NAME:-default} and their relatives as compose does. $$ is
-// a dollar sign. Without bare, $NAME stays as it is, as inside a word of a unit.
+// interpolate expands $NAME, ${NAME}, ${NAME:-default} and related forms as Compose does. $$ is a
+// literal dollar sign. If bare is false, $NAME is left unexpanded, as systemd does within a word.
 func interpolate(text string, bare bool, lookup func(name string) (word, bool)) string {
 	var b strings.Builder
 	for {
@@ -150,10 +151,10 @@ func interpolate(text string, bare bool, lookup func(name string) (word, bool)) 
 	}
 }
 
-// maxValue is the length above which a value that grows by expansion counts as unknown.
+// maxValue is the maximum length of an expanded value. Longer values are treated as unknown.
 const maxValue = 64 << 10
 
-// closingBrace returns the offset of the brace that ends an open ${, or -1.
+// closingBrace returns the offset of the brace that closes an open ${, or -1 if there is none.
 func closingBrace(text string) int {
 	depth := 0
 	for i := 0; i < len(text) && depth < 8; i++ {
@@ -189,18 +190,19 @@ func choose(name, value string, set bool, operator, other string) string {
 	return unknown(name)
 }
 
-// definition is one line of a file of variables.
+// definition is one line in an environment file.
 type definition struct {
 	name     string
 	value    word
 	exported bool // the line begins with "export"
 	literal  bool // the value is in single quotes
-	bare     bool // there is no value: it comes from the environment
+	bare     bool // the line has no value, so the value is inherited from the environment
 }
 
 var definitionLine = regexp.MustCompile(`^(export[ \t]+)?([A-Za-z_][\w.-]*)[ \t]*(=|$)`)
 
-// definitionsOf reads a file of variables. It also returns the first line that is something else.
+// definitionsOf parses an environment file. It also returns the number of the first line that is
+// not a definition.
 func definitionsOf(name string, data []byte) (all []definition, other int) {
 	lines := strings.Split(string(data), "\n")
 	for i := 0; i < len(lines); i++ {
@@ -230,13 +232,13 @@ func definitionsOf(name string, data []byte) (all []definition, other int) {
 	return all, other
 }
 
-// unclosed reports whether a value begins with a quote that does not end in it.
+// unclosed reports whether a value starts with an unterminated quote.
 func unclosed(value string) bool {
 	value = strings.TrimSpace(value)
 	return value != "" && (value[0] == '"' || value[0] == '\'') && strings.IndexByte(value[1:], value[0]) < 0
 }
 
-// unquote removes the quotes around a value, and a comment after it.
+// unquote removes the quotes around a value and any trailing comment.
 func unquote(value string) string {
 	value = strings.TrimSpace(value)
 	if value == "" || value[0] != '"' && value[0] != '\'' {
@@ -261,7 +263,7 @@ func textsOf(words []word) []string {
 
 func joined(words []word) string { return strings.Join(textsOf(words), " ") }
 
-// wordsAt returns texts as words that all have one place.
+// wordsAt converts strings to words that all have the same location.
 func wordsAt(at place, texts ...string) []word {
 	out := make([]word, len(texts))
 	for i, text := range texts {
@@ -272,7 +274,7 @@ func wordsAt(at place, texts ...string) []word {
 
 func sortedKeys[T any](m map[string]T) []string { return slices.Sorted(maps.Keys(m)) }
 
-// among reports whether a name is in a list with spaces between the names.
+// among reports whether name occurs in a space-separated list.
 func among(name, list string) bool {
 	for n := range strings.FieldsSeq(list) {
 		if n == name {

@@ -1,10 +1,9 @@
-// Package kmsapi serves Kubernetes' KMS v2 in the process of `holdfast kms`: the gRPC service and its socket.
+// Package kmsapi implements the gRPC service and socket of the Kubernetes KMS v2 plugin that
+// `holdfast kms` runs.
 //
-// Job: translate. It has no key and stores nothing: it forwards every request to the members of the cluster (Backend).
+// The plugin holds no keys and stores nothing. It forwards every request to the cluster through a
+// Backend. The caller provides the Backend and manages the plugin's client certificate.
 //
-// Not its job: the keys (authority), the client of the members (adminapi), certificates of the process (cmd).
-//
-// Invariants: only the socket's owner can connect, and a socket on which another process listens is never replaced.
-//
-// Lock order: none. Key schema: none.
+// Only the socket's owner can connect. The package never replaces a socket on which another process
+// is listening.
 package kmsapi

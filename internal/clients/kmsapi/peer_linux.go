@@ -7,11 +7,11 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// peerUser returns the user at the other end of a unix socket.
+// peerUser returns the UID of the peer of a Unix socket connection.
 func peerUser(conn net.Conn) (uid uint32, err error) {
 	u, ok := conn.(*net.UnixConn)
 	if !ok {
-		return 0, errors.New("no unix socket")
+		return 0, errors.New("not a unix socket")
 	}
 	raw, err := u.SyscallConn()
 	if err != nil {

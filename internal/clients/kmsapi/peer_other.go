@@ -7,7 +7,8 @@ import (
 	"net"
 )
 
-// peerUser returns the user at the other end of a unix socket: abstract names exist on Linux only.
+// peerUser always returns an error. It is needed only for abstract sockets, which are specific to
+// Linux.
 func peerUser(net.Conn) (uid uint32, err error) {
-	return 0, errors.New("abstract names exist on Linux only")
+	return 0, errors.New("abstract sockets are supported only on Linux")
 }

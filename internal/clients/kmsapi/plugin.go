@@ -14,14 +14,14 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// Backend is the client of the members, to which the plugin forwards requests.
+// Backend is the cluster client to which the plugin forwards requests.
 type Backend interface {
 	Status(ctx context.Context) (pkitypes.KeyStatus, error)
 	Encrypt(ctx context.Context, plain []byte) (pkitypes.Sealed, error)
 	Decrypt(ctx context.Context, sealed pkitypes.Sealed) ([]byte, error)
 }
 
-// NewPlugin returns a gRPC server that serves Kubernetes' KMS v2 with b. It stores nothing.
+// NewPlugin returns a stateless gRPC server that implements the Kubernetes KMS v2 API on top of b.
 func NewPlugin(b Backend, log *slog.Logger) *grpc.Server {
 	s := grpc.NewServer(grpc.MaxRecvMsgSize(maxMessage), grpc.MaxConcurrentStreams(1000))
 	kms.RegisterKeyManagementServiceServer(s, &plugin{backend: b, log: log})
@@ -37,10 +37,10 @@ type plugin struct {
 // maxMessage is much larger than any message that the protocol allows.
 const maxMessage = 64 << 10
 
-// protocolVersion is KMS v2's own.
+// protocolVersion is the version string that KMS v2 requires.
 const protocolVersion = "v2"
 
-// Status returns the current key. While the cluster cannot be reached, it returns the reason as an error.
+// Status returns the current key ID, or an error if the cluster is unreachable.
 func (p *plugin) Status(ctx context.Context, _ *kms.StatusRequest) (*kms.StatusResponse, error) {
 	s, err := p.backend.Status(ctx)
 	if err != nil {
@@ -58,10 +58,10 @@ func (p *plugin) Encrypt(ctx context.Context, r *kms.EncryptRequest) (*kms.Encry
 	return &kms.EncryptResponse{Ciphertext: sealed.Ciphertext, KeyId: sealed.KeyID}, nil
 }
 
-// Decrypt decrypts with any key that the cluster has had.
+// Decrypt decrypts with the current key or any previous key.
 func (p *plugin) Decrypt(ctx context.Context, r *kms.DecryptRequest) (*kms.DecryptResponse, error) {
 	if len(r.GetAnnotations()) > 0 {
-		return nil, p.outward("decrypt", r.GetUid(), pkitypes.ErrCiphertext.WithHint("it has annotations, but this cluster never adds any"))
+		return nil, p.outward("decrypt", r.GetUid(), pkitypes.ErrCiphertext.WithHint("the request has annotations, but this cluster never adds any"))
 	}
 	plain, err := p.backend.Decrypt(ctx, pkitypes.Sealed{KeyID: r.GetKeyId(), Ciphertext: r.GetCiphertext()})
 	if err != nil {
@@ -70,10 +70,10 @@ func (p *plugin) Decrypt(ctx context.Context, r *kms.DecryptRequest) (*kms.Decry
 	return &kms.DecryptResponse{Plaintext: plain}, nil
 }
 
-// outward logs an error with the uid that Kubernetes gave the request, and converts it to a gRPC status.
+// outward logs an error with the UID of the Kubernetes request, and converts it to a gRPC status.
 func (p *plugin) outward(what, uid string, err error) error {
 	f := fault.From(err)
-	p.log.Warn("a request of the API server failed", "request", what, "uid", uid, "error", err)
+	p.log.Warn("KMS request from the API server failed", "request", what, "uid", uid, "error", err)
 	text := err.Error()
 	if f.Hint != "" {
 		text = fmt.Sprintf("%s (%s)", text, f.Hint)

@@ -15,11 +15,12 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// ErrSocketInUse is returned for a socket on which another process listens.
-var ErrSocketInUse = fault.New(fault.Conflict, "somebody listens on the socket already")
+// ErrSocketInUse is returned if another process is listening on the socket.
+var ErrSocketInUse = fault.New(fault.Conflict, "another process is already listening on the socket")
 
-// ParseSocket parses the address of a KMS plugin in the syntax of an encryption configuration: unix:///PATH, or unix:///@NAME for a socket in
-// Linux' abstract namespace. The result is an address for package net.
+// ParseSocket converts a KMS plugin endpoint to an address for package net. The syntax is the same
+// as in an EncryptionConfiguration: unix:///PATH, or unix:///@NAME for a socket in the Linux
+// abstract namespace.
 func ParseSocket(endpoint string) (address string, err error) {
 	rest, ok := strings.CutPrefix(endpoint, "unix://")
 	if !ok || rest == "" {
@@ -34,8 +35,9 @@ func ParseSocket(endpoint string) (address string, err error) {
 	return rest, nil
 }
 
-// Listen opens the socket, with its directory, and only its owner can connect. It replaces a socket file on which no process listens any more, but no other file.
-// Abstract names have no permissions, so there Listen accepts only connections from root and from the user of this process.
+// Listen creates the socket and its directory. Only the socket's owner can connect. Listen replaces
+// a stale socket file, but no other kind of file. Abstract sockets have no permissions, so for them
+// the listener accepts connections only from root and the current user.
 func Listen(ctx context.Context, address string) (net.Listener, error) {
 	var config net.ListenConfig
 	if address[0] == '@' {
@@ -45,8 +47,8 @@ func Listen(ctx context.Context, address string) (net.Listener, error) {
 		}
 		return &ownListener{Listener: l}, nil
 	}
-	if err := os.MkdirAll(filepath.Dir(address), 0o755); err != nil { // /run is empty after a boot
-		return nil, fmt.Errorf("cannot make a socket in %s: %w", filepath.Dir(address), rootCause(err))
+	if err := os.MkdirAll(filepath.Dir(address), 0o755); err != nil { // /run is empty after a reboot
+		return nil, fmt.Errorf("cannot create a socket in %s: %w", filepath.Dir(address), rootCause(err))
 	}
 	if err := clearStale(ctx, address); err != nil {
 		return nil, err
@@ -58,7 +60,7 @@ func Listen(ctx context.Context, address string) (net.Listener, error) {
 	}
 	l, err := config.Listen(ctx, "unix", own)
 	if err != nil {
-		return nil, fmt.Errorf("cannot make a socket in %s: %w", filepath.Dir(address), rootCause(err))
+		return nil, fmt.Errorf("cannot create a socket in %s: %w", filepath.Dir(address), rootCause(err))
 	}
 	l.(*net.UnixListener).SetUnlinkOnClose(false)
 	if err := errors.Join(os.Chmod(own, 0o600), os.Rename(own, address)); err != nil {
@@ -67,7 +69,7 @@ func Listen(ctx context.Context, address string) (net.Listener, error) {
 	return &pathListener{Listener: l, path: address}, nil
 }
 
-// rootCause returns the system's error without the temporary name of the socket.
+// rootCause returns the underlying system error, which omits the socket's temporary name.
 func rootCause(err error) error {
 	var errno syscall.Errno
 	if errors.As(err, &errno) {
@@ -76,7 +78,7 @@ func rootCause(err error) error {
 	return err
 }
 
-// inUse replaces the system's error for an address in use by ErrSocketInUse.
+// inUse converts an "address already in use" error to ErrSocketInUse.
 func inUse(err error) error {
 	if strings.Contains(err.Error(), "address already in use") {
 		return ErrSocketInUse
@@ -84,7 +86,7 @@ func inUse(err error) error {
 	return err
 }
 
-// clearStale returns an error unless path is free or has a socket file on which no process listens.
+// clearStale returns an error unless path does not exist or is a stale socket file.
 func clearStale(ctx context.Context, path string) error {
 	info, err := os.Lstat(path)
 	switch {
@@ -93,19 +95,19 @@ func clearStale(ctx context.Context, path string) error {
 	case err != nil:
 		return err
 	case info.Mode().Type() != fs.ModeSocket:
-		return fault.New(fault.Conflict, "what is there is not a socket").WithHint("%s is not changed", path)
+		return fault.New(fault.Conflict, "the path exists and is not a socket").WithHint("%s was left unchanged; remove it or choose another path", path)
 	}
 	ctx, cancel := context.WithTimeout(ctx, 2*time.Second)
 	defer cancel()
 	var d net.Dialer
 	conn, err := d.DialContext(ctx, "unix", path)
 	if err == nil {
-		return errors.Join(ErrSocketInUse.WithHint("%s: another `holdfast kms` or plugin serves it; stop that first", path), conn.Close())
+		return errors.Join(ErrSocketInUse.WithHint("%s is in use by another `holdfast kms` or KMS plugin; stop that process first", path), conn.Close())
 	}
 	if !strings.Contains(err.Error(), "connection refused") {
-		return fmt.Errorf("%s exists, and it is unknown whether another process serves it: %w", path, err)
+		return fmt.Errorf("cannot determine whether another process is listening on %s: %w", path, err)
 	}
-	return nil // the rename replaces it
+	return nil // the rename will replace the stale socket
 }
 
 // pathListener removes its socket file when it is closed, unless another process has replaced the file.

@@ -11,10 +11,11 @@ import (
 	"google.golang.org/grpc/credentials"
 )
 
-// connectLoad measures connections: TCP, a full TLS handshake, one serializable read, and the close.
+// connectLoad measures the cost of a connection: a TCP connect, a full TLS handshake, one
+// serializable read, and a close.
 type connectLoad struct{ s *session }
 
-// Series of connectLoad.
+// Series indexes for connectLoad.
 const seriesConnect, seriesHandshake = 0, 1
 
 func (l *connectLoad) kinds() []kind {
@@ -48,13 +49,14 @@ func (l *connectLoad) worker(i int) (worker, error) {
 		err = cc.Invoke(ctx, pb.KV_Range_FullMethodName, req, resp, s.call...)
 		cc.Close()
 		if err == nil && resumed {
-			err = wrongAnswer("a session was resumed: the handshake was not a full one")
+			err = wrongAnswer("expected a full TLS handshake, but a session was resumed")
 		}
 		return seriesConnect, err
 	}, nil
 }
 
-// dialAbrupt makes a connection that is closed with a reset. So its port can be reused at once and not only after a minute.
+// dialAbrupt dials a connection that closes with a TCP reset, so that its port can be reused
+// immediately instead of after a minute.
 func dialAbrupt(ctx context.Context, address string) (net.Conn, error) {
 	c, err := (&net.Dialer{}).DialContext(ctx, "tcp", address)
 	if t, ok := c.(*net.TCPConn); ok && err == nil {
@@ -66,13 +68,13 @@ func dialAbrupt(ctx context.Context, address string) (net.Conn, error) {
 func (l *connectLoad) settle(context.Context) error { return nil }
 func (l *connectLoad) finish(context.Context) error { return nil }
 
-// timedCredentials measure the duration of each handshake.
+// timedCredentials measures the duration of each TLS handshake.
 type timedCredentials struct {
 	credentials.TransportCredentials
 	took func(d time.Duration, resumed bool, err error)
 }
 
-// ClientHandshake does the handshake and measures it.
+// ClientHandshake performs the handshake and records its duration.
 func (t *timedCredentials) ClientHandshake(ctx context.Context, authority string, c net.Conn) (net.Conn, credentials.AuthInfo, error) {
 	begin := time.Now()
 	secured, info, err := t.TransportCredentials.ClientHandshake(ctx, authority, c)
@@ -84,10 +86,10 @@ func (t *timedCredentials) ClientHandshake(ctx context.Context, authority string
 	return secured, info, err
 }
 
-// Clone returns a copy that also measures.
+// Clone returns a copy that also records handshake durations.
 func (t *timedCredentials) Clone() credentials.TransportCredentials {
 	return &timedCredentials{t.TransportCredentials.Clone(), t.took}
 }
 
-// tlsMinimum is the minimum version of TLS if the caller has no configuration.
+// tlsMinimum is the minimum TLS version if the caller provides no TLS configuration.
 const tlsMinimum = tls.VersionTLS12

@@ -13,13 +13,13 @@ import (
 	"google.golang.org/grpc/credentials/insecure"
 )
 
-// dialer makes connections to the endpoints.
+// dialer opens connections to the endpoints.
 type dialer struct {
 	endpoints []string
 	tls       *tls.Config
 }
 
-// options returns the address of the i-th connection and how to dial it.
+// options returns the address and dial options for the i-th connection.
 func (d *dialer) options(i int) (address string, opts []grpc.DialOption, secure bool, err error) {
 	address, secure, err = parseEndpoint(d.endpoints[i%len(d.endpoints)])
 	if err != nil {
@@ -33,7 +33,8 @@ func (d *dialer) options(i int) (address string, opts []grpc.DialOption, secure 
 		grpc.WithDisableHealthCheck(), grpc.WithNoProxy(), grpc.WithDefaultCallOptions(grpc.MaxCallRecvMsgSize(math.MaxInt32), grpc.MaxCallSendMsgSize(math.MaxInt32))}, secure, nil
 }
 
-// config returns the caller's TLS configuration without a session cache, so that every handshake is a full one.
+// config returns the caller's TLS configuration without a session cache, which forces a full
+// handshake on every connection.
 func (d *dialer) config() *tls.Config {
 	c := d.tls
 	if c == nil {
@@ -44,7 +45,8 @@ func (d *dialer) config() *tls.Config {
 	return c
 }
 
-// connect makes the i-th connection and sends a first request, so that errors appear before the run.
+// connect opens the i-th connection and sends an initial request, so that connection errors surface
+// before the run starts.
 func (d *dialer) connect(ctx context.Context, i int, prefix string) (*grpc.ClientConn, error) {
 	address, opts, _, err := d.options(i)
 	if err != nil {
@@ -62,10 +64,11 @@ func (d *dialer) connect(ctx context.Context, i int, prefix string) (*grpc.Clien
 	return cc, nil
 }
 
-// firstAnswer is the minimum timeout for the first answer, so that a thousand handshakes do not fail because of a short --timeout.
+// firstAnswer is the minimum timeout for the initial request. It keeps a short --timeout from
+// failing a run that opens a thousand connections at once.
 const firstAnswer = 10 * time.Second
 
-// connectAll makes the connections that the clients share.
+// connectAll opens the connections that the clients share.
 func (d *dialer) connectAll(ctx context.Context, o *Options) (conns []*grpc.ClientConn, err error) {
 	for i := range o.Conns {
 		each, cancel := context.WithTimeout(ctx, max(o.Timeout, firstAnswer))

@@ -1,17 +1,23 @@
-// Package loadgen generates load for an etcd v3 endpoint and measures the answers. `holdfast bench` uses it.
+// Package loadgen generates load against an etcd v3 endpoint and measures the responses. It
+// implements `holdfast bench`.
 //
-// Job: connections, loads (puts, ranges, paged lists, mixed, contended compare-and-swap, watch fan-out, leases, handshakes,
-// large values), closed and open loops, histograms of latency, the resources that the server's processes and this one used,
-// the report. An empty gRPC server for comparison.
+// The workloads cover puts, ranges, paginated lists, mixed reads and writes, contended
+// compare-and-swap, watch fan-out, leases, TLS handshakes and large values, in a closed or open
+// loop. The report contains latency histograms and the resource usage of the servers and the
+// generator. The package also provides a no-op gRPC server as a baseline.
 //
-// Not its job: starting servers, comparing runs (test/bench), checking answers more thoroughly than each load does (test/history),
-// credentials (the caller provides the TLS configuration).
+// The caller starts the servers and provides the TLS configuration. See test/bench for comparing
+// runs, and test/history for thorough correctness checks.
 //
-// Invariants: a failed request is never repeated. Failures are counted by their kind, and their latency is reported separately. In an open loop
-// latency counts from the time at which the request was due, even if the generator was late. A request that could not be started before the end
-// counts as failed. The report has no figures of the warm-up. If a figure could not be measured, it is missing and a note says so. Requests and
-// answers are allocated once per client, because the generator runs on the same machine as the server.
+// The measurements follow these rules:
 //
-// Lock order: the mutexes here (client, shard, stream) are never held at the same time. Key schema: all keys are below
-// Options.Prefix, by load; see keySpace.
+//   - Failed requests are never retried. They are counted by kind, and their latency is reported
+//     separately.
+//   - In an open loop, latency is measured from the scheduled start time, even if the generator is
+//     late. A request that cannot start before the run ends counts as failed.
+//   - The report excludes the warm-up. A value that cannot be measured is omitted, with a note.
+//
+// Requests and responses are allocated once per client, because the generator shares a machine with
+// the server. The client, shard and stream mutexes are never held at the same time. All keys are
+// under Options.Prefix, grouped by workload; see keySpace.
 package loadgen

@@ -12,24 +12,26 @@ import (
 	"google.golang.org/grpc"
 )
 
-// worker does one request of one client and returns the index of its series. Only one goroutine calls it at a time.
+// worker sends one request for a client and returns the index of the request's series. It is never
+// called concurrently.
 type worker func(ctx context.Context) (kind int, err error)
 
-// load is one kind of load. prepare is called once, worker once per client, settle after the warm-up and after the measurement, and finish once
-// at the end.
+// load is a workload. A run calls prepare once, worker once per client, settle after both the
+// warm-up and the measurement, and finish once at the end.
 type load interface {
-	// kinds returns the series, in the order of the indexes that workers return.
+	// kinds returns the series of the workload. Workers return indexes into this slice.
 	kinds() []kind
-	// prepare writes the data that the load needs. done describes it.
+	// prepare writes the data that the workload needs and returns a description of it.
 	prepare(ctx context.Context) (done string, err error)
 	worker(client int) (worker, error)
-	// settle waits for the consequences of requests (deliveries, expiries).
+	// settle waits for the asynchronous effects of requests, such as watch events and lease
+	// expirations.
 	settle(ctx context.Context) error
 	// finish closes streams and removes the written data, unless Options.Keep is set.
 	finish(ctx context.Context) error
 }
 
-// session is one run.
+// session holds the state of one benchmark run.
 type session struct {
 	Options
 	dial  dialer
@@ -37,25 +39,26 @@ type session struct {
 	// call holds the options for every request.
 	call []grpc.CallOption
 	rec  holder
-	// origin is the start of the times in values.
+	// origin is the reference point for the timestamps embedded in values.
 	origin  time.Time
 	observe func(Progress)
 }
 
-// Progress is the state of the run, once a second.
+// Progress is a snapshot of a run, reported once per second.
 type Progress struct {
 	// Phase is "connecting", "preparing", "warming up", "measuring" or "finishing".
 	Phase string
-	// Elapsed is the time in this phase. The figures below are of the last second of the warm-up or the measurement, and
-	// meaningless in other phases.
+	// Elapsed is the time spent in this phase. The fields below cover the last second, and are
+	// meaningful only during the warm-up and the measurement.
 	Elapsed   time.Duration
 	PerSecond float64
 	P50, P99  time.Duration
-	Failed    int64 // since the phase began
+	Failed    int64 // total for this phase
 }
 
-// Run runs a load. observe may be nil. It is called when a phase begins and, in phases with figures, once a second, but never from two goroutines
-// at the same time. When ctx ends, the current phase ends too, and the report has the figures until then.
+// Run runs a workload. If observe is not nil, Run calls it at the start of each phase, and once per
+// second during the warm-up and the measurement. These calls are never concurrent. If ctx is
+// canceled, the current phase stops and the report covers the results so far.
 func Run(ctx context.Context, o Options, observe func(Progress)) (*Report, error) {
 	if err := o.Validate(); err != nil {
 		return nil, err
@@ -77,7 +80,7 @@ func Run(ctx context.Context, o Options, observe func(Progress)) (*Report, error
 	s.tell("finishing")
 	if ferr := l.finish(end); ferr != nil {
 		if err == nil {
-			report.Notes = append(report.Notes, fmt.Sprintf("what was written below %q could not be removed: %v", s.prefix(), ferr))
+			report.Notes = append(report.Notes, fmt.Sprintf("failed to delete the benchmark data under %q: %v", s.prefix(), ferr))
 		}
 	}
 	if err != nil {
@@ -87,7 +90,7 @@ func Run(ctx context.Context, o Options, observe func(Progress)) (*Report, error
 	return report, nil
 }
 
-// finishWithin is how long the removal of the written data may take.
+// finishWithin is the timeout for deleting the benchmark data.
 const finishWithin = time.Minute
 
 // meter finds the server processes to measure. It adds a note for each endpoint whose process was not found.
@@ -101,7 +104,7 @@ func (s *session) meter(r *Report) *meter {
 		var missing []string
 		m.pids, missing = listeners(s.Endpoints)
 		for _, e := range missing {
-			r.Notes = append(r.Notes, fmt.Sprintf("the process behind %s was not found among those that this user may look into, so what it uses is not shown", e))
+			r.Notes = append(r.Notes, fmt.Sprintf("resource usage for %s is not shown: its process was not found or is not accessible to this user", e))
 		}
 	}
 	return m
@@ -110,7 +113,7 @@ func (s *session) meter(r *Report) *meter {
 // measure runs the warm-up and the measurement.
 func (s *session) measure(ctx context.Context, l load, m *meter, r *Report) error {
 	s.tell("preparing")
-	s.rec.set(newRecorder(l.kinds(), false)) // streams that prepare opens may record something at once
+	s.rec.set(newRecorder(l.kinds(), false)) // streams opened by prepare may record results immediately
 	done, err := l.prepare(ctx)
 	if err != nil {
 		return fmt.Errorf("preparing: %w", err)
@@ -140,7 +143,7 @@ func (s *session) measure(ctx context.Context, l load, m *meter, r *Report) erro
 	}
 	r.Seconds, r.Open, r.Interrupted = how.elapsed.Seconds(), how.open, how.interrupted
 	if r.Servers, err = m.stop(); err != nil {
-		r.Notes = append(r.Notes, "a server ended meanwhile: "+err.Error())
+		r.Notes = append(r.Notes, "a server exited during the run: "+err.Error())
 	}
 	if own, err := self.stop(); err == nil && len(own) == 1 {
 		r.Generator = &own[0]
@@ -164,17 +167,17 @@ func (s *session) tell(phase string) {
 	}
 }
 
-// budget is the length of a phase.
+// budget limits a phase by duration or by request count.
 type budget struct {
 	name   string
 	length time.Duration
 	total  int64
 }
 
-// outcome has the times of a phase.
+// outcome holds the timing of a completed phase.
 type outcome struct {
-	asked       time.Duration // until the last answer
-	elapsed     time.Duration // until settle has returned
+	asked       time.Duration // time until the last response
+	elapsed     time.Duration // time until settle returned
 	open        *Open
 	interrupted bool
 	unsettled   error
@@ -216,7 +219,8 @@ func (s *session) phase(ctx context.Context, l load, clients []*client, b budget
 	return rec, out, nil
 }
 
-// settleWithin is how long deliveries, or expiries, may take after the last request.
+// settleWithin returns how long to wait for watch events or lease expirations after the last
+// request.
 func settleWithin(o *Options) time.Duration {
 	if o.settle > 0 {
 		return o.settle
@@ -227,7 +231,7 @@ func settleWithin(o *Options) time.Duration {
 	return max(o.Timeout, firstAnswer)
 }
 
-// report calls the observer once a second.
+// report calls the observer once per second.
 func (s *session) report(ctx context.Context, p *phase, name string) {
 	if s.observe == nil {
 		return
@@ -249,19 +253,20 @@ func (s *session) report(ctx context.Context, p *phase, name string) {
 	}
 }
 
-// phase is a running phase. Times are relative to begin.
+// phase holds the state of a running warm-up or measurement. Times are relative to begin.
 type phase struct {
 	s     *session
 	rec   *recorder
 	begin time.Time
-	end   time.Duration // no request starts after it
+	end   time.Duration // no request starts after this time
 	total atomic.Int64  // requests started
-	left  int64         // the largest number of requests that may start
+	left  int64         // maximum number of requests to start
 }
 
 func (p *phase) now() time.Duration { return time.Since(p.begin) }
 
-// client is one client. In a closed loop it sends one request after the other; in an open loop it takes the next request that is due.
+// client is a simulated client. In a closed loop it sends requests back to back. In an open loop it
+// takes the next scheduled request.
 type client struct {
 	index int
 	do    worker
@@ -269,12 +274,13 @@ type client struct {
 	mu      sync.Mutex
 	ctx     context.Context
 	cancel  context.CancelFunc
-	began   time.Duration // of the request under way; negative: none
-	expired bool          // the watchdog has ended it
+	began   time.Duration // start of the in-flight request; negative if there is none
+	expired bool          // whether the watchdog canceled the request
 }
 
-// ask does one request, with the timeout. A context with a deadline for each request would cost more than the rest of the client's work, and the
-// deadline would also be sent to the server. So one context is used for many requests, and the watchdog cancels it when a request takes too long.
+// ask sends one request, subject to the timeout. A per-request context deadline would cost more
+// than the rest of the client's work, and would also be sent to the server. Instead, many requests
+// share one context, which the watchdog cancels when a request takes too long.
 func (c *client) ask(ctx context.Context, p *phase, at time.Duration) (int, error) {
 	c.mu.Lock()
 	if c.ctx == nil || c.expired {
@@ -295,7 +301,7 @@ func (c *client) ask(ctx context.Context, p *phase, at time.Duration) (int, erro
 	return k, err
 }
 
-// release cancels the client's last context. That also ends its streams.
+// release cancels the client's current context, which also closes its streams.
 func (c *client) release() {
 	c.mu.Lock()
 	defer c.mu.Unlock()
@@ -305,7 +311,7 @@ func (c *client) release() {
 	c.ctx, c.cancel = nil, nil
 }
 
-// watchdog ends requests that take longer than the timeout.
+// watchdog cancels requests that exceed the timeout.
 func (p *phase) watchdog(ctx context.Context, clients []*client) {
 	tick := time.NewTicker(max(p.s.Timeout/50, time.Millisecond))
 	defer tick.Stop()
@@ -327,11 +333,12 @@ func (p *phase) watchdog(ctx context.Context, clients []*client) {
 	}
 }
 
-// pause is how long a client of a closed loop waits after a failure, so that it does not send a hundred thousand requests a second to a server
-// that is down.
+// pause is how long a closed-loop client waits after a failure. Without it, the client would send
+// 100,000 requests per second to a server that is down.
 const pause = 10 * time.Millisecond
 
-// closedLoop runs the clients in a closed loop: each waits for the answer before it sends the next request.
+// closedLoop runs the clients in a closed loop: each client waits for a response before it sends
+// the next request.
 func (p *phase) closedLoop(ctx context.Context, clients []*client) {
 	var wg sync.WaitGroup
 	for _, c := range clients {
@@ -356,7 +363,7 @@ func (p *phase) closedLoop(ctx context.Context, clients []*client) {
 	wg.Wait()
 }
 
-// wait returns after d or at the end of ctx.
+// wait blocks until d has elapsed or ctx is done.
 func wait(ctx context.Context, d time.Duration) {
 	t := time.NewTimer(d)
 	defer t.Stop()

@@ -11,22 +11,24 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// wrongAnswer is the error for an incorrect answer. Its text is the kind of the failure.
+// wrongAnswer is the error for an incorrect response. Its text is used as the failure kind.
 type wrongAnswer string
 
-func (w wrongAnswer) Error() string { return "wrong answer: " + string(w) }
+func (w wrongAnswer) Error() string { return "incorrect response: " + string(w) }
 
-// errTimeout is the error of a request that took longer than Options.Timeout.
+// errTimeout indicates that a request took longer than Options.Timeout.
 var errTimeout = errors.New("timeout")
 
-// errNotStarted is the error of a request of an open loop that could not be started before the end.
+// errNotStarted indicates that an open-loop request could not start before the run ended.
 var errNotStarted = errors.New("not started: all clients were busy")
 
-// transportWords distinguish transport errors. The rest of their texts contains addresses.
+// transportWords are the substrings that classify transport errors. The full messages are
+// unsuitable because they contain addresses.
 var transportWords = []string{"connection refused", "connection reset", "broken pipe", "EOF", "handshake", "certificate", "first record does not look like a TLS handshake",
 	"cannot assign requested address", "too many open files", "i/o timeout", "GOAWAY", "error reading server preface", "received message larger than max"}
 
-// failureKind returns a short name for err, without the addresses and keys in it, so that there are only a few different names.
+// failureKind returns a short name for err. It omits addresses and keys to keep the number of
+// distinct names small.
 func failureKind(err error) string {
 	var wrong wrongAnswer
 	if errors.As(err, &wrong) || errors.Is(err, errTimeout) || errors.Is(err, errNotStarted) {

@@ -17,8 +17,9 @@ import (
 	"holdfast.dev/holdfast/internal/security/pemfile"
 )
 
-// ServeFloor runs a server that answers requests for keys without doing any work. It stores nothing, and every range returns one key with a value
-// of valueSize bytes. Its cost is the minimum for any server on grpc-go. It serves on l until ctx ends, with TLS if config is not nil.
+// ServeFloor runs a KV server that responds without doing any work, which shows the minimum cost of
+// any server built on grpc-go. It stores nothing, and every range returns one key with a value of
+// valueSize bytes. It serves on l until ctx is done, and uses TLS if config is not nil.
 func ServeFloor(ctx context.Context, l net.Listener, config *tls.Config, valueSize int) error {
 	opts := []grpc.ServerOption{
 		grpc.NumStreamWorkers(limits.CallWorkers), grpc.StaticStreamWindowSize(limits.StreamWindow), grpc.StaticConnWindowSize(limits.ConnectionWindow),
@@ -36,33 +37,33 @@ func ServeFloor(ctx context.Context, l net.Listener, config *tls.Config, valueSi
 	return s.Serve(l)
 }
 
-// floor returns the same answer to every request.
+// floor is a KV server that returns a fixed response to every request.
 type floor struct {
 	pb.UnimplementedKVServer
 	put *pb.PutResponse
 	get *pb.RangeResponse
 }
 
-// Put answers without doing anything.
+// Put returns a fixed response.
 func (f *floor) Put(context.Context, *pb.PutRequest) (*pb.PutResponse, error) { return f.put, nil }
 
-// Range answers without doing anything.
+// Range returns a fixed response.
 func (f *floor) Range(context.Context, *pb.RangeRequest) (*pb.RangeResponse, error) {
 	return f.get, nil
 }
 
-// Txn answers that everything was done.
+// Txn always reports success.
 func (f *floor) Txn(context.Context, *pb.TxnRequest) (*pb.TxnResponse, error) {
 	return &pb.TxnResponse{Header: f.put.Header, Succeeded: true}, nil
 }
 
-// DeleteRange answers that there was nothing.
+// DeleteRange always reports that no keys were deleted.
 func (f *floor) DeleteRange(context.Context, *pb.DeleteRangeRequest) (*pb.DeleteRangeResponse, error) {
 	return &pb.DeleteRangeResponse{Header: f.put.Header}, nil
 }
 
-// FloorTLS returns the configuration of a server with the certificate in certFile. Clients need a certificate from the CA in caFile, or none if
-// caFile is empty. All files are PEM.
+// FloorTLS returns a server TLS configuration that uses the certificate in certFile. If caFile is
+// not empty, clients must present a certificate from that CA. All files are PEM-encoded.
 func FloorTLS(certFile, keyFile, caFile string) (*tls.Config, error) {
 	cert, err := userfile.ReadFile(certFile, pemfile.MaxSize)
 	if err != nil {

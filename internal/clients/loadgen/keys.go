@@ -12,16 +12,18 @@ import (
 	"google.golang.org/grpc"
 )
 
-// maxKeys is the largest number of keys.
+// maxKeys is the maximum number of keys.
 const maxKeys = 1_000_000_000
 
-// minValue is the smallest value: a watch's value begins with the time at which it was due.
+// minValue is the minimum value size. The watch workload stores the scheduled time of each write at
+// the start of its value.
 const minValue = 16
 
-// digits is the length of a key's number.
+// digits is the number of digits in a key's numeric suffix.
 const digits = 10
 
-// keySpace is the keys of one load: PREFIX LOAD "/" and ten digits.
+// keySpace generates the keys of one workload. A key consists of the prefix, the workload name, a
+// slash and ten digits.
 type keySpace struct{ prefix string }
 
 func (s *session) prefix() string { return s.Prefix + s.Load + "/" }
@@ -43,7 +45,7 @@ func setKey(key []byte, n int) {
 	}
 }
 
-// end returns the first key after all that begin with the prefix.
+// end returns the range end for the prefix.
 func (k keySpace) end() []byte { return prefixEnd([]byte(k.prefix)) }
 
 func prefixEnd(prefix []byte) []byte {
@@ -57,7 +59,7 @@ func prefixEnd(prefix []byte) []byte {
 	return []byte{0}
 }
 
-// random returns the source of one client's keys and values.
+// random returns the random source for one client's keys and values.
 func (s *session) random(client int) *rand.Rand {
 	return rand.New(rand.NewPCG(s.Seed, uint64(client)))
 }
@@ -77,10 +79,11 @@ func fill(b []byte, r *rand.Rand) {
 
 func (s *session) conn(i int) *grpc.ClientConn { return s.conns[i%len(s.conns)] }
 
-// preparers is the number of concurrent requests while keys are prepared.
+// preparers is the number of concurrent requests used to write the initial keys.
 const preparers = 8
 
-// eachBatch calls do for the batches of [0, n), several at a time, and returns the first error.
+// eachBatch splits [0, n) into batches, calls do for several batches concurrently, and returns the
+// first error.
 func eachBatch(ctx context.Context, n, batch int, do func(ctx context.Context, from, to int) error) error {
 	ctx, cancel := context.WithCancelCause(ctx)
 	defer cancel(nil)
@@ -103,10 +106,10 @@ func eachBatch(ctx context.Context, n, batch int, do func(ctx context.Context, f
 	return context.Cause(ctx)
 }
 
-// writeKeys writes keys [0, n), many in a transaction.
+// writeKeys writes keys [0, n) in batched transactions.
 func (s *session) writeKeys(ctx context.Context, n int) (string, error) {
 	k := s.keySpace()
-	const ops, bytes = 100, 512 << 10 // etcd's defaults allow 128 and 1.5 MiB
+	const ops, bytes = 100, 512 << 10 // etcd's default limits are 128 operations and 1.5 MiB
 	batch := min(ops, max(1, bytes/(s.ValueSize+len(k.prefix)+digits)))
 	err := eachBatch(ctx, n, batch, func(ctx context.Context, from, to int) error {
 		r := s.random(-1 - from)
@@ -120,7 +123,7 @@ func (s *session) writeKeys(ctx context.Context, n int) (string, error) {
 		defer cancel()
 		return s.conn(from/batch).Invoke(ctx, pb.KV_Txn_FullMethodName, txn, &pb.TxnResponse{}, s.call...)
 	})
-	return fmt.Sprintf("%d keys with values of %d bytes, below %q", n, s.ValueSize, k.prefix), err
+	return fmt.Sprintf("%d keys with %d-byte values under %q", n, s.ValueSize, k.prefix), err
 }
 
 func putOp(key, value []byte, lease int64) *pb.RequestOp {
@@ -131,12 +134,13 @@ func getOp(key []byte) *pb.RequestOp {
 	return &pb.RequestOp{Request: &pb.RequestOp_RequestRange{RequestRange: &pb.RangeRequest{Key: key}}}
 }
 
-// removeKeys deletes everything below the load's prefix, unless Options.Keep is set.
+// removeKeys deletes the workload's keys, unless Options.Keep is set.
 func (s *session) removeKeys(ctx context.Context) error {
 	if s.Keep {
 		return nil
 	}
-	// The keys of every load go on with a digit. What else lies below the prefix is somebody else's.
+	// Every benchmark key has a digit after the prefix. Other keys under the prefix are not ours to
+	// delete.
 	req := &pb.DeleteRangeRequest{Key: []byte(s.prefix() + "0"), RangeEnd: prefixEnd([]byte(s.prefix() + "9"))}
 	return s.conn(0).Invoke(ctx, pb.KV_DeleteRange_FullMethodName, req, &pb.DeleteRangeResponse{}, s.call...)
 }

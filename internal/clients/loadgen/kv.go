@@ -9,14 +9,14 @@ import (
 	pb "go.etcd.io/etcd/api/v3/etcdserverpb"
 )
 
-// keyLoad is a load of single keys: puts and ranges in a ratio.
+// keyLoad sends single-key puts and ranges in a configurable ratio.
 type keyLoad struct {
 	s      *session
-	ratio  float64 // share of ranges
-	writes bool    // keys are written before the run, because the load reads them
+	ratio  float64 // fraction of requests that are ranges
+	writes bool    // whether to write the keys before the run, so that they can be read
 }
 
-// Series of keyLoad. A load that only reads has only the second one, with index 0.
+// Series indexes for keyLoad. A read-only workload has only the range series, at index 0.
 const seriesPut, seriesRange = 0, 1
 
 func (l *keyLoad) kinds() []kind {
@@ -74,7 +74,7 @@ func (l *keyLoad) get(i int, r *rand.Rand) func(context.Context) error {
 			return err
 		}
 		if len(resp.Kvs) != 1 || len(resp.Kvs[0].Value) != s.ValueSize {
-			return wrongAnswer("a key that was written is not there, or has a value of another size")
+			return wrongAnswer("a written key is missing or its value has the wrong size")
 		}
 		return nil
 	}
@@ -83,24 +83,27 @@ func (l *keyLoad) get(i int, r *rand.Rand) func(context.Context) error {
 func (l *keyLoad) settle(context.Context) error     { return nil }
 func (l *keyLoad) finish(ctx context.Context) error { return l.s.removeKeys(ctx) }
 
-// listLoad reads all keys in pages like Kubernetes. The first page is at the present revision. Each other page begins after the last key of the
-// previous one, at the revision of the first page. Before each walk all keys are counted. Clients share the walks: a client continues the walk
-// that was used last. Otherwise the clients of an open loop could begin a thousand walks and finish none.
+// listLoad reads all keys in pages, as Kubernetes does. Each walk starts by counting the keys. The
+// first page is read at the current revision. Each later page starts after the last key of the
+// previous page and uses the revision of the first page.
+//
+// Clients share walks and always continue the most recently used walk. Otherwise, open-loop clients
+// could start a thousand walks and finish none.
 type listLoad struct {
 	s     *session
 	mu    sync.Mutex
-	walks []*walk // those that no client is using
+	walks []*walk // idle walks
 }
 
-// walk reads all keys once, page by page.
+// walk is one paginated pass over all keys.
 type walk struct {
 	req                       pb.RangeRequest
 	resp                      pb.RangeResponse
 	revision, counted, walked int64
-	next                      []byte // nil: the walk begins with a count
+	next                      []byte // start of the next page; nil if the keys must be counted first
 }
 
-// Series of listLoad.
+// Series indexes for listLoad.
 const seriesPage, seriesCount = 0, 1
 
 func (l *listLoad) kinds() []kind {
@@ -126,7 +129,7 @@ func (l *listLoad) worker(i int) (worker, error) {
 	}, nil
 }
 
-// take returns a walk for one page. The caller has to put it back.
+// take returns a walk from which to read one page. The caller must put it back.
 func (l *listLoad) take(k keySpace) *walk {
 	l.mu.Lock()
 	defer l.mu.Unlock()
@@ -145,7 +148,7 @@ func (l *listLoad) count(w *walk, k keySpace, ask func() error) error {
 		return err
 	}
 	if w.resp.Count < int64(l.s.Keys) {
-		return wrongAnswer("a count is less than the keys that were written")
+		return wrongAnswer("the key count is lower than the number of keys written")
 	}
 	w.revision, w.counted, w.walked, w.next = w.resp.Header.Revision, w.resp.Count, 0, append(w.next, k.prefix...)
 	return nil
@@ -159,11 +162,11 @@ func (l *listLoad) page(w *walk, ask func() error) error {
 	switch {
 	case err != nil:
 	case resp.Count != w.counted-w.walked:
-		err = wrongAnswer("a page's count is not what is left")
+		err = wrongAnswer("a page's count does not match the number of remaining keys")
 	case len(resp.Kvs) == 0 || len(resp.Kvs) > l.s.Limit:
-		err = wrongAnswer("a page is empty or over its limit")
+		err = wrongAnswer("a page is empty or exceeds its limit")
 	case !resp.More && w.walked+int64(len(resp.Kvs)) != w.counted:
-		err = wrongAnswer("the pages together are not what was counted")
+		err = wrongAnswer("the total number of keys in all pages does not match the count")
 	}
 	if err != nil || !resp.More {
 		w.next = nil
@@ -177,7 +180,7 @@ func (l *listLoad) page(w *walk, ask func() error) error {
 func (l *listLoad) settle(context.Context) error     { return nil }
 func (l *listLoad) finish(ctx context.Context) error { return l.s.removeKeys(ctx) }
 
-// casLoad has many clients that change a few keys with compare-and-swap transactions.
+// casLoad updates a few keys from many clients with compare-and-swap transactions.
 type casLoad struct{ s *session }
 
 func (l *casLoad) kinds() []kind {
@@ -210,11 +213,11 @@ func (l *casLoad) worker(i int) (worker, error) {
 				return 0, nil
 			}
 			if len(resp.Responses) != 1 || len(resp.Responses[0].GetResponseRange().GetKvs()) != 1 {
-				return 0, wrongAnswer("a refused transaction does not say what is there")
+				return 0, wrongAnswer("a failed transaction did not return the current value")
 			}
 			now := resp.Responses[0].GetResponseRange().Kvs[0].ModRevision
 			if now == seen.ModRevision {
-				return 0, wrongAnswer("a transaction was refused though its condition held")
+				return 0, wrongAnswer("a transaction failed although its condition was true")
 			}
 			known[n] = now
 		}
@@ -224,7 +227,7 @@ func (l *casLoad) worker(i int) (worker, error) {
 func (l *casLoad) settle(context.Context) error     { return nil }
 func (l *casLoad) finish(ctx context.Context) error { return l.s.removeKeys(ctx) }
 
-// load returns the load of the options, which are valid.
+// load returns the workload that the options select. The options must be valid.
 func (s *session) load() load {
 	switch s.Load {
 	case LoadPut:
@@ -260,26 +263,26 @@ func (s *session) describe() string {
 	}
 	switch s.Load {
 	case LoadPut:
-		return fmt.Sprintf("puts of %d bytes on %d keys", s.ValueSize, s.Keys)
+		return fmt.Sprintf("%d-byte puts over %d keys", s.ValueSize, s.Keys)
 	case LoadRange:
-		return fmt.Sprintf("%s reads of one of %d keys with %d bytes", reads, s.Keys, s.ValueSize)
+		return fmt.Sprintf("%s single-key reads over %d keys with %d-byte values", reads, s.Keys, s.ValueSize)
 	case LoadMixed, LoadLarge:
-		return fmt.Sprintf("%.0f %% %s reads, the rest puts, %d bytes on %d keys", s.ReadRatio*100, reads, s.ValueSize, s.Keys)
+		return fmt.Sprintf("%.0f%% %s reads mixed with puts, %d-byte values over %d keys", s.ReadRatio*100, reads, s.ValueSize, s.Keys)
 	case LoadList:
-		return fmt.Sprintf("%s lists of %d keys with %d bytes, in pages of %d, each after a count", reads, s.Keys, s.ValueSize, s.Limit)
+		return fmt.Sprintf("%s lists of %d keys with %d-byte values, in pages of %d, each list preceded by a count", reads, s.Keys, s.ValueSize, s.Limit)
 	case LoadCAS:
-		return fmt.Sprintf("compare-and-swap of %d bytes on %d keys", s.ValueSize, s.Keys)
+		return fmt.Sprintf("compare-and-swap of %d-byte values over %d keys", s.ValueSize, s.Keys)
 	case LoadWatch:
 		return fmt.Sprintf("puts of %d bytes, each delivered to %d of %d watchers", s.ValueSize, (s.Watchers+s.Groups-1)/s.Groups, s.Watchers)
 	case LoadConnect:
-		return "a connection with a full handshake, one request, and its end"
+		return "new connections, each with a full handshake, one request and a close"
 	case LoadLeaseGrant:
 		return fmt.Sprintf("leases granted with a TTL of %d s", s.TTL)
 	case LoadLeaseKeepAlive:
-		return fmt.Sprintf("keep-alives of %d leases, a stream a client", s.Leases)
+		return fmt.Sprintf("keep-alives for %d leases, one stream per client", s.Leases)
 	case LoadLeaseRevoke:
 		return fmt.Sprintf("%d leases revoked, each with one key", s.Leases)
 	default:
-		return fmt.Sprintf("%d leases with one key each granted, and left to expire after %d s", s.Leases, s.TTL)
+		return fmt.Sprintf("%d leases, each with one key, left to expire after %d s", s.Leases, s.TTL)
 	}
 }

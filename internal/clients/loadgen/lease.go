@@ -11,7 +11,7 @@ import (
 	"google.golang.org/grpc"
 )
 
-// grantLoad grants leases. They are left to expire.
+// grantLoad grants leases and lets them expire.
 type grantLoad struct{ s *session }
 
 func (l *grantLoad) kinds() []kind                           { return []kind{{name: "grant", request: true}} }
@@ -33,7 +33,7 @@ func (s *session) grant(ctx context.Context, i int) (int64, error) {
 		return 0, err
 	}
 	if resp.ID == 0 || resp.TTL < s.TTL {
-		return 0, wrongAnswer("a lease without an id, or for less than was asked")
+		return 0, wrongAnswer("a granted lease has no ID or a shorter TTL than requested")
 	}
 	return resp.ID, nil
 }
@@ -43,7 +43,7 @@ func (s *session) revoke(ctx context.Context, i int, id int64) error {
 	return s.conn(i).Invoke(ctx, pb.Lease_LeaseRevoke_FullMethodName, &pb.LeaseRevokeRequest{ID: id}, &pb.LeaseRevokeResponse{}, s.call...)
 }
 
-// grantAll grants the leases that a load needs, each with a key if keys is set.
+// grantAll grants n leases. If keys is true, it attaches one key to each lease.
 func (s *session) grantAll(ctx context.Context, n int, keys bool) (ids []int64, err error) {
 	ids = make([]int64, n)
 	value := make([]byte, minValue)
@@ -64,20 +64,20 @@ func (s *session) grantAll(ctx context.Context, n int, keys bool) (ids []int64, 
 	return ids, err
 }
 
-// revokeAll revokes the remaining leases. It is no error if one no longer exists.
+// revokeAll revokes the remaining leases, ignoring any that no longer exist.
 func (s *session) revokeAll(ctx context.Context, ids []int64) error {
 	if s.Keep {
 		return nil
 	}
 	return eachBatch(ctx, len(ids), 1, func(ctx context.Context, i, _ int) error {
 		if ids[i] != 0 {
-			_ = s.revoke(ctx, i, ids[i]) // if this fails, the lease expires
+			_ = s.revoke(ctx, i, ids[i]) // on failure, the lease eventually expires
 		}
 		return nil
 	})
 }
 
-// keepAliveLoad renews leases. Every client has a stream of its own and renews the next of all leases over it.
+// keepAliveLoad renews leases in round-robin order. Each client has its own stream.
 type keepAliveLoad struct {
 	s    *session
 	ids  []int64
@@ -96,7 +96,7 @@ func (l *keepAliveLoad) worker(i int) (worker, error) {
 	leases := pb.NewLeaseClient(l.s.conn(i))
 	var stream grpc.BidiStreamingClient[pb.LeaseKeepAliveRequest, pb.LeaseKeepAliveResponse]
 	req := &pb.LeaseKeepAliveRequest{}
-	var of context.Context // the context of stream
+	var of context.Context // context that the stream was opened with
 	return func(ctx context.Context) (_ int, err error) {
 		if stream == nil || of != ctx {
 			if stream, err = leases.LeaseKeepAlive(ctx); err != nil {
@@ -115,7 +115,7 @@ func (l *keepAliveLoad) worker(i int) (worker, error) {
 			return 0, err
 		}
 		if resp.ID != req.ID || resp.TTL <= 0 {
-			return 0, wrongAnswer("a lease that is renewed in time has expired")
+			return 0, wrongAnswer("a lease expired although it was renewed in time")
 		}
 		return 0, nil
 	}, nil
@@ -123,7 +123,7 @@ func (l *keepAliveLoad) worker(i int) (worker, error) {
 
 func (l *keepAliveLoad) finish(ctx context.Context) error { return l.s.revokeAll(ctx, l.ids) }
 
-// revokeLoad revokes leases that were prepared, each with one key, until there are no more.
+// revokeLoad revokes previously granted leases, each with one key, until none remain.
 type revokeLoad struct {
 	s    *session
 	ids  []int64
@@ -135,7 +135,7 @@ func (l *revokeLoad) settle(context.Context) error { return nil }
 
 func (l *revokeLoad) prepare(ctx context.Context) (done string, err error) {
 	l.ids, err = l.s.grantAll(ctx, l.s.Leases, true)
-	return fmt.Sprintf("%d leases with a key each", l.s.Leases), err
+	return fmt.Sprintf("%d leases with one key each", l.s.Leases), err
 }
 
 func (l *revokeLoad) worker(i int) (worker, error) {
@@ -153,8 +153,9 @@ func (l *revokeLoad) finish(ctx context.Context) error {
 	return l.s.removeKeys(ctx)
 }
 
-// expireLoad grants leases with one key each and measures how late each key is deleted. It is a wrong answer if a key is deleted less than the TTL
-// after the request for its lease.
+// expireLoad grants leases with one key each and measures how long after expiry each key is
+// deleted. A deletion that occurs less than one TTL after the grant request counts as an incorrect
+// response.
 type expireLoad struct {
 	s      *session
 	next   atomic.Int64
@@ -162,14 +163,14 @@ type expireLoad struct {
 	wg     sync.WaitGroup
 
 	mu     sync.Mutex
-	leases map[string]granted // by key, those that have not expired
+	leases map[string]granted // unexpired leases, by key
 	ended  error
 }
 
-// granted has the times of the request for a lease and of its answer, since the session's origin.
+// granted holds the request and response times of a lease grant, relative to the session's origin.
 type granted struct{ asked, answered time.Duration }
 
-// Series of expireLoad.
+// Series indexes for expireLoad.
 const seriesGrant, seriesExpiry = 0, 1
 
 func (l *expireLoad) kinds() []kind {
@@ -211,7 +212,7 @@ func (l *expireLoad) prepare(ctx context.Context) (string, error) {
 			l.expired(resp)
 		}
 	})
-	return "a watch of the keys", nil
+	return "a watch on the keys", nil
 }
 
 // expired handles the deletions in a watch response.
@@ -222,12 +223,12 @@ func (l *expireLoad) expired(resp *pb.WatchResponse) {
 	for _, e := range resp.Events {
 		g, ok := l.leases[string(e.Kv.GetKey())]
 		if !ok {
-			continue // deleted before the answer to its put came: see worker
+			continue // deleted before the put response arrived; see worker
 		}
 		delete(l.leases, string(e.Kv.GetKey()))
 		var err error
 		if now < g.asked+ttl {
-			err = wrongAnswer("a lease expired before its time")
+			err = wrongAnswer("a lease expired before its TTL elapsed")
 		}
 		l.s.rec.get().record(seriesExpiry, 0, max(0, now-g.answered-ttl), err)
 	}
@@ -244,7 +245,7 @@ func (l *expireLoad) worker(i int) (worker, error) {
 		}
 		g.answered = time.Since(l.s.origin)
 		l.mu.Lock()
-		l.leases[string(key)] = g // before the put, so that expired finds it
+		l.leases[string(key)] = g // register before the put, so that expired can find the lease
 		l.mu.Unlock()
 		err = l.s.conn(i).Invoke(ctx, pb.KV_Put_FullMethodName, &pb.PutRequest{Key: key, Value: value, Lease: id}, &pb.PutResponse{}, l.s.call...)
 		if err != nil {
@@ -267,12 +268,12 @@ func (l *expireLoad) settle(ctx context.Context) error {
 		case left == 0:
 			return nil
 		case ended != nil:
-			return fmt.Errorf("%d expiries were not seen: the watch ended: %w", left, ended)
+			return fmt.Errorf("missed %d lease expirations because the watch closed: %w", left, ended)
 		}
 		select {
 		case <-ctx.Done():
 			for range left {
-				l.s.rec.get().record(seriesExpiry, 0, longest, wrongAnswer("a lease has not expired two minutes after its time"))
+				l.s.rec.get().record(seriesExpiry, 0, longest, wrongAnswer("a lease still exists two minutes after its TTL elapsed"))
 			}
 			return fmt.Errorf("%d leases have not expired", left)
 		case <-tick.C:

@@ -243,21 +243,21 @@ func TestWrongAnswers(t *testing.T) {
 		name, load, kind string
 		f                *fake
 	}{
-		{"lost key", LoadRange, "is not there", &fake{answer: func(r *pb.RangeResponse) { r.Kvs = nil }}},
-		{"short page", LoadList, "not what was counted", &fake{answer: func(r *pb.RangeResponse) {
+		{"lost key", LoadRange, "key is missing", &fake{answer: func(r *pb.RangeResponse) { r.Kvs = nil }}},
+		{"short page", LoadList, "does not match the count", &fake{answer: func(r *pb.RangeResponse) {
 			if !r.More && len(r.Kvs) > 0 {
 				r.Kvs = r.Kvs[1:]
 			}
 		}}},
-		{"wrong count", LoadList, "not what is left", &fake{answer: func(r *pb.RangeResponse) { r.Count = 1000 }}},
-		{"event twice", LoadWatch, "came twice", &fake{event: func(_ int64, e []*mvccpb.Event) []*mvccpb.Event { return append(e, e[0]) }}},
+		{"wrong count", LoadList, "does not match the number of remaining keys", &fake{answer: func(r *pb.RangeResponse) { r.Count = 1000 }}},
+		{"event twice", LoadWatch, "was duplicated", &fake{event: func(_ int64, e []*mvccpb.Event) []*mvccpb.Event { return append(e, e[0]) }}},
 		{"event lost", LoadWatch, "never delivered", &fake{event: func(w int64, e []*mvccpb.Event) []*mvccpb.Event {
 			if n.Add(1) == 20 {
 				return nil
 			}
 			return e
 		}}},
-		{"early end", LoadLeaseExpire, "before its time", &fake{early: 2 * time.Second}},
+		{"early end", LoadLeaseExpire, "before its TTL elapsed", &fake{early: 2 * time.Second}},
 	} {
 		t.Run(c.name, func(t *testing.T) {
 			t.Parallel()
@@ -416,26 +416,26 @@ func TestInterrupted(t *testing.T) {
 func TestValidate(t *testing.T) {
 	t.Parallel()
 	for part, change := range map[string]func(o *Options){
-		"no load":       func(o *Options) { o.Load = "x" },
-		"no endpoint":   func(o *Options) { o.Endpoints = nil },
-		"scheme":        func(o *Options) { o.Endpoints = []string{"unix:///x"} },
-		"missing port":  func(o *Options) { o.Endpoints = []string{"host"} },
-		"--clients":     func(o *Options) { o.Clients = 0 },
-		"--conns":       func(o *Options) { o.Conns = 0 },
-		"not both":      func(o *Options) { o.Length = time.Second },
-		"or --total":    func(o *Options) { o.Total = 0 },
-		"--rate":        func(o *Options) { o.Rate = -1 },
-		"a number":      func(o *Options) { o.Rate = math.NaN() },
-		"--timeout":     func(o *Options) { o.Timeout = 0 },
-		"--value-size":  func(o *Options) { o.ValueSize = 3 },
-		"--keys":        func(o *Options) { o.Keys = 0 },
-		"--limit":       func(o *Options) { o.Load, o.Limit = LoadList, 0 },
-		"--read-ratio":  func(o *Options) { o.ReadRatio = 2 },
-		"--watchers":    func(o *Options) { o.Load, o.Watchers = LoadWatch, 0 },
-		"--ttl":         func(o *Options) { o.Load, o.TTL = LoadLeaseGrant, 0 },
-		"--leases":      func(o *Options) { o.Load, o.Leases = LoadLeaseKeepAlive, 0 },
-		"no --warmup":   func(o *Options) { o.Load = LoadLeaseExpire },
-		"--prefix must": func(o *Options) { o.Prefix = "" },
+		"unknown workload":      func(o *Options) { o.Load = "x" },
+		"no endpoint specified": func(o *Options) { o.Endpoints = nil },
+		"scheme":                func(o *Options) { o.Endpoints = []string{"unix:///x"} },
+		"missing port":          func(o *Options) { o.Endpoints = []string{"host"} },
+		"--clients":             func(o *Options) { o.Clients = 0 },
+		"--conns":               func(o *Options) { o.Conns = 0 },
+		"not both":              func(o *Options) { o.Length = time.Second },
+		"or --total":            func(o *Options) { o.Total = 0 },
+		"--rate":                func(o *Options) { o.Rate = -1 },
+		"non-negative number":   func(o *Options) { o.Rate = math.NaN() },
+		"--timeout":             func(o *Options) { o.Timeout = 0 },
+		"--value-size":          func(o *Options) { o.ValueSize = 3 },
+		"--keys":                func(o *Options) { o.Keys = 0 },
+		"--limit":               func(o *Options) { o.Load, o.Limit = LoadList, 0 },
+		"--read-ratio":          func(o *Options) { o.ReadRatio = 2 },
+		"--watchers":            func(o *Options) { o.Load, o.Watchers = LoadWatch, 0 },
+		"--ttl":                 func(o *Options) { o.Load, o.TTL = LoadLeaseGrant, 0 },
+		"--leases":              func(o *Options) { o.Load, o.Leases = LoadLeaseKeepAlive, 0 },
+		"support --warmup":      func(o *Options) { o.Load = LoadLeaseExpire },
+		"--prefix must":         func(o *Options) { o.Prefix = "" },
 	} {
 		o := short(LoadPut, "127.0.0.1:1")
 		if err := o.Validate(); err != nil {

@@ -7,15 +7,15 @@ import (
 	"time"
 )
 
-// lateAfter is how long after its time a request may start without counting as late.
+// lateAfter is the start delay above which a request counts as late.
 const lateAfter = time.Millisecond
 
-// openLoop starts requests at a fixed rate, independent of earlier answers. If all clients are busy when a request is due, it waits, and its latency
-// counts from the time at which it was due. After the end of the schedule, waiting requests are started for at most the timeout of one request. The
-// others are never started and count as failed.
+// openLoop starts requests at a fixed rate, regardless of earlier responses. If all clients are
+// busy, a request is queued, and its latency is measured from its scheduled time. When the schedule
+// ends, queued requests may still start for one request timeout. Any that remain count as failed.
 func (p *phase) openLoop(ctx context.Context, clients []*client) *Open {
 	due := p.schedule()
-	slots := make(chan time.Duration, len(clients)) // times at which requests are due
+	slots := make(chan time.Duration, len(clients)) // scheduled start times
 	giveUp, cancel := context.WithCancel(ctx)
 	defer cancel()
 	var late, latest, started atomic.Int64
@@ -48,7 +48,7 @@ func (p *phase) openLoop(ctx context.Context, clients []*client) *Open {
 	if ctx.Err() == nil {
 		o.NotStarted = o.Due - started.Load()
 		for i := range o.NotStarted {
-			p.rec.record(0, int(i), p.s.Timeout, errNotStarted) // it has waited at least that long
+			p.rec.record(0, int(i), p.s.Timeout, errNotStarted) // the request was queued for at least the timeout
 		}
 	}
 	return o
@@ -64,13 +64,14 @@ func (p *phase) schedule() int64 {
 
 const forever = time.Duration(1<<63 - 1)
 
-// at returns when request i is due.
+// at returns the scheduled start time of request i.
 func (p *phase) at(i int64) time.Duration {
 	return time.Duration(float64(i) / p.s.Rate * float64(time.Second))
 }
 
-// pace sends the due times of n requests to slots, each at that time, and returns how many were due. It calls giveUp when the last one has waited
-// for longer than the timeout.
+// pace sends the scheduled time of each of n requests to slots when that time arrives, and returns
+// the number of requests that became due. It calls giveUp once the last request has waited longer
+// than the timeout.
 func (p *phase) pace(ctx context.Context, n int64, slots chan<- time.Duration, giveUp context.CancelFunc) (came int64) {
 	last := p.at(n-1) + p.s.Timeout
 	stop := time.AfterFunc(last-p.now(), giveUp)
@@ -97,7 +98,7 @@ func (p *phase) pace(ctx context.Context, n int64, slots chan<- time.Duration, g
 		case <-ctx.Done():
 			return i
 		case <-end.C:
-			return n // the others were due, but no client was free
+			return n // the remaining requests were due, but no client was free
 		}
 	}
 	return n

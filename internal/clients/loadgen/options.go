@@ -12,7 +12,7 @@ import (
 	"time"
 )
 
-// The loads.
+// Workload names.
 const (
 	LoadPut            = "put"
 	LoadRange          = "range"
@@ -28,46 +28,48 @@ const (
 	LoadConnect        = "connect"
 )
 
-// Options configure a run. Zero is an error for Clients, Conns and the numbers of a load. The defaults are those of the flags, where users can see
-// them.
+// Options configures a run. Clients, Conns and the numeric parameters of the selected workload must
+// be nonzero. Defaults are set by the command-line flags, where users can see them.
 type Options struct {
 	Load      string
-	Endpoints []string    // URLs (http, https) or HOST:PORT, which means http; connections are spread over them
+	Endpoints []string    // http or https URLs, or HOST:PORT for http; connections are spread across them
 	TLS       *tls.Config // for https endpoints
 
-	Clients int           // closed loop: the number of clients; open loop: the largest number of concurrent requests
+	Clients int           // number of clients; in an open loop, the maximum number of concurrent requests
 	Conns   int           // connections that the clients share
-	Rate    float64       // requests a second of an open loop; 0: closed loop
-	WarmUp  time.Duration // the same load before the measurement, not reported
-	Length  time.Duration // of the measurement; 0: until Total
-	Total   int64         // requests of the measurement; 0: until Length has passed
-	Timeout time.Duration // of one request
+	Rate    float64       // open-loop requests per second; 0 selects a closed loop
+	WarmUp  time.Duration // duration of the unreported run before the measurement
+	Length  time.Duration // duration of the measurement; 0 means use Total
+	Total   int64         // number of requests to measure; 0 means use Length
+	Timeout time.Duration // per-request timeout
 
 	Prefix       string  // prefix of all keys
 	Keep         bool    // do not delete the keys at the end
 	Keys         int     // size of the key space
-	ValueSize    int     // bytes of a value
-	Limit        int     // keys of a page (list)
-	ReadRatio    float64 // share of reads, 0 to 1 (mixed, large)
-	Serializable bool    // reads need not be linearizable
-	Watchers     int     // watch
-	Groups       int     // prefixes over which watchers and writes are spread (watch)
-	Leases       int     // leases that are prepared (lease-keepalive, lease-revoke, lease-expire)
-	TTL          int64   // of leases, in seconds
+	ValueSize    int     // value size in bytes
+	Limit        int     // keys per page (list)
+	ReadRatio    float64 // fraction of reads, 0 to 1 (mixed, large)
+	Serializable bool    // use serializable instead of linearizable reads
+	Watchers     int     // number of watchers (watch)
+	Groups       int     // number of prefixes to spread watchers and writes across (watch)
+	Leases       int     // number of leases (lease-keepalive, lease-revoke, lease-expire)
+	TTL          int64   // lease TTL in seconds
 
-	ServerPIDs []int  // local processes whose resource usage is reported; nil: those that listen on loopback endpoints
+	ServerPIDs []int  // local processes to report resource usage for; nil selects the processes that listen on loopback endpoints
 	Seed       uint64 // for random keys and values
 
-	settle time.Duration // tests only: how long deliveries and expiries may take after the last request; 0: settleWithin decides
+	settle time.Duration // overrides settleTimeout in tests if nonzero
 }
 
-// requestLimit is the largest ValueSize that Validate accepts. gRPC's own limit for a message is much higher, and etcd's is lower.
+// requestLimit is the largest ValueSize that Validate accepts. gRPC's message size limit is much
+// higher, and etcd's is lower.
 const requestLimit = 64 << 20
 
-// Validate returns an error if the options are invalid. It uses the names of the flags.
+// Validate returns an error if the options are invalid. Errors refer to options by their flag
+// names.
 func (o *Options) Validate() error {
 	if len(o.Endpoints) == 0 {
-		return errors.New("no endpoint")
+		return errors.New("no endpoint specified")
 	}
 	for _, e := range o.Endpoints {
 		if _, _, err := parseEndpoint(e); err != nil {
@@ -80,14 +82,14 @@ func (o *Options) Validate() error {
 	}{
 		{o.Clients < 1, "--clients must be at least 1"},
 		{o.Conns < 1, "--conns must be at least 1"},
-		{o.Rate < 0 || math.IsNaN(o.Rate), "--rate must be a number that is not negative"},
-		{o.Rate > 5e6, "--rate is at most 5,000,000 a second"},
+		{o.Rate < 0 || math.IsNaN(o.Rate), "--rate must be a non-negative number"},
+		{o.Rate > 5e6, "--rate must not exceed 5,000,000 per second"},
 		{o.Length < 0 || o.WarmUp < 0, "--duration and --warmup must not be negative"},
 		{o.Total < 0, "--total must not be negative"},
-		{o.Length == 0 && o.Total == 0, "give --duration or --total"},
-		{o.Length > 0 && o.Total > 0, "give --duration or --total, not both"},
+		{o.Length == 0 && o.Total == 0, "specify --duration or --total"},
+		{o.Length > 0 && o.Total > 0, "specify --duration or --total, not both"},
 		{o.Timeout <= 0, "--timeout must be positive"},
-		{o.Timeout > longest, fmt.Sprintf("--timeout is at most %v: no longer latency is recorded", longest)},
+		{o.Timeout > longest, fmt.Sprintf("--timeout must not exceed %v, the longest latency that can be recorded", longest)},
 	}
 	for _, l := range loops {
 		if l.wrong {
@@ -104,7 +106,7 @@ func (o *Options) validateLoad() error {
 	is := func(names []string) bool { return slices.Contains(names, o.Load) }
 	switch {
 	case !is(keys) && !is(leases) && o.Load != LoadConnect:
-		return fmt.Errorf("no load %q", o.Load)
+		return fmt.Errorf("unknown workload %q", o.Load)
 	case is(keys) && (o.Keys < 1 || o.Keys > maxKeys):
 		return fmt.Errorf("--keys must be between 1 and %d", maxKeys)
 	case is(keys) && (o.ValueSize < minValue || o.ValueSize > requestLimit):
@@ -112,17 +114,17 @@ func (o *Options) validateLoad() error {
 	case o.Load == LoadList && o.Limit < 1:
 		return errors.New("--limit must be at least 1")
 	case o.ReadRatio < 0 || o.ReadRatio > 1:
-		return errors.New("--read-ratio is between 0 and 1")
+		return errors.New("--read-ratio must be between 0 and 1")
 	case o.Load == LoadWatch && (o.Watchers < 1 || o.Groups < 1 || o.Groups > o.Watchers):
-		return errors.New("--watchers must be at least 1, and --groups between 1 and their number")
+		return errors.New("--watchers must be at least 1, and --groups must be between 1 and --watchers")
 	case is(leases) && o.TTL < 1:
 		return errors.New("--ttl must be at least 1 second")
 	case is(prepared) && (o.Leases < 1 || o.Leases > maxKeys):
 		return fmt.Errorf("--leases must be between 1 and %d", maxKeys)
 	case (o.Load == LoadLeaseExpire || o.Load == LoadLeaseRevoke) && (o.WarmUp != 0 || o.Length != 0 || o.Total != int64(o.Leases)):
-		return errors.New("a lease ends once: no --warmup and no --duration")
+		return errors.New("this workload does not support --warmup or --duration, because each lease can be revoked or expire only once")
 	case o.Prefix == "":
-		return errors.New("--prefix must not be empty: the keys below it are written and deleted")
+		return errors.New("--prefix must not be empty, because the benchmark writes and deletes keys under it")
 	}
 	return nil
 }

@@ -13,35 +13,38 @@ import (
 	"time"
 )
 
-// Usage has the resources that one process used during the measurement, from /proc.
+// Usage is the resource usage of one process during the measurement, as reported by /proc.
 type Usage struct {
 	PID           int     `json:"pid"`
 	Name          string  `json:"name"`
 	UserSeconds   float64 `json:"userSeconds"`
 	SystemSeconds float64 `json:"systemSeconds"`
-	// RSSBytes is the resident memory at the end. AnonBytes is the part of it without mapped files, such as a database.
+	// RSSBytes is the resident memory at the end of the measurement. AnonBytes is the same value
+	// excluding memory-mapped files, such as a database.
 	RSSBytes  int64 `json:"rssBytes"`
 	AnonBytes int64 `json:"anonBytes"`
-	// PeakRSSBytes is the largest resident memory, during the measurement if PeakOfRun is set, and otherwise since the start of the process.
+	// PeakRSSBytes is the peak resident memory. It covers the measurement if PeakOfRun is set, and
+	// the lifetime of the process otherwise.
 	PeakRSSBytes int64 `json:"peakRSSBytes"`
 	PeakOfRun    bool  `json:"peakOfRun"`
-	// WrittenBytes is the number of bytes that the process has written to storage; nil if this user may not read it.
+	// WrittenBytes is the number of bytes that the process wrote to storage. It is nil if the
+	// current user cannot read this value.
 	WrittenBytes *int64 `json:"writtenBytes,omitempty"`
 
-	cpu   time.Duration // user and system, if exact
+	cpu   time.Duration // user plus system time; valid if exact is set
 	exact bool
 }
 
-// words returns u as one line of text.
+// words formats u as one line of text.
 func (u *Usage) words(seconds float64) string {
 	peak := "peak"
 	if !u.PeakOfRun {
-		peak = "peak since its start"
+		peak = "peak since process start"
 	}
-	text := fmt.Sprintf("%s, pid %d: CPU %.2f s user, %.2f s system (%.2f cores); memory %d MiB (%d MiB without files), %s %d MiB", u.Name, u.PID, u.UserSeconds, u.SystemSeconds,
+	text := fmt.Sprintf("%s, pid %d: CPU %.2f s user, %.2f s system (%.2f cores); memory %d MiB (%d MiB excluding mapped files), %s %d MiB", u.Name, u.PID, u.UserSeconds, u.SystemSeconds,
 		(u.UserSeconds+u.SystemSeconds)/max(seconds, 1e-9), u.RSSBytes>>20, u.AnonBytes>>20, peak, u.PeakRSSBytes>>20)
 	if u.WrittenBytes != nil {
-		text += fmt.Sprintf("; %.1f MiB to storage", float64(*u.WrittenBytes)/(1<<20))
+		text += fmt.Sprintf("; %.1f MiB written to storage", float64(*u.WrittenBytes)/(1<<20))
 	}
 	return text
 }
@@ -49,7 +52,7 @@ func (u *Usage) words(seconds float64) string {
 // ticks is the number of ticks per second in /proc/PID/stat. USER_HZ is 100 on all Linux systems that Go supports.
 const ticks = 100
 
-// sample reads the resources that a process has used since its start.
+// sample reads the cumulative resource usage of a process.
 func sample(pid int) (Usage, error) {
 	u := Usage{PID: pid}
 	dir := filepath.Join("/proc", strconv.Itoa(pid))
@@ -59,7 +62,7 @@ func sample(pid int) (Usage, error) {
 	}
 	open, end := bytes.IndexByte(stat, '('), bytes.LastIndexByte(stat, ')')
 	if open < 0 || end < open {
-		return u, fmt.Errorf("%s/stat is not as expected", dir)
+		return u, fmt.Errorf("%s/stat has an unexpected format", dir)
 	}
 	u.Name = string(stat[open+1 : end])
 	fields := strings.Fields(string(stat[end+1:]))
@@ -93,7 +96,7 @@ func sample(pid int) (Usage, error) {
 	return u, nil
 }
 
-// field returns the number after "name:" in a file of /proc.
+// field returns the number that follows "name:" in a /proc file.
 func field(data []byte, name string) (int64, error) {
 	for line := range bytes.Lines(data) {
 		value, ok := bytes.CutPrefix(line, []byte(name+":"))
@@ -109,7 +112,7 @@ func field(data []byte, name string) (int64, error) {
 	return 0, fmt.Errorf("no %s", name)
 }
 
-// meter measures processes over a phase.
+// meter measures the resource usage of processes during a phase.
 type meter struct {
 	pids   []int
 	before []Usage
@@ -194,7 +197,7 @@ func listeners(endpoints []string) (pids []int, missing []string) {
 func readLink(name string) string {
 	target, err := os.Readlink(name)
 	if err != nil {
-		return "" // the process has ended, or belongs to another user
+		return "" // the process has exited or belongs to another user
 	}
 	return target
 }
@@ -227,7 +230,8 @@ func listening(port uint16) (inodes []string) {
 	return inodes
 }
 
-// refine replaces the sum of user and system time by the exact value, if the kernel provides it. Their ratio stays the same.
+// refine scales the user and system times so that they add up to the exact CPU time, if the kernel
+// provides it.
 func (u *Usage) refine(before Usage) {
 	if !u.exact || !before.exact {
 		return
@@ -240,5 +244,5 @@ func (u *Usage) refine(before Usage) {
 	u.UserSeconds = exact // less than a tick, so the ratio is unknown
 }
 
-// errNoProc becomes a note in the report on systems without Linux's /proc.
-var errNoProc = errors.New("what processes use is read from /proc, which is not here")
+// errNoProc is reported as a note on systems without a Linux-style /proc.
+var errNoProc = errors.New("resource usage is not shown because this system has no /proc")

@@ -8,7 +8,8 @@ import (
 	"github.com/HdrHistogram/hdrhistogram-go"
 )
 
-// longest is the largest latency in a histogram. Longer ones are recorded as this value.
+// longest is the largest latency that a histogram can hold. Higher latencies are clamped to this
+// value.
 const longest = 10 * time.Minute
 
 // finest is the resolution of a histogram. Larger values have three significant digits.
@@ -18,17 +19,18 @@ func newHistogram() *hdrhistogram.Histogram {
 	return hdrhistogram.New(int64(finest), int64(longest), 3)
 }
 
-// shards is the number of histograms for the clients of a series. A histogram has 200 KiB, which is too much to have one per client.
+// shards is the number of histograms that the clients share for each series. At 200 KiB each, one
+// histogram per client would use too much memory.
 const shards = 8
 
 // kind describes a series, which is one kind of request or event whose latency is measured.
 type kind struct {
 	name    string
-	request bool // it is a request with an answer; false: an observed event
-	payload int  // bytes of keys and values that each success has written
+	request bool // true for a request, false for an observed event
+	payload int  // key and value bytes written by each successful request
 }
 
-// series has the measurements of one kind.
+// series holds the measurements for one kind of request or event.
 type series struct {
 	kind
 	shards [shards]shard
@@ -37,13 +39,13 @@ type series struct {
 type shard struct {
 	mu       sync.Mutex
 	ok       *hdrhistogram.Histogram
-	live     *hdrhistogram.Histogram // since the last progress line; nil: there is no observer
-	failed   *hdrhistogram.Histogram // nil: no failure
+	live     *hdrhistogram.Histogram // results since the last progress report; nil if there is no observer
+	failed   *hdrhistogram.Histogram // nil until the first failure
 	failures map[string]*Failure
 	retries  int64
 }
 
-// recorder collects one phase.
+// recorder collects the results of one phase.
 type recorder struct {
 	series []*series
 }
@@ -63,7 +65,7 @@ func newRecorder(kinds []kind, live bool) *recorder {
 	return r
 }
 
-// record takes one result of client.
+// record records one result for a client.
 func (r *recorder) record(kind, client int, d time.Duration, err error) {
 	v := int64(min(max(d, 0), longest))
 	s := &r.series[kind].shards[client%shards]
@@ -73,7 +75,7 @@ func (r *recorder) record(kind, client int, d time.Duration, err error) {
 		s.failLocked(v, err)
 		return
 	}
-	_ = s.ok.RecordValue(v) // in range: v is clamped
+	_ = s.ok.RecordValue(v) // cannot fail, because v is clamped
 	if s.live != nil {
 		_ = s.live.RecordValue(v)
 	}
@@ -101,7 +103,8 @@ func (r *recorder) retry(kind, client int, n int64) {
 	s.mu.Unlock()
 }
 
-// interval returns the results since the last call. It includes all series of requests, or all series if there are none of requests.
+// interval returns the results since the previous call. It merges all request series, or all series
+// if the workload has no request series.
 func (r *recorder) interval() (h *hdrhistogram.Histogram, failed int64) {
 	h = newHistogram()
 	for _, s := range r.series {
@@ -163,7 +166,8 @@ func latencyOf(h *hdrhistogram.Histogram) *Latency {
 		P999: ms(h.ValueAtQuantile(99.9)), Max: ms(h.Max()), Mean: h.Mean() / 1e6}
 }
 
-// holder gives watch streams, which run independently of the clients, access to the recorder of the present phase.
+// holder points to the recorder of the current phase. Watch streams need it because they run
+// independently of the clients.
 type holder struct{ p atomic.Pointer[recorder] }
 
 func (h *holder) set(r *recorder) { h.p.Store(r) }

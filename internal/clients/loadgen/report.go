@@ -8,44 +8,44 @@ import (
 	"time"
 )
 
-// Report is the result of a run. Its JSON names are stable.
+// Report is the result of a run. Its JSON field names are stable.
 type Report struct {
 	Load        string    `json:"load"`
-	Description string    `json:"description"` // text that describes the load
+	Description string    `json:"description"` // description of the workload
 	Started     time.Time `json:"started"`
 	Endpoints   []string  `json:"endpoints"`
 	Clients     int       `json:"clients"`
 	Conns       int       `json:"conns"`
 	WarmUp      float64   `json:"warmUpSeconds"`
-	Seconds     float64   `json:"seconds"` // duration of the measurement, until settle has returned
+	Seconds     float64   `json:"seconds"` // duration of the measurement, including the wait for pending events
 	Interrupted bool      `json:"interrupted,omitempty"`
 	// Prepared describes the data that was written before the warm-up.
 	Prepared string   `json:"prepared,omitempty"`
 	Series   []Series `json:"series"`
-	Open     *Open    `json:"openLoop,omitempty"` // nil: closed loop
+	Open     *Open    `json:"openLoop,omitempty"` // nil for a closed loop
 	Servers  []Usage  `json:"servers,omitempty"`
-	// Cost is the sum over Servers; nil if no process was measured.
+	// Cost is the total for Servers. It is nil if no process was measured.
 	Cost      *Cost    `json:"cost,omitempty"`
-	Generator *Usage   `json:"generator,omitempty"` // the usage of this process itself
+	Generator *Usage   `json:"generator,omitempty"` // resource usage of this process
 	Notes     []string `json:"notes,omitempty"`
 }
 
-// Series is one kind of requests or observed events.
+// Series summarizes one kind of request or observed event.
 type Series struct {
 	Name    string `json:"name"`
-	Request bool   `json:"request"` // false: an observed event (a delivery, an expiry)
-	Count   int64  `json:"count"`   // successes
-	// PerSecond is Count over the seconds until the last answer, or until the last observation.
+	Request bool   `json:"request"` // false for an observed event, such as a watch delivery or lease expiration
+	Count   int64  `json:"count"`   // number of successes
+	// PerSecond is Count divided by the time until the last response or observed event.
 	PerSecond     float64   `json:"perSecond"`
-	Latency       *Latency  `json:"latencyMs,omitempty"` // of the successes
+	Latency       *Latency  `json:"latencyMs,omitempty"` // latency of the successes
 	Failed        int64     `json:"failed"`
 	FailedLatency *Latency  `json:"failedLatencyMs,omitempty"`
 	Failures      []Failure `json:"failures,omitempty"`
-	Retries       int64     `json:"retries,omitempty"` // further attempts that are part of the load (cas)
-	PayloadBytes  int64     `json:"payloadBytes"`      // bytes of keys and values that the successes wrote
+	Retries       int64     `json:"retries,omitempty"` // retries that are part of the workload (cas)
+	PayloadBytes  int64     `json:"payloadBytes"`      // key and value bytes written by successful requests
 }
 
-// Latency is in milliseconds.
+// Latency summarizes a latency distribution in milliseconds.
 type Latency struct {
 	Min  float64 `json:"min"`
 	Mean float64 `json:"mean"`
@@ -56,32 +56,34 @@ type Latency struct {
 	Max  float64 `json:"max"`
 }
 
-// Failure is one kind of failures.
+// Failure summarizes the failures of one kind.
 type Failure struct {
 	Kind    string `json:"kind"`
 	Count   int64  `json:"count"`
-	Example string `json:"example"` // the full text of the first one
+	Example string `json:"example"` // full message of the first failure
 }
 
-// Open has the figures of an open loop.
+// Open holds the scheduling statistics of an open loop.
 type Open struct {
 	Rate       float64 `json:"rate"`       // the configured rate per second
-	Due        int64   `json:"due"`        // requests whose time came
-	Late       int64   `json:"late"`       // started more than a millisecond after their time
-	LatestMs   float64 `json:"latestMs"`   // the latest start, in milliseconds after its time
-	NotStarted int64   `json:"notStarted"` // never started; counted as failed too
+	Due        int64   `json:"due"`        // requests that became due
+	Late       int64   `json:"late"`       // requests that started more than 1 ms late
+	LatestMs   float64 `json:"latestMs"`   // longest start delay in milliseconds
+	NotStarted int64   `json:"notStarted"` // requests that never started; also counted as failed
 }
 
-// Cost is the resource usage of all servers together.
+// Cost is the combined resource usage of all servers.
 type Cost struct {
-	CPUPerRequest  float64 `json:"cpuPerRequestUs"`            // microseconds, user and system, over every answered or failed request
-	CPUPerObserved float64 `json:"cpuPerObservedUs,omitempty"` // the same over everything observed
-	Cores          float64 `json:"cores"`                      // busy on average
-	// WrittenPerPayload is the number of bytes written to storage per byte of payload; nil if nothing was written or it is unknown.
+	CPUPerRequest  float64 `json:"cpuPerRequestUs"`            // user and system microseconds per successful or failed request
+	CPUPerObserved float64 `json:"cpuPerObservedUs,omitempty"` // user and system microseconds per observed event
+	Cores          float64 `json:"cores"`                      // average number of busy cores
+	// WrittenPerPayload is the number of bytes written to storage per payload byte. It is nil if
+	// nothing was written or the value is unknown.
 	WrittenPerPayload *float64 `json:"writtenPerPayloadByte,omitempty"`
 }
 
-// requests returns the number of answered requests, of those that failed or were not started, and of observed events.
+// requests returns the number of successful requests, failed or unstarted requests, and observed
+// events.
 func (r *Report) requests() (answered, failed, observed int64) {
 	for _, s := range r.Series {
 		if s.Request {
@@ -93,7 +95,7 @@ func (r *Report) requests() (answered, failed, observed int64) {
 	return answered, failed, observed
 }
 
-// Failed reports whether no request was answered, or an answer was wrong.
+// Failed reports whether no request succeeded or any response was incorrect.
 func (r *Report) Failed() bool {
 	answered, _, _ := r.requests()
 	for _, s := range r.Series {
@@ -148,22 +150,22 @@ func (r *Report) notStarted() int64 {
 	return r.Open.NotStarted
 }
 
-// Table writes the report as text for people.
+// Table writes the report in human-readable form.
 func (r *Report) Table(w io.Writer) error {
 	loop := fmt.Sprintf("closed loop, %d clients on %d connections", r.Clients, r.Conns)
 	if r.Open != nil {
-		loop = fmt.Sprintf("open loop, %g a second, at most %d under way on %d connections", r.Open.Rate, r.Clients, r.Conns)
+		loop = fmt.Sprintf("open loop, %g requests per second, at most %d in flight on %d connections", r.Open.Rate, r.Clients, r.Conns)
 	}
 	fmt.Fprintf(w, "%s: %s\n%s; %.1f s after %.1f s of warm-up\n%s\n\n", r.Load, r.Description, loop, r.Seconds, r.WarmUp, strings.Join(r.Endpoints, " "))
 	if r.Interrupted {
-		fmt.Fprintf(w, "INTERRUPTED: figures are of the part that was run\n\n")
+		fmt.Fprintf(w, "INTERRUPTED: the results cover only part of the run\n\n")
 	}
 	tw := tabwriter.NewWriter(w, 0, 4, 2, ' ', tabwriter.AlignRight)
 	fmt.Fprintln(tw, "latency in ms\tcount\tper second\tmin\tp50\tp90\tp99\tp99.9\tmax\tfailed\t")
 	for _, s := range r.Series {
 		l := s.Latency
 		if l == nil && !s.Request && s.Failed == 0 {
-			continue // there were no such events, such as handshakes with plain text
+			continue // no such events occurred, as with handshakes on plaintext connections
 		}
 		if l == nil {
 			fmt.Fprintf(tw, "%s\t0\t-\t-\t-\t-\t-\t-\t-\t%d\t\n", s.Name, s.Failed)
@@ -176,11 +178,11 @@ func (r *Report) Table(w io.Writer) error {
 	}
 	for _, s := range r.Series {
 		if s.Retries > 0 {
-			fmt.Fprintf(w, "%s: %d further attempts, %.2f for each success\n", s.Name, s.Retries, float64(s.Retries)/float64(max(s.Count, 1)))
+			fmt.Fprintf(w, "%s: %d retries, %.2f per success\n", s.Name, s.Retries, float64(s.Retries)/float64(max(s.Count, 1)))
 		}
 	}
 	if o := r.Open; o != nil {
-		fmt.Fprintf(w, "\nopen loop: %d were due, %d started more than 1 ms late (the latest %s ms), %d not started\n", o.Due, o.Late, millis(o.LatestMs), o.NotStarted)
+		fmt.Fprintf(w, "\nopen loop: %d requests were due, %d started more than 1 ms late (longest delay %s ms), %d not started\n", o.Due, o.Late, millis(o.LatestMs), o.NotStarted)
 	}
 	r.failures(w)
 	r.usage(w)
@@ -190,12 +192,12 @@ func (r *Report) Table(w io.Writer) error {
 	return nil
 }
 
-// quotaExceeded is in etcd's error for a write while the NOSPACE alarm is raised.
+// quotaExceeded is a substring of the error that etcd returns for writes during a NOSPACE alarm.
 const quotaExceeded = "database space exceeded"
 
-// QuotaHint is the way out when a load has filled the store.
-const QuotaHint = "the store is full and refuses the writes of all clients now. Deleted keys count until they are compacted: `holdfast ctl endpoint status -w fields` " +
-	"shows the revision, then `holdfast ctl compaction REVISION` (with etcd also `defrag`) and `holdfast ctl alarm disarm`"
+// QuotaHint explains how to recover after a benchmark has exhausted the storage quota.
+const QuotaHint = "the store is full and now rejects writes from all clients. Deleted keys use space until they are compacted. Run `holdfast ctl endpoint status -w fields` " +
+	"to get the revision, then run `holdfast ctl compaction REVISION` (on etcd, also `defrag`) and `holdfast ctl alarm disarm`"
 
 func (r *Report) failures(w io.Writer) {
 	for _, s := range r.Series {
@@ -209,7 +211,7 @@ func (r *Report) failures(w io.Writer) {
 			}
 		}
 		if l := s.FailedLatency; l != nil {
-			fmt.Fprintf(w, "  after %s ms at the median, %s ms at most\n", millis(l.P50), millis(l.Max))
+			fmt.Fprintf(w, "  time to failure: median %s ms, maximum %s ms\n", millis(l.P50), millis(l.Max))
 		}
 	}
 }
@@ -226,7 +228,7 @@ func (r *Report) usage(w io.Writer) {
 		}
 		fmt.Fprintf(w, "; %.2f cores busy", c.Cores)
 		if c.WrittenPerPayload != nil {
-			fmt.Fprintf(w, "; %.2f bytes to storage per byte of payload", *c.WrittenPerPayload)
+			fmt.Fprintf(w, "; %.2f bytes written to storage per payload byte", *c.WrittenPerPayload)
 		}
 		fmt.Fprintln(w)
 	}

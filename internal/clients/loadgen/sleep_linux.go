@@ -8,18 +8,19 @@ import (
 	"golang.org/x/sys/unix"
 )
 
-// sleeper sleeps precisely. Go's own timers are up to a millisecond late on an idle machine, because its poller counts in milliseconds. That would
-// be most of the latency of a fast server. If the kernel wakes a separate thread, it is only about ten microseconds late.
+// sleeper provides precise sleeps. Go timers fire up to 1 ms late on an idle machine, because the
+// runtime's poller has millisecond resolution. That delay would dominate the latency of a fast
+// server. A dedicated thread that sleeps in the kernel wakes only about 10 us late.
 type sleeper struct{}
 
 func newSleeper() *sleeper {
 	runtime.LockOSThread()
-	_ = unix.Prctl(unix.PR_SET_TIMERSLACK, 1, 0, 0, 0) // a nanosecond in place of 50 us; without it, 50 us late
+	_ = unix.Prctl(unix.PR_SET_TIMERSLACK, 1, 0, 0, 0) // reduce the timer slack from the default 50 us to 1 ns
 	return &sleeper{}
 }
 
 func (*sleeper) close() {
-	_ = unix.Prctl(unix.PR_SET_TIMERSLACK, 0, 0, 0, 0) // 0: the default
+	_ = unix.Prctl(unix.PR_SET_TIMERSLACK, 0, 0, 0, 0) // 0 restores the default
 	runtime.UnlockOSThread()
 }
 
@@ -32,6 +33,6 @@ func (*sleeper) sleep(ctx context.Context, d time.Duration) {
 			return
 		}
 		ts := unix.NsecToTimespec(int64(min(left, slice)))
-		_ = unix.Nanosleep(&ts, nil) // a signal ends it early: the loop goes on
+		_ = unix.Nanosleep(&ts, nil) // if a signal interrupts the sleep, the loop resumes it
 	}
 }

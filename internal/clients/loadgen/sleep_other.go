@@ -13,5 +13,5 @@ type sleeper struct{}
 func newSleeper() *sleeper { return &sleeper{} }
 func (*sleeper) close()    {}
 
-// sleep returns after d or at the end of ctx.
+// sleep blocks until d has elapsed or ctx is done.
 func (*sleeper) sleep(ctx context.Context, d time.Duration) { wait(ctx, d) }

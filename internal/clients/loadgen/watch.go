@@ -15,8 +15,9 @@ import (
 	"google.golang.org/grpc/status"
 )
 
-// watchLoad writes keys with many watchers, and measures when each watcher gets the event. Watchers and writes are spread over groups. Every watcher
-// of a group must get each write of the group once and in order. Watchers share one stream per connection, as in etcd's own client.
+// watchLoad writes keys that have many watchers, and measures when each watcher receives the event.
+// Watchers and writes are spread across groups. Every watcher must receive each write to its group
+// exactly once and in order. Watchers share one stream per connection, as in the etcd client.
 type watchLoad struct {
 	s       *session
 	groups  []group
@@ -25,16 +26,16 @@ type watchLoad struct {
 	wg      sync.WaitGroup
 }
 
-// group counts the writes of one prefix.
+// group counts the writes to one prefix.
 type group struct {
-	acked, unknown atomic.Int64 // unknown: the request failed, but the write may have happened
+	acked, unknown atomic.Int64 // unknown counts failed requests that may have been applied
 }
 
 // watchStream is one stream with several watchers.
 type watchStream struct {
 	index    int
-	groupOf  []int   // by watcher of this stream; the watcher's id is the index
-	last     []int64 // the last revision that each has seen
+	groupOf  []int   // group of each watcher, indexed by watch ID
+	last     []int64 // last revision that each watcher has seen
 	got      []atomic.Int64
 	created  int
 	ready    chan struct{}
@@ -42,14 +43,14 @@ type watchStream struct {
 	err      error // set before finished is closed
 }
 
-// Series of watchLoad.
+// Series indexes for watchLoad.
 const seriesWrite, seriesDelivery = 0, 1
 
 func (l *watchLoad) kinds() []kind {
 	return []kind{{name: "put", request: true, payload: l.s.ValueSize + len(l.s.prefix()) + digits + groupDigits}, {name: "delivery"}}
 }
 
-// groupDigits is what a group's number and its slash add to a key.
+// groupDigits is the number of bytes that the group number and its slash add to a key.
 const groupDigits = 9
 
 func (l *watchLoad) groupPrefix(g int) []byte {
@@ -81,15 +82,15 @@ func (l *watchLoad) prepare(ctx context.Context) (string, error) {
 		select {
 		case <-st.ready:
 		case <-st.finished:
-			return "", fmt.Errorf("a watch was not created: %w", st.err)
+			return "", fmt.Errorf("failed to create a watch: %w", st.err)
 		case <-limit.Done():
-			return "", fmt.Errorf("not all watches were created: %w", limit.Err())
+			return "", fmt.Errorf("failed to create all watches: %w", limit.Err())
 		}
 	}
 	return fmt.Sprintf("%d watchers on %d streams", s.Watchers, n), nil
 }
 
-// open opens a stream, creates its watchers and starts to receive.
+// open opens a stream, creates its watchers and starts receiving.
 func (l *watchLoad) open(ctx context.Context, st *watchStream) error {
 	stream, err := pb.NewWatchClient(l.s.conns[st.index]).Watch(ctx)
 	if err != nil {
@@ -109,20 +110,20 @@ func (l *watchLoad) open(ctx context.Context, st *watchStream) error {
 	return nil
 }
 
-// receive handles the responses of a stream until it ends.
+// receive handles responses until the stream closes.
 func (l *watchLoad) receive(st *watchStream, recv func() (*pb.WatchResponse, error)) error {
 	for {
 		resp, err := recv()
 		if err != nil {
 			if errors.Is(err, io.EOF) {
-				err = errors.New("the server ended the stream")
+				err = errors.New("the server closed the stream")
 			}
 			return err
 		}
 		w := int(resp.WatchId) - 1
 		switch {
 		case w < 0 || w >= len(st.groupOf):
-			return wrongAnswer("a watch response is for a watcher that there is not")
+			return wrongAnswer("received a watch response for an unknown watcher")
 		case resp.Canceled:
 			return fmt.Errorf("a watch was canceled: %s", resp.CancelReason)
 		case resp.Created:
@@ -143,10 +144,10 @@ func (l *watchLoad) deliver(st *watchStream, w int, resp *pb.WatchResponse) {
 		if e.Kv != nil && len(e.Kv.Value) >= minValue {
 			sent = time.Duration(binary.LittleEndian.Uint64(e.Kv.Value))
 		} else {
-			err = wrongAnswer("an event without the value that was written")
+			err = wrongAnswer("an event does not contain the written value")
 		}
 		if e.Kv != nil && e.Kv.ModRevision <= st.last[w] {
-			err = wrongAnswer("an event came twice, or after one of a later revision")
+			err = wrongAnswer("an event was duplicated or delivered out of order")
 		} else if e.Kv != nil {
 			st.last[w] = e.Kv.ModRevision
 		}
@@ -178,7 +179,7 @@ func (l *watchLoad) worker(i int) (worker, error) {
 	}, nil
 }
 
-// refused reports whether err means that the write has certainly not happened.
+// refused reports whether err guarantees that the write was not applied.
 func refused(err error) bool {
 	switch status.Code(err) {
 	case codes.InvalidArgument, codes.PermissionDenied, codes.ResourceExhausted, codes.Unauthenticated, codes.FailedPrecondition:
@@ -199,8 +200,8 @@ func (l *watchLoad) settle(ctx context.Context) error {
 		for _, st := range l.streams {
 			select {
 			case <-st.finished:
-				l.s.rec.get().record(seriesDelivery, st.index, 0, wrongAnswer("a watch stream ended: "+failureKind(st.err)))
-				return fmt.Errorf("a watch stream ended: %w", st.err)
+				l.s.rec.get().record(seriesDelivery, st.index, 0, wrongAnswer("a watch stream closed: "+failureKind(st.err)))
+				return fmt.Errorf("a watch stream closed: %w", st.err)
 			default:
 			}
 		}

@@ -1,11 +1,11 @@
-// Package proxy is a mutual-TLS front for a service that has none: a unix socket, or a port on loopback.
+// Package proxy adds mutual TLS to a service that listens on a Unix socket or a loopback port.
 //
-// Job: pass the bytes of a connection that authn has let in, in both directions, whatever protocol they are; end it when its certificate is revoked or
-// has expired, or when nobody knows for too long whether it is; say why clients are refused then. Not its job: handshakes and files (authn), what is
-// revoked (revoked), flags (cmd).
+// The proxy forwards authenticated connections in both directions, regardless of protocol. It
+// closes a connection when the client certificate is revoked or expires, or when its revocation
+// status has been unknown for too long, and tells rejected clients why. Package authn handles TLS
+// handshakes and certificate files, and package crlwatch tracks revocations.
 //
-// Invariants: a connection is in the registry before its certificate is checked the last time, so a revocation at the same time is noticed by one of
-// the two. The service never gets a byte of a client that was refused.
-//
-// Lock order: none.
+// A connection is registered before the final check of its certificate, so a concurrent revocation
+// is caught either by that check or by Recheck. The service never receives data from a rejected
+// client.
 package proxy

@@ -12,8 +12,8 @@ import (
 	"strings"
 )
 
-// hijacking matches the requests at which Docker Engine takes the connection over, even without an
-// Upgrade header: attaching to a container, and starting an exec.
+// hijacking matches the requests for which Docker Engine hijacks the connection even without an
+// Upgrade header: attaching to a container and starting an exec instance.
 var hijacking = regexp.MustCompile(`^(/v[0-9.]+)?/(containers/.+/attach|exec/[^/]+/start)$`)
 
 const (
@@ -21,22 +21,23 @@ const (
 	maxAnswerHead = 64 << 10
 )
 
-// hijacks reports whether the engine may answer with status 200, and then use the connection in both
-// directions. httputil.ReverseProxy passes only the streams that begin with status 101.
+// hijacks reports whether the engine may respond with status 200 and then use the connection as a
+// bidirectional stream. httputil.ReverseProxy supports such streams only after status 101.
 func hijacks(r *http.Request) bool {
 	return r.Method == http.MethodPost && r.Header.Get("Upgrade") == "" && hijacking.MatchString(r.URL.Path)
 }
 
-// passHijacking passes such a request on a connection of its own. What the client sends afterwards
-// goes to the engine only if the engine has taken the connection over: otherwise the engine would
-// read it as further requests, which the rules have not seen.
+// passHijacking forwards a hijacking request on a dedicated connection. Further client data is
+// forwarded only if the engine has actually hijacked the connection. Otherwise the engine would
+// parse that data as additional requests, bypassing the rules.
 func (p *Proxy) passHijacking(w http.ResponseWriter, r *http.Request) {
 	body, err := io.ReadAll(http.MaxBytesReader(w, r.Body, maxHijackBody))
 	if err != nil {
 		say(w, http.StatusBadRequest, err)
 		return
 	}
-	// net/http cancels the request when the client ends its input, but the client still awaits output.
+	// net/http cancels the request when the client closes its write side, but the client still
+	// expects output.
 	service, err := (&net.Dialer{Timeout: dialLimit}).DialContext(context.WithoutCancel(r.Context()), p.o.Network, p.o.Address)
 	if err != nil {
 		say(w, http.StatusBadGateway, errService)

@@ -13,37 +13,39 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// Options describe a proxy. All fields are required but Allow.
+// Options configures a Proxy. All fields except Allow are required.
 type Options struct {
-	Gate     *authn.Gate // with authn.ServeStream
+	Gate     *authn.Gate // must use authn.ServeStream
 	Registry *authn.Registry
-	Network  string // of the service: tcp or unix
+	Network  string // network of the service: tcp or unix
 	Address  string
-	Check    func(policy.Certificate) error // nil: the certificate is good
-	// Allow decides about each request of a user. With it the service has to speak HTTP, and clients HTTP/1.1.
+	Check    func(policy.Certificate) error // returns nil to accept the certificate
+	// Allow authorizes each request. If it is set, the service must speak HTTP and clients must use
+	// HTTP/1.1.
 	Allow func(user, method, uri string) bool
 	Now   func() time.Time
 	Log   *slog.Logger
 }
 
-// Proxy passes connections on.
+// Proxy forwards mutual TLS connections to a service.
 type Proxy struct {
 	o   Options
-	web chan net.Conn // to the server that reads requests
+	web chan net.Conn // connections for the HTTP server
 }
 
-// New returns a proxy. Serve runs it.
+// New returns a Proxy. Call Serve to start it.
 func New(o Options) *Proxy { return &Proxy{o: o, web: make(chan net.Conn)} }
 
 const (
 	dialLimit = 10 * time.Second
-	// afterEnd is how long one direction may go on when the other has ended. `docker exec -i` ends its input long before the output, so that the
-	// client's end does not count.
+	// afterEnd is how long the client may keep sending after the service has closed its side. There
+	// is no such limit in the other direction, because `docker exec -i` closes its input long
+	// before the output ends.
 	afterEnd   = time.Minute
 	checkEvery = time.Second
 )
 
-// Serve passes connections on until ctx ends. Then it cuts those that are left.
+// Serve forwards connections until ctx is done, and then closes the remaining connections.
 func (p *Proxy) Serve(ctx context.Context) error {
 	ctx, cancel := context.WithCancel(ctx)
 	defer cancel()
@@ -70,7 +72,8 @@ func (p *Proxy) Serve(ctx context.Context) error {
 	return p.o.Gate.Serve()
 }
 
-// watch looks at all live connections once a second, for what ends without an event: an answer of the cluster that does not come, an expiry.
+// watch rechecks all open connections once per second. This catches conditions that trigger no
+// event, such as an unresponsive cluster or an expired certificate.
 func (p *Proxy) watch(ctx context.Context) {
 	tick := time.NewTicker(checkEvery)
 	defer tick.Stop()
@@ -84,12 +87,12 @@ func (p *Proxy) watch(ctx context.Context) {
 	}
 }
 
-// Recheck cuts the live connections whose certificate is not good any more.
+// Recheck closes the open connections whose certificates are no longer valid.
 func (p *Proxy) Recheck() {
 	p.o.Registry.CutAll(func(l authn.Live) bool {
 		err := p.good(l)
 		if err != nil {
-			p.o.Log.Warn("cutting a live connection", "user", l.Subject.CommonName, "remote-addr", l.Remote.String(), "error", err)
+			p.o.Log.Warn("closing an established connection", "user", l.Subject.CommonName, "remote-addr", l.Remote.String(), "error", err)
 		}
 		return err != nil
 	})
@@ -109,7 +112,7 @@ func (p *Proxy) good(l authn.Live) error {
 	return nil
 }
 
-// pass connects a client with the service.
+// pass connects a client to the service.
 func (p *Proxy) pass(ctx context.Context, client net.Conn) {
 	live, ok := authn.Inspect(client)
 	if !ok {
@@ -130,7 +133,7 @@ func (p *Proxy) pass(ctx context.Context, client net.Conn) {
 		}
 	}
 	if err != nil {
-		log.Warn("refused a connection", "error", err)
+		log.Warn("rejected a connection", "error", err)
 		p.handOver(ctx, client)
 		return
 	}
@@ -140,8 +143,8 @@ func (p *Proxy) pass(ctx context.Context, client net.Conn) {
 	log.Info("disconnected", "after", p.o.Now().Sub(begun).Round(time.Millisecond), "received", in, "sent", out)
 }
 
-// splice copies in both directions until both have ended. The end of one direction is passed on: a program that reads its input to the end
-// answers after that.
+// splice copies data in both directions until both are closed. It propagates half-closes, because
+// some programs respond only after reading their input to EOF.
 func splice(client, service net.Conn) (in, out int64) {
 	defer client.Close()
 	defer service.Close()
@@ -149,7 +152,7 @@ func splice(client, service net.Conn) (in, out int64) {
 	other.Go(func() {
 		var err error
 		if in, err = io.Copy(service, client); err != nil {
-			service.Close() // the client is gone, or was cut
+			service.Close() // the client disconnected, or the proxy closed the connection
 			return
 		}
 		closeWrite(service)

@@ -270,7 +270,7 @@ func TestAllow(t *testing.T) {
 	for _, q := range []struct {
 		uri, want string
 		status    int
-	}{{"/images/a%2Fb/json?x=1", "GET /images/a%2Fb/json?x=1", 200}, {"/info", "GET /info", 200}, {"/secret", `{"message":"holdfast proxy: the rules of the proxy do not allow this (ann, GET /secret)"}` + "\n", 403}} {
+	}{{"/images/a%2Fb/json?x=1", "GET /images/a%2Fb/json?x=1", 200}, {"/info", "GET /info", 200}, {"/secret", `{"message":"holdfast proxy: the proxy's rules do not allow this request (ann, GET /secret)"}` + "\n", 403}} {
 		fmt.Fprintf(c, "GET %s HTTP/1.1\r\nHost: x\r\n\r\n", q.uri)
 		resp, err := http.ReadResponse(r, nil)
 		if err != nil {

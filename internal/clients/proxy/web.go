@@ -17,8 +17,10 @@ import (
 	"holdfast.dev/holdfast/internal/security/listeners"
 )
 
-// handOver has the requests of a connection read: to tell a client why it is refused, or to decide about each. Clients of other protocols than
-// HTTP/1.1 are only disconnected: there is no word that all of them know. docker's client negotiates none.
+// handOver passes a connection to the HTTP server, either to tell the client why it is rejected or
+// to authorize each request. Clients that negotiated a protocol other than HTTP/1.1 are simply
+// disconnected, because there is no common way to send them an error. The Docker client does not
+// negotiate a protocol.
 func (p *Proxy) handOver(ctx context.Context, c net.Conn) {
 	if t, ok := c.(*tls.Conn); ok && slices.Contains([]string{"http/1.1", ""}, t.ConnectionState().NegotiatedProtocol) {
 		select {
@@ -42,11 +44,11 @@ func (p *Proxy) newWebServer() *http.Server {
 	service := &httputil.ReverseProxy{
 		Rewrite:       func(r *httputil.ProxyRequest) { r.SetURL(&url.URL{Scheme: "http", Host: "localhost"}) },
 		Transport:     transport,
-		FlushInterval: -1, // events and logs are to be seen when they come
+		FlushInterval: -1, // stream events and logs without buffering
 		ErrorLog:      listeners.Quiet(p.o.Log),
 		ErrorHandler: func(w http.ResponseWriter, r *http.Request, err error) {
 			if r.Context().Err() == nil {
-				p.o.Log.Warn("the service behind the proxy does not answer", "error", err)
+				p.o.Log.Warn("the service behind the proxy is not responding", "error", err)
 			}
 			say(w, http.StatusBadGateway, errService)
 		},
@@ -72,11 +74,11 @@ func (p *Proxy) newWebServer() *http.Server {
 }
 
 var (
-	errService = fault.New(fault.Unavailable, "the service behind the proxy does not answer")
-	errRules   = fault.New(fault.Denied, "the rules of the proxy do not allow this")
+	errService = fault.New(fault.Unavailable, "the service behind the proxy is not responding")
+	errRules   = fault.New(fault.Denied, "the proxy's rules do not allow this request")
 )
 
-// admit decides about a request, and answers those that it refuses.
+// admit authorizes a request. If the request is denied, admit writes the error response.
 func (p *Proxy) admit(w http.ResponseWriter, r *http.Request) (user string, ok bool) {
 	c, _ := r.Context().Value(connKey{}).(net.Conn)
 	live, ok := authn.Inspect(c)
@@ -89,19 +91,19 @@ func (p *Proxy) admit(w http.ResponseWriter, r *http.Request) (user string, ok b
 		say(w, http.StatusServiceUnavailable, err)
 		return user, false
 	}
-	if p.o.Allow == nil { // the connection came here because it was refused, for a reason that is over
+	if p.o.Allow == nil { // the connection was rejected for a reason that no longer applies
 		say(w, http.StatusServiceUnavailable, errService.WithHint("try again"))
 		return user, false
 	}
 	if !p.o.Allow(user, r.Method, r.RequestURI) {
-		p.o.Log.Warn("refused a request", "user", user, "method", r.Method, "uri", r.URL.EscapedPath())
+		p.o.Log.Warn("denied a request", "user", user, "method", r.Method, "uri", r.URL.EscapedPath())
 		say(w, http.StatusForbidden, errRules.WithHint("%s, %s %s", user, r.Method, r.URL.EscapedPath()))
 		return user, false
 	}
 	return user, true
 }
 
-// say refuses a request with the reason, as JSON that docker's client shows.
+// say writes an error response in the JSON format that the Docker client displays.
 func say(w http.ResponseWriter, status int, err error) {
 	reason := err.Error()
 	if hint := fault.From(err).Hint; hint != "" {
@@ -113,7 +115,7 @@ func say(w http.ResponseWriter, status int, err error) {
 	json.NewEncoder(w).Encode(map[string]string{"message": "holdfast proxy: " + reason}) //nolint:errcheck // the client is gone
 }
 
-// handed is a listener for connections that were accepted before.
+// handed is a net.Listener that yields connections that have already been accepted.
 type handed struct {
 	conns chan net.Conn
 	ctx   context.Context //nolint:containedctx // ends with Serve

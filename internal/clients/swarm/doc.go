@@ -1,9 +1,9 @@
-// Package swarm tells a Docker swarm which CA it has, over the local socket of one of its managers.
+// Package swarm configures the CA of a Docker swarm through a manager's local socket.
 //
-// Job: Docker Engine's API as far as it is about the CA of a swarm: the present root, the next one, which nodes have certificates of it, and the change
-// from one to another. Not its job: what an authority allows (authority), and the order of the steps (cmd).
+// It wraps the parts of the Docker Engine API that report the current and next root, show which CA
+// issued each node's certificate, and start a root rotation. The caller decides the order of the
+// steps, and the cluster enforces the CA's policy.
 //
-// Invariants: of a swarm's settings only those of its CA change; whatever else an engine says about them it gets back as it was.
-//
-// Lock order: none.
+// The package changes only a swarm's CA settings. All other settings are sent back to the engine
+// unmodified.
 package swarm

@@ -18,57 +18,57 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// The errors of an engine.
+// Errors returned by Manager.
 var (
-	ErrNoEngine   = fault.New(fault.Unavailable, "Docker Engine does not answer")
-	ErrNotManager = fault.New(fault.Conflict, "this engine is not a manager of a swarm")
-	ErrRefused    = fault.New(fault.Conflict, "Docker refuses that")
+	ErrNoEngine   = fault.New(fault.Unavailable, "Docker Engine is not responding")
+	ErrNotManager = fault.New(fault.Conflict, "this engine is not a swarm manager")
+	ErrRefused    = fault.New(fault.Conflict, "Docker rejected the request")
 )
 
-// Socket is where an engine listens if nobody says otherwise.
+// Socket is the default address of Docker Engine.
 const Socket = "unix:///run/docker.sock"
 
 const (
 	maxAnswer = 64 << 20
-	patience  = 30 * time.Second // a manager connects to each external CA before it answers
-	readiness = 10 * time.Second // for so long a change is tried again that the external CA is not ready for
+	patience  = 30 * time.Second // a manager connects to each external CA before it responds
+	readiness = 10 * time.Second // how long to retry an update while the external CA is not ready
 )
 
-// Parts of Docker's refusals of a change.
+// Substrings of the errors that Docker returns when it rejects an update.
 const (
-	Unreachable    = "reachable external CA" // no URL answers with a certificate of the root
-	NotCrossSigned = "cross-signed"          // the external CA has not certified the next root
+	Unreachable    = "reachable external CA" // no URL serves a certificate that chains to the root
+	NotCrossSigned = "cross-signed"          // the external CA has not cross-signed the next root
 )
 
-// Manager is an engine that manages a swarm.
+// Manager is a client for a Docker Engine that is a swarm manager.
 type Manager struct {
 	http  *http.Client
-	retry time.Duration // readiness
+	retry time.Duration // defaults to caReadyTimeout
 }
 
-// Swarm is what a manager says about its swarm.
+// Swarm is the state of a swarm as reported by a manager.
 type Swarm struct {
 	ID       string
 	Root     *x509.Certificate
 	RootPEM  string
-	Rotating bool              // the nodes are getting certificates of another root
-	Next     *x509.Certificate // the root that was last asked for; nil: one that the swarm makes itself
-	URLs     []string          // of external CAs
+	Rotating bool              // whether a root rotation is in progress
+	Next     *x509.Certificate // most recently requested root; nil if the swarm generates its own
+	URLs     []string          // URLs of the external CAs
 	Nodes    []Node
 
 	version uint64
 	spec    map[string]json.RawMessage
-	ca      map[string]json.RawMessage // within spec
+	ca      map[string]json.RawMessage // CA section of spec
 }
 
-// Node is one engine of a swarm.
+// Node is a node in a swarm.
 type Node struct {
 	ID, Host string
-	State    string // ready, down …
-	Issuer   string // ca.KeyDigest of the CA that has issued its certificate
+	State    string // for example, "ready" or "down"
+	Issuer   string // certs.KeyDigest of the CA that issued the node's certificate
 }
 
-// externalCA is Docker's form.
+// externalCA is the Docker API representation of an external CA.
 type externalCA struct {
 	Protocol string
 	URL      string
@@ -76,11 +76,11 @@ type externalCA struct {
 	CACert   string
 }
 
-// NewManager returns the engine behind a socket, such as unix:///run/docker.sock.
+// NewManager returns a client for the engine at a socket address such as unix:///run/docker.sock.
 func NewManager(socket string) (*Manager, error) {
 	path, ok := strings.CutPrefix(socket, "unix://")
 	if !ok || !strings.HasPrefix(path, "/") {
-		return nil, fault.New(fault.Invalid, "this is not the socket of an engine").WithHint("%q: expected unix:///PATH. For an engine on another host: ssh -L /tmp/manager.sock:/run/docker.sock HOST, and unix:///tmp/manager.sock here", socket)
+		return nil, fault.New(fault.Invalid, "invalid Docker socket address").WithHint("%q: expected unix:///PATH. For a remote engine, run ssh -L /tmp/manager.sock:/run/docker.sock HOST and use unix:///tmp/manager.sock", socket)
 	}
 	return &Manager{retry: readiness, http: &http.Client{Timeout: patience, Transport: &http.Transport{
 		DialContext: func(ctx context.Context, _, _ string) (net.Conn, error) {
@@ -109,7 +109,7 @@ func (m *Manager) call(ctx context.Context, method, path string, body, into any)
 		if ctx.Err() != nil {
 			return ctx.Err()
 		}
-		return ErrNoEngine.WithHint("%v. This runs on a manager, as root; --docker names another socket", err)
+		return ErrNoEngine.WithHint("%v. Run this command as root on a swarm manager, or specify another socket with --docker", err)
 	}
 	defer resp.Body.Close()
 	data, err := io.ReadAll(io.LimitReader(resp.Body, maxAnswer))
@@ -127,12 +127,12 @@ func (m *Manager) call(ctx context.Context, method, path string, body, into any)
 		return nil
 	}
 	if err := json.Unmarshal(data, into); err != nil {
-		return fmt.Errorf("the answer of Docker Engine to %s: %w", path, err)
+		return fmt.Errorf("invalid response from Docker Engine to %s: %w", path, err)
 	}
 	return nil
 }
 
-// Look asks the manager about its swarm.
+// Look returns the current state of the manager's swarm.
 func (m *Manager) Look(ctx context.Context) (*Swarm, error) {
 	var info struct {
 		Swarm struct {
@@ -145,9 +145,9 @@ func (m *Manager) Look(ctx context.Context) (*Swarm, error) {
 	}
 	switch {
 	case info.Swarm.LocalNodeState == "inactive":
-		return nil, ErrNotManager.WithHint("it is in no swarm. A new one gets an authority as its CA by: holdfast swarm bootstrap")
+		return nil, ErrNotManager.WithHint("the engine is not part of a swarm. To create a swarm that uses a Holdfast CA, run: holdfast swarm bootstrap")
 	case !info.Swarm.ControlAvailable:
-		return nil, ErrNotManager.WithHint("it is %s; run this on a manager (docker node ls, there)", info.Swarm.LocalNodeState)
+		return nil, ErrNotManager.WithHint("the node's state is %s; run this command on a manager (docker node ls works only on managers)", info.Swarm.LocalNodeState)
 	}
 	var answer struct {
 		ID                     string
@@ -161,16 +161,16 @@ func (m *Manager) Look(ctx context.Context) (*Swarm, error) {
 	}
 	s := &Swarm{ID: answer.ID, RootPEM: answer.TLSInfo.TrustRoot, Rotating: answer.RootRotationInProgress, version: answer.Version.Index, spec: answer.Spec}
 	if err := s.read(); err != nil {
-		return nil, fmt.Errorf("the answer of Docker Engine: %w", err)
+		return nil, fmt.Errorf("invalid response from Docker Engine: %w", err)
 	}
 	return s, m.nodes(ctx, s)
 }
 
-// read parses the certificates and the settings of the CA.
+// read parses the swarm's root certificates and CA settings.
 func (s *Swarm) read() error {
 	roots, err := certs.ParseCertificates([]byte(s.RootPEM))
 	if err != nil {
-		return fmt.Errorf("the root of the swarm: %w", err)
+		return fmt.Errorf("cannot parse the swarm's root certificate: %w", err)
 	}
 	s.Root = roots[0]
 	s.ca = map[string]json.RawMessage{}
@@ -194,7 +194,7 @@ func (s *Swarm) read() error {
 	if next != "" {
 		certificates, err := certs.ParseCertificates([]byte(next))
 		if err != nil {
-			return fmt.Errorf("the next root of the swarm: %w", err)
+			return fmt.Errorf("cannot parse the swarm's next root certificate: %w", err)
 		}
 		s.Next = certificates[0]
 	}
@@ -220,18 +220,21 @@ func (m *Manager) nodes(ctx context.Context, s *Swarm) error {
 	return nil
 }
 
-// UseAuthority has a swarm get all its certificates at URLs of an external CA, with the root in PEM. It is over once Look says so.
+// UseAuthority configures a swarm to obtain all certificates from the external CA at urls. root is
+// the CA's PEM-encoded root certificate. The rotation is asynchronous; call Inspect to check
+// whether it has finished.
 func (m *Manager) UseAuthority(ctx context.Context, s *Swarm, root string, urls []string) error {
 	return m.change(ctx, s, external(root, urls), root, false)
 }
 
-// UseOwn has a swarm make a CA of its own.
+// UseOwn configures a swarm to generate and use its own CA.
 func (m *Manager) UseOwn(ctx context.Context, s *Swarm) error {
-	// Without its certificate Docker takes an external CA for one of the new root, and would go on asking it.
+	// Docker assumes that an external CA without a certificate belongs to the new root, and would
+	// keep sending requests to it.
 	return m.change(ctx, s, external(s.RootPEM, s.URLs), "", true)
 }
 
-// ForgetURLs removes the external CAs of a swarm that has a CA of its own.
+// ForgetURLs removes the external CAs from a swarm that uses its own CA.
 func (m *Manager) ForgetURLs(ctx context.Context, s *Swarm) error {
 	return m.change(ctx, s, nil, "", false)
 }
@@ -243,13 +246,13 @@ func external(root string, urls []string) (list []externalCA) {
 	return list
 }
 
-// change writes the settings of the CA.
+// change updates the swarm's CA settings.
 func (m *Manager) change(ctx context.Context, s *Swarm, external []externalCA, root string, force bool) error {
 	if force {
 		var count uint64
 		if raw := s.ca["ForceRotate"]; len(raw) > 0 {
 			if err := json.Unmarshal(raw, &count); err != nil {
-				return fmt.Errorf("the answer of Docker Engine: %w", err)
+				return fmt.Errorf("invalid response from Docker Engine: %w", err)
 			}
 		}
 		s.ca["ForceRotate"] = fmt.Appendf(nil, "%d", count+1)
@@ -269,8 +272,10 @@ func (m *Manager) change(ctx context.Context, s *Swarm, external []externalCA, r
 	return m.update(ctx, s)
 }
 
-// update sends the settings. Docker tries the external CA once, but a member's endpoint follows the cluster only after a moment: it opens
-// for a new authority, gets a certificate of a replaced one, and lets in the managers of a swarm that moves. A refused update changes nothing.
+// update sends the settings, and retries while the external CA is not ready. Docker probes the
+// external CA only once, but a member's endpoint needs a moment to start serving a new CA, pick up
+// a certificate after a rotation, or admit the managers of a migrating swarm. Retrying is safe
+// because a rejected update changes nothing.
 func (m *Manager) update(ctx context.Context, s *Swarm) error {
 	backoff := wait.Backoff{First: 100 * time.Millisecond, Limit: time.Second}
 	for end, failures := time.Now().Add(m.retry), 0; ; failures++ {
@@ -284,7 +289,7 @@ func (m *Manager) update(ctx context.Context, s *Swarm) error {
 	}
 }
 
-// RefusedAs reports whether err is a refusal of Docker that has these words.
+// RefusedAs reports whether err is a rejection from Docker whose message contains words.
 func RefusedAs(err error, words string) bool {
 	return errors.Is(err, ErrRefused) && strings.Contains(fault.From(err).Hint, words)
 }

@@ -1,12 +1,14 @@
-# The member that holdfast.service runs. All keys, with their defaults: holdfast server --print-config
-# After a change: systemctl restart holdfast
+# Configuration for holdfast.service.
+# To list all keys with their defaults, run: holdfast server --print-config
+# To apply changes, run: systemctl restart holdfast
 
 data-dir: /var/lib/holdfast/data
 
-# The unit loads the sealing key from /etc/holdfast/sealing.key. Without that key nobody can read the data: keep a copy elsewhere.
+# The unit loads the key encryption key (KEK) from /etc/holdfast/sealing.key.
+# The data cannot be read without this key, so keep a copy in a safe place.
 seal:
     kek: credential:sealing-key
 
-# The name or address of this host for others, if its first address is the wrong one:
+# The name or address that other hosts use to reach this host. Defaults to the host's first address.
 # advertise:
 #     host: node1.example.com
