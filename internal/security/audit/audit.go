@@ -1,19 +1,23 @@
-// Package audit keeps each member's append-only record of refused requests, of changes to rights, keys and members, of logins, and, if the
-// operator asks for it, of reads and writes of keys.
+// Package audit implements each member's append-only audit log. The log records denied requests,
+// logins, and changes to permissions, keys and members. If configured, it also records reads and
+// writes of keys.
 //
-// Job: write events in order to a chain of sealed streams, tell the caller when an event is durable, rotate, read the record and verify its
-// chain, also while it is written, and make signed lines of events for other hosts. Not its job: deciding what becomes an event (core
-// does), sending events elsewhere (auditexport does).
+// The package writes events in order to a chain of sealed streams, tells the caller when an event
+// is durable, and rotates the files. It reads and verifies the log, even while the log is being
+// written, and formats events as signed lines for export. Package core decides what is audited, and
+// package auditexport sends events to other hosts.
 //
-// Invariants: events are numbered without a gap, over restarts too. If a number is missing, somebody has removed events, except at the
-// beginning, which rotation removes. An event never contains a value that a user wrote; it may contain user names, role names and, if the
-// operator asks for it, keys. Events that do not fit into the buffer are counted, and the count is itself an event. When Commit returns
-// nil, the event is on disk. If the record cannot be written, Commit returns an error and its caller denies the operation.
+// Events are numbered consecutively, even across restarts. Rotation removes only the oldest events,
+// so any other gap indicates tampering. An event never contains a value written by a user, but it
+// may contain user names, role names and, if configured, keys. Events that overflow the buffer are
+// counted, and the count is logged as an event. When Commit returns nil, the event is on disk. If
+// the log cannot be written, Commit returns an error and the caller denies the operation.
 //
-// Goroutines: one writer per Record, which Close waits for. Lock order: Record.mu is a leaf.
+// Each Record runs one writer goroutine, which Close waits for. Record.mu is a leaf lock.
 //
-// Files: DIR/<number>.audit, number as 16 hexadecimal digits, each a sealed stream (docs/formats/sealed-stream.md) that
-// names the previous one. A frame is a version byte and then one JSON object per event, each followed by a newline.
+// The files are named DIR/<number>.audit, where number has 16 hexadecimal digits. Each file is a
+// sealed stream (docs/formats/sealed-stream.md) that refers to the previous file. A frame consists
+// of a version byte followed by one newline-terminated JSON object per event.
 package audit
 
 import (
@@ -32,7 +36,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/seal"
 )
 
-// Sizes used when Options leaves them 0, in bytes.
+// Default sizes in bytes, used for the Options fields that are 0.
 const (
 	DefaultSegmentBytes = 8 << 20
 	DefaultKeepBytes    = 256 << 20
@@ -45,43 +49,43 @@ const (
 	preallocate  = 256 << 10
 	mostBuffered = 8192 // events
 	retryAfter   = 5 * time.Second
-	keepFiles    = 3 // never removed
+	keepFiles    = 3 // number of newest files that are never removed
 )
 
 // ErrClosed is returned by Commit after Close.
-var ErrClosed = fault.New(fault.Unavailable, "the audit record is closed")
+var ErrClosed = fault.New(fault.Unavailable, "the audit log is closed")
 
-// Event is one thing that happened.
+// Event is an entry in the audit log.
 type Event struct {
-	Seq         uint64    `json:"seq"` // set by the record
+	Seq         uint64    `json:"seq"` // sequence number, assigned on write
 	Time        time.Time `json:"time"`
-	Action      string    `json:"action"`            // the requested action; these words never change
+	Action      string    `json:"action"`            // the requested action; values are stable across releases
 	Who         string    `json:"who,omitempty"`     // the principal
-	User        string    `json:"user,omitempty"`    // the user as which it acted
-	Certificate string    `json:"cert,omitempty"`    // issuer/serial of its certificate
+	User        string    `json:"user,omitempty"`    // the user that the principal acted as
+	Certificate string    `json:"cert,omitempty"`    // issuer/serial of the principal's certificate
 	Subject     string    `json:"subject,omitempty"` // the user, role, member, certificate or key that the event is about
-	Outcome     string    `json:"outcome"`           // asked, done, or the reason of the refusal
+	Outcome     string    `json:"outcome"`           // "asked", "done", or the reason for the denial
 }
 
-// Options configure a record. FS, Dir, Ring and Now are required.
+// Options configures an audit log. FS, Dir, Ring and Now are required.
 type Options struct {
 	FS     vfs.FS
-	Dir    string // created if it does not exist; below the keyring's directory
+	Dir    string // created if missing; must be under the keyring's directory
 	Ring   *seal.Keyring
 	Now    func() time.Time
 	Logger *slog.Logger
 
-	Member, Name string // id and name of the member, for lines that go to other hosts
+	Member, Name string // member ID and name, included in exported lines
 
-	SegmentBytes int64 // a file is closed when it is larger
-	KeepBytes    int64 // the oldest files are removed while all of them are larger than this
-	MostBytes    int64 // the same, for files that a subscriber has not read yet
+	SegmentBytes int64 // file size at which the log is rotated
+	KeepBytes    int64 // total size above which the oldest files are removed
+	MostBytes    int64 // like KeepBytes, but for files that a subscriber has not read yet
 
-	// Subscribers are the names of those who read the record over restarts: see Mark.
+	// Subscribers lists the readers whose positions persist across restarts. See Mark.
 	Subscribers []string
 }
 
-// Record is an open record. Its methods may be called from any goroutine.
+// Record is an open audit log. It is safe for concurrent use.
 type Record struct {
 	o      Options
 	signer *signer
@@ -90,23 +94,24 @@ type Record struct {
 
 	mu      sync.Mutex
 	buffer  []Event
-	waiting []chan error // one for each Commit whose event is in buffer
+	waiting []chan error // one channel per Commit whose event is in buffer
 	lost    lost
-	err     error // of the last write
+	err     error // result of the last write
 	ending  bool
-	marks   map[string]Mark  // of the subscribers
-	size    int64            // of all files but the newest, when they were last counted
-	tail    seal.PrevSegment // where the durable part of the newest file ends
-	last    uint64           // number of the last durable event
-	grown   chan struct{}    // closed when tail changes; nil: nobody waits
+	marks   map[string]Mark  // read positions by subscriber
+	size    int64            // total size of all files but the newest, as last measured
+	tail    seal.PrevSegment // end of the durable part of the newest file
+	last    uint64           // sequence number of the last durable event
+	grown   chan struct{}    // closed when tail changes; nil if there are no waiters
 
 	// The fields below are used only by the writer.
 	w       *seal.StreamWriter
-	seq     uint64 // of the next event
+	seq     uint64 // sequence number of the next event
 	retryAt time.Time
 }
 
-// Open verifies the newest file of the record and creates the next one. It returns an error if the record is damaged.
+// Open verifies the newest file of the audit log and starts a new file. It returns an error if the
+// log is corrupt.
 func Open(o Options) (*Record, error) {
 	if o.Logger == nil {
 		o.Logger = slog.New(slog.DiscardHandler)
@@ -129,13 +134,14 @@ func Open(o Options) (*Record, error) {
 		err = r.begin()
 	}
 	if err != nil {
-		return nil, fmt.Errorf("audit: the record in %s cannot be continued (move the directory away to begin a new one): %w", o.Dir, err)
+		return nil, fmt.Errorf("audit: cannot append to the audit log in %s (move the directory aside to start a new log): %w", o.Dir, err)
 	}
 	go r.run()
 	return r, nil
 }
 
-// Note queues an event to be written soon. If the queue is full, the event is only counted.
+// Note queues an event to be written asynchronously. If the queue is full, the event is dropped and
+// counted as lost.
 func (r *Record) Note(e Event) {
 	r.mu.Lock()
 	if r.ending {
@@ -174,7 +180,7 @@ func (r *Record) stamp(e Event) Event {
 	return e
 }
 
-// Err returns the error of the last write; nil if it succeeded.
+// Err returns the error from the last write, or nil if that write succeeded.
 func (r *Record) Err() error {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -184,7 +190,7 @@ func (r *Record) Err() error {
 	return r.err
 }
 
-// Close writes the waiting events and closes the record.
+// Close flushes pending events and closes the audit log.
 func (r *Record) Close() error {
 	r.mu.Lock()
 	first := !r.ending
@@ -207,21 +213,22 @@ func (r *Record) poke() {
 	}
 }
 
-// lost counts events that are not in the record. The numbers are written to the record as soon as possible.
+// lost counts dropped events. The counts are written to the audit log as soon as possible.
 type lost struct {
 	overflown uint64 // the buffer was full
 	unwritten uint64 // the write failed
 }
 
-// batch is a number of events that are written as one frame.
+// batch is a group of events that are written as one frame.
 type batch struct {
 	events  []Event
 	waiting []chan error
-	lacks   lost // the lost events if this batch is not written: those that it reports, and its own
-	last    bool // it is the last batch before Close
+	lacks   lost // events lost if the write fails: the batch's own plus earlier losses that it reports
+	last    bool // final batch before Close
 }
 
-// run is the writer. It takes all waiting events, writes them as one frame, syncs once, and answers the callers of Commit.
+// run is the writer goroutine. It writes all pending events as one frame, syncs once, and passes
+// the result to the callers of Commit.
 func (r *Record) run() {
 	defer close(r.closed)
 	for range r.wake {
@@ -257,7 +264,7 @@ func (r *Record) take() (b batch) {
 	b.events, b.waiting, b.last = r.buffer, r.waiting, r.ending
 	r.buffer, r.waiting = nil, nil
 	if len(b.events) == 0 && !b.last {
-		return b // no caller waits for another attempt
+		return b // no caller is waiting, so do not retry yet
 	}
 	b.lacks = lost{r.lost.overflown, r.lost.unwritten + uint64(len(b.events))}
 	tell := func(n uint64, at int, why string) {
@@ -283,12 +290,13 @@ func (r *Record) finish() {
 	r.wakeReaders()
 }
 
-// write appends one frame. After a failure the file is not used any more: a new one is created after a while, or at once for the last frame.
+// write appends one frame. After a failure, the current file is abandoned. A new file is created
+// after retryAfter, or immediately for the final batch.
 func (r *Record) write(b batch) error {
 	if r.w == nil {
 		now := r.o.Now()
 		if now.Before(r.retryAt) && !b.last {
-			return r.err // only the writer changes it
+			return r.err // only the writer goroutine modifies r.err
 		}
 		r.retryAt = now.Add(retryAfter)
 		if err := r.begin(); err != nil {
@@ -303,9 +311,9 @@ func (r *Record) write(b batch) error {
 		err = r.w.Sync()
 	}
 	if err != nil {
-		r.o.Logger.Error("the audit record cannot be written", "error", err)
+		r.o.Logger.Error("failed to write the audit log", "error", err)
 		if cerr := r.w.Close(); cerr != nil {
-			r.o.Logger.Warn("a file of the audit record cannot be closed", "error", cerr)
+			r.o.Logger.Warn("failed to close an audit log file", "error", cerr)
 		}
 		r.w, r.retryAt = nil, r.o.Now().Add(retryAfter)
 		return fmt.Errorf("audit: %w", err)
@@ -322,11 +330,11 @@ func (r *Record) write(b batch) error {
 func (r *Record) rotate() {
 	prev := r.w.End()
 	if err := r.w.Close(); err != nil {
-		r.o.Logger.Warn("a file of the audit record cannot be closed", "error", err)
+		r.o.Logger.Warn("failed to close an audit log file", "error", err)
 	}
 	r.w = nil
 	if err := r.create(prev); err != nil {
-		r.o.Logger.Error("the next file of the audit record cannot be created", "error", err)
+		r.o.Logger.Error("failed to create the next audit log file", "error", err)
 		return
 	}
 	r.prune()
@@ -343,7 +351,7 @@ func (r *Record) create(prev seal.PrevSegment) error {
 	return nil
 }
 
-// publish tells readers how much of the record is durable.
+// publish makes the durable end of the log visible to readers and wakes them.
 func (r *Record) publish() {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -362,7 +370,7 @@ func (r *Record) path(number uint64) string {
 	return r.o.FS.PathJoin(r.o.Dir, fmt.Sprintf("%016x%s", number, suffix))
 }
 
-// begin finds the end of the record and creates the next file.
+// begin finds the end of the log and creates the next file.
 func (r *Record) begin() error {
 	paths, err := list(r.o.FS, r.o.Dir)
 	if err != nil {
@@ -380,8 +388,9 @@ func (r *Record) begin() error {
 	return nil
 }
 
-// end returns the end of the record and the number of the next event. It removes a file that a crash left without a frame. After restarts
-// the newest files may have no events; then the number comes from an earlier file.
+// end returns the end of the log and the next sequence number. It removes a file that a crash left
+// without any frame. After restarts, the newest files may contain no events, in which case the
+// sequence number comes from an earlier file.
 func (r *Record) end(paths []string) (prev seal.PrevSegment, seq uint64, err error) {
 	for n := 1; ; n *= 2 {
 		prev, seq, err = r.endOf(paths[max(0, len(paths)-n):])
@@ -394,7 +403,7 @@ func (r *Record) end(paths []string) (prev seal.PrevSegment, seq uint64, err err
 	}
 }
 
-// endOf does the same for some of the newest files. seq is 0 if they have no event.
+// endOf is like findEnd, but reads only the given files. seq is 0 if they contain no events.
 func (r *Record) endOf(paths []string) (prev seal.PrevSegment, seq uint64, err error) {
 	readers, stale, err := seal.OpenChain(r.o.FS, r.o.Ring, paths)
 	if err != nil {
@@ -419,16 +428,16 @@ func (r *Record) endOf(paths []string) (prev seal.PrevSegment, seq uint64, err e
 		}
 	}
 	if n := len(readers); n > 0 {
-		err = readers[n-1].MakeDurable(r.o.FS) // the next file will contain its end
+		err = readers[n-1].MakeDurable(r.o.FS) // the next file will record where this file ends
 	}
 	return prev, seq, err
 }
 
-// prune removes the oldest files while the record is too large.
+// prune removes the oldest files until the log is within its size limit.
 func (r *Record) prune() {
 	paths, err := list(r.o.FS, r.o.Dir)
 	if err != nil {
-		r.o.Logger.Warn("the audit record cannot be listed", "error", err)
+		r.o.Logger.Warn("failed to list the audit log files", "error", err)
 		return
 	}
 	var total int64
@@ -436,7 +445,7 @@ func (r *Record) prune() {
 	for i, p := range paths {
 		info, err := r.o.FS.Stat(p)
 		if err != nil {
-			r.o.Logger.Warn("the size of a file of the audit record cannot be read", "error", err)
+			r.o.Logger.Warn("failed to get the size of an audit log file", "error", err)
 			return
 		}
 		sizes[i] = info.Size()
@@ -448,7 +457,7 @@ func (r *Record) prune() {
 			break
 		}
 		if err := r.o.FS.Remove(paths[i]); err != nil {
-			r.o.Logger.Warn("an old file of the audit record cannot be removed", "error", err)
+			r.o.Logger.Warn("failed to remove an old audit log file", "error", err)
 			return
 		}
 		total -= sizes[i]
@@ -458,14 +467,14 @@ func (r *Record) prune() {
 	r.mu.Unlock()
 }
 
-// numberOf returns the number in the name of a file that list has returned.
+// numberOf returns the segment number of a path returned by list.
 func numberOf(path string) uint64 {
 	name := path[len(path)-len(suffix)-16:]
-	n, _ := strconv.ParseUint(name[:16], 16, 64) // list has parsed it
+	n, _ := strconv.ParseUint(name[:16], 16, 64) // already validated by list
 	return n
 }
 
-// list returns the files of a record, oldest first.
+// list returns the paths of the audit log files in dir, oldest first.
 func list(fs vfs.FS, dir string) ([]string, error) {
 	names, err := fs.List(dir)
 	if err != nil {

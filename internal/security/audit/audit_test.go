@@ -242,7 +242,7 @@ func TestTamperingIsFound(t *testing.T) {
 			t.Fatal(err)
 		}
 		_, err := Open(Options{FS: f.fs, Dir: "/data/audit", Ring: f.ring, Now: func() time.Time { return f.now }})
-		if err == nil || !strings.Contains(err.Error(), "move the directory away") {
+		if err == nil || !strings.Contains(err.Error(), "move the directory aside") {
 			t.Fatal(err)
 		}
 	})

@@ -15,24 +15,26 @@ import (
 	"holdfast.dev/holdfast/internal/security/seal"
 )
 
-// keyName is the file beside the record with the seed of the key that signs its lines. Who begins a new record begins a new key.
+// keyName is the name of the file in the log directory that holds the seed of the signing key.
+// Starting a new log therefore also generates a new key.
 const keyName = "key"
 
-// Line is an event as other hosts get it: one line of printable ASCII, signed by the member. See docs/formats/audit.md.
+// Line is the export format of an event: one line of printable ASCII, signed by the member. See
+// docs/formats/audit.md.
 type Line struct {
-	Record string `json:"record"` // the first 16 digits of the key
+	Record string `json:"record"` // log ID: the first 16 hex digits of the public key
 	Member string `json:"member"`
 	Name   string `json:"name"`
 	Event
 }
 
-// signer makes lines.
+// signer holds the key that signs exported lines.
 type signer struct {
 	key    ed25519.PrivateKey
 	record string
 }
 
-// openSigner reads the key of a record, or makes one.
+// openSigner loads the log's signing key, generating it if it does not exist.
 func openSigner(o Options) (*signer, error) {
 	path := o.FS.PathJoin(o.Dir, keyName)
 	seed, err := seal.ReadFile(o.FS, o.Ring, path)
@@ -49,7 +51,7 @@ func openSigner(o Options) (*signer, error) {
 		return nil, err
 	}
 	if len(seed) != ed25519.SeedSize {
-		return nil, fmt.Errorf("%w: %s holds no key", seal.ErrCorrupt, path)
+		return nil, fmt.Errorf("%w: %s does not contain a valid key", seal.ErrCorrupt, path)
 	}
 	s := &signer{key: ed25519.NewKeyFromSeed(seed)}
 	s.record = hex.EncodeToString(s.public())[:recordDigits]
@@ -60,10 +62,11 @@ func (s *signer) public() ed25519.PublicKey { return s.key.Public().(ed25519.Pub
 
 const recordDigits = 16
 
-// Key returns the public key that proves the lines of this record.
+// Key returns the public key that verifies this log's exported lines.
 func (r *Record) Key() ed25519.PublicKey { return r.signer.public() }
 
-// Line returns an event for another host, without a newline. Only a signed line can be proven there.
+// Line formats an event for export, without a trailing newline. The receiver can verify the line
+// only if signed is true.
 func (r *Record) Line(e Event, signed bool) ([]byte, error) {
 	var out bytes.Buffer
 	enc := json.NewEncoder(&out)
@@ -86,7 +89,8 @@ const (
 	signatureField = `,"sig":"`
 )
 
-// printable escapes what is not printable ASCII in JSON. On its way through syslog, such characters are changed or dropped.
+// printable escapes all characters in JSON text that are not printable ASCII, because syslog may
+// alter or drop them.
 func printable(text []byte) []byte {
 	plain := func(c byte) bool { return c >= ' ' && c <= '~' }
 	clean := true
@@ -112,15 +116,16 @@ func printable(text []byte) []byte {
 	return out
 }
 
-// The errors of ReadLine.
+// Errors returned by ReadLine.
 var (
-	ErrNoLine     = fault.New(fault.Invalid, "there is no signed event in the line")
-	ErrUnknownKey = fault.New(fault.NotFound, "no key for the record of the event")
-	ErrForged     = fault.New(fault.Corrupt, "the signature does not fit the event")
+	ErrNoLine     = fault.New(fault.Invalid, "the line contains no signed event")
+	ErrUnknownKey = fault.New(fault.NotFound, "no public key is known for the event's audit log")
+	ErrForged     = fault.New(fault.Corrupt, "the signature does not match the event")
 )
 
-// ReadLine returns the event in a line of text, which may have something before it, such as the header of syslog. It returns ErrNoLine if
-// there is none, or if its end is missing. key returns the key that belongs to Line.Record, or nil.
+// ReadLine parses and verifies the event in a line of text, ignoring any prefix such as a syslog
+// header. It returns ErrNoLine if the line has no signed event or is truncated. The key function
+// returns the public key for a Line.Record, or nil if the key is unknown.
 func ReadLine(text []byte, key func(record string) ed25519.PublicKey) (l Line, signature []byte, err error) {
 	start := bytes.Index(text, []byte(lineStart))
 	if start < 0 {

@@ -10,23 +10,25 @@ import (
 	"holdfast.dev/holdfast/internal/security/seal"
 )
 
-// ErrRotated means that the record has removed files before a Reader has come to them.
-var ErrRotated = fault.New(fault.Unavailable, "old files of the audit record were removed while they were read").WithHint("read it again")
+// ErrRotated means that rotation removed files before a Reader reached them.
+var ErrRotated = fault.New(fault.Unavailable, "old audit log files were removed during the read").WithHint("retry the read")
 
-// Reader reads the record while it is written, as far as it is durable, and verifies it as Read does. Besides, it notices if the end was cut
-// off, because the Record knows how far it has written. It belongs to one goroutine.
+// Reader reads the durable part of an audit log that is still being written, and verifies it as
+// Read does. It also detects a truncated log, because the Record knows how much it has written. A
+// Reader is not safe for concurrent use.
 type Reader struct {
 	record *Record
 	s      *seal.StreamReader
-	at     seal.PrevSegment   // the end of s that is known
-	next   *seal.StreamReader // the segment after s, once at is where s ends for good
+	at     seal.PrevSegment   // last known end of s
+	next   *seal.StreamReader // the segment after s; set once at is the final end of s
 	files  int
 	events uint64
 	first  uint64
 	last   uint64
 }
 
-// Reader returns a Reader that begins with the file of that number, or with the oldest one if there is none with it. Close it.
+// Reader returns a Reader that starts at the given segment, or at the oldest segment if the given
+// one does not exist. The caller must close the Reader.
 func (r *Record) Reader(segment uint64) (*Reader, error) {
 	for attempt := 0; ; attempt++ {
 		paths, err := list(r.o.FS, r.o.Dir)
@@ -42,7 +44,7 @@ func (r *Record) Reader(segment uint64) (*Reader, error) {
 		}
 		x := &Reader{record: r}
 		x.s, err = r.openSegment(begin)
-		if errors.Is(err, fs.ErrNotExist) && attempt < 10 { // the oldest one was just removed
+		if errors.Is(err, fs.ErrNotExist) && attempt < 10 { // the oldest file was just pruned
 			continue
 		}
 		if err == nil {
@@ -60,14 +62,14 @@ func (r *Record) openSegment(number uint64) (*seal.StreamReader, error) {
 	return seal.OpenStream(r.o.FS, r.o.Ring, r.path(number), false)
 }
 
-// newest returns the end of the durable part of the record, and the number of its last event.
+// newest returns the end of the durable part of the log and the sequence number of its last event.
 func (r *Record) newest() (seal.PrevSegment, uint64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.tail, r.last
 }
 
-// Grown returns a channel that is closed when more of the record is durable than now, or when the record is closed.
+// Grown returns a channel that is closed when more of the log becomes durable or the log is closed.
 func (r *Record) Grown() <-chan struct{} {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -87,23 +89,25 @@ func (r *Record) Closed() bool {
 	return r.ending
 }
 
-// Origin returns the id and the name of the member that writes the record.
+// Origin returns the ID and name of the member that writes the log.
 func (r *Record) Origin() (member, name string) { return r.o.Member, r.o.Name }
 
-// Last returns the number of the newest event.
+// Last returns the sequence number of the newest durable event.
 func (r *Record) Last() uint64 {
 	_, last := r.newest()
 	return last
 }
 
-// Room returns the size of the record, and how large it may grow for subscribers that do not read.
+// Room returns the current size of the log and the size to which it may grow while subscribers lag
+// behind.
 func (r *Record) Room() (size, most int64) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.size + r.tail.EndOffset, r.o.MostBytes
 }
 
-// ReaderFrom returns a Reader that begins with the newest file whose first event is older than what the caller looks for.
+// ReaderFrom returns a Reader that starts at the newest file whose first event satisfies older, or
+// at the oldest file if there is no such file.
 func (r *Record) ReaderFrom(older func(Event) bool) (*Reader, error) {
 	end, _ := r.newest()
 	for number := end.Segment; ; number-- {
@@ -111,7 +115,7 @@ func (r *Record) ReaderFrom(older func(Event) bool) (*Reader, error) {
 		if err != nil {
 			return nil, err
 		}
-		if x.Segment() != number || number <= 1 { // the oldest one
+		if x.Segment() != number || number <= 1 { // reached the oldest file
 			return x, nil
 		}
 		list, err := x.Next()
@@ -127,7 +131,8 @@ func (r *Record) ReaderFrom(older func(Event) bool) (*Reader, error) {
 	}
 }
 
-// Next returns the events that were written together next, or io.EOF if there are none yet; then a later call may return some.
+// Next returns the next batch of events. It returns io.EOF if no more events are available yet, in
+// which case the caller may try again later.
 func (x *Reader) Next() ([]Event, error) {
 	for {
 		frame, _, err := x.s.Next()
@@ -155,7 +160,7 @@ func (x *Reader) Next() ([]Event, error) {
 	}
 }
 
-// take decodes a frame and checks the numbers of its events.
+// take decodes a frame and checks that its sequence numbers are consecutive.
 func (x *Reader) take(frame []byte) (list []Event, err error) {
 	err = decode(frame, func(e Event) error {
 		if x.events > 0 && e.Seq != x.last+1 {
@@ -175,7 +180,8 @@ func (x *Reader) take(frame []byte) (list []Event, err error) {
 	return list, nil
 }
 
-// extend finds out how far x.s may be read. If it is not the newest segment, the next one says so.
+// extend determines how far x.s may be read. If x.s is not the newest segment, its end is recorded
+// in the following segment.
 func (x *Reader) extend() error {
 	end, _ := x.record.newest()
 	number := x.s.Segment()
@@ -189,7 +195,7 @@ func (x *Reader) extend() error {
 		}
 		x.next = next
 		if end = next.Prev(); end.Segment != number {
-			return fmt.Errorf("%w: file %d of the audit record does not follow file %d", seal.ErrTampered, number+1, number)
+			return fmt.Errorf("%w: audit log file %d does not follow file %d", seal.ErrTampered, number+1, number)
 		}
 	}
 	if end == x.at && x.next == nil {
@@ -199,7 +205,8 @@ func (x *Reader) extend() error {
 	return x.s.EndAt(end)
 }
 
-// missing tells whether a file is missing because it was the oldest one, or because somebody has removed it.
+// missing returns the error for a missing file: ErrRotated if rotation removed it, and
+// seal.ErrTampered otherwise.
 func (r *Record) missing(number uint64) error {
 	paths, err := list(r.o.FS, r.o.Dir)
 	if err != nil {
@@ -208,18 +215,18 @@ func (r *Record) missing(number uint64) error {
 	if len(paths) > 0 && numberOf(paths[0]) > number {
 		return ErrRotated
 	}
-	return fmt.Errorf("%w: file %d of the audit record is missing", seal.ErrTampered, number)
+	return fmt.Errorf("%w: audit log file %d is missing", seal.ErrTampered, number)
 }
 
-// Segment returns the number of the file that the last events came from.
+// Segment returns the number of the file that the most recent events were read from.
 func (x *Reader) Segment() uint64 { return x.s.Segment() }
 
-// Report summarizes what was read.
+// Report summarizes the events read so far.
 func (x *Reader) Report() Report {
 	return Report{Files: x.files, Events: x.events, First: x.first, Last: x.last}
 }
 
-// Close closes the files.
+// Close closes the Reader's open files.
 func (x *Reader) Close() error {
 	var errs []error
 	for _, s := range []*seal.StreamReader{x.s, x.next} {

@@ -12,16 +12,16 @@ import (
 	"holdfast.dev/holdfast/internal/security/seal"
 )
 
-// Mark is how far a subscriber has read the record. It is kept over restarts, and files that a subscriber has not read are removed later
-// than others: see Options.MostBytes.
+// Mark is a subscriber's read position in the audit log. It persists across restarts. Files that a
+// subscriber has not read are retained longer; see Options.MaxBytes.
 type Mark struct {
-	Segment  uint64    `json:"segment"` // number of the file with the next event, or of an earlier one
-	Seq      uint64    `json:"seq"`     // number of the last event that was read
+	Segment  uint64    `json:"segment"` // the file that holds the next event, or an earlier file
+	Seq      uint64    `json:"seq"`     // sequence number of the last event read
 	Missed   uint64    `json:"missed,omitempty"`
-	MissedAt time.Time `json:"missedAt,omitzero"` // when events were last found missing because they had been removed
+	MissedAt time.Time `json:"missedAt,omitzero"` // when the subscriber last found that unread events had been removed
 }
 
-// markFile is the content of the file with a mark.
+// markFile is the on-disk form of a Mark.
 type markFile struct {
 	Subscriber string `json:"subscriber"`
 	Mark
@@ -32,7 +32,8 @@ func markPath(o Options, subscriber string) string {
 	return o.FS.PathJoin(o.Dir, fmt.Sprintf("sent-%x", sum[:8]))
 }
 
-// readMarks reads the marks of all subscribers. One that cannot be read begins anew: to get events twice is better than to miss some.
+// readMarks loads the marks of all subscribers. If a mark is unreadable, the subscriber starts from
+// the beginning, because duplicate events are better than missed events.
 func readMarks(o Options) map[string]Mark {
 	marks := map[string]Mark{}
 	for _, name := range o.Subscribers {
@@ -42,7 +43,7 @@ func readMarks(o Options) map[string]Mark {
 			err = json.Unmarshal(data, &f)
 		}
 		if err != nil && !errors.Is(err, fs.ErrNotExist) {
-			o.Logger.Error("how far the audit record was sent cannot be read: it is sent from the beginning", "to", name, "error", err)
+			o.Logger.Error("failed to read the audit log export position; exporting from the beginning", "to", name, "error", err)
 			f = markFile{}
 		}
 		marks[name] = f.Mark
@@ -50,14 +51,15 @@ func readMarks(o Options) map[string]Mark {
 	return marks
 }
 
-// Mark returns how far a subscriber has read.
+// Mark returns a subscriber's read position.
 func (r *Record) Mark(subscriber string) Mark {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	return r.marks[subscriber]
 }
 
-// SetMark stores how far a subscriber has read. It is durable when SetMark returns. Each subscriber calls it from one goroutine.
+// SetMark durably stores a subscriber's read position. It must not be called concurrently for the
+// same subscriber.
 func (r *Record) SetMark(subscriber string, m Mark) error {
 	data, err := json.Marshal(markFile{subscriber, m})
 	if err != nil {
@@ -72,7 +74,7 @@ func (r *Record) SetMark(subscriber string, m Mark) error {
 	return nil
 }
 
-// held returns the number of the oldest file that a subscriber needs.
+// held returns the number of the oldest file that a subscriber still needs.
 func (r *Record) held() uint64 {
 	r.mu.Lock()
 	defer r.mu.Unlock()

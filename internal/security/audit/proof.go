@@ -8,11 +8,13 @@ import (
 	"slices"
 )
 
-// Proof collects signed lines of events and says whether any are missing. The order of the lines does not matter. The zero value with Key is ready.
+// Proof verifies signed event lines, in any order, and reports missing events. The zero value is
+// ready to use once Key is set.
 type Proof struct {
-	// Key returns the key of a record; nil: there is none.
+	// Key returns the public key of an audit log, or nil if the key is unknown.
 	Key func(record string) ed25519.PublicKey
-	// Other counts the lines without a whole signed event. If one was an event, its number is missing.
+	// Other counts the lines that contain no complete signed event. If such a line was an event,
+	// its sequence number shows up as missing.
 	Other int
 
 	records map[string]*proven
@@ -23,26 +25,27 @@ type proven struct {
 	seen   []proofEntry
 }
 
-// proofEntry has the number of an event and the beginning of its signature: the same event has the same signature.
+// proofEntry holds an event's sequence number and a prefix of its signature. Identical events have
+// identical signatures.
 type proofEntry struct{ seq, signature uint64 }
 
-// Span is a range of numbers, both included.
+// Span is an inclusive range of sequence numbers.
 type Span struct{ First, Last uint64 }
 
-// Proven says what is proven of one record.
+// Proven is the verification result for one audit log.
 type Proven struct {
-	Newest   Line // the event with the highest number
+	Newest   Line // the event with the highest sequence number
 	First    uint64
-	Events   uint64 // without repeated ones
-	Repeated uint64 // lines that were there before
+	Events   uint64 // number of events, excluding duplicates
+	Repeated uint64 // number of duplicate lines
 	Missing  []Span
-	Differ   []uint64 // numbers that two different events have
+	Differ   []uint64 // sequence numbers shared by different events
 }
 
-// Whole reports whether no event between the first and the last one is missing, and none is there in two versions.
+// Whole reports whether the events from first to last have no gaps and no conflicting versions.
 func (p Proven) Whole() bool { return len(p.Missing) == 0 && len(p.Differ) == 0 }
 
-// Add checks one line. It returns ErrForged or ErrUnknownKey, or nil.
+// Add verifies one line. It returns ErrForged, ErrUnknownKey or nil.
 func (p *Proof) Add(text []byte) error {
 	l, signature, err := ReadLine(text, p.Key)
 	if errors.Is(err, ErrNoLine) {
@@ -67,7 +70,7 @@ func (p *Proof) Add(text []byte) error {
 	return nil
 }
 
-// Proven returns what the lines prove, for each record.
+// Proven returns the verification result for each audit log seen so far.
 func (p *Proof) Proven() (out []Proven) {
 	for _, r := range p.records {
 		slices.SortFunc(r.seen, func(a, b proofEntry) int {

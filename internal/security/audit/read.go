@@ -13,13 +13,13 @@ import (
 	"holdfast.dev/holdfast/internal/security/seal"
 )
 
-// ErrGap means that events are missing inside the record.
-var ErrGap = fault.New(fault.Corrupt, "events are missing from the audit record")
+// ErrGap means that events are missing from the middle of the audit log.
+var ErrGap = fault.New(fault.Corrupt, "events are missing from the audit log")
 
 // errFrame means that a frame is authentic but malformed.
-var errFrame = fault.New(fault.Corrupt, "malformed frame in the audit record")
+var errFrame = fault.New(fault.Corrupt, "malformed frame in the audit log")
 
-// encode returns a frame with the events, numbered from seq.
+// encode encodes the events as one frame, numbering them from seq.
 func encode(list []Event, seq uint64) ([]byte, error) {
 	out := bytes.NewBuffer([]byte{frameVersion})
 	enc := json.NewEncoder(out) // ends each event with a newline
@@ -71,15 +71,16 @@ func events(s *seal.StreamReader, f func(Event) error) error {
 	}
 }
 
-// Report summarizes what Read has found.
+// Report summarizes the events found by Read.
 type Report struct {
 	Files       int
 	Events      uint64
-	First, Last uint64 // numbers of the events; 0 if there are none
+	First, Last uint64 // sequence numbers; 0 if there are no events
 }
 
-// Read calls f with every event, oldest first, and verifies the chain. It returns an error for a damaged or exchanged file, a file missing
-// from the middle, or a missing event. It does not write anything.
+// Read calls f for every event, oldest first, and verifies the chain. It returns an error if a file
+// is corrupt, has been replaced or is missing from the middle of the chain, or if an event is
+// missing. Read never modifies the log.
 func Read(fs vfs.FS, ring *seal.Keyring, dir string, f func(Event) error) (Report, error) {
 	var report Report
 	paths, err := list(fs, dir)

@@ -13,13 +13,14 @@ import (
 
 const (
 	lookupLimit = time.Second
-	lookupKept  = time.Minute      // an address that matched
-	missKept    = 10 * time.Second // one that did not, or could not be looked up
+	lookupKept  = time.Minute      // cache TTL for an address that matched
+	missKept    = 10 * time.Second // cache TTL for a mismatch or a failed lookup
 	maxLookups  = 1024
 )
 
-// addresses checks that the address of a peer is among the names in its certificate, as etcd does. A certificate without names passes.
-// IP addresses are compared directly. DNS names are compared with the reverse lookup of the address, and then looked up themselves.
+// addresses checks that a peer's address matches a name in its certificate, as etcd does. A
+// certificate without names passes. IP addresses are compared directly. DNS names are first
+// compared with the reverse lookup of the address, and then resolved.
 type addresses struct {
 	resolver Resolver
 	now      func() time.Time
@@ -70,7 +71,8 @@ func (a *addresses) check(ctx context.Context, leaf *x509.Certificate, remote ne
 	return nil
 }
 
-// keep caches k. If the cache is full, it removes outdated lookups, and all of them if that is not enough.
+// keep caches k. If the cache is full, it evicts expired entries, or all entries if that is not
+// enough.
 func (a *addresses) keep(key string, k lookup, now time.Time) {
 	a.mu.Lock()
 	defer a.mu.Unlock()

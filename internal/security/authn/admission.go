@@ -5,8 +5,9 @@ import (
 	"sync"
 )
 
-// admission bounds the connections whose handshake is not finished, in total and per address. More connections wait in a bounded queue,
-// without a goroutine. If the queue is full, a new connection is closed.
+// admission limits the number of concurrent handshakes, in total and per address. Additional
+// connections wait in a bounded queue without using a goroutine. When the queue is full, new
+// connections are closed.
 type admission struct {
 	maxActive, maxPerAddress, maxWaiting int
 
@@ -21,10 +22,10 @@ const (
 	defaultHandshakes = 512
 	defaultPerAddress = 128
 	defaultStrangers  = 512
-	waitingFactor     = 8 // how many connections may wait for each active one
+	waitingFactor     = 8 // queue slots per concurrent handshake
 )
 
-// verdict is what admission decided about a new connection.
+// verdict is the admission decision for a new connection.
 type verdict uint8
 
 const (
@@ -56,7 +57,8 @@ func (a *admission) enter(c *conn) verdict {
 	return refuse
 }
 
-// leave removes c, whose handshake has ended, and returns the next connection to start, if there is one.
+// leave releases the slot of c, whose handshake has finished, and returns the next connection to
+// start, if any.
 func (a *admission) leave(c *conn) *conn {
 	addr := addressOf(c)
 	a.mu.Lock()
@@ -95,7 +97,8 @@ func dec(m map[string]int, key string) {
 	}
 }
 
-// addressOf returns the key for the bound per address: the IPv4 address or the /64 of the IPv6 address; empty for unix sockets.
+// addressOf returns the key for the per-address limit: the IPv4 address, the /64 prefix of an IPv6
+// address, or "" for a Unix socket.
 func addressOf(c net.Conn) string {
 	tcp, ok := c.RemoteAddr().(*net.TCPAddr)
 	if !ok {

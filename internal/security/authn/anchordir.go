@@ -8,8 +8,9 @@ import (
 	"strings"
 )
 
-// filesOf returns the files that a name stands for. DIR/* stands for all files in a directory of CA certificates (Consul's ca_path), without
-// hidden files and subdirectories, which Kubernetes puts into a mounted volume.
+// filesOf expands name to a list of files. DIR/* expands to all files in a directory of CA
+// certificates (Consul's ca_path). Hidden files and subdirectories, which Kubernetes adds to
+// mounted volumes, are skipped.
 func filesOf(name string) ([]string, error) {
 	if filepath.Base(name) != "*" {
 		return []string{name}, nil
@@ -26,7 +27,7 @@ func filesOf(name string) ([]string, error) {
 		}
 	}
 	if len(files) == 0 {
-		return nil, fmt.Errorf("%s: the directory has no CA certificate", dir)
+		return nil, fmt.Errorf("%s: the directory contains no CA certificates", dir)
 	}
 	return files, nil
 }

@@ -1,24 +1,30 @@
-// Package authn turns a connection into a Principal or refuses it. Only this package builds a tls.Config (defaults.go) and reads the
-// certificates that others present. It is one of two packages that create Principals.
+// Package authn authenticates connections, either mapping each to a Principal or rejecting it. It
+// is the only package that builds a tls.Config (see defaults.go) or reads the certificates that
+// peers present, and one of only two packages that create Principals.
 //
-// Job: TLS settings of etcd's flags and of Holdfast's own issued identities; hot reload of certificates, keys, CA bundles
-// and CRLs; verification; gates, which accept connections, bound their handshakes and pass them to the gRPC, web or peer
-// server; scheduling of gRPC's readers, so that one busy connection does not starve the others; the registry of live
-// connections, so that a revocation closes them. Not its job: issuing certificates (ca), rights (policy, core), passwords and
-// tokens (core), serving requests.
+// An Identity holds the TLS settings for one Side, taken from etcd's flags or from certificates
+// that Holdfast issued. It verifies peers and hot-reloads certificates, keys, CA bundles and CRLs.
+// A Gate accepts connections, limits concurrent handshakes, and hands each connection to the gRPC,
+// HTTP or peer server. The Registry tracks live connections so that a revocation can close them.
+// The package also schedules gRPC readers so that one busy connection cannot starve the others.
 //
-// Invariants:
-//   - A certificate is verified only in tls.Config.VerifyConnection, after the size of its chain was checked. Session tickets
-//     are off, so no handshake skips it. VerifyConnection runs before the client has proved that it holds the key, so a
-//     Principal is created only after the handshake.
-//   - A connection is added to the registry before its last check for revocation. So a revocation at the same time is noticed
-//     by the registry or by the check.
-//   - If a reload fails, the last good files stay in use, and the log says what is wrong. A certificate on a revocation list
-//     that was once read stays refused, even if the list becomes unreadable, older or out of date.
-//   - The zero Config, GateOptions and Principal open nothing.
+// Certificates are issued by package certs, permissions are checked by policy and core, and
+// passwords and tokens are handled by core. This package does not serve requests.
 //
-// Lock order: Identity.mu, then Registry.mu. No lock is held while a socket, a file of another identity or a hook is used,
-// except Identity.mu around the files of that identity.
+// The package maintains these invariants:
+//   - Certificates are verified only in tls.Config.VerifyConnection, after the size of the chain
+//     has been checked. Session tickets are disabled, so no handshake skips verification.
+//     VerifyConnection runs before the client has proved possession of its key, so the Principal is
+//     created only after the handshake.
+//   - A connection is added to the registry before its final revocation check. A concurrent
+//     revocation is therefore caught by either the registry or the check.
+//   - If a reload fails, the last valid files remain in use and the error is logged. A certificate
+//     on a loaded CRL remains rejected, even if the CRL becomes unreadable, is replaced by an older
+//     CRL, or expires.
+//   - The zero Config, GateOptions and Principal grant no access.
+//
+// Identity.mu is acquired before Registry.mu. No lock is held while using a socket, a file or a
+// hook, except that Identity.mu is held while that identity's own files are accessed.
 package authn
 
 import (
@@ -34,22 +40,23 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// Side says who connects to a listener or with an identity. It decides about the principals and the words in messages.
+// Side identifies the kind of traffic that a listener or an Identity handles. It determines which
+// principals connections get and how the listener is named in messages.
 type Side uint8
 
-// The sides. The zero value is invalid.
+// Sides. The zero value is invalid.
 const (
 	noSide        Side = iota
 	ClientSide         // data APIs: etcd's client URLs
 	PeerSide           // member to member: etcd's peer URLs
 	MetricsSide        // health and metrics for monitoring
-	PublicSide         // `holdfast server`: what is served without a client certificate; its principals are Nobody
-	SigningSide        // clients that request certificates from a named authority, with a certificate of that authority: their principals have no role
+	PublicSide         // `holdfast server` endpoints that need no client certificate; principals are policy.Nobody
+	SigningSide        // clients that use a named CA's certificate to request certificates from it; principals have no role
 	DiscoverySide      // Consul's HTTP API
-	PKISide            // objects that are signed by themselves, such as revocation lists: in plain text, for everybody; its principals are Nobody
+	PKISide            // signed objects such as CRLs, served publicly in plaintext; principals are policy.Nobody
 )
 
-// String returns the word that messages use.
+// String returns the name of s as used in messages.
 func (s Side) String() string {
 	switch s {
 	case ClientSide:
@@ -71,66 +78,77 @@ func (s Side) String() string {
 	return "no side"
 }
 
-// Config is the TLS of one side: etcd's flags of the same names (with the prefix peer- on the peer side), or Issued.
-// The zero Config is refused.
+// Config is the TLS configuration of one side. Either Issued is set, or the fields correspond to
+// the etcd flags of the same names, prefixed with peer- on the peer side. The zero Config is
+// invalid.
 type Config struct {
 	Side Side
 
-	CertFile, KeyFile             string   // PEM; the certificate of this side's servers
-	ClientCertFile, ClientKeyFile string   // PEM; the certificate for outgoing connections; empty: CertFile and KeyFile
+	CertFile, KeyFile             string   // PEM; the server certificate
+	ClientCertFile, ClientKeyFile string   // PEM; for outgoing connections; defaults to CertFile and KeyFile
 	ClientCertAuth                bool     // require a client certificate, and use its common name as a user name
-	TrustedCAFile                 string   // PEM bundle; without ClientCertAuth it requires a client certificate too, as in etcd
-	MoreCAFiles                   []string // further bundles beside TrustedCAFile
+	TrustedCAFile                 string   // PEM bundle; as in etcd, requires client certificates even without ClientCertAuth
+	MoreCAFiles                   []string // bundles trusted in addition to TrustedCAFile
 	CRLFile                       string   // one or more CRLs, PEM or DER
 	AllowedCNs, AllowedHostnames  []string
 	SkipClientSANVerify           bool // peer side: do not compare a peer's address with its certificate
 
-	AutoTLS         bool          // make a self-signed certificate; ignored, with a warning, when CertFile is set
-	AutoTLSHosts    []string      // the host names and addresses in it
-	AutoTLSValidity time.Duration // zero: one year
-	AutoTLSStore    Store         // where it is kept; required with AutoTLS
+	AutoTLS         bool          // generate a self-signed certificate; ignored with a warning if CertFile is set
+	AutoTLSHosts    []string      // host names and addresses for that certificate
+	AutoTLSValidity time.Duration // defaults to one year
+	AutoTLSStore    Store         // stores the certificate; required with AutoTLS
 
-	CipherSuites         []string // Go's names of TLS 1.2 suites; empty: Go's choice
-	InsecureCipherSuites bool     // accept suites that Go calls insecure, with a warning, as etcd does; otherwise they are refused
-	MinVersion           string   // "TLS1.2" or "TLS1.3"; empty: TLS1.3
-	MaxVersion           string   // the same values; empty: no bound
+	CipherSuites         []string // Go's names for TLS 1.2 suites; empty means Go's defaults
+	InsecureCipherSuites bool     // allow suites that Go considers insecure, with a warning, as etcd does
+	MinVersion           string   // "TLS1.2" or "TLS1.3" (the default)
+	MaxVersion           string   // same values as MinVersion; empty means no limit
 
-	// RootsFile is a PEM bundle that verifies only the servers to which this side connects; clients need no certificate. It
-	// excludes TrustedCAFile, which verifies both.
+	// RootsFile is a PEM bundle that is used only to verify servers, so clients need no
+	// certificate. It is mutually exclusive with TrustedCAFile, which verifies both servers and
+	// clients.
 	RootsFile string
-	// ServerName, if not empty, must be in the certificates of servers, instead of the dialled host. On the peer side it must
-	// also be in the certificates of members that connect. AnyServer accepts every server with a certificate of the CA.
+	// ServerName, if set, is the name that server certificates must contain instead of the dialed
+	// host. On the peer side, the certificates of connecting members must contain it too. AnyServer
+	// accepts any server whose certificate was issued by the CA.
 	ServerName string
 	AnyServer  bool
-	// DialsOnly says that no listener uses this configuration. Weaknesses then says nothing about clients.
+	// DialsOnly indicates that no listener uses this configuration, so Weaknesses omits findings
+	// about clients.
 	DialsOnly bool
-	// RefuseWeak refuses RSA keys under 2048 bits and signatures with SHA-1 or MD5, in the files and in certificates of others.
+	// RefuseWeak rejects RSA keys shorter than 2048 bits and SHA-1 or MD5 signatures, both in local
+	// files and in peer certificates.
 	RefuseWeak bool
-	// Flag returns the name of a setting as the user wrote it, for messages. name is that of etcd's client flag. Nil: etcd's names.
+	// Flag maps the name of an etcd client flag to the setting name that the user wrote, for use in
+	// messages. If nil, etcd's names are used.
 	Flag func(name string) string
 
-	Issued *Issued // an identity from the cluster's own CA; excludes every file above
+	Issued *Issued // identity from the cluster CA; mutually exclusive with the files above
 }
 
-// Issued is an identity in memory, from the cluster's own role issuers.
+// Issued is an in-memory identity issued by the cluster's own role issuers.
 type Issued struct {
 	Cluster uint64
 	Server  Pair // for incoming connections
 	Client  Pair // for outgoing connections; may be empty
-	// Previous, if not empty, replaces Server for clients that have a root in a file: it is below the
-	// root from before a rotation. It is for PublicSide only, and never verifies a client.
+	// Previous, if set, is presented instead of Server to clients that trust a root from a file. It
+	// chains to the root that was in use before a rotation. It applies only to PublicSide and is
+	// never used to verify clients.
 	Previous Pair
 
-	// Issuers are the only issuers that this side accepts, each with the role that its certificates give.
+	// Issuers lists the only issuers that this side accepts, each with the role that its
+	// certificates confer.
 	Issuers []Issuer
-	// Roots verify the servers to which this side connects; empty: the Issuers for RoleMember.
+	// Roots verify the servers that this side connects to. If Roots is empty, the Issuers with
+	// RoleMember are used.
 	Roots []*x509.Certificate
-	// NoClientCert serves without asking for a certificate: PublicSide only.
+	// NoClientCert disables client certificates. It is allowed only on PublicSide.
 	NoClientCert bool
-	// Pinned is for the peer side. It reports whether key (SHA-256 of SubjectPublicKeyInfo) belongs to a current member
-	// according to the replicated state; then its certificate is accepted even if it has expired. Nil: never.
+	// Pinned reports whether the replicated state lists key (the SHA-256 of a SubjectPublicKeyInfo)
+	// as belonging to a current member. If so, the member's certificate is accepted even after it
+	// expires. Pinned applies to the peer side. If it is nil, no key is pinned.
 	Pinned func(member uint64, key [32]byte) bool
-	// Retired are issuers of members that sign nothing any more, and roots. A pinned key is accepted with a certificate of theirs too.
+	// Retired lists roots and member issuers that no longer sign certificates. Their certificates
+	// are still accepted for pinned keys.
 	Retired []*x509.Certificate
 }
 
@@ -140,43 +158,48 @@ type Pair struct {
 	Key   crypto.Signer
 }
 
-// Issuer is an issuing certificate and the role of the certificates that it has issued.
+// Issuer is a CA certificate together with the role conferred by the certificates that it issues.
 type Issuer struct {
 	Certificate *x509.Certificate
 	Role        policy.Role
 }
 
-// Store keeps the certificates of auto-tls. Names are short file names; the content is PEM and includes the private key.
+// Store persists auto-tls certificates. Names are short file names. The content is PEM and includes
+// the private key.
 type Store interface {
-	// Load returns what Save stored under name, or an error that is fs.ErrNotExist.
+	// Load returns the data saved under name. If there is none, the error matches fs.ErrNotExist.
 	Load(name string) ([]byte, error)
 	Save(name string, pem []byte) error
 }
 
-// Resolver looks up names for the peer address check; *net.Resolver is one.
+// Resolver performs DNS lookups for the peer address check. *net.Resolver implements it.
 type Resolver interface {
 	LookupAddr(ctx context.Context, addr string) ([]string, error)
 	LookupHost(ctx context.Context, host string) ([]string, error)
 }
 
-// Env is the outside world of an Identity. All fields but Revoked, Dismissed and Resolver are required.
+// Env holds the external dependencies of an Identity. Now, Rand, Log and Registry are required.
 type Env struct {
 	Now      func() time.Time
 	Rand     io.Reader
 	Log      *slog.Logger
 	Registry *Registry
 	Resolver Resolver // required on the peer side when addresses are checked
-	// Revoked is called for each certificate of an accepted chain except the anchor, after the connection was added to the
-	// registry. It should be one point read. An error refuses the connection. Nil: the cluster has no revocations.
+	// Revoked is called for each certificate of an accepted chain except the trust anchor, after
+	// the connection has been added to the registry. It should cost a single point read. An error
+	// rejects the connection. Nil means that the cluster has no revocations.
 	Revoked func(policy.Certificate) (bool, error)
-	// Dismissed reports whether a member was removed from the cluster. Its certificates are revoked; on the peer side its connection is
-	// handed on all the same, as nobody's (Live.Dismissed), so that it can be told. Nil: nobody is told.
+	// Dismissed reports whether a member has been removed from the cluster. Although its
+	// certificates are revoked, its peer connection is still passed on, without a principal (see
+	// Live.Removed), so that the member can be notified of its removal. If nil, removed members are
+	// not notified.
 	Dismissed func(member uint64) bool
-	// Accepted, if not nil, is called for each incoming connection with a client's certificate. It must not block.
+	// Accepted, if not nil, is called for each incoming connection that presents a client
+	// certificate. It must not block.
 	Accepted func(policy.Certificate)
 }
 
-// ErrConfig is in the chain of every error about an invalid Config.
+// ErrConfig is wrapped by every error about an invalid Config.
 var ErrConfig = errors.New("TLS configuration")
 
 // ErrWeakSignature means that a certificate in a file is signed with SHA-1 or MD5.

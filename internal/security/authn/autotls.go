@@ -17,9 +17,10 @@ import (
 	"holdfast.dev/holdfast/internal/security/pemfile"
 )
 
-// loadSelfSigned returns the certificate of auto-tls. It uses the stored one while it is in the first two thirds of its life and names
-// every host, and otherwise makes a new one. If the new one cannot be stored, it uses the old one while that is valid, and returns the
-// error too.
+// loadSelfSigned returns the auto-tls certificate. It reuses the stored certificate if that is
+// within the first two thirds of its lifetime and covers every host. Otherwise it generates and
+// stores a new certificate. If that fails, it returns an error, and a running Identity keeps its
+// current certificate.
 func (i *Identity) loadSelfSigned(now time.Time) (pair tls.Certificate, changed bool, err error) {
 	store, name := i.config.AutoTLSStore, i.config.Side.String()+"-auto-tls.pem"
 	kept, loadErr := i.keptSelfSigned(store, name)
@@ -36,7 +37,7 @@ func (i *Identity) loadSelfSigned(now time.Time) (pair tls.Certificate, changed 
 		}
 	}
 	if err != nil {
-		return tls.Certificate{}, false, fmt.Errorf("make the auto-tls certificate: %w", err)
+		return tls.Certificate{}, false, fmt.Errorf("generate the auto-tls certificate: %w", err)
 	}
 	i.env.Log.Warn("automatically generate certificates", "side", i.config.Side.String(),
 		"certificate-validity-bound-not-after", pair.Leaf.NotAfter)
@@ -51,12 +52,12 @@ func (i *Identity) keptSelfSigned(store Store, name string) (tls.Certificate, er
 	return pemfile.KeyPair(data, data)
 }
 
-// renewAt returns when a certificate should be renewed: after two thirds of its life.
+// renewAt returns the time to renew c, which is after two thirds of its lifetime.
 func renewAt(c *x509.Certificate) time.Time {
 	return c.NotBefore.Add(c.NotAfter.Sub(c.NotBefore) / 3 * 2)
 }
 
-// coversHosts reports whether c names every host.
+// coversHosts reports whether c lists all of hosts.
 func coversHosts(c *x509.Certificate, hosts []string) bool {
 	return !slices.ContainsFunc(hosts, func(h string) bool {
 		if ip := net.ParseIP(h); ip != nil {
@@ -66,7 +67,8 @@ func coversHosts(c *x509.Certificate, hosts []string) bool {
 	})
 }
 
-// selfSign makes a self-signed certificate for servers and clients, which is no CA. It returns the certificate and its key as PEM.
+// selfSign generates a self-signed, non-CA certificate for server and client use. It returns the
+// certificate and its key as PEM.
 func (i *Identity) selfSign(now time.Time) ([]byte, error) {
 	key, err := certs.GenerateKey(i.env.Rand)
 	if err != nil {

@@ -8,31 +8,31 @@ import (
 	"sync/atomic"
 )
 
-// conn is the socket below every accepted or dialled connection. Until the handshake is over, one goroutine owns it. After that, live,
-// chain and identity do not change.
+// conn wraps the socket of every accepted or dialed connection. A single goroutine owns it until
+// the handshake completes. After that, live, chain and identity are immutable.
 type conn struct {
 	net.Conn
 	registry *Registry
 	closed   atomic.Bool
-	ended    func() // if not nil, called once when it is closed
+	ended    func() // if not nil, called once on Close
 
-	head   []byte // read by sniff, not returned by Read yet
-	budget int    // bytes that may still be read before the handshake is over; negative: no bound
+	head   []byte // bytes read by sniff and not yet returned by Read
+	budget int    // bytes that the handshake may still read; negative means unlimited
 	out    records
 
 	live       Live
-	chain      []*x509.Certificate // verified, leaf first, ends with the anchor; nil without a certificate
+	chain      []*x509.Certificate // verified chain from leaf to anchor; nil without a certificate
 	identity   *Identity           // the identity that verified chain
-	shown      *x509.Certificate   // of a client of the public side that has its key; not verified
-	late       bool                // see proof
-	cluster    uint64              // the cluster in a peer certificate of Holdfast's own member issuer
+	shown      *x509.Certificate   // unverified certificate of a public-side client, which has proved possession of the key
+	late       bool                // see verifiedPeer.late
+	cluster    uint64              // cluster ID from a peer certificate issued by Holdfast's member issuer
 	encrypted  bool
-	serverName string // what the client asked for (SNI)
+	serverName string // server name requested by the client (SNI)
 }
 
 var errHandshakeTooLong = errors.New("the handshake has more bytes than allowed")
 
-// Read first returns the bytes that sniff has read.
+// Read returns any bytes buffered by sniff before reading from the socket.
 func (c *conn) Read(b []byte) (int, error) {
 	if len(c.head) > 0 {
 		n := copy(b, c.head)
@@ -52,7 +52,7 @@ func (c *conn) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// Write writes to the socket, unless records are being gathered.
+// Write writes to the socket, or buffers b while TLS records are being coalesced.
 func (c *conn) Write(b []byte) (int, error) { return c.out.write(c.Conn, b) }
 
 // Close closes the socket and removes the connection from the registry.
@@ -68,10 +68,10 @@ func (c *conn) Close() error {
 	return err
 }
 
-// Closed reports whether the connection has been closed by this end.
+// Closed reports whether the connection has been closed locally.
 func (c *conn) Closed() bool { return c.closed.Load() }
 
-// underlying returns the conn below a connection that was passed to a server.
+// underlying returns the conn beneath a connection that was passed to a server.
 func underlying(c net.Conn) (*conn, bool) {
 	if t, ok := c.(*tls.Conn); ok {
 		c = t.NetConn()
@@ -80,7 +80,8 @@ func underlying(c net.Conn) (*conn, bool) {
 	return own, ok
 }
 
-// Inspect describes a connection that a gate has accepted or Dial has made; ok is false for any other.
+// Inspect describes a connection accepted by a gate or opened by Dial. It returns false for any
+// other connection.
 func Inspect(c net.Conn) (Live, bool) {
 	own, ok := underlying(c)
 	if !ok {
@@ -89,8 +90,9 @@ func Inspect(c net.Conn) (Live, bool) {
 	return own.live, true
 }
 
-// PeerIdentity returns the cluster and member ids that the other end has proved with a certificate of the cluster's own member issuer.
-// ok is false for every other connection: etcd's peer certificates, auto-tls and plain text prove no id.
+// PeerIdentity returns the cluster and member IDs that the peer proved with a certificate from the
+// cluster's member issuer. ok is false for all other connections, because etcd peer certificates,
+// auto-tls and plaintext do not prove an ID.
 func PeerIdentity(c net.Conn) (cluster, member uint64, ok bool) {
 	own, found := underlying(c)
 	if !found || own.live.Member == 0 {
@@ -99,7 +101,8 @@ func PeerIdentity(c net.Conn) (cluster, member uint64, ok bool) {
 	return own.cluster, own.live.Member, true
 }
 
-// Unrenewed reports whether the other end is a member that has shown an expired certificate, and the log has no newer key of it yet.
+// Unrenewed reports whether the peer is a member that presented an expired certificate and has no
+// newer key in the Raft log yet.
 func Unrenewed(c net.Conn) bool {
 	own, ok := underlying(c)
 	return ok && own.live.Expired && own.identity.current.Load().pinned(own.chain[0])

@@ -13,11 +13,12 @@ import (
 	"holdfast.dev/holdfast/internal/security/pemfile"
 )
 
-// revocations are the CRLs of one file. Policy:
-//   - a list applies to a certificate only if the key that issued the certificate has also signed the list;
-//   - after its nextUpdate a list still applies, and the log has a warning;
-//   - a list does not replace a newer one, by CRL number and date, that is in use (mergeNewer);
-//   - a delta list adds to the full one; an entry "remove from CRL" revokes nothing; an indirect list is not used.
+// revocations holds the CRLs from one file. The following rules apply:
+//   - A CRL applies to a certificate only if the same key signed both.
+//   - A CRL still applies after its nextUpdate, but a warning is logged.
+//   - A CRL never replaces a loaded CRL that is newer by number and date (see mergeNewer).
+//   - A delta CRL adds to the full CRL, and a removeFromCRL entry revokes nothing.
+//   - Indirect CRLs are not supported.
 type revocations struct {
 	lists []*revocationList
 }
@@ -27,7 +28,7 @@ type revocationList struct {
 	serials map[string]struct{} // big-endian bytes
 
 	mu     sync.Mutex
-	signed map[string]bool // by the KeyDigest of an issuer: whether its key signed this list
+	signed map[string]bool // whether an issuer signed this CRL, keyed by KeyDigest
 }
 
 const (
@@ -35,14 +36,14 @@ const (
 	maxCRLs             = 256
 )
 
-// parseRevocations reads CRLs: one in DER, or any number in PEM.
+// parseRevocations parses a single DER CRL or any number of PEM CRLs.
 func parseRevocations(data []byte) (*revocations, error) {
 	blocks, err := pemfile.Find(data, pemfile.RevocationList, pemfile.Known)
 	if err != nil {
 		return nil, err
 	}
 	if len(blocks) > maxCRLs {
-		return nil, fmt.Errorf("%d CRLs; %d are read at most", len(blocks), maxCRLs)
+		return nil, fmt.Errorf("found %d CRLs; the limit is %d", len(blocks), maxCRLs)
 	}
 	var r revocations
 	for i, b := range blocks {
@@ -58,17 +59,17 @@ func parseRevocations(data []byte) (*revocations, error) {
 func parseList(der []byte) (*revocationList, error) {
 	list, err := x509.ParseRevocationList(der)
 	if err != nil && strings.Contains(err.Error(), "unsupported crl version") {
-		return nil, fmt.Errorf("%w: it has to be version 2, which openssl ca makes with a crlnumber file in its configuration", err)
+		return nil, fmt.Errorf("%w: the CRL must be version 2, which openssl ca creates if its configuration names a crlnumber file", err)
 	}
 	if err != nil {
 		return nil, err
 	}
 	for _, e := range list.Extensions {
 		if e.Critical && !e.Id.Equal(asn1.ObjectIdentifier{2, 5, 29, 27}) && !e.Id.Equal(asn1.ObjectIdentifier{2, 5, 29, 28}) {
-			return nil, fmt.Errorf("critical extension %s is not understood", e.Id)
+			return nil, fmt.Errorf("unsupported critical extension %s", e.Id)
 		}
 		if e.Id.Equal(asn1.ObjectIdentifier{2, 5, 29, 28}) && indirect(e.Value) {
-			return nil, errors.New("an indirect CRL (certificates of other issuers) is not supported")
+			return nil, errors.New("indirect CRLs (which list certificates of other issuers) are not supported")
 		}
 	}
 	l := &revocationList{list: list, serials: make(map[string]struct{}, len(list.RevokedCertificateEntries)), signed: map[string]bool{}}
@@ -77,11 +78,12 @@ func parseList(der []byte) (*revocationList, error) {
 			l.serials[string(e.SerialNumber.Bytes())] = struct{}{}
 		}
 	}
-	list.RevokedCertificateEntries, list.Raw = nil, nil // a list may have millions of entries; only the serial numbers are needed
+	list.RevokedCertificateEntries, list.Raw = nil, nil // a CRL may have millions of entries; only the serial numbers are needed
 	return l, nil
 }
 
-// indirect reads the indirectCRL flag of an IssuingDistributionPoint; one that cannot be read counts as indirect.
+// indirect returns the indirectCRL flag of an IssuingDistributionPoint. An unparsable extension is
+// treated as indirect.
 func indirect(value []byte) bool {
 	var point struct {
 		Name       asn1.RawValue  `asn1:"optional,tag:0"`
@@ -95,7 +97,8 @@ func indirect(value []byte) bool {
 	return err != nil || point.Indirect
 }
 
-// by reports whether issuer signed l. The issuer does not need the cRLSign usage: a list can only make the checks stricter.
+// by reports whether issuer signed l. The issuer does not need the cRLSign usage, because a CRL can
+// only make verification stricter.
 func (l *revocationList) by(issuer *x509.Certificate) bool {
 	if !certs.SameName(l.list.RawIssuer, issuer.RawSubject) {
 		return false
@@ -106,20 +109,21 @@ func (l *revocationList) by(issuer *x509.Certificate) bool {
 	ok, known := l.signed[key]
 	if !known {
 		ok = issuer.CheckSignature(l.list.SignatureAlgorithm, l.list.RawTBSRevocationList, l.list.Signature) == nil
-		if len(l.signed) < 16 { // a rotation has far fewer keys with the same name
+		if len(l.signed) < 16 { // bound the cache; a rotation involves far fewer keys per name
 			l.signed[key] = ok
 		}
 	}
 	return ok
 }
 
-// revoked returns the certificate of chain (leaf first, each followed by its issuer) that a list names, or nil.
+// revoked returns the first certificate in chain that is listed on a CRL, or nil. The chain starts
+// with the leaf, and each certificate is followed by its issuer.
 func (r *revocations) revoked(chain []*x509.Certificate) *x509.Certificate {
 	if r == nil {
 		return nil
 	}
 	for i, c := range chain {
-		issuer := c // only an anchor's own list can revoke it
+		issuer := c // an anchor can be revoked only by its own CRL
 		if i+1 < len(chain) {
 			issuer = chain[i+1]
 		}
@@ -132,7 +136,7 @@ func (r *revocations) revoked(chain []*x509.Certificate) *x509.Certificate {
 	return nil
 }
 
-// complaints lists the problems of the lists with respect to the CAs of the bundle, for the log and for status.
+// complaints checks the CRLs against the CA bundle and returns warnings for the log and for status.
 func (r *revocations) complaints(anchors []*x509.Certificate, now time.Time) []string {
 	if r == nil {
 		return nil
@@ -147,18 +151,19 @@ func (r *revocations) complaints(anchors []*x509.Certificate, now time.Time) []s
 		switch {
 		case named && !signed:
 			out = append(out, fmt.Sprintf("the CRL of %q is ignored: it is not signed by the CA of that name", l.list.Issuer))
-		case !named && len(l.serials) > 0: // an empty list, such as that of a root, has no effect anyway
-			out = append(out, fmt.Sprintf("the CRL of %q has no CA in the bundle: it counts only for certificates that bring that issuer along", l.list.Issuer))
+		case !named && len(l.serials) > 0: // an empty CRL, such as a root's, has no effect anyway
+			out = append(out, fmt.Sprintf("the CRL of %q has no CA in the bundle: it applies only to certificates that are presented together with that issuer", l.list.Issuer))
 		}
 		if end := l.list.NextUpdate; !end.IsZero() && now.After(end) {
-			out = append(out, fmt.Sprintf("the CRL of %q was to be renewed by %s: what it lists stays refused, later revocations are unknown",
+			out = append(out, fmt.Sprintf("the CRL of %q expired at %s: the certificates on it are still rejected, but later revocations are unknown",
 				l.list.Issuer, end.UTC().Format(time.RFC3339)))
 		}
 	}
 	return out
 }
 
-// mergeNewer returns the lists of next. Where old has a newer list of the same signer, it keeps that one and adds a note for the log.
+// mergeNewer returns the CRLs of next. If old has a newer CRL from the same signer, mergeNewer
+// keeps that CRL instead and returns a note for the log.
 func mergeNewer(old, next *revocations, anchors []*x509.Certificate) (*revocations, []string) {
 	if old == nil || next == nil {
 		return next, nil
@@ -169,14 +174,15 @@ func mergeNewer(old, next *revocations, anchors []*x509.Certificate) (*revocatio
 		for _, o := range old.lists {
 			if sameSigner(o, n, anchors) && older(n.list, o.list) {
 				n, merged.lists[i] = o, o
-				notes = append(notes, fmt.Sprintf("the CRL of %q is older than the one in force, which stays", n.list.Issuer))
+				notes = append(notes, fmt.Sprintf("the CRL of %q is older than the loaded CRL, which remains in effect", n.list.Issuer))
 			}
 		}
 	}
 	return merged, notes
 }
 
-// sameSigner reports whether two lists are of the same issuer, by name, scope and, if the bundle has it, key.
+// sameSigner reports whether two CRLs have the same issuer name and scope and are signed by the
+// same CA in the bundle.
 func sameSigner(a, b *revocationList, anchors []*x509.Certificate) bool {
 	if !certs.SameName(a.list.RawIssuer, b.list.RawIssuer) || delta(a.list) != delta(b.list) {
 		return false
@@ -198,8 +204,9 @@ func delta(l *x509.RevocationList) bool {
 	return false
 }
 
-// older reports whether a is older than the other list: neither its number nor its date is greater. A CA that has lost its counter
-// starts again with a low number and today's date, and such a list counts as newer.
+// older reports whether the first CRL is older than the second, meaning that its number or date is
+// lower and neither is higher. A CA that has lost its counter restarts with a low number and the
+// current date, so such a CRL is not considered older.
 func older(a, than *x509.RevocationList) bool {
 	number := 0
 	if a.Number != nil && than.Number != nil {

@@ -5,25 +5,26 @@ import (
 	"time"
 )
 
-// This file holds every tls.Config of Holdfast. Fields that are not set have Go's default on purpose: key exchange with X25519MLKEM768
-// if the client supports it, and Go's order of cipher suites.
+// This file defines every tls.Config in Holdfast. Unset fields deliberately keep Go's defaults:
+// X25519MLKEM768 key exchange if the client supports it, and Go's cipher suite order.
 
 const (
 	// PeerProtocol is the ALPN name of Holdfast's peer transport.
 	PeerProtocol = "holdfast-peer/1"
-	// AgentProtocol is the ALPN name of the RPC of agents without state (package agentapi).
+	// AgentProtocol is the ALPN name of the RPC used by stateless agents (package agentapi).
 	AgentProtocol = "holdfast-agent/1"
 
 	protocolH2   = "h2"
 	protocolHTTP = "http/1.1"
 
 	handshakeLimit = 10 * time.Second
-	// handshakeBytes bounds the bytes that the other end may send in one handshake. A post-quantum ClientHello has about 2 KB, a chain of four RSA
-	// certificates about 8 KB.
+	// handshakeBytes limits how much the peer may send during a handshake. A post-quantum
+	// ClientHello is about 2 KB, and a chain of four RSA certificates is about 8 KB.
 	handshakeBytes = 96 << 10
-	// Bounds that are checked before a chain is verified: the verification of crafted chains takes quadratic time (golang/go#78282).
+	// These limits are checked before a chain is verified, because verifying a crafted chain takes
+	// quadratic time (golang/go#78282).
 	maxChainCertificates = 8
-	// maxPublicCertificates is for servers that also show the roots and issuers before the present ones.
+	// maxPublicCertificates applies to servers that also present their previous roots and issuers.
 	maxPublicCertificates = 12
 	maxChainBytes         = 64 << 10
 	maxChainNames         = 1024 // subject alternative names and name constraints, summed over the chain
@@ -48,8 +49,9 @@ func serverConfig(now func() time.Time, s settings, m *material, protocols []str
 	}
 }
 
-// clientConfig builds the configuration of one outgoing connection. verify, as VerifyConnection, replaces Go's own verification, which
-// would run before the size of the chain was checked, and would not see reloaded files.
+// clientConfig builds the configuration of one outgoing connection. verify is installed as
+// VerifyConnection and replaces Go's built-in verification, which would run before the chain size
+// check and would not see reloaded files.
 func clientConfig(now func() time.Time, s settings, m *material, verify func(tls.ConnectionState) error) *tls.Config {
 	c := &tls.Config{
 		Time:                   now,
@@ -62,7 +64,8 @@ func clientConfig(now func() time.Time, s settings, m *material, verify func(tls
 		SessionTicketsDisabled: true,
 	}
 	if m.issued != nil && len(m.client) > 0 {
-		// Also to a member that does not list its issuer any more: this one's key may be known there.
+		// Send the certificate even if the peer no longer lists its issuer, because the peer may
+		// have pinned the key.
 		c.GetClientCertificate = func(*tls.CertificateRequestInfo) (*tls.Certificate, error) { return &m.client[0], nil }
 	}
 	return c
@@ -74,8 +77,8 @@ func helloConfig(now func() time.Time, choose func(*tls.ClientHelloInfo) (*tls.C
 	return &tls.Config{Time: now, MinVersion: tls.VersionTLS12, GetConfigForClient: choose, SessionTicketsDisabled: true}
 }
 
-// foreignConfig returns the base of a configuration for servers outside the cluster. The caller sets the server's name, and Go's own
-// verification is used. skip switches it off.
+// foreignConfig returns a base configuration for connecting to servers outside the cluster. The
+// caller sets the server name. Go's built-in verification is used unless skip is true.
 func foreignConfig(now func() time.Time, skip bool) *tls.Config {
 	return &tls.Config{Time: now, MinVersion: tls.VersionTLS12, InsecureSkipVerify: skip, SessionTicketsDisabled: true}
 }

@@ -10,17 +10,19 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// Target describes the other end of an outgoing connection and what its certificate has to prove.
+// Target describes the server of an outgoing connection and what its certificate must prove.
 type Target struct {
-	Network string // "tcp" or "unix"; empty: "tcp"
-	Host    string // name or address that must be in its certificate; ignored if Member is set
-	// Member is the id that its certificate must have, if the cluster's own CA issued this side's identity. 0: any.
+	Network string // "tcp" (the default) or "unix"
+	Host    string // name or address that the certificate must contain; ignored if Member is set
+	// Member is the member ID that the certificate must contain if this side's identity was issued
+	// by the cluster CA. 0 accepts any member.
 	Member    uint64
 	Protocols []string // ALPN, in order of preference
 }
 
-// Dial connects to address and authenticates both ends. The connection is in the registry, so it is closed if the other end's
-// certificate is revoked. If dialer is nil, Dial uses a zero net.Dialer.
+// Dial connects to address with mutual authentication. The connection is added to the registry, so
+// it is closed if the server's certificate is revoked. If dialer is nil, Dial uses a zero
+// net.Dialer.
 func (i *Identity) Dial(ctx context.Context, dialer *net.Dialer, address string, t Target) (net.Conn, error) {
 	if dialer == nil {
 		dialer = &net.Dialer{}
@@ -50,7 +52,7 @@ func (i *Identity) Dial(ctx context.Context, dialer *net.Dialer, address string,
 	return secured, nil
 }
 
-// secure does the handshake of an outgoing connection.
+// secure performs the handshake for an outgoing connection.
 func (i *Identity) secure(ctx context.Context, c *conn, t Target) (net.Conn, error) {
 	var p *proof
 	config := clientConfig(i.env.Now, i.settings, i.fresh(), func(cs tls.ConnectionState) error {
@@ -65,7 +67,7 @@ func (i *Identity) secure(ctx context.Context, c *conn, t Target) (net.Conn, err
 	}
 	c.budget = -1
 	c.live = Live{Side: i.config.Side, Outbound: true, Remote: c.RemoteAddr()}
-	if p == nil { // auto-tls: encrypted, but the peer is not authenticated, as Weaknesses says
+	if p == nil { // auto-tls: encrypted but not authenticated, as reported by Weaknesses
 		if i.config.Side == PeerSide {
 			c.live.Principal = unauthenticatedPeer()
 		}
@@ -84,7 +86,8 @@ func (i *Identity) secure(ctx context.Context, c *conn, t Target) (net.Conn, err
 	return secured, i.revoked(p)
 }
 
-// verifyServer is the VerifyConnection of outgoing connections. With auto-tls and no CA it accepts any server.
+// verifyServer implements VerifyConnection for outgoing connections. With auto-tls and no CA, it
+// accepts any server.
 func (i *Identity) verifyServer(cs tls.ConnectionState, t Target) (*proof, error) {
 	if i.config.selfSigned() && i.config.TrustedCAFile == "" {
 		return nil, nil

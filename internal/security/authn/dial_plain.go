@@ -5,14 +5,15 @@ import (
 	"net"
 )
 
-// PlainTarget is the other end of an outgoing connection in the clear.
+// PlainTarget describes the server of an outgoing plaintext connection.
 type PlainTarget struct {
 	Network, Address string // "tcp" with host:port, or "unix" with a path
 	Registry         *Registry
 }
 
-// DialPlain connects to a peer without TLS, as `holdfast etcd` does for http peer URLs. Neither end is authenticated: every server at
-// that address is taken for a member. The status of such a cluster says so.
+// DialPlain connects to a peer without TLS, as `holdfast etcd` does for http peer URLs. Neither end
+// is authenticated, so any server at that address is treated as a member. The cluster's status
+// reports this as an insecure setting.
 func DialPlain(ctx context.Context, dialer *net.Dialer, t PlainTarget) (net.Conn, error) {
 	if dialer == nil {
 		dialer = &net.Dialer{}

@@ -277,14 +277,14 @@ func TestWeaknesses(t *testing.T) {
 	bad.CipherSuites, bad.InsecureCipherSuites = []string{"TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256", "TLS_RSA_WITH_3DES_EDE_CBC_SHA"}, true
 	bad.TrustedCAFile, bad.ClientCertAuth = "", false
 	text := strings.Join(l.identity(bad).Weaknesses(), "\n")
-	for _, want := range []string{"TLS 1.2 is accepted", "TLS 1.3 is switched off", `["TLS_RSA_WITH_3DES_EDE_CBC_SHA"]`, "clients show no certificate"} {
+	for _, want := range []string{"TLS 1.2 is accepted", "TLS 1.3 is disabled", `["TLS_RSA_WITH_3DES_EDE_CBC_SHA"]`, "clients present no certificate"} {
 		if !strings.Contains(text, want) {
 			t.Errorf("%q is not said in:\n%s", want, text)
 		}
 	}
-	l.log.await(t, "cipher suites that are known to be weak were asked for")
+	l.log.await(t, "cipher suites with known weaknesses are enabled")
 	bad.DialsOnly = true
-	if text := strings.Join(l.identity(bad).Weaknesses(), "\n"); strings.Contains(text, "show no certificate") {
+	if text := strings.Join(l.identity(bad).Weaknesses(), "\n"); strings.Contains(text, "present no certificate") {
 		t.Errorf("nobody connects, and yet:\n%s", text)
 	}
 	if w := l.stand(GateOptions{Plain: true}).Weaknesses(); len(w) != 1 || !strings.Contains(w[0], "plain text") {
@@ -296,14 +296,14 @@ func TestWeaknesses(t *testing.T) {
 func TestPlainSides(t *testing.T) {
 	l := newLab(t)
 	for side, want := range map[Side]string{
-		ClientSide: "reads and changes everything", DiscoverySide: "reads and changes everything", PeerSide: "is root, and anyone on the way reads and changes everything",
-		MetricsSide: "nothing in the cluster can be changed",
+		ClientSide: "read and modify all traffic", DiscoverySide: "read and modify all traffic", PeerSide: "is root, and an attacker on the network can read and modify all traffic",
+		MetricsSide: "cannot change the cluster",
 	} {
 		w := l.stand(GateOptions{Side: side, Plain: true, Routes: ServeWeb}).Weaknesses()
-		if len(w) != 1 || !strings.HasPrefix(w[0], side.String()+" side: 127.0.0.1:") || !strings.Contains(w[0], "is plain text: ") || !strings.Contains(w[0], want) {
+		if len(w) != 1 || !strings.HasPrefix(w[0], side.String()+" side: 127.0.0.1:") || !strings.Contains(w[0], "uses plain text: ") || !strings.Contains(w[0], want) {
 			t.Errorf("%s: %q, want %q", side, w, want)
 		}
-		if side == MetricsSide && strings.Contains(w[0], "changes everything") {
+		if side == MetricsSide && strings.Contains(w[0], "modify all traffic") {
 			t.Errorf("nobody can change everything with metrics: %q", w)
 		}
 	}
@@ -311,7 +311,7 @@ func TestPlainSides(t *testing.T) {
 	if err != nil {
 		t.Fatal(err)
 	}
-	if w := l.standOn(socket, GateOptions{Plain: true}).Weaknesses(); len(w) != 1 || strings.Contains(w[0], "on the way") || !strings.Contains(w[0], "open this socket") {
+	if w := l.standOn(socket, GateOptions{Plain: true}).Weaknesses(); len(w) != 1 || strings.Contains(w[0], "on the network") || !strings.Contains(w[0], "open this socket") {
 		t.Errorf("a unix socket: %q", w)
 	}
 }

@@ -46,7 +46,7 @@ func TestCloseExpired(t *testing.T) {
 	remain(time.Hour+time.Second, 1)
 	mustEnd(t, earlyEnded)
 	mustEnd(t, streamEnded)
-	if log := l.log.String(); strings.Count(log, "closed the connections of an expired certificate") != 1 || !strings.Contains(log, "CN=early") {
+	if log := l.log.String(); strings.Count(log, "closed the connections that used an expired certificate") != 1 || !strings.Contains(log, "CN=early") {
 		t.Errorf("want one line for the certificate:\n%s", log)
 	}
 	if s.get(t, early, false).err == nil {

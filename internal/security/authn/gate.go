@@ -15,11 +15,12 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// Routes says what is served behind a gate.
+// Routes is the set of protocols served behind a gate.
 type Routes uint8
 
-// The routes. A gate serves either gRPC, web or both, or the peer transport, alone or with a web route or the agents' RPC, or whatever the
-// clients speak over TLS (ServeStream).
+// Routes that a gate can serve. The valid combinations are gRPC, HTTP or both; the peer transport,
+// optionally with either HTTP or the agent RPC; and ServeStream alone, which accepts any protocol
+// over TLS.
 const (
 	ServeGRPC Routes = 1 << iota
 	ServeWeb
@@ -28,42 +29,47 @@ const (
 	ServeStream
 )
 
-// GateOptions describe one listening socket. The zero value is invalid.
+// GateOptions describes one listening socket. The zero value is invalid.
 type GateOptions struct {
 	Side   Side
 	Routes Routes
-	TLS    *Identity // nil: no TLS on this socket
-	Plain  bool      // serve plain text; if TLS is set too, the first byte of a connection decides
-	// Open is for `holdfast etcd`: a client without a certificate is Anonymous instead of Nobody, so it has all rights while
-	// authentication is off, as in etcd. On the peer side every connection that is accepted counts as a member.
+	TLS    *Identity // nil disables TLS on this socket
+	Plain  bool      // accept plaintext; if TLS is also set, the first byte of a connection selects the mode
+	// Open is set by `holdfast etcd`. A client without a certificate is then policy.Anonymous
+	// instead of policy.Nobody, so it has all permissions while authentication is disabled, as in
+	// etcd. On the peer side, every accepted connection is treated as a member.
 	Open bool
-	// Asks is for the public side. It reports whether a client is asked for a certificate, which it may show or not. Nobody verifies it here, and it
-	// gives no principal: see ShownFromContext. Nil: never.
+	// Asks reports whether to request an optional client certificate. It applies only to the public
+	// side. The gate does not verify the certificate or derive a principal from it; see
+	// UnverifiedCertFromContext. If nil, no certificate is requested.
 	Asks     func(context.Context) bool
 	Registry *Registry
 	Log      *slog.Logger
 	Now      func() time.Time
 
-	// Refused, if not nil, is called for every refused handshake, with or without a certificate, for the audit record. Strangers
-	// can cause any number of calls.
+	// Refused, if not nil, is called for every rejected handshake, with or without a certificate,
+	// so that it can be audited. Unauthenticated clients can trigger any number of calls.
 	Refused func(Refusal)
 
-	MaxHandshakes, MaxHandshakesPerAddress int // 0: 512 and 128
-	// MaxConnections bounds the open connections of this socket. 0 means 512 on the public side and no bound elsewhere: anybody
-	// may connect to the public side, and could use up the file descriptors that the other ports need.
+	MaxHandshakes, MaxHandshakesPerAddress int // default to 512 and 128
+	// MaxConnections limits the open connections on this socket. It defaults to 512 on the public
+	// side and to unlimited elsewhere. Any client can connect to the public side and could
+	// otherwise exhaust the file descriptors that the other ports need.
 	MaxConnections int
 }
 
-// Refusal describes a refused handshake and, if it was refused because of a certificate, that certificate.
+// Refusal describes a rejected handshake, including the certificate that caused the rejection, if
+// any.
 type Refusal struct {
 	Side                    Side
 	Remote, ServerName      string
 	Subject, Issuer, Serial string
-	Reason                  string // in plain language
+	Reason                  string // human-readable explanation
 	Err                     error
 }
 
-// Gate accepts the connections of one socket, authenticates them, and passes them to the server of their protocol.
+// Gate accepts connections on one socket, authenticates them, and hands each to the server for its
+// protocol.
 type Gate struct {
 	options GateOptions
 	socket  net.Listener
@@ -71,11 +77,11 @@ type Gate struct {
 	routes  [5]*route
 	refused refusalLog
 	counts  gateCounts
-	open    atomic.Int64 // number of connections, if it is bounded
+	open    atomic.Int64 // open connections; counted only if they are limited
 
 	ctx    context.Context //nolint:containedctx // ends with Close
 	cancel context.CancelFunc
-	work   sync.WaitGroup // handshakes; grows only while Serve runs
+	work   sync.WaitGroup // running handshakes; incremented only while Serve runs
 
 	mu      sync.Mutex
 	stopped bool
@@ -86,19 +92,19 @@ type gateCounts struct {
 	accepted, rejected, overflow, grpc, web, peer, agent, stream atomic.Uint64
 }
 
-// NewGate returns a gate for socket, and owns the socket from then on. Serve runs the gate.
+// NewGate returns a gate that takes ownership of socket. Call Serve to run the gate.
 func NewGate(socket net.Listener, o GateOptions) (*Gate, error) {
 	switch {
 	case o.Side == noSide || o.Side > PKISide || o.Registry == nil || o.Log == nil || o.Now == nil:
 		return nil, fmt.Errorf("%w: gate: side, registry, log and clock are required", ErrConfig)
 	case o.Asks != nil && o.Side != PublicSide:
-		return nil, fmt.Errorf("%w: gate: only the public side asks for certificates that it does not verify", ErrConfig)
+		return nil, fmt.Errorf("%w: gate: only the public side may request unverified certificates", ErrConfig)
 	case o.TLS == nil && !o.Plain:
-		return nil, fmt.Errorf("%w: gate: neither TLS nor plain text", ErrConfig)
+		return nil, fmt.Errorf("%w: gate: neither TLS nor plaintext is enabled", ErrConfig)
 	case o.Routes&ServeStream != 0 && (o.Routes != ServeStream || o.Plain):
-		return nil, fmt.Errorf("%w: gate: streams need TLS and a socket of their own", ErrConfig)
+		return nil, fmt.Errorf("%w: gate: streams require TLS and a dedicated socket", ErrConfig)
 	case o.Routes == 0 || o.Routes >= 1<<5 || o.Routes&ServePeer != 0 && o.Routes&ServeGRPC != 0 || o.Routes&ServeAgent != 0 && o.Routes != ServePeer|ServeAgent:
-		return nil, fmt.Errorf("%w: gate: routes %03b", ErrConfig, o.Routes)
+		return nil, fmt.Errorf("%w: gate: invalid routes %03b", ErrConfig, o.Routes)
 	case o.TLS != nil && len(o.TLS.current.Load().server) == 0:
 		return nil, fmt.Errorf("%w: gate: KeyFile and CertFile must both be present[key: , cert: ]", ErrConfig)
 	}
@@ -128,53 +134,57 @@ func NewGate(socket net.Listener, o GateOptions) (*Gate, error) {
 	return g, nil
 }
 
-// GRPC returns the listener for a grpc-go server with Credentials. If Routes does not have a route, its listener is closed from the start.
+// GRPC returns the listener for a grpc-go server that uses Credentials. The listener of any route
+// that is not in Routes is already closed.
 func (g *Gate) GRPC() net.Listener { return g.routes[0] }
 
-// Web returns the listener for an http.Server with ConnContext: HTTP/1.1, and HTTP/2 of clients that also offer http/1.1. The handler
-// must pass requests with the type application/grpc to the gRPC server's ServeHTTP.
+// Web returns the listener for an http.Server that uses ConnContext. It receives HTTP/1.1
+// connections, and HTTP/2 connections from clients that also offer http/1.1. The handler must pass
+// requests with content type application/grpc to the gRPC server's ServeHTTP.
 func (g *Gate) Web() net.Listener { return g.routes[1] }
 
-// Peer returns the listener for the peer transport. The dialling side must send first, and must not begin with a capital letter like an
-// HTTP method.
+// Peer returns the listener for the peer transport. The dialing side must send first. Its first
+// byte must not be a capital letter, which would be mistaken for an HTTP method.
 func (g *Gate) Peer() net.Listener { return g.routes[2] }
 
-// Agent returns the listener for the agents' RPC.
+// Agent returns the listener for the agent RPC.
 func (g *Gate) Agent() net.Listener { return g.routes[3] }
 
 // Stream returns the listener for connections of any protocol.
 func (g *Gate) Stream() net.Listener { return g.routes[4] }
 
-// Addr is the address of the socket.
+// Addr returns the address of the socket.
 func (g *Gate) Addr() net.Addr { return g.socket.Addr() }
 
-// Weaknesses lists what is weaker about this socket than Holdfast's defaults. Identity.Weaknesses has those of its Identity.
+// Weaknesses lists this socket's settings that are less secure than Holdfast's defaults. For TLS
+// settings, see Identity.Weaknesses.
 func (g *Gate) Weaknesses() []string {
-	if !g.options.Plain || g.options.Side == PKISide { // whoever reads the objects verifies their signatures
+	if !g.options.Plain || g.options.Side == PKISide { // PKI objects are signed, and clients verify the signatures
 		return nil
 	}
-	return []string{fmt.Sprintf("%s side: %s is plain text: %s", g.options.Side, g.Addr(), inTheClear(g.options.Side, g.Addr().Network() == "unix"))}
+	return []string{fmt.Sprintf("%s side: %s uses plain text: %s", g.options.Side, g.Addr(), inTheClear(g.options.Side, g.Addr().Network() == "unix"))}
 }
 
-// inTheClear says what plain text on one side allows, and to whom. Nobody can listen in on a unix socket.
+// inTheClear describes the risk of serving the given side in plaintext. A Unix socket is not
+// exposed to eavesdropping.
 func inTheClear(side Side, unix bool) string {
 	switch {
 	case unix && side == PeerSide:
-		return "whoever may open this socket is root"
+		return "anyone who can open this socket has root access"
 	case unix:
-		return "whoever may open this socket is let in"
+		return "anyone who can open this socket is accepted"
 	case side == PeerSide:
-		return "anyone reaching the peer port is root, and anyone on the way reads and changes everything"
+		return "anyone reaching the peer port is root, and an attacker on the network can read and modify all traffic"
 	case side == MetricsSide:
-		return "anyone on the way reads metrics and health, and can change what the monitoring sees; nothing in the cluster can be changed there"
+		return "an attacker on the network can read and falsify metrics and health checks, but cannot change the cluster through this port"
 	case side == PublicSide:
-		return "anyone on the way can change what those see who have no certificate yet"
+		return "an attacker on the network can modify the responses to clients that have no certificate yet"
 	}
-	return "anyone on the way reads and changes everything"
+	return "an attacker on the network can read and modify all traffic"
 }
 
-// Serve accepts until Close, or until the socket fails for good. It returns nil after Close. Call Close after it anyway:
-// it waits for the handshakes.
+// Serve accepts connections until Close is called or the socket fails permanently. It returns nil
+// after Close. In either case the caller must call Close, which waits for running handshakes.
 func (g *Gate) Serve() error {
 	g.mu.Lock()
 	if g.stopped {
@@ -198,7 +208,8 @@ func (g *Gate) Serve() error {
 			if errors.Is(err, net.ErrClosed) {
 				return fmt.Errorf("%s socket %s: %w", g.options.Side, g.Addr(), err)
 			}
-			// There are no file descriptors left, or the client has already gone. Neither ends the service.
+			// The process is out of file descriptors, or the client has already disconnected.
+			// Neither is fatal.
 			g.options.Log.Warn("cannot accept a connection", "side", g.options.Side.String(), "error", err)
 			wait.For(g.ctx, backoff.Delay(failures))
 			failures++
@@ -224,7 +235,8 @@ func (g *Gate) Serve() error {
 
 var errOverflow = errors.New("too many connections are waiting for their handshake")
 
-// full counts c among the open connections, or closes it when there are too many.
+// full closes c and returns true if the connection limit has been reached. Otherwise it counts c as
+// open.
 func (g *Gate) full(c *conn) bool {
 	if g.options.MaxConnections <= 0 {
 		return false
@@ -242,7 +254,8 @@ func (g *Gate) full(c *conn) bool {
 
 var errCrowded = errors.New("too many connections are open")
 
-// begin runs c's handshake, and after it those of waiting connections, in one goroutine. Close waits for it.
+// begin starts a goroutine that performs the handshake for c and then for queued connections. Close
+// waits for the goroutine.
 func (g *Gate) begin(c *conn) {
 	g.work.Go(func() {
 		for ; c != nil; c = g.admit.leave(c) {
@@ -251,8 +264,8 @@ func (g *Gate) begin(c *conn) {
 	})
 }
 
-// Close stops accepting, ends every unfinished handshake and waits for them. Connections that were passed to a server stay open until the
-// server or the registry closes them.
+// Close stops accepting connections, cancels unfinished handshakes and waits for them to exit.
+// Connections already handed to a server stay open until the server or the registry closes them.
 func (g *Gate) Close() error {
 	err := g.stop()
 	g.serving.Wait()
@@ -277,10 +290,10 @@ func (g *Gate) stop() error {
 	return g.socket.Close()
 }
 
-// admitOne does c's handshake and passes it to the server of its protocol.
+// admitOne performs the handshake for c and hands c to the server for its protocol.
 func (g *Gate) admitOne(c *conn) {
 	defer func() {
-		if r := recover(); r != nil { // crypto code gets input from strangers here: a panic must end only this connection
+		if r := recover(); r != nil { // crypto code handles untrusted input here, so a panic must affect only this connection
 			g.options.Log.Error("panic in a handshake", "side", g.options.Side.String(), "error", fmt.Sprint(r))
 			c.Close()
 		}
@@ -300,7 +313,7 @@ func (g *Gate) admitOne(c *conn) {
 	}
 }
 
-// welcome finds the protocol of c and authenticates the client.
+// welcome detects the protocol of c and authenticates the client.
 func (g *Gate) welcome(ctx context.Context, c *conn) (*route, net.Conn, error) {
 	secure := g.options.TLS != nil
 	if secure && g.options.Plain {
@@ -338,7 +351,8 @@ func (g *Gate) stranger(to *route) policy.Principal {
 	return policy.NewAnonymous()
 }
 
-// welcomeTLS does the handshake. VerifyConnection verifies the certificate, but it proves the client's identity only after the handshake.
+// welcomeTLS performs the TLS handshake. VerifyConnection verifies the certificate, but the
+// client's identity is proven only once the handshake completes.
 func (g *Gate) welcomeTLS(ctx context.Context, c *conn) (*route, net.Conn, error) {
 	var offered []string
 	var p *proof
@@ -387,7 +401,7 @@ func (g *Gate) welcomeTLS(ctx context.Context, c *conn) (*route, net.Conn, error
 	if p.dismissed && to != g.routes[2] {
 		return nil, nil, &refusal{err: errRevoked, reason: "it was revoked in this cluster", cert: p.chain[0]}
 	}
-	if p.dismissed { // the principal stays nobody's
+	if p.dismissed { // a removed member gets no principal
 		c.live.Principal, c.live.Dismissed = policy.Principal{}, true
 		return to, secured, nil
 	}
@@ -405,8 +419,8 @@ func (g *Gate) welcomeTLS(ctx context.Context, c *conn) (*route, net.Conn, error
 	return to, secured, nil
 }
 
-// principal returns the principal for a proof on this gate. Its name is empty if the common name must not be used as a user name (etcd
-// without --client-cert-auth).
+// principal returns the principal for a verified peer on this gate. The name is empty if the common
+// name must not be used as a user name (etcd without --client-cert-auth).
 func (g *Gate) principal(p *proof, to *route) policy.Principal {
 	name := ""
 	if g.options.TLS.settings.cnIsUser {
@@ -418,11 +432,12 @@ func (g *Gate) principal(p *proof, to *route) policy.Principal {
 	case p.member != 0 || g.options.TLS.config.Issued == nil:
 		return policy.NewMember(p.chain[0].Subject.CommonName, p.names[0])
 	}
-	return policy.Principal{} // a member certificate that names no member
+	return policy.Principal{} // a member certificate without a member ID
 }
 
-// belongs refuses a valid certificate that is not for the chosen protocol. On a port that members and agents share, an issued certificate
-// is for one of the two; with Config.ServerName, that name distinguishes servers from agents.
+// belongs rejects a certificate that is valid but not intended for the chosen protocol. On a port
+// shared by members and agents, an issued certificate is valid for only one of the two protocols.
+// If Config.ServerName is set, that name distinguishes servers from agents.
 func (g *Gate) belongs(p *proof, to *route) error {
 	if g.options.Routes&ServePeer == 0 {
 		return nil
@@ -439,12 +454,12 @@ func (g *Gate) belongs(p *proof, to *route) error {
 	return nil
 }
 
-// unauthenticatedPeer returns the principal for a peer connection without authentication: plain text or auto-tls.
+// unauthenticatedPeer returns the principal for a plaintext or auto-tls peer connection.
 func unauthenticatedPeer() policy.Principal {
 	return policy.NewMember("unauthenticated peer", policy.Certificate{})
 }
 
-// verifyClient is the VerifyConnection of accepted connections.
+// verifyClient implements VerifyConnection for accepted connections.
 func (i *Identity) verifyClient(ctx context.Context, m *material, cs tls.ConnectionState, remote net.Addr) (*proof, error) {
 	if !i.settings.demandCert {
 		return nil, nil

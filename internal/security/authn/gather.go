@@ -7,25 +7,27 @@ import (
 	"sync/atomic"
 )
 
-// recordBytes is the most that a record of TLS holds.
+// recordBytes is the maximum payload of a TLS record.
 const recordBytes = 16 << 10
 
-// gathering is a TLS connection that sends all records of one Write with one system call. crypto/tls makes one for each record, which is
-// a fifth of the cost of a list, or of many events.
+// gathering is a TLS connection that sends all records of a Write in one system call. crypto/tls
+// makes one call per record, which accounts for a fifth of the cost of a list response or a large
+// batch of events.
 type gathering struct {
 	net.Conn
 	below *conn
 	state atomic.Int32
 }
 
-// The states of a gathering.
+// States of a coalescingConn.
 const (
 	gatherIdle = iota
 	gatherWriting
 	gatherClosed
 )
 
-// gather returns c, which is above below, with gathered writes. Only one goroutine at a time may write.
+// gather wraps c so that its writes are coalesced. below is the socket beneath c. Only one
+// goroutine may write at a time.
 func gather(c net.Conn, below *conn) net.Conn {
 	if _, secured := c.(*tls.Conn); !secured {
 		return c
@@ -33,7 +35,7 @@ func gather(c net.Conn, below *conn) net.Conn {
 	return &gathering{Conn: c, below: below}
 }
 
-// Write returns when all of b has been given to the socket.
+// Write returns once all of b has been written to the socket.
 func (g *gathering) Write(b []byte) (int, error) {
 	if len(b) <= recordBytes {
 		return g.Conn.Write(b)
@@ -50,8 +52,9 @@ func (g *gathering) Write(b []byte) (int, error) {
 	return n, err
 }
 
-// Close ends a write that waits for the client. crypto/tls does that only for a write that it knows to be under way: otherwise it sends an
-// alert first, which would wait behind the records.
+// Close interrupts a write that is blocked on the client. crypto/tls does this only for writes that
+// it knows are in progress. Otherwise it first sends an alert, which would block behind the
+// buffered records.
 func (g *gathering) Close() error {
 	if g.state.Swap(gatherClosed) == gatherWriting {
 		return g.below.Close()
@@ -59,11 +62,12 @@ func (g *gathering) Close() error {
 	return g.Conn.Close()
 }
 
-// records keeps back what TLS writes to a socket. The goroutine that reads may write too, an alert or a new key: that stays in order.
+// records buffers the records that TLS writes to a socket. The reading goroutine may also write an
+// alert or a key update, and those writes stay in order.
 type records struct {
-	mu   sync.Mutex // held while the socket is written
-	held *[]byte    // nil: nothing is kept back
-	err  error      // TLS takes records for sent that were not, so nothing may follow them
+	mu   sync.Mutex // held while writing to the socket
+	held *[]byte    // nil when not buffering
+	err  error      // sticky: TLS assumes that the failed records were sent, so nothing may follow them
 }
 
 var recordBuffers = sync.Pool{New: func() any { return new([]byte) }}

@@ -13,13 +13,14 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// Identity is the current TLS state of one side: its certificates, the CAs that it trusts, and revocations. It reloads changed files: it
-// checks them at a handshake, at most once a second, and at each Tick. It is safe for concurrent use.
+// Identity is the current TLS state of one side: its certificates, trusted CAs and CRLs. It reloads
+// files that have changed, checking them on each Tick and, at most once per second, during
+// handshakes. It is safe for concurrent use.
 type Identity struct {
 	config   Config
 	env      Env
 	settings settings
-	lookups  *addresses // nil: this side does not check addresses
+	lookups  *addresses // nil if this side does not check peer addresses
 	current  atomic.Pointer[material]
 	staple   atomic.Pointer[staple]
 
@@ -58,7 +59,7 @@ func New(config Config, env Env) (*Identity, error) {
 		env.Log.Warn("ignoring "+config.Side.String()+" auto TLS since certs given", "cert-file", config.CertFile)
 	}
 	if len(s.insecure) > 0 {
-		env.Log.Warn("cipher suites that are known to be weak were asked for", "cipher-suites", s.insecure)
+		env.Log.Warn("cipher suites with known weaknesses are enabled", "cipher-suites", s.insecure)
 	}
 	i.parts = i.fileParts()
 	i.mu.Lock()
@@ -66,7 +67,8 @@ func New(config Config, env Env) (*Identity, error) {
 	return i, i.firstReadLocked(env.Now())
 }
 
-// fileParts lists the parts that are read from files. Later parts may use earlier ones.
+// fileParts returns the groups of files to load, in order. Later groups may depend on earlier
+// groups.
 func (i *Identity) fileParts() []*part {
 	c := &i.config
 	var parts []*part
@@ -119,7 +121,7 @@ func (i *Identity) fileParts() []*part {
 		parts = append(parts, &part{what: c.flag("client-crl-file"), files: []string{c.CRLFile}, load: func(m *material) error {
 			notes, err := loadRevocations(c.CRLFile, m)
 			for _, n := range notes {
-				i.env.Log.Warn("certificate revocation list", "file", c.CRLFile, "error", n)
+				i.env.Log.Warn("ignoring an outdated certificate revocation list", "file", c.CRLFile, "error", n)
 			}
 			return err
 		}})
@@ -127,7 +129,7 @@ func (i *Identity) fileParts() []*part {
 	return parts
 }
 
-// firstReadLocked reads all parts and returns the first error.
+// firstReadLocked loads all file groups for the first time and returns the first error.
 func (i *Identity) firstReadLocked(now time.Time) error {
 	m := &material{}
 	for _, p := range i.parts {
@@ -148,8 +150,8 @@ func (i *Identity) firstReadLocked(now time.Time) error {
 	return nil
 }
 
-// Tick reloads changed files, renews a self-signed certificate that is due, and closes connections that would no longer be accepted. Call
-// it about once a second.
+// Tick reloads changed files, renews the self-signed certificate when it is due, and closes
+// connections that would no longer be accepted. Call it about once per second.
 func (i *Identity) Tick(now time.Time) {
 	i.mu.Lock()
 	changed := i.lookLocked(now)
@@ -159,7 +161,8 @@ func (i *Identity) Tick(now time.Time) {
 	}
 }
 
-// fresh returns the material for one handshake. It checks the files first, unless that was done within the last second.
+// fresh returns the TLS material for a handshake. It first reloads changed files, unless they were
+// checked within the last second.
 func (i *Identity) fresh() *material {
 	if len(i.parts) > 0 && i.mu.TryLock() {
 		now, changed := i.env.Now(), false
@@ -174,7 +177,8 @@ func (i *Identity) fresh() *material {
 	return i.current.Load()
 }
 
-// lookLocked reloads the parts that have changed. If a part fails, its old content stays in use.
+// lookLocked reloads the file groups that have changed. If a group fails to load, its previous
+// contents remain in use.
 func (i *Identity) lookLocked(now time.Time) (changed bool) {
 	i.looked = now
 	next := *i.current.Load()
@@ -197,12 +201,12 @@ func (i *Identity) lookLocked(now time.Time) (changed bool) {
 	return changed
 }
 
-// reportLocked logs each different failure once, and the recovery.
+// reportLocked logs each distinct failure once, and logs successful reloads.
 func (i *Identity) reportLocked(last *string, what string, err error, did bool) {
 	switch {
 	case err != nil && err.Error() != *last:
 		*last = err.Error()
-		i.env.Log.Warn("a changed TLS file cannot be used; its former content stays in use",
+		i.env.Log.Warn("a changed TLS file cannot be used; keeping its previous contents",
 			"side", i.config.Side.String(), "flag", what, "error", err)
 	case err == nil && did:
 		*last = ""
@@ -210,7 +214,7 @@ func (i *Identity) reportLocked(last *string, what string, err error, did bool) 
 	}
 }
 
-// warnLocked logs, once a day, problems that an operator has to solve.
+// warnLocked logs problems that need an operator's attention, each at most once per day.
 func (i *Identity) warnLocked(m *material, now time.Time) {
 	once := func(text string) {
 		if t, ok := i.said[text]; !ok || now.Sub(t) >= 24*time.Hour {
@@ -228,16 +232,17 @@ func (i *Identity) warnLocked(m *material, now time.Time) {
 		for _, p := range pairs {
 			life := p.Leaf.NotAfter.Sub(p.Leaf.NotBefore)
 			if left := p.Leaf.NotAfter.Sub(now); left < min(life/10, 7*24*time.Hour) {
-				once(fmt.Sprintf("the certificate of %q ends at %s", p.Leaf.Subject, p.Leaf.NotAfter.UTC().Format(time.RFC3339)))
+				once(fmt.Sprintf("the certificate of %q expires at %s", p.Leaf.Subject, p.Leaf.NotAfter.UTC().Format(time.RFC3339)))
 			}
 		}
 	}
 }
 
-// Replace uses a new issued identity for connections from now on, and closes those that it does not accept any more.
+// Replace switches new connections to the given identity, and closes existing connections that the
+// new identity does not accept.
 func (i *Identity) Replace(issued *Issued) error {
 	if i.config.Issued == nil {
-		return fmt.Errorf("%w: this identity follows files", ErrConfig)
+		return fmt.Errorf("%w: cannot replace an identity that is loaded from files", ErrConfig)
 	}
 	c := i.config
 	c.Issued = issued
@@ -245,7 +250,7 @@ func (i *Identity) Replace(issued *Issued) error {
 		return err
 	}
 	if issued.NoClientCert != i.config.Issued.NoClientCert {
-		return fmt.Errorf("%w: a side cannot start or stop asking for certificates while it runs", ErrConfig)
+		return fmt.Errorf("%w: cannot enable or disable client certificates at run time", ErrConfig)
 	}
 	m, err := issuedMaterial(issued)
 	if err != nil {
@@ -256,7 +261,8 @@ func (i *Identity) Replace(issued *Issued) error {
 	return nil
 }
 
-// recheck closes the live connections of this identity whose certificate is revoked or whose CA is not trusted any more.
+// recheck closes this identity's live connections whose certificate is revoked or whose CA is no
+// longer trusted.
 func (i *Identity) recheck() {
 	m := i.current.Load()
 	i.env.Registry.cut(func(c *conn) bool {
@@ -265,22 +271,23 @@ func (i *Identity) recheck() {
 		}
 		err := m.still(c)
 		if err != nil {
-			i.env.Log.Warn("cutting a live connection", "side", i.config.Side.String(), "remote-addr", c.live.Remote.String(),
+			i.env.Log.Warn("closing a connection whose certificate is no longer accepted", "side", i.config.Side.String(), "remote-addr", c.live.Remote.String(),
 				"subject", c.chain[0].Subject.String(), "issuer", c.chain[0].Issuer.String(), "serial", c.chain[0].SerialNumber.Text(16), "error", err)
 		}
 		return err != nil
 	})
 }
 
-var errAnchorGone = errors.New("its CA is not trusted any more")
+var errAnchorGone = errors.New("its CA is no longer trusted")
 
-// still returns an error if c's certificate would not be accepted any more. Expiry is left to Registry.CloseExpired.
+// still returns an error if c's certificate would no longer be accepted. Expiry is handled by
+// Registry.CloseExpired.
 func (m *material) still(c *conn) error {
 	if m.crls.revoked(c.chain) != nil {
 		return errRevoked
 	}
 	if c.live.Outbound || c.late {
-		return nil // the next dial verifies again
+		return nil // verified again on the next dial
 	}
 	anchor := certs.KeyDigest(c.chain[len(c.chain)-1])
 	for _, a := range m.anchorCerts {
@@ -291,12 +298,12 @@ func (m *material) still(c *conn) error {
 	return errAnchorGone
 }
 
-// revoked returns an error if Env.Revoked reports a certificate of p as revoked, or fails.
+// revoked returns an error if Env.Revoked fails or reports any certificate of p as revoked.
 func (i *Identity) revoked(p *proof) error {
 	if i.env.Revoked == nil {
 		return nil
 	}
-	for k, name := range p.names { // a revoked intermediate makes the certificates that it signed invalid too
+	for k, name := range p.names { // revoking an intermediate also invalidates the certificates that it signed
 		yes, err := i.env.Revoked(name)
 		switch {
 		case err != nil:
@@ -308,7 +315,8 @@ func (i *Identity) revoked(p *proof) error {
 	return nil
 }
 
-// Authorities returns the CA certificates with which this side verifies others; empty: the system's.
+// Authorities returns the CA certificates that this side uses to verify peers. An empty result
+// means the system roots.
 func (i *Identity) Authorities() []*x509.Certificate {
 	m := i.current.Load()
 	if len(m.anchorCerts) > 0 {
@@ -353,7 +361,8 @@ func (i *Identity) Certificates() []CertificateStatus {
 	return out
 }
 
-// Weaknesses lists, one line each, what is weaker about this side than Holdfast's defaults.
+// Weaknesses returns one line for each of this side's settings that is less secure than Holdfast's
+// defaults.
 func (i *Identity) Weaknesses() []string {
 	c, m := &i.config, i.current.Load()
 	var out []string
@@ -361,23 +370,23 @@ func (i *Identity) Weaknesses() []string {
 		out = append(out, c.Side.String()+" side: "+fmt.Sprintf(format, args...))
 	}
 	if c.selfSigned() {
-		add("%s encrypts, but nobody can tell this server from an impostor", c.flag("auto-tls"))
+		add("%s encrypts traffic, but clients cannot distinguish this server from an impostor", c.flag("auto-tls"))
 	}
 	switch {
 	case i.settings.demandCert || c.Side == PublicSide || c.DialsOnly:
 	case c.Side == PeerSide:
-		add("peers show no certificate: anyone reaching the peer port is root")
+		add("peers present no certificate: anyone reaching the peer port is root")
 	case c.Side == MetricsSide:
-		add("clients show no certificate: anyone reaching the port may read health and metrics")
-	case c.Side == DiscoverySide: // it has no users
-		add("clients show no certificate: anyone reaching the port reads and changes everything")
+		add("clients present no certificate: anyone reaching the port can read health and metrics")
+	case c.Side == DiscoverySide: // the Consul API has no user authentication
+		add("clients present no certificate: anyone reaching the port can read and change all data")
 	default:
-		add("clients show no certificate: only user authentication, if it is on, tells them apart")
+		add("clients present no certificate: they are identified only by user authentication, if it is enabled")
 	}
 	if c.AnyServer {
-		add("any certificate of %s passes for a server: verify_server_hostname is off", c.flag("trusted-ca-file"))
+		add("any certificate issued by %s is accepted as a server: verify_server_hostname is off", c.flag("trusted-ca-file"))
 	} else if c.Side == PeerSide && c.Issued == nil && i.settings.demandCert && c.ServerName == "" {
-		add("any certificate of %s is a full member: its certificates name no member", c.flag("trusted-ca-file"))
+		add("any certificate issued by %s is accepted as a full member, because the certificates contain no member ID", c.flag("trusted-ca-file"))
 		if c.SkipClientSANVerify {
 			add("--peer-skip-client-san-verification: a peer's certificate works from any address")
 		}
@@ -386,10 +395,10 @@ func (i *Identity) Weaknesses() []string {
 		add("TLS 1.2 is accepted")
 	}
 	if i.settings.max == tls.VersionTLS12 {
-		add("TLS 1.3 is switched off, and post-quantum key exchange with it")
+		add("TLS 1.3 is disabled, which also disables post-quantum key exchange")
 	}
 	if len(i.settings.insecure) > 0 {
-		add("weak cipher suites are on: %q", i.settings.insecure)
+		add("weak cipher suites are enabled: %q", i.settings.insecure)
 	}
 	for _, f := range []string{c.KeyFile, c.ClientKeyFile} {
 		if info, err := os.Stat(f); f != "" && err == nil && info.Mode().Perm()&0o077 != 0 {
@@ -412,7 +421,7 @@ func (i *Identity) Weaknesses() []string {
 	return out
 }
 
-// usage returns the extended key usage that the other end must have.
+// usage returns the extended key usage that the peer's certificate must have.
 func usage(outbound bool) x509.ExtKeyUsage {
 	if outbound {
 		return x509.ExtKeyUsageServerAuth

@@ -15,29 +15,29 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// material is one consistent, immutable set of certificates, anchors and revocations.
+// material is a consistent, immutable snapshot of certificates, trust anchors and CRLs.
 type material struct {
 	server, client []tls.Certificate // at most one each
 	previous       []tls.Certificate // see Issued.Previous
-	anchors        *x509.CertPool    // CAs of clients; nil if clients need no certificate
+	anchors        *x509.CertPool    // CAs that verify clients; nil if clients need no certificate
 	anchorCerts    []*x509.Certificate
-	roots          *x509.CertPool      // CAs of servers; nil: the system's
-	rootCerts      []*x509.Certificate // those of RootsFile
+	roots          *x509.CertPool      // CAs that verify servers; nil means the system roots
+	rootCerts      []*x509.Certificate // certificates from RootsFile
 	roles          map[string]policy.Role
 	crls           *revocations
 	issued         *Issued
-	memberIssuers  *x509.CertPool // present and retired ones, for pinned keys
+	memberIssuers  *x509.CertPool // current and retired member issuers, for pinned keys
 }
 
-// part is a group of files that are read together. It remembers their size and time at the last successful read, so that a part that
-// failed is read again at every check.
+// part is a group of files that are loaded together. It records their sizes and modification times
+// only after a successful load, so a group that failed is retried on every check.
 type part struct {
-	what  string // for messages: "certificate and key", …
+	what  string // name of the setting, for messages
 	files []string
 	load  func(into *material) error
 
 	seen   []fileMark
-	stable bool   // the files were not new when they were read, so equal marks mean equal content
+	stable bool   // the files were old enough when read that equal stamps imply equal content
 	wrong  string // the last failure that was logged
 }
 
@@ -47,7 +47,8 @@ type fileMark struct {
 	id       os.FileInfo
 }
 
-// look returns the marks of p's files, and whether they have changed since the last successful read.
+// look returns the stamps of p's files and reports whether they have changed since the last
+// successful load.
 func (p *part) look() (marks []fileMark, changed bool, err error) {
 	var names []string
 	for _, name := range p.files {
@@ -76,7 +77,7 @@ func (p *part) look() (marks []fileMark, changed bool, err error) {
 	return marks, false, nil
 }
 
-// read loads p's files into m if they have changed. After an error m is unchanged.
+// read loads p's files into m if they have changed. On error, m is unchanged.
 func (p *part) read(m *material, now time.Time) (changed bool, err error) {
 	marks, changed, err := p.look()
 	if err != nil || !changed {
@@ -161,7 +162,7 @@ func (m *material) setAnchors(certs []*x509.Certificate) {
 	m.anchorCerts, m.anchors = certs, poolOf(certs)
 }
 
-// loadRevocations reads the CRL file. Lists that are older than those in use do not replace them.
+// loadRevocations reads the CRL file. A loaded CRL is never replaced by an older CRL.
 func loadRevocations(file string, m *material) (notes []string, err error) {
 	data, err := userfile.ReadFile(file, pemfile.MaxSize)
 	if err != nil {
@@ -208,7 +209,7 @@ func issuedMaterial(i *Issued) (*material, error) {
 	if !i.NoClientCert {
 		m.setAnchors(accepted)
 	}
-	m.roots = x509.NewCertPool() // never the system's
+	m.roots = x509.NewCertPool() // never use the system roots
 	for _, c := range roots {
 		m.roots.AddCert(c)
 	}
@@ -221,7 +222,7 @@ func certificateOf(p Pair) ([]tls.Certificate, error) {
 	}
 	pub, ok := p.Chain[0].PublicKey.(interface{ Equal(crypto.PublicKey) bool })
 	if !ok || p.Key == nil || !pub.Equal(p.Key.Public()) {
-		return nil, errors.New("the key does not belong to the certificate")
+		return nil, errors.New("the key does not match the certificate")
 	}
 	c := tls.Certificate{PrivateKey: p.Key, Leaf: p.Chain[0]}
 	for _, cert := range p.Chain {

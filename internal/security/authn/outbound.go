@@ -9,15 +9,16 @@ import (
 	"holdfast.dev/holdfast/internal/security/certs"
 )
 
-// Outbound configures TLS for a client with its own dialer that connects to servers outside this cluster.
+// Outbound configures TLS for a client that uses its own dialer to connect to servers outside the
+// cluster.
 type Outbound struct {
-	CertFile, KeyFile string // PEM; both or none
-	CAFile            string // PEM bundle; empty: the system's
-	SkipVerify        bool   // accept every server; the caller logs that
-	CAs               []byte // a PEM bundle in place of CAFile
+	CertFile, KeyFile string // PEM; set both or neither
+	CAFile            string // PEM bundle; empty means the system roots
+	SkipVerify        bool   // accept any server; the caller must log this
+	CAs               []byte // PEM bundle to use instead of CAFile
 }
 
-// OutboundConfig returns the TLS configuration of such a client. It uses Go's own verification.
+// OutboundConfig returns the TLS configuration for o. It uses Go's built-in verification.
 func OutboundConfig(o Outbound, env Env) (*tls.Config, error) {
 	config := foreignConfig(env.Now, o.SkipVerify)
 	if o.CertFile != "" || o.KeyFile != "" {
@@ -44,8 +45,9 @@ func OutboundConfig(o Outbound, env Env) (*tls.Config, error) {
 	return config, nil
 }
 
-// SecureForeign does the TLS handshake as a client on a connection to a server outside this cluster. The server's certificate must be for
-// t.Host, unless o.SkipVerify is set. After an error the caller has to close the connection.
+// SecureForeign performs a client TLS handshake on a connection to a server outside the cluster.
+// The server's certificate must be valid for t.Host unless o.SkipVerify is set. On error, the
+// caller must close the connection.
 func SecureForeign(ctx context.Context, c net.Conn, o Outbound, t Target, env Env) (net.Conn, error) {
 	config, err := OutboundConfig(o, env)
 	if err != nil {
@@ -59,8 +61,8 @@ func SecureForeign(ctx context.Context, c net.Conn, o Outbound, t Target, env En
 	return secured, nil
 }
 
-// Shown returns the certificate that a server has shown on a connection of SecureForeign, and the protocol (ALPN) that it has chosen. If SkipVerify
-// was set, nobody has verified the certificate.
+// Shown returns the server's certificate and the negotiated ALPN protocol for a connection returned
+// by SecureForeign. If SkipVerify was set, the certificate has not been verified.
 func Shown(c net.Conn) (leaf *x509.Certificate, protocol string) {
 	secured, ok := c.(*tls.Conn)
 	if !ok {

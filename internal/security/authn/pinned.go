@@ -10,15 +10,19 @@ import (
 	"slices"
 )
 
-// The errors of a server that is not of the expected cluster.
+// Errors for a server that does not belong to the expected cluster.
 var (
-	errNoRoot    = errors.New("the server does not show the root of its certificate")
-	errOtherRoot = errors.New("the server is of another cluster, or its cluster has a new root since")
+	errNoRoot    = errors.New("the server did not present its root certificate")
+	errOtherRoot = errors.New("the server is a member of another cluster, or its cluster's root has since been rotated")
 )
 
-// DialPinned connects to a server of which only the root certificate is known, as a joining member does. The last certificate that the
-// server presents must be a root for which pins returns true (root is its DER encoding), or links must lead from an issuer of members below such a
-// root to the present one. The chain is verified for the host of address. The connection is not in a registry, because it is used for one exchange only.
+// DialPinned connects to a server when only the cluster's root certificate is known, as is the case
+// for a joining member. pins receives the DER encoding of a root and reports whether it is trusted.
+//
+// Either the server's chain must end in a trusted root, or link certificates (see certs.NewLink)
+// must lead from a member issuer under a trusted root to the current member issuer. The chain is
+// verified for the host in address. The connection is not added to a shared registry, because it is
+// used for only one exchange.
 func DialPinned(ctx context.Context, env Env, address string, pins func(root []byte) bool) (net.Conn, error) {
 	host, _, err := net.SplitHostPort(address)
 	if err != nil {
@@ -45,9 +49,10 @@ func DialPinned(ctx context.Context, env Env, address string, pins func(root []b
 	return c, nil
 }
 
-// followsLinks reports whether a hello is that of DialPinned, in this or an earlier release. Such a
-// client finds the current root through the links, and may no longer accept the previous root.
-// General-purpose clients also offer TLS 1.2, HTTP/2, or more cipher suites.
+// followsLinks reports whether a ClientHello was sent by DialPinned, in this or an earlier release.
+// Such a client finds the current root through the link certificates and might no longer accept the
+// previous root. General-purpose clients differ in that they also offer TLS 1.2, HTTP/2, or more
+// cipher suites.
 func followsLinks(hello *tls.ClientHelloInfo) bool {
 	return slices.Equal(hello.SupportedVersions, []uint16{tls.VersionTLS13}) && slices.Equal(hello.SupportedProtos, []string{protocolHTTP}) && len(hello.CipherSuites) <= 3
 }
@@ -80,7 +85,8 @@ func verifyPinned(presented []*x509.Certificate, host string, env Env, pins func
 	return nil
 }
 
-// replaced returns the certificate of the present issuer of members, if the cluster's authority has been replaced since a root was pinned.
+// replaced returns the link certificate of the current member issuer if the cluster CA has been
+// rotated since a root was pinned. Otherwise it returns nil.
 func replaced(presented []*x509.Certificate, pins func(root []byte) bool) *x509.Certificate {
 	for _, root := range presented[1:] {
 		if !pins(root.Raw) {

@@ -13,7 +13,7 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// AuthInfo is the AuthInfo in the peer.Peer of gRPC handlers.
+// AuthInfo is the value of peer.Peer.AuthInfo in gRPC handlers.
 type AuthInfo struct {
 	credentials.CommonAuthInfo
 	Principal policy.Principal
@@ -21,7 +21,7 @@ type AuthInfo struct {
 	conn      *conn
 }
 
-// AuthType names the protocol below gRPC.
+// AuthType returns the name of the transport security protocol.
 func (a AuthInfo) AuthType() string {
 	if a.encrypted {
 		return "tls"
@@ -35,13 +35,14 @@ type (
 	connKey      struct{}
 )
 
-// Reader is the connection over which an answer is sent.
+// Reader is the connection on which the client reads a response.
 type Reader interface {
-	Close() error // closes the connection, with all its requests
+	Close() error // closes the connection and aborts all its requests
 	Closed() bool
 }
 
-// ReaderFromContext returns the connection of a request, in the same handlers as PrincipalFromContext; nil elsewhere.
+// ReaderFromContext returns the connection of a request. It works in the same handlers as
+// PrincipalFromContext and returns nil elsewhere.
 func ReaderFromContext(ctx context.Context) Reader {
 	if c, ok := ctx.Value(connKey{}).(*conn); ok {
 		return c
@@ -60,8 +61,9 @@ func SubjectFromContext(ctx context.Context) (name pkix.Name, ok bool) {
 	return name, ok
 }
 
-// ShownFromContext returns the certificate that the client of a request has shown on the public side; nil if there is none. The client has its key, and
-// nothing else is known of it: whoever uses it has to verify it.
+// ShownFromContext returns the certificate that the client presented on the public side, or nil.
+// The client has proved possession of the key, but the certificate has not been verified. The
+// caller must verify it before use.
 func ShownFromContext(ctx context.Context) *x509.Certificate {
 	if c, ok := ctx.Value(connKey{}).(*conn); ok {
 		return c.shown
@@ -69,7 +71,8 @@ func ShownFromContext(ctx context.Context) *x509.Certificate {
 	return nil
 }
 
-// ConnContext puts the connection's principal into the context of its requests: it is an http.Server's ConnContext.
+// ConnContext adds the connection's principal to the context of its requests. Use it as
+// http.Server.ConnContext.
 func ConnContext(ctx context.Context, c net.Conn) context.Context {
 	if own, ok := underlying(c); ok {
 		ctx = context.WithValue(ctx, principalKey{}, own.live.Principal)
@@ -81,8 +84,9 @@ func ConnContext(ctx context.Context, c net.Conn) context.Context {
 	return ctx
 }
 
-// PrincipalFromContext returns the caller's principal, in handlers of a gRPC server with Credentials or of an HTTP server with
-// ConnContext. Elsewhere it returns the zero Principal, which is Nobody.
+// PrincipalFromContext returns the caller's principal in the handlers of a gRPC server that uses
+// Credentials or an HTTP server that uses ConnContext. Elsewhere it returns the zero Principal,
+// which has no permissions.
 func PrincipalFromContext(ctx context.Context) policy.Principal {
 	if p, ok := ctx.Value(principalKey{}).(policy.Principal); ok {
 		return p
@@ -95,8 +99,8 @@ func PrincipalFromContext(ctx context.Context) policy.Principal {
 	return policy.Principal{}
 }
 
-// Credentials returns the transport credentials of a gRPC server behind a gate. They use the result of the gate's handshake, and refuse
-// every other connection.
+// Credentials returns the transport credentials for a gRPC server behind a gate. They reuse the
+// result of the gate's handshake and reject connections that did not come through a gate.
 func Credentials() credentials.TransportCredentials { return adopted{} }
 
 type adopted struct{}
@@ -121,7 +125,7 @@ func (adopted) ServerHandshake(c net.Conn) (net.Conn, credentials.AuthInfo, erro
 }
 
 func (adopted) ClientHandshake(context.Context, string, net.Conn) (net.Conn, credentials.AuthInfo, error) {
-	return nil, nil, errors.New("these credentials are for servers")
+	return nil, nil, errors.New("these credentials can be used only by servers")
 }
 
 func (adopted) Info() credentials.ProtocolInfo {

@@ -115,12 +115,12 @@ func TestConfigRefused(t *testing.T) {
 	good := l.mutual(a)
 	for want, edit := range map[string]func(*Config){
 		"no side is set": func(c *Config) { c.Side = noSide },
-		"--client-cert-auth without --trusted-ca-file":          func(c *Config) { c.TrustedCAFile = "" },
-		"--client-crl-file without --trusted-ca-file":           func(c *Config) { c.CRLFile, c.TrustedCAFile, c.ClientCertAuth = "x", "", false },
-		"--peer-crl-file without --peer-trusted-ca-file":        func(c *Config) { c.Side, c.CRLFile, c.TrustedCAFile, c.ClientCertAuth = PeerSide, "x", "", false },
-		"allowed names without --trusted-ca-file":               func(c *Config) { c.AllowedCNs, c.TrustedCAFile, c.ClientCertAuth = []string{"a"}, "", false },
-		"KeyFile and CertFile must both be present":             func(c *Config) { c.KeyFile = "" },
-		"ClientKeyFile and ClientCertFile must both be present": func(c *Config) { c.ClientCertFile = "x" },
+		"--client-cert-auth without --trusted-ca-file":                 func(c *Config) { c.TrustedCAFile = "" },
+		"--client-crl-file has no effect without --trusted-ca-file":    func(c *Config) { c.CRLFile, c.TrustedCAFile, c.ClientCertAuth = "x", "", false },
+		"--peer-crl-file has no effect without --peer-trusted-ca-file": func(c *Config) { c.Side, c.CRLFile, c.TrustedCAFile, c.ClientCertAuth = PeerSide, "x", "", false },
+		"allowed names have no effect without --trusted-ca-file":       func(c *Config) { c.AllowedCNs, c.TrustedCAFile, c.ClientCertAuth = []string{"a"}, "", false },
+		"KeyFile and CertFile must both be present":                    func(c *Config) { c.KeyFile = "" },
+		"ClientKeyFile and ClientCertFile must both be present":        func(c *Config) { c.ClientCertFile = "x" },
 		`AllowedCNs and AllowedHostnames are mutually exclusive (cns=["a"], hostnames=["b"])`: func(c *Config) {
 			c.AllowedCNs, c.AllowedHostnames = []string{"a"}, []string{"b"}
 		},
@@ -129,13 +129,13 @@ func TestConfigRefused(t *testing.T) {
 		"cipher suites may not be configured when only TLS1.3 is enabled":  func(c *Config) { c.MinVersion = ""; c.CipherSuites = []string{"TLS_ECDHE_RSA_WITH_AES_128_GCM_SHA256"} },
 		`unexpected TLS cipher suite "a"`:                                  func(c *Config) { c.CipherSuites = []string{"a"} },
 		"cipher suite TLS_RSA_WITH_3DES_EDE_CBC_SHA is insecure":           func(c *Config) { c.CipherSuites = []string{"TLS_RSA_WITH_3DES_EDE_CBC_SHA"} },
-		"--auto-tls has no place to keep its certificate":                  func(c *Config) { c.AutoTLS, c.CertFile, c.KeyFile = true, "", "" },
-		"no such file":                     func(c *Config) { c.TrustedCAFile += "x" },
-		"no certificate":                   func(c *Config) { c.TrustedCAFile = l.file("empty.crt", []byte("nothing")) },
-		"a PRIVATE KEY where certificates": func(c *Config) { c.TrustedCAFile = c.KeyFile },
-		"private key does not match":       func(c *Config) { _, c.KeyFile = l.pair("another", a.leaf("x", nil)) },
-		"no CRL in it":                     func(c *Config) { c.CRLFile = c.CertFile },
-		"it excludes certificate files":    func(c *Config) { c.Issued = &Issued{} },
+		"--auto-tls requires a store for its certificate":                  func(c *Config) { c.AutoTLS, c.CertFile, c.KeyFile = true, "", "" },
+		"no such file":                              func(c *Config) { c.TrustedCAFile += "x" },
+		"no certificate":                            func(c *Config) { c.TrustedCAFile = l.file("empty.crt", []byte("nothing")) },
+		"a PRIVATE KEY where certificates":          func(c *Config) { c.TrustedCAFile = c.KeyFile },
+		"private key does not match":                func(c *Config) { _, c.KeyFile = l.pair("another", a.leaf("x", nil)) },
+		"no CRL found":                              func(c *Config) { c.CRLFile = c.CertFile },
+		"cannot be combined with certificate files": func(c *Config) { c.Issued = &Issued{} },
 	} {
 		c := good
 		edit(&c)

@@ -8,8 +8,9 @@ import (
 	"time"
 )
 
-// refusalLog logs one line for each refused connection, but at most refusalsPerSecond, so that strangers cannot fill the disk. The next
-// line has the number of omitted ones.
+// refusalLog logs one line per rejected connection, limited to refusalsPerSecond so that
+// unauthenticated clients cannot fill the disk. The next line that is logged reports how many were
+// suppressed.
 type refusalLog struct {
 	log  *slog.Logger
 	now  func() time.Time
@@ -30,7 +31,7 @@ func (r *refusalLog) add(c *conn, err error) {
 		return
 	}
 	if errors.Is(err, errEnded) {
-		r.log.Debug("connection closed because its server has ended", "side", r.side.String(), "remote-addr", c.RemoteAddr().String())
+		r.log.Debug("connection closed because its server has stopped", "side", r.side.String(), "remote-addr", c.RemoteAddr().String())
 		return
 	}
 	var why *refusal
@@ -61,7 +62,8 @@ func (r *refusalLog) add(c *conn, err error) {
 	r.log.Warn("rejected connection on "+r.side.String()+" endpoint", attrs...)
 }
 
-// take reports whether another line may be written now, and how many were omitted before it.
+// take reports whether another line may be logged now, and how many lines were suppressed before
+// it.
 func (r *refusalLog) take() (missed int, ok bool) {
 	now := r.now()
 	r.mu.Lock()

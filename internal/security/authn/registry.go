@@ -10,26 +10,26 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// Registry holds every live connection that a gate has accepted or Identity.Dial has made, by the certificates of the other end. It is safe
-// for concurrent use.
+// Registry tracks every live connection accepted by a gate or opened by Identity.Dial, indexed by
+// the peer's certificates. It is safe for concurrent use.
 type Registry struct {
 	mu     sync.Mutex
 	conns  map[*conn]struct{}
 	byCert map[policy.Certificate]map[*conn]struct{}
-	expiry time.Time // no client's certificate expires before it; zero: there is no such client
+	expiry time.Time // lower bound on the expiry of client certificates; zero if there are none
 }
 
 // Live describes one live connection.
 type Live struct {
 	Side         Side
-	Outbound     bool // dialled by this member
+	Outbound     bool // dialed by this member
 	Principal    policy.Principal
 	Certificates []policy.Certificate // leaf first, then the intermediates; empty without a certificate
-	Member       uint64               // the member that the certificate names; 0: none
-	Expired      bool                 // the certificate has expired and was accepted because its key is pinned: only for Raft and renewal
-	Dismissed    bool                 // the certificate is revoked because its member was removed: the connection is only for telling it so
-	Subject      pkix.Name            // of the other end's certificate
-	Until        time.Time            // when the other end's certificate expires; not set for outgoing connections
+	Member       uint64               // member ID in the certificate, or 0
+	Expired      bool                 // expired certificate accepted for its pinned key; valid only for Raft and renewal
+	Dismissed    bool                 // revoked certificate of a removed member; valid only for the removal notice
+	Subject      pkix.Name            // subject of the peer's certificate
+	Until        time.Time            // expiry of the peer's certificate; not set for outgoing connections
 	Remote       net.Addr
 }
 
@@ -38,7 +38,8 @@ func NewRegistry() *Registry {
 	return &Registry{conns: map[*conn]struct{}{}, byCert: map[policy.Certificate]map[*conn]struct{}{}}
 }
 
-// Cut closes every live connection whose other end presented cert, as leaf or as intermediate, and returns their number.
+// Cut closes every live connection whose peer presented cert as a leaf or an intermediate. It
+// returns the number of connections closed.
 func (r *Registry) Cut(cert policy.Certificate) int {
 	r.mu.Lock()
 	victims := make([]*conn, 0, len(r.byCert[cert]))
@@ -49,13 +50,15 @@ func (r *Registry) Cut(cert policy.Certificate) int {
 	return closeAll(victims)
 }
 
-// CutAll closes every live connection for which match returns true, and returns their number. match must not call the registry.
+// CutAll closes every live connection for which match returns true, and returns the number closed.
+// match must not call the registry.
 func (r *Registry) CutAll(match func(Live) bool) int {
 	return r.cut(func(c *conn) bool { return match(c.live) })
 }
 
-// cutExpired does the work of CloseExpired, and returns the connections that it has closed.
-// Members keep theirs: a member renews its certificate over them. A call is cheap unless one is due.
+// cutExpired implements CloseExpired and returns the connections that it closed. Member connections
+// stay open, because members use them to renew their certificates. The call is cheap unless a
+// certificate has expired.
 func (r *Registry) cutExpired(now time.Time) (cut []Live) {
 	var victims []*conn
 	r.mu.Lock()
@@ -74,7 +77,7 @@ func (r *Registry) cutExpired(now time.Time) (cut []Live) {
 	return cut
 }
 
-// ofClient reports whether a client has made the connection with a certificate.
+// ofClient reports whether l is an incoming connection from a client with a certificate.
 func (l *Live) ofClient() bool { return !l.Outbound && l.Principal.Kind() == policy.Holder }
 
 func (r *Registry) noteExpiryLocked(c *conn) {
@@ -89,7 +92,7 @@ func (r *Registry) CloseExpired(now time.Time, log *slog.Logger) {
 	for _, l := range r.cutExpired(now) {
 		if c := l.Certificates[0]; !logged[c] {
 			logged[c] = true
-			log.Info("closed the connections of an expired certificate", "subject", l.Subject.String(), "serial", c.Serial, "remote-addr", l.Remote.String())
+			log.Info("closed the connections that used an expired certificate", "subject", l.Subject.String(), "serial", c.Serial, "remote-addr", l.Remote.String())
 		}
 	}
 }
@@ -110,7 +113,7 @@ func (r *Registry) cut(match func(*conn) bool) int {
 	return closeAll(victims)
 }
 
-// Count returns the number of live connections, and how many of them hold a certificate.
+// Count returns the number of live connections and how many of them presented a certificate.
 func (r *Registry) Count() (all, certified int) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -122,7 +125,7 @@ func (r *Registry) Count() (all, certified int) {
 	return len(r.conns), certified
 }
 
-// Incoming returns the live connections that clients have made with a certificate.
+// Incoming returns the live incoming connections that presented a certificate.
 func (r *Registry) Incoming() (all []Live) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -134,7 +137,7 @@ func (r *Registry) Incoming() (all []Live) {
 	return all
 }
 
-// closeAll closes the sockets themselves, without a TLS close_notify, because that could block.
+// closeAll closes the sockets directly, without sending a TLS close_notify, which could block.
 func closeAll(conns []*conn) int {
 	for _, c := range conns {
 		c.Close()
@@ -142,7 +145,7 @@ func closeAll(conns []*conn) int {
 	return len(conns)
 }
 
-// add adds c, unless it is already closed. c.live must not change any more.
+// add registers c unless it is already closed. c.live must not be modified afterwards.
 func (r *Registry) add(c *conn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -165,7 +168,7 @@ func (r *Registry) remove(c *conn) {
 	r.mu.Lock()
 	defer r.mu.Unlock()
 	if _, ok := r.conns[c]; !ok {
-		return // it was never added, and its handshake may still be writing c.live
+		return // never registered; its handshake may still be writing c.live
 	}
 	delete(r.conns, c)
 	for _, cert := range c.live.Certificates {

@@ -137,7 +137,7 @@ func TestReloadCA(t *testing.T) {
 	if got := s.get(t, oldMe, false); got.err == nil {
 		t.Fatal("the old CA is believed still")
 	}
-	l.log.await(t, "cutting a live connection", errAnchorGone.Error(), "CN=old me")
+	l.log.await(t, "closing a connection whose certificate is no longer accepted", errAnchorGone.Error(), "CN=old me")
 }
 
 // TestReloadCRL: a revocation in a changed list cuts the live connection on every protocol, and nobody else's.
@@ -164,7 +164,7 @@ func TestReloadCRL(t *testing.T) {
 			if got := s.get(t, clientTLS(a.cert, nil, victim), false); got.err == nil {
 				t.Fatal("the revoked one came in again")
 			}
-			l.log.await(t, "cutting a live connection", errRevoked.Error(), "CN=victim", victim.Leaf.SerialNumber.Text(16))
+			l.log.await(t, "closing a connection whose certificate is no longer accepted", errRevoked.Error(), "CN=victim", victim.Leaf.SerialNumber.Text(16))
 			if n := l.registry.Holders(certs.Name(victim.Leaf, a.cert)); n != 0 {
 				t.Errorf("%d connections of the revoked one in the registry", n)
 			}
@@ -190,8 +190,8 @@ func TestReloadCRL(t *testing.T) {
 			if got := s.get(t, clientTLS(a.cert, nil, victim), false); got.err == nil {
 				t.Fatal("a list that is gone freed the revoked one")
 			}
-			l.log.await(t, "is older than the one in force")
-			l.log.await(t, "was to be renewed by")
+			l.log.await(t, "is older than the loaded CRL")
+			l.log.await(t, "the certificates on it are still rejected")
 		})
 	}
 }
@@ -373,7 +373,7 @@ func TestAutoTLS(t *testing.T) {
 	if _, err := New(c, l.env()); err == nil {
 		t.Error("a damaged store was taken for an empty one")
 	}
-	if text := strings.Join(id.Weaknesses(), "\n"); !strings.Contains(text, "--auto-tls") || !strings.Contains(text, "clients show no certificate") {
+	if text := strings.Join(id.Weaknesses(), "\n"); !strings.Contains(text, "--auto-tls") || !strings.Contains(text, "clients present no certificate") {
 		t.Error(text)
 	}
 	c.CertFile, c.KeyFile = l.pair("given", makeAuthority(t, "CA").leaf("given", nil))

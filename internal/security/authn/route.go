@@ -12,7 +12,7 @@ import (
 	"sync"
 )
 
-// route is the listener of one protocol behind a gate.
+// route is the net.Listener for one protocol behind a gate.
 type route struct {
 	gate  *Gate
 	conns chan net.Conn
@@ -30,19 +30,20 @@ func (r *route) Accept() (net.Conn, error) {
 	}
 }
 
-// Close ends this route only. The gate still serves the others.
+// Close closes only this route. The gate continues to serve its other routes.
 func (r *route) Close() error {
 	r.once.Do(func() { close(r.done) })
 	return nil
 }
 
-// Addr is the address of the gate's socket.
+// Addr returns the address of the gate's socket.
 func (r *route) Addr() net.Addr { return r.gate.Addr() }
 
 var errNotServed = errors.New("the protocol is not served here")
 
-// errEnded means that the server behind a route has ended before the gate, as it does when the member stops.
-var errEnded = errors.New("the server behind this port has ended")
+// errEnded means that the server behind a route stopped before the gate did, as happens during
+// shutdown.
+var errEnded = errors.New("the server behind this port has stopped")
 
 func (r *route) deliver(ctx context.Context, c net.Conn) error {
 	select {
@@ -69,8 +70,9 @@ func (r *route) deliver(ctx context.Context, c net.Conn) error {
 
 func (g *Gate) serves(r Routes) bool { return g.options.Routes&r != 0 }
 
-// protocols returns the ALPN names that the gate offers to a client, which has offered some itself. Streams are not translated: the server
-// behind the gate gets what the client speaks. HTTP/1.1 is what every web server understands, so that is preferred.
+// protocols returns the ALPN protocols that the gate supports, given the client's offer. Streams
+// are not translated, so the server behind the gate receives whatever protocol the client speaks.
+// HTTP/1.1 is preferred for streams because every web server understands it.
 func (g *Gate) protocols(offered []string) []string {
 	switch {
 	case g.serves(ServeStream) && slices.Contains(offered, protocolHTTP):
@@ -117,7 +119,8 @@ const (
 	http2Preface       = "PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 )
 
-// plainRoute chooses the route of a plain text connection, by its first bytes if there are several.
+// plainRoute selects the route for a plaintext connection. If the gate has several routes, the
+// first bytes of the connection decide.
 func (g *Gate) plainRoute(ctx context.Context, c *conn) (*route, error) {
 	switch g.options.Routes {
 	case ServeGRPC:
@@ -140,7 +143,7 @@ func (g *Gate) plainRoute(ctx context.Context, c *conn) (*route, error) {
 	if err != nil {
 		return nil, err
 	}
-	if head[0] >= 'A' && head[0] <= 'Z' { // every HTTP method and the preface of HTTP/2 begin with a capital letter
+	if head[0] >= 'A' && head[0] <= 'Z' { // every HTTP method and the HTTP/2 preface start with a capital letter
 		if g.serves(ServeAgent) {
 			return g.routes[3], nil
 		}
@@ -149,7 +152,7 @@ func (g *Gate) plainRoute(ctx context.Context, c *conn) (*route, error) {
 	return g.routes[2], nil
 }
 
-// sniff reads ahead while undecided returns true. Read returns these bytes again.
+// sniff reads ahead while undecided returns true. Later calls to c.Read replay these bytes.
 func sniff(ctx context.Context, c *conn, undecided func([]byte) bool) ([]byte, error) {
 	stop := context.AfterFunc(ctx, func() { c.Close() })
 	defer stop()
@@ -176,5 +179,6 @@ func sniff(ctx context.Context, c *conn, undecided func([]byte) bool) ([]byte, e
 	return head, nil
 }
 
-// errSilent means that the client closed the connection without sending anything, as a probe does.
-var errSilent = errors.New("closed without a word")
+// errSilent means that the client closed the connection without sending anything, as a TCP health
+// probe does.
+var errSilent = errors.New("the client closed the connection without sending data")

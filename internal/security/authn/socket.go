@@ -50,14 +50,14 @@ func PlanSockets(urls []string) ([]Socket, error) {
 	for i, s := range out {
 		for _, w := range out[i+1:] {
 			if (w.wildcard() || s.wildcard()) && s.Network == w.Network && s.port() == w.port() && s.port() != "0" {
-				return nil, fmt.Errorf("%w: %s and %s listen on one port with different schemes", ErrConfig, s.URLs[0], w.URLs[0])
+				return nil, fmt.Errorf("%w: %s and %s listen on the same port with different schemes", ErrConfig, s.URLs[0], w.URLs[0])
 			}
 		}
 	}
 	return out, nil
 }
 
-// parseListen reads one listen URL.
+// parseListen parses one listen URL.
 func parseListen(text string) (Socket, error) {
 	s := Socket{URLs: []string{text}}
 	scheme, path, _ := strings.Cut(text, "://")
@@ -113,13 +113,13 @@ func (s Socket) wildcard() bool {
 	return s.host() == "" || ip != nil && ip.IsUnspecified()
 }
 
-// coveredBy reports whether the wildcard w serves everything that s would.
+// coveredBy reports whether w is a wildcard socket that serves everything s would.
 func (s Socket) coveredBy(w Socket) bool {
 	return w.wildcard() && s.Network == "tcp" && s.port() == w.port() && s.port() != "0" && s.TLS == w.TLS && s.Plain == w.Plain
 }
 
-// Listen opens the socket. A nil config is the default one. Listen replaces a unix socket whose program has ended, but not one that
-// answers.
+// Listen opens the socket. A nil config means the default configuration. Listen replaces a stale
+// Unix socket, but not a socket that still accepts connections.
 func (s Socket) Listen(ctx context.Context, config *net.ListenConfig) (net.Listener, error) {
 	if config == nil {
 		config = &net.ListenConfig{}
@@ -136,7 +136,7 @@ func (s Socket) Listen(ctx context.Context, config *net.ListenConfig) (net.Liste
 	return l, nil
 }
 
-// removeStale removes a unix socket at path if no program answers on it.
+// removeStale removes the Unix socket at path if no process is listening on it.
 func removeStale(ctx context.Context, path string) error {
 	info, err := os.Lstat(path)
 	switch {

@@ -6,19 +6,21 @@ import (
 	"time"
 )
 
-// staple is an OCSP answer about a certificate of this side.
+// staple is an OCSP response for one of this side's certificates.
 type staple struct {
 	leaf   *x509.Certificate
 	answer []byte
 	until  time.Time
 }
 
-// Staple has handshakes include an OCSP answer while leaf is this side's certificate, until the answer ends.
+// Staple attaches an OCSP response to handshakes until the response expires or leaf is no longer
+// this side's certificate.
 func (i *Identity) Staple(leaf *x509.Certificate, answer []byte, until time.Time) {
 	i.staple.Store(&staple{leaf, answer, until})
 }
 
-// stapled returns the server certificate of m with its OCSP answer. It leaves out one that does not fit, which strict clients would refuse.
+// stapled returns the server certificate of m with its OCSP response. It omits a response that is
+// expired or for another certificate, because strict clients would reject it.
 func (i *Identity) stapled(m *material) []tls.Certificate {
 	s := i.staple.Load()
 	if s == nil || !s.leaf.Equal(m.server[0].Leaf) || !i.env.Now().Before(s.until) {

@@ -9,28 +9,31 @@ import (
 	"time"
 )
 
-// turns is a gRPC connection whose reader yields the processor after some frames, and sooner while many goroutines wait for it. A frame of
-// a few bytes can start a goroutine. A reader that always finds more frames would start thousands before any of them runs: that takes
-// memory, and starves the other connections. A client that opens and resets streams as fast as it can could do that. Only the goroutine
-// that reads the connection uses turns.
+// turns wraps a gRPC connection so that its reader yields the processor after a number of frames,
+// or sooner if many goroutines are runnable. It must be used only by the goroutine that reads the
+// connection.
+//
+// A frame of a few bytes can start a goroutine. A reader that always finds more frames would start
+// thousands of goroutines before any of them runs, which consumes memory and starves other
+// connections. A client could cause this by rapidly opening and resetting streams.
 type turns struct {
 	net.Conn
 	queue *runQueue
-	yield func() // lets others run
+	yield func() // lets other goroutines run
 
-	left   uint32 // bytes of the preface or of a frame's payload that have not arrived yet
+	left   uint32 // bytes remaining in the preface or the current frame's payload
 	head   [frameHeader]byte
-	have   int // bytes of head
-	frames int // since the last yield
+	have   int // bytes filled in head
+	frames int // frames read since the last yield
 	looked int // value of frames when the run queue was last checked
 	small  bool
 }
 
 const (
 	frameHeader   = 9
-	framesPerTurn = 256     // a millisecond of pings; the scheduler itself would interrupt a reader only after ten
-	framesPerLook = 32      // after that many frames, the reader yields if many goroutines wait
-	smallFrame    = 256     // average bytes of a frame below which reads are kept small, because they hold many frames
+	framesPerTurn = 256     // about 1 ms of pings; the scheduler would preempt the reader only after 10 ms
+	framesPerLook = 32      // frames between checks of the run queue
+	smallFrame    = 256     // average frame size below which reads are capped, because each holds many frames
 	smallRead     = 2 << 10 // bytes
 )
 
@@ -56,8 +59,9 @@ func (t *turns) Read(b []byte) (int, error) {
 	return n, err
 }
 
-// runQueue reports whether more goroutines than usual wait for a processor. If readers yielded as often without such a queue, small
-// requests would take a tenth longer, because fewer answers would be written together.
+// runQueue reports whether unusually many goroutines are waiting for a processor. If readers
+// yielded frequently even when the queue is short, small requests would take 10% longer, because
+// fewer responses would be written together.
 type runQueue struct {
 	start  time.Time
 	looked atomic.Int64 // nanoseconds after start
@@ -65,12 +69,12 @@ type runQueue struct {
 }
 
 const (
-	queueLook     = time.Millisecond // between checks
-	queuePerCPU   = 500              // goroutines: some ten milliseconds of work, some ten megabytes of stacks
+	queueLook     = time.Millisecond // interval between checks
+	queuePerCPU   = 500              // runnable goroutines: tens of milliseconds of work and tens of megabytes of stacks
 	queueRunnable = "/sched/goroutines/runnable:goroutines"
 )
 
-var queue = newRunQueue() // the process has one
+var queue = newRunQueue() // shared by the whole process
 
 func newRunQueue() *runQueue { return &runQueue{start: time.Now()} }
 
@@ -84,7 +88,8 @@ func (q *runQueue) long() bool {
 	return q.many.Load()
 }
 
-// count returns the number of frame headers that end in b, the next bytes of the connection.
+// count consumes b, the next bytes of the connection, and returns the number of frame headers
+// completed.
 func (t *turns) count(b []byte) (frames int) {
 	for len(b) > 0 {
 		if skip := min(uint64(t.left), uint64(len(b))); skip > 0 {

@@ -13,22 +13,24 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// proof is the identity of the other end according to its verified chain. It is valid only after the handshake.
+// proof is the peer's identity according to its verified chain. It can be trusted only after the
+// handshake completes.
 type proof struct {
-	chain           []*x509.Certificate // leaf first, ends with the anchor
+	chain           []*x509.Certificate // from leaf to anchor
 	names           []policy.Certificate
-	role            policy.Role // RoleNone for foreign issuers
+	role            policy.Role // RoleNone for external issuers
 	cluster, member uint64
 	expired         bool
-	late            bool // between two members, of which one was off while certificates or the authority were renewed
-	dismissed       bool // revoked, of a member that was removed and is to be told
+	late            bool // one of the two members was offline during a renewal or CA rotation; see verifyLate
+	dismissed       bool // the certificate is revoked, but the removed member must be notified
 }
 
-// refusal is the reason why a certificate was refused. err is the technical error; reason is the same in plain language.
+// refusal explains why a certificate was rejected. err is the technical error, and reason is a
+// human-readable explanation that also appears as the outcome in the audit log.
 type refusal struct {
 	err    error
 	reason string
-	cert   *x509.Certificate // the refused certificate, or nil
+	cert   *x509.Certificate // the rejected certificate, or nil
 }
 
 func (r *refusal) Error() string { return r.err.Error() }
@@ -41,7 +43,7 @@ var (
 	errWrongMember = errors.New("tls: certificate names another member")
 )
 
-// measure refuses a chain that is too large, before anything in it is verified.
+// measure rejects an oversized chain before any part of it is verified.
 func measure(presented []*x509.Certificate) error {
 	return measureUpTo(presented, maxChainCertificates)
 }
@@ -64,7 +66,7 @@ func measureUpTo(presented []*x509.Certificate, most int) error {
 	return nil
 }
 
-// verify verifies the chain that the other end presented, for usage, and returns its identity.
+// verify verifies the peer's chain for the given usage and returns the peer's identity.
 func (m *material) verify(presented []*x509.Certificate, now time.Time, usage x509.ExtKeyUsage) (*proof, error) {
 	if err := measure(presented); err != nil {
 		return nil, err
@@ -73,7 +75,7 @@ func (m *material) verify(presented []*x509.Certificate, now time.Time, usage x5
 	if usage == x509.ExtKeyUsageServerAuth {
 		pool = m.roots
 	} else if pool == nil {
-		return nil, errNotAllowed // a nil pool would mean the system's CAs
+		return nil, errNotAllowed // a nil pool would trust the system roots
 	}
 	opts := x509.VerifyOptions{Roots: pool, Intermediates: x509.NewCertPool(), CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{usage}}
 	if m.issued == nil || len(m.issued.Roots) > 0 {
@@ -104,13 +106,15 @@ func (m *material) verify(presented []*x509.Certificate, now time.Time, usage x5
 	return p, nil
 }
 
-// verifyLate verifies a certificate between two members of which one was off for long. The one that was off shows a certificate that has expired,
-// or whose issuer signs nothing any more: its key is known. And it finds the present issuer by the links in the other one's chain.
+// verifyLate verifies a connection between two members when one of them has been offline for a long
+// time. The returning member presents a certificate that has expired or comes from a retired
+// issuer, which is accepted because its key is pinned. In the other direction, the returning member
+// finds the current issuer through the link certificates in its peer's chain.
 func (m *material) verifyLate(presented []*x509.Certificate, now time.Time, opts x509.VerifyOptions) [][]*x509.Certificate {
 	leaf := presented[0]
 	if m.pinned(leaf) {
 		opts.Roots = m.memberIssuers
-		if now.After(leaf.NotAfter) { // a time within the leaf's life, so that everything except the dates is verified; the issuer may have expired as well
+		if now.After(leaf.NotAfter) { // verify everything but the dates, as of a time when the leaf was valid; the issuer may have expired too
 			opts.CurrentTime = leaf.NotAfter.Add(-time.Second)
 		}
 		if chains, err := leaf.Verify(opts); err == nil {
@@ -131,8 +135,9 @@ func (m *material) verifyLate(presented []*x509.Certificate, now time.Time, opts
 	return nil
 }
 
-// successor returns the link that certifies the issuer of the presented certificate, if links lead there from an issuer of members. Such an issuer
-// signs nothing else with CA:TRUE.
+// successor follows link certificates starting at the member issuer from, and returns the link that
+// certifies the leaf's issuer, or nil. Links are the only CA certificates that a member issuer
+// signs.
 func successor(presented []*x509.Certificate, from *x509.Certificate) *x509.Certificate {
 	for range presented {
 		i := slices.IndexFunc(presented[1:], func(c *x509.Certificate) bool { return c.IsCA && c.CheckSignatureFrom(from) == nil })
@@ -152,7 +157,7 @@ func (m *material) pinned(leaf *x509.Certificate) bool {
 	return ok && cluster == m.issued.Cluster && m.issued.Pinned(member, sha256.Sum256(leaf.RawSubjectPublicKeyInfo))
 }
 
-// unrevoked returns the first chain without a certificate that a CRL revokes.
+// unrevoked returns the first chain in which no certificate is listed on a CRL.
 func (m *material) unrevoked(chains [][]*x509.Certificate) ([]*x509.Certificate, error) {
 	var first *x509.Certificate
 	for _, chain := range chains {
@@ -167,7 +172,7 @@ func (m *material) unrevoked(chains [][]*x509.Certificate) ([]*x509.Certificate,
 	return nil, &refusal{err: errRevoked, reason: "its CA revoked it: a CRL in force lists its serial number", cert: first}
 }
 
-// identify sets role and member of p from a chain of the cluster's own CA.
+// identify sets the role and member ID of p from a chain issued by the cluster CA.
 func (m *material) identify(p *proof) error {
 	leaf := p.chain[0]
 	if len(p.chain) < 2 {
@@ -186,7 +191,7 @@ func (m *material) identify(p *proof) error {
 	return nil
 }
 
-// memberOf returns the ids in the only member URI of a peer certificate.
+// memberOf returns the IDs in a peer certificate's member URI, which must be its only URI.
 func memberOf(leaf *x509.Certificate) (cluster, member uint64, ok bool) {
 	if len(leaf.URIs) != 1 {
 		return 0, 0, false
@@ -194,7 +199,8 @@ func memberOf(leaf *x509.Certificate) (cluster, member uint64, ok bool) {
 	return certs.ParseMemberURI(leaf.URIs[0])
 }
 
-// namesOf returns the names of all certificates of chain except the anchor. If the leaf is its own anchor, it is named by its own key.
+// namesOf returns the identifiers of all certificates in chain except the anchor. A leaf that is
+// its own anchor is identified by its own key.
 func namesOf(chain []*x509.Certificate) []policy.Certificate {
 	if len(chain) == 1 {
 		return []policy.Certificate{certs.Name(chain[0], chain[0])}
@@ -237,10 +243,11 @@ func (c *Config) strong(chain []*x509.Certificate) error {
 			return &refusal{err: fmt.Errorf("tls: a key in the chain is weak: %w", err), reason: "a key in its chain is weak", cert: chain[0]}
 		}
 	}
-	return nil // crypto/x509 has refused signatures with SHA-1 and MD5
+	return nil // crypto/x509 has already rejected SHA-1 and MD5 signatures
 }
 
-// strongFile does the same for the certificates in a file, with a hint what to use instead.
+// strongFile is like checkStrength, but checks the certificates in a file and suggests a fix in the
+// error.
 func (c *Config) strongFile(file string, certificates []*x509.Certificate) error {
 	if !c.RefuseWeak {
 		return nil
@@ -252,13 +259,13 @@ func (c *Config) strongFile(file string, certificates []*x509.Certificate) error
 		switch cert.SignatureAlgorithm { //nolint:exhaustive // the others are good
 		case x509.SHA1WithRSA, x509.ECDSAWithSHA1, x509.DSAWithSHA1, x509.MD5WithRSA, x509.MD2WithRSA:
 			return fmt.Errorf("%s: %w", file, ErrWeakSignature.WithHint(
-				"the certificate of %q is signed with %s, which can be forged: sign it anew with -sha256 (openssl ca: default_md = sha256)", cert.Subject, cert.SignatureAlgorithm))
+				"the certificate of %q is signed with %s, which can be forged: sign it again with -sha256 (openssl ca: default_md = sha256)", cert.Subject, cert.SignatureAlgorithm))
 		}
 	}
 	return nil
 }
 
-// plain returns the reason of a failed verification in plain language.
+// plain returns a human-readable explanation of a verification failure.
 func plain(err error, leaf *x509.Certificate, now time.Time, usage x509.ExtKeyUsage) string {
 	var unknown x509.UnknownAuthorityError
 	var invalid x509.CertificateInvalidError

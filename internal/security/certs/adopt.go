@@ -9,11 +9,12 @@ import (
 	"time"
 )
 
-// CheckAdopted checks the certificates of an authority that was made elsewhere, its own first. Unlike CheckChain it takes one without keyUsage:
-// `openssl req -x509` makes those, and they are in use already.
+// CheckAdopted validates the chain of an imported CA, which starts with the CA's own certificate.
+// Unlike CheckChain, it accepts a CA certificate without keyUsage, because `openssl req -x509`
+// creates such certificates and they are already in use.
 func CheckAdopted(now time.Time, chain []*x509.Certificate, key crypto.PublicKey) error {
 	if KindOf(key) == "" {
-		return ErrBadChain.WithHint("the key of an authority is RSA or ECDSA: keep this one as your CA, and have it certify a new authority (holdfast ca init NAME --mode external)")
+		return ErrBadChain.WithHint("a CA key must be RSA or ECDSA: keep your existing CA and have it sign a new CA (holdfast ca init NAME --mode external)")
 	}
 	if len(chain) > 0 && chain[0].KeyUsage == 0 {
 		own := *chain[0]
@@ -30,14 +31,15 @@ func CheckAdopted(now time.Time, chain []*x509.Certificate, key crypto.PublicKey
 	return err
 }
 
-// SignedBy reports whether issuer has signed c. SHA-1 counts: the question is where a certificate comes from, not whether to trust it.
+// SignedBy reports whether issuer signed c. SHA-1 signatures are accepted, because the function
+// determines a certificate's origin, not whether to trust it.
 func SignedBy(c, issuer *x509.Certificate) bool {
 	return (bytes.Equal(c.RawIssuer, issuer.RawSubject) || SameName(c.RawIssuer, issuer.RawSubject)) &&
 		issuer.CheckSignature(c.SignatureAlgorithm, c.RawTBSCertificate, c.Signature) == nil
 }
 
-// RequestAgain makes the request by which the CA above an authority renews its certificate. The subject keeps its bytes, since certificates name their
-// issuer by them.
+// RequestAgain creates a CSR that asks the parent CA to renew a CA's certificate. The subject is
+// copied byte for byte, because issued certificates refer to their issuer by those bytes.
 func RequestAgain(src Source, key crypto.Signer, own *x509.Certificate) ([]byte, error) {
 	extensions, err := requestExtensions()
 	if err != nil {
@@ -51,7 +53,8 @@ func RequestAgain(src Source, key crypto.Signer, own *x509.Certificate) ([]byte,
 	return x509.CreateCertificateRequest(src.Rand, &x509.CertificateRequest{RawSubject: own.RawSubject, ExtraExtensions: extensions}, key)
 }
 
-// Classify returns the profile that has exactly the usages of a certificate from elsewhere, empty if none has, and its alternative names.
+// Classify returns the profile whose usages exactly match those of an external certificate, or ""
+// if there is none. It also returns the certificate's subject alternative names.
 func Classify(c *x509.Certificate) (profile string, names []string) {
 	names = altNames{dns: c.DNSNames, ips: c.IPAddresses, emails: c.EmailAddresses, uris: c.URIs}.all()
 	if c.IsCA || len(c.UnknownExtKeyUsage) > 0 {
@@ -66,7 +69,8 @@ func Classify(c *x509.Certificate) (profile string, names []string) {
 	return "", names
 }
 
-// FitsAnchor reports whether OpenSSL would find an anchor of issuer for c. It does not if c names the serial number of its issuer's certificate.
+// FitsAnchor reports whether OpenSSL would accept an anchor created for issuer as the issuer of c.
+// That is not the case if c refers to the serial number of its issuer's certificate.
 func FitsAnchor(c, issuer *x509.Certificate) bool {
 	anchor := *issuer
 	anchor.SerialNumber = new(big.Int).Not(issuer.SerialNumber)

@@ -8,8 +8,9 @@ import (
 	"fmt"
 )
 
-// NewAnchor makes a self-signed certificate for an authority that has another CA above it: with its name, key and constraints, and for as long.
-// Programs that trust it accept what the authority has issued and nothing else, also those that want a root, such as OpenSSL's.
+// NewAnchor creates a self-signed trust anchor for an intermediate CA, with the CA's name, key,
+// constraints and validity period. Clients that trust the anchor accept only certificates issued by
+// that CA. This also works for clients such as OpenSSL that require a root.
 func NewAnchor(src Source, own *x509.Certificate, key crypto.Signer) (*x509.Certificate, error) {
 	return newAnchor(src, own, key, 0)
 }
@@ -38,7 +39,7 @@ func newAnchor(src Source, own *x509.Certificate, key crypto.Signer, pathLen int
 	return x509.ParseCertificate(der)
 }
 
-// AnchorFits reports whether an anchor was made for the present certificate of its authority.
+// AnchorFits reports whether anchor corresponds to own, the CA's current certificate.
 func AnchorFits(anchor, own *x509.Certificate) bool {
 	limits := func(c *x509.Certificate) (value []byte) {
 		for _, e := range c.Extensions {

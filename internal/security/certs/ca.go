@@ -1,14 +1,19 @@
-// Package certs makes certificates, revocation lists and join tokens: pure functions over a crypto.Signer.
+// Package certs creates certificates, CRLs and join tokens, using pure functions over a
+// crypto.Signer.
 //
-// Job: the content of every certificate that Holdfast issues (roots, one issuer per role, named authorities, leaves by profile or
-// form), policies and the check of a signing request against them, revocation lists, the text forms of PEM, names and URIs, and join
-// tokens. Not its job: keeping keys, rights and the record of what was issued (authority), verifying presented certificates (authn).
+// It defines the contents of every certificate that Holdfast issues: roots, one issuer per role,
+// named CAs, and leaves described by a Profile or Form. It also checks CSRs against policies and
+// handles the text formats of PEM, names and URIs. Package authority stores keys, permissions and
+// the record of issued certificates. Package authn verifies presented certificates.
 //
-// Invariants: this package has no clock, randomness, goroutine or file of its own; a Source gives the time and the random bytes. The
-// profile, the policy and the caller decide what a certificate says. From a signing request only its public key is used and, for named
-// authorities, the subject and names that the policy allows. No policy allows a weak key, a request signed with a broken hash, or a CA.
-// Each issuer serves one role, and its own key usages make certificates for another role invalid: no client accepts a server certificate
-// from a client issuer. Authorities that issue leaves have path length 0. No certificate is valid for longer than its issuer.
+// The package uses no clock, random source, goroutines or files of its own. A Source supplies the
+// time and random bytes. The profile, the policy and the caller determine a certificate's contents.
+// Only the public key is taken from a CSR and, for named CAs, the subject and names that the policy
+// allows. No policy can allow a weak key, a CSR signed with a broken hash, or a CA certificate.
+//
+// Each issuer serves one role, and its key usages invalidate certificates for any other role. For
+// example, no client accepts a server certificate from a client issuer. CAs that issue leaves have
+// path length 0. No certificate outlives its issuer.
 package certs
 
 import (
@@ -28,44 +33,44 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// Backdate is how far before now a certificate becomes valid, for hosts whose clock is behind.
+// Backdate is how far NotBefore is set in the past, to allow for hosts whose clocks are behind.
 const Backdate = 5 * time.Minute
 
-// Source gives the time and the randomness for one call.
+// Source supplies the time and randomness for one call.
 type Source struct {
-	Now  time.Time // the instant of issue
+	Now  time.Time // the time of issuance
 	Rand io.Reader // cryptographic randomness; crypto/rand.Reader outside tests
 }
 
-// Authority is a certificate that may sign, with its key.
+// Authority is a CA certificate together with its signing key.
 type Authority struct {
 	Certificate *x509.Certificate
 	Signer      crypto.Signer
-	Role        policy.Role         // the role that an issuer's certificates give; RoleNone for a root
-	Above       []*x509.Certificate // the certificates above it, as far as they are known; their constraints apply
-	Paths       *Paths              // what is known of exactly these certificates; may be nil
+	Role        policy.Role         // role conferred by the issuer's certificates; RoleNone for a root
+	Above       []*x509.Certificate // known parent certificates, whose constraints also apply
+	Paths       *Paths              // cached path validation results for exactly this chain; may be nil
 }
 
 // ErrAuthority is returned when an Authority may not sign the requested certificate.
-var ErrAuthority = errors.New("this authority may not sign that")
+var ErrAuthority = errors.New("the CA is not allowed to sign this")
 
-// GenerateKey makes a fresh ECDSA P-256 key.
+// GenerateKey generates an ECDSA P-256 key.
 func GenerateKey(rand io.Reader) (*ecdsa.PrivateKey, error) {
 	key, err := ecdsa.GenerateKey(elliptic.P256(), rand)
 	if err != nil {
-		return nil, fmt.Errorf("make a P-256 key: %w", err)
+		return nil, fmt.Errorf("generate a P-256 key: %w", err)
 	}
 	return key, nil
 }
 
-// Fits reports whether key is the key of a certificate.
+// Fits reports whether key matches the public key of cert.
 func Fits(key crypto.Signer, cert *x509.Certificate) bool {
 	public, ok := key.Public().(interface{ Equal(crypto.PublicKey) bool })
 	return ok && public.Equal(cert.PublicKey)
 }
 
-// NewSerial returns a random serial number: 17 octets, of which the first is 1 and the others are random. So it is positive, never
-// zero, and always has the same length (RFC 5280 section 4.1.2.2 allows 20 octets).
+// NewSerial returns a random 17-octet serial number. The first octet is 1, so the number is always
+// positive and has a fixed length. RFC 5280 section 4.1.2.2 allows up to 20 octets.
 func NewSerial(rand io.Reader) (*big.Int, error) {
 	b := [17]byte{1}
 	if _, err := io.ReadFull(rand, b[1:]); err != nil {
@@ -74,7 +79,7 @@ func NewSerial(rand io.Reader) (*big.Int, error) {
 	return new(big.Int).SetBytes(b[:]), nil
 }
 
-// NewRoot makes the self-signed root certificate of a cluster for key.
+// NewRoot creates a cluster's self-signed root certificate for key.
 func NewRoot(src Source, key crypto.Signer, cluster uint64, life time.Duration) (*x509.Certificate, error) {
 	t := &x509.Certificate{
 		Subject:     pkix.Name{Organization: []string{"Holdfast"}, CommonName: fmt.Sprintf("Holdfast root %016x", cluster)},
@@ -87,7 +92,8 @@ func NewRoot(src Source, key crypto.Signer, cluster uint64, life time.Duration) 
 	return sign(src, t, t, key.Public(), key)
 }
 
-// NewIssuer makes the certificate of the issuer for role (Member, Agent, Client, Admin or KMS), signed by root.
+// NewIssuer creates the issuer certificate for role (Member, Agent, Client, Admin or KMS), signed
+// by root.
 func NewIssuer(src Source, root Authority, role policy.Role, key crypto.PublicKey, life time.Duration) (*x509.Certificate, error) {
 	name, usages := issuerShape(role)
 	if name == "" || root.Certificate == nil || !root.Certificate.IsCA || root.Role != policy.RoleNone || root.Certificate.MaxPathLen < 1 {
@@ -104,8 +110,10 @@ func NewIssuer(src Source, root Authority, role policy.Role, key crypto.PublicKe
 	return sign(src, t, root.Certificate, key, root.Signer)
 }
 
-// NewLink certifies the key of next, an issuer of members, by the issuer of members that it follows. Only members read it: to everybody else
-// the path is too long. It lives as long as next, because a member may come back after the end of the issuer that it knows.
+// NewLink creates a link certificate, in which the previous member issuer cross-signs the key of
+// next, its successor. Only members accept links; for any other verifier, the path length is
+// exceeded. The link is valid as long as next, because a member may return after the issuer that it
+// knows has expired.
 func NewLink(src Source, by Authority, next *x509.Certificate) (*x509.Certificate, error) {
 	if by.Role != policy.RoleMember {
 		return nil, ErrAuthority
@@ -114,13 +122,14 @@ func NewLink(src Source, by Authority, next *x509.Certificate) (*x509.Certificat
 	t := &x509.Certificate{
 		Subject: next.Subject, NotAfter: next.NotAfter, KeyUsage: x509.KeyUsageCertSign | x509.KeyUsageCRLSign, ExtKeyUsage: usages, IsCA: true, MaxPathLenZero: true,
 	}
-	parent := *by.Certificate // sign ends nothing after its issuer
+	parent := *by.Certificate // sign would otherwise cap NotAfter at the issuer's expiry
 	parent.NotAfter = next.NotAfter
 	return sign(src, t, &parent, next.PublicKey, by.Signer)
 }
 
-// issuerShape returns an issuer's name and the only extended key usages that its certificates can have. Only the member issuer makes
-// server certificates, so a client that trusts the root and requires serverAuth can connect only to members.
+// issuerShape returns an issuer's name and the extended key usages that its certificates are
+// limited to. Only the member issuer signs server certificates, so a client that trusts the root
+// and requires serverAuth can connect only to members.
 func issuerShape(role policy.Role) (string, []x509.ExtKeyUsage) {
 	switch role {
 	case policy.RoleMember:
@@ -138,13 +147,13 @@ func issuerShape(role policy.Role) (string, []x509.ExtKeyUsage) {
 	return "", nil
 }
 
-// rootName returns the last word of the root's common name, which is different for each cluster.
+// rootName returns a short fingerprint of root, which makes issuer names unique to a cluster.
 func rootName(root *x509.Certificate) string {
 	digest := RootDigest(root)
 	return fmt.Sprintf("%x", digest[:4])
 }
 
-// sign fills in the fields that every certificate has, and signs it.
+// sign fills in the fields common to all certificates and signs t.
 func sign(src Source, t, parent *x509.Certificate, pub crypto.PublicKey, by crypto.Signer) (*x509.Certificate, error) {
 	if err := CheckKey(pub); err != nil {
 		return nil, err
@@ -161,8 +170,9 @@ func sign(src Source, t, parent *x509.Certificate, pub crypto.PublicKey, by cryp
 	if t.NotBefore.IsZero() {
 		t.NotBefore = src.Now.Add(-Backdate)
 	}
-	// crypto/x509 omits the identifier if both have the same name. During a rotation two CAs have
-	// one name, and without the identifier OpenSSL takes one for the issuer of the other.
+	// crypto/x509 omits the authority key identifier if subject and issuer are equal. During a
+	// rotation, two CAs share a name, and without the identifier OpenSSL would mistake one for the
+	// issuer of the other.
 	t.AuthorityKeyId = parent.SubjectKeyId
 	if t != parent {
 		if parent.NotAfter.Before(t.NotAfter) {
@@ -173,7 +183,7 @@ func sign(src Source, t, parent *x509.Certificate, pub crypto.PublicKey, by cryp
 		}
 	}
 	if !t.NotAfter.After(src.Now) {
-		return nil, fmt.Errorf("the certificate would be expired (its issuer ends at %s): %w", parent.NotAfter.UTC().Format(time.RFC3339), ErrAuthority)
+		return nil, fmt.Errorf("the certificate would already be expired (its issuer expires at %s): %w", parent.NotAfter.UTC().Format(time.RFC3339), ErrAuthority)
 	}
 	der, err := x509.CreateCertificate(src.Rand, t, parent, pub, by)
 	if err != nil {
@@ -186,7 +196,8 @@ func sign(src Source, t, parent *x509.Certificate, pub crypto.PublicKey, by cryp
 	return cert, nil
 }
 
-// subjectKeyID is RFC 7093 section 2 method 1: the left-most 160 bits of the SHA-256 of the public key bits.
+// subjectKeyID implements method 1 of RFC 7093 section 2: the leftmost 160 bits of the SHA-256 hash
+// of the public key bits.
 func subjectKeyID(pub crypto.PublicKey) ([]byte, error) {
 	der, err := x509.MarshalPKIXPublicKey(pub)
 	if err != nil {

@@ -16,33 +16,34 @@ import (
 	"time"
 )
 
-// longBackdate is Backdate for certificates of hosts on which Holdfast does not run: their clocks may be further behind.
+// longBackdate replaces Backdate for certificates used on hosts that do not run Holdfast, whose
+// clocks may be further behind.
 const longBackdate = time.Hour
 
-// Order describes a certificate that a named authority is asked to issue.
+// Order describes a certificate that a named CA is asked to issue.
 type Order struct {
 	Form    Form
 	Request *x509.CertificateRequest // from ParseRequest
-	Subject DN                       // nil: the request's
-	Hosts   []string                 // nil: the request's names
-	Life    time.Duration            // 0: the policy's
-	CRLURLs []string                 // where the authority's revocation list is served
-	Limits  *Limits                  // what the requester may have; nil: all that the policy allows
+	Subject DN                       // nil means the CSR's subject
+	Hosts   []string                 // nil means the CSR's names
+	Life    time.Duration            // 0 means the policy's default
+	CRLURLs []string                 // CRL distribution points
+	Limits  *Limits                  // limits on the requester; nil means that only the policy applies
 
-	IssuerURLs, OCSPURLs []string // where its certificate is served, and who answers about the status of certificates
+	IssuerURLs, OCSPURLs []string // URLs of the CA certificate and of the OCSP responder
 
-	serial string // of a renewal: the serialNumber in the subject, which stays
+	serial string // for renewals, the subject's serialNumber to preserve
 }
 
 // Certificate is the result of Certify.
 type Certificate struct {
 	Leaf    *x509.Certificate
 	Subject DN
-	Names   []string // alternative names, as text
-	Notes   []string // parts of the request that are not in the certificate
+	Names   []string // subject alternative names, as text
+	Notes   []string // parts of the CSR that were omitted from the certificate
 }
 
-// Certify signs a leaf certificate with an authority, if its policy allows the order.
+// Certify issues a leaf certificate from the given CA if the policy allows the order.
 func (p *Policy) Certify(src Source, by Authority, o Order) (*Certificate, error) {
 	if by.Certificate == nil || !by.Certificate.IsCA {
 		return nil, ErrAuthority
@@ -61,18 +62,19 @@ func (p *Policy) Certify(src Source, by Authority, o Order) (*Certificate, error
 	if out.Leaf, err = sign(src, t, by.Certificate, o.Request.PublicKey, by.Signer); err != nil {
 		return nil, err
 	}
-	// This finds violations of usages of the certificates above, and of name constraints that clients understand in another way.
+	// Catch usages that the parent certificates forbid, and name constraints that clients interpret
+	// differently.
 	if err := by.Paths.check(src.Now, o.Form, out.Leaf, above); err != nil {
-		return nil, ErrPolicy.WithHint("clients would refuse it, because the certificate of the authority, or one above it, does not allow it: %v", err)
+		return nil, ErrPolicy.WithHint("clients would reject the certificate, because the certificate of the CA or of a parent CA does not allow it: %v", err)
 	}
 	return out, nil
 }
 
-// shape checks an order against the policy and returns the template of the certificate.
+// shape checks an order against the policy and returns the certificate template.
 func (p *Policy) shape(src Source, issuer *x509.Certificate, o Order) (*x509.Certificate, *Certificate, error) {
 	p = p.For(o.Form.Name)
 	if !slices.Contains(p.Profiles, o.Form.Name) {
-		return nil, nil, ErrPolicy.WithHint("this authority has no profile %q, but %s%s", o.Form.Name, strings.Join(p.Profiles, ", "), remedy(listFlag("--profiles", p.Profiles, o.Form.Name)))
+		return nil, nil, ErrPolicy.WithHint("this CA has no profile %q; its profiles are %s%s", o.Form.Name, strings.Join(p.Profiles, ", "), remedy(listFlag("--profiles", p.Profiles, o.Form.Name)))
 	}
 	if err := p.checkKey(o.Request.PublicKey); err != nil {
 		return nil, nil, err
@@ -105,7 +107,7 @@ func (p *Policy) shape(src Source, issuer *x509.Certificate, o Order) (*x509.Cer
 		}
 	}
 	if len(dn) == 0 && len(out.Names) == 0 {
-		return nil, nil, ErrPolicy.WithHint("the certificate would have no name at all")
+		return nil, nil, ErrPolicy.WithHint("the certificate would have neither a subject nor an alternative name")
 	}
 	life, err := p.life(src.Now, issuer, o.Life)
 	if err == nil && o.Limits != nil {
@@ -155,7 +157,7 @@ func (p *Policy) orderedSubject(issuer *x509.Certificate, o Order, out *Certific
 		}
 	}
 	if p.Subject[fieldCommon] == RuleSupplied && len(hosts) > 0 && !slices.ContainsFunc(hosts, fitsCommonName) {
-		lenient := *p // no name fits into a common name, and clients check only the alternative names
+		lenient := *p // every name is too long for a common name, and clients check only the SANs
 		lenient.Subject = maps.Clone(p.Subject)
 		lenient.Subject[fieldCommon] = RuleOptional
 		p = &lenient
@@ -172,7 +174,7 @@ func (p *Policy) orderedSubject(issuer *x509.Certificate, o Order, out *Certific
 		}
 	}
 	for _, d := range dropped {
-		out.Notes = append(out.Notes, "left out of the subject, since the policy does not name it: "+d)
+		out.Notes = append(out.Notes, "omitted from the subject because the policy does not list it: "+d)
 	}
 	out.Subject = dn
 	return dn, nil
@@ -187,13 +189,13 @@ func (p *Policy) orderedNames(o Order, out *Certificate) (altNames, error) {
 		}
 		for _, asked := range names.all() {
 			if !slices.Contains(given.all(), asked) {
-				out.Notes = append(out.Notes, "replaced by the names that were given: "+asked)
+				out.Notes = append(out.Notes, "replaced by the specified names: "+asked)
 			}
 		}
 		names = given
 	}
 	if o.Form.Hosts && len(names.dns) == 0 && len(names.ips) == 0 {
-		return names, ErrPolicy.WithHint("the profile %s is for servers, and clients check only the alternative names, not the common name: give the names and addresses (--host db.example.com,10.0.0.1), or put a subjectAltName into the request", o.Form.Name)
+		return names, ErrPolicy.WithHint("the profile %s is for servers, and clients check only the alternative names, not the common name: specify the names and addresses (--host db.example.com,10.0.0.1), or add a subjectAltName to the CSR", o.Form.Name)
 	}
 	if o.Form.Name == spiffeForm {
 		if err := names.checkSVID(); err != nil {
@@ -207,26 +209,28 @@ func (p *Policy) orderedNames(o Order, out *Certificate) (altNames, error) {
 	return names, nil
 }
 
-// life returns how long a certificate is valid. A requested life is granted or refused, never shortened.
+// life returns the lifetime of a new certificate. A requested lifetime is either granted or
+// rejected, never shortened.
 func (p *Policy) life(now time.Time, issuer *x509.Certificate, asked time.Duration) (time.Duration, error) {
 	left := issuer.NotAfter.Sub(now)
 	switch {
 	case left <= 0:
-		return 0, ErrPolicy.WithHint("the authority's own certificate ended at %s", issuer.NotAfter.UTC().Format(time.RFC3339))
+		return 0, ErrPolicy.WithHint("the CA's certificate expired at %s", issuer.NotAfter.UTC().Format(time.RFC3339))
 	case asked < 0:
-		return 0, ErrPolicy.WithHint("a certificate cannot live for %s", asked)
+		return 0, ErrPolicy.WithHint("%s is not a valid certificate lifetime", asked)
 	case asked > time.Duration(p.MaxLife):
-		return 0, ErrPolicy.WithHint("the request asks for %s, but this authority's certificates are valid for %s at most%s", Duration(asked), p.MaxLife, remedy("--max-life "+Duration(asked).String()))
+		return 0, ErrPolicy.WithHint("the requested lifetime is %s, but this CA's certificates are valid for %s at most%s", Duration(asked), p.MaxLife, remedy("--max-life "+Duration(asked).String()))
 	case asked > left:
-		return 0, ErrPolicy.WithHint("the request asks for %s, but the authority's own certificate ends at %s", Duration(asked), issuer.NotAfter.UTC().Format(time.RFC3339))
+		return 0, ErrPolicy.WithHint("the requested lifetime is %s, but the CA's certificate expires at %s", Duration(asked), issuer.NotAfter.UTC().Format(time.RFC3339))
 	case asked > 0:
 		return asked, nil
 	}
 	return min(time.Duration(p.Life), left), nil
 }
 
-// validity returns the dates in a certificate that is issued now. Some clients refuse certificates that are valid for more than a number
-// of days, and count from the first to the last second. So if MaxLife is a day or more, it includes the backdated hour.
+// validity returns the validity period of a certificate issued now. Some clients reject
+// certificates that are valid for more than a certain number of days, counting both the first and
+// the last second. A MaxLife of one day or more therefore includes the backdated hour.
 func (p *Policy) validity(now time.Time, life time.Duration) (begin, end time.Time) {
 	begin, end = now.Add(-longBackdate), now.Add(life)
 	if last := begin.Add(time.Duration(p.MaxLife) - time.Second); time.Duration(p.MaxLife) >= day && end.After(last) {
@@ -237,15 +241,16 @@ func (p *Policy) validity(now time.Time, life time.Duration) (begin, end time.Ti
 
 func extensionID(last int) asn1.ObjectIdentifier { return asn1.ObjectIdentifier{2, 5, 29, last} }
 
-// leftOut returns notes on the parts of a request that the profile does not allow. They are ignored, because tools put everything from
-// their configuration into requests; only the names in extensions are used. But a request for a CA is refused, because an ordinary
-// certificate would be useless for its sender.
+// leftOut returns notes on the CSR extensions that the profile does not allow. They are ignored
+// rather than rejected, because tools copy their whole configuration into a CSR. Only the names are
+// taken from the extensions. A request for a CA certificate is rejected, however, because a leaf
+// certificate would be useless to the requester.
 func leftOut(csr *x509.CertificateRequest, f Form, usage x509.KeyUsage) (notes []string, err error) {
 	var beyond []string
 	for _, e := range csr.Extensions {
 		var words []string
 		switch {
-		case e.Id.Equal(extensionID(14)): // the key id is computed
+		case e.Id.Equal(extensionID(14)): // the subject key identifier is always computed
 		case e.Id.Equal(extensionID(17)):
 			words, err = otherNames(e.Value)
 		case e.Id.Equal(extensionID(19)):
@@ -264,12 +269,13 @@ func leftOut(csr *x509.CertificateRequest, f Form, usage x509.KeyUsage) (notes [
 	}
 	slices.Sort(beyond)
 	for _, what := range slices.Compact(beyond) {
-		notes = append(notes, fmt.Sprintf("left out, since the profile %s does not include it: %s", f.Name, what))
+		notes = append(notes, fmt.Sprintf("omitted because the profile %s does not include it: %s", f.Name, what))
 	}
 	return notes, nil
 }
 
-// extensionName returns openssl's name of an extension that tools often request, and the number of others.
+// extensionName returns the OID of an extension, together with its OpenSSL name if it is commonly
+// requested.
 func extensionName(id asn1.ObjectIdentifier) string {
 	number := id.String()
 	if name := map[string]string{
@@ -282,21 +288,22 @@ func extensionName(id asn1.ObjectIdentifier) string {
 	return number
 }
 
-// otherNames lists the kinds of alternative names that are never certified.
+// otherNames describes the requested alternative names whose types are never included in
+// certificates.
 func otherNames(value []byte) (words []string, err error) {
 	var names []asn1.RawValue
 	if rest, err := asn1.Unmarshal(value, &names); err != nil || len(rest) > 0 {
-		return nil, ErrRequest.WithHint("subjectAltName cannot be read")
+		return nil, ErrRequest.WithHint("subjectAltName is malformed")
 	}
 	for _, n := range names {
 		switch n.Tag {
 		case 1, 2, 6, 7: // email, DNS, URI, IP: the policy decides
 		case 0:
-			words = append(words, "an alternative name of the kind otherName")
+			words = append(words, "an alternative name of type otherName")
 		case 4:
-			words = append(words, "an alternative name of the kind dirName")
+			words = append(words, "an alternative name of type dirName")
 		default:
-			words = append(words, "an alternative name of a kind other than DNS, IP, email and URI")
+			words = append(words, "an alternative name of a type other than DNS, IP, email and URI")
 		}
 	}
 	return words, nil
@@ -308,10 +315,10 @@ func checkConstraints(value []byte) error {
 		MaxPathLen int  `asn1:"optional,default:-1"`
 	}
 	if rest, err := asn1.Unmarshal(value, &c); err != nil || len(rest) > 0 {
-		return ErrRequest.WithHint("basicConstraints cannot be read")
+		return ErrRequest.WithHint("basicConstraints is malformed")
 	}
 	if c.IsCA {
-		return ErrPolicy.WithHint("the request asks to be a CA (basicConstraints CA:TRUE); this authority makes leaf certificates only: use `holdfast ca init` for another authority")
+		return ErrPolicy.WithHint("the CSR requests a CA certificate (basicConstraints CA:TRUE), but this CA issues only leaf certificates: use `holdfast ca init` to create another CA")
 	}
 	return nil
 }
@@ -319,7 +326,7 @@ func checkConstraints(value []byte) error {
 func usagesBeyond(value []byte, given x509.KeyUsage) (words []string, err error) {
 	var bits asn1.BitString
 	if rest, err := asn1.Unmarshal(value, &bits); err != nil || len(rest) > 0 {
-		return nil, ErrRequest.WithHint("keyUsage cannot be read")
+		return nil, ErrRequest.WithHint("keyUsage is malformed")
 	}
 	names := keyUsageWords()
 	for i := range min(bits.BitLength, len(names)) {
@@ -333,7 +340,7 @@ func usagesBeyond(value []byte, given x509.KeyUsage) (words []string, err error)
 func extUsagesBeyond(value []byte, f Form) (words []string, err error) {
 	var ids []asn1.ObjectIdentifier
 	if rest, err := asn1.Unmarshal(value, &ids); err != nil || len(rest) > 0 {
-		return nil, ErrRequest.WithHint("extendedKeyUsage cannot be read")
+		return nil, ErrRequest.WithHint("extendedKeyUsage is malformed")
 	}
 	for _, id := range ids {
 		u, known := extUsageOf(id)
@@ -363,12 +370,12 @@ func extUsageOf(id asn1.ObjectIdentifier) (x509.ExtKeyUsage, bool) {
 	return 0, false
 }
 
-// SignatureBy returns the algorithm by which an authority with that key signs.
+// SignatureBy returns the signature algorithm that a CA with the given key uses.
 func (p *Policy) SignatureBy(key crypto.PublicKey) (x509.SignatureAlgorithm, error) {
 	return algorithm(key, hashNamed(p.MinHash))
 }
 
-// algorithm returns the signature algorithm for a key, with a hash of at least floor.
+// algorithm returns the signature algorithm for a key, using a hash at least as strong as floor.
 func algorithm(pub crypto.PublicKey, floor crypto.Hash) (x509.SignatureAlgorithm, error) {
 	hash, ec := crypto.SHA256, false
 	switch k := pub.(type) {
@@ -404,7 +411,7 @@ func algorithm(pub crypto.PublicKey, floor crypto.Hash) (x509.SignatureAlgorithm
 	return x509.SHA512WithRSA, nil
 }
 
-// requestExtensions returns the extensions in the request of an external authority.
+// requestExtensions returns the extensions for the CSR of an externally signed CA.
 func requestExtensions() ([]pkix.Extension, error) {
 	basic, err := asn1.Marshal(struct {
 		IsCA       bool

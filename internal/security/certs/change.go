@@ -14,7 +14,7 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// Changes lists the differences between p and next, as people read them in a record.
+// Changes returns a human-readable list of the differences between p and next.
 func (p *Policy) Changes(next *Policy) (changes []string, err error) {
 	was, err := p.values()
 	if err != nil {
@@ -32,7 +32,7 @@ func (p *Policy) Changes(next *Policy) (changes []string, err error) {
 	return changes, nil
 }
 
-// values returns the JSON of each value of a policy.
+// values returns the JSON encoding of each policy field.
 func (p *Policy) values() (map[string]json.RawMessage, error) {
 	whole := *p
 	if whole.RenewGrace == nil {
@@ -46,11 +46,12 @@ func (p *Policy) values() (map[string]json.RawMessage, error) {
 	return values, json.Unmarshal(text, &values)
 }
 
-// Refuses says why the policy would not issue a certificate again as it is; empty: it would.
+// Refuses explains why the policy would not reissue a certificate unchanged. It returns "" if the
+// policy would.
 func (p *Policy) Refuses(now time.Time, issuer, leaf *x509.Certificate, form Form) string {
 	p = p.For(form.Name)
 	if life := leaf.NotAfter.Sub(leaf.NotBefore) - longBackdate; life > time.Duration(p.MaxLife) {
-		return fmt.Sprintf("it was issued for %s, and %s are allowed: a renewal gets that", Duration(life.Round(time.Minute)), p.MaxLife)
+		return fmt.Sprintf("it was issued for %s, but the maximum is %s, which is what a renewal gets", Duration(life.Round(time.Minute)), p.MaxLife)
 	}
 	_, out, err := p.shape(Source{Now: now}, issuer, Order{Form: form, Request: &x509.CertificateRequest{
 		PublicKey: leaf.PublicKey, RawSubject: leaf.RawSubject, DNSNames: leaf.DNSNames, IPAddresses: leaf.IPAddresses, EmailAddresses: leaf.EmailAddresses, URIs: leaf.URIs,

@@ -9,8 +9,9 @@ import (
 	"unicode/utf8"
 )
 
-// allowCommonName checks the common name of a server certificate against the policy for host names if there is no DNS name: then OpenSSL,
-// GnuTLS and Java compare the common name with the dialled host.
+// allowCommonName checks the common name of a server certificate that has no DNS name against the
+// policy's host patterns. In that case OpenSSL, GnuTLS and Java match the common name against the
+// dialed host.
 func (p *Policy) allowCommonName(dn DN, n altNames, f Form) error {
 	host, ok := commonHost(dn, n)
 	if !ok || !slices.Contains(f.usages, x509.ExtKeyUsageServerAuth) {
@@ -22,20 +23,20 @@ func (p *Policy) allowCommonName(dn DN, n altNames, f Form) error {
 	case ip != nil:
 		err = p.allowName(host, func(one pattern) bool { return one.address(ip) })
 	case strings.ContainsAny(strings.TrimPrefix(host, "*."), "*\uff0a"):
-		err = ErrPolicy.WithHint("%q is a wildcard that is not a whole first label", host)
-	case strings.ContainsFunc(host, beyondASCII): // Java converts it to another spelling first, which is not known here
+		err = ErrPolicy.WithHint("%q has a wildcard that is not the entire first label", host)
+	case strings.ContainsFunc(host, beyondASCII): // Java first converts such a name to a spelling that cannot be predicted here
 		err = p.allowName(host, func(one pattern) bool { return one.kind == "dns" && one.text == "**" })
 	default:
 		err = p.allowHost(host)
 	}
 	if err != nil {
-		return ErrPolicy.WithHint("if a certificate has no DNS name, clients take the common name for the host name, and %s; give a DNS name that is allowed (--host), or another common name", withoutRemedy(err))
+		return ErrPolicy.WithHint("if a certificate has no DNS name, clients treat the common name as the host name, and %s; specify an allowed DNS name (--host) or a different common name", withoutRemedy(err))
 	}
 	return nil
 }
 
-// commonHost returns the common name if clients compare it with the dialled host. They do if there is no DNS name and the common name is a
-// possible host name.
+// commonHost returns the common name and reports whether clients would match it against the dialed
+// host. They do so if there is no DNS name and the common name could be a host name.
 func commonHost(dn DN, n altNames) (string, bool) {
 	host := strings.TrimSuffix(dn.CommonName(), ".")
 	if len(n.dns) > 0 || host == "" {

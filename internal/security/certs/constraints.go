@@ -12,15 +12,20 @@ import (
 	"strings"
 )
 
-// Constraints limit the names below an authority, whatever its policy says (RFC 5280 section 4.2.1.10). They are in its certificate, and clients
-// refuse other names. Each is a kind and a name:
+// Constraints are the name constraints of a CA (RFC 5280 section 4.2.1.10). They are part of the
+// CA's certificate, so clients enforce them regardless of the CA's policy. Each constraint consists
+// of a kind and a name:
 //
-//	dns:example.com      that host and all below it
-//	ip:10.0.0.0/8        the addresses of a network
-//	email:example.com    the mailboxes of that host; email:.example.com those of hosts below it; email:ann@example.com that one
-//	uri:example.com      URIs with that host; uri:.example.com those with hosts below it
+//	dns:example.com        that host and its subdomains
+//	ip:10.0.0.0/8          addresses in that network
+//	email:example.com      mailboxes on that host
+//	email:.example.com     mailboxes on its subdomains
+//	email:ann@example.com  that mailbox
+//	uri:example.com        URIs with that host
+//	uri:.example.com       URIs whose host is a subdomain
 //
-// If a kind is among Permitted, other names of that kind are refused. Kinds that are not named are not limited.
+// If a kind appears in Permitted, all other names of that kind are rejected. Kinds that do not
+// appear are unconstrained.
 type Constraints struct {
 	Permitted []string `json:"permitted,omitempty"`
 	Excluded  []string `json:"excluded,omitempty"`
@@ -28,13 +33,15 @@ type Constraints struct {
 	copied []pkix.Extension // see SameConstraints
 }
 
-// SameConstraints returns the constraints for a certificate that replaces c. They keep their bytes: a certificate from elsewhere may have some that
-// cannot be asked for here, such as directory names.
+// SameConstraints returns the constraints for a certificate that replaces c. They are copied byte
+// for byte, because an external certificate may have constraints that cannot be expressed here,
+// such as directory names.
 func SameConstraints(c *x509.Certificate) Constraints {
 	return Constraints{copied: slices.DeleteFunc(slices.Clone(c.Extensions), func(e pkix.Extension) bool { return !e.Id.Equal(extensionID(30)) })}
 }
 
-// The kinds of names in constraints, by their tags in a GeneralName. Others, such as directory names, have only a tag.
+// Kinds of names in constraints. constraintTags maps them to GeneralName tags. Other kinds, such as
+// directory names, are known only by their tag.
 const (
 	kindEmail = "email"
 	kindDNS   = "dns"
@@ -46,10 +53,10 @@ func constraintTags() map[string]int {
 	return map[string]int{kindEmail: 1, kindDNS: 2, kindURI: 6, kindIP: 7}
 }
 
-// Empty reports whether nothing is limited.
+// Empty reports whether there are no constraints.
 func (c Constraints) Empty() bool { return len(c.Permitted)+len(c.Excluded)+len(c.copied) == 0 }
 
-// Free returns the kinds of names that are not limited although others are.
+// Free returns the kinds of names that c does not constrain.
 func (c Constraints) Free() (kinds []string) {
 	for _, kind := range []string{kindDNS, kindIP, kindEmail, kindURI} {
 		of := func(s string) bool { return strings.HasPrefix(s, kind+":") }
@@ -60,13 +67,13 @@ func (c Constraints) Free() (kinds []string) {
 	return kinds
 }
 
-// Check returns an error if a constraint cannot be read.
+// Check returns an error if a constraint is malformed.
 func (c Constraints) Check() error {
 	_, err := c.extensions()
 	return err
 }
 
-// OpenSSL returns the constraints as a configuration of openssl has them.
+// OpenSSL returns the constraints in OpenSSL configuration syntax.
 func (c Constraints) OpenSSL() string {
 	var words []string
 	for list, word := range map[*[]string]string{&c.Permitted: "permitted", &c.Excluded: "excluded"} {
@@ -82,7 +89,8 @@ func (c Constraints) OpenSSL() string {
 	return strings.Join(words, ",")
 }
 
-// extensions returns the extension of a certificate or request; none if nothing is limited.
+// extensions returns the nameConstraints extension for a certificate or CSR, or nil if there are no
+// constraints.
 func (c Constraints) extensions() ([]pkix.Extension, error) {
 	if len(c.copied) > 0 {
 		return c.copied, nil
@@ -95,7 +103,7 @@ func (c Constraints) extensions() ([]pkix.Extension, error) {
 		for _, text := range *list {
 			base, err := encodeConstraint(text)
 			if err != nil {
-				return nil, ErrBadName.WithHint("the name constraint %v", err)
+				return nil, ErrBadName.WithHint("invalid name constraint %v", err)
 			}
 			*to = append(*to, subtree{Base: base})
 		}
@@ -112,14 +120,14 @@ func encodeConstraint(text string) (asn1.RawValue, error) {
 	}
 	tag, known := constraintTags()[kind]
 	if !ok || !known || name == "" {
-		return bad("write dns:, ip:, email: or uri: and a name")
+		return bad("write dns:, ip:, email: or uri: followed by a name")
 	}
 	value := []byte(strings.ToLower(name))
 	host := strings.TrimPrefix(name, ".")
 	switch kind {
 	case kindDNS:
 		if plain := strings.TrimLeft(name, "*."); plain != name && ValidHost(plain) {
-			return bad("write dns:%s, which is for the hosts below it too", plain)
+			return bad("write dns:%s, which also covers subdomains", plain)
 		}
 	case kindIP:
 		network, err := parseNetwork(name)
@@ -136,16 +144,17 @@ func encodeConstraint(text string) (asn1.RawValue, error) {
 		}
 	case kindURI:
 		if u, err := url.Parse(name); err == nil && u.Host != "" {
-			return bad("a constraint has only the host of URIs: write uri:%s", u.Hostname())
+			return bad("a URI constraint contains only the host: write uri:%s", u.Hostname())
 		}
 	}
 	if kind != kindIP && (!ValidHost(host) || net.ParseIP(host) != nil) {
-		return bad("%q is no host name%s", host, hostAdvice(host))
+		return bad("%q is not a valid host name%s", host, hostAdvice(host))
 	}
 	return asn1.RawValue{Class: asn1.ClassContextSpecific, Tag: tag, Bytes: value}, nil
 }
 
-// parseNetwork reads 10.0.0.0/8, openssl's 10.0.0.0/255.0.0.0, or one address.
+// parseNetwork parses a network such as 10.0.0.0/8, OpenSSL's form 10.0.0.0/255.0.0.0, or a single
+// address.
 func parseNetwork(text string) (*net.IPNet, error) {
 	address, mask, masked := strings.Cut(text, "/")
 	if m := net.ParseIP(mask); masked && m != nil {
@@ -154,7 +163,7 @@ func parseNetwork(text string) (*net.IPNet, error) {
 		}
 		ones, bits := net.IPMask(m).Size()
 		if bits == 0 {
-			return nil, fmt.Errorf("%s is no mask of a network", mask)
+			return nil, fmt.Errorf("%s is not a valid network mask", mask)
 		}
 		text = fmt.Sprintf("%s/%d", address, ones)
 	}
@@ -169,7 +178,7 @@ func parseNetwork(text string) (*net.IPNet, error) {
 		return nil, fmt.Errorf("write a network such as 10.0.0.0/8, or an address")
 	}
 	if first := prefix.Masked(); first != prefix {
-		return nil, fmt.Errorf("the network is %s", first)
+		return nil, fmt.Errorf("host bits are set; the network is %s", first)
 	}
 	return &net.IPNet{IP: prefix.Addr().AsSlice(), Mask: net.CIDRMask(prefix.Bits(), prefix.Addr().BitLen())}, nil
 }
@@ -177,7 +186,7 @@ func parseNetwork(text string) (*net.IPNet, error) {
 // ConstraintsOf returns the constraints in a certificate.
 func ConstraintsOf(c *x509.Certificate) (Constraints, error) { return constraintsIn(c.Extensions) }
 
-// RequestedConstraints returns the constraints that a request asks for.
+// RequestedConstraints returns the constraints in a CSR.
 func RequestedConstraints(r *x509.CertificateRequest) (Constraints, error) {
 	return constraintsIn(r.Extensions)
 }
@@ -189,7 +198,7 @@ func constraintsIn(extensions []pkix.Extension) (out Constraints, err error) {
 		}
 		var s subtrees
 		if _, err := asn1.Unmarshal(e.Value, &s); err != nil {
-			return out, fmt.Errorf("the name constraints of a certificate: %w", err)
+			return out, fmt.Errorf("parse name constraints: %w", err)
 		}
 		for _, t := range s.Permitted {
 			out.Permitted = append(out.Permitted, decodeConstraint(t.Base))
@@ -216,7 +225,8 @@ func decodeConstraint(v asn1.RawValue) string {
 	return fmt.Sprintf("other:%X", v.Bytes)
 }
 
-// AllowNames returns an error if the certificates of an authority and of those above it do not allow names in a certificate: clients would refuse it.
+// AllowNames returns an error if the name constraints in a CA's chain forbid any of hosts, in which
+// case clients would reject the certificate.
 func AllowNames(chain []*x509.Certificate, hosts []string) error {
 	names, err := parseHosts(hosts)
 	if err != nil {
@@ -225,7 +235,8 @@ func AllowNames(chain []*x509.Certificate, hosts []string) error {
 	return allowedBy(chain, &x509.Certificate{DNSNames: names.dns, IPAddresses: names.ips})
 }
 
-// allowedBy returns an error if a certificate in chain does not allow a name of below.
+// allowedBy returns an error if the name constraints in chain forbid any name in the certificate
+// below.
 func allowedBy(chain []*x509.Certificate, below *x509.Certificate) error {
 	for _, c := range chain {
 		limits, err := ConstraintsOf(c)
@@ -238,10 +249,10 @@ func allowedBy(chain []*x509.Certificate, below *x509.Certificate) error {
 		refused := func(kind, name string, covers func(constraint string, excluded bool) bool) error {
 			only := ofKind(limits.Permitted, kind)
 			if i := slices.IndexFunc(ofKind(limits.Excluded, kind), func(s string) bool { return covers(s, true) }); i >= 0 {
-				return ErrPolicy.WithHint("clients would refuse it: %q is excluded by the name constraints of %q: %s:%s", name, c.Subject, kind, ofKind(limits.Excluded, kind)[i])
+				return ErrPolicy.WithHint("clients would reject the certificate: %q is excluded by the name constraints of %q: %s:%s", name, c.Subject, kind, ofKind(limits.Excluded, kind)[i])
 			}
 			if len(only) > 0 && !slices.ContainsFunc(only, func(s string) bool { return covers(s, false) }) {
-				return ErrPolicy.WithHint("clients would refuse it: %q is outside the name constraints of %q, which permit %s:%s", name, c.Subject, kind, strings.Join(only, ", "+kind+":"))
+				return ErrPolicy.WithHint("clients would reject the certificate: %q is outside the name constraints of %q, which permit %s:%s", name, c.Subject, kind, strings.Join(only, ", "+kind+":"))
 			}
 			return nil
 		}
@@ -270,7 +281,7 @@ func allowedBy(chain []*x509.Certificate, below *x509.Certificate) error {
 	return nil
 }
 
-// ofKind returns the names of one kind among constraints.
+// ofKind returns the names of the constraints that have the given kind.
 func ofKind(list []string, kind string) (names []string) {
 	for _, s := range list {
 		if name, ok := strings.CutPrefix(s, kind+":"); ok {
@@ -280,7 +291,8 @@ func ofKind(list []string, kind string) (names []string) {
 	return names
 }
 
-// coversHost reports whether a constraint is for a host name. A wildcard is excluded if one of the hosts that it stands for is.
+// coversHost reports whether a DNS constraint matches host. A wildcard is excluded if any host that
+// it matches is excluded.
 func coversHost(constraint, host string, excluded bool) bool {
 	constraint, host = strings.ToLower(constraint), strings.ToLower(host)
 	domain, wild := strings.CutPrefix(host, "*.")
@@ -292,7 +304,7 @@ func coversHost(constraint, host string, excluded bool) bool {
 	return constraint == "" || host == constraint || strings.HasSuffix(host, "."+strings.TrimPrefix(constraint, ".")) || wild && domain == constraint
 }
 
-// coversDomain reports whether a constraint of mail addresses or URIs is for a host.
+// coversDomain reports whether an email or URI constraint matches host.
 func coversDomain(constraint, host string) bool {
 	if strings.HasPrefix(constraint, ".") {
 		return strings.HasSuffix(strings.ToLower(host), strings.ToLower(constraint))

@@ -11,11 +11,12 @@ import (
 	"time"
 )
 
-// KeyKinds returns the kinds of keys that an authority can have. Ed25519 is not among them: OpenSSL 1.0, Docker Swarm and others do not
-// accept it from a CA, and a long revocation list could not be signed piece by piece.
+// KeyKinds returns the key types that a CA can have. Ed25519 is not included, because OpenSSL 1.0,
+// Docker Swarm and others do not accept it for a CA, and because it cannot sign a large CRL as a
+// stream.
 func KeyKinds() []string { return []string{"p256", "p384", "p521", "rsa2048", "rsa3072", "rsa4096"} }
 
-// GenerateKeyOf makes a fresh key of a kind among KeyKinds.
+// GenerateKeyOf generates a key of the given kind, which must be in KeyKinds.
 func GenerateKeyOf(src Source, kind string) (crypto.Signer, error) {
 	curve, bits := elliptic.Curve(nil), 0
 	switch kind {
@@ -37,18 +38,19 @@ func GenerateKeyOf(src Source, kind string) (crypto.Signer, error) {
 	if curve != nil {
 		key, err := ecdsa.GenerateKey(curve, src.Rand)
 		if err != nil {
-			return nil, fmt.Errorf("make a %s key: %w", kind, err)
+			return nil, fmt.Errorf("generate a %s key: %w", kind, err)
 		}
 		return key, nil
 	}
 	key, err := rsa.GenerateKey(src.Rand, bits)
 	if err != nil {
-		return nil, fmt.Errorf("make a %s key: %w", kind, err)
+		return nil, fmt.Errorf("generate a %s key: %w", kind, err)
 	}
 	return key, nil
 }
 
-// KindOf returns the kind among KeyKinds for the successor of an authority's key; empty if it is neither RSA nor ECDSA.
+// KindOf returns the kind from KeyKinds to use when rotating a CA's key, or "" if the key is
+// neither RSA nor ECDSA.
 func KindOf(key crypto.PublicKey) string {
 	switch k := key.(type) {
 	case *ecdsa.PublicKey:
@@ -59,18 +61,20 @@ func KindOf(key crypto.PublicKey) string {
 	return ""
 }
 
-// NewSelfSigned makes the certificate of an authority that is its own root. It can issue only leaves, within limits.
+// NewSelfSigned creates the certificate of a self-signed CA. The CA can issue only leaf
+// certificates, subject to limits.
 func NewSelfSigned(src Source, key crypto.Signer, subject DN, life time.Duration, limits Constraints) (*x509.Certificate, error) {
 	return newCA(src, Authority{Signer: key}, key.Public(), subject, 0, life, limits)
 }
 
-// NewServicesRoot makes the root above the internal authorities of a cluster. The root above the members is another one, so a certificate
-// of an internal authority can never pass for a member's.
+// NewServicesRoot creates the root for a cluster's internal CAs. Members have a separate root, so a
+// certificate from an internal CA can never be mistaken for a member certificate.
 func NewServicesRoot(src Source, key crypto.Signer, cluster uint64, life time.Duration) (*x509.Certificate, error) {
 	return newCA(src, Authority{Signer: key}, key.Public(), DN{{"organizationName", "Holdfast"}, {fieldCommon, fmt.Sprintf("Holdfast services root %016x", cluster)}}, 1, life, Constraints{})
 }
 
-// NewInternal makes the certificate of an authority below root. It can issue only leaves, within limits.
+// NewInternal creates the certificate of a CA signed by root. The CA can issue only leaf
+// certificates, subject to limits.
 func NewInternal(src Source, root Authority, key crypto.PublicKey, subject DN, life time.Duration, limits Constraints) (*x509.Certificate, error) {
 	if root.Certificate == nil || root.Certificate.MaxPathLen < 1 {
 		return nil, ErrAuthority
@@ -83,10 +87,10 @@ func newCA(src Source, by Authority, key crypto.PublicKey, subject DN, pathLen i
 		return nil, err
 	}
 	if len(subject) == 0 {
-		return nil, ErrBadName.WithHint("an authority needs a subject")
+		return nil, ErrBadName.WithHint("a CA requires a subject")
 	}
 	if life <= 0 {
-		return nil, ErrBadName.WithHint("an authority needs a lifetime")
+		return nil, ErrBadName.WithHint("a CA requires a lifetime")
 	}
 	raw, err := subject.encode()
 	if err != nil {
@@ -109,7 +113,7 @@ func newCA(src Source, by Authority, key crypto.PublicKey, subject DN, pathLen i
 	return sign(src, t, parent, key, by.Signer)
 }
 
-// NewRequest makes the signing request of an external authority, for the CA above it, as DER.
+// NewRequest creates the DER-encoded CSR that an externally signed CA submits to its parent CA.
 func NewRequest(src Source, key crypto.Signer, subject DN, limits Constraints) ([]byte, error) {
 	if err := subject.check(); err != nil {
 		return nil, err
@@ -129,8 +133,8 @@ func NewRequest(src Source, key crypto.Signer, subject DN, limits Constraints) (
 	return x509.CreateCertificateRequest(src.Rand, &x509.CertificateRequest{RawSubject: raw, ExtraExtensions: append(extensions, names...)}, key)
 }
 
-// NewLeafRequest makes a signing request for an ordinary certificate for key, as DER. It is signed with SHA-512, which every policy
-// accepts.
+// NewLeafRequest creates a DER-encoded CSR for a leaf certificate for key. The CSR is signed with
+// SHA-512, which every policy accepts.
 func NewLeafRequest(src Source, key crypto.Signer, subject DN, hosts []string) ([]byte, error) {
 	if err := subject.check(); err != nil {
 		return nil, err
@@ -152,30 +156,30 @@ func NewLeafRequest(src Source, key crypto.Signer, subject DN, hosts []string) (
 
 const adviceUsage = "have it signed with keyUsage=critical,keyCertSign,cRLSign"
 
-// CheckChain checks the certificate that another CA has issued for an external authority. chain begins with the authority's certificate;
-// the known certificates above it follow.
+// CheckChain validates a CA certificate that was issued by an external parent CA. chain starts with
+// that certificate, followed by its known parents.
 func CheckChain(now time.Time, chain []*x509.Certificate, key crypto.PublicKey) error {
 	bad := func(format string, args ...any) error { return ErrBadChain.WithHint(format, args...) }
 	if len(chain) == 0 || len(chain) > 6 {
-		return bad("a chain has 1 to 6 certificates, the authority's own first; this one has %d", len(chain))
+		return bad("the chain must have 1 to 6 certificates, starting with the CA's certificate, but it has %d", len(chain))
 	}
 	own := chain[0]
 	if k, ok := key.(interface{ Equal(crypto.PublicKey) bool }); !ok || !k.Equal(own.PublicKey) {
-		return bad("the first certificate, %q, is for another key than that of the request; the authority's own certificate comes first, then those above it", own.Subject)
+		return bad("the first certificate, %q, does not match the key of the CSR: put the CA's certificate first, followed by its parents", own.Subject)
 	}
 	for i, c := range chain {
 		switch {
 		case now.Before(c.NotBefore):
 			return bad("the certificate of %q is not valid before %s", c.Subject, c.NotBefore.UTC().Format(time.RFC3339))
 		case now.After(c.NotAfter):
-			return bad("the certificate of %q ended at %s", c.Subject, c.NotAfter.UTC().Format(time.RFC3339))
+			return bad("the certificate of %q expired at %s", c.Subject, c.NotAfter.UTC().Format(time.RFC3339))
 		case !c.BasicConstraintsValid || !c.IsCA:
-			return bad("the certificate of %q is not a CA's: basicConstraints CA:TRUE is missing (openssl x509 -req … -extfile with basicConstraints=critical,CA:TRUE,pathlen:0)", c.Subject)
+			return bad("the certificate of %q is not a CA certificate: basicConstraints CA:TRUE is missing (openssl x509 -req … -extfile with basicConstraints=critical,CA:TRUE,pathlen:0)", c.Subject)
 		case c.KeyUsage != 0 && c.KeyUsage&x509.KeyUsageCertSign == 0:
 			return bad("the certificate of %q may not sign certificates: keyUsage lacks keyCertSign (%s)", c.Subject, adviceUsage)
 		case i == 0 && c.KeyUsage&x509.KeyUsageCRLSign == 0:
-			return bad("the certificate of %q may not sign revocation lists: keyUsage lacks cRLSign (%s)", c.Subject, adviceUsage)
-		case c.MaxPathLen >= 0 && c.MaxPathLen < i: // -1: no bound
+			return bad("the certificate of %q may not sign CRLs: keyUsage lacks cRLSign (%s)", c.Subject, adviceUsage)
+		case c.MaxPathLen >= 0 && c.MaxPathLen < i: // -1 means unlimited
 			return bad("the certificate of %q allows %d CAs below it (pathlen:%d), but this chain has %d", c.Subject, c.MaxPathLen, c.MaxPathLen, i)
 		case c.SignatureAlgorithm == x509.UnknownSignatureAlgorithm && !bytes.Equal(c.RawSubject, c.RawIssuer):
 			return bad("the certificate of %q is %s", c.Subject, unknownSignature)
@@ -192,17 +196,18 @@ func CheckChain(now time.Time, chain []*x509.Certificate, key crypto.PublicKey) 
 		}
 		if i+1 < len(chain) {
 			if err := c.CheckSignatureFrom(chain[i+1]); err != nil {
-				return bad("the certificate of %q is not signed by the next one, %q: %v", c.Subject, chain[i+1].Subject, err)
+				return bad("the certificate of %q is not signed by the next certificate, %q: %v", c.Subject, chain[i+1].Subject, err)
 			}
 			if err := identified(c, chain[i+1]); err != nil {
-				return bad("%v: OpenSSL would not find the one above; take the certificate that belongs to it", err)
+				return bad("%v: OpenSSL would not find the parent CA; use the matching parent certificate", err)
 			}
 		}
 	}
 	return nil
 }
 
-// IsRoot reports whether a certificate is its own issuer. Old roots have signed themselves with SHA-1, which nothing depends on.
+// IsRoot reports whether c is self-signed. It accepts the SHA-1 self-signatures of old roots,
+// because trust in a root does not depend on its signature.
 func IsRoot(c *x509.Certificate) bool {
 	return bytes.Equal(c.RawSubject, c.RawIssuer) && (c.CheckSignatureFrom(c) == nil || c.IsCA && weakSignature(c.SignatureAlgorithm) && SignedBy(c, c))
 }

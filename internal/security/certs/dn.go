@@ -12,32 +12,33 @@ import (
 
 // DNField is one field of a distinguished name.
 type DNField struct {
-	Name  string // openssl's long name (commonName), or a dotted OID
+	Name  string // OpenSSL's long name (commonName), or a dotted OID
 	Value string
 }
 
-// DN is a distinguished name: its fields in order.
+// DN is a distinguished name, represented as an ordered list of fields.
 type DN []DNField
 
-// The fields that a policy can name, in the order of certificates.
+// Fields that a policy can list, in the order in which they appear in certificates.
 const (
 	fieldCountry = "countryName"
 	fieldCommon  = "commonName"
 	fieldEmail   = "emailAddress"
 )
 
-// fieldSerial identifies a device. No policy can name it, but a grant can allow it.
+// fieldSerial identifies a device. A policy cannot list it, but a grant can allow it.
 const fieldSerial = "serialNumber"
 
-// dnAttribute is one kind of field.
+// dnAttribute describes an attribute type in a distinguished name.
 type dnAttribute struct {
 	long, short string
 	oid         string
-	max         int  // characters, RFC 5280 appendix A.1
-	policy      bool // a policy can name it
+	max         int  // maximum length in characters (RFC 5280 appendix A.1)
+	policy      bool // whether a policy can list it
 }
 
-// dnAttributes lists the known fields. Those of policies are in the order of certificates.
+// dnAttributes returns the known attributes. The policy attributes are in the order in which they
+// appear in certificates.
 func dnAttributes() []dnAttribute {
 	return []dnAttribute{
 		{fieldCountry, "C", "2.5.4.6", 2, true},
@@ -73,7 +74,7 @@ func attributeNamed(name string) (dnAttribute, bool) {
 	})
 }
 
-// PolicyFields lists the fields that a policy can name.
+// PolicyFields returns the subject fields that a policy can list.
 func PolicyFields() (names []string) {
 	for _, a := range dnAttributes() {
 		if a.policy {
@@ -83,15 +84,16 @@ func PolicyFields() (names []string) {
 	return names
 }
 
-// ParseDN parses a name in the syntax of openssl's -subj: /C=DE/O=Example/CN=db. A + before another FIELD=VALUE means the same as /: every
-// field becomes a set of its own, as in certificates of `openssl ca`. A backslash escapes the next character.
+// ParseDN parses a name in the syntax of OpenSSL's -subj option, such as /C=DE/O=Example/CN=db. A +
+// before another FIELD=VALUE is equivalent to /, so every field becomes a separate RDN, as in
+// certificates issued by `openssl ca`. A backslash escapes the next character.
 func ParseDN(text string) (DN, error) {
 	if text == "" || text[0] != '/' {
-		return nil, ErrBadName.WithHint("write it as /C=DE/O=Example/CN=name")
+		return nil, ErrBadName.WithHint("write the subject as /C=DE/O=Example/CN=name")
 	}
 	var dn DN
 	var field []byte
-	plus, equals, escaped := -1, false, false // the last + in the value of field, and whether it has a value yet
+	plus, equals, escaped := -1, false, false // index of the last + in the value, and whether = has been seen
 	for i := 1; i < len(text); i++ {
 		c := text[i]
 		switch {
@@ -124,14 +126,14 @@ func ParseDN(text string) (DN, error) {
 	return dn, nil
 }
 
-// add appends FIELD=VALUE.
+// add parses FIELD=VALUE and appends it to dn.
 func (dn *DN) add(text string) error {
 	name, value, ok := strings.Cut(text, "=")
 	a, known := attributeNamed(name)
 	switch {
 	case !ok || !known:
-		return ErrBadName.WithHint("%q is not FIELD=VALUE with a field among C, ST, L, O, OU, CN, emailAddress, serialNumber, street, postalCode, DC, UID, title, SN and GN; "+
-			`in a value / is written \/, and + is \+`, name)
+		return ErrBadName.WithHint("%q is not FIELD=VALUE, where FIELD is one of C, ST, L, O, OU, CN, emailAddress, serialNumber, street, postalCode, DC, UID, title, SN and GN; "+
+			`in a value, escape / as \/ and + as \+`, name)
 	case value == "":
 		return nil // an empty value omits the field, as in openssl
 	}
@@ -139,11 +141,11 @@ func (dn *DN) add(text string) error {
 	return DN{{a.long, value}}.check()
 }
 
-// parseRawDN parses an encoded name.
+// parseRawDN parses a DER-encoded name.
 func parseRawDN(raw []byte) (DN, error) {
 	var seq pkix.RDNSequence
 	if rest, err := asn1.Unmarshal(raw, &seq); err != nil || len(rest) > 0 {
-		return nil, ErrBadName.WithHint("the subject cannot be read")
+		return nil, ErrBadName.WithHint("the subject is malformed")
 	}
 	return dnOf(seq)
 }
@@ -179,7 +181,7 @@ func (dn DN) Get(field string) (values []string) {
 	return values
 }
 
-// CommonName returns the first common name; empty without one.
+// CommonName returns the first common name, or "" if there is none.
 func (dn DN) CommonName() string {
 	if v := dn.Get(fieldCommon); len(v) > 0 {
 		return v[0]
@@ -218,13 +220,13 @@ func (dn DN) check() error {
 		n := utf8.RuneCountInString(f.Value)
 		switch {
 		case !utf8.ValidString(f.Value) || strings.ContainsFunc(f.Value, func(r rune) bool { return unicode.IsControl(r) || r == utf8.RuneError }):
-			return ErrBadName.WithHint("%s has characters that are not text", a.long)
+			return ErrBadName.WithHint("%s contains control characters or invalid UTF-8", a.long)
 		case n == 0 || n > a.max:
 			return ErrBadName.WithHint("%s has %d characters; 1 to %d are allowed", a.long, n, a.max)
 		case a.long == fieldCountry && !letters(f.Value):
-			return ErrBadName.WithHint("countryName is two letters, such as DE")
+			return ErrBadName.WithHint("countryName must be two letters, such as DE")
 		case (a.long == fieldEmail || a.short == "DC") && strings.ContainsFunc(f.Value, func(r rune) bool { return r > unicode.MaxASCII }):
-			return ErrBadName.WithHint("%s has characters beyond ASCII", a.long)
+			return ErrBadName.WithHint("%s contains non-ASCII characters", a.long)
 		}
 	}
 	return nil
@@ -234,8 +236,9 @@ func letters(s string) bool {
 	return len(s) == 2 && !strings.ContainsFunc(s, func(r rune) bool { return (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') })
 }
 
-// encode returns the encoding of dn in a certificate. Each field is a set of its own, and each text has the string type that openssl uses:
-// `openssl ca` compares types too when the fields of a request must match its own.
+// encode returns the DER encoding of dn. Each field is a separate RDN and has the string type that
+// OpenSSL uses, because `openssl ca` also compares the types when the fields of a CSR must match
+// its own.
 func (dn DN) encode() ([]byte, error) {
 	seq := pkix.RDNSequence{}
 	for _, f := range dn {
@@ -256,7 +259,7 @@ func (dn DN) encode() ([]byte, error) {
 		case a.long == fieldCountry:
 			value = asn1.RawValue{Tag: asn1.TagPrintableString, Bytes: []byte(f.Value)}
 		case a.long == fieldSerial:
-			value = f.Value // PrintableString if it can be one
+			value = f.Value // encoded as PrintableString if possible
 		case a.long == fieldEmail || a.short == "DC":
 			value = asn1.RawValue{Tag: asn1.TagIA5String, Bytes: []byte(f.Value)}
 		}

@@ -11,44 +11,44 @@ import (
 	"strings"
 )
 
-// Form is a profile of named authorities. It says for what a certificate may be used.
+// Form is a certificate profile for named CAs. It determines what a certificate may be used for.
 type Form struct {
 	Name  string
 	About string
-	Hosts bool // it is for servers: a host name or address is required
+	Hosts bool // server profile; requires a host name or address
 
 	usages  []x509.ExtKeyUsage
-	special bool // a policy has to name it: it is not among those of a new authority
+	special bool // not enabled by default; a policy must list it explicitly
 
-	otherUsages []asn1.ObjectIdentifier // extended key usages without a word
-	keyUsages   x509.KeyUsage           // 0: those that the extended ones need
+	otherUsages []asn1.ObjectIdentifier // extended key usages known only by OID
+	keyUsages   x509.KeyUsage           // 0 means derive them from the extended key usages
 }
 
-// Forms lists the profiles of named authorities.
+// Forms returns the built-in profiles for named CAs.
 func Forms() []Form {
 	server, client := []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth}, []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}
 	both := []x509.ExtKeyUsage{x509.ExtKeyUsageServerAuth, x509.ExtKeyUsageClientAuth}
 	return []Form{
 		{Name: "server", About: "a TLS server", Hosts: true, usages: server},
 		{Name: "client", About: "a TLS client", usages: client},
-		{Name: "peer", About: "one of several servers that also dial each other", Hosts: true, usages: both},
+		{Name: "peer", About: "a server that also connects to its peers", Hosts: true, usages: both},
 		{Name: "agent", About: "a TLS client that runs unattended", usages: client},
 		{Name: "docker-engine", About: "dockerd --tlsverify", Hosts: true, usages: server},
 		{Name: "docker-client", About: "docker --tlsverify", usages: client},
-		{Name: "etcd-server", About: "etcd's --cert-file; clientAuth too, since etcd's gateway dials etcd with it", Hosts: true, usages: both},
+		{Name: "etcd-server", About: "etcd's --cert-file; includes clientAuth, because etcd's gateway connects to etcd with it", Hosts: true, usages: both},
 		{Name: "etcd-peer", About: "etcd's --peer-cert-file", Hosts: true, usages: both},
-		{Name: "etcd-client", About: "a client of etcd; the common name can be its user", usages: client},
-		{Name: "swarm-node", About: "a node of a Docker swarm", Hosts: true, usages: both},
+		{Name: "etcd-client", About: "an etcd client; the common name can be its user name", usages: client},
+		{Name: "swarm-node", About: "a Docker Swarm node", Hosts: true, usages: both},
 		{Name: "consul-server", About: "a Consul server", Hosts: true, usages: both},
 		{Name: "consul-agent", About: "a Consul client agent", usages: both},
-		{Name: "ocsp", About: "signs OCSP answers for the authority; keep its life short, since clients do not ask whether it is revoked", usages: []x509.ExtKeyUsage{x509.ExtKeyUsageOCSPSigning}, special: true},
+		{Name: "ocsp", About: "signs OCSP responses for the CA; keep its lifetime short, because clients do not check it for revocation", usages: []x509.ExtKeyUsage{x509.ExtKeyUsageOCSPSigning}, special: true},
 		{Name: "code", About: "signs programs and packages", usages: []x509.ExtKeyUsage{x509.ExtKeyUsageCodeSigning}, special: true},
 		{Name: "mail", About: "S/MIME: signs mail, and with an RSA key receives encrypted mail", usages: []x509.ExtKeyUsage{x509.ExtKeyUsageEmailProtection}, special: true},
-		{Name: spiffeForm, About: "a workload with one SPIFFE id (X509-SVID): --host spiffe://DOMAIN/PATH", usages: both, special: true},
+		{Name: spiffeForm, About: "a workload with one SPIFFE ID (X509-SVID): --host spiffe://DOMAIN/PATH", usages: both, special: true},
 	}
 }
 
-// FormOf finds a profile by its name.
+// FormOf returns the built-in profile with the given name.
 func FormOf(name string) (Form, bool) {
 	for _, f := range Forms() {
 		if f.Name == name {
@@ -58,7 +58,7 @@ func FormOf(name string) (Form, bool) {
 	return Form{}, false
 }
 
-// usualForms lists the names of the profiles of a new authority.
+// usualForms returns the names of the profiles that a new CA has by default.
 func usualForms() (names []string) {
 	for _, f := range Forms() {
 		if !f.special {
@@ -76,18 +76,19 @@ func FormNames() (names []string) {
 	return names
 }
 
-// encrypts reports whether others encrypt keys for the holder: for a server in TLS 1.2 without Diffie-Hellman, and in mail. For other usages RFC 5280
-// (section 4.2.1.12) does not provide it.
+// encrypts reports whether the profile needs key encipherment. It is used by TLS 1.2 servers
+// without Diffie-Hellman and for email. RFC 5280 section 4.2.1.12 does not associate it with any
+// other usage.
 func (f Form) encrypts() bool {
 	return slices.Contains(f.usages, x509.ExtKeyUsageServerAuth) || slices.Contains(f.usages, x509.ExtKeyUsageEmailProtection)
 }
 
-// keyUsageWords returns openssl's words, in the order of the bits.
+// keyUsageWords returns OpenSSL's names for the key usages, in bit order.
 func keyUsageWords() []string {
 	return []string{"digitalSignature", "nonRepudiation", "keyEncipherment", "dataEncipherment", "keyAgreement", "keyCertSign", "cRLSign", "encipherOnly", "decipherOnly"}
 }
 
-// keyUsage returns those key usages of the profile that a key of this kind can have.
+// keyUsage returns the profile's key usages that are valid for the type of key.
 func (f Form) keyUsage(key crypto.PublicKey) (x509.KeyUsage, error) {
 	usage := f.keyUsages
 	if usage == 0 {
@@ -102,25 +103,25 @@ func (f Form) keyUsage(key crypto.PublicKey) (x509.KeyUsage, error) {
 	if _, ok := key.(*ecdsa.PublicKey); !ok {
 		usage &^= x509.KeyUsageKeyAgreement
 	}
-	if usage == 0 { // clients would take that for all
-		return 0, ErrPolicy.WithHint("this key can have none of the key usages of the profile %s: encipherment needs RSA, keyAgreement needs ECDSA", f.Name)
+	if usage == 0 { // clients would treat an absent keyUsage as allowing everything
+		return 0, ErrPolicy.WithHint("the key supports none of the key usages of the profile %s: encipherment requires RSA, and keyAgreement requires ECDSA", f.Name)
 	}
 	return usage, nil
 }
 
-// extensions returns those that the extended key usages need.
+// extensions returns the additional extensions that the profile's extended key usages require.
 func (f Form) extensions() ([]pkix.Extension, error) {
 	switch {
-	case slices.Contains(f.usages, x509.ExtKeyUsageOCSPSigning): // id-pkix-ocsp-nocheck: else a client would ask the responder about itself
+	case slices.Contains(f.usages, x509.ExtKeyUsageOCSPSigning): // id-pkix-ocsp-nocheck keeps clients from querying the responder about itself
 		return []pkix.Extension{{Id: asn1.ObjectIdentifier{1, 3, 6, 1, 5, 5, 7, 48, 1, 5}, Value: []byte{5, 0}}}, nil
-	case slices.Contains(f.usages, x509.ExtKeyUsageTimeStamping): // RFC 3161 section 2.3 wants it critical, which crypto/x509 does not write
+	case slices.Contains(f.usages, x509.ExtKeyUsageTimeStamping): // RFC 3161 section 2.3 requires a critical extension, which crypto/x509 does not write
 		value, err := asn1.Marshal([]asn1.ObjectIdentifier{{1, 3, 6, 1, 5, 5, 7, 3, 8}})
 		return []pkix.Extension{{Id: extensionID(37), Critical: true, Value: value}}, err
 	}
 	return nil, nil
 }
 
-// Usages returns the extended key usages of the profile, in openssl's words.
+// Usages returns the profile's extended key usages, using OpenSSL's names.
 func (f Form) Usages() string {
 	var words []string
 	for _, u := range f.usages {

@@ -62,12 +62,12 @@ func TestCheckChain(t *testing.T) {
 		hint  string
 	}{
 		"nothing":            {nil, now(), k.Public(), "1 to 6"},
-		"another key":        {[]*x509.Certificate{good}, now(), key(t).Public(), "another key"},
-		"the wrong order":    {[]*x509.Certificate{r.Certificate, good}, now(), k.Public(), "another key"},
+		"another key":        {[]*x509.Certificate{good}, now(), key(t).Public(), "does not match the key of the CSR"},
+		"the wrong order":    {[]*x509.Certificate{r.Certificate, good}, now(), k.Public(), "does not match the key of the CSR"},
 		"no CA":              {[]*x509.Certificate{as(func(c *x509.Certificate) { c.IsCA, c.MaxPathLenZero, c.MaxPathLen = false, false, -1 })}, now(), k.Public(), "CA:TRUE"},
 		"no keyCertSign":     {[]*x509.Certificate{as(func(c *x509.Certificate) { c.KeyUsage = x509.KeyUsageCRLSign })}, now(), k.Public(), "keyCertSign"},
 		"no cRLSign":         {[]*x509.Certificate{as(func(c *x509.Certificate) { c.KeyUsage = x509.KeyUsageCertSign })}, now(), k.Public(), "cRLSign"},
-		"expired":            {[]*x509.Certificate{good}, now().Add(101 * day), k.Public(), "ended"},
+		"expired":            {[]*x509.Certificate{good}, now().Add(101 * day), k.Public(), "expired at"},
 		"not yet":            {[]*x509.Certificate{good}, now().Add(-day), k.Public(), "not valid before"},
 		"another issuer":     {[]*x509.Certificate{good, other.Certificate}, now(), k.Public(), "not signed by"},
 		"no CA may be below": {[]*x509.Certificate{belowNoSub, noSub}, now(), k.Public(), "pathlen:0"},

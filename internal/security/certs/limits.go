@@ -11,23 +11,25 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// ErrLimits is returned for a request that its sender may not make, whatever the authority's policy allows to others; the hint says why.
+// ErrLimits is returned for a request that exceeds the requester's limits, even if the CA's policy
+// allows it for others. The hint gives the details.
 var ErrLimits = fault.New(fault.Denied, "the grant does not allow this request")
 
-// Limits narrow an authority's policy for one requester: a certificate has to be allowed by both. What they do not name is refused, so the zero
-// value allows nothing.
+// Limits restrict a CA's policy for one requester. A certificate must satisfy both the policy and
+// the limits. Anything that is not listed is denied, so the zero value allows nothing.
 type Limits struct {
-	Names    []string `json:"names"`             // common names; * stands for any text. Names among Hosts that a certificate has are allowed too
+	Names    []string `json:"names"`             // common name patterns, where * matches any text; the certificate's SANs that match Hosts are also allowed
 	Hosts    []string `json:"hosts"`             // patterns as in Policy.SANs
 	Profiles []string `json:"profiles"`          //
 	MaxLife  Duration `json:"max-life"`          //
-	Subject  string   `json:"subject,omitempty"` // the other fields of every subject, such as /O=Example/OU=ci; serialNumber is a pattern as in Names
-	// Named is true if an admin has chosen Names. Otherwise Names is only the name of the requester.
+	Subject  string   `json:"subject,omitempty"` // fixed subject fields, such as /O=Example/OU=ci; serialNumber is a pattern as in Names
+	// Named is true if an admin chose Names. Otherwise Names contains only the requester's name.
 	Named bool `json:"named,omitempty"`
 }
 
-// Limit completes limits for an authority with the subject own: hosts, profiles and lifetime that they do not name are those of the policy as it is
-// now, and the only common name is that of the requester.
+// Limit validates l and fills in its defaults for a CA whose subject is own. Unset hosts, profiles
+// and lifetime are copied from the current policy. If Names is empty, the requester's name is the
+// only allowed common name.
 func (p *Policy) Limit(l Limits, requester string, own DN) (Limits, error) {
 	bad := func(format string, args ...any) (Limits, error) { return l, ErrBadPolicy.WithHint(format, args...) }
 	if l.Named = len(l.Names) > 0; !l.Named {
@@ -37,7 +39,7 @@ func (p *Policy) Limit(l Limits, requester string, own DN) (Limits, error) {
 	for i, h := range l.Hosts {
 		l.Hosts[i] = hostPattern(h)
 		if _, err := parsePattern(l.Hosts[i]); err != nil {
-			return bad("the host pattern %v", err)
+			return bad("invalid host pattern: %v", err)
 		}
 	}
 	if len(l.Hosts) == 0 {
@@ -45,7 +47,7 @@ func (p *Policy) Limit(l Limits, requester string, own DN) (Limits, error) {
 	}
 	for _, name := range l.Profiles {
 		if !slices.Contains(p.Profiles, name) {
-			return bad("the authority has no profile %q, but %s", name, strings.Join(p.Profiles, ", "))
+			return bad("the CA has no profile %q; its profiles are %s", name, strings.Join(p.Profiles, ", "))
 		}
 	}
 	if len(l.Profiles) == 0 {
@@ -53,7 +55,7 @@ func (p *Policy) Limit(l Limits, requester string, own DN) (Limits, error) {
 	}
 	switch {
 	case l.MaxLife < 0 || l.MaxLife > p.MaxLife:
-		return bad("a lifetime of %s is not between 0 and the %s that the authority allows", l.MaxLife, p.MaxLife)
+		return bad("the lifetime %s is not between 0 and the CA's maximum of %s", l.MaxLife, p.MaxLife)
 	case l.MaxLife == 0:
 		l.MaxLife = p.MaxLife
 	}
@@ -62,19 +64,20 @@ func (p *Policy) Limit(l Limits, requester string, own DN) (Limits, error) {
 		return l, err
 	}
 	if len(dn.Get(fieldCommon)) > 0 {
-		return bad("the subject has a common name, but that is what requests name; common names are limited with --name")
+		return bad("the subject must not contain a common name, which each request supplies; use --name to restrict common names")
 	}
 	_, dropped, err := p.subject(l.complete(p, own, DN{{fieldCommon, "x"}}, dn), own)
 	if err != nil {
-		return bad("no request could have a subject that the authority accepts: %s", fault.From(err).Hint)
+		return bad("no request could have a subject that the CA accepts: %s", fault.From(err).Hint)
 	}
 	if dropped = slices.DeleteFunc(dropped, func(field string) bool { return field == fieldSerial }); len(dropped) > 0 {
-		return bad("the authority's policy has no subject field %s", strings.Join(dropped, ", "))
+		return bad("the CA's policy has no subject field %s", strings.Join(dropped, ", "))
 	}
 	return l, nil
 }
 
-// hostPattern adds the kind to a pattern without one, since most are of host names and addresses.
+// hostPattern adds a kind prefix to a pattern that lacks one, since most patterns are plain host
+// names or addresses.
 func hostPattern(text string) string {
 	if _, err := netip.ParsePrefix(text); err == nil || net.ParseIP(text) != nil {
 		return "ip:" + text
@@ -97,7 +100,8 @@ func (l *Limits) fixed() (DN, error) {
 	return ParseDN(l.Subject)
 }
 
-// complete returns the subject of a certificate: the common name that was asked for, the fixed fields, and those that have to match the authority's.
+// complete builds a certificate's subject from the requested common name, the fixed fields, and the
+// fields that must match the CA's subject.
 func (l *Limits) complete(p *Policy, own, asked, fixed DN) (dn DN) {
 	for _, field := range PolicyFields() {
 		values := fixed.Get(field)
@@ -111,7 +115,7 @@ func (l *Limits) complete(p *Policy, own, asked, fixed DN) (dn DN) {
 			dn = append(dn, DNField{field, v})
 		}
 	}
-	for _, f := range slices.Concat(fixed, asked) { // the policy leaves these out, with a note
+	for _, f := range slices.Concat(fixed, asked) { // the policy later drops these fields and adds a note
 		if !slices.Contains(PolicyFields(), f.Name) {
 			dn = append(dn, f)
 		}
@@ -119,8 +123,8 @@ func (l *Limits) complete(p *Policy, own, asked, fixed DN) (dn DN) {
 	return dn
 }
 
-// serialNumber returns the serial number of a device that belongs in its subject. It is empty
-// unless the limits have a pattern for it.
+// serialNumber returns the device serial number to include in the subject. It is empty unless the
+// limits have a serialNumber pattern.
 func (l *Limits) serialNumber(asked DN) (string, error) {
 	fixed, err := l.fixed()
 	patterns, given := fixed.Get(fieldSerial), asked.Get(fieldSerial)
@@ -132,11 +136,12 @@ func (l *Limits) serialNumber(asked DN) (string, error) {
 	case len(given) == 1 && MatchText(patterns[0], given[0]):
 		return given[0], nil
 	}
-	return "", ErrLimits.WithHint("the subject needs one serialNumber that matches %q", patterns[0])
+	return "", ErrLimits.WithHint("the subject must have exactly one serialNumber that matches %q", patterns[0])
 }
 
-// subject returns the subject that a request gets. A request may name the fixed fields or leave them out; other fields that a policy can name are
-// refused. If it has no common name where the policy wants one, as those of ACME clients, that is its first host name that is not too long.
+// subject returns the subject to issue for a request. The request may include or omit the fixed
+// fields, but any other policy field is rejected. If the policy requires a common name and the
+// request has none, as with ACME clients, the first host name that is short enough is used.
 func (l *Limits) subject(p *Policy, asked, own DN, hosts []string) (DN, error) {
 	if len(asked.Get(fieldCommon)) == 0 && p.Subject[fieldCommon] == RuleSupplied {
 		if i := slices.IndexFunc(hosts, fitsCommonName); i >= 0 {
@@ -150,7 +155,7 @@ func (l *Limits) subject(p *Policy, asked, own DN, hosts []string) (DN, error) {
 	dn := l.complete(p, own, asked, fixed)
 	for _, f := range asked {
 		if !slices.Contains(dn, f) {
-			return nil, ErrLimits.WithHint("the subject field %s is not the requester's to choose: leave it out", f.Name)
+			return nil, ErrLimits.WithHint("the requester may not choose the subject field %s: omit it", f.Name)
 		}
 	}
 	return dn, nil
@@ -159,28 +164,28 @@ func (l *Limits) subject(p *Policy, asked, own DN, hosts []string) (DN, error) {
 // allow returns an error unless the limits allow a certificate with these names.
 func (l *Limits) allow(form Form, dn DN, names altNames) error {
 	if !slices.Contains(l.Profiles, form.Name) {
-		return ErrLimits.WithHint("it is for the profiles %s, not for %s", strings.Join(l.Profiles, ", "), form.Name)
+		return ErrLimits.WithHint("the grant is for the profiles %s, not for %s", strings.Join(l.Profiles, ", "), form.Name)
 	}
 	only := Policy{SANs: l.Hosts, Wildcards: true}
 	if err := only.allow(names); err != nil {
-		return ErrLimits.WithHint("%s", strings.ReplaceAll(withoutRemedy(err), "this authority certifies", "it allows"))
+		return ErrLimits.WithHint("%s", strings.ReplaceAll(withoutRemedy(err), "this CA allows", "the grant allows"))
 	}
 	name := dn.CommonName()
 	switch {
 	case name == "" || slices.ContainsFunc(l.Names, func(pattern string) bool { return MatchText(pattern, name) }):
 		return nil
 	case !slices.ContainsFunc(names.all(), func(other string) bool { return strings.EqualFold(name, other) }):
-		return ErrLimits.WithHint("the common name %q is neither among the names that the grant is for (%s) nor a host name in the request", name, strings.Join(l.Names, ", "))
+		return ErrLimits.WithHint("the common name %q is neither a name that the grant allows (%s) nor a host name in the request", name, strings.Join(l.Names, ", "))
 	case !l.hostMayBeUser(form, name, names):
-		return ErrLimits.WithHint("the common name of a client certificate is a user name, and the grant is for %s: for %q an admin must allow that name (--name) or its domain (--host)",
+		return ErrLimits.WithHint("the common name of a client certificate is a user name, and the grant is for %s: to use %q, ask an admin to allow that name (--name) or its domain (--host)",
 			strings.Join(l.Names, ", "), name)
 	}
 	return nil
 }
 
-// hostMayBeUser reports whether one of a certificate's alternative names may be its common name too.
-// Servers take the common name of a client for a user, and any word is a host name. So a pattern
-// that allows every host must not allow every user.
+// hostMayBeUser reports whether one of a certificate's alternative names may also be its common
+// name. Servers treat a client's common name as a user name, and any word is a valid host name. A
+// pattern that allows every host must therefore not allow every user.
 func (l *Limits) hostMayBeUser(form Form, name string, names altNames) bool {
 	has := func(u x509.ExtKeyUsage) bool { return slices.Contains(form.usages, u) }
 	isDNS := slices.ContainsFunc(names.dns, func(host string) bool { return strings.EqualFold(name, host) })
@@ -191,9 +196,9 @@ func (l *Limits) hostMayBeUser(form Form, name string, names altNames) bool {
 	return narrow.allowHost(name) == nil || !l.Named && has(x509.ExtKeyUsageServerAuth) && strings.Contains(name, ".")
 }
 
-// AllowRenewal returns an error unless the limits allow the names and the profile of a certificate.
-// Earlier releases have issued client certificates for a qualified host name, which stay renewable
-// wherever a server could have that common name.
+// AllowRenewal returns an error unless the limits allow the names and profile of cert. Earlier
+// releases issued client certificates with a qualified host name as the common name. These remain
+// renewable if a server certificate could have that common name.
 func (l *Limits) AllowRenewal(form Form, cert *x509.Certificate) error {
 	dn, err := SubjectOf(cert)
 	if err != nil {
@@ -203,7 +208,7 @@ func (l *Limits) AllowRenewal(form Form, cert *x509.Certificate) error {
 	return l.allow(form, dn, altNames{dns: cert.DNSNames, ips: cert.IPAddresses, emails: cert.EmailAddresses, uris: cert.URIs})
 }
 
-// MatchText compares text with a pattern in which * stands for any text.
+// MatchText reports whether text matches pattern, in which * matches any text.
 func MatchText(pattern, text string) bool {
 	parts := strings.Split(pattern, "*")
 	if len(parts) == 1 {
@@ -223,19 +228,20 @@ func MatchText(pattern, text string) bool {
 	return strings.HasSuffix(rest, parts[len(parts)-1])
 }
 
-// life returns how long a certificate lives that the policy would give a lifetime.
+// life caps the lifetime given by the policy at l.MaxLife. It rejects an explicit request for a
+// longer lifetime.
 func (l *Limits) life(asked, given time.Duration) (time.Duration, error) {
 	if asked > time.Duration(l.MaxLife) {
-		return 0, ErrLimits.WithHint("the request asks for %s, and it allows %s at most", Duration(asked), l.MaxLife)
+		return 0, ErrLimits.WithHint("the requested lifetime is %s, but the grant allows %s at most", Duration(asked), l.MaxLife)
 	}
 	return min(given, time.Duration(l.MaxLife)), nil
 }
 
-// CheckNames returns an error unless the policy and limits allow a certificate of a profile for these host names and addresses: before there is a key
-// and a request.
+// CheckNames returns an error unless the policy and limits allow a certificate with the given
+// profile and hosts. It can be called before a key or CSR exists.
 func (p *Policy) CheckNames(l *Limits, form Form, hosts []string) error {
 	if !slices.Contains(p.Profiles, form.Name) {
-		return ErrPolicy.WithHint("this authority has no profile %q, but %s%s", form.Name, strings.Join(p.Profiles, ", "), remedy(listFlag("--profiles", p.Profiles, form.Name)))
+		return ErrPolicy.WithHint("this CA has no profile %q; its profiles are %s%s", form.Name, strings.Join(p.Profiles, ", "), remedy(listFlag("--profiles", p.Profiles, form.Name)))
 	}
 	names, err := parseHosts(hosts)
 	if err == nil {

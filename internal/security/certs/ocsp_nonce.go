@@ -10,17 +10,19 @@ import (
 	"slices"
 )
 
-// OCSPNonce is the identifier of the nonce extension (RFC 9654).
+// OCSPNonce returns the OID of the OCSP nonce extension (RFC 9654).
 func OCSPNonce() asn1.ObjectIdentifier { return asn1.ObjectIdentifier{1, 3, 6, 1, 5, 5, 7, 48, 1, 2} }
 
-// Unsigned is a key that signs nothing. It drafts an OCSP response that SignWithNonce completes.
+// Unsigned is a crypto.Signer that returns a placeholder signature. Use it to draft an OCSP
+// response for SignWithNonce.
 type Unsigned struct{ crypto.Signer }
 
 // Sign implements crypto.Signer.
 func (Unsigned) Sign(io.Reader, []byte, crypto.SignerOpts) ([]byte, error) { return []byte{0}, nil }
 
-// SignWithNonce adds a nonce to an OCSP response, and signs the result. nonce is the value of the
-// request's extension. x/crypto/ocsp cannot write extensions of the whole response.
+// SignWithNonce adds a nonce to a draft OCSP response and signs the result. nonce is the value of
+// the request's extension. The function is needed because x/crypto/ocsp cannot write response-level
+// extensions.
 func SignWithNonce(rand io.Reader, draft, nonce []byte, key crypto.Signer, algorithm x509.SignatureAlgorithm) ([]byte, error) {
 	var response struct {
 		Status asn1.Enumerated

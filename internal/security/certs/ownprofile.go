@@ -12,12 +12,12 @@ import (
 	"strings"
 )
 
-// OwnProfile is a profile that a policy defines.
+// OwnProfile is a custom profile defined in a policy.
 type OwnProfile struct {
-	KeyUsages      []string `json:"key-usages,omitempty" yaml:"key-usages,omitempty"` // openssl's words; none: as in built-in profiles
-	ExtendedUsages []string `json:"extended-usages" yaml:"extended-usages"`           // openssl's words, or OIDs
-	Life           Duration `json:"life,omitempty" yaml:"life,omitempty"`             // 0: the policy's
-	MaxLife        Duration `json:"max-life,omitempty" yaml:"max-life,omitempty"`     // 0: the policy's
+	KeyUsages      []string `json:"key-usages,omitempty" yaml:"key-usages,omitempty"` // OpenSSL names; if empty, derived as for built-in profiles
+	ExtendedUsages []string `json:"extended-usages" yaml:"extended-usages"`           // OpenSSL names or OIDs
+	Life           Duration `json:"life,omitempty" yaml:"life,omitempty"`             // 0 means the policy's value
+	MaxLife        Duration `json:"max-life,omitempty" yaml:"max-life,omitempty"`     // 0 means the policy's value
 }
 
 const (
@@ -25,7 +25,8 @@ const (
 	maxExtendedUsages = 20
 )
 
-// Form finds a profile of the policy's own, or a built-in one. The own one comes first: a later release may build in its name.
+// Form returns the custom or built-in profile with the given name. Custom profiles take precedence,
+// because a later release may add a built-in profile with the same name.
 func (p *Policy) Form(name string) (Form, bool) {
 	if own, ok := p.OwnProfiles[name]; ok {
 		f, err := own.form(name)
@@ -34,7 +35,7 @@ func (p *Policy) Form(name string) (Form, bool) {
 	return FormOf(name)
 }
 
-// For returns the policy with the lifetimes of a profile.
+// For returns the policy with the given profile's lifetimes applied.
 func (p *Policy) For(profile string) *Policy {
 	own, ok := p.OwnProfiles[profile]
 	if !ok {
@@ -48,7 +49,7 @@ func (p *Policy) For(profile string) *Policy {
 
 func (p *Policy) checkOwnProfiles() error {
 	if len(p.OwnProfiles) > maxOwnProfiles {
-		return ErrBadPolicy.WithHint("own-profiles: there are %d; %d are allowed", len(p.OwnProfiles), maxOwnProfiles)
+		return ErrBadPolicy.WithHint("own-profiles: %d profiles are defined; the limit is %d", len(p.OwnProfiles), maxOwnProfiles)
 	}
 	for _, name := range slices.Sorted(maps.Keys(p.OwnProfiles)) {
 		own := p.OwnProfiles[name]
@@ -56,13 +57,13 @@ func (p *Policy) checkOwnProfiles() error {
 		_, builtIn := FormOf(name)
 		switch {
 		case !ValidHost(name) || strings.Trim(name, "abcdefghijklmnopqrstuvwxyz0123456789-") != "":
-			err = errors.New("a name has a-z, 0-9 and inner -, and 63 characters at most")
-		case builtIn || slices.Contains([]string{"admin", "kms", "member", "ca", "swarm-ca", "imported"}, name): // records of certificates have these too
-			err = errors.New("the name is built in: choose another one")
+			err = errors.New("a name must have at most 63 characters from a-z, 0-9 and -, and must not start or end with -")
+		case builtIn || slices.Contains([]string{"admin", "kms", "member", "ca", "swarm-ca", "imported"}, name): // these names also appear in certificate records
+			err = errors.New("the name is reserved for a built-in profile: choose another name")
 		case !slices.Contains(p.Profiles, name):
-			err = errors.New("add it to the list profiles, or remove it here")
+			err = errors.New("add it to the profiles list, or remove it from own-profiles")
 		case own.Life < 0 || own.MaxLife < 0 || own.MaxLife > p.MaxLife || own.Life > cmp.Or(own.MaxLife, p.MaxLife):
-			err = fmt.Errorf("life and max-life must be 0 < life <= max-life <= %s, which is the policy's max-life", p.MaxLife)
+			err = fmt.Errorf("life and max-life must satisfy 0 < life <= max-life <= %s (the policy's max-life)", p.MaxLife)
 		}
 		if err != nil {
 			return ErrBadPolicy.WithHint("own-profiles: %q: %v", name, err)
@@ -73,7 +74,7 @@ func (p *Policy) checkOwnProfiles() error {
 
 func (own OwnProfile) form(name string) (Form, error) {
 	f := Form{Name: name}
-	words := keyUsageWords()[:5] // the next two are those of a CA
+	words := keyUsageWords()[:5] // the next two usages are reserved for CAs
 	for _, word := range own.KeyUsages {
 		bit := slices.Index(words, word)
 		if bit < 0 {
@@ -82,17 +83,17 @@ func (own OwnProfile) form(name string) (Form, error) {
 		f.keyUsages |= 1 << bit
 	}
 	if n := len(own.ExtendedUsages); n == 0 || n > maxExtendedUsages {
-		return f, fmt.Errorf("extended-usages: name 1 to %d, such as clientAuth; clients take a certificate without any for every purpose", maxExtendedUsages)
+		return f, fmt.Errorf("extended-usages: specify 1 to %d usages, such as clientAuth; clients accept a certificate without any for every purpose", maxExtendedUsages)
 	}
 	for _, word := range own.ExtendedUsages {
 		id, err := parseUsage(word)
 		if err != nil {
 			return f, fmt.Errorf("extended-usages: %w", err)
 		}
-		u, known := extUsageOf(id) // so the rules for servers hold however serverAuth is spelled
+		u, known := extUsageOf(id) // server rules must apply even if serverAuth is written as an OID
 		switch {
 		case known && slices.Contains(f.usages, u) || slices.ContainsFunc(f.otherUsages, id.Equal):
-			return f, fmt.Errorf("extended-usages: %q is there twice", word)
+			return f, fmt.Errorf("extended-usages: %q is listed twice", word)
 		case known:
 			f.usages = append(f.usages, u)
 		default:
@@ -100,13 +101,13 @@ func (own OwnProfile) form(name string) (Form, error) {
 		}
 	}
 	if slices.Contains(f.usages, x509.ExtKeyUsageTimeStamping) && len(own.ExtendedUsages) > 1 {
-		return f, errors.New("extended-usages: timeStamping has to be the only one (RFC 3161)")
+		return f, errors.New("extended-usages: timeStamping must be the only usage (RFC 3161)")
 	}
 	f.Hosts = slices.Contains(f.usages, x509.ExtKeyUsageServerAuth)
 	return f, nil
 }
 
-// parseUsage reads an extended key usage.
+// parseUsage parses an extended key usage given as a name or an OID.
 func parseUsage(text string) (asn1.ObjectIdentifier, error) {
 	var words []string
 	for last := range 10 {
@@ -118,10 +119,10 @@ func parseUsage(text string) (asn1.ObjectIdentifier, error) {
 			words = append(words, usageWord(u))
 		}
 	}
-	bad := fmt.Errorf("%q is neither one of %s, nor an OID such as 1.3.6.1.5.5.7.3.17, of 32 numbers below 2^31 at most", text, strings.Join(words, ", "))
+	bad := fmt.Errorf("%q is neither one of %s nor an OID such as 1.3.6.1.5.5.7.3.17 (at most 32 components, each below 2^31)", text, strings.Join(words, ", "))
 	var id, back asn1.ObjectIdentifier
 	for part := range strings.SplitSeq(text, ".") {
-		n, err := strconv.ParseUint(part, 10, 31) // Go's clients cannot read certificates with larger ones
+		n, err := strconv.ParseUint(part, 10, 31) // Go clients cannot parse certificates with larger components
 		if err != nil || len(id) == 32 {
 			return nil, bad
 		}
@@ -136,7 +137,7 @@ func parseUsage(text string) (asn1.ObjectIdentifier, error) {
 	}
 	switch text {
 	case "2.5.29.37.0", "1.3.6.1.4.1.311.10.3.3", "2.16.840.1.113730.4.1": // any usage, and server gated cryptography
-		return nil, fmt.Errorf("clients take %s for other usages too: name those that you mean", text)
+		return nil, fmt.Errorf("clients treat %s as including other usages: list the specific usages instead", text)
 	}
 	return id, nil
 }

@@ -23,11 +23,11 @@ func TestOwnProfileRefused(t *testing.T) {
 	client := []string{"clientAuth"}
 	for usages, hint := range map[string]string{
 		"": "every purpose", "2.5.29.37.0": "other usages", "2.5.29.37.00": "nor an OID", "2.16.840.1.113730.4.1": "other usages", "anyExtendedKeyUsage": "neither",
-		"1": "nor an OID", "7.1": "nor an OID", "2.25.2147483648": "2^31", "clientAuth 1.3.6.1.5.5.7.3.2": "twice", "timeStamping clientAuth": "only one",
+		"1": "nor an OID", "7.1": "nor an OID", "2.25.2147483648": "2^31", "clientAuth 1.3.6.1.5.5.7.3.2": "twice", "timeStamping clientAuth": "the only usage",
 	} {
 		refusal(t, usages, withOwn("x", OwnProfile{ExtendedUsages: strings.Fields(usages)}).Check(), ErrBadPolicy, hint)
 	}
-	for name, hint := range map[string]string{"server": "built in", "admin": "built in", "a.b": "a-z", "": "a-z"} {
+	for name, hint := range map[string]string{"server": "built-in profile", "admin": "built-in profile", "a.b": "a-z", "": "a-z"} {
 		refusal(t, name, withOwn(name, OwnProfile{ExtendedUsages: client}).Check(), ErrBadPolicy, hint)
 	}
 	for hint, own := range map[string]OwnProfile{

@@ -12,8 +12,10 @@ import (
 	"time"
 )
 
-// CheckPath returns an error if clients would refuse leaf. chain begins with its issuer; the known certificates above that one follow.
-// OpenSSL, GnuTLS and Java check more than crypto/x509: key identifiers, and the subject of the leaf against name constraints.
+// CheckPath returns an error if clients would reject leaf. chain starts with the leaf's issuer,
+// followed by its known parents. CheckPath includes the checks that OpenSSL, GnuTLS and Java
+// perform beyond crypto/x509: they compare key identifiers and apply name constraints to the leaf's
+// subject.
 func CheckPath(now time.Time, leaf *x509.Certificate, chain []*x509.Certificate) error {
 	if len(chain) == 0 {
 		return ErrAuthority
@@ -44,7 +46,7 @@ func CheckPath(now time.Time, leaf *x509.Certificate, chain []*x509.Certificate)
 	}
 	usages := leaf.ExtKeyUsage
 	if len(usages) == 0 && len(leaf.UnknownExtKeyUsage) > 0 {
-		usages = []x509.ExtKeyUsage{x509.ExtKeyUsageAny} // for all but the usages
+		usages = []x509.ExtKeyUsage{x509.ExtKeyUsageAny} // verify everything except the usages
 	}
 	for _, u := range usages {
 		if _, err := named.Verify(x509.VerifyOptions{Roots: roots, Intermediates: above, CurrentTime: now, KeyUsages: []x509.ExtKeyUsage{u}}); err != nil {
@@ -67,8 +69,10 @@ func allowsOtherUsages(authority, below *x509.Certificate) error {
 	return nil
 }
 
-// readable returns a copy of c that crypto/x509 can verify. It has no constraints of directory names, which crypto/x509 does not support;
-// allowsSubject checks them. The dates of certificates above the issuer are ignored, because clients may have newer ones for the same key.
+// readable returns a copy of c that crypto/x509 can verify. The copy ignores directory name
+// constraints, which crypto/x509 does not support and allowsSubject checks instead. The validity
+// periods of the issuer's parents are also ignored, because clients may have newer certificates for
+// the same keys.
 func readable(c *x509.Certificate, now time.Time, above bool) *x509.Certificate {
 	out := *c
 	out.UnhandledCriticalExtensions = slices.DeleteFunc(slices.Clone(c.UnhandledCriticalExtensions), func(id asn1.ObjectIdentifier) bool { return id.Equal(extensionID(30)) })
@@ -78,7 +82,8 @@ func readable(c *x509.Certificate, now time.Time, above bool) *x509.Certificate 
 	return &out
 }
 
-// withSubjectNames returns a copy of leaf with the names from its subject added to the alternative names, if name constraints apply to them.
+// withSubjectNames returns a copy of leaf whose alternative names also include the subject names
+// that name constraints apply to.
 func withSubjectNames(leaf *x509.Certificate) *x509.Certificate {
 	dn, err := parseRawDN(leaf.RawSubject)
 	if err != nil {
@@ -96,10 +101,10 @@ func withSubjectNames(leaf *x509.Certificate) *x509.Certificate {
 // identified returns an error if the authority key identifier of c does not match parent, because OpenSSL compares them.
 func identified(c, parent *x509.Certificate) error {
 	if len(c.AuthorityKeyId) > 0 && len(parent.SubjectKeyId) > 0 && !bytes.Equal(c.AuthorityKeyId, parent.SubjectKeyId) {
-		return fmt.Errorf("the certificate of %q names its issuer by the key identifier %X, but that of %q has %X", c.Subject, c.AuthorityKeyId, parent.Subject, parent.SubjectKeyId)
+		return fmt.Errorf("the certificate of %q identifies its issuer by the key identifier %X, but %q has %X", c.Subject, c.AuthorityKeyId, parent.Subject, parent.SubjectKeyId)
 	}
 	if len(c.AuthorityKeyId) == 0 && SameName(c.RawSubject, parent.RawSubject) && !bytes.Equal(c.RawSubjectPublicKeyInfo, parent.RawSubjectPublicKeyInfo) {
-		return fmt.Errorf("%q is also the name of its issuer, which has no key identifier, so OpenSSL takes the certificate for self-signed; give it another subject", c.Subject)
+		return fmt.Errorf("%q is also the name of its issuer, which has no key identifier, so OpenSSL treats the certificate as self-signed; use a different subject", c.Subject)
 	}
 	for _, e := range c.Extensions {
 		var id struct {
@@ -111,13 +116,14 @@ func identified(c, parent *x509.Certificate) error {
 			continue
 		}
 		if _, err := asn1.Unmarshal(e.Value, &id); err == nil && id.Serial != nil && id.Serial.Cmp(parent.SerialNumber) != 0 {
-			return fmt.Errorf("the certificate of %q names its issuer by the serial number %X, but that of %q has %X", c.Subject, id.Serial, parent.Subject, parent.SerialNumber)
+			return fmt.Errorf("the certificate of %q identifies its issuer by the serial number %X, but %q has %X", c.Subject, id.Serial, parent.Subject, parent.SerialNumber)
 		}
 	}
 	return nil
 }
 
-// SameName reports whether two encoded names are equal for clients, even if their string types differ (RFC 5280 section 7.1).
+// SameName reports whether clients consider two DER-encoded names equal, even if their string types
+// differ (RFC 5280 section 7.1).
 func SameName(a, b []byte) bool {
 	var x, y pkix.RDNSequence
 	if _, err := asn1.Unmarshal(a, &x); err != nil {
@@ -127,8 +133,8 @@ func SameName(a, b []byte) bool {
 	return err == nil && len(x) == len(y) && beginsWith(x, y)
 }
 
-// allowsDomains applies the permitted domains of mail addresses and URIs as RFC 5280 defines them: a domain without a leading dot is one
-// host, and hosts below it are not permitted. crypto/x509 permits them.
+// allowsDomains enforces the permitted email and URI domains as RFC 5280 defines them. A domain
+// without a leading dot matches only that host, whereas crypto/x509 also permits its subdomains.
 func allowsDomains(authority, below *x509.Certificate) error {
 	check := func(permitted []string, name, domain string) error {
 		match := func(p string) bool {
@@ -164,7 +170,8 @@ type subtree struct {
 	Max  int `asn1:"optional,tag:1"`
 }
 
-// allowsSubject checks the subject of a certificate against the constraints of directory names in the certificate of an authority above it.
+// allowsSubject checks a certificate's subject against the directory name constraints of a CA in
+// its chain.
 func allowsSubject(authority, below *x509.Certificate) error {
 	var subject pkix.RDNSequence
 	if _, err := asn1.Unmarshal(below.RawSubject, &subject); err != nil || len(subject) == 0 {
@@ -176,7 +183,7 @@ func allowsSubject(authority, below *x509.Certificate) error {
 		}
 		var s subtrees
 		if _, err := asn1.Unmarshal(e.Value, &s); err != nil {
-			return fmt.Errorf("the name constraints of %q: %w", authority.Subject, err)
+			return fmt.Errorf("parse the name constraints of %q: %w", authority.Subject, err)
 		}
 		permitted, err := directories(s.Permitted)
 		if err != nil {
@@ -202,14 +209,15 @@ func directories(list []subtree) (names []pkix.RDNSequence, err error) {
 		}
 		var name pkix.RDNSequence
 		if _, err := asn1.Unmarshal(s.Base.Bytes, &name); err != nil {
-			return nil, fmt.Errorf("a directory name among name constraints: %w", err)
+			return nil, fmt.Errorf("parse a directory name constraint: %w", err)
 		}
 		names = append(names, name)
 	}
 	return names, nil
 }
 
-// beginsWith compares names as RFC 5280 section 7.1 says: it ignores case and the number of spaces.
+// beginsWith reports whether base is a prefix of name. It ignores case and repeated spaces, as RFC
+// 5280 section 7.1 specifies.
 func beginsWith(name, base pkix.RDNSequence) bool {
 	plain := func(v any) string { return strings.ToLower(strings.Join(strings.Fields(fmt.Sprint(v)), " ")) }
 	same := func(a, b pkix.AttributeTypeAndValue) bool {
@@ -218,8 +226,9 @@ func beginsWith(name, base pkix.RDNSequence) bool {
 	return len(name) >= len(base) && slices.EqualFunc(name[:len(base)], base, func(a, b pkix.RelativeDistinguishedNameSET) bool { return slices.EqualFunc(a, b, same) })
 }
 
-// StrictFaults lists what the CA certificates in a chain lack for clients with strict verification, such as Python from 3.13 on. Those
-// clients refuse every certificate below such a CA. Most other clients accept them.
+// StrictFaults lists what the CA certificates in chain lack to pass strict verification, as used by
+// Python 3.13 and later. Strict clients reject every certificate issued under such a CA, although
+// most other clients accept them.
 func StrictFaults(chain []*x509.Certificate) (faults []string) {
 	for _, c := range chain {
 		var missing []string

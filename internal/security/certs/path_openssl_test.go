@@ -95,7 +95,7 @@ func TestNamedAsItsIssuer(t *testing.T) {
 	by.Certificate = &bare
 	order.Subject = DN{{"commonName", "WEB"}}
 	_, err = p.Certify(source(), by, order)
-	refusal(t, "the name of an issuer without key identifier", err, ErrPolicy, "another subject")
+	refusal(t, "the name of an issuer without key identifier", err, ErrPolicy, "a different subject")
 }
 
 // leafOf signs a client's certificate without asking a policy.

@@ -93,7 +93,7 @@ func TestConstraintsAbove(t *testing.T) {
 		if c.allowed && err != nil {
 			t.Errorf("%s: %v", c.what, err)
 		} else if !c.allowed {
-			refusal(t, c.what, err, ErrPolicy, "clients would refuse it")
+			refusal(t, c.what, err, ErrPolicy, "clients would reject the certificate")
 		}
 	}
 	// A root that has ended is made anew for the same key: clients have the new one.

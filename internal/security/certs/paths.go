@@ -8,19 +8,21 @@ import (
 	"time"
 )
 
-// Paths remembers for which profiles one chain of authorities is good, so that Certify does not verify the chain's signatures for each
-// certificate again. The zero value is ready, and is safe for concurrent use.
+// Paths caches the profiles for which one CA chain has been validated, so that Certify need not
+// verify the chain's signatures for every certificate. The zero value is ready to use. Paths is
+// safe for concurrent use.
 type Paths struct {
-	good sync.Map // by Form.Usages
+	good sync.Map // keyed by Form.Usages
 }
 
-// check is CheckPath for a leaf of Certify, whose own signature crypto/x509 has just verified. Such leaves differ for CheckPath only in usages,
-// time and names; and names matter only under name constraints, or if the subject is that of an authority.
+// check is a cached CheckPath for a leaf from Certify, whose signature crypto/x509 has just
+// verified. For such leaves, the result depends only on usages, time and names. Names matter only
+// if the chain has name constraints or the leaf has the same subject as a CA.
 func (p *Paths) check(now time.Time, f Form, leaf *x509.Certificate, chain []*x509.Certificate) error {
 	namesMatter := func(c *x509.Certificate) bool {
 		return slices.Equal(c.RawSubject, leaf.RawSubject) || slices.ContainsFunc(c.Extensions, func(e pkix.Extension) bool { return e.Id.Equal(extensionID(30)) })
 	}
-	// The leaf's dates lie within those of its issuer.
+	// The leaf's validity period lies within its issuer's.
 	if p == nil || now.Before(leaf.NotBefore) || now.After(leaf.NotAfter) || slices.ContainsFunc(chain, namesMatter) {
 		return CheckPath(now, leaf, chain)
 	}

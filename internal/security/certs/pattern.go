@@ -10,27 +10,31 @@ import (
 	"unicode"
 )
 
-// pattern is one line of a policy's SANs.
+// pattern is one entry of Policy.SANs:
 //
-//	dns:db.example.com     that name
-//	dns:*.example.com      one label before it
-//	dns:**.example.com     any labels before it, at least one
-//	dns:*                  any single-label name; dns:** any name
-//	ip:10.0.0.0/8          an address in the range; ip:10.0.0.1 that address
-//	email:*@example.com    any address of the domain; email:who@example.com that one
-//	uri:spiffe://x/**      that URI and all URIs below it; without /** only that URI
+//	dns:db.example.com     exactly that name
+//	dns:*.example.com      exactly one label before the domain
+//	dns:**.example.com     one or more labels before the domain
+//	dns:*                  any single-label name
+//	dns:**                 any name
+//	ip:10.0.0.0/8          any address in the range
+//	ip:10.0.0.1            exactly that address
+//	email:*@example.com    any mailbox in the domain
+//	email:who@example.com  exactly that mailbox
+//	uri:spiffe://x/**      that URI and all URIs below it
+//	uri:spiffe://x/y       exactly that URI
 type pattern struct {
 	kind   string
 	text   string
-	prefix netip.Prefix // ip
+	prefix netip.Prefix // set for ip patterns
 }
 
-// parsePattern reads one pattern.
+// parsePattern parses one pattern.
 func parsePattern(s string) (pattern, error) {
 	kind, text, ok := strings.Cut(s, ":")
 	p := pattern{kind: kind, text: strings.ToLower(text)}
 	if !ok || text == "" {
-		return p, fmt.Errorf("%q is not dns:, ip:, email: or uri: with something after it", s)
+		return p, fmt.Errorf("%q must be dns:, ip:, email: or uri: followed by a name", s)
 	}
 	switch kind {
 	case "dns":
@@ -39,7 +43,7 @@ func parsePattern(s string) (pattern, error) {
 			return p, nil
 		}
 		if strings.Contains(rest, "*") || rest != p.text && rest[0] != '.' || !ValidHost(strings.TrimPrefix(rest, ".")) {
-			return p, fmt.Errorf("%q: a star stands for whole labels at the beginning of a host name", s)
+			return p, fmt.Errorf("%q: a * may only replace whole labels at the start of a host name", s)
 		}
 	case "ip":
 		var err error
@@ -56,7 +60,7 @@ func parsePattern(s string) (pattern, error) {
 		}
 	case "email":
 		if local, domain, ok := strings.Cut(text, "@"); !ok || local == "" || !ValidHost(domain) || strings.HasPrefix(domain, "*") {
-			return p, fmt.Errorf("%q is neither email:NAME@DOMAIN nor email:*@DOMAIN of a host name", s)
+			return p, fmt.Errorf("%q must be email:NAME@DOMAIN or email:*@DOMAIN, where DOMAIN is a host name", s)
 		}
 	case "uri":
 		p.text = text // paths are case-sensitive
@@ -65,12 +69,12 @@ func parsePattern(s string) (pattern, error) {
 			return p, fmt.Errorf("%q is not a URI with scheme and host", s)
 		}
 	default:
-		return p, fmt.Errorf("%q: a pattern begins with dns:, ip:, email: or uri: and a name", s)
+		return p, fmt.Errorf("%q: a pattern must be dns:, ip:, email: or uri: followed by a name", s)
 	}
 	return p, nil
 }
 
-// host reports whether p allows a host name, without a leading wildcard label.
+// host reports whether p allows a host name that is not a wildcard.
 func (p pattern) host(name string) bool {
 	name = strings.ToLower(name)
 	switch {
@@ -91,7 +95,7 @@ func (p pattern) host(name string) bool {
 	return name == p.text
 }
 
-// wildcard reports whether p allows every host that has one label before domain.
+// wildcard reports whether p allows every host that matches *.domain.
 func (p pattern) wildcard(domain string) bool {
 	domain = "." + strings.ToLower(domain)
 	if suffix, ok := strings.CutPrefix(p.text, "**"); ok {
@@ -130,7 +134,8 @@ type altNames struct {
 	uris   []*url.URL
 }
 
-// parseHosts separates host names from addresses. It ignores blanks, which people write after each comma.
+// parseHosts separates host names from IP addresses. It trims whitespace, which users often add
+// after commas.
 func parseHosts(hosts []string) (altNames, error) {
 	var n altNames
 	for _, h := range hosts {
@@ -146,7 +151,7 @@ func parseHosts(hosts []string) (altNames, error) {
 	return n, nil
 }
 
-// all lists the names for records.
+// all returns all names as strings.
 func (n altNames) all() (out []string) {
 	out = append(out, n.dns...)
 	for _, ip := range n.ips {
@@ -164,13 +169,13 @@ func hostAdvice(h string) string {
 	_, err := netip.ParsePrefix(h)
 	switch {
 	case err == nil:
-		return ": it is a network, but a certificate must name each address"
+		return ": it is a network, but a certificate must list each address"
 	case strings.ContainsFunc(h, func(r rune) bool { return r > unicode.MaxASCII }):
-		return ": write letters outside a to z in the xn-- form"
+		return ": write non-ASCII names in Punycode (the xn-- form)"
 	case strings.ContainsAny(h, ":/"):
-		return ": leave out the scheme, the port and the path"
+		return ": omit the scheme, port and path"
 	case ValidHost(strings.TrimSuffix(h, ".")):
-		return ": leave out the dot at its end"
+		return ": omit the trailing dot"
 	}
 	return ""
 }
@@ -180,14 +185,14 @@ const maxAltNames = 100
 // allow returns an error if the policy does not allow one of the names.
 func (p *Policy) allow(n altNames) error {
 	if len(n.all()) > maxAltNames {
-		return ErrPolicy.WithHint("the request has %d names; %d are allowed", len(n.all()), maxAltNames)
+		return ErrPolicy.WithHint("the request has %d names; the limit is %d", len(n.all()), maxAltNames)
 	}
 	for _, h := range n.dns {
 		switch {
 		case !ValidHost(h):
-			return ErrBadName.WithHint("%q is no host name%s", h, hostAdvice(h))
-		case net.ParseIP(h) != nil: // some clients would take it for an address, although no ip: pattern allows it
-			return ErrBadName.WithHint("%q is an address: request it as one (IP, not DNS)", h)
+			return ErrBadName.WithHint("%q is not a valid host name%s", h, hostAdvice(h))
+		case net.ParseIP(h) != nil: // some clients would treat it as an address, bypassing the ip: patterns
+			return ErrBadName.WithHint("%q is an address: request it as an IP address, not as a DNS name", h)
 		}
 		if err := p.allowHost(h); err != nil {
 			return err
@@ -221,7 +226,7 @@ func (p *Policy) allowHost(h string) error {
 		if err != nil {
 			flags = strings.TrimSpace(flags + " " + p.sanFlags(h, match))
 		}
-		return ErrPolicy.WithHint("%q: this authority certifies no wildcards; list the hosts%s", h, remedy(flags))
+		return ErrPolicy.WithHint("%q: this CA allows no wildcards; list the hosts individually%s", h, remedy(flags))
 	}
 	return err
 }
@@ -238,7 +243,7 @@ func (p *Policy) allowName(name string, match func(pattern) bool) error {
 		}
 	}
 	if len(p.SANs) == 0 {
-		return ErrPolicy.WithHint("this authority certifies no alternative names; the request has %q%s", name, remedy(p.sanFlags(name, match)))
+		return ErrPolicy.WithHint("this CA allows no alternative names, but the request has %q%s", name, remedy(p.sanFlags(name, match)))
 	}
-	return ErrPolicy.WithHint("%q is not among the names that this authority certifies: %s%s", name, strings.Join(p.SANs, ", "), remedy(p.sanFlags(name, match)))
+	return ErrPolicy.WithHint("%q is not among the names that this CA allows: %s%s", name, strings.Join(p.SANs, ", "), remedy(p.sanFlags(name, match)))
 }

@@ -16,7 +16,7 @@ import (
 // ErrPEM is returned for PEM input that does not have the expected content.
 var ErrPEM = errors.New("bad PEM")
 
-// EncodeCertificates returns certs as PEM, in their order.
+// EncodeCertificates returns certs as PEM, in order.
 func EncodeCertificates(certs ...*x509.Certificate) []byte {
 	var b []byte
 	for _, c := range certs {
@@ -25,8 +25,9 @@ func EncodeCertificates(certs ...*x509.Certificate) []byte {
 	return b
 }
 
-// ParseCertificates reads every certificate of a PEM bundle, or one in DER. It ignores text between blocks, and private keys. Blocks of
-// another kind are errors, and so are unreadable ones.
+// ParseCertificates parses all certificates in a PEM bundle, or a single DER certificate. It
+// ignores private keys and text between blocks. Any other kind of block, or a malformed block, is
+// an error.
 func ParseCertificates(data []byte) ([]*x509.Certificate, error) {
 	certs, err := pemfile.Certificates(data, pemfile.PrivateKey|pemfile.Parameters)
 	if err != nil {
@@ -44,7 +45,7 @@ func EncodeKey(key crypto.Signer) ([]byte, error) {
 	return pem.EncodeToMemory(&pem.Block{Type: "PRIVATE KEY", Bytes: der}), nil
 }
 
-// ParseKey reads one PKCS #8 key.
+// ParseKey parses a single PKCS #8 key.
 func ParseKey(data []byte) (crypto.Signer, error) {
 	block, err := pemfile.FindOne(data, pemfile.PrivateKey, pemfile.Parameters)
 	if err != nil {
@@ -61,16 +62,19 @@ func ParseKey(data []byte) (crypto.Signer, error) {
 	return signer, nil
 }
 
-// RootDigest returns the fingerprint of a root in join tokens: SHA-256 of its DER.
+// RootDigest returns the root fingerprint used in join tokens, which is the SHA-256 hash of the DER
+// certificate.
 func RootDigest(root *x509.Certificate) [sha256.Size]byte { return sha256.Sum256(root.Raw) }
 
-// KeyDigest returns the Issuer of a policy.Certificate: hex SHA-256 of the issuer's SubjectPublicKeyInfo.
+// KeyDigest returns the hex SHA-256 hash of the issuer's SubjectPublicKeyInfo, as used in
+// policy.Certificate.Issuer.
 func KeyDigest(issuer *x509.Certificate) string {
 	sum := sha256.Sum256(issuer.RawSubjectPublicKeyInfo)
 	return hex.EncodeToString(sum[:])
 }
 
-// Name names cert by the key that signed it and its serial number.
+// Name returns the identifier of cert, which consists of its issuer's key digest and its serial
+// number.
 func Name(cert, issuer *x509.Certificate) policy.Certificate {
 	return policy.Certificate{Issuer: KeyDigest(issuer), Serial: cert.SerialNumber.Text(16)}
 }

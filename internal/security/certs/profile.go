@@ -17,15 +17,15 @@ import (
 // Profile is a kind of leaf certificate.
 type Profile uint8
 
-// The profiles. The zero value is invalid, and issues nothing.
+// Profiles. The zero value is invalid and cannot be issued.
 const (
 	noProfile     Profile = iota
-	ServerProfile         // a member's certificate for clients: serverAuth, from the member issuer
-	PeerProfile           // a member's certificate for other members, as client and as server, with its member URI; from the member issuer
-	AdminProfile          // a client with all rights: clientAuth, from the admin issuer
+	ServerProfile         // a member's client-facing certificate: serverAuth, from the member issuer
+	PeerProfile           // a member's peer certificate with its member URI: serverAuth and clientAuth, from the member issuer
+	AdminProfile          // a client with all permissions: clientAuth, from the admin issuer
 	ClientProfile         // a client: clientAuth, from the client issuer
 	AgentProfile          // an agent: clientAuth, from the agent issuer
-	KMSProfile            // a client of the key management, without other rights: clientAuth, from the kms issuer
+	KMSProfile            // a KMS client with no other permissions: clientAuth, from the kms issuer
 )
 
 // shape returns the role whose issuer signs p, the extended key usages of p, and whether it has host names.
@@ -53,30 +53,30 @@ func (p Profile) shape() (role policy.Role, usages []x509.ExtKeyUsage, hosts boo
 type Request struct {
 	Profile    Profile
 	CommonName string
-	Hosts      []string // host names and IP addresses, for the profiles of servers; an error for the others
-	Cluster    uint64   // PeerProfile: names the member together with Member
+	Hosts      []string // host names and IP addresses; allowed only for server profiles
+	Cluster    uint64   // with Member, identifies the member for PeerProfile
 	Member     uint64
 	Key        crypto.PublicKey
-	Life       time.Duration // from now on; shortened to the end of the issuer's certificate
+	Life       time.Duration // measured from now; capped at the issuer's expiry
 }
 
 // Issue signs one leaf certificate.
 func Issue(src Source, by Authority, r Request) (*x509.Certificate, error) {
 	role, usages, hosts := r.Profile.shape()
 	if role == policy.RoleNone || by.Role != role || by.Certificate == nil || !by.Certificate.IsCA {
-		return nil, fmt.Errorf("profile %d from an issuer for role %d: %w", r.Profile, by.Role, ErrAuthority)
+		return nil, fmt.Errorf("profile %d cannot be issued by the issuer for role %d: %w", r.Profile, by.Role, ErrAuthority)
 	}
 	if r.CommonName == "" && len(r.Hosts) == 0 {
-		return nil, fmt.Errorf("a certificate without any name: %w", ErrAuthority)
+		return nil, fmt.Errorf("the certificate has no name: %w", ErrAuthority)
 	}
 	if len(r.Hosts) > 0 && !hosts {
-		return nil, fmt.Errorf("host names in a client certificate: %w", ErrAuthority)
+		return nil, fmt.Errorf("a client certificate cannot have host names: %w", ErrAuthority)
 	}
 	if (r.Profile == PeerProfile) != (r.Member != 0) {
-		return nil, fmt.Errorf("a member id belongs in a peer certificate and only there: %w", ErrAuthority)
+		return nil, fmt.Errorf("a member ID is required in peer certificates and forbidden in all others: %w", ErrAuthority)
 	}
 	if r.Life <= 0 {
-		return nil, fmt.Errorf("a certificate without a lifetime: %w", ErrAuthority)
+		return nil, fmt.Errorf("the certificate has no lifetime: %w", ErrAuthority)
 	}
 	t := &x509.Certificate{
 		Subject:     pkix.Name{CommonName: r.CommonName},
@@ -120,12 +120,13 @@ func ValidHost(h string) bool {
 
 const memberScheme = "holdfast"
 
-// MemberURI is the name of a member in its peer certificate: holdfast://CLUSTER/member/ID, both as 16 hex digits.
+// MemberURI returns the URI that identifies a member in its peer certificate:
+// holdfast://CLUSTER/member/ID, where both IDs are 16 hex digits.
 func MemberURI(cluster, member uint64) *url.URL {
 	return &url.URL{Scheme: memberScheme, Host: fmt.Sprintf("%016x", cluster), Path: fmt.Sprintf("/member/%016x", member)}
 }
 
-// ParseMemberURI parses a URI of MemberURI. It accepts no other spelling.
+// ParseMemberURI parses a URI returned by MemberURI. It accepts only the canonical form.
 func ParseMemberURI(u *url.URL) (cluster, member uint64, ok bool) {
 	id, found := strings.CutPrefix(u.Path, "/member/")
 	if !found || u.Scheme != memberScheme || len(u.Host) != 16 || len(id) != 16 {

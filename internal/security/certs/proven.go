@@ -6,20 +6,21 @@ import (
 	"time"
 )
 
-// Some clients prove that they hold host names, as with ACME, and nothing else. Their certificates have these names, and as the subject only
-// what follows from them and from the authority.
+// Some clients, such as ACME clients, prove only that they control certain host names. Their
+// certificates contain those names, and a subject derived solely from the names and the CA.
 
-// CheckProven returns an error if the policy asks for more than such a client can prove.
+// CheckProven returns an error if the policy requires more than a client can establish by proving
+// control of host names.
 func (p *Policy) CheckProven(profile string) error {
 	if !slices.Contains(p.Profiles, profile) {
-		return ErrPolicy.WithHint("the authority has no profile %s%s", profile, remedy(listFlag("--profiles", p.Profiles, profile)))
+		return ErrPolicy.WithHint("the CA has no profile %s%s", profile, remedy(listFlag("--profiles", p.Profiles, profile)))
 	}
 	if form, _ := p.Form(profile); !form.forTLS() {
 		return ErrPolicy.WithHint("the profile %s grants more than a proven host name justifies: use a profile for TLS, such as server or client", profile)
 	}
 	for _, field := range PolicyFields() {
 		if field != fieldCommon && p.Subject[field] == RuleSupplied {
-			return ErrPolicy.WithHint("the policy wants %s to be supplied, and a client that proves host names cannot prove that: make it optional or match%s", field, remedy("--field "+field+"=optional"))
+			return ErrPolicy.WithHint("the policy requires %s to be supplied, but a client that only proves host names cannot prove it: set the field to optional or match%s", field, remedy("--field "+field+"=optional"))
 		}
 	}
 	return nil
@@ -34,7 +35,7 @@ func (p *Policy) AllowHosts(hosts []string) error {
 	return p.allow(names)
 }
 
-// ProvenSubject returns the subject of a certificate for names that were proven.
+// ProvenSubject returns the certificate subject for a client that has proved control of names.
 func (p *Policy) ProvenSubject(issuer *x509.Certificate, names []string) (DN, error) {
 	own, err := parseRawDN(issuer.RawSubject)
 	if err != nil {
@@ -59,7 +60,8 @@ func (p *Policy) ProvenSubject(issuer *x509.Certificate, names []string) (DN, er
 // fitsCommonName reports whether a name is short enough for a common name (RFC 5280, appendix A.1).
 func fitsCommonName(name string) bool { return len(name) <= 64 }
 
-// forTLS reports whether a profile is only for TLS servers and clients that are known by a host name.
+// forTLS reports whether the profile is solely for TLS servers and clients that are identified by
+// host name.
 func (f Form) forTLS() bool {
 	other := func(u x509.ExtKeyUsage) bool {
 		return u != x509.ExtKeyUsageServerAuth && u != x509.ExtKeyUsageClientAuth
@@ -67,7 +69,8 @@ func (f Form) forTLS() bool {
 	return len(f.usages) > 0 && !slices.ContainsFunc(f.usages, other) && f.Name != spiffeForm && f.Name != "swarm-node"
 }
 
-// Expiry returns when a certificate of a profile would expire, or why it cannot have this lifetime.
+// Expiry returns when a certificate with the given profile and lifetime would expire, or an error
+// if the lifetime is not allowed.
 func (p *Policy) Expiry(now time.Time, issuer *x509.Certificate, profile string, life time.Duration) (time.Time, error) {
 	rules := p.For(profile)
 	life, err := rules.life(now, issuer, life)

@@ -13,8 +13,8 @@ const (
 	remedyCommand = remedyIntro + "holdfast ca policy NAME "
 )
 
-// remedy returns the end of a hint: the command that changes the policy with flags. A policy does
-// not know the name of its CA; WithName fills it in.
+// remedy returns a hint suffix that suggests the command to change the policy using flags. A policy
+// does not know the name of its CA, so WithName fills it in later.
 func remedy(flags string) string {
 	if flags == "" {
 		return ""
@@ -22,14 +22,14 @@ func remedy(flags string) string {
 	return remedyCommand + flags
 }
 
-// withoutRemedy returns the hint of a refusal without the command.
+// withoutRemedy returns the hint of err without the suggested command.
 func withoutRemedy(err error) string {
 	hint, _, _ := strings.Cut(fault.From(err).Hint, remedyIntro)
 	return hint
 }
 
-// WithName puts the name of the CA into the command that a refusal of its policy suggests. An empty
-// name removes the command, for a CA whose policy cannot be changed. Other errors stay as they are.
+// WithName inserts the CA's name into the command suggested by an ErrPolicy hint. An empty name
+// removes the command, for CAs whose policy cannot be changed. Other errors are returned unchanged.
 func WithName(err error, name string) error {
 	if !errors.Is(err, ErrPolicy) {
 		return err
@@ -45,14 +45,14 @@ func WithName(err error, name string) error {
 	}
 }
 
-// listFlag returns a flag that adds one value to a list. The flag replaces the list, so it repeats
-// the present values.
+// listFlag returns a flag that adds one value to a list. The flag replaces the whole list, so it
+// repeats the current values.
 func listFlag(name string, present []string, more string) string {
 	return name + " " + strings.Join(append(slices.Clone(present), more), ",")
 }
 
-// sanFlags returns the flags that allow name in addition to the present patterns. It returns
-// nothing if no pattern matches only that name, or if a shell could misread the flags.
+// sanFlags returns the flags that allow name in addition to the current patterns. It returns "" if
+// no pattern would match only that name, or if a shell could misinterpret the flags.
 func (p *Policy) sanFlags(name string, match func(pattern) bool) string {
 	if strings.Contains(strings.TrimPrefix(name, "*."), "*") {
 		return ""

@@ -17,18 +17,19 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// DefaultRenewGrace is how long after its end a certificate can still be renewed, if the policy does not say: a host that was off for a year
-// comes back by itself.
+// DefaultRenewGrace is the default time after expiry during which a certificate can still be
+// renewed. It lets a host that was offline for a year recover automatically.
 const DefaultRenewGrace = 400 * day
 
-// ErrNoProof is returned for a renewal that the holder of the present certificate has not signed.
-var ErrNoProof = fault.New(fault.Denied, "the renewal is not signed with the key of the present certificate")
+// ErrNoProof is returned for a renewal that was not signed by the holder of the current
+// certificate.
+var ErrNoProof = fault.New(fault.Denied, "the renewal is not signed with the key of the current certificate")
 
-// renewalContext begins what is signed for a renewal. As in TLS 1.3, 64 spaces come first: so no signature that the key makes in a
-// handshake can pass for one under a renewal, nor the other way round.
+// renewalContext is the prefix of the message signed for a renewal. As in TLS 1.3, it starts with
+// 64 spaces, so that a handshake signature can never be used as a renewal signature, or vice versa.
 var renewalContext = []byte(strings.Repeat(" ", 64) + "Holdfast certificate renewal v1\x00")
 
-// renewalText returns what the holder of a certificate signs to renew it.
+// renewalText returns the message that a certificate's holder signs to renew it.
 func renewalText(cert *x509.Certificate, csr, nonce []byte) []byte {
 	text := bytes.Clone(renewalContext)
 	for _, part := range [][]byte{cert.Raw, csr, nonce} {
@@ -38,8 +39,8 @@ func renewalText(cert *x509.Certificate, csr, nonce []byte) []byte {
 	return text
 }
 
-// SignRenewal proves that the sender of a renewal has the key of the present certificate. csr is the new request, DER; nonce is from the
-// member that gets the renewal.
+// SignRenewal returns a signature proving that the sender of a renewal holds the key of the current
+// certificate. csr is the new CSR in DER. nonce comes from the member that receives the renewal.
 func SignRenewal(rand io.Reader, key crypto.Signer, cert *x509.Certificate, csr, nonce []byte) ([]byte, error) {
 	text := renewalText(cert, csr, nonce)
 	if _, ok := key.Public().(ed25519.PublicKey); ok {
@@ -49,7 +50,7 @@ func SignRenewal(rand io.Reader, key crypto.Signer, cert *x509.Certificate, csr,
 	return key.Sign(rand, sum[:], crypto.SHA256)
 }
 
-// CheckRenewal returns an error unless proof is a signature of SignRenewal with the key of cert.
+// CheckRenewal returns an error unless proof was created by SignRenewal with the key of cert.
 func CheckRenewal(cert *x509.Certificate, csr, nonce, proof []byte) error {
 	if err := CheckKey(cert.PublicKey); err != nil {
 		return err
@@ -63,19 +64,20 @@ func CheckRenewal(cert *x509.Certificate, csr, nonce, proof []byte) error {
 		alg = x509.PureEd25519
 	}
 	if err := cert.CheckSignature(alg, renewalText(cert, csr, nonce), proof); err != nil {
-		return ErrNoProof.WithHint("certificate and key do not belong together, or the request was changed on its way")
+		return ErrNoProof.WithHint("the certificate and key do not match, or the request was modified in transit")
 	}
 	return nil
 }
 
-// Renewal returns the order for a certificate that replaces old: with its names and for as long, as far as the policy allows that today. Only
-// the key comes from the request. A request that asks for other names is refused.
+// Renewal returns the order for a certificate that replaces old. The order has the same names and
+// lifetime, as far as the current policy allows. Only the key is taken from the CSR. A CSR that
+// asks for other names is rejected.
 func (p *Policy) Renewal(old *x509.Certificate, csr *x509.CertificateRequest, form Form, crlURLs []string) (Order, error) {
 	p = p.For(form.Name)
 	had := altNames{dns: old.DNSNames, ips: old.IPAddresses, emails: old.EmailAddresses, uris: old.URIs}.all()
 	for _, name := range (altNames{dns: csr.DNSNames, ips: csr.IPAddresses, emails: csr.EmailAddresses, uris: csr.URIs}).all() {
 		if !slices.Contains(had, name) {
-			return Order{}, ErrPolicy.WithHint("a renewal keeps the names of the certificate, and %q is not among them: an admin can issue another certificate (holdfast ca issue)", name)
+			return Order{}, ErrPolicy.WithHint("a renewal keeps the names of the certificate, and %q is not among them: ask an admin to issue a new certificate (holdfast ca issue)", name)
 		}
 	}
 	asked, err := parseRawDN(csr.RawSubject)
@@ -87,14 +89,14 @@ func (p *Policy) Renewal(old *x509.Certificate, csr *x509.CertificateRequest, fo
 		return Order{}, err
 	}
 	if !sameSubject(asked, has, p.Subject) {
-		return Order{}, ErrPolicy.WithHint("a renewal keeps the subject of the certificate, and the request has another one: an admin can issue another certificate (holdfast ca issue)")
+		return Order{}, ErrPolicy.WithHint("a renewal keeps the subject of the certificate, but the CSR has a different subject: ask an admin to issue a new certificate (holdfast ca issue)")
 	}
 	request := &x509.CertificateRequest{
 		PublicKey: csr.PublicKey, PublicKeyAlgorithm: csr.PublicKeyAlgorithm, SignatureAlgorithm: csr.SignatureAlgorithm, RawSubject: old.RawSubject,
 		DNSNames: old.DNSNames, IPAddresses: old.IPAddresses, EmailAddresses: old.EmailAddresses, URIs: old.URIs,
 	}
 	life := min(old.NotAfter.Sub(old.NotBefore)-longBackdate, time.Duration(p.MaxLife))
-	if life <= 0 { // the authority is younger than the backdated hour, so the certificate began with it
+	if life <= 0 { // the CA was less than an hour old, so the certificate was not fully backdated
 		life = time.Duration(p.Life)
 	}
 	order := Order{Form: form, Request: request, Life: life, CRLURLs: crlURLs}
@@ -104,8 +106,9 @@ func (p *Policy) Renewal(old *x509.Certificate, csr *x509.CertificateRequest, fo
 	return order, nil
 }
 
-// sameSubject reports whether a renewal asks for nothing but the subject that its certificate has.
-// Devices repeat their first request, with the fields that were left out or filled in then.
+// sameSubject reports whether a renewal requests only the subject that its certificate already has.
+// Devices resend their original CSR, so fields that were dropped or filled in at first issuance are
+// tolerated.
 func sameSubject(asked, has DN, rules map[string]Rule) bool {
 	return !slices.ContainsFunc(asked, func(f DNField) bool {
 		leftOut := rules[f.Name] == "" && len(has.Get(f.Name)) == 0
@@ -113,7 +116,7 @@ func sameSubject(asked, has DN, rules map[string]Rule) bool {
 	})
 }
 
-// IssuedAt returns when a named CA has issued a certificate, which is backdated.
+// IssuedAt returns the time at which a named CA issued cert, correcting for backdating.
 func IssuedAt(cert *x509.Certificate) time.Time {
 	if at := cert.NotBefore.Add(longBackdate); at.Before(cert.NotAfter) {
 		return at
@@ -121,21 +124,21 @@ func IssuedAt(cert *x509.Certificate) time.Time {
 	return cert.NotBefore
 }
 
-// CheckRenewable returns an error if a certificate ended too long ago to be renewed, or has not begun yet.
+// CheckRenewable returns an error if cert is not yet valid or expired too long ago to be renewed.
 func (p *Policy) CheckRenewable(cert *x509.Certificate, now time.Time) error {
 	switch grace := p.renewGrace(); {
 	case now.Before(cert.NotBefore):
-		return ErrPolicy.WithHint("the certificate begins only at %s, and the member's clock says %s: compare the clocks of the members", cert.NotBefore.UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
+		return ErrPolicy.WithHint("the certificate is not valid before %s, but the member's clock shows %s: check the clocks of the members", cert.NotBefore.UTC().Format(time.RFC3339), now.UTC().Format(time.RFC3339))
 	case !now.After(p.RenewableUntil(cert.NotAfter)):
 		return nil
 	case grace == 0:
-		return ErrPolicy.WithHint("the certificate ended at %s, and this authority renews none that has ended: an admin can issue a new one (holdfast ca issue)", cert.NotAfter.UTC().Format(time.RFC3339))
+		return ErrPolicy.WithHint("the certificate expired at %s, and this CA does not renew expired certificates: ask an admin to issue a new certificate (holdfast ca issue)", cert.NotAfter.UTC().Format(time.RFC3339))
 	default:
-		return ErrPolicy.WithHint("the certificate ended at %s, and this authority renews a certificate for at most %s after its end: an admin can issue a new one (holdfast ca issue)", cert.NotAfter.UTC().Format(time.RFC3339), Duration(grace))
+		return ErrPolicy.WithHint("the certificate expired at %s, and this CA renews a certificate for at most %s after expiry: ask an admin to issue a new certificate (holdfast ca issue)", cert.NotAfter.UTC().Format(time.RFC3339), Duration(grace))
 	}
 }
 
-// RenewableUntil returns until when a certificate that ends at notAfter can be renewed.
+// RenewableUntil returns the renewal deadline for a certificate that expires at notAfter.
 func (p *Policy) RenewableUntil(notAfter time.Time) time.Time { return notAfter.Add(p.renewGrace()) }
 
 func (p *Policy) renewGrace() time.Duration {
@@ -145,10 +148,10 @@ func (p *Policy) renewGrace() time.Duration {
 	return time.Duration(*p.RenewGrace)
 }
 
-// RenewGraceText returns how long after its end a certificate can be renewed, for people.
+// RenewGraceText returns a human-readable description of the renewal grace period.
 func (p *Policy) RenewGraceText() string {
 	if p.renewGrace() == 0 {
-		return "only before their end"
+		return "only before they expire"
 	}
-	return fmt.Sprintf("until %s after their end", Duration(p.renewGrace()))
+	return fmt.Sprintf("until %s after they expire", Duration(p.renewGrace()))
 }

@@ -16,34 +16,36 @@ import (
 
 const (
 	minRSABits = 2048
-	maxRSABits = 8192 // the most that crypto/tls verifies
+	maxRSABits = 8192 // the largest size that crypto/tls verifies
 	maxCSR     = 64 << 10
 )
 
-// The errors about requests, policies and names.
+// Errors about CSRs, policies and names.
 var (
-	// ErrRequest is returned for a signing request that no policy could accept.
+	// ErrRequest is returned for a CSR that no policy could accept.
 	ErrRequest = fault.New(fault.Invalid, "bad certificate signing request")
-	// ErrWeakKey is returned for a public key below the floor: RSA of 2048 to 8192 bits, ECDSA on P-256, P-384 or P-521,
-	// Ed25519.
+	// ErrWeakKey is returned for a public key that is not RSA with 2048 to 8192 bits, ECDSA on
+	// P-256, P-384 or P-521, or Ed25519.
 	ErrWeakKey = fault.New(fault.Denied, "key is too weak or of an unsupported kind")
-	// ErrWeakHash is returned for a request that is signed over MD5 or SHA-1.
+	// ErrWeakHash is returned for a CSR signed with MD5 or SHA-1.
 	ErrWeakHash = fault.New(fault.Denied, "request is signed with a broken hash")
-	// ErrForged is returned for a request that was not signed with its own key.
+	// ErrForged is returned for a CSR that was not signed with its own key.
 	ErrForged = fault.New(fault.Denied, "request is not signed by its own key")
-	// ErrPolicy is returned for a request that the authority's policy does not allow; the hint says why.
+	// ErrPolicy is returned for a request that the CA's policy does not allow. The hint gives the
+	// details.
 	ErrPolicy = fault.New(fault.Denied, "the authority's policy refuses this request")
 	// ErrBadPolicy is returned for an invalid policy.
 	ErrBadPolicy = fault.New(fault.Invalid, "bad policy")
 	// ErrBadName is returned for a name that is not allowed in certificates.
 	ErrBadName = fault.New(fault.Invalid, "bad name")
-	// ErrBadChain is returned for a certificate that an authority cannot use as its own; the hint says why.
-	ErrBadChain = fault.New(fault.Invalid, "the certificate cannot be put in force for this authority")
+	// ErrBadChain is returned for a certificate that cannot serve as a CA's certificate. The hint
+	// gives the details.
+	ErrBadChain = fault.New(fault.Invalid, "the certificate cannot be installed for this CA")
 )
 
 const adviceKey = "use ECDSA on P-256 (openssl ecparam -name prime256v1 -genkey -noout), or RSA of at least 2048 bits"
 
-// CheckKey refuses a public key below the floor.
+// CheckKey returns an error if a public key is weak or of an unsupported type.
 func CheckKey(pub crypto.PublicKey) error {
 	switch k := pub.(type) {
 	case *rsa.PublicKey:
@@ -71,50 +73,52 @@ func weakKey(format string, args ...any) error {
 	return fmt.Errorf("%s: %w", what, ErrWeakKey.WithHint("the key is %s: %s", what, adviceKey))
 }
 
-// ParseRequest parses a PKCS #10 request (DER, or PEM with exactly one request). It checks that the sender has the key, and that neither
-// key nor signature is weak. The caller has to check the requested names.
+// ParseRequest parses a PKCS #10 CSR, given as DER or as PEM with exactly one CSR. It checks that
+// the sender holds the key and that neither the key nor the signature is weak. The caller must
+// check the requested names.
 func ParseRequest(data []byte) (*x509.CertificateRequest, error) {
 	bad := func(format string, args ...any) error {
 		text := fmt.Sprintf(format, args...)
 		return fmt.Errorf("%w: %s", ErrRequest.WithHint("%s", text), text)
 	}
 	if len(data) > maxCSR {
-		return nil, bad("it has %d bytes; %d are allowed", len(data), maxCSR)
+		return nil, bad("the CSR has %d bytes; the limit is %d", len(data), maxCSR)
 	}
 	block, err := pemfile.FindOne(data, pemfile.Request, pemfile.Known)
 	if err != nil {
 		return nil, bad("%v", err)
 	}
 	csr, err := x509.ParseCertificateRequest(block.Bytes)
-	if err != nil && strings.Contains(err.Error(), "unsupported elliptic curve") { // crypto/x509 has no name for that error
+	if err != nil && strings.Contains(err.Error(), "unsupported elliptic curve") { // crypto/x509 does not export this error
 		return nil, fmt.Errorf("%w: %w", weakKey("ECDSA on a curve other than P-256, P-384 and P-521"), ErrRequest)
 	}
 	if err != nil && strings.Contains(err.Error(), "invalid ECDSA parameters") {
-		return nil, fmt.Errorf("%w: %w", weakKey("ECDSA on a curve that is written out instead of named"), ErrRequest)
+		return nil, fmt.Errorf("%w: %w", weakKey("ECDSA with explicit curve parameters instead of a named curve"), ErrRequest)
 	}
-	if err != nil && strings.Contains(err.Error(), "x509: SAN ") { // crypto/x509 returns it only for names that are not ASCII
-		return nil, bad("%v: write a host name with letters outside a to z in its xn-- form", err)
+	if err != nil && strings.Contains(err.Error(), "x509: SAN ") { // crypto/x509 returns this only for non-ASCII names
+		return nil, bad("%v: write non-ASCII host names in Punycode (the xn-- form)", err)
 	}
 	if err != nil {
 		return nil, bad("%v", err)
 	}
-	// Check the key first: if both key and hash are weak, the sender has to begin with a new key.
+	// Check the key first: if both the key and the hash are weak, the sender must start over with a
+	// new key.
 	if err := CheckKey(csr.PublicKey); err != nil {
 		return nil, fmt.Errorf("%w: %w", err, ErrRequest)
 	}
 	if csr.SignatureAlgorithm == x509.UnknownSignatureAlgorithm {
-		return nil, bad("the request is %s", unknownSignature)
+		return nil, bad("the CSR is %s", unknownSignature)
 	}
 	if weakSignature(csr.SignatureAlgorithm) {
-		return nil, fmt.Errorf("%w: %w", ErrWeakHash.WithHint("the request is signed with %s, whose hash is broken: make it again with openssl req -sha256", csr.SignatureAlgorithm), ErrRequest)
+		return nil, fmt.Errorf("%w: %w", ErrWeakHash.WithHint("the CSR is signed with %s, whose hash is broken: create it again with openssl req -sha256", csr.SignatureAlgorithm), ErrRequest)
 	}
 	if err := csr.CheckSignature(); err != nil {
-		return nil, fmt.Errorf("%w: %w", ErrForged.WithHint("the signature does not verify (%v): the request was changed, or its sender does not hold the key", err), ErrRequest)
+		return nil, fmt.Errorf("%w: %w", ErrForged.WithHint("the signature does not verify (%v): the CSR was modified, or its sender does not hold the key", err), ErrRequest)
 	}
 	return csr, nil
 }
 
-const unknownSignature = "signed in a way that is not supported, such as RSA-PSS with a salt that is not as long as the hash (openssl wants -sigopt rsa_pss_saltlen:digest)"
+const unknownSignature = "signed with an unsupported algorithm, such as RSA-PSS with a salt length that differs from the hash length (pass -sigopt rsa_pss_saltlen:digest to openssl)"
 
 // weakSignature reports whether an algorithm uses MD2, MD5, SHA-1 or DSA.
 func weakSignature(a x509.SignatureAlgorithm) bool {

@@ -31,7 +31,7 @@ OHz9tmuZwg==
 -----END CERTIFICATE REQUEST-----
 `
 	_, err := ParseRequest([]byte(writtenOut))
-	refusal(t, "a curve that is not named", err, ErrWeakKey, "written out")
+	refusal(t, "a curve that is not named", err, ErrWeakKey, "explicit curve parameters")
 	_, err = ParseRequest([]byte(umlaut))
 	refusal(t, "an umlaut in a host name", err, ErrRequest, "xn--")
 
@@ -58,7 +58,7 @@ OHz9tmuZwg==
 func TestHostAdvice(t *testing.T) {
 	t.Parallel()
 	p := Policy{SANs: []string{"dns:**"}}
-	for host, hint := range map[string]string{"münchen.example": "xn--", "db.example.": "dot at its end", "db.example:8443": "port", "a..b": "no host name"} {
+	for host, hint := range map[string]string{"münchen.example": "xn--", "db.example.": "trailing dot", "db.example:8443": "port", "a..b": "not a valid host name"} {
 		refusal(t, host, p.allow(altNames{dns: []string{host}}), ErrBadName, hint)
 	}
 	for host, hint := range map[string]string{"https://db.example": "scheme", "10.0.0.0/24": "network", "münchen.example": "xn--"} {

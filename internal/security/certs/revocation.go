@@ -20,17 +20,17 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// Revocation is one line of a CRL.
+// Revocation is one entry of a CRL.
 type Revocation struct {
 	Serial *big.Int
 	At     time.Time
-	Reason int // RFC 5280 section 5.3.1; 0: the line has no reason
+	Reason int // reason code (RFC 5280 section 5.3.1); 0 omits the reason
 }
 
-// Lines calls each with every line of a list, always in the same order.
+// Lines iterates over the entries of a CRL, always in the same order.
 type Lines func(each func(Revocation) error) error
 
-// LinesOf returns lines that are in memory.
+// LinesOf returns an iterator over the entries in revoked.
 func LinesOf(revoked []Revocation) Lines {
 	return func(each func(Revocation) error) error {
 		for _, r := range revoked {
@@ -42,21 +42,24 @@ func LinesOf(revoked []Revocation) Lines {
 	}
 }
 
-// List is a revocation list. Its lines are read as often as needed and never kept, so memory does not grow with their number.
+// List is a CRL. Its entries are streamed as often as needed and never stored, so memory use does
+// not grow with their number.
 type List struct {
 	Issuer     *x509.Certificate
-	Number     *big.Int // must grow with every list of one issuer
+	Number     *big.Int // CRL number; must increase with each CRL from the same issuer
 	This, Next time.Time
-	Capped     bool   // This is the latest time in a line, also of a certificate that was revoked since: lists are backdated (RFC 5280 sections 5.1.2.4 and 5.1.2.6)
-	Anonymous  bool   // it has no authority key identifier, because the issuer's certificate has no key identifier
-	Hash       string // the weakest allowed hash, such as "sha384", as in Policy.MinHash; empty: a hash that suits the key
+	Capped     bool   // cap revocation dates at This, because CRLs are backdated (RFC 5280 sections 5.1.2.4 and 5.1.2.6)
+	Anonymous  bool   // omit the authority key identifier, because the issuer has no subject key identifier
+	Hash       string // weakest allowed hash, as in Policy.MinHash; empty selects a hash that suits the key
 
-	Base     *big.Int // makes it a delta list, which completes the full list of this number and later ones (RFC 5280 section 5.2.4)
-	Freshest []string // of a full list: the URLs of delta lists (section 5.2.6)
+	Base     *big.Int // if set, this is a delta CRL for full CRLs with this number or later (RFC 5280 section 5.2.4)
+	Freshest []string // for a full CRL, the URLs of its delta CRLs (section 5.2.6)
 }
 
-// ListDate returns the thisUpdate of a list that is made now; last is that of the previous list. It is backdated like the beginning of
-// certificates: clients whose clock is behind refuse a list from the future, and with it every certificate. It is always later than last.
+// ListDate returns the thisUpdate for a CRL created now, where last is the thisUpdate of the
+// previous CRL. The date is backdated like a certificate's NotBefore, because a client whose clock
+// is behind rejects a CRL from the future, and with it every certificate. The result is later than
+// last, unless that would be later than now.
 func ListDate(now, last time.Time) time.Time {
 	now = now.UTC().Truncate(time.Second)
 	date := now.Add(-longBackdate)
@@ -69,19 +72,21 @@ func ListDate(now, last time.Time) time.Time {
 	return date
 }
 
-// Signature is the signature of a list and the length of its lines. With it and the lines, the list can be written without the key.
+// Signature holds a CRL's signature and the encoded length of its entries. Given the Signature and
+// the entries, the CRL can be written without the key.
 type Signature struct {
-	Bytes int64  `json:"bytes"` // length of the lines
+	Bytes int64  `json:"bytes"` // encoded length of the entries
 	Value []byte `json:"value"`
 }
 
-// errLines is returned if the lines have changed since the list was signed.
-var errLines = errors.New("the lines of the revocation list are not those that were signed")
+// errLines is returned if the entries have changed since the CRL was signed.
+var errLines = errors.New("the CRL entries have changed since they were signed")
 
-// Sign signs the list. It reads the lines twice: first for their length, then to hash them.
+// Sign signs the CRL. It reads the entries twice, first to compute their length and then to hash
+// them.
 func (l *List) Sign(rand io.Reader, signer crypto.Signer, lines Lines) (Signature, error) {
 	if l.Issuer == nil || l.Issuer.KeyUsage&x509.KeyUsageCRLSign == 0 && (l.Issuer.KeyUsage != 0 || !l.Issuer.IsCA) { // a CA without keyUsage may sign anything
-		return Signature{}, fmt.Errorf("revocation list: %w", ErrAuthority)
+		return Signature{}, fmt.Errorf("sign CRL: %w", ErrAuthority)
 	}
 	var s Signature
 	var line []byte
@@ -104,7 +109,8 @@ func (l *List) Sign(rand io.Reader, signer crypto.Signer, lines Lines) (Signatur
 	return s, err
 }
 
-// Write writes the list as DER. If the lines have changed, it returns the error only after it has written them.
+// Write writes the CRL as DER. If the entries have changed since signing, Write may detect this and
+// return an error only after writing them.
 func (l *List) Write(w io.Writer, s Signature, lines Lines) error {
 	alg, sum, err := l.digest()
 	if err != nil {
@@ -130,15 +136,15 @@ func (l *List) Write(w io.Writer, s Signature, lines Lines) error {
 func (l *List) digest() (x509.SignatureAlgorithm, hash.Hash, error) {
 	alg, err := algorithm(l.Issuer.PublicKey, hashNamed(l.Hash))
 	if err != nil || hashOf(alg) == 0 {
-		return 0, nil, fmt.Errorf("revocation list by a key of this kind: %w", errors.Join(err, ErrAuthority))
+		return 0, nil, fmt.Errorf("cannot sign a CRL with this key type: %w", errors.Join(err, ErrAuthority))
 	}
 	return alg, hashOf(alg).New(), nil
 }
 
-// listBody is the signed part around the lines.
+// listBody holds the signed bytes before and after the entries.
 type listBody struct {
 	head, foot []byte
-	total      int64 // head, lines and foot
+	total      int64 // length of head, entries and foot
 }
 
 func (l *List) body(bytesOfLines int64) (listBody, error) {
@@ -166,7 +172,7 @@ func (l *List) body(bytesOfLines int64) (listBody, error) {
 	}
 	inner := slices.Concat(element(asn1.TagInteger, []byte{1}), algorithmID(alg), l.Issuer.RawSubject, appendInstant(nil, l.This), appendInstant(nil, l.Next))
 	b := listBody{foot: element(0xa0, extensions)}
-	if bytesOfLines > 0 { // an empty list of lines must be absent
+	if bytesOfLines > 0 { // an empty revokedCertificates sequence must be omitted
 		inner = append(inner, header(asn1.TagSequence|0x20, bytesOfLines)...)
 	}
 	content := int64(len(inner)) + bytesOfLines + int64(len(b.foot))
@@ -202,8 +208,8 @@ func (l *List) writeBody(w io.Writer, bytesOfLines int64, lines Lines) error {
 	return err
 }
 
-// SignCRL returns a revocation list of by, as DER. number must grow with every list of one issuer.
-// Only tests call it, including those of other packages.
+// SignCRL returns a DER-encoded CRL signed by the given CA. number must increase with each CRL from
+// the same issuer. SignCRL is used only by tests, including tests in other packages.
 func SignCRL(src Source, by Authority, number *big.Int, next time.Time, revoked []Revocation) ([]byte, error) {
 	l := List{Issuer: by.Certificate, Number: number, This: src.Now, Next: next, Capped: true, Anonymous: by.Certificate != nil && len(by.Certificate.SubjectKeyId) == 0}
 	lines := LinesOf(revoked)
@@ -218,7 +224,8 @@ func SignCRL(src Source, by Authority, number *big.Int, next time.Time, revoked 
 	return b.Bytes(), nil
 }
 
-// appendLine appends the encoding of a line. It makes no elements of their own, since a list may have millions of lines.
+// appendLine appends the encoding of one entry. It avoids allocating intermediate elements, because
+// a CRL may have millions of entries.
 func (l *List) appendLine(b []byte, r Revocation) []byte {
 	if l.Capped && r.At.After(l.This) {
 		r.At = l.This
@@ -226,7 +233,7 @@ func (l *List) appendLine(b []byte, r Revocation) []byte {
 	start, serial := len(b), integer(r.Serial)
 	b = append(appendHeader(b, asn1.TagInteger, int64(len(serial))), serial...)
 	b = appendInstant(b, r.At)
-	if r.Reason != 0 { // one extension, 2.5.29.21
+	if r.Reason != 0 { // a single extension: reasonCode (2.5.29.21)
 		b = append(b, asn1.TagSequence|0x20, 12, asn1.TagSequence|0x20, 10, asn1.TagOID, 3, 0x55, 0x1d, 21, asn1.TagOctetString, 3, asn1.TagEnum, 1, byte(r.Reason))
 	}
 	return slices.Insert(b, start, appendHeader(make([]byte, 0, 2), asn1.TagSequence|0x20, int64(len(b)-start))...)
@@ -241,7 +248,8 @@ func integer(n *big.Int) []byte {
 	return b
 }
 
-// appendInstant appends the encoding of a Time: UTCTime until 2049 (RFC 5280 section 5.1.2.4).
+// appendInstant appends t as UTCTime through 2049 and as GeneralizedTime after that (RFC 5280
+// section 5.1.2.4).
 func appendInstant(b []byte, t time.Time) []byte {
 	t = t.UTC()
 	if t.Year() < 2050 {
@@ -254,7 +262,7 @@ func element(tag byte, content []byte) []byte {
 	return append(header(tag, int64(len(content))), content...)
 }
 
-// header returns tag and length of a DER element.
+// header returns the tag and length octets of a DER element.
 func header(tag byte, n int64) []byte { return appendHeader(nil, tag, n) }
 
 func appendHeader(b []byte, tag byte, n int64) []byte {
@@ -288,8 +296,8 @@ func algorithmID(a x509.SignatureAlgorithm) []byte {
 	return ecID(4)
 }
 
-// Reasons returns RFC 5280's reasons for a revocation by their number. certificateHold and removeFromCRL are not among them, because a
-// revocation here is permanent.
+// Reasons returns the RFC 5280 revocation reasons, keyed by code. certificateHold and removeFromCRL
+// are not included, because revocation is permanent in Holdfast.
 func Reasons() map[int]string {
 	return map[int]string{
 		0: "unspecified", 1: "keyCompromise", 2: "CACompromise", 3: "affiliationChanged", 4: "superseded", 5: "cessationOfOperation",
@@ -297,7 +305,7 @@ func Reasons() map[int]string {
 	}
 }
 
-// ParseReason returns the number of a reason. An empty word means unspecified.
+// ParseReason returns the code of a revocation reason. An empty string means unspecified.
 func ParseReason(word string) (int, error) {
 	if word == "" {
 		return 0, nil
@@ -328,7 +336,7 @@ func verifyDigest(issuer *x509.Certificate, alg x509.SignatureAlgorithm, digest,
 	return nil
 }
 
-// Size returns the length of the list in bytes.
+// Size returns the length of the encoded CRL in bytes.
 func (l *List) Size(s Signature) (int64, error) {
 	b, err := l.body(s.Bytes)
 	if err != nil {

@@ -17,29 +17,30 @@ import (
 	"holdfast.dev/holdfast/internal/security/policy"
 )
 
-// Policy says which certificates a named authority issues. The zero value allows none.
+// Policy determines which certificates a named CA may issue. The zero value allows none.
 type Policy struct {
-	Subject    map[string]Rule `json:"subject" yaml:"subject"`           // by openssl's long field names; other fields are left out of certificates
+	Subject    map[string]Rule `json:"subject" yaml:"subject"`           // keyed by OpenSSL's long field names; unlisted fields are omitted from certificates
 	SANs       []string        `json:"sans" yaml:"sans"`                 // patterns: dns:, ip:, email:, uri:
-	Wildcards  bool            `json:"wildcards" yaml:"wildcards"`       // certify *.NAME too
+	Wildcards  bool            `json:"wildcards" yaml:"wildcards"`       // also allow *.NAME
 	Keys       []string        `json:"keys" yaml:"keys"`                 // rsa, p256, p384, p521, ed25519
 	MinRSABits int             `json:"min-rsa-bits" yaml:"min-rsa-bits"` // at least 2048
-	MinHash    string          `json:"min-hash" yaml:"min-hash"`         // sha256, sha384 or sha512: the weakest hash in requests and certificates
-	Life       Duration        `json:"life" yaml:"life"`                 // if a request names none
+	MinHash    string          `json:"min-hash" yaml:"min-hash"`         // weakest hash allowed in CSRs and certificates: sha256, sha384 or sha512
+	Life       Duration        `json:"life" yaml:"life"`                 // default lifetime
 	MaxLife    Duration        `json:"max-life" yaml:"max-life"`
-	Profiles   []string        `json:"profiles" yaml:"profiles"` // built-in ones, and all of OwnProfiles
-	// OwnProfiles defines more profiles, by name.
+	Profiles   []string        `json:"profiles" yaml:"profiles"` // enabled built-in profiles, plus all of OwnProfiles
+	// OwnProfiles defines custom profiles, keyed by name.
 	OwnProfiles map[string]OwnProfile `json:"own-profiles,omitempty" yaml:"own-profiles,omitempty"`
-	// RenewGrace is how long after its end the holder of a certificate can still renew it. Nil: DefaultRenewGrace; 0: only before its end.
+	// RenewGrace is how long after expiry a certificate can still be renewed by its holder. Nil
+	// means DefaultRenewGrace, and 0 allows renewal only before expiry.
 	RenewGrace *Duration `json:"renew-grace,omitempty" yaml:"renew-grace,omitempty"`
 }
 
-// Rule is openssl's word for the treatment of a subject field.
+// Rule determines how a subject field is treated, using the terms of OpenSSL policies.
 type Rule string
 
-// The rules.
+// Rules for subject fields.
 const (
-	RuleMatch    Rule = "match"    // must be present and equal the authority's own
+	RuleMatch    Rule = "match"    // must be present and equal to the CA's value
 	RuleSupplied Rule = "supplied" // must be present
 	RuleOptional Rule = "optional" // may be present
 )
@@ -56,10 +57,11 @@ func (d *Duration) UnmarshalText(text []byte) error {
 	return err
 }
 
-// MarshalText writes whole days as days.
+// MarshalText encodes d in the format of String.
 func (d Duration) MarshalText() ([]byte, error) { return []byte(d.String()), nil }
 
-// String writes whole days as days, and leaves out minutes and seconds that are zero at the end.
+// String formats a whole number of days as days, such as 90d. Otherwise it omits trailing zero
+// minutes and seconds.
 func (d Duration) String() string {
 	if v := time.Duration(d); v != 0 && v%day == 0 {
 		return fmt.Sprintf("%dd", v/day)
@@ -74,8 +76,9 @@ func (d Duration) String() string {
 	return text
 }
 
-// DefaultPolicy returns the policy of a new authority, and the defaults for policy files: openssl's policy_anything, any host name and
-// address, no wildcards, keys for TLS, and the profiles for TLS.
+// DefaultPolicy returns the policy of a new CA, which also supplies the defaults for policy files.
+// It follows OpenSSL's policy_anything and allows any host name or address except wildcards, with
+// the key types and profiles used for TLS.
 func DefaultPolicy() Policy {
 	p := Policy{
 		Subject: map[string]Rule{}, SANs: []string{"dns:**", "ip:0.0.0.0/0", "ip:::/0"},
@@ -89,8 +92,9 @@ func DefaultPolicy() Policy {
 	return p
 }
 
-// RolePolicy returns the policy and the only profile of a role's issuer for certificates on request: clients with a common name. ok is
-// false for members, which get their certificates when they join, and for RoleNone.
+// RolePolicy returns the policy and the single profile that a role's issuer applies to requested
+// certificates, which are client certificates with a common name. ok is false for RoleNone, and for
+// members, which get their certificates when they join.
 func RolePolicy(role policy.Role, name string) (p Policy, form Form, ok bool) {
 	if role == policy.RoleNone || role == policy.RoleMember {
 		return Policy{}, Form{}, false
@@ -99,20 +103,21 @@ func RolePolicy(role policy.Role, name string) (p Policy, form Form, ok bool) {
 	p.Subject = map[string]Rule{fieldCommon: RuleSupplied}
 	p.SANs, p.Profiles = nil, []string{name}
 	p.Life, p.MaxLife = Duration(30*day), Duration(397*day)
-	if role == policy.RoleAdmin { // an old key of an admin, found on a disk, must not bring back every right
+	if role == policy.RoleAdmin { // an old admin key found on a disk must not regain full access
 		p.RenewGrace = new(Duration)
 	}
-	return p, Form{Name: name, About: "a client that this cluster knows by the issuer " + name, usages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}, true
+	return p, Form{Name: name, About: "a client of this cluster, identified by the issuer " + name, usages: []x509.ExtKeyUsage{x509.ExtKeyUsageClientAuth}}, true
 }
 
 func keyKinds() []string { return []string{"rsa", "p256", "p384", "p521", "ed25519"} }
 
-// Check returns an error if a policy has unknown values, or allows less than the minimum.
+// Check returns an error if the policy has unknown values or does not meet the minimum
+// requirements.
 func (p *Policy) Check() error {
 	bad := func(format string, args ...any) error { return ErrBadPolicy.WithHint(format, args...) }
 	for _, field := range slices.Sorted(maps.Keys(p.Subject)) {
 		if !slices.Contains(PolicyFields(), field) {
-			return bad("subject.%s: the fields are %s", field, strings.Join(PolicyFields(), ", "))
+			return bad("subject.%s: unknown field; the valid fields are %s", field, strings.Join(PolicyFields(), ", "))
 		}
 		switch p.Subject[field] {
 		case RuleMatch, RuleSupplied, RuleOptional:
@@ -140,17 +145,17 @@ func (p *Policy) Check() error {
 	}
 	switch {
 	case len(p.Keys) == 0:
-		return bad("keys: name at least one of %s", strings.Join(keyKinds(), ", "))
+		return bad("keys: specify at least one of %s", strings.Join(keyKinds(), ", "))
 	case p.MinRSABits < minRSABits || p.MinRSABits > maxRSABits:
 		return bad("min-rsa-bits: %d is not between %d and %d", p.MinRSABits, minRSABits, maxRSABits)
 	case hashNamed(p.MinHash) == 0:
 		return bad("min-hash: %q is not one of sha256, sha384 and sha512; SHA-1 and MD5 are broken", p.MinHash)
 	case p.Life <= 0 || p.MaxLife <= 0 || p.Life > p.MaxLife:
-		return bad("life and max-life must be 0 < life <= max-life; they are %s and %s", p.Life, p.MaxLife)
+		return bad("life and max-life must satisfy 0 < life <= max-life, but they are %s and %s", p.Life, p.MaxLife)
 	case p.RenewGrace != nil && *p.RenewGrace < 0:
-		return bad("renew-grace must not be negative; 0 means that no certificate is renewed after its end")
+		return bad("renew-grace must not be negative; use 0 to forbid renewing expired certificates")
 	case len(p.Profiles) == 0:
-		return bad("profiles: name at least one of %s", strings.Join(FormNames(), ", "))
+		return bad("profiles: specify at least one of %s", strings.Join(FormNames(), ", "))
 	}
 	return nil
 }
@@ -177,7 +182,7 @@ func (p *Policy) checkKey(pub crypto.PublicKey) error {
 	case *rsa.PublicKey:
 		kind = "rsa"
 		if n := k.N.BitLen(); n < p.MinRSABits {
-			return ErrPolicy.WithHint("the key is RSA of %d bits; this authority asks for at least %d", n, p.MinRSABits)
+			return ErrPolicy.WithHint("the RSA key has %d bits, but this CA requires at least %d", n, p.MinRSABits)
 		}
 	case *ecdsa.PublicKey:
 		switch k.Curve {
@@ -192,15 +197,16 @@ func (p *Policy) checkKey(pub crypto.PublicKey) error {
 		kind = "ed25519"
 	}
 	if !slices.Contains(p.Keys, kind) {
-		return ErrPolicy.WithHint("this authority certifies no %s keys, but %s%s", kind, strings.Join(p.Keys, ", "), remedy(listFlag("--allow-key", p.Keys, kind)))
+		return ErrPolicy.WithHint("this CA allows no %s keys, only %s%s", kind, strings.Join(p.Keys, ", "), remedy(listFlag("--allow-key", p.Keys, kind)))
 	}
 	return nil
 }
 
-// checkHash returns an error if a request is signed with a weaker hash than the policy requires. Ed25519 has a hash of its own, of 512 bits.
+// checkHash returns an error if a CSR is signed with a weaker hash than the policy requires.
+// Ed25519 always passes, because it has a built-in 512-bit hash.
 func (p *Policy) checkHash(a x509.SignatureAlgorithm) error {
 	if have := hashOf(a); have != 0 && have.Size() < hashNamed(p.MinHash).Size() {
-		return ErrPolicy.WithHint("the request is signed with %s; this authority asks for %s or more (openssl req -%s)", a, p.MinHash, p.MinHash)
+		return ErrPolicy.WithHint("the CSR is signed with %s, but this CA requires %s or stronger (openssl req -%s)", a, p.MinHash, p.MinHash)
 	}
 	return nil
 }
@@ -224,8 +230,8 @@ func quoted(values []string) string {
 	return fmt.Sprintf("%q", values)
 }
 
-// subject applies the policy's subject section as `openssl ca` does. The certificate has only the fields in that section, in its order.
-// dropped lists the omitted fields.
+// subject applies the policy's subject section as `openssl ca` does. The result contains only the
+// fields listed in that section, in policy order. dropped lists the omitted fields.
 func (p *Policy) subject(asked, own DN) (dn DN, dropped []string, err error) {
 	for _, field := range PolicyFields() {
 		rule, named := p.Subject[field]
@@ -237,11 +243,11 @@ func (p *Policy) subject(asked, own DN) (dn DN, dropped []string, err error) {
 			}
 			continue
 		case rule == RuleSupplied && len(values) == 0:
-			return nil, nil, ErrPolicy.WithHint("%s must be supplied, and the request has none: give a whole subject (--subject /O=Example/CN=name)", field)
+			return nil, nil, ErrPolicy.WithHint("%s must be supplied, but the request has none: specify a complete subject (--subject /O=Example/CN=name)", field)
 		case rule == RuleMatch && !slices.Equal(values, own.Get(field)):
-			return nil, nil, ErrPolicy.WithHint("%s must match the authority's own (%s); the request has %s: give a whole subject (--subject /O=Example/CN=name)", field, quoted(own.Get(field)), quoted(values))
-		case field == fieldCommon && len(values) > 1: // some programs use the first, others the last, so there must be only one
-			return nil, nil, ErrPolicy.WithHint("the request has %d common names, %s; a certificate has one: give a whole subject (--subject /O=Example/CN=name)", len(values), quoted(values))
+			return nil, nil, ErrPolicy.WithHint("%s must match the CA's value (%s), but the request has %s: specify a complete subject (--subject /O=Example/CN=name)", field, quoted(own.Get(field)), quoted(values))
+		case field == fieldCommon && len(values) > 1: // some programs use the first common name and others the last, so allow only one
+			return nil, nil, ErrPolicy.WithHint("the request has %d common names, %s, but only one is allowed: specify a complete subject (--subject /O=Example/CN=name)", len(values), quoted(values))
 		}
 		for _, v := range values {
 			dn = append(dn, DNField{field, v})

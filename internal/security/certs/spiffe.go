@@ -16,38 +16,40 @@ import (
 const (
 	spiffeForm   = "spiffe"
 	spiffePrefix = "spiffe://"
-	// bundleRefresh is after how many seconds readers of a bundle should fetch it again.
+	// bundleRefresh is the interval, in seconds, at which clients should refetch a bundle.
 	bundleRefresh = 300
 )
 
-// parseWorkloadID reads the SPIFFE id of a workload. Each id has one spelling, so that what a pattern allows is what a peer reads.
+// parseWorkloadID parses a workload's SPIFFE ID. It accepts only the canonical form, so that policy
+// patterns and peers interpret an ID identically.
 func parseWorkloadID(text string) (*url.URL, error) {
 	const lower = "abcdefghijklmnopqrstuvwxyz0123456789.-_"
 	bad := func(why string) (*url.URL, error) {
-		return nil, ErrBadName.WithHint("%q is no SPIFFE id such as spiffe://example.org/web: %s", text, why)
+		return nil, ErrBadName.WithHint("%q is not a valid SPIFFE ID such as spiffe://example.org/web: %s", text, why)
 	}
 	if len(text) > 2048 {
-		return nil, ErrBadName.WithHint("a SPIFFE id has 2048 bytes at most, and this has %d", len(text))
+		return nil, ErrBadName.WithHint("a SPIFFE ID must not exceed 2048 bytes, but this ID has %d", len(text))
 	}
 	rest, ok := strings.CutPrefix(text, spiffePrefix)
 	domain, path, _ := strings.Cut(rest, "/")
 	switch {
 	case !ok:
-		return bad("it begins with " + spiffePrefix)
+		return bad("it must begin with " + spiffePrefix)
 	case len(domain) > 255 || strings.Trim(domain, lower) != "" || strings.Contains("."+domain+".", ".."):
-		return bad("a trust domain has 1 to 255 of a-z, 0-9, - and _ with dots between them, and neither user nor port")
+		return bad("the trust domain must have 1 to 255 characters from a-z, 0-9, - and _, in dot-separated labels, and no user or port")
 	case path == "":
-		return bad("a workload needs a path")
+		return bad("a workload ID requires a path")
 	}
 	for segment := range strings.SplitSeq(path, "/") {
 		if segment == "" || segment == "." || segment == ".." || strings.Trim(segment, lower+strings.ToUpper(lower)) != "" {
-			return bad(`the parts of a path have a-z, A-Z, 0-9, ".", "-" and "_", and are not empty, "." or ".."`)
+			return bad(`path segments may contain only a-z, A-Z, 0-9, ".", "-" and "_", and must not be empty, "." or ".."`)
 		}
 	}
 	return &url.URL{Scheme: "spiffe", Host: domain, Path: "/" + path}, nil
 }
 
-// parseNames is parseHosts with SPIFFE ids. What a client proves by ACME must not be read with it.
+// parseNames is like parseHosts, but also accepts SPIFFE IDs. It must not be used for names that a
+// client proves through ACME.
 func parseNames(names []string) (altNames, error) {
 	var hosts []string
 	var ids []*url.URL
@@ -67,16 +69,17 @@ func parseNames(names []string) (altNames, error) {
 	return n, err
 }
 
-// checkSVID returns an error unless the names are those of an X509-SVID.
+// checkSVID returns an error unless the names are valid for an X509-SVID.
 func (n altNames) checkSVID() error {
 	if len(n.uris) != 1 {
-		return ErrPolicy.WithHint("the profile %s needs exactly one URI, the SPIFFE id, and the request has %d: --host spiffe://example.org/web", spiffeForm, len(n.uris))
+		return ErrPolicy.WithHint("the profile %s requires exactly one URI, the SPIFFE ID, but the request has %d: pass the ID as --host spiffe://example.org/web", spiffeForm, len(n.uris))
 	}
 	_, err := parseWorkloadID(n.uris[0].String())
 	return err
 }
 
-// SPIFFEBundle returns the bundle of a trust domain with these authorities: a JWK set. sequence has to grow when they change.
+// SPIFFEBundle returns the trust bundle for the given CAs as a JWK set. sequence must increase
+// whenever the CAs change.
 func SPIFFEBundle(anchors []*x509.Certificate, sequence int64) ([]byte, error) {
 	text := base64.RawURLEncoding.EncodeToString
 	var keys []map[string]any

@@ -5,15 +5,17 @@ import (
 	"crypto/x509"
 )
 
-// NewSwarmRoot makes the certificate of an authority that a Docker swarm gets as its root: self-signed, with the authority's name, key and constraints.
-// It differs from that for other relying parties in that one CA may stand below it. A swarm that moves away has its next root certified by the one
-// before, and its nodes trust that while they change over.
+// NewSwarmRoot creates the root certificate that a Docker swarm uses for a CA. It is self-signed
+// and has the CA's name, key and constraints. Unlike the anchor for other relying parties, it
+// allows one subordinate CA. When a swarm migrates to another CA, its new root is cross-signed by
+// the previous root, and the nodes rely on that certificate during the transition.
 func NewSwarmRoot(src Source, own *x509.Certificate, key crypto.Signer) (*x509.Certificate, error) {
 	return newAnchor(src, own, key, 1)
 }
 
-// NewSwarmCA certifies the next root of a swarm that moves away, with the name and the key in its request. Only the swarm accepts what that has
-// issued: to everybody who trusts by as other relying parties do, the path is too long.
+// NewSwarmCA cross-signs the new root of a swarm that is migrating to another CA, using the name
+// and key in the CSR. Only the swarm accepts certificates issued under the result. For other
+// relying parties that trust the signing CA, the path length is exceeded.
 func NewSwarmCA(src Source, by Authority, request *x509.CertificateRequest) (*x509.Certificate, error) {
 	if by.Certificate == nil || !by.Certificate.IsCA {
 		return nil, ErrAuthority
@@ -29,7 +31,8 @@ func NewSwarmCA(src Source, by Authority, request *x509.CertificateRequest) (*x5
 	return sign(src, t, by.Certificate, request.PublicKey, by.Signer)
 }
 
-// NewNodeRequest makes a signing request as the engines of a swarm do: without any name, signed with the hash of the key's curve.
+// NewNodeRequest creates a CSR as Docker Swarm nodes do: it has no names and is signed with the
+// hash that matches the key's curve.
 func NewNodeRequest(src Source, key crypto.Signer) (*x509.CertificateRequest, error) {
 	der, err := x509.CreateCertificateRequest(src.Rand, &x509.CertificateRequest{}, key)
 	if err != nil {

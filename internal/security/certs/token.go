@@ -15,15 +15,16 @@ import (
 	"strings"
 )
 
-// The text of a join token is
+// A join token has the text form
 //
 //	HF1-PAYLOAD[@HOST:PORT,HOST:PORT...]
 //
-// That of a request token begins with HFR1-.
+// A request token has the same form with the prefix HFR1-.
 //
-// where PAYLOAD is lower-case base32 without padding of: version (1 byte, 1), root digest (32), token id (8), secret
-// (16), checksum (4). The checksum is the start of the SHA-256 of the bytes before it followed by the text after the
-// payload. It distinguishes a mistyped token from one that was already used. Each token has exactly one text.
+// PAYLOAD is the unpadded, lower-case base32 encoding of the version (1 byte, value 1), root digest
+// (32 bytes), token ID (8), secret (16) and checksum (4). The checksum is a prefix of the SHA-256
+// hash of the preceding bytes and the text after the payload. It distinguishes a mistyped token
+// from a token that was already used. Each token has exactly one text form.
 const (
 	tokenPrefix  = "HF1-"
 	askPrefix    = "HFR1-"
@@ -34,23 +35,25 @@ const (
 	maxEndpoints = 16
 )
 
-// ErrToken is returned for text that is not a token of the kind that is expected.
+// ErrToken is returned for text that is not a valid join token.
 var ErrToken = errors.New("not a join token")
 
-// ErrRequestToken is the same for a request token.
+// ErrRequestToken is returned for text that is not a valid request token.
 var ErrRequestToken = errors.New("not a request token")
 
-// Token allows one machine to join a cluster once, or its holder to request certificates from an authority. It has the fingerprint of the cluster's root, and a secret of which the cluster keeps
-// the hash. A Token is secret: when it is printed, only its id appears. Text returns all of it.
+// Token is either a join token, which lets one machine join a cluster once, or a request token,
+// which lets its holder request certificates from a CA. It contains the fingerprint of the
+// cluster's root and a secret whose hash the cluster stores. Printing a Token shows only its ID.
+// Use Text to get the full token.
 type Token struct {
 	Root      [sha256.Size]byte  // RootDigest of the cluster's root
-	ID        uint64             // names the cluster's row with Hash; never zero
+	ID        uint64             // identifies the cluster's record that stores Hash; never zero
 	Endpoints []string           // HOST:PORT of public listeners, in the order to try; may be empty
-	asks      bool               // it is a request token
-	secret    *[tokenSecret]byte // a pointer, so that only an address appears if a struct around it is printed; nil matches nothing
+	asks      bool               // whether this is a request token
+	secret    *[tokenSecret]byte // a pointer, so that printing an enclosing struct shows only an address; nil matches nothing
 }
 
-// NewToken makes a token for the cluster of the given root.
+// NewToken creates a join token for the cluster with the given root.
 func NewToken(rand io.Reader, root [sha256.Size]byte, endpoints []string) (Token, error) {
 	t := Token{Root: root, Endpoints: endpoints, secret: new([tokenSecret]byte)}
 	var b [8]byte
@@ -67,15 +70,16 @@ func NewToken(rand io.Reader, root [sha256.Size]byte, endpoints []string) (Token
 	return t, nil
 }
 
-// NewRequestToken makes a request token. Its ID names a grant.
+// NewRequestToken creates a request token. Its ID identifies a grant.
 func NewRequestToken(rand io.Reader, root [sha256.Size]byte, endpoints []string) (Token, error) {
 	t, err := NewToken(rand, root, endpoints)
 	t.asks = true
 	return t, err
 }
 
-// Hash returns the hash of the token's secret, which the cluster stores. The secret is 128 random bits, so a plain hash is safe. A secret has
-// another hash in a token of the other kind.
+// Hash returns the hash of the token's secret, which the cluster stores. The secret is 128 random
+// bits, so a plain hash is safe. The same secret hashes differently in join tokens and request
+// tokens.
 func (t Token) Hash() [sha256.Size]byte {
 	if t.secret == nil {
 		return [sha256.Size]byte{}
@@ -90,13 +94,14 @@ func (t Token) Matches(kept [sha256.Size]byte) bool {
 	return t.secret != nil && subtle.ConstantTimeCompare(have[:], kept[:]) == 1
 }
 
-// PinsRoot reports whether root, given as DER, is the one that the token names.
+// PinsRoot reports whether the DER-encoded root matches the token's fingerprint.
 func (t Token) PinsRoot(der []byte) bool {
 	have := sha256.Sum256(der)
 	return subtle.ConstantTimeCompare(have[:], t.Root[:]) == 1
 }
 
-// Text returns the token's text, which a person copies to the new member; empty for the zero Token.
+// Text returns the full token, which an operator copies to the new member. It returns "" for the
+// zero Token.
 func (t Token) Text() string {
 	if t.secret == nil {
 		return ""
@@ -128,16 +133,17 @@ func (t Token) prefix() string {
 	return tokenPrefix
 }
 
-// ParseToken parses a join token's text. It accepts only texts that Text returns.
+// ParseToken parses a join token. It accepts only the canonical form that Text returns.
 func ParseToken(text string) (Token, error) { return parseToken(text, Token{}, ErrToken) }
 
-// ParseRequestToken does the same for a request token.
+// ParseRequestToken is like ParseToken, but parses a request token.
 func ParseRequestToken(text string) (Token, error) {
 	return parseToken(text, Token{asks: true}, ErrRequestToken)
 }
 
-// ParseRequestPassword parses a request token that serves as a password: what it says about members, from the @ on, may be missing, since some programs
-// cut off long passwords. The checksum does not count then.
+// ParseRequestPassword parses a request token that is used as a password. The endpoint list, from
+// the @ onward, may be missing, because some programs truncate long passwords. In that case the
+// checksum is not verified.
 func ParseRequestPassword(text string) (Token, error) {
 	payload, short := strings.CutPrefix(text, askPrefix)
 	if b, err := tokenEncoding().DecodeString(payload); short && err == nil && len(b) == tokenPayload && b[0] == tokenVersion {
@@ -157,8 +163,8 @@ func parseToken(text string, t Token, wrong error) (Token, error) {
 		}
 		return Token{}, fmt.Errorf("%w: it does not begin with %s", wrong, t.prefix())
 	}
-	if strings.ContainsAny(text, " \t\r\n") { // the line that `holdfast token create` prints below it was copied too
-		return Token{}, fmt.Errorf("%w: it has spaces or several lines; keep only the word that begins with %s, in one line", wrong, t.prefix())
+	if strings.ContainsAny(text, " \t\r\n") { // the user also copied the line that `holdfast token create` prints below the token
+		return Token{}, fmt.Errorf("%w: it contains spaces or line breaks; copy only the word that begins with %s, on one line", wrong, t.prefix())
 	}
 	if len(text) > maxToken {
 		return Token{}, fmt.Errorf("%w: longer than %d characters", wrong, maxToken)
@@ -166,7 +172,7 @@ func parseToken(text string, t Token, wrong error) (Token, error) {
 	payload, tail, found := strings.Cut(rest, "@")
 	b, err := tokenEncoding().DecodeString(payload)
 	if err != nil || len(b) != tokenPayload {
-		return Token{}, fmt.Errorf("%w: it is cut short or has a wrong character", wrong)
+		return Token{}, fmt.Errorf("%w: it is truncated or contains an invalid character", wrong)
 	}
 	if found {
 		tail = "@" + tail
@@ -177,7 +183,7 @@ func parseToken(text string, t Token, wrong error) (Token, error) {
 		return Token{}, fmt.Errorf("%w: its checksum is wrong; copy it again", wrong)
 	}
 	if body[0] != tokenVersion {
-		return Token{}, fmt.Errorf("%w: it has version %d, but this program knows only %d", wrong, body[0], tokenVersion)
+		return Token{}, fmt.Errorf("%w: it has version %d, but this program supports only version %d", wrong, body[0], tokenVersion)
 	}
 	if err := checkEndpoints(t.Endpoints); err != nil {
 		return Token{}, err
@@ -186,7 +192,7 @@ func parseToken(text string, t Token, wrong error) (Token, error) {
 	t.ID = binary.BigEndian.Uint64(body[1+sha256.Size:])
 	t.secret = (*[tokenSecret]byte)(bytes.Clone(body[1+sha256.Size+8:]))
 	if t.ID == 0 || t.Text() != text {
-		return Token{}, fmt.Errorf("%w: it is not in its normal spelling", wrong)
+		return Token{}, fmt.Errorf("%w: it is not in canonical form", wrong)
 	}
 	return t, nil
 }
@@ -202,7 +208,8 @@ func tokenChecksum(body []byte, tail string) []byte {
 	return h.Sum(nil)[:4]
 }
 
-// checkEndpoints accepts only HOST:PORT with a numeric port, without characters that would end the token in a shell or a list.
+// checkEndpoints accepts only HOST:PORT with a numeric port. It rejects characters that would split
+// the token in a shell or a list.
 func checkEndpoints(endpoints []string) error {
 	if len(endpoints) > maxEndpoints {
 		return fmt.Errorf("%w: more than %d endpoints", ErrToken, maxEndpoints)
@@ -217,14 +224,14 @@ func checkEndpoints(endpoints []string) error {
 	return nil
 }
 
-// String shows the id only.
+// String returns only the token's kind and ID, never the secret.
 func (t Token) String() string { return fmt.Sprintf("%s %016x", t.kind(), t.ID) }
 
-// GoString shows the id only.
+// GoString is like String, so that %#v does not reveal the secret.
 func (t Token) GoString() string { return t.String() }
 
-// LogValue shows the id only.
+// LogValue is like String, so that logs do not reveal the secret.
 func (t Token) LogValue() slog.Value { return slog.StringValue(t.String()) }
 
-// MarshalJSON shows the id only; use Text for the whole token.
+// MarshalJSON encodes only the token's kind and ID. Use Text for the full token.
 func (t Token) MarshalJSON() ([]byte, error) { return []byte(strconv.Quote(t.String())), nil }

@@ -113,7 +113,7 @@ func TestTokenDamage(t *testing.T) {
 			t.Errorf("%q: %v", damaged, err)
 		}
 	}
-	if _, err := ParseToken(text + "\nadmits one member"); err == nil || !strings.Contains(err.Error(), "several lines") {
+	if _, err := ParseToken(text + "\nadmits one member"); err == nil || !strings.Contains(err.Error(), "line breaks") {
 		t.Errorf("a token with the line below it: %v", err)
 	}
 	for _, e := range []string{"x", "x:", ":1", "x:0", "x:65536", "x:+1", "a b:1", "x:1,y:2", "*.x:1", "x/y:1", "x:1@"} {

@@ -12,7 +12,8 @@ import (
 // Claims are the claims of a verified token.
 type Claims map[string]any
 
-// find returns a claim. A slash in the name leads into an object, unless a claim has that whole name.
+// find returns the named claim. A slash in the name selects a field of a nested object, unless a
+// claim with the full name exists.
 func (c Claims) find(name string) any {
 	if v, ok := c[name]; ok {
 		return v
@@ -28,7 +29,8 @@ func (c Claims) find(name string) any {
 	return nil
 }
 
-// Text returns a claim that is a string, a number or a boolean, such as kubernetes.io/namespace.
+// Text returns the value of a string, number or boolean claim, such as kubernetes.io/namespace, as
+// text.
 func (c Claims) Text(name string) (string, bool) { return textOf(c.find(name)) }
 
 func textOf(v any) (string, bool) {
@@ -43,7 +45,7 @@ func textOf(v any) (string, bool) {
 	return "", false
 }
 
-// match reports whether a claim, or one element of it, matches a pattern.
+// match reports whether a claim, or any element of an array claim, matches pattern.
 func (c Claims) match(name, pattern string) bool {
 	values, ok := c.find(name).([]any)
 	if !ok {
@@ -63,20 +65,20 @@ func Expand(template, punctuation string, claim func(name string) (string, bool)
 		before, rest, found := strings.Cut(template, "{")
 		name, after, closed := strings.Cut(rest, "}")
 		if strings.Contains(before, "}") || found && (!closed || name == "" || strings.Contains(name, "{")) {
-			return "", ErrIssuer.WithHint("a placeholder is the name of a claim in braces, such as {kubernetes.io/namespace}")
+			return "", ErrIssuer.WithHint("write a placeholder as a claim name in braces, such as {kubernetes.io/namespace}")
 		}
 		if out.WriteString(before); !found {
 			return out.String(), nil
 		}
 		value, ok := claim(name)
 		if !ok {
-			return "", ErrToken.WithHint("it lacks the claim %q, from which the grant derives a name", name)
+			return "", ErrToken.WithHint("the token lacks the claim %q, from which the grant derives a name", name)
 		}
 		foreign := func(r rune) bool {
 			return r != '-' && (r < '0' || r > '9') && (r < 'a' || r > 'z') && (r < 'A' || r > 'Z') && !strings.ContainsRune(punctuation, r)
 		}
 		if value == "" || strings.ContainsFunc(value, foreign) || strings.Contains(value, "..") || strings.Contains("/"+value+"/", "/./") {
-			return "", ErrToken.WithHint("its claim %q has characters that are not allowed in that part of a name", name)
+			return "", ErrToken.WithHint("the claim %q contains characters that are not allowed in that part of a name", name)
 		}
 		out.WriteString(value)
 		template = after

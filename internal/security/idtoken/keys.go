@@ -17,9 +17,9 @@ import (
 )
 
 const (
-	keysLife   = 10 * time.Minute // then they are fetched again, so that a withdrawn key stops counting
-	keysStale  = time.Hour        // how long they count while the issuer does not answer
-	fetchPause = 10 * time.Second // between two fetches: anybody can send a token with an unknown key
+	keysLife   = 10 * time.Minute // keys are refetched after this time, so that a withdrawn key is no longer trusted
+	keysStale  = time.Hour        // how long cached keys are used while the issuer is unreachable
+	fetchPause = 10 * time.Second // minimum time between fetches; any client can send a token with an unknown key
 	fetchLimit = 5 * time.Second
 )
 
@@ -27,7 +27,7 @@ const (
 type keySet struct {
 	verifier *Verifier
 	issuer   *Issuer
-	failure  error // of VerifySignature; the library keeps only the text of an error
+	failure  error // error from VerifySignature; the library preserves only its text
 }
 
 // VerifySignature implements oidc.KeySet.
@@ -42,12 +42,12 @@ func (k *keySet) VerifySignature(ctx context.Context, token string) (payload []b
 			return payload, nil
 		}
 	}
-	return nil, ErrToken.WithHint("it is not signed with a key of its issuer")
+	return nil, ErrToken.WithHint("the token is not signed with any of its issuer's keys")
 }
 
-// remoteKeys are the keys that an issuer has published.
+// remoteKeys caches the keys that an issuer has published.
 type remoteKeys struct {
-	fetching sync.Mutex // held during a fetch, and before mu
+	fetching sync.Mutex // held during a fetch; acquired before mu
 	tried    time.Time
 	failure  error
 
@@ -68,7 +68,7 @@ func (v *Verifier) keys(ctx context.Context, i *Issuer, renew bool) (*oidc.Stati
 	}
 	v.mu.Unlock()
 	if keys := r.younger(v.env.Now(), keysLife); keys != nil && !renew {
-		return keys, nil // even while a token with an unknown key waits for a slow issuer
+		return keys, nil // do not wait for a slow fetch triggered by a token with an unknown key
 	}
 	r.fetching.Lock()
 	defer r.fetching.Unlock()
@@ -84,10 +84,10 @@ func (v *Verifier) keys(ctx context.Context, i *Issuer, renew bool) (*oidc.Stati
 	if keys := r.younger(now, keysStale); keys != nil {
 		return keys, nil
 	}
-	return nil, ErrKeys.WithHint("%v; if members cannot reach the issuer without credentials, give the grant its keys (--oidc-jwks)", r.failure)
+	return nil, ErrKeys.WithHint("%v; if members cannot reach the issuer without credentials, add the issuer's keys to the grant (--oidc-jwks)", r.failure)
 }
 
-// younger returns the keys, or nil if they were fetched too long ago.
+// younger returns the cached keys, or nil if they are older than age.
 func (r *remoteKeys) younger(now time.Time, age time.Duration) *oidc.StaticKeySet {
 	r.mu.Lock()
 	defer r.mu.Unlock()
@@ -103,7 +103,7 @@ func (v *Verifier) Reach(ctx context.Context, i *Issuer) error {
 		return nil
 	}
 	if _, err := v.fetch(ctx, i); err != nil {
-		return ErrIssuer.WithHint("its signing keys cannot be fetched: %v. Give its CA (--oidc-ca) if that is private, or its keys (--oidc-jwks) if members cannot read them without credentials", err)
+		return ErrIssuer.WithHint("cannot fetch the issuer's signing keys: %v. Pass --oidc-ca if the issuer uses a private CA, or --oidc-jwks if members cannot fetch the keys without credentials", err)
 	}
 	return nil
 }
@@ -147,27 +147,28 @@ func (v *Verifier) fetch(ctx context.Context, i *Issuer) (*oidc.StaticKeySet, er
 	return parseKeys(data)
 }
 
-// bounded is a transport for HTTPS only. It limits answers, and keeps the body of an error from callers.
+// bounded is an HTTPS-only transport. It limits the size of responses and hides the bodies of error
+// responses from callers.
 type bounded struct{ next http.RoundTripper }
 
 // RoundTrip implements http.RoundTripper.
 func (b bounded) RoundTrip(r *http.Request) (*http.Response, error) {
 	if r.URL.Scheme != "https" {
-		return nil, errors.New("the address is not https")
+		return nil, errors.New("the URL is not https")
 	}
 	response, err := b.next.RoundTrip(r)
 	if err != nil {
 		return nil, err
 	}
 	if response.StatusCode >= http.StatusBadRequest {
-		return nil, errors.Join(fmt.Errorf("the server answered with status %d", response.StatusCode), response.Body.Close())
+		return nil, errors.Join(fmt.Errorf("the server responded with status %d", response.StatusCode), response.Body.Close())
 	}
 	response.Body = http.MaxBytesReader(nil, response.Body, maxDocument)
 	return response, nil
 }
 
-// parseKeys reads the public signing keys of a JSON Web Key Set. As RFC 7517 asks, it skips keys of
-// kinds that it does not know.
+// parseKeys parses the public signing keys of a JSON Web Key Set. It skips keys of unknown types,
+// as RFC 7517 recommends.
 func parseKeys(data []byte) (*oidc.StaticKeySet, error) {
 	var set struct {
 		Keys []json.RawMessage `json:"keys"`

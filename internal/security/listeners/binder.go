@@ -11,16 +11,16 @@ import (
 	"holdfast.dev/holdfast/internal/security/authn"
 )
 
-// Binder opens sockets, each behind a gate of its own.
+// Binder opens listening sockets and wraps each in its own authn.Gate.
 type Binder struct {
 	Registry *authn.Registry
 	Log      *slog.Logger
 	Now      func() time.Time
-	Refused  func(authn.Refusal) // called for every refused handshake
-	Sockets  *net.ListenConfig   // nil: the default
+	Refused  func(authn.Refusal) // called for every rejected handshake
+	Sockets  *net.ListenConfig   // nil means the default configuration
 }
 
-// Bind opens the sockets of urls.
+// Bind listens on urls and returns one gate per socket.
 func (b Binder) Bind(ctx context.Context, urls []string, o authn.GateOptions) (gates []*authn.Gate, err error) {
 	sockets, err := authn.PlanSockets(urls)
 	if err != nil {
@@ -53,7 +53,8 @@ func (b Binder) Bind(ctx context.Context, urls []string, o authn.GateOptions) (g
 	return gates, nil
 }
 
-// NewWebServer returns a web server with the limits of its side. streams is the limit of streams on one HTTP/2 connection.
+// NewWebServer returns an HTTP server with the timeouts and limits for the given side. streams
+// limits the concurrent streams per HTTP/2 connection.
 func NewWebServer(h http.Handler, side authn.Side, streams int, log *slog.Logger) *http.Server {
 	s := &http.Server{
 		Handler: h, ConnContext: authn.ConnContext, ErrorLog: Quiet(log),

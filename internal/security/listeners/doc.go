@@ -1,7 +1,5 @@
-// Package listeners opens the sockets of a process, each behind a gate of its own, and bounds the web servers behind them.
+// Package listeners opens the listening sockets of a process and wraps each in its own authn.Gate.
+// It also combines several listeners into one, and sets the timeouts and limits of HTTP servers.
 //
-// Job: sockets from URLs, several listeners as one, timeouts and limits of web servers. Not its job: TLS and authentication (authn), the
-// content that is served.
-//
-// Lock order: none. Key schema: none.
+// TLS and authentication are implemented in package authn. This package does not serve any content.
 package listeners

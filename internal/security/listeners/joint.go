@@ -6,7 +6,7 @@ import (
 	"sync"
 )
 
-// Joint is a listener that accepts the connections of several others.
+// Joint is a net.Listener that accepts connections from several underlying listeners.
 type Joint struct {
 	inner []net.Listener
 	conns chan net.Conn
@@ -15,7 +15,7 @@ type Joint struct {
 	work  sync.WaitGroup
 }
 
-// Join returns one listener for several.
+// Join combines several listeners into one.
 func Join(inner []net.Listener) *Joint {
 	j := &Joint{inner: inner, conns: make(chan net.Conn), done: make(chan struct{})}
 	for _, l := range inner {
@@ -39,7 +39,7 @@ func (j *Joint) pump(l net.Listener) {
 	}
 }
 
-// Accept returns the next connection of any of them.
+// Accept returns the next connection from any of the underlying listeners.
 func (j *Joint) Accept() (net.Conn, error) {
 	select {
 	case c := <-j.conns:
@@ -49,7 +49,7 @@ func (j *Joint) Accept() (net.Conn, error) {
 	}
 }
 
-// Close closes all of them.
+// Close closes all underlying listeners.
 func (j *Joint) Close() error {
 	var errs []error
 	j.once.Do(func() {
@@ -62,7 +62,7 @@ func (j *Joint) Close() error {
 	return errors.Join(errs...)
 }
 
-// Addr is the address of the first.
+// Addr returns the address of the first underlying listener.
 func (j *Joint) Addr() net.Addr {
 	if len(j.inner) == 0 {
 		return &net.TCPAddr{}

@@ -11,19 +11,20 @@ import (
 	"holdfast.dev/holdfast/internal/security/authn"
 )
 
-// Limits of web servers. An open stream needs memory for its headers and a goroutine, so the number of streams on one connection is limited
-// unless the operator configures more.
+// HTTP server limits. Each open stream costs a goroutine and memory for its headers, so the number
+// of streams per connection is limited. Operators can raise the limit.
 const (
 	WebStreams      = 10_000
-	strangerStreams = 16 // the public side, where clients are not authenticated
+	strangerStreams = 16 // for public listeners, whose clients are not authenticated
 	webHeaders      = 64 << 10
 	strangerHeaders = 16 << 10
 )
 
-// Quiet returns a logger for net/http that logs at level debug: its messages about broken connections do not help operators.
+// Quiet returns a logger for net/http that logs at debug level, because its messages about broken
+// connections are of no use to operators.
 func Quiet(l *slog.Logger) *log.Logger { return slog.NewLogLogger(l.Handler(), slog.LevelDebug) }
 
-// RoutesOf returns one route of each gate.
+// RoutesOf returns the listener that route selects from each gate.
 func RoutesOf(gates []*authn.Gate, route func(*authn.Gate) net.Listener) (out []net.Listener) {
 	for _, g := range gates {
 		out = append(out, route(g))
@@ -31,7 +32,7 @@ func RoutesOf(gates []*authn.Gate, route func(*authn.Gate) net.Listener) (out []
 	return out
 }
 
-// IgnoreClosed returns err, or nil if err only says that a socket was closed.
+// IgnoreClosed returns nil if err is net.ErrClosed, and err otherwise.
 func IgnoreClosed(err error) error {
 	if errors.Is(err, net.ErrClosed) {
 		return nil
@@ -39,7 +40,7 @@ func IgnoreClosed(err error) error {
 	return err
 }
 
-// ReaderOf returns the connection over which a request's answer is sent.
+// ReaderOf returns the connection that the response to a request is sent on, or nil.
 func ReaderOf(ctx context.Context) budget.Reader {
 	if r := authn.ReaderFromContext(ctx); r != nil {
 		return r

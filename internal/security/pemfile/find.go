@@ -10,24 +10,25 @@ import (
 	"strings"
 )
 
-// Kind says what a block is; kinds can be combined with |.
+// Kind is the type of a PEM block. Kinds can be combined with |.
 type Kind uint8
 
-// The kinds.
+// Block kinds.
 const (
 	Certificate Kind = 1 << iota
 	RevocationList
 	Request
 	PrivateKey
 	PublicKey
-	Parameters // parameters of a key, which the key itself contains too
+	Parameters // key parameters, which the key itself also contains
 
 	unknown Kind = 0
-	// Known is all kinds, for files that may contain any of them besides the wanted blocks.
+	// Known is the set of all kinds. Use it for files that may contain any known block in addition
+	// to the wanted blocks.
 	Known = Certificate | RevocationList | Request | PrivateKey | PublicKey | Parameters
 )
 
-// String names the kinds for a message.
+// String returns the names of the kinds in k, for use in messages.
 func (k Kind) String() string {
 	var words []string
 	for i, w := range []string{"certificate", "CRL", "signing request", "private key", "public key", "parameter"} {
@@ -38,8 +39,9 @@ func (k Kind) String() string {
 	return strings.Join(words, " or ")
 }
 
-// Find returns the blocks of the kinds want, at least one. Blocks of the kinds beside are ignored. Any other block is an error, because it is
-// probably a mistake. Data in DER is taken for one block of the kind want.
+// Find returns the blocks whose kind is in want, or an error if there are none. Blocks whose kind
+// is in ignore are skipped. Any other block is probably a mistake and causes an error. DER input is
+// treated as a single block of kind want.
 func Find(data []byte, want, beside Kind) ([]Block, error) {
 	if isDER(data) && len(data) <= MaxSize {
 		return []Block{{Kind: want, Bytes: data}}, nil
@@ -54,63 +56,64 @@ func Find(data []byte, want, beside Kind) ([]Block, error) {
 		case b.Kind&want != 0:
 			found = append(found, b)
 		case b.Kind&beside == 0:
-			return nil, at(b.Line, "a %s where %ss are expected%s", b.Label, want, wayOut(b.Label, want))
+			return nil, at(b.Line, "found a %s where %ss are expected%s", b.Label, want, wayOut(b.Label, want))
 		}
 	}
 	switch {
 	case len(found) > 0:
 		return found, nil
 	case len(all) > 0:
-		return nil, fmt.Errorf("no %s in it: a %s where %ss are expected (line %d)%s", want, all[0].Label, want, all[0].Line, wayOut(all[0].Label, want))
+		return nil, fmt.Errorf("no %s found: the input has a %s where %ss are expected (line %d)%s", want, all[0].Label, want, all[0].Line, wayOut(all[0].Label, want))
 	}
 	if bytes.HasPrefix(bytes.TrimSpace(data), []byte("MII")) { // DER of more than 255 bytes
-		return nil, fmt.Errorf("no %s in it: base64 without its lines -----BEGIN %s----- and -----END %[2]s-----", want, labelOf(want))
+		return nil, fmt.Errorf("no %s found: the input is base64 without the -----BEGIN %s----- and -----END %[2]s----- lines", want, labelOf(want))
 	}
-	return nil, fmt.Errorf("no %s in it: neither DER nor PEM (failed to find any PEM data)", want)
+	return nil, fmt.Errorf("no %s found: the input is neither DER nor PEM (failed to find any PEM data)", want)
 }
 
-// FindOne does the same if there must be exactly one block.
+// FindOne is like Find, but requires exactly one matching block.
 func FindOne(data []byte, want, beside Kind) (Block, error) {
 	found, err := Find(data, want, beside)
 	if err != nil {
 		return Block{}, err
 	}
 	if len(found) > 1 {
-		return Block{}, at(found[1].Line, "a second %s; the first is in line %d: keep only the right one", want, found[0].Line)
+		return Block{}, at(found[1].Line, "found a second %s (the first is on line %d): keep only the correct one", want, found[0].Line)
 	}
 	return found[0], nil
 }
 
-// wayOut returns advice how to get a wanted block from a file with a block of that label; empty if there is none.
+// wayOut returns advice on how to obtain the wanted kind from a block with the given label, or ""
+// if there is no advice.
 func wayOut(label string, want Kind) string {
 	switch kindOf(label) {
 	case RevocationList:
-		return ": revocation lists go into a file of their own"
+		return ": put CRLs in a separate file"
 	case PrivateKey:
 		if want == Request {
-			return ": openssl req -new -key FILE makes a request for it"
+			return ": run openssl req -new -key FILE to create a CSR for the key"
 		}
 	case Request:
-		return ": a CA makes a certificate of it (holdfast ca sign)"
+		return ": have a CA sign the CSR to get a certificate (holdfast ca sign)"
 	case unknown:
 		switch label {
 		case "PKCS7", "PKCS #7 SIGNED DATA", "CMS":
 			if want == Certificate {
-				return ": openssl pkcs7 -print_certs -in FILE -out NEW takes the certificates out of it"
+				return ": run openssl pkcs7 -print_certs -in FILE -out NEW to extract the certificates"
 			}
 		case "TRUSTED CERTIFICATE":
-			return ": openssl x509 -in FILE -out NEW makes a plain certificate of it"
+			return ": run openssl x509 -in FILE -out NEW to convert it to a plain certificate"
 		default:
-			return fmt.Sprintf(": if it is one, the label has to be %q", labelOf(want))
+			return fmt.Sprintf(": if only the label is wrong, change it to %q", labelOf(want))
 		}
 	}
 	return ""
 }
 
 // ErrEncrypted is returned for a private key that is encrypted with a passphrase.
-var ErrEncrypted = errors.New("the private key is under a passphrase, and nobody is there to type it: openssl pkey -in KEY -out NEW takes it off")
+var ErrEncrypted = errors.New("the private key is encrypted with a passphrase, which cannot be entered here: run openssl pkey -in KEY -out NEW to decrypt it")
 
-// Text returns b alone as PEM.
+// Text returns the PEM encoding of b.
 func (b Block) Text() []byte {
 	label := b.Label
 	if label == "" {
@@ -119,7 +122,7 @@ func (b Block) Text() []byte {
 	return pem.EncodeToMemory(&pem.Block{Type: label, Bytes: b.Bytes})
 }
 
-// labelOf returns the label of blocks of that kind. If k has several kinds, it uses the first.
+// labelOf returns the PEM label for k. If k combines several kinds, it uses the first.
 func labelOf(k Kind) string {
 	for i, label := range []string{"CERTIFICATE", "X509 CRL", "CERTIFICATE REQUEST", "PRIVATE KEY", "PUBLIC KEY"} {
 		if k&(1<<i) != 0 {
@@ -129,7 +132,8 @@ func labelOf(k Kind) string {
 	return ""
 }
 
-// Certificates returns the certificates in data, at least one. Blocks of the kinds beside are ignored; any other block is an error.
+// Certificates parses the certificates in data, and returns an error if there are none. Blocks
+// whose kind is in ignore are skipped; any other block is an error.
 func Certificates(data []byte, beside Kind) ([]*x509.Certificate, error) {
 	blocks, err := Find(data, Certificate, beside)
 	if err != nil {
@@ -139,7 +143,7 @@ func Certificates(data []byte, beside Kind) ([]*x509.Certificate, error) {
 	for i, b := range blocks {
 		certs[i], err = x509.ParseCertificate(b.Bytes)
 		if err != nil && b.Line == 0 {
-			return nil, fmt.Errorf("no certificate in DER: %w (openssl pkcs12 -nodes -in FILE, or openssl pkcs7 -inform DER -print_certs -in FILE, takes certificates out of other files)", err)
+			return nil, fmt.Errorf("the input is not a DER certificate: %w (to extract certificates from other formats, run openssl pkcs12 -nodes -in FILE or openssl pkcs7 -inform DER -print_certs -in FILE)", err)
 		}
 		if err != nil {
 			return nil, at(b.Line, "certificate %d: %w", i+1, err)
@@ -148,22 +152,23 @@ func Certificates(data []byte, beside Kind) ([]*x509.Certificate, error) {
 	return certs, nil
 }
 
-// maxKeys is how many private keys a file may have. Each is tried with up to as many certificates.
+// maxKeys limits both the number of private keys in a file and the number of certificates that each
+// key is tried against.
 const maxKeys = 16
 
-// KeyPair returns the chain in cert with the private key in key that belongs to it. Both may be the same text, and it may have other keys
-// too.
+// KeyPair returns the chain in cert together with the matching private key from key. cert and key
+// may be the same data, and key may contain other keys as well.
 func KeyPair(cert, key []byte) (tls.Certificate, error) {
 	chain, err := Certificates(cert, Known)
 	if err != nil {
-		return tls.Certificate{}, fmt.Errorf("the certificate: %w", err)
+		return tls.Certificate{}, fmt.Errorf("invalid certificate: %w", err)
 	}
 	keys, err := Find(key, PrivateKey, Known)
 	if err != nil {
-		return tls.Certificate{}, fmt.Errorf("the key: %w", err)
+		return tls.Certificate{}, fmt.Errorf("invalid key: %w", err)
 	}
 	if len(keys) > maxKeys {
-		return tls.Certificate{}, fmt.Errorf("%d private keys; %d are tried at most", len(keys), maxKeys)
+		return tls.Certificate{}, fmt.Errorf("found %d private keys; the limit is %d", len(keys), maxKeys)
 	}
 	var errs []error
 	for _, k := range keys {
@@ -178,11 +183,11 @@ func KeyPair(cert, key []byte) (tls.Certificate, error) {
 			}
 			for i, c := range chain[1:min(len(chain), maxKeys)] {
 				if _, other := pairOf(c, k); other == nil {
-					err = fmt.Errorf("%w, but that of certificate %d, which has to be the first of its file", err, i+2)
+					err = fmt.Errorf("%w; the key matches certificate %d, which must come first in its file", err, i+2)
 				}
 			}
 		}
-		errs = append(errs, fmt.Errorf("%w (the key in line %d)", err, k.Line))
+		errs = append(errs, fmt.Errorf("%w (key on line %d)", err, k.Line))
 	}
 	return tls.Certificate{}, errors.Join(errs...)
 }

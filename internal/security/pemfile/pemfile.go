@@ -1,12 +1,14 @@
-// Package pemfile reads PEM text (RFC 7468): certificates, keys, requests and revocation lists as files and messages have them.
+// Package pemfile parses PEM (RFC 7468) certificates, keys, CSRs and CRLs from files and messages.
 //
-// Job: read every block of a text, or return an error with the line that is wrong; decide which kinds of blocks a file may have besides the
-// wanted one. Only this package parses PEM: encoding/pem skips blocks that it cannot read, and a missing revocation or CA would go
-// unnoticed. Not its job: the content of the blocks, except for KeyPair.
+// The parser either reads every block or returns an error that names the offending line. It also
+// checks which kinds of blocks may accompany the wanted kind. No other package may parse PEM,
+// because encoding/pem silently skips malformed blocks, so a missing CRL or CA would go unnoticed.
+// Except in KeyPair, the contents of blocks are left to the caller.
 //
-// Invariants: all functions are pure. They accept byte-order marks, UTF-16, indentation, blank lines and any line ends, and ignore lines that begin
-// with # and text between blocks. A text has at most MaxSize bytes; time and memory are proportional to its size. Errors quote only the
-// label of a block, because anything else may be a key.
+// All functions are pure. They accept byte-order marks, UTF-16, indentation, blank lines and any
+// line endings. They ignore text between blocks and lines that start with #. Input is limited to
+// MaxSize bytes, and time and memory use are linear in its size. Errors quote only a block's label,
+// because any other text may be part of a key.
 package pemfile
 
 import (
@@ -19,17 +21,17 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
-// MaxSize is the size of the largest accepted text in bytes. It is enough for a revocation list of a million certificates.
+// MaxSize is the maximum input size in bytes. It is enough for a CRL with a million entries.
 const MaxSize = 64 << 20
 
-// Block is one object of a text.
+// Block is a decoded PEM block.
 type Block struct {
 	Label     string // the words after BEGIN; empty for DER
 	Kind      Kind
 	Bytes     []byte // DER
-	Line      int    // line of its BEGIN, from 1; 0 for DER
-	Encrypted bool   // it is a private key that is encrypted with a passphrase
-	Cipher    string // its header DEK-Info, if it is encrypted as RFC 1421 says
+	Line      int    // 1-based line number of BEGIN; 0 for DER
+	Encrypted bool   // whether the block is a passphrase-encrypted private key
+	Cipher    string // the DEK-Info header, if the block uses RFC 1421 encryption
 }
 
 const (
@@ -38,21 +40,21 @@ const (
 	end      = dashes + "END "
 	maxLabel = 64
 
-	encodedBegin = "LS0tLS1CRUdJTi" // begin in base64
+	encodedBegin = "LS0tLS1CRUdJTi" // the BEGIN marker, base64-encoded
 )
 
-// Parse returns all blocks of text in order. A text without blocks is no error.
+// Parse returns all blocks in text, in order. Text without any block is not an error.
 func Parse(text []byte) ([]Block, error) {
 	if len(text) > MaxSize {
-		return nil, fmt.Errorf("%d bytes are too many; the limit is %d", len(text), MaxSize)
+		return nil, fmt.Errorf("the input is too large (%d bytes); the limit is %d", len(text), MaxSize)
 	}
 	text, err := userfile.Text(text)
 	if err != nil {
 		return nil, err
 	}
 	var blocks []Block
-	var open *Block // between its BEGIN and its END
-	var data []byte // of open, as base64
+	var open *Block // the block being read
+	var data []byte // its base64 content so far
 	for n := 1; len(text) > 0; n++ {
 		var line []byte
 		line, text = cutLine(text)
@@ -64,22 +66,22 @@ func Parse(text []byte) ([]Block, error) {
 		case err != nil:
 			return nil, at(n, "%w", err)
 		case word == begin && open != nil:
-			return nil, at(open.Line, "the %s has no END before the next BEGIN, in line %d: it is cut short", open.Label, n)
+			return nil, at(open.Line, "the %s block is truncated: it has no END before the next BEGIN on line %d", open.Label, n)
 		case word == begin:
 			open, data = &Block{Label: label, Kind: kindOf(label), Line: n, Encrypted: label == "ENCRYPTED PRIVATE KEY"}, nil
 		case word == end && open == nil:
-			return nil, at(n, "an END without its BEGIN: the %s above it is cut short, or the dashes of its BEGIN are not five on each side", label)
+			return nil, at(n, "END without a matching BEGIN: the %s block is truncated, or its BEGIN line does not have five dashes on each side", label)
 		case word == end && label != open.Label:
-			return nil, at(n, "the %s of line %d ends as a %s: two blocks are mixed up", open.Label, open.Line, label)
+			return nil, at(n, "the %s block that begins on line %d ends as a %s: two blocks are mixed up", open.Label, open.Line, label)
 		case word == end:
 			if open.Bytes, err = base64.StdEncoding.AppendDecode(nil, data); err != nil || len(open.Bytes) == 0 {
-				return nil, at(open.Line, "the %s is damaged: its base64 is cut short or has other text in it", open.Label)
+				return nil, at(open.Line, "the %s block is corrupt: its base64 data is truncated or contains other text", open.Label)
 			}
 			blocks, open = append(blocks, *open), nil
 		case open == nil && bytes.Contains(line, []byte(encodedBegin)):
 			return nil, at(n, "%w", errEncoded)
 		case open == nil: // text between blocks
-		case len(data) == 0 && bytes.IndexByte(line, ':') > 0: // a header, RFC 1421
+		case len(data) == 0 && bytes.IndexByte(line, ':') > 0: // an RFC 1421 header
 			open.Encrypted = open.Encrypted || bytes.HasPrefix(line, []byte("Proc-Type:")) && bytes.Contains(line, []byte("ENCRYPTED"))
 			if cipher, ok := bytes.CutPrefix(line, []byte("DEK-Info:")); ok {
 				open.Cipher = string(bytes.TrimSpace(cipher))
@@ -87,12 +89,12 @@ func Parse(text []byte) ([]Block, error) {
 		default:
 			var ok bool
 			if data, ok = appendBase64(data, line); !ok {
-				return nil, at(n, "a character that is no base64, in the %s of line %d", open.Label, open.Line)
+				return nil, at(n, "invalid base64 character in the %s block that begins on line %d", open.Label, open.Line)
 			}
 		}
 	}
 	if open != nil {
-		return nil, at(open.Line, "the %s has no END: it is cut short", open.Label)
+		return nil, at(open.Line, "the %s block is truncated: it has no END line", open.Label)
 	}
 	return blocks, nil
 }
@@ -101,7 +103,8 @@ func at(line int, format string, args ...any) error {
 	return fmt.Errorf("line %d: %w", line, fmt.Errorf(format, args...))
 }
 
-// cutLine returns the first line without its end (LF, CRLF or CR), and without byte-order marks and blanks around it.
+// cutLine splits off the first line and strips its line ending (LF, CRLF or CR), byte-order marks
+// and surrounding whitespace.
 func cutLine(text []byte) (line, rest []byte) {
 	line = text
 	if i := bytes.IndexAny(text, "\r\n"); i >= 0 {
@@ -113,16 +116,16 @@ func cutLine(text []byte) (line, rest []byte) {
 	return []byte(userfile.Trim(string(line))), rest
 }
 
-// The reasons why a line with BEGIN or END cannot be parsed.
+// Errors for input whose BEGIN or END line cannot be parsed.
 var (
-	errEscaped  = errors.New(`the line ends are written out as \n: replace them by real ones`)
-	errEncoded  = errors.New("PEM that is in base64 once more, as in Kubernetes' secrets: decode it with base64 -d")
-	errJoined   = errors.New("an END and a BEGIN stand on one line: put a line end between them (the first of two joined files had none at its end)")
-	errBoundary = errors.New("BEGIN or END of a block that cannot be read: it has to be a line of its own, with five hyphens on each side")
+	errEscaped  = errors.New(`the line breaks are escaped as \n: replace them with real line breaks`)
+	errEncoded  = errors.New("the PEM data is base64-encoded, as in a Kubernetes Secret: decode it with base64 -d")
+	errJoined   = errors.New("END and BEGIN are on the same line: insert a line break between them (the first of two concatenated files had no trailing newline)")
+	errBoundary = errors.New("malformed BEGIN or END marker: it must be on a line of its own, with five hyphens on each side")
 )
 
-// boundary parses a line that begins or ends a block; for other lines word is empty. A line that only resembles one is an error, because
-// otherwise a block would be lost.
+// boundary parses a BEGIN or END line. For any other line, word is empty. A line that only
+// resembles a boundary is an error, because a block would otherwise be silently lost.
 func boundary(line []byte) (word, label string, err error) {
 	for _, w := range []string{begin, end} {
 		if rest, ok := bytes.CutPrefix(line, []byte(w)); ok {
@@ -143,7 +146,8 @@ func boundary(line []byte) (word, label string, err error) {
 	return "", "", nil
 }
 
-// resembles reports whether line begins with any kind of dashes and BEGIN or END, as a word processor may write it.
+// resembles reports whether line starts with dashes of any kind followed by BEGIN or END, as a word
+// processor might produce.
 func resembles(line []byte) bool {
 	rest := bytes.TrimLeft(line, "-\u2010\u2011\u2012\u2013\u2014\u2015\u2212 ")
 	return len(line)-len(rest) >= 3 && (bytes.HasPrefix(rest, []byte("BEGIN ")) || bytes.HasPrefix(rest, []byte("END ")))
@@ -155,7 +159,7 @@ func isLabel(name []byte) bool {
 		!bytes.ContainsFunc(name, func(r rune) bool { return r < ' ' || r > '~' })
 }
 
-// appendBase64 appends the base64 characters of line, and ignores blanks.
+// appendBase64 appends the base64 characters of line to data, ignoring whitespace.
 func appendBase64(data, line []byte) ([]byte, bool) {
 	for _, c := range line {
 		switch {

@@ -68,26 +68,26 @@ func TestParseRefuses(t *testing.T) {
 		utf16 += string([]byte{byte(c), 0})
 	}
 	for name, c := range map[string]struct{ text, want string }{
-		"joined":                     {strings.TrimSpace(a) + b, "line 3: an END and a BEGIN stand on one line"},
-		"a mark where lines meet":    {strings.TrimSpace(a) + "\ufeff" + b, "line 3: an END and a BEGIN"},
-		"cut before the next":        {a[:len(a)-8] + "\n" + b, "line 3: BEGIN or END"},
-		"no END before the next":     {a[:20] + "\nb25l\n" + b, "line 1: BEGIN or END"},
-		"no END":                     {strings.Split(a, "-----END")[0] + b, "line 1: the X509 CRL has no END before the next BEGIN, in line 3"},
-		"no END at all":              {b + strings.Split(a, "-----END")[0], "line 4: the X509 CRL has no END"},
-		"no BEGIN":                   {b + strings.SplitN(a, "\n", 2)[1], "line 5: an END without its BEGIN"},
-		"four dashes":                {a[1:] + b, "line 1: BEGIN or END"},
-		"dashes of a word processor": {strings.ReplaceAll(a, "-----", "\u2014\u2013") + b, "line 1: BEGIN or END"},
-		"two kinds":                  {strings.Replace(a, "END X509 CRL", "END CERTIFICATE", 1), "line 3: the X509 CRL of line 1 ends as a CERTIFICATE"},
-		"quoted mail":                {"> " + a, "line 1: BEGIN or END"},
-		"a key and its value":        {"crl: " + a, "line 1: BEGIN or END"},
-		"escaped line ends":          {strings.ReplaceAll(a, "\n", `\n`), "line 1: the line ends are written out"},
-		"in base64 once more":        {b + "ca.crt: " + base64.StdEncoding.EncodeToString([]byte(a)), "line 4: PEM that is in base64 once more"},
+		"joined":                     {strings.TrimSpace(a) + b, "line 3: END and BEGIN are on the same line"},
+		"a mark where lines meet":    {strings.TrimSpace(a) + "\ufeff" + b, "line 3: END and BEGIN"},
+		"cut before the next":        {a[:len(a)-8] + "\n" + b, "line 3: malformed BEGIN or END"},
+		"no END before the next":     {a[:20] + "\nb25l\n" + b, "line 1: malformed BEGIN or END"},
+		"no END":                     {strings.Split(a, "-----END")[0] + b, "line 1: the X509 CRL block is truncated: it has no END before the next BEGIN on line 3"},
+		"no END at all":              {b + strings.Split(a, "-----END")[0], "line 4: the X509 CRL block is truncated: it has no END"},
+		"no BEGIN":                   {b + strings.SplitN(a, "\n", 2)[1], "line 5: END without a matching BEGIN"},
+		"four dashes":                {a[1:] + b, "line 1: malformed BEGIN or END"},
+		"dashes of a word processor": {strings.ReplaceAll(a, "-----", "\u2014\u2013") + b, "line 1: malformed BEGIN or END"},
+		"two kinds":                  {strings.Replace(a, "END X509 CRL", "END CERTIFICATE", 1), "line 3: the X509 CRL block that begins on line 1 ends as a CERTIFICATE"},
+		"quoted mail":                {"> " + a, "line 1: malformed BEGIN or END"},
+		"a key and its value":        {"crl: " + a, "line 1: malformed BEGIN or END"},
+		"escaped line ends":          {strings.ReplaceAll(a, "\n", `\n`), "line 1: the line breaks are escaped"},
+		"in base64 once more":        {b + "ca.crt: " + base64.StdEncoding.EncodeToString([]byte(a)), "line 4: the PEM data is base64-encoded"},
 		"UTF-16 behind text":         {b + utf16, "line 4: a zero byte"},
-		"damaged":                    {strings.Replace(a, "b25l", "b2*l", 1), "line 2: a character that is no base64, in the X509 CRL of line 1"},
-		"letters lost":               {strings.Replace(a, "b25l", "b25", 1), "line 1: the X509 CRL is damaged"},
-		"nothing in it":              {strings.Replace(a, "b25l\n", "", 1), "line 1: the X509 CRL is damaged"},
-		"a comment inside":           {strings.Replace(a, "b25l\n", "b25l\n#\n", 1), "line 3: a character"},
-		"a label that is a text":     {strings.ReplaceAll(a, "X509 CRL", strings.Repeat("x", 65)), "line 1: BEGIN or END"},
+		"damaged":                    {strings.Replace(a, "b25l", "b2*l", 1), "line 2: invalid base64 character in the X509 CRL block that begins on line 1"},
+		"letters lost":               {strings.Replace(a, "b25l", "b25", 1), "line 1: the X509 CRL block is corrupt"},
+		"nothing in it":              {strings.Replace(a, "b25l\n", "", 1), "line 1: the X509 CRL block is corrupt"},
+		"a comment inside":           {strings.Replace(a, "b25l\n", "b25l\n#\n", 1), "line 3: invalid base64 character"},
+		"a label that is a text":     {strings.ReplaceAll(a, "X509 CRL", strings.Repeat("x", 65)), "line 1: malformed BEGIN or END"},
 	} {
 		got, err := Parse([]byte(c.text))
 		if err == nil || !strings.HasPrefix(err.Error(), c.want) {
@@ -112,12 +112,12 @@ func TestFind(t *testing.T) {
 		labels, err  string
 	}{
 		"one of two":         {key + csr, Request, Known, "NEW CERTIFICATE REQUEST:r@4", ""},
-		"one of two refused": {cert + csr, Certificate, PrivateKey, "", "line 4: a NEW CERTIFICATE REQUEST where certificates are expected: a CA makes"},
-		"unknown":            {cert + block("CERTIFCATE", "x"), Certificate, Known, "", "line 4: a CERTIFCATE where certificates are expected: if it is one, the label has to be \"CERTIFICATE\""},
-		"PKCS #7":            {block("PKCS7", "x"), Certificate, Known, "", "line 1: a PKCS7 where certificates are expected: openssl pkcs7"},
-		"only another":       {key, Request, Known, "", "no signing request in it: a RSA PRIVATE KEY where signing requests are expected (line 1)"},
-		"text":               {"hello", Request, Known, "", "no signing request in it: neither DER nor PEM"},
-		"no BEGIN, no END":   {"MIIB" + strings.Repeat("A", 60), Request, Known, "", "no signing request in it: base64 without its lines -----BEGIN CERTIFICATE REQUEST-----"},
+		"one of two refused": {cert + csr, Certificate, PrivateKey, "", "line 4: found a NEW CERTIFICATE REQUEST where certificates are expected: have a CA sign"},
+		"unknown":            {cert + block("CERTIFCATE", "x"), Certificate, Known, "", "line 4: found a CERTIFCATE where certificates are expected: if only the label is wrong, change it to \"CERTIFICATE\""},
+		"PKCS #7":            {block("PKCS7", "x"), Certificate, Known, "", "line 1: found a PKCS7 where certificates are expected: run openssl pkcs7"},
+		"only another":       {key, Request, Known, "", "no signing request found: the input has a RSA PRIVATE KEY where signing requests are expected (line 1)"},
+		"text":               {"hello", Request, Known, "", "no signing request found: the input is neither DER nor PEM"},
+		"no BEGIN, no END":   {"MIIB" + strings.Repeat("A", 60), Request, Known, "", "no signing request found: the input is base64 without the -----BEGIN CERTIFICATE REQUEST-----"},
 		"DER":                {"\x30\x03\x02\x01\x00", Request, Known, ":\x30\x03\x02\x01\x00@0", ""},
 		"text with a digit":  {"0 s:CN = x\n" + cert, Certificate, 0, "CERTIFICATE:c@2", ""},
 	} {
@@ -126,7 +126,7 @@ func TestFind(t *testing.T) {
 			t.Errorf("%s: %q, %v", name, labels(got), err)
 		}
 	}
-	if _, err := FindOne([]byte(csr+key+csr), Request, Known); err == nil || !strings.HasPrefix(err.Error(), "line 7: a second signing request; the first is in line 1") {
+	if _, err := FindOne([]byte(csr+key+csr), Request, Known); err == nil || !strings.HasPrefix(err.Error(), "line 7: found a second signing request (the first is on line 1)") {
 		t.Error(err)
 	}
 	for _, text := range []string{block("ENCRYPTED PRIVATE KEY", "k"), strings.Replace(key, "KEY-----\n", "KEY-----\nProc-Type: 4,ENCRYPTED\nDEK-Info: AES-256-CBC,00\n\n", 1)} {
@@ -230,10 +230,10 @@ func TestKeyPair(t *testing.T) {
 		"plain":                       {cert, key, ""},
 		"one file":                    {cert + params + key + other, cert + params + key + other, ""},
 		"another key in front":        {cert, otherKey + key, ""},
-		"another key":                 {cert, otherKey, "tls: private key does not match public key (the key in line 1)"},
-		"the CA in front":             {other + cert, key, "which has to be the first of its file"},
-		"a passphrase":                {cert, strings.ReplaceAll(key, "PRIVATE", "ENCRYPTED PRIVATE"), "under a passphrase"},
-		"no key":                      {cert, cert, "the key: no private key in it"},
+		"another key":                 {cert, otherKey, "tls: private key does not match public key (key on line 1)"},
+		"the CA in front":             {other + cert, key, "which must come first in its file"},
+		"a passphrase":                {cert, strings.ReplaceAll(key, "PRIVATE", "ENCRYPTED PRIVATE"), "encrypted with a passphrase"},
+		"no key":                      {cert, cert, "invalid key: no private key found"},
 		"a certificate that is wrong": {cert + block("CERTIFICATE", "x"), key, "certificate 2"},
 		"PKCS #12":                    {"\x30\x03\x02\x01\x03", key, "openssl pkcs12"},
 		"too many keys":               {cert, strings.Repeat(otherKey, maxKeys+1), "17 private keys"},

@@ -5,50 +5,51 @@ import "fmt"
 // Action is a request that concerns the cluster or one member, not keys.
 type Action uint8
 
-// The actions. The zero value is invalid and always denied.
+// Actions. The zero value is invalid and always denied.
 const (
 	NoAction      Action = iota
 	MemberAdd            // add a voter or a learner
 	MemberRemove         //
-	MemberUpdate         // peer URLs
+	MemberUpdate         // change peer URLs
 	MemberPromote        //
 	MemberList           //
 	Defragment           //
-	HashAll              // hash of everything
-	HashSpace            // hash of one space (HashKV)
-	SnapshotRead         // a copy of the whole etcd space
+	HashAll              // hash the entire state
+	HashSpace            // hash one key space (HashKV)
+	SnapshotRead         // read a snapshot of the entire etcd key space
 	MoveLeader           //
-	AlarmSet             // raise or lower
+	AlarmSet             // raise or clear an alarm
 	AlarmList            //
 	CompactSpace         //
-	AuthAdmin            // any change of users and roles, switching authentication on or off, and listing users and roles
+	AuthAdmin            // change or list users and roles; enable or disable authentication
 	AuthStatus           //
-	UserRead             // a user's roles; users may read their own
-	RoleRead             // a role's permissions; users may read those of their own roles
+	UserRead             // read a user's roles; users may read their own
+	RoleRead             // read a role's permissions; users may read their own roles
 	StatusRead           //
 	LeaseCreate          //
 	LeaseRenew           //
-	LeaseRead            // a lease's time to live
+	LeaseRead            // read a lease's TTL
 	Downgrade            //
-	Authenticate         // get a token for a password
+	Authenticate         // exchange a password for a token
 	HealthRead           //
-	FinishUpgrade        // raise the feature level before it is raised automatically
-	MakeReadOnly         // refuse what clients want to change, or accept it again
-	AuditRead            // the audit record of a member
+	FinishUpgrade        // raise the feature level without waiting for the automatic raise
+	MakeReadOnly         // turn read-only mode on or off
+	AuditRead            // read a member's audit log
 	numActions
 )
 
-// Class says who may do an Action while user authentication is on. While it is off, etcd's rule applies: clients of a listener where
-// "auth off = all" holds may do everything, and others nothing.
+// Class determines who may perform an Action while user authentication is enabled. While it is
+// disabled, etcd's rule applies: clients of a listener that follows "auth off = all" may do
+// everything, and other clients may do nothing.
 type Class uint8
 
-// The classes. The zero value denies.
+// Classes. The zero value denies all access.
 const (
 	ClassNone Class = iota
 	ClassRoot       // users with the root role
 	ClassSelf       // users with the root role, and the user that the action concerns
 	ClassUser       // every user
-	ClassOpen       // everybody who could be a user, because the action is needed before authentication
+	ClassOpen       // any potential user, because the action is needed before authentication
 )
 
 var actions = [numActions]struct {
@@ -85,7 +86,7 @@ var actions = [numActions]struct {
 	AuditRead:     {"audit read", ClassRoot},
 }
 
-// Class returns who may do a. Nobody may do an unknown action.
+// Class returns the class of principals that may perform a. Unknown actions are always denied.
 func (a Action) Class() Class {
 	if a >= numActions {
 		return ClassNone
@@ -93,7 +94,7 @@ func (a Action) Class() Class {
 	return actions[a].class
 }
 
-// String returns the name of a in logs and in the audit record.
+// String returns the name of a as used in logs and audit events.
 func (a Action) String() string {
 	if a >= numActions {
 		return fmt.Sprintf("action(%d)", uint8(a))

@@ -1,9 +1,10 @@
-// Package policy says who may do what: principals, permissions over key spans, roles. It decides; it never looks
-// anything up, and it imports the standard library only.
+// Package policy defines the authorization model: principals, roles, and permissions on key spans.
+// It makes decisions without looking up any state, and imports only the standard library.
 //
-// Invariants: the zero Principal and the zero PermissionSet permit nothing. A span is always half-open [Start, End)
-// with a nil End for "no upper bound"; there is no second spelling for "a single key" or "all keys" below the edge,
-// so a check and the operation it guards cannot read the same bytes differently (etcd's GHSA-xg4h-6gfc-h4m8).
+// The zero Principal and the zero PermissionSet permit nothing. A span is always half-open, [Start,
+// End), where a nil End means no upper bound. Below the protocol layer there is no alternative
+// encoding for a single key or for all keys. A permission check and the operation that it guards
+// therefore cannot interpret the same bytes differently (see etcd's GHSA-xg4h-6gfc-h4m8).
 package policy
 
 import (
@@ -12,44 +13,47 @@ import (
 	"fmt"
 )
 
-// Kind says how a principal was identified. The numbers are in the Raft log: they never change.
+// Kind describes how a principal was identified. The values are stored in the Raft log and must
+// never change.
 type Kind uint8
 
 const (
-	Nobody    Kind = iota // the zero value: no right at all
-	Anonymous             // `holdfast etcd` only: a connection without identity, where etcd's rule "auth off = all" holds
+	Nobody    Kind = iota // the zero value; has no permissions
+	Anonymous             // `holdfast etcd` only: an unauthenticated connection, subject to etcd's "auth off = all" rule
 	Holder                // has a certificate that the listener accepted
 	Member                // a peer of this cluster, over peer mTLS
-	System                // the member itself, for its own work: expiry, compaction, feature level
+	System                // the member itself, for internal work such as expiry, compaction and feature level changes
 )
 
-// Role is the role that a certificate of Holdfast's own issuers gives. Certificates of other issuers have RoleNone.
+// Role is the role conferred by a certificate from one of Holdfast's own issuers. Certificates from
+// other issuers have RoleNone.
 type Role uint8
 
 const (
 	RoleNone   Role = iota
-	RoleClient      // may authenticate; users and roles in the state decide about its rights
-	RoleAdmin       // has all rights, even while user authentication is off
+	RoleClient      // may authenticate; RBAC determines its permissions
+	RoleAdmin       // has all permissions, even while user authentication is disabled
 	RoleMember
 	RoleAgent
-	RoleKMS // may use the cluster's key management (`holdfast kms`), and nothing else
+	RoleKMS // may use only the cluster's key management service (`holdfast kms`)
 )
 
-// Principal is the identity of a caller. Only authn and clustertest create one (archtest); other packages pass it on.
+// Principal is the identity of a caller. Only authn and clustertest may create principals, which
+// archtest enforces. Other packages just pass them along.
 type Principal struct {
 	kind   Kind
 	role   Role
-	name   string // common name of the certificate; for System and Member a description
+	name   string // common name of the certificate, or a description for System and Member
 	issuer string // lower-case hex SHA-256 of the issuer's SubjectPublicKeyInfo; empty without a certificate
 	serial string // lower-case hex serial number; empty without a certificate
-	open   bool   // served by a listener where "auth off = all" holds (holdfast etcd)
+	open   bool   // the listener follows the "auth off = all" rule (holdfast etcd)
 
-	user     string // the user of the token or of the common name; set by core; empty while user authentication is off
+	user     string // from the token or common name; set by core; empty while user authentication is disabled
 	userRev  uint64 // revision of the user store at which user was checked
 	viaToken bool   // user came from a token, not from the certificate
 }
 
-// Certificate names one certificate by its issuer and serial number.
+// Certificate identifies a certificate by issuer and serial number.
 type Certificate struct {
 	Issuer string // lower-case hex SHA-256 of the issuer's SubjectPublicKeyInfo
 	Serial string // lower-case hex, no leading zeros
@@ -71,8 +75,8 @@ func NewMember(name string, cert Certificate) Principal {
 // NewSystem returns the principal for the member's own work.
 func NewSystem(name string) Principal { return Principal{kind: System, name: name} }
 
-// WithUser returns p acting as user, which was checked at revision rev of the user store. The kind stays the same, so Nobody gets no
-// rights.
+// WithUser returns p acting as user, who was checked at revision rev of the user store. The kind is
+// unchanged, so the zero Principal gains no permissions.
 func (p Principal) WithUser(user string, rev uint64, viaToken bool) Principal {
 	if p.kind == Nobody {
 		return p
@@ -84,13 +88,13 @@ func (p Principal) WithUser(user string, rev uint64, viaToken bool) Principal {
 // Kind returns how p was identified.
 func (p Principal) Kind() Kind { return p.kind }
 
-// Role returns the role that p's certificate gives.
+// Role returns the role conferred by p's certificate.
 func (p Principal) Role() Role { return p.role }
 
-// Name returns the certificate's common name, or a word for principals without certificate.
+// Name returns the certificate's common name, or a description if p has no certificate.
 func (p Principal) Name() string { return p.name }
 
-// User returns the user as which p acts; empty if there is none.
+// User returns the user that p acts as, or "" if there is none.
 func (p Principal) User() string { return p.user }
 
 // UserRevision returns the user store's revision at which User was checked.
@@ -104,15 +108,16 @@ func (p Principal) Certificate() (cert Certificate, ok bool) {
 	return Certificate{Issuer: p.issuer, Serial: p.serial}, p.serial != ""
 }
 
-// OpenWhenAuthOff reports whether p came over a listener where etcd's rule "auth off = all" holds.
+// OpenWhenAuthOff reports whether p connected to a listener that follows etcd's "auth off = all"
+// rule.
 func (p Principal) OpenWhenAuthOff() bool { return p.open && (p.kind == Anonymous || p.kind == Holder) }
 
-// IsAdmin reports whether p has all rights, regardless of the user store.
+// IsAdmin reports whether p has all permissions, regardless of the user store.
 func (p Principal) IsAdmin() bool {
 	return p.kind == System || p.kind == Holder && p.role == RoleAdmin
 }
 
-// String returns the name of p in logs and in the audit record. It contains no secret.
+// String returns the name of p as used in logs and audit events. It contains no secrets.
 func (p Principal) String() string {
 	if p.user != "" && p.user != p.name {
 		return fmt.Sprintf("%s (user %s)", p.name, p.user)
@@ -126,8 +131,8 @@ func (p Principal) String() string {
 // ErrMalformedPrincipal is returned by DecodePrincipal.
 var ErrMalformedPrincipal = errors.New("malformed principal")
 
-// AppendBinary appends the encoding of p in the Raft log: kind, role, flags, then four length-prefixed strings and the user revision as a
-// varint.
+// AppendBinary appends the Raft log encoding of p to b: kind, role, flags, four length-prefixed
+// strings, and the user revision as a varint.
 func (p Principal) AppendBinary(b []byte) []byte {
 	var flags byte
 	if p.open {
@@ -144,7 +149,7 @@ func (p Principal) AppendBinary(b []byte) []byte {
 	return binary.AppendUvarint(b, p.userRev)
 }
 
-// DecodePrincipal decodes the encoding of AppendBinary and returns the rest of b.
+// DecodePrincipal decodes a principal encoded by AppendBinary and returns the rest of b.
 func DecodePrincipal(b []byte) (p Principal, rest []byte, err error) {
 	if len(b) < 3 || b[0] > byte(System) || b[1] > byte(RoleKMS) || b[2] > 3 {
 		return Principal{}, nil, ErrMalformedPrincipal

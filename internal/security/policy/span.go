@@ -11,11 +11,11 @@ type Span struct {
 	Start, End []byte
 }
 
-// Empty reports whether no key is in s.
+// Empty reports whether s contains no keys.
 func (s Span) Empty() bool { return s.End != nil && bytes.Compare(s.Start, s.End) >= 0 }
 
-// PermissionSet is a set of keys, stored as sorted spans that neither overlap nor touch. The zero value has no key. A set is immutable, so
-// goroutines can share it.
+// PermissionSet is a set of keys, stored as sorted spans that are neither overlapping nor adjacent.
+// The zero value is the empty set. A PermissionSet is immutable and safe for concurrent use.
 type PermissionSet struct {
 	spans []Span
 }
@@ -44,8 +44,8 @@ func NewPermissionSet(spans ...Span) PermissionSet {
 	return PermissionSet{spans: merged}
 }
 
-// Contains reports whether every key of s is in the set. It returns false for an empty span, because a request without keys needs a right
-// too.
+// Contains reports whether every key of s is in the set. It returns false for an empty span,
+// because even a request that covers no keys requires a permission.
 func (p PermissionSet) Contains(s Span) bool {
 	if s.Empty() {
 		return false
@@ -60,7 +60,7 @@ func (p PermissionSet) ContainsKey(key []byte) bool {
 	return in != nil && (in.End == nil || bytes.Compare(key, in.End) < 0)
 }
 
-// at returns the last span that starts at or before key; nil if there is none.
+// at returns the last span that starts at or before key, or nil if there is none.
 func (p PermissionSet) at(key []byte) *Span {
 	low, high := 0, len(p.spans)
 	for low < high {

@@ -9,20 +9,20 @@ import (
 	"fmt"
 )
 
-// sealed bytes = version ‖ salt ‖ commitment ‖ nonce ‖ ciphertext ‖ tag
+// A sealed value is encoded as version ‖ salt ‖ commitment ‖ nonce ‖ ciphertext ‖ tag.
 const (
 	boxVersion  = 1
 	boxOverhead = 1 + saltSize + commitmentSize + nonceSize + tagSize
 )
 
-// Box seals small secrets under one key. Every call of Seal derives a key of its own, so there is no limit on the number of calls. It
-// is safe for concurrent use.
+// Box encrypts small secrets under one key. Every call to Seal derives a fresh key, so there is no
+// limit on the number of calls. A Box is safe for concurrent use.
 type Box struct{ key Secret }
 
-// NewBox returns a Box over a key of 32 uniformly random bytes.
+// NewBox returns a Box that uses key, which must be 32 uniformly random bytes.
 func NewBox(key Secret) (*Box, error) {
 	if n := len(key.Reveal()); n != keySize {
-		return nil, fmt.Errorf("a box's key has %d bytes, not %d", keySize, n)
+		return nil, fmt.Errorf("the encryption key must have %d bytes, not %d", keySize, n)
 	}
 	return &Box{key: NewSecret(key.Reveal())}, nil
 }
@@ -43,10 +43,11 @@ func boxAAD(purpose, place string) []byte {
 	return append(aad, place...)
 }
 
-// Seal encrypts plaintext and binds it to its purpose ("ca key") and place (the row or file that will hold it).
+// Seal encrypts plaintext and binds it to a purpose, such as "ca key", and a place, which is the
+// row or file that will store it.
 func (b *Box) Seal(purpose, place string, plaintext []byte) ([]byte, error) {
 	if purpose == "" || place == "" {
-		return nil, fmt.Errorf("to seal bytes, give a purpose and a place")
+		return nil, fmt.Errorf("encrypting a value requires a purpose and a place")
 	}
 	salt := freshSalt()
 	aead, commitment, err := b.keys(purpose, salt[:])
@@ -60,7 +61,7 @@ func (b *Box) Seal(purpose, place string, plaintext []byte) ([]byte, error) {
 	return aead.Seal(out, nil, plaintext, boxAAD(purpose, place)), nil
 }
 
-// Open undoes Seal for the same purpose and place.
+// Open decrypts a value that was sealed with the same purpose and place.
 func (b *Box) Open(purpose, place string, sealed []byte) ([]byte, error) {
 	if len(sealed) < boxOverhead || sealed[0] != boxVersion {
 		return nil, fmt.Errorf("sealed %s: %w", purpose, ErrCorrupt)
@@ -71,7 +72,7 @@ func (b *Box) Open(purpose, place string, sealed []byte) ([]byte, error) {
 		return nil, err
 	}
 	if subtle.ConstantTimeCompare(commitment, rest[:commitmentSize]) != 1 {
-		return nil, fmt.Errorf("sealed %s: %w: it was sealed under another key or for another purpose", purpose, ErrTampered)
+		return nil, fmt.Errorf("sealed %s: %w: it was encrypted with a different key or for a different purpose", purpose, ErrTampered)
 	}
 	plain, err := aead.Open(nil, nil, rest[commitmentSize:], boxAAD(purpose, place))
 	if err != nil {

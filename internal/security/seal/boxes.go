@@ -9,25 +9,27 @@ import (
 	"sync"
 )
 
-// Boxes seals small secrets under one of several keys, and opens what was sealed under any of them. It is safe for concurrent use.
+// Boxes holds several keys. It encrypts small secrets with the active key and decrypts them with
+// any of the keys. It is safe for concurrent use.
 type Boxes struct {
 	mu    sync.Mutex
-	boxes []*Box // the one that seals comes last
+	boxes []*Box // the active key is last
 }
 
-// NewBoxes returns Boxes over keys of 32 uniformly random bytes each, one after the other. The last one seals.
+// NewBoxes returns Boxes for the concatenated keys, each of which must be 32 uniformly random
+// bytes. The last key is active.
 func NewBoxes(keys []byte) (*Boxes, error) {
 	b := &Boxes{}
 	if _, err := b.Add(keys); err != nil {
 		return nil, err
 	}
 	if len(b.boxes) == 0 {
-		return nil, errors.New("there is no key to seal with")
+		return nil, errors.New("no encryption key was given")
 	}
 	return b, nil
 }
 
-// Keys returns all keys, as NewBoxes takes them.
+// Keys returns all keys in the format that NewBoxes accepts.
 func (b *Boxes) Keys() []byte {
 	var out []byte
 	for _, x := range b.all() {
@@ -42,10 +44,11 @@ func (b *Boxes) all() []*Box {
 	return slices.Clone(b.boxes)
 }
 
-// Add adds the keys that are missing, for opening only. It reports whether there were any.
+// Add adds any of keys that b does not have yet, for decryption only. It reports whether a key was
+// added.
 func (b *Boxes) Add(keys []byte) (added bool, err error) {
 	if len(keys)%keySize != 0 {
-		return false, fmt.Errorf("keys of %d bytes each have %d bytes together", keySize, len(keys))
+		return false, fmt.Errorf("the key data must be a multiple of %d bytes, but has %d", keySize, len(keys))
 	}
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -65,7 +68,7 @@ func (b *Boxes) Add(keys []byte) (added bool, err error) {
 	return len(missing) > 0, nil
 }
 
-// Use makes the key with that name the one that seals. It reports false if that key is missing.
+// Use makes the named key the active key. It returns false if there is no such key.
 func (b *Boxes) Use(name string) bool {
 	b.mu.Lock()
 	defer b.mu.Unlock()
@@ -78,7 +81,7 @@ func (b *Boxes) Use(name string) bool {
 	return true
 }
 
-// Seals returns the name of the key that seals.
+// Seals returns the name of the active key.
 func (b *Boxes) Seals() string { return b.newest().Name() }
 
 func (b *Boxes) newest() *Box {
@@ -87,12 +90,12 @@ func (b *Boxes) newest() *Box {
 	return b.boxes[len(b.boxes)-1]
 }
 
-// Seal encrypts plaintext for its purpose and place, as Box.Seal does.
+// Seal is like Box.Seal and uses the active key.
 func (b *Boxes) Seal(purpose, place string, plaintext []byte) ([]byte, error) {
 	return b.newest().Seal(purpose, place, plaintext)
 }
 
-// Open undoes Seal, also if another key seals now.
+// Open decrypts a value that was sealed with any of the keys.
 func (b *Boxes) Open(purpose, place string, sealed []byte) ([]byte, error) {
 	var first error
 	for _, x := range slices.Backward(b.all()) {
@@ -107,7 +110,8 @@ func (b *Boxes) Open(purpose, place string, sealed []byte) ([]byte, error) {
 	return nil, first
 }
 
-// Reseal returns what was sealed under the key that seals now. changed is false if it was so already.
+// Reseal re-encrypts a value with the active key. changed is false if the value already used that
+// key.
 func (b *Boxes) Reseal(purpose, place string, sealed []byte) (out []byte, changed bool, err error) {
 	newest := b.newest()
 	if _, err := newest.Open(purpose, place, sealed); err == nil {
@@ -125,7 +129,7 @@ func (b *Boxes) Reseal(purpose, place string, sealed []byte) (out []byte, change
 func (b *Box) Name() string {
 	print, err := expand(b.key.Reveal(), "name", 8)
 	if err != nil {
-		panic(err) // only a wrong length is an error
+		panic(err) // expand fails only for an invalid length
 	}
 	return hex.EncodeToString(print)
 }

@@ -6,10 +6,14 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// OpenChain opens consecutive segments, oldest first, and checks that each one names its predecessor. Every reader but the last ends
-// exactly where the next segment says. So the torn tail of an earlier crash is skipped, and a shortened or exchanged segment is
-// ErrTampered when it is read to its end. If a crash interrupted the creation of the last segment, readers does not include it: stale
-// is the path of that file, which holds no frame; remove it before the segment is created again.
+// OpenChain opens consecutive segments, oldest first, and checks that each refers to its
+// predecessor. Every reader except the last stops at the end recorded in the next segment. The torn
+// tail of an earlier crash is therefore skipped, and reading a truncated or replaced segment to its
+// end returns ErrTampered.
+//
+// If a crash interrupted the creation of the last segment, that segment contains no frames and is
+// not included in readers. Its path is returned as stale, and the caller must remove the file
+// before creating the segment again.
 func OpenChain(fs vfs.FS, ring *Keyring, paths []string) (readers []*StreamReader, stale string, err error) {
 	defer func() {
 		if err == nil {
@@ -36,7 +40,7 @@ func OpenChain(fs vfs.FS, ring *Keyring, paths []string) (readers []*StreamReade
 		}
 		before, said := readers[i-1], r.Prev()
 		if r.segment != before.segment+1 || said.Segment != before.segment {
-			return readers, "", damaged(ErrTampered, path, preambleSize, "segment %d follows segment %d, but the one before is %d: a segment is missing or was exchanged", r.segment, said.Segment, before.segment)
+			return readers, "", damaged(ErrTampered, path, preambleSize, "segment %d follows segment %d, but the preceding file is segment %d: a segment is missing or was replaced", r.segment, said.Segment, before.segment)
 		}
 		before.end = &said
 	}

@@ -7,11 +7,14 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// MakeDir creates the directory dir and its missing parents, and makes their names durable: if a crash removes a directory's name, its
-// content is lost too, even if it was synced. If dir exists, its name is synced as well, because the process that created it may have
-// died before it did so. If this process may not read the parent directory, that is skipped: another user has created dir then.
+// MakeDir creates dir and any missing parents, and syncs their directory entries. Without that, a
+// crash could lose a directory along with its synced contents.
+//
+// If dir already exists, its entry is synced too, because the process that created it may have died
+// before doing so. That step is skipped if the parent directory is not readable, since another user
+// must then have created dir.
 func MakeDir(fsys vfs.FS, dir string) error {
-	var made []string // the innermost first
+	var made []string // innermost first
 	for at := dir; ; at = fsys.PathDir(at) {
 		if _, err := fsys.Stat(at); err == nil {
 			break

@@ -1,19 +1,25 @@
-// Package seal keeps everything on disk encrypted and authenticated: the key hierarchy, the sealed file formats and the
-// encrypting file system that pebble runs on.
+// Package seal implements encryption at rest. To seal data means to encrypt and authenticate it.
+// The package provides the key hierarchy, the sealed file formats, and the encrypting file system
+// that Pebble runs on.
 //
-// Job: key encryption keys (KEK, one provider per file), the KEYRING file, format 1 (write-once objects), format 2
-// (append streams), an encrypting vfs.FS, small sealed files, scrubbing. Not its job: deciding which KEK a server uses,
-// locking the data directory (take LOCK before touching the keyring), secrets that members share, Kubernetes formats.
+// It contains the key encryption key (KEK) providers, each in its own source file, as well as the
+// KEYRING file, write-once objects (format 1), append-only streams (format 2), small sealed files,
+// and the scrubber. Other packages choose a server's KEK, manage the secrets that members share,
+// and implement the Kubernetes formats. Callers must lock the data directory (LOCK) before using
+// the keyring.
 //
-// Invariants: every sealed file describes itself and its key is derived from the keyring, the file's header and the
-// file's place under the keyring's directory; there is no registry, and "no metadata" never means "plain text". Nothing is
-// returned to a caller before it is authenticated. A (key, nonce) pair is used once: objects are written once under a key
-// of their own, streams draw a random nonce for each frame. A crash may leave an unfinished object or a torn tail of the
-// newest stream segment; both are told apart from tampering, and neither loses a byte that was synced.
-// A failed write or sync of a file is final for its handle.
+// Every sealed file is self-describing. Its key is derived from the keyring, the file's header, and
+// the file's place, which is its path relative to the keyring's directory. There is no file
+// registry, and a file without metadata is never treated as plaintext. Data is authenticated before
+// it is returned to a caller. No (key, nonce) pair is used twice: each object is written once under
+// its own key, and streams use a random nonce for every frame.
 //
-// Lock order: Keyring.change before Keyring.mu, which is a leaf; FS.mu is a leaf. A StreamWriter belongs to one
-// goroutine, except for its ReadFrame.
+// A crash may leave an unfinished object, or a torn tail in the newest stream segment. Both are
+// distinguished from tampering, and neither loses synced data. After a failed write or sync, the
+// file handle is unusable.
 //
-// Formats: docs/formats/keyring.md, sealed-object.md, sealed-stream.md.
+// Keyring.change is acquired before Keyring.mu. Keyring.mu and FS.mu are leaf locks. A StreamWriter
+// is not safe for concurrent use, except for its ReadFrame method.
+//
+// The formats are specified in docs/formats/keyring.md, sealed-object.md and sealed-stream.md.
 package seal

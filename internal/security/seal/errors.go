@@ -6,28 +6,30 @@ import (
 	"holdfast.dev/holdfast/internal/base/fault"
 )
 
-// The errors of sealed data. Compare with errors.Is. None of them goes away when the read is repeated.
+// Errors returned for sealed data. Use errors.Is to test for them. All are permanent, so retrying
+// the read does not help.
 var (
-	// ErrTampered says that checksums hold but authentication fails: the bytes were changed on purpose, were sealed
-	// under another key, or belong to another place.
-	ErrTampered = fault.New(fault.Corrupt, "sealed data does not authenticate")
-	// ErrCorrupt says that bytes which were durable are damaged.
-	ErrCorrupt = fault.New(fault.Corrupt, "sealed data is damaged")
-	// ErrRolledBack says that the KEYRING is older than a file that it should open.
-	ErrRolledBack = fault.New(fault.Corrupt, "the keyring is older than the sealed files")
-	// ErrIncomplete says that a crash interrupted the creation of a stream segment. It holds no frame.
+	// ErrTampered means that the checksums are valid but authentication failed. The data was
+	// modified deliberately, encrypted with a different key, or moved from another location.
+	ErrTampered = fault.New(fault.Corrupt, "sealed data failed authentication")
+	// ErrCorrupt means that data which had been durably written is corrupt.
+	ErrCorrupt = fault.New(fault.Corrupt, "sealed data is corrupt")
+	// ErrRolledBack means that the KEYRING is older than a file that it should decrypt.
+	ErrRolledBack = fault.New(fault.Corrupt, "the keyring is older than the encrypted files")
+	// ErrIncomplete means that a crash interrupted the creation of a stream segment, so the segment
+	// contains no frames.
 	ErrIncomplete = fault.New(fault.NotFound, "the stream segment was never started")
-	// ErrNoKeyring says that the directory has no KEYRING file.
+	// ErrNoKeyring means that the directory has no KEYRING file.
 	ErrNoKeyring = fault.New(fault.NotFound, "there is no keyring")
-	// ErrWrongKEK says that no given key opens the keyring.
+	// ErrWrongKEK means that none of the given KEKs unlocks the keyring.
 	ErrWrongKEK = fault.New(fault.Denied, "no given key opens the keyring")
 )
 
-// damage says where a sealed file is damaged, and how.
+// damage describes where and how a sealed file failed verification.
 type damage struct {
-	kind   *fault.Error // one of the sentinels
+	kind   *fault.Error // one of the sentinel errors above
 	path   string
-	offset int64 // physical byte at which it was noticed
+	offset int64 // file offset at which the problem was detected
 	detail string
 }
 
@@ -35,12 +37,12 @@ func damaged(kind *fault.Error, path string, offset int64, format string, args .
 	return &damage{kind: kind, path: path, offset: offset, detail: fmt.Sprintf(format, args...)}
 }
 
-// Error names the file, the byte and the reason. It never quotes content.
+// Error returns the path, offset and reason. It never includes file contents.
 func (d *damage) Error() string {
 	return fmt.Sprintf("%s at byte %d: %s: %s", d.path, d.offset, d.kind.Reason, d.detail)
 }
 
-// Unwrap returns the sentinel.
+// Unwrap returns the sentinel error.
 func (d *damage) Unwrap() error { return d.kind }
 
 // hinted returns an error with advice for the operator.

@@ -14,38 +14,42 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// FS is the file system that pebble runs on. It seals what pebble writes to the inner file system; the name of a file decides how. A
-// name without a rule is an error, never plain text. Every method is written out: if the inner file system were embedded, a method that
-// a later pebble adds would write plain text.
+// FS is the encrypting file system that Pebble runs on. It seals everything that Pebble writes to
+// the inner file system, in a format chosen by file name. An unrecognized name is an error and
+// never results in plaintext.
+//
+// FS implements every method explicitly. If it embedded the inner file system, a method added by a
+// later Pebble release would write plaintext.
 type FS struct {
 	inner vfs.FS
 	ring  *Keyring
 	root  string
 
 	mu   sync.Mutex
-	made map[string]bool // directories in which this FS has created tables: pebble lists them before their markers exist
+	made map[string]bool // directories where this FS created tables; Pebble lists them before their markers exist
 }
 
 var _ vfs.FS = (*FS)(nil)
 
-// NewFS returns a sealed view of inner. Files live below root, which is the keyring's directory or below it; each is
-// bound to its path under the keyring's directory, so it opens nowhere else and under no other name.
+// NewFS returns an encrypting view of inner. Files must be under root, which is the keyring's
+// directory or a subdirectory of it. Each file is bound to its path relative to the keyring's
+// directory, so it cannot be decrypted after being moved or renamed.
 func NewFS(inner vfs.FS, ring *Keyring, root string) *FS {
 	return &FS{inner: inner, ring: ring, root: root, made: map[string]bool{}}
 }
 
-// kind is how a file is sealed.
+// kind determines how a file is sealed.
 type kind uint8
 
 const (
 	kindUnknown kind = iota
-	kindLock         // empty and plain; it is only locked
+	kindLock         // empty and unencrypted; used only for locking
 	kindObject       // format 1
-	kindMarker       // format 1 with no content: the name is the content
+	kindMarker       // empty format 1 file whose name carries the data
 	kindStream       // format 2
 )
 
-// classify says how pebble's files are sealed, by base name.
+// classify returns the kind and class of a Pebble file, given its base name.
 func classify(base string) (kind, class) {
 	switch {
 	case base == lockName:
@@ -67,7 +71,7 @@ func classify(base string) (kind, class) {
 	return kindUnknown, 0
 }
 
-// sealedFile is what FS knows of a file from its path.
+// sealedFile holds the properties that FS derives from a file's path.
 type sealedFile struct {
 	path  string
 	place string
@@ -77,7 +81,7 @@ type sealedFile struct {
 
 func (s *FS) resolve(op, name string) (sealedFile, error) {
 	if _, ok := placeBelow(s.root, name); !ok {
-		return sealedFile{}, fmt.Errorf("%s %s: it is not below %s, where sealed files live", op, name, s.root)
+		return sealedFile{}, fmt.Errorf("%s %s: the path is outside the encrypted directory %s", op, name, s.root)
 	}
 	place, err := s.ring.place(name)
 	if err != nil {
@@ -85,19 +89,19 @@ func (s *FS) resolve(op, name string) (sealedFile, error) {
 	}
 	k, c := classify(s.inner.PathBase(name))
 	if k == kindUnknown {
-		return sealedFile{}, fmt.Errorf("%s %s: no rule says how to seal a file of this name", op, name)
+		return sealedFile{}, fmt.Errorf("%s %s: no encryption format is defined for this file name", op, name)
 	}
 	return sealedFile{path: name, place: place, kind: k, class: c}, nil
 }
 
-// Create starts a new sealed file and replaces an old one of that name.
+// Create creates a sealed file, replacing any existing file with that name.
 func (s *FS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	sf, err := s.resolve("create", name)
 	if err != nil {
 		return nil, err
 	}
 	if sf.kind == kindLock {
-		return nil, fmt.Errorf("create %s: a lock file is only locked", name)
+		return nil, fmt.Errorf("create %s: a lock file can only be locked", name)
 	}
 	f, err := s.inner.Create(name, category)
 	if err != nil {
@@ -127,8 +131,8 @@ func (s *FS) Create(name string, category vfs.DiskWriteCategory) (vfs.File, erro
 	return &objectFile{w: w, ring: s.ring, place: sf.place, marker: sf.kind == kindMarker}, nil
 }
 
-// Link always fails: a sealed file opens under its own path only. With this error pebble copies the file instead, and the copy is
-// sealed for its new path.
+// Link always fails, because a sealed file is bound to its path. On this error Pebble copies the
+// file instead, and the copy is sealed for its new path.
 func (s *FS) Link(oldname, newname string) error {
 	if _, err := s.resolve("link", oldname); err != nil {
 		return err
@@ -136,18 +140,18 @@ func (s *FS) Link(oldname, newname string) error {
 	if _, err := s.resolve("link", newname); err != nil {
 		return err
 	}
-	return fmt.Errorf("link %s to %s: %w: a sealed file opens under its own path only", oldname, newname, vfs.ErrUnsupported)
+	return fmt.Errorf("link %s to %s: %w: an encrypted file is bound to its path", oldname, newname, vfs.ErrUnsupported)
 }
 
-// Open opens a sealed file for reading. Its header, the commitment to its key and its length are authenticated when
-// Open returns; a stream is verified as a whole.
+// Open opens a sealed file for reading. It authenticates the header, the key commitment and the
+// length before returning. A stream is verified in full.
 func (s *FS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 	sf, err := s.resolve("open", name)
 	if err != nil {
 		return nil, err
 	}
 	if sf.kind == kindLock {
-		return nil, fmt.Errorf("open %s: a lock file is only locked", name)
+		return nil, fmt.Errorf("open %s: a lock file can only be locked", name)
 	}
 	if sf.kind == kindStream {
 		return s.openStreamFile(sf)
@@ -167,15 +171,15 @@ func (s *FS) Open(name string, opts ...vfs.OpenOption) (vfs.File, error) {
 	return file, nil
 }
 
-// OpenReadWrite always fails: no sealed file is changed in place.
+// OpenReadWrite always fails, because sealed files cannot be modified in place.
 func (s *FS) OpenReadWrite(name string, _ vfs.DiskWriteCategory, _ ...vfs.OpenOption) (vfs.File, error) {
-	return nil, fmt.Errorf("open %s for reading and writing: %w: no sealed file is changed in place", name, vfs.ErrUnsupported)
+	return nil, fmt.Errorf("open %s for reading and writing: %w: encrypted files cannot be modified in place", name, vfs.ErrUnsupported)
 }
 
-// OpenDir opens a directory, to sync it.
+// OpenDir opens a directory for syncing.
 func (s *FS) OpenDir(name string) (vfs.File, error) { return s.inner.OpenDir(name) }
 
-// Remove removes a file or an empty directory below root. It does not remove the keyring.
+// Remove removes a file or an empty directory under root. It refuses to remove the keyring.
 func (s *FS) Remove(name string) error {
 	if err := s.removable("remove", name); err != nil {
 		return err
@@ -183,7 +187,7 @@ func (s *FS) Remove(name string) error {
 	return s.inner.Remove(name)
 }
 
-// RemoveAll removes a file or directory below root with everything in it. It does not remove the keyring.
+// RemoveAll recursively removes a file or directory under root. It refuses to remove the keyring.
 func (s *FS) RemoveAll(name string) error {
 	if err := s.removable("remove", name); err != nil {
 		return err
@@ -193,16 +197,17 @@ func (s *FS) RemoveAll(name string) error {
 
 func (s *FS) removable(op, name string) error {
 	if _, ok := placeBelow(s.root, name); !ok {
-		return fmt.Errorf("%s %s: it is not below %s, where sealed files live", op, name, s.root)
+		return fmt.Errorf("%s %s: the path is outside the encrypted directory %s", op, name, s.root)
 	}
 	clean := path.Clean(filepath.ToSlash(name))
 	if ring := path.Clean(filepath.ToSlash(s.ring.path)); clean == ring || strings.HasPrefix(ring, clean+"/") {
-		return fmt.Errorf("%s %s: the keyring is in it", op, name)
+		return fmt.Errorf("%s %s: this would remove the keyring", op, name)
 	}
 	return nil
 }
 
-// Rename renames a file to the name for which it was sealed. Only temporary.N.dbtmp files are sealed for another name.
+// Rename renames a file, but only to the name that it was sealed for. Only temporary.N.dbtmp files
+// are sealed for a name other than their own.
 func (s *FS) Rename(oldname, newname string) error {
 	from, err := s.resolve("rename", oldname)
 	if err != nil {
@@ -213,12 +218,13 @@ func (s *FS) Rename(oldname, newname string) error {
 		return err
 	}
 	if from.place != to.place || from.kind != to.kind {
-		return fmt.Errorf("rename %s to %s: %w: a sealed file opens under its own path only", oldname, newname, vfs.ErrUnsupported)
+		return fmt.Errorf("rename %s to %s: %w: an encrypted file is bound to its path", oldname, newname, vfs.ErrUnsupported)
 	}
 	return s.inner.Rename(oldname, newname)
 }
 
-// ReuseForWrite creates newname and removes oldname: a sealed file cannot reuse the bytes of another one.
+// ReuseForWrite creates newname and removes oldname, because a sealed file cannot reuse the
+// contents of another file.
 func (s *FS) ReuseForWrite(oldname, newname string, category vfs.DiskWriteCategory) (vfs.File, error) {
 	if _, err := s.resolve("reuse", oldname); err != nil {
 		return nil, err
@@ -236,23 +242,24 @@ func (s *FS) ReuseForWrite(oldname, newname string, category vfs.DiskWriteCatego
 	return f, nil
 }
 
-// MkdirAll creates directories. Their names are not secret.
+// MkdirAll creates directories. Directory names are not encrypted.
 func (s *FS) MkdirAll(dir string, perm os.FileMode) error { return s.inner.MkdirAll(dir, perm) }
 
-// Lock locks a file named LOCK, the only plain one.
+// Lock locks a file named LOCK, which is the only unencrypted file.
 func (s *FS) Lock(name string) (io.Closer, error) {
 	sf, err := s.resolve("lock", name)
 	if err != nil {
 		return nil, err
 	}
 	if sf.kind != kindLock {
-		return nil, fmt.Errorf("lock %s: only a file named %s is locked", name, lockName)
+		return nil, fmt.Errorf("lock %s: only a file named %s can be locked", name, lockName)
 	}
 	return s.inner.Lock(name)
 }
 
-// List lists a directory. It authenticates markers, because their names are data: it omits a marker that a crash left unfinished. A
-// forged marker is an error, and so is a directory with tables but without the marker that names its MANIFEST.
+// List returns the entries of a directory. It authenticates markers, because their names carry
+// data, and omits markers that a crash left unfinished. It returns an error if a marker is forged,
+// or if the directory has tables but no MANIFEST marker.
 func (s *FS) List(dir string) ([]string, error) {
 	names, err := s.inner.List(dir)
 	if err != nil {
@@ -261,7 +268,7 @@ func (s *FS) List(dir string) ([]string, error) {
 	return s.checkMarkers(dir, names)
 }
 
-// Stat describes a file by its plaintext size.
+// Stat returns file information with the plaintext size.
 func (s *FS) Stat(name string) (vfs.FileInfo, error) {
 	info, err := s.inner.Stat(name)
 	if err != nil || info.IsDir() {
@@ -284,7 +291,7 @@ func (s *FS) Stat(name string) (vfs.FileInfo, error) {
 	}
 	size, ok := plainSize(info.Size() - preambleSize)
 	if !ok {
-		return nil, damaged(ErrCorrupt, name, info.Size(), "it is truncated, or was never finished")
+		return nil, damaged(ErrCorrupt, name, info.Size(), "the file is truncated, or was never finished")
 	}
 	return sizedInfo{FileInfo: info, size: size}, nil
 }
@@ -298,13 +305,13 @@ func (s *FS) PathJoin(elem ...string) string { return s.inner.PathJoin(elem...) 
 // PathDir returns all but the last element of a path.
 func (s *FS) PathDir(p string) string { return s.inner.PathDir(p) }
 
-// GetDiskUsage returns the space of the device below.
+// GetDiskUsage returns the disk usage of the underlying device.
 func (s *FS) GetDiskUsage(p string) (vfs.DiskUsage, error) { return s.inner.GetDiskUsage(p) }
 
-// Unwrap returns the inner file system. Pebble uses it to find the operating system's.
+// Unwrap returns the inner file system. Pebble uses it to find the operating system's file system.
 func (s *FS) Unwrap() vfs.FS { return s.inner }
 
-// sizedInfo is the FileInfo of the inner file with the size of the plaintext.
+// sizedInfo wraps the FileInfo of an inner file to report the plaintext size.
 type sizedInfo struct {
 	vfs.FileInfo
 	size int64

@@ -9,7 +9,7 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// objectOffset maps an offset of the plaintext to the start of its chunk in a format 1 file.
+// objectOffset maps a plaintext offset to the start of its chunk in a format 1 file.
 func objectOffset(off int64) int64 {
 	if off <= 0 {
 		return 0
@@ -32,10 +32,11 @@ type objectFile struct {
 
 var _ vfs.File = (*objectFile)(nil)
 
-// Close seals and closes the file. A marker is made durable here, because pebble syncs only its directory.
+// Close finalizes and closes the file. It also syncs a marker, because Pebble syncs only the
+// marker's directory.
 func (f *objectFile) Close() error {
 	if f.closed {
-		return fmt.Errorf("close %s: it is closed", f.w.path)
+		return fmt.Errorf("close %s: the file is already closed", f.w.path)
 	}
 	f.closed = true
 	defer f.ring.endWriting(f.place)
@@ -46,30 +47,30 @@ func (f *objectFile) Close() error {
 	return errors.Join(err, f.w.close())
 }
 
-// Read refuses: a file is read when it is finished.
+// Read always fails, because an object cannot be read until it is complete.
 func (f *objectFile) Read([]byte) (int, error) { return 0, unsupported("read", f.w.path) }
 
-// ReadAt refuses: a file is read when it is finished.
+// ReadAt always fails, because an object cannot be read until it is complete.
 func (f *objectFile) ReadAt([]byte, int64) (int, error) { return 0, unsupported("read", f.w.path) }
 
-// Write seals p. It fails once the file was synced or closed.
+// Write encrypts and appends p. It fails once the file has been synced or closed.
 func (f *objectFile) Write(p []byte) (int, error) {
 	if f.marker && len(p) > 0 {
-		return 0, fmt.Errorf("write %s: a marker has no content", f.w.path)
+		return 0, fmt.Errorf("write %s: a marker must be empty", f.w.path)
 	}
 	return f.w.Write(p)
 }
 
-// WriteAt always fails: sealed data is not changed in place.
+// WriteAt always fails, because sealed data cannot be modified in place.
 func (f *objectFile) WriteAt([]byte, int64) (int, error) { return 0, unsupported("write at", f.w.path) }
 
-// Preallocate reserves the space that the plaintext will need.
+// Preallocate reserves the space needed to store the given plaintext range.
 func (f *objectFile) Preallocate(offset, length int64) error {
 	from, to := objectOffset(offset), objectOffset(offset+length-1)+sealedChunk
 	return f.w.file.Preallocate(from, to-from)
 }
 
-// Stat returns the plaintext bytes written.
+// Stat returns file information whose size is the number of plaintext bytes written.
 func (f *objectFile) Stat() (vfs.FileInfo, error) {
 	info, err := f.w.file.Stat()
 	if err != nil {
@@ -78,13 +79,14 @@ func (f *objectFile) Stat() (vfs.FileInfo, error) {
 	return sizedInfo{FileInfo: info, size: f.w.size}, nil
 }
 
-// Sync seals the file and makes it durable.
+// Sync finalizes the file and makes it durable.
 func (f *objectFile) Sync() error { return f.w.sync(f.w.file.Sync) }
 
-// SyncData seals the file and makes it durable.
+// SyncData finalizes the file and makes it durable.
 func (f *objectFile) SyncData() error { return f.w.sync(f.w.file.SyncData) }
 
-// SyncTo starts writing whole chunks below length to the device. It never seals and never promises durability.
+// SyncTo starts writing the complete chunks before length to the device. It neither finalizes the
+// file nor guarantees durability.
 func (f *objectFile) SyncTo(length int64) (bool, error) {
 	if err := f.w.flush(); err != nil {
 		return false, err
@@ -94,11 +96,12 @@ func (f *objectFile) SyncTo(length int64) (bool, error) {
 	return false, err
 }
 
-// Prefetch does nothing: a file that is being written is in the cache.
+// Prefetch does nothing, because a file that is being written is already cached.
 func (f *objectFile) Prefetch(int64, int64) error { return nil }
 
-// Fd returns the descriptor of the inner file. If there is none, it returns a number that is not a valid descriptor, but not InvalidFd:
-// with InvalidFd pebble would call Sync while it is still writing, and Sync seals the file.
+// Fd returns the descriptor of the inner file. If there is none, it returns an invalid descriptor
+// other than InvalidFd. Given InvalidFd, Pebble would call Sync while it is still writing, which
+// would finalize the file.
 func (f *objectFile) Fd() uintptr {
 	if fd := f.w.file.Fd(); fd != vfs.InvalidFd {
 		return fd
@@ -112,13 +115,13 @@ type readFile struct {
 	name     string
 	src      io.ReaderAt
 	size     int64
-	physical func(int64) int64 // maps an offset of the plaintext to one in inner
+	physical func(int64) int64 // maps a plaintext offset to an offset in inner
 	pos      int64
 }
 
 var _ vfs.File = (*readFile)(nil)
 
-// Close closes the file below.
+// Close closes the inner file.
 func (f *readFile) Close() error {
 	if ahead, ok := f.src.(*readAhead); ok {
 		ahead.release()
@@ -126,7 +129,7 @@ func (f *readFile) Close() error {
 	return f.inner.Close()
 }
 
-// Read continues where the last Read ended.
+// Read reads authenticated plaintext from the current position.
 func (f *readFile) Read(p []byte) (int, error) {
 	if len(p) == 0 {
 		return 0, nil
@@ -142,16 +145,16 @@ func (f *readFile) Read(p []byte) (int, error) {
 // ReadAt reads authenticated plaintext.
 func (f *readFile) ReadAt(p []byte, off int64) (int, error) { return f.src.ReadAt(p, off) }
 
-// Write refuses: the file was opened for reading.
+// Write always fails, because the file is read-only.
 func (f *readFile) Write([]byte) (int, error) { return 0, unsupported("write", f.name) }
 
-// WriteAt always fails: sealed data is not changed in place.
+// WriteAt always fails, because sealed data cannot be modified in place.
 func (f *readFile) WriteAt([]byte, int64) (int, error) { return 0, unsupported("write at", f.name) }
 
-// Preallocate refuses: the file was opened for reading.
+// Preallocate always fails, because the file is read-only.
 func (f *readFile) Preallocate(int64, int64) error { return unsupported("preallocate", f.name) }
 
-// Stat returns the plaintext size.
+// Stat returns file information with the plaintext size.
 func (f *readFile) Stat() (vfs.FileInfo, error) {
 	info, err := f.inner.Stat()
 	if err != nil {
@@ -160,16 +163,16 @@ func (f *readFile) Stat() (vfs.FileInfo, error) {
 	return sizedInfo{FileInfo: info, size: f.size}, nil
 }
 
-// Sync syncs the file below.
+// Sync syncs the inner file.
 func (f *readFile) Sync() error { return f.inner.Sync() }
 
-// SyncData syncs the file below.
+// SyncData syncs the inner file.
 func (f *readFile) SyncData() error { return f.inner.SyncData() }
 
-// SyncTo has nothing to sync in a file opened for reading.
+// SyncTo does nothing, because the file is read-only.
 func (f *readFile) SyncTo(int64) (bool, error) { return false, nil }
 
-// Prefetch fetches what the plaintext range needs.
+// Prefetch prefetches the ciphertext for the given plaintext range.
 func (f *readFile) Prefetch(offset, length int64) error {
 	if length <= 0 {
 		return nil
@@ -178,10 +181,11 @@ func (f *readFile) Prefetch(offset, length int64) error {
 	return f.inner.Prefetch(from, f.physical(offset+length-1)+sealedChunk-from)
 }
 
-// Fd returns the descriptor of the file below, for advice about access patterns. What is read through it is sealed.
+// Fd returns the descriptor of the inner file, for access pattern hints. Reading from it yields
+// ciphertext.
 func (f *readFile) Fd() uintptr { return f.inner.Fd() }
 
-// streamFile is a format 2 file that is being written. Each Write is one frame or more.
+// streamFile is a format 2 file that is being written. Each Write produces one or more frames.
 type streamFile struct {
 	w     *StreamWriter
 	size  int64
@@ -190,16 +194,16 @@ type streamFile struct {
 
 var _ vfs.File = (*streamFile)(nil)
 
-// writeFrame is how much of one Write goes into one frame.
+// writeFrame is the maximum number of bytes that Write puts into one frame.
 const writeFrame = 1 << 20
 
 // Close closes the file without syncing it.
 func (f *streamFile) Close() error { return f.w.Close() }
 
-// Read refuses: open the file a second time to read it.
+// Read always fails. To read the file, open it again.
 func (f *streamFile) Read([]byte) (int, error) { return 0, unsupported("read", f.w.path) }
 
-// ReadAt refuses: open the file a second time to read it.
+// ReadAt always fails. To read the file, open it again.
 func (f *streamFile) ReadAt([]byte, int64) (int, error) { return 0, unsupported("read", f.w.path) }
 
 // Write appends p.
@@ -216,15 +220,15 @@ func (f *streamFile) Write(p []byte) (int, error) {
 	return len(p), nil
 }
 
-// WriteAt always fails: sealed data is not changed in place.
+// WriteAt always fails, because sealed data cannot be modified in place.
 func (f *streamFile) WriteAt([]byte, int64) (int, error) { return 0, unsupported("write at", f.w.path) }
 
-// Preallocate reserves space. Frames need a little more than the plaintext; that much is added.
+// Preallocate reserves space for the given range plus the framing overhead.
 func (f *streamFile) Preallocate(offset, length int64) error {
 	return f.w.file.Preallocate(offset, length+length/64+preambleSize)
 }
 
-// Stat returns the plaintext bytes written.
+// Stat returns file information whose size is the number of plaintext bytes written.
 func (f *streamFile) Stat() (vfs.FileInfo, error) {
 	info, err := f.w.file.Stat()
 	if err != nil {
@@ -233,17 +237,18 @@ func (f *streamFile) Stat() (vfs.FileInfo, error) {
 	return sizedInfo{FileInfo: info, size: f.size}, nil
 }
 
-// Sync makes what was written durable, and the file's metadata with it.
+// Sync makes the written data and the file's metadata durable.
 func (f *streamFile) Sync() error { return f.sync(f.w.file.Sync) }
 
-// SyncData makes what was written durable.
+// SyncData makes the written data durable.
 func (f *streamFile) SyncData() error { return f.sync(nil) }
 
-// SyncTo makes everything that was written durable.
+// SyncTo makes all written data durable, regardless of the length given.
 func (f *streamFile) SyncTo(int64) (bool, error) { return true, f.sync(nil) }
 
-// sync makes the written frames durable and then appends an empty frame that says so, without syncing that one. Once the empty frame is
-// on the disk too, damage to the last synced frame cannot be taken for a torn tail. If metadata is not nil, it is called as well.
+// sync makes the written frames durable, and then appends an unsynced empty frame that records the
+// sync. Once that frame reaches the disk, corruption of the last synced frame can no longer be
+// mistaken for a torn tail. If metadata is not nil, it is called after the data has been synced.
 func (f *streamFile) sync(metadata func() error) error {
 	if f.clean {
 		return f.w.err
@@ -261,13 +266,14 @@ func (f *streamFile) sync(metadata func() error) error {
 	return err
 }
 
-// Prefetch does nothing: a file that is being written is in the cache.
+// Prefetch does nothing, because a file that is being written is already cached.
 func (f *streamFile) Prefetch(int64, int64) error { return nil }
 
-// Fd returns the descriptor of the file below.
+// Fd returns the descriptor of the inner file.
 func (f *streamFile) Fd() uintptr { return f.w.file.Fd() }
 
-// streamIndex serves a format 2 file as a sequence of bytes. It keeps one decrypted frame. It is for one goroutine.
+// streamIndex presents a format 2 file as a sequence of bytes, caching one decrypted frame. It is
+// not safe for concurrent use.
 type streamIndex struct {
 	r      *StreamReader
 	starts []int64 // plaintext offset of each frame
@@ -277,8 +283,8 @@ type streamIndex struct {
 	body   []byte
 }
 
-// openStreamFile verifies the whole stream and indexes its frames. If the stream is still being written, the file shows what was written
-// before the call.
+// openStreamFile verifies the whole stream and indexes its frames. If the stream is still being
+// written, the returned file contains only the data written before the call.
 func (s *FS) openStreamFile(sf sealedFile) (vfs.File, error) {
 	r, err := openStream(s.inner, s.ring, sf.path, sf.place, sf.class, true)
 	if errors.Is(err, ErrIncomplete) && sf.class == classWAL {
@@ -291,8 +297,9 @@ func (s *FS) openStreamFile(sf sealedFile) (vfs.File, error) {
 		return &readFile{inner: f, name: sf.path, src: x, physical: x.physical}, nil
 	}
 	if errors.Is(err, ErrIncomplete) {
-		// Pebble refers to a stream only after it has synced it, so this one is either unused or damaged.
-		return nil, damaged(ErrCorrupt, sf.path, 0, "it was never started")
+		// Pebble refers to a stream only after syncing it, so this stream is either unused or
+		// corrupt.
+		return nil, damaged(ErrCorrupt, sf.path, 0, "the stream was never started")
 	}
 	if err != nil {
 		return nil, err

@@ -9,8 +9,8 @@ import (
 	"strings"
 )
 
-// Every sealed file starts with a clear header, the salt and the commitment of its key. The header is authenticated
-// because the key is derived from it.
+// Every sealed file starts with a plaintext header, a salt and a key commitment. The header is
+// authenticated because it is an input to the key derivation.
 const (
 	headerSize   = 64
 	preambleSize = headerSize + saltSize + commitmentSize
@@ -19,34 +19,34 @@ const (
 
 	formatObject = 1 // docs/formats/sealed-object.md
 	formatStream = 2 // docs/formats/sealed-stream.md
-	// 3 is reserved for objects with stored random nonces, for strict FIPS 140 modes.
+	// Format 3 is reserved for objects with stored random nonces, for strict FIPS 140 modes.
 )
 
-// class separates the keys of files with different jobs. The numbers are on disk.
+// class gives files with different purposes different keys. The values are stored on disk.
 type class uint8
 
 const (
-	classLog      class = 1 // raft log and audit segments
-	classTable    class = 2 // pebble's sst and blob files
-	classManifest class = 3 // pebble's MANIFEST
+	classLog      class = 1 // Raft log and audit log segments
+	classTable    class = 2 // Pebble's sst and blob files
+	classManifest class = 3 // Pebble's MANIFEST
 	classSmall    class = 4 // OPTIONS, markers, WriteFile
-	classWAL      class = 5 // pebble's own log, which Holdfast does not use
+	classWAL      class = 5 // Pebble's write-ahead log, which Holdfast does not use
 	classEnd      class = 6
 )
 
-// label is the class's name in key derivation.
+// label returns the name of the class as used in key derivation.
 func (c class) label() string {
 	return [classEnd]string{"", "log", "table", "manifest", "small", "wal"}[c]
 }
 
-// header is the clear start of a sealed file.
+// header is the plaintext header of a sealed file.
 type header struct {
 	format      uint8
 	class       class
 	generation  uint32
 	store       [16]byte
 	incarnation uint32
-	number      uint64 // stream: segment number; object: the keyring's sequence when it was written
+	number      uint64 // segment number for a stream; keyring sequence at creation for an object
 	file        [16]byte
 }
 
@@ -64,14 +64,14 @@ func (h header) encode() []byte {
 	return binary.BigEndian.AppendUint32(b, crc32.Checksum(b, castagnoli()))
 }
 
-// parseHeader checks everything about b that needs no key.
+// parseHeader parses b and performs all checks that do not require a key.
 func parseHeader(file string, b []byte) (h header, err error) {
 	if len(b) < headerSize {
-		return h, damaged(ErrCorrupt, file, int64(len(b)), "the header is cut short")
+		return h, damaged(ErrCorrupt, file, int64(len(b)), "the header is truncated")
 	}
 	b = b[:headerSize]
 	if !bytes.Equal(b[:8], []byte(magicFile)) {
-		return h, damaged(ErrCorrupt, file, 0, "it does not start like a sealed file")
+		return h, damaged(ErrCorrupt, file, 0, "the file does not start with the magic number of an encrypted file")
 	}
 	if crc32.Checksum(b[:60], castagnoli()) != binary.BigEndian.Uint32(b[60:]) {
 		return h, damaged(ErrCorrupt, file, 60, "the header's checksum is wrong")
@@ -80,19 +80,20 @@ func parseHeader(file string, b []byte) (h header, err error) {
 	copy(h.store[:], b[16:])
 	copy(h.file[:], b[44:])
 	if h.format != formatObject && h.format != formatStream {
-		return h, damaged(ErrCorrupt, file, 8, "format %d is not known to this version", h.format)
+		return h, damaged(ErrCorrupt, file, 8, "format %d is not supported by this version", h.format)
 	}
 	if h.class == 0 || h.class >= classEnd {
-		return h, damaged(ErrCorrupt, file, 9, "class %d is not known to this version", h.class)
+		return h, damaged(ErrCorrupt, file, 9, "class %d is not supported by this version", h.class)
 	}
 	if b[10] != 0 || b[11] != 0 {
-		return h, damaged(ErrCorrupt, file, 10, "flags %02x%02x are not known to this version", b[10], b[11])
+		return h, damaged(ErrCorrupt, file, 10, "flags %02x%02x are not supported by this version", b[10], b[11])
 	}
 	return h, nil
 }
 
-// placeBelow returns the place of name under dir, to which the file's key is bound. It is a clean path with slashes. For a file that
-// pebble writes under a temporary name and then renames, it has the final name.
+// placeBelow returns the place that a file's key is bound to, which is the clean, slash-separated
+// path of name relative to dir. For a file that Pebble writes under a temporary name and then
+// renames, it uses the final name.
 func placeBelow(dir, name string) (string, bool) {
 	d, p := path.Clean(filepath.ToSlash(dir)), path.Clean(filepath.ToSlash(name))
 	switch {
@@ -119,7 +120,7 @@ func placeBelow(dir, name string) (string, bool) {
 	return folder + canonicalBase(base), true
 }
 
-// canonicalBase maps temporary.N.dbtmp, which pebble renames to OPTIONS-N, to that name.
+// canonicalBase maps temporary.N.dbtmp to OPTIONS-N, the name that Pebble later renames it to.
 func canonicalBase(base string) string {
 	if n, ok := strings.CutPrefix(base, "temporary."); ok {
 		if n, ok := strings.CutSuffix(n, ".dbtmp"); ok && allDigits(n) {

@@ -18,14 +18,17 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
-// KEK wraps and unwraps small secrets, as a Kubernetes KMS v2 plugin does. If a KEK also has a String method, error messages quote it:
-// it says where the key comes from, without showing the key.
+// KEK is a key encryption key. It wraps and unwraps small secrets, like a Kubernetes KMS v2 plugin.
+// If a KEK has a String method, error messages include its result, which should describe the key's
+// source without revealing the key.
 type KEK interface {
-	// ID names the key: the provider, a colon, and something that is different for each key. It is stored with the wrapped secret.
+	// ID identifies the key as a provider name, a colon, and a value unique to the key. It is
+	// stored with the wrapped secret.
 	ID() string
 	// Wrap encrypts plaintext and binds it to aad.
 	Wrap(ctx context.Context, plaintext, aad []byte) ([]byte, error)
-	// Unwrap undoes Wrap. It returns ErrWrongKEK if another key wrapped the secret, and ErrTampered or ErrCorrupt if it was changed.
+	// Unwrap reverses Wrap. It returns ErrWrongKEK if a different key wrapped the secret, and
+	// ErrTampered or ErrCorrupt if the secret was modified.
 	Unwrap(ctx context.Context, wrapped, aad []byte) ([]byte, error)
 }
 
@@ -51,10 +54,10 @@ type symmetricKEK struct {
 	key   Secret
 }
 
-// newSymmetricKEK returns a KEK that owns key.
+// newSymmetricKEK returns a KEK that takes ownership of key.
 func newSymmetricKEK(provider, where string, key []byte) (*symmetricKEK, error) {
 	if len(key) != keySize {
-		return nil, fmt.Errorf("%s: a key has %d bytes, but this one has %d", where, keySize, len(key))
+		return nil, fmt.Errorf("%s: the key must have %d bytes, but has %d", where, keySize, len(key))
 	}
 	if tooRegular(key) {
 		return nil, fmt.Errorf("%s: the key is not random", where)
@@ -66,8 +69,8 @@ func newSymmetricKEK(provider, where string, key []byte) (*symmetricKEK, error) 
 	return &symmetricKEK{id: provider + ":" + hex.EncodeToString(fp), where: where, key: NewSecret(key)}, nil
 }
 
-// tooRegular reports whether a key is obviously not random: the probability that 32 random bytes have fewer than 12 distinct values
-// is below 2^-70.
+// tooRegular reports whether a key is obviously not random. The probability that 32 random bytes
+// contain fewer than 12 distinct values is below 2^-70.
 func tooRegular(key []byte) bool {
 	var seen [256]bool
 	n := 0
@@ -80,13 +83,13 @@ func tooRegular(key []byte) bool {
 	return n < 12
 }
 
-// ID names the key by provider and fingerprint.
+// ID returns the key's provider and fingerprint.
 func (k *symmetricKEK) ID() string { return k.id }
 
-// String says where the key comes from, and its ID.
+// String returns the key's source and ID.
 func (k *symmetricKEK) String() string { return k.where + " (key " + k.id + ")" }
 
-// Wrap seals plaintext under a key that is derived for this one wrapping.
+// Wrap encrypts plaintext with a key that is derived for this call only.
 func (k *symmetricKEK) Wrap(ctx context.Context, plaintext, aad []byte) ([]byte, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -94,7 +97,7 @@ func (k *symmetricKEK) Wrap(ctx context.Context, plaintext, aad []byte) ([]byte,
 	return wrapWith(k.key.Reveal(), []byte{wrapVersion, wrapSymmetric}, freshSalt(), plaintext, aad)
 }
 
-// Unwrap undoes Wrap.
+// Unwrap reverses Wrap.
 func (k *symmetricKEK) Unwrap(ctx context.Context, wrapped, aad []byte) ([]byte, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -107,10 +110,10 @@ func (k *symmetricKEK) Unwrap(ctx context.Context, wrapped, aad []byte) ([]byte,
 
 func checkWrapKind(wrapped []byte, kind byte) error {
 	if len(wrapped) < 2 {
-		return fmt.Errorf("%w: a wrapped key of %d bytes", ErrCorrupt, len(wrapped))
+		return fmt.Errorf("%w: the wrapped key has only %d bytes", ErrCorrupt, len(wrapped))
 	}
 	if wrapped[0] != wrapVersion {
-		return fmt.Errorf("%w: wrapped key version %d", ErrCorrupt, wrapped[0])
+		return fmt.Errorf("%w: unsupported wrapped key version %d", ErrCorrupt, wrapped[0])
 	}
 	if wrapped[1] != kind {
 		return ErrWrongKEK
@@ -119,11 +122,12 @@ func checkWrapKind(wrapped []byte, kind byte) error {
 }
 
 func freshSalt() (salt [saltSize]byte) {
-	_, _ = rand.Read(salt[:]) // never fails: crypto/rand ends the program instead
+	_, _ = rand.Read(salt[:]) // never fails; crypto/rand crashes the program instead
 	return salt
 }
 
-// wrapKeys derives the key and the commitment of one wrapping. head is authenticated by being in the derivation.
+// wrapKeys derives the key and commitment for one Wrap call. head is authenticated because it is an
+// input to the derivation.
 func wrapKeys(prk, head, salt []byte) (aead cipher.AEAD, commitment []byte, err error) {
 	okm, err := hkdf.Expand(sha512.New, prk, "holdfast.dev/kek-wrap@v1\x00"+string(head)+string(salt), keySize+commitmentSize)
 	if err != nil {
@@ -152,10 +156,10 @@ func wrapWith(prk, head []byte, salt [saltSize]byte, plaintext, aad []byte) ([]b
 	return aead.Seal(out, nil, plaintext, aad), nil
 }
 
-// unwrapWith opens rest = salt, commitment, sealed bytes.
+// unwrapWith decrypts rest, which consists of the salt, the commitment and the AEAD output.
 func unwrapWith(prk, head, rest, aad []byte) ([]byte, error) {
 	if len(rest) < saltSize+commitmentSize+nonceSize+tagSize {
-		return nil, fmt.Errorf("%w: the wrapped key is cut short", ErrCorrupt)
+		return nil, fmt.Errorf("%w: the wrapped key is truncated", ErrCorrupt)
 	}
 	aead, commitment, err := wrapKeys(prk, head, rest[:saltSize])
 	if err != nil {
@@ -181,18 +185,20 @@ func keyChecksum(key []byte) []byte {
 	return sum[:4]
 }
 
-// formatKey returns the text form of a key: prefix, then base64url of key and checksum.
+// formatKey returns the text form of a key: a prefix followed by the key and its checksum in
+// base64url.
 func formatKey(key []byte) string {
 	return keyTextPrefix + base64.RawURLEncoding.EncodeToString(append(append([]byte(nil), key...), keyChecksum(key)...))
 }
 
 var errKeyText = errors.New("expected one line: " + keyTextPrefix + "…, or 32 random bytes as base64 or as 64 hexadecimal digits (openssl rand -base64 32)")
 
-// parseKey reads a key from text. It ignores blank lines and lines that start with #; exactly one line must remain. It refuses 32 raw
-// bytes, because a pass phrase of 32 letters would look the same.
+// parseKey parses a key from text. It ignores blank lines and lines that start with #, and exactly
+// one line must remain. It rejects 32 raw bytes, because they cannot be distinguished from a
+// 32-character passphrase.
 func parseKey(text []byte) ([]byte, error) {
 	if text = userfile.TextOrBinary(text); len(text) > keyTextMax {
-		return nil, fmt.Errorf("%d bytes are too many for a key: %w", len(text), errKeyText)
+		return nil, fmt.Errorf("the input is too long for a key (%d bytes): %w", len(text), errKeyText)
 	}
 	line := ""
 	for l := range strings.Lines(string(text)) {
@@ -201,20 +207,20 @@ func parseKey(text []byte) ([]byte, error) {
 			continue
 		}
 		if line != "" {
-			return nil, fmt.Errorf("more than one line: %w", errKeyText)
+			return nil, fmt.Errorf("found more than one line: %w", errKeyText)
 		}
 		line = l
 	}
 	if line == "" {
-		return nil, fmt.Errorf("no key in it: %w", errKeyText)
+		return nil, fmt.Errorf("no key found: %w", errKeyText)
 	}
 	if own, ok := strings.CutPrefix(line, keyTextPrefix); ok {
 		b, err := base64.RawURLEncoding.Strict().DecodeString(own)
 		if err != nil || len(b) != keySize+4 {
-			return nil, errors.New("the key is cut short or mistyped")
+			return nil, errors.New("the key is truncated or mistyped")
 		}
 		if subtle.ConstantTimeCompare(keyChecksum(b[:keySize]), b[keySize:]) != 1 {
-			return nil, errors.New("the key's checksum is wrong: it is mistyped or damaged")
+			return nil, errors.New("the key's checksum is wrong: the key is mistyped or corrupt")
 		}
 		return b[:keySize], nil
 	}
@@ -227,7 +233,7 @@ func parseKey(text []byte) ([]byte, error) {
 	return nil, errKeyText
 }
 
-// describe names a KEK for an error message.
+// describe returns a description of k for error messages.
 func describe(k KEK) string {
 	if s, ok := k.(fmt.Stringer); ok {
 		return s.String()

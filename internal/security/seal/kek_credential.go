@@ -9,11 +9,11 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
-// CredentialKEK reads the key from a systemd credential (LoadCredential= or LoadCredentialEncrypted=): the file name in
-// the directory that $CREDENTIALS_DIRECTORY names.
+// CredentialKEK reads the key from a systemd credential (LoadCredential= or
+// LoadCredentialEncrypted=), which is the named file in $CREDENTIALS_DIRECTORY.
 func CredentialKEK(name string) (KEK, error) {
 	if name == "" || name == "." || name == ".." || strings.ContainsAny(name, `/\`+"\x00") {
-		return nil, fmt.Errorf("%q is not a credential name", name)
+		return nil, fmt.Errorf("%q is not a valid credential name", name)
 	}
 	where := "systemd credential " + name
 	dir := os.Getenv("CREDENTIALS_DIRECTORY")

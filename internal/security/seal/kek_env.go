@@ -8,7 +8,7 @@ import (
 // EnvKEK reads the key from an environment variable. The variable stays set, so callers that start child processes have to clear it.
 func EnvKEK(name string) (KEK, error) {
 	if name == "" {
-		return nil, fmt.Errorf("the environment variable that holds the key has no name")
+		return nil, fmt.Errorf("the name of the key's environment variable is empty")
 	}
 	where := "environment variable " + name
 	text, ok := os.LookupEnv(name)

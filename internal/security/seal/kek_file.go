@@ -14,19 +14,19 @@ import (
 	"holdfast.dev/holdfast/internal/base/userfile"
 )
 
-const keyFileText = `# Holdfast key encryption key. Together with the data directory it opens everything in it; without it nothing does.
-# Keep a copy where the data directory's backups are not.
+const keyFileText = `# Holdfast key encryption key (KEK). The data directory cannot be decrypted without it.
+# Keep a copy, and store it separately from backups of the data directory.
 `
 
-// fileKEK is a key in a file outside the data directory.
+// fileKEK is a KEK stored in a file, normally outside the data directory.
 type fileKEK struct {
 	*symmetricKEK
 	path   string
-	inside bool // it may lie in the data directory: see KeepInside
+	inside bool // the file may be inside the data directory; see KeepInside
 }
 
-// KeepInside allows the file of kek to lie in the data directory that it protects. It is for operators who have no other persistent
-// place and have asked for this one explicitly.
+// KeepInside allows the key file of kek to be inside the data directory that it protects. It is for
+// operators who have no other persistent storage and have explicitly chosen this location.
 func KeepInside(kek KEK) KEK {
 	f, ok := kek.(*fileKEK)
 	if !ok {
@@ -35,12 +35,14 @@ func KeepInside(kek KEK) KEK {
 	return &fileKEK{symmetricKEK: f.symmetricKEK, path: f.path, inside: true}
 }
 
-// FileKEK reads the key file at path. With create, a missing file is made first, mode 0400, with a fresh key; an
-// existing one is never overwritten. A file that others may read, or that another user owns, is refused.
+// FileKEK reads the key file at path. If create is true and the file is missing, it is first
+// created with mode 0400 and a new key. An existing file is never overwritten. A file that is
+// readable by others or owned by another non-root user is rejected.
 //
-// Groups are judged with Kubernetes in mind. Each time a pod with an fsGroup starts, the group gets rights to all files of a volume: this
-// process takes them back from a file of its own. Secrets are mounted as files of root that the group may read: who is not root could not
-// read them otherwise.
+// Group permissions are handled specially for Kubernetes. Whenever a pod with an fsGroup starts,
+// the group is granted access to all files on its volumes, so FileKEK removes that access from a
+// file that the process owns. Secrets are mounted as root-owned, group-readable files, which are
+// accepted because a non-root process could not read them otherwise.
 func FileKEK(path string, create bool) (KEK, error) {
 	abs, err := filepath.Abs(path)
 	if err != nil {
@@ -54,7 +56,7 @@ func FileKEK(path string, create bool) (KEK, error) {
 		text, err = readKeyFile(abs)
 	}
 	if errors.Is(err, fs.ErrNotExist) {
-		return nil, fmt.Errorf("key file %s does not exist; put it back from its copy, or open the keyring with another key that it has a slot for: %w", abs, err)
+		return nil, fmt.Errorf("key file %s does not exist; restore it from a copy, or use another key that has a slot in the keyring: %w", abs, err)
 	}
 	if err != nil {
 		return nil, err
@@ -76,7 +78,7 @@ func readKeyFile(path string) ([]byte, error) {
 		return nil, err
 	}
 	defer f.Close()
-	info, err := f.Stat() // not os.Stat: the file at path may be another one by now
+	info, err := f.Stat() // not os.Stat, because path may refer to a different file by now
 	if err != nil {
 		return nil, err
 	}
@@ -86,7 +88,7 @@ func readKeyFile(path string) ([]byte, error) {
 	mode, user := info.Mode().Perm(), os.Geteuid()
 	narrowed := mode&0o007 == 0 && mode != 0o400 && owns(info, user) && f.Chmod(0o400) == nil
 	if !narrowed && mode&^widestMode(info, user) != 0 {
-		return nil, fmt.Errorf("key file %s has mode %04o, which is wider than 0400; run: chmod 0400 %s", path, mode, path)
+		return nil, fmt.Errorf("key file %s has mode %04o, which is more permissive than 0400; run: chmod 0400 %s", path, mode, path)
 	}
 	if err := checkOwner(info); err != nil {
 		return nil, fmt.Errorf("key file %s %w", path, err)
@@ -94,8 +96,9 @@ func readKeyFile(path string) ([]byte, error) {
 	return userfile.Read(f, "key file "+path, userfile.MaxSecret)
 }
 
-// makeKeyFile writes a new key to a temporary file and links it to path. So path is either missing or complete, and a file that another
-// process has created there meanwhile stays.
+// makeKeyFile writes a new key to a temporary file and hard-links it to path. This ensures that
+// path is either missing or complete, and that a file created concurrently by another process is
+// not overwritten.
 func makeKeyFile(path string) error {
 	key := make([]byte, keySize)
 	_, _ = rand.Read(key)

@@ -9,14 +9,15 @@ import (
 	"syscall"
 )
 
-// checkOwner refuses a key file of another user: the owner can read it, and can let others read it.
+// checkOwner rejects a key file owned by another non-root user, who could read it or let others
+// read it.
 func checkOwner(info fs.FileInfo) error {
 	st, ok := info.Sys().(*syscall.Stat_t)
 	if !ok {
 		return nil
 	}
 	if uid := os.Geteuid(); st.Uid != 0 && int(st.Uid) != uid {
-		return fmt.Errorf("belongs to user %d; it must belong to root or to user %d, who runs this", st.Uid, uid)
+		return fmt.Errorf("belongs to user %d; it must belong to root or to user %d, which this process runs as", st.Uid, uid)
 	}
 	return nil
 }
@@ -26,7 +27,7 @@ func owns(info fs.FileInfo, user int) bool {
 	return ok && int(st.Uid) == user
 }
 
-// widestMode returns the mode that a key file may have at most if user reads it.
+// widestMode returns the most permissive mode allowed for a key file that user reads.
 func widestMode(info fs.FileInfo, user int) fs.FileMode {
 	if user != 0 && owns(info, 0) {
 		return 0o440

@@ -18,37 +18,40 @@ import (
 const (
 	minPassphrase = 8
 
-	// RFC 9106's second recommended choice: 64 MiB, three passes, four lanes.
+	// These are the second recommended parameters of RFC 9106: 64 MiB, three passes and four lanes.
 	argonPasses = 3
 	argonMemory = 64 << 10 // KiB
 	argonLanes  = 4
 
-	// The highest costs that are accepted from a wrapped key: they are read before anything in it is authenticated.
+	// These limit the cost parameters accepted from a wrapped key, which are used before they can
+	// be authenticated.
 	argonMaxPasses = 16
 	argonMaxMemory = 1 << 20 // KiB
 	argonMaxLanes  = 16
 	argonHead      = 2 + 4 + 4 + 1
 )
 
-// passphraseKEK stretches a pass phrase with Argon2id. The costs are stored with each wrapped secret, so old slots still open after the
-// costs have been raised.
+// passphraseKEK derives a key from a passphrase with Argon2id. The cost parameters are stored with
+// each wrapped secret, so existing slots still work after the defaults are raised.
 type passphraseKEK struct {
-	forms  []Secret     // the pass phrase, followed by other forms that may have wrapped a key
-	opened atomic.Int32 // the form that last unwrapped a key
+	forms  []Secret     // the passphrase, followed by legacy encodings that may have wrapped a key
+	opened atomic.Int32 // index of the form that last unwrapped a key
 	passes uint32
 	memory uint32 // KiB
 	lanes  uint8
 }
 
-// PassphraseKEK is a KEK derived from the content of a file with a pass phrase of at least eight
-// bytes. The encoding of the file and the line ends at its end are not part of the pass phrase.
+// PassphraseKEK derives a KEK from the contents of a passphrase file. The passphrase must have at
+// least eight bytes. The file's text encoding and trailing line breaks are not part of the
+// passphrase.
 //
-// Earlier versions used the bytes of the file with their byte-order mark, CRs or UTF-16. Keys that
-// they wrapped open with the same file, and also after the mark was removed from it.
+// Earlier versions used the file's raw bytes, including any byte-order mark, CRs or UTF-16
+// encoding. Keys that they wrapped can still be unwrapped with the same file, even after its
+// byte-order mark has been removed.
 func PassphraseKEK(file Secret) (KEK, error) {
 	trim := func(b []byte) []byte { return bytes.TrimRight(b, "\r\n") }
 	stored, clean := trim(file.Reveal()), trim(userfile.TextOrBinary(file.Reveal()))
-	var wide []byte // as PowerShell's > writes it
+	var wide []byte // the encoding that PowerShell's > operator writes
 	for _, c := range utf16.Encode([]rune("\ufeff" + string(clean) + "\r\n")) {
 		wide = binary.LittleEndian.AppendUint16(wide, c)
 	}
@@ -65,17 +68,19 @@ func PassphraseKEK(file Secret) (KEK, error) {
 }
 
 func shortPassphrase(n int) error {
-	return fmt.Errorf("the pass phrase has %d bytes; it needs at least %d, and should be several random words", n, minPassphrase)
+	return fmt.Errorf("the passphrase has %d bytes; it needs at least %d, and should be several random words", n, minPassphrase)
 }
 
-// ID is the same for every pass phrase: anything derived from it would help to guess it.
+// ID returns the same value for every passphrase, because any derived value would help an attacker
+// guess the passphrase.
 func (k *passphraseKEK) ID() string { return "passphrase" }
 
-// String says what kind of key it is.
-func (k *passphraseKEK) String() string { return "pass phrase (key passphrase)" }
+// String describes the kind of key.
+func (k *passphraseKEK) String() string { return "passphrase (key passphrase)" }
 
-// Wrap seals plaintext under a key stretched with a fresh salt. It keeps the form that has opened
-// the data, so that the earlier version can still open it after a rollback.
+// Wrap encrypts plaintext with a key derived from the passphrase and a fresh salt. It uses the form
+// of the passphrase that last unwrapped a key, so that an earlier version can still unwrap the
+// result after a downgrade.
 func (k *passphraseKEK) Wrap(ctx context.Context, plaintext, aad []byte) ([]byte, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -93,7 +98,7 @@ func (k *passphraseKEK) Wrap(ctx context.Context, plaintext, aad []byte) ([]byte
 	return wrapWith(prk, head, salt, plaintext, aad)
 }
 
-// Unwrap undoes Wrap with the costs that are stored in wrapped.
+// Unwrap reverses Wrap, using the cost parameters stored in wrapped.
 func (k *passphraseKEK) Unwrap(ctx context.Context, wrapped, aad []byte) ([]byte, error) {
 	if err := ctx.Err(); err != nil {
 		return nil, err
@@ -102,11 +107,11 @@ func (k *passphraseKEK) Unwrap(ctx context.Context, wrapped, aad []byte) ([]byte
 		return nil, err
 	}
 	if len(wrapped) < argonHead+saltSize {
-		return nil, fmt.Errorf("%w: the wrapped key is cut short", ErrCorrupt)
+		return nil, fmt.Errorf("%w: the wrapped key is truncated", ErrCorrupt)
 	}
 	passes, memory, lanes := binary.BigEndian.Uint32(wrapped[2:]), binary.BigEndian.Uint32(wrapped[6:]), wrapped[10]
 	if passes < 1 || passes > argonMaxPasses || lanes < 1 || lanes > argonMaxLanes || memory < 8*uint32(lanes) || memory > argonMaxMemory {
-		return nil, fmt.Errorf("%w: Argon2id with %d passes, %d KiB and %d lanes", ErrCorrupt, passes, memory, lanes)
+		return nil, fmt.Errorf("%w: invalid Argon2id parameters: %d passes, %d KiB and %d lanes", ErrCorrupt, passes, memory, lanes)
 	}
 	for i, form := range k.forms {
 		prk := argon2.IDKey(form.Reveal(), wrapped[argonHead:argonHead+saltSize], passes, memory, lanes, keySize)

@@ -16,10 +16,10 @@ import (
 )
 
 const (
-	recoveryBytes    = 20 // 160 bits: 32 letters
-	recoveryCheck    = 4  // letters
+	recoveryBytes    = 20 // 160 bits, or 32 characters
+	recoveryCheck    = 4  // checksum characters
 	recoveryGroup    = 4
-	recoveryKind     = "recovery"                         // begins the id of every recovery slot
+	recoveryKind     = "recovery"                         // prefix of the KEK ID of every recovery slot
 	recoveryAlphabet = "0123456789ABCDEFGHJKMNPQRSTVWXYZ" // Crockford's alphabet: no I, L, O, U
 )
 
@@ -32,8 +32,9 @@ func recoverySum(raw []byte) string {
 	return recoveryEncoding().EncodeToString(sum[:])[:recoveryCheck]
 }
 
-// NewRecoveryCode returns a random code to write on paper: nine groups of four letters, the last of which is a checksum. kek is the
-// KEK that belongs to the code: pass it to CreateKeyring or AddSlot, show the code once, and keep neither.
+// NewRecoveryCode returns a random recovery code that is meant to be written down, and the KEK
+// derived from it. The code has nine groups of four characters, and the last group is a checksum.
+// Pass kek to CreateKeyring or AddSlot, show the code once, and store neither.
 func NewRecoveryCode() (code Secret, kek KEK, err error) {
 	raw := make([]byte, recoveryBytes)
 	_, _ = rand.Read(raw)
@@ -50,17 +51,18 @@ func NewRecoveryCode() (code Secret, kek KEK, err error) {
 	return code, kek, err
 }
 
-// Recovery reports whether a recovery code opens the keyring by this slot.
+// Recovery reports whether s is the slot of a recovery code.
 func (s Slot) Recovery() bool { return strings.HasPrefix(s.KEKID, recoveryKind+":") }
 
-// RecoveryKEK reads a code as a person types it: in lower or upper case, with O for 0 and I or L for 1, in any groups.
+// RecoveryKEK derives the KEK from a recovery code as typed by a user. It ignores case and
+// grouping, and accepts O for 0 and I or L for 1.
 func RecoveryKEK(code Secret) (KEK, error) {
 	var letters []byte
 	for _, c := range strings.ToUpper(string(userfile.TextOrBinary(code.Reveal()))) {
 		switch c {
-		case '-', ' ', '\t', '\r', '\n', '\u00a0', '\u2010', '\u2011', '\u2013', '\u2014': // editors put their own hyphens and spaces
+		case '-', ' ', '\t', '\r', '\n', '\u00a0', '\u2010', '\u2011', '\u2013', '\u2014': // editors substitute typographic hyphens and spaces
 			continue
-		case '\ufeff', 0, utf8.RuneError: // what is left of UTF-16 after $(cat FILE)
+		case '\ufeff', 0, utf8.RuneError: // remnants of UTF-16 after $(cat FILE)
 			continue
 		case 'O':
 			c = '0'
@@ -68,20 +70,20 @@ func RecoveryKEK(code Secret) (KEK, error) {
 			c = '1'
 		}
 		if c > 127 || !strings.ContainsRune(recoveryAlphabet, c) {
-			return nil, errors.New("recovery code: it has a character that never occurs in a code")
+			return nil, errors.New("the recovery code contains an invalid character")
 		}
 		letters = append(letters, byte(c))
 	}
 	const want = recoveryBytes*8/5 + recoveryCheck
 	if len(letters) != want {
-		return nil, fmt.Errorf("recovery code: it has %d letters, but a code has %d", len(letters), want)
+		return nil, fmt.Errorf("the recovery code has %d characters, but must have %d", len(letters), want)
 	}
 	raw, err := recoveryEncoding().DecodeString(string(letters[:want-recoveryCheck]))
 	if err != nil {
-		return nil, errors.New("recovery code: it cannot be read")
+		return nil, errors.New("the recovery code is malformed")
 	}
 	if subtle.ConstantTimeCompare([]byte(recoverySum(raw)), letters[want-recoveryCheck:]) != 1 {
-		return nil, errors.New("recovery code: the checksum is wrong; a letter is mistyped")
+		return nil, errors.New("the recovery code's checksum is wrong: a character is mistyped")
 	}
 	key, err := hkdf.Key(sha512.New, raw, nil, "holdfast.dev/recovery-code@v1", keySize)
 	if err != nil {

@@ -28,8 +28,9 @@ const (
 	lockName    = "LOCK"
 )
 
-// Keyring is the open KEYRING of one data directory: the root keys, and what is derived from them. It is safe for concurrent use. The
-// caller holds the directory's LOCK, so that no other process changes the KEYRING (AddSlot) at the same time.
+// Keyring is the unlocked KEYRING of a data directory. It holds the root keys and the keys derived
+// from them, and is safe for concurrent use. The caller must hold the directory's LOCK, so that no
+// other process modifies the KEYRING concurrently.
 type Keyring struct {
 	fs   vfs.FS
 	dir  string
@@ -39,35 +40,36 @@ type Keyring struct {
 
 	mu      sync.RWMutex
 	file    *ringFile              // immutable; replaced as a whole
-	ringKey Secret                 // the slots wrap it, and it wraps the root keys
+	ringKey Secret                 // wrapped by each slot; wraps the root keys
 	gens    map[uint32]*generation // by number; entries are immutable
-	writing map[string]int         // places that are open for writing: Scrub skips them
+	writing map[string]int         // files that are open for writing, which Scrub skips
 
 	scratch scratchPool
 }
 
-// generation holds what is derived from one root key.
+// generation holds the keys derived from one root key.
 type generation struct {
 	classes [classEnd]Secret
 	box     *Box
 	print   string
 }
 
-// Slot describes one of the keys that open the keyring.
+// Slot describes one of the KEKs that unlock the keyring.
 type Slot struct {
 	ID    uint32
 	KEKID string // KEK.ID
 }
 
-// CreateKeyring creates a new store in dir: a KEYRING that each of keks opens. It refuses a directory that is not empty, except for a
-// LOCK, a lost+found and the files of an earlier CreateKeyring that crashed. It tests each KEK before it writes anything. The KEYRING
-// gets its name only after it has been read back and opened with each of them.
+// CreateKeyring initializes a store in dir by creating a KEYRING that any of keks can unlock. The
+// directory must be empty except for LOCK, lost+found and files left by an interrupted
+// CreateKeyring. Each KEK is tested before anything is written. The KEYRING is renamed into place
+// only after it has been read back, and is then unlocked with each KEK as a check.
 func CreateKeyring(fs vfs.FS, dir string, keks ...KEK) (*Keyring, error) {
 	if len(keks) == 0 {
-		return nil, errors.New("a keyring needs at least one key to open it")
+		return nil, errors.New("a keyring requires at least one key encryption key (KEK)")
 	}
 	if len(keks) > maxSlots {
-		return nil, fmt.Errorf("a keyring has at most %d slots", maxSlots)
+		return nil, fmt.Errorf("a keyring can have at most %d slots", maxSlots)
 	}
 	k := newKeyring(fs, dir)
 	for _, kek := range keks {
@@ -105,12 +107,13 @@ func CreateKeyring(fs vfs.FS, dir string, keks ...KEK) (*Keyring, error) {
 	return k, nil
 }
 
-// OpenKeyring opens the KEYRING in dir with the first of keks that fits one of its slots. It never creates anything.
+// OpenKeyring unlocks the KEYRING in dir with the first of keks that matches one of its slots. It
+// never creates any files.
 func OpenKeyring(fs vfs.FS, dir string, keks ...KEK) (*Keyring, error) {
 	k := newKeyring(fs, dir)
 	raw, err := readWhole(fs, k.path, maxKeyringSize)
 	if errors.Is(err, os.ErrNotExist) {
-		return nil, hinted(ErrNoKeyring, "if this directory held data, restore its KEYRING from a copy; without it nothing can be read", "open %s", k.path)
+		return nil, hinted(ErrNoKeyring, "if this directory held data, restore its KEYRING from a copy; the data cannot be decrypted without it", "open %s", k.path)
 	}
 	if err != nil {
 		return nil, fmt.Errorf("open %s: %w", k.path, err)
@@ -145,26 +148,26 @@ func (k *Keyring) checkKEK(kek KEK) error {
 		return err
 	}
 	if !printable(kek.ID()) || len(kek.ID()) > maxKEKID {
-		return fmt.Errorf("%s: its id is not printable or longer than %d bytes", describe(kek), maxKEKID)
+		return fmt.Errorf("%s: the key ID is not printable or is longer than %d bytes", describe(kek), maxKEKID)
 	}
 	probe := make([]byte, keySize)
 	_, _ = rand.Read(probe)
 	aad := []byte("holdfast kek probe")
 	wrapped, err := kek.Wrap(context.Background(), probe, aad)
 	if err != nil {
-		return fmt.Errorf("%s cannot wrap: %w", describe(kek), err)
+		return fmt.Errorf("%s cannot wrap keys: %w", describe(kek), err)
 	}
 	back, err := kek.Unwrap(context.Background(), wrapped, aad)
 	if err != nil {
-		return fmt.Errorf("%s cannot unwrap what it has wrapped: %w", describe(kek), err)
+		return fmt.Errorf("%s cannot unwrap a key that it wrapped: %w", describe(kek), err)
 	}
 	if !bytes.Equal(probe, back) || bytes.Contains(wrapped, probe) || len(wrapped) > maxWrapped {
-		return fmt.Errorf("%s does not wrap keys", describe(kek))
+		return fmt.Errorf("%s does not wrap keys correctly", describe(kek))
 	}
 	return nil
 }
 
-// checkPlace refuses a key file inside the directory that it protects, unless KeepInside allows it.
+// checkPlace rejects a key file inside the directory that it protects, unless KeepInside allows it.
 func (k *Keyring) checkPlace(kek KEK) error {
 	f, ok := kek.(*fileKEK)
 	if !ok || f.inside {
@@ -182,7 +185,7 @@ func (k *Keyring) checkPlace(kek KEK) error {
 		key = resolved
 	}
 	if rel, err := filepath.Rel(dir, key); err == nil && rel != ".." && !strings.HasPrefix(rel, ".."+string(filepath.Separator)) {
-		return fmt.Errorf("key file %s is inside the data directory %s, which it protects: whoever copies the directory has the key; move it elsewhere", f.path, k.dir)
+		return fmt.Errorf("key file %s is inside the data directory %s, so any copy of the directory includes its key; move the file elsewhere", f.path, k.dir)
 	}
 	return nil
 }
@@ -199,7 +202,7 @@ func (k *Keyring) requireEmpty() error {
 		switch name {
 		case lockName, keyringTemp, "lost+found":
 		default:
-			return fmt.Errorf("%s is not empty (it holds %s): a new store starts in an empty directory, and data without its KEYRING cannot be read", k.dir, name)
+			return fmt.Errorf("%s is not empty (it contains %s): a new store requires an empty directory, and existing data cannot be read without its KEYRING", k.dir, name)
 		}
 	}
 	return nil
@@ -214,7 +217,7 @@ func slotAAD(f *ringFile, id uint32) []byte {
 func makeSlot(f *ringFile, id uint32, kek KEK, ringKey []byte) (ringSlot, error) {
 	wrapped, err := kek.Wrap(context.Background(), ringKey, slotAAD(f, id))
 	if err != nil {
-		return ringSlot{}, fmt.Errorf("%s cannot wrap: %w", describe(kek), err)
+		return ringSlot{}, fmt.Errorf("%s cannot wrap keys: %w", describe(kek), err)
 	}
 	return ringSlot{id: id, kekID: kek.ID(), wrapped: wrapped}, nil
 }
@@ -241,14 +244,15 @@ func expand(prk []byte, label string, n int) ([]byte, error) {
 	return hkdf.Expand(sha512.New, prk, "holdfast.dev/seal@v1\x00"+label, n)
 }
 
-// unlock tries each KEK on the slots that name it, and then on the others: the same key may come from another provider now.
+// unlock tries each KEK first on the slots with its ID and then on the other slots, because the
+// same key may now come from a different provider.
 func unlock(f *ringFile, keks []KEK) ([]byte, error) {
 	if len(keks) == 0 {
-		return nil, hinted(ErrWrongKEK, "give the key that was used when the store was created"+orRecovery(f), "no key was given; the keyring opens with %s", slotNames(f))
+		return nil, hinted(ErrWrongKEK, "provide the key that was used when the store was created"+orRecovery(f), "no key was given; the keyring opens with %s", slotNames(f))
 	}
 	var tried []string
 	var failed error
-	hint := "give the key that is named" + orRecovery(f)
+	hint := "provide one of the listed keys" + orRecovery(f)
 	for _, kek := range keks {
 		for _, named := range []bool{true, false} {
 			for _, s := range f.slots {
@@ -260,7 +264,7 @@ func unlock(f *ringFile, keks []KEK) ([]byte, error) {
 					return key, nil
 				}
 				if named {
-					hint = "the right key was named but does not open the KEYRING: either the pass phrase is wrong, or the KEYRING is damaged; then restore it from a copy"
+					hint = "the key matches a slot but does not unlock the KEYRING: check the passphrase, or restore the KEYRING from a copy if it is corrupt"
 				}
 				if err != nil && !errors.Is(err, ErrWrongKEK) && failed == nil {
 					failed = fmt.Errorf("slot %d (%s) with %s: %w", s.id, s.kekID, describe(kek), err)
@@ -275,7 +279,7 @@ func unlock(f *ringFile, keks []KEK) ([]byte, error) {
 	return nil, hinted(ErrWrongKEK, hint, "tried %s; the keyring opens with %s", strings.Join(tried, ", "), slotNames(f))
 }
 
-// orRecovery returns further advice if the keyring has a slot for a recovery code.
+// orRecovery returns a hint suffix if the keyring has a slot for a recovery code.
 func orRecovery(f *ringFile) string {
 	if !slices.ContainsFunc(f.slots, func(s ringSlot) bool { return strings.HasPrefix(s.kekID, recoveryKind+":") }) {
 		return ""
@@ -301,14 +305,14 @@ func (k *Keyring) mac(body []byte) ([]byte, error) {
 	return m.Sum(nil), nil
 }
 
-// adopt checks f's MAC, unwraps its root keys and makes it the ring in use.
+// adopt verifies f's MAC, unwraps its root keys, and makes it the current keyring.
 func (k *Keyring) adopt(f *ringFile, body, mac []byte) error {
 	want, err := k.mac(body)
 	if err != nil {
 		return err
 	}
 	if !hmac.Equal(mac, want) {
-		return fmt.Errorf("%w: the keyring's own checksum does not match its key", ErrTampered)
+		return fmt.Errorf("%w: the keyring's MAC does not match its key", ErrTampered)
 	}
 	genKey, err := expand(k.ringKey.Reveal(), "generation", keySize)
 	if err != nil {
@@ -322,7 +326,7 @@ func (k *Keyring) adopt(f *ringFile, body, mac []byte) error {
 	for _, g := range f.gens {
 		root, err := aead.Open(nil, nil, g.wrapped, genAAD(f, g.number))
 		if err != nil {
-			return fmt.Errorf("%w: root key generation %d", ErrTampered, g.number)
+			return fmt.Errorf("%w: cannot unwrap root key generation %d", ErrTampered, g.number)
 		}
 		if gens[g.number], err = deriveGeneration(root); err != nil {
 			return err
@@ -359,9 +363,12 @@ func deriveGeneration(root []byte) (*generation, error) {
 	return g, nil
 }
 
-// store writes f to disk as the KEYRING and then uses it: temporary file, fsync, read back, rename, fsync of the directory, read back
-// and open with each of keks. After an error the old ring stays in use, and either the old one or f is on disk. The keys that opened the
-// old one open both, except that of a removed slot.
+// store writes f to disk as the KEYRING and makes it current. It writes and syncs a temporary file,
+// reads it back, renames it, and syncs the directory. It then reads the KEYRING again and unlocks
+// it with each of keks.
+//
+// On error, the previous keyring stays in use, and the disk holds either the previous keyring or f.
+// Every KEK that unlocked the previous keyring unlocks both, unless its slot was removed.
 func (k *Keyring) store(f *ringFile, keks ...KEK) error {
 	body := f.encode()
 	mac, err := k.mac(body)
@@ -370,14 +377,14 @@ func (k *Keyring) store(f *ringFile, keks ...KEK) error {
 	}
 	raw := append(body, mac...)
 	if _, _, _, err := parseRing(raw); err != nil {
-		return fmt.Errorf("refusing to write a keyring that would not open: %w", err)
+		return fmt.Errorf("refusing to write an invalid keyring: %w", err)
 	}
 	tmp := k.fs.PathJoin(k.dir, keyringTemp)
 	if err := writeWhole(k.fs, tmp, bytes.Clone(raw)); err != nil {
 		return fmt.Errorf("write %s: %w", tmp, err)
 	}
 	if back, err := readWhole(k.fs, tmp, maxKeyringSize); err != nil || !bytes.Equal(back, raw) {
-		return fmt.Errorf("write %s: it does not read back as it was written: %w", tmp, errors.Join(err, ErrCorrupt))
+		return fmt.Errorf("write %s: the data read back differs from the data written: %w", tmp, errors.Join(err, ErrCorrupt))
 	}
 	if err := k.fs.Rename(tmp, k.path); err != nil {
 		return err
@@ -391,15 +398,15 @@ func (k *Keyring) store(f *ringFile, keks ...KEK) error {
 	}
 	f, body, mac, err = parseRing(back)
 	if err != nil {
-		return fmt.Errorf("%s was written but does not read back: %w", k.path, err)
+		return fmt.Errorf("%s was written but cannot be read back: %w", k.path, err)
 	}
 	for _, kek := range keks {
 		key, err := unlock(f, []KEK{kek})
 		if err != nil {
-			return fmt.Errorf("%s was written but does not open: %w", k.path, err)
+			return fmt.Errorf("%s was written but cannot be unlocked: %w", k.path, err)
 		}
 		if !hmac.Equal(key, k.ringKey.Reveal()) {
-			return fmt.Errorf("%s was written but opens to another key: %w", k.path, ErrCorrupt)
+			return fmt.Errorf("%s was written but contains a different key: %w", k.path, ErrCorrupt)
 		}
 	}
 	return k.adopt(f, body, mac)

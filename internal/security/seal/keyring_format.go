@@ -6,7 +6,7 @@ import (
 	"fmt"
 )
 
-// The KEYRING file: see docs/formats/keyring.md. All numbers are big endian.
+// The KEYRING file format is specified in docs/formats/keyring.md. All integers are big-endian.
 const (
 	magicKeyring   = "\x89HFK\r\n\x1a\n"
 	keyringVersion = 1
@@ -33,17 +33,17 @@ type ringSlot struct {
 type ringGen struct {
 	number  uint32
 	state   uint8
-	wrapped []byte // wrappedGenSize bytes, under the ring key
+	wrapped []byte // wrappedGenSize bytes, encrypted with the ring key
 }
 
-// ringFile is the content of a KEYRING file; nothing in it has been authenticated yet.
+// ringFile is the parsed content of a KEYRING file. Parsing does not authenticate it.
 type ringFile struct {
-	sequence    uint64 // one more with every rewrite
+	sequence    uint64 // incremented on every rewrite
 	store       [16]byte
 	incarnation uint32
 	active      uint32
-	slots       []ringSlot // ascending ids
-	gens        []ringGen  // ascending numbers
+	slots       []ringSlot // sorted by ID
+	gens        []ringGen  // sorted by number
 }
 
 // encode returns the file without its MAC.
@@ -72,19 +72,20 @@ func (f *ringFile) encode() []byte {
 	return b
 }
 
-// parseRing checks the format of a KEYRING file and splits off its MAC. There is only one valid encoding of each ring.
+// parseRing parses a KEYRING file and splits off its MAC. Each keyring has exactly one valid
+// encoding.
 func parseRing(b []byte) (f *ringFile, body, mac []byte, err error) {
 	bad := func(format string, args ...any) (*ringFile, []byte, []byte, error) {
 		return nil, nil, nil, fmt.Errorf("%w: %s", ErrCorrupt, fmt.Sprintf(format, args...))
 	}
 	if len(b) < keyringHead+ringMACSize || len(b) > maxKeyringSize {
-		return bad("a keyring of %d bytes", len(b))
+		return bad("the keyring has an invalid size of %d bytes", len(b))
 	}
 	if !bytes.Equal(b[:8], []byte(magicKeyring)) {
-		return bad("it does not start like a keyring")
+		return bad("the file does not start with the magic number of a keyring")
 	}
 	if v := binary.BigEndian.Uint16(b[8:]); v != keyringVersion {
-		return bad("keyring version %d; this version reads %d", v, keyringVersion)
+		return bad("unsupported keyring version %d; this release reads version %d", v, keyringVersion)
 	}
 	if v := binary.BigEndian.Uint16(b[10:]); v != 0 {
 		return bad("unknown flags %04x", v)
@@ -94,7 +95,7 @@ func parseRing(b []byte) (f *ringFile, body, mac []byte, err error) {
 	copy(f.store[:], b[20:36])
 	slots, gens := int(binary.BigEndian.Uint16(b[44:])), int(binary.BigEndian.Uint16(b[46:]))
 	if slots < 1 || slots > maxSlots || gens < 1 || gens > maxGenerations || f.sequence == 0 || f.incarnation == 0 {
-		return bad("%d slots, %d generations, sequence %d, incarnation %d", slots, gens, f.sequence, f.incarnation)
+		return bad("invalid keyring header: %d slots, %d generations, sequence %d, incarnation %d", slots, gens, f.sequence, f.incarnation)
 	}
 	r := ringReader{rest: body[keyringHead:]}
 	for range slots {
@@ -115,7 +116,7 @@ func parseRing(b []byte) (f *ringFile, body, mac []byte, err error) {
 		f.gens = append(f.gens, g)
 	}
 	if r.short || len(r.rest) != 0 || !active {
-		return bad("the keyring's parts do not add up to its size")
+		return bad("the keyring's contents do not match its header or size")
 	}
 	return f, body, mac, nil
 }
@@ -130,7 +131,8 @@ func printable(s string) bool {
 	return s != ""
 }
 
-// ringReader reads from the front of bytes. After the end it returns only zeros.
+// ringReader consumes values from a byte slice. Reading past the end sets short and returns zero
+// values.
 type ringReader struct {
 	rest  []byte
 	short bool

@@ -11,7 +11,7 @@ import (
 	"slices"
 )
 
-// Generation returns the number of the root key that seals new files.
+// Generation returns the number of the root key that encrypts new files.
 func (k *Keyring) Generation() uint32 {
 	k.mu.RLock()
 	defer k.mu.RUnlock()
@@ -25,7 +25,7 @@ func (k *Keyring) Fingerprint() string {
 	return k.gens[k.file.active].print
 }
 
-// Slots lists the keys that open the keyring.
+// Slots returns the slots of the KEKs that unlock the keyring.
 func (k *Keyring) Slots() []Slot {
 	k.mu.RLock()
 	defer k.mu.RUnlock()
@@ -36,7 +36,8 @@ func (k *Keyring) Slots() []Slot {
 	return slots
 }
 
-// AddSlot adds a slot, so that kek opens the keyring too. The slot is durable when AddSlot returns.
+// AddSlot adds a slot so that kek also unlocks the keyring. The slot is durable when AddSlot
+// returns.
 func (k *Keyring) AddSlot(kek KEK) (Slot, error) {
 	k.change.Lock()
 	defer k.change.Unlock()
@@ -49,7 +50,7 @@ func (k *Keyring) AddSlot(kek KEK) (Slot, error) {
 	}
 	last := f.slots[len(f.slots)-1].id
 	if last == math.MaxUint32 {
-		return Slot{}, errors.New("the keyring has no slot number left")
+		return Slot{}, errors.New("the keyring has run out of slot numbers")
 	}
 	s, err := makeSlot(f, last+1, kek, k.ringKey.Reveal())
 	if err != nil {
@@ -62,7 +63,7 @@ func (k *Keyring) AddSlot(kek KEK) (Slot, error) {
 	return Slot{ID: s.id, KEKID: s.kekID}, nil
 }
 
-// successor returns a copy of the ring in use with the next sequence number.
+// successor returns a copy of the current keyring file with the next sequence number.
 func (k *Keyring) successor() *ringFile {
 	k.mu.RLock()
 	defer k.mu.RUnlock()
@@ -73,11 +74,11 @@ func (k *Keyring) successor() *ringFile {
 	return &f
 }
 
-// place returns the place to which the key of the file at path is bound.
+// place returns path relative to the keyring's directory, which is what the file's key is bound to.
 func (k *Keyring) place(path string) (string, error) {
 	place, ok := placeBelow(k.dir, path)
 	if !ok {
-		return "", fmt.Errorf("%s is not below %s: files are sealed for their place in the data directory", path, filepath.ToSlash(k.dir))
+		return "", fmt.Errorf("%s is outside %s: encrypted files are bound to their path in the data directory", path, filepath.ToSlash(k.dir))
 	}
 	return place, nil
 }
@@ -94,22 +95,23 @@ func (k *Keyring) newHeader(format uint8, c class, number uint64) header {
 	return h
 }
 
-// sequence returns how often the KEYRING was rewritten. Every file stores it, so that the return of an older KEYRING is noticed.
+// sequence returns the KEYRING's sequence number, which increases with every rewrite. Every file
+// records it, so that a rollback to an older KEYRING is detected.
 func (k *Keyring) sequence() uint64 {
 	k.mu.RLock()
 	defer k.mu.RUnlock()
 	return k.file.sequence
 }
 
-// classKey returns the key from which files with h's class and generation derive theirs.
+// classKey returns the key from which the file keys for h's class and generation are derived.
 func (k *Keyring) classKey(path string, h header) ([]byte, error) {
 	k.mu.RLock()
 	defer k.mu.RUnlock()
 	if h.store != k.file.store {
-		return nil, damaged(ErrTampered, path, 16, "it belongs to another store")
+		return nil, damaged(ErrTampered, path, 16, "the file belongs to another store")
 	}
 	if h.incarnation != k.file.incarnation {
-		return nil, damaged(ErrTampered, path, 32, "it belongs to incarnation %d of this store, which is in incarnation %d", h.incarnation, k.file.incarnation)
+		return nil, damaged(ErrTampered, path, 32, "the file belongs to incarnation %d of this store, but the current incarnation is %d", h.incarnation, k.file.incarnation)
 	}
 	g := k.gens[h.generation]
 	if g == nil {
@@ -117,20 +119,22 @@ func (k *Keyring) classKey(path string, h header) ([]byte, error) {
 		if h.generation > k.file.active {
 			kind = ErrRolledBack
 		}
-		return nil, damaged(kind, path, 12, "its root key generation %d is not in the keyring, whose newest is %d", h.generation, k.file.active)
+		return nil, damaged(kind, path, 12, "the file's root key generation %d is not in the keyring, whose newest generation is %d", h.generation, k.file.active)
 	}
 	return g.classes[h.class].Reveal(), nil
 }
 
-// checkSequence compares the keyring with the authenticated sequence number in a file.
+// checkSequence returns an error if a file's authenticated sequence number is newer than the
+// keyring's.
 func (k *Keyring) checkSequence(path string, sequence uint64) error {
 	if own := k.sequence(); sequence > own {
-		return damaged(ErrRolledBack, path, 36, "it was written under keyring number %d, but this is number %d: restore the newest KEYRING", sequence, own)
+		return damaged(ErrRolledBack, path, 36, "the file was written with keyring sequence %d, but the keyring has sequence %d: restore the newest KEYRING", sequence, own)
 	}
 	return nil
 }
 
-// fileKeys derives one file's key material: label keeps the formats apart, extra is the length besides key and commitment.
+// fileKeys derives the key material for one file. label separates the formats, and extra is the
+// number of bytes to derive in addition to the key and commitment.
 func fileKeys(inputKey []byte, label string, salt, context []byte, extra int) (key, middle, commitment []byte, err error) {
 	info := make([]byte, 0, len(label)+1+len(salt)+len(context))
 	info = append(append(info, label...), 0)

@@ -9,8 +9,9 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Pebble keeps small facts, such as the name of the current MANIFEST, in the names of empty files marker.NAME.COUNTER.VALUE. The
-// sealed form of such a file is a format 1 object without content, bound to that name.
+// Pebble stores small values, such as the name of the current MANIFEST, in the names of empty files
+// called marker.NAME.COUNTER.VALUE. A sealed marker is an empty format 1 object that is bound to
+// that name.
 const (
 	markerSize     = preambleSize + tagSize
 	manifestMarker = "manifest"
@@ -19,7 +20,7 @@ const (
 // checkMarkers returns names without the markers that a crash left unfinished.
 func (s *FS) checkMarkers(dir string, names []string) ([]string, error) {
 	kept := names[:0:0]
-	tables, have := "", map[string]bool{manifestMarker: false} // by NAME: whether one of its markers is whole
+	tables, have := "", map[string]bool{manifestMarker: false} // whether a complete marker exists, by NAME
 	for _, name := range names {
 		if k, c := classify(name); k != kindMarker {
 			if k == kindObject && c == classTable {
@@ -43,20 +44,22 @@ func (s *FS) checkMarkers(dir string, names []string) ([]string, error) {
 	if tables == "" || s.made[s.inner.PathDir(s.inner.PathJoin(dir, tables))] {
 		return kept, nil
 	}
-	// Pebble makes its markers durable before its first table, and removes one only when the next is durable.
-	if !have[manifestMarker] { // pebble would create a new, empty database
-		return nil, damaged(ErrTampered, dir, 0, "it holds the table %s, but the marker that names the MANIFEST is missing", tables)
+	// Pebble makes its markers durable before its first table, and removes a marker only after its
+	// successor is durable.
+	if !have[manifestMarker] { // Pebble would create a new, empty database
+		return nil, damaged(ErrTampered, dir, 0, "the directory contains the table %s, but the marker that names the MANIFEST is missing", tables)
 	}
 	for of, whole := range have {
 		if !whole {
-			return nil, damaged(ErrTampered, dir, 0, "it holds the table %s, but no marker.%s is whole", tables, of)
+			return nil, damaged(ErrTampered, dir, 0, "the directory contains the table %s, but no complete marker.%s", tables, of)
 		}
 	}
 	return kept, nil
 }
 
-// checkMarker reports whether the marker at path is complete. After a crash between its creation and its sync it may be empty, short,
-// or zero at its end; pebble still has the previous marker then.
+// checkMarker reports whether the marker at path is complete. After a crash between its creation
+// and its sync, a marker may be empty, be truncated, or end in zeros. In that case Pebble still has
+// the previous marker.
 func (s *FS) checkMarker(path string) (whole bool, err error) {
 	sf, err := s.resolve("read", path)
 	if err != nil {
@@ -77,7 +80,7 @@ func (s *FS) checkMarker(path string) (whole bool, err error) {
 	r, err := openObject(s.ring, f, sf.path, sf.place, sf.class)
 	if err == nil {
 		if r.size != 0 {
-			return false, damaged(ErrTampered, path, preambleSize, "a marker has no content")
+			return false, damaged(ErrTampered, path, preambleSize, "the marker is not empty")
 		}
 		return true, nil
 	}
@@ -91,7 +94,8 @@ func (s *FS) checkMarker(path string) (whole bool, err error) {
 	return false, err
 }
 
-// tornTag reports whether tag is the beginning of a marker's right tag, with zeros behind. r is nil if the marker's key is not known.
+// tornTag reports whether tag is a prefix of the marker's correct tag followed by zeros. r is nil
+// if the marker's key is unknown.
 func tornTag(r *chunkReader, tag [tagSize]byte) bool {
 	written := bytes.TrimRight(tag[:], "\x00")
 	if len(written) == 0 || r == nil {

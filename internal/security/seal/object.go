@@ -12,7 +12,8 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// Format 1: header, then Cobblestone-256 of c2sp.org/chunked-encryption with the header and the place as context.
+// A format 1 file consists of the header followed by a Cobblestone-256 message
+// (c2sp.org/chunked-encryption), which uses the header and the file's place as its context.
 const (
 	chunkSize   = 16 << 10
 	sealedChunk = chunkSize + tagSize
@@ -20,7 +21,7 @@ const (
 
 	cobblestoneLabel = "c2sp.org/chunked-encryption@v1+AEAD_AES_256_GCM"
 
-	// Chunks that are read or written in one call of the inner file.
+	// batchChunks is the number of chunks read or written per call to the inner file.
 	batchChunks = 4
 )
 
@@ -30,10 +31,10 @@ type chunkKey struct {
 	base [nonceSize]byte
 }
 
-// newChunkKey derives the key of a message and the commitment that its ciphertext carries.
+// newChunkKey derives the key for a message and the commitment that is stored with its ciphertext.
 func newChunkKey(inputKey, salt, context []byte) (*chunkKey, []byte, error) {
 	if len(inputKey) != keySize || len(salt) != saltSize {
-		return nil, nil, fmt.Errorf("a key of %d bytes with a salt of %d", len(inputKey), len(salt))
+		return nil, nil, fmt.Errorf("invalid key size %d or salt size %d", len(inputKey), len(salt))
 	}
 	key, base, commitment, err := fileKeys(inputKey, cobblestoneLabel, salt, context, nonceSize)
 	if err != nil {
@@ -58,7 +59,7 @@ func (k *chunkKey) nonce(n *[nonceSize]byte, i int64) {
 	}
 }
 
-// plainSize returns the length of the message whose chunks fill n bytes.
+// plainSize returns the plaintext length of a message whose chunks occupy n bytes.
 func plainSize(n int64) (int64, bool) {
 	if n < tagSize {
 		return 0, false
@@ -70,7 +71,7 @@ func plainSize(n int64) (int64, bool) {
 	return k*chunkSize + r - tagSize, true
 }
 
-// scratch holds the buffers that are needed to read chunks, besides the caller's.
+// scratch holds the temporary buffers used to read chunks.
 type scratch struct {
 	buf   [batchChunks * sealedChunk]byte
 	nonce [nonceSize]byte
@@ -88,22 +89,23 @@ func (p *scratchPool) get() *scratch {
 
 func (p *scratchPool) put(s *scratch) { p.pool.Put(s) }
 
-// chunkReader gives random access to a Cobblestone message. It is safe for concurrent use if src is.
+// chunkReader provides random access to a Cobblestone message. It is safe for concurrent use if src
+// is.
 type chunkReader struct {
 	src   io.ReaderAt
 	path  string // for errors
 	key   *chunkKey
-	start int64 // where chunk 0 begins in src
-	size  int64 // of the plaintext, authenticated
+	start int64 // offset of chunk 0 in src
+	size  int64 // authenticated plaintext size
 	pool  *scratchPool
 }
 
-// newChunkReader returns a reader of the message that fills src from start to physical. It opens the last chunk, which authenticates
-// the length of the message.
+// newChunkReader returns a reader for the message in src between the offsets start and physical. It
+// decrypts the last chunk, which authenticates the length of the message.
 func newChunkReader(src io.ReaderAt, path string, key *chunkKey, start, physical int64, pool *scratchPool) (*chunkReader, error) {
 	size, ok := plainSize(physical - start)
 	if !ok {
-		return nil, damaged(ErrCorrupt, path, physical, "it is truncated, or was never finished")
+		return nil, damaged(ErrCorrupt, path, physical, "the file is truncated, or was never finished")
 	}
 	r := &chunkReader{src: src, path: path, key: key, start: start, size: size, pool: pool}
 	s := pool.get()
@@ -117,7 +119,7 @@ func newChunkReader(src io.ReaderAt, path string, key *chunkKey, start, physical
 	return r, err
 }
 
-// fetch reads the sealed bytes from chunk i on.
+// fetch fills sealed with the ciphertext that starts at chunk i.
 func (r *chunkReader) fetch(sealed []byte, i int64) error {
 	off := r.start + i*sealedChunk
 	n, err := r.src.ReadAt(sealed, off)
@@ -125,17 +127,17 @@ func (r *chunkReader) fetch(sealed []byte, i int64) error {
 		return nil
 	}
 	if err == nil || errors.Is(err, io.EOF) || errors.Is(err, io.ErrUnexpectedEOF) {
-		return damaged(ErrCorrupt, r.path, off+int64(n), "it ends early")
+		return damaged(ErrCorrupt, r.path, off+int64(n), "unexpected end of file")
 	}
 	return fmt.Errorf("read %s: %w", r.path, err)
 }
 
-// open appends the plaintext of sealed, which is chunk i, to dst.
+// open decrypts sealed, which holds chunk i, and appends the plaintext to dst.
 func (r *chunkReader) open(s *scratch, dst, sealed []byte, i int64) ([]byte, error) {
 	r.key.nonce(&s.nonce, i)
 	plain, err := r.key.aead.Open(dst, s.nonce[:], sealed, nil)
 	if err != nil {
-		return nil, damaged(ErrTampered, r.path, r.start+i*sealedChunk, "chunk %d does not authenticate", i)
+		return nil, damaged(ErrTampered, r.path, r.start+i*sealedChunk, "chunk %d failed authentication", i)
 	}
 	return plain, nil
 }
@@ -189,7 +191,8 @@ func (r *chunkReader) ReadAt(p []byte, off int64) (int, error) {
 	return want, nil
 }
 
-// verify opens every chunk. It calls pace with the number of bytes that it reads next.
+// verify authenticates every chunk. Before each read, it calls pace with the number of bytes to be
+// read.
 func (r *chunkReader) verify(pace func(int) error) error {
 	s := r.pool.get()
 	defer r.pool.put(s)
@@ -208,7 +211,8 @@ func (r *chunkReader) verify(pace func(int) error) error {
 	return nil
 }
 
-// openPreamble reads and checks the preamble that every sealed file has. The caller derives the key material of the file's format.
+// openPreamble reads and checks the preamble common to all sealed files. The caller derives the
+// format-specific keys.
 func openPreamble(ring *Keyring, src io.ReaderAt, path string, format uint8) (h header, preamble, classKey []byte, err error) {
 	preamble = make([]byte, preambleSize)
 	n, err := src.ReadAt(preamble, 0)
@@ -216,13 +220,13 @@ func openPreamble(ring *Keyring, src io.ReaderAt, path string, format uint8) (h 
 		if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
 			return h, nil, nil, fmt.Errorf("read %s: %w", path, err)
 		}
-		return h, nil, nil, damaged(ErrCorrupt, path, int64(n), "it is truncated, or was never finished")
+		return h, nil, nil, damaged(ErrCorrupt, path, int64(n), "the file is truncated, or was never finished")
 	}
 	if h, err = parseHeader(path, preamble); err != nil {
 		return h, nil, nil, err
 	}
 	if h.format != format {
-		return h, nil, nil, damaged(ErrTampered, path, 8, "it has format %d where format %d belongs", h.format, format)
+		return h, nil, nil, damaged(ErrTampered, path, 8, "the file has format %d, but format %d is expected", h.format, format)
 	}
 	classKey, err = ring.classKey(path, h)
 	return h, preamble, classKey, err
@@ -230,12 +234,12 @@ func openPreamble(ring *Keyring, src io.ReaderAt, path string, format uint8) (h 
 
 func checkCommitment(path string, got, want []byte) error {
 	if subtle.ConstantTimeCompare(got, want) != 1 {
-		return damaged(ErrTampered, path, headerSize+saltSize, "it was sealed under another key or for another name, or its header was changed")
+		return damaged(ErrTampered, path, headerSize+saltSize, "the file was encrypted with a different key or for a different path, or its header was modified")
 	}
 	return nil
 }
 
-// openObject opens the format 1 file f, which is at path and was sealed for place and class c.
+// openObject opens the format 1 file f at path, which must have been sealed for place and class c.
 func openObject(ring *Keyring, f vfs.File, path, place string, c class) (*chunkReader, error) {
 	info, err := f.Stat()
 	if err != nil {
@@ -246,7 +250,7 @@ func openObject(ring *Keyring, f vfs.File, path, place string, c class) (*chunkR
 		return nil, err
 	}
 	if h.class != c {
-		return nil, damaged(ErrTampered, path, 9, "it has class %s where class %s belongs", h.class.label(), c.label())
+		return nil, damaged(ErrTampered, path, 9, "the file has class %s, but class %s is expected", h.class.label(), c.label())
 	}
 	salt := preamble[headerSize : headerSize+saltSize]
 	key, commitment, err := newChunkKey(classKey, salt, sealContext(preamble, place))
@@ -262,29 +266,30 @@ func openObject(ring *Keyring, f vfs.File, path, place string, c class) (*chunkR
 	return newChunkReader(f, path, key, preambleSize, info.Size(), &ring.scratch)
 }
 
-// sealContext binds a file's key to its header and place.
+// sealContext returns the context that binds a file's key to its header and place.
 func sealContext(preamble []byte, place string) []byte {
 	return append(append(make([]byte, 0, headerSize+len(place)), preamble[:headerSize]...), place...)
 }
 
-// objectWriter seals one write-once file. It belongs to one goroutine. Its key is used for this file only, so nonces can be counted from
-// zero. Once the file is sealed, nothing can be appended.
+// objectWriter encrypts one write-once file. Its key is unique to the file, so nonces can be a
+// counter that starts at zero. Nothing can be appended once the file is finalized. It is not safe
+// for concurrent use.
 type objectWriter struct {
 	file  vfs.File
 	path  string
 	key   *chunkKey
-	plain []byte // less than a chunk, not yet sealed
-	out   []byte // sealed, not yet written
-	index int64  // chunks sealed
-	size  int64  // of the plaintext
+	plain []byte // partial chunk, not yet encrypted
+	out   []byte // encrypted but not yet written
+	index int64  // number of chunks encrypted
+	size  int64  // plaintext size
 	nonce [nonceSize]byte
-	done  bool  // the last chunk is sealed
-	err   error // the first failure; final
+	done  bool  // the file has been finalized
+	err   error // the first error; sticky
 }
 
-var errSealed = errors.New("the file is sealed: it was synced or closed, and nothing can be appended")
+var errSealed = errors.New("cannot append to an encrypted file after it has been synced or closed")
 
-// newObjectWriter starts a format 1 file in f, an empty file.
+// newObjectWriter starts a format 1 file in f, which must be empty.
 func newObjectWriter(ring *Keyring, f vfs.File, path, place string, c class) (*objectWriter, error) {
 	preamble := ring.newHeader(formatObject, c, 0).encode()
 	salt := freshSalt()
@@ -345,7 +350,7 @@ func (w *objectWriter) sealChunk(plain []byte) {
 	w.index++
 }
 
-// flush writes sealed chunks to the inner file.
+// flush writes the encrypted chunks to the inner file.
 func (w *objectWriter) flush() error {
 	if w.err == nil && len(w.out) > 0 {
 		_, w.err = w.file.Write(w.out)
@@ -354,7 +359,7 @@ func (w *objectWriter) flush() error {
 	return w.err
 }
 
-// seal writes the last, short chunk.
+// seal completes the file by writing its last chunk, which is always shorter than chunkSize.
 func (w *objectWriter) seal() error {
 	if w.err != nil || w.done {
 		return w.err
@@ -366,7 +371,7 @@ func (w *objectWriter) seal() error {
 	return w.flush()
 }
 
-// sync seals the file and makes it durable. durable is Sync or SyncData of the inner file.
+// sync finalizes the file and makes it durable. durable is the inner file's Sync or SyncData.
 func (w *objectWriter) sync(durable func() error) error {
 	if err := w.seal(); err != nil {
 		return err
@@ -377,5 +382,5 @@ func (w *objectWriter) sync(durable func() error) error {
 	return w.err
 }
 
-// close seals and closes the file.
+// close finalizes and closes the file.
 func (w *objectWriter) close() error { return errors.Join(w.seal(), w.file.Close()) }

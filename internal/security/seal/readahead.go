@@ -10,15 +10,16 @@ const aheadBytes = batchChunks * chunkSize
 
 var aheadPool = sync.Pool{New: func() any { return new([aheadBytes]byte) }}
 
-// readAhead serves reads that follow each other from chunks that it has opened before. A table's blocks are smaller than a chunk and begin
-// anywhere in it, so a compaction would otherwise read and decrypt every chunk three times.
+// readAhead serves sequential reads from chunks that it has already decrypted. Table blocks are
+// smaller than a chunk and not aligned with chunks, so a compaction would otherwise read and
+// decrypt every chunk three times.
 type readAhead struct {
 	src *chunkReader
 
 	mu    sync.Mutex
 	buf   *[aheadBytes]byte
-	start int64  // where plain begins in the message
-	plain []byte // authenticated; in buf
+	start int64  // offset of plain in the message
+	plain []byte // authenticated plaintext; a slice of buf
 }
 
 // ReadAt reads authenticated plaintext. After an error other than io.EOF the content of p must not be used.
@@ -35,7 +36,7 @@ func (r *readAhead) ReadAt(p []byte, off int64) (int, error) {
 			return done, io.EOF
 		}
 		if (at < r.start || at >= r.start+int64(len(r.plain))) && !r.fill(at) {
-			n, err := r.src.ReadAt(p[done:], at) // the damage may lie behind what was asked for
+			n, err := r.src.ReadAt(p[done:], at) // the corruption may lie beyond the requested range
 			return done + n, err
 		}
 		done += copy(p[done:], r.plain[at-r.start:])
@@ -43,7 +44,8 @@ func (r *readAhead) ReadAt(p []byte, off int64) (int, error) {
 	return done, nil
 }
 
-// fill opens the chunks from the one that holds at, and reports whether all of them are sound.
+// fill decrypts a batch of chunks, starting with the chunk that contains offset at. It reports
+// whether all of them are valid.
 func (r *readAhead) fill(at int64) bool {
 	if r.buf == nil {
 		r.buf = aheadPool.Get().(*[aheadBytes]byte)
@@ -57,7 +59,7 @@ func (r *readAhead) fill(at int64) bool {
 	return true
 }
 
-// release gives the buffer back.
+// release returns the buffer to the pool.
 func (r *readAhead) release() {
 	r.mu.Lock()
 	defer r.mu.Unlock()

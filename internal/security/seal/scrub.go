@@ -15,21 +15,25 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// defaultScrubRate is the pace of Scrub when none is given, in bytes a second.
+// defaultScrubRate is the default read rate of Scrub, in bytes per second.
 const defaultScrubRate = 16 << 20
 
-// Finding is one file that does not verify.
+// Finding describes a file that failed verification.
 type Finding struct {
 	Path   string
-	Offset int64  // physical byte at which it was noticed; -1 if it concerns the whole file
+	Offset int64  // file offset of the problem, or -1 if it concerns the whole file
 	Kind   string // "tampered", "corrupt", "rolled back", "unsealed" or "unreadable"
 	Err    error
 }
 
-// Scrub verifies every sealed file below dir, which is the keyring's directory or below it: every chunk of every object, every frame of
-// every stream up to the end that the next segment names, and the KEYRING itself. It reads at most rate bytes a second (0 means 16 MiB)
-// and goes on after a finding. It skips files that are being written through this keyring, temporary files that a crash left, and the
-// torn tail of a stream. It returns an error if ctx ends or a directory cannot be listed; findings are no error.
+// Scrub verifies every sealed file under dir, which is the keyring's directory or a subdirectory of
+// it. It checks the KEYRING, every chunk of every object, and every frame of every stream up to the
+// end recorded in the next segment. It skips files that are being written through this keyring,
+// temporary files left by a crash, and the torn tail of a stream.
+//
+// Scrub reads at most rate bytes per second, or 16 MiB per second if rate is 0. It passes each
+// finding to report and continues. It returns an error only if ctx is done or a directory cannot be
+// listed.
 func Scrub(ctx context.Context, fs vfs.FS, ring *Keyring, dir string, rate int, report func(Finding)) error {
 	if rate <= 0 {
 		rate = defaultScrubRate
@@ -42,13 +46,13 @@ type scrubber struct {
 	ctx    context.Context
 	fs     vfs.FS
 	ring   *Keyring
-	rate   int // bytes a second
+	rate   int // bytes per second
 	report func(Finding)
 
-	owed time.Duration // sum of pauses that were too short to sleep
+	owed time.Duration // accumulated delay that is still too short to sleep for
 }
 
-// pace sleeps so that n more bytes keep to the rate.
+// pace sleeps as needed to stay within the rate limit when n more bytes are read.
 func (s *scrubber) pace(n int) error {
 	s.owed += time.Duration(float64(n) / float64(s.rate) * float64(time.Second))
 	if s.owed < 10*time.Millisecond {
@@ -68,7 +72,7 @@ func (s *scrubber) pace(n int) error {
 func (s *scrubber) dir(dir string) error {
 	names, err := s.fs.List(dir)
 	if errors.Is(err, os.ErrNotExist) {
-		return nil // removed meanwhile
+		return nil // removed concurrently
 	}
 	if err != nil {
 		return err
@@ -109,7 +113,8 @@ func (s *scrubber) dir(dir string) error {
 // extension returns what follows the last dot of a name.
 func extension(name string) string { return name[strings.LastIndexByte(name, '.')+1:] }
 
-// file verifies one file. If it is a segment, next is the path of the next one. Only the end of ctx is an error.
+// file verifies one file. If the file is a segment, next is the path of the following segment. It
+// returns an error only if ctx is done.
 func (s *scrubber) file(path, name, next string) error {
 	if name == lockName || strings.HasSuffix(name, tempSuffix) {
 		return nil
@@ -154,7 +159,7 @@ func (s *scrubber) keyring() error {
 		return fmt.Errorf("%s: %w", s.ring.path, ErrTampered)
 	}
 	if own := s.ring.sequence(); f.sequence < own {
-		return damaged(ErrRolledBack, s.ring.path, 12, "it is number %d, but number %d is in use", f.sequence, own)
+		return damaged(ErrRolledBack, s.ring.path, 12, "the keyring on disk has sequence %d, but sequence %d is in use", f.sequence, own)
 	}
 	return nil
 }
@@ -164,7 +169,7 @@ func (s *scrubber) sealed(path, name, place, next string) error {
 	if err != nil {
 		return err
 	}
-	defer f.Close() // opened for reading
+	defer f.Close() // read-only, so the error does not matter
 	head := make([]byte, headerSize)
 	n, err := f.ReadAt(head, 0)
 	if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
@@ -172,7 +177,7 @@ func (s *scrubber) sealed(path, name, place, next string) error {
 	}
 	if n < len(magicFile) || string(head[:len(magicFile)]) != magicFile {
 		if blank, err := blankFrom(f, 0); err != nil || blank {
-			return err // prepared for a stream, or left by a crash before anything was written
+			return err // preallocated for a stream, or left by a crash before the first write
 		}
 		if allZero(head[:n]) {
 			return damaged(ErrCorrupt, path, 0, "the header is missing")
@@ -184,7 +189,7 @@ func (s *scrubber) sealed(path, name, place, next string) error {
 		return err
 	}
 	if want, c := classify(name); want != kindUnknown && c != h.class {
-		return damaged(ErrTampered, path, 9, "it has class %s where class %s belongs", h.class.label(), c.label())
+		return damaged(ErrTampered, path, 9, "the file has class %s, but class %s is expected", h.class.label(), c.label())
 	}
 	if h.format == formatStream {
 		return s.stream(path, place, next, h.class)
@@ -204,7 +209,7 @@ func (s *scrubber) stream(path, place, next string, c class) error {
 	if err != nil {
 		return err
 	}
-	defer r.Close() // opened for reading
+	defer r.Close() // read-only, so the error does not matter
 	if c == classLog && next != "" {
 		s.attest(r, next)
 	}
@@ -222,22 +227,23 @@ func (s *scrubber) stream(path, place, next string, c class) error {
 	}
 }
 
-// attest gives r the end that the segment at next names. If next cannot be opened, the scrub finds that when it reads next.
+// attest sets the expected end of r from the segment at next. If next cannot be opened, the error
+// is reported when next itself is scrubbed.
 func (s *scrubber) attest(r *StreamReader, next string) {
 	n, err := OpenStream(s.fs, s.ring, next, true)
 	if err != nil {
 		return
 	}
-	defer n.Close() // opened for reading
+	defer n.Close() // read-only, so the error does not matter
 	said := n.Prev()
 	if n.segment != r.segment+1 || said.Segment != r.segment {
-		s.find(next, damaged(ErrTampered, next, preambleSize, "segment %d follows segment %d: a segment is missing or was exchanged", n.segment, r.segment))
+		s.find(next, damaged(ErrTampered, next, preambleSize, "segment %d follows segment %d: a segment is missing or was replaced", n.segment, r.segment))
 		return
 	}
 	r.end = &said
 }
 
-var errUnsealed = fault.New(fault.Corrupt, "the file is not sealed")
+var errUnsealed = fault.New(fault.Corrupt, "the file is not encrypted")
 
 func (s *scrubber) find(path string, err error) {
 	f := Finding{Path: path, Offset: -1, Kind: "unreadable", Err: err}

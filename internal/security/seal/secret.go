@@ -10,9 +10,10 @@ import (
 
 const redacted = "[secret]"
 
-// Secret holds bytes that must not be printed. Formatting, logging and marshalling all give a fixed word. The bytes are in a closure,
-// because fmt cannot call methods on an unexported field of another struct and prints its content instead, sometimes even behind a
-// pointer. The zero Secret is empty.
+// Secret holds bytes that must not be printed. Formatting, logging and marshaling all produce a
+// placeholder. The bytes are kept in a closure, because fmt cannot call methods on an unexported
+// struct field and would print the field's contents instead, sometimes even through a pointer. The
+// zero Secret is empty.
 type Secret struct{ bytes func() []byte }
 
 // NewSecret returns a Secret that holds a copy of b.
@@ -21,7 +22,8 @@ func NewSecret(b []byte) Secret {
 	return Secret{func() []byte { return held }}
 }
 
-// Reveal returns the bytes themselves, not a copy. The caller must not change or print them.
+// Reveal returns the underlying bytes without copying them. The caller must not modify or print
+// them.
 func (s Secret) Reveal() []byte {
 	if s.bytes == nil {
 		return nil
@@ -29,23 +31,23 @@ func (s Secret) Reveal() []byte {
 	return s.bytes()
 }
 
-// String returns a fixed word.
+// String returns a placeholder.
 func (s Secret) String() string { return redacted }
 
-// GoString returns a fixed word.
+// GoString returns a placeholder.
 func (s Secret) GoString() string { return redacted }
 
-// Format writes a fixed word whatever the verb is.
+// Format writes a placeholder for every verb.
 func (s Secret) Format(f fmt.State, _ rune) { _, _ = io.WriteString(f, redacted) }
 
-// LogValue returns a fixed word.
+// LogValue returns a placeholder.
 func (s Secret) LogValue() slog.Value { return slog.StringValue(redacted) }
 
-// MarshalText returns a fixed word, for JSON, YAML and every other text encoding.
+// MarshalText returns a placeholder, for JSON, YAML and all other text encodings.
 func (s Secret) MarshalText() ([]byte, error) { return []byte(redacted), nil }
 
-// MarshalJSON returns a fixed word.
+// MarshalJSON returns a placeholder.
 func (s Secret) MarshalJSON() ([]byte, error) { return []byte(`"` + redacted + `"`), nil }
 
-// GobEncode always fails: a binary encoding of a Secret would either leak or lose it.
-func (s Secret) GobEncode() ([]byte, error) { return nil, errors.New("a secret is not encoded") }
+// GobEncode always fails, because a binary encoding would either leak the secret or lose it.
+func (s Secret) GobEncode() ([]byte, error) { return nil, errors.New("a secret cannot be encoded") }

@@ -13,12 +13,13 @@ const (
 	maxSmallFile = 64 << 20
 )
 
-// WriteFile writes data to the sealed file at path, which is below the keyring's directory. It replaces the whole file or, after a
-// crash, nothing. The file is durable when WriteFile returns, and opens under its own path only. An older version of it that is put back
-// later still opens; where that matters, keep a counter in the file and in another place.
+// WriteFile atomically replaces the sealed file at path, which must be under the keyring's
+// directory. The file is durable when WriteFile returns, and can be decrypted only at that path. A
+// rollback to an older version of the file is not detected. If that matters, store a counter both
+// in the file and elsewhere.
 func WriteFile(fs vfs.FS, ring *Keyring, path string, data []byte) error {
 	if len(data) > maxSmallFile {
-		return fmt.Errorf("write %s: %d bytes are too many for a small file", path, len(data))
+		return fmt.Errorf("write %s: %d bytes exceed the size limit for small files", path, len(data))
 	}
 	place, err := ring.place(path)
 	if err != nil {
@@ -46,7 +47,7 @@ func WriteFile(fs vfs.FS, ring *Keyring, path string, data []byte) error {
 	return syncDir(fs, fs.PathDir(path))
 }
 
-// ReadFile returns what WriteFile wrote at path.
+// ReadFile reads and decrypts a file written by WriteFile.
 func ReadFile(fs vfs.FS, ring *Keyring, path string) (data []byte, err error) {
 	place, err := ring.place(path)
 	if err != nil {
@@ -66,7 +67,7 @@ func ReadFile(fs vfs.FS, ring *Keyring, path string) (data []byte, err error) {
 		return nil, err
 	}
 	if r.size > maxSmallFile {
-		return nil, damaged(ErrCorrupt, path, 0, "it is larger than a small file can be")
+		return nil, damaged(ErrCorrupt, path, 0, "the file exceeds the size limit for small files")
 	}
 	data = make([]byte, r.size)
 	if n, err := r.ReadAt(data, 0); err != nil && !(errors.Is(err, io.EOF) && n == len(data)) {

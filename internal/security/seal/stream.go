@@ -10,14 +10,18 @@ import (
 	"holdfast.dev/holdfast/internal/base/limits"
 )
 
-// Format 2: preamble, frame 0, frames. See docs/formats/sealed-stream.md.
+// A format 2 file consists of the preamble, frame 0 and the data frames. See
+// docs/formats/sealed-stream.md.
 //
 //	frame  = len u32 ‖ crc u32 ‖ synced u48 ‖ check u16 ‖ body ‖ mark
-//	body   = nonce ‖ ciphertext ‖ tag, len bytes
-//	mark   = 4 to 11 bytes 0x5a, up to a multiple of 8. They are not zero: a frame that has them was written completely
-//	crc    = crc32c seeded by the commitment, over len, synced, check, body
-//	check  = a hash seeded by the commitment, over offset, len, synced: it is checked before the body is read
-//	AAD    = number u64 ‖ offset u64 ‖ len u32 ‖ synced u64 ‖ tag of the frame before
+//	body   = nonce ‖ ciphertext ‖ tag, len bytes in total
+//	mark   = 4 to 11 bytes of 0x5a, padding the frame to a multiple of 8
+//	crc    = crc32c seeded by the commitment, over len, synced, check and body
+//	check  = a hash seeded by the commitment, over offset, len and synced
+//	AAD    = number u64 ‖ offset u64 ‖ len u32 ‖ synced u64 ‖ tag of the previous frame
+//
+// The mark is nonzero, so its presence shows that the frame was written completely. The check field
+// is verified before the body is read.
 const (
 	streamLabel = "holdfast.dev/sealed-stream@v1+AEAD_AES_256_GCM"
 
@@ -32,35 +36,36 @@ const (
 	frame0Fixed   = 1 + 8 + 8 + tagSize + 8 + 8 // version, previous segment, its end, its tag, keyring sequence, zeroed bytes
 
 	sectorSize = 512
-	// maxContext keeps preamble and frame 0 within one sector: a crash leaves both or neither.
+	// maxContext keeps the preamble and frame 0 within one sector, so that a crash leaves both or
+	// neither.
 	maxContext = 256
-	// windowSize is how much a stream is read at once.
+	// windowSize is the number of bytes read from a stream at once.
 	windowSize = 256 << 10
 )
 
-// PrevSegment describes the end of a segment. The first frame of the next segment holds it.
+// PrevSegment describes the end of a segment. It is stored in the first frame of the next segment.
 type PrevSegment struct {
 	Segment   uint64
-	EndOffset int64    // physical, where the next frame would have begun
-	LastTag   [16]byte // of the last frame
+	EndOffset int64    // file offset at which the next frame would have started
+	LastTag   [16]byte // tag of the last frame
 }
 
 // FrameRef is a reference to a frame. Reading the frame authenticates it.
 type FrameRef struct {
 	Number  uint64
-	Offset  int64    // physical
+	Offset  int64    // file offset
 	Length  uint32   // bytes of payload
-	PrevTag [16]byte // tag of the frame before
+	PrevTag [16]byte // tag of the previous frame
 }
 
-// streamKey opens the frames of one segment. It is safe for concurrent use.
+// streamKey encrypts and decrypts the frames of one segment. It is safe for concurrent use.
 type streamKey struct {
 	aead  cipher.AEAD
 	seed  uint32
 	table *crc32.Table
 }
 
-// newStreamKey derives the key of a segment and the commitment that its preamble carries.
+// newStreamKey derives the key for a segment and the commitment that is stored in its preamble.
 func newStreamKey(inputKey, salt, context []byte) (*streamKey, []byte, error) {
 	key, _, commitment, err := fileKeys(inputKey, streamLabel, salt, context, 0)
 	if err != nil {
@@ -86,7 +91,7 @@ func (a *frameAAD) set(number uint64, offset int64, length uint32, synced int64,
 // frameSize returns the physical size of a frame whose body has n bytes.
 func frameSize(n int64) int64 { return (frameHead + n + minMark + 7) &^ 7 }
 
-// wholeMark reports whether b is the mark after a body, or the part of it that a crash left.
+// wholeMark reports whether b is the mark that follows a body, possibly torn by a crash.
 func wholeMark(b []byte) bool {
 	for len(b) > 0 && b[0] == markByte {
 		b = b[1:]
@@ -94,7 +99,8 @@ func wholeMark(b []byte) bool {
 	return allZero(b)
 }
 
-// check is a small hash that makes a frame's length and synced offset trustworthy before its body is read.
+// check returns a short hash that validates a frame's length and synced offset before its body is
+// read.
 func (k *streamKey) check(offset int64, length uint32, synced int64) uint16 {
 	const odd = 0x9e3779b97f4a7c15
 	x := uint64(k.seed)
@@ -105,7 +111,7 @@ func (k *streamKey) check(offset int64, length uint32, synced int64) uint16 {
 	return uint16(x >> 48)
 }
 
-// sum is the checksum over a whole frame, head and body.
+// sum returns the checksum of a frame's head and body.
 func (k *streamKey) sum(frame []byte) uint32 {
 	c := crc32.Update(k.seed, k.table, frame[:4])
 	return crc32.Update(c, k.table, frame[8:])
@@ -118,7 +124,7 @@ func (k *streamKey) putHead(frame []byte, offset int64, length uint32, synced in
 	binary.BigEndian.PutUint32(frame[4:], k.sum(frame[:frameHead+int(length)]))
 }
 
-// head reads a frame's head. ok is true if length and synced are authentic for this offset.
+// head parses a frame's head. ok is true if length and synced are valid for this offset.
 func (k *streamKey) head(head []byte, offset int64) (length uint32, synced int64, ok bool) {
 	length = binary.BigEndian.Uint32(head)
 	word := binary.BigEndian.Uint64(head[8:])
@@ -127,12 +133,12 @@ func (k *streamKey) head(head []byte, offset int64) (length uint32, synced int64
 	return length, synced, ok
 }
 
-// intact reports whether the checksum of frame, its head and its body, is right for this segment.
+// intact reports whether the checksum of the frame's head and body is correct for this segment.
 func (k *streamKey) intact(frame []byte) bool {
 	return k.sum(frame) == binary.BigEndian.Uint32(frame[4:])
 }
 
-// open appends the payload of an intact frame to dst.
+// open decrypts an intact frame and appends its payload to dst.
 func (k *streamKey) open(dst, frame []byte, ref *FrameRef) ([]byte, error) {
 	var aad frameAAD
 	length := uint32(len(frame) - frameHead)
@@ -143,8 +149,8 @@ func (k *streamKey) open(dst, frame []byte, ref *FrameRef) ([]byte, error) {
 // frame0 is the first frame of a segment. It describes the segment and the end of the previous one.
 type frame0 struct {
 	prev     PrevSegment
-	sequence uint64 // of the keyring
-	zeroed   int64  // bytes of the file that were zero on disk before the first frame
+	sequence uint64 // keyring sequence number
+	zeroed   int64  // length of the file that was zeroed on disk before the first frame was written
 	context  []byte
 }
 
@@ -174,8 +180,8 @@ func parseFrame0(b []byte) (f frame0, ok bool) {
 	return f, true
 }
 
-// lostSector reports whether piece, which starts at offset, has a sector that is all zero. A crash leaves such a sector where the file
-// was zero before and the sector was not written.
+// lostSector reports whether piece, which starts at offset, contains an all-zero sector. A crash
+// leaves such a sector when a write to a zeroed region does not reach the disk.
 func lostSector(piece []byte, offset int64) bool {
 	for len(piece) > 0 {
 		n := min(sectorSize-offset%sectorSize, int64(len(piece)))

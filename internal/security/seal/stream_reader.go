@@ -10,31 +10,32 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// StreamReader reads one segment. Next, End and Close belong to one goroutine; ReadFrame may be called by any until
-// Close.
+// StreamReader reads one segment. Next, End and Close must be called from a single goroutine.
+// ReadFrame may be called from any goroutine until Close.
 type StreamReader struct {
 	file    vfs.File
 	path    string
 	key     *streamKey
 	segment uint64
 	first   frame0
-	size    int64 // of the file when it was opened
+	size    int64 // file size when it was opened
 	newest  bool
-	end     *PrevSegment // the end of this segment according to the next one
+	end     *PrevSegment // end of this segment, as recorded in the next segment
 
-	number uint64 // of the next frame
+	number uint64 // number of the next frame
 	offset int64
 	tag    [tagSize]byte
 	done   bool
 	err    error
 
-	window []byte // file bytes from winOff
+	window []byte // file contents starting at winOff
 	winOff int64
 }
 
-// OpenStream opens a segment and checks its header and first frame. newest means that no later segment exists: then a crash may have
-// torn its tail, and Next ends where the torn part begins. To read several segments use OpenChain, because in an older segment a torn
-// tail can be distinguished from damage only with the help of the next one.
+// OpenStream opens a segment and checks its header and first frame. newest indicates that no later
+// segment exists. In that case a crash may have torn the tail, and Next stops where the torn part
+// begins. Use OpenChain to read several segments, because in an older segment a torn tail can be
+// distinguished from corruption only by consulting the next segment.
 func OpenStream(fs vfs.FS, ring *Keyring, path string, newest bool) (*StreamReader, error) {
 	place, err := ring.place(path)
 	if err != nil {
@@ -74,7 +75,7 @@ func newStreamReader(ring *Keyring, f vfs.File, path, place string, c class) (*S
 		return nil, err
 	}
 	if h.class != c {
-		return nil, damaged(ErrTampered, path, 9, "it has class %s where class %s belongs", h.class.label(), c.label())
+		return nil, damaged(ErrTampered, path, 9, "the file has class %s, but class %s is expected", h.class.label(), c.label())
 	}
 	key, commitment, err := newStreamKey(classKey, preamble[headerSize:headerSize+saltSize], sealContext(preamble, place))
 	if err != nil {
@@ -93,14 +94,15 @@ func newStreamReader(ring *Keyring, f vfs.File, path, place string, c class) (*S
 	}
 	var ok bool
 	if r.first, ok = parseFrame0(payload); !ok {
-		return nil, damaged(ErrCorrupt, path, preambleSize, "the first frame is not known to this version")
+		return nil, damaged(ErrCorrupt, path, preambleSize, "the format of the first frame is not supported by this version")
 	}
-	r.window = nil // free the memory: many segments may stay open only for ReadFrame
+	r.window = nil // release the buffer; many segments may stay open just for ReadFrame
 	return r, ring.checkSequence(path, r.first.sequence)
 }
 
-// neverStarted reports whether nothing but zeros follows the place of the first frame. CreateStream makes the first
-// frame durable before another one can follow, so such a segment never held anything.
+// neverStarted reports whether the file contains only zeros after the first frame's position.
+// CreateStream makes the first frame durable before any other frame is written, so such a segment
+// never held data.
 func neverStarted(f vfs.File) (bool, error) {
 	var start [preambleSize + frameHead]byte
 	n, err := f.ReadAt(start[:], 0)
@@ -117,7 +119,7 @@ func neverStarted(f vfs.File) (bool, error) {
 	return blankFrom(f, at)
 }
 
-// blankFrom reports whether f has nothing but zeros from at on.
+// blankFrom reports whether f contains only zeros from offset at to its end.
 func blankFrom(f vfs.File, at int64) (bool, error) {
 	buf := make([]byte, 64<<10)
 	for {
@@ -138,13 +140,13 @@ func blankFrom(f vfs.File, at int64) (bool, error) {
 // Segment returns the segment's number.
 func (r *StreamReader) Segment() uint64 { return r.segment }
 
-// Prev returns the end of the previous segment according to this one.
+// Prev returns the end of the previous segment, as recorded in this segment.
 func (r *StreamReader) Prev() PrevSegment { return r.first.prev }
 
 // Context returns a copy of StreamOptions.Context.
 func (r *StreamReader) Context() []byte { return bytes.Clone(r.first.context) }
 
-// peek returns up to n file bytes from off. Fewer come only where the file ends.
+// peek returns n bytes of the file starting at off, or fewer at the end of the file.
 func (r *StreamReader) peek(off, n int64) ([]byte, error) {
 	if n = min(n, r.size-off); n <= 0 {
 		return nil, nil
@@ -165,9 +167,10 @@ func (r *StreamReader) peek(off, n int64) ([]byte, error) {
 	return r.window[:min(n, int64(got))], nil
 }
 
-// Next returns the payload of the next frame, which belongs to the caller, and where it is. It returns io.EOF at the
-// logical end: the end that the next segment names, the end of what was written, or the place where a crash tore the newest segment.
-// After ErrCorrupt and ErrTampered the reader stays unusable.
+// Next returns the next frame's payload, which the caller owns, and its location. It returns io.EOF
+// at the logical end of the segment. That is the end recorded in the next segment, the end of the
+// written data, or the point where a crash tore the newest segment. After ErrCorrupt or
+// ErrTampered, the reader is unusable.
 func (r *StreamReader) Next() ([]byte, FrameRef, error) {
 	if r.err != nil {
 		return nil, FrameRef{}, r.err
@@ -188,7 +191,7 @@ func (r *StreamReader) Next() ([]byte, FrameRef, error) {
 func (r *StreamReader) next() ([]byte, FrameRef, error) {
 	if r.end != nil && r.offset >= r.end.EndOffset {
 		if r.offset != r.end.EndOffset || r.tag != r.end.LastTag {
-			return nil, FrameRef{}, damaged(ErrTampered, r.path, r.offset, "segment %d does not end where segment %d says", r.segment, r.segment+1)
+			return nil, FrameRef{}, damaged(ErrTampered, r.path, r.offset, "segment %d does not end at the position recorded in segment %d", r.segment, r.segment+1)
 		}
 		return nil, FrameRef{}, io.EOF
 	}
@@ -201,7 +204,7 @@ func (r *StreamReader) next() ([]byte, FrameRef, error) {
 	}
 	length, _, ok := r.key.head(head, r.offset)
 	if !ok {
-		// A write in order that stopped within the head has left no nonce.
+		// A sequential write that stopped inside the head leaves the nonce zero.
 		return nil, FrameRef{}, r.tail(head, allZero(head[frameHead:]))
 	}
 	full := frameSize(int64(length))
@@ -224,7 +227,7 @@ func (r *StreamReader) next() ([]byte, FrameRef, error) {
 	ref := FrameRef{Number: r.number, Offset: r.offset, Length: length - frameExtra, PrevTag: r.tag}
 	payload, err := r.key.open(make([]byte, 0, ref.Length), frame[:body], &ref)
 	if err != nil {
-		return nil, FrameRef{}, damaged(ErrTampered, r.path, r.offset, "frame %d does not authenticate", r.number)
+		return nil, FrameRef{}, damaged(ErrTampered, r.path, r.offset, "frame %d failed authentication", r.number)
 	}
 	r.number++
 	r.offset += full
@@ -232,8 +235,9 @@ func (r *StreamReader) next() ([]byte, FrameRef, error) {
 	return payload, ref, nil
 }
 
-// mark decides what to do with a complete frame that has no mark after it. If the file was not zero there before, and no later frame says
-// that this one was synced, the bytes are old content of the disk, and the frame is valid. Otherwise it is damage.
+// mark handles a complete frame that is not followed by a valid mark. The frame is accepted if that
+// region was not zeroed beforehand and no later frame records it as synced, because the bytes are
+// then stale disk contents. Otherwise the file is corrupt.
 func (r *StreamReader) mark(end int64, body int) error {
 	later, _, err := r.attestedLater()
 	if err != nil {
@@ -245,15 +249,18 @@ func (r *StreamReader) mark(end int64, body int) error {
 	return nil
 }
 
-// tail decides whether a frame with a wrong checksum is a torn tail or damage. piece is the frame as far as it was read; short means that
-// its end is missing. A crash leaves zeros where the file was zero before. So if no sector of the frame is zero and its end is there, it
-// was written completely and damaged afterwards. tail returns io.EOF for a torn tail, or the damage.
+// tail decides whether a frame with a bad checksum is a torn tail or corruption. It returns io.EOF
+// for a torn tail and an error for corruption. piece is the part of the frame that could be read,
+// and short means that the end of the frame is missing.
+//
+// In a zeroed region, a crash leaves zeros in the sectors that were not written. A frame that has
+// its end and no all-zero sector was therefore written completely and corrupted later.
 func (r *StreamReader) tail(piece []byte, short bool) error {
 	corrupt := func(why string) error {
 		return damaged(ErrCorrupt, r.path, r.offset, "frame %d fails its checksum %s", r.number, why)
 	}
 	if r.end != nil {
-		return corrupt("before the end that the next segment attests")
+		return corrupt("before the end recorded in the next segment")
 	}
 	if !short && r.offset+int64(len(piece)) <= r.first.zeroed && !lostSector(piece, r.offset) {
 		return corrupt("although it was written in full")
@@ -263,18 +270,19 @@ func (r *StreamReader) tail(piece []byte, short bool) error {
 	case err != nil:
 		return err
 	case later >= 0:
-		return corrupt(fmt.Sprintf("and the frame at byte %d says that it was synced", later))
+		return corrupt(fmt.Sprintf("although the frame at byte %d records it as synced", later))
 	case !r.newest && !blank && r.number > 0:
 		return corrupt("and this is not the newest segment")
 	}
 	return io.EOF
 }
 
-// attestedLater searches after the bad frame at r.offset for an intact frame which says that the bad one was synced. It returns the
-// offset of that frame or -1, and whether the rest of the file is blank. The work is bounded; if it is too much, the result is damage.
+// attestedLater searches beyond the bad frame at r.offset for an intact frame that records the bad
+// frame as synced. It returns the offset of that frame, or -1, and whether the rest of the file is
+// blank. If the search exceeds its work limit, the bad frame is treated as corrupt.
 func (r *StreamReader) attestedLater() (at int64, blank bool, err error) {
 	blank = true
-	budget := 64*(r.size-r.offset) + 1<<30 // bytes of checksum
+	budget := 64*(r.size-r.offset) + 1<<30 // maximum number of bytes to checksum
 	for at = r.offset; at+frameHead <= r.size; {
 		span, err := r.peek(at, min(windowSize, r.size-at))
 		if err != nil {
@@ -321,11 +329,12 @@ func (r *StreamReader) attestedLater() (at int64, blank bool, err error) {
 	return -1, blank, nil
 }
 
-// EndAt says where the stream ends: Next returns io.EOF there, and ErrTampered if the stream ends otherwise. So a segment can be read while it
-// is written, as far as it is durable. A later call with a later end lets Next go on.
+// EndAt sets the expected end of the stream. Next returns io.EOF there, or ErrTampered if the
+// stream ends differently. This allows the durable part of a segment to be read while the segment
+// is being written. Calling EndAt again with a later end lets Next continue.
 func (r *StreamReader) EndAt(end PrevSegment) error {
 	if end.Segment != r.segment {
-		return fmt.Errorf("read %s: the end of segment %d is not that of segment %d", r.path, end.Segment, r.segment)
+		return fmt.Errorf("read %s: the given end belongs to segment %d, not to segment %d", r.path, end.Segment, r.segment)
 	}
 	info, err := r.file.Stat()
 	if err != nil {
@@ -335,7 +344,7 @@ func (r *StreamReader) EndAt(end PrevSegment) error {
 	return nil
 }
 
-// End reads to the logical end, if Next has not, and returns it.
+// End reads any remaining frames and returns the logical end of the segment.
 func (r *StreamReader) End() (PrevSegment, error) {
 	for {
 		_, _, err := r.Next()
@@ -348,17 +357,19 @@ func (r *StreamReader) End() (PrevSegment, error) {
 	}
 }
 
-// MakeDurable makes the stream durable up to its End. Call it before a new segment names that end.
+// MakeDurable makes the stream durable up to its End. Call it before a new segment records that
+// end.
 func (r *StreamReader) MakeDurable(fs vfs.FS) error {
 	if !r.done || r.err != nil {
-		return fmt.Errorf("make %s durable: it was not read to its end", r.path)
+		return fmt.Errorf("make %s durable: the stream has not been read to its end", r.path)
 	}
 	return rewrite(fs, r.path, r.offset)
 }
 
-// Rewrite makes a file durable that a former process wrote. Its content may be in the page cache only. If a sync had failed, the kernel
-// regards the pages as clean, and another sync would succeed without writing anything. So Rewrite writes the same bytes again and syncs
-// them.
+// Rewrite ensures that a file written by a previous process is durable. The file's contents may
+// exist only in the page cache. After a failed sync, the kernel marks the pages as clean, so
+// another sync would succeed without writing anything. Rewrite therefore writes the same bytes
+// again before syncing.
 func Rewrite(fs vfs.FS, path string) error {
 	info, err := fs.Stat(path)
 	if err != nil {
@@ -367,7 +378,7 @@ func Rewrite(fs vfs.FS, path string) error {
 	return rewrite(fs, path, info.Size())
 }
 
-// rewrite does the same for the first size bytes.
+// rewrite is like Rewrite, but covers only the first size bytes.
 func rewrite(fs vfs.FS, path string, size int64) (err error) {
 	f, err := fs.OpenReadWrite(path, vfs.WriteCategoryUnspecified)
 	if err != nil {
@@ -381,7 +392,7 @@ func rewrite(fs vfs.FS, path string, size int64) (err error) {
 			return fmt.Errorf("read %s: %w", path, err)
 		}
 		if _, err := f.WriteAt(piece, at); err != nil {
-			return fmt.Errorf("write %s again: %w", path, err)
+			return fmt.Errorf("rewrite %s: %w", path, err)
 		}
 		at += int64(len(piece))
 	}
@@ -398,7 +409,7 @@ func (r *StreamReader) ReadFrame(ref FrameRef) ([]byte, error) {
 
 func readFrame(src io.ReaderAt, path string, key *streamKey, ref FrameRef) ([]byte, error) {
 	if ref.Offset < preambleSize || ref.Length > maxPayload {
-		return nil, damaged(ErrCorrupt, path, ref.Offset, "no frame can be there")
+		return nil, damaged(ErrCorrupt, path, ref.Offset, "invalid frame reference")
 	}
 	frame := make([]byte, frameHead+frameExtra+int(ref.Length))
 	n, err := src.ReadAt(frame, ref.Offset)
@@ -406,18 +417,18 @@ func readFrame(src io.ReaderAt, path string, key *streamKey, ref FrameRef) ([]by
 		if err != nil && !errors.Is(err, io.EOF) && !errors.Is(err, io.ErrUnexpectedEOF) {
 			return nil, fmt.Errorf("read %s: %w", path, err)
 		}
-		return nil, damaged(ErrCorrupt, path, ref.Offset+int64(n), "frame %d is cut short", ref.Number)
+		return nil, damaged(ErrCorrupt, path, ref.Offset+int64(n), "frame %d is truncated", ref.Number)
 	}
 	length, _, ok := key.head(frame, ref.Offset)
 	if !ok || !key.intact(frame[:min(len(frame), frameHead+int(length))]) {
 		return nil, damaged(ErrCorrupt, path, ref.Offset, "frame %d fails its checksum", ref.Number)
 	}
 	if length != ref.Length+frameExtra {
-		return nil, damaged(ErrTampered, path, ref.Offset, "frame %d has another length", ref.Number)
+		return nil, damaged(ErrTampered, path, ref.Offset, "frame %d has an unexpected length", ref.Number)
 	}
 	payload, err := key.open(make([]byte, 0, ref.Length), frame, &ref)
 	if err != nil {
-		return nil, damaged(ErrTampered, path, ref.Offset, "frame %d does not authenticate", ref.Number)
+		return nil, damaged(ErrTampered, path, ref.Offset, "frame %d failed authentication", ref.Number)
 	}
 	return payload, nil
 }

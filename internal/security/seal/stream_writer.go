@@ -9,17 +9,18 @@ import (
 	"github.com/cockroachdb/pebble/v2/vfs"
 )
 
-// StreamOptions describe a new segment.
+// StreamOptions describes a new segment.
 type StreamOptions struct {
-	Segment     uint64      // its number
-	Prev        PrevSegment // the end of the segment before; zero for the first
-	Context     []byte      // any bytes of the caller; authenticated; at most 256 bytes
-	Preallocate int64       // bytes of the file to fill with zeros first, so that Sync finds nothing but data to write
-	Prepared    string      // a file that PrepareStream made for this stream: it is renamed and used instead of filling a new one
+	Segment     uint64      // segment number
+	Prev        PrevSegment // end of the previous segment; zero for the first segment
+	Context     []byte      // authenticated caller data of at most 256 bytes
+	Preallocate int64       // bytes to zero in advance, so that Sync needs no metadata update
+	Prepared    string      // file created by PrepareStream, which is renamed and used instead of a new file
 }
 
-// StreamWriter appends frames to one segment. It belongs to one goroutine, except for ReadFrame. After a failed write or sync it is
-// unknown what is on disk, so every later call returns the same error.
+// StreamWriter appends frames to one segment. Except for ReadFrame, it is not safe for concurrent
+// use. After a failed write or sync, the state on disk is unknown, so every later call returns the
+// same error.
 type StreamWriter struct {
 	ring    *Keyring
 	file    vfs.File
@@ -28,11 +29,11 @@ type StreamWriter struct {
 	write   func(frame []byte, offset int64) error
 	key     *streamKey
 	segment uint64
-	number  uint64        // of the next frame
-	offset  int64         // of the next frame
-	synced  int64         // everything below is durable
-	tag     [tagSize]byte // of the last frame
-	next    [tagSize]byte // tag of the frame that seal has built
+	number  uint64        // number of the next frame
+	offset  int64         // offset of the next frame
+	synced  int64         // offset up to which the file is durable
+	tag     [tagSize]byte // tag of the last frame
+	next    [tagSize]byte // tag of the frame most recently built by seal
 	buf     []byte
 	aad     frameAAD
 	err     error
@@ -43,8 +44,10 @@ type StreamWriter struct {
 // keepBuffer is the largest frame buffer that a writer keeps between appends.
 const keepBuffer = 4 << 20
 
-// CreateStream starts a segment in a new file at path, below the keyring's directory. Header, first frame, zeros and
-// the file's name are durable when it returns. After a crash before that, OpenStream returns ErrIncomplete, or the file does not exist.
+// CreateStream starts a segment in a new file at path, which must be under the keyring's directory.
+// When it returns, the header, the first frame, the preallocated zeros and the directory entry are
+// durable. After an earlier crash, either the file does not exist or OpenStream returns
+// ErrIncomplete.
 func CreateStream(fs vfs.FS, ring *Keyring, path string, o StreamOptions) (*StreamWriter, error) {
 	place, err := ring.place(path)
 	if err != nil {
@@ -90,8 +93,9 @@ func CreateStream(fs vfs.FS, ring *Keyring, path string, o StreamOptions) (*Stre
 	return w, nil
 }
 
-// PrepareStream creates a durable file of size zeros at path, for StreamOptions.Prepared. Another goroutine may call it while the
-// previous segment is still being written. It replaces an existing file.
+// PrepareStream creates a durable, zero-filled file of the given size for use as
+// StreamOptions.Prepared, replacing any existing file. It may be called from another goroutine
+// while the previous segment is still being written.
 func PrepareStream(fs vfs.FS, path string, size int64) error {
 	f, err := fs.Create(path, vfs.WriteCategoryUnspecified)
 	if err != nil {
@@ -100,7 +104,7 @@ func PrepareStream(fs vfs.FS, path string, size int64) error {
 	zeros := make([]byte, min(size, fillPiece))
 	for left := size; left > 0 && err == nil; left -= int64(len(zeros)) {
 		zeros = zeros[:min(left, int64(len(zeros)))]
-		clear(zeros) // Write may change what it is given
+		clear(zeros) // Write may modify its argument
 		_, err = f.Write(zeros)
 	}
 	if err == nil {
@@ -109,8 +113,9 @@ func PrepareStream(fs vfs.FS, path string, size int64) error {
 	return errors.Join(err, f.Close())
 }
 
-// fillPiece is the size of one page. Linux may keep one large write as one large folio in its page cache. A frame that is written into a
-// folio of a megabyte later costs the kernel twice the time, and counts as a megabyte of writes of this process.
+// fillPiece is the size of the writes that zero a file, which is one page. Linux may cache a larger
+// write as a single large folio. Writing a frame into a 1 MB folio later takes the kernel twice as
+// long, and is accounted as 1 MB of writes by this process.
 const fillPiece = 4 << 10
 
 func fillZero(f vfs.File, size int64) error {
@@ -126,7 +131,7 @@ func fillZero(f vfs.File, size int64) error {
 // newStreamWriter derives the keys of a new segment. The caller sets write and calls start.
 func newStreamWriter(ring *Keyring, f vfs.File, path, place string, c class, o StreamOptions, zeroed int64) (*StreamWriter, error) {
 	if len(o.Context) > maxContext || zeroed < 0 || o.Prev.EndOffset < 0 || o.Prev.EndOffset > maxOffset {
-		return nil, fmt.Errorf("create %s: a context of %d bytes and %d preallocated bytes are not possible", path, len(o.Context), zeroed)
+		return nil, fmt.Errorf("create %s: invalid stream options (%d bytes of context, %d bytes preallocated)", path, len(o.Context), zeroed)
 	}
 	w := &StreamWriter{ring: ring, file: f, path: path, place: place, segment: o.Segment}
 	h := ring.newHeader(formatStream, c, o.Segment)
@@ -146,7 +151,7 @@ func newStreamWriter(ring *Keyring, f vfs.File, path, place string, c class, o S
 	return w, nil
 }
 
-// start writes the preamble and frame 0 in one go.
+// start writes the preamble and frame 0 in a single write.
 func (w *StreamWriter) start(o StreamOptions, zeroed int64) error {
 	first := frame0{prev: o.Prev, sequence: w.ring.sequence(), zeroed: zeroed, context: o.Context}
 	preamble := w.buf[:preambleSize:preambleSize]
@@ -169,7 +174,7 @@ func (w *StreamWriter) seal(payload []byte) (frame []byte, ref FrameRef, err err
 	length := len(payload) + frameExtra
 	size := frameSize(int64(length))
 	if len(payload) > maxPayload || w.offset > maxOffset-size || w.number == math.MaxUint32 {
-		return nil, ref, fmt.Errorf("append %d bytes to %s: the segment has no room for them", len(payload), w.path)
+		return nil, ref, fmt.Errorf("append %d bytes to %s: the frame or segment size limit would be exceeded", len(payload), w.path)
 	}
 	if int64(cap(w.buf)) < size {
 		w.buf = make([]byte, size, max(size, int64(2*cap(w.buf)), 4<<10))
@@ -182,26 +187,26 @@ func (w *StreamWriter) seal(payload []byte) (frame []byte, ref FrameRef, err err
 		frame[i] = markByte
 	}
 	w.key.putHead(frame, w.offset, uint32(length), w.synced)
-	w.next = [tagSize]byte(frame[frameHead+length-tagSize:]) // copied now, because Write may change frame
+	w.next = [tagSize]byte(frame[frameHead+length-tagSize:]) // copied now, because Write may modify frame
 	return frame, ref, nil
 }
 
-// advance makes the frame that seal built, of size bytes, the last one.
+// advance moves the writer past the frame of size bytes that seal built.
 func (w *StreamWriter) advance(size int) {
 	w.number++
 	w.offset += int64(size)
 	w.tag = w.next
 }
 
-// Append writes payload as one frame. It is on disk after the next Sync, and readable by ReadFrame at once. The caller
-// may reuse payload.
+// Append writes payload as one frame. The frame can be read with ReadFrame immediately and is
+// durable after the next Sync. The caller may reuse payload.
 func (w *StreamWriter) Append(payload []byte) (FrameRef, error) {
 	if w.err != nil {
 		return FrameRef{}, w.err
 	}
 	frame, ref, err := w.seal(payload)
 	if err != nil {
-		return FrameRef{}, err // nothing was written: the stream is as it was
+		return FrameRef{}, err // nothing was written, so the stream is still usable
 	}
 	if err := w.write(frame, w.offset); err != nil {
 		w.err = fmt.Errorf("append to %s: %w", w.path, err)
@@ -230,20 +235,22 @@ func (w *StreamWriter) Sync() error {
 	return nil
 }
 
-// End returns where the stream ends now, for the next segment's Prev.
+// End returns the current end of the stream, for use as the next segment's Prev.
 func (w *StreamWriter) End() PrevSegment {
 	return PrevSegment{Segment: w.segment, EndOffset: w.offset, LastTag: w.tag}
 }
 
-// Size returns the physical bytes in use, without what is only preallocated.
+// Size returns the number of file bytes in use, excluding preallocated space.
 func (w *StreamWriter) Size() int64 { return w.offset }
 
-// ReadFrame returns the payload of a frame that was appended. Any goroutine may call it until Close.
+// ReadFrame returns the payload of a previously appended frame. It may be called from any goroutine
+// until Close.
 func (w *StreamWriter) ReadFrame(ref FrameRef) ([]byte, error) {
 	return readFrame(w.file, w.path, w.key, ref)
 }
 
-// Finish tells Scrub that no frame follows, so that it reads the segment from now on. Frames stay readable. Finish does not sync.
+// Finish marks the segment as complete, so that Scrub no longer skips it. Frames remain readable.
+// Finish does not sync.
 func (w *StreamWriter) Finish() {
 	if !w.ended {
 		w.ended = true
@@ -254,7 +261,7 @@ func (w *StreamWriter) Finish() {
 	}
 }
 
-// Close closes the file without syncing it: frames that were not synced may be lost in a crash.
+// Close closes the file without syncing it. Frames that were not synced may be lost in a crash.
 func (w *StreamWriter) Close() error {
 	if w.closed {
 		return nil
